@@ -54,7 +54,7 @@ func (s *trafficService) GetAttack(_ context.Context, req *pb.GetAttackRequest) 
 }
 
 // selectsRow converts only the rows that come into question: there may be 20,000.
-func selectsRow(f history.Filter, st *policy.State, row *incident.Row) bool {
+func selectsRow(f history.Filter, st *policy.State, row *incident.MergedAttack) bool {
 	candidate := string(row.Customer) == f.Customer || slices.ContainsFunc(row.Targets, f.Target.Overlaps)
 	return candidate && f.SelectsAttack(&pb.AttackSummary{Attack: row.Proto(st)})
 }

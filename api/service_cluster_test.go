@@ -51,8 +51,8 @@ type flowStore struct {
 	answer atomic.Pointer[func(context.Context, flow.SampleQuery) (*flow.Samples, error)]
 }
 
-func (*flowStore) Sum(context.Context, flow.Question) (*flow.Answer, error) {
-	return &flow.Answer{}, nil
+func (*flowStore) Sum(context.Context, flow.SumQuery) (*flow.SumResult, error) {
+	return &flow.SumResult{}, nil
 }
 
 func (f *flowStore) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, error) {

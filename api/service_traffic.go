@@ -95,7 +95,7 @@ func (s *trafficService) addCurrent(out *pb.ListAttacksResponse, st *policy.Stat
 }
 
 // addPrepared adds the rules that an operator can start.
-func addPrepared(out *pb.Attack, st *policy.State, row *incident.Row) {
+func addPrepared(out *pb.Attack, st *policy.State, row *incident.MergedAttack) {
 	if row.Prepared == nil {
 		return
 	}

@@ -117,7 +117,7 @@ func (s *street) byOwnDetector(n *single, keys string) {
 	if code, err := p.Stop(ctx); err != nil || code != 0 {
 		s.t.Errorf("exit code %d, %v", code, err)
 	}
-	var line detector.Line
+	var line detector.LogRecord
 	if err := json.NewDecoder(strings.NewReader(strings.Join(p.Tail(100), "\n"))).Decode(&line); err != nil || line.Kind != "start" || line.Verdict != "mitigated" {
 		s.t.Errorf("%+v, %v", line, err)
 	}

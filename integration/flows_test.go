@@ -100,7 +100,7 @@ sampling_rate[sflow]: 10
 	}}}
 	seen := func() map[string]flow.Row {
 		out := map[string]flow.Row{}
-		q := flow.Question{From: from, To: time.Now().Add(time.Minute), Where: where, By: []flow.Column{flow.Exporter}}
+		q := flow.SumQuery{From: from, To: time.Now().Add(time.Minute), Where: where, By: []flow.Column{flow.Exporter}}
 		for _, r := range s.askCollector(q).Rows {
 			out[r.Exporter] = r
 		}
@@ -166,13 +166,13 @@ sampling_rate[sflow]: 10
 }
 
 // askCollector puts a question to the collector at the edge.
-func (s *street) askCollector(q flow.Question) flow.Answer {
+func (s *street) askCollector(q flow.SumQuery) flow.SumResult {
 	s.t.Helper()
 	b, err := json.Marshal(q)
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	var a flow.Answer
+	var a flow.SumResult
 	r := s.command(s.edge, "curl", "-s", "--data-binary", string(b), "http://127.0.0.1:7490/v1/flows")
 	if strings.Contains(r.Stdout, `"no_flows"`) {
 		return a

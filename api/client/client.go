@@ -7,7 +7,7 @@
 //
 //	c, err := client.New(client.Config{Servers: []string{"n1:7400", "n2:7400"}, TLSDir: "/etc/flowmon/tidegate"})
 //	attack := c.Attack("a-17", 0)
-//	verdict, err := attack.Start(ctx, &tidegatev1.Signal{Targets: []string{"203.0.113.10"}, Vector: "dns_amplification"})
+//	verdict, err := attack.Start(ctx, &pb.Signal{Targets: []string{"203.0.113.10"}, Vector: "dns_amplification"})
 //	…
 //	verdict, err = attack.End(ctx)
 package client

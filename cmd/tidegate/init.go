@@ -20,7 +20,7 @@ import (
 )
 
 func (a *app) initCommand() *cobra.Command {
-	plan := &newnode.Plan{}
+	plan := &newnode.ClusterSpec{}
 	var c *cobra.Command
 	var exporters []string
 	c = a.local("init", "write the files of a new node, or of three", `Writes what a new node needs: its config file, its certificate, and one for you. It asks for what no flag says, and prints what to run next.
@@ -56,7 +56,7 @@ With --exporter it also sets up attack detection from these routers' flows, for 
 }
 
 // newNodes makes what the flags and the answers say.
-func (a *app) newNodes(cmd *cobra.Command, p *output.Printer, plan *newnode.Plan) error {
+func (a *app) newNodes(cmd *cobra.Command, p *output.Printer, plan *newnode.ClusterSpec) error {
 	if plan.Dir == "" && os.Geteuid() == 0 {
 		plan.Dir = newnode.SystemDir
 	}
@@ -113,7 +113,7 @@ func (a *app) newNodes(cmd *cobra.Command, p *output.Printer, plan *newnode.Plan
 }
 
 // addMembers writes the files of new members beside those of an existing node.
-func addMembers(cmd *cobra.Command, p *output.Printer, plan *newnode.Plan, there *node.Config) error {
+func addMembers(cmd *cobra.Command, p *output.Printer, plan *newnode.ClusterSpec, there *node.Config) error {
 	if len(plan.Others) == 0 {
 		p.Sentence("Nothing was written.")
 		return nil
@@ -142,7 +142,7 @@ func addMembers(cmd *cobra.Command, p *output.Printer, plan *newnode.Plan, there
 }
 
 // answer takes the answers from flags, and asks for the others. There is the file of the node in the plan's directory; nil: there is none.
-func (a *app) answer(cmd *cobra.Command, plan *newnode.Plan, there *node.Config) error {
+func (a *app) answer(cmd *cobra.Command, plan *newnode.ClusterSpec, there *node.Config) error {
 	var open []newnode.Question
 	var missing, example []string
 	cluster, port := plan.Cluster, plan.Port
@@ -188,7 +188,7 @@ func (a *app) answer(cmd *cobra.Command, plan *newnode.Plan, there *node.Config)
 }
 
 // made says what there is now, and what to run next.
-func made(p *output.Printer, plan *newnode.Plan) {
+func made(p *output.Printer, plan *newnode.ClusterSpec) {
 	p.Sentence("Node %s of cluster %s: %s", plan.Self.Name, plan.Cluster, plan.File())
 	p.Sentence("Your certificate, admin/%s, to copy to where you work: %s", plan.Person, plan.Admin())
 	p.Sentence("The authority, which can issue others, to keep secret: %s\n", plan.Authority())
@@ -217,7 +217,7 @@ func made(p *output.Printer, plan *newnode.Plan) {
 }
 
 // startDetection says how to start the collectors, if the plan has any.
-func startDetection(p *output.Printer, plan *newnode.Plan) {
+func startDetection(p *output.Printer, plan *newnode.ClusterSpec) {
 	if len(plan.Exporters) == 0 {
 		return
 	}
@@ -234,7 +234,7 @@ func startDetection(p *output.Printer, plan *newnode.Plan) {
 }
 
 // added is made for nodes that join. Admin is the --tls-dir of who makes them members.
-func added(p *output.Printer, plan *newnode.Plan, lacks newnode.Lack, admin string) {
+func added(p *output.Printer, plan *newnode.ClusterSpec, lacks newnode.Lack, admin string) {
 	if lacks.Text != "" {
 		p.Sentence("\nNo other node can reach %s yet. Write this into its file, in place of what it says there:\n\n%s", plan.Self.Name, lacks.Text)
 	}
@@ -258,7 +258,7 @@ func added(p *output.Printer, plan *newnode.Plan, lacks newnode.Lack, admin stri
 }
 
 // carry says how the other nodes get their files.
-func carry(p *output.Printer, plan *newnode.Plan) {
+func carry(p *output.Printer, plan *newnode.ClusterSpec) {
 	if len(plan.Others) == 0 {
 		return
 	}

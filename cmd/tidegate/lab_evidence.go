@@ -19,7 +19,7 @@ import (
 type evidenceReporter struct{ names []*client.Client }
 
 // newEvidenceReporter returns one for the servers of cfg, with the certificates of role router that lie in its directories.
-func newEvidenceReporter(cfg enforcer.Report) (*evidenceReporter, error) {
+func newEvidenceReporter(cfg enforcer.ReportingConfig) (*evidenceReporter, error) {
 	r := &evidenceReporter{}
 	for _, dir := range append([]string{cfg.TLSDir}, cfg.Further...) {
 		c, err := client.New(client.Config{Servers: cfg.Servers, TLSDir: dir})

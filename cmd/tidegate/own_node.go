@@ -17,7 +17,7 @@ func (a *app) callOwnNode() {
 	if a.system == "" || len(a.servers) > 0 && a.tlsDir != "" {
 		return
 	}
-	plan := newnode.Plan{Dir: a.system}
+	plan := newnode.ClusterSpec{Dir: a.system}
 	cfg, err := node.ReadConfig(plan.File())
 	if err != nil {
 		if !readable(plan.File()) {

@@ -199,7 +199,7 @@ func (a *app) readCA(dir *string) (*pki.CA, error) {
 	if *dir == "" {
 		places := []string{"pki"}
 		if a.system != "" {
-			plan := newnode.Plan{Dir: a.system}
+			plan := newnode.ClusterSpec{Dir: a.system}
 			places = append(places, plan.Authority())
 			if cfg, err := node.ReadConfig(plan.File()); err == nil {
 				places = append(places, cfg.OwnPKI().Authority)

@@ -33,7 +33,7 @@ func TestCollectorData(t *testing.T) {
 		t.Fatal(err)
 	}
 	noon := time.Date(2026, 12, 21, 12, 0, 0, 0, time.UTC)
-	got, err := c.Sum(t.Context(), flow.Question{
+	got, err := c.Sum(t.Context(), flow.SumQuery{
 		From: noon.Add(time.Hour), To: noon.Add(3 * time.Hour), By: []flow.Column{flow.Source, flow.Protocol, flow.SourceService},
 		Where: []flowspec.Match{{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Source(netip.MustParsePrefix("198.18.0.0/31"))}}},
 	})

@@ -176,7 +176,7 @@ func TestClickHouseNames(t *testing.T) {
 		(%[1]d, 1, 300, '::ffff:203.0.113.1', 'pe1', 'b', 'a'), (%[1]d, 1, 200, '::ffff:203.0.113.2', 'pe2', 'a', 'b')`, now.Unix()))
 	check := func(first, second string) {
 		t.Helper()
-		answer, err := clickhouse.New(clickhouse.Config{URL: e.url}).Sum(t.Context(), flow.Question{
+		answer, err := clickhouse.New(clickhouse.Config{URL: e.url}).Sum(t.Context(), flow.SumQuery{
 			From: now.Add(-time.Minute), To: now.Add(time.Minute), By: []flow.Column{flow.Exporter, flow.Input, flow.Output},
 		})
 		if err != nil {
@@ -244,18 +244,18 @@ func TestClickHouseSpeed(t *testing.T) {
 	}
 	for _, row := range []struct {
 		name string
-		q    flow.Question
+		q    flow.SumQuery
 		rows int // at least
 	}{
-		{"who sends from links, by hour", flow.Question{From: end.Add(-2 * time.Hour), To: end, Where: blocks, Step: time.Hour, By: []flow.Column{flow.Time, flow.Source, flow.Exporter, flow.Input}}, 1000},
-		{"the same, by service", flow.Question{From: end.Add(-2 * time.Hour), To: end, Where: blocks, By: []flow.Column{
+		{"who sends from links, by hour", flow.SumQuery{From: end.Add(-2 * time.Hour), To: end, Where: blocks, Step: time.Hour, By: []flow.Column{flow.Time, flow.Source, flow.Exporter, flow.Input}}, 1000},
+		{"the same, by service", flow.SumQuery{From: end.Add(-2 * time.Hour), To: end, Where: blocks, By: []flow.Column{
 			flow.Source, flow.Exporter, flow.Input, flow.Protocol, flow.SourceService, flow.DestinationService,
 		}, Most: 100_000}, 4000},
-		{"volume", flow.Question{From: end.Add(-2 * time.Hour), To: end, By: []flow.Column{flow.Exporter, flow.Input}}, 5000},
-		{"what a rule takes of ten minutes", flow.Question{
+		{"volume", flow.SumQuery{From: end.Add(-2 * time.Hour), To: end, By: []flow.Column{flow.Exporter, flow.Input}}, 5000},
+		{"what a rule takes of ten minutes", flow.SumQuery{
 			From: end.Add(-10 * time.Minute), To: end, Where: parse("dst 192.0.2.0/24 proto udp sport 53"), By: []flow.Column{flow.Exporter, flow.Input},
 		}, 1000},
-		{"ports of a customer", flow.Question{From: end.Add(-2 * time.Hour), To: end, Where: parse("src 100.64.7.0/24"), By: []flow.Column{flow.Protocol, flow.DestinationPort}, Most: 20}, 8},
+		{"ports of a customer", flow.SumQuery{From: end.Add(-2 * time.Hour), To: end, Where: parse("src 100.64.7.0/24"), By: []flow.Column{flow.Protocol, flow.DestinationPort}, Most: 20}, 8},
 	} {
 		before := e.used.Load()
 		got, err := store.Sum(t.Context(), row.q)

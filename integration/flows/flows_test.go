@@ -74,7 +74,7 @@ func agree(t *testing.T, store flow.Store, simple *flowstest.Store, from time.Ti
 		{"nothing", []string{"dst 233.252.0.0/24"}, []flow.Column{flow.Source}},
 		{"none", []string{"dst 233.252.0.0/24"}, nil},
 	} {
-		q := flow.Question{From: from, To: from.Add(time.Hour), By: row.by, Step: time.Hour}
+		q := flow.SumQuery{From: from, To: from.Add(time.Hour), By: row.by, Step: time.Hour}
 		for _, text := range row.where {
 			m, err := flowspec.ParseMatch(text)
 			if err != nil {
@@ -97,7 +97,7 @@ func agree(t *testing.T, store flow.Store, simple *flowstest.Store, from time.Ti
 		if !slices.IsSortedFunc(got.Rows, func(a, b flow.Row) int { return cmp.Compare(b.Bytes, a.Bytes) }) {
 			t.Errorf("%s: not the most bytes first", row.name)
 		}
-		for _, a := range []*flow.Answer{want, got} {
+		for _, a := range []*flow.SumResult{want, got} {
 			slices.SortFunc(a.Rows, func(a, b flow.Row) int {
 				return cmp.Or(cmp.Compare(b.Bytes, a.Bytes), cmp.Compare(fmt.Sprint(a), fmt.Sprint(b)))
 			})

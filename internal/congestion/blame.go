@@ -19,7 +19,7 @@ const transferLoss = 0.15
 
 // Blames reports whether the evidence is enough to hold some new traffic responsible for harm, whatever the inventory says.
 // Transfers and crowds fill a line too, so the more the traffic resembles them, the more that takes.
-func (a *Account) Blames(t Traffic) bool {
+func (a *Assessment) Blames(t Traffic) bool {
 	switch t {
 	case Spoofed:
 		return a.Suspected

@@ -72,9 +72,9 @@ const (
 	LargeSender = 0.03
 )
 
-// Witnesses is all that a judge knows of a line. Any of it may be missing.
-type Witnesses struct {
-	Probes Signs
+// Evidence is all that a judge knows of a line. Any of it may be missing.
+type Evidence struct {
+	Probes ProbeStats
 	Brief  bool // the probes cover only a few seconds, which a burst may fill
 	Port   Port
 	Usual  Usual
@@ -87,12 +87,12 @@ type Witnesses struct {
 	Measured Capacity
 }
 
-// Account is the verdict on a line.
-type Account struct {
+// Assessment is the verdict on a line.
+type Assessment struct {
 	State    State
 	Source   Source // empty if the state is unknown
 	Capacity Capacity
-	Probes   Signs
+	Probes   ProbeStats
 	Usual    Usual
 
 	// Suspected says that some witness speaks of congestion, even if that alone proves nothing.
@@ -110,8 +110,8 @@ type Account struct {
 }
 
 // Judge weighs the witnesses.
-func Judge(w Witnesses) Account {
-	a := Account{State: Unknown, Capacity: w.capacity(), Probes: w.Probes, Usual: w.Usual, Lasting: !w.Brief}
+func Judge(w Evidence) Assessment {
+	a := Assessment{State: Unknown, Capacity: w.capacity(), Probes: w.Probes, Usual: w.Usual, Lasting: !w.Brief}
 	carried := max(w.Carried, w.UsualLoad)
 	a.Surged = w.Load > UnconfirmedMargin*carried
 
@@ -139,7 +139,7 @@ func Judge(w Witnesses) Account {
 }
 
 // uncongested returns the state of a line on which no witness has observed congestion.
-func (w *Witnesses) uncongested(displaced, overStated bool) (State, Source) {
+func (w *Evidence) uncongested(displaced, overStated bool) (State, Source) {
 	well := w.Usual == Well
 	delivers := w.Port.delivers(w.Load)
 	switch {
@@ -162,7 +162,7 @@ func (w *Witnesses) uncongested(displaced, overStated bool) (State, Source) {
 }
 
 // weigh sets the degree of a congestion.
-func (a *Account) weigh(w *Witnesses, collapse bool) {
+func (a *Assessment) weigh(w *Evidence, collapse bool) {
 	probes := w.Probes
 	unconfirmed := probes.Queue || ((probes.Lossy || w.Port.suspects(w.Load)) && w.Usual != Well)
 	a.Suspected = a.Observed() || unconfirmed
@@ -173,19 +173,19 @@ func (a *Account) weigh(w *Witnesses, collapse bool) {
 	a.loss = max(w.Port.Discards, probes.Loss())
 }
 
-func (a *Account) set(state State, source Source) {
+func (a *Assessment) set(state State, source Source) {
 	a.State = state
 	a.Source = source
 }
 
 // Observed reports whether the line is congested by better evidence than its stated capacity.
-func (a *Account) Observed() bool { return a.State == Congested && a.Source != ByInventory }
+func (a *Assessment) Observed() bool { return a.State == Congested && a.Source != ByInventory }
 
 // Unharmed reports whether measurements show a clear line, and the usual traffic shows no bottleneck behind it.
-func (a *Account) Unharmed() bool { return a.Measures(Clear) && a.Usual == Well }
+func (a *Assessment) Unharmed() bool { return a.Measures(Clear) && a.Usual == Well }
 
 // Measures reports whether probes or counters show the line in a state.
-func (a *Account) Measures(state State) bool { return a.State == state && a.Source.Measured() }
+func (a *Assessment) Measures(state State) bool { return a.State == state && a.Source.Measured() }
 
 const (
 	// AssumedCapacity stands in for the capacity of a customer that states none.
@@ -195,7 +195,7 @@ const (
 )
 
 // mayCongest reports whether the load can be the reason for a fall of the usual traffic. Otherwise that has ended by itself.
-func (w *Witnesses) mayCongest() bool {
+func (w *Evidence) mayCongest() bool {
 	stated := w.Stated
 	if stated == 0 {
 		stated = AssumedCapacity
@@ -206,7 +206,7 @@ func (w *Witnesses) mayCongest() bool {
 }
 
 // capacity returns the best figure for what the line carries.
-func (w *Witnesses) capacity() Capacity {
+func (w *Evidence) capacity() Capacity {
 	switch {
 	case w.Port.Saturated > 0:
 		return Capacity{w.Port.Saturated, ByCounters}

@@ -10,7 +10,7 @@ import (
 )
 
 // signs evaluates echoes that are written as: . prompt, d delayed, x lost, c only the control lost, b both lost.
-func signs(echoes string, times int) congestion.Signs {
+func signs(echoes string, times int) congestion.ProbeStats {
 	p := congestion.Probes{SteadyLoss: 0.03}
 	for _, c := range strings.Repeat(echoes, times) {
 		p.Echoes = append(p.Echoes, congestion.Echo{Lost: c == 'x' || c == 'b', Late: c == 'd', ControlLost: c == 'c' || c == 'b'})
@@ -33,7 +33,7 @@ func port(readings ...congestion.Reading) (p congestion.Port) {
 
 // The usual load is 400 Mbit/s, and the present one 900 unless a row states it.
 func TestJudge(t *testing.T) {
-	type w = congestion.Witnesses
+	type w = congestion.Evidence
 	clean := signs(".", 40)
 	lossy := signs("..x.x", 8)
 	steady := congestion.Reading{Load: 4e8, Discards: 0.03}
@@ -87,7 +87,7 @@ func TestJudge(t *testing.T) {
 }
 
 func TestCapacityByItsBestSource(t *testing.T) {
-	var w congestion.Witnesses
+	var w congestion.Evidence
 	want := func(bits float64, source congestion.Source) {
 		t.Helper()
 		if got := congestion.Judge(w).Capacity; got != (congestion.Capacity{Bits: bits, Source: source}) {
@@ -128,20 +128,20 @@ func TestBlames(t *testing.T) {
 	all := []congestion.Traffic{congestion.Spoofed, congestion.Unresponsive, congestion.Bots, congestion.Crowd, congestion.Tunnel, congestion.Stream, congestion.Transfer}
 	queue := signs("dddddddddx", 4)
 	for name, tt := range map[string]struct {
-		congestion.Witnesses
+		congestion.Evidence
 		blamed int // so many of all
 	}{
-		"a clear line":                    {congestion.Witnesses{Probes: signs(".", 40), Load: 2e9}, 0},
-		"a busy router":                   {congestion.Witnesses{Probes: signs(".x", 20), Load: 2e9}, 1},
-		"a full outbound direction":       {congestion.Witnesses{Probes: queue, Load: 8e8, Usual: congestion.Well}, 2},
-		"a burst":                         {congestion.Witnesses{Probes: queue, Load: 2e9, Brief: true}, 3},
-		"a lasting queue":                 {congestion.Witnesses{Probes: queue, Load: 2e9}, 4},
-		"most probes are lost":            {congestion.Witnesses{Probes: signs("dxxx", 10), Load: 2e9}, 6},
-		"half of them are":                {congestion.Witnesses{Probes: signs("ddxxx", 8), Load: 2e9}, 5},
-		"a busy router on a healthy line": {congestion.Witnesses{Probes: signs(".x", 20), Load: 2e9, Usual: congestion.Well}, 0},
+		"a clear line":                    {congestion.Evidence{Probes: signs(".", 40), Load: 2e9}, 0},
+		"a busy router":                   {congestion.Evidence{Probes: signs(".x", 20), Load: 2e9}, 1},
+		"a full outbound direction":       {congestion.Evidence{Probes: queue, Load: 8e8, Usual: congestion.Well}, 2},
+		"a burst":                         {congestion.Evidence{Probes: queue, Load: 2e9, Brief: true}, 3},
+		"a lasting queue":                 {congestion.Evidence{Probes: queue, Load: 2e9}, 4},
+		"most probes are lost":            {congestion.Evidence{Probes: signs("dxxx", 10), Load: 2e9}, 6},
+		"half of them are":                {congestion.Evidence{Probes: signs("ddxxx", 8), Load: 2e9}, 5},
+		"a busy router on a healthy line": {congestion.Evidence{Probes: signs(".x", 20), Load: 2e9, Usual: congestion.Well}, 0},
 	} {
 		tt.UsualLoad = 4e8
-		account := congestion.Judge(tt.Witnesses)
+		account := congestion.Judge(tt.Evidence)
 		got := slices.DeleteFunc(slices.Clone(all), func(kind congestion.Traffic) bool { return !account.Blames(kind) })
 		if !slices.Equal(got, all[:tt.blamed]) {
 			t.Errorf("%s: blames %v", name, got)

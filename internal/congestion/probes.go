@@ -38,8 +38,8 @@ type Probes struct {
 	Partial bool
 }
 
-// Signs is what the probes of one period show.
-type Signs struct {
+// ProbeStats is what the probes of one period show.
+type ProbeStats struct {
 	Sent, Lost int
 	Delay      time.Duration // the median of the replies
 
@@ -51,11 +51,11 @@ type Signs struct {
 }
 
 // Loss returns the share of lost requests. It is not the share of the customer's packets that the line drops.
-func (s Signs) Loss() float64 { return float64(s.Lost) / float64(max(s.Sent, 1)) }
+func (s ProbeStats) Loss() float64 { return float64(s.Lost) / float64(max(s.Sent, 1)) }
 
 // Last evaluates the requests of the last period. It returns the zero value if their loss may lie in front of the line.
-func (p *Probes) Last(period time.Duration) Signs {
-	var s Signs
+func (p *Probes) Last(period time.Duration) ProbeStats {
+	var s ProbeStats
 	var late, controlsLost int
 	var delays []time.Duration
 	for _, e := range p.Echoes {
@@ -86,7 +86,7 @@ func (p *Probes) Last(period time.Duration) Signs {
 	// A lossy path hits both ends alike, so a lost request is then as likely to be one to our end.
 	onTheWay := controlsLost > 0 && binomialTail(s.Lost, s.Lost+controlsLost, 0.5) >= lossChance
 	if s.Lossy && onTheWay && !s.Queue {
-		return Signs{}
+		return ProbeStats{}
 	}
 	covers := s.Sent >= cleanEchoes && !p.Partial
 	s.Silent = covers && s.Lost == s.Sent

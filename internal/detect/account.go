@@ -114,10 +114,10 @@ func (a *analysis) confirm(all trend) trend {
 }
 
 // judgeLine hears the witnesses about the time since the rules last changed.
-func (a *analysis) judgeLine() congestion.Account {
+func (a *analysis) judgeLine() congestion.Assessment {
 	s := a.site
 	e := s.episode
-	w := congestion.Witnesses{
+	w := congestion.Evidence{
 		Port: s.port.Port, Usual: a.usual.condition(), Load: e.load.passing.Wire(), UsualLoad: e.reference.load.Wire(),
 		Carried: max(s.peak.Carried(), congestion.CrowdMargin*e.sustained), Stated: s.capacity(), Measured: s.measured,
 	}

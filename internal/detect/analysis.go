@@ -34,7 +34,7 @@ type analysis struct {
 	pooled            []flowspec.Match
 	windows           map[float64]pool // see window
 
-	account       congestion.Account
+	account       congestion.Assessment
 	usual         trend // on which the account rests
 	health        signature.Health
 	brief         bool // the load may be a burst
@@ -292,7 +292,7 @@ func (d *Detector) tooShort(baseline pool) bool {
 
 // divide returns the targets' traffic, and the line with the load of everything else: other targets, trusted sources, and what the
 // rules of other attacks leave.
-func (a *analysis) divide(targets []netip.Prefix, link bool, attack *incident) (signature.Window, signature.Line) {
+func (a *analysis) divide(targets []netip.Prefix, link bool, attack *incident) (signature.Window, signature.Bottleneck) {
 	own := signature.Window{Seconds: a.current.Seconds}
 	if len(targets) > 0 {
 		own.Samples = make([]signature.Sample, 0, len(a.current.Samples))

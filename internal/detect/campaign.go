@@ -74,9 +74,9 @@ func (s *site) load() siteLoad {
 }
 
 // lineWithout returns the circuit with the load of all but some of its sites.
-func (c *circuit) lineWithout(own siteLoad) signature.Line {
+func (c *circuit) lineWithout(own siteLoad) signature.Bottleneck {
 	others := c.load.plus(own, -1)
-	return signature.Line{
+	return signature.Bottleneck{
 		Capacity:      signature.Rate{Bits: c.capacity},
 		Usual:         c.load.usual,
 		Elsewhere:     others.passing,

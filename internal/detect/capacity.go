@@ -41,12 +41,12 @@ func (s *site) outgrown() bool {
 }
 
 // line returns the site's line with its usual load. The site must have an episode.
-func (s *site) line() signature.Line {
-	return signature.Line{Capacity: signature.Rate{Bits: s.capacity(), Packets: s.PacketCapacity}, Usual: s.episode.reference.load}
+func (s *site) line() signature.Bottleneck {
+	return signature.Bottleneck{Capacity: signature.Rate{Bits: s.capacity(), Packets: s.PacketCapacity}, Usual: s.episode.reference.load}
 }
 
 // measuredLine returns the line with the capacity that the episode has estimated, if any.
-func (s *site) measuredLine() signature.Line {
+func (s *site) measuredLine() signature.Bottleneck {
 	line := s.line()
 	line.Capacity.Bits = cmp.Or(s.episode.search.Bits, line.Capacity.Bits)
 	return line
@@ -54,7 +54,7 @@ func (s *site) measuredLine() signature.Line {
 
 // utilization returns a load in multiples of the capacity of the site's line; 0 if that is unknown.
 func (s *site) utilization(load signature.Rate) float64 {
-	line := signature.Line{Capacity: signature.Rate{Bits: s.capacity(), Packets: s.PacketCapacity}}
+	line := signature.Bottleneck{Capacity: signature.Rate{Bits: s.capacity(), Packets: s.PacketCapacity}}
 	return line.Utilization(load)
 }
 

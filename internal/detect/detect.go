@@ -78,7 +78,7 @@ type Detector struct {
 	byPrefix        map[netip.Prefix]*zone
 	perZone         int
 	episodes        int
-	orphans         []Report // ends of attacks whose targets left the inventory
+	orphans         []AttackUpdate // ends of attacks whose targets left the inventory
 	buffer, scratch []sample
 	routes          []route // of the samples in buffer
 	workers         []*worker
@@ -112,7 +112,7 @@ func New(cfg Config, log *slog.Logger) *Detector {
 func (d *Detector) ready(a *allocation) bool { return d.observed-a.since >= d.settings.Learn.Seconds() }
 
 // Tick processes the flows since the last tick, and returns the reports that are due. Call it about once a second.
-func (d *Detector) Tick(now time.Time) []Report {
+func (d *Detector) Tick(now time.Time) []AttackUpdate {
 	elapsed := 1.0
 	if !d.now.IsZero() {
 		elapsed = min(max(now.Sub(d.now).Seconds(), 0.01), usualTimeout)

@@ -71,7 +71,7 @@ func (w *world) send(target netip.Prefix, streams ...sim.Stream) {
 	}
 }
 
-func (w *world) play(seconds int, target netip.Prefix, event ...sim.Stream) (reports []Report) {
+func (w *world) play(seconds int, target netip.Prefix, event ...sim.Stream) (reports []AttackUpdate) {
 	for range seconds {
 		w.send(host, w.usual...)
 		w.send(target, event...)
@@ -87,7 +87,7 @@ func (w *world) play(seconds int, target netip.Prefix, event ...sim.Stream) (rep
 	return reports
 }
 
-func silent(t *testing.T, reports []Report) {
+func silent(t *testing.T, reports []AttackUpdate) {
 	t.Helper()
 	if len(reports) > 0 {
 		t.Fatalf("unexpected report: %+v", reports[0])
@@ -95,7 +95,7 @@ func silent(t *testing.T, reports []Report) {
 }
 
 // defended checks that the last report stops the vectors and spares the office.
-func defended(t *testing.T, reports []Report, target netip.Prefix, vectors ...sim.Stream) Report {
+func defended(t *testing.T, reports []AttackUpdate, target netip.Prefix, vectors ...sim.Stream) AttackUpdate {
 	t.Helper()
 	// A limit may bridge the time until the samples justify a discard.
 	if r := reports; len(r) > 0 && r[len(r)-1].Ended && r[len(r)-1].Revision != "" {
@@ -116,8 +116,8 @@ func defended(t *testing.T, reports []Report, target netip.Prefix, vectors ...si
 	return r
 }
 
-func ended(reports []Report) bool {
-	return slices.ContainsFunc(reports, func(r Report) bool { return r.Ended })
+func ended(reports []AttackUpdate) bool {
+	return slices.ContainsFunc(reports, func(r AttackUpdate) bool { return r.Ended })
 }
 
 func TestHostsAndCarpets(t *testing.T) {
@@ -158,7 +158,7 @@ func TestSurgeNextToAnAttack(t *testing.T) {
 	w := learned(t, "{}")
 	backup := sim.Stream{PPS: 50e3, Protocol: 6, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Sources: 1, Flows: 1}
 	silent(t, w.play(10, prefix("10.1.2.77/32"), backup))
-	var reports []Report
+	var reports []AttackUpdate
 	for range 12 {
 		w.send(prefix("10.1.2.77/32"), backup)
 		reports = append(reports, w.play(1, host, sim.Reflection())...)
@@ -212,12 +212,12 @@ func TestImitationIsReportedWithoutSignatures(t *testing.T) {
 }
 
 func TestShiftToImitationKeepsRulesAndAlerts(t *testing.T) {
-	w, last := learned(t, "{}"), map[string]Report{}
+	w, last := learned(t, "{}"), map[string]AttackUpdate{}
 	first := defended(t, w.play(3, host, sim.Reflection()), host)
 	for _, r := range w.play(25, host, sim.Office()[1].Imitation(3e6)) {
 		last[r.ID] = r
 	}
-	defended(t, []Report{last[first.ID]}, host, sim.Reflection())
+	defended(t, []AttackUpdate{last[first.ID]}, host, sim.Reflection())
 	if rest := last[partID(first.ID, limitPart)]; rest.Result.Verdict != signature.Inseparable || rest.Result.Vector != "syn_flood" {
 		t.Errorf("got %+v", rest)
 	}

@@ -30,7 +30,7 @@ func (w *world) except(vector string, matches ...string) {
 	w.SetInventory(inventory)
 }
 
-func (w *world) exceptReport(r Report) {
+func (w *world) exceptReport(r AttackUpdate) {
 	var matches []string
 	for _, m := range allMatches(&r.Result) {
 		matches = append(matches, m.String())

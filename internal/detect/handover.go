@@ -31,7 +31,7 @@ func (d *Detector) Defer(customers []string) {
 }
 
 // withoutDeferred leaves out the reports that are another shard's business. Rules that this one has already are still followed.
-func (d *Detector) withoutDeferred(reports []Report) []Report {
+func (d *Detector) withoutDeferred(reports []AttackUpdate) []AttackUpdate {
 	h := &d.handover
 	h.mu.Lock()
 	for _, id := range h.deferred {
@@ -40,7 +40,7 @@ func (d *Detector) withoutDeferred(reports []Report) []Report {
 	h.deferred = nil
 	h.mu.Unlock()
 	maps.DeleteFunc(h.until, func(_ string, until time.Time) bool { return d.now.After(until) })
-	return slices.DeleteFunc(reports, func(r Report) bool {
+	return slices.DeleteFunc(reports, func(r AttackUpdate) bool {
 		_, deferred := h.until[r.Customer]
 		withheld := deferred && !d.inbox.answer(r.ID).known
 		if withheld && d.now.Sub(h.logged) >= time.Minute {

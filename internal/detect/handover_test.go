@@ -96,7 +96,7 @@ func TestNewShardWaitsForTheFormer(t *testing.T) {
 	w = newWorld(t, "{}")
 	w.restore(saved)
 	silent(t, w.play(15, host, sim.Reflection())) // also after a restart
-	if reports := w.play(20, host, sim.Reflection()); !slices.ContainsFunc(reports, func(r Report) bool { return !r.Ended }) {
+	if reports := w.play(20, host, sim.Reflection()); !slices.ContainsFunc(reports, func(r AttackUpdate) bool { return !r.Ended }) {
 		t.Error("it does not take over when the former shard is gone")
 	}
 }

@@ -276,7 +276,7 @@ func (t trend) condition() congestion.Usual {
 
 // healthOf combines the trend of the usual traffic with the line's measurements, after new traffic has run for some seconds.
 // A fall outweighs a port with room, since the bottleneck may lie behind the port.
-func healthOf(usual trend, account *congestion.Account, portHasRoom bool, seconds float64) signature.Health {
+func healthOf(usual trend, account *congestion.Assessment, portHasRoom bool, seconds float64) signature.Health {
 	congested := account.Measures(congestion.Congested) && account.Lasting
 	switch {
 	case usual.collapsed(), congested && account.HeavyLoss:

@@ -11,8 +11,8 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// Report is the state of an attack, or of one part of it, to be sent as a signal.
-type Report struct {
+// AttackUpdate is the state of an attack, or of one part of it, to be sent as a signal.
+type AttackUpdate struct {
 	ID        string
 	PartOf    string // the attack's ID, if this is a further part of it
 	Customer  string
@@ -51,8 +51,8 @@ type incident struct {
 	targets      []netip.Prefix
 	link         bool // the targets get no rule
 	parts        [partCount]*part
-	ended        []Report          // parts that others have replaced
-	superseded   []Report          // the same, while the cluster has not accepted those
+	ended        []AttackUpdate    // parts that others have replaced
+	superseded   []AttackUpdate    // the same, while the cluster has not accepted those
 	exporters    map[uint16]bool   // that have seen it
 	destinations int               // of its rules
 	costs        map[string][2]int // rules and entries for one destination, by router profile
@@ -247,12 +247,12 @@ func (a *incident) setRest(r signature.Result) (changed bool) {
 func (a *incident) set(kind int, r signature.Result, matches []flowspec.Match) bool {
 	p := a.parts[kind]
 	if p == nil {
-		p = &part{Report: Report{ID: partID(a.id, kind)}}
+		p = &part{AttackUpdate: AttackUpdate{ID: partID(a.id, kind)}}
 		if kind != signaturePart {
 			p.PartOf = a.id
 		}
 		a.parts[kind] = p
-		same := func(old Report) bool { return old.ID == p.ID }
+		same := func(old AttackUpdate) bool { return old.ID == p.ID }
 		a.ended = slices.DeleteFunc(a.ended, same)
 		a.superseded = slices.DeleteFunc(a.superseded, same)
 	}
@@ -298,7 +298,7 @@ func (a *incident) supersede(kind int, why string) {
 }
 
 // takeEnded returns the ends that are due. If the new rules stay refused, the superseded ones get their hold-down time.
-func (a *incident) takeEnded() []Report {
+func (a *incident) takeEnded() []AttackUpdate {
 	ended := a.ended
 	a.ended = nil
 	waiting := slices.ContainsFunc(a.parts[:], func(p *part) bool { return p != nil && len(p.matches) > 0 && !p.mitigated && !p.Observe })
@@ -323,14 +323,14 @@ func (a *incident) endWith(kind int, revision string) {
 			p.Revision = revision
 		}
 		p.Targets = a.targets
-		a.ended = append(a.ended, p.Report)
+		a.ended = append(a.ended, p.AttackUpdate)
 		a.parts[kind] = nil
 		a.costs = nil
 	}
 }
 
 // endAll ends the attack, and returns its last reports.
-func (a *incident) endAll() []Report {
+func (a *incident) endAll() []AttackUpdate {
 	for kind := range a.parts {
 		a.end(kind)
 	}
@@ -338,7 +338,7 @@ func (a *incident) endAll() []Report {
 }
 
 // follow advances a site's attacks, and returns the reports that are due. Ends come last, so that new rules are out before old ones go.
-func (d *Detector) follow(s *site, elapsed float64) (reports []Report) {
+func (d *Detector) follow(s *site, elapsed float64) (reports []AttackUpdate) {
 	for _, a := range s.attacks {
 		heard := d.inbox.heard(a.exporters, d.now)
 		for kind, p := range a.parts {
@@ -367,9 +367,9 @@ func (d *Detector) follow(s *site, elapsed float64) (reports []Report) {
 	return reports
 }
 
-func (d *Detector) appendReport(reports []Report, a *incident, p *part, heard bool) []Report {
+func (d *Detector) appendReport(reports []AttackUpdate, a *incident, p *part, heard bool) []AttackUpdate {
 	p.nextReport = reportInterval
-	r := p.Report
+	r := p.AttackUpdate
 	if p.Revision != "" {
 		p.revised = p.age
 	}

@@ -53,7 +53,7 @@ func (a *analysis) divideLimit(attack *incident) {
 }
 
 // perRouter returns a limit and a number of routers for a signal. The nodes give each router the quotient.
-func (r *Report) perRouter(limit float64) (total float64, routers uint32) {
+func (r *AttackUpdate) perRouter(limit float64) (total float64, routers uint32) {
 	if r.RouterShare == 0 {
 		return limit, uint32(r.Ingress)
 	}

@@ -19,9 +19,9 @@ import (
 // loop is a customer with a line of 1 Gbps, whose downloads (300 Mbps) and web server react to congestion and to the rules.
 type loop struct {
 	*world
-	rules   map[string]Report
-	history []Report // those that changed the rules
-	load    float64  // of the line in the last second, in multiples of its capacity
+	rules   map[string]AttackUpdate
+	history []AttackUpdate // those that changed the rules
+	load    float64        // of the line in the last second, in multiples of its capacity
 	stalled func() bool
 }
 
@@ -39,7 +39,7 @@ func ackFlood(length int) sim.Stream {
 
 func newLoop(t *testing.T, statedCapacity float64) *loop {
 	t.Helper()
-	l := &loop{world: newWorld(t, "{}"), rules: map[string]Report{}, stalled: func() bool { return false }}
+	l := &loop{world: newWorld(t, "{}"), rules: map[string]AttackUpdate{}, stalled: func() bool { return false }}
 	l.change(func(c *Customer) { c.Capacity = statedCapacity })
 	l.run(100)
 	return l
@@ -94,7 +94,7 @@ func (l *loop) run(seconds int, event ...sim.Stream) (peak float64) {
 			}
 			l.rules[r.ID] = r
 		}
-		maps.DeleteFunc(l.rules, func(_ string, r Report) bool { return r.Ended || r.Result.Verdict == signature.Doubtful })
+		maps.DeleteFunc(l.rules, func(_ string, r AttackUpdate) bool { return r.Ended || r.Result.Verdict == signature.Doubtful })
 	}
 	return peak
 }
@@ -141,7 +141,7 @@ func (l *loop) wantLimit(t *testing.T, flood sim.Stream) {
 
 func (l *loop) wantRevision(t *testing.T, words string) {
 	t.Helper()
-	if !slices.ContainsFunc(l.history, func(r Report) bool { return strings.Contains(r.Revision, words) }) {
+	if !slices.ContainsFunc(l.history, func(r AttackUpdate) bool { return strings.Contains(r.Revision, words) }) {
 		t.Errorf("no revision says %q: %+v", words, l.history)
 	}
 }
@@ -395,12 +395,12 @@ func TestExceptedOverloadIsNotBlamedOnANeighbour(t *testing.T) {
 	w := learned(t, "{}")
 	w.except("esp_flood", "ipv4 proto esp")
 	answers := sim.Stream{PPS: 60e3, Protocol: 17, From: sim.Values{{53}}, Size: sim.Values{{500}}}
-	var reports []Report
+	var reports []AttackUpdate
 	for range 25 {
 		w.send(prefix("10.1.7.7/32"), answers)
 		reports = append(reports, w.play(1, host, tunnels(200e3))...)
 	}
-	if len(reports) == 0 || slices.ContainsFunc(reports, func(r Report) bool { return r.Result.Verdict != signature.Doubtful }) {
+	if len(reports) == 0 || slices.ContainsFunc(reports, func(r AttackUpdate) bool { return r.Result.Verdict != signature.Doubtful }) {
 		t.Errorf("got %+v, want the answers only listed", reports)
 	}
 }
@@ -509,7 +509,7 @@ func TestReferenceWithAShortLearningTime(t *testing.T) {
 }
 
 func TestACKFloodWhileLearningDisprovesNoCapacity(t *testing.T) {
-	l := &loop{world: newWorld(t, "{}"), rules: map[string]Report{}, stalled: func() bool { return false }}
+	l := &loop{world: newWorld(t, "{}"), rules: map[string]AttackUpdate{}, stalled: func() bool { return false }}
 	l.change(func(c *Customer) { c.Capacity = 1e9 })
 	small := sim.Stream{PPS: 30e3, Protocol: 17, From: sim.Values{{123}}, Size: sim.Values{{468}}}
 	flood := ackFlood(1400)

@@ -32,7 +32,7 @@ func TestHealthMargins(t *testing.T) {
 		"the service is flooded":  {1000, 3000, 16, signature.Unmeasured},
 	} {
 		usual := trendOf(segments(tt.before), segments(tt.now), func(*sample) bool { return true })
-		if got := healthOf(usual, &congestion.Account{}, false, tt.seconds); got != tt.want {
+		if got := healthOf(usual, &congestion.Assessment{}, false, tt.seconds); got != tt.want {
 			t.Errorf("%s: got %d, want %d", name, got, tt.want)
 		}
 	}
@@ -86,7 +86,7 @@ func TestAftermath(t *testing.T) {
 
 func TestAllRoutersTogetherPassTheLimit(t *testing.T) {
 	for _, offered := range [][]float64{{5000}, {2000, 2000}, {5000, 20, 30}, {6400, 400, 400, 400, 400}} {
-		r := Report{RouterShare: routerShare(offered, 1000)}
+		r := AttackUpdate{RouterShare: routerShare(offered, 1000)}
 		limit, routers := r.perRouter(1000)
 		passed := 0.0
 		for _, rate := range offered {

@@ -54,7 +54,7 @@ func (d *Detector) Merge(file string) (customers int, err error) {
 }
 
 func (s *state) mitigates(a savedAttack) bool {
-	return slices.ContainsFunc(a.Parts, func(part Report) bool { return s.Mitigated[part.ID] })
+	return slices.ContainsFunc(a.Parts, func(part AttackUpdate) bool { return s.Mitigated[part.ID] })
 }
 
 func (a savedAttack) overlaps(other savedAttack) bool {

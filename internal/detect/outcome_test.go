@@ -32,9 +32,9 @@ func spoofed(pps float64) sim.Stream {
 	return sim.Stream{PPS: pps, Protocol: 50, Size: sim.Values{{1000}}}
 }
 
-func last(t *testing.T, reports []Report) Report {
+func last(t *testing.T, reports []AttackUpdate) AttackUpdate {
 	t.Helper()
-	running := slices.DeleteFunc(slices.Clone(reports), func(r Report) bool { return r.Ended })
+	running := slices.DeleteFunc(slices.Clone(reports), func(r AttackUpdate) bool { return r.Ended })
 	if len(running) == 0 {
 		t.Fatal("no report")
 	}
@@ -89,7 +89,7 @@ func TestNewExporterIsJudged(t *testing.T) {
 }
 
 // crowd learns many small customers, and returns a function that plays some traffic to each.
-func crowd(t *testing.T, n int, circuit float64) func(seconds int, event ...sim.Stream) map[string]Report {
+func crowd(t *testing.T, n int, circuit float64) func(seconds int, event ...sim.Stream) map[string]AttackUpdate {
 	t.Helper()
 	w := newWorld(t, "learn: 20s")
 	var all []Customer
@@ -99,8 +99,8 @@ func crowd(t *testing.T, n int, circuit float64) func(seconds int, event ...sim.
 	}
 	w.SetCustomers(all)
 	w.usual = nil
-	play := func(seconds int, event ...sim.Stream) map[string]Report {
-		reports := map[string]Report{}
+	play := func(seconds int, event ...sim.Stream) map[string]AttackUpdate {
+		reports := map[string]AttackUpdate{}
 		for range seconds {
 			for _, c := range all {
 				w.send(netip.PrefixFrom(c.Prefixes[0].Addr(), 32), append(event, sim.Office()[0])...)
@@ -175,7 +175,7 @@ func TestCarpetSparesTheZoneThatUsesItsPort(t *testing.T) {
 	player := prefix("10.1.5.5/32")
 	w.play(120, player, game)
 	flood := game.Imitation(30e3)
-	var reports []Report
+	var reports []AttackUpdate
 	for range 12 {
 		for i := range byte(16) {
 			w.send(netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 1, i}), 24), flood)
@@ -207,7 +207,7 @@ func TestInventoryChangesKeepBaselinesAndAttacks(t *testing.T) {
 			w.SetCustomers(changed)
 			reports := w.play(12, host, flood, resets())
 			after := defended(t, reports, host, flood, resets())
-			over := slices.ContainsFunc(reports, func(r Report) bool { return r.Ended && r.ID == before.ID })
+			over := slices.ContainsFunc(reports, func(r AttackUpdate) bool { return r.Ended && r.ID == before.ID })
 			if over || after.ID != before.ID || after.Customer != changed[0].ID {
 				t.Errorf("%+v became %+v", before, after)
 			}
@@ -246,17 +246,17 @@ func TestDeclaredServicesApplyToBothFamilies(t *testing.T) {
 
 func TestContradictedRuleIsDerivedAgain(t *testing.T) {
 	flood := sim.Stream{PPS: 400e3, Protocol: 17, To: sim.Values{{7777}}, Size: sim.Values{{1050}}}
-	byLength := func(r Report) bool {
+	byLength := func(r AttackUpdate) bool {
 		return slices.ContainsFunc(r.Result.Matches(), func(m flowspec.Match) bool {
 			_, has := m.Component(flowspec.PacketLength)
 			return has
 		})
 	}
-	for name, contradict := range map[string]func(*world, Report){
-		"by counters": func(w *world, r Report) {
+	for name, contradict := range map[string]func(*world, AttackUpdate){
+		"by counters": func(w *world, r AttackUpdate) {
 			w.inbox.setAnswer(r.ID, answer{known: true, mitigated: true, contradicted: true})
 		},
-		"by forwarding status": func(w *world, _ Report) { w.export = func(f *decode.Flow) { f.Forwarded = true } },
+		"by forwarding status": func(w *world, _ AttackUpdate) { w.export = func(f *decode.Flow) { f.Forwarded = true } },
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := learned(t, "{}")
@@ -332,7 +332,7 @@ func TestRestoredAttackNeedsFreshSamples(t *testing.T) {
 			restored(t, w, file)
 			w.cluster.legacy = tt.legacy
 			reports := w.play(15, host)
-			if (len(reports) > 0) != tt.renews || slices.ContainsFunc(reports, func(r Report) bool { return !r.RenewOnly }) {
+			if (len(reports) > 0) != tt.renews || slices.ContainsFunc(reports, func(r AttackUpdate) bool { return !r.RenewOnly }) {
 				t.Fatalf("without samples: %+v", reports)
 			}
 			if again := defended(t, w.play(3, host, sim.Reflection()), host); again.RenewOnly || again.ID != r.ID {
@@ -412,7 +412,7 @@ func TestOneRetryDelaysNoOtherAttack(t *testing.T) {
 	c := &busyCluster{calls: map[string]int{}}
 	s := newSender(newWorld(t, "{}").Detector, c)
 	for range 3 {
-		s.enqueue([]Report{{ID: "busy"}, {ID: "other"}})
+		s.enqueue([]AttackUpdate{{ID: "busy"}, {ID: "other"}})
 		if err := s.send(t.Context(), s.take()); err != nil {
 			t.Fatal(err)
 		}
@@ -436,7 +436,7 @@ func TestTightLimitIsRaisedAfterTheFlood(t *testing.T) {
 	w.SetCustomers([]Customer{{
 		ID: "office", Capacity: 8e8, Prefixes: []netip.Prefix{prefix("10.1.0.0/20"), prefix("10.1.2.252/30")}, Links: []netip.Prefix{prefix("10.1.2.252/30")},
 	}})
-	limit := func(reports []Report) (bits float64) {
+	limit := func(reports []AttackUpdate) (bits float64) {
 		for _, r := range reports {
 			if r.ID == partID(r.PartOf, limitPart) && slices.Equal(r.Targets, []netip.Prefix{host}) {
 				bits = r.Result.Proposals[0].Limit
@@ -444,7 +444,7 @@ func TestTightLimitIsRaisedAfterTheFlood(t *testing.T) {
 		}
 		return bits
 	}
-	var reports []Report
+	var reports []AttackUpdate
 	onLink := sim.Reflection()
 	onLink.PPS = 100e3 // 740 Mbps
 	for range 15 {

@@ -34,7 +34,7 @@ const freeCapacityChanged = "the free capacity has changed"
 
 // part is one signal of an attack.
 type part struct {
-	Report
+	AttackUpdate
 	matches []flowspec.Match // of the rules that it asks for; none if it is only listed
 
 	// Moving averages of the matched traffic: all, that sampled while the filter was in place, and of that what routers forwarded.

@@ -51,7 +51,7 @@ func (s *site) probesCall() bool {
 
 // signs evaluates the probes of the last seconds. Trouble that began long before the excess has another cause, such as a full
 // outbound direction. Flow records show an excess up to their active timeout late.
-func (e *episode) signs(seconds float64) congestion.Signs {
+func (e *episode) signs(seconds float64) congestion.ProbeStats {
 	exportDelay := 0.0
 	if len(e.batches) > 0 {
 		for _, x := range e.batches[0].inbound {
@@ -59,7 +59,7 @@ func (e *episode) signs(seconds float64) congestion.Signs {
 		}
 	}
 	if e.probes.Troubled.Seconds() > e.age+exportDelay+reportInterval {
-		return congestion.Signs{}
+		return congestion.ProbeStats{}
 	}
 	return e.probes.Last(time.Duration(seconds * float64(time.Second)))
 }

@@ -137,7 +137,7 @@ func (d *Detector) acceptInventory(inventory *pb.ListTargetsResponse) bool {
 
 // Step does one second of Run's work at a simulated time, and waits for the verdicts. It is for replays, in place of Run and Tick.
 // It returns the reports that it sent.
-func (d *Detector) Step(ctx context.Context, now time.Time, cluster Cluster) ([]Report, error) {
+func (d *Detector) Step(ctx context.Context, now time.Time, cluster Cluster) ([]AttackUpdate, error) {
 	if d.stepper == nil {
 		d.stepper = newSender(d, cluster)
 	}

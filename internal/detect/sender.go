@@ -27,19 +27,19 @@ type sender struct {
 	logged    map[string]string // the last outcome of each attack that has started
 
 	mu      sync.Mutex // guards the fields below
-	waiting map[string]Report
+	waiting map[string]AttackUpdate
 	retryAt map[string]time.Time // of attacks whose last verdict was to try again
 }
 
 func newSender(d *Detector, cluster Cluster) *sender {
 	return &sender{
-		detector: d, cluster: cluster, wake: make(chan struct{}, 1), logged: map[string]string{}, waiting: map[string]Report{}, retryAt: map[string]time.Time{},
+		detector: d, cluster: cluster, wake: make(chan struct{}, 1), logged: map[string]string{}, waiting: map[string]AttackUpdate{}, retryAt: map[string]time.Time{},
 		withdrawn: make(chan struct{}, 1),
 	}
 }
 
 // enqueue is called at every tick, which also paces retries.
-func (s *sender) enqueue(reports []Report) {
+func (s *sender) enqueue(reports []AttackUpdate) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, r := range reports {
@@ -55,7 +55,7 @@ func (s *sender) enqueue(reports []Report) {
 }
 
 // take returns the next reports. Ends come last, so that the rules that replace others are out first.
-func (s *sender) take() (batch []Report) {
+func (s *sender) take() (batch []AttackUpdate) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
@@ -72,14 +72,14 @@ func (s *sender) take() (batch []Report) {
 }
 
 // retry lets one report wait, and no other.
-func (s *sender) retry(r Report, after time.Duration) {
-	s.putBack([]Report{r})
+func (s *sender) retry(r AttackUpdate, after time.Duration) {
+	s.putBack([]AttackUpdate{r})
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.retryAt[r.ID] = time.Now().Add(min(max(after, time.Second/2), reportInterval*time.Second))
 }
 
-func (s *sender) putBack(batch []Report) {
+func (s *sender) putBack(batch []AttackUpdate) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, r := range batch {
@@ -107,7 +107,7 @@ func (s *sender) run(ctx context.Context) {
 	}
 }
 
-func (s *sender) send(ctx context.Context, batch []Report) error {
+func (s *sender) send(ctx context.Context, batch []AttackUpdate) error {
 	s.seq = max(s.seq+1, uint64(time.Now().UnixMilli())) // from the clock, so that it grows across restarts
 	signals := make([]*pb.Signal, len(batch))
 	for i, r := range batch {
@@ -126,7 +126,7 @@ func (s *sender) send(ctx context.Context, batch []Report) error {
 }
 
 // note tells the detector and the log of a verdict.
-func (s *sender) note(r Report, v *pb.Verdict) {
+func (s *sender) note(r AttackUpdate, v *pb.Verdict) {
 	in := &s.detector.inbox
 	log := s.detector.log
 	kind := v.GetKind()
@@ -179,7 +179,7 @@ func (s *sender) note(r Report, v *pb.Verdict) {
 	}
 }
 
-func (r *Report) signal(seq uint64, started bool) *pb.Signal {
+func (r *AttackUpdate) signal(seq uint64, started bool) *pb.Signal {
 	if r.Ended { // also in observe mode, which may have been turned on during the attack
 		return &pb.Signal{AttackId: r.ID, Seq: seq, Kind: pb.SignalKind_SIGNAL_KIND_END, Revision: r.Revision}
 	}

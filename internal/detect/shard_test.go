@@ -25,7 +25,7 @@ func manyCustomers() (all []Customer) {
 }
 
 // playShard has a shard learn all customers for 30 s, after which the victims get a reflection of so many packets a second.
-func playShard(t *testing.T, s shard.Shard, victims []Customer, pps float64) (w *world, reports []Report) {
+func playShard(t *testing.T, s shard.Shard, victims []Customer, pps float64) (w *world, reports []AttackUpdate) {
 	t.Helper()
 	all := manyCustomers()
 	w = newWorld(t, "learn: 20s")
@@ -94,7 +94,7 @@ func TestShardsDefendTheSameCustomers(t *testing.T) {
 
 func TestWorkersChangeNoResult(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
-	play := func(processors int) (*state, []Report) {
+	play := func(processors int) (*state, []AttackUpdate) {
 		runtime.GOMAXPROCS(processors)
 		all := manyCustomers()
 		w := newWorld(t, "learn: 20s")
@@ -104,7 +104,7 @@ func TestWorkersChangeNoResult(t *testing.T) {
 		busy := sim.Office()[0]
 		busy.PPS = 2000 * 2 * samplesPerJob / float64(len(all))
 		busy.Size = sim.Values{{60}}
-		var reports []Report
+		var reports []AttackUpdate
 		for second := range 32 {
 			for i, c := range all {
 				target := netip.PrefixFrom(c.Prefixes[0].Addr(), 32)

@@ -30,8 +30,8 @@ func tell(from, to *world) {
 }
 
 // discards returns the matches that the latest reports ask to discard.
-func discards(reports []Report) (out []flowspec.Match) {
-	latest := map[string]Report{}
+func discards(reports []AttackUpdate) (out []flowspec.Match) {
+	latest := map[string]AttackUpdate{}
 	for _, r := range reports {
 		latest[r.ID] = r
 	}
@@ -78,7 +78,7 @@ func TestRulesSpareTheServicesOfOtherCollectors(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			target := prefix(tc.target)
 			knowing := partialView(t, target, tc.service) // it never sees the flood
-			check := func(when string, reports []Report) {
+			check := func(when string, reports []AttackUpdate) {
 				t.Helper()
 				rules := discards(reports)
 				lost := tc.service.Matched(target, rules)

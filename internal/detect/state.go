@@ -61,7 +61,7 @@ type savedZone struct {
 	FedBy    exporterSet
 	Packed   []byte // in the file, the samples of Baseline
 	// Earlier versions kept each attack with its zone. They are read, and no longer written.
-	Attack    *Report
+	Attack    *AttackUpdate
 	Exporters []uint16
 }
 
@@ -69,7 +69,7 @@ type savedAttack struct {
 	ID        string
 	Targets   []netip.Prefix
 	Link      bool
-	Parts     []Report
+	Parts     []AttackUpdate
 	Exporters []uint16 // that have seen it
 
 	// What its revisions have found:
@@ -111,7 +111,7 @@ func (d *Detector) snapshot() *state {
 			saved.Capacity = site.episode.search.Bits
 			for _, p := range a.parts {
 				if p != nil {
-					saved.Parts = append(saved.Parts, p.Report)
+					saved.Parts = append(saved.Parts, p.AttackUpdate)
 				}
 			}
 			s.Attacks = append(s.Attacks, saved)
@@ -228,7 +228,7 @@ func (d *Detector) restore(s *state) {
 		z.setBaseline(saved.Baseline)
 		d.addZone(z)
 		if old := saved.Attack; old != nil {
-			s.Attacks = append(s.Attacks, savedAttack{ID: old.ID, Targets: old.Targets, Parts: []Report{*old}, Exporters: saved.Exporters})
+			s.Attacks = append(s.Attacks, savedAttack{ID: old.ID, Targets: old.Targets, Parts: []AttackUpdate{*old}, Exporters: saved.Exporters})
 		}
 	}
 	for _, saved := range s.Attacks {
@@ -248,7 +248,7 @@ func (d *Detector) restoreAttack(saved savedAttack, mitigated map[string]bool) {
 		}
 	}
 	for _, r := range saved.Parts {
-		p := &part{Report: r, restored: true}
+		p := &part{AttackUpdate: r, restored: true}
 		if r.Result.Verdict != signature.Doubtful {
 			p.matches = allMatches(&r.Result)
 		}

@@ -190,8 +190,8 @@ func (d *Detector) anyTransitFull() bool {
 
 // transitLines returns the circuits on which the site is a victim, as bottlenecks for targets with this baseline. Own is the
 // site's line, with the excess toward its other targets.
-func (a *analysis) transitLines(baseline pool, own signature.Line) []signature.Line {
-	var lines []signature.Line
+func (a *analysis) transitLines(baseline pool, own signature.Bottleneck) []signature.Bottleneck {
+	var lines []signature.Bottleneck
 	for _, t := range a.transits {
 		if _, victim := t.victims[a.site.ID]; !victim {
 			continue
@@ -209,7 +209,7 @@ func (a *analysis) transitLines(baseline pool, own signature.Line) []signature.L
 		// If the targets usually get more than the circuit carries, the rest comes by other paths.
 		otherPaths := max(targetsUsual.Wire()-t.usual, 0)
 		neighbours := signature.FromWire(max(t.usual-targetsUsual.Wire(), 0))
-		lines = append(lines, signature.Line{
+		lines = append(lines, signature.Bottleneck{
 			Transit:       t.name,
 			Full:          t.full,
 			Capacity:      signature.Rate{Bits: transitShare*t.capacity + otherPaths},

@@ -17,7 +17,7 @@ var neighbourHost = prefix("10.2.0.9/32")
 // newTransitLoop returns two customers with lines of 100 Gbps behind one transit circuit.
 func newTransitLoop(t *testing.T) *loop {
 	t.Helper()
-	l := &loop{world: newWorld(t, "{}"), rules: map[string]Report{}}
+	l := &loop{world: newWorld(t, "{}"), rules: map[string]AttackUpdate{}}
 	l.SetCustomers([]Customer{
 		{ID: "victim", Prefixes: []netip.Prefix{prefix("10.1.2.0/24")}, Capacity: 100e9},
 		{ID: "neighbour", Prefixes: []netip.Prefix{prefix("10.2.0.0/24")}, Capacity: 100e9},

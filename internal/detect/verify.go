@@ -217,7 +217,7 @@ func (a *analysis) limitFor(flood signature.Rate) signature.Proposal {
 	if assumed {
 		line = line.Assumed()
 	}
-	circuits := a.transitLines(pool{}, signature.Line{})
+	circuits := a.transitLines(pool{}, signature.Bottleneck{})
 	if c := a.site.circuit; c != nil {
 		circuits = append(circuits, c.lineWithout(siteLoad{}))
 	}

@@ -16,7 +16,7 @@ import (
 // Store adds up flow records.
 type Store interface {
 	// Sum adds up what the question asks for. It returns the whole answer or an error, never a part of an answer.
-	Sum(ctx context.Context, q Question) (*Answer, error)
+	Sum(ctx context.Context, q SumQuery) (*SumResult, error)
 }
 
 var (
@@ -29,8 +29,8 @@ var (
 // MaxRows is how many rows an answer may have, so that its memory is bounded.
 const MaxRows = 500_000
 
-// Question is about the flows that matched one of some rules, in some time.
-type Question struct {
+// SumQuery is about the flows that matched one of some rules, in some time.
+type SumQuery struct {
 	// From is the first moment, To the first that does not count any more.
 	From, To time.Time
 	// Where takes a flow that is in at least one of the matches, once. Empty: all flows. There may be thousands, equal but for the prefix.
@@ -82,8 +82,8 @@ func IsService(port uint16) bool {
 	return found
 }
 
-// Answer is what a store knows.
-type Answer struct {
+// SumResult is what a store knows.
+type SumResult struct {
 	Rows []Row // the most bytes first
 	// Until is up to when the store has flows, if that is before the question's To: some write a file every five minutes. Else it is zero.
 	Until time.Time

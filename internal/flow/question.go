@@ -12,7 +12,7 @@ import (
 )
 
 // Check reports what is wrong with a question: a mistake of ours, not of an operator.
-func (q Question) Check() error {
+func (q SumQuery) Check() error {
 	if !q.From.Before(q.To) {
 		return fmt.Errorf("cannot ask for flows from %s to %s: the end must be after the start", q.From.UTC().Format(time.RFC3339), q.To.UTC().Format(time.RFC3339))
 	}
@@ -38,7 +38,7 @@ func (q Question) Check() error {
 }
 
 // Rows returns how many rows the answer may have.
-func (q Question) Rows() int {
+func (q SumQuery) Rows() int {
 	if q.Most == 0 || q.Most > MaxRows {
 		return MaxRows
 	}

@@ -56,16 +56,16 @@ func TestCheckQuestion(t *testing.T) {
 	from := time.Date(2026, 12, 21, 0, 0, 0, 0, time.UTC)
 	for _, row := range []struct {
 		name, want string
-		q          Question
+		q          SumQuery
 	}{
-		{"good", "", Question{From: from, To: from.Add(time.Hour), By: []Column{Time}, Step: time.Hour}},
-		{"days", "", Question{From: from, To: from.Add(time.Hour), By: []Column{Time}, Step: 48 * time.Hour}},
-		{"no time", "the end must be after the start", Question{From: from, To: from}},
-		{"no step", "in steps of 0s", Question{From: from, To: from.Add(time.Hour), By: []Column{Time}}},
-		{"steps that a day does not consist of", "in steps of 7m0s", Question{From: from, To: from.Add(time.Hour), By: []Column{Time}, Step: 7 * time.Minute}},
-		{"a match that takes all", "no component", Question{From: from, To: from.Add(time.Hour), Where: []flowspec.Match{{Family: flowspec.IPv4}}}},
-		{"a repeated column", "twice", Question{From: from, To: from.Add(time.Hour), By: []Column{Source, Protocol, Source}}},
-		{"fewer than no rows", "no rows", Question{From: from, To: from.Add(time.Hour), Most: -1}},
+		{"good", "", SumQuery{From: from, To: from.Add(time.Hour), By: []Column{Time}, Step: time.Hour}},
+		{"days", "", SumQuery{From: from, To: from.Add(time.Hour), By: []Column{Time}, Step: 48 * time.Hour}},
+		{"no time", "the end must be after the start", SumQuery{From: from, To: from}},
+		{"no step", "in steps of 0s", SumQuery{From: from, To: from.Add(time.Hour), By: []Column{Time}}},
+		{"steps that a day does not consist of", "in steps of 7m0s", SumQuery{From: from, To: from.Add(time.Hour), By: []Column{Time}, Step: 7 * time.Minute}},
+		{"a match that takes all", "no component", SumQuery{From: from, To: from.Add(time.Hour), Where: []flowspec.Match{{Family: flowspec.IPv4}}}},
+		{"a repeated column", "twice", SumQuery{From: from, To: from.Add(time.Hour), By: []Column{Source, Protocol, Source}}},
+		{"fewer than no rows", "no rows", SumQuery{From: from, To: from.Add(time.Hour), Most: -1}},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()

@@ -44,7 +44,7 @@ func (q SampleQuery) Check() error {
 			return errors.New("cannot query flow samples: a target is not a valid prefix")
 		}
 	}
-	return Question{From: q.From, To: q.To}.Check()
+	return SumQuery{From: q.From, To: q.To}.Check()
 }
 
 // Samples is the result of a SampleQuery.

@@ -21,9 +21,9 @@ func TestSeries(t *testing.T) {
 		s := flow.NewSeries()
 		for _, path := range paths {
 			for at := range strings.FieldsSeq(path) {
-				s.Bytes[flow.Vantage{Exporter: at}] += 100
+				s.Bytes[flow.ObservationPoint{Exporter: at}] += 100
 				for also := range strings.FieldsSeq(path) {
-					s.Add(flow.Vantage{Exporter: at}, flow.Vantage{Exporter: also}, 1)
+					s.Add(flow.ObservationPoint{Exporter: at}, flow.ObservationPoint{Exporter: also}, 1)
 				}
 			}
 		}

@@ -91,7 +91,7 @@ func TestDerive(t *testing.T) {
 }
 
 func TestNoRuleWithoutEvidence(t *testing.T) {
-	for since, want := range map[int]signature.Verdict{95: signature.NoBaseline, 20: signature.NoExcess} {
+	for since, want := range map[int]signature.Classification{95: signature.NoBaseline, 20: signature.NoExcess} {
 		store := &sim.Store{Since: at(since), Streams: sim.OfficeWith(at(0), sim.Stream{PPS: 50e3, Protocol: 17, To: sim.Values{{5000}}, Size: sim.Values{{900}}})}
 		r, err := impact.NewSession(store).Derive(t.Context(), victim(), at(100))
 		if err != nil || r.Verdict != want {

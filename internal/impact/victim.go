@@ -87,8 +87,8 @@ func foreignSpace(s *policy.State, c *inventory.Customer) []netip.Prefix {
 }
 
 // Line is the customer's line, without the load of other targets.
-func (v *Victim) Line() signature.Line {
-	return signature.Line{Capacity: signature.Rate{Bits: v.Capacity, Packets: v.PacketCapacity}}
+func (v *Victim) Line() signature.Bottleneck {
+	return signature.Bottleneck{Capacity: signature.Rate{Bits: v.Capacity, Packets: v.PacketCapacity}}
 }
 
 // neighbours returns the rest of the customer's space as a victim, or nil if there is none.

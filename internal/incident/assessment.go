@@ -15,7 +15,7 @@ import (
 func StatusText(status string) string { return strings.ReplaceAll(status, "_", " ") }
 
 // assessment puts the row's verdict into words.
-func (row *Row) assessment(v Verdict) *pb.Assessment {
+func (row *MergedAttack) assessment(v StatusWithReason) *pb.Assessment {
 	e := row.Effect
 	out := &pb.Assessment{
 		Reason: string(v.Reason), Sentence: format.RoundRates(row.sentence(v)) + ".", Mitigation: mitigationText(row.Mitigation),
@@ -31,7 +31,7 @@ func (row *Row) assessment(v Verdict) *pb.Assessment {
 	return out
 }
 
-func (row *Row) sentence(v Verdict) string {
+func (row *MergedAttack) sentence(v StatusWithReason) string {
 	why := format.WithoutOptions(row.Why.Text)
 	switch {
 	case row.Effect.Harms:
@@ -46,7 +46,7 @@ func (row *Row) sentence(v Verdict) string {
 	if row.Lacking != "" && row.Why.Code != UnreachedCode {
 		lacking = fmt.Sprintf("; M%d is missing on %s", row.Mitigation, row.Lacking)
 	}
-	if v == (Verdict{Checking, UnreachedCode}) {
+	if v == (StatusWithReason{Checking, UnreachedCode}) {
 		return "The customer is online, but " + why + lacking
 	}
 	switch v.Reason {
@@ -85,7 +85,7 @@ func (row *Row) sentence(v Verdict) string {
 func quietText(since time.Time) string { return "Quiet since " + since.UTC().Format("15:04:05 UTC") }
 
 // nextAction returns the code of the one action that helps, and the same in words.
-func (row *Row) nextAction(v Verdict, mitigation, target string) (action, advice string) {
+func (row *MergedAttack) nextAction(v StatusWithReason, mitigation, target string) (action, advice string) {
 	e := row.Effect
 	blamesRule := e.Harms || v.Reason == CostlyCode || (row.Harm.GetCause() == pb.HarmCause_HARM_CAUSE_RULES && !row.missesIngress())
 	checkLine := "Check the customer's port, or call them. Probes or port counters would tell: tidegate customer traffic " + string(row.Customer)

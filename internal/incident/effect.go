@@ -188,7 +188,7 @@ func largeFor(capacity float64) float64 {
 }
 
 // stopper returns the mitigation that stops an attack by the estimate, or 0.
-func (e *Effect) stopper(s *policy.State, a *Report) policy.MitigationID {
+func (e *Effect) stopper(s *policy.State, a *SignalRecord) policy.MitigationID {
 	if m, ok := s.Mitigation(e.StoppedBy); ok && e.Stopped && acts(m) && e.At.After(a.First) {
 		return m.ID
 	}
@@ -196,7 +196,7 @@ func (e *Effect) stopper(s *policy.State, a *Report) policy.MitigationID {
 }
 
 // estimate adds what flow samples say. Router counters take precedence, but they do not see what no rule matches.
-func (out *Status) estimate(s *policy.State, a *Report, e *Effect) {
+func (out *Status) estimate(s *policy.State, a *SignalRecord, e *Effect) {
 	m, known := s.Mitigation(out.Mitigation)
 	announced := known && acts(m)
 	if out.Why.Code == UnreachedCode || announced && m.Action.Upstreams != "" {

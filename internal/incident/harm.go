@@ -63,9 +63,9 @@ func (store *Store) Unchecked() string {
 
 // AllRows is Rows after one more for each harm by traffic that no detector reports, which is so listed and recorded like any attack.
 // The caller must not change them.
-func (store *Store) AllRows(s *policy.State, of inventory.CustomerID, now time.Time) []Row {
+func (store *Store) AllRows(s *policy.State, of inventory.CustomerID, now time.Time) []MergedAttack {
 	rows := store.followedRows(s, of, now)
-	lingers := func(row Row) bool { return row.lingers }
+	lingers := func(row MergedAttack) bool { return row.lingers }
 	if slices.ContainsFunc(rows, lingers) {
 		return slices.DeleteFunc(slices.Clone(rows), lingers)
 	}
@@ -73,16 +73,16 @@ func (store *Store) AllRows(s *policy.State, of inventory.CustomerID, now time.T
 }
 
 // followedRows is AllRows with the rows that linger. Their targets are still sampled, in case the traffic returns unreported.
-func (store *Store) followedRows(s *policy.State, of inventory.CustomerID, now time.Time) []Row {
+func (store *Store) followedRows(s *policy.State, of inventory.CustomerID, now time.Time) []MergedAttack {
 	rows := store.Rows(s, of, now)
-	var unreported []Row
+	var unreported []MergedAttack
 	for _, h := range store.Harms() {
 		targets := Prefixes([]string{h.GetTarget()})
 		selected := of == "" || h.GetCustomer() == string(of)
-		if !selected || len(targets) == 0 || slices.ContainsFunc(rows, func(row Row) bool { return impact.Overlap(row.Targets, targets) }) {
+		if !selected || len(targets) == 0 || slices.ContainsFunc(rows, func(row MergedAttack) bool { return impact.Overlap(row.Targets, targets) }) {
 			continue
 		}
-		report := &Report{
+		report := &SignalRecord{
 			Key: Key{harmCheck, h.GetCustomer()}, First: h.GetSince().AsTime(), Last: now, Vector: attack.VectorUnknown,
 			Targets: targets, TargetCount: 1, Customer: inventory.CustomerID(h.GetCustomer()), Explanation: h.GetText(),
 			Peak: h.GetUnusualBitsPerSecond(),
@@ -105,8 +105,8 @@ func (store *Store) followedRows(s *policy.State, of inventory.CustomerID, now t
 			status.Why.Text = fmt.Sprintf("M%d %s", by, effect.Leak())
 			store.addRules(s, &status)
 		}
-		unreported = append(unreported, Row{
-			Listed: Listed{report, status}, Reports: []*Report{report}, Detectors: []string{harmCheck}, Harm: h,
+		unreported = append(unreported, MergedAttack{
+			Listed: Listed{report, status}, Reports: []*SignalRecord{report}, Detectors: []string{harmCheck}, Harm: h,
 			lingers: !effect.flowing() && store.wasReported(report),
 		})
 	}
@@ -117,7 +117,7 @@ func (store *Store) followedRows(s *policy.State, of inventory.CustomerID, now t
 }
 
 // wasReported reports whether the targets of a harm belong to an open incident that a detector has reported.
-func (store *Store) wasReported(harm *Report) bool {
+func (store *Store) wasReported(harm *SignalRecord) bool {
 	isDetector := func(name string) bool { return name != harmCheck }
 	return slices.ContainsFunc(store.Snapshot(), func(in *pb.Incident) bool {
 		open := in.GetCustomer() == string(harm.Customer) && in.GetKind() == kindAttack && in.GetEnded() == nil
@@ -126,7 +126,7 @@ func (store *Store) wasReported(harm *Report) bool {
 }
 
 // markHarm sets Hit in the rows of harmed customers, and Harmless in those that may be legitimate and together are small for the line.
-func markHarm(s *policy.State, rows []Row, harms []*pb.Harm) {
+func markHarm(s *policy.State, rows []MergedAttack, harms []*pb.Harm) {
 	harmed := map[inventory.CustomerID]*pb.Harm{}
 	for _, h := range harms {
 		harmed[inventory.CustomerID(h.GetCustomer())] = h
@@ -141,7 +141,7 @@ func markHarm(s *policy.State, rows []Row, harms []*pb.Harm) {
 		found := row.Harm != nil
 		row.Hit = row.Hit || (found && !Unverified(row.Harm) && !row.Harm.GetRecovering())
 		unaffected := !row.Hit && !found && row.Effect.Unconfirmed == ""
-		row.Harmless = row.State == Observed && unaffected && len(row.Mitigations) == 0 && !slices.ContainsFunc(row.Reports, (*Report).alarming)
+		row.Harmless = row.State == Observed && unaffected && len(row.Mitigations) == 0 && !slices.ContainsFunc(row.Reports, (*SignalRecord).alarming)
 		if row.Harmless {
 			loads[row.Customer] += signature.Rate{Bits: max(row.Peak, row.Inbound), Packets: row.Packets}.Wire()
 		}
@@ -154,7 +154,7 @@ func markHarm(s *policy.State, rows []Row, harms []*pb.Harm) {
 
 // markBystanders finds the attacks on links that are not to blame for their customer's harm, because a larger attack goes to the
 // official addresses. A link has its own incident, whose page would send the operator to the wrong remedy.
-func markBystanders(rows []Row, harmed map[inventory.CustomerID]*pb.Harm) {
+func markBystanders(rows []MergedAttack, harmed map[inventory.CustomerID]*pb.Harm) {
 	largest := map[inventory.CustomerID]float64{}
 	for i := range rows {
 		row := &rows[i]
@@ -175,7 +175,7 @@ func markBystanders(rows []Row, harmed map[inventory.CustomerID]*pb.Harm) {
 }
 
 // alarming reports whether the detector is sure of an attack, has seen harm, or states no rate.
-func (a *Report) alarming() bool {
+func (a *SignalRecord) alarming() bool {
 	mayBeLegitimate := a.Doubtful || a.Verdict.Reason.Code == reason.LegitimateSurge
 	unsized := a.Peak+a.Packets <= 0
 	return !mayBeLegitimate || unsized || a.Harmful || a.NeedsPerson || len(a.Transits) > 0

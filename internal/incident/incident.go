@@ -51,7 +51,7 @@ func (k subject) String() string {
 	return text
 }
 
-func (a *Report) subject(kind pb.IncidentKind) subject {
+func (a *SignalRecord) subject(kind pb.IncidentKind) subject {
 	if a.Customer == "" && len(a.Targets) > 0 {
 		return subject{kind: kind, place: flow.Network(a.Targets[0].Addr())}
 	}
@@ -59,7 +59,7 @@ func (a *Report) subject(kind pb.IncidentKind) subject {
 }
 
 func subjectOf(in *pb.Incident) subject {
-	a := Report{Customer: inventory.CustomerID(in.GetCustomer()), Targets: Prefixes(in.GetTargets())}
+	a := SignalRecord{Customer: inventory.CustomerID(in.GetCustomer()), Targets: Prefixes(in.GetTargets())}
 	a.Link, _ = netip.ParsePrefix(in.GetLink()) // invalid without a link
 	return a.subject(in.GetKind())
 }
@@ -216,7 +216,7 @@ func (store *Store) Incident(id string, withSources bool) *pb.Incident {
 }
 
 // IncidentOf returns the ID of a row's incident; empty until the next Tick has opened it.
-func (store *Store) IncidentOf(row *Row) string {
+func (store *Store) IncidentOf(row *MergedAttack) string {
 	store.incidents.mu.Lock()
 	defer store.incidents.mu.Unlock()
 	if r := store.incidents.open[store.incidents.subjectFor(row)]; r != nil {

@@ -142,7 +142,7 @@ func (all *incidents) judgedWith(k subject, test func(*record) bool) subject {
 }
 
 // route returns the subject for a row. What has become an attack stays one while it fades. mu is held.
-func (all *incidents) route(k subject, row *Row) subject {
+func (all *incidents) route(k subject, row *MergedAttack) subject {
 	if all.open[k].attackOf(row) != nil && row.Why.Code != reason.Excepted {
 		return k
 	}
@@ -150,7 +150,7 @@ func (all *incidents) route(k subject, row *Row) subject {
 }
 
 // covers reports whether a row is the traffic that the author of the mark has seen.
-func (r *record) covers(row *Row) bool {
+func (r *record) covers(row *MergedAttack) bool {
 	targets := Prefixes(r.brief.GetTargets())
 	if !impact.Overlap(row.Targets, targets) {
 		return false
@@ -170,7 +170,7 @@ func (r *record) covers(row *Row) bool {
 }
 
 // markDismissed finds the rows that ask for a review which a person has already given.
-func markDismissed(rows []Row, incidents []*pb.Incident) {
+func markDismissed(rows []MergedAttack, incidents []*pb.Incident) {
 	marked := map[string][]netip.Prefix{}
 	attacked := map[string][]netip.Prefix{}
 	if !slices.ContainsFunc(incidents, func(in *pb.Incident) bool { return in.GetMark().GetNotAnAttack() }) {
@@ -204,7 +204,7 @@ func (t *tick) routeHarm(k subject, h *pb.Harm) subject {
 }
 
 // sinceJudgement returns a row without the start and the peak that its report had while it was part of a marked incident.
-func (t *tick) sinceJudgement(k subject, row *Row) *Row {
+func (t *tick) sinceJudgement(k subject, row *MergedAttack) *MergedAttack {
 	var since time.Time
 	if a := t.open[k].attackOf(row); a != nil {
 		since = a.summary.GetAttack().GetFirstReported().AsTime()
@@ -215,7 +215,7 @@ func (t *tick) sinceJudgement(k subject, row *Row) *Row {
 		return row
 	}
 	out := *row
-	out.Report = new(*row.Report)
+	out.SignalRecord = new(*row.SignalRecord)
 	out.First = since
 	out.Peak = row.Bits
 	return &out

@@ -29,7 +29,7 @@ func (f *Facts) addLegacy(s *pb.Signal) {
 }
 
 // AddLegacyFacts completes a report from an older leader.
-func (a *Report) AddLegacyFacts() {
+func (a *SignalRecord) AddLegacyFacts() {
 	a.AllVectors = collectorsID.MatchString(a.ID)
 	a.ObserveMode = a.Verdict.Reason.Code == ObserveModeCode
 	a.Doubtful = a.Verdict.Reason.Code == reason.Doubtful

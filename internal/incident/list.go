@@ -13,7 +13,7 @@ import (
 
 // Listed is an attack and what is done about it.
 type Listed struct {
-	*Report
+	*SignalRecord
 	Status
 }
 
@@ -23,7 +23,7 @@ type listing struct {
 	edits  uint64
 	of     inventory.CustomerID // empty: all
 	all    []Listed
-	merged []Row
+	merged []MergedAttack
 }
 
 type listingCache struct {
@@ -38,7 +38,7 @@ func (store *Store) List(s *policy.State, of inventory.CustomerID, now time.Time
 }
 
 // Rows is List with one entry for each attack. It is what people are shown and alerted about.
-func (store *Store) Rows(s *policy.State, of inventory.CustomerID, now time.Time) []Row {
+func (store *Store) Rows(s *policy.State, of inventory.CustomerID, now time.Time) []MergedAttack {
 	return store.listing(s, of, now).merged
 }
 
@@ -48,7 +48,7 @@ func (store *Store) listing(s *policy.State, of inventory.CustomerID, now time.T
 	cache := &store.listed
 	if of != "" {
 		cache = &store.listedOfCustomer
-		attacks = slices.DeleteFunc(attacks, func(a *Report) bool { return a.Customer != of })
+		attacks = slices.DeleteFunc(attacks, func(a *SignalRecord) bool { return a.Customer != of })
 	}
 	cache.mu.Lock() // open web pages ask at the same moment, and one of them should do the work
 	defer cache.mu.Unlock()
@@ -64,7 +64,7 @@ func (store *Store) listing(s *policy.State, of inventory.CustomerID, now time.T
 	return last
 }
 
-func (store *Store) list(s *policy.State, attacks []*Report) *listing {
+func (store *Store) list(s *policy.State, attacks []*SignalRecord) *listing {
 	out := &listing{}
 	for _, a := range attacks {
 		if is := store.Status(s, a); is.State != Gone {
@@ -75,7 +75,7 @@ func (store *Store) list(s *policy.State, attacks []*Report) *listing {
 	markDismissed(out.merged, store.Snapshot())
 	markHarm(s, out.merged, store.Harms())
 	slices.SortFunc(out.all, func(a, b Listed) int { return a.compare(&b) })
-	slices.SortFunc(out.merged, func(a, b Row) int { return a.compare(&b.Listed) })
+	slices.SortFunc(out.merged, func(a, b MergedAttack) int { return a.compare(&b.Listed) })
 	return out
 }
 

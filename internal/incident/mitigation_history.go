@@ -108,7 +108,7 @@ func (hs *histories) open(m *policy.Mitigation, step int64) *history {
 }
 
 // reported notes an attack's rates at once: it may be over before the next step.
-func (hs *histories) reported(s *policy.State, a *Report) {
+func (hs *histories) reported(s *policy.State, a *SignalRecord) {
 	m, ok := s.Mitigation(a.Verdict.Mitigation)
 	if !ok || m.Phase == policy.Over || a.Peak <= 0 && a.Packets <= 0 {
 		return

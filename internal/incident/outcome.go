@@ -76,7 +76,7 @@ func Delivered(in *pb.Incident) *timestamppb.Timestamp {
 }
 
 // addOutcome adds one tick to the outcome. The row is the one that needs the most attention.
-func (t *tick) addOutcome(in *pb.Incident, row *Row, v Verdict) {
+func (t *tick) addOutcome(in *pb.Incident, row *MergedAttack, v StatusWithReason) {
 	now := timestamppb.New(t.now)
 	sinceRules := t.now.Sub(later(in.GetMitigated(), in.GetUndeliveredUntil()).AsTime())
 	tooLate := in.GetUndelivered() && v.Status == Over // a rule that arrives after the attack has mitigated nothing

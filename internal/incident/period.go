@@ -39,7 +39,7 @@ func lastTraffic(s *pb.AttackSummary) *timestamppb.Timestamp {
 }
 
 // backdate moves the beginning of an incident to the rise in the chart of its first attack.
-func (r *record) backdate(a *attackRecord, row *Row) {
+func (r *record) backdate(a *attackRecord, row *MergedAttack) {
 	if !row.First.Equal(FirstReported(r.brief)) || a.summary.UsualBitsPerSecond == nil || a.chart.width != 1 {
 		return
 	}
@@ -63,7 +63,7 @@ func (r *record) backdate(a *attackRecord, row *Row) {
 
 // absentSince returns since when the samples lack an attack, given the previous answer; zero if they have it. A pause that is too
 // short for the status "over" counts, because the detector may end its report before then.
-func (row *Row) absentSince(before time.Time) time.Time {
+func (row *MergedAttack) absentSince(before time.Time) time.Time {
 	since := row.Effect.QuietSince
 	if since.IsZero() && row.Effect.Paused {
 		since = cmp.Or(before, row.Effect.At.Add(-Step))
@@ -75,17 +75,17 @@ func (row *Row) absentSince(before time.Time) time.Time {
 }
 
 // mayHaveStopped reports whether the detector agrees. One that measures the attack long afterwards sees more than the flow store.
-func (row *Row) mayHaveStopped(at time.Time) bool {
+func (row *MergedAttack) mayHaveStopped(at time.Time) bool {
 	return at.After(row.First) && row.Measured.Sub(at) < 2*stillMeasured
 }
 
 // quietSince returns when the last attack of an incident stopped; nil if one goes on. The row is that of its status.
-func (r *record) quietSince(a *activity, urgent *Row) *timestamppb.Timestamp {
+func (r *record) quietSince(a *activity, urgent *MergedAttack) *timestamppb.Timestamp {
 	var since *timestamppb.Timestamp
 	if urgent.quiet() {
 		since = later(TimeProto(urgent.Effect.QuietSince), r.brief.GetBegan())
 	}
-	if slices.ContainsFunc(a.rows, func(row *Row) bool { return row.Effect.flowing() }) || urgent.Effect.flowing() {
+	if slices.ContainsFunc(a.rows, func(row *MergedAttack) bool { return row.Effect.flowing() }) || urgent.Effect.flowing() {
 		return nil
 	}
 	if len(a.rows) == 0 && len(a.mitigations) > 0 { // its reports may have been lost in a restart

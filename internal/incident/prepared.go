@@ -52,7 +52,7 @@ func effectOf(signatures []attack.Signature) *SignatureEffect {
 }
 
 // prepare keeps the rules of a signal that an operator may want to start.
-func (a *Report) prepare(sig *attack.Signal) {
+func (a *SignalRecord) prepare(sig *attack.Signal) {
 	a.SignatureEffect = effectOf(sig.Signatures)
 	startable := sig.Proposal != nil || (a.ObserveMode && len(sig.Signatures) > 0)
 	if startable && len(sig.Targets) > len(a.Targets) {
@@ -78,7 +78,7 @@ func (a *Report) prepare(sig *attack.Signal) {
 }
 
 // allTargets returns nil if not all of them are known.
-func (a *Report) allTargets() []netip.Prefix {
+func (a *SignalRecord) allTargets() []netip.Prefix {
 	switch {
 	case a.TargetCount > len(a.Targets)+len(a.Unlisted):
 		return nil
@@ -95,7 +95,7 @@ func matchText(m flowspec.Match) string {
 }
 
 // preparedMatches returns the matches of the prepared rules as routers take them. Like a policy, it leaves out unsafe ones.
-func (a *Report) preparedMatches() []flowspec.Match {
+func (a *SignalRecord) preparedMatches() []flowspec.Match {
 	if len(a.Targets) == 0 {
 		return nil
 	}
@@ -120,7 +120,7 @@ func (a *Report) preparedMatches() []flowspec.Match {
 }
 
 // preparedIn reports whether a mitigation takes the packets of the prepared rules.
-func (a *Report) preparedIn(m *policy.Mitigation) bool {
+func (a *SignalRecord) preparedIn(m *policy.Mitigation) bool {
 	matches := a.preparedMatches()
 	return len(matches) > 0 && attack.NearlyCovers(m.Variants, matches)
 }
@@ -133,7 +133,7 @@ type PreparedRules struct {
 }
 
 // PreparedRules returns the prepared rules; nil if there are none, or not all targets are known.
-func (a *Report) PreparedRules(s *policy.State) *PreparedRules {
+func (a *SignalRecord) PreparedRules(s *policy.State) *PreparedRules {
 	out := &PreparedRules{Targets: a.allTargets(), Action: attack.Action{Kind: attack.Discard}}
 	for _, m := range a.preparedMatches() {
 		out.Matches = append(out.Matches, matchText(m))

@@ -28,7 +28,7 @@ func TestPreparedRulesOfManyTargets(t *testing.T) {
 		AttackID: "a", Vector: attack.VectorUDPFlood, Targets: targets, Inseparable: true, Doubtful: true,
 		Proposal: &attack.Proposal{Matches: []flowspec.Match{udp}},
 	})
-	listed := func() incident.Row { return w.book.Rows(w.State(), "", w.now)[0] }
+	listed := func() incident.MergedAttack { return w.book.Rows(w.State(), "", w.now)[0] }
 	order := listed().Prepared.PreparedRules(w.State())
 	if order == nil || !slices.Equal(order.Targets, targets) {
 		t.Fatalf("order %+v, want one for %v", order, targets)

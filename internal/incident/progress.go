@@ -58,9 +58,9 @@ func (r *record) addHarm(harm *pb.Harm) {
 }
 
 // mostUrgent returns the row that decides the status of an incident.
-func (t *tick) mostUrgent(r *record, a *activity) *Row {
+func (t *tick) mostUrgent(r *record, a *activity) *MergedAttack {
 	customer := r.brief.GetCustomer()
-	var rows []Row
+	var rows []MergedAttack
 	for _, row := range a.rows {
 		rows = append(rows, *row)
 	}
@@ -76,7 +76,7 @@ func (t *tick) mostUrgent(r *record, a *activity) *Row {
 		rows = append(rows, t.store.unreportedRow(t.state, customer, 0))
 		rows[0].Harmless = r.brief.GetKind() == kindManual
 	}
-	out := slices.MaxFunc(rows, func(x, y Row) int {
+	out := slices.MaxFunc(rows, func(x, y MergedAttack) int {
 		x.Harm = nil // it is the same for all, and would hide its cause
 		y.Harm = nil
 		return cmp.Or(x.Judge().compare(y.Judge()), x.Effect.QuietSince.Compare(y.Effect.QuietSince))
@@ -92,7 +92,7 @@ func (t *tick) updateState(r *record, a *activity) {
 	switch {
 	case len(row.Reports) == 0:
 	case row.Source == harmCheck: // it has no mode
-		in.ObserveMode = in.GetObserveMode() || slices.ContainsFunc(a.rows, func(other *Row) bool { return other.ObserveMode })
+		in.ObserveMode = in.GetObserveMode() || slices.ContainsFunc(a.rows, func(other *MergedAttack) bool { return other.ObserveMode })
 	default:
 		in.ObserveMode = row.ObserveMode
 		in.Infrastructure = row.Infrastructure()
@@ -112,16 +112,16 @@ func (t *tick) updateState(r *record, a *activity) {
 	}
 	t.addOutcome(in, row, v)
 	t.addSeries(r, a, row.Effect)
-	r.updatePage(append([]*Row{row}, a.rows...), v, t.now)
+	r.updatePage(append([]*MergedAttack{row}, a.rows...), v, t.now)
 	t.updateNeed(r, v)
 }
 
 // updatePage keeps the first need of an incident for as long as any lasts.
-func (r *record) updatePage(rows []*Row, v Verdict, now time.Time) {
+func (r *record) updatePage(rows []*MergedAttack, v StatusWithReason, now time.Time) {
 	in := r.brief
 	first := cmp.Or(r.inheritedPage, in.GetPagedFor())
 	// The harm that an approved rule is about to end must not page the person who has just approved it.
-	awaits := slices.ContainsFunc(rows, func(row *Row) bool {
+	awaits := slices.ContainsFunc(rows, func(row *MergedAttack) bool {
 		return row.State == Awaiting || row.ChangeAwaited || now.Sub(row.ActsSince) < rulesShow
 	})
 	answered := first == pb.IncidentNeed_INCIDENT_NEED_APPROVAL && !awaits
@@ -173,7 +173,7 @@ func (t *tick) addSeries(r *record, a *activity, e *Effect) {
 }
 
 // updateNeed logs a change of the need.
-func (t *tick) updateNeed(r *record, v Verdict) {
+func (t *tick) updateNeed(r *record, v StatusWithReason) {
 	in := r.brief
 	need := v.need()
 	if need == in.GetNeed() {
@@ -243,7 +243,7 @@ func (sum *attackRate) addEstimate(e *Effect, targets []netip.Prefix) {
 }
 
 // reportedPoint is what the detector and the routers say.
-func (row *Row) reportedPoint() Point {
+func (row *MergedAttack) reportedPoint() Point {
 	switch {
 	case row.Bits <= 0:
 		return Point{Unknown, Unknown}

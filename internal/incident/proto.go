@@ -53,7 +53,7 @@ func (e *Effect) Proto() *pb.Effect {
 }
 
 // LineProto converts the account of a line.
-func LineProto(a congestion.Account) *pb.Line {
+func LineProto(a congestion.Assessment) *pb.Line {
 	out := &pb.Line{State: string(a.State), Source: string(a.Source), CapacityBitsPerSecond: a.Capacity.Bits, CapacitySource: string(a.Capacity.Source)}
 	if a.Probes.Sent > 0 {
 		out.ProbeLossShare = new(a.Probes.Loss())
@@ -87,7 +87,7 @@ func EffectFrom(in *pb.Effect) *Effect {
 }
 
 // proto is an attack as its detector reported it.
-func (a *Report) proto() *pb.Attack {
+func (a *SignalRecord) proto() *pb.Attack {
 	out := &pb.Attack{
 		Source: a.Source, AttackId: a.ID, Customer: string(a.Customer), Vector: string(a.Vector), TargetCount: uint32(a.TargetCount), Explanation: a.Explanation,
 		BitsPerSecond: a.Bits, PacketsPerSecond: a.Packets, FirstReported: TimeProto(a.First), LastReported: TimeProto(a.Last),
@@ -146,7 +146,7 @@ func signatureEffectFrom(e *pb.SignatureEffect) *SignatureEffect {
 }
 
 // Proto is a row as lists show it, without its incident and the request that starts its prepared rules.
-func (row *Row) Proto(s *policy.State) *pb.Attack {
+func (row *MergedAttack) Proto(s *policy.State) *pb.Attack {
 	out := row.proto()
 	if c, ok := s.Customer(row.Customer); ok {
 		out.CustomerName = c.Name
@@ -195,7 +195,7 @@ func (row *Row) Proto(s *policy.State) *pb.Attack {
 }
 
 // Shared is a report as the leader sends it to its followers.
-func (a *Report) Shared() *pb.ReportedAttack {
+func (a *SignalRecord) Shared() *pb.ReportedAttack {
 	one := a.proto()
 	one.Mitigation = mitigationText(a.Verdict.Mitigation)
 	one.WhyCode = string(a.Verdict.Reason.Code)
@@ -212,9 +212,9 @@ func (a *Report) Shared() *pb.ReportedAttack {
 }
 
 // ReportFrom is the inverse of Report.Shared.
-func ReportFrom(r *pb.ReportedAttack) (*Report, error) {
+func ReportFrom(r *pb.ReportedAttack) (*SignalRecord, error) {
 	in := r.GetAttack()
-	a := &Report{
+	a := &SignalRecord{
 		Key: Key{Source: in.GetSource(), ID: in.GetAttackId()}, Customer: inventory.CustomerID(in.GetCustomer()),
 		First: in.GetFirstReported().AsTime(), Last: in.GetLastReported().AsTime(), Measured: TimeFrom(r.GetMeasured()),
 		Vector: attack.Vector(in.GetVector()), Bits: in.GetBitsPerSecond(), Packets: in.GetPacketsPerSecond(), Peak: in.GetPeakBitsPerSecond(),

@@ -11,32 +11,32 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Row is one attack, however many reports are about it. It has the state of the report that needs the most attention.
-type Row struct {
+// MergedAttack is one attack, however many reports are about it. It has the state of the report that needs the most attention.
+type MergedAttack struct {
 	Listed
 	Mitigations []policy.MitigationID
 	Detectors   []string
 	// Prepared is the report whose proposal, or in observe mode whose signatures, an operator can start; nil: none.
-	Prepared *Report
-	Reports  []*Report // those that are up to date, the most urgent first
+	Prepared *SignalRecord
+	Reports  []*SignalRecord // those that are up to date, the most urgent first
 	// Harmless says that the traffic may be legitimate, is small for the line, and does no measured harm.
 	Harmless bool
 	Harm     *pb.Harm // the finding about its customer; nil: none
 
-	unstarted []*Report // those with prepared rules and no mitigation
-	dismissed bool      // a person has marked its incident as not an attack
-	bystander bool      // see markBystanders
-	lingers   bool      // it stands for a harm that outlasts a reported attack, and is no attack of its own
+	unstarted []*SignalRecord // those with prepared rules and no mitigation
+	dismissed bool            // a person has marked its incident as not an attack
+	bystander bool            // see markBystanders
+	lingers   bool            // it stands for a harm that outlasts a reported attack, and is no attack of its own
 }
 
 // merge makes one row of each attack, and sets Hit in the rows and the reports of those that are large and only observed.
-func merge(s *policy.State, all []Listed) []Row {
-	reports := make([]*Report, len(all))
+func merge(s *policy.State, all []Listed) []MergedAttack {
+	reports := make([]*SignalRecord, len(all))
 	for i := range all {
-		reports[i] = all[i].Report
+		reports[i] = all[i].SignalRecord
 	}
 	groups := sameAttacks(reports, false)
-	merged := make([]Row, len(groups))
+	merged := make([]MergedAttack, len(groups))
 	rows := make([]Listed, len(groups))
 	for g, group := range groups {
 		var members []*Listed
@@ -56,14 +56,14 @@ func merge(s *policy.State, all []Listed) []Row {
 	return merged
 }
 
-func mergeReports(s *policy.State, members []*Listed) Row {
+func mergeReports(s *policy.State, members []*Listed) MergedAttack {
 	slices.SortFunc(members, func(a, b *Listed) int {
 		return cmp.Or(cmp.Compare(a.urgency(), b.urgency()), cmp.Compare(a.PartOf, b.PartOf), a.First.Compare(b.First),
 			cmp.Compare(a.Source, b.Source), cmp.Compare(a.ID, b.ID))
 	})
-	out := Row{Listed: *members[0]}
+	out := MergedAttack{Listed: *members[0]}
 	for _, l := range members {
-		out.Reports = append(out.Reports, l.Report)
+		out.Reports = append(out.Reports, l.SignalRecord)
 		out.Detectors = append(out.Detectors, l.Source)
 		if l.Mitigation != 0 {
 			out.Mitigations = append(out.Mitigations, l.Mitigation)
@@ -71,9 +71,9 @@ func mergeReports(s *policy.State, members []*Listed) Row {
 		if !l.startable(s) {
 			continue
 		}
-		out.unstarted = append(out.unstarted, l.Report)
+		out.unstarted = append(out.unstarted, l.SignalRecord)
 		if out.Prepared == nil && l.ruleCanHelp(s) {
-			out.Prepared = l.Report
+			out.Prepared = l.SignalRecord
 		}
 	}
 	slices.Sort(out.Detectors)
@@ -84,7 +84,7 @@ func mergeReports(s *policy.State, members []*Listed) Row {
 		return out
 	}
 
-	whole := *members[0].Report
+	whole := *members[0].SignalRecord
 	var targets []netip.Prefix
 	for _, l := range members {
 		whole.NeedsPerson = whole.NeedsPerson || l.NeedsPerson
@@ -117,7 +117,7 @@ func mergeReports(s *policy.State, members []*Listed) Row {
 	if out.Effect.Bits < 0 {
 		out.Inbound = max(out.Inbound, whole.Bits)
 	}
-	out.Report = &whole
+	out.SignalRecord = &whole
 	return out
 }
 
@@ -140,12 +140,12 @@ func (l *Listed) startable(s *policy.State) bool {
 }
 
 // Infrastructure reports whether the target is the network's own protected space.
-func (a *Report) Infrastructure() bool {
+func (a *SignalRecord) Infrastructure() bool {
 	return a.ObservedInfrastructure || a.Verdict.Reason.Code == reason.Infrastructure
 }
 
 // ObservedOnProtected reports whether observe mode has found an attack on a link or on infrastructure. These get no rule in any mode,
 // so they need a person in this one too.
-func (a *Report) ObservedOnProtected() bool {
+func (a *SignalRecord) ObservedOnProtected() bool {
 	return a.ObserveMode && !a.Doubtful && (a.Link.IsValid() || a.Infrastructure())
 }

@@ -14,8 +14,8 @@ const staleReport = 45 * time.Second
 
 // sameTraffic reports whether two reports on overlapping targets are about the same packets. Detectors name one flood differently, while
 // a detector that reports two vectors has counted each by itself.
-func sameTraffic(a, b *Report) bool {
-	vague := func(a *Report) bool {
+func sameTraffic(a, b *SignalRecord) bool {
+	vague := func(a *SignalRecord) bool {
 		return a.Vector == attack.VectorUnknown || a.Vector == attack.VectorUDPFlood || a.Vector == attack.VectorTCPFlood
 	}
 	named := a.Source != b.Source && (vague(a) || vague(b))
@@ -24,7 +24,7 @@ func sameTraffic(a, b *Report) bool {
 
 // sameAttacks returns the places of the reports, grouped by the attack that they are about. With perDetector, a group has the reports of
 // one detector only.
-func sameAttacks(reports []*Report, perDetector bool) [][]int {
+func sameAttacks(reports []*SignalRecord, perDetector bool) [][]int {
 	sets := newPartition(len(reports))
 	type place struct {
 		target netip.Prefix
@@ -103,7 +103,7 @@ func (p partition) groups() [][]int {
 }
 
 // upToDate drops from a group the reports that were left behind, such as those of a collector that died.
-func upToDate(reports []*Report, group []int) []int {
+func upToDate(reports []*SignalRecord, group []int) []int {
 	if len(group) == 1 {
 		return group
 	}
@@ -115,7 +115,7 @@ func upToDate(reports []*Report, group []int) []int {
 
 // noteEnd marks the other collectors' reports of an attack that one has ended. Those that are not repeated are from a dead collector,
 // and would keep the attack listed. mu is held.
-func (store *Store) noteEnd(ended *Report) {
+func (store *Store) noteEnd(ended *SignalRecord) {
 	if !ended.AllVectors {
 		return
 	}
@@ -131,8 +131,8 @@ func (store *Store) noteEnd(ended *Report) {
 
 // Apportioned returns the reports with rates that add up: a detector's reports of one attack share the highest rate among them.
 // Different detectors still state it once each.
-func Apportioned(reports []*Report) []*Report {
-	out := make([]*Report, 0, len(reports))
+func Apportioned(reports []*SignalRecord) []*SignalRecord {
+	out := make([]*SignalRecord, 0, len(reports))
 	for _, group := range sameAttacks(reports, true) {
 		if len(group) == 1 {
 			out = append(out, reports[group[0]])
@@ -155,7 +155,7 @@ func Apportioned(reports []*Report) []*Report {
 }
 
 // Total returns the bits and packets per second of reported attacks, each counted once: the highest sum of any detector.
-func Total(reports []*Report) (bits, packets float64) {
+func Total(reports []*SignalRecord) (bits, packets float64) {
 	bitsOf := map[string]float64{}
 	packetsOf := map[string]float64{}
 	for _, a := range Apportioned(reports) {

@@ -60,7 +60,7 @@ type Status struct {
 }
 
 // Status says what is done about an attack. Whether an observed one hits depends on the others: List says that.
-func (store *Store) Status(s *policy.State, a *Report) Status {
+func (store *Store) Status(s *policy.State, a *SignalRecord) Status {
 	out := store.counted(s, a)
 	if out.State == Gone {
 		return out
@@ -103,9 +103,9 @@ func (store *Store) addRules(s *policy.State, out *Status) {
 }
 
 // unreportedRow stands for a mitigation that no report names, or for none.
-func (store *Store) unreportedRow(s *policy.State, customer string, id policy.MitigationID) Row {
+func (store *Store) unreportedRow(s *policy.State, customer string, id policy.MitigationID) MergedAttack {
 	e := store.Effects().OfMitigation(id)
-	report := &Report{Customer: inventory.CustomerID(customer)}
+	report := &SignalRecord{Customer: inventory.CustomerID(customer)}
 	status := Status{State: Unproven, Mitigation: id, Effect: e, Why: UnprovenCode.Textf("rules are announced, and no detector reports an attack")}
 	if m, ok := s.Mitigation(id); ok {
 		report.Targets = m.Targets
@@ -118,11 +118,11 @@ func (store *Store) unreportedRow(s *policy.State, customer string, id policy.Mi
 		status.Why = reason.Reason{Code: HarmsCode, Text: e.Harm()}
 	}
 	store.addRules(s, &status)
-	return Row{Listed: Listed{report, status}}
+	return MergedAttack{Listed: Listed{report, status}}
 }
 
 // counted is Status without the estimate.
-func (store *Store) counted(s *policy.State, a *Report) Status {
+func (store *Store) counted(s *policy.State, a *SignalRecord) Status {
 	out := a.status(s)
 	if out.State != Unproven {
 		return out
@@ -163,7 +163,7 @@ func (store *Store) counted(s *policy.State, a *Report) Status {
 }
 
 // upstream says whether providers hold the attack, whom m asks to discard it. They do not say what they discard, so that what arrives tells.
-func (a *Report) upstream(s *policy.State, m *policy.Mitigation) (State, reason.Reason) {
+func (a *SignalRecord) upstream(s *policy.State, m *policy.Mitigation) (State, reason.Reason) {
 	names := reason.List(m.Action.Upstream(), strings.Clone)
 	part := ""
 	for _, service := range m.Action.Upstream() {
@@ -188,7 +188,7 @@ func (a *Report) upstream(s *policy.State, m *policy.Mitigation) (State, reason.
 }
 
 // discardedUpstream reports whether providers are asked to discard the attack.
-func (a *Report) discardedUpstream(s *policy.State) bool {
+func (a *SignalRecord) discardedUpstream(s *policy.State) bool {
 	m, ok := a.mitigation(s)
 	return ok && acts(m) && (m.Action.Upstreams != "" || len(m.OffloadedTo()) > 0)
 }
@@ -205,7 +205,7 @@ func Percent(share float64) string {
 }
 
 // mitigation returns what holds the attack, or would: what was started for it, else what somebody started against it by hand.
-func (a *Report) mitigation(s *policy.State) (*policy.Mitigation, bool) {
+func (a *SignalRecord) mitigation(s *policy.State) (*policy.Mitigation, bool) {
 	id := a.Verdict.Mitigation
 	if now, ok := s.Attack(a.Source, a.ID); ok && now.Mitigation != 0 {
 		id = now.Mitigation // another one may have taken its place
@@ -222,7 +222,7 @@ func (a *Report) mitigation(s *policy.State) (*policy.Mitigation, bool) {
 
 // byHand returns the mitigation, or the request for one, with which somebody answered the attack; nil: nobody did. It has the vector of
 // the attack or its prepared rules, or takes every packet, and acts on all of its targets.
-func (a *Report) byHand(s *policy.State) *policy.Mitigation {
+func (a *SignalRecord) byHand(s *policy.State) *policy.Mitigation {
 	targets := a.allTargets()
 	if len(targets) == 0 {
 		return nil
@@ -254,7 +254,7 @@ func (a *Report) byHand(s *policy.State) *policy.Mitigation {
 }
 
 // status is Status without what routers count: what is announced is Unproven.
-func (a *Report) status(s *policy.State) Status {
+func (a *SignalRecord) status(s *policy.State) Status {
 	if a.Unseen && !a.discardedUpstream(s) {
 		return Status{Share: Unknown} // it is over
 	}
@@ -294,7 +294,7 @@ func (a *Report) status(s *policy.State) Status {
 }
 
 // unanswered is the status of an attack that has no mitigation.
-func (a *Report) unanswered() Status {
+func (a *SignalRecord) unanswered() Status {
 	out := Status{State: Open, Why: a.Verdict.Reason, Share: 1}
 	switch a.Verdict.Kind {
 	case policy.Refused, policy.Retry, policy.Observed:

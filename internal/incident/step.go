@@ -71,7 +71,7 @@ type inbound struct {
 }
 
 // sumsOf adds up what flow samples show, detectors report and routers count.
-func sumsOf(s *policy.State, attacks []*Report, counts map[policy.MitigationID]Count, effects Effects, no unreached, now time.Time) []Sum {
+func sumsOf(s *policy.State, attacks []*SignalRecord, counts map[policy.MitigationID]Count, effects Effects, no unreached, now time.Time) []Sum {
 	arrives := reportedSums(s, attacks, effects, now)
 	addUnreported(s, arrives, attacks, effects)
 	for id, c := range counts {
@@ -114,7 +114,7 @@ func sumsOf(s *policy.State, attacks []*Report, counts map[policy.MitigationID]C
 
 // reportedSums adds up the attacks. Detectors that see the same attack state it once each, so of several at one mitigation, or at one
 // customer, the greatest sum counts. An estimate is divided among the attacks that one detector reports on its targets.
-func reportedSums(s *policy.State, attacks []*Report, effects Effects, now time.Time) map[curveKey]inbound {
+func reportedSums(s *policy.State, attacks []*SignalRecord, effects Effects, now time.Time) map[curveKey]inbound {
 	type seen struct {
 		curveKey
 		source string
@@ -167,7 +167,7 @@ func reportedSums(s *policy.State, attacks []*Report, effects Effects, now time.
 }
 
 // addUnreported adds the estimates of mitigations without a reported attack, unless their traffic is already counted.
-func addUnreported(s *policy.State, arrives map[curveKey]inbound, attacks []*Report, effects Effects) {
+func addUnreported(s *policy.State, arrives map[curveKey]inbound, attacks []*SignalRecord, effects Effects) {
 	if len(effects.Mitigations) == 0 {
 		return
 	}

@@ -43,8 +43,8 @@ type Config struct {
 // Key names an attack: the detector, and its own name of the attack.
 type Key struct{ Source, ID string }
 
-// Report is the latest signal of one detector about one attack, and its verdict. It is not changed after it is made.
-type Report struct {
+// SignalRecord is the latest signal of one detector about one attack, and its verdict. It is not changed after it is made.
+type SignalRecord struct {
 	Key
 	Facts
 	Measured    time.Time // when its detector stated the rates; zero once it has no fresh samples
@@ -83,7 +83,7 @@ type Store struct {
 	cfg Config
 
 	mu      sync.Mutex // guards the fields below: signals wait for it
-	attacks map[Key]*Report
+	attacks map[Key]*SignalRecord
 	asOf    time.Time     // when all attacks were known last: by a step of this node as the leader, or from the leader
 	news    []Key         // attacks that began or ended since then
 	changed chan struct{} // closed when there are news
@@ -92,9 +92,9 @@ type Store struct {
 	names     map[string]Name // the leader's IDs of incidents; nil on the leader, and under an older one
 	opened    map[string]Name // the IDs of the incidents that this leader has opened since the last step
 	ticked    time.Time
-	fleeting  []*Report // began and ended since then
-	informed  time.Time // when this node last had the names of all open incidents
-	takeover  time.Time // when it began to lead without them; zero once it has caught up
+	fleeting  []*SignalRecord // began and ended since then
+	informed  time.Time       // when this node last had the names of all open incidents
+	takeover  time.Time       // when it began to lead without them; zero once it has caught up
 
 	incidents incidents
 	snapshot  atomic.Pointer[[]*pb.Incident]
@@ -118,7 +118,7 @@ func New(cfg Config) *Store {
 	if cfg.MaxThrough <= 0 {
 		cfg.MaxThrough = DefaultMaxThrough
 	}
-	store := &Store{cfg: cfg, attacks: map[Key]*Report{}, changed: make(chan struct{}), opened: map[string]Name{}}
+	store := &Store{cfg: cfg, attacks: map[Key]*SignalRecord{}, changed: make(chan struct{}), opened: map[string]Name{}}
 	store.curves.of = map[curveKey]*curve{}
 	store.histories.of = map[policy.MitigationID]*history{}
 	store.incidents.open = map[subject]*record{}
@@ -141,7 +141,7 @@ func (store *Store) Add(s *policy.State, sig *attack.Signal, v policy.Verdict, n
 		}
 		return
 	}
-	a := &Report{
+	a := &SignalRecord{
 		Key: k, First: now, Last: now, Vector: sig.Vector, Bits: sig.BitsPerSecond, Packets: sig.PacketsPerSecond, Peak: sig.BitsPerSecond,
 		Targets: slices.Clone(sig.Targets[:min(len(sig.Targets), MaxTargets)]), TargetCount: len(sig.Targets), Verdict: v, Explanation: sig.Explanation,
 		PartOf: sig.PartOf, Confidence: sig.Confidence, Facts: facts,
@@ -303,18 +303,18 @@ func onInfrastructure(s *policy.State, targets []netip.Prefix) bool {
 
 // Attacks returns the attacks whose end was not reported, and whose last report is no older than a mitigation lives without one. An attack that
 // providers discard stays: nobody can report it. They are in the order of their mitigations, in which these are quickest to look up.
-func (store *Store) Attacks(s *policy.State, now time.Time) []*Report {
+func (store *Store) Attacks(s *policy.State, now time.Time) []*SignalRecord {
 	all := store.current(s, now)
-	slices.SortFunc(all, func(a, b *Report) int { return cmp.Compare(a.Verdict.Mitigation, b.Verdict.Mitigation) })
+	slices.SortFunc(all, func(a, b *SignalRecord) int { return cmp.Compare(a.Verdict.Mitigation, b.Verdict.Mitigation) })
 	return all
 }
 
 // current is Attacks in any order.
-func (store *Store) current(s *policy.State, now time.Time) []*Report {
+func (store *Store) current(s *policy.State, now time.Time) []*SignalRecord {
 	store.mu.Lock()
 	defer store.mu.Unlock()
 	lifetime := s.Safeguards().DefaultLifetime
-	store.forget(func(a *Report) bool {
+	store.forget(func(a *SignalRecord) bool {
 		silence := now.Sub(a.Last)
 		leftBehind := a.EndedElsewhere && silence > staleReport
 		return (silence > lifetime || leftBehind) && !a.discardedUpstream(s)
@@ -323,7 +323,7 @@ func (store *Store) current(s *policy.State, now time.Time) []*Report {
 }
 
 // forget drops attacks; mu is held.
-func (store *Store) forget(over func(*Report) bool) {
+func (store *Store) forget(over func(*SignalRecord) bool) {
 	for k, a := range store.attacks {
 		if over(a) {
 			delete(store.attacks, k)
@@ -338,7 +338,7 @@ func (store *Store) Lead(s *policy.State, now time.Time) {
 	store.mu.Lock()
 	defer store.mu.Unlock()
 	if now.Sub(store.asOf) > StillReported {
-		store.forget(func(a *Report) bool { return !a.Last.After(store.asOf) && !a.discardedUpstream(s) })
+		store.forget(func(a *SignalRecord) bool { return !a.Last.After(store.asOf) && !a.discardedUpstream(s) })
 	}
 }
 

@@ -47,7 +47,7 @@ func attackRecordFrom(s *pb.AttackSummary) *attackRecord {
 }
 
 // attackOf returns the summary that has one of a row's reports, or nil. The incident may be nil.
-func (r *record) attackOf(row *Row) *attackRecord {
+func (r *record) attackOf(row *MergedAttack) *attackRecord {
 	if r == nil {
 		return nil
 	}
@@ -93,7 +93,7 @@ func (r *record) followRows(s *policy.State, act *activity, now time.Time) {
 }
 
 // continued returns the summary of the same traffic under another ID, or else a new one; nil if there is no room.
-func (r *record) continued(row *Row, targets []netip.Prefix, taken map[*attackRecord]bool, now time.Time) *attackRecord {
+func (r *record) continued(row *MergedAttack, targets []netip.Prefix, taken map[*attackRecord]bool, now time.Time) *attackRecord {
 	for _, a := range r.attacks {
 		same := a.summary.GetAttack().GetVector() == string(row.Vector) && slices.Equal(a.targets, targets)
 		if same && !taken[a] && now.Sub(a.seen) <= attackPause {
@@ -130,7 +130,7 @@ func (r *record) dropSmallest() bool {
 }
 
 // followRow takes the latest listing, and keeps the start, the peak and the mitigations of earlier ones.
-func (r *record) followRow(s *policy.State, a *attackRecord, row *Row, targets []netip.Prefix, now time.Time) {
+func (r *record) followRow(s *policy.State, a *attackRecord, row *MergedAttack, targets []netip.Prefix, now time.Time) {
 	listed := row.Proto(s)
 	listed.Incident = r.brief.GetId()
 	listed.PeakBitsPerSecond = max(row.Peak, row.Inbound)

@@ -15,7 +15,7 @@ import (
 func TestSamplesOfWiderTargetsStayWithThem(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
 	host := []netip.Prefix{netip.MustParsePrefix("203.0.113.10/32")}
-	row := &Row{Listed: Listed{Report: &Report{Targets: host, First: now}, Status: Status{Effect: &Effect{}}}}
+	row := &MergedAttack{Listed: Listed{SignalRecord: &SignalRecord{Targets: host, First: now}, Status: Status{Effect: &Effect{}}}}
 	r := recordFrom(&pb.Incident{})
 	a := r.continued(row, host, nil, now)
 	r.followRow(policy.NewState(), a, row, host, now)

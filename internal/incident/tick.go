@@ -24,7 +24,7 @@ const catchUpTime = 5 * time.Second
 // activity is what keeps an incident going at one tick.
 type activity struct {
 	began       time.Time
-	rows        []*Row               // the most urgent first
+	rows        []*MergedAttack      // the most urgent first
 	detailed    int                  // how many of the rows get a summary
 	mitigations []*policy.Mitigation // without a report
 	harm        *pb.Harm
@@ -105,7 +105,7 @@ func (store *Store) CatchingUp() bool {
 }
 
 // beginTick returns the leader's IDs, and the reports that began and ended since the last tick.
-func (store *Store) beginTick(leads bool, now time.Time) (names map[string]Name, fleeting []*Report) {
+func (store *Store) beginTick(leads bool, now time.Time) (names map[string]Name, fleeting []*SignalRecord) {
 	store.mu.Lock()
 	defer store.mu.Unlock()
 	names = maps.Clone(store.names)
@@ -142,7 +142,7 @@ func (all *incidents) ids() map[string]Name {
 }
 
 // subjectFor keeps an attack in its incident while it fades. mu is held.
-func (all *incidents) subjectFor(row *Row) subject {
+func (all *incidents) subjectFor(row *MergedAttack) subject {
 	attacked := all.route(row.subject(kindAttack), row)
 	if !row.Harmless || all.open[attacked].attackOf(row) != nil {
 		return attacked
@@ -164,7 +164,7 @@ func (t *tick) activityOf(k subject, began time.Time) *activity {
 }
 
 // gather assigns everything that goes on to its subject.
-func (t *tick) gather(rows []Row, harms []*pb.Harm) {
+func (t *tick) gather(rows []MergedAttack, harms []*pb.Harm) {
 	reported := map[policy.MitigationID]bool{}
 	mostUrgent := map[inventory.CustomerID]subject{}
 	for i := range rows {
@@ -207,7 +207,7 @@ func (t *tick) gatherMitigation(m *policy.Mitigation) {
 	}
 	manual := subject{kind: kindManual, customer: m.Customer}
 	announced := cmp.Or(m.ApprovedAt, m.Created)
-	onTargets := func(row *Row) bool { return impact.Overlap(row.Targets, m.Targets) }
+	onTargets := func(row *MergedAttack) bool { return impact.Overlap(row.Targets, m.Targets) }
 	if t.open[manual].has(m.ID) {
 		t.activityOf(manual, m.Created).addMitigation(m)
 	}

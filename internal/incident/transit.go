@@ -44,8 +44,8 @@ func (store *Store) AttributeTransits(s *policy.State, loads []*pb.TransitLoad, 
 }
 
 // attribute returns the circuits that each report fills. The reports on one customer count together, as those of a carpet must.
-func attribute(s *policy.State, reports []*Report, full []*pb.TransitLoad) map[Key][]string {
-	byCustomer := map[inventory.CustomerID][]*Report{}
+func attribute(s *policy.State, reports []*SignalRecord, full []*pb.TransitLoad) map[Key][]string {
+	byCustomer := map[inventory.CustomerID][]*SignalRecord{}
 	for _, a := range reports {
 		hidden := a.Unseen || (a.Measured.IsZero() && a.discardedUpstream(s))
 		if !hidden && a.Verdict.Reason.Code != reason.SourceQuarantined {
@@ -73,7 +73,7 @@ func attribute(s *policy.State, reports []*Report, full []*pb.TransitLoad) map[K
 }
 
 // transit corrects a status by what happens in front of our routers: a full circuit, or a provider's filter.
-func (out *Status) transit(s *policy.State, a *Report, now time.Time) {
+func (out *Status) transit(s *policy.State, a *SignalRecord, now time.Time) {
 	circuits := strings.Join(a.Transits, " and ")
 	if circuits != "" && out.Why.Code == reason.Doubtful {
 		out.Why.Text = "no rule: the new traffic may be legitimate, although it fills a transit circuit"
@@ -106,7 +106,7 @@ func (out *Status) transit(s *policy.State, a *Report, now time.Time) {
 
 // ruleCanHelp reports whether starting a rule could relieve a bottleneck. Against a full transit it can only if the provider takes it
 // over, or if the customer's own line is overloaded too.
-func (a *Report) ruleCanHelp(s *policy.State) bool {
+func (a *SignalRecord) ruleCanHelp(s *policy.State) bool {
 	filters := func(name string) bool {
 		u, known := s.Upstream(name)
 		return known && len(u.FlowSpec) > 0
@@ -121,7 +121,7 @@ func (a *Report) ruleCanHelp(s *policy.State) bool {
 
 // providerRequest returns the text with which an operator asks the providers of the full circuits for a filter; empty if the attack
 // fills none. It names no customer, and no rule in it covers a link or other protected space.
-func (row *Row) providerRequest(s *policy.State) string {
+func (row *MergedAttack) providerRequest(s *policy.State) string {
 	if len(row.Transits) == 0 {
 		return ""
 	}
@@ -146,7 +146,7 @@ func (row *Row) providerRequest(s *policy.State) string {
 }
 
 // requestedRules returns the rules of the attack's mitigations, and those that its reports have prepared.
-func (row *Row) requestedRules(s *policy.State) []flowspec.Rule {
+func (row *MergedAttack) requestedRules(s *policy.State) []flowspec.Rule {
 	var rules []flowspec.Rule
 	for _, id := range row.Mitigations {
 		if m, known := s.Mitigation(id); known {
@@ -161,7 +161,7 @@ func (row *Row) requestedRules(s *policy.State) []flowspec.Rule {
 
 // preparedForProvider returns the rules that starting the prepared ones would announce, by a dry run: so they spare protected space and
 // declared services. Doubtful traffic is never to be discarded.
-func (a *Report) preparedForProvider(s *policy.State) []flowspec.Rule {
+func (a *SignalRecord) preparedForProvider(s *policy.State) []flowspec.Rule {
 	prepared := a.PreparedRules(s)
 	if prepared == nil || (a.Doubtful && prepared.Action.Limit() == 0) {
 		return nil

@@ -14,7 +14,7 @@ type Update struct {
 	At time.Time
 	// Whole: Attacks are all that there are, and Sums those of the step that ended at that time. Else they are the new ones.
 	Whole   bool
-	Attacks []*Report
+	Attacks []*SignalRecord
 	Ended   []Key // not with Whole
 	Sums    []Sum
 	// Unreached are the mitigations that no router receives; with Whole only.

@@ -50,59 +50,59 @@ const (
 	noNeed   = pb.IncidentNeed_INCIDENT_NEED_UNSPECIFIED
 )
 
-// Verdict is a status with its reason.
-type Verdict struct {
+// StatusWithReason is a status with its reason.
+type StatusWithReason struct {
 	Status string
 	Reason reason.Code
 }
 
 // Judge returns the status of an attack. It is a pure function of the row, and the only place that decides a status.
-func (row *Row) Judge() Verdict {
+func (row *MergedAttack) Judge() StatusWithReason {
 	e := row.Effect
 	trouble := row.trouble()
 	switch {
 	case row.Harm != nil && !Unverified(row.Harm) && !row.Harm.GetRecovering():
-		return Verdict{NeedsYou, HarmedCode}
+		return StatusWithReason{NeedsYou, HarmedCode}
 	case trouble != "" && !row.tolerates(trouble):
-		return Verdict{NeedsYou, trouble}
+		return StatusWithReason{NeedsYou, trouble}
 	case Unverified(row.Harm):
-		return Verdict{NeedsYou, UnverifiedCode}
+		return StatusWithReason{NeedsYou, UnverifiedCode}
 	case row.ChangeAwaited:
-		return Verdict{NeedsYou, ApprovalCode}
+		return StatusWithReason{NeedsYou, ApprovalCode}
 	case row.quiet():
-		return Verdict{Over, QuietCode}
+		return StatusWithReason{Over, QuietCode}
 	case row.online():
 		return row.judgeOnline()
 	case row.Harm != nil:
-		return Verdict{Checking, RecoveringCode}
+		return StatusWithReason{Checking, RecoveringCode}
 	case row.Harmless, row.Customer == "":
-		return Verdict{Watching, NoHarmCode}
+		return StatusWithReason{Watching, NoHarmCode}
 	case row.State == Observed && e.Health == Busy:
-		return Verdict{Watching, BusyCode}
+		return StatusWithReason{Watching, BusyCode}
 	case row.Why.Code == reason.Excepted && e.Health != Harmed:
-		return Verdict{Watching, reason.Excepted}
+		return StatusWithReason{Watching, reason.Excepted}
 	case e.Settling:
-		return Verdict{Checking, SettlingCode}
+		return StatusWithReason{Checking, SettlingCode}
 	default:
-		return Verdict{Checking, UnprovenCode}
+		return StatusWithReason{Checking, UnprovenCode}
 	}
 }
 
-func (row *Row) judgeOnline() Verdict {
+func (row *MergedAttack) judgeOnline() StatusWithReason {
 	switch e := row.Effect; {
 	case !row.Acts:
-		return Verdict{Watching, NoHarmCode}
+		return StatusWithReason{Watching, NoHarmCode}
 	case row.missesIngress():
-		return Verdict{Checking, UnreachedCode}
+		return StatusWithReason{Checking, UnreachedCode}
 	case e.Harms || e.Doubtful > 0:
-		return Verdict{Protected, CostlyCode}
+		return StatusWithReason{Protected, CostlyCode}
 	default:
-		return Verdict{Protected, HeldCode}
+		return StatusWithReason{Protected, HeldCode}
 	}
 }
 
 // trouble returns what tidegate cannot fix by itself, whether or not the customer suffers from it; empty if there is nothing.
-func (row *Row) trouble() reason.Code {
+func (row *MergedAttack) trouble() reason.Code {
 	code := row.Why.Code
 	switch {
 	case row.Customer == "" && !row.Infrastructure():
@@ -127,7 +127,7 @@ func (row *Row) trouble() reason.Code {
 }
 
 // tolerates reports whether a trouble needs nobody now, because the customer is online or that is about to be known.
-func (row *Row) tolerates(trouble reason.Code) bool {
+func (row *MergedAttack) tolerates(trouble reason.Code) bool {
 	e := row.Effect
 	mayWait := e.Health == Online || e.Settling || row.quiet()
 	switch {
@@ -148,20 +148,22 @@ func (row *Row) tolerates(trouble reason.Code) bool {
 }
 
 // probesLostToAnother reports whether a larger attack, which has its own page, explains the lost probes of an attacked link.
-func (row *Row) probesLostToAnother() bool {
+func (row *MergedAttack) probesLostToAnother() bool {
 	return row.bystander && row.Effect.Line != nil && row.Effect.Line.ProbeLossShare != nil
 }
 
 // missesIngress reports whether the rules are, or may be, missing where the attack enters.
-func (row *Row) missesIngress() bool {
+func (row *MergedAttack) missesIngress() bool {
 	return row.Undelivered || row.Effect.Bypassed || row.Effect.IngressUnknown
 }
 
 // online reports whether evidence other than the arithmetic of the rules shows the customer online.
-func (row *Row) online() bool { return row.Effect.Health == Online && row.Effect.Unconfirmed == "" }
+func (row *MergedAttack) online() bool {
+	return row.Effect.Health == Online && row.Effect.Unconfirmed == ""
+}
 
 // quiet reports whether the traffic has stopped.
-func (row *Row) quiet() bool {
+func (row *MergedAttack) quiet() bool {
 	if row.Effect.Health == Harmed { // the flood may enter at a router whose exports have stopped
 		return false
 	}
@@ -169,7 +171,7 @@ func (row *Row) quiet() bool {
 }
 
 // need is the verdict in the older field Incident.need.
-func (v Verdict) need() pb.IncidentNeed {
+func (v StatusWithReason) need() pb.IncidentNeed {
 	if v.Status != NeedsYou {
 		return noNeed
 	}
@@ -197,8 +199,8 @@ func Attention(status string) int {
 }
 
 // compare orders verdicts by the attention that they need. Of the needs, an unverified customer is the least.
-func (v Verdict) compare(o Verdict) int {
-	rank := func(v Verdict) pb.IncidentNeed {
+func (v StatusWithReason) compare(o StatusWithReason) int {
+	rank := func(v StatusWithReason) pb.IncidentNeed {
 		if v.Reason == UnverifiedCode {
 			return noNeed
 		}

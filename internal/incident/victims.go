@@ -20,7 +20,7 @@ type Victim struct {
 	Customer    inventory.CustomerID
 	Targets     []netip.Prefix
 	Since       time.Time // the baseline is from before
-	Rows        []*Row
+	Rows        []*MergedAttack
 	Mitigations []policy.MitigationID
 	Automatic   bool // a policy's mitigation is active, although its attack may be forgotten, as after a restart
 }
@@ -51,7 +51,7 @@ func (store *Store) Victims(s *policy.State, now time.Time) (victims []*Victim, 
 	all := victimList{byKey: map[string]*Victim{}}
 	taken := map[policy.MitigationID]bool{}
 	rows := slices.Clone(store.followedRows(s, "", now))
-	slices.SortStableFunc(rows, func(a, b Row) int { return cmp.Compare(b.Peak, a.Peak) })
+	slices.SortStableFunc(rows, func(a, b MergedAttack) int { return cmp.Compare(b.Peak, a.Peak) })
 	for i := range rows {
 		row := &rows[i]
 		if len(row.Targets) == 0 {
@@ -78,7 +78,7 @@ func (store *Store) Victims(s *policy.State, now time.Time) (victims []*Victim, 
 }
 
 // addRow adds a row, and those of its mitigations that no other victim has taken.
-func (v *Victim) addRow(s *policy.State, row *Row, taken map[policy.MitigationID]bool) {
+func (v *Victim) addRow(s *policy.State, row *MergedAttack, taken map[policy.MitigationID]bool) {
 	v.Rows = append(v.Rows, row)
 	if row.First.Before(v.Since) {
 		v.Since = row.First
@@ -109,7 +109,7 @@ func Began(m *policy.Mitigation) time.Time {
 
 // fullTargets returns all targets of a row, which lists only the first. If they are not all its customer's, it returns only those:
 // the listed targets decide who may see the traffic.
-func (row *Row) fullTargets(s *policy.State) []netip.Prefix {
+func (row *MergedAttack) fullTargets(s *policy.State) []netip.Prefix {
 	if row.TargetCount <= len(row.Targets) {
 		return space.Fewest(row.Targets)
 	}

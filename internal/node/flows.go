@@ -167,9 +167,9 @@ func CheckFlows(ctx context.Context, cfg Config, now time.Time) []Finding {
 }
 
 // recentFlows queries several periods until one has flows: a new collector has only seconds, and nfcapd only finished files.
-func recentFlows(ctx context.Context, store flow.Store, now time.Time) (a *flow.Answer, err error) {
+func recentFlows(ctx context.Context, store flow.Store, now time.Time) (a *flow.SumResult, err error) {
 	for _, period := range []time.Duration{2 * time.Minute, 5 * time.Second, 15 * time.Minute, 2 * time.Hour} {
-		a, err = store.Sum(ctx, flow.Question{From: now.Add(-period), To: now, By: []flow.Column{flow.Exporter}})
+		a, err = store.Sum(ctx, flow.SumQuery{From: now.Add(-period), To: now, By: []flow.Column{flow.Exporter}})
 		if err == nil && len(a.Rows) == 0 {
 			err = flow.ErrNoFlows
 		}

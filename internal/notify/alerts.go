@@ -98,7 +98,7 @@ const Heartbeat = "TidegateHeartbeat"
 
 // reported is an attack, and what is done about it.
 type reported struct {
-	*incident.Report
+	*incident.SignalRecord
 	incident.Status
 }
 
@@ -123,7 +123,7 @@ func ofCluster(s *policy.State, book *incident.Store, now time.Time) []Alert {
 	wasOnline := seenOnline(book.Snapshot())
 	attacks := book.Rows(s, "", now)
 	for _, a := range attacks {
-		r := reported{a.Report, a.Status}
+		r := reported{a.SignalRecord, a.Status}
 		for _, id := range a.Mitigations {
 			if r.largerThan(largest[id]) {
 				largest[id] = r
@@ -181,7 +181,7 @@ func ofCluster(s *policy.State, book *incident.Store, now time.Time) []Alert {
 
 // withheld reports whether an attack has no alert for now. Only the first evidence is awaited: a notification must not resolve and
 // fire again with each inconclusive check.
-func withheld(v incident.Verdict, wasOnline bool) bool {
+func withheld(v incident.StatusWithReason, wasOnline bool) bool {
 	return v.Status == incident.Over || v.Reason == incident.RecoveringCode || (v.Reason == incident.SettlingCode && !wasOnline)
 }
 
@@ -226,7 +226,7 @@ func incidentOf(id inventory.CustomerID) string { return "customer " + string(id
 // awaited is the alert of a mitigation of which something awaits a second person.
 func awaited(s *policy.State, m *policy.Mitigation, r reported) Alert {
 	id, attack := fmt.Sprintf("M%d", m.ID), ""
-	if r.Report != nil {
+	if r.SignalRecord != nil {
 		attack = r.words()
 		if r.Share >= 0 {
 			attack += ", " + incident.Percent(r.Share) + " gets through"
@@ -347,7 +347,7 @@ func (r reported) words() string {
 
 // largerThan reports whether r is larger than o, which may be none. Of two of a size always the same one is told.
 func (r reported) largerThan(o reported) bool {
-	return o.Report == nil || cmp.Or(cmp.Compare(r.Inbound, o.Inbound), cmp.Compare(r.Bits, o.Bits), o.First.Compare(r.First), cmp.Compare(o.Source, r.Source), cmp.Compare(o.ID, r.ID)) > 0
+	return o.SignalRecord == nil || cmp.Or(cmp.Compare(r.Inbound, o.Inbound), cmp.Compare(r.Bits, o.Bits), o.First.Compare(r.First), cmp.Compare(o.Source, r.Source), cmp.Compare(o.ID, r.ID)) > 0
 }
 
 func clock(t time.Time) string { return t.UTC().Format("15:04 UTC") }

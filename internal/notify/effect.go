@@ -76,7 +76,7 @@ func leakingUnreported(s *policy.State, book *incident.Store, told map[inventory
 		return nil
 	}
 	for _, m := range book.Unreported(s, book.List(s, "", now)) {
-		if e := effects.OfMitigation(m.ID); e.Leaks && !e.Settling && told[m.Customer].Report == nil && !done[m.Customer] {
+		if e := effects.OfMitigation(m.ID); e.Leaks && !e.Settling && told[m.Customer].SignalRecord == nil && !done[m.Customer] {
 			done[m.Customer], out = true, append(out, leaking(m.Customer, m.Targets[0], fmt.Sprintf("%s: M%d %s.", nameOf(s, m.Customer), m.ID, e.Leak())))
 		}
 	}

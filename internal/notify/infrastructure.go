@@ -8,7 +8,7 @@ import (
 )
 
 // attackedInfrastructure is one alert for all attacks on the network's own addresses, which names the largest.
-func attackedInfrastructure(attacks []incident.Row) []Alert {
+func attackedInfrastructure(attacks []incident.MergedAttack) []Alert {
 	var largest reported
 	count := 0
 	for _, a := range attacks {
@@ -16,7 +16,7 @@ func attackedInfrastructure(attacks []incident.Row) []Alert {
 			continue
 		}
 		count++
-		if r := (reported{a.Report, a.Status}); r.largerThan(largest) {
+		if r := (reported{a.SignalRecord, a.Status}); r.largerThan(largest) {
 			largest = r
 		}
 	}

@@ -28,7 +28,7 @@ func pageNames() map[pb.IncidentNeed]string {
 
 // pageOnce gives each incident that needs a person one page, and makes notifications of its other alerts. The page keeps its name
 // until nobody is needed, so it neither resolves nor fires again when the cause changes.
-func pageOnce(alerts []Alert, incidents []*pb.Incident, rows []incident.Row) []Alert {
+func pageOnce(alerts []Alert, incidents []*pb.Incident, rows []incident.MergedAttack) []Alert {
 	names := pageNames()
 	followsStatus := map[string]bool{linkAttacked: true}
 	for _, name := range names {

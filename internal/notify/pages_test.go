@@ -153,7 +153,7 @@ func TestInconclusiveCheckChangesNoAlert(t *testing.T) {
 func TestHarmPagesForTheAttackThatCausesIt(t *testing.T) {
 	t.Parallel()
 	const link = "100.64.0.2/32"
-	congested := congestion.Account{State: congestion.Congested, Source: congestion.ByProbes}
+	congested := congestion.Assessment{State: congestion.Congested, Source: congestion.ByProbes}
 	for name, c := range map[string]struct {
 		gigabits float64 // on the link
 		blamed   string

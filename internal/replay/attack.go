@@ -73,7 +73,7 @@ func (l *attackList) follow(p *Pipeline) {
 		return
 	}
 	running := map[string]*Attack{}
-	reports := map[string]*incident.Report{}
+	reports := map[string]*incident.SignalRecord{}
 	for _, row := range p.Incidents.Rows(p.Cluster.State(), "", p.Cluster.Now()) {
 		a := l.find(&row)
 		if a == nil {
@@ -99,7 +99,7 @@ func (l *attackList) follow(p *Pipeline) {
 }
 
 // find returns the attack of a row; nil if the list is full.
-func (l *attackList) find(row *incident.Row) *Attack {
+func (l *attackList) find(row *incident.MergedAttack) *Attack {
 	var a *Attack
 	for _, report := range row.Reports {
 		a = cmp.Or(a, l.running[report.ID], l.running[report.PartOf])
@@ -120,7 +120,7 @@ func (l *attackList) find(row *incident.Row) *Attack {
 	return a
 }
 
-func (a *Attack) noteStatus(row *incident.Row) {
+func (a *Attack) noteStatus(row *incident.MergedAttack) {
 	switch status := row.Judge().Status; {
 	case status == incident.Over:
 		a.End = row.Effect.QuietSince

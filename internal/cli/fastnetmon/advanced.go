@@ -40,23 +40,23 @@ type document struct {
 func isDocument(text []byte) bool { return bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")) }
 
 // parseDocument reads a call of FastNetMon Advanced. A value of another type than expected counts for nothing.
-func parseDocument(text []byte) (Call, Report, error) {
+func parseDocument(text []byte) (Call, AttackDetails, error) {
 	var d document
 	if err := json.Unmarshal(text, &d); err != nil {
 		if _, wrongType := errors.AsType[*json.UnmarshalTypeError](err); !wrongType {
-			return Call{}, Report{}, fmt.Errorf("cannot read standard input as JSON: %w", err)
+			return Call{}, AttackDetails{}, fmt.Errorf("cannot read standard input as JSON: %w", err)
 		}
 	}
 	if d.Scope != "" && d.Scope != "host" {
-		return Call{}, Report{}, fmt.Errorf("cannot report an attack on a %q: it names no victim; let FastNetMon call for hosts", clip(d.Scope))
+		return Call{}, AttackDetails{}, fmt.Errorf("cannot report an attack on a %q: it names no victim; let FastNetMon call for hosts", clip(d.Scope))
 	}
 	a := d.Details
 	c, err := newCall(d.IP, d.Action)
 	if err != nil {
-		return Call{}, Report{}, err
+		return Call{}, AttackDetails{}, err
 	}
 	c.Outgoing, c.PPS = a.Direction == outgoing || a.Direction == "" && a.Threshold == outgoing, a.Power
-	r := Report{
+	r := AttackDetails{
 		Type: clip(a.Type), Protocol: clip(a.Protocol), Total: a.Total, TCP: a.TCP, SYN: a.SYN, UDP: a.UDP, ICMP: a.ICMP, Fragments: a.Fragments,
 		Megabits: a.Bytes * 8 / 1e6, Flows: a.Flows,
 	}

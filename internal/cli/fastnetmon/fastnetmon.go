@@ -38,7 +38,7 @@ type Call struct {
 
 // Parse reads a call: the arguments VICTIM DIRECTION PPS ban|attack_details|unban with a text on standard input, or JSON there;
 // then the arguments say nothing more. Without the JSON the arguments ban|unban VICTIM of FastNetMon Advanced are enough.
-func Parse(args []string, text []byte) (Call, Report, error) {
+func Parse(args []string, text []byte) (Call, AttackDetails, error) {
 	text = bytes.TrimPrefix(text, []byte("\ufeff"))
 	if isDocument(text) {
 		c, r, err := parseDocument(text)
@@ -49,7 +49,7 @@ func Parse(args []string, text []byte) (Call, Report, error) {
 	switch len(args) {
 	case 2:
 		c, err := newCall(args[1], args[0])
-		return c, Report{}, err
+		return c, AttackDetails{}, err
 	case 4:
 		c, err := newCall(args[0], args[3])
 		c.Outgoing = args[1] == outgoing
@@ -58,6 +58,6 @@ func Parse(args []string, text []byte) (Call, Report, error) {
 		}
 		return c, ParseReport(text, c.Victim), err
 	default:
-		return Call{}, Report{}, fmt.Errorf("cannot read %d arguments: want VICTIM incoming|outgoing PPS ban|attack_details|unban, or JSON on standard input", len(args))
+		return Call{}, AttackDetails{}, fmt.Errorf("cannot read %d arguments: want VICTIM incoming|outgoing PPS ban|attack_details|unban, or JSON on standard input", len(args))
 	}
 }

@@ -183,25 +183,25 @@ func TestDescribe(t *testing.T) {
 	rows := []struct {
 		name    string
 		call    Call
-		report  Report
+		report  AttackDetails
 		renamed map[string]string
 		want    *pb.Signal
 	}{
-		{"no text", Call{PPS: 70}, Report{}, nil, &pb.Signal{Vector: "unknown", PacketsPerSecond: 70}},
-		{"megabits only", Call{}, Report{Type: "udp_flood", Total: 5, Megabits: 2}, nil, &pb.Signal{Vector: "udp_flood", PacketsPerSecond: 5, BitsPerSecond: 2e6}},
-		{"a flood of ACKs", Call{}, Report{Type: "unknown", Protocol: "tcp", Total: 100, TCP: 95}, nil, &pb.Signal{Vector: "tcp_flood", PacketsPerSecond: 100}},
-		{"a mixture", Call{}, Report{Type: "unknown", Protocol: "tcp", Total: 100, TCP: 60, UDP: 40}, nil, &pb.Signal{Vector: "udp_flood", PacketsPerSecond: 100}},
-		{"NTP with fragments", Call{}, Report{Type: "ip_fragmentation", Total: 100, UDP: 100, Fragments: 60, Samples: many(packets(40, "udp", 123, 5000, false), packets(60, "udp", 0, 0, true))}, nil, &pb.Signal{Vector: "ntp_amplification", PacketsPerSecond: 100}},
-		{"fragments of many protocols", Call{}, Report{Type: "ip_fragmentation", Total: 100, UDP: 60, TCP: 40, Fragments: 95}, nil, &pb.Signal{Vector: "fragment_flood", PacketsPerSecond: 100}},
-		{"a few fragments", Call{}, Report{Type: "ip_fragmentation", Total: 100, UDP: 100, Fragments: 60}, nil, &pb.Signal{Vector: "udp_flood", PacketsPerSecond: 100}},
-		{"from either port of one service", Call{}, Report{Type: "udp_flood", Total: 100, UDP: 100, Samples: many(packets(50, "udp", 32410, 1, false), packets(50, "udp", 32414, 2, false))}, nil, &pb.Signal{Vector: "plex_amplification", PacketsPerSecond: 100}},
-		{"a half from port 53", Call{}, Report{Type: "udp_flood", Total: 100, UDP: 100, Samples: many(packets(50, "udp", 53, 1, false), packets(50, "udp", 4444, 2, false))}, nil, &pb.Signal{Vector: "udp_flood", PacketsPerSecond: 100}},
-		{"too few to tell", Call{}, Report{Type: "udp_flood", Total: 100, UDP: 100, Samples: packets(9, "udp", 53, 4444, false)}, nil, &pb.Signal{Vector: "udp_flood", PacketsPerSecond: 100}},
-		{"TCP from port 53", Call{}, Report{Type: "syn_flood", Total: 100, TCP: 100, Samples: packets(90, "tcp", 53, 80, false)}, nil, &pb.Signal{Vector: "syn_flood", PacketsPerSecond: 100, DestinationPorts: []*pb.Range{{Low: 80}}}},
-		{"UDP to one port", Call{}, Report{Type: "udp_flood", Total: 100, UDP: 100, Samples: many(packets(20, "udp", 5, 27015, false), packets(20, "udp", 6, 27015, false))}, nil, &pb.Signal{Vector: "udp_flood", PacketsPerSecond: 100, DestinationPorts: []*pb.Range{{Low: 27015}}}},
-		{"UDP to two ports", Call{}, Report{Type: "udp_flood", Total: 100, UDP: 100, Samples: many(packets(99, "udp", 5, 27015, false), packets(1, "udp", 6, 27016, false))}, nil, &pb.Signal{Vector: "udp_flood", PacketsPerSecond: 100}},
-		{"renamed", Call{}, Report{Type: "ip_fragmentation", Total: 100, UDP: 100}, map[string]string{"ip_fragmentation": "carpet_bombing"}, &pb.Signal{Vector: "carpet_bombing", PacketsPerSecond: 100}},
-		{"outgoing, by what comes in", Call{Outgoing: true, PPS: 900}, Report{Type: "syn_flood", Total: 100, UDP: 100}, nil, &pb.Signal{Vector: "udp_flood", PacketsPerSecond: 100}},
+		{"no text", Call{PPS: 70}, AttackDetails{}, nil, &pb.Signal{Vector: "unknown", PacketsPerSecond: 70}},
+		{"megabits only", Call{}, AttackDetails{Type: "udp_flood", Total: 5, Megabits: 2}, nil, &pb.Signal{Vector: "udp_flood", PacketsPerSecond: 5, BitsPerSecond: 2e6}},
+		{"a flood of ACKs", Call{}, AttackDetails{Type: "unknown", Protocol: "tcp", Total: 100, TCP: 95}, nil, &pb.Signal{Vector: "tcp_flood", PacketsPerSecond: 100}},
+		{"a mixture", Call{}, AttackDetails{Type: "unknown", Protocol: "tcp", Total: 100, TCP: 60, UDP: 40}, nil, &pb.Signal{Vector: "udp_flood", PacketsPerSecond: 100}},
+		{"NTP with fragments", Call{}, AttackDetails{Type: "ip_fragmentation", Total: 100, UDP: 100, Fragments: 60, Samples: many(packets(40, "udp", 123, 5000, false), packets(60, "udp", 0, 0, true))}, nil, &pb.Signal{Vector: "ntp_amplification", PacketsPerSecond: 100}},
+		{"fragments of many protocols", Call{}, AttackDetails{Type: "ip_fragmentation", Total: 100, UDP: 60, TCP: 40, Fragments: 95}, nil, &pb.Signal{Vector: "fragment_flood", PacketsPerSecond: 100}},
+		{"a few fragments", Call{}, AttackDetails{Type: "ip_fragmentation", Total: 100, UDP: 100, Fragments: 60}, nil, &pb.Signal{Vector: "udp_flood", PacketsPerSecond: 100}},
+		{"from either port of one service", Call{}, AttackDetails{Type: "udp_flood", Total: 100, UDP: 100, Samples: many(packets(50, "udp", 32410, 1, false), packets(50, "udp", 32414, 2, false))}, nil, &pb.Signal{Vector: "plex_amplification", PacketsPerSecond: 100}},
+		{"a half from port 53", Call{}, AttackDetails{Type: "udp_flood", Total: 100, UDP: 100, Samples: many(packets(50, "udp", 53, 1, false), packets(50, "udp", 4444, 2, false))}, nil, &pb.Signal{Vector: "udp_flood", PacketsPerSecond: 100}},
+		{"too few to tell", Call{}, AttackDetails{Type: "udp_flood", Total: 100, UDP: 100, Samples: packets(9, "udp", 53, 4444, false)}, nil, &pb.Signal{Vector: "udp_flood", PacketsPerSecond: 100}},
+		{"TCP from port 53", Call{}, AttackDetails{Type: "syn_flood", Total: 100, TCP: 100, Samples: packets(90, "tcp", 53, 80, false)}, nil, &pb.Signal{Vector: "syn_flood", PacketsPerSecond: 100, DestinationPorts: []*pb.Range{{Low: 80}}}},
+		{"UDP to one port", Call{}, AttackDetails{Type: "udp_flood", Total: 100, UDP: 100, Samples: many(packets(20, "udp", 5, 27015, false), packets(20, "udp", 6, 27015, false))}, nil, &pb.Signal{Vector: "udp_flood", PacketsPerSecond: 100, DestinationPorts: []*pb.Range{{Low: 27015}}}},
+		{"UDP to two ports", Call{}, AttackDetails{Type: "udp_flood", Total: 100, UDP: 100, Samples: many(packets(99, "udp", 5, 27015, false), packets(1, "udp", 6, 27016, false))}, nil, &pb.Signal{Vector: "udp_flood", PacketsPerSecond: 100}},
+		{"renamed", Call{}, AttackDetails{Type: "ip_fragmentation", Total: 100, UDP: 100}, map[string]string{"ip_fragmentation": "carpet_bombing"}, &pb.Signal{Vector: "carpet_bombing", PacketsPerSecond: 100}},
+		{"outgoing, by what comes in", Call{Outgoing: true, PPS: 900}, AttackDetails{Type: "syn_flood", Total: 100, UDP: 100}, nil, &pb.Signal{Vector: "udp_flood", PacketsPerSecond: 100}},
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
@@ -280,7 +280,7 @@ func TestNotify(t *testing.T) {
 		n := &Notifier{Store: store, Reporter: c, Now: func() time.Time { return time.Unix(seconds, 0) }}
 		ctx, cancel := context.WithTimeout(t.Context(), patience)
 		defer cancel()
-		return n.Notify(ctx, Call{Victim: netip.MustParseAddr(victim), PPS: 1, Action: a}, Report{})
+		return n.Notify(ctx, Call{Victim: netip.MustParseAddr(victim), PPS: 1, Action: a}, AttackDetails{})
 	}
 	fine := func(victim string, a Action, want ...string) {
 		t.Helper()
@@ -356,12 +356,12 @@ func TestNotifyWaitsForTheLock(t *testing.T) {
 	n := &Notifier{Store: store, Reporter: &cluster{t: t}, Now: time.Now}
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	if _, err := n.Notify(ctx, Call{Victim: victim, Action: Ban}, Report{}); err == nil || !strings.Contains(err.Error(), "takes too long") {
+	if _, err := n.Notify(ctx, Call{Victim: victim, Action: Ban}, AttackDetails{}); err == nil || !strings.Contains(err.Error(), "takes too long") {
 		t.Errorf("got %v", err)
 	}
 	done := make(chan error, 1)
 	go func() {
-		_, err := n.Notify(t.Context(), Call{Victim: victim, Action: Ban}, Report{})
+		_, err := n.Notify(t.Context(), Call{Victim: victim, Action: Ban}, AttackDetails{})
 		done <- err
 	}()
 	if err := held.close(); err != nil {
@@ -383,14 +383,14 @@ func TestNotifyGivesUp(t *testing.T) {
 	victim := netip.MustParseAddr("203.0.113.10")
 	for _, a := range []Action{Ban, Unban} {
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-		o, err := n.Notify(ctx, Call{Victim: victim, Action: a}, Report{})
+		o, err := n.Notify(ctx, Call{Victim: victim, Action: a}, AttackDetails{})
 		cancel()
 		if err != nil || len(o.Verdicts) != 1 || o.Verdicts[0].GetKind() != pb.VerdictKind_VERDICT_KIND_RETRY {
 			t.Errorf("%s: %v, %v", a, o, err)
 		}
 	}
 	c.retry = 0
-	if _, err := n.Notify(t.Context(), Call{Victim: victim, Action: Unban}, Report{}); err != nil {
+	if _, err := n.Notify(t.Context(), Call{Victim: victim, Action: Unban}, AttackDetails{}); err != nil {
 		t.Error(err)
 	}
 	if diff := cmp.Diff([]string{"END fastnetmon-203.0.113.10-1000000000 2"}, c.heard()); diff != "" {
@@ -410,13 +410,13 @@ func TestNotifyOutlastsARestart(t *testing.T) {
 		call := Call{Victim: netip.MustParseAddr("203.0.113.10"), Action: Ban}
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		if _, err := n.Notify(ctx, call, Report{}); err != nil || len(c.heard()) != 1 {
+		if _, err := n.Notify(ctx, call, AttackDetails{}); err != nil || len(c.heard()) != 1 {
 			t.Errorf("after 8 s without an answer: %v, heard %q", err, c.heard())
 		}
 		c.down = 1 << 30
 		short, end := context.WithTimeout(t.Context(), 3*time.Second)
 		defer end()
-		if _, err := n.Notify(short, call, Report{}); status.Code(err) != codes.Unavailable {
+		if _, err := n.Notify(short, call, AttackDetails{}); status.Code(err) != codes.Unavailable {
 			t.Errorf("when nobody ever answers: %v", err)
 		}
 	})

@@ -47,7 +47,7 @@ type Notifier struct {
 //   - Details update the attack; if none is remembered, they begin one.
 //   - An unban ends it; if none is remembered, the error is ErrUnknownAttack.
 //   - An end that was not acknowledged is sent again with the next call for the same victim.
-func (n *Notifier) Notify(ctx context.Context, c Call, r Report) (Outcome, error) {
+func (n *Notifier) Notify(ctx context.Context, c Call, r AttackDetails) (Outcome, error) {
 	out := Outcome{Notices: r.Skipped}
 	e, err := n.Store.open(ctx, c.Victim)
 	if err != nil {

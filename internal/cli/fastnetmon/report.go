@@ -15,8 +15,8 @@ const (
 	maxSamples = 10_000
 )
 
-// Report is what the text on standard input says. What FastNetMon did not write is zero.
-type Report struct {
+// AttackDetails is what the text on standard input says. What FastNetMon did not write is zero.
+type AttackDetails struct {
 	Type     string // syn_flood, icmp_flood, udp_flood, ip_fragmentation, unknown
 	Protocol string // of most packets; "tcp" also when nothing is known
 	// Packets per second to the victim.
@@ -49,8 +49,8 @@ type Sample struct {
 // ParseReport reads a report about the victim. It takes what it knows and passes over the rest, line by line: the form
 // differs between versions, and a rate that is missing must not keep a signal back. Ports of IPv6 packets are after the
 // last colon.
-func ParseReport(text []byte, victim netip.Addr) Report {
-	var r Report
+func ParseReport(text []byte, victim netip.Addr) AttackDetails {
+	var r AttackDetails
 	var flows string // the protocol of the list of flows that we are in
 	var packets []Sample
 	for line := range strings.SplitSeq(string(text[:min(len(text), MaxReport)]), "\n") {
@@ -80,7 +80,7 @@ func ParseReport(text []byte, victim netip.Addr) Report {
 }
 
 // field reads a line of the form "Name: value unit".
-func (r *Report) field(line string) bool {
+func (r *AttackDetails) field(line string) bool {
 	name, value, ok := strings.Cut(line, ": ")
 	if !ok {
 		return false

@@ -91,7 +91,7 @@ func decimals(list []uint16) []string {
 }
 
 // describeRule returns the signal for one rule. The hints repeat the signature for policies that do not use signatures.
-func (r *Report) describeRule(c Call, m flowspec.Match, share float64) *pb.Signal {
+func (r *AttackDetails) describeRule(c Call, m flowspec.Match, share float64) *pb.Signal {
 	if without := withoutComponents(m, flowspec.Port, flowspec.SourcePort, flowspec.DestinationPort); m.Empty() && !without.Empty() {
 		m = without // flow records have ports for ICMP, GRE and fragments too
 	}

@@ -12,7 +12,7 @@ import (
 
 // next updates the victim's attacks for a call, and returns the starts and updates to send. Each FlowSpec rule is an attack, and so is
 // each vector of a ban.
-func (n *Notifier) next(m *memory, c Call, r Report) []*pb.Signal {
+func (n *Notifier) next(m *memory, c Call, r AttackDetails) []*pb.Signal {
 	if c.Action == Unban {
 		m.unban(r)
 		return nil
@@ -81,7 +81,7 @@ func (n *Notifier) track(m *memory, i int, fresh Attack, s *pb.Signal) *pb.Signa
 func ofBan(a Attack) bool { return a.Block == "" }
 
 // unban ends the attacks that an unban or a partial_unblock names, trying the most exact reading first.
-func (m *memory) unban(r Report) {
+func (m *memory) unban(r AttackDetails) {
 	named := func(a Attack) bool {
 		return slices.ContainsFunc(r.Rules, func(rule flowspec.Match) bool { return rule.String() == a.Rule })
 	}

@@ -33,7 +33,7 @@ type shares map[attack.Vector]float64
 // Renamed, which may be nil, maps FastNetMon's attack type to a vector, and takes precedence.
 //
 // Only incoming traffic counts: the direction of an attack flips when the victim answers.
-func Describe(c Call, r Report, renamed map[string]string) []*pb.Signal {
+func Describe(c Call, r AttackDetails, renamed map[string]string) []*pb.Signal {
 	if v, ok := renamed[r.Type]; ok {
 		return []*pb.Signal{r.signal(c, attack.Vector(v), 1)}
 	}
@@ -57,7 +57,7 @@ func Describe(c Call, r Report, renamed map[string]string) []*pb.Signal {
 }
 
 // signal returns a signal with a share of the report's rates.
-func (r *Report) signal(c Call, v attack.Vector, share float64) *pb.Signal {
+func (r *AttackDetails) signal(c Call, v attack.Vector, share float64) *pb.Signal {
 	packets := r.Total
 	if packets == 0 && !c.Outgoing {
 		packets = c.PPS
@@ -69,7 +69,7 @@ func (r *Report) signal(c Call, v attack.Vector, share float64) *pb.Signal {
 }
 
 // largeVectors returns the vectors to report.
-func (r *Report) largeVectors() shares {
+func (r *AttackDetails) largeVectors() shares {
 	all := shares{}
 	for protocol, share := range r.protocols() {
 		for v, part := range r.vectorsOf(protocol) {
@@ -97,7 +97,7 @@ func (r *Report) largeVectors() shares {
 
 // protocols returns each protocol's share of the packets. The counters are moving averages that lag behind an attack's start, so a
 // packet dump takes precedence.
-func (r *Report) protocols() map[string]float64 {
+func (r *AttackDetails) protocols() map[string]float64 {
 	counted := r.TCP + r.UDP + r.ICMP
 	out, total := map[string]float64{}, 0.0
 	for _, s := range r.Samples {
@@ -118,7 +118,7 @@ func (r *Report) protocols() map[string]float64 {
 }
 
 // vectorsOf divides the packets of one protocol among vectors.
-func (r *Report) vectorsOf(protocol string) shares {
+func (r *AttackDetails) vectorsOf(protocol string) shares {
 	out, total, flagged := shares{}, 0.0, false
 	for _, s := range r.Samples {
 		if s.Protocol == protocol {
@@ -155,7 +155,7 @@ func (r *Report) vectorsOf(protocol string) shares {
 }
 
 // countedVectors is vectorsOf without samples. FastNetMon's SYN counter includes SYN-ACKs.
-func (r *Report) countedVectors(protocol string) shares {
+func (r *AttackDetails) countedVectors(protocol string) shares {
 	switch {
 	case r.Total > 0 && r.Fragments >= most*r.Total:
 		return shares{attack.VectorFragmentFlood: 1}
@@ -168,7 +168,7 @@ func (r *Report) countedVectors(protocol string) shares {
 }
 
 // vectorOf classifies one sample.
-func (r *Report) vectorOf(s Sample) attack.Vector {
+func (r *AttackDetails) vectorOf(s Sample) attack.Vector {
 	if v, ok := attack.AmplificationFrom(s.SourcePort); ok && s.Protocol == "udp" {
 		return v // a first fragment has its ports
 	}
@@ -200,7 +200,7 @@ func floodOf(protocol string) attack.Vector {
 }
 
 // fragmentProtocol is the protocol of nearly all packets, so that fragments of the others pass; none if there is no such protocol.
-func (r *Report) fragmentProtocol() []uint32 {
+func (r *AttackDetails) fragmentProtocol() []uint32 {
 	of := r.protocols()
 	for name, number := range map[string]uint32{"udp": protoUDP, "tcp": protoTCP, "icmp": protoICMP} {
 		if of[name] >= most {
@@ -211,7 +211,7 @@ func (r *Report) fragmentProtocol() []uint32 {
 }
 
 // destination is the port that every packet of a flood goes to, which makes its rule narrower.
-func (r *Report) destination(v attack.Vector) []*pb.Range {
+func (r *AttackDetails) destination(v attack.Vector) []*pb.Range {
 	protocol := "tcp"
 	switch {
 	case v == attack.VectorUDPFlood && r.Fragments == 0:

@@ -39,7 +39,7 @@ func TestVectorsOfPacketDump(t *testing.T) {
 	}
 }
 
-func advancedCall(t *testing.T, action, id, rules string) (Call, Report) {
+func advancedCall(t *testing.T, action, id, rules string) (Call, AttackDetails) {
 	t.Helper()
 	c, r, err := Parse(nil, fmt.Appendf(nil, `{"ip":"203.0.113.10","action":%q,"attack_details":{"attack_uuid":%q},"flow_spec_rules":[%s]}`, action, id, rules))
 	if err != nil {
@@ -123,7 +123,7 @@ func FuzzParseRule(f *testing.F) {
 	f.Add([]byte(`{"protocols":["tcp"],"tcp_flags":["push|ack"],"source_ports":[0,80],"fragmentation_flags":["not-a-fragment"]}`))
 	victim := netip.MustParseAddr("203.0.113.10")
 	f.Fuzz(func(t *testing.T, text []byte) {
-		if m, err := parseRule(text, victim); err == nil && (&Report{}).describeRule(Call{Victim: victim}, m, 1).GetVector() == "" {
+		if m, err := parseRule(text, victim); err == nil && (&AttackDetails{}).describeRule(Call{Victim: victim}, m, 1).GetVector() == "" {
 			t.Errorf("%s has no vector", m)
 		}
 	})

@@ -22,7 +22,7 @@ const (
 )
 
 // FlowsLine is the line of a node's config file that names the collector on its machine.
-func (p *Plan) FlowsLine(n Node) string {
+func (p *ClusterSpec) FlowsLine(n Node) string {
 	scheme := "https://"
 	if p.PlainQueries {
 		scheme = "http://"
@@ -31,7 +31,7 @@ func (p *Plan) FlowsLine(n Node) string {
 }
 
 // withCollector adds the address of a node's collector to the hosts of their common certificate.
-func (p *Plan) withCollector(hosts []string, n Node) []string {
+func (p *ClusterSpec) withCollector(hosts []string, n Node) []string {
 	if local := localAddress(n).String(); len(p.Exporters) > 0 && !slices.Contains(hosts, local) {
 		return append(hosts, local)
 	}
@@ -39,7 +39,7 @@ func (p *Plan) withCollector(hosts []string, n Node) []string {
 }
 
 // FlowsOptions are the options of `tidegate flows` on a node's machine.
-func (p *Plan) FlowsOptions(n Node) string {
+func (p *ClusterSpec) FlowsOptions(n Node) string {
 	var listen, from []string
 	for _, port := range []uint16{2055, 4739, 6343} {
 		listen = append(listen, netip.AddrPortFrom(n.Address, port).String())
@@ -72,7 +72,7 @@ func (p *Plan) FlowsOptions(n Node) string {
 
 // detection writes the collector's certificate and options into a node's directory, if the plan has exporters. All collectors have
 // the same name, so that the same flows do not count twice toward a policy's quorum.
-func (p *Plan) detection(own owner, authority, dir string, n Node) error {
+func (p *ClusterSpec) detection(own owner, authority, dir string, n Node) error {
 	if len(p.Exporters) == 0 {
 		return nil
 	}
@@ -93,7 +93,7 @@ func (p *Plan) detection(own owner, authority, dir string, n Node) error {
 }
 
 // canAuthenticateQueries reports whether an existing node has a certificate for its collector's address, and does not ask by plain HTTP.
-func (p *Plan) canAuthenticateQueries(cfg *node.Config) bool {
+func (p *ClusterSpec) canAuthenticateQueries(cfg *node.Config) bool {
 	certificate, err := pki.ReadCertificate(auth.FilesIn(p.tls()).Cert)
 	if err != nil || cfg.TLS == (node.TLSFiles{}) || strings.HasPrefix(cfg.Flows.Collector, "http://") {
 		return false
@@ -102,7 +102,7 @@ func (p *Plan) canAuthenticateQueries(cfg *node.Config) bool {
 }
 
 // AddDetection sets up the collector next to the existing node whose config file is cfg.
-func (p *Plan) AddDetection(cfg *node.Config) error {
+func (p *ClusterSpec) AddDetection(cfg *node.Config) error {
 	p.of(cfg)
 	if !p.Self.Address.IsValid() {
 		api, err := netip.ParseAddrPort(cfg.API)

@@ -23,7 +23,7 @@ const tlsLine = "tls: {ca: tls/ca.pem, cert: tls/cert.pem, key: tls/key.pem}"
 const ProbesLine = "probes: {enabled: true}"
 
 // at is host:port of a node, the port being counted from that of the API.
-func (p *Plan) at(a netip.Addr, port uint16) string {
+func (p *ClusterSpec) at(a netip.Addr, port uint16) string {
 	return net.JoinHostPort(a.String(), strconv.Itoa(int(p.Port+port)))
 }
 
@@ -36,12 +36,12 @@ func localAddress(n Node) netip.Addr {
 }
 
 // member is a node as the others reach it.
-func (p *Plan) member(n Node) node.Member {
+func (p *ClusterSpec) member(n Node) node.Member {
 	return node.Member{ID: n.Name, API: p.at(n.Address, 0), Raft: p.at(n.Address, raftPort)}
 }
 
 // text is the file of a node.
-func (p *Plan) text(n Node, members []node.Member, join bool) string {
+func (p *ClusterSpec) text(n Node, members []node.Member, join bool) string {
 	data := "data"
 	if p.Dir == SystemDir {
 		data = systemData
@@ -69,12 +69,12 @@ http: %q # metrics and readiness, without a certificate
 }
 
 // bgp is the line of a node's file about its BGP sessions.
-func (p *Plan) bgp(n Node) string {
+func (p *ClusterSpec) bgp(n Node) string {
 	return fmt.Sprintf("bgp: {asn: %d, router_id: %s, local_address: %q}\n", p.ASN, routerID(n.Address), n.Address)
 }
 
 // section is the part of a node's file about its cluster.
-func (p *Plan) section(members []node.Member, n Node) string {
+func (p *ClusterSpec) section(members []node.Member, n Node) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "cluster:\n  name: %s\n  raft: %q # for the other nodes\n  members:\n", p.Cluster, p.member(n).Raft)
 	for _, m := range members {

@@ -15,7 +15,7 @@ import (
 
 // InheritDetection gives new nodes the collector's settings of the node on this machine. Exporters that the plan has replace its --from.
 // It returns what the operator has to do by hand.
-func (p *Plan) InheritDetection() (cautions []string, err error) {
+func (p *ClusterSpec) InheritDetection() (cautions []string, err error) {
 	file := filepath.Join(p.Dir, FlowsFile)
 	data, err := os.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) {

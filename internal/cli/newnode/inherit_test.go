@@ -29,7 +29,7 @@ func TestInheritDetection(t *testing.T) {
 		{name: "no detection", file: `OPTIONS="--from 192.0.2.11"`, want: "[] []"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			p := &Plan{Dir: t.TempDir(), Exporters: tc.named}
+			p := &ClusterSpec{Dir: t.TempDir(), Exporters: tc.named}
 			if err := os.WriteFile(filepath.Join(p.Dir, FlowsFile), []byte(tc.file), 0o600); err != nil {
 				t.Fatal(err)
 			}
@@ -44,7 +44,7 @@ func TestInheritDetection(t *testing.T) {
 }
 
 func TestObserveOnlyWhenAsked(t *testing.T) {
-	p := &Plan{Exporters: []netip.Prefix{netip.MustParsePrefix("192.0.2.11/32")}}
+	p := &ClusterSpec{Exporters: []netip.Prefix{netip.MustParsePrefix("192.0.2.11/32")}}
 	questions := p.Questions(nil)
 	observes := func() bool { return strings.HasSuffix(p.FlowsOptions(p.Self), " --observe --until-live") }
 	if observes() {

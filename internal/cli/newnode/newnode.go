@@ -45,8 +45,8 @@ type Node struct {
 	Address netip.Addr // where routers, detectors and the other nodes reach it
 }
 
-// Plan says which nodes are wanted.
-type Plan struct {
+// ClusterSpec says which nodes are wanted.
+type ClusterSpec struct {
 	Dir     string // absolute, of the node on this machine; the others get directories in it, to be carried to their machines
 	Cluster string
 	ASN     flowspec.ASN
@@ -65,25 +65,25 @@ type Plan struct {
 }
 
 // File is the path of the file of the node on this machine.
-func (p *Plan) File() string { return filepath.Join(p.Dir, FileName) }
+func (p *ClusterSpec) File() string { return filepath.Join(p.Dir, FileName) }
 
 // Admin is the --tls-dir of the person who runs the cluster.
-func (p *Plan) Admin() string { return filepath.Join(p.Dir, "admin") }
+func (p *ClusterSpec) Admin() string { return filepath.Join(p.Dir, "admin") }
 
 // Authority is the directory of the authority that issues the certificates.
-func (p *Plan) Authority() string { return filepath.Join(p.Dir, "pki") }
+func (p *ClusterSpec) Authority() string { return filepath.Join(p.Dir, "pki") }
 
 // tls is the directory of the certificate of the node on this machine.
-func (p *Plan) tls() string { return filepath.Join(p.Dir, "tls") }
+func (p *ClusterSpec) tls() string { return filepath.Join(p.Dir, "tls") }
 
 // API is host:port at which a node is called.
-func (p *Plan) API(n Node) string { return p.at(n.Address, 0) }
+func (p *ClusterSpec) API(n Node) string { return p.at(n.Address, 0) }
 
 // WebUI is host:port of a node's web UI, on the loopback interface of its machine.
-func (p *Plan) WebUI(n Node) string { return p.at(localAddress(n), deskPort) }
+func (p *ClusterSpec) WebUI(n Node) string { return p.at(localAddress(n), deskPort) }
 
 // Make makes a new cluster. The file of the node on this machine comes last: what was interrupted can be repeated.
-func (p *Plan) Make() error {
+func (p *ClusterSpec) Make() error {
 	if err := p.distinct(nil); err != nil {
 		return err
 	}
@@ -135,7 +135,7 @@ type Lack struct {
 }
 
 // Add makes nodes that join the one on this machine, whose file is cfg.
-func (p *Plan) Add(cfg *node.Config) (lacks Lack, err error) {
+func (p *ClusterSpec) Add(cfg *node.Config) (lacks Lack, err error) {
 	if err := p.distinct(cfg); err != nil {
 		return Lack{}, err
 	}
@@ -164,12 +164,12 @@ func (p *Plan) Add(cfg *node.Config) (lacks Lack, err error) {
 }
 
 // lone reports whether the node of cfg has another address than the plan, or no cluster section.
-func (p *Plan) lone(cfg *node.Config) bool {
+func (p *ClusterSpec) lone(cfg *node.Config) bool {
 	return p.Self.Address.IsValid() && !slices.ContainsFunc(cfg.Cluster.Members, func(m node.Member) bool { return m.API == p.API(p.Self) })
 }
 
 // opened makes a certificate for a node that no other could reach, and returns what its file must say.
-func (p *Plan) opened(own owner, authority string, cfg node.Config) (Lack, error) {
+func (p *ClusterSpec) opened(own owner, authority string, cfg node.Config) (Lack, error) {
 	cfg.API = p.API(p.Self)
 	if err := pki.Provide(authority, p.Cluster, pki.Holder{Dir: p.tls(), Role: auth.Member, Name: cfg.Node, Hosts: cfg.Hosts()}); err != nil {
 		return Lack{}, err
@@ -183,7 +183,7 @@ func (p *Plan) opened(own owner, authority string, cfg node.Config) (Lack, error
 }
 
 // of takes up what the file of the node on this machine says.
-func (p *Plan) of(cfg *node.Config) {
+func (p *ClusterSpec) of(cfg *node.Config) {
 	p.Self.Name, p.ASN, p.Cluster = cfg.Node, cfg.BGP.ASN, cfg.Cluster.Name
 	api := cfg.API
 	for _, m := range cfg.Cluster.Members {
@@ -200,7 +200,7 @@ func (p *Plan) of(cfg *node.Config) {
 }
 
 // carried makes the directory of a node on another machine.
-func (p *Plan) carried(own owner, authority string, n Node, members []node.Member, join bool) error {
+func (p *ClusterSpec) carried(own owner, authority string, n Node, members []node.Member, join bool) error {
 	dir := filepath.Join(p.Dir, n.Name)
 	if err := own.mkdir(dir); err != nil {
 		return err
@@ -217,7 +217,7 @@ func (p *Plan) carried(own owner, authority string, n Node, members []node.Membe
 }
 
 // distinct refuses names and addresses that are in use, by members of a cluster or among the new nodes.
-func (p *Plan) distinct(cfg *node.Config) error {
+func (p *ClusterSpec) distinct(cfg *node.Config) error {
 	if p.Port == 0 || p.Port > math.MaxUint16-raftPort {
 		return fmt.Errorf("--port %d leaves no room for the other ports; write one from 1 to %d", p.Port, math.MaxUint16-raftPort)
 	}

@@ -18,9 +18,9 @@ import (
 // at is a loopback address at which no other test listens.
 const at = "127.99.0.1"
 
-func newPlan(t *testing.T) *Plan {
+func newPlan(t *testing.T) *ClusterSpec {
 	t.Helper()
-	return &Plan{Dir: t.TempDir(), Cluster: node.DefaultCluster, Port: DefaultPort, Person: "alice"}
+	return &ClusterSpec{Dir: t.TempDir(), Cluster: node.DefaultCluster, Port: DefaultPort, Person: "alice"}
 }
 
 // TestAsk: answers as somebody types them, with what is asked again.
@@ -28,20 +28,20 @@ func TestAsk(t *testing.T) {
 	address := func(s string) netip.Addr { return netip.MustParseAddr(s) }
 	for _, tt := range []struct {
 		name, typed string
-		want        Plan
+		want        ClusterSpec
 		says        []string
 		fails       bool
 	}{
-		{name: "one node", typed: "edge\nAS65010\n" + at + "\n\n\n", want: Plan{ASN: 65010, Self: Node{"edge", address(at)}}},
-		{name: "none", typed: "n1\n65001\n" + at + "\nNone\nnone\n", want: Plan{ASN: 65001, Self: Node{"n1", address(at)}}, says: []string{"more machines [none]: "}},
-		{name: "only Return", typed: "\n\n" + at + "\n\n\n", want: Plan{ASN: 65001, Self: Node{"n1", address(at)}}},
+		{name: "one node", typed: "edge\nAS65010\n" + at + "\n\n\n", want: ClusterSpec{ASN: 65010, Self: Node{"edge", address(at)}}},
+		{name: "none", typed: "n1\n65001\n" + at + "\nNone\nnone\n", want: ClusterSpec{ASN: 65001, Self: Node{"n1", address(at)}}, says: []string{"more machines [none]: "}},
+		{name: "only Return", typed: "\n\n" + at + "\n\n\n", want: ClusterSpec{ASN: 65001, Self: Node{"n1", address(at)}}},
 		{
 			name: "three nodes", typed: "\n\n" + at + "\n127.99.0.2; fra=127.99.0.3\n\n",
-			want: Plan{ASN: 65001, Self: Node{"n1", address(at)}, Others: []Node{{"n2", address("127.99.0.2")}, {"fra", address("127.99.0.3")}}},
+			want: ClusterSpec{ASN: 65001, Self: Node{"n1", address(at)}, Others: []Node{{"n2", address("127.99.0.2")}, {"fra", address("127.99.0.3")}}},
 		},
 		{
 			name: "mistakes", typed: "a b\nn1\n0\nmine\n65001\nhere\n192.0.2.77\n" + at + "\nn1=127.99.0.2\n" + at + "\n192.0.2.2\n127.99.0.2\n\n",
-			want: Plan{ASN: 65001, Self: Node{"n1", address(at)}, Others: []Node{{"n2", address("127.99.0.2")}}},
+			want: ClusterSpec{ASN: 65001, Self: Node{"n1", address(at)}, Others: []Node{{"n2", address("127.99.0.2")}}},
 			says: []string{
 				`character ' ' at position 2`, "AS 0 is reserved", `"mine"`, `"here" is not the IP address of a machine`,
 				"192.0.2.77 is not an address of this machine, which has 127.0.0.1", "the name n1 is in use", at + " is the address of n1",
@@ -50,9 +50,9 @@ func TestAsk(t *testing.T) {
 		},
 		{
 			name: "exporters", typed: "\n\n" + at + "\n\n192.0.2.9 0.0.0.0/0\n192.0.2.11\n\n", says: []string{"admits forged flows"},
-			want: Plan{ASN: 65001, Self: Node{"n1", address(at)}, Exporters: []netip.Prefix{netip.MustParsePrefix("192.0.2.11/32")}, Observe: true},
+			want: ClusterSpec{ASN: 65001, Self: Node{"n1", address(at)}, Exporters: []netip.Prefix{netip.MustParsePrefix("192.0.2.11/32")}, Observe: true},
 		},
-		{name: "the terminal is gone", typed: "n1\n", want: Plan{Self: Node{Name: "n1"}}, says: []string{"AS number [65001]: \n"}, fails: true},
+		{name: "the terminal is gone", typed: "n1\n", want: ClusterSpec{Self: Node{Name: "n1"}}, says: []string{"AS number [65001]: \n"}, fails: true},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			p := newPlan(t)
@@ -61,7 +61,7 @@ func TestAsk(t *testing.T) {
 				t.Errorf("error %v", err)
 			}
 			tt.want.Dir, tt.want.Cluster, tt.want.Port, tt.want.Person = p.Dir, p.Cluster, p.Port, p.Person
-			if diff := cmp.Diff(tt.want, *p, cmp.AllowUnexported(Plan{}), cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{})); diff != "" {
+			if diff := cmp.Diff(tt.want, *p, cmp.AllowUnexported(ClusterSpec{}), cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{})); diff != "" {
 				t.Errorf("plan (-want +got):\n%s", diff)
 			}
 			for _, want := range tt.says {
@@ -136,7 +136,7 @@ func TestAdd(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			again := &Plan{Dir: p.Dir}
+			again := &ClusterSpec{Dir: p.Dir}
 			answers := map[string]string{"member": tt.member}
 			if tt.lacks {
 				answers["address"] = at

@@ -42,7 +42,7 @@ type Question struct {
 }
 
 // Questions fill in the plan: for a new cluster, or for nodes that join that of cfg, the file of the node on this machine.
-func (p *Plan) Questions(cfg *node.Config) []Question {
+func (p *ClusterSpec) Questions(cfg *node.Config) []Question {
 	own := "127.0.0.1"
 	if all := node.OwnAddresses(); len(all) > 0 {
 		own = all[0].String()
@@ -107,7 +107,7 @@ func (p *Plan) Questions(cfg *node.Config) []Question {
 	return all
 }
 
-func (p *Plan) exporterQuestion() Question {
+func (p *ClusterSpec) exporterQuestion() Question {
 	return Question{
 		Flag: "exporter", Need: Offer, Ask: "Addresses of the routers that export flows",
 		Why: "tidegate detects attacks in sFlow, NetFlow or IPFIX from these addresses or prefixes. You can add them later.",
@@ -136,7 +136,7 @@ func listItems(answer string) []string {
 }
 
 // observeQuestion recommends observe mode. Whoever is not asked gets it only with the flag.
-func (p *Plan) observeQuestion() Question {
+func (p *ClusterSpec) observeQuestion() Question {
 	return Question{
 		Flag: "observe", Need: Offer, Ask: "Start in observe mode", Default: "yes",
 		Why:  "In observe mode attacks are listed with their rules, and nothing is announced. It is recommended for the first days.",
@@ -159,7 +159,7 @@ func (p *Plan) observeQuestion() Question {
 const asTrans = 23456
 
 // same is set for what cannot change any more.
-func (p *Plan) same(set func(string) error, is func() bool, cfg *node.Config) func(string) error {
+func (p *ClusterSpec) same(set func(string) error, is func() bool, cfg *node.Config) func(string) error {
 	return func(answer string) error {
 		if err := set(answer); err != nil || is() {
 			return err
@@ -173,7 +173,7 @@ func (p *Plan) same(set func(string) error, is func() bool, cfg *node.Config) fu
 const none = "none"
 
 // setOthers reads the nodes on other machines: [NAME=]ADDRESS, separated by blanks, commas or semicolons.
-func (p *Plan) setOthers(answer string, cfg *node.Config) error {
+func (p *ClusterSpec) setOthers(answer string, cfg *node.Config) error {
 	p.Others = nil
 	if strings.EqualFold(answer, none) {
 		return nil
@@ -198,7 +198,7 @@ func (p *Plan) setOthers(answer string, cfg *node.Config) error {
 }
 
 // nextName counts on from the name of this node: n1, n2, n3.
-func (p *Plan) nextName(cfg *node.Config) string {
+func (p *ClusterSpec) nextName(cfg *node.Config) string {
 	used := []string{p.Self.Name}
 	for _, n := range p.Others {
 		used = append(used, n.Name)

@@ -30,7 +30,7 @@ func TestDiscardCostsConnections(t *testing.T) {
 
 func TestManyConnectionsAreNeverDiscarded(t *testing.T) {
 	farm := stream{PPS: 1e6, Protocol: tcp, From: values{{1094}}, Size: values{{1500}}, Flags: values{{16}}, Sources: 2000, Flows: 80000}
-	for capacity, want := range map[float64]signature.Verdict{0: signature.Surge, 100e9: signature.Surge, 1e9: signature.Inseparable} {
+	for capacity, want := range map[float64]signature.Classification{0: signature.Surge, 100e9: signature.Surge, 1e9: signature.Inseparable} {
 		in := input(0, farm)
 		in.Line = line(capacity)
 		if r := signature.Derive(in); r.Verdict != want || (r.Proposals != nil && r.Proposals[0].Limit == 0) {

@@ -57,10 +57,10 @@ func TestOnlyProvenFlowlessHarmIsDiscarded(t *testing.T) {
 }
 
 func TestDocumentedFigures(t *testing.T) {
-	gigabit := Line{Capacity: Rate{Bits: 1e9}}
-	large := Line{Capacity: Rate{Bits: 100e9}}
-	busy := Line{Usual: Rate{Bits: 2e9, Packets: 2e5}}
-	var quiet Line
+	gigabit := Bottleneck{Capacity: Rate{Bits: 1e9}}
+	large := Bottleneck{Capacity: Rate{Bits: 100e9}}
+	busy := Bottleneck{Usual: Rate{Bits: 2e9, Packets: 2e5}}
+	var quiet Bottleneck
 	for name, tt := range map[string]struct{ got, want float64 }{
 		"100 samples prove":         {LowerBound(1000, 1000*1000/100), 520},
 		"2,000 samples prove":       {LowerBound(1000, 1000*1000/2000), 880},

@@ -20,7 +20,7 @@ func (d *derivation) harmBy(t *traits, load totals) harm {
 	// A transfer displaces other traffic on any line, so that shows no narrower one.
 	searched := blamed || (d.searched && t.kind() < congestion.Tunnel)
 	lines := d.bottlenecks(searched)
-	overloads := func(l Line) bool {
+	overloads := func(l Bottleneck) bool {
 		if l.Transit != "" {
 			return l.Full && l.burdenedBy(t, load.rate) && harmsTransit(t, d.Health)
 		}
@@ -61,7 +61,7 @@ func (d *derivation) blames(t *traits) bool {
 }
 
 // congestedBy reports whether traffic is large enough to have caused a congestion. A few senders must overfill the line by themselves.
-func (l *Line) congestedBy(t *traits, load Rate) bool {
+func (l *Bottleneck) congestedBy(t *traits, load Rate) bool {
 	if t.senders == FewNetworks && !t.dozens {
 		return l.Utilization(l.atOneTime(t.provenExcess())) > congestion.CrowdMargin && l.Utilization(t.excess) > congestion.TransferMargin
 	}
@@ -69,7 +69,7 @@ func (l *Line) congestedBy(t *traits, load Rate) bool {
 }
 
 // burdenedBy reports whether traffic is a cause of the line's load, and not a bystander of an overload that no rule can end.
-func (l *Line) burdenedBy(t *traits, load Rate) bool {
+func (l *Bottleneck) burdenedBy(t *traits, load Rate) bool {
 	rivals := Rate{Bits: l.RivalsPassed}
 	own := l.Utilization(t.excess)
 	if t.senders != FewNetworks && t.novel {
@@ -80,7 +80,7 @@ func (l *Line) burdenedBy(t *traits, load Rate) bool {
 	return major || (own >= floodShare && !fullAnyway)
 }
 
-func (d *derivation) strainOn(l Line, t *traits, load totals) strain {
+func (d *derivation) strainOn(l Bottleneck, t *traits, load totals) strain {
 	s := strain{offered: l.Utilization(load.rate, l.Elsewhere), proven: l.surely(load), health: d.Health, novel: t.novel && !t.familiar}
 	s.dozens = t.dozens
 	s.suspect = s.novel && t.suspect
@@ -98,16 +98,16 @@ func (d *derivation) strainOn(l Line, t *traits, load totals) strain {
 }
 
 // bottlenecks returns the customer's line, with the searched capacity if that is wanted and known, and then the circuits in front of it.
-func (d *derivation) bottlenecks(searched bool) []Line {
+func (d *derivation) bottlenecks(searched bool) []Bottleneck {
 	own := d.Line
 	if searched && d.SearchedCapacity > 0 {
 		own.Capacity.Bits = d.SearchedCapacity
 	}
-	return append([]Line{own}, d.Circuits...)
+	return append([]Bottleneck{own}, d.Circuits...)
 }
 
 // fullest returns the bottleneck that a load fills most.
-func (d *derivation) fullest(load Rate) Line {
+func (d *derivation) fullest(load Rate) Bottleneck {
 	lines := d.bottlenecks(d.searched)
 	fullest := lines[0]
 	if d.assumesCapacity {
@@ -123,6 +123,6 @@ func (d *derivation) fullest(load Rate) Line {
 
 // overloaded reports whether a load surely exceeds a stated capacity, be that harmful or not.
 func (d *derivation) overloaded(load totals) bool {
-	exceeded := func(l Line) bool { return l.Full || (l.Transit == "" && l.surely(load) > congestion.CrowdMargin) }
+	exceeded := func(l Bottleneck) bool { return l.Full || (l.Transit == "" && l.surely(load) > congestion.CrowdMargin) }
 	return exceeded(d.Line) || slices.ContainsFunc(d.Circuits, exceeded)
 }

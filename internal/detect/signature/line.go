@@ -23,8 +23,8 @@ const (
 	usualHeadroom = 4
 )
 
-// Line is a bottleneck, such as a customer's line or a circuit that customers share, and its load beside the targets' traffic.
-type Line struct {
+// Bottleneck is a bottleneck, such as a customer's line or a circuit that customers share, and its load beside the targets' traffic.
+type Bottleneck struct {
 	// Capacity is 0 in a unit that is not stated. Its bits are those on the wire; all other rates count IP bytes.
 	Capacity Rate
 	// Usual is all that the line carried before the new traffic. Derive takes zero for the baseline plus Neighbours.
@@ -47,17 +47,17 @@ type Line struct {
 }
 
 // fits returns the share of a load that the line delivers. A full line drops in proportion.
-func (l *Line) fits(load Rate) float64 {
+func (l *Bottleneck) fits(load Rate) float64 {
 	return 1 / max(l.Utilization(load, l.Elsewhere), 1)
 }
 
 // surely returns a lower confidence bound of the utilization with the given traffic on top of the other load.
-func (l *Line) surely(t totals) float64 {
+func (l *Bottleneck) surely(t totals) float64 {
 	return l.Utilization(l.atOneTime(lowerBound(t.rate.Plus(l.Elsewhere), t.variance.Plus(l.Variance))))
 }
 
 // atOneTime caps a load at the line's peak.
-func (l *Line) atOneTime(load Rate) Rate {
+func (l *Bottleneck) atOneTime(load Rate) Rate {
 	if l.Peak > 0 && load.Bits > l.Peak {
 		return load.Times(l.Peak / load.Bits)
 	}
@@ -65,7 +65,7 @@ func (l *Line) atOneTime(load Rate) Rate {
 }
 
 // Assumed returns the line with an assumed capacity in each unit in which none is stated.
-func (l *Line) Assumed() Line {
+func (l *Bottleneck) Assumed() Bottleneck {
 	out := *l
 	if out.Capacity.Bits == 0 {
 		out.Capacity.Bits = max(congestion.AssumedCapacity, usualHeadroom*l.Usual.Wire())
@@ -78,9 +78,9 @@ func (l *Line) Assumed() Line {
 
 // Free returns the rate limit, in bits of IP per second, at which packets like those of a flood fill the line beside other traffic.
 // It is 0 without a capacity or a flood.
-func (l *Line) Free(other, flood Rate) float64 {
+func (l *Bottleneck) Free(other, flood Rate) float64 {
 	share := math.Inf(1) // of the flood
-	for _, unit := range []Line{{Capacity: Rate{Bits: l.Capacity.Bits}}, {Capacity: Rate{Packets: l.Capacity.Packets}}} {
+	for _, unit := range []Bottleneck{{Capacity: Rate{Bits: l.Capacity.Bits}}, {Capacity: Rate{Packets: l.Capacity.Packets}}} {
 		share = min(share, max(targetUtilization-unit.Utilization(other), smallestLimit)/unit.Utilization(flood))
 	}
 	if math.IsInf(share, 1) {

@@ -32,7 +32,7 @@ func FromWire(bits float64) Rate {
 }
 
 // Utilization returns the sum of some loads in multiples of the capacity, in the unit that is fuller; 0 if no capacity is stated.
-func (l *Line) Utilization(loads ...Rate) float64 {
+func (l *Bottleneck) Utilization(loads ...Rate) float64 {
 	var bits, packets, most float64
 	for _, load := range loads {
 		bits += load.Wire()

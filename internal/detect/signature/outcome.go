@@ -22,7 +22,7 @@ type ServiceOutcome struct {
 }
 
 // Outcome lets what the rules pass through a line, which drops in proportion when it is full.
-func (e *Effect) Outcome(line Line) Outcome {
+func (e *Effect) Outcome(line Bottleneck) Outcome {
 	with := line.fits(e.Passing)
 	without := line.fits(e.Total)
 	out := Outcome{With: with, Without: without}

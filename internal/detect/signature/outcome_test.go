@@ -73,7 +73,7 @@ func TestADiscardNeedsAReason(t *testing.T) {
 	for name, tt := range map[string]struct {
 		event      stream
 		change     func(*signature.Input)
-		verdict    signature.Verdict
+		verdict    signature.Classification
 		confidence float64
 	}{
 		"amplifier answers on a line with room": {polls, nil, signature.Separable, signature.ConfidenceUnwanted},
@@ -100,7 +100,7 @@ func TestADiscardNeedsAReason(t *testing.T) {
 			in.Line.Capacity.Packets = 50e3
 		}, signature.Separable, signature.ConfidenceOverload},
 		"a shared circuit is overloaded": {esp(60e3), func(in *signature.Input) {
-			in.Circuits = []signature.Line{line(2e8)}
+			in.Circuits = []signature.Bottleneck{line(2e8)}
 		}, signature.Inseparable, signature.ConfidenceOverload},
 		"somebody else overloads the line": {esp(30e3), func(in *signature.Input) {
 			in.Line.Elsewhere = signature.Rate{Bits: 5e9, Packets: 5e5}
@@ -340,7 +340,7 @@ func TestAProbeIsNoService(t *testing.T) {
 		probe    stream
 		sources  uint64
 		from, to float64 // seconds of the baseline
-		want     signature.Verdict
+		want     signature.Classification
 	}{
 		"amplifier answers, briefly":       {ntp, 0, 20, 30, signature.Separable},
 		"amplifier answers, all the time":  {ntp, 0, 0, 90, signature.Separable},

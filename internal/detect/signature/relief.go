@@ -65,7 +65,7 @@ type option struct{ discards, limits []flowspec.Match }
 // planner compares plans by what they deliver.
 type planner struct {
 	*derivation
-	line      Line
+	line      Bottleneck
 	load      []*point // the current traffic that the signatures leave
 	observed  []*point // the baseline that they leave, thinned
 	assumed   []*point

@@ -15,7 +15,7 @@ func TestRoomForUnlimitedExcess(t *testing.T) {
 	} {
 		r := planner{derivation: &derivation{usual: Rate{Bits: 200}}, busy: 1}
 		r.Proposed = []Proposal{{Separable: tt.separable}}
-		r.line = Line{Capacity: Rate{Bits: 1000}, Usual: r.usual, Unlimited: Rate{Bits: tt.excess}, RivalsOffered: tt.excess}
+		r.line = Bottleneck{Capacity: Rate{Bits: 1000}, Usual: r.usual, Unlimited: Rate{Bits: tt.excess}, RivalsOffered: tt.excess}
 		r.leaveRoomForRivals(Rate{Bits: 2700})
 		if got := r.line.Elsewhere.Bits; got != tt.want {
 			t.Errorf("%s: it gets %v, want %v", name, got, tt.want)

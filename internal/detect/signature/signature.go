@@ -52,10 +52,10 @@ type Input struct {
 	BothDirections bool
 
 	// Line is the customer's. Circuits are the further bottlenecks in front of it, each with its Usual load.
-	Line     Line
-	Circuits []Line
+	Line     Bottleneck
+	Circuits []Bottleneck
 	// Account is the verdict on the customer's line.
-	Account congestion.Account
+	Account congestion.Assessment
 	// SearchedCapacity is what the line may take, in bits per second, if its stated capacity is missing or does not explain the account.
 	SearchedCapacity float64
 	// Guessed says that no congestion has been observed which supports SearchedCapacity.
@@ -98,18 +98,18 @@ type Input struct {
 	Destinations []netip.Prefix
 }
 
-// Verdict classifies the current traffic.
-type Verdict string
+// Classification classifies the current traffic.
+type Classification string
 
 // The verdicts. Only Separable comes with signatures.
 const (
-	Separable     Verdict = "separable"
-	Inseparable   Verdict = "inseparable" // a flood without a clean signature; the proposals, if any, deliver more than no rule
-	Doubtful      Verdict = "doubtful"    // new traffic that may be legitimate; the proposal would stop it
-	Surge         Verdict = "surge"       // more traffic than usual, and probably legitimate
-	NoExcess      Verdict = "no_excess"
-	TooFewSamples Verdict = "too_few_samples"
-	NoBaseline    Verdict = "no_baseline"
+	Separable     Classification = "separable"
+	Inseparable   Classification = "inseparable" // a flood without a clean signature; the proposals, if any, deliver more than no rule
+	Doubtful      Classification = "doubtful"    // new traffic that may be legitimate; the proposal would stop it
+	Surge         Classification = "surge"       // more traffic than usual, and probably legitimate
+	NoExcess      Classification = "no_excess"
+	TooFewSamples Classification = "too_few_samples"
+	NoBaseline    Classification = "no_baseline"
 )
 
 // Signature is a match that is safe to discard.
@@ -125,7 +125,7 @@ type Signature struct {
 
 // Result is the outcome of a derivation.
 type Result struct {
-	Verdict          Verdict
+	Verdict          Classification
 	Signatures       []Signature
 	Proposals        []Proposal // at most a discard and a rate limit
 	Confidence       float64
@@ -388,7 +388,7 @@ func (d *derivation) judgeRest(r Result, c cover) Result {
 	// A flood of about the line's size can look exactly like a transfer, so staff get to see both.
 	r.Displaces = d.Account.Observed() && t.excess.Wire() > d.Line.Usual.Wire()
 	r.Unacknowledged = (r.Displaces || d.Unacknowledged) && t.connections && !t.familiar && d.unacknowledged(excess)
-	unstated := (&Line{Usual: d.Line.Usual}).Assumed()
+	unstated := (&Bottleneck{Usual: d.Line.Usual}).Assumed()
 	large := max(d.Line.Utilization(t.excess, d.Line.Usual), unstated.Utilization(t.excess)) >= congestion.NearlyFull
 	planner := d.newPlanner(c.signatures)
 	switch {

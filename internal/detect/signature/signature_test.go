@@ -116,7 +116,7 @@ func TestVerdictsWithoutSignatures(t *testing.T) {
 	}
 	for name, tt := range map[string]struct {
 		in   signature.Input
-		want signature.Verdict
+		want signature.Classification
 	}{
 		"usual traffic":        {with(input(0), func(in *signature.Input) { in.Current = input(2).Baseline }), signature.NoExcess},
 		"more of the same":     {input(0, busy), signature.Surge},
@@ -199,7 +199,9 @@ func FuzzDerive(f *testing.F) {
 	})
 }
 
-func line(bits float64) signature.Line { return signature.Line{Capacity: signature.Rate{Bits: bits}} }
+func line(bits float64) signature.Bottleneck {
+	return signature.Bottleneck{Capacity: signature.Rate{Bits: bits}}
+}
 
 // resets returns more resets than a customer without a packet capacity is assumed to take.
 func resets() stream {

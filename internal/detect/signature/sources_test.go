@@ -31,7 +31,7 @@ func synsLikeClients(seed uint64, capacity float64) Input {
 	return Input{
 		Baseline: Window{Seconds: 60, Samples: usual},
 		Current:  Window{Seconds: 3, Samples: webPackets(random, 1700, flowspec.SYN, 60, 3000)},
-		Line:     Line{Capacity: Rate{Bits: capacity}},
+		Line:     Bottleneck{Capacity: Rate{Bits: capacity}},
 	}
 }
 

@@ -50,7 +50,7 @@ func New(cfg Config) *Store {
 
 // Sum implements flow.Store. The tables' columns are read for each question, since akvorado adds and removes some when its configuration
 // changes.
-func (s *Store) Sum(ctx context.Context, q flow.Question) (*flow.Answer, error) {
+func (s *Store) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, error) {
 	if err := q.Check(); err != nil {
 		return nil, err
 	}
@@ -66,7 +66,7 @@ func (s *Store) Sum(ctx context.Context, q flow.Question) (*flow.Answer, error) 
 			source = hours
 		}
 	}
-	out := &flow.Answer{}
+	out := &flow.SumResult{}
 	if len(source.query(q).text) <= maxQuery {
 		if err := s.coverage(ctx, all, q.From, q.To, out); err != nil {
 			return nil, err
@@ -107,7 +107,7 @@ func (s *Store) Sum(ctx context.Context, q flow.Question) (*flow.Answer, error) 
 
 // wholeHours reports whether akvorado's sums of hours can answer a question. They lack addresses and ports; and a match may ask for
 // properties that such a sum does not have, such as the length of packets.
-func wholeHours(q flow.Question) bool {
+func wholeHours(q flow.SumQuery) bool {
 	whole := func(t time.Time) bool { return t.Equal(t.Truncate(time.Hour)) }
 	narrow := slices.ContainsFunc(flow.Groups(q.Where), func(g flow.Group) bool { // asks for more than an address family
 		return len(g.Rest.Components) > 0 || g.Of != 0 && g.Prefixes[0].Bits() > 0
@@ -154,7 +154,7 @@ func (s *Store) any(ctx context.Context, t table, from, to time.Time) (found boo
 }
 
 // coverage sets Until and Missing if akvorado lags, or has no flows of the first or the last sixth of the period.
-func (s *Store) coverage(ctx context.Context, t table, from, to time.Time, out *flow.Answer) error {
+func (s *Store) coverage(ctx context.Context, t table, from, to time.Time, out *flow.SumResult) error {
 	edge := min(max(10*time.Second, to.Sub(from)/6), to.Sub(from))
 	var found [3]bool
 	for i, p := range [...][2]time.Time{{from, from.Add(edge)}, {to.Add(-edge), to}, {to.Add(-time.Second), to.Add(time.Hour)}} {

@@ -76,7 +76,7 @@ func store(t *testing.T, s *server) *Store {
 
 var (
 	noon = time.Date(2026, 12, 21, 12, 0, 0, 0, time.UTC)
-	hour = flow.Question{From: noon, To: noon.Add(time.Hour)}
+	hour = flow.SumQuery{From: noon, To: noon.Add(time.Hour)}
 )
 
 func TestSum(t *testing.T) {
@@ -89,7 +89,7 @@ func TestSum(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := &flow.Answer{
+	want := &flow.SumResult{
 		Rows: []flow.Row{
 			{Time: noon, Source: netip.MustParseAddr("198.51.100.1"), DestinationPort: 443, Exporter: "pe1", Packets: 4000, Bytes: 240000, Samples: 4, Rate: 1000},
 			{Time: noon, Source: netip.MustParseAddr("2001:db8::1"), DestinationPort: 53, Exporter: "pe1", Packets: 1000, Bytes: 60000, Samples: 1},
@@ -319,13 +319,13 @@ func TestHours(t *testing.T) {
 	both = strings.Replace(both, `"rows": 14`, `"rows": 16`, 1)
 	for _, row := range []struct {
 		name   string
-		change func(*flow.Question)
+		change func(*flow.SumQuery)
 		want   string
 	}{
-		{"exporters by hour", func(q *flow.Question) { q.By, q.Step = []flow.Column{flow.Exporter, flow.Time}, time.Hour }, "FROM `default`.`flows_1h0m0s`"},
-		{"a column that only all flows have", func(q *flow.Question) { q.By = []flow.Column{flow.Source} }, "FROM `default`.`flows` "},
-		{"a part of an hour", func(q *flow.Question) { q.To = q.To.Add(time.Minute) }, "FROM `default`.`flows` "},
-		{"steps of minutes", func(q *flow.Question) { q.By, q.Step = []flow.Column{flow.Time}, time.Minute }, "FROM `default`.`flows` "},
+		{"exporters by hour", func(q *flow.SumQuery) { q.By, q.Step = []flow.Column{flow.Exporter, flow.Time}, time.Hour }, "FROM `default`.`flows_1h0m0s`"},
+		{"a column that only all flows have", func(q *flow.SumQuery) { q.By = []flow.Column{flow.Source} }, "FROM `default`.`flows` "},
+		{"a part of an hour", func(q *flow.SumQuery) { q.To = q.To.Add(time.Minute) }, "FROM `default`.`flows` "},
+		{"steps of minutes", func(q *flow.SumQuery) { q.By, q.Step = []flow.Column{flow.Time}, time.Minute }, "FROM `default`.`flows` "},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()

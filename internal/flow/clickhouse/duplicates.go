@@ -17,7 +17,7 @@ const direction, boundary = "FlowDirection", "InIfBoundary"
 const maxCompared = 200_000
 
 // selection is the FROM and WHERE clauses for the flows of a question.
-func (t table) selection(q flow.Question) string {
+func (t table) selection(q flow.SumQuery) string {
 	text := " FROM " + t.name + " WHERE " + during(q.From, q.To)
 	if len(q.Where) > 0 {
 		text += " AND " + (&where{table: t}).matches(q.Where)
@@ -25,13 +25,13 @@ func (t table) selection(q flow.Question) string {
 	return text + t.once
 }
 
-// vantage is the expressions for a flow.Vantage.
+// vantage is the expressions for a flow.ObservationPoint.
 func (t table) vantage() string {
 	return "toString(" + t.column(flow.Exporter, 0) + "), toString(InIfName)"
 }
 
 // deduplicate sets t.once, and returns the exporters that it affects.
-func (s *Store) deduplicate(ctx context.Context, t *table, q flow.Question) ([]string, error) {
+func (s *Store) deduplicate(ctx context.Context, t *table, q flow.SumQuery) ([]string, error) {
 	if t.column(flow.Exporter, 0) == "" || !t.has["InIfName"] {
 		return nil, nil
 	}
@@ -39,10 +39,10 @@ func (s *Store) deduplicate(ctx context.Context, t *table, q flow.Question) ([]s
 	if t.has[direction] {
 		// An egress record is a copy if its input interface is sampled on ingress too.
 		key := t.vantage() + ", EType"
-		isCopy := fmt.Sprintf("(%s = 'egress' AND (%s) IN (SELECT %[2]s%s AND %[1]s != 'egress'))", direction, key, t.selection(flow.Question{From: q.From, To: q.To}))
+		isCopy := fmt.Sprintf("(%s = 'egress' AND (%s) IN (SELECT %[2]s%s AND %[1]s != 'egress'))", direction, key, t.selection(flow.SumQuery{From: q.From, To: q.To}))
 		for _, condition := range []string{direction + " = 'egress'", isCopy} { // the first is cheap, and usually finds none
 			clear(exporters)
-			text := "SELECT DISTINCT " + t.column(flow.Exporter, 0) + t.selection(flow.Question{From: q.From, To: q.To}) + " AND " + condition
+			text := "SELECT DISTINCT " + t.column(flow.Exporter, 0) + t.selection(flow.SumQuery{From: q.From, To: q.To}) + " AND " + condition
 			if err := s.values(ctx, text, 1, 0, func(c []cell, _ []uint64) { exporters[string(c[0])] = true }); err != nil {
 				return nil, err
 			}
@@ -71,8 +71,8 @@ func (s *Store) deduplicate(ctx context.Context, t *table, q flow.Question) ([]s
 }
 
 // copies finds the vantages whose traffic another router has counted.
-func (s *Store) copies(ctx context.Context, t table, q flow.Question) (map[flow.Vantage]bool, error) {
-	series, sides, records := flow.NewSeries(), make(map[flow.Vantage]cell), uint64(0)
+func (s *Store) copies(ctx context.Context, t table, q flow.SumQuery) (map[flow.ObservationPoint]bool, error) {
+	series, sides, records := flow.NewSeries(), make(map[flow.ObservationPoint]cell), uint64(0)
 	text := fmt.Sprintf("SELECT %s, any(%s), sum(Bytes * %s), count()%s GROUP BY %[1]s", t.vantage(), t.or(boundary, "''"), rate, t.selection(q))
 	err := s.values(ctx, text, 3, 2, func(c []cell, n []uint64) {
 		at := vantageOf(c)
@@ -85,7 +85,7 @@ func (s *Store) copies(ctx context.Context, t table, q flow.Question) (map[flow.
 	// but a router that sees far more there has traffic from inside, or from an unsampled edge.
 	var external, most uint64
 	routers := make(map[string]bool)
-	internal, byRouter, unclassified := make(map[flow.Vantage]bool), make(map[string]uint64), false
+	internal, byRouter, unclassified := make(map[flow.ObservationPoint]bool), make(map[string]uint64), false
 	for at, side := range sides {
 		routers[at.Exporter] = true
 		switch side {
@@ -117,8 +117,8 @@ func (s *Store) copies(ctx context.Context, t table, q flow.Question) (map[flow.
 	return series.Copies(), err
 }
 
-func vantageOf(c []cell) flow.Vantage {
-	return flow.Vantage{Exporter: string(c[0]), Input: string(c[1])}
+func vantageOf(c []cell) flow.ObservationPoint {
+	return flow.ObservationPoint{Exporter: string(c[0]), Input: string(c[1])}
 }
 
 // or returns a column, or a fallback if the table lacks it.

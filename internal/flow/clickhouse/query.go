@@ -31,7 +31,7 @@ const maxQuery = 256 << 10
 const rate = "greatest(SamplingRate, 1)"
 
 // query translates a question. Its prefixes are not split if the query would be too long then.
-func (t table) query(q flow.Question) *query {
+func (t table) query(q flow.SumQuery) *query {
 	if fast := t.translate(q, maxSplit); len(fast.text) <= maxQuery {
 		return fast
 	}
@@ -39,7 +39,7 @@ func (t table) query(q flow.Question) *query {
 }
 
 // translate translates a question. Spare is how many prefixes splitting may add to it.
-func (t table) translate(q flow.Question, spare int) *query {
+func (t table) translate(q flow.SumQuery, spare int) *query {
 	w := where{table: t, spare: spare}
 	var by []flow.Column
 	var columns, keys, hashes []string

@@ -27,7 +27,7 @@ func TestCrash(t *testing.T) {
 			b = newBench(t, dir, b.clock)
 		}
 	}
-	a, err := b.Sum(t.Context(), flow.Question{From: noon, To: noon.Add(time.Hour), By: []flow.Column{flow.Exporter, flow.Input}})
+	a, err := b.Sum(t.Context(), flow.SumQuery{From: noon, To: noon.Add(time.Hour), By: []flow.Column{flow.Exporter, flow.Input}})
 	if err != nil || len(a.Rows) != 1 || a.Rows[0].Packets != 60 {
 		t.Errorf("got %+v, %v; want 60 packets", a, err)
 	}

@@ -272,7 +272,7 @@ func (c *Collector) names(place uint16, number uint32) (name, port string) {
 }
 
 // Sum implements flow.Store.
-func (c *Collector) Sum(ctx context.Context, q flow.Question) (*flow.Answer, error) {
+func (c *Collector) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, error) {
 	if err := q.Check(); err != nil {
 		return nil, err
 	}

@@ -99,7 +99,7 @@ func (b *bench) until(at time.Time) {
 }
 
 // compare asks both stores.
-func (b *bench) compare(q flow.Question) {
+func (b *bench) compare(q flow.SumQuery) {
 	b.t.Helper()
 	want, err := b.twin.Sum(b.t.Context(), q)
 	if err != nil {
@@ -152,7 +152,7 @@ func TestPropertyAnswers(t *testing.T) {
 		to("203.0.113.0/24", flowspec.Length(flowspec.Range{Lo: 101, Hi: 65535})),
 	}
 	for range 200 {
-		q := flow.Question{From: noon.Add(time.Duration(r.IntN(4)) * time.Minute), Step: time.Duration(1+r.IntN(2)*4) * time.Minute}
+		q := flow.SumQuery{From: noon.Add(time.Duration(r.IntN(4)) * time.Minute), Step: time.Duration(1+r.IntN(2)*4) * time.Minute}
 		q.To = q.From.Add(time.Duration(1+r.IntN(5)) * time.Minute)
 		for _, i := range r.Perm(len(columns))[:1+r.IntN(4)] {
 			if c := columns[i]; c < flow.SourceService { // of a port and its service, one
@@ -178,7 +178,7 @@ func TestEarlierMinutes(t *testing.T) {
 		b.until(b.clock.Add(time.Minute))
 	}
 	b.until(noon.Add(3 * time.Hour))
-	q := flow.Question{From: noon.Add(2 * time.Minute), To: noon.Add(12 * time.Minute), By: []flow.Column{flow.Time}, Step: time.Minute, Where: []flowspec.Match{to("203.0.113.7/32")}}
+	q := flow.SumQuery{From: noon.Add(2 * time.Minute), To: noon.Add(12 * time.Minute), By: []flow.Column{flow.Time}, Step: time.Minute, Where: []flowspec.Match{to("203.0.113.7/32")}}
 	b.compare(q)
 	q.Where = []flowspec.Match{to("203.0.113.0/24", flowspec.Proto(6), flowspec.Ports(flowspec.SourcePort, flowspec.One(443)))}
 	q.By = []flow.Column{flow.Destination, flow.Protocol, flow.SourceService, flow.DestinationService}
@@ -208,7 +208,7 @@ func TestFlagsOfFlows(t *testing.T) {
 		{"RST", flowspec.Flags(flowspec.RST), 0},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			a, err := b.Sum(t.Context(), flow.Question{From: noon, To: noon.Add(time.Minute), Where: []flowspec.Match{from("198.18.0.1/32", row.ask)}})
+			a, err := b.Sum(t.Context(), flow.SumQuery{From: noon, To: noon.Add(time.Minute), Where: []flowspec.Match{from("198.18.0.1/32", row.ask)}})
 			if err != nil || len(a.Rows) != 1 || a.Rows[0].Packets != row.want {
 				t.Errorf("got %+v, %v", a, err)
 			}
@@ -217,17 +217,17 @@ func TestFlagsOfFlows(t *testing.T) {
 }
 
 // questions are those of the cluster about an hour.
-func questions(hour time.Time, hours int, links ...string) []flow.Question {
+func questions(hour time.Time, hours int, links ...string) []flow.SumQuery {
 	var sent, answers []flowspec.Match
 	for _, p := range links {
 		sent, answers = append(sent, from(p)), append(answers, to(p, flowspec.Length(flowspec.Range{Lo: 101, Hi: 65535})))
 	}
-	q := flow.Question{From: hour, To: hour.Add(time.Duration(hours) * time.Hour), Most: 1000}
+	q := flow.SumQuery{From: hour, To: hour.Add(time.Duration(hours) * time.Hour), Most: 1000}
 	volume, out, in := q, q, q
 	volume.By = []flow.Column{flow.Exporter, flow.Input}
 	out.Where, out.By = sent, []flow.Column{flow.Source, flow.Exporter, flow.Input, flow.Protocol, flow.SourceService, flow.DestinationService}
 	in.Where, in.By = answers, []flow.Column{flow.Destination, flow.Protocol, flow.SourceService, flow.DestinationService}
-	return []flow.Question{volume, out, in}
+	return []flow.SumQuery{volume, out, in}
 }
 
 func TestPastHours(t *testing.T) {
@@ -261,7 +261,7 @@ func TestPastHours(t *testing.T) {
 	if _, err := b.Sum(t.Context(), questions(hour, 2, links...)[1]); !errors.Is(err, flow.ErrNoFlows) || !strings.Contains(err.Error(), "is not over") {
 		t.Errorf("about the hour at hand: %v", err)
 	}
-	q := flow.Question{From: noon.Add(-2 * time.Minute), To: noon.Add(-time.Minute), By: []flow.Column{flow.Source}}
+	q := flow.SumQuery{From: noon.Add(-2 * time.Minute), To: noon.Add(-time.Minute), By: []flow.Column{flow.Source}}
 	if _, err := b.Sum(t.Context(), q); !errors.Is(err, flow.ErrNoFlows) || !strings.Contains(err.Error(), "whole hours") {
 		t.Errorf("about an old minute: %v", err)
 	}
@@ -273,7 +273,7 @@ func TestPastHours(t *testing.T) {
 	}
 	twin := &b.twin
 	b = newBench(t, dir, b.clock.Add(2*time.Minute))
-	rows, err := twin.Sum(t.Context(), flow.Question{From: noon, To: noon.Add(24 * time.Hour), By: []flow.Column{
+	rows, err := twin.Sum(t.Context(), flow.SumQuery{From: noon, To: noon.Add(24 * time.Hour), By: []flow.Column{
 		flow.Time, flow.Source, flow.Destination, flow.Protocol, flow.SourcePort, flow.DestinationPort, flow.Exporter, flow.Input, flow.Output,
 	}, Step: time.Minute})
 	if err != nil {
@@ -303,7 +303,7 @@ func TestPastHours(t *testing.T) {
 // Where forged addresses make more sums than are kept, the answer is as long as it may be, or an error: no small sum is missing unsaid.
 func TestTooManySums(t *testing.T) {
 	b := newBench(t, t.TempDir(), noon)
-	ask := func(most int) (*flow.Answer, error) {
+	ask := func(most int) (*flow.SumResult, error) {
 		q := questions(noon, 1, "198.18.0.0/16")[1]
 		q.Most = most
 		return b.Sum(t.Context(), q)

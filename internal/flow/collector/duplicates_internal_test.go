@@ -77,7 +77,7 @@ func TestDuplicates(t *testing.T) {
 					}
 				}
 			}
-			q := flow.Question{From: noon, To: noon.Add(seconds * time.Second)}
+			q := flow.SumQuery{From: noon, To: noon.Add(seconds * time.Second)}
 			a := b.mustSum(q)
 			near(t, "total", float64(a.Rows[0].Packets), pps*seconds, 0.05)
 			near(t, "tap", tapped, float64(a.Rows[0].Packets), 0)
@@ -96,7 +96,7 @@ func TestDuplicateLongFlow(t *testing.T) {
 		b.advanceTo(noon.Add(time.Duration(i) * 30 * time.Second))
 		b.add(&decode.Flow{Exporter: nth(i % 2), Source: web, Destination: server, Packets: uint64(600 + i%3), Bytes: 600_000, Rate: 1000, Duration: time.Minute})
 	}
-	near(t, "bytes", float64(b.mustSum(flow.Question{From: noon, To: noon.Add(10 * time.Minute)}).Rows[0].Bytes), 6e9, 0)
+	near(t, "bytes", float64(b.mustSum(flow.SumQuery{From: noon, To: noon.Add(10 * time.Minute)}).Rows[0].Bytes), 6e9, 0)
 }
 
 func TestRepeatedDatagram(t *testing.T) {
@@ -106,7 +106,7 @@ func TestRepeatedDatagram(t *testing.T) {
 		datagram[19] = sequence
 		b.receive(router, datagram)
 	}
-	near(t, "packets", float64(b.mustSum(flow.Question{From: noon, To: noon.Add(time.Minute)}).Rows[0].Packets), 30, 0)
+	near(t, "packets", float64(b.mustSum(flow.SumQuery{From: noon, To: noon.Add(time.Minute)}).Rows[0].Packets), 30, 0)
 }
 
 func TestDeduplicatorIsBounded(t *testing.T) {

@@ -149,7 +149,7 @@ func TestShardsAnswerForADeadOne(t *testing.T) {
 		if got, err := shards.Sample(t.Context(), q); err != nil || len(got.Records) != 1 {
 			t.Errorf("the samples are %v, %v", got, err)
 		}
-		if got, err := shards.Sum(t.Context(), flow.Question{From: noon, To: b.clock}); err != nil || got.Rows[0].Packets != 100 {
+		if got, err := shards.Sum(t.Context(), flow.SumQuery{From: noon, To: b.clock}); err != nil || got.Rows[0].Packets != 100 {
 			t.Errorf("the sum is %v, %v", got, err)
 		}
 		if _, err := shards.Learned(t.Context(), q.Targets); !errors.Is(err, flow.ErrNoFlows) {

@@ -54,7 +54,7 @@ type counted struct {
 }
 
 // shapeOf takes a question apart.
-func shapeOf(q *flow.Question) (shape, []netip.Prefix, error) {
+func shapeOf(q *flow.SumQuery) (shape, []netip.Prefix, error) {
 	s := shape{By: slices.DeleteFunc(slices.Sorted(slices.Values(q.By)), func(c flow.Column) bool { return c == flow.Time })}
 	var prefixes []netip.Prefix
 	for i, g := range flow.Groups(q.Where) {

@@ -164,11 +164,11 @@ func NewStore(url string, keys func() *tls.Config) *Store {
 }
 
 // Sum implements flow.Store.
-func (s *Store) Sum(ctx context.Context, q flow.Question) (*flow.Answer, error) {
+func (s *Store) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, error) {
 	if err := q.Check(); err != nil {
 		return nil, err
 	}
-	return query[flow.Answer](ctx, s, questionPath, q)
+	return query[flow.SumResult](ctx, s, questionPath, q)
 }
 
 // Sample implements flow.Sampler.

@@ -29,8 +29,8 @@ func TestStore(t *testing.T) {
 	s := httptest.NewServer(b.handler(""))
 	defer s.Close()
 	store := NewStore(s.URL, nil)
-	q := flow.Question{From: noon, To: noon.Add(time.Hour), By: []flow.Column{flow.Time, flow.Source, flow.Input}, Step: time.Hour, Where: []flowspec.Match{from("198.18.0.0/15")}}
-	want := &flow.Answer{Until: noon, Rows: []flow.Row{{Time: noon, Source: link, Input: "3", Packets: 1000, Bytes: 900_000, Samples: 10, Rate: 100}}}
+	q := flow.SumQuery{From: noon, To: noon.Add(time.Hour), By: []flow.Column{flow.Time, flow.Source, flow.Input}, Step: time.Hour, Where: []flowspec.Match{from("198.18.0.0/15")}}
+	want := &flow.SumResult{Until: noon, Rows: []flow.Row{{Time: noon, Source: link, Input: "3", Packets: 1000, Bytes: 900_000, Samples: 10, Rate: 100}}}
 	got, err := store.Sum(t.Context(), q)
 	if diff := cmp.Diff(want, got, cmpopts.EquateComparable(link), cmpopts.EquateEmpty()); err != nil || diff != "" {
 		t.Errorf("%v, answer (-want +got):\n%s", err, diff)
@@ -64,7 +64,7 @@ func TestStoreThatFails(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			s := httptest.NewServer(row.answer)
 			defer s.Close()
-			a, err := NewStore(s.URL, nil).Sum(t.Context(), flow.Question{From: noon, To: noon.Add(time.Hour)})
+			a, err := NewStore(s.URL, nil).Sum(t.Context(), flow.SumQuery{From: noon, To: noon.Add(time.Hour)})
 			if a != nil || err == nil || !strings.Contains(err.Error(), row.want) {
 				t.Errorf("got %v, %v", a, err)
 			}
@@ -110,7 +110,7 @@ func TestOnlyMembersAsk(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, err = NewStore("https://"+l.Addr().String(), func() *tls.Config { return cfg }).Sum(t.Context(), flow.Question{From: noon, To: noon.Add(time.Hour)})
+		_, err = NewStore("https://"+l.Addr().String(), func() *tls.Config { return cfg }).Sum(t.Context(), flow.SumQuery{From: noon, To: noon.Add(time.Hour)})
 		if row.want == "" && err != nil || row.want != "" && (err == nil || !strings.Contains(err.Error(), row.want)) {
 			t.Errorf("%s: %v", row.role, err)
 		}

@@ -13,7 +13,7 @@ import (
 )
 
 // past answers a question about whole hours that are over, from what was counted. It returns all that was asked for, or an error.
-func past(q *flow.Question, s shape, prefixes []netip.Prefix, blocks []block) (*flow.Answer, error) {
+func past(q *flow.SumQuery, s shape, prefixes []netip.Prefix, blocks []block) (*flow.SumResult, error) {
 	for hour := q.From; hour.Before(q.To); hour = hour.Add(time.Hour) {
 		if why := missing(hour, prefixes, blocks); why != "" {
 			return nil, fmt.Errorf("%w: of the hour from %s %s; what is asked is counted from now on", flow.ErrNoFlows, hour.UTC().Format(time.RFC3339), why)

@@ -71,7 +71,7 @@ func askAsTheLedger(b *testing.B, c *Collector, n int) (customers []*pb.Detectio
 		toLinks = append(toLinks, to(p2p.String()))
 		toCustomers = append(toCustomers, to(official.String()))
 	}
-	for _, q := range []flow.Question{
+	for _, q := range []flow.SumQuery{
 		{Where: []flowspec.Match{from("0.0.0.0/0")}, By: []flow.Column{flow.Exporter, flow.Input}},
 		{Where: fromLinks, By: []flow.Column{flow.Source, flow.Exporter, flow.Input, flow.Protocol}},
 		{Where: toLinks, By: []flow.Column{flow.Destination, flow.Protocol, flow.SourceService, flow.DestinationService}},

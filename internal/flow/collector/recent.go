@@ -13,7 +13,7 @@ import (
 )
 
 // recent answers from the ring.
-func (c *Collector) recent(q *flow.Question, v view, s *services, now time.Time) (*flow.Answer, error) {
+func (c *Collector) recent(q *flow.SumQuery, v view, s *services, now time.Time) (*flow.SumResult, error) {
 	if v.empty() {
 		return nil, flow.ErrNoFlows
 	}

@@ -22,7 +22,7 @@ import (
 // nth returns an address of 10.0.0.0/8.
 func nth(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, byte(i >> 16), byte(i >> 8), byte(i)}) }
 
-func (b *bench) mustSum(q flow.Question) *flow.Answer {
+func (b *bench) mustSum(q flow.SumQuery) *flow.SumResult {
 	b.t.Helper()
 	a, err := b.Sum(b.t.Context(), q)
 	if err != nil {
@@ -51,7 +51,7 @@ func TestFullMemory(t *testing.T) {
 	}
 	exact := []flowspec.Component{flowspec.Ports(flowspec.SourcePort, flowspec.One(11211)), flowspec.Length(flowspec.One(1000))}
 	for prefix, share := range map[string]float64{"0.0.0.0/0": 1, "203.0.113.7/32": 0.5, "198.51.0.0/16": 0.01, "10.16.0.0/12": 0.49 / 16} {
-		a := b.mustSum(flow.Question{From: noon, To: noon.Add(5 * time.Minute), Where: []flowspec.Match{to(prefix, exact...)}})
+		a := b.mustSum(flow.SumQuery{From: noon, To: noon.Add(5 * time.Minute), Where: []flowspec.Match{to(prefix, exact...)}})
 		want := share * flows * 10_000
 		stated := math.Sqrt(float64(a.Rows[0].Rate) * 1500 / want)
 		near(t, prefix, float64(a.Rows[0].Bytes), want, min(3*stated, 0.3))
@@ -123,7 +123,7 @@ func BenchmarkEstimates(b *testing.B) {
 		b.ReportMetric(rate*seconds/(processorTime(b)-used).Seconds(), "flows/cpu-s")
 		used, worst := processorTime(b), 0.0
 		for i := range victims {
-			a := c.mustSum(flow.Question{From: noon, To: c.clock, Where: []flowspec.Match{to(nth(i<<8).String()+"/32", flowspec.Proto(17))}})
+			a := c.mustSum(flow.SumQuery{From: noon, To: c.clock, Where: []flowspec.Match{to(nth(i<<8).String()+"/32", flowspec.Proto(17))}})
 			worst = max(worst, math.Abs(float64(a.Rows[0].Packets)/(1000*rate*seconds/2/victims)-1))
 		}
 		var m runtime.MemStats

@@ -44,8 +44,8 @@ func NewShards(first string, others []string, keys func() *tls.Config) *Shards {
 }
 
 // Sum implements flow.Store.
-func (s *Shards) Sum(ctx context.Context, q flow.Question) (*flow.Answer, error) {
-	return askAny(ctx, s, func(store *Store) (*flow.Answer, error) { return store.Sum(ctx, q) })
+func (s *Shards) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, error) {
+	return askAny(ctx, s, func(store *Store) (*flow.SumResult, error) { return store.Sum(ctx, q) })
 }
 
 // Sample implements flow.Sampler.

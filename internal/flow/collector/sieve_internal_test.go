@@ -25,7 +25,7 @@ func TestThinningKeepsTotals(t *testing.T) {
 			tapped++
 			packets += float64(f.Rate)
 		})
-		hour := flow.Question{From: noon, To: noon.Add(time.Hour), Where: []flowspec.Match{to("203.0.113.0/24")}, By: []flow.Column{flow.Destination}}
+		hour := flow.SumQuery{From: noon, To: noon.Add(time.Hour), Where: []flowspec.Match{to("203.0.113.0/24")}, By: []flow.Column{flow.Destination}}
 		_, _ = b.Sum(t.Context(), hour) // from now on it is counted
 		random := rand.New(rand.NewPCG(1, 2))
 		for i := range seconds * rate {
@@ -45,7 +45,7 @@ func TestThinningKeepsTotals(t *testing.T) {
 			}
 		}
 		near(t, name+", detector", packets, seconds*rate*sampling, row.tolerance+1e-4)
-		recent := b.mustSum(flow.Question{From: noon, To: noon.Add(time.Minute)}).Rows[0]
+		recent := b.mustSum(flow.SumQuery{From: noon, To: noon.Add(time.Minute)}).Rows[0]
 		near(t, name+", ring", float64(recent.Packets), packets, 0.02)
 		if tapped > seconds*rate/2 || recent.Rate <= sampling {
 			t.Errorf("%s: %.0f flows are kept, at a stated rate of %d", name, tapped, recent.Rate)
@@ -90,7 +90,7 @@ func TestAnswerSaysWhenFlowsBegan(t *testing.T) {
 	b := newBench(t, t.TempDir(), noon)
 	b.advanceTo(noon.Add(8 * time.Second))
 	b.add(&decode.Flow{Exporter: router, Source: web, Destination: server, Packets: 1, Bytes: 100, Rate: 1})
-	if got := b.mustSum(flow.Question{From: noon, To: noon.Add(10 * time.Second)}).Missing; got != 8*time.Second {
+	if got := b.mustSum(flow.SumQuery{From: noon, To: noon.Add(10 * time.Second)}).Missing; got != 8*time.Second {
 		t.Errorf("%s are missing, want 8s", got)
 	}
 }

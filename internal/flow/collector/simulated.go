@@ -75,7 +75,7 @@ func (s *Simulated) hear(exporter netip.Addr) (uint16, bool) {
 }
 
 // Sum implements flow.Store.
-func (s *Simulated) Sum(_ context.Context, q flow.Question) (*flow.Answer, error) {
+func (s *Simulated) Sum(_ context.Context, q flow.SumQuery) (*flow.SumResult, error) {
 	ring := s.c.ring
 	answer, err := s.c.recent(&q, ring.between(q.From, q.To), ring.services, ring.now)
 	if err == nil {

@@ -238,7 +238,7 @@ func (t tally) rows() []flow.Row {
 }
 
 // best is the answer to a question: the rows with the most bytes first, and no more than it takes.
-func best(q *flow.Question, t tally) (*flow.Answer, error) {
+func best(q *flow.SumQuery, t tally) (*flow.SumResult, error) {
 	rows := t.rows()
 	if len(q.By) == 0 && len(rows) == 0 {
 		rows = []flow.Row{{}}
@@ -257,5 +257,5 @@ func best(q *flow.Question, t tally) (*flow.Answer, error) {
 		}
 		rows = rows[:q.Rows()]
 	}
-	return &flow.Answer{Rows: rows}, nil
+	return &flow.SumResult{Rows: rows}, nil
 }

@@ -20,7 +20,7 @@ type Store struct {
 	spread time.Duration
 	err    error
 	hangs  bool
-	asked  []flow.Question
+	asked  []flow.SumQuery
 }
 
 // Add adds flows: rows in which every column has a value, with the time at which each was received.
@@ -59,14 +59,14 @@ func (s *Store) Spread(over time.Duration) {
 }
 
 // Asked returns the questions so far.
-func (s *Store) Asked() []flow.Question {
+func (s *Store) Asked() []flow.SumQuery {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Clone(s.asked)
 }
 
 // Sum adds up.
-func (s *Store) Sum(ctx context.Context, q flow.Question) (*flow.Answer, error) {
+func (s *Store) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.asked = append(s.asked, q)
@@ -79,7 +79,7 @@ func (s *Store) Sum(ctx context.Context, q flow.Question) (*flow.Answer, error) 
 	if s.err != nil {
 		return nil, s.err
 	}
-	answer := &flow.Answer{Spread: s.spread}
+	answer := &flow.SumResult{Spread: s.spread}
 	for _, c := range q.By {
 		if slices.Contains(s.lacks, c) {
 			answer.Unknown = append(answer.Unknown, flow.Unknown{Column: c})

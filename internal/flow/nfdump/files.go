@@ -162,7 +162,7 @@ type share struct {
 }
 
 // plan says what is to be read for a question, and up to when there are flows.
-func plan(q flow.Question, dirs map[string][]file) (runs []run, until time.Time) {
+func plan(q flow.SumQuery, dirs map[string][]file) (runs []run, until time.Time) {
 	until = reach(dirs)
 	if until.After(q.To) {
 		until = q.To
@@ -201,7 +201,7 @@ func reach(dirs map[string][]file) time.Time {
 
 // shares says which part of a file's flows counts, in which step. It is for flows without a usable time of receipt, which count
 // as spread evenly over the file's period.
-func (f file) shares(q flow.Question, until time.Time) []share {
+func (f file) shares(q flow.SumQuery, until time.Time) []share {
 	var out []share
 	from, to := latest(f.from, q.From), earliest(f.to, until)
 	for from.Before(to) {

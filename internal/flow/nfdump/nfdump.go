@@ -59,16 +59,16 @@ func (t total) plus(o total) total {
 }
 
 // Sum implements flow.Store.
-func (s *Store) Sum(ctx context.Context, q flow.Question) (*flow.Answer, error) {
+func (s *Store) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, error) {
 	if err := q.Check(); err != nil {
 		return nil, err
 	}
 	type key struct {
 		row flow.Row
-		at  flow.Vantage
+		at  flow.ObservationPoint
 	}
 	sums, cut := make(map[key]total), false
-	result, err := s.scan(ctx, q, func(r *record, at flow.Vantage, when time.Time, part float64) {
+	result, err := s.scan(ctx, q, func(r *record, at flow.ObservationPoint, when time.Time, part float64) {
 		row := flow.Row{
 			Time: when, Source: r.Src, Destination: r.Dst, Protocol: r.Protocol, SourcePort: r.SrcPort, DestinationPort: r.DstPort,
 			TCPFlags: uint8(r.TCPFlags), Exporter: at.Exporter, Input: at.Input, Output: strconv.FormatUint(uint64(r.output), 10),
@@ -95,7 +95,7 @@ func (s *Store) Sum(ctx context.Context, q flow.Question) (*flow.Answer, error) 
 	if cut && (q.Most == 0 || len(rows) < q.Most) {
 		return nil, flow.ErrTooLarge
 	}
-	out := &result.Answer
+	out := &result.SumResult
 	for row, t := range rows {
 		row.Packets, row.Bytes, row.Samples = uint64(math.Round(t.packets)), uint64(math.Round(t.bytes)), uint64(math.Round(t.samples))
 		if !t.unrated {
@@ -127,8 +127,8 @@ func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, 
 	if err := q.Check(); err != nil {
 		return nil, err
 	}
-	records, vantages, seen := make([]flow.Record, q.Limit), make([]flow.Vantage, q.Limit), 0
-	result, err := s.scan(ctx, q.AsQuestion(), func(r *record, at flow.Vantage, when time.Time, part float64) {
+	records, vantages, seen := make([]flow.Record, q.Limit), make([]flow.ObservationPoint, q.Limit), 0
+	result, err := s.scan(ctx, q.AsQuestion(), func(r *record, at flow.ObservationPoint, when time.Time, part float64) {
 		i := seen
 		if seen++; i >= q.Limit {
 			i = rand.IntN(seen)

@@ -97,27 +97,27 @@ func TestSum(t *testing.T) {
 		name     string
 		files    files
 		from, to int
-		want     flow.Answer
+		want     flow.SumResult
 	}{
-		{"packets, not records", files{pe: one}, 0, 5, flow.Answer{Rows: samples(10)}},
-		{"zstd", files{pe: encode(zstdCompressed, in)}, 0, 5, flow.Answer{Rows: samples(10)}},
-		{"before the sampling rate came", files{pe: encode(0, testFlow{unscaled: true})}, 0, 5, flow.Answer{Rows: []flow.Row{{Packets: 1e4, Bytes: 1e6, Samples: 1e4}}}},
-		{"ingress and egress", files{pe: encode(0, out, in)}, 0, 5, flow.Answer{Rows: samples(10), Duplicates: []string{"pe"}}},
-		{"egress only", files{pe: encode(0, out, testFlow{input: 2})}, 0, 5, flow.Answer{Rows: samples(20)}},
-		{"routers in series", files{pe: one, edge: one}, 0, 5, flow.Answer{Rows: samples(10), Duplicates: []string{"pe"}}},
-		{"routers in parallel", files{pe: one, edge: encode(0, testFlow{port: 9})}, 0, 5, flow.Answer{Rows: samples(20)}},
-		{"by time of receipt", files{pe: encode(0, testFlow{received: minute(1)}, testFlow{received: minute(4)})}, 4, 5, flow.Answer{Rows: samples(10)}},
-		{"parts of files", files{pe: one, next: one}, 3, 6, flow.Answer{Rows: samples(6), Spread: 5 * time.Minute}},
-		{"first file after a pause", files{"pe/nfcapd.202412211100": one, pe: one}, 0, 6, flow.Answer{Rows: samples(1), Spread: time.Hour}},
-		{"nfcapd started late", files{pe: one, next: one}, -5, 10, flow.Answer{Rows: samples(20), Missing: 5 * time.Minute}},
-		{"nfcapd started within a file", files{pe: encode(0, testFlow{received: minute(3)})}, 0, 5, flow.Answer{Rows: samples(10), Missing: 3 * time.Minute}},
-		{"a router lags", files{pe: one, next: one, edge: encode(0)}, 0, 10, flow.Answer{Rows: samples(10), Until: minute(5)}},
-		{"a damaged file of another time", files{pe: one, next: one[:50]}, 0, 5, flow.Answer{Rows: samples(10)}},
-		{"names with seconds", files{"pe/x/nfcapd.20241221120000": one, "pe/x/nfcapd.20241221120030": one, "pe/nfcapd.current.1": nil}, 0, 1, flow.Answer{Rows: samples(20)}},
+		{"packets, not records", files{pe: one}, 0, 5, flow.SumResult{Rows: samples(10)}},
+		{"zstd", files{pe: encode(zstdCompressed, in)}, 0, 5, flow.SumResult{Rows: samples(10)}},
+		{"before the sampling rate came", files{pe: encode(0, testFlow{unscaled: true})}, 0, 5, flow.SumResult{Rows: []flow.Row{{Packets: 1e4, Bytes: 1e6, Samples: 1e4}}}},
+		{"ingress and egress", files{pe: encode(0, out, in)}, 0, 5, flow.SumResult{Rows: samples(10), Duplicates: []string{"pe"}}},
+		{"egress only", files{pe: encode(0, out, testFlow{input: 2})}, 0, 5, flow.SumResult{Rows: samples(20)}},
+		{"routers in series", files{pe: one, edge: one}, 0, 5, flow.SumResult{Rows: samples(10), Duplicates: []string{"pe"}}},
+		{"routers in parallel", files{pe: one, edge: encode(0, testFlow{port: 9})}, 0, 5, flow.SumResult{Rows: samples(20)}},
+		{"by time of receipt", files{pe: encode(0, testFlow{received: minute(1)}, testFlow{received: minute(4)})}, 4, 5, flow.SumResult{Rows: samples(10)}},
+		{"parts of files", files{pe: one, next: one}, 3, 6, flow.SumResult{Rows: samples(6), Spread: 5 * time.Minute}},
+		{"first file after a pause", files{"pe/nfcapd.202412211100": one, pe: one}, 0, 6, flow.SumResult{Rows: samples(1), Spread: time.Hour}},
+		{"nfcapd started late", files{pe: one, next: one}, -5, 10, flow.SumResult{Rows: samples(20), Missing: 5 * time.Minute}},
+		{"nfcapd started within a file", files{pe: encode(0, testFlow{received: minute(3)})}, 0, 5, flow.SumResult{Rows: samples(10), Missing: 3 * time.Minute}},
+		{"a router lags", files{pe: one, next: one, edge: encode(0)}, 0, 10, flow.SumResult{Rows: samples(10), Until: minute(5)}},
+		{"a damaged file of another time", files{pe: one, next: one[:50]}, 0, 5, flow.SumResult{Rows: samples(10)}},
+		{"names with seconds", files{"pe/x/nfcapd.20241221120000": one, "pe/x/nfcapd.20241221120030": one, "pe/nfcapd.current.1": nil}, 0, 1, flow.SumResult{Rows: samples(20)}},
 		{"subdirectories", files{
 			pe: one, "pe/2024/12/21/12/nfcapd.202412211201": one, "pe/2024/51/6/nfcapd.202412211202": one,
 			"pe/2024/356/nfcapd.202412211203": one, "pe/2024-12-21/nfcapd.202412211204": one,
-		}, 0, 5, flow.Answer{Rows: samples(50)}},
+		}, 0, 5, flow.SumResult{Rows: samples(50)}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
@@ -139,7 +139,7 @@ func TestFilter(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		a, err := s.Sum(t.Context(), flow.Question{From: minute(0), To: minute(5), Where: []flowspec.Match{m}, By: []flow.Column{flow.Time}, Step: time.Minute})
+		a, err := s.Sum(t.Context(), flow.SumQuery{From: minute(0), To: minute(5), Where: []flowspec.Match{m}, By: []flow.Column{flow.Time}, Step: time.Minute})
 		if err != nil || len(a.Rows) != want || (len(a.Unknown) > 0) != strings.Contains(text, "frag") {
 			t.Errorf("%s: %+v, %v", text, a, err)
 		}

@@ -19,13 +19,13 @@ import (
 
 // scanned is what a scan found besides records.
 type scanned struct {
-	flow.Answer                       // without rows
-	since       time.Time             // the files cover the period from then on
-	copies      map[flow.Vantage]bool // whose records the caller must leave out
+	flow.SumResult                                // without rows
+	since          time.Time                      // the files cover the period from then on
+	copies         map[flow.ObservationPoint]bool // whose records the caller must leave out
 }
 
 // scan passes on the records that a question selects, each with its time and the part of it that counts.
-func (s *Store) scan(ctx context.Context, q flow.Question, each func(r *record, at flow.Vantage, when time.Time, part float64)) (*scanned, error) {
+func (s *Store) scan(ctx context.Context, q flow.SumQuery, each func(r *record, at flow.ObservationPoint, when time.Time, part float64)) (*scanned, error) {
 	dirs := make(map[string][]file)
 	for _, dir := range s.cfg.Directories {
 		files, err := list(dir, s.cfg.Zone, q.From, q.To)
@@ -36,7 +36,7 @@ func (s *Store) scan(ctx context.Context, q flow.Question, each func(r *record, 
 	}
 	runs, until := plan(q, dirs)
 	where, paths := newFilter(q.Where), newPaths(q.Destinations(), len(dirs))
-	out := &scanned{Answer: flow.Answer{Unknown: where.unknown}, since: q.To}
+	out := &scanned{SumResult: flow.SumResult{Unknown: where.unknown}, since: q.To}
 	found, duplicates := false, make(map[string]bool)
 	covered := make(map[string]time.Duration)
 	for _, run := range runs {
@@ -61,7 +61,7 @@ func (s *Store) scan(ctx context.Context, q flow.Question, each func(r *record, 
 			if timed = timed && finished; timed && (when.Before(from) || !when.Before(to)) {
 				return
 			}
-			at := flow.Vantage{Exporter: exporter, Input: strconv.FormatUint(uint64(r.input), 10)}
+			at := flow.ObservationPoint{Exporter: exporter, Input: strconv.FormatUint(uint64(r.input), 10)}
 			paths.add(r, at)
 			switch {
 			case !where.matches(r):
@@ -128,7 +128,7 @@ type paths struct {
 }
 
 type sighting struct {
-	at      flow.Vantage
+	at      flow.ObservationPoint
 	samples uint64
 }
 
@@ -140,7 +140,7 @@ func newPaths(destinations []flowspec.Match, routers int) *paths {
 	return p
 }
 
-func (p *paths) add(r *record, at flow.Vantage) {
+func (p *paths) add(r *record, at flow.ObservationPoint) {
 	if p.series == nil {
 		return
 	}
@@ -162,7 +162,7 @@ func (p *paths) add(r *record, at flow.Vantage) {
 	}
 }
 
-func (p *paths) copies() map[flow.Vantage]bool {
+func (p *paths) copies() map[flow.ObservationPoint]bool {
 	if p.series == nil {
 		return nil
 	}

@@ -38,7 +38,7 @@ const (
 // evidence is all that the harm check knows of a customer.
 type evidence struct {
 	*impact.Health
-	line, circuit signature.Line // Elsewhere is the load of the circuit's other customers
+	line, circuit signature.Bottleneck // Elsewhere is the load of the circuit's other customers
 	// rules says that rules act against an attack.
 	rules bool
 	paged bool // the customer counts as harmed so far
@@ -48,18 +48,18 @@ type evidence struct {
 	freshBaseline               bool // it is minutes old, so that a slight fall counts too
 
 	memory lineMemory
-	probes congestion.Signs
+	probes congestion.ProbeStats
 }
 
 // load returns how full the fuller bottleneck is with the unusual traffic alone, and with all traffic.
 func (e *evidence) load() (unusual, all float64) {
-	for _, line := range []signature.Line{e.line, e.circuit} {
+	for _, line := range []signature.Bottleneck{e.line, e.circuit} {
 		understated := e.Baseline && line.Utilization(e.Usual) > busyLoad
 		if understated && e.TCP { // the capacity says nothing, so only displaced traffic can show that these senders do harm
 			continue
 		}
 		if understated && e.UsualTCP && line.Utilization(e.Kept) > busyLoad { // TCP would not keep up that load on such a line
-			unknown := signature.Line{Capacity: signature.Rate{Bits: e.memory.port.Speed}, Usual: e.Kept, Elsewhere: line.Elsewhere}
+			unknown := signature.Bottleneck{Capacity: signature.Rate{Bits: e.memory.port.Speed}, Usual: e.Kept, Elsewhere: line.Elsewhere}
 			line = unknown.Assumed()
 		}
 		own := line.Utilization(e.Unusual)
@@ -167,7 +167,7 @@ func (e *evidence) seemsLow() bool {
 
 const downUnderAttack = "its line is down, or answers no probe, during an attack"
 
-func (e *evidence) downUnderAttack(account *congestion.Account) bool {
+func (e *evidence) downUnderAttack(account *congestion.Assessment) bool {
 	attacked := e.rules || (e.Unusual.Wire() > max(e.Usual.Wire(), leastLoad) && !e.oneJob())
 	down := account.State == congestion.Down || (e.memory.port.Down && account.Usual == congestion.Collapsed)
 	return down && attacked

@@ -73,7 +73,7 @@ type suspect struct {
 
 	// See checkWithoutFlows.
 	lineFails, lineClear latch
-	withoutFlows         *congestion.Account // nil while the flow store answers
+	withoutFlows         *congestion.Assessment // nil while the flow store answers
 
 	verification verification
 	recovery
@@ -81,8 +81,8 @@ type suspect struct {
 	mean mean
 	// These are from the latest check: a harm that may not last, and a mere sign of one.
 	seemsHarmed, seemsLow bool
-	surging               bool                // it has unusual traffic, before the rules
-	account               *congestion.Account // nil until it is checked
+	surging               bool                   // it has unusual traffic, before the rules
+	account               *congestion.Assessment // nil until it is checked
 }
 
 // calm reports whether no alert is firing or pending.
@@ -303,8 +303,8 @@ func (h *harmCheck) defends(mitigations []*policy.Mitigation, c *suspect) bool {
 }
 
 // circuit returns a customer's shared circuit with the load of its other customers.
-func (h *harmCheck) circuit(s *policy.State, customer *inventory.Customer) signature.Line {
-	line := signature.Line{Capacity: signature.Rate{Bits: 8 * float64(customer.Circuit.Capacity)}}
+func (h *harmCheck) circuit(s *policy.State, customer *inventory.Customer) signature.Bottleneck {
+	line := signature.Bottleneck{Capacity: signature.Rate{Bits: 8 * float64(customer.Circuit.Capacity)}}
 	if line.Capacity.Bits == 0 {
 		return line
 	}

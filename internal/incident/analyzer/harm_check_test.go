@@ -22,7 +22,7 @@ import (
 )
 
 // Sum makes the world a flow.Store, which the harm check screens.
-func (w *world) Sum(ctx context.Context, q flow.Question) (*flow.Answer, error) {
+func (w *world) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, error) {
 	s, err := w.Sample(ctx, flow.SampleQuery{From: q.From, To: q.To, Targets: official(), Limit: 100})
 	if err != nil {
 		return nil, err
@@ -37,7 +37,7 @@ func (w *world) Sum(ctx context.Context, q flow.Question) (*flow.Answer, error) 
 		row.Destination = netip.MustParseAddr("198.51.100.0")
 		rows = append(rows, row)
 	}
-	return &flow.Answer{Rows: rows}, nil
+	return &flow.SumResult{Rows: rows}, nil
 }
 
 // backOff has the office's TCP fall by a share, beside other streams.

@@ -59,20 +59,20 @@ func (h *harmCheck) lineOf(id inventory.CustomerID, surging bool, now time.Time)
 }
 
 // probesOf evaluates the probes since the previous check. Trouble from long before the unusual traffic has another cause.
-func (h *harmCheck) probesOf(c *suspect, now time.Time) congestion.Signs {
+func (h *harmCheck) probesOf(c *suspect, now time.Time) congestion.ProbeStats {
 	if h.deps.Probes == nil {
-		return congestion.Signs{}
+		return congestion.ProbeStats{}
 	}
 	probes := h.deps.Probes(string(c.id))
 	if probes.Troubled > now.Sub(c.since)+congestion.MaxAge {
-		return congestion.Signs{}
+		return congestion.ProbeStats{}
 	}
 	return probes.Last(checkInterval)
 }
 
 // addLine takes the measurements of the line. A port that carries more than the stated capacity without loss disproves that
 // capacity, unless a loss behind the port would go unnoticed.
-func (e *evidence) addLine(m *lineMemory, probes congestion.Signs, rulesSince time.Time) {
+func (e *evidence) addLine(m *lineMemory, probes congestion.ProbeStats, rulesSince time.Time) {
 	e.memory = *m
 	if m.from.Before(rulesSince) && e.Filtered.Wire() > e.Unusual.Wire() { // the rules may have ended the discards
 		e.memory.port.IgnoreDiscards()
@@ -123,11 +123,11 @@ func (e *evidence) harmfulFall() float64 {
 }
 
 // account judges the line under what the rules pass.
-func (e *evidence) account() *congestion.Account { return e.accountWith(e.Unusual.Wire()) }
+func (e *evidence) account() *congestion.Assessment { return e.accountWith(e.Unusual.Wire()) }
 
 // accountWith judges the line as if so much unusual traffic reached it.
-func (e *evidence) accountWith(unusual float64) *congestion.Account {
-	return new(congestion.Judge(congestion.Witnesses{
+func (e *evidence) accountWith(unusual float64) *congestion.Assessment {
+	return new(congestion.Judge(congestion.Evidence{
 		Probes: e.probes, Port: e.memory.port, Usual: e.usual(), Carried: e.memory.peak.Carried(), Stated: e.line.Capacity.Bits,
 		Load: unusual + e.Kept.Wire(), UsualLoad: e.Usual.Wire(),
 	}))
@@ -163,7 +163,7 @@ func (h *harmCheck) checkWithoutFlows(s *policy.State, c *suspect, ongoing bool,
 	if customer, ok := s.Customer(c.id); ok {
 		e.line = impact.CustomerVictim(s, customer).Line()
 	}
-	account := congestion.Judge(congestion.Witnesses{Probes: e.probes, Port: e.memory.port, Stated: e.line.Capacity.Bits})
+	account := congestion.Judge(congestion.Evidence{Probes: e.probes, Port: e.memory.port, Stated: e.line.Capacity.Bits})
 	c.withoutFlows = &account
 	text := ""
 	switch {
@@ -187,6 +187,6 @@ func (h *harmCheck) checkWithoutFlows(s *policy.State, c *suspect, ongoing bool,
 }
 
 // isHostile reports whether a reported attack is unlikely to be a transfer.
-func isHostile(row incident.Row) bool {
+func isHostile(row incident.MergedAttack) bool {
 	return !row.Doubtful && row.Why.Code != reason.Excepted && row.Why.Code != reason.LegitimateSurge
 }

@@ -26,7 +26,7 @@ func (e *evidence) addPort(r congestion.Reading) {
 	var m lineMemory
 	r.Counted = true
 	m.port.Add(r, congestion.Surging)
-	e.addLine(&m, congestion.Signs{}, time.Time{})
+	e.addLine(&m, congestion.ProbeStats{}, time.Time{})
 }
 
 // Each documented margin, just below and just above it. The line has 1 Gbit/s, of which the usual traffic takes a fifth.
@@ -126,7 +126,7 @@ func TestHarmMargins(t *testing.T) {
 			e.Unusual = load(v)
 		}},
 		"others on the circuit": {well: 1.59, harmed: 1.61, set: func(e *evidence, v float64) {
-			e.circuit = signature.Line{Capacity: load(2), Elsewhere: load(v)}
+			e.circuit = signature.Bottleneck{Capacity: load(2), Elsewhere: load(v)}
 		}},
 	} {
 		for figure, want := range map[float64]bool{row.well: false, row.harmed: true} {
@@ -136,7 +136,7 @@ func TestHarmMargins(t *testing.T) {
 					TCP: row.senders.TCP, Transfer: row.senders.Transfer, Limited: row.senders.Limited, Requests: row.senders.Requests,
 					FullSize: row.senders.FullSize, Partners: row.senders.Partners, Pulses: row.senders.Pulses,
 				},
-				line: signature.Line{Capacity: load(1)}, rules: true, recentBaseline: true, recentRules: true, freshBaseline: true,
+				line: signature.Bottleneck{Capacity: load(1)}, rules: true, recentBaseline: true, recentRules: true, freshBaseline: true,
 			}
 			if row.set == nil {
 				e.Unusual = load(figure)
@@ -207,7 +207,7 @@ func TestHarmWithFewSamples(t *testing.T) {
 			now = now.Add(checkInterval)
 			deviation := load(row.standardError).Wire()
 			h := &impact.Health{Baseline: true, Left: left(1), Unusual: load(figure), UnusualVariance: deviation * deviation}
-			c.record(nil, &evidence{Health: h, line: signature.Line{Capacity: load(1)}}, now)
+			c.record(nil, &evidence{Health: h, line: signature.Bottleneck{Capacity: load(1)}}, now)
 		}
 		if (c.harm != nil) != row.harmed {
 			t.Errorf("%s: %v", name, c.harm)

@@ -49,7 +49,7 @@ func (e *evidence) fitsStated() bool {
 
 // large reports whether the load would be too much for a customer who states no capacity.
 func (e *evidence) large() bool {
-	unknown := signature.Line{Usual: e.Usual}
+	unknown := signature.Bottleneck{Usual: e.Usual}
 	return e.Unusual.Plus(e.Kept).Wire() > unknown.Assumed().Capacity.Bits
 }
 

@@ -16,7 +16,7 @@ func unmeasured(senders impact.Health) *evidence {
 	senders.Usual = load(0.1)
 	senders.Kept = load(0.1)
 	senders.Unusual = load(2)
-	return &evidence{Health: &senders, line: signature.Line{Capacity: load(5)}, recentBaseline: true, freshBaseline: true}
+	return &evidence{Health: &senders, line: signature.Bottleneck{Capacity: load(5)}, recentBaseline: true, freshBaseline: true}
 }
 
 func TestUnverifiedMargins(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 
 // finding is what the flows say about a victim. The zero value leaves signals as they are.
 type finding struct {
-	verdict          signature.Verdict
+	verdict          signature.Classification
 	signatures       []attack.Signature
 	proposals        []signature.Proposal // at most one, since a signal carries one
 	excess, baseline signature.Rate

@@ -93,7 +93,7 @@ func (sc *screening) record(s *policy.State, measured *impact.Loads, discards fu
 			before = load
 		}
 		average[c.ID] = before + weight*(load-before)
-		line := signature.Line{Capacity: signature.Rate{Bits: 8 * float64(c.Bottleneck()), Packets: float64(c.PacketCapacity)}}
+		line := signature.Bottleneck{Capacity: signature.Rate{Bits: 8 * float64(c.Bottleneck()), Packets: float64(c.PacketCapacity)}}
 		utilization := line.Utilization(loads[c.ID])
 		if shared := 8 * float64(c.Circuit.Capacity); shared > 0 && load >= causeShare*shared {
 			utilization = max(utilization, circuits[c.Circuit.Name]/shared)

@@ -34,7 +34,7 @@ type victim struct {
 
 	description description
 
-	line         signature.Line
+	line         signature.Bottleneck
 	large        float64 // see incident.Large
 	reported     signature.Rate
 	peak         signature.Rate // of the attack, as reported or estimated

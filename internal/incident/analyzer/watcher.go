@@ -274,8 +274,8 @@ func (w *watcher) record(v *victim, m *measurement, err error, now time.Time) {
 }
 
 // accountOf returns the harm check's account of a victim's line. It adds the capacity that the detector has sized its limits for.
-func (w *watcher) accountOf(v *victim, now time.Time) congestion.Account {
-	account := congestion.Account{State: congestion.Unknown}
+func (w *watcher) accountOf(v *victim, now time.Time) congestion.Assessment {
+	account := congestion.Assessment{State: congestion.Unknown}
 	switch c := w.harm.suspects[v.Customer]; {
 	case c == nil:
 	case c.withoutFlows != nil && c.withoutFlows.Source.Measured():

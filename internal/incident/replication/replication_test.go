@@ -18,7 +18,7 @@ import (
 // TestEncodeAndDecode: members hear what the leader knows, in messages that are not too long.
 func TestEncodeAndDecode(t *testing.T) {
 	now := time.Date(2026, 12, 1, 3, 0, 0, 0, time.UTC)
-	full := &incident.Report{
+	full := &incident.SignalRecord{
 		Key: incident.Key{Source: "fnm", ID: "a/1"}, First: now.Add(-time.Hour), Last: now, Vector: "udp_flood", Bits: 42e9, Packets: 5e6, Peak: 50e9,
 		Targets: []netip.Prefix{netip.MustParsePrefix("100.64.0.2/32"), netip.MustParsePrefix("2001:db8::/64")}, TargetCount: 20,
 		Unlisted: []netip.Prefix{netip.MustParsePrefix("100.64.0.3/32")},
@@ -49,7 +49,7 @@ func TestEncodeAndDecode(t *testing.T) {
 		messages int
 	}{
 		{"nothing", incident.Update{At: now}, 1},
-		{"what is new", incident.Update{At: now, Incidents: map[string]incident.Name{"1 uni-a ": {ID: "I2", Group: "I1"}}, Attacks: []*incident.Report{full, {Key: incident.Key{Source: "b"}, First: now, Last: now}}, Ended: []incident.Key{{Source: "fnm", ID: "2"}}}, 2},
+		{"what is new", incident.Update{At: now, Incidents: map[string]incident.Name{"1 uni-a ": {ID: "I2", Group: "I1"}}, Attacks: []*incident.SignalRecord{full, {Key: incident.Key{Source: "b"}, First: now, Last: now}}, Ended: []incident.Key{{Source: "fnm", ID: "2"}}}, 2},
 		{"a step", whole, 5},
 	} {
 		t.Run(row.name, func(t *testing.T) {
@@ -79,9 +79,9 @@ func TestEncodeAndDecode(t *testing.T) {
 func TestManyAttacksAreToldWithRests(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		for attacks, want := range map[int]time.Duration{perMessage - 1: 0, incident.MaxAttacks: 10 * rest} {
-			news, began, told := incident.Update{Attacks: make([]*incident.Report, attacks)}, time.Now(), 0
+			news, began, told := incident.Update{Attacks: make([]*incident.SignalRecord, attacks)}, time.Now(), 0
 			for i := range news.Attacks {
-				news.Attacks[i] = &incident.Report{}
+				news.Attacks[i] = &incident.SignalRecord{}
 			}
 			Send(t.Context(), func(r *pb.ShareTrafficRequest) error {
 				told += len(r.GetAttacks())

@@ -208,7 +208,7 @@ func TestReports(t *testing.T) {
 		if err := <-done; err != nil {
 			t.Error(err)
 		}
-		var first Line
+		var first LogRecord
 		if err := json.NewDecoder(&out).Decode(&first); err != nil || first.Kind != "start" || first.Verdict != "mitigated" || first.Target != "203.0.113.10" {
 			t.Errorf("%+v, %v", first, err)
 		}

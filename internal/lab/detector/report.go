@@ -17,8 +17,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Line is a line of JSON about a signal that was judged.
-type Line struct {
+// LogRecord is a line of JSON about a signal that was judged.
+type LogRecord struct {
 	At               time.Time `json:"at"` // when the detector saw it
 	Attack           string    `json:"attack"`
 	Kind             string    `json:"kind"` // start, update, end
@@ -200,7 +200,7 @@ func (q *queue) again(s *pb.Signal, key attackKey, b *book) {
 
 func (q *queue) write(s *pb.Signal, v *pb.Verdict) error {
 	word := func(s, prefix string) string { return strings.ToLower(strings.TrimPrefix(s, prefix)) }
-	line, err := json.Marshal(Line{
+	line, err := json.Marshal(LogRecord{
 		At: s.GetDetectedAt().AsTime(), Attack: s.GetAttackId(), Kind: word(s.GetKind().String(), "SIGNAL_KIND_"),
 		Target: strings.Join(s.GetTargets(), ","), Vector: s.GetVector(), PacketsPerSecond: s.GetPacketsPerSecond(), BitsPerSecond: s.GetBitsPerSecond(),
 		Verdict: word(v.GetKind().String(), "VERDICT_KIND_"), Code: v.GetCode(), Text: v.GetText(),

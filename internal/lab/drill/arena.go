@@ -32,9 +32,9 @@ type Config struct {
 	Watch func(Live)
 }
 
-// Arena is a lab with a cluster at work, in which scenarios are played one after the other. Make one with Open, end it
+// Testbed is a lab with a cluster at work, in which scenarios are played one after the other. Make one with Open, end it
 // with Close.
-type Arena struct {
+type Testbed struct {
 	cfg   Config
 	net   *topology.Network
 	where string // the lab in words
@@ -64,8 +64,8 @@ func controllers() []string { return []string{"n1", "n2", "n3"} }
 const apiPort = "7400"
 
 // Open starts the lab and its cluster, and waits until it is whole. On an error nothing is left.
-func Open(ctx context.Context, t *topology.Topology, cfg Config) (*Arena, error) {
-	a := &Arena{cfg: cfg, owner: map[netip.Prefix]string{}, where: "a lab of network namespaces with real packets", deployed: t.Deployed(), links: t.Links}
+func Open(ctx context.Context, t *topology.Topology, cfg Config) (*Testbed, error) {
+	a := &Testbed{cfg: cfg, owner: map[netip.Prefix]string{}, where: "a lab of network namespaces with real packets", deployed: t.Deployed(), links: t.Links}
 	if a.deployed {
 		a.where = fmt.Sprintf("lab %s, deployed by containerlab, with real packets", t.Name)
 	}
@@ -91,7 +91,7 @@ func interrupted(ctx context.Context, err error) error {
 	return err
 }
 
-func (a *Arena) begin(ctx context.Context) error {
+func (a *Testbed) begin(ctx context.Context) error {
 	for _, n := range a.net.Nodes() {
 		if n.Foreign() {
 			continue
@@ -132,7 +132,7 @@ func (a *Arena) begin(ctx context.Context) error {
 }
 
 // connect makes a client in a role: of these servers, or of all.
-func (a *Arena) connect(role string, servers ...string) (*client.Client, error) {
+func (a *Testbed) connect(role string, servers ...string) (*client.Client, error) {
 	if len(servers) == 0 {
 		servers = a.servers
 	}
@@ -140,7 +140,7 @@ func (a *Arena) connect(role string, servers ...string) (*client.Client, error) 
 }
 
 // dial reaches the management network from a node in it that no scenario breaks.
-func (a *Arena) dial(ctx context.Context, address string) (net.Conn, error) {
+func (a *Testbed) dial(ctx context.Context, address string) (net.Conn, error) {
 	return a.net.Node(vantage).Dial(ctx, address)
 }
 
@@ -148,7 +148,7 @@ func (a *Arena) dial(ctx context.Context, address string) (net.Conn, error) {
 const vantage = "witness"
 
 // addresses notes which addresses the node has, so that answers can be given there.
-func (a *Arena) addresses(n *topology.Node) error {
+func (a *Testbed) addresses(n *topology.Node) error {
 	return n.Do(func() error {
 		all, err := net.InterfaceAddrs()
 		if err != nil {
@@ -170,7 +170,7 @@ func (a *Arena) addresses(n *topology.Node) error {
 const wholeNetwork = 24
 
 // at is the node that has an address.
-func (a *Arena) at(address netip.Addr) string {
+func (a *Testbed) at(address netip.Addr) string {
 	if node := a.owner[netip.PrefixFrom(address, address.BitLen())]; node != "" {
 		return node
 	}
@@ -178,10 +178,10 @@ func (a *Arena) at(address netip.Addr) string {
 }
 
 // Welcome says how people reach the lab's cluster.
-func (a *Arena) Welcome() string { return a.net.Welcome("tidegate mitigation list") }
+func (a *Testbed) Welcome() string { return a.net.Welcome("tidegate mitigation list") }
 
 // Close ends the lab and removes all of it.
-func (a *Arena) Close() error {
+func (a *Testbed) Close() error {
 	for _, c := range append(slices.Clone(a.nodes), a.admin, a.people, a.second) {
 		if c != nil {
 			_ = c.Close() // the other end is about to go
@@ -191,7 +191,7 @@ func (a *Arena) Close() error {
 }
 
 // reset makes the lab as it was at its begin: whole, with its own inventory, and nothing announced.
-func (a *Arena) reset(ctx context.Context) error {
+func (a *Testbed) reset(ctx context.Context) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, wholeWithin, fmt.Errorf("the lab is not as it should be after %s", wholeWithin))
 	defer cancel()
 	if err := a.until(ctx, a.whole); err != nil {
@@ -213,7 +213,7 @@ func (a *Arena) reset(ctx context.Context) error {
 }
 
 // restore gives the cluster the inventory of the lab, and takes away all else.
-func (a *Arena) restore(ctx context.Context) error {
+func (a *Testbed) restore(ctx context.Context) error {
 	r, err := a.admin.Plan(ctx, &pb.PlanRequest{Documents: a.base, Prune: true})
 	if err != nil {
 		return err
@@ -229,7 +229,7 @@ func (a *Arena) restore(ctx context.Context) error {
 }
 
 // whole is an error while the cluster has no leader, a node does not answer, or a session with a router is missing.
-func (a *Arena) whole(ctx context.Context) error {
+func (a *Testbed) whole(ctx context.Context) error {
 	s, err := a.admin.Cluster.Status(ctx, &pb.StatusRequest{})
 	if err != nil {
 		return err
@@ -249,7 +249,7 @@ func (a *Arena) whole(ctx context.Context) error {
 }
 
 // until tries again and again until ctx ends; then its error says what was wrong last.
-func (a *Arena) until(ctx context.Context, try func(context.Context) error) error {
+func (a *Testbed) until(ctx context.Context, try func(context.Context) error) error {
 	return sleep.Until(ctx, lookEvery, func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, callWithin)
 		defer cancel()

@@ -53,7 +53,7 @@ func playable(t *topology.Topology, all []*Scenario, repeat int) error {
 }
 
 // measurable leaves out what nobody can tell: when an edge router of another make received a rule, and had it at work.
-func (a *Arena) measurable(all []Objective) []Objective {
+func (a *Testbed) measurable(all []Objective) []Objective {
 	if len(a.telling()) == len(edges()) {
 		return all
 	}

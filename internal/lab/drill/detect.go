@@ -41,7 +41,7 @@ func (p *play) reported(ctx context.Context, line []byte) error {
 	if !p.running(ctx) {
 		return nil
 	}
-	var l detector.Line
+	var l detector.LogRecord
 	if err := json.Unmarshal(line, &l); err != nil {
 		return fmt.Errorf("cannot read what the detector says: %w", err)
 	}

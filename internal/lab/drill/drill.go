@@ -135,22 +135,22 @@ type Event struct {
 	Played bool `json:"played,omitempty"`
 }
 
-// Side says what a class of packets is to the defence.
-type Side string
+// TrafficKind says what a class of packets is to the defence.
+type TrafficKind string
 
 // The sides.
 const (
-	Attack Side = "attack"
-	Wanted Side = "wanted"
-	Link   Side = "link" // wanted, to or from the address of a customer's link
+	Attack TrafficKind = "attack"
+	Wanted TrafficKind = "wanted"
+	Link   TrafficKind = "link" // wanted, to or from the address of a customer's link
 )
 
 // Series counts the packets of one class. Sent[i] are those that left between i and i+1 times Bucket after the begin of
 // the run; Arrived are those that came to the customer in that time, or for what asks and wants an answer those that
 // were sent in that time and answered.
 type Series struct {
-	Class string `json:"class"`
-	Side  Side   `json:"side"`
+	Class string      `json:"class"`
+	Side  TrafficKind `json:"side"`
 	// What says in words which packets these are.
 	What string `json:"what,omitempty"`
 	// Customer is the node that it goes to; empty: it goes to none.

@@ -48,11 +48,11 @@ type Times struct {
 
 // Counted is what became of the packets of a class over the whole run.
 type Counted struct {
-	Class   string `json:"class"`
-	Side    Side   `json:"side"`
-	What    string `json:"what,omitempty"`
-	Sent    uint64 `json:"sent"`
-	Arrived uint64 `json:"arrived"`
+	Class   string      `json:"class"`
+	Side    TrafficKind `json:"side"`
+	What    string      `json:"what,omitempty"`
+	Sent    uint64      `json:"sent"`
+	Arrived uint64      `json:"arrived"`
 	// Congestion are those that were lost while the link to the provider was full, and are no loss by the defence.
 	Congestion uint64 `json:"congestion,omitempty"`
 }

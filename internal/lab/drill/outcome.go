@@ -261,7 +261,7 @@ func (j *judgement) arrives(o Objective) (string, bool) {
 	return fmt.Sprintf("%s (%d of %d)", percent(share), c.Arrived, c.Sent), o.Least <= share && share <= o.Most
 }
 
-func (j *judgement) side(class string) Side {
+func (j *judgement) side(class string) TrafficKind {
 	for _, s := range j.Traffic {
 		if s.Class == class {
 			return s.Side

@@ -29,7 +29,7 @@ type counts struct {
 	series []*Series
 }
 
-func (a *Arena) newCounts(s *Scenario, standard []Flowing) *counts {
+func (a *Testbed) newCounts(s *Scenario, standard []Flowing) *counts {
 	c := &counts{lasted: s.Lasts}
 	add := func(f Flowing) {
 		n := int(Offset(s.Lasts)/Bucket) + 1
@@ -101,7 +101,7 @@ type Live struct {
 
 // LiveSide is what a side sent and what of it arrived.
 type LiveSide struct {
-	Side          Side
+	Side          TrafficKind
 	Sent, Arrived int
 }
 
@@ -113,7 +113,7 @@ func (c *counts) live(now time.Time) Live {
 	out := Live{At: Offset(now.Sub(c.began)), Lasts: Offset(c.lasted)}
 	until := max(int((out.At-behind)/Bucket), 0)
 	from := max(until-int(Offset(time.Second)/Bucket), 0)
-	for _, side := range []Side{Attack, Wanted, Link} {
+	for _, side := range []TrafficKind{Attack, Wanted, Link} {
 		l := LiveSide{Side: side}
 		for _, s := range c.series {
 			if s.Side == side {
@@ -159,7 +159,7 @@ func senders(s *Scenario, standard []Flowing) map[string]*traffic.Spec {
 }
 
 // receivers are the files of the nodes that count what senders send, and answer.
-func (a *Arena) receivers(senders map[string]*traffic.Spec) map[string]*traffic.Spec {
+func (a *Testbed) receivers(senders map[string]*traffic.Spec) map[string]*traffic.Spec {
 	out := map[string]*traffic.Spec{}
 	var classes []string
 	for _, sender := range senders {
@@ -211,7 +211,7 @@ type process struct {
 }
 
 // traffic starts `tidegate lab traffic` on a node; what it says goes to c.
-func (a *Arena) traffic(ctx context.Context, node, what string, spec *traffic.Spec, c *counts) (*process, error) {
+func (a *Testbed) traffic(ctx context.Context, node, what string, spec *traffic.Spec, c *counts) (*process, error) {
 	text, err := yaml.Dump(spec)
 	if err != nil {
 		return nil, fmt.Errorf("cannot write the traffic of %s: %w", node, err)
@@ -233,7 +233,7 @@ func (a *Arena) traffic(ctx context.Context, node, what string, spec *traffic.Sp
 // listen starts a command on a node, and hands over each line that it prints. It has read text, but does not begin before
 // begin is called: how long programs take to start must not shift what they do. The process ends with ctx: it is asked to, so
 // that it can say its last words.
-func (a *Arena) listen(ctx context.Context, n *topology.Node, text []byte, each func([]byte) error, argv ...string) (*process, error) {
+func (a *Testbed) listen(ctx context.Context, n *topology.Node, text []byte, each func([]byte) error, argv ...string) (*process, error) {
 	p := &process{cmd: n.Command(ctx, argv...), words: &tail{}, ended: make(chan error, 1)}
 	p.cmd.Cancel = func() error { return p.cmd.Process.Signal(os.Interrupt) }
 	p.cmd.WaitDelay = 5 * time.Second

@@ -15,7 +15,7 @@ func TestActed(t *testing.T) {
 	began := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	after := func(s int) *timestamppb.Timestamp { return timestamppb.New(began.Add(time.Duration(s) * time.Second)) }
 	call := &CallStep{Name: "names-are-gone", Expect: Withdraw, On: "203.0.113.53", Within: 3 * time.Second}
-	p := &play{arena: &Arena{cfg: Config{People: true}}, began: began, record: &Record{}, calls: []*calling{{CallStep: call, at: began.Add(time.Second)}}}
+	p := &play{arena: &Testbed{cfg: Config{People: true}}, began: began, record: &Record{}, calls: []*calling{{CallStep: call, at: began.Add(time.Second)}}}
 	wrong := &pb.Mitigation{Id: "M2", Targets: []string{"203.0.113.53/32"}, Origin: "operator", By: "operator/alice", Created: after(2)}
 	right := &pb.Mitigation{Id: "M1", Targets: []string{"203.0.113.53/32"}, Created: after(0), End: "withdrawn", EndedBy: "operator/alice", EndedAt: after(3)}
 	judge := func() Outcome {

@@ -25,7 +25,7 @@ func newID() string { return "drill-" + rand.Text() }
 
 // play is one scenario being played.
 type play struct {
-	arena    *Arena
+	arena    *Testbed
 	scenario *Scenario
 	record   *Record
 	counts   *counts
@@ -53,7 +53,7 @@ type calling struct {
 
 // Play plays a scenario and records it. Afterwards the lab is as it was before; an error says that it could not be made
 // so, or that ctx has ended. What went wrong inside of the scenario stands in the record.
-func (a *Arena) Play(ctx context.Context, s *Scenario) (*Record, error) {
+func (a *Testbed) Play(ctx context.Context, s *Scenario) (*Record, error) {
 	standard, err := standard()
 	if err != nil {
 		return nil, err

@@ -22,7 +22,7 @@ const (
 // panel is one part of a plot: everything of one side.
 type panel struct {
 	title         string // with the unit
-	side          Side
+	side          TrafficKind
 	buckets       int       // of a Series, to one point
 	sent, arrived []float64 // packets per second; of a link its limit, and what it carried
 }
@@ -55,12 +55,12 @@ func plots(r *Record, events []numbered) template.HTML {
 func panelsOf(r *Record) []panel {
 	var out []panel
 	for _, side := range []struct {
-		Side
+		TrafficKind
 		title   string
 		buckets int
 	}{{Attack, "attack", plotBucket}, {Wanted, "legitimate traffic", calmBucket}, {Link, "link addresses", calmBucket}} {
 		for _, s := range r.Traffic {
-			if s.Side != side.Side {
+			if s.Side != side.TrafficKind {
 				continue
 			}
 			title := side.title
@@ -79,7 +79,7 @@ func panelsOf(r *Record) []panel {
 			}
 			out[i].sent, out[i].arrived = add(out[i].sent, s.Sent, side.buckets), add(out[i].arrived, s.Arrived, side.buckets)
 		}
-		if side.Side == Attack && r.Transit != nil {
+		if side.TrafficKind == Attack && r.Transit != nil {
 			out = append(out, r.Transit.panel())
 		}
 	}

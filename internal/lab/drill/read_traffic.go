@@ -87,7 +87,7 @@ func (r *reader) flow(s *strict.Section, class string, lasts time.Duration) traf
 
 // flowing reads wanted traffic: with a kind it is asked and answered, with a vector it is sent only.
 func (r *reader) flowing(s *strict.Section, lasts time.Duration) (Flowing, bool) {
-	f := Flowing{From: s.Text("from"), Side: Side(s.Text("side"))}
+	f := Flowing{From: s.Text("from"), Side: TrafficKind(s.Text("side"))}
 	if len(r.lab.Nodes) > 0 {
 		r.node(s, "from", f.From)
 	}

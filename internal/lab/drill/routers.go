@@ -19,7 +19,7 @@ func edges() []string { return []string{"edge1", "edge2"} }
 const edgeSocket = "/lab/data/edge.sock"
 
 // router asks an edge router what it does.
-func (a *Arena) router(ctx context.Context, name string) (enforcer.Status, error) {
+func (a *Testbed) router(ctx context.Context, name string) (enforcer.Status, error) {
 	var out enforcer.Status
 	node := a.net.Node(name)
 	err := node.Do(func() (err error) {
@@ -33,14 +33,14 @@ func (a *Arena) router(ctx context.Context, name string) (enforcer.Status, error
 }
 
 // telling are the edge routers that run `tidegate lab edge`, and so tell which rules they have at work.
-func (a *Arena) telling() []string {
+func (a *Testbed) telling() []string {
 	return slices.DeleteFunc(edges(), func(name string) bool { return !tells(a.net.Node(name).Spec()) })
 }
 
 func tells(s topology.Spec) bool { return slices.Contains(s.Cmd, "edge") }
 
 // clean is an error while a router has rules.
-func (a *Arena) clean(ctx context.Context) error {
+func (a *Testbed) clean(ctx context.Context) error {
 	telling := a.telling()
 	if len(telling) < len(edges()) {
 		r, err := a.admin.ListRules(ctx, &pb.ListRulesRequest{})

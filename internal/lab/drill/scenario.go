@@ -69,7 +69,7 @@ func (d Detector) words() string {
 // Flowing is wanted traffic from a node of the lab: a Trip that is answered, or a Flow that is not.
 type Flowing struct {
 	From string
-	Side Side
+	Side TrafficKind
 	Trip *traffic.Trip
 	Flow *traffic.Flow
 }

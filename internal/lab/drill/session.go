@@ -105,7 +105,7 @@ func (s *Session) possible(t *topology.Topology) error {
 }
 
 // play plays each scenario once; before is how many were played already.
-func (s *Session) play(ctx context.Context, dir string, arena *Arena, before int) error {
+func (s *Session) play(ctx context.Context, dir string, arena *Testbed, before int) error {
 	for n, x := range s.Scenarios {
 		s.Screen.begin(before+n+1, max(s.Repeat, 1)*len(s.Scenarios), x, fmt.Sprintf("%s, %s reports", x.Lasts, x.Detector.words()))
 		r, err := arena.Play(ctx, x)

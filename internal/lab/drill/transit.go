@@ -27,7 +27,7 @@ import (
 // disturbs, and one over the management network.
 type transit struct {
 	*Transit
-	arena    *Arena
+	arena    *Testbed
 	provider *topology.Node
 	edge     *topology.Node
 	port     string // of the edge router, to the provider
@@ -50,7 +50,7 @@ const theProvider = "the provider"
 // openTransit limits the link, and starts both daemons. The documents of the scenario are applied already: what the edge router does with
 // the routes of the cluster is what "tidegate router setup" prints for it. tell gets the changes of their sessions. What comes with an
 // error is to be closed all the same.
-func (a *Arena) openTransit(ctx context.Context, s *Transit, tell func(Event)) (*transit, error) {
+func (a *Testbed) openTransit(ctx context.Context, s *Transit, tell func(Event)) (*transit, error) {
 	if err := a.net.Limit(ctx, s.Provider, s.Edge, uint64(s.Limit*8)); err != nil {
 		return nil, err
 	}

@@ -23,7 +23,7 @@ type Tried struct {
 }
 
 // tried are the edge routers of another make, if containerlab has deployed the lab.
-func (a *Arena) tried(attacks []Attacked) []Tried {
+func (a *Testbed) tried(attacks []Attacked) []Tried {
 	var out []Tried
 	for _, name := range edges() {
 		if !a.deployed || slices.Contains(a.telling(), name) {
@@ -49,7 +49,7 @@ func (a *Arena) tried(attacks []Attacked) []Tried {
 }
 
 // behind reports whether a router has a link to the node with that address.
-func (a *Arena) behind(router, target string) bool {
+func (a *Testbed) behind(router, target string) bool {
 	p, err := prefix(target)
 	if err != nil {
 		return false

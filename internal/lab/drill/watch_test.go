@@ -31,7 +31,7 @@ func TestWatchStale(t *testing.T) {
 	}
 	stale := &pb.ListResponse{Read: &pb.ReadInfo{Index: 5}, Mitigations: []*pb.Mitigation{m("M1", "active")}}
 	fresh := &pb.ListResponse{Read: &pb.ReadInfo{Index: 9}, Mitigations: []*pb.Mitigation{m("M2", "active"), m("M1", "over")}}
-	p := &play{began: began, scenario: &Scenario{}, record: &Record{}, rules: map[string]*wanted{}, arena: &Arena{}}
+	p := &play{began: began, scenario: &Scenario{}, record: &Record{}, rules: map[string]*wanted{}, arena: &Testbed{}}
 	for _, answer := range []*pb.ListResponse{stale, fresh, stale, fresh} {
 		p.arena.nodes = append(p.arena.nodes, &client.Client{Mitigations: node{answer: answer}})
 	}

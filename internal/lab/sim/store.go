@@ -49,7 +49,9 @@ func (s *Store) Coverage(context.Context, []netip.Prefix) (flow.Coverage, error)
 }
 
 // Sum implements flow.Store, for a store without sums.
-func (*Store) Sum(context.Context, flow.Question) (*flow.Answer, error) { return nil, flow.ErrNoFlows }
+func (*Store) Sum(context.Context, flow.SumQuery) (*flow.SumResult, error) {
+	return nil, flow.ErrNoFlows
+}
 
 // OfficeWith returns the Office's traffic, and more streams from a time on.
 func OfficeWith(from time.Time, more ...Stream) func(time.Time) []Stream {

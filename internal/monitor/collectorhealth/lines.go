@@ -13,13 +13,13 @@ import (
 
 // Witnesses returns what port counters and collectors know of lines, by customer. Of several measured capacities it takes the
 // highest, since a collector may see only a part of the traffic.
-func (r *Registry) Witnesses(s *policy.State) map[string]congestion.Witnesses {
-	out := map[string]congestion.Witnesses{}
+func (r *Registry) Witnesses(s *policy.State) map[string]congestion.Evidence {
+	out := map[string]congestion.Evidence{}
 	for id, l := range r.allLines() {
 		if l.load == nil {
 			continue
 		}
-		w := congestion.Witnesses{Port: congestion.Port{Reading: l.port.Reading}}
+		w := congestion.Evidence{Port: congestion.Port{Reading: l.port.Reading}}
 		if s.ActiveCountOf(l.customer.ID) == 0 { // samples include what rules drop
 			w.Load = l.sampledMax
 			w.UsualLoad = l.sampledMax

@@ -88,8 +88,8 @@ func (a *asker) fill(ctx context.Context, n *network, d *day, now time.Time) err
 // register sends the hourly queries for an hour that has not begun. That costs a store nothing, and makes the collector count them from now on.
 func (a *asker) register(ctx context.Context, n *network, now time.Time) error {
 	from, h := now.Truncate(time.Hour).Add(time.Hour), &hourly{}
-	for _, q := range append(a.queries(n, newDay(0), from, h), query{Question: sent(from, from.Add(time.Hour), n.space)}) {
-		if _, err := a.ask(ctx, q.Question, h); err != nil && !incomplete(err) {
+	for _, q := range append(a.queries(n, newDay(0), from, h), query{SumQuery: sent(from, from.Add(time.Hour), n.space)}) {
+		if _, err := a.ask(ctx, q.SumQuery, h); err != nil && !incomplete(err) {
 			return err
 		}
 	}
@@ -98,7 +98,7 @@ func (a *asker) register(ctx context.Context, n *network, now time.Time) error {
 
 // query is a question, and where its rows go.
 type query struct {
-	flow.Question
+	flow.SumQuery
 	rows *[]flow.Row
 }
 
@@ -141,7 +141,7 @@ func (a *asker) hour(ctx context.Context, n *network, d *day, from, now time.Tim
 	h, to := &hourly{}, from.Add(time.Hour)
 	late := now.After(to.Add(lateStore))
 	for i, q := range append([]query{{volume(from, to), &h.volume}}, a.queries(n, d, from, h)...) {
-		rows, err := a.ask(ctx, q.Question, h)
+		rows, err := a.ask(ctx, q.SumQuery, h)
 		if q.rows == &h.sent && (len(rows) >= maxRows || errors.Is(err, flow.ErrNoFlows)) { // flags multiply rows, and older counters lack them
 			rows, err = a.ask(ctx, sent(from, to, n.space), h)
 		}
@@ -176,7 +176,7 @@ var errLacking = errors.New("without them nothing can be said of links")
 var errNotAll = errors.New("the store does not have all flows of that time yet")
 
 // ask puts one question. An answer that does not tell apart what the question is about is none.
-func (a *asker) ask(ctx context.Context, q flow.Question, h *hourly) ([]flow.Row, error) {
+func (a *asker) ask(ctx context.Context, q flow.SumQuery, h *hourly) ([]flow.Row, error) {
 	ctx, cancel := context.WithTimeout(ctx, answerTime)
 	defer cancel()
 	answer, err := a.store.Sum(ctx, q)
@@ -240,7 +240,7 @@ func (a *asker) probe(ctx context.Context, now time.Time) error {
 	}
 	hour, minute := now.Add(-lateStore).Truncate(time.Hour), now.Truncate(time.Minute)
 	var err error
-	for _, q := range []flow.Question{volume(hour.Add(-time.Hour), hour), volume(hour, now), volume(minute.Add(-time.Minute), minute)} {
+	for _, q := range []flow.SumQuery{volume(hour.Add(-time.Hour), hour), volume(hour, now), volume(minute.Add(-time.Minute), minute)} {
 		var rows []flow.Row
 		if rows, err = a.ask(ctx, q, &hourly{}); len(rows) > 0 {
 			a.probed = now

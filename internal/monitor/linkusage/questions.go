@@ -28,12 +28,12 @@ import (
 // maxRows bounds an answer. Forged sources and scans of IPv6 links make rows without end: the largest say enough.
 const maxRows = 100_000
 
-func volume(from, to time.Time) flow.Question {
-	return flow.Question{From: from, To: to, By: []flow.Column{flow.Exporter, flow.Input}, Most: maxRows}
+func volume(from, to time.Time) flow.SumQuery {
+	return flow.SumQuery{From: from, To: to, By: []flow.Column{flow.Exporter, flow.Input}, Most: maxRows}
 }
 
 // familyVolume selects IPv4 by source and IPv6 by destination: the collector would merge queries that differ only in their prefixes.
-func familyVolume(from, to time.Time, f family) flow.Question {
+func familyVolume(from, to time.Time, f family) flow.SumQuery {
 	q := volume(from, to)
 	q.Where = matches([]netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0)}, flowspec.Source)
 	if f == ipv6 {
@@ -42,33 +42,33 @@ func familyVolume(from, to time.Time, f family) flow.Question {
 	return q
 }
 
-func withFlags(q flow.Question) flow.Question {
+func withFlags(q flow.SumQuery) flow.SumQuery {
 	q.By = append(q.By, flow.TCPFlags)
 	return q
 }
 
-func sent(from, to time.Time, links []netip.Prefix) flow.Question {
-	return flow.Question{
+func sent(from, to time.Time, links []netip.Prefix) flow.SumQuery {
+	return flow.SumQuery{
 		From: from, To: to, Where: matches(links, flowspec.Source),
 		By:   []flow.Column{flow.Source, flow.Exporter, flow.Input, flow.Protocol, flow.SourceService, flow.DestinationService},
 		Most: maxRows,
 	}
 }
 
-func answers(from, to time.Time, links []netip.Prefix) flow.Question {
-	return flow.Question{
+func answers(from, to time.Time, links []netip.Prefix) flow.SumQuery {
+	return flow.SumQuery{
 		From: from, To: to, Where: matches(links, flowspec.Destination, flowspec.Length(flowspec.Range{Lo: shortPacket + 1, Hi: 0xffff})),
 		By:   []flow.Column{flow.Destination, flow.Protocol, flow.SourceService, flow.DestinationService},
 		Most: maxRows,
 	}
 }
 
-func arrived(from, to time.Time, links []netip.Prefix) flow.Question {
-	return flow.Question{From: from, To: to, Where: matches(links, flowspec.Destination), By: []flow.Column{flow.Destination, flow.Protocol, flow.Exporter, flow.Output}, Most: maxRows}
+func arrived(from, to time.Time, links []netip.Prefix) flow.SumQuery {
+	return flow.SumQuery{From: from, To: to, Where: matches(links, flowspec.Destination), By: []flow.Column{flow.Destination, flow.Protocol, flow.Exporter, flow.Output}, Most: maxRows}
 }
 
-func received(from, to time.Time, official []netip.Prefix) flow.Question {
-	return flow.Question{From: from, To: to, Where: matches(official, flowspec.Destination), By: []flow.Column{flow.DestinationNet}, Most: maxRows}
+func received(from, to time.Time, official []netip.Prefix) flow.SumQuery {
+	return flow.SumQuery{From: from, To: to, Where: matches(official, flowspec.Destination), By: []flow.Column{flow.DestinationNet}, Most: maxRows}
 }
 
 // matches takes the packets from or to each of the prefixes that have the other properties as well.

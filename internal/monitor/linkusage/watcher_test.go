@@ -234,7 +234,7 @@ type faultyStore struct {
 	err error
 }
 
-func (s faultyStore) Sum(ctx context.Context, q flow.Question) (*flow.Answer, error) {
+func (s faultyStore) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, error) {
 	if !s.at.Before(q.From) && s.at.Before(q.To) {
 		return nil, s.err
 	}
@@ -266,7 +266,7 @@ func TestNewStore(t *testing.T) {
 		w.until = time.Now()
 		w.run()
 		synctest.Wait()
-		if !slices.ContainsFunc(w.store.Asked(), func(q flow.Question) bool { return slices.Contains(q.By, flow.Source) }) {
+		if !slices.ContainsFunc(w.store.Asked(), func(q flow.SumQuery) bool { return slices.Contains(q.By, flow.Source) }) {
 			t.Error("the query about links is not registered at once")
 		}
 		if p := w.watcher.Problem(); !strings.Contains(p, "due on 2000-01-02 at 00:10 UTC") {

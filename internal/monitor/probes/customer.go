@@ -77,15 +77,15 @@ func (c *customer) probes(now time.Time) congestion.Probes {
 }
 
 // recent evaluates the echoes of recentPeriod, or of as much longer as a verdict needs.
-func recent(p congestion.Probes) congestion.Signs {
+func recent(p congestion.Probes) congestion.ProbeStats {
 	if len(p.Echoes) == 0 {
-		return congestion.Signs{}
+		return congestion.ProbeStats{}
 	}
 	return p.Last(max(recentPeriod, p.Echoes[max(len(p.Echoes)-silentEchoes, 0)].Age))
 }
 
 // severity orders links. A queue outranks loss, which may be that of a policer.
-func severity(s congestion.Signs) float64 {
+func severity(s congestion.ProbeStats) float64 {
 	const clean, unknown, lossy, queue = 0, 1, 2, 3
 	switch {
 	case s.Queue:
@@ -115,7 +115,7 @@ func (c *customer) coveredBy(links []*link) bool {
 }
 
 // summary returns what the latest probes show, or why there are none.
-func (c *customer) summary(now time.Time) (signs congestion.Signs, unprobed string) {
+func (c *customer) summary(now time.Time) (signs congestion.ProbeStats, unprobed string) {
 	probes := c.probes(now)
 	signs = recent(probes)
 	allUnheard := !slices.ContainsFunc(probes.Echoes, func(e congestion.Echo) bool { return !e.Lost || !e.ControlLost })
@@ -127,7 +127,7 @@ func (c *customer) summary(now time.Time) (signs congestion.Signs, unprobed stri
 	case len(probes.Echoes) == 0:
 		return signs, cmp.Or(c.links[0].paused, c.links[0].problem)
 	case signs.Sent == 0 || allUnheard:
-		return congestion.Signs{}, reasonOnTheWay
+		return congestion.ProbeStats{}, reasonOnTheWay
 	}
 	return signs, ""
 }

@@ -15,7 +15,7 @@ import (
 const copyLasts = 15 * time.Second
 
 // Summary returns what the latest probes of a customer show, or why they do not measure its line. Every node can answer.
-func (p *Prober) Summary(id string) (signs congestion.Signs, unprobed string) {
+func (p *Prober) Summary(id string) (signs congestion.ProbeStats, unprobed string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := p.deps.Now()
@@ -33,7 +33,7 @@ func (p *Prober) Summary(id string) (signs congestion.Signs, unprobed string) {
 	case !fresh || s == nil:
 		return signs, reasonNoLeader
 	}
-	return congestion.Signs{
+	return congestion.ProbeStats{
 		Sent: int(s.GetSent()), Lost: int(s.GetLost()), Delay: s.GetDelay().AsDuration(),
 		Lossy: s.GetLossy(), Queue: s.GetQueue(), Silent: s.GetSilent(), Clean: s.GetClean(),
 	}, s.GetUnprobed()

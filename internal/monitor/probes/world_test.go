@@ -154,7 +154,7 @@ func (w *world) verdict(id string, period time.Duration) string {
 	return verdictOf(probes.Last(period))
 }
 
-func verdictOf(s congestion.Signs) string {
+func verdictOf(s congestion.ProbeStats) string {
 	switch {
 	case s.Silent:
 		return "silent"

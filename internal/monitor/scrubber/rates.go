@@ -20,7 +20,7 @@ func rates(st *policy.State, book *incident.Store, complete bool, now time.Time)
 		return nil
 	}
 	byCustomer := map[inventory.CustomerID][]*policy.Mitigation{}
-	carried := map[policy.MitigationID][]*incident.Report{}
+	carried := map[policy.MitigationID][]*incident.SignalRecord{}
 	for _, m := range all {
 		byCustomer[m.Customer] = append(byCustomer[m.Customer], m)
 	}
@@ -40,7 +40,7 @@ func rates(st *policy.State, book *incident.Store, complete bool, now time.Time)
 }
 
 // carriers returns the one diverted mitigation that takes an attack to a scrubber, or else all in standby that would.
-func carriers(st *policy.State, a *incident.Report, of []*policy.Mitigation) []*policy.Mitigation {
+func carriers(st *policy.State, a *incident.SignalRecord, of []*policy.Mitigation) []*policy.Mitigation {
 	if len(of) == 0 {
 		return nil
 	}

@@ -174,7 +174,7 @@ type volume struct {
 func (w *Watcher) arrived(ctx context.Context, st *policy.State, to time.Time) (*entered, error) {
 	ctx, cancel := context.WithTimeout(ctx, answerTime)
 	defer cancel()
-	a, err := w.deps.Store.Sum(ctx, flow.Question{From: to.Add(-time.Minute), To: to, By: []flow.Column{flow.Exporter, flow.Input}})
+	a, err := w.deps.Store.Sum(ctx, flow.SumQuery{From: to.Add(-time.Minute), To: to, By: []flow.Column{flow.Exporter, flow.Input}})
 	if err != nil {
 		return nil, err
 	}

@@ -17,7 +17,7 @@ import (
 
 // Attacks are those that detectors report; *incident.Store is one.
 type Attacks interface {
-	Attacks(s *policy.State, now time.Time) []*incident.Report
+	Attacks(s *policy.State, now time.Time) []*incident.SignalRecord
 	Changed() <-chan struct{}
 }
 
@@ -49,7 +49,7 @@ func (s *Sender) watchLinks(ctx context.Context) {
 }
 
 // attackedLinks returns, for each link, the largest attack that was refused because it targets the link.
-func attackedLinks(all []*incident.Report) []links.Attack {
+func attackedLinks(all []*incident.SignalRecord) []links.Attack {
 	var out []links.Attack
 	index := make(map[netip.Prefix]int)
 	for _, a := range all {

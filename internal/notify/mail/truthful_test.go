@@ -116,8 +116,8 @@ type linkFlood struct{ bits atomic.Uint64 }
 
 func (*linkFlood) Changed() <-chan struct{} { return nil }
 
-func (f *linkFlood) Attacks(s *policy.State, now time.Time) []*incident.Report {
-	return []*incident.Report{{
+func (f *linkFlood) Attacks(s *policy.State, now time.Time) []*incident.SignalRecord {
+	return []*incident.SignalRecord{{
 		First: s.At(), Last: now, Vector: "udp_flood", Bits: float64(f.bits.Load()), Customer: "uni-a", Link: link,
 		Verdict: policy.Verdict{Kind: policy.Refused, Reason: reason.Reason{Code: reason.TargetProtected}},
 	}}

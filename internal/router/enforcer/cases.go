@@ -22,11 +22,11 @@ const (
 // sortOut looks for lines in a row that differ in the value of one field and never take the same packet by it, such as those
 // of rules for different ports of one host. They move into chains of their own, one for each value, and a single line leads
 // there: so a packet meets only those that its value has, in their order, and then goes on behind that line.
-func (c *compiler) sortOut(name string, lines []Line, level int) []Line {
+func (c *compiler) sortOut(name string, lines []NftRule, level int) []NftRule {
 	if level == 0 || c.remembers { // there a rule may return to the base chain, which is further away then
 		return lines
 	}
-	var out []Line
+	var out []NftRule
 	times := map[string]int{}
 	for len(lines) > 0 {
 		at, groups, n := crowdOf(lines)
@@ -39,7 +39,7 @@ func (c *compiler) sortOut(name string, lines []Line, level int) []Line {
 		by.Equal, by.In = nil, nil
 		crowded := fmt.Sprint(first.Tests[:at], by)
 		times[crowded]++ // another crowd like this one may have the same values
-		line := Line{Tests: slices.Clone(first.Tests[:at]), By: &by}
+		line := NftRule{Tests: slices.Clone(first.Tests[:at]), By: &by}
 		for _, g := range groups {
 			chain := objectName(name+"_", crowded, fmt.Sprint(times[crowded], g.values))
 			c.out.Chains = append(c.out.Chains, Chain{Name: chain, Lines: c.sortOut(chain, g.lines, level-1)})
@@ -56,12 +56,12 @@ func (c *compiler) sortOut(name string, lines []Line, level int) []Line {
 // group is the lines of a crowd that have the same values, without the tests that lead to them.
 type group struct {
 	values []flowspec.Range
-	lines  []Line
+	lines  []NftRule
 }
 
 // crowdOf returns in which test the first lines differ, the groups that they make by it, and how many lines are in those.
-func crowdOf(lines []Line) (at int, groups []group, n int) {
-	next := slices.IndexFunc(lines, func(l Line) bool { return !slices.EqualFunc(l.Tests, lines[0].Tests, same) })
+func crowdOf(lines []NftRule) (at int, groups []group, n int) {
+	next := slices.IndexFunc(lines, func(l NftRule) bool { return !slices.EqualFunc(l.Tests, lines[0].Tests, same) })
 	if next < 0 {
 		return 0, nil, 0
 	}
@@ -93,21 +93,21 @@ func crowdOf(lines []Line) (at int, groups []group, n int) {
 }
 
 // same reports whether two tests ask the same.
-func same(a, b Test) bool {
+func same(a, b Condition) bool {
 	return alike(&a, &b) && bytes.Equal(a.Equal, b.Equal) && slices.Equal(a.In, b.In)
 }
 
 // alike reports whether two tests look at the same bits, and want or do not want what they name.
-func alike(a, b *Test) bool {
+func alike(a, b *Condition) bool {
 	return a.Field == b.Field && a.Offset == b.Offset && a.Length == b.Length && a.Not == b.Not && bytes.Equal(a.Mask, b.Mask)
 }
 
 // countable reports whether the kernel can look up what a test looks at as a number.
-func countable(t *Test) bool {
+func countable(t *Condition) bool {
 	return !t.Not && (t.Field == Network || t.Field == Transport || t.Field == Protocol) && (t.Length == 1 || t.Length == 2 || t.Length == 4)
 }
 
-func valuesOf(t *Test) []flowspec.Range {
+func valuesOf(t *Condition) []flowspec.Range {
 	if t.Equal == nil {
 		return t.In
 	}

@@ -38,16 +38,16 @@ const deepest = 11
 // Compile turns rules, and destinations all of whose traffic is discarded (RTBH), into a plan. It never fails: a rule that
 // the kernel cannot follow stands in Plan.Rules with the reason, and packets meet the rules after it as if it were not
 // there.
-func Compile(set flowspec.RuleSet, rtbh []netip.Prefix) Plan {
+func Compile(set flowspec.RuleSet, rtbh []netip.Prefix) TableSpec {
 	return compile(set, rtbh, nil, offload{})
 }
 
 // compile is Compile that also refuses the redirects to some next hops, each with its reason, and allows for receive offload.
-func compile(set flowspec.RuleSet, rtbh []netip.Prefix, badHops map[netip.Addr]string, merging offload) Plan {
+func compile(set flowspec.RuleSet, rtbh []netip.Prefix, badHops map[netip.Addr]string, merging offload) TableSpec {
 	c := compiler{remembers: remembers(set), badHops: badHops, offload: merging}
 	base := Chain{Name: Base}
 	c.blackholes(&base, rtbh)
-	lines := make([][]Line, 0, set.Len())
+	lines := make([][]NftRule, 0, set.Len())
 	for _, r := range set.All() {
 		p, l := c.rule(r, r.Match.Key())
 		c.out.Rules, lines = append(c.out.Rules, p), append(lines, l)
@@ -64,7 +64,7 @@ type compiler struct {
 	remembers bool // whether marks and samples are remembered until the end
 	badHops   map[netip.Addr]string
 	offload   offload
-	out       Plan
+	out       TableSpec
 }
 
 // wish is the actions of a rule, one by one.
@@ -108,7 +108,7 @@ func remembers(set flowspec.RuleSet) bool {
 }
 
 // rule plans one rule, and returns its lines.
-func (c *compiler) rule(r flowspec.Rule, key flowspec.Key) (Planned, []Line) {
+func (c *compiler) rule(r flowspec.Rule, key flowspec.Key) (Planned, []NftRule) {
 	w := wishOf(&r)
 	merging := c.offload.effectOn(&r)
 	p := Planned{Rule: r, Key: key, Refused: cmp.Or(w.refused, c.badHops[w.hop], merging.refused)}
@@ -126,7 +126,7 @@ func (c *compiler) rule(r flowspec.Rule, key flowspec.Key) (Planned, []Line) {
 			p.Inexact = cmp.Or(p.Inexact, "the limit is lowered to the highest that nftables has, 144Gbps or 1Gpps")
 		}
 	}
-	var lines []Line
+	var lines []NftRule
 	when := matching(r.Match, merging.skipped)
 	for _, way := range when.either {
 		lines = append(lines, c.lines(slices.Concat(when.common, way), &w, &p, limit)...)
@@ -138,40 +138,40 @@ func (c *compiler) rule(r flowspec.Rule, key flowspec.Key) (Planned, []Line) {
 }
 
 // lines are what is done to the packets that pass the tests.
-func (c *compiler) lines(tests []Test, w *wish, p *Planned, limit string) []Line {
-	var out []Line
-	add := func(also []Test, steps ...Step) {
-		out = append(out, Line{Tests: slices.Concat(tests, also), Steps: steps})
+func (c *compiler) lines(tests []Condition, w *wish, p *Planned, limit string) []NftRule {
+	var out []NftRule
+	add := func(also []Condition, steps ...Statement) {
+		out = append(out, NftRule{Tests: slices.Concat(tests, also), Steps: steps})
 	}
 	if w.sample {
 		if c.remembers {
-			add([]Test{markTest(sampledBit, 0)}, Step{Do: Remember, Value: sampledBit}, Step{Do: Log})
+			add([]Condition{markTest(sampledBit, 0)}, Statement{Do: Remember, Value: sampledBit}, Statement{Do: Log})
 		} else {
-			add(nil, Step{Do: Log})
+			add(nil, Statement{Do: Log})
 		}
 	}
-	steps := []Step{{Do: Count, Name: p.Matched}}
+	steps := []Statement{{Do: Count, Name: p.Matched}}
 	switch {
 	case w.discard:
-		add(nil, append(steps, Step{Do: Drop})...)
+		add(nil, append(steps, Statement{Do: Drop})...)
 		return out
 	case limit != "":
-		add(nil, append(steps, Step{Do: Exceeds, Name: limit}, Step{Do: Count, Name: p.Discarded}, Step{Do: Drop})...)
+		add(nil, append(steps, Statement{Do: Exceeds, Name: limit}, Statement{Do: Count, Name: p.Discarded}, Statement{Do: Drop})...)
 		steps = nil
 	}
 	if w.mark != nil {
 		dscp := uint32(w.mark.DSCP)
 		if c.remembers {
-			add([]Test{markTest(markedBit, 0)}, Step{Do: Remember, Value: markedBit | dscp<<dscpShift})
+			add([]Condition{markTest(markedBit, 0)}, Statement{Do: Remember, Value: markedBit | dscp<<dscpShift})
 		} else {
-			steps = append(steps, Step{Do: setDSCP(p.Rule.Match.Family), Value: dscp})
+			steps = append(steps, Statement{Do: setDSCP(p.Rule.Match.Family), Value: dscp})
 		}
 	}
 	if w.hop.IsValid() {
-		steps = append(steps, Step{Do: Forget, Value: hopBits}, Step{Do: Remember, Value: hopMark(w.hop)})
+		steps = append(steps, Statement{Do: Forget, Value: hopBits}, Statement{Do: Remember, Value: hopMark(w.hop)})
 	}
 	if !w.goesOn {
-		steps = append(steps, Step{Do: c.end()})
+		steps = append(steps, Statement{Do: c.end()})
 	}
 	if len(steps) > 0 {
 		add(nil, steps...)
@@ -195,38 +195,38 @@ func setDSCP(f flowspec.Family) Verb {
 }
 
 // markTest asks for some bits of the packet's mark.
-func markTest(mask, value uint64) Test {
-	return Test{Field: PacketMark, Length: 4, Mask: number(mask, 4), Equal: number(value, 4)}
+func markTest(mask, value uint64) Condition {
+	return Condition{Field: PacketMark, Length: 4, Mask: number(mask, 4), Equal: number(value, 4)}
 }
 
 // settle ends the evaluation of packets of which something is remembered.
-func (c *compiler) settle(set flowspec.RuleSet) []Line {
-	var out []Line
-	seen := map[Step]bool{}
+func (c *compiler) settle(set flowspec.RuleSet) []NftRule {
+	var out []NftRule
+	seen := map[Statement]bool{}
 	for _, r := range set.All() {
 		w := wishOf(&r)
 		if w.refused != "" || w.mark == nil {
 			continue
 		}
-		step := Step{Do: setDSCP(r.Match.Family), Value: uint32(w.mark.DSCP)}
+		step := Statement{Do: setDSCP(r.Match.Family), Value: uint32(w.mark.DSCP)}
 		if seen[step] {
 			continue
 		}
 		seen[step] = true
 		marked := uint64(markedBit | step.Value<<dscpShift)
-		out = append(out, Line{Tests: []Test{version(r.Match.Family), markTest(remembered&^sampledBit, marked)}, Steps: []Step{step}})
+		out = append(out, NftRule{Tests: []Condition{version(r.Match.Family), markTest(remembered&^sampledBit, marked)}, Steps: []Statement{step}})
 	}
 	some := markTest(remembered, 0)
 	some.Not = true
-	return append(out, Line{Tests: []Test{some}, Steps: []Step{{Do: Forget, Value: remembered}}})
+	return append(out, NftRule{Tests: []Condition{some}, Steps: []Statement{{Do: Forget, Value: remembered}}})
 }
 
-func version(f flowspec.Family) Test {
+func version(f flowspec.Family) Condition {
 	v := byte(4)
 	if f == flowspec.IPv6 {
 		v = 6
 	}
-	return Test{Field: IPVersion, Length: 1, Equal: []byte{v}}
+	return Condition{Field: IPVersion, Length: 1, Equal: []byte{v}}
 }
 
 // The greatest rates that the kernel counts with: bytes times nanoseconds must fit 64 bits, and a packet costs a nanosecond.
@@ -270,7 +270,7 @@ func (c *compiler) blackholes(base *Chain, rtbh []netip.Prefix) {
 	if err != nil {
 		return // a prefix that stands twice or is none: the table of the BGP side has neither
 	}
-	var lines [][]Line
+	var lines [][]NftRule
 	for _, r := range set.All() {
 		dst, _ := r.Match.Destination()
 		p, l := c.rule(r, wanted.RTBHKey(dst))
@@ -281,7 +281,7 @@ func (c *compiler) blackholes(base *Chain, rtbh []netip.Prefix) {
 }
 
 // zones makes a chain for each destination and has the base chain lead there.
-func (c *compiler) zones(base *Chain, prefix string, set flowspec.RuleSet, lines [][]Line) {
+func (c *compiler) zones(base *Chain, prefix string, set flowspec.RuleSet, lines [][]NftRule) {
 	for _, f := range []flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
 		zones := set.Zones(f)
 		if len(zones) == 0 {
@@ -300,7 +300,7 @@ func (c *compiler) zones(base *Chain, prefix string, set flowspec.RuleSet, lines
 			chain := Chain{Name: name}
 			for at := i; at >= 0; at = zones[at].Around {
 				if at != i && depth[at] <= deepest {
-					chain.Lines = append(chain.Lines, Line{Steps: []Step{{Do: GoTo, Name: chainName(prefix, f, zones[at].Prefix)}}})
+					chain.Lines = append(chain.Lines, NftRule{Steps: []Statement{{Do: GoTo, Name: chainName(prefix, f, zones[at].Prefix)}}})
 					break
 				}
 				chain.Lines = append(chain.Lines, slices.Concat(lines[zones[at].Begin:zones[at].End]...)...)
@@ -320,7 +320,7 @@ func (c *compiler) zones(base *Chain, prefix string, set flowspec.RuleSet, lines
 
 // enter leads from the base chain to the others. Most rules are for single addresses, which the kernel finds at once in a map
 // of their own; in one with ranges it has to search.
-func (c *compiler) enter(f flowspec.Family, ways []Way) []Line {
+func (c *compiler) enter(f flowspec.Family, ways []Way) []NftRule {
 	slices.SortFunc(ways, func(a, b Way) int { return a.First.Compare(b.First) })
 	var singles, ranges []Way
 	for _, w := range ways {
@@ -330,22 +330,22 @@ func (c *compiler) enter(f flowspec.Family, ways []Way) []Line {
 			ranges = append(ranges, w)
 		}
 	}
-	var out []Line
+	var out []NftRule
 	for _, m := range [][]Way{singles, ranges} {
 		if len(m) > 0 {
-			out = append(out, Line{Tests: []Test{version(f)}, Map: m, Back: c.remembers})
+			out = append(out, NftRule{Tests: []Condition{version(f)}, Map: m, Back: c.remembers})
 		}
 	}
 	return out
 }
 
 // ends reports whether no packet gets beyond the last line.
-func ends(lines []Line) bool {
+func ends(lines []NftRule) bool {
 	if len(lines) == 0 {
 		return false
 	}
 	last := &lines[len(lines)-1]
-	if len(last.Tests) > 0 || len(last.Steps) == 0 || slices.ContainsFunc(last.Steps, func(s Step) bool { return s.Do == Exceeds }) {
+	if len(last.Tests) > 0 || len(last.Steps) == 0 || slices.ContainsFunc(last.Steps, func(s Statement) bool { return s.Do == Exceeds }) {
 		return false
 	}
 	switch last.Steps[len(last.Steps)-1].Do {

@@ -16,7 +16,7 @@ import (
 // machine does to a packet what the kernel does by a plan: the same lines, in Go.
 type machine struct {
 	t       *testing.T
-	chains  map[string][]enforcer.Line
+	chains  map[string][]enforcer.NftRule
 	p       []byte
 	mark    uint32
 	dscp    int // that the packet got, -1: its own
@@ -26,8 +26,8 @@ type machine struct {
 	verdict enforcer.Verb // Drop or Accept, when it has ended
 }
 
-func run(t *testing.T, plan *enforcer.Plan, packet []byte) *machine {
-	m := &machine{t: t, chains: map[string][]enforcer.Line{}, p: packet, dscp: -1, counts: map[string]int{}, verdict: enforcer.Count}
+func run(t *testing.T, plan *enforcer.TableSpec, packet []byte) *machine {
+	m := &machine{t: t, chains: map[string][]enforcer.NftRule{}, p: packet, dscp: -1, counts: map[string]int{}, verdict: enforcer.Count}
 	for _, c := range plan.Chains {
 		m.chains[c.Name] = c.Lines
 	}
@@ -47,7 +47,7 @@ func (m *machine) chain(name string) bool {
 	defer func() { m.depth-- }()
 	for i := range lines {
 		l := &lines[i]
-		if slices.ContainsFunc(l.Tests, func(t enforcer.Test) bool { return !m.passes(&t) }) {
+		if slices.ContainsFunc(l.Tests, func(t enforcer.Condition) bool { return !m.passes(&t) }) {
 			continue
 		}
 		for _, w := range l.Map {
@@ -125,7 +125,7 @@ func (m *machine) headers() (protocol byte, transport, fragment []byte) {
 	return fragment[0], transport, fragment
 }
 
-func (m *machine) passes(t *enforcer.Test) bool {
+func (m *machine) passes(t *enforcer.Condition) bool {
 	protocol, transport, fragment := m.headers()
 	if transport == nil && t.Field == enforcer.Transport {
 		transport = m.p[20:] // the kernel takes anything for it
@@ -207,7 +207,7 @@ func TestPropertyCrowd(t *testing.T) {
 	t.Log(lookedUp, seen)
 }
 
-func check(t *testing.T, set flowspec.RuleSet, plan *enforcer.Plan, p *flowspec.Packet, seen map[string]int) {
+func check(t *testing.T, set flowspec.RuleSet, plan *enforcer.TableSpec, p *flowspec.Packet, seen map[string]int) {
 	t.Helper()
 	want := enforcertest.Expect(set, p)
 	got := run(t, plan, enforcertest.Bytes(p, 0))

@@ -44,7 +44,7 @@ type Config struct {
 	// Socket is where `tidegate lab edge status` asks; left out: the file's own name with .sock at its end.
 	Socket string `yaml:"socket"`
 	// Report says to whom the router proves what it did; left out: to nobody.
-	Report Report `yaml:"report"`
+	Report ReportingConfig `yaml:"report"`
 	// Neighbours are the addresses that may connect; left out: any.
 	Neighbours []netip.Addr `yaml:"neighbours"`
 	// ExpireAfter is how long the rules outlive the process; left out: they go when it ends, and stay if it is killed.
@@ -53,8 +53,8 @@ type Config struct {
 	Metrics netip.AddrPort `yaml:"metrics"`
 }
 
-// Report says how a router reaches a cluster with its evidence.
-type Report struct {
+// ReportingConfig says how a router reaches a cluster with its evidence.
+type ReportingConfig struct {
 	// Servers are the API addresses of nodes, host:port; one that answers is enough.
 	Servers []string `yaml:"servers"`
 	// TLSDir holds ca.pem, cert.pem and key.pem of role router; the name in the certificate is that of the Router document.

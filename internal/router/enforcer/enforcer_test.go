@@ -40,7 +40,7 @@ report: {servers: ["10.250.0.1:7400"], tls_dir: /etc/tls, further: [blackholes]}
 `, want: enforcer.Config{
 				Listen: netip.MustParseAddrPort("10.250.0.11:1790"), ASN: 65010, RouterID: netip.MustParseAddr("10.250.0.11"),
 				HoldTime: enforcer.Duration(30 * time.Second), PasswordFile: filepath.Join(dir, "secrets/md5"), Interfaces: []string{"upstream"}, Table: "edge", Socket: filepath.Join(dir, "run/edge.sock"),
-				Report: enforcer.Report{Servers: []string{"10.250.0.1:7400"}, TLSDir: "/etc/tls", Further: []string{filepath.Join(dir, "blackholes")}},
+				Report: enforcer.ReportingConfig{Servers: []string{"10.250.0.1:7400"}, TLSDir: "/etc/tls", Further: []string{filepath.Join(dir, "blackholes")}},
 			},
 		},
 		{name: "unknown key", text: "asn: 65010\nrouter_id: 10.250.0.11\ninterface: eth0\n", err: "interface"},

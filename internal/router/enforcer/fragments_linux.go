@@ -47,21 +47,21 @@ type fragmentFields struct {
 func fragmentFieldsOf(family flowspec.Family) fragmentFields {
 	f := fragmentFields{name: "ipv4", addressType: nftables.TypeIPAddr}
 	nfproto := byte(unix.NFPROTO_IPV4)
-	position := &Test{Field: Network, Offset: 6, Length: 2, Mask: number(moreFragments|offsetMask, 2)}
-	protocol := &Test{Field: Network, Offset: 9, Length: 1}
+	position := &Condition{Field: Network, Offset: 6, Length: 2, Mask: number(moreFragments|offsetMask, 2)}
+	protocol := &Condition{Field: Network, Offset: 9, Length: 1}
 	destination := uint32(16)
 	mask := netip.MustParseAddr("255.255.255.0") // a site usually has a /24 and a /48
 	if family == flowspec.IPv6 {
 		f = fragmentFields{name: "ipv6", addressType: nftables.TypeIP6Addr}
 		nfproto = unix.NFPROTO_IPV6
-		position = &Test{Field: NoFragment, Length: 1} // loads 1 if there is a fragment header
-		protocol = &Test{Field: FragmentBox, Length: 1}
+		position = &Condition{Field: NoFragment, Length: 1} // loads 1 if there is a fragment header
+		protocol = &Condition{Field: FragmentBox, Length: 1}
 		destination = 24
 		mask = netip.MustParseAddr("ffff:ffff:ffff::")
 	}
 	positionIs := func(op expr.CmpOp) []expr.Any {
 		return slices.Concat(
-			load(&Test{Field: IPVersion}), []expr.Any{&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{nfproto}}},
+			load(&Condition{Field: IPVersion}), []expr.Any{&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{nfproto}}},
 			load(position), masked(position.Mask), []expr.Any{&expr.Cmp{Op: op, Register: 1, Data: make([]byte, position.Length)}},
 		)
 	}

@@ -104,7 +104,7 @@ type redirectError struct {
 func (e *redirectError) Error() string { return fmt.Sprintf("cannot redirect to %s: %v", e.hop, e.err) }
 
 // programKernel programs the rules. A redirect that cannot be set up is refused, so that the other rules are still enforced.
-func (e *Edge) programKernel(set flowspec.RuleSet, rtbh []netip.Prefix) (Plan, bool, error) {
+func (e *Edge) programKernel(set flowspec.RuleSet, rtbh []netip.Prefix) (TableSpec, bool, error) {
 	logged := e.badHops
 	e.badHops = map[netip.Addr]string{}
 	for {

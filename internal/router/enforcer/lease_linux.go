@@ -106,7 +106,7 @@ func (t *Table) pastDeadline(c *nftables.Conn) bool {
 
 // handover enforces a plan in a second table while a running one is replaced, since packets pass for a moment during that commit.
 // It returns the function that removes the second table. Errors are ignored: they cost those packets, and a leftover table expires.
-func (t *Table) handover(p *Plan) (done func()) {
+func (t *Table) handover(p *TableSpec) (done func()) {
 	if t.chains != nil || t.lease == 0 || !t.Leased() {
 		return func() {}
 	}

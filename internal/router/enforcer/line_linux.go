@@ -12,7 +12,7 @@ import (
 )
 
 // line turns a line into the expressions of one nftables rule. Each works on register 1.
-func (w *writer) line(l *Line) ([]expr.Any, error) {
+func (w *writer) line(l *NftRule) ([]expr.Any, error) {
 	var out []expr.Any
 	for i := range l.Tests {
 		e, err := w.test(&l.Tests[i])
@@ -34,7 +34,7 @@ func (w *writer) line(l *Line) ([]expr.Any, error) {
 }
 
 // test loads a value and compares it.
-func (w *writer) test(t *Test) ([]expr.Any, error) {
+func (w *writer) test(t *Condition) ([]expr.Any, error) {
 	op, equal := expr.CmpOpEq, t.Equal
 	if t.Not {
 		op = expr.CmpOpNeq
@@ -77,7 +77,7 @@ func masked(mask []byte) []expr.Any {
 	return []expr.Any{&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: uint32(len(mask)), Mask: mask, Xor: make([]byte, len(mask))}}
 }
 
-func load(t *Test) []expr.Any {
+func load(t *Condition) []expr.Any {
 	payload := func(base expr.PayloadBase) []expr.Any {
 		return []expr.Any{&expr.Payload{DestRegister: 1, Base: base, Offset: uint32(t.Offset), Len: uint32(t.Length)}}
 	}
@@ -136,7 +136,7 @@ func between(r flowspec.Range, length uint8, interval bool, to *expr.Verdict) []
 }
 
 // cases looks up the value of a field in a map of chains.
-func (w *writer) cases(out []expr.Any, l *Line) ([]expr.Any, error) {
+func (w *writer) cases(out []expr.Any, l *NftRule) ([]expr.Any, error) {
 	interval := slices.ContainsFunc(l.Cases, func(c Case) bool { return isRange(c.Values) })
 	var elements []nftables.SetElement
 	for _, c := range l.Cases {
@@ -150,7 +150,7 @@ func (w *writer) cases(out []expr.Any, l *Line) ([]expr.Any, error) {
 }
 
 // ways looks up the destination in a map of chains.
-func (w *writer) ways(out []expr.Any, l *Line) ([]expr.Any, error) {
+func (w *writer) ways(out []expr.Any, l *NftRule) ([]expr.Any, error) {
 	kind, at, kindOfWay := nftables.TypeIPAddr, uint32(16), expr.VerdictGoto
 	if l.Map[0].First.Is6() {
 		kind, at = nftables.TypeIP6Addr, 24
@@ -197,7 +197,7 @@ const (
 )
 
 // step turns a step into expressions.
-func step(s Step) []expr.Any {
+func step(s Statement) []expr.Any {
 	switch s.Do {
 	case Count:
 		return []expr.Any{&expr.Objref{Type: objectCounter, Name: s.Name}}

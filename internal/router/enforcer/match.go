@@ -22,16 +22,16 @@ const ipv6Header = 40
 // conditions are what a packet must pass for a match: all of common, and all of one of the either. No packet passes two of
 // these, so that none is counted twice. With an empty either there is no way to match.
 type conditions struct {
-	common []Test
-	either [][]Test
+	common []Condition
+	either [][]Condition
 }
 
 // never is the conditions of a match that takes no packet.
 func never() conditions { return conditions{} }
 
 // alsoEither adds a choice.
-func (c *conditions) alsoEither(ways ...[]Test) {
-	var all [][]Test
+func (c *conditions) alsoEither(ways ...[]Condition) {
+	var all [][]Condition
 	for _, before := range c.either {
 		for _, w := range ways {
 			all = append(all, slices.Concat(before, w))
@@ -62,9 +62,9 @@ func protocolsOf(m flowspec.Match) (protocols []flowspec.Range, headers bool) {
 // matching turns a match into conditions, without the skipped protocols. That on the destination is left out: the way to the chain
 // is one already, save for a destination with an offset.
 func matching(m flowspec.Match, skipped []uint64) conditions {
-	c := conditions{either: [][]Test{nil}}
+	c := conditions{either: [][]Condition{nil}}
 	protocols, headers := protocolsOf(m)
-	if !c.value(Test{Field: Protocol, Length: 1}, except(protocols, skipped), 255) {
+	if !c.value(Condition{Field: Protocol, Length: 1}, except(protocols, skipped), 255) {
 		return never()
 	}
 	if headers {
@@ -80,11 +80,11 @@ func matching(m flowspec.Match, skipped []uint64) conditions {
 
 // firstFragment asks for a packet that has its transport header. The kernel does not: it looks for ports in later fragments
 // too, where there is anything (Linux 6.18, in its short cut for values of 1, 2 and 4 octets).
-func firstFragment(f flowspec.Family) Test {
+func firstFragment(f flowspec.Family) Condition {
 	if f == flowspec.IPv6 {
-		return Test{Field: FirstFragment}
+		return Condition{Field: FirstFragment}
 	}
-	return Test{Field: Network, Offset: 6, Length: 2, Mask: number(offsetMask, 2), Equal: []byte{0, 0}}
+	return Condition{Field: Network, Offset: 6, Length: 2, Mask: number(offsetMask, 2), Equal: []byte{0, 0}}
 }
 
 func icmpOf(f flowspec.Family) uint64 {
@@ -112,13 +112,13 @@ func (c *conditions) component(m flowspec.Match, part *flowspec.Component) bool 
 	case flowspec.Port:
 		return c.port(m)
 	case flowspec.SourcePort:
-		return c.value(Test{Field: Transport, Offset: 0, Length: 2}, m.Takes(part.Type), 1<<16-1)
+		return c.value(Condition{Field: Transport, Offset: 0, Length: 2}, m.Takes(part.Type), 1<<16-1)
 	case flowspec.DestinationPort:
-		return c.value(Test{Field: Transport, Offset: 2, Length: 2}, m.Takes(part.Type), 1<<16-1)
+		return c.value(Condition{Field: Transport, Offset: 2, Length: 2}, m.Takes(part.Type), 1<<16-1)
 	case flowspec.ICMPType:
-		return c.value(Test{Field: Transport, Offset: 0, Length: 1}, m.Takes(part.Type), 255)
+		return c.value(Condition{Field: Transport, Offset: 0, Length: 1}, m.Takes(part.Type), 255)
 	case flowspec.ICMPCode:
-		return c.value(Test{Field: Transport, Offset: 1, Length: 1}, m.Takes(part.Type), 255)
+		return c.value(Condition{Field: Transport, Offset: 1, Length: 1}, m.Takes(part.Type), 255)
 	case flowspec.TCPFlags:
 		return c.flags(m)
 	case flowspec.PacketLength, flowspec.DSCP, flowspec.Fragment, flowspec.FlowLabel:
@@ -134,9 +134,9 @@ func (c *conditions) component(m flowspec.Match, part *flowspec.Component) bool 
 func (c *conditions) header4(m flowspec.Match, t flowspec.ComponentType) bool {
 	switch t {
 	case flowspec.PacketLength:
-		return c.value(Test{Field: Network, Offset: 2, Length: 2}, m.Takes(t), 1<<16-1)
+		return c.value(Condition{Field: Network, Offset: 2, Length: 2}, m.Takes(t), 1<<16-1)
 	case flowspec.DSCP:
-		return c.value(Test{Field: Network, Offset: 1, Length: 1, Mask: []byte{0xfc}}, shifted(m.Takes(t), 2), 63<<2)
+		return c.value(Condition{Field: Network, Offset: 1, Length: 1, Mask: []byte{0xfc}}, shifted(m.Takes(t), 2), 63<<2)
 	default:
 		return c.fragments(m)
 	}
@@ -146,18 +146,18 @@ func (c *conditions) header4(m flowspec.Match, t flowspec.ComponentType) bool {
 func (c *conditions) header6(m flowspec.Match, t flowspec.ComponentType) bool {
 	switch t {
 	case flowspec.PacketLength:
-		return c.value(Test{Field: Network, Offset: 4, Length: 2}, payloads(m.Takes(t)), 1<<16-1)
+		return c.value(Condition{Field: Network, Offset: 4, Length: 2}, payloads(m.Takes(t)), 1<<16-1)
 	case flowspec.DSCP:
-		return c.value(Test{Field: Network, Offset: 0, Length: 2, Mask: []byte{0x0f, 0xc0}}, shifted(m.Takes(t), 6), 63<<6)
+		return c.value(Condition{Field: Network, Offset: 0, Length: 2, Mask: []byte{0x0f, 0xc0}}, shifted(m.Takes(t), 6), 63<<6)
 	case flowspec.FlowLabel:
-		return c.value(Test{Field: Network, Offset: 0, Length: 4, Mask: []byte{0, 0x0f, 0xff, 0xff}}, m.Takes(t), 1<<20-1)
+		return c.value(Condition{Field: Network, Offset: 0, Length: 4, Mask: []byte{0, 0x0f, 0xff, 0xff}}, m.Takes(t), 1<<20-1)
 	default:
 		return c.fragments6(m)
 	}
 }
 
 // value adds that a field has one of the values, of 0 to most; it returns false if there are none.
-func (c *conditions) value(t Test, values []flowspec.Range, most uint64) bool {
+func (c *conditions) value(t Condition, values []flowspec.Range, most uint64) bool {
 	if len(values) == 0 {
 		return false
 	}
@@ -168,7 +168,7 @@ func (c *conditions) value(t Test, values []flowspec.Range, most uint64) bool {
 }
 
 // in is t for some values.
-func (t Test) in(values []flowspec.Range) Test {
+func (t Condition) in(values []flowspec.Range) Condition {
 	if len(values) == 1 && values[0].Lo == values[0].Hi {
 		t.Equal = number(values[0].Lo, t.Length)
 		return t
@@ -190,7 +190,7 @@ func (c *conditions) address(part *flowspec.Component, at uint8) {
 	}
 	first := part.Offset / 8
 	end := uint8((bits + 7) / 8)
-	t := Test{Field: Network, Offset: at + first, Length: end - first, Equal: raw[first:end]}
+	t := Condition{Field: Network, Offset: at + first, Length: end - first, Equal: raw[first:end]}
 	if part.Offset%8 != 0 || bits%8 != 0 {
 		t.Mask = make([]byte, len(t.Equal))
 		for i := int(part.Offset); i < bits; i++ {
@@ -206,13 +206,13 @@ func (c *conditions) port(m flowspec.Match) bool {
 	if len(values) == 0 {
 		return false
 	}
-	src, dst := Test{Field: Transport, Length: 2}.in(values), Test{Field: Transport, Offset: 2, Length: 2}.in(values)
+	src, dst := Condition{Field: Transport, Length: 2}.in(values), Condition{Field: Transport, Offset: 2, Length: 2}.in(values)
 	if len(values) == 1 && values[0] == (flowspec.Range{Hi: 1<<16 - 1}) {
 		return true
 	}
 	other := src
 	other.Not = true
-	c.alsoEither([]Test{src}, []Test{other, dst})
+	c.alsoEither([]Condition{src}, []Condition{other, dst})
 	return true
 }
 
@@ -233,7 +233,7 @@ func (c *conditions) flags(m flowspec.Match) bool {
 		named = allFlags
 		values = all
 	}
-	t := Test{Field: Transport, Offset: 12, Length: 2, Mask: number(uint64(named), 2)}
+	t := Condition{Field: Transport, Offset: 12, Length: 2, Mask: number(uint64(named), 2)}
 	c.common = append(c.common, t.in(ranges(values)))
 	return true
 }
@@ -277,7 +277,7 @@ func (c *conditions) fragments(m flowspec.Match) bool {
 		}
 		all = append(all, r)
 	}
-	return c.value(Test{Field: Network, Offset: 6, Length: 2, Mask: []byte{0x7f, 0xff}}, joined(all), 1<<15-1)
+	return c.value(Condition{Field: Network, Offset: 6, Length: 2, Mask: []byte{0x7f, 0xff}}, joined(all), 1<<15-1)
 }
 
 // fragments6 adds what is asked of an IPv6 packet's fragment header: an offset in 13 bits, two reserved ones, and the one of
@@ -287,21 +287,21 @@ func (c *conditions) fragments6(m flowspec.Match) bool {
 	if len(takes) == 4 { // whole, first, middle, last
 		return true
 	}
-	field := func(mask, value uint64, not bool) Test {
-		return Test{Field: FragmentBox, Offset: 2, Length: 2, Mask: number(mask, 2), Equal: number(value, 2), Not: not}
+	field := func(mask, value uint64, not bool) Condition {
+		return Condition{Field: FragmentBox, Offset: 2, Length: 2, Mask: number(mask, 2), Equal: number(value, 2), Not: not}
 	}
 	const offset, more = 0xfff8, 1 // tested one by one, or nft lists only one of them
-	var ways [][]Test
+	var ways [][]Condition
 	for _, v := range takes {
 		switch v {
 		case 0:
-			ways = append(ways, []Test{{Field: NoFragment}}, []Test{field(offset, 0, false), field(more, 0, false)})
+			ways = append(ways, []Condition{{Field: NoFragment}}, []Condition{field(offset, 0, false), field(more, 0, false)})
 		case flowspec.FirstFragment:
-			ways = append(ways, []Test{field(offset, 0, false), field(more, more, false)})
+			ways = append(ways, []Condition{field(offset, 0, false), field(more, more, false)})
 		case flowspec.IsFragment:
-			ways = append(ways, []Test{field(offset, 0, true), field(more, more, false)})
+			ways = append(ways, []Condition{field(offset, 0, true), field(more, more, false)})
 		default: // the last
-			ways = append(ways, []Test{field(offset, 0, true), field(more, 0, false)})
+			ways = append(ways, []Condition{field(offset, 0, true), field(more, 0, false)})
 		}
 	}
 	c.alsoEither(ways...)

@@ -8,13 +8,13 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// Plan is what the table in the kernel has to hold: chains of lines, and the counters and limits that lines share. It is a
+// TableSpec is what the table in the kernel has to hold: chains of lines, and the counters and limits that lines share. It is a
 // value without any handle of the kernel, so that it can be compared with another one, printed and evaluated without root.
 //
 // A packet goes from the base chain, by the map of its family, to the chain of its destination, and from there to that of
 // the next wider destination, in the order of RFC 8955 section 5.1. However many rules there are, it meets those only
 // whose destination it has, and of many for one destination those only whose port, protocol or other value it has.
-type Plan struct {
+type TableSpec struct {
 	Chains []Chain // the first is Base
 	// Limits are those that lines name; counters need no more than their name.
 	Limits []Limit
@@ -51,19 +51,19 @@ type Planned struct {
 // Chain is a list of lines, tried in order.
 type Chain struct {
 	Name  string
-	Lines []Line
+	Lines []NftRule
 }
 
-// Line does its steps, in order, to a packet that passes all tests.
-type Line struct {
-	Tests []Test
-	Steps []Step
+// NftRule does its steps, in order, to a packet that passes all tests.
+type NftRule struct {
+	Tests []Condition
+	Steps []Statement
 	// Map leads to a chain by destination, in place of steps. With Back the packet comes back when its evaluation ends there.
 	Map  []Way
 	Back bool
 	// Cases lead to a chain by the value of the field that By looks at, in place of steps. A packet without such a value, and
 	// one whose evaluation does not end there, goes on with the next line.
-	By    *Test
+	By    *Condition
 	Cases []Case
 	// Comment is for people who list the table.
 	Comment string
@@ -96,8 +96,8 @@ const (
 	PacketMark                 // the kernel's mark of the packet
 )
 
-// Test compares a value with what is wanted.
-type Test struct {
+// Condition compares a value with what is wanted.
+type Condition struct {
 	Field          Field
 	Offset, Length uint8  // octets, of those fields that have them
 	Mask           []byte // the bits that count, Length octets; nil: all
@@ -126,8 +126,8 @@ const (
 	ReturnTop             // go back to the base chain, behind the Map that led away
 )
 
-// Step is one thing that a Line does.
-type Step struct {
+// Statement is one thing that a Line does.
+type Statement struct {
 	Do    Verb
 	Name  string
 	Value uint32

@@ -68,7 +68,7 @@ func TestFailedRedirectLeavesOtherRules(t *testing.T) {
 	// The kernel refuses this gateway in a route without the onlink flag.
 	command(t, "ip", "-n", router.Name(), "route", "add", "198.18.0.1", "via", "198.18.9.9", "dev", "out", "onlink")
 	table := enforcer.NewTable("tidegate", []string{"in"})
-	listen, socket := start(t, &kernel{table: func(p *enforcer.Plan) error {
+	listen, socket := start(t, &kernel{table: func(p *enforcer.TableSpec) error {
 		return router.Do(func() error {
 			_, err := table.Program(p)
 			return err

@@ -34,7 +34,7 @@ type Reporter interface {
 
 // Kernel enforces plans and counts; *Table is one. One call is made at a time.
 type Kernel interface {
-	Program(p *Plan) (changed bool, err error)
+	Program(p *TableSpec) (changed bool, err error)
 	Counters() (map[string]Counts, error)
 	Close() error
 }

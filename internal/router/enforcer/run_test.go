@@ -21,14 +21,14 @@ import (
 // kernel takes every plan and counts what it is told to.
 type kernel struct {
 	mu     sync.Mutex // guards what follows
-	plan   enforcer.Plan
+	plan   enforcer.TableSpec
 	fails  bool
 	counts map[string]enforcer.Counts
 	closed bool
-	table  func(*enforcer.Plan) error // programs a real table; it may be nil
+	table  func(*enforcer.TableSpec) error // programs a real table; it may be nil
 }
 
-func (k *kernel) Program(p *enforcer.Plan) (bool, error) {
+func (k *kernel) Program(p *enforcer.TableSpec) (bool, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.fails {

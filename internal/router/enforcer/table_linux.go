@@ -30,7 +30,7 @@ type Table struct {
 	firewall   firewall // that the bypassChain was written for
 
 	// What the kernel has; nil before the first Program and after a failure, when nobody knows.
-	chains     map[string][]Line
+	chains     map[string][]NftRule
 	limits     map[string]Limit
 	counts     map[string]bool
 	fixedRules map[string]int // by chain: the nftables rules that are not lines of the plan
@@ -61,7 +61,7 @@ func connect() (*nftables.Conn, error) {
 
 // Program makes the table what the plan says, in one transaction: a packet meets the rules as they were or as they will
 // be. It writes only chains that change, and returns whether there were any. Counters of rules that stay go on.
-func (t *Table) Program(p *Plan) (changed bool, err error) {
+func (t *Table) Program(p *TableSpec) (changed bool, err error) {
 	hops := map[netip.Addr]bool{}
 	for i := range p.Rules {
 		if hop := p.Rules[i].NextHop; hop.IsValid() {
@@ -85,7 +85,7 @@ func (t *Table) Program(p *Plan) (changed bool, err error) {
 	return changed, nil
 }
 
-func (t *Table) program(p *Plan) (bool, error) {
+func (t *Table) program(p *TableSpec) (bool, error) {
 	c, err := connect()
 	if err != nil {
 		return false, err
@@ -97,7 +97,7 @@ func (t *Table) program(p *Plan) (bool, error) {
 		c.DelTable(t.table)
 		c.AddTable(t.table)
 		t.fixedRules = map[string]int{}
-		t.chains, t.limits, t.counts = map[string][]Line{}, map[string]Limit{}, map[string]bool{}
+		t.chains, t.limits, t.counts = map[string][]NftRule{}, map[string]Limit{}, map[string]bool{}
 	}
 	chains, limits, counts := contents(p)
 	w := t.writer(c)
@@ -164,7 +164,7 @@ func (t *Table) rewrite(chain string, fill func(*writer) error) error {
 }
 
 // begin empties the chains of the plan that are other than in the table, makes those that are not there, and returns both.
-func (t *Table) begin(w *writer, p *Plan) (write []*Chain) {
+func (t *Table) begin(w *writer, p *TableSpec) (write []*Chain) {
 	for i := range p.Chains {
 		ch := &p.Chains[i]
 		old, known := t.chains[ch.Name]
@@ -181,8 +181,8 @@ func (t *Table) begin(w *writer, p *Plan) (write []*Chain) {
 }
 
 // contents is what a plan puts into the table, by name.
-func contents(p *Plan) (chains map[string][]Line, limits map[string]Limit, counts map[string]bool) {
-	chains, limits, counts = make(map[string][]Line, len(p.Chains)), make(map[string]Limit, len(p.Limits)), make(map[string]bool, len(p.Rules))
+func contents(p *TableSpec) (chains map[string][]NftRule, limits map[string]Limit, counts map[string]bool) {
+	chains, limits, counts = make(map[string][]NftRule, len(p.Chains)), make(map[string]Limit, len(p.Limits)), make(map[string]bool, len(p.Rules))
 	for _, c := range p.Chains {
 		chains[c.Name] = c.Lines
 	}

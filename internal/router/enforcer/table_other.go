@@ -20,7 +20,7 @@ var errLinux = errors.New("nftables needs Linux")
 func NewTable(string, []string) *Table { return &Table{} }
 
 // Program says that there is no nftables here.
-func (*Table) Program(*Plan) (bool, error) { return false, errLinux }
+func (*Table) Program(*TableSpec) (bool, error) { return false, errLinux }
 
 // Counters returns nothing.
 func (*Table) Counters() (map[string]Counts, error) { return nil, errLinux }

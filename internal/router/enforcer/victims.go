@@ -17,10 +17,10 @@ func (c *compiler) victims(set flowspec.RuleSet) Chain {
 	planned := c.out.Rules[len(c.out.Rules)-set.Len():] // without RTBH, which drops whole datagrams
 	for _, f := range both() {
 		everywhere := netip.PrefixFrom(netip.IPv4Unspecified(), 0)
-		otherProtocol := Test{Field: Network, Offset: 9, Length: 1, Not: true}
+		otherProtocol := Condition{Field: Network, Offset: 9, Length: 1, Not: true}
 		if f == flowspec.IPv6 {
 			everywhere = netip.PrefixFrom(netip.IPv6Unspecified(), 0)
-			otherProtocol = Test{Field: FragmentBox, Length: 1, Not: true}
+			otherProtocol = Condition{Field: FragmentBox, Length: 1, Not: true}
 		}
 		groups := [][]uint64{{}, {protoTCP}, {protoUDP}, {protoTCP, protoUDP}}
 		destinations := make([]netipx.IPSetBuilder, len(groups))
