@@ -41,7 +41,7 @@ type world struct {
 	usual  []sim.Stream
 	export func(*decode.Flow)
 
-	onReport func(Report) // called for each report of play; may be nil
+	onReport func(AttackUpdate) // called for each report of play; may be nil
 }
 
 func newWorld(t *testing.T, config string) *world {

@@ -111,7 +111,7 @@ func recordScenarios(t *testing.T) string {
 		play(t, func(w *world) {
 			began := w.clock
 			started := map[string]bool{}
-			w.onReport = func(r Report) {
+			w.onReport = func(r AttackUpdate) {
 				second := int(w.clock.Sub(began).Seconds())
 				decisions.AddSignal(name, second, r.signal(0, started[r.ID]), nil)
 				started[r.ID] = !r.Ended
