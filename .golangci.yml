@@ -1,11 +1,12 @@
-# What the linters hold us to. An exclusion needs a reason beside it, here or, for one
-# line of code, after the linter's name in a nolint comment (nolintlint sees to that).
+# The linter configuration. Every exclusion needs a reason, either here or after the linter's name
+# in a nolint comment. nolintlint enforces the latter.
 version: "2"
 
 run:
-  # With an empty cache it compiles everything, on processors that it shares with the tests.
+  # With an empty cache the linter compiles everything, while it shares the processors with the
+  # tests.
   timeout: 45m
-  # go.mod may not change because somebody ran the linter.
+  # Running the linter must not change go.mod.
   modules-download-mode: readonly
 
 linters:
@@ -34,12 +35,12 @@ linters:
     errcheck:
       check-type-assertions: true
       exclude-functions:
-        # Printing to the user's terminal or pipe: when that is gone nobody is left to tell.
+        # If the user's terminal or pipe is closed, there is nowhere to report the error.
         - fmt.Fprint
         - fmt.Fprintf
         - fmt.Fprintln
     exhaustive:
-      # A default clause is an answer for the unknown; without one every constant must be named.
+      # A default clause handles unknown values. A switch without one must list every constant.
       default-signifies-exhaustive: true
     forbidigo:
       analyze-types: true
@@ -54,7 +55,8 @@ linters:
           pkg: ^testing/synctest$
           msg: use faketime.Test; synctest.Test can crash under the race detector
     gocyclo:
-      # A hint, not an aim: one algorithm stays in one function, and a plain switch of 20 cases is simple.
+      # The limit is generous, so that one algorithm or a plain switch of 20 cases can stay in one
+      # function.
       min-complexity: 25
     nolintlint:
       require-explanation: true
@@ -83,7 +85,7 @@ linters:
         - name: var-declaration
         - name: var-naming
     sloglint:
-      # One key style, and a message that can be searched for.
+      # Require one style of keys, and constant messages that can be searched for.
       no-mixed-args: true
       no-global: all
       static-msg: true
@@ -91,38 +93,38 @@ linters:
     staticcheck:
       checks:
         - all
-        # Package comments and names are judged by revive, once is enough.
+        # revive already checks package comments and names.
         - -ST1000
         - -ST1003
         - -ST1020
         - -ST1021
         - -ST1022
-        # Quick fixes are offers that an editor makes, not findings.
+        # Quick fixes are suggestions for editors, not findings.
         - -QF*
   exclusions:
-    # Code that bears the "Code generated … DO NOT EDIT." line: its form is protoc's.
+    # Skip files with the line "Code generated ... DO NOT EDIT."
     generated: strict
     rules:
-      # The clock is forbidden in the pure packages, and only there.
+      # Only the pure packages must not read the clock.
       - linters: [forbidigo]
         text: this package is pure
         path-except: ^(policy|bgp/flowspec|bgp/wanted|bgp/profile|bgp/render)/
-      # Purity is promised for what ships; a test may measure how long it took.
+      # Tests of pure packages may measure their own duration.
       - linters: [forbidigo]
         text: this package is pure
         path: _test\.go$
-      # Tests: a table that several tests share is a constant that Go cannot spell, and
-      # closing what a test opened can fail only after the test has said all it knows.
+      # Go has no constant tables, so tests share tables as global variables. A test may ignore the
+      # error of Close, which comes after its checks.
       - linters: [gochecknoglobals]
         path: _test\.go$
       - linters: [errcheck]
         path: _test\.go$
         source: \.Close\(
-      # A type assertion that panics fails its test, with the line that a check would name.
+      # A failed type assertion panics, which fails the test and reports the line.
       - linters: [errcheck]
         path: _test\.go$
         text: ^Error return value is not checked$
-      # A test's steps read better in one piece than cut up by their branches.
+      # A test is easier to read as one function than split up by its branches.
       - linters: [gocyclo]
         path: _test\.go$
 

@@ -1,6 +1,6 @@
-# Generated code stands beside its .proto and is committed; `make generate` renews it.
-# All plugins are local binaries that the Makefile builds into bin/tools: nothing
-# remote has a say in what we compile.
+# Generated code is committed beside its .proto file, and `make generate` updates it. All plugins
+# are local binaries that the Makefile builds into bin/tools, so no remote service affects the
+# generated code.
 version: v2
 plugins:
   - local: bin/tools/protoc-gen-go
@@ -11,7 +11,7 @@ plugins:
     opt: paths=source_relative
   - local: bin/tools/protoc-gen-grpc-gateway
     out: proto
-    # In one run: the mapping names services of one directory only.
+    # Process all files in one run, because the mapping names services of only one directory.
     strategy: all
     opt:
       - paths=source_relative

@@ -1,5 +1,5 @@
-# Lint and breaking-change rules for the .proto files. There are no dependencies on
-# purpose: everything here works without the network and without an account.
+# Lint and breaking-change rules for the .proto files. The module deliberately has no dependencies,
+# so that buf works without network access or an account.
 version: v2
 modules:
   - path: proto
@@ -7,7 +7,7 @@ lint:
   use:
     - STANDARD
 breaking:
-  # The wire and the JSON form: the private log records are read from disk by later
-  # builds, and the public API is spoken by detectors that are not rebuilt with us.
+  # Check both the wire and the JSON encoding. Later builds read the raft log from disk, and
+  # detectors that use the public API are not rebuilt together with tidegate.
   use:
     - WIRE_JSON

@@ -1,4 +1,5 @@
-# The deb and the rpm. .ci/release sets VERSION, ARCH and BUILT, the directory with what it has built.
+# Defines the deb and rpm packages. .ci/release sets VERSION, ARCH and BUILT, the directory that
+# holds the built files.
 name: tidegate
 version: ${VERSION}
 arch: ${ARCH}
@@ -30,11 +31,12 @@ scripts:
   preremove: cmd/packaging/preremove.sh
   postremove: cmd/packaging/postremove.sh
 
-# An older systemd does not know RestartKillSignal: a restart of the speaker would withdraw the rules.
+# systemd before version 244 lacks RestartKillSignal, so restarting the speaker would withdraw the
+# rules.
 overrides:
   deb: {depends: [passwd], recommends: [ca-certificates]}
   rpm: {depends: [shadow-utils], conflicts: [systemd < 244]}
 deb:
   breaks: [systemd (<< 244)]
 rpm:
-  buildhost: localhost # not the name of the machine: the same bytes everywhere
+  buildhost: localhost # A fixed name keeps the package reproducible.

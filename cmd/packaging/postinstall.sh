@@ -1,12 +1,12 @@
 #!/bin/sh
-# Runs after an installation and after an upgrade, of the deb and of the rpm. It restarts nothing.
+# Runs after the deb or rpm is installed or upgraded. It does not restart any service.
 set -e
 
 if ! getent passwd tidegate >/dev/null; then
 	useradd --system --user-group --home-dir /var/lib/tidegate --no-create-home --shell /usr/sbin/nologin \
 		--comment "tidegate" tidegate
 fi
-# Directories that exist keep the owner and the mode that somebody gave them.
+# Existing directories keep their owner and mode.
 [ -d /etc/tidegate ] || install -d -m 0750 -o root -g tidegate /etc/tidegate
 [ -d /var/lib/tidegate ] || install -d -m 0750 -o tidegate -g tidegate /var/lib/tidegate
 

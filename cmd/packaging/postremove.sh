@@ -1,10 +1,10 @@
 #!/bin/sh
-# Runs after a removal, which keeps configuration and data, and after dpkg --purge, which does not.
+# Runs after the package is removed. Only `dpkg --purge` deletes the configuration and the data.
 set -e
 
 if [ -d /run/systemd/system ]; then
 	systemctl daemon-reload
 fi
 if [ "$1" = purge ]; then
-	rm -rf /etc/tidegate /var/lib/tidegate || true # a file system of its own stays, empty
+	rm -rf /etc/tidegate /var/lib/tidegate || true # A mount point is emptied, but stays.
 fi

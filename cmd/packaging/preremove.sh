@@ -1,5 +1,6 @@
 #!/bin/sh
-# Runs before a removal and before an upgrade: dpkg says "remove" or "upgrade", rpm how many versions stay.
+# Runs before the package is removed or upgraded. dpkg passes "remove" or "upgrade", and rpm passes
+# the number of versions that remain installed.
 set -e
 
 case $1 in

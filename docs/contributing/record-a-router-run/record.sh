@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# Records a run of tidegate against a router: README.md says what it needs and what each step asks.
+# Tests tidegate against a router and records the results. README.md describes the steps.
 #
 #   ./record.sh --profile junos-mx --kind junos --software "vJunos-router 24.2R1" --system "containerlab on Debian 12" \
 #     --router 192.0.2.11 --asn 65010 --local "192.0.2.1 192.0.2.2 192.0.2.3" --local-asn 65001 \
 #     --show "ssh admin@192.0.2.11" --out junos-mx-24.2R1.json
 #
-# It never configures the router. It starts three nodes of tidegate here, in a directory of its own, and stops them.
+# It does not configure the router. It runs three temporary tidegate nodes on this machine.
 set -uo pipefail
 
 profile='' kind='' software='' system='' router='' port=179 asn='' locals='' local_asn='' show='' out='' extra='' traffic=''
@@ -83,10 +83,10 @@ command -v "$tidegate" >/dev/null || die "there is no program $tidegate; see --t
 tidegate=$(command -v "$tidegate")
 case $kind in junos | iosxr | frr | bird | gobgp) ;; *) die "unknown kind $kind: junos, iosxr, frr, bird or gobgp" ;; esac
 
-# ---- reading the router -------------------------------------------------------------------------------------------------
+# Functions that read the state of the router.
 
 ask() { # COMMAND
-  # --show is a command line: it is meant to be split into words.
+  # $show is unquoted because it is a command line that must be split into words.
   if [ "$kind" = gobgp ]; then
     # shellcheck disable=SC2086
     $show $1 2>/dev/null </dev/null
@@ -107,7 +107,8 @@ table() {
   esac
 }
 
-# A rule begins with a line that matches head; each line that matches path is one path of it.
+# A line that matches $head begins a rule, and each line that matches $path is one path of that
+# rule.
 case $kind in
   junos) head='^[^ ].*term' path='\[BGP/' ;;
   iosxr) head='Dest:' path='0\.0\.0\.0' ;;
@@ -116,7 +117,7 @@ case $kind in
   gobgp) head='destination:' path='destination:' ;;
 esac
 
-# section prints the lines of the rule to that destination.
+# section prints the lines of the rule with the given destination.
 section() { # PREFIX
   awk -v dst="$1" -v head="$head" '
     $0 ~ head { inside = index($0, dst) > 0 }
@@ -124,11 +125,11 @@ section() { # PREFIX
     inside'
 }
 
-paths() { # PREFIX: how many paths the rule to it has
+paths() { # PREFIX: prints the number of paths of the rule with that destination.
   table | section "$1" | grep -c -- "$path"
 }
 
-# best_discards says whether the path that the router has chosen discards: yes, no or unknown.
+# best_discards prints whether the router's best path discards traffic: yes, no or unknown.
 best_discards() { # PREFIX
   local text
   case $kind in
@@ -136,7 +137,7 @@ best_discards() { # PREFIX
     iosxr) text=$(ask 'show flowspec ipv4 detail' | section "$1" | grep -i 'Traffic-rate') ;;
     bird) text=$(ask 'show route table ft4 primary all' | section "$1" | grep -i 'ext_community') ;;
     gobgp) text=$(table | section "$1" | grep '^\*>') ;;
-    frr) text='' ;; # its tables show actions, or which path is best, never both
+    frr) text='' ;; # No FRR table shows both the actions and the best path.
   esac
   case $text in
     '') echo unknown ;;
@@ -145,7 +146,8 @@ best_discards() { # PREFIX
   esac
 }
 
-# order prints the destinations in the order in which the router looks at them, or nothing if it does not.
+# order prints the destinations in the order in which the router evaluates them. It prints nothing
+# for a router that does not show this order.
 order() {
   case $kind in
     junos) ask 'show firewall filter __flowspec_default_inet__ | no-more' ;;
@@ -154,7 +156,8 @@ order() {
   esac
 }
 
-# validity says what the router's validation (RFC 8955 section 6) made of the rule: valid, invalid or unknown.
+# validity prints the result of the router's validation (RFC 8955 section 6) of a rule: valid,
+# invalid or unknown.
 validity() { # PREFIX
   local text
   text=$(table | section "$1")
@@ -168,7 +171,7 @@ validity() { # PREFIX
   esac
 }
 
-# ---- the record ----------------------------------------------------------------------------------------------------------
+# Functions that write the record.
 
 steps='[]' enforced=false
 
@@ -185,7 +188,7 @@ write_record() {
     echo "The record is in $out."
 }
 
-within() { # SECONDS COMMAND...: repeats it until it succeeds
+within() { # SECONDS COMMAND...: retries COMMAND until it succeeds or the time is up.
   local end=$((SECONDS + $1))
   shift
   until "$@"; do
@@ -194,7 +197,7 @@ within() { # SECONDS COMMAND...: repeats it until it succeeds
   done
 }
 
-# ---- three nodes ---------------------------------------------------------------------------------------------------------
+# Start three nodes.
 
 dir=$(mktemp -d) || die "cannot make a directory"
 pids=(0 0 0) extra_pid=0
@@ -255,7 +258,7 @@ done
 leader() { tg cluster status 2>/dev/null | grep -q '^leader  *n[123]'; }
 within "$wait_seconds" leader || die "the three nodes found no leader: $(tail -n 3 n1.log)"
 
-# The limit is stated tenfold, so that the router's own can be reached: tidegate would stop before.
+# Declare ten times the router's limit. Otherwise tidegate would stop before it reaches that limit.
 limit=3000
 [ "$max_prefix" -gt 0 ] && limit=$((max_prefix * 10))
 {
@@ -301,7 +304,7 @@ mitigate() { # PREFIX MATCH ACTION...
 has_paths() { [ "$(paths "$2")" -eq "$1" ]; }   # N PREFIX
 at_least() { [ "$(paths "$2")" -ge "$1" ]; }    # N PREFIX
 
-# ---- the questions -------------------------------------------------------------------------------------------------------
+# Run the test steps.
 
 rule=203.0.113.16/28
 [ -n "$traffic" ] && before=$($traffic 2>/dev/null | tail -n 1)
@@ -339,7 +342,8 @@ else
   fi
 fi
 
-# The wider rule first, so that the order of arrival is not the one that RFC 8955 section 5.1 asks for.
+# Announce the wider rule first, so that the order of arrival differs from the order that RFC 8955
+# section 5.1 requires.
 mitigate 203.0.113.32/28 'proto udp' --discard
 within "$wait_seconds" at_least 1 203.0.113.32/28
 mitigate 203.0.113.40/29 'proto tcp' --discard
@@ -356,7 +360,7 @@ else
   step order failed "the longer prefix is in line ${narrow:-?}, the shorter one in line ${wide:-?}: on Junos set term-order standard"
 fi
 
-# A node that ends withdraws its path; the rule stays while another node announces it.
+# A stopped node withdraws its path. The rule remains while another node announces it.
 stop_node 2 TERM
 if within "$wait_seconds" has_paths 2 "$rule"; then
   step 'partial withdrawal' passed 'one node of three is gone, and with it one path; the rule stays'
@@ -366,7 +370,8 @@ fi
 start_node 2
 within "$wait_seconds" has_paths 3 "$rule" || step 'return' failed "$(paths "$rule") paths after the node came back"
 
-# A node that hangs goes on announcing the old action; it has the lowest router id, and only the MED speaks against it.
+# A frozen node keeps announcing the old action. It has the lowest router ID, so only the MED makes
+# the router prefer the new action.
 med=203.0.113.48/28
 mitigate "$med" 'proto udp dport 4500' --rate 8Mbps
 within "$wait_seconds" has_paths 3 "$med"
@@ -450,7 +455,7 @@ else
   step 'graceful restart' failed "all nodes were killed: the rule $left, and has $(paths "$rule") paths after their start"
 fi
 
-# Last, since a router may keep sessions closed that were above the limit.
+# This step is last, because a router may refuse sessions that have exceeded the limit.
 if [ "$max_prefix" -eq 0 ]; then
   step max-prefix skipped 'the limit of the router was not stated (--max-prefix)'
 else

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Records a run against a daemon that is installed on this machine: ./witness.sh frr|bird|gobgp OUT [TIDEGATE [FLAGS...]]
-# FLAGS are further flags of record.sh.
-# It is how the records of those three in bgp/profile/evidence were made, and how record.sh itself is tried out.
-# Run it as root, best in a network namespace of its own:  sudo unshare -n ./witness.sh frr frr.json
+# Runs record.sh against a BGP daemon that is installed on this machine. The records of these three
+# daemons in bgp/profile/evidence were made with this script, which also tests record.sh.
+# Usage: ./witness.sh frr|bird|gobgp OUT [TIDEGATE [FLAGS...]], where FLAGS are passed to record.sh.
+# Run it as root, preferably in its own network namespace: sudo unshare -n ./witness.sh frr frr.json
 set -euo pipefail
 
 here=$(dirname "$(realpath "$0")")
@@ -10,7 +10,7 @@ kind=${1:?frr, bird or gobgp}
 out=$(realpath -m "${2:?a file for the record}")
 tidegate=${3:-tidegate}
 neighbours="127.0.0.1 127.0.0.2 127.0.0.3 127.0.0.4"
-limit=12 # of rules from one neighbour
+limit=12 # The maximum number of rules from one neighbour.
 
 ip link set lo up
 dir=$(mktemp -d)
