@@ -84,10 +84,12 @@ func Parse(text string) (Community, error) {
 		numbers[i] = uint32(n)
 	}
 	c.ASN, c.Local = numbers[0], [2]uint32{numbers[1], numbers[2]}
-	switch most := uint32(0xffff); {
+	const most = 0xffff
+	extended := c.Form == Target || c.Form == Origin
+	switch {
 	case c.Form == Standard && (c.ASN > most || c.Local[0] > most):
 		return bad("does not fit into a standard community, which has two numbers of at most 65535")
-	case (c.Form == Target || c.Form == Origin) && c.ASN > most && c.Local[0] > most:
+	case extended && c.ASN > most && c.Local[0] > most:
 		return bad("does not fit into an extended community: one of its numbers is at most 65535")
 	}
 	return c, nil

@@ -60,10 +60,12 @@ type Config struct {
 // Print writes the filter. The text is the same for the same Config. An unknown format gives no text.
 func Print(f Format, c Config) string {
 	p := &page{Config: c, mark: "!"}
-	for _, denying := range []bool{false, true} { // where blocks overlap, counting wins
+	// Counting blocks come first, so that they take precedence where blocks overlap.
+	for _, denying := range []bool{false, true} {
 		for _, b := range slices.SortedFunc(slices.Values(c.Blocks), func(a, b Block) int { return strings.Compare(a.Name, b.Name) }) {
 			if b.Denying == denying {
-				p.ordered, p.denying = append(p.ordered, b), denying
+				p.ordered = append(p.ordered, b)
+				p.denying = denying
 			}
 		}
 	}

@@ -95,25 +95,33 @@ func (a Action) Discards() bool {
 // between to 0, which discards everything. A redirect goes to an address that a packet can be forwarded to. Errors wrap
 // ErrAction, ErrRate or ErrValue and name the field and the fix.
 func (a Action) Validate() error {
-	rest := a // what is left of a when the fields of its type are taken out
+	// The fields of a's own type are cleared in rest, so any field that remains set is an error.
+	rest := a
 	rest.Type = 0
 	var err error
 	switch a.Type {
 	case TrafficRateBytes:
-		rest.ASN, rest.Rate, err = 0, 0, BytesPerSecond(a.Rate).validate()
+		rest.ASN = 0
+		rest.Rate = 0
+		err = BytesPerSecond(a.Rate).validate()
 	case TrafficRatePackets:
-		rest.ASN, rest.Rate, err = 0, 0, PacketsPerSecond(a.Rate).validate()
+		rest.ASN = 0
+		rest.Rate = 0
+		err = PacketsPerSecond(a.Rate).validate()
 	case TrafficAction:
 		rest.Continue, rest.Sample = false, false
 	case RTRedirect:
-		rest.Target, err = RouteTarget{}, a.Target.Validate()
+		rest.Target = RouteTarget{}
+		err = a.Target.Validate()
 	case TrafficMarking:
 		rest.DSCP = 0
 		if most := DSCP.maxValue(IPv4); uint64(a.DSCP) > most {
 			err = refuse(ErrValue, "cannot use traffic-marking: field DSCP: %d is above %d", a.DSCP, most)
 		}
 	case RedirectToIP:
-		rest.Address, rest.Copy, err = netip.Addr{}, false, validateNextHop(a.Address)
+		rest.Address = netip.Addr{}
+		rest.Copy = false
+		err = validateNextHop(a.Address)
 	default:
 		return refuse(ErrAction, "cannot use action of type %d: there is none", a.Type)
 	}
@@ -182,7 +190,9 @@ func (t RouteTarget) Validate() error {
 		if t.ASN != 0 {
 			return refuse(ErrValue, what+"ASN: %d beside an address", t.ASN).advise("leave one of the two zero")
 		}
-		if t.Form == RTFormIPv4 && !t.Address.Is4() || t.Form == RTFormIPv6 && (!t.Address.Is6() || t.Address.Zone() != "") {
+		badIPv4 := t.Form == RTFormIPv4 && !t.Address.Is4()
+		badIPv6 := t.Form == RTFormIPv6 && (!t.Address.Is6() || t.Address.Zone() != "")
+		if badIPv4 || badIPv6 {
 			return refuse(ErrValue, what+"Address: %q is not of the family of the form", t.Address)
 		}
 	default:

@@ -48,7 +48,7 @@ func (c *Compiled) buckets(first, end int, next *bucket) *bucket {
 // table holds, for each value of one field, the set of rules of a bucket that do not exclude it.
 type table struct {
 	kind  ComponentType
-	need  uint8
+	need  uint8         // need* flags that a packet must have
 	spans addressSpans  // of SourcePrefix: span to row
 	block []uint16      // of others: value>>8 to its block
 	rows  [][256]uint16 // blocks: value&255 to row
@@ -69,7 +69,8 @@ func (c *Compiled) tables(first, end int) []table {
 		for i := range components {
 			m := &c.set.rules[first+i].Match
 			for k := range m.Components {
-				if x := &m.Components[k]; x.Type == t && !(t == SourcePrefix && x.Offset != 0) { // holdAddresses sees to offsets
+				// Prefixes with an offset are checked later, by matchesAddresses.
+				if x := &m.Components[k]; x.Type == t && !(t == SourcePrefix && x.Offset != 0) {
 					components[i], found = x, true
 				}
 			}
@@ -175,7 +176,8 @@ func (x *table) numbers(components []*Component, words int) {
 // index makes the two levels that lead from a value to its row: row 1 is for the values from starts[0], which is 0,
 // row 2 for those from starts[1], and so on. Neighbouring blocks that are the same are kept once.
 func (x *table) index(starts []uint64) {
-	k, last := 0, -1 // last: the row of all values of the block before, -1 if they have several
+	// last is the index in starts shared by all values of the previous block, or -1 if they differ.
+	k, last := 0, -1
 	for base := uint64(0); base <= x.kind.most(); base += 256 {
 		for k+1 < len(starts) && starts[k+1] <= base {
 			k++
@@ -299,7 +301,8 @@ func spread(prefixes []netip.Prefix) (spans addressSpans, owner, parent []int) {
 	}
 	slices.SortFunc(sorted, func(a, b int) int { return comparePlain(prefixes[a], prefixes[b]) })
 	parent = make([]int, len(prefixes))
-	begin := func(at address, of int) { // a span of prefix number of
+	// begin starts a span that belongs to the given prefix, replacing a span with the same start.
+	begin := func(at address, of int) {
 		if n := spans.len(); n > 0 && spans.start(n-1) == at {
 			owner[n-1] = of
 			return

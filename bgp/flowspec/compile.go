@@ -63,7 +63,8 @@ func (c *Compiled) chain(first, end int) chain {
 	last := c.buckets(rest, end, nil)
 	spans, owner, parent := spread(prefixes)
 	heads := make([]*bucket, len(prefixes))
-	for i := len(prefixes) - 1; i >= 0; i-- { // shorter prefixes come later in order
+	// Enclosing prefixes sort later, so iterating backwards builds each parent before its children.
+	for i := len(prefixes) - 1; i >= 0; i-- {
 		next, until := last, rest
 		if parent[i] >= 0 {
 			next = heads[parent[i]]
@@ -86,7 +87,9 @@ func (c *Compiled) chain(first, end int) chain {
 // Evaluate sets o to what RuleSet.Evaluate returns for p. It reuses the memory of o: with the same o for packet after
 // packet it allocates nothing. What o held before is gone.
 func (c *Compiled) Evaluate(p *Packet, o *Outcome) {
-	o.Rules, o.Actions, o.Discarded = o.Rules[:0], o.Actions[:0], false
+	o.Rules = o.Rules[:0]
+	o.Actions = o.Actions[:0]
+	o.Discarded = false
 	var f fields
 	var from *chain
 	switch {
@@ -100,7 +103,13 @@ func (c *Compiled) Evaluate(p *Packet, o *Outcome) {
 		return
 	}
 	for b := from.begin[from.spans.find(f.dst)]; b != nil; b = b.next {
-		if b.tables == nil && c.tryEach(b, &f, o) || b.tables != nil && c.tryTables(b, &f, o) {
+		var stopped bool
+		if b.tables == nil {
+			stopped = c.tryEach(b, &f, o)
+		} else {
+			stopped = c.tryTables(b, &f, o)
+		}
+		if stopped {
 			break
 		}
 	}

@@ -4,9 +4,9 @@ import "slices"
 
 // tests is the match of one rule, ready to be held against fields.
 type tests struct {
-	need     uint8
-	goesOn   bool // rules after it are evaluated too
-	masked   bool // a prefix has an offset
+	need     uint8 // need* flags that a packet must have
+	goesOn   bool  // rules after it are evaluated too
+	masked   bool  // a prefix has an offset
 	src, dst pattern
 	list     []test
 }
@@ -109,7 +109,14 @@ func (c *Component) maskSet() *bitSet {
 	out := new(bitSet)
 	for v := range uint32(c.Type.most()) + 1 {
 		like := v & uint32(named)
-		if like != v && out.has(like) || like == v && c.mask(uint64(v)) {
+		// A value matches if its relevant bits match. If it has other bits too, that result is already in out.
+		var matches bool
+		if like == v {
+			matches = c.mask(uint64(v))
+		} else {
+			matches = out.has(like)
+		}
+		if matches {
 			out[v/64] |= 1 << (v % 64)
 		}
 	}

@@ -77,7 +77,9 @@ func irredundant(must, may []bool, bits []uint64) ([]cube, []bool) {
 	one, holdsOne := irredundant(without(must[half:], may[:half]), may[half:], rest)
 	left, mayBoth := make([]bool, half), make([]bool, half)
 	for i := range left {
-		left[i] = must[i] && !holdsZero[i] || must[half+i] && !holdsOne[i]
+		uncoveredZero := must[i] && !holdsZero[i]
+		uncoveredOne := must[half+i] && !holdsOne[i]
+		left[i] = uncoveredZero || uncoveredOne
 		mayBoth[i] = may[i] && may[half+i]
 	}
 	out, holdsBoth := irredundant(left, mayBoth, rest)

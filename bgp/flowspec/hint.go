@@ -32,7 +32,9 @@ func meant(word string) string {
 			return known[t]
 		}
 	}
-	best, distance, several := "", 3, false
+	best := ""
+	distance := 3
+	several := false
 	for _, k := range known[1:] {
 		d := spelling.Distance(word, k)
 		switch {
@@ -42,7 +44,9 @@ func meant(word string) string {
 			continue
 		}
 		if d < distance {
-			best, distance, several = k, d, false
+			best = k
+			distance = d
+			several = false
 		} else if d == distance {
 			several = true
 		}

@@ -106,7 +106,8 @@ func (p *parser) as(a Action) (Action, error) {
 
 func (p *parser) rate() (Action, error) {
 	at, text := p.word()
-	if text != "" && strings.Trim(text, "0123456789.") == "" { // "10 Mbps"
+	// The unit may be a separate word, as in "10 Mbps".
+	if text != "" && strings.Trim(text, "0123456789.") == "" {
 		next := p.pos
 		if _, unit := p.word(); unit != "" && unit != "," && unit != "as" {
 			text += " " + unit
@@ -161,7 +162,9 @@ func (p *parser) routeTarget() (RouteTarget, error) {
 		t.Form, t.ASN = RTFormAS2, ASN(asn)
 	default:
 		a, err := netip.ParseAddr(inner)
-		if err != nil || a.Is4() == open || open != closed || a.Zone() != "" {
+		// IPv6 addresses must be in brackets, and IPv4 addresses must not.
+		badBrackets := a.Is4() == open || open != closed
+		if err != nil || badBrackets || a.Zone() != "" {
 			return t, p.fail(at, admin, ErrValue, "neither an AS number, nor an IPv4 address, nor an IPv6 address in brackets")
 		}
 		t.Form, t.Address = RTFormIPv6, a

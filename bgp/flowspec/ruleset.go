@@ -142,7 +142,9 @@ func (o *Outcome) has(a *Action) bool {
 				return true
 			}
 		case RTRedirect, RedirectToIP:
-			if a.diverts() && b.diverts() || !a.diverts() && b.Type == a.Type && b.Copy && b.Address == a.Address {
+			secondRedirect := a.diverts() && b.diverts()
+			bothCopy := !a.diverts() && b.Type == a.Type && b.Copy
+			if secondRedirect || bothCopy && b.Address == a.Address {
 				return true
 			}
 		}

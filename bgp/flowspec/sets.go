@@ -119,11 +119,16 @@ func witness(ms []Match) (Packet, bool) {
 	length, lengthOK := commonValue(ms, PacketLength)
 	dscp, dscpOK := commonValue(ms, DSCP)
 	label, labelOK := commonValue(ms, FlowLabel)
-	if !dstOK || !srcOK || !lengthOK || !dscpOK || !labelOK {
+	addressesOK := dstOK && srcOK
+	valuesOK := lengthOK && dscpOK && labelOK
+	if !addressesOK || !valuesOK {
 		return p, false
 	}
-	p.Dst, p.Src = dst.value.addr(f), src.value.addr(f)
-	p.Length, p.DSCP, p.FlowLabel = uint32(length), uint8(dscp), uint32(label)
+	p.Dst = dst.value.addr(f)
+	p.Src = src.value.addr(f)
+	p.Length = uint32(length)
+	p.DSCP = uint8(dscp)
+	p.FlowLabel = uint32(label)
 	for k := headless; k <= withICMP; k++ {
 		if meetIn(ms, k, &p) {
 			return p, true
@@ -151,7 +156,9 @@ func meetIn(ms []Match, k part, p *Packet) bool {
 	if frags == 0 || len(protocols) == 0 {
 		return false
 	}
-	p.Fragment, p.Protocol, p.HasPorts = uint8(bits.TrailingZeros16(frags)), uint8(protocols[0].Lo), k != headless
+	p.Fragment = uint8(bits.TrailingZeros16(frags))
+	p.Protocol = uint8(protocols[0].Lo)
+	p.HasPorts = k != headless
 	switch k {
 	case withTCP:
 		flags, ok := commonFlags(ms)

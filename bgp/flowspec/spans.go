@@ -23,7 +23,9 @@ func appendSpans(to []Range, ops []Op, most uint64) []Range {
 // narrow leaves of the ranges in to[from:] what the operator takes.
 func (o Op) narrow(to []Range, from int) []Range {
 	const top = 1<<64 - 1
-	less, same, more := o.Flags&LT != 0, o.Flags&EQ != 0, o.Flags&GT != 0
+	less := o.Flags&LT != 0
+	same := o.Flags&EQ != 0
+	more := o.Flags&GT != 0
 	switch {
 	case less && more && same:
 		return to

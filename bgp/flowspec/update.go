@@ -150,7 +150,9 @@ func (d *updateDecoder) result() (Update, error) {
 	if d.worst == nil {
 		return u, nil
 	}
-	if d.worst.Handling > AttributeDiscard && d.worst.Handling < SessionReset && d.others && !d.reachable {
+	mayEscalate := d.worst.Handling > AttributeDiscard && d.worst.Handling < SessionReset
+	missingNLRI := d.others && !d.reachable
+	if mayEscalate && missingNLRI {
 		d.worst = malformed(SessionReset, d.worst.Attribute, fmt.Errorf("no reachable NLRI, and %w", d.worst))
 	}
 	switch d.worst.Handling {
@@ -234,7 +236,9 @@ func familyOfNLRI(kind uint8, value []byte) (Family, *MalformedError) {
 		return 0, malformed(SessionReset, kind, fmt.Errorf("family: %w", ErrTruncated))
 	}
 	afi := binary.BigEndian.Uint16(value)
-	if f := Family(afi); value[2] == SAFI && uint16(f) == afi && (f == IPv4 || f == IPv6) {
+	f := Family(afi)
+	knownFamily := uint16(f) == afi && (f == IPv4 || f == IPv6)
+	if value[2] == SAFI && knownFamily {
 		return f, nil
 	}
 	return 0, nil

@@ -57,7 +57,10 @@ func frr() *Profile {
 // frrReflector is FRR that passes rules on. Its budget is one message: it is wrong about the length of full ones.
 func frrReflector() *Profile {
 	p := frr()
-	p.Name, p.Title, p.recorded, p.model = "frr-reflector", "FRRouting bgpd as a route reflector", "frr", modelMessage
+	p.Name = "frr-reflector"
+	p.Title = "FRRouting bgpd as a route reflector"
+	p.recorded = "frr"
+	p.model = modelMessage
 	measured := testOf("TestReflector", "integration/reflector_test.go")
 	p.Limits = Limits{MaxEntries: maxMessage, MaxEntriesSource: measured}
 	p.Quirks = append(p.Quirks, Quirk{
@@ -123,7 +126,9 @@ func linuxEdge() *Profile {
 // linuxEdgePBR is linuxEdge on a kernel with policy routing, by which it redirects to an address.
 func linuxEdgePBR() *Profile {
 	p := linuxEdge()
-	p.Name, p.Title, p.Quirks = "linux-edge-pbr", "linux-edge with policy routing", nil
+	p.Name = "linux-edge-pbr"
+	p.Title = "linux-edge with policy routing"
+	p.Quirks = nil
 	for i := range p.Actions {
 		if a := &p.Actions[i]; a.Ability == RedirectsToIPv4 || a.Ability == RedirectsToIPv6 {
 			a.Support = Support{OK: true, Basis: Measured, Source: testOf("TestRedirect", "internal/router/enforcer")}

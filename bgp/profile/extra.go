@@ -34,7 +34,10 @@ func (p *Profile) With(extra ...flowspec.ComponentType) *Profile {
 	out.Components = slices.Clone(p.Components)
 	for _, f := range [...]flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
 		for _, t := range extra {
-			if !t.In(f) || !p.HasFamily(f) || out.Component(f, t).OK || p.Excludes(f, MatchFeature(t)) {
+			if !t.In(f) || !p.HasFamily(f) {
+				continue
+			}
+			if out.Component(f, t).OK || p.Excludes(f, MatchFeature(t)) {
 				continue
 			}
 			out.Components = slices.DeleteFunc(out.Components, func(c ComponentSupport) bool { return c.Family == f && c.Type == t })

@@ -103,7 +103,9 @@ func (p *Profile) ternaryPart(c flowspec.Component) Part {
 		part.Why = format.Plural(part.Factor, "combination") + " of flags, an entry each"
 	case c.Type == flowspec.Port:
 		n := max(1, len(numericEntries(c)))
-		part.Factor, part.Basis, part.Source = 2*n, Assumed, rfc8955("4.2.2.4")
+		part.Factor = 2 * n
+		part.Basis = Assumed
+		part.Source = rfc8955("4.2.2.4")
 		part.Why = fmt.Sprintf("%s, for the source port and again for the destination port", format.Plural(n, "prefix"))
 	default:
 		part.Factor = max(1, len(numericEntries(c)))

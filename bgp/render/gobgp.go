@@ -134,7 +134,8 @@ func gobgpRedirect(a flowspec.Action) (string, error) {
 		return fmt.Sprintf("redirect %d:%d", t.ASN, t.Local), nil
 	case flowspec.RTFormIPv4:
 		return fmt.Sprintf("redirect %s:%d", t.Address, t.Local), nil
-	case flowspec.RTFormAS4: // without the point it would become 65535
+	case flowspec.RTFormAS4:
+		// Without asdot notation, GoBGP would replace the AS number with 65535.
 		return fmt.Sprintf("redirect %d.%d:%d", t.ASN>>16, t.ASN&0xffff, t.Local), nil
 	case flowspec.RTFormIPv6:
 	}

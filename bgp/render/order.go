@@ -79,7 +79,9 @@ func matters(a, b flowspec.Rule) bool {
 		return false
 	}
 	for _, x := range a.Match.Components {
-		if y, ok := b.Match.Component(x.Type); ok && len(x.Ops) > 0 && !x.Type.IsBitmask() && len(flowspec.CommonRanges(ranges(x), ranges(y))) == 0 {
+		y, ok := b.Match.Component(x.Type)
+		numeric := len(x.Ops) > 0 && !x.Type.IsBitmask()
+		if ok && numeric && len(flowspec.CommonRanges(ranges(x), ranges(y))) == 0 {
 			return false
 		}
 	}

@@ -95,7 +95,8 @@ func (p *page) junosRules() {
 	for _, f := range p.families() {
 		p.group("family %s flow prefix-limit maximum %d", junosFamily(f), p.MaxPrefix)
 	}
-	if p.Provider { // the router-wide settings are the provider's own business
+	// A provider chooses its router-wide settings itself.
+	if p.Provider {
 		return
 	}
 	p.say("The order of RFC 8955 section 5.1. The default is that of an older draft. " + warnRouterWide)
@@ -110,9 +111,13 @@ func (p *page) junosRules() {
 
 // junosWhere keeps rules off the inside. Without a list it changes nothing: an empty group would disable every rule of the router.
 func (p *page) junosWhere() {
-	list, group, exclude := p.Inside, junosInside, " exclude"
+	list := p.Inside
+	group := junosInside
+	exclude := " exclude"
 	if len(list) == 0 {
-		list, group, exclude = p.Outside, junosOutside, ""
+		list = p.Outside
+		group = junosOutside
+		exclude = ""
 	}
 	if len(list) == 0 {
 		p.todo("flow: WARNING: unless the router has an interface-group already, rules act on all its interfaces, also those to customers; " +

@@ -36,8 +36,8 @@ type page struct {
 	name     string // of the objects that the configuration makes
 	mark     string // begins a comment
 	b        strings.Builder
-	comments []string // for above the next line
-	said     map[string]bool
+	comments []string        // for above the next line
+	said     map[string]bool // one-time comments and resets so far
 	open     []string
 	enable   string // how to enable the sessions, if they are printed shut down
 }

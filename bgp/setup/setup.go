@@ -89,13 +89,16 @@ func Print(f Format, c Config) (text string, open []string) {
 	case Junos:
 		write = p.junos
 	case IOSXR:
-		write, p.mark = p.iosxr, "!"
+		write = p.iosxr
+		p.mark = "!"
 	case EOS:
-		write, p.mark = p.eos, "!"
+		write = p.eos
+		p.mark = "!"
 	case SROS:
 		write = p.sros
 	case FRR:
-		write, p.mark = p.frr, "!"
+		write = p.frr
+		p.mark = "!"
 	case BIRD:
 		write = p.bird
 	case GoBGP:

@@ -97,7 +97,8 @@ func (m routeMaps) taken() {
 			entries = append(entries, text)
 		}
 		m.space(f, func(p netip.Prefix) { add("deny", p, "le") }, func(p netip.Prefix) { add("permit", p, "ge") })
-		if len(entries) > 0 { // without a list nothing of the family is taken
+		// Without a prefix list, no route of this family is accepted.
+		if len(entries) > 0 {
 			m.prefixes(f, entries)
 		}
 	}
@@ -166,7 +167,8 @@ func (m routeMaps) passedOn() {
 				"commit once: lines that are gone would stay.")
 		}
 		write := func(action string, seq int, lines ...string) {
-			if m.calls { // one by one: FRR permits what it hands to a route-map that is not there
+			// Entries are removed one by one, because FRR permits routes that it passes to a missing route-map.
+			if m.calls {
 				m.line("no route-map %s %s %d", name, action, seq)
 			}
 			m.entry(m.line, name, action, seq, lines...)

@@ -27,7 +27,10 @@ func Diff(before, after []*Route, most int) ([]Hunk, bool) {
 			return hunks, true
 		}
 		h := Hunk{Before: Extent{i, i}, After: Extent{j, j}}
-		for (i < len(before) || j < len(after)) && (i == len(before) || j == len(after) || before[i] != after[j]) {
+		for i < len(before) || j < len(after) {
+			if i < len(before) && j < len(after) && before[i] == after[j] {
+				break
+			}
 			order := firstKey(before[i:], after[j:])
 			if order <= 0 {
 				i++
@@ -64,5 +67,8 @@ func SameServices(a, b []Service) bool {
 
 // SamePrefixes is slices.Equal, quicker for one slice that two Sets share.
 func SamePrefixes(a, b []netip.Prefix) bool {
-	return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0] || slices.Equal(a, b))
+	if len(a) != len(b) {
+		return false
+	}
+	return len(a) == 0 || &a[0] == &b[0] || slices.Equal(a, b)
 }

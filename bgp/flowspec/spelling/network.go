@@ -139,7 +139,8 @@ const prefixFix = "write a prefix such as 203.0.113.0/24 or 2001:db8::/32"
 // full length, and one of IPv4 in the form of IPv6 is IPv4. Host bits stay.
 func Prefix(text string) (netip.Prefix, error) {
 	s := strings.TrimSpace(text)
-	if address, length, found := strings.Cut(s, " "); found { // 203.0.113.0 /24, or a mask
+	// A space may precede the length or the netmask, as in "203.0.113.0 /24".
+	if address, length, found := strings.Cut(s, " "); found {
 		s = address + "/" + strings.TrimLeft(length, " /")
 	}
 	switch {

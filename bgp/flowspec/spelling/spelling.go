@@ -115,8 +115,12 @@ func whole(text string) (*big.Int, bool) {
 	}
 	n, rest, err := splitNumber(text, digits)
 	integer, fraction, _ := strings.Cut(n.digits, ".")
-	if err != nil || rest != "" || strings.Trim(fraction, "0") != "" || len(fraction) > 1 || n.exponent < 0 || n.exponent > most {
-		return nil, false // 10.000 may be ten thousand
+	// A fraction of several zeros is rejected too, because 10.000 may mean ten thousand.
+	badFraction := strings.Trim(fraction, "0") != "" || len(fraction) > 1
+	badExponent := n.exponent < 0 || n.exponent > most
+	malformed := err != nil || rest != ""
+	if malformed || badFraction || badExponent {
+		return nil, false
 	}
 	v, ok := new(big.Int).SetString(integer+strings.Repeat("0", n.exponent), 10)
 	if ok && digits != text {
@@ -144,7 +148,8 @@ var number = Pattern(`^([0-9.](?:[0-9_.,]|[ '’\x{a0}\x{202f}][0-9]{3})*)(?:[eE
 // splitNumber reads the number that rest begins with, and returns what follows it, without the space between. A comma is a
 // decimal one unless it may separate thousands.
 func splitNumber(text, rest string) (decimal, string, error) {
-	if rest != "" && strings.Trim(rest, "0123456789") == "" { // as most are: a request may have 100,000
+	// This is the fast path for plain digits, the common case. A request may contain 100,000 numbers.
+	if rest != "" && strings.Trim(rest, "0123456789") == "" {
 		return decimal{digits: rest}, "", nil
 	}
 	m := number().FindStringSubmatchIndex(rest)
@@ -194,7 +199,8 @@ func withPoint(text, s string) (string, error) {
 // ID reads an id such as M17: one of the letters and a number above 0. The letter may be small, and left out if there is only one.
 func ID(text, letters string) (letter byte, n uint64, err error) {
 	s := strings.ToUpper(strings.TrimSpace(text))
-	if s != "" && len(letters) == 1 && s[0] >= '1' && s[0] <= '9' {
+	startsWithDigit := s != "" && s[0] >= '1' && s[0] <= '9'
+	if startsWithDigit && len(letters) == 1 {
 		s = letters + s
 	}
 	if s != "" && strings.IndexByte(letters, s[0]) >= 0 {
@@ -241,7 +247,9 @@ func Distance(a, b string) int {
 		row[j] = j
 	}
 	for i := range len(a) {
-		before, last, row = last, row, make([]int, len(b)+1)
+		before = last
+		last = row
+		row = make([]int, len(b)+1)
 		row[0] = i + 1
 		for j := range len(b) {
 			cost := 1
@@ -249,7 +257,8 @@ func Distance(a, b string) int {
 				cost = 0
 			}
 			row[j+1] = slices.Min([]int{last[j] + cost, last[j+1] + 1, row[j] + 1})
-			if i > 0 && j > 0 && a[i] == b[j-1] && a[i-1] == b[j] {
+			hasPrevious := i > 0 && j > 0
+			if hasPrevious && a[i] == b[j-1] && a[i-1] == b[j] {
 				row[j+1] = min(row[j+1], before[j-1]+1)
 			}
 		}

@@ -56,7 +56,9 @@ func Duration(text string) (time.Duration, error) {
 	if clock := clockDuration().FindStringSubmatch(s); clock != nil {
 		s = clock[1] + "h" + clock[2] + "m" + clock[3] + "s"
 	}
-	rest, sum, last := strings.ToLower(s), 0.0, 0.0
+	rest := strings.ToLower(s)
+	sum := 0.0
+	last := 0.0
 	for {
 		m := durationPart().FindStringSubmatch(rest)
 		if m == nil {
