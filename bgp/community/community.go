@@ -1,5 +1,6 @@
-// Package community reads and writes BGP communities in the three forms that routes carry: standard (RFC 1997), extended route targets
-// and route origins (RFC 4360), and large (RFC 8092).
+// Package community parses and formats BGP communities: standard communities (RFC 1997), the route
+// target and route origin extended communities (RFC 4360), and large communities (RFC 8092). The
+// policy, the BGP speaker and the router setup use its Community type for all of these forms.
 package community
 
 import (
@@ -8,10 +9,10 @@ import (
 	"strings"
 )
 
-// Form tells the forms of a community apart.
+// Form identifies the type of a community.
 type Form uint8
 
-// The forms.
+// The supported forms of a community.
 const (
 	Standard Form = 1 // 64500:666
 	Large    Form = 2 // 64500:1:666
@@ -19,25 +20,27 @@ const (
 	Origin   Form = 4 // ro:64500:666
 )
 
-// Community is one community. Two are the same if they are ==.
+// Community is a BGP community of any Form. Values can be compared with ==.
 type Community struct {
-	Form  Form
-	ASN   uint32    // the first number
-	Local [2]uint32 // what follows it; the second one of a large community only
+	Form Form
+	ASN  uint32 // first number (global administrator)
+	// Local holds the numbers after ASN. Only large communities use Local[1].
+	Local [2]uint32
 }
 
-// Blackhole is the well-known community BLACKHOLE (RFC 7999 section 5).
+// Blackhole returns the well-known community BLACKHOLE (RFC 7999 section 5).
 func Blackhole() Community { return Community{Form: Standard, ASN: 65535, Local: [2]uint32{666}} }
 
-// NoExport is the well-known community NO_EXPORT (RFC 1997).
+// NoExport returns the well-known community NO_EXPORT (RFC 1997).
 func NoExport() Community { return Community{Form: Standard, ASN: 65535, Local: [2]uint32{65281}} }
 
-// Tidegate is on every route that the nodes of an AS announce, so that routers can match on it. 0x7467 is "tg" in ASCII.
+// Tidegate returns the large community that marks the routes that tidegate nodes in AS asn
+// announce, so that router policies can match on it. 0x7467 is "tg" in ASCII.
 func Tidegate(asn uint32) Community {
 	return Community{Form: Large, ASN: asn, Local: [2]uint32{0x7467, 1}}
 }
 
-// Error is a text that is no community, and what to write instead.
+// Error describes text that is not a valid community, and how to correct it.
 type Error struct{ Problem, Fix string }
 
 // Error returns the problem and the fix.
@@ -45,7 +48,8 @@ func (e *Error) Error() string { return e.Problem + "; " + e.Fix }
 
 const fix = "write 64500:666, a large one as 64500:1:666, or an extended one as rt:64500:666 or ro:64500:666"
 
-// Parse reads a community. Errors are an *Error.
+// Parse parses a community in one of the forms that String returns, or an alias such as "blackhole"
+// or "target:64500:666". Errors are of type *Error.
 func Parse(text string) (Community, error) {
 	bad := func(problem string) (Community, error) {
 		return Community{}, &Error{Problem: strconv.Quote(text) + " " + problem, Fix: fix}
@@ -95,7 +99,7 @@ func Parse(text string) (Community, error) {
 	return c, nil
 }
 
-// String returns the text that Parse reads.
+// String returns c in the text form that Parse accepts.
 func (c Community) String() string {
 	switch c.Form {
 	case Large:
@@ -109,5 +113,6 @@ func (c Community) String() string {
 	return fmt.Sprintf("%d:%d", c.ASN, c.Local[0])
 }
 
-// WellKnown reports whether routers act on the community by themselves, as RFC 1997 and RFC 7999 have it, or may.
+// WellKnown reports whether c is a standard community in the reserved ranges 0:* and 65535:*, on
+// which routers may act without configuration (RFC 1997, RFC 7999).
 func (c Community) WellKnown() bool { return c.Form == Standard && (c.ASN == 0 || c.ASN == 0xffff) }

@@ -10,33 +10,41 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// maxPortEntries bounds the entries of one signature. Each source port, and each range of destination ports, takes one.
+// maxPortEntries limits the number of filter entries for one signature. Each combination of a
+// source port and a destination port range needs one entry.
 const maxPortEntries = 32
 
-// Attack is what a filter against one attack on a link is made of.
+// Attack holds the input for a filter against one attack on a link.
 type Attack struct {
-	Targets    []netip.Prefix   // of one link
-	Signatures []flowspec.Match // without a destination, and without the components of Lacking
-	// Checked are sentences on what the signatures spare, for the top of the text.
+	Targets []netip.Prefix // attacked addresses of one link
+	// Signatures holds the matches to discard. They have no destination, and none of the components
+	// that Lacking returns.
+	Signatures []flowspec.Match
+	// Checked holds sentences for the header comment that describe the traffic that the signatures
+	// leave untouched.
 	Checked []string
 }
 
-// Lacking returns the components that not every format can say. Signatures for PrintAttack are derived without them.
+// Lacking returns the component types that some formats cannot express. Signatures for PrintAttack
+// must be derived without them.
 func Lacking() []flowspec.ComponentType {
 	return []flowspec.ComponentType{
 		flowspec.SourcePrefix, flowspec.Port, flowspec.ICMPCode, flowspec.TCPFlags, flowspec.PacketLength, flowspec.DSCP, flowspec.FlowLabel,
 	}
 }
 
-// PrintAttack writes a filter that discards the signatures toward the targets, and never BGP, BFD, ICMP errors or neighbour discovery.
-// A signature that the formats cannot say exactly is left out with a warning, never widened. Without any other, there is no text.
+// PrintAttack returns a filter that discards traffic to the targets that matches the signatures,
+// except for BGP, BFD, ICMP errors and neighbour discovery. A signature that the formats cannot
+// express exactly is omitted with a warning, and never widened. If no signature remains,
+// PrintAttack returns "".
 func PrintAttack(f Format, a Attack) string {
 	return printAttacks(f, []Attack{a}, false)
 }
 
-// PrintAttacks is PrintAttack for several links. It writes one filter for each address family, since an interface takes only one.
-// Each link gets only its own signatures: what floods one link may be a service on another. The filter's name does not depend on the
-// links, so a new print replaces the last one.
+// PrintAttacks is like PrintAttack, but for several links. It returns one filter per address
+// family, because an interface accepts only one. Each link is filtered only by its own signatures,
+// because traffic that floods one link may be legitimate on another. The filter's name does not
+// depend on the links, so loading new output replaces the previous filter.
 func PrintAttacks(f Format, attacks []Attack) string {
 	return printAttacks(f, attacks, true)
 }
@@ -65,10 +73,12 @@ func printAttacks(f Format, attacks []Attack, combined bool) string {
 	return p.print(f)
 }
 
-// addAttack adds targets to the block that has the same entries, or as a new block. Routers with prefix lists then need fewer terms.
+// addAttack adds targets to an existing block with the same entries, or else creates a new block.
+// Sharing blocks reduces the number of terms on routers that use prefix lists.
 func (p *page) addAttack(targets []netip.Prefix, entries []entry) {
 	for i, b := range p.Blocks {
-		if fmt.Sprint(p.attack[b.Name]) == fmt.Sprint(entries) { // entries hold slices, so == does not apply
+		if fmt.Sprint(p.attack[b.Name]) == fmt.Sprint(entries) {
+			// Entries are not comparable with ==.
 			p.Blocks[i].Prefixes = slices.Concat(b.Prefixes, targets)
 			return
 		}
@@ -78,7 +88,8 @@ func (p *page) addAttack(targets []netip.Prefix, entries []entry) {
 	p.attack[name] = entries
 }
 
-// entries returns the entries against the attack, none if no signature can be written, and the sentences for the top of the text.
+// entries returns the filter entries for the attack, and the sentences for the header comment. The
+// entries are nil if no signature can be expressed.
 func (a *Attack) entries() ([]entry, []string) {
 	var fragments, others []entry
 	checked := slices.Clone(a.Checked)
@@ -98,11 +109,12 @@ func (a *Attack) entries() ([]entry, []string) {
 	if len(fragments)+len(others) == 0 {
 		return nil, checked
 	}
-	// Some routers take fragments for matches of any port: they come first.
+	// Fragment entries come first, because on some routers fragments match any port condition.
 	return slices.Concat(fragments, vital(a.Targets[0].Addr().Is6()), others), checked
 }
 
-// vital is what keeps a link and its sessions up. The neighbours are not known, so BGP and BFD pass from any source.
+// essentialEntries returns the entries that permit the traffic that a link and its sessions need.
+// The neighbours are unknown, so BGP and BFD are permitted from any source.
 func vital(ipv6 bool) []entry {
 	spare := func(counter, note string, m match) entry {
 		m.unlimited = true
@@ -121,7 +133,8 @@ func vital(ipv6 bool) []entry {
 	}
 }
 
-// matchesOf returns nil if the formats cannot say a signature.
+// signatureMatches converts a signature into access list matches. It returns nil if the formats
+// cannot express the signature.
 func matchesOf(m flowspec.Match) []match {
 	has := func(t flowspec.ComponentType) bool {
 		_, ok := m.Component(t)
@@ -149,7 +162,8 @@ func matchesOf(m flowspec.Match) []match {
 		}
 	}
 	if len(m.Components) == 1 && one.protocol == "udp" && m.Family == flowspec.IPv4 {
-		// On IOS XR and EOS the entries that permit BFD also permit later fragments of any UDP packet.
+		// On IOS XR and EOS, the entries that permit BFD also permit non-initial fragments of any
+		// UDP packet, so these need an earlier entry.
 		return []match{{protocol: "udp", fragments: true}, one}
 	}
 	hasPorts := has(flowspec.SourcePort) || has(flowspec.DestinationPort)
@@ -159,7 +173,8 @@ func matchesOf(m flowspec.Match) []match {
 	return one.withPorts(m)
 }
 
-// withPorts returns a match for each source port and each range of destination ports of a signature; nil if they are too many.
+// withPorts returns a copy of m for each combination of a source port and a destination port range
+// in signature. It returns nil if there are more than maxPortEntries.
 func (m match) withPorts(signature flowspec.Match) []match {
 	sources := []uint64{0}
 	if _, ok := signature.Component(flowspec.SourcePort); ok {
@@ -169,7 +184,7 @@ func (m match) withPorts(signature flowspec.Match) []match {
 	if _, ok := signature.Component(flowspec.DestinationPort); ok {
 		destinations = nil
 		for _, r := range signature.Takes(flowspec.DestinationPort) {
-			if r.Hi > 0 { // port 0 stands for any
+			if r.Hi > 0 { // in a match, port 0 means any port
 				destinations = append(destinations, ports{uint16(max(r.Lo, 1)), uint16(r.Hi)})
 			}
 		}
@@ -188,7 +203,8 @@ func (m match) withPorts(signature flowspec.Match) []match {
 	return out
 }
 
-// singly returns the values of ranges, or nil if there are too many.
+// expandRanges returns the individual values in ranges, or nil if there are more than
+// maxPortEntries.
 func singly(ranges []flowspec.Range) (out []uint64) {
 	for _, r := range ranges {
 		if uint64(len(out))+r.Hi-r.Lo >= maxPortEntries {
@@ -213,7 +229,7 @@ func protocolWord(f flowspec.Family, number uint64) string {
 	return strconv.FormatUint(number, 10)
 }
 
-// attackTop is top for a filter against an attack.
+// writeAttackHeader is the variant of writeHeader for a filter against attacks.
 func (p *page) attackTop(source string, apply, read, remove func()) {
 	var targets []string
 	for _, b := range p.ordered {

@@ -2,8 +2,9 @@ package filter
 
 import "github.com/tidegate/tidegate/bgp/flowspec"
 
-// eos writes configuration as EOS shows it, held against published configurations and the access lists that Arista's own Ansible
-// collection and configuration generator write.
+// writeEOS writes the filter in the format of an EOS running configuration. The syntax was checked
+// against published configurations, and against the access lists that Arista's Ansible collection
+// and configuration generator produce.
 func (p *page) eos() {
 	p.top("After Arista AVD, eos_cli_config_gen: ip_access_lists, ipv6_access_lists; arista.eos.eos_acls."+untested,
 		func() {

@@ -1,10 +1,15 @@
-// Package filter prints access lists for the edge of a network, which count or discard what is sent to links from outside.
+// Package filter prints access lists for the network edge that count or discard traffic sent to
+// link addresses from outside.
 //
-// It owns what a link needs from outside, and how each format says so. Whether a block of links may be filtered is for its
-// caller to judge: `tidegate links filter`. It imports only package flowspec.
+// Print returns a permanent filter for the blocks of link addresses in a Config. PrintAttack and
+// PrintAttacks return a filter against the signatures of an Attack on links. The package defines
+// which outside traffic a link needs, and how each Format expresses that. The callers, "tidegate
+// links filter" and the Suggest API, decide whether filtering is appropriate. The package depends
+// only on package flowspec.
 //
-// nftables 1.0.6 runs what is printed for it (integration, TestLinkFilter and TestAttackFilter). The other formats follow the
-// vendors' documentation and YANG modules, and have not been loaded into a router by us.
+// The nftables output is tested with nftables 1.0.6 (see TestLinkFilter and TestAttackFilter in
+// package integration). The other formats follow the vendors' documentation and YANG modules, and
+// have not been tested on a router.
 package filter
 
 import (
@@ -19,10 +24,10 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// Format is a router's language of configuration.
+// Format identifies the configuration syntax of a router.
 type Format string
 
-// The formats.
+// The supported formats.
 const (
 	Junos    Format = "junos" // set commands
 	IOSXR    Format = "iosxr"
@@ -34,30 +39,37 @@ const (
 // Formats returns all formats, in the order in which they are shown to users.
 func Formats() []Format { return []Format{Junos, IOSXR, EOS, SROS, NFTables} }
 
-// Block is a protected block of links.
+// A Block is a protected block of link addresses.
 type Block struct {
 	Name     string
 	Prefixes []netip.Prefix
-	// Denying discards what a link does not need. Otherwise the block's entries only count.
+	// Denying is true if the filter discards the traffic that a link does not need. Otherwise the
+	// block's entries only count packets.
 	Denying bool
 }
 
-// Config is what a filter is made of.
+// Config holds the input for Print.
 type Config struct {
 	Blocks []Block
-	// All says that Blocks are all link blocks. That filter keeps its name when blocks come and go.
+	// All is true if Blocks contains every link block. Such a filter keeps its name when blocks are
+	// added or removed.
 	All bool
-	// Known are the names of all link blocks. The filter of each gets its own range of entry numbers.
+	// Known holds the names of all link blocks, so that each block's filter gets a separate range
+	// of entry numbers.
 	Known []string
-	// Neighbours are the routers of transit providers and peers that speak BGP with an address in the block.
+	// Neighbours holds the addresses of transit and peer routers that have BGP sessions with an
+	// address in the blocks.
 	Neighbours []netip.Addr
-	// Outside are the interfaces to transit providers and peers. Only NFTables needs them: other filters are applied by hand.
+	// Outside lists the interfaces to transit providers and peers. Only NFTables needs them,
+	// because the other filters are attached by hand.
 	Outside []string
-	// Checked are sentences on what was checked before, for the top of the text.
+	// Checked holds sentences for the header comment that describe the checks that the caller has
+	// made.
 	Checked []string
 }
 
-// Print writes the filter. The text is the same for the same Config. An unknown format gives no text.
+// Print returns the filter for c in format f, or "" if the format is unknown. The output is
+// deterministic.
 func Print(f Format, c Config) string {
 	p := &page{Config: c, mark: "!"}
 	// Counting blocks come first, so that they take precedence where blocks overlap.
@@ -94,10 +106,10 @@ func (p *page) print(f Format) string {
 	return p.b.String()
 }
 
-// ports are a range.
+// A portRange is an inclusive range of ports.
 type ports struct{ lo, hi uint16 }
 
-// String is the range as in Junos and nftables: 179, 3784-3785.
+// String formats the range for Junos and nftables, such as "179" or "3784-3785".
 func (r ports) String() string {
 	if r.lo == r.hi {
 		return fmt.Sprint(r.lo)
@@ -105,38 +117,43 @@ func (r ports) String() string {
 	return fmt.Sprintf("%d-%d", r.lo, r.hi)
 }
 
-// match says which packets to the block are meant. Zero values match all.
+// A match selects packets among those sent to a block. A field with a zero value matches every
+// packet.
 type match struct {
-	protocol    string // tcp, udp, icmp, which is ICMPv6 in IPv6, or a number
+	// protocol is "tcp", "udp", "icmp" (which means ICMPv6 in IPv6) or a protocol number.
+	protocol    string
 	from        netip.Addr
 	sourcePort  uint16
 	port        ports
 	icmp        []uint8
 	established bool // TCP with ACK or RST
-	fragments   bool // all but the first, which have no ports
-	unlimited   bool // no rate limit applies, whoever sends it
+	fragments   bool // non-initial fragments only
+	unlimited   bool // exempt from the rate limit
 }
 
-// entry is a line of the table below.
+// An entry is one kind of traffic that the filter counts, and permits or discards.
 type entry struct {
 	counter string
 	note    string
-	needed  bool // by a link: a denying filter lets it pass
+	// needed is true if links need this traffic, so that a denying filter permits it.
+	needed bool
 	match
 }
 
-// limited reports whether a denying filter limits the rate: of what anybody may send.
+// isRateLimited reports whether a denying filter limits the rate of e. The limit applies to needed
+// traffic that is permitted from any source, unless the entry is exempt.
 func (e entry) limited() bool { return e.needed && !e.from.IsValid() && !e.unlimited }
 
-// limitMbps is how much of each kind a denying filter lets pass. Traceroute and ping need a thousandth of it.
+// limitMbps is the rate that a denying filter permits for each rate-limited entry. Traceroute and
+// ping need about a thousandth of it.
 const limitMbps = 10
 
-// entries are the kinds of packets that are told apart, in order.
+// entriesFor returns the filter entries for block b in family f, in evaluation order.
 func (p *page) entries(f flowspec.Family, b Block) []entry {
 	if p.attack != nil {
 		return p.attack[b.Name]
 	}
-	// Some routers take fragments for matches of any port: they come first.
+	// Fragment entries come first, because on some routers fragments match any port condition.
 	out := []entry{{counter: "unexplained-fragments", note: "Fragments of packets.", match: match{fragments: true}}}
 	for _, n := range p.Neighbours {
 		if n.Is6() != (f == flowspec.IPv6) {
@@ -174,13 +191,15 @@ func (p *page) entries(f flowspec.Family, b Block) []entry {
 	)
 }
 
-// page is a text on its way.
+// A filterWriter builds the text of one filter.
 type page struct {
 	Config
 	ordered []Block
-	attack  map[string][]entry // of a filter against attacks, by block name; nil for one of protected blocks
-	denying bool               // for at least one block
-	mark    string             // begins a comment
+	// attackEntries holds the entries of a filter against attacks, by block name. It is nil in a
+	// filter for protected blocks.
+	attack  map[string][]entry
+	denying bool   // true if any block is denying
+	mark    string // "#" or "!", depending on the format
 	b       strings.Builder
 
 	severalAttacks bool
@@ -188,10 +207,10 @@ type page struct {
 
 func (p *page) line(format string, args ...any) { fmt.Fprintf(&p.b, format+"\n", args...) }
 
-// width is where comments are wrapped.
+// commentWidth is the column at which comments are wrapped.
 const width = 110
 
-// say writes a comment.
+// writeComment writes a comment, wrapped at commentWidth.
 func (p *page) say(format string, args ...any) {
 	line := p.mark
 	for word := range strings.FieldsSeq(fmt.Sprintf(format, args...)) {
@@ -204,14 +223,17 @@ func (p *page) say(format string, args ...any) {
 	p.line("%s", line)
 }
 
-// show writes configuration or commands as a comment: somebody has to look at them first.
+// writeCommentedCommands writes configuration or commands as a comment, because an operator must
+// review them before use.
 func (p *page) show(format string, args ...any) {
 	for line := range strings.SplitSeq(fmt.Sprintf(format, args...), "\n") {
 		p.line("%s     %s", p.mark, line)
 	}
 }
 
-// top says what the filter does, and what is to be done with it. The functions write the commands of a format.
+// writeHeader writes the opening comment, which explains the filter and how to use it. source cites
+// the documentation of the syntax. apply, read and remove write the format's commands to attach the
+// filter, show its counters and remove it.
 func (p *page) top(source string, apply, read, remove func()) {
 	if p.attack != nil {
 		p.attackTop(source, apply, read, remove)
@@ -261,10 +283,12 @@ func (b Block) kind() string {
 	return "counting"
 }
 
-// untested follows the sources of a format.
+// untestedNotice is appended to the cited sources of each format that has not been tested on a
+// router.
 const untested = " UNTESTED: not loaded into a router by us."
 
-// families are those of the blocks. The filter for all blocks has both, so that it replaces every earlier list.
+// families returns the address families that the blocks use. The filter for all blocks always has
+// both, so that it replaces every earlier list.
 func (p *page) families() []flowspec.Family {
 	var out []flowspec.Family
 	for _, f := range []flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
@@ -275,7 +299,7 @@ func (p *page) families() []flowspec.Family {
 	return out
 }
 
-// blocks returns the blocks that have prefixes of a family, with only those.
+// blocksOfFamily returns the blocks that have prefixes of family f, each reduced to those prefixes.
 func (p *page) blocks(f flowspec.Family) []Block {
 	var out []Block
 	for _, b := range p.ordered {
@@ -287,24 +311,27 @@ func (p *page) blocks(f flowspec.Family) []Block {
 	return out
 }
 
-// nameRoom is how much of a block's name fits into the names of lists: some have 32 characters at most.
+// maxBlockNameLength is the maximum length of a block's name within the name of a list, because
+// some list names are limited to 32 characters.
 const nameRoom = 20
 
-// name is what the list of a family is called.
+// filterName returns the name of the filter for family f.
 func (p *page) name(f flowspec.Family) string { return p.table() + suffix(f) }
 
-// list is the name of the block's prefix list.
+// prefixListName returns the name of the block's prefix list for family f.
 func (b Block) list(f flowspec.Family) string { return objectName(b.Name) + suffix(f) }
 
 func suffix(f flowspec.Family) string { return "-" + strings.TrimPrefix(lower(f), "ip") }
 
-// table is what the names of the filter's lists begin with.
+// baseName returns the common prefix of the names of the filter's lists.
 func (p *page) table() string {
 	if p.severalAttacks {
-		return "tidegate_attacks" // the same when links come and go, so that a new print replaces the last
+		// The name does not depend on the links, so that new output replaces the previous filter.
+		return "tidegate_attacks"
 	}
 	if p.All {
-		return "tidegate_all" // unlike the name for any block
+		// The underscore distinguishes this name from that of any block's filter.
+		return "tidegate_all"
 	}
 	var names []string
 	for _, b := range p.Blocks {
@@ -314,11 +341,12 @@ func (p *page) table() string {
 	return objectName(strings.Join(names, "_"))
 }
 
-// slots is how many ranges of entry numbers there are: SR OS has room for no more.
+// numSlots is the number of ranges of entry numbers. SR OS cannot accommodate more.
 const slots = 1700
 
-// slot selects the filter's range of entry numbers. It follows from the name, so that it rarely changes when blocks are added.
-// The filter for all blocks is the longest, and takes the open-ended last range.
+// slot returns the index of the filter's range of entry numbers. It is derived from a hash of the
+// name, so it rarely changes when blocks are added. The filter for all blocks is the longest, and
+// gets the open-ended last range.
 func (p *page) slot() int {
 	if p.All {
 		return slots
@@ -341,6 +369,8 @@ func (p *page) slot() int {
 	return take(p.table())
 }
 
+// objectName returns the name of a router object for a block name. A name longer than
+// maxBlockNameLength is truncated and ends in a hash.
 func objectName(name string) string {
 	if len(name) > nameRoom {
 		sum := sha256.Sum256([]byte(name))
@@ -349,7 +379,8 @@ func objectName(name string) string {
 	return "tidegate-" + name
 }
 
-// each calls f for each family.
+// forEachFamily calls f with each of the filter's address families and the filter's name for that
+// family.
 func (p *page) each(f func(family flowspec.Family, name string)) {
 	for _, family := range p.families() {
 		f(family, p.name(family))

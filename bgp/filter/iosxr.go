@@ -6,7 +6,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// iosxr writes configuration as IOS XR shows it, held against the documents that it names and the YANG modules of IOS XR 24.1.1.
+// writeIOSXR writes the filter in the format of an IOS XR running configuration. The syntax was
+// checked against the documents that the output cites, and against the YANG modules of IOS XR
+// 24.1.1.
 func (p *page) iosxr() {
 	p.top("After Cisco, ASR 9000 IP Addresses and Services Command Reference: Access List Commands."+untested,
 		func() {
@@ -36,26 +38,28 @@ func (p *page) iosxr() {
 	})
 }
 
-// unlimited says that access lists limit no rates.
+// warnNoRateLimit warns, in a denying filter, that the access lists of os cannot limit rates.
 func (p *page) unlimited(os string) {
 	if p.denying {
 		p.say("%s limits no rate in an access list: floods of ICMP, or of UDP to the ports of traceroute, still pass.", os)
 	}
 }
 
-// listRange is how many sequence numbers a slot has.
+// numbersPerSlot is the number of access list sequence numbers in each slot.
 const listRange = 1_000_000
 
 func (p *page) firstNumber() int { return (p.slot() + 1) * listRange }
 
-// mergeAdvice is for routers whose interfaces take one list for each family.
+// writeMergeAdvice explains how to merge the filter into an existing access list, for routers whose
+// interfaces accept only one list per family.
 func (p *page) mergeAdvice() {
 	p.say("WARNING: that replaces the inbound list of the interface. If it has one, copy these entries into yours instead, without the last two. "+
 		"They use sequence numbers %d to %d: first delete the entries of an earlier print, and renumber your final permit so that it follows them.",
 		p.firstNumber(), p.firstNumber()+listRange-1)
 }
 
-// listEntries writes the entries of an access list as IOS XR and EOS have them; ip is their word for all protocols of the family.
+// writeAccessList writes the entries of an access list for IOS XR or EOS. ip is the router's
+// keyword for any protocol of family f.
 func (p *page) listEntries(f flowspec.Family, ip, indent string) {
 	number := p.firstNumber()
 	line := func(format string, args ...any) {
@@ -74,7 +78,9 @@ func (p *page) blockEntries(f flowspec.Family, b Block, ip string, line func(str
 	said := ""
 	for _, e := range p.entries(f, b) {
 		if e.fragments && f == flowspec.IPv6 {
-			continue // NCS 5500 before Jericho2 refuses the keyword in IPv6 lists; for EOS we know no source that allows it
+			// Before Jericho2, the NCS 5500 rejects this keyword in IPv6 lists, and no known source
+			// shows that EOS allows it.
+			continue
 		}
 		if e.counter != said {
 			said = e.counter
@@ -106,7 +112,7 @@ func (p *page) blockEntries(f flowspec.Family, b Block, ip string, line func(str
 	}
 }
 
-// rests are what follows the destination in an access list: one entry for each.
+// aclSuffixes returns the text that follows the destination in each access list entry that m needs.
 func (m match) rests() []string {
 	switch {
 	case m.fragments:
@@ -127,7 +133,7 @@ func (m match) rests() []string {
 	return []string{fmt.Sprintf(" range %d %d", m.port.lo, m.port.hi)}
 }
 
-// lower is the family as most routers write it: ipv4.
+// familyKeyword returns "ipv4" or "ipv6".
 func lower(f flowspec.Family) string {
 	if f == flowspec.IPv6 {
 		return "ipv6"
@@ -135,7 +141,7 @@ func lower(f flowspec.Family) string {
 	return "ipv4"
 }
 
-// ipWord is the family as it begins many commands: ip, ipv6.
+// ipKeyword returns "ip" or "ipv6", with which many commands begin.
 func ipWord(f flowspec.Family) string {
 	if f == flowspec.IPv6 {
 		return "ipv6"

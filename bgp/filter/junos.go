@@ -7,7 +7,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// junos writes set commands, held against the documents that it names and the YANG modules of Junos 23.4R1.
+// writeJunos writes the filter as Junos set commands. The syntax was checked against the documents
+// that the output cites, and against the YANG modules of Junos 23.4R1.
 func (p *page) junos() {
 	p.top("After Juniper, Routing Policies, Firewall Filters, and Traffic Policers User Guide: match conditions for IPv4 and for IPv6 traffic."+untested,
 		func() {
@@ -65,9 +66,10 @@ func (p *page) junos() {
 	})
 }
 
-// junosTerm writes the n-th term with the counter of e.
+// writeJunosTerm writes the firewall term for e. It is the n-th term that uses the entry's counter.
 func (p *page) junosTerm(f flowspec.Family, b Block, e entry, n int) {
-	counter := objectName(b.Name) + "-" + e.counter // Junos merges terms and counters of one name
+	// The name includes the block, because Junos merges terms and counters that have the same name.
+	counter := objectName(b.Name) + "-" + e.counter
 	term := counter
 	if n > 1 {
 		term = fmt.Sprintf("%s-%d", counter, n)
@@ -81,7 +83,7 @@ func (p *page) junosTerm(f flowspec.Family, b Block, e entry, n int) {
 	}
 	protocol := map[flowspec.Family]string{flowspec.IPv4: "protocol", flowspec.IPv6: "next-header"}[f]
 	switch {
-	case e.fragments && f == flowspec.IPv6: // the first has a fragment header, too
+	case e.fragments && f == flowspec.IPv6: // also matches the first fragment
 		set("from next-header fragment")
 	case e.fragments:
 		set("from is-fragment")

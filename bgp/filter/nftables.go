@@ -7,7 +7,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// nftables writes a table of its own, in front of connection tracking, which would put fragments together.
+// writeNFTables writes the filter as a separate nftables table. Its chain runs before connection
+// tracking, which would reassemble fragments.
 func (p *page) nftables() {
 	table := "table inet " + p.table()
 	p.top("For nft 1.0 or newer.",
@@ -54,7 +55,7 @@ func (p *page) nftChain(f flowspec.Family, b Block) string {
 	return lower(f) + "-" + b.Name
 }
 
-// nftRule writes one kind of packets. Who returns from its chain is accepted.
+// writeNFTRule writes the rules for entry e. Packets that return from the chain are accepted.
 func (p *page) nftRule(f flowspec.Family, b Block, e entry) {
 	var conditions []string
 	add := func(format string, args ...any) { conditions = append(conditions, fmt.Sprintf(format, args...)) }
@@ -96,7 +97,7 @@ func (p *page) nftRule(f flowspec.Family, b Block, e entry) {
 	p.line("\t\t%scounter return comment \"%s\"", matched, e.counter)
 }
 
-// nftIP is the word for addresses of a family.
+// nftFamilyKeyword returns "ip" or "ip6", the nftables keyword for address matches in family f.
 func nftIP(f flowspec.Family) string {
 	if f == flowspec.IPv6 {
 		return "ip6"

@@ -6,10 +6,12 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// Embedded filters must not overlap. Each slot has srosRange entries, from srosOffset on: behind the range of FlowSpec rules.
+// Embedded filters must not overlap, so each slot has its own srosRange entry numbers. The slots
+// start at srosOffset, after the range for FlowSpec rules.
 const srosOffset, srosRange = 300_000, 1000
 
-// sros writes MD-CLI commands, held against the documents that it names and the YANG modules of SR OS 23.10.
+// writeSROS writes the filter as SR OS MD-CLI commands. The syntax was checked against the
+// documents that the output cites, and against the YANG modules of SR OS 23.10.
 func (p *page) sros() {
 	offset := srosOffset + p.slot()*srosRange
 	p.top("After Nokia, 7750 SR 24.3 Router Configuration Guide: Filter policies."+untested,
@@ -43,7 +45,8 @@ func (p *page) sros() {
 	}
 	p.each(func(f flowspec.Family, name string) {
 		p.line(`/configure filter %s-filter "%s" default-action accept`, ipWord(f), name)
-		p.line(`delete /configure filter %s-filter "%s" entry *`, ipWord(f), name) // the filter keeps its scope
+		// Preserves the filter's scope.
+		p.line(`delete /configure filter %s-filter "%s" entry *`, ipWord(f), name)
 		number, said := 0, ""
 		for _, b := range p.blocks(f) {
 			p.line(`delete /configure filter match-list %s-prefix-list "%s"`, ipWord(f), b.list(f))
@@ -68,7 +71,8 @@ func (p *page) sros() {
 	})
 }
 
-// srosEntry writes an entry, which matches at most one type of ICMP messages.
+// writeSROSEntry writes one filter entry for e. An SR OS entry matches at most one ICMP type, which
+// is icmp if e has ICMP types.
 func (p *page) srosEntry(f flowspec.Family, b Block, number int, e entry, icmp uint8) {
 	set := func(format string, args ...any) {
 		p.line(`/configure filter %s-filter "%s" entry %d %s`, ipWord(f), p.name(f), number, fmt.Sprintf(format, args...))

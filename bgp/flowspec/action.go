@@ -9,8 +9,8 @@ import (
 	"strconv"
 )
 
-// String returns the name that RFC 8955 section 7 gives to the type, such as "traffic-rate-bytes"; "redirect-to-ip"
-// is the draft's.
+// String returns the name of the type in RFC 8955 section 7, such as "traffic-rate-bytes". The name
+// "redirect-to-ip" comes from draft-ietf-idr-flowspec-redirect-ip.
 func (t ActionType) String() string {
 	switch t {
 	case TrafficRateBytes:
@@ -29,46 +29,50 @@ func (t ActionType) String() string {
 	return "action type " + strconv.Itoa(int(t))
 }
 
-// Discard returns the action that discards all matching traffic: a traffic-rate-bytes of 0 (RFC 8955 section 7.1).
+// Discard returns the action that discards all matching traffic: a traffic-rate-bytes of 0 (RFC
+// 8955 section 7.1).
 func Discard() Action { return Action{Type: TrafficRateBytes} }
 
-// RateLimit returns the action that lets through r bytes per second of the matching traffic and discards the rest (RFC
-// 8955 section 7.1). The wire carries r as a 32-bit float, so the sent rate may differ from r by 6 parts in 10^8.
+// RateLimit returns the action that limits matching traffic to r bytes per second and discards the
+// excess (RFC 8955 section 7.1). The rate is encoded as a 32-bit float, so it may differ from r by
+// 6 parts in 10^8.
 func RateLimit(r BytesPerSecond) Action { return Action{Type: TrafficRateBytes, Rate: float32(r)} }
 
-// RatePackets returns the action that lets through r packets per second of the matching traffic and discards the rest
-// (RFC 8955 section 7.2). The wire carries r as a 32-bit float, as with RateLimit.
+// RatePackets returns the action that limits matching traffic to r packets per second and discards
+// the excess (RFC 8955 section 7.2). As with RateLimit, the rate is encoded as a 32-bit float.
 func RatePackets(r PacketsPerSecond) Action {
 	return Action{Type: TrafficRatePackets, Rate: float32(r)}
 }
 
-// Sample returns the traffic-action that has matching packets sampled and logged: the S bit (RFC 8955 section 7.3).
-// Evaluation stops at the rule, as it does without the action.
+// Sample returns the traffic-action with the S bit set, which makes a router sample and log
+// matching packets (RFC 8955 section 7.3). Evaluation still stops at the rule.
 func Sample() Action { return Action{Type: TrafficAction, Sample: true} }
 
-// Continue returns the traffic-action after which later rules are evaluated too: the T bit, whose name "terminal
-// action" suggests the contrary (RFC 8955 section 7.3).
+// Continue returns the traffic-action with the T bit set, which makes a router evaluate later rules
+// too. The bit's name, "terminal action", suggests the opposite (RFC 8955 section 7.3).
 func Continue() Action { return Action{Type: TrafficAction, Continue: true} }
 
-// SampleAndContinue returns the traffic-action with both bits: a rule has at most one traffic-action.
+// SampleAndContinue returns the traffic-action with both the S and T bits set. Use it to combine
+// Sample and Continue, because a rule has at most one traffic-action.
 func SampleAndContinue() Action { return Action{Type: TrafficAction, Sample: true, Continue: true} }
 
-// Redirect returns the action that forwards matching packets in the VRF that imports t (RFC 8955 section 7.4, RFC 8956
-// section 6.1).
+// Redirect returns the action that forwards matching packets in the VRF that imports t (RFC 8955
+// section 7.4, RFC 8956 section 6.1).
 func Redirect(t RouteTarget) Action { return Action{Type: RTRedirect, Target: t} }
 
 // Mark returns the action that sets the DSCP of matching packets, 0 to 63 (RFC 8955 section 7.5).
 func Mark(dscp uint8) Action { return Action{Type: TrafficMarking, DSCP: dscp} }
 
-// RedirectIP returns the action that forwards matching packets to a instead of their destination, or, with mirror, sends
-// copies of them there and the packets themselves on their way: the C bit (draft-ietf-idr-flowspec-redirect-ip
-// section 2; encoding at AppendCommunity).
+// RedirectIP returns the action that forwards matching packets to a instead of their destination.
+// If mirror is true, it sets the C bit: the router sends copies to a and forwards the packets
+// normally (draft-ietf-idr-flowspec-redirect-ip section 2). See AppendCommunity for the encoding.
 func RedirectIP(a netip.Addr, mirror bool) Action {
 	return Action{Type: RedirectToIP, Address: a, Copy: mirror}
 }
 
-// RouteTargetAS returns the route target ASN:LOCAL, with a two-octet AS (0x8008) if n fits into it, else with a
-// four-octet AS (0x8208), of which local may have only 16 bits (RFC 8955 section 7.4).
+// RouteTargetAS returns the route target ASN:LOCAL. It uses the two-octet AS form (0x8008) if n
+// fits, and otherwise the four-octet AS form (0x8208), in which local must fit in 16 bits (RFC 8955
+// section 7.4).
 func RouteTargetAS(n ASN, local uint32) RouteTarget {
 	if n > math.MaxUint16 {
 		return RouteTarget{Form: RTFormAS4, ASN: n, Local: local}
@@ -76,8 +80,8 @@ func RouteTargetAS(n ASN, local uint32) RouteTarget {
 	return RouteTarget{Form: RTFormAS2, ASN: n, Local: local}
 }
 
-// RouteTargetAddress returns the route target ADDRESS:LOCAL of an IPv4 (0x8108, RFC 8955 section 7.4) or an IPv6 address
-// (0x000d in attribute 25, RFC 8956 section 6.1).
+// RouteTargetAddress returns the route target ADDRESS:LOCAL of an IPv4 (0x8108, RFC 8955 section
+// 7.4) or an IPv6 address (0x000d in attribute 25, RFC 8956 section 6.1).
 func RouteTargetAddress(a netip.Addr, local uint16) RouteTarget {
 	if a.Is4() {
 		return RouteTarget{Form: RTFormIPv4, Address: a, Local: uint32(local)}
@@ -85,15 +89,17 @@ func RouteTargetAddress(a netip.Addr, local uint16) RouteTarget {
 	return RouteTarget{Form: RTFormIPv6, Address: a, Local: uint32(local)}
 }
 
-// Discards reports whether a lets nothing through: a rate of 0 (RFC 8955 sections 7.1 and 7.2).
+// Discards reports whether a discards all matching traffic, that is, whether it is a rate limit of
+// 0 (RFC 8955 sections 7.1 and 7.2).
 func (a Action) Discards() bool {
 	return (a.Type == TrafficRateBytes || a.Type == TrafficRatePackets) && a.Rate == 0
 }
 
-// Validate reports whether a can be sent without a router reading something else into it: its type is known, the fields
-// of other types are zero, and its own are in range. A rate is finite, and 0 or at least 1: a router may round what is
-// between to 0, which discards everything. A redirect goes to an address that a packet can be forwarded to. Errors wrap
-// ErrAction, ErrRate or ErrValue and name the field and the fix.
+// Validate returns an error if a router could misinterpret a. The type must be known, the fields of
+// that type must be in range, and all other fields must be zero. A rate must be finite, and either
+// 0 or at least 1, because a router may round a smaller rate to 0 and discard all matching traffic.
+// A redirect address must be one to which packets can be forwarded. Errors wrap ErrAction, ErrRate
+// or ErrValue, and name the field and the fix.
 func (a Action) Validate() error {
 	// The fields of a's own type are cleared in rest, so any field that remains set is an error.
 	rest := a
@@ -134,7 +140,8 @@ func (a Action) Validate() error {
 	return nil
 }
 
-// firstField returns the name of a field that is set, or nothing if none but the type is.
+// firstNonZeroField returns the name of the first non-zero field other than Type, or "" if there is
+// none.
 func (a Action) firstField() string {
 	switch {
 	case a.ASN != 0:
@@ -157,7 +164,7 @@ func (a Action) firstField() string {
 	return ""
 }
 
-// validateNextHop reports whether packets can be redirected to a.
+// validateNextHop returns an error if packets cannot be redirected to a.
 func validateNextHop(a netip.Addr) error {
 	const what = "cannot use redirect-to-ip: field Address: "
 	switch {
@@ -167,15 +174,15 @@ func validateNextHop(a netip.Addr) error {
 		return refuse(ErrValue, what+"%q has a zone, which no community carries", a).advise("write a global address")
 	case a.Is4In6():
 		return refuse(ErrValue, what+"%q is IPv4 in IPv6 form", a).advise("write %s", a.Unmap())
-	case !a.IsGlobalUnicast(): // private addresses count as global here
+	case !a.IsGlobalUnicast(): // includes private addresses
 		return refuse(ErrValue, what+"%q is no unicast address that packets can be forwarded to", a).advise("write a global address")
 	}
 	return nil
 }
 
-// Validate reports whether t is a route target that its form can carry: an AS of two octets for RTFormAS2, an address of
-// the family of the form, a Local of two octets for all forms but RTFormAS2, and nothing in the other fields. Errors
-// wrap ErrValue.
+// Validate returns an error if t cannot be encoded in its form. RTFormAS2 requires a two-octet AS
+// number, the address forms require an address of their family, and all forms except RTFormAS2
+// require Local to fit in two octets. Unused fields must be zero. Errors wrap ErrValue.
 func (t RouteTarget) Validate() error {
 	const what = "cannot use route target: field "
 	switch t.Form {
@@ -204,9 +211,9 @@ func (t RouteTarget) Validate() error {
 	return nil
 }
 
-// NewRule makes a rule of m and actions in canonical order: ascending by type. It copies actions, so that the caller may
-// reuse them, and refuses what Rule.Validate refuses. It never repairs: of two actions that interfere it cannot know
-// which was meant.
+// NewRule returns a rule with match m and the given actions, sorted by type. It copies actions, so
+// the caller may reuse the slice. It returns an error if Rule.Validate rejects the rule. It does
+// not resolve interfering actions, because it cannot know which one the caller intended.
 func NewRule(m Match, actions ...Action) (Rule, error) {
 	r := Rule{Match: m, Actions: slices.Clone(actions)}
 	slices.SortStableFunc(r.Actions, func(a, b Action) int { return cmp.Compare(a.Type, b.Type) })
@@ -216,20 +223,21 @@ func NewRule(m Match, actions ...Action) (Rule, error) {
 	return r, nil
 }
 
-// Validate reports whether r means one thing to every router: the match is valid, every action can be sent, they stand
-// in ascending order of type, and no two of them interfere. RFC 8955 section 7.7 leaves it to each router which of two
-// interfering actions it takes, so that these are refused:
+// Validate returns an error unless r means the same to every router: the match and all actions must
+// be valid, the actions must be sorted by type, and no two of them may interfere. RFC 8955 section
+// 7.7 lets each router choose between interfering actions, so Validate rejects:
+//   - two actions of the same type, such as two rates, two redirects or two marks;
+//   - traffic-rate-bytes with traffic-rate-packets, which interfere according to sections 7.1 and
+//     7.2;
+//   - a discard (either rate set to 0) with a redirect, a mark or Continue, because no packet
+//     remains to act on. A discard with Sample is valid, and samples the discarded packets;
+//   - rt-redirect with redirect-to-ip, even if the latter only copies, because both specify a
+//     destination;
+//   - a redirect-to-ip to an address of the other family, and an IPv6 route target in an IPv4 rule
+//     (RFC 8956 section 6.1 defines it only for IPv6).
 //
-//   - two actions of one type: two rates, two redirects, two marks;
-//   - traffic-rate-bytes and traffic-rate-packets (sections 7.1 and 7.2 name them as interfering);
-//   - discard, by either rate, with a redirect, a mark or Continue: nothing is left to redirect, to mark or for a later
-//     rule. Discard with Sample is accepted: what is discarded is sampled;
-//   - rt-redirect and redirect-to-ip, which both say where to, copies included;
-//   - a redirect-to-ip to an address of the other family, and an IPv6 route target in a rule for IPv4 (RFC 8956 section
-//     6.1 has it for IPv6 only).
-//
-// All other combinations are accepted: a rate, a mark and a redirect act one after the other on what is left. Errors of
-// interference wrap ErrInterfering.
+// All other combinations are valid: a rate, a mark and a redirect apply in turn to the remaining
+// packets. Errors about interference wrap ErrInterfering.
 func (r Rule) Validate() error {
 	if err := r.Match.Validate(); err != nil {
 		return err
@@ -250,7 +258,7 @@ func (r Rule) Validate() error {
 	return nil
 }
 
-// validateIn is Validate for an action in a rule of family f.
+// validateForFamily validates a, and checks that it may be used in a rule of family f.
 func (a Action) validateIn(f Family) error {
 	if err := a.Validate(); err != nil {
 		return err
@@ -264,8 +272,8 @@ func (a Action) validateIn(f Family) error {
 	return nil
 }
 
-// interference says why a and b cannot stand in one rule (see Rule.Validate), or returns nil. The order of the two does
-// not matter.
+// checkInterference returns an error if a and b cannot be used in the same rule (see
+// Rule.Validate). The order of the arguments does not matter.
 func interference(a, b Action) error {
 	if a.Type > b.Type {
 		a, b = b, a

@@ -6,8 +6,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 )
 
-// ComponentNamed returns the type that a word names in the text form of a rule, or in the configuration of BIRD, ExaBGP or Junos.
-// It is 0 for any other word. BIRD's names of two words have a hyphen here.
+// ComponentNamed returns the component type for a keyword of the rule text format, or of the
+// configuration of BIRD, ExaBGP or Junos. It returns 0 for any other word. BIRD's two-word keywords
+// must be written with a hyphen.
 func ComponentNamed(word string) ComponentType {
 	for t, w := range words() {
 		if t > 0 && strings.EqualFold(w, word) {
@@ -35,7 +36,8 @@ func ComponentNamed(word string) ComponentType {
 	}[strings.ToLower(word)]
 }
 
-// bitAlias returns our name for a TCP flag or a fragment bit of BIRD, ExaBGP or Junos.
+// canonicalBitName translates the name of a TCP flag or fragment bit from the syntax of BIRD,
+// ExaBGP or Junos into the name that this package uses.
 func bitAlias(word string) string {
 	switch strings.ToLower(word) {
 	case "push":
@@ -46,7 +48,8 @@ func bitAlias(word string) string {
 	return strings.ReplaceAll(word, "_", "-")
 }
 
-// icmpTypes returns the names of ICMP types (RFC 792, RFC 4443, RFC 2710, RFC 4861). The two families number them differently.
+// icmpTypes returns the names of ICMP types (RFC 792, RFC 4443, RFC 2710, RFC 4861). The two
+// families number them differently.
 func icmpTypes(f Family) []spelling.Name {
 	switch f {
 	case IPv4:
@@ -89,8 +92,9 @@ func icmpTypes(f Family) []spelling.Name {
 	return nil
 }
 
-// icmpCodes returns the names of the codes of an ICMP type. Beside another type, their numbers would match other messages.
-// The codes of an IPv4 parameter problem have none: ExaBGP numbers ip-header-bad 2, where RFC 792 has 0.
+// icmpCodes returns the names of the codes of one ICMP type. The names are specific to the type,
+// because the same numbers mean other messages for other types. The codes of the IPv4 parameter
+// problem have no names, because ExaBGP defines ip-header-bad as 2, whereas RFC 792 uses 0.
 func icmpCodes(f Family, icmpType uint64) (codes []spelling.Name) {
 	const timeExceeded = "ttl-eq-zero-during-transit ttl-eq-zero-during-reassembly"
 	fromZero := map[Family]map[uint64]string{

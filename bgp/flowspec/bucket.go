@@ -6,22 +6,29 @@ import (
 	"slices"
 )
 
-// Bounds of a bucket: what keeps its tables small.
+// Limits for a bucket. The first two keep its lookup tables small.
 const (
-	bucketRules = 1024 // in one bucket
-	bucketSpans = 4096 // of one type, in one bucket
-	eachRules   = 4    // at most so many rules are tried one by one
+	bucketRules = 1024 // rules per bucket
+	bucketSpans = 4096 // operators per component type and bucket
+	// maxSequentialRules is the largest number of rules in a bucket that is evaluated without
+	// lookup tables.
+	eachRules = 4
 )
 
-// bucket is consecutive rules with the same destination, or without one.
+// A bucket holds consecutive rules that have the same destination prefix, or that have none.
+// Buckets are linked in evaluation order.
 type bucket struct {
-	first, end int     // numbers of its rules in the RuleSet
-	next       *bucket // where to go on
-	words      int     // of a set of its rules
-	tables     []table // nil: the rules are few, and tried one by one
+	// first and end delimit the bucket's rules in the RuleSet; end is exclusive.
+	first, end int
+	next       *bucket // next bucket to evaluate, or nil
+	// words is the number of uint64 words in a bit set of the bucket's rules.
+	words int
+	// tables is nil if the bucket has so few rules that they are evaluated one by one.
+	tables []table
 }
 
-// buckets links the rules from number first until before number end, and then next.
+// buildBuckets divides the rules with indexes in [first, end) into a linked list of buckets that
+// continues at next. It returns the head of the list, which is next if the range is empty.
 func (c *Compiled) buckets(first, end int, next *bucket) *bucket {
 	if first == end {
 		return next
@@ -45,24 +52,32 @@ func (c *Compiled) buckets(first, end int, next *bucket) *bucket {
 	return b
 }
 
-// table holds, for each value of one field, the set of rules of a bucket that do not exclude it.
+// A lookupTable maps each value of one packet field to a row: a bit set of the bucket's rules that
+// do not exclude that value.
 type table struct {
-	kind  ComponentType
-	need  uint8         // need* flags that a packet must have
-	spans addressSpans  // of SourcePrefix: span to row
-	block []uint16      // of others: value>>8 to its block
-	rows  [][256]uint16 // blocks: value&255 to row
-	sets  []uint64      // row after row; row 0 is for packets without the field: the rules that do not look at it
+	kind ComponentType
+	need uint8 // need* flags that a packet must have
+	// spans is used for SourcePrefix tables. Addresses in span i use row i+1.
+	spans addressSpans
+	// blockIndex maps value>>8 to an index into rowBlocks. SourcePrefix tables do not use it.
+	block []uint16
+	rows  [][256]uint16 // rowBlocks holds blocks that map value&255 to a row number.
+	// ruleBits holds the rows consecutively. Row 0 is for packets that lack the field, and contains
+	// the rules that do not test it.
+	sets []uint64
 }
 
-// tables makes the tables of all types that the rules from number first until before number end look at. A table is
-// there although it may exclude no rule, so that tables are not nil.
+// buildTables returns a lookup table for each component type that the rules in [first, end) test,
+// except for the destination. The result is never nil, because a bucket with nil tables is
+// evaluated rule by rule.
 func (c *Compiled) tables(first, end int) []table {
 	out := []table{}
 	for t := IPProtocol; t <= FlowLabel+1; t++ {
 		t := t
 		if t > FlowLabel {
-			t = SourcePrefix // the slowest: last, when there may be nothing left to look for
+			// The source lookup is the slowest, so it comes last, when all rules may already be
+			// excluded.
+			t = SourcePrefix
 		}
 		components := make([]*Component, end-first)
 		found := false
@@ -82,7 +97,8 @@ func (c *Compiled) tables(first, end int) []table {
 	return out
 }
 
-// newTable makes the table of type t for rules with these components, nil for those that have none.
+// newLookupTable builds the table for component type t. components has one element per rule, which
+// is nil if the rule does not test that field.
 func newTable(t ComponentType, components []*Component) table {
 	x := table{kind: t, need: t.need()}
 	words := (len(components) + 63) / 64
@@ -104,6 +120,7 @@ func newTable(t ComponentType, components []*Component) table {
 	return x
 }
 
+// fillFromPrefixes builds the spans and rows of a table for source prefixes.
 func (x *table) addresses(components []*Component, words int) {
 	var prefixes []netip.Prefix
 	for _, c := range components {
@@ -126,6 +143,7 @@ func (x *table) addresses(components []*Component, words int) {
 	}
 }
 
+// fillFromBitmasks builds one row for each possible value of a bitmask field.
 func (x *table) masks(components []*Component, words int) {
 	n := int(x.kind.most()) + 1
 	x.sets = make([]uint64, (n+1)*words)
@@ -147,6 +165,7 @@ func (x *table) masks(components []*Component, words int) {
 	x.index(starts)
 }
 
+// fillFromNumbers builds one row for each range of values that the numeric components treat alike.
 func (x *table) numbers(components []*Component, words int) {
 	spans := make([][]Range, len(components))
 	starts := []uint64{0}
@@ -173,8 +192,9 @@ func (x *table) numbers(components []*Component, words int) {
 	x.index(starts)
 }
 
-// index makes the two levels that lead from a value to its row: row 1 is for the values from starts[0], which is 0,
-// row 2 for those from starts[1], and so on. Neighbouring blocks that are the same are kept once.
+// buildRowIndex builds the two-level index from a value to its row. Row 1 holds the values from
+// starts[0], which is 0, row 2 those from starts[1], and so on. Adjacent blocks with identical
+// contents are stored once.
 func (x *table) index(starts []uint64) {
 	// last is the index in starts shared by all values of the previous block, or -1 if they differ.
 	k, last := 0, -1
@@ -201,11 +221,12 @@ func (x *table) index(starts []uint64) {
 	}
 }
 
-// row returns the row of value v.
+// rowFor returns the row number for the field value v.
 func (x *table) row(v uint32) int { return int(x.rows[x.block[v>>8]][v&255]) }
 
-// hits sets the bits of the rules that match and reports whether there are any. Rules with an offset are looked at
-// again, by holdAddresses.
+// findMatchingRules fills hits with the bit set of the bucket's rules that match the packet, and
+// reports whether any does. The tables ignore prefixes with an offset, so the caller must check
+// such rules with matchesAddresses.
 func (b *bucket) hits(f *fields, hits []uint64) bool {
 	for i := range hits {
 		hits[i] = ^uint64(0)
@@ -216,7 +237,7 @@ func (b *bucket) hits(f *fields, hits []uint64) bool {
 		t := &b.tables[i]
 		at, also := 0, 0
 		switch {
-		case t.need&^f.has != 0: // row 0
+		case t.need&^f.has != 0: // no such field: use row 0
 		case t.kind == SourcePrefix:
 			at = t.spans.find(f.src) + 1
 		case t.kind == Port:
@@ -245,10 +266,13 @@ func (b *bucket) hits(f *fields, hits []uint64) bool {
 	return true
 }
 
-// addressSpans cuts the addresses into spans, each beginning at its start and ending before the next.
+// addressSpans partitions the address space into consecutive spans. Each span extends from its
+// start address to just before the start of the next.
 type addressSpans struct {
-	hi, lo []uint64 // of the starts, ascending; the first is 0
-	wide   bool     // a lo is not 0
+	// hi and lo hold the upper and lower 64 bits of the start addresses, in ascending order. The
+	// first start address is 0.
+	hi, lo []uint64
+	wide   bool // true if any element of lo is non-zero
 }
 
 func (s *addressSpans) len() int { return len(s.hi) }
@@ -260,8 +284,8 @@ func (s *addressSpans) add(a address) {
 	s.wide = s.wide || a.lo != 0
 }
 
-// find returns the span that a is in: the last that does not start after a. The halves are chosen without a branch,
-// which no processor could foresee.
+// find returns the index of the span that contains a. The binary search is branchless, because a
+// CPU could not predict the branches.
 func (s *addressSpans) find(a address) int {
 	at, n := 0, len(s.hi)
 	if !s.wide {
@@ -283,7 +307,8 @@ func (s *addressSpans) find(a address) int {
 	return at
 }
 
-// comparePlain orders prefixes by address, the shorter of two with one address first.
+// compareByAddress orders prefixes by address, and prefixes with the same address by ascending
+// length.
 func comparePlain(a, b netip.Prefix) int {
 	if c := a.Addr().Compare(b.Addr()); c != 0 {
 		return c
@@ -291,9 +316,10 @@ func comparePlain(a, b netip.Prefix) int {
 	return a.Bits() - b.Bits()
 }
 
-// spread lays prefixes of one family, none twice, side by side. It returns spans such that all addresses of one are in
-// the same prefixes, for each span the longest of them (its number in prefixes, -1 for none), and for each prefix the
-// next shorter one around it (-1 for none).
+// partitionByPrefix divides the address space into spans whose addresses are all contained in the
+// same prefixes. The prefixes must be distinct and of one family. owner holds the longest prefix
+// that contains each span, and parent holds the next enclosing prefix of each prefix. Both are
+// indexes into prefixes, or -1 if there is no such prefix.
 func spread(prefixes []netip.Prefix) (spans addressSpans, owner, parent []int) {
 	sorted := make([]int, len(prefixes))
 	for i := range sorted {
@@ -311,7 +337,7 @@ func spread(prefixes []netip.Prefix) (spans addressSpans, owner, parent []int) {
 		owner = append(owner, of)
 	}
 	begin(address{}, -1)
-	var open []int // the prefixes around, longest last
+	var open []int // enclosing prefixes, longest last
 	closeOne := func() {
 		p := prefixes[open[len(open)-1]]
 		open = open[:len(open)-1]
@@ -340,7 +366,8 @@ func spread(prefixes []netip.Prefix) (spans addressSpans, owner, parent []int) {
 	return spans, owner, parent
 }
 
-// afterPrefix returns the address after the last of p, and whether there is one.
+// addressAfterPrefix returns the first address after the end of p. It returns false if p extends to
+// the end of the address space.
 func afterPrefix(p netip.Prefix) (address, bool) {
 	a, mask := addressOf(p.Addr()), addressMask(0, p.Bits())
 	if p.Bits() == 0 {

@@ -6,14 +6,17 @@ import (
 	"slices"
 )
 
-// Canonical returns the match that takes the same packets with each condition written in one way, so that the same list in
-// another order has the same Key: numbers are sorted ranges that neither overlap nor touch ("sport 123|53" is "sport
-// 53|123", "!=80" is "<=79|>=81"), flags that must be set stand in one operator and so do those that must be clear,
-// alternatives are sorted, and a single bit has one form ("!ack" is "!any:ack"). Protocols stay single values.
+// Canonical returns an equivalent match in which each condition is normalized, so that reordering a
+// list does not change the Key:
+//   - Numbers become sorted ranges that neither overlap nor touch ("sport 123|53" becomes "sport
+//     53|123", and "!=80" becomes "<=79|>=81"). Short lists of protocols stay single values.
+//   - Flags that must be set are merged into one operator, and so are flags that must be clear.
+//   - Alternatives are sorted, and a test of a single bit has one form ("!ack" equals "!any:ack").
 //
-// Unlike Simplify it judges each component by itself and drops none, not even one that excludes nothing: what an
-// engineer wrote for the sake of a router stays. So two matches may take the same packets and have two canonical forms.
-// A component that no packet satisfies, and one that is not valid, stays as it is. The result shares nothing with m.
+// Unlike Simplify, it normalizes each component separately and drops none, even if it excludes no
+// packet, because an engineer may have written it for a particular router. Two equivalent matches
+// may therefore have different canonical forms. Unsatisfiable and invalid components are left
+// unchanged. The result shares no memory with m.
 func (m Match) Canonical() Match {
 	out := Match{Family: m.Family, Components: slices.Clone(m.Components)}
 	for i := range out.Components {
@@ -41,7 +44,9 @@ func canonicalNumbers(c *Component, f Family) []Op {
 	return spanOps(spans, c.Type, f)
 }
 
-// singleValues takes ranges apart if that makes few values: a range of protocols means nothing to a reader.
+// expandToSingleValues expands spans into single values, or returns spans unchanged if that would
+// yield more than MaxSafeValues. It is used for protocols, because a range of protocol numbers is
+// hard to read.
 func singleValues(spans []Range) []Range {
 	var out []Range
 	for _, s := range spans {
@@ -54,11 +59,13 @@ func singleValues(spans []Range) []Range {
 	return out
 }
 
-// canonicalBits writes a list of bitmask operators in one way. What stands alone and asks for any of some bits, or for any
-// of them to be clear, is joined with its like, for a list is an OR of such (RFC 8955 section 4.2.1.2).
+// canonicalBitmaskOps returns the canonical form of a list of bitmask operators. Because the list
+// is an OR of its terms (RFC 8955 section 4.2.1.2), standalone "any bit set" terms are merged into
+// one operator, and so are standalone "any bit clear" terms.
 func canonicalBits(t ComponentType, ops []Op) []Op {
 	if slices.ContainsFunc(ops, func(o Op) bool { return o.Value == 0 }) {
-		return ops // the same for every packet; no router is told of it
+		// An empty mask has the same result for every packet, so the list is left unchanged.
+		return ops
 	}
 	var groups [][]Op
 	var anySet, anyClear uint64
@@ -90,7 +97,8 @@ func canonicalBits(t ComponentType, ops []Op) []Op {
 	return joinGroups(t, groups)
 }
 
-// joinGroups writes groups as one list of operators, a single bit in its one form.
+// joinGroups flattens AND groups into one list of operators, and normalizes each test of a single
+// bit.
 func joinGroups(t ComponentType, groups [][]Op) []Op {
 	var out []Op
 	for _, g := range groups {
@@ -98,7 +106,7 @@ func joinGroups(t ComponentType, groups [][]Op) []Op {
 			if bits.OnesCount64(o.Value) == 1 {
 				o.Flags &= Not
 				if o.Flags == 0 && t == TCPFlags {
-					o.Flags = All // as Flags writes it
+					o.Flags = All // the form that Flags produces
 				}
 			}
 			if i > 0 {
@@ -110,8 +118,9 @@ func joinGroups(t ComponentType, groups [][]Op) []Op {
 	return out
 }
 
-// canonicalGroup writes operators that must all hold: the bits that must be set, those that must be clear, then the rest.
-// The bit And is left out.
+// canonicalGroup normalizes a group of ANDed operators. It returns one operator for the bits that
+// must be set, one for the bits that must be clear, and then the remaining operators, sorted. The
+// And flag is cleared in the result.
 func canonicalGroup(ops []Op) []Op {
 	var set, unset uint64
 	var rest []Op

@@ -8,29 +8,32 @@ import (
 	"slices"
 )
 
-// Compiled is a RuleSet made ready for many packets. It is never changed and may be used by several goroutines, each
-// with an Outcome of its own.
+// Compiled is a RuleSet that is optimized for evaluating many packets. It is immutable and safe for
+// concurrent use, provided that each goroutine has its own Outcome.
 //
-// A packet's destination leads, by binary search, to the rules with the longest destination prefix around it; from
-// there it goes on to the next shorter prefix and so on, and last to the rules without a destination or with one that
-// has an offset. That is the order of RFC 8955 section 5.1. The rules of one destination are tried one by one if they
-// are few. If they are many, each field of the packet selects, by table, the set of rules that it satisfies, one bit
-// for a rule, and what all of the sets have in common matches, the lowest bit first.
+// A binary search on the packet's destination finds the rules with the longest matching destination
+// prefix. Evaluation continues with each shorter enclosing prefix, and ends with the rules that
+// have no destination or a destination with an offset. This is the order of RFC 8955 section 5.1.
+//
+// If a destination has few rules, they are evaluated one by one. Otherwise each packet field
+// selects, in a lookup table, a bit set of the rules that it satisfies. The intersection of these
+// sets contains the matching rules, which are applied from the lowest bit up.
 type Compiled struct {
 	set   RuleSet
-	rules []tests // of each rule of set
+	rules []tests // parallel to set.rules
 	v4    chain
 	v6    chain
 }
 
-// chain is where to begin, by destination.
+// A destinationIndex maps a destination address to the first bucket of rules to evaluate.
 type chain struct {
 	spans addressSpans
-	begin []*bucket // by span; nil: no rule
+	// firstBucket is indexed by span. An element is nil if no rule applies to the span.
+	begin []*bucket
 }
 
-// Compile makes s ready for many packets. It takes time and memory in proportion to the number of rules, save for
-// rules of the same destination, whose tables grow by about 10 kB a rule.
+// Compile prepares s for evaluating many packets. Time and memory are proportional to the number of
+// rules. Rules that share a destination also need lookup tables, which take about 10 kB per rule.
 func (s RuleSet) Compile() *Compiled {
 	c := &Compiled{set: s, rules: make([]tests, len(s.rules))}
 	for i := range s.rules {
@@ -42,13 +45,14 @@ func (s RuleSet) Compile() *Compiled {
 	return c
 }
 
-// RuleSet returns what c was compiled from.
+// RuleSet returns the rule set from which c was compiled.
 func (c *Compiled) RuleSet() RuleSet { return c.set }
 
-// chain links the rules from number first until before number end, which are of one family.
+// buildDestinationIndex builds the buckets and the index for the rules in [first, end), which must
+// be of one family.
 func (c *Compiled) chain(first, end int) chain {
 	var prefixes []netip.Prefix
-	var starts []int // number of the first rule of each prefix
+	var starts []int // index of each prefix's first rule
 	rest := end
 	for i := first; i < end; i++ {
 		p, ok := c.set.rules[i].Match.Destination()
@@ -84,8 +88,8 @@ func (c *Compiled) chain(first, end int) chain {
 	return out
 }
 
-// Evaluate sets o to what RuleSet.Evaluate returns for p. It reuses the memory of o: with the same o for packet after
-// packet it allocates nothing. What o held before is gone.
+// Evaluate overwrites o with the result that RuleSet.Evaluate returns for p. It reuses the slices
+// in o, so repeated calls with the same o do not allocate.
 func (c *Compiled) Evaluate(p *Packet, o *Outcome) {
 	o.Rules = o.Rules[:0]
 	o.Actions = o.Actions[:0]
@@ -116,7 +120,8 @@ func (c *Compiled) Evaluate(p *Packet, o *Outcome) {
 	o.settle()
 }
 
-// tryEach tries the rules of b one by one and reports whether one ended the evaluation.
+// evaluateSequentially tests the rules of b one by one and adds the matching ones to o. It reports
+// whether a rule ended the evaluation.
 func (c *Compiled) tryEach(b *bucket, f *fields, o *Outcome) bool {
 	for i := b.first; i < b.end; i++ {
 		t := &c.rules[i]
@@ -131,7 +136,8 @@ func (c *Compiled) tryEach(b *bucket, f *fields, o *Outcome) bool {
 	return false
 }
 
-// tryTables tries all rules of b at once and reports whether one ended the evaluation.
+// evaluateWithTables finds the matching rules of b with its lookup tables and adds them to o. It
+// reports whether a rule ended the evaluation.
 func (c *Compiled) tryTables(b *bucket, f *fields, o *Outcome) bool {
 	var stack [bucketRules / 64]uint64
 	hits := stack[:b.words]
@@ -177,9 +183,10 @@ func (a address) addr(f Family) netip.Addr {
 	return netip.AddrFrom16(b)
 }
 
-// addressMask returns the bits from offset to length.
+// addressMask returns a mask in which the bits in [offset, length) are set, counted from the most
+// significant bit.
 func addressMask(offset, length int) address {
-	ones := func(n int) address { // the first n bits
+	ones := func(n int) address { // sets the first n bits
 		if n <= 64 {
 			return address{hi: ^(^uint64(0) >> n)}
 		}
@@ -189,10 +196,11 @@ func addressMask(offset, length int) address {
 	return address{b.hi &^ a.hi, b.lo &^ a.lo}
 }
 
-// pattern is the addresses whose bits under mask are those of value.
+// An addressPattern matches the addresses whose bits under mask equal those of value.
 type pattern struct{ mask, value address }
 
-// patternOf returns what a prefix component takes. Bits that its offset skips are zero in value.
+// patternOf returns the address pattern of a prefix component. The bits that its offset skips are
+// zero in value.
 func patternOf(c *Component) pattern {
 	return pattern{addressMask(int(c.Offset), c.Prefix.Bits()), addressOf(c.Prefix.Addr())}
 }
@@ -201,7 +209,8 @@ func (p *pattern) holds(a address) bool {
 	return (a.hi^p.value.hi)&p.mask.hi|(a.lo^p.value.lo)&p.mask.lo == 0
 }
 
-// What a packet must have for a component to apply: a source of its family, and what the transport header shows.
+// Flags for the optional packet fields that a component can require: a source address of the rule's
+// family, and the fields of a transport header.
 const (
 	needSource uint8 = 1 << iota
 	needPorts
@@ -209,6 +218,7 @@ const (
 	needTCP
 )
 
+// requiredFields returns the need* flags that a packet must have to match a component of type t.
 func (t ComponentType) need() uint8 {
 	switch t {
 	case SourcePrefix:
@@ -225,13 +235,14 @@ func (t ComponentType) need() uint8 {
 	return 0
 }
 
-// Values that stand for all greater ones: no operator can tell those apart.
+// Larger packet lengths and flow labels are clamped to these values, because no operator can
+// distinguish them.
 const (
-	longest  = 1 << 16 // of PacketLength
-	topLabel = 1 << 20 // of FlowLabel
+	longest  = 1 << 16
+	topLabel = 1 << 20
 )
 
-// most returns the greatest value of the type in fields.
+// maxPacketValue returns the largest value that packetFields can hold for component type t.
 func (t ComponentType) most() uint64 {
 	switch t {
 	case Port, DestinationPort, SourcePort:
@@ -252,14 +263,16 @@ func (t ComponentType) most() uint64 {
 	return 0
 }
 
-// fields is a packet, taken apart.
+// packetFields holds the header fields of a packet in the form that compiled rules test.
 type fields struct {
 	dst, src address
-	has      uint8                 // need bits
-	values   [FlowLabel + 1]uint32 // by type, at most its most; those of Port are in SourcePort and DestinationPort
+	has      uint8 // need* flags of the available fields
+	// values is indexed by component type and limited to maxPacketValue. The Port element is
+	// unused, because a Port component tests SourcePort and DestinationPort.
+	values [FlowLabel + 1]uint32
 }
 
-// read takes apart p, which is of family f.
+// extract fills x from p, which must be of family f.
 func (x *fields) read(p *Packet, f Family) {
 	x.dst = addressOf(p.Dst)
 	if p.Src.Is4() == (f == IPv4) && p.Src.IsValid() {

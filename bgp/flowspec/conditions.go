@@ -2,24 +2,26 @@ package flowspec
 
 import "slices"
 
-// tests is the match of one rule, ready to be held against fields.
+// A compiledMatch is the match of one rule, prepared for testing against packetFields.
 type tests struct {
 	need     uint8 // need* flags that a packet must have
-	goesOn   bool  // rules after it are evaluated too
-	masked   bool  // a prefix has an offset
+	goesOn   bool  // true if later rules are evaluated too
+	masked   bool  // true if a prefix has an offset
 	src, dst pattern
 	list     []test
 }
 
-// test is one component.
+// A compiledComponent holds the values that one numeric or bitmask component matches.
 type test struct {
-	kind  ComponentType
-	first span    // of numbers: the values taken, the first range of them
-	more  []span  // and the others, ascending
-	bits  *bitSet // of bitmasks: the values taken
+	kind ComponentType
+	// first is the lowest range of values that a numeric component matches.
+	first span
+	more  []span // remaining ranges, ascending
+	// bits holds the values that a bitmask component matches. It is nil for numeric components.
+	bits *bitSet
 }
 
-// span is the values from lo to lo+size.
+// A span is the inclusive range of values from lo to lo+size.
 type span struct{ lo, size uint32 }
 
 func newTests(r *Rule) tests {
@@ -42,7 +44,7 @@ func newTests(r *Rule) tests {
 }
 
 func newTest(c *Component) test {
-	t := test{kind: c.Type, first: span{lo: 1<<32 - 1}} // nothing
+	t := test{kind: c.Type, first: span{lo: 1<<32 - 1}} // initially matches no value
 	if c.Type.IsBitmask() {
 		t.bits = c.maskSet()
 		return t
@@ -58,7 +60,7 @@ func newTest(c *Component) test {
 	return t
 }
 
-// hold reports whether the packet matches.
+// matches reports whether the packet f satisfies all components of the rule.
 func (t *tests) hold(f *fields) bool {
 	if !t.holdAddresses(f) {
 		return false
@@ -82,12 +84,13 @@ func (t *tests) hold(f *fields) bool {
 	return true
 }
 
-// holdAddresses reports whether the packet's addresses match, and whether it has all fields that are looked at.
+// matchesAddresses reports whether the packet's addresses match, and the packet has all the fields
+// that the rule tests.
 func (t *tests) holdAddresses(f *fields) bool {
 	return t.need&^f.has == 0 && t.dst.holds(f.dst) && t.src.holds(f.src)
 }
 
-// takes reports whether v is among the values.
+// matchesNumber reports whether v is in one of the component's ranges.
 func (x *test) takes(v uint32) bool {
 	if v-x.first.lo <= x.first.size {
 		return true
@@ -95,21 +98,22 @@ func (x *test) takes(v uint32) bool {
 	return len(x.more) > 0 && slices.ContainsFunc(x.more, func(s span) bool { return v-s.lo <= s.size })
 }
 
-// bitSet is a set of values of a bitmask, below 4096.
+// A bitSet is a set of bitmask values below 4096.
 type bitSet [1 << 6]uint64
 
 func (b *bitSet) has(v uint32) bool { return b[v/64%64]>>(v%64)&1 != 0 }
 
-// maskSet returns the values that a list of bitmask operators takes.
+// matchingBitmasks returns the set of field values that the bitmask component c matches.
 func (c *Component) maskSet() *bitSet {
-	var named uint64 // other bits make no difference
+	var named uint64 // bits that the operators test
 	for _, op := range c.Ops {
 		named |= op.Value
 	}
 	out := new(bitSet)
 	for v := range uint32(c.Type.most()) + 1 {
 		like := v & uint32(named)
-		// A value matches if its relevant bits match. If it has other bits too, that result is already in out.
+		// A value matches if its relevant bits match. If it has other bits too, that result is
+		// already in out.
 		var matches bool
 		if like == v {
 			matches = c.mask(uint64(v))

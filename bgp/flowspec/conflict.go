@@ -5,8 +5,9 @@ import (
 	"slices"
 )
 
-// Conflict says in one sentence why no packet can match m, which is valid; it is empty if one can. A router takes such
-// a rule without a word, so that whoever wrote it would take for protection what is none. Prefixes are not looked at.
+// Conflict returns a sentence that explains why no packet can match m, or "" if some packet can. m
+// must be valid, and its prefixes are ignored. Routers accept an unsatisfiable rule silently, so
+// its author would rely on protection that does not exist.
 func (m Match) Conflict() string {
 	for i := range m.Components {
 		if c := &m.Components[i]; !c.possible() {
@@ -31,8 +32,9 @@ func (m Match) Conflict() string {
 	return ""
 }
 
-// protocols returns a component that looks at the transport header, nil if none does, and the protocols that have all
-// that m looks at.
+// requiredProtocols returns the protocols that have all the transport header fields that m tests,
+// and the component that restricts them most. header is nil if m tests no such field. If no
+// protocol has all the fields, conflict explains why.
 func (m Match) protocols() (header *Component, needed []uint8, conflict string) {
 	for i := range m.Components {
 		c := &m.Components[i]
@@ -56,8 +58,8 @@ func (m Match) protocols() (header *Component, needed []uint8, conflict string) 
 	return header, needed, ""
 }
 
-// protocols returns the protocols that have the field t of the transport header (RFC 8955 section 4.2.2), nil for any
-// other field.
+// protocolsWithField returns the protocols whose transport header has the field t (RFC 8955 section
+// 4.2.2), or nil if t is not a transport header field.
 func (t ComponentType) protocols(f Family) []uint8 {
 	switch t {
 	case Port, DestinationPort, SourcePort:
@@ -88,7 +90,7 @@ func protocolNames(numbers []uint8) string {
 	return s
 }
 
-// fragmentStates returns all fragment bits that a packet can have.
+// fragmentStates returns every combination of fragment bits that a packet can have.
 func fragmentStates() []uint8 {
 	var out []uint8
 	for _, dont := range [...]bool{false, true} {
@@ -101,7 +103,7 @@ func fragmentStates() []uint8 {
 	return out
 }
 
-// possible reports whether the component by itself takes any value.
+// isSatisfiable reports whether c, considered alone, matches any value.
 func (c *Component) possible() bool {
 	switch {
 	case c.Type.IsPrefix():
@@ -119,7 +121,8 @@ func (c *Component) possible() bool {
 	return slices.ContainsFunc(c.corners(nil), c.numeric)
 }
 
-// corners appends the values at which a numeric list can change its mind: if it takes any value, it takes one of them.
+// appendBoundaryValues appends the values at which the result of a numeric component can change. If
+// the component matches any value, it matches one of these.
 func (c *Component) corners(to []uint64) []uint64 {
 	most := c.Type.maxValue(IPv6)
 	to = append(to, 0, most)
@@ -135,7 +138,8 @@ func (c *Component) corners(to []uint64) []uint64 {
 	return to
 }
 
-// portsMeet reports whether a pair of ports meets all port conditions: only "port" looks at both of the pair.
+// portsSatisfiable reports whether some pair of source and destination ports satisfies all port
+// conditions of m. It must test pairs, because the "port" component applies to both ports.
 func (m Match) portsMeet() bool {
 	var conditions []Component
 	var corners []uint64

@@ -2,10 +2,12 @@ package flowspec
 
 import "slices"
 
-// cube is the bitmasks that have all bits of set and none of unset.
+// A cube is a product term over bits. It matches the values that have all bits of set and no bit of
+// unset.
 type cube struct{ set, unset uint64 }
 
-// flagOps returns the simplest list that takes the same TCP flags as c, nil if that is all of them; c takes some.
+// simplestFlagOps returns the simplest operator list that matches the same TCP flags as c, or nil
+// if c matches all flags. c must match at least one value.
 func flagOps(c *Component) []Op {
 	var named uint64
 	for _, op := range c.Ops {
@@ -18,8 +20,9 @@ func flagOps(c *Component) []Op {
 	return cubeOps(cubes(taken, taken, bitsOf(named)))
 }
 
-// fragmentOps returns the simplest list that takes, of the fragment bits that can be, exactly those in taken. Whether
-// it takes bits that cannot be does not matter. Sets have bit v for bits v.
+// simplestFragmentOps returns the simplest operator list that matches exactly the fragment values
+// in matched, among those in possible. It may or may not match impossible values. Both arguments
+// are sets in which bit v represents the fragment value v.
 func fragmentOps(taken, can uint16, f Family) []Op {
 	named := Fragment.maxValue(f)
 	is := truthOf(named, func(v uint64) bool { return taken>>v&1 != 0 })
@@ -27,7 +30,7 @@ func fragmentOps(taken, can uint16, f Family) []Op {
 	return cubeOps(cubes(is, may, bitsOf(named)))
 }
 
-// bitsOf returns the bits of v, the highest first.
+// splitBits returns each set bit of v as a separate value, highest first.
 func bitsOf(v uint64) []uint64 {
 	var out []uint64
 	for bit := uint64(1) << 63; bit != 0; bit >>= 1 {
@@ -38,7 +41,7 @@ func bitsOf(v uint64) []uint64 {
 	return out
 }
 
-// truthOf returns what f says of each subset of the bits in named, in ascending order.
+// truthTable returns the result of f for each subset of the bits in named, in ascending order.
 func truthOf(named uint64, f func(uint64) bool) []bool {
 	var out []bool
 	for v := uint64(0); ; v = (v - named) & named { // the next subset
@@ -49,16 +52,17 @@ func truthOf(named uint64, f func(uint64) bool) []bool {
 	}
 }
 
-// cubes returns cubes that together hold all of must and nothing outside of may, none of them superfluous. Both are
-// truth tables over the bits, the first bit being that of the upper half. The result depends on the functions only, not
-// on whether there are bits without influence. (Minato, "Fast generation of irredundant sum-of-products forms from
-// binary decision diagrams", 1992.)
+// coveringCubes returns an irredundant set of cubes whose union contains must and is contained in
+// may. must and may are truth tables over bits, in which bits[0] selects the upper half. The result
+// depends only on the Boolean functions, and not on bits that do not affect them. See Minato, "Fast
+// generation of irredundant sum-of-products forms from binary decision diagrams", 1992.
 func cubes(must, may []bool, bits []uint64) []cube {
 	out, _ := irredundant(must, may, bits)
 	return out
 }
 
-// irredundant returns the cubes and the truth table of what they hold.
+// irredundantCover implements coveringCubes recursively. It also returns the truth table of the
+// union of the cubes.
 func irredundant(must, may []bool, bits []uint64) ([]cube, []bool) {
 	holds := make([]bool, len(must))
 	if !slices.Contains(must, true) {
@@ -72,7 +76,8 @@ func irredundant(must, may []bool, bits []uint64) ([]cube, []bool) {
 	}
 	half := len(must) / 2
 	bit, rest := bits[0], bits[1:]
-	// What only one half may hold needs the bit; what is left after that is looked for in both halves at once.
+	// A value that is allowed in only one half needs a cube that tests this bit. The remaining
+	// values are covered by cubes that apply to both halves.
 	zero, holdsZero := irredundant(without(must[:half], may[half:]), may[:half], rest)
 	one, holdsOne := irredundant(without(must[half:], may[:half]), may[half:], rest)
 	left, mayBoth := make([]bool, half), make([]bool, half)
@@ -95,7 +100,7 @@ func irredundant(must, may []bool, bits []uint64) ([]cube, []bool) {
 	return out, holds
 }
 
-// without returns what a holds and b does not.
+// andNot returns the truth table that is true where a is true and b is false.
 func without(a, b []bool) []bool {
 	out := slices.Clone(a)
 	for i := range out {
@@ -104,8 +109,8 @@ func without(a, b []bool) []bool {
 	return out
 }
 
-// cubeOps returns the list of bitmask operators that takes what is in one of the cubes. Cubes of one bit are put
-// together: any of those that are set, not all of those that are not.
+// cubeOps returns the bitmask operators that match the union of cubes. Single-bit cubes are merged:
+// the set bits into one "any of" operator, and the clear bits into one "not all of" operator.
 func cubeOps(cubes []cube) []Op {
 	var set, unset uint64
 	var others []Op

@@ -5,8 +5,9 @@ import (
 	"slices"
 )
 
-// Exception is packets that a match is to leave alone: those of one IP protocol, to the destination ports in Ports, 0 to
-// 65535. Without ports it is all packets of the protocol. Only TCP and UDP have ports.
+// An Exception describes packets to exclude from a match: those of one IP protocol whose
+// destination port (0 to 65535) is in Ports. If Ports is empty, it covers all packets of the
+// protocol. Only TCP and UDP have ports.
 type Exception struct {
 	Protocol uint8
 	Ports    []Range
@@ -21,13 +22,15 @@ func (e Exception) Match(f Family) Match {
 	return m
 }
 
-// Except returns matches, each within the safe subset (see CheckSafe), that together take the packets of m that are in
-// none of the exceptions; m alone if it has none of their packets. No match at all says that nothing is left: never is
-// more taken than by m.
+// Except returns matches that together match the packets of m that are in none of the exceptions.
+// The matches are within the safe subset (see CheckSafe), unless no exception overlaps m, in which
+// case the result is m unchanged. An empty result means that no packet remains. The result never
+// matches more packets than m.
 //
-// A port cannot be asked of a packet that has none. Of the packets of a protocol with excepted ports that have no
-// transport header, those that are fragments after the first are taken as m takes them, and the others, which end before
-// their ports, are not taken any more: no match could name them without naming those with ports.
+// Packets without a transport header cannot be tested for a port. For a protocol with excepted
+// ports, non-initial fragments are still matched as m matches them. Packets that are truncated
+// before their ports are no longer matched, because no match could select them without also
+// selecting packets that have ports.
 func (m Match) Except(exceptions ...Exception) ([]Match, error) {
 	ports := exceptedPorts(&m, exceptions)
 	if len(ports) == 0 {
@@ -64,13 +67,15 @@ func (m Match) Except(exceptions ...Exception) ([]Match, error) {
 	return slices.CompactFunc(safe, Match.Equal), nil
 }
 
-// protocolPorts are excepted destination ports of one protocol, sorted and joined; none: all of the protocol.
+// protocolPorts holds the excepted destination ports of one protocol, sorted and merged. If ports
+// is empty, the whole protocol is excepted.
 type protocolPorts struct {
 	protocol uint8
 	ports    []Range
 }
 
-// exceptedPorts returns what the exceptions say, by protocol ascending, as far as m has such packets.
+// exceptedPorts merges the exceptions that overlap m by protocol, and returns them sorted by
+// protocol.
 func exceptedPorts(m *Match, exceptions []Exception) []protocolPorts {
 	var out []protocolPorts
 	for _, e := range exceptions {
@@ -90,7 +95,8 @@ func exceptedPorts(m *Match, exceptions []Exception) []protocolPorts {
 	return out
 }
 
-// besides returns the packets of m that are of the protocol and not to the ports.
+// exceptPorts returns matches for the packets of m that have the protocol of p and are not sent to
+// one of its ports.
 func (m *Match) besides(p protocolPorts) []Match {
 	if len(p.ports) == 0 {
 		return nil
@@ -103,7 +109,7 @@ func (m *Match) besides(p protocolPorts) []Match {
 	if m.need() != 0 {
 		return out
 	}
-	var later uint16 // fragments after the first
+	var later uint16 // values of non-initial fragments
 	for v := range uint16(16) {
 		if v&IsFragment != 0 {
 			later |= 1 << v
@@ -120,7 +126,8 @@ func (m *Match) besides(p protocolPorts) []Match {
 	return out
 }
 
-// complement returns the values from 0 to most that are in none of the ranges, which are sorted and joined.
+// complement returns the values from 0 to most that are outside ranges, which must be sorted and
+// merged.
 func complement(ranges []Range, most uint64) []Range {
 	var out []Range
 	next := uint64(0)
@@ -136,7 +143,7 @@ func complement(ranges []Range, most uint64) []Range {
 	return out
 }
 
-// with returns m with c in the place of its component of that type.
+// withComponent returns a copy of m that contains c, replacing any component of the same type.
 func (m *Match) with(c Component) Match {
 	out := Match{Family: m.Family}
 	for _, o := range m.Components {

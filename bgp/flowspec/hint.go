@@ -6,7 +6,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 )
 
-// fixCondition says what may have been meant by a word that is no condition.
+// unknownConditionHint returns advice for an error message about a word that is not a condition
+// keyword.
 func fixCondition(word string) string {
 	known := words()
 	if _, ok := spelling.Lookup(spelling.Protocols(), word); ok {
@@ -18,9 +19,10 @@ func fixCondition(word string) string {
 	return "known are " + strings.Join(known[1:], " ")
 }
 
-// meant returns the condition that a word comes near to, or nothing. A wrong guess is worse than none.
+// closestCondition returns the condition keyword that word most likely stands for. It returns "" if
+// none is clearly closest, because a wrong suggestion is worse than none.
 func meant(word string) string {
-	const longest = 20 // the field in words is not longer
+	const longest = 20 // no spelled-out field name is longer
 	word = strings.ToLower(word)
 	if len(word) > longest {
 		return ""
@@ -39,7 +41,7 @@ func meant(word string) string {
 		d := spelling.Distance(word, k)
 		switch {
 		case strings.HasPrefix(word, k) && strings.Trim(word, "abcdefghijklmnopqrstuvwxyz") == "":
-			d = 0 // length, protocol, ports
+			d = 0 // e.g. "length", "protocol", "ports"
 		case len(k) < 5 && d > 1:
 			continue
 		}

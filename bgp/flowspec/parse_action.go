@@ -11,10 +11,11 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 )
 
-// fixAction is what to write where an action is missing or unknown.
+// actionHint is the advice in the error for a missing or unknown action.
 const fixAction = "write accept, discard, rate 10Mbps, rate 5kpps, sample, continue, redirect 65001:666, mark 8 or redirect-ip 192.0.2.1"
 
-// actions reads what follows =>, up to the end, in a rule of family f. The order is that of the text.
+// parseActions parses the actions from "=>" to the end of a rule of family f, and returns them in
+// the order of the text.
 func (p *parser) actions(f Family) ([]Action, error) {
 	at, word := p.word()
 	if word == "accept" {
@@ -50,7 +51,7 @@ func (p *parser) actions(f Family) ([]Action, error) {
 	}
 }
 
-// action reads the action that begins with word.
+// parseAction parses the action that begins with word, which is at offset at in the input.
 func (p *parser) action(at int, word string) (Action, error) {
 	switch word {
 	case "discard":
@@ -80,7 +81,7 @@ func (p *parser) action(at int, word string) (Action, error) {
 	return Action{}, p.fail(at, word, ErrAction, "not an action").advise("%s", fixAction)
 }
 
-// take reports whether word stands next, and reads it if so.
+// acceptWord consumes the next word if it equals word, and reports whether it did.
 func (p *parser) take(word string) bool {
 	next := p.pos
 	if _, text := p.word(); text == word {
@@ -90,7 +91,8 @@ func (p *parser) take(word string) bool {
 	return false
 }
 
-// as reads the "as ASN" that may follow a rate.
+// parseOptionalASN parses the "as ASN" that may follow a rate or discard, and returns a with that
+// AS number.
 func (p *parser) as(a Action) (Action, error) {
 	if !p.take("as") {
 		return a, nil
@@ -123,13 +125,14 @@ func (p *parser) rate() (Action, error) {
 		}
 		return Action{}, wrong
 	}
-	if err := a.Validate(); err != nil { // too great for the wire
+	if err := a.Validate(); err != nil { // rate too large to encode
 		return Action{}, p.wrap(at, text, err)
 	}
 	return a, nil
 }
 
-// parseRateAction reads a rate in bits, bytes or packets per second; the unit tells which.
+// parseRateAction parses a rate in bits, bytes or packets per second, and returns the rate limit
+// action that corresponds to its unit.
 func parseRateAction(text string) (Action, error) {
 	if _, unit, _ := spelling.Rate(text, spelling.Anything); unit == spelling.Packets {
 		r, err := ParsePacketRate(text)
@@ -139,7 +142,7 @@ func parseRateAction(text string) (Action, error) {
 	return RateLimit(r), err
 }
 
-// routeTarget reads what follows redirect.
+// parseRouteTarget parses the route target that follows "redirect".
 func (p *parser) routeTarget() (RouteTarget, error) {
 	at, text := p.word()
 	colon := strings.LastIndexByte(text, ':')
@@ -178,7 +181,7 @@ func (p *parser) routeTarget() (RouteTarget, error) {
 	return t, nil
 }
 
-// redirectIP reads what follows redirect-ip.
+// parseRedirectIP parses the address, and the optional "copy", that follow "redirect-ip".
 func (p *parser) redirectIP() (Action, error) {
 	at, text := p.word()
 	a, err := netip.ParseAddr(text)
@@ -191,9 +194,9 @@ func (p *parser) redirectIP() (Action, error) {
 	return RedirectIP(a, p.take("copy")), nil
 }
 
-// ParseRouteTarget reads a route target as it stands in the text form of a rule: ASN:LOCAL, with an L after an ASN that
-// shall have four octets although it fits into two, ADDRESS:LOCAL for IPv4, [ADDRESS]:LOCAL for IPv6. RouteTarget.String
-// leads back. Errors wrap ErrValue.
+// ParseRouteTarget parses a route target in the text form of a rule: ASN:LOCAL, ADDRESS:LOCAL for
+// IPv4, or [ADDRESS]:LOCAL for IPv6. An L after the AS number selects the four-octet form even if
+// the number fits in two octets. It is the inverse of RouteTarget.String. Errors wrap ErrValue.
 func ParseRouteTarget(s string) (RouteTarget, error) {
 	p := &parser{in: s}
 	t, err := p.routeTarget()
@@ -207,5 +210,5 @@ func ParseRouteTarget(s string) (RouteTarget, error) {
 	return t, err
 }
 
-// quoted shortens what an error repeats.
+// truncateInput shortens s to maxQuote bytes for quoting in an error message.
 func quoted(s string) string { return s[:min(len(s), maxQuote)] }

@@ -7,16 +7,18 @@ import (
 	"slices"
 )
 
-// What those need who write a RuleSet into something that evaluates packets by itself, such as the packet filter of a
-// kernel: the values that a match takes, in place of lists of operators, and the rules by destination.
+// This file supports callers that translate a RuleSet for another packet filter, such as the
+// kernel's. It exposes matches as sets of values instead of operator lists, and groups rules by
+// destination.
 
-// Takes returns the values of type t, one with numeric operators, that m takes: sorted ranges that neither overlap nor
-// touch, none if it takes no value at all, and the whole field if m says nothing of it. For the length of an IPv6 packet
-// 65536 stands for all that is longer. Of ports it looks at the component of that very type.
+// Takes returns the values of the numeric component type t that m matches, as sorted ranges that
+// neither overlap nor touch. The result is empty if m matches no value, and is the field's whole
+// range if m has no such component. For the length of an IPv6 packet, 65536 represents all greater
+// lengths too. For a port type, only the component of exactly that type is considered.
 func (m Match) Takes(t ComponentType) []Range { return commonSpans(nil, []Match{m}, t) }
 
-// TakesFragments returns the fragment bits, as FragmentBits makes them, of the packets that m takes: all that there are if
-// it says nothing of fragments.
+// TakesFragments returns the combinations of fragment bits (see FragmentBits) that m matches. It
+// returns all possible combinations if m has no fragment component.
 func (m Match) TakesFragments() []uint8 {
 	var out []uint8
 	for set := m.fragments(m.Family); set != 0; set &= set - 1 {
@@ -25,11 +27,12 @@ func (m Match) TakesFragments() []uint8 {
 	return out
 }
 
-// TakesFlags returns the TCP flags that m looks at, and which values of these it takes, ascending.
+// TakesFlags returns the mask of the TCP flags that m tests, and the combinations of those flags
+// that m matches, in ascending order.
 func (m Match) TakesFlags() (named uint16, values []uint16) {
 	ms := []Match{m}
 	all := flagBits(ms)
-	for v := all; ; v = (v - 1) & all { // all subsets
+	for v := all; ; v = (v - 1) & all { // every subset of the flags
 		if takesFlags(ms, v) {
 			values = append(values, uint16(v))
 		}
@@ -40,24 +43,26 @@ func (m Match) TakesFlags() (named uint16, values []uint16) {
 	}
 }
 
-// Zone is the rules of a RuleSet that have the same destination. A packet is held against the rules of the zone that its
-// destination lies in, then against those of the next one around it, and so on: that is the order of RFC 8955 section
-// 5.1.
+// A Zone is a run of rules in a RuleSet that have the same destination. A packet is tested against
+// the rules of the most specific zone that contains its destination, and then against those of each
+// enclosing zone. This is the order of RFC 8955 section 5.1.
 type Zone struct {
-	// Prefix is the destination; not valid for the rules that have none, or one with an offset, which come last.
+	// Prefix is the destination. It is invalid for the last zone if that holds the rules without a
+	// destination or with an offset.
 	Prefix netip.Prefix
-	// Begin and End are the numbers of the first rule and of the one after the last.
+	// Begin and End delimit the zone's rules in the RuleSet; End is exclusive.
 	Begin, End int
-	// Around is the number of the next zone, -1 for none.
+	// Around is the index of the enclosing zone, which is evaluated next, or -1 if there is none.
 	Around int
-	// Spans are the addresses for which this is the first zone, ascending.
+	// Spans holds the address ranges for which this zone is evaluated first, in ascending order.
 	Spans []AddressRange
 }
 
-// AddressRange is the addresses from First to Last.
+// AddressRange is the inclusive range of addresses from First to Last.
 type AddressRange struct{ First, Last netip.Addr }
 
-// Zones returns the rules of family f by destination, in the order of the set.
+// Zones groups the rules of family f by destination, and returns the groups in the order of the
+// set.
 func (s RuleSet) Zones(f Family) []Zone {
 	begin, _ := slices.BinarySearchFunc(s.rules, f, func(r Rule, f Family) int { return cmp.Compare(r.Match.Family, f) })
 	end, _ := slices.BinarySearchFunc(s.rules, f+1, func(r Rule, f Family) int { return cmp.Compare(r.Match.Family, f) })

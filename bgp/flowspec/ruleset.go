@@ -6,16 +6,16 @@ import (
 	"slices"
 )
 
-// RuleSet is the rules that a router holds, in the order in which it applies them. It is made by NewRuleSet and never
-// changed; the zero RuleSet is empty and accepts everything.
+// A RuleSet holds rules in the order in which a router applies them. It is created by NewRuleSet
+// and is immutable. The zero RuleSet is empty and accepts every packet.
 type RuleSet struct {
-	rules []Rule // ascending by Compare, no two Equal
+	rules []Rule // sorted by Compare; matches are unique
 }
 
-// NewRuleSet returns the set of rules, which may be of both families. It refuses what no router can hold: what
-// Rule.Validate refuses, a match of more than MaxNLRILength octets (ErrTooLong), and two rules of one Key
-// (ErrDuplicate), of which the second would replace the first. It copies the list, but not the matches and actions in
-// it.
+// NewRuleSet returns a set of the given rules, which may be of both families. It returns an error
+// if Rule.Validate rejects a rule, if a match is longer than MaxNLRILength octets (ErrTooLong), or
+// if two rules have the same Key (ErrDuplicate), because a router would replace the first with the
+// second. It copies the slice, but not the matches and actions in it.
 func NewRuleSet(rules []Rule) (RuleSet, error) {
 	var stack [stackSize]byte
 	for i := range rules {
@@ -29,7 +29,8 @@ func NewRuleSet(rules []Rule) (RuleSet, error) {
 	return order(rules)
 }
 
-// order makes the set of rules that are valid.
+// newSortedRuleSet sorts a copy of rules, which must be valid, into a RuleSet. It returns
+// ErrDuplicate if two rules have the same match.
 func order(rules []Rule) (RuleSet, error) {
 	s := RuleSet{rules: slices.Clone(rules)}
 	slices.SortFunc(s.rules, func(a, b Rule) int { return Compare(a.Match, b.Match) })
@@ -41,36 +42,40 @@ func order(rules []Rule) (RuleSet, error) {
 	return s, nil
 }
 
-// Len returns how many rules are in s.
+// Len returns the number of rules in s.
 func (s RuleSet) Len() int { return len(s.rules) }
 
-// Rule returns rule number i of s; the first is 0. It panics if there is none.
+// Rule returns the rule with the zero-based index i. It panics if i is out of range.
 func (s RuleSet) Rule(i int) Rule { return s.rules[i] }
 
-// All yields the rules with their numbers, in the order in which a router applies them (RFC 8955 section 5.1, RFC 8956
-// section 4).
+// All returns an iterator over the rules and their indexes, in the order in which a router applies
+// them (RFC 8955 section 5.1, RFC 8956 section 4).
 func (s RuleSet) All() iter.Seq2[int, Rule] { return slices.All(s.rules) }
 
-// find returns the number of the rule with match m, else the number that it would have, and whether there is one.
+// find returns the index of the rule with match m, or the index at which it would be inserted, and
+// reports whether the rule exists.
 func (s RuleSet) find(m Match) (int, bool) {
 	return slices.BinarySearchFunc(s.rules, m, func(r Rule, m Match) int { return Compare(r.Match, m) })
 }
 
-// Outcome is what a RuleSet does to one packet. The zero Outcome is a packet that no rule matches: it is accepted.
+// An Outcome is the result of evaluating a RuleSet for one packet. The zero Outcome means that no
+// rule matched and the packet is accepted.
 type Outcome struct {
-	// Rules are the numbers of the rules that were applied, ascending: the first that matches and, as long as each has
-	// a TrafficAction with Continue, the next that match (RFC 8955 section 7.3).
+	// Rules holds the indexes of the applied rules in ascending order. It contains the first
+	// matching rule, and the next matching rule after each one that has a TrafficAction with
+	// Continue (RFC 8955 section 7.3).
 	Rules []int
-	// Actions are what happens to the packet, in the order of the rules: what is left of their actions after those
-	// that interfere are gone (see RuleSet.Evaluate). None means: accept.
+	// Actions holds the actions that take effect, in rule order, after interference has been
+	// resolved (see RuleSet.Evaluate). If it is empty, the packet is accepted.
 	Actions []Applied
-	// Discarded says that the packet is not forwarded: one of the Actions is a rate of 0.
+	// Discarded reports whether the packet is dropped because one of the Actions is a rate of 0.
 	Discarded bool
 }
 
-// Applied is an action that takes effect, and the rule that it belongs to: a rate is a policer of that rule.
+// Applied is an action that takes effect, together with the rule that it belongs to. The rule
+// matters because each rule's rate limit is a separate policer.
 type Applied struct {
-	Rule   int // its number in the RuleSet
+	Rule   int // index in the RuleSet
 	Action Action
 }
 
@@ -79,23 +84,23 @@ func (o Outcome) Equal(p Outcome) bool {
 	return o.Discarded == p.Discarded && slices.Equal(o.Rules, p.Rules) && slices.Equal(o.Actions, p.Actions)
 }
 
-// Evaluate returns what a router does to p: it tries rule after rule; the first that matches is applied and ends the
-// evaluation, unless it has a TrafficAction with Continue: then the rules after it are tried too (RFC 8955 section
-// 7.3). All rules look at the packet as it arrived, whatever an earlier one does to it. If no rule matches, or those
-// that do have no action, the packet is accepted (section 7).
+// Evaluate returns the outcome of applying s to p as a router would. The first matching rule is
+// applied and ends the evaluation, unless it has a TrafficAction with Continue (RFC 8955 section
+// 7.3). Every rule sees the packet as it arrived, regardless of earlier actions. If no rule
+// matches, or the matching rules have no actions, the packet is accepted (section 7).
 //
-// RFC 8955 section 7.7 leaves open what happens if actions interfere, and asks to say it. The actions of all applied
-// rules are taken together, in the order of the rules:
+// RFC 8955 section 7.7 leaves the handling of interfering actions to implementations, and asks them
+// to document it. Evaluate combines the actions of all applied rules in rule order:
+//   - Each rate is a separate policer, and the packet must pass all of them. A rate of 0 in any
+//     applied rule discards the packet.
+//   - Only the first redirect, to a VRF or to an address, takes effect. A copy is also sent to each
+//     distinct copy address, even if the packet is discarded.
+//   - Only the first marking takes effect.
+//   - A packet is sampled at most once, even if it is discarded.
+//   - For a discarded packet, other rates, redirects and markings are omitted.
 //
-//   - Each rate is a policer of its own; the packet must pass all of them. A rate of 0 lets nothing pass, whichever rule
-//     it stands in.
-//   - Of several redirects, to a VRF or to an address, the first counts: the packet goes one way only. Each copy to
-//     another address is made besides, also of a packet that is discarded.
-//   - Of several markings the first counts.
-//   - A packet is sampled once, also if it is discarded.
-//   - To a discarded packet nothing else happens: other rates, redirects and markings are left out.
-//
-// Evaluate tries all rules one by one and is what a Compiled set agrees with; who has many packets uses Compile.
+// Evaluate tests the rules one by one, and is the reference for Compiled. Use Compile to evaluate
+// many packets.
 func (s RuleSet) Evaluate(p *Packet) Outcome {
 	var o Outcome
 	for i := range s.rules {
@@ -117,7 +122,7 @@ func (r *Rule) continues() bool {
 	return slices.ContainsFunc(r.Actions, func(a Action) bool { return a.Type == TrafficAction && a.Continue })
 }
 
-// apply adds rule i and those of its actions that do not yield to an earlier one.
+// apply records rule i as applied, and adds those of its actions that no earlier action overrides.
 func (o *Outcome) apply(i int, actions []Action) {
 	o.Rules = append(o.Rules, i)
 	for k := range actions {
@@ -130,7 +135,7 @@ func (o *Outcome) apply(i int, actions []Action) {
 	}
 }
 
-// has reports whether an earlier action leaves a without effect.
+// overrides reports whether an action that is already in o prevents a from taking effect.
 func (o *Outcome) has(a *Action) bool {
 	for i := range o.Actions {
 		b := &o.Actions[i].Action
@@ -152,7 +157,8 @@ func (o *Outcome) has(a *Action) bool {
 	return false
 }
 
-// settle leaves out what does not happen to a discarded packet.
+// pruneActionsIfDiscarded removes the actions that have no effect on a discarded packet. It keeps
+// the first discard, sampling and copies.
 func (o *Outcome) settle() {
 	if !o.Discarded {
 		return
@@ -175,5 +181,5 @@ func (o *Outcome) settle() {
 	})
 }
 
-// diverts reports whether a sends the packet itself another way.
+// diverts reports whether a redirects the packet itself, as opposed to a copy.
 func (a *Action) diverts() bool { return a.Type == RTRedirect || a.Type == RedirectToIP && !a.Copy }

@@ -6,35 +6,42 @@ import (
 	"slices"
 )
 
-// The questions below are about sets of packets, and their answers are exact: a match is the set of all packets that it
-// Matches, of those that can be. In these the fragment bits are as FragmentBits returns them, an IPv4 packet has at
-// most 65,535 octets (one of IPv6 may have more), and no field has more bits than its header gives it. What a match
-// says of the transport header excludes packets that do not have it (see Packet.HasPorts): "dport 0-65535" is TCP and
-// UDP with ports, and no later fragment.
+// The functions in this file treat a match as the set of all possible packets for which Matches
+// returns true, and their results are exact. A packet is possible if its fragment bits are as
+// FragmentBits returns them, it has at most 65,535 octets (an IPv6 packet may have more), and each
+// field fits its width in the header. A condition on the transport header excludes packets that
+// lack the header (see Packet.HasPorts): "dport 0-65535" matches TCP and UDP packets with ports,
+// but not non-initial fragments.
 //
-// A match without any component, which is not valid, is taken for all packets of its family.
+// A match without components, although invalid, is treated as matching all packets of its family.
 
-// Inside reports whether every packet that m matches is matched by o too. A match that no packet matches is inside all.
+// Inside reports whether o matches every packet that m matches. A match that matches no packet is
+// inside every match.
 func (m Match) Inside(o Match) bool { return inside([]Match{m}, o) }
 
 // Disjoint reports whether no packet is matched by both m and o.
 func (m Match) Disjoint(o Match) bool { return !meet([]Match{m, o}) }
 
-// Empty reports whether no packet matches m. Conflict says why, except for prefixes.
+// Empty reports whether no packet matches m. Conflict explains the cause, unless it lies in the
+// prefixes.
 func (m Match) Empty() bool { return !meet([]Match{m}) }
 
-// part is one of the disjoint parts that packets fall into, by what there is of the transport header. Within a part
-// every component looks at a field of its own, save for those that look at ports.
+// A packetClass is one of the disjoint classes into which packets fall by their transport header.
+// Within a class the components are independent, because each tests a different field, except for
+// the port components.
 type part uint8
 
 const (
-	headless part = iota // no header that a component looks at, or it is not there
+	// withoutHeader contains packets of other protocols, and packets whose transport header is
+	// missing.
+	headless part = iota
 	withTCP
 	withUDP
 	withICMP
 )
 
-// has returns the need bits that packets of the part satisfy.
+// presentFields returns the need* flags of the transport header fields that packets of the class
+// have.
 func (p part) has() uint8 {
 	switch p {
 	case withTCP:
@@ -49,7 +56,8 @@ func (p part) has() uint8 {
 	return 0
 }
 
-// protocol returns the protocol of a part other than headless.
+// protocol returns the IP protocol number of the class. The result is meaningless for
+// withoutHeader.
 func (p part) protocol(f Family) uint8 {
 	switch p {
 	case withTCP:
@@ -62,7 +70,8 @@ func (p part) protocol(f Family) uint8 {
 	return 0
 }
 
-// fragments returns the fragment bits that packets of the part can have, as a set: bit v is set for bits v.
+// possibleFragments returns the fragment values that packets of the class can have, as a set in
+// which bit v represents the value v.
 func (p part) fragments(f Family) uint16 {
 	var set uint16
 	for _, more := range [...]bool{false, true} {
@@ -80,7 +89,7 @@ func (p part) fragments(f Family) uint16 {
 	return set
 }
 
-// need returns the need bits of the transport header.
+// requiredHeaderFields returns the need* flags of the transport header fields that m tests.
 func (m *Match) need() uint8 {
 	var out uint8
 	for i := range m.Components {
@@ -89,7 +98,7 @@ func (m *Match) need() uint8 {
 	return out &^ needSource
 }
 
-// lookup returns the component of type t, nil if there is none.
+// findComponent returns the component of type t, or nil if m has none.
 func (m *Match) lookup(t ComponentType) *Component {
 	for i := range m.Components {
 		if m.Components[i].Type == t {
@@ -99,13 +108,13 @@ func (m *Match) lookup(t ComponentType) *Component {
 	return nil
 }
 
-// meet reports whether any packet is in all of ms.
+// haveCommonPacket reports whether some packet matches all of ms.
 func meet(ms []Match) bool {
 	_, ok := witness(ms)
 	return ok
 }
 
-// witness returns a packet that is in all of ms, and whether there is one.
+// findCommonPacket returns a packet that matches all of ms, and reports whether one exists.
 func witness(ms []Match) (Packet, bool) {
 	var p Packet
 	f := ms[0].Family
@@ -137,8 +146,9 @@ func witness(ms []Match) (Packet, bool) {
 	return p, false
 }
 
-// meetIn reports whether any packet of part k is in all of ms, as far as protocol, fragment and transport header are
-// concerned, and if so gives those of one to p.
+// haveCommonPacketInClass reports whether some packet of class k matches all of ms, considering
+// only the protocol, the fragment bits and the transport header. If so, it stores example values
+// for these fields in p.
 func meetIn(ms []Match, k part, p *Packet) bool {
 	f := ms[0].Family
 	frags := k.fragments(f)
@@ -177,10 +187,11 @@ func meetIn(ms []Match, k part, p *Packet) bool {
 	return true
 }
 
-// inside reports whether every packet that is in all of ms is in o.
+// intersectionInside reports whether o matches every packet that matches all of ms.
 func inside(ms []Match, o Match) bool { return !meet(ms) || covers(o, ms) }
 
-// covers reports whether every packet that is in all of ms, and there is one, is in o.
+// coversIntersection reports whether o matches every packet that matches all of ms. At least one
+// such packet must exist.
 func covers(o Match, ms []Match) bool {
 	if o.Family != ms[0].Family {
 		return false
@@ -204,8 +215,9 @@ func covers(o Match, ms []Match) bool {
 	return true
 }
 
-// insideIn reports whether every packet of part p that is in all of ms, and there is one, is in o, as far as protocol,
-// fragment and transport header are concerned.
+// coversClass reports whether o matches every packet of class p that matches all of ms, considering
+// only the protocol, the fragment bits and the transport header. At least one such packet must
+// exist.
 func insideIn(ms []Match, o Match, p part) bool {
 	f := o.Family
 	frags := p.fragments(f)
@@ -230,7 +242,8 @@ func insideIn(ms []Match, o Match, p part) bool {
 	return !slices.ContainsFunc(portPairs(ms), func(r portPair) bool { return !r.inside(&o) })
 }
 
-// insideSpans reports whether o takes all values of type t, a numeric one, that all of ms take.
+// coversValues reports whether o matches every value of the numeric component type t that all of ms
+// match.
 func insideSpans(ms []Match, o Match, t ComponentType) bool {
 	c := o.lookup(t)
 	if c == nil {
@@ -240,14 +253,16 @@ func insideSpans(ms []Match, o Match, t ComponentType) bool {
 	return within(commonSpans(stack[:0], ms, t), c.spans(others[:0], o.Family))
 }
 
-// spansOnStack is how many ranges most components do with.
+// spansOnStack is the size of stack-allocated range buffers. It is enough for most components.
 const spansOnStack = 12
 
-// spans appends the values that a numeric component takes of those that its field can hold in family f.
+// appendMatchedRanges appends the ranges of values that the numeric component c matches, limited to
+// the values that its field can have in family f.
 func (c *Component) spans(to []Range, f Family) []Range { return appendSpans(to, c.Ops, c.Type.top(f)) }
 
-// top returns the greatest value of the field, which for the length of an IPv6 packet stands for all that are greater
-// than an operator can say: the payload alone may have 65,535 octets.
+// upperBound returns the largest value of the field in family f. For the length of an IPv6 packet
+// it returns oversizeLength, which represents all lengths that an operator cannot express, because
+// the payload alone may have 65,535 octets.
 func (t ComponentType) top(f Family) uint64 {
 	if t == PacketLength && f == IPv6 {
 		return longest
@@ -255,7 +270,7 @@ func (t ComponentType) top(f Family) uint64 {
 	return t.maxValue(f)
 }
 
-// commonSpans appends the values of type t that all of ms take.
+// commonSpans appends the ranges of values of component type t that all of ms match.
 func commonSpans(to []Range, ms []Match, t ComponentType) []Range {
 	found := false
 	begin := len(to)
@@ -276,7 +291,8 @@ func commonSpans(to []Range, ms []Match, t ComponentType) []Range {
 	return to
 }
 
-// commonValue returns the lowest value of type t that all of ms take, and whether there is one.
+// commonValue returns the lowest value of component type t that all of ms match, and reports
+// whether one exists.
 func commonValue(ms []Match, t ComponentType) (uint64, bool) {
 	var stack [spansOnStack]Range
 	spans := commonSpans(stack[:0], ms, t)
@@ -286,7 +302,8 @@ func commonValue(ms []Match, t ComponentType) (uint64, bool) {
 	return spans[0].Lo, true
 }
 
-// intersectSpans leaves of the ranges in to[from:] what is in other.
+// intersectSpans replaces the ranges in to[from:] with their intersection with other. Both lists
+// must be sorted and disjoint.
 func intersectSpans(to []Range, from int, other []Range) []Range {
 	var stack [spansOnStack]Range
 	mine := append(stack[:0], to[from:]...)
@@ -305,7 +322,8 @@ func intersectSpans(to []Range, from int, other []Range) []Range {
 	return to
 }
 
-// within reports whether all values of a are in b.
+// rangesWithin reports whether b contains every value in a. The ranges in b must be sorted and
+// merged.
 func within(a, b []Range) bool {
 	for _, r := range a {
 		k, _ := slices.BinarySearchFunc(b, r, func(x, r Range) int { return cmp.Compare(x.Hi, r.Hi) })
@@ -316,7 +334,8 @@ func within(a, b []Range) bool {
 	return true
 }
 
-// commonPattern returns the addresses that the prefixes of type t in all of ms take, and whether there are any.
+// commonPattern returns the intersection of the prefixes of component type t in ms, and reports
+// whether it is non-empty.
 func commonPattern(ms []Match, t ComponentType) (pattern, bool) {
 	var out pattern
 	for i := range ms {
@@ -334,17 +353,18 @@ func commonPattern(ms []Match, t ComponentType) (pattern, bool) {
 	return out, true
 }
 
-// meets reports whether any address is in both.
+// overlaps reports whether some address matches both p and q.
 func (p *pattern) meets(q pattern) bool {
 	return (p.value.hi^q.value.hi)&p.mask.hi&q.mask.hi|(p.value.lo^q.value.lo)&p.mask.lo&q.mask.lo == 0
 }
 
-// inside reports whether all addresses of p are in q.
+// isSubsetOf reports whether q matches every address that p matches.
 func (p *pattern) inside(q pattern) bool {
 	return q.mask.hi&^p.mask.hi|q.mask.lo&^p.mask.lo == 0 && p.meets(q)
 }
 
-// fragments returns the values that the fragment component takes, all if there is none, as a set.
+// matchedFragments returns the possible fragment values that m matches, as a set in which bit v
+// represents the value v. It returns all possible values if m has no fragment component.
 func (m *Match) fragments(f Family) uint16 {
 	all := headless.fragments(f)
 	c := m.lookup(Fragment)
@@ -360,7 +380,8 @@ func (m *Match) fragments(f Family) uint16 {
 	return out
 }
 
-// flagBits returns the TCP flags that any of ms names: the others make no difference.
+// referencedFlags returns the mask of the TCP flags that any of ms tests. Other flags do not affect
+// these matches.
 func flagBits(ms []Match) uint64 {
 	var named uint64
 	for i := range ms {
@@ -373,7 +394,7 @@ func flagBits(ms []Match) uint64 {
 	return named
 }
 
-// takesFlags reports whether all of ms take the TCP flags v.
+// allMatchFlags reports whether all of ms match the TCP flags v.
 func takesFlags(ms []Match, v uint64) bool {
 	for i := range ms {
 		if c := ms[i].lookup(TCPFlags); c != nil && !c.mask(v) {
@@ -383,10 +404,11 @@ func takesFlags(ms []Match, v uint64) bool {
 	return true
 }
 
-// commonFlags returns TCP flags that all of ms take, and whether there are any.
+// commonFlags returns a combination of TCP flags that all of ms match, and reports whether one
+// exists.
 func commonFlags(ms []Match) (uint64, bool) {
 	named := flagBits(ms)
-	for v := named; ; v = (v - 1) & named { // all subsets
+	for v := named; ; v = (v - 1) & named { // every subset of the flags
 		if takesFlags(ms, v) {
 			return v, true
 		}
@@ -396,6 +418,7 @@ func commonFlags(ms []Match) (uint64, bool) {
 	}
 }
 
+// coversFlags reports whether o matches every combination of TCP flags that all of ms match.
 func insideFlags(ms []Match, o Match) bool {
 	if o.lookup(TCPFlags) == nil {
 		return true
@@ -412,7 +435,8 @@ func insideFlags(ms []Match, o Match) bool {
 	}
 }
 
-// meetPorts reports whether all of ms take any pair of ports, and if so gives one to p.
+// haveCommonPorts reports whether some pair of source and destination ports matches all of ms. If
+// so, it stores one such pair in p.
 func meetPorts(ms []Match, p *Packet) bool {
 	if slices.ContainsFunc(ms, func(m Match) bool { return m.lookup(Port) != nil }) {
 		pairs := portPairs(ms)
@@ -428,11 +452,13 @@ func meetPorts(ms []Match, p *Packet) bool {
 	return okSrc && okDst
 }
 
-// portPair is all pairs of a source port in src and a destination port in dst, both not empty.
+// A portPair is the set of all combinations of a source port in src and a destination port in dst.
+// Neither list is empty.
 type portPair struct{ src, dst []Range }
 
-// portPairs returns the pairs of ports that all of ms take, as the union of portPairs: each component "port" holds if
-// one of the two does, so that each doubles what there is to look at.
+// commonPortPairs returns the port combinations that all of ms match, as a union of portPair
+// values. A "port" component matches if either port does, so each one doubles the number of values
+// to consider.
 func portPairs(ms []Match) []portPair {
 	all := []portPair{{commonSpans(nil, ms, SourcePort), commonSpans(nil, ms, DestinationPort)}}
 	for i := range ms {
@@ -451,7 +477,7 @@ func portPairs(ms []Match) []portPair {
 	return slices.DeleteFunc(all, func(p portPair) bool { return len(p.src) == 0 || len(p.dst) == 0 })
 }
 
-// inside reports whether o takes all pairs of p.
+// isMatchedBy reports whether o matches every port combination in p.
 func (p *portPair) inside(o *Match) bool {
 	if c := o.lookup(SourcePort); c != nil && !within(p.src, c.spans(nil, o.Family)) {
 		return false
@@ -463,7 +489,8 @@ func (p *portPair) inside(o *Match) bool {
 	if c == nil {
 		return true
 	}
-	// If neither were within, there would be a port on either side that is not, and the two of them a pair.
+	// If neither side were contained in the "port" ranges, each side would have a port outside
+	// them, and that pair would not match.
 	either := c.spans(nil, o.Family)
 	return within(p.src, either) || within(p.dst, either)
 }

@@ -6,17 +6,19 @@ import (
 	"slices"
 )
 
-// MaxSplit is how many matches SafeSplit makes of one.
+// MaxSplit is the maximum number of matches into which SafeSplit splits one match.
 const MaxSplit = 1000
 
-// Simplify returns the match that takes the same packets in its simplest form: two matches take the same packets if and
-// only if their simplified forms are Equal. Values are sorted, ranges that overlap or touch are joined, "not equal" and
-// constant operators become ranges, and what does not exclude any packet is gone: "proto tcp|udp" beside ports, a
-// source of 0.0.0.0/0, "frag !is-fragment" beside TCP flags. A range to the greatest value is written with one operator.
+// Simplify returns the simplest match that is equivalent to m. Two matches match the same packets
+// if and only if their simplified forms are Equal. Values are sorted, overlapping and adjacent
+// ranges are merged, and "not equal" and constant operators become ranges. A range that ends at the
+// field's maximum uses one operator. Redundant conditions are removed, such as "proto tcp|udp" with
+// ports, a source of 0.0.0.0/0, or "frag !is-fragment" with TCP flags.
 //
-// That is equal by the RFCs. For a router that takes them lightly, one that looks for ports in packets without any,
-// what was left out may have mattered: announce what was written. A match that no packet matches has no such form
-// (ErrNoPacket), nor has one that is not valid.
+// The result is equivalent according to the RFCs. A removed condition may still matter to a
+// non-conforming router, such as one that reads ports from packets that have none, so announce the
+// original match. Simplify returns an error if m is invalid, and ErrNoPacket if m matches no
+// packet.
 func (m Match) Simplify() (Match, error) {
 	if err := m.Validate(); err != nil {
 		return Match{}, err
@@ -55,7 +57,7 @@ func (m Match) Simplify() (Match, error) {
 	return NewMatch(s.f, s.out...)
 }
 
-// everything returns the component that excludes nothing of its family.
+// matchAllDestination returns the destination component that matches every address of family f.
 func everything(f Family) Component {
 	zero := netip.IPv4Unspecified()
 	if f == IPv6 {
@@ -64,14 +66,15 @@ func everything(f Family) Component {
 	return Destination(netip.PrefixFrom(zero, 0))
 }
 
-// simple is a match on the way to its simplest form.
+// A simplifier collects the components of the simplified form of a match.
 type simple struct {
-	m   []Match // the one
+	m   []Match // the input match, as a slice of one
 	f   Family
 	out []Component
 }
 
-// number adds a component of type t if it excludes anything, and reports whether it does.
+// addNumeric adds the simplified component of the numeric type t, unless it would match every
+// value. It reports whether it added one.
 func (s *simple) number(t ComponentType) bool {
 	spans := commonSpans(nil, s.m, t)
 	if full(spans, t, s.f) {
@@ -83,17 +86,18 @@ func (s *simple) number(t ComponentType) bool {
 
 func (s *simple) icmp() {
 	kind, code := s.number(ICMPType), s.number(ICMPCode)
-	if !kind && !code { // there must be a header all the same
+	if !kind && !code { // must still require an ICMP header
 		s.out = append(s.out, anyValue(ICMPType))
 	}
 }
 
-// anyValue returns the component that holds for each packet that has the field.
+// matchAnyValue returns a component that matches every packet that has the field t.
 func anyValue(t ComponentType) Component {
 	return Component{Type: t, Ops: []Op{{Flags: GT | EQ}}}
 }
 
-// transport adds what is said of ports and TCP flags.
+// addTransport adds the simplified conditions on ports and TCP flags, and the protocol if it is not
+// implied.
 func (s *simple) transport() {
 	ports := s.ports()
 	if c, ok := s.m[0].Component(TCPFlags); ok {
@@ -114,8 +118,9 @@ func (s *simple) transport() {
 	}
 }
 
-// ports adds what is said of ports and reports whether that excludes any. The pairs that "port" excludes are those of
-// a source port and a destination port that are both not in it: it makes a difference where there are such.
+// addPorts adds the simplified port conditions, and reports whether it added any. A "port"
+// component excludes only the pairs in which neither port is in its list, so it is kept only if the
+// other port conditions allow such pairs.
 func (s *simple) ports() bool {
 	src, dst := commonSpans(nil, s.m, SourcePort), commonSpans(nil, s.m, DestinationPort)
 	either := commonSpans(nil, s.m, Port)
@@ -148,12 +153,13 @@ func full(spans []Range, t ComponentType, f Family) bool {
 	return len(spans) == 1 && spans[0] == Range{Hi: t.top(f)}
 }
 
-// spanOps returns the operators for sorted ranges of values of type t, at least one.
+// spanOps returns the numeric operators that match spans, which must be a non-empty, sorted list of
+// ranges of component type t.
 func spanOps(spans []Range, t ComponentType, f Family) []Op {
 	var out []Op
 	for _, r := range spans {
 		switch {
-		case r.Lo > t.maxValue(f): // IPv6 packets longer than a value can say
+		case r.Lo > t.maxValue(f): // IPv6 lengths above 65535
 			out = append(out, Op{Flags: GT, Value: t.maxValue(f)})
 		case r.Lo == r.Hi:
 			out = append(out, Op{Flags: EQ, Value: r.Lo})
@@ -168,12 +174,13 @@ func spanOps(spans []Range, t ComponentType, f Family) []Op {
 	return out
 }
 
-// SafeSplit returns matches that together take exactly the packets of m and are each within the safe subset (see
-// CheckSafe); m alone if it is. Conditions that are safe stay as they are written. The others are written with ranges,
-// and distributed over several matches if they have too many values. A packet may be in more than one of the matches.
+// SafeSplit returns matches within the safe subset (see CheckSafe) that together match exactly the
+// packets of m. If m is safe, it is the only result. Safe conditions are left unchanged. Other
+// conditions are rewritten as ranges, and are spread over several matches if they have too many
+// values. The resulting matches may overlap.
 //
-// It is impossible with an offset (ErrUnsafeOffset), for a match that no packet matches (ErrNoPacket), and if there
-// would be more than MaxSplit matches (ErrTooManyValues).
+// It returns an error if m has an offset (ErrUnsafeOffset), if m matches no packet (ErrNoPacket),
+// or if more than MaxSplit matches would be needed (ErrTooManyValues).
 func (m Match) SafeSplit() ([]Match, error) {
 	if err := m.Validate(); err != nil {
 		return nil, err
@@ -188,7 +195,7 @@ func (m Match) SafeSplit() ([]Match, error) {
 			return nil, refuse(ErrUnsafeOffset, "cannot split %q: no other condition says what a %s with an offset does", m.String(), c.Type)
 		}
 		alternatives := safeComponents(c, m.Family)
-		if len(alternatives) == 0 { // it excludes nothing
+		if len(alternatives) == 0 { // c matches every packet
 			continue
 		}
 		if len(out)*len(alternatives) > MaxSplit {
@@ -213,8 +220,9 @@ func (m Match) SafeSplit() ([]Match, error) {
 	return out, nil
 }
 
-// safeComponents returns components within the safe subset of which one holds if and only if c does, or none if c
-// always holds. It takes some value.
+// safeComponents returns components within the safe subset whose union is equivalent to c. It
+// returns nil if c is unsafe but matches every packet, and so can be dropped. c must match at least
+// one value.
 func safeComponents(c *Component, f Family) []Component {
 	if CheckSafe(Match{Family: f, Components: []Component{*c}}) == nil {
 		return []Component{*c}
@@ -223,7 +231,8 @@ func safeComponents(c *Component, f Family) []Component {
 	switch c.Type {
 	case TCPFlags:
 		if ops = flagOps(c); ops == nil {
-			ops = []Op{{Flags: All}} // all of no flags: there must be a header all the same
+			// This operator matches any flags, but still requires a TCP header.
+			ops = []Op{{Flags: All}}
 		}
 	case Fragment:
 		m := Match{Family: f, Components: []Component{*c}}
@@ -246,8 +255,9 @@ func safeComponents(c *Component, f Family) []Component {
 	return out
 }
 
-// distribute cuts a list into the fewest lists of at most n operators that hold if one of them does. What AND joins,
-// at most two, stays together: pairs first, n/2 to a list, and single ones where there is room.
+// splitOps splits an operator list into the fewest lists of at most n operators whose union is
+// equivalent to it. Operators joined by AND, which must come in pairs, stay together. It places the
+// pairs first, n/2 per list, and then fills the gaps with single operators.
 func distribute(ops []Op, n int) [][]Op {
 	var pairs, singles [][]Op
 	for i := 0; i < len(ops); {

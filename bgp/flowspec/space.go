@@ -5,11 +5,13 @@ import (
 	"slices"
 )
 
-// Reaches reports whether m can match any packet to an address in one of the prefixes of space: what a guard asks about
-// addresses that no rule may touch. It looks at the destination only, and never says no wrongly: a match without a
-// destination reaches every address of its family, one with an IPv6 offset those whose bits it names. It says yes for
-// a match that other components leave no packet (see Empty), for a prefix that is not valid, and for an IPv4 match if
-// the prefix is the IPv6 form of an IPv4 one (::ffff:203.0.113.0/120).
+// Reaches reports whether m may match a packet whose destination is in one of the prefixes in
+// space. Guards use it to check addresses that no rule may affect. It considers only the
+// destination, and has no false negatives. A match without a destination reaches every address of
+// its family, and a match with an IPv6 offset reaches every address that has the specified bits.
+//
+// It errs on the side of true if the other components exclude every packet (see Empty), if a prefix
+// is invalid, or if an IPv4 match overlaps an IPv4-mapped prefix such as ::ffff:203.0.113.0/120.
 func (m Match) Reaches(space ...netip.Prefix) bool {
 	c := m.lookup(DestinationPrefix)
 	var takes pattern
@@ -30,9 +32,9 @@ func (m Match) Reaches(space ...netip.Prefix) bool {
 	})
 }
 
-// ActsOn returns the numbers of the rules that can act on a packet to an address in one of the prefixes of space,
-// ascending. It never leaves one out wrongly: see Match.Reaches. Neither that other rules come first nor that a rule
-// accepts what it matches makes a difference.
+// ActsOn returns, in ascending order, the indexes of the rules that may match a packet whose
+// destination is in one of the prefixes in space. Like Match.Reaches, it has no false negatives. It
+// includes rules that are shadowed by earlier rules, and rules that only accept.
 func (s RuleSet) ActsOn(space ...netip.Prefix) []int {
 	var out []int
 	for i := range s.rules {
@@ -43,32 +45,39 @@ func (s RuleSet) ActsOn(space ...netip.Prefix) []int {
 	return out
 }
 
-// Shadows reports whether no packet ever gets to o on a router that has both rules: r comes first, ends the evaluation
-// (RFC 8955 section 7.3), and matches every packet that o matches. The answer is exact for these two; several rules
-// may shadow a rule together of which none does alone.
+// Shadows reports whether r prevents every packet from reaching o on a router that has both rules.
+// That is the case if r sorts first, ends the evaluation (RFC 8955 section 7.3), and matches every
+// packet that o matches. The result is exact for these two rules, but several rules together may
+// shadow a rule that none of them shadows alone.
 func (r Rule) Shadows(o Rule) bool {
 	return !r.continues() && Compare(r.Match, o.Match) < 0 && o.Match.Inside(r.Match)
 }
 
-// Change is what becomes of a RuleSet if a rule is added to it. Numbers of rules are those in the set as it is.
+// A Change describes the effect of adding a rule to a RuleSet. Its rule indexes refer to the set
+// before the addition.
 type Change struct {
-	// At is where the new rule comes: before rule At, or in its place if Replaces says so.
+	// At is the position of the new rule. The rule is inserted before rule At, or replaces it if
+	// Replaces is true.
 	At int
-	// Replaces says that rule At has the same match: the new rule takes its place, with its own actions.
+	// Replaces reports whether rule At has the same match, so that the new rule and its actions
+	// replace it.
 	Replaces bool
-	// ShadowedBy is the first rule that shadows the new one (see Rule.Shadows), -1 if none does.
+	// ShadowedBy is the index of the first rule that shadows the new rule (see Rule.Shadows), or -1
+	// if there is none.
 	ShadowedBy int
-	// Loses are the rules that lose packets to the new one, which stops them from being evaluated. No such rule is
-	// missing. There may be one too many: if rules before it take together, though none alone, what it is said to lose.
+	// Loses lists the rules that some packets no longer reach, because the new rule ends their
+	// evaluation. No such rule is omitted. A rule may be listed wrongly if several earlier rules
+	// together, but none alone, already stop those packets.
 	Loses []int
-	// Shadows are those of Loses that no packet gets to any more.
+	// Shadows lists the rules in Loses that no packet reaches any more.
 	Shadows []int
-	// Shares are the rules that act on packets together with the new one, before it or after it, because the earlier one
-	// has a TrafficAction with Continue. No such rule is missing, and there may be one too many, as in Loses.
+	// Shares lists the earlier and later rules that apply to some packets together with the new
+	// rule, because the first of the two has a TrafficAction with Continue. As with Loses, no such
+	// rule is omitted, but extra rules may be listed.
 	Shares []int
 }
 
-// Adding returns what changes if r is added to s.
+// Adding returns the effect that adding r would have on s. It does not modify s.
 func (s RuleSet) Adding(r Rule) Change {
 	c := Change{ShadowedBy: -1}
 	c.At, c.Replaces = s.find(r.Match)
@@ -76,7 +85,7 @@ func (s RuleSet) Adding(r Rule) Change {
 	for i := range s.rules[:c.At] {
 		if s.rules[i].Shadows(r) {
 			c.ShadowedBy = i
-			return c // nothing gets to r
+			return c // no packet reaches r
 		}
 	}
 	for i := range s.rules[:c.At] {
@@ -87,7 +96,7 @@ func (s RuleSet) Adding(r Rule) Change {
 	after := c.At
 	if c.Replaces {
 		if after++; !s.rules[c.At].continues() && stops {
-			return c // what it stops is stopped already
+			return c // The replaced rule already ends the evaluation for the same packets.
 		}
 	}
 	for i := after; i < len(s.rules); i++ {
@@ -105,8 +114,9 @@ func (s RuleSet) Adding(r Rule) Change {
 	return c
 }
 
-// together reports whether a packet that both match can get to rule i and to r: no single rule that ends the
-// evaluation, and comes before the later of the two, takes all of those.
+// canSharePacket reports whether a packet that matches both rule i and r may reach both. It returns
+// false if they have no packet in common, or if a single terminating rule before the later of the
+// two matches all their common packets.
 func (s RuleSet) together(i int, r *Rule) bool {
 	common := []Match{s.rules[i].Match, r.Match}
 	one, ok := witness(common)
@@ -119,7 +129,7 @@ func (s RuleSet) together(i int, r *Rule) bool {
 	}
 	for k := range s.rules[:end] {
 		e := &s.rules[k]
-		if k == i || !e.Match.Matches(&one) { // cheaper than the rest
+		if k == i || !e.Match.Matches(&one) { // cheap test before the exact one
 			continue
 		}
 		if !e.continues() && Compare(e.Match, r.Match) != 0 && covers(e.Match, common) {

@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// appendSpans appends the values from 0 to most that a list of numeric operators takes (RFC 8955 section 4.2.1.1):
-// sorted ranges that neither overlap nor touch.
+// appendSpans appends the values from 0 to most that a list of numeric operators matches (RFC 8955
+// section 4.2.1.1), as sorted ranges that neither overlap nor touch.
 func appendSpans(to []Range, ops []Op, most uint64) []Range {
 	begin := len(to)
 	for i := 0; i < len(ops); {
@@ -20,7 +20,7 @@ func appendSpans(to []Range, ops []Op, most uint64) []Range {
 	return joinSpans(to, begin)
 }
 
-// narrow leaves of the ranges in to[from:] what the operator takes.
+// restrictRanges reduces the ranges in to[from:] to the values that o matches.
 func (o Op) narrow(to []Range, from int) []Range {
 	const top = 1<<64 - 1
 	less := o.Flags&LT != 0
@@ -45,7 +45,7 @@ func (o Op) narrow(to []Range, from int) []Range {
 	return to[:from]
 }
 
-// except takes v out of the ranges in to[from:].
+// removeValue removes v from the ranges in to[from:]. The result may be unsorted.
 func except(to []Range, from int, v uint64) []Range {
 	for i := from; i < len(to); i++ {
 		r := to[i]
@@ -64,7 +64,7 @@ func except(to []Range, from int, v uint64) []Range {
 	return to
 }
 
-// clip leaves of the ranges in to[from:] what is in keep.
+// clipRanges reduces the ranges in to[from:] to the values in keep.
 func clip(to []Range, from int, keep Range) []Range {
 	n := from
 	for _, r := range to[from:] {
@@ -76,7 +76,7 @@ func clip(to []Range, from int, keep Range) []Range {
 	return to[:n]
 }
 
-// joinSpans sorts the ranges in to[from:] and joins those that overlap or touch.
+// joinSpans sorts the ranges in to[from:] in place, and merges those that overlap or are adjacent.
 func joinSpans(to []Range, from int) []Range {
 	all := to[from:]
 	if len(all) < 2 {
@@ -95,8 +95,9 @@ func joinSpans(to []Range, from int) []Range {
 	return to[:from+n+1]
 }
 
-// JoinRanges returns the ranges sorted, those that overlap or touch joined.
+// JoinRanges returns a sorted copy of ranges in which overlapping and adjacent ranges are merged.
 func JoinRanges(ranges []Range) []Range { return joinSpans(slices.Clone(ranges), 0) }
 
-// CommonRanges returns the values that are in both a and b, each of which is sorted and joined.
+// CommonRanges returns the intersection of a and b, which must both be sorted and merged (see
+// JoinRanges).
 func CommonRanges(a, b []Range) []Range { return intersectSpans(slices.Clone(a), 0, b) }

@@ -14,7 +14,8 @@ const (
 	AttrMPUnreachNLRI uint8 = 15
 )
 
-// Handling is what is done about a malformed UPDATE message (RFC 7606 section 2), the milder ones first.
+// Handling is an error-handling approach for a malformed UPDATE message (RFC 7606 section 2). The
+// values are ordered from the mildest to the strongest.
 type Handling uint8
 
 // The ways to handle a malformed UPDATE.
@@ -23,14 +24,15 @@ const (
 	AttributeDiscard Handling = iota + 1
 	// TreatAsWithdraw withdraws the rules that the UPDATE announces.
 	TreatAsWithdraw
-	// DisableFamily deletes all rules of the family and ignores it for the rest of the session: "AFI/SAFI disable", which
-	// RFC 4760 section 7 demands at least. Most routers reset the session instead, as the section allows.
+	// DisableFamily deletes all rules of the family and ignores the family for the rest of the
+	// session. This is "AFI/SAFI disable", the minimum that RFC 4760 section 7 requires. Most
+	// routers reset the session instead, which that section allows.
 	DisableFamily
 	// SessionReset ends the session with a NOTIFICATION.
 	SessionReset
 )
 
-// String returns the words of RFC 7606 section 2.
+// String returns the name of the approach in RFC 7606 section 2.
 func (h Handling) String() string {
 	switch h {
 	case AttributeDiscard:
@@ -45,20 +47,23 @@ func (h Handling) String() string {
 	return "handling " + strconv.Itoa(int(h))
 }
 
-// MalformedError is a part of an UPDATE that cannot be used, and what RFC 7606 wants done about it.
+// A MalformedError describes a malformed part of an UPDATE message, and the handling that RFC 7606
+// requires for it.
 type MalformedError struct {
 	Handling  Handling
-	Attribute uint8  // number of the path attribute; 0 if it is not known
-	Family    Family // what DisableFamily disables; 0 with the others
-	Err       error  // what is wrong; it may wrap one of the Err values of this package
+	Attribute uint8 // path attribute type; 0 if unknown
+	// Family is the family to disable if Handling is DisableFamily, and 0 otherwise.
+	Family Family
+	// Err is the cause. It may wrap one of this package's Err values.
+	Err error
 }
 
-// Error returns a sentence such as: cannot use attribute 16: 9 octets, ...: treat-as-withdraw.
+// Error returns a message such as "cannot use attribute 16: 9 octets, ...: treat-as-withdraw".
 func (e *MalformedError) Error() string {
 	return fmt.Sprintf("cannot use attribute %d: %v: %s", e.Attribute, e.Err, e.Handling)
 }
 
-// Unwrap returns what is wrong.
+// Unwrap returns the cause, e.Err.
 func (e *MalformedError) Unwrap() error { return e.Err }
 
 func malformed(h Handling, attribute uint8, err error) *MalformedError {
@@ -69,42 +74,54 @@ func malformedFamily(f Family, attribute uint8, err error) *MalformedError {
 	return &MalformedError{Handling: DisableFamily, Attribute: attribute, Family: f, Err: err}
 }
 
-// Update is what an UPDATE message says of FlowSpec rules.
+// Update holds the FlowSpec content of a BGP UPDATE message.
 type Update struct {
-	Announced []Match  // each with all of Actions
-	Withdrawn []Match  // actions do not matter to them
-	Actions   []Action // ascending by type, then by the attribute that carries them, none twice; they may interfere (see Rule.Validate)
-	EndOfRIB  Family   // the family whose End-of-RIB marker the UPDATE is (RFC 4724 section 2), or 0
+	// Announced holds the announced matches. All of Actions apply to each of them.
+	Announced []Match
+	// Withdrawn holds the withdrawn matches, to which Actions do not apply.
+	Withdrawn []Match
+	// Actions holds the distinct actions, sorted by type and then by the attribute that carries
+	// them. They may interfere (see Rule.Validate).
+	Actions []Action
+	// EndOfRIB is the family for which the UPDATE is an End-of-RIB marker (RFC 4724 section 2), or
+	// 0 if it is not a marker.
+	EndOfRIB Family
 }
 
-// DecodeUpdate decodes the path attributes of an UPDATE message, and says of malformed ones what a receiver has to do
-// (RFC 8955 section 10, RFC 7606). Of several errors the one with the strongest handling is returned (RFC 7606 section
-// 3 h), a *MalformedError, and the Update is what is left to do:
+// DecodeUpdate decodes the path attributes of an UPDATE message. If they are malformed, it returns
+// a *MalformedError that specifies the handling required of the receiver (RFC 8955 section 10, RFC
+// 7606). If there are several errors, it returns the one with the strongest handling (RFC 7606
+// section 3 h). The returned Update then contains the changes that the receiver must still apply:
 //
-//	AttributeDiscard             all of the UPDATE but the attribute
-//	TreatAsWithdraw              what was announced stands among Withdrawn
+//	AttributeDiscard             the whole UPDATE, except for the attribute
+//	TreatAsWithdraw              the announced matches, moved to Withdrawn
 //	DisableFamily, SessionReset  nothing
 //
-// What is malformed:
+// It detects these errors:
+//   - An NLRI that the RFCs do not allow, including an unknown component type (RFC 8955 section
+//     4.2), causes DisableFamily, because treat-as-withdraw requires that all NLRI can be parsed
+//     (RFC 7606 section 3 j, RFC 4760 section 7). So does a next hop that is longer than its
+//     attribute (RFC 7606 section 7.11). The next hop itself is ignored (RFC 8955 section 4).
+//   - An MP_REACH_NLRI or MP_UNREACH_NLRI attribute that is repeated, or too short to contain a
+//     family, causes SessionReset (sections 3 g and 7.11).
+//   - A communities attribute whose length is 0 or not a multiple of 8 or 20 octets, or an
+//     undecodable action such as a NaN rate, causes TreatAsWithdraw (sections 7.14 and 7.15, RFC
+//     8955 section 10).
+//   - Attribute flags that differ from the RFCs cause TreatAsWithdraw (section 3 c).
+//   - An attribute that is longer than the remaining data causes TreatAsWithdraw of the matches
+//     decoded so far (section 4).
+//   - A repeated communities attribute causes AttributeDiscard of the repetition (section 3 g).
+//   - Any of these errors except AttributeDiscard escalates to SessionReset if the UPDATE has no
+//     reachable NLRI but has attributes other than MP_UNREACH_NLRI, because the NLRI may not have
+//     been located correctly (section 5.2). DecodeUpdate sees only the attributes, so if the
+//     UPDATE's own NLRI field is not empty, the caller may use the handling of the wrapped error
+//     instead.
 //
-//   - An NLRI that the RFCs do not allow, an unknown component type included (RFC 8955 section 4.2): DisableFamily, for
-//     treat-as-withdraw needs all NLRI to be understood (RFC 7606 section 3 j, RFC 4760 section 7). So does a next hop
-//     that is longer than its attribute (RFC 7606 section 7.11). The next hop itself is ignored (RFC 8955 section 4).
-//   - MP_REACH_NLRI or MP_UNREACH_NLRI too short to name a family, or twice: SessionReset (sections 3 g and 7.11).
-//   - Communities whose octets are not a multiple of 8 or 20, or none, or an action that cannot be decoded, such as a
-//     rate that is not a number: TreatAsWithdraw (sections 7.14 and 7.15, RFC 8955 section 10).
-//   - Attribute flags other than the RFCs say: TreatAsWithdraw (section 3 c).
-//   - An attribute longer than what is left: TreatAsWithdraw of what has been read (section 4).
-//   - Communities twice: AttributeDiscard of the second (section 3 g).
-//   - Any of these but an AttributeDiscard in an UPDATE that has attributes other than MP_UNREACH_NLRI and no reachable
-//     NLRI: SessionReset, for nobody can be sure that the NLRI have been found (section 5.2). Only the attributes are seen
-//     here: for an UPDATE whose own NLRI field is not empty, a caller may take the handling that the error wraps.
+// An UPDATE is an End-of-RIB marker only if its sole attribute is an MP_UNREACH_NLRI without
+// withdrawals (RFC 4724 section 2).
 //
-// An UPDATE is an End-of-RIB marker only if an MP_UNREACH_NLRI without withdrawals is its only attribute (RFC 4724 section
-// 2).
-//
-// Other attributes, and families other than SAFI 133 of IPv4 and IPv6, are passed over unread; whether an attribute is
-// missing (section 3 d) is for the owner of the session to say.
+// Other attributes, and families other than IPv4 and IPv6 with SAFI 133, are skipped. The caller
+// must check for missing attributes (RFC 7606 section 3 d).
 func DecodeUpdate(attributes []byte) (Update, error) {
 	d := updateDecoder{seen: map[uint8]bool{}}
 	for b := attributes; len(b) > 0; {
@@ -121,26 +138,34 @@ func DecodeUpdate(attributes []byte) (Update, error) {
 	return d.result()
 }
 
-// updateDecoder collects what an UPDATE says and the strongest of its errors.
+// An updateDecoder accumulates the content of an UPDATE message and the error with the strongest
+// handling.
 type updateDecoder struct {
 	update Update
 	seen   map[uint8]bool
 	worst  *MalformedError
 
 	attributes int
-	others     bool // there is an attribute other than MP_UNREACH_NLRI
-	reachable  bool // an MP_REACH_NLRI of any family has NLRI, readable or not
+	// hasOtherAttributes is true if there is an attribute other than MP_UNREACH_NLRI.
+	others bool
+	// hasReachableNLRI is true if an MP_REACH_NLRI of any family contains NLRI, even malformed
+	// ones.
+	reachable bool
 }
 
+// recordError keeps err if its handling is stronger than that of every earlier error. It ignores
+// nil.
 func (d *updateDecoder) note(err *MalformedError) {
 	if err != nil && (d.worst == nil || err.Handling > d.worst.Handling) {
 		d.worst = err
 	}
 }
 
+// result returns the decoded Update, reduced according to the strongest error, and that error.
 func (d *updateDecoder) result() (Update, error) {
 	u := d.update
-	// Of one type the first counts, so that it must not depend on which of the two attributes stands first.
+	// The first action of a type takes effect, so the order must not depend on which of the two
+	// communities attributes comes first in the message.
 	slices.SortStableFunc(u.Actions, func(a, b Action) int {
 		return cmp.Or(cmp.Compare(a.Type, b.Type), cmp.Compare(a.Attribute(), b.Attribute()))
 	})
@@ -165,10 +190,12 @@ func (d *updateDecoder) result() (Update, error) {
 	return Update{}, d.worst
 }
 
-// extendedLengthFlag says that the length of an attribute has two octets (RFC 4271 section 4.3).
+// extendedLengthFlag is the attribute flag that indicates a two-octet length field (RFC 4271
+// section 4.3).
 const extendedLengthFlag = 0x10
 
-// splitAttribute returns the first attribute of b and what follows it.
+// splitAttribute returns the flags, type and value of the first path attribute in b, and the bytes
+// after it.
 func splitAttribute(b []byte) (flags, kind uint8, value, rest []byte, err *MalformedError) {
 	header := 3
 	if b[0]&extendedLengthFlag != 0 {
@@ -187,7 +214,8 @@ func splitAttribute(b []byte) (flags, kind uint8, value, rest []byte, err *Malfo
 	return b[0], b[1], b[header : header+n], b[header+n:], nil
 }
 
-// attribute takes in one attribute.
+// decodeAttribute decodes one path attribute into d. It returns an error if the attribute is
+// repeated or has the wrong flags, and records errors in its value with recordError.
 func (d *updateDecoder) attribute(flags, kind uint8, value []byte) *MalformedError {
 	const optional, transitive = 0x80, 0x40
 	want := uint8(optional)
@@ -230,7 +258,8 @@ func duplicateHandling(kind uint8) Handling {
 	return AttributeDiscard
 }
 
-// familyOfNLRI returns the family of an MP_REACH_NLRI or MP_UNREACH_NLRI attribute, or 0 if it is none of ours.
+// familyOfNLRI returns the family of an MP_REACH_NLRI or MP_UNREACH_NLRI attribute, or 0 if the
+// attribute is not for IPv4 or IPv6 FlowSpec.
 func familyOfNLRI(kind uint8, value []byte) (Family, *MalformedError) {
 	if len(value) < 3 {
 		return 0, malformed(SessionReset, kind, fmt.Errorf("family: %w", ErrTruncated))
@@ -244,7 +273,8 @@ func familyOfNLRI(kind uint8, value []byte) (Family, *MalformedError) {
 	return 0, nil
 }
 
-// reach reads MP_REACH_NLRI: AFI, SAFI, next hop with its length, a reserved octet, NLRI (RFC 4760 section 3).
+// decodeMPReach decodes an MP_REACH_NLRI attribute, which consists of the AFI, the SAFI, the next
+// hop with its length, a reserved octet and the NLRI (RFC 4760 section 3).
 func (d *updateDecoder) reach(value []byte) *MalformedError {
 	const fixed = 5
 	d.reachable = len(value) > fixed && len(value) > fixed+int(value[3])
@@ -260,7 +290,8 @@ func (d *updateDecoder) reach(value []byte) *MalformedError {
 	return err
 }
 
-// unreach reads MP_UNREACH_NLRI: AFI, SAFI, NLRI (RFC 4760 section 4).
+// decodeMPUnreach decodes an MP_UNREACH_NLRI attribute, which consists of the AFI, the SAFI and the
+// NLRI (RFC 4760 section 4).
 func (d *updateDecoder) unreach(value []byte) *MalformedError {
 	f, err := familyOfNLRI(AttrMPUnreachNLRI, value)
 	if err != nil || f == 0 {
@@ -274,9 +305,9 @@ func (d *updateDecoder) unreach(value []byte) *MalformedError {
 	return err
 }
 
-// DecodeNLRIs decodes the NLRI field of an MP_REACH_NLRI or MP_UNREACH_NLRI attribute: any number of NLRI, one after the
-// other. One that is malformed spoils all of them, for where the next begins cannot be trusted; the error is a
-// *MalformedError of DisableFamily (see DecodeUpdate).
+// DecodeNLRIs decodes the sequence of NLRI in an MP_REACH_NLRI or MP_UNREACH_NLRI attribute. One
+// malformed NLRI invalidates all of them, because the start of the next one is unknown. The error
+// is then a *MalformedError with the handling DisableFamily (see DecodeUpdate).
 func DecodeNLRIs(f Family, b []byte) ([]Match, error) {
 	out, err := decodeNLRIs(f, AttrMPReachNLRI, b)
 	if err != nil {
@@ -298,9 +329,9 @@ func decodeNLRIs(f Family, attribute uint8, b []byte) ([]Match, *MalformedError)
 	return out, nil
 }
 
-// AppendCommunities appends the communities of those actions that the attribute carries, AttrExtendedCommunities or
-// AttrIPv6ExtendedCommunities: nothing if it carries none of them, and then the attribute is not sent. Errors are those
-// of AppendCommunity, with dst returned unchanged.
+// AppendCommunities appends the communities of the actions that belong in attribute, which is
+// AttrExtendedCommunities or AttrIPv6ExtendedCommunities. If it appends nothing, the caller must
+// not send the attribute. If AppendCommunity fails, it returns that error and dst unchanged.
 func AppendCommunities(dst []byte, attribute uint8, actions []Action) ([]byte, error) {
 	out := dst
 	for _, a := range actions {
@@ -315,10 +346,11 @@ func AppendCommunities(dst []byte, attribute uint8, actions []Action) ([]byte, e
 	return out, nil
 }
 
-// DecodeCommunities decodes the value of an attribute, AttrExtendedCommunities or AttrIPv6ExtendedCommunities, into the
-// actions in it, in the order in which they stand; other communities are passed over. Errors are *MalformedError of
-// TreatAsWithdraw: a length of 0 or that is not a multiple of 8 or 20 octets (RFC 7606 sections 7.14 and 7.15), or an
-// action that cannot be decoded (RFC 8955 section 10).
+// DecodeCommunities returns the actions in the value of an AttrExtendedCommunities or
+// AttrIPv6ExtendedCommunities attribute, in wire order. It skips other communities. It returns a
+// *MalformedError with the handling TreatAsWithdraw if the length is 0 or not a multiple of 8 or 20
+// octets (RFC 7606 sections 7.14 and 7.15), or if an action cannot be decoded (RFC 8955 section
+// 10).
 func DecodeCommunities(attribute uint8, value []byte) ([]Action, error) {
 	out, err := decodeCommunities(attribute, value)
 	if err != nil {

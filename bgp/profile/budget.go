@@ -7,24 +7,28 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// StopPercent is the share of a router's limits that is used at most: some routers close the session above max-prefix,
-// and with it all mitigations are gone.
+// StopPercent is the percentage of a router's limits that tidegate may use. The margin matters
+// because some routers close the session above max-prefix, which removes all mitigations.
 const StopPercent = 80
 
-// share returns what may be used of a limit; 0 stays 0, which means unlimited or not known.
+// usableLimit returns StopPercent of limit. A limit of 0, which means unlimited or unknown,
+// stays 0.
 func share(limit int) int { return limit/100*StopPercent + limit%100*StopPercent/100 }
 
-// Budget is what a set of rules uses on one router, and how much it may use. A stop of 0 means that the limit is not
-// known: nothing is counted against it.
+// Budget holds the resources that a set of rules uses on one router, and the maximums (RulesStop
+// and EntriesStop) that it may use. A maximum of 0 means that the limit is unknown and is not
+// enforced.
 type Budget struct {
 	Rules, RulesStop     int
-	Entries, EntriesStop int // of Unit
+	Entries, EntriesStop int // counted in Unit
 	Unit                 string
 }
 
-// Spend adds up the price of the rules. maxPrefix is the router's own limit of rules and maxEntries the size of its table,
-// as its operator states them; 0 takes what the profile publishes, if it does. The stop for rules is 80 % of maxPrefix,
-// and never above what the vendor has validated; the stop for entries is 80 % of the table.
+// Spend returns the budget after adding up the prices of rules. maxPrefix is the router's limit on
+// the number of rules and maxEntries is the size of its table, both as configured by the operator.
+// For 0, the profile's published limit is used, if there is one. The maximum for rules is 80 % of
+// maxPrefix, but no more than the vendor has validated. The maximum for entries is 80 % of the
+// table size.
 func (p *Profile) Spend(rules []flowspec.Rule, maxPrefix, maxEntries int) Budget {
 	b := p.Empty(maxPrefix, maxEntries)
 	for _, r := range rules {
@@ -33,7 +37,7 @@ func (p *Profile) Spend(rules []flowspec.Rule, maxPrefix, maxEntries int) Budget
 	return b
 }
 
-// Empty returns the budget of a router that has no rule yet; see Spend.
+// Empty returns the budget of a router without rules. See Spend for the parameters.
 func (p *Profile) Empty(maxPrefix, maxEntries int) Budget {
 	b := Budget{RulesStop: share(maxPrefix), Unit: p.model.unit()}
 	if validated := p.Limits.MaxRules; validated > 0 && (b.RulesStop == 0 || b.RulesStop > validated) {
@@ -46,15 +50,15 @@ func (p *Profile) Empty(maxPrefix, maxEntries int) Budget {
 	return b
 }
 
-// Add returns the budget with one rule more, of that price.
+// Add returns the budget with one more rule of the given price.
 func (b Budget) Add(price Price) Budget {
 	b.Rules++
 	b.Entries += price.Entries
 	return b
 }
 
-// Left returns how many rules and entries are left below the stops: negative if a stop is passed, math.MaxInt if it is not
-// known.
+// Left returns the number of rules and entries that remain in the budget. A result is negative if
+// its maximum is exceeded, and math.MaxInt if the maximum is unknown.
 func (b Budget) Left() (rules, entries int) {
 	rules, entries = math.MaxInt, math.MaxInt
 	if b.RulesStop > 0 {
@@ -66,7 +70,8 @@ func (b Budget) Left() (rules, entries int) {
 	return rules, entries
 }
 
-// Over returns why the rules may not be announced: a stop is passed.
+// Over returns a finding for each maximum that the budget exceeds. The rules must not be announced
+// if there is any.
 func (b Budget) Over() []Finding {
 	var out []Finding
 	if b.RulesStop > 0 && b.Rules > b.RulesStop {

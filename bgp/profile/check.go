@@ -6,38 +6,39 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// Code names the kind of a finding; codes are stable.
+// Code identifies the kind of a Finding. The values are stable.
 type Code string
 
 // The codes of findings.
 const (
-	CodeInvalid     Code = "rule_invalid"          // the rule is not one at all (Rule.Validate)
-	CodeFamily      Code = "family_unsupported"    // the router takes no rules of the family
-	CodeComponent   Code = "component_unsupported" // the router ignores the component, or gives it another meaning
-	CodeCombination Code = "combination"           // the router does not take the two components in one rule
-	CodeValues      Code = "values_unsupported"    // the router takes the component, but not with these values
-	CodeSize        Code = "rule_too_long"         // the match has more octets than the router takes
-	CodeUnsafe      Code = "encoding_unsafe"       // the rule would reset sessions of common routers (CheckSafe)
-	CodeAction      Code = "action_unsupported"    // the router ignores the action, or does something else
-	CodePrice       Code = "price_above_table"     // the rule alone costs more than the table may hold
-	CodeUntested    Code = "profile_untested"      // no recorded run, and nobody accepted that
-	CodeRules       Code = "rules_above_budget"    // more rules than the hard stop allows
-	CodeEntries     Code = "entries_above_budget"  // more entries than the hard stop allows
+	CodeInvalid     Code = "rule_invalid"          // rejected by Rule.Validate
+	CodeFamily      Code = "family_unsupported"    // address family not supported
+	CodeComponent   Code = "component_unsupported" // component ignored or misinterpreted
+	CodeCombination Code = "combination"           // components not supported together
+	CodeValues      Code = "values_unsupported"    // component values not supported
+	CodeSize        Code = "rule_too_long"         // match too long for the router
+	CodeUnsafe      Code = "encoding_unsafe"       // rejected by flowspec.CheckSafe
+	CodeAction      Code = "action_unsupported"    // action ignored or misinterpreted
+	CodePrice       Code = "price_above_table"     // one rule exceeds the usable table
+	CodeUntested    Code = "profile_untested"      // untested profile not accepted
+	CodeRules       Code = "rules_above_budget"    // more rules than Budget.RulesStop
+	CodeEntries     Code = "entries_above_budget"  // more entries than Budget.EntriesStop
 )
 
-// Finding is one reason why a rule is refused for a router: what is wrong in one sentence, and what to do instead.
+// A Finding is one reason why a rule is rejected for a router. Text describes the problem in one
+// sentence, and Fix suggests a remedy.
 type Finding struct {
 	Code      Code
-	Component flowspec.ComponentType // 0: not a matter of one component
+	Component flowspec.ComponentType // 0 if not specific to one component
 	Text      string
 	Fix       string
-	// Splits says that Split may mend it.
+	// Splits reports whether Split may resolve the finding.
 	Splits bool
 	Basis  Basis
 	Source Source
 }
 
-// Error returns the sentence and the fix, so that a finding can be given as an error.
+// Error returns the text and the fix, so that a Finding can be used as an error.
 func (f Finding) Error() string {
 	if f.Fix == "" {
 		return f.Text
@@ -45,8 +46,9 @@ func (f Finding) Error() string {
 	return f.Text + "; " + f.Fix
 }
 
-// Check returns the reasons why the router would ignore or approximate r. None means that it does exactly what r says:
-// as far as the profile knows, and, if the profile only carries rules, that it holds and passes on the rule as it is.
+// Check returns the reasons why the router would ignore or approximate r. An empty result means
+// that, as far as the profile knows, the router enforces r exactly. For a CarriesOnly profile it
+// means that the router stores and propagates r unchanged.
 func (p *Profile) Check(r flowspec.Rule) []Finding {
 	if err := r.Validate(); err != nil {
 		return []Finding{{Code: CodeInvalid, Text: err.Error()}}
@@ -80,7 +82,8 @@ func (p *Profile) Check(r flowspec.Rule) []Finding {
 	return out
 }
 
-// refuse makes the finding that the router does not do what s is about.
+// unsupportedFinding returns a Finding for a feature that s marks as unsupported. subject is the
+// condition or action to quote in its text.
 func (p *Profile) refuse(code Code, t flowspec.ComponentType, s Support, what, fix string, splits bool) Finding {
 	return Finding{
 		Code: code, Component: t, Fix: fix, Splits: splits, Basis: s.Basis, Source: s.Source,
@@ -109,10 +112,11 @@ func (p *Profile) checkComponent(m flowspec.Match, c flowspec.Component) []Findi
 	return nil
 }
 
-// isOneValue reports whether a component is one "equal".
+// isOneValue reports whether c consists of a single equality test.
 func isOneValue(c flowspec.Component) bool { return len(c.Ops) == 1 && c.Ops[0].Flags == flowspec.EQ }
 
-// checkMask judges a bitmask by what it says, not by how it is written.
+// checkMask checks a bitmask component against the router's limits. It examines the component's
+// ternary entries, so the choice of operators does not matter.
 func (p *Profile) checkMask(s ComponentSupport, c flowspec.Component) []Finding {
 	list := maskEntries(c)
 	for _, e := range list {
@@ -152,7 +156,8 @@ func (p *Profile) checkCombinations(m flowspec.Match) []Finding {
 	return out
 }
 
-// portSplits reports whether "either port" can be said with source and destination ports.
+// canSplitPort reports whether the router matches both source and destination ports, so that a
+// "port" component can be replaced by them.
 func (p *Profile) portSplits(f flowspec.Family) bool {
 	return p.Component(f, flowspec.SourcePort).OK && p.Component(f, flowspec.DestinationPort).OK
 }
@@ -174,8 +179,9 @@ func (p *Profile) checkAction(a flowspec.Action, f flowspec.Family) []Finding {
 	return out
 }
 
-// Admit returns why a router of this profile may not be used: it is untested, and that was not accepted. See the package
-// documentation for what this gates.
+// Admit reports whether a router with this profile may be used. If the profile is untested and
+// acceptUntested is false, it returns false and a Finding that explains why. See "Tested and
+// untested" in the package documentation.
 func (p *Profile) Admit(acceptUntested bool) (Finding, bool) {
 	if _, ok := p.Tested(); ok || acceptUntested {
 		return Finding{}, true

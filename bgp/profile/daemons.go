@@ -6,8 +6,10 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// carries is a profile that takes what is safe to send and enforces none of it. That each component and each action
-// arrives, and is understood but for what the profile lacks, is measured: docs/contributing/interop.md has every cell.
+// carryOnlyProfile returns the profile of a BGP daemon that accepts every rule in the safe subset
+// but enforces none. Interoperability tests have shown that the daemon receives and understands
+// each component and action, except for the actions in lacks. docs/contributing/interop.md lists
+// the results.
 func carries(name, title string, lacks ...ActionSupport) *Profile {
 	seen := Support{OK: true, Basis: Measured, Source: interopMatrix()}
 	p := &Profile{Name: name, Title: title, Enforces: CarriesOnly, model: modelRoutes}
@@ -32,7 +34,7 @@ const routersTest = "integration/routers_test.go"
 
 func interopMatrix() Source { return testOf("TestInterop", "docs/contributing/interop.md") }
 
-// blackholes says that the daemon was seen to take blackhole routes.
+// measuredRTBH returns the Support of a daemon that accepted blackhole routes in TestRTBHRouters.
 func blackholes() Support {
 	return Support{OK: true, Basis: Measured, Source: testOf("TestRTBHRouters", "integration/rtbh_test.go")}
 }
@@ -54,7 +56,8 @@ func frr() *Profile {
 	return p
 }
 
-// frrReflector is FRR that passes rules on. Its budget is one message: it is wrong about the length of full ones.
+// frrReflector returns the profile of FRR as a route reflector. Its budget is a single UPDATE
+// message, because FRR miscalculates the length of full messages.
 func frrReflector() *Profile {
 	p := frr()
 	p.Name = "frr-reflector"
@@ -70,7 +73,7 @@ func frrReflector() *Profile {
 	return p
 }
 
-// maxMessage is the longest message in octets (RFC 4271 section 4).
+// maxMessageOctets is the maximum length of a BGP message (RFC 4271 section 4).
 const maxMessage = 4096
 
 func bird() *Profile {
@@ -96,7 +99,7 @@ func gobgp() *Profile {
 	return p
 }
 
-// linuxEdge is a Linux router that turns rules into nftables.
+// linuxEdge returns the profile of a Linux router that enforces rules with nftables.
 func linuxEdge() *Profile {
 	payload := nftManual("PAYLOAD EXPRESSIONS")
 	p := &Profile{
@@ -123,7 +126,8 @@ func linuxEdge() *Profile {
 	return p
 }
 
-// linuxEdgePBR is linuxEdge on a kernel with policy routing, by which it redirects to an address.
+// linuxEdgePBR returns the linuxEdge profile for a kernel with policy-based routing, which adds
+// redirects to an address.
 func linuxEdgePBR() *Profile {
 	p := linuxEdge()
 	p.Name = "linux-edge-pbr"

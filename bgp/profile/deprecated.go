@@ -13,9 +13,9 @@ func Splittable(findings []Finding) bool {
 	return !slices.ContainsFunc(findings, func(f Finding) bool { return !f.Splits })
 }
 
-// Policers returns how many of the rules are rate limits.
+// Policers returns the number of rules that have a non-zero rate limit.
 //
-// Deprecated: It stays only for existing programs.
+// Deprecated: It is kept only for compatibility with existing programs.
 func Policers(rules []flowspec.Rule) int {
 	isLimit := func(a flowspec.Action) bool {
 		return (a.Type == flowspec.TrafficRateBytes || a.Type == flowspec.TrafficRatePackets) && a.Rate > 0

@@ -2,40 +2,44 @@ package profile
 
 import "cmp"
 
-// Evidence is a recorded run against real software. The records are the files in bgp/profile/evidence, which the script of
-// docs/contributing/record-a-router-run writes; recordedRuns is made of them, and TestEvidence holds the two together.
+// Evidence is the record of a test run against real router software. The records are the files in
+// bgp/profile/evidence, most of them written by the script in
+// docs/contributing/record-a-router-run. recordedRuns is generated from these files, and
+// TestEvidence checks that it is up to date.
 type Evidence struct {
 	Profile  string `json:"profile"`
-	Software string `json:"software"` // with its version, e.g. "FRRouting bgpd 8.4.4"
-	System   string `json:"system"`   // what it ran on
-	Date     string `json:"date"`     // of the run, e.g. "2026-07-14"
-	Where    string `json:"where"`    // what ran it: a script or a test of this repository
-	// Enforced says whether packets were sent and seen to be discarded. Without it a run shows that the session stands, and
-	// that rules and actions are received and understood.
+	Software string `json:"software"` // e.g. "FRRouting bgpd 8.4.4"
+	System   string `json:"system"`   // platform that the software ran on
+	Date     string `json:"date"`     // date of the run, e.g. "2026-07-14"
+	Where    string `json:"where"`    // script or command that ran the test
+	// Enforced reports whether the run sent packets and observed that they were discarded. If it is
+	// false, the run shows only that the session is established, and that rules and actions are
+	// received and understood.
 	Enforced bool   `json:"enforced"`
 	Steps    []Step `json:"steps"`
 }
 
-// Step is one question of a run, and what was seen.
+// A Step is one check in a recorded run, with its result.
 type Step struct {
 	Name   string `json:"name"`
 	Result Result `json:"result"`
-	Seen   string `json:"seen"` // in words, or as the router printed it
+	Seen   string `json:"seen"` // description or router output
 }
 
-// Result is how a step ended.
+// Result is the outcome of a Step.
 type Result string
 
-// The results.
+// The possible results of a Step. Step.Seen holds the details.
 const (
-	Passed   Result = "passed"   // as it must be
-	Failed   Result = "failed"   // the router did something else; Seen says what
-	Observed Result = "observed" // nothing is right or wrong here; Seen says what the router did
-	Skipped  Result = "skipped"  // not asked; Seen says why
+	Passed   Result = "passed"   // the router behaved as required
+	Failed   Result = "failed"   // the router behaved differently
+	Observed Result = "observed" // informational; neither pass nor fail
+	Skipped  Result = "skipped"  // the check was not run
 )
 
-// Tested returns the newest recorded run of this profile's software in which the rules were received, and whether there
-// is one. Without, the profile is untested; see the package documentation for what that gates.
+// Tested returns the newest recorded run of the profile's software in which the rules were
+// received, and reports whether one exists. If none does, the profile is untested; see the package
+// documentation for the consequences.
 func (p *Profile) Tested() (Evidence, bool) {
 	var newest Evidence
 	found := false
@@ -58,7 +62,7 @@ func (p *Profile) Runs() []Evidence {
 	return out
 }
 
-// stepReceived is the step without which a run shows nothing.
+// stepReceived is the name of the step that must have passed for a run to count as evidence.
 const stepReceived = "received"
 
 func (e Evidence) received() bool {

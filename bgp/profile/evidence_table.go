@@ -1,4 +1,5 @@
-// Code generated from bgp/profile/evidence by go test ./bgp/profile -run TestEvidence -update; DO NOT EDIT.
+// Code generated from bgp/profile/evidence by go test ./bgp/profile -run TestEvidence -update; DO
+// NOT EDIT.
 
 package profile
 

@@ -6,7 +6,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// MatchNames returns the names by which a Router document states matches that its profile lacks, such as packet-length.
+// MatchNames returns the names, such as "packet-length", with which a Router document can add match
+// components that its profile lacks.
 func MatchNames() []string {
 	var names []string
 	for t := flowspec.SourcePrefix; t <= flowspec.FlowLabel; t++ {
@@ -15,7 +16,8 @@ func MatchNames() []string {
 	return names
 }
 
-// MatchNamed returns the component that one of MatchNames stands for.
+// MatchNamed returns the component type for one of MatchNames, and reports whether the name is
+// known.
 func MatchNamed(name string) (flowspec.ComponentType, bool) {
 	i := slices.Index(MatchNames(), name)
 	if i < 0 {
@@ -24,8 +26,9 @@ func MatchNamed(name string) (flowspec.ComponentType, bool) {
 	return flowspec.SourcePrefix + flowspec.ComponentType(i), true
 }
 
-// With returns the profile of a router that also matches these components, in each family that it takes. What the profile
-// supports already keeps its limits, and what it excludes stays excluded. Without components it returns p.
+// With returns a profile that also supports the extra components, in each address family that p
+// supports. Components that p already supports keep their limits, and excluded components stay
+// excluded. If extra is empty, it returns p.
 func (p *Profile) With(extra ...flowspec.ComponentType) *Profile {
 	if len(extra) == 0 {
 		return p
@@ -47,7 +50,8 @@ func (p *Profile) With(extra ...flowspec.ComponentType) *Profile {
 	return &out
 }
 
-// statedComponent is a component that the operator vouches for. Of bitmasks it has only what every hardware profile has.
+// operatorComponent returns the support entry for a component that the operator declares as
+// supported. A bitmask component is limited to the forms that every hardware profile supports.
 func statedComponent(f flowspec.Family, t flowspec.ComponentType) ComponentSupport {
 	c := ComponentSupport{Family: f, Type: t, Support: assumed(Source{Title: "extra_matches of the Router document"})}
 	c.OneMask = t.IsBitmask()

@@ -8,32 +8,37 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// Feature is something that rules use and that a router may lack: a match such as "fragment", a form of a match such as
-// "source-port:range", an action such as "rate-packets", or one of the constants below.
+// A Feature names a capability that rules use and that a router may lack. It is a match such as
+// "fragment", a form of a match such as "source-port:range", an action such as "rate-packets", or
+// one of the constants below.
 type Feature string
 
 // The features that are neither a whole match nor an action.
 const (
-	// Lists stands for the list form of every match.
+	// Lists is shorthand for the list form of every match.
 	Lists Feature = "lists"
-	// Overlaps are rules with different actions that match the same packet. They rely on the order of RFC 8955 section 5.1.
+	// Overlaps is the use of rules that have different actions and match the same packet. Such
+	// rules rely on the order of RFC 8955 section 5.1.
 	Overlaps Feature = "overlaps"
-	// ImpliedProtocol is a port, TCP flag or ICMP match in a rule that also admits protocols without that field.
+	// ImpliedProtocol is a port, TCP flag or ICMP match in a rule whose protocol condition is
+	// missing or also allows protocols without that field.
 	ImpliedProtocol Feature = "implied-protocol"
-	// PortZero is a port match that includes 0, which some routers also apply to packets without ports.
+	// PortZero is a port match that includes 0, which some routers also apply to packets without
+	// ports.
 	PortZero Feature = "port-zero"
-	// ShortLengths is a length match that tells packets apart which Ethernet pads to the same size.
+	// ShortLengths is a length match that distinguishes between packets that Ethernet pads to the
+	// same size.
 	ShortLengths Feature = "packet-length:short"
 )
 
 const (
 	// paddedLength is the smallest payload of an Ethernet frame (RFC 894).
 	paddedLength = 46
-	// shortestPacket is an IPv4 header alone.
+	// shortestPacket is the length of an IPv4 header without options.
 	shortestPacket = 20
 )
 
-// MatchFeature returns the feature that stands for a whole component, such as "source-port".
+// MatchFeature returns the feature for a whole component type, such as "source-port".
 func MatchFeature(t flowspec.ComponentType) Feature {
 	return Feature(strings.ReplaceAll(strings.ToLower(t.String()), " ", "-"))
 }
@@ -44,7 +49,8 @@ func (f Feature) List() Feature { return f + ":list" }
 // Range returns the form of a numeric match with a bound, as in "dport 1024-2047" or "len >=1000".
 func (f Feature) Range() Feature { return f + ":range" }
 
-// Negation returns the form of a bitmask match that asks for a clear bit, as in "flags syn&!ack".
+// Negation returns the form of a bitmask match that requires a bit to be clear, as in "flags
+// syn&!ack".
 func (f Feature) Negation() Feature { return f + ":negation" }
 
 // Feature returns the name under which a Profile document removes the ability.
@@ -93,7 +99,8 @@ func Features() []Feature {
 	return slices.Compact(all)
 }
 
-// formsOf returns the features that a component uses beside its match.
+// formFeatures returns the features that c uses in addition to its MatchFeature, such as lists and
+// ranges.
 func formsOf(c flowspec.Component) []Feature {
 	if c.Type.IsPrefix() {
 		return nil
@@ -125,7 +132,7 @@ func formsOf(c flowspec.Component) []Feature {
 func bitmaskForms(c flowspec.Component) []Feature {
 	var forms []Feature
 	entries := maskEntries(c)
-	// Routers keep fragment bits as an enumeration, so a mask of two bits is a list to them.
+	// Routers treat fragment bits as an enumeration, so a mask with several bits counts as a list.
 	severalKinds := c.Type == flowspec.Fragment && len(entries) == 1 && bits.OnesCount64(entries[0].mask) > 1
 	if len(entries) > 1 || severalKinds {
 		forms = append(forms, MatchFeature(c.Type).List())
@@ -140,7 +147,9 @@ func isPort(t flowspec.ComponentType) bool {
 	return t == flowspec.Port || t == flowspec.SourcePort || t == flowspec.DestinationPort
 }
 
-// impliedProtocols returns the protocols that have the transport fields which m matches on, and whether m admits others too.
+// impliedProtocols returns those of the protocols allowed by m that have all the transport fields
+// that m tests. admitsOthers reports whether the protocol condition of m, or its absence, also
+// allows other protocols.
 func impliedProtocols(m flowspec.Match) (protocols []interval, admitsOthers bool) {
 	const icmp, tcp, udp, icmpv6 = 1, 6, 17, 58
 	stated := []interval{{0, top(flowspec.IPProtocol)}}
@@ -164,8 +173,9 @@ func impliedProtocols(m flowspec.Match) (protocols []interval, admitsOthers bool
 	return protocols, !slices.Equal(protocols, stated)
 }
 
-// RuleOctets returns the length of a match on the wire, without the length field. The destination counts as a single address, so
-// that a rule stays within a limit when its destination is cut into longer prefixes.
+// RuleOctets returns the encoded length of a match, without the length field. It counts the
+// destination as a full-length prefix, so that a rule stays within a limit when its destination is
+// split into longer prefixes.
 func RuleOctets(m flowspec.Match) int {
 	encoded, err := flowspec.AppendComponents(nil, m)
 	if err != nil {
@@ -178,7 +188,8 @@ func RuleOctets(m flowspec.Match) int {
 	return len(encoded) + (dst.Addr().BitLen()-dst.Bits())/8
 }
 
-// NeedOrder reports whether the fate of some packet depends on which of two rules a router tries first.
+// NeedOrder reports whether the treatment of some packet depends on which of the two rules a router
+// evaluates first.
 func NeedOrder(a, b flowspec.Rule) bool {
 	return !slices.Equal(a.Actions, b.Actions) && !a.Match.Equal(b.Match) && !a.Match.Disjoint(b.Match)
 }

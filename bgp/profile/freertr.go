@@ -5,7 +5,8 @@ import "github.com/tidegate/tidegate/bgp/flowspec"
 // FreeRtr is the name of the profile for freeRtr's software forwarding.
 const FreeRtr = "freertr"
 
-// freeRtr is what tidegate router qualify measured on commit 37cafe5.
+// freeRtr returns the profile of freeRtr, as measured by "tidegate router qualify" at commit
+// 37cafe5.
 func freeRtr() *Profile {
 	run := Source{Title: "tidegate router qualify on freeRtr 37cafe5", URL: "docs/reference/routers.md#freertr"}
 	exact := Support{OK: true, Basis: Measured, Source: run}

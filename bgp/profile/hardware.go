@@ -6,7 +6,8 @@ func published(s Source) Support { return Support{OK: true, Basis: Published, So
 
 func assumed(s Source) Support { return Support{OK: true, Basis: Assumed, Source: s} }
 
-// lacking is a statement that the router does not do a thing.
+// unsupported returns a Support that marks a feature as unsupported. instead describes the router's
+// actual behaviour.
 func lacking(basis Basis, s Source, instead string) Support {
 	return Support{Instead: instead, Basis: basis, Source: s}
 }
@@ -14,7 +15,7 @@ func lacking(basis Basis, s Source, instead string) Support {
 // knownTCPFlags are the flags of octet 13 of the TCP header (RFC 9293 section 3.1).
 const knownTCPFlags = 0xff
 
-// components makes a row for each of the types.
+// componentRows returns a ComponentSupport with support s for each of the types.
 func components(f flowspec.Family, s Support, types ...flowspec.ComponentType) []ComponentSupport {
 	var out []ComponentSupport
 	for _, t := range types {
@@ -23,7 +24,7 @@ func components(f flowspec.Family, s Support, types ...flowspec.ComponentType) [
 	return out
 }
 
-// abilitiesOf makes a row for each of the abilities.
+// actionRows returns an ActionSupport with support s for each ability in list.
 func abilitiesOf(s Support, list ...Ability) []ActionSupport {
 	var out []ActionSupport
 	for _, a := range list {
@@ -32,7 +33,9 @@ func abilitiesOf(s Support, list ...Ability) []ActionSupport {
 	return out
 }
 
-// generic is what the Junos and IOS XR profiles have in common, at the price of the dearest: TestGenericIsTheLeast.
+// generic returns the profile for unlisted routers. It supports only the features that the Junos
+// and IOS XR profiles share, and prices rules like the most expensive of them.
+// TestGenericIsTheLeast checks this.
 func generic() *Profile {
 	least := Source{Title: "what junos-mx, iosxr-ncs5500 and iosxr-asr9k all support"}
 	p := &Profile{
@@ -54,8 +57,9 @@ func generic() *Profile {
 	return p
 }
 
-// xrComponents is the list of the ASR 9000 guide, which names IPv4; the NCS 5500 article says that the implementation is
-// the same for the most part.
+// xrComponents returns the component support of IOS XR. It follows the list in the ASR 9000 guide,
+// which covers IPv4. According to the NCS 5500 article, that platform's implementation is mostly
+// the same.
 func xrComponents(f flowspec.Family, s Support, src Source) []ComponentSupport {
 	rows := components(f, s, flowspec.DestinationPrefix, flowspec.SourcePrefix, flowspec.IPProtocol)
 	rows = append(rows, ComponentSupport{Family: f, Type: flowspec.Port, Support: lacking(s.Basis, src,

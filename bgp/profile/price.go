@@ -8,33 +8,36 @@ import (
 	"github.com/tidegate/tidegate/internal/format"
 )
 
-// Price is what a rule costs on a router.
+// Price is the cost of a rule in a router's table.
 type Price struct {
-	Entries int    // of the router's table
-	Unit    string // what an entry is there, e.g. "TCAM entries"
-	Parts   []Part // whose factors, multiplied, are Entries
+	Entries int    // number of table entries
+	Unit    string // kind of entry, e.g. "TCAM entries"
+	// Parts explains the price. Entries is the product of the parts' factors.
+	Parts []Part
 }
 
-// Part is what one component does to the price.
+// A Part is the factor by which one component multiplies the price of a rule.
 type Part struct {
-	Component flowspec.ComponentType // 0: the rule as such
+	Component flowspec.ComponentType // 0 for the rule as a whole
 	Factor    int
-	Why       string // in one sentence
+	Why       string // one-sentence explanation
 	Basis     Basis
 	Source    Source
 }
 
-// model is how a router lays out rules in its table.
+// A costModel describes how a router stores rules in its table.
 type model uint8
 
 const (
-	modelRoutes  model = iota + 1 // one entry for a rule, whatever it says: a route in a daemon's memory
-	modelTernary                  // ternary entries, every combination of the components' entries
-	modelNft                      // rules of a kernel filter with sets
-	modelMessage                  // octets of the one UPDATE in which a router passes rules on
+	modelRoutes model = iota + 1 // one route per rule in a daemon's RIB
+	// modelTernary needs a TCAM entry for each combination of the components' entries.
+	modelTernary
+	modelNft // nftables rules that use sets
+	// modelMessage counts the octets of the single UPDATE in which a router propagates the rules.
+	modelMessage
 )
 
-// unit returns what an entry of the model is.
+// unit returns the name of the model's entries, in the plural.
 func (m model) unit() string {
 	switch m {
 	case modelRoutes:
@@ -49,20 +52,24 @@ func (m model) unit() string {
 	return "entries"
 }
 
-// fragmentFactor is how many entries each fragment condition took on the one router that was measured.
+// fragmentFactor is the number of TCAM entries that each fragment condition used on the only router
+// for which measurements exist.
 const fragmentFactor = 2
 
-// Price returns what r costs on the router. On routers with ternary memory the entries of a rule are every combination
-// of its components' entries: as many prefixes as make up a range (length >= 257 is 15), as many masks as make up a list
-// of flags, twice as many for a fragment condition. A list is priced as it is written, since a router programs it so:
-// ports 162|163 are two entries and 162-163 is one. Actions cost no entry. The match should be valid; a component that
-// takes no value counts as one.
+// Price returns the cost of r on the router. On routers with a TCAM, a rule needs an entry for each
+// combination of its components' entries. A range needs one entry per prefix that it decomposes
+// into (15 for length >= 257), a flag list needs one per mask, and a fragment condition needs two
+// per mask.
+//
+// Lists are priced as written, because routers program them that way: ports 162|163 cost two
+// entries, and 162-163 costs one. Actions cost no entries. The match should be valid. A component
+// that matches no value counts as one entry.
 func (p *Profile) Price(r flowspec.Rule) Price {
 	out := Price{Entries: 1, Unit: p.model.unit()}
 	add := func(part Part) {
 		out.Parts = append(out.Parts, part)
 		if part.Factor > 0 && out.Entries > math.MaxInt32/part.Factor {
-			out.Entries = math.MaxInt32 // no table is as large
+			out.Entries = math.MaxInt32 // saturate; larger than any table
 			return
 		}
 		out.Entries *= part.Factor
@@ -88,7 +95,7 @@ func (p *Profile) Price(r flowspec.Rule) Price {
 	return out
 }
 
-// ternaryPart prices one component in ternary memory.
+// ternaryPart returns the price factor of one component in a TCAM.
 func (p *Profile) ternaryPart(c flowspec.Component) Part {
 	part := Part{Component: c.Type, Factor: 1, Basis: p.priceBasis(), Source: ncs5500Tests("Verification of the resource used with complex rules")}
 	switch {
@@ -114,7 +121,8 @@ func (p *Profile) ternaryPart(c flowspec.Component) Part {
 	return part
 }
 
-// priceBasis says how far the ternary model is known to hold for this router.
+// priceBasis returns the Basis of the TCAM cost model for this router. The model is published only
+// for the NCS 5500.
 func (p *Profile) priceBasis() Basis {
 	if p.Base() == nameNCS5500 {
 		return Published

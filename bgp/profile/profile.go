@@ -1,34 +1,42 @@
-// Package profile describes what router models do with FlowSpec rules: which components they match, which actions they
-// take, what a rule costs in their tables, and how many rules they take. It owns nothing of the wire (bgp/flowspec) and
-// nothing of a mitigation (policy); the policy asks it before a rule is announced to a router.
+// Package profile describes how router models handle FlowSpec rules: which components they match,
+// which actions they support, what a rule costs in their tables, and how many rules they hold. The
+// policy packages consult a router's Profile before they announce a rule to it. The encoding of
+// rules is in bgp/flowspec, and mitigations are in package policy.
 //
-// A rule that a router would ignore or approximate is worse than none, so Check refuses it with a code, a sentence and a
-// fix. Split makes of it rules that the router takes and that together act on exactly the same packets. Price says what a
-// rule costs, in entries of the router's table, and why. Suggest names cheaper cuts that act on more or on fewer packets,
-// and says on which; nothing is ever cut silently. Spend adds up a set of rules and says what is left below the hard stop.
+// A rule that a router would ignore or approximate is worse than no rule, so Check rejects it with
+// a Finding that has a code, an explanation and a fix. Split converts a rule into supported rules
+// that together match exactly the same packets. Price returns and explains the cost of a rule in
+// table entries. Suggest proposes cheaper rules and describes which packets they add or omit; a
+// rule is never changed silently. Spend adds up a set of rules into a Budget, which shows the
+// remaining capacity.
 //
 // # Sources
 //
-// Every statement of a Profile bears its Source and a Basis: published by the vendor, measured by a test of this
-// repository, or assumed where neither exists. What is neither published nor measured is taken as not supported, except
-// where the profile says "assumed" in so many words.
+// Every statement in a Profile has a Source and a Basis: published by the vendor, measured by a
+// test in this repository, or assumed. A feature that is neither published nor measured is treated
+// as unsupported, unless the profile explicitly assumes support.
 //
 // # Tested and untested
 //
-// A profile is tested when a run against the real software is recorded as Evidence: the files in bgp/profile/evidence,
-// which the maintainers record. Evidence says whether enforcement was part of the run; for daemons without
-// a data plane it never is: they carry rules, and what is tested is that a session stands, that the rules arrive and that
-// their actions are understood. All profiles of hardware, generic and linux-edge are untested.
+// A profile is tested if a run against the real software is recorded as Evidence. The maintainers
+// record these runs in bgp/profile/evidence. Evidence states whether the run tested enforcement.
+// For daemons without a data plane it never does: their runs show that a session is established,
+// that rules arrive, and that their actions are understood. All hardware profiles, generic and
+// linux-edge are untested.
 //
-// A Router document that carries rules must name a profile; generic is for the models that are not listed.
+// A Router document for a router that receives rules must name a profile. The profile generic is
+// for unlisted models.
 //
-// What "untested" gates is one thing: a Router document that names an untested profile is not applied unless whoever
-// applies it accepts that (accept_untested of the document, --accept-untested of the command). Admit decides this.
-// Checking, pricing and splitting never depend on it.
+// An untested profile has only one consequence: a Router document that names it is not applied
+// unless the operator accepts that, with accept_untested in the document or --accept-untested on
+// the command line. Admit implements this check. Checking, pricing and splitting do not depend on
+// it.
 //
-// An operator measures a router with tidegate router qualify, and removes what it gets wrong: see Feature and Restrict.
+// An operator can measure a router with "tidegate router qualify", and exclude the features that it
+// implements incorrectly. See Feature and Restrict.
 //
-// Values of this package are not changed after they are made, and may be used by several goroutines at once.
+// The values of this package are not modified after they are created, and are safe for concurrent
+// use.
 package profile
 
 import (
@@ -37,17 +45,19 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// Enforcement says what a router does with the rules that it holds.
+// Enforcement describes whether and where a router applies its rules to packets.
 type Enforcement uint8
 
 // The kinds of enforcement.
 const (
-	CarriesOnly Enforcement = iota + 1 // a BGP daemon without a data plane: it holds and passes on rules, no packet is touched
-	InSoftware                         // rules act on packets, in the kernel of a general computer
-	InHardware                         // rules act on packets, in the router's forwarding hardware
+	// CarriesOnly is a BGP daemon without a data plane. It stores and propagates rules, but does
+	// not filter packets.
+	CarriesOnly Enforcement = iota + 1
+	InSoftware              // enforced by a general-purpose host
+	InHardware              // enforced in forwarding hardware
 )
 
-// String returns the kind in words.
+// String returns a short description of e.
 func (e Enforcement) String() string {
 	switch e {
 	case CarriesOnly:
@@ -60,80 +70,92 @@ func (e Enforcement) String() string {
 	return "unknown enforcement"
 }
 
-// Profile is what is known of a router model. Profiles come from Lookup, All and Restrict.
+// A Profile describes the FlowSpec capabilities of a router model. Obtain one from Lookup, All or
+// Restrict.
 type Profile struct {
-	Name     string // as in a Router document
-	Title    string // the model in words
+	Name     string // name used in Router documents
+	Title    string // human-readable model name
 	Enforces Enforcement
-	// Components has one row for each component and family that the router was judged on; none means not supported.
+	// Components has an entry for each assessed component and family. A component without an entry
+	// is unsupported.
 	Components []ComponentSupport
-	// NotTogether lists components that the router does not take in one rule.
+	// NotTogether lists the pairs of components that the router does not support in the same rule.
 	NotTogether []Combination
-	// Actions has one row for each Ability.
+	// Actions has an entry for each Ability.
 	Actions []ActionSupport
-	// RTBH says whether the router can discard a whole prefix by a unicast route (RFC 7999, RFC 5635 section 4).
+	// RTBH states whether the router can discard traffic to a whole prefix by means of a unicast
+	// route (RFC 7999, RFC 5635 section 4).
 	RTBH   Support
 	Limits Limits
-	// Quirks is what else to know before trusting the router with rules.
+	// Quirks lists other facts that an operator should know before relying on the router.
 	Quirks []Quirk
 
-	model    model
-	recorded string // the profile whose recorded runs are of the same software; empty: this one
+	model model
+	// evidenceProfile names the profile whose recorded runs apply, because it describes the same
+	// software. If it is empty, the runs recorded under Name apply.
+	recorded string
 
-	base                     string    // the built-in profile that Restrict made it of; empty: it is built in
-	withoutIPv4, withoutIPv6 []Feature // see Restrictions
-	removed                  Support   // on whose word those are excluded
+	// base is the name of the built-in profile from which Restrict derived this one. It is empty
+	// for a built-in profile.
+	base                     string
+	withoutIPv4, withoutIPv6 []Feature // excluded features; see Restrictions
+	// exclusion holds the basis and source that are reported for excluded features.
+	removed Support
 }
 
-// ComponentSupport says whether a router matches by a component, and within which limits.
+// ComponentSupport describes whether a router can match on a component, and with which limits.
 type ComponentSupport struct {
 	Family flowspec.Family
 	Type   flowspec.ComponentType
 	Support
-	// OneValue: the component has exactly one value, neither a list nor a range.
+	// OneValue is true if the router supports only a single value, and neither lists nor ranges.
 	OneValue bool
-	// OneMask, of a bitmask component: the bits that are set and those that are clear, all at once; no alternatives.
+	// OneMask is true if the router supports only one value and mask for a bitmask component, and
+	// no alternatives.
 	OneMask bool
-	// Bits, of a bitmask component, is the bits that the router knows; 0 means all that the family has.
+	// Bits holds the bits of a bitmask component that the router supports. 0 means all bits that
+	// the family defines.
 	Bits uint64
-	// NoNot, of a bitmask component: the router can ask for bits that are set, not for bits that are clear.
+	// NoNot is true if, in a bitmask component, the router can require bits to be set but not to be
+	// clear.
 	NoNot bool
 }
 
-// Combination is two components that a router does not take in one rule.
+// A Combination is a pair of components that a router does not support in the same rule.
 type Combination struct {
 	A, B   flowspec.ComponentType
 	Source Source
 }
 
-// ActionSupport says whether a router has an ability.
+// ActionSupport describes whether a router supports an Ability.
 type ActionSupport struct {
 	Ability Ability
 	Support
-	// NotIPv6, unless it is empty, holds in place of Support for rules of IPv6.
+	// NotIPv6, if non-zero, replaces Support for IPv6 rules.
 	NotIPv6 Support
-	// Encoding is how the action must be on the wire, where there is more than one way.
+	// Encoding is the wire encoding that the router requires, for actions that have several.
 	Encoding string
 }
 
-// Limits are the router's own. 0 means: not published, so that the operator has to say.
+// Limits holds the capacity limits of a router. A limit of 0 is not published, so the operator has
+// to configure it.
 type Limits struct {
-	MaxRules             int // rules that the vendor has validated
+	MaxRules             int // rule count validated by the vendor
 	MaxRulesSource       Source
-	MaxEntries           int // entries of the table that holds the rules
+	MaxEntries           int // size of the rule table in entries
 	MaxEntriesSource     Source
-	RulesPerSecond       int // that the router programs
+	RulesPerSecond       int // rate of programming new rules
 	RulesPerSecondSource Source
 	MaxRuleOctets        int // see RuleOctets
 }
 
-// Quirk is a fact about a router in one sentence.
+// A Quirk is a one-sentence note about a router's behaviour.
 type Quirk struct {
 	Text   string
 	Source Source
 }
 
-// All returns all profiles, in the order in which the reference lists them.
+// All returns the built-in profiles, in the order of the reference documentation.
 func All() []*Profile {
 	return []*Profile{generic(), junosMX(), iosxrNCS5500(), iosxrASR9K(), srosSR(), eosR(), freeRtr(), frr(), frrReflector(), bird(), gobgp(), linuxEdge(), linuxEdgePBR()}
 }
@@ -147,7 +169,7 @@ func Names() []string {
 	return names
 }
 
-// Lookup returns the profile of that name, and whether there is one.
+// Lookup returns the built-in profile with the given name, and reports whether it exists.
 func Lookup(name string) (*Profile, bool) {
 	for _, p := range All() {
 		if p.Name == name {
@@ -157,8 +179,8 @@ func Lookup(name string) (*Profile, bool) {
 	return nil, false
 }
 
-// Component returns what the router does with components of type t in family f. A profile that does not list the
-// component does not support it.
+// Component returns the router's support for component type t in family f. A component that the
+// profile does not list is unsupported.
 func (p *Profile) Component(f flowspec.Family, t flowspec.ComponentType) ComponentSupport {
 	for i := range p.Components {
 		if c := &p.Components[i]; c.Family == f && c.Type == t {
@@ -168,7 +190,8 @@ func (p *Profile) Component(f flowspec.Family, t flowspec.ComponentType) Compone
 	return ComponentSupport{Family: f, Type: t, Support: Support{Instead: "is not known to match by it", Basis: Assumed, Source: noStatement()}}
 }
 
-// Action returns what the router does with an ability. One that the profile does not list is not supported.
+// Action returns the router's support for ability a. An ability that the profile does not list is
+// unsupported.
 func (p *Profile) Action(a Ability) ActionSupport {
 	for _, s := range p.Actions {
 		if s.Ability == a {
@@ -178,7 +201,7 @@ func (p *Profile) Action(a Ability) ActionSupport {
 	return ActionSupport{Ability: a, Support: Support{Instead: "is not known to do it", Basis: Assumed, Source: noStatement()}}
 }
 
-// In returns what holds for rules of family f.
+// In returns the support that applies to rules of family f.
 func (s ActionSupport) In(f flowspec.Family) Support {
 	if f == flowspec.IPv6 && s.NotIPv6 != (Support{}) {
 		return s.NotIPv6
@@ -186,7 +209,7 @@ func (s ActionSupport) In(f flowspec.Family) Support {
 	return s.Support
 }
 
-// HasFamily reports whether the router takes rules of family f at all.
+// HasFamily reports whether the router supports any component in family f.
 func (p *Profile) HasFamily(f flowspec.Family) bool {
 	return slices.ContainsFunc(p.Components, func(c ComponentSupport) bool { return c.Family == f && c.OK })
 }

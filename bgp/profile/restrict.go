@@ -9,15 +9,19 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// Restrictions are what a Profile document takes away from a built-in profile.
+// Restrictions holds the features that a Profile document removes from a built-in profile, and the
+// limits that it lowers.
 type Restrictions struct {
-	// Without holds for both families, the other two for one each.
+	// Without lists the features that are removed from both families. WithoutIPv4 and WithoutIPv6
+	// each apply to one family.
 	Without, WithoutIPv4, WithoutIPv6 []Feature
-	// MaxRuleOctets bounds RuleOctets, and MaxRules the number of rules. 0 keeps the limit of the base.
+	// MaxRuleOctets limits RuleOctets, and MaxRules limits the number of rules. 0 keeps the limit
+	// of the base profile.
 	MaxRuleOctets, MaxRules int
 }
 
-// Restrict returns a profile with a new name that permits no more than p does.
+// Restrict returns a copy of p with the given name and the restrictions r applied. The copy never
+// permits more than p.
 func (p *Profile) Restrict(name string, r Restrictions) *Profile {
 	out := *p
 	out.Name = name
@@ -32,7 +36,8 @@ func (p *Profile) Restrict(name string, r Restrictions) *Profile {
 // Base returns the name of the built-in profile that p is, or is derived from.
 func (p *Profile) Base() string { return cmp.Or(p.base, p.Name) }
 
-// restrict changes a profile that nobody else has yet.
+// restrict applies r to p in place, so p must not be shared yet. removed is the Support to record
+// for excluded features.
 func (p *Profile) restrict(r Restrictions, removed Support) {
 	p.withoutIPv4 = slices.Concat(p.withoutIPv4, r.Without, r.WithoutIPv4)
 	p.withoutIPv6 = slices.Concat(p.withoutIPv6, r.Without, r.WithoutIPv6)
@@ -64,7 +69,7 @@ func (p *Profile) restrict(r Restrictions, removed Support) {
 	}
 }
 
-// lowerLimit returns the stricter of two limits, of which 0 is none.
+// lowerLimit returns the stricter of two limits, where 0 means unlimited.
 func lowerLimit(a, b int) int { return min(cmp.Or(a, b), cmp.Or(b, a)) }
 
 func (p *Profile) without(f flowspec.Family) []Feature {
@@ -74,14 +79,15 @@ func (p *Profile) without(f flowspec.Family) []Feature {
 	return p.withoutIPv6
 }
 
-// Excludes reports whether restrictions have removed a feature for a family. Component and Action say what the base lacks.
+// Excludes reports whether restrictions have removed feature for family f. It does not cover
+// features that the base profile lacks; use Component and Action for those.
 func (p *Profile) Excludes(f flowspec.Family, feature Feature) bool {
 	without := p.without(f)
 	isList := strings.HasSuffix(string(feature), ":list")
 	return slices.Contains(without, feature) || isList && slices.Contains(without, Lists)
 }
 
-// Permits reports whether the router may hold all these rules at once, as they are.
+// Permits reports whether the router can hold all the given rules together without changes.
 func (p *Profile) Permits(rules []flowspec.Rule) bool {
 	if p.Limits.MaxRules > 0 && len(rules) > p.Limits.MaxRules {
 		return false
@@ -118,7 +124,8 @@ func (p *Profile) checkForms(f flowspec.Family, c flowspec.Component) []Finding 
 	return out
 }
 
-// checkWhole returns the findings that concern the match as a whole.
+// checkWholeMatch returns the findings about m as a whole: a missing protocol condition, and
+// excessive length.
 func (p *Profile) checkWhole(m flowspec.Match) []Finding {
 	var out []Finding
 	support := p.removed
@@ -137,7 +144,8 @@ func (p *Profile) tooLong(m flowspec.Match) bool {
 	return p.Limits.MaxRuleOctets > 0 && RuleOctets(m) > p.Limits.MaxRuleOctets
 }
 
-// withProtocol returns m with the protocols that it implies written out, if the router needs that. It matches the same packets.
+// withExplicitProtocol returns an equivalent match whose protocol condition lists only the
+// protocols that m implies, if the router requires that. Otherwise it returns m.
 func (p *Profile) withProtocol(m flowspec.Match) flowspec.Match {
 	if !p.Excludes(m.Family, ImpliedProtocol) {
 		return m
@@ -149,13 +157,14 @@ func (p *Profile) withProtocol(m flowspec.Match) flowspec.Match {
 	return replaced(m, fromIntervals(flowspec.IPProtocol, protocols))
 }
 
-// replaced returns m with c instead of its own component of that type, if it has one.
+// replaceComponent returns a copy of m that contains c, replacing any component of the same type.
 func replaced(m flowspec.Match, c flowspec.Component) flowspec.Match {
 	others := slices.DeleteFunc(slices.Clone(m.Components), func(old flowspec.Component) bool { return old.Type == c.Type })
 	return flowspec.Match{Family: m.Family, Components: insert(others, c)}
 }
 
-// shorten halves the longest list of a match until each piece is short enough for the router, or has no list left.
+// splitToFitSize repeatedly halves the longest list in m, until each resulting match fits the
+// router's size limit or has no list left to split.
 func (p *Profile) shorten(m flowspec.Match) []flowspec.Match {
 	if !p.tooLong(m) {
 		return []flowspec.Match{m}
@@ -163,7 +172,7 @@ func (p *Profile) shorten(m flowspec.Match) []flowspec.Match {
 	var longest []interval
 	var component flowspec.ComponentType
 	for _, c := range m.Components {
-		// The halves of "either port" would overlap.
+		// The "port" component is not split, because its halves would overlap.
 		divisible := !c.Type.IsPrefix() && !c.Type.IsBitmask() && c.Type != flowspec.Port
 		if divisible && len(intervals(c)) > len(longest) {
 			longest = intervals(c)

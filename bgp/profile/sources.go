@@ -6,7 +6,8 @@ const (
 	nameNCS5500 = "iosxr-ncs5500"
 )
 
-// ncs5500Tests is the one publication of what FlowSpec rules cost in a router.
+// ncs5500Tests returns a section of the only known publication on the cost of FlowSpec rules in a
+// router.
 func ncs5500Tests(section string) Source {
 	return Source{
 		Title: "N. Fevrier (Cisco), BGP FlowSpec on NCS5500: A few tests on scale, rate and memory usage",
@@ -94,7 +95,7 @@ func junosFastLookup() Source {
 	}
 }
 
-// srosGuide is a topic of Nokia's manuals for the 7750 SR.
+// srosGuide returns the Source for a topic in Nokia's 7750 SR manuals.
 func srosGuide(title, release, path string) Source {
 	return Source{Title: "Nokia, " + title, URL: "https://infocenter.nokia.com/public/" + path, Date: "SR OS " + release}
 }
@@ -123,7 +124,7 @@ func srosModel() Source {
 	return Source{Title: "Nokia, YANG module nokia-conf-router", URL: "https://github.com/nokia/7x50_YangModels", Date: "26.3"}
 }
 
-// redirectReport is the vendors' own statements to the IETF.
+// redirectReport returns the Source for the vendors' own implementation report to the IETF.
 func redirectReport() Source {
 	return Source{
 		Title: "Nokia and Juniper, IETF implementation report for draft-ietf-idr-flowspec-redirect-ip",

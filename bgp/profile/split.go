@@ -6,19 +6,23 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// maxPieces is how many rules Split makes of one at most: beyond, the rule is not meant for the router.
+// maxSplitRules is the maximum number of rules into which Split splits one rule. A rule that needs
+// more is considered unsuitable for the router.
 const maxPieces = 64
 
-// Split returns rules that the router takes and that together act on exactly the same packets as r. A rule that it takes
-// already comes back alone and unchanged. Conditions are split where they say OR: "port" into source and destination
-// port, long lists into several, flags into one mask each. The error is a Finding that says what cannot be split.
+// Split returns rules that the router supports and that together match exactly the same packets as
+// r. If the router supports r, it is returned unchanged. Conditions are split at their
+// alternatives: "port" into source and destination port, long lists into shorter ones, and flags
+// into single masks. The error is a Finding that explains why r cannot be split.
 //
-// Each piece bears r's own actions. If they police a rate, every piece is a policer of its own and together they let
-// through so many times the rate: the caller divides it. Pieces of "port" overlap, since a packet may have
-// the port on both sides; where a rule lets later rules act (traffic-action continue) such a packet would be acted on
-// twice, so that this split is refused. No other pieces overlap.
+// Each resulting rule has the actions of r. Each rate limit is therefore a separate policer, and
+// together they pass a multiple of the rate, so the caller must divide it. The rules that replace
+// "port" overlap, because a packet may have the port on both sides. If r has traffic-action
+// continue, such a packet would be acted on twice, so Split rejects that case. No other resulting
+// rules overlap.
 //
-// A piece does not stand where r stood in the order of RFC 8955 section 5.1: judge shadowing on the pieces.
+// The resulting rules may sort differently from r in the order of RFC 8955 section 5.1, so check
+// shadowing on them and not on r.
 func (p *Profile) Split(r flowspec.Rule) ([]flowspec.Rule, error) {
 	findings := p.Check(r)
 	if len(findings) == 0 {
@@ -85,17 +89,20 @@ func continues(r flowspec.Rule) bool {
 	return false
 }
 
-// splitsPort reports whether the router needs "port" said with the other two.
+// mustSplitPort reports whether the "port" component of m must be replaced by source and
+// destination port components for this router.
 func (p *Profile) splitsPort(m flowspec.Match) bool {
 	return !p.Component(m.Family, flowspec.Port).OK || len(p.checkCombinations(m)) > 0
 }
 
-// splitPort says "either port" with source and destination port: the condition holds for the source port and all else is
-// as before, or it holds for the destination port. A piece whose list came out empty takes no packet and is left out.
+// splitPort replaces the "port" component with up to two component lists: one that applies its
+// condition to the destination port, and one that applies it to the source port. It omits a list
+// whose port condition matches no value.
 func splitPort(comps []flowspec.Component, port flowspec.Component) [][]flowspec.Component {
 	var out [][]flowspec.Component
 	for _, side := range [...]flowspec.ComponentType{flowspec.DestinationPort, flowspec.SourcePort} {
-		// The operators stay as they are written unless the side has a list already.
+		// The operators are kept as written, unless they must be intersected with an existing
+		// condition on that port.
 		c := flowspec.Component{Type: side, Ops: port.Ops}
 		var piece []flowspec.Component
 		for _, old := range comps {
@@ -114,7 +121,7 @@ func splitPort(comps []flowspec.Component, port flowspec.Component) [][]flowspec
 	return out
 }
 
-// insert puts c at its place among components in ascending order.
+// insertComponent returns a copy of comps, which is sorted by type, with c inserted in order.
 func insert(comps []flowspec.Component, c flowspec.Component) []flowspec.Component {
 	var out []flowspec.Component
 	for i, old := range comps {
@@ -126,7 +133,8 @@ func insert(comps []flowspec.Component, c flowspec.Component) []flowspec.Compone
 	return append(out, c)
 }
 
-// splitLists splits each component as far as the router needs it and returns every combination.
+// splitLists splits each component as far as the router requires, and returns every combination of
+// the results.
 func (p *Profile) splitLists(f flowspec.Family, comps []flowspec.Component) ([][]flowspec.Component, error) {
 	out := [][]flowspec.Component{nil}
 	for _, c := range comps {
@@ -145,8 +153,8 @@ func (p *Profile) splitLists(f flowspec.Family, comps []flowspec.Component) ([][
 	return out, nil
 }
 
-// variants returns components that the router takes and that together hold for the same values as c, none of them twice.
-// A component that the router takes as it is stays as it is.
+// splitComponent returns supported components that are disjoint and together match the same values
+// as c. If the router supports c, it is returned unchanged.
 func (p *Profile) variants(f flowspec.Family, c flowspec.Component) []flowspec.Component {
 	s := p.Component(f, c.Type)
 	asIs := len(p.checkComponent(flowspec.Match{Family: f}, c)) == 0 && isSafe(f, c)
@@ -154,7 +162,7 @@ func (p *Profile) variants(f flowspec.Family, c flowspec.Component) []flowspec.C
 	case asIs, c.Type.IsPrefix():
 		return []flowspec.Component{c}
 	case p.Excludes(f, MatchFeature(c.Type).List()) && c.Equal(flowspec.Fragments(flowspec.IsFragment|flowspec.FirstFragment)):
-		// No packet has both bits, so the pieces need no negation to be disjoint.
+		// No packet has both bits set, so the two components are disjoint without a negation.
 		return []flowspec.Component{flowspec.Fragments(flowspec.IsFragment), flowspec.Fragments(flowspec.FirstFragment)}
 	case c.Type.IsBitmask():
 		return maskVariants(c)
@@ -166,7 +174,7 @@ func (p *Profile) variants(f flowspec.Family, c flowspec.Component) []flowspec.C
 	return listVariants(c)
 }
 
-// rangeVariants returns one component for each value or range of a list.
+// splitByRange returns one component for each value or range in c.
 func rangeVariants(c flowspec.Component) []flowspec.Component {
 	var out []flowspec.Component
 	for _, v := range intervals(c) {
@@ -175,12 +183,13 @@ func rangeVariants(c flowspec.Component) []flowspec.Component {
 	return out
 }
 
-// isSafe reports whether the component by itself is in the safe subset.
+// isSafe reports whether c alone is within the safe subset (see flowspec.CheckSafe).
 func isSafe(f flowspec.Family, c flowspec.Component) bool {
 	return flowspec.CheckSafe(flowspec.Match{Family: f, Components: []flowspec.Component{c}}) == nil
 }
 
-// maskVariants returns one component for each mask.
+// splitByMask returns one component for each of the disjoint ternary entries of the bitmask
+// component c.
 func maskVariants(c flowspec.Component) []flowspec.Component {
 	var out []flowspec.Component
 	for _, e := range disjoint(maskEntries(c)) {
@@ -189,7 +198,8 @@ func maskVariants(c flowspec.Component) []flowspec.Component {
 	return out
 }
 
-// maskComponent says one ternary entry with bitmask operators: all of the bits that are set, and none of the others.
+// maskComponent converts a ternary entry into bitmask operators that require its one bits to be set
+// and its other masked bits to be clear.
 func maskComponent(t flowspec.ComponentType, e entry) flowspec.Component {
 	c := flowspec.Component{Type: t}
 	if e.value != 0 || e.mask == 0 {
@@ -205,7 +215,8 @@ func maskComponent(t flowspec.ComponentType, e entry) flowspec.Component {
 	return c
 }
 
-// valueVariants returns one component for each value. Beyond maxPieces it stops: the caller refuses so many.
+// splitByValue returns one component for each value that c matches. It stops once it has more than
+// maxSplitRules, because the caller rejects that many.
 func valueVariants(c flowspec.Component) []flowspec.Component {
 	var out []flowspec.Component
 	for _, v := range intervals(c) {
@@ -216,7 +227,8 @@ func valueVariants(c flowspec.Component) []flowspec.Component {
 	return out
 }
 
-// listVariants cuts the list into components of the safe subset.
+// splitIntoSafeLists splits the numeric component c into components of at most
+// flowspec.MaxSafeValues operators.
 func listVariants(c flowspec.Component) []flowspec.Component {
 	var out []flowspec.Component
 	var part []interval
@@ -233,12 +245,14 @@ func listVariants(c flowspec.Component) []flowspec.Component {
 	return out
 }
 
-// fromIntervals says the values as a list. A range without an end is one operator, and takes what has no number there.
+// fromIntervals returns a component of type t that matches the values in list. A range that extends
+// to the field's maximum becomes a single operator, so it also matches packet lengths that no
+// operator value can express.
 func fromIntervals(t flowspec.ComponentType, list []interval) flowspec.Component {
 	c := flowspec.Component{Type: t}
 	for _, v := range list {
 		switch most := uint64(1)<<width(t) - 1; {
-		case v.lo > most: // only what has no number
+		case v.lo > most: // only lengths above 65535
 			c.Ops = append(c.Ops, flowspec.Op{Flags: flowspec.GT, Value: most})
 		case v.lo == v.hi:
 			c.Ops = append(c.Ops, flowspec.Op{Flags: flowspec.EQ, Value: v.lo})

@@ -6,8 +6,10 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// srosSR is SR OS with filters of type packet-length, as bgp/setup configures them. Of Nokia's FlowSpec tables only the one for
-// IPv4 is a source, without its footnotes: IPv6 is assumed to be the same, and so are the actions that every filter has.
+// srosSR returns the profile of SR OS with filters of type packet-length, as bgp/setup configures
+// them. The only FlowSpec table from Nokia that serves as a source is the one for IPv4, without its
+// footnotes. IPv6 is assumed to be the same, and the actions that every filter offers are assumed
+// to be supported.
 func srosSR() *Profile {
 	p := &Profile{
 		Name: "sros-7750", Title: "Nokia 7750 SR, SR OS 22 or later", Enforces: InHardware, model: modelTernary,
@@ -41,8 +43,9 @@ func srosSR() *Profile {
 	return p
 }
 
-// srosComponents has the rows that both families share. Nokia lists port and TCP flags as supported, each with a footnote: port is
-// split, which is exact whatever the footnote says, and the flags are those that every platform matches.
+// srosComponents returns the component support that both families share. Nokia lists port and TCP
+// flags as supported, each with a footnote. The profile therefore splits port, which is exact
+// regardless of the footnote, and allows only the flags that every platform matches.
 func srosComponents(f flowspec.Family, s Support) []ComponentSupport {
 	rows := components(f, s, flowspec.DestinationPrefix, flowspec.SourcePrefix, flowspec.DestinationPort, flowspec.SourcePort, flowspec.PacketLength)
 	for _, t := range [...]flowspec.ComponentType{flowspec.IPProtocol, flowspec.ICMPType, flowspec.ICMPCode} {
@@ -55,8 +58,9 @@ func srosComponents(f flowspec.Family, s Support) []ComponentSupport {
 	)
 }
 
-// eosR has its components from a third party's summary of Arista's manual, so they are assumed. Arista's own summary names the RFCs
-// that EOS implements; RFC 7674 is the three forms of rt-redirect.
+// eosR returns the profile of Arista EOS. Its components come from a third party's summary of
+// Arista's manual, so their basis is Assumed. Arista's own summary lists the RFCs that EOS
+// implements, including RFC 7674, which defines the three forms of rt-redirect.
 func eosR() *Profile {
 	quoted := assumed(quotedGuides())
 	p := &Profile{

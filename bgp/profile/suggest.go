@@ -9,17 +9,18 @@ import (
 	"github.com/tidegate/tidegate/internal/format"
 )
 
-// Effect says how the packets of a suggested rule compare with those of the rule it would replace.
+// Effect describes how the packets that a suggested rule matches differ from those of the original
+// rule.
 type Effect uint8
 
-// The effects.
+// The possible effects of a Suggestion.
 const (
-	SamePackets  Effect = iota + 1 // exactly the same
-	MorePackets                    // these and some more
-	FewerPackets                   // some of these are left alone
+	SamePackets  Effect = iota + 1 // matches exactly the same packets
+	MorePackets                    // matches additional packets
+	FewerPackets                   // no longer matches some packets
 )
 
-// String returns the effect in words.
+// String returns a short description of e.
 func (e Effect) String() string {
 	switch e {
 	case SamePackets:
@@ -32,20 +33,23 @@ func (e Effect) String() string {
 	return "unknown effect"
 }
 
-// Suggestion is a cheaper rule. It is never applied by itself: whoever owns the rule decides.
+// A Suggestion is a cheaper alternative to a rule. It is never applied automatically; the rule's
+// owner decides.
 type Suggestion struct {
 	Rule     flowspec.Rule
-	From, To int // entries now, and with the suggestion
+	From, To int // price in entries, before and after
 	Effect   Effect
-	// Text says what to write, what it saves and on which packets it differs, e.g.
+	// Text describes the new condition, the saving and the packets that are treated differently.
+	// For example:
 	//
 	//	len >=256 costs 8 TCAM entries instead of 15; it also acts on packets of length 256
 	Text string
 }
 
-// Suggest returns cheaper cuts of r: lists written shorter, which change nothing, and bounds of length and port ranges
-// moved by at most an eighth to where the range is made of fewer prefixes, at least a third cheaper. Those that change nothing come first,
-// then the greatest saving.
+// Suggest returns cheaper alternatives to r for routers with a TCAM. It proposes shorter but
+// equivalent lists. It also proposes moving a bound of a length or port range by at most an eighth,
+// if that reduces the number of prefixes by at least a third. Equivalent alternatives come first,
+// and the rest are sorted by descending saving.
 func (p *Profile) Suggest(r flowspec.Rule) []Suggestion {
 	if r.Match.Validate() != nil || p.model != modelTernary {
 		return nil
@@ -80,14 +84,14 @@ func (p *Profile) Suggest(r flowspec.Rule) []Suggestion {
 	return out
 }
 
-// cut is a suggestion in the making.
+// An alternative is a cheaper form of one component, from which Suggest completes a Suggestion.
 type cut struct {
 	Suggestion
 	component  flowspec.Component
 	difference string
 }
 
-// cuts returns cheaper forms of one numeric component.
+// cheaperAlternatives returns cheaper forms of the numeric component c.
 func (p *Profile) cuts(c flowspec.Component) []cut {
 	list := intervals(c)
 	if len(list) == 0 {
@@ -102,7 +106,8 @@ func (p *Profile) cuts(c flowspec.Component) []cut {
 	switch c.Type {
 	case flowspec.PacketLength, flowspec.Port, flowspec.DestinationPort, flowspec.SourcePort:
 	default:
-		return out // numbers that mean something each: a neighbour is another thing
+		// In other fields each number has its own meaning, so adjacent values are no substitute.
+		return out
 	}
 	for i := range list {
 		for _, move := range [...]mover{lowerDown, lowerUp, upperUp, upperDown} {
@@ -114,8 +119,9 @@ func (p *Profile) cuts(c flowspec.Component) []cut {
 	return out
 }
 
-// mover moves one bound of an interval to the next place where a block of 2^k values begins or ends. It returns the
-// interval, the values that were added or taken away, and false if there is no such place or nothing moves.
+// A boundAligner moves one bound of v to the nearest boundary of a block of 2^k values. It returns
+// the new interval, the values that were added or removed, and the effect. ok is false if there is
+// no such boundary or the bound does not move.
 type mover func(v interval, k int, most uint64) (moved, difference interval, effect Effect, ok bool)
 
 func lowerDown(v interval, k int, _ uint64) (moved, difference interval, effect Effect, ok bool) {
@@ -134,12 +140,13 @@ func upperUp(v interval, k int, most uint64) (moved, difference interval, effect
 }
 
 func upperDown(v interval, k int, _ uint64) (moved, difference interval, effect Effect, ok bool) {
-	end := (v.hi + 1) &^ (1<<k - 1) // the first value beyond
+	end := (v.hi + 1) &^ (1<<k - 1) // exclusive upper bound
 	return interval{v.lo, end - 1}, interval{end, v.hi}, FewerPackets, v.lo < end && end <= v.hi
 }
 
-// nearest returns the smallest move of one bound that makes the component at least a third cheaper. A bound is moved by
-// an eighth of itself at most: beyond, it is another rule.
+// nearestCheaperBound returns the smallest move of one bound of list[i] that makes the component at
+// least a third cheaper. A bound moves by at most an eighth of its value, because a larger move
+// would change the rule's intent.
 func (p *Profile) nearest(c flowspec.Component, list []interval, i int, move mover, now int) (cut, bool) {
 	limit := uint64(1)<<width(c.Type) - 1
 	for k := 1; k < width(c.Type); k++ {
@@ -151,7 +158,9 @@ func (p *Profile) nearest(c flowspec.Component, list []interval, i int, move mov
 		next[i] = moved
 		joined := merge(next)
 		if len(joined) != len(next) {
-			continue // it would run into its neighbour, whose values are not added
+			// The moved interval would merge with its neighbour, so diff could include values that
+			// already match.
+			continue
 		}
 		component := fromIntervals(c.Type, joined)
 		if 3*p.ternaryPart(component).Factor > 2*now {
@@ -166,7 +175,8 @@ func (p *Profile) nearest(c flowspec.Component, list []interval, i int, move mov
 	return cut{}, false
 }
 
-// quantity says which packets an interval of a field means: "length 256", "source port 1024 to 1027".
+// describeInterval formats an interval of a field for a message, such as "length 256" or "source
+// port 1024 to 1027".
 func quantity(t flowspec.ComponentType, v interval) string {
 	name := strings.TrimPrefix(t.String(), "packet ")
 	if v.lo == v.hi {

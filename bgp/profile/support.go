@@ -4,15 +4,15 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// Source is where a statement comes from.
+// Source identifies the document or test on which a statement in a profile is based.
 type Source struct {
-	Title string // of the document, or the name of the test
-	Part  string // of the document, if not all of it is meant
-	URL   string // or the place in this repository
-	Date  string // of publication or release, as the document gives it
+	Title string // document title or test name
+	Part  string // section; empty for the whole document
+	URL   string // URL or path in this repository
+	Date  string // publication date or release
 }
 
-// String returns the source as a reference: title, part, date, place.
+// String formats the source as a citation, with its title, part, date and URL.
 func (s Source) String() string {
 	out := s.Title
 	if s.Part != "" {
@@ -27,14 +27,14 @@ func (s Source) String() string {
 	return out
 }
 
-// Basis says how far a statement can be trusted.
+// Basis describes the kind of evidence for a statement in a profile.
 type Basis uint8
 
 // The kinds of basis.
 const (
-	Published Basis = iota + 1 // by the vendor or the project
-	Measured                   // by a test of this repository
-	Assumed                    // neither: what the profile takes for likely, or for safe
+	Published Basis = iota + 1 // stated by the vendor or project
+	Measured                   // shown by a test in this repository
+	Assumed                    // considered likely or safe
 )
 
 // String returns the basis in one word.
@@ -50,17 +50,19 @@ func (b Basis) String() string {
 	return "unknown"
 }
 
-// Support says whether a router does a thing exactly as the RFCs say.
+// Support describes whether a router implements a feature exactly as the RFCs specify.
 type Support struct {
 	OK bool
-	// Instead, if not OK, is what the router does: the rest of a sentence that begins with its name.
+	// Instead describes the router's actual behaviour if OK is false. It completes a sentence that
+	// begins with the profile's name.
 	Instead string
 	Basis   Basis
 	Source  Source
 }
 
-// Ability is one thing that an action asks of a router. The actions of flowspec are finer here where routers differ: to
-// discard is not to police, and each bit of a traffic-action is an ability of its own.
+// An Ability is a router capability that an action requires. Abilities are finer-grained than
+// flowspec action types, because routers differ in the details: discarding is distinct from rate
+// limiting, and each bit of a traffic-action is a separate ability.
 type Ability uint8
 
 // The abilities.
@@ -73,14 +75,17 @@ const (
 	RedirectsAS2                       // rt-redirect, two-octet AS: 0x8008 (RFC 8955 section 7.4)
 	RedirectsIPv4RT                    // rt-redirect, IPv4 address: 0x8108
 	RedirectsAS4                       // rt-redirect, four-octet AS: 0x8208
-	RedirectsIPv6RT                    // rt-redirect, IPv6 address: 0x000d of attribute 25 (RFC 8956 section 6.1)
-	Marks                              // traffic-marking (RFC 8955 section 7.5)
-	RedirectsToIPv4                    // draft-ietf-idr-flowspec-redirect-ip: 0x010c with an IPv4 address
-	RedirectsToIPv6                    // the same with an IPv6 address: 0x000c of attribute 25
-	CopiesToIP                         // the C bit of the same draft
+	// RedirectsIPv6RT is rt-redirect with an IPv6 address: 0x000d in attribute 25 (RFC 8956 section
+	// 6.1).
+	RedirectsIPv6RT
+	Marks           // traffic-marking (RFC 8955 section 7.5)
+	RedirectsToIPv4 // draft-ietf-idr-flowspec-redirect-ip: 0x010c with an IPv4 address
+	// RedirectsToIPv6 is the same draft's redirect to an IPv6 address: 0x000c in attribute 25.
+	RedirectsToIPv6
+	CopiesToIP // the C (copy) bit of redirect-to-ip
 )
 
-// abilities returns all of them, in order.
+// allAbilities returns every Ability, in order.
 func abilities() []Ability {
 	var out []Ability
 	for a := Discards; a <= CopiesToIP; a++ {
@@ -89,7 +94,7 @@ func abilities() []Ability {
 	return out
 }
 
-// String returns the ability in the words of the RFCs.
+// String returns the name of the ability in RFC terminology.
 func (a Ability) String() string {
 	switch a {
 	case Discards:
@@ -122,8 +127,9 @@ func (a Ability) String() string {
 	return "unknown ability"
 }
 
-// Needs returns the abilities that an action asks for. A traffic-action without a bit asks for none: it says what holds
-// without it. An action that flowspec does not know needs an ability that no router has.
+// Needs returns the abilities that action a requires. A traffic-action with no bit set requires
+// none, because it specifies the default behaviour. An unknown action type requires an ability that
+// no router has.
 func Needs(a flowspec.Action) []Ability {
 	switch a.Type {
 	case flowspec.TrafficRateBytes:

@@ -8,18 +8,20 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// A content-addressable memory with ternary cells (TCAM) compares a field with a value under a mask. A range of numbers
-// is not one such entry but as many as the prefixes that make it up: 512 to 65535 are 512/7, 1024/6 … 32768/1, which is 7;
-// 256 to 65535 are 8; and 257 to 65535 are those of 512 and 257, 258/15, 260/14, 264/13, 272/12, 288/11, 320/10, 384/9,
-// which is 15. The figures that Cisco measured on NCS 5500 are exactly these (see TestPricePublished).
+// A ternary content-addressable memory (TCAM) compares a field with a value under a mask. A range
+// of numbers therefore needs one entry for each prefix that it decomposes into. 512 to 65535 needs
+// 7 entries (512/7, 1024/6 … 32768/1), and 256 to 65535 needs 8. 257 to 65535 needs 15: the 7 from
+// 512 upward, plus 257, 258/15, 260/14, 264/13, 272/12, 288/11, 320/10 and 384/9. Cisco measured
+// exactly these numbers on the NCS 5500 (see TestPricePublished).
 
-// interval is the values from lo to hi, both included.
+// An interval is the inclusive range of values from lo to hi.
 type interval struct{ lo, hi uint64 }
 
-// entry is one ternary entry: it takes the values v with v&mask == value.
+// A ternaryEntry is one TCAM entry. It matches the values v for which v&mask == value.
 type entry struct{ value, mask uint64 }
 
-// width returns how many bits the field of a numeric component has (RFC 8955 section 4.2.2, RFC 8956 section 3.7).
+// fieldBits returns the width in bits of the packet field that component type t tests, or 0 for a
+// prefix (RFC 8955 section 4.2.2, RFC 8956 section 3.7).
 func width(t flowspec.ComponentType) int {
 	switch t {
 	case flowspec.IPProtocol, flowspec.ICMPType, flowspec.ICMPCode:
@@ -40,8 +42,9 @@ func width(t flowspec.ComponentType) int {
 	return 0
 }
 
-// top returns the greatest value that a packet can have in a numeric field. An IPv6 packet may be longer than what 16
-// bits of the condition can say (RFC 2675); ">= 1000" takes it, "1000-65535" does not.
+// maxFieldValue returns the largest value that a packet can have in a numeric field. An IPv6 packet
+// may be longer than the 16 bits of a condition can express (RFC 2675). Such a packet matches ">=
+// 1000" but not "1000-65535".
 func top(t flowspec.ComponentType) uint64 {
 	if t == flowspec.PacketLength {
 		return 1<<32 - 1
@@ -49,7 +52,8 @@ func top(t flowspec.ComponentType) uint64 {
 	return 1<<width(t) - 1
 }
 
-// groups cuts a list of operators where it says OR: the operators of a group are joined by AND, which binds closer.
+// splitAtOr splits an operator list at each OR. The operators within a resulting group are joined
+// by AND, which has higher precedence.
 func groups(ops []flowspec.Op) [][]flowspec.Op {
 	var out [][]flowspec.Op
 	for i, op := range ops {
@@ -61,7 +65,8 @@ func groups(ops []flowspec.Op) [][]flowspec.Op {
 	return out
 }
 
-// groupIntervals returns the values from 0 to most that a group of numeric operators takes, ascending and apart.
+// groupIntervals returns the values from 0 to most that a group of ANDed numeric operators matches,
+// as sorted, disjoint intervals.
 func groupIntervals(group []flowspec.Op, most uint64) []interval {
 	out := []interval{{0, most}}
 	for _, op := range group {
@@ -70,7 +75,7 @@ func groupIntervals(group []flowspec.Op, most uint64) []interval {
 	return out
 }
 
-// opIntervals returns the values from 0 to most that one operator takes.
+// opIntervals returns the values from 0 to most that one numeric operator matches.
 func opIntervals(op flowspec.Op, most uint64) []interval {
 	var out []interval
 	if op.Flags&flowspec.LT != 0 && op.Value > 0 {
@@ -85,7 +90,7 @@ func opIntervals(op flowspec.Op, most uint64) []interval {
 	return merge(out)
 }
 
-// intersect returns the values that are in both lists, of which each is ascending and apart.
+// intersectIntervals returns the intersection of two lists of sorted, disjoint intervals.
 func intersect(a, b []interval) []interval {
 	var out []interval
 	for len(a) > 0 && len(b) > 0 {
@@ -102,7 +107,8 @@ func intersect(a, b []interval) []interval {
 	return out
 }
 
-// merge sorts intervals and joins those that overlap or touch.
+// mergeIntervals returns a sorted copy of list in which overlapping and adjacent intervals are
+// merged.
 func merge(list []interval) []interval {
 	list = slices.Clone(list)
 	slices.SortFunc(list, func(a, b interval) int { return cmp.Compare(a.lo, b.lo) })
@@ -117,7 +123,8 @@ func merge(list []interval) []interval {
 	return out
 }
 
-// intervals returns the values that a numeric component takes, ascending and apart.
+// matchedIntervals returns the values that a numeric component matches, as sorted, disjoint
+// intervals.
 func intervals(c flowspec.Component) []interval {
 	var out []interval
 	for _, g := range groups(c.Ops) {
@@ -126,7 +133,7 @@ func intervals(c flowspec.Component) []interval {
 	return merge(out)
 }
 
-// prefixes returns the fewest prefixes of a field of that many bits which together are the values of v.
+// prefixEntries decomposes v into the fewest prefixes of a field that is width bits wide.
 func prefixes(v interval, width int) []entry {
 	limit := uint64(1)<<width - 1
 	if v.lo > limit {
@@ -135,7 +142,7 @@ func prefixes(v interval, width int) []entry {
 	hi := min(v.hi, limit)
 	var out []entry
 	for lo := v.lo; ; {
-		// The greatest block that begins at lo and does not reach beyond hi.
+		// Find the largest aligned block that begins at lo and does not extend past hi.
 		size := width
 		if lo != 0 {
 			size = bits.TrailingZeros64(lo)
@@ -152,7 +159,8 @@ func prefixes(v interval, width int) []entry {
 	}
 }
 
-// numericEntries returns the entries of a numeric component as it is written: each alternative of the list by itself.
+// numericEntries returns the TCAM entries of a numeric component as it is written. Each alternative
+// in the list is decomposed separately.
 func numericEntries(c flowspec.Component) []entry {
 	var out []entry
 	for _, g := range groups(c.Ops) {
@@ -163,8 +171,8 @@ func numericEntries(c flowspec.Component) []entry {
 	return out
 }
 
-// maskEntries returns the entries of a bitmask component as it is written. "All of the bits" and "none of the bits" are
-// one entry each; "any of n bits" and "not all of n bits" are n.
+// maskEntries returns the TCAM entries of a bitmask component as it is written. "All bits set" and
+// "no bit set" need one entry each. "Any of n bits" and "not all of n bits" need n entries.
 func maskEntries(c flowspec.Component) []entry {
 	var out []entry
 	for _, g := range groups(c.Ops) {
@@ -177,10 +185,10 @@ func maskEntries(c flowspec.Component) []entry {
 	return out
 }
 
-// opEntries returns the entries of one bitmask operator (RFC 8955 section 4.2.1.2).
+// opEntries returns the TCAM entries of one bitmask operator (RFC 8955 section 4.2.1.2).
 func opEntries(op flowspec.Op) []entry {
 	all, not := op.Flags&flowspec.All != 0, op.Flags&flowspec.Not != 0
-	if all != not { // all of the bits set, or none of them
+	if all != not { // all bits set, or no bit set
 		e := entry{value: op.Value, mask: op.Value}
 		if not {
 			e.value = 0
@@ -199,7 +207,7 @@ func opEntries(op flowspec.Op) []entry {
 	return out
 }
 
-// cross returns the entries that take what an entry of a and one of b both take.
+// intersectEntries returns entries for the values that match both an entry in a and an entry in b.
 func cross(a, b []entry) []entry {
 	var out []entry
 	for _, x := range a {
@@ -212,7 +220,7 @@ func cross(a, b []entry) []entry {
 	return out
 }
 
-// disjoint returns entries that take the same values as list, and no value twice.
+// makeDisjoint returns non-overlapping entries that match the same values as list.
 func disjoint(list []entry) []entry {
 	var out []entry
 	for _, e := range list {
@@ -229,7 +237,7 @@ func disjoint(list []entry) []entry {
 	return out
 }
 
-// subtract returns disjoint entries that take what a takes and b does not.
+// subtractEntry returns disjoint entries for the values that match a but not b.
 func subtract(a, b entry) []entry {
 	if (a.value^b.value)&a.mask&b.mask != 0 {
 		return []entry{a}

@@ -8,18 +8,20 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// bird renders static protocols of BIRD 2.0.12, each with a channel to a table of the operator's. Syntax: BIRD User's
-// Guide, "Flowspec network type" and "Static". BIRD names extended communities of FlowSpec by their octets.
+// bird is the dialect for BIRD 2.0.12. It renders static protocols, each with a channel to one of
+// the operator's tables. The syntax follows the BIRD User's Guide, "Flowspec network type" and
+// "Static". Actions are written as raw extended communities, because BIRD has no names for them.
 type bird struct{}
 
-// The tables that the rendered routes go to, followed by the number of the family. RTBH routes have one of their own: no
-// session exports it by accident, and BIRD names itself as the next hop unless the export filter says another one.
+// The names of the tables that receive the rendered routes, to which 4 or 6 is appended. RTBH
+// routes have a separate table, so that no session exports them by accident: BIRD would set itself
+// as the next hop unless the export filter sets another.
 const (
 	birdFlow = "flowtab"
 	birdRTBH = "rtbhtab"
 )
 
-// birdNumber is the family as BIRD writes it behind a word.
+// birdFamilySuffix returns "4" or "6", which BIRD appends to keywords such as "flow".
 func birdNumber(f flowspec.Family) string { return strings.TrimPrefix(f.String(), "IPv") }
 
 func (bird) sorts() bool { return false }
@@ -69,7 +71,8 @@ func birdCondition(c flowspec.Component, f flowspec.Family) (string, error) {
 	}
 }
 
-// birdLabel refuses what BIRD 2.0.12 cuts to two octets: measured, 1048575 is announced as 65535.
+// birdValidateFlowLabel rejects flow labels above 65535, because BIRD 2.0.12 truncates them to two
+// octets. In a test it announced 1048575 as 65535.
 func birdLabel(c flowspec.Component) error {
 	for _, op := range c.Ops {
 		if op.Value > 0xffff {
@@ -101,7 +104,7 @@ func birdWord(t flowspec.ComponentType, f flowspec.Family) string {
 	return words[t]
 }
 
-// birdJoin stands before the operator at place i.
+// birdSeparator returns the logical operator that precedes op, which is at index i in its list.
 func birdJoin(i int, op flowspec.Op) string {
 	switch {
 	case i == 0:
@@ -122,10 +125,11 @@ func birdNumbers(c flowspec.Component) string {
 	return b.String()
 }
 
-// birdFlags writes VALUE/MASK, true where the bits of the mask have the value: B/B is all of B, !B/B not all of it, !0/B
-// any and 0/B none.
+// birdFlags formats a TCP flags component in BIRD's VALUE/MASK syntax, which matches if the masked
+// bits equal the value. For bits B, B/B means all of them, !B/B not all, !0/B any, and 0/B none.
 func birdFlags(c flowspec.Component) string {
-	forms := [4]string{"!0x0/0x%x", "0x%[1]x/0x%[1]x", "0x0/0x%x", "!0x%[1]x/0x%[1]x"} // any, all, none, not all
+	// The formats are for any, all, none and not all of the bits, in that order.
+	forms := [4]string{"!0x0/0x%x", "0x%[1]x/0x%[1]x", "0x0/0x%x", "!0x%[1]x/0x%[1]x"}
 	var b strings.Builder
 	for i, op := range c.Ops {
 		b.WriteString(birdJoin(i, op))
@@ -134,7 +138,8 @@ func birdFlags(c flowspec.Component) string {
 	return b.String()
 }
 
-// birdFragment names one bit at a time: its grammar has no number here.
+// birdFragment formats a fragment component. Each operator must test a single bit, because BIRD's
+// grammar accepts only bit names here.
 func birdFragment(c flowspec.Component) (string, error) {
 	var b strings.Builder
 	for i, op := range c.Ops {
@@ -183,7 +188,7 @@ func (bird) write(w *writer, s set) {
 			w.line("}")
 		}
 		if routes := of(f, s.routes); len(routes) > 0 {
-			hop, _ := s.options.discard(routes[0].prefix) // route has checked it
+			hop, _ := s.options.discard(routes[0].prefix) // already checked by validateRTBH
 			w.line("filter tidegate_rtbh%s { bgp_next_hop = %s; accept; }", n, hop)
 			w.line("protocol static tidegate_rtbh%s_routes {", n)
 			w.line("  ipv%s { table %s%[1]s; };", n, birdRTBH)

@@ -8,11 +8,11 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// exabgp renders a shell script of exabgpcli commands for ExaBGP 4.2.21. Syntax: its configuration/flow/parser.py and
-// the examples that come with it.
+// exabgp is the dialect for ExaBGP 4.2.21. It renders a shell script of exabgpcli commands. The
+// syntax follows ExaBGP's configuration/flow/parser.py and its bundled examples.
 //
-// It is a script and not a list of commands for ExaBGP's pipe, because ExaBGP looks for commands anywhere in a line that
-// it is sent, also behind a "#": a comment that names one would be obeyed.
+// The output is a script, and not input for ExaBGP's pipe, because ExaBGP recognizes commands
+// anywhere in a line, even after a "#". It would execute a command that a comment mentions.
 type exabgp struct{}
 
 func (exabgp) sorts() bool { return false }
@@ -65,7 +65,8 @@ func exaWord(t flowspec.ComponentType, f flowspec.Family) string {
 	return keyword(t)
 }
 
-// exaList writes terms joined by & inside of one, and by spaces between them.
+// exaList formats the operators of c as a bracketed list, using write for each. ANDed operators are
+// joined by "&", and alternatives by spaces.
 func exaList(c flowspec.Component, write func(flowspec.Op) string) string {
 	var b strings.Builder
 	b.WriteString("[ ")
@@ -97,12 +98,15 @@ func exaMasks(c flowspec.Component) string {
 	})
 }
 
-// exaFastest is the rate above which ExaBGP announces this rate instead, in bytes per second.
+// exaMaxRate is the highest rate that ExaBGP announces, in bytes per second. It silently lowers
+// higher rates to this value.
 const exaFastest = 1e12
 
-// exaConfuses says what ExaBGP gets wrong about an action, or nothing. It shares the attributes of rules whose actions
-// print the same, and prints a rate without its fraction and its AS. The AS is informative only (RFC 8955 section 7.1) and
-// is left out, so that no rule gets that of another one; a fraction is not.
+// exaActionProblem describes how ExaBGP mishandles action a, or returns "" if it does not. ExaBGP
+// shares attributes between rules whose actions print identically, and it prints a rate without its
+// fraction and its AS number. The caller clears the AS number, which is only informational (RFC
+// 8955 section 7.1), so that no rule inherits that of another. A fraction cannot be dropped, so
+// fractional rates are a problem.
 func exaConfuses(a flowspec.Action) string {
 	switch a.Type {
 	case flowspec.TrafficRateBytes:
@@ -141,7 +145,7 @@ func (exabgp) then(actions []flowspec.Action, _ flowspec.Family) ([]string, erro
 	return append(out, "community [ 65535:65281 ]"), nil
 }
 
-// exaAction is the action in ExaBGP's own words where they say exactly that, else nothing.
+// exaAction returns a in ExaBGP's keyword syntax, or "" if that syntax cannot express it exactly.
 func exaAction(a flowspec.Action) string {
 	switch a.Type {
 	case flowspec.TrafficRateBytes:
@@ -186,7 +190,7 @@ func (exabgp) write(w *writer, s set) {
 		w.line("exabgpcli 'announce flow route { match { %s; } then { %s; } }'", strings.Join(p.match, "; "), strings.Join(p.then, "; "))
 	}
 	for _, p := range s.routes {
-		hop, _ := s.options.discard(p.prefix) // route has checked it
+		hop, _ := s.options.discard(p.prefix) // already checked by validateRTBH
 		w.say(p.item.describe())
 		w.line("exabgpcli 'announce route %s next-hop %s community [ 65535:666 65535:65281 ]'", p.prefix, hop)
 	}

@@ -8,7 +8,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// gobgp renders a shell script of gobgp commands for GoBGP 3.10.0. Syntax: github.com/osrg/gobgp/docs/sources/flowspec.md.
+// gobgp is the dialect for GoBGP 3.10.0. It renders a shell script of gobgp commands. The syntax
+// follows github.com/osrg/gobgp/docs/sources/flowspec.md.
 type gobgp struct{}
 
 func (gobgp) sorts() bool { return false }
@@ -22,7 +23,8 @@ func (gobgp) paste(set) []string {
 	}
 }
 
-// gobgpLongest is the length in octets from which gobgpd 3 writes a wrong length field (upstream issue 3596).
+// gobgpLengthLimit is the smallest match length, in octets, for which gobgpd 3 writes a wrong
+// length field (GoBGP issue 3596).
 const gobgpLongest = 240
 
 func (gobgp) match(m flowspec.Match) ([]string, error) {
@@ -64,7 +66,8 @@ func gobgpCondition(c flowspec.Component) (string, error) {
 	}
 }
 
-// gobgpNumbers leaves out "true" and "false", which GoBGP has the wrong way round.
+// gobgpNumbers formats a numeric component. It rejects the constant operators "true" and "false",
+// because GoBGP swaps them.
 func gobgpNumbers(c flowspec.Component) (string, error) {
 	signs := signs{"", "==", ">", ">=", "<", "<=", "!=", ""}
 	var b strings.Builder
@@ -109,7 +112,7 @@ func gobgpAction(a flowspec.Action) (string, error) {
 		if a.Rate != 0 {
 			text = "rate-limit " + decimal(a.Rate)
 		}
-		if as := uint16(a.ASN); as != 0 { // the two octets that are sent
+		if as := uint16(a.ASN); as != 0 { // only two octets are sent
 			text += fmt.Sprintf(" as %d", as)
 		}
 		return text, nil
@@ -154,7 +157,7 @@ func (gobgp) write(w *writer, s set) {
 		w.line("gobgp global rib -a %s-flowspec add match %s then %s", strings.ToLower(p.family.String()), strings.Join(p.match, " "), strings.Join(p.then, " "))
 	}
 	for _, p := range s.routes {
-		hop, _ := s.options.discard(p.prefix) // route has checked it
+		hop, _ := s.options.discard(p.prefix) // already checked by validateRTBH
 		w.say(p.item.describe())
 		w.line("gobgp global rib -a %s add %s nexthop %s community 65535:666,no-export", strings.ToLower(p.family.String()), p.prefix, hop)
 	}

@@ -8,9 +8,10 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// iosxr renders class maps and one policy map per family of the router's own. Syntax: Cisco ASR 9000 Series Routing
-// Configuration Guide, Release 5.3.x, "Implementing BGP Flowspec" (the tables of matches and of actions, pages 207 to
-// 211), and ASR 9000 Routing Command Reference, "BGP Flowspec Commands".
+// iosxr is the dialect for Cisco IOS XR. It renders local class maps, and one policy map per
+// family. The syntax follows the Cisco ASR 9000 Series Routing Configuration Guide, Release 5.3.x,
+// "Implementing BGP Flowspec" (the tables of matches and actions, pages 207 to 211), and the ASR
+// 9000 Routing Command Reference, "BGP Flowspec Commands".
 type iosxr struct{}
 
 func (iosxr) sorts() bool { return true }
@@ -76,13 +77,14 @@ func xrCondition(c flowspec.Component, family string, f flowspec.Family) (string
 	return "", fmt.Errorf("%s: IOS XR has no command for it", c.Type)
 }
 
-// xrList is a condition with the values and ranges of which one is enough.
+// xrList formats a condition with a list of alternative values and ranges.
 func xrList(word string, c flowspec.Component) (string, error) {
 	texts, err := rangeTexts(c)
 	return word + " " + strings.Join(texts, " "), err
 }
 
-// xrOne is a condition with a single value or range: "multi value range is not supported" says the NCS 6000's guide.
+// xrSingleValue formats a condition that allows only one value or range. The NCS 6000 guide states
+// that "multi value range is not supported".
 func xrOne(word string, c flowspec.Component) (string, error) {
 	texts, err := rangeTexts(c)
 	if err == nil && len(texts) > 1 {
@@ -91,8 +93,8 @@ func xrOne(word string, c flowspec.Component) (string, error) {
 	return word + " " + strings.Join(texts, " "), err
 }
 
-// xrFlags is what the command can say: the bits under the mask have this value. Bits beyond the lower octet are "not
-// supported" in the guide's table.
+// xrFlags formats a TCP flags component as one value and mask, the only form that the command
+// supports. It rejects bits above the low octet, which the guide's table lists as "not supported".
 func xrFlags(c flowspec.Component) (string, error) {
 	var value, mask uint64
 	for i, op := range c.Ops {
@@ -172,7 +174,8 @@ func xrAction(a flowspec.Action, f flowspec.Family) (string, error) {
 	return "", fmt.Errorf("%s is not known", a)
 }
 
-// xrAmbiguous refuses a four-octet AS that would be read as one of two octets.
+// xrRejectAmbiguousASN returns an error for a four-octet AS route target that IOS XR would read as
+// a two-octet one.
 func xrAmbiguous(a flowspec.Action) error {
 	if a.Target.Form == flowspec.RTFormAS4 && a.Target.ASN < 1<<16 {
 		return fmt.Errorf("%s: IOS XR reads an AS below 65536 as one of two octets", a)
@@ -180,17 +183,18 @@ func xrAmbiguous(a flowspec.Action) error {
 	return nil
 }
 
-// xrGreatest is the greatest number that a policer takes, in any unit.
+// xrMaxRate is the largest number that a policer accepts, in any unit.
 const xrGreatest = 1<<32 - 1
 
-// xrPolice writes the rate in the smallest unit that holds it.
+// xrPolice formats a policer in the smallest unit in which its rate is an integer of at most
+// xrMaxRate.
 func xrPolice(a flowspec.Action) (string, error) {
 	rate := bitsPerSecond(a.Rate)
 	for _, u := range []struct {
 		name string
 		in   float64
 	}{{"bps", 1}, {"kbps", 1e3}, {"mbps", 1e6}, {"gbps", 1e9}} {
-		// A division that is not exact is seen by multiplying back.
+		// Multiplying back detects an inexact division.
 		if n, ok := whole(rate/u.in, xrGreatest); ok && float64(n)*u.in == rate {
 			return fmt.Sprintf("police rate %d %s", n, u.name), nil
 		}
@@ -221,7 +225,7 @@ func (iosxr) write(w *writer, s set) {
 			for _, text := range p.then {
 				w.line("  %s", text)
 				if strings.HasPrefix(text, "police ") {
-					w.line("  !") // a policer is a mode of its own
+					w.line("  !") // leave the policer's submode
 				}
 			}
 			w.line(" !")
@@ -233,10 +237,11 @@ func (iosxr) write(w *writer, s set) {
 	xrStatic(w, s, "")
 }
 
-// xrPolicy is the name of the policy map of a family.
+// xrPolicyName returns the name of the policy map for family f.
 func xrPolicy(f flowspec.Family) string { return "tidegate-" + strings.ToLower(f.String()) }
 
-// xrAttach makes the policy map of a family act, or with "no " ends that.
+// xrWriteServicePolicy writes the commands that attach the policy map of family f. If no is "no ",
+// they detach it instead.
 func xrAttach(w *writer, f flowspec.Family, no string) {
 	w.line("flowspec")
 	w.line(" address-family %s", strings.ToLower(f.String()))
@@ -245,7 +250,8 @@ func xrAttach(w *writer, f flowspec.Family, no string) {
 	w.line("!")
 }
 
-// xrStatic writes the RTBH routes, or with "no " takes them back.
+// xrWriteStaticRoutes writes the RTBH routes as static routes to Null0. If no is "no ", it writes
+// the commands that remove them.
 func xrStatic(w *writer, s set, no string) {
 	if len(s.routes) == 0 {
 		return

@@ -9,13 +9,15 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// junos renders flow routes of the router's own, as set commands in one configuration group, so that all of them can be
-// taken back whatever has changed since. Syntax: Junos CLI reference, "flow" at [edit routing-options] and "flow (IPv6)"
-// at [edit routing-options rib inet6.0]; the ranges of values are those that the CLI itself prints for
-// "set routing-options flow route test match ?" and "then ?".
+// junos is the dialect for Junos. It renders local flow routes as set commands in one configuration
+// group, so that they can all be removed regardless of later changes. The syntax follows the Junos
+// CLI reference, "flow" at [edit routing-options] and "flow (IPv6)" at [edit routing-options rib
+// inet6.0]. The value ranges are those that the CLI prints for "set routing-options flow route test
+// match ?" and "then ?".
 type junos struct{}
 
-// junosGroup is the configuration group that holds everything, junosCommunity what keeps the routes inside of the AS.
+// junosGroup names the configuration group that holds all rendered statements. junosCommunity names
+// the NO_EXPORT community that keeps the routes inside the AS.
 const (
 	junosGroup     = "tidegate"
 	junosCommunity = "tidegate-no-export"
@@ -75,7 +77,7 @@ func junosWord(t flowspec.ComponentType, f flowspec.Family) string {
 	return word
 }
 
-// junosList is one value, or several of which one is enough.
+// junosList formats a single value, or a bracketed list of alternatives.
 func junosList(texts []string) string {
 	if len(texts) == 1 {
 		return texts[0]
@@ -83,7 +85,8 @@ func junosList(texts []string) string {
 	return "[ " + strings.Join(texts, " ") + " ]"
 }
 
-// junosBit says the one thing about bits that the CLI reference defines: that one of them is set.
+// junosSingleBit formats a bitmask component that requires one named bit to be set. It rejects
+// other forms, because the CLI reference defines none.
 func junosBit(word string, c flowspec.Component, names []string) (string, error) {
 	if len(c.Ops) == 1 && oneBit(c.Ops[0]) {
 		if text, ok := bitNames(c.Ops[0].Value, names, ""); ok {
@@ -93,7 +96,7 @@ func junosBit(word string, c flowspec.Component, names []string) (string, error)
 	return "", fmt.Errorf("%s: the published syntax of flow routes is one bit by name; it has no combination and no negation", c)
 }
 
-// junosFastest is the greatest rate-limit that Junos takes, in bits per second.
+// junosMaxRate is the highest rate-limit that Junos accepts, in bits per second.
 const junosFastest = 1e12
 
 func (junos) then(actions []flowspec.Action, f flowspec.Family) ([]string, error) {
@@ -148,7 +151,7 @@ func junosTarget(t flowspec.RouteTarget) (string, error) {
 		return fmt.Sprintf("target:%d:%d", t.ASN, t.Local), nil
 	case flowspec.RTFormIPv4:
 		return fmt.Sprintf("target:%s:%d", t.Address, t.Local), nil
-	case flowspec.RTFormAS4: // L: four octets, also below 65536
+	case flowspec.RTFormAS4: // the L suffix forces four octets
 		return fmt.Sprintf("target:%dL:%d", t.ASN, t.Local), nil
 	case flowspec.RTFormIPv6:
 		return "", fmt.Errorf("a route target with an IPv6 address: Junos has no such target community")
@@ -186,14 +189,14 @@ func (junos) write(w *writer, s set) {
 	}
 	for _, p := range s.routes {
 		w.say(p.item.describe())
-		// The router's own route, never exported; so no community is needed.
+		// This local route is never exported, so it needs no community.
 		w.line("set groups %s routing-options %sstatic route %s discard", junosGroup, junosRIB(p.family), p.prefix)
 		w.line("set groups %s routing-options %sstatic route %s no-readvertise", junosGroup, junosRIB(p.family), p.prefix)
 	}
 	w.line("set apply-groups %s", junosGroup)
 }
 
-// junosRIB is the part of a path that leads to the statements of a family.
+// junosRIB returns the part of the configuration path that selects the routing table of family f.
 func junosRIB(f flowspec.Family) string {
 	if f == flowspec.IPv6 {
 		return "rib inet6.0 "

@@ -10,12 +10,14 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// A router that is given rules as configuration makes an NLRI of each by itself, and sorts by that. RFC 8955 section 5.1
-// compares octets, and section 4.2.1 leaves the length of a value to whoever encodes: tidegate writes port 80 in two
-// octets, a router may write it in one, and then two rules can change places. briefly is the other choice that a router
-// has. What both choices put into one order is safe to render.
+// A router that receives rules as configuration encodes each NLRI itself and sorts by that
+// encoding. RFC 8955 section 5.1 compares octets, and section 4.2.1 lets the encoder choose the
+// length of a value. tidegate encodes port 80 in two octets, but a router may use one, so two rules
+// can swap places. shortestEncoding models that alternative. Rules are safe to render if both
+// encodings put them in the same order.
 
-// inversions refuses, of any two rules that could change places on a router and that then matter, the later one.
+// rejectOrderInversions moves a rule from s.rules to s.problems if a router could sort it before an
+// earlier rule, and that could change how a packet is treated.
 func (s *set) inversions() {
 	var kept []piece
 	for start := 0; start < len(s.rules); {
@@ -29,7 +31,8 @@ func (s *set) inversions() {
 	s.rules = kept
 }
 
-// settle returns those of group, rules in order and of the same prefixes, that keep their places.
+// keepStableOrder returns the rules of group that a router cannot reorder harmfully, and records a
+// problem for each of the others. The rules in group must be sorted and have the same prefixes.
 func (s *set) settle(group []piece) []piece {
 	orders := make([][][]byte, len(group))
 	for i, p := range group {
@@ -57,7 +60,8 @@ func (s *set) settle(group []piece) []piece {
 	return out
 }
 
-// samePrefixes reports whether the order of a and b depends on what follows their prefixes.
+// samePrefixes reports whether a and b have the same family, destination and source, so that their
+// other components determine their order.
 func samePrefixes(a, b flowspec.Match) bool {
 	if a.Family != b.Family {
 		return false
@@ -72,8 +76,8 @@ func samePrefixes(a, b flowspec.Match) bool {
 	return true
 }
 
-// matters reports whether the order of a and b may change what happens to a packet: their actions differ, and no numeric
-// component keeps their packets apart.
+// orderMatters reports whether the order of a and b may affect how a packet is treated. It returns
+// false if their actions are equal, or if a numeric component makes their matches disjoint.
 func matters(a, b flowspec.Rule) bool {
 	if slices.Equal(a.Actions, b.Actions) {
 		return false
@@ -88,8 +92,8 @@ func matters(a, b flowspec.Rule) bool {
 	return true
 }
 
-// briefly are the components behind the prefixes as a router may encode them: ranges for numbers, and every value in as
-// few octets as hold it.
+// shortestEncoding returns the encoding that a router may choose for each non-prefix component of
+// m: numbers as ranges, and each value in as few octets as possible.
 func briefly(m flowspec.Match) [][]byte {
 	var out [][]byte
 	for _, c := range m.Components {
@@ -123,8 +127,8 @@ func appendBriefly(b []byte, op flowspec.Op, last bool) []byte {
 	return binary.BigEndian.AppendUint32(append(b, o|2<<widthShift), uint32(op.Value))
 }
 
-// compareBriefly orders components as RFC 8955 section 5.1 does: the lower type first, then the lower octets, then the
-// longer list.
+// compareEncodings compares two lists of encoded components as RFC 8955 section 5.1 does: by type,
+// then by octets, and finally with the longer list first.
 func compareBriefly(a, b [][]byte) int {
 	for i := range min(len(a), len(b)) {
 		if c := bytes.Compare(a[i], b[i]); c != 0 {

@@ -1,14 +1,17 @@
-// Package render prints rules as configuration to paste, for the hour in which BGP itself is down: for Junos and IOS XR
-// as rules of the router's own, for BIRD, ExaBGP and GoBGP as announcements of a speaker that still works.
+// Package render prints rules as configuration that an operator can paste when tidegate's own BGP
+// sessions are down. For Junos and IOS XR it prints local rules. For BIRD, ExaBGP and GoBGP it
+// prints announcements for another speaker that still works.
 //
-// It owns the five formats and what each of them cannot say. What a format cannot say exactly is never approximated: it
-// becomes a Problem and a comment. It renders no rule that only accepts, because exemption is the absence of a rule. It
-// knows nothing of mitigations, routers or sessions, and imports only package flowspec; the command line calls it with
-// the rules that any node lists.
+// Rules renders a list of Item values in one Format, and Undo renders the commands that remove
+// them. An item that the format cannot express exactly is never approximated; it becomes a Problem
+// and a comment. Rules that only accept traffic are not rendered, because traffic is exempted by
+// the absence of a rule. The package knows nothing about mitigations, routers or sessions, and
+// depends only on package flowspec. "tidegate rules render" calls it with the rules that a node
+// lists.
 //
-// BIRD 2.0.12, ExaBGP 4.2.21 and gobgp 3.10.0 have loaded what is rendered for them and announced equal rules
-// (integration, TestRenderedConfigurationsLoad). The renderings for Junos and IOS XR follow the vendors' published syntax
-// and have not been loaded into a router by us.
+// BIRD 2.0.12, ExaBGP 4.2.21 and gobgp 3.10.0 load the output and announce equal rules (see
+// TestRenderedConfigurationsLoad in package integration). The output for Junos and IOS XR follows
+// the vendors' published syntax, and has not been tested on a router.
 package render
 
 import (
@@ -23,22 +26,22 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// Format is a language of configuration.
+// Format identifies the configuration syntax of a router or BGP daemon.
 type Format uint8
 
-// The formats.
+// The supported formats.
 const (
-	Junos  Format = iota + 1 // Junos OS set commands: the router's own flow routes
-	IOSXR                    // Cisco IOS XR: the router's own class maps and a policy map
-	BIRD                     // BIRD 2: static protocols, a file to include
-	ExaBGP                   // ExaBGP 4: a shell script of exabgpcli commands
-	GoBGP                    // GoBGP 3: a shell script of gobgp commands
+	Junos  Format = iota + 1 // Junos OS set commands: flow routes
+	IOSXR                    // Cisco IOS XR class and policy maps
+	BIRD                     // BIRD 2 include file: static protocols
+	ExaBGP                   // ExaBGP 4: exabgpcli shell script
+	GoBGP                    // GoBGP 3: gobgp shell script
 )
 
 // Formats returns all formats, in the order in which they are shown to users.
 func Formats() []Format { return []Format{Junos, IOSXR, BIRD, ExaBGP, GoBGP} }
 
-// String returns the name as on the command line: "junos".
+// String returns the format's name on the command line, such as "junos".
 func (f Format) String() string {
 	switch f {
 	case Junos:
@@ -55,7 +58,7 @@ func (f Format) String() string {
 	return fmt.Sprintf("format %d", uint8(f))
 }
 
-// ParseFormat returns the format of that name. The error lists the names that there are.
+// ParseFormat returns the format with the given name. The error lists the valid names.
 func ParseFormat(name string) (Format, error) {
 	var names []string
 	for _, f := range Formats() {
@@ -70,39 +73,43 @@ func ParseFormat(name string) (Format, error) {
 // Item is one rule to render.
 type Item struct {
 	Rule flowspec.Rule
-	// RTBH marks a route instead of a rule: Rule has a destination and nothing else, and all traffic to it is discarded
-	// (RFC 7999).
+	// RTBH is true if the item is a blackhole route (RFC 7999) instead of a FlowSpec rule. Rule
+	// must then have only a destination, and all traffic to it is discarded.
 	RTBH bool
-	// Upstream names the providers that shall discard an RTBH route too; empty for none. No format can ask for that: such a route always
-	// becomes a Problem, which says what to do.
+	// Upstream names the providers that should also discard traffic for an RTBH route, or is empty.
+	// No format can request that, so such an item always becomes a Problem that explains what to
+	// do.
 	Upstream string
-	// Note goes into the comment above the rule, such as the id of its mitigation. It may hold anything: what is not
-	// printable ASCII is replaced, and a long one is cut.
+	// Note is added to the comment above the rule, and holds for example the mitigation's ID. Any
+	// text is allowed: characters other than printable ASCII are replaced, and long text is
+	// truncated.
 	Note string
 }
 
-// Options are what some formats need to know beyond the rules.
+// Options holds settings that some formats need in addition to the rules.
 type Options struct {
-	// DiscardIPv4 and DiscardIPv6 are the next hops of RTBH routes, which the routers discard. BIRD, ExaBGP and GoBGP
-	// cannot announce such a route without one; Junos and IOS XR discard by themselves.
+	// DiscardIPv4 and DiscardIPv6 are the next hops for RTBH routes, for which the routers discard
+	// traffic. BIRD, ExaBGP and GoBGP need them to announce such a route. Junos and IOS XR discard
+	// locally and do not.
 	DiscardIPv4, DiscardIPv6 netip.Addr
 }
 
-// Problem is an item that is not in the configuration, and why.
+// A Problem is an item that was left out of the configuration, with the reason.
 type Problem struct {
 	Item   Item
-	Reason string // a sentence without its capital and full stop
+	Reason string // lower-case, without a full stop
 }
 
-// String is the problem in one line of printable ASCII.
+// String formats the problem as one line of printable ASCII.
 func (p Problem) String() string {
 	return fmt.Sprintf("%s: %s", p.Item.describe(), clean(p.Reason))
 }
 
-// Rules renders the items as a configuration that is complete but for the items in the returned problems; who shows it
-// must show them, and end unsuccessfully if there are any. Rules stand in the order in which routers apply them (RFC 8955
-// section 5.1), whatever the order of items; RTBH routes stand behind them. The text is ASCII and the same for the same
-// items. An unknown format gives no text and a problem for every item.
+// Rules renders items as a configuration, and returns a problem for each item that it leaves out.
+// The caller must show the problems, and exit with an error if there are any. Rules appear in the
+// order in which routers apply them (RFC 8955 section 5.1), regardless of the order of items,
+// followed by RTBH routes. The output is ASCII and deterministic. For an unknown format, Rules
+// returns no text and a problem for every item.
 func Rules(f Format, items []Item, o Options) ([]byte, []Problem) {
 	d := f.dialect()
 	if d == nil {
@@ -115,9 +122,10 @@ func Rules(f Format, items []Item, o Options) ([]byte, []Problem) {
 	return w.b, set.problems
 }
 
-// Undo renders what takes back everything that Rules of the same items puts in place. Items that Rules cannot render
-// need no undoing and are left out. To be sure that nothing stays behind, it is made together with the configuration and
-// kept: rules that have ended since are in no later list.
+// Undo renders the commands that remove the configuration that Rules produces for the same items.
+// It omits items that Rules cannot render. To be sure that nothing is left behind, generate it
+// together with the configuration and keep it, because later lists no longer contain the rules that
+// have ended.
 func Undo(f Format, items []Item, o Options) ([]byte, []Problem) {
 	d := f.dialect()
 	if d == nil {
@@ -137,19 +145,19 @@ func unknown(f Format, items []Item) []Problem {
 	return out
 }
 
-// dialect is one format.
+// A dialect implements the syntax of one Format.
 type dialect interface {
-	// comment begins a line that means nothing.
+	// commentPrefix returns the characters that begin a comment line.
 	comment() string
-	// match and then return the conditions and the actions of a rule, in pieces as write needs them; the error is why the
-	// format cannot say them.
+	// renderMatch and renderActions return the conditions and the actions of a rule, as fragments
+	// for writeConfig. They return an error if the format cannot express them.
 	match(flowspec.Match) ([]string, error)
 	then([]flowspec.Action, flowspec.Family) ([]string, error)
-	// sorts reports whether the router encodes and sorts the rules by itself.
+	// routerSortsRules reports whether the router encodes and sorts the rules itself.
 	sorts() bool
-	// route reports why an RTBH route for p cannot be said.
+	// validateRTBH returns an error if an RTBH route for p cannot be rendered.
 	route(p netip.Prefix, o Options) error
-	// paste tells where the text goes.
+	// instructions returns comment lines that explain how to load the output.
 	paste(set) []string
 	write(*writer, set)
 	undo(*writer, set)
@@ -171,24 +179,25 @@ func (f Format) dialect() dialect {
 	return nil
 }
 
-// piece is an item that can be said.
+// A renderedItem is an item that the format can express, with its conditions and actions in that
+// format.
 type piece struct {
 	item        Item
-	name        string // from the key, stable
+	name        string // stable name; see ruleName
 	family      flowspec.Family
 	prefix      netip.Prefix // the destination of an RTBH route
 	match, then []string
 }
 
-// set is what a text is written from.
+// A renderSet holds the rendered items and the problems from which the output is written.
 type set struct {
 	options  Options
-	rules    []piece // in the order of RFC 8955 section 5.1
-	routes   []piece // RTBH, in the order of their prefixes
+	rules    []piece // in RFC 8955 section 5.1 order
+	routes   []piece // RTBH routes, sorted by prefix
 	problems []Problem
 }
 
-// of returns the pieces of family f.
+// filterByFamily returns the rendered items of family f.
 func of(f flowspec.Family, pieces []piece) []piece {
 	var out []piece
 	for _, p := range pieces {
@@ -199,14 +208,16 @@ func of(f flowspec.Family, pieces []piece) []piece {
 	return out
 }
 
-// families are those of FlowSpec, in order.
+// families returns the FlowSpec address families, IPv4 first.
 func families() [2]flowspec.Family { return [...]flowspec.Family{flowspec.IPv4, flowspec.IPv6} }
 
+// buildRenderSet sorts and renders items. An item becomes a problem if d cannot express it, if it
+// duplicates another item, or if the router could reorder it harmfully.
 func build(d dialect, items []Item, o Options) set {
 	s := set{options: o}
 	items = slices.Clone(items)
 	slices.SortStableFunc(items, compare)
-	taken := make(map[string]bool) // names, and conditions as the format says them
+	taken := make(map[string]bool) // rule names and rendered matches
 	for _, i := range items {
 		p, err := s.piece(d, i)
 		said := fmt.Sprint(p.family, p.prefix, p.match)
@@ -243,6 +254,8 @@ func compare(a, b Item) int {
 	return cmp.Or(flowspec.Compare(a.Rule.Match, b.Rule.Match), strings.Compare(a.Upstream, b.Upstream))
 }
 
+// renderItem converts i to the syntax of d, or returns an error that explains why it cannot be
+// rendered.
 func (s *set) piece(d dialect, i Item) (piece, error) {
 	if err := i.Rule.Validate(); err != nil {
 		return piece{}, err
@@ -276,7 +289,7 @@ func (s *set) piece(d dialect, i Item) (piece, error) {
 	return p, err
 }
 
-// accepts reports whether actions do nothing to a packet but to keep later rules from it.
+// onlyAccepts reports whether actions have no effect on a packet other than ending the evaluation.
 func accepts(actions []flowspec.Action) bool {
 	for _, a := range actions {
 		if a.Type != flowspec.TrafficAction || a.Sample || a.Continue {
@@ -286,7 +299,8 @@ func accepts(actions []flowspec.Action) bool {
 	return true
 }
 
-// sayable refuses what says nothing in any format.
+// validateMasks rejects a bitmask operator without bits. It has the same result for every packet,
+// so no format renders it.
 func sayable(c flowspec.Component) error {
 	for _, op := range c.Ops {
 		if c.Type.IsBitmask() && op.Value == 0 {
@@ -296,11 +310,12 @@ func sayable(c flowspec.Component) error {
 	return nil
 }
 
-// nameBytes is how much of the hash of a key its name has: of 10,000 rules two share a name once in 5 million lists, and
-// then one of them becomes a problem.
+// nameHashBytes is the number of hash bytes in a rule's name. In a list of 10,000 rules, the chance
+// of a collision is 1 in 5 million. One of the colliding rules then becomes a Problem.
 const nameBytes = 6
 
-// name is what a rule is called in configurations: stable, because it comes from the key alone.
+// ruleName returns the name of the item in configurations. The name is stable, because it depends
+// only on the match's key and on whether the item is an RTBH route.
 func name(i Item) string {
 	kind := "flow:"
 	if i.RTBH {
@@ -310,7 +325,7 @@ func name(i Item) string {
 	return "tidegate-" + hex.EncodeToString(sum[:nameBytes])
 }
 
-// describe is the item in one line of printable ASCII.
+// describe formats the item as one line of printable ASCII.
 func (i Item) describe() string {
 	text := i.Rule.String()
 	switch {
@@ -325,10 +340,11 @@ func (i Item) describe() string {
 	return clean(text)
 }
 
-// maxLine is how long a comment may be, in octets.
+// maxCommentLength is the length in bytes after which sanitizeComment truncates text.
 const maxLine = 400
 
-// clean makes one line of printable ASCII from any text, so that nothing in it can end a comment.
+// sanitizeComment converts text to one line of printable ASCII, so that it cannot break out of a
+// comment.
 func clean(text string) string {
 	var b strings.Builder
 	for _, r := range text {
@@ -343,7 +359,7 @@ func clean(text string) string {
 	return b.String()
 }
 
-// writer collects lines.
+// A writer accumulates the lines of the output.
 type writer struct {
 	comment string
 	b       []byte
@@ -353,14 +369,16 @@ func (w *writer) line(format string, args ...any) {
 	w.b = append(fmt.Appendf(w.b, format, args...), '\n')
 }
 
-// say writes comments. They are made of our own words and of clean text.
+// writeComments writes each line as a comment. The lines must be fixed text or have passed through
+// sanitizeComment.
 func (w *writer) say(lines ...string) {
 	for _, l := range lines {
 		w.line("%s %s", w.comment, l)
 	}
 }
 
-// head says what the text is, where it goes, and what is missing from it.
+// writeHeader writes the opening comment: a summary, the loading instructions, and the items that
+// were not rendered.
 func (w *writer) head(f Format, s set, paste []string) {
 	w.say(fmt.Sprintf("tidegate rules as %s: %d FlowSpec rules, %d RTBH routes.", f, len(s.rules), len(s.routes)))
 	w.say(paste...)

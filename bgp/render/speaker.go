@@ -7,8 +7,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// community returns the octets of a in attribute 16. Of the three speakers none can be told an attribute 25 to send
-// (RFC 5701).
+// encodeCommunity returns a as an extended community for attribute 16. It rejects actions that need
+// attribute 25 (RFC 5701), because BIRD, ExaBGP and GoBGP cannot be configured to send it.
 func community(a flowspec.Action, speaker string) ([8]byte, error) {
 	if a.Attribute() != flowspec.AttrExtendedCommunities {
 		return [8]byte{}, fmt.Errorf("%s: %s cannot be told to send IPv6 extended communities", a, speaker)
@@ -20,7 +20,8 @@ func community(a flowspec.Action, speaker string) ([8]byte, error) {
 	return [8]byte(octets), nil
 }
 
-// discard is the next hop of the RTBH route for p. Without one a router would send the attack to the speaker.
+// discardNextHop returns the next hop for the RTBH route to p, or an error if none is configured.
+// Without one, routers would forward the attack to the speaker.
 func (o Options) discard(p netip.Prefix) (netip.Addr, error) {
 	hop, family := o.DiscardIPv4, flowspec.IPv4
 	if !p.Addr().Is4() {

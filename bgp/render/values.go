@@ -9,7 +9,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// keyword is the name of a component in Junos, ExaBGP and GoBGP. Each has a few exceptions.
+// keyword returns the name of a component type in Junos, ExaBGP and GoBGP. Each dialect overrides a
+// few of these names.
 func keyword(t flowspec.ComponentType) string {
 	words := map[flowspec.ComponentType]string{
 		flowspec.DestinationPrefix: "destination",
@@ -29,13 +30,14 @@ func keyword(t flowspec.ComponentType) string {
 	return words[t]
 }
 
-// ranges are the values that satisfy a numeric component, as ranges that are apart and ascending: for the formats that
-// have no operators. They match the same packets.
+// matchedRanges returns the values that a numeric component matches, as sorted, disjoint ranges. It
+// is used for formats that have no comparison operators.
 func ranges(c flowspec.Component) []flowspec.Range {
 	return flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{c}}.Takes(c.Type)
 }
 
-// rangeTexts are the values of a numeric component as N or LO-HI. A component that no value satisfies is an error.
+// rangeTexts formats the values of a numeric component as N or LO-HI. It returns an error if the
+// component matches no value.
 func rangeTexts(c flowspec.Component) ([]string, error) {
 	var out []string
 	for _, r := range ranges(c) {
@@ -51,10 +53,11 @@ func rangeTexts(c flowspec.Component) ([]string, error) {
 	return out, nil
 }
 
-// signs are the comparisons by the bits LT, GT and EQ. "true" and "false" are empty where a format has no safe form.
+// comparisonSigns holds a format's comparison operators, indexed by the LT, GT and EQ bits. The
+// entries for "false" and "true" are empty if the format has no safe form for them.
 type signs [8]string
 
-// comparison returns the sign of op.
+// comparison returns the comparison operator for op, or an error if the format has none.
 func (s signs) comparison(t flowspec.ComponentType, op flowspec.Op) (string, error) {
 	sign := s[op.Flags&(flowspec.LT|flowspec.GT|flowspec.EQ)]
 	if sign == "" {
@@ -63,22 +66,25 @@ func (s signs) comparison(t flowspec.ComponentType, op flowspec.Op) (string, err
 	return sign, nil
 }
 
-// oneBit reports whether op asks for a single bit to be set. Any bit of one, and all bits of one, are the same.
+// requiresSingleBit reports whether op requires exactly one bit to be set. For a single bit, "any"
+// and "all" are equivalent.
 func oneBit(op flowspec.Op) bool {
 	return op.Flags&flowspec.Not == 0 && bits.OnesCount64(op.Value) == 1
 }
 
-// noneOf reports whether op asks that none of its bits is set. Not any bit of one, and not all bits of one, are the same.
+// requiresNoBits reports whether op requires all of its bits to be clear. For a single bit, "not
+// any" and "not all" are equivalent.
 func noneOf(op flowspec.Op) bool {
 	return op.Flags&flowspec.Not != 0 && (op.Flags&flowspec.All == 0 || bits.OnesCount64(op.Value) == 1)
 }
 
-// maskSign is what ExaBGP and GoBGP write before the bits: for any of them, all, none, not all.
+// maskSign returns the ExaBGP and GoBGP prefix of a bitmask operator: "" for any of the bits, "="
+// for all, "!" for none and "!=" for not all.
 func maskSign(op flowspec.Op) string {
 	return [...]string{"", "=", "!", "!="}[op.Flags&(flowspec.Not|flowspec.All)]
 }
 
-// separator is what ExaBGP and GoBGP write before the operator at index i.
+// separator returns the text that precedes the operator at index i in ExaBGP and GoBGP.
 func separator(i int, op flowspec.Op) string {
 	switch {
 	case i == 0:
@@ -89,8 +95,8 @@ func separator(i int, op flowspec.Op) string {
 	return " "
 }
 
-// trafficAction is that action in ExaBGP and GoBGP, or nothing if it has no bit set.
-// They call the T bit terminal, although it means the opposite (RFC 8955 section 7.3).
+// trafficAction formats a traffic-action for ExaBGP and GoBGP, or returns "" if no bit is set. Both
+// call the T bit "terminal", although it means that evaluation continues (RFC 8955 section 7.3).
 func trafficAction(a flowspec.Action) string {
 	switch {
 	case a.Sample && a.Continue:
@@ -103,7 +109,8 @@ func trafficAction(a flowspec.Action) string {
 	return ""
 }
 
-// bitNames returns the names of the bits of value, joined; names go up from bit 0, and false means that a bit has none.
+// bitNames returns the names of the bits that are set in value, separated by join. names starts at
+// bit 0. It returns false if a set bit has no name.
 func bitNames(value uint64, names []string, join string) (string, bool) {
 	if value>>len(names) != 0 {
 		return "", false
@@ -117,12 +124,12 @@ func bitNames(value uint64, names []string, join string) (string, bool) {
 	return strings.Join(out, join), true
 }
 
-// fragmentNames are the fragment bits from bit 0, as most formats spell them.
+// fragmentNames returns the names that most formats use for the fragment bits, starting at bit 0.
 func fragmentNames() []string {
 	return []string{"dont-fragment", "is-fragment", "first-fragment", "last-fragment"}
 }
 
-// noOffset refuses a prefix with an offset.
+// rejectOffset returns an error with the given reason if the prefix component c has an offset.
 func noOffset(c flowspec.Component, why string) error {
 	if c.Offset != 0 {
 		return fmt.Errorf("%s with offset %d: %s", c.Type, c.Offset, why)
@@ -130,10 +137,10 @@ func noOffset(c flowspec.Component, why string) error {
 	return nil
 }
 
-// decimal prints a rate with no digit lost and no exponent.
+// formatRate formats a rate at full precision, without an exponent.
 func decimal(rate float32) string { return strconv.FormatFloat(float64(rate), 'f', -1, 32) }
 
-// whole returns v as an integer, if it is one below limit or equal to it.
+// exactInteger converts v to an integer, and reports whether v is a whole number from 0 to limit.
 func whole(v, limit float64) (uint64, bool) {
 	if v < 0 || v > limit {
 		return 0, false
@@ -142,5 +149,6 @@ func whole(v, limit float64) (uint64, bool) {
 	return n, float64(n) == v
 }
 
-// bitsPerSecond returns a rate in bytes per second in bits per second: exact, by a power of two.
+// bitsPerSecond converts a rate from bytes to bits per second. The result is exact, because the
+// factor is a power of two.
 func bitsPerSecond(rate float32) float64 { return float64(rate) * 8 }

@@ -8,10 +8,11 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// birdTable holds the rules, followed by the number of the family, as in package render.
+// birdTable is the name of the FlowSpec table, to which 4 or 6 is appended. Package render uses the
+// same name.
 const birdTable = "flowtab"
 
-// bird writes a part of bird.conf.
+// writeBIRD writes the configuration as a fragment of bird.conf.
 func (p *page) bird() {
 	p.say(`Tested with BIRD 2.0.12. Add it to bird.conf, beside "router id" and "protocol device"; then "birdc configure check" and "birdc configure".`)
 	if !p.blackholes() {
@@ -67,10 +68,11 @@ func (p *page) bird() {
 	p.birdLongNames()
 }
 
-// birdLongest is how many characters a name may have (SYM_MAX_LEN of BIRD).
+// birdMaxNameLength is the maximum length of a name in BIRD (SYM_MAX_LEN).
 const birdLongest = 64
 
-// birdLongNames notes that BIRD does not load what was written, because of a name that was made of long ones.
+// birdCheckNameLengths adds a to-do item if the output contains a name that is too long for BIRD to
+// load.
 func (p *page) birdLongNames() {
 	apart := func(r rune) bool { return r != '_' && !unicode.IsLetter(r) && !unicode.IsDigit(r) }
 	for _, name := range strings.FieldsFunc(p.b.String(), apart) {
@@ -81,7 +83,7 @@ func (p *page) birdLongNames() {
 	}
 }
 
-// birdLocal is the router's end of its sessions.
+// birdLocalEndpoint writes the router's own address, port and AS number for a session.
 func (p *page) birdLocal(write func(string, ...any)) {
 	if port := p.port(); port != defaultPort {
 		p.why(fmt.Sprintf("Another daemon may have port %d at other addresses of the machine.", port))
@@ -91,7 +93,7 @@ func (p *page) birdLocal(write func(string, ...any)) {
 	write("  local %s as %d;", p.Router.Address, p.Router.ASN)
 }
 
-// birdChannel is what the session carries of a family.
+// birdChannel writes the session's channel for family f.
 func (p *page) birdChannel(name string, f flowspec.Family) {
 	if p.blackholes() {
 		p.line("  ipv%s {\n    import filter %s;", number(f), p.birdFilter(name, f))
@@ -108,8 +110,8 @@ func (p *page) birdChannel(name string, f flowspec.Family) {
 	p.line("    import limit %d action block;\n  };", p.MaxPrefix)
 }
 
-// birdName is a name that BIRD takes without quotes.
+// birdName converts name into an identifier that BIRD accepts without quotes.
 func birdName(name string) string { return strings.NewReplacer("-", "_", ".", "_").Replace(name) }
 
-// number is the family as BIRD writes it behind a word: 4, 6.
+// birdFamilySuffix returns "4" or "6", which BIRD appends to keywords such as "flow".
 func number(f flowspec.Family) string { return strings.TrimPrefix(f.String(), "IPv") }

@@ -7,8 +7,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// eos writes configuration as EOS shows it. Arista's guide to FlowSpec needs an account: the syntax is that of published running
-// configurations and of Arista's own configuration generator.
+// writeEOS writes the configuration in the format of an EOS running configuration. Arista's
+// FlowSpec guide requires an account, so the syntax follows published configurations and Arista's
+// own configuration generator.
 func (p *page) eos() {
 	p.say("After Arista AVD, eos_cli_config_gen: router bgp, and published configurations; the guide to FlowSpec (TOI of EOS 4.21.3F) needs an " +
 		"account. UNTESTED: not loaded into a router by us.")
@@ -63,7 +64,7 @@ func (p *page) eos() {
 	}
 }
 
-// eosMaps is how EOS writes route-maps.
+// eosRouteMaps returns a routeMapWriter for the syntax of EOS.
 func (p *page) eosMaps() routeMaps {
 	return routeMaps{
 		page: p, indent: "   ", end: "!", standard: "ip community-list", large: "ip large-community-list",
@@ -74,7 +75,7 @@ func (p *page) eosMaps() routeMaps {
 	}
 }
 
-// eosUpstreams is what providers hear.
+// eosUpstreams writes the policies that export blackhole routes to upstream providers.
 func (p *page) eosUpstreams() {
 	p.apart()
 	m := p.eosMaps()
@@ -98,7 +99,7 @@ func (p *page) eosUpstreams() {
 	p.try("show ip bgp neighbors ADDRESS advertised-routes")
 }
 
-// eosGroup is what the neighbours have in common.
+// eosPeerGroup writes the peer group with the settings that all nodes share.
 func (p *page) eosGroup() {
 	p.line("   neighbor %s peer group\n   neighbor %[1]s remote-as %d", p.name, p.NodeASN)
 	p.shut(fmt.Sprintf("   neighbor %s shutdown", p.name), fmt.Sprintf(`"no neighbor %s shutdown" in "router bgp %d"`, p.name, p.Router.ASN))
@@ -130,7 +131,7 @@ func (p *page) eosGroup() {
 	p.line("   neighbor %s maximum-routes %d warning-only", p.name, p.MaxPrefix)
 }
 
-// eosWhere enables rules on the outside.
+// eosEnableOnInterfaces enables FlowSpec on the outside interfaces.
 func (p *page) eosWhere() {
 	p.say(`Whether EOS validates rules (RFC 8955 section 6) is not published. Look at the first one with "show bgp flow-spec %s".`, lower(p.families()[0]))
 	p.apart()

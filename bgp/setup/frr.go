@@ -6,7 +6,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// frr writes configuration as FRR shows it.
+// writeFRR writes the configuration in the format of an FRR running configuration.
 func (p *page) frr() {
 	p.say(`Tested with FRR 8.4.4. Write it to a file and run "vtysh -f FILE"; "write" in vtysh keeps it.`)
 	if !p.blackholes() {
@@ -51,7 +51,7 @@ func (p *page) frr() {
 	for _, f := range p.families() {
 		p.line(" address-family %s %s\n  neighbor %s activate", lower(f), kind, p.name)
 		p.line("  neighbor %s route-map %[1]s-in in\n  neighbor %[1]s route-map %[1]s-out out", p.name)
-		if p.blackholes() { // flowspec has no such command
+		if p.blackholes() { // FlowSpec has no maximum-prefix
 			p.why(whyLimit)
 			p.line("  neighbor %s maximum-prefix %d 90 warning-only", p.name, p.MaxPrefix)
 		}
@@ -64,7 +64,7 @@ func (p *page) frr() {
 	}
 }
 
-// frrMaps is how FRR writes route-maps.
+// frrRouteMaps returns a routeMapWriter for the syntax of FRR.
 func (p *page) frrMaps() routeMaps {
 	return routeMaps{
 		page: p, indent: " ", end: "exit", standard: "bgp community-list standard", large: "bgp large-community-list standard",
@@ -77,7 +77,7 @@ func (p *page) frrMaps() routeMaps {
 	}
 }
 
-// frrUpstreams is what providers hear.
+// frrUpstreams writes the policies that export blackhole routes to upstream providers.
 func (p *page) frrUpstreams() {
 	p.apart()
 	p.say(`FRR sends communities, unless "no neighbor ... send-community" says otherwise: then a bare single address leaves, which asks for nothing.`)
@@ -93,7 +93,7 @@ func (p *page) frrUpstreams() {
 	})
 }
 
-// frrGroup is what the neighbours have in common.
+// frrPeerGroup writes the peer group with the settings that all nodes share.
 func (p *page) frrGroup() {
 	p.line(" neighbor %s peer-group\n neighbor %[1]s remote-as %d", p.name, p.NodeASN)
 	p.shut(fmt.Sprintf(" neighbor %s shutdown", p.name), fmt.Sprintf(`"no neighbor %s shutdown" in "router bgp %d"`, p.name, p.Router.ASN))

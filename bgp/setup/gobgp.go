@@ -6,7 +6,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// gobgp writes a configuration file of gobgpd.
+// writeGoBGP writes the configuration as a TOML file for gobgpd.
 func (p *page) gobgp() {
 	p.say("Tested with gobgpd 3.10.0. Write it to a file and run \"gobgpd -f FILE\". In a file that has a [global.config], leave out this one.")
 	if p.blackholes() {

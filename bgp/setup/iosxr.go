@@ -2,7 +2,9 @@ package setup
 
 import "fmt"
 
-// iosxr writes configuration as IOS XR shows it, held against the documents that it names and the YANG modules of IOS XR 7.10.1.
+// writeIOSXR writes the configuration in the format of an IOS XR running configuration. The syntax
+// was checked against the documents that the output cites, and against the YANG modules of IOS XR
+// 7.10.1.
 func (p *page) iosxr() {
 	p.say("After Cisco, ASR 9000 Routing Configuration Guide, IOS XR 7.6: Implementing BGP Flowspec; NCS 5500 BGP Configuration Guide: " +
 		"BGP Maximum Prefix. UNTESTED: not loaded into a router by us.")
@@ -47,7 +49,8 @@ func (p *page) iosxr() {
 	}
 }
 
-// xrGroup is what the neighbours have in common.
+// xrNeighbourGroup writes the neighbor-group with the settings that all nodes share. kind is
+// "flowspec" or "unicast".
 func (p *page) xrGroup(kind string) {
 	p.line(" neighbor-group %s\n  remote-as %d\n  local address %s", p.name, p.NodeASN, p.Router.Address)
 	p.shut("  shutdown", fmt.Sprintf(`"no shutdown" in "neighbor-group %s", and commit`, p.name))
@@ -94,7 +97,9 @@ func (p *page) xrGroup(kind string) {
 	p.line(" !")
 }
 
-// xrWhere keeps rules off the inside, and enables them. Without the exceptions they would act on customers: then nothing is enabled.
+// xrEnableOnInterfaces disables FlowSpec on the inside interfaces and enables it on all others. If
+// no inside interfaces are given, the lines are commented out, because rules would otherwise apply
+// to traffic from customers.
 func (p *page) xrWhere() {
 	if p.Router.IPv6 {
 		p.say("NCS 5500 enforces IPv6 rules only with this profile. WARNING: it applies to the whole router, and needs a reload of the line cards.")

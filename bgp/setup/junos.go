@@ -8,13 +8,16 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// The interface groups of --outside and --inside. They differ, so that a leftover transit interface is never excluded.
+// The interface group numbers for --outside and --inside. They differ so that a transit interface
+// left over from earlier output is never excluded from filtering.
 const junosOutside, junosInside = 133, 134
 
-// junosMembership is the configuration group that puts interfaces into these. Deleting it undoes an earlier print, whatever that listed.
+// junosMembership names the configuration group that assigns interfaces to the interface groups.
+// Deleting it removes the assignments of earlier output, whichever interfaces that listed.
 const junosMembership = "tidegate_interfaces"
 
-// junos writes set commands, held against the documents that it names and the YANG modules of Junos 23.4R1.
+// writeJunos writes the configuration as Junos set commands. The syntax was checked against the
+// documents that the output cites, and against the YANG modules of Junos 23.4R1.
 func (p *page) junos() {
 	p.say("After Juniper, Junos CLI Reference: flow, no-validate, prefix-limit, accept-remote-nexthop; High Availability User Guide: " +
 		"Configuring Graceful Restart. UNTESTED: not loaded into a router by us.")
@@ -75,11 +78,13 @@ func (p *page) junos() {
 	}
 }
 
-// group writes a statement of the BGP group.
+// junosGroupLine writes a set command for the BGP group of the nodes.
 func (p *page) group(format string, args ...any) {
 	p.line("set protocols bgp group %s %s", p.name, fmt.Sprintf(format, args...))
 }
 
+// junosFlowSpec writes the validation, prefix limits and router-wide settings for a FlowSpec
+// session.
 func (p *page) junosRules() {
 	if p.validates() {
 		p.why(whyRFC9117)
@@ -109,7 +114,9 @@ func (p *page) junosRules() {
 	p.junosWhere()
 }
 
-// junosWhere keeps rules off the inside. Without a list it changes nothing: an empty group would disable every rule of the router.
+// junosRestrictInterfaces restricts FlowSpec rules to the outside interfaces. If no interfaces are
+// given, it only adds a to-do item, because an empty interface group would disable every rule on
+// the router.
 func (p *page) junosWhere() {
 	list := p.Inside
 	group := junosInside
@@ -164,7 +171,7 @@ func (p *page) junosBlackholes() {
 	p.group("import %s-in", p.name)
 }
 
-// junosUnicast is what sessions for blackholes have in common.
+// junosUnicast writes the settings that all sessions for blackhole routes share.
 func (p *page) junosUnicast() {
 	if p.offLink() {
 		p.why(whyOffLink)
@@ -183,7 +190,7 @@ func junosFamily(f flowspec.Family) string {
 	return "inet"
 }
 
-// junosTable is where the routes of a family are configured.
+// junosTable returns the configuration path of the routing table for family f.
 func junosTable(f flowspec.Family) string {
 	if f == flowspec.IPv6 {
 		return "routing-options rib inet6.0"

@@ -13,7 +13,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// The reasons that stand in several formats.
+// Explanatory comments that appear in the output of several formats.
 const (
 	whyPassive     = "The nodes connect; they listen nowhere."
 	whyNothingOut  = "The nodes use no routes of the router."
@@ -30,27 +30,31 @@ const (
 	whyOutside     = "Rules act on packets from outside, not on those of customers or the core."
 )
 
-// page is a configuration on its way.
+// A configWriter builds the configuration of one router, and collects the steps that the operator
+// must complete by hand.
 type page struct {
 	Config
-	name     string // of the objects that the configuration makes
-	mark     string // begins a comment
+	name     string // prefix of generated object names
+	mark     string // "#" or "!", depending on the format
 	b        strings.Builder
-	comments []string        // for above the next line
+	comments []string        // written above the next line
 	said     map[string]bool // one-time comments and resets so far
 	open     []string
-	enable   string // how to enable the sessions, if they are printed shut down
+	// enableCommand tells the operator how to enable sessions that the configuration shuts down. It
+	// is empty if there are none.
+	enable string
 }
 
-// line writes configuration, below the comments on it and with their indentation.
+// line writes configuration text, preceded by the pending comments at the same indentation.
 func (p *page) line(format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
 	p.comment(text[:len(text)-len(strings.TrimLeft(text, " "))])
 	p.b.WriteString(text + "\n")
 }
 
-// off writes configuration as a comment, below the comments on it: it changes more than these sessions, and somebody must look at
-// it first.
+// commentedOutLine writes the pending comments, followed by configuration text that is commented
+// out. It is for settings that affect more than tidegate's sessions, which an operator must review
+// first.
 func (p *page) off(format string, args ...any) {
 	p.comment("")
 	for line := range strings.SplitSeq(fmt.Sprintf(format, args...), "\n") {
@@ -58,7 +62,8 @@ func (p *page) off(format string, args ...any) {
 	}
 }
 
-// reset writes a command that undoes an earlier print, the first time that it is asked for.
+// resetOnce writes a command that removes configuration left by earlier output, unless it has
+// already written that command.
 func (p *page) reset(format string, args ...any) {
 	if command := fmt.Sprintf(format, args...); !p.said[command] {
 		p.said[command] = true
@@ -66,7 +71,8 @@ func (p *page) reset(format string, args ...any) {
 	}
 }
 
-// resetGroup deletes the BGP group of an earlier print. With Again only its options go: a group that is shut down must stay so.
+// resetGroup deletes the BGP group that earlier output created at path. If Again is set, it deletes
+// only the given options, so that a group that is shut down stays shut down.
 func (p *page) resetGroup(path string, options ...string) {
 	p.say("This replaces the group of an earlier print, and your own changes to it. Commit once: sessions whose settings stay the same stay up.")
 	if !p.Again {
@@ -78,7 +84,9 @@ func (p *page) resetGroup(path string, options ...string) {
 	}
 }
 
-// resetOptions negates the session options that an earlier print may have set and this one does not, on IOS XR and EOS.
+// resetOptions negates, on IOS XR and EOS, the session options that earlier output may have set but
+// this configuration does not. no is the prefix of the negating command, and ttl is the keyword for
+// TTL security.
 func (p *page) resetOptions(no, ttl string) {
 	for _, o := range []struct {
 		keyword string
@@ -91,7 +99,7 @@ func (p *page) resetOptions(no, ttl string) {
 	}
 }
 
-// maxName is the longest name of a policy object on SR OS.
+// srosMaxNameLength is the maximum length of the name of a policy object on SR OS.
 const maxName = 64
 
 var objectName = regexp.MustCompile(`tidegate-[\w.-]*\w`)
@@ -106,12 +114,13 @@ func shortenNames(text string) string {
 	})
 }
 
-// say notes a comment for above the next line.
+// addComment queues a comment to be written above the next line.
 func (p *page) say(format string, args ...any) {
 	p.comments = append(p.comments, fmt.Sprintf(format, args...))
 }
 
-// why is say for a reason that holds for several lines, and stands above the first.
+// addCommentOnce is like addComment, but ignores repeated calls with the same text. A reason that
+// applies to several lines therefore appears only above the first.
 func (p *page) why(reason string) {
 	if !p.said[reason] {
 		p.said[reason] = true
@@ -119,19 +128,21 @@ func (p *page) why(reason string) {
 	}
 }
 
-// apart ends comments that are about no single line: an empty one keeps them from the next.
+// endParagraph writes the pending comments and a blank line, so that they do not appear to describe
+// the next line.
 func (p *page) apart() {
 	p.comment("")
 	p.b.WriteString("\n")
 }
 
-// width is where comments are wrapped.
+// commentWidth is the column at which comments are wrapped.
 const width = 110
 
-// unbroken finds what stays on one line of a comment: words, and commands in quotes, which somebody may paste.
+// commentToken matches the units between which a comment may be wrapped: words, and quoted
+// commands, which stay on one line so that they can be pasted.
 var unbroken = regexp.MustCompile("(?:`[^`]*`|\"[^\"]*\"|\\S)+")
 
-// comment writes what was noted.
+// flushComments writes the pending comments with the given indentation, wrapped at commentWidth.
 func (p *page) comment(indent string) {
 	for _, text := range p.comments {
 		line := indent + p.mark
@@ -147,26 +158,28 @@ func (p *page) comment(indent string) {
 	p.comments = nil
 }
 
-// todo notes what is to be done by hand.
+// addTodo records a step that the operator must complete by hand. It ignores duplicates.
 func (p *page) todo(format string, args ...any) {
 	if what := fmt.Sprintf(format, args...); !slices.Contains(p.open, what) {
 		p.open = append(p.open, what)
 	}
 }
 
-// fill returns a placeholder, which no router takes for a name or an address, and notes what belongs there.
+// placeholder returns "<NAME>", which no router accepts as a name or an address, and adds a to-do
+// item that describes the value to fill in.
 func (p *page) fill(name, what string) string {
 	name = "<" + strings.ToUpper(name) + ">"
 	p.todo("%s: %s", name, what)
 	return name
 }
 
-// password is the placeholder for the TCP-MD5 secret.
+// passwordPlaceholder returns the placeholder for the TCP-MD5 secret.
 func (p *page) password() string {
 	return p.fill("password", "the secret "+p.Secret+" of the nodes' files")
 }
 
-// outside and inside are the interfaces on which rules act, and those on which they do not.
+// outsideInterfaces returns the interfaces on which rules apply. If none are given, it returns a
+// placeholder, or nil if the router does not enforce rules.
 func (p *page) outside() []string {
 	if len(p.Outside) > 0 {
 		return p.Outside
@@ -177,6 +190,8 @@ func (p *page) outside() []string {
 	return []string{p.fill("outside-interface", "each interface to transit and to peers; --outside IFACE,... fills them in")}
 }
 
+// insideInterfaces returns the interfaces on which rules must not apply, or a placeholder if none
+// are given.
 func (p *page) inside() []string {
 	if len(p.Inside) > 0 {
 		return p.Inside
@@ -186,7 +201,7 @@ func (p *page) inside() []string {
 
 type neighbour struct{ name, address string }
 
-// neighbours are the nodes, with a placeholder for each address that is not known.
+// neighbours returns the nodes' names and addresses, with a placeholder for each unknown address.
 func (p *page) neighbours() []neighbour {
 	var out []neighbour
 	for _, n := range p.Nodes {
@@ -199,7 +214,7 @@ func (p *page) neighbours() []neighbour {
 	return out
 }
 
-// port is where the router listens.
+// port returns the TCP port on which the router listens for BGP.
 func (p *page) port() uint16 {
 	if p.Router.Port == 0 {
 		return defaultPort
@@ -209,17 +224,19 @@ func (p *page) port() uint16 {
 
 const defaultPort = 179
 
-// fixedPort notes that the router cannot listen where its document says.
+// requireDefaultPort adds a to-do item if the Router document specifies a port other than 179,
+// because the operating system os listens only on that port.
 func (p *page) fixedPort(os string) {
 	if p.port() != defaultPort {
 		p.todo("port: %s listens on port %d, and the Router document says %d; correct the document, or translate the port on the way", os, defaultPort, p.port())
 	}
 }
 
-// blackholes reports whether the session carries blackhole routes, not rules.
+// carriesBlackholes reports whether the session carries blackhole routes instead of FlowSpec rules.
 func (p *page) blackholes() bool { return p.Router.Carries != wanted.FlowSpec }
 
-// whyNextHop says why the router has a route for the next hop of blackholes.
+// discardRouteComment returns the comment that explains the static discard route for the next hop
+// of blackhole routes.
 func (p *page) whyNextHop() string {
 	if p.passesOn() {
 		return whyDiscard
@@ -227,10 +244,10 @@ func (p *page) whyNextHop() string {
 	return whyBlackhole
 }
 
-// internal reports whether router and nodes are in one AS.
+// isIBGP reports whether the router and the nodes are in the same AS.
 func (p *page) internal() bool { return p.NodeASN == p.Router.ASN }
 
-// hops is the TTL of an eBGP session over several hops; 0 for others.
+// multihopTTL returns the TTL of a multihop eBGP session, or 0 for any other session.
 func (p *page) hops() uint8 {
 	if p.internal() || p.Router.Multihop <= 1 {
 		return 0
@@ -238,22 +255,26 @@ func (p *page) hops() uint8 {
 	return p.Router.Multihop
 }
 
-// offLink reports whether the router must be told to take a next hop that is not on the link: of blackholes over a direct
-// eBGP session.
+// hasOffLinkNextHop reports whether the router must be configured to accept a next hop that is not
+// directly connected. That is the case for blackhole routes on a single-hop eBGP session.
 func (p *page) offLink() bool { return p.blackholes() && !p.internal() && p.hops() == 0 }
 
-// needsMultihop notes that offLink cannot be mended in a format.
+// addMultihopTodo asks the operator to use a multihop session. It is for formats that have no
+// setting to accept an off-link next hop.
 func (p *page) needsMultihop() {
 	p.todo("multihop: a direct eBGP session may refuse the next hop of blackholes, which is not on the link; write multihop: 2 in the Router document and print this again")
 }
 
-// timers are the keepalive interval and the hold time in seconds, if the document has one.
+// timers returns the keepalive interval and the hold time in seconds. ok is false if the Router
+// document sets no hold time.
 func (p *page) timers() (keepalive, hold int, ok bool) {
 	hold = int(p.Router.HoldTime / time.Second)
 	return max(1, hold/3), hold, hold > 0
 }
 
-// validates reports whether the router may validate rules: RFC 9117 accepts a controller of the router's own AS only.
+// validatesRules reports whether the router should validate rules according to RFC 9117. That RFC
+// accepts only a controller in the router's own AS, so for an eBGP session it returns false, and
+// adds a to-do item if validation was requested.
 func (p *page) validates() bool {
 	if p.Validates && !p.internal() {
 		p.todo("validation: write disabled-by-import-policy in the Router document, which is what this configuration does; ibgp-9117 is for nodes in the router's AS")
@@ -262,10 +283,10 @@ func (p *page) validates() bool {
 	return p.Validates
 }
 
-// families are those that the session carries.
+// families returns the address families that the session carries.
 func (p *page) families() []flowspec.Family { return p.Router.Families() }
 
-// discard is the next hop of the blackholes of a family.
+// discardNextHop returns the next hop of blackhole routes in family f.
 func (p *page) discard(f flowspec.Family) netip.Addr {
 	if f == flowspec.IPv4 {
 		return p.Router.DiscardIPv4
@@ -273,13 +294,13 @@ func (p *page) discard(f flowspec.Family) netip.Addr {
 	return p.Router.DiscardIPv6
 }
 
-// host is the prefix of one address.
+// hostPrefix returns the /32 or /128 prefix that contains only a.
 func host(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
 
-// lower is the family as most routers write it: ipv4.
+// familyKeyword returns "ipv4" or "ipv6".
 func lower(f flowspec.Family) string { return strings.ToLower(f.String()) }
 
-// ipWord is the family as it begins many commands: ip, ipv6.
+// ipKeyword returns "ip" or "ipv6", with which many commands begin.
 func ipWord(f flowspec.Family) string {
 	if f == flowspec.IPv6 {
 		return "ipv6"

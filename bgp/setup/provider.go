@@ -7,7 +7,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// provider writes what a provider must know about a FlowSpec session with a customer's controller.
+// addProviderNotes adds the comments and to-do items for a provider whose router has a FlowSpec
+// session with a customer's controller.
 func (p *page) provider(f Format) {
 	p.say("Send this to the provider. It accepts up to %d FlowSpec rules from AS %d, which only discard or limit traffic to that AS.", p.MaxPrefix, p.NodeASN)
 	p.say("Every rule has a destination prefix and the community NO_EXPORT. The nodes advertise no unicast routes, so the originator check " +
@@ -22,7 +23,7 @@ func (p *page) provider(f Format) {
 	p.todo("actions: reject rules that redirect or mark, as for any customer; tidegate sends only traffic rates")
 }
 
-// officialOf returns the official prefixes of one family.
+// officialPrefixes returns the official prefixes of family f as strings.
 func (p *page) officialOf(f flowspec.Family) []string {
 	var out []string
 	for _, prefix := range p.Official {
@@ -40,7 +41,8 @@ func familyOf(p netip.Prefix) flowspec.Family {
 	return flowspec.IPv6
 }
 
-// birdRuleImport returns which rules of a family BIRD imports.
+// birdRuleImport returns the argument of BIRD's import statement for the FlowSpec rules of family
+// f.
 func (p *page) birdRuleImport(f flowspec.Family) string {
 	official := p.officialOf(f)
 	switch {
@@ -52,7 +54,8 @@ func (p *page) birdRuleImport(f flowspec.Family) string {
 	return "where net.dst ~ [ " + strings.Join(official, "+, ") + "+ ]"
 }
 
-// junosRuleImport writes the policy for rules that skip validation. A route filter matches the destination of a rule.
+// junosRuleImport writes the import policy for rules that skip validation. For a provider it
+// accepts only official destinations, using route filters, which match a rule's destination prefix.
 func (p *page) junosRuleImport() {
 	policy := "set policy-options policy-statement " + p.name + "-in"
 	if !p.Provider {

@@ -12,13 +12,16 @@ const (
 	whyClusterID = "The cluster id (RFC 4456 section 7). By default it is the BGP identifier, which is right for most. WARNING: it applies to all sessions, and a change may reset them."
 )
 
-// reflects reports whether the router passes what the nodes announce on to others.
+// isReflector reports whether the router reflects the nodes' announcements to other routers.
 func (p *page) reflects() bool { return p.Reflects > 0 }
 
-// enforces reports whether rules are to act on the router itself: on a reflector only if interfaces are named.
+// enforcesRules reports whether the router itself should apply rules. A route reflector does so
+// only if interfaces are given.
 func (p *page) enforces() bool { return !p.reflects() || len(p.Outside)+len(p.Inside) > 0 }
 
-// reflector writes the sessions with the clients. Blackholes reach them over the unicast sessions that they have.
+// writeReflectorClients calls write to configure the FlowSpec sessions with the route reflector
+// clients, if the router has any. For blackhole routes it only adds a to-do item, because clients
+// receive those over their existing unicast sessions.
 func (p *page) reflector(write func(group string, clients []string)) {
 	switch {
 	case !p.reflects():
@@ -39,7 +42,8 @@ func (p *page) reflector(write func(group string, clients []string)) {
 	}
 }
 
-// put writes configuration for the clients. Unless they were named it is a comment: most have sessions with their reflector.
+// clientLine writes configuration for route reflector clients. The text is commented out unless
+// client addresses are given, because most clients already have a session with their reflector.
 func (p *page) put(format string, args ...any) {
 	if len(p.Clients) == 0 {
 		p.off(format, args...)
@@ -48,7 +52,8 @@ func (p *page) put(format string, args ...any) {
 	p.line(format, args...)
 }
 
-// clients are the addresses of those behind the reflector.
+// clientAddresses returns the addresses of the route reflector clients. If none are given, it
+// returns a placeholder and adds a to-do item.
 func (p *page) clients() []string {
 	if len(p.Clients) == 0 {
 		p.todo("clients: activate the families for the %d that have sessions with this router; the lines at the end are for others, and --client ADDRESS,... fills them in", p.Reflects)
@@ -61,7 +66,8 @@ func (p *page) clients() []string {
 	return out
 }
 
-// clusterID looks like an IPv4 address.
+// clusterID returns the route reflector's cluster ID, which is the router's address if that is
+// IPv4, and otherwise a placeholder.
 func (p *page) clusterID() string {
 	if a := p.Router.Address; a.Is4() {
 		return a.String()

@@ -1,12 +1,17 @@
-// Package setup prints a router's own side of its BGP sessions with the nodes: neighbours, families, limits, what keeps
-// the router from dropping the rules of a central controller, and on which interfaces rules act.
+// Package setup prints the router's side of its BGP sessions with the tidegate nodes. The
+// configuration covers neighbours, address families, prefix limits, the settings that make the
+// router accept rules from a central controller, and the interfaces on which rules apply. For a
+// router that faces upstream providers, it also covers the policies that export blackhole routes to
+// them.
 //
-// It owns what a vendor's configuration looks like. What a router does with a rule is in package profile; rules as
-// configuration are in package render. `tidegate router setup` calls it with a Router document and the nodes of the
-// cluster, and the laboratory with its own.
+// Print renders a Config in one vendor Format. "tidegate router setup" calls it with a Router
+// document and the cluster's nodes, and the integration tests call it for their own routers.
+// Package profile describes how routers handle rules, and package render prints the rules
+// themselves as configuration.
 //
-// FRR 8.4.4, BIRD 2.0.12 and gobgpd 3.10.0 run what is printed for them (integration, TestRouterSetup and TestUpstream...). The other
-// formats follow the vendors' documentation, and have not been loaded into a router by us.
+// The output for FRR 8.4.4, BIRD 2.0.12 and gobgpd 3.10.0 is tested with those daemons (see
+// TestRouterSetup and the TestUpstream tests in package integration). The other formats follow the
+// vendors' documentation, and have not been tested on a router.
 package setup
 
 import (
@@ -16,10 +21,10 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// Format is a router's language of configuration.
+// Format identifies the configuration syntax of a router or BGP daemon.
 type Format string
 
-// The formats.
+// The supported formats.
 const (
 	Junos Format = "junos" // set commands
 	IOSXR Format = "iosxr"
@@ -33,7 +38,8 @@ const (
 // Formats returns all formats, in the order in which they are shown to users.
 func Formats() []Format { return []Format{Junos, IOSXR, EOS, SROS, FRR, BIRD, GoBGP} }
 
-// Lists says which interfaces a format names: those on which rules act, those on which they do not, or either.
+// Lists reports which interface lists the format uses: Config.Outside, Config.Inside, either or
+// neither.
 func (f Format) Lists() (outside, inside bool) {
 	switch f {
 	case Junos:
@@ -42,46 +48,57 @@ func (f Format) Lists() (outside, inside bool) {
 		return false, true
 	case EOS, SROS:
 		return true, false
-	case FRR, BIRD, GoBGP: // they enforce no rules
+	case FRR, BIRD, GoBGP: // these daemons enforce no rules
 	}
 	return false, false
 }
 
-// Node is one speaker of the cluster.
+// Node is one BGP speaker of the tidegate cluster.
 type Node struct {
-	Name    string
-	Address netip.Addr // from which it connects to the router; zero: not known
+	Name string
+	// Address is the source address from which the node connects to the router. It is the zero Addr
+	// if unknown.
+	Address netip.Addr
 }
 
-// Config is what is known of a router's sessions with the nodes.
+// Config describes a router's BGP sessions with the nodes.
 type Config struct {
-	// Router is the session as the nodes see it. Its password is never printed.
+	// Router holds the session settings from the nodes' point of view. Its password is never
+	// printed.
 	Router wanted.Router
-	// Secret is the name of the TCP-MD5 secret in the nodes' files; empty: the sessions have none.
+	// Secret is the name of the TCP-MD5 secret in the nodes' configuration files. It is empty if
+	// the sessions do not use TCP-MD5.
 	Secret string
-	// Validates says that the router validates rules by RFC 9117. Otherwise it must not validate them.
+	// Validates is true if the router validates rules according to RFC 9117. Otherwise the router
+	// must not validate them.
 	Validates bool
-	// MaxPrefix is the limit that the router gets. The nodes use at most 80 % of it.
+	// MaxPrefix is the prefix limit to configure on the router. The nodes use at most 80 % of it.
 	MaxPrefix int
 	NodeASN   flowspec.ASN
 	Nodes     []Node
-	// Reflects is how many routers hear through this one, a route reflector, and Clients are their addresses, as far as they are known.
+	// Reflects is the number of routers that receive announcements through this router as their
+	// route reflector. Clients holds their addresses, as far as they are known.
 	Reflects int
 	Clients  []netip.Addr
-	// Outside are the interfaces on which rules act, Inside those on which they do not; see Lists.
+	// Outside lists the interfaces on which rules apply, and Inside those on which they do not. See
+	// Format.Lists.
 	Outside, Inside []string
-	// Upstreams are the providers that a router of wanted.Upstream reaches. It takes blackholes for single addresses inside of Official
-	// and outside of Protected, each as few prefixes as possible.
+	// Upstreams lists the providers to which a router that carries wanted.Upstream exports
+	// blackhole routes. The router accepts host routes that are inside Official and outside
+	// Protected. Both should be minimal lists of prefixes.
 	Upstreams           []Upstream
 	Official, Protected []netip.Prefix
-	// Again says that a router of wanted.Upstream has an earlier print, with all its export policies: its sessions stay up.
+	// Again is true if a router that carries wanted.Upstream already runs earlier output, including
+	// all export policies. Its sessions are then not shut down.
 	Again bool
-	// Provider says that the router is a provider's FlowSpec peer. It takes rules for destinations inside of Official.
+	// Provider is true if the router belongs to a provider that accepts FlowSpec rules from the
+	// nodes. It accepts only rules for destinations inside Official.
 	Provider bool
 }
 
-// Print writes the configuration, and returns what is to be done by hand: a sentence for each placeholder, and for what
-// the format cannot say. The text ends with them. An unknown format gives no text.
+// Print returns the configuration for c in format f, and the steps that the operator must complete
+// by hand: one for each placeholder, and one for each setting that the format cannot express. The
+// text also ends with these steps. For an unknown format, Print returns no text.
 func Print(f Format, c Config) (text string, open []string) {
 	p := &page{Config: c, name: "tidegate-" + c.Router.Name, mark: "#", said: make(map[string]bool)}
 	var write func()

@@ -6,13 +6,15 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// srosOffset is where rules begin in the filter. Entries of the operator's own may stand before them.
+// srosOffset is the entry number at which FlowSpec rules are embedded in the filter. The operator's
+// own entries may precede them.
 const srosOffset = 10000
 
-// srosRoom is how many rules a filter takes by default.
+// srosDefaultFilterSize is the number of FlowSpec rules that an SR OS filter holds by default.
 const srosRoom = 512
 
-// sros writes MD-CLI commands, held against the documents that it names and the YANG modules of SR OS 23.10.
+// writeSROS writes the configuration as SR OS MD-CLI commands. The syntax was checked against the
+// documents that the output cites, and against the YANG modules of SR OS 23.10.
 func (p *page) sros() {
 	p.say("After Nokia, 7750 SR 22.7 Unicast Routing Protocols Guide: Using flow routes to create dynamic filter entries, Validating received " +
 		"FlowSpec routes; 24.3 MD-CLI Command Reference. UNTESTED: not loaded into a router by us.")
@@ -55,7 +57,7 @@ func (p *page) sros() {
 	}
 }
 
-// srosGroup is what the neighbours have in common.
+// srosPeerGroup writes the BGP group with the settings that all nodes share.
 func (p *page) srosGroup() {
 	set := func(format string, args ...any) {
 		p.line(`/configure router "Base" bgp group "%s" %s`, p.name, fmt.Sprintf(format, args...))
@@ -105,7 +107,8 @@ func (p *page) srosFamily(f flowspec.Family) string {
 	return "flow-" + lower(f)
 }
 
-// srosWhere makes filters of the rules and puts them on the outside.
+// srosEnableOnInterfaces writes filters that embed the FlowSpec rules, and commented-out commands
+// that attach them to the outside interfaces.
 func (p *page) srosWhere() {
 	p.say(`SR OS validates rules only with "bgp flowspec validate-dest-prefix true", which drops those of a central controller in another AS.`)
 	p.apart()

@@ -12,28 +12,36 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// Upstream is a provider that discards for the network, when the router passes a blackhole route on to it.
+// An Upstream is a provider that discards traffic on the network's behalf when the router exports a
+// blackhole route to it.
 type Upstream struct {
 	Name string
 	ASN  flowspec.ASN
-	// Neighbours are the provider's ends of its BGP sessions with the router; empty: not known.
+	// Neighbours holds the provider's addresses in its BGP sessions with the router. It is empty if
+	// they are unknown.
 	Neighbours []netip.Addr
-	MaxRoutes  int // blackhole routes that it takes at once; 0: it states no limit
-	Services   []Service
+	// MaxRoutes is the number of blackhole routes that the provider accepts at a time, or 0 if it
+	// states no limit.
+	MaxRoutes int
+	Services  []Service
 }
 
-// Service is what a provider discards for one tag.
+// A Service is one kind of blackholing that a provider offers, selected by a tag.
 type Service struct {
-	Name string // "transit-a", or of a class of packets "transit-a/ntp"
-	// Tag is how the nodes ask for it: a standard or a large community.
+	// Name is the provider's name, such as "transit-a", followed by the class if there is one, as
+	// in "transit-a/ntp".
+	Name string
+	// Tag is the standard or large community with which the nodes request the service.
 	Tag community.Community
-	// Communities are what the provider wants to see instead.
+	// Communities holds the communities that the provider expects. They replace the tag on export.
 	Communities []community.Community
-	// Class says that the provider discards a part of the packets. Then the router discards none.
+	// Class is true if the provider discards only one class of packets. The router itself then
+	// discards none.
 	Class bool
 }
 
-// preference is the local preference of the routes: above all that operators give to other blackholes.
+// blackholeLocalPref is the local preference of the blackhole routes for upstreams. It is higher
+// than the values that operators give to other blackhole routes.
 const preference = 100_000
 
 const (
@@ -51,17 +59,21 @@ const (
 	whyInterval = "The router collects changes for up to 30 seconds before it tells an eBGP neighbour. A full circuit cannot wait."
 )
 
-// What has to be done before a neighbour's export policy gets another entry, in several formats.
+// Advice, shared by several formats, on what to do before adding an entry to a neighbour's export
+// policy.
 const (
 	ownCopy = "a provider that shares one with other neighbours needs a copy of its own first"
 	ownList = "A list at a neighbour replaces that of its group: repeat your own policies there"
 )
 
-// passesOn reports whether the session carries blackhole routes for providers.
+// exportsToUpstreams reports whether the session carries blackhole routes that the router exports
+// to providers.
 func (p *page) passesOn() bool { return p.Router.Carries == wanted.Upstream }
 
-// shut writes the line that keeps the sessions of wanted.Upstream down, and notes how to enable them. The router may take configuration line
-// by line, and what it takes from the nodes has lost NO_EXPORT.
+// shutDownInitially writes line, which keeps the sessions of a wanted.Upstream router down, unless
+// Again is set. It records enable as the way to bring them up. The router may apply the
+// configuration line by line, and routes from the nodes lose NO_EXPORT on import, so they could
+// leak before the export policies are in place.
 func (p *page) shut(line, enable string) {
 	if !p.passesOn() {
 		return
@@ -73,7 +85,7 @@ func (p *page) shut(line, enable string) {
 	}
 }
 
-// services are those of all upstreams: of classes, or of all packets.
+// services returns the services of all upstreams whose Class field equals class.
 func (p *page) services(class bool) []Service {
 	var out []Service
 	for _, u := range p.Upstreams {
@@ -86,13 +98,16 @@ func (p *page) services(class bool) []Service {
 	return out
 }
 
-// allServices are those of all packets, then those of classes.
+// allServices returns the services that discard all packets, followed by those for classes of
+// packets.
 func (p *page) allServices() []Service { return append(p.services(false), p.services(true)...) }
 
-// suffix ends the names of objects with the service's tag. Tags are unique, but the class b of transit is called like an upstream transit-b.
+// nameSuffix returns the suffix for the names of the service's configuration objects. It uses the
+// tag, which is unique, because names could collide: class b of the upstream transit would have the
+// same name as an upstream transit-b.
 func (s Service) suffix() string { return "-" + strings.ReplaceAll(s.Tag.String(), ":", "-") }
 
-// tags are the tags of services, in one form.
+// tagsOfForm returns those tags of services that have the given form.
 func tags(services []Service, form community.Form) []community.Community {
 	var out []community.Community
 	for _, s := range services {
@@ -103,23 +118,27 @@ func tags(services []Service, form community.Form) []community.Community {
 	return out
 }
 
-// tagForms are the forms that tags have. A router keeps a list for each.
+// tagForms returns the community forms that a tag can have. Routers keep a separate list for each
+// form.
 func tagForms() []community.Form { return []community.Form{community.Standard, community.Large} }
 
-// ofForm are the communities of one form.
+// filterByForm returns the communities in all that have the given form.
 func ofForm(all []community.Community, form community.Form) []community.Community {
 	return slices.DeleteFunc(slices.Clone(all), func(c community.Community) bool { return c.Form != form })
 }
 
-// choice is what a provider hears of a route that has all the tags.
+// An exportRule specifies the communities that a provider receives for a route that carries all of
+// the rule's tags.
 type choice struct {
-	name              string // of the objects that the configuration makes
+	name              string // name of its configuration objects
 	services          []Service
 	tags, communities []community.Community
 }
 
-// choices are what u may be asked for. The first one whose tags a route has counts: all packets, or as many classes as are asked for.
-// Their number doubles with each class, so inventory.Upstream takes few.
+// exportRules returns the export rules for u, of which the first whose tags a route carries
+// applies. The services that discard all packets come first, followed by every combination of
+// classes, largest first. The number of combinations doubles with each class, so inventory.Upstream
+// allows only a few classes.
 func (p *page) choices(u Upstream) []choice {
 	var out []choice
 	var classes []Service
@@ -160,7 +179,8 @@ func (p *page) choice(services ...Service) choice {
 	return c
 }
 
-// space calls deny for each prefix in which nothing is taken, then permit for each in which single addresses are.
+// visitPrefixes calls deny for each protected prefix of family f, and then permit for each official
+// prefix of that family.
 func (p *page) space(f flowspec.Family, deny, permit func(netip.Prefix)) {
 	for _, list := range []struct {
 		prefixes []netip.Prefix
@@ -174,12 +194,13 @@ func (p *page) space(f flowspec.Family, deny, permit func(netip.Prefix)) {
 	}
 }
 
-// takes reports whether there is anything of the family to take. Without it there are no lists, which policies could name.
+// hasOfficialPrefix reports whether there is an official prefix of family f. If there is none,
+// policies must not refer to that family's prefix list, which may not exist.
 func (p *page) takes(f flowspec.Family) bool {
 	return slices.ContainsFunc(p.Official, func(x netip.Prefix) bool { return x.Addr().Is4() == (f == flowspec.IPv4) })
 }
 
-// bits is the length of an address of the family.
+// addressBits returns the length of an address of family f in bits.
 func bits(f flowspec.Family) int {
 	if f == flowspec.IPv4 {
 		return 32
@@ -187,7 +208,8 @@ func bits(f flowspec.Family) int {
 	return 128
 }
 
-// ends names the provider's ends of its sessions, for a sentence.
+// describeNeighbours returns the provider's session addresses for use in a sentence, or its AS
+// number if they are unknown.
 func (u Upstream) ends() string {
 	if len(u.Neighbours) == 0 {
 		return fmt.Sprintf("AS %d", u.ASN)
@@ -199,7 +221,7 @@ func (u Upstream) ends() string {
 	return strings.Join(out, " and ")
 }
 
-// neighboursOf are the provider's ends of its sessions, with a placeholder if none is known.
+// upstreamNeighbours returns the provider's session addresses, or a placeholder if none is known.
 func (p *page) neighboursOf(u Upstream) []string {
 	if len(u.Neighbours) == 0 {
 		return []string{p.fill("neighbour-"+u.Name, fmt.Sprintf("the address of %s (AS %d) in its BGP session with the router; neighbour in the Upstream document fills it in", u.Name, u.ASN))}
@@ -211,7 +233,8 @@ func (p *page) neighboursOf(u Upstream) []string {
 	return out
 }
 
-// limits notes what holds for every format, and no line can do.
+// addUpstreamTodos adds the to-do items that apply to every format: asking providers about prefix
+// limits, removing tags from received routes, and enabling the sessions.
 func (p *page) limits() {
 	var room []string
 	for _, u := range p.Upstreams {
@@ -232,7 +255,8 @@ func (p *page) limits() {
 	}
 }
 
-// try notes how to see what providers hear, where no run of ours has shown it.
+// addTestTodo asks the operator to verify with command which routes the providers receive. It is
+// for formats that have not been tested on a router.
 func (p *page) try(command string) {
 	p.todo("test: before you need it, ask %s for an unused address of yours, and look at what it receives with %q: one route, with its communities and no other", p.upstreamNames(), command)
 }

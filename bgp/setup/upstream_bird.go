@@ -9,7 +9,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// birdCommunity is a community as BIRD writes it, and the attribute that holds it.
+// birdCommunity returns c in BIRD's syntax, and the name of the route attribute that holds it.
 func birdCommunity(c community.Community) (pair, attribute string) {
 	switch c.Form {
 	case community.Large:
@@ -23,7 +23,8 @@ func birdCommunity(c community.Community) (pair, attribute string) {
 	return fmt.Sprintf("(%d, %d)", c.ASN, c.Local[0]), "bgp_community"
 }
 
-// birdHas is the condition that a route has the tags, joined by "||" or "&&".
+// birdTagCondition returns the condition that a route carries the given tags, combined with join,
+// which is "||" or "&&".
 func birdHas(all []community.Community, join string) string {
 	var out []string
 	for _, c := range all {
@@ -33,7 +34,7 @@ func birdHas(all []community.Community, join string) string {
 	return strings.Join(out, " "+join+" ")
 }
 
-// tagsOf are the tags of services, of both forms.
+// tagsOf returns the tags of services, in any form.
 func tagsOf(services []Service) []community.Community {
 	var out []community.Community
 	for _, s := range services {
@@ -42,7 +43,7 @@ func tagsOf(services []Service) []community.Community {
 	return out
 }
 
-// birdTaken writes the filters for what the nodes announce, one for each family.
+// birdUpstreamImport writes the import filters for the nodes' blackhole routes, one per family.
 func (p *page) birdTaken(name string) {
 	whole, classes := p.services(false), p.services(true)
 	for _, f := range p.families() {
@@ -82,7 +83,8 @@ func (p *page) birdTaken(name string) {
 	}
 }
 
-// birdPassedOn writes functions for the export filters that the operator has.
+// birdUpstreamExport writes the functions that the operator must call from the existing export
+// filters.
 func (p *page) birdPassedOn(name string) {
 	p.apart()
 	all := tagsOf(p.allServices())
@@ -123,7 +125,8 @@ func (p *page) birdPassedOn(name string) {
 	}
 }
 
-// birdFilter names the filter for what the nodes announce.
+// birdImportFilterName returns the name of the import filter for the nodes' blackhole routes of
+// family f.
 func (p *page) birdFilter(name string, f flowspec.Family) string {
 	if p.passesOn() {
 		return name + "_in" + number(f)

@@ -11,7 +11,7 @@ import (
 
 const onePolicyList = "gobgpd has one list of policies for all neighbours. If yours has one already, put these first, and leave out the last block."
 
-// quoted is a list of TOML.
+// tomlList formats all as a TOML array of strings.
 func quoted(all []string) string {
 	out := make([]string, len(all))
 	for i, s := range all {
@@ -20,7 +20,8 @@ func quoted(all []string) string {
 	return "[" + strings.Join(out, ", ") + "]"
 }
 
-// gobgpKinds are the three attributes for communities: how GoBGP calls them in its tables, and which forms they hold.
+// gobgpCommunityKinds returns, for each of the three community attributes, its keyword in GoBGP's
+// configuration and the community forms that it holds.
 func gobgpKinds() []struct {
 	word  string
 	forms []community.Form
@@ -35,20 +36,24 @@ func gobgpKinds() []struct {
 	}
 }
 
-// gobgpStatement is a statement of a policy. Empty conditions are none.
+// A gobgpStatement is one statement of a GoBGP policy. Empty conditions are omitted.
 type gobgpStatement struct {
 	name, neighbours, prefixes string
-	match                      string // "any" or "all" of the tags of a set
-	set                        string
-	tags                       []community.Community
-	nextHops                   []string
-	accept                     bool
-	actions                    []string
-	replace                    func(word string) (option string, list []string) // of each kind of community; nil: none
+	// match is "any" or "all", and specifies how many of the tags in set a route must carry.
+	match    string
+	set      string
+	tags     []community.Community
+	nextHops []string
+	accept   bool
+	actions  []string
+	// replace returns the option ("remove" or "replace") and the communities for one kind of
+	// community attribute, or an empty option to leave it unchanged. It may be nil.
+	replace func(word string) (option string, list []string)
 }
 
-// gobgpUpstreams writes policies for all neighbours of gobgpd, which has them in one place: the operator has to call nothing. gobgpd applies them
-// before it opens a session, so none is printed shut down.
+// gobgpUpstreams writes the import and export policies for upstream blackholing. gobgpd applies one
+// global policy list to all neighbours, so the operator need not edit per-neighbour policies. It
+// loads the policies before it opens a session, so the sessions need not be shut down.
 func (p *page) gobgpUpstreams() {
 	p.apart()
 	whole, classes := p.services(false), p.services(true)
@@ -126,7 +131,7 @@ func (p *page) gobgpUpstreams() {
 						}
 					}
 					if word == "ext-community" {
-						return "", nil // the nodes announce none
+						return "", nil // the nodes announce none of this kind
 					}
 					return "remove", []string{".*"}
 				},
@@ -143,7 +148,7 @@ func (p *page) gobgpUpstreams() {
 	p.line("  export-policy-list = [\"%s-out\"]\n  default-export-policy = \"accept-route\"", p.name)
 }
 
-// gobgpList are the communities of some forms.
+// gobgpCommunities returns the communities in all that have one of the forms, in GoBGP's syntax.
 func gobgpList(all []community.Community, forms []community.Form) []string {
 	out := []string{}
 	for _, form := range forms {
@@ -165,7 +170,7 @@ func (p *page) gobgpNeighbours(name string, addresses []string) {
 	p.line("[[defined-sets.neighbor-sets]]\n  neighbor-set-name = %q\n  neighbor-info-list = %s", name, quoted(addresses))
 }
 
-// gobgpTags writes a set of tags for each form.
+// gobgpTagSets writes a defined set of tags for each kind of community that occurs in all.
 func (p *page) gobgpTags(name string, all []community.Community) {
 	for _, k := range gobgpKinds() {
 		if list := gobgpList(all, k.forms); len(list) > 0 {

@@ -9,12 +9,14 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// xrSet writes a set, which needs a comma after each entry but the last.
+// xrSet uses write to define a prefix set or community set, in which the entries are separated by
+// commas.
 func (p *page) xrSet(write func(string, ...any), kind, name string, entries []string) {
 	write("%s-set %s\n  %s\nend-set\n!", kind, name, strings.Join(entries, ",\n  "))
 }
 
-// xrPrefixes are the entries of a prefix set: each prefix with the lengths that it stands for.
+// xrPrefixes returns the entries of a prefix set. lengths is "le" to match each prefix and its more
+// specifics, or "eq" to match only its host routes.
 func xrPrefixes(prefixes []netip.Prefix, lengths string) []string {
 	var out []string
 	for _, x := range prefixes {
@@ -27,7 +29,7 @@ func xrPrefixes(prefixes []netip.Prefix, lengths string) []string {
 	return out
 }
 
-// xrForm is how IOS XR calls communities of a form.
+// xrCommunityKeyword returns the IOS XR keyword for standard or large communities.
 func xrForm(form community.Form) string {
 	if form == community.Large {
 		return "large-community"
@@ -35,7 +37,7 @@ func xrForm(form community.Form) string {
 	return "community"
 }
 
-// xrTags writes sets of tags, one for each form that there is.
+// xrTagSets writes a community set with the tags of services for each form that they use.
 func (p *page) xrTags(write func(string, ...any), name string, services []Service) {
 	for _, form := range tagForms() {
 		if t := tags(services, form); len(t) > 0 {
@@ -44,7 +46,8 @@ func (p *page) xrTags(write func(string, ...any), name string, services []Servic
 	}
 }
 
-// xrAny is the condition that a route has a tag of the sets that xrTags wrote.
+// xrMatchesAny returns the condition that a route carries any tag in the sets that xrTagSets wrote
+// under name.
 func xrAny(name string, services []Service) string {
 	var out []string
 	for _, form := range tagForms() {
@@ -55,7 +58,8 @@ func xrAny(name string, services []Service) string {
 	return strings.Join(out, " or ")
 }
 
-// xrTaken writes what the router takes from the nodes.
+// xrUpstreamImport writes the import policy for the nodes' blackhole routes, and the sets that it
+// uses.
 func (p *page) xrTaken() {
 	p.say("The policies after Cisco, NCS 6000 Routing Configuration Guide, IOS XR 6.4: Implementing Routing Policy, RTBH Filtering, Table Policy; " +
 		"8000 BGP Configuration Guide: community advertisements, large communities.")
@@ -91,7 +95,8 @@ func (p *page) xrTaken() {
 	p.line("%s\nend-policy\n!", strings.Join(text, "\n"))
 }
 
-// xrPassedOn writes what providers hear, and what others do not.
+// xrUpstreamExport writes the policies that export blackhole routes to providers and withhold them
+// from all other neighbours.
 func (p *page) xrPassedOn() {
 	p.apart()
 	all := p.allServices()
@@ -125,7 +130,7 @@ func (p *page) xrPassedOn() {
 			p.off(" neighbor %s\n  advertisement-interval 0", a)
 			for _, f := range p.families() {
 				if x, err := netip.ParseAddr(a); err == nil && x.Is4() != (f == flowspec.IPv4) {
-					continue // it would enable the family
+					continue // Configuring the other family would enable it for this neighbour.
 				}
 				p.off("  address-family %s unicast\n   send-community-ebgp\n   send-extended-community-ebgp\n  !", lower(f))
 			}
@@ -140,7 +145,7 @@ func (p *page) xrPassedOn() {
 	p.try("show bgp ipv4 unicast neighbors ADDRESS advertised-routes")
 }
 
-// xrEvery is the condition that a route has all the tags.
+// xrMatchesEvery returns the condition that a route carries all the given tags.
 func xrEvery(all []community.Community) string {
 	var out []string
 	for _, form := range tagForms() {
@@ -151,7 +156,8 @@ func xrEvery(all []community.Community) string {
 	return strings.Join(out, " and ")
 }
 
-// xrExchange sets the communities of a route to these alone. What the nodes announce has no extended ones.
+// xrReplaceCommunities returns the statements that replace a route's communities with all. They
+// delete no extended communities, because the nodes' routes have none.
 func xrExchange(all []community.Community) []string {
 	out := []string{"delete community all", "delete large-community in (*:*:*)"}
 	for i, form := range tagForms() {
@@ -168,7 +174,8 @@ func xrExchange(all []community.Community) []string {
 	return out
 }
 
-// xrClasses writes what keeps the routes of classes out of the forwarding table, and takes them then.
+// xrClassPolicies writes, commented out, a table policy that keeps the routes for packet classes
+// out of the forwarding table, and the import policy that accepts those routes.
 func (p *page) xrClasses() {
 	classes := p.services(true)
 	if len(classes) == 0 {
@@ -191,5 +198,5 @@ func (p *page) xrClasses() {
 		p.name, condition, preference)
 }
 
-// commas are communities apart by commas.
+// joinWithCommas formats communities as a comma-separated list.
 func commas(all []community.Community) string { return strings.ReplaceAll(words(all), " ", ", ") }

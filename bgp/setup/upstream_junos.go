@@ -10,7 +10,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/community"
 )
 
-// junosMembers are communities as Junos writes them.
+// junosMembers formats communities as a Junos member list.
 func junosMembers(all []community.Community) string {
 	var out []string
 	for _, c := range all {
@@ -29,7 +29,7 @@ func junosMembers(all []community.Community) string {
 	return "[ " + strings.Join(out, " ") + " ]"
 }
 
-// junosExtended marks a four-octet AS number in an extended community: 65550L:666.
+// junosExtended appends "L" to a four-octet AS number in an extended community, as in 65550L:666.
 func junosExtended(text string) string {
 	admin, value, _ := strings.Cut(text, ":")
 	if asn, err := strconv.ParseUint(admin, 10, 32); err == nil && asn > math.MaxUint16 {
@@ -38,10 +38,12 @@ func junosExtended(text string) string {
 	return text
 }
 
-// service names the object with the tag of a service, as choice does.
+// serviceObjectName returns the name of the community object that holds the tag of s. It equals the
+// name of the exportRule for s alone.
 func (p *page) service(s Service) string { return p.name + s.suffix() }
 
-// junosAny names the objects of all tags. One of them has to fit.
+// junosTagList returns the list of the community objects of services. A route matches the list if
+// it matches any of them.
 func (p *page) junosAny(services []Service) string {
 	var out []string
 	for _, s := range services {
@@ -50,8 +52,9 @@ func (p *page) junosAny(services []Service) string {
 	return "[ " + strings.Join(out, " ") + " ]"
 }
 
-// junosObject writes a statement of a policy, list or community. It deletes the object first: what an older print had there would stay, and
-// new terms would stand behind old ones.
+// junosObject writes a statement for a policy, list or community. Before an object's first
+// statement it deletes the object, because content from earlier output would otherwise remain, and
+// new terms would follow the old ones.
 func (p *page) junosObject(write func(string, ...any), object, format string, args ...any) {
 	if first := "delete policy-options " + object; !p.said[first] {
 		p.said[first] = true
@@ -72,7 +75,8 @@ func (p *page) junosTerm(write func(string, ...any), policy, term string, parts 
 	}
 }
 
-// junosTaken writes what the router takes from the nodes. Its last policy rejects the rest.
+// junosUpstreamImport writes the import policy for the nodes' blackhole routes. The last policy in
+// the import chain rejects all other routes.
 func (p *page) junosTaken() {
 	p.say("The policies after Juniper, Routing Policies User Guide; CLI Reference: advertise-inactive, forwarding-table export; BGP User Guide: Route Reflectors.")
 	p.apart()
@@ -113,7 +117,7 @@ func (p *page) junosTaken() {
 	p.group("import [ %s %s-out ]", in, p.name)
 }
 
-// junosAccept writes the terms that take routes with one of the tags.
+// junosAccept writes the import terms that accept routes with the tag of any of services.
 func (p *page) junosAccept(write func(string, ...any), prefix string, services []Service) {
 	for _, f := range p.families() {
 		if !p.takes(f) {
@@ -125,7 +129,8 @@ func (p *page) junosAccept(write func(string, ...any), prefix string, services [
 	}
 }
 
-// junosPassedOn writes what providers hear, and what others do not.
+// junosUpstreamExport writes the policies that export blackhole routes to providers and withhold
+// them from all other neighbours.
 func (p *page) junosPassedOn() {
 	p.apart()
 	all := p.allServices()
@@ -155,7 +160,8 @@ func (p *page) junosPassedOn() {
 	p.try("show route advertising-protocol bgp ADDRESS detail")
 }
 
-// junosClasses writes what keeps the routes of classes out of the forwarding table, and takes them then.
+// junosClassPolicies writes, commented out, a policy that keeps the routes for packet classes out
+// of the forwarding table, and the import terms that accept those routes.
 func (p *page) junosClasses() {
 	classes := p.services(true)
 	if len(classes) == 0 {

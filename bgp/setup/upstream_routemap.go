@@ -9,27 +9,32 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// routeMaps writes what FRR and EOS have in common, and says how they differ.
+// A routeMapWriter writes the route-maps for upstream blackholing on FRR and EOS. Its fields hold
+// the differences between the two syntaxes.
 type routeMaps struct {
 	*page
-	indent, end string // of a block
-	standard    string // begins a list of standard communities
-	large       string // of large communities
-	remove      string // of a route-map: removes the communities of a list
-	hop6        string // of a route-map: sets the next hop of an IPv6 route
-	calls       bool   // an entry can hand a route to another route-map
-	// prefixes writes a prefix list.
+	// indent is the indentation inside a block, and end is the line that closes a block.
+	indent, end string
+	standard    string // defines a standard community list
+	large       string // defines a large community list
+	// removeFormat is the format of the route-map clause that removes the communities in a list.
+	remove string
+	hop6   string // clause that sets the IPv6 next hop
+	calls  bool   // supportsCall is true if a route-map entry can call another route-map.
+	// writePrefixList writes the prefix list of family f.
 	prefixes func(f flowspec.Family, entries []string)
 }
 
-// The first entries of the route-map for what the nodes announce. Those for classes of packets come last.
+// The first sequence numbers in the import route-map. The entries for packet classes follow those
+// that discard all packets.
 const (
 	firstTaken = 10
 	firstClass = 50
 )
 
-// entryOf numbers the entries from first on. Each form of tags has a number of its own in each family: what is loaded again merges into the
-// entries that are there, and one with the conditions of two matches nothing.
+// sequenceNumber returns the sequence number, counted from first, of the route-map entry for a
+// family and a tag form. Each combination has a fixed number, because reloading merges new clauses
+// into existing entries, and an entry with the conditions of two combinations would match nothing.
 func entryOf(first int, f flowspec.Family, form community.Form) int {
 	if f == flowspec.IPv6 {
 		first += 20
@@ -40,7 +45,7 @@ func entryOf(first int, f flowspec.Family, form community.Form) int {
 	return first
 }
 
-// match is the condition for a list of communities of that form.
+// matchClause returns the route-map clause that matches a community list of the given form.
 func (m routeMaps) match(form community.Form, list string) string {
 	if form == community.Large {
 		return "match large-community " + list
@@ -48,7 +53,7 @@ func (m routeMaps) match(form community.Form, list string) string {
 	return "match community " + list
 }
 
-// entry writes an entry of a route-map.
+// writeEntry uses write to output one route-map entry with the given clauses.
 func (m routeMaps) entry(write func(string, ...any), name, action string, seq int, lines ...string) {
 	write("route-map %s %s %d", name, action, seq)
 	for _, l := range lines {
@@ -57,7 +62,8 @@ func (m routeMaps) entry(write func(string, ...any), name, action string, seq in
 	write("%s", m.end)
 }
 
-// list writes a list of tags, one of which a route has to carry, for each form. Lists of both forms have one name.
+// writeTagLists writes a community list for each tag form, which matches routes that carry the tag
+// of any of services. The lists of both forms have the same name.
 func (m routeMaps) list(name string, services []Service) {
 	for _, form := range tagForms() {
 		for _, t := range tags(services, form) {
@@ -73,7 +79,8 @@ func (m routeMaps) command(form community.Form) string {
 	return m.standard
 }
 
-// discards names the list of the tags for which the router discards all packets.
+// discardListName returns the name of the community list with the tags for which the router
+// discards all packets.
 func (m routeMaps) discards() string {
 	if len(m.services(true)) == 0 {
 		return m.name
@@ -81,13 +88,16 @@ func (m routeMaps) discards() string {
 	return m.name + "-discard"
 }
 
-// taken writes what the router takes from the nodes.
+// writeImportPolicy writes the import route-map for the nodes' blackhole routes, and the lists that
+// it uses.
 func (m routeMaps) taken() {
 	m.why(whySpace)
 	m.say("Each prefix list is removed first: entries of an older print would stay in it. " +
 		"Keep the community lists: without them every neighbour would receive these routes.")
 	for _, f := range m.families() {
-		m.line("no %s prefix-list %s", ipWord(f), m.name) // FRR applies lists seconds after their last change, EOS at the commit
+		// Removing the list first is safe: FRR applies lists some seconds after their last change,
+		// and EOS at the commit.
+		m.line("no %s prefix-list %s", ipWord(f), m.name)
 		var entries []string
 		add := func(action string, p netip.Prefix, rest string) {
 			text := fmt.Sprintf("seq %d %s %s", 5*(len(entries)+1), action, p)
@@ -116,7 +126,7 @@ func (m routeMaps) taken() {
 	m.accept(m.line, firstTaken, m.discards(), whole)
 }
 
-// accept writes the entries that take routes with one of the tags.
+// writeAcceptEntries writes the import entries that accept routes with the tag of any of services.
 func (m routeMaps) accept(write func(string, ...any), first int, list string, services []Service) {
 	for _, f := range m.families() {
 		if !m.takes(f) {
@@ -137,7 +147,9 @@ func (m routeMaps) accept(write func(string, ...any), first int, list string, se
 	}
 }
 
-// passedOn writes what providers hear, and what others do not. The entries go into the route-maps that the operator has, or are called there.
+// writeExportPolicies writes the entries that export blackhole routes to providers and withhold
+// them from all other neighbours. They are added to the operator's existing route-maps, or called
+// from them if the router supports that.
 func (m routeMaps) passedOn() {
 	m.todo("route-maps: " + ownCopy + `. A neighbour that has none needs a last entry that permits the rest: "route-map NAME permit 65535"`)
 	for _, u := range m.Upstreams {
@@ -167,7 +179,8 @@ func (m routeMaps) passedOn() {
 				"commit once: lines that are gone would stay.")
 		}
 		write := func(action string, seq int, lines ...string) {
-			// Entries are removed one by one, because FRR permits routes that it passes to a missing route-map.
+			// Entries are removed one by one, because FRR permits routes that it passes to a
+			// missing route-map.
 			if m.calls {
 				m.line("no route-map %s %s %d", name, action, seq)
 			}
@@ -193,12 +206,14 @@ func (m routeMaps) passedOn() {
 	m.rest(m.fill("export-to-others", "the route-map out of each other neighbour, internal ones too. "+newEntries(len(tagForms()))), "deny", 1)
 }
 
-// newEntries says what becomes of the other entries of a route-map when its first ones are written.
+// renumberAdvice returns the advice to renumber existing route-map entries, because the sequence
+// numbers up to last are overwritten.
 func newEntries(last int) string {
 	return fmt.Sprintf("The entries up to %d are new: first renumber yours that are not above %[1]d", last)
 }
 
-// rest writes the entries for routes with any tag. Each form of tags keeps its number: see entryOf.
+// writeTaggedEntries writes route-map entries that match routes with any tag. Each tag form has a
+// fixed sequence number, for the reason given at sequenceNumber.
 func (m routeMaps) rest(name, action string, seq int, lines ...string) {
 	all := m.allServices()
 	for i, form := range tagForms() {
@@ -208,7 +223,7 @@ func (m routeMaps) rest(name, action string, seq int, lines ...string) {
 	}
 }
 
-// exchange sets the communities of a route to these alone.
+// replaceCommunities returns the route-map clauses that replace a route's communities with all.
 func exchange(all []community.Community) []string {
 	out := []string{"set community none", "set large-community none", "set extcommunity none"}
 	if some := ofForm(all, community.Standard); len(some) > 0 {
@@ -228,8 +243,10 @@ func exchange(all []community.Community) []string {
 	return out
 }
 
-// passClasses writes what keeps the routes of classes out of the forwarding table, and takes them then. A router has one such route-map
-// for all its routes, so these lines are for somebody to look at.
+// writeClassPolicies writes a route-map that keeps the routes for packet classes out of the
+// forwarding table, and the import entries that accept those routes. use writes the commands that
+// apply the route-map. The lines are commented out for review, because a router has only one such
+// route-map for all its routes.
 func (m routeMaps) passClasses(use func(table string)) {
 	classes := m.services(true)
 	if len(classes) == 0 {
@@ -255,7 +272,7 @@ func (m routeMaps) passClasses(use func(table string)) {
 	m.accept(m.off, firstClass, m.name+"-classes", classes)
 }
 
-// words are communities apart by spaces.
+// joinWithSpaces formats communities as a space-separated list.
 func words(all []community.Community) string {
 	var out []string
 	for _, c := range all {
@@ -264,7 +281,8 @@ func words(all []community.Community) string {
 	return strings.Join(out, " ")
 }
 
-// bare is words for extended communities, without their type.
+// joinWithoutType is like joinWithSpaces, but omits the "rt:" and "ro:" prefixes of extended
+// communities.
 func bare(all []community.Community) string {
 	return strings.NewReplacer("rt:", "", "ro:", "").Replace(words(all))
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// srosMember is a community as SR OS writes it.
+// srosMember formats c as a member of an SR OS community.
 func srosMember(c community.Community) string {
 	switch c.Form {
 	case community.Target:
@@ -29,10 +29,11 @@ func (p *page) srosCommunity(name string, members []community.Community) {
 	}
 }
 
-// srosExpression is how long an expression of communities may be.
+// srosMaxExpressionLength is the maximum number of characters in a community expression.
 const srosExpression = 900
 
-// srosAny is the expression that a route has one of the tags.
+// srosAnyTagExpression returns the community expression that matches routes with the tag of any of
+// services. It adds a to-do item if the expression is too long.
 func (p *page) srosAny(services []Service) string {
 	var out []string
 	for _, s := range services {
@@ -45,7 +46,8 @@ func (p *page) srosAny(services []Service) string {
 	return text
 }
 
-// srosEntry writes an entry of a policy.
+// srosEntry writes one entry of a policy. Before the policy's first entry, it deletes any earlier
+// version of the policy.
 func (p *page) srosEntry(policy string, entry int, parts ...string) {
 	p.reset(`delete /configure policy-options policy-statement "%s"`, policy)
 	for _, part := range parts {
@@ -53,7 +55,8 @@ func (p *page) srosEntry(policy string, entry int, parts ...string) {
 	}
 }
 
-// srosTaken writes what the router takes from the nodes.
+// srosUpstreamImport writes the import policy for the nodes' blackhole routes, and the objects that
+// it uses.
 func (p *page) srosTaken() {
 	p.say("The policies after Nokia, 7750 SR 22.5 Unicast Routing Protocols Guide: Route policies, Min route advertisement; " +
 		"23.7 Advanced Configuration Guide: Route Policy Action to Suppress BGP Route Installation.")
@@ -112,7 +115,8 @@ func (p *page) srosTaken() {
 	p.line(`/configure policy-options policy-statement "%s" default-action action-type reject`, in)
 }
 
-// srosAccept takes routes with one of the tags.
+// srosAccept writes the import entry that accepts routes of family f with the tag of any of
+// services.
 func (p *page) srosAccept(entry int, f flowspec.Family, services []Service) {
 	p.srosEntry(p.name+"-in", entry, fmt.Sprintf("from family [%s]", lower(f)), fmt.Sprintf(`from prefix-list ["%s"]`, p.name),
 		fmt.Sprintf(`from community expression "%s"`, p.srosAny(services)), "action action-type accept",
@@ -120,7 +124,8 @@ func (p *page) srosAccept(entry int, f flowspec.Family, services []Service) {
 		"action preference 1", fmt.Sprintf("action next-hop %s", p.discard(f)))
 }
 
-// srosPassedOn writes what providers hear, and what others do not.
+// srosUpstreamExport writes the policies that export blackhole routes to providers and withhold
+// them from all other neighbours.
 func (p *page) srosPassedOn() {
 	p.apart()
 	all := p.allServices()

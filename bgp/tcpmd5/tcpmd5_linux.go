@@ -1,4 +1,5 @@
-// Package tcpmd5 signs BGP sessions by TCP-MD5 (RFC 2385).
+// Package tcpmd5 enables TCP-MD5 signatures (RFC 2385) on the sockets of BGP sessions. It is used
+// by bgp/internal/session and internal/bgprouter, and works only on Linux.
 package tcpmd5
 
 import (
@@ -9,12 +10,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Sign has the kernel sign what a TCP socket sends, to whomever, and drop what comes without the signature of the same
-// password (RFC 2385).
+// Sign configures the TCP socket c so that the kernel signs outgoing segments with password, and
+// drops incoming segments that are not signed with it (RFC 2385). The key applies to every peer
+// address.
 func Sign(c syscall.RawConn, password string) error {
 	var set error
 	err := c.Control(func(fd uintptr) {
-		key := unix.TCPMD5Sig{Flags: unix.TCP_MD5SIG_FLAG_PREFIX} // of length 0: every address
+		// Prefix length 0 matches any peer.
+		key := unix.TCPMD5Sig{Flags: unix.TCP_MD5SIG_FLAG_PREFIX}
 		if len(password) > len(key.Key) {
 			set = fmt.Errorf("it has %d octets, the kernel takes %d", len(password), len(key.Key))
 			return

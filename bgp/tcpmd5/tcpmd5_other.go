@@ -1,6 +1,7 @@
 //go:build !linux
 
-// Package tcpmd5 signs BGP sessions by TCP-MD5 (RFC 2385).
+// Package tcpmd5 enables TCP-MD5 signatures (RFC 2385) on the sockets of BGP sessions. It is used
+// by bgp/internal/session and internal/bgprouter, and works only on Linux.
 package tcpmd5
 
 import (
@@ -8,7 +9,7 @@ import (
 	"syscall"
 )
 
-// Sign fails: it is done on Linux only.
+// Sign always returns an error, because TCP-MD5 is implemented only for Linux.
 func Sign(syscall.RawConn, string) error {
 	return errors.New("cannot use the password: TCP-MD5 is done here on Linux only")
 }

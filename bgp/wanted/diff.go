@@ -6,16 +6,20 @@ import (
 	"slices"
 )
 
-// Extent is the elements of a list from From up to To, without To itself.
+// An Extent is the half-open range of slice indexes from From to To.
 type Extent struct{ From, To int }
 
-// Hunk is a place where the routes of two Sets differ: those of the extent Before in the old one became those of After in the new one.
+// A Hunk is one difference between the routes of two Sets: the routes in the range Before of the
+// old Set were replaced by those in the range After of the new Set.
 type Hunk struct{ Before, After Extent }
 
-// Diff finds where the routes of two Sets differ, or reports false when more than most of them do. A Set is always whole, and mostly almost
-// the one before, with which it shares the routes that stayed: so routes are the same if they are one value in memory, and both lists are
-// read once, without what lies behind them. Those that are merely equal count as changed. What lies between the hunks is the same in both,
-// whatever the order; if both are in order of key, the hunks are small.
+// Diff returns the ranges in which two route lists differ. It returns false if more than maxChanges
+// routes differ.
+//
+// A Set is always complete, but usually differs little from its predecessor, with which it shares
+// the unchanged routes. Diff therefore compares pointers in a single pass, and treats routes that
+// are equal but not identical as changed. The routes between hunks are identical in both lists,
+// whatever their order. The hunks are small if both lists are sorted by key.
 func Diff(before, after []*Route, most int) ([]Hunk, bool) {
 	var hunks []Hunk
 	changed := 0
@@ -47,7 +51,8 @@ func Diff(before, after []*Route, most int) ([]Hunk, bool) {
 	}
 }
 
-// firstKey compares the keys of the first of a and the first of b; what is missing comes last. Not both may be empty.
+// compareFirstKeys compares the keys of the first routes of a and b. An empty list sorts last. At
+// least one list must be non-empty.
 func firstKey(a, b []*Route) int {
 	switch {
 	case len(a) == 0:
@@ -58,14 +63,16 @@ func firstKey(a, b []*Route) int {
 	return cmp.Compare(a[0].Key, b[0].Key)
 }
 
-// SameServices reports whether two Sets say the same of upstreams.
+// SameServices reports whether a and b list the same upstream services, with the same tags and
+// routers, in the same order.
 func SameServices(a, b []Service) bool {
 	return slices.EqualFunc(a, b, func(a, b Service) bool {
 		return a.Name == b.Name && a.Tag == b.Tag && slices.Equal(a.Routers, b.Routers)
 	})
 }
 
-// SamePrefixes is slices.Equal, quicker for one slice that two Sets share.
+// SamePrefixes is equivalent to slices.Equal, but is faster if a and b share the same backing
+// array.
 func SamePrefixes(a, b []netip.Prefix) bool {
 	if len(a) != len(b) {
 		return false

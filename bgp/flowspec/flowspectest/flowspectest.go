@@ -1,8 +1,10 @@
-// Package flowspectest makes random rules for the tests of every package that takes some: of any shape that the RFCs
-// allow, not only of the shapes that people write. It knows what each field can hold from the RFCs, apart from package
-// flowspec, so that a limit that is wrong there is noticed.
+// Package flowspectest generates random FlowSpec matches and actions for the tests of other
+// packages. It produces every shape that the RFCs allow, not only the shapes that operators write.
+// Its field limits (see Field) come from the RFCs and not from package flowspec, so that tests
+// notice a wrong limit there.
 //
-// All functions take their chance from the caller, so that a test repeats: New(seed) is the same in every run.
+// The generators use a random source that the caller provides, so tests are reproducible: New(seed)
+// yields the same sequence in every run.
 package flowspectest
 
 import (
@@ -14,22 +16,23 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// New returns a source of chance that is the same in every run, another for each seed.
+// New returns a deterministic random source for seed.
 func New(seed uint64) *rand.Rand { return rand.New(rand.NewPCG(seed, 8955)) }
 
-// attempts bounds how often a rule is drawn again because Validate or CheckSafe refuses it.
+// maxAttempts limits how many matches SafeMatch generates in search of one that CheckSafe accepts.
 const attempts = 1000
 
-// Field is what RFC 8955 section 4.2.2 and RFC 8956 section 3 say of the values of a component.
+// Field describes the values of a component type, according to RFC 8955 section 4.2.2 and RFC 8956
+// section 3.
 type Field struct {
 	Type flowspec.ComponentType
-	// Max is the greatest value; of a bitmask, all bits that have a meaning.
+	// Max is the largest value. For a bitmask it contains all defined bits.
 	Max uint64
-	// Bitmask says that operators are those of RFC 8955 section 4.2.1.2.
+	// Bitmask reports whether the component uses bitmask operators (RFC 8955 section 4.2.1.2).
 	Bitmask bool
 }
 
-// Fields are the components with values that family f has, in order of type.
+// Fields returns the numeric and bitmask components of family f, sorted by type.
 func Fields(f flowspec.Family) []Field {
 	fragment := uint64(flowspec.IsFragment | flowspec.FirstFragment | flowspec.LastFragment)
 	if f == flowspec.IPv4 {
@@ -53,14 +56,14 @@ func Fields(f flowspec.Family) []Field {
 	return out
 }
 
-// Match returns a valid match of either family. About one in four IPv6 prefixes has an offset, and about one match in
-// thirty is so long that its length field has two octets (RFC 8955 section 4.1).
+// Match returns a valid match of either family. About one in four IPv6 prefixes has an offset, and
+// about one match in thirty is so long that its length field has two octets (RFC 8955 section 4.1).
 func Match(r *rand.Rand) flowspec.Match {
 	m := flowspec.Match{Family: flowspec.IPv4}
 	if r.IntN(2) == 0 {
 		m.Family = flowspec.IPv6
 	}
-	long := -1 // the field that makes the match long
+	long := -1 // index of a field to make long, or -1
 	if r.IntN(30) == 0 {
 		long = r.IntN(len(Fields(m.Family)))
 	}
@@ -83,7 +86,8 @@ func Match(r *rand.Rand) flowspec.Match {
 	return m
 }
 
-// SafeMatch returns a match with a destination that flowspec.CheckSafe passes: the shapes that tidegate announces.
+// SafeMatch returns a random match that has a destination and passes flowspec.CheckSafe, like the
+// matches that tidegate announces.
 func SafeMatch(r *rand.Rand) flowspec.Match {
 	for range attempts {
 		m := Match(r)
@@ -97,8 +101,8 @@ func SafeMatch(r *rand.Rand) flowspec.Match {
 	panic("no safe match in many")
 }
 
-// Prefix returns a component of type t, DestinationPrefix or SourcePrefix. Few of its bits differ from one to the next,
-// so that prefixes contain one another.
+// Prefix returns a random component of type t, which is DestinationPrefix or SourcePrefix. Only a
+// few address bits vary, so that generated prefixes often contain one another.
 func Prefix(r *rand.Rand, f flowspec.Family, t flowspec.ComponentType) flowspec.Component {
 	if f == flowspec.IPv4 {
 		a := [4]byte{203, byte(r.IntN(2)), byte(r.IntN(4)), byte(r.Uint32())}
@@ -110,14 +114,15 @@ func Prefix(r *rand.Rand, f flowspec.Family, t flowspec.ComponentType) flowspec.
 	if bits > 0 && r.IntN(4) == 0 {
 		c.Offset = uint8(r.IntN(bits))
 	}
-	for i := range int(c.Offset) { // what the offset skips is zero
+	for i := range int(c.Offset) { // clear the bits before the offset
 		a[i/8] &^= 0x80 >> (i % 8)
 	}
 	c.Prefix = netip.PrefixFrom(netip.AddrFrom16(a), bits).Masked()
 	return c
 }
 
-// Values returns a component of field f with n operator and value pairs, every operator among them.
+// Values returns a component for field f with n random operator and value pairs. Any operator may
+// occur.
 func Values(r *rand.Rand, f Field, n int) flowspec.Component {
 	c := flowspec.Component{Type: f.Type}
 	operators := flowspec.And | flowspec.LT | flowspec.GT | flowspec.EQ
@@ -130,7 +135,8 @@ func Values(r *rand.Rand, f Field, n int) flowspec.Component {
 		case f.Bitmask:
 			op.Value = r.Uint64() & f.Max
 		case r.IntN(3) == 0:
-			op.Value = min(f.Max, r.Uint64N(4)) // small ones, so that values meet
+			// Small values make overlaps between components likely.
+			op.Value = min(f.Max, r.Uint64N(4))
 		default:
 			op.Value = r.Uint64N(f.Max + 1)
 		}
@@ -142,7 +148,8 @@ func Values(r *rand.Rand, f Field, n int) flowspec.Component {
 	return c
 }
 
-// Rate returns a rate that may be sent: 0, one that people write, or any float from 1 up.
+// Rate returns a random valid rate: 0, a whole number of kilobits per second, or any finite float
+// of at least 1.
 func Rate(r *rand.Rand) float32 {
 	switch r.IntN(4) {
 	case 0:
@@ -158,7 +165,7 @@ func Rate(r *rand.Rand) float32 {
 	}
 }
 
-// Address returns an address of family f.
+// Address returns a random address of family f from the documentation ranges.
 func Address(r *rand.Rand, f flowspec.Family) netip.Addr {
 	if f == flowspec.IPv4 {
 		return netip.AddrFrom4([4]byte{198, 51, 100, byte(r.Uint32())})
@@ -166,11 +173,11 @@ func Address(r *rand.Rand, f flowspec.Family) netip.Addr {
 	return netip.AddrFrom16([16]byte{0x20, 1, 0xd, 0xb8, 14: byte(r.Uint32()), 15: byte(r.Uint32())})
 }
 
-// Forms is the number of actions that Action chooses from.
+// Forms is the number of action forms that Action can generate.
 const Forms = 11
 
-// Action returns action number form, 0 to Forms-1, in any of its values: every type, every form of a route target,
-// redirects to IPv4 and to IPv6.
+// Action returns an action of the given form, from 0 to Forms-1, with random values. The forms
+// cover every action type, every route target form, and redirects to IPv4 and IPv6 addresses.
 func Action(r *rand.Rand, form int) flowspec.Action {
 	switch form {
 	case 0, 1:

@@ -9,13 +9,14 @@ import (
 	"strings"
 )
 
-// Name is a word for a number.
+// A Name associates a keyword with its numeric value.
 type Name struct {
 	Text  string
 	Value uint64
 }
 
-// Protocols are the words for IP protocols (IANA "Assigned Internet Protocol Numbers"). Of two for one number the first is printed.
+// Protocols returns the names of IP protocols (IANA "Assigned Internet Protocol Numbers"). If a
+// number has two names, the first is used for output.
 func Protocols() []Name {
 	return []Name{
 		{"icmp", 1},
@@ -38,7 +39,8 @@ func Protocols() []Name {
 	}
 }
 
-// Services are the words for ports (IANA "Service Name and Transport Protocol Port Number Registry", and what else is usual).
+// Services returns the names of well-known ports, from the IANA "Service Name and Transport
+// Protocol Port Number Registry" and from common usage.
 func Services() []Name {
 	return []Name{
 		{"ftp", 21},
@@ -67,7 +69,7 @@ func Services() []Name {
 	}
 }
 
-// Lookup finds the number of a word, in capitals or not.
+// Lookup returns the value of word in names, ignoring case, and reports whether it was found.
 func Lookup(names []Name, word string) (uint64, bool) {
 	for _, n := range names {
 		if strings.EqualFold(n.Text, word) {
@@ -77,7 +79,7 @@ func Lookup(names []Name, word string) (uint64, bool) {
 	return 0, false
 }
 
-// Protocol reads an IP protocol by its number or name.
+// Protocol parses an IP protocol number or name.
 func Protocol(text string) (uint8, error) {
 	s := strings.TrimSpace(text)
 	if n, ok := Lookup(Protocols(), s); ok {
@@ -90,8 +92,9 @@ func Protocol(text string) (uint8, error) {
 	return n, nil
 }
 
-// ASN reads the number of an autonomous system: 65001, AS65001. One with a point is refused: some programs write 65001.0 for 65001, and
-// in asdot notation (RFC 5396) that is another number.
+// ASN parses an autonomous system number such as 65001 or AS65001. It rejects numbers with a dot,
+// because some programs write 65001.0 for 65001, which is a different number in asdot notation (RFC
+// 5396).
 func ASN(text string) (uint32, error) {
 	s := strings.TrimPrefix(strings.TrimSpace(text), "AS")
 	if high, low, point := strings.Cut(s, "."); point {
@@ -106,8 +109,8 @@ func ASN(text string) (uint32, error) {
 	return Whole[uint32](s, 0, math.MaxUint32)
 }
 
-// Ports reads a port, by number or name, or a range of them: 443, https, 8000-8100, 8000:8100. A number has digits only, since a blank
-// may stand between two ports.
+// Ports parses a port number, a service name or a port range, such as 443, https, 8000-8100 or
+// 8000:8100. Numbers may not contain digit separators, because a space may separate two ports.
 func Ports(text string) (low, high uint16, err error) {
 	from, to := text, text
 	if i := strings.IndexAny(text, "-:–"); i >= 0 {
@@ -135,8 +138,9 @@ func Ports(text string) (low, high uint16, err error) {
 
 const prefixFix = "write a prefix such as 203.0.113.0/24 or 2001:db8::/32"
 
-// Prefix reads an address or a prefix: 203.0.113.0/24, 203.0.113.0/255.255.255.0, 2001:db8::1, [2001:db8::1]. An address is a prefix of
-// full length, and one of IPv4 in the form of IPv6 is IPv4. Host bits stay.
+// Prefix parses an address or a prefix, such as 203.0.113.0/24, 203.0.113.0/255.255.255.0,
+// 2001:db8::1 or [2001:db8::1]. An address becomes a full-length prefix, and an IPv4-mapped address
+// becomes IPv4. Host bits are not cleared.
 func Prefix(text string) (netip.Prefix, error) {
 	s := strings.TrimSpace(text)
 	// A space may precede the length or the netmask, as in "203.0.113.0 /24".
@@ -179,7 +183,8 @@ func Prefix(text string) (netip.Prefix, error) {
 	return netip.PrefixFrom(a, bits), nil
 }
 
-// maskLength is the prefix length of a mask such as 255.255.255.0.
+// maskLength returns the prefix length of an IPv4 netmask such as 255.255.255.0, and reports
+// whether text is a netmask.
 func maskLength(text string) (uint64, bool) {
 	a, err := netip.ParseAddr(text)
 	if err != nil || !a.Is4() {

@@ -6,10 +6,11 @@ import (
 	"strings"
 )
 
-// Unit is what a rate counts each second.
+// Unit identifies the quantity that a rate counts per second.
 type Unit int
 
-// The units. Anything is for what takes all of them: there a number needs its unit.
+// The units of a rate. Anything is for fields that accept every unit, and therefore require the
+// text to specify one.
 const (
 	Anything Unit = iota
 	Bits
@@ -17,7 +18,8 @@ const (
 	Packets
 )
 
-// units finds the multiple and the unit behind a number. Of b and B only one means bits; words may be in capitals.
+// unitPattern matches the multiplier prefix and the unit that follow a number. "b" means bits and
+// "B" means bytes, but spelled-out units are case-insensitive.
 //
 //nolint:gochecknoglobals // Compiled once, and never written to.
 var units = Pattern(`^([kKmMgGtT]?)(i?) ?(?:` +
@@ -25,10 +27,11 @@ var units = Pattern(`^([kKmMgGtT]?)(i?) ?(?:` +
 	`(B|Bps|B/s|(?i:bytes?|octets?)(?i:ps|/s|/sec|/second| per second)?)|` +
 	`(pps|p/s|(?i:pkts?|packets?)(?i:ps|/s|/sec|/second| per second)?)|)$`)
 
-// Rate reads a rate and returns it with its unit, which is Bits, Bytes or Packets: 10Mbps, 2,5 Gbit/s, 125kB/s, 5kpps. Multiples
-// are decimal, those with an i are of 1024. A number that stands alone, or with a multiple only, is of the unit that the field has.
+// Rate parses a rate such as 10Mbps, 2,5 Gbit/s, 125kB/s or 5kpps, and returns it with its unit:
+// Bits, Bytes or Packets. Multiplier prefixes are powers of 1000, or of 1024 if an "i" follows. If
+// the text has no unit, the unit is field.
 func Rate(text string, field Unit) (float64, Unit, error) {
-	const longest = 400 // the greatest float64 has 309 digits
+	const longest = 400 // the largest float64 has 309 digits
 	if len(text) > longest {
 		return 0, 0, refuse(text, "is longer than 400 octets", "write a rate such as 10Mbps")
 	}
@@ -43,7 +46,7 @@ func Rate(text string, field Unit) (float64, Unit, error) {
 	if err != nil {
 		return 0, 0, err
 	}
-	m := make([]string, 6) // what a number alone has of the groups in units
+	m := make([]string, 6) // empty submatches for a bare number
 	if rest != "" {
 		m = units().FindStringSubmatch(rest)
 	}
@@ -61,7 +64,7 @@ func Rate(text string, field Unit) (float64, Unit, error) {
 		thousands = strings.Index("KMGT", strings.ToUpper(m[1])) + 1
 	}
 	if m[2] == "" {
-		n.exponent += 3 * thousands // exact, as a product would not be
+		n.exponent += 3 * thousands // exact, unlike a multiplication
 	}
 	v, err := strconv.ParseFloat(n.digits+"e"+strconv.Itoa(n.exponent), 64)
 	if m[2] != "" {
@@ -73,13 +76,13 @@ func Rate(text string, field Unit) (float64, Unit, error) {
 	case unit == Anything:
 		size := inThousands(v)
 		return 0, 0, refuse(text, "has no unit", "write %sbps for bits, %sBps for bytes or %spps for packets", size, size, size)
-	case rest == "m": // as some programs write 0.5
+	case rest == "m": // some programs write 0.5 as 500m
 		return 0, 0, refuse(text, "is thousandths", "write M for millions")
 	}
 	return v, unit, nil
 }
 
-// inThousands writes 30000000 as 30M.
+// formatWithSIPrefix formats v with the suffix k, M, G or T, so that 30000000 becomes "30M".
 func inThousands(v float64) string {
 	i := 0
 	for ; v >= 1000 && i < 4; i++ {
@@ -88,7 +91,8 @@ func inThousands(v float64) string {
 	return strconv.FormatFloat(v, 'g', -1, 64) + []string{"", "k", "M", "G", "T"}[i]
 }
 
-// Measured reads a rate that a detector measured, in the unit of its field: Bits or Packets.
+// Measured parses a rate that a detector reports, and returns it in the unit field, which is Bits
+// or Packets. It converts bytes to bits, and rejects other mismatched units.
 func Measured(text string, field Unit) (float64, error) {
 	v, unit, err := Rate(strings.TrimPrefix(strings.TrimSpace(text), "+"), field) // some programs write +4e9
 	switch {

@@ -1,7 +1,10 @@
-// Package spelling reads single values as people write them: numbers, rates, durations, times, protocols, ports, prefixes and
-// ids. It is the one place that says which spellings there are; docs/reference/formats.md lists them, and a test reads that page.
+// Package spelling parses single values as people write them: numbers, rates, durations, times,
+// protocols, ports, prefixes and IDs. The command line, the API, the configuration decoders and the
+// importers share it, so that they accept the same spellings. docs/reference/formats.md lists these
+// spellings, and a test checks that page.
 //
-// What has one meaning is taken. What has none, or more than one, is an *Error that says what to write instead.
+// The parsers accept any input that has exactly one meaning. For invalid or ambiguous input they
+// return an *Error that suggests a correction.
 package spelling
 
 import (
@@ -15,16 +18,17 @@ import (
 	"sync"
 )
 
-// Error is a text that is no value.
+// Error describes input that cannot be parsed, and how to correct it.
 type Error struct {
-	Problem string // what is wrong with it, with the text quoted
-	Fix     string // what to write instead
+	Problem string // description, with the input quoted
+	Fix     string // suggested correction
 }
 
 // Error returns the problem and the fix.
 func (e *Error) Error() string { return e.Problem + "; " + e.Fix }
 
-// refuse returns the error about a text. The arguments of the fix may be parts of that text, and are shortened like it.
+// newError returns an *Error that quotes text, followed by problem. fix is a format string for
+// args. String arguments may be parts of the input, so they are truncated like text.
 func refuse(text, problem, fix string, args ...any) error {
 	for i, arg := range args {
 		if s, ok := arg.(string); ok {
@@ -34,7 +38,7 @@ func refuse(text, problem, fix string, args ...any) error {
 	return &Error{Problem: strconv.Quote(Short(text)) + " " + problem, Fix: fmt.Sprintf(fix, args...)}
 }
 
-// Short is a text as messages repeat it: at most 80 bytes of it.
+// Short truncates text to 80 bytes and an ellipsis if it is longer, for quoting in messages.
 func Short(text string) string {
 	const most = 80
 	if len(text) <= most {
@@ -43,7 +47,7 @@ func Short(text string) string {
 	return strings.ToValidUTF8(text[:most], "") + "…"
 }
 
-// Truth reads true and false, yes and no, on and off, 1 and 0.
+// Truth parses a Boolean value: true or false, yes or no, on or off, 1 or 0.
 func Truth(text string) (bool, error) {
 	switch strings.ToLower(strings.TrimSpace(text)) {
 	case "true", "yes", "on", "1":
@@ -54,7 +58,7 @@ func Truth(text string) (bool, error) {
 	return false, refuse(text, "is neither true nor false", "write true or false")
 }
 
-// Number reads a finite number.
+// Number parses a finite decimal number.
 func Number(text string) (float64, error) {
 	sign, digits := "", strings.TrimSpace(text)
 	if rest, ok := strings.CutPrefix(digits, "-"); ok {
@@ -73,7 +77,7 @@ func Number(text string) (float64, error) {
 	return v, nil
 }
 
-// Share reads a part of a whole from 0 to 1, or as a percentage: 0.9, 90%.
+// Share parses a fraction from 0 to 1, written as a number (0.9) or a percentage (90%).
 func Share(text string) (float64, error) {
 	number, percent := strings.CutSuffix(strings.TrimSpace(text), "%")
 	v, err := Number(number)
@@ -86,7 +90,8 @@ func Share(text string) (float64, error) {
 	return v, nil
 }
 
-// Whole reads a whole number from low to high. Leading zeros mean nothing; hexadecimal numbers begin with 0x.
+// Whole parses an integer in the inclusive range from low to high. Leading zeros do not select
+// octal. Hexadecimal numbers begin with 0x.
 func Whole[T ~int | ~int32 | ~int64 | ~uint8 | ~uint16 | ~uint32 | ~uint64](text string, low, high T) (T, error) {
 	wide := func(v T) *big.Int {
 		if v < 0 {
@@ -105,7 +110,7 @@ func Whole[T ~int | ~int32 | ~int64 | ~uint8 | ~uint16 | ~uint32 | ~uint64](text
 }
 
 func whole(text string) (*big.Int, bool) {
-	const most = 40 // digits; no field has room for so many
+	const most = 40 // digits; more than any field holds
 	digits := strings.TrimPrefix(text, "-")
 	if len(text) > most {
 		return nil, false
@@ -129,26 +134,29 @@ func whole(text string) (*big.Int, bool) {
 	return v, ok
 }
 
-// Pattern compiles a regular expression when it is first used: most runs of the program use none, and all would wait for it.
+// Pattern returns a function that compiles the regular expression on first use. Most runs of the
+// program need none of the expressions, so compiling them at startup would waste time.
 func Pattern(expression string) func() *regexp.Regexp {
 	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(expression) })
 }
 
-// decimal is a number as strconv reads it.
+// A decimal is a number in a form that strconv can parse.
 type decimal struct {
-	digits   string // with a point at most
-	exponent int    // of ten
+	digits   string // with at most one decimal point
+	exponent int    // power of ten
 }
 
-// number finds the number that a text begins with, and its exponent.
+// numberPattern matches the number at the start of a text, and its exponent.
 //
 //nolint:gochecknoglobals // Compiled once, and never written to.
 var number = Pattern(`^([0-9.](?:[0-9_.,]|[ '’\x{a0}\x{202f}][0-9]{3})*)(?:[eE]([+-]?[0-9]{1,3}))?`)
 
-// splitNumber reads the number that rest begins with, and returns what follows it, without the space between. A comma is a
-// decimal one unless it may separate thousands.
+// splitNumber parses the number at the start of rest, and returns it with the remaining text,
+// without leading spaces. text is the whole input, for error messages. A comma is a decimal
+// separator unless it could separate thousands.
 func splitNumber(text, rest string) (decimal, string, error) {
-	// This is the fast path for plain digits, the common case. A request may contain 100,000 numbers.
+	// This is the fast path for plain digits, the common case. A request may contain 100,000
+	// numbers.
 	if rest != "" && strings.Trim(rest, "0123456789") == "" {
 		return decimal{digits: rest}, "", nil
 	}
@@ -158,7 +166,7 @@ func splitNumber(text, rest string) (decimal, string, error) {
 	}
 	out, end := decimal{digits: strings.ReplaceAll(rest[m[2]:m[3]], "_", "")}, m[3]
 	if m[4] >= 0 {
-		out.exponent, _ = strconv.Atoi(rest[m[4]:m[5]]) // the expression takes nothing else
+		out.exponent, _ = strconv.Atoi(rest[m[4]:m[5]]) // validated by the pattern
 		end = m[5]
 	}
 	var err error
@@ -166,7 +174,7 @@ func splitNumber(text, rest string) (decimal, string, error) {
 	return out, strings.TrimLeft(rest[end:], " \u00a0\u202f"), err
 }
 
-// The forms of a number with separators.
+// Patterns for the ways to write a number with decimal and thousands separators.
 //
 //nolint:gochecknoglobals // Compiled once, and never written to.
 var (
@@ -178,7 +186,8 @@ var (
 	pointedThousands = Pattern(`^[0-9]{1,3}(\.[0-9]{3})+(\.[0-9]{3}|,[0-9]+)$`)
 )
 
-// withPoint returns a number without separators of thousands, and with a point before its decimals.
+// normalizeSeparators returns the number s without thousands separators and with a dot as the
+// decimal separator. text is the whole input, for error messages.
 func withPoint(text, s string) (string, error) {
 	without := strings.NewReplacer(" ", "", "'", "", "’", "", "\u00a0", "", "\u202f", "")
 	switch {
@@ -196,7 +205,8 @@ func withPoint(text, s string) (string, error) {
 	return "", refuse(text, "is not a number", "write digits, with a point before decimals")
 }
 
-// ID reads an id such as M17: one of the letters and a number above 0. The letter may be small, and left out if there is only one.
+// ID parses an identifier such as M17, which consists of one of letters and a positive number. The
+// letter is case-insensitive, and may be omitted if letters contains only one.
 func ID(text, letters string) (letter byte, n uint64, err error) {
 	s := strings.ToUpper(strings.TrimSpace(text))
 	startsWithDigit := s != "" && s[0] >= '1' && s[0] <= '9'
@@ -215,8 +225,9 @@ func ID(text, letters string) (letter byte, n uint64, err error) {
 	return 0, 0, refuse(text, "is not an id", "write it as the list shows it, such as %s", strings.Join(examples, " or "))
 }
 
-// Nearest returns the known word that was probably meant by another one, or "". A wrong guess is worse than none: of a short word
-// at most one letter may differ, and no other word may be as near.
+// Nearest returns the element of known of which word is most likely a misspelling, or "" if there
+// is none. Because a wrong suggestion is worse than none, the closest word must be unique and
+// within an edit distance of 2, or of 1 if word is short.
 func Nearest(word string, known []string) string {
 	flat := func(s string) string {
 		return strings.NewReplacer("_", "", "-", "", " ", "").Replace(strings.ToLower(s))
@@ -239,7 +250,8 @@ func Nearest(word string, known []string) string {
 	return best
 }
 
-// Distance is how many octets must be inserted, removed, replaced or exchanged with the next one to make b of a.
+// Distance returns the edit distance from a to b: the number of byte insertions, deletions,
+// substitutions and adjacent transpositions that are needed.
 func Distance(a, b string) int {
 	var before, last []int
 	row := make([]int, len(b)+1)

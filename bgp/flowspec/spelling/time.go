@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// second is how many seconds a unit of time has, by the words for it.
+// secondsPerUnit returns the length in seconds of the time unit named word, and reports whether the
+// name is known.
 func second(word string) (float64, bool) {
 	for _, u := range []struct {
 		words   string
@@ -27,7 +28,7 @@ func second(word string) (float64, bool) {
 	return 0, false
 }
 
-// The forms of a duration and of the seconds since 1970.
+// Patterns for durations and Unix timestamps.
 //
 //nolint:gochecknoglobals // Compiled once, and never written to.
 var (
@@ -41,8 +42,8 @@ var (
 
 const durationFix = "write it with its unit, such as 90s, 45m, 1h30m or 2d"
 
-// Duration reads a duration: 90s, 45min, 1h30m, 1 hour 30 minutes, 3h20, 2d, 1:30:00, PT3H. A day has 24 hours. Months and years
-// are refused, for they differ.
+// Duration parses a duration such as 90s, 45min, 1h30m, "1 hour 30 minutes", 3h20, 2d, 1:30:00 or
+// PT3H. A day has 24 hours. Months and years are rejected, because their length varies.
 func Duration(text string) (time.Duration, error) {
 	s := strings.TrimSpace(text)
 	if d, err := time.ParseDuration(s); err == nil {
@@ -66,7 +67,7 @@ func Duration(text string) (time.Duration, error) {
 		}
 		size, known := second(m[2])
 		switch {
-		case m[2] == "" && (last == 3600 || last == 60): // the minutes of 3h20
+		case m[2] == "" && (last == 3600 || last == 60): // next smaller unit, as in 3h20
 			size = last / 60
 		case m[2] == "" && last == 0 && m[0] == rest:
 			return 0, refuse(text, "has no unit", "write %ss for seconds, %sm for minutes or %sh for hours", m[1], m[1], m[1])
@@ -87,18 +88,19 @@ func Duration(text string) (time.Duration, error) {
 	}
 }
 
-// Time reads a time: 2026-12-21T04:03:42Z, with a space for the T, without the seconds or without the time of the day, and the seconds
-// since 1970 that programs write. A time without a zone is in the given one; where nil is given, it is refused.
+// Time parses a time such as 2026-12-21T04:03:42Z, or a Unix timestamp in seconds or milliseconds.
+// A space may replace the T, and the seconds or the whole time of day may be omitted. A time
+// without a zone is interpreted in zone, or rejected if zone is nil.
 func Time(text string, zone *time.Location) (time.Time, error) {
 	s := strings.TrimSpace(text)
 	if unixSeconds().MatchString(s) {
 		whole, part, _ := strings.Cut(s, ".")
-		seconds, _ := strconv.ParseInt(whole, 10, 64)               // the expression takes nothing else
-		ns, _ := strconv.ParseInt((part + "000000000")[:9], 10, 64) // the same
+		seconds, _ := strconv.ParseInt(whole, 10, 64)               // validated by the pattern
+		ns, _ := strconv.ParseInt((part + "000000000")[:9], 10, 64) // validated by the pattern
 		return time.Unix(seconds, ns).UTC(), nil
 	}
 	if unixMilliseconds().MatchString(s) {
-		ms, _ := strconv.ParseInt(s, 10, 64) // the same
+		ms, _ := strconv.ParseInt(s, 10, 64) // validated by the pattern
 		return time.UnixMilli(ms).UTC(), nil
 	}
 	s = strings.NewReplacer(" UTC", "Z", " GMT", "Z").Replace(strings.ToUpper(s))
