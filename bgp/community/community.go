@@ -46,13 +46,13 @@ type Error struct{ Problem, Fix string }
 // Error returns the problem and the fix.
 func (e *Error) Error() string { return e.Problem + "; " + e.Fix }
 
-const fix = "write 64500:666, a large one as 64500:1:666, or an extended one as rt:64500:666 or ro:64500:666"
+const syntaxHint = "write 64500:666, a large one as 64500:1:666, or an extended one as rt:64500:666 or ro:64500:666"
 
 // Parse parses a community in one of the forms that String returns, or an alias such as "blackhole"
 // or "target:64500:666". Errors are of type *Error.
 func Parse(text string) (Community, error) {
 	bad := func(problem string) (Community, error) {
-		return Community{}, &Error{Problem: strconv.Quote(text) + " " + problem, Fix: fix}
+		return Community{}, &Error{Problem: strconv.Quote(text) + " " + problem, Fix: syntaxHint}
 	}
 	words := strings.Split(strings.ToLower(strings.TrimSpace(text)), ":")
 	c := Community{Form: Standard}

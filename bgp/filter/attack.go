@@ -50,7 +50,7 @@ func PrintAttacks(f Format, attacks []Attack) string {
 }
 
 func printAttacks(f Format, attacks []Attack, combined bool) string {
-	p := &page{Config: Config{Outside: []string{"IFACE"}}, mark: "!", attack: map[string][]entry{}, severalAttacks: combined}
+	p := &filterWriter{Config: Config{Outside: []string{"IFACE"}}, commentPrefix: "!", attackEntries: map[string][]entry{}, severalAttacks: combined}
 	for _, a := range attacks {
 		if len(a.Targets) == 0 {
 			continue
@@ -69,15 +69,15 @@ func printAttacks(f Format, attacks []Attack, combined bool) string {
 	if len(p.Blocks) == 0 {
 		return ""
 	}
-	p.ordered = p.Blocks
-	return p.print(f)
+	p.orderedBlocks = p.Blocks
+	return p.render(f)
 }
 
 // addAttack adds targets to an existing block with the same entries, or else creates a new block.
 // Sharing blocks reduces the number of terms on routers that use prefix lists.
-func (p *page) addAttack(targets []netip.Prefix, entries []entry) {
+func (p *filterWriter) addAttack(targets []netip.Prefix, entries []entry) {
 	for i, b := range p.Blocks {
-		if fmt.Sprint(p.attack[b.Name]) == fmt.Sprint(entries) {
+		if fmt.Sprint(p.attackEntries[b.Name]) == fmt.Sprint(entries) {
 			// Entries are not comparable with ==.
 			p.Blocks[i].Prefixes = slices.Concat(b.Prefixes, targets)
 			return
@@ -85,7 +85,7 @@ func (p *page) addAttack(targets []netip.Prefix, entries []entry) {
 	}
 	name := "attack-" + strings.NewReplacer(".", "-", ":", "-").Replace(targets[0].Addr().String())
 	p.Blocks = append(p.Blocks, Block{Name: name, Prefixes: targets, Denying: true})
-	p.attack[name] = entries
+	p.attackEntries[name] = entries
 }
 
 // entries returns the filter entries for the attack, and the sentences for the header comment. The
@@ -94,7 +94,7 @@ func (a *Attack) entries() ([]entry, []string) {
 	var fragments, others []entry
 	checked := slices.Clone(a.Checked)
 	for _, m := range a.Signatures {
-		matches := matchesOf(m)
+		matches := signatureMatches(m)
 		if matches == nil {
 			checked = append(checked, fmt.Sprintf("WARNING: %q cannot be written as an access list, so that traffic still passes.", m))
 		}
@@ -110,13 +110,13 @@ func (a *Attack) entries() ([]entry, []string) {
 		return nil, checked
 	}
 	// Fragment entries come first, because on some routers fragments match any port condition.
-	return slices.Concat(fragments, vital(a.Targets[0].Addr().Is6()), others), checked
+	return slices.Concat(fragments, essentialEntries(a.Targets[0].Addr().Is6()), others), checked
 }
 
 // essentialEntries returns the entries that permit the traffic that a link and its sessions need.
 // The neighbours are unknown, so BGP and BFD are permitted from any source.
-func vital(ipv6 bool) []entry {
-	spare := func(counter, note string, m match) entry {
+func essentialEntries(ipv6 bool) []entry {
+	permit := func(counter, note string, m match) entry {
 		m.unlimited = true
 		return entry{counter, note, true, m}
 	}
@@ -125,17 +125,17 @@ func vital(ipv6 bool) []entry {
 		icmp = []uint8{1, 2, 3, 4, 135, 136}
 	}
 	return []entry{
-		spare("bgp", "BGP.", match{protocol: "tcp", port: ports{179, 179}}),
-		spare("bgp", "BGP.", match{protocol: "tcp", sourcePort: 179}),
-		spare("bfd", "BFD.", match{protocol: "udp", port: ports{3784, 3785}}), // RFC 5881
-		spare("bfd", "BFD.", match{protocol: "udp", port: ports{4784, 4784}}), // RFC 5883
-		spare("icmp", "Errors, and neighbour discovery.", match{protocol: "icmp", icmp: icmp}),
+		permit("bgp", "BGP.", match{protocol: "tcp", port: portRange{179, 179}}),
+		permit("bgp", "BGP.", match{protocol: "tcp", sourcePort: 179}),
+		permit("bfd", "BFD.", match{protocol: "udp", port: portRange{3784, 3785}}), // RFC 5881
+		permit("bfd", "BFD.", match{protocol: "udp", port: portRange{4784, 4784}}), // RFC 5883
+		permit("icmp", "Errors, and neighbour discovery.", match{protocol: "icmp", icmp: icmp}),
 	}
 }
 
 // signatureMatches converts a signature into access list matches. It returns nil if the formats
 // cannot express the signature.
-func matchesOf(m flowspec.Match) []match {
+func signatureMatches(m flowspec.Match) []match {
 	has := func(t flowspec.ComponentType) bool {
 		_, ok := m.Component(t)
 		return ok
@@ -144,7 +144,7 @@ func matchesOf(m flowspec.Match) []match {
 	if slices.ContainsFunc(Lacking(), has) || len(protocols) != 1 || protocols[0].Lo != protocols[0].Hi {
 		return nil
 	}
-	one := match{protocol: protocolWord(m.Family, protocols[0].Lo)}
+	one := match{protocol: protocolKeyword(m.Family, protocols[0].Lo)}
 	if has(flowspec.Fragment) {
 		wholeOrFirst := slices.ContainsFunc(m.TakesFragments(), func(bits uint8) bool { return bits&flowspec.IsFragment == 0 })
 		if wholeOrFirst || m.Family == flowspec.IPv6 || len(m.Components) > 2 {
@@ -154,7 +154,7 @@ func matchesOf(m flowspec.Match) []match {
 		return []match{one}
 	}
 	if has(flowspec.ICMPType) {
-		for _, t := range singly(m.Takes(flowspec.ICMPType)) {
+		for _, t := range expandRanges(m.Takes(flowspec.ICMPType)) {
 			one.icmp = append(one.icmp, uint8(t))
 		}
 		if len(one.icmp) == 0 || one.protocol != "icmp" {
@@ -178,14 +178,14 @@ func matchesOf(m flowspec.Match) []match {
 func (m match) withPorts(signature flowspec.Match) []match {
 	sources := []uint64{0}
 	if _, ok := signature.Component(flowspec.SourcePort); ok {
-		sources = slices.DeleteFunc(singly(signature.Takes(flowspec.SourcePort)), func(port uint64) bool { return port == 0 })
+		sources = slices.DeleteFunc(expandRanges(signature.Takes(flowspec.SourcePort)), func(port uint64) bool { return port == 0 })
 	}
-	destinations := []ports{{}}
+	destinations := []portRange{{}}
 	if _, ok := signature.Component(flowspec.DestinationPort); ok {
 		destinations = nil
 		for _, r := range signature.Takes(flowspec.DestinationPort) {
 			if r.Hi > 0 { // in a match, port 0 means any port
-				destinations = append(destinations, ports{uint16(max(r.Lo, 1)), uint16(r.Hi)})
+				destinations = append(destinations, portRange{uint16(max(r.Lo, 1)), uint16(r.Hi)})
 			}
 		}
 	}
@@ -205,7 +205,7 @@ func (m match) withPorts(signature flowspec.Match) []match {
 
 // expandRanges returns the individual values in ranges, or nil if there are more than
 // maxPortEntries.
-func singly(ranges []flowspec.Range) (out []uint64) {
+func expandRanges(ranges []flowspec.Range) (out []uint64) {
 	for _, r := range ranges {
 		if uint64(len(out))+r.Hi-r.Lo >= maxPortEntries {
 			return nil
@@ -217,7 +217,7 @@ func singly(ranges []flowspec.Range) (out []uint64) {
 	return out
 }
 
-func protocolWord(f flowspec.Family, number uint64) string {
+func protocolKeyword(f flowspec.Family, number uint64) string {
 	switch {
 	case number == 6:
 		return "tcp"
@@ -230,25 +230,25 @@ func protocolWord(f flowspec.Family, number uint64) string {
 }
 
 // writeAttackHeader is the variant of writeHeader for a filter against attacks.
-func (p *page) attackTop(source string, apply, read, remove func()) {
+func (p *filterWriter) writeAttackHeader(source string, apply, read, remove func()) {
 	var targets []string
-	for _, b := range p.ordered {
+	for _, b := range p.orderedBlocks {
 		for _, target := range b.Prefixes {
 			targets = append(targets, target.Addr().String())
 		}
 	}
-	p.say("tidegate: filter against an attack on %s. It DISCARDS the attack's packets, and passes all others.", strings.Join(targets, ", "))
-	p.say("BGP, BFD and ICMP errors pass from any source, and so does a flood that imitates them.")
+	p.writeComment("tidegate: filter against an attack on %s. It DISCARDS the attack's packets, and passes all others.", strings.Join(targets, ", "))
+	p.writeComment("BGP, BFD and ICMP errors pass from any source, and so does a flood that imitates them.")
 	for _, c := range p.Checked {
-		p.say("%s", c)
+		p.writeComment("%s", c)
 	}
-	p.say("")
-	p.say("%s", source)
-	p.say("WHERE: inbound, on each interface to transit providers and peers (IFACE).")
+	p.writeComment("")
+	p.writeComment("%s", source)
+	p.writeComment("WHERE: inbound, on each interface to transit providers and peers (IFACE).")
 	apply()
-	p.say("COUNTERS:")
+	p.writeComment("COUNTERS:")
 	read()
-	p.say("TO REMOVE IT:")
+	p.writeComment("TO REMOVE IT:")
 	remove()
-	p.line("%s", p.mark)
+	p.line("%s", p.commentPrefix)
 }

@@ -71,35 +71,35 @@ type Config struct {
 // Print returns the filter for c in format f, or "" if the format is unknown. The output is
 // deterministic.
 func Print(f Format, c Config) string {
-	p := &page{Config: c, mark: "!"}
+	p := &filterWriter{Config: c, commentPrefix: "!"}
 	// Counting blocks come first, so that they take precedence where blocks overlap.
 	for _, denying := range []bool{false, true} {
 		for _, b := range slices.SortedFunc(slices.Values(c.Blocks), func(a, b Block) int { return strings.Compare(a.Name, b.Name) }) {
 			if b.Denying == denying {
-				p.ordered = append(p.ordered, b)
+				p.orderedBlocks = append(p.orderedBlocks, b)
 				p.denying = denying
 			}
 		}
 	}
 	p.Neighbours = slices.SortedFunc(slices.Values(c.Neighbours), netip.Addr.Compare)
-	return p.print(f)
+	return p.render(f)
 }
 
-func (p *page) print(f Format) string {
+func (p *filterWriter) render(f Format) string {
 	switch f {
 	case Junos:
-		p.mark = "#"
-		p.junos()
+		p.commentPrefix = "#"
+		p.writeJunos()
 	case IOSXR:
-		p.iosxr()
+		p.writeIOSXR()
 	case EOS:
-		p.eos()
+		p.writeEOS()
 	case SROS:
-		p.mark = "#"
-		p.sros()
+		p.commentPrefix = "#"
+		p.writeSROS()
 	case NFTables:
-		p.mark = "#"
-		p.nftables()
+		p.commentPrefix = "#"
+		p.writeNFTables()
 	default:
 		return ""
 	}
@@ -107,10 +107,10 @@ func (p *page) print(f Format) string {
 }
 
 // A portRange is an inclusive range of ports.
-type ports struct{ lo, hi uint16 }
+type portRange struct{ lo, hi uint16 }
 
 // String formats the range for Junos and nftables, such as "179" or "3784-3785".
-func (r ports) String() string {
+func (r portRange) String() string {
 	if r.lo == r.hi {
 		return fmt.Sprint(r.lo)
 	}
@@ -122,9 +122,9 @@ func (r ports) String() string {
 type match struct {
 	// protocol is "tcp", "udp", "icmp" (which means ICMPv6 in IPv6) or a protocol number.
 	protocol    string
-	from        netip.Addr
+	source      netip.Addr
 	sourcePort  uint16
-	port        ports
+	port        portRange
 	icmp        []uint8
 	established bool // TCP with ACK or RST
 	fragments   bool // non-initial fragments only
@@ -142,16 +142,16 @@ type entry struct {
 
 // isRateLimited reports whether a denying filter limits the rate of e. The limit applies to needed
 // traffic that is permitted from any source, unless the entry is exempt.
-func (e entry) limited() bool { return e.needed && !e.from.IsValid() && !e.unlimited }
+func (e entry) isRateLimited() bool { return e.needed && !e.source.IsValid() && !e.unlimited }
 
 // limitMbps is the rate that a denying filter permits for each rate-limited entry. Traceroute and
 // ping need about a thousandth of it.
 const limitMbps = 10
 
 // entriesFor returns the filter entries for block b in family f, in evaluation order.
-func (p *page) entries(f flowspec.Family, b Block) []entry {
-	if p.attack != nil {
-		return p.attack[b.Name]
+func (p *filterWriter) entriesFor(f flowspec.Family, b Block) []entry {
+	if p.attackEntries != nil {
+		return p.attackEntries[b.Name]
 	}
 	// Fragment entries come first, because on some routers fragments match any port condition.
 	out := []entry{{counter: "unexplained-fragments", note: "Fragments of packets.", match: match{fragments: true}}}
@@ -159,12 +159,12 @@ func (p *page) entries(f flowspec.Family, b Block) []entry {
 		if n.Is6() != (f == flowspec.IPv6) {
 			continue
 		}
-		for _, m := range []match{{protocol: "tcp", port: ports{179, 179}}, {protocol: "tcp", sourcePort: 179}} {
-			m.from = n
+		for _, m := range []match{{protocol: "tcp", port: portRange{179, 179}}, {protocol: "tcp", sourcePort: 179}} {
+			m.source = n
 			out = append(out, entry{"bgp", "BGP of known neighbours.", true, m})
 		}
-		for _, r := range []ports{{3784, 3785}, {4784, 4784}} { // RFC 5881, RFC 5883
-			out = append(out, entry{"bfd", "BFD of known neighbours.", true, match{protocol: "udp", from: n, port: r}})
+		for _, r := range []portRange{{3784, 3785}, {4784, 4784}} { // RFC 5881, RFC 5883
+			out = append(out, entry{"bfd", "BFD of known neighbours.", true, match{protocol: "udp", source: n, port: r}})
 		}
 	}
 	errors, echo := []uint8{3, 11, 12}, []uint8{0, 8}
@@ -178,7 +178,7 @@ func (p *page) entries(f flowspec.Family, b Block) []entry {
 	out = append(out,
 		entry{"icmp-errors", "Errors: unreachable, too big, time exceeded, parameter problem.", true, match{protocol: "icmp", icmp: errors}},
 		entry{"ping", "Ping, and answers to it.", true, match{protocol: "icmp", icmp: echo}},
-		entry{"traceroute", "Traceroute to a link.", true, match{protocol: "udp", port: ports{33434, 33534}}},
+		entry{"traceroute", "Traceroute to a link.", true, match{protocol: "udp", port: portRange{33434, 33534}}},
 		entry{"unexplained-tcp", "TCP connections that are open: somebody uses a link address.", false, match{protocol: "tcp", established: true}},
 		entry{"scans", "Attempts to open a TCP connection, nearly all of them scans.", false, match{protocol: "tcp"}},
 	)
@@ -192,31 +192,31 @@ func (p *page) entries(f flowspec.Family, b Block) []entry {
 }
 
 // A filterWriter builds the text of one filter.
-type page struct {
+type filterWriter struct {
 	Config
-	ordered []Block
+	orderedBlocks []Block
 	// attackEntries holds the entries of a filter against attacks, by block name. It is nil in a
 	// filter for protected blocks.
-	attack  map[string][]entry
-	denying bool   // true if any block is denying
-	mark    string // "#" or "!", depending on the format
-	b       strings.Builder
+	attackEntries map[string][]entry
+	denying       bool   // true if any block is denying
+	commentPrefix string // "#" or "!", depending on the format
+	b             strings.Builder
 
 	severalAttacks bool
 }
 
-func (p *page) line(format string, args ...any) { fmt.Fprintf(&p.b, format+"\n", args...) }
+func (p *filterWriter) line(format string, args ...any) { fmt.Fprintf(&p.b, format+"\n", args...) }
 
 // commentWidth is the column at which comments are wrapped.
-const width = 110
+const commentWidth = 110
 
 // writeComment writes a comment, wrapped at commentWidth.
-func (p *page) say(format string, args ...any) {
-	line := p.mark
+func (p *filterWriter) writeComment(format string, args ...any) {
+	line := p.commentPrefix
 	for word := range strings.FieldsSeq(fmt.Sprintf(format, args...)) {
-		if len(line)+1+len(word) > width {
+		if len(line)+1+len(word) > commentWidth {
 			p.line("%s", line)
-			line = p.mark + "  "
+			line = p.commentPrefix + "  "
 		}
 		line += " " + word
 	}
@@ -225,55 +225,55 @@ func (p *page) say(format string, args ...any) {
 
 // writeCommentedCommands writes configuration or commands as a comment, because an operator must
 // review them before use.
-func (p *page) show(format string, args ...any) {
+func (p *filterWriter) writeCommentedCommands(format string, args ...any) {
 	for line := range strings.SplitSeq(fmt.Sprintf(format, args...), "\n") {
-		p.line("%s     %s", p.mark, line)
+		p.line("%s     %s", p.commentPrefix, line)
 	}
 }
 
 // writeHeader writes the opening comment, which explains the filter and how to use it. source cites
 // the documentation of the syntax. apply, read and remove write the format's commands to attach the
 // filter, show its counters and remove it.
-func (p *page) top(source string, apply, read, remove func()) {
-	if p.attack != nil {
-		p.attackTop(source, apply, read, remove)
+func (p *filterWriter) writeHeader(source string, apply, read, remove func()) {
+	if p.attackEntries != nil {
+		p.writeAttackHeader(source, apply, read, remove)
 		return
 	}
-	for _, b := range p.ordered {
-		p.say("tidegate: %s filter for the links in block %s.", b.kind(), b.Name)
+	for _, b := range p.orderedBlocks {
+		p.writeComment("tidegate: %s filter for the links in block %s.", b.kind(), b.Name)
 	}
 	if p.denying {
-		p.say("A denying filter DISCARDS all traffic from outside to its links, except BGP and BFD of known neighbours, ICMP and traceroute.")
-		p.say("Who still uses a link address for anything else is cut off from the outside. So is a customer's router that gets time (NTP) or names (DNS) " +
+		p.writeComment("A denying filter DISCARDS all traffic from outside to its links, except BGP and BFD of known neighbours, ICMP and traceroute.")
+		p.writeComment("Who still uses a link address for anything else is cut off from the outside. So is a customer's router that gets time (NTP) or names (DNS) " +
 			"from servers outside: tell customers of yours first.")
 	} else {
-		p.say("It discards nothing. It counts what is sent to these links from outside: what a link needs, by kind, and the rest as unexplained.")
+		p.writeComment("It discards nothing. It counts what is sent to these links from outside: what a link needs, by kind, and the rest as unexplained.")
 	}
 	for _, c := range p.Checked {
-		p.say("Checked: %s", c)
+		p.writeComment("Checked: %s", c)
 	}
 	if len(p.Neighbours) == 0 {
-		p.say("No BGP neighbour is known. If a transit provider or peer speaks BGP with an address in the block, print this again with --neighbour ADDRESS.")
+		p.writeComment("No BGP neighbour is known. If a transit provider or peer speaks BGP with an address in the block, print this again with --neighbour ADDRESS.")
 	}
-	p.say("")
-	p.say("%s", source)
-	p.say("WHERE: inbound, on each interface to transit providers and peers. Not on those to customers or to the core.")
+	p.writeComment("")
+	p.writeComment("%s", source)
+	p.writeComment("WHERE: inbound, on each interface to transit providers and peers. Not on those to customers or to the core.")
 	apply()
 	if !p.All {
-		p.say("For several blocks, print one filter: tidegate links filter --all")
+		p.writeComment("For several blocks, print one filter: tidegate links filter --all")
 	}
-	p.say("COUNTERS:")
+	p.writeComment("COUNTERS:")
 	read()
-	p.say("Ping a link from outside: if the ping counter stays at 0, traffic does not reach this filter.")
-	p.say("Scans and backscatter reach every address. A counter shows use if it is an unexplained one that grows steadily, " +
+	p.writeComment("Ping a link from outside: if the ping counter stays at 0, traffic does not reach this filter.")
+	p.writeComment("Scans and backscatter reach every address. A counter shows use if it is an unexplained one that grows steadily, " +
 		"or if udp-other grows faster than scans. Which links are in use: tidegate links list --block BLOCK")
-	p.say("TO REMOVE IT:")
+	p.writeComment("TO REMOVE IT:")
 	remove()
-	p.say("After applying it, record it; after removing it, use --record none:")
-	for _, b := range p.ordered {
-		p.show("tidegate links filter %s --record %s --reason TEXT", b.Name, b.kind())
+	p.writeComment("After applying it, record it; after removing it, use --record none:")
+	for _, b := range p.orderedBlocks {
+		p.writeCommentedCommands("tidegate links filter %s --record %s --reason TEXT", b.Name, b.kind())
 	}
-	p.line("%s", p.mark)
+	p.line("%s", p.commentPrefix)
 }
 
 func (b Block) kind() string {
@@ -285,14 +285,14 @@ func (b Block) kind() string {
 
 // untestedNotice is appended to the cited sources of each format that has not been tested on a
 // router.
-const untested = " UNTESTED: not loaded into a router by us."
+const untestedNotice = " UNTESTED: not loaded into a router by us."
 
 // families returns the address families that the blocks use. The filter for all blocks always has
 // both, so that it replaces every earlier list.
-func (p *page) families() []flowspec.Family {
+func (p *filterWriter) families() []flowspec.Family {
 	var out []flowspec.Family
 	for _, f := range []flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
-		if p.All || len(p.blocks(f)) > 0 {
+		if p.All || len(p.blocksOfFamily(f)) > 0 {
 			out = append(out, f)
 		}
 	}
@@ -300,9 +300,9 @@ func (p *page) families() []flowspec.Family {
 }
 
 // blocksOfFamily returns the blocks that have prefixes of family f, each reduced to those prefixes.
-func (p *page) blocks(f flowspec.Family) []Block {
+func (p *filterWriter) blocksOfFamily(f flowspec.Family) []Block {
 	var out []Block
-	for _, b := range p.ordered {
+	for _, b := range p.orderedBlocks {
 		sorted := slices.SortedFunc(slices.Values(b.Prefixes), netip.Prefix.Compare)
 		if b.Prefixes = slices.DeleteFunc(sorted, func(x netip.Prefix) bool { return x.Addr().Is6() != (f == flowspec.IPv6) }); len(b.Prefixes) > 0 {
 			out = append(out, b)
@@ -313,18 +313,18 @@ func (p *page) blocks(f flowspec.Family) []Block {
 
 // maxBlockNameLength is the maximum length of a block's name within the name of a list, because
 // some list names are limited to 32 characters.
-const nameRoom = 20
+const maxBlockNameLength = 20
 
 // filterName returns the name of the filter for family f.
-func (p *page) name(f flowspec.Family) string { return p.table() + suffix(f) }
+func (p *filterWriter) filterName(f flowspec.Family) string { return p.baseName() + familySuffix(f) }
 
 // prefixListName returns the name of the block's prefix list for family f.
-func (b Block) list(f flowspec.Family) string { return objectName(b.Name) + suffix(f) }
+func (b Block) prefixListName(f flowspec.Family) string { return objectName(b.Name) + familySuffix(f) }
 
-func suffix(f flowspec.Family) string { return "-" + strings.TrimPrefix(lower(f), "ip") }
+func familySuffix(f flowspec.Family) string { return "-" + strings.TrimPrefix(familyKeyword(f), "ip") }
 
 // baseName returns the common prefix of the names of the filter's lists.
-func (p *page) table() string {
+func (p *filterWriter) baseName() string {
 	if p.severalAttacks {
 		// The name does not depend on the links, so that new output replaces the previous filter.
 		return "tidegate_attacks"
@@ -342,47 +342,47 @@ func (p *page) table() string {
 }
 
 // numSlots is the number of ranges of entry numbers. SR OS cannot accommodate more.
-const slots = 1700
+const numSlots = 1700
 
 // slot returns the index of the filter's range of entry numbers. It is derived from a hash of the
 // name, so it rarely changes when blocks are added. The filter for all blocks is the longest, and
 // gets the open-ended last range.
-func (p *page) slot() int {
+func (p *filterWriter) slot() int {
 	if p.All {
-		return slots
+		return numSlots
 	}
 	taken := make(map[int]bool)
 	take := func(name string) int {
-		slot := int(crc32.ChecksumIEEE([]byte(name)) % slots)
-		for taken[slot] && len(taken) < slots {
-			slot = (slot + 1) % slots
+		slot := int(crc32.ChecksumIEEE([]byte(name)) % numSlots)
+		for taken[slot] && len(taken) < numSlots {
+			slot = (slot + 1) % numSlots
 		}
 		taken[slot] = true
 		return slot
 	}
 	for _, name := range slices.Sorted(slices.Values(p.Known)) {
-		if objectName(name) == p.table() {
+		if objectName(name) == p.baseName() {
 			break
 		}
 		take(objectName(name))
 	}
-	return take(p.table())
+	return take(p.baseName())
 }
 
 // objectName returns the name of a router object for a block name. A name longer than
 // maxBlockNameLength is truncated and ends in a hash.
 func objectName(name string) string {
-	if len(name) > nameRoom {
+	if len(name) > maxBlockNameLength {
 		sum := sha256.Sum256([]byte(name))
-		name = name[:nameRoom-7] + "-" + hex.EncodeToString(sum[:3])
+		name = name[:maxBlockNameLength-7] + "-" + hex.EncodeToString(sum[:3])
 	}
 	return "tidegate-" + name
 }
 
 // forEachFamily calls f with each of the filter's address families and the filter's name for that
 // family.
-func (p *page) each(f func(family flowspec.Family, name string)) {
+func (p *filterWriter) forEachFamily(f func(family flowspec.Family, name string)) {
 	for _, family := range p.families() {
-		f(family, p.name(family))
+		f(family, p.filterName(family))
 	}
 }

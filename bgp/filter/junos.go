@@ -9,65 +9,65 @@ import (
 
 // writeJunos writes the filter as Junos set commands. The syntax was checked against the documents
 // that the output cites, and against the YANG modules of Junos 23.4R1.
-func (p *page) junos() {
-	p.top("After Juniper, Routing Policies, Firewall Filters, and Traffic Policers User Guide: match conditions for IPv4 and for IPv6 traffic."+untested,
+func (p *filterWriter) writeJunos() {
+	p.writeHeader("After Juniper, Routing Policies, Firewall Filters, and Traffic Policers User Guide: match conditions for IPv4 and for IPv6 traffic."+untestedNotice,
 		func() {
-			p.each(func(f flowspec.Family, name string) {
-				p.show("set interfaces IFACE unit UNIT family %s filter input %s", junosFamily(f), name)
+			p.forEachFamily(func(f flowspec.Family, name string) {
+				p.writeCommentedCommands("set interfaces IFACE unit UNIT family %s filter input %s", junosFamily(f), name)
 			})
-			p.say("WARNING: that replaces the input filter of the interface. If it has one, nest this filter in yours instead, just before the term " +
+			p.writeComment("WARNING: that replaces the input filter of the interface. If it has one, nest this filter in yours instead, just before the term " +
 				"that accepts the rest. It accepts all other traffic, so nest only one.")
-			p.each(func(f flowspec.Family, name string) {
-				p.show("set firewall family %s filter YOURS term %s filter %[2]s\ninsert firewall family %[1]s filter YOURS term %[2]s before term LAST", junosFamily(f), name)
+			p.forEachFamily(func(f flowspec.Family, name string) {
+				p.writeCommentedCommands("set firewall family %s filter YOURS term %s filter %[2]s\ninsert firewall family %[1]s filter YOURS term %[2]s before term LAST", junosFamily(f), name)
 			})
 		},
 		func() {
-			p.each(func(_ flowspec.Family, name string) { p.show("show firewall filter %s", name) })
-			p.say("If it is nested, show your own filter.")
+			p.forEachFamily(func(_ flowspec.Family, name string) { p.writeCommentedCommands("show firewall filter %s", name) })
+			p.writeComment("If it is nested, show your own filter.")
 		},
 		func() {
-			p.say("Find the interfaces and the terms of your own filters that refer to it, and delete only those statements:")
-			p.show(`show configuration | display set | match "%s-v[46]"`, p.table())
-			p.say("Then:")
-			p.each(func(f flowspec.Family, name string) {
-				p.show("delete firewall family %s filter %s", junosFamily(f), name)
-				for _, b := range p.blocks(f) {
-					p.show("delete policy-options prefix-list %s", b.list(f))
+			p.writeComment("Find the interfaces and the terms of your own filters that refer to it, and delete only those statements:")
+			p.writeCommentedCommands(`show configuration | display set | match "%s-v[46]"`, p.baseName())
+			p.writeComment("Then:")
+			p.forEachFamily(func(f flowspec.Family, name string) {
+				p.writeCommentedCommands("delete firewall family %s filter %s", junosFamily(f), name)
+				for _, b := range p.blocksOfFamily(f) {
+					p.writeCommentedCommands("delete policy-options prefix-list %s", b.prefixListName(f))
 				}
 			})
 			if p.denying {
-				p.show("delete firewall policer %s", p.table())
+				p.writeCommentedCommands("delete firewall policer %s", p.baseName())
 			}
 		})
-	p.say(`In configuration mode: "load set terminal", paste, control-D; then "show | compare", "commit check", "commit". The first time, there is nothing to delete.`)
+	p.writeComment(`In configuration mode: "load set terminal", paste, control-D; then "show | compare", "commit check", "commit". The first time, there is nothing to delete.`)
 	if p.denying {
-		p.say("ICMP and traceroute have %dMbps for each term and line card.", limitMbps)
-		p.line("set firewall policer %s if-exceeding bandwidth-limit %dm burst-size-limit 625k", p.table(), limitMbps)
-		p.line("set firewall policer %s then discard", p.table())
+		p.writeComment("ICMP and traceroute have %dMbps for each term and line card.", limitMbps)
+		p.line("set firewall policer %s if-exceeding bandwidth-limit %dm burst-size-limit 625k", p.baseName(), limitMbps)
+		p.line("set firewall policer %s then discard", p.baseName())
 	}
-	p.each(func(f flowspec.Family, name string) {
+	p.forEachFamily(func(f flowspec.Family, name string) {
 		p.line("delete firewall family %s filter %s", junosFamily(f), name)
-		for _, b := range p.blocks(f) {
-			p.line("delete policy-options prefix-list %s", b.list(f))
+		for _, b := range p.blocksOfFamily(f) {
+			p.line("delete policy-options prefix-list %s", b.prefixListName(f))
 			for _, to := range b.Prefixes {
-				p.line("set policy-options prefix-list %s %s", b.list(f), to)
+				p.line("set policy-options prefix-list %s %s", b.prefixListName(f), to)
 			}
 			numbers := make(map[string]int)
-			for _, e := range p.entries(f, b) {
+			for _, e := range p.entriesFor(f, b) {
 				numbers[e.counter]++
 				if numbers[e.counter] == 1 {
-					p.say("%s: %s", e.counter, e.note)
+					p.writeComment("%s: %s", e.counter, e.note)
 				}
-				p.junosTerm(f, b, e, numbers[e.counter])
+				p.writeJunosTerm(f, b, e, numbers[e.counter])
 			}
 		}
-		p.say("Everything that is not for these links.")
+		p.writeComment("Everything that is not for these links.")
 		p.line("set firewall family %s filter %s term others then accept", junosFamily(f), name)
 	})
 }
 
 // writeJunosTerm writes the firewall term for e. It is the n-th term that uses the entry's counter.
-func (p *page) junosTerm(f flowspec.Family, b Block, e entry, n int) {
+func (p *filterWriter) writeJunosTerm(f flowspec.Family, b Block, e entry, n int) {
 	// The name includes the block, because Junos merges terms and counters that have the same name.
 	counter := objectName(b.Name) + "-" + e.counter
 	term := counter
@@ -75,11 +75,11 @@ func (p *page) junosTerm(f flowspec.Family, b Block, e entry, n int) {
 		term = fmt.Sprintf("%s-%d", counter, n)
 	}
 	set := func(format string, args ...any) {
-		p.line("set firewall family %s filter %s term %s %s", junosFamily(f), p.name(f), term, fmt.Sprintf(format, args...))
+		p.line("set firewall family %s filter %s term %s %s", junosFamily(f), p.filterName(f), term, fmt.Sprintf(format, args...))
 	}
-	set("from destination-prefix-list %s", b.list(f))
-	if e.from.IsValid() {
-		set("from source-address %s/%d", e.from, e.from.BitLen())
+	set("from destination-prefix-list %s", b.prefixListName(f))
+	if e.source.IsValid() {
+		set("from source-address %s/%d", e.source, e.source.BitLen())
 	}
 	protocol := map[flowspec.Family]string{flowspec.IPv4: "protocol", flowspec.IPv6: "next-header"}[f]
 	switch {
@@ -107,8 +107,8 @@ func (p *page) junosTerm(f flowspec.Family, b Block, e entry, n int) {
 	if e.established {
 		set("from tcp-established")
 	}
-	if b.Denying && e.limited() {
-		set("then policer %s", p.table())
+	if b.Denying && e.isRateLimited() {
+		set("then policer %s", p.baseName())
 	}
 	set("then count %s", counter)
 	if b.Denying && !e.needed {

@@ -9,58 +9,58 @@ import (
 
 // writeNFTables writes the filter as a separate nftables table. Its chain runs before connection
 // tracking, which would reassemble fragments.
-func (p *page) nftables() {
-	table := "table inet " + p.table()
-	p.top("For nft 1.0 or newer.",
+func (p *filterWriter) writeNFTables() {
+	table := "table inet " + p.baseName()
+	p.writeHeader("For nft 1.0 or newer.",
 		func() {
-			if p.attack != nil {
-				p.say("First write their names in place of IFACE below: otherwise the filter loads, and matches nothing.")
+			if p.attackEntries != nil {
+				p.writeComment("First write their names in place of IFACE below: otherwise the filter loads, and matches nothing.")
 			}
-			p.show("nft -c -f FILE && nft -f FILE")
+			p.writeCommentedCommands("nft -c -f FILE && nft -f FILE")
 		},
-		func() { p.show("nft list %s", table) },
-		func() { p.show("nft delete %s", table) })
+		func() { p.writeCommentedCommands("nft list %s", table) },
+		func() { p.writeCommentedCommands("nft delete %s", table) })
 	if p.denying {
-		p.say("ICMP and traceroute have %dMbps for each rule.", limitMbps)
+		p.writeComment("ICMP and traceroute have %dMbps for each rule.", limitMbps)
 	}
 	p.line("%s\ndelete %[1]s\n%[1]s {", table)
 	p.line("\tset outside {\n\t\ttype ifname\n\t\telements = { \"%s\" }\n\t}", strings.Join(p.Outside, `", "`))
-	p.each(func(f flowspec.Family, _ string) {
-		for _, b := range p.blocks(f) {
+	p.forEachFamily(func(f flowspec.Family, _ string) {
+		for _, b := range p.blocksOfFamily(f) {
 			var prefixes []string
 			for _, to := range b.Prefixes {
 				prefixes = append(prefixes, to.String())
 			}
-			p.line("\tset %s-links {\n\t\ttype %s_addr\n\t\tflags interval\n\t\tauto-merge\n\t\telements = { %s }\n\t}", p.nftChain(f, b), lower(f), strings.Join(prefixes, ", "))
-			p.line("\tchain %s {", p.nftChain(f, b))
-			for _, e := range p.entries(f, b) {
-				p.nftRule(f, b, e)
+			p.line("\tset %s-links {\n\t\ttype %s_addr\n\t\tflags interval\n\t\tauto-merge\n\t\telements = { %s }\n\t}", p.nftChainName(f, b), familyKeyword(f), strings.Join(prefixes, ", "))
+			p.line("\tchain %s {", p.nftChainName(f, b))
+			for _, e := range p.entriesFor(f, b) {
+				p.writeNFTRule(f, b, e)
 			}
 			p.line("\t}")
 		}
 	})
 	p.line("\tchain arriving {\n\t\ttype filter hook prerouting priority -450; policy accept;")
-	p.each(func(f flowspec.Family, _ string) {
-		for _, b := range p.blocks(f) {
-			p.line("\t\tiifname @outside %s daddr @%s-links goto %[2]s", nftIP(f), p.nftChain(f, b))
+	p.forEachFamily(func(f flowspec.Family, _ string) {
+		for _, b := range p.blocksOfFamily(f) {
+			p.line("\t\tiifname @outside %s daddr @%s-links goto %[2]s", nftFamilyKeyword(f), p.nftChainName(f, b))
 		}
 	})
 	p.line("\t}\n}")
 }
 
-func (p *page) nftChain(f flowspec.Family, b Block) string {
+func (p *filterWriter) nftChainName(f flowspec.Family, b Block) string {
 	if len(p.Blocks) == 1 && !p.All {
-		return lower(f)
+		return familyKeyword(f)
 	}
-	return lower(f) + "-" + b.Name
+	return familyKeyword(f) + "-" + b.Name
 }
 
 // writeNFTRule writes the rules for entry e. Packets that return from the chain are accepted.
-func (p *page) nftRule(f flowspec.Family, b Block, e entry) {
+func (p *filterWriter) writeNFTRule(f flowspec.Family, b Block, e entry) {
 	var conditions []string
 	add := func(format string, args ...any) { conditions = append(conditions, fmt.Sprintf(format, args...)) }
-	if e.from.IsValid() {
-		add("%s saddr %s", nftIP(f), e.from)
+	if e.source.IsValid() {
+		add("%s saddr %s", nftFamilyKeyword(f), e.source)
 	}
 	if e.fragments && e.protocol != "" {
 		add("meta l4proto %s", e.protocol)
@@ -91,14 +91,14 @@ func (p *page) nftRule(f flowspec.Family, b Block, e entry) {
 	case b.Denying && !e.needed:
 		p.line("\t\t%scounter drop comment \"%s\"", matched, e.counter)
 		return
-	case b.Denying && e.limited():
+	case b.Denying && e.isRateLimited():
 		p.line("\t\t%slimit rate over %d kbytes/second counter drop comment \"%s, above the limit\"", matched, limitMbps*1000/8, e.counter)
 	}
 	p.line("\t\t%scounter return comment \"%s\"", matched, e.counter)
 }
 
 // nftFamilyKeyword returns "ip" or "ip6", the nftables keyword for address matches in family f.
-func nftIP(f flowspec.Family) string {
+func nftFamilyKeyword(f flowspec.Family) string {
 	if f == flowspec.IPv6 {
 		return "ip6"
 	}

@@ -12,51 +12,53 @@ const srosOffset, srosRange = 300_000, 1000
 
 // writeSROS writes the filter as SR OS MD-CLI commands. The syntax was checked against the
 // documents that the output cites, and against the YANG modules of SR OS 23.10.
-func (p *page) sros() {
+func (p *filterWriter) writeSROS() {
 	offset := srosOffset + p.slot()*srosRange
-	p.top("After Nokia, 7750 SR 24.3 Router Configuration Guide: Filter policies."+untested,
+	p.writeHeader("After Nokia, 7750 SR 24.3 Router Configuration Guide: Filter policies."+untestedNotice,
 		func() {
-			p.each(func(f flowspec.Family, name string) {
-				p.show(`/configure router "Base" interface "IFACE" ingress filter %s "%s"`, ipWord(f), name)
+			p.forEachFamily(func(f flowspec.Family, name string) {
+				p.writeCommentedCommands(`/configure router "Base" interface "IFACE" ingress filter %s "%s"`, ipKeyword(f), name)
 			})
-			p.say("WARNING: that replaces the ingress filter of the interface. If it has one, such as that of FlowSpec rules, embed this one instead. " +
+			p.writeComment("WARNING: that replaces the ingress filter of the interface. If it has one, such as that of FlowSpec rules, embed this one instead. " +
 				"An entry of yours that accepts the rest must have a higher number than the embedded ones.")
-			p.each(func(f flowspec.Family, name string) {
-				p.show("/configure filter %s-filter \"%s\" scope embedded\n/configure filter %[1]s-filter \"YOURS\" embed filter \"%[2]s\" offset %d",
-					ipWord(f), name, offset)
+			p.forEachFamily(func(f flowspec.Family, name string) {
+				p.writeCommentedCommands("/configure filter %s-filter \"%s\" scope embedded\n/configure filter %[1]s-filter \"YOURS\" embed filter \"%[2]s\" offset %d",
+					ipKeyword(f), name, offset)
 			})
 		},
 		func() {
-			p.each(func(f flowspec.Family, name string) { p.show(`show filter %s "%s" counters`, ipWord(f), name) })
+			p.forEachFamily(func(f flowspec.Family, name string) {
+				p.writeCommentedCommands(`show filter %s "%s" counters`, ipKeyword(f), name)
+			})
 		},
 		func() {
-			p.say("Detach it only from interfaces whose ingress filter has this name. The first line is for a filter of yours that embeds it.")
-			p.each(func(f flowspec.Family, name string) {
-				p.show(`delete /configure filter %s-filter "YOURS" embed filter "%s" offset %d`, ipWord(f), name, offset)
-				p.show(`delete /configure filter %s-filter "%s"`, ipWord(f), name)
-				for _, b := range p.blocks(f) {
-					p.show(`delete /configure filter match-list %s-prefix-list "%s"`, ipWord(f), b.list(f))
+			p.writeComment("Detach it only from interfaces whose ingress filter has this name. The first line is for a filter of yours that embeds it.")
+			p.forEachFamily(func(f flowspec.Family, name string) {
+				p.writeCommentedCommands(`delete /configure filter %s-filter "YOURS" embed filter "%s" offset %d`, ipKeyword(f), name, offset)
+				p.writeCommentedCommands(`delete /configure filter %s-filter "%s"`, ipKeyword(f), name)
+				for _, b := range p.blocksOfFamily(f) {
+					p.writeCommentedCommands(`delete /configure filter match-list %s-prefix-list "%s"`, ipKeyword(f), b.prefixListName(f))
 				}
 			})
 		})
-	p.say(`In MD-CLI: "edit-config exclusive", paste, "compare", "validate", "commit". The first time, there is nothing to delete.`)
+	p.writeComment(`In MD-CLI: "edit-config exclusive", paste, "compare", "validate", "commit". The first time, there is nothing to delete.`)
 	if p.denying {
-		p.say("ICMP and traceroute have %dMbps for each entry and line card.", limitMbps)
+		p.writeComment("ICMP and traceroute have %dMbps for each entry and line card.", limitMbps)
 	}
-	p.each(func(f flowspec.Family, name string) {
-		p.line(`/configure filter %s-filter "%s" default-action accept`, ipWord(f), name)
+	p.forEachFamily(func(f flowspec.Family, name string) {
+		p.line(`/configure filter %s-filter "%s" default-action accept`, ipKeyword(f), name)
 		// Preserves the filter's scope.
-		p.line(`delete /configure filter %s-filter "%s" entry *`, ipWord(f), name)
-		number, said := 0, ""
-		for _, b := range p.blocks(f) {
-			p.line(`delete /configure filter match-list %s-prefix-list "%s"`, ipWord(f), b.list(f))
+		p.line(`delete /configure filter %s-filter "%s" entry *`, ipKeyword(f), name)
+		number, lastCounter := 0, ""
+		for _, b := range p.blocksOfFamily(f) {
+			p.line(`delete /configure filter match-list %s-prefix-list "%s"`, ipKeyword(f), b.prefixListName(f))
 			for _, to := range b.Prefixes {
-				p.line(`/configure filter match-list %s-prefix-list "%s" prefix %s`, ipWord(f), b.list(f), to)
+				p.line(`/configure filter match-list %s-prefix-list "%s" prefix %s`, ipKeyword(f), b.prefixListName(f), to)
 			}
-			for _, e := range p.entries(f, b) {
-				if e.counter != said {
-					said = e.counter
-					p.say("%s: %s", e.counter, e.note)
+			for _, e := range p.entriesFor(f, b) {
+				if e.counter != lastCounter {
+					lastCounter = e.counter
+					p.writeComment("%s: %s", e.counter, e.note)
 				}
 				types := e.icmp
 				if len(types) == 0 {
@@ -64,7 +66,7 @@ func (p *page) sros() {
 				}
 				for _, t := range types {
 					number++
-					p.srosEntry(f, b, number, e, t)
+					p.writeSROSEntry(f, b, number, e, t)
 				}
 			}
 		}
@@ -73,14 +75,14 @@ func (p *page) sros() {
 
 // writeSROSEntry writes one filter entry for e. An SR OS entry matches at most one ICMP type, which
 // is icmp if e has ICMP types.
-func (p *page) srosEntry(f flowspec.Family, b Block, number int, e entry, icmp uint8) {
+func (p *filterWriter) writeSROSEntry(f flowspec.Family, b Block, number int, e entry, icmp uint8) {
 	set := func(format string, args ...any) {
-		p.line(`/configure filter %s-filter "%s" entry %d %s`, ipWord(f), p.name(f), number, fmt.Sprintf(format, args...))
+		p.line(`/configure filter %s-filter "%s" entry %d %s`, ipKeyword(f), p.filterName(f), number, fmt.Sprintf(format, args...))
 	}
 	set(`description "%s"`, e.counter)
-	set(`match dst-ip %s-prefix-list "%s"`, ipWord(f), b.list(f))
-	if e.from.IsValid() {
-		set("match src-ip address %s/%d", e.from, e.from.BitLen())
+	set(`match dst-ip %s-prefix-list "%s"`, ipKeyword(f), b.prefixListName(f))
+	if e.source.IsValid() {
+		set("match src-ip address %s/%d", e.source, e.source.BitLen())
 	}
 	switch {
 	case e.fragments:
@@ -112,7 +114,7 @@ func (p *page) srosEntry(f flowspec.Family, b Block, number int, e entry, icmp u
 		set("match tcp-established")
 	}
 	switch {
-	case !b.Denying || e.needed && !e.limited():
+	case !b.Denying || e.needed && !e.isRateLimited():
 		set("action accept")
 	case e.needed:
 		set("action rate-limit pir %d", limitMbps*1000) // kbit/s

@@ -134,7 +134,7 @@ func (a Action) Validate() error {
 	if err != nil {
 		return err
 	}
-	if field := rest.firstField(); field != "" {
+	if field := rest.firstNonZeroField(); field != "" {
 		return refuse(ErrAction, "cannot use %s: field %s is of another type of action", a.Type, field).advise("leave %s zero", field)
 	}
 	return nil
@@ -142,7 +142,7 @@ func (a Action) Validate() error {
 
 // firstNonZeroField returns the name of the first non-zero field other than Type, or "" if there is
 // none.
-func (a Action) firstField() string {
+func (a Action) firstNonZeroField() string {
 	switch {
 	case a.ASN != 0:
 		return "ASN"
@@ -166,16 +166,16 @@ func (a Action) firstField() string {
 
 // validateNextHop returns an error if packets cannot be redirected to a.
 func validateNextHop(a netip.Addr) error {
-	const what = "cannot use redirect-to-ip: field Address: "
+	const errPrefix = "cannot use redirect-to-ip: field Address: "
 	switch {
 	case !a.IsValid():
-		return refuse(ErrValue, what+"there is none").advise("set the address that packets are forwarded to")
+		return refuse(ErrValue, errPrefix+"there is none").advise("set the address that packets are forwarded to")
 	case a.Zone() != "":
-		return refuse(ErrValue, what+"%q has a zone, which no community carries", a).advise("write a global address")
+		return refuse(ErrValue, errPrefix+"%q has a zone, which no community carries", a).advise("write a global address")
 	case a.Is4In6():
-		return refuse(ErrValue, what+"%q is IPv4 in IPv6 form", a).advise("write %s", a.Unmap())
+		return refuse(ErrValue, errPrefix+"%q is IPv4 in IPv6 form", a).advise("write %s", a.Unmap())
 	case !a.IsGlobalUnicast(): // includes private addresses
-		return refuse(ErrValue, what+"%q is no unicast address that packets can be forwarded to", a).advise("write a global address")
+		return refuse(ErrValue, errPrefix+"%q is no unicast address that packets can be forwarded to", a).advise("write a global address")
 	}
 	return nil
 }
@@ -184,29 +184,29 @@ func validateNextHop(a netip.Addr) error {
 // number, the address forms require an address of their family, and all forms except RTFormAS2
 // require Local to fit in two octets. Unused fields must be zero. Errors wrap ErrValue.
 func (t RouteTarget) Validate() error {
-	const what = "cannot use route target: field "
+	const errPrefix = "cannot use route target: field "
 	switch t.Form {
 	case RTFormAS2, RTFormAS4:
 		if t.Address != (netip.Addr{}) {
-			return refuse(ErrValue, what+"Address: %q beside an AS", t.Address).advise("leave one of the two zero")
+			return refuse(ErrValue, errPrefix+"Address: %q beside an AS", t.Address).advise("leave one of the two zero")
 		}
 		if t.Form == RTFormAS2 && t.ASN > math.MaxUint16 {
-			return refuse(ErrValue, what+"ASN: %d has more than two octets", t.ASN).advise("use the form of a four-octet AS")
+			return refuse(ErrValue, errPrefix+"ASN: %d has more than two octets", t.ASN).advise("use the form of a four-octet AS")
 		}
 	case RTFormIPv4, RTFormIPv6:
 		if t.ASN != 0 {
-			return refuse(ErrValue, what+"ASN: %d beside an address", t.ASN).advise("leave one of the two zero")
+			return refuse(ErrValue, errPrefix+"ASN: %d beside an address", t.ASN).advise("leave one of the two zero")
 		}
 		badIPv4 := t.Form == RTFormIPv4 && !t.Address.Is4()
 		badIPv6 := t.Form == RTFormIPv6 && (!t.Address.Is6() || t.Address.Zone() != "")
 		if badIPv4 || badIPv6 {
-			return refuse(ErrValue, what+"Address: %q is not of the family of the form", t.Address)
+			return refuse(ErrValue, errPrefix+"Address: %q is not of the family of the form", t.Address)
 		}
 	default:
-		return refuse(ErrValue, what+"Form: there is no form %d", t.Form)
+		return refuse(ErrValue, errPrefix+"Form: there is no form %d", t.Form)
 	}
 	if t.Form != RTFormAS2 && t.Local > math.MaxUint16 {
-		return refuse(ErrValue, what+"Local: %d is above %d, all that this form carries", t.Local, math.MaxUint16)
+		return refuse(ErrValue, errPrefix+"Local: %d is above %d, all that this form carries", t.Local, math.MaxUint16)
 	}
 	return nil
 }
@@ -243,11 +243,11 @@ func (r Rule) Validate() error {
 		return err
 	}
 	for i, a := range r.Actions {
-		if err := a.validateIn(r.Match.Family); err != nil {
+		if err := a.validateForFamily(r.Match.Family); err != nil {
 			return fmt.Errorf("cannot use rule: %w", err)
 		}
 		for _, b := range r.Actions[:i] {
-			if err := interference(b, a); err != nil {
+			if err := checkInterference(b, a); err != nil {
 				return fmt.Errorf("cannot use rule: %w", err)
 			}
 		}
@@ -259,7 +259,7 @@ func (r Rule) Validate() error {
 }
 
 // validateForFamily validates a, and checks that it may be used in a rule of family f.
-func (a Action) validateIn(f Family) error {
+func (a Action) validateForFamily(f Family) error {
 	if err := a.Validate(); err != nil {
 		return err
 	}
@@ -274,7 +274,7 @@ func (a Action) validateIn(f Family) error {
 
 // checkInterference returns an error if a and b cannot be used in the same rule (see
 // Rule.Validate). The order of the arguments does not matter.
-func interference(a, b Action) error {
+func checkInterference(a, b Action) error {
 	if a.Type > b.Type {
 		a, b = b, a
 	}

@@ -38,7 +38,7 @@ func ComponentNamed(word string) ComponentType {
 
 // canonicalBitName translates the name of a TCP flag or fragment bit from the syntax of BIRD,
 // ExaBGP or Junos into the name that this package uses.
-func bitAlias(word string) string {
+func canonicalBitName(word string) string {
 	switch strings.ToLower(word) {
 	case "push":
 		return "psh"

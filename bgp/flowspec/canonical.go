@@ -25,21 +25,21 @@ func (m Match) Canonical() Match {
 		switch {
 		case c.Type.IsPrefix() || c.validate(m.Family) != nil:
 		case c.Type.IsBitmask():
-			c.Ops = canonicalBits(c.Type, c.Ops)
+			c.Ops = canonicalBitmaskOps(c.Type, c.Ops)
 		default:
-			c.Ops = canonicalNumbers(c, m.Family)
+			c.Ops = canonicalNumericOps(c, m.Family)
 		}
 	}
 	return out
 }
 
-func canonicalNumbers(c *Component, f Family) []Op {
-	spans := c.spans(nil, f)
+func canonicalNumericOps(c *Component, f Family) []Op {
+	spans := c.appendMatchedRanges(nil, f)
 	if len(spans) == 0 {
 		return c.Ops
 	}
 	if c.Type == IPProtocol {
-		spans = singleValues(spans)
+		spans = expandToSingleValues(spans)
 	}
 	return spanOps(spans, c.Type, f)
 }
@@ -47,7 +47,7 @@ func canonicalNumbers(c *Component, f Family) []Op {
 // expandToSingleValues expands spans into single values, or returns spans unchanged if that would
 // yield more than MaxSafeValues. It is used for protocols, because a range of protocol numbers is
 // hard to read.
-func singleValues(spans []Range) []Range {
+func expandToSingleValues(spans []Range) []Range {
 	var out []Range
 	for _, s := range spans {
 		for v := s.Lo; v <= s.Hi; v++ {
@@ -62,7 +62,7 @@ func singleValues(spans []Range) []Range {
 // canonicalBitmaskOps returns the canonical form of a list of bitmask operators. Because the list
 // is an OR of its terms (RFC 8955 section 4.2.1.2), standalone "any bit set" terms are merged into
 // one operator, and so are standalone "any bit clear" terms.
-func canonicalBits(t ComponentType, ops []Op) []Op {
+func canonicalBitmaskOps(t ComponentType, ops []Op) []Op {
 	if slices.ContainsFunc(ops, func(o Op) bool { return o.Value == 0 }) {
 		// An empty mask has the same result for every packet, so the list is left unchanged.
 		return ops

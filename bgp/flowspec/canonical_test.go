@@ -59,7 +59,7 @@ func staysAsWritten(m Match) bool {
 		c := &m.Components[i]
 		switch {
 		case c.Type.IsPrefix():
-		case !c.Type.IsBitmask() && len(c.spans(nil, m.Family)) == 0:
+		case !c.Type.IsBitmask() && len(c.appendMatchedRanges(nil, m.Family)) == 0:
 			return true
 		case c.Type.IsBitmask() && slices.ContainsFunc(c.Ops, func(o Op) bool { return o.Value == 0 }):
 			return true

@@ -20,28 +20,28 @@ import (
 // sets contains the matching rules, which are applied from the lowest bit up.
 type Compiled struct {
 	set   RuleSet
-	rules []tests // parallel to set.rules
-	v4    chain
-	v6    chain
+	rules []compiledMatch // parallel to set.rules
+	v4    destinationIndex
+	v6    destinationIndex
 }
 
 // A destinationIndex maps a destination address to the first bucket of rules to evaluate.
-type chain struct {
+type destinationIndex struct {
 	spans addressSpans
 	// firstBucket is indexed by span. An element is nil if no rule applies to the span.
-	begin []*bucket
+	firstBucket []*bucket
 }
 
 // Compile prepares s for evaluating many packets. Time and memory are proportional to the number of
 // rules. Rules that share a destination also need lookup tables, which take about 10 kB per rule.
 func (s RuleSet) Compile() *Compiled {
-	c := &Compiled{set: s, rules: make([]tests, len(s.rules))}
+	c := &Compiled{set: s, rules: make([]compiledMatch, len(s.rules))}
 	for i := range s.rules {
-		c.rules[i] = newTests(&s.rules[i])
+		c.rules[i] = compileMatch(&s.rules[i])
 	}
 	middle, _ := slices.BinarySearchFunc(s.rules, IPv6, func(r Rule, f Family) int { return cmp.Compare(r.Match.Family, f) })
-	c.v4 = c.chain(0, middle)
-	c.v6 = c.chain(middle, len(s.rules))
+	c.v4 = c.buildDestinationIndex(0, middle)
+	c.v6 = c.buildDestinationIndex(middle, len(s.rules))
 	return c
 }
 
@@ -50,7 +50,7 @@ func (c *Compiled) RuleSet() RuleSet { return c.set }
 
 // buildDestinationIndex builds the buckets and the index for the rules in [first, end), which must
 // be of one family.
-func (c *Compiled) chain(first, end int) chain {
+func (c *Compiled) buildDestinationIndex(first, end int) destinationIndex {
 	var prefixes []netip.Prefix
 	var starts []int // index of each prefix's first rule
 	rest := end
@@ -64,8 +64,8 @@ func (c *Compiled) chain(first, end int) chain {
 			prefixes, starts = append(prefixes, p), append(starts, i)
 		}
 	}
-	last := c.buckets(rest, end, nil)
-	spans, owner, parent := spread(prefixes)
+	last := c.buildBuckets(rest, end, nil)
+	spans, owner, parent := partitionByPrefix(prefixes)
 	heads := make([]*bucket, len(prefixes))
 	// Enclosing prefixes sort later, so iterating backwards builds each parent before its children.
 	for i := len(prefixes) - 1; i >= 0; i-- {
@@ -76,13 +76,13 @@ func (c *Compiled) chain(first, end int) chain {
 		if i+1 < len(starts) {
 			until = starts[i+1]
 		}
-		heads[i] = c.buckets(starts[i], until, next)
+		heads[i] = c.buildBuckets(starts[i], until, next)
 	}
-	out := chain{spans: spans, begin: make([]*bucket, len(owner))}
+	out := destinationIndex{spans: spans, firstBucket: make([]*bucket, len(owner))}
 	for i, o := range owner {
-		out.begin[i] = last
+		out.firstBucket[i] = last
 		if o >= 0 {
-			out.begin[i] = heads[o]
+			out.firstBucket[i] = heads[o]
 		}
 	}
 	return out
@@ -94,42 +94,42 @@ func (c *Compiled) Evaluate(p *Packet, o *Outcome) {
 	o.Rules = o.Rules[:0]
 	o.Actions = o.Actions[:0]
 	o.Discarded = false
-	var f fields
-	var from *chain
+	var f packetFields
+	var from *destinationIndex
 	switch {
 	case p.Dst.Is4():
 		from = &c.v4
-		f.read(p, IPv4)
+		f.extract(p, IPv4)
 	case p.Dst.Is6():
 		from = &c.v6
-		f.read(p, IPv6)
+		f.extract(p, IPv6)
 	default:
 		return
 	}
-	for b := from.begin[from.spans.find(f.dst)]; b != nil; b = b.next {
+	for b := from.firstBucket[from.spans.find(f.dst)]; b != nil; b = b.next {
 		var stopped bool
 		if b.tables == nil {
-			stopped = c.tryEach(b, &f, o)
+			stopped = c.evaluateSequentially(b, &f, o)
 		} else {
-			stopped = c.tryTables(b, &f, o)
+			stopped = c.evaluateWithTables(b, &f, o)
 		}
 		if stopped {
 			break
 		}
 	}
-	o.settle()
+	o.pruneActionsIfDiscarded()
 }
 
 // evaluateSequentially tests the rules of b one by one and adds the matching ones to o. It reports
 // whether a rule ended the evaluation.
-func (c *Compiled) tryEach(b *bucket, f *fields, o *Outcome) bool {
+func (c *Compiled) evaluateSequentially(b *bucket, f *packetFields, o *Outcome) bool {
 	for i := b.first; i < b.end; i++ {
 		t := &c.rules[i]
-		if !t.hold(f) {
+		if !t.matches(f) {
 			continue
 		}
 		o.apply(i, c.set.rules[i].Actions)
-		if !t.goesOn {
+		if !t.continues {
 			return true
 		}
 	}
@@ -138,21 +138,21 @@ func (c *Compiled) tryEach(b *bucket, f *fields, o *Outcome) bool {
 
 // evaluateWithTables finds the matching rules of b with its lookup tables and adds them to o. It
 // reports whether a rule ended the evaluation.
-func (c *Compiled) tryTables(b *bucket, f *fields, o *Outcome) bool {
-	var stack [bucketRules / 64]uint64
+func (c *Compiled) evaluateWithTables(b *bucket, f *packetFields, o *Outcome) bool {
+	var stack [maxBucketRules / 64]uint64
 	hits := stack[:b.words]
-	if !b.hits(f, hits) {
+	if !b.findMatchingRules(f, hits) {
 		return false
 	}
 	for w, word := range hits {
 		for ; word != 0; word &= word - 1 {
 			i := b.first + w*64 + bits.TrailingZeros64(word)
 			t := &c.rules[i]
-			if t.masked && !t.holdAddresses(f) {
+			if t.hasOffset && !t.matchesAddresses(f) {
 				continue
 			}
 			o.apply(i, c.set.rules[i].Actions)
-			if !t.goesOn {
+			if !t.continues {
 				return true
 			}
 		}
@@ -197,15 +197,15 @@ func addressMask(offset, length int) address {
 }
 
 // An addressPattern matches the addresses whose bits under mask equal those of value.
-type pattern struct{ mask, value address }
+type addressPattern struct{ mask, value address }
 
 // patternOf returns the address pattern of a prefix component. The bits that its offset skips are
 // zero in value.
-func patternOf(c *Component) pattern {
-	return pattern{addressMask(int(c.Offset), c.Prefix.Bits()), addressOf(c.Prefix.Addr())}
+func patternOf(c *Component) addressPattern {
+	return addressPattern{addressMask(int(c.Offset), c.Prefix.Bits()), addressOf(c.Prefix.Addr())}
 }
 
-func (p *pattern) holds(a address) bool {
+func (p *addressPattern) contains(a address) bool {
 	return (a.hi^p.value.hi)&p.mask.hi|(a.lo^p.value.lo)&p.mask.lo == 0
 }
 
@@ -219,7 +219,7 @@ const (
 )
 
 // requiredFields returns the need* flags that a packet must have to match a component of type t.
-func (t ComponentType) need() uint8 {
+func (t ComponentType) requiredFields() uint8 {
 	switch t {
 	case SourcePrefix:
 		return needSource
@@ -238,23 +238,23 @@ func (t ComponentType) need() uint8 {
 // Larger packet lengths and flow labels are clamped to these values, because no operator can
 // distinguish them.
 const (
-	longest  = 1 << 16
-	topLabel = 1 << 20
+	oversizeLength    = 1 << 16
+	oversizeFlowLabel = 1 << 20
 )
 
 // maxPacketValue returns the largest value that packetFields can hold for component type t.
-func (t ComponentType) most() uint64 {
+func (t ComponentType) maxPacketValue() uint64 {
 	switch t {
 	case Port, DestinationPort, SourcePort:
 		return 1<<16 - 1
 	case PacketLength:
-		return longest
+		return oversizeLength
 	case TCPFlags:
 		return 1<<12 - 1
 	case Fragment:
 		return 1<<4 - 1
 	case FlowLabel:
-		return topLabel
+		return oversizeFlowLabel
 	case IPProtocol, ICMPType, ICMPCode, DSCP:
 		return 1<<8 - 1
 	case DestinationPrefix, SourcePrefix:
@@ -264,37 +264,37 @@ func (t ComponentType) most() uint64 {
 }
 
 // packetFields holds the header fields of a packet in the form that compiled rules test.
-type fields struct {
+type packetFields struct {
 	dst, src address
-	has      uint8 // need* flags of the available fields
+	present  uint8 // need* flags of the available fields
 	// values is indexed by component type and limited to maxPacketValue. The Port element is
 	// unused, because a Port component tests SourcePort and DestinationPort.
 	values [FlowLabel + 1]uint32
 }
 
 // extract fills x from p, which must be of family f.
-func (x *fields) read(p *Packet, f Family) {
+func (x *packetFields) extract(p *Packet, f Family) {
 	x.dst = addressOf(p.Dst)
 	if p.Src.Is4() == (f == IPv4) && p.Src.IsValid() {
 		x.src = addressOf(p.Src)
-		x.has = needSource
+		x.present = needSource
 	}
 	if p.HasPorts && p.Fragment&(IsFragment|LastFragment) == 0 {
 		switch p.Protocol {
 		case protoTCP:
-			x.has |= needPorts | needTCP
+			x.present |= needPorts | needTCP
 		case protoUDP:
-			x.has |= needPorts
+			x.present |= needPorts
 		case icmp(f):
-			x.has |= needICMP
+			x.present |= needICMP
 		}
 	}
 	x.values[IPProtocol] = uint32(p.Protocol)
 	x.values[DestinationPort], x.values[SourcePort] = uint32(p.DstPort), uint32(p.SrcPort)
 	x.values[ICMPType], x.values[ICMPCode] = uint32(p.ICMPType), uint32(p.ICMPCode)
 	x.values[TCPFlags] = uint32(p.TCPFlags & (1<<12 - 1))
-	x.values[PacketLength] = min(p.Length, longest)
+	x.values[PacketLength] = min(p.Length, oversizeLength)
 	x.values[DSCP] = uint32(p.DSCP)
 	x.values[Fragment] = uint32(p.Fragment & (1<<4 - 1))
-	x.values[FlowLabel] = min(p.FlowLabel, topLabel)
+	x.values[FlowLabel] = min(p.FlowLabel, oversizeFlowLabel)
 }

@@ -107,7 +107,7 @@ func TestCompiledOdd(t *testing.T) {
 		t, ruleOf(t, "ipv6 len 65535 dscp 63", goOn), ruleOf(t, "ipv6 len >65535", goOn), ruleOf(t, "ipv6 len >=65535 dscp >63", goOn),
 		ruleOf(t, "ipv6 label 1048575", goOn), ruleOf(t, "ipv6 label >1048575", goOn), ruleOf(t, "ipv6 tcp-flags !0x800", goOn),
 	)
-	for _, c := range []*Compiled{edges.Compile(), setOf(t, edges.rules[:eachRules]...).Compile()} {
+	for _, c := range []*Compiled{edges.Compile(), setOf(t, edges.rules[:maxSequentialRules]...).Compile()} {
 		for _, n := range []uint32{0, 65534, 65535, 65536, 65537, 1<<20 - 1, 1 << 20, 1<<32 - 1} {
 			for _, dscp := range []uint8{62, 63, 64, 255} {
 				p := Packet{Src: a6, Dst: a6, Protocol: protoTCP, HasPorts: true, TCPFlags: uint16(n), Length: n, FlowLabel: n, DSCP: dscp}
@@ -284,7 +284,7 @@ func fuzzSet(b []byte) (RuleSet, bool) {
 		b = b[1+n:]
 		rules = append(rules, Rule{Match: m, Actions: actions[head>>1&7]})
 	}
-	s, err := order(rules)
+	s, err := newSortedRuleSet(rules)
 	return s, err == nil
 }
 

@@ -3,16 +3,16 @@ package flowspec
 import "slices"
 
 // A compiledMatch is the match of one rule, prepared for testing against packetFields.
-type tests struct {
-	need     uint8 // need* flags that a packet must have
-	goesOn   bool  // true if later rules are evaluated too
-	masked   bool  // true if a prefix has an offset
-	src, dst pattern
-	list     []test
+type compiledMatch struct {
+	required   uint8 // need* flags that a packet must have
+	continues  bool  // true if later rules are evaluated too
+	hasOffset  bool  // true if a prefix has an offset
+	src, dst   addressPattern
+	components []compiledComponent
 }
 
 // A compiledComponent holds the values that one numeric or bitmask component matches.
-type test struct {
+type compiledComponent struct {
 	kind ComponentType
 	// first is the lowest range of values that a numeric component matches.
 	first span
@@ -24,32 +24,32 @@ type test struct {
 // A span is the inclusive range of values from lo to lo+size.
 type span struct{ lo, size uint32 }
 
-func newTests(r *Rule) tests {
-	t := tests{goesOn: r.continues()}
+func compileMatch(r *Rule) compiledMatch {
+	t := compiledMatch{continues: r.continues()}
 	for i := range r.Match.Components {
 		c := &r.Match.Components[i]
-		t.need |= c.Type.need()
+		t.required |= c.Type.requiredFields()
 		switch {
 		case c.Type == DestinationPrefix:
 			t.dst = patternOf(c)
-			t.masked = t.masked || c.Offset != 0
+			t.hasOffset = t.hasOffset || c.Offset != 0
 		case c.Type == SourcePrefix:
 			t.src = patternOf(c)
-			t.masked = t.masked || c.Offset != 0
+			t.hasOffset = t.hasOffset || c.Offset != 0
 		default:
-			t.list = append(t.list, newTest(c))
+			t.components = append(t.components, compileComponent(c))
 		}
 	}
 	return t
 }
 
-func newTest(c *Component) test {
-	t := test{kind: c.Type, first: span{lo: 1<<32 - 1}} // initially matches no value
+func compileComponent(c *Component) compiledComponent {
+	t := compiledComponent{kind: c.Type, first: span{lo: 1<<32 - 1}} // initially matches no value
 	if c.Type.IsBitmask() {
-		t.bits = c.maskSet()
+		t.bits = c.matchingBitmasks()
 		return t
 	}
-	for i, r := range appendSpans(nil, c.Ops, c.Type.most()) {
+	for i, r := range appendSpans(nil, c.Ops, c.Type.maxPacketValue()) {
 		s := span{lo: uint32(r.Lo), size: uint32(r.Hi - r.Lo)}
 		if i == 0 {
 			t.first = s
@@ -61,22 +61,22 @@ func newTest(c *Component) test {
 }
 
 // matches reports whether the packet f satisfies all components of the rule.
-func (t *tests) hold(f *fields) bool {
-	if !t.holdAddresses(f) {
+func (t *compiledMatch) matches(f *packetFields) bool {
+	if !t.matchesAddresses(f) {
 		return false
 	}
-	for i := range t.list {
-		switch x := &t.list[i]; {
+	for i := range t.components {
+		switch x := &t.components[i]; {
 		case x.bits != nil:
 			if !x.bits.has(f.values[x.kind]) {
 				return false
 			}
 		case x.kind == Port:
-			if !x.takes(f.values[SourcePort]) && !x.takes(f.values[DestinationPort]) {
+			if !x.matchesNumber(f.values[SourcePort]) && !x.matchesNumber(f.values[DestinationPort]) {
 				return false
 			}
 		default:
-			if !x.takes(f.values[x.kind]) {
+			if !x.matchesNumber(f.values[x.kind]) {
 				return false
 			}
 		}
@@ -86,12 +86,12 @@ func (t *tests) hold(f *fields) bool {
 
 // matchesAddresses reports whether the packet's addresses match, and the packet has all the fields
 // that the rule tests.
-func (t *tests) holdAddresses(f *fields) bool {
-	return t.need&^f.has == 0 && t.dst.holds(f.dst) && t.src.holds(f.src)
+func (t *compiledMatch) matchesAddresses(f *packetFields) bool {
+	return t.required&^f.present == 0 && t.dst.contains(f.dst) && t.src.contains(f.src)
 }
 
 // matchesNumber reports whether v is in one of the component's ranges.
-func (x *test) takes(v uint32) bool {
+func (x *compiledComponent) matchesNumber(v uint32) bool {
 	if v-x.first.lo <= x.first.size {
 		return true
 	}
@@ -104,21 +104,21 @@ type bitSet [1 << 6]uint64
 func (b *bitSet) has(v uint32) bool { return b[v/64%64]>>(v%64)&1 != 0 }
 
 // matchingBitmasks returns the set of field values that the bitmask component c matches.
-func (c *Component) maskSet() *bitSet {
+func (c *Component) matchingBitmasks() *bitSet {
 	var named uint64 // bits that the operators test
 	for _, op := range c.Ops {
 		named |= op.Value
 	}
 	out := new(bitSet)
-	for v := range uint32(c.Type.most()) + 1 {
-		like := v & uint32(named)
+	for v := range uint32(c.Type.maxPacketValue()) + 1 {
+		relevant := v & uint32(named)
 		// A value matches if its relevant bits match. If it has other bits too, that result is
 		// already in out.
 		var matches bool
-		if like == v {
+		if relevant == v {
 			matches = c.mask(uint64(v))
 		} else {
-			matches = out.has(like)
+			matches = out.has(relevant)
 		}
 		if matches {
 			out[v/64] |= 1 << (v % 64)

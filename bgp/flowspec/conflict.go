@@ -10,11 +10,11 @@ import (
 // its author would rely on protection that does not exist.
 func (m Match) Conflict() string {
 	for i := range m.Components {
-		if c := &m.Components[i]; !c.possible() {
+		if c := &m.Components[i]; !c.isSatisfiable() {
 			return fmt.Sprintf("%q takes no value: no packet matches", c.String())
 		}
 	}
-	header, needed, conflict := m.protocols()
+	header, needed, conflict := m.requiredProtocols()
 	if conflict != "" || header == nil {
 		return conflict
 	}
@@ -26,7 +26,7 @@ func (m Match) Conflict() string {
 	}) {
 		return fmt.Sprintf("%q takes fragments after the first only, which carry nothing for %q to look at: no packet is both", c.String(), header.String())
 	}
-	if !m.portsMeet() {
+	if !m.portsSatisfiable() {
 		return "no source port and destination port are in all of the port conditions together: no packet matches"
 	}
 	return ""
@@ -35,21 +35,21 @@ func (m Match) Conflict() string {
 // requiredProtocols returns the protocols that have all the transport header fields that m tests,
 // and the component that restricts them most. header is nil if m tests no such field. If no
 // protocol has all the fields, conflict explains why.
-func (m Match) protocols() (header *Component, needed []uint8, conflict string) {
+func (m Match) requiredProtocols() (header *Component, needed []uint8, conflict string) {
 	for i := range m.Components {
 		c := &m.Components[i]
-		of := c.Type.protocols(m.Family)
-		if of == nil {
+		protocols := c.Type.protocolsWithField(m.Family)
+		if protocols == nil {
 			continue
 		}
 		if header == nil {
-			header, needed = c, of
+			header, needed = c, protocols
 			continue
 		}
-		both := slices.DeleteFunc(slices.Clone(of), func(n uint8) bool { return !slices.Contains(needed, n) })
+		both := slices.DeleteFunc(slices.Clone(protocols), func(n uint8) bool { return !slices.Contains(needed, n) })
 		if len(both) == 0 {
 			return nil, nil, fmt.Sprintf("%q is a matter of protocol %s and %q of %s: no packet is both",
-				header.String(), protocolNames(needed), c.String(), protocolNames(of))
+				header.String(), protocolNames(needed), c.String(), protocolNames(protocols))
 		}
 		if len(both) < len(needed) {
 			header, needed = c, both
@@ -60,7 +60,7 @@ func (m Match) protocols() (header *Component, needed []uint8, conflict string) 
 
 // protocolsWithField returns the protocols whose transport header has the field t (RFC 8955 section
 // 4.2.2), or nil if t is not a transport header field.
-func (t ComponentType) protocols(f Family) []uint8 {
+func (t ComponentType) protocolsWithField(f Family) []uint8 {
 	switch t {
 	case Port, DestinationPort, SourcePort:
 		return []uint8{protoTCP, protoUDP}
@@ -104,7 +104,7 @@ func fragmentStates() []uint8 {
 }
 
 // isSatisfiable reports whether c, considered alone, matches any value.
-func (c *Component) possible() bool {
+func (c *Component) isSatisfiable() bool {
 	switch {
 	case c.Type.IsPrefix():
 		return true
@@ -118,12 +118,12 @@ func (c *Component) possible() bool {
 		}
 		return false
 	}
-	return slices.ContainsFunc(c.corners(nil), c.numeric)
+	return slices.ContainsFunc(c.appendBoundaryValues(nil), c.numeric)
 }
 
 // appendBoundaryValues appends the values at which the result of a numeric component can change. If
 // the component matches any value, it matches one of these.
-func (c *Component) corners(to []uint64) []uint64 {
+func (c *Component) appendBoundaryValues(to []uint64) []uint64 {
 	most := c.Type.maxValue(IPv6)
 	to = append(to, 0, most)
 	for _, op := range c.Ops {
@@ -140,13 +140,13 @@ func (c *Component) corners(to []uint64) []uint64 {
 
 // portsSatisfiable reports whether some pair of source and destination ports satisfies all port
 // conditions of m. It must test pairs, because the "port" component applies to both ports.
-func (m Match) portsMeet() bool {
+func (m Match) portsSatisfiable() bool {
 	var conditions []Component
 	var corners []uint64
 	for _, t := range [...]ComponentType{Port, DestinationPort, SourcePort} {
 		if c, ok := m.Component(t); ok {
 			conditions = append(conditions, c)
-			corners = c.corners(corners)
+			corners = c.appendBoundaryValues(corners)
 		}
 	}
 	slices.Sort(corners)

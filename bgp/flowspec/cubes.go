@@ -8,30 +8,30 @@ type cube struct{ set, unset uint64 }
 
 // simplestFlagOps returns the simplest operator list that matches the same TCP flags as c, or nil
 // if c matches all flags. c must match at least one value.
-func flagOps(c *Component) []Op {
+func simplestFlagOps(c *Component) []Op {
 	var named uint64
 	for _, op := range c.Ops {
 		named |= op.Value
 	}
-	taken := truthOf(named, c.mask)
+	taken := truthTable(named, c.mask)
 	if !slices.Contains(taken, false) {
 		return nil
 	}
-	return cubeOps(cubes(taken, taken, bitsOf(named)))
+	return cubeOps(coveringCubes(taken, taken, splitBits(named)))
 }
 
 // simplestFragmentOps returns the simplest operator list that matches exactly the fragment values
 // in matched, among those in possible. It may or may not match impossible values. Both arguments
 // are sets in which bit v represents the fragment value v.
-func fragmentOps(taken, can uint16, f Family) []Op {
+func simplestFragmentOps(matched, possible uint16, f Family) []Op {
 	named := Fragment.maxValue(f)
-	is := truthOf(named, func(v uint64) bool { return taken>>v&1 != 0 })
-	may := truthOf(named, func(v uint64) bool { return taken>>v&1 != 0 || can>>v&1 == 0 })
-	return cubeOps(cubes(is, may, bitsOf(named)))
+	must := truthTable(named, func(v uint64) bool { return matched>>v&1 != 0 })
+	may := truthTable(named, func(v uint64) bool { return matched>>v&1 != 0 || possible>>v&1 == 0 })
+	return cubeOps(coveringCubes(must, may, splitBits(named)))
 }
 
 // splitBits returns each set bit of v as a separate value, highest first.
-func bitsOf(v uint64) []uint64 {
+func splitBits(v uint64) []uint64 {
 	var out []uint64
 	for bit := uint64(1) << 63; bit != 0; bit >>= 1 {
 		if v&bit != 0 {
@@ -42,7 +42,7 @@ func bitsOf(v uint64) []uint64 {
 }
 
 // truthTable returns the result of f for each subset of the bits in named, in ascending order.
-func truthOf(named uint64, f func(uint64) bool) []bool {
+func truthTable(named uint64, f func(uint64) bool) []bool {
 	var out []bool
 	for v := uint64(0); ; v = (v - named) & named { // the next subset
 		out = append(out, f(v))
@@ -56,14 +56,14 @@ func truthOf(named uint64, f func(uint64) bool) []bool {
 // may. must and may are truth tables over bits, in which bits[0] selects the upper half. The result
 // depends only on the Boolean functions, and not on bits that do not affect them. See Minato, "Fast
 // generation of irredundant sum-of-products forms from binary decision diagrams", 1992.
-func cubes(must, may []bool, bits []uint64) []cube {
-	out, _ := irredundant(must, may, bits)
+func coveringCubes(must, may []bool, bits []uint64) []cube {
+	out, _ := irredundantCover(must, may, bits)
 	return out
 }
 
 // irredundantCover implements coveringCubes recursively. It also returns the truth table of the
 // union of the cubes.
-func irredundant(must, may []bool, bits []uint64) ([]cube, []bool) {
+func irredundantCover(must, may []bool, bits []uint64) ([]cube, []bool) {
 	holds := make([]bool, len(must))
 	if !slices.Contains(must, true) {
 		return nil, holds
@@ -78,8 +78,8 @@ func irredundant(must, may []bool, bits []uint64) ([]cube, []bool) {
 	bit, rest := bits[0], bits[1:]
 	// A value that is allowed in only one half needs a cube that tests this bit. The remaining
 	// values are covered by cubes that apply to both halves.
-	zero, holdsZero := irredundant(without(must[:half], may[half:]), may[:half], rest)
-	one, holdsOne := irredundant(without(must[half:], may[:half]), may[half:], rest)
+	zero, holdsZero := irredundantCover(andNot(must[:half], may[half:]), may[:half], rest)
+	one, holdsOne := irredundantCover(andNot(must[half:], may[:half]), may[half:], rest)
 	left, mayBoth := make([]bool, half), make([]bool, half)
 	for i := range left {
 		uncoveredZero := must[i] && !holdsZero[i]
@@ -87,7 +87,7 @@ func irredundant(must, may []bool, bits []uint64) ([]cube, []bool) {
 		left[i] = uncoveredZero || uncoveredOne
 		mayBoth[i] = may[i] && may[half+i]
 	}
-	out, holdsBoth := irredundant(left, mayBoth, rest)
+	out, holdsBoth := irredundantCover(left, mayBoth, rest)
 	for i := range holdsBoth {
 		holds[i], holds[half+i] = holdsBoth[i] || holdsZero[i], holdsBoth[i] || holdsOne[i]
 	}
@@ -101,7 +101,7 @@ func irredundant(must, may []bool, bits []uint64) ([]cube, []bool) {
 }
 
 // andNot returns the truth table that is true where a is true and b is false.
-func without(a, b []bool) []bool {
+func andNot(a, b []bool) []bool {
 	out := slices.Clone(a)
 	for i := range out {
 		out[i] = out[i] && !b[i]

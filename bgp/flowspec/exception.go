@@ -37,7 +37,7 @@ func (m Match) Except(exceptions ...Exception) ([]Match, error) {
 		return []Match{m}, nil
 	}
 	rest := commonSpans(nil, []Match{m}, IPProtocol)
-	if header, needed, _ := m.protocols(); header != nil {
+	if header, needed, _ := m.requiredProtocols(); header != nil {
 		var some []Range
 		for _, n := range needed {
 			some = append(some, One(uint64(n)))
@@ -46,11 +46,11 @@ func (m Match) Except(exceptions ...Exception) ([]Match, error) {
 	}
 	var out []Match
 	for _, p := range ports {
-		rest = except(rest, 0, uint64(p.protocol))
-		out = append(out, m.besides(p)...)
+		rest = removeValue(rest, 0, uint64(p.protocol))
+		out = append(out, m.exceptPorts(p)...)
 	}
 	if rest = joinSpans(rest, 0); len(rest) > 0 {
-		out = append(out, m.with(Values(IPProtocol, rest...)))
+		out = append(out, m.withComponent(Values(IPProtocol, rest...)))
 	}
 	var safe []Match
 	for _, o := range out {
@@ -97,16 +97,16 @@ func exceptedPorts(m *Match, exceptions []Exception) []protocolPorts {
 
 // exceptPorts returns matches for the packets of m that have the protocol of p and are not sent to
 // one of its ports.
-func (m *Match) besides(p protocolPorts) []Match {
+func (m *Match) exceptPorts(p protocolPorts) []Match {
 	if len(p.ports) == 0 {
 		return nil
 	}
-	mine := m.with(Proto(p.protocol))
+	ofProtocol := m.withComponent(Proto(p.protocol))
 	var out []Match
 	if open := intersectSpans(commonSpans(nil, []Match{*m}, DestinationPort), 0, complement(p.ports, DestinationPort.maxValue(m.Family))); len(open) > 0 {
-		out = append(out, mine.with(Component{Type: DestinationPort, Ops: spanOps(open, DestinationPort, m.Family)}))
+		out = append(out, ofProtocol.withComponent(Component{Type: DestinationPort, Ops: spanOps(open, DestinationPort, m.Family)}))
 	}
-	if m.need() != 0 {
+	if m.requiredHeaderFields() != 0 {
 		return out
 	}
 	var later uint16 // values of non-initial fragments
@@ -115,13 +115,13 @@ func (m *Match) besides(p protocolPorts) []Match {
 			later |= 1 << v
 		}
 	}
-	all := headless.fragments(m.Family)
-	switch taken := m.fragments(m.Family) & later; taken {
+	all := withoutHeader.possibleFragments(m.Family)
+	switch taken := m.matchedFragments(m.Family) & later; taken {
 	case 0:
 	case all & later:
-		out = append(out, mine.with(Fragments(IsFragment)))
+		out = append(out, ofProtocol.withComponent(Fragments(IsFragment)))
 	default:
-		out = append(out, mine.with(Component{Type: Fragment, Ops: fragmentOps(taken, all, m.Family)}))
+		out = append(out, ofProtocol.withComponent(Component{Type: Fragment, Ops: simplestFragmentOps(taken, all, m.Family)}))
 	}
 	return out
 }
@@ -144,7 +144,7 @@ func complement(ranges []Range, most uint64) []Range {
 }
 
 // withComponent returns a copy of m that contains c, replacing any component of the same type.
-func (m *Match) with(c Component) Match {
+func (m *Match) withComponent(c Component) Match {
 	out := Match{Family: m.Family}
 	for _, o := range m.Components {
 		if o.Type != c.Type {

@@ -8,12 +8,12 @@ import (
 
 // unknownConditionHint returns advice for an error message about a word that is not a condition
 // keyword.
-func fixCondition(word string) string {
+func unknownConditionHint(word string) string {
 	known := words()
 	if _, ok := spelling.Lookup(spelling.Protocols(), word); ok {
 		return "write proto " + word
 	}
-	if near := meant(word); near != "" {
+	if near := closestCondition(word); near != "" {
 		return "did you mean " + near + "?"
 	}
 	return "known are " + strings.Join(known[1:], " ")
@@ -21,7 +21,7 @@ func fixCondition(word string) string {
 
 // closestCondition returns the condition keyword that word most likely stands for. It returns "" if
 // none is clearly closest, because a wrong suggestion is worse than none.
-func meant(word string) string {
+func closestCondition(word string) string {
 	const longest = 20 // no spelled-out field name is longer
 	word = strings.ToLower(word)
 	if len(word) > longest {

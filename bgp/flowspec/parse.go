@@ -80,7 +80,7 @@ func ParseRule(s string) (Rule, error) {
 	if word != "=>" {
 		return Rule{}, p.fail(at, word, nil, "no action").advise("write => and what is done, such as => discard")
 	}
-	actions, err := p.actions(m.Family)
+	actions, err := p.parseActions(m.Family)
 	if err != nil {
 		return Rule{}, err
 	}
@@ -229,7 +229,7 @@ func (p *parser) condition(cs *conditions, at int, word string) error {
 		if word == "," {
 			return p.fail(at, word, nil, "a comma joins nothing here").advise("use | for a list, such as sport 53|123, and a space between conditions")
 		}
-		return p.fail(at, word, nil, "unknown condition").advise("%s", fixCondition(word))
+		return p.fail(at, word, nil, "unknown condition").advise("%s", unknownConditionHint(word))
 	}
 	if cs.at[t] != 0 {
 		return p.fail(at, word, ErrOrder, "%s stands twice", word)
@@ -475,7 +475,7 @@ func joinNames(t ComponentType) string {
 }
 
 func (p *parser) bits(t ComponentType, at int, text string) (uint64, error) {
-	if v, ok := spelling.Lookup(t.names(), bitAlias(text)); ok {
+	if v, ok := spelling.Lookup(t.names(), canonicalBitName(text)); ok {
 		return v, nil
 	}
 	if text != "0" && !strings.HasPrefix(text, "0x") {

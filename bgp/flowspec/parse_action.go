@@ -12,11 +12,11 @@ import (
 )
 
 // actionHint is the advice in the error for a missing or unknown action.
-const fixAction = "write accept, discard, rate 10Mbps, rate 5kpps, sample, continue, redirect 65001:666, mark 8 or redirect-ip 192.0.2.1"
+const actionHint = "write accept, discard, rate 10Mbps, rate 5kpps, sample, continue, redirect 65001:666, mark 8 or redirect-ip 192.0.2.1"
 
 // parseActions parses the actions from "=>" to the end of a rule of family f, and returns them in
 // the order of the text.
-func (p *parser) actions(f Family) ([]Action, error) {
+func (p *parser) parseActions(f Family) ([]Action, error) {
 	at, word := p.word()
 	if word == "accept" {
 		if at, word = p.word(); word != "" {
@@ -26,16 +26,16 @@ func (p *parser) actions(f Family) ([]Action, error) {
 	}
 	var out []Action
 	for {
-		a, err := p.action(at, word)
+		a, err := p.parseAction(at, word)
 		if err != nil {
 			return nil, err
 		}
 		text := p.in[at:p.pos]
-		if err := a.validateIn(f); err != nil {
+		if err := a.validateForFamily(f); err != nil {
 			return nil, p.wrap(at, text, err)
 		}
 		for _, b := range out {
-			if err := interference(b, a); err != nil {
+			if err := checkInterference(b, a); err != nil {
 				return nil, p.wrap(at, "", err)
 			}
 		}
@@ -52,37 +52,37 @@ func (p *parser) actions(f Family) ([]Action, error) {
 }
 
 // parseAction parses the action that begins with word, which is at offset at in the input.
-func (p *parser) action(at int, word string) (Action, error) {
+func (p *parser) parseAction(at int, word string) (Action, error) {
 	switch word {
 	case "discard":
-		return p.as(Discard())
+		return p.parseOptionalASN(Discard())
 	case "rate":
-		a, err := p.rate()
+		a, err := p.parseRate()
 		if err != nil {
 			return a, err
 		}
-		return p.as(a)
+		return p.parseOptionalASN(a)
 	case "stop":
 		return Action{Type: TrafficAction}, nil
 	case "sample":
-		return Action{Type: TrafficAction, Sample: true, Continue: p.take("continue")}, nil
+		return Action{Type: TrafficAction, Sample: true, Continue: p.acceptWord("continue")}, nil
 	case "continue":
-		return Action{Type: TrafficAction, Sample: p.take("sample"), Continue: true}, nil
+		return Action{Type: TrafficAction, Sample: p.acceptWord("sample"), Continue: true}, nil
 	case "redirect":
-		t, err := p.routeTarget()
+		t, err := p.parseRouteTarget()
 		return Redirect(t), err
 	case "mark":
 		start, text := p.word()
 		v, err := p.number(DSCP, start, text)
 		return Mark(uint8(v)), err
 	case "redirect-ip":
-		return p.redirectIP()
+		return p.parseRedirectIP()
 	}
-	return Action{}, p.fail(at, word, ErrAction, "not an action").advise("%s", fixAction)
+	return Action{}, p.fail(at, word, ErrAction, "not an action").advise("%s", actionHint)
 }
 
 // acceptWord consumes the next word if it equals word, and reports whether it did.
-func (p *parser) take(word string) bool {
+func (p *parser) acceptWord(word string) bool {
 	next := p.pos
 	if _, text := p.word(); text == word {
 		return true
@@ -93,8 +93,8 @@ func (p *parser) take(word string) bool {
 
 // parseOptionalASN parses the "as ASN" that may follow a rate or discard, and returns a with that
 // AS number.
-func (p *parser) as(a Action) (Action, error) {
-	if !p.take("as") {
+func (p *parser) parseOptionalASN(a Action) (Action, error) {
+	if !p.acceptWord("as") {
 		return a, nil
 	}
 	start, text := p.word()
@@ -106,7 +106,7 @@ func (p *parser) as(a Action) (Action, error) {
 	return a, nil
 }
 
-func (p *parser) rate() (Action, error) {
+func (p *parser) parseRate() (Action, error) {
 	at, text := p.word()
 	// The unit may be a separate word, as in "10 Mbps".
 	if text != "" && strings.Trim(text, "0123456789.") == "" {
@@ -143,7 +143,7 @@ func parseRateAction(text string) (Action, error) {
 }
 
 // parseRouteTarget parses the route target that follows "redirect".
-func (p *parser) routeTarget() (RouteTarget, error) {
+func (p *parser) parseRouteTarget() (RouteTarget, error) {
 	at, text := p.word()
 	colon := strings.LastIndexByte(text, ':')
 	if colon < 0 {
@@ -182,7 +182,7 @@ func (p *parser) routeTarget() (RouteTarget, error) {
 }
 
 // parseRedirectIP parses the address, and the optional "copy", that follow "redirect-ip".
-func (p *parser) redirectIP() (Action, error) {
+func (p *parser) parseRedirectIP() (Action, error) {
 	at, text := p.word()
 	a, err := netip.ParseAddr(text)
 	if err != nil {
@@ -191,7 +191,7 @@ func (p *parser) redirectIP() (Action, error) {
 	if err := validateNextHop(a); err != nil {
 		return Action{}, p.wrap(at, text, err)
 	}
-	return RedirectIP(a, p.take("copy")), nil
+	return RedirectIP(a, p.acceptWord("copy")), nil
 }
 
 // ParseRouteTarget parses a route target in the text form of a rule: ASN:LOCAL, ADDRESS:LOCAL for
@@ -199,16 +199,16 @@ func (p *parser) redirectIP() (Action, error) {
 // the number fits in two octets. It is the inverse of RouteTarget.String. Errors wrap ErrValue.
 func ParseRouteTarget(s string) (RouteTarget, error) {
 	p := &parser{in: s}
-	t, err := p.routeTarget()
+	t, err := p.parseRouteTarget()
 	if err == nil && p.pos < len(p.in) {
 		err = p.fail(p.pos, p.in[p.pos:], ErrValue, "not part of a route target")
 	}
 	var syntax *SyntaxError
 	if errors.As(err, &syntax) {
-		return RouteTarget{}, fmt.Errorf("cannot parse route target %q: %w", quoted(s), syntax.Err)
+		return RouteTarget{}, fmt.Errorf("cannot parse route target %q: %w", truncateInput(s), syntax.Err)
 	}
 	return t, err
 }
 
 // truncateInput shortens s to maxQuote bytes for quoting in an error message.
-func quoted(s string) string { return s[:min(len(s), maxQuote)] }
+func truncateInput(s string) string { return s[:min(len(s), maxQuote)] }

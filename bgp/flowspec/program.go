@@ -21,7 +21,7 @@ func (m Match) Takes(t ComponentType) []Range { return commonSpans(nil, []Match{
 // returns all possible combinations if m has no fragment component.
 func (m Match) TakesFragments() []uint8 {
 	var out []uint8
-	for set := m.fragments(m.Family); set != 0; set &= set - 1 {
+	for set := m.matchedFragments(m.Family); set != 0; set &= set - 1 {
 		out = append(out, uint8(bits.TrailingZeros16(set)))
 	}
 	return out
@@ -31,9 +31,9 @@ func (m Match) TakesFragments() []uint8 {
 // that m matches, in ascending order.
 func (m Match) TakesFlags() (named uint16, values []uint16) {
 	ms := []Match{m}
-	all := flagBits(ms)
+	all := referencedFlags(ms)
 	for v := all; ; v = (v - 1) & all { // every subset of the flags
-		if takesFlags(ms, v) {
+		if allMatchFlags(ms, v) {
 			values = append(values, uint16(v))
 		}
 		if v == 0 {
@@ -81,7 +81,7 @@ func (s RuleSet) Zones(f Family) []Zone {
 		}
 		out[len(out)-1].End++
 	}
-	spans, owner, parent := spread(prefixes)
+	spans, owner, parent := partitionByPrefix(prefixes)
 	rest := -1
 	if len(out) > len(prefixes) {
 		rest = len(prefixes)

@@ -26,12 +26,12 @@ func NewRuleSet(rules []Rule) (RuleSet, error) {
 			return RuleSet{}, fmt.Errorf("cannot make rule set: a match of %d octets, at most %d: %w", n, MaxNLRILength, ErrTooLong)
 		}
 	}
-	return order(rules)
+	return newSortedRuleSet(rules)
 }
 
 // newSortedRuleSet sorts a copy of rules, which must be valid, into a RuleSet. It returns
 // ErrDuplicate if two rules have the same match.
-func order(rules []Rule) (RuleSet, error) {
+func newSortedRuleSet(rules []Rule) (RuleSet, error) {
 	s := RuleSet{rules: slices.Clone(rules)}
 	slices.SortFunc(s.rules, func(a, b Rule) int { return Compare(a.Match, b.Match) })
 	for i := 1; i < len(s.rules); i++ {
@@ -113,7 +113,7 @@ func (s RuleSet) Evaluate(p *Packet) Outcome {
 			break
 		}
 	}
-	o.settle()
+	o.pruneActionsIfDiscarded()
 	return o
 }
 
@@ -127,7 +127,7 @@ func (o *Outcome) apply(i int, actions []Action) {
 	o.Rules = append(o.Rules, i)
 	for k := range actions {
 		a := &actions[k]
-		if a.Type == TrafficAction && !a.Sample || o.has(a) {
+		if a.Type == TrafficAction && !a.Sample || o.overrides(a) {
 			continue
 		}
 		o.Actions = append(o.Actions, Applied{Rule: i, Action: *a})
@@ -136,7 +136,7 @@ func (o *Outcome) apply(i int, actions []Action) {
 }
 
 // overrides reports whether an action that is already in o prevents a from taking effect.
-func (o *Outcome) has(a *Action) bool {
+func (o *Outcome) overrides(a *Action) bool {
 	for i := range o.Actions {
 		b := &o.Actions[i].Action
 		switch a.Type {
@@ -159,7 +159,7 @@ func (o *Outcome) has(a *Action) bool {
 
 // pruneActionsIfDiscarded removes the actions that have no effect on a discarded packet. It keeps
 // the first discard, sampling and copies.
-func (o *Outcome) settle() {
+func (o *Outcome) pruneActionsIfDiscarded() {
 	if !o.Discarded {
 		return
 	}

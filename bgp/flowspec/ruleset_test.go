@@ -40,7 +40,7 @@ func ruleOf(t testing.TB, match string, actions ...Action) Rule {
 // setOf returns the set of rules that are valid.
 func setOf(t testing.TB, rules ...Rule) RuleSet {
 	t.Helper()
-	s, err := order(rules)
+	s, err := newSortedRuleSet(rules)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -46,7 +46,7 @@ func CheckSafe(m Match) error {
 // fewer says how a component gets by with fewer pairs: a run of values is one range, and else several rules say the same.
 func fewer(c *Component, f Family) string {
 	if !c.Type.IsBitmask() {
-		if ops := canonicalNumbers(c, f); len(ops) <= MaxSafeValues {
+		if ops := canonicalNumericOps(c, f); len(ops) <= MaxSafeValues {
 			return "write it with ranges: " + (&Component{Type: c.Type, Ops: ops}).String()
 		}
 	}

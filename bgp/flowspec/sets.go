@@ -17,24 +17,24 @@ import (
 
 // Inside reports whether o matches every packet that m matches. A match that matches no packet is
 // inside every match.
-func (m Match) Inside(o Match) bool { return inside([]Match{m}, o) }
+func (m Match) Inside(o Match) bool { return intersectionInside([]Match{m}, o) }
 
 // Disjoint reports whether no packet is matched by both m and o.
-func (m Match) Disjoint(o Match) bool { return !meet([]Match{m, o}) }
+func (m Match) Disjoint(o Match) bool { return !haveCommonPacket([]Match{m, o}) }
 
 // Empty reports whether no packet matches m. Conflict explains the cause, unless it lies in the
 // prefixes.
-func (m Match) Empty() bool { return !meet([]Match{m}) }
+func (m Match) Empty() bool { return !haveCommonPacket([]Match{m}) }
 
 // A packetClass is one of the disjoint classes into which packets fall by their transport header.
 // Within a class the components are independent, because each tests a different field, except for
 // the port components.
-type part uint8
+type packetClass uint8
 
 const (
 	// withoutHeader contains packets of other protocols, and packets whose transport header is
 	// missing.
-	headless part = iota
+	withoutHeader packetClass = iota
 	withTCP
 	withUDP
 	withICMP
@@ -42,7 +42,7 @@ const (
 
 // presentFields returns the need* flags of the transport header fields that packets of the class
 // have.
-func (p part) has() uint8 {
+func (p packetClass) presentFields() uint8 {
 	switch p {
 	case withTCP:
 		return needPorts | needTCP
@@ -50,7 +50,7 @@ func (p part) has() uint8 {
 		return needPorts
 	case withICMP:
 		return needICMP
-	case headless:
+	case withoutHeader:
 		return 0
 	}
 	return 0
@@ -58,13 +58,13 @@ func (p part) has() uint8 {
 
 // protocol returns the IP protocol number of the class. The result is meaningless for
 // withoutHeader.
-func (p part) protocol(f Family) uint8 {
+func (p packetClass) protocol(f Family) uint8 {
 	switch p {
 	case withTCP:
 		return protoTCP
 	case withUDP:
 		return protoUDP
-	case withICMP, headless:
+	case withICMP, withoutHeader:
 		return icmp(f)
 	}
 	return 0
@@ -72,12 +72,12 @@ func (p part) protocol(f Family) uint8 {
 
 // possibleFragments returns the fragment values that packets of the class can have, as a set in
 // which bit v represents the value v.
-func (p part) fragments(f Family) uint16 {
+func (p packetClass) possibleFragments(f Family) uint16 {
 	var set uint16
 	for _, more := range [...]bool{false, true} {
 		for offset := range uint16(2) {
 			v := FragmentBits(false, more, offset)
-			if p != headless && v&(IsFragment|LastFragment) != 0 {
+			if p != withoutHeader && v&(IsFragment|LastFragment) != 0 {
 				continue
 			}
 			set |= 1 << v
@@ -90,16 +90,16 @@ func (p part) fragments(f Family) uint16 {
 }
 
 // requiredHeaderFields returns the need* flags of the transport header fields that m tests.
-func (m *Match) need() uint8 {
+func (m *Match) requiredHeaderFields() uint8 {
 	var out uint8
 	for i := range m.Components {
-		out |= m.Components[i].Type.need()
+		out |= m.Components[i].Type.requiredFields()
 	}
 	return out &^ needSource
 }
 
 // findComponent returns the component of type t, or nil if m has none.
-func (m *Match) lookup(t ComponentType) *Component {
+func (m *Match) findComponent(t ComponentType) *Component {
 	for i := range m.Components {
 		if m.Components[i].Type == t {
 			return &m.Components[i]
@@ -109,13 +109,13 @@ func (m *Match) lookup(t ComponentType) *Component {
 }
 
 // haveCommonPacket reports whether some packet matches all of ms.
-func meet(ms []Match) bool {
-	_, ok := witness(ms)
+func haveCommonPacket(ms []Match) bool {
+	_, ok := findCommonPacket(ms)
 	return ok
 }
 
 // findCommonPacket returns a packet that matches all of ms, and reports whether one exists.
-func witness(ms []Match) (Packet, bool) {
+func findCommonPacket(ms []Match) (Packet, bool) {
 	var p Packet
 	f := ms[0].Family
 	for i := range ms {
@@ -138,8 +138,8 @@ func witness(ms []Match) (Packet, bool) {
 	p.Length = uint32(length)
 	p.DSCP = uint8(dscp)
 	p.FlowLabel = uint32(label)
-	for k := headless; k <= withICMP; k++ {
-		if meetIn(ms, k, &p) {
+	for k := withoutHeader; k <= withICMP; k++ {
+		if haveCommonPacketInClass(ms, k, &p) {
 			return p, true
 		}
 	}
@@ -149,66 +149,68 @@ func witness(ms []Match) (Packet, bool) {
 // haveCommonPacketInClass reports whether some packet of class k matches all of ms, considering
 // only the protocol, the fragment bits and the transport header. If so, it stores example values
 // for these fields in p.
-func meetIn(ms []Match, k part, p *Packet) bool {
+func haveCommonPacketInClass(ms []Match, k packetClass, p *Packet) bool {
 	f := ms[0].Family
-	frags := k.fragments(f)
+	frags := k.possibleFragments(f)
 	for i := range ms {
-		if ms[i].need()&^k.has() != 0 {
+		if ms[i].requiredHeaderFields()&^k.presentFields() != 0 {
 			return false
 		}
-		frags &= ms[i].fragments(f)
+		frags &= ms[i].matchedFragments(f)
 	}
 	var stack [spansOnStack]Range
 	protocols := commonSpans(stack[:0], ms, IPProtocol)
-	if k != headless {
-		protocols = clip(protocols, 0, One(uint64(k.protocol(f))))
+	if k != withoutHeader {
+		protocols = clipRanges(protocols, 0, One(uint64(k.protocol(f))))
 	}
 	if frags == 0 || len(protocols) == 0 {
 		return false
 	}
 	p.Fragment = uint8(bits.TrailingZeros16(frags))
 	p.Protocol = uint8(protocols[0].Lo)
-	p.HasPorts = k != headless
+	p.HasPorts = k != withoutHeader
 	switch k {
 	case withTCP:
 		flags, ok := commonFlags(ms)
 		p.TCPFlags = uint16(flags)
-		return ok && meetPorts(ms, p)
+		return ok && haveCommonPorts(ms, p)
 	case withUDP:
-		return meetPorts(ms, p)
+		return haveCommonPorts(ms, p)
 	case withICMP:
 		kind, okKind := commonValue(ms, ICMPType)
 		code, okCode := commonValue(ms, ICMPCode)
 		p.ICMPType, p.ICMPCode = uint8(kind), uint8(code)
 		return okKind && okCode
-	case headless:
+	case withoutHeader:
 		return true
 	}
 	return true
 }
 
 // intersectionInside reports whether o matches every packet that matches all of ms.
-func inside(ms []Match, o Match) bool { return !meet(ms) || covers(o, ms) }
+func intersectionInside(ms []Match, o Match) bool {
+	return !haveCommonPacket(ms) || coversIntersection(o, ms)
+}
 
 // coversIntersection reports whether o matches every packet that matches all of ms. At least one
 // such packet must exist.
-func covers(o Match, ms []Match) bool {
+func coversIntersection(o Match, ms []Match) bool {
 	if o.Family != ms[0].Family {
 		return false
 	}
 	for _, t := range [...]ComponentType{DestinationPrefix, SourcePrefix} {
 		inner, _ := commonPattern(ms, t)
-		if c := o.lookup(t); c != nil && !inner.inside(patternOf(c)) {
+		if c := o.findComponent(t); c != nil && !inner.isSubsetOf(patternOf(c)) {
 			return false
 		}
 	}
 	for _, t := range [...]ComponentType{PacketLength, DSCP, FlowLabel} {
-		if !insideSpans(ms, o, t) {
+		if !coversValues(ms, o, t) {
 			return false
 		}
 	}
-	for p := headless; p <= withICMP; p++ {
-		if meetIn(ms, p, new(Packet)) && !insideIn(ms, o, p) {
+	for p := withoutHeader; p <= withICMP; p++ {
+		if haveCommonPacketInClass(ms, p, new(Packet)) && !coversClass(ms, o, p) {
 			return false
 		}
 	}
@@ -218,39 +220,39 @@ func covers(o Match, ms []Match) bool {
 // coversClass reports whether o matches every packet of class p that matches all of ms, considering
 // only the protocol, the fragment bits and the transport header. At least one such packet must
 // exist.
-func insideIn(ms []Match, o Match, p part) bool {
+func coversClass(ms []Match, o Match, p packetClass) bool {
 	f := o.Family
-	frags := p.fragments(f)
+	frags := p.possibleFragments(f)
 	for i := range ms {
-		frags &= ms[i].fragments(f)
+		frags &= ms[i].matchedFragments(f)
 	}
-	if o.need()&^p.has() != 0 || frags&^o.fragments(f) != 0 {
+	if o.requiredHeaderFields()&^p.presentFields() != 0 || frags&^o.matchedFragments(f) != 0 {
 		return false
 	}
-	if p == headless {
-		return insideSpans(ms, o, IPProtocol)
+	if p == withoutHeader {
+		return coversValues(ms, o, IPProtocol)
 	}
-	if c := o.lookup(IPProtocol); c != nil && !c.numeric(uint64(p.protocol(f))) {
+	if c := o.findComponent(IPProtocol); c != nil && !c.numeric(uint64(p.protocol(f))) {
 		return false
 	}
 	if p == withICMP {
-		return insideSpans(ms, o, ICMPType) && insideSpans(ms, o, ICMPCode)
+		return coversValues(ms, o, ICMPType) && coversValues(ms, o, ICMPCode)
 	}
-	if p == withTCP && !insideFlags(ms, o) {
+	if p == withTCP && !coversFlags(ms, o) {
 		return false
 	}
-	return !slices.ContainsFunc(portPairs(ms), func(r portPair) bool { return !r.inside(&o) })
+	return !slices.ContainsFunc(commonPortPairs(ms), func(r portPair) bool { return !r.isMatchedBy(&o) })
 }
 
 // coversValues reports whether o matches every value of the numeric component type t that all of ms
 // match.
-func insideSpans(ms []Match, o Match, t ComponentType) bool {
-	c := o.lookup(t)
+func coversValues(ms []Match, o Match, t ComponentType) bool {
+	c := o.findComponent(t)
 	if c == nil {
 		return true
 	}
 	var stack, others [spansOnStack]Range
-	return within(commonSpans(stack[:0], ms, t), c.spans(others[:0], o.Family))
+	return rangesWithin(commonSpans(stack[:0], ms, t), c.appendMatchedRanges(others[:0], o.Family))
 }
 
 // spansOnStack is the size of stack-allocated range buffers. It is enough for most components.
@@ -258,14 +260,16 @@ const spansOnStack = 12
 
 // appendMatchedRanges appends the ranges of values that the numeric component c matches, limited to
 // the values that its field can have in family f.
-func (c *Component) spans(to []Range, f Family) []Range { return appendSpans(to, c.Ops, c.Type.top(f)) }
+func (c *Component) appendMatchedRanges(to []Range, f Family) []Range {
+	return appendSpans(to, c.Ops, c.Type.upperBound(f))
+}
 
 // upperBound returns the largest value of the field in family f. For the length of an IPv6 packet
 // it returns oversizeLength, which represents all lengths that an operator cannot express, because
 // the payload alone may have 65,535 octets.
-func (t ComponentType) top(f Family) uint64 {
+func (t ComponentType) upperBound(f Family) uint64 {
 	if t == PacketLength && f == IPv6 {
-		return longest
+		return oversizeLength
 	}
 	return t.maxValue(f)
 }
@@ -275,18 +279,18 @@ func commonSpans(to []Range, ms []Match, t ComponentType) []Range {
 	found := false
 	begin := len(to)
 	for i := range ms {
-		c := ms[i].lookup(t)
+		c := ms[i].findComponent(t)
 		switch {
 		case c == nil:
 		case !found:
-			to, found = c.spans(to, ms[i].Family), true
+			to, found = c.appendMatchedRanges(to, ms[i].Family), true
 		default:
 			var stack [spansOnStack]Range
-			to = intersectSpans(to, begin, c.spans(stack[:0], ms[i].Family))
+			to = intersectSpans(to, begin, c.appendMatchedRanges(stack[:0], ms[i].Family))
 		}
 	}
 	if !found {
-		to = append(to, Range{Hi: t.top(ms[0].Family)})
+		to = append(to, Range{Hi: t.upperBound(ms[0].Family)})
 	}
 	return to
 }
@@ -306,10 +310,10 @@ func commonValue(ms []Match, t ComponentType) (uint64, bool) {
 // must be sorted and disjoint.
 func intersectSpans(to []Range, from int, other []Range) []Range {
 	var stack [spansOnStack]Range
-	mine := append(stack[:0], to[from:]...)
+	current := append(stack[:0], to[from:]...)
 	to = to[:from]
-	for i, k := 0, 0; i < len(mine) && k < len(other); {
-		a, b := mine[i], other[k]
+	for i, k := 0, 0; i < len(current) && k < len(other); {
+		a, b := current[i], other[k]
 		if lo, hi := max(a.Lo, b.Lo), min(a.Hi, b.Hi); lo <= hi {
 			to = append(to, Range{lo, hi})
 		}
@@ -324,7 +328,7 @@ func intersectSpans(to []Range, from int, other []Range) []Range {
 
 // rangesWithin reports whether b contains every value in a. The ranges in b must be sorted and
 // merged.
-func within(a, b []Range) bool {
+func rangesWithin(a, b []Range) bool {
 	for _, r := range a {
 		k, _ := slices.BinarySearchFunc(b, r, func(x, r Range) int { return cmp.Compare(x.Hi, r.Hi) })
 		if k == len(b) || b[k].Lo > r.Lo {
@@ -336,16 +340,16 @@ func within(a, b []Range) bool {
 
 // commonPattern returns the intersection of the prefixes of component type t in ms, and reports
 // whether it is non-empty.
-func commonPattern(ms []Match, t ComponentType) (pattern, bool) {
-	var out pattern
+func commonPattern(ms []Match, t ComponentType) (addressPattern, bool) {
+	var out addressPattern
 	for i := range ms {
-		c := ms[i].lookup(t)
+		c := ms[i].findComponent(t)
 		if c == nil {
 			continue
 		}
 		p := patternOf(c)
-		if !out.meets(p) {
-			return pattern{}, false
+		if !out.overlaps(p) {
+			return addressPattern{}, false
 		}
 		out.value.hi, out.value.lo = out.value.hi|p.value.hi, out.value.lo|p.value.lo
 		out.mask.hi, out.mask.lo = out.mask.hi|p.mask.hi, out.mask.lo|p.mask.lo
@@ -354,20 +358,20 @@ func commonPattern(ms []Match, t ComponentType) (pattern, bool) {
 }
 
 // overlaps reports whether some address matches both p and q.
-func (p *pattern) meets(q pattern) bool {
+func (p *addressPattern) overlaps(q addressPattern) bool {
 	return (p.value.hi^q.value.hi)&p.mask.hi&q.mask.hi|(p.value.lo^q.value.lo)&p.mask.lo&q.mask.lo == 0
 }
 
 // isSubsetOf reports whether q matches every address that p matches.
-func (p *pattern) inside(q pattern) bool {
-	return q.mask.hi&^p.mask.hi|q.mask.lo&^p.mask.lo == 0 && p.meets(q)
+func (p *addressPattern) isSubsetOf(q addressPattern) bool {
+	return q.mask.hi&^p.mask.hi|q.mask.lo&^p.mask.lo == 0 && p.overlaps(q)
 }
 
 // matchedFragments returns the possible fragment values that m matches, as a set in which bit v
 // represents the value v. It returns all possible values if m has no fragment component.
-func (m *Match) fragments(f Family) uint16 {
-	all := headless.fragments(f)
-	c := m.lookup(Fragment)
+func (m *Match) matchedFragments(f Family) uint16 {
+	all := withoutHeader.possibleFragments(f)
+	c := m.findComponent(Fragment)
 	if c == nil {
 		return all
 	}
@@ -382,10 +386,10 @@ func (m *Match) fragments(f Family) uint16 {
 
 // referencedFlags returns the mask of the TCP flags that any of ms tests. Other flags do not affect
 // these matches.
-func flagBits(ms []Match) uint64 {
+func referencedFlags(ms []Match) uint64 {
 	var named uint64
 	for i := range ms {
-		if c := ms[i].lookup(TCPFlags); c != nil {
+		if c := ms[i].findComponent(TCPFlags); c != nil {
 			for _, op := range c.Ops {
 				named |= op.Value
 			}
@@ -395,9 +399,9 @@ func flagBits(ms []Match) uint64 {
 }
 
 // allMatchFlags reports whether all of ms match the TCP flags v.
-func takesFlags(ms []Match, v uint64) bool {
+func allMatchFlags(ms []Match, v uint64) bool {
 	for i := range ms {
-		if c := ms[i].lookup(TCPFlags); c != nil && !c.mask(v) {
+		if c := ms[i].findComponent(TCPFlags); c != nil && !c.mask(v) {
 			return false
 		}
 	}
@@ -407,9 +411,9 @@ func takesFlags(ms []Match, v uint64) bool {
 // commonFlags returns a combination of TCP flags that all of ms match, and reports whether one
 // exists.
 func commonFlags(ms []Match) (uint64, bool) {
-	named := flagBits(ms)
+	named := referencedFlags(ms)
 	for v := named; ; v = (v - 1) & named { // every subset of the flags
-		if takesFlags(ms, v) {
+		if allMatchFlags(ms, v) {
 			return v, true
 		}
 		if v == 0 {
@@ -419,14 +423,14 @@ func commonFlags(ms []Match) (uint64, bool) {
 }
 
 // coversFlags reports whether o matches every combination of TCP flags that all of ms match.
-func insideFlags(ms []Match, o Match) bool {
-	if o.lookup(TCPFlags) == nil {
+func coversFlags(ms []Match, o Match) bool {
+	if o.findComponent(TCPFlags) == nil {
 		return true
 	}
 	other := []Match{o}
-	named := flagBits(ms) | flagBits(other)
+	named := referencedFlags(ms) | referencedFlags(other)
 	for v := named; ; v = (v - 1) & named {
-		if takesFlags(ms, v) && !takesFlags(other, v) {
+		if allMatchFlags(ms, v) && !allMatchFlags(other, v) {
 			return false
 		}
 		if v == 0 {
@@ -437,9 +441,9 @@ func insideFlags(ms []Match, o Match) bool {
 
 // haveCommonPorts reports whether some pair of source and destination ports matches all of ms. If
 // so, it stores one such pair in p.
-func meetPorts(ms []Match, p *Packet) bool {
-	if slices.ContainsFunc(ms, func(m Match) bool { return m.lookup(Port) != nil }) {
-		pairs := portPairs(ms)
+func haveCommonPorts(ms []Match, p *Packet) bool {
+	if slices.ContainsFunc(ms, func(m Match) bool { return m.findComponent(Port) != nil }) {
+		pairs := commonPortPairs(ms)
 		if len(pairs) == 0 {
 			return false
 		}
@@ -459,14 +463,14 @@ type portPair struct{ src, dst []Range }
 // commonPortPairs returns the port combinations that all of ms match, as a union of portPair
 // values. A "port" component matches if either port does, so each one doubles the number of values
 // to consider.
-func portPairs(ms []Match) []portPair {
+func commonPortPairs(ms []Match) []portPair {
 	all := []portPair{{commonSpans(nil, ms, SourcePort), commonSpans(nil, ms, DestinationPort)}}
 	for i := range ms {
-		c := ms[i].lookup(Port)
+		c := ms[i].findComponent(Port)
 		if c == nil {
 			continue
 		}
-		either := c.spans(nil, ms[i].Family)
+		either := c.appendMatchedRanges(nil, ms[i].Family)
 		var next []portPair
 		for _, p := range all {
 			next = append(next, portPair{intersectSpans(slices.Clone(p.src), 0, either), p.dst},
@@ -478,19 +482,19 @@ func portPairs(ms []Match) []portPair {
 }
 
 // isMatchedBy reports whether o matches every port combination in p.
-func (p *portPair) inside(o *Match) bool {
-	if c := o.lookup(SourcePort); c != nil && !within(p.src, c.spans(nil, o.Family)) {
+func (p *portPair) isMatchedBy(o *Match) bool {
+	if c := o.findComponent(SourcePort); c != nil && !rangesWithin(p.src, c.appendMatchedRanges(nil, o.Family)) {
 		return false
 	}
-	if c := o.lookup(DestinationPort); c != nil && !within(p.dst, c.spans(nil, o.Family)) {
+	if c := o.findComponent(DestinationPort); c != nil && !rangesWithin(p.dst, c.appendMatchedRanges(nil, o.Family)) {
 		return false
 	}
-	c := o.lookup(Port)
+	c := o.findComponent(Port)
 	if c == nil {
 		return true
 	}
 	// If neither side were contained in the "port" ranges, each side would have a port outside
 	// them, and that pair would not match.
-	either := c.spans(nil, o.Family)
-	return within(p.src, either) || within(p.dst, either)
+	either := c.appendMatchedRanges(nil, o.Family)
+	return rangesWithin(p.src, either) || rangesWithin(p.dst, either)
 }

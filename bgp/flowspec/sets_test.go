@@ -301,7 +301,7 @@ func TestPropertySets(t *testing.T) {
 		if got := a.Disjoint(b); got != isDisjoint || b.Disjoint(a) != isDisjoint {
 			t.Fatalf("%v disjoint from %v: %t, want %t", a, b, got, isDisjoint)
 		}
-		if p, ok := witness([]Match{a, b}); ok && !(a.Matches(&p) && b.Matches(&p)) {
+		if p, ok := findCommonPacket([]Match{a, b}); ok && !(a.Matches(&p) && b.Matches(&p)) {
 			t.Fatalf("%+v is said to be in %v and %v", p, a, b)
 		}
 		if got := a.Empty(); got != isEmpty {
@@ -324,7 +324,7 @@ func TestPropertySets(t *testing.T) {
 }
 
 // longV6 reports whether m may be of packets that Conflict does not know: those of IPv6 above 65,535 octets.
-func longV6(m Match) bool { return m.Family == IPv6 && m.lookup(PacketLength) != nil }
+func longV6(m Match) bool { return m.Family == IPv6 && m.findComponent(PacketLength) != nil }
 
 func TestSets(t *testing.T) {
 	for _, tt := range []struct {
@@ -421,7 +421,7 @@ func FuzzSets(f *testing.F) {
 		if split, err := a.SafeSplit(); err == nil && slices.ContainsFunc(split, func(m Match) bool { return m.Matches(&p) }) != inA {
 			t.Fatalf("%v became %v: another answer for %+v", a, split, p)
 		}
-		if p, ok := witness([]Match{a, b}); ok && !(a.Matches(&p) && b.Matches(&p)) {
+		if p, ok := findCommonPacket([]Match{a, b}); ok && !(a.Matches(&p) && b.Matches(&p)) {
 			t.Fatalf("%+v is said to be in %v and %v", p, a, b)
 		}
 	})

@@ -26,39 +26,39 @@ func (m Match) Simplify() (Match, error) {
 	if m.Empty() {
 		return Match{}, fmt.Errorf("cannot simplify %q: %w", m.String(), ErrNoPacket)
 	}
-	s := simple{m: []Match{m}, f: m.Family}
+	s := simplifier{m: []Match{m}, f: m.Family}
 	for i := range m.Components {
 		if c := m.Components[i]; c.Type.IsPrefix() && c.Prefix.Bits() > 0 {
 			s.out = append(s.out, c)
 		}
 	}
-	fragments := headless.fragments(s.f)
-	switch need := m.need(); {
+	fragments := withoutHeader.possibleFragments(s.f)
+	switch need := m.requiredHeaderFields(); {
 	case need == 0:
-		s.number(IPProtocol)
+		s.addNumeric(IPProtocol)
 	case need&needICMP != 0:
-		fragments = withICMP.fragments(s.f)
-		s.icmp()
+		fragments = withICMP.possibleFragments(s.f)
+		s.addICMP()
 	default:
-		fragments = withTCP.fragments(s.f)
-		s.transport()
+		fragments = withTCP.possibleFragments(s.f)
+		s.addTransport()
 	}
-	if taken := m.fragments(s.f) & fragments; taken != fragments {
-		s.out = append(s.out, Component{Type: Fragment, Ops: fragmentOps(taken, fragments, s.f)})
+	if taken := m.matchedFragments(s.f) & fragments; taken != fragments {
+		s.out = append(s.out, Component{Type: Fragment, Ops: simplestFragmentOps(taken, fragments, s.f)})
 	}
 	for _, t := range [...]ComponentType{PacketLength, DSCP, FlowLabel} {
 		if t.In(s.f) {
-			s.number(t)
+			s.addNumeric(t)
 		}
 	}
 	if len(s.out) == 0 {
-		s.out = append(s.out, everything(s.f))
+		s.out = append(s.out, matchAllDestination(s.f))
 	}
 	return NewMatch(s.f, s.out...)
 }
 
 // matchAllDestination returns the destination component that matches every address of family f.
-func everything(f Family) Component {
+func matchAllDestination(f Family) Component {
 	zero := netip.IPv4Unspecified()
 	if f == IPv6 {
 		zero = netip.IPv6Unspecified()
@@ -67,7 +67,7 @@ func everything(f Family) Component {
 }
 
 // A simplifier collects the components of the simplified form of a match.
-type simple struct {
+type simplifier struct {
 	m   []Match // the input match, as a slice of one
 	f   Family
 	out []Component
@@ -75,38 +75,38 @@ type simple struct {
 
 // addNumeric adds the simplified component of the numeric type t, unless it would match every
 // value. It reports whether it added one.
-func (s *simple) number(t ComponentType) bool {
+func (s *simplifier) addNumeric(t ComponentType) bool {
 	spans := commonSpans(nil, s.m, t)
-	if full(spans, t, s.f) {
+	if isFullRange(spans, t, s.f) {
 		return false
 	}
 	s.out = append(s.out, Component{Type: t, Ops: spanOps(spans, t, s.f)})
 	return true
 }
 
-func (s *simple) icmp() {
-	kind, code := s.number(ICMPType), s.number(ICMPCode)
+func (s *simplifier) addICMP() {
+	kind, code := s.addNumeric(ICMPType), s.addNumeric(ICMPCode)
 	if !kind && !code { // must still require an ICMP header
-		s.out = append(s.out, anyValue(ICMPType))
+		s.out = append(s.out, matchAnyValue(ICMPType))
 	}
 }
 
 // matchAnyValue returns a component that matches every packet that has the field t.
-func anyValue(t ComponentType) Component {
+func matchAnyValue(t ComponentType) Component {
 	return Component{Type: t, Ops: []Op{{Flags: GT | EQ}}}
 }
 
 // addTransport adds the simplified conditions on ports and TCP flags, and the protocol if it is not
 // implied.
-func (s *simple) transport() {
-	ports := s.ports()
+func (s *simplifier) addTransport() {
+	ports := s.addPorts()
 	if c, ok := s.m[0].Component(TCPFlags); ok {
-		if ops := flagOps(&c); ops != nil {
+		if ops := simplestFlagOps(&c); ops != nil {
 			s.out = append(s.out, Component{Type: TCPFlags, Ops: ops})
 			return
 		}
 	}
-	tcp, udp := meetIn(s.m, withTCP, new(Packet)), meetIn(s.m, withUDP, new(Packet))
+	tcp, udp := haveCommonPacketInClass(s.m, withTCP, new(Packet)), haveCommonPacketInClass(s.m, withUDP, new(Packet))
 	switch {
 	case !udp:
 		s.out = append(s.out, Proto(protoTCP))
@@ -114,24 +114,24 @@ func (s *simple) transport() {
 		s.out = append(s.out, Proto(protoUDP))
 	}
 	if !ports {
-		s.out = append(s.out, anyValue(Port))
+		s.out = append(s.out, matchAnyValue(Port))
 	}
 }
 
 // addPorts adds the simplified port conditions, and reports whether it added any. A "port"
 // component excludes only the pairs in which neither port is in its list, so it is kept only if the
 // other port conditions allow such pairs.
-func (s *simple) ports() bool {
+func (s *simplifier) addPorts() bool {
 	src, dst := commonSpans(nil, s.m, SourcePort), commonSpans(nil, s.m, DestinationPort)
 	either := commonSpans(nil, s.m, Port)
 	srcIn, dstIn := intersectSpans(slices.Clone(src), 0, either), intersectSpans(slices.Clone(dst), 0, either)
-	all := []Range{{Hi: Port.top(s.f)}}
+	all := []Range{{Hi: Port.upperBound(s.f)}}
 	switch {
 	case len(dstIn) == 0:
 		src, either = srcIn, all
 	case len(srcIn) == 0:
 		dst, either = dstIn, all
-	case within(src, either) || within(dst, either):
+	case rangesWithin(src, either) || rangesWithin(dst, either):
 		either = all
 	default:
 		either = joinSpans(slices.Concat(srcIn, dstIn), 0)
@@ -141,7 +141,7 @@ func (s *simple) ports() bool {
 		t     ComponentType
 		spans []Range
 	}{{Port, either}, {DestinationPort, dst}, {SourcePort, src}} {
-		if !full(x.spans, x.t, s.f) {
+		if !isFullRange(x.spans, x.t, s.f) {
 			some = true
 			s.out = append(s.out, Component{Type: x.t, Ops: spanOps(x.spans, x.t, s.f)})
 		}
@@ -149,8 +149,8 @@ func (s *simple) ports() bool {
 	return some
 }
 
-func full(spans []Range, t ComponentType, f Family) bool {
-	return len(spans) == 1 && spans[0] == Range{Hi: t.top(f)}
+func isFullRange(spans []Range, t ComponentType, f Family) bool {
+	return len(spans) == 1 && spans[0] == Range{Hi: t.upperBound(f)}
 }
 
 // spanOps returns the numeric operators that match spans, which must be a non-empty, sorted list of
@@ -163,7 +163,7 @@ func spanOps(spans []Range, t ComponentType, f Family) []Op {
 			out = append(out, Op{Flags: GT, Value: t.maxValue(f)})
 		case r.Lo == r.Hi:
 			out = append(out, Op{Flags: EQ, Value: r.Lo})
-		case r.Hi == t.top(f):
+		case r.Hi == t.upperBound(f):
 			out = append(out, Op{Flags: GT | EQ, Value: r.Lo})
 		case r.Lo == 0:
 			out = append(out, Op{Flags: LT | EQ, Value: r.Hi})
@@ -211,7 +211,7 @@ func (m Match) SafeSplit() ([]Match, error) {
 	}
 	for i := range out {
 		if len(out[i].Components) == 0 {
-			out[i].Components = []Component{everything(m.Family)}
+			out[i].Components = []Component{matchAllDestination(m.Family)}
 		}
 		if err := CheckSafe(out[i]); err != nil {
 			return nil, fmt.Errorf("cannot split %q: %w", m.String(), err)
@@ -230,26 +230,26 @@ func safeComponents(c *Component, f Family) []Component {
 	var ops []Op
 	switch c.Type {
 	case TCPFlags:
-		if ops = flagOps(c); ops == nil {
+		if ops = simplestFlagOps(c); ops == nil {
 			// This operator matches any flags, but still requires a TCP header.
 			ops = []Op{{Flags: All}}
 		}
 	case Fragment:
 		m := Match{Family: f, Components: []Component{*c}}
-		taken, all := m.fragments(f), headless.fragments(f)
+		taken, all := m.matchedFragments(f), withoutHeader.possibleFragments(f)
 		if taken == all {
 			return nil
 		}
-		ops = fragmentOps(taken, all, f)
+		ops = simplestFragmentOps(taken, all, f)
 	default:
-		spans := c.spans(nil, f)
-		if full(spans, c.Type, f) && c.Type.need() == 0 {
+		spans := c.appendMatchedRanges(nil, f)
+		if isFullRange(spans, c.Type, f) && c.Type.requiredFields() == 0 {
 			return nil
 		}
 		ops = spanOps(spans, c.Type, f)
 	}
 	var out []Component
-	for _, some := range distribute(ops, MaxSafeValues) {
+	for _, some := range splitOps(ops, MaxSafeValues) {
 		out = append(out, Component{Type: c.Type, Ops: some})
 	}
 	return out
@@ -258,7 +258,7 @@ func safeComponents(c *Component, f Family) []Component {
 // splitOps splits an operator list into the fewest lists of at most n operators whose union is
 // equivalent to it. Operators joined by AND, which must come in pairs, stay together. It places the
 // pairs first, n/2 per list, and then fills the gaps with single operators.
-func distribute(ops []Op, n int) [][]Op {
+func splitOps(ops []Op, n int) [][]Op {
 	var pairs, singles [][]Op
 	for i := 0; i < len(ops); {
 		end := i + 1

@@ -83,20 +83,20 @@ func rewritten(r *rand.Rand, m Match) Match {
 		}
 		c.Ops = slices.Concat(groups...)
 	}
-	has := func(t ComponentType) bool { return m.lookup(t) != nil }
+	has := func(t ComponentType) bool { return m.findComponent(t) != nil }
 	switch {
 	case has(DestinationPort) && has(SourcePort) && has(Port):
-		c := out.lookup(Port)
+		c := out.findComponent(Port)
 		c.Ops = append(slices.Clip(c.Ops), Op{Flags: EQ, Value: 200 + r.Uint64N(3)}) // of neither, as a rule
 	case has(DestinationPort) && has(Port):
-		src := Component{Type: SourcePort, Ops: slices.Clone(m.lookup(Port).Ops)} // the same if it cannot be the other
+		src := Component{Type: SourcePort, Ops: slices.Clone(m.findComponent(Port).Ops)} // the same if it cannot be the other
 		out.Components = slices.DeleteFunc(append(out.Components, src), func(c Component) bool { return c.Type == Port })
 	case r.IntN(2) == 0:
 	case has(DestinationPort) && has(SourcePort):
-		out.Components = append(out.Components, Component{Type: Port, Ops: slices.Clone(m.lookup(DestinationPort).Ops)})
-	case !has(IPProtocol) && m.need()&(needPorts|needTCP) != 0:
+		out.Components = append(out.Components, Component{Type: Port, Ops: slices.Clone(m.findComponent(DestinationPort).Ops)})
+	case !has(IPProtocol) && m.requiredHeaderFields()&(needPorts|needTCP) != 0:
 		out.Components = append(out.Components, Proto(6, 17))
-	case !has(Port) && m.need()&(needPorts|needTCP) != 0:
+	case !has(Port) && m.requiredHeaderFields()&(needPorts|needTCP) != 0:
 		out.Components = append(out.Components, Ports(Port, Range{0, 65535}))
 	case !has(TCPFlags) && has(IPProtocol):
 		out.Components = append(out.Components, Component{Type: TCPFlags, Ops: []Op{{Flags: All}}})

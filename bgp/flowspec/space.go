@@ -13,10 +13,10 @@ import (
 // It errs on the side of true if the other components exclude every packet (see Empty), if a prefix
 // is invalid, or if an IPv4 match overlaps an IPv4-mapped prefix such as ::ffff:203.0.113.0/120.
 func (m Match) Reaches(space ...netip.Prefix) bool {
-	c := m.lookup(DestinationPrefix)
-	var takes pattern
+	c := m.findComponent(DestinationPrefix)
+	var dst addressPattern
 	if c != nil {
-		takes = patternOf(c)
+		dst = patternOf(c)
 	}
 	return slices.ContainsFunc(space, func(p netip.Prefix) bool {
 		if !p.IsValid() {
@@ -28,7 +28,7 @@ func (m Match) Reaches(space ...netip.Prefix) bool {
 		if p.Addr().Is4() != (m.Family == IPv4) {
 			return false
 		}
-		return takes.meets(pattern{addressMask(0, p.Bits()), addressOf(p.Addr())})
+		return dst.overlaps(addressPattern{addressMask(0, p.Bits()), addressOf(p.Addr())})
 	})
 }
 
@@ -89,7 +89,7 @@ func (s RuleSet) Adding(r Rule) Change {
 		}
 	}
 	for i := range s.rules[:c.At] {
-		if s.rules[i].continues() && s.together(i, &r) {
+		if s.rules[i].continues() && s.canSharePacket(i, &r) {
 			c.Shares = append(c.Shares, i)
 		}
 	}
@@ -101,7 +101,7 @@ func (s RuleSet) Adding(r Rule) Change {
 	}
 	for i := after; i < len(s.rules); i++ {
 		switch {
-		case !s.together(i, &r):
+		case !s.canSharePacket(i, &r):
 		case !stops:
 			c.Shares = append(c.Shares, i)
 		default:
@@ -117,9 +117,9 @@ func (s RuleSet) Adding(r Rule) Change {
 // canSharePacket reports whether a packet that matches both rule i and r may reach both. It returns
 // false if they have no packet in common, or if a single terminating rule before the later of the
 // two matches all their common packets.
-func (s RuleSet) together(i int, r *Rule) bool {
+func (s RuleSet) canSharePacket(i int, r *Rule) bool {
 	common := []Match{s.rules[i].Match, r.Match}
-	one, ok := witness(common)
+	one, ok := findCommonPacket(common)
 	if !ok {
 		return false
 	}
@@ -132,7 +132,7 @@ func (s RuleSet) together(i int, r *Rule) bool {
 		if k == i || !e.Match.Matches(&one) { // cheap test before the exact one
 			continue
 		}
-		if !e.continues() && Compare(e.Match, r.Match) != 0 && covers(e.Match, common) {
+		if !e.continues() && Compare(e.Match, r.Match) != 0 && coversIntersection(e.Match, common) {
 			return false
 		}
 	}

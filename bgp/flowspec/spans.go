@@ -12,16 +12,16 @@ func appendSpans(to []Range, ops []Op, most uint64) []Range {
 	for i := 0; i < len(ops); {
 		group := len(to)
 		to = append(to, Range{Hi: most})
-		to = ops[i].narrow(to, group)
+		to = ops[i].restrictRanges(to, group)
 		for i++; i < len(ops) && ops[i].Flags&And != 0; i++ {
-			to = ops[i].narrow(to, group)
+			to = ops[i].restrictRanges(to, group)
 		}
 	}
 	return joinSpans(to, begin)
 }
 
 // restrictRanges reduces the ranges in to[from:] to the values that o matches.
-func (o Op) narrow(to []Range, from int) []Range {
+func (o Op) restrictRanges(to []Range, from int) []Range {
 	const top = 1<<64 - 1
 	less := o.Flags&LT != 0
 	same := o.Flags&EQ != 0
@@ -30,23 +30,23 @@ func (o Op) narrow(to []Range, from int) []Range {
 	case less && more && same:
 		return to
 	case less && more:
-		return except(to, from, o.Value)
+		return removeValue(to, from, o.Value)
 	case more && same:
-		return clip(to, from, Range{Lo: o.Value, Hi: top})
+		return clipRanges(to, from, Range{Lo: o.Value, Hi: top})
 	case more:
-		return clip(to, from, Range{Lo: o.Value + 1, Hi: top})
+		return clipRanges(to, from, Range{Lo: o.Value + 1, Hi: top})
 	case less && same:
-		return clip(to, from, Range{Hi: o.Value})
+		return clipRanges(to, from, Range{Hi: o.Value})
 	case less && o.Value > 0:
-		return clip(to, from, Range{Hi: o.Value - 1})
+		return clipRanges(to, from, Range{Hi: o.Value - 1})
 	case same:
-		return clip(to, from, One(o.Value))
+		return clipRanges(to, from, One(o.Value))
 	}
 	return to[:from]
 }
 
 // removeValue removes v from the ranges in to[from:]. The result may be unsorted.
-func except(to []Range, from int, v uint64) []Range {
+func removeValue(to []Range, from int, v uint64) []Range {
 	for i := from; i < len(to); i++ {
 		r := to[i]
 		if v < r.Lo || v > r.Hi {
@@ -65,7 +65,7 @@ func except(to []Range, from int, v uint64) []Range {
 }
 
 // clipRanges reduces the ranges in to[from:] to the values in keep.
-func clip(to []Range, from int, keep Range) []Range {
+func clipRanges(to []Range, from int, keep Range) []Range {
 	n := from
 	for _, r := range to[from:] {
 		if r.Lo, r.Hi = max(r.Lo, keep.Lo), min(r.Hi, keep.Hi); r.Lo <= r.Hi {

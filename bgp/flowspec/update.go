@@ -127,12 +127,12 @@ func DecodeUpdate(attributes []byte) (Update, error) {
 	for b := attributes; len(b) > 0; {
 		flags, kind, value, rest, err := splitAttribute(b)
 		d.attributes++
-		d.others = d.others || kind != AttrMPUnreachNLRI
+		d.hasOtherAttributes = d.hasOtherAttributes || kind != AttrMPUnreachNLRI
 		if err != nil {
-			d.note(err)
+			d.recordError(err)
 			break
 		}
-		d.note(d.attribute(flags, kind, value))
+		d.recordError(d.decodeAttribute(flags, kind, value))
 		b = rest
 	}
 	return d.result()
@@ -141,23 +141,23 @@ func DecodeUpdate(attributes []byte) (Update, error) {
 // An updateDecoder accumulates the content of an UPDATE message and the error with the strongest
 // handling.
 type updateDecoder struct {
-	update Update
-	seen   map[uint8]bool
-	worst  *MalformedError
+	update    Update
+	seen      map[uint8]bool
+	strongest *MalformedError
 
 	attributes int
 	// hasOtherAttributes is true if there is an attribute other than MP_UNREACH_NLRI.
-	others bool
+	hasOtherAttributes bool
 	// hasReachableNLRI is true if an MP_REACH_NLRI of any family contains NLRI, even malformed
 	// ones.
-	reachable bool
+	hasReachableNLRI bool
 }
 
 // recordError keeps err if its handling is stronger than that of every earlier error. It ignores
 // nil.
-func (d *updateDecoder) note(err *MalformedError) {
-	if err != nil && (d.worst == nil || err.Handling > d.worst.Handling) {
-		d.worst = err
+func (d *updateDecoder) recordError(err *MalformedError) {
+	if err != nil && (d.strongest == nil || err.Handling > d.strongest.Handling) {
+		d.strongest = err
 	}
 }
 
@@ -172,22 +172,22 @@ func (d *updateDecoder) result() (Update, error) {
 	if d.attributes > 1 {
 		u.EndOfRIB = 0
 	}
-	if d.worst == nil {
+	if d.strongest == nil {
 		return u, nil
 	}
-	mayEscalate := d.worst.Handling > AttributeDiscard && d.worst.Handling < SessionReset
-	missingNLRI := d.others && !d.reachable
+	mayEscalate := d.strongest.Handling > AttributeDiscard && d.strongest.Handling < SessionReset
+	missingNLRI := d.hasOtherAttributes && !d.hasReachableNLRI
 	if mayEscalate && missingNLRI {
-		d.worst = malformed(SessionReset, d.worst.Attribute, fmt.Errorf("no reachable NLRI, and %w", d.worst))
+		d.strongest = malformed(SessionReset, d.strongest.Attribute, fmt.Errorf("no reachable NLRI, and %w", d.strongest))
 	}
-	switch d.worst.Handling {
+	switch d.strongest.Handling {
 	case AttributeDiscard:
-		return u, d.worst
+		return u, d.strongest
 	case TreatAsWithdraw:
-		return Update{Withdrawn: append(u.Withdrawn, u.Announced...)}, d.worst
+		return Update{Withdrawn: append(u.Withdrawn, u.Announced...)}, d.strongest
 	case DisableFamily, SessionReset:
 	}
-	return Update{}, d.worst
+	return Update{}, d.strongest
 }
 
 // extendedLengthFlag is the attribute flag that indicates a two-octet length field (RFC 4271
@@ -216,7 +216,7 @@ func splitAttribute(b []byte) (flags, kind uint8, value, rest []byte, err *Malfo
 
 // decodeAttribute decodes one path attribute into d. It returns an error if the attribute is
 // repeated or has the wrong flags, and records errors in its value with recordError.
-func (d *updateDecoder) attribute(flags, kind uint8, value []byte) *MalformedError {
+func (d *updateDecoder) decodeAttribute(flags, kind uint8, value []byte) *MalformedError {
 	const optional, transitive = 0x80, 0x40
 	want := uint8(optional)
 	switch kind {
@@ -236,12 +236,12 @@ func (d *updateDecoder) attribute(flags, kind uint8, value []byte) *MalformedErr
 	}
 	switch kind {
 	case AttrMPReachNLRI:
-		d.note(d.reach(value))
+		d.recordError(d.decodeMPReach(value))
 	case AttrMPUnreachNLRI:
-		d.note(d.unreach(value))
+		d.recordError(d.decodeMPUnreach(value))
 	default:
 		actions, err := decodeCommunities(kind, value)
-		d.note(err)
+		d.recordError(err)
 		for _, a := range actions {
 			if !slices.Contains(d.update.Actions, a) {
 				d.update.Actions = append(d.update.Actions, a)
@@ -275,9 +275,9 @@ func familyOfNLRI(kind uint8, value []byte) (Family, *MalformedError) {
 
 // decodeMPReach decodes an MP_REACH_NLRI attribute, which consists of the AFI, the SAFI, the next
 // hop with its length, a reserved octet and the NLRI (RFC 4760 section 3).
-func (d *updateDecoder) reach(value []byte) *MalformedError {
+func (d *updateDecoder) decodeMPReach(value []byte) *MalformedError {
 	const fixed = 5
-	d.reachable = len(value) > fixed && len(value) > fixed+int(value[3])
+	d.hasReachableNLRI = len(value) > fixed && len(value) > fixed+int(value[3])
 	f, err := familyOfNLRI(AttrMPReachNLRI, value)
 	if err != nil || f == 0 {
 		return err
@@ -292,7 +292,7 @@ func (d *updateDecoder) reach(value []byte) *MalformedError {
 
 // decodeMPUnreach decodes an MP_UNREACH_NLRI attribute, which consists of the AFI, the SAFI and the
 // NLRI (RFC 4760 section 4).
-func (d *updateDecoder) unreach(value []byte) *MalformedError {
+func (d *updateDecoder) decodeMPUnreach(value []byte) *MalformedError {
 	f, err := familyOfNLRI(AttrMPUnreachNLRI, value)
 	if err != nil || f == 0 {
 		return err

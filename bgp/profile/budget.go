@@ -13,7 +13,7 @@ const StopPercent = 80
 
 // usableLimit returns StopPercent of limit. A limit of 0, which means unlimited or unknown,
 // stays 0.
-func share(limit int) int { return limit/100*StopPercent + limit%100*StopPercent/100 }
+func usableLimit(limit int) int { return limit/100*StopPercent + limit%100*StopPercent/100 }
 
 // Budget holds the resources that a set of rules uses on one router, and the maximums (RulesStop
 // and EntriesStop) that it may use. A maximum of 0 means that the limit is unknown and is not
@@ -39,14 +39,14 @@ func (p *Profile) Spend(rules []flowspec.Rule, maxPrefix, maxEntries int) Budget
 
 // Empty returns the budget of a router without rules. See Spend for the parameters.
 func (p *Profile) Empty(maxPrefix, maxEntries int) Budget {
-	b := Budget{RulesStop: share(maxPrefix), Unit: p.model.unit()}
+	b := Budget{RulesStop: usableLimit(maxPrefix), Unit: p.costModel.unit()}
 	if validated := p.Limits.MaxRules; validated > 0 && (b.RulesStop == 0 || b.RulesStop > validated) {
 		b.RulesStop = validated
 	}
 	if maxEntries == 0 {
 		maxEntries = p.Limits.MaxEntries
 	}
-	b.EntriesStop = share(maxEntries)
+	b.EntriesStop = usableLimit(maxEntries)
 	return b
 }
 

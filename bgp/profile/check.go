@@ -61,7 +61,7 @@ func (p *Profile) Check(r flowspec.Rule) []Finding {
 		out = append(out, p.checkComponent(r.Match, r.Match.Components[i])...)
 	}
 	out = append(out, p.checkCombinations(r.Match)...)
-	out = append(out, p.checkWhole(r.Match)...)
+	out = append(out, p.checkWholeMatch(r.Match)...)
 	if len(out) == 0 {
 		if err := flowspec.CheckSafe(r.Match); err != nil {
 			out = append(out, Finding{Code: CodeUnsafe, Text: err.Error(), Splits: true, Basis: Measured, Source: safeSubset()})
@@ -70,7 +70,7 @@ func (p *Profile) Check(r flowspec.Rule) []Finding {
 	for _, a := range r.Actions {
 		out = append(out, p.checkAction(a, r.Match.Family)...)
 	}
-	if stop := share(p.Limits.MaxEntries); len(out) == 0 && stop > 0 {
+	if stop := usableLimit(p.Limits.MaxEntries); len(out) == 0 && stop > 0 {
 		if price := p.Price(r); price.Entries > stop {
 			out = append(out, Finding{
 				Code: CodePrice,
@@ -84,10 +84,10 @@ func (p *Profile) Check(r flowspec.Rule) []Finding {
 
 // unsupportedFinding returns a Finding for a feature that s marks as unsupported. subject is the
 // condition or action to quote in its text.
-func (p *Profile) refuse(code Code, t flowspec.ComponentType, s Support, what, fix string, splits bool) Finding {
+func (p *Profile) unsupportedFinding(code Code, t flowspec.ComponentType, s Support, subject, fix string, splits bool) Finding {
 	return Finding{
 		Code: code, Component: t, Fix: fix, Splits: splits, Basis: s.Basis, Source: s.Source,
-		Text: fmt.Sprintf("%q: %s %s", what, p.Name, s.Instead),
+		Text: fmt.Sprintf("%q: %s %s", subject, p.Name, s.Instead),
 	}
 }
 
@@ -95,17 +95,17 @@ func (p *Profile) checkComponent(m flowspec.Match, c flowspec.Component) []Findi
 	s := p.Component(m.Family, c.Type)
 	if !s.OK {
 		fix, splits := "leave the condition out, or announce the rule to other routers", false
-		if c.Type == flowspec.Port && p.portSplits(m.Family) {
+		if c.Type == flowspec.Port && p.canSplitPort(m.Family) {
 			fix, splits = "split it into one rule for the source port and one for the destination port", true
 		}
-		return []Finding{p.refuse(CodeComponent, c.Type, s.Support, c.String(), fix, splits)}
+		return []Finding{p.unsupportedFinding(CodeComponent, c.Type, s.Support, c.String(), fix, splits)}
 	}
 	switch excluded := p.checkForms(m.Family, c); {
 	case len(excluded) > 0:
 		return excluded
 	case s.OneValue && !isOneValue(c):
 		s.Instead = "takes a single value here, neither a list nor a range"
-		return []Finding{p.refuse(CodeValues, c.Type, s.Support, c.String(), "split it into one rule for each value", true)}
+		return []Finding{p.unsupportedFinding(CodeValues, c.Type, s.Support, c.String(), "split it into one rule for each value", true)}
 	case c.Type.IsBitmask():
 		return p.checkMask(s, c)
 	}
@@ -122,16 +122,16 @@ func (p *Profile) checkMask(s ComponentSupport, c flowspec.Component) []Finding 
 	for _, e := range list {
 		if s.Bits != 0 && e.mask&^s.Bits != 0 {
 			s.Instead = fmt.Sprintf("does not know the bits 0x%x", e.mask&^s.Bits)
-			return []Finding{p.refuse(CodeValues, c.Type, s.Support, c.String(), "leave these bits out", false)}
+			return []Finding{p.unsupportedFinding(CodeValues, c.Type, s.Support, c.String(), "leave these bits out", false)}
 		}
 		if s.NoNot && e.value != e.mask {
 			s.Instead = "can ask for bits that are set, not for bits that are clear"
-			return []Finding{p.refuse(CodeValues, c.Type, s.Support, c.String(), "ask for bits that are set", false)}
+			return []Finding{p.unsupportedFinding(CodeValues, c.Type, s.Support, c.String(), "ask for bits that are set", false)}
 		}
 	}
 	if s.OneMask && len(list) != 1 {
 		s.Instead = "takes one value under one mask here, no alternatives"
-		return []Finding{p.refuse(CodeValues, c.Type, s.Support, c.String(), "split it into one rule for each alternative", true)}
+		return []Finding{p.unsupportedFinding(CodeValues, c.Type, s.Support, c.String(), "split it into one rule for each alternative", true)}
 	}
 	return nil
 }
@@ -147,7 +147,7 @@ func (p *Profile) checkCombinations(m flowspec.Match) []Finding {
 				basis, fix = Assumed, "leave one of the two out"
 			}
 			out = append(out, Finding{
-				Code: CodeCombination, Component: c.A, Splits: c.A == flowspec.Port && p.portSplits(m.Family), Basis: basis, Source: c.Source,
+				Code: CodeCombination, Component: c.A, Splits: c.A == flowspec.Port && p.canSplitPort(m.Family), Basis: basis, Source: c.Source,
 				Text: fmt.Sprintf("%q and %q: %s does not take both in one rule", a.String(), b.String(), p.Name),
 				Fix:  fix,
 			})
@@ -158,7 +158,7 @@ func (p *Profile) checkCombinations(m flowspec.Match) []Finding {
 
 // canSplitPort reports whether the router matches both source and destination ports, so that a
 // "port" component can be replaced by them.
-func (p *Profile) portSplits(f flowspec.Family) bool {
+func (p *Profile) canSplitPort(f flowspec.Family) bool {
 	return p.Component(f, flowspec.SourcePort).OK && p.Component(f, flowspec.DestinationPort).OK
 }
 
@@ -174,7 +174,7 @@ func (p *Profile) checkAction(a flowspec.Action, f flowspec.Family) []Finding {
 		if s.Encoding != "" {
 			fix = "choose another action for this router, which knows only " + s.Encoding
 		}
-		out = append(out, p.refuse(CodeAction, 0, in, ability.String(), fix, false))
+		out = append(out, p.unsupportedFinding(CodeAction, 0, in, ability.String(), fix, false))
 	}
 	return out
 }

@@ -10,47 +10,47 @@ import (
 // but enforces none. Interoperability tests have shown that the daemon receives and understands
 // each component and action, except for the actions in lacks. docs/contributing/interop.md lists
 // the results.
-func carries(name, title string, lacks ...ActionSupport) *Profile {
+func carryOnlyProfile(name, title string, lacks ...ActionSupport) *Profile {
 	seen := Support{OK: true, Basis: Measured, Source: interopMatrix()}
-	p := &Profile{Name: name, Title: title, Enforces: CarriesOnly, model: modelRoutes}
+	p := &Profile{Name: name, Title: title, Enforces: CarriesOnly, costModel: modelRoutes}
 	for _, f := range [...]flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
 		for t := flowspec.DestinationPrefix; t <= flowspec.FlowLabel; t++ {
 			if t.In(f) {
-				p.Components = append(p.Components, components(f, seen, t)...)
+				p.Components = append(p.Components, componentRows(f, seen, t)...)
 			}
 		}
 	}
-	for _, a := range abilities() {
+	for _, a := range allAbilities() {
 		if i := slices.IndexFunc(lacks, func(l ActionSupport) bool { return l.Ability == a }); i >= 0 {
 			p.Actions = append(p.Actions, lacks[i])
 			continue
 		}
-		p.Actions = append(p.Actions, abilitiesOf(seen, a)...)
+		p.Actions = append(p.Actions, actionRows(seen, a)...)
 	}
 	return p
 }
 
 const routersTest = "integration/routers_test.go"
 
-func interopMatrix() Source { return testOf("TestInterop", "docs/contributing/interop.md") }
+func interopMatrix() Source { return testSource("TestInterop", "docs/contributing/interop.md") }
 
 // measuredRTBH returns the Support of a daemon that accepted blackhole routes in TestRTBHRouters.
-func blackholes() Support {
-	return Support{OK: true, Basis: Measured, Source: testOf("TestRTBHRouters", "integration/rtbh_test.go")}
+func measuredRTBH() Support {
+	return Support{OK: true, Basis: Measured, Source: testSource("TestRTBHRouters", "integration/rtbh_test.go")}
 }
 
 func frr() *Profile {
-	lacks := abilitiesOf(lacking(Measured, interopMatrix(), "keeps the community 0x800c and does not know it"), PolicesPackets)
-	lacks = append(lacks, abilitiesOf(lacking(Measured, interopMatrix(), "looks for the bits of a traffic-action in another octet"), Continues, Samples)...)
-	lacks = append(lacks, abilitiesOf(lacking(Measured, interopMatrix(), "keeps attribute 25 and does not know it"), RedirectsIPv6RT, RedirectsToIPv6)...)
-	p := carries("frr", "FRRouting bgpd", lacks...)
-	p.RTBH = blackholes()
+	lacks := actionRows(unsupported(Measured, interopMatrix(), "keeps the community 0x800c and does not know it"), PolicesPackets)
+	lacks = append(lacks, actionRows(unsupported(Measured, interopMatrix(), "looks for the bits of a traffic-action in another octet"), Continues, Samples)...)
+	lacks = append(lacks, actionRows(unsupported(Measured, interopMatrix(), "keeps attribute 25 and does not know it"), RedirectsIPv6RT, RedirectsToIPv6)...)
+	p := carryOnlyProfile("frr", "FRRouting bgpd", lacks...)
+	p.RTBH = measuredRTBH()
 	p.Quirks = []Quirk{
 		{"The Netfilter driver that would put rules into the kernel is not part of FRR. With one, a rate above 0 would redirect, not shape.", frrGuide("Limitations / Known Issues")},
 		{"It does not validate rules (RFC 8955 section 6).", frrGuide("Limitations / Known Issues")},
 		{
 			"It advertises every rule to its other neighbours unless an outbound map denies it. For a route reflector use frr-reflector.",
-			testOf("TestRouters", routersTest),
+			testSource("TestRouters", routersTest),
 		},
 	}
 	return p
@@ -62,10 +62,10 @@ func frrReflector() *Profile {
 	p := frr()
 	p.Name = "frr-reflector"
 	p.Title = "FRRouting bgpd as a route reflector"
-	p.recorded = "frr"
-	p.model = modelMessage
-	measured := testOf("TestReflector", "integration/reflector_test.go")
-	p.Limits = Limits{MaxEntries: maxMessage, MaxEntriesSource: measured}
+	p.evidenceProfile = "frr"
+	p.costModel = modelMessage
+	measured := testSource("TestReflector", "integration/reflector_test.go")
+	p.Limits = Limits{MaxEntries: maxMessageOctets, MaxEntriesSource: measured}
 	p.Quirks = append(p.Quirks, Quirk{
 		"When the rules fill more than a message of 4,096 octets, version 8.4 sends one of 4,097, and the router behind it ends the session each time. " +
 			"So all rules together may take 80 % of one message.", measured,
@@ -74,11 +74,11 @@ func frrReflector() *Profile {
 }
 
 // maxMessageOctets is the maximum length of a BGP message (RFC 4271 section 4).
-const maxMessage = 4096
+const maxMessageOctets = 4096
 
 func bird() *Profile {
-	p := carries("bird", "BIRD 2")
-	p.RTBH = blackholes()
+	p := carryOnlyProfile("bird", "BIRD 2")
+	p.RTBH = measuredRTBH()
 	p.Quirks = []Quirk{
 		{
 			"Rules are in the tables flow4 and flow6, which the kernel protocol does not take.",
@@ -91,8 +91,8 @@ func bird() *Profile {
 }
 
 func gobgp() *Profile {
-	p := carries("gobgp", "GoBGP gobgpd")
-	p.RTBH = lacking(Published, gobgpGuide(), "has no data plane of its own and installs a route only through another daemon")
+	p := carryOnlyProfile("gobgp", "GoBGP gobgpd")
+	p.RTBH = unsupported(Published, gobgpGuide(), "has no data plane of its own and installs a route only through another daemon")
 	p.Quirks = []Quirk{
 		{"Versions before 4 can be killed by a malformed rule of any neighbour.", Source{Title: "decision 1, GoBGP v4", URL: "docs/contributing/decisions.md"}},
 	}
@@ -103,7 +103,7 @@ func gobgp() *Profile {
 func linuxEdge() *Profile {
 	payload := nftManual("PAYLOAD EXPRESSIONS")
 	p := &Profile{
-		Name: "linux-edge", Title: "Linux router with nftables", Enforces: InSoftware, model: modelNft,
+		Name: "linux-edge", Title: "Linux router with nftables", Enforces: InSoftware, costModel: modelNft,
 		RTBH: assumed(rfc5635()),
 		Quirks: []Quirk{
 			{"Each rule that is tried in sequence costs packets per second; sets and maps do not.", nftManual("SETS, MAPS")},
@@ -112,17 +112,17 @@ func linuxEdge() *Profile {
 	for _, f := range [...]flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
 		for t := flowspec.DestinationPrefix; t <= flowspec.FlowLabel; t++ {
 			if t.In(f) {
-				p.Components = append(p.Components, components(f, published(payload), t)...)
+				p.Components = append(p.Components, componentRows(f, published(payload), t)...)
 			}
 		}
 	}
-	p.Actions = append(abilitiesOf(published(nftManual("VERDICT STATEMENT")), Discards, Continues),
-		abilitiesOf(published(nftManual("LIMIT STATEMENT")), PolicesBytes, PolicesPackets)...)
-	p.Actions = append(p.Actions, abilitiesOf(published(nftManual("PAYLOAD STATEMENT")), Marks)...)
-	p.Actions = append(p.Actions, abilitiesOf(lacking(Assumed, noStatement(), "has no VRF and no tunnel to redirect to in the lab"),
+	p.Actions = append(actionRows(published(nftManual("VERDICT STATEMENT")), Discards, Continues),
+		actionRows(published(nftManual("LIMIT STATEMENT")), PolicesBytes, PolicesPackets)...)
+	p.Actions = append(p.Actions, actionRows(published(nftManual("PAYLOAD STATEMENT")), Marks)...)
+	p.Actions = append(p.Actions, actionRows(unsupported(Assumed, noStatement(), "has no VRF and no tunnel to redirect to in the lab"),
 		RedirectsAS2, RedirectsIPv4RT, RedirectsAS4, RedirectsIPv6RT, RedirectsToIPv4, RedirectsToIPv6)...)
-	p.Actions = append(p.Actions, abilitiesOf(lacking(Published, nftManual("DUP STATEMENT"), "cannot copy in family inet, only in ip and ip6 (tried with nft 1.0.6)"), CopiesToIP)...)
-	p.Actions = append(p.Actions, abilitiesOf(published(nftManual("LOG STATEMENT")), Samples)...)
+	p.Actions = append(p.Actions, actionRows(unsupported(Published, nftManual("DUP STATEMENT"), "cannot copy in family inet, only in ip and ip6 (tried with nft 1.0.6)"), CopiesToIP)...)
+	p.Actions = append(p.Actions, actionRows(published(nftManual("LOG STATEMENT")), Samples)...)
 	return p
 }
 
@@ -135,7 +135,7 @@ func linuxEdgePBR() *Profile {
 	p.Quirks = nil
 	for i := range p.Actions {
 		if a := &p.Actions[i]; a.Ability == RedirectsToIPv4 || a.Ability == RedirectsToIPv6 {
-			a.Support = Support{OK: true, Basis: Measured, Source: testOf("TestRedirect", "internal/router/enforcer")}
+			a.Support = Support{OK: true, Basis: Measured, Source: testSource("TestRedirect", "internal/router/enforcer")}
 		}
 	}
 	return p

@@ -44,7 +44,7 @@ func (p *Profile) Tested() (Evidence, bool) {
 	var newest Evidence
 	found := false
 	for _, e := range p.Runs() {
-		if e.received() && (!found || e.Date >= newest.Date) {
+		if e.rulesReceived() && (!found || e.Date >= newest.Date) {
 			newest, found = e, true
 		}
 	}
@@ -55,7 +55,7 @@ func (p *Profile) Tested() (Evidence, bool) {
 func (p *Profile) Runs() []Evidence {
 	var out []Evidence
 	for _, e := range recordedRuns() {
-		if e.Profile == cmp.Or(p.recorded, p.Name) {
+		if e.Profile == cmp.Or(p.evidenceProfile, p.Name) {
 			out = append(out, e)
 		}
 	}
@@ -65,7 +65,7 @@ func (p *Profile) Runs() []Evidence {
 // stepReceived is the name of the step that must have passed for a run to count as evidence.
 const stepReceived = "received"
 
-func (e Evidence) received() bool {
+func (e Evidence) rulesReceived() bool {
 	for _, s := range e.Steps {
 		if s.Name == stepReceived {
 			return s.Result == Passed

@@ -144,7 +144,7 @@ func TestTested(t *testing.T) {
 	if diff := cmp.Diff([]string{"freertr", "frr", "frr-reflector", "bird", "gobgp"}, tested); diff != "" {
 		t.Errorf("tested profiles (-want +got):\n%s", diff)
 	}
-	if (Evidence{Steps: []Step{{stepReceived, Failed, "no rule"}}}).received() || (Evidence{}).received() {
+	if (Evidence{Steps: []Step{{stepReceived, Failed, "no rule"}}}).rulesReceived() || (Evidence{}).rulesReceived() {
 		t.Error("a run in which no rule was received counts")
 	}
 }

@@ -93,7 +93,7 @@ func Features() []Feature {
 		}
 	}
 	all = append(all, ShortLengths, PortZero, ImpliedProtocol, Lists, Overlaps)
-	for _, a := range abilities() {
+	for _, a := range allAbilities() {
 		all = append(all, a.Feature())
 	}
 	return slices.Compact(all)
@@ -101,7 +101,7 @@ func Features() []Feature {
 
 // formFeatures returns the features that c uses in addition to its MatchFeature, such as lists and
 // ranges.
-func formsOf(c flowspec.Component) []Feature {
+func formFeatures(c flowspec.Component) []Feature {
 	if c.Type.IsPrefix() {
 		return nil
 	}
@@ -109,19 +109,19 @@ func formsOf(c flowspec.Component) []Feature {
 		return bitmaskForms(c)
 	}
 	var forms []Feature
-	if len(groups(c.Ops)) > 1 {
+	if len(splitAtOr(c.Ops)) > 1 {
 		forms = append(forms, MatchFeature(c.Type).List())
 	}
 	if slices.ContainsFunc(c.Ops, func(op flowspec.Op) bool { return op.Flags&(flowspec.LT|flowspec.GT) != 0 }) {
 		forms = append(forms, MatchFeature(c.Type).Range())
 	}
-	values := intervals(c)
+	values := matchedIntervals(c)
 	if isPort(c.Type) && len(values) > 0 && values[0].lo == 0 {
 		forms = append(forms, PortZero)
 	}
 	if c.Type == flowspec.PacketLength {
 		padded := []interval{{shortestPacket, paddedLength}}
-		matched := intersect(values, padded)
+		matched := intersectIntervals(values, padded)
 		if len(matched) > 0 && !slices.Equal(matched, padded) {
 			forms = append(forms, ShortLengths)
 		}
@@ -137,7 +137,7 @@ func bitmaskForms(c flowspec.Component) []Feature {
 	if len(entries) > 1 || severalKinds {
 		forms = append(forms, MatchFeature(c.Type).List())
 	}
-	if slices.ContainsFunc(entries, func(e entry) bool { return e.value != e.mask }) {
+	if slices.ContainsFunc(entries, func(e ternaryEntry) bool { return e.value != e.mask }) {
 		forms = append(forms, MatchFeature(c.Type).Negation())
 	}
 	return forms
@@ -152,22 +152,22 @@ func isPort(t flowspec.ComponentType) bool {
 // allows other protocols.
 func impliedProtocols(m flowspec.Match) (protocols []interval, admitsOthers bool) {
 	const icmp, tcp, udp, icmpv6 = 1, 6, 17, 58
-	stated := []interval{{0, top(flowspec.IPProtocol)}}
+	stated := []interval{{0, maxFieldValue(flowspec.IPProtocol)}}
 	if c, ok := m.Component(flowspec.IPProtocol); ok {
-		stated = intervals(c)
+		stated = matchedIntervals(c)
 	}
 	protocols = stated
 	for _, c := range m.Components {
 		isICMP := c.Type == flowspec.ICMPType || c.Type == flowspec.ICMPCode
 		switch {
 		case isPort(c.Type):
-			protocols = intersect(protocols, []interval{{tcp, tcp}, {udp, udp}})
+			protocols = intersectIntervals(protocols, []interval{{tcp, tcp}, {udp, udp}})
 		case c.Type == flowspec.TCPFlags:
-			protocols = intersect(protocols, []interval{{tcp, tcp}})
+			protocols = intersectIntervals(protocols, []interval{{tcp, tcp}})
 		case isICMP && m.Family == flowspec.IPv4:
-			protocols = intersect(protocols, []interval{{icmp, icmp}})
+			protocols = intersectIntervals(protocols, []interval{{icmp, icmp}})
 		case isICMP:
-			protocols = intersect(protocols, []interval{{icmpv6, icmpv6}})
+			protocols = intersectIntervals(protocols, []interval{{icmpv6, icmpv6}})
 		}
 	}
 	return protocols, !slices.Equal(protocols, stated)

@@ -10,29 +10,29 @@ const FreeRtr = "freertr"
 func freeRtr() *Profile {
 	run := Source{Title: "tidegate router qualify on freeRtr 37cafe5", URL: "docs/reference/routers.md#freertr"}
 	exact := Support{OK: true, Basis: Measured, Source: run}
-	p := &Profile{Name: FreeRtr, Title: "freeRtr, software forwarding", Enforces: InSoftware, model: modelRoutes, RTBH: assumed(rfc5635())}
+	p := &Profile{Name: FreeRtr, Title: "freeRtr, software forwarding", Enforces: InSoftware, costModel: modelRoutes, RTBH: assumed(rfc5635())}
 	for _, f := range [...]flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
 		add := func(s Support, types ...flowspec.ComponentType) {
-			p.Components = append(p.Components, components(f, s, types...)...)
+			p.Components = append(p.Components, componentRows(f, s, types...)...)
 		}
 		add(exact, flowspec.DestinationPrefix, flowspec.SourcePrefix, flowspec.IPProtocol, flowspec.DestinationPort, flowspec.SourcePort)
 		add(exact, flowspec.PacketLength, flowspec.DSCP)
-		add(lacking(Measured, run, "requires both ports to match, not either"), flowspec.Port)
-		add(lacking(Measured, run, "reads the bitmask as a number"), flowspec.TCPFlags)
-		add(lacking(Measured, run, "ignores the condition"), flowspec.ICMPType, flowspec.ICMPCode)
-		add(lacking(Measured, run, "ignores the condition, and reads its value as another component"), flowspec.Fragment)
+		add(unsupported(Measured, run, "requires both ports to match, not either"), flowspec.Port)
+		add(unsupported(Measured, run, "reads the bitmask as a number"), flowspec.TCPFlags)
+		add(unsupported(Measured, run, "ignores the condition"), flowspec.ICMPType, flowspec.ICMPCode)
+		add(unsupported(Measured, run, "ignores the condition, and reads its value as another component"), flowspec.Fragment)
 		if f == flowspec.IPv6 {
-			add(lacking(Measured, run, "does not know the condition"), flowspec.FlowLabel)
+			add(unsupported(Measured, run, "does not know the condition"), flowspec.FlowLabel)
 		}
 	}
-	p.Actions = abilitiesOf(exact, Discards, PolicesBytes)
-	p.Actions = append(p.Actions, abilitiesOf(lacking(Measured, run, "ignores the action"), PolicesPackets, Marks)...)
-	p.Actions = append(p.Actions, abilitiesOf(lacking(Assumed, noStatement(), "is not known to do it"),
+	p.Actions = actionRows(exact, Discards, PolicesBytes)
+	p.Actions = append(p.Actions, actionRows(unsupported(Measured, run, "ignores the action"), PolicesPackets, Marks)...)
+	p.Actions = append(p.Actions, actionRows(unsupported(Assumed, noStatement(), "is not known to do it"),
 		Continues, Samples, RedirectsAS2, RedirectsIPv4RT, RedirectsAS4, RedirectsIPv6RT, RedirectsToIPv4, RedirectsToIPv6, CopiesToIP)...)
 	p.restrict(Restrictions{
 		Without:       []Feature{Lists, "source-port:range", "destination-port:range", PortZero, ImpliedProtocol, Overlaps},
 		MaxRuleOctets: 63,
-	}, lacking(Measured, run, "excludes it"))
+	}, unsupported(Measured, run, "excludes it"))
 	p.Quirks = []Quirk{
 		{"Only the last value of a list counts, so tidegate announces one rule for each value.", run},
 		{"It reads ports from packets that have none, such as non-initial fragments. The profile excludes port ranges and port 0, and adds the protocol.", run},

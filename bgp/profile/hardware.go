@@ -8,7 +8,7 @@ func assumed(s Source) Support { return Support{OK: true, Basis: Assumed, Source
 
 // unsupported returns a Support that marks a feature as unsupported. instead describes the router's
 // actual behaviour.
-func lacking(basis Basis, s Source, instead string) Support {
+func unsupported(basis Basis, s Source, instead string) Support {
 	return Support{Instead: instead, Basis: basis, Source: s}
 }
 
@@ -16,7 +16,7 @@ func lacking(basis Basis, s Source, instead string) Support {
 const knownTCPFlags = 0xff
 
 // componentRows returns a ComponentSupport with support s for each of the types.
-func components(f flowspec.Family, s Support, types ...flowspec.ComponentType) []ComponentSupport {
+func componentRows(f flowspec.Family, s Support, types ...flowspec.ComponentType) []ComponentSupport {
 	var out []ComponentSupport
 	for _, t := range types {
 		out = append(out, ComponentSupport{Family: f, Type: t, Support: s})
@@ -25,7 +25,7 @@ func components(f flowspec.Family, s Support, types ...flowspec.ComponentType) [
 }
 
 // actionRows returns an ActionSupport with support s for each ability in list.
-func abilitiesOf(s Support, list ...Ability) []ActionSupport {
+func actionRows(s Support, list ...Ability) []ActionSupport {
 	var out []ActionSupport
 	for _, a := range list {
 		out = append(out, ActionSupport{Ability: a, Support: s})
@@ -39,7 +39,7 @@ func abilitiesOf(s Support, list ...Ability) []ActionSupport {
 func generic() *Profile {
 	least := Source{Title: "what junos-mx, iosxr-ncs5500 and iosxr-asr9k all support"}
 	p := &Profile{
-		Name: nameGeneric, Title: "a router of which nothing is known", Enforces: InHardware, model: modelTernary,
+		Name: nameGeneric, Title: "a router of which nothing is known", Enforces: InHardware, costModel: modelTernary,
 		RTBH: assumed(rfc5635()),
 	}
 	for _, f := range [...]flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
@@ -47,12 +47,12 @@ func generic() *Profile {
 	}
 	for i := range p.Components {
 		if c := &p.Components[i]; !c.OK {
-			c.Support = lacking(Assumed, least, "may not match by it: not all hardware profiles do")
+			c.Support = unsupported(Assumed, least, "may not match by it: not all hardware profiles do")
 		}
 	}
-	p.Actions = append(abilitiesOf(assumed(least), Discards, PolicesBytes, RedirectsAS2),
-		ActionSupport{Ability: Marks, Support: assumed(least), NotIPv6: lacking(Assumed, least, "may not do it in IPv6: not all hardware profiles do")})
-	p.Actions = append(p.Actions, abilitiesOf(lacking(Assumed, least, "may not do it: not all hardware profiles do"),
+	p.Actions = append(actionRows(assumed(least), Discards, PolicesBytes, RedirectsAS2),
+		ActionSupport{Ability: Marks, Support: assumed(least), NotIPv6: unsupported(Assumed, least, "may not do it in IPv6: not all hardware profiles do")})
+	p.Actions = append(p.Actions, actionRows(unsupported(Assumed, least, "may not do it: not all hardware profiles do"),
 		PolicesPackets, Continues, Samples, RedirectsIPv4RT, RedirectsAS4, RedirectsIPv6RT, RedirectsToIPv4, RedirectsToIPv6, CopiesToIP)...)
 	return p
 }
@@ -61,10 +61,10 @@ func generic() *Profile {
 // which covers IPv4. According to the NCS 5500 article, that platform's implementation is mostly
 // the same.
 func xrComponents(f flowspec.Family, s Support, src Source) []ComponentSupport {
-	rows := components(f, s, flowspec.DestinationPrefix, flowspec.SourcePrefix, flowspec.IPProtocol)
-	rows = append(rows, ComponentSupport{Family: f, Type: flowspec.Port, Support: lacking(s.Basis, src,
+	rows := componentRows(f, s, flowspec.DestinationPrefix, flowspec.SourcePrefix, flowspec.IPProtocol)
+	rows = append(rows, ComponentSupport{Family: f, Type: flowspec.Port, Support: unsupported(s.Basis, src,
 		"has only match source-port and match destination-port, which together mean both ports and not either")})
-	rows = append(rows, components(f, s, flowspec.DestinationPort, flowspec.SourcePort)...)
+	rows = append(rows, componentRows(f, s, flowspec.DestinationPort, flowspec.SourcePort)...)
 	rows = append(
 		rows,
 		ComponentSupport{Family: f, Type: flowspec.ICMPType, Support: s, OneValue: true},
@@ -74,32 +74,32 @@ func xrComponents(f flowspec.Family, s Support, src Source) []ComponentSupport {
 	if f == flowspec.IPv6 {
 		rows = append(
 			rows,
-			ComponentSupport{Family: f, Type: flowspec.PacketLength, Support: lacking(Published, cisco8000Length(),
+			ComponentSupport{Family: f, Type: flowspec.PacketLength, Support: unsupported(Published, cisco8000Length(),
 				"is not documented to match the length of IPv6 packets; Cisco 8000 needs a hardware profile and a reload for it")},
-			ComponentSupport{Family: f, Type: flowspec.DSCP, Support: lacking(Assumed, asr9kGuide("Supported Matching Criteria and Actions, which lists IPv4 DSCP"),
+			ComponentSupport{Family: f, Type: flowspec.DSCP, Support: unsupported(Assumed, asr9kGuide("Supported Matching Criteria and Actions, which lists IPv4 DSCP"),
 				"is documented to match the DSCP of IPv4; in IPv6 it may match the whole traffic class")},
-			ComponentSupport{Family: f, Type: flowspec.Fragment, Support: lacking(Assumed, noStatement(), "is not documented to match fragments of IPv6")},
-			ComponentSupport{Family: f, Type: flowspec.FlowLabel, Support: lacking(Assumed, noStatement(), "is not documented to match the flow label")},
+			ComponentSupport{Family: f, Type: flowspec.Fragment, Support: unsupported(Assumed, noStatement(), "is not documented to match fragments of IPv6")},
+			ComponentSupport{Family: f, Type: flowspec.FlowLabel, Support: unsupported(Assumed, noStatement(), "is not documented to match the flow label")},
 		)
 		return rows
 	}
-	rows = append(rows, components(f, s, flowspec.PacketLength, flowspec.DSCP)...)
+	rows = append(rows, componentRows(f, s, flowspec.PacketLength, flowspec.DSCP)...)
 	return append(rows, ComponentSupport{Family: f, Type: flowspec.Fragment, Support: s, OneMask: true, Bits: flowspec.IsFragment, NoNot: true})
 }
 
 func xrActions(s Support) []ActionSupport {
 	guide := asr9kGuide("Traffic Filtering Actions")
-	out := abilitiesOf(s, Discards, PolicesBytes)
-	out = append(out, abilitiesOf(lacking(Published, guide, "does not list it among its actions"), PolicesPackets, Continues, Samples)...)
+	out := actionRows(s, Discards, PolicesBytes)
+	out = append(out, actionRows(unsupported(Published, guide, "does not list it among its actions"), PolicesPackets, Continues, Samples)...)
 	out = append(out, ActionSupport{Ability: RedirectsAS2, Support: s, Encoding: "0x8008"})
-	out = append(out, abilitiesOf(lacking(Published, guide, "lists the form 0x8008 only"), RedirectsIPv4RT, RedirectsAS4, RedirectsIPv6RT)...)
-	out = append(out, ActionSupport{Ability: Marks, Support: s, NotIPv6: lacking(Assumed, asr9kGuide("Traffic Filtering Actions, which lists set dscp"),
+	out = append(out, actionRows(unsupported(Published, guide, "lists the form 0x8008 only"), RedirectsIPv4RT, RedirectsAS4, RedirectsIPv6RT)...)
+	out = append(out, ActionSupport{Ability: Marks, Support: s, NotIPv6: unsupported(Assumed, asr9kGuide("Traffic Filtering Actions, which lists set dscp"),
 		"is documented to set the DSCP of IPv4; in IPv6 it may set the whole traffic class, ECN included")})
-	old := lacking(Published, guide, "wants the address as the next hop of the route, with the community 0x0800, which tidegate cannot send")
+	old := unsupported(Published, guide, "wants the address as the next hop of the route, with the community 0x0800, which tidegate cannot send")
 	return append(
 		out,
 		ActionSupport{Ability: RedirectsToIPv4, Support: old, Encoding: "0x0800, draft-simpson-idr-flowspec-redirect"},
-		ActionSupport{Ability: RedirectsToIPv6, Support: lacking(Published, guide, "documents it for IPv4 only")},
+		ActionSupport{Ability: RedirectsToIPv6, Support: unsupported(Published, guide, "documents it for IPv4 only")},
 		ActionSupport{Ability: CopiesToIP, Support: old, Encoding: "0x0800, draft-simpson-idr-flowspec-redirect"},
 	)
 }
@@ -119,7 +119,7 @@ func iosxrNCS5500() *Profile {
 	same := ncs5500Tests("Specific NCS5500 implementation")
 	basis := Support{OK: true, Basis: Published, Source: asr9kGuide("Supported Matching Criteria and Actions; NCS 5500 is for the most part the same")}
 	p := &Profile{
-		Name: nameNCS5500, Title: "Cisco NCS 5500 (Jericho+ with external TCAM), IOS XR", Enforces: InHardware, model: modelTernary,
+		Name: nameNCS5500, Title: "Cisco NCS 5500 (Jericho+ with external TCAM), IOS XR", Enforces: InHardware, costModel: modelTernary,
 		Actions: xrActions(basis),
 		RTBH:    assumed(rfc5635()),
 		Limits: Limits{
@@ -144,7 +144,7 @@ func iosxrNCS5500() *Profile {
 func iosxrASR9K() *Profile {
 	guide := asr9kGuide("Supported Matching Criteria and Actions")
 	p := &Profile{
-		Name: "iosxr-asr9k", Title: "Cisco ASR 9000, IOS XR", Enforces: InHardware, model: modelTernary,
+		Name: "iosxr-asr9k", Title: "Cisco ASR 9000, IOS XR", Enforces: InHardware, costModel: modelTernary,
 		Actions: xrActions(published(asr9kGuide("Traffic Filtering Actions"))),
 		RTBH:    assumed(rfc5635()),
 		Limits: Limits{
@@ -162,7 +162,7 @@ func iosxrASR9K() *Profile {
 
 func junosMX() *Profile {
 	p := &Profile{
-		Name: "junos-mx", Title: "Juniper MX Series, Junos", Enforces: InHardware, model: modelTernary,
+		Name: "junos-mx", Title: "Juniper MX Series, Junos", Enforces: InHardware, costModel: modelTernary,
 		RTBH: assumed(rfc5635()),
 		NotTogether: []Combination{
 			{flowspec.Port, flowspec.DestinationPort, junosUnderstanding()},
@@ -175,10 +175,10 @@ func junosMX() *Profile {
 			{"Length ranges cost throughput: with one in 400 of 2,000 rules an MX301 forwarded 66 % of line rate. From Junos 24.4, routing-options flow fast-lookup-filter (and the same under rib inet6.0) restores it.", junosFastLookup()},
 		},
 	}
-	p.Components = components(flowspec.IPv4, published(junosFlow()),
+	p.Components = componentRows(flowspec.IPv4, published(junosFlow()),
 		flowspec.DestinationPrefix, flowspec.SourcePrefix, flowspec.IPProtocol, flowspec.Port, flowspec.DestinationPort, flowspec.SourcePort,
 		flowspec.ICMPType, flowspec.ICMPCode, flowspec.PacketLength, flowspec.DSCP, flowspec.Fragment)
-	p.Components = append(p.Components, components(flowspec.IPv6, published(junosFlow6()),
+	p.Components = append(p.Components, componentRows(flowspec.IPv6, published(junosFlow6()),
 		flowspec.DestinationPrefix, flowspec.SourcePrefix, flowspec.IPProtocol, flowspec.Port, flowspec.DestinationPort, flowspec.SourcePort,
 		flowspec.ICMPType, flowspec.ICMPCode, flowspec.PacketLength, flowspec.DSCP, flowspec.Fragment, flowspec.FlowLabel)...)
 	p.Components = append(
@@ -186,17 +186,17 @@ func junosMX() *Profile {
 		ComponentSupport{Family: flowspec.IPv4, Type: flowspec.TCPFlags, Support: published(junosFlow()), Bits: knownTCPFlags},
 		ComponentSupport{Family: flowspec.IPv6, Type: flowspec.TCPFlags, Support: published(junosFlow6()), Bits: knownTCPFlags},
 	)
-	p.Actions = append(abilitiesOf(published(junosActions()), Discards, PolicesBytes, Continues, Samples),
-		abilitiesOf(lacking(Published, junosFlow6(), "lists rate-limit in bits per second only"), PolicesPackets)...)
+	p.Actions = append(actionRows(published(junosActions()), Discards, PolicesBytes, Continues, Samples),
+		actionRows(unsupported(Published, junosFlow6(), "lists rate-limit in bits per second only"), PolicesPackets)...)
 	p.Actions = append(
 		p.Actions,
 		ActionSupport{Ability: RedirectsAS2, Support: published(junosActions()), Encoding: "0x8008"},
 		ActionSupport{Ability: Marks, Support: published(junosFlow6())},
 		ActionSupport{Ability: RedirectsToIPv4, Support: published(junosLegacyRedirect()), Encoding: "0x010c, draft-ietf-idr-flowspec-redirect-ip-02"},
-		ActionSupport{Ability: RedirectsToIPv6, Support: lacking(Published, redirectReport(), "does not implement the IPv6 extended community for it")},
+		ActionSupport{Ability: RedirectsToIPv6, Support: unsupported(Published, redirectReport(), "does not implement the IPv6 extended community for it")},
 	)
-	p.Actions = append(p.Actions, abilitiesOf(lacking(Assumed, noStatement(), "is not known to take this form of route target"),
+	p.Actions = append(p.Actions, actionRows(unsupported(Assumed, noStatement(), "is not known to take this form of route target"),
 		RedirectsIPv4RT, RedirectsAS4, RedirectsIPv6RT)...)
-	p.Actions = append(p.Actions, abilitiesOf(lacking(Assumed, noStatement(), "lists redirect, but no copy"), CopiesToIP)...)
+	p.Actions = append(p.Actions, actionRows(unsupported(Assumed, noStatement(), "lists redirect, but no copy"), CopiesToIP)...)
 	return p
 }

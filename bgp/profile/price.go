@@ -26,10 +26,10 @@ type Part struct {
 }
 
 // A costModel describes how a router stores rules in its table.
-type model uint8
+type costModel uint8
 
 const (
-	modelRoutes model = iota + 1 // one route per rule in a daemon's RIB
+	modelRoutes costModel = iota + 1 // one route per rule in a daemon's RIB
 	// modelTernary needs a TCAM entry for each combination of the components' entries.
 	modelTernary
 	modelNft // nftables rules that use sets
@@ -38,7 +38,7 @@ const (
 )
 
 // unit returns the name of the model's entries, in the plural.
-func (m model) unit() string {
+func (m costModel) unit() string {
 	switch m {
 	case modelRoutes:
 		return "routes"
@@ -65,7 +65,7 @@ const fragmentFactor = 2
 // entries, and 162-163 costs one. Actions cost no entries. The match should be valid. A component
 // that matches no value counts as one entry.
 func (p *Profile) Price(r flowspec.Rule) Price {
-	out := Price{Entries: 1, Unit: p.model.unit()}
+	out := Price{Entries: 1, Unit: p.costModel.unit()}
 	add := func(part Part) {
 		out.Parts = append(out.Parts, part)
 		if part.Factor > 0 && out.Entries > math.MaxInt32/part.Factor {
@@ -74,7 +74,7 @@ func (p *Profile) Price(r flowspec.Rule) Price {
 		}
 		out.Entries *= part.Factor
 	}
-	switch p.model {
+	switch p.costModel {
 	case modelRoutes:
 		add(Part{Factor: 1, Why: "a rule is one route in the daemon's table, whatever it says", Basis: Published, Source: rfc8955("4")})
 	case modelMessage:
@@ -116,7 +116,7 @@ func (p *Profile) ternaryPart(c flowspec.Component) Part {
 		part.Why = fmt.Sprintf("%s, for the source port and again for the destination port", format.Plural(n, "prefix"))
 	default:
 		part.Factor = max(1, len(numericEntries(c)))
-		part.Why = fmt.Sprintf("the values are %s of %d bits", format.Plural(part.Factor, "prefix"), width(c.Type))
+		part.Why = fmt.Sprintf("the values are %s of %d bits", format.Plural(part.Factor, "prefix"), fieldBits(c.Type))
 	}
 	return part
 }

@@ -90,17 +90,17 @@ type Profile struct {
 	// Quirks lists other facts that an operator should know before relying on the router.
 	Quirks []Quirk
 
-	model model
+	costModel costModel
 	// evidenceProfile names the profile whose recorded runs apply, because it describes the same
 	// software. If it is empty, the runs recorded under Name apply.
-	recorded string
+	evidenceProfile string
 
 	// base is the name of the built-in profile from which Restrict derived this one. It is empty
 	// for a built-in profile.
 	base                     string
 	withoutIPv4, withoutIPv6 []Feature // excluded features; see Restrictions
 	// exclusion holds the basis and source that are reported for excluded features.
-	removed Support
+	exclusion Support
 }
 
 // ComponentSupport describes whether a router can match on a component, and with which limits.

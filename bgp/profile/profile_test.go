@@ -54,7 +54,7 @@ func TestStatementsAreSourced(t *testing.T) {
 					}
 				}
 			}
-			for _, a := range abilities() {
+			for _, a := range allAbilities() {
 				rows := 0
 				for _, s := range p.Actions {
 					if s.Ability == a {
@@ -111,7 +111,7 @@ func TestGenericIsTheLeast(t *testing.T) {
 				t.Errorf("%s %s: generic has %+v, %s %+v", c.Family, c.Type, c, p.Name, other)
 			}
 		}
-		for _, a := range abilities() {
+		for _, a := range allAbilities() {
 			for _, f := range [...]flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
 				if least.Action(a).In(f).OK && !p.Action(a).In(f).OK {
 					t.Errorf("generic has %s in %s, %s has not", a, f, p.Name)

@@ -22,7 +22,7 @@ func randomValue(rng *rand.Rand, most uint64) uint64 {
 // randomNumeric returns a valid numeric component, of any shape.
 func randomNumeric(rng *rand.Rand, t flowspec.ComponentType) flowspec.Component {
 	c := flowspec.Component{Type: t}
-	most := uint64(1)<<width(t) - 1
+	most := uint64(1)<<fieldBits(t) - 1
 	if rng.IntN(2) == 0 { // as an operator would write it
 		var ranges []flowspec.Range
 		for range 1 + rng.IntN(7) {
@@ -91,7 +91,7 @@ func takes(c flowspec.Component, v uint64) bool {
 	return result || group
 }
 
-func covered(list []entry, v uint64) int {
+func covered(list []ternaryEntry, v uint64) int {
 	n := 0
 	for _, e := range list {
 		if v&e.mask == e.value {
@@ -108,7 +108,7 @@ func TestPropertyPrefixes(t *testing.T) {
 	for range 100 {
 		a, b := randomValue(rng, 0xffff), randomValue(rng, 0xffff)
 		v := interval{min(a, b), max(a, b)}
-		list := prefixes(v, 16)
+		list := prefixEntries(v, 16)
 		for n := range uint64(1 << 16) {
 			want := 0
 			if v.lo <= n && n <= v.hi {
@@ -149,7 +149,7 @@ func TestPropertyCover(t *testing.T) {
 			continue // a million values each
 		}
 		var c flowspec.Component
-		var list []entry
+		var list []ternaryEntry
 		if typ.IsBitmask() {
 			c = randomMask(rng, typ, flowspec.IPv4)
 			list = maskEntries(c)
@@ -157,9 +157,9 @@ func TestPropertyCover(t *testing.T) {
 			c = randomNumeric(rng, typ)
 			list = numericEntries(c)
 		}
-		apart := disjoint(list)
-		values := intervals(c)
-		for v := range uint64(1) << width(typ) {
+		apart := makeDisjoint(list)
+		values := matchedIntervals(c)
+		for v := range uint64(1) << fieldBits(typ) {
 			want := takes(c, v)
 			if got := covered(list, v) > 0; got != want {
 				t.Fatalf("%s: value %d is covered: %t, want %t\n%v", c, v, got, want, list)
@@ -315,7 +315,7 @@ func TestPropertySuggest(t *testing.T) {
 					continue
 				}
 				more, fewer := 0, 0
-				for v := range uint64(1) << width(c.Type) {
+				for v := range uint64(1) << fieldBits(c.Type) {
 					before, after := takes(c, v), takes(now, v)
 					if after && !before {
 						more++
@@ -353,7 +353,7 @@ func TestPropertyGenericIsDearest(t *testing.T) {
 	for range 2000 {
 		r := randomRule(rng)
 		for _, p := range All() {
-			if p.model == modelMessage {
+			if p.costModel == modelMessage {
 				continue
 			}
 			if got, most := p.Price(r).Entries, dearest.Price(r).Entries; got > most {

@@ -243,7 +243,7 @@ func limitsOf(c ComponentSupport) string {
 func (w *pageWriter) actions() {
 	w.WriteString("## Actions\n\nFor the daemons *yes* means carried.\n\n")
 	var rows [][]string
-	for _, a := range abilities() {
+	for _, a := range allAbilities() {
 		cells := []string{a.String()}
 		for _, p := range All() {
 			s := p.Action(a)
@@ -291,7 +291,7 @@ published figures and is priced alike. ` + "`tidegate mitigation preview`" + ` p
 	}
 	cells := []string{"unit"}
 	for _, p := range All() {
-		cells = append(cells, p.model.unit())
+		cells = append(cells, p.costModel.unit())
 	}
 	w.matrix("rule", append(rows, cells))
 }

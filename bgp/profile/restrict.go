@@ -26,10 +26,10 @@ func (p *Profile) Restrict(name string, r Restrictions) *Profile {
 	out := *p
 	out.Name = name
 	out.base = p.Base()
-	out.recorded = cmp.Or(p.recorded, p.Name)
+	out.evidenceProfile = cmp.Or(p.evidenceProfile, p.Name)
 	out.Components = slices.Clone(p.Components)
 	out.Actions = slices.Clone(p.Actions)
-	out.restrict(r, lacking(Assumed, Source{Title: "the Profile document " + name}, "excludes it"))
+	out.restrict(r, unsupported(Assumed, Source{Title: "the Profile document " + name}, "excludes it"))
 	return &out
 }
 
@@ -41,7 +41,7 @@ func (p *Profile) Base() string { return cmp.Or(p.base, p.Name) }
 func (p *Profile) restrict(r Restrictions, removed Support) {
 	p.withoutIPv4 = slices.Concat(p.withoutIPv4, r.Without, r.WithoutIPv4)
 	p.withoutIPv6 = slices.Concat(p.withoutIPv6, r.Without, r.WithoutIPv6)
-	p.removed = removed
+	p.exclusion = removed
 	p.Limits.MaxRuleOctets = lowerLimit(p.Limits.MaxRuleOctets, r.MaxRuleOctets)
 	if lowerLimit(p.Limits.MaxRules, r.MaxRules) != p.Limits.MaxRules {
 		p.Limits.MaxRules = r.MaxRules
@@ -72,7 +72,7 @@ func (p *Profile) restrict(r Restrictions, removed Support) {
 // lowerLimit returns the stricter of two limits, where 0 means unlimited.
 func lowerLimit(a, b int) int { return min(cmp.Or(a, b), cmp.Or(b, a)) }
 
-func (p *Profile) without(f flowspec.Family) []Feature {
+func (p *Profile) excludedFeatures(f flowspec.Family) []Feature {
 	if f == flowspec.IPv4 {
 		return p.withoutIPv4
 	}
@@ -82,7 +82,7 @@ func (p *Profile) without(f flowspec.Family) []Feature {
 // Excludes reports whether restrictions have removed feature for family f. It does not cover
 // features that the base profile lacks; use Component and Action for those.
 func (p *Profile) Excludes(f flowspec.Family, feature Feature) bool {
-	without := p.without(f)
+	without := p.excludedFeatures(f)
 	isList := strings.HasSuffix(string(feature), ":list")
 	return slices.Contains(without, feature) || isList && slices.Contains(without, Lists)
 }
@@ -103,50 +103,50 @@ func (p *Profile) Permits(rules []flowspec.Rule) bool {
 
 // checkForms returns a finding for each form of the component that the profile excludes.
 func (p *Profile) checkForms(f flowspec.Family, c flowspec.Component) []Finding {
-	if len(p.without(f)) == 0 {
+	if len(p.excludedFeatures(f)) == 0 {
 		return nil
 	}
 	var out []Finding
 	match := MatchFeature(c.Type)
-	for _, form := range formsOf(c) {
+	for _, form := range formFeatures(c) {
 		if !p.Excludes(f, form) {
 			continue
 		}
 		fix := "match other values, or leave the condition out"
-		splits := form == match.List() || form == match.Range() && len(valueVariants(c)) <= maxPieces
+		splits := form == match.List() || form == match.Range() && len(splitByValue(c)) <= maxSplitRules
 		if splits {
 			fix = "split it into one rule for each value"
 		}
-		support := p.removed
+		support := p.exclusion
 		support.Instead = "excludes " + string(form)
-		out = append(out, p.refuse(CodeValues, c.Type, support, c.String(), fix, splits))
+		out = append(out, p.unsupportedFinding(CodeValues, c.Type, support, c.String(), fix, splits))
 	}
 	return out
 }
 
 // checkWholeMatch returns the findings about m as a whole: a missing protocol condition, and
 // excessive length.
-func (p *Profile) checkWhole(m flowspec.Match) []Finding {
+func (p *Profile) checkWholeMatch(m flowspec.Match) []Finding {
 	var out []Finding
-	support := p.removed
-	if !p.withProtocol(m).Equal(m) {
+	support := p.exclusion
+	if !p.withExplicitProtocol(m).Equal(m) {
 		support.Instead = "needs the protocol beside ports, TCP flags and ICMP fields"
-		out = append(out, p.refuse(CodeCombination, flowspec.IPProtocol, support, m.String(), "name the protocol", true))
+		out = append(out, p.unsupportedFinding(CodeCombination, flowspec.IPProtocol, support, m.String(), "name the protocol", true))
 	}
-	if p.tooLong(m) {
+	if p.isTooLong(m) {
 		support.Instead = fmt.Sprintf("takes rules of up to %d octets, and this one has %d", p.Limits.MaxRuleOctets, RuleOctets(m))
-		out = append(out, p.refuse(CodeSize, 0, support, m.String(), "leave a condition out", true))
+		out = append(out, p.unsupportedFinding(CodeSize, 0, support, m.String(), "leave a condition out", true))
 	}
 	return out
 }
 
-func (p *Profile) tooLong(m flowspec.Match) bool {
+func (p *Profile) isTooLong(m flowspec.Match) bool {
 	return p.Limits.MaxRuleOctets > 0 && RuleOctets(m) > p.Limits.MaxRuleOctets
 }
 
 // withExplicitProtocol returns an equivalent match whose protocol condition lists only the
 // protocols that m implies, if the router requires that. Otherwise it returns m.
-func (p *Profile) withProtocol(m flowspec.Match) flowspec.Match {
+func (p *Profile) withExplicitProtocol(m flowspec.Match) flowspec.Match {
 	if !p.Excludes(m.Family, ImpliedProtocol) {
 		return m
 	}
@@ -154,19 +154,19 @@ func (p *Profile) withProtocol(m flowspec.Match) flowspec.Match {
 	if !admitsOthers {
 		return m
 	}
-	return replaced(m, fromIntervals(flowspec.IPProtocol, protocols))
+	return replaceComponent(m, fromIntervals(flowspec.IPProtocol, protocols))
 }
 
 // replaceComponent returns a copy of m that contains c, replacing any component of the same type.
-func replaced(m flowspec.Match, c flowspec.Component) flowspec.Match {
+func replaceComponent(m flowspec.Match, c flowspec.Component) flowspec.Match {
 	others := slices.DeleteFunc(slices.Clone(m.Components), func(old flowspec.Component) bool { return old.Type == c.Type })
-	return flowspec.Match{Family: m.Family, Components: insert(others, c)}
+	return flowspec.Match{Family: m.Family, Components: insertComponent(others, c)}
 }
 
 // splitToFitSize repeatedly halves the longest list in m, until each resulting match fits the
 // router's size limit or has no list left to split.
-func (p *Profile) shorten(m flowspec.Match) []flowspec.Match {
-	if !p.tooLong(m) {
+func (p *Profile) splitToFitSize(m flowspec.Match) []flowspec.Match {
+	if !p.isTooLong(m) {
 		return []flowspec.Match{m}
 	}
 	var longest []interval
@@ -174,8 +174,8 @@ func (p *Profile) shorten(m flowspec.Match) []flowspec.Match {
 	for _, c := range m.Components {
 		// The "port" component is not split, because its halves would overlap.
 		divisible := !c.Type.IsPrefix() && !c.Type.IsBitmask() && c.Type != flowspec.Port
-		if divisible && len(intervals(c)) > len(longest) {
-			longest = intervals(c)
+		if divisible && len(matchedIntervals(c)) > len(longest) {
+			longest = matchedIntervals(c)
 			component = c.Type
 		}
 	}
@@ -183,7 +183,7 @@ func (p *Profile) shorten(m flowspec.Match) []flowspec.Match {
 	if half == 0 {
 		return []flowspec.Match{m}
 	}
-	low := replaced(m, fromIntervals(component, longest[:half]))
-	high := replaced(m, fromIntervals(component, longest[half:]))
-	return append(p.shorten(low), p.shorten(high)...)
+	low := replaceComponent(m, fromIntervals(component, longest[:half]))
+	high := replaceComponent(m, fromIntervals(component, longest[half:]))
+	return append(p.splitToFitSize(low), p.splitToFitSize(high)...)
 }

@@ -193,7 +193,7 @@ func rfc5635() Source {
 	return Source{Title: "RFC 5635 section 4 and RFC 7999 section 3", URL: "https://www.rfc-editor.org/rfc/rfc5635", Date: "August 2009"}
 }
 
-func testOf(name, url string) Source {
+func testSource(name, url string) Source {
 	return Source{Title: "test " + name, URL: url}
 }
 

@@ -8,7 +8,7 @@ import (
 
 // maxSplitRules is the maximum number of rules into which Split splits one rule. A rule that needs
 // more is considered unsuitable for the router.
-const maxPieces = 64
+const maxSplitRules = 64
 
 // Split returns rules that the router supports and that together match exactly the same packets as
 // r. If the router supports r, it is returned unchanged. Conditions are split at their
@@ -33,9 +33,9 @@ func (p *Profile) Split(r flowspec.Rule) ([]flowspec.Rule, error) {
 			return nil, f
 		}
 	}
-	r.Match = p.withProtocol(r.Match)
+	r.Match = p.withExplicitProtocol(r.Match)
 	bases := [][]flowspec.Component{r.Match.Components}
-	if port, ok := r.Match.Component(flowspec.Port); ok && p.splitsPort(r.Match) {
+	if port, ok := r.Match.Component(flowspec.Port); ok && p.mustSplitPort(r.Match) {
 		if continues(r) {
 			return nil, Finding{
 				Code: CodeComponent, Component: flowspec.Port,
@@ -54,7 +54,7 @@ func (p *Profile) Split(r flowspec.Rule) ([]flowspec.Rule, error) {
 		}
 		var matches []flowspec.Match
 		for _, comps := range pieces {
-			matches = append(matches, p.shorten(flowspec.Match{Family: r.Match.Family, Components: comps})...)
+			matches = append(matches, p.splitToFitSize(flowspec.Match{Family: r.Match.Family, Components: comps})...)
 		}
 		for _, m := range matches {
 			piece := flowspec.Rule{Match: m, Actions: r.Actions}
@@ -63,8 +63,8 @@ func (p *Profile) Split(r flowspec.Rule) ([]flowspec.Rule, error) {
 			}
 			out = append(out, piece)
 		}
-		if len(out) > maxPieces {
-			return nil, tooMany(p, r.Match)
+		if len(out) > maxSplitRules {
+			return nil, tooManyRulesFinding(p, r.Match)
 		}
 	}
 	if len(out) == 0 {
@@ -73,9 +73,9 @@ func (p *Profile) Split(r flowspec.Rule) ([]flowspec.Rule, error) {
 	return out, nil
 }
 
-func tooMany(p *Profile, m flowspec.Match) Finding {
+func tooManyRulesFinding(p *Profile, m flowspec.Match) Finding {
 	return Finding{
-		Code: CodeValues, Text: fmt.Sprintf("%q would have to be split into more than %d rules for %s", m.String(), maxPieces, p.Name),
+		Code: CodeValues, Text: fmt.Sprintf("%q would have to be split into more than %d rules for %s", m.String(), maxSplitRules, p.Name),
 		Fix: "shorten the lists",
 	}
 }
@@ -91,7 +91,7 @@ func continues(r flowspec.Rule) bool {
 
 // mustSplitPort reports whether the "port" component of m must be replaced by source and
 // destination port components for this router.
-func (p *Profile) splitsPort(m flowspec.Match) bool {
+func (p *Profile) mustSplitPort(m flowspec.Match) bool {
 	return !p.Component(m.Family, flowspec.Port).OK || len(p.checkCombinations(m)) > 0
 }
 
@@ -109,20 +109,20 @@ func splitPort(comps []flowspec.Component, port flowspec.Component) [][]flowspec
 			switch old.Type {
 			case flowspec.Port:
 			case side:
-				c = fromIntervals(side, intersect(intervals(old), intervals(port)))
+				c = fromIntervals(side, intersectIntervals(matchedIntervals(old), matchedIntervals(port)))
 			default:
 				piece = append(piece, old)
 			}
 		}
 		if len(c.Ops) > 0 {
-			out = append(out, insert(piece, c))
+			out = append(out, insertComponent(piece, c))
 		}
 	}
 	return out
 }
 
 // insertComponent returns a copy of comps, which is sorted by type, with c inserted in order.
-func insert(comps []flowspec.Component, c flowspec.Component) []flowspec.Component {
+func insertComponent(comps []flowspec.Component, c flowspec.Component) []flowspec.Component {
 	var out []flowspec.Component
 	for i, old := range comps {
 		if old.Type > c.Type {
@@ -138,9 +138,9 @@ func insert(comps []flowspec.Component, c flowspec.Component) []flowspec.Compone
 func (p *Profile) splitLists(f flowspec.Family, comps []flowspec.Component) ([][]flowspec.Component, error) {
 	out := [][]flowspec.Component{nil}
 	for _, c := range comps {
-		variants := p.variants(f, c)
-		if len(out)*len(variants) > maxPieces {
-			return nil, tooMany(p, flowspec.Match{Family: f, Components: comps})
+		variants := p.splitComponent(f, c)
+		if len(out)*len(variants) > maxSplitRules {
+			return nil, tooManyRulesFinding(p, flowspec.Match{Family: f, Components: comps})
 		}
 		var next [][]flowspec.Component
 		for _, piece := range out {
@@ -155,7 +155,7 @@ func (p *Profile) splitLists(f flowspec.Family, comps []flowspec.Component) ([][
 
 // splitComponent returns supported components that are disjoint and together match the same values
 // as c. If the router supports c, it is returned unchanged.
-func (p *Profile) variants(f flowspec.Family, c flowspec.Component) []flowspec.Component {
+func (p *Profile) splitComponent(f flowspec.Family, c flowspec.Component) []flowspec.Component {
 	s := p.Component(f, c.Type)
 	asIs := len(p.checkComponent(flowspec.Match{Family: f}, c)) == 0 && isSafe(f, c)
 	switch {
@@ -165,19 +165,19 @@ func (p *Profile) variants(f flowspec.Family, c flowspec.Component) []flowspec.C
 		// No packet has both bits set, so the two components are disjoint without a negation.
 		return []flowspec.Component{flowspec.Fragments(flowspec.IsFragment), flowspec.Fragments(flowspec.FirstFragment)}
 	case c.Type.IsBitmask():
-		return maskVariants(c)
+		return splitByMask(c)
 	case s.OneValue, p.Excludes(f, MatchFeature(c.Type).Range()):
-		return valueVariants(c)
+		return splitByValue(c)
 	case p.Excludes(f, MatchFeature(c.Type).List()):
-		return rangeVariants(c)
+		return splitByRange(c)
 	}
-	return listVariants(c)
+	return splitIntoSafeLists(c)
 }
 
 // splitByRange returns one component for each value or range in c.
-func rangeVariants(c flowspec.Component) []flowspec.Component {
+func splitByRange(c flowspec.Component) []flowspec.Component {
 	var out []flowspec.Component
-	for _, v := range intervals(c) {
+	for _, v := range matchedIntervals(c) {
 		out = append(out, fromIntervals(c.Type, []interval{v}))
 	}
 	return out
@@ -190,9 +190,9 @@ func isSafe(f flowspec.Family, c flowspec.Component) bool {
 
 // splitByMask returns one component for each of the disjoint ternary entries of the bitmask
 // component c.
-func maskVariants(c flowspec.Component) []flowspec.Component {
+func splitByMask(c flowspec.Component) []flowspec.Component {
 	var out []flowspec.Component
-	for _, e := range disjoint(maskEntries(c)) {
+	for _, e := range makeDisjoint(maskEntries(c)) {
 		out = append(out, maskComponent(c.Type, e))
 	}
 	return out
@@ -200,7 +200,7 @@ func maskVariants(c flowspec.Component) []flowspec.Component {
 
 // maskComponent converts a ternary entry into bitmask operators that require its one bits to be set
 // and its other masked bits to be clear.
-func maskComponent(t flowspec.ComponentType, e entry) flowspec.Component {
+func maskComponent(t flowspec.ComponentType, e ternaryEntry) flowspec.Component {
 	c := flowspec.Component{Type: t}
 	if e.value != 0 || e.mask == 0 {
 		c.Ops = append(c.Ops, flowspec.Op{Flags: flowspec.All, Value: e.value})
@@ -217,10 +217,10 @@ func maskComponent(t flowspec.ComponentType, e entry) flowspec.Component {
 
 // splitByValue returns one component for each value that c matches. It stops once it has more than
 // maxSplitRules, because the caller rejects that many.
-func valueVariants(c flowspec.Component) []flowspec.Component {
+func splitByValue(c flowspec.Component) []flowspec.Component {
 	var out []flowspec.Component
-	for _, v := range intervals(c) {
-		for n := v.lo; n <= v.hi && len(out) <= maxPieces; n++ {
+	for _, v := range matchedIntervals(c) {
+		for n := v.lo; n <= v.hi && len(out) <= maxSplitRules; n++ {
 			out = append(out, flowspec.Values(c.Type, flowspec.One(n)))
 		}
 	}
@@ -229,10 +229,10 @@ func valueVariants(c flowspec.Component) []flowspec.Component {
 
 // splitIntoSafeLists splits the numeric component c into components of at most
 // flowspec.MaxSafeValues operators.
-func listVariants(c flowspec.Component) []flowspec.Component {
+func splitIntoSafeLists(c flowspec.Component) []flowspec.Component {
 	var out []flowspec.Component
 	var part []interval
-	for _, v := range intervals(c) {
+	for _, v := range matchedIntervals(c) {
 		if len(fromIntervals(c.Type, append(part[:len(part):len(part)], v)).Ops) > flowspec.MaxSafeValues {
 			out = append(out, fromIntervals(c.Type, part))
 			part = nil
@@ -251,12 +251,12 @@ func listVariants(c flowspec.Component) []flowspec.Component {
 func fromIntervals(t flowspec.ComponentType, list []interval) flowspec.Component {
 	c := flowspec.Component{Type: t}
 	for _, v := range list {
-		switch most := uint64(1)<<width(t) - 1; {
+		switch most := uint64(1)<<fieldBits(t) - 1; {
 		case v.lo > most: // only lengths above 65535
 			c.Ops = append(c.Ops, flowspec.Op{Flags: flowspec.GT, Value: most})
 		case v.lo == v.hi:
 			c.Ops = append(c.Ops, flowspec.Op{Flags: flowspec.EQ, Value: v.lo})
-		case v.hi == top(t):
+		case v.hi == maxFieldValue(t):
 			c.Ops = append(c.Ops, flowspec.Op{Flags: flowspec.GT | flowspec.EQ, Value: v.lo})
 		default:
 			c.Ops = append(

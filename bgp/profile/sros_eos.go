@@ -12,7 +12,7 @@ import (
 // to be supported.
 func srosSR() *Profile {
 	p := &Profile{
-		Name: "sros-7750", Title: "Nokia 7750 SR, SR OS 22 or later", Enforces: InHardware, model: modelTernary,
+		Name: "sros-7750", Title: "Nokia 7750 SR, SR OS 22 or later", Enforces: InHardware, costModel: modelTernary,
 		RTBH: assumed(rfc5635()),
 		Quirks: []Quirk{
 			{"Rules act only on interfaces whose ingress filter embeds them.", srosFlowRoutes()},
@@ -23,7 +23,7 @@ func srosSR() *Profile {
 			{"The default rule for icmp_flood is refused: it needs a range of ICMP types.", srosFlowSpec()},
 		},
 	}
-	noField := lacking(Published, srosLengthFilter(), "cannot match it in a filter of type packet-length")
+	noField := unsupported(Published, srosLengthFilter(), "cannot match it in a filter of type packet-length")
 	p.Components = append(srosComponents(flowspec.IPv4, published(srosFlowSpec())), srosComponents(flowspec.IPv6, assumed(srosFlowSpec()))...)
 	p.Components = append(p.Components,
 		ComponentSupport{Family: flowspec.IPv4, Type: flowspec.DSCP, Support: noField},
@@ -31,14 +31,14 @@ func srosSR() *Profile {
 		ComponentSupport{Family: flowspec.IPv6, Type: flowspec.FlowLabel, Support: noField},
 	)
 	p.Actions = slices.Concat(
-		abilitiesOf(assumed(vendorMatrix()), Discards, PolicesBytes),
+		actionRows(assumed(vendorMatrix()), Discards, PolicesBytes),
 		[]ActionSupport{
 			{Ability: RedirectsAS2, Support: assumed(vendorMatrix()), Encoding: "0x8008"},
 			{Ability: RedirectsToIPv4, Support: published(redirectReport()), Encoding: "0x010c"},
 			{Ability: RedirectsToIPv6, Support: published(redirectReport()), Encoding: "0x000c"},
-			{Ability: CopiesToIP, Support: lacking(Published, redirectReport(), "does not implement it")},
+			{Ability: CopiesToIP, Support: unsupported(Published, redirectReport(), "does not implement it")},
 		},
-		abilitiesOf(unknown(), PolicesPackets, Continues, Samples, RedirectsIPv4RT, RedirectsAS4, RedirectsIPv6RT, Marks),
+		actionRows(unknownSupport(), PolicesPackets, Continues, Samples, RedirectsIPv4RT, RedirectsAS4, RedirectsIPv6RT, Marks),
 	)
 	return p
 }
@@ -47,12 +47,12 @@ func srosSR() *Profile {
 // flags as supported, each with a footnote. The profile therefore splits port, which is exact
 // regardless of the footnote, and allows only the flags that every platform matches.
 func srosComponents(f flowspec.Family, s Support) []ComponentSupport {
-	rows := components(f, s, flowspec.DestinationPrefix, flowspec.SourcePrefix, flowspec.DestinationPort, flowspec.SourcePort, flowspec.PacketLength)
+	rows := componentRows(f, s, flowspec.DestinationPrefix, flowspec.SourcePrefix, flowspec.DestinationPort, flowspec.SourcePort, flowspec.PacketLength)
 	for _, t := range [...]flowspec.ComponentType{flowspec.IPProtocol, flowspec.ICMPType, flowspec.ICMPCode} {
 		rows = append(rows, ComponentSupport{Family: f, Type: t, Support: s, OneValue: true})
 	}
 	return append(rows,
-		ComponentSupport{Family: f, Type: flowspec.Port, Support: lacking(Assumed, s.Source, "may restrict it")},
+		ComponentSupport{Family: f, Type: flowspec.Port, Support: unsupported(Assumed, s.Source, "may restrict it")},
 		ComponentSupport{Family: f, Type: flowspec.TCPFlags, Support: assumed(quotedGuides()), OneMask: true, Bits: uint64(flowspec.SYN | flowspec.ACK)},
 		ComponentSupport{Family: f, Type: flowspec.Fragment, Support: s, OneMask: true, Bits: flowspec.IsFragment, NoNot: true},
 	)
@@ -64,7 +64,7 @@ func srosComponents(f flowspec.Family, s Support) []ComponentSupport {
 func eosR() *Profile {
 	quoted := assumed(quotedGuides())
 	p := &Profile{
-		Name: "eos", Title: "Arista, EOS 4.21.3F or later", Enforces: InHardware, model: modelTernary,
+		Name: "eos", Title: "Arista, EOS 4.21.3F or later", Enforces: InHardware, costModel: modelTernary,
 		RTBH: assumed(rfc5635()),
 		Quirks: []Quirk{
 			{"IPv4 packets with options can bypass a redirect to a next hop.", eosAdvisory()},
@@ -75,25 +75,27 @@ func eosR() *Profile {
 		p.NotTogether = append(p.NotTogether, Combination{flowspec.Fragment, port, quotedGuides()})
 	}
 	for _, f := range [...]flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
-		p.Components = append(p.Components, components(f, quoted, flowspec.DestinationPrefix, flowspec.SourcePrefix, flowspec.IPProtocol,
+		p.Components = append(p.Components, componentRows(f, quoted, flowspec.DestinationPrefix, flowspec.SourcePrefix, flowspec.IPProtocol,
 			flowspec.Port, flowspec.DestinationPort, flowspec.SourcePort, flowspec.ICMPType, flowspec.ICMPCode, flowspec.DSCP)...)
 		p.Components = append(p.Components,
 			ComponentSupport{Family: f, Type: flowspec.TCPFlags, Support: quoted, Bits: knownTCPFlags &^ uint64(flowspec.ECE|flowspec.CWR)},
-			ComponentSupport{Family: f, Type: flowspec.PacketLength, Support: lacking(Assumed, quotedGuides(), "matches it only with a TCAM profile that has a length field")},
+			ComponentSupport{Family: f, Type: flowspec.PacketLength, Support: unsupported(Assumed, quotedGuides(), "matches it only with a TCAM profile that has a length field")},
 		)
 	}
 	p.Components = append(p.Components,
 		ComponentSupport{Family: flowspec.IPv4, Type: flowspec.Fragment, Support: quoted, OneMask: true, Bits: flowspec.IsFragment, NoNot: true},
-		ComponentSupport{Family: flowspec.IPv6, Type: flowspec.Fragment, Support: lacking(Assumed, quotedGuides(), "matches fragments of IPv4 only")},
-		ComponentSupport{Family: flowspec.IPv6, Type: flowspec.FlowLabel, Support: unknown()},
+		ComponentSupport{Family: flowspec.IPv6, Type: flowspec.Fragment, Support: unsupported(Assumed, quotedGuides(), "matches fragments of IPv4 only")},
+		ComponentSupport{Family: flowspec.IPv6, Type: flowspec.FlowLabel, Support: unknownSupport()},
 	)
 	p.Actions = slices.Concat(
-		abilitiesOf(published(eosFlowSpec()), Discards, RedirectsAS2, RedirectsIPv4RT, RedirectsAS4),
-		abilitiesOf(assumed(eosFlowSpec()), PolicesBytes),
-		abilitiesOf(lacking(Assumed, eosAdvisory(), "redirects to a next hop, but the encoding that it expects is not known"), RedirectsToIPv4),
-		abilitiesOf(unknown(), PolicesPackets, Continues, Samples, RedirectsIPv6RT, Marks, RedirectsToIPv6, CopiesToIP),
+		actionRows(published(eosFlowSpec()), Discards, RedirectsAS2, RedirectsIPv4RT, RedirectsAS4),
+		actionRows(assumed(eosFlowSpec()), PolicesBytes),
+		actionRows(unsupported(Assumed, eosAdvisory(), "redirects to a next hop, but the encoding that it expects is not known"), RedirectsToIPv4),
+		actionRows(unknownSupport(), PolicesPackets, Continues, Samples, RedirectsIPv6RT, Marks, RedirectsToIPv6, CopiesToIP),
 	)
 	return p
 }
 
-func unknown() Support { return lacking(Assumed, noStatement(), "is not known to support it") }
+func unknownSupport() Support {
+	return unsupported(Assumed, noStatement(), "is not known to support it")
+}

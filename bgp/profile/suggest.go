@@ -51,20 +51,20 @@ type Suggestion struct {
 // if that reduces the number of prefixes by at least a third. Equivalent alternatives come first,
 // and the rest are sorted by descending saving.
 func (p *Profile) Suggest(r flowspec.Rule) []Suggestion {
-	if r.Match.Validate() != nil || p.model != modelTernary {
+	if r.Match.Validate() != nil || p.costModel != modelTernary {
 		return nil
 	}
 	var out []Suggestion
-	now := p.Price(r).Entries
+	currentEntries := p.Price(r).Entries
 	for i, c := range r.Match.Components {
 		if c.Type.IsPrefix() || c.Type.IsBitmask() {
 			continue
 		}
-		for _, s := range p.cuts(c) {
+		for _, s := range p.cheaperAlternatives(c) {
 			s.Rule = flowspec.Rule{Match: flowspec.Match{Family: r.Match.Family, Components: slices.Clone(r.Match.Components)}, Actions: r.Actions}
 			component := s.component
 			s.Rule.Match.Components[i] = component
-			s.From, s.To = now, p.Price(s.Rule).Entries
+			s.From, s.To = currentEntries, p.Price(s.Rule).Entries
 			if s.To >= s.From {
 				continue
 			}
@@ -85,23 +85,23 @@ func (p *Profile) Suggest(r flowspec.Rule) []Suggestion {
 }
 
 // An alternative is a cheaper form of one component, from which Suggest completes a Suggestion.
-type cut struct {
+type alternative struct {
 	Suggestion
 	component  flowspec.Component
 	difference string
 }
 
 // cheaperAlternatives returns cheaper forms of the numeric component c.
-func (p *Profile) cuts(c flowspec.Component) []cut {
-	list := intervals(c)
+func (p *Profile) cheaperAlternatives(c flowspec.Component) []alternative {
+	list := matchedIntervals(c)
 	if len(list) == 0 {
 		return nil
 	}
-	now := p.ternaryPart(c).Factor
-	var out []cut
-	if shorter := fromIntervals(c.Type, list); p.ternaryPart(shorter).Factor < now {
-		out = append(out, cut{component: shorter, difference: "it acts on the same packets", Suggestion: Suggestion{Effect: SamePackets}})
-		now = p.ternaryPart(shorter).Factor
+	currentFactor := p.ternaryPart(c).Factor
+	var out []alternative
+	if shorter := fromIntervals(c.Type, list); p.ternaryPart(shorter).Factor < currentFactor {
+		out = append(out, alternative{component: shorter, difference: "it acts on the same packets", Suggestion: Suggestion{Effect: SamePackets}})
+		currentFactor = p.ternaryPart(shorter).Factor
 	}
 	switch c.Type {
 	case flowspec.PacketLength, flowspec.Port, flowspec.DestinationPort, flowspec.SourcePort:
@@ -110,8 +110,8 @@ func (p *Profile) cuts(c flowspec.Component) []cut {
 		return out
 	}
 	for i := range list {
-		for _, move := range [...]mover{lowerDown, lowerUp, upperUp, upperDown} {
-			if found, ok := p.nearest(c, list, i, move, now); ok {
+		for _, move := range [...]boundAligner{alignLowerBoundDown, alignLowerBoundUp, alignUpperBoundUp, alignUpperBoundDown} {
+			if found, ok := p.nearestCheaperBound(c, list, i, move, currentFactor); ok {
 				out = append(out, found)
 			}
 		}
@@ -122,24 +122,24 @@ func (p *Profile) cuts(c flowspec.Component) []cut {
 // A boundAligner moves one bound of v to the nearest boundary of a block of 2^k values. It returns
 // the new interval, the values that were added or removed, and the effect. ok is false if there is
 // no such boundary or the bound does not move.
-type mover func(v interval, k int, most uint64) (moved, difference interval, effect Effect, ok bool)
+type boundAligner func(v interval, k int, most uint64) (moved, difference interval, effect Effect, ok bool)
 
-func lowerDown(v interval, k int, _ uint64) (moved, difference interval, effect Effect, ok bool) {
+func alignLowerBoundDown(v interval, k int, _ uint64) (moved, difference interval, effect Effect, ok bool) {
 	lo := v.lo &^ (1<<k - 1)
 	return interval{lo, v.hi}, interval{lo, v.lo - 1}, MorePackets, lo < v.lo
 }
 
-func lowerUp(v interval, k int, _ uint64) (moved, difference interval, effect Effect, ok bool) {
+func alignLowerBoundUp(v interval, k int, _ uint64) (moved, difference interval, effect Effect, ok bool) {
 	lo := (v.lo + 1<<k - 1) &^ (1<<k - 1)
 	return interval{lo, v.hi}, interval{v.lo, lo - 1}, FewerPackets, v.lo < lo && lo <= v.hi
 }
 
-func upperUp(v interval, k int, most uint64) (moved, difference interval, effect Effect, ok bool) {
+func alignUpperBoundUp(v interval, k int, most uint64) (moved, difference interval, effect Effect, ok bool) {
 	hi := min(v.hi|(1<<k-1), most)
 	return interval{v.lo, hi}, interval{v.hi + 1, hi}, MorePackets, v.hi < hi
 }
 
-func upperDown(v interval, k int, _ uint64) (moved, difference interval, effect Effect, ok bool) {
+func alignUpperBoundDown(v interval, k int, _ uint64) (moved, difference interval, effect Effect, ok bool) {
 	end := (v.hi + 1) &^ (1<<k - 1) // exclusive upper bound
 	return interval{v.lo, end - 1}, interval{end, v.hi}, FewerPackets, v.lo < end && end <= v.hi
 }
@@ -147,37 +147,37 @@ func upperDown(v interval, k int, _ uint64) (moved, difference interval, effect 
 // nearestCheaperBound returns the smallest move of one bound of list[i] that makes the component at
 // least a third cheaper. A bound moves by at most an eighth of its value, because a larger move
 // would change the rule's intent.
-func (p *Profile) nearest(c flowspec.Component, list []interval, i int, move mover, now int) (cut, bool) {
-	limit := uint64(1)<<width(c.Type) - 1
-	for k := 1; k < width(c.Type); k++ {
+func (p *Profile) nearestCheaperBound(c flowspec.Component, list []interval, i int, move boundAligner, currentFactor int) (alternative, bool) {
+	limit := uint64(1)<<fieldBits(c.Type) - 1
+	for k := 1; k < fieldBits(c.Type); k++ {
 		moved, diff, effect, ok := move(list[i], k, limit)
 		if bound := max(list[i].lo, diff.lo); !ok || diff.hi-diff.lo >= bound/8 {
 			continue
 		}
 		next := slices.Clone(list)
 		next[i] = moved
-		joined := merge(next)
+		joined := mergeIntervals(next)
 		if len(joined) != len(next) {
 			// The moved interval would merge with its neighbour, so diff could include values that
 			// already match.
 			continue
 		}
 		component := fromIntervals(c.Type, joined)
-		if 3*p.ternaryPart(component).Factor > 2*now {
+		if 3*p.ternaryPart(component).Factor > 2*currentFactor {
 			continue
 		}
 		verb := "it also acts on packets of "
 		if effect == FewerPackets {
 			verb = "it leaves alone packets of "
 		}
-		return cut{component: component, difference: verb + quantity(c.Type, diff), Suggestion: Suggestion{Effect: effect}}, true
+		return alternative{component: component, difference: verb + describeInterval(c.Type, diff), Suggestion: Suggestion{Effect: effect}}, true
 	}
-	return cut{}, false
+	return alternative{}, false
 }
 
 // describeInterval formats an interval of a field for a message, such as "length 256" or "source
 // port 1024 to 1027".
-func quantity(t flowspec.ComponentType, v interval) string {
+func describeInterval(t flowspec.ComponentType, v interval) string {
 	name := strings.TrimPrefix(t.String(), "packet ")
 	if v.lo == v.hi {
 		return fmt.Sprintf("%s %d", name, v.lo)

@@ -86,7 +86,7 @@ const (
 )
 
 // allAbilities returns every Ability, in order.
-func abilities() []Ability {
+func allAbilities() []Ability {
 	var out []Ability
 	for a := Discards; a <= CopiesToIP; a++ {
 		out = append(out, a)

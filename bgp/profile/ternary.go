@@ -18,11 +18,11 @@ import (
 type interval struct{ lo, hi uint64 }
 
 // A ternaryEntry is one TCAM entry. It matches the values v for which v&mask == value.
-type entry struct{ value, mask uint64 }
+type ternaryEntry struct{ value, mask uint64 }
 
 // fieldBits returns the width in bits of the packet field that component type t tests, or 0 for a
 // prefix (RFC 8955 section 4.2.2, RFC 8956 section 3.7).
-func width(t flowspec.ComponentType) int {
+func fieldBits(t flowspec.ComponentType) int {
 	switch t {
 	case flowspec.IPProtocol, flowspec.ICMPType, flowspec.ICMPCode:
 		return 8
@@ -45,16 +45,16 @@ func width(t flowspec.ComponentType) int {
 // maxFieldValue returns the largest value that a packet can have in a numeric field. An IPv6 packet
 // may be longer than the 16 bits of a condition can express (RFC 2675). Such a packet matches ">=
 // 1000" but not "1000-65535".
-func top(t flowspec.ComponentType) uint64 {
+func maxFieldValue(t flowspec.ComponentType) uint64 {
 	if t == flowspec.PacketLength {
 		return 1<<32 - 1
 	}
-	return 1<<width(t) - 1
+	return 1<<fieldBits(t) - 1
 }
 
 // splitAtOr splits an operator list at each OR. The operators within a resulting group are joined
 // by AND, which has higher precedence.
-func groups(ops []flowspec.Op) [][]flowspec.Op {
+func splitAtOr(ops []flowspec.Op) [][]flowspec.Op {
 	var out [][]flowspec.Op
 	for i, op := range ops {
 		if i == 0 || op.Flags&flowspec.And == 0 {
@@ -70,7 +70,7 @@ func groups(ops []flowspec.Op) [][]flowspec.Op {
 func groupIntervals(group []flowspec.Op, most uint64) []interval {
 	out := []interval{{0, most}}
 	for _, op := range group {
-		out = intersect(out, opIntervals(op, most))
+		out = intersectIntervals(out, opIntervals(op, most))
 	}
 	return out
 }
@@ -87,11 +87,11 @@ func opIntervals(op flowspec.Op, most uint64) []interval {
 	if op.Flags&flowspec.GT != 0 && op.Value < most {
 		out = append(out, interval{op.Value + 1, most})
 	}
-	return merge(out)
+	return mergeIntervals(out)
 }
 
 // intersectIntervals returns the intersection of two lists of sorted, disjoint intervals.
-func intersect(a, b []interval) []interval {
+func intersectIntervals(a, b []interval) []interval {
 	var out []interval
 	for len(a) > 0 && len(b) > 0 {
 		lo, hi := max(a[0].lo, b[0].lo), min(a[0].hi, b[0].hi)
@@ -109,7 +109,7 @@ func intersect(a, b []interval) []interval {
 
 // mergeIntervals returns a sorted copy of list in which overlapping and adjacent intervals are
 // merged.
-func merge(list []interval) []interval {
+func mergeIntervals(list []interval) []interval {
 	list = slices.Clone(list)
 	slices.SortFunc(list, func(a, b interval) int { return cmp.Compare(a.lo, b.lo) })
 	var out []interval
@@ -125,22 +125,22 @@ func merge(list []interval) []interval {
 
 // matchedIntervals returns the values that a numeric component matches, as sorted, disjoint
 // intervals.
-func intervals(c flowspec.Component) []interval {
+func matchedIntervals(c flowspec.Component) []interval {
 	var out []interval
-	for _, g := range groups(c.Ops) {
-		out = append(out, groupIntervals(g, top(c.Type))...)
+	for _, g := range splitAtOr(c.Ops) {
+		out = append(out, groupIntervals(g, maxFieldValue(c.Type))...)
 	}
-	return merge(out)
+	return mergeIntervals(out)
 }
 
 // prefixEntries decomposes v into the fewest prefixes of a field that is width bits wide.
-func prefixes(v interval, width int) []entry {
+func prefixEntries(v interval, width int) []ternaryEntry {
 	limit := uint64(1)<<width - 1
 	if v.lo > limit {
 		return nil
 	}
 	hi := min(v.hi, limit)
-	var out []entry
+	var out []ternaryEntry
 	for lo := v.lo; ; {
 		// Find the largest aligned block that begins at lo and does not extend past hi.
 		size := width
@@ -150,7 +150,7 @@ func prefixes(v interval, width int) []entry {
 		for uint64(1)<<size-1 > hi-lo {
 			size--
 		}
-		out = append(out, entry{value: lo, mask: limit &^ (uint64(1)<<size - 1)})
+		out = append(out, ternaryEntry{value: lo, mask: limit &^ (uint64(1)<<size - 1)})
 		last := lo + (uint64(1)<<size - 1)
 		if last >= hi {
 			return out
@@ -161,11 +161,11 @@ func prefixes(v interval, width int) []entry {
 
 // numericEntries returns the TCAM entries of a numeric component as it is written. Each alternative
 // in the list is decomposed separately.
-func numericEntries(c flowspec.Component) []entry {
-	var out []entry
-	for _, g := range groups(c.Ops) {
-		for _, v := range groupIntervals(g, top(c.Type)) {
-			out = append(out, prefixes(v, width(c.Type))...)
+func numericEntries(c flowspec.Component) []ternaryEntry {
+	var out []ternaryEntry
+	for _, g := range splitAtOr(c.Ops) {
+		for _, v := range groupIntervals(g, maxFieldValue(c.Type)) {
+			out = append(out, prefixEntries(v, fieldBits(c.Type))...)
 		}
 	}
 	return out
@@ -173,12 +173,12 @@ func numericEntries(c flowspec.Component) []entry {
 
 // maskEntries returns the TCAM entries of a bitmask component as it is written. "All bits set" and
 // "no bit set" need one entry each. "Any of n bits" and "not all of n bits" need n entries.
-func maskEntries(c flowspec.Component) []entry {
-	var out []entry
-	for _, g := range groups(c.Ops) {
-		cubes := []entry{{}}
+func maskEntries(c flowspec.Component) []ternaryEntry {
+	var out []ternaryEntry
+	for _, g := range splitAtOr(c.Ops) {
+		cubes := []ternaryEntry{{}}
 		for _, op := range g {
-			cubes = cross(cubes, opEntries(op))
+			cubes = intersectEntries(cubes, opEntries(op))
 		}
 		out = append(out, cubes...)
 	}
@@ -186,19 +186,19 @@ func maskEntries(c flowspec.Component) []entry {
 }
 
 // opEntries returns the TCAM entries of one bitmask operator (RFC 8955 section 4.2.1.2).
-func opEntries(op flowspec.Op) []entry {
+func opEntries(op flowspec.Op) []ternaryEntry {
 	all, not := op.Flags&flowspec.All != 0, op.Flags&flowspec.Not != 0
 	if all != not { // all bits set, or no bit set
-		e := entry{value: op.Value, mask: op.Value}
+		e := ternaryEntry{value: op.Value, mask: op.Value}
 		if not {
 			e.value = 0
 		}
-		return []entry{e}
+		return []ternaryEntry{e}
 	}
-	var out []entry
+	var out []ternaryEntry
 	for rest := op.Value; rest != 0; rest &= rest - 1 {
 		bit := rest & -rest
-		e := entry{mask: bit}
+		e := ternaryEntry{mask: bit}
 		if !not {
 			e.value = bit
 		}
@@ -208,12 +208,12 @@ func opEntries(op flowspec.Op) []entry {
 }
 
 // intersectEntries returns entries for the values that match both an entry in a and an entry in b.
-func cross(a, b []entry) []entry {
-	var out []entry
+func intersectEntries(a, b []ternaryEntry) []ternaryEntry {
+	var out []ternaryEntry
 	for _, x := range a {
 		for _, y := range b {
 			if (x.value^y.value)&x.mask&y.mask == 0 {
-				out = append(out, entry{value: x.value | y.value, mask: x.mask | y.mask})
+				out = append(out, ternaryEntry{value: x.value | y.value, mask: x.mask | y.mask})
 			}
 		}
 	}
@@ -221,14 +221,14 @@ func cross(a, b []entry) []entry {
 }
 
 // makeDisjoint returns non-overlapping entries that match the same values as list.
-func disjoint(list []entry) []entry {
-	var out []entry
+func makeDisjoint(list []ternaryEntry) []ternaryEntry {
+	var out []ternaryEntry
 	for _, e := range list {
-		rest := []entry{e}
+		rest := []ternaryEntry{e}
 		for _, taken := range out {
-			var next []entry
+			var next []ternaryEntry
 			for _, r := range rest {
-				next = append(next, subtract(r, taken)...)
+				next = append(next, subtractEntry(r, taken)...)
 			}
 			rest = next
 		}
@@ -238,14 +238,14 @@ func disjoint(list []entry) []entry {
 }
 
 // subtractEntry returns disjoint entries for the values that match a but not b.
-func subtract(a, b entry) []entry {
+func subtractEntry(a, b ternaryEntry) []ternaryEntry {
 	if (a.value^b.value)&a.mask&b.mask != 0 {
-		return []entry{a}
+		return []ternaryEntry{a}
 	}
-	var out []entry
+	var out []ternaryEntry
 	for rest := b.mask &^ a.mask; rest != 0; rest &= rest - 1 {
 		bit := rest & -rest
-		out = append(out, entry{value: a.value | ^b.value&bit, mask: a.mask | bit})
+		out = append(out, ternaryEntry{value: a.value | ^b.value&bit, mask: a.mask | bit})
 		a.value, a.mask = a.value|b.value&bit, a.mask|bit
 	}
 	return out

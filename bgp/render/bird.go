@@ -17,18 +17,18 @@ type bird struct{}
 // routes have a separate table, so that no session exports them by accident: BIRD would set itself
 // as the next hop unless the export filter sets another.
 const (
-	birdFlow = "flowtab"
-	birdRTBH = "rtbhtab"
+	birdFlowTable = "flowtab"
+	birdRTBHTable = "rtbhtab"
 )
 
 // birdFamilySuffix returns "4" or "6", which BIRD appends to keywords such as "flow".
-func birdNumber(f flowspec.Family) string { return strings.TrimPrefix(f.String(), "IPv") }
+func birdFamilySuffix(f flowspec.Family) string { return strings.TrimPrefix(f.String(), "IPv") }
 
-func (bird) sorts() bool { return false }
+func (bird) routerSortsRules() bool { return false }
 
-func (bird) comment() string { return "#" }
+func (bird) commentPrefix() string { return "#" }
 
-func (bird) paste(s set) []string {
+func (bird) instructions(s renderSet) []string {
 	out := []string{
 		"For BIRD 2.0.12, a speaker that your routers listen to. Write it to a file, add to bird.conf",
 		"  flow4 table flowtab4; flow6 table flowtab6; include \"FILE\";",
@@ -42,7 +42,7 @@ func (bird) paste(s set) []string {
 	return append(out, "Then \"birdc configure check\" and \"birdc configure\".")
 }
 
-func (bird) match(m flowspec.Match) ([]string, error) {
+func (bird) renderMatch(m flowspec.Match) ([]string, error) {
 	var out []string
 	for _, c := range m.Components {
 		text, err := birdCondition(c, m.Family)
@@ -55,17 +55,17 @@ func (bird) match(m flowspec.Match) ([]string, error) {
 }
 
 func birdCondition(c flowspec.Component, f flowspec.Family) (string, error) {
-	word := birdWord(c.Type, f)
+	word := birdKeyword(c.Type, f)
 	switch c.Type {
 	case flowspec.DestinationPrefix, flowspec.SourcePrefix:
-		return word + " " + c.Prefix.String(), noOffset(c, "BIRD 2.0.12 sends something else for it")
+		return word + " " + c.Prefix.String(), rejectOffset(c, "BIRD 2.0.12 sends something else for it")
 	case flowspec.TCPFlags:
 		return word + " " + birdFlags(c), nil
 	case flowspec.Fragment:
 		text, err := birdFragment(c)
 		return word + " " + text, err
 	case flowspec.FlowLabel:
-		return word + " " + birdNumbers(c), birdLabel(c)
+		return word + " " + birdNumbers(c), birdValidateFlowLabel(c)
 	default:
 		return word + " " + birdNumbers(c), nil
 	}
@@ -73,7 +73,7 @@ func birdCondition(c flowspec.Component, f flowspec.Family) (string, error) {
 
 // birdValidateFlowLabel rejects flow labels above 65535, because BIRD 2.0.12 truncates them to two
 // octets. In a test it announced 1048575 as 65535.
-func birdLabel(c flowspec.Component) error {
+func birdValidateFlowLabel(c flowspec.Component) error {
 	for _, op := range c.Ops {
 		if op.Value > 0xffff {
 			return fmt.Errorf("%s: BIRD 2.0.12 announces a flow label above 65535 as another one", c)
@@ -82,7 +82,7 @@ func birdLabel(c flowspec.Component) error {
 	return nil
 }
 
-func birdWord(t flowspec.ComponentType, f flowspec.Family) string {
+func birdKeyword(t flowspec.ComponentType, f flowspec.Family) string {
 	words := map[flowspec.ComponentType]string{
 		flowspec.DestinationPrefix: "dst",
 		flowspec.SourcePrefix:      "src",
@@ -105,7 +105,7 @@ func birdWord(t flowspec.ComponentType, f flowspec.Family) string {
 }
 
 // birdSeparator returns the logical operator that precedes op, which is at index i in its list.
-func birdJoin(i int, op flowspec.Op) string {
+func birdSeparator(i int, op flowspec.Op) string {
 	switch {
 	case i == 0:
 		return ""
@@ -116,11 +116,11 @@ func birdJoin(i int, op flowspec.Op) string {
 }
 
 func birdNumbers(c flowspec.Component) string {
-	signs := signs{"false", "=", ">", ">=", "<", "<=", "!=", "true"}
+	signs := comparisonSigns{"false", "=", ">", ">=", "<", "<=", "!=", "true"}
 	var b strings.Builder
 	for i, op := range c.Ops {
 		sign := signs[op.Flags&(flowspec.LT|flowspec.GT|flowspec.EQ)]
-		fmt.Fprintf(&b, "%s%s %d", birdJoin(i, op), sign, op.Value)
+		fmt.Fprintf(&b, "%s%s %d", birdSeparator(i, op), sign, op.Value)
 	}
 	return b.String()
 }
@@ -132,7 +132,7 @@ func birdFlags(c flowspec.Component) string {
 	forms := [4]string{"!0x0/0x%x", "0x%[1]x/0x%[1]x", "0x0/0x%x", "!0x%[1]x/0x%[1]x"}
 	var b strings.Builder
 	for i, op := range c.Ops {
-		b.WriteString(birdJoin(i, op))
+		b.WriteString(birdSeparator(i, op))
 		fmt.Fprintf(&b, forms[op.Flags&(flowspec.Not|flowspec.All)], op.Value)
 	}
 	return b.String()
@@ -145,11 +145,11 @@ func birdFragment(c flowspec.Component) (string, error) {
 	for i, op := range c.Ops {
 		positive := op
 		positive.Flags &^= flowspec.Not
-		if !oneBit(positive) {
+		if !requiresSingleBit(positive) {
 			return "", fmt.Errorf("%s: BIRD 2.0.12 writes one fragment bit at a time; join them by | or &", c)
 		}
 		name, _ := bitNames(op.Value, fragmentNames(), "")
-		b.WriteString(birdJoin(i, op))
+		b.WriteString(birdSeparator(i, op))
 		if op.Flags&flowspec.Not != 0 {
 			b.WriteByte('!')
 		}
@@ -158,10 +158,10 @@ func birdFragment(c flowspec.Component) (string, error) {
 	return b.String(), nil
 }
 
-func (bird) then(actions []flowspec.Action, _ flowspec.Family) ([]string, error) {
+func (bird) renderActions(actions []flowspec.Action, _ flowspec.Family) ([]string, error) {
 	var out []string
 	for _, a := range actions {
-		octets, err := community(a, "BIRD 2.0.12")
+		octets, err := encodeCommunity(a, "BIRD 2.0.12")
 		if err != nil {
 			return nil, err
 		}
@@ -170,30 +170,30 @@ func (bird) then(actions []flowspec.Action, _ flowspec.Family) ([]string, error)
 	return append(out, "bgp_community.add((65535, 65281))"), nil
 }
 
-func (bird) route(p netip.Prefix, o Options) error {
-	_, err := o.discard(p)
+func (bird) validateRTBH(p netip.Prefix, o Options) error {
+	_, err := o.discardNextHop(p)
 	return err
 }
 
-func (bird) write(w *writer, s set) {
+func (bird) writeConfig(w *writer, s renderSet) {
 	for _, f := range families() {
-		n := birdNumber(f)
-		if rules := of(f, s.rules); len(rules) > 0 {
+		n := birdFamilySuffix(f)
+		if rules := filterByFamily(f, s.rules); len(rules) > 0 {
 			w.line("protocol static tidegate_flow%s {", n)
-			w.line("  flow%s { table %s%[1]s; };", n, birdFlow)
+			w.line("  flow%s { table %s%[1]s; };", n, birdFlowTable)
 			for _, p := range rules {
-				w.say(p.item.describe())
-				w.line("  route flow%s { %s; } { %s; };", n, strings.Join(p.match, "; "), strings.Join(p.then, "; "))
+				w.writeComments(p.item.describe())
+				w.line("  route flow%s { %s; } { %s; };", n, strings.Join(p.match, "; "), strings.Join(p.actions, "; "))
 			}
 			w.line("}")
 		}
-		if routes := of(f, s.routes); len(routes) > 0 {
-			hop, _ := s.options.discard(routes[0].prefix) // already checked by validateRTBH
+		if routes := filterByFamily(f, s.routes); len(routes) > 0 {
+			hop, _ := s.options.discardNextHop(routes[0].prefix) // already checked by validateRTBH
 			w.line("filter tidegate_rtbh%s { bgp_next_hop = %s; accept; }", n, hop)
 			w.line("protocol static tidegate_rtbh%s_routes {", n)
-			w.line("  ipv%s { table %s%[1]s; };", n, birdRTBH)
+			w.line("  ipv%s { table %s%[1]s; };", n, birdRTBHTable)
 			for _, p := range routes {
-				w.say(p.item.describe())
+				w.writeComments(p.item.describe())
 				w.line("  route %s blackhole { bgp_community.add((65535, 666)); bgp_community.add((65535, 65281)); };", p.prefix)
 			}
 			w.line("}")
@@ -201,15 +201,15 @@ func (bird) write(w *writer, s set) {
 	}
 }
 
-func (bird) undo(w *writer, s set) {
-	w.say("Takes back all rules of the file at once: type these lines into birdc. Then remove the include from bird.conf",
+func (bird) writeUndo(w *writer, s renderSet) {
+	w.writeComments("Takes back all rules of the file at once: type these lines into birdc. Then remove the include from bird.conf",
 		"and \"birdc configure\", or they come back with the next restart.")
 	for _, f := range families() {
-		if len(of(f, s.rules)) > 0 {
-			w.line("disable tidegate_flow%s", birdNumber(f))
+		if len(filterByFamily(f, s.rules)) > 0 {
+			w.line("disable tidegate_flow%s", birdFamilySuffix(f))
 		}
-		if len(of(f, s.routes)) > 0 {
-			w.line("disable tidegate_rtbh%s_routes", birdNumber(f))
+		if len(filterByFamily(f, s.routes)) > 0 {
+			w.line("disable tidegate_rtbh%s_routes", birdFamilySuffix(f))
 		}
 	}
 }

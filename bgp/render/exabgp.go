@@ -15,11 +15,11 @@ import (
 // anywhere in a line, even after a "#". It would execute a command that a comment mentions.
 type exabgp struct{}
 
-func (exabgp) sorts() bool { return false }
+func (exabgp) routerSortsRules() bool { return false }
 
-func (exabgp) comment() string { return "#" }
+func (exabgp) commentPrefix() string { return "#" }
 
-func (exabgp) paste(set) []string {
+func (exabgp) instructions(renderSet) []string {
 	return []string{
 		"For ExaBGP 4.2.21, a speaker that your routers listen to: run it with sh on its host. It needs the named pipes of",
 		"exabgpcli, and neighbours with \"family { ipv4 flow; ipv6 flow; }\", for RTBH also unicast.",
@@ -28,7 +28,7 @@ func (exabgp) paste(set) []string {
 	}
 }
 
-func (exabgp) match(m flowspec.Match) ([]string, error) {
+func (exabgp) renderMatch(m flowspec.Match) ([]string, error) {
 	var out []string
 	for _, c := range m.Components {
 		text, err := exaCondition(c, m.Family)
@@ -41,10 +41,10 @@ func (exabgp) match(m flowspec.Match) ([]string, error) {
 }
 
 func exaCondition(c flowspec.Component, f flowspec.Family) (string, error) {
-	word := exaWord(c.Type, f)
+	word := exaKeyword(c.Type, f)
 	switch c.Type {
 	case flowspec.DestinationPrefix, flowspec.SourcePrefix:
-		return word + " " + c.Prefix.String(), noOffset(c, "ExaBGP 4.2.21 does not shift the prefix by it")
+		return word + " " + c.Prefix.String(), rejectOffset(c, "ExaBGP 4.2.21 does not shift the prefix by it")
 	case flowspec.TCPFlags, flowspec.Fragment:
 		return word + " " + exaMasks(c), nil
 	default:
@@ -52,7 +52,7 @@ func exaCondition(c flowspec.Component, f flowspec.Family) (string, error) {
 	}
 }
 
-func exaWord(t flowspec.ComponentType, f flowspec.Family) string {
+func exaKeyword(t flowspec.ComponentType, f flowspec.Family) string {
 	if f == flowspec.IPv6 {
 		switch t {
 		case flowspec.IPProtocol:
@@ -78,7 +78,7 @@ func exaList(c flowspec.Component, write func(flowspec.Op) string) string {
 }
 
 func exaNumbers(c flowspec.Component) string {
-	signs := signs{"false", "=", ">", ">=", "<", "<=", "!=", "true"}
+	signs := comparisonSigns{"false", "=", ">", ">=", "<", "<=", "!=", "true"}
 	return exaList(c, func(op flowspec.Op) string {
 		return fmt.Sprintf("%s%d", signs[op.Flags&(flowspec.LT|flowspec.GT|flowspec.EQ)], op.Value)
 	})
@@ -100,17 +100,17 @@ func exaMasks(c flowspec.Component) string {
 
 // exaMaxRate is the highest rate that ExaBGP announces, in bytes per second. It silently lowers
 // higher rates to this value.
-const exaFastest = 1e12
+const exaMaxRate = 1e12
 
 // exaActionProblem describes how ExaBGP mishandles action a, or returns "" if it does not. ExaBGP
 // shares attributes between rules whose actions print identically, and it prints a rate without its
 // fraction and its AS number. The caller clears the AS number, which is only informational (RFC
 // 8955 section 7.1), so that no rule inherits that of another. A fraction cannot be dropped, so
 // fractional rates are a problem.
-func exaConfuses(a flowspec.Action) string {
+func exaActionProblem(a flowspec.Action) string {
 	switch a.Type {
 	case flowspec.TrafficRateBytes:
-		if _, ok := whole(float64(a.Rate), 1<<63); !ok {
+		if _, ok := exactInteger(float64(a.Rate), 1<<63); !ok {
 			return "takes a rate for any other of the same whole bytes per second"
 		}
 	case flowspec.RTRedirect:
@@ -122,18 +122,18 @@ func exaConfuses(a flowspec.Action) string {
 	return ""
 }
 
-func (exabgp) then(actions []flowspec.Action, _ flowspec.Family) ([]string, error) {
+func (exabgp) renderActions(actions []flowspec.Action, _ flowspec.Family) ([]string, error) {
 	var out, raw []string
 	for _, a := range actions {
 		a.ASN = 0
-		if why := exaConfuses(a); why != "" {
-			return nil, fmt.Errorf("%s: ExaBGP 4.2.21 %s", a, why)
+		if problem := exaActionProblem(a); problem != "" {
+			return nil, fmt.Errorf("%s: ExaBGP 4.2.21 %s", a, problem)
 		}
 		if word := exaAction(a); word != "" {
 			out = append(out, word)
 			continue
 		}
-		octets, err := community(a, "ExaBGP 4.2.21")
+		octets, err := encodeCommunity(a, "ExaBGP 4.2.21")
 		if err != nil {
 			return nil, err
 		}
@@ -168,7 +168,7 @@ func exaAction(a flowspec.Action) string {
 }
 
 func exaRate(a flowspec.Action) string {
-	n, ok := whole(float64(a.Rate), exaFastest)
+	n, ok := exactInteger(float64(a.Rate), exaMaxRate)
 	switch {
 	case !ok:
 		return ""
@@ -178,32 +178,32 @@ func exaRate(a flowspec.Action) string {
 	return fmt.Sprintf("rate-limit %d", n)
 }
 
-func (exabgp) route(p netip.Prefix, o Options) error {
-	_, err := o.discard(p)
+func (exabgp) validateRTBH(p netip.Prefix, o Options) error {
+	_, err := o.discardNextHop(p)
 	return err
 }
 
-func (exabgp) write(w *writer, s set) {
+func (exabgp) writeConfig(w *writer, s renderSet) {
 	w.line("set -e")
 	for _, p := range s.rules {
-		w.say(p.item.describe())
-		w.line("exabgpcli 'announce flow route { match { %s; } then { %s; } }'", strings.Join(p.match, "; "), strings.Join(p.then, "; "))
+		w.writeComments(p.item.describe())
+		w.line("exabgpcli 'announce flow route { match { %s; } then { %s; } }'", strings.Join(p.match, "; "), strings.Join(p.actions, "; "))
 	}
 	for _, p := range s.routes {
-		hop, _ := s.options.discard(p.prefix) // already checked by validateRTBH
-		w.say(p.item.describe())
+		hop, _ := s.options.discardNextHop(p.prefix) // already checked by validateRTBH
+		w.writeComments(p.item.describe())
 		w.line("exabgpcli 'announce route %s next-hop %s community [ 65535:666 65535:65281 ]'", p.prefix, hop)
 	}
 }
 
-func (exabgp) undo(w *writer, s set) {
-	w.say("Takes back the rules of this list: run it with sh on ExaBGP's host. To take back all, restart ExaBGP.")
+func (exabgp) writeUndo(w *writer, s renderSet) {
+	w.writeComments("Takes back the rules of this list: run it with sh on ExaBGP's host. To take back all, restart ExaBGP.")
 	w.line("set -e")
 	for _, p := range s.rules {
-		w.line("exabgpcli 'withdraw flow route { match { %s; } then { %s; } }'", strings.Join(p.match, "; "), strings.Join(p.then, "; "))
+		w.line("exabgpcli 'withdraw flow route { match { %s; } then { %s; } }'", strings.Join(p.match, "; "), strings.Join(p.actions, "; "))
 	}
 	for _, p := range s.routes {
-		hop, _ := s.options.discard(p.prefix)
+		hop, _ := s.options.discardNextHop(p.prefix)
 		w.line("exabgpcli 'withdraw route %s next-hop %s'", p.prefix, hop)
 	}
 }

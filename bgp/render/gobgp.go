@@ -12,11 +12,11 @@ import (
 // follows github.com/osrg/gobgp/docs/sources/flowspec.md.
 type gobgp struct{}
 
-func (gobgp) sorts() bool { return false }
+func (gobgp) routerSortsRules() bool { return false }
 
-func (gobgp) comment() string { return "#" }
+func (gobgp) commentPrefix() string { return "#" }
 
-func (gobgp) paste(set) []string {
+func (gobgp) instructions(renderSet) []string {
 	return []string{
 		"For GoBGP 3.10.0, a speaker that your routers listen to: run it with sh on the host of gobgpd, whose neighbours have the",
 		"families ipv4-flowspec and ipv6-flowspec, for RTBH also unicast. Rules are forgotten when gobgpd restarts.",
@@ -25,15 +25,15 @@ func (gobgp) paste(set) []string {
 
 // gobgpLengthLimit is the smallest match length, in octets, for which gobgpd 3 writes a wrong
 // length field (GoBGP issue 3596).
-const gobgpLongest = 240
+const gobgpLengthLimit = 240
 
-func (gobgp) match(m flowspec.Match) ([]string, error) {
+func (gobgp) renderMatch(m flowspec.Match) ([]string, error) {
 	octets, err := flowspec.AppendComponents(nil, m)
 	if err != nil {
 		return nil, err
 	}
-	if len(octets) >= gobgpLongest {
-		return nil, fmt.Errorf("a rule of %d bytes: GoBGP 3.10.0 writes a wrong length from %d on", len(octets), gobgpLongest)
+	if len(octets) >= gobgpLengthLimit {
+		return nil, fmt.Errorf("a rule of %d bytes: GoBGP 3.10.0 writes a wrong length from %d on", len(octets), gobgpLengthLimit)
 	}
 	var out []string
 	for _, c := range m.Components {
@@ -41,12 +41,12 @@ func (gobgp) match(m flowspec.Match) ([]string, error) {
 		if err != nil {
 			return nil, err
 		}
-		out = append(out, gobgpWord(c.Type)+" "+text)
+		out = append(out, gobgpKeyword(c.Type)+" "+text)
 	}
 	return out, nil
 }
 
-func gobgpWord(t flowspec.ComponentType) string {
+func gobgpKeyword(t flowspec.ComponentType) string {
 	if t == flowspec.FlowLabel {
 		return "label"
 	}
@@ -56,7 +56,7 @@ func gobgpWord(t flowspec.ComponentType) string {
 func gobgpCondition(c flowspec.Component) (string, error) {
 	switch c.Type {
 	case flowspec.DestinationPrefix, flowspec.SourcePrefix:
-		return c.Prefix.String(), noOffset(c, "GoBGP 3.10.0 has the encoding of an old draft")
+		return c.Prefix.String(), rejectOffset(c, "GoBGP 3.10.0 has the encoding of an old draft")
 	case flowspec.TCPFlags:
 		return gobgpMasks(c, []string{"F", "S", "R", "P", "A", "U", "E", "C"}, "")
 	case flowspec.Fragment:
@@ -69,7 +69,7 @@ func gobgpCondition(c flowspec.Component) (string, error) {
 // gobgpNumbers formats a numeric component. It rejects the constant operators "true" and "false",
 // because GoBGP swaps them.
 func gobgpNumbers(c flowspec.Component) (string, error) {
-	signs := signs{"", "==", ">", ">=", "<", "<=", "!=", ""}
+	signs := comparisonSigns{"", "==", ">", ">=", "<", "<=", "!=", ""}
 	var b strings.Builder
 	for i, op := range c.Ops {
 		sign, err := signs.comparison(c.Type, op)
@@ -93,7 +93,7 @@ func gobgpMasks(c flowspec.Component, names []string, join string) (string, erro
 	return "'" + b.String() + "'", nil
 }
 
-func (gobgp) then(actions []flowspec.Action, _ flowspec.Family) ([]string, error) {
+func (gobgp) renderActions(actions []flowspec.Action, _ flowspec.Family) ([]string, error) {
 	var out []string
 	for _, a := range actions {
 		text, err := gobgpAction(a)
@@ -110,7 +110,7 @@ func gobgpAction(a flowspec.Action) (string, error) {
 	case flowspec.TrafficRateBytes:
 		text := "discard"
 		if a.Rate != 0 {
-			text = "rate-limit " + decimal(a.Rate)
+			text = "rate-limit " + formatRate(a.Rate)
 		}
 		if as := uint16(a.ASN); as != 0 { // only two octets are sent
 			text += fmt.Sprintf(" as %d", as)
@@ -145,26 +145,26 @@ func gobgpRedirect(a flowspec.Action) (string, error) {
 	return "", fmt.Errorf("%s: GoBGP 3.10.0 has another encoding for it", a)
 }
 
-func (gobgp) route(p netip.Prefix, o Options) error {
-	_, err := o.discard(p)
+func (gobgp) validateRTBH(p netip.Prefix, o Options) error {
+	_, err := o.discardNextHop(p)
 	return err
 }
 
-func (gobgp) write(w *writer, s set) {
+func (gobgp) writeConfig(w *writer, s renderSet) {
 	w.line("set -e")
 	for _, p := range s.rules {
-		w.say(p.item.describe())
-		w.line("gobgp global rib -a %s-flowspec add match %s then %s", strings.ToLower(p.family.String()), strings.Join(p.match, " "), strings.Join(p.then, " "))
+		w.writeComments(p.item.describe())
+		w.line("gobgp global rib -a %s-flowspec add match %s then %s", strings.ToLower(p.family.String()), strings.Join(p.match, " "), strings.Join(p.actions, " "))
 	}
 	for _, p := range s.routes {
-		hop, _ := s.options.discard(p.prefix) // already checked by validateRTBH
-		w.say(p.item.describe())
+		hop, _ := s.options.discardNextHop(p.prefix) // already checked by validateRTBH
+		w.writeComments(p.item.describe())
 		w.line("gobgp global rib -a %s add %s nexthop %s community 65535:666,no-export", strings.ToLower(p.family.String()), p.prefix, hop)
 	}
 }
 
-func (gobgp) undo(w *writer, s set) {
-	w.say("Takes back the rules of this list: run it with sh on the host of gobgpd. To take back all, restart gobgpd.")
+func (gobgp) writeUndo(w *writer, s renderSet) {
+	w.writeComments("Takes back the rules of this list: run it with sh on the host of gobgpd. To take back all, restart gobgpd.")
 	w.line("set -e")
 	for _, p := range s.rules {
 		w.line("gobgp global rib -a %s-flowspec del match %s", strings.ToLower(p.family.String()), strings.Join(p.match, " "))

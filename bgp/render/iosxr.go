@@ -14,11 +14,11 @@ import (
 // 9000 Routing Command Reference, "BGP Flowspec Commands".
 type iosxr struct{}
 
-func (iosxr) sorts() bool { return true }
+func (iosxr) routerSortsRules() bool { return true }
 
-func (iosxr) comment() string { return "!" }
+func (iosxr) commentPrefix() string { return "!" }
 
-func (iosxr) paste(set) []string {
+func (iosxr) instructions(renderSet) []string {
 	return []string{
 		"For the router itself, in configuration mode. If an older rendering is in place, paste its undo and commit first.",
 		"If the router refuses any line, type \"abort\": without that line a rule could act on more than it should.",
@@ -29,7 +29,7 @@ func (iosxr) paste(set) []string {
 	}
 }
 
-func (iosxr) match(m flowspec.Match) ([]string, error) {
+func (iosxr) renderMatch(m flowspec.Match) ([]string, error) {
 	var out []string
 	for _, c := range m.Components {
 		text, err := xrCondition(c, strings.ToLower(m.Family.String()), m.Family)
@@ -42,12 +42,12 @@ func (iosxr) match(m flowspec.Match) ([]string, error) {
 }
 
 func xrCondition(c flowspec.Component, family string, f flowspec.Family) (string, error) {
-	six := f == flowspec.IPv6
+	isIPv6 := f == flowspec.IPv6
 	switch c.Type {
 	case flowspec.DestinationPrefix:
-		return fmt.Sprintf("destination-address %s %s", family, c.Prefix), noOffset(c, "IOS XR has no command for it")
+		return fmt.Sprintf("destination-address %s %s", family, c.Prefix), rejectOffset(c, "IOS XR has no command for it")
 	case flowspec.SourcePrefix:
-		return fmt.Sprintf("source-address %s %s", family, c.Prefix), noOffset(c, "IOS XR has no command for it")
+		return fmt.Sprintf("source-address %s %s", family, c.Prefix), rejectOffset(c, "IOS XR has no command for it")
 	case flowspec.IPProtocol:
 		return xrList("protocol", c)
 	case flowspec.Port:
@@ -57,20 +57,20 @@ func xrCondition(c flowspec.Component, family string, f flowspec.Family) (string
 	case flowspec.SourcePort:
 		return xrList("source-port", c)
 	case flowspec.ICMPType:
-		return xrOne(family+" icmp-type", c)
+		return xrSingleValue(family+" icmp-type", c)
 	case flowspec.ICMPCode:
-		return xrOne(family+" icmp-code", c)
+		return xrSingleValue(family+" icmp-code", c)
 	case flowspec.TCPFlags:
 		return xrFlags(c)
 	case flowspec.PacketLength:
 		return xrList("packet length", c)
 	case flowspec.DSCP:
-		if six {
+		if isIPv6 {
 			return "", fmt.Errorf("%s: IOS XR matches the whole traffic class of IPv6, not its DSCP", c)
 		}
 		return xrList("dscp", c)
 	case flowspec.Fragment:
-		return xrFragment(c, six)
+		return xrFragment(c, isIPv6)
 	case flowspec.FlowLabel:
 		return "", fmt.Errorf("flow label: the published table of IOS XR has no command for it")
 	}
@@ -85,7 +85,7 @@ func xrList(word string, c flowspec.Component) (string, error) {
 
 // xrSingleValue formats a condition that allows only one value or range. The NCS 6000 guide states
 // that "multi value range is not supported".
-func xrOne(word string, c flowspec.Component) (string, error) {
+func xrSingleValue(word string, c flowspec.Component) (string, error) {
 	texts, err := rangeTexts(c)
 	if err == nil && len(texts) > 1 {
 		err = fmt.Errorf("%s: IOS XR takes one value or one range of it; use a rule for each", c)
@@ -100,9 +100,9 @@ func xrFlags(c flowspec.Component) (string, error) {
 	for i, op := range c.Ops {
 		joined := i == 0 || op.Flags&flowspec.And != 0
 		switch {
-		case joined && (oneBit(op) || op.Flags&(flowspec.Not|flowspec.All) == flowspec.All):
+		case joined && (requiresSingleBit(op) || op.Flags&(flowspec.Not|flowspec.All) == flowspec.All):
 			value |= op.Value
-		case joined && noneOf(op):
+		case joined && requiresNoBits(op):
 		default:
 			return "", fmt.Errorf("%s: IOS XR compares flags with one value under one mask", c)
 		}
@@ -117,17 +117,17 @@ func xrFlags(c flowspec.Component) (string, error) {
 	return fmt.Sprintf("tcp-flag 0x%x bit-mask 0x%x", value, mask), nil
 }
 
-func xrFragment(c flowspec.Component, six bool) (string, error) {
-	if six {
+func xrFragment(c flowspec.Component, isIPv6 bool) (string, error) {
+	if isIPv6 {
 		return "", fmt.Errorf("%s: IOS XR matches fragments of IPv4 only", c)
 	}
-	if len(c.Ops) == 1 && oneBit(c.Ops[0]) && c.Ops[0].Value == flowspec.IsFragment {
+	if len(c.Ops) == 1 && requiresSingleBit(c.Ops[0]) && c.Ops[0].Value == flowspec.IsFragment {
 		return "fragment-type is-fragment", nil
 	}
 	return "", fmt.Errorf("%s: the published table of IOS XR has is-fragment, without combination or negation, and no other bit", c)
 }
 
-func (iosxr) then(actions []flowspec.Action, f flowspec.Family) ([]string, error) {
+func (iosxr) renderActions(actions []flowspec.Action, f flowspec.Family) ([]string, error) {
 	var out []string
 	for _, a := range actions {
 		text, err := xrAction(a, f)
@@ -159,7 +159,7 @@ func xrAction(a flowspec.Action, f flowspec.Family) (string, error) {
 	case flowspec.RTRedirect:
 		switch a.Target.Form {
 		case flowspec.RTFormAS2, flowspec.RTFormAS4:
-			return fmt.Sprintf("redirect nexthop route-target %d:%d", a.Target.ASN, a.Target.Local), xrAmbiguous(a)
+			return fmt.Sprintf("redirect nexthop route-target %d:%d", a.Target.ASN, a.Target.Local), xrRejectAmbiguousASN(a)
 		case flowspec.RTFormIPv4:
 			return fmt.Sprintf("redirect nexthop route-target %s:%d", a.Target.Address, a.Target.Local), nil
 		case flowspec.RTFormIPv6:
@@ -176,7 +176,7 @@ func xrAction(a flowspec.Action, f flowspec.Family) (string, error) {
 
 // xrRejectAmbiguousASN returns an error for a four-octet AS route target that IOS XR would read as
 // a two-octet one.
-func xrAmbiguous(a flowspec.Action) error {
+func xrRejectAmbiguousASN(a flowspec.Action) error {
 	if a.Target.Form == flowspec.RTFormAS4 && a.Target.ASN < 1<<16 {
 		return fmt.Errorf("%s: IOS XR reads an AS below 65536 as one of two octets", a)
 	}
@@ -184,7 +184,7 @@ func xrAmbiguous(a flowspec.Action) error {
 }
 
 // xrMaxRate is the largest number that a policer accepts, in any unit.
-const xrGreatest = 1<<32 - 1
+const xrMaxRate = 1<<32 - 1
 
 // xrPolice formats a policer in the smallest unit in which its rate is an integer of at most
 // xrMaxRate.
@@ -195,18 +195,18 @@ func xrPolice(a flowspec.Action) (string, error) {
 		in   float64
 	}{{"bps", 1}, {"kbps", 1e3}, {"mbps", 1e6}, {"gbps", 1e9}} {
 		// Multiplying back detects an inexact division.
-		if n, ok := whole(rate/u.in, xrGreatest); ok && float64(n)*u.in == rate {
+		if n, ok := exactInteger(rate/u.in, xrMaxRate); ok && float64(n)*u.in == rate {
 			return fmt.Sprintf("police rate %d %s", n, u.name), nil
 		}
 	}
-	return "", fmt.Errorf("%s: IOS XR takes whole numbers up to %d of bps, kbps, mbps or gbps", a, uint64(xrGreatest))
+	return "", fmt.Errorf("%s: IOS XR takes whole numbers up to %d of bps, kbps, mbps or gbps", a, uint64(xrMaxRate))
 }
 
-func (iosxr) route(netip.Prefix, Options) error { return nil }
+func (iosxr) validateRTBH(netip.Prefix, Options) error { return nil }
 
-func (iosxr) write(w *writer, s set) {
+func (iosxr) writeConfig(w *writer, s renderSet) {
 	for _, p := range s.rules {
-		w.say(p.item.describe())
+		w.writeComments(p.item.describe())
 		w.line("class-map type traffic match-all %s", p.name)
 		for _, text := range p.match {
 			w.line(" match %s", text)
@@ -215,14 +215,14 @@ func (iosxr) write(w *writer, s set) {
 		w.line("!")
 	}
 	for _, f := range families() {
-		rules := of(f, s.rules)
+		rules := filterByFamily(f, s.rules)
 		if len(rules) == 0 {
 			continue
 		}
-		w.line("policy-map type pbr %s", xrPolicy(f))
+		w.line("policy-map type pbr %s", xrPolicyName(f))
 		for _, p := range rules {
 			w.line(" class type traffic %s", p.name)
-			for _, text := range p.then {
+			for _, text := range p.actions {
 				w.line("  %s", text)
 				if strings.HasPrefix(text, "police ") {
 					w.line("  !") // leave the policer's submode
@@ -232,40 +232,40 @@ func (iosxr) write(w *writer, s set) {
 		}
 		w.line(" end-policy-map")
 		w.line("!")
-		xrAttach(w, f, "")
+		xrWriteServicePolicy(w, f, "")
 	}
-	xrStatic(w, s, "")
+	xrWriteStaticRoutes(w, s, "")
 }
 
 // xrPolicyName returns the name of the policy map for family f.
-func xrPolicy(f flowspec.Family) string { return "tidegate-" + strings.ToLower(f.String()) }
+func xrPolicyName(f flowspec.Family) string { return "tidegate-" + strings.ToLower(f.String()) }
 
 // xrWriteServicePolicy writes the commands that attach the policy map of family f. If no is "no ",
 // they detach it instead.
-func xrAttach(w *writer, f flowspec.Family, no string) {
+func xrWriteServicePolicy(w *writer, f flowspec.Family, no string) {
 	w.line("flowspec")
 	w.line(" address-family %s", strings.ToLower(f.String()))
-	w.line("  %sservice-policy type pbr %s", no, xrPolicy(f))
+	w.line("  %sservice-policy type pbr %s", no, xrPolicyName(f))
 	w.line(" !")
 	w.line("!")
 }
 
 // xrWriteStaticRoutes writes the RTBH routes as static routes to Null0. If no is "no ", it writes
 // the commands that remove them.
-func xrStatic(w *writer, s set, no string) {
+func xrWriteStaticRoutes(w *writer, s renderSet, no string) {
 	if len(s.routes) == 0 {
 		return
 	}
-	w.say("Whoever redistributes static routes into BGP keeps these out of it.")
+	w.writeComments("Whoever redistributes static routes into BGP keeps these out of it.")
 	w.line("router static")
 	for _, f := range families() {
-		routes := of(f, s.routes)
+		routes := filterByFamily(f, s.routes)
 		if len(routes) == 0 {
 			continue
 		}
 		w.line(" address-family %s unicast", strings.ToLower(f.String()))
 		for _, p := range routes {
-			w.say(p.item.describe())
+			w.writeComments(p.item.describe())
 			w.line("  %s%s Null0", no, p.prefix)
 		}
 		w.line(" !")
@@ -273,17 +273,17 @@ func xrStatic(w *writer, s set, no string) {
 	w.line("!")
 }
 
-func (iosxr) undo(w *writer, s set) {
-	w.say("Takes back the rules of this list. In configuration mode; then \"show configuration\" and \"commit\".",
+func (iosxr) writeUndo(w *writer, s renderSet) {
+	w.writeComments("Takes back the rules of this list. In configuration mode; then \"show configuration\" and \"commit\".",
 		"Class maps of rules that have ended since act no more, but stay; \"show running-config class-map\" tells.")
 	for _, f := range families() {
-		if len(of(f, s.rules)) > 0 {
-			xrAttach(w, f, "no ")
-			w.line("no policy-map type pbr %s", xrPolicy(f))
+		if len(filterByFamily(f, s.rules)) > 0 {
+			xrWriteServicePolicy(w, f, "no ")
+			w.line("no policy-map type pbr %s", xrPolicyName(f))
 		}
 	}
 	for _, p := range s.rules {
 		w.line("no class-map type traffic match-all %s", p.name)
 	}
-	xrStatic(w, s, "no ")
+	xrWriteStaticRoutes(w, s, "no ")
 }

@@ -23,11 +23,11 @@ const (
 	junosCommunity = "tidegate-no-export"
 )
 
-func (junos) sorts() bool { return true }
+func (junos) routerSortsRules() bool { return true }
 
-func (junos) comment() string { return "#" }
+func (junos) commentPrefix() string { return "#" }
 
-func (junos) paste(set) []string {
+func (junos) instructions(renderSet) []string {
 	return []string{
 		"For the router itself, in configuration mode: \"load set terminal\", then these lines, then control-D.",
 		"If the router refuses any line, type \"rollback 0\": without that line a rule could act on more than it should.",
@@ -38,7 +38,7 @@ func (junos) paste(set) []string {
 	}
 }
 
-func (junos) match(m flowspec.Match) ([]string, error) {
+func (junos) renderMatch(m flowspec.Match) ([]string, error) {
 	_, either := m.Component(flowspec.Port)
 	var out []string
 	for _, c := range m.Components {
@@ -55,21 +55,21 @@ func (junos) match(m flowspec.Match) ([]string, error) {
 }
 
 func junosCondition(c flowspec.Component, f flowspec.Family) (string, error) {
-	word := junosWord(c.Type, f)
+	word := junosKeyword(c.Type, f)
 	switch c.Type {
 	case flowspec.DestinationPrefix, flowspec.SourcePrefix:
-		return word + " " + c.Prefix.String(), noOffset(c, "not rendered for Junos, whose prefix-offset we found no example of")
+		return word + " " + c.Prefix.String(), rejectOffset(c, "not rendered for Junos, whose prefix-offset we found no example of")
 	case flowspec.TCPFlags:
-		return junosBit(word, c, []string{"fin", "syn", "rst", "push", "ack", "urgent"})
+		return junosSingleBit(word, c, []string{"fin", "syn", "rst", "push", "ack", "urgent"})
 	case flowspec.Fragment:
-		return junosBit(word, c, fragmentNames())
+		return junosSingleBit(word, c, fragmentNames())
 	default:
 		texts, err := rangeTexts(c)
 		return word + " " + junosList(texts), err
 	}
 }
 
-func junosWord(t flowspec.ComponentType, f flowspec.Family) string {
+func junosKeyword(t flowspec.ComponentType, f flowspec.Family) string {
 	word := keyword(t)
 	if f == flowspec.IPv6 {
 		word = strings.Replace(word, "icmp-", "icmp6-", 1)
@@ -87,8 +87,8 @@ func junosList(texts []string) string {
 
 // junosSingleBit formats a bitmask component that requires one named bit to be set. It rejects
 // other forms, because the CLI reference defines none.
-func junosBit(word string, c flowspec.Component, names []string) (string, error) {
-	if len(c.Ops) == 1 && oneBit(c.Ops[0]) {
+func junosSingleBit(word string, c flowspec.Component, names []string) (string, error) {
+	if len(c.Ops) == 1 && requiresSingleBit(c.Ops[0]) {
 		if text, ok := bitNames(c.Ops[0].Value, names, ""); ok {
 			return word + " " + text, nil
 		}
@@ -97,9 +97,9 @@ func junosBit(word string, c flowspec.Component, names []string) (string, error)
 }
 
 // junosMaxRate is the highest rate-limit that Junos accepts, in bits per second.
-const junosFastest = 1e12
+const junosMaxRate = 1e12
 
-func (junos) then(actions []flowspec.Action, f flowspec.Family) ([]string, error) {
+func (junos) renderActions(actions []flowspec.Action, f flowspec.Family) ([]string, error) {
 	var out []string
 	for _, a := range actions {
 		texts, err := junosAction(a, f)
@@ -120,7 +120,7 @@ func junosAction(a flowspec.Action, f flowspec.Family) ([]string, error) {
 		if a.Type == flowspec.TrafficRatePackets {
 			return nil, fmt.Errorf("a rate in packets: flow routes of Junos have rate-limit in bits only")
 		}
-		n, ok := whole(bitsPerSecond(a.Rate), junosFastest)
+		n, ok := exactInteger(bitsPerSecond(a.Rate), junosMaxRate)
 		if !ok {
 			return nil, fmt.Errorf("%s: Junos takes whole bits per second, at most 1000000000000", a)
 		}
@@ -169,26 +169,26 @@ func junosRedirect(a flowspec.Action, f flowspec.Family) ([]string, error) {
 	return []string{"redirect " + a.Address.String()}, nil
 }
 
-func (junos) route(netip.Prefix, Options) error { return nil }
+func (junos) validateRTBH(netip.Prefix, Options) error { return nil }
 
-func (junos) write(w *writer, s set) {
+func (junos) writeConfig(w *writer, s renderSet) {
 	w.line("delete groups %s", junosGroup)
 	if len(s.rules) > 0 {
 		w.line("set groups %s routing-options flow term-order standard", junosGroup)
 		w.line("set groups %s policy-options community %s members no-export", junosGroup, junosCommunity)
 	}
 	for _, p := range s.rules {
-		w.say(p.item.describe())
+		w.writeComments(p.item.describe())
 		at := fmt.Sprintf("set groups %s routing-options %sflow route %s", junosGroup, junosRIB(p.family), p.name)
 		for _, text := range p.match {
 			w.line("%s match %s", at, text)
 		}
-		for _, text := range append(slices.Clone(p.then), "community "+junosCommunity) {
+		for _, text := range append(slices.Clone(p.actions), "community "+junosCommunity) {
 			w.line("%s then %s", at, text)
 		}
 	}
 	for _, p := range s.routes {
-		w.say(p.item.describe())
+		w.writeComments(p.item.describe())
 		// This local route is never exported, so it needs no community.
 		w.line("set groups %s routing-options %sstatic route %s discard", junosGroup, junosRIB(p.family), p.prefix)
 		w.line("set groups %s routing-options %sstatic route %s no-readvertise", junosGroup, junosRIB(p.family), p.prefix)
@@ -204,8 +204,8 @@ func junosRIB(f flowspec.Family) string {
 	return ""
 }
 
-func (junos) undo(w *writer, _ set) {
-	w.say("Takes back all that tidegate rendered for this router, whenever that was, with its term-order.",
+func (junos) writeUndo(w *writer, _ renderSet) {
+	w.writeComments("Takes back all that tidegate rendered for this router, whenever that was, with its term-order.",
 		"In configuration mode: \"load set terminal\", these lines, control-D, \"show | compare\", \"commit\".")
 	w.line("delete apply-groups %s", junosGroup)
 	w.line("delete groups %s", junosGroup)

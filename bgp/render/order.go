@@ -18,14 +18,14 @@ import (
 
 // rejectOrderInversions moves a rule from s.rules to s.problems if a router could sort it before an
 // earlier rule, and that could change how a packet is treated.
-func (s *set) inversions() {
-	var kept []piece
+func (s *renderSet) rejectOrderInversions() {
+	var kept []renderedItem
 	for start := 0; start < len(s.rules); {
 		end := start + 1
 		for end < len(s.rules) && samePrefixes(s.rules[start].item.Rule.Match, s.rules[end].item.Rule.Match) {
 			end++
 		}
-		kept = append(kept, s.settle(s.rules[start:end])...)
+		kept = append(kept, s.keepStableOrder(s.rules[start:end])...)
 		start = end
 	}
 	s.rules = kept
@@ -33,18 +33,18 @@ func (s *set) inversions() {
 
 // keepStableOrder returns the rules of group that a router cannot reorder harmfully, and records a
 // problem for each of the others. The rules in group must be sorted and have the same prefixes.
-func (s *set) settle(group []piece) []piece {
+func (s *renderSet) keepStableOrder(group []renderedItem) []renderedItem {
 	orders := make([][][]byte, len(group))
 	for i, p := range group {
-		orders[i] = briefly(p.item.Rule.Match)
+		orders[i] = shortestEncoding(p.item.Rule.Match)
 	}
-	if slices.IsSortedFunc(orders, compareBriefly) {
+	if slices.IsSortedFunc(orders, compareEncodings) {
 		return group
 	}
 	var kept []int
 	for i := range group {
 		j := slices.IndexFunc(kept, func(j int) bool {
-			return compareBriefly(orders[j], orders[i]) > 0 && matters(group[j].item.Rule, group[i].item.Rule)
+			return compareEncodings(orders[j], orders[i]) > 0 && orderMatters(group[j].item.Rule, group[i].item.Rule)
 		})
 		if j < 0 {
 			kept = append(kept, i)
@@ -53,7 +53,7 @@ func (s *set) settle(group []piece) []piece {
 		s.problems = append(s.problems, Problem{Item: group[i].item, Reason: fmt.Sprintf(
 			"the router could apply it before %q, by how it encodes numbers, and that would change what happens", group[kept[j]].item.Rule)})
 	}
-	out := make([]piece, len(kept))
+	out := make([]renderedItem, len(kept))
 	for n, i := range kept {
 		out[n] = group[i]
 	}
@@ -78,14 +78,14 @@ func samePrefixes(a, b flowspec.Match) bool {
 
 // orderMatters reports whether the order of a and b may affect how a packet is treated. It returns
 // false if their actions are equal, or if a numeric component makes their matches disjoint.
-func matters(a, b flowspec.Rule) bool {
+func orderMatters(a, b flowspec.Rule) bool {
 	if slices.Equal(a.Actions, b.Actions) {
 		return false
 	}
 	for _, x := range a.Match.Components {
 		y, ok := b.Match.Component(x.Type)
 		numeric := len(x.Ops) > 0 && !x.Type.IsBitmask()
-		if ok && numeric && len(flowspec.CommonRanges(ranges(x), ranges(y))) == 0 {
+		if ok && numeric && len(flowspec.CommonRanges(matchedRanges(x), matchedRanges(y))) == 0 {
 			return false
 		}
 	}
@@ -94,25 +94,25 @@ func matters(a, b flowspec.Rule) bool {
 
 // shortestEncoding returns the encoding that a router may choose for each non-prefix component of
 // m: numbers as ranges, and each value in as few octets as possible.
-func briefly(m flowspec.Match) [][]byte {
+func shortestEncoding(m flowspec.Match) [][]byte {
 	var out [][]byte
 	for _, c := range m.Components {
 		if len(c.Ops) == 0 {
 			continue
 		}
 		if !c.Type.IsBitmask() {
-			c = flowspec.Values(c.Type, ranges(c)...)
+			c = flowspec.Values(c.Type, matchedRanges(c)...)
 		}
 		b := []byte{byte(c.Type)}
 		for i, op := range c.Ops {
-			b = appendBriefly(b, op, i == len(c.Ops)-1)
+			b = appendShortestOp(b, op, i == len(c.Ops)-1)
 		}
 		out = append(out, b)
 	}
 	return out
 }
 
-func appendBriefly(b []byte, op flowspec.Op, last bool) []byte {
+func appendShortestOp(b []byte, op flowspec.Op, last bool) []byte {
 	const endOfList, widthShift = 0x80, 4 // RFC 8955 section 4.2.1
 	o := byte(op.Flags)
 	if last {
@@ -129,7 +129,7 @@ func appendBriefly(b []byte, op flowspec.Op, last bool) []byte {
 
 // compareEncodings compares two lists of encoded components as RFC 8955 section 5.1 does: by type,
 // then by octets, and finally with the longer list first.
-func compareBriefly(a, b [][]byte) int {
+func compareEncodings(a, b [][]byte) int {
 	for i := range min(len(a), len(b)) {
 		if c := bytes.Compare(a[i], b[i]); c != 0 {
 			return c

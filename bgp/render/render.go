@@ -102,7 +102,7 @@ type Problem struct {
 
 // String formats the problem as one line of printable ASCII.
 func (p Problem) String() string {
-	return fmt.Sprintf("%s: %s", p.Item.describe(), clean(p.Reason))
+	return fmt.Sprintf("%s: %s", p.Item.describe(), sanitizeComment(p.Reason))
 }
 
 // Rules renders items as a configuration, and returns a problem for each item that it leaves out.
@@ -113,12 +113,12 @@ func (p Problem) String() string {
 func Rules(f Format, items []Item, o Options) ([]byte, []Problem) {
 	d := f.dialect()
 	if d == nil {
-		return nil, unknown(f, items)
+		return nil, unknownFormatProblems(f, items)
 	}
-	set := build(d, items, o)
-	w := &writer{comment: d.comment()}
-	w.head(f, set, d.paste(set))
-	d.write(w, set)
+	set := buildRenderSet(d, items, o)
+	w := &writer{commentPrefix: d.commentPrefix()}
+	w.writeHeader(f, set, d.instructions(set))
+	d.writeConfig(w, set)
 	return w.b, set.problems
 }
 
@@ -129,15 +129,15 @@ func Rules(f Format, items []Item, o Options) ([]byte, []Problem) {
 func Undo(f Format, items []Item, o Options) ([]byte, []Problem) {
 	d := f.dialect()
 	if d == nil {
-		return nil, unknown(f, items)
+		return nil, unknownFormatProblems(f, items)
 	}
-	set := build(d, items, o)
-	w := &writer{comment: d.comment()}
-	d.undo(w, set)
+	set := buildRenderSet(d, items, o)
+	w := &writer{commentPrefix: d.commentPrefix()}
+	d.writeUndo(w, set)
 	return w.b, nil
 }
 
-func unknown(f Format, items []Item) []Problem {
+func unknownFormatProblems(f Format, items []Item) []Problem {
 	var out []Problem
 	for _, i := range items {
 		out = append(out, Problem{Item: i, Reason: fmt.Sprintf("%s is not known", f)})
@@ -148,19 +148,19 @@ func unknown(f Format, items []Item) []Problem {
 // A dialect implements the syntax of one Format.
 type dialect interface {
 	// commentPrefix returns the characters that begin a comment line.
-	comment() string
+	commentPrefix() string
 	// renderMatch and renderActions return the conditions and the actions of a rule, as fragments
 	// for writeConfig. They return an error if the format cannot express them.
-	match(flowspec.Match) ([]string, error)
-	then([]flowspec.Action, flowspec.Family) ([]string, error)
+	renderMatch(flowspec.Match) ([]string, error)
+	renderActions([]flowspec.Action, flowspec.Family) ([]string, error)
 	// routerSortsRules reports whether the router encodes and sorts the rules itself.
-	sorts() bool
+	routerSortsRules() bool
 	// validateRTBH returns an error if an RTBH route for p cannot be rendered.
-	route(p netip.Prefix, o Options) error
+	validateRTBH(p netip.Prefix, o Options) error
 	// instructions returns comment lines that explain how to load the output.
-	paste(set) []string
-	write(*writer, set)
-	undo(*writer, set)
+	instructions(renderSet) []string
+	writeConfig(*writer, renderSet)
+	writeUndo(*writer, renderSet)
 }
 
 func (f Format) dialect() dialect {
@@ -181,25 +181,25 @@ func (f Format) dialect() dialect {
 
 // A renderedItem is an item that the format can express, with its conditions and actions in that
 // format.
-type piece struct {
-	item        Item
-	name        string // stable name; see ruleName
-	family      flowspec.Family
-	prefix      netip.Prefix // the destination of an RTBH route
-	match, then []string
+type renderedItem struct {
+	item           Item
+	name           string // stable name; see ruleName
+	family         flowspec.Family
+	prefix         netip.Prefix // the destination of an RTBH route
+	match, actions []string
 }
 
 // A renderSet holds the rendered items and the problems from which the output is written.
-type set struct {
+type renderSet struct {
 	options  Options
-	rules    []piece // in RFC 8955 section 5.1 order
-	routes   []piece // RTBH routes, sorted by prefix
+	rules    []renderedItem // in RFC 8955 section 5.1 order
+	routes   []renderedItem // RTBH routes, sorted by prefix
 	problems []Problem
 }
 
 // filterByFamily returns the rendered items of family f.
-func of(f flowspec.Family, pieces []piece) []piece {
-	var out []piece
+func filterByFamily(f flowspec.Family, pieces []renderedItem) []renderedItem {
+	var out []renderedItem
 	for _, p := range pieces {
 		if p.family == f {
 			out = append(out, p)
@@ -213,18 +213,18 @@ func families() [2]flowspec.Family { return [...]flowspec.Family{flowspec.IPv4, 
 
 // buildRenderSet sorts and renders items. An item becomes a problem if d cannot express it, if it
 // duplicates another item, or if the router could reorder it harmfully.
-func build(d dialect, items []Item, o Options) set {
-	s := set{options: o}
+func buildRenderSet(d dialect, items []Item, o Options) renderSet {
+	s := renderSet{options: o}
 	items = slices.Clone(items)
-	slices.SortStableFunc(items, compare)
-	taken := make(map[string]bool) // rule names and rendered matches
+	slices.SortStableFunc(items, compareItems)
+	seen := make(map[string]bool) // rule names and rendered matches
 	for _, i := range items {
-		p, err := s.piece(d, i)
-		said := fmt.Sprint(p.family, p.prefix, p.match)
+		p, err := s.renderItem(d, i)
+		renderedMatch := fmt.Sprint(p.family, p.prefix, p.match)
 		switch {
-		case err == nil && taken[p.name]:
+		case err == nil && seen[p.name]:
 			err = fmt.Errorf("another rule of this list has the same match")
-		case err == nil && taken[said]:
+		case err == nil && seen[renderedMatch]:
 			err = fmt.Errorf("another rule of this list matches the same packets and reads the same in this format")
 		}
 		switch {
@@ -236,15 +236,15 @@ func build(d dialect, items []Item, o Options) set {
 		default:
 			s.rules = append(s.rules, p)
 		}
-		taken[p.name], taken[said] = true, true
+		seen[p.name], seen[renderedMatch] = true, true
 	}
-	if d.sorts() {
-		s.inversions()
+	if d.routerSortsRules() {
+		s.rejectOrderInversions()
 	}
 	return s
 }
 
-func compare(a, b Item) int {
+func compareItems(a, b Item) int {
 	if a.RTBH != b.RTBH {
 		if a.RTBH {
 			return 1
@@ -256,41 +256,41 @@ func compare(a, b Item) int {
 
 // renderItem converts i to the syntax of d, or returns an error that explains why it cannot be
 // rendered.
-func (s *set) piece(d dialect, i Item) (piece, error) {
+func (s *renderSet) renderItem(d dialect, i Item) (renderedItem, error) {
 	if err := i.Rule.Validate(); err != nil {
-		return piece{}, err
+		return renderedItem{}, err
 	}
-	p := piece{item: i, name: name(i), family: i.Rule.Match.Family}
+	p := renderedItem{item: i, name: ruleName(i), family: i.Rule.Match.Family}
 	if i.RTBH {
 		dst, ok := i.Rule.Match.Destination()
 		if !ok || len(i.Rule.Match.Components) != 1 || len(i.Rule.Actions) != 0 {
-			return piece{}, fmt.Errorf("an RTBH route has a destination, and neither another condition nor an action")
+			return renderedItem{}, fmt.Errorf("an RTBH route has a destination, and neither another condition nor an action")
 		}
 		p.prefix = dst
 		if i.Upstream != "" {
 			return p, fmt.Errorf("only the provider can discard this before it fills the circuit: announce the address from your edge router "+
 				"with the communities that the Upstream document has for %s, or call the provider; %q shows them", i.Upstream, "tidegate document list --kind Upstream -o yaml")
 		}
-		return p, d.route(dst, s.options)
+		return p, d.validateRTBH(dst, s.options)
 	}
-	if accepts(i.Rule.Actions) {
-		return piece{}, fmt.Errorf("the rule would only accept, and could open what other rules protect; no accept rule is rendered")
+	if onlyAccepts(i.Rule.Actions) {
+		return renderedItem{}, fmt.Errorf("the rule would only accept, and could open what other rules protect; no accept rule is rendered")
 	}
 	for _, c := range i.Rule.Match.Components {
-		if err := sayable(c); err != nil {
-			return piece{}, err
+		if err := validateMasks(c); err != nil {
+			return renderedItem{}, err
 		}
 	}
 	var err error
-	if p.match, err = d.match(i.Rule.Match); err != nil {
-		return piece{}, err
+	if p.match, err = d.renderMatch(i.Rule.Match); err != nil {
+		return renderedItem{}, err
 	}
-	p.then, err = d.then(i.Rule.Actions, p.family)
+	p.actions, err = d.renderActions(i.Rule.Actions, p.family)
 	return p, err
 }
 
 // onlyAccepts reports whether actions have no effect on a packet other than ending the evaluation.
-func accepts(actions []flowspec.Action) bool {
+func onlyAccepts(actions []flowspec.Action) bool {
 	for _, a := range actions {
 		if a.Type != flowspec.TrafficAction || a.Sample || a.Continue {
 			return false
@@ -301,7 +301,7 @@ func accepts(actions []flowspec.Action) bool {
 
 // validateMasks rejects a bitmask operator without bits. It has the same result for every packet,
 // so no format renders it.
-func sayable(c flowspec.Component) error {
+func validateMasks(c flowspec.Component) error {
 	for _, op := range c.Ops {
 		if c.Type.IsBitmask() && op.Value == 0 {
 			return fmt.Errorf("%s: a mask without bits is the same for every packet", c.Type)
@@ -312,17 +312,17 @@ func sayable(c flowspec.Component) error {
 
 // nameHashBytes is the number of hash bytes in a rule's name. In a list of 10,000 rules, the chance
 // of a collision is 1 in 5 million. One of the colliding rules then becomes a Problem.
-const nameBytes = 6
+const nameHashBytes = 6
 
 // ruleName returns the name of the item in configurations. The name is stable, because it depends
 // only on the match's key and on whether the item is an RTBH route.
-func name(i Item) string {
+func ruleName(i Item) string {
 	kind := "flow:"
 	if i.RTBH {
 		kind = "rtbh:"
 	}
 	sum := sha256.Sum256([]byte(kind + string(i.Rule.Match.Key())))
-	return "tidegate-" + hex.EncodeToString(sum[:nameBytes])
+	return "tidegate-" + hex.EncodeToString(sum[:nameHashBytes])
 }
 
 // describe formats the item as one line of printable ASCII.
@@ -337,18 +337,18 @@ func (i Item) describe() string {
 	if i.Note != "" {
 		text = i.Note + ": " + text
 	}
-	return clean(text)
+	return sanitizeComment(text)
 }
 
 // maxCommentLength is the length in bytes after which sanitizeComment truncates text.
-const maxLine = 400
+const maxCommentLength = 400
 
 // sanitizeComment converts text to one line of printable ASCII, so that it cannot break out of a
 // comment.
-func clean(text string) string {
+func sanitizeComment(text string) string {
 	var b strings.Builder
 	for _, r := range text {
-		if b.Len() == maxLine {
+		if b.Len() == maxCommentLength {
 			return b.String() + "..."
 		}
 		if r < ' ' || r > '~' {
@@ -361,8 +361,8 @@ func clean(text string) string {
 
 // A writer accumulates the lines of the output.
 type writer struct {
-	comment string
-	b       []byte
+	commentPrefix string
+	b             []byte
 }
 
 func (w *writer) line(format string, args ...any) {
@@ -371,23 +371,23 @@ func (w *writer) line(format string, args ...any) {
 
 // writeComments writes each line as a comment. The lines must be fixed text or have passed through
 // sanitizeComment.
-func (w *writer) say(lines ...string) {
+func (w *writer) writeComments(lines ...string) {
 	for _, l := range lines {
-		w.line("%s %s", w.comment, l)
+		w.line("%s %s", w.commentPrefix, l)
 	}
 }
 
 // writeHeader writes the opening comment: a summary, the loading instructions, and the items that
 // were not rendered.
-func (w *writer) head(f Format, s set, paste []string) {
-	w.say(fmt.Sprintf("tidegate rules as %s: %d FlowSpec rules, %d RTBH routes.", f, len(s.rules), len(s.routes)))
-	w.say(paste...)
-	w.say("Nothing here ends by itself: no lifetime, no guard. Make the undo now and keep it:",
+func (w *writer) writeHeader(f Format, s renderSet, instructions []string) {
+	w.writeComments(fmt.Sprintf("tidegate rules as %s: %d FlowSpec rules, %d RTBH routes.", f, len(s.rules), len(s.routes)))
+	w.writeComments(instructions...)
+	w.writeComments("Nothing here ends by itself: no lifetime, no guard. Make the undo now and keep it:",
 		fmt.Sprintf("  tidegate rules render --format %s --undo", f))
 	if len(s.problems) > 0 {
-		w.say(fmt.Sprintf("NOT RENDERED, %d:", len(s.problems)))
+		w.writeComments(fmt.Sprintf("NOT RENDERED, %d:", len(s.problems)))
 	}
 	for _, p := range s.problems {
-		w.say("  " + p.String())
+		w.writeComments("  " + p.String())
 	}
 }

@@ -9,7 +9,7 @@ import (
 
 // encodeCommunity returns a as an extended community for attribute 16. It rejects actions that need
 // attribute 25 (RFC 5701), because BIRD, ExaBGP and GoBGP cannot be configured to send it.
-func community(a flowspec.Action, speaker string) ([8]byte, error) {
+func encodeCommunity(a flowspec.Action, speaker string) ([8]byte, error) {
 	if a.Attribute() != flowspec.AttrExtendedCommunities {
 		return [8]byte{}, fmt.Errorf("%s: %s cannot be told to send IPv6 extended communities", a, speaker)
 	}
@@ -22,7 +22,7 @@ func community(a flowspec.Action, speaker string) ([8]byte, error) {
 
 // discardNextHop returns the next hop for the RTBH route to p, or an error if none is configured.
 // Without one, routers would forward the attack to the speaker.
-func (o Options) discard(p netip.Prefix) (netip.Addr, error) {
+func (o Options) discardNextHop(p netip.Prefix) (netip.Addr, error) {
 	hop, family := o.DiscardIPv4, flowspec.IPv4
 	if !p.Addr().Is4() {
 		hop, family = o.DiscardIPv6, flowspec.IPv6

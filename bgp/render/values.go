@@ -32,7 +32,7 @@ func keyword(t flowspec.ComponentType) string {
 
 // matchedRanges returns the values that a numeric component matches, as sorted, disjoint ranges. It
 // is used for formats that have no comparison operators.
-func ranges(c flowspec.Component) []flowspec.Range {
+func matchedRanges(c flowspec.Component) []flowspec.Range {
 	return flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{c}}.Takes(c.Type)
 }
 
@@ -40,7 +40,7 @@ func ranges(c flowspec.Component) []flowspec.Range {
 // component matches no value.
 func rangeTexts(c flowspec.Component) ([]string, error) {
 	var out []string
-	for _, r := range ranges(c) {
+	for _, r := range matchedRanges(c) {
 		text := strconv.FormatUint(r.Lo, 10)
 		if r.Hi > r.Lo {
 			text += "-" + strconv.FormatUint(r.Hi, 10)
@@ -55,10 +55,10 @@ func rangeTexts(c flowspec.Component) ([]string, error) {
 
 // comparisonSigns holds a format's comparison operators, indexed by the LT, GT and EQ bits. The
 // entries for "false" and "true" are empty if the format has no safe form for them.
-type signs [8]string
+type comparisonSigns [8]string
 
 // comparison returns the comparison operator for op, or an error if the format has none.
-func (s signs) comparison(t flowspec.ComponentType, op flowspec.Op) (string, error) {
+func (s comparisonSigns) comparison(t flowspec.ComponentType, op flowspec.Op) (string, error) {
 	sign := s[op.Flags&(flowspec.LT|flowspec.GT|flowspec.EQ)]
 	if sign == "" {
 		return "", fmt.Errorf("%s: a comparison that is the same for every value cannot be written", t)
@@ -68,13 +68,13 @@ func (s signs) comparison(t flowspec.ComponentType, op flowspec.Op) (string, err
 
 // requiresSingleBit reports whether op requires exactly one bit to be set. For a single bit, "any"
 // and "all" are equivalent.
-func oneBit(op flowspec.Op) bool {
+func requiresSingleBit(op flowspec.Op) bool {
 	return op.Flags&flowspec.Not == 0 && bits.OnesCount64(op.Value) == 1
 }
 
 // requiresNoBits reports whether op requires all of its bits to be clear. For a single bit, "not
 // any" and "not all" are equivalent.
-func noneOf(op flowspec.Op) bool {
+func requiresNoBits(op flowspec.Op) bool {
 	return op.Flags&flowspec.Not != 0 && (op.Flags&flowspec.All == 0 || bits.OnesCount64(op.Value) == 1)
 }
 
@@ -130,18 +130,18 @@ func fragmentNames() []string {
 }
 
 // rejectOffset returns an error with the given reason if the prefix component c has an offset.
-func noOffset(c flowspec.Component, why string) error {
+func rejectOffset(c flowspec.Component, reason string) error {
 	if c.Offset != 0 {
-		return fmt.Errorf("%s with offset %d: %s", c.Type, c.Offset, why)
+		return fmt.Errorf("%s with offset %d: %s", c.Type, c.Offset, reason)
 	}
 	return nil
 }
 
 // formatRate formats a rate at full precision, without an exponent.
-func decimal(rate float32) string { return strconv.FormatFloat(float64(rate), 'f', -1, 32) }
+func formatRate(rate float32) string { return strconv.FormatFloat(float64(rate), 'f', -1, 32) }
 
 // exactInteger converts v to an integer, and reports whether v is a whole number from 0 to limit.
-func whole(v, limit float64) (uint64, bool) {
+func exactInteger(v, limit float64) (uint64, bool) {
 	if v < 0 || v > limit {
 		return 0, false
 	}

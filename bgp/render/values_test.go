@@ -48,7 +48,7 @@ func TestPropertyRanges(t *testing.T) {
 				want = append(want, flowspec.One(v))
 			}
 		}
-		if got := ranges(c); !slices.Equal(got, want) {
+		if got := matchedRanges(c); !slices.Equal(got, want) {
 			t.Fatalf("%s: %v, want %v", c, got, want)
 		}
 	}

@@ -13,100 +13,100 @@ import (
 const birdTable = "flowtab"
 
 // writeBIRD writes the configuration as a fragment of bird.conf.
-func (p *page) bird() {
-	p.say(`Tested with BIRD 2.0.12. Add it to bird.conf, beside "router id" and "protocol device"; then "birdc configure check" and "birdc configure".`)
-	if !p.blackholes() {
-		p.say(`BIRD takes rules and passes them on. By itself it enforces none, and without "validate on" it validates none.`)
+func (p *configWriter) writeBIRD() {
+	p.addComment(`Tested with BIRD 2.0.12. Add it to bird.conf, beside "router id" and "protocol device"; then "birdc configure check" and "birdc configure".`)
+	if !p.carriesBlackholes() {
+		p.addComment(`BIRD takes rules and passes them on. By itself it enforces none, and without "validate on" it validates none.`)
 	}
-	p.apart()
+	p.endParagraph()
 	name := birdName(p.name)
 	switch {
-	case p.passesOn():
-		p.birdTaken(name)
-	case p.blackholes():
-		p.why(whyBlackhole)
+	case p.exportsToUpstreams():
+		p.writeBIRDUpstreamImport(name)
+	case p.carriesBlackholes():
+		p.addCommentOnce(whyBlackhole)
 		p.line("filter %s_in {\n  if (65535, 666) ~ bgp_community then { dest = RTD_BLACKHOLE; accept; }\n  reject;\n}", name)
 	default:
 		for _, f := range p.families() {
-			p.line("flow%s table %s%[1]s;", number(f), birdTable)
+			p.line("flow%s table %s%[1]s;", birdFamilySuffix(f), birdTable)
 		}
 	}
 	p.line("template bgp %s {", name)
-	p.birdLocal(p.line)
-	p.shut("  disabled yes;", `remove "disabled yes;", and run "birdc configure"`)
-	p.why(whyPassive)
+	p.writeBIRDLocalEndpoint(p.line)
+	p.shutDownInitially("  disabled yes;", `remove "disabled yes;", and run "birdc configure"`)
+	p.addCommentOnce(whyPassive)
 	p.line("  passive on;")
-	if hops := p.hops(); hops > 0 {
+	if hops := p.multihopTTL(); hops > 0 {
 		p.line("  multihop %d;", hops)
 	}
 	if _, hold, ok := p.timers(); ok {
-		p.why(whyHoldTime)
+		p.addCommentOnce(whyHoldTime)
 		p.line("  hold time %d;", hold)
 	}
 	if p.Router.TTLSecurity {
-		p.why(whyTTL)
+		p.addCommentOnce(whyTTL)
 		p.line("  ttl security on;")
 	}
 	if p.Secret != "" {
-		p.line(`  password "%s";`, p.password())
+		p.line(`  password "%s";`, p.passwordPlaceholder())
 	}
-	p.say("After an error BIRD refuses the neighbour for one minute or more by default, and has no rules meanwhile.")
+	p.addComment("After an error BIRD refuses the neighbour for one minute or more by default, and has no rules meanwhile.")
 	p.line("  error wait time 1, 5;")
-	p.why(whyRestart)
+	p.addCommentOnce(whyRestart)
 	p.line("  graceful restart aware;")
 	for _, f := range p.families() {
-		p.birdChannel(name, f)
+		p.writeBIRDChannel(name, f)
 	}
 	p.line("}")
 	for _, n := range p.neighbours() {
 		p.line("protocol bgp %s_%s from %[1]s { neighbor %[3]s as %d; }", name, birdName(n.name), n.address, p.NodeASN)
 	}
-	p.reflector(p.birdClients)
-	if p.passesOn() {
-		p.birdPassedOn(name)
+	p.writeReflectorClients(p.writeBIRDClients)
+	if p.exportsToUpstreams() {
+		p.writeBIRDUpstreamExport(name)
 	}
-	p.birdLongNames()
+	p.birdCheckNameLengths()
 }
 
 // birdMaxNameLength is the maximum length of a name in BIRD (SYM_MAX_LEN).
-const birdLongest = 64
+const birdMaxNameLength = 64
 
 // birdCheckNameLengths adds a to-do item if the output contains a name that is too long for BIRD to
 // load.
-func (p *page) birdLongNames() {
-	apart := func(r rune) bool { return r != '_' && !unicode.IsLetter(r) && !unicode.IsDigit(r) }
-	for _, name := range strings.FieldsFunc(p.b.String(), apart) {
-		if len(name) > birdLongest {
-			p.todo("names: BIRD takes at most %d characters, and %s has %d: shorten it wherever it stands here, and others as long", birdLongest, name, len(name))
+func (p *configWriter) birdCheckNameLengths() {
+	isSeparator := func(r rune) bool { return r != '_' && !unicode.IsLetter(r) && !unicode.IsDigit(r) }
+	for _, name := range strings.FieldsFunc(p.b.String(), isSeparator) {
+		if len(name) > birdMaxNameLength {
+			p.addTodo("names: BIRD takes at most %d characters, and %s has %d: shorten it wherever it stands here, and others as long", birdMaxNameLength, name, len(name))
 			return
 		}
 	}
 }
 
 // birdLocalEndpoint writes the router's own address, port and AS number for a session.
-func (p *page) birdLocal(write func(string, ...any)) {
+func (p *configWriter) writeBIRDLocalEndpoint(write func(string, ...any)) {
 	if port := p.port(); port != defaultPort {
-		p.why(fmt.Sprintf("Another daemon may have port %d at other addresses of the machine.", port))
+		p.addCommentOnce(fmt.Sprintf("Another daemon may have port %d at other addresses of the machine.", port))
 		write("  local %s port %d as %d;\n  strict bind on;", p.Router.Address, port, p.Router.ASN)
 		return
 	}
 	write("  local %s as %d;", p.Router.Address, p.Router.ASN)
 }
 
-// birdChannel writes the session's channel for family f.
-func (p *page) birdChannel(name string, f flowspec.Family) {
-	if p.blackholes() {
-		p.line("  ipv%s {\n    import filter %s;", number(f), p.birdFilter(name, f))
-		if p.offLink() {
-			p.why(whyOffLink)
+// writeBIRDChannel writes the session's channel for family f.
+func (p *configWriter) writeBIRDChannel(name string, f flowspec.Family) {
+	if p.carriesBlackholes() {
+		p.line("  ipv%s {\n    import filter %s;", birdFamilySuffix(f), p.birdImportFilterName(name, f))
+		if p.hasOffLinkNextHop() {
+			p.addCommentOnce(whyOffLink)
 			p.line("    gateway recursive;")
 		}
 	} else {
-		p.line("  flow%s {\n    table %s%[1]s;\n    import %[3]s;", number(f), birdTable, p.birdRuleImport(f))
+		p.line("  flow%s {\n    table %s%[1]s;\n    import %[3]s;", birdFamilySuffix(f), birdTable, p.birdRuleImport(f))
 	}
-	p.why(whyNothingOut)
+	p.addCommentOnce(whyNoExport)
 	p.line("    export none;")
-	p.why(whyLimit)
+	p.addCommentOnce(whyLimit)
 	p.line("    import limit %d action block;\n  };", p.MaxPrefix)
 }
 
@@ -114,4 +114,4 @@ func (p *page) birdChannel(name string, f flowspec.Family) {
 func birdName(name string) string { return strings.NewReplacer("-", "_", ".", "_").Replace(name) }
 
 // birdFamilySuffix returns "4" or "6", which BIRD appends to keywords such as "flow".
-func number(f flowspec.Family) string { return strings.TrimPrefix(f.String(), "IPv") }
+func birdFamilySuffix(f flowspec.Family) string { return strings.TrimPrefix(f.String(), "IPv") }

@@ -7,59 +7,59 @@ import (
 )
 
 // writeGoBGP writes the configuration as a TOML file for gobgpd.
-func (p *page) gobgp() {
-	p.say("Tested with gobgpd 3.10.0. Write it to a file and run \"gobgpd -f FILE\". In a file that has a [global.config], leave out this one.")
-	if p.blackholes() {
+func (p *configWriter) writeGoBGP() {
+	p.addComment("Tested with gobgpd 3.10.0. Write it to a file and run \"gobgpd -f FILE\". In a file that has a [global.config], leave out this one.")
+	if p.carriesBlackholes() {
 		var hops []string
 		for _, f := range p.families() {
-			hops = append(hops, p.discard(f).String())
+			hops = append(hops, p.discardNextHop(f).String())
 		}
-		p.say("gobgpd takes blackhole routes and passes them on. To discard packets it needs zebra, with a route for %s that discards.", strings.Join(hops, " and "))
+		p.addComment("gobgpd takes blackhole routes and passes them on. To discard packets it needs zebra, with a route for %s that discards.", strings.Join(hops, " and "))
 	} else {
-		p.say("gobgpd takes rules and passes them on. It enforces none, and validates none.")
+		p.addComment("gobgpd takes rules and passes them on. It enforces none, and validates none.")
 	}
-	p.say("There is no max-prefix limit here: above one gobgpd closes the session, and all mitigations are gone.")
-	p.apart()
+	p.addComment("There is no max-prefix limit here: above one gobgpd closes the session, and all mitigations are gone.")
+	p.endParagraph()
 	id := p.Router.Address.String()
 	if !p.Router.Address.Is4() {
-		id = p.fill("router-id", "the router's BGP identifier, which looks like an IPv4 address")
+		id = p.placeholder("router-id", "the router's BGP identifier, which looks like an IPv4 address")
 	}
 	p.line("[global.config]\n  as = %d\n  router-id = %q\n  port = %d\n  local-address-list = [%q]", p.Router.ASN, id, p.port(), p.Router.Address.String())
 	for _, n := range p.neighbours() {
 		p.line("[[neighbors]]\n  [neighbors.config]\n    neighbor-address = %q\n    peer-as = %d\n    description = \"tidegate %s\"", n.address, p.NodeASN, n.name)
 		if p.Secret != "" {
-			p.line("    auth-password = %q", p.password())
+			p.line("    auth-password = %q", p.passwordPlaceholder())
 		}
-		p.why(whyPassive)
+		p.addCommentOnce(whyPassive)
 		p.line("  [neighbors.transport.config]\n    passive-mode = true")
-		if hops := p.hops(); hops > 0 {
+		if hops := p.multihopTTL(); hops > 0 {
 			p.line("  [neighbors.ebgp-multihop.config]\n    enabled = true\n    multihop-ttl = %d", hops)
 		}
 		if keepalive, hold, ok := p.timers(); ok {
-			p.why(whyHoldTime)
+			p.addCommentOnce(whyHoldTime)
 			p.line("  [neighbors.timers.config]\n    hold-time = %d\n    keepalive-interval = %d", hold, keepalive)
 		}
 		if p.Router.TTLSecurity {
-			p.why(whyTTL)
+			p.addCommentOnce(whyTTL)
 			p.line("  [neighbors.ttl-security.config]\n    enabled = true\n    ttl-min = 255")
 		}
-		p.why(whyRestart)
+		p.addCommentOnce(whyRestart)
 		p.line("  [neighbors.graceful-restart.config]\n    enabled = true\n    restart-time = 60")
 		for _, f := range p.families() {
-			p.gobgpFamily(f)
+			p.writeGoBGPFamily(f)
 		}
 	}
-	p.reflector(p.gobgpClients)
-	if p.passesOn() {
-		p.gobgpUpstreams()
+	p.writeReflectorClients(p.writeGoBGPClients)
+	if p.exportsToUpstreams() {
+		p.writeGoBGPUpstreamPolicies()
 	}
 }
 
-func (p *page) gobgpFamily(f flowspec.Family) {
+func (p *configWriter) writeGoBGPFamily(f flowspec.Family) {
 	kind := "flowspec"
-	if p.blackholes() {
+	if p.carriesBlackholes() {
 		kind = "unicast"
 	}
-	p.line("  [[neighbors.afi-safis]]\n    [neighbors.afi-safis.config]\n      afi-safi-name = \"%s-%s\"", lower(f), kind)
+	p.line("  [[neighbors.afi-safis]]\n    [neighbors.afi-safis.config]\n      afi-safi-name = \"%s-%s\"", familyKeyword(f), kind)
 	p.line("    [neighbors.afi-safis.mp-graceful-restart.config]\n      enabled = true")
 }

@@ -5,91 +5,91 @@ import "fmt"
 // writeIOSXR writes the configuration in the format of an IOS XR running configuration. The syntax
 // was checked against the documents that the output cites, and against the YANG modules of IOS XR
 // 7.10.1.
-func (p *page) iosxr() {
-	p.say("After Cisco, ASR 9000 Routing Configuration Guide, IOS XR 7.6: Implementing BGP Flowspec; NCS 5500 BGP Configuration Guide: " +
+func (p *configWriter) writeIOSXR() {
+	p.addComment("After Cisco, ASR 9000 Routing Configuration Guide, IOS XR 7.6: Implementing BGP Flowspec; NCS 5500 BGP Configuration Guide: " +
 		"BGP Maximum Prefix. UNTESTED: not loaded into a router by us.")
-	p.say(`In configuration mode: paste, "show configuration", "commit".`)
-	p.apart()
-	p.fixedPort("IOS XR")
+	p.addComment(`In configuration mode: paste, "show configuration", "commit".`)
+	p.endParagraph()
+	p.requireDefaultPort("IOS XR")
 	switch {
-	case p.passesOn():
-		p.xrTaken()
-	case p.blackholes():
-		p.why(whyBlackhole)
+	case p.exportsToUpstreams():
+		p.writeXRUpstreamImport()
+	case p.carriesBlackholes():
+		p.addCommentOnce(whyBlackhole)
 		p.line("route-policy %s-in\n  if community matches-any (65535:666) then\n    pass\n  endif\nend-policy\n!", p.name)
 		p.line("router static")
 		for _, f := range p.families() {
-			p.line(" address-family %s unicast\n  %s Null0\n !", lower(f), host(p.discard(f)))
+			p.line(" address-family %s unicast\n  %s Null0\n !", familyKeyword(f), hostPrefix(p.discardNextHop(f)))
 		}
 		p.line("!")
 	default:
 		p.line("route-policy %s-in\n  pass\nend-policy\n!", p.name)
 	}
-	p.why(whyNothingOut)
+	p.addCommentOnce(whyNoExport)
 	p.line("route-policy %s-out\n  drop\nend-policy\n!", p.name)
 	kind := "flowspec"
-	if p.blackholes() {
+	if p.carriesBlackholes() {
 		kind = "unicast"
 	}
 	p.line("router bgp %d", p.Router.ASN)
 	for _, f := range p.families() {
-		p.line(" address-family %s %s\n !", lower(f), kind)
+		p.line(" address-family %s %s\n !", familyKeyword(f), kind)
 	}
-	p.xrGroup(kind)
+	p.writeXRNeighbourGroup(kind)
 	for _, n := range p.neighbours() {
 		p.line(" neighbor %s\n  use neighbor-group %s\n  description tidegate %s\n !", n.address, p.name, n.name)
 	}
 	p.line("!")
-	p.reflector(p.xrClients)
-	if !p.blackholes() && p.enforces() {
-		p.xrWhere()
+	p.writeReflectorClients(p.writeXRClients)
+	if !p.carriesBlackholes() && p.enforcesRules() {
+		p.xrEnableOnInterfaces()
 	}
-	if p.passesOn() {
-		p.xrPassedOn()
+	if p.exportsToUpstreams() {
+		p.writeXRUpstreamExport()
 	}
 }
 
 // xrNeighbourGroup writes the neighbor-group with the settings that all nodes share. kind is
 // "flowspec" or "unicast".
-func (p *page) xrGroup(kind string) {
+func (p *configWriter) writeXRNeighbourGroup(kind string) {
 	p.line(" neighbor-group %s\n  remote-as %d\n  local address %s", p.name, p.NodeASN, p.Router.Address)
-	p.shut("  shutdown", fmt.Sprintf(`"no shutdown" in "neighbor-group %s", and commit`, p.name))
+	p.shutDownInitially("  shutdown", fmt.Sprintf(`"no shutdown" in "neighbor-group %s", and commit`, p.name))
 	p.resetOptions("  no", "ttl-security")
-	p.why(whyPassive)
+	p.addCommentOnce(whyPassive)
 	p.line("  session-open-mode passive-only")
-	switch hops := p.hops(); {
+	switch hops := p.multihopTTL(); {
 	case hops > 0:
 		p.line("  ebgp-multihop %d", hops)
-	case p.offLink():
-		p.why(whyOffLink)
+	case p.hasOffLinkNextHop():
+		p.addCommentOnce(whyOffLink)
 		p.line("  ignore-connected-check")
 	}
 	if keepalive, hold, ok := p.timers(); ok {
-		p.why(whyHoldTime)
+		p.addCommentOnce(whyHoldTime)
 		p.line("  timers %d %d", keepalive, hold)
 	}
 	switch {
-	case p.Router.TTLSecurity && p.internal():
-		p.todo("ttl_security: IOS XR has it for eBGP only; leave it out of the Router document")
+	case p.Router.TTLSecurity && p.isIBGP():
+		p.addTodo("ttl_security: IOS XR has it for eBGP only; leave it out of the Router document")
 	case p.Router.TTLSecurity:
-		p.why(whyTTL)
+		p.addCommentOnce(whyTTL)
 		p.line("  ttl-security")
 	}
 	if p.Secret != "" {
-		p.line("  password clear %s", p.password())
+		p.line("  password clear %s", p.passwordPlaceholder())
 	}
-	p.why(whyRestart)
+	p.addCommentOnce(whyRestart)
 	p.line("  graceful-restart")
-	validates := !p.blackholes() && p.validates()
+	validates := !p.carriesBlackholes() && p.validatesRules()
 	if validates {
-		p.why(whyRFC9117)
+		p.addCommentOnce(whyRFC9117)
 	}
 	for _, f := range p.families() {
-		p.line("  address-family %s %s\n   route-policy %s-in in\n   route-policy %[3]s-out out", lower(f), kind, p.name)
-		p.why(whyLimit)
+		p.line("  address-family %s %s\n   route-policy %s-in in\n   route-policy %[3]s-out out", familyKeyword(f), kind, p.name)
+		p.addCommentOnce(whyLimit)
 		p.line("   maximum-prefix %d 90 discard-extra-paths", p.MaxPrefix)
-		if !p.blackholes() && !validates {
-			p.why(whyNoCheck + ` Some releases call it "flowspec validation disable".`)
+		if !p.carriesBlackholes() && !validates {
+			p.addCommentOnce(whyNoValidation + ` Some releases call it "flowspec validation disable".`)
 			p.line("   validation disable")
 		}
 		p.line("  !")
@@ -100,29 +100,29 @@ func (p *page) xrGroup(kind string) {
 // xrEnableOnInterfaces disables FlowSpec on the inside interfaces and enables it on all others. If
 // no inside interfaces are given, the lines are commented out, because rules would otherwise apply
 // to traffic from customers.
-func (p *page) xrWhere() {
+func (p *configWriter) xrEnableOnInterfaces() {
 	if p.Router.IPv6 {
-		p.say("NCS 5500 enforces IPv6 rules only with this profile. WARNING: it applies to the whole router, and needs a reload of the line cards.")
-		p.off("hw-module profile flowspec v6-enable")
+		p.addComment("NCS 5500 enforces IPv6 rules only with this profile. WARNING: it applies to the whole router, and needs a reload of the line cards.")
+		p.commentedOutLine("hw-module profile flowspec v6-enable")
 	}
-	p.say(`Exceptions of an earlier print stay: remove "flowspec disable" from interfaces that are no longer inside.`)
+	p.addComment(`Exceptions of an earlier print stay: remove "flowspec disable" from interfaces that are no longer inside.`)
 	write := p.line
 	if len(p.Inside) == 0 {
-		write = p.off
-		p.todo("flowspec: no rule acts yet; print this again with --inside, or enable the lines at the end, the exceptions first")
+		write = p.commentedOutLine
+		p.addTodo("flowspec: no rule acts yet; print this again with --inside, or enable the lines at the end, the exceptions first")
 	}
-	p.why(whyOutside + " IOS XR knows all interfaces, and exceptions.")
-	for _, i := range p.inside() {
+	p.addCommentOnce(whyOutside + " IOS XR knows all interfaces, and exceptions.")
+	for _, i := range p.insideInterfaces() {
 		write("interface %s", i)
 		for _, f := range p.families() {
-			write(" %s flowspec disable", lower(f))
+			write(" %s flowspec disable", familyKeyword(f))
 		}
 		write("!")
 	}
-	p.say(warnRouterWide)
+	p.addComment(warnRouterWide)
 	write("flowspec")
 	for _, f := range p.families() {
-		write(" address-family %s\n  local-install interface-all\n !", lower(f))
+		write(" address-family %s\n  local-install interface-all\n !", familyKeyword(f))
 	}
 	write("!")
 }

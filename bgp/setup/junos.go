@@ -18,106 +18,106 @@ const junosMembership = "tidegate_interfaces"
 
 // writeJunos writes the configuration as Junos set commands. The syntax was checked against the
 // documents that the output cites, and against the YANG modules of Junos 23.4R1.
-func (p *page) junos() {
-	p.say("After Juniper, Junos CLI Reference: flow, no-validate, prefix-limit, accept-remote-nexthop; High Availability User Guide: " +
+func (p *configWriter) writeJunos() {
+	p.addComment("After Juniper, Junos CLI Reference: flow, no-validate, prefix-limit, accept-remote-nexthop; High Availability User Guide: " +
 		"Configuring Graceful Restart. UNTESTED: not loaded into a router by us.")
-	p.say(`In configuration mode: "load set terminal", paste, control-D; then "show | compare", "commit check", "commit".`)
-	p.apart()
-	p.fixedPort("Junos")
+	p.addComment(`In configuration mode: "load set terminal", paste, control-D; then "show | compare", "commit check", "commit".`)
+	p.endParagraph()
+	p.requireDefaultPort("Junos")
 	p.resetGroup("protocols bgp group "+p.name, "peer-as", "multihop", "hold-time", "ttl", "authentication-key", "accept-remote-nexthop", "family")
-	p.reset("delete policy-options policy-statement %s-in", p.name)
-	if p.internal() {
-		p.group("type internal")
+	p.resetOnce("delete policy-options policy-statement %s-in", p.name)
+	if p.isIBGP() {
+		p.junosGroupLine("type internal")
 	} else {
-		p.group("type external")
-		p.group("peer-as %d", p.NodeASN)
+		p.junosGroupLine("type external")
+		p.junosGroupLine("peer-as %d", p.NodeASN)
 	}
-	p.shut("deactivate protocols bgp group "+p.name, fmt.Sprintf(`"activate protocols bgp group %s", and commit`, p.name))
-	p.group("local-address %s", p.Router.Address)
-	p.why(whyPassive)
-	p.group("passive")
-	if hops := p.hops(); hops > 0 {
-		p.group("multihop ttl %d", hops)
+	p.shutDownInitially("deactivate protocols bgp group "+p.name, fmt.Sprintf(`"activate protocols bgp group %s", and commit`, p.name))
+	p.junosGroupLine("local-address %s", p.Router.Address)
+	p.addCommentOnce(whyPassive)
+	p.junosGroupLine("passive")
+	if hops := p.multihopTTL(); hops > 0 {
+		p.junosGroupLine("multihop ttl %d", hops)
 	}
 	if _, hold, ok := p.timers(); ok {
-		p.why(whyHoldTime)
-		p.group("hold-time %d", hold)
+		p.addCommentOnce(whyHoldTime)
+		p.junosGroupLine("hold-time %d", hold)
 	}
 	if p.Router.TTLSecurity {
-		p.say("TTL security (RFC 5082): the nodes take only packets that arrive with TTL 255.")
-		if p.internal() {
-			p.group("multihop ttl 255") // plain ttl is for single-hop eBGP
+		p.addComment("TTL security (RFC 5082): the nodes take only packets that arrive with TTL 255.")
+		if p.isIBGP() {
+			p.junosGroupLine("multihop ttl 255") // plain ttl is for single-hop eBGP
 		} else {
-			p.group("ttl 255")
+			p.junosGroupLine("ttl 255")
 		}
-		p.todo("TTL security: to refuse what comes from further away, discard BGP packets with ttl-except 255 from the nodes in the filter of lo0")
+		p.addTodo("TTL security: to refuse what comes from further away, discard BGP packets with ttl-except 255 from the nodes in the filter of lo0")
 	}
 	if p.Secret != "" {
-		p.group(`authentication-key "%s"`, p.password())
+		p.junosGroupLine(`authentication-key "%s"`, p.passwordPlaceholder())
 	}
-	p.why(whyNothingOut)
+	p.addCommentOnce(whyNoExport)
 	p.line("set policy-options policy-statement %s-out then reject", p.name)
-	p.group("export %s-out", p.name)
+	p.junosGroupLine("export %s-out", p.name)
 	switch {
-	case p.passesOn():
-		p.junosTaken()
-		p.junosUnicast()
-	case p.blackholes():
-		p.junosBlackholes()
-		p.junosUnicast()
+	case p.exportsToUpstreams():
+		p.writeJunosUpstreamImport()
+		p.writeJunosUnicast()
+	case p.carriesBlackholes():
+		p.writeJunosBlackholeImport()
+		p.writeJunosUnicast()
 	default:
-		p.junosRules()
+		p.writeJunosFlowSpec()
 	}
 	for _, n := range p.neighbours() {
-		p.group(`neighbor %s description "tidegate %s"`, n.address, n.name)
+		p.junosGroupLine(`neighbor %s description "tidegate %s"`, n.address, n.name)
 	}
-	p.say("Graceful restart: Junos keeps the routes of a restarting neighbour by default.")
-	p.reflector(p.junosClients)
-	if p.passesOn() {
-		p.junosPassedOn()
+	p.addComment("Graceful restart: Junos keeps the routes of a restarting neighbour by default.")
+	p.writeReflectorClients(p.writeJunosClients)
+	if p.exportsToUpstreams() {
+		p.writeJunosUpstreamExport()
 	}
 }
 
 // junosGroupLine writes a set command for the BGP group of the nodes.
-func (p *page) group(format string, args ...any) {
+func (p *configWriter) junosGroupLine(format string, args ...any) {
 	p.line("set protocols bgp group %s %s", p.name, fmt.Sprintf(format, args...))
 }
 
 // junosFlowSpec writes the validation, prefix limits and router-wide settings for a FlowSpec
 // session.
-func (p *page) junosRules() {
-	if p.validates() {
-		p.why(whyRFC9117)
-		p.apart()
+func (p *configWriter) writeJunosFlowSpec() {
+	if p.validatesRules() {
+		p.addCommentOnce(whyRFC9117)
+		p.endParagraph()
 	} else {
-		p.why(whyNoCheck)
-		p.junosRuleImport()
+		p.addCommentOnce(whyNoValidation)
+		p.writeJunosRuleImport()
 		for _, f := range p.families() {
-			p.group("family %s flow no-validate %s-in", junosFamily(f), p.name)
+			p.junosGroupLine("family %s flow no-validate %s-in", junosFamily(f), p.name)
 		}
 	}
-	p.why(whyLimit)
+	p.addCommentOnce(whyLimit)
 	for _, f := range p.families() {
-		p.group("family %s flow prefix-limit maximum %d", junosFamily(f), p.MaxPrefix)
+		p.junosGroupLine("family %s flow prefix-limit maximum %d", junosFamily(f), p.MaxPrefix)
 	}
 	// A provider chooses its router-wide settings itself.
 	if p.Provider {
 		return
 	}
-	p.say("The order of RFC 8955 section 5.1. The default is that of an older draft. " + warnRouterWide)
+	p.addComment("The order of RFC 8955 section 5.1. The default is that of an older draft. " + warnRouterWide)
 	p.line("set routing-options flow term-order standard")
-	p.say("MX with Junos 24.4 or later: without this, rules with length ranges cost throughput. " + warnRouterWide)
-	p.off("set routing-options flow fast-lookup-filter")
+	p.addComment("MX with Junos 24.4 or later: without this, rules with length ranges cost throughput. " + warnRouterWide)
+	p.commentedOutLine("set routing-options flow fast-lookup-filter")
 	if slices.Contains(p.families(), flowspec.IPv6) {
-		p.off("set routing-options rib inet6.0 flow fast-lookup-filter")
+		p.commentedOutLine("set routing-options rib inet6.0 flow fast-lookup-filter")
 	}
-	p.junosWhere()
+	p.junosRestrictInterfaces()
 }
 
 // junosRestrictInterfaces restricts FlowSpec rules to the outside interfaces. If no interfaces are
 // given, it only adds a to-do item, because an empty interface group would disable every rule on
 // the router.
-func (p *page) junosWhere() {
+func (p *configWriter) junosRestrictInterfaces() {
 	list := p.Inside
 	group := junosInside
 	exclude := " exclude"
@@ -127,22 +127,22 @@ func (p *page) junosWhere() {
 		exclude = ""
 	}
 	if len(list) == 0 {
-		p.todo("flow: WARNING: unless the router has an interface-group already, rules act on all its interfaces, also those to customers; " +
+		p.addTodo("flow: WARNING: unless the router has an interface-group already, rules act on all its interfaces, also those to customers; " +
 			"to restrict them, print this again with --outside IFACE,... or --inside IFACE,...")
 		return
 	}
-	p.why(whyOutside + " By default Junos applies them to all interfaces.")
-	p.say(warnRouterWide)
+	p.addCommentOnce(whyOutside + " By default Junos applies them to all interfaces.")
+	p.addComment(warnRouterWide)
 	for _, f := range p.families() {
 		p.line("delete %s flow interface-group", junosTable(f))
 		p.line("set %s flow interface-group %d%s", junosTable(f), group, exclude)
 	}
-	p.say(`No other interface may be in that group: "show interfaces | display set | match group".`)
+	p.addComment(`No other interface may be in that group: "show interfaces | display set | match group".`)
 	p.line("delete groups %s", junosMembership)
 	if len(p.families()) > 1 {
-		p.say("Leave out the lines of a family that an interface does not have: they would enable it there.")
+		p.addComment("Leave out the lines of a family that an interface does not have: they would enable it there.")
 	}
-	p.say("An interface is in one group only: these lines replace the one that it has.")
+	p.addComment("An interface is in one group only: these lines replace the one that it has.")
 	for _, i := range list {
 		name, unit, ok := strings.Cut(i, ".")
 		if !ok {
@@ -156,30 +156,30 @@ func (p *page) junosWhere() {
 	p.line("set apply-groups %s", junosMembership)
 }
 
-func (p *page) junosBlackholes() {
-	p.why(whyBlackhole)
+func (p *configWriter) writeJunosBlackholeImport() {
+	p.addCommentOnce(whyBlackhole)
 	p.line("set policy-options community %s members 65535:666", p.name)
 	for _, f := range p.families() {
-		p.line("set %s static route %s discard", junosTable(f), host(p.discard(f)))
+		p.line("set %s static route %s discard", junosTable(f), hostPrefix(p.discardNextHop(f)))
 		for _, part := range []string{
-			"from family " + junosFamily(f), "from community " + p.name, "then next-hop " + p.discard(f).String(), "then accept",
+			"from family " + junosFamily(f), "from community " + p.name, "then next-hop " + p.discardNextHop(f).String(), "then accept",
 		} {
 			p.line("set policy-options policy-statement %s-in term %s %s", p.name, junosFamily(f), part)
 		}
 	}
 	p.line("set policy-options policy-statement %s-in term others then reject", p.name)
-	p.group("import %s-in", p.name)
+	p.junosGroupLine("import %s-in", p.name)
 }
 
-// junosUnicast writes the settings that all sessions for blackhole routes share.
-func (p *page) junosUnicast() {
-	if p.offLink() {
-		p.why(whyOffLink)
-		p.group("accept-remote-nexthop")
+// writeJunosUnicast writes the settings that all sessions for blackhole routes share.
+func (p *configWriter) writeJunosUnicast() {
+	if p.hasOffLinkNextHop() {
+		p.addCommentOnce(whyOffLink)
+		p.junosGroupLine("accept-remote-nexthop")
 	}
-	p.why(whyLimit)
+	p.addCommentOnce(whyLimit)
 	for _, f := range p.families() {
-		p.group("family %s unicast prefix-limit maximum %d", junosFamily(f), p.MaxPrefix)
+		p.junosGroupLine("family %s unicast prefix-limit maximum %d", junosFamily(f), p.MaxPrefix)
 	}
 }
 

@@ -15,199 +15,199 @@ import (
 
 // Explanatory comments that appear in the output of several formats.
 const (
-	whyPassive     = "The nodes connect; they listen nowhere."
-	whyNothingOut  = "The nodes use no routes of the router."
-	whyLimit       = "tidegate announces at most 80 % of this limit. Above it the session stays up: a closed one loses all mitigations."
-	whyBlackhole   = "Only blackhole routes (RFC 7999) are taken. Their next hop leads to discard."
-	whyNoCheck     = "Without this the router drops the rules of a central controller, which is not the origin of the unicast routes (RFC 8955 section 6)."
-	whyRFC9117     = "The router validates rules by RFC 9117, which accepts a controller of its own AS. If its release does not, write validation: disabled-by-import-policy."
-	whyOffLink     = "The next hop of a blackhole is not on the link to the node, as a direct eBGP session wants it (RFC 4271 section 5.1.3)."
-	whyTTL         = "TTL security (RFC 5082): only packets that arrive with TTL 255 are taken. The nodes do the same."
-	whyHoldTime    = "Both sides use the smaller hold time."
-	whyRestart     = "The router keeps the routes of a node that restarts (RFC 4724)."
-	whyRulesOnly   = "The session carries rules only. IPv4 routes are activated by default."
-	warnRouterWide = "WARNING: this applies to the whole router, including existing FlowSpec rules of other systems."
-	whyOutside     = "Rules act on packets from outside, not on those of customers or the core."
+	whyPassive      = "The nodes connect; they listen nowhere."
+	whyNoExport     = "The nodes use no routes of the router."
+	whyLimit        = "tidegate announces at most 80 % of this limit. Above it the session stays up: a closed one loses all mitigations."
+	whyBlackhole    = "Only blackhole routes (RFC 7999) are taken. Their next hop leads to discard."
+	whyNoValidation = "Without this the router drops the rules of a central controller, which is not the origin of the unicast routes (RFC 8955 section 6)."
+	whyRFC9117      = "The router validates rules by RFC 9117, which accepts a controller of its own AS. If its release does not, write validation: disabled-by-import-policy."
+	whyOffLink      = "The next hop of a blackhole is not on the link to the node, as a direct eBGP session wants it (RFC 4271 section 5.1.3)."
+	whyTTL          = "TTL security (RFC 5082): only packets that arrive with TTL 255 are taken. The nodes do the same."
+	whyHoldTime     = "Both sides use the smaller hold time."
+	whyRestart      = "The router keeps the routes of a node that restarts (RFC 4724)."
+	whyRulesOnly    = "The session carries rules only. IPv4 routes are activated by default."
+	warnRouterWide  = "WARNING: this applies to the whole router, including existing FlowSpec rules of other systems."
+	whyOutside      = "Rules act on packets from outside, not on those of customers or the core."
 )
 
 // A configWriter builds the configuration of one router, and collects the steps that the operator
 // must complete by hand.
-type page struct {
+type configWriter struct {
 	Config
-	name     string // prefix of generated object names
-	mark     string // "#" or "!", depending on the format
-	b        strings.Builder
-	comments []string        // written above the next line
-	said     map[string]bool // one-time comments and resets so far
-	open     []string
+	name            string // prefix of generated object names
+	commentPrefix   string // "#" or "!", depending on the format
+	b               strings.Builder
+	pendingComments []string        // written above the next line
+	written         map[string]bool // one-time comments and resets so far
+	todos           []string
 	// enableCommand tells the operator how to enable sessions that the configuration shuts down. It
 	// is empty if there are none.
-	enable string
+	enableCommand string
 }
 
 // line writes configuration text, preceded by the pending comments at the same indentation.
-func (p *page) line(format string, args ...any) {
+func (p *configWriter) line(format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
-	p.comment(text[:len(text)-len(strings.TrimLeft(text, " "))])
+	p.flushComments(text[:len(text)-len(strings.TrimLeft(text, " "))])
 	p.b.WriteString(text + "\n")
 }
 
 // commentedOutLine writes the pending comments, followed by configuration text that is commented
 // out. It is for settings that affect more than tidegate's sessions, which an operator must review
 // first.
-func (p *page) off(format string, args ...any) {
-	p.comment("")
+func (p *configWriter) commentedOutLine(format string, args ...any) {
+	p.flushComments("")
 	for line := range strings.SplitSeq(fmt.Sprintf(format, args...), "\n") {
-		p.b.WriteString(p.mark + " " + line + "\n")
+		p.b.WriteString(p.commentPrefix + " " + line + "\n")
 	}
 }
 
 // resetOnce writes a command that removes configuration left by earlier output, unless it has
 // already written that command.
-func (p *page) reset(format string, args ...any) {
-	if command := fmt.Sprintf(format, args...); !p.said[command] {
-		p.said[command] = true
+func (p *configWriter) resetOnce(format string, args ...any) {
+	if command := fmt.Sprintf(format, args...); !p.written[command] {
+		p.written[command] = true
 		p.line("%s", command)
 	}
 }
 
 // resetGroup deletes the BGP group that earlier output created at path. If Again is set, it deletes
 // only the given options, so that a group that is shut down stays shut down.
-func (p *page) resetGroup(path string, options ...string) {
-	p.say("This replaces the group of an earlier print, and your own changes to it. Commit once: sessions whose settings stay the same stay up.")
+func (p *configWriter) resetGroup(path string, options ...string) {
+	p.addComment("This replaces the group of an earlier print, and your own changes to it. Commit once: sessions whose settings stay the same stay up.")
 	if !p.Again {
-		p.reset("delete %s", path)
+		p.resetOnce("delete %s", path)
 		return
 	}
 	for _, option := range options {
-		p.reset("delete %s %s", path, option)
+		p.resetOnce("delete %s %s", path, option)
 	}
 }
 
 // resetOptions negates, on IOS XR and EOS, the session options that earlier output may have set but
 // this configuration does not. no is the prefix of the negating command, and ttl is the keyword for
 // TTL security.
-func (p *page) resetOptions(no, ttl string) {
+func (p *configWriter) resetOptions(no, ttl string) {
 	for _, o := range []struct {
 		keyword string
 		set     bool
-	}{{"ebgp-multihop", p.hops() > 0}, {"timers", p.Router.HoldTime > 0}, {ttl, p.Router.TTLSecurity}, {"password", p.Secret != ""}} {
+	}{{"ebgp-multihop", p.multihopTTL() > 0}, {"timers", p.Router.HoldTime > 0}, {ttl, p.Router.TTLSecurity}, {"password", p.Secret != ""}} {
 		if !o.set {
-			p.why("Options that an earlier print may have set. Remove former nodes and address families by hand.")
+			p.addCommentOnce("Options that an earlier print may have set. Remove former nodes and address families by hand.")
 			p.line("%s %s", no, o.keyword)
 		}
 	}
 }
 
 // srosMaxNameLength is the maximum length of the name of a policy object on SR OS.
-const maxName = 64
+const srosMaxNameLength = 64
 
-var objectName = regexp.MustCompile(`tidegate-[\w.-]*\w`)
+var objectNamePattern = regexp.MustCompile(`tidegate-[\w.-]*\w`)
 
 // shortenNames replaces the end of each overlong object name with its checksum.
 func shortenNames(text string) string {
-	return objectName.ReplaceAllStringFunc(text, func(name string) string {
-		if len(name) <= maxName {
+	return objectNamePattern.ReplaceAllStringFunc(text, func(name string) string {
+		if len(name) <= srosMaxNameLength {
 			return name
 		}
-		return fmt.Sprintf("%s-%08x", name[:maxName-9], crc32.ChecksumIEEE([]byte(name)))
+		return fmt.Sprintf("%s-%08x", name[:srosMaxNameLength-9], crc32.ChecksumIEEE([]byte(name)))
 	})
 }
 
 // addComment queues a comment to be written above the next line.
-func (p *page) say(format string, args ...any) {
-	p.comments = append(p.comments, fmt.Sprintf(format, args...))
+func (p *configWriter) addComment(format string, args ...any) {
+	p.pendingComments = append(p.pendingComments, fmt.Sprintf(format, args...))
 }
 
 // addCommentOnce is like addComment, but ignores repeated calls with the same text. A reason that
 // applies to several lines therefore appears only above the first.
-func (p *page) why(reason string) {
-	if !p.said[reason] {
-		p.said[reason] = true
-		p.say("%s", reason)
+func (p *configWriter) addCommentOnce(reason string) {
+	if !p.written[reason] {
+		p.written[reason] = true
+		p.addComment("%s", reason)
 	}
 }
 
 // endParagraph writes the pending comments and a blank line, so that they do not appear to describe
 // the next line.
-func (p *page) apart() {
-	p.comment("")
+func (p *configWriter) endParagraph() {
+	p.flushComments("")
 	p.b.WriteString("\n")
 }
 
 // commentWidth is the column at which comments are wrapped.
-const width = 110
+const commentWidth = 110
 
 // commentToken matches the units between which a comment may be wrapped: words, and quoted
 // commands, which stay on one line so that they can be pasted.
-var unbroken = regexp.MustCompile("(?:`[^`]*`|\"[^\"]*\"|\\S)+")
+var commentToken = regexp.MustCompile("(?:`[^`]*`|\"[^\"]*\"|\\S)+")
 
 // flushComments writes the pending comments with the given indentation, wrapped at commentWidth.
-func (p *page) comment(indent string) {
-	for _, text := range p.comments {
-		line := indent + p.mark
-		for _, word := range unbroken.FindAllString(text, -1) {
-			if len(line)+1+len(word) > width {
+func (p *configWriter) flushComments(indent string) {
+	for _, text := range p.pendingComments {
+		line := indent + p.commentPrefix
+		for _, word := range commentToken.FindAllString(text, -1) {
+			if len(line)+1+len(word) > commentWidth {
 				p.b.WriteString(line + "\n")
-				line = indent + p.mark + "  "
+				line = indent + p.commentPrefix + "  "
 			}
 			line += " " + word
 		}
 		p.b.WriteString(line + "\n")
 	}
-	p.comments = nil
+	p.pendingComments = nil
 }
 
 // addTodo records a step that the operator must complete by hand. It ignores duplicates.
-func (p *page) todo(format string, args ...any) {
-	if what := fmt.Sprintf(format, args...); !slices.Contains(p.open, what) {
-		p.open = append(p.open, what)
+func (p *configWriter) addTodo(format string, args ...any) {
+	if item := fmt.Sprintf(format, args...); !slices.Contains(p.todos, item) {
+		p.todos = append(p.todos, item)
 	}
 }
 
 // placeholder returns "<NAME>", which no router accepts as a name or an address, and adds a to-do
 // item that describes the value to fill in.
-func (p *page) fill(name, what string) string {
+func (p *configWriter) placeholder(name, description string) string {
 	name = "<" + strings.ToUpper(name) + ">"
-	p.todo("%s: %s", name, what)
+	p.addTodo("%s: %s", name, description)
 	return name
 }
 
 // passwordPlaceholder returns the placeholder for the TCP-MD5 secret.
-func (p *page) password() string {
-	return p.fill("password", "the secret "+p.Secret+" of the nodes' files")
+func (p *configWriter) passwordPlaceholder() string {
+	return p.placeholder("password", "the secret "+p.Secret+" of the nodes' files")
 }
 
 // outsideInterfaces returns the interfaces on which rules apply. If none are given, it returns a
 // placeholder, or nil if the router does not enforce rules.
-func (p *page) outside() []string {
+func (p *configWriter) outsideInterfaces() []string {
 	if len(p.Outside) > 0 {
 		return p.Outside
 	}
-	if !p.enforces() {
+	if !p.enforcesRules() {
 		return nil
 	}
-	return []string{p.fill("outside-interface", "each interface to transit and to peers; --outside IFACE,... fills them in")}
+	return []string{p.placeholder("outside-interface", "each interface to transit and to peers; --outside IFACE,... fills them in")}
 }
 
 // insideInterfaces returns the interfaces on which rules must not apply, or a placeholder if none
 // are given.
-func (p *page) inside() []string {
+func (p *configWriter) insideInterfaces() []string {
 	if len(p.Inside) > 0 {
 		return p.Inside
 	}
-	return []string{p.fill("inside-interface", "each interface to customers and to the core; --inside IFACE,... fills them in")}
+	return []string{p.placeholder("inside-interface", "each interface to customers and to the core; --inside IFACE,... fills them in")}
 }
 
 type neighbour struct{ name, address string }
 
 // neighbours returns the nodes' names and addresses, with a placeholder for each unknown address.
-func (p *page) neighbours() []neighbour {
+func (p *configWriter) neighbours() []neighbour {
 	var out []neighbour
 	for _, n := range p.Nodes {
 		a := n.Address.String()
 		if !n.Address.IsValid() {
-			a = p.fill("address-of-"+n.Name, fmt.Sprintf("from which node %s connects to %s; --node %[1]s=ADDRESS fills it in", n.Name, p.Router.Address))
+			a = p.placeholder("address-of-"+n.Name, fmt.Sprintf("from which node %s connects to %s; --node %[1]s=ADDRESS fills it in", n.Name, p.Router.Address))
 		}
 		out = append(out, neighbour{n.Name, a})
 	}
@@ -215,7 +215,7 @@ func (p *page) neighbours() []neighbour {
 }
 
 // port returns the TCP port on which the router listens for BGP.
-func (p *page) port() uint16 {
+func (p *configWriter) port() uint16 {
 	if p.Router.Port == 0 {
 		return defaultPort
 	}
@@ -226,30 +226,30 @@ const defaultPort = 179
 
 // requireDefaultPort adds a to-do item if the Router document specifies a port other than 179,
 // because the operating system os listens only on that port.
-func (p *page) fixedPort(os string) {
+func (p *configWriter) requireDefaultPort(os string) {
 	if p.port() != defaultPort {
-		p.todo("port: %s listens on port %d, and the Router document says %d; correct the document, or translate the port on the way", os, defaultPort, p.port())
+		p.addTodo("port: %s listens on port %d, and the Router document says %d; correct the document, or translate the port on the way", os, defaultPort, p.port())
 	}
 }
 
 // carriesBlackholes reports whether the session carries blackhole routes instead of FlowSpec rules.
-func (p *page) blackholes() bool { return p.Router.Carries != wanted.FlowSpec }
+func (p *configWriter) carriesBlackholes() bool { return p.Router.Carries != wanted.FlowSpec }
 
 // discardRouteComment returns the comment that explains the static discard route for the next hop
 // of blackhole routes.
-func (p *page) whyNextHop() string {
-	if p.passesOn() {
+func (p *configWriter) discardRouteComment() string {
+	if p.exportsToUpstreams() {
 		return whyDiscard
 	}
 	return whyBlackhole
 }
 
 // isIBGP reports whether the router and the nodes are in the same AS.
-func (p *page) internal() bool { return p.NodeASN == p.Router.ASN }
+func (p *configWriter) isIBGP() bool { return p.NodeASN == p.Router.ASN }
 
 // multihopTTL returns the TTL of a multihop eBGP session, or 0 for any other session.
-func (p *page) hops() uint8 {
-	if p.internal() || p.Router.Multihop <= 1 {
+func (p *configWriter) multihopTTL() uint8 {
+	if p.isIBGP() || p.Router.Multihop <= 1 {
 		return 0
 	}
 	return p.Router.Multihop
@@ -257,17 +257,19 @@ func (p *page) hops() uint8 {
 
 // hasOffLinkNextHop reports whether the router must be configured to accept a next hop that is not
 // directly connected. That is the case for blackhole routes on a single-hop eBGP session.
-func (p *page) offLink() bool { return p.blackholes() && !p.internal() && p.hops() == 0 }
+func (p *configWriter) hasOffLinkNextHop() bool {
+	return p.carriesBlackholes() && !p.isIBGP() && p.multihopTTL() == 0
+}
 
 // addMultihopTodo asks the operator to use a multihop session. It is for formats that have no
 // setting to accept an off-link next hop.
-func (p *page) needsMultihop() {
-	p.todo("multihop: a direct eBGP session may refuse the next hop of blackholes, which is not on the link; write multihop: 2 in the Router document and print this again")
+func (p *configWriter) addMultihopTodo() {
+	p.addTodo("multihop: a direct eBGP session may refuse the next hop of blackholes, which is not on the link; write multihop: 2 in the Router document and print this again")
 }
 
 // timers returns the keepalive interval and the hold time in seconds. ok is false if the Router
 // document sets no hold time.
-func (p *page) timers() (keepalive, hold int, ok bool) {
+func (p *configWriter) timers() (keepalive, hold int, ok bool) {
 	hold = int(p.Router.HoldTime / time.Second)
 	return max(1, hold/3), hold, hold > 0
 }
@@ -275,19 +277,19 @@ func (p *page) timers() (keepalive, hold int, ok bool) {
 // validatesRules reports whether the router should validate rules according to RFC 9117. That RFC
 // accepts only a controller in the router's own AS, so for an eBGP session it returns false, and
 // adds a to-do item if validation was requested.
-func (p *page) validates() bool {
-	if p.Validates && !p.internal() {
-		p.todo("validation: write disabled-by-import-policy in the Router document, which is what this configuration does; ibgp-9117 is for nodes in the router's AS")
+func (p *configWriter) validatesRules() bool {
+	if p.Validates && !p.isIBGP() {
+		p.addTodo("validation: write disabled-by-import-policy in the Router document, which is what this configuration does; ibgp-9117 is for nodes in the router's AS")
 		return false
 	}
 	return p.Validates
 }
 
 // families returns the address families that the session carries.
-func (p *page) families() []flowspec.Family { return p.Router.Families() }
+func (p *configWriter) families() []flowspec.Family { return p.Router.Families() }
 
 // discardNextHop returns the next hop of blackhole routes in family f.
-func (p *page) discard(f flowspec.Family) netip.Addr {
+func (p *configWriter) discardNextHop(f flowspec.Family) netip.Addr {
 	if f == flowspec.IPv4 {
 		return p.Router.DiscardIPv4
 	}
@@ -295,13 +297,13 @@ func (p *page) discard(f flowspec.Family) netip.Addr {
 }
 
 // hostPrefix returns the /32 or /128 prefix that contains only a.
-func host(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
+func hostPrefix(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
 
 // familyKeyword returns "ipv4" or "ipv6".
-func lower(f flowspec.Family) string { return strings.ToLower(f.String()) }
+func familyKeyword(f flowspec.Family) string { return strings.ToLower(f.String()) }
 
 // ipKeyword returns "ip" or "ipv6", with which many commands begin.
-func ipWord(f flowspec.Family) string {
+func ipKeyword(f flowspec.Family) string {
 	if f == flowspec.IPv6 {
 		return "ipv6"
 	}

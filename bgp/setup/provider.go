@@ -9,22 +9,22 @@ import (
 
 // addProviderNotes adds the comments and to-do items for a provider whose router has a FlowSpec
 // session with a customer's controller.
-func (p *page) provider(f Format) {
-	p.say("Send this to the provider. It accepts up to %d FlowSpec rules from AS %d, which only discard or limit traffic to that AS.", p.MaxPrefix, p.NodeASN)
-	p.say("Every rule has a destination prefix and the community NO_EXPORT. The nodes advertise no unicast routes, so the originator check " +
+func (p *configWriter) addProviderNotes(f Format) {
+	p.addComment("Send this to the provider. It accepts up to %d FlowSpec rules from AS %d, which only discard or limit traffic to that AS.", p.MaxPrefix, p.NodeASN)
+	p.addComment("Every rule has a destination prefix and the community NO_EXPORT. The nodes advertise no unicast routes, so the originator check " +
 		"of RFC 8955 section 6 fails, and RFC 9117 waives it only within one AS. Validate by destination prefix instead.")
 	if f != BIRD && f != Junos {
 		var all []string
 		for _, family := range p.families() {
-			all = append(all, p.officialOf(family)...)
+			all = append(all, p.officialPrefixes(family)...)
 		}
-		p.todo("validation: before you enable the session, make its import policy accept only rules whose destination lies in %s", strings.Join(all, ", "))
+		p.addTodo("validation: before you enable the session, make its import policy accept only rules whose destination lies in %s", strings.Join(all, ", "))
 	}
-	p.todo("actions: reject rules that redirect or mark, as for any customer; tidegate sends only traffic rates")
+	p.addTodo("actions: reject rules that redirect or mark, as for any customer; tidegate sends only traffic rates")
 }
 
 // officialPrefixes returns the official prefixes of family f as strings.
-func (p *page) officialOf(f flowspec.Family) []string {
+func (p *configWriter) officialPrefixes(f flowspec.Family) []string {
 	var out []string
 	for _, prefix := range p.Official {
 		if familyOf(prefix) == f {
@@ -43,8 +43,8 @@ func familyOf(p netip.Prefix) flowspec.Family {
 
 // birdRuleImport returns the argument of BIRD's import statement for the FlowSpec rules of family
 // f.
-func (p *page) birdRuleImport(f flowspec.Family) string {
-	official := p.officialOf(f)
+func (p *configWriter) birdRuleImport(f flowspec.Family) string {
+	official := p.officialPrefixes(f)
 	switch {
 	case !p.Provider:
 		return "all"
@@ -54,16 +54,16 @@ func (p *page) birdRuleImport(f flowspec.Family) string {
 	return "where net.dst ~ [ " + strings.Join(official, "+, ") + "+ ]"
 }
 
-// junosRuleImport writes the import policy for rules that skip validation. For a provider it
+// writeJunosRuleImport writes the import policy for rules that skip validation. For a provider it
 // accepts only official destinations, using route filters, which match a rule's destination prefix.
-func (p *page) junosRuleImport() {
+func (p *configWriter) writeJunosRuleImport() {
 	policy := "set policy-options policy-statement " + p.name + "-in"
 	if !p.Provider {
 		p.line("%s then accept", policy)
 		return
 	}
 	for _, f := range p.families() {
-		official := p.officialOf(f)
+		official := p.officialPrefixes(f)
 		for _, prefix := range official {
 			p.line("%s term %s from route-filter %s orlonger", policy, junosFamily(f), prefix)
 		}
@@ -72,5 +72,5 @@ func (p *page) junosRuleImport() {
 		}
 	}
 	p.line("%s term others then reject", policy)
-	p.group("import %s-in", p.name)
+	p.junosGroupLine("import %s-in", p.name)
 }

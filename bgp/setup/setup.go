@@ -100,53 +100,53 @@ type Config struct {
 // by hand: one for each placeholder, and one for each setting that the format cannot express. The
 // text also ends with these steps. For an unknown format, Print returns no text.
 func Print(f Format, c Config) (text string, open []string) {
-	p := &page{Config: c, name: "tidegate-" + c.Router.Name, mark: "#", said: make(map[string]bool)}
+	p := &configWriter{Config: c, name: "tidegate-" + c.Router.Name, commentPrefix: "#", written: make(map[string]bool)}
 	var write func()
 	switch f {
 	case Junos:
-		write = p.junos
+		write = p.writeJunos
 	case IOSXR:
-		write = p.iosxr
-		p.mark = "!"
+		write = p.writeIOSXR
+		p.commentPrefix = "!"
 	case EOS:
-		write = p.eos
-		p.mark = "!"
+		write = p.writeEOS
+		p.commentPrefix = "!"
 	case SROS:
-		write = p.sros
+		write = p.writeSROS
 	case FRR:
-		write = p.frr
-		p.mark = "!"
+		write = p.writeFRR
+		p.commentPrefix = "!"
 	case BIRD:
-		write = p.bird
+		write = p.writeBIRD
 	case GoBGP:
-		write = p.gobgp
+		write = p.writeGoBGP
 	default:
 		return "", nil
 	}
-	p.say("tidegate: the side of router %s in its BGP sessions with the nodes of the cluster.", c.Router.Name)
-	if p.passesOn() {
-		p.say("It passes blackhole routes for single addresses on to %s, and discards what is sent to these addresses.", p.upstreamNames())
+	p.addComment("tidegate: the side of router %s in its BGP sessions with the nodes of the cluster.", c.Router.Name)
+	if p.exportsToUpstreams() {
+		p.addComment("It passes blackhole routes for single addresses on to %s, and discards what is sent to these addresses.", p.upstreamNames())
 	}
 	if c.Provider {
-		p.provider(f)
+		p.addProviderNotes(f)
 	}
 	write()
-	if p.passesOn() {
-		p.limits()
+	if p.exportsToUpstreams() {
+		p.addUpstreamTodos()
 	}
-	if len(p.open) > 0 {
-		p.say("")
-		p.say("TO DO BY HAND:")
-		for _, o := range p.open {
-			p.say("- %s", o)
+	if len(p.todos) > 0 {
+		p.addComment("")
+		p.addComment("TO DO BY HAND:")
+		for _, o := range p.todos {
+			p.addComment("- %s", o)
 		}
 	}
-	p.comment("")
+	p.flushComments("")
 	if f == SROS {
-		for i := range p.open {
-			p.open[i] = shortenNames(p.open[i])
+		for i := range p.todos {
+			p.todos[i] = shortenNames(p.todos[i])
 		}
-		return shortenNames(p.b.String()), p.open
+		return shortenNames(p.b.String()), p.todos
 	}
-	return p.b.String(), p.open
+	return p.b.String(), p.todos
 }

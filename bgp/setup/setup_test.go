@@ -262,7 +262,7 @@ func TestVendorLimits(t *testing.T) {
 		c := blackholes()
 		c.Router.Name = router
 		text, _ := Print(SROS, c)
-		return slices.Compact(slices.Sorted(slices.Values(objectName.FindAllString(text, -1))))
+		return slices.Compact(slices.Sorted(slices.Values(objectNamePattern.FindAllString(text, -1))))
 	}
 	long := names(strings.Repeat("r", 63))
 	if len(long) != len(names("r")) || slices.ContainsFunc(long, func(name string) bool { return len(name) > 64 }) {

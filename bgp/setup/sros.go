@@ -11,130 +11,130 @@ import (
 const srosOffset = 10000
 
 // srosDefaultFilterSize is the number of FlowSpec rules that an SR OS filter holds by default.
-const srosRoom = 512
+const srosDefaultFilterSize = 512
 
 // writeSROS writes the configuration as SR OS MD-CLI commands. The syntax was checked against the
 // documents that the output cites, and against the YANG modules of SR OS 23.10.
-func (p *page) sros() {
-	p.say("After Nokia, 7750 SR 22.7 Unicast Routing Protocols Guide: Using flow routes to create dynamic filter entries, Validating received " +
+func (p *configWriter) writeSROS() {
+	p.addComment("After Nokia, 7750 SR 22.7 Unicast Routing Protocols Guide: Using flow routes to create dynamic filter entries, Validating received " +
 		"FlowSpec routes; 24.3 MD-CLI Command Reference. UNTESTED: not loaded into a router by us.")
-	p.say(`In MD-CLI: "edit-config exclusive", paste, "compare", "validate", "commit".`)
-	p.apart()
-	p.fixedPort("SR OS")
+	p.addComment(`In MD-CLI: "edit-config exclusive", paste, "compare", "validate", "commit".`)
+	p.endParagraph()
+	p.requireDefaultPort("SR OS")
 	in := fmt.Sprintf(`/configure policy-options policy-statement "%s-in"`, p.name)
-	p.reset("delete %s", in)
+	p.resetOnce("delete %s", in)
 	switch {
-	case p.passesOn():
-		p.srosTaken()
-	case p.blackholes():
-		p.why(whyBlackhole)
+	case p.exportsToUpstreams():
+		p.writeSROSUpstreamImport()
+	case p.carriesBlackholes():
+		p.addCommentOnce(whyBlackhole)
 		p.line(`/configure policy-options community "%s" member "65535:666"`, p.name)
 		for i, f := range p.families() {
-			p.line(`/configure router "Base" static-routes route %s route-type unicast blackhole admin-state enable`, host(p.discard(f)))
+			p.line(`/configure router "Base" static-routes route %s route-type unicast blackhole admin-state enable`, hostPrefix(p.discardNextHop(f)))
 			entry := fmt.Sprintf("%s entry %d", in, 10*(i+1))
-			p.line(`%s from family [%s]`, entry, lower(f))
+			p.line(`%s from family [%s]`, entry, familyKeyword(f))
 			p.line(`%s from community name "%s"`, entry, p.name)
 			p.line(`%s action action-type accept`, entry)
-			p.line(`%s action next-hop %s`, entry, p.discard(f))
+			p.line(`%s action next-hop %s`, entry, p.discardNextHop(f))
 		}
 		p.line(`%s default-action action-type reject`, in)
 	default:
 		p.line(`%s default-action action-type accept`, in)
 	}
-	p.why(whyNothingOut)
+	p.addCommentOnce(whyNoExport)
 	p.line(`/configure policy-options policy-statement "%s-out" default-action action-type reject`, p.name)
-	p.srosGroup()
+	p.writeSROSPeerGroup()
 	for _, n := range p.neighbours() {
 		p.line(`/configure router "Base" bgp neighbor "%s" group "%s"`, n.address, p.name)
 		p.line(`/configure router "Base" bgp neighbor "%s" description "tidegate %s"`, n.address, n.name)
 	}
-	p.reflector(p.srosClients)
-	if !p.blackholes() && p.enforces() {
-		p.srosWhere()
+	p.writeReflectorClients(p.writeSROSClients)
+	if !p.carriesBlackholes() && p.enforcesRules() {
+		p.srosEnableOnInterfaces()
 	}
-	if p.passesOn() {
-		p.srosPassedOn()
+	if p.exportsToUpstreams() {
+		p.writeSROSUpstreamExport()
 	}
 }
 
 // srosPeerGroup writes the BGP group with the settings that all nodes share.
-func (p *page) srosGroup() {
+func (p *configWriter) writeSROSPeerGroup() {
 	set := func(format string, args ...any) {
 		p.line(`/configure router "Base" bgp group "%s" %s`, p.name, fmt.Sprintf(format, args...))
 	}
 	p.resetGroup(fmt.Sprintf(`/configure router "Base" bgp group "%s"`, p.name), "multihop", "hold-time", "ttl-security", "authentication-key", "family")
 	set("peer-as %d", p.NodeASN)
 	state := fmt.Sprintf(`/configure router "Base" bgp group "%s" admin-state `, p.name)
-	p.shut(state+"disable", "`"+state+"enable`, and commit")
+	p.shutDownInitially(state+"disable", "`"+state+"enable`, and commit")
 	set("local-address %s", p.Router.Address)
-	p.why(whyPassive)
+	p.addCommentOnce(whyPassive)
 	set("passive true")
-	switch hops := p.hops(); {
+	switch hops := p.multihopTTL(); {
 	case hops > 0:
 		set("multihop %d", hops)
-	case p.offLink():
-		p.needsMultihop()
+	case p.hasOffLinkNextHop():
+		p.addMultihopTodo()
 	}
 	if _, hold, ok := p.timers(); ok {
-		p.why(whyHoldTime)
+		p.addCommentOnce(whyHoldTime)
 		set("hold-time seconds %d", hold)
 	}
 	if p.Router.TTLSecurity {
-		p.why(whyTTL)
+		p.addCommentOnce(whyTTL)
 		set("ttl-security 255")
 	}
 	if p.Secret != "" {
-		set(`authentication-key "%s"`, p.password())
+		set(`authentication-key "%s"`, p.passwordPlaceholder())
 	}
 	set(`import policy ["%s-in"]`, p.name)
 	set(`export policy ["%s-out"]`, p.name)
-	p.why(whyRestart)
+	p.addCommentOnce(whyRestart)
 	set("graceful-restart")
 	for _, f := range p.families() {
 		set("family %s true", p.srosFamily(f))
 	}
-	p.why(whyLimit)
+	p.addCommentOnce(whyLimit)
 	for _, f := range p.families() {
 		set("prefix-limit %s maximum %d", p.srosFamily(f), p.MaxPrefix)
 		set("prefix-limit %s log-only true", p.srosFamily(f))
 	}
 }
 
-func (p *page) srosFamily(f flowspec.Family) string {
-	if p.blackholes() {
-		return lower(f)
+func (p *configWriter) srosFamily(f flowspec.Family) string {
+	if p.carriesBlackholes() {
+		return familyKeyword(f)
 	}
-	return "flow-" + lower(f)
+	return "flow-" + familyKeyword(f)
 }
 
 // srosEnableOnInterfaces writes filters that embed the FlowSpec rules, and commented-out commands
 // that attach them to the outside interfaces.
-func (p *page) srosWhere() {
-	p.say(`SR OS validates rules only with "bgp flowspec validate-dest-prefix true", which drops those of a central controller in another AS.`)
-	p.apart()
-	if p.MaxPrefix > srosRoom {
-		p.say("A filter has room for %d rules by default. Keep a larger value. %s", srosRoom, warnRouterWide)
+func (p *configWriter) srosEnableOnInterfaces() {
+	p.addComment(`SR OS validates rules only with "bgp flowspec validate-dest-prefix true", which drops those of a central controller in another AS.`)
+	p.endParagraph()
+	if p.MaxPrefix > srosDefaultFilterSize {
+		p.addComment("A filter has room for %d rules by default. Keep a larger value. %s", srosDefaultFilterSize, warnRouterWide)
 		for _, f := range p.families() {
-			p.line(`/configure router "Base" flowspec %s-filter-max-size %d`, ipWord(f), p.MaxPrefix)
+			p.line(`/configure router "Base" flowspec %s-filter-max-size %d`, ipKeyword(f), p.MaxPrefix)
 		}
 	}
 	for _, f := range p.families() {
-		p.line(`/configure filter %s-filter "%s" default-action accept`, ipWord(f), p.name)
-		p.line(`/configure filter %s-filter "%s" embed flowspec offset %d router-instance "Base"`, ipWord(f), p.name, srosOffset)
+		p.line(`/configure filter %s-filter "%s" default-action accept`, ipKeyword(f), p.name)
+		p.line(`/configure filter %s-filter "%s" embed flowspec offset %d router-instance "Base"`, ipKeyword(f), p.name, srosOffset)
 	}
-	p.say("Rules with a packet length need this filter type, also in your own filters that embed them. It cannot match IPv4 DSCP, IP options or flow labels. %s",
+	p.addComment("Rules with a packet length need this filter type, also in your own filters that embed them. It cannot match IPv4 DSCP, IP options or flow labels. %s",
 		warnRouterWide)
-	p.todo("filter type: enable the packet-length lines before any ingress filter")
-	p.off(`/configure router "Base" flowspec filter-cam-type packet-length`)
+	p.addTodo("filter type: enable the packet-length lines before any ingress filter")
+	p.commentedOutLine(`/configure router "Base" flowspec filter-cam-type packet-length`)
 	for _, f := range p.families() {
-		p.off(`/configure filter %s-filter "%s" type packet-length`, ipWord(f), p.name)
+		p.commentedOutLine(`/configure filter %s-filter "%s" type packet-length`, ipKeyword(f), p.name)
 	}
-	p.why(whyOutside)
-	p.say("No rule acts before these lines. They replace the ingress filter that an interface has: embed the rules in that one instead.")
-	p.todo("ingress filter: enable the lines at the end for interfaces that have none")
-	for _, i := range p.outside() {
+	p.addCommentOnce(whyOutside)
+	p.addComment("No rule acts before these lines. They replace the ingress filter that an interface has: embed the rules in that one instead.")
+	p.addTodo("ingress filter: enable the lines at the end for interfaces that have none")
+	for _, i := range p.outsideInterfaces() {
 		for _, f := range p.families() {
-			p.off(`/configure router "Base" interface "%s" ingress filter %s "%s"`, i, ipWord(f), p.name)
+			p.commentedOutLine(`/configure router "Base" interface "%s" ingress filter %s "%s"`, i, ipKeyword(f), p.name)
 		}
 	}
 }

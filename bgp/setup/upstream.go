@@ -42,19 +42,19 @@ type Service struct {
 
 // blackholeLocalPref is the local preference of the blackhole routes for upstreams. It is higher
 // than the values that operators give to other blackhole routes.
-const preference = 100_000
+const blackholeLocalPref = 100_000
 
 const (
-	whySpace = "Only single addresses inside official prefixes, outside protected blocks and links. Print this again when these change."
-	whyTags  = "The nodes name the upstreams by tags, communities of your own. They never leave the network."
-	whyTaken = "NO_EXPORT is removed, since the route has to leave: a router without this policy leaks nothing. " +
+	whyAddressSpace = "Only single addresses inside official prefixes, outside protected blocks and links. Print this again when these change."
+	whyTags         = "The nodes name the upstreams by tags, communities of your own. They never leave the network."
+	whyImportPolicy = "NO_EXPORT is removed, since the route has to leave: a router without this policy leaks nothing. " +
 		"The local preference is above that of other blackholes: only the best route is passed on."
-	whyDiscard  = "Without this route the router knows no next hop, or a default route: it forwards what it should discard."
-	whyExchange = "What the provider receives: its own communities, MED 0, and nothing else that the nodes announce."
-	whyOthers   = "A customer's route with a tag must not reach the provider as a blackhole. It lacks this local preference."
-	whyReject   = "What every other neighbour receives of these routes: nothing."
-	whyClasses  = "For a class of packets the provider discards a part, and the router nothing: the route must not get into its forwarding table."
-	whyShut     = "Shut down: these routes would reach every neighbour that has no export policy for them yet. " +
+	whyDiscard        = "Without this route the router knows no next hop, or a default route: it forwards what it should discard."
+	whyProviderExport = "What the provider receives: its own communities, MED 0, and nothing else that the nodes announce."
+	whyLocalPrefMatch = "A customer's route with a tag must not reach the provider as a blackhole. It lacks this local preference."
+	whyReject         = "What every other neighbour receives of these routes: nothing."
+	whyClasses        = "For a class of packets the provider discards a part, and the router nothing: the route must not get into its forwarding table."
+	whyShutdown       = "Shut down: these routes would reach every neighbour that has no export policy for them yet. " +
 		"Enable it as the list at the end says. Print later versions with --again, or this line withdraws all blackholes."
 	whyInterval = "The router collects changes for up to 30 seconds before it tells an eBGP neighbour. A full circuit cannot wait."
 )
@@ -62,31 +62,31 @@ const (
 // Advice, shared by several formats, on what to do before adding an entry to a neighbour's export
 // policy.
 const (
-	ownCopy = "a provider that shares one with other neighbours needs a copy of its own first"
-	ownList = "A list at a neighbour replaces that of its group: repeat your own policies there"
+	sharedPolicyAdvice  = "a provider that shares one with other neighbours needs a copy of its own first"
+	neighbourListAdvice = "A list at a neighbour replaces that of its group: repeat your own policies there"
 )
 
 // exportsToUpstreams reports whether the session carries blackhole routes that the router exports
 // to providers.
-func (p *page) passesOn() bool { return p.Router.Carries == wanted.Upstream }
+func (p *configWriter) exportsToUpstreams() bool { return p.Router.Carries == wanted.Upstream }
 
 // shutDownInitially writes line, which keeps the sessions of a wanted.Upstream router down, unless
 // Again is set. It records enable as the way to bring them up. The router may apply the
 // configuration line by line, and routes from the nodes lose NO_EXPORT on import, so they could
 // leak before the export policies are in place.
-func (p *page) shut(line, enable string) {
-	if !p.passesOn() {
+func (p *configWriter) shutDownInitially(line, enable string) {
+	if !p.exportsToUpstreams() {
 		return
 	}
-	p.enable = enable
+	p.enableCommand = enable
 	if !p.Again {
-		p.why(whyShut)
+		p.addCommentOnce(whyShutdown)
 		p.line("%s", line)
 	}
 }
 
 // services returns the services of all upstreams whose Class field equals class.
-func (p *page) services(class bool) []Service {
+func (p *configWriter) services(class bool) []Service {
 	var out []Service
 	for _, u := range p.Upstreams {
 		for _, s := range u.Services {
@@ -100,15 +100,15 @@ func (p *page) services(class bool) []Service {
 
 // allServices returns the services that discard all packets, followed by those for classes of
 // packets.
-func (p *page) allServices() []Service { return append(p.services(false), p.services(true)...) }
+func (p *configWriter) allServices() []Service { return append(p.services(false), p.services(true)...) }
 
 // nameSuffix returns the suffix for the names of the service's configuration objects. It uses the
 // tag, which is unique, because names could collide: class b of the upstream transit would have the
 // same name as an upstream transit-b.
-func (s Service) suffix() string { return "-" + strings.ReplaceAll(s.Tag.String(), ":", "-") }
+func (s Service) nameSuffix() string { return "-" + strings.ReplaceAll(s.Tag.String(), ":", "-") }
 
 // tagsOfForm returns those tags of services that have the given form.
-func tags(services []Service, form community.Form) []community.Community {
+func tagsOfForm(services []Service, form community.Form) []community.Community {
 	var out []community.Community
 	for _, s := range services {
 		if s.Tag.Form == form {
@@ -123,13 +123,13 @@ func tags(services []Service, form community.Form) []community.Community {
 func tagForms() []community.Form { return []community.Form{community.Standard, community.Large} }
 
 // filterByForm returns the communities in all that have the given form.
-func ofForm(all []community.Community, form community.Form) []community.Community {
+func filterByForm(all []community.Community, form community.Form) []community.Community {
 	return slices.DeleteFunc(slices.Clone(all), func(c community.Community) bool { return c.Form != form })
 }
 
 // An exportRule specifies the communities that a provider receives for a route that carries all of
 // the rule's tags.
-type choice struct {
+type exportRule struct {
 	name              string // name of its configuration objects
 	services          []Service
 	tags, communities []community.Community
@@ -139,15 +139,15 @@ type choice struct {
 // applies. The services that discard all packets come first, followed by every combination of
 // classes, largest first. The number of combinations doubles with each class, so inventory.Upstream
 // allows only a few classes.
-func (p *page) choices(u Upstream) []choice {
-	var out []choice
+func (p *configWriter) exportRules(u Upstream) []exportRule {
+	var out []exportRule
 	var classes []Service
 	for _, s := range u.Services {
 		if s.Class {
 			classes = append(classes, s)
 			continue
 		}
-		out = append(out, p.choice(s))
+		out = append(out, p.newExportRule(s))
 	}
 	for size := len(classes); size > 0; size-- {
 		for set := range 1 << len(classes) {
@@ -158,17 +158,17 @@ func (p *page) choices(u Upstream) []choice {
 				}
 			}
 			if len(some) == size {
-				out = append(out, p.choice(some...))
+				out = append(out, p.newExportRule(some...))
 			}
 		}
 	}
 	return out
 }
 
-func (p *page) choice(services ...Service) choice {
-	c := choice{name: p.name, services: services}
+func (p *configWriter) newExportRule(services ...Service) exportRule {
+	c := exportRule{name: p.name, services: services}
 	for _, s := range services {
-		c.name += s.suffix()
+		c.name += s.nameSuffix()
 		c.tags = append(c.tags, s.Tag)
 		for _, m := range s.Communities {
 			if !slices.Contains(c.communities, m) {
@@ -181,7 +181,7 @@ func (p *page) choice(services ...Service) choice {
 
 // visitPrefixes calls deny for each protected prefix of family f, and then permit for each official
 // prefix of that family.
-func (p *page) space(f flowspec.Family, deny, permit func(netip.Prefix)) {
+func (p *configWriter) visitPrefixes(f flowspec.Family, deny, permit func(netip.Prefix)) {
 	for _, list := range []struct {
 		prefixes []netip.Prefix
 		call     func(netip.Prefix)
@@ -196,12 +196,12 @@ func (p *page) space(f flowspec.Family, deny, permit func(netip.Prefix)) {
 
 // hasOfficialPrefix reports whether there is an official prefix of family f. If there is none,
 // policies must not refer to that family's prefix list, which may not exist.
-func (p *page) takes(f flowspec.Family) bool {
+func (p *configWriter) hasOfficialPrefix(f flowspec.Family) bool {
 	return slices.ContainsFunc(p.Official, func(x netip.Prefix) bool { return x.Addr().Is4() == (f == flowspec.IPv4) })
 }
 
 // addressBits returns the length of an address of family f in bits.
-func bits(f flowspec.Family) int {
+func addressBits(f flowspec.Family) int {
 	if f == flowspec.IPv4 {
 		return 32
 	}
@@ -210,7 +210,7 @@ func bits(f flowspec.Family) int {
 
 // describeNeighbours returns the provider's session addresses for use in a sentence, or its AS
 // number if they are unknown.
-func (u Upstream) ends() string {
+func (u Upstream) describeNeighbours() string {
 	if len(u.Neighbours) == 0 {
 		return fmt.Sprintf("AS %d", u.ASN)
 	}
@@ -222,9 +222,9 @@ func (u Upstream) ends() string {
 }
 
 // upstreamNeighbours returns the provider's session addresses, or a placeholder if none is known.
-func (p *page) neighboursOf(u Upstream) []string {
+func (p *configWriter) upstreamNeighbours(u Upstream) []string {
 	if len(u.Neighbours) == 0 {
-		return []string{p.fill("neighbour-"+u.Name, fmt.Sprintf("the address of %s (AS %d) in its BGP session with the router; neighbour in the Upstream document fills it in", u.Name, u.ASN))}
+		return []string{p.placeholder("neighbour-"+u.Name, fmt.Sprintf("the address of %s (AS %d) in its BGP session with the router; neighbour in the Upstream document fills it in", u.Name, u.ASN))}
 	}
 	var out []string
 	for _, a := range u.Neighbours {
@@ -235,37 +235,37 @@ func (p *page) neighboursOf(u Upstream) []string {
 
 // addUpstreamTodos adds the to-do items that apply to every format: asking providers about prefix
 // limits, removing tags from received routes, and enabling the sessions.
-func (p *page) limits() {
-	var room []string
+func (p *configWriter) addUpstreamTodos() {
+	var limits []string
 	for _, u := range p.Upstreams {
-		many := "as many as you may need"
+		limit := "as many as you may need"
 		if u.MaxRoutes > 0 {
-			many = strconv.Itoa(u.MaxRoutes)
+			limit = strconv.Itoa(u.MaxRoutes)
 		}
-		room = append(room, fmt.Sprintf("%s (%s): %s", u.Name, u.ends(), many))
+		limits = append(limits, fmt.Sprintf("%s (%s): %s", u.Name, u.describeNeighbours(), limit))
 	}
-	p.todo("prefix limits: each blackhole counts as a prefix, and most providers close the session above their limit. Ask for room for blackholes at %s", strings.Join(room, ", "))
-	p.todo("tags: remove %s from what customers, peers and providers announce to you: none of your neighbours receives a route that has one", words(tagsOf(p.allServices())))
+	p.addTodo("prefix limits: each blackhole counts as a prefix, and most providers close the session above their limit. Ask for room for blackholes at %s", strings.Join(limits, ", "))
+	p.addTodo("tags: remove %s from what customers, peers and providers announce to you: none of your neighbours receives a route that has one", joinWithSpaces(tagsOf(p.allServices())))
 	switch {
-	case p.enable == "":
+	case p.enableCommand == "":
 	case p.Again:
-		p.todo("session: enable it, if it is still shut down: %s", p.enable)
+		p.addTodo("session: enable it, if it is still shut down: %s", p.enableCommand)
 	default:
-		p.todo("session: it is shut down. When every export policy is in place, enable it: %s", p.enable)
+		p.addTodo("session: it is shut down. When every export policy is in place, enable it: %s", p.enableCommand)
 	}
 }
 
 // addTestTodo asks the operator to verify with command which routes the providers receive. It is
 // for formats that have not been tested on a router.
-func (p *page) try(command string) {
-	p.todo("test: before you need it, ask %s for an unused address of yours, and look at what it receives with %q: one route, with its communities and no other", p.upstreamNames(), command)
+func (p *configWriter) addTestTodo(command string) {
+	p.addTodo("test: before you need it, ask %s for an unused address of yours, and look at what it receives with %q: one route, with its communities and no other", p.upstreamNames(), command)
 }
 
-const noStatic = "static routes for single addresses of official prefixes: give them a distance above 200, that of iBGP, or the router goes on forwarding to such an address"
+const staticRouteTodo = "static routes for single addresses of official prefixes: give them a distance above 200, that of iBGP, or the router goes on forwarding to such an address"
 
-const noAggregate = "aggregates: one with summary-only keeps single addresses in, so that the providers receive nothing: exempt routes with the tags"
+const aggregateTodo = "aggregates: one with summary-only keeps single addresses in, so that the providers receive nothing: exempt routes with the tags"
 
-func (p *page) upstreamNames() string {
+func (p *configWriter) upstreamNames() string {
 	var out []string
 	for _, u := range p.Upstreams {
 		out = append(out, u.Name)

@@ -25,7 +25,7 @@ func birdCommunity(c community.Community) (pair, attribute string) {
 
 // birdTagCondition returns the condition that a route carries the given tags, combined with join,
 // which is "||" or "&&".
-func birdHas(all []community.Community, join string) string {
+func birdTagCondition(all []community.Community, join string) string {
 	var out []string
 	for _, c := range all {
 		pair, attribute := birdCommunity(c)
@@ -44,40 +44,40 @@ func tagsOf(services []Service) []community.Community {
 }
 
 // birdUpstreamImport writes the import filters for the nodes' blackhole routes, one per family.
-func (p *page) birdTaken(name string) {
+func (p *configWriter) writeBIRDUpstreamImport(name string) {
 	whole, classes := p.services(false), p.services(true)
 	for _, f := range p.families() {
 		var protected, official []string
-		p.space(f,
+		p.visitPrefixes(f,
 			func(x netip.Prefix) { protected = append(protected, x.String()+"+") },
-			func(x netip.Prefix) { official = append(official, fmt.Sprintf("%s{%d,%[2]d}", x, bits(f))) })
+			func(x netip.Prefix) { official = append(official, fmt.Sprintf("%s{%d,%[2]d}", x, addressBits(f))) })
 		if len(official) == 0 {
-			p.line("filter %s_in%s { reject; }", name, number(f))
+			p.line("filter %s_in%s { reject; }", name, birdFamilySuffix(f))
 			continue
 		}
-		p.why(whySpace)
+		p.addCommentOnce(whyAddressSpace)
 		if len(protected) > 0 {
-			p.line("define %s_protected%s = [\n  %s\n];", name, number(f), strings.Join(protected, ",\n  "))
+			p.line("define %s_protected%s = [\n  %s\n];", name, birdFamilySuffix(f), strings.Join(protected, ",\n  "))
 		}
-		p.line("define %s_official%s = [\n  %s\n];", name, number(f), strings.Join(official, ",\n  "))
-		p.line("filter %s_in%s {", name, number(f))
+		p.line("define %s_official%s = [\n  %s\n];", name, birdFamilySuffix(f), strings.Join(official, ",\n  "))
+		p.line("filter %s_in%s {", name, birdFamilySuffix(f))
 		if len(protected) > 0 {
-			p.line("  if net ~ %s_protected%s then reject;", name, number(f))
+			p.line("  if net ~ %s_protected%s then reject;", name, birdFamilySuffix(f))
 		}
-		p.line("  if !(net ~ %s_official%s) then reject;", name, number(f))
-		p.why(whyTaken)
-		p.say("Preference: a static route for the address would hide the blackhole.")
-		p.line("  bgp_community.delete([(65535, 65281)]);\n  bgp_local_pref = %d;\n  preference = 1000;", preference)
-		p.say("It needs no next hop, which a default route could resolve.")
+		p.line("  if !(net ~ %s_official%s) then reject;", name, birdFamilySuffix(f))
+		p.addCommentOnce(whyImportPolicy)
+		p.addComment("Preference: a static route for the address would hide the blackhole.")
+		p.line("  bgp_community.delete([(65535, 65281)]);\n  bgp_local_pref = %d;\n  preference = 1000;", blackholeLocalPref)
+		p.addComment("It needs no next hop, which a default route could resolve.")
 		p.line("  dest = RTD_BLACKHOLE;")
 		if len(whole) > 0 {
-			p.why(whyTags)
-			p.line("  if %s then accept;", birdHas(tagsOf(whole), "||"))
+			p.addCommentOnce(whyTags)
+			p.line("  if %s then accept;", birdTagCondition(tagsOf(whole), "||"))
 		}
 		if len(classes) > 0 {
-			p.why(whyClasses)
-			p.say("Enable this line when the kernel protocol leaves these routes out.")
-			p.off("  if %s then accept;", birdHas(tagsOf(classes), "||"))
+			p.addCommentOnce(whyClasses)
+			p.addComment("Enable this line when the kernel protocol leaves these routes out.")
+			p.commentedOutLine("  if %s then accept;", birdTagCondition(tagsOf(classes), "||"))
 		}
 		p.line("  reject;\n}")
 	}
@@ -85,20 +85,20 @@ func (p *page) birdTaken(name string) {
 
 // birdUpstreamExport writes the functions that the operator must call from the existing export
 // filters.
-func (p *page) birdPassedOn(name string) {
-	p.apart()
+func (p *configWriter) writeBIRDUpstreamExport(name string) {
+	p.endParagraph()
 	all := tagsOf(p.allServices())
-	p.why(whyReject)
-	p.line("function %s_reject() {\n  if %s then reject;\n}", name, birdHas(all, "||"))
-	p.todo("export filters: " + ownCopy + ". A neighbour with export all needs one that ends with \"accept;\"")
-	p.todo(`every other neighbour: write "%s_reject();" as the first line of its export filter, internal neighbours too. The function must stand above the filter`, name)
+	p.addCommentOnce(whyReject)
+	p.line("function %s_reject() {\n  if %s then reject;\n}", name, birdTagCondition(all, "||"))
+	p.addTodo("export filters: " + sharedPolicyAdvice + ". A neighbour with export all needs one that ends with \"accept;\"")
+	p.addTodo(`every other neighbour: write "%s_reject();" as the first line of its export filter, internal neighbours too. The function must stand above the filter`, name)
 	for _, u := range p.Upstreams {
 		to := name + "_to_" + birdName(u.Name)
-		p.why(whyExchange)
-		p.why(whyOthers)
+		p.addCommentOnce(whyProviderExport)
+		p.addCommentOnce(whyLocalPrefMatch)
 		p.line("function %s() {", to)
-		for _, c := range p.choices(u) {
-			p.line("  if %s && bgp_local_pref = %d then {", birdHas(c.tags, "&&"), preference)
+		for _, c := range p.exportRules(u) {
+			p.line("  if %s && bgp_local_pref = %d then {", birdTagCondition(c.tags, "&&"), blackholeLocalPref)
 			p.line("    bgp_community = -empty-;\n    bgp_ext_community = --empty--;\n    bgp_large_community = ---empty---;")
 			for _, x := range c.communities {
 				pair, attribute := birdCommunity(x)
@@ -107,29 +107,29 @@ func (p *page) birdPassedOn(name string) {
 			p.line("    bgp_med = 0;\n    accept;\n  }")
 		}
 		p.line("  %s_reject();\n}", name)
-		p.todo(`%s: write "%s();" as the first line of the export filter for its neighbour %s`, u.Name, to, u.ends())
+		p.addTodo(`%s: write "%s();" as the first line of the export filter for its neighbour %s`, u.Name, to, u.describeNeighbours())
 	}
 	if classes := p.services(true); len(classes) > 0 {
 		p.line("function %s_not_installed() {", name)
 		if whole := p.services(false); len(whole) > 0 {
-			p.line("  if %s then return false;", birdHas(tagsOf(whole), "||"))
+			p.line("  if %s then return false;", birdTagCondition(tagsOf(whole), "||"))
 		}
-		p.line("  return %s;\n}", birdHas(tagsOf(classes), "||"))
+		p.line("  return %s;\n}", birdTagCondition(tagsOf(classes), "||"))
 		var filters []string
 		for _, f := range p.families() {
-			if p.takes(f) {
-				filters = append(filters, p.birdFilter(name, f))
+			if p.hasOfficialPrefix(f) {
+				filters = append(filters, p.birdImportFilterName(name, f))
 			}
 		}
-		p.todo(`classes: write "if %s_not_installed() then reject;" as the first line of the export filter of protocol kernel, and then, each time that you load this, enable the line for classes in %s`, name, strings.Join(filters, " and in "))
+		p.addTodo(`classes: write "if %s_not_installed() then reject;" as the first line of the export filter of protocol kernel, and then, each time that you load this, enable the line for classes in %s`, name, strings.Join(filters, " and in "))
 	}
 }
 
 // birdImportFilterName returns the name of the import filter for the nodes' blackhole routes of
 // family f.
-func (p *page) birdFilter(name string, f flowspec.Family) string {
-	if p.passesOn() {
-		return name + "_in" + number(f)
+func (p *configWriter) birdImportFilterName(name string, f flowspec.Family) string {
+	if p.exportsToUpstreams() {
+		return name + "_in" + birdFamilySuffix(f)
 	}
 	return name + "_in"
 }

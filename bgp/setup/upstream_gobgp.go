@@ -9,10 +9,10 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-const onePolicyList = "gobgpd has one list of policies for all neighbours. If yours has one already, put these first, and leave out the last block."
+const gobgpPolicyListNote = "gobgpd has one list of policies for all neighbours. If yours has one already, put these first, and leave out the last block."
 
 // tomlList formats all as a TOML array of strings.
-func quoted(all []string) string {
+func tomlList(all []string) string {
 	out := make([]string, len(all))
 	for i, s := range all {
 		out[i] = fmt.Sprintf("%q", s)
@@ -22,7 +22,7 @@ func quoted(all []string) string {
 
 // gobgpCommunityKinds returns, for each of the three community attributes, its keyword in GoBGP's
 // configuration and the community forms that it holds.
-func gobgpKinds() []struct {
+func gobgpCommunityKinds() []struct {
 	word  string
 	forms []community.Form
 } {
@@ -51,47 +51,47 @@ type gobgpStatement struct {
 	replace func(word string) (option string, list []string)
 }
 
-// gobgpUpstreams writes the import and export policies for upstream blackholing. gobgpd applies one
-// global policy list to all neighbours, so the operator need not edit per-neighbour policies. It
-// loads the policies before it opens a session, so the sessions need not be shut down.
-func (p *page) gobgpUpstreams() {
-	p.apart()
+// writeGoBGPUpstreamPolicies writes the import and export policies for upstream blackholing. gobgpd
+// applies one global policy list to all neighbours, so the operator need not edit per-neighbour
+// policies. It loads the policies before it opens a session, so the sessions need not be shut down.
+func (p *configWriter) writeGoBGPUpstreamPolicies() {
+	p.endParagraph()
 	whole, classes := p.services(false), p.services(true)
 	all := append(whole, classes...)
-	p.say(onePolicyList)
-	p.why(whySpace)
+	p.addComment(gobgpPolicyListNote)
+	p.addCommentOnce(whyAddressSpace)
 	protected := make(map[flowspec.Family]bool)
 	for _, f := range p.families() {
 		var not, official []netip.Prefix
-		p.space(f, func(x netip.Prefix) { not = append(not, x) }, func(x netip.Prefix) { official = append(official, x) })
+		p.visitPrefixes(f, func(x netip.Prefix) { not = append(not, x) }, func(x netip.Prefix) { official = append(official, x) })
 		if protected[f] = len(not) > 0; protected[f] {
-			p.gobgpPrefixes(p.name+"-protected-"+lower(f), not, f)
+			p.writeGoBGPPrefixSet(p.name+"-protected-"+familyKeyword(f), not, f)
 		}
-		p.gobgpPrefixes(p.name+"-official-"+lower(f), official, f)
+		p.writeGoBGPPrefixSet(p.name+"-official-"+familyKeyword(f), official, f)
 	}
 	var nodes []string
 	for _, n := range p.neighbours() {
 		nodes = append(nodes, n.address)
 	}
-	p.gobgpNeighbours(p.name+"-nodes", nodes)
-	p.why(whyTags)
-	p.gobgpTags(p.name, tagsOf(all))
+	p.writeGoBGPNeighbourSet(p.name+"-nodes", nodes)
+	p.addCommentOnce(whyTags)
+	p.writeGoBGPTagSets(p.name, tagsOf(all))
 
-	p.why(whyTaken)
+	p.addCommentOnce(whyImportPolicy)
 	p.line("[[policy-definitions]]\n  name = \"%s-in\"", p.name)
 	for _, f := range p.families() {
 		from := p.name + "-nodes"
 		if protected[f] {
-			p.gobgpStatement(gobgpStatement{name: "protected-" + lower(f), neighbours: from, prefixes: p.name + "-protected-" + lower(f)})
+			p.writeGoBGPStatement(gobgpStatement{name: "protected-" + familyKeyword(f), neighbours: from, prefixes: p.name + "-protected-" + familyKeyword(f)})
 		}
 		for _, form := range tagForms() {
-			if len(tags(all, form)) == 0 {
+			if len(tagsOfForm(all, form)) == 0 {
 				continue
 			}
-			p.gobgpStatement(gobgpStatement{
-				name: fmt.Sprintf("tagged-%s-%d", lower(f), form), neighbours: from, prefixes: p.name + "-official-" + lower(f), match: "any", set: p.name,
-				tags: tags(all, form), accept: true,
-				actions: []string{fmt.Sprintf("set-local-pref = %d", preference), fmt.Sprintf("set-next-hop = %q", p.discard(f).String())},
+			p.writeGoBGPStatement(gobgpStatement{
+				name: fmt.Sprintf("tagged-%s-%d", familyKeyword(f), form), neighbours: from, prefixes: p.name + "-official-" + familyKeyword(f), match: "any", set: p.name,
+				tags: tagsOfForm(all, form), accept: true,
+				actions: []string{fmt.Sprintf("set-local-pref = %d", blackholeLocalPref), fmt.Sprintf("set-next-hop = %q", p.discardNextHop(f).String())},
 				replace: func(word string) (string, []string) {
 					if word == "community" {
 						return "remove", []string{community.NoExport().String()}
@@ -101,32 +101,32 @@ func (p *page) gobgpUpstreams() {
 			})
 		}
 	}
-	p.gobgpStatement(gobgpStatement{name: "others", neighbours: p.name + "-nodes"})
+	p.writeGoBGPStatement(gobgpStatement{name: "others", neighbours: p.name + "-nodes"})
 	if len(classes) > 0 {
-		p.todo("classes: gobgpd itself forwards nothing. If it has zebra, keep the routes with %s out of the forwarding table there", words(tagsOf(classes)))
+		p.addTodo("classes: gobgpd itself forwards nothing. If it has zebra, keep the routes with %s out of the forwarding table there", joinWithSpaces(tagsOf(classes)))
 	}
 
 	for _, u := range p.Upstreams {
-		p.gobgpNeighbours(p.name+"-"+u.Name, p.neighboursOf(u))
-		for _, c := range p.choices(u) {
-			p.gobgpTags(c.name, c.tags)
+		p.writeGoBGPNeighbourSet(p.name+"-"+u.Name, p.upstreamNeighbours(u))
+		for _, c := range p.exportRules(u) {
+			p.writeGoBGPTagSets(c.name, c.tags)
 		}
 	}
 	var discards []string
 	for _, f := range p.families() {
-		discards = append(discards, p.discard(f).String())
+		discards = append(discards, p.discardNextHop(f).String())
 	}
-	p.why(whyExchange)
-	p.say("A customer's route with a tag must not reach the provider as a blackhole. It has another next hop; gobgpd 3.10.0 ignores local-pref-eq.")
+	p.addCommentOnce(whyProviderExport)
+	p.addComment("A customer's route with a tag must not reach the provider as a blackhole. It has another next hop; gobgpd 3.10.0 ignores local-pref-eq.")
 	p.line("[[policy-definitions]]\n  name = \"%s-out\"", p.name)
 	for _, u := range p.Upstreams {
-		for _, c := range p.choices(u) {
-			p.gobgpStatement(gobgpStatement{
+		for _, c := range p.exportRules(u) {
+			p.writeGoBGPStatement(gobgpStatement{
 				name: strings.TrimPrefix(c.name, p.name+"-"), neighbours: p.name + "-" + u.Name, match: "all", set: c.name, tags: c.tags, nextHops: discards, accept: true,
 				actions: []string{`set-med = "0"`},
 				replace: func(word string) (string, []string) {
-					for _, k := range gobgpKinds() {
-						if list := gobgpList(c.communities, k.forms); k.word == word && len(list) > 0 {
+					for _, k := range gobgpCommunityKinds() {
+						if list := gobgpCommunities(c.communities, k.forms); k.word == word && len(list) > 0 {
 							return "replace", list
 						}
 					}
@@ -138,10 +138,10 @@ func (p *page) gobgpUpstreams() {
 			})
 		}
 	}
-	p.why(whyReject)
+	p.addCommentOnce(whyReject)
 	for _, form := range tagForms() {
-		if len(tags(all, form)) > 0 {
-			p.gobgpStatement(gobgpStatement{name: fmt.Sprintf("others-%d", form), match: "any", set: p.name, tags: tags(all, form)})
+		if len(tagsOfForm(all, form)) > 0 {
+			p.writeGoBGPStatement(gobgpStatement{name: fmt.Sprintf("others-%d", form), match: "any", set: p.name, tags: tagsOfForm(all, form)})
 		}
 	}
 	p.line("[global.apply-policy.config]\n  import-policy-list = [\"%s-in\"]\n  default-import-policy = \"accept-route\"", p.name)
@@ -149,37 +149,37 @@ func (p *page) gobgpUpstreams() {
 }
 
 // gobgpCommunities returns the communities in all that have one of the forms, in GoBGP's syntax.
-func gobgpList(all []community.Community, forms []community.Form) []string {
+func gobgpCommunities(all []community.Community, forms []community.Form) []string {
 	out := []string{}
 	for _, form := range forms {
-		for _, c := range ofForm(all, form) {
+		for _, c := range filterByForm(all, form) {
 			out = append(out, strings.Replace(c.String(), "ro:", "soo:", 1))
 		}
 	}
 	return out
 }
 
-func (p *page) gobgpPrefixes(name string, prefixes []netip.Prefix, f flowspec.Family) {
+func (p *configWriter) writeGoBGPPrefixSet(name string, prefixes []netip.Prefix, f flowspec.Family) {
 	p.line("[[defined-sets.prefix-sets]]\n  prefix-set-name = %q", name)
 	for _, x := range prefixes {
-		p.line("  [[defined-sets.prefix-sets.prefix-list]]\n    ip-prefix = %q\n    masklength-range = \"%d..%[2]d\"", x.String(), bits(f))
+		p.line("  [[defined-sets.prefix-sets.prefix-list]]\n    ip-prefix = %q\n    masklength-range = \"%d..%[2]d\"", x.String(), addressBits(f))
 	}
 }
 
-func (p *page) gobgpNeighbours(name string, addresses []string) {
-	p.line("[[defined-sets.neighbor-sets]]\n  neighbor-set-name = %q\n  neighbor-info-list = %s", name, quoted(addresses))
+func (p *configWriter) writeGoBGPNeighbourSet(name string, addresses []string) {
+	p.line("[[defined-sets.neighbor-sets]]\n  neighbor-set-name = %q\n  neighbor-info-list = %s", name, tomlList(addresses))
 }
 
 // gobgpTagSets writes a defined set of tags for each kind of community that occurs in all.
-func (p *page) gobgpTags(name string, all []community.Community) {
-	for _, k := range gobgpKinds() {
-		if list := gobgpList(all, k.forms); len(list) > 0 {
-			p.line("[[defined-sets.bgp-defined-sets.%s-sets]]\n  %[1]s-set-name = %[2]q\n  %[1]s-list = %[3]s", k.word, name, quoted(list))
+func (p *configWriter) writeGoBGPTagSets(name string, all []community.Community) {
+	for _, k := range gobgpCommunityKinds() {
+		if list := gobgpCommunities(all, k.forms); len(list) > 0 {
+			p.line("[[defined-sets.bgp-defined-sets.%s-sets]]\n  %[1]s-set-name = %[2]q\n  %[1]s-list = %[3]s", k.word, name, tomlList(list))
 		}
 	}
 }
 
-func (p *page) gobgpStatement(s gobgpStatement) {
+func (p *configWriter) writeGoBGPStatement(s gobgpStatement) {
 	const path = "policy-definitions.statements."
 	p.line("  [[policy-definitions.statements]]\n    name = %q", p.name+"-"+s.name)
 	if s.prefixes != "" {
@@ -189,10 +189,10 @@ func (p *page) gobgpStatement(s gobgpStatement) {
 		p.line("    [%sconditions.match-neighbor-set]\n      neighbor-set = %q\n      match-set-options = \"any\"", path, s.neighbours)
 	}
 	if len(s.nextHops) > 0 {
-		p.line("    [%sconditions.bgp-conditions]\n      next-hop-in-list = %s", path, quoted(s.nextHops))
+		p.line("    [%sconditions.bgp-conditions]\n      next-hop-in-list = %s", path, tomlList(s.nextHops))
 	}
-	for _, k := range gobgpKinds() {
-		if len(gobgpList(s.tags, k.forms)) > 0 {
+	for _, k := range gobgpCommunityKinds() {
+		if len(gobgpCommunities(s.tags, k.forms)) > 0 {
 			p.line("    [%sconditions.bgp-conditions.match-%s-set]\n      %[2]s-set = %q\n      match-set-options = %q", path, k.word, s.set, s.match)
 		}
 	}
@@ -207,10 +207,10 @@ func (p *page) gobgpStatement(s gobgpStatement) {
 	if s.replace == nil {
 		return
 	}
-	for _, k := range gobgpKinds() {
+	for _, k := range gobgpCommunityKinds() {
 		if option, list := s.replace(k.word); option != "" {
 			p.line("    [%sactions.bgp-actions.set-%s]\n      options = %q", path, k.word, option)
-			p.line("    [%sactions.bgp-actions.set-%s.set-%[2]s-method]\n      communities-list = %s", path, k.word, quoted(list))
+			p.line("    [%sactions.bgp-actions.set-%s.set-%[2]s-method]\n      communities-list = %s", path, k.word, tomlList(list))
 		}
 	}
 }

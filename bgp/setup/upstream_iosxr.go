@@ -9,9 +9,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// xrSet uses write to define a prefix set or community set, in which the entries are separated by
-// commas.
-func (p *page) xrSet(write func(string, ...any), kind, name string, entries []string) {
+// writeXRSet uses write to define a prefix set or community set, in which the entries are separated
+// by commas.
+func (p *configWriter) writeXRSet(write func(string, ...any), kind, name string, entries []string) {
 	write("%s-set %s\n  %s\nend-set\n!", kind, name, strings.Join(entries, ",\n  "))
 }
 
@@ -30,7 +30,7 @@ func xrPrefixes(prefixes []netip.Prefix, lengths string) []string {
 }
 
 // xrCommunityKeyword returns the IOS XR keyword for standard or large communities.
-func xrForm(form community.Form) string {
+func xrCommunityKeyword(form community.Form) string {
 	if form == community.Large {
 		return "large-community"
 	}
@@ -38,21 +38,21 @@ func xrForm(form community.Form) string {
 }
 
 // xrTagSets writes a community set with the tags of services for each form that they use.
-func (p *page) xrTags(write func(string, ...any), name string, services []Service) {
+func (p *configWriter) writeXRTagSets(write func(string, ...any), name string, services []Service) {
 	for _, form := range tagForms() {
-		if t := tags(services, form); len(t) > 0 {
-			p.xrSet(write, xrForm(form), name, strings.Fields(words(t)))
+		if t := tagsOfForm(services, form); len(t) > 0 {
+			p.writeXRSet(write, xrCommunityKeyword(form), name, strings.Fields(joinWithSpaces(t)))
 		}
 	}
 }
 
 // xrMatchesAny returns the condition that a route carries any tag in the sets that xrTagSets wrote
 // under name.
-func xrAny(name string, services []Service) string {
+func xrMatchesAny(name string, services []Service) string {
 	var out []string
 	for _, form := range tagForms() {
-		if len(tags(services, form)) > 0 {
-			out = append(out, fmt.Sprintf("%s matches-any %s", xrForm(form), name))
+		if len(tagsOfForm(services, form)) > 0 {
+			out = append(out, fmt.Sprintf("%s matches-any %s", xrCommunityKeyword(form), name))
 		}
 	}
 	return strings.Join(out, " or ")
@@ -60,25 +60,25 @@ func xrAny(name string, services []Service) string {
 
 // xrUpstreamImport writes the import policy for the nodes' blackhole routes, and the sets that it
 // uses.
-func (p *page) xrTaken() {
-	p.say("The policies after Cisco, NCS 6000 Routing Configuration Guide, IOS XR 6.4: Implementing Routing Policy, RTBH Filtering, Table Policy; " +
+func (p *configWriter) writeXRUpstreamImport() {
+	p.addComment("The policies after Cisco, NCS 6000 Routing Configuration Guide, IOS XR 6.4: Implementing Routing Policy, RTBH Filtering, Table Policy; " +
 		"8000 BGP Configuration Guide: community advertisements, large communities.")
-	p.apart()
-	p.why(whySpace)
+	p.endParagraph()
+	p.addCommentOnce(whyAddressSpace)
 	if len(p.Protected) > 0 {
-		p.xrSet(p.line, "prefix", p.name+"-protected", xrPrefixes(p.Protected, "le"))
+		p.writeXRSet(p.line, "prefix", p.name+"-protected", xrPrefixes(p.Protected, "le"))
 	}
-	p.xrSet(p.line, "prefix", p.name, xrPrefixes(p.Official, "eq"))
-	p.why(whyTags)
+	p.writeXRSet(p.line, "prefix", p.name, xrPrefixes(p.Official, "eq"))
+	p.addCommentOnce(whyTags)
 	whole, classes := p.services(false), p.services(true)
-	p.xrTags(p.line, p.name+"-discard", whole)
-	p.xrTags(p.line, p.name, append(whole, classes...))
+	p.writeXRTagSets(p.line, p.name+"-discard", whole)
+	p.writeXRTagSets(p.line, p.name, append(whole, classes...))
 	if len(classes) > 0 {
-		p.say("Empty until the lines at the end are enabled.")
+		p.addComment("Empty until the lines at the end are enabled.")
 		p.line("route-policy %s-classes\nend-policy\n!", p.name)
 	}
-	p.why(whyTaken)
-	p.say(`"set next-hop discard" needs no route for the next hop, which a default route could resolve. Weight: a static route for the address that is ` +
+	p.addCommentOnce(whyImportPolicy)
+	p.addComment(`"set next-hop discard" needs no route for the next hop, which a default route could resolve. Weight: a static route for the address that is ` +
 		"redistributed into BGP has 32768, and would hide the blackhole.")
 	text := []string{"route-policy " + p.name + "-in"}
 	if len(p.Protected) > 0 {
@@ -86,8 +86,8 @@ func (p *page) xrTaken() {
 	}
 	text = append(text, "  if not destination in "+p.name+" then", "    drop", "  endif")
 	if len(whole) > 0 {
-		text = append(text, "  if "+xrAny(p.name+"-discard", whole)+" then", "    delete community in (no-export)", "    set next-hop discard",
-			fmt.Sprintf("    set local-preference %d", preference), "    set weight 65535", "    done", "  endif")
+		text = append(text, "  if "+xrMatchesAny(p.name+"-discard", whole)+" then", "    delete community in (no-export)", "    set next-hop discard",
+			fmt.Sprintf("    set local-preference %d", blackholeLocalPref), "    set weight 65535", "    done", "  endif")
 	}
 	if len(classes) > 0 {
 		text = append(text, "  apply "+p.name+"-classes")
@@ -97,60 +97,60 @@ func (p *page) xrTaken() {
 
 // xrUpstreamExport writes the policies that export blackhole routes to providers and withhold them
 // from all other neighbours.
-func (p *page) xrPassedOn() {
-	p.apart()
+func (p *configWriter) writeXRUpstreamExport() {
+	p.endParagraph()
 	all := p.allServices()
-	p.why(whyReject)
+	p.addCommentOnce(whyReject)
 	text := "route-policy " + p.name + "-reject\n"
 	for _, form := range tagForms() {
-		if len(tags(all, form)) > 0 {
-			text += fmt.Sprintf("  if %s matches-any %s then\n    drop\n  endif\n", xrForm(form), p.name)
+		if len(tagsOfForm(all, form)) > 0 {
+			text += fmt.Sprintf("  if %s matches-any %s then\n    drop\n  endif\n", xrCommunityKeyword(form), p.name)
 		}
 	}
 	p.line("%send-policy\n!", text)
-	p.todo("route-policies: " + ownCopy + `. A neighbour that has none needs one that ends with "pass"`)
-	p.todo(`every other neighbour: write "apply %s-reject" as the first line of the route-policy out of it, internal neighbours too, before you commit`, p.name)
+	p.addTodo("route-policies: " + sharedPolicyAdvice + `. A neighbour that has none needs one that ends with "pass"`)
+	p.addTodo(`every other neighbour: write "apply %s-reject" as the first line of the route-policy out of it, internal neighbours too, before you commit`, p.name)
 	for _, u := range p.Upstreams {
 		name := p.name + "-to-" + u.Name
-		p.why(whyExchange)
-		p.why(whyOthers)
+		p.addCommentOnce(whyProviderExport)
+		p.addCommentOnce(whyLocalPrefMatch)
 		text := "route-policy " + name + "\n"
-		for _, c := range p.choices(u) {
-			text += fmt.Sprintf("  if %s and local-preference eq %d then\n    ", xrEvery(c.tags), preference) + strings.Join(append(xrExchange(c.communities), "set med 0", "done"), "\n    ") + "\n  endif\n"
+		for _, c := range p.exportRules(u) {
+			text += fmt.Sprintf("  if %s and local-preference eq %d then\n    ", xrMatchesEvery(c.tags), blackholeLocalPref) + strings.Join(append(xrReplaceCommunities(c.communities), "set med 0", "done"), "\n    ") + "\n  endif\n"
 		}
 		p.line("%s  apply %s-reject\nend-policy\n!", text, p.name)
-		p.todo(`%s: write "apply %s" as the first line of the route-policy out of its neighbour %s`, u.Name, name, u.ends())
+		p.addTodo(`%s: write "apply %s" as the first line of the route-policy out of its neighbour %s`, u.Name, name, u.describeNeighbours())
 	}
-	p.apart()
-	p.say("IOS XR sends no communities to eBGP neighbours by default: a bare single address leaves, which asks for nothing.")
-	p.say("It also collects changes before it tells an eBGP neighbour. A full circuit cannot wait.")
-	p.off("router bgp %d", p.Router.ASN)
+	p.endParagraph()
+	p.addComment("IOS XR sends no communities to eBGP neighbours by default: a bare single address leaves, which asks for nothing.")
+	p.addComment("It also collects changes before it tells an eBGP neighbour. A full circuit cannot wait.")
+	p.commentedOutLine("router bgp %d", p.Router.ASN)
 	for _, u := range p.Upstreams {
-		for _, a := range p.neighboursOf(u) {
-			p.off(" neighbor %s\n  advertisement-interval 0", a)
+		for _, a := range p.upstreamNeighbours(u) {
+			p.commentedOutLine(" neighbor %s\n  advertisement-interval 0", a)
 			for _, f := range p.families() {
 				if x, err := netip.ParseAddr(a); err == nil && x.Is4() != (f == flowspec.IPv4) {
 					continue // Configuring the other family would enable it for this neighbour.
 				}
-				p.off("  address-family %s unicast\n   send-community-ebgp\n   send-extended-community-ebgp\n  !", lower(f))
+				p.commentedOutLine("  address-family %s unicast\n   send-community-ebgp\n   send-extended-community-ebgp\n  !", familyKeyword(f))
 			}
-			p.off(" !")
+			p.commentedOutLine(" !")
 		}
 	}
-	p.off("!")
-	p.todo("send-community-ebgp: enable it for the neighbours of the providers, where it is not. They then receive the communities of your other routes, too, unless a policy removes them")
-	p.xrClasses()
-	p.todo(noStatic)
-	p.todo(noAggregate)
-	p.try("show bgp ipv4 unicast neighbors ADDRESS advertised-routes")
+	p.commentedOutLine("!")
+	p.addTodo("send-community-ebgp: enable it for the neighbours of the providers, where it is not. They then receive the communities of your other routes, too, unless a policy removes them")
+	p.writeXRClassPolicies()
+	p.addTodo(staticRouteTodo)
+	p.addTodo(aggregateTodo)
+	p.addTestTodo("show bgp ipv4 unicast neighbors ADDRESS advertised-routes")
 }
 
 // xrMatchesEvery returns the condition that a route carries all the given tags.
-func xrEvery(all []community.Community) string {
+func xrMatchesEvery(all []community.Community) string {
 	var out []string
 	for _, form := range tagForms() {
-		if some := ofForm(all, form); len(some) > 0 {
-			out = append(out, fmt.Sprintf("%s matches-every (%s)", xrForm(form), commas(some)))
+		if some := filterByForm(all, form); len(some) > 0 {
+			out = append(out, fmt.Sprintf("%s matches-every (%s)", xrCommunityKeyword(form), joinWithCommas(some)))
 		}
 	}
 	return strings.Join(out, " and ")
@@ -158,45 +158,47 @@ func xrEvery(all []community.Community) string {
 
 // xrReplaceCommunities returns the statements that replace a route's communities with all. They
 // delete no extended communities, because the nodes' routes have none.
-func xrExchange(all []community.Community) []string {
+func xrReplaceCommunities(all []community.Community) []string {
 	out := []string{"delete community all", "delete large-community in (*:*:*)"}
 	for i, form := range tagForms() {
-		if some := ofForm(all, form); len(some) > 0 {
-			out[i] = fmt.Sprintf("set %s (%s)", xrForm(form), commas(some))
+		if some := filterByForm(all, form); len(some) > 0 {
+			out[i] = fmt.Sprintf("set %s (%s)", xrCommunityKeyword(form), joinWithCommas(some))
 		}
 	}
-	if some := ofForm(all, community.Target); len(some) > 0 {
-		out = append(out, "set extcommunity rt ("+strings.ReplaceAll(commas(some), "rt:", "")+")")
+	if some := filterByForm(all, community.Target); len(some) > 0 {
+		out = append(out, "set extcommunity rt ("+strings.ReplaceAll(joinWithCommas(some), "rt:", "")+")")
 	}
-	if some := ofForm(all, community.Origin); len(some) > 0 {
-		out = append(out, "set extcommunity soo ("+strings.ReplaceAll(commas(some), "ro:", "")+")")
+	if some := filterByForm(all, community.Origin); len(some) > 0 {
+		out = append(out, "set extcommunity soo ("+strings.ReplaceAll(joinWithCommas(some), "ro:", "")+")")
 	}
 	return out
 }
 
 // xrClassPolicies writes, commented out, a table policy that keeps the routes for packet classes
 // out of the forwarding table, and the import policy that accepts those routes.
-func (p *page) xrClasses() {
+func (p *configWriter) writeXRClassPolicies() {
 	classes := p.services(true)
 	if len(classes) == 0 {
 		return
 	}
-	p.apart()
-	p.why(whyClasses)
-	p.todo(`classes: the router has one table-policy for each family. If there is none, enable the lines at the end, each time that you load this; else begin yours with the conditions of %s-table, and enable the others`, p.name)
-	p.xrTags(p.off, p.name+"-classes", classes)
-	condition := xrAny(p.name+"-classes", classes)
+	p.endParagraph()
+	p.addCommentOnce(whyClasses)
+	p.addTodo(`classes: the router has one table-policy for each family. If there is none, enable the lines at the end, each time that you load this; else begin yours with the conditions of %s-table, and enable the others`, p.name)
+	p.writeXRTagSets(p.commentedOutLine, p.name+"-classes", classes)
+	condition := xrMatchesAny(p.name+"-classes", classes)
 	text := "route-policy " + p.name + "-table\n"
 	if whole := p.services(false); len(whole) > 0 {
-		text += "  if " + xrAny(p.name+"-discard", whole) + " then\n    done\n  endif\n"
+		text += "  if " + xrMatchesAny(p.name+"-discard", whole) + " then\n    done\n  endif\n"
 	}
-	p.off("%s  if %s then\n    drop\n  endif\n  pass\nend-policy\n!\nrouter bgp %d", text, condition, p.Router.ASN)
+	p.commentedOutLine("%s  if %s then\n    drop\n  endif\n  pass\nend-policy\n!\nrouter bgp %d", text, condition, p.Router.ASN)
 	for _, f := range p.families() {
-		p.off(" address-family %s unicast\n  table-policy %s-table\n !", lower(f), p.name)
+		p.commentedOutLine(" address-family %s unicast\n  table-policy %s-table\n !", familyKeyword(f), p.name)
 	}
-	p.off("!\nroute-policy %s-classes\n  if %s then\n    delete community in (no-export)\n    set next-hop discard\n    set local-preference %d\n    set weight 65535\n    done\n  endif\nend-policy\n!",
-		p.name, condition, preference)
+	p.commentedOutLine("!\nroute-policy %s-classes\n  if %s then\n    delete community in (no-export)\n    set next-hop discard\n    set local-preference %d\n    set weight 65535\n    done\n  endif\nend-policy\n!",
+		p.name, condition, blackholeLocalPref)
 }
 
 // joinWithCommas formats communities as a comma-separated list.
-func commas(all []community.Community) string { return strings.ReplaceAll(words(all), " ", ", ") }
+func joinWithCommas(all []community.Community) string {
+	return strings.ReplaceAll(joinWithSpaces(all), " ", ", ")
+}

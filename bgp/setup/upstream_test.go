@@ -198,19 +198,19 @@ func TestByHand(t *testing.T) {
 		{EOS, "<EXPORT-TO-TRANSIT-B>", "up to 3 are new"},
 		{EOS, "<EXPORT-TO-OTHERS>", "up to 2 are new"},
 		{EOS, "route-maps", permit},
-		{EOS, "route-maps", ownCopy},
+		{EOS, "route-maps", sharedPolicyAdvice},
 		{FRR, "<EXPORT-TO-TRANSIT-A>", "up to 2 are new"},
 		{FRR, "route-maps", permit},
-		{FRR, "route-maps", ownCopy},
+		{FRR, "route-maps", sharedPolicyAdvice},
 		{IOSXR, "route-policies", `ends with "pass"`},
-		{IOSXR, "route-policies", ownCopy},
+		{IOSXR, "route-policies", sharedPolicyAdvice},
 		{IOSXR, "classes", "each time that you load this"},
 		{IOSXR, "session", `"no shutdown" in "neighbor-group tidegate-edge1-upstream", and commit`},
 		{BIRD, "export filters", `ends with "accept;"`},
-		{BIRD, "export filters", ownCopy},
+		{BIRD, "export filters", sharedPolicyAdvice},
 		{BIRD, "classes", "each time that you load this, enable the line for classes in tidegate_edge1_upstream_in4 and in tidegate_edge1_upstream_in6"},
-		{Junos, "export", ownList},
-		{SROS, "export policies", "MD-CLI adds at the end. " + ownList},
+		{Junos, "export", neighbourListAdvice},
+		{SROS, "export policies", "MD-CLI adds at the end. " + neighbourListAdvice},
 		{SROS, "session", "`/configure router \"Base\" bgp group \"tidegate-edge1-upstream\" admin-state enable`, and commit"},
 		{SROS, "send-communities", "must not be false"},
 		{GoBGP, "tags", "remove 65001:9001 65001:1:9004 65001:9002 65001:9003"},
@@ -333,10 +333,10 @@ func TestRouteMapsAgain(t *testing.T) {
 // TestChoices: a provider hears of all packets, or of every class that is asked for, and of nothing that is not.
 func TestChoices(t *testing.T) {
 	c := upstreams(t)
-	p := &page{Config: c, name: "n"}
+	p := &configWriter{Config: c, name: "n"}
 	var got []string
-	for _, x := range p.choices(c.Upstreams[0]) {
-		got = append(got, x.name+": "+words(x.tags)+" => "+words(x.communities))
+	for _, x := range p.exportRules(c.Upstreams[0]) {
+		got = append(got, x.name+": "+joinWithSpaces(x.tags)+" => "+joinWithSpaces(x.communities))
 	}
 	want := []string{
 		"n-65001-9001: 65001:9001 => 64510:666 64510:1:666 rt:64510:666",
@@ -347,8 +347,8 @@ func TestChoices(t *testing.T) {
 	if d := cmp.Diff(want, got); d != "" {
 		t.Errorf("(-want +got):\n%s", d)
 	}
-	class := p.choices(Upstream{Name: "transit", Services: []Service{{Name: "transit/b", Tag: communities(t, "65001:1")[0], Class: true}}})
-	whole := p.choices(Upstream{Name: "transit-b", Services: []Service{{Name: "transit-b", Tag: communities(t, "65001:2")[0]}}})
+	class := p.exportRules(Upstream{Name: "transit", Services: []Service{{Name: "transit/b", Tag: communities(t, "65001:1")[0], Class: true}}})
+	whole := p.exportRules(Upstream{Name: "transit-b", Services: []Service{{Name: "transit-b", Tag: communities(t, "65001:2")[0]}}})
 	if class[0].name == whole[0].name {
 		t.Errorf("the class transit/b and the upstream transit-b are both called %s", class[0].name)
 	}
@@ -364,8 +364,8 @@ func TestMostClasses(t *testing.T) {
 		u.Services = append(u.Services, s)
 	}
 	seen := map[string]bool{}
-	for _, x := range (&page{Config: c, name: "n"}).choices(*u) {
-		seen[words(x.tags)] = true
+	for _, x := range (&configWriter{Config: c, name: "n"}).exportRules(*u) {
+		seen[joinWithSpaces(x.tags)] = true
 	}
 	if len(seen) != 1+31 {
 		t.Errorf("%d choices, want 1 of all packets and 31 of classes", len(seen))

@@ -14,12 +14,12 @@ import (
 // drops incoming segments that are not signed with it (RFC 2385). The key applies to every peer
 // address.
 func Sign(c syscall.RawConn, password string) error {
-	var set error
+	var setErr error
 	err := c.Control(func(fd uintptr) {
 		// Prefix length 0 matches any peer.
 		key := unix.TCPMD5Sig{Flags: unix.TCP_MD5SIG_FLAG_PREFIX}
 		if len(password) > len(key.Key) {
-			set = fmt.Errorf("it has %d octets, the kernel takes %d", len(password), len(key.Key))
+			setErr = fmt.Errorf("it has %d octets, the kernel takes %d", len(password), len(key.Key))
 			return
 		}
 		key.Keylen = uint16(copy(key.Key[:], password))
@@ -28,9 +28,9 @@ func Sign(c syscall.RawConn, password string) error {
 			key.Addr.Family = uint16(family)
 			err = unix.SetsockoptTCPMD5Sig(int(fd), unix.IPPROTO_TCP, unix.TCP_MD5SIG_EXT, &key)
 		}
-		set = err
+		setErr = err
 	})
-	if err = errors.Join(err, set); err != nil {
+	if err = errors.Join(err, setErr); err != nil {
 		return fmt.Errorf("cannot use the password: %w", err)
 	}
 	return nil

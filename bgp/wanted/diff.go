@@ -20,7 +20,7 @@ type Hunk struct{ Before, After Extent }
 // the unchanged routes. Diff therefore compares pointers in a single pass, and treats routes that
 // are equal but not identical as changed. The routes between hunks are identical in both lists,
 // whatever their order. The hunks are small if both lists are sorted by key.
-func Diff(before, after []*Route, most int) ([]Hunk, bool) {
+func Diff(before, after []*Route, maxChanges int) ([]Hunk, bool) {
 	var hunks []Hunk
 	changed := 0
 	for i, j := 0, 0; ; {
@@ -35,14 +35,14 @@ func Diff(before, after []*Route, most int) ([]Hunk, bool) {
 			if i < len(before) && j < len(after) && before[i] == after[j] {
 				break
 			}
-			order := firstKey(before[i:], after[j:])
+			order := compareFirstKeys(before[i:], after[j:])
 			if order <= 0 {
 				i++
 			}
 			if order >= 0 {
 				j++
 			}
-			if changed++; changed > most {
+			if changed++; changed > maxChanges {
 				return nil, false
 			}
 		}
@@ -53,7 +53,7 @@ func Diff(before, after []*Route, most int) ([]Hunk, bool) {
 
 // compareFirstKeys compares the keys of the first routes of a and b. An empty list sorts last. At
 // least one list must be non-empty.
-func firstKey(a, b []*Route) int {
+func compareFirstKeys(a, b []*Route) int {
 	switch {
 	case len(a) == 0:
 		return 1

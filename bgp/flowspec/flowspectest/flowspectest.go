@@ -20,7 +20,7 @@ import (
 func New(seed uint64) *rand.Rand { return rand.New(rand.NewPCG(seed, 8955)) }
 
 // maxAttempts limits how many matches SafeMatch generates in search of one that CheckSafe accepts.
-const attempts = 1000
+const maxAttempts = 1000
 
 // Field describes the values of a component type, according to RFC 8955 section 4.2.2 and RFC 8956
 // section 3.
@@ -89,7 +89,7 @@ func Match(r *rand.Rand) flowspec.Match {
 // SafeMatch returns a random match that has a destination and passes flowspec.CheckSafe, like the
 // matches that tidegate announces.
 func SafeMatch(r *rand.Rand) flowspec.Match {
-	for range attempts {
+	for range maxAttempts {
 		m := Match(r)
 		if m.Components[0].Type != flowspec.DestinationPrefix {
 			m.Components = append([]flowspec.Component{Prefix(r, m.Family, flowspec.DestinationPrefix)}, m.Components...)

@@ -87,7 +87,7 @@ func Protocol(text string) (uint8, error) {
 	}
 	n, err := Whole[uint8](s, 0, 255)
 	if err != nil {
-		return 0, refuse(text, "is not a protocol", "write tcp, udp or another name, or an IP protocol number from 0 to 255")
+		return 0, newError(text, "is not a protocol", "write tcp, udp or another name, or an IP protocol number from 0 to 255")
 	}
 	return n, nil
 }
@@ -104,7 +104,7 @@ func ASN(text string) (uint32, error) {
 		if wrongHigh == nil && wrongLow == nil {
 			problem = fmt.Sprintf("has a point, and is %d in asdot notation", h<<16+l)
 		}
-		return 0, refuse(text, problem, "write the number without a point")
+		return 0, newError(text, problem, "write the number without a point")
 	}
 	return Whole[uint32](s, 0, math.MaxUint32)
 }
@@ -128,10 +128,10 @@ func Ports(text string) (low, high uint16, err error) {
 		return uint16(n)
 	}
 	if low, high = port(from), port(to); err != nil {
-		return 0, 0, refuse(text, "is neither a number up to 65535 nor a range", "write a port or a range such as 8000-8100")
+		return 0, 0, newError(text, "is neither a number up to 65535 nor a range", "write a port or a range such as 8000-8100")
 	}
 	if low > high {
-		return 0, 0, refuse(text, "ends before it begins", "write %d-%d", high, low)
+		return 0, 0, newError(text, "ends before it begins", "write %d-%d", high, low)
 	}
 	return low, high, nil
 }
@@ -151,17 +151,17 @@ func Prefix(text string) (netip.Prefix, error) {
 	case s == "":
 		return netip.Prefix{}, &Error{Problem: "it is empty", Fix: prefixFix}
 	case strings.Contains(s, "%"):
-		return netip.Prefix{}, refuse(text, "has a zone, which means nothing outside of one machine", "leave out the %% and what follows")
+		return netip.Prefix{}, newError(text, "has a zone, which means nothing outside of one machine", "leave out the %% and what follows")
 	}
 	address, length, hasLength := strings.Cut(s, "/")
 	a, err := netip.ParseAddr(strings.TrimSuffix(strings.TrimPrefix(address, "["), "]"))
 	if err != nil {
 		if short := regexp.MustCompile(`\b0+([0-9])`).ReplaceAllString(address, "$1"); short != address {
 			if a, err := netip.ParseAddr(short); err == nil {
-				return netip.Prefix{}, refuse(text, "has leading zeros, which some read as octal", "write %s", strings.Replace(s, address, a.String(), 1))
+				return netip.Prefix{}, newError(text, "has leading zeros, which some read as octal", "write %s", strings.Replace(s, address, a.String(), 1))
 			}
 		}
-		return netip.Prefix{}, refuse(text, "is not an IP prefix", prefixFix)
+		return netip.Prefix{}, newError(text, "is not an IP prefix", prefixFix)
 	}
 	bits := a.BitLen()
 	if hasLength {
@@ -170,13 +170,13 @@ func Prefix(text string) (netip.Prefix, error) {
 			n, err = mask, nil
 		}
 		if err != nil || int(n) > bits {
-			return netip.Prefix{}, refuse(text, "has no valid prefix length", "write a length from 0 to %d after the /", bits)
+			return netip.Prefix{}, newError(text, "has no valid prefix length", "write a length from 0 to %d after the /", bits)
 		}
 		bits = int(n)
 	}
 	if a.Is4In6() {
 		if bits < 96 {
-			return netip.Prefix{}, refuse(text, "is an IPv4-mapped IPv6 prefix", "write the prefix of IPv4")
+			return netip.Prefix{}, newError(text, "is an IPv4-mapped IPv6 prefix", "write the prefix of IPv4")
 		}
 		a, bits = a.Unmap(), bits-96
 	}

@@ -22,7 +22,7 @@ const (
 // "B" means bytes, but spelled-out units are case-insensitive.
 //
 //nolint:gochecknoglobals // Compiled once, and never written to.
-var units = Pattern(`^([kKmMgGtT]?)(i?) ?(?:` +
+var unitPattern = Pattern(`^([kKmMgGtT]?)(i?) ?(?:` +
 	`(b|bps|b/s|(?i:bits?)(?i:ps|/s|/sec|/second| per second)?)|` +
 	`(B|Bps|B/s|(?i:bytes?|octets?)(?i:ps|/s|/sec|/second| per second)?)|` +
 	`(pps|p/s|(?i:pkts?|packets?)(?i:ps|/s|/sec|/second| per second)?)|)$`)
@@ -33,14 +33,14 @@ var units = Pattern(`^([kKmMgGtT]?)(i?) ?(?:` +
 func Rate(text string, field Unit) (float64, Unit, error) {
 	const longest = 400 // the largest float64 has 309 digits
 	if len(text) > longest {
-		return 0, 0, refuse(text, "is longer than 400 octets", "write a rate such as 10Mbps")
+		return 0, 0, newError(text, "is longer than 400 octets", "write a rate such as 10Mbps")
 	}
 	trimmed := strings.TrimSpace(text)
 	if strings.HasPrefix(trimmed, "-") {
-		return 0, 0, refuse(text, "is negative", "write a rate such as 10Mbps")
+		return 0, 0, newError(text, "is negative", "write a rate such as 10Mbps")
 	}
 	if strings.Trim(trimmed[:min(len(trimmed), 1)], "0123456789.") != "" || trimmed == "" {
-		return 0, 0, refuse(text, "is not a rate", "write one such as 10Mbps")
+		return 0, 0, newError(text, "is not a rate", "write one such as 10Mbps")
 	}
 	n, rest, err := splitNumber(text, trimmed)
 	if err != nil {
@@ -48,10 +48,10 @@ func Rate(text string, field Unit) (float64, Unit, error) {
 	}
 	m := make([]string, 6) // empty submatches for a bare number
 	if rest != "" {
-		m = units().FindStringSubmatch(rest)
+		m = unitPattern().FindStringSubmatch(rest)
 	}
 	if m == nil {
-		return 0, 0, refuse(text, "has an unknown unit", "write bits such as 10Mbps, bytes such as 10MBps or packets such as 5kpps")
+		return 0, 0, newError(text, "has an unknown unit", "write bits such as 10Mbps, bytes such as 10MBps or packets such as 5kpps")
 	}
 	unit := field
 	for i, u := range []Unit{Bits, Bytes, Packets} {
@@ -72,18 +72,18 @@ func Rate(text string, field Unit) (float64, Unit, error) {
 	}
 	switch {
 	case err != nil || math.IsInf(v, 0):
-		return 0, 0, refuse(text, "is too great", "write a rate such as 10Mbps")
+		return 0, 0, newError(text, "is too great", "write a rate such as 10Mbps")
 	case unit == Anything:
-		size := inThousands(v)
-		return 0, 0, refuse(text, "has no unit", "write %sbps for bits, %sBps for bytes or %spps for packets", size, size, size)
+		size := formatWithSIPrefix(v)
+		return 0, 0, newError(text, "has no unit", "write %sbps for bits, %sBps for bytes or %spps for packets", size, size, size)
 	case rest == "m": // some programs write 0.5 as 500m
-		return 0, 0, refuse(text, "is thousandths", "write M for millions")
+		return 0, 0, newError(text, "is thousandths", "write M for millions")
 	}
 	return v, unit, nil
 }
 
 // formatWithSIPrefix formats v with the suffix k, M, G or T, so that 30000000 becomes "30M".
-func inThousands(v float64) string {
+func formatWithSIPrefix(v float64) string {
 	i := 0
 	for ; v >= 1000 && i < 4; i++ {
 		v /= 1000
@@ -101,9 +101,9 @@ func Measured(text string, field Unit) (float64, error) {
 	case unit == Bytes && field == Bits:
 		return v * 8, nil
 	case unit != field && field == Packets:
-		return 0, refuse(text, "is no rate of packets", "write one such as 5kpps")
+		return 0, newError(text, "is no rate of packets", "write one such as 5kpps")
 	case unit != field:
-		return 0, refuse(text, "is a rate of packets", "write bits such as 10Mbps")
+		return 0, newError(text, "is a rate of packets", "write bits such as 10Mbps")
 	}
 	return v, nil
 }

@@ -29,7 +29,7 @@ func (e *Error) Error() string { return e.Problem + "; " + e.Fix }
 
 // newError returns an *Error that quotes text, followed by problem. fix is a format string for
 // args. String arguments may be parts of the input, so they are truncated like text.
-func refuse(text, problem, fix string, args ...any) error {
+func newError(text, problem, fix string, args ...any) error {
 	for i, arg := range args {
 		if s, ok := arg.(string); ok {
 			args[i] = Short(s)
@@ -55,7 +55,7 @@ func Truth(text string) (bool, error) {
 	case "false", "no", "off", "0":
 		return false, nil
 	}
-	return false, refuse(text, "is neither true nor false", "write true or false")
+	return false, newError(text, "is neither true nor false", "write true or false")
 }
 
 // Number parses a finite decimal number.
@@ -68,11 +68,11 @@ func Number(text string) (float64, error) {
 	}
 	n, rest, err := splitNumber(text, digits)
 	if err != nil || rest != "" {
-		return 0, refuse(text, "is not a number", "write a number such as 2 or 2.5")
+		return 0, newError(text, "is not a number", "write a number such as 2 or 2.5")
 	}
 	v, err := strconv.ParseFloat(sign+n.digits+"e"+strconv.Itoa(n.exponent), 64)
 	if err != nil {
-		return 0, refuse(text, "is too great", "write a smaller number")
+		return 0, newError(text, "is too great", "write a smaller number")
 	}
 	return v, nil
 }
@@ -85,7 +85,7 @@ func Share(text string) (float64, error) {
 		v /= 100
 	}
 	if err != nil || v < 0 || v > 1 {
-		return 0, refuse(text, "is not between 0 and 1", "write a number from 0 to 1, such as 0.9, or a percentage")
+		return 0, newError(text, "is not between 0 and 1", "write a number from 0 to 1, such as 0.9, or a percentage")
 	}
 	return v, nil
 }
@@ -99,9 +99,9 @@ func Whole[T ~int | ~int32 | ~int64 | ~uint8 | ~uint16 | ~uint32 | ~uint64](text
 		}
 		return new(big.Int).SetUint64(uint64(v))
 	}
-	n, ok := whole(strings.TrimSpace(text))
+	n, ok := parseWholeNumber(strings.TrimSpace(text))
 	if !ok || n.Cmp(wide(low)) < 0 || n.Cmp(wide(high)) > 0 {
-		return 0, refuse(text, fmt.Sprintf("is not a whole number from %d to %d", low, high), "write digits only")
+		return 0, newError(text, fmt.Sprintf("is not a whole number from %d to %d", low, high), "write digits only")
 	}
 	if n.Sign() < 0 {
 		return T(n.Int64()), nil
@@ -109,7 +109,7 @@ func Whole[T ~int | ~int32 | ~int64 | ~uint8 | ~uint16 | ~uint32 | ~uint64](text
 	return T(n.Uint64()), nil
 }
 
-func whole(text string) (*big.Int, bool) {
+func parseWholeNumber(text string) (*big.Int, bool) {
 	const most = 40 // digits; more than any field holds
 	digits := strings.TrimPrefix(text, "-")
 	if len(text) > most {
@@ -149,7 +149,7 @@ type decimal struct {
 // numberPattern matches the number at the start of a text, and its exponent.
 //
 //nolint:gochecknoglobals // Compiled once, and never written to.
-var number = Pattern(`^([0-9.](?:[0-9_.,]|[ '’\x{a0}\x{202f}][0-9]{3})*)(?:[eE]([+-]?[0-9]{1,3}))?`)
+var numberPattern = Pattern(`^([0-9.](?:[0-9_.,]|[ '’\x{a0}\x{202f}][0-9]{3})*)(?:[eE]([+-]?[0-9]{1,3}))?`)
 
 // splitNumber parses the number at the start of rest, and returns it with the remaining text,
 // without leading spaces. text is the whole input, for error messages. A comma is a decimal
@@ -160,9 +160,9 @@ func splitNumber(text, rest string) (decimal, string, error) {
 	if rest != "" && strings.Trim(rest, "0123456789") == "" {
 		return decimal{digits: rest}, "", nil
 	}
-	m := number().FindStringSubmatchIndex(rest)
+	m := numberPattern().FindStringSubmatchIndex(rest)
 	if m == nil {
-		return decimal{}, "", refuse(text, "is not a number", "write digits")
+		return decimal{}, "", newError(text, "is not a number", "write digits")
 	}
 	out, end := decimal{digits: strings.ReplaceAll(rest[m[2]:m[3]], "_", "")}, m[3]
 	if m[4] >= 0 {
@@ -170,7 +170,7 @@ func splitNumber(text, rest string) (decimal, string, error) {
 		end = m[5]
 	}
 	var err error
-	out.digits, err = withPoint(text, out.digits)
+	out.digits, err = normalizeSeparators(text, out.digits)
 	return out, strings.TrimLeft(rest[end:], " \u00a0\u202f"), err
 }
 
@@ -178,31 +178,31 @@ func splitNumber(text, rest string) (decimal, string, error) {
 //
 //nolint:gochecknoglobals // Compiled once, and never written to.
 var (
-	plain            = Pattern(`^([0-9]+\.?[0-9]*|\.[0-9]+)$`)
-	ambiguous        = Pattern(`^[1-9][0-9]{0,2},[0-9]{3}$`)
-	commaDecimals    = Pattern(`^[0-9]+,[0-9]+$`)
-	spacedThousands  = Pattern(`^[0-9]{1,3}([ '’\x{a0}\x{202f}][0-9]{3})+([.,][0-9]+)?$`)
-	commaThousands   = Pattern(`^[0-9]{1,3}(,[0-9]{3})+(,[0-9]{3}|\.[0-9]+)$`)
-	pointedThousands = Pattern(`^[0-9]{1,3}(\.[0-9]{3})+(\.[0-9]{3}|,[0-9]+)$`)
+	plainNumber     = Pattern(`^([0-9]+\.?[0-9]*|\.[0-9]+)$`)
+	ambiguousComma  = Pattern(`^[1-9][0-9]{0,2},[0-9]{3}$`)
+	commaDecimals   = Pattern(`^[0-9]+,[0-9]+$`)
+	spacedThousands = Pattern(`^[0-9]{1,3}([ '’\x{a0}\x{202f}][0-9]{3})+([.,][0-9]+)?$`)
+	commaThousands  = Pattern(`^[0-9]{1,3}(,[0-9]{3})+(,[0-9]{3}|\.[0-9]+)$`)
+	dotThousands    = Pattern(`^[0-9]{1,3}(\.[0-9]{3})+(\.[0-9]{3}|,[0-9]+)$`)
 )
 
 // normalizeSeparators returns the number s without thousands separators and with a dot as the
 // decimal separator. text is the whole input, for error messages.
-func withPoint(text, s string) (string, error) {
+func normalizeSeparators(text, s string) (string, error) {
 	without := strings.NewReplacer(" ", "", "'", "", "’", "", "\u00a0", "", "\u202f", "")
 	switch {
-	case plain().MatchString(s):
+	case plainNumber().MatchString(s):
 		return s, nil
-	case ambiguous().MatchString(s):
-		return "", refuse(text, "may be thousands or decimals", "write %s or %s", strings.Replace(s, ",", "", 1), strings.Replace(s, ",", ".", 1))
+	case ambiguousComma().MatchString(s):
+		return "", newError(text, "may be thousands or decimals", "write %s or %s", strings.Replace(s, ",", "", 1), strings.Replace(s, ",", ".", 1))
 	case commaDecimals().MatchString(s), spacedThousands().MatchString(s):
 		return strings.Replace(without.Replace(s), ",", ".", 1), nil
 	case commaThousands().MatchString(s):
 		return strings.ReplaceAll(s, ",", ""), nil
-	case pointedThousands().MatchString(s):
+	case dotThousands().MatchString(s):
 		return strings.Replace(strings.ReplaceAll(s, ".", ""), ",", ".", 1), nil
 	}
-	return "", refuse(text, "is not a number", "write digits, with a point before decimals")
+	return "", newError(text, "is not a number", "write digits, with a point before decimals")
 }
 
 // ID parses an identifier such as M17, which consists of one of letters and a positive number. The
@@ -222,14 +222,14 @@ func ID(text, letters string) (letter byte, n uint64, err error) {
 	for _, l := range letters {
 		examples = append(examples, string(l)+"17")
 	}
-	return 0, 0, refuse(text, "is not an id", "write it as the list shows it, such as %s", strings.Join(examples, " or "))
+	return 0, 0, newError(text, "is not an id", "write it as the list shows it, such as %s", strings.Join(examples, " or "))
 }
 
 // Nearest returns the element of known of which word is most likely a misspelling, or "" if there
 // is none. Because a wrong suggestion is worse than none, the closest word must be unique and
 // within an edit distance of 2, or of 1 if word is short.
 func Nearest(word string, known []string) string {
-	flat := func(s string) string {
+	normalize := func(s string) string {
 		return strings.NewReplacer("_", "", "-", "", " ", "").Replace(strings.ToLower(s))
 	}
 	if len(word) > 64 {
@@ -237,14 +237,14 @@ func Nearest(word string, known []string) string {
 	}
 	best, least := "", math.MaxInt
 	for _, k := range known {
-		switch d := Distance(flat(word), flat(k)); {
+		switch d := Distance(normalize(word), normalize(k)); {
 		case d < least:
 			best, least = k, d
 		case d == least:
 			best = ""
 		}
 	}
-	if least > max(1, min(2, len(flat(word))/4)) {
+	if least > max(1, min(2, len(normalize(word))/4)) {
 		return ""
 	}
 	return best

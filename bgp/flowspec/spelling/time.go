@@ -9,7 +9,7 @@ import (
 
 // secondsPerUnit returns the length in seconds of the time unit named word, and reports whether the
 // name is known.
-func second(word string) (float64, bool) {
+func secondsPerUnit(word string) (float64, bool) {
 	for _, u := range []struct {
 		words   string
 		seconds float64
@@ -52,7 +52,7 @@ func Duration(text string) (time.Duration, error) {
 	if iso := isoDuration().FindStringSubmatch(s); iso != nil {
 		s = iso[1] + iso[2]
 	} else if capitalM().MatchString(s) {
-		return 0, refuse(text, "may be minutes or months", "write %sm for minutes", strings.TrimRight(s, " M"))
+		return 0, newError(text, "may be minutes or months", "write %sm for minutes", strings.TrimRight(s, " M"))
 	}
 	if clock := clockDuration().FindStringSubmatch(s); clock != nil {
 		s = clock[1] + "h" + clock[2] + "m" + clock[3] + "s"
@@ -63,24 +63,24 @@ func Duration(text string) (time.Duration, error) {
 	for {
 		m := durationPart().FindStringSubmatch(rest)
 		if m == nil {
-			return 0, refuse(text, "is not a duration", durationFix)
+			return 0, newError(text, "is not a duration", durationFix)
 		}
-		size, known := second(m[2])
+		size, known := secondsPerUnit(m[2])
 		switch {
 		case m[2] == "" && (last == 3600 || last == 60): // next smaller unit, as in 3h20
 			size = last / 60
 		case m[2] == "" && last == 0 && m[0] == rest:
-			return 0, refuse(text, "has no unit", "write %ss for seconds, %sm for minutes or %sh for hours", m[1], m[1], m[1])
+			return 0, newError(text, "has no unit", "write %ss for seconds, %sm for minutes or %sh for hours", m[1], m[1], m[1])
 		case !known, last != 0 && size >= last:
-			return 0, refuse(text, "is not a duration", durationFix)
+			return 0, newError(text, "is not a duration", durationFix)
 		}
-		digits, err := withPoint(text, m[1])
+		digits, err := normalizeSeparators(text, m[1])
 		if err != nil {
 			return 0, err
 		}
 		n, err := strconv.ParseFloat(digits, 64)
 		if sum += n * size; err != nil || sum > math.MaxInt64/1e9 {
-			return 0, refuse(text, "is too long", durationFix)
+			return 0, newError(text, "is too long", durationFix)
 		}
 		if last, rest = size, rest[len(m[0]):]; rest == "" {
 			return time.Duration(math.Round(sum * 1e9)), nil
@@ -112,10 +112,10 @@ func Time(text string, zone *time.Location) (time.Time, error) {
 		}
 		if t, err := time.Parse(form, s); err == nil && t.Year() > 0 {
 			if zone == nil {
-				return t, refuse(text, "has no time zone", "write %s", t.Format(time.RFC3339)+" if it is UTC")
+				return t, newError(text, "has no time zone", "write %s", t.Format(time.RFC3339)+" if it is UTC")
 			}
 			return time.ParseInLocation(form, s, zone)
 		}
 	}
-	return time.Time{}, refuse(text, "is not a time", "write one such as 2026-12-21T04:03:42Z")
+	return time.Time{}, newError(text, "is not a time", "write one such as 2026-12-21T04:03:42Z")
 }
