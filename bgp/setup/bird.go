@@ -83,7 +83,7 @@ func (p *configWriter) birdCheckNameLengths() {
 	}
 }
 
-// birdLocalEndpoint writes the router's own address, port and AS number for a session.
+// writeBIRDLocalEndpoint writes the router's own address, port and AS number for a session.
 func (p *configWriter) writeBIRDLocalEndpoint(write func(string, ...any)) {
 	if port := p.port(); port != defaultPort {
 		p.addCommentOnce(fmt.Sprintf("Another daemon may have port %d at other addresses of the machine.", port))

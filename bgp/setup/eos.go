@@ -99,7 +99,7 @@ func (p *configWriter) writeEOSUpstreamExport() {
 	p.addTestTodo("show ip bgp neighbors ADDRESS advertised-routes")
 }
 
-// eosPeerGroup writes the peer group with the settings that all nodes share.
+// writeEOSPeerGroup writes the peer group with the settings that all nodes share.
 func (p *configWriter) writeEOSPeerGroup() {
 	p.line("   neighbor %s peer group\n   neighbor %[1]s remote-as %d", p.name, p.NodeASN)
 	p.shutDownInitially(fmt.Sprintf("   neighbor %s shutdown", p.name), fmt.Sprintf(`"no neighbor %s shutdown" in "router bgp %d"`, p.name, p.Router.ASN))

@@ -93,7 +93,7 @@ func (p *configWriter) writeFRRUpstreamExport() {
 	})
 }
 
-// frrPeerGroup writes the peer group with the settings that all nodes share.
+// writeFRRPeerGroup writes the peer group with the settings that all nodes share.
 func (p *configWriter) writeFRRPeerGroup() {
 	p.line(" neighbor %s peer-group\n neighbor %[1]s remote-as %d", p.name, p.NodeASN)
 	p.shutDownInitially(fmt.Sprintf(" neighbor %s shutdown", p.name), fmt.Sprintf(`"no neighbor %s shutdown" in "router bgp %d"`, p.name, p.Router.ASN))

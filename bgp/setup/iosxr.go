@@ -49,7 +49,7 @@ func (p *configWriter) writeIOSXR() {
 	}
 }
 
-// xrNeighbourGroup writes the neighbor-group with the settings that all nodes share. kind is
+// writeXRNeighbourGroup writes the neighbor-group with the settings that all nodes share. kind is
 // "flowspec" or "unicast".
 func (p *configWriter) writeXRNeighbourGroup(kind string) {
 	p.line(" neighbor-group %s\n  remote-as %d\n  local address %s", p.name, p.NodeASN, p.Router.Address)

@@ -83,7 +83,7 @@ func (p *configWriter) junosGroupLine(format string, args ...any) {
 	p.line("set protocols bgp group %s %s", p.name, fmt.Sprintf(format, args...))
 }
 
-// junosFlowSpec writes the validation, prefix limits and router-wide settings for a FlowSpec
+// writeJunosFlowSpec writes the validation, prefix limits and router-wide settings for a FlowSpec
 // session.
 func (p *configWriter) writeJunosFlowSpec() {
 	if p.validatesRules() {

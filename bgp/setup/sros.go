@@ -57,7 +57,7 @@ func (p *configWriter) writeSROS() {
 	}
 }
 
-// srosPeerGroup writes the BGP group with the settings that all nodes share.
+// writeSROSPeerGroup writes the BGP group with the settings that all nodes share.
 func (p *configWriter) writeSROSPeerGroup() {
 	set := func(format string, args ...any) {
 		p.line(`/configure router "Base" bgp group "%s" %s`, p.name, fmt.Sprintf(format, args...))

@@ -43,7 +43,8 @@ func tagsOf(services []Service) []community.Community {
 	return out
 }
 
-// birdUpstreamImport writes the import filters for the nodes' blackhole routes, one per family.
+// writeBIRDUpstreamImport writes the import filters for the nodes' blackhole routes, one per
+// family.
 func (p *configWriter) writeBIRDUpstreamImport(name string) {
 	whole, classes := p.services(false), p.services(true)
 	for _, f := range p.families() {
@@ -83,7 +84,7 @@ func (p *configWriter) writeBIRDUpstreamImport(name string) {
 	}
 }
 
-// birdUpstreamExport writes the functions that the operator must call from the existing export
+// writeBIRDUpstreamExport writes the functions that the operator must call from the existing export
 // filters.
 func (p *configWriter) writeBIRDUpstreamExport(name string) {
 	p.endParagraph()

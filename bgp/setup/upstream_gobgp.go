@@ -170,7 +170,7 @@ func (p *configWriter) writeGoBGPNeighbourSet(name string, addresses []string) {
 	p.line("[[defined-sets.neighbor-sets]]\n  neighbor-set-name = %q\n  neighbor-info-list = %s", name, tomlList(addresses))
 }
 
-// gobgpTagSets writes a defined set of tags for each kind of community that occurs in all.
+// writeGoBGPTagSets writes a defined set of tags for each kind of community that occurs in all.
 func (p *configWriter) writeGoBGPTagSets(name string, all []community.Community) {
 	for _, k := range gobgpCommunityKinds() {
 		if list := gobgpCommunities(all, k.forms); len(list) > 0 {

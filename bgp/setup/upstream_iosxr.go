@@ -37,7 +37,7 @@ func xrCommunityKeyword(form community.Form) string {
 	return "community"
 }
 
-// xrTagSets writes a community set with the tags of services for each form that they use.
+// writeXRTagSets writes a community set with the tags of services for each form that they use.
 func (p *configWriter) writeXRTagSets(write func(string, ...any), name string, services []Service) {
 	for _, form := range tagForms() {
 		if t := tagsOfForm(services, form); len(t) > 0 {
@@ -46,8 +46,8 @@ func (p *configWriter) writeXRTagSets(write func(string, ...any), name string, s
 	}
 }
 
-// xrMatchesAny returns the condition that a route carries any tag in the sets that xrTagSets wrote
-// under name.
+// xrMatchesAny returns the condition that a route carries any tag in the sets that writeXRTagSets
+// wrote under name.
 func xrMatchesAny(name string, services []Service) string {
 	var out []string
 	for _, form := range tagForms() {
@@ -58,8 +58,8 @@ func xrMatchesAny(name string, services []Service) string {
 	return strings.Join(out, " or ")
 }
 
-// xrUpstreamImport writes the import policy for the nodes' blackhole routes, and the sets that it
-// uses.
+// writeXRUpstreamImport writes the import policy for the nodes' blackhole routes, and the sets that
+// it uses.
 func (p *configWriter) writeXRUpstreamImport() {
 	p.addComment("The policies after Cisco, NCS 6000 Routing Configuration Guide, IOS XR 6.4: Implementing Routing Policy, RTBH Filtering, Table Policy; " +
 		"8000 BGP Configuration Guide: community advertisements, large communities.")
@@ -95,8 +95,8 @@ func (p *configWriter) writeXRUpstreamImport() {
 	p.line("%s\nend-policy\n!", strings.Join(text, "\n"))
 }
 
-// xrUpstreamExport writes the policies that export blackhole routes to providers and withhold them
-// from all other neighbours.
+// writeXRUpstreamExport writes the policies that export blackhole routes to providers and withhold
+// them from all other neighbours.
 func (p *configWriter) writeXRUpstreamExport() {
 	p.endParagraph()
 	all := p.allServices()
@@ -174,8 +174,8 @@ func xrReplaceCommunities(all []community.Community) []string {
 	return out
 }
 
-// xrClassPolicies writes, commented out, a table policy that keeps the routes for packet classes
-// out of the forwarding table, and the import policy that accepts those routes.
+// writeXRClassPolicies writes, commented out, a table policy that keeps the routes for packet
+// classes out of the forwarding table, and the import policy that accepts those routes.
 func (p *configWriter) writeXRClassPolicies() {
 	classes := p.services(true)
 	if len(classes) == 0 {

@@ -75,8 +75,8 @@ func (p *configWriter) writeJunosTerm(write func(string, ...any), policy, term s
 	}
 }
 
-// junosUpstreamImport writes the import policy for the nodes' blackhole routes. The last policy in
-// the import chain rejects all other routes.
+// writeJunosUpstreamImport writes the import policy for the nodes' blackhole routes. The last
+// policy in the import chain rejects all other routes.
 func (p *configWriter) writeJunosUpstreamImport() {
 	p.addComment("The policies after Juniper, Routing Policies User Guide; CLI Reference: advertise-inactive, forwarding-table export; BGP User Guide: Route Reflectors.")
 	p.endParagraph()
@@ -129,8 +129,8 @@ func (p *configWriter) writeJunosAcceptTerms(write func(string, ...any), prefix 
 	}
 }
 
-// junosUpstreamExport writes the policies that export blackhole routes to providers and withhold
-// them from all other neighbours.
+// writeJunosUpstreamExport writes the policies that export blackhole routes to providers and
+// withhold them from all other neighbours.
 func (p *configWriter) writeJunosUpstreamExport() {
 	p.endParagraph()
 	all := p.allServices()
@@ -160,8 +160,8 @@ func (p *configWriter) writeJunosUpstreamExport() {
 	p.addTestTodo("show route advertising-protocol bgp ADDRESS detail")
 }
 
-// junosClassPolicies writes, commented out, a policy that keeps the routes for packet classes out
-// of the forwarding table, and the import terms that accept those routes.
+// writeJunosClassPolicies writes, commented out, a policy that keeps the routes for packet classes
+// out of the forwarding table, and the import terms that accept those routes.
 func (p *configWriter) writeJunosClassPolicies() {
 	classes := p.services(true)
 	if len(classes) == 0 {

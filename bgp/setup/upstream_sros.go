@@ -55,8 +55,8 @@ func (p *configWriter) writeSROSEntry(policy string, entry int, parts ...string)
 	}
 }
 
-// srosUpstreamImport writes the import policy for the nodes' blackhole routes, and the objects that
-// it uses.
+// writeSROSUpstreamImport writes the import policy for the nodes' blackhole routes, and the objects
+// that it uses.
 func (p *configWriter) writeSROSUpstreamImport() {
 	p.addComment("The policies after Nokia, 7750 SR 22.5 Unicast Routing Protocols Guide: Route policies, Min route advertisement; " +
 		"23.7 Advanced Configuration Guide: Route Policy Action to Suppress BGP Route Installation.")
@@ -124,8 +124,8 @@ func (p *configWriter) writeSROSAcceptEntry(entry int, f flowspec.Family, servic
 		"action preference 1", fmt.Sprintf("action next-hop %s", p.discardNextHop(f)))
 }
 
-// srosUpstreamExport writes the policies that export blackhole routes to providers and withhold
-// them from all other neighbours.
+// writeSROSUpstreamExport writes the policies that export blackhole routes to providers and
+// withhold them from all other neighbours.
 func (p *configWriter) writeSROSUpstreamExport() {
 	p.endParagraph()
 	all := p.allServices()
