@@ -1,5 +1,4 @@
-// Code generated from bgp/profile/evidence by go test ./bgp/profile -run TestEvidence -update; DO
-// NOT EDIT.
+// Code generated from bgp/profile/evidence by go test ./bgp/profile -run TestEvidence -update; DO NOT EDIT.
 
 package profile
 
