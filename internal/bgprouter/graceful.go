@@ -49,7 +49,9 @@ func parseRestart(v []byte) *restart {
 		if len(t) < restartTupleOctets || t[0] != 0 {
 			continue
 		}
-		f, all, kept := flowspec.Family(t[1]), &r.families, &r.kept
+		f := flowspec.Family(t[1])
+		all := &r.families
+		kept := &r.kept
 		if t[2] == safiUnicast {
 			all, kept = &r.unicast, &r.keptUnicast
 		} else if t[2] != flowspec.SAFI {
@@ -73,7 +75,8 @@ type stale struct {
 func (r *Router) keeps(s *session, why error) bool {
 	var n Notification
 	brokeOff := !errors.As(why, &n) || timedOut(why)
-	return r.cfg.Restart > 0 && s.restart != nil && s.restart.time > 0 && !r.closed && brokeOff
+	gracefulRestart := r.cfg.Restart > 0 && s.restart != nil && s.restart.time > 0
+	return gracefulRestart && !r.closed && brokeOff
 }
 
 // timedOut reports whether a hold timer has expired, on either side. That may be an outage, so routes are kept (as in RFC 8538).

@@ -419,7 +419,8 @@ func (u *update) reach(v []byte, shared Route) error {
 			return err
 		}
 		r := shared
-		r.Rule.Match, r.Key = m, m.Key()
+		r.Rule.Match = m
+		r.Key = m.Key()
 		u.routes = append(u.routes, r)
 		b = b[n:]
 	}
@@ -436,14 +437,15 @@ func (u *update) cutKeys(f flowspec.Family, b []byte) error {
 		if len(b) < at+n {
 			return fmt.Errorf("length of an NLRI: %w", ErrMalformed)
 		}
-		u.keys, b = append(u.keys, flowspec.Key(string(rune(f))+string(b[at:at+n]))), b[at+n:]
+		u.keys = append(u.keys, flowspec.Key(string(rune(f))+string(b[at:at+n])))
+		b = b[at+n:]
 	}
 	return nil
 }
 
 // unreach reads MP_UNREACH_NLRI (RFC 4760 section 4).
 func (u *update) unreach(v []byte) error {
-	if len(v) < 3 || v[0] != 0 || v[2] != flowspec.SAFI && v[2] != safiUnicast {
+	if len(v) < 3 || v[0] != 0 || !isSupportedSAFI(v[2]) {
 		return fmt.Errorf("header: %w", ErrMalformed)
 	}
 	f := flowspec.Family(v[1])
@@ -466,6 +468,8 @@ func (u *update) unreach(v []byte) error {
 	}
 	return nil
 }
+
+func isSupportedSAFI(safi byte) bool { return safi == flowspec.SAFI || safi == safiUnicast }
 
 // marshalAnnouncement is the body of an UPDATE that announces r to a neighbour.
 func marshalAnnouncement(r Route, own flowspec.ASN, external bool) ([]byte, error) {

@@ -88,7 +88,8 @@ func (r *Router) open(s *session, in *bufio.Reader) error {
 	if theirs.routerID == r.cfg.RouterID {
 		return Notification{2, 3}
 	}
-	s.external, s.restart = theirs.asn != r.cfg.ASN, theirs.restart
+	s.external = theirs.asn != r.cfg.ASN
+	s.restart = theirs.restart
 	s.info = Session{
 		RouterID: theirs.routerID, ASN: theirs.asn, Graceful: theirs.restart != nil,
 		Local: addrPort(s.conn.LocalAddr()), Remote: addrPort(s.conn.RemoteAddr()),
@@ -190,7 +191,8 @@ func (r *Router) begin(s *session) {
 			old.conn.Close() //nolint:errcheck // Its conversation sees the read error.
 		}
 	}
-	s.info.ID, s.info.Up = SessionID(len(r.sessions)+1), time.Now()
+	s.info.ID = SessionID(len(r.sessions) + 1)
+	s.info.Up = time.Now()
 	r.sessions = append(r.sessions, s.info)
 	r.live[s.info.ID] = s
 	r.resume(s)
@@ -226,7 +228,8 @@ func (r *Router) retire(s *session, why error) {
 	s.retired = true
 	now := time.Now()
 	delete(r.live, s.info.ID)
-	s.info.Down, s.info.Why = now, why.Error()
+	s.info.Down = now
+	s.info.Why = why.Error()
 	if r.keeps(s, why) {
 		r.keep(s, why)
 	} else {
@@ -246,7 +249,8 @@ func (r *Router) take(s *session, u update, length int) {
 		return // the neighbour speaks in another session by now
 	}
 	if r.cfg.Forgets {
-		r.heard, r.lost = r.heard+uint64(len(u.routes)+len(u.keys)), r.lost+uint64(len(u.withdrawn))
+		r.heard += uint64(len(u.routes) + len(u.keys))
+		r.lost += uint64(len(u.withdrawn))
 		if r.cfg.OnUpdate != nil {
 			r.cfg.OnUpdate(Update{Seq: r.seq, At: now, Session: s.info.ID, Length: length, Announced: u.routes, Keys: u.keys, Withdrawn: u.withdrawn}, r.table)
 		}
@@ -261,7 +265,10 @@ func (r *Router) take(s *session, u update, length int) {
 	}
 	for i := range u.routes {
 		route := &u.routes[i]
-		route.Session, route.From, route.External, route.Since = s.info.ID, s.info.RouterID, s.external, now
+		route.Session = s.info.ID
+		route.From = s.info.RouterID
+		route.External = s.external
+		route.Since = now
 		paths := r.table.routes[route.Key]
 		if paths == nil {
 			paths = make(map[SessionID]Route, 1)
@@ -372,7 +379,8 @@ func (s *session) keepAlive(every time.Duration) {
 
 // end sends a NOTIFICATION and closes the connection.
 func (s *session) end(n Notification) error {
-	_ = s.conn.SetWriteDeadline(time.Now().Add(writeTimeout)) // that of the last write may have passed; the write fails too if this does
+	// The previous write deadline may have passed. If setting it fails, the write fails too.
+	_ = s.conn.SetWriteDeadline(time.Now().Add(writeTimeout))
 	_, err := s.conn.Write(message(typeNotification, append([]byte{n.Code, n.Subcode}, s.says...)))
 	// The other side may have answered by hanging up, so that the connection is closed already.
 	if closing := s.conn.Close(); !errors.Is(closing, net.ErrClosed) {

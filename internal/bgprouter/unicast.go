@@ -57,7 +57,9 @@ func eachPrefix(family flowspec.Family, b []byte, f func(netip.Prefix)) error {
 
 // to is the unicast route to p with the attributes of r.
 func (r Route) to(p netip.Prefix) Route {
-	r.Unicast, r.Prefix, r.Key = true, p, unicastKey(p)
+	r.Unicast = true
+	r.Prefix = p
+	r.Key = unicastKey(p)
 	return r
 }
 

@@ -56,7 +56,8 @@ func readAlerts(s *strict.Section, secrets map[string]string, server Mail) Alert
 	}
 	for _, item := range sub.Texts("alertmanager") {
 		if !isURL(item.Value) {
-			item.Bad("is not an address such as http://127.0.0.1:9093; for basic authentication write user and secret") // not repeated: it may hold a password
+			// Do not quote the URL in the message, because it may contain a password.
+			item.Bad("is not an address such as http://127.0.0.1:9093; for basic authentication write user and secret")
 		}
 		a.Alertmanagers = append(a.Alertmanagers, item.Value)
 	}
@@ -104,14 +105,19 @@ func (a *Alerts) readStaffMail(sub *strict.Section, server Mail) {
 
 func isURL(text string) bool {
 	u, err := url.Parse(text)
-	return err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.Host != "" && u.User == nil
+	if err != nil {
+		return false
+	}
+	isHTTP := u.Scheme == "http" || u.Scheme == "https"
+	return isHTTP && u.Host != "" && u.User == nil
 }
 
 // secretIn reads the name of a secret; empty: none.
 func secretIn(s *strict.Section, key string, secrets map[string]string) string {
 	name := s.Text(key)
 	if _, ok := secrets[name]; name != "" && !ok {
-		s.Bad(key, "is not the name of one of the secrets") // the text may be the secret itself
+		// Do not quote the value in the message, because it may be the secret itself.
+		s.Bad(key, "is not the name of one of the secrets")
 	}
 	return name
 }

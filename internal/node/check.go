@@ -173,13 +173,17 @@ func (c *checker) names(cert *x509.Certificate, id auth.Identity) {
 	grade, who := Caution, "clients" // who may call it by a name
 	for _, m := range c.cfg.Cluster.Members {
 		if m.ID == c.cfg.Node {
-			called, grade, who = []string{m.API, m.Raft}, Bad, "the others"
+			called = []string{m.API, m.Raft}
+			grade = Bad
+			who = "the others"
 		}
 	}
 	seen := map[string]bool{}
 	for _, a := range called {
 		host, _, _ := net.SplitHostPort(a)
-		if ip, err := netip.ParseAddr(host); host == "" || err == nil && ip.IsUnspecified() || seen[host] {
+		ip, err := netip.ParseAddr(host)
+		isWildcard := host == "" || err == nil && ip.IsUnspecified()
+		if isWildcard || seen[host] {
 			continue
 		}
 		seen[host] = true

@@ -247,7 +247,7 @@ func distinct(s *strict.Section, c Config) {
 	if r := c.REST.Listen; r != "" && (r == c.API || r == c.HTTP) {
 		s.Bad("rest", "listens on %s, which is the address of api or http", r)
 	}
-	if d := c.Desk.Listen; d != "" && (d == c.API || d == c.HTTP || d == c.REST.Listen) {
+	if d := c.Desk.Listen; d != "" && slices.Contains([]string{c.API, c.HTTP, c.REST.Listen}, d) {
 		s.Bad("desk", "listens on %s, which is the address of api, http or rest", d)
 	}
 }
@@ -385,7 +385,9 @@ func readLimits(s *strict.Section) api.Limits {
 		}
 		return n
 	}
-	l.Detectors, l.People, l.Streams = float64(number("detectors")), float64(number("people")), number("streams")
+	l.Detectors = float64(number("detectors"))
+	l.People = float64(number("people"))
+	l.Streams = number("streams")
 	sub.Done()
 	return l
 }

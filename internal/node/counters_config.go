@@ -108,7 +108,9 @@ func readPolledRouter(s *strict.Section, dir string, secrets map[string]string, 
 		a, _ := netip.ParseAddr(text)
 		r.Address = netip.AddrPortFrom(a, port)
 	}
-	if a := r.Address.Addr(); !a.IsValid() || a.IsUnspecified() || a.IsMulticast() || r.Address.Port() == 0 {
+	a := r.Address.Addr()
+	isUnicast := a.IsValid() && !a.IsUnspecified() && !a.IsMulticast()
+	if !isUnicast || r.Address.Port() == 0 {
 		s.Bad("address", "%q is not a router's IP address; write 192.0.2.1, 192.0.2.1:%d or \"[2001:db8::1]:%[2]d\"", text, port)
 	}
 	s.Done()

@@ -125,7 +125,10 @@ func (w *crashWatch) blame(text []byte, engines map[string]engineRecord, now tim
 		return
 	}
 	r := w.crashes[who.Address]
-	r.Router, r.Count, r.Last, r.What = who.Router, r.Count+1, now, what
+	r.Router = who.Router
+	r.Count = r.Count + 1
+	r.Last = now
+	r.What = what
 	w.crashes[who.Address] = r
 	w.log.Error("the last speaker crashed while it read a message of a router", "router", who.Router, "address", who.Address, "times", r.Count, "what", what, "file", lastCrashFile(w.dir))
 	w.write(crashesFile(w.dir), w.crashes)

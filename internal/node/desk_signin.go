@@ -80,8 +80,11 @@ func (n *Node) provider() *signin.Provider {
 // everywhere reports whether an address to listen on names no host that somebody could call.
 func everywhere(listen string) bool {
 	host, _, err := net.SplitHostPort(listen)
-	a, notAddress := netip.ParseAddr(host)
-	return err == nil && (host == "" || notAddress == nil && a.IsUnspecified())
+	if err != nil {
+		return false
+	}
+	a, parseErr := netip.ParseAddr(host)
+	return host == "" || parseErr == nil && a.IsUnspecified()
 }
 
 // deskURL is where browsers reach the desk.

@@ -58,7 +58,8 @@ func readFlows(s *strict.Section, dir string, secrets map[string]string) Flows {
 			URL: c.Text("url"), User: c.Text("user"), PasswordSecret: secretIn(c, "password_secret", secrets), Database: c.Text("database"), Table: c.Text("table"),
 		}
 		if !isURL(f.ClickHouse.URL) {
-			c.Bad("url", "is not an address such as http://127.0.0.1:8123, without a user") // not repeated: it may hold a password
+			// Do not quote the URL in the message, because it may contain a password.
+			c.Bad("url", "is not an address such as http://127.0.0.1:8123, without a user")
 		}
 		c.Done()
 	}

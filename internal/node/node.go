@@ -87,7 +87,8 @@ func readSecretFiles(files map[string]string) (map[string]string, error) {
 	for name, path := range files {
 		b, err := readShort(path)
 		if e, ok := errors.AsType[*fs.PathError](err); ok {
-			err = e.Err // without the path: it may be the secret itself, written in place of one
+			// Omit the path, because the operator may have written the secret itself in its place.
+			err = e.Err
 		}
 		if err != nil {
 			return nil, fmt.Errorf("%w: cannot read secret %q: %w; write the path of its file under secrets", ErrSecret, name, err)
@@ -341,7 +342,8 @@ func (w *wiring) parts() ([]part, error) {
 		}
 		parts = append(parts, pages)
 	}
-	past.Open() // last, since only its part closes it
+	// Open the history last: it is closed by its component, which does not run after an error above.
+	past.Open()
 	return parts, nil
 }
 
@@ -434,7 +436,8 @@ func (w *wiring) watchHealth(ctx context.Context, s interface{ SetServing(bool) 
 			} else {
 				w.n.log.Warn("node is not ready", "why", strings.Join(why, "; "))
 			}
-			was, first = is, false
+			was = is
+			first = false
 		}
 		select {
 		case <-ctx.Done():

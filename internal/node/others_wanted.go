@@ -86,7 +86,8 @@ func (f *othersWanted) once(ctx context.Context) bool {
 		return false
 	}
 	behind := f.behind(at.Told, at.Routes)
-	asked := f.speaker.Elapsed() // before the others answer, so that no rule stays longer than they say
+	// Read the clock before the query, so that no rule outlives the lifetime in the response.
+	asked := f.speaker.Elapsed()
 	a := f.ask(ctx, &pb.WantedRoutesRequest{
 		Revision: at.Withdrawn, WithRoutes: behind, WithRules: true, WithWithheld: true, Announced: uint32(at.Routes),
 		Unconfirmed: api.UnconfirmedProto(f.speaker.Report(wanted.Part{}).Unconfirmed),
@@ -122,12 +123,16 @@ func (f *othersWanted) behind(told uint64, routes int) bool {
 	now := f.speaker.Elapsed()
 	stands := told == f.told && now-f.toldAt >= min(followLag, wanted.Instant(routes)*standPerRoute)
 	if told != f.told || told >= f.newest {
-		f.told, f.toldAt = told, now
+		f.told = told
+		f.toldAt = now
 	}
 	if told >= f.due {
-		f.due, f.dueAt = f.newest, now+followLag
+		f.due = f.newest
+		f.dueAt = now + followLag
 	}
-	return stands && told < f.newest || told < f.due && now >= f.dueAt
+	stalledBehind := stands && told < f.newest
+	overdue := told < f.due && now >= f.dueAt
+	return stalledBehind || overdue
 }
 
 // viewOf reads what another node wants, which was asked at that instant. One of an older version does not say what its rules do, or

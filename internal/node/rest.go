@@ -77,7 +77,8 @@ func readWebhook(s *strict.Section, secrets map[string]string) Webhook {
 	case w.SecretName == "":
 		s.Bad("secret", "is missing; write the name of one of the secrets")
 	case !there:
-		s.Bad("secret", "is not the name of one of the secrets of this file") // not repeated: it may be the secret itself
+		// Do not quote the value in the message, because it may be the secret itself.
+		s.Bad("secret", "is not the name of one of the secrets of this file")
 	}
 	for _, p := range webhook.Check(w.Hook) {
 		if p.Key != "source" { // name has said it

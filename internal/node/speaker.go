@@ -114,7 +114,8 @@ func (w *wiring) gatherer() prometheus.Gatherer {
 	return prometheus.Gatherers{w.registry, prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
 		families, err := w.proxy.Metrics(context.Background())
 		if err != nil {
-			return nil, nil // the node's metrics are worth having without the speaker's; tidegate_ready says that it is lost
+			// Serve the node's own metrics anyway. tidegate_ready shows that the speaker is unreachable.
+			return nil, nil
 		}
 		out := make([]*dto.MetricFamily, 0, len(families))
 		for _, b := range families {
@@ -246,7 +247,8 @@ func (c Config) speakerName() string {
 // listenAlone opens the speaker's socket, and makes this the only speaker of the node on this machine. One that was left behind by a
 // controller that is gone, perhaps with another data directory, is told to end first.
 func listenAlone(ctx context.Context, cfg Config, log *slog.Logger) (listener, claim net.Listener, err error) {
-	l, err := remote.Listen(cfg.SpeakerSocket()) // first: one in the same data directory is not to be ended
+	// Listen first, so that a speaker with the same data directory causes an error and is not stopped.
+	l, err := remote.Listen(cfg.SpeakerSocket())
 	if err != nil {
 		return nil, nil, err
 	}

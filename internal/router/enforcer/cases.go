@@ -23,7 +23,7 @@ const (
 // of rules for different ports of one host. They move into chains of their own, one for each value, and a single line leads
 // there: so a packet meets only those that its value has, in their order, and then goes on behind that line.
 func (c *compiler) sortOut(name string, lines []NftRule, level int) []NftRule {
-	if level == 0 || c.remembers { // there a rule may return to the base chain, which is further away then
+	if level == 0 || c.remembers { // Deferred actions must return straight to the base chain.
 		return lines
 	}
 	var out []NftRule
@@ -74,7 +74,11 @@ func crowdOf(lines []NftRule) (at int, groups []group, n int) {
 	var taken []flowspec.Range // ascending
 	for ; n < len(lines) && (n < patient || len(groups) >= crowd); n++ {
 		l := &lines[n]
-		if len(l.Tests) <= at || l.Map != nil || !slices.EqualFunc(l.Tests[:at], lines[0].Tests[:at], same) || !alike(&l.Tests[at], &lines[0].Tests[at]) {
+		if len(l.Tests) <= at || l.Map != nil {
+			break
+		}
+		sameLeadingConditions := slices.EqualFunc(l.Tests[:at], lines[0].Tests[:at], same)
+		if !sameLeadingConditions || !alike(&l.Tests[at], &lines[0].Tests[at]) {
 			break
 		}
 		values := valuesOf(&l.Tests[at])
@@ -104,7 +108,9 @@ func alike(a, b *Condition) bool {
 
 // countable reports whether the kernel can look up what a test looks at as a number.
 func countable(t *Condition) bool {
-	return !t.Not && (t.Field == Network || t.Field == Transport || t.Field == Protocol) && (t.Length == 1 || t.Length == 2 || t.Length == 4)
+	isPacketField := t.Field == Network || t.Field == Transport || t.Field == Protocol
+	isInteger := t.Length == 1 || t.Length == 2 || t.Length == 4
+	return !t.Not && isPacketField && isInteger
 }
 
 func valuesOf(t *Condition) []flowspec.Range {
@@ -129,7 +135,9 @@ func compare(a, b flowspec.Range) int {
 func take(taken, values []flowspec.Range) ([]flowspec.Range, bool) {
 	for _, v := range values {
 		i, found := slices.BinarySearchFunc(taken, v, compare)
-		if found || i > 0 && taken[i-1].Hi >= v.Lo || i < len(taken) && taken[i].Lo <= v.Hi {
+		overlapsPrevious := i > 0 && taken[i-1].Hi >= v.Lo
+		overlapsNext := i < len(taken) && taken[i].Lo <= v.Hi
+		if found || overlapsPrevious || overlapsNext {
 			return taken, false
 		}
 	}

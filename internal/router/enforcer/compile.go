@@ -100,7 +100,9 @@ func wishOf(r *flowspec.Rule) wish {
 // remembers reports whether an earlier rule can say of a packet what a later one has to respect.
 func remembers(set flowspec.RuleSet) bool {
 	for _, r := range set.All() {
-		if w := wishOf(&r); w.refused == "" && w.goesOn && (w.sample || w.mark != nil) {
+		w := wishOf(&r)
+		marksOrSamples := w.sample || w.mark != nil
+		if w.refused == "" && w.goesOn && marksOrSamples {
 			return true
 		}
 	}

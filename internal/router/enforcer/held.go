@@ -50,7 +50,8 @@ const blackhole = 65535<<16 | 666
 
 // program brings the kernel to the best routes of all sessions.
 func (e *Edge) program(ctx context.Context) error {
-	restored := e.restored.snapshot() // first, so that a rule that is announced meanwhile is in one of the two
+	// Take this snapshot first, so that a rule announced in between is in at least one of the two.
+	restored := e.restored.snapshot()
 	table := e.router.Table()
 	if ctx.Err() != nil { // the sessions are being closed, which withdraws nothing
 		return nil
@@ -132,7 +133,8 @@ func (e *Edge) take(table bgprouter.Table, restored map[flowspec.Key]restoredRou
 			keys = append(keys, k)
 		}
 	}
-	same = len(keys) == len(e.rules) && !e.changed.IsZero() && e.trouble == "" && len(e.badHops) == 0 && e.compiledFor == e.ingress.offload
+	fullyProgrammed := !e.changed.IsZero() && e.trouble == "" && len(e.badHops) == 0
+	same = len(keys) == len(e.rules) && fullyProgrammed && e.compiledFor == e.ingress.offload
 	e.compiledFor = e.ingress.offload
 	next := make(map[flowspec.Key]*held, len(keys))
 	for _, k := range keys {
@@ -142,7 +144,7 @@ func (e *Edge) take(table bgprouter.Table, restored map[flowspec.Key]restoredRou
 			best = restoredRoute{Route: paths[0]}
 		}
 		h := e.rules[k]
-		if h == nil || !slices.Equal(h.best.Rule.Actions, best.Rule.Actions) || h.best.Unicast && !slices.Equal(h.best.Communities, best.Communities) {
+		if h == nil || h.actionsDiffer(&best.Route) {
 			same = false
 			fresh := &held{}
 			if h != nil { // its counter goes on
@@ -180,6 +182,15 @@ func (e *Edge) take(table bgprouter.Table, restored map[flowspec.Key]restoredRou
 		e.trouble = err.Error()
 	}
 	return set, rtbh, false
+}
+
+// actionsDiffer reports whether route has other actions than the rule's current best route. For a
+// unicast route, the communities determine the action.
+func (h *held) actionsDiffer(route *bgprouter.Route) bool {
+	if !slices.Equal(h.best.Rule.Actions, route.Rule.Actions) {
+		return true
+	}
+	return h.best.Unicast && !slices.Equal(h.best.Communities, route.Communities)
 }
 
 func (e *Edge) troubled() bool {

@@ -92,7 +92,8 @@ func load(t *Condition) []expr.Any {
 		return []expr.Any{&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: 1}}
 	case PacketMark:
 		return []expr.Any{&expr.Meta{Key: expr.MetaKeyMARK, Register: 1}}
-	case FirstFragment: // three octets, so that the kernel takes the long way, on which it looks for the fragment's offset
+	case FirstFragment:
+		// Loading three octets forces the kernel's slow path, which checks the fragment offset.
 		return []expr.Any{&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Len: 3}}
 	case FragmentBox:
 		return []expr.Any{&expr.Exthdr{DestRegister: 1, Type: unix.IPPROTO_FRAGMENT, Offset: uint32(t.Offset), Len: uint32(t.Length), Op: expr.ExthdrOpIpv6}}
@@ -151,7 +152,9 @@ func (w *writer) cases(out []expr.Any, l *NftRule) ([]expr.Any, error) {
 
 // ways looks up the destination in a map of chains.
 func (w *writer) ways(out []expr.Any, l *NftRule) ([]expr.Any, error) {
-	kind, at, kindOfWay := nftables.TypeIPAddr, uint32(16), expr.VerdictGoto
+	kind := nftables.TypeIPAddr
+	at := uint32(16)
+	kindOfWay := expr.VerdictGoto
 	if l.Map[0].First.Is6() {
 		kind, at = nftables.TypeIP6Addr, 24
 	}

@@ -223,7 +223,9 @@ func (c *conditions) flags(m flowspec.Match) bool {
 	if len(values) == 0 {
 		return false
 	}
-	if named > math.MaxUint8 { // nft may list a mask with reserved bits as "tcp flags", and then cannot read the values back
+	if named > math.MaxUint8 {
+		// nft may list a mask with reserved bits as "tcp flags", and then cannot parse the values
+		// again. Compare all twelve bits instead.
 		var all []uint16
 		for flags := range uint16(allFlags + 1) {
 			if _, matches := slices.BinarySearch(values, flags&named); matches {

@@ -54,7 +54,8 @@ func (o offload) effectOn(r *flowspec.Rule) offloadEffect {
 	countsPackets := slices.ContainsFunc(r.Actions, func(a flowspec.Action) bool { return a.Type == flowspec.TrafficRatePackets && !a.Discards() })
 	_, hasLength := r.Match.Component(flowspec.PacketLength)
 	_, hasFlags := r.Match.Component(flowspec.TCPFlags)
-	if o.fix == "" || !countsPackets && !hasLength && !hasFlags {
+	sensitiveToMerging := countsPackets || hasLength || hasFlags
+	if o.fix == "" || !sensitiveToMerging {
 		return effect
 	}
 	explain := func(what string) string { return fmt.Sprintf("GRO merges packets, so %s; run %s", what, o.fix) }

@@ -16,7 +16,11 @@ const redirectPriority = 1000
 
 func policyRule(hop netip.Addr) *netlink.Rule {
 	r := netlink.NewRule()
-	r.Priority, r.Mark, r.Mask, r.Table, r.Family = redirectPriority, hopMark(hop), new(uint32(hopBits)), int(hopMark(hop)), netlink.FAMILY_V6
+	r.Priority = redirectPriority
+	r.Mark = hopMark(hop)
+	r.Mask = new(uint32(hopBits))
+	r.Table = int(hopMark(hop))
+	r.Family = netlink.FAMILY_V6
 	if hop.Is4() {
 		r.Family = netlink.FAMILY_V4
 	}
@@ -43,7 +47,8 @@ func (t *Table) route(hops map[netip.Addr]bool) error {
 		if r.LinkIndex, r.Gw = found[0].LinkIndex, found[0].Gw; r.Gw == nil {
 			r.Gw = hop.AsSlice()
 		}
-		t.hops[hop] = true // also after a failure, so that unroute removes a route without its rule
+		// Record the next hop first, so that pruneRedirectRoutes also cleans up after a failure.
+		t.hops[hop] = true
 		if err = netlink.RouteReplace(r); err == nil {
 			err = netlink.RuleAdd(policyRule(hop))
 		}
@@ -57,7 +62,9 @@ func (t *Table) route(hops map[netip.Addr]bool) error {
 // unroute removes all next hops but these.
 func (t *Table) unroute(keep map[netip.Addr]bool) {
 	maps.DeleteFunc(t.hops, func(hop netip.Addr, _ bool) bool {
-		if !keep[hop] { // either may be gone with its interface; no packet has the mark any more
+		if !keep[hop] {
+			// Errors are ignored: the rule or the route may have disappeared with its interface,
+			// and packets no longer get this mark.
 			_, _ = netlink.RuleDel(policyRule(hop)), netlink.RouteDel(defaultRoute(hop))
 		}
 		return !keep[hop]

@@ -103,7 +103,10 @@ func (r *restored) sessionBegan(s bgprouter.Session) {
 	defer r.mu.Unlock()
 	until := s.Up.Add(resyncTime)
 	for k, route := range r.routes {
-		carried := (route.Unicast && len(s.Unicast) > 0) || (!route.Unicast && len(s.Families) > 0)
+		carried := len(s.Families) > 0
+		if route.Unicast {
+			carried = len(s.Unicast) > 0
+		}
 		if carried && until.Before(route.until) {
 			route.until = until
 			r.routes[k] = route

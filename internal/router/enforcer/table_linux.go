@@ -97,7 +97,9 @@ func (t *Table) program(p *TableSpec) (bool, error) {
 		c.DelTable(t.table)
 		c.AddTable(t.table)
 		t.fixedRules = map[string]int{}
-		t.chains, t.limits, t.counts = map[string][]NftRule{}, map[string]Limit{}, map[string]bool{}
+		t.chains = map[string][]NftRule{}
+		t.limits = map[string]Limit{}
+		t.counts = map[string]bool{}
 	}
 	chains, limits, counts := contents(p)
 	w := t.writer(c)
@@ -140,7 +142,9 @@ func (t *Table) program(p *TableSpec) (bool, error) {
 	if err := c.Flush(); err != nil {
 		return false, err
 	}
-	t.chains, t.limits, t.counts = chains, limits, counts
+	t.chains = chains
+	t.limits = limits
+	t.counts = counts
 	t.verified = verified{}
 	return true, nil
 }
@@ -182,7 +186,9 @@ func (t *Table) begin(w *writer, p *TableSpec) (write []*Chain) {
 
 // contents is what a plan puts into the table, by name.
 func contents(p *TableSpec) (chains map[string][]NftRule, limits map[string]Limit, counts map[string]bool) {
-	chains, limits, counts = make(map[string][]NftRule, len(p.Chains)), make(map[string]Limit, len(p.Limits)), make(map[string]bool, len(p.Rules))
+	chains = make(map[string][]NftRule, len(p.Chains))
+	limits = make(map[string]Limit, len(p.Limits))
+	counts = make(map[string]bool, len(p.Rules))
 	for _, c := range p.Chains {
 		chains[c.Name] = c.Lines
 	}
@@ -288,7 +294,10 @@ func (w *writer) addChain(name string) {
 	c := &nftables.Chain{Table: w.table, Name: name}
 	if at, hooked := map[string]nftables.ChainPriority{Base: priority, survivorsChain: priority + 1}[name]; hooked {
 		accept := nftables.ChainPolicyAccept
-		c.Type, c.Hooknum, c.Priority, c.Policy = nftables.ChainTypeFilter, nftables.ChainHookPrerouting, &at, &accept
+		c.Type = nftables.ChainTypeFilter
+		c.Hooknum = nftables.ChainHookPrerouting
+		c.Priority = &at
+		c.Policy = &accept
 	}
 	w.AddChain(c)
 }
@@ -350,7 +359,8 @@ func (w *writer) fillSet(s *nftables.Set, elements []nftables.SetElement) (*expr
 		return nil, err
 	}
 	more := *s
-	more.Anonymous = false // the library does not know that one can be filled in parts before it is used
+	// The kernel allows adding to an anonymous set before its first use, but the library does not.
+	more.Anonymous = false
 	for part := range slices.Chunk(elements[len(first):], elementsAtOnce) {
 		if err := w.SetAddElements(&more, part); err != nil {
 			return nil, err

@@ -290,7 +290,10 @@ func Bytes(p *flowspec.Packet, tag uint64) []byte {
 }
 
 func header4(b []byte, p *flowspec.Packet) {
-	b[0], b[1], b[8], b[9] = 0x45, p.DSCP<<2, 64, p.Protocol
+	b[0] = 0x45
+	b[1] = p.DSCP << 2
+	b[8] = 64
+	b[9] = p.Protocol
 	binary.BigEndian.PutUint16(b[2:], uint16(len(b)))
 	var field uint16
 	if p.Fragment&flowspec.DontFragment != 0 {

@@ -53,7 +53,8 @@ func (x *IOSXR) Read(ctx context.Context, raw io.Writer) (*telemetry.Table, erro
 	}
 	list, err := query(nlriPath)
 	table := list.table(summary, parseNLRI)
-	unusable := len(table.Rules) == 0 && table.Incomplete != "" || slices.ContainsFunc(table.Rules, func(r telemetry.Rule) bool { return r.Problem != "" })
+	nothingListed := len(table.Rules) == 0 && table.Incomplete != ""
+	unusable := nothingListed || slices.ContainsFunc(table.Rules, func(r telemetry.Rule) bool { return r.Problem != "" })
 	if errors.Is(err, errNoPath) || err == nil && unusable {
 		flows, flowErr := query(flowPath)
 		if named := flows.table(summary, parseNotation); err != nil || usable(named) > usable(table) {
@@ -195,8 +196,10 @@ func (a *answer) walk(at place, parent, name string, value any) {
 			a.walk(at, name, localName(key), child)
 		}
 	default:
-		if e := a.entry(at); e != nil && (parent == "classified" || parent == "dropped" || parent == "table-summary") {
-			e.leaves[parent+"/"+name], e.after = fmt.Sprint(value), time.Since(a.start)
+		isRelevant := parent == "classified" || parent == "dropped" || parent == "table-summary"
+		if e := a.entry(at); e != nil && isRelevant {
+			e.leaves[parent+"/"+name] = fmt.Sprint(value)
+			e.after = time.Since(a.start)
 		}
 	}
 }
@@ -207,7 +210,8 @@ func (a *answer) entry(at place) *entry {
 		return nil
 	}
 	if a.entries[at] == nil {
-		a.entries[at], a.order = &entry{leaves: map[string]string{}}, append(a.order, at)
+		a.entries[at] = &entry{leaves: map[string]string{}}
+		a.order = append(a.order, at)
 	}
 	return a.entries[at]
 }
@@ -231,7 +235,8 @@ func (a *answer) table(summary *answer, parse func(flowspec.Family, string) ([]f
 		}
 		r.Matched = telemetry.Count{Packets: number("classified/packets"), Bytes: number("classified/bytes")}
 		r.Dropped = telemetry.Count{Packets: number("dropped/packets"), Bytes: number("dropped/bytes")}
-		r.HasDropped, r.After = true, e.after
+		r.HasDropped = true
+		r.After = e.after
 		if s := summary.entries[place{vrf: at.vrf, af: at.af}]; s != nil && s.leaves["table-summary/local-install-enabled"] == "false" {
 			r.Disabled = "local-install is off for " + at.family().String()
 		}

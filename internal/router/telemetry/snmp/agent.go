@@ -107,7 +107,8 @@ func (a *agent) ask(ctx context.Context) {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.busy, a.silent = false, unanswered(a.at, err)
+	a.busy = false
+	a.silent = unanswered(a.at, err)
 }
 
 func (a *agent) close() {
@@ -129,7 +130,9 @@ func (a *agent) load(name string, now time.Time) (l Load, why string) {
 	l.Name = strings.TrimSuffix(p.is, ".0") // a port and its unit 0 are one circuit
 	cached := p.counters.cacheTime()
 	fresh := policy.LoadFreshness
-	if a.outbound && a.silent == "" { // the load of a transit circuit can cause a blackhole, so it must always be recent
+	// Only outbound loads may be older by the cache time. The inbound load of a transit circuit can
+	// trigger a blackhole, so it must be recent.
+	if a.outbound && a.silent == "" {
 		fresh = min(fresh+cached, remembered)
 	}
 	switch {
@@ -278,7 +281,8 @@ func (a *agent) match(ports []*port, column string, rows []gosnmp.SnmpPDU, label
 				best, p.index = rank, strings.TrimPrefix(row.Name, column)
 			}
 		}
-		p.label, p.numbered = labels[p.index], column == ifIndex
+		p.label = labels[p.index]
+		p.numbered = column == ifIndex
 		all = all && best > 0
 	}
 	return all

@@ -44,7 +44,8 @@ type change struct {
 }
 
 func (c *counters) add(at time.Time, octets, packets uint64, discards uint32) {
-	now := change{at, octets, packets, discards, at.Sub(c.answered)} // of the first answer the age is not known: it is nearly endless
+	// The age of the first sample is unknown. Subtracting the zero time makes it the maximum.
+	now := change{at, octets, packets, discards, at.Sub(c.answered)}
 	c.answered = at
 	if n := len(c.changes); n > 0 {
 		switch last := c.changes[n-1]; {
@@ -79,7 +80,9 @@ func (c *counters) load() (Load, bool) {
 	}
 	for i, last := range slices.Backward(c.changes) {
 		var pause time.Duration
-		n, x, y, xx, xy := 1., 0., 0., 0., 0. // sums over the changes: seconds and bytes before the last one
+		// These are the least-squares sums, with x in seconds and y in bytes before the last sample.
+		n := 1.
+		var x, y, xx, xy float64
 		for j, first := range slices.Backward(c.changes[:i]) {
 			over := last.at.Sub(first.at)
 			pause = max(pause, c.changes[j+1].at.Sub(first.at))
@@ -87,7 +90,11 @@ func (c *counters) load() (Load, bool) {
 				continue
 			}
 			seconds, bytes := over.Seconds(), float64(last.octets-first.octets+onWire*(last.packets-first.packets))
-			n, x, y, xx, xy = n+1, x+seconds, y+bytes, xx+seconds*seconds, xy+seconds*bytes
+			n++
+			x += seconds
+			y += bytes
+			xx += seconds * seconds
+			xy += seconds * bytes
 			if over/least >= max(first.age, last.age) && over >= min(cycles*pause, enough) {
 				return Load{
 					Rate: flowspec.BytesPerSecond((n*xy - x*y) / (n*xx - x*x)), At: last.at, Over: over,

@@ -173,10 +173,12 @@ func (w *filterWalk) run() error {
 		case len(w.rows) > before:
 			// Junos sends OIDs that are too long to ask for. A shortened one sorts before its row, which is then repeated.
 			if cursor = w.last; len(cursor) > jnxLongestIndex {
-				cursor, w.incomplete = cursor[:jnxLongestIndex], "some counter names are too long for an SNMP OID, so the walk may skip others"
+				cursor = cursor[:jnxLongestIndex]
+				w.incomplete = "some counter names are too long for an SNMP OID, so the walk may skip others"
 			}
 		case len(w.last) > jnxLongestIndex && slices.Equal(cursor, w.last[:jnxLongestIndex]):
-			cursor = slices.Clone(cursor) // more rows begin alike than an answer holds: skip them
+			// More rows share this truncated index than fit into one response, so skip them.
+			cursor = slices.Clone(cursor)
 			cursor[len(cursor)-1]++
 		default:
 			return errors.New("the router's OIDs do not increase")
@@ -210,7 +212,8 @@ func (w *filterWalk) take(answer []gosnmp.SnmpPDU) (ended bool) {
 		packets, hasPackets := v.Value.(uint64)
 		octets, hasBytes := bytes["."+text].(uint64)
 		if !hasBytes && len(w.rows) > before {
-			return false // the answer was cut, or the table changed: ask again from here
+			// The response was truncated or the table changed. Request this row again.
+			return false
 		}
 		w.last = index
 		w.rows = append(w.rows, counterRow{index[len(w.filter):], telemetry.Count{Packets: packets, Bytes: octets}, hasPackets && hasBytes, time.Since(w.start)})
@@ -258,7 +261,8 @@ func junosRules(f flowspec.Family, rows []counterRow, room int) []telemetry.Rule
 	byName := make(map[string]int, len(rows))
 	for _, row := range rows {
 		name, kind := row.name(room)
-		if _, rest, ok := strings.Cut(name, "_"); ok && kind != jnxCounter { // the rate, which may have overflowed
+		// A policer's name starts with its rate, which may have overflowed. Strip it.
+		if _, rest, ok := strings.Cut(name, "_"); ok && kind != jnxCounter {
 			name = rest
 		}
 		i, seen := byName[name]
@@ -269,16 +273,21 @@ func junosRules(f flowspec.Family, rows []counterRow, room int) []telemetry.Rule
 			} else {
 				err = errors.New("it may be truncated")
 			}
-			rules, hasCounter = append(rules, telemetry.Named(name, f, components, err)), append(hasCounter, false)
+			rules = append(rules, telemetry.Named(name, f, components, err))
+			hasCounter = append(hasCounter, false)
 		}
 		r := &rules[i]
 		if !row.counted {
 			r.Problem = cmp.Or(r.Problem, "the router has no 64-bit packet and byte counters for the rule")
 		}
-		r.Matched.Packets, r.Matched.Bytes, r.After = r.Matched.Packets+row.count.Packets, r.Matched.Bytes+row.count.Bytes, row.after
+		r.Matched.Packets += row.count.Packets
+		r.Matched.Bytes += row.count.Bytes
+		r.After = row.after
 		if kind == jnxPolicer {
-			r.Dropped.Packets, r.Dropped.Bytes = r.Dropped.Packets+row.count.Packets, r.Dropped.Bytes+row.count.Bytes
-			r.HasDropped, r.Policers = true, r.Policers+1
+			r.Dropped.Packets += row.count.Packets
+			r.Dropped.Bytes += row.count.Bytes
+			r.HasDropped = true
+			r.Policers++
 		} else {
 			hasCounter[i] = true
 		}

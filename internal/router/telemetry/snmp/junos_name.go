@@ -149,7 +149,8 @@ func junosOmits(listed []telemetry.Rule, room func(flowspec.Family) int) func(fl
 			names = make(map[string]bool, len(listed))
 			for _, r := range listed {
 				if len(r.Match.Components) > 0 {
-					names[junosName(r.Match)], families[r.Match.Family] = true, true
+					names[junosName(r.Match)] = true
+					families[r.Match.Family] = true
 				}
 			}
 		}

@@ -71,7 +71,9 @@ func (c Config) connect(ctx context.Context, at netip.AddrPort) (*gosnmp.GoSNMP,
 	if c.Community == "" {
 		hash := cmp.Or(Hashes()[c.Hash], gosnmp.SHA256)
 		cipher := cmp.Or(Ciphers()[c.Cipher], gosnmp.AES)
-		x.Version, x.SecurityModel, x.MsgFlags = gosnmp.Version3, gosnmp.UserSecurityModel, gosnmp.AuthPriv
+		x.Version = gosnmp.Version3
+		x.SecurityModel = gosnmp.UserSecurityModel
+		x.MsgFlags = gosnmp.AuthPriv
 		x.SecurityParameters = &gosnmp.UsmSecurityParameters{
 			UserName: c.User, AuthenticationProtocol: hash, AuthenticationPassphrase: c.Password, PrivacyProtocol: cipher, PrivacyPassphrase: c.Privacy,
 		}
