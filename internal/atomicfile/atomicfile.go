@@ -1,5 +1,6 @@
-// Package atomicfile replaces files so that a reader finds the old content or the new, and never a part of either.
-// The files are readable by their owner alone.
+// Package atomicfile replaces files atomically, so that a reader sees either the old or the new
+// content, never a partial write. The files are readable only by their owner. The speaker, the
+// detector, the node and other packages use it for their state files.
 package atomicfile
 
 import (
@@ -10,17 +11,18 @@ import (
 	"path/filepath"
 )
 
-// Durability says whether a file must survive a power failure.
+// Durability specifies whether a file must survive a power failure.
 type Durability bool
 
 const (
-	// Sync returns once the content and the name are on the disk.
+	// Sync makes a write return only after the content and the directory entry are on disk.
 	Sync Durability = true
 	// NoSync is for files that may be lost. Syncing them would delay the raft log on the same disk.
 	NoSync Durability = false
 )
 
-// Write replaces the file at path with data, and syncs it. Several processes may write the same path at once.
+// Write replaces the file at path with data, and syncs it. Several processes may write the same
+// path at once.
 func Write(path string, data []byte) error {
 	temporary, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*")
 	if err != nil {
@@ -32,8 +34,9 @@ func Write(path string, data []byte) error {
 	})
 }
 
-// Stream replaces the file at path with what write produces; w is not buffered. It is for large files with one writer:
-// the temporary file is always path.new, so that crashes leave at most one behind.
+// Stream replaces the file at path with the output of write; w is not buffered. It is meant for
+// large files with a single writer: the temporary file is always path.new, so crashes leave at most
+// one behind.
 func Stream(path string, durability Durability, write func(w io.Writer) error) error {
 	temporary, err := os.OpenFile(path+".new", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
@@ -61,7 +64,7 @@ func replace(path string, temporary *os.File, durability Durability, write func(
 	return SyncDir(filepath.Dir(path))
 }
 
-// SyncDir brings the creation, renaming or removal of a file in dir to the disk.
+// SyncDir syncs dir, so that the creation, renaming or removal of a file in it is durable.
 func SyncDir(dir string) error {
 	d, err := os.Open(dir)
 	if err == nil {

@@ -9,25 +9,29 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// Graceful restart as RFC 4724 has it for the receiving speaker: what a neighbour announced stays when its session breaks
-// off, until it comes back and has announced everything again, or for as long as it asked.
+// This file implements graceful restart for the receiving speaker (RFC 4724). When a session fails,
+// the neighbour's routes are retained until it reconnects and announces its routes again, or until
+// its restart time expires.
 
-// restart is what a neighbour says of its own restarts in OPEN (RFC 4724 section 3).
+// restartCapability is the graceful restart capability in a neighbour's OPEN message (RFC 4724
+// section 3).
 type restart struct {
 	time time.Duration
-	// kept and keptUnicast are the families whose routes are still good when the neighbour opens this session.
+	// families and unicast are the FlowSpec and unicast families that the capability lists. kept
+	// and keptUnicast are those among them for which the neighbour has preserved forwarding state.
 	families, unicast []flowspec.Family
 	kept, keptUnicast []flowspec.Family
 }
 
 const (
 	capabilityRestart  = 64     // RFC 4724
-	restartTime        = 0x0fff // seconds, below four bits of flags
+	restartTime        = 0x0fff // seconds; the upper four bits are flags
 	forwardingKept     = 0x80
 	restartTupleOctets = 4
 )
 
-// marshalRestart is the capability of a router that never restarts gracefully itself, and keeps for others.
+// marshalRestart appends the graceful restart capability to caps. The capability describes a router
+// that retains the routes of its neighbours but does not restart gracefully itself.
 func (o *open) marshalRestart(caps []byte) []byte {
 	var families []byte
 	for _, f := range o.families {
@@ -40,6 +44,8 @@ func (o *open) marshalRestart(caps []byte) []byte {
 	return append(caps, families...)
 }
 
+// parseRestart decodes the value of a graceful restart capability. It returns nil if v is too
+// short.
 func parseRestart(v []byte) *restart {
 	if len(v) < 2 {
 		return nil
@@ -64,14 +70,17 @@ func parseRestart(v []byte) *restart {
 	return r
 }
 
-// stale is what is left of a session that broke off.
+// staleSession identifies a failed session whose routes are retained, and holds the timer that
+// removes them.
 type stale struct {
 	session  SessionID
 	timer    *time.Timer
 	timedOut bool
 }
 
-// keeps reports whether the routes of s outlive it: it broke off without a word, and the neighbour said that it may.
+// shouldRetainRoutes reports whether the routes of s are retained after it ended with cause. Both
+// sides must use graceful restart, and the session must have ended without a NOTIFICATION or by
+// hold timer expiry.
 func (r *Router) keeps(s *session, why error) bool {
 	var n Notification
 	brokeOff := !errors.As(why, &n) || timedOut(why)
@@ -79,15 +88,18 @@ func (r *Router) keeps(s *session, why error) bool {
 	return gracefulRestart && !r.closed && brokeOff
 }
 
-// timedOut reports whether a hold timer has expired, on either side. That may be an outage, so routes are kept (as in RFC 8538).
+// isHoldTimerExpiry reports whether cause is a Hold Timer Expired notification from either side. An
+// outage may be the reason, so routes are retained (as in RFC 8538).
 func timedOut(why error) bool {
 	const holdTimerExpired = 4
 	var n Notification
 	return errors.As(why, &n) && n.Code == holdTimerExpired
 }
 
-// dropTimedOut is called for each KEEPALIVE of s. If s has outlasted a session of its kind that timed out, only that neighbour has failed.
-// Its routes are dropped, since they would keep the others from withdrawing or changing a rule.
+// dropTimedOut drops the stale routes of timed-out sessions that had the same families as s and
+// that s has outlived. It is called for each KEEPALIVE on s, which shows that just the other
+// neighbour has failed. That neighbour's routes would prevent the others from withdrawing or
+// changing a rule.
 func (r *Router) dropTimedOut(s *session) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -101,7 +113,8 @@ func (r *Router) dropTimedOut(s *session) {
 	}
 }
 
-// keep lets the routes of s be for as long as the neighbour asked, and no longer than this router allows. It runs under mu.
+// retainRoutes keeps the routes of s as stale for the neighbour's restart time, at most for
+// Config.Restart. The caller must hold r.mu.
 func (r *Router) keep(s *session, why error) {
 	r.dropStale(s.info.neighbour())
 	id, wait := s.info.neighbour(), min(s.restart.time, r.cfg.Restart)
@@ -116,7 +129,7 @@ func (r *Router) keep(s *session, why error) {
 	})}
 }
 
-// dropStale forgets what is left of a neighbour's earlier session. It runs under mu.
+// dropStale removes the stale routes of a neighbour's previous session. The caller must hold r.mu.
 func (r *Router) dropStale(id neighbour) {
 	if old := r.stale[id]; old != nil {
 		old.timer.Stop()
@@ -126,8 +139,9 @@ func (r *Router) dropStale(id neighbour) {
 	}
 }
 
-// resume judges what was kept when the neighbour is back: a family that it does not say it kept is gone (section 4.2). It
-// runs under mu.
+// dropUnpreservedFamilies handles the reconnection of a neighbour with stale routes. It removes the
+// routes of each family for which the neighbour has not preserved forwarding state (RFC 4724
+// section 4.2). The caller must hold r.mu.
 func (r *Router) resume(s *session) {
 	old := r.stale[s.info.neighbour()]
 	if old == nil {
@@ -143,11 +157,12 @@ func (r *Router) resume(s *session) {
 		}
 		return !slices.Contains(s.restart.kept, route.Rule.Match.Family)
 	})
-	old.timer.Reset(r.cfg.Restart) // for a neighbour that never says that it is done
+	old.timer.Reset(r.cfg.Restart) // in case End-of-RIB never arrives
 }
 
-// renewed takes an UPDATE of the neighbour's new session into account: it speaks of these keys anew, and at the End-of-RIB
-// marker everything of the family that it did not speak of is gone. It runs under mu.
+// dropSupersededRoutes removes the neighbour's stale routes that u, an UPDATE on its new session s,
+// announces or withdraws. An End-of-RIB marker removes the remaining stale routes of its family.
+// The caller must hold r.mu.
 func (r *Router) renewed(s *session, u *update) {
 	old := r.stale[s.info.neighbour()]
 	if old == nil || old.session == s.info.ID {
@@ -174,7 +189,8 @@ func (r *Router) renewed(s *session, u *update) {
 	}
 }
 
-// forgetWhere takes those routes of a session out of the table that f picks. It runs under mu.
+// removeRoutesWhere removes the routes of session id for which f returns true. The caller must hold
+// r.mu.
 func (r *Router) forgetWhere(id SessionID, f func(*Route) bool) {
 	for k, paths := range r.table.routes {
 		if route, ok := paths[id]; ok && f(&route) {
@@ -183,7 +199,8 @@ func (r *Router) forgetWhere(id SessionID, f func(*Route) bool) {
 	}
 }
 
-// tell says that something about a session changed. It runs under mu.
+// notifySessionChange calls Config.OnSession and wakes the callers of Wait. The caller must hold
+// r.mu.
 func (r *Router) tell(s Session) {
 	if r.cfg.OnSession != nil {
 		r.cfg.OnSession(s)
@@ -191,7 +208,7 @@ func (r *Router) tell(s Session) {
 	r.notify()
 }
 
-// endMarkers are the End-of-RIB markers of a router that has announced what it has (RFC 4724 section 2).
+// sendEndOfRIB sends an End-of-RIB marker for each family of the session (RFC 4724 section 2).
 func (s *session) endMarkers() {
 	for _, f := range s.info.Families {
 		s.send(typeUpdate, updateBody([]byte{0x80, attrUnreach, 3, 0, byte(f), flowspec.SAFI}))

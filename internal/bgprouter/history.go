@@ -6,12 +6,14 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// Change is one event in the life of a key.
+// Change records that a session announced or lost the route for a key.
 type Change struct {
-	At       time.Time
-	Seq      uint64 // of the Update, in the order of arrival at the Router; 0 if the session's end took the route away
+	At time.Time
+	// Seq is the sequence number of the Update that caused the change. It is 0 if the route was
+	// removed with its session or as a stale route of a whole family.
+	Seq      uint64
 	Session  SessionID
-	Announce bool // false: withdrawn, or lost with its session
+	Announce bool // false if withdrawn or otherwise lost
 }
 
 // Interval is a span of time. A zero End means that it has not ended.
@@ -19,17 +21,19 @@ type Interval struct{ Start, End time.Time }
 
 const defaultHistoryLimit = 500_000
 
-// history is the lives of all keys, within a limit.
+// history stores the most recent Changes of all keys, up to limit in total.
 type history struct {
 	limit int
 	lives map[flowspec.Key]*life
-	order []flowspec.Key // of each Change that is kept, oldest first, from first on
+	// order holds the key of each stored Change, oldest first, starting at index first.
+	order []flowspec.Key
 	first int
 }
 
 func newHistory(limit int) history { return history{limit: limit, lives: make(map[flowspec.Key]*life)} }
 
-// of is the life of k, which nobody may change.
+// forKey returns the history of k, which is empty for an unknown key. The caller must not modify
+// it.
 func (h *history) of(k flowspec.Key) *life {
 	if l := h.lives[k]; l != nil {
 		return l
@@ -37,7 +41,7 @@ func (h *history) of(k flowspec.Key) *life {
 	return &life{}
 }
 
-// add notes c and forgets the oldest Change if there are too many.
+// add records c for k, and drops the oldest Change if the limit is exceeded.
 func (h *history) add(k flowspec.Key, c Change) {
 	l := h.lives[k]
 	if l == nil {
@@ -60,20 +64,22 @@ func (h *history) add(k flowspec.Key, c Change) {
 	}
 }
 
-// life is what is known of one key: the Changes that are kept, and how things stood before them.
+// keyHistory holds the stored Changes of one key, and the key's state before the first of them.
 type life struct {
 	before presence
 	kept   []Change
 }
 
-// forget drops the oldest Change and reports whether nothing worth keeping is left.
+// dropOldest folds the oldest Change into the initial state. It reports whether the history can be
+// deleted, because no Change and no announcement is left.
 func (l *life) forget() bool {
 	l.before.take(l.kept[0])
 	l.kept = l.kept[1:]
 	return len(l.kept) == 0 && len(l.before.up) == 0
 }
 
-// absent is when no session announced the key, after the first announcement.
+// absentIntervals returns the intervals after the first announcement in which no session announced
+// the key.
 func (l *life) absent() []Interval {
 	now := presence{since: l.before.since, up: make(map[SessionID]bool, len(l.before.up))}
 	for id := range l.before.up {
@@ -91,13 +97,16 @@ func (l *life) absent() []Interval {
 	return out
 }
 
-// presence is who announces a key at one moment.
+// presence records which sessions announce a key at one point in time.
 type presence struct {
-	up    map[SessionID]bool
-	since time.Time // when the last session lost it; zero if one announces it, or none ever did
+	up map[SessionID]bool
+	// absentSince is the time at which the last session lost the key. It is zero if the key is
+	// announced or has never been announced.
+	since time.Time
 }
 
-// take brings c in. It returns the gap that c ends, if it does.
+// apply updates p with c. If c ends an interval in which the key was absent, it returns that
+// interval and true.
 func (p *presence) take(c Change) (gap Interval, ended bool) {
 	before := len(p.up)
 	if !c.Announce {

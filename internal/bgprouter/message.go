@@ -51,13 +51,13 @@ const (
 	attrLarge     = 32
 )
 
-// ErrMalformed is wrapped by the errors of messages that are not understood.
+// ErrMalformed is wrapped by the errors for BGP messages that cannot be decoded.
 var ErrMalformed = errors.New("malformed BGP message")
 
 // Notification is the content of a NOTIFICATION message (RFC 4271 section 4.5).
 type Notification struct{ Code, Subcode uint8 }
 
-// Error makes a Notification the error that ends a session.
+// Error implements error, so that a Notification can be returned as the cause of a session's end.
 func (n Notification) Error() string { return fmt.Sprintf("notification %d/%d", n.Code, n.Subcode) }
 
 func message(kind byte, body []byte) []byte {
@@ -91,17 +91,17 @@ func readMessage(r io.Reader, limit int) (kind byte, body []byte, err error) {
 	return header[headerLength-1], body, nil
 }
 
-// open is the content of an OPEN message (RFC 4271 section 4.2).
+// openMessage is the content of an OPEN message (RFC 4271 section 4.2).
 type open struct {
 	asn      flowspec.ASN
 	holdTime time.Duration
 	routerID netip.Addr
-	families []flowspec.Family // of FlowSpec
+	families []flowspec.Family // FlowSpec families
 	unicast  []flowspec.Family
 	extended bool
-	refresh  bool     // RFC 2918; offered, and passed over where others offer it
-	restarts bool     // graceful restart is offered (RFC 4724)
-	restart  *restart // what the other side says of it; nil for nothing
+	refresh  bool     // route refresh (RFC 2918); sent only
+	restarts bool     // offers graceful restart (RFC 4724)
+	restart  *restart // the peer's capability, or nil
 }
 
 func (o *open) marshal() []byte {
@@ -170,7 +170,7 @@ func parseOpen(b []byte) (open, error) {
 	return o, nil
 }
 
-// capabilities reads one optional parameter of capabilities (RFC 5492).
+// parseCapabilities decodes one Capabilities optional parameter (RFC 5492) into o.
 func (o *open) capabilities(b []byte) error {
 	for len(b) > 0 {
 		if len(b) < 2 || len(b) < 2+int(b[1]) {
@@ -192,7 +192,8 @@ func (o *open) capabilities(b []byte) error {
 	return nil
 }
 
-// multiprotocol reads one capability of RFC 4760 section 8. Families that are not known are passed over.
+// parseMultiprotocol decodes one multiprotocol capability (RFC 4760 section 8) into o. It ignores
+// unknown families.
 func (o *open) multiprotocol(v [4]byte) {
 	if v[0] != 0 || v[1] != 1 && v[1] != 2 {
 		return
@@ -205,17 +206,19 @@ func (o *open) multiprotocol(v [4]byte) {
 	}
 }
 
-// update is the content of an UPDATE message as far as FlowSpec and unicast go.
+// updateMessage holds the FlowSpec and unicast content of an UPDATE message.
 type update struct {
-	routes    []Route // announced; they share their attributes
+	routes    []Route // announced routes, with shared attributes
 	withdrawn []flowspec.Key
-	keysOnly  bool           // announced rules are not decoded
-	keys      []flowspec.Key // of those
-	// endOfRIB and endOfUnicast are 0 if the message is no End-of-RIB marker of FlowSpec, or of unicast (RFC 4724 section 2).
+	keysOnly  bool           // do not decode announced rules
+	keys      []flowspec.Key // announced keys, if keysOnly is set
+	// endOfRIB and endOfUnicast are the family of a FlowSpec or unicast End-of-RIB marker (RFC 4724
+	// section 2). They are 0 if the message is not such a marker.
 	endOfRIB, endOfUnicast flowspec.Family
 }
 
-// parseUpdate decodes the body of an UPDATE with four-octet AS numbers. The error tells which part is malformed.
+// parseUpdate decodes the body of an UPDATE with four-octet AS numbers. An error names the
+// malformed part.
 func parseUpdate(b []byte, keysOnly bool) (update, error) {
 	u := update{keysOnly: keysOnly}
 	if bytes.Equal(b, make([]byte, 4)) {
@@ -254,7 +257,7 @@ func parseUpdate(b []byte, keysOnly bool) (update, error) {
 			return u, fmt.Errorf("path attribute %d: %w", kind, err)
 		}
 	}
-	// Two attributes carry actions, and a rule has them in order of type.
+	// Actions come from two attributes, but a Rule needs them sorted by type.
 	slices.SortStableFunc(shared.Rule.Actions, func(a, b flowspec.Action) int { return cmp.Compare(a.Type, b.Type) })
 	if reach != nil {
 		if err := u.reach(reach, shared); err != nil {
@@ -267,6 +270,8 @@ func parseUpdate(b []byte, keysOnly bool) (update, error) {
 	return u, nil
 }
 
+// cutLengthPrefixed splits b into a field that is prefixed with a two-octet length, and the rest.
+// It returns false if b is too short.
 func cut16(b []byte) (part, rest []byte, ok bool) {
 	if len(b) < 2 {
 		return nil, nil, false
@@ -278,7 +283,8 @@ func cut16(b []byte) (part, rest []byte, ok bool) {
 	return b[2 : 2+n], b[2+n:], true
 }
 
-// cutAttribute takes one path attribute off b (RFC 4271 section 4.3).
+// cutAttribute splits the first path attribute off b (RFC 4271 section 4.3). It returns false if b
+// is too short.
 func cutAttribute(b []byte) (kind byte, value, rest []byte, ok bool) {
 	if len(b) < 3 {
 		return 0, nil, nil, false
@@ -295,7 +301,8 @@ func cutAttribute(b []byte) (kind byte, value, rest []byte, ok bool) {
 	return kind, b[3 : 3+n], b[3+n:], true
 }
 
-// attribute reads one attribute other than the MP ones into r. Those that it does not know are passed over.
+// parseAttribute decodes a path attribute other than MP_REACH_NLRI and MP_UNREACH_NLRI into r. It
+// ignores unknown attributes.
 func (r *Route) attribute(kind byte, v []byte) error {
 	ok := true
 	switch kind {
@@ -340,7 +347,8 @@ func (r *Route) attribute(kind byte, v []byte) error {
 	return nil
 }
 
-// eachOf calls f with each n octets of v until it fails.
+// forEachChunk calls f with each n-octet chunk of v and stops at the first error. It fails if the
+// length of v is not a multiple of n.
 func eachOf(v []byte, n int, f func([]byte) error) error {
 	if len(v)%n != 0 {
 		return fmt.Errorf("length %d: %w", len(v), ErrMalformed)
@@ -353,7 +361,8 @@ func eachOf(v []byte, n int, f func([]byte) error) error {
 	return nil
 }
 
-// extended keeps an extended community and, if it is one, the action that it stands for.
+// addExtendedCommunity adds an extended community to r, and also the FlowSpec action that it
+// encodes, if any.
 func (r *Route) extended(c [8]byte) error {
 	r.Extended = append(r.Extended, c)
 	a, known, err := flowspec.DecodeCommunity(c)
@@ -366,7 +375,8 @@ func (r *Route) extended(c [8]byte) error {
 	return nil
 }
 
-// extended6 keeps an IPv6 address specific extended community (RFC 5701) and, if it is one, the action that it stands for.
+// addExtendedCommunity6 adds an IPv6 address specific extended community (RFC 5701) to r, and also
+// the FlowSpec action that it encodes, if any.
 func (r *Route) extended6(c [20]byte) error {
 	r.Extended6 = append(r.Extended6, c)
 	a, known, err := flowspec.DecodeCommunity6(c)
@@ -379,7 +389,7 @@ func (r *Route) extended6(c [20]byte) error {
 	return nil
 }
 
-// asPath reads segments of four-octet AS numbers (RFC 6793).
+// parseASPath decodes AS_PATH segments with four-octet AS numbers (RFC 6793) into r.
 func (r *Route) asPath(v []byte) error {
 	for len(v) > 0 {
 		if len(v) < 2 || len(v) < 2+4*int(v[1]) {
@@ -393,7 +403,8 @@ func (r *Route) asPath(v []byte) error {
 	return nil
 }
 
-// reach reads MP_REACH_NLRI (RFC 4760 section 3).
+// parseMPReach decodes MP_REACH_NLRI (RFC 4760 section 3) into u. Each route gets the path
+// attributes of shared.
 func (u *update) reach(v []byte, shared Route) error {
 	if len(v) < 5 || v[0] != 0 || len(v) < 5+int(v[3]) {
 		return fmt.Errorf("header: %w", ErrMalformed)
@@ -427,7 +438,8 @@ func (u *update) reach(v []byte, shared Route) error {
 	return nil
 }
 
-// cutKeys takes the octets of each NLRI for its key, as they are (RFC 8955 section 4.1).
+// parseKeys appends a key for each FlowSpec NLRI in b (RFC 8955 section 4.1), using its raw octets
+// without decoding them.
 func (u *update) cutKeys(f flowspec.Family, b []byte) error {
 	for len(b) > 0 {
 		n, at := int(b[0]), 1
@@ -443,7 +455,8 @@ func (u *update) cutKeys(f flowspec.Family, b []byte) error {
 	return nil
 }
 
-// unreach reads MP_UNREACH_NLRI (RFC 4760 section 4).
+// parseMPUnreach decodes MP_UNREACH_NLRI (RFC 4760 section 4) into u. An attribute without NLRI is
+// an End-of-RIB marker.
 func (u *update) unreach(v []byte) error {
 	if len(v) < 3 || v[0] != 0 || !isSupportedSAFI(v[2]) {
 		return fmt.Errorf("header: %w", ErrMalformed)
@@ -471,7 +484,7 @@ func (u *update) unreach(v []byte) error {
 
 func isSupportedSAFI(safi byte) bool { return safi == flowspec.SAFI || safi == safiUnicast }
 
-// marshalAnnouncement is the body of an UPDATE that announces r to a neighbour.
+// marshalAnnouncement returns the body of an UPDATE that announces r to a neighbour.
 func marshalAnnouncement(r Route, own flowspec.ASN, external bool) ([]byte, error) {
 	attr := func(b []byte, flags, kind byte, v []byte) []byte {
 		b = append(b, flags|0x10, kind)
@@ -513,7 +526,7 @@ func marshalAnnouncement(r Route, own flowspec.ASN, external bool) ([]byte, erro
 	return updateBody(attr(attrs, 0x80, attrReach, reach)), nil
 }
 
-// marshalWithdrawal is the body of an UPDATE that withdraws m.
+// marshalWithdrawal returns the body of an UPDATE that withdraws m.
 func marshalWithdrawal(m flowspec.Match) ([]byte, error) {
 	v, err := flowspec.AppendNLRI([]byte{0, byte(m.Family), flowspec.SAFI}, m)
 	if err != nil {

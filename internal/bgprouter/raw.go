@@ -2,9 +2,9 @@ package bgprouter
 
 import "github.com/tidegate/tidegate/bgp/flowspec"
 
-// Send sends one UPDATE message to a session, with body as what follows the header (RFC 4271 section 4.3), whatever that
-// is: what an UPDATE must not look like can be tried on another router. It returns when the message is queued; the
-// Router's own table and what Announce keeps know nothing of it.
+// Send queues an UPDATE with an arbitrary body (RFC 4271 section 4.3) on a session, so that tests
+// can send malformed messages to another router. It does not change the Router's table or the
+// routes stored by Announce.
 func (r *Router) Send(id SessionID, body []byte) error {
 	s, err := r.session(id)
 	if err != nil {
@@ -14,8 +14,8 @@ func (r *Router) Send(id SessionID, body []byte) error {
 	return nil
 }
 
-// Refresh asks the other side of a session to announce all FlowSpec rules of family f again (RFC 2918), which needs
-// Config.RouteRefresh. What it answers, it answers after it has dealt with all that was sent before.
+// Refresh sends a ROUTE-REFRESH (RFC 2918) for the FlowSpec rules of family f. It requires
+// Config.RouteRefresh. The peer responds after it has processed all earlier messages.
 func (r *Router) Refresh(id SessionID, f flowspec.Family) error {
 	s, err := r.session(id)
 	if err != nil {

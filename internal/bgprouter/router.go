@@ -1,9 +1,14 @@
-// Package bgprouter has an edge router in a box: it speaks BGP over TCP, records every FlowSpec rule and every unicast
-// route that it hears with its path attributes, and can misbehave on request. Tests use it as a witness, and `tidegate demo` as its edge router.
+// Package bgprouter implements a minimal BGP router. It records the FlowSpec rules and unicast
+// routes that it receives, with their path attributes, and can simulate faults. It does not filter
+// or forward packets.
 //
-// It owns its own reading of BGP, apart from GoBGP, so that a mistake of the speaker's library is not repeated by the
-// witness; rules are decoded by package flowspec. It enforces nothing and forwards nothing. What a session announced is gone
-// when the session is, unless Config.Restart asks for graceful restart. The lab's edge router (internal/router/enforcer) hears with it too.
+// A Router runs Sessions and stores their Routes in a Table. It removes a session's routes when the
+// session ends, unless Config.Restart enables graceful restart. Tests use a Router to observe the
+// speaker, `tidegate demo` uses it as its edge router, and package enforcer uses it to receive
+// rules.
+//
+// The package parses BGP messages itself, independently of GoBGP, so that it does not repeat that
+// library's mistakes. Rules are decoded by package flowspec.
 package bgprouter
 
 import (
@@ -23,124 +28,142 @@ import (
 
 // Config describes a Router.
 type Config struct {
-	// Addr is where it listens; a zero one means 127.0.0.1 and a free port.
+	// Addr is the listen address. The zero value means 127.0.0.1 with a free port.
 	Addr netip.AddrPort
 	ASN  flowspec.ASN
-	// RouterID is its BGP identifier; zero means 192.0.2.1.
+	// RouterID is the BGP identifier. The zero value means 192.0.2.1.
 	RouterID netip.Addr
 	// HoldTime is proposed in OPEN; zero means 90 s.
 	HoldTime time.Duration
-	// Families are those of FlowSpec that it offers; nil means IPv4 and IPv6, or none if Unicast is set.
+	// Families lists the FlowSpec families to offer. Nil means IPv4 and IPv6, or none if Unicast is
+	// set.
 	Families []flowspec.Family
-	// Unicast are the families of plain unicast routes that it offers; nil means none.
+	// Unicast lists the unicast families to offer. Nil means none.
 	Unicast []flowspec.Family
 	// ExtendedMessages offers messages up to 65,535 octets (RFC 8654).
 	ExtendedMessages bool
-	// RouteRefresh offers to ask for all routes again (RFC 2918); see Refresh.
+	// RouteRefresh offers the route refresh capability (RFC 2918); see Router.Refresh.
 	RouteRefresh bool
-	// Restart is how long the routes of a neighbour are kept at most when its session breaks off, if it asks for graceful
-	// restart (RFC 4724); 0: they are gone with the session.
+	// Restart is the maximum time for which the routes of a failed session are retained, if the
+	// neighbour offers graceful restart (RFC 4724). Zero disables graceful restart.
 	Restart time.Duration
-	// NoEndOfRIB makes the router forget the End-of-RIB markers that it owes a neighbour by offering graceful restart.
+	// NoEndOfRIB makes the Router omit the End-of-RIB markers that it must send when it offers
+	// graceful restart.
 	NoEndOfRIB bool
-	// Password signs every session by TCP-MD5 (RFC 2385): who has another one, or none, is not heard at all. Empty: none.
-	// It needs Linux, and is the same for all IPv4 or all IPv6 neighbours, of whichever family Addr is.
+	// Password, if not empty, enables TCP-MD5 (RFC 2385), so that peers with a different password
+	// or none cannot connect. It requires Linux, and applies to all neighbours in the address
+	// family of Addr.
 	Password string
-	// Accepts reports whether an address may connect; others are closed before anything is read or sent. Nil: any may.
+	// Accepts reports whether an address may connect. Other connections are closed before any data
+	// is exchanged. If Accepts is nil, any address may connect.
 	Accepts func(netip.Addr) bool
-	// ReadBuffer is the size of the kernel's receive buffer in octets, so that a router that has stopped reading is
-	// felt soon; 0 leaves the kernel's default.
+	// ReadBuffer is the size of the socket receive buffer in octets, or 0 for the kernel's default.
+	// With a small buffer, the peer notices sooner that the Router has stopped reading.
 	ReadBuffer int
-	// HistoryLimit is how many Changes are kept for History and Absent, over all keys; 0 means 500,000, which take
-	// some 40 MB. When there are more, the oldest is forgotten. What is kept of a key is judged right: a gap that a
-	// forgotten loss began is reported in full as long as it lasts and when a kept announcement ends it. A gap that
-	// ended in forgotten time is not reported, and a key of which every Change is forgotten and that nobody
-	// announces is as if it had never been heard.
+	// HistoryLimit is the total number of Changes kept for History and Absent. Zero means 500,000,
+	// which use about 40 MB. Beyond the limit, the oldest Change is dropped.
+	//
+	// Absent still reports a gap in full if just the Change that started it was dropped. It omits a
+	// gap whose ending Change was dropped too. A key with no remaining Changes that no session
+	// announces is treated as never received.
 	HistoryLimit int
-	// Forgets makes the Router count the routes that it hears and keep none, so that a test can measure what the speaker keeps.
-	// It does not decode announced rules: OnUpdate gets their Keys, an empty table, and no EndOfRIB.
+	// CountOnly makes the Router count received routes without storing them, so that a test can
+	// measure the speaker's own memory use. Announced rules are not decoded: OnUpdate receives
+	// their Keys, an empty table, and no EndOfRIB.
 	Forgets bool
-	// KeepUpdates records every UPDATE for Updates. It costs memory for as long as the Router lives.
+	// KeepUpdates records every UPDATE for Router.Updates. The records are kept in memory for the
+	// Router's lifetime.
 	KeepUpdates bool
-	// Chokes reports whether the router does not accept a rule: it then ends the session with a NOTIFICATION 3/10, and takes
-	// nothing of the UPDATE. Nil: it bears all.
+	// Rejects reports whether the Router rejects the rule with a key. The Router then ignores the
+	// whole UPDATE and ends the session with NOTIFICATION 3/10. If Rejects is nil, all rules are
+	// accepted.
 	Chokes func(flowspec.Key) bool
-	// ChokesSilently has it close the connection instead, without the NOTIFICATION.
+	// RejectsSilently makes the Router close the connection without a NOTIFICATION when it rejects
+	// a rule.
 	ChokesSilently bool
-	// Limit is how many routes of one family a session may bring: at more the Router ends it with a Cease (RFC 4486). TellsLimit
-	// has that carry the family and the limit, as FRR does and BIRD does not. Nil: any number.
+	// Limit returns the maximum number of routes per family and session; nil means no limit. The
+	// Router ends a session that exceeds it with a Cease (RFC 4486). If SendsLimit is set, the
+	// Cease includes the family and the limit, as it does with FRR but not with BIRD.
 	Limit      func() int
 	TellsLimit bool
-	// OnUpdate is called for each UPDATE after it was taken into the table, in order of arrival over all sessions,
-	// with the table as it is then. The table must not be kept, and no method of the Router be called. Nil for none.
+	// OnUpdate, if not nil, is called with the current table after each UPDATE has been applied, in
+	// order of arrival across all sessions. It must not retain the table or call methods of the
+	// Router.
 	OnUpdate func(Update, Table)
-	// OnSession is called when a session comes up or goes down, under the same conditions. Nil for none.
+	// OnSession, if not nil, is called when a session comes up or goes down, or when its stale
+	// routes expire. It must not call methods of the Router.
 	OnSession func(Session)
 }
 
-// Update is one UPDATE message.
+// Update describes a received UPDATE message.
 type Update struct {
-	Seq       uint64 // from 1, in order of arrival over all sessions
+	Seq       uint64 // arrival order across sessions, from 1
 	At        time.Time
 	Session   SessionID
-	Length    int // octets, with the header
+	Length    int // in octets, including the header
 	Announced []Route
-	Keys      []flowspec.Key // with Config.Forgets: those of the announced rules, which are not in Announced
+	// Keys lists the announced FlowSpec rules if Config.CountOnly is set. These rules are then not
+	// in Announced.
+	Keys      []flowspec.Key
 	Withdrawn []flowspec.Key
-	EndOfRIB  flowspec.Family // 0 if it is no End-of-RIB marker of FlowSpec
+	EndOfRIB  flowspec.Family // family of a FlowSpec End-of-RIB, or 0
 
-	EndOfUnicast flowspec.Family // the same for unicast routes
+	EndOfUnicast flowspec.Family // family of a unicast End-of-RIB, or 0
 }
 
-// Session is one BGP session, past or present.
+// Session describes a current or past BGP session.
 type Session struct {
 	ID       SessionID
-	RouterID netip.Addr // of the other side
+	RouterID netip.Addr // the peer's BGP identifier
 	ASN      flowspec.ASN
-	Local    netip.AddrPort // of this router, where the other side connected
+	Local    netip.AddrPort // this router's end of the connection
 	Remote   netip.AddrPort
-	Families []flowspec.Family // of FlowSpec, that both sides offer
-	Unicast  []flowspec.Family // of unicast, that both sides offer
+	Families []flowspec.Family // negotiated FlowSpec families
+	Unicast  []flowspec.Family // negotiated unicast families
 	HoldTime time.Duration
-	Extended bool // messages up to 65,535 octets are agreed
-	Graceful bool // the other side offers graceful restart, and so sends End-of-RIB
+	Extended bool // extended messages were negotiated
+	// Graceful is true if the peer offers graceful restart, and therefore sends End-of-RIB.
+	Graceful bool
 	Up       time.Time
-	Down     time.Time // zero while it is up
-	Why      string    // it went down
-	// KeptUntil is how long its routes outlive it at most, by graceful restart; zero if they do not, or not any more.
+	Down     time.Time // zero while the session is up
+	Why      string    // why the session went down
+	// KeptUntil is the time until which graceful restart retains the routes of the closed session.
+	// It is zero if they are not, or no longer, retained.
 	KeptUntil time.Time
 }
 
-// neighbour tells who has one session at a time: a speaker, at one address of this router. With another address it may have
-// another session, for other families.
+// neighbourID identifies a neighbour, which has one session at a time, by its router ID and the
+// local address of the session. A speaker may have a second session, for other families, with
+// another local address.
 type neighbour struct{ routerID, local netip.Addr }
 
 func (s *Session) neighbour() neighbour { return neighbour{s.RouterID, s.Local.Addr()} }
 
-// Router is an edge router. Make one with NewRouter.
+// Router is a BGP router that records the routes it receives. Create it with NewRouter.
 type Router struct {
 	cfg      Config
 	listener *net.TCPListener
 	wg       sync.WaitGroup
 
-	mu       sync.Mutex // guards what follows
+	mu       sync.Mutex // guards the fields below
 	changed  chan struct{}
 	table    Table
 	history  history
 	sessions []Session
 	live     map[SessionID]*session
-	own      map[flowspec.Key]Route // what it announces itself
+	own      map[flowspec.Key]Route // routes added by Announce
 	stale    map[neighbour]*stale
 	updates  []Update
 	seq      uint64
-	heard    uint64        // routes announced to us, ever
-	lost     uint64        // routes withdrawn, ever
-	gate     chan struct{} // closed while it reads
+	heard    uint64        // total announcements received
+	lost     uint64        // total withdrawals received
+	gate     chan struct{} // closed while reading is enabled
 	conns    map[net.Conn]bool
 	closed   bool
 }
 
-// NewRouter opens the listening socket, so that Addr is known; nothing is answered before Run.
+// NewRouter returns a Router with an open listening socket, so that Addr is known. Connections are
+// not served until Run is called.
 func NewRouter(cfg Config) (*Router, error) {
 	if !cfg.Addr.IsValid() {
 		cfg.Addr = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), 0)
@@ -178,7 +201,7 @@ func NewRouter(cfg Config) (*Router, error) {
 // listen opens the listening socket.
 func (c *Config) listen() (*net.TCPListener, error) {
 	lc := net.ListenConfig{Control: c.control()}
-	lc.SetMultipathTCP(false) // the kernel signs plain TCP only
+	lc.SetMultipathTCP(false) // TCP-MD5 works only with plain TCP.
 	l, err := lc.Listen(context.Background(), "tcp", c.Addr.String())
 	if err != nil {
 		return nil, err
@@ -190,7 +213,8 @@ func (c *Config) listen() (*net.TCPListener, error) {
 	return tcp, nil
 }
 
-// control prepares a socket; nil: there is nothing to prepare.
+// socketControl returns a function that enables TCP-MD5 on a socket, or nil if no password is
+// configured.
 func (c *Config) control() func(network, address string, raw syscall.RawConn) error {
 	if c.Password == "" {
 		return nil
@@ -198,10 +222,11 @@ func (c *Config) control() func(network, address string, raw syscall.RawConn) er
 	return func(_, _ string, raw syscall.RawConn) error { return tcpmd5.Sign(raw, c.Password) }
 }
 
-// Addr is where the Router listens.
+// Addr returns the address on which the Router listens.
 func (r *Router) Addr() netip.AddrPort { return addrPort(r.listener.Addr()) }
 
-// addrPort is the address of a TCP socket; zero for any other.
+// addrPort converts a TCP address to an AddrPort. It returns the zero value for other address
+// types.
 func addrPort(a net.Addr) netip.AddrPort {
 	if tcp, ok := a.(*net.TCPAddr); ok {
 		return tcp.AddrPort()
@@ -209,7 +234,8 @@ func addrPort(a net.Addr) netip.AddrPort {
 	return netip.AddrPort{}
 }
 
-// Run accepts sessions until ctx is done, then closes all of them and returns nil. A Router runs once.
+// Run accepts sessions until ctx is done, then closes all of them and returns nil. It may be called
+// once.
 func (r *Router) Run(ctx context.Context) error {
 	stop := context.AfterFunc(ctx, r.shut)
 	defer stop()
@@ -231,8 +257,9 @@ func (r *Router) Run(ctx context.Context) error {
 	}
 }
 
-// Dial opens a session to another router or speaker, as a neighbour that connects by itself, from the address where the
-// Router listens. It returns when the TCP connection stands; the session ends with Run.
+// Dial actively opens a session to another BGP speaker, from the Router's listen address if
+// possible. It returns once the TCP connection is established. The session ends at the latest when
+// Run returns.
 func (r *Router) Dial(ctx context.Context, to netip.AddrPort) error {
 	d := net.Dialer{Control: r.cfg.control()}
 	if from := r.Addr().Addr(); !from.IsUnspecified() && from.Is4() == to.Addr().Is4() {
@@ -276,14 +303,15 @@ func (r *Router) shut() {
 	r.setReading(true)
 }
 
-// notify wakes everybody who waits for a change. It runs under mu.
+// wakeWaiters makes the callers of Wait evaluate their conditions again. The caller must hold r.mu.
 func (r *Router) notify() {
 	close(r.changed)
 	r.changed = make(chan struct{})
 }
 
-// Wait returns nil when cond says so, or ctx's error. cond is called under a lock whenever something changed: it must
-// not keep the Table and must not call the Router.
+// Wait blocks until cond returns true, or returns an error when ctx is done. It calls cond with the
+// Router locked, initially and after each change. cond must not retain the Table or call methods of
+// the Router.
 func (r *Router) Wait(ctx context.Context, cond func(Table, []Session) bool) error {
 	for {
 		r.mu.Lock()
@@ -301,12 +329,13 @@ func (r *Router) Wait(ctx context.Context, cond func(Table, []Session) bool) err
 	}
 }
 
-// WaitRoutes is Wait for a condition on the table only.
+// WaitRoutes is like Wait, for a condition that depends just on the table.
 func (r *Router) WaitRoutes(ctx context.Context, cond func(Table) bool) error {
 	return r.Wait(ctx, func(t Table, _ []Session) bool { return cond(t) })
 }
 
-// WaitSession waits until a session with the speaker of that router id is up and returns it.
+// WaitSession waits until a session with the speaker that has router ID id is up, and returns that
+// session.
 func (r *Router) WaitSession(ctx context.Context, id netip.Addr) (Session, error) {
 	var found Session
 	err := r.Wait(ctx, func(_ Table, all []Session) bool {
@@ -321,51 +350,54 @@ func (r *Router) WaitSession(ctx context.Context, id netip.Addr) (Session, error
 	return found, err
 }
 
-// Table is a copy of what the Router has heard and not lost.
+// Table returns a copy of the current routing table.
 func (r *Router) Table() Table {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.table.clone()
 }
 
-// Sessions are all sessions that ever came up, oldest first.
+// Sessions returns all sessions that have ever been established, oldest first.
 func (r *Router) Sessions() []Session {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.Clone(r.sessions)
 }
 
-// Updates are all UPDATE messages in order of arrival, if Config.KeepUpdates is set.
+// Updates returns all received UPDATE messages in order of arrival, if Config.KeepUpdates is set.
 func (r *Router) Updates() []Update {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.Clone(r.updates)
 }
 
-// Counts are the numbers of routes announced and withdrawn so far, repetitions included.
+// Counts returns the total numbers of announcements and withdrawals received, including repeated
+// ones.
 func (r *Router) Counts() (announced, withdrawn uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.heard, r.lost
 }
 
-// History is the life of k as far as Config.HistoryLimit lets it be kept: every announcement and loss, oldest first.
+// History returns the announcements and losses of k, oldest first, as far as Config.HistoryLimit
+// retains them.
 func (r *Router) History(k flowspec.Key) []Change {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.Clone(r.history.of(k).kept)
 }
 
-// Absent are the times in which no session announced k, after it was first announced, as far as Config.HistoryLimit
-// lets them be known.
+// Absent returns the intervals after the first announcement of k in which no session announced it,
+// as far as Config.HistoryLimit retains them.
 func (r *Router) Absent(k flowspec.Key) []Interval {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.history.of(k).absent()
 }
 
-// StopReading makes the Router read nothing more from any session while it goes on sending keepalives, like a router
-// whose BGP process hangs behind a live keepalive thread. StartReading ends it.
+// StopReading makes the Router stop reading from all sessions while it continues to send
+// keepalives. This simulates a router whose BGP process hangs while its keepalive thread still
+// runs.
 func (r *Router) StopReading() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -404,7 +436,7 @@ func (r *Router) Reset(id SessionID, n Notification) error {
 	return s.end(n)
 }
 
-// Cut ends a session without a word, as a broken line does.
+// Cut closes the connection of a session without a NOTIFICATION, to simulate a connection failure.
 func (r *Router) Cut(id SessionID) error {
 	s, err := r.session(id)
 	if err != nil {
@@ -425,9 +457,11 @@ func (r *Router) session(id SessionID) (*session, error) {
 	return nil, fmt.Errorf("cannot use session %d: %w", id, ErrNoSession)
 }
 
-// Announce sends a rule, or a unicast route, to every session, now and when one comes up later. Of route it uses Rule, or
-// Unicast, Prefix, NextHop and Communities, and MED, Origin and, over iBGP, LocalPref, where 0 means 100; the same key
-// again replaces it.
+// Announce advertises a FlowSpec rule or a unicast route to all current and future sessions that
+// support its family, replacing any route with the same key.
+//
+// It uses the field Rule or, for a unicast route, the fields Unicast, Prefix, NextHop and
+// Communities. It also sends MED, Origin and, over iBGP, LocalPref, where 0 means 100.
 func (r *Router) Announce(route Route) error {
 	if route.Key = route.Rule.Match.Key(); route.Unicast {
 		if !route.Prefix.IsValid() {
@@ -440,13 +474,15 @@ func (r *Router) Announce(route Route) error {
 	}, func(s *session) bool { return s.carries(&route) })
 }
 
-// Withdraw takes back what Announce sent.
+// Withdraw withdraws a FlowSpec rule that Announce has advertised.
 func (r *Router) Withdraw(m flowspec.Match) error {
 	return r.originate(func() { delete(r.own, m.Key()) }, func(*session) ([]byte, error) {
 		return marshalWithdrawal(m)
 	}, func(s *session) bool { return slices.Contains(s.info.Families, m.Family) })
 }
 
+// originate calls change with r.mu held. It then sends the UPDATE built by body on each established
+// session for which carries returns true.
 func (r *Router) originate(change func(), body func(*session) ([]byte, error), carries func(*session) bool) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()

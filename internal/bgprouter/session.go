@@ -13,26 +13,27 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// session is one conversation. Its messages go out through a queue of their own goroutine, so that nobody who holds
-// the Router's lock waits for a neighbour.
+// session is the state of one BGP connection. A separate goroutine writes its queued messages, so
+// that code that holds the Router's lock does not block on a neighbour.
 type session struct {
 	conn     net.Conn
 	info     Session
 	external bool
-	restart  *restart // what the neighbour says of graceful restart; nil for nothing
-	says     []byte   // data of the NOTIFICATION that ends it
-	retired  bool     // it is known to be over; guarded by the Router's mu
+	restart  *restart // nil if the peer does not offer it
+	says     []byte   // data for the final NOTIFICATION
+	retired  bool     // session has ended; guarded by Router.mu
 
 	mu    sync.Mutex // guards queue
 	queue [][]byte
-	more  chan struct{} // holds one token when queue may have grown
-	over  chan struct{} // closed by finish
+	more  chan struct{} // signals that queue may have grown
+	over  chan struct{} // closed by stop
 }
 
-// writeTimeout bounds one write; a neighbour that takes longer is given up.
+// writeTimeout limits the duration of one write. If it expires, the connection is closed.
 const writeTimeout = 10 * time.Second
 
-// converse leads a session from OPEN to its end (RFC 4271 section 8, without the states that a test needs not).
+// runSession runs a BGP session on conn from the OPEN exchange to its end. It implements a
+// simplified form of the state machine in RFC 4271 section 8.
 func (r *Router) converse(conn net.Conn) {
 	s := &session{conn: conn, more: make(chan struct{}, 1), over: make(chan struct{})}
 	if tcp, ok := conn.(*net.TCPConn); ok && r.cfg.ReadBuffer > 0 {
@@ -45,7 +46,7 @@ func (r *Router) converse(conn net.Conn) {
 
 	in := bufio.NewReaderSize(conn, 64<<10)
 	if r.cfg.ReadBuffer > 0 {
-		in = bufio.NewReaderSize(conn, 512) // do not read on what the kernel would have to keep
+		in = bufio.NewReaderSize(conn, 512) // Limit read-ahead, so the socket buffer fills.
 	}
 	err := r.open(s, in)
 	if err == nil {
@@ -60,10 +61,10 @@ func (r *Router) converse(conn net.Conn) {
 	}
 }
 
-// errHeard marks a Notification that came from the other side.
+// errPeerNotification marks a Notification as received from the peer, so that it is not sent back.
 var errHeard = errors.New("received")
 
-// open exchanges OPEN and the first KEEPALIVE.
+// handshake exchanges OPEN and the first KEEPALIVE, and stores the negotiated parameters in s.
 func (r *Router) open(s *session, in *bufio.Reader) error {
 	own := open{
 		asn: r.cfg.ASN, holdTime: r.cfg.HoldTime, routerID: r.cfg.RouterID,
@@ -106,12 +107,12 @@ func (r *Router) open(s *session, in *bufio.Reader) error {
 	return nil
 }
 
-// common is what is in both of a and b.
+// commonFamilies returns the families that are in both a and b.
 func common(a, b []flowspec.Family) []flowspec.Family {
 	return slices.DeleteFunc(slices.Clone(a), func(f flowspec.Family) bool { return !slices.Contains(b, f) })
 }
 
-// carries reports whether r can be announced in s.
+// carries reports whether the session has negotiated the address family of r.
 func (s *session) carries(r *Route) bool {
 	if r.Unicast {
 		return slices.Contains(s.info.Unicast, flowspec.Family(afiOf(r.Prefix)))
@@ -119,7 +120,7 @@ func (s *session) carries(r *Route) bool {
 	return slices.Contains(s.info.Families, r.Rule.Match.Family)
 }
 
-// listen reads messages until the session ends, and returns why.
+// readLoop processes received messages until the session ends, and returns the cause.
 func (r *Router) listen(s *session, in *bufio.Reader) error {
 	limit := maxMessageLength
 	if s.info.Extended {
@@ -167,7 +168,8 @@ func (r *Router) listen(s *session, in *bufio.Reader) error {
 	}
 }
 
-// pass waits while the Router does not read, and arms the hold timer.
+// prepareRead blocks while StopReading is in effect, and then sets the read deadline to the hold
+// time.
 func (r *Router) pass(s *session) error {
 	r.mu.Lock()
 	gate := r.gate
@@ -179,14 +181,15 @@ func (r *Router) pass(s *session) error {
 	return s.conn.SetReadDeadline(time.Now().Add(s.info.HoldTime))
 }
 
-// begin makes the session known, ends an older one of the same speaker, and sends what the Router announces itself.
+// registerSession records s as established, closes any older session with the same neighbour, and
+// sends the routes that the Router originates.
 func (r *Router) begin(s *session) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, old := range r.live {
 		if old.info.neighbour() == s.info.neighbour() {
 			if r.cfg.Restart > 0 {
-				r.retire(old, errReplaced) // before the new one is asked what it kept
+				r.retire(old, errReplaced) // must precede dropUnpreservedFamilies
 			}
 			old.conn.Close() //nolint:errcheck // Its conversation sees the read error.
 		}
@@ -210,17 +213,19 @@ func (r *Router) begin(s *session) {
 	r.tell(s.info)
 }
 
-// errReplaced is why a session ends when its neighbour opens another one.
+// errReplaced is the cause recorded for a session whose neighbour has opened a new one.
 var errReplaced = errors.New("the neighbour opened another session")
 
-// finish forgets what the session announced, unless it is to be kept.
+// retireSession records that s has ended, and removes its routes unless graceful restart retains
+// them.
 func (r *Router) finish(s *session, why error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.retire(s, why)
 }
 
-// retire is finish for who holds mu. The second time it does nothing.
+// retireSessionLocked is like retireSession, but the caller must hold r.mu. Repeated calls for a
+// session do nothing.
 func (r *Router) retire(s *session, why error) {
 	if s.retired {
 		return
@@ -239,14 +244,15 @@ func (r *Router) retire(s *session, why error) {
 	r.tell(s.info)
 }
 
-// take brings an UPDATE into the table.
+// applyUpdate applies an UPDATE received on s to the table and the history, and calls
+// Config.OnUpdate. length is the size of the message in octets.
 func (r *Router) take(s *session, u update, length int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := time.Now()
 	r.seq++
 	if s.retired {
-		return // the neighbour speaks in another session by now
+		return // A newer session has replaced s.
 	}
 	if r.cfg.Forgets {
 		r.heard += uint64(len(u.routes) + len(u.keys))
@@ -292,7 +298,8 @@ func (r *Router) take(s *session, u update, length int) {
 	r.notify()
 }
 
-// overLimit reports whether a session has brought more routes of one family than it may.
+// overLimit reports whether s has more routes of one family than Config.Limit allows. If so and
+// Config.SendsLimit is set, it stores the data for the Cease in s.
 func (r *Router) overLimit(s *session) bool {
 	if r.cfg.Limit == nil {
 		return false
@@ -317,7 +324,8 @@ func (r *Router) overLimit(s *session) bool {
 	return false
 }
 
-// forget takes one session's route of k out of the table. It runs under mu.
+// removeRoute removes the route for k that session id announced, and records the loss in the
+// history. The caller must hold r.mu.
 func (r *Router) forget(k flowspec.Key, id SessionID, seq uint64, now time.Time) {
 	delete(r.table.routes[k], id)
 	if len(r.table.routes[k]) == 0 {
@@ -337,7 +345,7 @@ func (s *session) send(kind byte, body []byte) {
 	}
 }
 
-// write sends what is queued until finish.
+// writeLoop writes the queued messages to the connection until stop is called.
 func (s *session) write() {
 	for {
 		s.mu.Lock()
@@ -377,19 +385,19 @@ func (s *session) keepAlive(every time.Duration) {
 	}
 }
 
-// end sends a NOTIFICATION and closes the connection.
+// closeWithNotification sends a NOTIFICATION and closes the connection.
 func (s *session) end(n Notification) error {
 	// The previous write deadline may have passed. If setting it fails, the write fails too.
 	_ = s.conn.SetWriteDeadline(time.Now().Add(writeTimeout))
 	_, err := s.conn.Write(message(typeNotification, append([]byte{n.Code, n.Subcode}, s.says...)))
-	// The other side may have answered by hanging up, so that the connection is closed already.
+	// The connection may already be closed, because the peer disconnects on a NOTIFICATION.
 	if closing := s.conn.Close(); !errors.Is(closing, net.ErrClosed) {
 		err = errors.Join(err, closing)
 	}
 	return err
 }
 
-// finish closes the connection and ends the goroutines.
+// stop closes the connection and stops the session's writer and keepalive goroutines.
 func (s *session) finish() {
 	close(s.over)
 	s.conn.Close() //nolint:errcheck // It may be closed already.

@@ -12,11 +12,16 @@ import (
 // SessionID numbers the sessions of a Router in the order in which they came up, from 1.
 type SessionID uint64
 
-// Route is one rule, or one unicast route, as it was heard, with its path attributes.
+// Route is a FlowSpec rule or a unicast route, with its path attributes.
 type Route struct {
-	Key  flowspec.Key  // of a unicast route the AFI octet, 0 and the NLRI octets
-	Rule flowspec.Rule // the match, and those extended communities that are actions; a unicast route has none
-	// Unicast says that it is a plain unicast route (SAFI 1) to Prefix over NextHop, and no rule.
+	// Key identifies the route. For a unicast route, it consists of the AFI octet, a zero octet and
+	// the NLRI.
+	Key flowspec.Key
+	// Rule holds the match and the actions decoded from extended communities. A unicast route has
+	// no match.
+	Rule flowspec.Rule
+	// Unicast is true for a unicast route (SAFI 1) to Prefix via NextHop, and false for a FlowSpec
+	// rule.
 	Unicast       bool
 	Prefix        netip.Prefix
 	NextHop       netip.Addr
@@ -32,23 +37,24 @@ type Route struct {
 	Extended6     [][20]byte // IPv6 address specific (RFC 5701)
 
 	Session  SessionID
-	From     netip.Addr // router id of the speaker
-	External bool       // heard over eBGP
-	Since    time.Time  // when this version was heard
+	From     netip.Addr // router ID of the announcing speaker
+	External bool       // received over eBGP
+	Since    time.Time  // when this version was received
 }
 
-// Table is what a Router has heard and not lost: for each key, one Route per session that announces it.
+// Table holds the current routes of a Router: for each key, one Route per session that announces
+// it.
 type Table struct {
 	routes map[flowspec.Key]map[SessionID]Route
 }
 
-// Len is the number of keys that at least one session announces.
+// Len returns the number of keys that at least one session announces.
 func (t Table) Len() int { return len(t.routes) }
 
 // Has reports whether at least one session announces k.
 func (t Table) Has(k flowspec.Key) bool { return len(t.routes[k]) > 0 }
 
-// Keys are the keys that at least one session announces, in ascending order.
+// Keys returns the keys that at least one session announces, in ascending order.
 func (t Table) Keys() []flowspec.Key {
 	out := make([]flowspec.Key, 0, len(t.routes))
 	for k := range t.routes {
@@ -58,7 +64,7 @@ func (t Table) Keys() []flowspec.Key {
 	return out
 }
 
-// Paths are the routes of k, best first.
+// Paths returns the routes for k, best first.
 func (t Table) Paths(k flowspec.Key) []Route {
 	out := make([]Route, 0, len(t.routes[k]))
 	for _, r := range t.routes[k] {
@@ -68,7 +74,7 @@ func (t Table) Paths(k flowspec.Key) []Route {
 	return out
 }
 
-// Best is the route of k that a router would use.
+// Best returns the best route for k, and false if there is none.
 func (t Table) Best(k flowspec.Key) (Route, bool) {
 	if paths := t.Paths(k); len(paths) > 0 {
 		return paths[0], true
@@ -76,8 +82,8 @@ func (t Table) Best(k flowspec.Key) (Route, bool) {
 	return Route{}, false
 }
 
-// Matching calls f with the best route of every rule that p matches, in no order, until f returns false. Unicast
-// routes are no rules.
+// Matching calls f with the best route of each FlowSpec rule that matches p, in unspecified order,
+// until f returns false. It skips unicast routes.
 func (t Table) Matching(p *flowspec.Packet, f func(Route) bool) {
 	for k, paths := range t.routes {
 		for _, r := range paths {
@@ -92,7 +98,7 @@ func (t Table) Matching(p *flowspec.Packet, f func(Route) bool) {
 	}
 }
 
-// clone makes a Table that nobody changes.
+// clone returns a copy of t that later updates do not affect.
 func (t Table) clone() Table {
 	c := Table{routes: make(map[flowspec.Key]map[SessionID]Route, len(t.routes))}
 	for k, paths := range t.routes {
@@ -105,11 +111,13 @@ func (t Table) clone() Table {
 	return c
 }
 
-// compare orders routes of one key, best first, by RFC 4271 section 9.1.2.2 as far as it applies to FlowSpec rules
-// that their originators announce directly: highest LOCAL_PREF (9.1.1), shortest AS_PATH (a), lowest ORIGIN (b),
-// lowest MED if the neighbouring AS is the same, where none is 0 (c), eBGP before iBGP (d), lowest router id (f). The
-// distance to the next hop (e) does not apply, since FlowSpec has none. Routers often prefer the oldest eBGP path
-// before (f); this one does not, so that results repeat.
+// comparePaths orders the routes of one key, best first. It follows RFC 4271 section 9.1.2.2 as far
+// as it applies to directly announced FlowSpec rules: highest LOCAL_PREF (9.1.1), shortest AS_PATH
+// (a), lowest ORIGIN (b), lowest MED if the neighbouring AS is the same, with a missing MED as 0
+// (c), eBGP before iBGP (d), and lowest router ID (f).
+//
+// The distance to the next hop (e) does not apply, because FlowSpec has no next hop. Many routers
+// prefer the oldest eBGP path before (f). This one does not, so that results are reproducible.
 func compare(a, b Route) int {
 	med := 0
 	if neighbourAS(a) == neighbourAS(b) {
@@ -132,7 +140,7 @@ func compare(a, b Route) int {
 	)
 }
 
-// neighbourAS is the AS that a route came from; 0 for our own.
+// neighbourAS returns the first AS in the path of r, or 0 if the path is empty.
 func neighbourAS(r Route) flowspec.ASN {
 	if len(r.ASPath) == 0 {
 		return 0

@@ -11,8 +11,8 @@ import (
 // safiUnicast is the SAFI of plain unicast routes (RFC 4760 section 6).
 const safiUnicast = 1
 
-// unicastKey is the key of the unicast route to p: the AFI octet, 0, and the NLRI octets. No component of a FlowSpec
-// rule has type 0, so it is never a rule's.
+// unicastKey returns the key of the unicast route to p: the AFI octet, a zero octet and the NLRI.
+// It cannot collide with the key of a FlowSpec rule, because no component has type 0.
 func unicastKey(p netip.Prefix) flowspec.Key {
 	return flowspec.Key(appendPrefix([]byte{afiOf(p), 0}, p))
 }
@@ -30,7 +30,8 @@ func appendPrefix(b []byte, p netip.Prefix) []byte {
 	return append(b, p.Addr().AsSlice()[:(p.Bits()+7)/8]...)
 }
 
-// eachPrefix calls f with each prefix of a list of NLRI (RFC 4271 section 4.3), masked.
+// eachPrefix decodes a list of unicast NLRI (RFC 4271 section 4.3) and calls f with each prefix,
+// with its host bits cleared.
 func eachPrefix(family flowspec.Family, b []byte, f func(netip.Prefix)) error {
 	size := 4
 	switch family {
@@ -55,7 +56,7 @@ func eachPrefix(family flowspec.Family, b []byte, f func(netip.Prefix)) error {
 	return nil
 }
 
-// to is the unicast route to p with the attributes of r.
+// withPrefix returns a unicast route to p with the path attributes of r.
 func (r Route) to(p netip.Prefix) Route {
 	r.Unicast = true
 	r.Prefix = p
@@ -63,7 +64,8 @@ func (r Route) to(p netip.Prefix) Route {
 	return r
 }
 
-// marshalUnicast is the body of an UPDATE that announces r: IPv4 as RFC 4271 has it, IPv6 in MP_REACH_NLRI.
+// marshalUnicast returns the body of an UPDATE that announces the unicast route r. IPv4 prefixes
+// use the NLRI field of RFC 4271, and IPv6 prefixes use MP_REACH_NLRI.
 func marshalUnicast(attrs []byte, attr func(b []byte, flags, kind byte, v []byte) []byte, r *Route) ([]byte, error) {
 	if !r.Prefix.IsValid() || r.Prefix != r.Prefix.Masked() || r.NextHop.Is4() != r.Prefix.Addr().Is4() {
 		return nil, fmt.Errorf("cannot announce prefix %q with next hop %q", r.Prefix, r.NextHop)

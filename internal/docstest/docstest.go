@@ -1,5 +1,5 @@
-// Package docstest compares the generated tables of the manual with the code. Only tests use it. `make docs` runs them with
-// TIDEGATE_WRITE_DOCS set, which writes the tables instead.
+// Package docstest lets tests check that the generated tables in the manual match the code. `make
+// docs` runs these tests with TIDEGATE_WRITE_DOCS set, which makes them rewrite the tables instead.
 package docstest
 
 import (
@@ -16,7 +16,8 @@ import (
 
 const endMark = "<!-- end -->"
 
-// Table checks the table after the comment "generated: NAME" in a page below docs.
+// Table checks that the table after the marker "generated: NAME" in page, a path relative to docs,
+// has the given head and rows.
 func Table(t *testing.T, page, name string, head []string, rows [][]string) {
 	t.Helper()
 	if len(rows) == 0 {
@@ -66,13 +67,14 @@ func moduleRoot(t *testing.T) string {
 	return ""
 }
 
-// Metrics checks a table of the metrics reference.
+// Metrics checks the named table in the metrics reference against the metrics of collectors.
 func Metrics(t *testing.T, name string, collectors ...prometheus.Collector) {
 	t.Helper()
 	Table(t, "reference/metrics.md", name, []string{"Metric", "Labels", "Description"}, MetricRows(collectors...))
 }
 
-// MetricRows returns the name, labels and help text of tidegate's own metrics, including those that have no value yet.
+// MetricRows returns the name, labels and help text of tidegate's own metrics, including those that
+// have no value yet.
 func MetricRows(collectors ...prometheus.Collector) [][]string {
 	descriptions := make(chan *prometheus.Desc)
 	go func() {

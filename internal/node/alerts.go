@@ -16,24 +16,29 @@ import (
 	"github.com/tidegate/tidegate/internal/userinput"
 )
 
-// Alerts is whom this node tells what needs people. Secrets are names among Config.Secrets.
+// Alerts configures where this node sends alerts for staff. Token and Secret are keys of
+// Config.Secrets.
 type Alerts struct {
-	Alertmanagers []string // addresses
-	Token         string   // secret that they want as bearer token; empty: none
+	Alertmanagers []string // Alertmanager URLs
+	Token         string   // name of the bearer token secret, if any
 	User, Secret  string   // basic authentication, instead of Token
 	Webhooks      []AlertWebhook
 	MailTo        []string // staff addresses
-	MailSeverity  string   // the lowest that is mailed; empty: info
-	// MaxThrough is how much of an attack may get through before somebody is told, in percent; 0: incident.DefaultMaxThrough.
+	// MailSeverity is the lowest severity that is mailed. Empty means info.
+	MailSeverity string
+	// MaxThrough is the percentage of an attack that may pass the mitigation before an alert fires.
+	// Zero means incident.DefaultMaxThrough.
 	MaxThrough float64
-	// MaxLoss is the same for how much of a legitimate service the rules may drop; 0: watch.DefaultMaxLoss.
+	// MaxLoss is the percentage of a legitimate service's traffic that the rules may drop before an
+	// alert fires. Zero means analyzer.DefaultMaxLoss.
 	MaxLoss float64
 }
 
-// AlertWebhook takes the same alerts, signed.
+// AlertWebhook is a webhook that receives the alerts in signed requests. Secret is the name of the
+// signing secret.
 type AlertWebhook struct{ URL, Secret string }
 
-// readAlerts reads the section of that name.
+// readAlerts reads and validates the alerts section of the config file.
 func readAlerts(s *strict.Section, secrets map[string]string, server Mail) Alerts {
 	sub, ok := s.Sub("alerts")
 	if !ok {
@@ -103,6 +108,7 @@ func (a *Alerts) readStaffMail(sub *strict.Section, server Mail) {
 	}
 }
 
+// isURL reports whether text is an HTTP or HTTPS URL with a host and without credentials.
 func isURL(text string) bool {
 	u, err := url.Parse(text)
 	if err != nil {
@@ -112,7 +118,8 @@ func isURL(text string) bool {
 	return isHTTP && u.Host != "" && u.User == nil
 }
 
-// secretIn reads the name of a secret; empty: none.
+// readSecretName reads the optional secret name at key, and reports a problem if it is not a key of
+// secrets.
 func secretIn(s *strict.Section, key string, secrets map[string]string) string {
 	name := s.Text(key)
 	if _, ok := secrets[name]; name != "" && !ok {
@@ -122,7 +129,7 @@ func secretIn(s *strict.Section, key string, secrets map[string]string) string {
 	return name
 }
 
-// notifier returns what tells people on call.
+// newNotifier returns the notifier that sends alerts to on-call staff, and registers its metric.
 func (w *wiring) notifier(book *incident.Store, detectors *collectorhealth.Registry, mailer *mail.Sender) *notify.Notifier {
 	cfg := w.n.cfg
 	mailServer := w.mailConfig()

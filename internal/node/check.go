@@ -20,28 +20,29 @@ import (
 	"github.com/tidegate/tidegate/bgp/remote"
 )
 
-// Grade says how a finding is meant.
+// Grade is the severity of a Finding.
 type Grade string
 
 // The grades of a finding.
 const (
 	Good    Grade = "ok"
 	Caution Grade = "caution" // the node would start
-	Bad     Grade = "bad"     // the node would not start, or not work
+	Bad     Grade = "bad"     // the node would fail to start or work
 )
 
-// Finding is one thing that Check looked at.
+// Finding is the result of one configuration check. What names the checked setting.
 type Finding struct {
 	Grade Grade  `json:"grade"`
 	What  string `json:"what"`
 	Text  string `json:"text"`
 }
 
-// certificateWarning is how long before its end a certificate is a caution.
+// certificateWarningPeriod is how long before a certificate expires Check starts to warn about it.
 const certificateWarning = 30 * 24 * time.Hour
 
-// Check looks at everything that a node's file names, on this machine, without starting anything: certificates, data
-// directory, addresses, secrets. It opens ports for a moment and writes nothing that stays.
+// Check verifies that the resources named in cfg, such as certificates, the data directory,
+// addresses and secrets, are usable on this machine. It does not start the node. It opens ports
+// briefly and leaves no files behind.
 func Check(cfg Config, now time.Time) []Finding {
 	c := &checker{cfg: cfg, now: now}
 	c.identity()
@@ -58,7 +59,7 @@ func Check(cfg Config, now time.Time) []Finding {
 	return c.out
 }
 
-// desk checks the certificate of the web pages.
+// checkDesk checks the certificate of the web UI.
 func (c *checker) desk() {
 	d := c.cfg.Desk
 	if d.Cert == "" {
@@ -71,7 +72,8 @@ func (c *checker) desk() {
 	c.add(Good, "desk.cert", "%s", d.Cert)
 }
 
-// CheckMachine is the part of Check that looks at this machine alone: data directory, addresses and ports.
+// CheckMachine runs the subset of Check that concerns this machine: the data directory, addresses,
+// ports and speaker socket.
 func CheckMachine(cfg Config) []Finding {
 	c := &checker{cfg: cfg}
 	c.machine()
@@ -85,6 +87,7 @@ func (c *checker) machine() {
 	c.speaker()
 }
 
+// checker collects the findings of the checks on one Config.
 type checker struct {
 	cfg Config
 	now time.Time
@@ -95,6 +98,8 @@ func (c *checker) add(g Grade, what, format string, args ...any) {
 	c.out = append(c.out, Finding{Grade: g, What: what, Text: fmt.Sprintf(format, args...)})
 }
 
+// checkMembership checks that the node listens on the addresses in its member entry, and warns
+// about an even number of members.
 func (c *checker) identity() {
 	if len(c.cfg.Cluster.Members) == 0 {
 		c.add(Good, "node", "%s, alone", c.cfg.Node)
@@ -123,7 +128,8 @@ func (c *checker) identity() {
 	}
 }
 
-// sameOrWildcard reports whether what is listened on is what others call, as far as can be seen from here.
+// listensOn reports whether a listener on listen accepts connections to advertised: the ports are
+// equal, and the host is equal or a wildcard. It does not resolve names.
 func sameOrWildcard(listen, called string) bool {
 	lh, lp, _ := net.SplitHostPort(listen)
 	ch, cp, _ := net.SplitHostPort(called)
@@ -159,7 +165,7 @@ func (c *checker) certificates() {
 	default:
 		c.add(Good, "tls", "%s, valid until %s", id, cert.Leaf.NotAfter.Format(time.DateOnly))
 	}
-	if !c.cfg.ownsPKI() { // the next start makes its own one fit
+	if !c.cfg.ownsPKI() { // The node reissues its own at startup.
 		c.names(cert.Leaf, id)
 	}
 	if info, err := os.Stat(f.Key); err == nil && info.Mode().Perm()&0o077 != 0 {
@@ -167,10 +173,11 @@ func (c *checker) certificates() {
 	}
 }
 
-// names checks that the certificate names what the other nodes and the clients call.
+// checkCertificateHosts checks that cert is valid for the hosts at which other nodes or clients
+// connect to this node.
 func (c *checker) names(cert *x509.Certificate, id auth.Identity) {
 	called := []string{c.cfg.API}
-	grade, who := Caution, "clients" // who may call it by a name
+	grade, who := Caution, "clients" // Clients may use a different host name.
 	for _, m := range c.cfg.Cluster.Members {
 		if m.ID == c.cfg.Node {
 			called = []string{m.API, m.Raft}
@@ -248,17 +255,18 @@ func (c *checker) addresses() {
 		case err != nil:
 			c.add(Bad, a.key, "cannot open %s: %s", a.address, unopened(a.address, err))
 		default:
-			_ = l.Close() // it was only opened to see that it opens
+			_ = l.Close() // The listener was just a test.
 			c.add(Good, a.key, "%s", a.address)
 		}
 	}
 }
 
-// CheckAddress returns an error that names the addresses of this machine, if a is none of them.
+// CheckAddress returns an error if a is not an address of this machine. The error lists the
+// machine's addresses.
 func CheckAddress(a netip.Addr) error {
 	l, err := net.Listen("tcp", netip.AddrPortFrom(a, 0).String())
 	if err == nil {
-		return l.Close() // it was only opened to see that it opens
+		return l.Close() // The listener was just a test.
 	}
 	own := []string{"127.0.0.1"}
 	for _, a := range OwnAddresses() {
@@ -267,7 +275,8 @@ func CheckAddress(a netip.Addr) error {
 	return fmt.Errorf("%s is not an address of this machine, which has %s", a, strings.Join(own, ", "))
 }
 
-// unopened is why an address cannot be listened on.
+// explainListenError replaces err with a clearer error if listening failed because address does not
+// belong to this machine.
 func unopened(address string, err error) error {
 	if a, parseErr := netip.ParseAddrPort(address); parseErr == nil && errors.Is(err, syscall.EADDRNOTAVAIL) {
 		return CheckAddress(a.Addr())
@@ -302,7 +311,8 @@ func (c *checker) bgp() {
 	}
 }
 
-// speaker checks that the socket can be made where it shall be; the data directory is looked at elsewhere.
+// checkSpeakerSocket checks that the speaker's socket can be created. The data directory itself is
+// checked by checkDataDir.
 func (c *checker) speaker() {
 	path := c.cfg.SpeakerSocket()
 	if err := remote.CheckPath(path); err != nil {
@@ -338,14 +348,14 @@ func (c *checker) secrets() {
 	}
 }
 
-// webhooks checks that each secret is one that can be used.
+// checkWebhooks checks that the secret of each webhook is usable.
 func (c *checker) webhooks() {
 	for i, w := range c.cfg.REST.Webhooks {
 		what := fmt.Sprintf("rest.webhooks[%d]", i)
 		if w.SecretName != "" {
 			secrets, err := readSecretFiles(map[string]string{w.SecretName: c.cfg.Secrets[w.SecretName]})
 			if err != nil {
-				continue // said above
+				continue // checkSecrets has reported it.
 			}
 			w.Secret = secrets[w.SecretName]
 		}

@@ -9,14 +9,17 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// elapsed reads CLOCK_BOOTTIME: it never steps, and it runs on while the machine is suspended, so that a lifetime does
-// not become longer by a nap. The clock can fail on no Linux that Go runs on; newElapsed finds out once.
+// readBootClock reads CLOCK_BOOTTIME. This clock does not step and keeps running during suspend, so
+// a suspend does not extend a rule's lifetime. It is available on every Linux version that Go
+// supports.
 func elapsed() wanted.Instant {
 	var ts unix.Timespec
-	_ = unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts) // see newElapsed
+	_ = unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts) // checked once by newElapsedClock
 	return wanted.Instant(ts.Sec)*wanted.Instant(time.Second) + wanted.Instant(ts.Nsec)
 }
 
+// newElapsedClock returns a function that reads the boot-time monotonic clock, after verifying that
+// the clock is available.
 func newElapsed() (func() wanted.Instant, error) {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts); err != nil {

@@ -23,19 +23,23 @@ import (
 	"github.com/tidegate/tidegate/internal/config/strict"
 )
 
-// Config is a node's own file: its identity, addresses, data directory, certificates and secret files. Everything else
-// (customers, protected blocks, routers, policies, safeguards) is replicated and never stands here. Paths are absolute
-// or relative to the working directory; ReadConfig makes those of a file relative to that file.
+// Config is a node's local configuration: its identity, addresses, data directory, certificates and
+// secret files. Customers, protected blocks, routers, policies and safeguards are not part of it,
+// because they are replicated through the cluster.
+//
+// Paths are absolute or relative to the working directory. ReadConfig resolves the paths in a file
+// relative to that file.
 type Config struct {
-	Node     string // id, unique in the cluster
-	DataDir  string
-	API      string // host:port of gRPC
-	HTTP     string // host:port of /metrics, /readyz and /livez
+	Node    string // node ID, unique in the cluster
+	DataDir string
+	API     string // gRPC listen address, host:port
+	// HTTP is the listen address (host:port) for /metrics, /readyz and /livez.
+	HTTP     string
 	REST     REST
 	TLS      TLSFiles
 	BGP      BGP
 	Speaker  Speaker
-	Secrets  map[string]string // name to file
+	Secrets  map[string]string // secret name to file path
 	Cluster  Cluster
 	Log      Log
 	Limits   api.Limits
@@ -49,40 +53,43 @@ type Config struct {
 	Probes   Probes
 }
 
-// TLSFiles are PEM files. All empty: the node makes its own authority in DataDir/pki (single nodes only).
+// TLSFiles holds the paths of the node's PEM files. If all are empty, a single node creates its own
+// certificate authority in DataDir/pki.
 type TLSFiles struct {
 	CA, Cert, Key string
 	Trust         auth.Trust
 }
 
-// BGP is this node's end of its BGP sessions.
+// BGP configures the local end of this node's BGP sessions.
 type BGP struct {
 	ASN      flowspec.ASN
-	RouterID netip.Addr // different on each node
-	// Sources of sessions, as in bgp.Config.
+	RouterID netip.Addr // unique per node
+	// These fields are the source addresses of the sessions; see bgp.Config.
 	LocalAddress, LocalIPv6       netip.Addr
 	RTBHAddress, RTBHIPv6         netip.Addr
 	UpstreamAddress, UpstreamIPv6 netip.Addr
 }
 
-// Speaker is how this node's speaker is reached on this machine.
+// Speaker configures where this node's BGP speaker runs and how the node connects to it.
 type Speaker struct {
-	Socket string // path of the unix socket; empty: in DataDir
-	// Process is where the speaker runs. The zero value is InProcess; a file that says nothing means Supervised.
+	// Socket is the path of the speaker's Unix socket. If it is empty, the socket is in DataDir.
+	Socket string
+	// Process selects where the speaker runs. The zero value is InProcess, but the default in a
+	// config file is Supervised.
 	Process Process
 }
 
-// Process is where a node's speaker runs.
+// Process selects the process in which a node's BGP speaker runs.
 type Process string
 
-// The places for a speaker.
+// These are the ways to run the speaker.
 const (
 	InProcess  Process = ""           // in the node's own process
-	Supervised Process = "supervised" // in a process that the node starts, and starts again when it ends
-	External   Process = "external"   // in a service of its own, which runs tidegate speaker run
+	Supervised Process = "supervised" // in a child process that the node restarts
+	External   Process = "external"   // as a service: tidegate speaker run
 )
 
-// SpeakerSocket is the path of the unix socket at which this node's speaker takes orders.
+// SpeakerSocket returns the path of the Unix socket on which this node's speaker accepts requests.
 func (c Config) SpeakerSocket() string {
 	if c.Speaker.Socket != "" {
 		return c.Speaker.Socket
@@ -90,42 +97,46 @@ func (c Config) SpeakerSocket() string {
 	return filepath.Join(c.DataDir, remote.SocketName)
 }
 
-// setFile is where a speaker in a process of its own keeps what it announces, over its own crash.
+// savedRoutesFile returns the path of the file in which a separate speaker process saves its
+// routes, so that they survive a crash.
 func (c Config) setFile() string { return filepath.Join(c.DataDir, "speaker-set") }
 
-// outFile is where the order to stay out is kept.
+// drainFile returns the path of the file that stores the speaker's drain request.
 func (c Config) outFile() string { return filepath.Join(c.DataDir, "speaker-out.json") }
 
-// Cluster is who else belongs to the cluster. No members: a single node.
+// Cluster configures the node's cluster membership. Without Members, the node runs standalone.
 type Cluster struct {
 	Name    string
-	Raft    string // host:port this node listens on
+	Raft    string // raft listen address, host:port
 	Members []Member
-	Join    bool // without any data the node waits to be made a member of a cluster that exists
-	Timing  controller.Timing
+	// Join makes a node without data wait until it is added to an existing cluster.
+	Join   bool
+	Timing controller.Timing
 }
 
-// Member is one node as the others reach it.
+// Member holds a node's ID and the addresses at which the other nodes reach it.
 type Member struct{ ID, Raft, API string }
 
-// Log says what is logged and how.
+// Log configures the log level and format.
 type Log struct {
 	Level  slog.Level
 	Format string // text or json
 }
 
-// The defaults of a node's file. They bind loopback: opening a port to the network is a decision of the operator.
+// These are the defaults of the config file. The addresses are on loopback, so that exposing a port
+// to the network is an explicit decision of the operator.
 const (
 	DefaultAPI     = "127.0.0.1:7400"
 	DefaultHTTP    = "127.0.0.1:7401"
-	DefaultREST    = "127.0.0.1:7480" // of a rest section without one
+	DefaultREST    = "127.0.0.1:7480" // used if the rest section has no listen
 	DefaultCluster = "tidegate"
 )
 
-// Single reports whether the node is alone.
+// Single reports whether the configuration lists no other cluster members.
 func (c Config) Single() bool { return len(c.Cluster.Members) <= 1 }
 
-// ReadConfig reads and checks a node's file. What is wrong comes back as a *strict.Error with a line for each problem.
+// ReadConfig reads and validates a node's config file. It returns validation problems as a
+// *strict.Error with one line per problem.
 func ReadConfig(file string) (Config, error) {
 	data, err := readShort(file)
 	if err != nil {
@@ -141,10 +152,11 @@ func ReadConfig(file string) (Config, error) {
 	return ParseConfig(file, dir, data)
 }
 
-// maxConfig is how long a node's file may be, in octets.
+// maxConfigSize is the maximum size of a config or secret file, in bytes.
 const maxConfig = 1 << 20
 
-// readShort reads a file, but of a long one no more than shows that it is too long.
+// readFileLimited reads at most maxConfigSize+1 bytes of a file, so that the caller can detect an
+// oversized file.
 func readShort(name string) ([]byte, error) {
 	f, err := os.Open(name)
 	if err != nil {
@@ -154,7 +166,8 @@ func readShort(name string) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(f, maxConfig+1))
 }
 
-// ParseConfig is ReadConfig for data that came from file; relative paths in it are relative to dir.
+// ParseConfig is like ReadConfig, but parses data that was already read from file. It resolves
+// relative paths against dir.
 func ParseConfig(file, dir string, data []byte) (Config, error) {
 	r := strict.NewReader(file)
 	if len(data) > maxConfig {
@@ -239,7 +252,8 @@ func readSpeaker(s *strict.Section, dir string) Speaker {
 	return out
 }
 
-// distinct reports addresses that stand twice.
+// validateDistinctAddresses reports a problem if two of the api, http, rest and desk listeners have
+// the same address.
 func distinct(s *strict.Section, c Config) {
 	if c.API == c.HTTP && c.API != "" {
 		s.Bad("http", "is the same address as api, %s", c.API)
@@ -295,7 +309,8 @@ func readBGP(s *strict.Section) BGP {
 	return b
 }
 
-// sourcesIn reads an address of either family, and under key_ipv6 the one for IPv6 beside it.
+// readSourceAddresses reads a source address of either family from key, and an additional IPv6
+// address from key with the suffix _ipv6.
 func sourcesIn(s *strict.Section, key string) (either, six netip.Addr) {
 	read := func(key string) netip.Addr {
 		text := s.Text(key)
@@ -367,7 +382,7 @@ func readCluster(s *strict.Section, self string) Cluster {
 	return c
 }
 
-// readLimits reads what one caller may ask of this node.
+// readLimits reads the limits section, which limits the requests and streams of each API caller.
 func readLimits(s *strict.Section) api.Limits {
 	var l api.Limits
 	sub, ok := s.Sub("limits")
@@ -413,7 +428,7 @@ func readLog(s *strict.Section) Log {
 	return l
 }
 
-// nameIn reads a mandatory name that can also stand in a certificate.
+// readName reads a required name, and validates that it can be used in a certificate.
 func nameIn(s *strict.Section, key string) string {
 	text := s.Text(key)
 	switch {
@@ -427,7 +442,8 @@ func nameIn(s *strict.Section, key string) string {
 	return text
 }
 
-// addressIn reads host:port. Without a default the key is mandatory.
+// readListenAddress reads a listen address as host:port. If byDefault is empty, the key is
+// required.
 func addressIn(s *strict.Section, key, byDefault string) string {
 	text := s.Text(key)
 	if text == "" {
@@ -443,7 +459,7 @@ func addressIn(s *strict.Section, key, byDefault string) string {
 	return text
 }
 
-// calledIn reads the mandatory host:port at which other nodes call one.
+// readMemberAddress reads the required host:port at which the other nodes connect to a member.
 func calledIn(s *strict.Section, key string) string {
 	text := s.Text(key)
 	if text == "" {
@@ -467,5 +483,5 @@ func checkAddress(text string) error {
 	return nil
 }
 
-// within makes path relative to dir.
+// resolvePath resolves a relative path against dir.
 func within(dir, path string) string { return strict.Path(dir, path) }

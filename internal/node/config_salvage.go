@@ -7,8 +7,9 @@ import (
 	"github.com/tidegate/tidegate/internal/config/strict"
 )
 
-// SalvageConfig returns what can be read of a config file that ReadConfig refuses, with defaults for the rest. It lets commands find
-// a node that is still running. Never start a node with it.
+// SalvageConfig returns the readable parts of a config file that ReadConfig rejects, with defaults
+// for the rest. It lets commands find a node that is still running. The result must not be used to
+// start a node.
 func SalvageConfig(file string) (cfg Config, ok bool) {
 	data, err := readShort(file)
 	if err != nil || len(data) > maxConfig {

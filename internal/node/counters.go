@@ -15,7 +15,8 @@ import (
 	"github.com/tidegate/tidegate/internal/router/telemetry/snmp"
 )
 
-// counterPoller returns the poller, and what it shares with the API.
+// newCounterPoller returns the poller of the routers' FlowSpec counters, and its dependencies,
+// whose store and clock the API shares.
 func (w *wiring) counterPoller() (counters.Deps, *counters.Poller, error) {
 	start := time.Now()
 	deps := counters.Deps{
@@ -33,7 +34,7 @@ func (w *wiring) counterPoller() (counters.Deps, *counters.Poller, error) {
 	return deps, poller, w.registry.Register(poller)
 }
 
-// CounterTarget returns the polled router of that name, with its secrets read.
+// CounterTarget returns the polling target for the named router, after reading its secrets.
 func (c Config) CounterTarget(name string) (counters.Target, error) {
 	names := []string{}
 	for _, r := range c.Counters.Routers {
@@ -49,7 +50,7 @@ func (c Config) CounterTarget(name string) (counters.Target, error) {
 	return counters.Target{}, fmt.Errorf("there is no router %q under counters in the config file, which has %q", name, names)
 }
 
-// secretsOf reads the secrets of one router.
+// readRouterSecrets reads the secret files that are needed to poll r.
 func (c Config) secretsOf(r PolledRouter) (map[string]string, error) {
 	files := map[string]string{}
 	for _, name := range []string{r.SNMP.CommunitySecret, r.SNMP.PasswordSecret, r.SNMP.PrivacySecret, r.GNMI.PasswordSecret} {
@@ -72,7 +73,7 @@ func (c Counters) targets(secrets map[string]string) ([]counters.Target, error) 
 	return out, nil
 }
 
-// target makes the reader, which connects at its first poll.
+// target returns the polling target for r. Its reader connects on the first poll.
 func (r PolledRouter) target(secrets map[string]string) (counters.Target, error) {
 	t := counters.Target{Router: r.Name, Via: r.Via, Kind: r.Reader, Address: r.Address.String()}
 	if r.Reader == junosSNMP {
@@ -87,6 +88,8 @@ func (r PolledRouter) target(secrets map[string]string) (counters.Target, error)
 	return t, nil
 }
 
+// clientConfig returns the gNMI client configuration, with the password resolved and the
+// certificates loaded.
 func (c GNMI) with(secrets map[string]string) (gnmi.Config, error) {
 	out := gnmi.Config{User: c.User, Password: secrets[c.PasswordSecret], ServerName: c.ServerName, Plaintext: c.Plaintext}
 	if strings.ContainsFunc(out.Password, func(c rune) bool { return c != ' ' && notVisibleASCII(c) }) {
@@ -122,7 +125,8 @@ func (c GNMI) with(secrets map[string]string) (gnmi.Config, error) {
 	return out, nil
 }
 
-// counters checks the files of each polled router. None is polled.
+// checkPolledRouters checks the secret and certificate files of each polled router, without
+// contacting the routers.
 func (c *checker) counters() {
 	checked := []SNMP{c.cfg.SNMP}
 	for _, r := range c.cfg.Counters.Routers {

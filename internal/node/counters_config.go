@@ -10,22 +10,25 @@ import (
 	"github.com/tidegate/tidegate/internal/config/strict"
 )
 
-// The readers of counters.
+// These are the supported values of PolledRouter.Reader.
 const (
 	junosSNMP = "junos-snmp"
 	iosxrGNMI = "iosxr-gnmi"
 )
 
-// Counters are the routers whose FlowSpec counters this node polls while it leads.
+// Counters configures the routers whose FlowSpec counters this node polls while it is the leader.
 type Counters struct {
 	Interval time.Duration
 	Routers  []PolledRouter
 }
 
-// PolledRouter is one of them. It has the credentials of its reader only.
+// PolledRouter is a router whose FlowSpec counters are polled. Either SNMP or GNMI is set,
+// depending on Reader.
 type PolledRouter struct {
-	Name    string
-	Via     string // the Router document of its route reflector; empty: Name is a Router document
+	Name string
+	// Via names the Router document of the route reflector through which this router receives
+	// rules. If it is empty, Name is itself a Router document.
+	Via     string
 	Reader  string
 	Address netip.AddrPort
 	VRF     string
@@ -33,7 +36,8 @@ type PolledRouter struct {
 	GNMI    GNMI
 }
 
-// GNMI is how to sign in to a router by gNMI. PasswordSecret is a name among Config.Secrets; CA, Cert and Key are PEM files.
+// GNMI holds the credentials for connecting to a router over gNMI. PasswordSecret is a key of
+// Config.Secrets. CA, Cert and Key are paths of PEM files.
 type GNMI struct {
 	User, PasswordSecret string
 	CA, ServerName       string
@@ -41,7 +45,8 @@ type GNMI struct {
 	Plaintext            bool
 }
 
-// readCounters reads the sections counters and gnmi. The top-level snmp and gnmi apply to routers without their own.
+// readCounters reads the counters and gnmi sections. The top-level snmp and gnmi sections apply to
+// routers that have none of their own.
 func readCounters(s *strict.Section, dir string, secrets map[string]string, snmp SNMP) Counters {
 	gnmi := readGNMI(s, dir, secrets)
 	sub, ok := s.Sub("counters")
@@ -119,7 +124,7 @@ func readPolledRouter(s *strict.Section, dir string, secrets map[string]string, 
 
 func notVisibleASCII(c rune) bool { return c <= ' ' || c > '~' }
 
-// readGNMI reads the section of that name.
+// readGNMI reads and validates the gnmi section under s.
 func readGNMI(s *strict.Section, dir string, secrets map[string]string) GNMI {
 	sub, ok := s.Sub("gnmi")
 	if !ok {

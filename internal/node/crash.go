@@ -22,42 +22,45 @@ import (
 	"github.com/tidegate/tidegate/internal/atomicfile"
 )
 
-// A message from a router may crash the speaker: GoBGP decodes it in a goroutine of its own, where nobody can recover. The
-// runtime then writes the stack of that goroutine to a file, with the number of the engine that it belongs to. The next
-// speaker reads it, finds out which router that was, and does not dial a router that has done it twice.
+// A message from a router can crash the speaker, because GoBGP decodes it in its own goroutine,
+// where the panic cannot be recovered. The runtime then writes that goroutine's stack to a file,
+// labelled with the number of its BGP engine. The next speaker process reads the file and
+// identifies the router. It stops connecting to a router that has caused two crashes.
 
 const (
-	crashLimit  = 2              // crashes after which a router is not dialled any more
-	crashMemory = 24 * time.Hour // after which one is forgotten
+	crashLimit  = 2              // crashes until a router is quarantined
+	crashMemory = 24 * time.Hour // how long a router's record is kept
 )
 
-// crashRecord is what is known of one router's crashes.
+// crashRecord summarises the speaker crashes that one router has caused.
 type crashRecord struct {
 	Router string    `json:"router"`
 	Count  int       `json:"count"`
 	Last   time.Time `json:"last"`
-	What   string    `json:"what"` // the first line of the crash
+	What   string    `json:"what"` // the panic or fatal error line
 }
 
-// crashWatch records which engine talks to whom, and why the last process crashed.
+// crashTracker records which router each BGP engine is connected to, and attributes a crash of the
+// previous speaker process to a router.
 type crashWatch struct {
 	dir    string
 	log    *slog.Logger
 	output *os.File
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	crashes map[netip.Addr]crashRecord
 	engines map[string]engineRecord
 }
 
-// engineRecord is the router that an engine was connected to last.
+// engineRecord identifies the router to which a BGP engine last connected.
 type engineRecord struct {
 	Router  string     `json:"router"`
 	Address netip.Addr `json:"address"`
 }
 
-// newCrashWatch reads what the last process left, and makes the runtime write to a file should this one crash. What
-// cannot be read is told and passed over: it is no reason not to announce.
+// newCrashTracker evaluates the crash report of the previous process, if any, and directs this
+// process's crash output to a file. It logs and skips unreadable files, because they must not
+// prevent announcements.
 func newCrashWatch(dir string, log *slog.Logger, now func() time.Time) (*crashWatch, error) {
 	w := &crashWatch{dir: dir, log: log, crashes: map[netip.Addr]crashRecord{}, engines: map[string]engineRecord{}}
 	engines := map[string]engineRecord{}
@@ -77,7 +80,7 @@ func newCrashWatch(dir string, log *slog.Logger, now func() time.Time) (*crashWa
 	if w.output, err = os.OpenFile(crashFile(dir), os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600); err != nil {
 		return nil, fmt.Errorf("cannot record crashes: %w", err)
 	}
-	// The runtime notices the change of its settings, and from then on shows the labels of goroutines.
+	// The runtime detects changes to GODEBUG, and then includes goroutine labels in tracebacks.
 	if err := os.Setenv("GODEBUG", strings.TrimPrefix(os.Getenv("GODEBUG")+",tracebacklabels=1", ",")); err != nil {
 		return nil, errors.Join(fmt.Errorf("cannot record crashes: %w", err), w.output.Close())
 	}
@@ -88,7 +91,7 @@ func newCrashWatch(dir string, log *slog.Logger, now func() time.Time) (*crashWa
 }
 
 func (w *crashWatch) close() {
-	// It fails only if it was not set; and what the process crashes of from here on is nobody's message.
+	// Router messages cannot cause later crashes, so stop recording. Errors do not matter here.
 	_ = debug.SetCrashOutput(nil, debug.CrashOptions{})
 	_ = w.output.Close()
 }
@@ -116,7 +119,8 @@ func (w *crashWatch) write(file string, v any) {
 	}
 }
 
-// blame records the crash in text, and its router if the message of one caused it.
+// recordCrash logs the crash report in text. If a router's message caused the crash, it also
+// updates and saves that router's record.
 func (w *crashWatch) blame(text []byte, engines map[string]engineRecord, now time.Time) {
 	what, engine := parseCrash(text)
 	who, known := engines[engine]
@@ -134,7 +138,8 @@ func (w *crashWatch) blame(text []byte, engines map[string]engineRecord, now tim
 	w.write(crashesFile(w.dir), w.crashes)
 }
 
-// quarantined says why the router of that address is not dialled; empty if it may be.
+// quarantineReason returns why the speaker must not connect to the router at address a, or "" if it
+// may.
 func (w *crashWatch) quarantined(a netip.Addr) string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -146,8 +151,9 @@ func (w *crashWatch) quarantined(a netip.Addr) string {
 		r.Count, r.Last.UTC().Format(time.RFC3339), r.What, r.Router)
 }
 
-// release forgets the crashes of a router, given by its name or address, on disk first: what cannot be forgotten there
-// would come back with the next process. It returns what was known of it.
+// releaseRouter deletes the crash record of a router, identified by name or address, and returns a
+// description of that record. It updates the file first, because a record that remained on disk
+// would return with the next process.
 func (w *crashWatch) release(router string) (what string, was bool, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -181,7 +187,7 @@ func times(n int) string {
 	return fmt.Sprintf("%d times", n)
 }
 
-// connecting records that an engine is about to talk to a router.
+// recordConnection records on disk that engine is about to connect to router r.
 func (w *crashWatch) connecting(engine string, r wanted.Router) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -191,7 +197,8 @@ func (w *crashWatch) connecting(engine string, r wanted.Router) {
 	}
 }
 
-// parseCrash finds in a crash report the reason, and the engine whose router's message was being read; empty if none was.
+// parseCrash returns the panic or fatal error line of a crash report, and the BGP engine that was
+// reading a router's message. engine is empty if the crash happened elsewhere.
 func parseCrash(text []byte) (what, engine string) {
 	lines := strings.Split(string(text), "\n")
 	if i := slices.IndexFunc(lines, func(l string) bool {
@@ -202,7 +209,7 @@ func parseCrash(text []byte) (what, engine string) {
 			what = what[:200]
 		}
 	}
-	// The goroutine that crashed comes first, up to an empty line.
+	// The crashing goroutine is listed first, and its stack ends at an empty line.
 	start := bytes.Index(text, []byte("\ngoroutine "))
 	if start < 0 {
 		return what, ""
@@ -211,7 +218,7 @@ func parseCrash(text []byte) (what, engine string) {
 	head, frames, _ := strings.Cut(stack, "\n")
 	m := regexp.MustCompile(`"?` + regexp.QuoteMeta(bgp.LabelEngine) + `"?: "?([0-9]+)`).FindStringSubmatch(head)
 	if m == nil || !strings.Contains(frames, ").recvMessage") {
-		return what, "" // for instance a rule of our own, on its way out
+		return what, "" // e.g. a crash while sending a rule
 	}
 	return what, m[1]
 }

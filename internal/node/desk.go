@@ -14,19 +14,23 @@ import (
 	"github.com/tidegate/tidegate/internal/incident"
 )
 
-// DefaultDesk is the address of a desk section without one.
+// DefaultDesk is the listen address of the web UI if the desk section does not specify one.
 const DefaultDesk = "127.0.0.1:7443"
 
-// Desk is the pages for people. Without a listen address there are none.
+// Desk configures the web UI. It is disabled if Listen is empty.
 type Desk struct {
-	Listen    string // host:port
-	URL       string // as browsers reach it; empty: where it listens
-	Cert, Key string // PEM files that browsers trust; empty: the node's own
-	Drills    string // directory with the reports of drills; empty: none are shown
-	OIDC      *OIDC  // nil: there is none
+	Listen string // host:port
+	// URL is the address at which browsers reach the web UI. If it is empty, it is derived from
+	// Listen.
+	URL string
+	// Cert and Key are the PEM files of a certificate that browsers trust. If they are empty, the
+	// node's own certificate is used.
+	Cert, Key string
+	Drills    string // directory of drill reports, if any
+	OIDC      *OIDC  // nil if OpenID Connect is not used
 }
 
-// readDesk reads the section of that name.
+// readDesk reads and validates the desk section, which configures the web UI.
 func readDesk(s *strict.Section, dir string, secrets map[string]string) Desk {
 	sub, ok := s.Sub("desk")
 	if !ok {
@@ -46,7 +50,7 @@ func readDesk(s *strict.Section, dir string, secrets map[string]string) Desk {
 	return d
 }
 
-// signIn knows who uses the pages; nil: there are none.
+// newSignIn returns the authenticator for users of the web UI, or nil if the web UI is disabled.
 func (w *wiring) signIn() (*signin.SignIn, error) {
 	cfg := w.n.cfg
 	if cfg.Desk.Listen == "" {
@@ -56,10 +60,11 @@ func (w *wiring) signIn() (*signin.SignIn, error) {
 		signin.Deps{State: w.controller.State, Logger: w.n.log.With("part", "desk")})
 }
 
-// desk is the pages, which run after the API and stop before it.
+// deskComponent returns the component that serves the web UI. It must be listed after the API, so
+// that it stops first.
 func (w *wiring) desk(server *api.Server, signIn *signin.SignIn, book *incident.Store) (part, error) {
 	cfg := w.n.cfg
-	var attacks atomic.Uint64 // that began or ended
+	var attacks atomic.Uint64 // counts changes to incidents
 	flows := w.flowStore() != nil
 	d, err := desk.New(desk.Config{Cluster: cfg.Cluster.Name, Node: cfg.Node, Drills: cfg.Desk.Drills}, desk.Deps{
 		Inside: server.Inside(), SignIn: signIn, Logger: w.n.log.With("part", "desk"),
@@ -87,8 +92,9 @@ func (w *wiring) desk(server *api.Server, signIn *signin.SignIn, book *incident.
 	}}, nil
 }
 
-// deskTLS is the TLS of the REST gateway, with a certificate that browsers trust if there is one. Its files are read again for each
-// connection, so that a renewed one needs no restart.
+// deskTLS returns the TLS configuration of the web UI: that of the REST gateway, with desk.cert as
+// the certificate if it is set. The files are read again for each connection, so renewing them
+// requires no restart.
 func (w *wiring) deskTLS() (*tls.Config, error) {
 	keys, own := w.keys.Gateway(), w.n.cfg.Desk
 	if own.Cert == "" {
@@ -99,7 +105,8 @@ func (w *wiring) deskTLS() (*tls.Config, error) {
 		if err != nil {
 			return nil, fmt.Errorf("%w: cannot use desk.cert %q with desk.key %q: %w; write a certificate and its key in PEM, or leave both out", ErrTLS, own.Cert, own.Key, err)
 		}
-		w.clients.Accepted(auth.Certificate{Identity: "desk.cert", Serial: c.Leaf.SerialNumber.Text(16), Expires: c.Leaf.NotAfter})() // for the expiry warning
+		// Enables the expiry warning.
+		w.clients.Accepted(auth.Certificate{Identity: "desk.cert", Serial: c.Leaf.SerialNumber.Text(16), Expires: c.Leaf.NotAfter})()
 		return []tls.Certificate{c}, nil
 	}
 	if _, err := load(); err != nil {

@@ -11,13 +11,15 @@ import (
 	"github.com/tidegate/tidegate/internal/config/strict"
 )
 
-// OIDC is a provider of OpenID Connect, and the name of the client's secret among Config.Secrets.
+// OIDC configures the OpenID Connect provider of the web UI.
 type OIDC struct {
 	signin.Provider
-	SecretName string // empty: none is needed
+	// SecretName is the key of the client secret in Config.Secrets. It is empty if the client needs
+	// no secret.
+	SecretName string
 }
 
-// readOIDC reads the section of that name; nil: there is none.
+// readOIDC reads and validates the oidc section. It returns nil if there is none.
 func readOIDC(s *strict.Section, secrets map[string]string) *OIDC {
 	sub, ok := s.Sub("oidc")
 	if !ok {
@@ -67,7 +69,8 @@ func readOIDC(s *strict.Section, secrets map[string]string) *OIDC {
 	return o
 }
 
-// provider is the provider with its secret; nil: there is none.
+// oidcProvider returns the OpenID Connect provider with its client secret filled in, or nil if none
+// is configured.
 func (n *Node) provider() *signin.Provider {
 	if n.cfg.Desk.OIDC == nil {
 		return nil
@@ -77,7 +80,8 @@ func (n *Node) provider() *signin.Provider {
 	return &p
 }
 
-// everywhere reports whether an address to listen on names no host that somebody could call.
+// isWildcardAddress reports whether the host of a listen address is empty or unspecified, such as
+// 0.0.0.0.
 func everywhere(listen string) bool {
 	host, _, err := net.SplitHostPort(listen)
 	if err != nil {
@@ -87,11 +91,11 @@ func everywhere(listen string) bool {
 	return host == "" || parseErr == nil && a.IsUnspecified()
 }
 
-// deskURL is where browsers reach the desk.
+// deskURL returns the URL at which browsers reach the web UI.
 func (w *wiring) deskURL() string {
 	own := w.n.cfg.Desk
 	host, _, err := net.SplitHostPort(own.Listen)
-	_, port, bad := net.SplitHostPort(addressOf(w.deskListener)) // the file may leave it to the system
+	_, port, bad := net.SplitHostPort(addressOf(w.deskListener)) // The configured port may be 0.
 	if own.URL != "" || err != nil || bad != nil {
 		return own.URL
 	}

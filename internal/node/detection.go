@@ -7,12 +7,14 @@ import (
 	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 )
 
-// staleCollectors is the age from which the file of collectors is that of a stopped node: a running one writes it every minute.
+// collectorsFileMaxAge is the age beyond which the collector status file is outdated. A running
+// node rewrites the file every minute.
 const staleCollectors = 2 * time.Minute
 
 func (c Config) collectorsFile() string { return filepath.Join(c.DataDir, "collectors") }
 
-// detection reports what the node last knew of its collectors. A problem is a caution, since a node works without them.
+// checkCollectors reports the collector status that the node last saved. Problems are graded
+// Caution, because a node works without collectors.
 func (c *checker) detection() {
 	const what = "detection"
 	summary, at, err := collectorhealth.Saved(c.cfg.collectorsFile())

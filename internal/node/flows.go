@@ -18,30 +18,35 @@ import (
 	"github.com/tidegate/tidegate/internal/format"
 )
 
-// Flows is where this node looks up flow records: in one store at most.
+// Flows configures the store from which this node queries flow records. At most one store is
+// configured.
 type Flows struct {
 	ClickHouse ClickHouse
 	Nfdump     Nfdump
-	Collector  string   // URL of a `tidegate flows`
-	Shards     []string // URLs of the collectors that divide the customers with it
+	Collector  string // URL of a `tidegate flows` collector
+	// Shards lists the URLs of further collectors that split the customers with Collector.
+	Shards []string
 
-	NoRefinement bool // signals are not refined from the store
+	// NoRefinement disables refining signals with data from the store.
+	NoRefinement bool
 }
 
-// ClickHouse is that of akvorado. No URL: there is none.
+// ClickHouse configures access to akvorado's ClickHouse database. It is unused if URL is empty.
 type ClickHouse struct {
 	URL, User       string
-	PasswordSecret  string // a name among Config.Secrets; empty: none
+	PasswordSecret  string // key of Config.Secrets, or empty
 	Database, Table string
 }
 
-// Nfdump is the files of nfcapd on this machine. No directories: there are none.
+// Nfdump configures access to nfcapd's files on this machine. It is unused if Directories is empty.
 type Nfdump struct {
 	Directories []string
-	Zone        *time.Location // in which files are named; nil: that of this machine
+	// Zone is the time zone of the timestamps in the file names. If it is nil, the local time zone
+	// is used.
+	Zone *time.Location
 }
 
-// readFlows reads the section of that name.
+// readFlows reads and validates the flows section of the config file.
 func readFlows(s *strict.Section, dir string, secrets map[string]string) Flows {
 	var f Flows
 	sub, ok := s.Sub("flows")
@@ -111,7 +116,7 @@ func readNfdump(s *strict.Section, dir string) Nfdump {
 	return n
 }
 
-// flowStore is the store of flow records; nil: there is none.
+// flowStore returns a client for the configured flow store, or nil if there is none.
 func (w *wiring) flowStore() flow.Store {
 	password, _ := w.n.secret(w.n.cfg.Flows.ClickHouse.PasswordSecret)
 	return w.n.cfg.Flows.open(password, w.keys.Client)
@@ -136,7 +141,8 @@ func (f Flows) open(password string, keys func() *tls.Config) flow.Store {
 // flowCheckTimeout bounds the queries of CheckFlows.
 const flowCheckTimeout = 20 * time.Second
 
-// CheckFlows queries the configured flow store. A failure is a caution, since a node works without flows.
+// CheckFlows checks that the configured flow store has recent flows. A failure is graded Caution,
+// because a node works without flows.
 func CheckFlows(ctx context.Context, cfg Config, now time.Time) []Finding {
 	ctx, cancel := context.WithTimeout(ctx, flowCheckTimeout)
 	defer cancel()
@@ -167,7 +173,8 @@ func CheckFlows(ctx context.Context, cfg Config, now time.Time) []Finding {
 	return c.out
 }
 
-// recentFlows queries several periods until one has flows: a new collector has only seconds, and nfcapd only finished files.
+// recentFlows sums recent flows by exporter, trying several periods until one has flows. A newly
+// started collector has just a few seconds of data, and nfcapd provides only completed files.
 func recentFlows(ctx context.Context, store flow.Store, now time.Time) (a *flow.SumResult, err error) {
 	for _, period := range []time.Duration{2 * time.Minute, 5 * time.Second, 15 * time.Minute, 2 * time.Hour} {
 		a, err = store.Sum(ctx, flow.SumQuery{From: now.Add(-period), To: now, By: []flow.Column{flow.Exporter}})

@@ -16,8 +16,8 @@ import (
 	"github.com/tidegate/tidegate/api/gateway"
 )
 
-// handler answers /livez, /readyz and /metrics. A node that is not ready is alive all the same: it goes on announcing,
-// and a restart would not help it.
+// newStatusHandler returns the handler for /livez, /readyz and /metrics. A node that is not ready
+// still counts as alive, because it continues to announce routes and a restart would not help.
 func handler(unready func() []string, metrics prometheus.Gatherer) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "alive") })
@@ -40,13 +40,13 @@ func handler(unready func() []string, metrics prometheus.Gatherer) http.Handler 
 	})
 }
 
-// What callers without any authentication may hold.
+// These limits bound the resources that unauthenticated HTTP clients can use.
 const (
 	maxHTTPConns   = 256
 	maxHTTPHeaders = 16 << 10 // octets
 )
 
-// serveHTTP answers on l until ctx ends.
+// serveHTTP serves h on l until ctx is done.
 func serveHTTP(ctx context.Context, l net.Listener, h http.Handler) error {
 	s := &http.Server{
 		Handler: h, ReadHeaderTimeout: 5 * time.Second, ReadTimeout: 10 * time.Second, WriteTimeout: 30 * time.Second, IdleTimeout: time.Minute,
@@ -62,7 +62,7 @@ func serveHTTP(ctx context.Context, l net.Listener, h http.Handler) error {
 	stop, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
 	if err := s.Shutdown(stop); errors.Is(err, context.DeadlineExceeded) {
-		_ = s.Close() // somebody reads slowly; the process ends anyway
+		_ = s.Close() // Disconnect slow clients.
 	}
 	if err := <-failed; !errors.Is(err, http.ErrServerClosed) {
 		return fmt.Errorf("cannot serve http on %s: %w", l.Addr(), err)

@@ -17,14 +17,15 @@ import (
 	"github.com/tidegate/tidegate/internal/monitor/probes"
 )
 
-// History is how long this node keeps incidents, in days. Zero values are the defaults.
+// History configures the retention, in days, of incidents and of their source addresses. Zero
+// values select the defaults.
 type History struct{ Days, SourceDays int }
 
 const day = 24 * time.Hour
 
-// readHistory reads the section of that name.
+// readHistory reads and validates the history section of the config file.
 func readHistory(s *strict.Section) History {
-	const maxDays = 3660 // ten years; more is a mistaken unit
+	const maxDays = 3660 // ten years; more suggests a wrong unit
 	sub, ok := s.Sub("history")
 	if !ok {
 		return History{}
@@ -44,7 +45,7 @@ func readHistory(s *strict.Section) History {
 	return h
 }
 
-// newHistory returns the node's history, which is not open yet.
+// newHistory returns the node's incident history. The caller must open it.
 func newHistory(cfg Config, incidents *incident.Store, c *controller.Controller, log *slog.Logger) *history.History {
 	return history.New(
 		history.Config{Dir: cfg.DataDir, Keep: time.Duration(cfg.History.Days) * day, KeepSources: time.Duration(cfg.History.SourceDays) * day},
@@ -52,7 +53,8 @@ func newHistory(cfg Config, incidents *incident.Store, c *controller.Controller,
 	)
 }
 
-// restoreHistory leaves the incidents of a backup for a stopped node to import.
+// restoreHistory writes the incidents of a backup to the data directory of a stopped node, which
+// imports them when it starts.
 func restoreHistory(cfg Config, b *controller.Backup) error {
 	if b.History == "" {
 		return nil
@@ -63,7 +65,8 @@ func restoreHistory(cfg Config, b *controller.Backup) error {
 	return nil
 }
 
-// watchIncidents returns the scheduler that keeps the incidents up to date, and registers their metrics.
+// watchIncidents returns the scheduler that keeps the incidents up to date, and registers their
+// metrics.
 func (w *wiring) watchIncidents(
 	incidents *incident.Store, past *history.History, store flow.Store, collectors *collectorhealth.Registry, prober *probes.Prober,
 ) *analyzer.Scheduler {

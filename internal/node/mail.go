@@ -8,7 +8,7 @@ import (
 	"regexp"
 	"strings"
 	"time"
-	_ "time/tzdata" // containers have none
+	_ "time/tzdata" // for containers without time zone data
 
 	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/internal/config/strict"
@@ -18,23 +18,24 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Mail is how this node, while it leads, tells customers of attacks on them. No server: it does not.
+// Mail configures the mail server and the emails that the leader sends to customers about attacks.
+// No mail is sent if Server is empty.
 type Mail struct {
 	Server        string // host:port
 	From, ReplyTo string
-	User, Secret  string // Secret is a name among Config.Secrets
-	Templates     string // directory; empty: those of tidegate
+	User, Secret  string // Secret is a key of Config.Secrets
+	Templates     string // directory; empty for built-in templates
 	Language      string
 	Zone          *time.Location
-	EHLO          string      // empty: the host name
-	OAuth         *mail.OAuth // nil: Secret is a password
-	StaffOnly     bool        // customers get no mail
+	EHLO          string      // defaults to the host name
+	OAuth         *mail.OAuth // nil if Secret is a password
+	StaffOnly     bool        // disables mail to customers
 	TLS           mail.TLSMode
-	CA            string // file; empty: the system's CAs
+	CA            string // PEM file; empty for the system's CAs
 	ServerName    string
 }
 
-// readMail reads the section of that name.
+// readMail reads and validates the mail section of the config file.
 func readMail(s *strict.Section, dir string, secrets map[string]string) Mail {
 	sub, ok := s.Sub("mail")
 	if !ok {
@@ -67,7 +68,8 @@ func readMail(s *strict.Section, dir string, secrets map[string]string) Mail {
 	sub.Into("staff_only", &m.StaffOnly)
 	zone := sub.Text("time_zone")
 	var err error
-	if m.Zone, err = time.LoadLocation(zone); err != nil || zone == "Local" { // which may differ between nodes
+	if m.Zone, err = time.LoadLocation(zone); err != nil || zone == "Local" {
+		// "Local" may differ between nodes.
 		sub.Bad("time_zone", "%q is not known; write one such as Europe/Paris", zone)
 	}
 	sub.Done()
@@ -78,7 +80,7 @@ func (m *Mail) readTLS(sub *strict.Section, dir string) {
 	m.TLS = mail.TLSMode(strings.ToLower(sub.Text("tls")))
 	m.CA = within(dir, sub.Text("ca"))
 	m.ServerName = sub.Text("server_name")
-	host, _, _ := net.SplitHostPort(m.Server) // the caller reports a bad one
+	host, _, _ := net.SplitHostPort(m.Server) // The caller validates Server.
 	switch {
 	case m.TLS == "", m.TLS == mail.StartTLS, m.TLS == mail.ImplicitTLS:
 	case m.TLS != mail.NoTLS:
@@ -90,7 +92,8 @@ func (m *Mail) readTLS(sub *strict.Section, dir string) {
 	}
 }
 
-// roots reads the CA file. A missing one keeps no node from starting, and a renewed one needs no restart.
+// loadRootCAs reads the CA file. It is called on demand, so a missing file does not prevent startup
+// and a renewed file needs no restart.
 func (m Mail) roots() (*x509.CertPool, error) {
 	data, err := readShort(m.CA)
 	if err != nil {
@@ -103,7 +106,7 @@ func (m Mail) roots() (*x509.CertPool, error) {
 	return pool, nil
 }
 
-// readMailOAuth reads the section oauth; nil: there is none.
+// readMailOAuth reads and validates the oauth section. It returns nil if there is none.
 func readMailOAuth(s *strict.Section) *mail.OAuth {
 	sub, ok := s.Sub("oauth")
 	if !ok {
@@ -120,7 +123,8 @@ func readMailOAuth(s *strict.Section) *mail.OAuth {
 	return o
 }
 
-// texts returns the templates for mail. Broken ones keep no node from starting: those of tidegate take their place, with the error.
+// loadTemplates returns the configured mail templates. If they are invalid, it returns the built-in
+// templates together with the error, so that the node can still start.
 func (m Mail) texts() (*mail.Texts, error) {
 	t, err := mail.ReadTexts(m.Templates, m.Language)
 	if err == nil {
@@ -133,16 +137,17 @@ func (m Mail) texts() (*mail.Texts, error) {
 	return own, err
 }
 
-// letters are the templates of letters about links; nil: this node sends no mail.
+// linkMailTemplates returns the templates for customer emails about links, or nil if this node
+// sends no mail to customers.
 func (w *wiring) letters() *mail.Texts {
 	if w.n.cfg.Mail.Server == "" || w.n.cfg.Mail.StaffOnly {
 		return nil
 	}
-	texts, _ := w.n.cfg.Mail.texts() // mailer logs the error
+	texts, _ := w.n.cfg.Mail.texts() // newMailer logs the error.
 	return texts
 }
 
-// mailer returns what tells customers.
+// newMailer returns the sender of customer emails.
 func (w *wiring) mailer(server *api.Server, attacks mail.Attacks, past *history.History) *mail.Sender {
 	cfg, log := w.n.cfg, w.n.log.With("part", "mail")
 	texts, err := cfg.Mail.texts()
@@ -163,7 +168,8 @@ func (w *wiring) mailer(server *api.Server, attacks mail.Attacks, past *history.
 	})
 }
 
-// customerMailConfig has no server if only staff get mail.
+// customerMailConfig returns the mail configuration for customer emails. Its Server is empty if
+// StaffOnly is set.
 func (w *wiring) customerMailConfig() *mail.Config {
 	config := w.mailConfig()
 	if w.n.cfg.Mail.StaffOnly {
@@ -172,7 +178,7 @@ func (w *wiring) customerMailConfig() *mail.Config {
 	return config
 }
 
-// mailConfig is how this node reaches its mail server.
+// mailConfig returns the mail server settings, with the password resolved.
 func (w *wiring) mailConfig() *mail.Config {
 	cfg := w.n.cfg
 	password, _ := w.n.secret(cfg.Mail.Secret)
@@ -187,7 +193,7 @@ func (w *wiring) mailConfig() *mail.Config {
 	return config
 }
 
-// mail checks the CA file and the templates. The server is not called.
+// checkMail checks the CA file and the templates, without contacting the mail server.
 func (c *checker) mail() {
 	m := c.cfg.Mail
 	if m.Server == "" {

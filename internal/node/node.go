@@ -1,6 +1,11 @@
-// Package node is one tidegate process, wired: the file that configures it, certificates, listeners, and the parts in
-// the order in which they start and stop. It owns no behaviour of its own; controller decides and remembers, bgp
-// speaks, api answers. `tidegate serve` calls it, and tests that want a whole node in their own process.
+// Package node assembles a tidegate process. It reads the config file, loads certificates, opens
+// the listeners, runs the components and stops them in reverse order. The components do the actual
+// work: package controller makes and stores decisions, package bgp announces routes, and package
+// api serves requests.
+//
+// ReadConfig returns a Config, which Check verifies and from which New creates a Node. RunSpeaker
+// runs the node's BGP speaker as a separate process. `tidegate serve` and other commands call this
+// package, as do tests that need a complete node in their own process.
 package node
 
 import (
@@ -36,23 +41,25 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Deps is what a node takes from its surroundings.
+// Deps holds the dependencies of a Node.
 type Deps struct {
 	Logger  *slog.Logger // mandatory
 	Version string
-	// Reload asks, by SIGHUP, to look at the certificate files at once; they are looked at every few seconds anyway. It may
-	// be nil.
+	// Reload, if not nil, delivers the SIGHUP signals that trigger an immediate reload of the
+	// certificate files. The files are also checked every few seconds.
 	Reload <-chan os.Signal
-	// Speaker is the command that runs this node's speaker in a process of its own, for Supervised.
+	// Speaker is the command line that starts the speaker process in Supervised mode.
 	Speaker []string
-	// Listening is called once, from Run, when the ports are open: tests ask for port 0.
+	// Listening, if not nil, is called once by Run when the ports are open. Tests use it to learn
+	// the ports after configuring port 0.
 	Listening func(Addresses)
 }
 
-// Addresses are those that a node really listens on; REST and Desk are empty without one.
+// Addresses holds the addresses on which a node actually listens. REST and Desk are empty if they
+// are disabled.
 type Addresses struct{ API, HTTP, REST, Desk string }
 
-// Node is one process of tidegate.
+// Node is a tidegate node. Create it with New and start it with Run.
 type Node struct {
 	cfg     Config
 	deps    Deps
@@ -61,7 +68,8 @@ type Node struct {
 	ran     atomic.Bool
 }
 
-// New checks that the files that cfg names can be read. Nothing runs, and nothing is written.
+// New returns a Node after checking that the secret and certificate files in cfg are readable. It
+// starts nothing and writes no files.
 func New(cfg Config, deps Deps) (*Node, error) {
 	if deps.Logger == nil {
 		return nil, errors.New("cannot make a node without a logger")
@@ -81,7 +89,8 @@ func New(cfg Config, deps Deps) (*Node, error) {
 	return &Node{cfg: cfg, deps: deps, log: deps.Logger.With("node", cfg.Node), secrets: secrets}, nil
 }
 
-// readSecretFiles reads one secret from each file, without the line end that editors put there.
+// readSecretFiles reads the secret in each file, without a trailing newline. Both maps are keyed by
+// secret name.
 func readSecretFiles(files map[string]string) (map[string]string, error) {
 	out := make(map[string]string, len(files))
 	for name, path := range files {
@@ -105,14 +114,14 @@ func readSecretFiles(files map[string]string) (map[string]string, error) {
 	return out, nil
 }
 
-// secret is the secret of that name, and whether this node's file has it.
+// secret returns the named secret, and whether the node's configuration defines it.
 func (n *Node) secret(name string) (string, bool) {
 	s, ok := n.secrets[name]
 	return s, ok
 }
 
-// Run works until ctx ends, then stops everything in order; then it returns nil. It returns the first failure
-// otherwise. It can be called once.
+// Run runs the node until ctx is done, then stops the components in reverse order and returns nil.
+// If a component fails, Run stops the others and returns the first error. It can be called once.
 func (n *Node) Run(ctx context.Context) error {
 	if n.ran.Swap(true) {
 		return ErrAlreadyRan
@@ -135,31 +144,32 @@ func (n *Node) Run(ctx context.Context) error {
 	return err
 }
 
-// wiring is what Run puts together, in the order in which it can fail.
+// wiring holds the objects and listeners that Run assembles, so that close can release them after a
+// failed start.
 type wiring struct {
 	n          *Node
 	registry   *prometheus.Registry
 	members    []controller.Member
 	controller *controller.Controller
-	restored   chan struct{} // closed when the controller has read its state from disk
+	restored   chan struct{} // closed once the state is loaded from disk
 	speaker    speaker
-	own        *bgp.Speaker     // the speaker, in this process
-	narrowed   *remote.Narrowed // what feeds own
-	proxy      *remote.Proxy    // the speaker, in another process; one of the two is nil
+	own        *bgp.Speaker     // nil unless the speaker runs in process
+	narrowed   *remote.Narrowed // passes routes to localSpeaker
+	proxy      *remote.Proxy    // nil if the speaker runs in process
 	streams    *streams         // nil on a single node
 	api, http  net.Listener
-	orders     net.Listener // the speaker's socket
+	orders     net.Listener // the in-process speaker's socket
 	roster     *roster      // nil if the speaker is in another process
 	dialer     *api.Dialer
 	keys       *auth.Keys
 	clients    *certwatch.Watcher
 
-	restListener net.Listener // nil without a gateway
-	deskListener net.Listener // nil without pages
+	restListener net.Listener // nil if the REST gateway is disabled
+	deskListener net.Listener // nil if the web UI is disabled
 }
 
-// wire makes speaker and controller; the controller locks the data directory, before anything is written there and
-// before a port is opened.
+// newWiring creates the speaker and the controller. The controller locks the data directory before
+// anything is written there and before any port is opened.
 func (n *Node) wire() (*wiring, error) {
 	elapsed, err := newElapsed()
 	if err != nil {
@@ -191,11 +201,12 @@ func (n *Node) wire() (*wiring, error) {
 	return w, nil
 }
 
-// network gives the controller its members and what raft talks over.
+// configureRaft sets the cluster members and, unless the node is standalone, adds the raft
+// transport to deps.
 func (w *wiring) network(deps *controller.Deps) error {
 	cfg := w.n.cfg
 	if len(cfg.Cluster.Members) == 0 {
-		// Nobody is there to talk to: the controller opens no port for raft.
+		// A standalone node has no peers, so it needs no raft port.
 		w.members = []controller.Member{{ID: cfg.Node, RaftAddress: cfg.Node, APIAddress: cfg.API}}
 		return nil
 	}
@@ -214,7 +225,8 @@ func (w *wiring) network(deps *controller.Deps) error {
 	return nil
 }
 
-// parts opens the ports and lists what runs, in the order of starting.
+// buildComponents opens the ports and creates the node's components. It returns them in dependency
+// order; they stop in reverse order.
 func (w *wiring) parts() ([]part, error) {
 	cfg, log := w.n.cfg, w.n.log
 	if cfg.ownsPKI() {
@@ -263,7 +275,7 @@ func (w *wiring) parts() ([]part, error) {
 	past := newHistory(cfg, book, w.controller, log)
 	prober := w.prober()
 	scheduler := w.watchIncidents(book, past, store, detectors, prober)
-	var notifier *notify.Notifier // it needs the server, and is set before that serves
+	var notifier *notify.Notifier // set before the server starts serving
 	server, err := api.New(api.Config{
 		Cluster: cfg.Cluster.Name, Version: w.n.deps.Version, ASN: cfg.BGP.ASN, RouterID: cfg.BGP.RouterID, Limits: cfg.Limits,
 		BGPAddress: cfg.BGP.LocalAddress, BGPIPv6: cfg.BGP.LocalIPv6, RTBHAddress: cfg.BGP.RTBHAddress, RTBHIPv6: cfg.BGP.RTBHIPv6,
@@ -302,11 +314,11 @@ func (w *wiring) parts() ([]part, error) {
 		}},
 		{"tls", func(ctx context.Context) error { return w.keys.Run(ctx, w.n.deps.Reload, time.Now) }},
 		{"certificates", func(ctx context.Context) error { return w.clients.Run(ctx, w.keys.Review) }},
-		{"audit", w.afterRestore(trail.Run)}, // before what makes records, so that it stops after that
+		{"audit", w.afterRestore(trail.Run)}, // stops after the producers of records
 	}
 	parts = append(parts, w.speakerParts()...)
 	parts = append(parts, []part{
-		{"history", past.Run}, // it stops after the API
+		{"history", past.Run}, // stops after the API
 		{"detection", collectorsFile.Run},
 		{"ports", func(ctx context.Context) error { return detectors.WatchPorts(ctx, w.controller.State, w.portPoller()) }},
 		{"controller", w.controller.Run},
@@ -326,7 +338,7 @@ func (w *wiring) parts() ([]part, error) {
 	}...)
 	if w.own != nil && !cfg.ownsPKI() {
 		f := &othersWanted{speaker: w.narrowed, members: w.roster.members, self: cfg.Node, dial: w.dialer.Dial, log: log.With("part", "bgp"), removed: func() {}}
-		parts = append(parts, part{"follower", f.run}) // after the API, whose end closes the dialer
+		parts = append(parts, part{"follower", f.run}) // stops before the API closes the dialer
 	}
 	if w.restListener != nil {
 		rest, err := w.rest(server, refusals.Note)
@@ -342,12 +354,14 @@ func (w *wiring) parts() ([]part, error) {
 		}
 		parts = append(parts, pages)
 	}
-	// Open the history last: it is closed by its component, which does not run after an error above.
+	// Open the history last: it is closed by its component, which does not run after an error
+	// above.
 	past.Open()
 	return parts, nil
 }
 
-// listen opens the ports.
+// listen opens the node's TCP listeners, and the speaker's socket if the speaker runs in this
+// process.
 func (w *wiring) listen() error {
 	cfg := w.n.cfg
 	for _, l := range []struct {
@@ -385,7 +399,8 @@ func (w *wiring) listenForRaft() error {
 	return nil
 }
 
-// unready says why this node should not be sent work.
+// unreadyReasons returns the reasons why this node is not ready for requests, or none if it is
+// ready.
 func (w *wiring) unready() []string {
 	st := wanted.Status{}
 	if o, out := w.speaker.Out(); out {
@@ -397,7 +412,7 @@ func (w *wiring) unready() []string {
 	return api.Unready(w.controller, &st)
 }
 
-// close undoes a start that failed half-way.
+// close releases the resources of a start that failed partway.
 func (w *wiring) close() error {
 	var errs []error
 	for _, l := range []net.Listener{w.api, w.http, w.restListener, w.deskListener, w.orders} {
@@ -420,9 +435,12 @@ func (w *wiring) close() error {
 	return errors.Join(errs...)
 }
 
-// healthEvery is how often readiness is looked at for the gRPC health service; /readyz looks by itself.
+// healthInterval is the interval at which readiness is updated in the gRPC health service. /readyz
+// evaluates it per request.
 const healthEvery = 250 * time.Millisecond
 
+// watchHealth keeps the serving status of s in line with the node's readiness and logs changes,
+// until ctx is done.
 func (w *wiring) watchHealth(ctx context.Context, s interface{ SetServing(bool) }) error {
 	t := time.NewTicker(healthEvery)
 	defer t.Stop()

@@ -18,39 +18,49 @@ import (
 )
 
 const (
-	// followEvery is how often the other nodes are asked what is wanted.
+	// followInterval is the interval at which the other nodes are queried for the desired routes.
 	followEvery = 500 * time.Millisecond
-	// followTimeout is how long they may take to answer.
+	// followTimeout is the timeout for a query to the other nodes.
 	followTimeout = time.Second
 	// acknowledgeWait is how long routers usually take to acknowledge a withdrawal.
 	acknowledgeWait = 100 * time.Millisecond
-	// followLag is how late a controller may be that still makes progress. To follow the others takes all routes each time: on a busy
-	// machine that would keep the controller from catching up.
+	// maxControllerLag is how far a controller that still makes progress may lag behind the other
+	// nodes. Following the other nodes transfers all routes each time, which on a busy machine
+	// would keep the controller from catching up.
 	followLag = wanted.Instant(2 * time.Second)
-	// standPerRoute is how long it may stand still for each route, up to followLag: the more there are, the more it costs to follow.
+	// stallTimePerRoute is how long a controller may make no progress, per announced route and up
+	// to maxControllerLag in total. It scales with the routes because following the other nodes
+	// costs more with more routes.
 	standPerRoute = wanted.Instant(100 * time.Microsecond)
 )
 
-// othersWanted has this node's speaker withdraw what the cluster wants no more, whatever the controller of this node does: it may be
-// dead, or may not apply the log. It asks the other nodes, with this node's certificate, and never has more packets acted on.
+// withdrawalFollower makes this node's speaker withdraw routes that the cluster no longer wants,
+// even if the local controller has died or does not apply the log. It queries the other nodes with
+// this node's certificate. It can narrow the announced rules, but never extends them to more
+// packets.
 type othersWanted struct {
 	speaker *remote.Narrowed
-	members func() []Member // this node may be among them
+	members func() []Member // may include this node
 	self    string
 	dial    func(controller.Member) (grpc.ClientConnInterface, error)
 	log     *slog.Logger
-	// removed is called when the cluster has removed this node and everything is withdrawn.
+	// onRemoved is called when the cluster has removed this node and all its routes are withdrawn.
 	removed func()
 
-	newest uint64         // the newest entry that another node told of
-	told   uint64         // the entry that the controller had told of at the last question
-	toldAt wanted.Instant // since when it stands there, behind the others
+	newest uint64 // clusterRevision is the latest revision that another node has reported.
+	// localRevision is the revision that the local controller had sent to the speaker at the last
+	// query.
+	told uint64
+	// stalledSince is the time since which localRevision has been unchanged and behind
+	// clusterRevision.
+	toldAt wanted.Instant
 
-	due   uint64 // an entry that the controller must have told of by dueAt
+	due   uint64 // dueRevision is the revision that the local controller must reach by dueAt.
 	dueAt wanted.Instant
 }
 
-// run asks until ctx ends, and then tells the others that this speaker goes.
+// run queries the other nodes until ctx is done. It then sends a final request to notify them that
+// this speaker is stopping.
 func (f *othersWanted) run(ctx context.Context) error {
 	err := every(ctx, followEvery, func() { f.follow(ctx) })
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), followEvery)
@@ -59,15 +69,17 @@ func (f *othersWanted) run(ctx context.Context) error {
 	return err
 }
 
-// first compares what an earlier process announced with what is wanted now.
+// syncRestoredRoutes compares the routes restored from an earlier process with those that the
+// cluster wants now, and withdraws obsolete ones.
 func (f *othersWanted) first(ctx context.Context) {
 	if at := f.speaker.Standing(); at.Told != 0 {
-		f.due = at.Told + 1 // so that it asks for the routes
+		f.due = at.Told + 1 // forces a request for the routes
 		f.once(ctx)
 	}
 }
 
-// follow withdraws what is over. Then it asks again, so that the others know.
+// syncAndConfirm withdraws obsolete routes. After a change it sends a second query, which informs
+// the other nodes of the speaker's new state.
 func (f *othersWanted) follow(ctx context.Context) {
 	if !f.once(ctx) {
 		return
@@ -79,7 +91,8 @@ func (f *othersWanted) follow(ctx context.Context) {
 	}
 }
 
-// once asks the others, and reports whether something was withdrawn by what they said.
+// syncOnce queries the other nodes. If the local controller lags or this node was removed, it
+// applies their newer view to the speaker. It reports whether it applied a view.
 func (f *othersWanted) once(ctx context.Context) bool {
 	at := f.speaker.Standing()
 	if at.Told == 0 {
@@ -93,7 +106,7 @@ func (f *othersWanted) once(ctx context.Context) bool {
 		Unconfirmed: api.UnconfirmedProto(f.speaker.Report(wanted.Part{}).Unconfirmed),
 	})
 	if a.GetRevision() < at.Withdrawn {
-		return false // nobody answered who knows more
+		return false // No node with current state responded.
 	}
 	f.newest = a.GetRevision()
 	switch {
@@ -117,8 +130,9 @@ func (f *othersWanted) once(ctx context.Context) bool {
 	return true
 }
 
-// behind reports whether a controller that has told of that entry does not follow: it stands still before what the others told of last, or
-// is more than followLag behind them.
+// isControllerLagging reports whether the local controller, now at revision, fails to keep up with
+// the other nodes. That is the case if it has stalled behind their latest revision, or lags by more
+// than maxControllerLag. It also updates the state that tracks the controller's progress.
 func (f *othersWanted) behind(told uint64, routes int) bool {
 	now := f.speaker.Elapsed()
 	stands := told == f.told && now-f.toldAt >= min(followLag, wanted.Instant(routes)*standPerRoute)
@@ -135,8 +149,8 @@ func (f *othersWanted) behind(told uint64, routes int) bool {
 	return stalledBehind || overdue
 }
 
-// viewOf reads what another node wants, which was asked at that instant. One of an older version does not say what its rules do, or
-// when they end.
+// viewFromResponse converts another node's desired routes into a remote.View. Remaining lifetimes
+// count from requestedAt. Responses from older versions lack the rules and lifetimes.
 func viewOf(a *pb.WantedRoutesResponse, asked wanted.Instant) (remote.View, error) {
 	v := remote.View{Revision: a.GetRevision(), Routes: make([]*wanted.Route, len(a.GetRoutes()))}
 	for i, r := range a.GetRoutes() {
@@ -161,7 +175,8 @@ func viewOf(a *pb.WantedRoutesResponse, asked wanted.Instant) (remote.View, erro
 	return v, nil
 }
 
-// ask returns the newest answer of the other nodes; nil if there is none.
+// queryMembers sends req to all other nodes concurrently. It returns the response with the highest
+// revision, or nil if no node responded.
 func (f *othersWanted) ask(ctx context.Context, req *pb.WantedRoutesRequest) *pb.WantedRoutesResponse {
 	ctx, cancel := context.WithTimeout(ctx, followTimeout)
 	defer cancel()
@@ -175,11 +190,11 @@ func (f *othersWanted) ask(ctx context.Context, req *pb.WantedRoutesRequest) *pb
 		all.Go(func() {
 			conn, err := f.dial(controller.Member{ID: m.ID, APIAddress: m.API})
 			if err != nil {
-				return // the dialer is closed: this process ends
+				return // The dialer is closed during shutdown.
 			}
 			a, err := pb.NewMemberServiceClient(conn).WantedRoutes(ctx, req, grpc.MaxCallRecvMsgSize(maxWanted))
 			if err != nil {
-				return // the next question is soon
+				return // The next query follows shortly.
 			}
 			mu.Lock()
 			defer mu.Unlock()
@@ -192,5 +207,6 @@ func (f *othersWanted) ask(ctx context.Context, req *pb.WantedRoutesRequest) *pb
 	return newest
 }
 
-// maxWanted bounds an answer in octets: more routes than any router takes.
+// maxWantedRoutesSize is the maximum size of a WantedRoutes response, in bytes. It allows for more
+// routes than any router accepts.
 const maxWanted = 64 << 20

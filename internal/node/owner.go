@@ -8,7 +8,8 @@ import (
 	"syscall"
 )
 
-// serviceUser returns who runs the node, if that is not root: the owner of its data directory or, on a new machine, of its private key.
+// serviceUser identifies the non-root user who runs the node: the owner of the data directory or,
+// on a new machine, of the private key. It returns false if there is no such user.
 func serviceUser(cfg Config) (owner *syscall.Stat_t, ok bool) {
 	for _, path := range []string{cfg.DataDir, cfg.TLS.Key} {
 		info, err := os.Stat(path)
@@ -22,13 +23,14 @@ func serviceUser(cfg Config) (owner *syscall.Stat_t, ok bool) {
 	return nil, false
 }
 
-// returnDataDir gives what root has written in the data directory to the node's user, who could not start the node otherwise.
+// restoreDataDirOwner changes the owner of root-owned files in the data directory to the node's
+// user, who could otherwise not start the node. It does nothing unless this process runs as root.
 func returnDataDir(cfg Config) error {
 	owner, ok := serviceUser(cfg)
 	if os.Geteuid() != 0 || !ok {
 		return nil
 	}
-	root, err := os.OpenRoot(cfg.DataDir) // no symbolic link leads out of it
+	root, err := os.OpenRoot(cfg.DataDir) // Symbolic links cannot escape it.
 	if err != nil {
 		return err
 	}

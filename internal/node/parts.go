@@ -11,19 +11,20 @@ import (
 	"github.com/tidegate/tidegate/controller"
 )
 
-// part is something that works until its context ends.
+// component is a named part of the process that runs until its context is cancelled.
 type part struct {
 	name string
 	run  func(context.Context) error
 }
 
-// stalledStop is how long the parts may take to stop after the disk of this node was found to hang: what waits for the
-// disk never stops, and the process must end.
+// stalledStopTimeout is how long the components may take to stop after the node's disk has stalled.
+// A component that waits for the disk would never stop, but the process must exit.
 const stalledStop = 2 * time.Second
 
-// runParts runs all parts until ctx ends or one of them does, then stops them in the reverse order, each after the one
-// before has stopped: what is used outlives its users. It returns the first failure. After controller.ErrStalled it leaves
-// behind what does not stop soon.
+// runComponents runs the components concurrently until ctx is done or one of them returns. It then
+// stops them one at a time in reverse order, so that each outlives those that depend on it. It
+// returns the first error. After controller.ErrStalled, it abandons the components that do not stop
+// within stalledStopTimeout.
 func runParts(ctx context.Context, parts []part) error {
 	g, first := errgroup.WithContext(ctx)
 	type running struct {

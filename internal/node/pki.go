@@ -19,11 +19,12 @@ import (
 	"github.com/tidegate/tidegate/internal/monitor/certwatch"
 )
 
-// OwnPKI is where a single node without certificates keeps its own authority, and the directories of the identities
-// that it makes at its first start.
+// OwnPKI holds the directories of the certificate authority and the identities that a single node
+// creates at its first start, if no certificates are configured.
 type OwnPKI struct{ Authority, Node, Admin, Operator, Detector string }
 
-// OwnPKI returns the directories; they need not exist yet.
+// OwnPKI returns the directories of the node's own certificate authority and identities. They may
+// not exist yet.
 func (c Config) OwnPKI() OwnPKI {
 	dir := filepath.Join(c.DataDir, "pki")
 	return OwnPKI{
@@ -32,17 +33,17 @@ func (c Config) OwnPKI() OwnPKI {
 	}
 }
 
-// ownsPKI reports whether the node makes its own certificates.
+// ownsPKI reports whether the node issues its own certificates, because none are configured.
 func (c Config) ownsPKI() bool { return c.TLS == (TLSFiles{}) }
 
-// MakesPKI reports whether the node's next start makes the certificates of a first operator: it has none of its own yet,
-// and no others are named.
+// MakesPKI reports whether the node's next start creates the initial admin certificate. That is the
+// case for a standalone node that has no configured certificates and has not created it yet.
 func (c Config) MakesPKI() bool {
 	_, err := os.Stat(auth.FilesIn(c.OwnPKI().Admin).Cert)
 	return c.ownsPKI() && len(c.Cluster.Members) == 0 && errors.Is(err, fs.ErrNotExist)
 }
 
-// files are the node's certificate files.
+// certificateFiles returns the paths of the node's certificate files.
 func (c Config) files() auth.Files {
 	if c.ownsPKI() {
 		return auth.FilesIn(c.OwnPKI().Node)
@@ -50,7 +51,8 @@ func (c Config) files() auth.Files {
 	return auth.Files{CA: c.TLS.CA, Cert: c.TLS.Cert, Key: c.TLS.Key, Trust: c.TLS.Trust}
 }
 
-// makePKI makes what is missing of a single node's own authority and certificates.
+// ensureOwnPKI creates any missing parts of a single node's own certificate authority and
+// certificates. It also reissues certificates that lack a host or expire soon.
 func makePKI(cfg Config, log *slog.Logger) error {
 	dirs := cfg.OwnPKI()
 	if err := pki.Provide(dirs.Authority, cfg.Cluster.Name,
@@ -66,7 +68,8 @@ func makePKI(cfg Config, log *slog.Logger) error {
 	return nil
 }
 
-// Hosts are the addresses and names under which clients may call this node: where it listens, and this machine's own.
+// Hosts returns the addresses and names at which clients may reach this node: loopback, the API's
+// listen host (or the machine's addresses, for a wildcard), and the host name.
 func (c Config) Hosts() []string {
 	hosts := []string{"127.0.0.1", "::1", "localhost"}
 	add := func(h string) {
@@ -74,7 +77,7 @@ func (c Config) Hosts() []string {
 			hosts = append(hosts, h)
 		}
 	}
-	host, _, _ := net.SplitHostPort(c.API) // it was checked
+	host, _, _ := net.SplitHostPort(c.API) // validated when the config was read
 	if ip, err := netip.ParseAddr(host); host == "" || err == nil && ip.IsUnspecified() {
 		for _, a := range OwnAddresses() {
 			add(a.String())
@@ -88,9 +91,9 @@ func (c Config) Hosts() []string {
 	return hosts
 }
 
-// OwnAddresses are the addresses at which other machines may reach this one.
+// OwnAddresses returns the global unicast addresses of this machine's interfaces.
 func OwnAddresses() []netip.Addr {
-	all, _ := net.InterfaceAddrs() // without them there are none
+	all, _ := net.InterfaceAddrs() // An error yields no addresses.
 	var out []netip.Addr
 	for _, a := range all {
 		if p, err := netip.ParsePrefix(a.String()); err == nil && p.Addr().IsGlobalUnicast() {
@@ -109,7 +112,8 @@ func loadKeys(cfg Config, log *slog.Logger) (*auth.Keys, error) {
 	return k, nil
 }
 
-// watchCertificates connects the listeners to the revocation list, and exports the warnings about clients' certificates.
+// watchCertificates creates the watcher that checks client certificates against the revocation
+// list, and exports the number of its warnings as a metric.
 func (w *wiring) watchCertificates() {
 	w.clients = certwatch.New(filepath.Join(w.n.cfg.DataDir, "certificates.json"), w.controller, w.n.log.With("part", "tls"))
 	w.keys.SetMonitor(w.clients)
@@ -118,7 +122,8 @@ func (w *wiring) watchCertificates() {
 	}, func() float64 { return float64(len(w.clients.Warnings())) }))
 }
 
-// certificateWarnings are those about clients, and about the node's own certificate.
+// certificateWarnings returns the warnings about client certificates and about the expiry of the
+// node's own certificate.
 func (w *wiring) certificateWarnings() []certwatch.Warning {
 	out := w.clients.Warnings()
 	if end, name := w.keys.Expires(), w.n.cfg.Node; time.Until(end) < auth.RenewalWarning {

@@ -7,7 +7,8 @@ import (
 	"github.com/tidegate/tidegate/internal/monitor/probes"
 )
 
-// Probes says whether this node sends echo requests to customers' links while it leads.
+// Probes configures whether this node sends ICMP echo requests to customers' links while it is the
+// leader.
 type Probes struct{ Enabled bool }
 
 func readProbes(s *strict.Section) Probes {
@@ -32,7 +33,8 @@ func (w *wiring) leads() bool {
 	return self
 }
 
-// probes opens an ICMP socket, and sends nothing. A denied one is a caution, since a node works without probes.
+// checkProbes checks that an ICMP socket can be opened, without sending a packet. A failure is
+// graded Caution, because a node works without probes.
 func (c *checker) probes() {
 	if !c.cfg.Probes.Enabled {
 		return

@@ -2,5 +2,6 @@ package node
 
 import "syscall"
 
-// ownSession puts a process into a session of its own (setsid(2)): no signal for this process's group reaches it.
+// newSessionAttr returns attributes that start a process in a new session (setsid(2)), so that
+// signals to this process's group do not reach it.
 func ownSession() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setsid: true} }

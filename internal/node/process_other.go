@@ -4,5 +4,6 @@ package node
 
 import "syscall"
 
-// ownSession does nothing where tidegate is only tried.
+// newSessionAttr returns nil on systems other than Linux, on which tidegate is used just for
+// trials.
 func ownSession() *syscall.SysProcAttr { return nil }

@@ -12,13 +12,14 @@ import (
 	"github.com/tidegate/tidegate/controller"
 )
 
-// streams carries raft between nodes over mutual TLS. It can be handed to raft before the port is open, so that the
-// data directory is locked first: a second process on it is told so, not that a port is taken.
+// raftStreams is the raft transport between nodes, over mutual TLS. It can be passed to raft before
+// its port is open, so that the data directory is locked first. A second process then reports the
+// locked directory rather than a port in use.
 type streams struct {
 	server  *tls.Config
 	client  func() *tls.Config
 	cluster string
-	self    string // raft address of this node, as the others know it
+	self    string // this node's advertised raft address
 
 	opened chan struct{} // closed when listener is set
 	closed chan struct{}
@@ -27,7 +28,8 @@ type streams struct {
 	// mu guards the fields below.
 	mu       sync.Mutex
 	listener net.Listener
-	accepts  func(name string) bool // whether raft accepts messages of the member of that name
+	// accepts reports whether raft accepts messages from the named member.
+	accepts func(name string) bool
 }
 
 func newStreams(cfg Config, server *tls.Config, client func() *tls.Config) *streams {
@@ -43,7 +45,7 @@ func newStreams(cfg Config, server *tls.Config, client func() *tls.Config) *stre
 	return s
 }
 
-// maxRaftConns bounds the connections of raft; a member has a few.
+// maxRaftConns limits the number of inbound raft connections. Each member needs just a few.
 const maxRaftConns = 256
 
 // open starts to accept connections on l, from members that accepts allows. It is called once.
@@ -72,13 +74,14 @@ func (s *streams) Accept() (net.Conn, error) {
 	return &memberConn{Conn: c, cluster: s.cluster, accepts: accepts}, nil
 }
 
-// memberConn is a connection from a member, which ends when the member is removed. Its name is known with the first bytes:
-// the handshake is done by whoever reads.
+// memberConn is an inbound raft connection whose reads fail once the member is removed from the
+// cluster. The TLS handshake runs during the first Read, so the member's name is known from then
+// on.
 type memberConn struct {
 	net.Conn
 	cluster string
 	accepts func(name string) bool
-	name    string // belongs to the goroutine that reads
+	name    string // used only by the reading goroutine
 }
 
 // Read implements net.Conn.
@@ -86,7 +89,8 @@ func (c *memberConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	auth.HandshakeFailed(c.Conn, err)
 	if t, ok := c.Conn.(*tls.Conn); ok && c.name == "" && n > 0 {
-		id, idErr := auth.FromCertificate(t.ConnectionState().PeerCertificates[0], c.cluster) // there is one: the handshake demands it
+		// The handshake requires a certificate.
+		id, idErr := auth.FromCertificate(t.ConnectionState().PeerCertificates[0], c.cluster)
 		if idErr != nil {
 			return 0, idErr
 		}
@@ -109,10 +113,12 @@ func (s *streams) Close() error {
 	return s.listener.Close()
 }
 
-// Addr implements net.Listener: the address that the others know, which raft tells them, not the one bound.
+// Addr implements net.Listener. It returns the advertised address rather than the bound one,
+// because raft passes it on to the other nodes.
 func (s *streams) Addr() net.Addr { return address(s.self) }
 
-// Dial implements controller.Streams. The other end must show the certificate of that very member.
+// Dial implements controller.Streams. The peer must present the certificate of the member being
+// dialled.
 func (s *streams) Dial(to controller.Member, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
@@ -120,7 +126,7 @@ func (s *streams) Dial(to controller.Member, timeout time.Duration) (net.Conn, e
 	return d.DialContext(ctx, "tcp", to.RaftAddress)
 }
 
-// address is a TCP address that may hold a name.
+// hostPortAddr is a net.Addr for a TCP host:port whose host may be a name.
 type address string
 
 func (address) Network() string  { return "tcp" }

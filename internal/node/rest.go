@@ -12,19 +12,20 @@ import (
 	"github.com/tidegate/tidegate/internal/config/strict"
 )
 
-// REST is the API over HTTPS and JSON. Without a listen address there is none.
+// REST configures the HTTPS and JSON gateway to the API. It is disabled if Listen is empty.
 type REST struct {
 	Listen   string // host:port
 	Webhooks []Webhook
 }
 
-// Webhook is a webhook and the name of its secret among Config.Secrets; Hook.Secret is filled in when the node starts.
+// Webhook is an inbound webhook, with the key of its secret in Config.Secrets. Hook.Secret is
+// filled in when the node starts.
 type Webhook struct {
 	webhook.Hook
 	SecretName string
 }
 
-// readREST reads the section of that name.
+// readREST reads and validates the rest section of the config file.
 func readREST(s *strict.Section, secrets map[string]string) REST {
 	sub, ok := s.Sub("rest")
 	if !ok {
@@ -38,7 +39,7 @@ func readREST(s *strict.Section, secrets map[string]string) REST {
 			one.Bad("name", "%q is also that of another webhook", w.Name)
 		}
 		names[w.Name] = true
-		// Whoever knows the secret of one webhook could otherwise replay what is sent there to another.
+		// With a shared secret, a request signed for one webhook could be replayed to another.
 		if other, twice := used[w.SecretName]; twice && w.SecretName != "" {
 			one.Bad("secret", "is also the secret of webhook %s; give each its own", other)
 		}
@@ -81,7 +82,7 @@ func readWebhook(s *strict.Section, secrets map[string]string) Webhook {
 		s.Bad("secret", "is not the name of one of the secrets of this file")
 	}
 	for _, p := range webhook.Check(w.Hook) {
-		if p.Key != "source" { // name has said it
+		if p.Key != "source" { // readName has already validated source.
 			s.Bad(p.Key, "%s", p.Text)
 		}
 	}
@@ -89,7 +90,8 @@ func readWebhook(s *strict.Section, secrets map[string]string) Webhook {
 	return w
 }
 
-// rest is the gateway and its webhooks, which run after the API and stop before it.
+// restComponent returns the component that serves the REST gateway and its webhooks. It must be
+// listed after the API, so that it stops first.
 func (w *wiring) rest(server *api.Server, refused func(by, code string)) (part, error) {
 	cfg := w.n.cfg
 	hooks, err := w.n.hooks()
@@ -111,7 +113,7 @@ func (w *wiring) rest(server *api.Server, refused func(by, code string)) (part, 
 	}}, nil
 }
 
-// hooks are the webhooks with their secrets.
+// webhooksWithSecrets returns the configured webhooks with their secrets filled in.
 func (n *Node) hooks() ([]webhook.Hook, error) {
 	var out []webhook.Hook
 	for _, w := range n.cfg.REST.Webhooks {
@@ -127,7 +129,7 @@ func (n *Node) hooks() ([]webhook.Hook, error) {
 	return out, nil
 }
 
-// addressOf is where l listens; empty for none.
+// addressOf returns the address of l, or "" if l is nil.
 func addressOf(l net.Listener) string {
 	if l == nil {
 		return ""

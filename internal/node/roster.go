@@ -13,15 +13,17 @@ import (
 	"github.com/tidegate/tidegate/internal/atomicfile"
 )
 
-// roster is who belongs to the cluster, as this node's speaker knows it. The node's file has the members with which the cluster
-// began, and that of one that joined has the node alone. Who they are now the node keeps in its data directory, where a speaker in
-// a process of its own finds it, also while the node does not run.
+// roster is the list of cluster members as known to this node's speaker. The config file lists just
+// the initial members, or just the node itself if it joined later. The node therefore saves the
+// current members in its data directory, where a separate speaker process can read them even while
+// the node is down.
 type roster struct {
 	cfg Config
-	now atomic.Pointer[[]Member] // nil: as the node's file has them
+	now atomic.Pointer[[]Member] // nil until a saved list is known
 }
 
-// rosterEvery is how often what is kept is compared with the cluster, and read again.
+// rosterInterval is the interval at which the roster file is updated from the cluster state, and at
+// which the speaker reloads it.
 const rosterEvery = 2 * time.Second
 
 func (c Config) rosterFile() string { return filepath.Join(c.DataDir, "members.json") }
@@ -32,7 +34,7 @@ func newRoster(cfg Config) *roster {
 	return r
 }
 
-// read takes up what is kept; what cannot be read changes nothing.
+// load reads the roster file. It keeps the current list if the file is missing, invalid or empty.
 func (r *roster) read() {
 	var list []Member
 	if data, err := os.ReadFile(r.cfg.rosterFile()); err == nil && json.Unmarshal(data, &list) == nil && len(list) > 0 {
@@ -40,7 +42,7 @@ func (r *roster) read() {
 	}
 }
 
-// run reads until ctx ends.
+// run reloads the roster file periodically until ctx is done.
 func (r *roster) run(ctx context.Context) error {
 	return every(ctx, rosterEvery, r.read)
 }
@@ -52,7 +54,8 @@ func (r *roster) members() []Member {
 	return r.cfg.Cluster.Members
 }
 
-// turn is how long this node lets those before it, by name, find out which rule a router does not accept.
+// trialDelay returns how long this node waits before it tests which rule a router rejects. It
+// allows 10 seconds for each member with a lower ID, so that one node finds out for all.
 func (r *roster) turn() time.Duration {
 	const each = 10 * time.Second
 	before := time.Duration(0)
@@ -64,7 +67,8 @@ func (r *roster) turn() time.Duration {
 	return before * each
 }
 
-// others are those that go on announcing when this node does not.
+// otherMembers returns the members other than this node, which keep announcing routes when this
+// node does not.
 func (r *roster) others() []remote.Other {
 	var out []remote.Other
 	for _, m := range r.members() {
@@ -75,7 +79,7 @@ func (r *roster) others() []remote.Other {
 	return out
 }
 
-// keep writes down who they are.
+// save writes the list of members to the roster file.
 func (r *roster) keep(list []Member) error {
 	data, err := json.Marshal(list)
 	if err == nil {
@@ -84,12 +88,12 @@ func (r *roster) keep(list []Member) error {
 	return err
 }
 
-// keepRoster keeps who belongs to the cluster until ctx ends.
+// syncRosterFile keeps the roster file in line with the cluster's members until ctx is done.
 func (w *wiring) keepRoster(ctx context.Context) error {
 	r := newRoster(w.n.cfg)
 	return every(ctx, rosterEvery, func() {
 		if w.controller.State().MemberCount() == 0 {
-			return // the cluster does not say
+			return // The state has no member list.
 		}
 		var list []Member
 		for _, m := range w.controller.Members() {
@@ -106,7 +110,7 @@ func (w *wiring) keepRoster(ctx context.Context) error {
 	})
 }
 
-// every calls f at once and then again and again until ctx ends.
+// runPeriodically calls f immediately and then at intervals of d, until ctx is done.
 func every(ctx context.Context, d time.Duration, f func()) error {
 	t := time.NewTicker(d)
 	defer t.Stop()

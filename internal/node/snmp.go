@@ -12,15 +12,15 @@ import (
 	"github.com/tidegate/tidegate/internal/router/telemetry/snmp"
 )
 
-// SNMP is how this node asks routers for counters. The zero value: not at all. Secrets are names among
-// Config.Secrets.
+// SNMP holds the credentials with which this node polls router counters. The zero value disables
+// polling. The secrets are keys of Config.Secrets.
 type SNMP struct {
-	CommunitySecret                     string // of SNMPv2c; empty: SNMPv3
+	CommunitySecret                     string // for SNMPv2c; empty selects SNMPv3
 	User, PasswordSecret, PrivacySecret string
-	Hash, Cipher                        string // empty: the default
+	Hash, Cipher                        string // empty selects the default algorithm
 }
 
-// readSNMP reads the section of that name.
+// readSNMP reads and validates the snmp section under s.
 func readSNMP(s *strict.Section, secrets map[string]string) SNMP {
 	var c SNMP
 	sub, ok := s.Sub("snmp")
@@ -48,7 +48,8 @@ func readSNMP(s *strict.Section, secrets map[string]string) SNMP {
 	return c
 }
 
-// readAlgorithm reads one of the known names, also as Net-SNMP spells it: AES-256-C.
+// readAlgorithm reads an algorithm name and validates it against known. It also accepts Net-SNMP's
+// spellings, such as AES-256-C.
 func readAlgorithm[T any](sub *strict.Section, key string, known map[string]T) string {
 	text := sub.Text(key)
 	name := strings.ToLower(strings.ReplaceAll(text, "-", ""))
@@ -59,7 +60,8 @@ func readAlgorithm[T any](sub *strict.Section, key string, known map[string]T) s
 	return name
 }
 
-// routerMeter reads the counters of routers; nil: they are not asked.
+// newInboundMeter returns the SNMP meter for traffic that arrives from upstreams, or nil if SNMP is
+// not configured.
 func (w *wiring) routerMeter() upstream.Routers {
 	c := w.n.cfg.SNMP
 	if c == (SNMP{}) {
@@ -68,7 +70,8 @@ func (w *wiring) routerMeter() upstream.Routers {
 	return snmp.New(c.with(w.n.secrets))
 }
 
-// portPoller reads the counters of customers' ports; nil: they are not polled.
+// newOutboundMeter returns the SNMP meter for traffic on customer ports, or nil if SNMP is not
+// configured.
 func (w *wiring) portPoller() collectorhealth.Poller {
 	if w.n.cfg.SNMP == (SNMP{}) {
 		return nil
@@ -80,10 +83,12 @@ func (c SNMP) with(secrets map[string]string) snmp.Config {
 	return snmp.Config{Community: secrets[c.CommunitySecret], User: c.User, Password: secrets[c.PasswordSecret], Privacy: secrets[c.PrivacySecret], Hash: c.Hash, Cipher: c.Cipher}
 }
 
-// shortestPassword is the least that routers take of SNMPv3 (RFC 3414 section 11.2), in octets.
+// minSNMPPasswordLen is the minimum length of an SNMPv3 password that routers accept (RFC 3414
+// section 11.2), in octets.
 const shortestPassword = 8
 
-// snmp checks what routers would refuse. None is asked.
+// checkSNMP checks the top-level snmp section for passwords that routers would refuse, without
+// contacting any router.
 func (c *checker) snmp() { c.snmpSection("snmp", c.cfg.SNMP) }
 
 func (c *checker) snmpSection(what string, s SNMP) {

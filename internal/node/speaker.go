@@ -23,15 +23,16 @@ import (
 	"github.com/tidegate/tidegate/controller"
 )
 
-// speaker is a node's speaker, wherever it runs.
+// speaker is a node's BGP speaker, whether it runs in this process or in a separate one.
 type speaker interface {
 	controller.Speaker
 	Out() (wanted.Out, bool)
 	OwnQuarantined() []wanted.Withheld
 }
 
-// restartTime is how long routers keep the routes of a speaker that ends without closing its sessions. A speaker in the node's
-// process takes everything along: nobody starts it again at once.
+// restartTime returns the graceful restart time: how long routers keep the routes of a speaker that
+// exits without closing its sessions. It is zero for an in-process speaker, which nothing restarts
+// immediately.
 func (c Config) restartTime() time.Duration {
 	if c.Speaker.Process == InProcess {
 		return 0
@@ -39,7 +40,7 @@ func (c Config) restartTime() time.Duration {
 	return bgp.MaxRestartTime
 }
 
-// bgpConfig is what this node's speaker is told, wherever it runs.
+// bgpConfig returns the configuration of this node's speaker, for any Process setting.
 func (c Config) bgpConfig(r *roster) bgp.Config {
 	return bgp.Config{
 		ASN: c.BGP.ASN, RouterID: c.BGP.RouterID, LocalAddress: c.BGP.LocalAddress, LocalIPv6: c.BGP.LocalIPv6,
@@ -49,7 +50,7 @@ func (c Config) bgpConfig(r *roster) bgp.Config {
 	}
 }
 
-// makeSpeaker makes the speaker, or the way to it.
+// makeSpeaker creates the in-process speaker, or a proxy for a speaker in another process.
 func (w *wiring) makeSpeaker(elapsed func() wanted.Instant) (err error) {
 	log := w.n.log.With("part", "bgp")
 	if w.n.cfg.Speaker.Process == InProcess {
@@ -67,7 +68,8 @@ func (w *wiring) makeSpeaker(elapsed func() wanted.Instant) (err error) {
 	return err
 }
 
-// speakerParts are what runs of the speaker here.
+// speakerComponents returns the components that run the in-process speaker, or that connect to a
+// separate speaker process and, unless it is External, supervise it.
 func (w *wiring) speakerParts() []part {
 	if w.own != nil {
 		orders := remote.Config{Node: w.n.cfg.Node, Others: w.roster.others}
@@ -87,8 +89,9 @@ func (w *wiring) speakerParts() []part {
 	return []part{{"speaker process", s.run}, link}
 }
 
-// unquarantine lets a router be dialled again whose messages have crashed the speaker, and announces to it again what it
-// ended its session after.
+// newUnquarantineHandler returns the handler for unquarantine requests. The handler calls release
+// to allow connections to a router whose messages crashed the speaker. It also releases the rules
+// that were withheld because the router reset its session after receiving them.
 func unquarantine(release func(string) (string, bool, error), s *bgp.Speaker) func(string) (string, bool, error) {
 	return func(router string) (known string, was bool, err error) {
 		if known, was, err = release(router); err != nil {
@@ -106,7 +109,7 @@ func unquarantine(release func(string) (string, bool, error), s *bgp.Speaker) fu
 	}
 }
 
-// gatherer collects this process's metrics and the speaker's.
+// gatherer returns a Gatherer for the metrics of this process and of the speaker.
 func (w *wiring) gatherer() prometheus.Gatherer {
 	if w.proxy == nil {
 		return w.registry
@@ -114,7 +117,8 @@ func (w *wiring) gatherer() prometheus.Gatherer {
 	return prometheus.Gatherers{w.registry, prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
 		families, err := w.proxy.Metrics(context.Background())
 		if err != nil {
-			// Serve the node's own metrics anyway. tidegate_ready shows that the speaker is unreachable.
+			// Serve the node's own metrics anyway. tidegate_ready shows that the speaker is
+			// unreachable.
 			return nil, nil
 		}
 		out := make([]*dto.MetricFamily, 0, len(families))
@@ -129,7 +133,8 @@ func (w *wiring) gatherer() prometheus.Gatherer {
 	})}
 }
 
-// gather is the other end of gatherer.
+// marshalMetrics gathers the speaker's metrics and encodes each family as protobuf, for
+// wiring.gatherer to decode in the node's process.
 func gather(from prometheus.Gatherer) ([][]byte, error) {
 	families, err := from.Gather()
 	if err != nil {
@@ -146,9 +151,9 @@ func gather(from prometheus.Gatherer) ([][]byte, error) {
 	return out, nil
 }
 
-// RunSpeaker runs the speaker of a node, in a process of its own, until ctx ends: then its sessions are closed in order,
-// upon which routers drop its routes. What a speaker announced that ended without closing them is announced again before
-// a session opens, unless it has expired.
+// RunSpeaker runs a node's BGP speaker as a separate process until ctx is done. It then closes the
+// sessions cleanly, so that routers drop its routes. If the previous speaker exited without closing
+// its sessions, its unexpired routes are restored before any session opens.
 func RunSpeaker(ctx context.Context, cfg Config, deps Deps) error {
 	log := deps.Logger.With("node", cfg.Node, "part", "bgp")
 	elapsed, err := newElapsed()
@@ -168,7 +173,7 @@ func RunSpeaker(ctx context.Context, cfg Config, deps Deps) error {
 	}
 	roster := newRoster(cfg)
 	conf := cfg.bgpConfig(roster)
-	_, err = os.Stat(enginesFile(cfg.DataDir)) // written before the first session
+	_, err = os.Stat(enginesFile(cfg.DataDir)) // Its existence shows an earlier session.
 	conf.Restarted = err == nil
 	watch, err := newCrashWatch(cfg.DataDir, log, time.Now)
 	if err != nil {
@@ -204,9 +209,10 @@ func RunSpeaker(ctx context.Context, cfg Config, deps Deps) error {
 	server := remote.New(orders, s, feed, log)
 	log.Info("speaker starts", "version", deps.Version, "socket", cfg.SpeakerSocket())
 	err = runParts(ctx, []part{
-		{"claim", func(ctx context.Context) error { return server.Serve(ctx, claim) }}, // until the sessions are closed
+		// Held until the sessions are closed.
+		{"claim", func(ctx context.Context) error { return server.Serve(ctx, claim) }},
 		{"bgp", func(ctx context.Context) error {
-			if !verified { // rules may have been withdrawn while no speaker ran
+			if !verified { // Restored rules may be obsolete by now.
 				select {
 				case <-feed.Fed():
 				case <-time.After(remote.ControllerWait):
@@ -221,7 +227,8 @@ func RunSpeaker(ctx context.Context, cfg Config, deps Deps) error {
 		{"speaker socket", func(ctx context.Context) error { return server.Serve(ctx, listener) }},
 	})
 	if err == nil {
-		// Routers have dropped everything: the next one waits for the controller to tell what is wanted by then.
+		// Routers have dropped all routes. Remove the saved ones, so that the next speaker waits
+		// for current routes from the controller.
 		if err = os.Remove(cfg.setFile()); errors.Is(err, fs.ErrNotExist) {
 			err = nil
 		}
@@ -230,24 +237,26 @@ func RunSpeaker(ctx context.Context, cfg Config, deps Deps) error {
 	return err
 }
 
-// speakerName names what routers take for one speaker: two of the name would take its sessions from each other. The nodes of a cluster
-// have the same routers, which tell them apart by their addresses.
+// speakerName returns a name for the identity that routers see. Two speakers with the same name
+// would displace each other's sessions. The nodes of a cluster share their routers, which
+// distinguish them by source address.
 func (c Config) speakerName() string {
 	from := "an address that the kernel chooses"
 	if c.BGP.LocalAddress.IsValid() {
 		from = c.BGP.LocalAddress.String()
 	}
 	name := fmt.Sprintf("cluster %s, from %s", c.Cluster.Name, from)
-	if len(c.Cluster.Members) == 0 { // alone: another one of the name is another cluster
+	if len(c.Cluster.Members) == 0 { // Standalone nodes may share a cluster name.
 		name += fmt.Sprintf(", node %s, AS %d, router ID %s", c.Node, c.BGP.ASN, c.BGP.RouterID)
 	}
 	return name
 }
 
-// listenAlone opens the speaker's socket, and makes this the only speaker of the node on this machine. One that was left behind by a
-// controller that is gone, perhaps with another data directory, is told to end first.
+// listenAsSoleSpeaker opens the speaker's socket and claims the speaker's name on this machine. If
+// an orphaned speaker holds the name, possibly with another data directory, it is stopped first.
 func listenAlone(ctx context.Context, cfg Config, log *slog.Logger) (listener, claim net.Listener, err error) {
-	// Listen first, so that a speaker with the same data directory causes an error and is not stopped.
+	// Listen first, so that a speaker with the same data directory causes an error and is not
+	// stopped.
 	l, err := remote.Listen(cfg.SpeakerSocket())
 	if err != nil {
 		return nil, nil, err
@@ -260,7 +269,8 @@ func listenAlone(ctx context.Context, cfg Config, log *slog.Logger) (listener, c
 		return l, claim, nil
 	}
 	log.Warn("ended another speaker of this node, which had lost its controller", "pid", ended)
-	// It may have removed the socket, if its data directory had the same path once.
+	// Listen again: the stopped speaker may have removed the socket, if its data directory once had
+	// the same path.
 	if err := l.Close(); err != nil {
 		return nil, nil, errors.Join(err, claim.Close())
 	}
@@ -270,8 +280,10 @@ func listenAlone(ctx context.Context, cfg Config, log *slog.Logger) (listener, c
 	return l, claim, nil
 }
 
-// followOthers is the part that has a speaker withdraw what the cluster wants no more. A node that is alone has nobody to ask. What was
-// announced by an earlier process is compared at once, before a session opens; verified says that a node answered.
+// newFollowerComponent returns the component that runs a withdrawalFollower, and a cleanup
+// function. The component is idle for a standalone node with its own certificates. Restored routes
+// are compared with the cluster's immediately, before any session opens; verified reports whether
+// another node responded.
 func followOthers(ctx context.Context, cfg Config, s *remote.Narrowed, r *roster, log *slog.Logger, removed func()) (p part, verified bool, end func()) {
 	idle := part{"follower", func(ctx context.Context) error { <-ctx.Done(); return nil }}
 	if cfg.ownsPKI() {
@@ -296,7 +308,8 @@ func followOthers(ctx context.Context, cfg Config, s *remote.Narrowed, r *roster
 	}}, f.newest != 0, func() { _ = d.Close() }
 }
 
-// restore loads what an earlier process advertised.
+// restoreRoutes loads the routes that an earlier speaker process saved and passes them to the
+// announcer. It logs failures.
 func restore(ctx context.Context, from *remote.Store, to remote.Announcer, log *slog.Logger) {
 	set, err := from.Load()
 	if err == nil {
@@ -310,11 +323,11 @@ func restore(ctx context.Context, from *remote.Store, to remote.Announcer, log *
 	}
 }
 
-// bootID names this boot of the machine.
+// bootID returns the kernel's ID for the current boot, or "" if the system provides none.
 func bootID() (string, error) {
 	b, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	if errors.Is(err, fs.ErrNotExist) {
-		return "", nil // not Linux: every process is a boot of its own, see newElapsed
+		return "", nil // not Linux; see newElapsedClock
 	}
 	if err != nil {
 		return "", fmt.Errorf("cannot tell this boot from others: %w", err)
@@ -322,7 +335,8 @@ func bootID() (string, error) {
 	return strings.TrimSpace(string(b)), nil
 }
 
-// crashFile and the others are where a speaker finds out which router's words crashed it.
+// crashFile and the following functions return the paths of the files in which crashTracker keeps
+// its state.
 func crashFile(dir string) string     { return filepath.Join(dir, "speaker-crash.txt") }
 func lastCrashFile(dir string) string { return filepath.Join(dir, "speaker-crash-last.txt") }
 func enginesFile(dir string) string   { return filepath.Join(dir, "speaker-engines.json") }

@@ -14,13 +14,14 @@ import (
 	"github.com/tidegate/tidegate/controller"
 )
 
-// silent is the speaker of a node that does not run.
+// noopSpeaker is the placeholder speaker for offline operations on a stopped node.
 type silent struct{}
 
 func (silent) Set(context.Context, wanted.Set) error { return errors.New("the node does not run") }
 func (silent) Report(wanted.Part) wanted.Status      { return wanted.Status{} }
 
-// stopped opens the data of a node that does not run; controller.ErrLocked says that it does.
+// openOfflineController opens the data of a stopped node. It returns controller.ErrLocked if the
+// node is running.
 func stopped(cfg Config, version string, log *slog.Logger) (*controller.Controller, error) {
 	elapsed, err := newElapsed()
 	if err != nil {
@@ -38,7 +39,7 @@ func stopped(cfg Config, version string, log *slog.Logger) (*controller.Controll
 	}, controller.Deps{Logger: log, Elapsed: elapsed, Now: time.Now, Speaker: silent{}, Streams: newStreams(cfg, nil, nil)})
 }
 
-// Recover makes the node, which must not run, the only member of its cluster.
+// Recover makes a stopped node the only member of its cluster.
 func Recover(cfg Config, version, reason string, log *slog.Logger) (controller.Recovered, error) {
 	c, err := stopped(cfg, version, log)
 	if err != nil {
@@ -48,8 +49,8 @@ func Recover(cfg Config, version, reason string, log *slog.Logger) (controller.R
 	return out, errors.Join(err, c.Close(), returnDataDir(cfg))
 }
 
-// Restore fills the node's data directory with a backup. With replace, what is there is moved aside first, into the directory
-// that it returns.
+// Restore restores a backup into the data directory of a stopped node. If replace is set, it first
+// moves existing data aside, and returns the directory that holds it.
 func Restore(cfg Config, version string, b *controller.Backup, replace bool, now time.Time, log *slog.Logger) (aside string, err error) {
 	c, err := stopped(cfg, version, log)
 	if err != nil {
@@ -76,7 +77,8 @@ func Restore(cfg Config, version string, b *controller.Backup, replace bool, now
 	return aside, errors.Join(err, c.Close(), returnDataDir(cfg))
 }
 
-// moveAside keeps the log, the snapshots and the audit files of a data directory in a directory beside them.
+// moveAside moves the raft log, the snapshots and the audit files into a new subdirectory of dir,
+// and returns its path.
 func moveAside(dir string, now time.Time) (string, error) {
 	to := filepath.Join(dir, "before-restore-"+now.UTC().Format("20060102T150405Z"))
 	if err := os.Mkdir(to, 0o700); err != nil {

@@ -13,8 +13,8 @@ import (
 	speakerv1 "github.com/tidegate/tidegate/proto/tidegate/speaker/v1"
 )
 
-// supervisor keeps a speaker's process running. One that is there already, because the node before this one was killed or
-// crashed, is taken over as it is.
+// supervisor keeps the speaker process running. It adopts a speaker that is still running because
+// the previous node process was killed or crashed.
 type supervisor struct {
 	command []string
 	socket  string
@@ -24,12 +24,13 @@ type supervisor struct {
 const (
 	firstBackoff = 100 * time.Millisecond
 	lastBackoff  = 5 * time.Second
-	longLife     = 30 * time.Second // after which a crash counts as the first one
+	longLife     = 30 * time.Second // uptime that resets the backoff
 	adoptEvery   = 250 * time.Millisecond
 	stopTimeout  = 15 * time.Second
 )
 
-// run works until ctx ends, and then ends the speaker in order.
+// run keeps a speaker running until ctx is done, restarting it with exponential backoff. It then
+// stops the speaker cleanly.
 func (s *supervisor) run(ctx context.Context) error {
 	if len(s.command) == 0 {
 		return errors.New("cannot start a speaker: the command for it is not set")
@@ -56,7 +57,8 @@ func (s *supervisor) run(ctx context.Context) error {
 	return nil
 }
 
-// once follows one speaker to its end.
+// superviseOnce adopts the running speaker or starts a new one, and returns when that speaker has
+// exited or been stopped.
 func (s *supervisor) once(ctx context.Context) error {
 	c, err := remote.Dial(ctx, s.socket)
 	switch {
@@ -69,7 +71,8 @@ func (s *supervisor) once(ctx context.Context) error {
 	}
 }
 
-// adopt follows a speaker that this process did not start.
+// adopt monitors a speaker that this process did not start, until it exits. It stops the speaker
+// when ctx is done.
 func (s *supervisor) adopt(ctx context.Context, c *remote.Client) error {
 	st, err := c.Status(ctx, &speakerv1.StatusRequest{})
 	if err != nil {
@@ -93,7 +96,7 @@ func (s *supervisor) adopt(ctx context.Context, c *remote.Client) error {
 	}
 }
 
-// gone reports whether nobody listens at the socket.
+// speakerIsGone reports whether no process is listening on the speaker's socket.
 func (s *supervisor) gone() bool {
 	ctx, cancel := context.WithTimeout(context.Background(), adoptEvery)
 	defer cancel()
@@ -104,8 +107,8 @@ func (s *supervisor) gone() bool {
 	return errors.Is(err, remote.ErrNoSocket) || errors.Is(err, remote.ErrNobody)
 }
 
-// start runs a speaker until it ends. It is no child that ends with its parent: it has a session of its own, so that what
-// ends this process does not end it.
+// runProcess starts a speaker process and waits until it exits, or stops it when ctx is done. The
+// process gets its own session, so that it survives signals that kill this process.
 func (s *supervisor) start(ctx context.Context) error {
 	cmd := exec.Command(s.command[0], s.command[1:]...)
 	cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
@@ -115,7 +118,7 @@ func (s *supervisor) start(ctx context.Context) error {
 	}
 	s.log.Info("the speaker's process is started", "pid", cmd.Process.Pid)
 	ended := make(chan struct{})
-	var how error // there when ended is closed
+	var how error // valid once ended is closed
 	go func() {
 		defer close(ended)
 		how = cmd.Wait()
@@ -149,7 +152,8 @@ func exitError(err error) error {
 	return err
 }
 
-// end tells the speaker to end, and waits until it has.
+// stopSpeaker sends a shutdown request to the speaker, and waits up to stopTimeout for ended to
+// return true.
 func (s *supervisor) end(ended func() bool) error {
 	ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
 	defer cancel()
@@ -167,7 +171,7 @@ func (s *supervisor) end(ended func() bool) error {
 	defer func() {
 		cancel()
 		<-told
-		_ = p.Close() // the other end is gone
+		_ = p.Close() // The speaker has normally exited by now.
 	}()
 	t := time.NewTicker(10 * time.Millisecond)
 	defer t.Stop()

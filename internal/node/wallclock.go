@@ -4,5 +4,6 @@ package node
 
 import "time"
 
-// wallClock is the time of day.
+// wallClock returns the function that reads the wall clock. Builds with the tag "faults" replace
+// it.
 func wallClock() func() time.Time { return time.Now }

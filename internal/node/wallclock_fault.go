@@ -8,14 +8,16 @@ import (
 	"time"
 )
 
-// wallClock is the time of day, wrong by the duration that stands in the file named by TIDEGATE_FAULT_CLOCK. It exists
-// only in programs built with the tag "faults", for tests of clocks that step: the machine's own clock stays.
+// wallClock returns a wall clock that is offset by the duration in the file named by
+// TIDEGATE_FAULT_CLOCK. This version is built with the tag "faults", so that tests can step the
+// clock without changing the machine's clock.
 func wallClock() func() time.Time {
 	file := os.Getenv("TIDEGATE_FAULT_CLOCK")
 	return func() time.Time {
 		off := time.Duration(0)
 		if b, err := os.ReadFile(file); err == nil {
-			off, _ = time.ParseDuration(strings.TrimSpace(string(b))) // what is no duration moves nothing
+			// An invalid duration means no offset.
+			off, _ = time.ParseDuration(strings.TrimSpace(string(b)))
 		}
 		return time.Now().Add(off)
 	}

@@ -1,4 +1,5 @@
-// Package signing computes the HMAC signature of webhook requests, for the receiver (api/webhook) and the sender (internal/notify).
+// Package signing computes the HMAC signature of webhook requests, for the receiver (api/webhook)
+// and the sender (internal/notify).
 package signing
 
 import (
@@ -13,13 +14,13 @@ const (
 	SignatureHeader = "Tidegate-Signature" // sha256= and the signature in hex
 )
 
-// Sign returns the value of SignatureHeader for a body that is sent with the given TimestampHeader: the HMAC-SHA256 of the
-// timestamp, a full stop, and the body.
+// Sign returns the value of SignatureHeader for a body that is sent with the given TimestampHeader:
+// the HMAC-SHA256 of the timestamp, a full stop, and the body.
 func Sign(key []byte, timestamp string, body []byte) string {
 	return "sha256=" + hex.EncodeToString(MAC(key, timestamp, body))
 }
 
-// MAC is the signature that Sign encodes.
+// MAC returns the raw HMAC-SHA256 signature that Sign encodes.
 func MAC(key []byte, timestamp string, body []byte) []byte {
 	m := hmac.New(sha256.New, key)
 	m.Write([]byte(timestamp + "."))

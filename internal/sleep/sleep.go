@@ -1,4 +1,4 @@
-// Package sleep waits in a way that a context can cancel.
+// Package sleep provides waiting and polling that a context can cancel.
 package sleep
 
 import (
@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// For returns nil after d, or the cause of ctx's end if that comes first.
+// For waits for d and returns nil. If ctx is done first, it returns the context's cause.
 func For(ctx context.Context, d time.Duration) error {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -19,7 +19,8 @@ func For(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// Until polls cond until it returns nil. If ctx ends first, the error has its cause and the last error of cond from before that.
+// Until calls cond immediately and then at the given interval until it returns nil. If ctx is done
+// first, the error wraps the context's cause and the last error that cond returned before then.
 func Until(ctx context.Context, every time.Duration, cond func(context.Context) error) error {
 	t := time.NewTicker(every)
 	defer t.Stop()

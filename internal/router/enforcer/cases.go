@@ -10,18 +10,22 @@ import (
 )
 
 const (
-	// crowd is from how many different values on the kernel looks a value up, in place of trying one line after the other. To
-	// try ten lines that lie side by side in memory costs less than the way to one that lies elsewhere.
+	// minLookupGroups is the number of distinct values from which the kernel should look a value up
+	// in a map instead of trying one rule after another. Trying ten rules that are adjacent in
+	// memory costs less than jumping to a rule elsewhere.
 	crowd = 16
-	// levels is how often it does so for one packet; the kernel follows 16 chains, and deepest of them are destinations.
+	// maxLookupLevels limits the nesting of value lookups. The kernel follows at most 16 chains per
+	// packet, and destinations use up to maxChainDepth of them.
 	levels = 2
-	// patient bounds how many lines are looked at for a crowd that does not come.
+	// maxLookahead is the number of rules that groupLeadingRules examines before it gives up on
+	// finding minLookupGroups groups.
 	patient = 64
 )
 
-// sortOut looks for lines in a row that differ in the value of one field and never take the same packet by it, such as those
-// of rules for different ports of one host. They move into chains of their own, one for each value, and a single line leads
-// there: so a packet meets only those that its value has, in their order, and then goes on behind that line.
+// groupIntoLookups replaces runs of consecutive rules that match disjoint values of one field, such
+// as different ports of one host, with a single map lookup. The rules move into one new chain per
+// value. A packet then traverses just the rules for its own value, in their original order, and
+// continues after the lookup.
 func (c *compiler) sortOut(name string, lines []NftRule, level int) []NftRule {
 	if level == 0 || c.remembers { // Deferred actions must return straight to the base chain.
 		return lines
@@ -38,7 +42,7 @@ func (c *compiler) sortOut(name string, lines []NftRule, level int) []NftRule {
 		by := first.Tests[at]
 		by.Equal, by.In = nil, nil
 		crowded := fmt.Sprint(first.Tests[:at], by)
-		times[crowded]++ // another crowd like this one may have the same values
+		times[crowded]++ // Another run may have the same key and values.
 		line := NftRule{Tests: slices.Clone(first.Tests[:at]), By: &by}
 		for _, g := range groups {
 			chain := objectName(name+"_", crowded, fmt.Sprint(times[crowded], g.values))
@@ -53,13 +57,16 @@ func (c *compiler) sortOut(name string, lines []NftRule, level int) []NftRule {
 	return out
 }
 
-// group is the lines of a crowd that have the same values, without the tests that lead to them.
+// ruleGroup holds the nftables rules that match the same values of a lookup field. The conditions
+// that the lookup covers have been removed from them.
 type group struct {
 	values []flowspec.Range
 	lines  []NftRule
 }
 
-// crowdOf returns in which test the first lines differ, the groups that they make by it, and how many lines are in those.
+// groupLeadingRules groups the rules at the start of the slice by the first condition in which they
+// differ. It returns the index of that condition, the groups, and the number of rules in the
+// groups.
 func crowdOf(lines []NftRule) (at int, groups []group, n int) {
 	next := slices.IndexFunc(lines, func(l NftRule) bool { return !slices.EqualFunc(l.Tests, lines[0].Tests, same) })
 	if next < 0 {
@@ -96,23 +103,25 @@ func crowdOf(lines []NftRule) (at int, groups []group, n int) {
 	return at, groups, n
 }
 
-// same reports whether two tests ask the same.
+// equalConditions reports whether a and b compare the same field with the same values.
 func same(a, b Condition) bool {
 	return alike(&a, &b) && bytes.Equal(a.Equal, b.Equal) && slices.Equal(a.In, b.In)
 }
 
-// alike reports whether two tests look at the same bits, and want or do not want what they name.
+// sameFieldAndPolarity reports whether a and b read the same bits of a packet, and are both negated
+// or both not negated.
 func alike(a, b *Condition) bool {
 	return a.Field == b.Field && a.Offset == b.Offset && a.Length == b.Length && a.Not == b.Not && bytes.Equal(a.Mask, b.Mask)
 }
 
-// countable reports whether the kernel can look up what a test looks at as a number.
+// supportsLookup reports whether the field of t can be the integer key of an nftables map.
 func countable(t *Condition) bool {
 	isPacketField := t.Field == Network || t.Field == Transport || t.Field == Protocol
 	isInteger := t.Length == 1 || t.Length == 2 || t.Length == 4
 	return !t.Not && isPacketField && isInteger
 }
 
+// comparedValues returns the values with which t compares its field, as ranges.
 func valuesOf(t *Condition) []flowspec.Range {
 	if t.Equal == nil {
 		return t.In
@@ -131,7 +140,8 @@ func compare(a, b flowspec.Range) int {
 	}
 }
 
-// take adds values to those that are taken; it reports false, and adds nothing, if one of them is taken already.
+// addDisjointRanges inserts values into the sorted ranges in used. If any of them overlaps a range
+// in used, it inserts nothing and returns false.
 func take(taken, values []flowspec.Range) ([]flowspec.Range, bool) {
 	for _, v := range values {
 		i, found := slices.BinarySearchFunc(taken, v, compare)

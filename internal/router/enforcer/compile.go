@@ -13,12 +13,13 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// Bits of the packet's mark in which a plan remembers what earlier rules have said of a packet, until the evaluation ends
-// and they are cleared. They are used only while there is a rule that marks or samples and lets later rules see the packet
-// (the T bit): those must see it as it arrived, and may not overrule the first (see flowspec.RuleSet.Evaluate).
+// These bits of the packet mark record the sampling and DSCP marking decisions of earlier rules,
+// and are cleared when the evaluation ends. They are used only if some rule marks or samples
+// packets and continues the evaluation (the T bit). Later rules must then see the packet as it
+// arrived, and must not override the first decision (see flowspec.RuleSet.Evaluate).
 const (
 	sampledBit = 1 << 31
-	markedBit  = 1 << 30 // the DSCP is in the six bits below
+	markedBit  = 1 << 30 // the next six bits hold the DSCP
 	dscpShift  = 24
 	remembered = 0xff << dscpShift
 )
@@ -26,23 +27,26 @@ const (
 // hopBits are the bits of the mark that select the routing table of a redirect.
 const hopBits = 1<<dscpShift - 1
 
-// hopMark is the mark and routing table of a next hop: a hash, above the tables that the kernel reserves.
+// hopMark returns the packet mark of a redirect to hop, which is also the number of its routing
+// table. It is a hash of the address that lies above the table numbers reserved by the kernel.
 func hopMark(hop netip.Addr) uint32 {
 	return crc32.ChecksumIEEE(hop.AsSlice())&hopBits | 1<<(dscpShift-1)
 }
 
-// deepest is how many chains a packet goes through at most. The kernel follows 16; wider destinations beyond that are
-// written into the chain itself.
+// maxChainDepth limits the number of destination chains that a packet traverses, because the kernel
+// follows at most 16 chains. With deeper nesting, the rules of enclosing prefixes are copied into
+// the chain itself.
 const deepest = 11
 
-// Compile turns rules, and destinations all of whose traffic is discarded (RTBH), into a plan. It never fails: a rule that
-// the kernel cannot follow stands in Plan.Rules with the reason, and packets meet the rules after it as if it were not
-// there.
+// Compile translates FlowSpec rules and blackholed (RTBH) prefixes into a TableSpec. It cannot
+// fail: a rule that the kernel cannot enforce is listed in TableSpec.Rules with the reason, and is
+// skipped when packets are evaluated.
 func Compile(set flowspec.RuleSet, rtbh []netip.Prefix) TableSpec {
 	return compile(set, rtbh, nil, offload{})
 }
 
-// compile is Compile that also refuses the redirects to some next hops, each with its reason, and allows for receive offload.
+// compile is like Compile, but also accounts for receive offload and refuses redirects to the next
+// hops in failedHops, whose values are the reasons.
 func compile(set flowspec.RuleSet, rtbh []netip.Prefix, badHops map[netip.Addr]string, merging offload) TableSpec {
 	c := compiler{remembers: remembers(set), badHops: badHops, offload: merging}
 	base := Chain{Name: Base}
@@ -60,14 +64,17 @@ func compile(set flowspec.RuleSet, rtbh []netip.Prefix, badHops map[netip.Addr]s
 	return c.out
 }
 
+// compiler holds the state of one compilation of a rule set into a TableSpec.
 type compiler struct {
-	remembers bool // whether marks and samples are remembered until the end
+	// defersActions is true if marking and sampling decisions are recorded in the packet mark until
+	// the evaluation ends.
+	remembers bool
 	badHops   map[netip.Addr]string
 	offload   offload
 	out       TableSpec
 }
 
-// wish is the actions of a rule, one by one.
+// ruleActions holds the actions of a FlowSpec rule, decoded by type.
 type wish struct {
 	rate                    *flowspec.Action
 	mark                    *flowspec.Action
@@ -76,6 +83,7 @@ type wish struct {
 	refused                 string
 }
 
+// decodeActions returns the actions of r by type. It sets refused if one of them is unsupported.
 func wishOf(r *flowspec.Rule) wish {
 	var w wish
 	for i := range r.Actions {
@@ -97,7 +105,8 @@ func wishOf(r *flowspec.Rule) wish {
 	return w
 }
 
-// remembers reports whether an earlier rule can say of a packet what a later one has to respect.
+// needsDeferredActions reports whether a rule in set marks or samples packets and then continues
+// the evaluation, so that later rules must respect its decision.
 func remembers(set flowspec.RuleSet) bool {
 	for _, r := range set.All() {
 		w := wishOf(&r)
@@ -109,7 +118,8 @@ func remembers(set flowspec.RuleSet) bool {
 	return false
 }
 
-// rule plans one rule, and returns its lines.
+// compileRule compiles one FlowSpec rule and returns its description and its nftables rules. A
+// refused rule has no nftables rules.
 func (c *compiler) rule(r flowspec.Rule, key flowspec.Key) (Planned, []NftRule) {
 	w := wishOf(&r)
 	merging := c.offload.effectOn(&r)
@@ -139,7 +149,8 @@ func (c *compiler) rule(r flowspec.Rule, key flowspec.Key) (Planned, []NftRule) 
 	return p, lines
 }
 
-// lines are what is done to the packets that pass the tests.
+// actionRules returns the nftables rules that apply the actions w to the packets that satisfy
+// conds.
 func (c *compiler) lines(tests []Condition, w *wish, p *Planned, limit string) []NftRule {
 	var out []NftRule
 	add := func(also []Condition, steps ...Statement) {
@@ -181,7 +192,7 @@ func (c *compiler) lines(tests []Condition, w *wish, p *Planned, limit string) [
 	return out
 }
 
-// end ends the evaluation for a packet that is let through.
+// acceptVerb returns the verb that ends the evaluation for a packet that is not dropped.
 func (c *compiler) end() Verb {
 	if c.remembers {
 		return ReturnTop
@@ -196,12 +207,13 @@ func setDSCP(f flowspec.Family) Verb {
 	return SetDSCP
 }
 
-// markTest asks for some bits of the packet's mark.
+// markCondition returns a condition that compares the masked bits of the packet mark with value.
 func markTest(mask, value uint64) Condition {
 	return Condition{Field: PacketMark, Length: 4, Mask: number(mask, 4), Equal: number(value, 4)}
 }
 
-// settle ends the evaluation of packets of which something is remembered.
+// deferredActionRules returns the last rules of the base chain. They write the DSCP that is
+// recorded in the packet mark to the packet, and then clear the recorded bits.
 func (c *compiler) settle(set flowspec.RuleSet) []NftRule {
 	var out []NftRule
 	seen := map[Statement]bool{}
@@ -231,7 +243,8 @@ func version(f flowspec.Family) Condition {
 	return Condition{Field: IPVersion, Length: 1, Equal: []byte{v}}
 }
 
-// The greatest rates that the kernel counts with: bytes times nanoseconds must fit 64 bits, and a packet costs a nanosecond.
+// These are the highest rates per second that the kernel can enforce. Bytes multiplied by
+// nanoseconds must fit into 64 bits, and a packet costs at least one nanosecond.
 const (
 	mostBytes   = 18e9
 	mostPackets = 1e9
@@ -244,12 +257,14 @@ func highestRate(a *flowspec.Action) float32 {
 	return mostBytes
 }
 
-// limit adds the policer of a rule and returns its name. It hangs on the rate too: the kernel cannot change it.
+// addLimit adds the policer for a rule and returns its name. The name depends on the rate too,
+// because the kernel cannot change the rate of an existing limit.
 func (c *compiler) limit(key flowspec.Key, a *flowspec.Action) string {
 	l := Limit{Packets: a.Type == flowspec.TrafficRatePackets}
 	l.Rate = max(1, uint64(math.Round(float64(min(a.Rate, highestRate(a)))))) // the kernel rejects 0
 	if l.Packets {
-		// A tenth of a second's worth; of bytes the kernel always has a whole second's.
+		// Allow a burst of a tenth of a second. For byte rates, the kernel always allows a whole
+		// second.
 		l.Burst = uint32(max(1, l.Rate/10))
 	}
 	l.Name = objectName("l", string(key), fmt.Sprint(l.Packets, l.Rate))
@@ -257,8 +272,9 @@ func (c *compiler) limit(key flowspec.Key, a *flowspec.Action) string {
 	return l.Name
 }
 
-// blackholes plans the destinations that get nothing, whatever the rules say: a route is looked up after the rules were
-// applied, and a packet that they let through is discarded all the same.
+// addBlackholes compiles discard rules for the RTBH prefixes. They take precedence over FlowSpec
+// rules, because a router looks up the route after filtering and so also discards the packets that
+// FlowSpec rules accept.
 func (c *compiler) blackholes(base *Chain, rtbh []netip.Prefix) {
 	rules := make([]flowspec.Rule, 0, len(rtbh))
 	for _, p := range rtbh {
@@ -270,7 +286,7 @@ func (c *compiler) blackholes(base *Chain, rtbh []netip.Prefix) {
 	}
 	set, err := flowspec.NewRuleSet(rules)
 	if err != nil {
-		return // a prefix that stands twice or is none: the table of the BGP side has neither
+		return // The BGP table contains no duplicate or invalid prefixes.
 	}
 	var lines [][]NftRule
 	for _, r := range set.All() {
@@ -282,7 +298,9 @@ func (c *compiler) blackholes(base *Chain, rtbh []netip.Prefix) {
 	c.zones(base, "rtbh_", set, lines)
 }
 
-// zones makes a chain for each destination and has the base chain lead there.
+// addDestinationChains adds a chain for each destination prefix in set, and adds to base the rules
+// that dispatch packets to these chains. Each chain continues with the rules of the enclosing
+// prefix.
 func (c *compiler) zones(base *Chain, prefix string, set flowspec.RuleSet, lines [][]NftRule) {
 	for _, f := range []flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
 		zones := set.Zones(f)
@@ -290,7 +308,7 @@ func (c *compiler) zones(base *Chain, prefix string, set flowspec.RuleSet, lines
 			continue
 		}
 		depth := make([]int, len(zones))
-		for i := len(zones) - 1; i >= 0; i-- { // wider ones come later
+		for i := len(zones) - 1; i >= 0; i-- { // enclosing prefixes come later
 			depth[i] = 1
 			if a := zones[i].Around; a >= 0 {
 				depth[i] += depth[a]
@@ -320,8 +338,9 @@ func (c *compiler) zones(base *Chain, prefix string, set flowspec.RuleSet, lines
 	}
 }
 
-// enter leads from the base chain to the others. Most rules are for single addresses, which the kernel finds at once in a map
-// of their own; in one with ranges it has to search.
+// destinationMapRules returns the rules that dispatch packets to chains by destination address.
+// Single addresses, which most rules have, get their own map: the kernel finds them directly,
+// whereas it must search a map of ranges.
 func (c *compiler) enter(f flowspec.Family, ways []Way) []NftRule {
 	slices.SortFunc(ways, func(a, b Way) int { return a.First.Compare(b.First) })
 	var singles, ranges []Way
@@ -341,7 +360,8 @@ func (c *compiler) enter(f flowspec.Family, ways []Way) []NftRule {
 	return out
 }
 
-// ends reports whether no packet gets beyond the last line.
+// endsWithVerdict reports whether the last rule has an unconditional verdict, so that no packet
+// would reach a rule appended after it.
 func ends(lines []NftRule) bool {
 	if len(lines) == 0 {
 		return false
@@ -358,7 +378,7 @@ func ends(lines []NftRule) bool {
 	return false
 }
 
-// chainName is the name of the chain for a destination, in letters that nft reads.
+// chainName returns the name of the chain for destination p, using characters that nft can parse.
 func chainName(prefix string, f flowspec.Family, p netip.Prefix) string {
 	if !p.IsValid() {
 		return prefix + "any_" + strings.ToLower(f.String())
@@ -366,7 +386,7 @@ func chainName(prefix string, f flowspec.Family, p netip.Prefix) string {
 	return prefix + "to_" + strings.ReplaceAll(p.String(), ":", "_")
 }
 
-// clip shortens a text to what the kernel keeps as a comment.
+// truncateComment shortens s to a length that the kernel accepts as a rule comment.
 func clip(s string) string {
 	const most = 120
 	if len(s) > most {

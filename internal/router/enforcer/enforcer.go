@@ -1,11 +1,15 @@
-// Package enforcer enforces rules on a Linux router: it hears FlowSpec rules and RTBH routes over BGP and has the Linux kernel
-// enforce them, by nftables, in the network namespace that it runs in. It counts the packets that each rule met, which is
-// the evidence that a router can give of what it did.
+// Package enforcer enforces mitigations on a Linux router. It receives FlowSpec rules and RTBH
+// routes over BGP and installs them with nftables in its own network namespace. It counts the
+// packets that each rule matches, as evidence that the rule takes effect.
 //
-// It owns one nftables table and touches no other. Compile turns a set of rules into a Plan for that table, and says of
-// each rule that the kernel cannot follow why not; Edge is the process: sessions, table, counters, status. It is no part
-// of a controller and decides nothing: what a controller announces it does. `tidegate router enforce` runs it as a service
-// (service.go), and `tidegate lab edge` with the lenient defaults of a lab.
+// Compile translates a rule set into a TableSpec, and gives a reason for each rule that the kernel
+// cannot enforce. Table writes a TableSpec to one nftables table and modifies no other table.
+// Enforcer runs the BGP sessions, keeps the Table up to date, polls its counters and serves a
+// Status.
+//
+// The package is not part of a controller and makes no decisions: it enforces the routes that
+// controllers announce. `tidegate router enforce` runs it as a service (see LoadService), and
+// `tidegate lab edge` runs it with lenient defaults for a lab (see Load).
 package enforcer
 
 import (
@@ -22,49 +26,63 @@ import (
 	"github.com/tidegate/tidegate/internal/config/strict"
 )
 
-// Config is the file of an edge router. Keys are those of the yaml tags. The defaults are those of Load; see also LoadService.
+// Config is the YAML configuration file of an Enforcer. The defaults given here are those of Load;
+// LoadService uses stricter ones.
 type Config struct {
-	// Listen is where controllers connect for BGP; left out: 0.0.0.0:179.
+	// Listen is the address on which BGP connections from controllers are accepted. The default is
+	// 0.0.0.0:179.
 	Listen netip.AddrPort `yaml:"listen"`
-	// ASN and RouterID are its own; both are mandatory.
+	// ASN and RouterID are this router's AS number and BGP identifier. Both are required.
 	ASN      flowspec.ASN `yaml:"asn"`
 	RouterID netip.Addr   `yaml:"router_id"`
-	// HoldTime is proposed to controllers; left out: 9s, so that a controller that vanished is missed soon.
+	// HoldTime is the BGP hold time proposed to controllers. The default is 9s, so that a failed
+	// controller is detected quickly.
 	HoldTime Duration `yaml:"hold_time"`
-	// PasswordFile holds the password of all sessions (TCP-MD5, RFC 2385); left out: they have none.
+	// PasswordFile is the file with the TCP-MD5 password (RFC 2385) of all sessions. By default,
+	// sessions have no password.
 	PasswordFile string `yaml:"password_file"`
-	// Interfaces are those whose incoming packets the rules act on, such as that to the upstream; left out: all.
+	// Interfaces lists the interfaces whose incoming packets are filtered, such as the upstream
+	// interface. By default, all interfaces are filtered.
 	Interfaces []string `yaml:"interfaces"`
-	// Unfiltered are subinterfaces of those that are meant to have no rules. Any other is reported.
+	// Unfiltered lists the subinterfaces of Interfaces that are intentionally not filtered. Any
+	// other unfiltered subinterface is reported in the status.
 	Unfiltered []string `yaml:"unfiltered"`
-	// Untracked are destinations whose fragments may pass the firewall without connection tracking during a fragmented flood.
+	// Untracked lists the destinations whose fragments may pass the firewall without connection
+	// tracking during a fragmented flood.
 	Untracked []netip.Prefix `yaml:"untracked"`
-	// Table is the name of the nftables table, of family inet, that it makes for itself; left out: tidegate.
+	// Table is the name of the nftables table (family inet) that the Enforcer creates. The default
+	// is tidegate.
 	Table string `yaml:"table"`
-	// Socket is where `tidegate lab edge status` asks; left out: the file's own name with .sock at its end.
+	// Socket is the path of the Unix socket that `tidegate lab edge status` queries. The default is
+	// the path of the configuration file with .sock appended.
 	Socket string `yaml:"socket"`
-	// Report says to whom the router proves what it did; left out: to nobody.
+	// Report configures the cluster to which the router reports its rules and counters. By default,
+	// no reports are sent.
 	Report ReportingConfig `yaml:"report"`
-	// Neighbours are the addresses that may connect; left out: any.
+	// Neighbours lists the addresses that may open a BGP session. By default, any address may.
 	Neighbours []netip.Addr `yaml:"neighbours"`
-	// ExpireAfter is how long the rules outlive the process; left out: they go when it ends, and stay if it is killed.
+	// ExpireAfter is how long rules remain in effect after the process ends. By default, they are
+	// removed on a clean exit and remain indefinitely if the process is killed.
 	ExpireAfter Duration `yaml:"expire_after"`
-	// Metrics is where Prometheus can scrape /metrics; left out: nowhere.
+	// Metrics is the address at which Prometheus can scrape /metrics. By default, metrics are not
+	// served.
 	Metrics netip.AddrPort `yaml:"metrics"`
 }
 
-// ReportingConfig says how a router reaches a cluster with its evidence.
+// ReportingConfig configures how a router sends its rule states and counters to a cluster.
 type ReportingConfig struct {
-	// Servers are the API addresses of nodes, host:port; one that answers is enough.
+	// Servers lists the API addresses (host:port) of cluster nodes. One reachable node is enough.
 	Servers []string `yaml:"servers"`
-	// TLSDir holds ca.pem, cert.pem and key.pem of role router; the name in the certificate is that of the Router document.
+	// TLSDir is the directory with ca.pem, cert.pem and key.pem for the role "router". The name in
+	// the certificate is the name of the Router document.
 	TLSDir string `yaml:"tls_dir"`
-	// Further are directories like TLSDir, one for each further Router document of the same router, such as that of its session
-	// for blackhole routes. It reports under all of these names.
+	// Further lists more directories like TLSDir, one for each additional Router document of the
+	// same router, such as the document of its RTBH session. The router reports under all of these
+	// names.
 	Further []string `yaml:"further"`
 }
 
-// Duration is a time.Duration in the form 9s.
+// Duration is a time.Duration that is written as text, such as "9s".
 type Duration time.Duration
 
 // UnmarshalText implements encoding.TextUnmarshaler.
@@ -74,7 +92,8 @@ func (d *Duration) UnmarshalText(b []byte) error {
 	return err
 }
 
-// Load reads the file of an edge router. Paths in it are relative to the file. Its errors name the key and the fix.
+// Load reads and validates a configuration file and applies the defaults. Paths in the file are
+// relative to its directory. Errors name the invalid key and how to fix it.
 func Load(file string) (Config, error) {
 	c, err := read(file)
 	if err != nil {
@@ -89,7 +108,7 @@ func Load(file string) (Config, error) {
 	return c.withDefaults(), nil
 }
 
-// longestSocket is what the address of a unix socket has room for.
+// maxSocketPath is the maximum length of a Unix socket path, in bytes.
 const longestSocket = 107
 
 func (c *Config) validate() error {
@@ -125,7 +144,7 @@ func (c *Config) validate() error {
 	return nil
 }
 
-// longestInterface is IFNAMSIZ without its final zero.
+// maxInterfaceName is the maximum length of an interface name: IFNAMSIZ without the final NUL.
 const longestInterface = 15
 
 func (c Config) withDefaults() Config {
@@ -141,8 +160,8 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// password reads the password of the sessions; empty: there is none. The end of the line is not part of it, as in the files
-// of a node.
+// readPassword returns the TCP-MD5 password, or "" if no PasswordFile is configured. A trailing
+// newline is removed, as it is from a node's secret files.
 func (c Config) password() (string, error) {
 	if c.PasswordFile == "" {
 		return "", nil

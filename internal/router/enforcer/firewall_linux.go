@@ -14,21 +14,29 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// firewall is what other programs do with forwarded packets. The zero value leaves them alone.
+// firewall describes how other programs on this host filter forwarded packets. The zero value means
+// that they do not filter them.
 type firewall struct {
-	chain  string // an nftables chain that has rules for them; empty: none has
-	legacy bool   // iptables-legacy has tables, which are not inspected further
-	tracks bool   // there is such a filter, and the kernel tracks connections
+	// chain describes an nftables chain with rules for forwarded packets. It is empty if there is
+	// none.
+	chain string
+	// legacy is true if iptables-legacy may have tables. Their rules are not inspected.
+	legacy bool
+	// conntrack is true if the kernel tracks connections. currentFirewall clears it if no firewall
+	// filters forwarded packets.
+	tracks bool
 }
 
-// readFirewall completes the result of readRuleset with the state that changes without an nftables commit.
+// currentFirewall completes the result of inspectOtherTables with the state that can change without
+// an nftables commit.
 func readFirewall(f firewall) firewall {
 	f.legacy = hasLegacyTables()
 	f.tracks = f.filters() && (f.tracks || tracksConnections())
 	return f
 }
 
-// readRuleset returns what the nftables rules of other programs tell.
+// inspectOtherTables returns the firewall state that follows from the nftables tables of other
+// programs.
 func (t *Table) readRuleset() (firewall, error) {
 	c, err := connect()
 	if err != nil {
@@ -49,31 +57,36 @@ func (t *Table) readRuleset() (firewall, error) {
 	return f, nil
 }
 
-// needsReassembly reports whether a table has a rule for which the kernel turns reassembly on. It precedes the raw chains, so it
-// happens even if "notrack" keeps the conntrack table empty.
+// needsReassembly reports whether table has a rule that makes the kernel reassemble fragments.
+// Reassembly precedes the raw chains, so it happens even if "notrack" keeps the conntrack table
+// empty.
 func needsReassembly(table *nftables.Table) bool {
 	rules, err := dumpRules(table)
 	names := []string{
 		"ct", "nat", "masq", "redir", "connlimit", "synproxy", "tproxy", "flow_offload",
-		"conntrack", "state", "connmark", "CONNMARK", "SNAT", "DNAT", "MASQUERADE", "REDIRECT", "NETMAP", "SYNPROXY", "TPROXY", // iptables-nft
+		// Iptables-nft matches and targets.
+		"conntrack", "state", "connmark", "CONNMARK", "SNAT", "DNAT", "MASQUERADE", "REDIRECT", "NETMAP", "SYNPROXY", "TPROXY",
 	}
 	for _, name := range names {
-		// The names of matches and targets have the same attribute type. Only an oversized attribute fails to encode.
+		// The names of matches and targets have the same attribute type. Only an oversized
+		// attribute fails to encode.
 		attribute, _ := netlink.MarshalAttributes([]netlink.Attribute{{Type: unix.NFTA_EXPR_NAME, Data: []byte(name + "\x00")}})
 		hasExpression := func(rule netlink.Message) bool {
-			_, rest, _ := bytes.Cut(rule.Data[nfgenmsgSize:], []byte(table.Name)) // the table's name comes first, and may be "nat"
+			// Skip the table name, which may be "nat".
+			_, rest, _ := bytes.Cut(rule.Data[nfgenmsgSize:], []byte(table.Name))
 			return bytes.Contains(rest, attribute)
 		}
 		if slices.ContainsFunc(rules, hasExpression) {
 			return true
 		}
 	}
-	return err != nil // in doubt, protect the reassembly memory
+	return err != nil // If unsure, protect the reassembly memory.
 }
 
 func (f firewall) filters() bool { return f.chain != "" || f.legacy }
 
-// firewallCaution tells the operator what the firewall costs the victim of a fragmented flood; empty: nothing.
+// firewallWarning returns a warning for the operator if connection tracking makes the victim of a
+// fragmented flood lose its legitimate fragments too. Otherwise it returns "".
 func (t *Table) firewallCaution() string {
 	if !t.firewall.tracks {
 		return ""
@@ -86,20 +99,23 @@ func (t *Table) firewallCaution() string {
 		"protocol to its victim; list the prefixes that need no stateful filtering under untracked", filter)
 }
 
-// forwardingChain names a base chain with rules that forwarded packets meet after reassembly. Our own chains come before that.
+// forwardingChain describes a non-empty base chain that forwarded packets traverse after
+// reassembly, or returns "" if there is none. This package's own chains run before reassembly.
 func forwardingChain(chains []*nftables.Chain) string {
 	for _, chain := range chains {
 		if !seesForwarded(chain) {
 			continue
 		}
 		rules, err := dumpRules(chain.Table, netlink.Attribute{Type: unix.NFTA_RULE_CHAIN, Data: []byte(chain.Name + "\x00")})
-		if err != nil || len(rules) > 0 { // in doubt, it filters
+		if err != nil || len(rules) > 0 { // If unsure, assume that it filters.
 			return fmt.Sprintf("the chain %q of table %q", chain.Name, chain.Table.Name)
 		}
 	}
 	return ""
 }
 
+// seesForwardedPackets reports whether chain is a base chain that forwarded IP packets traverse
+// after reassembly.
 func seesForwarded(chain *nftables.Chain) bool {
 	ipFamilies := []nftables.TableFamily{nftables.TableFamilyINet, nftables.TableFamilyIPv4, nftables.TableFamilyIPv6}
 	if chain.Hooknum == nil || !slices.Contains(ipFamilies, chain.Table.Family) {
@@ -111,7 +127,8 @@ func seesForwarded(chain *nftables.Chain) bool {
 	return *chain.Hooknum == unix.NF_INET_FORWARD || *chain.Hooknum == unix.NF_INET_POST_ROUTING
 }
 
-// hasLegacyTables reports whether iptables-legacy may be in use. Only root can list its tables; for others a loaded module counts.
+// hasLegacyTables reports whether iptables-legacy may be in use. Only root can list its tables, so
+// for other users a loaded kernel module counts as use.
 func hasLegacyTables() bool {
 	return slices.ContainsFunc([]string{"ip", "ip6"}, func(family string) bool {
 		names, err := os.ReadFile("/proc/thread-self/net/" + family + "_tables_names")
@@ -123,12 +140,13 @@ func hasLegacyTables() bool {
 	})
 }
 
-// tracksConnections reports whether the conntrack table has entries. The file is missing until the module is loaded.
+// tracksConnections reports whether the conntrack table has entries. The file is missing until the
+// module is loaded.
 func tracksConnections() bool {
 	count, err := os.ReadFile("/proc/sys/net/netfilter/nf_conntrack_count")
 	if err != nil {
 		_, hidden := os.Stat("/proc/sys/net")
-		return hidden != nil // in doubt, protect the reassembly memory
+		return hidden != nil // If unsure, protect the reassembly memory.
 	}
 	return string(count) != "0\n"
 }

@@ -13,35 +13,42 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// With connection tracking, the kernel reassembles all fragments in one pool of 4 MiB. If a rule drops a part of a datagram, the rest
-// waits there for up to a minute, and a full pool rejects everybody's fragments (inet_frag_find). So each dropped fragment records
-// its destination and protocol in a set, and the surviving fragments with that key are kept out of the pool (see fillBypassChain).
-// All others are left alone, because a stateful firewall and NAT need them reassembled.
+// With connection tracking, the kernel reassembles all fragments in one pool of 4 MiB. If a rule
+// drops part of a datagram, the remaining fragments wait in the pool for up to a minute, and a full
+// pool rejects the fragments of all destinations (inet_frag_find).
+//
+// Each dropped fragment therefore records its destination and protocol in a set, and surviving
+// fragments with that key bypass the pool (see fillBypassChain). Other fragments are unaffected,
+// because a stateful firewall and NAT need them to be reassembled.
 
 const (
-	// discardChain is where rules send the packets that they drop.
+	// discardChain is the chain to which rules send the packets that they drop.
 	discardChain = "discard"
-	// survivorsChain is the base chain that sees what the rules have let pass.
+	// survivorsChain is the base chain that processes the packets that no rule has dropped.
 	survivorsChain = "survivors"
 
-	// cutTimeout is how long fragments bypass reassembly after the last one was dropped.
+	// bypassTimeout is how long fragments bypass reassembly after the last fragment with the same
+	// key was dropped.
 	cutTimeout = 10 * time.Second
-	// maxCutKeys bounds the sets of hosts and of networks. Each new key may strand one datagram: at most 384 a minute in both, or about
-	// a quarter of the pool. When carpet bombing has filled the first, networks are recorded, and after the second only the protocol.
+	// maxBypassKeys limits the size of the host set and of the network set. Each new key may leave
+	// one incomplete datagram in the reassembly pool: at most 384 per minute for both sets, or
+	// about a quarter of the pool. When carpet bombing fills the host set, networks are recorded
+	// instead. When the network set is full too, just the protocol is recorded.
 	maxCutKeys = 32
 	// ipProtocols is the number of IP protocols.
 	ipProtocols = 256
 )
 
-// fragmentFields are the expressions for the fragments of one family.
+// fragmentFields holds the nftables expressions that recognise the fragments of one address family
+// and load their set keys.
 type fragmentFields struct {
 	name        string
 	addressType nftables.SetDatatype
 	isFragment  []expr.Any
 	isWhole     []expr.Any
-	protocol    expr.Any // loads it into register 1
-	destination expr.Any // loads it behind the protocol
-	network     expr.Any // masks the destination
+	protocol    expr.Any // loads the protocol into register 1
+	destination expr.Any // loads the address after the protocol
+	network     expr.Any // masks the address to its network
 }
 
 func fragmentFieldsOf(family flowspec.Family) fragmentFields {
@@ -75,7 +82,8 @@ func fragmentFieldsOf(family flowspec.Family) fragmentFields {
 	return f
 }
 
-// addFragmentChains adds the chains and sets to a new table, whose victimsChain exists already.
+// addFragmentChains adds the chains and sets that keep fragments out of reassembly to a new table.
+// The victimsChain must already exist.
 func (t *Table) addFragmentChains(w *writer) error {
 	const fragmentsChain = "fragments"
 	for _, name := range []string{discardChain, survivorsChain, fragmentsChain, bypassChain} {
@@ -85,7 +93,7 @@ func (t *Table) addFragmentChains(w *writer) error {
 	drop := verdict(expr.VerdictDrop, "")
 	for _, family := range both() {
 		f := fragmentFieldsOf(family)
-		w.addRule(discardChain, f.isWhole, drop) // a short cut for most packets
+		w.addRule(discardChain, f.isWhole, drop) // fast path for unfragmented packets
 		w.addRule(survivorsChain, f.isFragment, verdict(expr.VerdictGoto, fragmentsChain))
 		withAddress := nftables.MustConcatSetType(nftables.TypeInetProto, f.addressType)
 		for _, scope := range []struct {
@@ -99,7 +107,8 @@ func (t *Table) addFragmentChains(w *writer) error {
 			if err := w.AddSet(scope.set, nil); err != nil {
 				return err
 			}
-			w.addRule(discardChain, f.isFragment, scope.key, updateSet(scope.set), drop) // a full set ends this rule before its verdict
+			// A full set aborts the rule before drop.
+			w.addRule(discardChain, f.isFragment, scope.key, updateSet(scope.set), drop)
 			w.addRule(fragmentsChain, f.isFragment, scope.key, inSet(scope.set), verdict(expr.VerdictGoto, victimsChain))
 		}
 	}
@@ -110,8 +119,10 @@ func (t *Table) addFragmentChains(w *writer) error {
 	return err
 }
 
-// fillBypassChain decides how surviving fragments avoid reassembly. Untracked packets would slip past a rule such as "ct state new drop",
-// so they are forwarded only where no firewall sees them, or where the operator has allowed it.
+// fillBypassChain writes the rules by which surviving fragments avoid reassembly. Untracked packets
+// would evade a firewall rule such as "ct state new drop", so fragments are forwarded untracked
+// only if there is no firewall or the operator has allowed it. Otherwise they are dropped if the
+// kernel tracks connections.
 func (t *Table) fillBypassChain(w *writer) {
 	drop := verdict(expr.VerdictDrop, "")
 	untrack := append([]expr.Any{&expr.Notrack{}}, verdict(expr.VerdictAccept, "")...)
@@ -131,7 +142,8 @@ func (t *Table) fillBypassChain(w *writer) {
 	}
 }
 
-// followFirewall rewrites the bypassChain if the firewall has changed. The table must have been verified.
+// syncBypassChain rewrites the bypassChain if the firewall has changed. The caller must call verify
+// first.
 func (t *Table) followFirewall() error {
 	current := readFirewall(t.verified.ruleset)
 	if current == t.firewall {
@@ -144,6 +156,7 @@ func (t *Table) followFirewall() error {
 	})
 }
 
+// matchFragmentsTo returns the expressions that match fragments with a destination in p.
 func destinationIn(p netip.Prefix) []expr.Any {
 	family := flowspec.IPv4
 	if p.Addr().Is6() {
@@ -154,6 +167,8 @@ func destinationIn(p netip.Prefix) []expr.Any {
 	return slices.Concat(f.isFragment, []expr.Any{f.destination, inRange})
 }
 
+// newBypassSet describes a set in which the kernel records the keys of dropped fragments for
+// bypassTimeout.
 func (t *Table) cutSet(name string, key nftables.SetDatatype, size uint32) *nftables.Set {
 	return &nftables.Set{Table: t.table, Name: name, KeyType: key, Dynamic: true, HasTimeout: true, Timeout: cutTimeout, Size: size}
 }

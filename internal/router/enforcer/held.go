@@ -14,26 +14,30 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// held is a rule that at least one controller announces.
+// trackedRule holds the state and counters of a rule that a controller announces, or that was
+// restored from the previous process.
 type held struct {
 	best      bgprouter.Route
 	from      []netip.Addr
-	reason    string    // it is refused
-	inexact   string    // why it is installed and not exact
-	falsified bool      // GRO makes it refused or inexact
-	installed time.Time // zero: it is not in the kernel
+	reason    string    // why the rule is refused, or ""
+	inexact   string    // why enforcement is inexact, or ""
+	falsified bool      // GRO causes the refusal or inexactness
+	installed time.Time // zero if not in the kernel
 	matched   total
 	discarded total
 	lastHit   time.Time
-	names     [2]string // of the kernel's counters
+	// counterNames holds the kernel's names for the counters of matched and of discarded packets.
+	names [2]string
 
-	restoredUntil time.Time // zero unless it is left from the previous process
+	// restoredUntil is the expiry time of a rule restored from the previous process. It is zero for
+	// other rules.
+	restoredUntil time.Time
 }
 
-// total goes on when the kernel's counter begins anew.
+// cumulativeCounter accumulates the readings of a kernel counter across resets of that counter.
 type total struct{ sum, last Counts }
 
-// add takes a reading, and reports whether there was anything new.
+// update records a reading of the kernel counter and reports whether it includes new packets.
 func (t *total) add(now Counts) bool {
 	if now.Packets < t.last.Packets || now.Bytes < t.last.Bytes {
 		t.last = Counts{}
@@ -45,15 +49,16 @@ func (t *total) add(now Counts) bool {
 	return grown
 }
 
-// blackhole is the community of routes whose traffic is to be discarded (RFC 7999).
+// blackholeCommunity is the well-known BLACKHOLE community (RFC 7999).
 const blackhole = 65535<<16 | 666
 
-// program brings the kernel to the best routes of all sessions.
+// reconcile programs the kernel with the best routes of all sessions and with the restored rules,
+// and records the resulting state of each rule.
 func (e *Edge) program(ctx context.Context) error {
 	// Take this snapshot first, so that a rule announced in between is in at least one of the two.
 	restored := e.restored.snapshot()
 	table := e.router.Table()
-	if ctx.Err() != nil { // the sessions are being closed, which withdraws nothing
+	if ctx.Err() != nil { // Closing sessions must not withdraw rules.
 		return nil
 	}
 	set, rtbh, same := e.take(table, restored)
@@ -69,7 +74,7 @@ func (e *Edge) program(ctx context.Context) error {
 	if err != nil {
 		e.trouble = err.Error()
 		for _, h := range e.rules {
-			h.installed = time.Time{} // nobody knows
+			h.installed = time.Time{} // The kernel's state is unknown.
 		}
 		return err
 	}
@@ -96,7 +101,7 @@ func (e *Edge) program(ctx context.Context) error {
 	return nil
 }
 
-// redirectError says that the kernel refused the policy routing for a next hop.
+// redirectError indicates that the kernel refused the policy routing for a next hop.
 type redirectError struct {
 	hop netip.Addr
 	err error
@@ -104,7 +109,8 @@ type redirectError struct {
 
 func (e *redirectError) Error() string { return fmt.Sprintf("cannot redirect to %s: %v", e.hop, e.err) }
 
-// programKernel programs the rules. A redirect that cannot be set up is refused, so that the other rules are still enforced.
+// programKernel compiles the rules and programs the kernel. It refuses redirects that cannot be set
+// up, so that the other rules are still enforced.
 func (e *Edge) programKernel(set flowspec.RuleSet, rtbh []netip.Prefix) (TableSpec, bool, error) {
 	logged := e.badHops
 	e.badHops = map[netip.Addr]string{}
@@ -122,7 +128,9 @@ func (e *Edge) programKernel(set flowspec.RuleSet, rtbh []netip.Prefix) (TableSp
 	}
 }
 
-// take notes what is announced, and returns the rules to enforce, or that they are those of the last time.
+// updateTrackedRules rebuilds e.rules from the BGP table and the restored rules. It returns the
+// FlowSpec rules and RTBH prefixes to enforce, or sets unchanged if the kernel does not need to be
+// programmed again.
 func (e *Edge) take(table bgprouter.Table, restored map[flowspec.Key]restoredRoute) (set flowspec.RuleSet, rtbh []netip.Prefix, same bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -147,7 +155,7 @@ func (e *Edge) take(table bgprouter.Table, restored map[flowspec.Key]restoredRou
 		if h == nil || h.actionsDiffer(&best.Route) {
 			same = false
 			fresh := &held{}
-			if h != nil { // its counter goes on
+			if h != nil { // The kernel keeps the match counter.
 				fresh.matched, fresh.lastHit = h.matched, h.lastHit
 			}
 			h = fresh
@@ -178,7 +186,7 @@ func (e *Edge) take(table bgprouter.Table, restored map[flowspec.Key]restoredRou
 		return set, nil, true
 	}
 	set, err := flowspec.NewRuleSet(rules)
-	if err != nil { // each was valid, and no key is there twice
+	if err != nil { // unexpected: rules are valid and unique
 		e.trouble = err.Error()
 	}
 	return set, rtbh, false
@@ -199,7 +207,8 @@ func (e *Edge) troubled() bool {
 	return e.trouble != ""
 }
 
-// count reads the counters.
+// pollCounters reads the kernel's counters and updates the rule statistics and metrics. It triggers
+// a report when an idle rule starts to match packets.
 func (e *Edge) count() {
 	now, err := e.kernel.Counters()
 	if err != nil {
@@ -228,7 +237,7 @@ func (e *Edge) count() {
 	}
 }
 
-// dropped returns what the rule has discarded.
+// dropped returns the number of packets and bytes that the rule has discarded.
 func (h *held) dropped() Counts {
 	switch {
 	case h.names[1] != "":
@@ -239,7 +248,7 @@ func (h *held) dropped() Counts {
 	return Counts{}
 }
 
-// Status returns what the router knows of itself now.
+// Status returns the current state of the router's sessions and rules.
 func (e *Edge) Status() Status {
 	now := time.Now()
 	s := Status{At: now, RouterID: e.cfg.RouterID.String(), Sessions: e.sessions(now)}
@@ -259,7 +268,7 @@ func (e *Edge) Status() Status {
 			s.Rules = append(s.Rules, h.status(k, now))
 		}
 	}
-	var rest []Rule // not in the plan: refused before, or not programmed yet
+	var rest []Rule // invalid, or not yet programmed
 	for k, h := range e.rules {
 		if !seen[k] {
 			rest = append(rest, h.status(k, now))
@@ -295,7 +304,8 @@ func (h *held) status(k flowspec.Key, now time.Time) Rule {
 	return r
 }
 
-// sessions are those that matter now.
+// activeSessions returns the sessions that are established, or whose routes are still retained by
+// graceful restart.
 func (e *Edge) sessions(now time.Time) []Session {
 	if e.router == nil {
 		return nil

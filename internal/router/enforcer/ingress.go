@@ -2,15 +2,17 @@ package enforcer
 
 import "cmp"
 
-// ingress is how packets from the configured interfaces reach the rules.
+// ingressState describes whether and in what form packets from the configured interfaces reach the
+// rules. Its messages are empty if there is no problem.
 type ingress struct {
-	bypass   string // why traffic passes without meeting them; empty if none does
-	doubt    string // why some may
+	bypass   string // why traffic bypasses the rules
+	doubt    string // why traffic may bypass the rules
 	offload  offload
-	firewall string // what it costs the victim of a fragmented flood
+	firewall string // the result of firewallWarning
 }
 
-// watchIngress inspects the interfaces, and has the rules programmed and reported again after a change.
+// refreshIngress inspects the interfaces and the firewall. If their state has changed, it logs any
+// problems and triggers reprogramming and a report.
 func (e *Edge) watchIngress() {
 	table, ok := e.kernel.(*Table)
 	if !ok {

@@ -30,7 +30,8 @@ func CheckInterfaces(names []string) error {
 	return nil
 }
 
-// inspect finds out how packets from the configured interfaces reach the rules. After an error only a bypass may be known.
+// inspectIngress determines how packets from the configured interfaces reach the rules. If it
+// returns an error, the state is incomplete, but a bypass in it is valid.
 func inspect(cfg *Config) (ingress, error) {
 	var in ingress
 	if len(cfg.Interfaces) == 0 {
@@ -60,14 +61,15 @@ func inspect(cfg *Config) (ingress, error) {
 	return in, err
 }
 
-// links are network devices.
+// linkList is a list of network devices.
 type links []netlink.Link
 
 func (all links) named(names []string) links {
 	return slices.DeleteFunc(slices.Clone(all), func(l netlink.Link) bool { return !slices.Contains(names, l.Attrs().Name) })
 }
 
-// isStacked reports whether upper is a subinterface or tunnel on lower. The "parent" of a veth is its peer.
+// isStacked reports whether upper is a subinterface or tunnel on lower. The "parent" of a veth is
+// its peer.
 func isStacked(upper, lower netlink.Link) bool {
 	return upper.Attrs().ParentIndex == lower.Attrs().Index && upper.Attrs().NetNsID < 0 && upper.Type() != "veth"
 }
@@ -76,7 +78,8 @@ func isSubinterface(upper, lower netlink.Link) bool {
 	return isStacked(upper, lower) && slices.Contains([]string{"vlan", "macvlan", "ipvlan"}, upper.Type())
 }
 
-// withLower returns the named devices, and those that their packets have come through: parents and ports.
+// withLowerDevices returns the named devices and, recursively, the parents and member ports through
+// which their packets arrive.
 func (all links) withLower(names []string) links {
 	found := all.named(names)
 	for i := 0; i < len(found); i++ {
@@ -90,8 +93,10 @@ func (all links) withLower(names []string) links {
 	return found
 }
 
-// checkStacking looks for packets that enter at a configured interface, and reach nftables under another name or not at all.
-// If the interface has an address of its own, its subinterfaces may be meant to stay unfiltered, so that is only a doubt.
+// checkStacking detects packets that enter through a configured interface but reach nftables under
+// another interface name, or not at all. It returns a message for a certain bypass and one for a
+// possible bypass. A subinterface of an interface with its own address is a possible bypass,
+// because it may be unfiltered on purpose.
 func (all links) checkStacking(cfg *Config, addresses []netlink.Addr) (bypass, doubt string) {
 	const advice = "interfaces: rules do not act on %q, which is stacked on %q; add it to interfaces, or to unfiltered if that is intended"
 	known := all.withLower(slices.Concat(cfg.Interfaces, cfg.Unfiltered))
@@ -102,10 +107,11 @@ func (all links) checkStacking(cfg *Config, addresses []netlink.Addr) (bypass, d
 			doubt = fmt.Sprintf("interfaces: the bridge %q has no address, and rules act only on routed packets", name)
 		}
 		for _, upper := range all {
-			mayBePPPoE := upper.Attrs().EncapType == "ppp" // the kernel does not name its parent
+			mayBePPPoE := upper.Attrs().EncapType == "ppp" // The kernel reports no parent for PPP.
 			switch {
 			case slices.Contains(known, upper):
-			case upper.Attrs().Index == parent.Attrs().MasterIndex && upper.Type() != "vrf": // a VRF's ports pass prerouting themselves
+			case upper.Attrs().Index == parent.Attrs().MasterIndex && upper.Type() != "vrf":
+				// VRF ports traverse prerouting themselves.
 				bypass = fmt.Sprintf(advice, upper.Attrs().Name, name)
 			case !routed && (isStacked(upper, parent) || mayBePPPoE):
 				bypass = fmt.Sprintf(advice, upper.Attrs().Name, name)
@@ -117,7 +123,8 @@ func (all links) checkStacking(cfg *Config, addresses []netlink.Addr) (bypass, d
 	return bypass, doubt
 }
 
-// checkFlowtables names a flowtable on one of the devices. Its connections skip prerouting (the kernel's nf_flowtable.rst).
+// checkFlowtables returns a message if a flowtable includes one of the devices, or "" otherwise.
+// Connections in a flowtable skip the prerouting hook (see the kernel's nf_flowtable.rst).
 func (all links) checkFlowtables(flowtables []*nftables.Flowtable) string {
 	for _, f := range flowtables {
 		if devices := all.named(f.Devices); len(devices) > 0 {

@@ -11,22 +11,28 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The lease is a set whose elements, IPv4 and IPv6, time out in the kernel. The chain leaseChain accepts every packet whose family
-// is not in it. So all rules stop acting when the process no longer renews the lease, however it has died.
-// Loading a saved ruleset restarts those timeouts, so the chain also accepts every packet after a deadline by the wall clock.
+// A lease makes the rules expire when the process stops renewing it, however the process ended. It
+// consists of sets whose elements, the families IPv4 and IPv6, time out in the kernel. The
+// leaseChain accepts every packet whose family is in none of these sets.
+//
+// Loading a saved ruleset restarts the timeouts, so the chain also accepts every packet after a
+// wall-clock deadline.
 
 const (
 	leaseChain = "lease"
-	// renewalsPerLease is low because each renewal is a commit, after which a running `nft list ruleset` starts again.
+	// renewalsPerLease is the number of renewals per lease duration. It is low because each renewal
+	// is a commit, which makes a running `nft list ruleset` start over.
 	renewalsPerLease = 3
 	// metaTime is NFT_META_TIME_NS (Linux 5.4), which the library lacks.
 	metaTime expr.MetaKey = 30
 )
 
-// leaseSets is how many such sets there are. They are renewed in turn, because packets can miss an element while it is replaced.
+// leaseSets is the number of lease sets. They are renewed alternately, because a packet's lookup
+// can miss an element while it is being replaced.
 const leaseSets = 2
 
-// NewLeasedTable is NewTable for rules that act only for so long after the last Renew. For untracked, see Config.
+// NewLeasedTable is like NewTable, but the rules stop taking effect when lease has elapsed since
+// the last renewal. A zero lease does not expire. For untracked, see Config.Untracked.
 func NewLeasedTable(name string, interfaces []string, lease time.Duration, untracked ...netip.Prefix) *Table {
 	t := NewTable(name, interfaces)
 	t.lease = lease
@@ -45,7 +51,8 @@ func (t *Table) leaseElements() []nftables.SetElement {
 	}
 }
 
-// addLease adds the sets and the chain to a new table, if that has a lease.
+// addLease adds the lease sets and the leaseChain to a new table. It does nothing if the table has
+// no lease.
 func (t *Table) addLease(w *writer) error {
 	if t.lease == 0 {
 		return nil
@@ -60,6 +67,8 @@ func (t *Table) addLease(w *writer) error {
 	return nil
 }
 
+// fillLeaseChain writes the rules that accept all packets once the lease has expired. The lease
+// starts now.
 func (t *Table) fillLeaseChain(w *writer) {
 	t.renewed = time.Now()
 	timedOut := []expr.Any{
@@ -76,7 +85,8 @@ func (t *Table) fillLeaseChain(w *writer) {
 	w.addRule(leaseChain, pastDeadline, verdict(expr.VerdictAccept, ""))
 }
 
-// Leased reports whether the kernel has the table with a running lease, which may be that of an earlier process.
+// Leased reports whether the table exists in the kernel with an unexpired lease, which an earlier
+// process may have started.
 func (t *Table) Leased() bool {
 	c, err := connect()
 	if err != nil {
@@ -91,9 +101,11 @@ func (t *Table) Leased() bool {
 	return false
 }
 
-// pastDeadline reports whether the deadline in the kernel has passed, as in a saved copy.
+// pastDeadline reports whether the wall-clock deadline in the kernel's leaseChain has passed, as it
+// may have after a saved ruleset was loaded.
 func (t *Table) pastDeadline(c *nftables.Conn) bool {
-	rules, _ := c.GetRules(t.table, &nftables.Chain{Name: leaseChain}) // the table of an earlier build has no such chain
+	// Older builds have no such chain.
+	rules, _ := c.GetRules(t.table, &nftables.Chain{Name: leaseChain})
 	for _, rule := range rules {
 		for _, e := range rule.Exprs {
 			if deadline, ok := e.(*expr.Cmp); ok {
@@ -104,8 +116,10 @@ func (t *Table) pastDeadline(c *nftables.Conn) bool {
 	return false
 }
 
-// handover enforces a plan in a second table while a running one is replaced, since packets pass for a moment during that commit.
-// It returns the function that removes the second table. Errors are ignored: they cost those packets, and a leftover table expires.
+// startHandover enforces p in a temporary second table if a table with a running lease is about to
+// be replaced, because packets pass unfiltered for a moment during that commit. It returns a
+// function that removes the second table. Errors are ignored: they cause just that brief gap, and a
+// leftover table expires.
 func (t *Table) handover(p *TableSpec) (done func()) {
 	if t.chains != nil || t.lease == 0 || !t.Leased() {
 		return func() {}
@@ -115,14 +129,16 @@ func (t *Table) handover(p *TableSpec) (done func()) {
 	return func() { _ = second.Close() }
 }
 
-// Maintain checks that the table is as it was programmed, and renews its lease when that is due. It is called every countEvery.
-// After an error the next Program writes all of the table again.
+// Maintain verifies that the table is unchanged since it was programmed, and renews its lease when
+// due. It expects to be called once per counterInterval. After an error, the next Program rewrites
+// the whole table.
 func (t *Table) Maintain() error {
-	age := max(time.Since(t.renewed), time.Since(t.renewed.Round(0)).Abs()) // the wall clock may have been set
+	// Consider the wall clock too, because it may have been changed.
+	age := max(time.Since(t.renewed), time.Since(t.renewed.Round(0)).Abs())
 	return t.check(age+countEvery/2 >= t.lease/renewalsPerLease || !t.Leased())
 }
 
-// Renew is Maintain that always renews.
+// Renew is like Maintain, but renews the lease even if renewal is not due.
 func (t *Table) Renew() error { return t.check(true) }
 
 func (t *Table) check(renew bool) error {

@@ -11,7 +11,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// line turns a line into the expressions of one nftables rule. Each works on register 1.
+// ruleExprs translates l into nftables expressions. The expressions use register 1.
 func (w *writer) line(l *NftRule) ([]expr.Any, error) {
 	var out []expr.Any
 	for i := range l.Tests {
@@ -33,7 +33,7 @@ func (w *writer) line(l *NftRule) ([]expr.Any, error) {
 	return out, nil
 }
 
-// test loads a value and compares it.
+// conditionExprs returns the expressions that load the field of t and compare it.
 func (w *writer) test(t *Condition) ([]expr.Any, error) {
 	op, equal := expr.CmpOpEq, t.Equal
 	if t.Not {
@@ -43,14 +43,14 @@ func (w *writer) test(t *Condition) ([]expr.Any, error) {
 	switch t.Field {
 	case NoFragment:
 		return append(out, &expr.Cmp{Op: op, Register: 1, Data: []byte{0}}), nil
-	case FirstFragment: // to load it is the test, but nft lists only what is compared
+	case FirstFragment: // Loading suffices, but nft lists comparisons only.
 		return append(out, &expr.Range{Op: expr.CmpOpEq, Register: 1, FromData: []byte{0, 0, 0}, ToData: []byte{0xff, 0xff, 0xff}}), nil
 	case IPVersion:
 		equal = []byte{unix.NFPROTO_IPV4}
 		if t.Equal[0] == 6 {
 			equal = []byte{unix.NFPROTO_IPV6}
 		}
-	case PacketMark: // the one number that the kernel has in its own order
+	case PacketMark: // The mark is in host byte order.
 		mask, equal = native(mask), native(equal)
 	case Network, Transport, Protocol, FragmentBox:
 	}
@@ -69,7 +69,7 @@ func (w *writer) test(t *Condition) ([]expr.Any, error) {
 	return append(out, lookup), nil
 }
 
-// masked keeps some bits of what was loaded; nil: all.
+// maskExprs returns the expression that ANDs register 1 with mask, or nil if mask is nil.
 func masked(mask []byte) []expr.Any {
 	if mask == nil {
 		return nil
@@ -77,6 +77,7 @@ func masked(mask []byte) []expr.Any {
 	return []expr.Any{&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: uint32(len(mask)), Mask: mask, Xor: make([]byte, len(mask))}}
 }
 
+// loadExprs returns the expression that loads the field of t into register 1.
 func load(t *Condition) []expr.Any {
 	payload := func(base expr.PayloadBase) []expr.Any {
 		return []expr.Any{&expr.Payload{DestRegister: 1, Base: base, Offset: uint32(t.Offset), Len: uint32(t.Length)}}
@@ -103,19 +104,21 @@ func load(t *Condition) []expr.Any {
 	return nil
 }
 
-// native turns a number of four octets into the order of this machine.
+// toNativeEndian converts a four-octet big-endian number to host byte order.
 func native(b []byte) []byte {
 	return binary.NativeEndian.AppendUint32(nil, binary.BigEndian.Uint32(b))
 }
 
-// kindOf is the type of a set of values of so many octets. With any type but integer, nft lists names that it cannot read back.
+// integerSetType returns the set key type for integers of length octets. With any other type, nft
+// lists symbolic names that it cannot parse again.
 func kindOf(length uint8) nftables.SetDatatype {
 	kind := nftables.TypeInteger
 	kind.Bytes = uint32(length)
 	return kind
 }
 
-// values makes a set of ranges.
+// addRangeSet adds an anonymous set of ranges and returns the expression that looks up register 1
+// in it.
 func (w *writer) values(ranges []flowspec.Range, length uint8) (*expr.Lookup, error) {
 	interval := slices.ContainsFunc(ranges, isRange)
 	var elements []nftables.SetElement
@@ -127,7 +130,8 @@ func (w *writer) values(ranges []flowspec.Range, length uint8) (*expr.Lookup, er
 
 func isRange(r flowspec.Range) bool { return r.Lo != r.Hi }
 
-// between are the elements of a range: its begin, with what it leads to, and in a set with intervals what is behind it.
+// rangeElements returns the set elements for r: its first value with the verdict to and, in an
+// interval set, the end marker after its last value.
 func between(r flowspec.Range, length uint8, interval bool, to *expr.Verdict) []nftables.SetElement {
 	out := []nftables.SetElement{{Key: number(r.Lo, length), VerdictData: to}}
 	if interval && r.Hi < 1<<(8*length)-1 {
@@ -136,7 +140,8 @@ func between(r flowspec.Range, length uint8, interval bool, to *expr.Verdict) []
 	return out
 }
 
-// cases looks up the value of a field in a map of chains.
+// appendValueLookup appends to out the expressions that select one of l.Cases by the value of the
+// field l.By and jump to its chain.
 func (w *writer) cases(out []expr.Any, l *NftRule) ([]expr.Any, error) {
 	interval := slices.ContainsFunc(l.Cases, func(c Case) bool { return isRange(c.Values) })
 	var elements []nftables.SetElement
@@ -150,7 +155,8 @@ func (w *writer) cases(out []expr.Any, l *NftRule) ([]expr.Any, error) {
 	return append(append(append(out, load(l.By)...), masked(l.By.Mask)...), lookup), nil
 }
 
-// ways looks up the destination in a map of chains.
+// appendDestinationLookup appends to out the expressions that look up the destination address in
+// l.Map and continue in the chain found there.
 func (w *writer) ways(out []expr.Any, l *NftRule) ([]expr.Any, error) {
 	kind := nftables.TypeIPAddr
 	at := uint32(16)
@@ -176,7 +182,8 @@ func (w *writer) ways(out []expr.Any, l *NftRule) ([]expr.Any, error) {
 	return append(out, &expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: at, Len: kind.Bytes}, lookup), nil
 }
 
-// verdicts adds a map to verdicts and returns the look-up of register 1 in it.
+// addVerdictMap adds an anonymous verdict map and returns the expression that looks up register 1
+// in it.
 func (w *writer) verdicts(key nftables.SetDatatype, elements []nftables.SetElement, interval bool) (*expr.Lookup, error) {
 	lookup, err := w.fillSet(&nftables.Set{
 		Table: w.table, Anonymous: true, Constant: true, Interval: interval, IsMap: true, KeyType: key, DataType: nftables.TypeVerdict,
@@ -188,18 +195,19 @@ func (w *writer) verdicts(key nftables.SetDatatype, elements []nftables.SetEleme
 	return lookup, nil
 }
 
-// Samples of a rule: copies of the first octets go to whoever listens to the group, at most so many a second.
+// The sample action copies the first sampleOctets of a packet to the NFLOG group SampleGroup, at
+// most sampleRate times per second for each nftables rule.
 const (
-	SampleGroup   = 133 // of NFLOG: tcpdump -i nflog:133
+	SampleGroup   = 133 // read with tcpdump -i nflog:133
 	sampleRate    = 100
 	sampleOctets  = 128
-	headerOctets  = 2 // that hold the DSCP, in both families
+	headerOctets  = 2 // the IP header octets with the DSCP
 	checksumIPv4  = 10
 	objectCounter = int(nftables.ObjTypeCounter)
 	objectLimit   = int(nftables.ObjTypeLimit)
 )
 
-// step turns a step into expressions.
+// statementExprs translates s into nftables expressions.
 func step(s Statement) []expr.Any {
 	switch s.Do {
 	case Count:
@@ -242,7 +250,8 @@ func verdict(kind expr.VerdictKind, chain string) []expr.Any {
 	return []expr.Any{&expr.Verdict{Kind: kind, Chain: chain}}
 }
 
-// rewrite changes the first two octets of the IP header, and the checksum where there is one.
+// rewriteHeaderExprs returns the expressions that AND the first two octets of the IP header with
+// keep and then set the bits in set. If checksum is true, they update the IPv4 header checksum.
 func rewrite(keep, set []byte, checksum bool) []expr.Any {
 	write := &expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: 1, Base: expr.PayloadBaseNetworkHeader, Len: headerOctets}
 	if checksum {

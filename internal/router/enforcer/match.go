@@ -8,7 +8,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// IP protocol numbers whose headers components look at.
+// These are the IP protocols whose headers FlowSpec components can match.
 const (
 	protoICMP   = 1
 	protoTCP    = 6
@@ -16,20 +16,22 @@ const (
 	protoICMPv6 = 58
 )
 
-// ipv6Header is the length of the IPv6 header, which its length field does not count.
+// ipv6HeaderLen is the length of the IPv6 header, which the payload length field excludes.
 const ipv6Header = 40
 
-// conditions are what a packet must pass for a match: all of common, and all of one of the either. No packet passes two of
-// these, so that none is counted twice. With an empty either there is no way to match.
+// matchConditions is a FlowSpec match in compiled form. A packet matches if it satisfies all common
+// conditions and all conditions of one of the alternatives. The alternatives are mutually
+// exclusive, so that no packet is counted twice. Without alternatives, no packet matches.
 type conditions struct {
 	common []Condition
 	either [][]Condition
 }
 
-// never is the conditions of a match that takes no packet.
+// matchNothing returns conditions that no packet satisfies.
 func never() conditions { return conditions{} }
 
-// alsoEither adds a choice.
+// requireOneOf additionally requires packets to satisfy one of choices. It combines each choice
+// with each existing alternative.
 func (c *conditions) alsoEither(ways ...[]Condition) {
 	var all [][]Condition
 	for _, before := range c.either {
@@ -40,7 +42,8 @@ func (c *conditions) alsoEither(ways ...[]Condition) {
 	c.either = all
 }
 
-// protocolsOf returns the protocols that a match can have, and whether it reads their headers.
+// protocolsOf returns the IP protocols that m can match, and whether m inspects the transport
+// header.
 func protocolsOf(m flowspec.Match) (protocols []flowspec.Range, headers bool) {
 	protocols = m.Takes(flowspec.IPProtocol)
 	for i := range m.Components {
@@ -59,8 +62,9 @@ func protocolsOf(m flowspec.Match) (protocols []flowspec.Range, headers bool) {
 	return protocols, headers
 }
 
-// matching turns a match into conditions, without the skipped protocols. That on the destination is left out: the way to the chain
-// is one already, save for a destination with an offset.
+// compileMatch translates m into conditions that exclude the skipped protocols. It omits the
+// destination prefix, which the dispatch to the destination's chain already checks, unless that
+// prefix has an offset.
 func matching(m flowspec.Match, skipped []uint64) conditions {
 	c := conditions{either: [][]Condition{nil}}
 	protocols, headers := protocolsOf(m)
@@ -78,8 +82,9 @@ func matching(m flowspec.Match, skipped []uint64) conditions {
 	return c
 }
 
-// firstFragment asks for a packet that has its transport header. The kernel does not: it looks for ports in later fragments
-// too, where there is anything (Linux 6.18, in its short cut for values of 1, 2 and 4 octets).
+// transportHeaderCondition returns a condition that excludes non-initial fragments, which have no
+// transport header. Without it, the kernel would read ports from the payload of such fragments
+// (Linux 6.18, in the fast path for values of 1, 2 and 4 octets).
 func firstFragment(f flowspec.Family) Condition {
 	if f == flowspec.IPv6 {
 		return Condition{Field: FirstFragment}
@@ -94,7 +99,8 @@ func icmpOf(f flowspec.Family) uint64 {
 	return protoICMP
 }
 
-// component adds what a component asks; it returns false if no packet has that.
+// addComponent adds the conditions for one component of m. It returns false if no packet can match
+// the component.
 func (c *conditions) component(m flowspec.Match, part *flowspec.Component) bool {
 	v6 := m.Family == flowspec.IPv6
 	switch part.Type {
@@ -108,7 +114,7 @@ func (c *conditions) component(m flowspec.Match, part *flowspec.Component) bool 
 			at = 8
 		}
 		c.address(part, at)
-	case flowspec.IPProtocol: // matching has it
+	case flowspec.IPProtocol: // handled by compileMatch
 	case flowspec.Port:
 		return c.port(m)
 	case flowspec.SourcePort:
@@ -130,7 +136,8 @@ func (c *conditions) component(m flowspec.Match, part *flowspec.Component) bool 
 	return true
 }
 
-// header4 is component for what stands in the header of IPv4.
+// addIPv4HeaderField implements addComponent for the packet length, DSCP and fragment components of
+// IPv4.
 func (c *conditions) header4(m flowspec.Match, t flowspec.ComponentType) bool {
 	switch t {
 	case flowspec.PacketLength:
@@ -142,7 +149,8 @@ func (c *conditions) header4(m flowspec.Match, t flowspec.ComponentType) bool {
 	}
 }
 
-// header6 is component for what stands in the headers of IPv6.
+// addIPv6HeaderField implements addComponent for the packet length, DSCP, flow label and fragment
+// components of IPv6.
 func (c *conditions) header6(m flowspec.Match, t flowspec.ComponentType) bool {
 	switch t {
 	case flowspec.PacketLength:
@@ -156,7 +164,8 @@ func (c *conditions) header6(m flowspec.Match, t flowspec.ComponentType) bool {
 	}
 }
 
-// value adds that a field has one of the values, of 0 to most; it returns false if there are none.
+// addValues requires the field of t to have one of values. It adds no condition if values is the
+// whole range from 0 to maxValue, and returns false if values is empty.
 func (c *conditions) value(t Condition, values []flowspec.Range, most uint64) bool {
 	if len(values) == 0 {
 		return false
@@ -167,7 +176,7 @@ func (c *conditions) value(t Condition, values []flowspec.Range, most uint64) bo
 	return true
 }
 
-// in is t for some values.
+// withValues returns a copy of t that compares its field with values.
 func (t Condition) in(values []flowspec.Range) Condition {
 	if len(values) == 1 && values[0].Lo == values[0].Hi {
 		t.Equal = number(values[0].Lo, t.Length)
@@ -177,12 +186,12 @@ func (t Condition) in(values []flowspec.Range) Condition {
 	return t
 }
 
-// number is v in so many octets.
+// bigEndianBytes encodes v as a big-endian number of the given length in octets.
 func number(v uint64, octets uint8) []byte {
 	return binary.BigEndian.AppendUint64(nil, v)[8-octets:]
 }
 
-// address adds that the address at an offset of the header is in a prefix.
+// addPrefix requires the address at offset at of the IP header to be within the prefix of part.
 func (c *conditions) address(part *flowspec.Component, at uint8) {
 	bits, raw := part.Prefix.Bits(), part.Prefix.Addr().AsSlice()
 	if bits == 0 {
@@ -200,7 +209,8 @@ func (c *conditions) address(part *flowspec.Component, at uint8) {
 	c.common = append(c.common, t)
 }
 
-// port adds that one of the two ports has a value: the source port, or else the destination port.
+// addEitherPort requires the source port or the destination port to match the port component of m.
+// It returns false if no port can match.
 func (c *conditions) port(m flowspec.Match) bool {
 	values := m.Takes(flowspec.Port)
 	if len(values) == 0 {
@@ -216,7 +226,8 @@ func (c *conditions) port(m flowspec.Match) bool {
 	return true
 }
 
-// flags adds what is asked of octets 13 and 14 of the TCP header.
+// addTCPFlags adds the condition on the TCP flags, which are in the 13th and 14th octets of the TCP
+// header. It returns false if no combination of flags can match.
 func (c *conditions) flags(m flowspec.Match) bool {
 	const allFlags = 0x0fff
 	named, values := m.TakesFlags()
@@ -240,7 +251,7 @@ func (c *conditions) flags(m flowspec.Match) bool {
 	return true
 }
 
-// ranges joins ascending values that touch.
+// valuesToRanges converts ascending values to ranges, merging consecutive values.
 func ranges(values []uint16) []flowspec.Range {
 	var out []flowspec.Range
 	for _, v := range values {
@@ -253,25 +264,26 @@ func ranges(values []uint16) []flowspec.Range {
 	return out
 }
 
-// Bits of the field of an IPv4 header that holds flags and fragment offset (RFC 791 section 3.1).
+// These are the bits of the IPv4 flags and fragment offset field (RFC 791 section 3.1).
 const (
 	dontFragment  = 0x4000
 	moreFragments = 0x2000
 	offsetMask    = 0x1fff
 )
 
-// fragments adds what is asked of an IPv4 packet's fragment field, as values of the field without its reserved bit.
+// addIPv4Fragment adds the fragment component of m as a condition on the IPv4 flags and fragment
+// offset field, ignoring its reserved bit. It returns false if no packet can match.
 func (c *conditions) fragments(m flowspec.Match) bool {
 	var all []flowspec.Range
 	for _, v := range m.TakesFragments() {
 		var r flowspec.Range
 		switch v &^ flowspec.DontFragment {
-		case 0: // whole
+		case 0: // unfragmented
 		case flowspec.FirstFragment:
 			r = flowspec.One(moreFragments)
 		case flowspec.IsFragment:
 			r = flowspec.Range{Lo: moreFragments + 1, Hi: moreFragments + offsetMask}
-		default: // the last
+		default: // last fragment
 			r = flowspec.Range{Lo: 1, Hi: offsetMask}
 		}
 		if v&flowspec.DontFragment != 0 {
@@ -282,17 +294,18 @@ func (c *conditions) fragments(m flowspec.Match) bool {
 	return c.value(Condition{Field: Network, Offset: 6, Length: 2, Mask: []byte{0x7f, 0xff}}, joined(all), 1<<15-1)
 }
 
-// fragments6 adds what is asked of an IPv6 packet's fragment header: an offset in 13 bits, two reserved ones, and the one of
-// more fragments. A packet without that header is whole, and so is one that is its own only fragment (RFC 8200 section 4.5).
+// addIPv6Fragment adds the fragment component of m as conditions on the IPv6 fragment header, which
+// has a 13-bit offset, two reserved bits and the M flag. Packets without that header and atomic
+// fragments count as unfragmented (RFC 8200 section 4.5). It returns false if no packet can match.
 func (c *conditions) fragments6(m flowspec.Match) bool {
 	takes := m.TakesFragments()
-	if len(takes) == 4 { // whole, first, middle, last
+	if len(takes) == 4 { // unfragmented, first, middle and last
 		return true
 	}
 	field := func(mask, value uint64, not bool) Condition {
 		return Condition{Field: FragmentBox, Offset: 2, Length: 2, Mask: number(mask, 2), Equal: number(value, 2), Not: not}
 	}
-	const offset, more = 0xfff8, 1 // tested one by one, or nft lists only one of them
+	const offset, more = 0xfff8, 1 // tested separately, or nft lists just one
 	var ways [][]Condition
 	for _, v := range takes {
 		switch v {
@@ -302,7 +315,7 @@ func (c *conditions) fragments6(m flowspec.Match) bool {
 			ways = append(ways, []Condition{field(offset, 0, false), field(more, more, false)})
 		case flowspec.IsFragment:
 			ways = append(ways, []Condition{field(offset, 0, true), field(more, more, false)})
-		default: // the last
+		default: // last fragment
 			ways = append(ways, []Condition{field(offset, 0, true), field(more, 0, false)})
 		}
 	}
@@ -310,7 +323,7 @@ func (c *conditions) fragments6(m flowspec.Match) bool {
 	return len(ways) > 0
 }
 
-// meet leaves those of the numbers that are in the ranges.
+// intersectValues returns the numbers that lie within the ranges in, each as a single-value range.
 func meet(in []flowspec.Range, numbers ...uint64) []flowspec.Range {
 	var out []flowspec.Range
 	for _, n := range numbers {
@@ -321,7 +334,8 @@ func meet(in []flowspec.Range, numbers ...uint64) []flowspec.Range {
 	return out
 }
 
-// shifted moves values to where they stand in their octets.
+// shiftRanges returns a copy of the ranges shifted left by bits, to align them with their header
+// field.
 func shifted(in []flowspec.Range, bits int) []flowspec.Range {
 	out := slices.Clone(in)
 	for i := range out {
@@ -330,8 +344,9 @@ func shifted(in []flowspec.Range, bits int) []flowspec.Range {
 	return out
 }
 
-// payloads turns lengths of IPv6 packets into those of their payload, which is what the header has. An operator cannot tell
-// apart what is longer than 65535.
+// toPayloadLengths converts ranges of IPv6 packet lengths to ranges of the header's payload length
+// field. FlowSpec operators cannot distinguish lengths above 65535, so a range that exceeds 65535
+// extends to the maximum payload length.
 func payloads(in []flowspec.Range) []flowspec.Range {
 	var out []flowspec.Range
 	for _, r := range in {
@@ -348,7 +363,8 @@ func payloads(in []flowspec.Range) []flowspec.Range {
 	return out
 }
 
-// joined sorts ranges that do not overlap, and joins those that touch.
+// mergeAdjacentRanges sorts the disjoint ranges in place and returns them with adjacent ranges
+// merged.
 func joined(in []flowspec.Range) []flowspec.Range {
 	slices.SortFunc(in, func(a, b flowspec.Range) int {
 		if a.Lo < b.Lo {

@@ -10,7 +10,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 )
 
-// metrics are the counters of an Edge. Its gauges are read at each scrape.
+// metrics holds the Prometheus registry and counters of an Enforcer. The gauges are computed at
+// each scrape.
 type metrics struct {
 	registry                         *prometheus.Registry
 	repairs, rejected                prometheus.Counter
@@ -47,6 +48,8 @@ func (e *Edge) establishedSessions() (n int) {
 	return n
 }
 
+// countRules returns the number of rules that are in the kernel or, if installed is false, that are
+// not.
 func (e *Edge) countRules(installed bool) (n int) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -58,6 +61,8 @@ func (e *Edge) countRules(installed bool) (n int) {
 	return n
 }
 
+// healthGauge returns 1 if the table is programmed, no traffic is known to bypass it, and GRO
+// affects no rule. Otherwise it returns 0.
 func (e *Edge) healthy() int {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -72,7 +77,8 @@ func (e *Edge) healthy() int {
 	return 1
 }
 
-// serveMetrics answers at /metrics until ctx ends, if an address is configured. A failure is logged, and does not stop enforcement.
+// serveMetrics serves /metrics until ctx is done, if an address is configured. A failure is logged
+// and does not stop enforcement.
 func (e *Edge) serveMetrics(ctx context.Context) {
 	if !e.cfg.Metrics.IsValid() {
 		return
@@ -80,7 +86,8 @@ func (e *Edge) serveMetrics(ctx context.Context) {
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", promhttp.HandlerFor(e.metrics.registry, promhttp.HandlerOpts{}))
 	server := &http.Server{Addr: e.cfg.Metrics.String(), Handler: mux, ReadTimeout: answerWithin, WriteTimeout: answerWithin}
-	stop := context.AfterFunc(ctx, func() { _ = server.Close() }) // it ends ListenAndServe
+	// Close makes ListenAndServe return.
+	stop := context.AfterFunc(ctx, func() { _ = server.Close() })
 	defer stop()
 	if err := server.ListenAndServe(); !errors.Is(err, http.ErrServerClosed) {
 		e.log.Error("cannot serve metrics; rules are still enforced", "error", err)

@@ -8,15 +8,18 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// Generic receive offload (GRO) merges consecutive packets of a flow before nftables sees them. The merged packet has their total
-// length, counts once, and has the CWR flag of the first and the PSH and FIN flags of the last one. All other flags are equal
-// (tcp_gro_receive). nftables cannot tell that it was merged.
+// Generic receive offload (GRO) merges consecutive packets of a flow before they reach nftables.
+// The merged packet has their total length and is counted once. It has the CWR flag of the first
+// packet and the PSH and FIN flags of the last. All other flags are equal in the merged packets
+// (tcp_gro_receive). nftables cannot detect that a packet was merged.
 
-// offload says which packets the filtered interfaces merge. The zero value merges none.
+// offload describes which packets the filtered interfaces merge by receive offload. The zero value
+// means that none are merged.
 type offload struct {
-	fix string // the commands that turn it off
+	fix string // ethtool commands that disable merging
 	udp bool   // UDP is merged too
-	big bool   // merged packets may exceed 64 KiB, and then have a length of 0 in their header (BIG TCP)
+	// bigTCP is true if merged packets may exceed 64 KiB. Their IP header then has a length of 0.
+	big bool
 }
 
 func (o offload) caution() string {
@@ -26,7 +29,7 @@ func (o offload) caution() string {
 	return "GRO is on, which makes some rules with a length, a packet rate or the flags PSH, FIN or CWR inexact or refused; run " + o.fix
 }
 
-// The tunnels whose packets GRO merges if they carry TCP.
+// These are the tunnel protocols whose packets GRO merges if they carry TCP.
 const (
 	protoIPIP = 4
 	protoIPv6 = 41
@@ -36,19 +39,23 @@ const (
 const (
 	ipv4Header = 20
 	tcpHeader  = 20
-	// smallestMSS is TCP_MIN_MSS of Linux. A merge begins with a segment without PSH, which TCP stacks send only at full size.
+	// smallestMSS is Linux's TCP_MIN_MSS. It is a lower bound for the first segment of a merged
+	// packet: that segment has no PSH flag, and TCP stacks send such segments only at full size.
 	smallestMSS = 88
-	// neverMerged are the flags that keep a segment on its own.
+	// neverMerged is the set of TCP flags that prevent GRO from merging a segment.
 	neverMerged = flowspec.SYN | flowspec.RST | flowspec.URG
 )
 
-// offloadEffect is what merging does to a rule.
+// offloadEffect describes how receive offload affects the enforcement of a rule.
 type offloadEffect struct {
-	refused, inexact string   // why; both are empty if the rule is exact
-	skipped          []uint64 // protocols that the rule must not act on, in ascending order
+	refused, inexact string // reasons; empty if the rule is exact
+	// skipped lists, in ascending order, the protocols to which the rule must not be applied.
+	skipped []uint64
 }
 
-// effectOn judges a rule. Where merged packets could match it although their parts do not, it acts on the other protocols only.
+// effectOn determines how receive offload affects r. If a merged packet could match the rule's
+// length although its original packets do not, the rule is restricted to the other protocols. The
+// rule is refused if no protocol remains, or if it would match segments with other TCP flags.
 func (o offload) effectOn(r *flowspec.Rule) offloadEffect {
 	var effect offloadEffect
 	countsPackets := slices.ContainsFunc(r.Actions, func(a flowspec.Action) bool { return a.Type == flowspec.TrafficRatePackets && !a.Discards() })
@@ -85,7 +92,8 @@ func (o offload) effectOn(r *flowspec.Rule) offloadEffect {
 	return effect
 }
 
-// mergedProtocols returns the protocols of a match whose packets may be merged. Fragments and segments with SYN, RST or URG never are.
+// mergedProtocols returns the protocols of m whose matching packets GRO may merge. GRO does not
+// merge fragments, or segments with SYN, RST or URG.
 func (o offload) mergedProtocols(m flowspec.Match) []uint64 {
 	isWhole := func(bits uint8) bool { return bits&^flowspec.DontFragment == 0 }
 	isPlain := func(flags uint16) bool { return flags&neverMerged == 0 }
@@ -99,7 +107,8 @@ func (o offload) mergedProtocols(m flowspec.Match) []uint64 {
 	})
 }
 
-// matchesOtherLengths reports whether packets that are too short for a match can add up to a length that it has.
+// matchesOtherLengths reports whether packets that are too short to match m can be merged into a
+// packet whose length does match.
 func (o offload) matchesOtherLengths(m flowspec.Match, protocol uint64) bool {
 	header := ipHeader(m.Family)
 	shortestMerged := header
@@ -115,8 +124,9 @@ func (o offload) matchesOtherLengths(m flowspec.Match, protocol uint64) bool {
 	})
 }
 
-// flagErrors reports whether merging makes a match take segments with other flags, and whether it makes it miss some. Only segments
-// with ACK count, because an established connection sends no others (RFC 9293, section 3.1).
+// flagErrors reports whether merging makes m match segments with other TCP flags (tooMany), and
+// whether it makes m miss segments (tooFew). It considers only segments with ACK, because an
+// established connection sends no others (RFC 9293, section 3.1).
 func flagErrors(m flowspec.Match) (tooMany, tooFew bool) {
 	const ofLast = flowspec.PSH | flowspec.FIN
 	named, values := m.TakesFlags()
@@ -126,7 +136,8 @@ func flagErrors(m flowspec.Match) (tooMany, tooFew bool) {
 		}
 		merged |= flowspec.ACK
 		matchesWhole := slices.Contains(values, merged&named)
-		for _, lacking := range []uint16{ofLast, ofLast | flowspec.CWR, flowspec.CWR} { // the first, a middle and the last segment
+		for _, lacking := range []uint16{ofLast, ofLast | flowspec.CWR, flowspec.CWR} {
+			// First, middle and last segment.
 			matchesPart := slices.Contains(values, merged&^lacking&named)
 			tooMany = tooMany || matchesWhole && !matchesPart
 			tooFew = tooFew || matchesPart && !matchesWhole
@@ -135,7 +146,8 @@ func flagErrors(m flowspec.Match) (tooMany, tooFew bool) {
 	return tooMany, tooFew
 }
 
-// matchesTCPData reports whether a match has the length of a segment with more than so many bytes of data. Empty ones are never merged.
+// matchesTCPData reports whether the packet lengths of m include a TCP segment whose payload is
+// longer than above, in bytes. GRO does not merge segments without payload.
 func matchesTCPData(m flowspec.Match, above uint64) bool {
 	withData := []flowspec.Range{{Lo: ipHeader(m.Family) + tcpHeader + above + 1, Hi: math.MaxUint16}}
 	return len(flowspec.CommonRanges(m.Takes(flowspec.PacketLength), withData)) > 0
@@ -148,7 +160,7 @@ func ipHeader(f flowspec.Family) uint64 {
 	return ipv4Header
 }
 
-// except removes some protocols, none of which is 0.
+// excludeProtocols returns protocols without the skipped ones, which must not include 0.
 func except(protocols []flowspec.Range, skipped []uint64) []flowspec.Range {
 	for _, p := range skipped {
 		protocols = flowspec.CommonRanges(protocols, []flowspec.Range{{Hi: p - 1}, {Lo: p + 1, Hi: math.MaxUint8}})

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// offloadOf returns what the devices merge.
+// offloadOf returns the combined receive offload settings of devices.
 func (all links) offloadOf(devices links) (offload, error) {
 	const usualMaxSize = 1 << 16 // GRO_LEGACY_MAX_SIZE
 	var o offload
@@ -41,18 +41,20 @@ func (all links) offloadOf(devices links) (offload, error) {
 	return o, nil
 }
 
-// onlyPassesOn reports whether a device gets its packets from others without merging them, whatever its own features say.
+// isPassThrough reports whether device receives its packets from other devices. Such a device does
+// not merge packets, whatever its own feature flags are.
 func (all links) onlyPassesOn(device netlink.Link) bool {
 	hasPorts := slices.Contains([]string{"bridge", "bond", "team", "vrf"}, device.Type())
 	return hasPorts || slices.ContainsFunc(all, func(parent netlink.Link) bool { return isSubinterface(device, parent) })
 }
 
-// activeFeatures returns what ethtool -k shows as on, by the kernel's names. The layouts are those of linux/ethtool.h.
+// activeFeatures returns the state of each feature that `ethtool -k` lists for device, keyed by the
+// kernel's feature name. The buffer layouts are defined in linux/ethtool.h.
 func activeFeatures(device string) (map[string]bool, error) {
 	const (
-		maxBlocks    = 16 // of 32 features; Linux has 2
+		maxBlocks    = 16 // 32 features each; Linux uses 2
 		blockWords   = 4  // available, requested, active, never_changed
-		firstActive  = 4  // after cmd, size, available and requested
+		firstActive  = 4  // word index of the first active mask
 		featureNames = 4  // ETH_SS_FEATURES
 		nameLength   = 32 // ETH_GSTRING_LEN
 		namesHeader  = 12 // cmd, string_set, len
@@ -75,7 +77,8 @@ func activeFeatures(device string) (map[string]bool, error) {
 	return on, nil
 }
 
-// ethtool makes a request that begins with a command and one argument, and returns the buffer that the kernel has filled.
+// ethtool sends a SIOCETHTOOL ioctl with a buffer of size bytes that begins with command and
+// argument. It returns the buffer as filled in by the kernel.
 func ethtool(device string, command, argument uint32, size int) ([]byte, error) {
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {

@@ -8,140 +8,154 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// TableSpec is what the table in the kernel has to hold: chains of lines, and the counters and limits that lines share. It is a
-// value without any handle of the kernel, so that it can be compared with another one, printed and evaluated without root.
+// TableSpec describes the desired contents of the nftables table: chains of rules, and the counters
+// and limits that the rules share. It holds no kernel handles, so it can be compared, printed and
+// evaluated without root privileges.
 //
-// A packet goes from the base chain, by the map of its family, to the chain of its destination, and from there to that of
-// the next wider destination, in the order of RFC 8955 section 5.1. However many rules there are, it meets those only
-// whose destination it has, and of many for one destination those only whose port, protocol or other value it has.
+// The base chain looks up a packet's destination in a map and sends the packet to the chain of that
+// destination. From there it continues with the chain of the next enclosing prefix, in the order of
+// RFC 8955 section 5.1. A packet thus traverses just the rules for its destination, however many
+// rules there are. If a destination has many rules, further lookups select them by port, protocol
+// or another field.
 type TableSpec struct {
-	Chains []Chain // the first is Base
-	// Limits are those that lines name; counters need no more than their name.
+	Chains []Chain // the first is BaseChain
+	// Limits lists the policers to which the rules refer. Counters need no such list, because a
+	// name fully defines them.
 	Limits []Limit
-	Rules  []Planned // one for each rule, in the order in which they are applied
+	// Rules has one entry per FlowSpec rule or RTBH route, in the order of evaluation.
+	Rules []Planned
 }
 
-// Base is the name of the chain in which every packet begins.
+// BaseChain is the name of the chain in which the evaluation of every packet begins.
 const Base = "prerouting"
 
-// victimsChain leads from every destination whose rules can drop a fragment to bypassChain, which the Table adds (see fragments_linux.go).
+// victimsChain matches the destinations whose rules can drop fragments, and sends their packets to
+// bypassChain. Table adds bypassChain (see fragments_linux.go).
 const (
 	victimsChain = "victims"
 	bypassChain  = "bypass_reassembly"
 )
 
-// Planned is what became of one rule.
+// CompiledRule describes the result of compiling one FlowSpec rule or RTBH route.
 type Planned struct {
 	Rule flowspec.Rule
 	Key  flowspec.Key
 	RTBH bool
-	// Refused says in a sentence why the rule is not in the table; empty if it is.
+	// Refused explains why the rule is not in the table. It is empty if the rule is in the table.
 	Refused string
-	// Inexact says why the rule is in the table and does not act exactly as announced; empty if it does.
+	// Inexact explains why the installed rule does not act exactly as announced. It is empty if the
+	// rule is exact.
 	Inexact string
-	// Falsified says that receive offload is the cause of either.
+	// AffectedByGRO is true if receive offload makes the rule refused or inexact.
 	Falsified bool
-	// Matched and Discarded are the names of the rule's counters. They hang on the Key, so that they outlive every other
-	// change. Discarded is empty if the rule lets all packets through, or none, and then Matched counts those too.
+	// Matched and Discarded are the names of the rule's counters. They are derived from Key, so the
+	// counters survive other changes to the table. Discarded is empty unless the rule has a rate
+	// limit; a discard rule drops all packets that Matched counts.
 	Matched, Discarded string
-	// NextHop is where its packets are redirected; invalid: nowhere.
+	// NextHop is the address to which the rule redirects packets. It is the zero Addr if the rule
+	// does not redirect.
 	NextHop netip.Addr
 }
 
-// Chain is a list of lines, tried in order.
+// Chain is an nftables chain, whose rules are evaluated in order.
 type Chain struct {
 	Name  string
 	Lines []NftRule
 }
 
-// NftRule does its steps, in order, to a packet that passes all tests.
+// NftRule is an nftables rule. It applies the statements in Steps, in order, to packets that
+// satisfy all conditions in Tests.
 type NftRule struct {
 	Tests []Condition
 	Steps []Statement
-	// Map leads to a chain by destination, in place of steps. With Back the packet comes back when its evaluation ends there.
+	// Map, if set, replaces Steps and sends the packet to a chain selected by its destination. If
+	// Back is true, the packet returns from that chain to the next rule (jump instead of goto).
 	Map  []Way
 	Back bool
-	// Cases lead to a chain by the value of the field that By looks at, in place of steps. A packet without such a value, and
-	// one whose evaluation does not end there, goes on with the next line.
+	// Cases, if set, replaces Steps and sends the packet to a chain selected by the value of the
+	// field By. The packet continues with the next rule if no case matches, or if the chain does
+	// not end its evaluation.
 	By    *Condition
 	Cases []Case
-	// Comment is for people who list the table.
+	// Comment is shown to operators who list the table with nft.
 	Comment string
 }
 
-// Way leads packets to the addresses from First to Last into a chain.
+// DestinationRange maps the destination addresses from First to Last, inclusive, to a chain.
 type Way struct {
 	First, Last netip.Addr
 	Chain       string
 }
 
-// Case leads packets with one of the values into a chain.
+// Case maps a range of field values to a chain.
 type Case struct {
 	Values flowspec.Range
 	Chain  string
 }
 
-// Field is where in a packet a value stands.
+// Field identifies the part of a packet that a Condition reads.
 type Field uint8
 
-// The fields that a Test can look at.
+// These are the fields that a Condition can read. Transport is valid only after a condition that
+// excludes non-initial fragments. A FragmentHeader condition fails for packets without that header.
 const (
-	Network       Field = iota // octets from the start of the IP header
-	Transport                  // octets from the start of the transport header; only behind a test for the first fragment
-	Protocol                   // the protocol after all IPv6 extension headers
+	Network       Field = iota // octets of the IP header
+	Transport                  // octets of the transport header
+	Protocol                   // protocol after IPv6 extension headers
 	IPVersion                  // 4 or 6
-	FragmentBox                // octets of the IPv6 fragment header; a packet without one fails the test
-	NoFragment                 // passes if there is no IPv6 fragment header
-	FirstFragment              // passes if the transport header is there: the IPv6 packet is no later fragment
-	PacketMark                 // the kernel's mark of the packet
+	FragmentBox                // octets of the IPv6 fragment header
+	NoFragment                 // true without an IPv6 fragment header
+	FirstFragment              // true if IPv6 transport header is present
+	PacketMark                 // the kernel's packet mark
 )
 
-// Condition compares a value with what is wanted.
+// Condition is one comparison of an nftables rule. It compares a packet field with one or more
+// values.
 type Condition struct {
 	Field          Field
-	Offset, Length uint8  // octets, of those fields that have them
-	Mask           []byte // the bits that count, Length octets; nil: all
-	// Equal is the one value that passes, Length octets. If it is nil, In are the values: ranges that neither overlap nor
-	// touch, ascending.
+	Offset, Length uint8  // in octets; unused by some fields
+	Mask           []byte // Length octets; nil compares all bits
+	// Equal is the single matching value, Length octets long. If it is nil, In lists the matching
+	// values as ascending ranges that neither overlap nor touch.
 	Equal []byte
 	In    []flowspec.Range
-	Not   bool // passes if the values are others
+	Not   bool // negates the comparison
 }
 
-// Verb is what a Step does.
+// Verb identifies the operation of a Statement.
 type Verb uint8
 
-// The steps of a line.
+// These are the operations of a Statement. Their comments refer to the statement's Name and Value.
 const (
-	Count     Verb = iota // count in the counter Name
-	Exceeds               // go on only if the packet is over the limit Name
-	Log                   // have the packet sampled
-	SetDSCP               // write Value into the header of an IPv4 packet
-	SetDSCP6              // the same of IPv6
-	Remember              // set the bits of Value in the packet's mark
-	Forget                // clear the bits of Value in it
-	Drop                  // discard the packet
-	Accept                // end the evaluation of the table
-	GoTo                  // go on with the chain Name
-	ReturnTop             // go back to the base chain, behind the Map that led away
+	Count     Verb = iota // increments the counter Name
+	Exceeds               // ends the rule unless limit Name is exceeded
+	Log                   // samples the packet to NFLOG
+	SetDSCP               // sets the IPv4 DSCP to Value
+	SetDSCP6              // sets the IPv6 DSCP to Value
+	Remember              // sets the Value bits in the packet mark
+	Forget                // clears the Value bits in the packet mark
+	Drop                  // discards the packet
+	Accept                // ends the evaluation of the table
+	GoTo                  // continues in the chain Name
+	ReturnTop             // resumes the base chain after its Map rule
 )
 
-// Statement is one thing that a Line does.
+// Statement is one action of an NftRule.
 type Statement struct {
 	Do    Verb
 	Name  string
 	Value uint32
 }
 
-// Limit is a policer: what is more than Rate a second exceeds it.
+// Limit is a named policer. Traffic above Rate per second exceeds the limit.
 type Limit struct {
 	Name    string
-	Packets bool // Rate counts packets, else octets of the IP packets
+	Packets bool // Rate counts packets, not IP bytes
 	Rate    uint64
 	Burst   uint32
 }
 
-// objectName names a counter or a limit after what it belongs to.
+// objectName returns a stable name for a counter, limit or chain: kind followed by a hash of parts.
 func objectName(kind string, parts ...string) string {
 	h := sha256.New()
 	for _, p := range parts {

@@ -9,9 +9,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A redirect is policy routing: its rule marks the packet, and the mark selects a routing table with a default route to the next hop.
+// Redirects use policy routing. The nftables rule marks the packet, and the mark selects a routing
+// table with a default route to the next hop.
 
-// redirectPriority is ahead of the main table's 32766.
+// redirectPriority is the priority of the policy routing rules. It precedes that of the main
+// table, 32766.
 const redirectPriority = 1000
 
 func policyRule(hop netip.Addr) *netlink.Rule {
@@ -35,7 +37,8 @@ func defaultRoute(hop netip.Addr) *netlink.Route {
 	return &netlink.Route{Dst: all, Table: int(hopMark(hop))}
 }
 
-// route sets up the next hops. One without a route is left out, and its packets are forwarded as usual
+// addRedirectRoutes sets up a routing table and a policy rule for each next hop. It skips
+// unreachable next hops, so their packets are forwarded normally
 // (draft-ietf-idr-flowspec-redirect-ip section 2).
 func (t *Table) route(hops map[netip.Addr]bool) error {
 	for hop := range hops {
@@ -59,7 +62,7 @@ func (t *Table) route(hops map[netip.Addr]bool) error {
 	return nil
 }
 
-// unroute removes all next hops but these.
+// pruneRedirectRoutes removes the policy rule and the route of each next hop that is not in keep.
 func (t *Table) unroute(keep map[netip.Addr]bool) {
 	maps.DeleteFunc(t.hops, func(hop netip.Addr, _ bool) bool {
 		if !keep[hop] {

@@ -16,32 +16,38 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// The table stays in the kernel when the process ends, and its rules are saved beside the socket. The next process treats them like the
-// stale routes of a graceful restart (RFC 4724): each stays until a node sends it or its End-of-RIB, and at most for expire_after.
+// When the process ends, the table stays in the kernel and its rules remain saved in a file next to
+// the status socket. The next process treats them like the stale routes of a graceful restart (RFC
+// 4724). It keeps each rule until a node announces or withdraws it or sends End-of-RIB, and at most
+// for expire_after.
 
-// resyncTime is how long a node that sends no End-of-RIB gets for its rules. It sends 10,000 in well under a second.
+// resyncTime is how long restored rules wait for a node that sends no End-of-RIB marker to announce
+// them again. A node sends 10,000 rules in well under a second.
 const resyncTime = 5 * time.Second
 
-// savedRule is a rule in the file: either a FlowSpec rule or a blackhole route.
+// savedRule is an entry of the saved rules file: either a FlowSpec rule or an RTBH route.
 type savedRule struct {
 	Rule      string       `json:"rule,omitempty"`
 	Blackhole netip.Prefix `json:"blackhole,omitzero"`
-	// Until is set if the rule was restored itself, so that repeated restarts do not keep it for ever.
+	// Until is the expiry time of a rule that was itself restored. It prevents repeated restarts
+	// from keeping the rule forever.
 	Until time.Time `json:"until,omitzero"`
 }
 
+// restoredRoute is a route of the previous process, with the time at which it expires.
 type restoredRoute struct {
 	bgprouter.Route
 	until time.Time
 }
 
-// restored is the rules of the previous process that no node has confirmed or withdrawn yet.
+// restoredRules holds the rules of the previous process that no node has confirmed or withdrawn
+// yet.
 type restored struct {
 	mu     sync.Mutex // guards routes
 	routes map[flowspec.Key]restoredRoute
 }
 
-// parseSaved reads the file. No rule stays beyond latest.
+// parseSaved decodes the saved rules file. The returned routes expire no later than latest.
 func parseSaved(data []byte, latest time.Time) (map[flowspec.Key]restoredRoute, error) {
 	var saved []savedRule
 	if err := json.Unmarshal(data, &saved); err != nil {
@@ -73,7 +79,8 @@ func (s savedRule) route() (bgprouter.Route, error) {
 	return bgprouter.Route{Key: rule.Match.Key(), Rule: rule}, nil
 }
 
-// follow forgets the rules that an UPDATE settles.
+// applyUpdate removes the restored rules that u announces or withdraws. An End-of-RIB marker
+// removes all restored rules of its family.
 func (r *restored) follow(u bgprouter.Update) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -94,7 +101,8 @@ func (r *restored) follow(u bgprouter.Update) {
 	})
 }
 
-// sessionBegan shortens the time of the rules that a session without graceful restart carries.
+// limitToResyncTime makes the restored rules that the new session s can carry expire within
+// resyncTime. It does nothing if s uses graceful restart, because End-of-RIB then ends these rules.
 func (r *restored) sessionBegan(s bgprouter.Session) {
 	if s.Graceful {
 		return
@@ -114,7 +122,7 @@ func (r *restored) sessionBegan(s bgprouter.Session) {
 	}
 }
 
-// expire forgets the rules whose time is over, and reports whether there were any.
+// expire removes the restored rules that have expired at now, and reports whether there were any.
 func (r *restored) expire(now time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -134,7 +142,8 @@ func (c *Config) outlivesProcess() bool { return c.ExpireAfter > 0 && c.Socket !
 
 func (c *Config) savedFile() string { return c.Socket + ".rules" }
 
-// restore takes over the rules of the previous process, if the kernel still enforces them. It runs before any session.
+// restoreRules loads the saved rules of the previous process, if the kernel still enforces them. It
+// must run before the first session starts.
 func (e *Edge) restore() {
 	table, ok := e.kernel.(*Table)
 	if !ok || !e.cfg.outlivesProcess() || !table.Leased() {
@@ -153,7 +162,7 @@ func (e *Edge) restore() {
 	e.log.Info("restored the rules of the previous process", "rules", len(e.restored.routes))
 }
 
-// save writes the installed rules for the next process.
+// saveRules writes the installed rules to a file for the next process.
 func (e *Edge) save() {
 	if !e.cfg.outlivesProcess() {
 		return
@@ -162,7 +171,7 @@ func (e *Edge) save() {
 	err := atomicfile.Stream(e.cfg.savedFile(), atomicfile.NoSync, func(w io.Writer) error { return json.NewEncoder(w).Encode(saved) })
 	if err != nil {
 		e.log.Error("cannot save the rules; a restart would interrupt filtering", "error", err)
-		_ = os.Remove(e.cfg.savedFile()) // an outdated file would bring back withdrawn rules; it may not exist
+		_ = os.Remove(e.cfg.savedFile()) // A stale file would restore withdrawn rules.
 	}
 }
 

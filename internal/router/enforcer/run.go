@@ -16,40 +16,44 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// Deps are the neighbours of an Edge.
+// Deps holds the dependencies of an Enforcer.
 type Deps struct {
 	Logger *slog.Logger
-	// Reporter takes the router's evidence to a cluster; nil: nobody asks for it.
+	// Reporter sends the router's status to a cluster. If it is nil, no reports are sent.
 	Reporter Reporter
-	// Kernel enforces the rules; nil: a Table of this machine.
+	// Kernel enforces the rules. If it is nil, the Enforcer uses an nftables Table on this host.
 	Kernel Kernel
 	// Ready is called once the kernel is programmed; it may be nil.
 	Ready func() error
 }
 
-// Reporter gives what the router knows of itself to a cluster.
+// Reporter sends the status of the router to a cluster.
 type Reporter interface {
 	Report(ctx context.Context, s *Status) error
 }
 
-// Kernel enforces plans and counts; *Table is one. One call is made at a time.
+// Kernel enforces a TableSpec and reads its counters. *Table implements it. The Enforcer does not
+// call its methods concurrently.
 type Kernel interface {
 	Program(p *TableSpec) (changed bool, err error)
 	Counters() (map[string]Counts, error)
 	Close() error
 }
 
-// How often the router looks at its counters and reports, and how long after a change it does at once.
+// These durations control counter polling and status reports. reportPause is the minimum gap
+// between two reports.
 const (
 	countEvery  = time.Second
 	reportEvery = 5 * time.Second
 	reportPause = 100 * time.Millisecond
 	reportWait  = 3 * time.Second
-	// keepAtMost bounds how long the rules of a controller that broke off are kept, whatever it asked for.
+	// maxStaleTime limits how long graceful restart retains the rules of a disconnected controller,
+	// regardless of the restart time that it requested.
 	keepAtMost = 5 * time.Minute
 )
 
-// Edge is the edge router. Make one with New; it runs once.
+// Enforcer receives rules from controllers over BGP and enforces them in the kernel. Create it with
+// New, and call Run once.
 type Edge struct {
 	cfg    Config
 	log    *slog.Logger
@@ -61,26 +65,29 @@ type Edge struct {
 	metrics      *metrics
 	restored     restored
 	rejectLogged time.Time // used by the accepting goroutine only
-	// badHops says why redirects to these next hops are refused. Only the enforcing goroutine uses it, and retries them each second.
+	// failedHops maps each next hop whose policy routing could not be set up to the reason. The
+	// enforce loop owns the map and retries these next hops every second.
 	badHops map[netip.Addr]string
 
-	heard chan struct{} // holds a token when the routes may have changed
-	news  chan struct{} // holds a token when there is something to report
+	heard chan struct{} // signals that routes may have changed
+	news  chan struct{} // signals that a report should be sent
 
-	mu       sync.Mutex // guards what follows
+	mu       sync.Mutex // guards the fields below
 	rules    map[flowspec.Key]*held
 	order    []flowspec.Key
-	changed  time.Time // when the kernel was
+	changed  time.Time // time of the last change to the table
 	trouble  string
 	reported time.Time
 	unheard  string // why the last report failed
 
-	// Only the enforcing goroutine writes these, so it reads them without the lock.
+	// These fields are written only by the enforce loop, which therefore reads them without the
+	// lock.
 	ingress     ingress
 	compiledFor offload
 }
 
-// New returns an edge router that does nothing yet.
+// New validates cfg and returns an Enforcer. It does not listen or program the kernel until Run is
+// called.
 func New(cfg Config, deps Deps) (*Edge, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, fmt.Errorf("cannot make an edge router: %w", err)
@@ -100,9 +107,9 @@ func New(cfg Config, deps Deps) (*Edge, error) {
 	return e, nil
 }
 
-// Run listens for controllers and enforces what they announce until ctx ends. Then it removes its table, unless that expires
-// by itself, and returns nil.
-// An error is about the listener, the socket of the status, or a kernel that does not let it program anything.
+// Run accepts BGP sessions and enforces the announced rules until ctx is done. It then removes the
+// table, unless the table expires by itself, and returns nil. It returns an error if the BGP
+// listener or the status socket fails, or if the kernel cannot be programmed at startup.
 func (e *Edge) Run(ctx context.Context) (err error) {
 	password, err := e.cfg.password()
 	if err != nil {
@@ -121,7 +128,8 @@ func (e *Edge) Run(ctx context.Context) (err error) {
 	if err != nil {
 		return fmt.Errorf("cannot start the edge router: %w", err)
 	}
-	// The socket comes first: a second process must not touch the table of the one that answers there.
+	// Open the socket first, so that a second process fails before it modifies the table of the
+	// running one.
 	status, err := listenAlone(ctx, e.cfg.Socket)
 	if err != nil {
 		return errors.Join(err, e.stopped())
@@ -131,7 +139,8 @@ func (e *Edge) Run(ctx context.Context) (err error) {
 	}
 	e.restore()
 	e.watchIngress()
-	// Before any session: who may not program the kernel finds out now.
+	// Program the kernel before any session starts, so that missing privileges are detected
+	// immediately.
 	if err := e.program(ctx); err != nil {
 		return errors.Join(fmt.Errorf("cannot start the edge router (it takes root, or CAP_NET_ADMIN, and a kernel with nf_tables): %w", err), e.stopped())
 	}
@@ -157,7 +166,8 @@ func (e *Edge) Run(ctx context.Context) (err error) {
 	return errors.Join(g.Wait(), e.kernel.Close())
 }
 
-// stopped closes the listener of a router that never ran.
+// closeListener closes the BGP listener after a failed start, by running the router with a
+// cancelled context.
 func (e *Edge) stopped() error {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
@@ -166,7 +176,7 @@ func (e *Edge) stopped() error {
 
 func both() []flowspec.Family { return []flowspec.Family{flowspec.IPv4, flowspec.IPv6} }
 
-// poke leaves a token, if there is none yet.
+// wake signals c without blocking. It does nothing if a signal is already pending.
 func poke(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
@@ -174,7 +184,8 @@ func poke(c chan struct{}) {
 	}
 }
 
-// accepts reports whether an address may connect. It logs at most one stranger a minute.
+// isAllowedNeighbour reports whether the address from may open a BGP session. It counts rejected
+// connections and logs at most one per minute.
 func (e *Edge) accepts(from netip.Addr) bool {
 	same := func(a netip.Addr) bool { return a.Unmap() == from.Unmap() }
 	if len(e.cfg.Neighbours) == 0 || slices.ContainsFunc(e.cfg.Neighbours, same) {
@@ -188,7 +199,8 @@ func (e *Edge) accepts(from netip.Addr) bool {
 	return false
 }
 
-// maintain renews the table's lease, and notes if the table is no longer as it should be.
+// maintainTable verifies the table and renews its lease. If that fails, it records the error and
+// marks all rules as not installed, so that the table is programmed again.
 func (e *Edge) maintain() {
 	table, ok := e.kernel.(*Table)
 	if !ok || e.troubled() {
@@ -203,14 +215,15 @@ func (e *Edge) maintain() {
 	e.log.Warn("repairing the table", "error", damage)
 	e.metrics.repairs.Inc()
 	e.trouble = damage.Error()
-	for _, h := range e.rules { // the new table has new counters
+	for _, h := range e.rules { // The new table will have new counters.
 		h.installed = time.Time{}
 		h.matched.last = Counts{}
 		h.discarded.last = Counts{}
 	}
 }
 
-// renewAtExit gives the next process the whole of expire_after.
+// renewAtExit renews the lease, so that the next process has the full expire_after period to take
+// over.
 func (e *Edge) renewAtExit() {
 	table, ok := e.kernel.(*Table)
 	if !ok {
@@ -221,6 +234,7 @@ func (e *Edge) renewAtExit() {
 	}
 }
 
+// handleSessionChange logs that session s is up or down, and triggers reprogramming of the kernel.
 func (e *Edge) session(s bgprouter.Session) {
 	if s.Down.IsZero() {
 		e.log.Info("session is up", "controller", s.RouterID.String(), "remote", s.Remote.String())
@@ -231,7 +245,8 @@ func (e *Edge) session(s bgprouter.Session) {
 	poke(e.heard)
 }
 
-// enforce brings the kernel to what the controllers announce, again and again, and counts.
+// runEnforceLoop programs the kernel whenever the routes change, until ctx is done. Every second it
+// also inspects the interfaces, maintains the table and polls the counters.
 func (e *Edge) enforce(ctx context.Context) {
 	count := time.NewTicker(countEvery)
 	defer count.Stop()
@@ -254,7 +269,8 @@ func (e *Edge) enforce(ctx context.Context) {
 	}
 }
 
-// reports gives the evidence to the cluster: soon after a change, and now and then to show that it still holds.
+// runReportLoop sends the status to the cluster until ctx is done. It reports promptly after a
+// change, and periodically to confirm that the status is still current.
 func (e *Edge) reports(ctx context.Context) {
 	again := time.NewTicker(reportEvery)
 	defer again.Stop()
@@ -270,7 +286,7 @@ func (e *Edge) reports(ctx context.Context) {
 		err := e.report.Report(limited, &s)
 		cancel()
 		e.noteReport(err)
-		select { // many changes are one report
+		select { // Coalesce rapid changes into one report.
 		case <-ctx.Done():
 			return
 		case <-time.After(reportPause):
@@ -278,6 +294,8 @@ func (e *Edge) reports(ctx context.Context) {
 	}
 }
 
+// recordReportResult stores the outcome of a report for Status. It logs the first of consecutive
+// failures.
 func (e *Edge) noteReport(err error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

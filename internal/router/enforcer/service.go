@@ -14,24 +14,30 @@ import (
 )
 
 const (
-	// DefaultServiceFile is where the packaged service reads its configuration.
+	// DefaultServiceFile is the configuration file of the packaged service.
 	DefaultServiceFile = "/etc/tidegate/enforce.yaml"
-	// runtimeDir holds the status socket and the saved rules. It is emptied by a reboot, as the kernel's table is.
+	// runtimeDir holds the status socket and the saved rules. A reboot clears it together with the
+	// kernel's table.
 	runtimeDir = "/run/tidegate-enforce"
 
-	// defaultExpiry is enough for a restart or an upgrade, and for the nodes to connect again.
+	// defaultExpiry is the service's default for expire_after. It allows enough time for a restart
+	// or an upgrade, and for the nodes to reconnect.
 	defaultExpiry = time.Minute
-	// shortestExpiry outlasts the two renewals that it takes to renew both lease sets.
+	// minExpiry is the minimum for expire_after. It outlasts the two renewals that are needed to
+	// renew both lease sets.
 	shortestExpiry = 3 * countEvery
-	// longestExpiry bounds how long a rule stays that nobody can withdraw.
+	// maxExpiry is the maximum for expire_after. It limits how long a rule stays in effect while no
+	// process can withdraw it.
 	longestExpiry = time.Hour
 )
 
-// ownTable matches the names that the service may use. It replaces its table, which must never be the operator's firewall.
+// allowedTableName matches the table names that the service may use. The service replaces its
+// table, so the name must not be that of the operator's firewall.
 var ownTable = regexp.MustCompile(`^tidegate[\w-]{0,24}$`)
 
-// LoadService reads the file of `tidegate router enforce`. Unlike Load it demands neighbours and interfaces, listens on loopback by
-// default, and has the rules outlive the process for a time.
+// LoadService reads the configuration file of `tidegate router enforce`. Unlike Load, it requires
+// neighbours and interfaces. By default, the service listens on loopback and its rules outlive the
+// process by one minute.
 func LoadService(file string) (Config, error) {
 	c, err := read(file)
 	if err != nil {
@@ -47,7 +53,7 @@ func LoadService(file string) (Config, error) {
 	return c, nil
 }
 
-// read decodes a file, and resolves its paths.
+// readConfig decodes a configuration file and resolves relative paths against the file's directory.
 func read(file string) (Config, error) {
 	text, err := os.ReadFile(file)
 	if err != nil {

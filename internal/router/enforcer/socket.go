@@ -13,15 +13,17 @@ import (
 	"time"
 )
 
-// answerWithin bounds how long one who asks for the status may take to read it.
+// responseTimeout limits how long a client of the status socket or the metrics endpoint may block a
+// read or write.
 const answerWithin = 10 * time.Second
 
-// serve answers everybody who connects to the socket with the status, until ctx ends.
+// serveStatus writes the status as JSON to each client that connects to l, until ctx is done. It
+// does nothing if l is nil.
 func (e *Edge) serve(ctx context.Context, l net.Listener) error {
 	if l == nil {
 		return nil
 	}
-	stop := context.AfterFunc(ctx, func() { _ = l.Close() }) // it ends Accept
+	stop := context.AfterFunc(ctx, func() { _ = l.Close() }) // Close makes Accept return.
 	defer stop()
 	var all sync.WaitGroup
 	defer all.Wait()
@@ -46,8 +48,9 @@ func (e *Edge) serve(ctx context.Context, l net.Listener) error {
 	}
 }
 
-// listenAlone opens the socket for its owner only. One that is left over from a process that was killed is removed. Without a
-// path it returns nil.
+// listenExclusive listens on a Unix socket that only its owner can access. It fails if another
+// process is listening there, and removes a stale socket left by a killed process. It returns nil
+// if path is empty.
 func listenAlone(ctx context.Context, path string) (net.Listener, error) {
 	if path == "" {
 		return nil, nil
@@ -74,7 +77,7 @@ func listenAlone(ctx context.Context, path string) (net.Listener, error) {
 	return l, nil
 }
 
-// ReadStatus asks a running edge router at its socket.
+// ReadStatus reads the status of a running Enforcer from its Unix socket.
 func ReadStatus(ctx context.Context, socket string) (Status, error) {
 	var d net.Dialer
 	conn, err := d.DialContext(ctx, "unix", socket)

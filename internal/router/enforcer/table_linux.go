@@ -16,38 +16,43 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Table is an nftables table of family inet in the network namespace of the thread that calls its methods. It belongs to
-// one Table alone: what another process writes into it is lost. It is not safe for concurrent use.
+// Table manages an nftables table of family inet in the network namespace of the calling thread. It
+// owns that table exclusively and overwrites changes made by other processes. It is not safe for
+// concurrent use.
 type Table struct {
 	table      *nftables.Table
 	interfaces []string
-	hops       map[netip.Addr]bool // that have a routing table
-	lease      time.Duration       // 0: the rules do not expire
+	hops       map[netip.Addr]bool // next hops with a routing table
+	lease      time.Duration       // 0 if the rules do not expire
 	renewals   int
 	renewed    time.Time
 	verified   verified
 	untracked  []netip.Prefix
-	firewall   firewall // that the bypassChain was written for
+	firewall   firewall // the state that bypassChain reflects
 
-	// What the kernel has; nil before the first Program and after a failure, when nobody knows.
-	chains     map[string][]NftRule
-	limits     map[string]Limit
-	counts     map[string]bool
-	fixedRules map[string]int // by chain: the nftables rules that are not lines of the plan
+	// These fields mirror the kernel's table. chains is nil if that state is unknown: before the
+	// first Program and after a failure.
+	chains map[string][]NftRule
+	limits map[string]Limit
+	counts map[string]bool
+	// fixedRules counts, per chain, the nftables rules that are not part of the TableSpec.
+	fixedRules map[string]int
 }
 
-// NewTable returns the table of that name, without making it. Its rules act on what comes in by one of the interfaces, or
-// by any if there are none.
+// NewTable returns a Table with the given name, without creating it in the kernel. Its rules apply
+// to packets that arrive on one of interfaces, or on any interface if the list is empty.
 func NewTable(name string, interfaces []string) *Table {
 	interfaces = slices.Compact(slices.Sorted(slices.Values(interfaces)))
 	return &Table{table: &nftables.Table{Family: nftables.TableFamilyINet, Name: name}, interfaces: interfaces, hops: map[netip.Addr]bool{}}
 }
 
-// priority is before the kernel puts fragments together (-400), so that rules see them.
+// basePriority is the hook priority of the base chain. It precedes fragment reassembly (-400), so
+// that rules can match fragments.
 const priority = -450
 
-// socketBuffer is what a batch needs on its way to the kernel, and its acknowledgements on their way back. With the default
-// 1,000 rules fail, and may be in the kernel all the same.
+// socketBuffer is the size of the netlink socket buffers, which must hold a whole batch and its
+// acknowledgements. With the default size, a batch of 1,000 rules returns an error although the
+// kernel may have applied it.
 const socketBuffer = 64 << 20
 
 func connect() (*nftables.Conn, error) {
@@ -59,8 +64,9 @@ func connect() (*nftables.Conn, error) {
 	}))
 }
 
-// Program makes the table what the plan says, in one transaction: a packet meets the rules as they were or as they will
-// be. It writes only chains that change, and returns whether there were any. Counters of rules that stay go on.
+// Program updates the kernel's table to match p in one transaction, so each packet sees either the
+// old or the new rules. It writes just the chains that differ, and reports whether there were any.
+// The counters of remaining rules are preserved.
 func (t *Table) Program(p *TableSpec) (changed bool, err error) {
 	hops := map[netip.Addr]bool{}
 	for i := range p.Rules {
@@ -74,7 +80,7 @@ func (t *Table) Program(p *TableSpec) (changed bool, err error) {
 	defer t.handover(p)()
 	changed, err = t.program(p)
 	if err != nil && t.chains != nil {
-		t.chains = nil // whatever is there, begin anew
+		t.chains = nil // Retry by recreating the whole table.
 		changed, err = t.program(p)
 	}
 	if err != nil {
@@ -85,6 +91,8 @@ func (t *Table) Program(p *TableSpec) (changed bool, err error) {
 	return changed, nil
 }
 
+// writeTable writes the differences between p and the known table contents in one transaction, and
+// reports whether there were any. If the contents are unknown, it recreates the table.
 func (t *Table) program(p *TableSpec) (bool, error) {
 	c, err := connect()
 	if err != nil {
@@ -92,7 +100,8 @@ func (t *Table) program(p *TableSpec) (bool, error) {
 	}
 	fresh := t.chains == nil
 	if fresh {
-		// One that is left over from a process that was killed goes away; to delete it, it has to be there.
+		// Delete any table left by a killed process. Adding it first makes the deletion succeed if
+		// there is none.
 		c.AddTable(t.table)
 		c.DelTable(t.table)
 		c.AddTable(t.table)
@@ -149,7 +158,8 @@ func (t *Table) program(p *TableSpec) (bool, error) {
 	return true, nil
 }
 
-// rewrite empties a chain that is not part of the plan, and fills it in the same transaction.
+// rewriteChain flushes a chain that is not part of the TableSpec and calls fill to refill it in the
+// same transaction. It then verifies the table.
 func (t *Table) rewrite(chain string, fill func(*writer) error) error {
 	c, err := connect()
 	if err != nil {
@@ -167,7 +177,8 @@ func (t *Table) rewrite(chain string, fill func(*writer) error) error {
 	return t.verify()
 }
 
-// begin empties the chains of the plan that are other than in the table, makes those that are not there, and returns both.
+// prepareChains flushes the chains of p that have changed and creates those that are new. It
+// returns both kinds, which the caller must fill.
 func (t *Table) begin(w *writer, p *TableSpec) (write []*Chain) {
 	for i := range p.Chains {
 		ch := &p.Chains[i]
@@ -184,7 +195,7 @@ func (t *Table) begin(w *writer, p *TableSpec) (write []*Chain) {
 	return write
 }
 
-// contents is what a plan puts into the table, by name.
+// indexSpec returns the chains, limits and counters of p, keyed by name.
 func contents(p *TableSpec) (chains map[string][]NftRule, limits map[string]Limit, counts map[string]bool) {
 	chains = make(map[string][]NftRule, len(p.Chains))
 	limits = make(map[string]Limit, len(p.Limits))
@@ -205,7 +216,7 @@ func contents(p *TableSpec) (chains map[string][]NftRule, limits map[string]Limi
 	return chains, limits, counts
 }
 
-// missing returns the keys of a that b does not have, in order.
+// keysMissingFrom returns the sorted keys of a that are not in b.
 func missing[A, B any](a map[string]A, b map[string]B) []string {
 	var out []string
 	for k := range a {
@@ -225,10 +236,10 @@ func limitObject(t *nftables.Table, l Limit) *nftables.NamedObj {
 	return &nftables.NamedObj{Table: t, Name: l.Name, Type: nftables.ObjTypeLimit, Obj: e}
 }
 
-// Counts is what a counter has seen.
+// Counts holds the packet and byte values of a counter.
 type Counts struct{ Packets, Bytes uint64 }
 
-// Counters returns the counters of the table by name (see Planned).
+// Counters returns the counters of the table, keyed by the names in CompiledRule.
 func (t *Table) Counters() (map[string]Counts, error) {
 	out := map[string]Counts{}
 	if len(t.counts) == 0 {
@@ -258,7 +269,7 @@ func (t *Table) Close() error {
 	if err != nil {
 		return err
 	}
-	c.AddTable(t.table) // to delete it, it has to be there
+	c.AddTable(t.table) // The table must exist to be deleted.
 	c.DelTable(t.table)
 	if err := c.Flush(); err != nil {
 		return fmt.Errorf("cannot remove table %q: %w", t.table.Name, err)
@@ -268,18 +279,18 @@ func (t *Table) Close() error {
 	return nil
 }
 
-// writer writes chains into a batch.
+// batchWriter adds chains, rules and sets to an nftables batch.
 type writer struct {
 	*nftables.Conn
 	table      *nftables.Table
-	fixedRules map[string]int // that of the Table
+	fixedRules map[string]int // shared with Table.fixedRules
 }
 
 func (t *Table) writer(c *nftables.Conn) *writer {
 	return &writer{Conn: c, table: t.table, fixedRules: t.fixedRules}
 }
 
-// addRule appends a rule that is not a line of the plan.
+// addRule appends a rule that is not part of the TableSpec to chain, and counts it in fixedRules.
 func (w *writer) addRule(chain string, parts ...[]expr.Any) {
 	w.AddRule(&nftables.Rule{Table: w.table, Chain: &nftables.Chain{Table: w.table, Name: chain}, Exprs: slices.Concat(parts...)})
 	w.fixedRules[chain]++
@@ -302,7 +313,7 @@ func (w *writer) addChain(name string) {
 	w.AddChain(c)
 }
 
-// fill writes the lines of a chain, which is empty.
+// fillChain appends the rules of ch to its chain in the kernel, which must be empty.
 func (w *writer) fill(ch *Chain) error {
 	chain := &nftables.Chain{Table: w.table, Name: ch.Name}
 	for i := range ch.Lines {
@@ -319,7 +330,8 @@ func (w *writer) fill(ch *Chain) error {
 	return nil
 }
 
-// interfaceSet holds the names of the interfaces. The library marks an anonymous set as big-endian, and nft then lists empty names.
+// interfaceSet is the name of the set of filtered interfaces. The set is named because the library
+// marks anonymous sets as big-endian, and nft then lists empty interface names.
 const interfaceSet = "interfaces"
 
 func (t *Table) addInterfaces(w *writer) error {
@@ -333,7 +345,8 @@ func (t *Table) addInterfaces(w *writer) error {
 	return err
 }
 
-// addGuards begins a chain with the rules that accept packets from other interfaces, and all packets after the lease.
+// addGuards starts chain with rules that accept packets from unfiltered interfaces, and all packets
+// once the lease has expired.
 func (t *Table) addGuards(w *writer, chain string) {
 	if len(t.interfaces) > 0 {
 		elsewhere := []expr.Any{&expr.Meta{Key: expr.MetaKeyIIFNAME, Register: 1}, &expr.Lookup{SourceRegister: 1, SetName: interfaceSet, Invert: true}}
@@ -344,14 +357,18 @@ func (t *Table) addGuards(w *writer, chain string) {
 	}
 }
 
-// elementsAtOnce keeps a list of elements below the 65,535 octets that an attribute may have.
+// maxElementsPerMessage keeps a list of set elements below the netlink attribute limit of 65,535
+// octets.
 const elementsAtOnce = 400
 
-// set adds an anonymous set and returns the look-up of register 1 in it.
+// addAnonymousSet adds a constant anonymous set and returns the expression that looks up register 1
+// in it.
 func (w *writer) set(key nftables.SetDatatype, elements []nftables.SetElement, interval bool) (*expr.Lookup, error) {
 	return w.fillSet(&nftables.Set{Table: w.table, Anonymous: true, Constant: true, Interval: interval, KeyType: key}, elements)
 }
 
+// fillSet adds s with its elements, split across messages if necessary, and returns the expression
+// that looks up register 1 in it.
 func (w *writer) fillSet(s *nftables.Set, elements []nftables.SetElement) (*expr.Lookup, error) {
 	s.Size = uint32(len(elements))
 	first := elements[:min(len(elements), elementsAtOnce)]

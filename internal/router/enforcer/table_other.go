@@ -8,10 +8,10 @@ import (
 	"time"
 )
 
-// Table is an nftables table, which only Linux has.
+// Table is a stub on this platform, because nftables requires Linux.
 type Table struct{}
 
-// Counts is what a counter has seen.
+// Counts holds the packet and byte values of a counter.
 type Counts struct{ Packets, Bytes uint64 }
 
 var errLinux = errors.New("nftables needs Linux")
@@ -19,10 +19,10 @@ var errLinux = errors.New("nftables needs Linux")
 // NewTable returns a table that cannot be programmed.
 func NewTable(string, []string) *Table { return &Table{} }
 
-// Program says that there is no nftables here.
+// Program returns an error, because nftables requires Linux.
 func (*Table) Program(*TableSpec) (bool, error) { return false, errLinux }
 
-// Counters returns nothing.
+// Counters returns an error, because nftables requires Linux.
 func (*Table) Counters() (map[string]Counts, error) { return nil, errLinux }
 
 // Close does nothing.
@@ -34,13 +34,13 @@ func NewLeasedTable(string, []string, time.Duration, ...netip.Prefix) *Table { r
 // Leased reports false.
 func (*Table) Leased() bool { return false }
 
-// Renew says that there is no nftables here.
+// Renew returns an error, because nftables requires Linux.
 func (*Table) Renew() error { return errLinux }
 
-// CheckInterfaces says the same.
+// CheckInterfaces returns an error, because nftables requires Linux.
 func CheckInterfaces([]string) error { return errLinux }
 
-// Maintain says the same.
+// Maintain returns an error, because nftables requires Linux.
 func (*Table) Maintain() error { return errLinux }
 
 func (*Table) firewallCaution() string { return "" }

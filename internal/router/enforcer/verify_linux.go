@@ -16,15 +16,18 @@ import (
 // nfgenmsgSize is the length of the header that precedes the attributes of every netfilter message.
 const nfgenmsgSize = 4
 
-// verified is the table as the last check found it. It is zero after the table was programmed.
+// verifiedState is the state of the table at its last verification. It is reset to zero when the
+// table is programmed.
 type verified struct {
-	generation uint32 // of the whole ruleset; every commit of any program raises it
-	digest     []byte // of the table's rules
+	// generation is the version of the whole ruleset. Every commit by any program increments it.
+	generation uint32
+	digest     []byte // SHA-256 of the table's rules
 
-	ruleset firewall // the other tables, in that generation
+	ruleset firewall // firewall state in that generation
 }
 
-// verify returns an error if another program has changed the table's rules. It reads them only after somebody has made a commit.
+// verify returns an error if another program has changed the table. It reads the rules again only
+// if there has been a commit since the last verification.
 func (t *Table) verify() error {
 	generation, err := rulesetGeneration()
 	if err != nil || (t.verified.digest != nil && generation == t.verified.generation) {
@@ -53,7 +56,8 @@ func (t *Table) verify() error {
 	return t.verifyActive()
 }
 
-// verifyActive returns an error if the rules are intact, and another program has kept them from acting.
+// verifyActive returns an error if another program has disabled the rules without changing them, by
+// making the table dormant or by changing its interface set.
 func (t *Table) verifyActive() error {
 	c, err := connect()
 	if err != nil {
@@ -92,12 +96,14 @@ func (t *Table) ruleCount() (n int) {
 	return n
 }
 
-// dumpRules returns the rules of a table without decoding them, which the library cannot do for every expression.
+// dumpRules returns the rules of a table without decoding them, which the library cannot do for
+// every expression.
 func dumpRules(table *nftables.Table, filters ...netlink.Attribute) ([]netlink.Message, error) {
 	name := netlink.Attribute{Type: unix.NFTA_RULE_TABLE, Data: []byte(table.Name + "\x00")}
 	return query(table.Family, unix.NFT_MSG_GETRULE, netlink.Dump, append(filters, name)...)
 }
 
+// rulesetGeneration returns the generation number of the kernel's nftables ruleset.
 func rulesetGeneration() (uint32, error) {
 	answers, err := query(nftables.TableFamilyINet, unix.NFT_MSG_GETGEN, 0)
 	if err != nil {
@@ -117,7 +123,8 @@ func rulesetGeneration() (uint32, error) {
 	return 0, errors.New("the kernel names no generation of its ruleset")
 }
 
-// query sends a request. The nftables library can neither ask for the generation nor list the rules of a whole table.
+// queryNftables sends a raw netlink request to nftables and returns the responses. It is needed
+// because the nftables library can neither read the generation nor list the rules of a whole table.
 func query(family nftables.TableFamily, message int, flags netlink.HeaderFlags, attributes ...netlink.Attribute) ([]netlink.Message, error) {
 	data, err := netlink.MarshalAttributes(attributes)
 	if err != nil {

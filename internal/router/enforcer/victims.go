@@ -10,11 +10,12 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// victims returns the chain that finds the fragments whose datagram a rule may have cut. It rules protocols out and not in, because
-// a later IPv6 fragment may name an extension header in place of its protocol.
+// compileVictimsChain returns the chain that selects fragments whose datagram may have lost another
+// fragment to a rule. It excludes unaffected protocols instead of listing the affected ones,
+// because a non-initial IPv6 fragment may name an extension header instead of its protocol.
 func (c *compiler) victims(set flowspec.RuleSet) Chain {
 	chain := Chain{Name: victimsChain}
-	planned := c.out.Rules[len(c.out.Rules)-set.Len():] // without RTBH, which drops whole datagrams
+	planned := c.out.Rules[len(c.out.Rules)-set.Len():] // Skip RTBH, which drops whole datagrams.
 	for _, f := range both() {
 		everywhere := netip.PrefixFrom(netip.IPv4Unspecified(), 0)
 		otherProtocol := Condition{Field: Network, Offset: 9, Length: 1, Not: true}
@@ -48,7 +49,8 @@ func (c *compiler) victims(set flowspec.RuleSet) Chain {
 	return chain
 }
 
-// sparedProtocols returns which of TCP and UDP lose no fragment to some rules, and whether any protocol can.
+// unaffectedProtocols returns those of TCP and UDP whose fragments the rules cannot drop, and
+// whether the rules can drop fragments of any protocol.
 func sparedProtocols(rules []Planned) (spared []uint64, cuts bool) {
 	spared = []uint64{protoTCP, protoUDP}
 	isFragment := func(bits uint8) bool { return bits&^flowspec.DontFragment != 0 }

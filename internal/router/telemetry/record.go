@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Record polls a router once and writes its raw answers, followed by comments that say how they were understood.
-// It returns the error of the poll, which the recording contains too.
+// Record polls a router once and writes its raw responses to w, followed by comments that show how
+// they were parsed. It returns the error of the poll, which it also writes to w.
 func Record(ctx context.Context, r Reader, w io.Writer) error {
 	start := time.Now()
 	fmt.Fprintf(w, "# poll at %s\n", start.UTC().Format(time.RFC3339Nano))

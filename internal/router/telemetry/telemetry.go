@@ -1,5 +1,7 @@
-// Package telemetry defines how FlowSpec counters are read from a router. The packages below it implement one protocol each.
-// Package monitor/counters polls them and decides what an answer proves.
+// Package telemetry defines the interface for reading FlowSpec counters from a router, and helpers
+// for parsing the routers' rule names. A Reader polls one router and returns a Table of Rules. The
+// subpackages gnmi and snmp implement Reader. Package monitor/counters polls the readers and
+// interprets the results.
 package telemetry
 
 import (
@@ -14,13 +16,14 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// MaxRules bounds the rules of one Table, against a router whose answer does not end.
+// MaxRules limits the number of rules that a poll reads, to protect against an endless response.
 const MaxRules = 200_000
 
-// Reader reads the FlowSpec counters of one router. One goroutine uses it at a time.
+// Reader reads the FlowSpec counters of one router. It is not safe for concurrent use.
 type Reader interface {
-	// Read polls the router once and returns when ctx ends at the latest. An answer that breaks off is an incomplete Table;
-	// an error means that nothing was read. Unless raw is nil, the answers are written to it as text. Neither raw nor an error contains a secret.
+	// Read polls the router once, and returns no later than when ctx is done. An interrupted
+	// response yields an incomplete Table; an error means that nothing was read. If raw is not nil,
+	// the responses are written to it as text. Secrets appear neither in raw nor in errors.
 	Read(ctx context.Context, raw io.Writer) (*Table, error)
 	// Close releases the connection. Read opens a new one.
 	Close()
@@ -29,38 +32,46 @@ type Reader interface {
 // Table is the result of one poll.
 type Table struct {
 	Rules []Rule
-	// Incomplete says why any rule may be missing; empty: the answer is complete.
+	// Incomplete explains why rules may be missing. It is empty if the response was complete.
 	Incomplete string
-	// Omits says why a complete answer may lack a rule that the router has; "" or nil: it would be listed.
+	// Omits returns the reason why a complete response may not list a rule although the router has
+	// it. If Omits is nil or returns "", such a rule would be listed.
 	Omits func(flowspec.Match) string
 }
 
 // Count is a pair of cumulative counters.
 type Count struct{ Packets, Bytes uint64 }
 
-// Rule is a rule that a router lists.
+// Rule is a FlowSpec rule as listed by a router, with its counters.
 type Rule struct {
-	Name string // as the router writes it
-	// Match is what Name means. It has no components if Name is unreadable or may be truncated.
+	Name string // in the router's own notation
+	// Match is the match parsed from Name. It has no components if Name cannot be parsed or may be
+	// truncated.
 	Match flowspec.Match
-	// Destination is that of Match, or of the readable part of Name; invalid: there is none.
+	// Destination is the destination prefix in the parsable part of Name. It is the zero Prefix if
+	// there is none.
 	Destination netip.Prefix
-	// Problem says why Match or the counters cannot be used; empty: they can.
+	// Problem explains why Match or the counters are unusable. It is empty if they are usable.
 	Problem string
-	// Disabled says why the router does not enforce the rule; empty: it does not say so.
+	// Disabled explains why the router does not enforce the rule. It is empty unless the router
+	// reports such a state.
 	Disabled string
 
 	Matched Count
-	Dropped Count // a part of Matched
-	// HasDropped is false if the router has one counter only, whose meaning depends on the rule's action.
+	Dropped Count // included in Matched
+	// HasDropped is false if the router has one counter only, whose meaning depends on the rule's
+	// action.
 	HasDropped bool
-	// Policers is how many policers add up to Dropped. If they count no bytes, Matched.Bytes lacks those too.
+	// Policers is the number of policers whose counters are summed in Dropped. If they do not count
+	// bytes, Matched.Bytes also lacks the dropped bytes.
 	Policers int
-	// After is when the counters arrived, from the start of Read.
+	// After is the time from the start of Read until the counters arrived.
 	After time.Duration
 }
 
-// Named returns the Rule for a name that was parsed into components, up to err if that is not nil.
+// NewRule returns the Rule for a name that was parsed into components. If err is not nil,
+// components is the part that was parsed before the error, and the rule has a Problem instead of a
+// Match.
 func Named(name string, f flowspec.Family, components []flowspec.Component, err error) Rule {
 	r := Rule{Name: name}
 	for _, c := range components {
@@ -77,7 +88,7 @@ func Named(name string, f flowspec.Family, components []flowspec.Component, err 
 	return r
 }
 
-// NumericOp parses a comparison such as ">=1024".
+// ParseNumericOp parses a comparison such as ">=1024".
 func NumericOp(term string) (flowspec.Op, error) {
 	digits := strings.TrimLeft(term, "<>=!")
 	var op flowspec.Op
@@ -102,7 +113,9 @@ func NumericOp(term string) (flowspec.Op, error) {
 	return op, nil
 }
 
-// BitmaskOp parses the operator of a bitmask term and returns the rest: an optional "!", then "=" for all bits or the vendor's sign for any.
+// CutBitmaskOp parses the operator at the start of a bitmask term and returns its flags and the
+// rest of the term. The operator is an optional "!" followed by "=" (all bits) or by the vendor's
+// anySign (any bit).
 func BitmaskOp(term, anySign string) (flags flowspec.OpFlags, value string, ok bool) {
 	term, not := strings.CutPrefix(term, "!")
 	if not {
@@ -115,7 +128,7 @@ func BitmaskOp(term, anySign string) (flags flowspec.OpFlags, value string, ok b
 	return flags, value, ok
 }
 
-// Conjunction parses terms that are joined by "&".
+// ParseConjunction parses terms that are joined by "&", calling parse for each term.
 func Conjunction(text string, parse func(term string) (flowspec.Op, error)) ([]flowspec.Op, error) {
 	var ops []flowspec.Op
 	for term := range strings.SplitSeq(text, "&") {
@@ -131,7 +144,8 @@ func Conjunction(text string, parse func(term string) (flowspec.Op, error)) ([]f
 	return ops, nil
 }
 
-// Redact replaces a secret in text that a router sent, also where it is quoted once or twice.
+// Redact replaces secret with a placeholder in text received from a router. It also replaces the
+// forms that result from quoting the secret once or twice.
 func Redact(text, secret string) string {
 	for i := 0; i < 3 && secret != ""; i++ {
 		text = strings.ReplaceAll(text, secret, "<secret>")

@@ -1,5 +1,6 @@
-// Package enforcertest makes random rules that the lab's edge router can follow, and packets that are likely to meet them, as
-// values and as octets. The tests of the plan and those of the kernel draw from it, and hold both against
+// Package enforcertest generates random FlowSpec rules that package enforcer supports, and packets
+// that are likely to match them, both as values and in wire format. The enforcer's tests and the
+// integration tests use them to compare the compiled rules and the kernel with
 // flowspec.RuleSet.Evaluate.
 package enforcertest
 
@@ -20,8 +21,8 @@ const (
 	fragmentHeader         = 44
 )
 
-// Rules returns a set of up to n rules with actions that the edge can follow. Limits are so high that no packet of a test
-// exceeds them.
+// Rules returns up to n random rules with actions that the enforcer supports. Their rate limits are
+// too high for a test to exceed.
 func Rules(r *rand.Rand, n int) flowspec.RuleSet {
 	seen := map[flowspec.Key]bool{}
 	var rules []flowspec.Rule
@@ -44,8 +45,9 @@ func Rules(r *rand.Rand, n int) flowspec.RuleSet {
 	return set
 }
 
-// Crowd returns up to n rules for one host that differ in protocols, ports and lengths: many are for values of their own, and
-// some have values that others have too. None both marks or samples a packet and hands it on, which Rules has.
+// RulesForOneHost returns up to n random rules for one destination that differ in protocol, port
+// and length. Many have unique values, and some overlap. Unlike with Rules, no rule both marks or
+// samples a packet and continues the evaluation.
 func Crowd(r *rand.Rand, n int) flowspec.RuleSet {
 	seen := map[flowspec.Key]bool{}
 	var rules []flowspec.Rule
@@ -87,7 +89,8 @@ func Crowd(r *rand.Rand, n int) flowspec.RuleSet {
 	return set
 }
 
-// match is one of any shape, of which two thirds have few components: those with many meet few packets.
+// randomMatch returns a random match. In two thirds of the cases it keeps at most two components,
+// because a match with many components matches few packets.
 func match(r *rand.Rand) flowspec.Match {
 	m := flowspectest.Match(r)
 	if r.IntN(3) > 0 && len(m.Components) > 2 {
@@ -129,7 +132,8 @@ func actions(r *rand.Rand) []flowspec.Action {
 	return out
 }
 
-// Packet returns one that most often meets a rule of set, and else one of its neighbours.
+// Packet returns a random packet that usually matches a rule of set, and otherwise narrowly misses
+// one.
 func Packet(r *rand.Rand, set flowspec.RuleSet) flowspec.Packet {
 	m := set.Rule(r.IntN(set.Len())).Match
 	pick := func(t flowspec.ComponentType) uint64 {
@@ -138,7 +142,7 @@ func Packet(r *rand.Rand, set flowspec.RuleSet) flowspec.Packet {
 			return r.Uint64N(256)
 		}
 		v := values[r.IntN(len(values))]
-		switch r.IntN(3) { // the ends of a range are where mistakes are
+		switch r.IntN(3) { // Bugs are most likely at the range bounds.
 		case 0:
 			return v.Lo
 		case 1:
@@ -171,7 +175,8 @@ func Packet(r *rand.Rand, set flowspec.RuleSet) flowspec.Packet {
 	return possible(r, m, p)
 }
 
-// possible makes p one that can be: the protocol fits the components of m, and there is room for the headers.
+// makeValid adjusts p so that its protocol fits the components of m, and its length fits its
+// headers and the tag.
 func possible(r *rand.Rand, m flowspec.Match, p flowspec.Packet) flowspec.Packet {
 	own := uint8(icmp)
 	if m.Family == flowspec.IPv6 {
@@ -194,7 +199,7 @@ func possible(r *rand.Rand, m flowspec.Match, p flowspec.Packet) flowspec.Packet
 		}
 	}
 	if m.Family == flowspec.IPv6 && slices.Contains([]uint8{0, 43, fragmentHeader, 51, 60, 135, 139, 140}, p.Protocol) {
-		p.Protocol = udp // those are extension headers
+		p.Protocol = udp // Replace extension header numbers.
 	}
 	p.HasPorts = p.Fragment&flowspec.IsFragment == 0 && slices.Contains([]uint8{tcp, udp, own}, p.Protocol)
 	p.Length = max(p.Length, uint32(headers(&p)+room))
@@ -206,10 +211,11 @@ func possible(r *rand.Rand, m flowspec.Match, p flowspec.Packet) flowspec.Packet
 	return p
 }
 
-// room is what a packet has behind its headers at least: the tag.
+// tagLen is the length of the tag that Bytes writes after the headers, and so the minimum payload
+// length.
 const room = 8
 
-// headers is the length of all headers of p.
+// headerLen returns the total length of the IP and transport headers of p.
 func headers(p *flowspec.Packet) int {
 	n := 20
 	if p.Dst.Is6() {
@@ -223,9 +229,10 @@ func headers(p *flowspec.Packet) int {
 	return n + 8
 }
 
-// address returns one that a prefix takes, or one near it.
+// randomAddress returns a random address within the prefix component t of m. Bits that the
+// component does not fix are chosen near the prefixes of package flowspectest.
 func address(r *rand.Rand, m flowspec.Match, t flowspec.ComponentType) netip.Addr {
-	near := []byte{203, byte(r.IntN(2)), byte(r.IntN(4)), byte(r.Uint32())} // where flowspectest has its prefixes
+	near := []byte{203, byte(r.IntN(2)), byte(r.IntN(4)), byte(r.Uint32())}
 	if m.Family == flowspec.IPv6 {
 		near = []byte{0: 0x20, 1: 1, 7: byte(r.IntN(2)), 13: byte(r.IntN(2)), 14: byte(r.IntN(4)), 15: byte(r.Uint32())}
 	}
@@ -241,14 +248,14 @@ func address(r *rand.Rand, m flowspec.Match, t flowspec.ComponentType) netip.Add
 	return a
 }
 
-// Wanted is what has to happen to a packet.
+// Outcome is the expected result of applying a rule set to a packet.
 type Wanted struct {
 	Discarded, Sampled bool
-	DSCP               int   // that it gets, -1: none
-	Rules              []int // that act on it
+	DSCP               int   // the new DSCP, or -1 if unchanged
+	Rules              []int // indexes of the rules that apply
 }
 
-// Expect returns what flowspec.RuleSet.Evaluate says of p.
+// Expect returns the outcome for p according to flowspec.RuleSet.Evaluate.
 func Expect(set flowspec.RuleSet, p *flowspec.Packet) Wanted {
 	o := set.Evaluate(p)
 	w := Wanted{Discarded: o.Discarded, DSCP: -1, Rules: o.Rules}
@@ -264,7 +271,7 @@ func Expect(set flowspec.RuleSet, p *flowspec.Packet) Wanted {
 	return w
 }
 
-// Text is the rules of a set, one in a line.
+// Text returns the rules of set as text, one per line.
 func Text(set flowspec.RuleSet) string {
 	var b strings.Builder
 	for _, r := range set.All() {
@@ -273,7 +280,7 @@ func Text(set flowspec.RuleSet) string {
 	return b.String()
 }
 
-// Bytes returns p as an IP packet whose last eight octets are tag.
+// Bytes encodes p as an IP packet whose last eight octets are tag.
 func Bytes(p *flowspec.Packet, tag uint64) []byte {
 	b := make([]byte, p.Length)
 	rest := b[20:]
@@ -316,6 +323,8 @@ func header4(b []byte, p *flowspec.Packet) {
 	binary.BigEndian.PutUint16(b[10:], ^uint16(sum+sum>>16))
 }
 
+// writeIPv6Header writes the IPv6 header of p to b, with a fragment header if needed, and returns
+// the rest of b.
 func header6(b []byte, p *flowspec.Packet) (rest []byte) {
 	binary.BigEndian.PutUint32(b, 6<<28|uint32(p.DSCP)<<22|p.FlowLabel)
 	binary.BigEndian.PutUint16(b[4:], uint16(len(b)-40))

@@ -1,4 +1,6 @@
-// Package gnmi reads the counters of FlowSpec rules from IOS XR by gNMI, for package counters. It is untested on hardware.
+// Package gnmi reads FlowSpec rule counters from Cisco IOS XR over gNMI. IOSXR implements
+// telemetry.Reader; package node creates it for package monitor/counters to poll. It has not been
+// tested on hardware.
 package gnmi
 
 import (
@@ -24,21 +26,26 @@ import (
 	"github.com/tidegate/tidegate/internal/router/telemetry"
 )
 
-// maxMessage bounds one response, in bytes: a router may send a whole table at once.
+// maxMessage is the maximum size of a response, in bytes. It is large because a router may send a
+// whole table at once.
 const maxMessage = 64 << 20
 
-// Config is how to connect to a router and sign in.
+// Config holds the credentials and TLS settings for connecting to a router.
 type Config struct {
 	User, Password string
-	// Trusted are CAs, or the router's own certificate; empty: the CAs of the system.
+	// Trusted lists the trusted CAs, or the router's own certificate. If it is empty, the system's
+	// CAs are used.
 	Trusted []*x509.Certificate
-	// ServerName is expected in a certificate that a CA issued; empty: the router's address.
+	// ServerName is the name expected in a certificate issued by a CA. If it is empty, the router's
+	// address is expected.
 	ServerName string
-	Client     []tls.Certificate // for mutual TLS
-	Plaintext  bool              // without TLS
+	Client     []tls.Certificate // client certificates for mutual TLS
+	Plaintext  bool              // disables TLS
 }
 
-// transport verifies the router. Its own certificate is compared as a whole, because the one that IOS XR generates may lack a subject alternative name.
+// transportCredentials returns the gRPC credentials that verify the router's certificate. A
+// certificate that is itself in Trusted is accepted without a name check, because the one that IOS
+// XR generates may lack a subject alternative name.
 func (c Config) transport(at netip.AddrPort) credentials.TransportCredentials {
 	if c.Plaintext {
 		return insecure.NewCredentials()
@@ -72,14 +79,14 @@ func (c Config) transport(at netip.AddrPort) credentials.TransportCredentials {
 	})
 }
 
-// client is a connection that is kept between polls.
+// client is a gNMI client that keeps its connection open between polls.
 type client struct {
 	cfg  Config
 	at   netip.AddrPort
-	conn *grpc.ClientConn // nil: none
+	conn *grpc.ClientConn // nil if not connected
 }
 
-// Close is part of telemetry.Reader.
+// Close closes the connection. It implements telemetry.Reader.
 func (c *client) Close() {
 	if c.conn != nil {
 		_ = c.conn.Close() // no call is in flight
@@ -87,10 +94,11 @@ func (c *client) Close() {
 	}
 }
 
-// errNoPath is a router's refusal of one path; others may work.
+// errUnsupportedPath indicates that the router rejected a gNMI path. Other paths may still work.
 var errNoPath = errors.New("the router does not serve the path")
 
-// once subscribes to a path in mode ONCE and calls take for each notification. It returns nil only if the router marked the end of its answer.
+// subscribeOnce subscribes to path in ONCE mode and calls handle for each notification. It returns
+// nil only if the router ends the responses with sync_response.
 func (c *client) once(ctx context.Context, origin, path string, raw io.Writer, take func(*pb.Notification) error) error {
 	if c.conn == nil {
 		conn, err := grpc.NewClient("passthrough:///"+strings.ReplaceAll(c.at.String(), "%", "%25"), grpc.WithTransportCredentials(c.cfg.transport(c.at)),
@@ -118,7 +126,7 @@ func (c *client) once(ctx context.Context, origin, path string, raw io.Writer, t
 	}
 	list := &pb.SubscriptionList{Mode: pb.SubscriptionList_ONCE, Encoding: pb.Encoding_JSON_IETF, Subscription: []*pb.Subscription{{Path: p}}}
 	if err := stream.Send(&pb.SubscribeRequest{Request: &pb.SubscribeRequest_Subscribe{Subscribe: list}}); err != nil && !errors.Is(err, io.EOF) {
-		return c.failure(err) // after io.EOF, Recv has the reason
+		return c.failure(err) // After io.EOF, Recv returns the cause.
 	}
 	for {
 		answer, err := stream.Recv()
@@ -141,7 +149,8 @@ func (c *client) once(ctx context.Context, origin, path string, raw io.Writer, t
 	}
 }
 
-// failure explains an error of gRPC. It drops a connection that may be broken, so that the next poll does not wait for gRPC's backoff.
+// handleRPCError converts a gRPC error into an error for the operator. It closes a connection that
+// may be broken, so that the next poll does not wait for gRPC's backoff.
 func (c *client) failure(err error) error {
 	said := fmt.Sprintf("%.300q", telemetry.Redact(status.Convert(err).Message(), c.cfg.Password))
 	switch status.Code(err) {

@@ -20,7 +20,7 @@ import (
 	"github.com/tidegate/tidegate/internal/router/telemetry"
 )
 
-// The YANG model, and its paths.
+// These are the YANG model and the paths within it that IOSXR reads.
 const (
 	model       = "Cisco-IOS-XR-flowspec-oper"
 	families    = "flow-spec/vrfs/vrf/afs/af/"
@@ -29,18 +29,20 @@ const (
 	flowPath    = families + "flows/flow"
 )
 
-// IOSXR reads the model Cisco-IOS-XR-flowspec-oper.
+// IOSXR is a telemetry.Reader for the YANG model Cisco-IOS-XR-flowspec-oper.
 type IOSXR struct {
 	client
 	vrf string
 }
 
-// NewIOSXR returns a reader for a VRF; empty: the default one. It connects at the first Read.
+// NewIOSXR returns a reader for vrf, or for the default VRF if vrf is empty. It connects on the
+// first Read.
 func NewIOSXR(c Config, at netip.AddrPort, vrf string) *IOSXR {
 	return &IOSXR{client: client{cfg: c, at: at}, vrf: cmp.Or(vrf, "default")}
 }
 
-// Read is part of telemetry.Reader. It prefers the list of NLRIs, which are exact, and falls back to the list of flows, which are named in text.
+// Read implements telemetry.Reader. It prefers the NLRI list, which identifies rules exactly, and
+// falls back to the flow list, which names them in text.
 func (x *IOSXR) Read(ctx context.Context, raw io.Writer) (*telemetry.Table, error) {
 	start := time.Now()
 	query := func(path string) (*answer, error) {
@@ -80,7 +82,8 @@ func usable(t *telemetry.Table) (n int) {
 	return n
 }
 
-// mayBeTruncated extends Table.Omits for names in text: a truncated one can look like another rule for the same destination.
+// withTruncationCheck returns t.Omits extended for rules that are named in text. A truncated name
+// can look like a different rule for the same destination.
 func mayBeTruncated(t *telemetry.Table) func(flowspec.Match) string {
 	names, omits := map[netip.Prefix]string{}, t.Omits
 	for _, r := range t.Rules {
@@ -94,7 +97,8 @@ func mayBeTruncated(t *telemetry.Table) func(flowspec.Match) string {
 	}
 }
 
-// place holds the keys of the lists above a leaf. A table summary has no rule.
+// entryKey holds the YANG list keys that identify a rule or a table summary. For a summary, rule is
+// empty.
 type place struct{ vrf, af, rule string }
 
 func (p *place) set(key, value string) {
@@ -118,13 +122,14 @@ func (p place) family() flowspec.Family {
 	return 0
 }
 
-// entry is a rule or a table summary.
+// entry holds the leaf values of a rule or of a table summary.
 type entry struct {
-	leaves map[string]string // by the last two names of the path
+	leaves map[string]string // keyed by the last two path elements
 	after  time.Duration
 }
 
-// answer collects the leaves of a subscription, whether they come one by one or as JSON of any depth.
+// subscriptionResult collects the leaves of one subscription, whether they arrive individually or
+// as nested JSON.
 type answer struct {
 	vrf     string
 	start   time.Time
@@ -132,6 +137,8 @@ type answer struct {
 	order   []place
 }
 
+// addNotification stores the leaves in n. It fails if a value is invalid JSON or if the router
+// lists too many rules.
 func (a *answer) take(n *pb.Notification) error {
 	for _, u := range n.GetUpdate() {
 		var at place
@@ -156,6 +163,7 @@ func (a *answer) take(n *pb.Notification) error {
 // localName strips the module from a name (RFC 7951 section 4).
 func localName(name string) string { return name[strings.IndexByte(name, ':')+1:] }
 
+// decodeValue converts a gNMI value to a Go value. It returns nil for unsupported types.
 func decodeValue(v *pb.TypedValue) (value any, err error) {
 	raw := v.GetJsonIetfVal()
 	switch v := v.GetValue().(type) {
@@ -179,6 +187,8 @@ func decodeValue(v *pb.TypedValue) (value any, err error) {
 	return value, nil
 }
 
+// collectLeaves walks a decoded value recursively and stores its counter and summary leaves. name
+// and parent are the last two elements of the value's path.
 func (a *answer) walk(at place, parent, name string, value any) {
 	switch value := value.(type) {
 	case []any:
@@ -191,7 +201,7 @@ func (a *answer) walk(at place, parent, name string, value any) {
 				at.set(localName(key), text)
 			}
 		}
-		a.entry(at) // a rule is listed even if it has no counters
+		a.entry(at) // List the rule even without counters.
 		for key, child := range value {
 			a.walk(at, name, localName(key), child)
 		}
@@ -204,7 +214,8 @@ func (a *answer) walk(at place, parent, name string, value any) {
 	}
 }
 
-// entry returns the entry at a place; nil in another VRF.
+// ensureEntry returns the entry for a key, creating it if necessary. It returns nil if the key
+// belongs to another VRF.
 func (a *answer) entry(at place) *entry {
 	if at.vrf != a.vrf {
 		return nil
@@ -216,7 +227,8 @@ func (a *answer) entry(at place) *entry {
 	return a.entries[at]
 }
 
-// table turns a list into rules. It is complete if it has as many as the summaries count.
+// toTable converts the collected entries into rules. The table is marked incomplete if summary is
+// missing or counts a different number of rules.
 func (a *answer) table(summary *answer, parse func(flowspec.Family, string) ([]flowspec.Component, error)) *telemetry.Table {
 	t, listed := &telemetry.Table{}, map[string]int{}
 	for _, at := range a.order {

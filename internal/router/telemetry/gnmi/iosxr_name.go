@@ -13,7 +13,8 @@ import (
 	"github.com/tidegate/tidegate/internal/router/telemetry"
 )
 
-// parseNLRI parses nlri-bytes: the components in hex, without the length.
+// parseNLRI parses the list key nlri-bytes, which holds the FlowSpec components in hex without the
+// length prefix.
 func parseNLRI(f flowspec.Family, text string) ([]flowspec.Component, error) {
 	raw, err := hex.DecodeString(strings.TrimPrefix(strings.ToLower(text), "0x"))
 	if err != nil {
@@ -23,8 +24,9 @@ func parseNLRI(f flowspec.Family, text string) ([]flowspec.Component, error) {
 	return m.Components, err
 }
 
-// parseNotation parses flow-notation, such as "Dest:203.0.113.7/32,Proto:=17,SPort:=53|>=100&<=200,Frag:~IsF".
-// With an error it returns the components before it.
+// parseNotation parses the list key flow-notation, such as
+// "Dest:203.0.113.7/32,Proto:=17,SPort:=53|>=100&<=200,Frag:~IsF". On error, it also returns the
+// components parsed so far.
 func parseNotation(_ flowspec.Family, text string) ([]flowspec.Component, error) {
 	keywords := []string{
 		flowspec.DestinationPrefix: "Dest", flowspec.SourcePrefix: "Source", flowspec.IPProtocol: "Proto", flowspec.Port: "Port",
@@ -68,7 +70,8 @@ func parseComponent(t flowspec.ComponentType, text string) (flowspec.Component, 
 	return c, nil
 }
 
-// parsePrefix parses a prefix. One of IPv6 has its offset before the length: "2001:DB8::/0-32".
+// parsePrefix parses a prefix component. An IPv6 prefix has its offset before the length, as in
+// "2001:DB8::/0-32".
 func parsePrefix(t flowspec.ComponentType, text string) (flowspec.Component, error) {
 	address, bits, _ := strings.Cut(text, "/")
 	offset, length, ok := strings.Cut(bits, "-")

@@ -17,7 +17,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// Columns of the tables of interfaces (RFC 2863).
+// These are the OIDs of columns in ifTable and ifXTable (RFC 2863).
 const (
 	ifIndex         = ".1.3.6.1.2.1.2.2.1.1."
 	ifDescr         = ".1.3.6.1.2.1.2.2.1.2."
@@ -33,10 +33,10 @@ const (
 	ifHCOutUcastPkts = ".1.3.6.1.2.1.31.1.1.1.11."
 	ifHCOutMcastPkts = ".1.3.6.1.2.1.31.1.1.1.12."
 	ifHCOutBcastPkts = ".1.3.6.1.2.1.31.1.1.1.13."
-	ifHighSpeed      = ".1.3.6.1.2.1.31.1.1.1.15." // in Mbit/s
+	ifHighSpeed      = ".1.3.6.1.2.1.31.1.1.1.15." // Mbit/s
 )
 
-// Values of ifOperStatus with which nothing arrives.
+// These are the values of ifOperStatus in which an interface carries no traffic.
 const (
 	down           = 2
 	notPresent     = 6
@@ -44,44 +44,50 @@ const (
 )
 
 const (
-	// perPacket is how many objects fit into an answer that is not fragmented.
+	// objectsPerPacket is the number of objects that fit into an unfragmented SNMP response.
 	perPacket = 42
-	// seekEvery is the time between two searches for an interface that the router does not have: it may have thousands.
+	// indexSearchInterval is the time between searches for an interface that was not found. A
+	// search is expensive, because a router may have thousands of interfaces.
 	seekEvery = time.Minute
 
 	justAsked = "has just been asked for the first time; wait two minutes"
 )
 
-// agent is a router that answers SNMP.
+// agent holds the polling state for the SNMP agent of one router.
 type agent struct {
 	at   netip.AddrPort
 	open func(context.Context, netip.AddrPort) (session, error)
-	to   session // nil: none. Used while busy only.
+	// session is nil if no session is open. It may be used only by the goroutine that owns the busy
+	// flag.
+	to session
 
 	outbound bool
 
-	mu     sync.Mutex       // guards what follows
-	busy   bool             // it owes an answer
-	silent string           // why it did not answer last; empty: it did
-	ports  map[string]*port // by the name in the document
+	mu     sync.Mutex       // guards the fields below
+	busy   bool             // a poll is in progress
+	silent string           // why the last poll failed, or ""
+	ports  map[string]*port // keyed by configured interface name
 }
 
-// port is an interface. What the mutex of its agent does not guard is used while that is busy only.
+// port holds the polling state of one interface. Fields that agent.mu does not guard are used only
+// while the agent is busy.
 type port struct {
-	name     string // in the document
-	index    string // ifIndex; empty: not known
-	label           // after a restart the index may be that of another interface
-	numbered bool   // the document has the index
+	name     string // as written in the policy document
+	index    string // ifIndex, or "" if unknown
+	label           // detects renumbering after a restart
+	numbered bool   // name is an ifIndex
 	sought   time.Time
 
-	counters counters // guarded
-	problem  string   // guarded
+	counters counters // guarded by agent.mu
+	problem  string   // guarded by agent.mu
 }
 
-// label is how a router names an interface.
+// label is the name that a router reports for an interface, with the OID of the column that holds
+// it.
 type label struct{ column, is string }
 
-// begin has the router owe an answer about these interfaces. It returns false if it owes one already.
+// tryBeginPoll marks the agent as busy and sets the interfaces to poll. It returns false if a poll
+// is already in progress.
 func (a *agent) begin(names []string) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -99,7 +105,8 @@ func (a *agent) begin(names []string) bool {
 	return true
 }
 
-// ask reads the counters once.
+// poll reads the counters once, records any failure, and clears the busy flag that tryBeginPoll
+// set.
 func (a *agent) ask(ctx context.Context) {
 	err := a.read(ctx)
 	if err != nil {
@@ -118,7 +125,7 @@ func (a *agent) close() {
 	a.to = nil
 }
 
-// load returns what arrives by an interface, or why that is not known.
+// load returns the load of the named interface, or the reason why it is unknown.
 func (a *agent) load(name string, now time.Time) (l Load, why string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -127,7 +134,7 @@ func (a *agent) load(name string, now time.Time) (l Load, why string) {
 		return Load{}, justAsked
 	}
 	l, known := p.counters.load()
-	l.Name = strings.TrimSuffix(p.is, ".0") // a port and its unit 0 are one circuit
+	l.Name = strings.TrimSuffix(p.is, ".0") // A port and its unit 0 are one circuit.
 	cached := p.counters.cacheTime()
 	fresh := policy.LoadFreshness
 	// Only outbound loads may be older by the cache time. The inbound load of a transit circuit can
@@ -150,6 +157,8 @@ func (a *agent) load(name string, now time.Time) (l Load, why string) {
 	return Load{}, justAsked
 }
 
+// readPorts reads the counters of the interfaces whose index is known, and searches for the other
+// interfaces when due. It opens a session if necessary.
 func (a *agent) read(ctx context.Context) (err error) {
 	if a.to == nil {
 		if a.to, err = a.open(ctx, a.at); err != nil {
@@ -173,7 +182,7 @@ func (a *agent) read(ctx context.Context) (err error) {
 	if len(seek) == 0 {
 		return nil
 	}
-	if len(known) == 0 { // does it answer at all?
+	if len(known) == 0 { // Check that the router responds at all.
 		if _, err := a.to.get([]string{ifIndex + "1"}); err != nil {
 			return err
 		}
@@ -182,7 +191,7 @@ func (a *agent) read(ctx context.Context) (err error) {
 	return nil
 }
 
-// columns are what is asked of each interface after its name.
+// columns returns the OIDs of the columns that are read for each interface, after its label.
 func (a *agent) columns() []string {
 	if a.outbound {
 		return []string{ifHCOutOctets, ifHCOutUcastPkts, ifHCOutMcastPkts, ifHCOutBcastPkts, ifOperStatus, ifOutDiscards, ifHighSpeed}
@@ -190,7 +199,8 @@ func (a *agent) columns() []string {
 	return []string{ifHCInOctets, ifHCInUcastPkts, ifHCInMcastPkts, ifHCInBcastPkts, ifOperStatus}
 }
 
-// count reads the counters of interfaces whose index is known.
+// readCounters reads and records the counters of ports, whose indexes must be known. It also
+// detects that an index now belongs to another interface.
 func (a *agent) count(ports []*port) error {
 	var oids []string
 	for _, p := range ports {
@@ -211,7 +221,7 @@ func (a *agent) count(ports []*port) error {
 		p := ports[i]
 		octets, counted := of[1].Value.(uint64)
 		unicast, both := of[2].Value.(uint64)
-		multicast, _ := of[3].Value.(uint64) // some count no others
+		multicast, _ := of[3].Value.(uint64) // Some routers count only unicast.
 		broadcast, _ := of[4].Value.(uint64)
 		status, _ := of[5].Value.(int)
 		switch is := text(of[0]); {
@@ -219,7 +229,7 @@ func (a *agent) count(ports []*port) error {
 			p.counters = counters{}
 			p.problem = fmt.Sprintf("has other numbers for its interfaces: %s is now %s, and was %s; write the name in the document", p.name, cmp.Or(is, "missing"), p.is)
 		case is != p.is:
-			*p = port{name: p.name, problem: justAsked} // look for it again
+			*p = port{name: p.name, problem: justAsked} // Search for its new index.
 		case !counted || !both:
 			p.problem = "has no 64-bit counters for " + p.name + ", and 32-bit counters overflow within seconds: use a flow store"
 		default:
@@ -237,9 +247,10 @@ func (a *agent) count(ports []*port) error {
 	return nil
 }
 
-// seek finds the indexes of interfaces by their names.
+// resolveIndexes finds the ifIndex of each port by looking for its name in ifName, ifDescr and
+// ifIndex, in that order. It records a problem for each port that is not found.
 func (a *agent) seek(ports []*port) {
-	labels := make(map[string]label) // by index
+	labels := make(map[string]label) // keyed by ifIndex
 	var err error
 	for _, column := range [...]string{ifName, ifDescr, ifIndex} {
 		var rows []gosnmp.SnmpPDU
@@ -261,7 +272,9 @@ func (a *agent) seek(ports []*port) {
 	}
 }
 
-// match looks for the interfaces in a column, and reports whether all are found. It adds to the labels those that are only there.
+// matchColumn assigns each unresolved port the index of the row that best matches its name, and
+// reports whether all ports are resolved. It also adds to labels the rows whose index has no label
+// yet.
 func (a *agent) match(ports []*port, column string, rows []gosnmp.SnmpPDU, labels map[string]label) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -288,8 +301,9 @@ func (a *agent) match(ports []*port, column string, rows []gosnmp.SnmpPDU, label
 	return all
 }
 
-// similarity ranks a router's interface name against that of a document, which may begin with the flow store's name for the router.
-// An exact name ranks highest, and another interface 0.
+// rankNameMatch rates how well the interface name reported by a router matches the configured name,
+// from 0 (a different interface) to 4 (identical). The configured name may start with the flow
+// store's name for the router, followed by a space.
 func similarity(wanted, is string) int {
 	_, behind, _ := strings.Cut(wanted, " ")
 	switch at := flow.PlaceOf("", is); {
@@ -305,7 +319,8 @@ func similarity(wanted, is string) int {
 	return 1
 }
 
-// text is the value of an object in words; empty: the router has none.
+// valueText returns a string or integer SNMP value as text. It returns "" for a missing value or
+// another type.
 func text(v gosnmp.SnmpPDU) string {
 	switch value := v.Value.(type) {
 	case []byte:

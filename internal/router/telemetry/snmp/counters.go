@@ -9,40 +9,49 @@ import (
 )
 
 const (
-	// onWire is what Ethernet adds to each packet, and counters of interfaces leave out: preamble and gap.
+	// ethernetOverhead is the number of bytes per packet that interface counters omit: the preamble
+	// and the inter-frame gap.
 	onWire = 20
-	// least is how many times longer a rate is measured than its begin and its end are uncertain, so that it is 5 % wrong at most: from 90 % of
-	// the capacity on, addresses may be given up.
+	// minWindowFactor is the minimum ratio of a rate's measurement window to the timing uncertainty
+	// of its first and last samples. It keeps the error within 5 %, which matters because addresses
+	// may be blackholed from 90 % of the capacity.
 	least = 20
-	// remembered is the longest time over which a rate is measured, unless the router caches its counters.
+	// maxRateWindow is the longest window over which a rate is measured, unless the router caches
+	// its counters.
 	remembered = 90 * time.Second
-	// longestCache is the usual polling interval of monitoring systems, for which agents are made. Counters that rest longer are idle.
+	// maxCacheTime is the longest time for which a router is assumed to cache counters. It is the
+	// usual polling interval of monitoring systems, for which agents are designed. Counters that
+	// stay unchanged for longer are idle.
 	longestCache = 5 * time.Minute
-	// cycles is how many of the longest pauses between changes a rate is measured, but not longer than enough: the counters of a bundle are sums of
-	// those of its line cards, each of which refreshes its own when it likes.
+	// minRefreshCycles is the minimum measurement window as a multiple of the longest gap between
+	// counter changes, but a window of sufficientWindow is always enough. Several cycles are needed
+	// because the counters of a bundle are sums over line cards that refresh independently.
 	cycles = 5
 	enough = 55 * time.Second
 )
 
-// counters are those of an interface in the recent past. Many routers answer from a copy that they refresh now and then, so only answers with
-// new figures are kept: their figures are as old as the answer before at most, whatever the router does.
+// counterHistory holds the recent counter values of an interface. Many routers respond from a cache
+// that they refresh periodically, so it keeps just the responses in which the values changed.
+// However the router caches, such values appeared after the previous response.
 type counters struct {
-	answered time.Time // last
-	down     bool      // the port was, then
-	changes  []change  // oldest first
+	answered time.Time
+	down     bool     // port was down at lastResponse
+	changes  []change // oldest first
 
 	speed       flowspec.BytesPerSecond
 	hasDiscards bool
 }
 
-// change is an answer whose figures were new.
+// counterSample holds the values of a response in which the counters had changed.
 type change struct {
 	at              time.Time
 	octets, packets uint64
-	discards        uint32        // it wraps
-	age             time.Duration // of the figures, at most
+	discards        uint32        // a 32-bit counter that wraps
+	age             time.Duration // upper bound on the age of the values
 }
 
+// add records a response received at the given time. It ignores unchanged counters, and clears the
+// history if the counters were reset.
 func (c *counters) add(at time.Time, octets, packets uint64, discards uint32) {
 	// The age of the first sample is unknown. Subtracting the zero time makes it the maximum.
 	now := change{at, octets, packets, discards, at.Sub(c.answered)}
@@ -51,7 +60,8 @@ func (c *counters) add(at time.Time, octets, packets uint64, discards uint32) {
 		switch last := c.changes[n-1]; {
 		case octets == last.octets && packets == last.packets:
 			return
-		case octets < last.octets || packets < last.packets || discards-last.discards > math.MaxInt32: // they began again
+		case octets < last.octets || packets < last.packets || discards-last.discards > math.MaxInt32:
+			// Counter reset.
 			c.changes = nil
 		}
 	}
@@ -60,7 +70,8 @@ func (c *counters) add(at time.Time, octets, packets uint64, discards uint32) {
 	c.changes = slices.DeleteFunc(c.changes, func(old change) bool { return at.Sub(old.at) > keep })
 }
 
-// cacheTime returns how long the router has recently kept answering with the same figures before it had new ones.
+// cacheTime returns the longest time for which the router has recently repeated the same counter
+// values before they changed, up to maxCacheTime.
 func (c *counters) cacheTime() (longest time.Duration) {
 	for i := 1; i < len(c.changes); i++ {
 		longest = max(longest, c.changes[i].at.Sub(c.changes[i-1].at)-c.changes[i].age)
@@ -68,8 +79,11 @@ func (c *counters) cacheTime() (longest time.Duration) {
 	return min(longest, longestCache)
 }
 
-// load returns what arrives; false: that is not known, and At is only when the counters changed last. The rate is the slope of the line that fits
-// all changes best (least squares): of a bundle, the first and the last alone may say half as much again.
+// load estimates the current load. If there are too few samples, it returns false and a Load in
+// which just At, the time of the last change, is set.
+//
+// The rate is the least-squares slope through the samples in the window. For a bundle, the first
+// and last samples alone could overestimate it by 50 %.
 func (c *counters) load() (Load, bool) {
 	if len(c.changes) == 0 {
 		return Load{}, false
@@ -80,7 +94,8 @@ func (c *counters) load() (Load, bool) {
 	}
 	for i, last := range slices.Backward(c.changes) {
 		var pause time.Duration
-		// These are the least-squares sums, with x in seconds and y in bytes before the last sample.
+		// These are the least-squares sums, with x in seconds and y in bytes before the last
+		// sample.
 		n := 1.
 		var x, y, xx, xy float64
 		for j, first := range slices.Backward(c.changes[:i]) {

@@ -20,47 +20,52 @@ import (
 	"github.com/tidegate/tidegate/internal/router/telemetry"
 )
 
-// jnxFirewallCounterTable of JUNIPER-FIREWALL-MIB. Its index is the filter's name and the counter's name, each after its length, and the type.
+// These constants describe jnxFirewallCounterTable of JUNIPER-FIREWALL-MIB. A row's index consists
+// of the filter name and the counter name, each preceded by its length, and then the counter type.
 const (
 	jnxEntry   = ".1.3.6.1.4.1.2636.3.5.2.1."
 	jnxPackets = jnxEntry + "4"
 	jnxBytes   = jnxEntry + "5"
 	jnxCounter = 2
 	jnxPolicer = 3
-	// jnxLongestName is the MIB's limit.
+	// jnxLongestName is the maximum length of a counter name in the MIB.
 	jnxLongestName = 127
-	// jnxLongestIndex is what a column's 12 sub-identifiers leave of the 128 of an OID (RFC 2578 section 3.5).
+	// jnxLongestIndex is the maximum number of sub-identifiers in a row index. An OID has at most
+	// 128 (RFC 2578 section 3.5), of which the column uses 12.
 	jnxLongestIndex = 128 - 12
-	// jnxRowsPerPacket keeps an answer with two columns of long OIDs from being fragmented.
+	// jnxRowsPerPacket is the number of rows per request. It keeps a response with two columns of
+	// long OIDs from being fragmented.
 	jnxRowsPerPacket = 5
 )
 
-// Junos reads the counters of the firewall filters that Junos builds from FlowSpec rules. It is untested on hardware.
+// Junos is a telemetry.Reader that reads, over SNMP, the counters of the firewall filters that
+// Junos builds from FlowSpec rules. It has not been tested on hardware.
 type Junos struct {
 	cfg      Config
 	at       netip.AddrPort
 	instance string
 }
 
-// NewJunos returns a reader for a routing instance; empty: the default one.
+// NewJunos returns a reader for a routing instance, or for the default instance if instance is
+// empty.
 func NewJunos(c Config, at netip.AddrPort, instance string) *Junos {
 	return &Junos{cfg: c, at: at, instance: cmp.Or(instance, "default")}
 }
 
-// Close is part of telemetry.Reader. Each poll has a socket of its own.
+// Close implements telemetry.Reader. It does nothing, because each poll uses its own socket.
 func (*Junos) Close() {}
 
-// getBulk returns the successors of the OIDs, interleaved.
+// getBulk sends an SNMP GetBulk request and returns the successors of the OIDs, interleaved.
 type getBulk func(oids ...string) ([]gosnmp.SnmpPDU, error)
 
-// Read is part of telemetry.Reader.
+// Read implements telemetry.Reader. It walks the counters of the IPv4 and IPv6 FlowSpec filters.
 func (j *Junos) Read(ctx context.Context, raw io.Writer) (*telemetry.Table, error) {
 	x, err := j.cfg.connect(ctx, j.at)
 	if err != nil {
 		return nil, j.failure(ctx, err)
 	}
 	conn := x.Conn
-	hangUp := func() { _ = conn.Close() } // nothing is on its way
+	hangUp := func() { _ = conn.Close() } // No data is waiting to be sent.
 	defer hangUp()
 	defer context.AfterFunc(ctx, hangUp)()
 	x.Retries = 2
@@ -81,7 +86,9 @@ func (j *Junos) Read(ctx context.Context, raw io.Writer) (*telemetry.Table, erro
 	})
 }
 
-// record writes an object. A walk overruns its table, and what follows may be the router's communities: of that only the type is written.
+// writeObject writes an SNMP object to the raw recording. For an object outside the counter table
+// it writes just the type, because a walk overruns the table and may reach the router's community
+// strings.
 func (j *Junos) record(w io.Writer, v gosnmp.SnmpPDU) {
 	if n, ok := v.Value.(uint64); ok && strings.HasPrefix(v.Name, jnxEntry) {
 		fmt.Fprintf(w, "%s = %s: %d\n", v.Name, v.Type, n)
@@ -92,7 +99,8 @@ func (j *Junos) record(w io.Writer, v gosnmp.SnmpPDU) {
 	}
 }
 
-// failure explains an error of gosnmp, whose own text may quote a packet with the community.
+// explainError converts a gosnmp error into an error for the operator. It omits gosnmp's own text,
+// which may quote a packet with the community string.
 func (j *Junos) failure(ctx context.Context, err error) error {
 	network, isNetwork := errors.AsType[*net.OpError](err)
 	switch {
@@ -117,9 +125,12 @@ func (j *Junos) filter(f flowspec.Family) string {
 	return "__flowspec_" + j.instance + "_inet__"
 }
 
-// room is how many characters of a name fit into an OID, beside two lengths, the filter and the type.
+// maxNameLen returns the maximum length of a counter name in a row index, which also holds two
+// lengths, the filter name and the type.
 func (j *Junos) room(f flowspec.Family) int { return jnxLongestIndex - 3 - len(j.filter(f)) }
 
+// walkFilters reads the IPv4 and IPv6 FlowSpec filters. If a walk fails after some rules were read,
+// it returns an incomplete table instead of an error.
 func (j *Junos) read(get getBulk) (*telemetry.Table, error) {
 	table, start := &telemetry.Table{}, time.Now()
 	for _, f := range []flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
@@ -142,15 +153,16 @@ func (j *Junos) read(get getBulk) (*telemetry.Table, error) {
 	return table, nil
 }
 
-// counterRow is a row of the table.
+// counterRow is a row of jnxFirewallCounterTable.
 type counterRow struct {
-	index   []uint32 // after the filter
+	index   []uint32 // the index after the filter name
 	count   telemetry.Count
-	counted bool // both columns are there, as Counter64
+	counted bool // both columns are present as Counter64
 	after   time.Duration
 }
 
-// filterWalk reads the rows of one filter, both columns at once so that packets and bytes are of the same moment.
+// filterWalk reads the rows of one firewall filter. It requests the packet and byte columns
+// together, so that both values are from the same moment.
 type filterWalk struct {
 	get        getBulk
 	start      time.Time
@@ -160,6 +172,7 @@ type filterWalk struct {
 	incomplete string
 }
 
+// run walks the filter to its end and collects the rows in w.rows.
 func (w *filterWalk) run() error {
 	for cursor := w.filter; len(w.rows) < telemetry.MaxRules; {
 		answer, err := w.get(jnxPackets+oidText(cursor), jnxBytes+oidText(cursor))
@@ -171,7 +184,8 @@ func (w *filterWalk) run() error {
 		case ended:
 			return nil
 		case len(w.rows) > before:
-			// Junos sends OIDs that are too long to ask for. A shortened one sorts before its row, which is then repeated.
+			// Junos returns OIDs that are too long to use in a request. A truncated OID sorts
+			// before its row, so the next response repeats that row.
 			if cursor = w.last; len(cursor) > jnxLongestIndex {
 				cursor = cursor[:jnxLongestIndex]
 				w.incomplete = "some counter names are too long for an SNMP OID, so the walk may skip others"
@@ -187,7 +201,8 @@ func (w *filterWalk) run() error {
 	return fmt.Errorf("the router lists more than %d counters", telemetry.MaxRules)
 }
 
-// take adds the new rows of an answer, and reports whether the filter has no more.
+// addRows appends the new rows of a GetBulk response, and reports whether the walk of the filter
+// has ended.
 func (w *filterWalk) take(answer []gosnmp.SnmpPDU) (ended bool) {
 	bytes := map[string]any{}
 	for i := 1; i < len(answer); i += 2 {
@@ -197,7 +212,7 @@ func (w *filterWalk) take(answer []gosnmp.SnmpPDU) (ended bool) {
 	for i := 0; i < len(answer); i += 2 {
 		v := answer[i]
 		if v.Type == gosnmp.EndOfMibView || !strings.HasPrefix(v.Name, jnxEntry) {
-			// The column of bytes follows that of packets, so a whole walk ends inside the table.
+			// The byte column follows the packet column, so a complete walk ends inside the table.
 			w.incomplete = "the walk left jnxFirewallCounterTable early: the router has no filters, its view lacks the table, or its agent failed"
 			return true
 		}
@@ -229,7 +244,7 @@ func oidText(numbers []uint32) string {
 	return string(b)
 }
 
-// oidNumbers parses a part of an OID that gosnmp has decoded.
+// parseOID parses a dotted part of an OID. It ignores errors, because gosnmp has produced the text.
 func oidNumbers(text string) []uint32 {
 	out := make([]uint32, 0, len(text)/3)
 	for part := range strings.SplitSeq(text, ".") {
@@ -239,7 +254,8 @@ func oidNumbers(text string) []uint32 {
 	return out
 }
 
-// name returns the name and the type of a row. The type is 0 if the index is malformed or the name may be truncated.
+// nameAndType returns the counter name and type in the row's index. The type is 0 if the index is
+// malformed or the name may be truncated.
 func (r *counterRow) name(room int) (name string, kind uint32) {
 	if len(r.index) < 2 {
 		return "", 0
@@ -254,7 +270,8 @@ func (r *counterRow) name(room int) (name string, kind uint32) {
 	return string(chars), r.index[len(r.index)-1]
 }
 
-// junosRules joins counters with their policers. Under a rate limit the counter has what passed, and the policers what was dropped.
+// junosRules combines the counter row and the policer rows of each rule. For a rate-limited rule,
+// the counter counts the traffic that passed and the policers count the traffic that was dropped.
 func junosRules(f flowspec.Family, rows []counterRow, room int) []telemetry.Rule {
 	var rules []telemetry.Rule
 	var hasCounter []bool

@@ -12,7 +12,7 @@ import (
 	"github.com/tidegate/tidegate/internal/router/telemetry"
 )
 
-// junosKeywords are the components in a counter's name, by type.
+// junosKeywords returns the keywords that Junos uses in counter names, indexed by component type.
 func junosKeywords() []string {
 	return []string{
 		flowspec.IPProtocol: "proto", flowspec.Port: "port", flowspec.DestinationPort: "dstport", flowspec.SourcePort: "srcport",
@@ -21,8 +21,9 @@ func junosKeywords() []string {
 	}
 }
 
-// parseJunosName parses the name of a counter, such as "203.0.113.7,*,proto=6,dstport=40,>=70&<=80,tcp-flag:18".
-// With an error it returns the components before it.
+// parseJunosName parses a counter name such as
+// "203.0.113.7,*,proto=6,dstport=40,>=70&<=80,tcp-flag:18". On error, it also returns the
+// components parsed so far.
 func parseJunosName(f flowspec.Family, name string) ([]flowspec.Component, error) {
 	parts := strings.Split(name, ",")
 	if len(parts) < 2 {
@@ -44,7 +45,7 @@ func parseJunosName(f flowspec.Family, name string) ([]flowspec.Component, error
 		switch t := slices.Index(junosKeywords(), strings.Replace(part[:max(at, 0)], "icmp6", "icmp", 1)); {
 		case t > 0:
 			out = append(out, flowspec.Component{Type: flowspec.ComponentType(t)})
-		case at != 0 || i == 0: // else it is an alternative of the component before
+		case at != 0 || i == 0: // Other parts continue the previous component.
 			return out, fmt.Errorf("%.40q is not a component", part)
 		}
 		c, parse := &out[len(out)-1], telemetry.NumericOp
@@ -60,7 +61,8 @@ func parseJunosName(f flowspec.Family, name string) ([]flowspec.Component, error
 	return out, nil
 }
 
-// parseJunosPrefix parses a prefix. Junos omits the length of a host and may omit trailing zero octets, as in "10.1/16".
+// parseJunosPrefix parses a prefix. Junos omits the length of a host and may omit trailing zero
+// octets, as in "10.1/16".
 func parseJunosPrefix(f flowspec.Family, text string) (netip.Prefix, error) {
 	address, bits, hasBits := strings.Cut(text, "/")
 	switch {
@@ -87,7 +89,8 @@ func parseJunosBits(term string) (flowspec.Op, error) {
 	return flowspec.Op{Flags: flags, Value: value}, nil
 }
 
-// junosName is the name that Junos gives to m, without abbreviated prefixes. It only serves to tell whether a name may be truncated.
+// junosName returns the counter name that Junos uses for m, except that it does not abbreviate
+// prefixes. It is used to detect names that may be truncated.
 func junosName(m flowspec.Match) string {
 	parts := []string{"*", "*"}
 	for _, c := range m.Canonical().Components {
@@ -115,7 +118,8 @@ func junosName(m flowspec.Match) string {
 	return strings.Join(parts, ",")
 }
 
-// junosTerm writes an operator of a canonical match. Junos closes open ranges.
+// junosTerm formats one operator of a canonical match. Like Junos, it adds the missing bound to an
+// open range. alone indicates that the operator is not part of a conjunction.
 func junosTerm(t flowspec.ComponentType, op flowspec.Op, alone bool) string {
 	flags := op.Flags &^ flowspec.And
 	if t.IsBitmask() {
@@ -140,9 +144,10 @@ func junosTerm(t flowspec.ComponentType, op flowspec.Op, alone bool) string {
 	return text
 }
 
-// junosOmits says why a complete walk may lack a rule; room is how many characters of a name fit into an OID.
+// junosOmits returns the Table.Omits function for the listed rules, which explains why a complete
+// walk may lack a rule. maxNameLen returns the maximum length of a counter name in an OID.
 func junosOmits(listed []telemetry.Rule, room func(flowspec.Family) int) func(flowspec.Match) string {
-	var names map[string]bool // of the listed rules, made on first use: most polls lack no rule
+	var names map[string]bool // built lazily; most polls miss no rule
 	families := map[flowspec.Family]bool{}
 	return func(m flowspec.Match) string {
 		if names == nil {

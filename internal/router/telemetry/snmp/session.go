@@ -14,18 +14,23 @@ import (
 )
 
 const (
-	// answerTime bounds an answer. A question for counters is not repeated: a second later comes the next one.
+	// responseTimeout is how long to wait for an SNMP response. Requests for interface counters are
+	// not retried, because the next poll follows a second later.
 	answerTime = 2 * time.Second
-	// rowsPerPacket keeps answers with names from being fragmented.
+	// rowsPerPacket is the number of rows per walk request. It keeps responses with interface names
+	// from being fragmented.
 	rowsPerPacket = 25
 )
 
-// Config is how routers are asked.
+// Config holds the SNMP credentials for polling routers.
 type Config struct {
-	Community string // of SNMPv2c; empty: SNMPv3
-	// User, with its passwords for authentication and privacy, is that of SNMPv3.
+	// Community is the SNMPv2c community. If it is empty, SNMPv3 is used.
+	Community string
+	// User, Password and Privacy are the SNMPv3 user name, authentication password and privacy
+	// password.
 	User, Password, Privacy string
-	Hash, Cipher            string // keys of Hashes and Ciphers; empty: SHA-256 and AES-128
+	// Hash and Cipher are keys of Hashes and Ciphers. They default to SHA-256 and AES-128.
+	Hash, Cipher string
 }
 
 // Hashes returns the authentication protocols of SNMPv3 by name (RFC 3414, RFC 7860).
@@ -35,24 +40,25 @@ func Hashes() map[string]gosnmp.SnmpV3AuthProtocol {
 	}
 }
 
-// Ciphers returns the privacy protocols of SNMPv3 by name. A key that is longer than the hash is extended as in
-// draft-blumenthal-aes-usm or, with the suffix c for Cisco, as in draft-reeder-snmpv3-usm-3desede.
+// Ciphers returns the privacy protocols of SNMPv3 by name. A key that is longer than the hash is
+// extended as in draft-blumenthal-aes-usm or, with the suffix c for Cisco, as in
+// draft-reeder-snmpv3-usm-3desede.
 func Ciphers() map[string]gosnmp.SnmpV3PrivProtocol {
 	return map[string]gosnmp.SnmpV3PrivProtocol{
 		"aes128": gosnmp.AES, "aes192": gosnmp.AES192, "aes256": gosnmp.AES256, "aes192c": gosnmp.AES192C, "aes256c": gosnmp.AES256C,
 	}
 }
 
-// session is how a router is asked.
+// session is an SNMP session with one router.
 type session interface {
 	// get returns an object for each OID.
 	get(oids []string) ([]gosnmp.SnmpPDU, error)
-	// walk returns the objects of a column, whose OID ends with a point.
+	// walk returns the objects of a table column. The column's OID ends with a dot.
 	walk(column string) ([]gosnmp.SnmpPDU, error)
 	close()
 }
 
-// wire is a session over UDP.
+// udpSession implements session with gosnmp over UDP.
 type wire struct{ *gosnmp.GoSNMP }
 
 func (c Config) open(ctx context.Context, at netip.AddrPort) (session, error) {
@@ -98,9 +104,10 @@ func (w wire) walk(column string) ([]gosnmp.SnmpPDU, error) {
 	return w.BulkWalkAll(strings.TrimSuffix(column, "."))
 }
 
-func (w wire) close() { _ = w.Close() } // nothing is on its way
+func (w wire) close() { _ = w.Close() } // No data is waiting to be sent.
 
-// unanswered says why a router did not answer; empty: it did.
+// describePollError explains a poll error to the operator, as a phrase that follows the router's
+// name. It returns "" if err is nil.
 func unanswered(at netip.AddrPort, err error) string {
 	switch {
 	case err == nil:

@@ -1,6 +1,9 @@
-// Package snmp polls routers by SNMP. Meter measures how much arrives by interfaces, for package upstream, which knows what is behind them,
-// or how much leaves toward customers, for package detection.
-// Junos reads the counters of FlowSpec rules, for package counters.
+// Package snmp polls routers over SNMP.
+//
+// Meter measures the Load of interfaces. Package monitor/upstream uses it for inbound traffic on
+// transit circuits, and package monitor/collectorhealth for outbound traffic toward customers.
+// Junos is a telemetry.Reader that reads FlowSpec rule counters for package monitor/counters.
+// Package node creates both.
 package snmp
 
 import (
@@ -12,28 +15,29 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// Port is an interface of a router.
+// Port identifies an interface of a router.
 type Port struct {
-	Agent     netip.AddrPort // where the router answers SNMP
-	Interface string         // its ifName, ifDescr or ifIndex
+	Agent     netip.AddrPort // address of the router's SNMP agent
+	Interface string         // ifName, ifDescr or ifIndex
 }
 
-// Load is what arrives by a Port, or what leaves by it.
+// Load is the measured inbound or outbound traffic of a Port.
 type Load struct {
-	Name    string                  // of the interface, as the router says it
-	Rate    flowspec.BytesPerSecond // on the wire
-	At      time.Time               // of the last counters
-	Over    time.Duration           // before At, of which Rate is the average
+	Name    string                  // the router's name for the interface
+	Rate    flowspec.BytesPerSecond // includes Ethernet overhead
+	At      time.Time               // time of the last sample used
+	Over    time.Duration           // averaging window, which ends at At
 	Down    bool
 	Packets float64 // per second
 
-	// Only of an outbound Meter:
-	Speed       flowspec.BytesPerSecond // 0: not known
+	// The remaining fields are set only by an outbound Meter.
+	Speed       flowspec.BytesPerSecond // 0 if unknown
 	Discards    float64                 // packets per second
 	HasDiscards bool
 }
 
-// Meter asks routers for their counters. Make one with New. One goroutine calls it.
+// Meter polls the interface counters of routers and derives their loads. Create it with New or
+// NewOutbound. It is not safe for concurrent use.
 type Meter struct {
 	open     func(context.Context, netip.AddrPort) (session, error)
 	agents   map[netip.AddrPort]*agent
@@ -41,18 +45,19 @@ type Meter struct {
 	asking   sync.WaitGroup
 }
 
-// New makes a Meter that asks nobody yet.
+// New returns a Meter for inbound traffic. It sends no requests until Poll is called.
 func New(c Config) *Meter { return &Meter{open: c.open, agents: make(map[netip.AddrPort]*agent)} }
 
-// NewOutbound makes a Meter of what interfaces send and discard.
+// NewOutbound returns a Meter for the traffic that interfaces send and discard.
 func NewOutbound(c Config) *Meter {
 	m := New(c)
 	m.outbound = true
 	return m
 }
 
-// Ask asks the routers of these ports once, and forgets all other ports. It does not wait for the answers, and asks no router that still owes one.
-// Call it every second: when a router has new counters is known as exactly as it is asked.
+// Poll starts one poll of each router in ports, and discards the state of all other ports. It does
+// not wait for the responses, and skips routers whose previous poll is still in progress. Call it
+// every second: the polling interval determines how precisely counter changes are timed.
 func (m *Meter) Ask(ctx context.Context, ports []Port) {
 	names := make(map[netip.AddrPort][]string)
 	for _, p := range ports {
@@ -73,7 +78,8 @@ func (m *Meter) Ask(ctx context.Context, ports []Port) {
 	}
 }
 
-// Load returns what arrives by a port. If that is not known, why says what is wrong; the name of the router belongs before it.
+// Load returns the load of p. If the load is unknown, reason explains why, as a phrase that follows
+// the router's name.
 func (m *Meter) Load(p Port, now time.Time) (l Load, why string) {
 	if a := m.agents[p.Agent]; a != nil {
 		return a.load(p.Interface, now)
@@ -81,7 +87,7 @@ func (m *Meter) Load(p Port, now time.Time) (l Load, why string) {
 	return Load{}, justAsked
 }
 
-// Close waits for the last answers.
+// Close waits for the polls in progress and closes all sessions.
 func (m *Meter) Close() {
 	m.asking.Wait()
 	for _, a := range m.agents {
