@@ -15,7 +15,7 @@ import (
 
 // restartCapability is the graceful restart capability in a neighbour's OPEN message (RFC 4724
 // section 3).
-type restart struct {
+type restartCapability struct {
 	time time.Duration
 	// families and unicast are the FlowSpec and unicast families that the capability lists. kept
 	// and keptUnicast are those among them for which the neighbour has preserved forwarding state.
@@ -24,15 +24,15 @@ type restart struct {
 }
 
 const (
-	capabilityRestart  = 64     // RFC 4724
-	restartTime        = 0x0fff // seconds; the upper four bits are flags
-	forwardingKept     = 0x80
-	restartTupleOctets = 4
+	capabilityRestart   = 64     // RFC 4724
+	restartTimeMask     = 0x0fff // seconds; the upper four bits are flags
+	forwardingStateFlag = 0x80
+	restartTupleOctets  = 4
 )
 
 // marshalRestart appends the graceful restart capability to caps. The capability describes a router
 // that retains the routes of its neighbours but does not restart gracefully itself.
-func (o *open) marshalRestart(caps []byte) []byte {
+func (o *openMessage) marshalRestart(caps []byte) []byte {
 	var families []byte
 	for _, f := range o.families {
 		families = append(families, 0, byte(f), flowspec.SAFI, 0)
@@ -46,11 +46,11 @@ func (o *open) marshalRestart(caps []byte) []byte {
 
 // parseRestart decodes the value of a graceful restart capability. It returns nil if v is too
 // short.
-func parseRestart(v []byte) *restart {
+func parseRestart(v []byte) *restartCapability {
 	if len(v) < 2 {
 		return nil
 	}
-	r := &restart{time: time.Duration(binary.BigEndian.Uint16(v)&restartTime) * time.Second}
+	r := &restartCapability{time: time.Duration(binary.BigEndian.Uint16(v)&restartTimeMask) * time.Second}
 	for t := range slices.Chunk(v[2:], restartTupleOctets) {
 		if len(t) < restartTupleOctets || t[0] != 0 {
 			continue
@@ -63,7 +63,7 @@ func parseRestart(v []byte) *restart {
 		} else if t[2] != flowspec.SAFI {
 			continue
 		}
-		if *all = append(*all, f); t[3]&forwardingKept != 0 {
+		if *all = append(*all, f); t[3]&forwardingStateFlag != 0 {
 			*kept = append(*kept, f)
 		}
 	}
@@ -72,7 +72,7 @@ func parseRestart(v []byte) *restart {
 
 // staleSession identifies a failed session whose routes are retained, and holds the timer that
 // removes them.
-type stale struct {
+type staleSession struct {
 	session  SessionID
 	timer    *time.Timer
 	timedOut bool
@@ -81,19 +81,19 @@ type stale struct {
 // shouldRetainRoutes reports whether the routes of s are retained after it ended with cause. Both
 // sides must use graceful restart, and the session must have ended without a NOTIFICATION or by
 // hold timer expiry.
-func (r *Router) keeps(s *session, why error) bool {
+func (r *Router) shouldRetainRoutes(s *session, cause error) bool {
 	var n Notification
-	brokeOff := !errors.As(why, &n) || timedOut(why)
+	brokeOff := !errors.As(cause, &n) || isHoldTimerExpiry(cause)
 	gracefulRestart := r.cfg.Restart > 0 && s.restart != nil && s.restart.time > 0
 	return gracefulRestart && !r.closed && brokeOff
 }
 
 // isHoldTimerExpiry reports whether cause is a Hold Timer Expired notification from either side. An
 // outage may be the reason, so routes are retained (as in RFC 8538).
-func timedOut(why error) bool {
+func isHoldTimerExpiry(cause error) bool {
 	const holdTimerExpired = 4
 	var n Notification
-	return errors.As(why, &n) && n.Code == holdTimerExpired
+	return errors.As(cause, &n) && n.Code == holdTimerExpired
 }
 
 // dropTimedOut drops the stale routes of timed-out sessions that had the same families as s and
@@ -108,32 +108,32 @@ func (r *Router) dropTimedOut(s *session) {
 		sameKind := slices.Equal(gone.Families, s.info.Families) && slices.Equal(gone.Unicast, s.info.Unicast)
 		if old.timedOut && sameKind && s.info.Up.Before(gone.Down) {
 			r.dropStale(id)
-			r.tell(*gone)
+			r.notifySessionChange(*gone)
 		}
 	}
 }
 
 // retainRoutes keeps the routes of s as stale for the neighbour's restart time, at most for
 // Config.Restart. The caller must hold r.mu.
-func (r *Router) keep(s *session, why error) {
+func (r *Router) retainRoutes(s *session, cause error) {
 	r.dropStale(s.info.neighbour())
 	id, wait := s.info.neighbour(), min(s.restart.time, r.cfg.Restart)
 	s.info.KeptUntil = time.Now().Add(wait)
-	r.stale[id] = &stale{session: s.info.ID, timedOut: timedOut(why), timer: time.AfterFunc(wait, func() {
+	r.stale[id] = &staleSession{session: s.info.ID, timedOut: isHoldTimerExpiry(cause), timer: time.AfterFunc(wait, func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		if old := r.stale[id]; old != nil && old.session == s.info.ID {
 			r.dropStale(id)
-			r.tell(r.sessions[s.info.ID-1])
+			r.notifySessionChange(r.sessions[s.info.ID-1])
 		}
 	})}
 }
 
 // dropStale removes the stale routes of a neighbour's previous session. The caller must hold r.mu.
-func (r *Router) dropStale(id neighbour) {
+func (r *Router) dropStale(id neighbourID) {
 	if old := r.stale[id]; old != nil {
 		old.timer.Stop()
-		r.forgetWhere(old.session, func(*Route) bool { return true })
+		r.removeRoutesWhere(old.session, func(*Route) bool { return true })
 		r.sessions[old.session-1].KeptUntil = time.Time{}
 		delete(r.stale, id)
 	}
@@ -142,7 +142,7 @@ func (r *Router) dropStale(id neighbour) {
 // dropUnpreservedFamilies handles the reconnection of a neighbour with stale routes. It removes the
 // routes of each family for which the neighbour has not preserved forwarding state (RFC 4724
 // section 4.2). The caller must hold r.mu.
-func (r *Router) resume(s *session) {
+func (r *Router) dropUnpreservedFamilies(s *session) {
 	old := r.stale[s.info.neighbour()]
 	if old == nil {
 		return
@@ -151,7 +151,7 @@ func (r *Router) resume(s *session) {
 		r.dropStale(s.info.neighbour())
 		return
 	}
-	r.forgetWhere(old.session, func(route *Route) bool {
+	r.removeRoutesWhere(old.session, func(route *Route) bool {
 		if route.Unicast {
 			return !slices.Contains(s.restart.keptUnicast, flowspec.Family(afiOf(route.Prefix)))
 		}
@@ -163,14 +163,14 @@ func (r *Router) resume(s *session) {
 // dropSupersededRoutes removes the neighbour's stale routes that u, an UPDATE on its new session s,
 // announces or withdraws. An End-of-RIB marker removes the remaining stale routes of its family.
 // The caller must hold r.mu.
-func (r *Router) renewed(s *session, u *update) {
+func (r *Router) dropSupersededRoutes(s *session, u *updateMessage) {
 	old := r.stale[s.info.neighbour()]
 	if old == nil || old.session == s.info.ID {
 		return
 	}
 	gone := func(k flowspec.Key) {
 		if _, ok := r.table.routes[k][old.session]; ok {
-			r.forget(k, old.session, r.seq, time.Now())
+			r.removeRoute(k, old.session, r.seq, time.Now())
 		}
 	}
 	for i := range u.routes {
@@ -180,10 +180,10 @@ func (r *Router) renewed(s *session, u *update) {
 		gone(k)
 	}
 	if u.endOfRIB != 0 {
-		r.forgetWhere(old.session, func(route *Route) bool { return !route.Unicast && route.Rule.Match.Family == u.endOfRIB })
+		r.removeRoutesWhere(old.session, func(route *Route) bool { return !route.Unicast && route.Rule.Match.Family == u.endOfRIB })
 	}
 	if u.endOfUnicast != 0 {
-		r.forgetWhere(old.session, func(route *Route) bool {
+		r.removeRoutesWhere(old.session, func(route *Route) bool {
 			return route.Unicast && flowspec.Family(afiOf(route.Prefix)) == u.endOfUnicast
 		})
 	}
@@ -191,25 +191,25 @@ func (r *Router) renewed(s *session, u *update) {
 
 // removeRoutesWhere removes the routes of session id for which f returns true. The caller must hold
 // r.mu.
-func (r *Router) forgetWhere(id SessionID, f func(*Route) bool) {
+func (r *Router) removeRoutesWhere(id SessionID, f func(*Route) bool) {
 	for k, paths := range r.table.routes {
 		if route, ok := paths[id]; ok && f(&route) {
-			r.forget(k, id, 0, time.Now())
+			r.removeRoute(k, id, 0, time.Now())
 		}
 	}
 }
 
 // notifySessionChange calls Config.OnSession and wakes the callers of Wait. The caller must hold
 // r.mu.
-func (r *Router) tell(s Session) {
+func (r *Router) notifySessionChange(s Session) {
 	if r.cfg.OnSession != nil {
 		r.cfg.OnSession(s)
 	}
-	r.notify()
+	r.wakeWaiters()
 }
 
 // sendEndOfRIB sends an End-of-RIB marker for each family of the session (RFC 4724 section 2).
-func (s *session) endMarkers() {
+func (s *session) sendEndOfRIB() {
 	for _, f := range s.info.Families {
 		s.send(typeUpdate, updateBody([]byte{0x80, attrUnreach, 3, 0, byte(f), flowspec.SAFI}))
 	}

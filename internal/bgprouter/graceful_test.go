@@ -28,11 +28,11 @@ func connectAs(t *testing.T, r *Router, routerID string, seconds byte, kept bool
 		t.Fatal(err)
 	}
 	n := &restarter{conn, t}
-	o := open{asn: 65001, holdTime: 90 * time.Second, routerID: id(routerID), families: []flowspec.Family{flowspec.IPv4}, restarts: true}
+	o := openMessage{asn: 65001, holdTime: 90 * time.Second, routerID: id(routerID), families: []flowspec.Family{flowspec.IPv4}, offersRestart: true}
 	b := o.marshal() // ends with the capability: time in two octets, AFI in two, SAFI, flags
 	b[len(b)-5] = seconds
 	if kept {
-		b[len(b)-1] = forwardingKept
+		b[len(b)-1] = forwardingStateFlag
 	}
 	n.write(typeOpen, b)
 	in := bufio.NewReader(conn)
@@ -47,7 +47,7 @@ func connectAs(t *testing.T, r *Router, routerID string, seconds byte, kept bool
 
 func (n *restarter) write(kind byte, body []byte) {
 	n.t.Helper()
-	if _, err := n.Write(message(kind, body)); err != nil {
+	if _, err := n.Write(marshalMessage(kind, body)); err != nil {
 		n.t.Fatal(err)
 	}
 }

@@ -24,31 +24,33 @@ const defaultHistoryLimit = 500_000
 // history stores the most recent Changes of all keys, up to limit in total.
 type history struct {
 	limit int
-	lives map[flowspec.Key]*life
+	byKey map[flowspec.Key]*keyHistory
 	// order holds the key of each stored Change, oldest first, starting at index first.
 	order []flowspec.Key
 	first int
 }
 
-func newHistory(limit int) history { return history{limit: limit, lives: make(map[flowspec.Key]*life)} }
+func newHistory(limit int) history {
+	return history{limit: limit, byKey: make(map[flowspec.Key]*keyHistory)}
+}
 
 // forKey returns the history of k, which is empty for an unknown key. The caller must not modify
 // it.
-func (h *history) of(k flowspec.Key) *life {
-	if l := h.lives[k]; l != nil {
+func (h *history) forKey(k flowspec.Key) *keyHistory {
+	if l := h.byKey[k]; l != nil {
 		return l
 	}
-	return &life{}
+	return &keyHistory{}
 }
 
 // add records c for k, and drops the oldest Change if the limit is exceeded.
 func (h *history) add(k flowspec.Key, c Change) {
-	l := h.lives[k]
+	l := h.byKey[k]
 	if l == nil {
-		l = &life{}
-		h.lives[k] = l
+		l = &keyHistory{}
+		h.byKey[k] = l
 	}
-	l.kept = append(l.kept, c)
+	l.changes = append(l.changes, c)
 	h.order = append(h.order, k)
 	if len(h.order)-h.first <= h.limit {
 		return
@@ -59,71 +61,71 @@ func (h *history) add(k flowspec.Key, c Change) {
 		h.order = append(h.order[:0], h.order[h.first:]...)
 		h.first = 0
 	}
-	if l := h.lives[oldest]; l.forget() {
-		delete(h.lives, oldest)
+	if l := h.byKey[oldest]; l.dropOldest() {
+		delete(h.byKey, oldest)
 	}
 }
 
 // keyHistory holds the stored Changes of one key, and the key's state before the first of them.
-type life struct {
-	before presence
-	kept   []Change
+type keyHistory struct {
+	before  presence
+	changes []Change
 }
 
 // dropOldest folds the oldest Change into the initial state. It reports whether the history can be
 // deleted, because no Change and no announcement is left.
-func (l *life) forget() bool {
-	l.before.take(l.kept[0])
-	l.kept = l.kept[1:]
-	return len(l.kept) == 0 && len(l.before.up) == 0
+func (l *keyHistory) dropOldest() bool {
+	l.before.apply(l.changes[0])
+	l.changes = l.changes[1:]
+	return len(l.changes) == 0 && len(l.before.announcers) == 0
 }
 
 // absentIntervals returns the intervals after the first announcement in which no session announced
 // the key.
-func (l *life) absent() []Interval {
-	now := presence{since: l.before.since, up: make(map[SessionID]bool, len(l.before.up))}
-	for id := range l.before.up {
-		now.up[id] = true
+func (l *keyHistory) absentIntervals() []Interval {
+	now := presence{absentSince: l.before.absentSince, announcers: make(map[SessionID]bool, len(l.before.announcers))}
+	for id := range l.before.announcers {
+		now.announcers[id] = true
 	}
 	var out []Interval
-	for _, c := range l.kept {
-		if gap, ended := now.take(c); ended {
+	for _, c := range l.changes {
+		if gap, ended := now.apply(c); ended {
 			out = append(out, gap)
 		}
 	}
-	if !now.since.IsZero() {
-		out = append(out, Interval{Start: now.since})
+	if !now.absentSince.IsZero() {
+		out = append(out, Interval{Start: now.absentSince})
 	}
 	return out
 }
 
 // presence records which sessions announce a key at one point in time.
 type presence struct {
-	up map[SessionID]bool
+	announcers map[SessionID]bool
 	// absentSince is the time at which the last session lost the key. It is zero if the key is
 	// announced or has never been announced.
-	since time.Time
+	absentSince time.Time
 }
 
 // apply updates p with c. If c ends an interval in which the key was absent, it returns that
 // interval and true.
-func (p *presence) take(c Change) (gap Interval, ended bool) {
-	before := len(p.up)
+func (p *presence) apply(c Change) (gap Interval, ended bool) {
+	before := len(p.announcers)
 	if !c.Announce {
-		delete(p.up, c.Session)
-		if before > 0 && len(p.up) == 0 {
-			p.since = c.At
+		delete(p.announcers, c.Session)
+		if before > 0 && len(p.announcers) == 0 {
+			p.absentSince = c.At
 		}
 		return gap, false
 	}
-	if p.up == nil {
-		p.up = make(map[SessionID]bool, 1)
+	if p.announcers == nil {
+		p.announcers = make(map[SessionID]bool, 1)
 	}
-	p.up[c.Session] = true
-	if p.since.IsZero() {
+	p.announcers[c.Session] = true
+	if p.absentSince.IsZero() {
 		return gap, false
 	}
-	gap = Interval{p.since, c.At}
-	p.since = time.Time{}
+	gap = Interval{p.absentSince, c.At}
+	p.absentSince = time.Time{}
 	return gap, true
 }

@@ -41,7 +41,7 @@ func TestAbsent(t *testing.T) {
 			for _, change := range c.changes {
 				h.add("k", change)
 			}
-			if diff := cmp.Diff(c.want, h.of("k").absent()); diff != "" {
+			if diff := cmp.Diff(c.want, h.forKey("k").absentIntervals()); diff != "" {
 				t.Errorf("absent (-want +got):\n%s", diff)
 			}
 		})
@@ -60,24 +60,24 @@ func TestHistoryLimit(t *testing.T) {
 		c := Change{At: second(i), Session: SessionID(1 + rng.IntN(2)), Announce: rng.IntN(2) == 0}
 		bounded.add(k, c)
 		all.add(k, c)
-		for k := range all.lives {
-			if bounded.lives[k] == nil {
-				delete(all.lives, k) // as if it had never been heard
+		for k := range all.byKey {
+			if bounded.byKey[k] == nil {
+				delete(all.byKey, k) // as if it had never been heard
 			}
 		}
 		kept := 0
-		for k, l := range bounded.lives {
-			kept += len(l.kept)
-			if len(l.kept) == 0 {
+		for k, l := range bounded.byKey {
+			kept += len(l.changes)
+			if len(l.changes) == 0 {
 				continue
 			}
 			var want []Interval
-			for _, gap := range all.of(k).absent() {
-				if gap.End.IsZero() || !gap.End.Before(l.kept[0].At) {
+			for _, gap := range all.forKey(k).absentIntervals() {
+				if gap.End.IsZero() || !gap.End.Before(l.changes[0].At) {
 					want = append(want, gap)
 				}
 			}
-			if diff := cmp.Diff(want, l.absent()); diff != "" {
+			if diff := cmp.Diff(want, l.absentIntervals()); diff != "" {
 				t.Fatalf("change %d, key %s: absent (-want +got):\n%s", i, k, diff)
 			}
 			checked += len(want)
@@ -96,12 +96,12 @@ func TestHistoryLimit(t *testing.T) {
 		bounded.add(k, Change{At: second(i), Session: 1, Announce: true})
 		bounded.add(k, Change{At: second(i), Session: 1})
 	}
-	for k, l := range bounded.lives {
-		if len(l.kept) == 0 && len(l.before.up) == 0 {
+	for k, l := range bounded.byKey {
+		if len(l.changes) == 0 && len(l.before.announcers) == 0 {
 			t.Errorf("an empty life of key %q is left", k)
 		}
 	}
-	if n := len(bounded.lives); n > limit+keys {
+	if n := len(bounded.byKey); n > limit+keys {
 		t.Errorf("%d lives are left", n)
 	}
 }

@@ -60,7 +60,7 @@ type Notification struct{ Code, Subcode uint8 }
 // Error implements error, so that a Notification can be returned as the cause of a session's end.
 func (n Notification) Error() string { return fmt.Sprintf("notification %d/%d", n.Code, n.Subcode) }
 
-func message(kind byte, body []byte) []byte {
+func marshalMessage(kind byte, body []byte) []byte {
 	m := make([]byte, markerLength, headerLength+len(body))
 	for i := range m {
 		m[i] = 0xff
@@ -92,19 +92,19 @@ func readMessage(r io.Reader, limit int) (kind byte, body []byte, err error) {
 }
 
 // openMessage is the content of an OPEN message (RFC 4271 section 4.2).
-type open struct {
-	asn      flowspec.ASN
-	holdTime time.Duration
-	routerID netip.Addr
-	families []flowspec.Family // FlowSpec families
-	unicast  []flowspec.Family
-	extended bool
-	refresh  bool     // route refresh (RFC 2918); sent only
-	restarts bool     // offers graceful restart (RFC 4724)
-	restart  *restart // the peer's capability, or nil
+type openMessage struct {
+	asn           flowspec.ASN
+	holdTime      time.Duration
+	routerID      netip.Addr
+	families      []flowspec.Family // FlowSpec families
+	unicast       []flowspec.Family
+	extended      bool
+	refresh       bool               // route refresh (RFC 2918); sent only
+	offersRestart bool               // offers graceful restart (RFC 4724)
+	restart       *restartCapability // the peer's capability, or nil
 }
 
-func (o *open) marshal() []byte {
+func (o *openMessage) marshal() []byte {
 	var caps []byte
 	for _, f := range o.families {
 		caps = append(caps, capabilityMP, 4, 0, byte(f), 0, flowspec.SAFI)
@@ -120,7 +120,7 @@ func (o *open) marshal() []byte {
 	if o.refresh {
 		caps = append(caps, capabilityRefresh, 0)
 	}
-	if o.restarts {
+	if o.offersRestart {
 		caps = o.marshalRestart(caps)
 	}
 	as := uint16(transitionASN)
@@ -134,35 +134,35 @@ func (o *open) marshal() []byte {
 	return append(append(b, byte(2+len(caps)), 2, byte(len(caps))), caps...)
 }
 
-func parseOpen(b []byte) (open, error) {
+func parseOpen(b []byte) (openMessage, error) {
 	if len(b) < 10 {
-		return open{}, Notification{1, 2}
+		return openMessage{}, Notification{1, 2}
 	}
 	if b[0] != 4 {
-		return open{}, Notification{2, 1}
+		return openMessage{}, Notification{2, 1}
 	}
-	o := open{
+	o := openMessage{
 		asn:      flowspec.ASN(binary.BigEndian.Uint16(b[1:])),
 		holdTime: time.Duration(binary.BigEndian.Uint16(b[3:])) * time.Second,
 		routerID: netip.AddrFrom4([4]byte(b[5:9])),
 	}
 	if o.routerID.IsUnspecified() {
-		return open{}, Notification{2, 3}
+		return openMessage{}, Notification{2, 3}
 	}
 	if o.holdTime == time.Second || o.holdTime == 2*time.Second {
-		return open{}, Notification{2, 6}
+		return openMessage{}, Notification{2, 6}
 	}
 	params := b[10:]
 	if len(params) != int(b[9]) {
-		return open{}, Notification{2, 0}
+		return openMessage{}, Notification{2, 0}
 	}
 	for len(params) > 0 {
 		if len(params) < 2 || len(params) < 2+int(params[1]) {
-			return open{}, Notification{2, 0}
+			return openMessage{}, Notification{2, 0}
 		}
 		if params[0] == 2 {
-			if err := o.capabilities(params[2 : 2+int(params[1])]); err != nil {
-				return open{}, err
+			if err := o.parseCapabilities(params[2 : 2+int(params[1])]); err != nil {
+				return openMessage{}, err
 			}
 		}
 		params = params[2+int(params[1]):]
@@ -171,7 +171,7 @@ func parseOpen(b []byte) (open, error) {
 }
 
 // parseCapabilities decodes one Capabilities optional parameter (RFC 5492) into o.
-func (o *open) capabilities(b []byte) error {
+func (o *openMessage) parseCapabilities(b []byte) error {
 	for len(b) > 0 {
 		if len(b) < 2 || len(b) < 2+int(b[1]) {
 			return Notification{2, 0}
@@ -179,7 +179,7 @@ func (o *open) capabilities(b []byte) error {
 		v := b[2 : 2+int(b[1])]
 		switch {
 		case b[0] == capabilityMP && len(v) == 4:
-			o.multiprotocol([4]byte(v))
+			o.parseMultiprotocol([4]byte(v))
 		case b[0] == capabilityFourOctetAS && len(v) == 4:
 			o.asn = flowspec.ASN(binary.BigEndian.Uint32(v))
 		case b[0] == capabilityExtended:
@@ -194,7 +194,7 @@ func (o *open) capabilities(b []byte) error {
 
 // parseMultiprotocol decodes one multiprotocol capability (RFC 4760 section 8) into o. It ignores
 // unknown families.
-func (o *open) multiprotocol(v [4]byte) {
+func (o *openMessage) parseMultiprotocol(v [4]byte) {
 	if v[0] != 0 || v[1] != 1 && v[1] != 2 {
 		return
 	}
@@ -207,7 +207,7 @@ func (o *open) multiprotocol(v [4]byte) {
 }
 
 // updateMessage holds the FlowSpec and unicast content of an UPDATE message.
-type update struct {
+type updateMessage struct {
 	routes    []Route // announced routes, with shared attributes
 	withdrawn []flowspec.Key
 	keysOnly  bool           // do not decode announced rules
@@ -219,20 +219,20 @@ type update struct {
 
 // parseUpdate decodes the body of an UPDATE with four-octet AS numbers. An error names the
 // malformed part.
-func parseUpdate(b []byte, keysOnly bool) (update, error) {
-	u := update{keysOnly: keysOnly}
+func parseUpdate(b []byte, keysOnly bool) (updateMessage, error) {
+	u := updateMessage{keysOnly: keysOnly}
 	if bytes.Equal(b, make([]byte, 4)) {
 		u.endOfUnicast = flowspec.IPv4
 		return u, nil
 	}
-	n, b, ok := cut16(b)
+	n, b, ok := cutLengthPrefixed(b)
 	if !ok {
 		return u, fmt.Errorf("withdrawn routes: %w", ErrMalformed)
 	}
 	if err := eachPrefix(flowspec.IPv4, n, func(p netip.Prefix) { u.withdrawn = append(u.withdrawn, unicastKey(p)) }); err != nil {
 		return u, fmt.Errorf("withdrawn routes: %w", err)
 	}
-	attrs, b, ok := cut16(b)
+	attrs, b, ok := cutLengthPrefixed(b)
 	if !ok {
 		return u, fmt.Errorf("path attributes: %w", ErrMalformed)
 	}
@@ -249,9 +249,9 @@ func parseUpdate(b []byte, keysOnly bool) (update, error) {
 		case attrReach:
 			reach = value
 		case attrUnreach:
-			err = u.unreach(value)
+			err = u.parseMPUnreach(value)
 		default:
-			err = shared.attribute(kind, value)
+			err = shared.parseAttribute(kind, value)
 		}
 		if err != nil {
 			return u, fmt.Errorf("path attribute %d: %w", kind, err)
@@ -260,11 +260,11 @@ func parseUpdate(b []byte, keysOnly bool) (update, error) {
 	// Actions come from two attributes, but a Rule needs them sorted by type.
 	slices.SortStableFunc(shared.Rule.Actions, func(a, b flowspec.Action) int { return cmp.Compare(a.Type, b.Type) })
 	if reach != nil {
-		if err := u.reach(reach, shared); err != nil {
+		if err := u.parseMPReach(reach, shared); err != nil {
 			return u, fmt.Errorf("path attribute %d: %w", attrReach, err)
 		}
 	}
-	if err := eachPrefix(flowspec.IPv4, b, func(p netip.Prefix) { u.routes = append(u.routes, shared.to(p)) }); err != nil {
+	if err := eachPrefix(flowspec.IPv4, b, func(p netip.Prefix) { u.routes = append(u.routes, shared.withPrefix(p)) }); err != nil {
 		return u, fmt.Errorf("NLRI: %w", err)
 	}
 	return u, nil
@@ -272,7 +272,7 @@ func parseUpdate(b []byte, keysOnly bool) (update, error) {
 
 // cutLengthPrefixed splits b into a field that is prefixed with a two-octet length, and the rest.
 // It returns false if b is too short.
-func cut16(b []byte) (part, rest []byte, ok bool) {
+func cutLengthPrefixed(b []byte) (part, rest []byte, ok bool) {
 	if len(b) < 2 {
 		return nil, nil, false
 	}
@@ -291,7 +291,7 @@ func cutAttribute(b []byte) (kind byte, value, rest []byte, ok bool) {
 	}
 	kind = b[1]
 	if b[0]&0x10 != 0 {
-		value, rest, ok = cut16(b[2:])
+		value, rest, ok = cutLengthPrefixed(b[2:])
 		return kind, value, rest, ok
 	}
 	n := int(b[2])
@@ -303,7 +303,7 @@ func cutAttribute(b []byte) (kind byte, value, rest []byte, ok bool) {
 
 // parseAttribute decodes a path attribute other than MP_REACH_NLRI and MP_UNREACH_NLRI into r. It
 // ignores unknown attributes.
-func (r *Route) attribute(kind byte, v []byte) error {
+func (r *Route) parseAttribute(kind byte, v []byte) error {
 	ok := true
 	switch kind {
 	case attrOrigin:
@@ -311,7 +311,7 @@ func (r *Route) attribute(kind byte, v []byte) error {
 			r.Origin = v[0]
 		}
 	case attrASPath:
-		return r.asPath(v)
+		return r.parseASPath(v)
 	case attrNextHop:
 		if ok = len(v) == 4; ok {
 			r.NextHop = netip.AddrFrom4([4]byte(v))
@@ -325,16 +325,16 @@ func (r *Route) attribute(kind byte, v []byte) error {
 			r.LocalPref = binary.BigEndian.Uint32(v)
 		}
 	case attrCommunity:
-		return eachOf(v, 4, func(c []byte) error {
+		return forEachChunk(v, 4, func(c []byte) error {
 			r.Communities = append(r.Communities, binary.BigEndian.Uint32(c))
 			return nil
 		})
 	case attrExtended:
-		return eachOf(v, 8, func(c []byte) error { return r.extended([8]byte(c)) })
+		return forEachChunk(v, 8, func(c []byte) error { return r.addExtendedCommunity([8]byte(c)) })
 	case attrExtended6:
-		return eachOf(v, 20, func(c []byte) error { return r.extended6([20]byte(c)) })
+		return forEachChunk(v, 20, func(c []byte) error { return r.addExtendedCommunity6([20]byte(c)) })
 	case attrLarge:
-		return eachOf(v, 12, func(c []byte) error {
+		return forEachChunk(v, 12, func(c []byte) error {
 			r.Large = append(r.Large, [3]uint32{
 				binary.BigEndian.Uint32(c), binary.BigEndian.Uint32(c[4:]), binary.BigEndian.Uint32(c[8:]),
 			})
@@ -349,7 +349,7 @@ func (r *Route) attribute(kind byte, v []byte) error {
 
 // forEachChunk calls f with each n-octet chunk of v and stops at the first error. It fails if the
 // length of v is not a multiple of n.
-func eachOf(v []byte, n int, f func([]byte) error) error {
+func forEachChunk(v []byte, n int, f func([]byte) error) error {
 	if len(v)%n != 0 {
 		return fmt.Errorf("length %d: %w", len(v), ErrMalformed)
 	}
@@ -363,7 +363,7 @@ func eachOf(v []byte, n int, f func([]byte) error) error {
 
 // addExtendedCommunity adds an extended community to r, and also the FlowSpec action that it
 // encodes, if any.
-func (r *Route) extended(c [8]byte) error {
+func (r *Route) addExtendedCommunity(c [8]byte) error {
 	r.Extended = append(r.Extended, c)
 	a, known, err := flowspec.DecodeCommunity(c)
 	if err != nil {
@@ -377,7 +377,7 @@ func (r *Route) extended(c [8]byte) error {
 
 // addExtendedCommunity6 adds an IPv6 address specific extended community (RFC 5701) to r, and also
 // the FlowSpec action that it encodes, if any.
-func (r *Route) extended6(c [20]byte) error {
+func (r *Route) addExtendedCommunity6(c [20]byte) error {
 	r.Extended6 = append(r.Extended6, c)
 	a, known, err := flowspec.DecodeCommunity6(c)
 	if err != nil {
@@ -390,7 +390,7 @@ func (r *Route) extended6(c [20]byte) error {
 }
 
 // parseASPath decodes AS_PATH segments with four-octet AS numbers (RFC 6793) into r.
-func (r *Route) asPath(v []byte) error {
+func (r *Route) parseASPath(v []byte) error {
 	for len(v) > 0 {
 		if len(v) < 2 || len(v) < 2+4*int(v[1]) {
 			return fmt.Errorf("segment: %w", ErrMalformed)
@@ -405,7 +405,7 @@ func (r *Route) asPath(v []byte) error {
 
 // parseMPReach decodes MP_REACH_NLRI (RFC 4760 section 3) into u. Each route gets the path
 // attributes of shared.
-func (u *update) reach(v []byte, shared Route) error {
+func (u *updateMessage) parseMPReach(v []byte, shared Route) error {
 	if len(v) < 5 || v[0] != 0 || len(v) < 5+int(v[3]) {
 		return fmt.Errorf("header: %w", ErrMalformed)
 	}
@@ -416,13 +416,13 @@ func (u *update) reach(v []byte, shared Route) error {
 		if shared.NextHop, _ = netip.AddrFromSlice(hop[:min(len(hop), 16)]); !shared.NextHop.IsValid() {
 			return fmt.Errorf("next hop %x: %w", hop, ErrMalformed)
 		}
-		return eachPrefix(f, b, func(p netip.Prefix) { u.routes = append(u.routes, shared.to(p)) })
+		return eachPrefix(f, b, func(p netip.Prefix) { u.routes = append(u.routes, shared.withPrefix(p)) })
 	}
 	if v[2] != flowspec.SAFI {
 		return fmt.Errorf("SAFI %d: %w", v[2], ErrMalformed)
 	}
 	if u.keysOnly {
-		return u.cutKeys(f, b)
+		return u.parseKeys(f, b)
 	}
 	for len(b) > 0 {
 		m, n, err := flowspec.DecodeNLRI(f, b)
@@ -440,7 +440,7 @@ func (u *update) reach(v []byte, shared Route) error {
 
 // parseKeys appends a key for each FlowSpec NLRI in b (RFC 8955 section 4.1), using its raw octets
 // without decoding them.
-func (u *update) cutKeys(f flowspec.Family, b []byte) error {
+func (u *updateMessage) parseKeys(f flowspec.Family, b []byte) error {
 	for len(b) > 0 {
 		n, at := int(b[0]), 1
 		if n >= 0xf0 && len(b) > 1 {
@@ -457,7 +457,7 @@ func (u *update) cutKeys(f flowspec.Family, b []byte) error {
 
 // parseMPUnreach decodes MP_UNREACH_NLRI (RFC 4760 section 4) into u. An attribute without NLRI is
 // an End-of-RIB marker.
-func (u *update) unreach(v []byte) error {
+func (u *updateMessage) parseMPUnreach(v []byte) error {
 	if len(v) < 3 || v[0] != 0 || !isSupportedSAFI(v[2]) {
 		return fmt.Errorf("header: %w", ErrMalformed)
 	}

@@ -6,7 +6,7 @@ import "github.com/tidegate/tidegate/bgp/flowspec"
 // can send malformed messages to another router. It does not change the Router's table or the
 // routes stored by Announce.
 func (r *Router) Send(id SessionID, body []byte) error {
-	s, err := r.session(id)
+	s, err := r.liveSession(id)
 	if err != nil {
 		return err
 	}
@@ -17,7 +17,7 @@ func (r *Router) Send(id SessionID, body []byte) error {
 // Refresh sends a ROUTE-REFRESH (RFC 2918) for the FlowSpec rules of family f. It requires
 // Config.RouteRefresh. The peer responds after it has processed all earlier messages.
 func (r *Router) Refresh(id SessionID, f flowspec.Family) error {
-	s, err := r.session(id)
+	s, err := r.liveSession(id)
 	if err != nil {
 		return err
 	}

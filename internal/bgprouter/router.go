@@ -135,9 +135,9 @@ type Session struct {
 // neighbourID identifies a neighbour, which has one session at a time, by its router ID and the
 // local address of the session. A speaker may have a second session, for other families, with
 // another local address.
-type neighbour struct{ routerID, local netip.Addr }
+type neighbourID struct{ routerID, local netip.Addr }
 
-func (s *Session) neighbour() neighbour { return neighbour{s.RouterID, s.Local.Addr()} }
+func (s *Session) neighbour() neighbourID { return neighbourID{s.RouterID, s.Local.Addr()} }
 
 // Router is a BGP router that records the routes it receives. Create it with NewRouter.
 type Router struct {
@@ -145,21 +145,21 @@ type Router struct {
 	listener *net.TCPListener
 	wg       sync.WaitGroup
 
-	mu       sync.Mutex // guards the fields below
-	changed  chan struct{}
-	table    Table
-	history  history
-	sessions []Session
-	live     map[SessionID]*session
-	own      map[flowspec.Key]Route // routes added by Announce
-	stale    map[neighbour]*stale
-	updates  []Update
-	seq      uint64
-	heard    uint64        // total announcements received
-	lost     uint64        // total withdrawals received
-	gate     chan struct{} // closed while reading is enabled
-	conns    map[net.Conn]bool
-	closed   bool
+	mu             sync.Mutex // guards the fields below
+	changed        chan struct{}
+	table          Table
+	history        history
+	sessions       []Session
+	live           map[SessionID]*session
+	originated     map[flowspec.Key]Route // routes added by Announce
+	stale          map[neighbourID]*staleSession
+	updates        []Update
+	seq            uint64
+	announcedCount uint64        // total announcements received
+	withdrawnCount uint64        // total withdrawals received
+	readGate       chan struct{} // closed while reading is enabled
+	conns          map[net.Conn]bool
+	closed         bool
 }
 
 // NewRouter returns a Router with an open listening socket, so that Addr is known. Connections are
@@ -186,21 +186,21 @@ func NewRouter(cfg Config) (*Router, error) {
 	}
 	r := &Router{
 		cfg: cfg, listener: l, changed: make(chan struct{}),
-		table:   Table{routes: make(map[flowspec.Key]map[SessionID]Route)},
-		history: newHistory(cfg.HistoryLimit),
-		live:    make(map[SessionID]*session),
-		own:     make(map[flowspec.Key]Route),
-		stale:   make(map[neighbour]*stale),
-		gate:    make(chan struct{}),
-		conns:   make(map[net.Conn]bool),
+		table:      Table{routes: make(map[flowspec.Key]map[SessionID]Route)},
+		history:    newHistory(cfg.HistoryLimit),
+		live:       make(map[SessionID]*session),
+		originated: make(map[flowspec.Key]Route),
+		stale:      make(map[neighbourID]*staleSession),
+		readGate:   make(chan struct{}),
+		conns:      make(map[net.Conn]bool),
 	}
-	close(r.gate)
+	close(r.readGate)
 	return r, nil
 }
 
 // listen opens the listening socket.
 func (c *Config) listen() (*net.TCPListener, error) {
-	lc := net.ListenConfig{Control: c.control()}
+	lc := net.ListenConfig{Control: c.socketControl()}
 	lc.SetMultipathTCP(false) // TCP-MD5 works only with plain TCP.
 	l, err := lc.Listen(context.Background(), "tcp", c.Addr.String())
 	if err != nil {
@@ -215,7 +215,7 @@ func (c *Config) listen() (*net.TCPListener, error) {
 
 // socketControl returns a function that enables TCP-MD5 on a socket, or nil if no password is
 // configured.
-func (c *Config) control() func(network, address string, raw syscall.RawConn) error {
+func (c *Config) socketControl() func(network, address string, raw syscall.RawConn) error {
 	if c.Password == "" {
 		return nil
 	}
@@ -237,12 +237,12 @@ func addrPort(a net.Addr) netip.AddrPort {
 // Run accepts sessions until ctx is done, then closes all of them and returns nil. It may be called
 // once.
 func (r *Router) Run(ctx context.Context) error {
-	stop := context.AfterFunc(ctx, r.shut)
+	stop := context.AfterFunc(ctx, r.shutdown)
 	defer stop()
 	for {
 		conn, err := r.listener.AcceptTCP()
 		if err != nil {
-			r.shut()
+			r.shutdown()
 			r.wg.Wait()
 			if ctx.Err() != nil {
 				return nil
@@ -261,7 +261,7 @@ func (r *Router) Run(ctx context.Context) error {
 // possible. It returns once the TCP connection is established. The session ends at the latest when
 // Run returns.
 func (r *Router) Dial(ctx context.Context, to netip.AddrPort) error {
-	d := net.Dialer{Control: r.cfg.control()}
+	d := net.Dialer{Control: r.cfg.socketControl()}
 	if from := r.Addr().Addr(); !from.IsUnspecified() && from.Is4() == to.Addr().Is4() {
 		d.LocalAddr = net.TCPAddrFromAddrPort(netip.AddrPortFrom(from, 0))
 	}
@@ -282,14 +282,14 @@ func (r *Router) serve(conn net.Conn) {
 	}
 	r.conns[conn] = true
 	r.wg.Go(func() {
-		r.converse(conn)
+		r.runSession(conn)
 		r.mu.Lock()
 		delete(r.conns, conn)
 		r.mu.Unlock()
 	})
 }
 
-func (r *Router) shut() {
+func (r *Router) shutdown() {
 	r.listener.Close() //nolint:errcheck // It is closed to make Accept return.
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -304,7 +304,7 @@ func (r *Router) shut() {
 }
 
 // wakeWaiters makes the callers of Wait evaluate their conditions again. The caller must hold r.mu.
-func (r *Router) notify() {
+func (r *Router) wakeWaiters() {
 	close(r.changed)
 	r.changed = make(chan struct{})
 }
@@ -376,7 +376,7 @@ func (r *Router) Updates() []Update {
 func (r *Router) Counts() (announced, withdrawn uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.heard, r.lost
+	return r.announcedCount, r.withdrawnCount
 }
 
 // History returns the announcements and losses of k, oldest first, as far as Config.HistoryLimit
@@ -384,7 +384,7 @@ func (r *Router) Counts() (announced, withdrawn uint64) {
 func (r *Router) History(k flowspec.Key) []Change {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return slices.Clone(r.history.of(k).kept)
+	return slices.Clone(r.history.forKey(k).changes)
 }
 
 // Absent returns the intervals after the first announcement of k in which no session announced it,
@@ -392,7 +392,7 @@ func (r *Router) History(k flowspec.Key) []Change {
 func (r *Router) Absent(k flowspec.Key) []Interval {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.history.of(k).absent()
+	return r.history.forKey(k).absentIntervals()
 }
 
 // StopReading makes the Router stop reading from all sessions while it continues to send
@@ -413,13 +413,13 @@ func (r *Router) StartReading() {
 
 func (r *Router) setReading(on bool) {
 	select {
-	case <-r.gate:
+	case <-r.readGate:
 		if !on {
-			r.gate = make(chan struct{})
+			r.readGate = make(chan struct{})
 		}
 	default:
 		if on {
-			close(r.gate)
+			close(r.readGate)
 		}
 	}
 }
@@ -429,16 +429,16 @@ var ErrNoSession = errors.New("no such session")
 
 // Reset ends a session with a NOTIFICATION.
 func (r *Router) Reset(id SessionID, n Notification) error {
-	s, err := r.session(id)
+	s, err := r.liveSession(id)
 	if err != nil {
 		return err
 	}
-	return s.end(n)
+	return s.closeWithNotification(n)
 }
 
 // Cut closes the connection of a session without a NOTIFICATION, to simulate a connection failure.
 func (r *Router) Cut(id SessionID) error {
-	s, err := r.session(id)
+	s, err := r.liveSession(id)
 	if err != nil {
 		return err
 	}
@@ -448,7 +448,7 @@ func (r *Router) Cut(id SessionID) error {
 	return nil
 }
 
-func (r *Router) session(id SessionID) (*session, error) {
+func (r *Router) liveSession(id SessionID) (*session, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if s := r.live[id]; s != nil {
@@ -467,16 +467,16 @@ func (r *Router) Announce(route Route) error {
 		if !route.Prefix.IsValid() {
 			return fmt.Errorf("cannot announce prefix %q", route.Prefix)
 		}
-		route = route.to(route.Prefix)
+		route = route.withPrefix(route.Prefix)
 	}
-	return r.originate(func() { r.own[route.Key] = route }, func(s *session) ([]byte, error) {
+	return r.originate(func() { r.originated[route.Key] = route }, func(s *session) ([]byte, error) {
 		return marshalAnnouncement(route, r.cfg.ASN, s.external)
 	}, func(s *session) bool { return s.carries(&route) })
 }
 
 // Withdraw withdraws a FlowSpec rule that Announce has advertised.
 func (r *Router) Withdraw(m flowspec.Match) error {
-	return r.originate(func() { delete(r.own, m.Key()) }, func(*session) ([]byte, error) {
+	return r.originate(func() { delete(r.originated, m.Key()) }, func(*session) ([]byte, error) {
 		return marshalWithdrawal(m)
 	}, func(s *session) bool { return slices.Contains(s.info.Families, m.Family) })
 }

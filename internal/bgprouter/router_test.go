@@ -175,20 +175,20 @@ func TestBestPath(t *testing.T) {
 			better, worse := base, base
 			c.better(&better)
 			c.worse(&worse)
-			if compare(better, worse) >= 0 || compare(worse, better) <= 0 {
-				t.Errorf("compare = %d and %d", compare(better, worse), compare(worse, better))
+			if comparePaths(better, worse) >= 0 || comparePaths(worse, better) <= 0 {
+				t.Errorf("compare = %d and %d", comparePaths(better, worse), comparePaths(worse, better))
 			}
 		})
 	}
 }
 
 func TestMessages(t *testing.T) {
-	o := open{asn: 4_200_000_000, holdTime: 90 * time.Second, routerID: id("192.0.2.7"), families: []flowspec.Family{1, 2}, unicast: []flowspec.Family{2}, extended: true}
+	o := openMessage{asn: 4_200_000_000, holdTime: 90 * time.Second, routerID: id("192.0.2.7"), families: []flowspec.Family{1, 2}, unicast: []flowspec.Family{2}, extended: true}
 	got, err := parseOpen(o.marshal())
 	if err != nil {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff(o, got, cmp.AllowUnexported(open{}), cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); diff != "" {
+	if diff := cmp.Diff(o, got, cmp.AllowUnexported(openMessage{}), cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); diff != "" {
 		t.Errorf("OPEN (-want +got):\n%s", diff)
 	}
 	rule := discard(t, "203.0.113.0/24")
@@ -284,7 +284,7 @@ func TestUnicastMessages(t *testing.T) {
 			if diff := cmp.Diff(c.announce, body); diff != "" {
 				t.Errorf("UPDATE (-want +got):\n%s", diff)
 			}
-			want := c.route.to(c.route.Prefix)
+			want := c.route.withPrefix(c.route.Prefix)
 			want.ASPath = []flowspec.ASN{65001}
 			if !want.Prefix.Addr().Is4() {
 				want.NextHopLength = 16
@@ -381,7 +381,7 @@ func FuzzReadMessage(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if got := message(kind, body); !bytes.Equal(got, b[:len(got)]) || len(got) > maxMessageLength {
+		if got := marshalMessage(kind, body); !bytes.Equal(got, b[:len(got)]) || len(got) > maxMessageLength {
 			t.Errorf("message %x of %x", got, b)
 		}
 	})

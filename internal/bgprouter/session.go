@@ -16,17 +16,17 @@ import (
 // session is the state of one BGP connection. A separate goroutine writes its queued messages, so
 // that code that holds the Router's lock does not block on a neighbour.
 type session struct {
-	conn     net.Conn
-	info     Session
-	external bool
-	restart  *restart // nil if the peer does not offer it
-	says     []byte   // data for the final NOTIFICATION
-	retired  bool     // session has ended; guarded by Router.mu
+	conn             net.Conn
+	info             Session
+	external         bool
+	restart          *restartCapability // nil if the peer does not offer it
+	notificationData []byte             // data for the final NOTIFICATION
+	retired          bool               // session has ended; guarded by Router.mu
 
-	mu    sync.Mutex // guards queue
-	queue [][]byte
-	more  chan struct{} // signals that queue may have grown
-	over  chan struct{} // closed by stop
+	mu     sync.Mutex // guards queue
+	queue  [][]byte
+	queued chan struct{} // signals that queue may have grown
+	done   chan struct{} // closed by stop
 }
 
 // writeTimeout limits the duration of one write. If it expires, the connection is closed.
@@ -34,42 +34,42 @@ const writeTimeout = 10 * time.Second
 
 // runSession runs a BGP session on conn from the OPEN exchange to its end. It implements a
 // simplified form of the state machine in RFC 4271 section 8.
-func (r *Router) converse(conn net.Conn) {
-	s := &session{conn: conn, more: make(chan struct{}, 1), over: make(chan struct{})}
+func (r *Router) runSession(conn net.Conn) {
+	s := &session{conn: conn, queued: make(chan struct{}, 1), done: make(chan struct{})}
 	if tcp, ok := conn.(*net.TCPConn); ok && r.cfg.ReadBuffer > 0 {
 		tcp.SetReadBuffer(r.cfg.ReadBuffer) //nolint:errcheck // The kernel's default does as well.
 	}
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	wg.Go(s.write)
-	defer s.finish()
+	wg.Go(s.writeLoop)
+	defer s.stop()
 
 	in := bufio.NewReaderSize(conn, 64<<10)
 	if r.cfg.ReadBuffer > 0 {
 		in = bufio.NewReaderSize(conn, 512) // Limit read-ahead, so the socket buffer fills.
 	}
-	err := r.open(s, in)
+	err := r.handshake(s, in)
 	if err == nil {
-		wg.Go(func() { s.keepAlive(s.info.HoldTime / 3) })
-		r.begin(s)
-		err = r.listen(s, in)
-		r.finish(s, err)
+		wg.Go(func() { s.sendKeepalives(s.info.HoldTime / 3) })
+		r.registerSession(s)
+		err = r.readLoop(s, in)
+		r.retireSession(s, err)
 	}
 	var n Notification
-	if errors.As(err, &n) && !errors.Is(err, errHeard) {
-		s.end(n) //nolint:errcheck // The session ends either way.
+	if errors.As(err, &n) && !errors.Is(err, errPeerNotification) {
+		s.closeWithNotification(n) //nolint:errcheck // The session ends either way.
 	}
 }
 
 // errPeerNotification marks a Notification as received from the peer, so that it is not sent back.
-var errHeard = errors.New("received")
+var errPeerNotification = errors.New("received")
 
 // handshake exchanges OPEN and the first KEEPALIVE, and stores the negotiated parameters in s.
-func (r *Router) open(s *session, in *bufio.Reader) error {
-	own := open{
+func (r *Router) handshake(s *session, in *bufio.Reader) error {
+	own := openMessage{
 		asn: r.cfg.ASN, holdTime: r.cfg.HoldTime, routerID: r.cfg.RouterID,
 		families: r.cfg.Families, unicast: r.cfg.Unicast, extended: r.cfg.ExtendedMessages, refresh: r.cfg.RouteRefresh,
-		restarts: r.cfg.Restart > 0,
+		offersRestart: r.cfg.Restart > 0,
 	}
 	s.send(typeOpen, own.marshal())
 	if err := s.conn.SetReadDeadline(time.Now().Add(r.cfg.HoldTime)); err != nil {
@@ -95,7 +95,7 @@ func (r *Router) open(s *session, in *bufio.Reader) error {
 		RouterID: theirs.routerID, ASN: theirs.asn, Graceful: theirs.restart != nil,
 		Local: addrPort(s.conn.LocalAddr()), Remote: addrPort(s.conn.RemoteAddr()),
 		HoldTime: min(own.holdTime, theirs.holdTime), Extended: own.extended && theirs.extended,
-		Families: common(own.families, theirs.families), Unicast: common(own.unicast, theirs.unicast),
+		Families: commonFamilies(own.families, theirs.families), Unicast: commonFamilies(own.unicast, theirs.unicast),
 	}
 	s.send(typeKeepalive, nil)
 	if kind, _, err = readMessage(in, maxMessageLength); err != nil {
@@ -108,7 +108,7 @@ func (r *Router) open(s *session, in *bufio.Reader) error {
 }
 
 // commonFamilies returns the families that are in both a and b.
-func common(a, b []flowspec.Family) []flowspec.Family {
+func commonFamilies(a, b []flowspec.Family) []flowspec.Family {
 	return slices.DeleteFunc(slices.Clone(a), func(f flowspec.Family) bool { return !slices.Contains(b, f) })
 }
 
@@ -121,13 +121,13 @@ func (s *session) carries(r *Route) bool {
 }
 
 // readLoop processes received messages until the session ends, and returns the cause.
-func (r *Router) listen(s *session, in *bufio.Reader) error {
+func (r *Router) readLoop(s *session, in *bufio.Reader) error {
 	limit := maxMessageLength
 	if s.info.Extended {
 		limit = maxExtendedMessage
 	}
 	for {
-		if err := r.pass(s); err != nil {
+		if err := r.prepareRead(s); err != nil {
 			return err
 		}
 		kind, body, err := readMessage(in, limit)
@@ -153,7 +153,7 @@ func (r *Router) listen(s *session, in *bufio.Reader) error {
 				}
 				return Notification{3, 10}
 			}
-			r.take(s, u, headerLength+len(body))
+			r.applyUpdate(s, u, headerLength+len(body))
 			if r.overLimit(s) {
 				return Notification{6, 1}
 			}
@@ -161,7 +161,7 @@ func (r *Router) listen(s *session, in *bufio.Reader) error {
 			if len(body) < 2 {
 				return Notification{1, 2}
 			}
-			return errors.Join(errHeard, Notification{body[0], body[1]})
+			return errors.Join(errPeerNotification, Notification{body[0], body[1]})
 		default:
 			return Notification{1, 3}
 		}
@@ -170,9 +170,9 @@ func (r *Router) listen(s *session, in *bufio.Reader) error {
 
 // prepareRead blocks while StopReading is in effect, and then sets the read deadline to the hold
 // time.
-func (r *Router) pass(s *session) error {
+func (r *Router) prepareRead(s *session) error {
 	r.mu.Lock()
-	gate := r.gate
+	gate := r.readGate
 	r.mu.Unlock()
 	<-gate
 	if s.info.HoldTime == 0 {
@@ -183,13 +183,13 @@ func (r *Router) pass(s *session) error {
 
 // registerSession records s as established, closes any older session with the same neighbour, and
 // sends the routes that the Router originates.
-func (r *Router) begin(s *session) {
+func (r *Router) registerSession(s *session) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, old := range r.live {
 		if old.info.neighbour() == s.info.neighbour() {
 			if r.cfg.Restart > 0 {
-				r.retire(old, errReplaced) // must precede dropUnpreservedFamilies
+				r.retireSessionLocked(old, errReplaced) // must precede dropUnpreservedFamilies
 			}
 			old.conn.Close() //nolint:errcheck // Its conversation sees the read error.
 		}
@@ -198,8 +198,8 @@ func (r *Router) begin(s *session) {
 	s.info.Up = time.Now()
 	r.sessions = append(r.sessions, s.info)
 	r.live[s.info.ID] = s
-	r.resume(s)
-	for _, route := range r.own {
+	r.dropUnpreservedFamilies(s)
+	for _, route := range r.originated {
 		if !s.carries(&route) {
 			continue
 		}
@@ -208,9 +208,9 @@ func (r *Router) begin(s *session) {
 		}
 	}
 	if r.cfg.Restart > 0 && !r.cfg.NoEndOfRIB {
-		s.endMarkers()
+		s.sendEndOfRIB()
 	}
-	r.tell(s.info)
+	r.notifySessionChange(s.info)
 }
 
 // errReplaced is the cause recorded for a session whose neighbour has opened a new one.
@@ -218,15 +218,15 @@ var errReplaced = errors.New("the neighbour opened another session")
 
 // retireSession records that s has ended, and removes its routes unless graceful restart retains
 // them.
-func (r *Router) finish(s *session, why error) {
+func (r *Router) retireSession(s *session, cause error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.retire(s, why)
+	r.retireSessionLocked(s, cause)
 }
 
 // retireSessionLocked is like retireSession, but the caller must hold r.mu. Repeated calls for a
 // session do nothing.
-func (r *Router) retire(s *session, why error) {
+func (r *Router) retireSessionLocked(s *session, cause error) {
 	if s.retired {
 		return
 	}
@@ -234,19 +234,19 @@ func (r *Router) retire(s *session, why error) {
 	now := time.Now()
 	delete(r.live, s.info.ID)
 	s.info.Down = now
-	s.info.Why = why.Error()
-	if r.keeps(s, why) {
-		r.keep(s, why)
+	s.info.Why = cause.Error()
+	if r.shouldRetainRoutes(s, cause) {
+		r.retainRoutes(s, cause)
 	} else {
-		r.forgetWhere(s.info.ID, func(*Route) bool { return true })
+		r.removeRoutesWhere(s.info.ID, func(*Route) bool { return true })
 	}
 	r.sessions[s.info.ID-1] = s.info
-	r.tell(s.info)
+	r.notifySessionChange(s.info)
 }
 
 // applyUpdate applies an UPDATE received on s to the table and the history, and calls
 // Config.OnUpdate. length is the size of the message in octets.
-func (r *Router) take(s *session, u update, length int) {
+func (r *Router) applyUpdate(s *session, u updateMessage, length int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := time.Now()
@@ -255,18 +255,18 @@ func (r *Router) take(s *session, u update, length int) {
 		return // A newer session has replaced s.
 	}
 	if r.cfg.Forgets {
-		r.heard += uint64(len(u.routes) + len(u.keys))
-		r.lost += uint64(len(u.withdrawn))
+		r.announcedCount += uint64(len(u.routes) + len(u.keys))
+		r.withdrawnCount += uint64(len(u.withdrawn))
 		if r.cfg.OnUpdate != nil {
 			r.cfg.OnUpdate(Update{Seq: r.seq, At: now, Session: s.info.ID, Length: length, Announced: u.routes, Keys: u.keys, Withdrawn: u.withdrawn}, r.table)
 		}
-		r.notify()
+		r.wakeWaiters()
 		return
 	}
 	for _, k := range u.withdrawn {
-		r.lost++
+		r.withdrawnCount++
 		if _, ok := r.table.routes[k][s.info.ID]; ok {
-			r.forget(k, s.info.ID, r.seq, now)
+			r.removeRoute(k, s.info.ID, r.seq, now)
 		}
 	}
 	for i := range u.routes {
@@ -282,9 +282,9 @@ func (r *Router) take(s *session, u update, length int) {
 		}
 		paths[s.info.ID] = *route
 		r.history.add(route.Key, Change{At: now, Seq: r.seq, Session: s.info.ID, Announce: true})
-		r.heard++
+		r.announcedCount++
 	}
-	r.renewed(s, &u)
+	r.dropSupersededRoutes(s, &u)
 	ev := Update{
 		Seq: r.seq, At: now, Session: s.info.ID, Length: length,
 		Announced: u.routes, Withdrawn: u.withdrawn, EndOfRIB: u.endOfRIB, EndOfUnicast: u.endOfUnicast,
@@ -295,7 +295,7 @@ func (r *Router) take(s *session, u update, length int) {
 	if r.cfg.OnUpdate != nil {
 		r.cfg.OnUpdate(ev, r.table)
 	}
-	r.notify()
+	r.wakeWaiters()
 }
 
 // overLimit reports whether s has more routes of one family than Config.Limit allows. If so and
@@ -317,7 +317,7 @@ func (r *Router) overLimit(s *session) bool {
 			continue
 		}
 		if r.cfg.TellsLimit {
-			s.says = binary.BigEndian.AppendUint32([]byte{0, byte(f), 133}, uint32(most))
+			s.notificationData = binary.BigEndian.AppendUint32([]byte{0, byte(f), 133}, uint32(most))
 		}
 		return true
 	}
@@ -326,7 +326,7 @@ func (r *Router) overLimit(s *session) bool {
 
 // removeRoute removes the route for k that session id announced, and records the loss in the
 // history. The caller must hold r.mu.
-func (r *Router) forget(k flowspec.Key, id SessionID, seq uint64, now time.Time) {
+func (r *Router) removeRoute(k flowspec.Key, id SessionID, seq uint64, now time.Time) {
 	delete(r.table.routes[k], id)
 	if len(r.table.routes[k]) == 0 {
 		delete(r.table.routes, k)
@@ -337,16 +337,16 @@ func (r *Router) forget(k flowspec.Key, id SessionID, seq uint64, now time.Time)
 // send queues a message.
 func (s *session) send(kind byte, body []byte) {
 	s.mu.Lock()
-	s.queue = append(s.queue, message(kind, body))
+	s.queue = append(s.queue, marshalMessage(kind, body))
 	s.mu.Unlock()
 	select {
-	case s.more <- struct{}{}:
+	case s.queued <- struct{}{}:
 	default:
 	}
 }
 
 // writeLoop writes the queued messages to the connection until stop is called.
-func (s *session) write() {
+func (s *session) writeLoop() {
 	for {
 		s.mu.Lock()
 		queue := s.queue
@@ -362,14 +362,14 @@ func (s *session) write() {
 			}
 		}
 		select {
-		case <-s.more:
-		case <-s.over:
+		case <-s.queued:
+		case <-s.done:
 			return
 		}
 	}
 }
 
-func (s *session) keepAlive(every time.Duration) {
+func (s *session) sendKeepalives(every time.Duration) {
 	if every == 0 {
 		return
 	}
@@ -379,17 +379,17 @@ func (s *session) keepAlive(every time.Duration) {
 		select {
 		case <-t.C:
 			s.send(typeKeepalive, nil)
-		case <-s.over:
+		case <-s.done:
 			return
 		}
 	}
 }
 
 // closeWithNotification sends a NOTIFICATION and closes the connection.
-func (s *session) end(n Notification) error {
+func (s *session) closeWithNotification(n Notification) error {
 	// The previous write deadline may have passed. If setting it fails, the write fails too.
 	_ = s.conn.SetWriteDeadline(time.Now().Add(writeTimeout))
-	_, err := s.conn.Write(message(typeNotification, append([]byte{n.Code, n.Subcode}, s.says...)))
+	_, err := s.conn.Write(marshalMessage(typeNotification, append([]byte{n.Code, n.Subcode}, s.notificationData...)))
 	// The connection may already be closed, because the peer disconnects on a NOTIFICATION.
 	if closing := s.conn.Close(); !errors.Is(closing, net.ErrClosed) {
 		err = errors.Join(err, closing)
@@ -398,7 +398,7 @@ func (s *session) end(n Notification) error {
 }
 
 // stop closes the connection and stops the session's writer and keepalive goroutines.
-func (s *session) finish() {
-	close(s.over)
+func (s *session) stop() {
+	close(s.done)
 	s.conn.Close() //nolint:errcheck // It may be closed already.
 }

@@ -70,7 +70,7 @@ func (t Table) Paths(k flowspec.Key) []Route {
 	for _, r := range t.routes[k] {
 		out = append(out, r)
 	}
-	slices.SortFunc(out, compare)
+	slices.SortFunc(out, comparePaths)
 	return out
 }
 
@@ -118,7 +118,7 @@ func (t Table) clone() Table {
 //
 // The distance to the next hop (e) does not apply, because FlowSpec has no next hop. Many routers
 // prefer the oldest eBGP path before (f). This one does not, so that results are reproducible.
-func compare(a, b Route) int {
+func comparePaths(a, b Route) int {
 	med := 0
 	if neighbourAS(a) == neighbourAS(b) {
 		med = cmp.Compare(a.MED, b.MED)

@@ -57,7 +57,7 @@ func eachPrefix(family flowspec.Family, b []byte, f func(netip.Prefix)) error {
 }
 
 // withPrefix returns a unicast route to p with the path attributes of r.
-func (r Route) to(p netip.Prefix) Route {
+func (r Route) withPrefix(p netip.Prefix) Route {
 	r.Unicast = true
 	r.Prefix = p
 	r.Key = unicastKey(p)

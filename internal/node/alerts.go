@@ -44,8 +44,8 @@ func readAlerts(s *strict.Section, secrets map[string]string, server Mail) Alert
 	if !ok {
 		return Alerts{}
 	}
-	a := Alerts{Token: secretIn(sub, "token", secrets), MaxThrough: 100 * incident.DefaultMaxThrough, MaxLoss: 100 * analyzer.DefaultMaxLoss}
-	switch a.User, a.Secret = sub.Text("user"), secretIn(sub, "secret", secrets); {
+	a := Alerts{Token: readSecretName(sub, "token", secrets), MaxThrough: 100 * incident.DefaultMaxThrough, MaxLoss: 100 * analyzer.DefaultMaxLoss}
+	switch a.User, a.Secret = sub.Text("user"), readSecretName(sub, "secret", secrets); {
 	case (a.User == "") != (a.Secret == ""):
 		sub.Bad("user", "and secret go together; write both, or neither")
 	case a.User != "" && a.Token != "":
@@ -67,7 +67,7 @@ func readAlerts(s *strict.Section, secrets map[string]string, server Mail) Alert
 		a.Alertmanagers = append(a.Alertmanagers, item.Value)
 	}
 	for _, one := range sub.List("webhooks") {
-		w := AlertWebhook{URL: one.Text("url"), Secret: secretIn(one, "secret", secrets)}
+		w := AlertWebhook{URL: one.Text("url"), Secret: readSecretName(one, "secret", secrets)}
 		if !isURL(w.URL) {
 			one.Bad("url", "is not an address such as https://ops.example.net/alerts, without a user")
 		}
@@ -120,7 +120,7 @@ func isURL(text string) bool {
 
 // readSecretName reads the optional secret name at key, and reports a problem if it is not a key of
 // secrets.
-func secretIn(s *strict.Section, key string, secrets map[string]string) string {
+func readSecretName(s *strict.Section, key string, secrets map[string]string) string {
 	name := s.Text(key)
 	if _, ok := secrets[name]; name != "" && !ok {
 		// Do not quote the value in the message, because it may be the secret itself.
@@ -130,29 +130,29 @@ func secretIn(s *strict.Section, key string, secrets map[string]string) string {
 }
 
 // newNotifier returns the notifier that sends alerts to on-call staff, and registers its metric.
-func (w *wiring) notifier(book *incident.Store, detectors *collectorhealth.Registry, mailer *mail.Sender) *notify.Notifier {
+func (w *wiring) newNotifier(incidents *incident.Store, detectors *collectorhealth.Registry, mailer *mail.Sender) *notify.Notifier {
 	cfg := w.n.cfg
 	mailServer := w.mailConfig()
-	to := notify.Config{
+	notifyConfig := notify.Config{
 		Cluster: cfg.Cluster.Name, Node: cfg.Node,
 		MailTo: cfg.Alerts.MailTo, MailSeverity: cfg.Alerts.MailSeverity, MailDomain: mailServer.Domain(),
 	}
 	if cfg.Desk.Listen != "" {
-		to.Pages = w.deskURL()
+		notifyConfig.Pages = w.deskURL()
 	}
 	token, _ := w.n.secret(cfg.Alerts.Token)
 	for _, a := range cfg.Alerts.Alertmanagers {
 		r := notify.Alertmanager(a, token)
 		r.User = cfg.Alerts.User
 		r.Password, _ = w.n.secret(cfg.Alerts.Secret)
-		to.Receivers = append(to.Receivers, r)
+		notifyConfig.Receivers = append(notifyConfig.Receivers, r)
 	}
 	for _, h := range cfg.Alerts.Webhooks {
 		key, _ := w.n.secret(h.Secret)
-		to.Receivers = append(to.Receivers, notify.Receiver{URL: h.URL, Key: key})
+		notifyConfig.Receivers = append(notifyConfig.Receivers, notify.Receiver{URL: h.URL, Key: key})
 	}
-	n := notify.New(to, notify.Deps{
-		Cluster: w.controller, Unready: w.unready, Traffic: book, Logger: w.n.log.With("part", "alerts"),
+	n := notify.New(notifyConfig, notify.Deps{
+		Cluster: w.controller, Unready: w.unreadyReasons, Traffic: incidents, Logger: w.n.log.With("part", "alerts"),
 		Certificates: w.certificateWarnings, MailFailures: mailer.Failures, Collectors: detectors, SendMail: mailServer.Send,
 	})
 	w.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{

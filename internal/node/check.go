@@ -38,29 +38,29 @@ type Finding struct {
 }
 
 // certificateWarningPeriod is how long before a certificate expires Check starts to warn about it.
-const certificateWarning = 30 * 24 * time.Hour
+const certificateWarningPeriod = 30 * 24 * time.Hour
 
 // Check verifies that the resources named in cfg, such as certificates, the data directory,
 // addresses and secrets, are usable on this machine. It does not start the node. It opens ports
 // briefly and leaves no files behind.
 func Check(cfg Config, now time.Time) []Finding {
 	c := &checker{cfg: cfg, now: now}
-	c.identity()
-	c.certificates()
-	c.machine()
-	c.secrets()
-	c.webhooks()
-	c.mail()
-	c.snmp()
-	c.counters()
-	c.desk()
-	c.detection()
-	c.probes()
-	return c.out
+	c.checkMembership()
+	c.checkCertificates()
+	c.checkMachine()
+	c.checkSecrets()
+	c.checkWebhooks()
+	c.checkMail()
+	c.checkSNMP()
+	c.checkPolledRouters()
+	c.checkDesk()
+	c.checkCollectors()
+	c.checkProbes()
+	return c.findings
 }
 
 // checkDesk checks the certificate of the web UI.
-func (c *checker) desk() {
+func (c *checker) checkDesk() {
 	d := c.cfg.Desk
 	if d.Cert == "" {
 		return
@@ -76,31 +76,31 @@ func (c *checker) desk() {
 // ports and speaker socket.
 func CheckMachine(cfg Config) []Finding {
 	c := &checker{cfg: cfg}
-	c.machine()
-	return c.out
+	c.checkMachine()
+	return c.findings
 }
 
-func (c *checker) machine() {
-	c.dataDir()
-	c.addresses()
-	c.bgp()
-	c.speaker()
+func (c *checker) checkMachine() {
+	c.checkDataDir()
+	c.checkListenAddresses()
+	c.checkBGPAddresses()
+	c.checkSpeakerSocket()
 }
 
 // checker collects the findings of the checks on one Config.
 type checker struct {
-	cfg Config
-	now time.Time
-	out []Finding
+	cfg      Config
+	now      time.Time
+	findings []Finding
 }
 
-func (c *checker) add(g Grade, what, format string, args ...any) {
-	c.out = append(c.out, Finding{Grade: g, What: what, Text: fmt.Sprintf(format, args...)})
+func (c *checker) add(g Grade, subject, format string, args ...any) {
+	c.findings = append(c.findings, Finding{Grade: g, What: subject, Text: fmt.Sprintf(format, args...)})
 }
 
 // checkMembership checks that the node listens on the addresses in its member entry, and warns
 // about an even number of members.
-func (c *checker) identity() {
+func (c *checker) checkMembership() {
 	if len(c.cfg.Cluster.Members) == 0 {
 		c.add(Good, "node", "%s, alone", c.cfg.Node)
 		return
@@ -111,10 +111,10 @@ func (c *checker) identity() {
 			others = append(others, m.ID)
 			continue
 		}
-		if !sameOrWildcard(c.cfg.Cluster.Raft, m.Raft) {
+		if !listensOn(c.cfg.Cluster.Raft, m.Raft) {
 			c.add(Caution, "cluster.raft", "listens on %s, but the others connect to %s", c.cfg.Cluster.Raft, m.Raft)
 		}
-		if !sameOrWildcard(c.cfg.API, m.API) {
+		if !listensOn(c.cfg.API, m.API) {
 			c.add(Caution, "api", "listens on %s, but the others connect to %s", c.cfg.API, m.API)
 		}
 	}
@@ -130,17 +130,17 @@ func (c *checker) identity() {
 
 // listensOn reports whether a listener on listen accepts connections to advertised: the ports are
 // equal, and the host is equal or a wildcard. It does not resolve names.
-func sameOrWildcard(listen, called string) bool {
+func listensOn(listen, advertised string) bool {
 	lh, lp, _ := net.SplitHostPort(listen)
-	ch, cp, _ := net.SplitHostPort(called)
+	ch, cp, _ := net.SplitHostPort(advertised)
 	if a, err := netip.ParseAddr(lh); lh == "" || err == nil && a.IsUnspecified() {
 		return lp == cp
 	}
 	return lh == ch && lp == cp
 }
 
-func (c *checker) certificates() {
-	f := c.cfg.files()
+func (c *checker) checkCertificates() {
+	f := c.cfg.certificateFiles()
 	if c.cfg.ownsPKI() {
 		if _, err := os.Stat(f.Cert); err != nil {
 			c.add(Good, "tls", "no certificates named: the first start makes them in %s", filepath.Join(c.cfg.DataDir, "pki"))
@@ -160,13 +160,13 @@ func (c *checker) certificates() {
 	switch _, err := cert.Leaf.Verify(x509.VerifyOptions{Roots: pool, CurrentTime: c.now, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}}); {
 	case err != nil:
 		c.add(Bad, "tls", "%q is not accepted by the authority %q: %s", f.Cert, f.CA, err)
-	case left < certificateWarning:
+	case left < certificateWarningPeriod:
 		c.add(Caution, "tls", "%s, ends on %s", id, cert.Leaf.NotAfter.Format(time.DateOnly))
 	default:
 		c.add(Good, "tls", "%s, valid until %s", id, cert.Leaf.NotAfter.Format(time.DateOnly))
 	}
 	if !c.cfg.ownsPKI() { // The node reissues its own at startup.
-		c.names(cert.Leaf, id)
+		c.checkCertificateHosts(cert.Leaf, id)
 	}
 	if info, err := os.Stat(f.Key); err == nil && info.Mode().Perm()&0o077 != 0 {
 		c.add(Caution, "tls.key", "%q can be read by others (mode %o); chmod 600 it", f.Key, info.Mode().Perm())
@@ -175,18 +175,18 @@ func (c *checker) certificates() {
 
 // checkCertificateHosts checks that cert is valid for the hosts at which other nodes or clients
 // connect to this node.
-func (c *checker) names(cert *x509.Certificate, id auth.Identity) {
-	called := []string{c.cfg.API}
-	grade, who := Caution, "clients" // Clients may use a different host name.
+func (c *checker) checkCertificateHosts(cert *x509.Certificate, id auth.Identity) {
+	addresses := []string{c.cfg.API}
+	grade, callers := Caution, "clients" // Clients may use a different host name.
 	for _, m := range c.cfg.Cluster.Members {
 		if m.ID == c.cfg.Node {
-			called = []string{m.API, m.Raft}
+			addresses = []string{m.API, m.Raft}
 			grade = Bad
-			who = "the others"
+			callers = "the others"
 		}
 	}
 	seen := map[string]bool{}
-	for _, a := range called {
+	for _, a := range addresses {
 		host, _, _ := net.SplitHostPort(a)
 		ip, err := netip.ParseAddr(host)
 		isWildcard := host == "" || err == nil && ip.IsUnspecified()
@@ -195,12 +195,12 @@ func (c *checker) names(cert *x509.Certificate, id auth.Identity) {
 		}
 		seen[host] = true
 		if err := cert.VerifyHostname(host); err != nil {
-			c.add(grade, "tls.cert", "the certificate of %s is not valid for %q, where %s connect to it: issue it with --host %s", id, host, who, host)
+			c.add(grade, "tls.cert", "the certificate of %s is not valid for %q, where %s connect to it: issue it with --host %s", id, host, callers, host)
 		}
 	}
 }
 
-func (c *checker) dataDir() {
+func (c *checker) checkDataDir() {
 	dir := c.cfg.DataDir
 	info, err := os.Stat(dir)
 	switch {
@@ -210,7 +210,7 @@ func (c *checker) dataDir() {
 			parent = filepath.Dir(parent)
 			_, err = os.Stat(parent)
 		}
-		if err := writable(parent); err != nil {
+		if err := checkWritable(parent); err != nil {
 			c.add(Bad, "data_dir", "%q does not exist and cannot be made: %s", dir, err)
 			return
 		}
@@ -220,7 +220,7 @@ func (c *checker) dataDir() {
 	case !info.IsDir():
 		c.add(Bad, "data_dir", "%q is not a directory", dir)
 	default:
-		if err := writable(dir); err != nil {
+		if err := checkWritable(dir); err != nil {
 			c.add(Bad, "data_dir", "cannot write to %q: %s", dir, err)
 			return
 		}
@@ -228,7 +228,7 @@ func (c *checker) dataDir() {
 	}
 }
 
-func writable(dir string) error {
+func checkWritable(dir string) error {
 	f, err := os.CreateTemp(dir, ".tidegate-check-*")
 	if err != nil {
 		return err
@@ -236,7 +236,7 @@ func writable(dir string) error {
 	return errors.Join(f.Close(), os.Remove(f.Name()))
 }
 
-func (c *checker) addresses() {
+func (c *checker) checkListenAddresses() {
 	list := []struct{ key, address string }{{"api", c.cfg.API}, {"http", c.cfg.HTTP}}
 	if len(c.cfg.Cluster.Members) > 0 {
 		list = append(list, struct{ key, address string }{"cluster.raft", c.cfg.Cluster.Raft})
@@ -253,7 +253,7 @@ func (c *checker) addresses() {
 		case errors.Is(err, syscall.EADDRINUSE):
 			c.add(Caution, a.key, "%s is in use: does this node run already?", a.address)
 		case err != nil:
-			c.add(Bad, a.key, "cannot open %s: %s", a.address, unopened(a.address, err))
+			c.add(Bad, a.key, "cannot open %s: %s", a.address, explainListenError(a.address, err))
 		default:
 			_ = l.Close() // The listener was just a test.
 			c.add(Good, a.key, "%s", a.address)
@@ -277,14 +277,14 @@ func CheckAddress(a netip.Addr) error {
 
 // explainListenError replaces err with a clearer error if listening failed because address does not
 // belong to this machine.
-func unopened(address string, err error) error {
+func explainListenError(address string, err error) error {
 	if a, parseErr := netip.ParseAddrPort(address); parseErr == nil && errors.Is(err, syscall.EADDRNOTAVAIL) {
 		return CheckAddress(a.Addr())
 	}
 	return err
 }
 
-func (c *checker) bgp() {
+func (c *checker) checkBGPAddresses() {
 	b := c.cfg.BGP
 	good := true
 	for _, a := range []struct {
@@ -313,14 +313,14 @@ func (c *checker) bgp() {
 
 // checkSpeakerSocket checks that the speaker's socket can be created. The data directory itself is
 // checked by checkDataDir.
-func (c *checker) speaker() {
+func (c *checker) checkSpeakerSocket() {
 	path := c.cfg.SpeakerSocket()
 	if err := remote.CheckPath(path); err != nil {
 		c.add(Bad, "speaker.socket", "%s", err)
 		return
 	}
 	if dir := filepath.Dir(path); dir != filepath.Clean(c.cfg.DataDir) {
-		if err := writable(dir); err != nil {
+		if err := checkWritable(dir); err != nil {
 			c.add(Bad, "speaker.socket", "cannot write to %q: %s", dir, err)
 			return
 		}
@@ -328,7 +328,7 @@ func (c *checker) speaker() {
 	c.add(Good, "speaker.socket", "%s", path)
 }
 
-func (c *checker) secrets() {
+func (c *checker) checkSecrets() {
 	names := make([]string, 0, len(c.cfg.Secrets))
 	for name := range c.cfg.Secrets {
 		names = append(names, name)
@@ -349,9 +349,9 @@ func (c *checker) secrets() {
 }
 
 // checkWebhooks checks that the secret of each webhook is usable.
-func (c *checker) webhooks() {
+func (c *checker) checkWebhooks() {
 	for i, w := range c.cfg.REST.Webhooks {
-		what := fmt.Sprintf("rest.webhooks[%d]", i)
+		subject := fmt.Sprintf("rest.webhooks[%d]", i)
 		if w.SecretName != "" {
 			secrets, err := readSecretFiles(map[string]string{w.SecretName: c.cfg.Secrets[w.SecretName]})
 			if err != nil {
@@ -360,9 +360,9 @@ func (c *checker) webhooks() {
 			w.Secret = secrets[w.SecretName]
 		}
 		if err := webhook.CheckSecret(w.Hook); err != nil {
-			c.add(Bad, what, "%s: %s", w.Name, err)
+			c.add(Bad, subject, "%s: %s", w.Name, err)
 			continue
 		}
-		c.add(Good, what, "%s, for detector/%s", w.Name, w.Source)
+		c.add(Good, subject, "%s, for detector/%s", w.Name, w.Source)
 	}
 }

@@ -12,7 +12,7 @@ import (
 // readBootClock reads CLOCK_BOOTTIME. This clock does not step and keeps running during suspend, so
 // a suspend does not extend a rule's lifetime. It is available on every Linux version that Go
 // supports.
-func elapsed() wanted.Instant {
+func readBootClock() wanted.Instant {
 	var ts unix.Timespec
 	_ = unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts) // checked once by newElapsedClock
 	return wanted.Instant(ts.Sec)*wanted.Instant(time.Second) + wanted.Instant(ts.Nsec)
@@ -20,10 +20,10 @@ func elapsed() wanted.Instant {
 
 // newElapsedClock returns a function that reads the boot-time monotonic clock, after verifying that
 // the clock is available.
-func newElapsed() (func() wanted.Instant, error) {
+func newElapsedClock() (func() wanted.Instant, error) {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts); err != nil {
 		return nil, fmt.Errorf("cannot read the boot clock: %w", err)
 	}
-	return elapsed, nil
+	return readBootClock, nil
 }

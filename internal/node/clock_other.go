@@ -10,7 +10,7 @@ import (
 
 // newElapsedClock falls back to Go's monotonic clock, which may stop while the machine is
 // suspended. That is sufficient for trying tidegate on systems other than Linux.
-func newElapsed() (func() wanted.Instant, error) {
+func newElapsedClock() (func() wanted.Instant, error) {
 	start := time.Now()
 	return func() wanted.Instant { return wanted.Instant(time.Since(start)) }, nil
 }

@@ -99,10 +99,10 @@ func (c Config) SpeakerSocket() string {
 
 // savedRoutesFile returns the path of the file in which a separate speaker process saves its
 // routes, so that they survive a crash.
-func (c Config) setFile() string { return filepath.Join(c.DataDir, "speaker-set") }
+func (c Config) savedRoutesFile() string { return filepath.Join(c.DataDir, "speaker-set") }
 
 // drainFile returns the path of the file that stores the speaker's drain request.
-func (c Config) outFile() string { return filepath.Join(c.DataDir, "speaker-out.json") }
+func (c Config) drainFile() string { return filepath.Join(c.DataDir, "speaker-out.json") }
 
 // Cluster configures the node's cluster membership. Without Members, the node runs standalone.
 type Cluster struct {
@@ -138,7 +138,7 @@ func (c Config) Single() bool { return len(c.Cluster.Members) <= 1 }
 // ReadConfig reads and validates a node's config file. It returns validation problems as a
 // *strict.Error with one line per problem.
 func ReadConfig(file string) (Config, error) {
-	data, err := readShort(file)
+	data, err := readFileLimited(file)
 	if err != nil {
 		if errors.Is(err, fs.ErrNotExist) {
 			return Config{}, fmt.Errorf("cannot read %q: there is no such file; \"tidegate init\" writes one", file)
@@ -153,24 +153,24 @@ func ReadConfig(file string) (Config, error) {
 }
 
 // maxConfigSize is the maximum size of a config or secret file, in bytes.
-const maxConfig = 1 << 20
+const maxConfigSize = 1 << 20
 
 // readFileLimited reads at most maxConfigSize+1 bytes of a file, so that the caller can detect an
 // oversized file.
-func readShort(name string) ([]byte, error) {
+func readFileLimited(name string) ([]byte, error) {
 	f, err := os.Open(name)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close() //nolint:errcheck // only read
-	return io.ReadAll(io.LimitReader(f, maxConfig+1))
+	return io.ReadAll(io.LimitReader(f, maxConfigSize+1))
 }
 
 // ParseConfig is like ReadConfig, but parses data that was already read from file. It resolves
 // relative paths against dir.
 func ParseConfig(file, dir string, data []byte) (Config, error) {
 	r := strict.NewReader(file)
-	if len(data) > maxConfig {
+	if len(data) > maxConfigSize {
 		r.Problem(nil, "", "the file is longer than 1 MiB; is it a config file?")
 		return Config{}, r.Err()
 	}
@@ -178,19 +178,19 @@ func ParseConfig(file, dir string, data []byte) (Config, error) {
 	if !ok {
 		return Config{}, r.Err()
 	}
-	c := readTop(top, dir)
+	c := readTopLevel(top, dir)
 	if err := r.Err(); err != nil {
 		return Config{}, err
 	}
 	return c, nil
 }
 
-func readTop(s *strict.Section, dir string) Config {
+func readTopLevel(s *strict.Section, dir string) Config {
 	c := Config{
-		Node:    nameIn(s, "node"),
-		DataDir: within(dir, s.Text("data_dir")),
-		API:     addressIn(s, "api", DefaultAPI),
-		HTTP:    addressIn(s, "http", DefaultHTTP),
+		Node:    readName(s, "node"),
+		DataDir: resolvePath(dir, s.Text("data_dir")),
+		API:     readListenAddress(s, "api", DefaultAPI),
+		HTTP:    readListenAddress(s, "http", DefaultHTTP),
 	}
 	if c.DataDir == "" {
 		s.Bad("data_dir", "is missing; write the directory that this node keeps its log in, e.g. /var/lib/tidegate")
@@ -225,7 +225,7 @@ func readTop(s *strict.Section, dir string) Config {
 	c.SNMP = readSNMP(s, c.Secrets)
 	c.Counters = readCounters(s, dir, c.Secrets, c.SNMP)
 	c.Probes = readProbes(s)
-	distinct(s, c)
+	validateDistinctAddresses(s, c)
 	c.Log = readLog(s)
 	c.Limits = readLimits(s)
 	s.Done()
@@ -238,7 +238,7 @@ func readSpeaker(s *strict.Section, dir string) Speaker {
 	if !ok {
 		return out
 	}
-	out.Socket = within(dir, sub.Text("socket"))
+	out.Socket = resolvePath(dir, sub.Text("socket"))
 	switch text := sub.Text("process"); text {
 	case "", string(Supervised):
 	case string(External):
@@ -254,7 +254,7 @@ func readSpeaker(s *strict.Section, dir string) Speaker {
 
 // validateDistinctAddresses reports a problem if two of the api, http, rest and desk listeners have
 // the same address.
-func distinct(s *strict.Section, c Config) {
+func validateDistinctAddresses(s *strict.Section, c Config) {
 	if c.API == c.HTTP && c.API != "" {
 		s.Bad("http", "is the same address as api, %s", c.API)
 	}
@@ -267,7 +267,7 @@ func distinct(s *strict.Section, c Config) {
 }
 
 func readTLS(s *strict.Section, dir string) TLSFiles {
-	t := TLSFiles{CA: within(dir, s.Text("ca")), Cert: within(dir, s.Text("cert")), Key: within(dir, s.Text("key"))}
+	t := TLSFiles{CA: resolvePath(dir, s.Text("ca")), Cert: resolvePath(dir, s.Text("cert")), Key: resolvePath(dir, s.Text("key"))}
 	for _, f := range []struct{ key, value string }{{"ca", t.CA}, {"cert", t.Cert}, {"key", t.Key}} {
 		if f.value == "" {
 			s.Bad(f.key, "is missing; tls needs ca, cert and key, or leave tls out on a single node")
@@ -275,7 +275,7 @@ func readTLS(s *strict.Section, dir string) TLSFiles {
 	}
 	if sub, ok := s.Sub("trust"); ok {
 		t.Trust = auth.Trust{
-			Members: within(dir, sub.Text("members")), Detectors: within(dir, sub.Text("detectors")), People: within(dir, sub.Text("people")),
+			Members: resolvePath(dir, sub.Text("members")), Detectors: resolvePath(dir, sub.Text("detectors")), People: resolvePath(dir, sub.Text("people")),
 		}
 		sub.Done()
 	}
@@ -293,9 +293,9 @@ func readBGP(s *strict.Section) BGP {
 		s.Bad("asn", "must be an autonomous system number from 1 to 4294967295")
 	}
 	b.ASN = flowspec.ASN(asn)
-	b.LocalAddress, b.LocalIPv6 = sourcesIn(s, "local_address")
-	b.RTBHAddress, b.RTBHIPv6 = sourcesIn(s, "rtbh_address")
-	b.UpstreamAddress, b.UpstreamIPv6 = sourcesIn(s, "upstream_address")
+	b.LocalAddress, b.LocalIPv6 = readSourceAddresses(s, "local_address")
+	b.RTBHAddress, b.RTBHIPv6 = readSourceAddresses(s, "rtbh_address")
+	b.UpstreamAddress, b.UpstreamIPv6 = readSourceAddresses(s, "upstream_address")
 	text := s.Text("router_id")
 	if text == "" && b.LocalAddress.Is4() {
 		text = b.LocalAddress.String()
@@ -311,7 +311,7 @@ func readBGP(s *strict.Section) BGP {
 
 // readSourceAddresses reads a source address of either family from key, and an additional IPv6
 // address from key with the suffix _ipv6.
-func sourcesIn(s *strict.Section, key string) (either, six netip.Addr) {
+func readSourceAddresses(s *strict.Section, key string) (either, ipv6 netip.Addr) {
 	read := func(key string) netip.Addr {
 		text := s.Text(key)
 		if text == "" {
@@ -323,14 +323,14 @@ func sourcesIn(s *strict.Section, key string) (either, six netip.Addr) {
 		}
 		return a
 	}
-	either, six = read(key), read(key+"_ipv6")
+	either, ipv6 = read(key), read(key+"_ipv6")
 	switch {
-	case six.Is4():
-		s.Bad(key+"_ipv6", "%s is an IPv4 address; write it under %s", six, key)
-	case six.IsValid() && either.Is6():
+	case ipv6.Is4():
+		s.Bad(key+"_ipv6", "%s is an IPv4 address; write it under %s", ipv6, key)
+	case ipv6.IsValid() && either.Is6():
 		s.Bad(key+"_ipv6", "%s has an IPv6 address already; write the IPv4 address there, or leave one of the two out", key)
 	}
-	return either, six
+	return either, ipv6
 }
 
 func readSecrets(s *strict.Section, dir string) map[string]string {
@@ -345,13 +345,13 @@ func readSecrets(s *strict.Section, dir string) map[string]string {
 			sub.Bad(name, "must be the path of a file that holds the secret")
 			continue
 		}
-		out[name] = within(dir, path)
+		out[name] = resolvePath(dir, path)
 	}
 	return out
 }
 
 func readCluster(s *strict.Section, self string) Cluster {
-	c := Cluster{Name: nameIn(s, "name"), Raft: addressIn(s, "raft", "")}
+	c := Cluster{Name: readName(s, "name"), Raft: readListenAddress(s, "raft", "")}
 	if strings.HasSuffix(c.Raft, ":0") {
 		s.Bad("raft", "%q has no port; write the one at which members has this node", c.Raft)
 	}
@@ -368,7 +368,7 @@ func readCluster(s *strict.Section, self string) Cluster {
 		seen[key+value] = m.Path()
 	}
 	for _, m := range s.List("members") {
-		member := Member{ID: nameIn(m, "id"), Raft: calledIn(m, "raft"), API: calledIn(m, "api")}
+		member := Member{ID: readName(m, "id"), Raft: readMemberAddress(m, "raft"), API: readMemberAddress(m, "api")}
 		once(m, "id", member.ID)
 		once(m, "raft", member.Raft)
 		once(m, "api", member.API)
@@ -429,7 +429,7 @@ func readLog(s *strict.Section) Log {
 }
 
 // readName reads a required name, and validates that it can be used in a certificate.
-func nameIn(s *strict.Section, key string) string {
+func readName(s *strict.Section, key string) string {
 	text := s.Text(key)
 	switch {
 	case text == "":
@@ -444,7 +444,7 @@ func nameIn(s *strict.Section, key string) string {
 
 // readListenAddress reads a listen address as host:port. If byDefault is empty, the key is
 // required.
-func addressIn(s *strict.Section, key, byDefault string) string {
+func readListenAddress(s *strict.Section, key, byDefault string) string {
 	text := s.Text(key)
 	if text == "" {
 		text = byDefault
@@ -453,14 +453,14 @@ func addressIn(s *strict.Section, key, byDefault string) string {
 		s.Bad(key, "is missing; write host:port")
 		return ""
 	}
-	if err := checkAddress(text); err != nil {
+	if err := validateHostPort(text); err != nil {
 		s.Bad(key, "%s", err)
 	}
 	return text
 }
 
 // readMemberAddress reads the required host:port at which the other nodes connect to a member.
-func calledIn(s *strict.Section, key string) string {
+func readMemberAddress(s *strict.Section, key string) string {
 	text := s.Text(key)
 	if text == "" {
 		s.Bad(key, "is missing; write host:port, as the other nodes reach it")
@@ -470,7 +470,7 @@ func calledIn(s *strict.Section, key string) string {
 	return text
 }
 
-func checkAddress(text string) error {
+func validateHostPort(text string) error {
 	host, port, err := net.SplitHostPort(text)
 	if err != nil {
 		return fmt.Errorf("%q is not host:port, e.g. 127.0.0.1:7400 or [::1]:7400", text)
@@ -484,4 +484,4 @@ func checkAddress(text string) error {
 }
 
 // resolvePath resolves a relative path against dir.
-func within(dir, path string) string { return strict.Path(dir, path) }
+func resolvePath(dir, path string) string { return strict.Path(dir, path) }

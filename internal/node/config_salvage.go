@@ -11,8 +11,8 @@ import (
 // for the rest. It lets commands find a node that is still running. The result must not be used to
 // start a node.
 func SalvageConfig(file string) (cfg Config, ok bool) {
-	data, err := readShort(file)
-	if err != nil || len(data) > maxConfig {
+	data, err := readFileLimited(file)
+	if err != nil || len(data) > maxConfigSize {
 		return Config{}, false
 	}
 	dir, err := filepath.Abs(filepath.Dir(file))
@@ -26,7 +26,7 @@ func SalvageConfig(file string) (cfg Config, ok bool) {
 	if !ok {
 		return Config{}, false
 	}
-	return readTop(top, dir), true
+	return readTopLevel(top, dir), true
 }
 
 // validSections returns the top-level sections of a YAML file that have no syntax error.

@@ -17,7 +17,7 @@ import (
 
 // newCounterPoller returns the poller of the routers' FlowSpec counters, and its dependencies,
 // whose store and clock the API shares.
-func (w *wiring) counterPoller() (counters.Deps, *counters.Poller, error) {
+func (w *wiring) newCounterPoller() (counters.Deps, *counters.Poller, error) {
 	start := time.Now()
 	deps := counters.Deps{
 		Store: &counters.Store{}, State: w.controller.State, Elapsed: func() time.Duration { return time.Since(start) }, Logger: w.n.log.With("part", "counters"),
@@ -41,7 +41,7 @@ func (c Config) CounterTarget(name string) (counters.Target, error) {
 		if names = append(names, r.Name); r.Name != name {
 			continue
 		}
-		secrets, err := c.secretsOf(r)
+		secrets, err := c.readRouterSecrets(r)
 		if err != nil {
 			return counters.Target{}, err
 		}
@@ -51,7 +51,7 @@ func (c Config) CounterTarget(name string) (counters.Target, error) {
 }
 
 // readRouterSecrets reads the secret files that are needed to poll r.
-func (c Config) secretsOf(r PolledRouter) (map[string]string, error) {
+func (c Config) readRouterSecrets(r PolledRouter) (map[string]string, error) {
 	files := map[string]string{}
 	for _, name := range []string{r.SNMP.CommunitySecret, r.SNMP.PasswordSecret, r.SNMP.PrivacySecret, r.GNMI.PasswordSecret} {
 		if name != "" {
@@ -77,10 +77,10 @@ func (c Counters) targets(secrets map[string]string) ([]counters.Target, error) 
 func (r PolledRouter) target(secrets map[string]string) (counters.Target, error) {
 	t := counters.Target{Router: r.Name, Via: r.Via, Kind: r.Reader, Address: r.Address.String()}
 	if r.Reader == junosSNMP {
-		t.Reader = snmp.NewJunos(r.SNMP.with(secrets), r.Address, r.VRF)
+		t.Reader = snmp.NewJunos(r.SNMP.clientConfig(secrets), r.Address, r.VRF)
 		return t, nil
 	}
-	c, err := r.GNMI.with(secrets)
+	c, err := r.GNMI.clientConfig(secrets)
 	if err != nil {
 		return t, fmt.Errorf("cannot poll router %q: %w", r.Name, err)
 	}
@@ -90,7 +90,7 @@ func (r PolledRouter) target(secrets map[string]string) (counters.Target, error)
 
 // clientConfig returns the gNMI client configuration, with the password resolved and the
 // certificates loaded.
-func (c GNMI) with(secrets map[string]string) (gnmi.Config, error) {
+func (c GNMI) clientConfig(secrets map[string]string) (gnmi.Config, error) {
 	out := gnmi.Config{User: c.User, Password: secrets[c.PasswordSecret], ServerName: c.ServerName, Plaintext: c.Plaintext}
 	if strings.ContainsFunc(out.Password, func(c rune) bool { return c != ' ' && notVisibleASCII(c) }) {
 		return out, fmt.Errorf("%w: gNMI can only send printable ASCII, and secret %q has other characters", ErrSecret, c.PasswordSecret)
@@ -105,7 +105,7 @@ func (c GNMI) with(secrets map[string]string) (gnmi.Config, error) {
 	if c.CA == "" {
 		return out, nil
 	}
-	data, err := readShort(c.CA)
+	data, err := readFileLimited(c.CA)
 	if err != nil {
 		return out, fmt.Errorf("%w: cannot read gnmi.ca: %w", ErrTLS, err)
 	}
@@ -127,21 +127,21 @@ func (c GNMI) with(secrets map[string]string) (gnmi.Config, error) {
 
 // checkPolledRouters checks the secret and certificate files of each polled router, without
 // contacting the routers.
-func (c *checker) counters() {
+func (c *checker) checkPolledRouters() {
 	checked := []SNMP{c.cfg.SNMP}
 	for _, r := range c.cfg.Counters.Routers {
-		what := "counters." + r.Name
+		subject := "counters." + r.Name
 		switch _, err := c.cfg.CounterTarget(r.Name); {
 		case err != nil:
-			c.add(Bad, what, "%s", err)
+			c.add(Bad, subject, "%s", err)
 		case r.GNMI.Plaintext:
-			c.add(Caution, what, "%s at %s sends its password without TLS", r.Reader, r.Address)
+			c.add(Caution, subject, "%s at %s sends its password without TLS", r.Reader, r.Address)
 		default:
-			c.add(Good, what, "%s at %s (untested on hardware); try it with tidegate router record %s", r.Reader, r.Address, r.Name)
+			c.add(Good, subject, "%s at %s (untested on hardware); try it with tidegate router record %s", r.Reader, r.Address, r.Name)
 		}
 		if !slices.Contains(checked, r.SNMP) {
 			checked = append(checked, r.SNMP)
-			c.snmpSection(what+".snmp", r.SNMP)
+			c.checkSNMPSection(subject+".snmp", r.SNMP)
 		}
 	}
 }

@@ -84,7 +84,7 @@ func readCounters(s *strict.Section, dir string, secrets map[string]string, snmp
 
 func readPolledRouter(s *strict.Section, dir string, secrets map[string]string, snmp SNMP, gnmi GNMI) PolledRouter {
 	r := PolledRouter{
-		Name: nameIn(s, "name"), Via: s.Text("via"), Reader: s.Text("reader"), VRF: s.Text("vrf"), SNMP: readSNMP(s, secrets), GNMI: readGNMI(s, dir, secrets),
+		Name: readName(s, "name"), Via: s.Text("via"), Reader: s.Text("reader"), VRF: s.Text("vrf"), SNMP: readSNMP(s, secrets), GNMI: readGNMI(s, dir, secrets),
 	}
 	port := uint16(161)
 	switch r.Reader {
@@ -131,8 +131,8 @@ func readGNMI(s *strict.Section, dir string, secrets map[string]string) GNMI {
 		return GNMI{}
 	}
 	c := GNMI{
-		User: sub.Text("user"), PasswordSecret: secretIn(sub, "password_secret", secrets), CA: within(dir, sub.Text("ca")), ServerName: sub.Text("server_name"),
-		Cert: within(dir, sub.Text("cert")), Key: within(dir, sub.Text("key")),
+		User: sub.Text("user"), PasswordSecret: readSecretName(sub, "password_secret", secrets), CA: resolvePath(dir, sub.Text("ca")), ServerName: sub.Text("server_name"),
+		Cert: resolvePath(dir, sub.Text("cert")), Key: resolvePath(dir, sub.Text("key")),
 	}
 	sub.Into("plaintext", &c.Plaintext)
 	switch {

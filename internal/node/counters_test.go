@@ -80,8 +80,8 @@ func TestCheckCounters(t *testing.T) {
 			t.Fatal(err)
 		}
 		c := &checker{cfg: cfg}
-		if c.counters(); len(c.out) != 1 || c.out[0].Grade != want.Grade || !strings.Contains(c.out[0].Text, want.Text) || strings.Contains(c.out[0].Text, "nter2") {
-			t.Errorf("%s: %+v, want %+v", keys, c.out, want)
+		if c.checkPolledRouters(); len(c.findings) != 1 || c.findings[0].Grade != want.Grade || !strings.Contains(c.findings[0].Text, want.Text) || strings.Contains(c.findings[0].Text, "nter2") {
+			t.Errorf("%s: %+v, want %+v", keys, c.findings, want)
 		}
 	}
 }

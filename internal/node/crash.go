@@ -28,8 +28,8 @@ import (
 // identifies the router. It stops connecting to a router that has caused two crashes.
 
 const (
-	crashLimit  = 2              // crashes until a router is quarantined
-	crashMemory = 24 * time.Hour // how long a router's record is kept
+	crashLimit     = 2              // crashes until a router is quarantined
+	crashRetention = 24 * time.Hour // how long a router's record is kept
 )
 
 // crashRecord summarises the speaker crashes that one router has caused.
@@ -42,7 +42,7 @@ type crashRecord struct {
 
 // crashTracker records which router each BGP engine is connected to, and attributes a crash of the
 // previous speaker process to a router.
-type crashWatch struct {
+type crashTracker struct {
 	dir    string
 	log    *slog.Logger
 	output *os.File
@@ -61,12 +61,12 @@ type engineRecord struct {
 // newCrashTracker evaluates the crash report of the previous process, if any, and directs this
 // process's crash output to a file. It logs and skips unreadable files, because they must not
 // prevent announcements.
-func newCrashWatch(dir string, log *slog.Logger, now func() time.Time) (*crashWatch, error) {
-	w := &crashWatch{dir: dir, log: log, crashes: map[netip.Addr]crashRecord{}, engines: map[string]engineRecord{}}
+func newCrashTracker(dir string, log *slog.Logger, now func() time.Time) (*crashTracker, error) {
+	w := &crashTracker{dir: dir, log: log, crashes: map[netip.Addr]crashRecord{}, engines: map[string]engineRecord{}}
 	engines := map[string]engineRecord{}
-	w.read(enginesFile(dir), &engines)
-	w.read(crashesFile(dir), &w.crashes)
-	maps.DeleteFunc(w.crashes, func(_ netip.Addr, r crashRecord) bool { return now().Sub(r.Last) > crashMemory })
+	w.readJSON(enginesFile(dir), &engines)
+	w.readJSON(crashesFile(dir), &w.crashes)
+	maps.DeleteFunc(w.crashes, func(_ netip.Addr, r crashRecord) bool { return now().Sub(r.Last) > crashRetention })
 	text, err := os.ReadFile(crashFile(dir))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		log.Error("cannot read why the last speaker crashed", "err", err)
@@ -75,7 +75,7 @@ func newCrashWatch(dir string, log *slog.Logger, now func() time.Time) (*crashWa
 		if err := atomicfile.Write(lastCrashFile(dir), text); err != nil {
 			log.Error("cannot save the report of the last crash", "err", err)
 		}
-		w.blame(text, engines, now())
+		w.recordCrash(text, engines, now())
 	}
 	if w.output, err = os.OpenFile(crashFile(dir), os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600); err != nil {
 		return nil, fmt.Errorf("cannot record crashes: %w", err)
@@ -90,13 +90,13 @@ func newCrashWatch(dir string, log *slog.Logger, now func() time.Time) (*crashWa
 	return w, nil
 }
 
-func (w *crashWatch) close() {
+func (w *crashTracker) close() {
 	// Router messages cannot cause later crashes, so stop recording. Errors do not matter here.
 	_ = debug.SetCrashOutput(nil, debug.CrashOptions{})
 	_ = w.output.Close()
 }
 
-func (w *crashWatch) read(file string, into any) {
+func (w *crashTracker) readJSON(file string, into any) {
 	data, err := os.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) {
 		return
@@ -109,7 +109,7 @@ func (w *crashWatch) read(file string, into any) {
 	}
 }
 
-func (w *crashWatch) write(file string, v any) {
+func (w *crashTracker) writeJSON(file string, v any) {
 	data, err := json.Marshal(v)
 	if err == nil {
 		err = atomicfile.Write(file, append(data, '\n'))
@@ -121,26 +121,26 @@ func (w *crashWatch) write(file string, v any) {
 
 // recordCrash logs the crash report in text. If a router's message caused the crash, it also
 // updates and saves that router's record.
-func (w *crashWatch) blame(text []byte, engines map[string]engineRecord, now time.Time) {
-	what, engine := parseCrash(text)
-	who, known := engines[engine]
+func (w *crashTracker) recordCrash(text []byte, engines map[string]engineRecord, now time.Time) {
+	summary, engine := parseCrash(text)
+	culprit, known := engines[engine]
 	if !known {
-		w.log.Error("the last speaker crashed, but not by a message of a router", "what", what, "file", lastCrashFile(w.dir))
+		w.log.Error("the last speaker crashed, but not by a message of a router", "what", summary, "file", lastCrashFile(w.dir))
 		return
 	}
-	r := w.crashes[who.Address]
-	r.Router = who.Router
+	r := w.crashes[culprit.Address]
+	r.Router = culprit.Router
 	r.Count = r.Count + 1
 	r.Last = now
-	r.What = what
-	w.crashes[who.Address] = r
-	w.log.Error("the last speaker crashed while it read a message of a router", "router", who.Router, "address", who.Address, "times", r.Count, "what", what, "file", lastCrashFile(w.dir))
-	w.write(crashesFile(w.dir), w.crashes)
+	r.What = summary
+	w.crashes[culprit.Address] = r
+	w.log.Error("the last speaker crashed while it read a message of a router", "router", culprit.Router, "address", culprit.Address, "times", r.Count, "what", summary, "file", lastCrashFile(w.dir))
+	w.writeJSON(crashesFile(w.dir), w.crashes)
 }
 
 // quarantineReason returns why the speaker must not connect to the router at address a, or "" if it
 // may.
-func (w *crashWatch) quarantined(a netip.Addr) string {
+func (w *crashTracker) quarantineReason(a netip.Addr) string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	r, ok := w.crashes[a]
@@ -154,7 +154,7 @@ func (w *crashWatch) quarantined(a netip.Addr) string {
 // releaseRouter deletes the crash record of a router, identified by name or address, and returns a
 // description of that record. It updates the file first, because a record that remained on disk
 // would return with the next process.
-func (w *crashWatch) release(router string) (what string, was bool, err error) {
+func (w *crashTracker) releaseRouter(router string) (description string, hadCrashes bool, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	left := maps.Clone(w.crashes)
@@ -177,10 +177,10 @@ func (w *crashWatch) release(router string) (what string, was bool, err error) {
 		return "", true, fmt.Errorf("cannot forget the crashes of %q: %w", router, err)
 	}
 	w.crashes = left
-	return fmt.Sprintf("its messages crashed the speaker %s, last at %s (%s)", times(known.Count), known.Last.UTC().Format(time.RFC3339), known.What), true, nil
+	return fmt.Sprintf("its messages crashed the speaker %s, last at %s (%s)", formatTimes(known.Count), known.Last.UTC().Format(time.RFC3339), known.What), true, nil
 }
 
-func times(n int) string {
+func formatTimes(n int) string {
 	if n == 1 {
 		return "once"
 	}
@@ -188,37 +188,37 @@ func times(n int) string {
 }
 
 // recordConnection records on disk that engine is about to connect to router r.
-func (w *crashWatch) connecting(engine string, r wanted.Router) {
+func (w *crashTracker) recordConnection(engine string, r wanted.Router) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if now := (engineRecord{r.Name, r.Address}); w.engines[engine] != now {
-		w.engines[engine] = now
-		w.write(enginesFile(w.dir), w.engines)
+	if record := (engineRecord{r.Name, r.Address}); w.engines[engine] != record {
+		w.engines[engine] = record
+		w.writeJSON(enginesFile(w.dir), w.engines)
 	}
 }
 
 // parseCrash returns the panic or fatal error line of a crash report, and the BGP engine that was
 // reading a router's message. engine is empty if the crash happened elsewhere.
-func parseCrash(text []byte) (what, engine string) {
+func parseCrash(text []byte) (summary, engine string) {
 	lines := strings.Split(string(text), "\n")
 	if i := slices.IndexFunc(lines, func(l string) bool {
 		return strings.HasPrefix(l, "panic: ") || strings.HasPrefix(l, "fatal error: ")
 	}); i >= 0 {
-		what = lines[i]
-		if len(what) > 200 {
-			what = what[:200]
+		summary = lines[i]
+		if len(summary) > 200 {
+			summary = summary[:200]
 		}
 	}
 	// The crashing goroutine is listed first, and its stack ends at an empty line.
 	start := bytes.Index(text, []byte("\ngoroutine "))
 	if start < 0 {
-		return what, ""
+		return summary, ""
 	}
 	stack, _, _ := strings.Cut(string(text[start+1:]), "\n\n")
 	head, frames, _ := strings.Cut(stack, "\n")
 	m := regexp.MustCompile(`"?` + regexp.QuoteMeta(bgp.LabelEngine) + `"?: "?([0-9]+)`).FindStringSubmatch(head)
 	if m == nil || !strings.Contains(frames, ").recvMessage") {
-		return what, "" // e.g. a crash while sending a rule
+		return summary, "" // e.g. a crash while sending a rule
 	}
-	return what, m[1]
+	return summary, m[1]
 }

@@ -30,7 +30,7 @@ func TestMain(m *testing.M) {
 	if crash == "" {
 		os.Exit(m.Run())
 	}
-	if _, err := newCrashWatch(os.Getenv("TIDEGATE_TEST_CRASH_DIR"), slog.New(slog.DiscardHandler), time.Now); err != nil {
+	if _, err := newCrashTracker(os.Getenv("TIDEGATE_TEST_CRASH_DIR"), slog.New(slog.DiscardHandler), time.Now); err != nil {
 		panic(err)
 	}
 	go func() {
@@ -90,17 +90,17 @@ func TestCrashWatch(t *testing.T) {
 	// life is one process: what it knows at its start, whom engine 3 talks to, and how it ends.
 	life := func(talksTo netip.Addr, crash []byte) map[netip.Addr]string {
 		t.Helper()
-		w, err := newCrashWatch(dir, slog.New(slog.NewTextHandler(&log, nil)), func() time.Time { return now })
+		w, err := newCrashTracker(dir, slog.New(slog.NewTextHandler(&log, nil)), func() time.Time { return now })
 		if err != nil {
 			t.Fatal(err)
 		}
 		out := map[netip.Addr]string{}
 		for _, a := range []netip.Addr{edge1, edge2} {
-			if why := w.quarantined(a); why != "" {
+			if why := w.quarantineReason(a); why != "" {
 				out[a] = why
 			}
 		}
-		w.connecting("3", wanted.Router{Name: "edge-" + talksTo.String(), Address: talksTo})
+		w.recordConnection("3", wanted.Router{Name: "edge-" + talksTo.String(), Address: talksTo})
 		w.close()
 		if err := os.WriteFile(crashFile(dir), crash, 0o600); err != nil {
 			t.Fatal(err)
@@ -127,7 +127,7 @@ func TestCrashWatch(t *testing.T) {
 	if last, err := os.ReadFile(lastCrashFile(dir)); err != nil || !bytes.Equal(last, reading) {
 		t.Errorf("the last crash is not kept: %v, %d octets", err, len(last))
 	}
-	now = now.Add(crashMemory + time.Second)
+	now = now.Add(crashRetention + time.Second)
 	if q := life(edge2, nil); len(q) > 0 {
 		t.Errorf("a day later: %v", q)
 	}
@@ -151,16 +151,16 @@ func TestCrashWatch(t *testing.T) {
 // it again.
 func testRelease(t *testing.T, dir string, crash []byte) {
 	edge := netip.MustParseAddr("192.0.2.1")
-	open := func() *crashWatch {
+	open := func() *crashTracker {
 		t.Helper()
-		w, err := newCrashWatch(dir, slog.New(slog.DiscardHandler), time.Now)
+		w, err := newCrashTracker(dir, slog.New(slog.DiscardHandler), time.Now)
 		if err != nil {
 			t.Fatal(err)
 		}
-		w.connecting("3", wanted.Router{Name: "edge1", Address: edge})
+		w.recordConnection("3", wanted.Router{Name: "edge1", Address: edge})
 		return w
 	}
-	crashes := func(n int) *crashWatch {
+	crashes := func(n int) *crashTracker {
 		t.Helper()
 		for range n {
 			open().close()
@@ -171,30 +171,30 @@ func testRelease(t *testing.T, dir string, crash []byte) {
 		return open()
 	}
 	w := crashes(2)
-	if w.quarantined(edge) == "" {
+	if w.quarantineReason(edge) == "" {
 		t.Fatal("two crashes, and it is dialled")
 	}
-	if known, was, err := w.release("edge2"); known != "" || was || err != nil {
+	if known, was, err := w.releaseRouter("edge2"); known != "" || was || err != nil {
 		t.Errorf("another router: %q, %t, %v", known, was, err)
 	}
-	if known, was, err := w.release("edge1"); !strings.Contains(known, "crashed the speaker 2 times") || !was || err != nil {
+	if known, was, err := w.releaseRouter("edge1"); !strings.Contains(known, "crashed the speaker 2 times") || !was || err != nil {
 		t.Errorf("released: %q, %t, %v", known, was, err)
 	}
-	if why := w.quarantined(edge); why != "" {
+	if why := w.quarantineReason(edge); why != "" {
 		t.Errorf("after its release: %s", why)
 	}
 	w.close()
 	w = crashes(1)
-	if why := w.quarantined(edge); why != "" {
+	if why := w.quarantineReason(edge); why != "" {
 		t.Errorf("after one crash since: %s", why)
 	}
 	w.close()
 	w = crashes(1)
-	if w.quarantined(edge) == "" {
+	if w.quarantineReason(edge) == "" {
 		t.Error("two crashes since its release, and it is dialled")
 	}
-	if _, was, err := w.release(edge.String()); !was || err != nil || w.quarantined(edge) != "" {
-		t.Errorf("released by its address: %t, %v, %q", was, err, w.quarantined(edge))
+	if _, was, err := w.releaseRouter(edge.String()); !was || err != nil || w.quarantineReason(edge) != "" {
+		t.Errorf("released by its address: %t, %v, %q", was, err, w.quarantineReason(edge))
 	}
 	w.close()
 }

@@ -36,8 +36,8 @@ func readDesk(s *strict.Section, dir string, secrets map[string]string) Desk {
 	if !ok {
 		return Desk{}
 	}
-	d := Desk{Listen: addressIn(sub, "listen", DefaultDesk), URL: sub.Text("url"), Cert: within(dir, sub.Text("cert")), Key: within(dir, sub.Text("key")), Drills: within(dir, sub.Text("drills"))}
-	if d.URL == "" && everywhere(d.Listen) {
+	d := Desk{Listen: readListenAddress(sub, "listen", DefaultDesk), URL: sub.Text("url"), Cert: resolvePath(dir, sub.Text("cert")), Key: resolvePath(dir, sub.Text("key")), Drills: resolvePath(dir, sub.Text("drills"))}
+	if d.URL == "" && isWildcardAddress(d.Listen) {
 		sub.Bad("url", "is missing; write the address at which browsers reach this node, e.g. https://tidegate.example.net")
 	} else if d.URL != "" && !isURL(d.URL) {
 		sub.Bad("url", "%q is not an address such as https://tidegate.example.net", d.URL)
@@ -51,18 +51,18 @@ func readDesk(s *strict.Section, dir string, secrets map[string]string) Desk {
 }
 
 // newSignIn returns the authenticator for users of the web UI, or nil if the web UI is disabled.
-func (w *wiring) signIn() (*signin.SignIn, error) {
+func (w *wiring) newSignIn() (*signin.SignIn, error) {
 	cfg := w.n.cfg
 	if cfg.Desk.Listen == "" {
 		return nil, nil
 	}
-	return signin.New(signin.Config{Cluster: cfg.Cluster.Name, Node: cfg.Node, URL: w.deskURL(), Provider: w.n.provider()},
+	return signin.New(signin.Config{Cluster: cfg.Cluster.Name, Node: cfg.Node, URL: w.deskURL(), Provider: w.n.oidcProvider()},
 		signin.Deps{State: w.controller.State, Logger: w.n.log.With("part", "desk")})
 }
 
 // deskComponent returns the component that serves the web UI. It must be listed after the API, so
 // that it stops first.
-func (w *wiring) desk(server *api.Server, signIn *signin.SignIn, book *incident.Store) (part, error) {
+func (w *wiring) deskComponent(server *api.Server, signIn *signin.SignIn, incidents *incident.Store) (component, error) {
 	cfg := w.n.cfg
 	var attacks atomic.Uint64 // counts changes to incidents
 	flows := w.flowStore() != nil
@@ -72,17 +72,17 @@ func (w *wiring) desk(server *api.Server, signIn *signin.SignIn, book *incident.
 		Links:   func() bool { return flows || w.controller.State().Ledger().Last() != 0 },
 	})
 	if err != nil {
-		return part{}, err
+		return component{}, err
 	}
 	keys, err := w.deskTLS()
 	if err != nil {
-		return part{}, err
+		return component{}, err
 	}
-	return part{"desk", func(ctx context.Context) error {
+	return component{"desk", func(ctx context.Context) error {
 		go func() {
 			for ctx.Err() == nil {
 				select {
-				case <-book.Changed():
+				case <-incidents.Changed():
 					attacks.Add(1)
 				case <-ctx.Done():
 				}
@@ -106,7 +106,7 @@ func (w *wiring) deskTLS() (*tls.Config, error) {
 			return nil, fmt.Errorf("%w: cannot use desk.cert %q with desk.key %q: %w; write a certificate and its key in PEM, or leave both out", ErrTLS, own.Cert, own.Key, err)
 		}
 		// Enables the expiry warning.
-		w.clients.Accepted(auth.Certificate{Identity: "desk.cert", Serial: c.Leaf.SerialNumber.Text(16), Expires: c.Leaf.NotAfter})()
+		w.certWatcher.Accepted(auth.Certificate{Identity: "desk.cert", Serial: c.Leaf.SerialNumber.Text(16), Expires: c.Leaf.NotAfter})()
 		return []tls.Certificate{c}, nil
 	}
 	if _, err := load(); err != nil {

@@ -25,7 +25,7 @@ func readOIDC(s *strict.Section, secrets map[string]string) *OIDC {
 	if !ok {
 		return nil
 	}
-	o := &OIDC{SecretName: secretIn(sub, "secret", secrets), Provider: signin.Provider{
+	o := &OIDC{SecretName: readSecretName(sub, "secret", secrets), Provider: signin.Provider{
 		Issuer: sub.Text("issuer"), ClientID: sub.Text("client_id"), Name: sub.Text("name"), Groups: sub.Text("groups"), Roles: map[string]auth.Role{},
 	}}
 	if !isURL(o.Issuer) || !strings.HasPrefix(o.Issuer, "https://") {
@@ -71,7 +71,7 @@ func readOIDC(s *strict.Section, secrets map[string]string) *OIDC {
 
 // oidcProvider returns the OpenID Connect provider with its client secret filled in, or nil if none
 // is configured.
-func (n *Node) provider() *signin.Provider {
+func (n *Node) oidcProvider() *signin.Provider {
 	if n.cfg.Desk.OIDC == nil {
 		return nil
 	}
@@ -82,7 +82,7 @@ func (n *Node) provider() *signin.Provider {
 
 // isWildcardAddress reports whether the host of a listen address is empty or unspecified, such as
 // 0.0.0.0.
-func everywhere(listen string) bool {
+func isWildcardAddress(listen string) bool {
 	host, _, err := net.SplitHostPort(listen)
 	if err != nil {
 		return false

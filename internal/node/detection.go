@@ -9,26 +9,26 @@ import (
 
 // collectorsFileMaxAge is the age beyond which the collector status file is outdated. A running
 // node rewrites the file every minute.
-const staleCollectors = 2 * time.Minute
+const collectorsFileMaxAge = 2 * time.Minute
 
 func (c Config) collectorsFile() string { return filepath.Join(c.DataDir, "collectors") }
 
 // checkCollectors reports the collector status that the node last saved. Problems are graded
 // Caution, because a node works without collectors.
-func (c *checker) detection() {
-	const what = "detection"
+func (c *checker) checkCollectors() {
+	const subject = "detection"
 	summary, at, err := collectorhealth.Saved(c.cfg.collectorsFile())
 	switch {
 	case err != nil:
-		c.add(Caution, what, "%s", err)
+		c.add(Caution, subject, "%s", err)
 	case summary.GetCollectors() == 0:
 	case len(summary.GetProblems()) > 0:
 		for _, p := range summary.GetProblems() {
-			c.add(Caution, what, "%s (as of %s)", p.GetText(), at.UTC().Format(time.RFC3339))
+			c.add(Caution, subject, "%s (as of %s)", p.GetText(), at.UTC().Format(time.RFC3339))
 		}
-	case summary.GetState() != collectorhealth.OK || c.now.Sub(at) > staleCollectors:
-		c.add(Caution, what, "not known since %s; while the node runs, see tidegate detector status", at.UTC().Format(time.RFC3339))
+	case summary.GetState() != collectorhealth.OK || c.now.Sub(at) > collectorsFileMaxAge:
+		c.add(Caution, subject, "not known since %s; while the node runs, see tidegate detector status", at.UTC().Format(time.RFC3339))
 	default:
-		c.add(Good, what, "%d of %d collectors work", summary.GetCollectorsWorking(), summary.GetCollectors())
+		c.add(Good, subject, "%d of %d collectors work", summary.GetCollectorsWorking(), summary.GetCollectors())
 	}
 }

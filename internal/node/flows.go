@@ -60,7 +60,7 @@ func readFlows(s *strict.Section, dir string, secrets map[string]string) Flows {
 	if c, ok := sub.Sub("clickhouse"); ok {
 		stores++
 		f.ClickHouse = ClickHouse{
-			URL: c.Text("url"), User: c.Text("user"), PasswordSecret: secretIn(c, "password_secret", secrets), Database: c.Text("database"), Table: c.Text("table"),
+			URL: c.Text("url"), User: c.Text("user"), PasswordSecret: readSecretName(c, "password_secret", secrets), Database: c.Text("database"), Table: c.Text("table"),
 		}
 		if !isURL(f.ClickHouse.URL) {
 			// Do not quote the URL in the message, because it may contain a password.
@@ -96,7 +96,7 @@ func readNfdump(s *strict.Section, dir string) Nfdump {
 	var n Nfdump
 	routers := map[string]string{}
 	for _, item := range s.Texts("directories") {
-		path := filepath.Clean(within(dir, item.Value))
+		path := filepath.Clean(resolvePath(dir, item.Value))
 		if other, twice := routers[filepath.Base(path)]; twice {
 			item.Bad("has the same name as %q; write one directory for each router, named after it", other)
 		}
@@ -119,10 +119,10 @@ func readNfdump(s *strict.Section, dir string) Nfdump {
 // flowStore returns a client for the configured flow store, or nil if there is none.
 func (w *wiring) flowStore() flow.Store {
 	password, _ := w.n.secret(w.n.cfg.Flows.ClickHouse.PasswordSecret)
-	return w.n.cfg.Flows.open(password, w.keys.Client)
+	return w.n.cfg.Flows.openStore(password, w.keys.Client)
 }
 
-func (f Flows) open(password string, keys func() *tls.Config) flow.Store {
+func (f Flows) openStore(password string, keys func() *tls.Config) flow.Store {
 	if c := f.ClickHouse; c.URL != "" {
 		return clickhouse.New(clickhouse.Config{URL: c.URL, User: c.User, Password: password, Database: c.Database, Table: c.Table})
 	}
@@ -151,26 +151,26 @@ func CheckFlows(ctx context.Context, cfg Config, now time.Time) []Finding {
 	if keys, err := loadKeys(cfg, slog.New(slog.DiscardHandler)); err == nil {
 		client = keys.Client
 	}
-	c, what := &checker{}, "flows"
-	store := cfg.Flows.open(secrets[cfg.Flows.ClickHouse.PasswordSecret], client)
+	c, subject := &checker{}, "flows"
+	store := cfg.Flows.openStore(secrets[cfg.Flows.ClickHouse.PasswordSecret], client)
 	if store == nil {
 		return nil
 	}
 	answer, err := recentFlows(ctx, store, now)
 	if files, ok := store.(*nfdump.Store); ok {
-		what, err = "flows.nfdump", cmp.Or(files.Check(ctx, now), err)
+		subject, err = "flows.nfdump", cmp.Or(files.Check(ctx, now), err)
 	}
 	if err != nil {
-		c.add(Caution, what, "%s", err)
-		return c.out
+		c.add(Caution, subject, "%s", err)
+		return c.findings
 	}
 	c.add(Good, "flows", "the flow store has recent flows of %s", format.Plural(len(answer.Rows), "router"))
 	for _, r := range answer.Rows {
 		if r.Rate == 0 {
-			c.add(Caution, what, "router %q does not export its sampling rate, so its rates are too low; set it in the flow store", r.Exporter)
+			c.add(Caution, subject, "router %q does not export its sampling rate, so its rates are too low; set it in the flow store", r.Exporter)
 		}
 	}
-	return c.out
+	return c.findings
 }
 
 // recentFlows sums recent flows by exporter, trying several periods until one has flows. A newly

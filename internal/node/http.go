@@ -18,13 +18,13 @@ import (
 
 // newStatusHandler returns the handler for /livez, /readyz and /metrics. A node that is not ready
 // still counts as alive, because it continues to announce routes and a restart would not help.
-func handler(unready func() []string, metrics prometheus.Gatherer) http.Handler {
+func newStatusHandler(unready func() []string, metrics prometheus.Gatherer) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "alive") })
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
-		if why := unready(); len(why) > 0 {
+		if reasons := unready(); len(reasons) > 0 {
 			w.WriteHeader(http.StatusServiceUnavailable)
-			fmt.Fprintln(w, strings.Join(why, "\n"))
+			fmt.Fprintln(w, strings.Join(reasons, "\n"))
 			return
 		}
 		fmt.Fprintln(w, "ready")

@@ -70,7 +70,7 @@ func restoreHistory(cfg Config, b *controller.Backup) error {
 func (w *wiring) watchIncidents(
 	incidents *incident.Store, past *history.History, store flow.Store, collectors *collectorhealth.Registry, prober *probes.Prober,
 ) *analyzer.Scheduler {
-	cluster := analyzer.Cluster{State: w.controller.State, Leads: w.leads}
+	cluster := analyzer.Cluster{State: w.controller.State, Leads: w.isLeader}
 	w.registry.MustRegister(analyzer.NewCollector(cluster, incidents), prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "tidegate_history_failing", Help: "1 while this node cannot write its incident history; else 0.",
 	}, func() float64 {

@@ -7,7 +7,7 @@ import (
 
 // newLinkWatcher returns the watcher that determines which links send traffic while this node is
 // the leader.
-func (w *wiring) linkWatcher(store flow.Store) (*linkusage.Watcher, error) {
+func (w *wiring) newLinkWatcher(store flow.Store) (*linkusage.Watcher, error) {
 	return linkusage.New(linkusage.Deps{
 		Node: w.n.cfg.Node, Cluster: w.controller, Store: store, Logger: w.n.log.With("part", "links"), Registerer: w.registry,
 	})

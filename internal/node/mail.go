@@ -42,8 +42,8 @@ func readMail(s *strict.Section, dir string, secrets map[string]string) Mail {
 		return Mail{}
 	}
 	m := Mail{
-		Server: sub.Text("server"), From: sub.Text("from"), ReplyTo: sub.Text("reply_to"), User: sub.Text("user"), Secret: secretIn(sub, "secret", secrets),
-		Templates: within(dir, sub.Text("templates")), Language: sub.Text("language"), EHLO: sub.Text("ehlo"), OAuth: readMailOAuth(sub),
+		Server: sub.Text("server"), From: sub.Text("from"), ReplyTo: sub.Text("reply_to"), User: sub.Text("user"), Secret: readSecretName(sub, "secret", secrets),
+		Templates: resolvePath(dir, sub.Text("templates")), Language: sub.Text("language"), EHLO: sub.Text("ehlo"), OAuth: readMailOAuth(sub),
 	}
 	if m.Server == "" {
 		sub.Bad("server", "is missing; write host:port of your mail server, e.g. smtp.example.net:587")
@@ -78,7 +78,7 @@ func readMail(s *strict.Section, dir string, secrets map[string]string) Mail {
 
 func (m *Mail) readTLS(sub *strict.Section, dir string) {
 	m.TLS = mail.TLSMode(strings.ToLower(sub.Text("tls")))
-	m.CA = within(dir, sub.Text("ca"))
+	m.CA = resolvePath(dir, sub.Text("ca"))
 	m.ServerName = sub.Text("server_name")
 	host, _, _ := net.SplitHostPort(m.Server) // The caller validates Server.
 	switch {
@@ -94,8 +94,8 @@ func (m *Mail) readTLS(sub *strict.Section, dir string) {
 
 // loadRootCAs reads the CA file. It is called on demand, so a missing file does not prevent startup
 // and a renewed file needs no restart.
-func (m Mail) roots() (*x509.CertPool, error) {
-	data, err := readShort(m.CA)
+func (m Mail) loadRootCAs() (*x509.CertPool, error) {
+	data, err := readFileLimited(m.CA)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read mail.ca: %w", err)
 	}
@@ -125,7 +125,7 @@ func readMailOAuth(s *strict.Section) *mail.OAuth {
 
 // loadTemplates returns the configured mail templates. If they are invalid, it returns the built-in
 // templates together with the error, so that the node can still start.
-func (m Mail) texts() (*mail.Texts, error) {
+func (m Mail) loadTemplates() (*mail.Texts, error) {
 	t, err := mail.ReadTexts(m.Templates, m.Language)
 	if err == nil {
 		return t, nil
@@ -139,18 +139,18 @@ func (m Mail) texts() (*mail.Texts, error) {
 
 // linkMailTemplates returns the templates for customer emails about links, or nil if this node
 // sends no mail to customers.
-func (w *wiring) letters() *mail.Texts {
+func (w *wiring) linkMailTemplates() *mail.Texts {
 	if w.n.cfg.Mail.Server == "" || w.n.cfg.Mail.StaffOnly {
 		return nil
 	}
-	texts, _ := w.n.cfg.Mail.texts() // newMailer logs the error.
+	texts, _ := w.n.cfg.Mail.loadTemplates() // newMailer logs the error.
 	return texts
 }
 
 // newMailer returns the sender of customer emails.
-func (w *wiring) mailer(server *api.Server, attacks mail.Attacks, past *history.History) *mail.Sender {
+func (w *wiring) newMailer(server *api.Server, attacks mail.Attacks, past *history.History) *mail.Sender {
 	cfg, log := w.n.cfg, w.n.log.With("part", "mail")
-	texts, err := cfg.Mail.texts()
+	texts, err := cfg.Mail.loadTemplates()
 	if err != nil {
 		log.Error("the templates for mail cannot be used: customers get those of tidegate", "error", err)
 	}
@@ -188,22 +188,22 @@ func (w *wiring) mailConfig() *mail.Config {
 		TLS: cfg.Mail.TLS, ServerName: cfg.Mail.ServerName,
 	}
 	if cfg.Mail.CA != "" {
-		config.Roots = cfg.Mail.roots
+		config.Roots = cfg.Mail.loadRootCAs
 	}
 	return config
 }
 
 // checkMail checks the CA file and the templates, without contacting the mail server.
-func (c *checker) mail() {
+func (c *checker) checkMail() {
 	m := c.cfg.Mail
 	if m.Server == "" {
 		return
 	}
-	if _, err := m.roots(); m.CA != "" && err != nil {
+	if _, err := m.loadRootCAs(); m.CA != "" && err != nil {
 		c.add(Bad, "mail.ca", "%s; no mail can be sent", err)
 		return
 	}
-	if _, err := m.texts(); err != nil {
+	if _, err := m.loadTemplates(); err != nil {
 		c.add(Caution, "mail.templates", "%s; until then customers get the text of tidegate", err)
 		return
 	}

@@ -52,14 +52,14 @@ func TestReadMail(t *testing.T) {
 func TestBrokenTemplates(t *testing.T) {
 	t.Parallel()
 	m := Mail{Server: "127.0.0.1:25", From: "noc@example.net", Templates: t.TempDir()}
-	texts, err := m.texts()
+	texts, err := m.loadTemplates()
 	if texts == nil || err == nil {
 		t.Errorf("texts %v, error %v", texts, err)
 	}
 	c := &checker{cfg: Config{Mail: m}}
-	c.mail()
-	if len(c.out) != 1 || c.out[0].Grade != Caution || !strings.Contains(c.out[0].Text, "there is no template such as en.tmpl") {
-		t.Errorf("%+v", c.out)
+	c.checkMail()
+	if len(c.findings) != 1 || c.findings[0].Grade != Caution || !strings.Contains(c.findings[0].Text, "there is no template such as en.tmpl") {
+		t.Errorf("%+v", c.findings)
 	}
 }
 
@@ -74,7 +74,7 @@ func TestMailForStaffOnly(t *testing.T) {
 		w := &wiring{n: &Node{cfg: cfg}}
 		staff := w.mailConfig().Server != ""
 		notices := w.customerMailConfig().Server != ""
-		letters := w.letters() != nil
+		letters := w.linkMailTemplates() != nil
 		if !staff || notices != toCustomers || letters != toCustomers {
 			t.Errorf("with %q: mail to staff %t, notices %t, letters about links %t", setting, staff, notices, letters)
 		}

@@ -20,7 +20,7 @@ func TestMetricsInDocs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w, err := n.wire()
+	w, err := n.newWiring()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -29,12 +29,12 @@ func TestMetricsInDocs(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	if _, err := w.parts(); err != nil {
+	if _, err := w.buildComponents(); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
-	go func() { ended <- w.own.Run(ctx) }() // which tells its metrics while it runs
+	go func() { ended <- w.localSpeaker.Run(ctx) }() // which tells its metrics while it runs
 	defer func() {
 		cancel()
 		if err := <-ended; err != nil && !errors.Is(err, context.Canceled) { // it may still be starting

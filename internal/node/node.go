@@ -94,7 +94,7 @@ func New(cfg Config, deps Deps) (*Node, error) {
 func readSecretFiles(files map[string]string) (map[string]string, error) {
 	out := make(map[string]string, len(files))
 	for name, path := range files {
-		b, err := readShort(path)
+		b, err := readFileLimited(path)
 		if e, ok := errors.AsType[*fs.PathError](err); ok {
 			// Omit the path, because the operator may have written the secret itself in its place.
 			err = e.Err
@@ -102,7 +102,7 @@ func readSecretFiles(files map[string]string) (map[string]string, error) {
 		if err != nil {
 			return nil, fmt.Errorf("%w: cannot read secret %q: %w; write the path of its file under secrets", ErrSecret, name, err)
 		}
-		if len(b) > maxConfig {
+		if len(b) > maxConfigSize {
 			return nil, fmt.Errorf("%w: cannot use secret %q: its file is longer than 1 MiB", ErrSecret, name)
 		}
 		secret := strict.Secret(b)
@@ -126,20 +126,20 @@ func (n *Node) Run(ctx context.Context) error {
 	if n.ran.Swap(true) {
 		return ErrAlreadyRan
 	}
-	w, err := n.wire()
+	w, err := n.newWiring()
 	if err != nil {
 		return err
 	}
-	parts, err := w.parts()
+	components, err := w.buildComponents()
 	if err != nil {
 		return errors.Join(err, w.close())
 	}
-	at := Addresses{API: w.api.Addr().String(), HTTP: w.http.Addr().String(), REST: addressOf(w.restListener), Desk: addressOf(w.deskListener)}
+	at := Addresses{API: w.apiListener.Addr().String(), HTTP: w.httpListener.Addr().String(), REST: addressOf(w.restListener), Desk: addressOf(w.deskListener)}
 	n.log.Info("node starts", "version", n.deps.Version, "api", at.API, "http", at.HTTP, "rest", at.REST, "desk", at.Desk, "members", len(w.members))
 	if n.deps.Listening != nil {
 		n.deps.Listening(at)
 	}
-	err = runParts(ctx, parts)
+	err = runComponents(ctx, components)
 	n.log.Info("node stopped")
 	return err
 }
@@ -147,22 +147,22 @@ func (n *Node) Run(ctx context.Context) error {
 // wiring holds the objects and listeners that Run assembles, so that close can release them after a
 // failed start.
 type wiring struct {
-	n          *Node
-	registry   *prometheus.Registry
-	members    []controller.Member
-	controller *controller.Controller
-	restored   chan struct{} // closed once the state is loaded from disk
-	speaker    speaker
-	own        *bgp.Speaker     // nil unless the speaker runs in process
-	narrowed   *remote.Narrowed // passes routes to localSpeaker
-	proxy      *remote.Proxy    // nil if the speaker runs in process
-	streams    *streams         // nil on a single node
-	api, http  net.Listener
-	orders     net.Listener // the in-process speaker's socket
-	roster     *roster      // nil if the speaker is in another process
-	dialer     *api.Dialer
-	keys       *auth.Keys
-	clients    *certwatch.Watcher
+	n                         *Node
+	registry                  *prometheus.Registry
+	members                   []controller.Member
+	controller                *controller.Controller
+	restored                  chan struct{} // closed once the state is loaded from disk
+	speaker                   speaker
+	localSpeaker              *bgp.Speaker     // nil unless the speaker runs in process
+	narrowed                  *remote.Narrowed // passes routes to localSpeaker
+	proxy                     *remote.Proxy    // nil if the speaker runs in process
+	streams                   *raftStreams     // nil on a single node
+	apiListener, httpListener net.Listener
+	speakerListener           net.Listener // the in-process speaker's socket
+	roster                    *roster      // nil if the speaker is in another process
+	dialer                    *api.Dialer
+	keys                      *auth.Keys
+	certWatcher               *certwatch.Watcher
 
 	restListener net.Listener // nil if the REST gateway is disabled
 	deskListener net.Listener // nil if the web UI is disabled
@@ -170,8 +170,8 @@ type wiring struct {
 
 // newWiring creates the speaker and the controller. The controller locks the data directory before
 // anything is written there and before any port is opened.
-func (n *Node) wire() (*wiring, error) {
-	elapsed, err := newElapsed()
+func (n *Node) newWiring() (*wiring, error) {
+	elapsed, err := newElapsedClock()
 	if err != nil {
 		return nil, err
 	}
@@ -188,7 +188,7 @@ func (n *Node) wire() (*wiring, error) {
 		Logger: n.log.With("part", "controller"), Elapsed: elapsed, Boot: boot, Now: wallClock(), Speaker: w.speaker,
 		Secret: n.secret, Registerer: w.registry, Restored: func() { close(w.restored) },
 	}
-	if err := w.network(&deps); err != nil {
+	if err := w.configureRaft(&deps); err != nil {
 		return nil, err
 	}
 	w.controller, err = controller.New(controller.Config{
@@ -203,7 +203,7 @@ func (n *Node) wire() (*wiring, error) {
 
 // configureRaft sets the cluster members and, unless the node is standalone, adds the raft
 // transport to deps.
-func (w *wiring) network(deps *controller.Deps) error {
+func (w *wiring) configureRaft(deps *controller.Deps) error {
 	cfg := w.n.cfg
 	if len(cfg.Cluster.Members) == 0 {
 		// A standalone node has no peers, so it needs no raft port.
@@ -220,17 +220,17 @@ func (w *wiring) network(deps *controller.Deps) error {
 	if w.keys, err = loadKeys(cfg, w.n.log.With("part", "tls")); err != nil {
 		return err
 	}
-	w.streams = newStreams(cfg, w.keys.Raft(), w.keys.Client)
+	w.streams = newRaftStreams(cfg, w.keys.Raft(), w.keys.Client)
 	deps.Streams = w.streams
 	return nil
 }
 
 // buildComponents opens the ports and creates the node's components. It returns them in dependency
 // order; they stop in reverse order.
-func (w *wiring) parts() ([]part, error) {
+func (w *wiring) buildComponents() ([]component, error) {
 	cfg, log := w.n.cfg, w.n.log
 	if cfg.ownsPKI() {
-		if err := makePKI(cfg, log); err != nil {
+		if err := ensureOwnPKI(cfg, log); err != nil {
 			return nil, err
 		}
 	}
@@ -251,10 +251,10 @@ func (w *wiring) parts() ([]part, error) {
 	if err := trail.Register(w.registry); err != nil {
 		return nil, err
 	}
-	book := incident.New(incident.Config{MaxThrough: cfg.Alerts.MaxThrough / 100})
+	incidents := incident.New(incident.Config{MaxThrough: cfg.Alerts.MaxThrough / 100})
 	detectors := collectorhealth.New(time.Now)
 	collectorsFile := collectorhealth.OpenFile(detectors, cfg.collectorsFile(), log.With("part", "detection"))
-	signIn, err := w.signIn()
+	signIn, err := w.newSignIn()
 	if err != nil {
 		return nil, err
 	}
@@ -263,18 +263,18 @@ func (w *wiring) parts() ([]part, error) {
 		links = signIn
 	}
 	store := w.flowStore()
-	watcher, err := w.linkWatcher(store)
+	watcher, err := w.newLinkWatcher(store)
 	if err != nil {
 		return nil, err
 	}
-	loads := upstream.NewWatcher(upstream.Deps{Cluster: w.controller, Routers: w.routerMeter(), Store: store, Logger: log.With("part", "upstreams")})
-	polled, poller, err := w.counterPoller()
+	loads := upstream.NewWatcher(upstream.Deps{Cluster: w.controller, Routers: w.newInboundMeter(), Store: store, Logger: log.With("part", "upstreams")})
+	polled, poller, err := w.newCounterPoller()
 	if err != nil {
 		return nil, err
 	}
-	past := newHistory(cfg, book, w.controller, log)
-	prober := w.prober()
-	scheduler := w.watchIncidents(book, past, store, detectors, prober)
+	past := newHistory(cfg, incidents, w.controller, log)
+	prober := w.newProber()
+	scheduler := w.watchIncidents(incidents, past, store, detectors, prober)
 	var notifier *notify.Notifier // set before the server starts serving
 	server, err := api.New(api.Config{
 		Cluster: cfg.Cluster.Name, Version: w.n.deps.Version, ASN: cfg.BGP.ASN, RouterID: cfg.BGP.RouterID, Limits: cfg.Limits,
@@ -282,8 +282,8 @@ func (w *wiring) parts() ([]part, error) {
 		UpstreamAddress: cfg.BGP.UpstreamAddress, UpstreamIPv6: cfg.BGP.UpstreamIPv6, NoRefinement: cfg.Flows.NoRefinement,
 	}, api.Deps{
 		Controller: w.controller, Logger: log.With("part", "api"), Dial: w.dialer.Dial, Registerer: w.registry,
-		AuditFiles: trail, Refused: refusals.Note, Certificate: w.keys, Clients: w.clients, OwnQuarantined: w.speaker.OwnQuarantined,
-		Traffic: book, Links: links, Flows: store, FlowsProblem: watcher.Problem, LoadProblem: loads.Problem, Letters: w.letters(),
+		AuditFiles: trail, Refused: refusals.Note, Certificate: w.keys, Clients: w.certWatcher, OwnQuarantined: w.speaker.OwnQuarantined,
+		Traffic: incidents, Links: links, Flows: store, FlowsProblem: watcher.Problem, LoadProblem: loads.Problem, Letters: w.linkMailTemplates(),
 		Counters: polled.Store, Elapsed: polled.Elapsed, Collectors: detectors, History: past, Scheduler: scheduler,
 		HasAlertReceiver: cfg.Alerts.hasReceiver(), Probes: prober,
 		TestAlert: func(ctx context.Context, severity, by string) []*pb.AlertDelivery {
@@ -301,63 +301,65 @@ func (w *wiring) parts() ([]part, error) {
 	w.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "tidegate_ready", Help: "1 when this node is ready for work, as /readyz says; else 0.",
 	}, func() float64 {
-		if len(w.unready()) > 0 {
+		if len(w.unreadyReasons()) > 0 {
 			return 0
 		}
 		return 1
 	}))
-	mailer := w.mailer(server, book, past)
-	notifier = w.notifier(book, detectors, mailer)
-	parts := []part{
+	mailer := w.newMailer(server, incidents, past)
+	notifier = w.newNotifier(incidents, detectors, mailer)
+	components := []component{
 		{"http", func(ctx context.Context) error {
-			return serveHTTP(ctx, w.http, handler(w.unready, w.gatherer()))
+			return serveHTTP(ctx, w.httpListener, newStatusHandler(w.unreadyReasons, w.gatherer()))
 		}},
 		{"tls", func(ctx context.Context) error { return w.keys.Run(ctx, w.n.deps.Reload, time.Now) }},
-		{"certificates", func(ctx context.Context) error { return w.clients.Run(ctx, w.keys.Review) }},
+		{"certificates", func(ctx context.Context) error { return w.certWatcher.Run(ctx, w.keys.Review) }},
 		{"audit", w.afterRestore(trail.Run)}, // stops after the producers of records
 	}
-	parts = append(parts, w.speakerParts()...)
-	parts = append(parts, []part{
+	components = append(components, w.speakerComponents()...)
+	components = append(components, []component{
 		{"history", past.Run}, // stops after the API
 		{"detection", collectorsFile.Run},
-		{"ports", func(ctx context.Context) error { return detectors.WatchPorts(ctx, w.controller.State, w.portPoller()) }},
+		{"ports", func(ctx context.Context) error {
+			return detectors.WatchPorts(ctx, w.controller.State, w.newOutboundMeter())
+		}},
 		{"controller", w.controller.Run},
 		{"api", func(ctx context.Context) error {
-			return errors.Join(server.Serve(ctx, w.api, w.keys.ServerWith(func() bool { return w.controller.State().TokenCount() > 0 })), w.dialer.Close())
+			return errors.Join(server.Serve(ctx, w.apiListener, w.keys.ServerWith(func() bool { return w.controller.State().TokenCount() > 0 })), w.dialer.Close())
 		}},
 		{"health", func(ctx context.Context) error { return w.watchHealth(ctx, server) }},
-		{"members", w.keepRoster},
+		{"members", w.syncRosterFile},
 		{"mail", mailer.Run},
 		{"links", watcher.Run},
 		{"probes", prober.Run},
 		{"upstreams", loads.Run},
 		{"incidents", scheduler.Run},
 		{"counters", poller.Run},
-		{"scrubbers", scrubber.NewWatcher(scrubber.Deps{Cluster: w.controller, Traffic: book, Probe: scrubber.Probe, Logger: log.With("part", "scrubbers")}).Run},
+		{"scrubbers", scrubber.NewWatcher(scrubber.Deps{Cluster: w.controller, Traffic: incidents, Probe: scrubber.Probe, Logger: log.With("part", "scrubbers")}).Run},
 		{"alerts", notifier.Run},
 	}...)
-	if w.own != nil && !cfg.ownsPKI() {
-		f := &othersWanted{speaker: w.narrowed, members: w.roster.members, self: cfg.Node, dial: w.dialer.Dial, log: log.With("part", "bgp"), removed: func() {}}
-		parts = append(parts, part{"follower", f.run}) // stops before the API closes the dialer
+	if w.localSpeaker != nil && !cfg.ownsPKI() {
+		f := &withdrawalFollower{speaker: w.narrowed, members: w.roster.members, self: cfg.Node, dial: w.dialer.Dial, log: log.With("part", "bgp"), onRemoved: func() {}}
+		components = append(components, component{"follower", f.run}) // stops before the API closes the dialer
 	}
 	if w.restListener != nil {
-		rest, err := w.rest(server, refusals.Note)
+		rest, err := w.restComponent(server, refusals.Note)
 		if err != nil {
 			return nil, err
 		}
-		parts = append(parts, rest)
+		components = append(components, rest)
 	}
 	if w.deskListener != nil {
-		pages, err := w.desk(server, signIn, book)
+		pages, err := w.deskComponent(server, signIn, incidents)
 		if err != nil {
 			return nil, err
 		}
-		parts = append(parts, pages)
+		components = append(components, pages)
 	}
 	// Open the history last: it is closed by its component, which does not run after an error
 	// above.
 	past.Open()
-	return parts, nil
+	return components, nil
 }
 
 // listen opens the node's TCP listeners, and the speaker's socket if the speaker runs in this
@@ -367,21 +369,21 @@ func (w *wiring) listen() error {
 	for _, l := range []struct {
 		key, address string
 		out          *net.Listener
-	}{{"api", cfg.API, &w.api}, {"http", cfg.HTTP, &w.http}, {"rest", cfg.REST.Listen, &w.restListener}, {"desk", cfg.Desk.Listen, &w.deskListener}} {
+	}{{"api", cfg.API, &w.apiListener}, {"http", cfg.HTTP, &w.httpListener}, {"rest", cfg.REST.Listen, &w.restListener}, {"desk", cfg.Desk.Listen, &w.deskListener}} {
 		if l.address == "" {
 			continue
 		}
 		var err error
 		if *l.out, err = net.Listen("tcp", l.address); err != nil {
-			return fmt.Errorf("cannot open the %s address %q: %w", l.key, l.address, unopened(l.address, err))
+			return fmt.Errorf("cannot open the %s address %q: %w", l.key, l.address, explainListenError(l.address, err))
 		}
 	}
-	if w.own != nil {
+	if w.localSpeaker != nil {
 		l, err := remote.Listen(cfg.SpeakerSocket())
 		if err != nil {
 			return err
 		}
-		w.orders = l
+		w.speakerListener = l
 	}
 	return w.listenForRaft()
 }
@@ -393,7 +395,7 @@ func (w *wiring) listenForRaft() error {
 	}
 	l, err := net.Listen("tcp", cfg.Cluster.Raft)
 	if err != nil {
-		return fmt.Errorf("cannot open the raft address %q: %w", cfg.Cluster.Raft, unopened(cfg.Cluster.Raft, err))
+		return fmt.Errorf("cannot open the raft address %q: %w", cfg.Cluster.Raft, explainListenError(cfg.Cluster.Raft, err))
 	}
 	w.streams.open(l, w.controller.Hears)
 	return nil
@@ -401,7 +403,7 @@ func (w *wiring) listenForRaft() error {
 
 // unreadyReasons returns the reasons why this node is not ready for requests, or none if it is
 // ready.
-func (w *wiring) unready() []string {
+func (w *wiring) unreadyReasons() []string {
 	st := wanted.Status{}
 	if o, out := w.speaker.Out(); out {
 		st.Out = &o
@@ -415,7 +417,7 @@ func (w *wiring) unready() []string {
 // close releases the resources of a start that failed partway.
 func (w *wiring) close() error {
 	var errs []error
-	for _, l := range []net.Listener{w.api, w.http, w.restListener, w.deskListener, w.orders} {
+	for _, l := range []net.Listener{w.apiListener, w.httpListener, w.restListener, w.deskListener, w.speakerListener} {
 		if l != nil {
 			errs = append(errs, l.Close())
 		}
@@ -437,24 +439,24 @@ func (w *wiring) close() error {
 
 // healthInterval is the interval at which readiness is updated in the gRPC health service. /readyz
 // evaluates it per request.
-const healthEvery = 250 * time.Millisecond
+const healthInterval = 250 * time.Millisecond
 
 // watchHealth keeps the serving status of s in line with the node's readiness and logs changes,
 // until ctx is done.
 func (w *wiring) watchHealth(ctx context.Context, s interface{ SetServing(bool) }) error {
-	t := time.NewTicker(healthEvery)
+	t := time.NewTicker(healthInterval)
 	defer t.Stop()
-	was, first := false, true
+	wasReady, first := false, true
 	for {
-		why := w.unready()
-		s.SetServing(len(why) == 0)
-		if is := len(why) == 0; is != was || first {
-			if is {
+		reasons := w.unreadyReasons()
+		s.SetServing(len(reasons) == 0)
+		if ready := len(reasons) == 0; ready != wasReady || first {
+			if ready {
 				w.n.log.Info("node is ready")
 			} else {
-				w.n.log.Warn("node is not ready", "why", strings.Join(why, "; "))
+				w.n.log.Warn("node is not ready", "why", strings.Join(reasons, "; "))
 			}
-			was = is
+			wasReady = ready
 			first = false
 		}
 		select {

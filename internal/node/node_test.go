@@ -100,7 +100,7 @@ func TestSingleNode(t *testing.T) {
 	}
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
-	for kept := newRoster(cfg); kept.now.Load() == nil; kept.read() { // for its speaker
+	for kept := newRoster(cfg); kept.current.Load() == nil; kept.load() { // for its speaker
 		<-tick.C
 	}
 	dirs := cfg.OwnPKI()
@@ -184,7 +184,7 @@ func TestStaysOut(t *testing.T) {
 	if err := os.MkdirAll(cfg.DataDir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(cfg.outFile(), []byte("{"), 0o600); err != nil {
+	if err := os.WriteFile(cfg.drainFile(), []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: cfg.SpeakerSocket(), Net: "unix"})
@@ -219,7 +219,7 @@ func TestStaysOut(t *testing.T) {
 	if err := stop(); err != nil {
 		t.Fatal(err)
 	}
-	for _, path := range []string{cfg.outFile(), cfg.SpeakerSocket()} {
+	for _, path := range []string{cfg.drainFile(), cfg.SpeakerSocket()} {
 		if _, err := os.Stat(path); !errors.Is(err, os.ErrNotExist) {
 			t.Errorf("%s is left: %v", path, err)
 		}
@@ -305,8 +305,8 @@ func TestRunParts(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			var stopped []string // parts stop one after the other: no lock is needed, and -race would tell
-			make1 := func(name string) part {
-				return part{name, func(ctx context.Context) error {
+			make1 := func(name string) component {
+				return component{name, func(ctx context.Context) error {
 					if name == r.fail {
 						return r.err
 					}
@@ -318,7 +318,7 @@ func TestRunParts(t *testing.T) {
 			if r.fail == "" {
 				cancel()
 			}
-			err := runParts(ctx, []part{make1("a"), make1("b"), make1("c")})
+			err := runComponents(ctx, []component{make1("a"), make1("b"), make1("c")})
 			if !errors.Is(err, r.want) || (err == nil) != (r.want == nil) {
 				t.Errorf("got %v, want %v", err, r.want)
 			}
@@ -331,7 +331,7 @@ func TestRunParts(t *testing.T) {
 }
 
 func TestRunPartsEndingByItselfIsAFailure(t *testing.T) {
-	err := runParts(t.Context(), []part{{"a", func(context.Context) error { return nil }}})
+	err := runComponents(t.Context(), []component{{"a", func(context.Context) error { return nil }}})
 	if err == nil || err.Error() != "a ended by itself" {
 		t.Errorf("got %v, want that a ended by itself", err)
 	}

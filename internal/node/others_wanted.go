@@ -19,7 +19,7 @@ import (
 
 const (
 	// followInterval is the interval at which the other nodes are queried for the desired routes.
-	followEvery = 500 * time.Millisecond
+	followInterval = 500 * time.Millisecond
 	// followTimeout is the timeout for a query to the other nodes.
 	followTimeout = time.Second
 	// acknowledgeWait is how long routers usually take to acknowledge a withdrawal.
@@ -27,96 +27,96 @@ const (
 	// maxControllerLag is how far a controller that still makes progress may lag behind the other
 	// nodes. Following the other nodes transfers all routes each time, which on a busy machine
 	// would keep the controller from catching up.
-	followLag = wanted.Instant(2 * time.Second)
+	maxControllerLag = wanted.Instant(2 * time.Second)
 	// stallTimePerRoute is how long a controller may make no progress, per announced route and up
 	// to maxControllerLag in total. It scales with the routes because following the other nodes
 	// costs more with more routes.
-	standPerRoute = wanted.Instant(100 * time.Microsecond)
+	stallTimePerRoute = wanted.Instant(100 * time.Microsecond)
 )
 
 // withdrawalFollower makes this node's speaker withdraw routes that the cluster no longer wants,
 // even if the local controller has died or does not apply the log. It queries the other nodes with
 // this node's certificate. It can narrow the announced rules, but never extends them to more
 // packets.
-type othersWanted struct {
+type withdrawalFollower struct {
 	speaker *remote.Narrowed
 	members func() []Member // may include this node
 	self    string
 	dial    func(controller.Member) (grpc.ClientConnInterface, error)
 	log     *slog.Logger
 	// onRemoved is called when the cluster has removed this node and all its routes are withdrawn.
-	removed func()
+	onRemoved func()
 
-	newest uint64 // clusterRevision is the latest revision that another node has reported.
+	clusterRevision uint64 // clusterRevision is the latest revision that another node has reported.
 	// localRevision is the revision that the local controller had sent to the speaker at the last
 	// query.
-	told uint64
+	localRevision uint64
 	// stalledSince is the time since which localRevision has been unchanged and behind
 	// clusterRevision.
-	toldAt wanted.Instant
+	stalledSince wanted.Instant
 
-	due   uint64 // dueRevision is the revision that the local controller must reach by dueAt.
-	dueAt wanted.Instant
+	dueRevision uint64 // dueRevision is the revision that the local controller must reach by dueAt.
+	dueAt       wanted.Instant
 }
 
 // run queries the other nodes until ctx is done. It then sends a final request to notify them that
 // this speaker is stopping.
-func (f *othersWanted) run(ctx context.Context) error {
-	err := every(ctx, followEvery, func() { f.follow(ctx) })
-	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), followEvery)
+func (f *withdrawalFollower) run(ctx context.Context) error {
+	err := runPeriodically(ctx, followInterval, func() { f.syncAndConfirm(ctx) })
+	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), followInterval)
 	defer cancel()
-	f.ask(last, &pb.WantedRoutesRequest{Revision: f.speaker.Standing().Withdrawn})
+	f.queryMembers(last, &pb.WantedRoutesRequest{Revision: f.speaker.Standing().Withdrawn})
 	return err
 }
 
 // syncRestoredRoutes compares the routes restored from an earlier process with those that the
 // cluster wants now, and withdraws obsolete ones.
-func (f *othersWanted) first(ctx context.Context) {
+func (f *withdrawalFollower) syncRestoredRoutes(ctx context.Context) {
 	if at := f.speaker.Standing(); at.Told != 0 {
-		f.due = at.Told + 1 // forces a request for the routes
-		f.once(ctx)
+		f.dueRevision = at.Told + 1 // forces a request for the routes
+		f.syncOnce(ctx)
 	}
 }
 
 // syncAndConfirm withdraws obsolete routes. After a change it sends a second query, which informs
 // the other nodes of the speaker's new state.
-func (f *othersWanted) follow(ctx context.Context) {
-	if !f.once(ctx) {
+func (f *withdrawalFollower) syncAndConfirm(ctx context.Context) {
+	if !f.syncOnce(ctx) {
 		return
 	}
 	select {
 	case <-time.After(acknowledgeWait):
-		f.once(ctx)
+		f.syncOnce(ctx)
 	case <-ctx.Done():
 	}
 }
 
 // syncOnce queries the other nodes. If the local controller lags or this node was removed, it
 // applies their newer view to the speaker. It reports whether it applied a view.
-func (f *othersWanted) once(ctx context.Context) bool {
+func (f *withdrawalFollower) syncOnce(ctx context.Context) bool {
 	at := f.speaker.Standing()
 	if at.Told == 0 {
 		return false
 	}
-	behind := f.behind(at.Told, at.Routes)
+	behind := f.isControllerLagging(at.Told, at.Routes)
 	// Read the clock before the query, so that no rule outlives the lifetime in the response.
-	asked := f.speaker.Elapsed()
-	a := f.ask(ctx, &pb.WantedRoutesRequest{
+	requestedAt := f.speaker.Elapsed()
+	a := f.queryMembers(ctx, &pb.WantedRoutesRequest{
 		Revision: at.Withdrawn, WithRoutes: behind, WithRules: true, WithWithheld: true, Announced: uint32(at.Routes),
 		Unconfirmed: api.UnconfirmedProto(f.speaker.Report(wanted.Part{}).Unconfirmed),
 	})
 	if a.GetRevision() < at.Withdrawn {
 		return false // No node with current state responded.
 	}
-	f.newest = a.GetRevision()
+	f.clusterRevision = a.GetRevision()
 	switch {
 	case a.GetRemoved() && at.Routes == 0:
-		f.removed()
+		f.onRemoved()
 		return false
 	case !a.GetRemoved() && !behind, a.GetRevision() == at.Withdrawn:
 		return false
 	}
-	v, err := viewOf(a, asked)
+	v, err := viewFromResponse(a, requestedAt)
 	if err == nil {
 		err = f.speaker.Follow(ctx, v)
 	}
@@ -133,25 +133,25 @@ func (f *othersWanted) once(ctx context.Context) bool {
 // isControllerLagging reports whether the local controller, now at revision, fails to keep up with
 // the other nodes. That is the case if it has stalled behind their latest revision, or lags by more
 // than maxControllerLag. It also updates the state that tracks the controller's progress.
-func (f *othersWanted) behind(told uint64, routes int) bool {
+func (f *withdrawalFollower) isControllerLagging(revision uint64, routes int) bool {
 	now := f.speaker.Elapsed()
-	stands := told == f.told && now-f.toldAt >= min(followLag, wanted.Instant(routes)*standPerRoute)
-	if told != f.told || told >= f.newest {
-		f.told = told
-		f.toldAt = now
+	stalled := revision == f.localRevision && now-f.stalledSince >= min(maxControllerLag, wanted.Instant(routes)*stallTimePerRoute)
+	if revision != f.localRevision || revision >= f.clusterRevision {
+		f.localRevision = revision
+		f.stalledSince = now
 	}
-	if told >= f.due {
-		f.due = f.newest
-		f.dueAt = now + followLag
+	if revision >= f.dueRevision {
+		f.dueRevision = f.clusterRevision
+		f.dueAt = now + maxControllerLag
 	}
-	stalledBehind := stands && told < f.newest
-	overdue := told < f.due && now >= f.dueAt
+	stalledBehind := stalled && revision < f.clusterRevision
+	overdue := revision < f.dueRevision && now >= f.dueAt
 	return stalledBehind || overdue
 }
 
 // viewFromResponse converts another node's desired routes into a remote.View. Remaining lifetimes
 // count from requestedAt. Responses from older versions lack the rules and lifetimes.
-func viewOf(a *pb.WantedRoutesResponse, asked wanted.Instant) (remote.View, error) {
+func viewFromResponse(a *pb.WantedRoutesResponse, requestedAt wanted.Instant) (remote.View, error) {
 	v := remote.View{Revision: a.GetRevision(), Routes: make([]*wanted.Route, len(a.GetRoutes()))}
 	for i, r := range a.GetRoutes() {
 		out := &wanted.Route{Kind: wanted.FlowSpec, Key: flowspec.Key(r.GetKey()), MED: r.GetMed(), Groups: r.GetGroups(), Upstreams: r.GetUpstreams()}
@@ -165,7 +165,7 @@ func viewOf(a *pb.WantedRoutesResponse, asked wanted.Instant) (remote.View, erro
 			}
 		}
 		if left := r.GetRemaining().AsDuration(); left > 0 {
-			out.NotAfter = asked + wanted.Instant(left)
+			out.NotAfter = requestedAt + wanted.Instant(left)
 		}
 		v.Routes[i] = out
 		for _, k := range r.GetWithheld() {
@@ -177,7 +177,7 @@ func viewOf(a *pb.WantedRoutesResponse, asked wanted.Instant) (remote.View, erro
 
 // queryMembers sends req to all other nodes concurrently. It returns the response with the highest
 // revision, or nil if no node responded.
-func (f *othersWanted) ask(ctx context.Context, req *pb.WantedRoutesRequest) *pb.WantedRoutesResponse {
+func (f *withdrawalFollower) queryMembers(ctx context.Context, req *pb.WantedRoutesRequest) *pb.WantedRoutesResponse {
 	ctx, cancel := context.WithTimeout(ctx, followTimeout)
 	defer cancel()
 	var mu sync.Mutex // guards newest
@@ -192,7 +192,7 @@ func (f *othersWanted) ask(ctx context.Context, req *pb.WantedRoutesRequest) *pb
 			if err != nil {
 				return // The dialer is closed during shutdown.
 			}
-			a, err := pb.NewMemberServiceClient(conn).WantedRoutes(ctx, req, grpc.MaxCallRecvMsgSize(maxWanted))
+			a, err := pb.NewMemberServiceClient(conn).WantedRoutes(ctx, req, grpc.MaxCallRecvMsgSize(maxWantedRoutesSize))
 			if err != nil {
 				return // The next query follows shortly.
 			}
@@ -209,4 +209,4 @@ func (f *othersWanted) ask(ctx context.Context, req *pb.WantedRoutesRequest) *pb
 
 // maxWantedRoutesSize is the maximum size of a WantedRoutes response, in bytes. It allows for more
 // routes than any router accepts.
-const maxWanted = 64 << 20
+const maxWantedRoutesSize = 64 << 20

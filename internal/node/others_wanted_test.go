@@ -82,8 +82,8 @@ func TestFollower(t *testing.T) {
 			now := wanted.Instant(100)
 			narrowed := &remote.Narrowed{Announcer: s, Elapsed: func() wanted.Instant { return now }}
 			removed := false
-			f := &othersWanted{
-				speaker: narrowed, self: "n1", log: slog.New(slog.DiscardHandler), removed: func() { removed = true },
+			f := &withdrawalFollower{
+				speaker: narrowed, self: "n1", log: slog.New(slog.DiscardHandler), onRemoved: func() { removed = true },
 				members: func() []Member { return []Member{{ID: "n1"}, {ID: "n2"}, {ID: "n3"}} },
 				dial: func(m controller.Member) (grpc.ClientConnInterface, error) {
 					return answers{say: map[string]*pb.WantedRoutesResponse{"n2": tt.n2, "n3": tt.n3}[m.ID]}, nil
@@ -92,15 +92,15 @@ func TestFollower(t *testing.T) {
 			if err := narrowed.Set(t.Context(), wanted.Set{Revision: 10, Routes: routes("a", "b")}); err != nil {
 				t.Fatal(err)
 			}
-			f.follow(t.Context())
+			f.syncAndConfirm(t.Context())
 			if s.routes != 2 && !tt.removed {
 				t.Errorf("%d routes after the first question: the controller may be about to follow", s.routes)
 			}
-			now += wanted.Instant(followEvery)
+			now += wanted.Instant(followInterval)
 			if tt.between != nil {
 				tt.between(narrowed)
 			}
-			f.follow(t.Context())
+			f.syncAndConfirm(t.Context())
 			if s.routes != tt.want || removed != tt.removed {
 				t.Errorf("%d routes and removed %v, want %d and %v", s.routes, removed, tt.want, tt.removed)
 			}
@@ -124,8 +124,8 @@ func TestSlowControllerIsWaitedFor(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			s, say := &sets{}, &pb.WantedRoutesResponse{}
 			q, got := uint64(3), uint64(0)
-			narrowed := &remote.Narrowed{Announcer: s, Elapsed: func() wanted.Instant { return wanted.Instant(q) * wanted.Instant(followEvery) }}
-			f := &othersWanted{
+			narrowed := &remote.Narrowed{Announcer: s, Elapsed: func() wanted.Instant { return wanted.Instant(q) * wanted.Instant(followInterval) }}
+			f := &withdrawalFollower{
 				speaker: narrowed, log: slog.New(slog.DiscardHandler), members: func() []Member { return []Member{{ID: "n2"}} },
 				dial: func(controller.Member) (grpc.ClientConnInterface, error) { return answers{say: say}, nil },
 			}
@@ -134,7 +134,7 @@ func TestSlowControllerIsWaitedFor(t *testing.T) {
 				if err := narrowed.Set(t.Context(), wanted.Set{Revision: tt.told(q), Routes: slices.Repeat(routes("a"), tt.routes)}); err != nil {
 					t.Fatal(err)
 				}
-				if f.follow(t.Context()); s.routes == 0 {
+				if f.syncAndConfirm(t.Context()); s.routes == 0 {
 					got = q
 				}
 			}
@@ -172,7 +172,7 @@ func TestViewOf(t *testing.T) {
 		a.Routes = append(a.Routes, out)
 	}
 	a.Routes[0].Withheld = []*pb.WantedRoute_Withheld{{Router: off.Router, Code: string(off.Code), Why: off.Why}}
-	got, err := viewOf(a, 100)
+	got, err := viewFromResponse(a, 100)
 	if err != nil {
 		t.Fatal(err)
 	}

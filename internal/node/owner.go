@@ -25,7 +25,7 @@ func serviceUser(cfg Config) (owner *syscall.Stat_t, ok bool) {
 
 // restoreDataDirOwner changes the owner of root-owned files in the data directory to the node's
 // user, who could otherwise not start the node. It does nothing unless this process runs as root.
-func returnDataDir(cfg Config) error {
+func restoreDataDirOwner(cfg Config) error {
 	owner, ok := serviceUser(cfg)
 	if os.Geteuid() != 0 || !ok {
 		return nil

@@ -12,27 +12,27 @@ import (
 )
 
 // component is a named part of the process that runs until its context is cancelled.
-type part struct {
+type component struct {
 	name string
 	run  func(context.Context) error
 }
 
 // stalledStopTimeout is how long the components may take to stop after the node's disk has stalled.
 // A component that waits for the disk would never stop, but the process must exit.
-const stalledStop = 2 * time.Second
+const stalledStopTimeout = 2 * time.Second
 
 // runComponents runs the components concurrently until ctx is done or one of them returns. It then
 // stops them one at a time in reverse order, so that each outlives those that depend on it. It
 // returns the first error. After controller.ErrStalled, it abandons the components that do not stop
 // within stalledStopTimeout.
-func runParts(ctx context.Context, parts []part) error {
+func runComponents(ctx context.Context, components []component) error {
 	g, first := errgroup.WithContext(ctx)
 	type running struct {
 		cancel context.CancelFunc
 		done   chan struct{}
 	}
-	all := make([]running, len(parts))
-	for i, p := range parts {
+	all := make([]running, len(components))
+	for i, p := range components {
 		own, cancel := context.WithCancel(context.WithoutCancel(ctx))
 		done := make(chan struct{})
 		all[i] = running{cancel: cancel, done: done}
@@ -65,7 +65,7 @@ func runParts(ctx context.Context, parts []part) error {
 	case <-first.Done():
 	}
 	if err := context.Cause(first); errors.Is(err, controller.ErrStalled) {
-		t := time.NewTimer(stalledStop)
+		t := time.NewTimer(stalledStopTimeout)
 		defer t.Stop()
 		select {
 		case whole := <-ended:

@@ -44,7 +44,7 @@ func (c Config) MakesPKI() bool {
 }
 
 // certificateFiles returns the paths of the node's certificate files.
-func (c Config) files() auth.Files {
+func (c Config) certificateFiles() auth.Files {
 	if c.ownsPKI() {
 		return auth.FilesIn(c.OwnPKI().Node)
 	}
@@ -53,7 +53,7 @@ func (c Config) files() auth.Files {
 
 // ensureOwnPKI creates any missing parts of a single node's own certificate authority and
 // certificates. It also reissues certificates that lack a host or expire soon.
-func makePKI(cfg Config, log *slog.Logger) error {
+func ensureOwnPKI(cfg Config, log *slog.Logger) error {
 	dirs := cfg.OwnPKI()
 	if err := pki.Provide(dirs.Authority, cfg.Cluster.Name,
 		pki.Holder{Dir: dirs.Node, Role: auth.Member, Name: cfg.Node, Hosts: cfg.Hosts()},
@@ -105,7 +105,7 @@ func OwnAddresses() []netip.Addr {
 
 // loadKeys reads the node's certificates.
 func loadKeys(cfg Config, log *slog.Logger) (*auth.Keys, error) {
-	k, err := auth.LoadKeys(cfg.files(), cfg.Cluster.Name, cfg.Node, log)
+	k, err := auth.LoadKeys(cfg.certificateFiles(), cfg.Cluster.Name, cfg.Node, log)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrTLS, err)
 	}
@@ -115,17 +115,17 @@ func loadKeys(cfg Config, log *slog.Logger) (*auth.Keys, error) {
 // watchCertificates creates the watcher that checks client certificates against the revocation
 // list, and exports the number of its warnings as a metric.
 func (w *wiring) watchCertificates() {
-	w.clients = certwatch.New(filepath.Join(w.n.cfg.DataDir, "certificates.json"), w.controller, w.n.log.With("part", "tls"))
-	w.keys.SetMonitor(w.clients)
+	w.certWatcher = certwatch.New(filepath.Join(w.n.cfg.DataDir, "certificates.json"), w.controller, w.n.log.With("part", "tls"))
+	w.keys.SetMonitor(w.certWatcher)
 	w.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "tidegate_certificate_warnings", Help: "Warnings about client certificates that expire within 30 days or were refused in the last hour.",
-	}, func() float64 { return float64(len(w.clients.Warnings())) }))
+	}, func() float64 { return float64(len(w.certWatcher.Warnings())) }))
 }
 
 // certificateWarnings returns the warnings about client certificates and about the expiry of the
 // node's own certificate.
 func (w *wiring) certificateWarnings() []certwatch.Warning {
-	out := w.clients.Warnings()
+	out := w.certWatcher.Warnings()
 	if end, name := w.keys.Expires(), w.n.cfg.Node; time.Until(end) < auth.RenewalWarning {
 		out = append(out, certwatch.Warning{
 			Identity: auth.Identity{Role: auth.Member, Name: name}.Principal(),

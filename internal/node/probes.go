@@ -20,22 +20,22 @@ func readProbes(s *strict.Section) Probes {
 	return p
 }
 
-func (w *wiring) prober() *probes.Prober {
-	deps := probes.Deps{State: w.controller.State, Leads: w.leads, Now: time.Now, Logger: w.n.log.With("part", "probes")}
+func (w *wiring) newProber() *probes.Prober {
+	deps := probes.Deps{State: w.controller.State, Leads: w.isLeader, Now: time.Now, Logger: w.n.log.With("part", "probes")}
 	if w.n.cfg.Probes.Enabled {
 		deps.Network = probes.NewNetwork()
 	}
 	return probes.New(deps)
 }
 
-func (w *wiring) leads() bool {
+func (w *wiring) isLeader() bool {
 	_, self, _ := w.controller.Leader()
 	return self
 }
 
 // checkProbes checks that an ICMP socket can be opened, without sending a packet. A failure is
 // graded Caution, because a node works without probes.
-func (c *checker) probes() {
+func (c *checker) checkProbes() {
 	if !c.cfg.Probes.Enabled {
 		return
 	}

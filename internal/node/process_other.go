@@ -6,4 +6,4 @@ import "syscall"
 
 // newSessionAttr returns nil on systems other than Linux, on which tidegate is used just for
 // trials.
-func ownSession() *syscall.SysProcAttr { return nil }
+func newSessionAttr() *syscall.SysProcAttr { return nil }

@@ -15,7 +15,7 @@ import (
 // raftStreams is the raft transport between nodes, over mutual TLS. It can be passed to raft before
 // its port is open, so that the data directory is locked first. A second process then reports the
 // locked directory rather than a port in use.
-type streams struct {
+type raftStreams struct {
 	server  *tls.Config
 	client  func() *tls.Config
 	cluster string
@@ -32,8 +32,8 @@ type streams struct {
 	accepts func(name string) bool
 }
 
-func newStreams(cfg Config, server *tls.Config, client func() *tls.Config) *streams {
-	s := &streams{
+func newRaftStreams(cfg Config, server *tls.Config, client func() *tls.Config) *raftStreams {
+	s := &raftStreams{
 		server: server, client: client, cluster: cfg.Cluster.Name,
 		opened: make(chan struct{}), closed: make(chan struct{}),
 	}
@@ -49,7 +49,7 @@ func newStreams(cfg Config, server *tls.Config, client func() *tls.Config) *stre
 const maxRaftConns = 256
 
 // open starts to accept connections on l, from members that accepts allows. It is called once.
-func (s *streams) open(l net.Listener, accepts func(name string) bool) {
+func (s *raftStreams) open(l net.Listener, accepts func(name string) bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.accepts = accepts
@@ -58,7 +58,7 @@ func (s *streams) open(l net.Listener, accepts func(name string) bool) {
 }
 
 // Accept implements net.Listener.
-func (s *streams) Accept() (net.Conn, error) {
+func (s *raftStreams) Accept() (net.Conn, error) {
 	select {
 	case <-s.closed:
 		return nil, net.ErrClosed
@@ -103,7 +103,7 @@ func (c *memberConn) Read(b []byte) (int, error) {
 }
 
 // Close implements net.Listener.
-func (s *streams) Close() error {
+func (s *raftStreams) Close() error {
 	s.once.Do(func() { close(s.closed) })
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -115,11 +115,11 @@ func (s *streams) Close() error {
 
 // Addr implements net.Listener. It returns the advertised address rather than the bound one,
 // because raft passes it on to the other nodes.
-func (s *streams) Addr() net.Addr { return address(s.self) }
+func (s *raftStreams) Addr() net.Addr { return hostPortAddr(s.self) }
 
 // Dial implements controller.Streams. The peer must present the certificate of the member being
 // dialled.
-func (s *streams) Dial(to controller.Member, timeout time.Duration) (net.Conn, error) {
+func (s *raftStreams) Dial(to controller.Member, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	d := tls.Dialer{Config: auth.ForMember(s.client(), s.cluster, to.ID)}
@@ -127,7 +127,7 @@ func (s *streams) Dial(to controller.Member, timeout time.Duration) (net.Conn, e
 }
 
 // hostPortAddr is a net.Addr for a TCP host:port whose host may be a name.
-type address string
+type hostPortAddr string
 
-func (address) Network() string  { return "tcp" }
-func (a address) String() string { return string(a) }
+func (hostPortAddr) Network() string  { return "tcp" }
+func (a hostPortAddr) String() string { return string(a) }

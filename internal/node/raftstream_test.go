@@ -15,7 +15,7 @@ import (
 )
 
 // member makes the streams of one node, with the other nodes' raft addresses as given.
-func memberStreams(t *testing.T, ca *pki.CA, id string, members ...Member) *streams {
+func memberStreams(t *testing.T, ca *pki.CA, id string, members ...Member) *raftStreams {
 	t.Helper()
 	b, err := ca.Issue(auth.Member, id, "127.0.0.1")
 	if err != nil {
@@ -29,7 +29,7 @@ func memberStreams(t *testing.T, ca *pki.CA, id string, members ...Member) *stre
 	if err != nil {
 		t.Fatal(err)
 	}
-	return newStreams(Config{Node: id, Cluster: Cluster{Name: "demo", Members: members}}, server, func() *tls.Config { return client })
+	return newRaftStreams(Config{Node: id, Cluster: Cluster{Name: "demo", Members: members}}, server, func() *tls.Config { return client })
 }
 
 func listen(t *testing.T) net.Listener {

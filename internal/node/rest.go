@@ -31,7 +31,7 @@ func readREST(s *strict.Section, secrets map[string]string) REST {
 	if !ok {
 		return REST{}
 	}
-	r := REST{Listen: addressIn(sub, "listen", DefaultREST)}
+	r := REST{Listen: readListenAddress(sub, "listen", DefaultREST)}
 	names, used := map[string]bool{}, map[string]string{}
 	for _, one := range sub.List("webhooks") {
 		w := readWebhook(one, secrets)
@@ -53,7 +53,7 @@ func readREST(s *strict.Section, secrets map[string]string) REST {
 func readWebhook(s *strict.Section, secrets map[string]string) Webhook {
 	w := Webhook{
 		Hook: webhook.Hook{
-			Name: nameIn(s, "name"), Kind: webhook.Kind(s.Text("kind")), Source: nameIn(s, "source"), Proof: webhook.Proof(s.Text("auth")), Each: s.Text("each"),
+			Name: readName(s, "name"), Kind: webhook.Kind(s.Text("kind")), Source: readName(s, "source"), Proof: webhook.Proof(s.Text("auth")), Each: s.Text("each"),
 		},
 		SecretName: s.Text("secret"),
 	}
@@ -70,14 +70,14 @@ func readWebhook(s *strict.Section, secrets map[string]string) Webhook {
 			w.Map[key] = m.Text(key)
 		}
 	}
-	_, there := secrets[w.SecretName]
+	_, secretExists := secrets[w.SecretName]
 	switch {
 	case w.Proof == webhook.Certificate && w.SecretName != "":
 		s.Bad("secret", "has no meaning with auth: certificate; leave it out")
 	case w.Proof == webhook.Certificate:
 	case w.SecretName == "":
 		s.Bad("secret", "is missing; write the name of one of the secrets")
-	case !there:
+	case !secretExists:
 		// Do not quote the value in the message, because it may be the secret itself.
 		s.Bad("secret", "is not the name of one of the secrets of this file")
 	}
@@ -92,29 +92,29 @@ func readWebhook(s *strict.Section, secrets map[string]string) Webhook {
 
 // restComponent returns the component that serves the REST gateway and its webhooks. It must be
 // listed after the API, so that it stops first.
-func (w *wiring) rest(server *api.Server, refused func(by, code string)) (part, error) {
+func (w *wiring) restComponent(server *api.Server, refused func(by, code string)) (component, error) {
 	cfg := w.n.cfg
-	hooks, err := w.n.hooks()
+	hooks, err := w.n.webhooksWithSecrets()
 	if err != nil {
-		return part{}, err
+		return component{}, err
 	}
 	h, err := webhook.New(webhook.Config{Cluster: cfg.Cluster.Name, Hooks: hooks},
 		webhook.Deps{Inside: server.Inside(), Logger: w.n.log.With("part", "webhook"), Registerer: w.registry, Refused: refused})
 	if err != nil {
-		return part{}, fmt.Errorf("%w: %w", ErrSecret, err)
+		return component{}, fmt.Errorf("%w: %w", ErrSecret, err)
 	}
 	g, err := gateway.New(gateway.Config{}, gateway.Deps{Inside: server.Inside(), Logger: w.n.log.With("part", "rest"), Webhooks: h})
 	if err != nil {
-		return part{}, err
+		return component{}, err
 	}
-	return part{"rest", func(ctx context.Context) error {
+	return component{"rest", func(ctx context.Context) error {
 		defer h.Close()
 		return g.Serve(ctx, w.restListener, w.keys.Gateway())
 	}}, nil
 }
 
 // webhooksWithSecrets returns the configured webhooks with their secrets filled in.
-func (n *Node) hooks() ([]webhook.Hook, error) {
+func (n *Node) webhooksWithSecrets() ([]webhook.Hook, error) {
 	var out []webhook.Hook
 	for _, w := range n.cfg.REST.Webhooks {
 		if w.SecretName != "" {

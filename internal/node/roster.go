@@ -18,37 +18,37 @@ import (
 // current members in its data directory, where a separate speaker process can read them even while
 // the node is down.
 type roster struct {
-	cfg Config
-	now atomic.Pointer[[]Member] // nil until a saved list is known
+	cfg     Config
+	current atomic.Pointer[[]Member] // nil until a saved list is known
 }
 
 // rosterInterval is the interval at which the roster file is updated from the cluster state, and at
 // which the speaker reloads it.
-const rosterEvery = 2 * time.Second
+const rosterInterval = 2 * time.Second
 
 func (c Config) rosterFile() string { return filepath.Join(c.DataDir, "members.json") }
 
 func newRoster(cfg Config) *roster {
 	r := &roster{cfg: cfg}
-	r.read()
+	r.load()
 	return r
 }
 
 // load reads the roster file. It keeps the current list if the file is missing, invalid or empty.
-func (r *roster) read() {
+func (r *roster) load() {
 	var list []Member
 	if data, err := os.ReadFile(r.cfg.rosterFile()); err == nil && json.Unmarshal(data, &list) == nil && len(list) > 0 {
-		r.now.Store(&list)
+		r.current.Store(&list)
 	}
 }
 
 // run reloads the roster file periodically until ctx is done.
 func (r *roster) run(ctx context.Context) error {
-	return every(ctx, rosterEvery, r.read)
+	return runPeriodically(ctx, rosterInterval, r.load)
 }
 
 func (r *roster) members() []Member {
-	if list := r.now.Load(); list != nil {
+	if list := r.current.Load(); list != nil {
 		return *list
 	}
 	return r.cfg.Cluster.Members
@@ -56,7 +56,7 @@ func (r *roster) members() []Member {
 
 // trialDelay returns how long this node waits before it tests which rule a router rejects. It
 // allows 10 seconds for each member with a lower ID, so that one node finds out for all.
-func (r *roster) turn() time.Duration {
+func (r *roster) trialDelay() time.Duration {
 	const each = 10 * time.Second
 	before := time.Duration(0)
 	for _, m := range r.members() {
@@ -69,7 +69,7 @@ func (r *roster) turn() time.Duration {
 
 // otherMembers returns the members other than this node, which keep announcing routes when this
 // node does not.
-func (r *roster) others() []remote.Other {
+func (r *roster) otherMembers() []remote.Other {
 	var out []remote.Other
 	for _, m := range r.members() {
 		if m.ID != r.cfg.Node {
@@ -80,7 +80,7 @@ func (r *roster) others() []remote.Other {
 }
 
 // save writes the list of members to the roster file.
-func (r *roster) keep(list []Member) error {
+func (r *roster) save(list []Member) error {
 	data, err := json.Marshal(list)
 	if err == nil {
 		err = atomicfile.Write(r.cfg.rosterFile(), data)
@@ -89,9 +89,9 @@ func (r *roster) keep(list []Member) error {
 }
 
 // syncRosterFile keeps the roster file in line with the cluster's members until ctx is done.
-func (w *wiring) keepRoster(ctx context.Context) error {
+func (w *wiring) syncRosterFile(ctx context.Context) error {
 	r := newRoster(w.n.cfg)
-	return every(ctx, rosterEvery, func() {
+	return runPeriodically(ctx, rosterInterval, func() {
 		if w.controller.State().MemberCount() == 0 {
 			return // The state has no member list.
 		}
@@ -99,19 +99,19 @@ func (w *wiring) keepRoster(ctx context.Context) error {
 		for _, m := range w.controller.Members() {
 			list = append(list, Member{ID: m.ID, Raft: m.RaftAddress, API: m.APIAddress})
 		}
-		if kept := r.now.Load(); kept != nil && slices.Equal(*kept, list) {
+		if kept := r.current.Load(); kept != nil && slices.Equal(*kept, list) {
 			return
 		}
-		if err := r.keep(list); err != nil {
+		if err := r.save(list); err != nil {
 			w.n.log.Error("cannot save the list of members for the speaker", "err", err)
 			return
 		}
-		r.now.Store(&list)
+		r.current.Store(&list)
 	})
 }
 
 // runPeriodically calls f immediately and then at intervals of d, until ctx is done.
-func every(ctx context.Context, d time.Duration, f func()) error {
+func runPeriodically(ctx context.Context, d time.Duration, f func()) error {
 	t := time.NewTicker(d)
 	defer t.Stop()
 	for {

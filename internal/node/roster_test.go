@@ -16,23 +16,23 @@ func TestRoster(t *testing.T) {
 	cfg.Node, cfg.DataDir = "n4", t.TempDir()
 	cfg.Cluster.Members = []Member{{"n4", "192.0.2.4:7500", "192.0.2.4:7400"}}
 	r := newRoster(cfg)
-	if r.turn() != 0 || r.others() != nil {
-		t.Errorf("before it joined: turn after %s, others %v", r.turn(), r.others())
+	if r.trialDelay() != 0 || r.otherMembers() != nil {
+		t.Errorf("before it joined: turn after %s, others %v", r.trialDelay(), r.otherMembers())
 	}
-	if err := newRoster(cfg).keep([]Member{{"n1", "192.0.2.1:7500", "192.0.2.1:7400"}, cfg.Cluster.Members[0], {"n5", "192.0.2.5:7500", "192.0.2.5:7400"}}); err != nil {
+	if err := newRoster(cfg).save([]Member{{"n1", "192.0.2.1:7500", "192.0.2.1:7400"}, cfg.Cluster.Members[0], {"n5", "192.0.2.5:7500", "192.0.2.5:7400"}}); err != nil {
 		t.Fatal(err)
 	}
-	r.read()
-	if diff := cmp.Diff([]remote.Other{{Node: "n1", API: "192.0.2.1:7400"}, {Node: "n5", API: "192.0.2.5:7400"}}, r.others()); diff != "" {
+	r.load()
+	if diff := cmp.Diff([]remote.Other{{Node: "n1", API: "192.0.2.1:7400"}, {Node: "n5", API: "192.0.2.5:7400"}}, r.otherMembers()); diff != "" {
 		t.Errorf("others (-want +got):\n%s", diff)
 	}
-	if r.turn() != 10*time.Second {
-		t.Errorf("turn after %s", r.turn())
+	if r.trialDelay() != 10*time.Second {
+		t.Errorf("turn after %s", r.trialDelay())
 	}
 	if err := os.WriteFile(cfg.rosterFile(), []byte("[{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if r.read(); len(r.others()) != 2 {
-		t.Errorf("after a file that was cut short: %v", r.others())
+	if r.load(); len(r.otherMembers()) != 2 {
+		t.Errorf("after a file that was cut short: %v", r.otherMembers())
 	}
 }

@@ -28,8 +28,8 @@ func readSNMP(s *strict.Section, secrets map[string]string) SNMP {
 		return c
 	}
 	c = SNMP{
-		CommunitySecret: secretIn(sub, "community_secret", secrets), User: sub.Text("user"),
-		PasswordSecret: secretIn(sub, "password_secret", secrets), PrivacySecret: secretIn(sub, "privacy_secret", secrets),
+		CommunitySecret: readSecretName(sub, "community_secret", secrets), User: sub.Text("user"),
+		PasswordSecret: readSecretName(sub, "password_secret", secrets), PrivacySecret: readSecretName(sub, "privacy_secret", secrets),
 	}
 	c.Hash = readAlgorithm(sub, "hash", snmp.Hashes())
 	c.Cipher = readAlgorithm(sub, "cipher", snmp.Ciphers())
@@ -62,48 +62,48 @@ func readAlgorithm[T any](sub *strict.Section, key string, known map[string]T) s
 
 // newInboundMeter returns the SNMP meter for traffic that arrives from upstreams, or nil if SNMP is
 // not configured.
-func (w *wiring) routerMeter() upstream.Routers {
+func (w *wiring) newInboundMeter() upstream.Routers {
 	c := w.n.cfg.SNMP
 	if c == (SNMP{}) {
 		return nil
 	}
-	return snmp.New(c.with(w.n.secrets))
+	return snmp.New(c.clientConfig(w.n.secrets))
 }
 
 // newOutboundMeter returns the SNMP meter for traffic on customer ports, or nil if SNMP is not
 // configured.
-func (w *wiring) portPoller() collectorhealth.Poller {
+func (w *wiring) newOutboundMeter() collectorhealth.Poller {
 	if w.n.cfg.SNMP == (SNMP{}) {
 		return nil
 	}
-	return snmp.NewOutbound(w.n.cfg.SNMP.with(w.n.secrets))
+	return snmp.NewOutbound(w.n.cfg.SNMP.clientConfig(w.n.secrets))
 }
 
-func (c SNMP) with(secrets map[string]string) snmp.Config {
+func (c SNMP) clientConfig(secrets map[string]string) snmp.Config {
 	return snmp.Config{Community: secrets[c.CommunitySecret], User: c.User, Password: secrets[c.PasswordSecret], Privacy: secrets[c.PrivacySecret], Hash: c.Hash, Cipher: c.Cipher}
 }
 
 // minSNMPPasswordLen is the minimum length of an SNMPv3 password that routers accept (RFC 3414
 // section 11.2), in octets.
-const shortestPassword = 8
+const minSNMPPasswordLen = 8
 
 // checkSNMP checks the top-level snmp section for passwords that routers would refuse, without
 // contacting any router.
-func (c *checker) snmp() { c.snmpSection("snmp", c.cfg.SNMP) }
+func (c *checker) checkSNMP() { c.checkSNMPSection("snmp", c.cfg.SNMP) }
 
-func (c *checker) snmpSection(what string, s SNMP) {
+func (c *checker) checkSNMPSection(subject string, s SNMP) {
 	if s == (SNMP{}) {
 		return
 	}
 	for _, name := range []string{s.PasswordSecret, s.PrivacySecret} {
-		if secrets, err := readSecretFiles(map[string]string{name: c.cfg.Secrets[name]}); name != "" && err == nil && len(secrets[name]) < shortestPassword {
-			c.add(Caution, what, "the password in secrets.%s is shorter than %d characters, which routers refuse", name, shortestPassword)
+		if secrets, err := readSecretFiles(map[string]string{name: c.cfg.Secrets[name]}); name != "" && err == nil && len(secrets[name]) < minSNMPPasswordLen {
+			c.add(Caution, subject, "the password in secrets.%s is shorter than %d characters, which routers refuse", name, minSNMPPasswordLen)
 			return
 		}
 	}
 	if s.User == "" {
-		c.add(Good, what, "SNMPv2c")
+		c.add(Good, subject, "SNMPv2c")
 		return
 	}
-	c.add(Good, what, "SNMPv3 as %s", s.User)
+	c.add(Good, subject, "SNMPv3 as %s", s.User)
 }

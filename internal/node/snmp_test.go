@@ -56,9 +56,9 @@ func TestCheckSNMP(t *testing.T) {
 			t.Fatal(err)
 		}
 		c := &checker{cfg: Config{Secrets: map[string]string{"a": file}, SNMP: SNMP{User: "tidegate", PasswordSecret: "a", PrivacySecret: "a"}}}
-		c.snmp()
-		if len(c.out) != 1 || c.out[0].Grade != want || c.out[0].What != "snmp" {
-			t.Errorf("%s: %+v", password, c.out)
+		c.checkSNMP()
+		if len(c.findings) != 1 || c.findings[0].Grade != want || c.findings[0].What != "snmp" {
+			t.Errorf("%s: %+v", password, c.findings)
 		}
 	}
 }

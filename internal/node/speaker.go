@@ -45,8 +45,8 @@ func (c Config) bgpConfig(r *roster) bgp.Config {
 	return bgp.Config{
 		ASN: c.BGP.ASN, RouterID: c.BGP.RouterID, LocalAddress: c.BGP.LocalAddress, LocalIPv6: c.BGP.LocalIPv6,
 		RTBHAddress: c.BGP.RTBHAddress, RTBHIPv6: c.BGP.RTBHIPv6, UpstreamAddress: c.BGP.UpstreamAddress, UpstreamIPv6: c.BGP.UpstreamIPv6,
-		OutFile: c.outFile(), RestartTime: c.restartTime(),
-		TrialAfter: r.turn,
+		OutFile: c.drainFile(), RestartTime: c.restartTime(),
+		TrialAfter: r.trialDelay,
 	}
 }
 
@@ -55,8 +55,8 @@ func (w *wiring) makeSpeaker(elapsed func() wanted.Instant) (err error) {
 	log := w.n.log.With("part", "bgp")
 	if w.n.cfg.Speaker.Process == InProcess {
 		w.roster = newRoster(w.n.cfg)
-		w.own, err = bgp.New(w.n.cfg.bgpConfig(w.roster), bgp.Deps{Logger: log, Elapsed: elapsed, Registerer: w.registry})
-		w.narrowed = &remote.Narrowed{Announcer: w.own, Elapsed: elapsed}
+		w.localSpeaker, err = bgp.New(w.n.cfg.bgpConfig(w.roster), bgp.Deps{Logger: log, Elapsed: elapsed, Registerer: w.registry})
+		w.narrowed = &remote.Narrowed{Announcer: w.localSpeaker, Elapsed: elapsed}
 		w.speaker = w.narrowed
 		return err
 	}
@@ -70,29 +70,29 @@ func (w *wiring) makeSpeaker(elapsed func() wanted.Instant) (err error) {
 
 // speakerComponents returns the components that run the in-process speaker, or that connect to a
 // separate speaker process and, unless it is External, supervise it.
-func (w *wiring) speakerParts() []part {
-	if w.own != nil {
-		orders := remote.Config{Node: w.n.cfg.Node, Others: w.roster.others}
-		orders.Unquarantine = unquarantine(func(string) (string, bool, error) { return "", false, nil }, w.own)
-		server := remote.New(orders, w.own, nil, w.n.log.With("part", "bgp"))
-		return []part{
-			{"bgp", w.own.Run},
+func (w *wiring) speakerComponents() []component {
+	if w.localSpeaker != nil {
+		socketConfig := remote.Config{Node: w.n.cfg.Node, Others: w.roster.otherMembers}
+		socketConfig.Unquarantine = newUnquarantineHandler(func(string) (string, bool, error) { return "", false, nil }, w.localSpeaker)
+		server := remote.New(socketConfig, w.localSpeaker, nil, w.n.log.With("part", "bgp"))
+		return []component{
+			{"bgp", w.localSpeaker.Run},
 			{"roster", w.roster.run},
-			{"speaker socket", func(ctx context.Context) error { return server.Serve(ctx, w.orders) }},
+			{"speaker socket", func(ctx context.Context) error { return server.Serve(ctx, w.speakerListener) }},
 		}
 	}
-	link := part{"speaker link", func(ctx context.Context) error { return errors.Join(w.proxy.Run(ctx), w.proxy.Close()) }}
+	link := component{"speaker link", func(ctx context.Context) error { return errors.Join(w.proxy.Run(ctx), w.proxy.Close()) }}
 	if w.n.cfg.Speaker.Process == External {
-		return []part{link}
+		return []component{link}
 	}
 	s := &supervisor{command: w.n.deps.Speaker, socket: w.n.cfg.SpeakerSocket(), log: w.n.log.With("part", "supervisor")}
-	return []part{{"speaker process", s.run}, link}
+	return []component{{"speaker process", s.run}, link}
 }
 
 // newUnquarantineHandler returns the handler for unquarantine requests. The handler calls release
 // to allow connections to a router whose messages crashed the speaker. It also releases the rules
 // that were withheld because the router reset its session after receiving them.
-func unquarantine(release func(string) (string, bool, error), s *bgp.Speaker) func(string) (string, bool, error) {
+func newUnquarantineHandler(release func(string) (string, bool, error), s *bgp.Speaker) func(string) (string, bool, error) {
 	return func(router string) (known string, was bool, err error) {
 		if known, was, err = release(router); err != nil {
 			return known, was, err
@@ -135,7 +135,7 @@ func (w *wiring) gatherer() prometheus.Gatherer {
 
 // marshalMetrics gathers the speaker's metrics and encodes each family as protobuf, for
 // wiring.gatherer to decode in the node's process.
-func gather(from prometheus.Gatherer) ([][]byte, error) {
+func marshalMetrics(from prometheus.Gatherer) ([][]byte, error) {
 	families, err := from.Gather()
 	if err != nil {
 		return nil, fmt.Errorf("cannot collect metrics: %w", err)
@@ -156,7 +156,7 @@ func gather(from prometheus.Gatherer) ([][]byte, error) {
 // its sessions, its unexpired routes are restored before any session opens.
 func RunSpeaker(ctx context.Context, cfg Config, deps Deps) error {
 	log := deps.Logger.With("node", cfg.Node, "part", "bgp")
-	elapsed, err := newElapsed()
+	elapsed, err := newElapsedClock()
 	if err != nil {
 		return err
 	}
@@ -167,7 +167,7 @@ func RunSpeaker(ctx context.Context, cfg Config, deps Deps) error {
 	if err := os.MkdirAll(cfg.DataDir, 0o700); err != nil {
 		return fmt.Errorf("cannot make data directory %q: %w", cfg.DataDir, err)
 	}
-	listener, claim, err := listenAlone(ctx, cfg, log)
+	listener, claim, err := listenAsSoleSpeaker(ctx, cfg, log)
 	if err != nil {
 		return err
 	}
@@ -175,12 +175,12 @@ func RunSpeaker(ctx context.Context, cfg Config, deps Deps) error {
 	conf := cfg.bgpConfig(roster)
 	_, err = os.Stat(enginesFile(cfg.DataDir)) // Its existence shows an earlier session.
 	conf.Restarted = err == nil
-	watch, err := newCrashWatch(cfg.DataDir, log, time.Now)
+	crashes, err := newCrashTracker(cfg.DataDir, log, time.Now)
 	if err != nil {
 		return errors.Join(err, listener.Close(), claim.Close())
 	}
-	defer watch.close()
-	conf.Quarantined, conf.Connecting = watch.quarantined, watch.connecting
+	defer crashes.close()
+	conf.Quarantined, conf.Connecting = crashes.quarantineReason, crashes.recordConnection
 	registry := prometheus.NewRegistry()
 	s, err := bgp.New(conf, bgp.Deps{Logger: log, Elapsed: elapsed, Registerer: registry})
 	if err != nil {
@@ -188,27 +188,27 @@ func RunSpeaker(ctx context.Context, cfg Config, deps Deps) error {
 	}
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	store := remote.NewStore(s, remote.StoreDeps{Path: cfg.setFile(), Log: log, Elapsed: elapsed, Now: wallClock(), BootID: boot})
+	store := remote.NewStore(s, remote.StoreDeps{Path: cfg.savedRoutesFile(), Log: log, Elapsed: elapsed, Now: wallClock(), BootID: boot})
 	narrowed := &remote.Narrowed{Announcer: store, Elapsed: elapsed}
 	feed := remote.NewFeed(remote.FeedDeps{
 		Announcer: narrowed, Log: log, Version: deps.Version,
 		Revision: func() uint64 { return narrowed.Standing().Withdrawn },
-		Metrics:  func() ([][]byte, error) { return gather(registry) },
+		Metrics:  func() ([][]byte, error) { return marshalMetrics(registry) },
 		Shutdown: stop,
 	})
-	restore(ctx, store, narrowed, log)
-	follow, verified, end := followOthers(ctx, cfg, narrowed, roster, log, func() {
+	restoreRoutes(ctx, store, narrowed, log)
+	follow, verified, end := newFollowerComponent(ctx, cfg, narrowed, roster, log, func() {
 		if feed.Orphaned() {
 			log.Warn("this node was removed from the cluster and its controller is gone: the speaker ends")
 			stop()
 		}
 	})
 	defer end()
-	orders := remote.Config{Node: cfg.Node, Others: roster.others}
-	orders.Unquarantine = unquarantine(watch.release, s)
-	server := remote.New(orders, s, feed, log)
+	socketConfig := remote.Config{Node: cfg.Node, Others: roster.otherMembers}
+	socketConfig.Unquarantine = newUnquarantineHandler(crashes.releaseRouter, s)
+	server := remote.New(socketConfig, s, feed, log)
 	log.Info("speaker starts", "version", deps.Version, "socket", cfg.SpeakerSocket())
-	err = runParts(ctx, []part{
+	err = runComponents(ctx, []component{
 		// Held until the sessions are closed.
 		{"claim", func(ctx context.Context) error { return server.Serve(ctx, claim) }},
 		{"bgp", func(ctx context.Context) error {
@@ -229,7 +229,7 @@ func RunSpeaker(ctx context.Context, cfg Config, deps Deps) error {
 	if err == nil {
 		// Routers have dropped all routes. Remove the saved ones, so that the next speaker waits
 		// for current routes from the controller.
-		if err = os.Remove(cfg.setFile()); errors.Is(err, fs.ErrNotExist) {
+		if err = os.Remove(cfg.savedRoutesFile()); errors.Is(err, fs.ErrNotExist) {
 			err = nil
 		}
 	}
@@ -254,7 +254,7 @@ func (c Config) speakerName() string {
 
 // listenAsSoleSpeaker opens the speaker's socket and claims the speaker's name on this machine. If
 // an orphaned speaker holds the name, possibly with another data directory, it is stopped first.
-func listenAlone(ctx context.Context, cfg Config, log *slog.Logger) (listener, claim net.Listener, err error) {
+func listenAsSoleSpeaker(ctx context.Context, cfg Config, log *slog.Logger) (listener, claim net.Listener, err error) {
 	// Listen first, so that a speaker with the same data directory causes an error and is not
 	// stopped.
 	l, err := remote.Listen(cfg.SpeakerSocket())
@@ -284,8 +284,8 @@ func listenAlone(ctx context.Context, cfg Config, log *slog.Logger) (listener, c
 // function. The component is idle for a standalone node with its own certificates. Restored routes
 // are compared with the cluster's immediately, before any session opens; verified reports whether
 // another node responded.
-func followOthers(ctx context.Context, cfg Config, s *remote.Narrowed, r *roster, log *slog.Logger, removed func()) (p part, verified bool, end func()) {
-	idle := part{"follower", func(ctx context.Context) error { <-ctx.Done(); return nil }}
+func newFollowerComponent(ctx context.Context, cfg Config, s *remote.Narrowed, r *roster, log *slog.Logger, removed func()) (p component, verified bool, end func()) {
+	idle := component{"follower", func(ctx context.Context) error { <-ctx.Done(); return nil }}
 	if cfg.ownsPKI() {
 		return idle, false, func() {}
 	}
@@ -295,9 +295,9 @@ func followOthers(ctx context.Context, cfg Config, s *remote.Narrowed, r *roster
 		return idle, false, func() {}
 	}
 	d := api.NewDialer(keys.Client, cfg.Cluster.Name)
-	f := &othersWanted{speaker: s, members: r.members, self: cfg.Node, dial: d.Dial, log: log, removed: removed}
-	f.first(ctx)
-	return part{"follower", func(ctx context.Context) error {
+	f := &withdrawalFollower{speaker: s, members: r.members, self: cfg.Node, dial: d.Dial, log: log, onRemoved: removed}
+	f.syncRestoredRoutes(ctx)
+	return component{"follower", func(ctx context.Context) error {
 		renewing, stop := context.WithCancel(ctx)
 		defer stop()
 		renewed := make(chan error, 1)
@@ -305,12 +305,12 @@ func followOthers(ctx context.Context, cfg Config, s *remote.Narrowed, r *roster
 		err := f.run(ctx)
 		stop()
 		return errors.Join(err, <-renewed)
-	}}, f.newest != 0, func() { _ = d.Close() }
+	}}, f.clusterRevision != 0, func() { _ = d.Close() }
 }
 
 // restoreRoutes loads the routes that an earlier speaker process saved and passes them to the
 // announcer. It logs failures.
-func restore(ctx context.Context, from *remote.Store, to remote.Announcer, log *slog.Logger) {
+func restoreRoutes(ctx context.Context, from *remote.Store, to remote.Announcer, log *slog.Logger) {
 	set, err := from.Load()
 	if err == nil {
 		err = to.Set(ctx, set)

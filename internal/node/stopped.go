@@ -15,15 +15,15 @@ import (
 )
 
 // noopSpeaker is the placeholder speaker for offline operations on a stopped node.
-type silent struct{}
+type noopSpeaker struct{}
 
-func (silent) Set(context.Context, wanted.Set) error { return errors.New("the node does not run") }
-func (silent) Report(wanted.Part) wanted.Status      { return wanted.Status{} }
+func (noopSpeaker) Set(context.Context, wanted.Set) error { return errors.New("the node does not run") }
+func (noopSpeaker) Report(wanted.Part) wanted.Status      { return wanted.Status{} }
 
 // openOfflineController opens the data of a stopped node. It returns controller.ErrLocked if the
 // node is running.
-func stopped(cfg Config, version string, log *slog.Logger) (*controller.Controller, error) {
-	elapsed, err := newElapsed()
+func openOfflineController(cfg Config, version string, log *slog.Logger) (*controller.Controller, error) {
+	elapsed, err := newElapsedClock()
 	if err != nil {
 		return nil, err
 	}
@@ -36,23 +36,23 @@ func stopped(cfg Config, version string, log *slog.Logger) (*controller.Controll
 	}
 	return controller.New(controller.Config{
 		Cluster: cfg.Cluster.Name, NodeID: cfg.Node, DataDir: cfg.DataDir, Version: version, Members: members,
-	}, controller.Deps{Logger: log, Elapsed: elapsed, Now: time.Now, Speaker: silent{}, Streams: newStreams(cfg, nil, nil)})
+	}, controller.Deps{Logger: log, Elapsed: elapsed, Now: time.Now, Speaker: noopSpeaker{}, Streams: newRaftStreams(cfg, nil, nil)})
 }
 
 // Recover makes a stopped node the only member of its cluster.
 func Recover(cfg Config, version, reason string, log *slog.Logger) (controller.Recovered, error) {
-	c, err := stopped(cfg, version, log)
+	c, err := openOfflineController(cfg, version, log)
 	if err != nil {
 		return controller.Recovered{}, err
 	}
 	out, err := c.Recover(reason)
-	return out, errors.Join(err, c.Close(), returnDataDir(cfg))
+	return out, errors.Join(err, c.Close(), restoreDataDirOwner(cfg))
 }
 
 // Restore restores a backup into the data directory of a stopped node. If replace is set, it first
 // moves existing data aside, and returns the directory that holds it.
 func Restore(cfg Config, version string, b *controller.Backup, replace bool, now time.Time, log *slog.Logger) (aside string, err error) {
-	c, err := stopped(cfg, version, log)
+	c, err := openOfflineController(cfg, version, log)
 	if err != nil {
 		return "", err
 	}
@@ -64,7 +64,7 @@ func Restore(cfg Config, version string, b *controller.Backup, replace bool, now
 		if err != nil {
 			return aside, err
 		}
-		if c, err = stopped(cfg, version, log); err != nil {
+		if c, err = openOfflineController(cfg, version, log); err != nil {
 			return aside, err
 		}
 	}
@@ -74,7 +74,7 @@ func Restore(cfg Config, version string, b *controller.Backup, replace bool, now
 	if err == nil {
 		err = restoreHistory(cfg, b)
 	}
-	return aside, errors.Join(err, c.Close(), returnDataDir(cfg))
+	return aside, errors.Join(err, c.Close(), restoreDataDirOwner(cfg))
 }
 
 // moveAside moves the raft log, the snapshots and the audit files into a new subdirectory of dir,

@@ -22,11 +22,11 @@ type supervisor struct {
 }
 
 const (
-	firstBackoff = 100 * time.Millisecond
-	lastBackoff  = 5 * time.Second
-	longLife     = 30 * time.Second // uptime that resets the backoff
-	adoptEvery   = 250 * time.Millisecond
-	stopTimeout  = 15 * time.Second
+	minBackoff        = 100 * time.Millisecond
+	maxBackoff        = 5 * time.Second
+	backoffResetAfter = 30 * time.Second // uptime that resets the backoff
+	adoptPollInterval = 250 * time.Millisecond
+	stopTimeout       = 15 * time.Second
 )
 
 // run keeps a speaker running until ctx is done, restarting it with exponential backoff. It then
@@ -35,15 +35,15 @@ func (s *supervisor) run(ctx context.Context) error {
 	if len(s.command) == 0 {
 		return errors.New("cannot start a speaker: the command for it is not set")
 	}
-	wait := firstBackoff
+	wait := minBackoff
 	for ctx.Err() == nil {
 		began := time.Now()
-		err := s.once(ctx)
+		err := s.superviseOnce(ctx)
 		if ctx.Err() != nil {
 			return nil
 		}
-		if time.Since(began) > longLife {
-			wait = firstBackoff
+		if time.Since(began) > backoffResetAfter {
+			wait = minBackoff
 		}
 		s.log.Error("the speaker's process has ended and is started again", "err", err, "after", time.Since(began).Round(time.Millisecond), "in", wait)
 		t := time.NewTimer(wait)
@@ -52,20 +52,20 @@ func (s *supervisor) run(ctx context.Context) error {
 			t.Stop()
 		case <-t.C:
 		}
-		wait = min(2*wait, lastBackoff)
+		wait = min(2*wait, maxBackoff)
 	}
 	return nil
 }
 
 // superviseOnce adopts the running speaker or starts a new one, and returns when that speaker has
 // exited or been stopped.
-func (s *supervisor) once(ctx context.Context) error {
+func (s *supervisor) superviseOnce(ctx context.Context) error {
 	c, err := remote.Dial(ctx, s.socket)
 	switch {
 	case err == nil:
 		return errors.Join(s.adopt(ctx, c), c.Close())
 	case errors.Is(err, remote.ErrNoSocket), errors.Is(err, remote.ErrNobody):
-		return s.start(ctx)
+		return s.runProcess(ctx)
 	default:
 		return err
 	}
@@ -82,23 +82,23 @@ func (s *supervisor) adopt(ctx context.Context, c *remote.Client) error {
 		return errors.New("another node's process holds the speaker's socket")
 	}
 	s.log.Warn("a speaker runs already, and is taken over with its routes", "pid", st.GetSpeaker().GetPid())
-	t := time.NewTicker(adoptEvery)
+	t := time.NewTicker(adoptPollInterval)
 	defer t.Stop()
 	for {
 		select {
 		case <-ctx.Done():
-			return s.end(func() bool { return s.gone() })
+			return s.stopSpeaker(func() bool { return s.speakerIsGone() })
 		case <-t.C:
 		}
-		if s.gone() {
+		if s.speakerIsGone() {
 			return errors.New("the speaker that was taken over has ended")
 		}
 	}
 }
 
 // speakerIsGone reports whether no process is listening on the speaker's socket.
-func (s *supervisor) gone() bool {
-	ctx, cancel := context.WithTimeout(context.Background(), adoptEvery)
+func (s *supervisor) speakerIsGone() bool {
+	ctx, cancel := context.WithTimeout(context.Background(), adoptPollInterval)
 	defer cancel()
 	c, err := remote.Dial(ctx, s.socket)
 	if err == nil {
@@ -109,26 +109,26 @@ func (s *supervisor) gone() bool {
 
 // runProcess starts a speaker process and waits until it exits, or stops it when ctx is done. The
 // process gets its own session, so that it survives signals that kill this process.
-func (s *supervisor) start(ctx context.Context) error {
+func (s *supervisor) runProcess(ctx context.Context) error {
 	cmd := exec.Command(s.command[0], s.command[1:]...)
 	cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
-	cmd.SysProcAttr = ownSession()
+	cmd.SysProcAttr = newSessionAttr()
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("cannot start the speaker: %w", err)
 	}
 	s.log.Info("the speaker's process is started", "pid", cmd.Process.Pid)
 	ended := make(chan struct{})
-	var how error // valid once ended is closed
+	var waitErr error // valid once ended is closed
 	go func() {
 		defer close(ended)
-		how = cmd.Wait()
+		waitErr = cmd.Wait()
 	}()
 	select {
 	case <-ended:
-		return fmt.Errorf("process %d: %w", cmd.Process.Pid, exitError(how))
+		return fmt.Errorf("process %d: %w", cmd.Process.Pid, exitError(waitErr))
 	case <-ctx.Done():
 	}
-	err := s.end(func() bool {
+	err := s.stopSpeaker(func() bool {
 		select {
 		case <-ended:
 			return true
@@ -154,23 +154,23 @@ func exitError(err error) error {
 
 // stopSpeaker sends a shutdown request to the speaker, and waits up to stopTimeout for ended to
 // return true.
-func (s *supervisor) end(ended func() bool) error {
+func (s *supervisor) stopSpeaker(ended func() bool) error {
 	ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
 	defer cancel()
 	p, err := remote.NewProxy(s.socket, s.log, nil)
 	if err != nil {
 		return err
 	}
-	told := make(chan struct{})
+	requestDone := make(chan struct{})
 	go func() {
-		defer close(told)
+		defer close(requestDone)
 		if err := p.Shutdown(ctx); err != nil && ctx.Err() == nil {
 			s.log.Debug("the speaker ended before it answered", "err", err)
 		}
 	}()
 	defer func() {
 		cancel()
-		<-told
+		<-requestDone
 		_ = p.Close() // The speaker has normally exited by now.
 	}()
 	t := time.NewTicker(10 * time.Millisecond)

@@ -31,7 +31,7 @@ func run(t *testing.T, plan *enforcer.TableSpec, packet []byte) *machine {
 	for _, c := range plan.Chains {
 		m.chains[c.Name] = c.Lines
 	}
-	m.chain(enforcer.Base)
+	m.chain(enforcer.BaseChain)
 	return m
 }
 
@@ -74,7 +74,7 @@ func (m *machine) chain(name string) bool {
 			switch s.Do {
 			case enforcer.Count:
 				m.counts[s.Name]++
-			case enforcer.Exceeds: // no packet of these tests does
+			case enforcer.OverLimit: // no packet of these tests does
 				goto next
 			case enforcer.Log:
 				m.logs++
@@ -83,16 +83,16 @@ func (m *machine) chain(name string) bool {
 					m.t.Fatal("the DSCP of the other family is set")
 				}
 				m.dscp = int(s.Value)
-			case enforcer.Remember:
+			case enforcer.SetMark:
 				m.mark |= s.Value
-			case enforcer.Forget:
+			case enforcer.ClearMark:
 				m.mark &^= s.Value
 			case enforcer.Drop, enforcer.Accept:
 				m.verdict = s.Do
 				return false
 			case enforcer.GoTo:
 				return m.chain(s.Name)
-			case enforcer.ReturnTop:
+			case enforcer.ReturnToBase:
 				return true
 			}
 		}
@@ -140,7 +140,7 @@ func (m *machine) passes(t *enforcer.Condition) bool {
 		from = []byte{protocol}
 	case enforcer.IPVersion:
 		from = []byte{m.p[0] >> 4}
-	case enforcer.FragmentBox:
+	case enforcer.FragmentHeader:
 		from = fragment
 	case enforcer.NoFragment:
 		return fragment == nil

@@ -7,5 +7,5 @@ import (
 )
 
 func TestMetricsInDocs(t *testing.T) {
-	docstest.Metrics(t, "router metrics", newMetrics(&Edge{}).registry)
+	docstest.Metrics(t, "router metrics", newMetrics(&Enforcer{}).registry)
 }

@@ -95,7 +95,7 @@ func (d *Duration) UnmarshalText(b []byte) error {
 // Load reads and validates a configuration file and applies the defaults. Paths in the file are
 // relative to its directory. Errors name the invalid key and how to fix it.
 func Load(file string) (Config, error) {
-	c, err := read(file)
+	c, err := readConfig(file)
 	if err != nil {
 		return Config{}, err
 	}
@@ -109,7 +109,7 @@ func Load(file string) (Config, error) {
 }
 
 // maxSocketPath is the maximum length of a Unix socket path, in bytes.
-const longestSocket = 107
+const maxSocketPath = 107
 
 func (c *Config) validate() error {
 	switch {
@@ -119,16 +119,16 @@ func (c *Config) validate() error {
 		return fmt.Errorf("router_id: %q is no BGP identifier; write an IPv4 address that no other speaker has", c.RouterID)
 	case c.HoldTime != 0 && time.Duration(c.HoldTime) < 3*time.Second:
 		return fmt.Errorf("hold_time: %s is below 3s, the least that RFC 4271 allows", time.Duration(c.HoldTime))
-	case len(c.Socket) > longestSocket:
-		return fmt.Errorf("socket: %q has %d octets, the address of a socket has at most %d", c.Socket, len(c.Socket), longestSocket)
+	case len(c.Socket) > maxSocketPath:
+		return fmt.Errorf("socket: %q has %d octets, the address of a socket has at most %d", c.Socket, len(c.Socket), maxSocketPath)
 	case len(c.Report.Servers) > 0 && c.Report.TLSDir == "":
 		return errors.New("report.tls_dir: there is none; name the directory that `tidegate pki issue router/NAME` wrote")
 	case len(c.Report.Servers) == 0 && c.Report.TLSDir != "":
 		return errors.New("report.servers: there are none; write host:port of the API of at least one node")
 	}
 	for _, name := range c.Interfaces {
-		if name == "" || len(name) > longestInterface {
-			return fmt.Errorf("interfaces: %q is no name of an interface: it has 1 to %d octets", name, longestInterface)
+		if name == "" || len(name) > maxInterfaceName {
+			return fmt.Errorf("interfaces: %q is no name of an interface: it has 1 to %d octets", name, maxInterfaceName)
 		}
 	}
 	for _, prefix := range c.Untracked {
@@ -145,7 +145,7 @@ func (c *Config) validate() error {
 }
 
 // maxInterfaceName is the maximum length of an interface name: IFNAMSIZ without the final NUL.
-const longestInterface = 15
+const maxInterfaceName = 15
 
 func (c Config) withDefaults() Config {
 	if !c.Listen.IsValid() {
@@ -162,7 +162,7 @@ func (c Config) withDefaults() Config {
 
 // readPassword returns the TCP-MD5 password, or "" if no PasswordFile is configured. A trailing
 // newline is removed, as it is from a node's secret files.
-func (c Config) password() (string, error) {
+func (c Config) readPassword() (string, error) {
 	if c.PasswordFile == "" {
 		return "", nil
 	}

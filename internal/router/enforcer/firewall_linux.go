@@ -24,21 +24,21 @@ type firewall struct {
 	legacy bool
 	// conntrack is true if the kernel tracks connections. currentFirewall clears it if no firewall
 	// filters forwarded packets.
-	tracks bool
+	conntrack bool
 }
 
 // currentFirewall completes the result of inspectOtherTables with the state that can change without
 // an nftables commit.
-func readFirewall(f firewall) firewall {
+func currentFirewall(f firewall) firewall {
 	f.legacy = hasLegacyTables()
-	f.tracks = f.filters() && (f.tracks || tracksConnections())
+	f.conntrack = f.filtersForwarded() && (f.conntrack || tracksConnections())
 	return f
 }
 
 // inspectOtherTables returns the firewall state that follows from the nftables tables of other
 // programs.
-func (t *Table) readRuleset() (firewall, error) {
-	c, err := connect()
+func (t *Table) inspectOtherTables() (firewall, error) {
+	c, err := connectNftables()
 	if err != nil {
 		return firewall{}, err
 	}
@@ -51,7 +51,7 @@ func (t *Table) readRuleset() (firewall, error) {
 	for _, chain := range chains {
 		if table := *chain.Table; !inspected[table] && table.Name != t.table.Name {
 			inspected[table] = true
-			f.tracks = f.tracks || needsReassembly(&table)
+			f.conntrack = f.conntrack || needsReassembly(&table)
 		}
 	}
 	return f, nil
@@ -83,12 +83,12 @@ func needsReassembly(table *nftables.Table) bool {
 	return err != nil // If unsure, protect the reassembly memory.
 }
 
-func (f firewall) filters() bool { return f.chain != "" || f.legacy }
+func (f firewall) filtersForwarded() bool { return f.chain != "" || f.legacy }
 
 // firewallWarning returns a warning for the operator if connection tracking makes the victim of a
 // fragmented flood lose its legitimate fragments too. Otherwise it returns "".
-func (t *Table) firewallCaution() string {
-	if !t.firewall.tracks {
+func (t *Table) firewallWarning() string {
+	if !t.firewall.conntrack {
 		return ""
 	}
 	filter := "iptables-legacy"
@@ -103,7 +103,7 @@ func (t *Table) firewallCaution() string {
 // reassembly, or returns "" if there is none. This package's own chains run before reassembly.
 func forwardingChain(chains []*nftables.Chain) string {
 	for _, chain := range chains {
-		if !seesForwarded(chain) {
+		if !seesForwardedPackets(chain) {
 			continue
 		}
 		rules, err := dumpRules(chain.Table, netlink.Attribute{Type: unix.NFTA_RULE_CHAIN, Data: []byte(chain.Name + "\x00")})
@@ -116,9 +116,9 @@ func forwardingChain(chains []*nftables.Chain) string {
 
 // seesForwardedPackets reports whether chain is a base chain that forwarded IP packets traverse
 // after reassembly.
-func seesForwarded(chain *nftables.Chain) bool {
-	ipFamilies := []nftables.TableFamily{nftables.TableFamilyINet, nftables.TableFamilyIPv4, nftables.TableFamilyIPv6}
-	if chain.Hooknum == nil || !slices.Contains(ipFamilies, chain.Table.Family) {
+func seesForwardedPackets(chain *nftables.Chain) bool {
+	tableFamilies := []nftables.TableFamily{nftables.TableFamilyINet, nftables.TableFamilyIPv4, nftables.TableFamilyIPv6}
+	if chain.Hooknum == nil || !slices.Contains(tableFamilies, chain.Table.Family) {
 		return false
 	}
 	if *chain.Hooknum == unix.NF_INET_PRE_ROUTING {

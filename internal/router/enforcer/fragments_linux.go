@@ -29,12 +29,12 @@ const (
 
 	// bypassTimeout is how long fragments bypass reassembly after the last fragment with the same
 	// key was dropped.
-	cutTimeout = 10 * time.Second
+	bypassTimeout = 10 * time.Second
 	// maxBypassKeys limits the size of the host set and of the network set. Each new key may leave
 	// one incomplete datagram in the reassembly pool: at most 384 per minute for both sets, or
 	// about a quarter of the pool. When carpet bombing fills the host set, networks are recorded
 	// instead. When the network set is full too, just the protocol is recorded.
-	maxCutKeys = 32
+	maxBypassKeys = 32
 	// ipProtocols is the number of IP protocols.
 	ipProtocols = 256
 )
@@ -54,7 +54,7 @@ type fragmentFields struct {
 func fragmentFieldsOf(family flowspec.Family) fragmentFields {
 	f := fragmentFields{name: "ipv4", addressType: nftables.TypeIPAddr}
 	nfproto := byte(unix.NFPROTO_IPV4)
-	position := &Condition{Field: Network, Offset: 6, Length: 2, Mask: number(moreFragments|offsetMask, 2)}
+	position := &Condition{Field: Network, Offset: 6, Length: 2, Mask: bigEndianBytes(moreFragments|offsetMask, 2)}
 	protocol := &Condition{Field: Network, Offset: 9, Length: 1}
 	destination := uint32(16)
 	mask := netip.MustParseAddr("255.255.255.0") // a site usually has a /24 and a /48
@@ -62,19 +62,19 @@ func fragmentFieldsOf(family flowspec.Family) fragmentFields {
 		f = fragmentFields{name: "ipv6", addressType: nftables.TypeIP6Addr}
 		nfproto = unix.NFPROTO_IPV6
 		position = &Condition{Field: NoFragment, Length: 1} // loads 1 if there is a fragment header
-		protocol = &Condition{Field: FragmentBox, Length: 1}
+		protocol = &Condition{Field: FragmentHeader, Length: 1}
 		destination = 24
 		mask = netip.MustParseAddr("ffff:ffff:ffff::")
 	}
 	positionIs := func(op expr.CmpOp) []expr.Any {
 		return slices.Concat(
-			load(&Condition{Field: IPVersion}), []expr.Any{&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{nfproto}}},
-			load(position), masked(position.Mask), []expr.Any{&expr.Cmp{Op: op, Register: 1, Data: make([]byte, position.Length)}},
+			loadExprs(&Condition{Field: IPVersion}), []expr.Any{&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{nfproto}}},
+			loadExprs(position), maskExprs(position.Mask), []expr.Any{&expr.Cmp{Op: op, Register: 1, Data: make([]byte, position.Length)}},
 		)
 	}
 	f.isFragment = positionIs(expr.CmpOpNeq)
 	f.isWhole = positionIs(expr.CmpOpEq)
-	f.protocol = load(protocol)[0]
+	f.protocol = loadExprs(protocol)[0]
 	const second = unix.NFT_REG32_01
 	length := f.addressType.Bytes
 	f.destination = &expr.Payload{DestRegister: second, Base: expr.PayloadBaseNetworkHeader, Offset: destination, Len: length}
@@ -84,37 +84,37 @@ func fragmentFieldsOf(family flowspec.Family) fragmentFields {
 
 // addFragmentChains adds the chains and sets that keep fragments out of reassembly to a new table.
 // The victimsChain must already exist.
-func (t *Table) addFragmentChains(w *writer) error {
+func (t *Table) addFragmentChains(w *batchWriter) error {
 	const fragmentsChain = "fragments"
 	for _, name := range []string{discardChain, survivorsChain, fragmentsChain, bypassChain} {
 		w.addChain(name)
 	}
 	t.addGuards(w, fragmentsChain)
-	drop := verdict(expr.VerdictDrop, "")
-	for _, family := range both() {
+	drop := verdictExprs(expr.VerdictDrop, "")
+	for _, family := range ipFamilies() {
 		f := fragmentFieldsOf(family)
 		w.addRule(discardChain, f.isWhole, drop) // fast path for unfragmented packets
-		w.addRule(survivorsChain, f.isFragment, verdict(expr.VerdictGoto, fragmentsChain))
+		w.addRule(survivorsChain, f.isFragment, verdictExprs(expr.VerdictGoto, fragmentsChain))
 		withAddress := nftables.MustConcatSetType(nftables.TypeInetProto, f.addressType)
 		for _, scope := range []struct {
 			set *nftables.Set
 			key []expr.Any
 		}{
-			{t.cutSet("cut_hosts_"+f.name, withAddress, maxCutKeys), []expr.Any{f.protocol, f.destination}},
-			{t.cutSet("cut_networks_"+f.name, withAddress, maxCutKeys), []expr.Any{f.protocol, f.destination, f.network}},
-			{t.cutSet("cut_protocols_"+f.name, nftables.TypeInetProto, ipProtocols), []expr.Any{f.protocol}},
+			{t.newBypassSet("cut_hosts_"+f.name, withAddress, maxBypassKeys), []expr.Any{f.protocol, f.destination}},
+			{t.newBypassSet("cut_networks_"+f.name, withAddress, maxBypassKeys), []expr.Any{f.protocol, f.destination, f.network}},
+			{t.newBypassSet("cut_protocols_"+f.name, nftables.TypeInetProto, ipProtocols), []expr.Any{f.protocol}},
 		} {
 			if err := w.AddSet(scope.set, nil); err != nil {
 				return err
 			}
 			// A full set aborts the rule before drop.
 			w.addRule(discardChain, f.isFragment, scope.key, updateSet(scope.set), drop)
-			w.addRule(fragmentsChain, f.isFragment, scope.key, inSet(scope.set), verdict(expr.VerdictGoto, victimsChain))
+			w.addRule(fragmentsChain, f.isFragment, scope.key, inSet(scope.set), verdictExprs(expr.VerdictGoto, victimsChain))
 		}
 	}
 	w.addRule(discardChain, drop)
-	ruleset, err := t.readRuleset()
-	t.firewall = readFirewall(ruleset)
+	ruleset, err := t.inspectOtherTables()
+	t.firewall = currentFirewall(ruleset)
 	t.fillBypassChain(w)
 	return err
 }
@@ -123,41 +123,41 @@ func (t *Table) addFragmentChains(w *writer) error {
 // would evade a firewall rule such as "ct state new drop", so fragments are forwarded untracked
 // only if there is no firewall or the operator has allowed it. Otherwise they are dropped if the
 // kernel tracks connections.
-func (t *Table) fillBypassChain(w *writer) {
-	drop := verdict(expr.VerdictDrop, "")
-	untrack := append([]expr.Any{&expr.Notrack{}}, verdict(expr.VerdictAccept, "")...)
+func (t *Table) fillBypassChain(w *batchWriter) {
+	drop := verdictExprs(expr.VerdictDrop, "")
+	untrack := append([]expr.Any{&expr.Notrack{}}, verdictExprs(expr.VerdictAccept, "")...)
 	// Fragments for the router's own addresses would be reassembled on delivery, in the same pool.
 	isLocal := []expr.Any{
 		&expr.Fib{Register: 1, FlagDADDR: true, ResultADDRTYPE: true},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: native(number(unix.RTN_LOCAL, 4))},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: toNativeEndian(bigEndianBytes(unix.RTN_LOCAL, 4))},
 	}
 	w.addRule(bypassChain, isLocal, drop)
 	for _, prefix := range t.untracked {
-		w.addRule(bypassChain, destinationIn(prefix), untrack)
+		w.addRule(bypassChain, matchFragmentsTo(prefix), untrack)
 	}
-	if !t.firewall.filters() {
+	if !t.firewall.filtersForwarded() {
 		w.addRule(bypassChain, untrack)
-	} else if t.firewall.tracks {
+	} else if t.firewall.conntrack {
 		w.addRule(bypassChain, drop)
 	}
 }
 
 // syncBypassChain rewrites the bypassChain if the firewall has changed. The caller must call verify
 // first.
-func (t *Table) followFirewall() error {
-	current := readFirewall(t.verified.ruleset)
+func (t *Table) syncBypassChain() error {
+	current := currentFirewall(t.verified.otherTables)
 	if current == t.firewall {
 		return nil
 	}
 	t.firewall = current
-	return t.rewrite(bypassChain, func(w *writer) error {
+	return t.rewriteChain(bypassChain, func(w *batchWriter) error {
 		t.fillBypassChain(w)
 		return nil
 	})
 }
 
 // matchFragmentsTo returns the expressions that match fragments with a destination in p.
-func destinationIn(p netip.Prefix) []expr.Any {
+func matchFragmentsTo(p netip.Prefix) []expr.Any {
 	family := flowspec.IPv4
 	if p.Addr().Is6() {
 		family = flowspec.IPv6
@@ -169,8 +169,8 @@ func destinationIn(p netip.Prefix) []expr.Any {
 
 // newBypassSet describes a set in which the kernel records the keys of dropped fragments for
 // bypassTimeout.
-func (t *Table) cutSet(name string, key nftables.SetDatatype, size uint32) *nftables.Set {
-	return &nftables.Set{Table: t.table, Name: name, KeyType: key, Dynamic: true, HasTimeout: true, Timeout: cutTimeout, Size: size}
+func (t *Table) newBypassSet(name string, key nftables.SetDatatype, size uint32) *nftables.Set {
+	return &nftables.Set{Table: t.table, Name: name, KeyType: key, Dynamic: true, HasTimeout: true, Timeout: bypassTimeout, Size: size}
 }
 
 func updateSet(s *nftables.Set) []expr.Any {

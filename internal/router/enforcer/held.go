@@ -16,18 +16,18 @@ import (
 
 // trackedRule holds the state and counters of a rule that a controller announces, or that was
 // restored from the previous process.
-type held struct {
-	best      bgprouter.Route
-	from      []netip.Addr
-	reason    string    // why the rule is refused, or ""
-	inexact   string    // why enforcement is inexact, or ""
-	falsified bool      // GRO causes the refusal or inexactness
-	installed time.Time // zero if not in the kernel
-	matched   total
-	discarded total
-	lastHit   time.Time
+type trackedRule struct {
+	best          bgprouter.Route
+	from          []netip.Addr
+	refusal       string    // why the rule is refused, or ""
+	inexact       string    // why enforcement is inexact, or ""
+	affectedByGRO bool      // GRO causes the refusal or inexactness
+	installed     time.Time // zero if not in the kernel
+	matched       cumulativeCounter
+	discarded     cumulativeCounter
+	lastHit       time.Time
 	// counterNames holds the kernel's names for the counters of matched and of discarded packets.
-	names [2]string
+	counterNames [2]string
 
 	// restoredUntil is the expiry time of a rule restored from the previous process. It is zero for
 	// other rules.
@@ -35,51 +35,51 @@ type held struct {
 }
 
 // cumulativeCounter accumulates the readings of a kernel counter across resets of that counter.
-type total struct{ sum, last Counts }
+type cumulativeCounter struct{ sum, last Counts }
 
 // update records a reading of the kernel counter and reports whether it includes new packets.
-func (t *total) add(now Counts) bool {
-	if now.Packets < t.last.Packets || now.Bytes < t.last.Bytes {
+func (t *cumulativeCounter) update(reading Counts) bool {
+	if reading.Packets < t.last.Packets || reading.Bytes < t.last.Bytes {
 		t.last = Counts{}
 	}
-	grown := now.Packets > t.last.Packets
-	t.sum.Packets += now.Packets - t.last.Packets
-	t.sum.Bytes += now.Bytes - t.last.Bytes
-	t.last = now
+	grown := reading.Packets > t.last.Packets
+	t.sum.Packets += reading.Packets - t.last.Packets
+	t.sum.Bytes += reading.Bytes - t.last.Bytes
+	t.last = reading
 	return grown
 }
 
 // blackholeCommunity is the well-known BLACKHOLE community (RFC 7999).
-const blackhole = 65535<<16 | 666
+const blackholeCommunity = 65535<<16 | 666
 
 // reconcile programs the kernel with the best routes of all sessions and with the restored rules,
 // and records the resulting state of each rule.
-func (e *Edge) program(ctx context.Context) error {
+func (e *Enforcer) reconcile(ctx context.Context) error {
 	// Take this snapshot first, so that a rule announced in between is in at least one of the two.
 	restored := e.restored.snapshot()
 	table := e.router.Table()
 	if ctx.Err() != nil { // Closing sessions must not withdraw rules.
 		return nil
 	}
-	set, rtbh, same := e.take(table, restored)
+	set, rtbh, same := e.updateTrackedRules(table, restored)
 	if same {
 		return nil
 	}
-	defer e.save()
+	defer e.saveRules()
 	plan, changed, err := e.programKernel(set, rtbh)
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	defer poke(e.news)
+	defer wake(e.reportDue)
 	now := time.Now()
 	if err != nil {
-		e.trouble = err.Error()
+		e.tableError = err.Error()
 		for _, h := range e.rules {
 			h.installed = time.Time{} // The kernel's state is unknown.
 		}
 		return err
 	}
-	if e.trouble = ""; changed {
-		e.changed = now
+	if e.tableError = ""; changed {
+		e.programmedAt = now
 	}
 	e.order = e.order[:0]
 	for i := range plan.Rules {
@@ -89,10 +89,10 @@ func (e *Edge) program(ctx context.Context) error {
 			continue
 		}
 		e.order = append(e.order, p.Key)
-		h.reason, h.names = p.Refused, [2]string{p.Matched, p.Discarded}
+		h.refusal, h.counterNames = p.Refused, [2]string{p.Matched, p.Discarded}
 		h.inexact = p.Inexact
-		h.falsified = p.Falsified
-		if h.reason != "" {
+		h.affectedByGRO = p.AffectedByGRO
+		if h.refusal != "" {
 			h.installed = time.Time{}
 		} else if h.installed.IsZero() {
 			h.installed = now
@@ -111,11 +111,11 @@ func (e *redirectError) Error() string { return fmt.Sprintf("cannot redirect to 
 
 // programKernel compiles the rules and programs the kernel. It refuses redirects that cannot be set
 // up, so that the other rules are still enforced.
-func (e *Edge) programKernel(set flowspec.RuleSet, rtbh []netip.Prefix) (TableSpec, bool, error) {
-	logged := e.badHops
-	e.badHops = map[netip.Addr]string{}
+func (e *Enforcer) programKernel(set flowspec.RuleSet, rtbh []netip.Prefix) (TableSpec, bool, error) {
+	logged := e.failedHops
+	e.failedHops = map[netip.Addr]string{}
 	for {
-		plan := compile(set, rtbh, e.badHops, e.compiledFor)
+		plan := compile(set, rtbh, e.failedHops, e.compiledOffload)
 		changed, err := e.kernel.Program(&plan)
 		var failed *redirectError
 		if !errors.As(err, &failed) {
@@ -124,14 +124,14 @@ func (e *Edge) programKernel(set flowspec.RuleSet, rtbh []netip.Prefix) (TableSp
 		if logged[failed.hop] == "" {
 			e.log.Error("refusing the rules that redirect to a next hop", "error", err)
 		}
-		e.badHops[failed.hop] = err.Error()
+		e.failedHops[failed.hop] = err.Error()
 	}
 }
 
 // updateTrackedRules rebuilds e.rules from the BGP table and the restored rules. It returns the
 // FlowSpec rules and RTBH prefixes to enforce, or sets unchanged if the kernel does not need to be
 // programmed again.
-func (e *Edge) take(table bgprouter.Table, restored map[flowspec.Key]restoredRoute) (set flowspec.RuleSet, rtbh []netip.Prefix, same bool) {
+func (e *Enforcer) updateTrackedRules(table bgprouter.Table, restored map[flowspec.Key]restoredRoute) (set flowspec.RuleSet, rtbh []netip.Prefix, unchanged bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	var rules []flowspec.Rule
@@ -141,10 +141,10 @@ func (e *Edge) take(table bgprouter.Table, restored map[flowspec.Key]restoredRou
 			keys = append(keys, k)
 		}
 	}
-	fullyProgrammed := !e.changed.IsZero() && e.trouble == "" && len(e.badHops) == 0
-	same = len(keys) == len(e.rules) && fullyProgrammed && e.compiledFor == e.ingress.offload
-	e.compiledFor = e.ingress.offload
-	next := make(map[flowspec.Key]*held, len(keys))
+	fullyProgrammed := !e.programmedAt.IsZero() && e.tableError == "" && len(e.failedHops) == 0
+	unchanged = len(keys) == len(e.rules) && fullyProgrammed && e.compiledOffload == e.ingress.offload
+	e.compiledOffload = e.ingress.offload
+	next := make(map[flowspec.Key]*trackedRule, len(keys))
 	for _, k := range keys {
 		paths := table.Paths(k)
 		best := restored[k]
@@ -153,14 +153,14 @@ func (e *Edge) take(table bgprouter.Table, restored map[flowspec.Key]restoredRou
 		}
 		h := e.rules[k]
 		if h == nil || h.actionsDiffer(&best.Route) {
-			same = false
-			fresh := &held{}
+			unchanged = false
+			fresh := &trackedRule{}
 			if h != nil { // The kernel keeps the match counter.
 				fresh.matched, fresh.lastHit = h.matched, h.lastHit
 			}
 			h = fresh
 		}
-		same = same && h.restoredUntil.Equal(best.until)
+		unchanged = unchanged && h.restoredUntil.Equal(best.until)
 		h.restoredUntil = best.until
 		h.best = best.Route
 		h.from = h.from[:0]
@@ -171,46 +171,46 @@ func (e *Edge) take(table bgprouter.Table, restored map[flowspec.Key]restoredRou
 		switch {
 		case !h.best.Unicast:
 			if err := h.best.Rule.Validate(); err != nil {
-				h.reason = err.Error()
+				h.refusal = err.Error()
 				continue
 			}
 			rules = append(rules, h.best.Rule)
-		case slices.Contains(h.best.Communities, blackhole):
+		case slices.Contains(h.best.Communities, blackholeCommunity):
 			rtbh = append(rtbh, h.best.Prefix)
 		default:
-			h.reason = "a route without the community BLACKHOLE: this router has no other use for routes"
+			h.refusal = "a route without the community BLACKHOLE: this router has no other use for routes"
 		}
 	}
 	e.rules = next
-	if same {
+	if unchanged {
 		return set, nil, true
 	}
 	set, err := flowspec.NewRuleSet(rules)
 	if err != nil { // unexpected: rules are valid and unique
-		e.trouble = err.Error()
+		e.tableError = err.Error()
 	}
 	return set, rtbh, false
 }
 
 // actionsDiffer reports whether route has other actions than the rule's current best route. For a
 // unicast route, the communities determine the action.
-func (h *held) actionsDiffer(route *bgprouter.Route) bool {
+func (h *trackedRule) actionsDiffer(route *bgprouter.Route) bool {
 	if !slices.Equal(h.best.Rule.Actions, route.Rule.Actions) {
 		return true
 	}
 	return h.best.Unicast && !slices.Equal(h.best.Communities, route.Communities)
 }
 
-func (e *Edge) troubled() bool {
+func (e *Enforcer) hasTableError() bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.trouble != ""
+	return e.tableError != ""
 }
 
 // pollCounters reads the kernel's counters and updates the rule statistics and metrics. It triggers
 // a report when an idle rule starts to match packets.
-func (e *Edge) count() {
-	now, err := e.kernel.Counters()
+func (e *Enforcer) pollCounters() {
+	readings, err := e.kernel.Counters()
 	if err != nil {
 		e.log.Warn("cannot count", "error", err)
 		return
@@ -223,14 +223,14 @@ func (e *Edge) count() {
 			continue
 		}
 		before := h.dropped()
-		if h.matched.add(now[h.names[0]]) {
-			if at.Sub(h.lastHit) >= HitFor {
-				poke(e.news)
+		if h.matched.update(readings[h.counterNames[0]]) {
+			if at.Sub(h.lastHit) >= HitWindow {
+				wake(e.reportDue)
 			}
 			h.lastHit = at
 		}
-		if h.names[1] != "" {
-			h.discarded.add(now[h.names[1]])
+		if h.counterNames[1] != "" {
+			h.discarded.update(readings[h.counterNames[1]])
 		}
 		e.metrics.discardedPackets.Add(float64(h.dropped().Packets - before.Packets))
 		e.metrics.discardedBytes.Add(float64(h.dropped().Bytes - before.Bytes))
@@ -238,9 +238,9 @@ func (e *Edge) count() {
 }
 
 // dropped returns the number of packets and bytes that the rule has discarded.
-func (h *held) dropped() Counts {
+func (h *trackedRule) dropped() Counts {
 	switch {
-	case h.names[1] != "":
+	case h.counterNames[1] != "":
 		return h.discarded.sum
 	case h.best.Unicast || slices.ContainsFunc(h.best.Rule.Actions, flowspec.Action.Discards):
 		return h.matched.sum
@@ -249,18 +249,18 @@ func (h *held) dropped() Counts {
 }
 
 // Status returns the current state of the router's sessions and rules.
-func (e *Edge) Status() Status {
+func (e *Enforcer) Status() Status {
 	now := time.Now()
-	s := Status{At: now, RouterID: e.cfg.RouterID.String(), Sessions: e.sessions(now)}
+	s := Status{At: now, RouterID: e.cfg.RouterID.String(), Sessions: e.activeSessions(now)}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	s.Programmed = e.changed
-	s.Trouble = cmp.Or(e.trouble, e.ingress.bypass)
+	s.Programmed = e.programmedAt
+	s.Trouble = cmp.Or(e.tableError, e.ingress.bypass)
 	s.Firewall = e.ingress.firewall
-	s.Doubt = e.ingress.doubt
-	s.Offload = e.ingress.offload.caution()
-	s.Reported = e.reported
-	s.ReportTrouble = e.unheard
+	s.Doubt = e.ingress.possibleBypass
+	s.Offload = e.ingress.offload.warning()
+	s.Reported = e.reportedAt
+	s.ReportTrouble = e.reportError
 	seen := make(map[flowspec.Key]bool, len(e.rules))
 	for _, k := range e.order {
 		if h := e.rules[k]; h != nil && !seen[k] {
@@ -279,9 +279,9 @@ func (e *Edge) Status() Status {
 	return s
 }
 
-func (h *held) status(k flowspec.Key, now time.Time) Rule {
+func (h *trackedRule) status(k flowspec.Key, now time.Time) Rule {
 	r := Rule{
-		Key: k.String(), Rule: h.best.Rule.String(), Kind: "flowspec", State: Accepted, Reason: h.reason, From: slices.Clone(h.from), MED: h.best.MED,
+		Key: k.String(), Rule: h.best.Rule.String(), Kind: "flowspec", State: Accepted, Reason: h.refusal, From: slices.Clone(h.from), MED: h.best.MED,
 		Heard: h.best.Since, Installed: h.installed, Packets: h.matched.sum.Packets, Bytes: h.matched.sum.Bytes, LastHit: h.lastHit,
 	}
 	if h.best.Unicast {
@@ -293,10 +293,10 @@ func (h *held) status(k flowspec.Key, now time.Time) Rule {
 	r.DiscardedPackets = h.dropped().Packets
 	r.DiscardedBytes = h.dropped().Bytes
 	switch {
-	case h.reason != "":
+	case h.refusal != "":
 		r.State = Refused
 	case h.installed.IsZero():
-	case !h.lastHit.IsZero() && now.Sub(h.lastHit) < HitFor:
+	case !h.lastHit.IsZero() && now.Sub(h.lastHit) < HitWindow:
 		r.State = Hitting
 	default:
 		r.State = Installed
@@ -306,7 +306,7 @@ func (h *held) status(k flowspec.Key, now time.Time) Rule {
 
 // activeSessions returns the sessions that are established, or whose routes are still retained by
 // graceful restart.
-func (e *Edge) sessions(now time.Time) []Session {
+func (e *Enforcer) activeSessions(now time.Time) []Session {
 	if e.router == nil {
 		return nil
 	}

@@ -32,8 +32,8 @@ func CheckInterfaces(names []string) error {
 
 // inspectIngress determines how packets from the configured interfaces reach the rules. If it
 // returns an error, the state is incomplete, but a bypass in it is valid.
-func inspect(cfg *Config) (ingress, error) {
-	var in ingress
+func inspectIngress(cfg *Config) (ingressState, error) {
+	var in ingressState
 	if len(cfg.Interfaces) == 0 {
 		return in, nil
 	}
@@ -52,19 +52,19 @@ func inspect(cfg *Config) (ingress, error) {
 	if err != nil {
 		return in, fmt.Errorf("cannot list the flowtables: %w", err)
 	}
-	all := links(list)
-	devices := all.withLower(cfg.Interfaces)
+	all := linkList(list)
+	devices := all.withLowerDevices(cfg.Interfaces)
 	bypass, doubt := all.checkStacking(cfg, addresses)
 	in.bypass = cmp.Or(in.bypass, bypass, devices.checkFlowtables(flowtables))
-	in.doubt = doubt
+	in.possibleBypass = doubt
 	in.offload, err = all.offloadOf(devices)
 	return in, err
 }
 
 // linkList is a list of network devices.
-type links []netlink.Link
+type linkList []netlink.Link
 
-func (all links) named(names []string) links {
+func (all linkList) named(names []string) linkList {
 	return slices.DeleteFunc(slices.Clone(all), func(l netlink.Link) bool { return !slices.Contains(names, l.Attrs().Name) })
 }
 
@@ -80,7 +80,7 @@ func isSubinterface(upper, lower netlink.Link) bool {
 
 // withLowerDevices returns the named devices and, recursively, the parents and member ports through
 // which their packets arrive.
-func (all links) withLower(names []string) links {
+func (all linkList) withLowerDevices(names []string) linkList {
 	found := all.named(names)
 	for i := 0; i < len(found); i++ {
 		for _, l := range all {
@@ -97,9 +97,9 @@ func (all links) withLower(names []string) links {
 // another interface name, or not at all. It returns a message for a certain bypass and one for a
 // possible bypass. A subinterface of an interface with its own address is a possible bypass,
 // because it may be unfiltered on purpose.
-func (all links) checkStacking(cfg *Config, addresses []netlink.Addr) (bypass, doubt string) {
+func (all linkList) checkStacking(cfg *Config, addresses []netlink.Addr) (bypass, doubt string) {
 	const advice = "interfaces: rules do not act on %q, which is stacked on %q; add it to interfaces, or to unfiltered if that is intended"
-	known := all.withLower(slices.Concat(cfg.Interfaces, cfg.Unfiltered))
+	known := all.withLowerDevices(slices.Concat(cfg.Interfaces, cfg.Unfiltered))
 	for _, parent := range all.named(cfg.Interfaces) {
 		name := parent.Attrs().Name
 		routed := slices.ContainsFunc(addresses, func(a netlink.Addr) bool { return a.LinkIndex == parent.Attrs().Index && a.IP.IsGlobalUnicast() })
@@ -125,7 +125,7 @@ func (all links) checkStacking(cfg *Config, addresses []netlink.Addr) (bypass, d
 
 // checkFlowtables returns a message if a flowtable includes one of the devices, or "" otherwise.
 // Connections in a flowtable skip the prerouting hook (see the kernel's nf_flowtable.rst).
-func (all links) checkFlowtables(flowtables []*nftables.Flowtable) string {
+func (all linkList) checkFlowtables(flowtables []*nftables.Flowtable) string {
 	for _, f := range flowtables {
 		if devices := all.named(f.Devices); len(devices) > 0 {
 			return fmt.Sprintf("connections in the flowtable %q of table %q bypass the rules; remove %q from its devices",
@@ -136,7 +136,7 @@ func (all links) checkFlowtables(flowtables []*nftables.Flowtable) string {
 }
 
 func listFlowtables() ([]*nftables.Flowtable, error) {
-	c, err := connect()
+	c, err := connectNftables()
 	if err != nil {
 		return nil, err
 	}

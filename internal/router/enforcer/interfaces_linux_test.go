@@ -13,7 +13,7 @@ func TestStackedInterfaces(t *testing.T) {
 		attrs := netlink.LinkAttrs{Index: index, Name: name, ParentIndex: parent, MasterIndex: master, NetNsID: -1}
 		return &netlink.GenericLink{LinkAttrs: attrs, LinkType: kind}
 	}
-	all := links{
+	all := linkList{
 		link(1, "eth0", "device", 0, 2), link(2, "bond0", "bond", 0, 0), link(3, "vlan1", "vlan", 2, 0),
 		link(4, "vlan2", "vlan", 2, 5), link(5, "br0", "bridge", 0, 0), link(6, "eth1", "device", 0, 0),
 	}
@@ -41,7 +41,7 @@ func TestStackedInterfaces(t *testing.T) {
 	}
 	for device, want := range map[string]bool{"br0": true, "eth0": true, "vlan1": false, "eth1": false} {
 		flowtable := &nftables.Flowtable{Name: "fast", Table: &nftables.Table{Name: "filter"}, Devices: []string{device}}
-		if got := all.withLower([]string{"br0"}).checkFlowtables([]*nftables.Flowtable{flowtable}); (got != "") != want {
+		if got := all.withLowerDevices([]string{"br0"}).checkFlowtables([]*nftables.Flowtable{flowtable}); (got != "") != want {
 			t.Errorf("a flowtable on %s: %q", device, got)
 		}
 	}

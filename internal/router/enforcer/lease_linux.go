@@ -53,7 +53,7 @@ func (t *Table) leaseElements() []nftables.SetElement {
 
 // addLease adds the lease sets and the leaseChain to a new table. It does nothing if the table has
 // no lease.
-func (t *Table) addLease(w *writer) error {
+func (t *Table) addLease(w *batchWriter) error {
 	if t.lease == 0 {
 		return nil
 	}
@@ -69,7 +69,7 @@ func (t *Table) addLease(w *writer) error {
 
 // fillLeaseChain writes the rules that accept all packets once the lease has expired. The lease
 // starts now.
-func (t *Table) fillLeaseChain(w *writer) {
+func (t *Table) fillLeaseChain(w *batchWriter) {
 	t.renewed = time.Now()
 	timedOut := []expr.Any{
 		&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: 1},
@@ -79,16 +79,16 @@ func (t *Table) fillLeaseChain(w *writer) {
 	pastDeadline := []expr.Any{
 		&expr.Meta{Key: metaTime, Register: 1},
 		&expr.Byteorder{Op: expr.ByteorderHton, SourceRegister: 1, DestRegister: 1, Len: 8, Size: 8},
-		&expr.Cmp{Op: expr.CmpOpGt, Register: 1, Data: number(uint64(t.renewed.Add(t.lease).UnixNano()), 8)},
+		&expr.Cmp{Op: expr.CmpOpGt, Register: 1, Data: bigEndianBytes(uint64(t.renewed.Add(t.lease).UnixNano()), 8)},
 	}
-	w.addRule(leaseChain, timedOut, verdict(expr.VerdictAccept, ""))
-	w.addRule(leaseChain, pastDeadline, verdict(expr.VerdictAccept, ""))
+	w.addRule(leaseChain, timedOut, verdictExprs(expr.VerdictAccept, ""))
+	w.addRule(leaseChain, pastDeadline, verdictExprs(expr.VerdictAccept, ""))
 }
 
 // Leased reports whether the table exists in the kernel with an unexpired lease, which an earlier
 // process may have started.
 func (t *Table) Leased() bool {
-	c, err := connect()
+	c, err := connectNftables()
 	if err != nil {
 		return false
 	}
@@ -109,7 +109,7 @@ func (t *Table) pastDeadline(c *nftables.Conn) bool {
 	for _, rule := range rules {
 		for _, e := range rule.Exprs {
 			if deadline, ok := e.(*expr.Cmp); ok {
-				return bytes.Compare(number(uint64(time.Now().UnixNano()), 8), deadline.Data) > 0
+				return bytes.Compare(bigEndianBytes(uint64(time.Now().UnixNano()), 8), deadline.Data) > 0
 			}
 		}
 	}
@@ -120,12 +120,12 @@ func (t *Table) pastDeadline(c *nftables.Conn) bool {
 // be replaced, because packets pass unfiltered for a moment during that commit. It returns a
 // function that removes the second table. Errors are ignored: they cause just that brief gap, and a
 // leftover table expires.
-func (t *Table) handover(p *TableSpec) (done func()) {
+func (t *Table) startHandover(p *TableSpec) (done func()) {
 	if t.chains != nil || t.lease == 0 || !t.Leased() {
 		return func() {}
 	}
-	second := NewLeasedTable(t.table.Name+".handover", t.interfaces, shortestExpiry, t.untracked...)
-	_, _ = second.program(p)
+	second := NewLeasedTable(t.table.Name+".handover", t.interfaces, minExpiry, t.untracked...)
+	_, _ = second.writeTable(p)
 	return func() { _ = second.Close() }
 }
 
@@ -135,19 +135,19 @@ func (t *Table) handover(p *TableSpec) (done func()) {
 func (t *Table) Maintain() error {
 	// Consider the wall clock too, because it may have been changed.
 	age := max(time.Since(t.renewed), time.Since(t.renewed.Round(0)).Abs())
-	return t.check(age+countEvery/2 >= t.lease/renewalsPerLease || !t.Leased())
+	return t.verifyAndRenew(age+counterInterval/2 >= t.lease/renewalsPerLease || !t.Leased())
 }
 
 // Renew is like Maintain, but renews the lease even if renewal is not due.
-func (t *Table) Renew() error { return t.check(true) }
+func (t *Table) Renew() error { return t.verifyAndRenew(true) }
 
-func (t *Table) check(renew bool) error {
+func (t *Table) verifyAndRenew(renew bool) error {
 	err := t.verify()
 	if err == nil {
-		err = t.followFirewall()
+		err = t.syncBypassChain()
 	}
 	if err == nil && renew && t.lease > 0 {
-		err = t.rewrite(leaseChain, t.renewLease)
+		err = t.rewriteChain(leaseChain, t.renewLease)
 	}
 	if err != nil {
 		t.chains = nil
@@ -156,7 +156,7 @@ func (t *Table) check(renew bool) error {
 	return nil
 }
 
-func (t *Table) renewLease(w *writer) error {
+func (t *Table) renewLease(w *batchWriter) error {
 	t.renewals++
 	t.fillLeaseChain(w)
 	w.FlushSet(t.leaseSet(t.renewals))

@@ -12,10 +12,10 @@ import (
 )
 
 // ruleExprs translates l into nftables expressions. The expressions use register 1.
-func (w *writer) line(l *NftRule) ([]expr.Any, error) {
+func (w *batchWriter) ruleExprs(l *NftRule) ([]expr.Any, error) {
 	var out []expr.Any
 	for i := range l.Tests {
-		e, err := w.test(&l.Tests[i])
+		e, err := w.conditionExprs(&l.Tests[i])
 		if err != nil {
 			return nil, err
 		}
@@ -23,23 +23,23 @@ func (w *writer) line(l *NftRule) ([]expr.Any, error) {
 	}
 	switch {
 	case l.Map != nil:
-		return w.ways(out, l)
+		return w.appendDestinationLookup(out, l)
 	case l.Cases != nil:
-		return w.cases(out, l)
+		return w.appendValueLookup(out, l)
 	}
 	for _, s := range l.Steps {
-		out = append(out, step(s)...)
+		out = append(out, statementExprs(s)...)
 	}
 	return out, nil
 }
 
 // conditionExprs returns the expressions that load the field of t and compare it.
-func (w *writer) test(t *Condition) ([]expr.Any, error) {
+func (w *batchWriter) conditionExprs(t *Condition) ([]expr.Any, error) {
 	op, equal := expr.CmpOpEq, t.Equal
 	if t.Not {
 		op = expr.CmpOpNeq
 	}
-	out, mask := load(t), t.Mask
+	out, mask := loadExprs(t), t.Mask
 	switch t.Field {
 	case NoFragment:
 		return append(out, &expr.Cmp{Op: op, Register: 1, Data: []byte{0}}), nil
@@ -51,17 +51,17 @@ func (w *writer) test(t *Condition) ([]expr.Any, error) {
 			equal = []byte{unix.NFPROTO_IPV6}
 		}
 	case PacketMark: // The mark is in host byte order.
-		mask, equal = native(mask), native(equal)
-	case Network, Transport, Protocol, FragmentBox:
+		mask, equal = toNativeEndian(mask), toNativeEndian(equal)
+	case Network, Transport, Protocol, FragmentHeader:
 	}
-	out = append(out, masked(mask)...)
+	out = append(out, maskExprs(mask)...)
 	switch {
 	case equal != nil:
 		return append(out, &expr.Cmp{Op: op, Register: 1, Data: equal}), nil
 	case len(t.In) == 1:
-		return append(out, &expr.Range{Op: op, Register: 1, FromData: number(t.In[0].Lo, t.Length), ToData: number(t.In[0].Hi, t.Length)}), nil
+		return append(out, &expr.Range{Op: op, Register: 1, FromData: bigEndianBytes(t.In[0].Lo, t.Length), ToData: bigEndianBytes(t.In[0].Hi, t.Length)}), nil
 	}
-	lookup, err := w.values(t.In, t.Length)
+	lookup, err := w.addRangeSet(t.In, t.Length)
 	if err != nil {
 		return nil, err
 	}
@@ -70,7 +70,7 @@ func (w *writer) test(t *Condition) ([]expr.Any, error) {
 }
 
 // maskExprs returns the expression that ANDs register 1 with mask, or nil if mask is nil.
-func masked(mask []byte) []expr.Any {
+func maskExprs(mask []byte) []expr.Any {
 	if mask == nil {
 		return nil
 	}
@@ -78,7 +78,7 @@ func masked(mask []byte) []expr.Any {
 }
 
 // loadExprs returns the expression that loads the field of t into register 1.
-func load(t *Condition) []expr.Any {
+func loadExprs(t *Condition) []expr.Any {
 	payload := func(base expr.PayloadBase) []expr.Any {
 		return []expr.Any{&expr.Payload{DestRegister: 1, Base: base, Offset: uint32(t.Offset), Len: uint32(t.Length)}}
 	}
@@ -96,7 +96,7 @@ func load(t *Condition) []expr.Any {
 	case FirstFragment:
 		// Loading three octets forces the kernel's slow path, which checks the fragment offset.
 		return []expr.Any{&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Len: 3}}
-	case FragmentBox:
+	case FragmentHeader:
 		return []expr.Any{&expr.Exthdr{DestRegister: 1, Type: unix.IPPROTO_FRAGMENT, Offset: uint32(t.Offset), Len: uint32(t.Length), Op: expr.ExthdrOpIpv6}}
 	case NoFragment:
 		return []expr.Any{&expr.Exthdr{DestRegister: 1, Type: unix.IPPROTO_FRAGMENT, Len: 1, Flags: unix.NFT_EXTHDR_F_PRESENT, Op: expr.ExthdrOpIpv6}}
@@ -105,13 +105,13 @@ func load(t *Condition) []expr.Any {
 }
 
 // toNativeEndian converts a four-octet big-endian number to host byte order.
-func native(b []byte) []byte {
+func toNativeEndian(b []byte) []byte {
 	return binary.NativeEndian.AppendUint32(nil, binary.BigEndian.Uint32(b))
 }
 
 // integerSetType returns the set key type for integers of length octets. With any other type, nft
 // lists symbolic names that it cannot parse again.
-func kindOf(length uint8) nftables.SetDatatype {
+func integerSetType(length uint8) nftables.SetDatatype {
 	kind := nftables.TypeInteger
 	kind.Bytes = uint32(length)
 	return kind
@@ -119,63 +119,63 @@ func kindOf(length uint8) nftables.SetDatatype {
 
 // addRangeSet adds an anonymous set of ranges and returns the expression that looks up register 1
 // in it.
-func (w *writer) values(ranges []flowspec.Range, length uint8) (*expr.Lookup, error) {
+func (w *batchWriter) addRangeSet(ranges []flowspec.Range, length uint8) (*expr.Lookup, error) {
 	interval := slices.ContainsFunc(ranges, isRange)
 	var elements []nftables.SetElement
 	for _, r := range ranges {
-		elements = append(elements, between(r, length, interval, nil)...)
+		elements = append(elements, rangeElements(r, length, interval, nil)...)
 	}
-	return w.set(kindOf(length), elements, interval)
+	return w.addAnonymousSet(integerSetType(length), elements, interval)
 }
 
 func isRange(r flowspec.Range) bool { return r.Lo != r.Hi }
 
 // rangeElements returns the set elements for r: its first value with the verdict to and, in an
 // interval set, the end marker after its last value.
-func between(r flowspec.Range, length uint8, interval bool, to *expr.Verdict) []nftables.SetElement {
-	out := []nftables.SetElement{{Key: number(r.Lo, length), VerdictData: to}}
+func rangeElements(r flowspec.Range, length uint8, interval bool, to *expr.Verdict) []nftables.SetElement {
+	out := []nftables.SetElement{{Key: bigEndianBytes(r.Lo, length), VerdictData: to}}
 	if interval && r.Hi < 1<<(8*length)-1 {
-		out = append(out, nftables.SetElement{Key: number(r.Hi+1, length), IntervalEnd: true})
+		out = append(out, nftables.SetElement{Key: bigEndianBytes(r.Hi+1, length), IntervalEnd: true})
 	}
 	return out
 }
 
 // appendValueLookup appends to out the expressions that select one of l.Cases by the value of the
 // field l.By and jump to its chain.
-func (w *writer) cases(out []expr.Any, l *NftRule) ([]expr.Any, error) {
+func (w *batchWriter) appendValueLookup(out []expr.Any, l *NftRule) ([]expr.Any, error) {
 	interval := slices.ContainsFunc(l.Cases, func(c Case) bool { return isRange(c.Values) })
 	var elements []nftables.SetElement
 	for _, c := range l.Cases {
-		elements = append(elements, between(c.Values, l.By.Length, interval, &expr.Verdict{Kind: expr.VerdictJump, Chain: c.Chain})...)
+		elements = append(elements, rangeElements(c.Values, l.By.Length, interval, &expr.Verdict{Kind: expr.VerdictJump, Chain: c.Chain})...)
 	}
-	lookup, err := w.verdicts(kindOf(l.By.Length), elements, interval)
+	lookup, err := w.addVerdictMap(integerSetType(l.By.Length), elements, interval)
 	if err != nil {
 		return nil, err
 	}
-	return append(append(append(out, load(l.By)...), masked(l.By.Mask)...), lookup), nil
+	return append(append(append(out, loadExprs(l.By)...), maskExprs(l.By.Mask)...), lookup), nil
 }
 
 // appendDestinationLookup appends to out the expressions that look up the destination address in
 // l.Map and continue in the chain found there.
-func (w *writer) ways(out []expr.Any, l *NftRule) ([]expr.Any, error) {
+func (w *batchWriter) appendDestinationLookup(out []expr.Any, l *NftRule) ([]expr.Any, error) {
 	kind := nftables.TypeIPAddr
 	at := uint32(16)
-	kindOfWay := expr.VerdictGoto
+	verdictKind := expr.VerdictGoto
 	if l.Map[0].First.Is6() {
 		kind, at = nftables.TypeIP6Addr, 24
 	}
 	if l.Back {
-		kindOfWay = expr.VerdictJump
+		verdictKind = expr.VerdictJump
 	}
-	interval := slices.ContainsFunc(l.Map, func(w Way) bool { return w.First != w.Last })
+	interval := slices.ContainsFunc(l.Map, func(w DestinationRange) bool { return w.First != w.Last })
 	var elements []nftables.SetElement
-	for _, way := range l.Map {
-		elements = append(elements, nftables.SetElement{Key: way.First.AsSlice(), VerdictData: &expr.Verdict{Kind: kindOfWay, Chain: way.Chain}})
-		if end := way.Last.Next(); interval && end.IsValid() {
+	for _, target := range l.Map {
+		elements = append(elements, nftables.SetElement{Key: target.First.AsSlice(), VerdictData: &expr.Verdict{Kind: verdictKind, Chain: target.Chain}})
+		if end := target.Last.Next(); interval && end.IsValid() {
 			elements = append(elements, nftables.SetElement{Key: end.AsSlice(), IntervalEnd: true})
 		}
 	}
-	lookup, err := w.verdicts(kind, elements, interval)
+	lookup, err := w.addVerdictMap(kind, elements, interval)
 	if err != nil {
 		return nil, err
 	}
@@ -184,7 +184,7 @@ func (w *writer) ways(out []expr.Any, l *NftRule) ([]expr.Any, error) {
 
 // addVerdictMap adds an anonymous verdict map and returns the expression that looks up register 1
 // in it.
-func (w *writer) verdicts(key nftables.SetDatatype, elements []nftables.SetElement, interval bool) (*expr.Lookup, error) {
+func (w *batchWriter) addVerdictMap(key nftables.SetDatatype, elements []nftables.SetElement, interval bool) (*expr.Lookup, error) {
 	lookup, err := w.fillSet(&nftables.Set{
 		Table: w.table, Anonymous: true, Constant: true, Interval: interval, IsMap: true, KeyType: key, DataType: nftables.TypeVerdict,
 	}, elements)
@@ -208,11 +208,11 @@ const (
 )
 
 // statementExprs translates s into nftables expressions.
-func step(s Statement) []expr.Any {
+func statementExprs(s Statement) []expr.Any {
 	switch s.Do {
 	case Count:
 		return []expr.Any{&expr.Objref{Type: objectCounter, Name: s.Name}}
-	case Exceeds:
+	case OverLimit:
 		return []expr.Any{&expr.Objref{Type: objectLimit, Name: s.Name}}
 	case Log:
 		return []expr.Any{
@@ -220,13 +220,13 @@ func step(s Statement) []expr.Any {
 			&expr.Log{Key: 1<<unix.NFTA_LOG_GROUP | 1<<unix.NFTA_LOG_SNAPLEN, Group: SampleGroup, Snaplen: sampleOctets},
 		}
 	case SetDSCP:
-		return rewrite([]byte{0xff, 0x03}, number(uint64(s.Value)<<2, headerOctets), true)
+		return rewriteHeaderExprs([]byte{0xff, 0x03}, bigEndianBytes(uint64(s.Value)<<2, headerOctets), true)
 	case SetDSCP6:
-		return rewrite([]byte{0xf0, 0x3f}, number(uint64(s.Value)<<6, headerOctets), false)
-	case Remember, Forget:
-		set := native(number(uint64(s.Value), 4))
-		keep := native(number(uint64(^s.Value), 4))
-		if s.Do == Forget {
+		return rewriteHeaderExprs([]byte{0xf0, 0x3f}, bigEndianBytes(uint64(s.Value)<<6, headerOctets), false)
+	case SetMark, ClearMark:
+		set := toNativeEndian(bigEndianBytes(uint64(s.Value), 4))
+		keep := toNativeEndian(bigEndianBytes(uint64(^s.Value), 4))
+		if s.Do == ClearMark {
 			set = make([]byte, 4)
 		}
 		return []expr.Any{
@@ -235,24 +235,24 @@ func step(s Statement) []expr.Any {
 			&expr.Meta{Key: expr.MetaKeyMARK, Register: 1, SourceRegister: true},
 		}
 	case Drop:
-		return verdict(expr.VerdictGoto, discardChain)
+		return verdictExprs(expr.VerdictGoto, discardChain)
 	case Accept:
-		return verdict(expr.VerdictAccept, "")
+		return verdictExprs(expr.VerdictAccept, "")
 	case GoTo:
-		return verdict(expr.VerdictGoto, s.Name)
-	case ReturnTop:
-		return verdict(expr.VerdictReturn, "")
+		return verdictExprs(expr.VerdictGoto, s.Name)
+	case ReturnToBase:
+		return verdictExprs(expr.VerdictReturn, "")
 	}
 	return nil
 }
 
-func verdict(kind expr.VerdictKind, chain string) []expr.Any {
+func verdictExprs(kind expr.VerdictKind, chain string) []expr.Any {
 	return []expr.Any{&expr.Verdict{Kind: kind, Chain: chain}}
 }
 
 // rewriteHeaderExprs returns the expressions that AND the first two octets of the IP header with
 // keep and then set the bits in set. If checksum is true, they update the IPv4 header checksum.
-func rewrite(keep, set []byte, checksum bool) []expr.Any {
+func rewriteHeaderExprs(keep, set []byte, checksum bool) []expr.Any {
 	write := &expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: 1, Base: expr.PayloadBaseNetworkHeader, Len: headerOctets}
 	if checksum {
 		write.CsumType, write.CsumOffset = expr.CsumTypeInet, checksumIPv4

@@ -17,29 +17,29 @@ const (
 )
 
 // ipv6HeaderLen is the length of the IPv6 header, which the payload length field excludes.
-const ipv6Header = 40
+const ipv6HeaderLen = 40
 
 // matchConditions is a FlowSpec match in compiled form. A packet matches if it satisfies all common
 // conditions and all conditions of one of the alternatives. The alternatives are mutually
 // exclusive, so that no packet is counted twice. Without alternatives, no packet matches.
-type conditions struct {
-	common []Condition
-	either [][]Condition
+type matchConditions struct {
+	common       []Condition
+	alternatives [][]Condition
 }
 
 // matchNothing returns conditions that no packet satisfies.
-func never() conditions { return conditions{} }
+func matchNothing() matchConditions { return matchConditions{} }
 
 // requireOneOf additionally requires packets to satisfy one of choices. It combines each choice
 // with each existing alternative.
-func (c *conditions) alsoEither(ways ...[]Condition) {
+func (c *matchConditions) requireOneOf(choices ...[]Condition) {
 	var all [][]Condition
-	for _, before := range c.either {
-		for _, w := range ways {
+	for _, before := range c.alternatives {
+		for _, w := range choices {
 			all = append(all, slices.Concat(before, w))
 		}
 	}
-	c.either = all
+	c.alternatives = all
 }
 
 // protocolsOf returns the IP protocols that m can match, and whether m inspects the transport
@@ -49,11 +49,11 @@ func protocolsOf(m flowspec.Match) (protocols []flowspec.Range, headers bool) {
 	for i := range m.Components {
 		switch m.Components[i].Type {
 		case flowspec.Port, flowspec.DestinationPort, flowspec.SourcePort:
-			protocols = meet(protocols, protoTCP, protoUDP)
+			protocols = intersectValues(protocols, protoTCP, protoUDP)
 		case flowspec.TCPFlags:
-			protocols = meet(protocols, protoTCP)
+			protocols = intersectValues(protocols, protoTCP)
 		case flowspec.ICMPType, flowspec.ICMPCode:
-			protocols = meet(protocols, icmpOf(m.Family))
+			protocols = intersectValues(protocols, icmpProtocol(m.Family))
 		case flowspec.DestinationPrefix, flowspec.SourcePrefix, flowspec.IPProtocol, flowspec.PacketLength, flowspec.DSCP, flowspec.Fragment, flowspec.FlowLabel:
 			continue
 		}
@@ -65,18 +65,18 @@ func protocolsOf(m flowspec.Match) (protocols []flowspec.Range, headers bool) {
 // compileMatch translates m into conditions that exclude the skipped protocols. It omits the
 // destination prefix, which the dispatch to the destination's chain already checks, unless that
 // prefix has an offset.
-func matching(m flowspec.Match, skipped []uint64) conditions {
-	c := conditions{either: [][]Condition{nil}}
+func compileMatch(m flowspec.Match, skipped []uint64) matchConditions {
+	c := matchConditions{alternatives: [][]Condition{nil}}
 	protocols, headers := protocolsOf(m)
-	if !c.value(Condition{Field: Protocol, Length: 1}, except(protocols, skipped), 255) {
-		return never()
+	if !c.addValues(Condition{Field: Protocol, Length: 1}, excludeProtocols(protocols, skipped), 255) {
+		return matchNothing()
 	}
 	if headers {
-		c.common = append(c.common, firstFragment(m.Family))
+		c.common = append(c.common, transportHeaderCondition(m.Family))
 	}
 	for i := range m.Components {
-		if !c.component(m, &m.Components[i]) {
-			return never()
+		if !c.addComponent(m, &m.Components[i]) {
+			return matchNothing()
 		}
 	}
 	return c
@@ -85,14 +85,14 @@ func matching(m flowspec.Match, skipped []uint64) conditions {
 // transportHeaderCondition returns a condition that excludes non-initial fragments, which have no
 // transport header. Without it, the kernel would read ports from the payload of such fragments
 // (Linux 6.18, in the fast path for values of 1, 2 and 4 octets).
-func firstFragment(f flowspec.Family) Condition {
+func transportHeaderCondition(f flowspec.Family) Condition {
 	if f == flowspec.IPv6 {
 		return Condition{Field: FirstFragment}
 	}
-	return Condition{Field: Network, Offset: 6, Length: 2, Mask: number(offsetMask, 2), Equal: []byte{0, 0}}
+	return Condition{Field: Network, Offset: 6, Length: 2, Mask: bigEndianBytes(offsetMask, 2), Equal: []byte{0, 0}}
 }
 
-func icmpOf(f flowspec.Family) uint64 {
+func icmpProtocol(f flowspec.Family) uint64 {
 	if f == flowspec.IPv6 {
 		return protoICMPv6
 	}
@@ -101,85 +101,85 @@ func icmpOf(f flowspec.Family) uint64 {
 
 // addComponent adds the conditions for one component of m. It returns false if no packet can match
 // the component.
-func (c *conditions) component(m flowspec.Match, part *flowspec.Component) bool {
+func (c *matchConditions) addComponent(m flowspec.Match, part *flowspec.Component) bool {
 	v6 := m.Family == flowspec.IPv6
 	switch part.Type {
 	case flowspec.DestinationPrefix:
 		if part.Offset > 0 {
-			c.address(part, 24)
+			c.addPrefix(part, 24)
 		}
 	case flowspec.SourcePrefix:
 		at := uint8(12)
 		if v6 {
 			at = 8
 		}
-		c.address(part, at)
+		c.addPrefix(part, at)
 	case flowspec.IPProtocol: // handled by compileMatch
 	case flowspec.Port:
-		return c.port(m)
+		return c.addEitherPort(m)
 	case flowspec.SourcePort:
-		return c.value(Condition{Field: Transport, Offset: 0, Length: 2}, m.Takes(part.Type), 1<<16-1)
+		return c.addValues(Condition{Field: Transport, Offset: 0, Length: 2}, m.Takes(part.Type), 1<<16-1)
 	case flowspec.DestinationPort:
-		return c.value(Condition{Field: Transport, Offset: 2, Length: 2}, m.Takes(part.Type), 1<<16-1)
+		return c.addValues(Condition{Field: Transport, Offset: 2, Length: 2}, m.Takes(part.Type), 1<<16-1)
 	case flowspec.ICMPType:
-		return c.value(Condition{Field: Transport, Offset: 0, Length: 1}, m.Takes(part.Type), 255)
+		return c.addValues(Condition{Field: Transport, Offset: 0, Length: 1}, m.Takes(part.Type), 255)
 	case flowspec.ICMPCode:
-		return c.value(Condition{Field: Transport, Offset: 1, Length: 1}, m.Takes(part.Type), 255)
+		return c.addValues(Condition{Field: Transport, Offset: 1, Length: 1}, m.Takes(part.Type), 255)
 	case flowspec.TCPFlags:
-		return c.flags(m)
+		return c.addTCPFlags(m)
 	case flowspec.PacketLength, flowspec.DSCP, flowspec.Fragment, flowspec.FlowLabel:
 		if v6 {
-			return c.header6(m, part.Type)
+			return c.addIPv6HeaderField(m, part.Type)
 		}
-		return c.header4(m, part.Type)
+		return c.addIPv4HeaderField(m, part.Type)
 	}
 	return true
 }
 
 // addIPv4HeaderField implements addComponent for the packet length, DSCP and fragment components of
 // IPv4.
-func (c *conditions) header4(m flowspec.Match, t flowspec.ComponentType) bool {
+func (c *matchConditions) addIPv4HeaderField(m flowspec.Match, t flowspec.ComponentType) bool {
 	switch t {
 	case flowspec.PacketLength:
-		return c.value(Condition{Field: Network, Offset: 2, Length: 2}, m.Takes(t), 1<<16-1)
+		return c.addValues(Condition{Field: Network, Offset: 2, Length: 2}, m.Takes(t), 1<<16-1)
 	case flowspec.DSCP:
-		return c.value(Condition{Field: Network, Offset: 1, Length: 1, Mask: []byte{0xfc}}, shifted(m.Takes(t), 2), 63<<2)
+		return c.addValues(Condition{Field: Network, Offset: 1, Length: 1, Mask: []byte{0xfc}}, shiftRanges(m.Takes(t), 2), 63<<2)
 	default:
-		return c.fragments(m)
+		return c.addIPv4Fragment(m)
 	}
 }
 
 // addIPv6HeaderField implements addComponent for the packet length, DSCP, flow label and fragment
 // components of IPv6.
-func (c *conditions) header6(m flowspec.Match, t flowspec.ComponentType) bool {
+func (c *matchConditions) addIPv6HeaderField(m flowspec.Match, t flowspec.ComponentType) bool {
 	switch t {
 	case flowspec.PacketLength:
-		return c.value(Condition{Field: Network, Offset: 4, Length: 2}, payloads(m.Takes(t)), 1<<16-1)
+		return c.addValues(Condition{Field: Network, Offset: 4, Length: 2}, toPayloadLengths(m.Takes(t)), 1<<16-1)
 	case flowspec.DSCP:
-		return c.value(Condition{Field: Network, Offset: 0, Length: 2, Mask: []byte{0x0f, 0xc0}}, shifted(m.Takes(t), 6), 63<<6)
+		return c.addValues(Condition{Field: Network, Offset: 0, Length: 2, Mask: []byte{0x0f, 0xc0}}, shiftRanges(m.Takes(t), 6), 63<<6)
 	case flowspec.FlowLabel:
-		return c.value(Condition{Field: Network, Offset: 0, Length: 4, Mask: []byte{0, 0x0f, 0xff, 0xff}}, m.Takes(t), 1<<20-1)
+		return c.addValues(Condition{Field: Network, Offset: 0, Length: 4, Mask: []byte{0, 0x0f, 0xff, 0xff}}, m.Takes(t), 1<<20-1)
 	default:
-		return c.fragments6(m)
+		return c.addIPv6Fragment(m)
 	}
 }
 
 // addValues requires the field of t to have one of values. It adds no condition if values is the
 // whole range from 0 to maxValue, and returns false if values is empty.
-func (c *conditions) value(t Condition, values []flowspec.Range, most uint64) bool {
+func (c *matchConditions) addValues(t Condition, values []flowspec.Range, maxValue uint64) bool {
 	if len(values) == 0 {
 		return false
 	}
-	if len(values) > 1 || values[0] != (flowspec.Range{Hi: most}) {
-		c.common = append(c.common, t.in(values))
+	if len(values) > 1 || values[0] != (flowspec.Range{Hi: maxValue}) {
+		c.common = append(c.common, t.withValues(values))
 	}
 	return true
 }
 
 // withValues returns a copy of t that compares its field with values.
-func (t Condition) in(values []flowspec.Range) Condition {
+func (t Condition) withValues(values []flowspec.Range) Condition {
 	if len(values) == 1 && values[0].Lo == values[0].Hi {
-		t.Equal = number(values[0].Lo, t.Length)
+		t.Equal = bigEndianBytes(values[0].Lo, t.Length)
 		return t
 	}
 	t.In = values
@@ -187,12 +187,12 @@ func (t Condition) in(values []flowspec.Range) Condition {
 }
 
 // bigEndianBytes encodes v as a big-endian number of the given length in octets.
-func number(v uint64, octets uint8) []byte {
+func bigEndianBytes(v uint64, octets uint8) []byte {
 	return binary.BigEndian.AppendUint64(nil, v)[8-octets:]
 }
 
 // addPrefix requires the address at offset at of the IP header to be within the prefix of part.
-func (c *conditions) address(part *flowspec.Component, at uint8) {
+func (c *matchConditions) addPrefix(part *flowspec.Component, at uint8) {
 	bits, raw := part.Prefix.Bits(), part.Prefix.Addr().AsSlice()
 	if bits == 0 {
 		return
@@ -211,24 +211,24 @@ func (c *conditions) address(part *flowspec.Component, at uint8) {
 
 // addEitherPort requires the source port or the destination port to match the port component of m.
 // It returns false if no port can match.
-func (c *conditions) port(m flowspec.Match) bool {
+func (c *matchConditions) addEitherPort(m flowspec.Match) bool {
 	values := m.Takes(flowspec.Port)
 	if len(values) == 0 {
 		return false
 	}
-	src, dst := Condition{Field: Transport, Length: 2}.in(values), Condition{Field: Transport, Offset: 2, Length: 2}.in(values)
+	src, dst := Condition{Field: Transport, Length: 2}.withValues(values), Condition{Field: Transport, Offset: 2, Length: 2}.withValues(values)
 	if len(values) == 1 && values[0] == (flowspec.Range{Hi: 1<<16 - 1}) {
 		return true
 	}
 	other := src
 	other.Not = true
-	c.alsoEither([]Condition{src}, []Condition{other, dst})
+	c.requireOneOf([]Condition{src}, []Condition{other, dst})
 	return true
 }
 
 // addTCPFlags adds the condition on the TCP flags, which are in the 13th and 14th octets of the TCP
 // header. It returns false if no combination of flags can match.
-func (c *conditions) flags(m flowspec.Match) bool {
+func (c *matchConditions) addTCPFlags(m flowspec.Match) bool {
 	const allFlags = 0x0fff
 	named, values := m.TakesFlags()
 	if len(values) == 0 {
@@ -246,13 +246,13 @@ func (c *conditions) flags(m flowspec.Match) bool {
 		named = allFlags
 		values = all
 	}
-	t := Condition{Field: Transport, Offset: 12, Length: 2, Mask: number(uint64(named), 2)}
-	c.common = append(c.common, t.in(ranges(values)))
+	t := Condition{Field: Transport, Offset: 12, Length: 2, Mask: bigEndianBytes(uint64(named), 2)}
+	c.common = append(c.common, t.withValues(valuesToRanges(values)))
 	return true
 }
 
 // valuesToRanges converts ascending values to ranges, merging consecutive values.
-func ranges(values []uint16) []flowspec.Range {
+func valuesToRanges(values []uint16) []flowspec.Range {
 	var out []flowspec.Range
 	for _, v := range values {
 		if n := len(out); n > 0 && out[n-1].Hi+1 == uint64(v) {
@@ -273,7 +273,7 @@ const (
 
 // addIPv4Fragment adds the fragment component of m as a condition on the IPv4 flags and fragment
 // offset field, ignoring its reserved bit. It returns false if no packet can match.
-func (c *conditions) fragments(m flowspec.Match) bool {
+func (c *matchConditions) addIPv4Fragment(m flowspec.Match) bool {
 	var all []flowspec.Range
 	for _, v := range m.TakesFragments() {
 		var r flowspec.Range
@@ -291,40 +291,40 @@ func (c *conditions) fragments(m flowspec.Match) bool {
 		}
 		all = append(all, r)
 	}
-	return c.value(Condition{Field: Network, Offset: 6, Length: 2, Mask: []byte{0x7f, 0xff}}, joined(all), 1<<15-1)
+	return c.addValues(Condition{Field: Network, Offset: 6, Length: 2, Mask: []byte{0x7f, 0xff}}, mergeAdjacentRanges(all), 1<<15-1)
 }
 
 // addIPv6Fragment adds the fragment component of m as conditions on the IPv6 fragment header, which
 // has a 13-bit offset, two reserved bits and the M flag. Packets without that header and atomic
 // fragments count as unfragmented (RFC 8200 section 4.5). It returns false if no packet can match.
-func (c *conditions) fragments6(m flowspec.Match) bool {
-	takes := m.TakesFragments()
-	if len(takes) == 4 { // unfragmented, first, middle and last
+func (c *matchConditions) addIPv6Fragment(m flowspec.Match) bool {
+	matched := m.TakesFragments()
+	if len(matched) == 4 { // unfragmented, first, middle and last
 		return true
 	}
 	field := func(mask, value uint64, not bool) Condition {
-		return Condition{Field: FragmentBox, Offset: 2, Length: 2, Mask: number(mask, 2), Equal: number(value, 2), Not: not}
+		return Condition{Field: FragmentHeader, Offset: 2, Length: 2, Mask: bigEndianBytes(mask, 2), Equal: bigEndianBytes(value, 2), Not: not}
 	}
 	const offset, more = 0xfff8, 1 // tested separately, or nft lists just one
-	var ways [][]Condition
-	for _, v := range takes {
+	var choices [][]Condition
+	for _, v := range matched {
 		switch v {
 		case 0:
-			ways = append(ways, []Condition{{Field: NoFragment}}, []Condition{field(offset, 0, false), field(more, 0, false)})
+			choices = append(choices, []Condition{{Field: NoFragment}}, []Condition{field(offset, 0, false), field(more, 0, false)})
 		case flowspec.FirstFragment:
-			ways = append(ways, []Condition{field(offset, 0, false), field(more, more, false)})
+			choices = append(choices, []Condition{field(offset, 0, false), field(more, more, false)})
 		case flowspec.IsFragment:
-			ways = append(ways, []Condition{field(offset, 0, true), field(more, more, false)})
+			choices = append(choices, []Condition{field(offset, 0, true), field(more, more, false)})
 		default: // last fragment
-			ways = append(ways, []Condition{field(offset, 0, true), field(more, 0, false)})
+			choices = append(choices, []Condition{field(offset, 0, true), field(more, 0, false)})
 		}
 	}
-	c.alsoEither(ways...)
-	return len(ways) > 0
+	c.requireOneOf(choices...)
+	return len(choices) > 0
 }
 
 // intersectValues returns the numbers that lie within the ranges in, each as a single-value range.
-func meet(in []flowspec.Range, numbers ...uint64) []flowspec.Range {
+func intersectValues(in []flowspec.Range, numbers ...uint64) []flowspec.Range {
 	var out []flowspec.Range
 	for _, n := range numbers {
 		if slices.ContainsFunc(in, func(r flowspec.Range) bool { return r.Lo <= n && n <= r.Hi }) {
@@ -336,7 +336,7 @@ func meet(in []flowspec.Range, numbers ...uint64) []flowspec.Range {
 
 // shiftRanges returns a copy of the ranges shifted left by bits, to align them with their header
 // field.
-func shifted(in []flowspec.Range, bits int) []flowspec.Range {
+func shiftRanges(in []flowspec.Range, bits int) []flowspec.Range {
 	out := slices.Clone(in)
 	for i := range out {
 		out[i].Lo, out[i].Hi = out[i].Lo<<bits, out[i].Hi<<bits
@@ -347,16 +347,16 @@ func shifted(in []flowspec.Range, bits int) []flowspec.Range {
 // toPayloadLengths converts ranges of IPv6 packet lengths to ranges of the header's payload length
 // field. FlowSpec operators cannot distinguish lengths above 65535, so a range that exceeds 65535
 // extends to the maximum payload length.
-func payloads(in []flowspec.Range) []flowspec.Range {
+func toPayloadLengths(in []flowspec.Range) []flowspec.Range {
 	var out []flowspec.Range
 	for _, r := range in {
-		if r.Hi < ipv6Header {
+		if r.Hi < ipv6HeaderLen {
 			continue
 		}
-		if r.Lo = max(r.Lo, ipv6Header) - ipv6Header; r.Hi > 1<<16-1 {
+		if r.Lo = max(r.Lo, ipv6HeaderLen) - ipv6HeaderLen; r.Hi > 1<<16-1 {
 			r.Hi = 1<<16 - 1
 		} else {
-			r.Hi -= ipv6Header
+			r.Hi -= ipv6HeaderLen
 		}
 		out = append(out, r)
 	}
@@ -365,7 +365,7 @@ func payloads(in []flowspec.Range) []flowspec.Range {
 
 // mergeAdjacentRanges sorts the disjoint ranges in place and returns them with adjacent ranges
 // merged.
-func joined(in []flowspec.Range) []flowspec.Range {
+func mergeAdjacentRanges(in []flowspec.Range) []flowspec.Range {
 	slices.SortFunc(in, func(a, b flowspec.Range) int {
 		if a.Lo < b.Lo {
 			return -1

@@ -18,7 +18,7 @@ type metrics struct {
 	discardedPackets, discardedBytes prometheus.Counter
 }
 
-func newMetrics(e *Edge) *metrics {
+func newMetrics(e *Enforcer) *metrics {
 	m := &metrics{registry: prometheus.NewRegistry()}
 	counter := func(name, help string) prometheus.Counter {
 		c := prometheus.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
@@ -35,12 +35,12 @@ func newMetrics(e *Edge) *metrics {
 	gauge("tidegate_enforce_sessions", "Established BGP sessions.", e.establishedSessions)
 	gauge("tidegate_enforce_installed_rules", "Rules in the kernel.", func() int { return e.countRules(true) })
 	gauge("tidegate_enforce_unenforced_rules", "Rules that were received and are not in the kernel.", func() int { return e.countRules(false) })
-	gauge("tidegate_enforce_healthy", "1 if the table is programmed, no traffic bypasses it, and GRO falsifies no rule.", e.healthy)
+	gauge("tidegate_enforce_healthy", "1 if the table is programmed, no traffic bypasses it, and GRO falsifies no rule.", e.healthGauge)
 	return m
 }
 
-func (e *Edge) establishedSessions() (n int) {
-	for _, s := range e.sessions(time.Now()) {
+func (e *Enforcer) establishedSessions() (n int) {
+	for _, s := range e.activeSessions(time.Now()) {
 		if s.Down.IsZero() {
 			n++
 		}
@@ -50,7 +50,7 @@ func (e *Edge) establishedSessions() (n int) {
 
 // countRules returns the number of rules that are in the kernel or, if installed is false, that are
 // not.
-func (e *Edge) countRules(installed bool) (n int) {
+func (e *Enforcer) countRules(installed bool) (n int) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, h := range e.rules {
@@ -63,14 +63,14 @@ func (e *Edge) countRules(installed bool) (n int) {
 
 // healthGauge returns 1 if the table is programmed, no traffic is known to bypass it, and GRO
 // affects no rule. Otherwise it returns 0.
-func (e *Edge) healthy() int {
+func (e *Enforcer) healthGauge() int {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.trouble != "" || e.ingress.bypass != "" {
+	if e.tableError != "" || e.ingress.bypass != "" {
 		return 0
 	}
 	for _, h := range e.rules {
-		if h.falsified {
+		if h.affectedByGRO {
 			return 0
 		}
 	}
@@ -79,13 +79,13 @@ func (e *Edge) healthy() int {
 
 // serveMetrics serves /metrics until ctx is done, if an address is configured. A failure is logged
 // and does not stop enforcement.
-func (e *Edge) serveMetrics(ctx context.Context) {
+func (e *Enforcer) serveMetrics(ctx context.Context) {
 	if !e.cfg.Metrics.IsValid() {
 		return
 	}
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", promhttp.HandlerFor(e.metrics.registry, promhttp.HandlerOpts{}))
-	server := &http.Server{Addr: e.cfg.Metrics.String(), Handler: mux, ReadTimeout: answerWithin, WriteTimeout: answerWithin}
+	server := &http.Server{Addr: e.cfg.Metrics.String(), Handler: mux, ReadTimeout: responseTimeout, WriteTimeout: responseTimeout}
 	// Close makes ListenAndServe return.
 	stop := context.AfterFunc(ctx, func() { _ = server.Close() })
 	defer stop()

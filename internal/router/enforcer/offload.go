@@ -16,17 +16,17 @@ import (
 // offload describes which packets the filtered interfaces merge by receive offload. The zero value
 // means that none are merged.
 type offload struct {
-	fix string // ethtool commands that disable merging
-	udp bool   // UDP is merged too
+	disableCommand string // ethtool commands that disable merging
+	udp            bool   // UDP is merged too
 	// bigTCP is true if merged packets may exceed 64 KiB. Their IP header then has a length of 0.
-	big bool
+	bigTCP bool
 }
 
-func (o offload) caution() string {
-	if o.fix == "" {
+func (o offload) warning() string {
+	if o.disableCommand == "" {
 		return ""
 	}
-	return "GRO is on, which makes some rules with a length, a packet rate or the flags PSH, FIN or CWR inexact or refused; run " + o.fix
+	return "GRO is on, which makes some rules with a length, a packet rate or the flags PSH, FIN or CWR inexact or refused; run " + o.disableCommand
 }
 
 // These are the tunnel protocols whose packets GRO merges if they carry TCP.
@@ -37,8 +37,8 @@ const (
 )
 
 const (
-	ipv4Header = 20
-	tcpHeader  = 20
+	ipv4HeaderLen = 20
+	tcpHeaderLen  = 20
 	// smallestMSS is Linux's TCP_MIN_MSS. It is a lower bound for the first segment of a merged
 	// packet: that segment has no PSH flag, and TCP stacks send such segments only at full size.
 	smallestMSS = 88
@@ -62,10 +62,12 @@ func (o offload) effectOn(r *flowspec.Rule) offloadEffect {
 	_, hasLength := r.Match.Component(flowspec.PacketLength)
 	_, hasFlags := r.Match.Component(flowspec.TCPFlags)
 	sensitiveToMerging := countsPackets || hasLength || hasFlags
-	if o.fix == "" || !sensitiveToMerging {
+	if o.disableCommand == "" || !sensitiveToMerging {
 		return effect
 	}
-	explain := func(what string) string { return fmt.Sprintf("GRO merges packets, so %s; run %s", what, o.fix) }
+	explain := func(what string) string {
+		return fmt.Sprintf("GRO merges packets, so %s; run %s", what, o.disableCommand)
+	}
 	otherFlags, missedFlags := flagErrors(r.Match)
 	for _, protocol := range o.mergedProtocols(r.Match) {
 		switch {
@@ -84,7 +86,7 @@ func (o offload) effectOn(r *flowspec.Rule) offloadEffect {
 	}
 	switch protocols, _ := protocolsOf(r.Match); {
 	case len(effect.skipped) == 0:
-	case len(except(protocols, effect.skipped)) == 0:
+	case len(excludeProtocols(protocols, effect.skipped)) == 0:
 		return offloadEffect{refused: explain("the rule would act on packets of other lengths")}
 	default:
 		effect.inexact = explain(fmt.Sprintf("the rule does not act on the IP protocols %v", effect.skipped))
@@ -103,22 +105,22 @@ func (o offload) mergedProtocols(m flowspec.Match) []uint64 {
 	}
 	protocols, _ := protocolsOf(m)
 	return slices.DeleteFunc([]uint64{protoIPIP, protoTCP, protoUDP, protoIPv6, protoGRE}, func(p uint64) bool {
-		return len(meet(protocols, p)) == 0 || p == protoUDP && !o.udp
+		return len(intersectValues(protocols, p)) == 0 || p == protoUDP && !o.udp
 	})
 }
 
 // matchesOtherLengths reports whether packets that are too short to match m can be merged into a
 // packet whose length does match.
 func (o offload) matchesOtherLengths(m flowspec.Match, protocol uint64) bool {
-	header := ipHeader(m.Family)
+	header := ipHeaderLen(m.Family)
 	shortestMerged := header
 	if protocol != protoUDP {
-		header += tcpHeader
+		header += tcpHeaderLen
 		shortestMerged = header + smallestMSS
 	}
 	return slices.ContainsFunc(m.Takes(flowspec.PacketLength), func(r flowspec.Range) bool {
 		if r.Lo <= header {
-			return o.big
+			return o.bigTCP
 		}
 		return r.Hi > shortestMerged
 	})
@@ -149,19 +151,19 @@ func flagErrors(m flowspec.Match) (tooMany, tooFew bool) {
 // matchesTCPData reports whether the packet lengths of m include a TCP segment whose payload is
 // longer than above, in bytes. GRO does not merge segments without payload.
 func matchesTCPData(m flowspec.Match, above uint64) bool {
-	withData := []flowspec.Range{{Lo: ipHeader(m.Family) + tcpHeader + above + 1, Hi: math.MaxUint16}}
+	withData := []flowspec.Range{{Lo: ipHeaderLen(m.Family) + tcpHeaderLen + above + 1, Hi: math.MaxUint16}}
 	return len(flowspec.CommonRanges(m.Takes(flowspec.PacketLength), withData)) > 0
 }
 
-func ipHeader(f flowspec.Family) uint64 {
+func ipHeaderLen(f flowspec.Family) uint64 {
 	if f == flowspec.IPv6 {
-		return ipv6Header
+		return ipv6HeaderLen
 	}
-	return ipv4Header
+	return ipv4HeaderLen
 }
 
 // excludeProtocols returns protocols without the skipped ones, which must not include 0.
-func except(protocols []flowspec.Range, skipped []uint64) []flowspec.Range {
+func excludeProtocols(protocols []flowspec.Range, skipped []uint64) []flowspec.Range {
 	for _, p := range skipped {
 		protocols = flowspec.CommonRanges(protocols, []flowspec.Range{{Hi: p - 1}, {Lo: p + 1, Hi: math.MaxUint8}})
 	}

@@ -12,12 +12,12 @@ import (
 )
 
 // offloadOf returns the combined receive offload settings of devices.
-func (all links) offloadOf(devices links) (offload, error) {
+func (all linkList) offloadOf(devices linkList) (offload, error) {
 	const usualMaxSize = 1 << 16 // GRO_LEGACY_MAX_SIZE
 	var o offload
 	var commands []string
 	for _, device := range devices {
-		if all.onlyPassesOn(device) {
+		if all.isPassThrough(device) {
 			continue
 		}
 		attrs := device.Attrs()
@@ -34,16 +34,16 @@ func (all links) offloadOf(devices links) (offload, error) {
 		if options != "" {
 			commands = append(commands, "ethtool -K "+attrs.Name+options)
 			o.udp = o.udp || on["rx-gro-list"] || on["rx-udp-gro-forwarding"]
-			o.big = o.big || max(attrs.GROMaxSize, attrs.GROIPv4MaxSize) > usualMaxSize
+			o.bigTCP = o.bigTCP || max(attrs.GROMaxSize, attrs.GROIPv4MaxSize) > usualMaxSize
 		}
 	}
-	o.fix = strings.Join(commands, " && ")
+	o.disableCommand = strings.Join(commands, " && ")
 	return o, nil
 }
 
 // isPassThrough reports whether device receives its packets from other devices. Such a device does
 // not merge packets, whatever its own feature flags are.
-func (all links) onlyPassesOn(device netlink.Link) bool {
+func (all linkList) isPassThrough(device netlink.Link) bool {
 	hasPorts := slices.Contains([]string{"bridge", "bond", "team", "vrf"}, device.Type())
 	return hasPorts || slices.ContainsFunc(all, func(parent netlink.Link) bool { return isSubinterface(device, parent) })
 }

@@ -8,7 +8,7 @@ import (
 )
 
 func TestRulesThatCannotBeExact(t *testing.T) {
-	gro := offload{fix: "ethtool"}
+	gro := offload{disableCommand: "ethtool"}
 	for _, tt := range []struct {
 		rule             string
 		offload          offload
@@ -36,8 +36,8 @@ func TestRulesThatCannotBeExact(t *testing.T) {
 		{rule: "tcp-flags ack&!any:syn+rst => rate 1Mbps", offload: gro},
 		{rule: "sport 53 len >=1000 => discard", offload: gro, inexact: "protocols [6]"},
 		{rule: "proto tcp len 1000-1100 => discard", offload: gro, refused: "other lengths; run ethtool"},
-		{rule: "proto udp len 100 => discard", offload: offload{fix: "ethtool", udp: true}, refused: "other lengths"},
-		{rule: "proto tcp len <=40 => discard", offload: offload{fix: "ethtool", big: true}, refused: "other lengths"},
+		{rule: "proto udp len 100 => discard", offload: offload{disableCommand: "ethtool", udp: true}, refused: "other lengths"},
+		{rule: "proto tcp len <=40 => discard", offload: offload{disableCommand: "ethtool", bigTCP: true}, refused: "other lengths"},
 		{rule: "=> rate 144Gbps"},
 		{rule: "=> rate 150Gbps", inexact: "lowered"},
 	} {
@@ -46,7 +46,7 @@ func TestRulesThatCannotBeExact(t *testing.T) {
 			t.Fatal(err)
 		}
 		c := compiler{offload: tt.offload}
-		got, _ := c.rule(r, r.Match.Key())
+		got, _ := c.compileRule(r, r.Match.Key())
 		says := func(text, part string) bool { return (text == "") == (part == "") && strings.Contains(text, part) }
 		if !says(got.Refused, tt.refused) || !says(got.Inexact, tt.inexact) {
 			t.Errorf("%s with %+v: refused %q, inexact %q", tt.rule, tt.offload, got.Refused, got.Inexact)

@@ -23,11 +23,11 @@ type TableSpec struct {
 	// name fully defines them.
 	Limits []Limit
 	// Rules has one entry per FlowSpec rule or RTBH route, in the order of evaluation.
-	Rules []Planned
+	Rules []CompiledRule
 }
 
 // BaseChain is the name of the chain in which the evaluation of every packet begins.
-const Base = "prerouting"
+const BaseChain = "prerouting"
 
 // victimsChain matches the destinations whose rules can drop fragments, and sends their packets to
 // bypassChain. Table adds bypassChain (see fragments_linux.go).
@@ -37,7 +37,7 @@ const (
 )
 
 // CompiledRule describes the result of compiling one FlowSpec rule or RTBH route.
-type Planned struct {
+type CompiledRule struct {
 	Rule flowspec.Rule
 	Key  flowspec.Key
 	RTBH bool
@@ -47,7 +47,7 @@ type Planned struct {
 	// rule is exact.
 	Inexact string
 	// AffectedByGRO is true if receive offload makes the rule refused or inexact.
-	Falsified bool
+	AffectedByGRO bool
 	// Matched and Discarded are the names of the rule's counters. They are derived from Key, so the
 	// counters survive other changes to the table. Discarded is empty unless the rule has a rate
 	// limit; a discard rule drops all packets that Matched counts.
@@ -70,7 +70,7 @@ type NftRule struct {
 	Steps []Statement
 	// Map, if set, replaces Steps and sends the packet to a chain selected by its destination. If
 	// Back is true, the packet returns from that chain to the next rule (jump instead of goto).
-	Map  []Way
+	Map  []DestinationRange
 	Back bool
 	// Cases, if set, replaces Steps and sends the packet to a chain selected by the value of the
 	// field By. The packet continues with the next rule if no case matches, or if the chain does
@@ -82,7 +82,7 @@ type NftRule struct {
 }
 
 // DestinationRange maps the destination addresses from First to Last, inclusive, to a chain.
-type Way struct {
+type DestinationRange struct {
 	First, Last netip.Addr
 	Chain       string
 }
@@ -99,14 +99,14 @@ type Field uint8
 // These are the fields that a Condition can read. Transport is valid only after a condition that
 // excludes non-initial fragments. A FragmentHeader condition fails for packets without that header.
 const (
-	Network       Field = iota // octets of the IP header
-	Transport                  // octets of the transport header
-	Protocol                   // protocol after IPv6 extension headers
-	IPVersion                  // 4 or 6
-	FragmentBox                // octets of the IPv6 fragment header
-	NoFragment                 // true without an IPv6 fragment header
-	FirstFragment              // true if IPv6 transport header is present
-	PacketMark                 // the kernel's packet mark
+	Network        Field = iota // octets of the IP header
+	Transport                   // octets of the transport header
+	Protocol                    // protocol after IPv6 extension headers
+	IPVersion                   // 4 or 6
+	FragmentHeader              // octets of the IPv6 fragment header
+	NoFragment                  // true without an IPv6 fragment header
+	FirstFragment               // true if IPv6 transport header is present
+	PacketMark                  // the kernel's packet mark
 )
 
 // Condition is one comparison of an nftables rule. It compares a packet field with one or more
@@ -127,17 +127,17 @@ type Verb uint8
 
 // These are the operations of a Statement. Their comments refer to the statement's Name and Value.
 const (
-	Count     Verb = iota // increments the counter Name
-	Exceeds               // ends the rule unless limit Name is exceeded
-	Log                   // samples the packet to NFLOG
-	SetDSCP               // sets the IPv4 DSCP to Value
-	SetDSCP6              // sets the IPv6 DSCP to Value
-	Remember              // sets the Value bits in the packet mark
-	Forget                // clears the Value bits in the packet mark
-	Drop                  // discards the packet
-	Accept                // ends the evaluation of the table
-	GoTo                  // continues in the chain Name
-	ReturnTop             // resumes the base chain after its Map rule
+	Count        Verb = iota // increments the counter Name
+	OverLimit                // ends the rule unless limit Name is exceeded
+	Log                      // samples the packet to NFLOG
+	SetDSCP                  // sets the IPv4 DSCP to Value
+	SetDSCP6                 // sets the IPv6 DSCP to Value
+	SetMark                  // sets the Value bits in the packet mark
+	ClearMark                // clears the Value bits in the packet mark
+	Drop                     // discards the packet
+	Accept                   // ends the evaluation of the table
+	GoTo                     // continues in the chain Name
+	ReturnToBase             // resumes the base chain after its Map rule
 )
 
 // Statement is one action of an NftRule.

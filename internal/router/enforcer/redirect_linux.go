@@ -40,7 +40,7 @@ func defaultRoute(hop netip.Addr) *netlink.Route {
 // addRedirectRoutes sets up a routing table and a policy rule for each next hop. It skips
 // unreachable next hops, so their packets are forwarded normally
 // (draft-ietf-idr-flowspec-redirect-ip section 2).
-func (t *Table) route(hops map[netip.Addr]bool) error {
+func (t *Table) addRedirectRoutes(hops map[netip.Addr]bool) error {
 	for hop := range hops {
 		found, err := netlink.RouteGet(hop.AsSlice())
 		if err != nil || len(found) == 0 || found[0].Type != unix.RTN_UNICAST {
@@ -63,7 +63,7 @@ func (t *Table) route(hops map[netip.Addr]bool) error {
 }
 
 // pruneRedirectRoutes removes the policy rule and the route of each next hop that is not in keep.
-func (t *Table) unroute(keep map[netip.Addr]bool) {
+func (t *Table) pruneRedirectRoutes(keep map[netip.Addr]bool) {
 	maps.DeleteFunc(t.hops, func(hop netip.Addr, _ bool) bool {
 		if !keep[hop] {
 			// Errors are ignored: the rule or the route may have disappeared with its interface,

@@ -42,7 +42,7 @@ type restoredRoute struct {
 
 // restoredRules holds the rules of the previous process that no node has confirmed or withdrawn
 // yet.
-type restored struct {
+type restoredRules struct {
 	mu     sync.Mutex // guards routes
 	routes map[flowspec.Key]restoredRoute
 }
@@ -70,7 +70,7 @@ func parseSaved(data []byte, latest time.Time) (map[flowspec.Key]restoredRoute, 
 
 func (s savedRule) route() (bgprouter.Route, error) {
 	if prefix := s.Blackhole.Masked(); prefix.IsValid() {
-		return bgprouter.Route{Key: wanted.RTBHKey(prefix), Unicast: true, Prefix: prefix, Communities: []uint32{blackhole}}, nil
+		return bgprouter.Route{Key: wanted.RTBHKey(prefix), Unicast: true, Prefix: prefix, Communities: []uint32{blackholeCommunity}}, nil
 	}
 	rule, err := flowspec.ParseRule(s.Rule)
 	if err != nil {
@@ -81,7 +81,7 @@ func (s savedRule) route() (bgprouter.Route, error) {
 
 // applyUpdate removes the restored rules that u announces or withdraws. An End-of-RIB marker
 // removes all restored rules of its family.
-func (r *restored) follow(u bgprouter.Update) {
+func (r *restoredRules) applyUpdate(u bgprouter.Update) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for i := range u.Announced {
@@ -103,7 +103,7 @@ func (r *restored) follow(u bgprouter.Update) {
 
 // limitToResyncTime makes the restored rules that the new session s can carry expire within
 // resyncTime. It does nothing if s uses graceful restart, because End-of-RIB then ends these rules.
-func (r *restored) sessionBegan(s bgprouter.Session) {
+func (r *restoredRules) limitToResyncTime(s bgprouter.Session) {
 	if s.Graceful {
 		return
 	}
@@ -123,7 +123,7 @@ func (r *restored) sessionBegan(s bgprouter.Session) {
 }
 
 // expire removes the restored rules that have expired at now, and reports whether there were any.
-func (r *restored) expire(now time.Time) bool {
+func (r *restoredRules) expire(now time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	before := len(r.routes)
@@ -131,7 +131,7 @@ func (r *restored) expire(now time.Time) bool {
 	return len(r.routes) < before
 }
 
-func (r *restored) snapshot() map[flowspec.Key]restoredRoute {
+func (r *restoredRules) snapshot() map[flowspec.Key]restoredRoute {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return maps.Clone(r.routes)
@@ -144,7 +144,7 @@ func (c *Config) savedFile() string { return c.Socket + ".rules" }
 
 // restoreRules loads the saved rules of the previous process, if the kernel still enforces them. It
 // must run before the first session starts.
-func (e *Edge) restore() {
+func (e *Enforcer) restoreRules() {
 	table, ok := e.kernel.(*Table)
 	if !ok || !e.cfg.outlivesProcess() || !table.Leased() {
 		return
@@ -163,7 +163,7 @@ func (e *Edge) restore() {
 }
 
 // saveRules writes the installed rules to a file for the next process.
-func (e *Edge) save() {
+func (e *Enforcer) saveRules() {
 	if !e.cfg.outlivesProcess() {
 		return
 	}
@@ -175,7 +175,7 @@ func (e *Edge) save() {
 	}
 }
 
-func (e *Edge) installedRules() []savedRule {
+func (e *Enforcer) installedRules() []savedRule {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	var saved []savedRule

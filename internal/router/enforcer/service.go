@@ -25,21 +25,21 @@ const (
 	defaultExpiry = time.Minute
 	// minExpiry is the minimum for expire_after. It outlasts the two renewals that are needed to
 	// renew both lease sets.
-	shortestExpiry = 3 * countEvery
+	minExpiry = 3 * counterInterval
 	// maxExpiry is the maximum for expire_after. It limits how long a rule stays in effect while no
 	// process can withdraw it.
-	longestExpiry = time.Hour
+	maxExpiry = time.Hour
 )
 
 // allowedTableName matches the table names that the service may use. The service replaces its
 // table, so the name must not be that of the operator's firewall.
-var ownTable = regexp.MustCompile(`^tidegate[\w-]{0,24}$`)
+var allowedTableName = regexp.MustCompile(`^tidegate[\w-]{0,24}$`)
 
 // LoadService reads the configuration file of `tidegate router enforce`. Unlike Load, it requires
 // neighbours and interfaces. By default, the service listens on loopback and its rules outlive the
 // process by one minute.
 func LoadService(file string) (Config, error) {
-	c, err := read(file)
+	c, err := readConfig(file)
 	if err != nil {
 		return Config{}, err
 	}
@@ -54,7 +54,7 @@ func LoadService(file string) (Config, error) {
 }
 
 // readConfig decodes a configuration file and resolves relative paths against the file's directory.
-func read(file string) (Config, error) {
+func readConfig(file string) (Config, error) {
 	text, err := os.ReadFile(file)
 	if err != nil {
 		return Config{}, fmt.Errorf("cannot read edge configuration: %w", err)
@@ -82,9 +82,9 @@ func (c *Config) validateService() error {
 		return errors.New("interfaces: there are none; list those to transit and peers, such as [eth1]")
 	case c.Listen.Port() == 0:
 		return errors.New("listen: the port is 0; write that of the Router document, such as 192.0.2.11:179")
-	case expiry < shortestExpiry || expiry > longestExpiry:
-		return fmt.Errorf("expire_after: %s is out of range; write %s to %s", expiry, shortestExpiry, longestExpiry)
-	case !ownTable.MatchString(c.Table):
+	case expiry < minExpiry || expiry > maxExpiry:
+		return fmt.Errorf("expire_after: %s is out of range; write %s to %s", expiry, minExpiry, maxExpiry)
+	case !allowedTableName.MatchString(c.Table):
 		return fmt.Errorf("table: %q may belong to another program, and would be replaced; write a name such as tidegate or tidegate-2", c.Table)
 	}
 	for _, a := range c.Neighbours {

@@ -47,9 +47,9 @@ func TestEndOfRIBEndsOnlyItsOwnFamily(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := restored{routes: routes}
+	r := restoredRules{routes: routes}
 	for i, u := range []bgprouter.Update{{EndOfUnicast: flowspec.IPv6}, {EndOfRIB: flowspec.IPv4}, {EndOfRIB: flowspec.IPv6}, {EndOfUnicast: flowspec.IPv4}} {
-		r.follow(u)
+		r.applyUpdate(u)
 		if got := len(r.snapshot()); got != 3-i {
 			t.Errorf("after %+v, %d rules are left, want %d", u, got, 3-i)
 		}

@@ -15,11 +15,11 @@ import (
 
 // responseTimeout limits how long a client of the status socket or the metrics endpoint may block a
 // read or write.
-const answerWithin = 10 * time.Second
+const responseTimeout = 10 * time.Second
 
 // serveStatus writes the status as JSON to each client that connects to l, until ctx is done. It
 // does nothing if l is nil.
-func (e *Edge) serve(ctx context.Context, l net.Listener) error {
+func (e *Enforcer) serveStatus(ctx context.Context, l net.Listener) error {
 	if l == nil {
 		return nil
 	}
@@ -37,7 +37,7 @@ func (e *Edge) serve(ctx context.Context, l net.Listener) error {
 		}
 		all.Go(func() {
 			s := e.Status()
-			err := conn.SetDeadline(time.Now().Add(answerWithin))
+			err := conn.SetDeadline(time.Now().Add(responseTimeout))
 			if err == nil {
 				err = json.NewEncoder(conn).Encode(&s)
 			}
@@ -51,7 +51,7 @@ func (e *Edge) serve(ctx context.Context, l net.Listener) error {
 // listenExclusive listens on a Unix socket that only its owner can access. It fails if another
 // process is listening there, and removes a stale socket left by a killed process. It returns nil
 // if path is empty.
-func listenAlone(ctx context.Context, path string) (net.Listener, error) {
+func listenExclusive(ctx context.Context, path string) (net.Listener, error) {
 	if path == "" {
 		return nil, nil
 	}

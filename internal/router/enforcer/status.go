@@ -20,7 +20,7 @@ const (
 )
 
 // HitWindow is how long a rule stays in the state Hitting after it last matched a packet.
-const HitFor = 10 * time.Second
+const HitWindow = 10 * time.Second
 
 // Status is a snapshot of the router's sessions, rules and problems. `tidegate lab edge status`
 // prints it.

@@ -26,15 +26,15 @@ type Table struct {
 	lease      time.Duration       // 0 if the rules do not expire
 	renewals   int
 	renewed    time.Time
-	verified   verified
+	verified   verifiedState
 	untracked  []netip.Prefix
 	firewall   firewall // the state that bypassChain reflects
 
 	// These fields mirror the kernel's table. chains is nil if that state is unknown: before the
 	// first Program and after a failure.
-	chains map[string][]NftRule
-	limits map[string]Limit
-	counts map[string]bool
+	chains   map[string][]NftRule
+	limits   map[string]Limit
+	counters map[string]bool
 	// fixedRules counts, per chain, the nftables rules that are not part of the TableSpec.
 	fixedRules map[string]int
 }
@@ -48,14 +48,14 @@ func NewTable(name string, interfaces []string) *Table {
 
 // basePriority is the hook priority of the base chain. It precedes fragment reassembly (-400), so
 // that rules can match fragments.
-const priority = -450
+const basePriority = -450
 
 // socketBuffer is the size of the netlink socket buffers, which must hold a whole batch and its
 // acknowledgements. With the default size, a batch of 1,000 rules returns an error although the
 // kernel may have applied it.
 const socketBuffer = 64 << 20
 
-func connect() (*nftables.Conn, error) {
+func connectNftables() (*nftables.Conn, error) {
 	return nftables.New(nftables.WithSockOptions(func(c *netlink.Conn) error {
 		if err := c.SetReadBuffer(socketBuffer); err != nil {
 			return err
@@ -74,27 +74,27 @@ func (t *Table) Program(p *TableSpec) (changed bool, err error) {
 			hops[hop] = true
 		}
 	}
-	if err := t.route(hops); err != nil {
+	if err := t.addRedirectRoutes(hops); err != nil {
 		return false, err
 	}
-	defer t.handover(p)()
-	changed, err = t.program(p)
+	defer t.startHandover(p)()
+	changed, err = t.writeTable(p)
 	if err != nil && t.chains != nil {
 		t.chains = nil // Retry by recreating the whole table.
-		changed, err = t.program(p)
+		changed, err = t.writeTable(p)
 	}
 	if err != nil {
 		t.chains = nil
 		return false, fmt.Errorf("cannot program table %q: %w", t.table.Name, err)
 	}
-	t.unroute(hops)
+	t.pruneRedirectRoutes(hops)
 	return changed, nil
 }
 
 // writeTable writes the differences between p and the known table contents in one transaction, and
 // reports whether there were any. If the contents are unknown, it recreates the table.
-func (t *Table) program(p *TableSpec) (bool, error) {
-	c, err := connect()
+func (t *Table) writeTable(p *TableSpec) (bool, error) {
+	c, err := connectNftables()
 	if err != nil {
 		return false, err
 	}
@@ -108,31 +108,31 @@ func (t *Table) program(p *TableSpec) (bool, error) {
 		t.fixedRules = map[string]int{}
 		t.chains = map[string][]NftRule{}
 		t.limits = map[string]Limit{}
-		t.counts = map[string]bool{}
+		t.counters = map[string]bool{}
 	}
-	chains, limits, counts := contents(p)
-	w := t.writer(c)
-	write := t.begin(w, p)
+	chains, limits, counts := indexSpec(p)
+	w := t.newBatchWriter(c)
+	write := t.prepareChains(w, p)
 	if fresh {
 		if err := errors.Join(t.addInterfaces(w), t.addLease(w), t.addFragmentChains(w)); err != nil {
 			return false, err
 		}
 	}
-	gone := missing(t.chains, chains)
+	gone := keysMissingFrom(t.chains, chains)
 	if len(write) == 0 && len(gone) == 0 && !fresh {
 		return false, nil
 	}
-	for _, name := range missing(counts, t.counts) {
+	for _, name := range keysMissingFrom(counts, t.counters) {
 		c.AddObj(&nftables.NamedObj{Table: t.table, Name: name, Type: nftables.ObjTypeCounter, Obj: &expr.Counter{}})
 	}
-	for _, name := range missing(limits, t.limits) {
+	for _, name := range keysMissingFrom(limits, t.limits) {
 		c.AddObj(limitObject(t.table, limits[name]))
 	}
 	for _, ch := range write {
-		if ch.Name == Base {
-			t.addGuards(w, Base)
+		if ch.Name == BaseChain {
+			t.addGuards(w, BaseChain)
 		}
-		if err := w.fill(ch); err != nil {
+		if err := w.fillChain(ch); err != nil {
 			return false, err
 		}
 	}
@@ -142,10 +142,10 @@ func (t *Table) program(p *TableSpec) (bool, error) {
 	for _, name := range gone {
 		c.DelChain(&nftables.Chain{Table: t.table, Name: name})
 	}
-	for _, name := range missing(t.counts, counts) {
+	for _, name := range keysMissingFrom(t.counters, counts) {
 		c.DeleteObject(&nftables.NamedObj{Table: t.table, Name: name, Type: nftables.ObjTypeCounter, Obj: &expr.Counter{}})
 	}
-	for _, name := range missing(t.limits, limits) {
+	for _, name := range keysMissingFrom(t.limits, limits) {
 		c.DeleteObject(limitObject(t.table, t.limits[name]))
 	}
 	if err := c.Flush(); err != nil {
@@ -153,19 +153,19 @@ func (t *Table) program(p *TableSpec) (bool, error) {
 	}
 	t.chains = chains
 	t.limits = limits
-	t.counts = counts
-	t.verified = verified{}
+	t.counters = counts
+	t.verified = verifiedState{}
 	return true, nil
 }
 
 // rewriteChain flushes a chain that is not part of the TableSpec and calls fill to refill it in the
 // same transaction. It then verifies the table.
-func (t *Table) rewrite(chain string, fill func(*writer) error) error {
-	c, err := connect()
+func (t *Table) rewriteChain(chain string, fill func(*batchWriter) error) error {
+	c, err := connectNftables()
 	if err != nil {
 		return err
 	}
-	w := t.writer(c)
+	w := t.newBatchWriter(c)
 	w.flushChain(chain)
 	if err := fill(w); err != nil {
 		return err
@@ -173,13 +173,13 @@ func (t *Table) rewrite(chain string, fill func(*writer) error) error {
 	if err := c.Flush(); err != nil {
 		return err
 	}
-	t.verified = verified{} // the digest has changed
+	t.verified = verifiedState{} // the digest has changed
 	return t.verify()
 }
 
 // prepareChains flushes the chains of p that have changed and creates those that are new. It
 // returns both kinds, which the caller must fill.
-func (t *Table) begin(w *writer, p *TableSpec) (write []*Chain) {
+func (t *Table) prepareChains(w *batchWriter, p *TableSpec) (write []*Chain) {
 	for i := range p.Chains {
 		ch := &p.Chains[i]
 		old, known := t.chains[ch.Name]
@@ -196,7 +196,7 @@ func (t *Table) begin(w *writer, p *TableSpec) (write []*Chain) {
 }
 
 // indexSpec returns the chains, limits and counters of p, keyed by name.
-func contents(p *TableSpec) (chains map[string][]NftRule, limits map[string]Limit, counts map[string]bool) {
+func indexSpec(p *TableSpec) (chains map[string][]NftRule, limits map[string]Limit, counts map[string]bool) {
 	chains = make(map[string][]NftRule, len(p.Chains))
 	limits = make(map[string]Limit, len(p.Limits))
 	counts = make(map[string]bool, len(p.Rules))
@@ -217,7 +217,7 @@ func contents(p *TableSpec) (chains map[string][]NftRule, limits map[string]Limi
 }
 
 // keysMissingFrom returns the sorted keys of a that are not in b.
-func missing[A, B any](a map[string]A, b map[string]B) []string {
+func keysMissingFrom[A, B any](a map[string]A, b map[string]B) []string {
 	var out []string
 	for k := range a {
 		if _, ok := b[k]; !ok {
@@ -242,10 +242,10 @@ type Counts struct{ Packets, Bytes uint64 }
 // Counters returns the counters of the table, keyed by the names in CompiledRule.
 func (t *Table) Counters() (map[string]Counts, error) {
 	out := map[string]Counts{}
-	if len(t.counts) == 0 {
+	if len(t.counters) == 0 {
 		return out, nil
 	}
-	c, err := connect()
+	c, err := connectNftables()
 	if err != nil {
 		return nil, err
 	}
@@ -265,7 +265,7 @@ func (t *Table) Counters() (map[string]Counts, error) {
 
 // Close removes the table, if there is one.
 func (t *Table) Close() error {
-	c, err := connect()
+	c, err := connectNftables()
 	if err != nil {
 		return err
 	}
@@ -275,35 +275,35 @@ func (t *Table) Close() error {
 		return fmt.Errorf("cannot remove table %q: %w", t.table.Name, err)
 	}
 	t.chains = nil
-	t.unroute(nil)
+	t.pruneRedirectRoutes(nil)
 	return nil
 }
 
 // batchWriter adds chains, rules and sets to an nftables batch.
-type writer struct {
+type batchWriter struct {
 	*nftables.Conn
 	table      *nftables.Table
 	fixedRules map[string]int // shared with Table.fixedRules
 }
 
-func (t *Table) writer(c *nftables.Conn) *writer {
-	return &writer{Conn: c, table: t.table, fixedRules: t.fixedRules}
+func (t *Table) newBatchWriter(c *nftables.Conn) *batchWriter {
+	return &batchWriter{Conn: c, table: t.table, fixedRules: t.fixedRules}
 }
 
 // addRule appends a rule that is not part of the TableSpec to chain, and counts it in fixedRules.
-func (w *writer) addRule(chain string, parts ...[]expr.Any) {
+func (w *batchWriter) addRule(chain string, parts ...[]expr.Any) {
 	w.AddRule(&nftables.Rule{Table: w.table, Chain: &nftables.Chain{Table: w.table, Name: chain}, Exprs: slices.Concat(parts...)})
 	w.fixedRules[chain]++
 }
 
-func (w *writer) flushChain(name string) {
+func (w *batchWriter) flushChain(name string) {
 	w.FlushChain(&nftables.Chain{Table: w.table, Name: name})
 	delete(w.fixedRules, name)
 }
 
-func (w *writer) addChain(name string) {
+func (w *batchWriter) addChain(name string) {
 	c := &nftables.Chain{Table: w.table, Name: name}
-	if at, hooked := map[string]nftables.ChainPriority{Base: priority, survivorsChain: priority + 1}[name]; hooked {
+	if at, hooked := map[string]nftables.ChainPriority{BaseChain: basePriority, survivorsChain: basePriority + 1}[name]; hooked {
 		accept := nftables.ChainPolicyAccept
 		c.Type = nftables.ChainTypeFilter
 		c.Hooknum = nftables.ChainHookPrerouting
@@ -314,10 +314,10 @@ func (w *writer) addChain(name string) {
 }
 
 // fillChain appends the rules of ch to its chain in the kernel, which must be empty.
-func (w *writer) fill(ch *Chain) error {
+func (w *batchWriter) fillChain(ch *Chain) error {
 	chain := &nftables.Chain{Table: w.table, Name: ch.Name}
 	for i := range ch.Lines {
-		exprs, err := w.line(&ch.Lines[i])
+		exprs, err := w.ruleExprs(&ch.Lines[i])
 		if err != nil {
 			return err
 		}
@@ -334,7 +334,7 @@ func (w *writer) fill(ch *Chain) error {
 // marks anonymous sets as big-endian, and nft then lists empty interface names.
 const interfaceSet = "interfaces"
 
-func (t *Table) addInterfaces(w *writer) error {
+func (t *Table) addInterfaces(w *batchWriter) error {
 	var elements []nftables.SetElement
 	for _, name := range t.interfaces {
 		key := make([]byte, unix.IFNAMSIZ)
@@ -347,38 +347,38 @@ func (t *Table) addInterfaces(w *writer) error {
 
 // addGuards starts chain with rules that accept packets from unfiltered interfaces, and all packets
 // once the lease has expired.
-func (t *Table) addGuards(w *writer, chain string) {
+func (t *Table) addGuards(w *batchWriter, chain string) {
 	if len(t.interfaces) > 0 {
 		elsewhere := []expr.Any{&expr.Meta{Key: expr.MetaKeyIIFNAME, Register: 1}, &expr.Lookup{SourceRegister: 1, SetName: interfaceSet, Invert: true}}
-		w.addRule(chain, elsewhere, verdict(expr.VerdictAccept, ""))
+		w.addRule(chain, elsewhere, verdictExprs(expr.VerdictAccept, ""))
 	}
 	if t.lease > 0 {
-		w.addRule(chain, verdict(expr.VerdictJump, leaseChain))
+		w.addRule(chain, verdictExprs(expr.VerdictJump, leaseChain))
 	}
 }
 
 // maxElementsPerMessage keeps a list of set elements below the netlink attribute limit of 65,535
 // octets.
-const elementsAtOnce = 400
+const maxElementsPerMessage = 400
 
 // addAnonymousSet adds a constant anonymous set and returns the expression that looks up register 1
 // in it.
-func (w *writer) set(key nftables.SetDatatype, elements []nftables.SetElement, interval bool) (*expr.Lookup, error) {
+func (w *batchWriter) addAnonymousSet(key nftables.SetDatatype, elements []nftables.SetElement, interval bool) (*expr.Lookup, error) {
 	return w.fillSet(&nftables.Set{Table: w.table, Anonymous: true, Constant: true, Interval: interval, KeyType: key}, elements)
 }
 
 // fillSet adds s with its elements, split across messages if necessary, and returns the expression
 // that looks up register 1 in it.
-func (w *writer) fillSet(s *nftables.Set, elements []nftables.SetElement) (*expr.Lookup, error) {
+func (w *batchWriter) fillSet(s *nftables.Set, elements []nftables.SetElement) (*expr.Lookup, error) {
 	s.Size = uint32(len(elements))
-	first := elements[:min(len(elements), elementsAtOnce)]
+	first := elements[:min(len(elements), maxElementsPerMessage)]
 	if err := w.AddSet(s, first); err != nil {
 		return nil, err
 	}
 	more := *s
 	// The kernel allows adding to an anonymous set before its first use, but the library does not.
 	more.Anonymous = false
-	for part := range slices.Chunk(elements[len(first):], elementsAtOnce) {
+	for part := range slices.Chunk(elements[len(first):], maxElementsPerMessage) {
 		if err := w.SetAddElements(&more, part); err != nil {
 			return nil, err
 		}

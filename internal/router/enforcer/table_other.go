@@ -43,6 +43,6 @@ func CheckInterfaces([]string) error { return errLinux }
 // Maintain returns an error, because nftables requires Linux.
 func (*Table) Maintain() error { return errLinux }
 
-func (*Table) firewallCaution() string { return "" }
+func (*Table) firewallWarning() string { return "" }
 
-func inspect(*Config) (ingress, error) { return ingress{}, errLinux }
+func inspectIngress(*Config) (ingressState, error) { return ingressState{}, errLinux }

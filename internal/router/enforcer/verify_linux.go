@@ -18,12 +18,12 @@ const nfgenmsgSize = 4
 
 // verifiedState is the state of the table at its last verification. It is reset to zero when the
 // table is programmed.
-type verified struct {
+type verifiedState struct {
 	// generation is the version of the whole ruleset. Every commit by any program increments it.
 	generation uint32
 	digest     []byte // SHA-256 of the table's rules
 
-	ruleset firewall // firewall state in that generation
+	otherTables firewall // firewall state in that generation
 }
 
 // verify returns an error if another program has changed the table. It reads the rules again only
@@ -48,18 +48,18 @@ func (t *Table) verify() error {
 	if t.verified.digest != nil && !bytes.Equal(digest, t.verified.digest) {
 		return errors.New("some of its nftables rules were replaced")
 	}
-	ruleset, err := t.readRuleset()
+	ruleset, err := t.inspectOtherTables()
 	if err != nil {
 		return err
 	}
-	t.verified = verified{generation, digest, ruleset}
+	t.verified = verifiedState{generation, digest, ruleset}
 	return t.verifyActive()
 }
 
 // verifyActive returns an error if another program has disabled the rules without changing them, by
 // making the table dormant or by changing its interface set.
 func (t *Table) verifyActive() error {
-	c, err := connect()
+	c, err := connectNftables()
 	if err != nil {
 		return err
 	}
@@ -100,12 +100,12 @@ func (t *Table) ruleCount() (n int) {
 // every expression.
 func dumpRules(table *nftables.Table, filters ...netlink.Attribute) ([]netlink.Message, error) {
 	name := netlink.Attribute{Type: unix.NFTA_RULE_TABLE, Data: []byte(table.Name + "\x00")}
-	return query(table.Family, unix.NFT_MSG_GETRULE, netlink.Dump, append(filters, name)...)
+	return queryNftables(table.Family, unix.NFT_MSG_GETRULE, netlink.Dump, append(filters, name)...)
 }
 
 // rulesetGeneration returns the generation number of the kernel's nftables ruleset.
 func rulesetGeneration() (uint32, error) {
-	answers, err := query(nftables.TableFamilyINet, unix.NFT_MSG_GETGEN, 0)
+	answers, err := queryNftables(nftables.TableFamilyINet, unix.NFT_MSG_GETGEN, 0)
 	if err != nil {
 		return 0, err
 	}
@@ -125,7 +125,7 @@ func rulesetGeneration() (uint32, error) {
 
 // queryNftables sends a raw netlink request to nftables and returns the responses. It is needed
 // because the nftables library can neither read the generation nor list the rules of a whole table.
-func query(family nftables.TableFamily, message int, flags netlink.HeaderFlags, attributes ...netlink.Attribute) ([]netlink.Message, error) {
+func queryNftables(family nftables.TableFamily, message int, flags netlink.HeaderFlags, attributes ...netlink.Attribute) ([]netlink.Message, error) {
 	data, err := netlink.MarshalAttributes(attributes)
 	if err != nil {
 		return nil, err

@@ -27,12 +27,12 @@ func Rules(r *rand.Rand, n int) flowspec.RuleSet {
 	seen := map[flowspec.Key]bool{}
 	var rules []flowspec.Rule
 	for range n {
-		m := match(r)
+		m := randomMatch(r)
 		if seen[m.Key()] {
 			continue
 		}
 		seen[m.Key()] = true
-		rule, err := flowspec.NewRule(m, actions(r)...)
+		rule, err := flowspec.NewRule(m, randomActions(r)...)
 		if err != nil {
 			panic(err)
 		}
@@ -91,7 +91,7 @@ func Crowd(r *rand.Rand, n int) flowspec.RuleSet {
 
 // randomMatch returns a random match. In two thirds of the cases it keeps at most two components,
 // because a match with many components matches few packets.
-func match(r *rand.Rand) flowspec.Match {
+func randomMatch(r *rand.Rand) flowspec.Match {
 	m := flowspectest.Match(r)
 	if r.IntN(3) > 0 && len(m.Components) > 2 {
 		r.Shuffle(len(m.Components), func(i, k int) { m.Components[i], m.Components[k] = m.Components[k], m.Components[i] })
@@ -104,7 +104,7 @@ func match(r *rand.Rand) flowspec.Match {
 	return m
 }
 
-func actions(r *rand.Rand) []flowspec.Action {
+func randomActions(r *rand.Rand) []flowspec.Action {
 	var out []flowspec.Action
 	if r.IntN(4) == 0 {
 		if out = append(out, flowspec.Discard()); r.IntN(3) == 0 {
@@ -151,7 +151,7 @@ func Packet(r *rand.Rand, set flowspec.RuleSet) flowspec.Packet {
 		return v.Lo + r.Uint64N(v.Hi-v.Lo+1)
 	}
 	p := flowspec.Packet{
-		Dst: address(r, m, flowspec.DestinationPrefix), Src: address(r, m, flowspec.SourcePrefix),
+		Dst: randomAddress(r, m, flowspec.DestinationPrefix), Src: randomAddress(r, m, flowspec.SourcePrefix),
 		Protocol: uint8(pick(flowspec.IPProtocol)), SrcPort: uint16(pick(flowspec.SourcePort)), DstPort: uint16(pick(flowspec.DestinationPort)),
 		ICMPType: uint8(pick(flowspec.ICMPType)), ICMPCode: uint8(pick(flowspec.ICMPCode)),
 		Length: uint32(pick(flowspec.PacketLength)), DSCP: uint8(pick(flowspec.DSCP)) & 63,
@@ -172,17 +172,17 @@ func Packet(r *rand.Rand, set flowspec.RuleSet) flowspec.Packet {
 	if f := m.TakesFragments(); len(f) > 0 && r.IntN(3) > 0 {
 		p.Fragment = f[r.IntN(len(f))]
 	}
-	return possible(r, m, p)
+	return makeValid(r, m, p)
 }
 
 // makeValid adjusts p so that its protocol fits the components of m, and its length fits its
 // headers and the tag.
-func possible(r *rand.Rand, m flowspec.Match, p flowspec.Packet) flowspec.Packet {
-	own := uint8(icmp)
+func makeValid(r *rand.Rand, m flowspec.Match, p flowspec.Packet) flowspec.Packet {
+	icmpProtocol := uint8(icmp)
 	if m.Family == flowspec.IPv6 {
-		own = icmpv6
+		icmpProtocol = icmpv6
 	}
-	takes := func(protocol uint8) bool {
+	matchesProtocol := func(protocol uint8) bool {
 		return slices.ContainsFunc(m.Takes(flowspec.IPProtocol), func(x flowspec.Range) bool { return x.Lo <= uint64(protocol) && uint64(protocol) <= x.Hi })
 	}
 	for _, c := range m.Components {
@@ -190,19 +190,19 @@ func possible(r *rand.Rand, m flowspec.Match, p flowspec.Packet) flowspec.Packet
 		case flowspec.TCPFlags:
 			p.Protocol = tcp
 		case flowspec.Port, flowspec.SourcePort, flowspec.DestinationPort:
-			if p.Protocol = tcp; r.IntN(2) == 0 && takes(udp) || !takes(tcp) {
+			if p.Protocol = tcp; r.IntN(2) == 0 && matchesProtocol(udp) || !matchesProtocol(tcp) {
 				p.Protocol = udp
 			}
 		case flowspec.ICMPType, flowspec.ICMPCode:
-			p.Protocol = own
+			p.Protocol = icmpProtocol
 		default:
 		}
 	}
 	if m.Family == flowspec.IPv6 && slices.Contains([]uint8{0, 43, fragmentHeader, 51, 60, 135, 139, 140}, p.Protocol) {
 		p.Protocol = udp // Replace extension header numbers.
 	}
-	p.HasPorts = p.Fragment&flowspec.IsFragment == 0 && slices.Contains([]uint8{tcp, udp, own}, p.Protocol)
-	p.Length = max(p.Length, uint32(headers(&p)+room))
+	p.HasPorts = p.Fragment&flowspec.IsFragment == 0 && slices.Contains([]uint8{tcp, udp, icmpProtocol}, p.Protocol)
+	p.Length = max(p.Length, uint32(headerLen(&p)+tagLen))
 	most := uint32(65535)
 	if m.Family == flowspec.IPv6 {
 		most += 40
@@ -213,10 +213,10 @@ func possible(r *rand.Rand, m flowspec.Match, p flowspec.Packet) flowspec.Packet
 
 // tagLen is the length of the tag that Bytes writes after the headers, and so the minimum payload
 // length.
-const room = 8
+const tagLen = 8
 
 // headerLen returns the total length of the IP and transport headers of p.
-func headers(p *flowspec.Packet) int {
+func headerLen(p *flowspec.Packet) int {
 	n := 20
 	if p.Dst.Is6() {
 		if n = 40; p.Fragment != 0 {
@@ -231,7 +231,7 @@ func headers(p *flowspec.Packet) int {
 
 // randomAddress returns a random address within the prefix component t of m. Bits that the
 // component does not fix are chosen near the prefixes of package flowspectest.
-func address(r *rand.Rand, m flowspec.Match, t flowspec.ComponentType) netip.Addr {
+func randomAddress(r *rand.Rand, m flowspec.Match, t flowspec.ComponentType) netip.Addr {
 	near := []byte{203, byte(r.IntN(2)), byte(r.IntN(4)), byte(r.Uint32())}
 	if m.Family == flowspec.IPv6 {
 		near = []byte{0: 0x20, 1: 1, 7: byte(r.IntN(2)), 13: byte(r.IntN(2)), 14: byte(r.IntN(4)), 15: byte(r.Uint32())}
@@ -249,16 +249,16 @@ func address(r *rand.Rand, m flowspec.Match, t flowspec.ComponentType) netip.Add
 }
 
 // Outcome is the expected result of applying a rule set to a packet.
-type Wanted struct {
+type Outcome struct {
 	Discarded, Sampled bool
 	DSCP               int   // the new DSCP, or -1 if unchanged
 	Rules              []int // indexes of the rules that apply
 }
 
 // Expect returns the outcome for p according to flowspec.RuleSet.Evaluate.
-func Expect(set flowspec.RuleSet, p *flowspec.Packet) Wanted {
+func Expect(set flowspec.RuleSet, p *flowspec.Packet) Outcome {
 	o := set.Evaluate(p)
-	w := Wanted{Discarded: o.Discarded, DSCP: -1, Rules: o.Rules}
+	w := Outcome{Discarded: o.Discarded, DSCP: -1, Rules: o.Rules}
 	for _, a := range o.Actions {
 		switch a.Action.Type {
 		case flowspec.TrafficMarking:
@@ -285,18 +285,18 @@ func Bytes(p *flowspec.Packet, tag uint64) []byte {
 	b := make([]byte, p.Length)
 	rest := b[20:]
 	if p.Dst.Is4() {
-		header4(b, p)
+		writeIPv4Header(b, p)
 	} else {
-		rest = header6(b, p)
+		rest = writeIPv6Header(b, p)
 	}
 	if p.Fragment&flowspec.IsFragment == 0 {
-		transport(rest, p)
+		writeTransportHeader(rest, p)
 	}
-	binary.BigEndian.PutUint64(b[len(b)-room:], tag)
+	binary.BigEndian.PutUint64(b[len(b)-tagLen:], tag)
 	return b
 }
 
-func header4(b []byte, p *flowspec.Packet) {
+func writeIPv4Header(b []byte, p *flowspec.Packet) {
 	b[0] = 0x45
 	b[1] = p.DSCP << 2
 	b[8] = 64
@@ -325,7 +325,7 @@ func header4(b []byte, p *flowspec.Packet) {
 
 // writeIPv6Header writes the IPv6 header of p to b, with a fragment header if needed, and returns
 // the rest of b.
-func header6(b []byte, p *flowspec.Packet) (rest []byte) {
+func writeIPv6Header(b []byte, p *flowspec.Packet) (rest []byte) {
 	binary.BigEndian.PutUint32(b, 6<<28|uint32(p.DSCP)<<22|p.FlowLabel)
 	binary.BigEndian.PutUint16(b[4:], uint16(len(b)-40))
 	b[6], b[7] = p.Protocol, 64
@@ -346,7 +346,7 @@ func header6(b []byte, p *flowspec.Packet) (rest []byte) {
 	return b[48:]
 }
 
-func transport(b []byte, p *flowspec.Packet) {
+func writeTransportHeader(b []byte, p *flowspec.Packet) {
 	switch p.Protocol {
 	case tcp, udp:
 		binary.BigEndian.PutUint16(b, p.SrcPort)

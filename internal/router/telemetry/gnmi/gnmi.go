@@ -46,7 +46,7 @@ type Config struct {
 // transportCredentials returns the gRPC credentials that verify the router's certificate. A
 // certificate that is itself in Trusted is accepted without a name check, because the one that IOS
 // XR generates may lack a subject alternative name.
-func (c Config) transport(at netip.AddrPort) credentials.TransportCredentials {
+func (c Config) transportCredentials(at netip.AddrPort) credentials.TransportCredentials {
 	if c.Plaintext {
 		return insecure.NewCredentials()
 	}
@@ -82,7 +82,7 @@ func (c Config) transport(at netip.AddrPort) credentials.TransportCredentials {
 // client is a gNMI client that keeps its connection open between polls.
 type client struct {
 	cfg  Config
-	at   netip.AddrPort
+	addr netip.AddrPort
 	conn *grpc.ClientConn // nil if not connected
 }
 
@@ -95,16 +95,16 @@ func (c *client) Close() {
 }
 
 // errUnsupportedPath indicates that the router rejected a gNMI path. Other paths may still work.
-var errNoPath = errors.New("the router does not serve the path")
+var errUnsupportedPath = errors.New("the router does not serve the path")
 
 // subscribeOnce subscribes to path in ONCE mode and calls handle for each notification. It returns
 // nil only if the router ends the responses with sync_response.
-func (c *client) once(ctx context.Context, origin, path string, raw io.Writer, take func(*pb.Notification) error) error {
+func (c *client) subscribeOnce(ctx context.Context, origin, path string, raw io.Writer, handle func(*pb.Notification) error) error {
 	if c.conn == nil {
-		conn, err := grpc.NewClient("passthrough:///"+strings.ReplaceAll(c.at.String(), "%", "%25"), grpc.WithTransportCredentials(c.cfg.transport(c.at)),
+		conn, err := grpc.NewClient("passthrough:///"+strings.ReplaceAll(c.addr.String(), "%", "%25"), grpc.WithTransportCredentials(c.cfg.transportCredentials(c.addr)),
 			grpc.WithNoProxy(), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessage)))
 		if err != nil {
-			return c.failure(err)
+			return c.handleRPCError(err)
 		}
 		c.conn = conn
 	}
@@ -115,7 +115,7 @@ func (c *client) once(ctx context.Context, origin, path string, raw io.Writer, t
 	}
 	stream, err := pb.NewGNMIClient(c.conn).Subscribe(ctx)
 	if err != nil {
-		return c.failure(err)
+		return c.handleRPCError(err)
 	}
 	p := &pb.Path{Origin: origin}
 	for name := range strings.SplitSeq(path, "/") {
@@ -126,12 +126,12 @@ func (c *client) once(ctx context.Context, origin, path string, raw io.Writer, t
 	}
 	list := &pb.SubscriptionList{Mode: pb.SubscriptionList_ONCE, Encoding: pb.Encoding_JSON_IETF, Subscription: []*pb.Subscription{{Path: p}}}
 	if err := stream.Send(&pb.SubscribeRequest{Request: &pb.SubscribeRequest_Subscribe{Subscribe: list}}); err != nil && !errors.Is(err, io.EOF) {
-		return c.failure(err) // After io.EOF, Recv returns the cause.
+		return c.handleRPCError(err) // After io.EOF, Recv returns the cause.
 	}
 	for {
 		answer, err := stream.Recv()
 		if err != nil {
-			err = c.failure(err)
+			err = c.handleRPCError(err)
 			if raw != nil {
 				fmt.Fprintf(raw, "# error: %q\n", err)
 			}
@@ -143,7 +143,7 @@ func (c *client) once(ctx context.Context, origin, path string, raw io.Writer, t
 		if answer.GetSyncResponse() {
 			return nil
 		}
-		if err := take(answer.GetUpdate()); err != nil {
+		if err := handle(answer.GetUpdate()); err != nil {
 			return err
 		}
 	}
@@ -151,23 +151,23 @@ func (c *client) once(ctx context.Context, origin, path string, raw io.Writer, t
 
 // handleRPCError converts a gRPC error into an error for the operator. It closes a connection that
 // may be broken, so that the next poll does not wait for gRPC's backoff.
-func (c *client) failure(err error) error {
-	said := fmt.Sprintf("%.300q", telemetry.Redact(status.Convert(err).Message(), c.cfg.Password))
+func (c *client) handleRPCError(err error) error {
+	message := fmt.Sprintf("%.300q", telemetry.Redact(status.Convert(err).Message(), c.cfg.Password))
 	switch status.Code(err) {
 	case codes.NotFound, codes.InvalidArgument, codes.Unimplemented:
-		return fmt.Errorf("%w: %s", errNoPath, said)
+		return fmt.Errorf("%w: %s", errUnsupportedPath, message)
 	case codes.Unauthenticated, codes.PermissionDenied:
-		return fmt.Errorf("%s refuses the gNMI user: check its name, password and task group (%s)", c.at, said)
+		return fmt.Errorf("%s refuses the gNMI user: check its name, password and task group (%s)", c.addr, message)
 	default:
 		c.Close()
 	}
 	switch {
 	case errors.Is(err, io.EOF):
-		return fmt.Errorf("%s ended its answer without sync_response", c.at)
+		return fmt.Errorf("%s ended its answer without sync_response", c.addr)
 	case status.Code(err) == codes.DeadlineExceeded:
-		return fmt.Errorf("the gNMI poll of %s timed out: check the address, or raise counters.interval if the router is slow", c.at)
-	case strings.Contains(said, "x509:"):
-		return fmt.Errorf("cannot verify the certificate of %s: set gnmi.ca to its CA or to the certificate itself (%s)", c.at, said)
+		return fmt.Errorf("the gNMI poll of %s timed out: check the address, or raise counters.interval if the router is slow", c.addr)
+	case strings.Contains(message, "x509:"):
+		return fmt.Errorf("cannot verify the certificate of %s: set gnmi.ca to its CA or to the certificate itself (%s)", c.addr, message)
 	}
-	return fmt.Errorf("cannot poll %s by gNMI: %s", c.at, said)
+	return fmt.Errorf("cannot poll %s by gNMI: %s", c.addr, message)
 }

@@ -22,11 +22,11 @@ import (
 
 // These are the YANG model and the paths within it that IOSXR reads.
 const (
-	model       = "Cisco-IOS-XR-flowspec-oper"
-	families    = "flow-spec/vrfs/vrf/afs/af/"
-	summaryPath = families + "table-summary"
-	nlriPath    = families + "nlris/nlri"
-	flowPath    = families + "flows/flow"
+	yangModel    = "Cisco-IOS-XR-flowspec-oper"
+	familiesPath = "flow-spec/vrfs/vrf/afs/af/"
+	summaryPath  = familiesPath + "table-summary"
+	nlriPath     = familiesPath + "nlris/nlri"
+	flowPath     = familiesPath + "flows/flow"
 )
 
 // IOSXR is a telemetry.Reader for the YANG model Cisco-IOS-XR-flowspec-oper.
@@ -38,30 +38,30 @@ type IOSXR struct {
 // NewIOSXR returns a reader for vrf, or for the default VRF if vrf is empty. It connects on the
 // first Read.
 func NewIOSXR(c Config, at netip.AddrPort, vrf string) *IOSXR {
-	return &IOSXR{client: client{cfg: c, at: at}, vrf: cmp.Or(vrf, "default")}
+	return &IOSXR{client: client{cfg: c, addr: at}, vrf: cmp.Or(vrf, "default")}
 }
 
 // Read implements telemetry.Reader. It prefers the NLRI list, which identifies rules exactly, and
 // falls back to the flow list, which names them in text.
 func (x *IOSXR) Read(ctx context.Context, raw io.Writer) (*telemetry.Table, error) {
 	start := time.Now()
-	query := func(path string) (*answer, error) {
-		a := &answer{vrf: x.vrf, start: start, entries: map[place]*entry{}}
-		return a, x.once(ctx, model, path, raw, a.take)
+	query := func(path string) (*subscriptionResult, error) {
+		a := &subscriptionResult{vrf: x.vrf, start: start, entries: map[entryKey]*entry{}}
+		return a, x.subscribeOnce(ctx, yangModel, path, raw, a.addNotification)
 	}
 	summary, err := query(summaryPath)
-	if err != nil && !errors.Is(err, errNoPath) {
+	if err != nil && !errors.Is(err, errUnsupportedPath) {
 		return nil, err
 	}
 	list, err := query(nlriPath)
-	table := list.table(summary, parseNLRI)
+	table := list.toTable(summary, parseNLRI)
 	nothingListed := len(table.Rules) == 0 && table.Incomplete != ""
 	unusable := nothingListed || slices.ContainsFunc(table.Rules, func(r telemetry.Rule) bool { return r.Problem != "" })
-	if errors.Is(err, errNoPath) || err == nil && unusable {
+	if errors.Is(err, errUnsupportedPath) || err == nil && unusable {
 		flows, flowErr := query(flowPath)
-		if named := flows.table(summary, parseNotation); err != nil || usable(named) > usable(table) {
+		if named := flows.toTable(summary, parseNotation); err != nil || countUsableRules(named) > countUsableRules(table) {
 			table, err = named, flowErr
-			table.Omits = mayBeTruncated(table)
+			table.Omits = withTruncationCheck(table)
 		}
 	}
 	if err != nil && len(table.Rules) == 0 {
@@ -73,7 +73,7 @@ func (x *IOSXR) Read(ctx context.Context, raw io.Writer) (*telemetry.Table, erro
 	return table, nil
 }
 
-func usable(t *telemetry.Table) (n int) {
+func countUsableRules(t *telemetry.Table) (n int) {
 	for i := range t.Rules {
 		if t.Rules[i].Problem == "" {
 			n++
@@ -84,7 +84,7 @@ func usable(t *telemetry.Table) (n int) {
 
 // withTruncationCheck returns t.Omits extended for rules that are named in text. A truncated name
 // can look like a different rule for the same destination.
-func mayBeTruncated(t *telemetry.Table) func(flowspec.Match) string {
+func withTruncationCheck(t *telemetry.Table) func(flowspec.Match) string {
 	names, omits := map[netip.Prefix]string{}, t.Omits
 	for _, r := range t.Rules {
 		names[r.Destination] = r.Name
@@ -99,9 +99,9 @@ func mayBeTruncated(t *telemetry.Table) func(flowspec.Match) string {
 
 // entryKey holds the YANG list keys that identify a rule or a table summary. For a summary, rule is
 // empty.
-type place struct{ vrf, af, rule string }
+type entryKey struct{ vrf, af, rule string }
 
-func (p *place) set(key, value string) {
+func (p *entryKey) setListKey(key, value string) {
 	switch key {
 	case "vrf-name":
 		p.vrf = value
@@ -112,7 +112,7 @@ func (p *place) set(key, value string) {
 	}
 }
 
-func (p place) family() flowspec.Family {
+func (p entryKey) family() flowspec.Family {
 	switch strings.ToLower(p.af) {
 	case "ipv4":
 		return flowspec.IPv4
@@ -130,30 +130,30 @@ type entry struct {
 
 // subscriptionResult collects the leaves of one subscription, whether they arrive individually or
 // as nested JSON.
-type answer struct {
+type subscriptionResult struct {
 	vrf     string
 	start   time.Time
-	entries map[place]*entry
-	order   []place
+	entries map[entryKey]*entry
+	order   []entryKey
 }
 
 // addNotification stores the leaves in n. It fails if a value is invalid JSON or if the router
 // lists too many rules.
-func (a *answer) take(n *pb.Notification) error {
+func (a *subscriptionResult) addNotification(n *pb.Notification) error {
 	for _, u := range n.GetUpdate() {
-		var at place
+		var at entryKey
 		var parent, name string
 		for _, e := range slices.Concat(n.GetPrefix().GetElem(), u.GetPath().GetElem()) {
 			parent, name = name, localName(e.GetName())
 			for key, value := range e.GetKey() {
-				at.set(key, value)
+				at.setListKey(key, value)
 			}
 		}
 		value, err := decodeValue(u.GetVal())
 		if err != nil {
 			return err
 		}
-		if a.walk(at, parent, name, value); len(a.entries) > telemetry.MaxRules {
+		if a.collectLeaves(at, parent, name, value); len(a.entries) > telemetry.MaxRules {
 			return fmt.Errorf("the router lists more than %d rules", telemetry.MaxRules)
 		}
 	}
@@ -189,25 +189,25 @@ func decodeValue(v *pb.TypedValue) (value any, err error) {
 
 // collectLeaves walks a decoded value recursively and stores its counter and summary leaves. name
 // and parent are the last two elements of the value's path.
-func (a *answer) walk(at place, parent, name string, value any) {
+func (a *subscriptionResult) collectLeaves(at entryKey, parent, name string, value any) {
 	switch value := value.(type) {
 	case []any:
 		for _, item := range value {
-			a.walk(at, parent, name, item)
+			a.collectLeaves(at, parent, name, item)
 		}
 	case map[string]any:
 		for key, child := range value {
 			if text, ok := child.(string); ok {
-				at.set(localName(key), text)
+				at.setListKey(localName(key), text)
 			}
 		}
-		a.entry(at) // List the rule even without counters.
+		a.ensureEntry(at) // List the rule even without counters.
 		for key, child := range value {
-			a.walk(at, name, localName(key), child)
+			a.collectLeaves(at, name, localName(key), child)
 		}
 	default:
 		isRelevant := parent == "classified" || parent == "dropped" || parent == "table-summary"
-		if e := a.entry(at); e != nil && isRelevant {
+		if e := a.ensureEntry(at); e != nil && isRelevant {
 			e.leaves[parent+"/"+name] = fmt.Sprint(value)
 			e.after = time.Since(a.start)
 		}
@@ -216,7 +216,7 @@ func (a *answer) walk(at place, parent, name string, value any) {
 
 // ensureEntry returns the entry for a key, creating it if necessary. It returns nil if the key
 // belongs to another VRF.
-func (a *answer) entry(at place) *entry {
+func (a *subscriptionResult) ensureEntry(at entryKey) *entry {
 	if at.vrf != a.vrf {
 		return nil
 	}
@@ -229,7 +229,7 @@ func (a *answer) entry(at place) *entry {
 
 // toTable converts the collected entries into rules. The table is marked incomplete if summary is
 // missing or counts a different number of rules.
-func (a *answer) table(summary *answer, parse func(flowspec.Family, string) ([]flowspec.Component, error)) *telemetry.Table {
+func (a *subscriptionResult) toTable(summary *subscriptionResult, parse func(flowspec.Family, string) ([]flowspec.Component, error)) *telemetry.Table {
 	t, listed := &telemetry.Table{}, map[string]int{}
 	for _, at := range a.order {
 		if at.rule == "" {
@@ -249,7 +249,7 @@ func (a *answer) table(summary *answer, parse func(flowspec.Family, string) ([]f
 		r.Dropped = telemetry.Count{Packets: number("dropped/packets"), Bytes: number("dropped/bytes")}
 		r.HasDropped = true
 		r.After = e.after
-		if s := summary.entries[place{vrf: at.vrf, af: at.af}]; s != nil && s.leaves["table-summary/local-install-enabled"] == "false" {
+		if s := summary.entries[entryKey{vrf: at.vrf, af: at.af}]; s != nil && s.leaves["table-summary/local-install-enabled"] == "false" {
 			r.Disabled = "local-install is off for " + at.family().String()
 		}
 		t.Rules = append(t.Rules, r)

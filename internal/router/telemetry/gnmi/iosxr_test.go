@@ -81,11 +81,11 @@ func FuzzIOSXRName(f *testing.F) {
 func FuzzAnswer(f *testing.F) {
 	f.Add(wholeTree)
 	f.Fuzz(func(t *testing.T, text string) {
-		a := &answer{vrf: "default", entries: map[place]*entry{}}
-		if a.take(update("flow-spec", text)) != nil {
+		a := &subscriptionResult{vrf: "default", entries: map[entryKey]*entry{}}
+		if a.addNotification(update("flow-spec", text)) != nil {
 			return
 		}
-		for _, r := range a.table(a, parseNLRI).Rules {
+		for _, r := range a.toTable(a, parseNLRI).Rules {
 			if err := r.Match.Validate(); r.Problem == "" && err != nil {
 				t.Errorf("%+v: %v", r, err)
 			}

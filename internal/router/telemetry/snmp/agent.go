@@ -38,57 +38,57 @@ const (
 
 // These are the values of ifOperStatus in which an interface carries no traffic.
 const (
-	down           = 2
-	notPresent     = 6
-	lowerLayerDown = 7
+	operDown           = 2
+	operNotPresent     = 6
+	operLowerLayerDown = 7
 )
 
 const (
 	// objectsPerPacket is the number of objects that fit into an unfragmented SNMP response.
-	perPacket = 42
+	objectsPerPacket = 42
 	// indexSearchInterval is the time between searches for an interface that was not found. A
 	// search is expensive, because a router may have thousands of interfaces.
-	seekEvery = time.Minute
+	indexSearchInterval = time.Minute
 
-	justAsked = "has just been asked for the first time; wait two minutes"
+	reasonWarmingUp = "has just been asked for the first time; wait two minutes"
 )
 
 // agent holds the polling state for the SNMP agent of one router.
 type agent struct {
-	at   netip.AddrPort
+	addr netip.AddrPort
 	open func(context.Context, netip.AddrPort) (session, error)
 	// session is nil if no session is open. It may be used only by the goroutine that owns the busy
 	// flag.
-	to session
+	session session
 
 	outbound bool
 
-	mu     sync.Mutex       // guards the fields below
-	busy   bool             // a poll is in progress
-	silent string           // why the last poll failed, or ""
-	ports  map[string]*port // keyed by configured interface name
+	mu        sync.Mutex       // guards the fields below
+	busy      bool             // a poll is in progress
+	pollError string           // why the last poll failed, or ""
+	ports     map[string]*port // keyed by configured interface name
 }
 
 // port holds the polling state of one interface. Fields that agent.mu does not guard are used only
 // while the agent is busy.
 type port struct {
-	name     string // as written in the policy document
-	index    string // ifIndex, or "" if unknown
-	label           // detects renumbering after a restart
-	numbered bool   // name is an ifIndex
-	sought   time.Time
+	name              string // as written in the policy document
+	index             string // ifIndex, or "" if unknown
+	label                    // detects renumbering after a restart
+	configuredByIndex bool   // name is an ifIndex
+	searchedAt        time.Time
 
-	counters counters // guarded by agent.mu
-	problem  string   // guarded by agent.mu
+	counters counterHistory // guarded by agent.mu
+	problem  string         // guarded by agent.mu
 }
 
 // label is the name that a router reports for an interface, with the OID of the column that holds
 // it.
-type label struct{ column, is string }
+type label struct{ column, value string }
 
 // tryBeginPoll marks the agent as busy and sets the interfaces to poll. It returns false if a poll
 // is already in progress.
-func (a *agent) begin(names []string) bool {
+func (a *agent) tryBeginPoll(names []string) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.busy {
@@ -107,46 +107,46 @@ func (a *agent) begin(names []string) bool {
 
 // poll reads the counters once, records any failure, and clears the busy flag that tryBeginPoll
 // set.
-func (a *agent) ask(ctx context.Context) {
-	err := a.read(ctx)
+func (a *agent) poll(ctx context.Context) {
+	err := a.readPorts(ctx)
 	if err != nil {
 		a.close()
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.busy = false
-	a.silent = unanswered(a.at, err)
+	a.pollError = describePollError(a.addr, err)
 }
 
 func (a *agent) close() {
-	if a.to != nil {
-		a.to.close()
+	if a.session != nil {
+		a.session.close()
 	}
-	a.to = nil
+	a.session = nil
 }
 
 // load returns the load of the named interface, or the reason why it is unknown.
-func (a *agent) load(name string, now time.Time) (l Load, why string) {
+func (a *agent) load(name string, now time.Time) (l Load, reason string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	p := a.ports[name]
 	if p == nil {
-		return Load{}, justAsked
+		return Load{}, reasonWarmingUp
 	}
 	l, known := p.counters.load()
-	l.Name = strings.TrimSuffix(p.is, ".0") // A port and its unit 0 are one circuit.
+	l.Name = strings.TrimSuffix(p.value, ".0") // A port and its unit 0 are one circuit.
 	cached := p.counters.cacheTime()
 	fresh := policy.LoadFreshness
 	// Only outbound loads may be older by the cache time. The inbound load of a transit circuit can
 	// trigger a blackhole, so it must be recent.
-	if a.outbound && a.silent == "" {
-		fresh = min(fresh+cached, remembered)
+	if a.outbound && a.pollError == "" {
+		fresh = min(fresh+cached, maxRateWindow)
 	}
 	switch {
 	case known && now.Sub(l.At) <= fresh:
 		return l, ""
-	case a.silent != "":
-		return Load{}, a.silent
+	case a.pollError != "":
+		return Load{}, a.pollError
 	case p.problem != "":
 		return Load{}, p.problem
 	case cached > policy.LoadFreshness && now.Sub(l.At) <= policy.LoadFreshness+cached:
@@ -154,14 +154,14 @@ func (a *agent) load(name string, now time.Time) (l Load, why string) {
 	case now.Sub(l.At) > policy.LoadFreshness && !l.At.IsZero():
 		return Load{}, fmt.Sprintf("has not refreshed the counters of %s for %s", name, now.Sub(l.At).Round(time.Second))
 	}
-	return Load{}, justAsked
+	return Load{}, reasonWarmingUp
 }
 
 // readPorts reads the counters of the interfaces whose index is known, and searches for the other
 // interfaces when due. It opens a session if necessary.
-func (a *agent) read(ctx context.Context) (err error) {
-	if a.to == nil {
-		if a.to, err = a.open(ctx, a.at); err != nil {
+func (a *agent) readPorts(ctx context.Context) (err error) {
+	if a.session == nil {
+		if a.session, err = a.open(ctx, a.addr); err != nil {
 			return err
 		}
 	}
@@ -170,12 +170,12 @@ func (a *agent) read(ctx context.Context) (err error) {
 		switch {
 		case p.index != "":
 			known = append(known, p)
-		case time.Since(p.sought) > seekEvery:
+		case time.Since(p.searchedAt) > indexSearchInterval:
 			seek = append(seek, p)
 		}
 	}
-	for some := range slices.Chunk(known, perPacket/(1+len(a.columns()))) {
-		if err := a.count(some); err != nil {
+	for some := range slices.Chunk(known, objectsPerPacket/(1+len(a.columns()))) {
+		if err := a.readCounters(some); err != nil {
 			return err
 		}
 	}
@@ -183,11 +183,11 @@ func (a *agent) read(ctx context.Context) (err error) {
 		return nil
 	}
 	if len(known) == 0 { // Check that the router responds at all.
-		if _, err := a.to.get([]string{ifIndex + "1"}); err != nil {
+		if _, err := a.session.get([]string{ifIndex + "1"}); err != nil {
 			return err
 		}
 	}
-	a.seek(seek)
+	a.resolveIndexes(seek)
 	return nil
 }
 
@@ -201,7 +201,7 @@ func (a *agent) columns() []string {
 
 // readCounters reads and records the counters of ports, whose indexes must be known. It also
 // detects that an index now belongs to another interface.
-func (a *agent) count(ports []*port) error {
+func (a *agent) readCounters(ports []*port) error {
 	var oids []string
 	for _, p := range ports {
 		oids = append(oids, p.column+p.index)
@@ -210,38 +210,38 @@ func (a *agent) count(ports []*port) error {
 		}
 	}
 	sent := time.Now()
-	answer, err := a.to.get(oids)
+	answer, err := a.session.get(oids)
 	if err != nil {
 		return err
 	}
 	at := sent.Add(time.Since(sent) / 2)
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	for i, of := range slices.Collect(slices.Chunk(answer, len(oids)/len(ports))) {
+	for i, objects := range slices.Collect(slices.Chunk(answer, len(oids)/len(ports))) {
 		p := ports[i]
-		octets, counted := of[1].Value.(uint64)
-		unicast, both := of[2].Value.(uint64)
-		multicast, _ := of[3].Value.(uint64) // Some routers count only unicast.
-		broadcast, _ := of[4].Value.(uint64)
-		status, _ := of[5].Value.(int)
-		switch is := text(of[0]); {
-		case is != p.is && p.numbered:
-			p.counters = counters{}
-			p.problem = fmt.Sprintf("has other numbers for its interfaces: %s is now %s, and was %s; write the name in the document", p.name, cmp.Or(is, "missing"), p.is)
-		case is != p.is:
-			*p = port{name: p.name, problem: justAsked} // Search for its new index.
-		case !counted || !both:
+		octets, hasOctets := objects[1].Value.(uint64)
+		unicast, hasUnicast := objects[2].Value.(uint64)
+		multicast, _ := objects[3].Value.(uint64) // Some routers count only unicast.
+		broadcast, _ := objects[4].Value.(uint64)
+		status, _ := objects[5].Value.(int)
+		switch current := valueText(objects[0]); {
+		case current != p.value && p.configuredByIndex:
+			p.counters = counterHistory{}
+			p.problem = fmt.Sprintf("has other numbers for its interfaces: %s is now %s, and was %s; write the name in the document", p.name, cmp.Or(current, "missing"), p.value)
+		case current != p.value:
+			*p = port{name: p.name, problem: reasonWarmingUp} // Search for its new index.
+		case !hasOctets || !hasUnicast:
 			p.problem = "has no 64-bit counters for " + p.name + ", and 32-bit counters overflow within seconds: use a flow store"
 		default:
 			p.problem = ""
 			var discards uint
 			if a.outbound {
-				discards, p.counters.hasDiscards = of[6].Value.(uint)
-				mbps, _ := of[7].Value.(uint)
+				discards, p.counters.hasDiscards = objects[6].Value.(uint)
+				mbps, _ := objects[7].Value.(uint)
 				p.counters.speed = flowspec.BytesPerSecond(mbps) * 1e6 / 8
 			}
 			p.counters.add(at, octets, unicast+multicast+broadcast, uint32(discards))
-			p.counters.down = status == down || status == notPresent || status == lowerLayerDown
+			p.counters.down = status == operDown || status == operNotPresent || status == operLowerLayerDown
 		}
 	}
 	return nil
@@ -249,19 +249,19 @@ func (a *agent) count(ports []*port) error {
 
 // resolveIndexes finds the ifIndex of each port by looking for its name in ifName, ifDescr and
 // ifIndex, in that order. It records a problem for each port that is not found.
-func (a *agent) seek(ports []*port) {
+func (a *agent) resolveIndexes(ports []*port) {
 	labels := make(map[string]label) // keyed by ifIndex
 	var err error
 	for _, column := range [...]string{ifName, ifDescr, ifIndex} {
 		var rows []gosnmp.SnmpPDU
-		if rows, err = a.to.walk(column); err != nil || a.match(ports, column, rows, labels) {
+		if rows, err = a.session.walk(column); err != nil || a.matchColumn(ports, column, rows, labels) {
 			break
 		}
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, p := range ports {
-		p.sought = time.Now()
+		p.searchedAt = time.Now()
 		switch {
 		case p.index != "":
 		case err != nil:
@@ -275,12 +275,12 @@ func (a *agent) seek(ports []*port) {
 // matchColumn assigns each unresolved port the index of the row that best matches its name, and
 // reports whether all ports are resolved. It also adds to labels the rows whose index has no label
 // yet.
-func (a *agent) match(ports []*port, column string, rows []gosnmp.SnmpPDU, labels map[string]label) bool {
+func (a *agent) matchColumn(ports []*port, column string, rows []gosnmp.SnmpPDU, labels map[string]label) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, row := range rows {
-		if index := strings.TrimPrefix(row.Name, column); labels[index].is == "" {
-			labels[index] = label{column, text(row)}
+		if index := strings.TrimPrefix(row.Name, column); labels[index].value == "" {
+			labels[index] = label{column, valueText(row)}
 		}
 	}
 	all := true
@@ -290,12 +290,12 @@ func (a *agent) match(ports []*port, column string, rows []gosnmp.SnmpPDU, label
 		}
 		best := 0
 		for _, row := range rows {
-			if rank := similarity(p.name, text(row)); rank > best {
+			if rank := rankNameMatch(p.name, valueText(row)); rank > best {
 				best, p.index = rank, strings.TrimPrefix(row.Name, column)
 			}
 		}
 		p.label = labels[p.index]
-		p.numbered = column == ifIndex
+		p.configuredByIndex = column == ifIndex
 		all = all && best > 0
 	}
 	return all
@@ -304,16 +304,16 @@ func (a *agent) match(ports []*port, column string, rows []gosnmp.SnmpPDU, label
 // rankNameMatch rates how well the interface name reported by a router matches the configured name,
 // from 0 (a different interface) to 4 (identical). The configured name may start with the flow
 // store's name for the router, followed by a space.
-func similarity(wanted, is string) int {
-	_, behind, _ := strings.Cut(wanted, " ")
-	switch at := flow.PlaceOf("", is); {
-	case is == "" || at != flow.PlaceOf("", wanted) && at != flow.PlaceOf("", behind):
+func rankNameMatch(configured, reported string) int {
+	_, withoutRouter, _ := strings.Cut(configured, " ")
+	switch at := flow.PlaceOf("", reported); {
+	case reported == "" || at != flow.PlaceOf("", configured) && at != flow.PlaceOf("", withoutRouter):
 		return 0
-	case is == wanted:
+	case reported == configured:
 		return 4
-	case is == behind:
+	case reported == withoutRouter:
 		return 3
-	case strings.HasSuffix(is, ".0") == strings.HasSuffix(wanted, ".0"):
+	case strings.HasSuffix(reported, ".0") == strings.HasSuffix(configured, ".0"):
 		return 2
 	}
 	return 1
@@ -321,7 +321,7 @@ func similarity(wanted, is string) int {
 
 // valueText returns a string or integer SNMP value as text. It returns "" for a missing value or
 // another type.
-func text(v gosnmp.SnmpPDU) string {
+func valueText(v gosnmp.SnmpPDU) string {
 	switch value := v.Value.(type) {
 	case []byte:
 		return string(value)

@@ -26,7 +26,7 @@ func TestCachedCounters(t *testing.T) {
 				m.Ask(t.Context(), []Port{port})
 				time.Sleep(interval)
 				l, why := m.Load(port, time.Now())
-				switch expired := after%refresh >= remembered; {
+				switch expired := after%refresh >= maxRateWindow; {
 				case after < 3*refresh:
 				case expired && !strings.Contains(why, "caches the counters"), !expired && math.Abs(float64(l.Rate)/1e8-1) > 0.05:
 					t.Fatalf("cached for %s, after %s: %s, %q", refresh, after, l.Rate, why)

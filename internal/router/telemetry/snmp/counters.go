@@ -11,39 +11,39 @@ import (
 const (
 	// ethernetOverhead is the number of bytes per packet that interface counters omit: the preamble
 	// and the inter-frame gap.
-	onWire = 20
+	ethernetOverhead = 20
 	// minWindowFactor is the minimum ratio of a rate's measurement window to the timing uncertainty
 	// of its first and last samples. It keeps the error within 5 %, which matters because addresses
 	// may be blackholed from 90 % of the capacity.
-	least = 20
+	minWindowFactor = 20
 	// maxRateWindow is the longest window over which a rate is measured, unless the router caches
 	// its counters.
-	remembered = 90 * time.Second
+	maxRateWindow = 90 * time.Second
 	// maxCacheTime is the longest time for which a router is assumed to cache counters. It is the
 	// usual polling interval of monitoring systems, for which agents are designed. Counters that
 	// stay unchanged for longer are idle.
-	longestCache = 5 * time.Minute
+	maxCacheTime = 5 * time.Minute
 	// minRefreshCycles is the minimum measurement window as a multiple of the longest gap between
 	// counter changes, but a window of sufficientWindow is always enough. Several cycles are needed
 	// because the counters of a bundle are sums over line cards that refresh independently.
-	cycles = 5
-	enough = 55 * time.Second
+	minRefreshCycles = 5
+	sufficientWindow = 55 * time.Second
 )
 
 // counterHistory holds the recent counter values of an interface. Many routers respond from a cache
 // that they refresh periodically, so it keeps just the responses in which the values changed.
 // However the router caches, such values appeared after the previous response.
-type counters struct {
-	answered time.Time
-	down     bool     // port was down at lastResponse
-	changes  []change // oldest first
+type counterHistory struct {
+	lastResponse time.Time
+	down         bool            // port was down at lastResponse
+	changes      []counterSample // oldest first
 
 	speed       flowspec.BytesPerSecond
 	hasDiscards bool
 }
 
 // counterSample holds the values of a response in which the counters had changed.
-type change struct {
+type counterSample struct {
 	at              time.Time
 	octets, packets uint64
 	discards        uint32        // a 32-bit counter that wraps
@@ -52,10 +52,10 @@ type change struct {
 
 // add records a response received at the given time. It ignores unchanged counters, and clears the
 // history if the counters were reset.
-func (c *counters) add(at time.Time, octets, packets uint64, discards uint32) {
+func (c *counterHistory) add(at time.Time, octets, packets uint64, discards uint32) {
 	// The age of the first sample is unknown. Subtracting the zero time makes it the maximum.
-	now := change{at, octets, packets, discards, at.Sub(c.answered)}
-	c.answered = at
+	now := counterSample{at, octets, packets, discards, at.Sub(c.lastResponse)}
+	c.lastResponse = at
 	if n := len(c.changes); n > 0 {
 		switch last := c.changes[n-1]; {
 		case octets == last.octets && packets == last.packets:
@@ -66,17 +66,17 @@ func (c *counters) add(at time.Time, octets, packets uint64, discards uint32) {
 		}
 	}
 	c.changes = append(c.changes, now)
-	keep := remembered + c.cacheTime()
-	c.changes = slices.DeleteFunc(c.changes, func(old change) bool { return at.Sub(old.at) > keep })
+	keep := maxRateWindow + c.cacheTime()
+	c.changes = slices.DeleteFunc(c.changes, func(old counterSample) bool { return at.Sub(old.at) > keep })
 }
 
 // cacheTime returns the longest time for which the router has recently repeated the same counter
 // values before they changed, up to maxCacheTime.
-func (c *counters) cacheTime() (longest time.Duration) {
+func (c *counterHistory) cacheTime() (longest time.Duration) {
 	for i := 1; i < len(c.changes); i++ {
 		longest = max(longest, c.changes[i].at.Sub(c.changes[i-1].at)-c.changes[i].age)
 	}
-	return min(longest, longestCache)
+	return min(longest, maxCacheTime)
 }
 
 // load estimates the current load. If there are too few samples, it returns false and a Load in
@@ -84,13 +84,13 @@ func (c *counters) cacheTime() (longest time.Duration) {
 //
 // The rate is the least-squares slope through the samples in the window. For a bundle, the first
 // and last samples alone could overestimate it by 50 %.
-func (c *counters) load() (Load, bool) {
+func (c *counterHistory) load() (Load, bool) {
 	if len(c.changes) == 0 {
 		return Load{}, false
 	}
 	newest := c.changes[len(c.changes)-1].at
-	if c.down && c.answered.After(newest) {
-		return Load{At: c.answered, Down: true}, true
+	if c.down && c.lastResponse.After(newest) {
+		return Load{At: c.lastResponse, Down: true}, true
 	}
 	for i, last := range slices.Backward(c.changes) {
 		var pause time.Duration
@@ -101,16 +101,16 @@ func (c *counters) load() (Load, bool) {
 		for j, first := range slices.Backward(c.changes[:i]) {
 			over := last.at.Sub(first.at)
 			pause = max(pause, c.changes[j+1].at.Sub(first.at))
-			if first.age > remembered/least {
+			if first.age > maxRateWindow/minWindowFactor {
 				continue
 			}
-			seconds, bytes := over.Seconds(), float64(last.octets-first.octets+onWire*(last.packets-first.packets))
+			seconds, bytes := over.Seconds(), float64(last.octets-first.octets+ethernetOverhead*(last.packets-first.packets))
 			n++
 			x += seconds
 			y += bytes
 			xx += seconds * seconds
 			xy += seconds * bytes
-			if over/least >= max(first.age, last.age) && over >= min(cycles*pause, enough) {
+			if over/minWindowFactor >= max(first.age, last.age) && over >= min(minRefreshCycles*pause, sufficientWindow) {
 				return Load{
 					Rate: flowspec.BytesPerSecond((n*xy - x*y) / (n*xx - x*x)), At: last.at, Over: over,
 					Packets: float64(last.packets-first.packets) / seconds, Speed: c.speed,

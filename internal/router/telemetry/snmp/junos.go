@@ -42,14 +42,14 @@ const (
 // Junos builds from FlowSpec rules. It has not been tested on hardware.
 type Junos struct {
 	cfg      Config
-	at       netip.AddrPort
+	addr     netip.AddrPort
 	instance string
 }
 
 // NewJunos returns a reader for a routing instance, or for the default instance if instance is
 // empty.
 func NewJunos(c Config, at netip.AddrPort, instance string) *Junos {
-	return &Junos{cfg: c, at: at, instance: cmp.Or(instance, "default")}
+	return &Junos{cfg: c, addr: at, instance: cmp.Or(instance, "default")}
 }
 
 // Close implements telemetry.Reader. It does nothing, because each poll uses its own socket.
@@ -60,26 +60,26 @@ type getBulk func(oids ...string) ([]gosnmp.SnmpPDU, error)
 
 // Read implements telemetry.Reader. It walks the counters of the IPv4 and IPv6 FlowSpec filters.
 func (j *Junos) Read(ctx context.Context, raw io.Writer) (*telemetry.Table, error) {
-	x, err := j.cfg.connect(ctx, j.at)
+	x, err := j.cfg.connect(ctx, j.addr)
 	if err != nil {
-		return nil, j.failure(ctx, err)
+		return nil, j.explainError(ctx, err)
 	}
 	conn := x.Conn
 	hangUp := func() { _ = conn.Close() } // No data is waiting to be sent.
 	defer hangUp()
 	defer context.AfterFunc(ctx, hangUp)()
 	x.Retries = 2
-	return j.read(func(oids ...string) ([]gosnmp.SnmpPDU, error) {
+	return j.walkFilters(func(oids ...string) ([]gosnmp.SnmpPDU, error) {
 		answer, err := x.GetBulk(oids, 0, jnxRowsPerPacket)
 		if err != nil {
-			return nil, j.failure(ctx, err)
+			return nil, j.explainError(ctx, err)
 		}
 		if answer.Error != gosnmp.NoError {
-			return nil, fmt.Errorf("%s answers SNMP with %s: check the view of the community or user", j.at, answer.Error)
+			return nil, fmt.Errorf("%s answers SNMP with %s: check the view of the community or user", j.addr, answer.Error)
 		}
 		if raw != nil {
 			for _, v := range answer.Variables {
-				j.record(raw, v)
+				j.writeObject(raw, v)
 			}
 		}
 		return answer.Variables, nil
@@ -89,7 +89,7 @@ func (j *Junos) Read(ctx context.Context, raw io.Writer) (*telemetry.Table, erro
 // writeObject writes an SNMP object to the raw recording. For an object outside the counter table
 // it writes just the type, because a walk overruns the table and may reach the router's community
 // strings.
-func (j *Junos) record(w io.Writer, v gosnmp.SnmpPDU) {
+func (j *Junos) writeObject(w io.Writer, v gosnmp.SnmpPDU) {
 	if n, ok := v.Value.(uint64); ok && strings.HasPrefix(v.Name, jnxEntry) {
 		fmt.Fprintf(w, "%s = %s: %d\n", v.Name, v.Type, n)
 	} else if strings.HasPrefix(v.Name, jnxEntry) {
@@ -101,24 +101,24 @@ func (j *Junos) record(w io.Writer, v gosnmp.SnmpPDU) {
 
 // explainError converts a gosnmp error into an error for the operator. It omits gosnmp's own text,
 // which may quote a packet with the community string.
-func (j *Junos) failure(ctx context.Context, err error) error {
+func (j *Junos) explainError(ctx context.Context, err error) error {
 	network, isNetwork := errors.AsType[*net.OpError](err)
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED):
-		return fmt.Errorf("no SNMP agent at %s: enable it, or correct the address", j.at)
+		return fmt.Errorf("no SNMP agent at %s: enable it, or correct the address", j.addr)
 	case ctx.Err() != nil, errors.Is(err, context.DeadlineExceeded):
-		return fmt.Errorf("the SNMP walk of %s timed out: raise counters.interval if the router is slow", j.at)
+		return fmt.Errorf("the SNMP walk of %s timed out: raise counters.interval if the router is slow", j.addr)
 	case errors.Is(err, gosnmp.ErrMaxRetriesExceeded):
-		return fmt.Errorf("no SNMP answer from %s: check the address, the credentials, the cipher and the router's client list", j.at)
+		return fmt.Errorf("no SNMP answer from %s: check the address, the credentials, the cipher and the router's client list", j.addr)
 	case errors.Is(err, gosnmp.ErrUnknownUsername), errors.Is(err, gosnmp.ErrWrongDigest), errors.Is(err, gosnmp.ErrDecryption), strings.Contains(err.Error(), "not authentic"):
-		return fmt.Errorf("%s refuses the SNMP user: check its name, passwords, hash and cipher", j.at)
+		return fmt.Errorf("%s refuses the SNMP user: check its name, passwords, hash and cipher", j.addr)
 	case isNetwork:
-		return fmt.Errorf("cannot poll %s by SNMP: %w", j.at, network.Err)
+		return fmt.Errorf("cannot poll %s by SNMP: %w", j.addr, network.Err)
 	}
-	return fmt.Errorf("cannot decode the SNMP answer of %s: check the SNMP version and the credentials", j.at)
+	return fmt.Errorf("cannot decode the SNMP answer of %s: check the SNMP version and the credentials", j.addr)
 }
 
-func (j *Junos) filter(f flowspec.Family) string {
+func (j *Junos) filterName(f flowspec.Family) string {
 	if f == flowspec.IPv6 {
 		return "__flowspec_" + j.instance + "_inet6__"
 	}
@@ -127,19 +127,19 @@ func (j *Junos) filter(f flowspec.Family) string {
 
 // maxNameLen returns the maximum length of a counter name in a row index, which also holds two
 // lengths, the filter name and the type.
-func (j *Junos) room(f flowspec.Family) int { return jnxLongestIndex - 3 - len(j.filter(f)) }
+func (j *Junos) maxNameLen(f flowspec.Family) int { return jnxLongestIndex - 3 - len(j.filterName(f)) }
 
 // walkFilters reads the IPv4 and IPv6 FlowSpec filters. If a walk fails after some rules were read,
 // it returns an incomplete table instead of an error.
-func (j *Junos) read(get getBulk) (*telemetry.Table, error) {
+func (j *Junos) walkFilters(get getBulk) (*telemetry.Table, error) {
 	table, start := &telemetry.Table{}, time.Now()
 	for _, f := range []flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
-		w := &filterWalk{get: get, start: start, filter: []uint32{uint32(len(j.filter(f)))}}
-		for _, c := range []byte(j.filter(f)) {
+		w := &filterWalk{get: get, start: start, filter: []uint32{uint32(len(j.filterName(f)))}}
+		for _, c := range []byte(j.filterName(f)) {
 			w.filter = append(w.filter, uint32(c))
 		}
 		err := w.run()
-		table.Rules = append(table.Rules, junosRules(f, w.rows, j.room(f))...)
+		table.Rules = append(table.Rules, junosRules(f, w.rows, j.maxNameLen(f))...)
 		if err != nil && len(table.Rules) == 0 {
 			return nil, err
 		}
@@ -149,16 +149,16 @@ func (j *Junos) read(get getBulk) (*telemetry.Table, error) {
 		}
 		table.Incomplete = cmp.Or(table.Incomplete, w.incomplete)
 	}
-	table.Omits = junosOmits(table.Rules, j.room)
+	table.Omits = junosOmits(table.Rules, j.maxNameLen)
 	return table, nil
 }
 
 // counterRow is a row of jnxFirewallCounterTable.
 type counterRow struct {
-	index   []uint32 // the index after the filter name
-	count   telemetry.Count
-	counted bool // both columns are present as Counter64
-	after   time.Duration
+	index       []uint32 // the index after the filter name
+	count       telemetry.Count
+	hasCounters bool // both columns are present as Counter64
+	after       time.Duration
 }
 
 // filterWalk reads the rows of one firewall filter. It requests the packet and byte columns
@@ -175,12 +175,12 @@ type filterWalk struct {
 // run walks the filter to its end and collects the rows in w.rows.
 func (w *filterWalk) run() error {
 	for cursor := w.filter; len(w.rows) < telemetry.MaxRules; {
-		answer, err := w.get(jnxPackets+oidText(cursor), jnxBytes+oidText(cursor))
+		answer, err := w.get(jnxPackets+formatOID(cursor), jnxBytes+formatOID(cursor))
 		if err != nil {
 			return err
 		}
 		before := len(w.rows)
-		switch ended := w.take(answer); {
+		switch ended := w.addRows(answer); {
 		case ended:
 			return nil
 		case len(w.rows) > before:
@@ -203,7 +203,7 @@ func (w *filterWalk) run() error {
 
 // addRows appends the new rows of a GetBulk response, and reports whether the walk of the filter
 // has ended.
-func (w *filterWalk) take(answer []gosnmp.SnmpPDU) (ended bool) {
+func (w *filterWalk) addRows(answer []gosnmp.SnmpPDU) (ended bool) {
 	bytes := map[string]any{}
 	for i := 1; i < len(answer); i += 2 {
 		bytes[strings.TrimPrefix(answer[i].Name, jnxBytes)] = answer[i].Value
@@ -217,7 +217,7 @@ func (w *filterWalk) take(answer []gosnmp.SnmpPDU) (ended bool) {
 			return true
 		}
 		text, inColumn := strings.CutPrefix(v.Name, jnxPackets+".")
-		index := oidNumbers(text)
+		index := parseOID(text)
 		if !inColumn || len(index) <= len(w.filter) || !slices.Equal(index[:len(w.filter)], w.filter) {
 			return true
 		}
@@ -236,7 +236,7 @@ func (w *filterWalk) take(answer []gosnmp.SnmpPDU) (ended bool) {
 	return false
 }
 
-func oidText(numbers []uint32) string {
+func formatOID(numbers []uint32) string {
 	var b []byte
 	for _, n := range numbers {
 		b = strconv.AppendUint(append(b, '.'), uint64(n), 10)
@@ -245,7 +245,7 @@ func oidText(numbers []uint32) string {
 }
 
 // parseOID parses a dotted part of an OID. It ignores errors, because gosnmp has produced the text.
-func oidNumbers(text string) []uint32 {
+func parseOID(text string) []uint32 {
 	out := make([]uint32, 0, len(text)/3)
 	for part := range strings.SplitSeq(text, ".") {
 		n, _ := strconv.ParseUint(part, 10, 32)
@@ -256,7 +256,7 @@ func oidNumbers(text string) []uint32 {
 
 // nameAndType returns the counter name and type in the row's index. The type is 0 if the index is
 // malformed or the name may be truncated.
-func (r *counterRow) name(room int) (name string, kind uint32) {
+func (r *counterRow) nameAndType(maxNameLen int) (name string, kind uint32) {
 	if len(r.index) < 2 {
 		return "", 0
 	}
@@ -264,7 +264,7 @@ func (r *counterRow) name(room int) (name string, kind uint32) {
 	for i := range chars {
 		chars[i] = byte(r.index[1+i])
 	}
-	if int(r.index[0]) != len(chars) || len(chars) == room || len(chars) >= jnxLongestName {
+	if int(r.index[0]) != len(chars) || len(chars) == maxNameLen || len(chars) >= jnxLongestName {
 		return string(chars), 0
 	}
 	return string(chars), r.index[len(r.index)-1]
@@ -272,12 +272,12 @@ func (r *counterRow) name(room int) (name string, kind uint32) {
 
 // junosRules combines the counter row and the policer rows of each rule. For a rate-limited rule,
 // the counter counts the traffic that passed and the policers count the traffic that was dropped.
-func junosRules(f flowspec.Family, rows []counterRow, room int) []telemetry.Rule {
+func junosRules(f flowspec.Family, rows []counterRow, maxNameLen int) []telemetry.Rule {
 	var rules []telemetry.Rule
 	var hasCounter []bool
 	byName := make(map[string]int, len(rows))
 	for _, row := range rows {
-		name, kind := row.name(room)
+		name, kind := row.nameAndType(maxNameLen)
 		// A policer's name starts with its rate, which may have overflowed. Strip it.
 		if _, rest, ok := strings.Cut(name, "_"); ok && kind != jnxCounter {
 			name = rest
@@ -294,7 +294,7 @@ func junosRules(f flowspec.Family, rows []counterRow, room int) []telemetry.Rule
 			hasCounter = append(hasCounter, false)
 		}
 		r := &rules[i]
-		if !row.counted {
+		if !row.hasCounters {
 			r.Problem = cmp.Or(r.Problem, "the router has no 64-bit packet and byte counters for the rule")
 		}
 		r.Matched.Packets += row.count.Packets

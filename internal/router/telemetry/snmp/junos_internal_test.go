@@ -113,7 +113,7 @@ func (m *mib) add(filter, name string, kind int, packets, bytes uint64) {
 }
 
 func (m *mib) put(oid string, value any) {
-	o := object{oidNumbers(oid[1:]), value}
+	o := object{parseOID(oid[1:]), value}
 	i, _ := slices.BinarySearchFunc(*m, o.oid, compareOID)
 	*m = slices.Insert(*m, i, o)
 }
@@ -127,16 +127,16 @@ func (m mib) get(oids ...string) (out []gosnmp.SnmpPDU, err error) {
 			if strings.Count(oid, ".") > 128 {
 				return nil, errors.New("invalid object identifier")
 			}
-			i, found := slices.BinarySearchFunc(m, oidNumbers(oid[1:]), compareOID)
+			i, found := slices.BinarySearchFunc(m, parseOID(oid[1:]), compareOID)
 			if found {
 				i++
 			}
 			if i += n; i >= len(m) {
 				out = append(out, gosnmp.SnmpPDU{Name: oid, Type: gosnmp.EndOfMibView})
 			} else if text, ok := m[i].value.(string); ok {
-				out = append(out, gosnmp.SnmpPDU{Name: oidText(m[i].oid), Type: gosnmp.OctetString, Value: text})
+				out = append(out, gosnmp.SnmpPDU{Name: formatOID(m[i].oid), Type: gosnmp.OctetString, Value: text})
 			} else {
-				out = append(out, gosnmp.SnmpPDU{Name: oidText(m[i].oid), Type: gosnmp.Counter64, Value: m[i].value})
+				out = append(out, gosnmp.SnmpPDU{Name: formatOID(m[i].oid), Type: gosnmp.Counter64, Value: m[i].value})
 			}
 		}
 	}
@@ -145,7 +145,7 @@ func (m mib) get(oids ...string) (out []gosnmp.SnmpPDU, err error) {
 
 func readMIB(t *testing.T, get getBulk) *telemetry.Table {
 	t.Helper()
-	table, err := NewJunos(Config{}, netip.AddrPort{}, "").read(get)
+	table, err := NewJunos(Config{}, netip.AddrPort{}, "").walkFilters(get)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -189,7 +189,7 @@ func TestJunosHalfAWalk(t *testing.T) {
 	for name, broken := range map[string]getBulk{
 		"timeout":                 func(...string) ([]gosnmp.SnmpPDU, error) { return nil, errors.New("timeout") },
 		"the end of the MIB view": mib{}.get,
-		"a dead subagent":         mib{{oidNumbers("1.3.6.1.6.3.1.1.6.1.0"), uint64(1)}}.get,
+		"a dead subagent":         mib{{parseOID("1.3.6.1.6.3.1.1.6.1.0"), uint64(1)}}.get,
 		"an empty answer":         func(...string) ([]gosnmp.SnmpPDU, error) { return nil, nil },
 		"a loop":                  func(...string) ([]gosnmp.SnmpPDU, error) { return m.get(jnxPackets, jnxBytes) },
 	} {

@@ -146,7 +146,7 @@ func junosTerm(t flowspec.ComponentType, op flowspec.Op, alone bool) string {
 
 // junosOmits returns the Table.Omits function for the listed rules, which explains why a complete
 // walk may lack a rule. maxNameLen returns the maximum length of a counter name in an OID.
-func junosOmits(listed []telemetry.Rule, room func(flowspec.Family) int) func(flowspec.Match) string {
+func junosOmits(listed []telemetry.Rule, maxNameLen func(flowspec.Family) int) func(flowspec.Match) string {
 	var names map[string]bool // built lazily; most polls miss no rule
 	families := map[flowspec.Family]bool{}
 	return func(m flowspec.Match) string {
@@ -163,7 +163,7 @@ func junosOmits(listed []telemetry.Rule, room func(flowspec.Family) int) func(fl
 			return fmt.Sprintf("the router lists no %s FlowSpec counters: it has no rules, no-per-route-accounting is set, or vrf is wrong", m.Family)
 		}
 		name := junosName(m)
-		if len(name) >= room(m.Family) {
+		if len(name) >= maxNameLen(m.Family) {
 			return "the rule's name is too long for an SNMP OID"
 		}
 		for n := len(name); n > 0; n-- {

@@ -16,7 +16,7 @@ import (
 const (
 	// responseTimeout is how long to wait for an SNMP response. Requests for interface counters are
 	// not retried, because the next poll follows a second later.
-	answerTime = 2 * time.Second
+	responseTimeout = 2 * time.Second
 	// rowsPerPacket is the number of rows per walk request. It keeps responses with interface names
 	// from being fragmented.
 	rowsPerPacket = 25
@@ -59,19 +59,19 @@ type session interface {
 }
 
 // udpSession implements session with gosnmp over UDP.
-type wire struct{ *gosnmp.GoSNMP }
+type udpSession struct{ *gosnmp.GoSNMP }
 
-func (c Config) open(ctx context.Context, at netip.AddrPort) (session, error) {
+func (c Config) openSession(ctx context.Context, at netip.AddrPort) (session, error) {
 	x, err := c.connect(ctx, at)
 	if err != nil {
 		return nil, err
 	}
-	return wire{x}, nil
+	return udpSession{x}, nil
 }
 
 func (c Config) connect(ctx context.Context, at netip.AddrPort) (*gosnmp.GoSNMP, error) {
 	x := &gosnmp.GoSNMP{
-		Target: at.Addr().String(), Port: at.Port(), Context: ctx, Timeout: answerTime, MaxRepetitions: rowsPerPacket,
+		Target: at.Addr().String(), Port: at.Port(), Context: ctx, Timeout: responseTimeout, MaxRepetitions: rowsPerPacket,
 		Version: gosnmp.Version2c, Community: c.Community,
 	}
 	if c.Community == "" {
@@ -87,7 +87,7 @@ func (c Config) connect(ctx context.Context, at netip.AddrPort) (*gosnmp.GoSNMP,
 	return x, x.Connect()
 }
 
-func (w wire) get(oids []string) ([]gosnmp.SnmpPDU, error) {
+func (w udpSession) get(oids []string) ([]gosnmp.SnmpPDU, error) {
 	answer, err := w.Get(oids)
 	switch {
 	case err != nil:
@@ -98,17 +98,17 @@ func (w wire) get(oids []string) ([]gosnmp.SnmpPDU, error) {
 	return answer.Variables, nil
 }
 
-func (w wire) walk(column string) ([]gosnmp.SnmpPDU, error) {
+func (w udpSession) walk(column string) ([]gosnmp.SnmpPDU, error) {
 	w.Retries = 2
 	defer func() { w.Retries = 0 }()
 	return w.BulkWalkAll(strings.TrimSuffix(column, "."))
 }
 
-func (w wire) close() { _ = w.Close() } // No data is waiting to be sent.
+func (w udpSession) close() { _ = w.Close() } // No data is waiting to be sent.
 
 // describePollError explains a poll error to the operator, as a phrase that follows the router's
 // name. It returns "" if err is nil.
-func unanswered(at netip.AddrPort, err error) string {
+func describePollError(at netip.AddrPort, err error) string {
 	switch {
 	case err == nil:
 		return ""

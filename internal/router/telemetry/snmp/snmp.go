@@ -42,11 +42,13 @@ type Meter struct {
 	open     func(context.Context, netip.AddrPort) (session, error)
 	agents   map[netip.AddrPort]*agent
 	outbound bool
-	asking   sync.WaitGroup
+	polls    sync.WaitGroup
 }
 
 // New returns a Meter for inbound traffic. It sends no requests until Poll is called.
-func New(c Config) *Meter { return &Meter{open: c.open, agents: make(map[netip.AddrPort]*agent)} }
+func New(c Config) *Meter {
+	return &Meter{open: c.openSession, agents: make(map[netip.AddrPort]*agent)}
+}
 
 // NewOutbound returns a Meter for the traffic that interfaces send and discard.
 func NewOutbound(c Config) *Meter {
@@ -63,33 +65,33 @@ func (m *Meter) Ask(ctx context.Context, ports []Port) {
 	for _, p := range ports {
 		names[p.Agent] = append(names[p.Agent], p.Interface)
 		if m.agents[p.Agent] == nil {
-			m.agents[p.Agent] = &agent{at: p.Agent, open: m.open, outbound: m.outbound}
+			m.agents[p.Agent] = &agent{addr: p.Agent, open: m.open, outbound: m.outbound}
 		}
 	}
 	for at, a := range m.agents {
 		switch {
-		case !a.begin(names[at]):
+		case !a.tryBeginPoll(names[at]):
 		case names[at] == nil:
 			a.close()
 			delete(m.agents, at)
 		default:
-			m.asking.Go(func() { a.ask(ctx) })
+			m.polls.Go(func() { a.poll(ctx) })
 		}
 	}
 }
 
 // Load returns the load of p. If the load is unknown, reason explains why, as a phrase that follows
 // the router's name.
-func (m *Meter) Load(p Port, now time.Time) (l Load, why string) {
+func (m *Meter) Load(p Port, now time.Time) (l Load, reason string) {
 	if a := m.agents[p.Agent]; a != nil {
 		return a.load(p.Interface, now)
 	}
-	return Load{}, justAsked
+	return Load{}, reasonWarmingUp
 }
 
 // Close waits for the polls in progress and closes all sessions.
 func (m *Meter) Close() {
-	m.asking.Wait()
+	m.polls.Wait()
 	for _, a := range m.agents {
 		a.close()
 	}

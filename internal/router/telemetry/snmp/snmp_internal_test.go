@@ -40,7 +40,7 @@ func (r *router) names(after time.Duration) []string {
 func (r *router) get(oids []string) (out []gosnmp.SnmpPDU, err error) {
 	after := time.Since(r.begin)
 	if r.lost != nil && r.lost(after) {
-		time.Sleep(answerTime)
+		time.Sleep(responseTimeout)
 		return nil, gosnmp.ErrMaxRetriesExceeded
 	}
 	switch {
@@ -100,7 +100,7 @@ func (r *router) get(oids []string) (out []gosnmp.SnmpPDU, err error) {
 
 func (r *router) walk(column string) ([]gosnmp.SnmpPDU, error) {
 	if r.broken && column == ifDescr {
-		time.Sleep(3 * answerTime)
+		time.Sleep(3 * responseTimeout)
 		return nil, gosnmp.ErrMaxRetriesExceeded
 	}
 	return r.get([]string{column + "1", column + "2", column + "3"})
@@ -232,10 +232,10 @@ func TestExactNameWins(t *testing.T) {
 	for i, name := range names {
 		rows, ports = append(rows, gosnmp.SnmpPDU{Name: fmt.Sprint(ifName, i), Value: []byte(name)}), append(ports, &port{name: name})
 	}
-	new(agent).match(ports, ifName, rows, map[string]label{})
+	new(agent).matchColumn(ports, ifName, rows, map[string]label{})
 	for _, p := range ports {
-		if p.is != p.name {
-			t.Errorf("%q is polled for %q", p.is, p.name)
+		if p.value != p.name {
+			t.Errorf("%q is polled for %q", p.value, p.name)
 		}
 	}
 }
