@@ -130,7 +130,7 @@ func (w *crashTracker) recordCrash(text []byte, engines map[string]engineRecord,
 	}
 	r := w.crashes[culprit.Address]
 	r.Router = culprit.Router
-	r.Count = r.Count + 1
+	r.Count++
 	r.Last = now
 	r.What = summary
 	w.crashes[culprit.Address] = r

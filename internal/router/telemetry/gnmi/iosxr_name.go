@@ -97,7 +97,7 @@ func parseBits(term string) (flowspec.Op, error) {
 	} else {
 		for name := range strings.SplitSeq(value, ":") {
 			bit := slices.Index([]string{"DF", "IsF", "FF", "LF"}, name)
-			op.Value = op.Value | 1<<max(bit, 0)
+			op.Value |= 1 << max(bit, 0)
 			ok = ok && bit >= 0
 		}
 	}
