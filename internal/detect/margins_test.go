@@ -78,7 +78,7 @@ func TestAftermath(t *testing.T) {
 		"a loss beside unwanted flood": {aftermath{service: collapsed, unwanted: true}, false},
 		"the router drops too much":    {aftermath{overreaches: true, unwanted: true}, true},
 	} {
-		if got := tt.fault(); (got != "") != tt.harmful {
+		if got := tt.fault(); (got != noFault) != tt.harmful {
 			t.Errorf("%s: got %q", name, got)
 		}
 	}

@@ -16,11 +16,29 @@ import (
 // settleTime is how many seconds routers and senders get to react to a rule before its effect is judged.
 const settleTime = 8
 
-// recurringFault is the one reason against a discard that is no measured harm.
-const recurringFault = "it matches recurring flows, which may be legitimate"
+// discardFault is a reason to replace a discard rule with a rate limit.
+type discardFault uint8
 
-// stallFault is the reason that shows a discard to cut real clients.
-const stallFault = "connections on its ports make no progress"
+const (
+	noFault        discardFault = iota
+	overreachFault              // routers drop far more than the rule should match
+	recurringFault              // the rule matches recurring flows; no harm was measured
+	stallFault                  // the rule cuts off real clients
+)
+
+// String returns the explanation that operators see.
+func (f discardFault) String() string {
+	switch f {
+	case overreachFault:
+		return "routers drop far more than it should match"
+	case recurringFault:
+		return "it matches recurring flows, which may be legitimate"
+	case stallFault:
+		return "connections on its ports make no progress"
+	default:
+		return "no fault"
+	}
+}
 
 // aftermath is what is known about a discard in force.
 type aftermath struct {
@@ -31,19 +49,19 @@ type aftermath struct {
 	others      trend // of all other usual traffic
 }
 
-// fault returns why a discard must become a rate limit, or nothing if it may stay.
-func (m aftermath) fault() string {
+// fault returns why a discard must become a rate limit, or noFault if it may stay.
+func (m aftermath) fault() discardFault {
 	switch {
 	case m.overreaches:
-		return "routers drop far more than it should match"
+		return overreachFault
 	case m.unwanted:
-		return ""
+		return noFault
 	case m.recurring:
 		return recurringFault
 	case m.service.collapsed() && !m.others.fallen: // if all traffic suffers, the line is still full
 		return stallFault
 	}
-	return ""
+	return noFault
 }
 
 // settledFor returns for how many seconds the samples show the effect of the site's present rules. It is negative while rules are
@@ -98,7 +116,7 @@ func (a *analysis) verify(attack *incident) {
 			if !s.Unwanted {
 				m.service, m.others = a.trendsBeside(attack, p, matches)
 			}
-			if fault := m.fault(); fault != "" {
+			if fault := m.fault(); fault != noFault {
 				a.demote(attack, signaturePart, matches, fault)
 			}
 		}
@@ -106,7 +124,7 @@ func (a *analysis) verify(attack *incident) {
 	if p := attack.parts[restPart]; p != nil && len(p.matches) > 0 {
 		m := aftermath{overreaches: slices.ContainsFunc(p.matches, p.overreaches)}
 		m.service, m.others = a.trendsBeside(attack, p, p.matches)
-		if fault := m.fault(); fault != "" {
+		if fault := m.fault(); fault != noFault {
 			a.demote(attack, restPart, p.matches, fault)
 		}
 	}
@@ -162,7 +180,7 @@ func (a *incident) heedRouters(p *part, answer answer) {
 }
 
 // demote moves some discards of a part to the attack's rate limit. It needs no samples of the flood, which may be pausing or hidden.
-func (a *analysis) demote(attack *incident, kind int, matches []flowspec.Match, fault string) {
+func (a *analysis) demote(attack *incident, kind int, matches []flowspec.Match, fault discardFault) {
 	p := attack.parts[kind]
 	attack.revise(fmt.Sprintf("the discard of %q becomes a rate limit: %s", matches[0], fault))
 	attack.demoted = append(attack.demoted, matches...)
@@ -172,7 +190,7 @@ func (a *analysis) demote(attack *incident, kind int, matches []flowspec.Match, 
 	r.Confidence = min(r.Confidence, signature.ConfidenceOverload)
 	r.Signatures = nil
 	r.Senders = "" // unknown after all
-	r.Explanation = "A discard was replaced by a rate limit at the free capacity: " + fault + "."
+	r.Explanation = "A discard was replaced by a rate limit at the free capacity: " + fault.String() + "."
 	proposal := a.limitFor(cmp.Or(p.peak, r.Excess))
 	proposal.Separable = kind == signaturePart
 	if running := attack.parts[limitPart]; running != nil {
@@ -192,9 +210,9 @@ func (a *analysis) demote(attack *incident, kind int, matches []flowspec.Match, 
 	case len(left.Signatures) > 0:
 		attack.set(kind, left, left.Matches())
 	case fault == recurringFault:
-		attack.supersede(kind, fault)
+		attack.supersede(kind, fault.String())
 	default:
-		attack.replace(kind, fault)
+		attack.replace(kind, fault.String())
 	}
 	a.divideLimit(attack)
 }
