@@ -3,7 +3,6 @@ package policy
 import (
 	"fmt"
 	"iter"
-	"strings"
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
@@ -40,13 +39,6 @@ func (c *EndQuarantinedRule) auditObject() string { return "Router/" + c.Router 
 
 func quarantinedRuleKey(router string, k flowspec.Key) []byte {
 	return append(table.AppendText(nil, router), k...)
-}
-
-// BlamesRule reports whether what a router said when it ended its session is about a message of ours, and not about the hold
-// time, a limit or an operator's work (RFC 4271 section 4.5). Speakers before release 0.1.0 blamed rules for those too: what they
-// had kept off is in the State until its time is over, and has no effect.
-func BlamesRule(said string) bool {
-	return !strings.HasPrefix(said, "code ") || strings.HasPrefix(said, "code 1(") || strings.HasPrefix(said, "code 3(")
 }
 
 // QuarantinedRules yields what is kept off routers that do not accept it, by router and key.

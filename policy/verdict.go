@@ -1,7 +1,6 @@
 package policy
 
 import (
-	"strings"
 	"time"
 
 	"github.com/tidegate/tidegate/policy/reason"
@@ -31,15 +30,4 @@ type Verdict struct {
 	Approval   ApprovalID    // of an order that awaits a second person; zero: none
 	// Omitted is the warnings about signatures that got no rule; empty if all got one. The reason's text has them too.
 	Omitted string `level:"6"`
-}
-
-// OmittedSignature begins the warning about a signature that got no rule.
-const OmittedSignature = "NOT mitigated: signature "
-
-// OmittedSignatures finds Omitted in the text of an older node's verdict. The text also quotes the detector, so prefer the field.
-func (v *Verdict) OmittedSignatures() string {
-	if i := strings.Index(v.Reason.Text, OmittedSignature); i >= 0 {
-		return v.Reason.Text[i:]
-	}
-	return ""
 }
