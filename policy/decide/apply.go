@@ -49,10 +49,11 @@ func decideApply(s *policy.State, r *ApplyRequest, e policy.Entry) Decision {
 	}
 	o := policy.PendingRequest{Kind: policy.OrderApply, Documents: r.Documents, Prune: r.Prune, Deletes: r.Deletes, Effect: d.Plan.scope()}
 	if !r.BreakGlass {
-		asks := awaitRequest(o, s, need, e)
+		hint := atOnceHint(&o)
 		if len(loose) > 0 {
-			asks.Verdict.Reason.Text = strings.TrimSuffix(asks.Verdict.Reason.Text, atOnceHint(&o))
+			hint = "" // --break-glass cannot weaken approvals
 		}
+		asks := awaitRequest(o, s, need, hint, e)
 		asks.Plan = d.Plan
 		return asks
 	}

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
@@ -109,9 +108,9 @@ func (r *recutting) giveWay(weak, strong *policy.Mitigation, at []netip.Prefix) 
 	}
 	o := r.one(weak)
 	if len(stays) > 0 {
-		before := fmt.Sprintf("comes before M%d at ", strong.ID)
-		o.more = append(slices.DeleteFunc(o.more, func(text string) bool { return strings.HasPrefix(text, before) }),
-			fmt.Sprintf("%s%s (%s): up to %s of what both take passes there", before, space.List(stays), counted(stays), mine.action.RateText(rate)))
+		note := fmt.Sprintf("comes before M%d at %s (%s): up to %s of what both take passes there",
+			strong.ID, space.List(stays), counted(stays), mine.action.RateText(rate))
+		o.setPrecedenceNote(strong.ID, note)
 	}
 	if len(gives) == 0 {
 		return false
@@ -127,6 +126,19 @@ func (r *recutting) giveWay(weak, strong *policy.Mitigation, at []netip.Prefix) 
 	o.said = append(o.said, text)
 	addNotes(o.now, text)
 	return true
+}
+
+// setPrecedenceNote records that the mitigation precedes a stronger one. The note replaces an
+// earlier note about the same stronger mitigation.
+func (o *recutOne) setPrecedenceNote(stronger policy.MitigationID, note string) {
+	if earlier, ok := o.precedenceNotes[stronger]; ok {
+		o.more = slices.DeleteFunc(o.more, func(text string) bool { return text == earlier })
+	}
+	if o.precedenceNotes == nil {
+		o.precedenceNotes = map[policy.MitigationID]string{}
+	}
+	o.precedenceNotes[stronger] = note
+	o.more = append(o.more, note)
 }
 
 // reshape gives m other destinations. False if none are left, or they cannot be told in rules for which routers have room.

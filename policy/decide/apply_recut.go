@@ -52,6 +52,9 @@ type recutOne struct {
 	wider    []string       // of said: what gives up more than before
 	left     []netip.Prefix // to a stronger one, which takes all that this took there
 
+	// precedenceNotes holds the entry of more for each stronger mitigation that this one precedes.
+	precedenceNotes map[policy.MitigationID]string
+
 	keptChanged bool
 }
 

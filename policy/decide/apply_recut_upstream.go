@@ -25,9 +25,9 @@ func (r *recutting) reask(m *policy.Mitigation, b *budget) bool {
 	var left, edges, gone, because []string
 	for _, name := range asked {
 		reach, why := asksStill(m, r.after, name, asked)
-		if why.Code != "" {
-			problem, _, _ := strings.Cut(why.Text, ": ") // the rest says what to ask instead
-			gone, because = append(gone, name), append(because, problem)
+		if why != nil {
+			gone = append(gone, name)
+			because = append(because, why.problem)
 			continue
 		}
 		left, edges = append(left, name), append(edges, reach...)

@@ -17,9 +17,6 @@ import (
 // canarySlack is how much longer than the trial there is for a verdict: the rules have to get to the router first.
 const canarySlack = 30 * time.Second
 
-// canaryNote begins the note that tells of a canary while there is one.
-const canaryNote = "first at "
-
 // unusual names what a match by hand has that no rule of a known vector has, so that no router is known to accept it; empty if
 // there is nothing. Destinations, sources, protocols, ports, ICMP types, TCP flags and fragments are in the rules of the default
 // policies. What a policy makes was applied by somebody who may.
@@ -117,7 +114,7 @@ func tryAtRouter(m *policy.Mitigation, s *policy.State, first string, rest int, 
 
 // notesButCanary is a copy of the notes without the one that tells of the canary.
 func notesButCanary(m *policy.Mitigation) []string {
-	return slices.DeleteFunc(slices.Clone(m.Notes), func(n string) bool { return strings.HasPrefix(n, canaryNote) })
+	return slices.DeleteFunc(slices.Clone(m.Notes), isCanaryNote)
 }
 
 // willingRouters are the routers that m is meant for, by name, but for those that are known not to accept one of its rules.

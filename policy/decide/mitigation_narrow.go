@@ -39,7 +39,7 @@ func (p *draft) whyUnchanged(m *policy.Mitigation, alone bool, e policy.Entry) s
 	if slices.Equal(m.Targets, p.targets) || slices.Equal(reportedExtent(m), space.Fewest(p.extent())) {
 		return ""
 	}
-	text := fmt.Sprintf("; what is reported by now, %s, is less than the %s that it acts on", space.List(p.extent()), space.List(m.Targets))
+	text := fmt.Sprintf("what is reported by now, %s, is less than the %s that it acts on", space.List(p.extent()), space.List(m.Targets))
 	switch until := narrowedAt(m).Add(narrowEvery); {
 	case inHold(m, e.At):
 		return text + ", which proves nothing while the provider discards it: " + holdText(m)

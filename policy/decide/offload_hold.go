@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/policy"
@@ -120,8 +119,11 @@ func (d *Decision) handOverOffloads(s *policy.State, e policy.Entry) {
 	}
 	for _, change := range d.Changes {
 		end, ok := change.(*policy.EndMitigation)
-		replaced := ok && (end.Cause == policy.EndSuperseded || strings.HasPrefix(end.Note, changedNote))
-		if !replaced {
+		if !ok {
+			continue
+		}
+		_, changed := parseChangedNote(end.Note)
+		if end.Cause != policy.EndSuperseded && !changed {
 			continue
 		}
 		old, known := s.Mitigation(end.ID)

@@ -147,8 +147,6 @@ func (r *ChangeRequest) order(m *policy.Mitigation) (out StartRequest, own bool)
 	return out, r.Match != nil || r.Vector != "" || out.Action.Kind == attack.RTBH
 }
 
-const changedNote = "changed: " // how the note at the end of what was changed begins
-
 // takePlace ends the mitigation whose place m takes, unless a canary alone has the rules of m so far. M is a copy that nobody else has
 // seen yet.
 func (d *Decision) takePlace(s *policy.State, m *policy.Mitigation, e policy.Entry) {

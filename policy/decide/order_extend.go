@@ -90,19 +90,17 @@ func mayGoOn(m *policy.Mitigation, s *policy.State, until time.Time) (notes []st
 // MaxExtensions bounds how many extensions the notes of a mitigation tell of: the last ones.
 const MaxExtensions = 16
 
-const extendedBy = "extended by " // how a note of an extension begins, and no other note
-
 // extendedNotes returns the notes with one more of an extension: who, when, to what and why.
 func extendedNotes(notes []string, d time.Duration, e policy.Entry) []string {
 	out := slices.Clone(notes)
 	count := 0
 	for _, n := range out {
-		if strings.HasPrefix(n, extendedBy) {
+		if isExtensionNote(n) {
 			count++
 		}
 	}
 	if count >= MaxExtensions {
-		i := slices.IndexFunc(out, func(n string) bool { return strings.HasPrefix(n, extendedBy) })
+		i := slices.IndexFunc(out, isExtensionNote)
 		out = slices.Delete(out, i, i+1)
 	}
 	note := fmt.Sprintf("%s%s at %s to end in %s", extendedBy, e.By, e.At.UTC().Format(time.RFC3339), reason.Span(d.Round(time.Second)))

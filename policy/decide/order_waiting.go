@@ -10,8 +10,9 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// awaitRequest is the decision on an order that needs a second person.
-func awaitRequest(o policy.PendingRequest, s *policy.State, why reason.Reason, e policy.Entry) Decision {
+// awaitRequest is the decision on an order that needs a second person. If the order is new, hint is
+// appended to the verdict.
+func awaitRequest(o policy.PendingRequest, s *policy.State, why reason.Reason, hint string, e policy.Entry) Decision {
 	for other := range s.OpenOrders() {
 		if sameRequest(other, &o) {
 			return Decision{Verdict: policy.Verdict{Kind: policy.AwaitsApproval, Approval: other.ID, Reason: reason.AwaitsApproval.Textf("A%d asks for exactly this already and awaits approval: %s", other.ID, other.Why.Text)}}
@@ -25,7 +26,7 @@ func awaitRequest(o policy.PendingRequest, s *policy.State, why reason.Reason, e
 	o.Until = e.At.Add(s.Safeguards().ApproveTimeout())
 	return Decision{
 		Verdict: policy.Verdict{Kind: policy.AwaitsApproval, Approval: o.ID, Reason: reason.AwaitsApproval.Textf("A%d (%s) awaits approval by somebody else than %s until %s, and nothing was changed: %s; approve it with tidegate approval approve A%d%s",
-			o.ID, o.What(), e.By, o.Until.UTC().Format(time.RFC3339), why.Text, o.ID, atOnceHint(&o))},
+			o.ID, o.What(), e.By, o.Until.UTC().Format(time.RFC3339), why.Text, o.ID, hint)},
 		Changes: []policy.Change{&policy.PutOrder{Order: o}},
 	}
 }

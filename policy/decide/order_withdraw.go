@@ -70,7 +70,7 @@ func decideWithdrawAll(s *policy.State, r *WithdrawAllRequest, e policy.Entry) D
 	o := policy.PendingRequest{Kind: policy.OrderWithdrawAll, Customer: r.Customer, UpTo: upTo, Effect: policy.RequestScope{Ended: len(d.Mitigations)}}
 	switch {
 	case need.Code != "" && !r.BreakGlass:
-		d = awaitRequest(o, s, need, e)
+		d = awaitRequest(o, s, need, atOnceHint(&o), e)
 		if r.Freeze && d.Verdict.Kind == policy.AwaitsApproval { // that ends nothing, and waits for nobody
 			d.Changes = append(d.Changes, &policy.PutFreeze{Freeze: newFreeze(r.FreezeFor, e)})
 			d.Verdict.Reason.Text += "; the cluster is frozen at once"

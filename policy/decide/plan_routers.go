@@ -130,7 +130,7 @@ func (p *draft) fitRouter(r *inventory.Router, prof *profile.Profile) reason.Rea
 			p.noteMissing("initial fragments pass unfiltered: " + unfit(r, &rule, withoutFix(err)))
 		case ofVector && onlyLaterFragments(&v):
 			refusal = cmp.Or(refusal, reason.Reason{Code: reason.RouterProfile, Text: unfit(r, &rule, err)})
-			p.notes = slices.DeleteFunc(slices.Clone(p.notes), func(note string) bool { return note == attack.FragmentsTaken })
+			p.notes = slices.DeleteFunc(slices.Clone(p.notes), isFragmentsTakenNote)
 			p.noteMissing("non-initial fragments pass unfiltered: " + unfit(r, &rule, withoutFix(err)))
 		case ofVector:
 			refusal = cmp.Or(refusal, reason.Reason{Code: reason.RouterProfile, Text: unfit(r, &rule, err)})

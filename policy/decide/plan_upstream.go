@@ -19,14 +19,26 @@ import (
 // A provider discards for us what would fill the link to it. It is asked by a blackhole for single addresses, and what holds for a blackhole
 // holds for that, too. This is what is judged besides.
 
+// upstreamRefusal explains why an upstream cannot be asked to discard traffic.
+type upstreamRefusal struct {
+	code    reason.Code
+	problem string
+	remedy  string
+}
+
+// asReason returns the problem and the remedy as one reason.
+func (r *upstreamRefusal) asReason() reason.Reason {
+	return r.code.Textf("%s: %s", r.problem, r.remedy)
+}
+
 // askUpstreams holds a draft against the documents of the upstreams that it asks, and finds the edge routers that pass it on.
 func (p *draft) askUpstreams(s *policy.State) reason.Reason {
 	f, names := space.FamilyOf(p.targets[0]), p.action.Upstream()
 	var edges []string
 	for _, name := range names {
 		reach, r := mayAsk(s, name, f)
-		if r.Code != "" {
-			return r
+		if r != nil {
+			return r.asReason()
 		}
 		edges = append(edges, reach...)
 	}
@@ -34,39 +46,50 @@ func (p *draft) askUpstreams(s *policy.State) reason.Reason {
 		p.edges = space.SortedSet(edges, strings.Compare)
 	}
 	leaks, r := beyondClasses(s, names, p.attacked, f)
+	if r != nil {
+		return r.asReason()
+	}
 	if leaks != "" {
 		p.notes = append(slices.Clip(p.notes), leaks)
 	}
-	return r
+	return reason.Reason{}
 }
 
 // mayAsk returns the edge routers that pass on to a provider what it is to discard, or why it does not do that for single addresses of a
 // family. A service is "transit-a", or "transit-a/ntp" for a class of packets.
-func mayAsk(s *policy.State, service string, f flowspec.Family) ([]string, reason.Reason) {
+func mayAsk(s *policy.State, service string, f flowspec.Family) ([]string, *upstreamRefusal) {
 	if problem, fix := s.CheckAsked(service); problem != "" {
-		return nil, reason.UnknownUpstream.Textf("%s: %s", problem, fix)
+		return nil, &upstreamRefusal{code: reason.UnknownUpstream, problem: problem, remedy: fix}
 	}
 	d, _ := s.Upstream(policy.ProviderOf(service))
 	if !d.TakesHosts(f) {
-		return nil, reason.UpstreamUnfit.Textf("upstream %s takes no route for a single %s address, and a wider one would cut off addresses that nobody attacks: "+
-			"ask another upstream, or call the provider", d.Name, f)
+		return nil, &upstreamRefusal{
+			code: reason.UpstreamUnfit,
+			problem: fmt.Sprintf("upstream %s takes no route for a single %s address, "+
+				"and a wider one would cut off addresses that nobody attacks", d.Name, f),
+			remedy: "ask another upstream, or call the provider",
+		}
 	}
 	edges := policy.EdgeRouters(d)
 	if !slices.ContainsFunc(edges, func(name string) bool {
 		r, ok := s.Router(name)
 		return ok && r.Hears(wanted.Upstream, []string{name}, f)
 	}) {
-		return nil, reason.NoRouter.Textf("no edge router takes %s routes for upstream %s: its document names %s; add carries: upstream and a discard address of the family "+
-			"to one of these, or ask another upstream", f, d.Name, nameList(edges))
+		return nil, &upstreamRefusal{
+			code:    reason.NoRouter,
+			problem: fmt.Sprintf("no edge router takes %s routes for upstream %s", f, d.Name),
+			remedy: fmt.Sprintf("its document names %s; add carries: upstream and a discard address of the family "+
+				"to one of these, or ask another upstream", nameList(edges)),
+		}
 	}
-	return edges, reason.Reason{}
+	return edges, nil
 }
 
 // asksStill returns the edge routers for one of the services that m asks, or is to ask, or why that cannot be asked any more.
-func asksStill(m *policy.Mitigation, s *policy.State, service string, asked []string) ([]string, reason.Reason) {
+func asksStill(m *policy.Mitigation, s *policy.State, service string, asked []string) ([]string, *upstreamRefusal) {
 	f := space.FamilyOf(m.Targets[0])
 	edges, why := mayAsk(s, service, f)
-	if why.Code == "" {
+	if why == nil {
 		_, why = beyondClasses(s, policy.OfProvider(asked, policy.ProviderOf(service)), attackedMatches(m), f)
 	}
 	return edges, why
@@ -79,7 +102,7 @@ func stillPossible(m *policy.Mitigation, s *policy.State, a attack.Action) attac
 	left := slices.DeleteFunc(slices.Clone(asked), func(service string) bool {
 		_, why := asksStill(m, s, service, asked)
 		d, ok := s.Upstream(policy.ProviderOf(service))
-		return why.Code != "" || ok && d.RPKI == inventory.RPKIOrigin
+		return why != nil || ok && d.RPKI == inventory.RPKIOrigin
 	})
 	if len(left) == 0 {
 		return a
@@ -117,7 +140,7 @@ func takenBy(s *policy.State, services []string, f flowspec.Family) []flowspec.M
 
 // beyondClasses refuses classes of packets that leave a part of the attack alone, whichever provider they are of. Fragments after the first
 // carry no ports, so that few classes take them: that they get through is said.
-func beyondClasses(s *policy.State, services []string, attacked []flowspec.Match, f flowspec.Family) (leaks string, r reason.Reason) {
+func beyondClasses(s *policy.State, services []string, attacked []flowspec.Match, f flowspec.Family) (leaks string, r *upstreamRefusal) {
 	for _, name := range services {
 		provider := policy.ProviderOf(name)
 		takes := takenBy(s, policy.OfProvider(services, provider), f)
@@ -128,12 +151,15 @@ func beyondClasses(s *policy.State, services []string, attacked []flowspec.Match
 			case onlyLaterFragments(m) && len(attacked) > 1:
 				leaks = fmt.Sprintf("fragments after the first carry no ports: %s does not discard them", name)
 			default:
-				return "", reason.UpstreamUnfit.Textf("%s discards %s only, and the attack is also %s: ask %s, which discards everything to the address, or for a class that covers it",
-					name, reason.List(takes, matchText), matchText(*m), provider)
+				return "", &upstreamRefusal{
+					code:    reason.UpstreamUnfit,
+					problem: fmt.Sprintf("%s discards %s only, and the attack is also %s", name, reason.List(takes, matchText), matchText(*m)),
+					remedy:  fmt.Sprintf("ask %s, which discards everything to the address, or for a class that covers it", provider),
+				}
 			}
 		}
 	}
-	return leaks, reason.Reason{}
+	return leaks, nil
 }
 
 func matchText(m flowspec.Match) string {

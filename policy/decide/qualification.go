@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
@@ -245,7 +244,6 @@ func decideFinishQualification(s *policy.State, r *FinishQualificationRequest, e
 
 // withKnownDifferences returns the new results, and the differences of the last run that were not measured again.
 func withKnownDifferences(checks []policy.CheckResult, last *policy.Qualification) []policy.CheckResult {
-	const earlier = "from the run of "
 	out := slices.Clone(checks)
 	if last == nil {
 		return out
@@ -261,8 +259,8 @@ func withKnownDifferences(checks []policy.CheckResult, last *policy.Qualificatio
 			continue
 		}
 		room -= len(old.Rules)
-		if !strings.HasPrefix(old.Detail, earlier) {
-			old.Detail = earlier + last.At.UTC().Format(time.DateOnly) + ": " + old.Detail
+		if !isFromEarlierRun(old.Detail) {
+			old.Detail = earlierRunPrefix + last.At.UTC().Format(time.DateOnly) + ": " + old.Detail
 		}
 		if i := slices.IndexFunc(out, sameCheck); i >= 0 {
 			out[i] = old

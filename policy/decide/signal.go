@@ -380,7 +380,7 @@ func staysWithdrawn(sig *attack.Signal, m *policy.Mitigation) Decision {
 		return observe(reason.NotApproved, m.ID, "M%d for attack %q was rejected by %s: start one manually, or send the attack under another id",
 			m.ID, sig.AttackID, m.EndedBy)
 	}
-	if now, changed := strings.CutPrefix(m.EndNote, changedNote); changed {
+	if now, changed := parseChangedNote(m.EndNote); changed {
 		return observe(reason.StaysWithdrawn, m.ID, "M%d for attack %q was changed by %s: %s, and reports of the attack change nothing about that", m.ID, sig.AttackID, m.EndedBy, now)
 	}
 	return observe(reason.StaysWithdrawn, m.ID, "M%d for attack %q was withdrawn by %s: start one manually, or send the attack under another id",

@@ -3,7 +3,6 @@ package decide
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
@@ -66,7 +65,7 @@ func (c *chosen) match(s *policy.State, sig *reportedAttack) (r reason.Reason) {
 		}
 	}
 	for _, note := range c.notes {
-		if strings.HasPrefix(note, attack.IgnoredPorts) || strings.HasSuffix(note, attack.IgnoredProtocols) {
+		if isIgnoredHintNote(note) {
 			sig.warnings = append(sig.warnings, note)
 		}
 	}

@@ -3,7 +3,6 @@ package decide
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/tidegate/tidegate/internal/format"
@@ -18,11 +17,14 @@ func (p *draft) keepCurrent(s *policy.State, attack *policy.PutAttack, current *
 	}
 	d := repetition(current)
 	why := p.whyUnchanged(current, alone, e)
+	if why != "" {
+		d.Verdict.Reason.Text += "; " + why
+	}
 	tells, schedules := !notedUnchanged(current), current.NarrowAt.IsZero() && p.shrinks(s, current, &attack.Attack)
-	if d.Verdict.Reason.Text += why; why != "" && (tells || schedules) && current.Phase == policy.Active {
+	if why != "" && (tells || schedules) && current.Phase == policy.Active {
 		cp := *current
 		if tells {
-			cp.AddEvent(policy.Event{At: e.At, What: policy.EventHeld, By: e.By, Code: reason.Repetition, Text: strings.TrimPrefix(why, "; ")})
+			cp.AddEvent(policy.Event{At: e.At, What: policy.EventHeld, By: e.By, Code: reason.Repetition, Text: why})
 		}
 		if schedules {
 			narrowLater(&cp, e)
