@@ -226,7 +226,7 @@ func (c *Controller) Recover(reason string) (Recovered, error) {
 		return out, errors.Join(errors.New("cannot recover: the data directory has no data"), err)
 	}
 	if why := c.diverged(); why != "" { // it would stop again at once, and what it holds is nobody's decision
-		return out, fmt.Errorf("cannot recover: %w%s; take another survivor, or restore a backup", ErrDiverged, strings.TrimPrefix(why, ErrDiverged.Error()))
+		return out, fmt.Errorf("cannot recover: %w%s; take another survivor, or restore a backup", ErrDiverged, divergenceDetail(why))
 	}
 	last, err := c.replayAll()
 	if err != nil {

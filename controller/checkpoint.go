@@ -27,7 +27,7 @@ const (
 const divergedKey = "diverged"
 
 // ErrDiverged is why a node stops whose state is another one than that of the majority.
-var ErrDiverged = errors.New("the state of this node is not that of the cluster")
+var ErrDiverged = errors.New(divergedText)
 
 // Checkpoint is the digest of the State after the first entry from a multiple of 1,024 on.
 type Checkpoint struct {
