@@ -12,6 +12,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/controller/internal/codec"
+	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 )
@@ -269,7 +270,7 @@ func (s *session) own(st *policy.State, now time.Time) []Command {
 	}
 	if t, ok := st.NextDue(); ok && !t.After(now) && !now.Before(s.expireAt) {
 		s.expireAt = now.Add(expireEvery)
-		cmds = append(cmds, Command{By: s.member, Reason: "lifetime, hold-down time or limit over", Request: &decide.ExpireRequest{}})
+		cmds = append(cmds, Command{By: s.member, Reason: format.AuditExpired, Request: &decide.ExpireRequest{}})
 	}
 	if look {
 		s.renewAt = now.Add(renewEvery)
@@ -281,7 +282,7 @@ func (s *session) own(st *policy.State, now time.Time) []Command {
 			cmds = append(cmds, Command{By: s.member, Reason: "filtering by providers", Request: r})
 		}
 		if r := s.memory.escalations(st, now, loads); len(r.Reports) > 0 {
-			cmds = append(cmds, Command{By: s.member, Reason: "the attack outlasts the step", Request: r})
+			cmds = append(cmds, Command{By: s.member, Reason: format.AuditEscalated, Request: r})
 		}
 		for _, cmd := range s.memory.watched.due(st, now) {
 			cmd.By = s.member
@@ -298,7 +299,7 @@ func (s *session) renewals(st *policy.State, now time.Time) []Command {
 	if len(r.IDs) == 0 {
 		return nil
 	}
-	return []Command{{By: s.member, Reason: "still reported", Request: r}}
+	return []Command{{By: s.member, Reason: format.AuditRenewed, Request: r}}
 }
 
 // round decides what waits, commits it and answers.

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
@@ -202,7 +203,7 @@ func (s *State) noteMailed(c *NoteMailed, e Entry) error {
 			for i, k := range of {
 				kinds[i] = string(k.Kind)
 			}
-			m.AddEvent(Event{At: s.at, Index: s.index, What: c.Mailed.What, By: e.By, Code: reason.Mailed, Text: strings.Join(kinds, ", ") + ": " + c.Mailed.Text})
+			m.AddEvent(Event{At: s.at, Index: s.index, What: c.Mailed.What, By: e.By, Code: reason.Mailed, Text: strings.Join(kinds, ", ") + format.NoticeKindsSeparator + c.Mailed.Text})
 		}
 		s.replace(old, &keyedMitigation{Mitigation: &m, keys: old.keys})
 	}

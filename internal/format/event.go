@@ -9,24 +9,20 @@ import (
 // Event words an entry of a mitigation's history for people. The API calls the events about email "told", "not-told" and "mail-delayed", and
 // begins their text with the kinds of notice.
 func Event(what, text string) (string, string) {
+	kinds, text := cutNoticeKinds(what, text)
 	switch what {
 	case "told":
 		what = "email sent"
 	case "not-told":
 		what = "email failed"
 	case "mail-delayed":
-		return "email delayed", text
+		what = "email delayed"
 	case "reached":
-		return "advertised", text
+		what = "advertised"
 	case "not-reached":
-		return "not advertised", text
-	default:
-		return what, text
+		what = "not advertised"
 	}
-	if kinds, rest, ok := strings.Cut(text, ": "); ok {
-		return what + " (" + strings.NewReplacer("begun", "start", "changed", "change", "over", "end").Replace(kinds) + ")", rest
-	}
-	return what, text
+	return what + kinds, text
 }
 
 // Change says what a kind of change in the log is: PutMitigation is "mitigation updated".
@@ -49,11 +45,8 @@ func Change(kind string) string {
 
 // Heading is Event for the web UI and reports.
 func Heading(what, text string) (string, string) {
-	short, text := Event(what, text)
-	if _, kinds, ok := strings.Cut(short, " ("); ok && short != what {
-		return Happened(what) + " (" + kinds, text
-	}
-	return Happened(what), text
+	kinds, text := cutNoticeKinds(what, text)
+	return Happened(what) + kinds, text
 }
 
 // Happened is the heading of an event, or of the end of a mitigation, in the web UI and in reports. Other text is returned as it is.
@@ -105,10 +98,5 @@ func Reason(by, reason string) string {
 	if !strings.HasPrefix(by, "member/") {
 		return Words(by, reason)
 	}
-	return cmp.Or(map[string]string{
-		"mail to customers":                      "customer notification status",
-		"the attack outlasts the step":           "escalation timer expired",
-		"lifetime, hold-down time or limit over": "timer expired",
-		"still reported":                         "the attack is still reported",
-	}[reason], reason)
+	return leaderReason(reason)
 }

@@ -48,12 +48,6 @@ func SignatureCost(attack float64, worstService *float64) string {
 	return text + "the worst-hit service loses " + Percent(*worstService) + "."
 }
 
-// WithoutOptions cuts from a verdict the list of commands that an operator could try.
-func WithoutOptions(verdict string) string {
-	text, _, _ := strings.Cut(verdict, ". Options: ")
-	return text
-}
-
 // Gets words the share of a service that arrives. On an overloaded line there is no figure: TCP yields far more than is dropped.
 func Gets(share float64, congested bool) string {
 	if congested {

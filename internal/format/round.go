@@ -1,13 +1,9 @@
 package format
 
 import (
-	"regexp"
 	"strconv"
 	"strings"
 )
-
-// writtenRate is a rate with decimals as rules and documents spell it, and the word that makes it a rate limit.
-var writtenRate = regexp.MustCompile(`(rate )?\b([0-9]{1,3}\.([0-9]+))([kMGT]?)([bp]ps)\b`)
 
 // typedDecimals is the most decimals that somebody gives a rate limit, as in 2.048Mbps. More are the result of a division.
 const typedDecimals = 3

@@ -237,7 +237,7 @@ func (c *signalCase) observes() (Decision, bool) {
 		return Decision{}, false
 	}
 	c.current, c.alone = nil, false
-	return observeOnly(reason.PolicyObserves, fmt.Sprintf("policy %s only observes", c.draft.policy), c.settle()), true
+	return observeOnly(reason.PolicyObserves, fmt.Sprintf("policy %s only observes: ", c.draft.policy), c.settle()), true
 }
 
 func (c *signalCase) unfit() (Decision, bool) {

@@ -193,7 +193,7 @@ func (c *signalCase) noSafeRule(customer *inventory.Customer, why string) Decisi
 	if c.sig.Vector != attack.VectorUnknown {
 		rate += " --vector " + string(c.sig.Vector)
 	}
-	return c.standDown(reason.NoSafeRule.Textf("no rule for the %s on %s: %s%s. Options: wait; limit it to keep the circuit free for other services "+
+	return c.standDown(reason.NoSafeRule.Textf("no rule for the %s on %s: %s%s"+format.OptionsSeparator+"wait; limit it to keep the circuit free for other services "+
 		"(tidegate mitigation start --target %s --rate %s --reason TEXT); redirect it to a scrubber (%s); blackhole the target (--rtbh or --upstream)",
 		c.sig.Vector.Words(), space.List(c.sig.Targets), why, explained(c.sig), c.sig.Targets[0], rate, scrubberOption(c.s)))
 }

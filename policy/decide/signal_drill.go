@@ -15,18 +15,18 @@ func (c *signalCase) drill() (Decision, bool) {
 		return Decision{}, false
 	}
 	if c.sig.Kind == attack.SignalEnd {
-		return observe(reason.Drill, 0, "drill: the end of attack %q of %s would have been recorded", c.sig.AttackID, c.sig.Source), true
+		return observe(reason.Drill, 0, format.DrillPrefix+"the end of attack %q of %s would have been recorded", c.sig.AttackID, c.sig.Source), true
 	}
 	c.attack = &policy.PutAttack{Attack: policy.Attack{Source: c.sig.Source, AttackID: c.sig.AttackID, Seq: c.sig.Seq, At: c.e.At}}
 	d, done := c.quarantined()
 	if !done {
 		d = c.answer()
 	}
-	return observeOnly(reason.Drill, "drill", d), true
+	return observeOnly(reason.Drill, format.DrillPrefix, d), true
 }
 
 // observeOnly turns a decision into one that only says what it would have been, and changes nothing.
-func observeOnly(code reason.Code, why string, d Decision) Decision {
+func observeOnly(code reason.Code, prefix string, d Decision) Decision {
 	would := "would not have been mitigated"
 	switch d.Verdict.Kind {
 	case policy.Mitigated:
@@ -39,5 +39,5 @@ func observeOnly(code reason.Code, why string, d Decision) Decision {
 		would = "would have been refused (" + string(d.Verdict.Reason.Code) + ")"
 	case policy.Observed, policy.Ended, policy.Retry:
 	}
-	return observe(code, 0, "%s: %s: %s", why, would, d.Verdict.Reason.Text)
+	return observe(code, 0, "%s%s: %s", prefix, would, d.Verdict.Reason.Text)
 }

@@ -202,20 +202,6 @@ func placeText(at place) string {
 	return strings.Trim(strconv.QuoteToASCII(fmt.Sprintf("interface %.48s of %.48s", at.Interface, at.Router)), `"`)
 }
 
-// detailed appends a detail to a reason code.
-func detailed(code, detail string) string {
-	if detail == "" {
-		return code
-	}
-	return code + ": " + detail
-}
-
-// SplitReason separates the reason for an unknown day into its code and the interface on which the link was seen, which may be empty.
-func SplitReason(why string) (code, seenAt string) {
-	code, seenAt, _ = strings.Cut(why, ": ")
-	return code, seenAt
-}
-
 // seesOwn reports whether the flows are recorded that enter by the link's own interface.
 func (j *judgement) seesOwn(l *link) bool {
 	if l.place == (place{}) {

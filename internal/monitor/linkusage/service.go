@@ -1,6 +1,10 @@
 package linkusage
 
-import "strconv"
+import (
+	"strconv"
+
+	"github.com/tidegate/tidegate/internal/format"
+)
 
 // service is what traffic from a link is for.
 type service struct {
@@ -41,7 +45,7 @@ func (s service) String() string {
 		name += "/" + strconv.Itoa(int(s.port))
 	}
 	if s.onLink {
-		name = "from " + name
+		name = format.OnLinkPrefix + name
 	}
 	return name
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/tidegate/tidegate/internal/format"
@@ -69,7 +68,7 @@ func aboutLinks(s *policy.State, c *inventory.Customer, kind string) LinkMail {
 			one.Rate, one.Day = format.Rate(float64(l.Finding.Last.Bytes)*8/(24*time.Hour).Seconds()), l.Finding.Last.Day.String()
 			one.Basis = l.Finding.Last.Basis
 			for _, service := range l.Record.Services {
-				if on, ok := strings.CutPrefix(service, "from "); ok {
+				if on, ok := format.ParseLinkService(service); ok {
 					one.Serves = append(one.Serves, on)
 				} else {
 					one.Opens = append(one.Opens, service)

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/oauth2"
 
 	"github.com/tidegate/tidegate/controller"
+	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
@@ -262,7 +263,7 @@ func (s *Sender) record(ctx context.Context) bool {
 func (s *Sender) write(ctx context.Context, req *decide.MailedRequest) bool {
 	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
 	defer cancel()
-	_, err := s.deps.Cluster.Write(ctx, controller.Command{By: policy.Principal("member/" + s.cfg.Node), Reason: "mail to customers", Request: req})
+	_, err := s.deps.Cluster.Write(ctx, controller.Command{By: policy.Principal("member/" + s.cfg.Node), Reason: format.AuditMailed, Request: req})
 	if err != nil {
 		s.deps.Logger.Debug("cannot record the state of mail yet", "error", err)
 	}
