@@ -32,7 +32,9 @@ func changePoint(bins []Bin) int {
 		sums[i+1] = sums[i] + b.Volume
 	}
 	likelihood := func(sum float64, steps int) float64 { return sum * math.Log(max(sum, 1)/float64(steps)) }
-	at, best, samples := 0, 0.0, 0.0
+	at := 0
+	best := 0.0
+	samples := 0.0
 	for i := n - 1; i > 0; i-- {
 		samples += bins[i].Samples
 		before, after := sums[i], sums[n]-sums[i]

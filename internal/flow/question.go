@@ -16,7 +16,7 @@ func (q SumQuery) Check() error {
 	if !q.From.Before(q.To) {
 		return fmt.Errorf("cannot ask for flows from %s to %s: the end must be after the start", q.From.UTC().Format(time.RFC3339), q.To.UTC().Format(time.RFC3339))
 	}
-	if slices.Contains(q.By, Time) && (q.Step < time.Minute || q.Step%time.Minute != 0 || 24*time.Hour%q.Step != 0 && q.Step%(24*time.Hour) != 0) {
+	if slices.Contains(q.By, Time) && !isValidStep(q.Step) {
 		return fmt.Errorf("cannot ask for flows in steps of %s: write whole minutes, hours or days", q.Step)
 	}
 	seen := map[Column]bool{}
@@ -35,6 +35,15 @@ func (q SumQuery) Check() error {
 		return errors.New("cannot ask for fewer than no rows")
 	}
 	return nil
+}
+
+// isValidStep reports whether step is a whole number of minutes that divides a day, or a whole
+// number of days.
+func isValidStep(step time.Duration) bool {
+	if step < time.Minute || step%time.Minute != 0 {
+		return false
+	}
+	return 24*time.Hour%step == 0 || step%(24*time.Hour) == 0
 }
 
 // Rows returns how many rows the answer may have.

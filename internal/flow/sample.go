@@ -88,7 +88,9 @@ func (s *Samples) Onset() (at time.Time) {
 	n := min(max(int(s.To.Sub(s.From)/time.Second), 1), 7200)
 	bin := Onset(s.Bins(n))
 	for i := range s.Records {
-		if r := &s.Records[i]; bin > 0 && s.BinOf(r, n) >= bin && (at.IsZero() || r.Time.Before(at)) {
+		r := &s.Records[i]
+		afterOnset := bin > 0 && s.BinOf(r, n) >= bin
+		if afterOnset && (at.IsZero() || r.Time.Before(at)) {
 			at = r.Time
 		}
 	}

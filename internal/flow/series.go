@@ -54,7 +54,9 @@ func (s *Series) Copies() map[ObservationPoint]bool {
 			if copies[v] || counted[v] {
 				continue
 			}
-			kept, counted[v], bytes = append(kept, v), true, bytes+s.Bytes[v]
+			kept = append(kept, v)
+			counted[v] = true
+			bytes = bytes + s.Bytes[v]
 			for _, w := range linked[v] {
 				copies[w] = true
 			}
@@ -64,7 +66,9 @@ func (s *Series) Copies() map[ObservationPoint]bool {
 	kept, copies, most := keep(nil)
 	for _, v := range order {
 		if k, c, bytes := keep(append([]ObservationPoint{v}, kept...)); bytes > most {
-			kept, copies, most = k, c, bytes
+			kept = k
+			copies = c
+			most = bytes
 		}
 	}
 	return copies

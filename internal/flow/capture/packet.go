@@ -45,7 +45,8 @@ func Known(link uint32) bool {
 // Packet reads what a router looks at.
 func (r *Record) Packet() (flowspec.Packet, Seen) {
 	p, seen := r.packet()
-	if seen == CutOff && uint64(len(r.Data)) >= uint64(r.Length) { // it was sent like that: a router sees no more
+	// If the packet was this short on the wire, a router sees no more of it than the capture does.
+	if seen == CutOff && uint64(len(r.Data)) >= uint64(r.Length) {
 		seen = Whole
 	}
 	return p, seen
@@ -231,7 +232,9 @@ func transport(p *flowspec.Packet, b []byte) Seen {
 		if len(b) < 2 {
 			return CutOff
 		}
-		p.HasPorts, p.ICMPType, p.ICMPCode = true, b[0], b[1]
+		p.HasPorts = true
+		p.ICMPType = b[0]
+		p.ICMPCode = b[1]
 	case 6, 17, 33, 132, 136: // TCP, UDP, DCCP, SCTP, UDP-Lite
 		if len(b) < 4 {
 			return CutOff

@@ -18,7 +18,9 @@ func Scan(r io.Reader, visit func(time.Time, *flowspec.Packet, Seen) error) (not
 	var p flowspec.Packet
 	var seen Seen
 	var link uint32
-	packets, timeless, unread := 0, 0, 0
+	packets := 0
+	timeless := 0
+	unread := 0
 	record, err := file.Next()
 	for ; err == nil; record, err = file.Next() {
 		packets++

@@ -59,7 +59,7 @@ func (s *Store) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, erro
 		return nil, err
 	}
 	source := all
-	if wholeHours(q) && len(hours.has) > 0 && hours.has[direction] == all.has[direction] && len(hours.query(q).unknown) == len(all.query(q).unknown) {
+	if wholeHours(q) && hours.isEquivalentFor(q, all) {
 		if reaches, err := s.any(ctx, hours, time.Unix(0, 0), q.From.Add(time.Hour)); err != nil {
 			return nil, err
 		} else if reaches {
@@ -105,14 +105,26 @@ func (s *Store) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, erro
 	return out, nil
 }
 
+// isEquivalentFor reports whether t exists and has as much information for q as other has,
+// including the flow direction.
+func (t table) isEquivalentFor(q flow.SumQuery, other table) bool {
+	if len(t.has) == 0 || t.has[direction] != other.has[direction] {
+		return false
+	}
+	return len(t.query(q).unknown) == len(other.query(q).unknown)
+}
+
 // wholeHours reports whether akvorado's sums of hours can answer a question. They lack addresses and ports; and a match may ask for
 // properties that such a sum does not have, such as the length of packets.
 func wholeHours(q flow.SumQuery) bool {
 	whole := func(t time.Time) bool { return t.Equal(t.Truncate(time.Hour)) }
-	narrow := slices.ContainsFunc(flow.Groups(q.Where), func(g flow.Group) bool { // asks for more than an address family
+	// A narrow group selects by more than the address family.
+	narrow := slices.ContainsFunc(flow.Groups(q.Where), func(g flow.Group) bool {
 		return len(g.Rest.Components) > 0 || g.Of != 0 && g.Prefixes[0].Bits() > 0
 	})
-	return !narrow && whole(q.From) && whole(q.To) && (q.Step%time.Hour == 0 || !slices.Contains(q.By, flow.Time))
+	wholePeriod := whole(q.From) && whole(q.To)
+	wholeSteps := q.Step%time.Hour == 0 || !slices.Contains(q.By, flow.Time)
+	return !narrow && wholePeriod && wholeSteps
 }
 
 // tables reads which columns there are, in the table of all flows and in that of hours, which may be missing.
@@ -252,7 +264,10 @@ func (q *query) row(cells []cell) (flow.Row, error) {
 	}
 	r.Source, r.Destination = flow.Unmap(r.Source, r.Destination)
 	sums := cells[len(q.by):]
-	r.Packets, r.Bytes, r.Samples, r.Rate = number(sums[0], 64), number(sums[1], 64), number(sums[2], 64), number(sums[3], 64)
+	r.Packets = number(sums[0], 64)
+	r.Bytes = number(sums[1], 64)
+	r.Samples = number(sums[2], 64)
+	r.Rate = number(sums[3], 64)
 	if bad {
 		return r, errAnswer
 	}

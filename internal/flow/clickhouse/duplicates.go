@@ -61,7 +61,8 @@ func (s *Store) deduplicate(ctx context.Context, t *table, q flow.SumQuery) ([]s
 		}
 		var list []string
 		for at := range copies {
-			exporters[at.Exporter], list = true, append(list, "("+quoted(at.Exporter, '\'')+", "+quoted(at.Input, '\'')+")")
+			exporters[at.Exporter] = true
+			list = append(list, "("+quoted(at.Exporter, '\'')+", "+quoted(at.Input, '\'')+")")
 		}
 		if len(list) > 0 {
 			t.once += " AND (" + t.vantage() + ") NOT IN (" + strings.Join(list, ", ") + ")"
@@ -72,11 +73,15 @@ func (s *Store) deduplicate(ctx context.Context, t *table, q flow.SumQuery) ([]s
 
 // copies finds the vantages whose traffic another router has counted.
 func (s *Store) copies(ctx context.Context, t table, q flow.SumQuery) (map[flow.ObservationPoint]bool, error) {
-	series, sides, records := flow.NewSeries(), make(map[flow.ObservationPoint]cell), uint64(0)
+	series := flow.NewSeries()
+	sides := make(map[flow.ObservationPoint]cell)
+	records := uint64(0)
 	text := fmt.Sprintf("SELECT %s, any(%s), sum(Bytes * %s), count()%s GROUP BY %[1]s", t.vantage(), t.or(boundary, "''"), rate, t.selection(q))
 	err := s.values(ctx, text, 3, 2, func(c []cell, n []uint64) {
 		at := vantageOf(c)
-		sides[at], series.Bytes[at], records = c[2], n[0], records+n[1]
+		sides[at] = c[2]
+		series.Bytes[at] = n[0]
+		records = records + n[1]
 	})
 	if err != nil || len(sides) < 2 {
 		return nil, err
@@ -85,7 +90,9 @@ func (s *Store) copies(ctx context.Context, t table, q flow.SumQuery) (map[flow.
 	// but a router that sees far more there has traffic from inside, or from an unsampled edge.
 	var external, most uint64
 	routers := make(map[string]bool)
-	internal, byRouter, unclassified := make(map[flow.ObservationPoint]bool), make(map[string]uint64), false
+	internal := make(map[flow.ObservationPoint]bool)
+	byRouter := make(map[string]uint64)
+	unclassified := false
 	for at, side := range sides {
 		routers[at.Exporter] = true
 		switch side {

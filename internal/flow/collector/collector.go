@@ -287,13 +287,17 @@ func (c *Collector) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, 
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	hourly := q.From.Equal(q.From.Truncate(time.Hour)) && q.To.Equal(q.To.Truncate(time.Hour)) && (!slices.Contains(q.By, flow.Time) || q.Step%time.Hour == 0)
+	wholePeriod := q.From.Equal(q.From.Truncate(time.Hour)) && q.To.Equal(q.To.Truncate(time.Hour))
+	wholeSteps := !slices.Contains(q.By, flow.Time) || q.Step%time.Hour == 0
+	hourly := wholePeriod && wholeSteps
 	s, prefixes, shapeless := shapeOf(&q)
 
 	c.mu.Lock()
 	now := c.now()
 	c.advance(now)
-	oldest, hour, services := c.ring.oldest(!hourly), c.hours.start, c.ring.services
+	oldest := c.ring.oldest(!hourly)
+	hour := c.hours.start
+	services := c.ring.services
 	if hourly && shapeless == nil {
 		shapeless = c.hours.remember(s, prefixes, now)
 	}

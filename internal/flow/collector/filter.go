@@ -97,16 +97,25 @@ func (f *filter) takes(k *key, s *sum) bool {
 }
 
 func (g *group) takes(k *key, s *sum, p *flowspec.Packet) bool {
-	if p.Dst.Is4() != (g.family == flowspec.IPv4) ||
-		g.of == flowspec.DestinationPrefix && !g.prefixes.Lookup(p.Dst) ||
-		g.of == flowspec.SourcePrefix && !g.prefixes.Lookup(p.Src) ||
-		g.flags != nil && k.protocol != 6 {
+	if p.Dst.Is4() != (g.family == flowspec.IPv4) {
 		return false
+	}
+	if g.of == flowspec.DestinationPrefix && !g.prefixes.Lookup(p.Dst) {
+		return false
+	}
+	if g.of == flowspec.SourcePrefix && !g.prefixes.Lookup(p.Src) {
+		return false
+	}
+	if g.flags != nil {
+		accepted := &g.flags.one
+		if s.samples > 1 {
+			accepted = &g.flags.several
+		}
+		if k.protocol != 6 || !accepted[k.flags] {
+			return false
+		}
 	}
 	m := &g.rest
-	if g.flags != nil && (s.samples > 1 && !g.flags.several[k.flags] || s.samples <= 1 && !g.flags.one[k.flags]) {
-		return false
-	}
 	if len(m.Components) == 0 {
 		return true
 	}

@@ -58,7 +58,8 @@ func shapeOf(q *flow.SumQuery) (shape, []netip.Prefix, error) {
 	s := shape{By: slices.DeleteFunc(slices.Sorted(slices.Values(q.By)), func(c flow.Column) bool { return c == flow.Time })}
 	var prefixes []netip.Prefix
 	for i, g := range flow.Groups(q.Where) {
-		if i > 0 && (g.Of != s.Of || !slices.EqualFunc(g.Rest.Components, s.Rest, flowspec.Component.Equal)) || g.Of == 0 {
+		differs := i > 0 && (g.Of != s.Of || !slices.EqualFunc(g.Rest.Components, s.Rest, flowspec.Component.Equal))
+		if differs || g.Of == 0 {
 			return s, nil, errors.New("matches of a question about past hours may differ in their prefixes only")
 		}
 		s.Of, s.Rest = g.Of, g.Rest.Components
@@ -85,7 +86,9 @@ func (s *shape) id() uint32 {
 // column is the one that tells the prefixes apart in rows.
 func (s *shape) column() flow.Column {
 	for _, c := range s.By {
-		if s.Of == flowspec.SourcePrefix && c == flow.Source || s.Of == flowspec.DestinationPrefix && (c == flow.Destination || c == flow.DestinationNet) {
+		bySource := s.Of == flowspec.SourcePrefix && c == flow.Source
+		byDestination := s.Of == flowspec.DestinationPrefix && (c == flow.Destination || c == flow.DestinationNet)
+		if bySource || byDestination {
 			return c
 		}
 	}
@@ -262,7 +265,10 @@ func counters(sums map[key]*sum, g *grouping, in names) []counter {
 	out := make([]counter, 0, len(sums))
 	for k, s := range sums {
 		r := g.row(&k, in)
-		r.Packets, r.Bytes, r.Samples, r.Rate = s.packets, s.bytes, s.samples, s.rate
+		r.Packets = s.packets
+		r.Bytes = s.bytes
+		r.Samples = s.samples
+		r.Rate = s.rate
 		out = append(out, counter(r))
 	}
 	return out
@@ -300,7 +306,10 @@ func (h *hours) close(now time.Time, in names) []block {
 	if h.since = now; end.Equal(next) {
 		h.since = next
 	}
-	h.start, h.last, h.heard, h.changed = now.Truncate(time.Hour), now, false, true
+	h.start = now.Truncate(time.Hour)
+	h.last = now
+	h.heard = false
+	h.changed = true
 	return out
 }
 

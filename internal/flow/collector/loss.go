@@ -16,7 +16,9 @@ func (d *deliveries) add(at time.Time, more decode.Delivery) {
 	second := uint32(at.Unix())
 	s := &d[second%uint32(len(d))]
 	if s.second != second {
-		s.second, s.sent, s.received = second, 0, 0
+		s.second = second
+		s.sent = 0
+		s.received = 0
 	}
 	s.sent, s.received = s.sent+float32(more.Sent), s.received+float32(more.Received)
 }

@@ -23,7 +23,9 @@ func past(q *flow.SumQuery, s shape, prefixes []netip.Prefix, blocks []block) (*
 	for _, p := range prefixes {
 		asked.Insert(p)
 	}
-	cut, sums, timed := false, tally{}, slices.Contains(q.By, flow.Time)
+	cut := false
+	sums := tally{}
+	timed := slices.Contains(q.By, flow.Time)
 	for i := range blocks {
 		b := &blocks[i]
 		cut = cut || b.Cut
@@ -36,7 +38,10 @@ func past(q *flow.SumQuery, s shape, prefixes []netip.Prefix, blocks []block) (*
 				continue
 			}
 			r := flow.Row(c)
-			r.Packets, r.Bytes, r.Samples, r.Rate = 0, 0, 0, 0
+			r.Packets = 0
+			r.Bytes = 0
+			r.Samples = 0
+			r.Rate = 0
 			if timed {
 				r.Time = b.From.UTC().Truncate(q.Step)
 			}
@@ -44,14 +49,17 @@ func past(q *flow.SumQuery, s shape, prefixes []netip.Prefix, blocks []block) (*
 		}
 	}
 	a, err := best(q, sums)
-	if err == nil && cut && (q.Most == 0 || len(a.Rows) < q.Most) {
-		// Small sums are missing. Who gets as many rows as it takes knows that there may be more; else nothing would tell.
+	if err != nil {
+		return a, err
+	}
+	belowLimit := q.Most == 0 || len(a.Rows) < q.Most
+	if cut && belowLimit {
+		// The smallest rows were dropped. A caller that receives q.Most rows knows that there may
+		// be more, but any other caller would not notice.
 		return nil, fmt.Errorf("%w: there were more than %d sums in an hour, and the smallest are lost", flow.ErrTooLarge, maxCounted)
 	}
-	if err == nil {
-		a.Uncounted = uncounted(prefixes, blocks)
-	}
-	return a, err
+	a.Uncounted = uncounted(prefixes, blocks)
+	return a, nil
 }
 
 // uncounted returns the prefixes that one of the blocks lacks.

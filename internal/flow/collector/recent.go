@@ -98,7 +98,9 @@ func (c *Collector) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Sampl
 		return nil, flow.ErrNoFlows
 	}
 	exporters := *c.addresses.Load()
-	chosen, duplicates, volumes := flow.NewChooser[*record](q.Limit), map[uint16]bool{}, map[uint16]float64{}
+	chosen := flow.NewChooser[*record](q.Limit)
+	duplicates := map[uint16]bool{}
+	volumes := map[uint16]float64{}
 	for r := range v.toward(q.Targets) {
 		if r.duplicate != unique {
 			duplicates[r.exporter] = true

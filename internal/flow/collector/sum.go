@@ -231,7 +231,10 @@ func (t tally) add(r flow.Row, s sum) {
 func (t tally) rows() []flow.Row {
 	out := make([]flow.Row, 0, len(t))
 	for r, s := range t {
-		r.Packets, r.Bytes, r.Samples, r.Rate = s.packets, s.bytes, s.samples, s.rate
+		r.Packets = s.packets
+		r.Bytes = s.bytes
+		r.Samples = s.samples
+		r.Rate = s.rate
 		out = append(out, r)
 	}
 	return out

@@ -364,7 +364,9 @@ func (f *Flow) aboutIP() bool {
 	empty := f.Packets == 0 && f.Bytes == 0
 	unspecified := f.Source.IsUnspecified() && f.Destination.IsUnspecified()
 	mapped := f.Destination.Is4In6() // no router forwards that, but a flood may have any source
-	return f.Source.IsValid() && f.Source.BitLen() == f.Destination.BitLen() && !empty && !unspecified && !mapped
+	sameFamily := f.Source.IsValid() && f.Source.BitLen() == f.Destination.BitLen()
+	plausible := !empty && !unspecified && !mapped
+	return sameFamily && plausible
 }
 
 // emit hands on a flow with its weight.

@@ -78,7 +78,9 @@ func (d *Decoder) bound(e *exporter, f *Flow, t *times, extra uint64) {
 	if !small && (regular || next.gap > twinLag) {
 		e.timing.noteGap(next.gap)
 	}
-	if follows && e.protocol == storedProtocol && f.Duration > 0 && last.continuedBy(t) {
+	isStored := e.protocol == storedProtocol
+	continued := isStored && follows && f.Duration > 0
+	if continued && last.continuedBy(t) {
 		e.timing.subtractTotals(f, last)
 	}
 	if !d.checkDuration(e, f, t, last, next.gap) {
@@ -139,7 +141,8 @@ func (e *exporter) durationByTimer(f *Flow, gap time.Duration, regular bool) tim
 		return min(gap, maxDuration)
 	case e.active > 0:
 		return min(max(gap, e.active), maxDuration)
-	case gap > 0 && e.timing.intervalVotes.hold(): // not for a first record: the interval may be that of an application
+	case gap > 0 && e.timing.intervalVotes.hold():
+		// This does not apply to a flow's first record, because the interval may be an application's.
 		return min(max(gap, e.timing.interval), maxDuration)
 	}
 	return 0

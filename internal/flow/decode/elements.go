@@ -177,8 +177,8 @@ const reverse = 29305
 // slotOf returns the slot of an element. The enterprise is 0 for those of IANA.
 func slotOf(enterprise uint32, element uint16) slot {
 	s := elementSlots[element]
-	isTime := element == flowEndSysUpTime || element == flowStartSysUpTime ||
-		(element >= flowStartSeconds && element <= flowDurationMicroseconds)
+	isUptime := element == flowEndSysUpTime || element == flowStartSysUpTime
+	isTime := isUptime || (element >= flowStartSeconds && element <= flowDurationMicroseconds)
 	switch {
 	case enterprise == 0 && isTime:
 		return slotTime

@@ -25,7 +25,8 @@ func (e *exporter) isIptNetflow5(header []byte) bool {
 	engineType := header[20]
 	mode := header[22] >> 6
 	e.nanoseconds = e.nanoseconds || fraction >= microseconds
-	return !e.nanoseconds && fraction > 0 && engineType == 0 && mode != 0
+	sendsMicroseconds := !e.nanoseconds && fraction > 0
+	return sendsMicroseconds && engineType == 0 && mode != 0
 }
 
 // crowd has the recent flows of about one size to one network, each hashed to a bit.

@@ -28,9 +28,14 @@ func readFrame(f *Flow, protocol uint32, b []byte, length uint32) bool {
 	if seen == capture.NotIP {
 		return false
 	}
-	f.Source, f.Destination, f.Protocol, f.Bytes = p.Src, p.Dst, p.Protocol, uint64(p.Length)
+	f.Source = p.Src
+	f.Destination = p.Dst
+	f.Protocol = p.Protocol
+	f.Bytes = uint64(p.Length)
 	f.SourcePort, f.DestinationPort = capture.FlowPorts(&p)
-	f.TCPFlags, f.Fragment, f.FragmentKnown = uint8(p.TCPFlags), p.Fragment, true
+	f.TCPFlags = uint8(p.TCPFlags)
+	f.Fragment = p.Fragment
+	f.FragmentKnown = true
 	f.Unknown = capture.Unknown(&p)
 	return true
 }

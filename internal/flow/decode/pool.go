@@ -79,13 +79,15 @@ func (d *Decoder) poolFactor(e *exporter, subAgent uint32, h *sampleHeader) floa
 	samples := int32(h.sequence - p.sequence)
 	packets := int32(h.pool - p.packets)
 	drops := int32(h.drops - p.drops)
-	if late := samples <= 0 && samples > -maxReordered && packets <= 0; late && p.rate == h.rate {
+	late := samples <= 0 && samples > -maxReordered && packets <= 0
+	if late && p.rate == h.rate {
 		return 1
 	}
 	p.sequence = h.sequence
 	p.packets = h.pool
 	p.drops = h.drops
-	if p.rate != h.rate || samples <= 0 || samples > maxSkipped || packets < 0 {
+	countersReset := samples <= 0 || samples > maxSkipped || packets < 0
+	if p.rate != h.rate || countersReset {
 		p.rate = h.rate
 		p.loss = Corrector{noisy: true}
 		return 1

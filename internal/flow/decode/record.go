@@ -209,7 +209,8 @@ func (r *record) transport(f *Flow) {
 		separate := v[slotICMPType]<<8 | v[slotICMPCode]&0xff
 		f.DestinationPort = uint16(cmp.Or(separate, v[slotICMP], v[slotDestinationPort]))
 		typeAlone := p.has(slotICMPType) && !p.has(slotICMPCode)
-		if typeAlone || (!p.has(slotICMPType) && !p.has(slotICMP) && !p.has(slotDestinationPort)) {
+		noType := !p.has(slotICMPType) && !p.has(slotICMP) && !p.has(slotDestinationPort)
+		if typeAlone || noType {
 			f.Unknown = missingfields.Ports
 		}
 	case f.Protocol != tcp && f.Protocol != udp:
@@ -230,7 +231,8 @@ func (r *record) fragment(f *Flow) {
 	if !hasFlags && offset == 0 {
 		return
 	}
-	portless := (f.Protocol == tcp || f.Protocol == udp) && f.SourcePort == 0 && f.DestinationPort == 0
+	tcpOrUDP := f.Protocol == tcp || f.Protocol == udp
+	portless := tcpOrUDP && f.SourcePort == 0 && f.DestinationPort == 0
 	if portless && !r.present.has(slotFragmentOffset) && !f.Unknown.Has(missingfields.Ports) {
 		offset = 1
 	}

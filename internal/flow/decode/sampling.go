@@ -153,7 +153,8 @@ func (d *Decoder) learnRate(e *exporter, set *dataSet, r *record) {
 		return
 	}
 	clear(e.rates)
-	if known && before.port != own.port && before.port != 0 && d.roomForSampler(e) {
+	fromOtherPort := known && before.port != own.port && before.port != 0
+	if fromOtherPort && d.roomForSampler(e) {
 		shared.port = before.port
 		e.samplers[shared] = before
 	}
@@ -232,9 +233,11 @@ func (s scope) fit(flow scope) int {
 	}
 	sameLink := s.link == flow.link
 	sameTemplate := s.template == flow.template
+	coversLink := sameLink || s.link == 0
+	coversTemplate := sameTemplate || s.template == 0
 	fit := 1
-	for _, holds := range [...]bool{ // the weightiest first
-		(sameLink || s.link == 0) && (sameTemplate || s.template == 0),
+	for _, holds := range [...]bool{ // most significant criterion first
+		coversLink && coversTemplate,
 		s.version == flow.version,
 		s.domain == flow.domain, // IOS XE sends its samplers in another domain than its flows
 		s.sampler == flow.sampler,

@@ -84,7 +84,8 @@ func (d *Decoder) follow(e *exporter, key streamKey, n, records int) {
 	step := int(int32(next - s.next))
 	// Against the RFCs, some exporters number all of their domains in one series, or count records in NetFlow v9.
 	oneSeries := step > n && e.lastStream != s && sequence == e.nextSequence
-	countsRecords := key.version == 9 && step > n && (step == records || step == s.records)
+	matchesRecordCount := step == records || step == s.records
+	countsRecords := key.version == 9 && step > n && matchesRecordCount
 	switch {
 	case d.in.Unordered && len(e.waiting) > 0: // the records that overtook their template were not counted
 		s.jumped = d.now

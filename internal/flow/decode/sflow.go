@@ -210,8 +210,9 @@ func readSummary(f *Flow, b []byte) {
 func (d *Decoder) complete(e *exporter, f *Flow, summary []byte) {
 	s := Flow{Input: f.Input, Output: f.Output, Egress: f.Egress, Packets: 1, Unknown: missingfields.Length}
 	readSummary(&s, summary)
-	samePacket := s.Source == f.Source && s.Destination == f.Destination && (s.Protocol == f.Protocol || f.Unknown.Has(missingfields.Protocol))
-	if !samePacket { // it describes a tunnel's payload
+	sameProtocol := s.Protocol == f.Protocol || f.Unknown.Has(missingfields.Protocol)
+	samePacket := s.Source == f.Source && s.Destination == f.Destination && sameProtocol
+	if !samePacket { // The summary describes a tunnel's payload.
 		return
 	}
 	d.markFields(e, &s)

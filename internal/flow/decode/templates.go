@@ -140,7 +140,8 @@ func (t *template) readField(b []byte, version uint16, scope bool) (rest []byte,
 		b = b[4:]
 	}
 	switch f.length {
-	case 0: // left out, so that reading a record never takes more steps than it has octets
+	case 0:
+		// Omit empty fields, so that reading a record never takes more steps than it has octets.
 		return b, true
 	case variable:
 		t.least++
@@ -229,7 +230,8 @@ func (d *Decoder) dropOldest(e *exporter) {
 // template returns the one for a set of records, or nil.
 func (e *exporter) template(key templateKey, records []byte) *template {
 	t := e.templates[templateKey{key.anyPort(), key.id}]
-	if t != nil && t.replaced != nil && !t.fits(records) && t.replaced.fits(records) {
+	hasOldLayout := t != nil && t.replaced != nil
+	if hasOldLayout && !t.fits(records) && t.replaced.fits(records) {
 		return t.replaced
 	}
 	if t != nil && t.port == key.port {

@@ -155,7 +155,8 @@ func (s *Sampler) StratumOf(f *decode.Flow) *Stratum {
 // kindOf sorts single packets of established HTTP, HTTPS and QUIC. UDP to port 443 is left out, since it may come from an amplifier.
 func kindOf(f *decode.Flow) (kind int, web bool) {
 	const tcp, udp, http, https = 6, 17, 80, 443
-	if f.Packets != 1 || f.Rate == 0 || f.Rate > maxRate || f.Dropped {
+	usableRate := f.Rate != 0 && f.Rate <= maxRate
+	if f.Packets != 1 || !usableRate || f.Dropped {
 		return 0, false
 	}
 	size := int(min((f.Bytes+800)/1000, sizes-1)) // below 200 bytes, below 1,200, above

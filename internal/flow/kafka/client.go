@@ -72,7 +72,8 @@ func (c *Config) options() ([]kgo.Opt, error) {
 		kgo.DialTimeout(requestTimeout / 2), kgo.RequestRetries(1), kgo.MetadataMinAge(retryPause),
 		kgo.RetryBackoffFn(func(int) time.Duration { return retryPause }),
 	}
-	if c.TLS || c.CAFile != "" || c.CertFile != "" || c.KeyFile != "" {
+	hasTLSFiles := c.CAFile != "" || c.CertFile != "" || c.KeyFile != ""
+	if c.TLS || hasTLSFiles {
 		config, err := c.tlsConfig()
 		if err != nil {
 			return nil, err

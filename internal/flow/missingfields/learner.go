@@ -132,7 +132,8 @@ func (l *Learner) learnFields(r *Record) {
 func (l *Learner) Learn(r *Record) {
 	l.learnFields(r)
 	laterFragment := r.SourcePort == 0 && r.DestinationPort == 0
-	if r.Protocol != tcp || laterFragment || r.Packets == 0 || r.Unknown.Has(Length) {
+	noLength := r.Packets == 0 || r.Unknown.Has(Length)
+	if r.Protocol != tcp || laterFragment || noLength {
 		return
 	}
 	mean := int(min(MeanLength(r.Bytes, r.Packets), jumboLength))
@@ -194,16 +195,18 @@ func (l *Learner) decide() {
 	if !bounded {
 		most = MaxOverhead
 	}
+	hasBothBounds := least >= 0 && bounded
+	hasUpperBoundOnly := least < 0 && bounded
 	switch {
 	case least > most:
 		l.known = false
 	case least <= 0 && most < ethernetHeader:
 		l.settle(0)
-	case least >= 0 && bounded && (least == most || e.acks[least].confirmed()):
+	case hasBothBounds && (least == most || e.acks[least].confirmed()):
 		l.settle(least)
 	case least == 0 && e.syns[0].confirmed():
 		l.settle(0)
-	case least < 0 && bounded && e.acks[most].confirmed() && e.syns[most].confirmed():
+	case hasUpperBoundOnly && e.acks[most].confirmed() && e.syns[most].confirmed():
 		l.settle(most)
 	case int(l.overhead) < least || int(l.overhead) > most:
 		l.known = false

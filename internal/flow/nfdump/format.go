@@ -203,16 +203,32 @@ func (r *record) decode(b []byte) bool {
 		}
 		switch kind, v := u16(e), e[4:]; {
 		case kind == genericExtension && len(v) >= 48:
-			r.first, r.last, r.received, r.packets, r.bytes = int64(u64(v)), int64(u64(v[8:])), int64(u64(v[16:])), u64(v[24:]), u64(v[32:])
-			r.SrcPort, r.DstPort, r.Protocol, r.TCPFlags, r.DSCP = u16(v[40:]), u16(v[42:]), v[44], uint16(v[45]), v[47]>>2
-			r.HasPorts, r.Length, r.status = true, uint32(min(r.bytes/max(r.packets, 1), 0xffff)), v[46]
+			r.first = int64(u64(v))
+			r.last = int64(u64(v[8:]))
+			r.received = int64(u64(v[16:]))
+			r.packets = u64(v[24:])
+			r.bytes = u64(v[32:])
+			r.SrcPort = u16(v[40:])
+			r.DstPort = u16(v[42:])
+			r.Protocol = v[44]
+			r.TCPFlags = uint16(v[45])
+			r.DSCP = v[47] >> 2
+			r.HasPorts = true
+			r.Length = uint32(min(r.bytes/max(r.packets, 1), 0xffff))
+			r.status = v[46]
 			if r.Protocol == 1 || r.Protocol == 58 {
-				r.ICMPType, r.ICMPCode, r.SrcPort, r.DstPort = uint8(r.DstPort>>8), uint8(r.DstPort), 0, 0
+				r.ICMPType = uint8(r.DstPort >> 8)
+				r.ICMPCode = uint8(r.DstPort)
+				r.SrcPort = 0
+				r.DstPort = 0
 			}
 		case kind == ipv4Extension && len(v) >= 8:
 			r.Src, r.Dst = ipv4(v), ipv4(v[4:])
-		case kind == ipv6Extension && len(v) >= 32 && (!r.Dst.IsValid() || r.Dst.IsUnspecified()): // some templates have both families
-			r.Src, r.Dst = flow.Unmap(ipv6(v), ipv6(v[16:]))
+		case kind == ipv6Extension && len(v) >= 32:
+			// Some templates have fields for both families, so keep a specified IPv4 address.
+			if !r.Dst.IsValid() || r.Dst.IsUnspecified() {
+				r.Src, r.Dst = flow.Unmap(ipv6(v), ipv6(v[16:]))
+			}
 		case kind == ipv4SenderExtension && len(v) >= 4:
 			r.sender = ipv4(v)
 		case kind == ipv6SenderExtension && len(v) >= 16:
@@ -220,7 +236,9 @@ func (r *record) decode(b []byte) bool {
 		case kind == asExtension && len(v) >= 4:
 			r.sourceAS = u32(v)
 		case kind == miscExtension && len(v) >= 12:
-			r.input, r.output, r.egress = u32(v), u32(v[4:]), v[10] == 1
+			r.input = u32(v)
+			r.output = u32(v[4:])
+			r.egress = v[10] == 1
 		}
 	}
 	return true

@@ -97,7 +97,9 @@ func (s *Store) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, erro
 	}
 	out := &result.SumResult
 	for row, t := range rows {
-		row.Packets, row.Bytes, row.Samples = uint64(math.Round(t.packets)), uint64(math.Round(t.bytes)), uint64(math.Round(t.samples))
+		row.Packets = uint64(math.Round(t.packets))
+		row.Bytes = uint64(math.Round(t.bytes))
+		row.Samples = uint64(math.Round(t.samples))
 		if !t.unrated {
 			row.Rate = t.rate
 		}
@@ -127,7 +129,9 @@ func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, 
 	if err := q.Check(); err != nil {
 		return nil, err
 	}
-	records, vantages, seen := make([]flow.Record, q.Limit), make([]flow.ObservationPoint, q.Limit), 0
+	records := make([]flow.Record, q.Limit)
+	vantages := make([]flow.ObservationPoint, q.Limit)
+	seen := 0
 	result, err := s.scan(ctx, q.AsQuestion(), func(r *record, at flow.ObservationPoint, when time.Time, part float64) {
 		i := seen
 		if seen++; i >= q.Limit {

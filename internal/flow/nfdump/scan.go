@@ -40,7 +40,10 @@ func (s *Store) scan(ctx context.Context, q flow.SumQuery, each func(r *record, 
 	found, duplicates := false, make(map[string]bool)
 	covered := make(map[string]time.Duration)
 	for _, run := range runs {
-		exporter, from, to, finished := filepath.Base(run.dir), latest(q.From, run.from), earliest(until, run.to), run.to.Before(time.Now())
+		exporter := filepath.Base(run.dir)
+		from := latest(q.From, run.from)
+		to := earliest(until, run.to)
+		finished := run.to.Before(time.Now())
 		start := to // of the time that the file covers
 		if !run.first {
 			start = from

@@ -60,7 +60,8 @@ func rates(before, after decode.Counters, interval time.Duration) *pb.PortLoad {
 	hasDiscards := before.HasDiscards && after.HasDiscards
 	discards := float64(after.Discards - before.Discards)
 	restarted := after.Sequence < before.Sequence || after.Index != before.Index
-	cleared := after.Octets < before.Octets || packets*shortestPacket > octets || (hasDiscards && discards > math.MaxInt32)
+	discardsCleared := hasDiscards && discards > math.MaxInt32
+	cleared := after.Octets < before.Octets || packets*shortestPacket > octets || discardsCleared
 	bits := 8 * (octets + preambleAndGap*packets) / interval.Seconds()
 	tooFast := after.Speed > 0 && bits > maxUtilization*float64(after.Speed)
 	if restarted || cleared || tooFast {
