@@ -2,5 +2,6 @@ package flow
 
 import "errors"
 
-// ErrDamaged is wrapped when a stored file cannot be decoded. Retrying does not help; queries for other times are not affected.
+// ErrDamaged is wrapped by errors about a stored file that cannot be decoded. Retrying does not
+// help, but queries for other periods are not affected.
 var ErrDamaged = errors.New("damaged flow file")

@@ -1,5 +1,10 @@
-// Package flow asks where the operator keeps flow records how much traffic there was. It owns the question and the answer. Each kind of
-// store has a package below that implements Store.
+// Package flow defines the queries that tidegate sends to a store of flow records, and their
+// results. A Store answers a SumQuery with traffic totals. A store may also implement Sampler
+// (individual records), Live (coverage of the most recent traffic) and Learner (a detector's
+// baseline).
+//
+// The subpackages clickhouse, collector and nfdump implement these interfaces. The main callers are
+// internal/impact, internal/incident/analyzer and the monitors linkusage and upstream.
 package flow
 
 import (
@@ -13,61 +18,72 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// Store adds up flow records.
+// Store computes traffic totals from flow records.
 type Store interface {
-	// Sum adds up what the question asks for. It returns the whole answer or an error, never a part of an answer.
+	// Sum returns the traffic totals of the flows that q selects. It returns either a complete
+	// result or an error, never a partial result.
 	Sum(ctx context.Context, q SumQuery) (*SumResult, error)
 }
 
 var (
-	// ErrTooLarge is returned when an answer has more than MaxRows rows. Ask for fewer columns, a shorter time, or the most only.
+	// ErrTooLarge is returned when a result would have more than MaxRows rows. The caller can group
+	// by fewer columns, query a shorter period, or set SumQuery.Most.
 	ErrTooLarge = errors.New("the answer has too many rows")
-	// ErrNoFlows is returned when the store has no flow at all of that time, from any exporter: then no match means nothing.
+	// ErrNoFlows is returned when the store has no flows from any exporter for the queried period.
+	// In that case an empty result would not prove that there was no matching traffic.
 	ErrNoFlows = errors.New("the store has no flows of that time")
 )
 
-// MaxRows is how many rows an answer may have, so that its memory is bounded.
+// MaxRows is the maximum number of rows in a SumResult. It bounds the result's memory.
 const MaxRows = 500_000
 
-// SumQuery is about the flows that matched one of some rules, in some time.
+// SumQuery requests the traffic totals of the flows that match some FlowSpec matches in a period.
 type SumQuery struct {
-	// From is the first moment, To the first that does not count any more.
+	// From and To delimit the queried period. From is inclusive and To is exclusive.
 	From, To time.Time
-	// Where takes a flow that is in at least one of the matches, once. Empty: all flows. There may be thousands, equal but for the prefix.
-	// A packet length is compared with the mean length of the flow's packets; TCP flags match if one of the packets can have had them.
+	// Where selects the flows that match at least one of its elements, and counts each flow once.
+	// An empty list selects all flows. The list may hold thousands of matches that differ only in
+	// their prefix.
+	//
+	// A packet length is compared with the mean length of the flow's packets. TCP flags match if
+	// one of the flow's packets could have had them.
 	Where []flowspec.Match
-	// By is what the sums are separated by; empty: one row, of zeros if nothing matched.
+	// By lists the columns by which the totals are grouped. If it is empty, the result has a single
+	// row, which is zero if no flow matched.
 	By []Column
-	// Step is how long a row's time is, with the column Time. Whole minutes, hours or days in UTC.
+	// Step is the period that one row covers if By includes Time. It must be whole minutes, hours
+	// or days, and steps are aligned in UTC.
 	Step time.Duration
-	// Most is how many rows are returned, those with the most bytes first; the rest is left out. 0: all, or ErrTooLarge.
+	// Most limits the result to this number of rows, keeping those with the most bytes. If it is 0,
+	// the store returns all rows or fails with ErrTooLarge.
 	Most int
 }
 
-// Column is what flow records can be told apart by.
+// Column identifies a property of flow records by which a SumQuery can group its totals.
 type Column uint8
 
-// The columns.
+// The columns by which a SumQuery can group flows.
 const (
-	Time        Column = iota + 1 // when the step began in which the flow was received
-	Source                        // addresses
-	Destination                   //
-	Protocol                      // number
-	SourcePort                    //
+	Time        Column = iota + 1 // start of the step of receipt
+	Source                        // source address
+	Destination                   // destination address
+	Protocol                      // IP protocol number
+	SourcePort
 	DestinationPort
-	TCPFlags // all flags of the flow's packets, in one octet
-	Exporter // the router that reported the flow, by the name that the store knows it by, or else by its address
-	Input    // names of interfaces of the exporter, or their numbers
+	TCPFlags // union of the packets' TCP flags
+	Exporter // router name, or else its address
+	Input    // input interface name or number
 	Output
-	// SourceService and DestinationService are the ports, with 0 for each port that IsService does not know: rows are not separated by the
-	// ports that clients choose.
+	// SourceService and DestinationService are the source and destination port, with 0 in place of
+	// each port for which IsService is false. This keeps ephemeral client ports from creating
+	// separate rows.
 	SourceService
 	DestinationService
 	// DestinationNet is the /24 or /48 of the destination.
 	DestinationNet
 )
 
-// ServicePorts returns the ports by which most services are found, ascending.
+// ServicePorts returns the well-known ports of common services, in ascending order.
 func ServicePorts() []uint16 {
 	return []uint16{
 		20, 21, 22, 23, 25, 49, 53, 80, 110, 123, 143, 161, 162, 179, 389, 443, 445, 465, 500, 514, 554, 587, 636, 646, 853, 873, 990, 993, 995,
@@ -82,48 +98,60 @@ func IsService(port uint16) bool {
 	return found
 }
 
-// SumResult is what a store knows.
+// SumResult holds the traffic totals that a Store returns for a SumQuery.
 type SumResult struct {
-	Rows []Row // the most bytes first
-	// Until is up to when the store has flows, if that is before the question's To: some write a file every five minutes. Else it is zero.
+	Rows []Row // sorted by bytes, descending
+	// Until is the time at which the store's data ends, if that is before the query's To, and zero
+	// otherwise. Some stores lag because they write a file every five minutes.
 	Until time.Time
-	// Missing is how much of the period before Until the store has no flows of, as after its start. Rates are for the rest.
+	// Missing is the length of the queried time before Until for which the store has no flows, for
+	// example because it had just started. Rates must be computed over the remaining time.
 	Missing time.Duration `json:",omitzero"`
-	// Unknown is what the store does not record. Where a match asks for it, the flow was taken as if it matched, so that sums are the
-	// most that it can have been; rows are not separated by it.
+	// Unknown lists the queried properties that the store does not record. A condition on such a
+	// property is treated as met, so the totals are upper bounds. Rows are not grouped by such a
+	// property.
 	Unknown []Unknown
-	// Spread is the longest time over which flows were taken as evenly spread, since the store does not know when in it they came; 0: none were.
+	// Spread is the longest period over which the store distributed flows evenly because it does
+	// not know when they arrived within that period. It is 0 if no flows were distributed.
 	Spread time.Duration
-	// Duplicates names the exporters whose flows were left out, wholly or partly, because the same traffic was sampled twice.
+	// Duplicates names the exporters whose flows were left out, wholly or partly, because the same
+	// traffic was sampled twice.
 	Duplicates []string `json:",omitempty"`
 	// Uncounted are the queried prefixes that the store did not count during some of the period.
 	Uncounted []netip.Prefix `json:",omitempty"`
 }
 
-// DuplicatesNote words Answer.Duplicates for an operator.
+// DuplicatesNote returns a sentence that explains SumResult.Duplicates to an operator.
 func DuplicatesNote(exporters []string) string {
 	return "some traffic is sampled twice and counted once: duplicates from " + strings.Join(exporters, ", ") + " are left out"
 }
 
-// Unknown is a property of flows that a store does not record.
+// Unknown identifies a column or a FlowSpec component that a store does not record.
 type Unknown struct {
-	Column    Column                 // 0: none
-	Component flowspec.ComponentType // 0: none
+	Column    Column                 // 0 if Component is set
+	Component flowspec.ComponentType // 0 if Column is set
 }
 
-// Row is the sum of some flows. Only the columns of the question have a value.
+// Row holds the traffic totals of one group of flows. Of the key fields, only those for the columns
+// in SumQuery.By are set.
 type Row struct {
-	Time                        time.Time
-	Source, Destination         netip.Addr // IPv4 addresses are 4 octets long; with the column DestinationNet the first address of the net
-	Protocol                    uint8
-	SourcePort, DestinationPort uint16 // with the columns SourceService and DestinationService, too
+	Time time.Time
+	// Source and Destination hold IPv4 addresses in their 4-octet form. For the column
+	// DestinationNet, Destination is the first address of the network.
+	Source, Destination netip.Addr
+	Protocol            uint8
+	// SourcePort and DestinationPort also hold the columns SourceService and DestinationService.
+	SourcePort, DestinationPort uint16
 	TCPFlags                    uint8
 	Exporter, Input, Output     string
 
-	// Packets and Bytes are estimates of all traffic: what was sampled, times the sampling rate.
+	// Packets and Bytes estimate the total traffic: the sampled counts multiplied by the sampling
+	// rate.
 	Packets, Bytes uint64
-	// Samples is how many packets were sampled, at least. An estimate from few samples is rough.
+	// Samples is a lower bound of the number of sampled packets. An estimate from few samples is
+	// imprecise.
 	Samples uint64
-	// Rate is the largest sampling rate of the flows, 1:Rate. 0: some exporter did not say, and the estimates are too small.
+	// Rate is the largest sampling rate among the flows (one in Rate packets). It is 0 if an
+	// exporter did not report its rate, in which case the estimates are too low.
 	Rate uint64
 }

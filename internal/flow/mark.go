@@ -2,11 +2,15 @@ package flow
 
 import "github.com/tidegate/tidegate/internal/flow/missingfields"
 
-// Origin tells apart the exporters and input interfaces of records. The numbers mean nothing else.
+// Origin identifies the exporter and the input interface of a record. The values are opaque and are
+// only compared for equality.
 type Origin struct{ Exporter, Input uint64 }
 
-// MarkUnknown sets Unknown and LengthSlack of stored records, and corrects their Bytes, by what the records themselves show about their
-// exporters. Origins has one entry for each record; without any, all are taken for those of one interface.
+// MarkUnknown sets Unknown and LengthSlack of stored records, and removes link-layer overhead from
+// their Bytes. It infers from the records themselves which fields each exporter measures.
+//
+// The slice origins has one entry for each record. If it is nil, all records are treated as coming
+// from one interface.
 func MarkUnknown(records []Record, origins []Origin) {
 	if origins == nil {
 		origins = make([]Origin, len(records))

@@ -5,18 +5,21 @@ import (
 	"slices"
 )
 
-// Volume combines bytes and packets into one measure, so that a flood of small packets is large too.
+// Volume combines bytes and packets into one measure of traffic. Each packet adds 500 bytes, so
+// that a flood of small packets also has a large volume.
 func Volume(bytes, packets float64) float64 { return bytes + 500*packets }
 
-// Bin is the traffic of one step of a time series.
+// Bin holds the traffic of one step of a time series.
 type Bin struct {
 	Volume  float64
 	Samples float64 // sampled packets
 }
 
-// Onset returns the index from which the traffic is at least twice as high as before, or 0 if there is no such rise.
+// Onset returns the index of the bin from which the traffic is at least twice as high as before, or
+// 0 if there is no such rise.
 func Onset(bins []Bin) int {
-	// Leading silence may only mean that the exporter started late, so a rise after it takes precedence.
+	// Leading empty bins may only mean that the exporter started late, so a later rise takes
+	// precedence.
 	first := max(slices.IndexFunc(bins, func(b Bin) bool { return b.Volume > 0 }), 0)
 	if i := changePoint(bins[first:]); i > 0 {
 		return first + i
@@ -24,7 +27,8 @@ func Onset(bins []Bin) int {
 	return changePoint(bins)
 }
 
-// changePoint finds the most likely step up in the rate of a Poisson process, and checks that it is significant.
+// changePoint returns the index of the most likely upward step in the rate of a Poisson process. It
+// returns 0 if there is no significant step.
 func changePoint(bins []Bin) int {
 	const minSamples, minRise = 30, 2
 	n, sums := len(bins), make([]float64, len(bins)+1)

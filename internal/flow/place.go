@@ -5,22 +5,27 @@ import (
 	"strings"
 )
 
-// Place is an interface of a router, under one name whoever names it. Make one with PlaceOf; the zero value is none.
+// Place identifies a router interface by normalized names, so that different spellings compare
+// equal. Create one with PlaceOf. The zero value identifies no interface.
 type Place struct{ Router, Interface string }
 
-// PlaceOf returns the place by the names that a store or a document has for it: GigabitEthernet0/0/1 of pe1.example.net is Gi0/0/1 of PE1.
+// PlaceOf returns the Place for the router and interface names used by a flow store or a document.
+// For example, GigabitEthernet0/0/1 on pe1.example.net and Gi0/0/1 on PE1 yield the same Place.
 func PlaceOf(router, iface string) Place {
 	if _, err := netip.ParseAddr(router); err != nil {
 		router, _, _ = strings.Cut(router, ".")
 	}
-	iface = strings.TrimSuffix(strings.ToLower(iface), ".0") // Junos' unit 0 is the port
+	// On Junos, unit 0 is equivalent to the port itself.
+	iface = strings.TrimSuffix(strings.ToLower(iface), ".0")
 	if number := strings.IndexAny(iface, "0123456789"); number > 2 {
 		iface = abbreviate(iface[:number]) + iface[number:]
 	}
 	return Place{Router: strings.ToLower(router), Interface: iface}
 }
 
-// abbreviate shortens a vendor's interface type, or a prefix of one. Other names stay whole: transit0 is not trunk0.
+// abbreviateInterfaceType returns the two-letter abbreviation of a vendor's interface type, or of a
+// prefix of such a type. It does not shorten other names, so that transit0 and trunk0 stay
+// distinct.
 func abbreviate(kind string) string {
 	for _, t := range [...]struct{ long, short string }{
 		{"ethernet", "et"},

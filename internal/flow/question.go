@@ -11,7 +11,7 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// Check reports what is wrong with a question: a mistake of ours, not of an operator.
+// Check validates the query. An error indicates a bug in the caller, not a mistake by an operator.
 func (q SumQuery) Check() error {
 	if !q.From.Before(q.To) {
 		return fmt.Errorf("cannot ask for flows from %s to %s: the end must be after the start", q.From.UTC().Format(time.RFC3339), q.To.UTC().Format(time.RFC3339))
@@ -46,7 +46,7 @@ func isValidStep(step time.Duration) bool {
 	return 24*time.Hour%step == 0 || step%(24*time.Hour) == 0
 }
 
-// Rows returns how many rows the answer may have.
+// Rows returns the maximum number of rows in the query's result.
 func (q SumQuery) Rows() int {
 	if q.Most == 0 || q.Most > MaxRows {
 		return MaxRows
@@ -54,14 +54,19 @@ func (q SumQuery) Rows() int {
 	return q.Most
 }
 
-// Group is matches that differ in one prefix only, which stores look up at once instead of one by one.
+// Group combines matches that differ only in one prefix. A store looks up all prefixes of a group
+// at once, instead of evaluating the matches one by one.
 type Group struct {
-	Of       flowspec.ComponentType // what Prefixes are: destinations or sources; 0: there are none
-	Prefixes []netip.Prefix         // ascending, in as few as possible
-	Rest     flowspec.Match         // what all of the matches have in common; it may have no component
+	// Of is the component type of Prefixes: destination or source prefix. It is 0 if the group has
+	// no prefixes.
+	Of       flowspec.ComponentType
+	Prefixes []netip.Prefix // minimal list, in ascending order
+	// Common holds the components that all matches of the group share. It may have none.
+	Rest flowspec.Match
 }
 
-// Groups puts matches together. A flow is in one of the matches if and only if it is in one of the groups.
+// Groups combines matches by destination or by source prefix, whichever yields fewer groups. A flow
+// matches one of the groups if and only if it matches one of the matches.
 func Groups(where []flowspec.Match) []Group {
 	byDestination := groups(where, flowspec.DestinationPrefix, flowspec.SourcePrefix)
 	bySource := groups(where, flowspec.SourcePrefix, flowspec.DestinationPrefix)
@@ -71,7 +76,9 @@ func Groups(where []flowspec.Match) []Group {
 	return byDestination
 }
 
-// groups takes out of each match the prefix of type first, or else that of type second.
+// groupByPrefix groups the matches that are equal after one prefix is removed from each. It removes
+// the prefix of type first, or else the prefix of type second. Prefixes with an offset are not
+// removed.
 func groups(where []flowspec.Match, first, second flowspec.ComponentType) []Group {
 	type key struct {
 		of   flowspec.ComponentType

@@ -2,19 +2,20 @@ package flow
 
 import "math/rand/v2"
 
-// Chooser keeps a uniform random sample of the items added to it. The same input gives the same sample.
+// Chooser keeps a uniform random sample of the items added to it (reservoir sampling). Its seed is
+// fixed, so the same input yields the same sample.
 type Chooser[T any] struct {
 	limit, seen int
 	items       []T
 	random      *rand.Rand
 }
 
-// NewChooser returns a chooser of at most limit items.
+// NewChooser returns a Chooser that keeps at most limit items.
 func NewChooser[T any](limit int) *Chooser[T] {
 	return &Chooser[T]{limit: limit, random: rand.New(rand.NewPCG(1, 1))}
 }
 
-// Add offers an item.
+// Add offers an item for inclusion in the sample.
 func (c *Chooser[T]) Add(item T) {
 	if c.seen++; c.seen <= c.limit {
 		c.items = append(c.items, item)
@@ -23,7 +24,8 @@ func (c *Chooser[T]) Add(item T) {
 	}
 }
 
-// Take returns the sample and how many items each stands for, and empties the chooser.
+// Take returns the sample and resets the Chooser. The weight is the number of added items that each
+// returned item represents.
 func (c *Chooser[T]) Take() (items []T, weight float64) {
 	items = c.items
 	weight = float64(c.seen) / float64(max(len(items), 1))
@@ -31,13 +33,14 @@ func (c *Chooser[T]) Take() (items []T, weight float64) {
 	return items, weight
 }
 
-// Reservoir is a Chooser of records.
+// Reservoir keeps a uniform random sample of flow records.
 type Reservoir struct{ *Chooser[Record] }
 
-// NewReservoir returns a reservoir of at most limit records.
+// NewReservoir returns a Reservoir that keeps at most limit records.
 func NewReservoir(limit int) *Reservoir { return &Reservoir{NewChooser[Record](limit)} }
 
-// Records returns the sample, weighted to stand for all records, and empties the reservoir.
+// Records returns the sample and resets the Reservoir. It scales the records' weights so that they
+// represent all added records.
 func (r *Reservoir) Records() []Record {
 	out, weight := r.Take()
 	for i := range out {

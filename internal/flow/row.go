@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// Project returns the key by which a query groups the row: the given columns, without the figures.
+// Project returns the key under which a query groups r: a Row in which only the given columns are
+// set and the counters are zero.
 func (r *Row) Project(by []Column, step time.Duration) (out Row) {
 	for _, c := range by {
 		switch c {
@@ -40,7 +41,7 @@ func (r *Row) Project(by []Column, step time.Duration) (out Row) {
 	return out
 }
 
-// Network returns the /24 or /48 of an address.
+// Network returns the /24 (IPv4) or /48 (IPv6) that contains a.
 func Network(a netip.Addr) netip.Prefix {
 	if a.Is6() {
 		return netip.PrefixFrom(a, 48).Masked()
@@ -48,6 +49,7 @@ func Network(a netip.Addr) netip.Prefix {
 	return netip.PrefixFrom(a, 24).Masked()
 }
 
+// servicePort returns p if it is one of ServicePorts, and 0 otherwise.
 func servicePort(p uint16) uint16 {
 	if IsService(p) {
 		return p

@@ -12,26 +12,34 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
-// MaxSamples is the highest limit of a SampleQuery.
+// MaxSamples is the maximum value of SampleQuery.Limit.
 const MaxSamples = 50_000
 
-// Sampler is a store that returns single flow records, from which attack signatures are derived.
+// Sampler is implemented by stores that can return individual flow records, from which attack
+// signatures are derived.
 type Sampler interface {
-	// Sample returns ErrNoFlows if the store has no flows of that period to any destination.
+	// Sample returns the records that q selects. It returns ErrNoFlows if the store has no flows to
+	// any destination in the queried period.
 	Sample(ctx context.Context, q SampleQuery) (*Samples, error)
 }
 
-// Learner is a store with a detector, which knows the usual traffic from before the store's oldest flow.
+// Learner is implemented by stores that run a detector. The detector's baseline describes the
+// normal traffic from before the store's oldest flow.
 type Learner interface {
-	// Learned returns ErrNoFlows if nothing is learned about the targets. The period says only how long the records stand for.
+	// Learned returns the baseline of the targets as flow records, or ErrNoFlows if none has been
+	// learned. Only the length of the result's period is meaningful: it is the duration that the
+	// records represent.
 	Learned(ctx context.Context, targets []netip.Prefix) (*Samples, error)
 }
 
-// SampleQuery selects the records to some targets that were received in [From, To).
+// SampleQuery selects the records that were received in [From, To) and whose destination is in one
+// of Targets.
 type SampleQuery struct {
 	From, To time.Time
 	Targets  []netip.Prefix
-	Limit    int // if there are more records, about this many are chosen at random
+	// Limit is the approximate number of records that the store selects at random if more records
+	// match.
+	Limit int
 }
 
 // Check validates the query.
@@ -50,20 +58,25 @@ func (q SampleQuery) Check() error {
 // Samples is the result of a SampleQuery.
 type Samples struct {
 	Records []Record
-	// From and To are the period that the records cover. It differs from the query's if the store began later, lags, or reads whole files.
+	// From and To delimit the period that the records cover. It differs from the queried period if
+	// the store started later, lags behind, or reads whole files.
 	From, To time.Time
-	// Duplicates is as in Answer.
+	// Duplicates has the same meaning as SumResult.Duplicates.
 	Duplicates []string
-	// Silent names exporters that sent records to the targets until some minutes ago, and nothing at all since. Only our collector knows.
+	// Silent names the exporters that reported traffic to the targets until a few minutes ago and
+	// have sent nothing since. Only tidegate's own collector sets it.
 	Silent []string `json:",omitempty"`
-	// Lost is the share of the traffic whose datagrams were lost. The records' rates make up for sustained loss, but only as an estimate.
-	// Only our collector knows, of its last two minutes.
+	// Lost is the fraction of the traffic whose export datagrams were lost. The records' rates
+	// compensate for sustained loss, but only approximately. Only tidegate's own collector sets it,
+	// and only for its last two minutes.
 	Lost float64 `json:",omitzero"`
-	// Marked says that a collector has set the records' Unknown and LengthSlack. Older ones do not.
+	// Marked is true if the collector has set Unknown and LengthSlack in the records. Older
+	// collectors do not set them.
 	Marked bool `json:",omitzero"`
 }
 
-// MaxLost is the Samples.Lost up to which an estimate is good. Sampling takes the rest of its tolerance of 10 points.
+// MaxLost is the highest value of Samples.Lost at which an estimate is still reliable. An estimate
+// has a tolerance of 10 percentage points, and sampling error uses the rest of it.
 const MaxLost = 0.05
 
 // Bins returns the records as a time series of n equal steps.
@@ -78,12 +91,12 @@ func (s *Samples) Bins(n int) []Bin {
 	return bins
 }
 
-// BinOf returns the index of a record in Bins(n).
+// BinOf returns the index of the bin in Bins(n) that contains r.
 func (s *Samples) BinOf(r *Record, n int) int {
 	return min(max(int(float64(n)*float64(r.Time.Sub(s.From))/float64(max(s.To.Sub(s.From), 1))), 0), n-1)
 }
 
-// Onset returns when the traffic rose steeply, or zero.
+// Onset returns the time at which the traffic rose steeply, or the zero time if it did not.
 func (s *Samples) Onset() (at time.Time) {
 	n := min(max(int(s.To.Sub(s.From)/time.Second), 1), 7200)
 	bin := Onset(s.Bins(n))
@@ -97,7 +110,8 @@ func (s *Samples) Onset() (at time.Time) {
 	return at
 }
 
-// Interval returns the duration, in whole seconds, that the records of 80 % of the traffic do not exceed.
+// Interval returns the 80th percentile of the records' durations, weighted by volume and rounded to
+// whole seconds.
 func (s *Samples) Interval() time.Duration {
 	volumes, rest := map[time.Duration]float64{}, 0.0
 	for i := range s.Records {
@@ -115,57 +129,77 @@ func (s *Samples) Interval() time.Duration {
 
 // Record is a sampled packet or a flow record.
 type Record struct {
-	Time                        time.Time            // of receipt, or else the end of the flow
-	Duration                    time.Duration        `json:",omitzero"`
-	Source, Destination         netip.Addr           // see Unmap
-	Protocol, TCPFlags          uint8                `json:",omitzero"`
-	SourcePort, DestinationPort uint16               // for ICMP, the destination port is 256*type + code
-	Fragment                    uint8                `json:",omitzero"` // see flowspec.FragmentBits
-	FragmentKnown               bool                 `json:",omitzero"`
-	Packets, Bytes              uint64               // as sampled, not scaled; bytes of IP
-	Rate                        uint64               // one in Rate packets was sampled; 0 if unknown
-	Weight                      float64              // how many records this one stands for; 1 if none was left out
-	Status                      Status               `json:",omitzero"`
-	Unknown                     missingfields.Fields `json:",omitzero"` // what was not measured
-	LengthSlack                 uint8                `json:",omitzero"` // by how many octets a packet may be shorter than Bytes says
-	Exporter                    netip.Addr           `json:",omitzero"` // invalid if the store does not say
-	Input                       uint32               `json:",omitzero"` // the exporter's ifIndex; 0 if unknown
-	SourceAS                    uint32               `json:",omitzero"` // as exported, which may be the neighbour's AS; 0 if unknown
+	// Time is when the record was received or, if that is unknown, when the flow ended.
+	Time                time.Time
+	Duration            time.Duration `json:",omitzero"`
+	Source, Destination netip.Addr    // normalized as by Unmap
+	Protocol, TCPFlags  uint8         `json:",omitzero"`
+	// SourcePort and DestinationPort are the transport ports. For ICMP, DestinationPort is
+	// 256*type + code.
+	SourcePort, DestinationPort uint16
+	Fragment                    uint8 `json:",omitzero"` // see flowspec.FragmentBits
+	FragmentKnown               bool  `json:",omitzero"`
+	// Packets and Bytes are the sampled counts, not multiplied by Rate. Bytes counts IP packet
+	// lengths.
+	Packets, Bytes uint64
+	// Rate is the sampling rate (one in Rate packets), or 0 if it is unknown.
+	Rate uint64
+	// Weight is the number of original records that this record represents. It is 1 if no record
+	// was left out.
+	Weight float64
+	Status Status `json:",omitzero"`
+	// Fields that were not measured.
+	Unknown missingfields.Fields `json:",omitzero"`
+	// LengthSlack is the number of octets by which a packet may be shorter than Bytes implies.
+	LengthSlack uint8      `json:",omitzero"`
+	Exporter    netip.Addr `json:",omitzero"` // invalid if unknown
+	// Input ifIndex; 0 if unknown.
+	Input uint32 `json:",omitzero"`
+	// SourceAS is the source AS as exported, which may be the neighbouring AS instead of the
+	// origin. It is 0 if unknown.
+	SourceAS uint32 `json:",omitzero"`
 }
 
-// Status says what the exporter did with the packets of a record. Zero is unknown.
+// Status indicates whether the exporter forwarded or dropped the packets of a record. Zero means
+// unknown.
 type Status uint8
 
-// The statuses, numbered as in forwardingStatus (RFC 7270 section 4.12).
+// The values of Status are those of the IPFIX element forwardingStatus (RFC 7270 section 4.12).
 const (
 	Forwarded Status = 1
 	Dropped   Status = 2
 )
 
-// StatusOf reads a forwardingStatus, whose lower six bits are a reason code.
+// StatusOf returns the Status in a forwardingStatus value, ignoring the reason code in its lower
+// six bits.
 func StatusOf(forwardingStatus uint8) Status { return Status(forwardingStatus >> 6) }
 
-// Volume returns the traffic that the record stands for.
+// Volume returns the traffic volume that r represents, scaled by its sampling rate and weight.
 func (r *Record) Volume() float64 {
 	return Volume(float64(r.Bytes), float64(r.Packets)) * float64(max(r.Rate, 1)) * r.Weight
 }
 
-// Live is a store that is up to date and exact to the second.
+// Live is implemented by stores whose data is up to date and has a resolution of one second.
 type Live interface {
-	// Coverage returns errors.ErrUnsupported if the store turns out to keep whole minutes only.
+	// Coverage returns the periods for which the store yields correct rates for the targets. It
+	// returns errors.ErrUnsupported if the store turns out to keep only whole minutes.
 	Coverage(ctx context.Context, targets []netip.Prefix) (Coverage, error)
 }
 
-// Coverage says for which periods a Live store gives correct rates.
+// Coverage describes the periods for which a Live store yields correct rates.
 type Coverage struct {
-	Since time.Time // the store has no earlier flows
-	// Interval is how often the traffic to the targets is exported, such as the active timeout. A shorter period gives a wrong rate.
+	Since time.Time // start of the store's data
+	// Interval is the period at which the traffic to the targets is exported, such as the active
+	// timeout. A query for a shorter period yields a wrong rate.
 	Interval time.Duration
-	Onset    time.Time // of a recent steep rise in the traffic to the targets; zero if there is none
+	// Onset is the time of a recent steep rise in the traffic to the targets, or zero if there was
+	// none.
+	Onset time.Time
 }
 
-// Unmap returns the addresses of a stored flow in the family of its destination. Stores write IPv4 as ::ffff:192.0.2.1, and an IPv6
-// packet may claim to come from there.
+// Unmap converts the IPv4-mapped addresses of a stored flow to IPv4, since stores write IPv4 as
+// ::ffff:192.0.2.1. It leaves the source unchanged if the destination is IPv6, because an IPv6
+// packet may carry a forged IPv4-mapped source.
 func Unmap(source, destination netip.Addr) (netip.Addr, netip.Addr) {
 	destination = destination.Unmap()
 	if destination.Is6() {

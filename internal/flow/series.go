@@ -10,23 +10,27 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// ObservationPoint is where a store saw a flow: an input interface of an exporter.
+// ObservationPoint identifies where a flow was sampled: an input interface of an exporter (RFC
+// 7011).
 type ObservationPoint struct{ Exporter, Input string }
 
-// Series finds the vantages that sample the same traffic one after the other, from stored records. Two are in series if a fifth of the
-// recurring 5-tuples of either also appear at the other.
+// SeriesDetector uses stored records to find observation points that are in series, meaning that
+// they sample the same traffic one after the other. Two points are in series if at least a fifth of
+// the recurring 5-tuples at one point also appear at the other.
 type Series struct {
 	Bytes     map[ObservationPoint]uint64
 	recurring map[ObservationPoint]uint64
 	shared    map[[2]ObservationPoint]uint64
 }
 
-// NewSeries returns an empty Series.
+// NewSeriesDetector returns an empty SeriesDetector.
 func NewSeries() *Series {
 	return &Series{make(map[ObservationPoint]uint64), make(map[ObservationPoint]uint64), make(map[[2]ObservationPoint]uint64)}
 }
 
-// Add counts 5-tuples that were sampled at least twice at one vantage, and also seen at another. Count each for the vantage itself too.
+// Add counts 5-tuples that were sampled at least twice at the point at, and were also seen at the
+// point other. The caller must also add each such 5-tuple with other equal to at, which yields the
+// total for that point.
 func (s *Series) Add(at, also ObservationPoint, tuples uint64) {
 	if at == also {
 		s.recurring[at] += tuples
@@ -35,7 +39,9 @@ func (s *Series) Add(at, also ObservationPoint, tuples uint64) {
 	}
 }
 
-// Copies returns the vantages to leave out. Of those in series, the side with more bytes stays: one router, or the sum of those that feed it.
+// Duplicates returns the observation points whose records must be excluded so that traffic counts
+// once. Among points in series it keeps the side with more bytes, which is either one router or all
+// the routers that feed it.
 func (s *Series) Copies() map[ObservationPoint]bool {
 	linked := make(map[ObservationPoint][]ObservationPoint)
 	for pair, tuples := range s.shared {
@@ -46,7 +52,8 @@ func (s *Series) Copies() map[ObservationPoint]bool {
 	order := slices.SortedFunc(maps.Keys(linked), func(a, b ObservationPoint) int {
 		return cmp.Or(cmp.Compare(s.Bytes[b], s.Bytes[a]), cmp.Compare(a.Exporter, b.Exporter), cmp.Compare(a.Input, b.Input))
 	})
-	// keep counts the preferred vantages, then the largest others, except those in series with one that is counted.
+	// keep selects the preferred points and then the others in descending order of bytes. It skips
+	// each point that is in series with a selected one.
 	keep := func(preferred []ObservationPoint) (kept []ObservationPoint, copies map[ObservationPoint]bool, bytes uint64) {
 		copies = make(map[ObservationPoint]bool)
 		counted := make(map[ObservationPoint]bool)
@@ -74,14 +81,17 @@ func (s *Series) Copies() map[ObservationPoint]bool {
 	return copies
 }
 
-// Destinations returns the destination prefixes of a question as matches: the traffic by which a store finds vantages in series.
-// It returns nil if every exporter's own view is wanted, or if a match has no destination.
+// Destinations returns one match for each destination prefix of q. A store uses the traffic to
+// these prefixes to find observation points in series. It returns nil if q needs each exporter's
+// own view, if q groups an hour or more by destination, or if a match has no destination prefix.
 func (q SumQuery) Destinations() []flowspec.Match {
 	if slices.ContainsFunc(q.By, func(c Column) bool { return c == Exporter || c == Input || c == Output }) {
 		return nil
 	}
 	if q.To.Sub(q.From) >= time.Hour && (slices.Contains(q.By, Destination) || slices.Contains(q.By, DestinationNet)) {
-		return nil // the link ledger: no one set of vantages sees all of its destinations, and it must miss none
+		// This is a query for the link usage ledger. No single set of observation points sees all
+		// of its destinations, and it must not miss any.
+		return nil
 	}
 	var out []flowspec.Match
 	for _, m := range q.Where {
@@ -94,7 +104,7 @@ func (q SumQuery) Destinations() []flowspec.Match {
 	return out
 }
 
-// AsQuestion returns the question for the sum of the records that the query selects.
+// AsSumQuery returns the SumQuery that selects the same records as q.
 func (q SampleQuery) AsQuestion() SumQuery {
 	out := SumQuery{From: q.From, To: q.To}
 	for _, p := range q.Targets {

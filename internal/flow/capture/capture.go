@@ -1,5 +1,9 @@
-// Package capture reads packets from pcap and pcapng streams, and parses the headers that FlowSpec rules match on. pcapgo reads the
-// file formats. Impact estimates, suggestions, the flow decoder and the lab's replay call it.
+// Package capture reads packets from pcap and pcapng streams, and parses the headers on which
+// FlowSpec rules match. A Reader returns one Record for each packet, using pcapgo for the file
+// formats. Scan visits the IP packets of a capture, and a Reassembler extracts its UDP datagrams.
+//
+// The callers are internal/impact, internal/replay, the flow decoder (for sampled packet headers)
+// and the lab.
 package capture
 
 import (
@@ -14,32 +18,36 @@ import (
 	"github.com/gopacket/gopacket/pcapgo"
 )
 
-// ErrFormat is returned for what is no capture, or a damaged one.
+// ErrFormat is returned if the input is not a pcap or pcapng capture, or is damaged.
 var ErrFormat = errors.New("this is no capture in pcap or pcapng format")
 
 const (
-	// maxPacket is the longest packet of a pcap file: more than tcpdump ever writes.
+	// maxPacketSize is the maximum packet size in a pcap file. It exceeds the size that tcpdump
+	// writes.
 	maxPacket = 1 << 20
-	// maxRead bounds what is read for one packet, with the metadata before it. pcapgo buffers as much as a damaged length asks for.
+	// maxReadPerPacket limits the bytes read for one packet, including the metadata before it.
+	// Without a limit, pcapgo would buffer as much as a corrupt length field specifies.
 	maxRead = 64 << 20
 )
 
 // Record is one captured packet.
 type Record struct {
-	Time   time.Time // zero: the file does not say
-	Link   uint32    // what Data begins with, by the numbers of tcpdump's link types
-	Length uint32    // of the packet, of which Data may be the beginning
-	Data   []byte    // until the next call of Next
+	Time time.Time // zero if the file has no timestamp
+	Link uint32    // link type, as numbered by tcpdump
+	// Length is the original length of the packet. Data may be truncated to fewer bytes.
+	Length uint32
+	Data   []byte // valid until the next call of Next
 }
 
-// Reader reads a capture.
+// Reader reads the packets of a pcap or pcapng capture.
 type Reader struct {
 	input   io.LimitedReader
 	packets gopacket.ZeroCopyPacketDataSource
-	link    layers.LinkType // in pcapng, of the latest packet
+	// link is the link type of the file or, in pcapng, of the last packet read.
+	link layers.LinkType
 }
 
-// NewReader reads the file header.
+// NewReader reads the file header from r, and returns a Reader for the packets that follow.
 func NewReader(r io.Reader) (*Reader, error) {
 	c := &Reader{input: io.LimitedReader{R: r, N: maxRead}}
 	buffered := bufio.NewReaderSize(&c.input, 1<<16)
@@ -68,7 +76,8 @@ func NewReader(r io.Reader) (*Reader, error) {
 
 func isEOF(err error) bool { return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) }
 
-// Next returns the next packet, io.EOF at the end, and io.ErrUnexpectedEOF if the file is cut off.
+// Next returns the next packet. It returns io.EOF at the end of the capture, and
+// io.ErrUnexpectedEOF if the file is truncated.
 func (c *Reader) Next() (Record, error) {
 	c.input.N = maxRead
 	data, info, err := c.packets.ZeroCopyReadPacketData()

@@ -8,17 +8,19 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
-// Seen says how much of a packet can be judged.
+// Seen indicates how much of a packet's headers a capture contains.
 type Seen uint8
 
-// What was seen of a packet.
+// The values of Seen.
 const (
-	NotIP  Seen = iota // no rule is ever asked about it
-	CutOff             // its addresses are there, and not all that a rule may ask about
+	NotIP Seen = iota // not an IP packet; no rule applies
+	// CutOff means that the addresses were captured, but not all fields on which a rule can match.
+	CutOff
+	// Whole means that all header fields that a router could match on were captured.
 	Whole
 )
 
-// Link types that packets are captured with (tcpdump.org/linktypes.html).
+// The supported link types (tcpdump.org/linktypes.html).
 const (
 	linkNull       = 0
 	LinkEthernet   = 1
@@ -33,7 +35,7 @@ const (
 	linkCooked2    = 276
 )
 
-// Known reports whether packets with this link type can be read.
+// IsSupportedLinkType reports whether this package can parse packets with the given link type.
 func Known(link uint32) bool {
 	switch link {
 	case linkNull, LinkEthernet, linkRawBSD, linkRawOpenBSD, LinkRaw, linkLoop, linkCooked, LinkMPLS, linkIPv4, linkIPv6, linkCooked2:
@@ -42,7 +44,7 @@ func Known(link uint32) bool {
 	return false
 }
 
-// Packet reads what a router looks at.
+// Packet returns the header fields on which a router matches, and how much of them was captured.
 func (r *Record) Packet() (flowspec.Packet, Seen) {
 	p, seen := r.packet()
 	// If the packet was this short on the wire, a router sees no more of it than the capture does.
@@ -67,7 +69,9 @@ func (r *Record) packet() (flowspec.Packet, Seen) {
 	return flowspec.Packet{}, NotIP
 }
 
-// Network is what follows the head of the link; nil: that is no IP packet.
+// NetworkLayer returns the data after the link-layer header, VLAN tags and MPLS labels. It returns
+// nil if the link type is unsupported, or if the link layer is truncated or carries a protocol
+// other than IP.
 func (r *Record) Network() []byte {
 	b := r.Data
 	kind, skip := 0, 0
@@ -108,7 +112,7 @@ func (r *Record) Network() []byte {
 	}
 }
 
-// afterLabels returns what follows an MPLS label stack.
+// skipMPLSLabels returns the data after an MPLS label stack, or nil if the stack is truncated.
 func afterLabels(b []byte) []byte {
 	for len(b) >= 4 {
 		bottom := b[2]&1 == 1
@@ -119,12 +123,14 @@ func afterLabels(b []byte) []byte {
 	return nil
 }
 
-// FlowPorts returns a packet's ports as flow records have them: for ICMP, the destination port is 256*type + code.
+// FlowPorts returns a packet's ports in the form used by flow records: for ICMP, the destination
+// port is 256*type + code.
 func FlowPorts(p *flowspec.Packet) (source, destination uint16) {
 	return p.SrcPort, p.DstPort | uint16(p.ICMPType)<<8 | uint16(p.ICMPCode)
 }
 
-// Unknown returns the fields that a packet's captured part does not show.
+// MissingFields returns the header fields that cannot be determined from the captured part of a
+// packet.
 func Unknown(p *flowspec.Packet) missingfields.Fields {
 	fields := missingfields.OfProtocol(p.Protocol, p.Dst.Is6()) | missingfields.OfLength(p.Protocol, p.Length)
 	if p.HasPorts || p.Fragment&flowspec.IsFragment != 0 {
@@ -142,6 +148,8 @@ func Unknown(p *flowspec.Packet) missingfields.Fields {
 	return fields
 }
 
+// readIPv4 parses an IPv4 packet. It uses wireLength as the packet length if the header's length
+// is 0.
 func readIPv4(b []byte, rest uint32) (p flowspec.Packet, seen Seen) {
 	if len(b) < 20 {
 		return p, NotIP
@@ -151,7 +159,7 @@ func readIPv4(b []byte, rest uint32) (p flowspec.Packet, seen Seen) {
 		Src: netip.AddrFrom4([4]byte(b[12:16])), Dst: netip.AddrFrom4([4]byte(b[16:20])), Protocol: b[9], DSCP: b[1] >> 2,
 		Length: uint32(binary.BigEndian.Uint16(b[2:])), Fragment: flowspec.FragmentBits(flags&0x4000 != 0, flags&0x2000 != 0, flags&0x1fff),
 	}
-	if p.Length == 0 { // a large segment that the network card cuts up
+	if p.Length == 0 { // TCP segmentation offload
 		p.Length = rest
 	}
 	if flags&0x1fff != 0 {
@@ -165,6 +173,8 @@ func readIPv4(b []byte, rest uint32) (p flowspec.Packet, seen Seen) {
 	return p, seen
 }
 
+// readIPv6 parses an IPv6 packet, skipping its extension headers. It uses wireLength as the packet
+// length if the header's payload length is 0.
 func readIPv6(b []byte, rest uint32) (p flowspec.Packet, seen Seen) {
 	if len(b) < 40 {
 		return p, NotIP
@@ -174,7 +184,7 @@ func readIPv6(b []byte, rest uint32) (p flowspec.Packet, seen Seen) {
 		Src: netip.AddrFrom16([16]byte(b[8:24])), Dst: netip.AddrFrom16([16]byte(b[24:40])), DSCP: uint8(first >> 22 & 0x3f),
 		FlowLabel: first & 0xfffff, Length: uint32(binary.BigEndian.Uint16(b[4:])) + 40,
 	}
-	if p.Length == 40 { // a jumbogram, or a large segment
+	if p.Length == 40 { // jumbogram or segmentation offload
 		p.Length = rest
 	}
 	next := b[6]
@@ -193,7 +203,7 @@ func readIPv6(b []byte, rest uint32) (p flowspec.Packet, seen Seen) {
 			}
 		}
 		if length == 0 || len(b) < length {
-			if p.Protocol = next; len(b) > 0 { // the truncated header names the next one
+			if p.Protocol = next; len(b) > 0 { // A truncated header still names the next protocol.
 				p.Protocol = b[0]
 			}
 			return p, CutOff
@@ -202,11 +212,12 @@ func readIPv6(b []byte, rest uint32) (p flowspec.Packet, seen Seen) {
 	}
 }
 
-// fragment is the number of the IPv6 extension header of fragments.
+// ipv6FragmentHeader is the protocol number of the IPv6 Fragment extension header.
 const fragment = 44
 
-// extension returns how many octets the IPv6 extension header has that b begins with (RFC 8200 section 4); 0: it is cut off. It reports
-// false if next is the number of no such header.
+// extensionHeaderLength returns the length in octets of the IPv6 extension header at the start of b
+// (RFC 8200 section 4), or 0 if b is too short to contain the length. It returns false if next is
+// not the number of an extension header.
 func extension(next uint8, b []byte) (length int, is bool) {
 	switch next {
 	case 0, 43, 60, 135, 139, 140: // options, routing, mobility, host identity, shim
@@ -225,7 +236,8 @@ func extension(next uint8, b []byte) (length int, is bool) {
 	return length, true
 }
 
-// transport reads ports, flags, type and code.
+// readTransportHeader sets the ports, TCP flags, and ICMP type and code of p from the transport
+// header in b. It returns CutOff if b is too short.
 func transport(p *flowspec.Packet, b []byte) Seen {
 	switch p.Protocol {
 	case 1, 58:

@@ -9,7 +9,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// Scan calls visit for each IP packet of a capture. A truncated or damaged capture counts up to that point. The notes say what was left out.
+// Scan calls visit for each IP packet of a capture. If the capture is truncated or damaged, Scan
+// processes the packets up to that point. The returned notes describe the packets that were
+// skipped.
 func Scan(r io.Reader, visit func(time.Time, *flowspec.Packet, Seen) error) (notes []string, err error) {
 	file, err := NewReader(r)
 	if err != nil {
@@ -53,16 +55,17 @@ func Scan(r io.Reader, visit func(time.Time, *flowspec.Packet, Seen) error) (not
 	return notes, nil
 }
 
-// ErrNoDuration says that no rate can be computed from a capture.
+// ErrNoDuration indicates that no rate can be computed from a capture, because all its packets have
+// the same timestamp.
 var ErrNoDuration = errors.New("all packets have the same timestamp, so their rate is unknown")
 
-// Span measures the period that packets cover.
+// Span measures the period that a sequence of packets covers.
 type Span struct {
 	first, last, previous time.Time
-	ticks                 int // distinct timestamps
+	ticks                 int // number of distinct timestamps
 }
 
-// Add notes a packet's timestamp.
+// Add extends the span by a packet's timestamp.
 func (s *Span) Add(at time.Time) {
 	if !at.Equal(s.previous) {
 		s.Merge(Span{first: at, last: at, ticks: 1})
@@ -70,7 +73,7 @@ func (s *Span) Add(at time.Time) {
 	}
 }
 
-// Merge adds the packets of another span, which must not be empty.
+// Merge extends the span by the packets of o, which must not be empty.
 func (s *Span) Merge(o Span) {
 	if s.ticks == 0 || o.first.Before(s.first) {
 		s.first = o.first
@@ -81,7 +84,7 @@ func (s *Span) Merge(o Span) {
 	s.ticks += o.ticks
 }
 
-// Period lasts from the first timestamp until one mean gap after the last.
+// Period returns the period from the first timestamp until one mean packet gap after the last.
 func (s *Span) Period() (from, to time.Time) {
 	return s.first, s.last.Add(s.last.Sub(s.first) / time.Duration(max(s.ticks-1, 1)))
 }

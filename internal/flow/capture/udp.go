@@ -9,9 +9,11 @@ import (
 
 const (
 	udpHeader = 8 // bytes, RFC 768
-	// fragmentWait is how long the fragments of a datagram may take. A router sends them back to back.
+	// reassemblyTimeout is how long to wait for the fragments of a datagram. It is short because a
+	// router sends them back to back.
 	fragmentWait = time.Second
-	// maxWaiting and maxFragments bound the memory: datagrams that lack fragments, and the fragments of one (64 KiB at an MTU of 576).
+	// maxPendingDatagrams limits the number of incomplete datagrams, and maxFragments the fragments
+	// of one datagram (64 KiB at an MTU of 576). Together they bound the memory.
 	maxWaiting, maxFragments = 128, 128
 )
 
@@ -19,42 +21,45 @@ const (
 type Datagram struct {
 	Time    time.Time
 	From    netip.AddrPort
-	Port    uint16 // that it was sent to
+	Port    uint16 // destination port
 	Payload []byte
-	// Payload is only the start if fragments are missing, or if the capture cut the packet off.
+	// LacksFragments is true if IP fragments are missing, and Snapped is true if the capture
+	// truncated a packet. In both cases Payload holds only the start of the datagram.
 	LacksFragments, Snapped bool
 }
 
-// datagramID is what the fragments of a datagram share (RFC 791 section 3.2, RFC 8200 section 4.5).
+// datagramID holds the header fields that identify the fragments of one datagram (RFC 791 section
+// 3.2, RFC 8200 section 4.5).
 type datagramID struct {
 	source, destination netip.Addr
 	number              uint32
 }
 
-// piece is the IP payload of a packet of UDP.
+// ipFragment is the IP payload of one packet that carries a UDP datagram or a fragment of it.
 type piece struct {
 	id      datagramID
 	offset  int
-	more    bool // fragments follow
+	more    bool
 	snapped bool
 	data    []byte
 }
 
-// partial is a datagram that lacks fragments.
+// partialDatagram holds the fragments of a datagram that is not complete yet.
 type partial struct {
 	began  time.Time
-	pieces []piece // by offset
+	pieces []piece // sorted by offset
 }
 
-// Reassembler takes the packets of a capture, and passes on their UDP datagrams.
+// Reassembler extracts UDP datagrams from captured packets, and reassembles those that are
+// fragmented.
 type Reassembler struct {
-	// Each may not keep the payload.
+	// Each is called for every datagram. It must not retain the payload.
 	Each func(Datagram)
 
-	waiting []*partial // the oldest first
+	waiting []*partial // oldest first
 }
 
-// Add takes a packet, and reports whether it is UDP.
+// Add processes a captured packet, and reports whether it carries UDP.
 func (r *Reassembler) Add(record *Record) bool {
 	for len(r.waiting) >= maxWaiting || (len(r.waiting) > 0 && record.Time.Sub(r.waiting[0].began).Abs() > fragmentWait) {
 		r.release(0)
@@ -70,7 +75,7 @@ func (r *Reassembler) Add(record *Record) bool {
 	return isUDP
 }
 
-// Flush passes on what there is of the datagrams that lack fragments.
+// Flush passes the available start of each incomplete datagram to Each.
 func (r *Reassembler) Flush() {
 	for len(r.waiting) > 0 {
 		r.release(0)
@@ -87,7 +92,7 @@ func (r *Reassembler) addFragment(at time.Time, p piece) {
 	overlaps := func(other piece) bool {
 		return p.offset < other.offset+len(other.data) && other.offset < p.offset+len(p.data)
 	}
-	if slices.ContainsFunc(w.pieces, overlaps) { // captured twice
+	if slices.ContainsFunc(w.pieces, overlaps) { // The fragment was captured twice.
 		return
 	}
 	p.data = slices.Clone(p.data)
@@ -98,7 +103,7 @@ func (r *Reassembler) addFragment(at time.Time, p piece) {
 	}
 }
 
-// join returns the datagram up to its first gap.
+// joinContiguous concatenates the fragments from offset 0 up to the first gap.
 func (w *partial) join() piece {
 	whole := piece{id: w.pieces[0].id, more: true}
 	for _, p := range w.pieces {
@@ -129,6 +134,8 @@ func (r *Reassembler) emit(at time.Time, p piece) {
 	})
 }
 
+// udpFragment returns the packet's IP payload with its fragmentation fields. It returns false if
+// the packet does not carry UDP.
 func (r *Record) piece() (p piece, isUDP bool) {
 	const udp, ipv4Header, ipv6Header = 17, 20, 40
 	packet, seen := r.Packet()
@@ -160,7 +167,7 @@ func (r *Record) piece() (p piece, isUDP bool) {
 		header += length
 	}
 	if !p.snapped {
-		b = b[:packet.Length] // without Ethernet's padding
+		b = b[:packet.Length] // Remove the Ethernet padding.
 	}
 	p.data = b[min(header, len(b)):]
 	return p, true

@@ -14,21 +14,24 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
-// errAnswer is an answer that is whole but has other columns than were asked for.
+// errUnexpectedColumns is returned if the rows of a response do not have the queried columns.
 var errAnswer = errors.New("the answer has unexpected columns")
 
-// maxAnswer is how much of an answer is read, in octets: more than flow.MaxRows rows take.
+// maxResponseSize is the maximum number of octets read from a response. It exceeds the size of
+// flow.MaxRows rows.
 const maxAnswer = 256 << 20
 
-// failure is what ClickHouse says of a query that failed after it had begun to answer.
+// serverException is the error text that ClickHouse sends if a query fails after the response has
+// begun.
 type failure string
 
 func (f failure) Error() string { return string(f) }
 
-// cell is a value of an answer. Depending on its version and settings ClickHouse writes large numbers as text or as numbers.
+// cell holds one value of a result row as text. ClickHouse encodes large numbers as JSON strings or
+// as JSON numbers, depending on its version and settings.
 type cell string
 
-// UnmarshalJSON takes both.
+// UnmarshalJSON accepts both a JSON string and a JSON number.
 func (c *cell) UnmarshalJSON(b []byte) error {
 	if len(b) == 0 || b[0] != '"' {
 		*c = cell(b)
@@ -40,7 +43,8 @@ func (c *cell) UnmarshalJSON(b []byte) error {
 	return err
 }
 
-// ask sends a query, and hands over the rows of its answer one by one. Nothing that it handed over counts if it returns an error.
+// runQuery sends a query to ClickHouse and calls row for each row of the result. If it returns an
+// error, the caller must discard the rows that it has received.
 func (s *Store) ask(ctx context.Context, query string, row func([]cell) error) error {
 	wrap := func(err error) error { return fmt.Errorf("cannot ask ClickHouse at %s: %w", s.cfg.URL, err) }
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, s.cfg.URL, strings.NewReader(query+" FORMAT JSONCompact"))
@@ -70,14 +74,17 @@ func (s *Store) ask(ctx context.Context, query string, row func([]cell) error) e
 	if f, ok := errors.AsType[failure](err); ok {
 		return wrap(s.refusal(string(f), resp.Status))
 	}
-	if text := body.rest(); exception.MatchString(text) { // it failed after it had begun to answer
+	if text := body.rest(); exception.MatchString(text) {
+		// The query failed after the response had begun.
 		return wrap(s.refusal(text, resp.Status))
 	}
 	return wrap(slow(ctx, err))
 }
 
-// askShared is ask for the small queries that prepare a sum. An impact estimate asks for several sums of the same period at once, and sends
-// each such query only once. Only callers that are cancelled together share one.
+// runSharedQuery is like runQuery, but concurrent callers with the same query share one request. It
+// is meant for the small queries that prepare a sum, because an impact estimate requests several
+// sums for the same period at once. Only callers whose contexts are cancelled together share a
+// request.
 func (s *Store) askShared(ctx context.Context, query string, row func([]cell) error) error {
 	shared, err, _ := s.flight.Do(fmt.Sprintf("%p %s", ctx.Done(), query), func() (any, error) {
 		var rows [][]cell
@@ -96,7 +103,8 @@ func (s *Store) askShared(ctx context.Context, query string, row func([]cell) er
 	return err
 }
 
-// slow says what it means that the time is over.
+// explainTimeout returns an error with advice for the operator if ctx's deadline has passed.
+// Otherwise it returns err.
 func slow(ctx context.Context, err error) error {
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return fmt.Errorf("no whole answer in time; ask about a shorter time, or look at its load: %w", ctx.Err())
@@ -104,7 +112,9 @@ func slow(ctx context.Context, err error) error {
 	return err
 }
 
-// read reads an answer in the format JSONCompact. Its end says how many rows there are, so that one that was cut off is not taken for whole.
+// readJSONRows parses a response in the format JSONCompact and calls row for each row. It checks
+// the row count at the end of the response, so that a truncated response is not mistaken for a
+// complete one.
 func read(from io.Reader, row func([]cell) error) error {
 	d := json.NewDecoder(from)
 	rows, said := 0, -1
@@ -137,7 +147,7 @@ func read(from io.Reader, row func([]cell) error) error {
 			}
 		case "rows":
 			err = d.Decode(&said)
-		case "exception": // newer versions end an answer properly also when the query fails
+		case "exception": // Newer versions report a failure in well-formed JSON.
 			var text failure
 			if err = d.Decode(&text); err == nil {
 				err = text
@@ -148,7 +158,7 @@ func read(from io.Reader, row func([]cell) error) error {
 		}
 	}
 	if err == nil {
-		_, err = d.Token() // the end
+		_, err = d.Token() // closing brace
 	}
 	var syntax *json.SyntaxError
 	switch {
@@ -164,6 +174,7 @@ func read(from io.Reader, row func([]cell) error) error {
 	return nil
 }
 
+// expectDelim reads the next token, and returns an error unless it is the delimiter want.
 func opened(d *json.Decoder, want json.Delim) error {
 	t, err := d.Token()
 	if err == nil && t != want {
@@ -172,10 +183,12 @@ func opened(d *json.Decoder, want json.Delim) error {
 	return err
 }
 
-// exception is how ClickHouse says what went wrong, in whatever it had written before.
+// exceptionPattern matches the code and message of a ClickHouse error, which may follow any partial
+// output.
 var exception = regexp.MustCompile(`Code: (\d+)\. DB::Exception: ((?s:.*))`)
 
-// refusal says in plain words what ClickHouse answered instead of rows.
+// explainServerError converts the body and HTTP status of a failed response into an error that an
+// operator can act on.
 func (s *Store) refusal(text, status string) error {
 	found := exception.FindStringSubmatch(text)
 	if found == nil {
@@ -187,7 +200,7 @@ func (s *Store) refusal(text, status string) error {
 	}
 	user := cmp.Or(s.cfg.User, "default")
 	switch found[1] {
-	case "516", "192", "193", "194": // AUTHENTICATION_FAILED, and what older versions say
+	case "516", "192", "193", "194": // AUTHENTICATION_FAILED and older codes
 		return fmt.Errorf("it refuses user %q: no such user, or a wrong password", user)
 	case "497": // ACCESS_DENIED
 		return fmt.Errorf("user %q lacks a right: %s", user, said)
@@ -201,7 +214,8 @@ func (s *Store) refusal(text, status string) error {
 	return fmt.Errorf("it says: %s", said)
 }
 
-// tail keeps the last part of what is read, where an error stands.
+// tailReader is an io.Reader that retains the last bytes read, because ClickHouse appends its error
+// message to the end of a response.
 type tail struct {
 	from io.Reader
 	last []byte
@@ -219,8 +233,8 @@ func (t *tail) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// rest reads on to the end, and returns the last part.
+// drain reads the remaining input and returns its last part.
 func (t *tail) rest() string {
-	_, _ = io.Copy(io.Discard, t) // what there is will do
+	_, _ = io.Copy(io.Discard, t) // After a read error, the partial text suffices.
 	return string(t.last)
 }

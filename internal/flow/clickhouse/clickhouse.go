@@ -1,5 +1,9 @@
-// Package clickhouse asks the ClickHouse of akvorado, over HTTP, for sums of flows. It only reads, and changes no setting: a user with
-// the right to read the one table is enough. akvorado's columns are described at https://github.com/akvorado/akvorado.
+// Package clickhouse queries the flows in akvorado's ClickHouse database over HTTP. Store
+// implements flow.Store and flow.Sampler for internal/node, and Reader streams all flows of a
+// period for internal/replay.
+//
+// The package only reads and changes no settings, so a user with read access to the flow table is
+// sufficient. akvorado's columns are described at https://github.com/akvorado/akvorado.
 package clickhouse
 
 import (
@@ -18,38 +22,40 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
-// Config is where the flows are.
+// Config specifies the ClickHouse server and the table that holds the flows.
 type Config struct {
-	URL            string // http or https, of ClickHouse's HTTP port
-	User, Password string // both empty: ClickHouse's default user
-	// Database and Table have every flow with its addresses, which akvorado's consolidated tables do not. Empty: default and flows.
+	URL            string // http or https URL of the HTTP port
+	User, Password string // both empty for the default user
+	// Database and Table name the table that holds every flow with its addresses, which akvorado's
+	// consolidated tables lack. They default to "default" and "flows".
 	Database, Table string
-	Transport       http.RoundTripper // nil: the usual one
+	Transport       http.RoundTripper // nil for a transport without a proxy
 }
 
-// Store is a table of flows.
+// Store queries a ClickHouse table of flows. It implements flow.Store and flow.Sampler.
 type Store struct {
 	cfg    Config
 	client *http.Client
-	rows   int // flow.MaxRows, but in tests
+	rows   int // flow.MaxRows, except in tests
 	flight singleflight.Group
 }
 
-// New makes a Store. Nothing is asked yet.
+// New returns a Store for cfg. It does not contact the server.
 func New(cfg Config) *Store {
 	cfg.Database, cfg.Table = cmp.Or(cfg.Database, "default"), cmp.Or(cfg.Table, "flows")
 	if cfg.Transport == nil {
-		cfg.Transport = &http.Transport{TLSHandshakeTimeout: 10 * time.Second, IdleConnTimeout: time.Minute} // without a proxy: it would see the password
+		// The transport uses no proxy, because a proxy would see the password.
+		cfg.Transport = &http.Transport{TLSHandshakeTimeout: 10 * time.Second, IdleConnTimeout: time.Minute}
 	}
 	return &Store{cfg: cfg, rows: flow.MaxRows, client: &http.Client{
 		Transport: cfg.Transport,
-		// Not followed: the password is for one server.
+		// Redirects are not followed, because the password is meant for one server only.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}}
 }
 
-// Sum implements flow.Store. The tables' columns are read for each question, since akvorado adds and removes some when its configuration
-// changes.
+// Sum implements flow.Store. It reads the tables' columns for each query, because akvorado adds and
+// removes columns when its configuration changes.
 func (s *Store) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, error) {
 	if err := q.Check(); err != nil {
 		return nil, err
@@ -72,7 +78,7 @@ func (s *Store) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, erro
 			return nil, err
 		}
 		if !out.Until.IsZero() {
-			q.To = out.Until // flows may arrive meanwhile
+			q.To = out.Until // Exclude flows that arrive during the query.
 		}
 		if out.Duplicates, err = s.deduplicate(ctx, &source, q); err != nil {
 			return nil, err
@@ -114,8 +120,9 @@ func (t table) isEquivalentFor(q flow.SumQuery, other table) bool {
 	return len(t.query(q).unknown) == len(other.query(q).unknown)
 }
 
-// wholeHours reports whether akvorado's sums of hours can answer a question. They lack addresses and ports; and a match may ask for
-// properties that such a sum does not have, such as the length of packets.
+// canUseHourlyTable reports whether the period and the matches of q allow the use of akvorado's
+// hourly totals. These lack addresses, ports and per-packet properties such as the length, so q
+// must cover whole hours and select no more than an address family.
 func wholeHours(q flow.SumQuery) bool {
 	whole := func(t time.Time) bool { return t.Equal(t.Truncate(time.Hour)) }
 	// A narrow group selects by more than the address family.
@@ -127,7 +134,8 @@ func wholeHours(q flow.SumQuery) bool {
 	return !narrow && wholePeriod && wholeSteps
 }
 
-// tables reads which columns there are, in the table of all flows and in that of hours, which may be missing.
+// loadTables reads the column names of the table of all flows and of the table of hourly totals.
+// The hourly table has no columns if it does not exist.
 func (s *Store) tables(ctx context.Context) (all, hours table, err error) {
 	byName := map[string]table{}
 	for _, name := range []string{s.cfg.Table, s.cfg.Table + "_1h0m0s"} {
@@ -159,13 +167,14 @@ func (s *Store) tables(ctx context.Context) (all, hours table, err error) {
 	return all, hours, nil
 }
 
-// any reports whether a table has a flow of that time.
+// hasFlows reports whether t contains a flow received in [from, to).
 func (s *Store) any(ctx context.Context, t table, from, to time.Time) (found bool, err error) {
 	err = s.askShared(ctx, "SELECT 1 FROM "+t.name+" WHERE "+during(from, to)+" LIMIT 1", func([]cell) error { found = true; return nil })
 	return found, err
 }
 
-// coverage sets Until and Missing if akvorado lags, or has no flows of the first or the last sixth of the period.
+// setCoverage sets out.Missing if the table has no flows in the first sixth of the period. It sets
+// out.Until if the table has none in the last sixth, or if akvorado lags behind.
 func (s *Store) coverage(ctx context.Context, t table, from, to time.Time, out *flow.SumResult) error {
 	edge := min(max(10*time.Second, to.Sub(from)/6), to.Sub(from))
 	var found [3]bool
@@ -189,7 +198,8 @@ func (s *Store) coverage(ctx context.Context, t table, from, to time.Time, out *
 	return err
 }
 
-// period returns the time that the flows between from and to cover; zero: there are none.
+// flowTimeRange returns the period that the flows received in [from, to) cover. Both times are zero
+// if there are no such flows.
 func (s *Store) period(ctx context.Context, t table, from, to time.Time) (begin, end time.Time, err error) {
 	text := "SELECT toUnixTimestamp(min(TimeReceived)), toUnixTimestamp(max(TimeReceived)) FROM " + t.name + " WHERE " + during(from, to) + " HAVING count() > 0"
 	err = s.values(ctx, text, 0, 2, func(_ []cell, n []uint64) {
@@ -198,7 +208,8 @@ func (s *Store) period(ctx context.Context, t table, from, to time.Time) (begin,
 	return begin, end, err
 }
 
-// values runs a query whose rows have some texts and then some numbers.
+// queryValues runs a query whose rows consist of texts text columns followed by numbers numeric
+// columns. It calls row with all cells and the parsed numbers of each row.
 func (s *Store) values(ctx context.Context, query string, texts, numbers int, row func([]cell, []uint64)) error {
 	n := make([]uint64, numbers)
 	return s.askShared(ctx, query, func(cells []cell) (err error) {
@@ -215,13 +226,14 @@ func (s *Store) values(ctx context.Context, query string, texts, numbers int, ro
 	})
 }
 
-// quoted writes a name, or a text, as SQL wants it.
+// quoteSQL escapes s and encloses it in the quote character, for use as an SQL identifier or string
+// literal.
 func quoted(s string, quote byte) string {
 	q := string(quote)
 	return q + strings.NewReplacer(`\`, `\\`, q, `\`+q).Replace(s) + q
 }
 
-// row reads one line of an answer.
+// parseRow converts the cells of one result row to a flow.Row.
 func (q *query) row(cells []cell) (flow.Row, error) {
 	var r flow.Row
 	if len(cells) != len(q.by)+4 {
@@ -274,7 +286,7 @@ func (q *query) row(cells []cell) (flow.Row, error) {
 	return r, nil
 }
 
-// name keeps each name once, however many rows have it.
+// intern returns a shared copy of s, so that a name that occurs in many rows is stored once.
 func (q *query) name(s string) string {
 	if kept, ok := q.names[s]; ok {
 		return kept

@@ -10,13 +10,14 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
-// Columns that older or trimmed schemas lack.
+// directionColumn and boundaryColumn name columns that older or trimmed akvorado schemas lack.
 const direction, boundary = "FlowDirection", "InIfBoundary"
 
-// maxCompared is about how many records are compared between routers.
+// maxComparedRecords is the approximate number of records that are compared between routers to
+// detect duplicate sampling.
 const maxCompared = 200_000
 
-// selection is the FROM and WHERE clauses for the flows of a question.
+// fromWhereClause returns the FROM and WHERE clauses that select the flows of q.
 func (t table) selection(q flow.SumQuery) string {
 	text := " FROM " + t.name + " WHERE " + during(q.From, q.To)
 	if len(q.Where) > 0 {
@@ -25,22 +26,25 @@ func (t table) selection(q flow.SumQuery) string {
 	return text + t.once
 }
 
-// vantage is the expressions for a flow.ObservationPoint.
+// observationPointExpr returns the two SQL expressions for the fields of a flow.ObservationPoint.
 func (t table) vantage() string {
 	return "toString(" + t.column(flow.Exporter, 0) + "), toString(InIfName)"
 }
 
-// deduplicate sets t.once, and returns the exporters that it affects.
+// excludeDuplicates sets t.dedupConditions to exclude traffic that was sampled twice. It returns
+// the names of the affected exporters.
 func (s *Store) deduplicate(ctx context.Context, t *table, q flow.SumQuery) ([]string, error) {
 	if t.column(flow.Exporter, 0) == "" || !t.has["InIfName"] {
 		return nil, nil
 	}
 	exporters := make(map[string]bool)
 	if t.has[direction] {
-		// An egress record is a copy if its input interface is sampled on ingress too.
+		// An egress record is a duplicate if its input interface is also sampled on ingress.
 		key := t.vantage() + ", EType"
 		isCopy := fmt.Sprintf("(%s = 'egress' AND (%s) IN (SELECT %[2]s%s AND %[1]s != 'egress'))", direction, key, t.selection(flow.SumQuery{From: q.From, To: q.To}))
-		for _, condition := range []string{direction + " = 'egress'", isCopy} { // the first is cheap, and usually finds none
+		// The first condition is cheap to evaluate and usually matches nothing, which saves the
+		// second query.
+		for _, condition := range []string{direction + " = 'egress'", isCopy} {
 			clear(exporters)
 			text := "SELECT DISTINCT " + t.column(flow.Exporter, 0) + t.selection(flow.SumQuery{From: q.From, To: q.To}) + " AND " + condition
 			if err := s.values(ctx, text, 1, 0, func(c []cell, _ []uint64) { exporters[string(c[0])] = true }); err != nil {
@@ -71,7 +75,7 @@ func (s *Store) deduplicate(ctx context.Context, t *table, q flow.SumQuery) ([]s
 	return slices.Sorted(maps.Keys(exporters)), nil
 }
 
-// copies finds the vantages whose traffic another router has counted.
+// findDuplicatePoints returns the observation points whose traffic another router has also counted.
 func (s *Store) copies(ctx context.Context, t table, q flow.SumQuery) (map[flow.ObservationPoint]bool, error) {
 	series := flow.NewSeries()
 	sides := make(map[flow.ObservationPoint]cell)
@@ -86,8 +90,10 @@ func (s *Store) copies(ctx context.Context, t table, q flow.SumQuery) (map[flow.
 	if err != nil || len(sides) < 2 {
 		return nil, err
 	}
-	// What enters by an external interface is new. Internal ones repeat it, even where forged sources leave no 5-tuple to compare;
-	// but a router that sees far more there has traffic from inside, or from an unsampled edge.
+	// Traffic that enters through an external interface is seen for the first time. Internal
+	// interfaces see it again, which holds even if forged sources leave no 5-tuples to compare.
+	// However, a router that sees far more on its internal interfaces has traffic from inside the
+	// network, or from an edge that is not sampled.
 	var external, most uint64
 	routers := make(map[string]bool)
 	internal := make(map[flow.ObservationPoint]bool)
@@ -128,7 +134,8 @@ func vantageOf(c []cell) flow.ObservationPoint {
 	return flow.ObservationPoint{Exporter: string(c[0]), Input: string(c[1])}
 }
 
-// or returns a column, or a fallback if the table lacks it.
+// columnOr returns the column name if the table has that column, and the SQL expression fallback
+// otherwise.
 func (t table) or(column, fallback string) string {
 	if t.has[column] {
 		return column

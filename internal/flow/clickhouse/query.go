@@ -9,28 +9,32 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
-// table is what is asked.
+// table describes a ClickHouse table of flows, and builds the SQL queries for it.
 type table struct {
-	name string // as SQL wants it
+	name string // quoted, with the database name
 	has  map[string]bool
-	once string // conditions that leave out traffic sampled twice, each beginning with AND
+	// dedupConditions holds the SQL conditions that exclude traffic that was sampled twice. Each
+	// begins with AND.
+	once string
 }
 
-// query is a question in SQL.
+// sqlQuery is a flow.SumQuery translated to SQL.
 type query struct {
 	text    string
-	by      []flow.Column // that the table has
+	by      []flow.Column // grouping columns that the table has
 	unknown []flow.Unknown
-	names   map[string]string // each name once, however many rows have it
+	names   map[string]string // see intern
 }
 
-// maxQuery is how long a query may be before ClickHouse refuses it (max_query_size), in octets.
+// maxQuerySize is the length in octets above which ClickHouse rejects a query (max_query_size).
 const maxQuery = 256 << 10
 
-// rate is what samples are multiplied with. A rate of 0 means that the exporter did not say.
+// samplingRateExpr is the SQL expression by which sampled counts are multiplied. It treats a rate
+// of 0, which means that the exporter reported none, as 1.
 const rate = "greatest(SamplingRate, 1)"
 
-// query translates a question. Its prefixes are not split if the query would be too long then.
+// buildQuery translates q to SQL. It splits prefixes to speed up the query, unless the query would
+// then exceed maxQuerySize.
 func (t table) query(q flow.SumQuery) *query {
 	if fast := t.translate(q, maxSplit); len(fast.text) <= maxQuery {
 		return fast
@@ -38,7 +42,8 @@ func (t table) query(q flow.SumQuery) *query {
 	return t.translate(q, 0)
 }
 
-// translate translates a question. Spare is how many prefixes splitting may add to it.
+// buildQueryWithSplits translates q to SQL. Splitting prefixes may add up to splitBudget prefixes
+// to the query.
 func (t table) translate(q flow.SumQuery, spare int) *query {
 	w := where{table: t, spare: spare}
 	var by []flow.Column
@@ -52,8 +57,10 @@ func (t table) translate(q flow.SumQuery, spare int) *query {
 		key := fmt.Sprintf("k%d", len(by))
 		switch c {
 		case flow.Exporter, flow.Input, flow.Output:
-			// Grouping by one hash of the names is faster than grouping by the names. Each name is hashed on its own, so that ClickHouse
-			// hashes its dictionary and not each flow. The position in the hash keeps traffic from A to B apart from traffic from B to A.
+			// Grouping by one hash of the names is faster than grouping by the names. Each name is
+			// hashed separately, so that ClickHouse hashes its dictionary instead of each flow.
+			// Including the column's position in the hash distinguishes traffic from A to B from
+			// traffic from B to A.
 			hashes, expression = append(hashes, fmt.Sprintf("cityHash64(%s, %d)", expression, len(by))), "any("+expression+")"
 		default:
 			keys = append(keys, key)
@@ -75,18 +82,19 @@ func (t table) translate(q flow.SumQuery, spare int) *query {
 	}
 	limit := q.Most
 	if limit == 0 {
-		limit = flow.MaxRows + 1 // one more shows that there are too many
+		limit = flow.MaxRows + 1 // The extra row reveals an oversized result.
 	}
 	return &query{text: fmt.Sprintf("%s ORDER BY all_bytes DESC LIMIT %d", text, limit), by: by, unknown: w.unknown, names: map[string]string{}}
 }
 
-// during is the condition that a flow was received from one moment until before another one.
+// timeCondition returns the SQL condition that a flow was received in [from, to).
 func during(from, to time.Time) string {
-	second := func(t time.Time) int64 { return t.Add(time.Second - 1).Unix() } // flows have whole seconds
+	// Round up, because flow timestamps are whole seconds.
+	second := func(t time.Time) int64 { return t.Add(time.Second - 1).Unix() }
 	return fmt.Sprintf("TimeReceived >= toDateTime(%d) AND TimeReceived < toDateTime(%d)", second(from), second(to))
 }
 
-// column is the expression for a column; empty: the table does not have it.
+// columnExpr returns the SQL expression for column c, or "" if the table lacks the column.
 func (t table) column(c flow.Column, step time.Duration) string {
 	var name, expression string
 	switch c {
@@ -126,7 +134,8 @@ func (t table) column(c flow.Column, step time.Duration) string {
 	return cmp.Or(expression, name)
 }
 
-// service is the expression for a port, or 0 for one that clients choose.
+// servicePortExpr returns an SQL expression that yields the port in column if it is one of
+// flow.ServicePorts, and 0 otherwise.
 func service(column string) string {
 	known := strings.Trim(strings.Join(strings.Fields(fmt.Sprint(flow.ServicePorts())), ", "), "[]")
 	return fmt.Sprintf("if(%s IN (%s), %s, 0)", column, known, column)

@@ -11,7 +11,8 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
-// Sample implements flow.Sampler. Optional columns that are not enabled, such as TCPFlags by default, make their fields unknown.
+// Sample implements flow.Sampler. If an optional column is not enabled in akvorado (TCPFlags is
+// disabled by default), the corresponding field of the records is marked as unknown.
 func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, error) {
 	if err := q.Check(); err != nil {
 		return nil, err
@@ -50,7 +51,8 @@ func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, 
 			SourceAS: uint32(n[12]),
 		}
 		r.Source, r.Destination = flow.Unmap(address(c[0]), address(c[1]))
-		if n[5] > 0 { // the offset does not tell a first fragment from a whole packet
+		// An offset of 0 does not distinguish a first fragment from an unfragmented packet.
+		if n[5] > 0 {
 			r.Fragment, r.FragmentKnown = flowspec.IsFragment, true
 		}
 		out.Records = append(out.Records, r)
@@ -70,7 +72,8 @@ func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, 
 	return out, nil
 }
 
-// destinationPort is the expression for a flow's destination port. For ICMP that is 256*type + code, if the table has both.
+// destinationPortExpr returns the SQL expression for a flow's destination port. For ICMP it yields
+// 256*type + code, if the table has both columns.
 func (t table) destinationPort() string {
 	typeAndCode := func(icmp string) string {
 		if !t.has[icmp+"Type"] || !t.has[icmp+"Code"] {

@@ -19,15 +19,17 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
-// Reader reads all flows of a table, period by period.
+// Reader streams all flows of a table, one period at a time.
 type Reader struct {
-	From, To time.Time // the part of the requested period that has flows
+	// From and To delimit the part of the requested period that contains flows.
+	From, To time.Time
 
 	store *Store
 	table table
 }
 
-// NewReader checks the table, and finds its flows between two times.
+// NewReader checks that the table has the required columns, and returns a Reader for its flows in
+// [from, to). The error wraps flow.ErrNoFlows if there are none.
 func (s *Store) NewReader(ctx context.Context, from, to time.Time) (*Reader, error) {
 	t, _, err := s.tables(ctx)
 	if err != nil {
@@ -56,8 +58,11 @@ func (r *Reader) query(from, to time.Time) string {
 	return fmt.Sprintf("SELECT %s FROM %s WHERE %s ORDER BY TimeReceived FORMAT TabSeparated", strings.Join(columns, ", "), t.name, during(from, to))
 }
 
-// Stream passes on the flows of a period in the order of receipt, until each returns false. The flow is reused.
-// ClickHouse sorts the period in memory, so keep it short. Interfaces are numbered by a hash of their names.
+// Stream calls each for the flows received in [from, to), in the order of receipt, until each
+// returns false. It reuses the Flow between calls. Interface numbers are hashes of the interface
+// names.
+//
+// ClickHouse sorts the flows in memory, so the period should be short.
 func (r *Reader) Stream(ctx context.Context, from, to time.Time, each func(time.Time, *decode.Flow) bool) error {
 	s := r.store
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, s.cfg.URL, strings.NewReader(r.query(from, to)))
@@ -80,7 +85,8 @@ func (r *Reader) Stream(ctx context.Context, from, to time.Time, each func(time.
 	if err == nil {
 		return nil
 	}
-	if text := body.rest(); exception.MatchString(text) { // it failed after it had begun to answer
+	if text := body.rest(); exception.MatchString(text) {
+		// The query failed after the response had begun.
 		return s.refusal(text, response.Status)
 	}
 	return err
@@ -107,7 +113,8 @@ func (r *Reader) readLines(body io.Reader, each func(time.Time, *decode.Flow) bo
 	}
 }
 
-// parse reads the columns of query.
+// parseLine fills f from one tab-separated row of the result of streamQuery, and returns the flow's
+// time of receipt.
 func (r *Reader) parse(line string, f *decode.Flow) (time.Time, error) {
 	const tcp = 6
 	var failed error
@@ -135,7 +142,8 @@ func (r *Reader) parse(line string, f *decode.Flow) (time.Time, error) {
 	f.Packets = number()
 	f.Bytes = number()
 	f.Rate = number()
-	if number() > 0 { // the offset does not tell a first fragment from a whole packet
+	// An offset of 0 does not distinguish a first fragment from an unfragmented packet.
+	if number() > 0 {
 		f.Fragment = flowspec.IsFragment
 		f.FragmentKnown = true
 	}

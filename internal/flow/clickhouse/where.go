@@ -17,14 +17,16 @@ const (
 	ethernetIPv6 = 0x86dd
 )
 
-// maxSplit is how many prefixes splitting may add to a query. They take 12 KB at most.
+// maxSplitPrefixes is the number of prefixes that splitting may add to a query. They occupy at most
+// 12 KB.
 const maxSplit = 256
 
-// where translates matches.
+// whereBuilder translates FlowSpec matches into SQL conditions, and collects the properties that
+// the table does not record.
 type where struct {
 	table   table
 	unknown []flow.Unknown
-	spare   int // how many prefixes splitting may still add
+	spare   int // prefixes that splitting may still add
 }
 
 func (w *where) miss(u flow.Unknown) {
@@ -33,7 +35,8 @@ func (w *where) miss(u flow.Unknown) {
 	}
 }
 
-// among is the condition that a column has one of some values. Without the column every flow counts as if it had.
+// columnInRanges returns the SQL condition that expression is in one of the ranges. If the table
+// lacks column, it records component t as unknown and returns "", so that every flow matches.
 func (w *where) among(t flowspec.ComponentType, column, expression string, ranges []flowspec.Range) string {
 	if !w.table.has[column] {
 		w.miss(flow.Unknown{Component: t})
@@ -42,6 +45,7 @@ func (w *where) among(t flowspec.ComponentType, column, expression string, range
 	return among(expression, ranges)
 }
 
+// rangeCondition returns the SQL condition that expression is in one of the ranges.
 func among(expression string, ranges []flowspec.Range) string {
 	var single, choices []string
 	for _, r := range ranges {
@@ -57,7 +61,8 @@ func among(expression string, ranges []flowspec.Range) string {
 	return either(choices)
 }
 
-// either joins conditions of which one is enough; none: no flow fulfils them.
+// joinOr joins SQL conditions with OR. For an empty list it returns a condition that is always
+// false.
 func either(conditions []string) string {
 	if len(conditions) == 0 {
 		return "0"
@@ -65,7 +70,7 @@ func either(conditions []string) string {
 	return "(" + strings.Join(conditions, " OR ") + ")"
 }
 
-// matches is the condition that a flow is in one of the matches.
+// matchesCondition returns the SQL condition that a flow matches at least one of ms.
 func (w *where) matches(ms []flowspec.Match) string {
 	var choices []string
 	for _, g := range flow.Groups(ms) {
@@ -85,8 +90,9 @@ func (w *where) matches(ms []flowspec.Match) string {
 	return either(choices)
 }
 
-// prefixes is the condition that an address is in one of the prefixes. Those of one length are looked up by the address's first bits,
-// all at once: one comparison for each of them takes many times as long.
+// prefixCondition returns the SQL condition that a flow's source or destination address, as
+// selected by t, is in one of ps. It tests all prefixes of one length with a single set lookup,
+// which is many times faster than one comparison for each prefix.
 func (w *where) prefixes(t flowspec.ComponentType, ps []netip.Prefix) string {
 	column := "DstAddr"
 	if t == flowspec.SourcePrefix {
@@ -98,7 +104,7 @@ func (w *where) prefixes(t flowspec.ComponentType, ps []netip.Prefix) string {
 	}
 	var byLength [129][]string
 	for _, p := range w.fewerLengths(ps) {
-		// The column holds IPv4 addresses in their IPv6 form.
+		// The column holds IPv4 addresses in their IPv4-mapped IPv6 form.
 		length := p.Bits() + 128 - p.Addr().BitLen()
 		byLength[length] = append(byLength[length], "'"+netip.AddrFrom16(p.Addr().As16()).String()+"'")
 	}
@@ -115,10 +121,12 @@ func (w *where) prefixes(t flowspec.ComponentType, ps []netip.Prefix) string {
 	return either(choices)
 }
 
-// fewerLengths returns prefixes that hold the same addresses as ps, which must be masked and of one family. Each length is one more lookup for
-// each flow, so the prefixes of a length are split to the next longer one, shortest first, as far as spare allows.
+// reducePrefixLengths returns prefixes that cover the same addresses as ps with fewer distinct
+// lengths, because each length costs one lookup for each flow. Starting with the shortest, it
+// splits the prefixes of each length to the next longer length, as far as splitBudget allows. The
+// prefixes in ps must be masked and of one family.
 func (w *where) fewerLengths(ps []netip.Prefix) []netip.Prefix {
-	var done, pending []netip.Prefix // pending has one length
+	var done, pending []netip.Prefix // all pending prefixes have one length
 	for _, p := range slices.SortedStableFunc(slices.Values(ps), func(a, b netip.Prefix) int { return a.Bits() - b.Bits() }) {
 		if len(pending) > 0 && pending[0].Bits() < p.Bits() {
 			if parts := split(pending, p.Bits(), len(pending)+w.spare); parts != nil {
@@ -133,7 +141,8 @@ func (w *where) fewerLengths(ps []netip.Prefix) []netip.Prefix {
 	return append(done, pending...)
 }
 
-// split splits prefixes of one length to a longer one. It returns nil if the result would have more than limit prefixes.
+// splitPrefixes splits prefixes of equal length into prefixes of the given longer length. It
+// returns nil if the result would have more than limit prefixes.
 func split(ps []netip.Prefix, length, limit int) []netip.Prefix {
 	for ps[0].Bits() < length {
 		if 2*len(ps) > limit {
@@ -149,7 +158,8 @@ func split(ps []netip.Prefix, length, limit int) []netip.Prefix {
 	return ps
 }
 
-// component is one condition of m, which is the match that has c; empty: there is none, or the table cannot tell.
+// componentCondition returns the SQL condition for component c of match m. It returns "" if c needs
+// no condition, or if the table lacks the columns to evaluate it.
 func (w *where) component(m flowspec.Match, c flowspec.Component) string {
 	icmp, number := "ICMPv4", 1
 	if m.Family == flowspec.IPv6 {
@@ -189,6 +199,7 @@ func (w *where) component(m flowspec.Match, c flowspec.Component) string {
 	return ""
 }
 
+// joinAnd joins two SQL conditions with AND. The condition b may be empty.
 func both(a, b string) string {
 	if b == "" {
 		return a
@@ -196,7 +207,8 @@ func both(a, b string) string {
 	return a + " AND " + b
 }
 
-// length is the condition that the mean length of the flow's packets is in one of the ranges.
+// lengthCondition returns the SQL condition that the mean length of a flow's packets is in one of
+// the ranges.
 func length(ranges []flowspec.Range) string {
 	var choices []string
 	for _, r := range ranges {
@@ -205,11 +217,12 @@ func length(ranges []flowspec.Range) string {
 	return either(choices)
 }
 
-// flags is the condition that one packet of the flow can have had TCP flags that m takes. The column has all flags of all packets: those
-// of the only packet, or else a superset of each one's.
+// tcpFlagsCondition returns the SQL condition that a packet of the flow could have had TCP flags
+// that m matches. The column holds the union of all packets' flags, so it is exact for a single
+// packet and otherwise a superset of each packet's flags.
 func (w *where) flags(m flowspec.Match) string {
 	named, values := m.TakesFlags()
-	if !w.table.has["TCPFlags"] || named > 0xff { // exporters report one octet
+	if !w.table.has["TCPFlags"] || named > 0xff { // Exporters report only one octet of flags.
 		w.miss(flow.Unknown{Component: flowspec.TCPFlags})
 	}
 	if !w.table.has["TCPFlags"] {
@@ -228,8 +241,9 @@ func (w *where) flags(m flowspec.Match) string {
 	})
 }
 
-// fragment is the condition that m takes fragments as the flow's packets are. Flows tell fragments after the first, which have no ports, from
-// all other packets at best.
+// fragmentCondition returns the SQL condition for the fragment component of m, or "" if no
+// condition applies. At best, flow records distinguish non-initial fragments, which have no ports,
+// from all other packets.
 func (w *where) fragment(m flowspec.Match) string {
 	count := func(fs []uint8) (later, others int) {
 		for _, f := range fs {

@@ -8,16 +8,19 @@ import (
 	"time"
 )
 
-// checkpointEvery bounds what a crash loses of the current hour.
+// checkpointInterval is the minimum time between two checkpoints. It determines how much of the
+// current hour's counters a crash can lose.
 const checkpointEvery = 45 * time.Second
 
 func (f files) checkpointPath() string { return filepath.Join(f.dir, "current-hour") }
 
-// checkpoint saves the counters of the current hour when that is due. It holds the lock only to copy them.
+// checkpoint saves the counters of the current hour if a checkpoint is due. It holds c.mu only
+// while it copies them.
 func (c *Collector) checkpoint() {
 	c.mu.Lock()
 	h := c.hours
-	if h.last.Sub(h.saved).Abs() < checkpointEvery || len(c.closed) > 0 { // the last checkpoint stays until its hour is written
+	// The previous checkpoint is kept while its closed hour waits to be written.
+	if h.last.Sub(h.saved).Abs() < checkpointEvery || len(c.closed) > 0 {
 		c.mu.Unlock()
 		return
 	}
@@ -42,7 +45,8 @@ func (c *Collector) checkpoint() {
 	}
 }
 
-// restore moves the checkpoint of the previous run into its day's file. Repeating that is harmless.
+// restoreCheckpoint appends the checkpoint of the previous run to the file of its day, and then
+// removes the checkpoint. Repeating this after a crash is harmless.
 func (f files) restore() error {
 	b, err := os.ReadFile(f.checkpointPath())
 	if errors.Is(err, fs.ErrNotExist) {

@@ -1,7 +1,12 @@
-// Package collector is a store of flows for operators who have no other: it receives what exporters send, keeps all flows of the last
-// minutes, and of past hours what nodes ask about links and customers. It answers as flow.Store, also over HTTP: Store is the client of
-// a node, which knows no difference to other stores. It is no archive: who wants to look at any flow of last week needs akvorado.
-// `tidegate flows` runs it; internal/flow/decode reads the datagrams.
+// Package collector implements tidegate's own flow store, for operators who have no other. A
+// Collector receives export datagrams, decodes them with internal/flow/decode, removes duplicates
+// and passes the flows to the detector. It keeps recent flows in memory. For past hours it keeps
+// only the totals that nodes query regularly for links and customers, so it is not an archive:
+// looking up arbitrary flows of last week requires akvorado.
+//
+// `tidegate flows` runs the Collector, which implements flow.Store and serves it over HTTP. Nodes
+// query it through the clients Store and Shards like any other store. Sieve and Simulated provide
+// the same filtering and storage for internal/replay.
 package collector
 
 import (
@@ -25,41 +30,50 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/downsample"
 )
 
-// Config says where a collector listens and what it keeps.
+// Config specifies where a collector listens, which data it keeps, and its callbacks.
 type Config struct {
-	Listen   []string                // UDP addresses for datagrams of exporters, host:port
-	From     []netip.Prefix          // whose datagrams are read; empty: all
-	Sampling map[netip.Prefix]uint64 // rates that override those of the exporters
-	Dir      string                  // of the files; it is made
-	Minutes  int                     // flows of this period get most of the memory
-	Memory   int64                   // for those, in octets
-	Keep     time.Duration           // how long the files are kept
+	Listen []string       // UDP addresses, as host:port
+	From   []netip.Prefix // allowed senders; empty allows all
+	// Sampling holds sampling rates that override those reported by the exporters in each prefix.
+	Sampling map[netip.Prefix]uint64
+	Dir      string // data directory; created if missing
+	// Minutes is the age up to which flows get most of the memory.
+	Minutes int
+	Memory  int64         // octets, for recent flows
+	Keep    time.Duration // retention of the hourly totals
 
-	// Tap receives the flows except duplicates. It runs in a socket's reader, one call at a time, so it must not block, and must not keep them.
+	// Tap receives the decoded flows, except for duplicates and flows removed by downsampling. It
+	// runs in the goroutine that decodes the datagram, one call at a time. It must not block or
+	// retain the flows.
 	Tap func(at time.Time, flows []decode.Flow)
-	// Calm reports whether the web traffic to a /24 or /48 may be thinned; see package calm. It must not block, and may be nil.
+	// Calm reports whether the web traffic to a /24 or /48 may be downsampled (see package
+	// downsample). It must not block, and may be nil.
 	Calm func(network netip.Prefix) bool
-	// Counters receives the interface counters of sFlow, from several readers at a time. It may be nil.
+	// Counters receives the interface counters of sFlow. It may be called concurrently, and may be
+	// nil.
 	Counters func(at time.Time, c decode.Counters)
-	// Learned answers for flow.Learner; nil if there is no detector.
+	// Learned returns the detector's baseline for flow.Learner. It is nil if there is no detector.
 	Learned func(targets []netip.Prefix) (*flow.Samples, error)
-	// Metrics are served with the collector's own.
+	// Metrics holds additional metrics that are served with the collector's own.
 	Metrics []prometheus.Collector
 }
 
-// ringMemory leaves an eighth to the queue and the duplicate filter.
+// ringMemory returns the ring's share of Memory in octets. The remaining eighth is for the queue
+// and the deduplicator.
 func (c *Config) ringMemory() int64 { return c.Memory * 7 / 8 }
 
 const (
-	// maxExporters bounds what forged senders can fill, in each lane. The places of all lanes together fit into 16 bits.
+	// maxExporters is the maximum number of exporters in each lane. It bounds the memory that
+	// forged sender addresses can consume. The exporter indexes of all lanes together must fit into
+	// 16 bits.
 	maxExporters = 4096
-	// quiet is how long an exporter may send nothing.
+	// silenceTimeout is the time without datagrams after which an exporter is reported as silent.
 	quiet = 5 * time.Minute
-	// maxAnswers is how many questions are answered at once.
+	// maxRingQueries is the number of Sum and Sample calls that may run concurrently.
 	maxAnswers = 2
 )
 
-// Collector receives flows and answers questions about them.
+// Collector receives flows from exporters, stores them, and answers queries about them.
 type Collector struct {
 	cfg     Config
 	log     *slog.Logger
@@ -67,28 +81,30 @@ type Collector struct {
 	sockets []*socket
 	files   files
 	limits  limits
-	answers chan struct{} // holds one for each question that is answered; only these may read a view of the ring
-	closed  chan []block  // hours that are over
+	// querySlots is a semaphore with one element for each running query. Only a goroutine that
+	// holds a slot may read the records of a ringView.
+	answers chan struct{}
+	closed  chan []block // finished hours, waiting to be written
 
 	lanes     []lane
-	refused   atomic.Uint64 // datagrams from addresses outside of Config.From
+	refused   atomic.Uint64 // datagrams rejected by Config.From
 	in        intake
-	addresses atomic.Pointer[[]netip.Addr] // of the exporters, by their places
-	queue     chan []record                // from the readers to the store
-	free      chan []record                // and back, for reuse
+	addresses atomic.Pointer[[]netip.Addr] // exporter addresses, by exporter index
+	queue     chan []record                // chunks from the intake to the store
+	free      chan []record                // emptied chunks, for reuse
 
-	mu      sync.Mutex // guards the store, which follows
+	mu      sync.Mutex // guards the fields below
 	ring    *ring
 	hours   *hours // nil in a Simulated
-	writing error  // why the last hour could not be written
+	writing error  // result of writing the last hour
 }
 
-// New opens the sockets and files of a collector.
+// New creates the data directory, loads the saved state and opens the sockets of a collector.
 func New(cfg Config, log *slog.Logger) (*Collector, error) {
 	return NewWithClock(cfg, log, time.Now)
 }
 
-// NewWithClock is New for simulated time.
+// NewWithClock is like New, but reads the time from now, so that time can be simulated.
 func NewWithClock(cfg Config, log *slog.Logger, now func() time.Time) (*Collector, error) {
 	c := &Collector{
 		cfg: cfg, log: log, now: now, files: files{cfg.Dir, cfg.Keep}, answers: make(chan struct{}, maxAnswers), closed: make(chan []block, 1),
@@ -133,7 +149,7 @@ func (c *Collector) close() (err error) {
 	return err
 }
 
-// Addresses are those on which datagrams are received.
+// Addresses returns the local UDP addresses on which the collector receives datagrams.
 func (c *Collector) Addresses() []string {
 	var out []string
 	for _, s := range c.sockets {
@@ -142,7 +158,8 @@ func (c *Collector) Addresses() []string {
 	return out
 }
 
-// Run receives datagrams until ctx ends. Then it writes what was counted of the hour at hand.
+// Run receives and stores flows until ctx is done. Before it returns, it saves the counters of the
+// current hour.
 func (c *Collector) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	for i := range c.sockets {
@@ -162,7 +179,7 @@ func (c *Collector) Run(ctx context.Context) error {
 			case chunk := <-c.queue:
 				c.store(chunk)
 				if len(c.queue) == 0 {
-					c.drain() // what the readers held back meanwhile
+					c.drain() // Fetch the records that the intake held back.
 				}
 			case <-t.C:
 				c.tick()
@@ -180,7 +197,9 @@ func (c *Collector) Run(ctx context.Context) error {
 			case blocks := <-c.closed:
 				c.write(blocks)
 			case <-t.C:
-				_ = os.MkdirAll(c.cfg.Dir, 0o700) // the disk may have been full at the start; the writes report what still fails
+				// The disk may have been full at startup. If this still fails, the writes below
+				// report the error.
+				_ = os.MkdirAll(c.cfg.Dir, 0o700)
 				c.checkpoint()
 				if err := c.save(); err != nil {
 					c.log.Error("cannot save the list of questions to count", "error", err)
@@ -191,7 +210,8 @@ func (c *Collector) Run(ctx context.Context) error {
 	return errors.Join(g.Wait(), c.finish())
 }
 
-// finish writes what there is of the hour at hand.
+// saveOnShutdown stores the queued records, and writes the counters of the current, partial hour
+// and the list of hourly queries to disk.
 func (c *Collector) finish() error {
 	c.drain()
 	select {
@@ -209,7 +229,8 @@ func (c *Collector) finish() error {
 	return errors.Join(err, c.save())
 }
 
-// save writes down which questions are counted, if that changed. Datagrams do not wait for the disk.
+// saveHourlyQueries writes the list of hourly queries to disk if it has changed. It releases c.mu
+// during the write, so that storing flows does not wait for the disk.
 func (c *Collector) save() error {
 	c.mu.Lock()
 	if !c.hours.changed {
@@ -231,7 +252,8 @@ func (c *Collector) save() error {
 	return err
 }
 
-// write keeps an hour that is over. If the disk does not take it, the collector goes on: the hour is missing, and is said to be.
+// writeClosedHour appends the counters of a finished hour to the day's file. If that fails, it logs
+// the error and the collector keeps running. Queries then report the hour as missing.
 func (c *Collector) write(blocks []block) {
 	err := c.files.write(blocks)
 	if err != nil {
@@ -242,7 +264,8 @@ func (c *Collector) write(blocks []block) {
 	c.mu.Unlock()
 }
 
-// advance begins a new minute and a new hour when it is time.
+// advance moves the ring and the hourly counters to the time now. If the current hour has ended, it
+// queues the hour's counters for writing. The caller must hold c.mu.
 func (c *Collector) advance(now time.Time) {
 	c.ring.advance(now)
 	if c.hours == nil || !c.hours.advance(now) {
@@ -256,7 +279,8 @@ func (c *Collector) advance(now time.Time) {
 	}
 }
 
-// tick does what time asks for, datagrams or not.
+// tick checks the exporters and advances the store's clock. It runs every second, even if no
+// datagrams arrive.
 func (c *Collector) tick() {
 	now := c.now()
 	c.checkExporters(now)
@@ -265,7 +289,8 @@ func (c *Collector) tick() {
 	c.advance(now)
 }
 
-// names takes no lock of the collector.
+// resolveNames returns an exporter's address as text, and the name of its interface with the given
+// number. It acquires none of the collector's locks.
 func (c *Collector) names(place uint16, number uint32) (name, port string) {
 	a := (*c.addresses.Load())[place]
 	return a.String(), c.laneOf(a).decoder.Interface(a, number)

@@ -10,64 +10,92 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/decode"
 )
 
-// Routers sample independently, so two of them rarely report the same packet, and records cannot be matched one by one. But long flows
-// show the topology: load sharing keeps a 5-tuple on one path, so two observation points that report the same 5-tuples at the same time
-// are in series. That is learned for each destination network. What one of them has counted is then credited to the other, whose records
-// are duplicates until the credit is used up. The total is the larger of both views, also while one router filters or is silent.
+// This file detects traffic that several routers or interfaces sample. Routers sample
+// independently, so two of them rarely report the same packet, and records cannot be matched one by
+// one. Long flows reveal the topology instead: load sharing keeps a 5-tuple on one path, so two
+// observation points that report the same 5-tuples at the same time are in series, meaning that the
+// traffic passes through both.
+//
+// The deduplicator learns this relation for each destination network. Packets counted at one point
+// are credited to the points in series with it, whose records are duplicates until that credit is
+// used up. The resulting total is the larger of both views, even while one router filters traffic
+// or is silent.
 
-// duplication says whether other records already account for a record's traffic.
+// duplicateKind indicates whether other records already account for a record's traffic.
 type duplication uint8
 
 const (
-	unique      duplication = iota
-	otherRouter             // it counts only in queries by exporter or interface
-	sameRouter              // it never counts
+	unique duplication = iota
+	// duplicateOfOtherRouter marks a record that counts only in queries grouped by exporter or
+	// interface.
+	otherRouter
+	sameRouter // counts in no query
 )
 
 const (
-	// maxPoints is the number of observation points of a destination network that are told apart. Further ones always count.
+	// maxPoints is the number of observation points tracked for one destination network. Records
+	// from further points are treated as unique.
 	maxPoints = 32
-	// Two points are in series if one in seriesShare recurring flows of either is seen at the other, with minEvidence sampled packets.
+	// Two points are in series if at least one in seriesOneIn recurring flows at one point is also
+	// seen at the other, and those flows have at least minEvidence sampled packets.
 	seriesShare, minEvidence = 5, 3
-	// One in watchedShare 5-tuples is followed in surplus records too, since few flows recur among the rest.
+	// trackedOneIn selects the fraction of 5-tuples that is tracked even in records that
+	// downsampling discards. Too few flows recur among the kept records alone.
 	watchedShare = 16
-	// enoughRecurring is how many recurring records of a point are remembered, at least; at most, twice as many.
+	// enoughRecurring is the number of recurring records that suffices to evaluate a point. Its
+	// counters are halved when they exceed twice this number.
 	enoughRecurring = 64
-	// Periods, in seconds:
-	simultaneous = 10  // between two sightings of a flow
-	catchUp      = 5   // in which a point newly found in series has no credit yet
-	creditPeriod = 60  // credit lasts for one to two of these, to bridge active timeouts
-	pointIdle    = 900 // after which a point is forgotten
+	// maxSightingGap is the longest gap, in seconds, between two sightings of a flow that count as
+	// simultaneous.
+	simultaneous = 10
+	// catchUpPeriod is the time, in seconds, during which a point newly found to be in series has
+	// no credit yet.
+	catchUp = 5
+	// creditPeriod is a time in seconds. Credit lasts for one to two such periods, to bridge active
+	// timeouts.
+	creditPeriod = 60
+	// pointIdleTimeout is the idle time, in seconds, after which another point may replace a point.
+	pointIdle = 900
 )
 
-// point is where traffic is observed, and how it is exported.
+// observationPoint identifies the exporter and input interface at which traffic is sampled, and the
+// export stream that reports it.
 type point struct {
 	input    uint32
 	exporter uint16
-	feed     uint16 // hash of protocol, socket, observation domain and direction
+	// feed is a hash of the export protocol, socket, observation domain and direction.
+	feed uint16
 }
 
-// sightings are the latest points of one 5-tuple, most recent first.
+// tupleSightings holds the observation points that last reported one 5-tuple, most recent first.
 type sightings struct {
 	tag    uint32
 	points [4]point
-	ends   [4]uint32 // of the flow, in Unix seconds
+	ends   [4]uint32 // flow end times, in Unix seconds
 }
 
-// observer is a point's state for one destination network. Bits and indexes refer to the network's other observers.
+// pointState holds the state of one observation point for one destination network. Its bitmasks and
+// array indexes refer to positions in that network's list of points.
 type observer struct {
 	point
-	seen        uint32
-	recurring   uint8            // records whose 5-tuple was seen before
-	shared      [maxPoints]uint8 // those of them that were seen at each other point
+	seen uint32
+	// recurring counts the sampled packets, up to minEvidence for each record, whose 5-tuple had
+	// been seen before.
+	recurring uint8
+	// shared holds, for each other point, the part of recurring whose 5-tuple was also seen at that
+	// point.
+	shared      [maxPoints]uint8
 	series      uint32
-	follows     uint32 // points newly found in series
+	follows     uint32 // bitmask of points just found in series
 	followUntil uint32
 	period      uint32
-	credit      [2]float32 // packets, from the previous and the current period
+	// credit holds the packets that points in series have counted, for the previous and the current
+	// creditPeriod.
+	credit [2]float32
 }
 
-// ingress is an interface on which one address family is sampled inbound, packed into a number for a fast lookup.
+// ingressKey identifies an exporter's interface and an address family that is sampled inbound on
+// it. It is a single number to make lookups fast.
 type ingress uint64
 
 func ingressOf(k *key, f *decode.Flow) ingress {
@@ -76,20 +104,24 @@ func ingressOf(k *key, f *decode.Flow) ingress {
 
 // deduplicator recognises traffic that is sampled or exported twice, in bounded memory.
 type deduplicator struct {
-	seed      uint64
-	flows     []sightings           // by hash; collisions overwrite
-	networks  map[uint64][]observer // only those with a flow that was seen at two points
-	recurring map[uint64]uint8      // observer.recurring of the points that have no observer yet, by a hash of network and point
-	observers int                   // in networks
+	seed  uint64
+	flows []sightings // hash table; collisions overwrite
+	// networks holds the points of each destination network that has had a flow seen at two points.
+	networks map[uint64][]observer
+	// recurring holds the value of pointState.recurring for points that have no pointState yet,
+	// keyed by hashPoint.
+	recurring map[uint64]uint8
+	observers int // total number of points in networks
 	ingress   map[ingress]uint32
-	fetched   uint32 // only so that the reads of prefetch stay
+	fetched   uint32 // prefetchSink keeps the compiler from optimizing away the reads in prefetch.
 
-	// The last entry of ingress, which the next flow mostly repeats:
+	// lastIngress and lastSecond cache the last entry written to ingressSeen, because the next flow
+	// usually repeats it.
 	lastIngress ingress
 	lastSecond  uint32
 }
 
-// newDeduplicator returns one of about that many bytes.
+// newDeduplicator returns a deduplicator that uses about the given number of bytes.
 func newDeduplicator(bytes int64) *deduplicator {
 	return &deduplicator{
 		seed: rand.Uint64(), flows: make([]sightings, max(bytes/100, 4096)), networks: map[uint64][]observer{}, ingress: map[ingress]uint32{},
@@ -97,7 +129,7 @@ func newDeduplicator(bytes int64) *deduplicator {
 	}
 }
 
-// recentDatagrams has their hashes.
+// recentDatagrams holds the hashes of recently received datagrams, to detect repeated ones.
 type recentDatagrams struct {
 	seed      maphash.Seed
 	datagrams [256]uint64
@@ -105,9 +137,11 @@ type recentDatagrams struct {
 
 func newRecentDatagrams() recentDatagrams { return recentDatagrams{seed: maphash.MakeSeed()} }
 
-// repeats reports whether an exporter's datagram has just been received before, as through two relays.
+// isRepeat records a datagram, and reports whether the same exporter's identical datagram arrived
+// in this or the previous second. This happens, for example, if two relays forward it.
 func (d *recentDatagrams) repeats(exporter [16]byte, datagram []byte, now time.Time) bool {
-	if decode.Sequence(datagram) == 0 { // without numbers, equal datagrams may be equal traffic
+	// Without sequence numbers, identical datagrams may describe separate traffic.
+	if decode.Sequence(datagram) == 0 {
 		return false
 	}
 	h, second := maphash.Bytes(d.seed, datagram)^maphash.Comparable(d.seed, exporter), uint64(now.Unix())
@@ -119,8 +153,9 @@ func (d *recentDatagrams) repeats(exporter [16]byte, datagram []byte, now time.T
 	return false
 }
 
-// classify is called once for each record. Feed tells an exporter's streams of datagrams apart.
-// Surplus says that the record's network has more than enough of them.
+// classify returns whether, and in which way, a record duplicates traffic that other records
+// account for. It must be called once for each record. The parameter feed distinguishes an
+// exporter's datagram streams, and surplus is true if downsampling is going to discard the record.
 func (d *deduplicator) classify(k *key, f *decode.Flow, feed uint16, at time.Time, surplus bool) duplication {
 	now := uint32(at.Unix())
 	if f.Twin || d.sampledOnIngress(k, f, now) {
@@ -164,7 +199,9 @@ func (d *deduplicator) classify(k *key, f *decode.Flow, feed uint16, at time.Tim
 	return unique
 }
 
-// debit books a duplicate. Parallel points in series with the same third one, such as edge routers before a PE, share their credit.
+// debitDuplicate accounts for a duplicate record at point o, and returns its kind. It reduces the
+// credit of o and of all parallel points that are in series with the same third point, such as edge
+// routers in front of one PE router, because they share their credit.
 func debit(all []observer, o *observer, packets float32) duplication {
 	kind := sameRouter
 	for j := range all {
@@ -181,6 +218,7 @@ func debit(all []observer, o *observer, packets float32) duplication {
 	return kind
 }
 
+// expireCredit discards the credit from before the previous creditPeriod.
 func (o *observer) expire(now uint32) {
 	switch now/creditPeriod - o.period {
 	case 0:
@@ -192,7 +230,8 @@ func (o *observer) expire(now uint32) {
 	o.period = now / creditPeriod
 }
 
-// sampledOnIngress reports whether an egress record came in by an interface that the router samples too.
+// sampledOnIngress reports whether f is an egress record whose input interface the router also
+// samples on ingress. For an ingress record, it remembers the interface and returns false.
 func (d *deduplicator) sampledOnIngress(k *key, f *decode.Flow, now uint32) bool {
 	in := ingressOf(k, f)
 	if f.Egress {
@@ -212,13 +251,15 @@ func (d *deduplicator) sampledOnIngress(k *key, f *decode.Flow, now uint32) bool
 	return false
 }
 
-// slot returns the place of a flow's 5-tuple in the table, and what tells it from others there.
+// slot returns the table entry for a flow's 5-tuple, and the tag that distinguishes this 5-tuple
+// from others with the same entry.
 func (d *deduplicator) slot(f *decode.Flow) (s *sightings, tag uint32) {
 	h := f.HashTuple(d.seed)
 	return &d.flows[uint64(uint32(h))*uint64(len(d.flows))>>32], uint32(h >> 32)
 }
 
-// prefetch loads the slots of some flows. The table is larger than the processor's cache, and in this short loop the misses overlap.
+// prefetch loads the table entries of the flows into the CPU cache. The table is larger than that
+// cache, and a tight loop lets the cache misses overlap.
 func (d *deduplicator) prefetch(flows []*decode.Flow) {
 	var slots [32]*sightings
 	for part := range slices.Chunk(flows, len(slots)) {
@@ -226,12 +267,13 @@ func (d *deduplicator) prefetch(flows []*decode.Flow) {
 			slots[i], _ = d.slot(part[i])
 		}
 		for _, s := range slots[:len(part)] {
-			d.fetched += s.tag + s.ends[len(s.ends)-1] // a slot may lie in two cache lines
+			d.fetched += s.tag + s.ends[len(s.ends)-1] // An entry may span two cache lines.
 		}
 	}
 }
 
-// sight records a flow at a point, and fills in the n points that saw it at the same time, which may include p.
+// recordSighting records that point p has reported flow f. It fills earlier with the points that
+// reported the same 5-tuple at about the same time, which may include p, and returns their number.
 func (d *deduplicator) sight(f *decode.Flow, p point, now uint32, earlier *[4]point) (n int) {
 	s, tag := d.slot(f)
 	if s.tag != tag {
@@ -255,7 +297,8 @@ func (d *deduplicator) sight(f *decode.Flow, p point, now uint32, earlier *[4]po
 	return n
 }
 
-// learn updates which points are in series with p, from a flow that was seen before.
+// updateSeries updates the set of points that are in series with p, given a flow at p that the
+// points in earlier have reported before.
 func (d *deduplicator) learn(net uint64, p point, earlier []point, evidence uint8, now uint32) {
 	onePath := !slices.ContainsFunc(earlier, func(q point) bool { return q != p })
 	if onePath && d.networks[net] == nil {
@@ -299,7 +342,8 @@ func (d *deduplicator) learn(net uint64, p point, earlier []point, evidence uint
 	}
 }
 
-// countRecurring is all that a network costs whose traffic is sampled once.
+// countRecurring adds evidence to the count of recurring records for a point that has no
+// pointState. This counter is the only per-network state kept for traffic that is sampled once.
 func (d *deduplicator) countRecurring(hash uint64, evidence uint8) {
 	before := d.recurring[hash]
 	if before >= enoughRecurring {
@@ -320,6 +364,8 @@ func (d *deduplicator) hashPoint(net uint64, p point) uint64 {
 	return (h^h>>32)*golden ^ uint64(p.input)<<32 ^ uint64(p.exporter)<<16 ^ uint64(p.feed)
 }
 
+// sharesFlowsWith reports whether enough of o's recurring flows were also seen at the point with
+// index other to consider both in series.
 func (o *observer) overlaps(other int) bool {
 	return o.shared[other] >= minEvidence && seriesShare*int(o.shared[other]) >= int(o.recurring)
 }
@@ -333,7 +379,8 @@ func indexOf(all []observer, p point) int {
 	return -1
 }
 
-// observe returns the index of a point among a network's observers, or -1 if there is no room for it.
+// findOrAddPoint returns the index of p in the network's list of points, and adds p if necessary.
+// It returns -1 if the list is full.
 func (d *deduplicator) observe(net uint64, p point, now uint32) int {
 	all := d.networks[net]
 	i := indexOf(all, p)
@@ -355,7 +402,8 @@ func (d *deduplicator) observe(net uint64, p point, now uint32) int {
 	return i
 }
 
-// evict makes room by forgetting the longest idle of a few random networks.
+// evictIdleNetworks removes networks until the number of points is within the memory limit. Each
+// round removes the longest idle of a few randomly chosen networks.
 func (d *deduplicator) evict() {
 	for d.observers > len(d.flows)/3 {
 		var oldest uint64

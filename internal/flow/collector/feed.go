@@ -6,11 +6,13 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/decode"
 )
 
-// feedBatch is how many datagrams Feed decodes at once, so that the sockets and Status do not wait long for a lane.
+// feedBatchSize is the number of datagrams that Feed decodes at once. It is small so that the
+// socket readers and Status do not wait long for a lane's lock.
 const feedBatch = 256
 
-// Feed takes datagrams that another program received at their times. They count for the present.
-// Behind says that more are waiting than the collector can take. It is safe for concurrent use.
+// Feed processes datagrams that another program has received, such as those read from Kafka. Their
+// flows are stored under the current time. The caller sets behind if datagrams arrive faster than
+// the collector processes them. Feed is safe for concurrent use.
 func (c *Collector) Feed(datagrams []decode.Input, behind bool) {
 	in := &c.in
 	for batch := range slices.Chunk(datagrams, feedBatch) {
@@ -22,7 +24,7 @@ func (c *Collector) Feed(datagrams []decode.Input, behind bool) {
 		}
 		c.receiveInParallel(len(c.sockets), batch, now)
 		in.mu.Lock()
-		if len(c.queue) == 0 { // while the store is busy, chunks fill up
+		if len(c.queue) == 0 { // While the store is busy, let the chunk fill up.
 			c.flush()
 		}
 		in.feeding.add(now, decode.Delivery{Received: uint32(max(c.now().Sub(now), 0).Microseconds())})

@@ -18,20 +18,23 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// What was counted is kept in a file for each day, to which only whole blocks are added: the length of what follows, the question's
-// number, both in 4 octets, and a block, compressed with a checksum. A damaged or unfinished block is skipped.
+// Hourly counters are stored in one file for each day, to which only whole blocks are appended.
+// Each entry consists of the length of the compressed block and the ID of the query shape (4 octets
+// each), followed by the block, compressed with a checksum. Readers skip damaged and unfinished
+// blocks.
 
-// block is the answer to one question in an hour, or in a part of it.
+// block holds the result of one hourly query for one hour, or for part of an hour.
 type block struct {
 	Shape    uint32
 	From, To time.Time
-	Prefixes []netip.Prefix // that were counted all the time
-	Cut      bool           // the smallest rows are missing
-	Heard    bool           // some exporter sent flows
+	Prefixes []netip.Prefix // counted throughout the period
+	Cut      bool           // true if the smallest rows were dropped
+	Heard    bool           // true if any exporter sent flows
 	Rows     []counter
 }
 
-// counter is a flows.Row as it is kept: when that changes, files of before must still be read.
+// counter is the stored form of a flow.Row. It is a separate type because existing files must stay
+// readable when flow.Row changes.
 type counter struct {
 	Time                        time.Time
 	Source, Destination         netip.Addr
@@ -50,7 +53,7 @@ const (
 	maxBlock   = 256 << 20 // octets
 )
 
-// files are those of a directory.
+// dayFiles manages the daily files of hourly counters, and the checkpoint, in one directory.
 type files struct {
 	dir  string
 	keep time.Duration
@@ -60,7 +63,7 @@ func (f files) path(day time.Time) string {
 	return filepath.Join(f.dir, day.UTC().Format(time.DateOnly)+suffix)
 }
 
-// write adds the blocks of an hour to the file of its day, and deletes files that are too old.
+// appendBlocks appends the blocks of one hour to the file of their day, and deletes expired files.
 func (f files) write(blocks []block) (err error) {
 	if len(blocks) == 0 {
 		return nil
@@ -100,7 +103,8 @@ func encodeBlocks(blocks []block) (out []byte, err error) {
 	return out, nil
 }
 
-// decodeBlocks passes on the intact blocks of the wanted shapes. It finds them by zstd's magic number, so that damage hides nothing that follows.
+// decodeBlocks calls each for every intact block in b whose shape ID is accepted by wanted. It
+// locates blocks by zstd's magic number, so that a damaged block does not hide the following ones.
 func decodeBlocks(b []byte, wanted func(shape uint32) bool, each func(block)) error {
 	z, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(maxBlock))
 	if err != nil {
@@ -125,7 +129,7 @@ func decodeBlocks(b []byte, wanted func(shape uint32) bool, each func(block)) er
 	return nil
 }
 
-// clean deletes the files of days that need not be kept.
+// removeExpired deletes the files of days that ended longer ago than the retention period.
 func (f files) clean(now time.Time) error {
 	entries, err := os.ReadDir(f.dir)
 	for _, e := range entries {
@@ -138,11 +142,12 @@ func (f files) clean(now time.Time) error {
 	return err
 }
 
-// read returns the blocks of a question from the hours in a time.
+// readBlocks returns the blocks of the query with the given shape ID that start in [from, to).
 func (f files) read(shape uint32, from, to time.Time) ([]block, error) {
 	var out []block
 	keep := func(one block) {
-		// A recovered checkpoint may repeat the start of a block that was written after it.
+		// A restored checkpoint may have the same start as a block that was written later, so keep
+		// the longer of the two.
 		switch i := slices.IndexFunc(out, func(b block) bool { return b.From.Equal(one.From) }); {
 		case one.From.Before(from) || !one.From.Before(to):
 		case i < 0:
@@ -163,12 +168,13 @@ func (f files) read(shape uint32, from, to time.Time) ([]block, error) {
 	return out, nil
 }
 
-// IsDiskFull reports whether a write failed for lack of room. Detection needs no disk, so that stops no collector.
+// IsDiskFull reports whether err was caused by a full disk or an exceeded quota. Such an error does
+// not stop a collector, because detection needs no disk.
 func IsDiskFull(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
 
-// replaceFile writes a small file whole or not at all.
+// replaceFile atomically replaces the file at path with the content b.
 func replaceFile(path string, b []byte) error {
 	file, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*")
 	if err != nil {

@@ -11,24 +11,28 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
-// filter takes the flows that are in one of some matches.
+// filter selects the flows that match at least one of a list of FlowSpec matches.
 type filter struct {
-	all          bool
-	groups       []group
-	unknown      []flow.Unknown // what no flow tells
-	destinations []netip.Prefix // that contain all matches; nil: any
+	all     bool
+	groups  []group
+	unknown []flow.Unknown // components that records do not store
+	// destinations holds prefixes that contain the destinations of all matches. It is nil if any
+	// destination may match.
+	destinations []netip.Prefix
 }
 
-// group is matches that differ in one prefix only.
+// matchGroup is the compiled form of a flow.Group: matches that differ only in one prefix.
 type group struct {
 	of       flowspec.ComponentType
-	prefixes *bart.Lite // nil: any
+	prefixes *bart.Lite // nil matches any address
 	family   flowspec.Family
-	rest     flowspec.Match // without what follows, and what no flow tells
-	flags    *flagTable     // nil: any
+	// common holds the shared components, except for TCP flags and those that records do not store.
+	rest  flowspec.Match
+	flags *flagTable // nil matches any flags
 }
 
-// flagTable says which flags a flow may have: of one packet, and of several, where any of them counts.
+// flagTable holds, for each value of a flow's TCP flags, whether the flow matches. A flow of
+// several packets carries the union of their flags, so it matches if any subset of its flags does.
 type flagTable struct{ one, several [256]bool }
 
 func newFilter(where []flowspec.Match) *filter {
@@ -82,7 +86,8 @@ func newFlagTable(c flowspec.Component) *flagTable {
 	return t
 }
 
-// takes reports whether the flow is in one of the matches, or may be, as far as is known.
+// matches reports whether a flow matches the filter. Components that records do not store are
+// assumed to match.
 func (f *filter) takes(k *key, s *sum) bool {
 	if f.all {
 		return true

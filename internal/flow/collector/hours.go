@@ -18,31 +18,38 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// Past hours are not kept as flows. A question about whole hours is remembered, and its answer is counted for every hour from then on: the
-// cluster asks about the same links and customers each hour. So the collector needs no documents, and goes on when no node runs.
+// The collector keeps no individual flows for past hours. Instead it registers each query about
+// whole hours, and from then on counts that query's result for every hour. This works because the
+// cluster queries the same links and customers each hour. The collector therefore needs no
+// documents, and keeps counting while no node runs.
 
 const (
-	// slack is how much of an hour may be missing: the time in which a node asks for the first time, or a restart.
+	// maxHourGap is the part of an hour that may be missing from its counters. It allows for the
+	// delay until a node's first query, or for a restart.
 	slack = 6 * time.Minute
-	// forgotten is how long a question is counted after it was asked last.
+	// queryExpiry is how long an hourly query or one of its prefixes is still counted after it was
+	// last requested.
 	forgotten = 7 * 24 * time.Hour
-	// What is remembered and counted at most.
+	// These limits bound the number of hourly queries, and the prefixes and rows of each.
 	maxQuestions = 16
 	maxPrefixes  = 200_000
 	maxCounted   = 200_000
 )
 
-// shape is what questions about hours have in common, beside the prefixes that they are about.
+// queryShape holds the parts of an hourly query other than its period and prefixes. Queries with
+// the same shape share their counters.
 type shape struct {
-	By   []flow.Column          // ascending, without Time
-	Of   flowspec.ComponentType // what the prefixes are; 0: the question is about all flows
-	Rest []flowspec.Component   // what all matches ask for, too
+	By []flow.Column // ascending, without Time
+	// Of is the component type of the query's prefixes. It is 0 if the query selects all flows.
+	Of   flowspec.ComponentType
+	Rest []flowspec.Component // other components shared by all matches
 }
 
-// span is when something began to be counted, and when it was asked for last.
+// registration records when the counting of a query or prefix began, and when it was last
+// requested.
 type span struct{ Since, Asked time.Time }
 
-// counted is a question with its sums of the hour at hand.
+// hourlyQuery is a registered query with its totals for the current hour.
 type counted struct {
 	Shape    shape
 	Span     span
@@ -53,7 +60,8 @@ type counted struct {
 	cut    bool
 }
 
-// shapeOf takes a question apart.
+// shapeOf splits q into its shape and its prefixes. It fails if a match has no prefix, or if the
+// matches differ in more than their prefixes.
 func shapeOf(q *flow.SumQuery) (shape, []netip.Prefix, error) {
 	s := shape{By: slices.DeleteFunc(slices.Sorted(slices.Values(q.By)), func(c flow.Column) bool { return c == flow.Time })}
 	var prefixes []netip.Prefix
@@ -66,7 +74,7 @@ func shapeOf(q *flow.SumQuery) (shape, []netip.Prefix, error) {
 		prefixes = append(prefixes, g.Prefixes...)
 	}
 	if len(s.By) == 0 {
-		s.By = nil // so that it has one form
+		s.By = nil // Equal shapes must have the same JSON and ID.
 	}
 	if len(s.Rest) == 0 {
 		s.Rest = nil
@@ -74,16 +82,17 @@ func shapeOf(q *flow.SumQuery) (shape, []netip.Prefix, error) {
 	return s, prefixes, nil
 }
 
-// id tells shapes apart in files.
+// id returns the checksum that identifies the shape in stored files.
 func (s *shape) id() uint32 {
 	b, err := json.Marshal(s)
 	if err != nil {
-		panic(err) // numbers and prefixes
+		panic(err) // Numbers and prefixes always marshal.
 	}
 	return crc32.ChecksumIEEE(b)
 }
 
-// column is the one that tells the prefixes apart in rows.
+// prefixColumn returns the grouping column that shows to which of the query's prefixes a row
+// belongs, or 0 if there is none.
 func (s *shape) column() flow.Column {
 	for _, c := range s.By {
 		bySource := s.Of == flowspec.SourcePrefix && c == flow.Source
@@ -95,12 +104,13 @@ func (s *shape) column() flow.Column {
 	return 0
 }
 
-// prepare makes ready to count.
+// rebuildFilter builds the query's filter from its current prefixes, and creates its totals if they
+// do not exist yet.
 func (c *counted) prepare(s *services) {
 	var where []flowspec.Match
 	for p := range c.Prefixes {
 		m, err := flowspec.NewMatch(space.FamilyOf(p), append([]flowspec.Component{{Type: c.Shape.Of, Prefix: p}}, c.Shape.Rest...)...)
-		if err == nil { // it was valid as a question
+		if err == nil { // The match was already validated in the query.
 			where = append(where, m)
 		}
 	}
@@ -110,7 +120,8 @@ func (c *counted) prepare(s *services) {
 	}
 }
 
-// add counts a flow of one of the question's prefixes.
+// add counts a flow if it matches the query's other components. The caller has checked that it
+// matches one of the query's prefixes.
 func (c *counted) add(k *key, s *sum) {
 	if !c.grouping.counts(k) || (len(c.Shape.Rest) > 0 && !c.filter.takes(k, s)) {
 		return
@@ -121,7 +132,8 @@ func (c *counted) add(k *key, s *sum) {
 	}
 }
 
-// shorten drops the smaller half of the sums. Forged addresses make many of the same size: no more than half goes.
+// dropSmallerHalf deletes the half of the rows with the fewest bytes. It deletes no more than half
+// even if many rows have the same size, as they do with forged addresses.
 func (c *counted) shorten() {
 	sizes := make([]uint64, 0, len(c.sums))
 	for _, s := range c.sums {
@@ -141,22 +153,27 @@ func (c *counted) shorten() {
 	c.byID = nil
 }
 
-// hours are the questions that are counted.
+// hourlyCounters holds the registered hourly queries and their totals for the current hour.
 type hours struct {
-	file     string // where they are remembered
+	file     string // path of the saved list of queries
 	services *services
-	start    time.Time // of the hour at hand
-	since    time.Time // when counting began, if that was later
-	last     time.Time // until when it went on
-	saved    time.Time // of the last checkpoint
-	heard    bool      // some flow since then
-	all      map[uint32]*counted
-	index    *index // of all; nil after a change
-	volume   uint32 // the one that is always counted
-	changed  bool   // since it was written down
+	start    time.Time // start of the current hour
+	// countingSince is the time at which counting began or resumed, which may be later than start.
+	since time.Time
+	last  time.Time // time up to which counting has run
+	saved time.Time
+	heard bool // true if a flow arrived in this hour
+	all   map[uint32]*counted
+	// index maps addresses to queries. It is nil after the queries have changed, until add rebuilds
+	// it.
+	index *index
+	// volumeQueryID identifies the query for the traffic of each interface, which is always
+	// counted.
+	volume  uint32
+	changed bool // true if the list needs to be saved
 }
 
-// openHours reads what was asked before.
+// loadHourlyCounters returns hourly counters for the queries that a previous run saved in dir.
 func openHours(dir string, s *services, now time.Time, log *slog.Logger) (*hours, error) {
 	h := &hours{file: filepath.Join(dir, "questions.json"), services: s, start: now.Truncate(time.Hour), since: now, last: now, all: map[uint32]*counted{}}
 	var list []*counted
@@ -171,7 +188,8 @@ func openHours(dir string, s *services, now time.Time, log *slog.Logger) (*hours
 	for _, c := range list {
 		h.all[c.Shape.id()] = c
 	}
-	// How much each interface had is always counted: from the first day on, it shows which exporters reported.
+	// The traffic of each interface is always counted, so that it is known from the first day which
+	// exporters reported.
 	volume := shape{By: []flow.Column{flow.Exporter, flow.Input}}
 	h.volume = volume.id()
 	if h.all[h.volume] == nil {
@@ -183,7 +201,8 @@ func openHours(dir string, s *services, now time.Time, log *slog.Logger) (*hours
 	return h, nil
 }
 
-// remember has a question counted from now on.
+// register starts counting the query with shape s for the given prefixes. If the query or a prefix
+// is already registered, it renews the registration.
 func (h *hours) remember(s shape, prefixes []netip.Prefix, now time.Time) error {
 	c := h.all[s.id()]
 	added := c == nil
@@ -219,7 +238,8 @@ func (h *hours) remember(s shape, prefixes []netip.Prefix, now time.Time) error 
 	return nil
 }
 
-// questions is a copy of what is counted, to write it down.
+// snapshotQueries returns a copy of the registered queries without their totals, for saving to
+// disk.
 func (h *hours) questions() []counted {
 	var out []counted
 	for _, c := range h.all {
@@ -236,10 +256,12 @@ func (h *hours) add(k *key, s *sum) {
 	h.index.add(k, s)
 }
 
-// stopped is how long nothing may have happened in a machine that runs. After a longer pause, what came meanwhile is lost.
+// maxClockJump is the largest change of the clock between two updates that counts as continuous
+// operation. After a larger jump, such as a suspension, the flows in between are considered lost.
 const stopped = 2 * time.Minute
 
-// advance notes the time, and reports whether to close the hour.
+// advance records the current time, and reports whether the hour must be closed because it has
+// ended or the clock has jumped.
 func (h *hours) advance(now time.Time) bool {
 	if now.Sub(h.last).Abs() > stopped {
 		return true
@@ -248,7 +270,8 @@ func (h *hours) advance(now time.Time) bool {
 	return now.Sub(h.start) >= time.Hour
 }
 
-// block returns a question's block for the current hour, without rows.
+// newBlock returns a block without rows for the query with the given ID, covering the current hour
+// up to end.
 func (h *hours) block(id uint32, end time.Time) block {
 	c := h.all[id]
 	b := block{Shape: id, From: latest(h.start, h.since, c.Span.Since), To: end, Cut: c.cut, Heard: h.heard}
@@ -261,6 +284,8 @@ func (h *hours) block(id uint32, end time.Time) block {
 	return b
 }
 
+// toCounters converts totals to their stored form, with the names of exporters and interfaces
+// resolved.
 func counters(sums map[key]*sum, g *grouping, in names) []counter {
 	out := make([]counter, 0, len(sums))
 	for k, s := range sums {
@@ -274,7 +299,8 @@ func counters(sums map[key]*sum, g *grouping, in names) []counter {
 	return out
 }
 
-// close closes the current, possibly partial, hour and returns its counters.
+// closeHour ends the current, possibly partial, hour and returns its blocks. It resets the totals,
+// and removes expired queries and prefixes.
 func (h *hours) close(now time.Time, in names) []block {
 	end, next := h.last, h.start.Add(time.Hour)
 	if end.After(next) {

@@ -33,25 +33,28 @@ const (
 	maxAnswer = 512 << 20
 )
 
-// problem is an answer that is none.
+// errorResponse is the JSON body of a failed query.
 type problem struct {
-	Code  string `json:"code,omitempty"` // for what callers tell apart
+	Code  string `json:"code,omitempty"` // a key of errorsByCode, or empty
 	Error string `json:"error"`
 }
 
-// kinds are the errors of flows that a client gets back as they were.
+// errorsByCode returns the sentinel errors that are preserved across HTTP, keyed by their code in
+// an errorResponse.
 func kinds() map[string]error {
 	return map[string]error{"too_large": flow.ErrTooLarge, "no_flows": flow.ErrNoFlows}
 }
 
-// Serve answers nodes on a listener until ctx ends: with keys over TLS, and only members of the
-// cluster; without, whoever reaches it.
+// Serve serves the query API and the metrics on l until ctx is done. If keys is not nil, it uses
+// TLS. If cluster is not empty, only members of that cluster may send queries. Otherwise any client
+// that can connect may send them.
 func (c *Collector) Serve(ctx context.Context, l net.Listener, cluster string, keys *auth.Keys) error {
 	s := &http.Server{
 		Handler: c.handler(cluster), ReadHeaderTimeout: 5 * time.Second, ReadTimeout: time.Minute, WriteTimeout: 10 * time.Minute, IdleTimeout: time.Minute,
 		MaxHeaderBytes: 16 << 10,
 	}
-	defer context.AfterFunc(ctx, func() { _ = s.Close() })() // an answer that is cut off is an error for who asked
+	// Closing interrupts running responses, which their clients see as an error.
+	defer context.AfterFunc(ctx, func() { _ = s.Close() })()
 	l = auth.Bound(l, maxConns)
 	err := error(nil)
 	if keys == nil {
@@ -66,7 +69,8 @@ func (c *Collector) Serve(ctx context.Context, l net.Listener, cluster string, k
 	return nil
 }
 
-// handler answers questions, and has the metrics. With a cluster, only its members may ask.
+// handler returns the HTTP handler for queries, metrics and the liveness check. If cluster is not
+// empty, only its members may send queries.
 func (c *Collector) handler(cluster string) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("POST "+questionPath, endpoint(cluster, &c.limits, c.Sum))
@@ -78,7 +82,7 @@ func (c *Collector) handler(cluster string) http.Handler {
 	return http.NewCrossOriginProtection().Handler(mux)
 }
 
-// isMember reports whether a connection shows the certificate of a node. TLS has verified it.
+// isMember reports whether the client presented a verified certificate of a node of the cluster.
 func isMember(s *tls.ConnectionState, cluster string) bool {
 	if s == nil || len(s.VerifiedChains) == 0 {
 		return false
@@ -87,7 +91,8 @@ func isMember(s *tls.ConnectionState, cluster string) bool {
 	return err == nil && id.Role == auth.Member
 }
 
-// endpoint serves one kind of query.
+// queryHandler returns a handler that authorizes a request, decodes its JSON query, calls run and
+// writes the result. It enforces the size and concurrency limits in l.
 func endpoint[Q, A any](cluster string, l *limits, run func(context.Context, Q) (A, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if cluster != "" && !isMember(r.TLS, cluster) {
@@ -110,7 +115,8 @@ func endpoint[Q, A any](cluster string, l *limits, run func(context.Context, Q) 
 		}
 		defer func() { <-l.running }()
 		var q Q
-		d.DisallowUnknownFields() // a newer node asks for something that would be left out
+		// Reject fields from a newer node, which would otherwise be ignored silently.
+		d.DisallowUnknownFields()
 		if err := d.Decode(&q); err != nil {
 			refuse(w, http.StatusBadRequest, fmt.Errorf("cannot read the question: %w", err))
 			return
@@ -127,8 +133,10 @@ func endpoint[Q, A any](cluster string, l *limits, run func(context.Context, Q) 
 		}
 		w.Header().Set("Content-Type", mediaType)
 		w.Header().Set("Content-Length", strconv.Itoa(len(b)))
-		_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(sendTimeout)) // else the server's holds
-		_, _ = w.Write(b)                                                               // who has gone needs no answer
+		// If setting the deadline fails, the server's WriteTimeout applies.
+		_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(sendTimeout))
+		// The client may have disconnected.
+		_, _ = w.Write(b)
 	}
 }
 
@@ -142,17 +150,18 @@ func refuse(w http.ResponseWriter, status int, err error) {
 	b, _ := json.Marshal(p)
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
-	_, _ = w.Write(b) // as above
+	_, _ = w.Write(b) // The client may have disconnected.
 }
 
-// Store asks a collector over HTTP. It implements flow.Store.
+// Store is an HTTP client of one collector. It implements flow.Store, flow.Sampler, flow.Live and
+// flow.Learner.
 type Store struct {
 	url    string
 	client *http.Client
 }
 
-// NewStore asks the collector at a URL such as http://127.0.0.1:7490. Over https it shows the node's certificate, which it takes from keys
-// for each connection.
+// NewStore returns a client of the collector at a URL such as http://127.0.0.1:7490. For https, it
+// calls keys for each new connection to get the TLS configuration with the node's certificate.
 func NewStore(url string, keys func() *tls.Config) *Store {
 	t := &http.Transport{MaxIdleConns: 2, IdleConnTimeout: time.Minute}
 	if keys != nil {
@@ -189,6 +198,7 @@ func (s *Store) Coverage(ctx context.Context, targets []netip.Prefix) (flow.Cove
 	return *c, nil
 }
 
+// postQuery sends q as JSON to the given path of the collector, and decodes the response.
 func query[A any](ctx context.Context, s *Store, path string, q any) (a *A, err error) {
 	defer func() {
 		if err != nil {
@@ -237,7 +247,8 @@ func query[A any](ctx context.Context, s *Store, path string, q any) (a *A, err 
 	return a, nil
 }
 
-// told is an error in the collector's words, of a kind that callers know.
+// remoteError is an error from a collector. It has its own message, and unwraps to a sentinel error
+// that callers can test for.
 type told struct {
 	text string
 	kind error

@@ -6,14 +6,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// maxHugeHeap bounds what UseHugePages maps, since the kernel may refuse more than the machine has. The tables come first in the heap.
+// maxHugeHeap limits the size of the block that UseHugePages allocates, because the kernel may
+// refuse a mapping larger than the machine's memory. The lookup tables are at the start of the
+// heap, so they are covered.
 const maxHugeHeap = 512 << 20
 
-// UseHugePages asks for transparent huge pages for the next bytes of the heap. Each flow reads several tables at random, and in a
-// virtual machine the TLB misses cost more than decoding. It matters where the kernel's mode is "madvise".
+// UseHugePages requests transparent huge pages for the next bytes of the heap. Each flow causes
+// random reads in several tables, and in a virtual machine the TLB misses cost more than decoding.
+// The call matters only if the kernel's mode is "madvise".
 //
-// Go has no setting for that. So it marks a block that it never touches, and frees it; the runtime reuses the lowest free addresses.
+// Go has no setting for this. The function therefore calls madvise on a block that it never
+// touches, and then frees the block. The runtime reuses the lowest free addresses, so later
+// allocations are placed there.
 func UseHugePages(bytes int64) {
-	_ = unix.Madvise(make([]byte, min(bytes, maxHugeHeap)), unix.MADV_HUGEPAGE) // without them it is only slower
+	// A failure only costs speed.
+	_ = unix.Madvise(make([]byte, min(bytes, maxHugeHeap)), unix.MADV_HUGEPAGE)
 	runtime.GC()
 }

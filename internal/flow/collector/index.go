@@ -12,23 +12,28 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
-// questionSet has a bit for each question of an index. It has room for more than maxQuestions.
+// querySet is a bitmask with one bit for each query of a queryIndex. It has more bits than
+// maxHourlyQueries.
 type questionSet uint32
 
-// index finds all hourly questions about a flow with one lookup of its source and one of its destination.
+// queryIndex finds all hourly queries that cover a flow, with one lookup of its source address and
+// one of its destination address.
 type index struct {
 	questions               []*counted
 	always                  questionSet
 	bySource, byDestination bart.Table[questionSet]
-	// cache has the IPv4 networks that questions are about. It stays in the processor's cache, unlike the trie.
+	// cache holds the lookup results for IPv4 destination networks that queries cover. Unlike the
+	// trie, it is small enough to stay in the CPU cache.
 	cache [1 << 15]cachedNetwork
 }
 
-// cachedNetwork is the questions about a /24.
+// cachedNetwork holds the hourly queries that cover an IPv4 /24.
 type cachedNetwork struct {
-	number    uint32 // the first 24 bits
+	number    uint32 // first 24 bits of the address
 	questions questionSet
-	mixed     uint32 // a bit for each /29 that touches a longer prefix than /24, such as a link
+	// mixed has one bit for each /29 that overlaps a prefix longer than /24, such as a link.
+	// Addresses in such a /29 need a lookup in the trie.
+	mixed uint32
 }
 
 func newIndex(all map[uint32]*counted) *index {
@@ -44,7 +49,9 @@ func newIndex(all map[uint32]*counted) *index {
 	return x
 }
 
-// fill inserts the prefixes of one side. Each inherits the questions of those around it, so that the longest match has them all.
+// insertPrefixes inserts the prefixes of all source queries or all destination queries, as selected
+// by side, into table. Each prefix inherits the queries of the prefixes that contain it, so that
+// the longest match yields all queries for an address.
 func (x *index) fill(table *bart.Table[questionSet], side flowspec.ComponentType) {
 	type entry struct {
 		prefix   netip.Prefix
@@ -66,7 +73,7 @@ func (x *index) fill(table *bart.Table[questionSet], side flowspec.ComponentType
 	}
 }
 
-// toward returns the questions about a destination.
+// queriesForDestination returns the queries that have a destination prefix containing a.
 func (x *index) toward(a netip.Addr) questionSet {
 	if !a.Is4() {
 		questions, _ := x.byDestination.Lookup(a)
@@ -80,7 +87,8 @@ func (x *index) toward(a netip.Addr) questionSet {
 		return cached.questions
 	}
 	questions, _ := x.byDestination.Lookup(a)
-	if free := *cached == (cachedNetwork{}); free && questions != 0 { // the first keeps the place, since describing costs more than a lookup
+	// The first network keeps its cache slot, because building an entry costs more than a lookup.
+	if free := *cached == (cachedNetwork{}); free && questions != 0 {
 		*cached = x.describe(flow.Network(a))
 		cached.number = number
 	}
@@ -98,7 +106,7 @@ func (x *index) describe(network netip.Prefix) (out cachedNetwork) {
 	return out
 }
 
-// add counts a flow for the questions that are about it.
+// add counts a flow for each query that covers it.
 func (x *index) add(k *key, s *sum) {
 	from, _ := x.bySource.Lookup(keySource(k.source, k.destination))
 	to := x.toward(address(k.destination))

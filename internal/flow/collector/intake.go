@@ -10,59 +10,74 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/downsample"
 )
 
-// The readers decode datagrams in lanes. The intake then removes duplicates, which needs the flows of all exporters, and feeds the
-// detector. It passes records to the store through a queue, and never takes the store's lock: so neither a query nor a checkpoint
-// delays detection.
+// The socket readers decode datagrams in lanes. The intake then removes duplicates, which requires
+// the flows of all exporters, and passes the flows to the detector. It sends records to the store
+// through a queue and never acquires the store's lock, so neither a query nor a checkpoint delays
+// detection.
 
 const (
-	// chunkSize is how many records go to the store at once, at most.
+	// chunkSize is the maximum number of records sent to the store at once.
 	chunkSize = 1024
-	// maxChunks is the length of the queue: half a second of the highest load.
+	// maxChunks is the maximum length of the store's queue, in chunks. It holds half a second of
+	// the highest load.
 	maxChunks = 256
 )
 
-// intake is the state of the readers.
+// intake holds the state of the stage between the decoders and the store, which all socket readers
+// share.
 type intake struct {
-	mu sync.Mutex // guards all fields; others hold it only to copy figures
+	// mu guards all fields. Goroutines other than the readers hold it only briefly, such as to copy
+	// statistics.
+	mu sync.Mutex
 	sieve
-	strata     []*downsample.Stratum // of the flows in add
-	wanted     []*decode.Flow        // those of them that are likely to be kept
-	shedder    shedder
-	exporters  []exporter
-	places     map[netip.Addr]uint16
-	pending    []record   // for the store
-	deliveries deliveries // datagrams, by the kernel's count
-	stored     deliveries // records that the store's queue took
-	feeding    deliveries // microseconds of work in Feed, as received
+	// strata holds the downsampling stratum of each flow in the current call of processFlows.
+	strata []*downsample.Stratum
+	// likelyKept holds the flows of that call that downsampling will probably keep.
+	wanted    []*decode.Flow
+	shedder   shedder
+	exporters []exporter
+	places    map[netip.Addr]uint16
+	pending   []record // records not yet queued for the store
+	// deliveries counts the datagrams that were received, and those that the kernel dropped.
+	deliveries deliveries
+	// stored counts the records offered to the store's queue (sent) and accepted by it (received).
+	stored deliveries
+	// feedBusy counts the microseconds spent in Feed, in its received counters.
+	feeding deliveries
 
-	lost       uint64 // datagrams that the kernel threw away
-	duplicates uint64 // flows
-	unstored   uint64 // flows for which the store's queue had no room
-	strange    bool   // something came that no exporter sends
-	lossLogged uint64 // lost datagrams at the last warning
+	lost       uint64 // datagrams dropped by the kernel
+	duplicates uint64 // flows classified as duplicates
+	unstored   uint64 // flows dropped due to a full queue
+	// unknownProtocolLogged is true once a datagram that is not sFlow, NetFlow or IPFIX has been
+	// logged.
+	strange    bool
+	lossLogged uint64 // value of lost at the last warning
 	lossWarned time.Time
 
-	origin            // of the current datagram
-	sender netip.Addr // the exporter of the last flow
-	place  uint16     // of that exporter
+	origin            // describes the current datagram
+	sender netip.Addr // exporter of the previous flow
+	place  uint16     // index of lastExporter
 }
 
-// exporter is one that was heard.
+// exporterState holds the intake's statistics and logging state for one exporter.
 type exporter struct {
-	address   netip.Addr
-	first     time.Time
-	last      time.Time
-	corrected time.Time // when its flows last made up for lost ones
-	warned    time.Time // about duplicates
+	address netip.Addr
+	first   time.Time
+	last    time.Time
+	// lastCorrected is when the weight of the exporter's flows was last raised to compensate for
+	// loss.
+	corrected time.Time
+	warned    time.Time // time of the last duplicates warning
 	silent    bool
-	bad       bool // its last datagram could not be read
+	bad       bool // true if the last datagram had an error
 
-	flows      deliveries // all as received
+	flows      deliveries // flow counts, in the received counters
 	deliveries deliveries
 	gapsWarned time.Time
 }
 
-// noteDatagram keeps the state of a datagram's exporter. The caller holds c.in.mu.
+// recordDatagram updates the state of the exporter that sent a datagram. It logs when the exporter
+// resumes sending or starts to send undecodable data. The caller must hold c.in.mu.
 func (c *Collector) noteDatagram(g decode.Datagram, flows uint64, err error) {
 	in := &c.in
 	place := c.place(g.Exporter)
@@ -85,7 +100,8 @@ func (c *Collector) noteDatagram(g decode.Datagram, flows uint64, err error) {
 	}
 }
 
-// place is where an exporter stands in the list.
+// exporterIndex returns the index of an exporter in c.in.exporters, and adds the exporter if it is
+// new.
 func (c *Collector) place(a netip.Addr) uint16 {
 	in := &c.in
 	if a == in.sender {
@@ -96,7 +112,9 @@ func (c *Collector) place(a netip.Addr) uint16 {
 		place = uint16(len(in.exporters))
 		in.places[a] = place
 		in.exporters = append(in.exporters, exporter{address: a, first: in.at})
-		addresses := append(*c.addresses.Load(), a) // readers of the shorter slice do not see the new element
+		// Appending is safe, because readers of the old, shorter slice do not access the new
+		// element.
+		addresses := append(*c.addresses.Load(), a)
 		c.addresses.Store(&addresses)
 	}
 	in.sender = a
@@ -104,7 +122,9 @@ func (c *Collector) place(a netip.Addr) uint16 {
 	return place
 }
 
-// add takes flows of one datagram, and may overwrite them. The caller holds c.in.mu.
+// processFlows classifies and downsamples the flows of one datagram, adds them to the pending
+// records for the store, and passes the kept flows to Config.Tap. It may overwrite flows. The
+// caller must hold c.in.mu.
 func (c *Collector) add(flows []decode.Flow) {
 	in := &c.in
 	in.lookAhead(flows)
@@ -125,11 +145,11 @@ func (c *Collector) add(flows []decode.Flow) {
 			c.noteDuplicate(&r.key, f)
 			continue
 		}
-		if r.weight == 0 { // it counts only in the hourly sums
+		if r.weight == 0 { // Downsampled flows count only in the hourly totals.
 			continue
 		}
 		f.Rate *= uint64(r.weight)
-		f.Age += in.delay // so that a backlog is not taken for a burst
+		f.Age += in.delay // The delay keeps a backlog from looking like a burst.
 		if kept != i {
 			flows[kept] = *f
 		}
@@ -140,7 +160,8 @@ func (c *Collector) add(flows []decode.Flow) {
 	}
 }
 
-// lookAhead finds the strata of some flows, and loads what the deduplicator will need. In such short loops, cache misses overlap.
+// prefetch looks up the downsampling strata of the flows, and loads the deduplicator's table
+// entries into the CPU cache. Doing this in tight loops lets the cache misses overlap.
 func (in *intake) lookAhead(flows []decode.Flow) {
 	in.calm.Advance(in.at)
 	in.strata = in.strata[:0]
@@ -156,6 +177,8 @@ func (in *intake) lookAhead(flows []decode.Flow) {
 	in.dedup.prefetch(in.wanted)
 }
 
+// recordDuplicate counts a duplicate flow, and logs a warning at most once an hour for each
+// exporter.
 func (c *Collector) noteDuplicate(k *key, f *decode.Flow) {
 	in := &c.in
 	in.duplicates++
@@ -166,7 +189,8 @@ func (c *Collector) noteDuplicate(k *key, f *decode.Flow) {
 	}
 }
 
-// flush hands the pending records to the store. If that is too far behind they are left out, and detection goes on.
+// flushPending queues the pending records for the store. If the queue is full, it drops them, so
+// that detection is not blocked. The caller must hold c.in.mu.
 func (c *Collector) flush() {
 	in := &c.in
 	n := uint32(len(in.pending))
@@ -192,11 +216,13 @@ func (c *Collector) flush() {
 	}
 }
 
-// store keeps a chunk from the queue.
+// storeChunk adds a chunk of records from the queue to the hourly counters and the ring, and
+// recycles the chunk.
 func (c *Collector) store(chunk []record) {
 	c.mu.Lock()
 	c.advance(c.now())
-	c.ring.unread = len(c.answers) == 0 // a query that starts now gets its view after this chunk
+	// A query that starts now gets its view only after this chunk.
+	c.ring.unread = len(c.answers) == 0
 	kept := chunk[:0]
 	for i := range chunk {
 		r := &chunk[i]
@@ -217,7 +243,7 @@ func (c *Collector) store(chunk []record) {
 	}
 }
 
-// drain stores what is pending or in the queue.
+// drainQueue stores the pending records and the chunks that are in the queue.
 func (c *Collector) drain() {
 	c.in.mu.Lock()
 	c.flush()
@@ -227,7 +253,8 @@ func (c *Collector) drain() {
 	}
 }
 
-// checkExporters warns of loss and silence.
+// checkExporters logs warnings about lost datagrams, overload and gaps in sequence numbers, and
+// marks exporters that have stopped sending as silent.
 func (c *Collector) checkExporters(now time.Time) {
 	in := &c.in
 	in.mu.Lock()

@@ -11,33 +11,38 @@ import (
 )
 
 const (
-	// laneMemory is the least that a lane gets if there are several, since one large exporter may need all of it.
+	// minLaneMemory is the minimum memory of a lane if there are several lanes. A single large
+	// exporter may need all of it.
 	laneMemory = 16 << 20
-	// The memory of all decoders together stays between these.
+	// minDecoderMemory and maxDecoderMemory bound the total memory of all decoders.
 	leastForDecoders, mostForDecoders = 4 << 20, 256 << 20
-	// parallelFrom is how many datagrams are worth waking other processors.
+	// minParallelBatch is the smallest number of datagrams for which decoding on several CPUs pays
+	// off.
 	parallelFrom = 32
 )
 
-// lane decodes the datagrams of some exporters. An exporter keeps its lane, since its templates and sequence numbers need its datagrams
-// in order. Lanes share nothing, so they decode in parallel.
+// lane decodes the datagrams of a subset of the exporters. An exporter always uses the same lane,
+// because its templates and sequence numbers require its datagrams in order. Lanes share no state,
+// so they can decode in parallel.
 type lane struct {
-	mu      sync.Mutex // guards all fields; it is taken before the intake's
+	// mu guards all fields. It must be acquired before the intake's lock.
+	mu      sync.Mutex
 	decoder *decode.Decoder
 	recent  recentDatagrams
-	origin  origin        // of the current datagram
-	flows   []decode.Flow // of it, not yet in the intake
+	origin  origin        // describes the current datagram
+	flows   []decode.Flow // decoded flows, not yet in the intake
 }
 
-// origin is where and when a datagram was received.
+// receiveInfo describes where and when a datagram was received.
 type origin struct {
-	at       time.Time
-	delay    time.Duration // since another program received it
-	feed     uint16        // its socket and protocol version
-	repeated bool          // it was received before
+	at time.Time
+	// delay is the time since another program, if any, received the datagram.
+	delay    time.Duration
+	feed     uint16 // hash of socket and protocol version
+	repeated bool   // true if it was received before
 }
 
-// openLanes makes as many lanes as the memory allows.
+// createLanes creates as many lanes as the configured memory allows.
 func (c *Collector) openLanes() {
 	memory := int(min(max(c.cfg.Memory/8, leastForDecoders), mostForDecoders))
 	c.lanes = make([]lane, max(memory/laneMemory, 1))
@@ -47,7 +52,9 @@ func (c *Collector) openLanes() {
 		l.recent = newRecentDatagrams()
 		l.decoder = decode.New(cfg, c.log, func(f *decode.Flow) {
 			l.flows = append(l.flows, *f)
-			if len(l.flows) == chunkSize { // a template has released the records that waited for it
+			// One datagram yields this many flows if its template releases the records that waited
+			// for it.
+			if len(l.flows) == chunkSize {
 				c.in.mu.Lock()
 				defer c.in.mu.Unlock()
 				c.admit(l)
@@ -56,7 +63,8 @@ func (c *Collector) openLanes() {
 	}
 }
 
-// laneOf returns an exporter's lane. Routers with consecutive addresses get different ones.
+// laneOf returns the lane of an exporter. It spreads routers with consecutive addresses over
+// different lanes.
 func (c *Collector) laneOf(exporter netip.Addr) *lane {
 	sum := 0
 	for _, octet := range exporter.As16() {
@@ -65,7 +73,8 @@ func (c *Collector) laneOf(exporter netip.Addr) *lane {
 	return &c.lanes[sum%len(c.lanes)]
 }
 
-// receive takes datagrams, which count for now.
+// receive decodes the datagrams sequentially, and processes their flows as received at the time
+// now.
 func (c *Collector) receive(socket int, datagrams []decode.Input, now time.Time) {
 	for i := range datagrams {
 		l := c.laneOf(datagrams[i].Exporter())
@@ -75,7 +84,8 @@ func (c *Collector) receive(socket int, datagrams []decode.Input, now time.Time)
 	}
 }
 
-// receiveInParallel is receive with a goroutine for each lane. It takes less time and more CPU, so it is for a backlog.
+// receiveInParallel is like receive, but decodes large batches with one goroutine for each lane. It
+// finishes sooner but uses more CPU, so it is meant for clearing a backlog.
 func (c *Collector) receiveInParallel(socket int, datagrams []decode.Input, now time.Time) {
 	var lanes []*lane
 	for i := range datagrams {
@@ -94,7 +104,7 @@ func (c *Collector) receiveInParallel(socket int, datagrams []decode.Input, now 
 	others.Wait()
 }
 
-// decodeOwn decodes the datagrams that belong to a lane.
+// decodeLaneDatagrams decodes those of the datagrams that belong to lane l.
 func (c *Collector) decodeOwn(l *lane, socket int, datagrams []decode.Input, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -105,7 +115,8 @@ func (c *Collector) decodeOwn(l *lane, socket int, datagrams []decode.Input, now
 	}
 }
 
-// decode takes the intake's lock only to hand over the flows. The caller holds the lane's.
+// decodeDatagram decodes one datagram and passes its flows to the intake. It holds the intake's
+// lock only for that second step. The caller must hold l.mu.
 func (c *Collector) decode(l *lane, socket int, datagram decode.Input, now time.Time) {
 	from := datagram.From.Addr().Unmap().WithZone("")
 	if len(c.cfg.From) > 0 && !slices.ContainsFunc(c.cfg.From, func(p netip.Prefix) bool { return p.Contains(from) }) {
@@ -122,7 +133,7 @@ func (c *Collector) decode(l *lane, socket int, datagram decode.Input, now time.
 	before := l.decoder.Counts.Flows
 	g, err := l.decoder.Read(datagram)
 	if errors.Is(err, decode.ErrTooMany) {
-		return // counted
+		return // The decoder has counted the datagram.
 	}
 
 	c.in.mu.Lock()
@@ -134,12 +145,13 @@ func (c *Collector) decode(l *lane, socket int, datagram decode.Input, now time.
 			c.log.Warn("received a datagram that is not sFlow, NetFlow or IPFIX; further ones are only counted", "from", from, "error", err)
 		}
 		c.in.strange = true
-	case !datagram.Stale: // an old one does not show that the exporter is alive
+	case !datagram.Stale: // A stale datagram does not prove that the exporter is alive.
 		c.noteDatagram(g, l.decoder.Counts.Flows-before, err)
 	}
 }
 
-// admit moves a lane's flows into the intake. The caller holds both locks.
+// moveToIntake passes a lane's decoded flows to the intake, shedding some of them under overload.
+// The caller must hold l.mu and c.in.mu.
 func (c *Collector) admit(l *lane) {
 	c.in.origin = l.origin
 	kept := l.flows
@@ -150,7 +162,7 @@ func (c *Collector) admit(l *lane) {
 	l.flows = l.flows[:0]
 }
 
-// decoderStatus returns what its decoder knows of an exporter.
+// decoderStatus returns the status of an exporter from its lane's decoder.
 func (c *Collector) decoderStatus(exporter netip.Addr) decode.Status {
 	l := c.laneOf(exporter)
 	l.mu.Lock()
@@ -158,7 +170,7 @@ func (c *Collector) decoderStatus(exporter netip.Addr) decode.Status {
 	return l.decoder.Status(exporter)
 }
 
-// decoded returns the sum of one counter of all decoders.
+// sumDecoderCounter returns the sum of one counter over the decoders of all lanes.
 func (c *Collector) decoded(counter func(*decode.Counts) uint64) (n uint64) {
 	for i := range c.lanes {
 		l := &c.lanes[i]

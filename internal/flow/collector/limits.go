@@ -13,20 +13,24 @@ import (
 )
 
 const (
-	// smallQuery is the size, in octets, up to which all connections may send a query at once. Larger ones take turns.
+	// maxSmallQuerySize is the largest request body, in octets, that all connections may send
+	// concurrently. Larger requests are handled one at a time.
 	smallQuery = 64 << 10
-	// maxQueries is how many are decoded, answered or being sent at once.
+	// maxQueries is the number of requests that may be decoded, evaluated or answered concurrently.
 	maxQueries = 4
-	// sendTimeout is how long a client may take to read its answer.
+	// sendTimeout is how long a client may take to read a response.
 	sendTimeout = 30 * time.Second
-	// maxLearnedTargets is far more prefixes than one customer has.
+	// maxLearnedTargets limits the prefixes in a baseline query. It is far more than one customer
+	// has.
 	maxLearnedTargets = 10_000
 )
 
-// limits bound the memory of queries, in proportion to the collector's.
+// queryLimits bounds the memory used by queries, in proportion to the collector's memory.
 type limits struct {
-	octets, values int // of a query; thousands of links have a match each, of about 15 JSON values
-	rows           int // of an answer, each of which takes about 1 kB
+	// maxOctets and maxValues limit the size and the number of JSON values of a request. A query
+	// may have a match for each of thousands of links, with about 15 values each.
+	octets, values int
+	rows           int // maxRows limits the rows of a result. Each row uses about 1 kB.
 	large, running chan struct{}
 }
 
@@ -38,7 +42,7 @@ func newLimits(memory int64) limits {
 	}
 }
 
-// acquire waits for a place, and reports false if the client has gone.
+// acquireSlot waits for a free slot in a semaphore. It returns false if ctx is done first.
 func acquire(ctx context.Context, places chan struct{}) bool {
 	select {
 	case places <- struct{}{}:
@@ -48,8 +52,9 @@ func acquire(ctx context.Context, places chan struct{}) bool {
 	}
 }
 
-// read returns the body of a query, or an error with its HTTP status. It counts the values, since an empty one of three octets takes
-// up to a hundred when it is decoded.
+// readBody returns a JSON decoder for the body of a request, or an error with its HTTP status. It
+// limits the number of JSON values as well as the size, because an empty value of three octets can
+// occupy a hundred octets after decoding.
 func (l *limits) read(r *http.Request) (*json.Decoder, int, error) {
 	body, err := io.ReadAll(io.LimitReader(r.Body, int64(l.octets)+1))
 	if err != nil {

@@ -6,7 +6,7 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/decode"
 )
 
-// deliveries has what was sent and received in each of the last 128 seconds.
+// deliveryHistory holds the amounts sent and received in each of the last 128 seconds.
 type deliveries [128]struct {
 	second         uint32
 	sent, received float32
@@ -23,7 +23,7 @@ func (d *deliveries) add(at time.Time, more decode.Delivery) {
 	s.sent, s.received = s.sent+float32(more.Sent), s.received+float32(more.Received)
 }
 
-// sum adds up the seconds of a period, with both of its ends.
+// sum returns the amounts sent and received in the seconds from from to to, both inclusive.
 func (d *deliveries) sum(from, to time.Time) (sent, received float64) {
 	for _, s := range d {
 		if from.Unix() <= int64(s.second) && int64(s.second) <= to.Unix() {
@@ -33,13 +33,15 @@ func (d *deliveries) sum(from, to time.Time) (sent, received float64) {
 	return sent, received
 }
 
-// perSecond returns the mean that was received in the whole seconds of a period.
+// receivedPerSecond returns the mean amount received per second in [from, to), counting whole
+// seconds.
 func (d *deliveries) perSecond(from, to time.Time) float64 {
 	_, received := d.sum(from, to.Add(-time.Second))
 	return received / float64(max(to.Unix()-from.Unix(), 1))
 }
 
-// share returns the share that was received in a period; 1 if nothing is known.
+// receivedShare returns the fraction of the sent amount that was received in a period. It returns 1
+// if there is no data.
 func (d *deliveries) share(from, to time.Time) float64 {
 	sent, received := d.sum(from, to)
 	if sent <= received {
@@ -48,7 +50,8 @@ func (d *deliveries) share(from, to time.Time) float64 {
 	return max(received, 1) / sent
 }
 
-// lostShare returns the share of some traffic whose datagrams or records were lost. Volumes has the received traffic, by exporter.
+// lostShare returns the fraction of some traffic whose datagrams or records were lost in a period.
+// The map volumes holds the received volume of that traffic, by exporter index.
 func (c *Collector) lostShare(volumes map[uint16]float64, from, to time.Time) float64 {
 	c.in.mu.Lock()
 	defer c.in.mu.Unlock()
@@ -56,7 +59,9 @@ func (c *Collector) lostShare(volumes map[uint16]float64, from, to time.Time) fl
 	for place, volume := range volumes {
 		sent, received = sent+volume/c.in.exporters[place].deliveries.share(from, to), received+volume
 	}
-	share := c.in.deliveries.share(from, to) // sequence numbers show these drops too, if an exporter has usable ones
+	// If an exporter's sequence numbers are usable, they also show the kernel's drops. Taking the
+	// minimum avoids counting those twice.
+	share := c.in.deliveries.share(from, to)
 	if sent > 0 {
 		share = min(share, received/sent)
 	}

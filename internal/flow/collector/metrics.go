@@ -6,7 +6,7 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/decode"
 )
 
-// metrics are read when somebody asks for them.
+// metrics returns a registry with the collector's metrics, whose values are read on each scrape.
 func (c *Collector) metrics() *prometheus.Registry {
 	r := prometheus.NewRegistry()
 	r.MustRegister(c.cfg.Metrics...)

@@ -15,20 +15,25 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
-// The harm check fetches thousands of samples a second. As JSON they would take half of a node's CPU time, so a node asks for them
-// packed: a line of JSON without the records, and then records of a fixed size. Older nodes and collectors go on using JSON.
+// The harm check fetches thousands of samples a second, and decoding them as JSON would use half of
+// a node's CPU time. Nodes therefore request a packed format: one line of JSON without the records,
+// followed by binary records of a fixed size. Older nodes and collectors still use JSON.
 
 const (
-	// packedType is the media type. Another layout needs another name.
+	// packedMediaType is the media type of packed samples. It must change whenever the layout
+	// changes.
 	packedType = "application/vnd.tidegate.samples.v1"
-	// packedAddress is the size of an address: its length in bits, and 16 octets.
+	// packedAddressSize is the size of a packed address: one octet for its length in bits, and 16
+	// octets for the address.
 	packedAddress = 17
-	// packedNumbers is the size of the other fields, which come first.
+	// packedNumbersSize is the size of a packed record's numeric fields, which precede its
+	// addresses.
 	packedNumbers = 67
 	packedRecord  = packedNumbers + 3*packedAddress
 )
 
-// encodeAnswer packs samples if the client accepts that, and writes everything else as JSON.
+// encodeResponse encodes samples in the packed format if the Accept header allows it, and all other
+// results as JSON.
 func encodeAnswer(answer any, accept string) (body []byte, mediaType string, err error) {
 	samples, ok := answer.(*flow.Samples)
 	if !ok || !strings.Contains(accept, packedType) {
@@ -45,7 +50,7 @@ func encodeAnswer(answer any, accept string) (body []byte, mediaType string, err
 	return body, packedType, err
 }
 
-// decodeAnswer reverses encodeAnswer.
+// decodeResponse decodes a body that encodeResponse has produced.
 func decodeAnswer[A any](body []byte, mediaType string, answer **A) error {
 	if mediaType != packedType {
 		return json.Unmarshal(body, answer)

@@ -12,7 +12,8 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// past answers a question about whole hours that are over, from what was counted. It returns all that was asked for, or an error.
+// sumPastHours answers a query about whole past hours from the stored blocks. It returns an error
+// if the blocks do not cover every hour sufficiently.
 func past(q *flow.SumQuery, s shape, prefixes []netip.Prefix, blocks []block) (*flow.SumResult, error) {
 	for hour := q.From; hour.Before(q.To); hour = hour.Add(time.Hour) {
 		if why := missing(hour, prefixes, blocks); why != "" {
@@ -62,7 +63,7 @@ func past(q *flow.SumQuery, s shape, prefixes []netip.Prefix, blocks []block) (*
 	return a, nil
 }
 
-// uncounted returns the prefixes that one of the blocks lacks.
+// uncountedPrefixes returns the prefixes that at least one of the blocks did not count.
 func uncounted(prefixes []netip.Prefix, blocks []block) (out []netip.Prefix) {
 	for _, p := range prefixes {
 		if slices.ContainsFunc(blocks, func(b block) bool { _, in := space.Holding(b.Prefixes, p); return !in }) {
@@ -72,8 +73,10 @@ func uncounted(prefixes []netip.Prefix, blocks []block) (out []netip.Prefix) {
 	return out
 }
 
-// missing says why the blocks do not answer for an hour; empty: they do. Nodes ask about all links or customers each hour, so that a few
-// prefixes which were not counted then have been added since: they count from then on, as with the node itself.
+// incompleteHourReason returns the reason why the blocks do not cover an hour, or "" if they do. It
+// tolerates up to a tenth of the prefixes being uncounted. Nodes query all links or customers each
+// hour, so such prefixes were added later, and they count only from then on, as they do on the
+// node.
 func missing(hour time.Time, prefixes []netip.Prefix, blocks []block) string {
 	var counted time.Duration
 	heard := false
@@ -100,7 +103,8 @@ func missing(hour time.Time, prefixes []netip.Prefix, blocks []block) string {
 	}
 }
 
-// isAsked reports whether a row is about one of the prefixes. A net is if any of its addresses is.
+// rowMatchesPrefixes reports whether the address in the given column of a row is in one of the
+// queried prefixes. A destination network matches if any of its addresses does.
 func isAsked(asked *bart.Lite, column flow.Column, c *counter) bool {
 	switch column {
 	case flow.Source:

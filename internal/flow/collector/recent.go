@@ -12,7 +12,7 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
-// recent answers from the ring.
+// sumRecent answers a query from the records in a view of the ring.
 func (c *Collector) recent(q *flow.SumQuery, v view, s *services, now time.Time) (*flow.SumResult, error) {
 	if v.empty() {
 		return nil, flow.ErrNoFlows
@@ -55,7 +55,8 @@ func (c *Collector) exporterNames(places map[uint16]bool) (out []string) {
 	return out
 }
 
-// snapshot returns the part of a period since the first flow, and the time of that flow.
+// snapshot returns a view of the ring for a period, clipped to the time between the oldest flow and
+// now. It also returns the time of the oldest flow.
 func (c *Collector) snapshot(from, to time.Time) (v view, since time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -67,7 +68,7 @@ func (c *Collector) snapshot(from, to time.Time) (v view, since time.Time) {
 	return c.ring.between(latest(from, since), to), since
 }
 
-// toward yields the records to the targets.
+// recordsTo yields the records in the view whose destination is in one of the targets.
 func (v view) toward(targets []netip.Prefix) iter.Seq[*record] {
 	set := &bart.Lite{}
 	for _, p := range targets {
@@ -127,7 +128,9 @@ func (c *Collector) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Sampl
 	}, nil
 }
 
-// silentToward returns the exporters that were silent at a time, and had records to the targets in their last minute.
+// silentExportersFor returns the indexes of the exporters that had been silent for between 70
+// seconds and 10 minutes at the time at, and that reported traffic to the targets in their last
+// active minute.
 func (c *Collector) silentToward(targets []netip.Prefix, at time.Time) map[uint16]bool {
 	const activeTimeout, rerouted = 70 * time.Second, 10 * time.Minute
 	lastHeard := map[uint16]time.Time{}

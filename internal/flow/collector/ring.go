@@ -14,36 +14,42 @@ import (
 )
 
 const (
-	// recordSize is the memory of a record with its bucket, tag and host numbers, in bytes.
+	// recordSize is the memory in bytes of one record, including its entries in the segment's
+	// buckets, tags and hosts.
 	recordSize = 108
-	// retention is how long records are kept.
+	// retention is how long the ring keeps records, unless its preferredAge is longer.
 	retention = 12 * time.Hour
-	// buckets is the number of hash values of destination networks.
+	// numBuckets is the number of hash buckets for destination networks.
 	buckets = 1 << 14
-	// widestMerge is how many segments are thinned into one at most. Merging eight reads each record about once, and merging two, twice.
+	// maxMergeWidth is the maximum number of segments that are downsampled into one. Merging eight
+	// at a time reads each record about once in total, whereas merging two reads it twice.
 	widestMerge = 8
-	// minSegments is the least number of segments in a ring. With so few, only two are merged at a time.
+	// minSegments is the minimum capacity of a ring, in segments. A ring of this size merges only
+	// two segments at a time.
 	minSegments = 64
 )
 
-// record is a flow in the ring. It has no pointers, so the garbage collector skips it.
+// record is a flow as stored in the ring. It has no pointers, so the garbage collector does not
+// scan it.
 type record struct {
 	key
-	at             int64  // of receipt, in Unix milliseconds
-	packets, bytes uint64 // as sampled
+	at             int64  // time of receipt, in Unix milliseconds
+	packets, bytes uint64 // as sampled, not scaled by rate
 	rate           uint32
 	sourceAS       uint32
-	thinnedRate    uint32  // the sampling rate that is as imprecise as the thinning so far
-	weight         float32 // how many records it stands for
-	duration       uint16  // in tenths of a second
-	fragment       uint8
-	fragmentKnown  bool
-	status         flow.Status
-	unknown        missingfields.Fields
-	lengthSlack    uint8
+	// effectiveRate is the sampling rate that would be as imprecise as the record is after
+	// downsampling.
+	thinnedRate   uint32
+	weight        float32 // number of records that it represents
+	duration      uint16  // tenths of a second
+	fragment      uint8
+	fragmentKnown bool
+	status        flow.Status
+	unknown       missingfields.Fields
+	lengthSlack   uint8
 }
 
-// set fills an empty record from a flow.
+// set fills a zero record from a flow.
 func (r *record) set(f *decode.Flow, exporter uint16) {
 	r.key.set(f, exporter)
 	r.packets = f.Packets
@@ -64,13 +70,15 @@ func (r *record) set(f *decode.Flow, exporter uint16) {
 	}
 }
 
+// scale returns the factor that converts the record's sampled counts into an estimate of the actual
+// traffic.
 func (r *record) scale() float64 { return float64(max(r.rate, 1)) * float64(r.weight) }
 
 func (r *record) volume() float64 {
 	return flow.Volume(float64(r.bytes), float64(r.packets)) * r.scale()
 }
 
-// estimate returns the traffic that the record stands for.
+// estimate returns the traffic that the record represents, scaled by its sampling rate and weight.
 func (r *record) estimate() sum {
 	s := sum{packets: uint64(float64(r.packets)*r.scale() + 0.5), bytes: uint64(float64(r.bytes)*r.scale() + 0.5), samples: r.packets}
 	if r.rate > 0 {
@@ -79,16 +87,23 @@ func (r *record) estimate() sum {
 	return s
 }
 
-// segment holds consecutive records. They are never modified while a query runs, so queries read them without the lock.
+// segment holds consecutive records of the ring. Stored records are not modified while a query
+// runs, so queries read them without holding the lock.
 type segment struct {
 	first, last int64 // Unix milliseconds
 	records     []record
-	buckets     []uint16 // of each record: a query for a few destinations scans only these
-	tags        []uint8  // the low byte of each bucket, which bytes.IndexByte finds with vector instructions
-	hosts       []uint8  // the last octet of each destination, since the links of many customers share a network
+	// buckets holds the destination bucket of each record. A query for a few destinations scans it
+	// instead of the records.
+	buckets []uint16
+	// tags holds the low byte of each bucket, which bytes.IndexByte can search with vector
+	// instructions.
+	tags []uint8
+	// hosts holds the last octet of each destination, because the links of many customers share one
+	// network.
+	hosts []uint8
 }
 
-// index notes the destination of the next record.
+// appendToIndex appends the destination of the next record to buckets, tags and hosts.
 func (s *segment) index(destination *[16]byte) {
 	bucket := bucketOf(destination)
 	s.buckets = append(s.buckets, bucket)
@@ -100,26 +115,32 @@ func bucketOf(destination *[16]byte) uint16 {
 	return uint16(decode.NetworkID(destination) * 0x9e3779b97f4a7c15 >> 50)
 }
 
-// ring keeps recent flows in bounded memory. When it is full, neighbouring segments are thinned into one. So the last seconds stay
-// complete, precision falls with age, and no field of a record is lost.
+// ring keeps recent flows in bounded memory. When it is full, it downsamples adjacent segments into
+// one. The last seconds therefore stay complete, precision decreases with age, and the remaining
+// records keep all their fields.
 type ring struct {
-	preferred time.Duration // records within this age get more of the memory
-	size      int           // records per segment
-	limit     int           // segments
+	// preferredAge is the age up to which records get a larger share of the memory.
+	preferred time.Duration
+	size      int // records per segment
+	limit     int
 	services  *services
-	since     time.Time // since when it has been receiving without a pause
-	now       time.Time // never goes back
+	since     time.Time // start of uninterrupted reception
+	now       time.Time // time of the last advance
 	segments  []segment // oldest first
-	merged    uint64    // records removed by thinning
+	merged    uint64    // records removed by downsampling
 	random    *rand.Rand
 
-	halved time.Time // when it last got at most half of the flows, because calm traffic was thinned
-	unread bool      // no query holds a view, so the memory of thinned segments can be reused
-	spare  []segment // empty ones
-	sizes  []float64 // scratch space of thin
+	// lastHalved is when the downsampling of web traffic last removed at least half of a full chunk
+	// before it reached the ring.
+	halved time.Time
+	// noReaders is true if no query holds a view, so that the memory of replaced segments can be
+	// reused.
+	unread bool
+	spare  []segment // unused segments, kept for reuse
+	sizes  []float64 // scratch space for downsampleSegments
 }
 
-// newRing returns a ring of about that many bytes.
+// newRing returns a ring that uses about the given number of bytes.
 func newRing(minutes int, bytes int64, s *services, now time.Time) *ring {
 	records := int(bytes / recordSize)
 	size := min(max(records/minSegments, 16), 4096)
@@ -129,10 +150,11 @@ func newRing(minutes int, bytes int64, s *services, now time.Time) *ring {
 	}
 }
 
-// advance notes the time and expires old records.
+// advance sets the ring's clock and removes expired segments. It ignores a small step backward, and
+// discards all records if the clock jumps by more than maxClockJump.
 func (r *ring) advance(now time.Time) {
 	switch step := now.Round(0).Sub(r.now); {
-	case step.Abs() > stopped: // the machine was suspended, or its clock was set
+	case step.Abs() > stopped: // The machine was suspended, or its clock was set.
 		r.since, r.segments = now, nil
 	case step < 0:
 		return
@@ -143,7 +165,8 @@ func (r *ring) advance(now time.Time) {
 	}
 }
 
-// oldest returns the start of the preferred period, or of all records.
+// coverageStart returns the start of the period that the ring covers: the whole retention period if
+// all is true, and otherwise the period within preferredAge.
 func (r *ring) oldest(all bool) time.Time {
 	if all {
 		return latest(r.since, r.now.Add(-max(retention, r.preferred)))
@@ -151,7 +174,8 @@ func (r *ring) oldest(all bool) time.Time {
 	return latest(r.since, r.now.Truncate(time.Minute).Add(-r.preferred))
 }
 
-// firstFlow returns the time of the oldest record.
+// firstFlowTime returns the time of the oldest record, but no earlier than the start of the ring's
+// coverage.
 func (r *ring) firstFlow() time.Time {
 	if len(r.segments) == 0 {
 		return r.oldest(true)
@@ -159,7 +183,7 @@ func (r *ring) firstFlow() time.Time {
 	return latest(r.oldest(true), time.UnixMilli(r.segments[0].first))
 }
 
-// add keeps a copy of the records, with the present time.
+// add appends copies of the records to the ring, stamped with the ring's current time.
 func (r *ring) add(records []record) {
 	now := r.now.UnixMilli()
 	for len(records) > 0 {
@@ -182,7 +206,9 @@ func (r *ring) add(records []record) {
 	}
 }
 
-// room returns how many segments there may be. Half of the flows reach as far back in half of the memory.
+// segmentLimit returns the number of segments that the ring may currently use. The limit is halved
+// while downsampling removes half of the flows, because half of the memory then covers the same
+// period.
 func (r *ring) room() int {
 	if r.now.Sub(r.halved) < r.preferred {
 		return max(r.limit/2, minSegments)
@@ -202,7 +228,8 @@ func (r *ring) newSegment(first int64) segment {
 	return segment{first: first, records: old.records[:0], buckets: old.buckets[:0], tags: old.tags[:0], hosts: old.hosts[:0]}
 }
 
-// shrink thins the segments that are the most detailed for their age.
+// shrink frees space by downsampling the adjacent segments that are the most detailed for their age
+// into one segment.
 func (r *ring) shrink() {
 	width := min(max(r.limit/minSegments, 2), widestMerge)
 	at, best := 0, 0.0
@@ -225,9 +252,11 @@ func (r *ring) shrink() {
 	r.segments = slices.Replace(r.segments, at, at+width, thinned)
 }
 
-// thin keeps about r.size records by threshold sampling (Duffield, Lund and Thorup): the chance of a record grows with its volume, and
-// its weight is divided by that chance, so every sum stays unbiased. A destination network's share of the records grows only with the
-// square root of its volume, so a flood does not displace other customers.
+// downsampleSegments merges segments into one of about r.segmentSize records by threshold sampling
+// (Duffield, Lund and Thorup). A record's probability of being kept grows with its volume, and its
+// weight is divided by that probability, so all totals stay unbiased. A destination network's share
+// of the records grows only with the square root of its volume, so a flood does not displace the
+// records of other customers.
 func (r *ring) thin(old []segment) segment {
 	var volumes [buckets]float32
 	sizes := r.sizes[:0]
@@ -235,7 +264,9 @@ func (r *ring) thin(old []segment) segment {
 		for i := range s.records {
 			v := s.records[i].volume()
 			if s.records[i].rate == 0 {
-				v *= 1000 // assume a usual rate, so that queries go on reporting the unknown one
+				// Assume a typical rate, so that such records survive and queries keep reporting
+				// the unknown rate.
+				v *= 1000
 			}
 			sizes = append(sizes, v)
 			volumes[s.buckets[i]] += float32(v)
@@ -271,7 +302,8 @@ func (r *ring) thin(old []segment) segment {
 	return out
 }
 
-// threshold returns the t for which the sum of min(1, size/t) is close to n, and not above.
+// samplingThreshold returns the threshold t for which the sum of min(1, size/t) over all sizes is
+// close to n without exceeding it.
 func threshold(sizes []float64, n float64) float64 {
 	t := math.Inf(1)
 	for {
@@ -290,12 +322,13 @@ func threshold(sizes []float64, n float64) float64 {
 	}
 }
 
-// view is a snapshot of the ring for one period.
+// ringView is a snapshot of the ring's segments for one period.
 type view struct {
 	from, to int64
 	segments []segment
 }
 
+// viewBetween returns a view of the records received in [from, to).
 func (r *ring) between(from, to time.Time) view {
 	v := view{from: from.UnixMilli(), to: to.UnixMilli()}
 	for _, s := range r.segments {
@@ -306,13 +339,16 @@ func (r *ring) between(from, to time.Time) view {
 	return v
 }
 
-// records yields the records to some destinations, and a few others; without destinations, all.
+// candidateRecords yields the view's records to the given destinations. It may also yield records
+// to other destinations, so the caller must filter them. If destinations is empty, it yields all
+// records.
 func (v view) records(destinations []netip.Prefix) iter.Seq[*record] {
 	wanted := selectionOf(destinations)
 	return func(yield func(*record) bool) {
 		var found []int
 		for _, s := range v.segments {
-			// The records are far apart. In a loop of their own, the cache misses overlap.
+			// The selected records are far apart in memory. Checking them in a separate loop lets
+			// the cache misses overlap.
 			found = slices.DeleteFunc(s.find(wanted, found[:0]), func(i int) bool { return !v.covers(&s.records[i]) })
 			for _, i := range found {
 				if !yield(&s.records[i]) {

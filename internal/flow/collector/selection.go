@@ -9,14 +9,19 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
-// fewTags is how many searches for a tag take about as long as one look at every record.
+// maxTagSearches is the number of tag searches in a segment that cost about as much as one scan of
+// all its records.
 const fewTags = 16
 
-// selection is a superset of some destinations.
+// destinationSelector is a fast, approximate filter for records. It selects a superset of the
+// records to some destinations.
 type selection struct {
-	some, whole [buckets]bool // some hosts of the bucket's networks are wanted, or all
-	hosts       [256]bool     // the last octets that are wanted in the other buckets
-	tags        []uint8       // of the buckets
+	// anyHost marks the buckets that contain a selected destination, and allHosts those in which
+	// every address is selected.
+	some, whole [buckets]bool
+	// hosts marks the selected last octets for the buckets that are not in allHosts.
+	hosts [256]bool
+	tags  []uint8 // low bytes of the selected buckets
 }
 
 func (w *selection) add(bucket uint16) {
@@ -31,7 +36,8 @@ func (w *selection) has(s *segment, i int) bool {
 	return w.some[bucket] && (w.whole[bucket] || w.hosts[s.hosts[i]])
 }
 
-// find appends the places of the wanted records. Nil wants all.
+// appendSelected appends the indexes of the records that wanted selects to found, in ascending
+// order. A nil selector selects all records.
 func (s *segment) find(wanted *selection, found []int) []int {
 	if wanted == nil || len(wanted.tags) > fewTags {
 		for i := range s.buckets {
@@ -57,7 +63,9 @@ func (s *segment) find(wanted *selection, found []int) []int {
 	return found
 }
 
-// selectionOf selects the prefixes. It returns nil if they are about all buckets.
+// newDestinationSelector returns a selector for the prefixes. It returns nil, which selects all
+// records, if there are no prefixes or if one of them is so short that it would fill much of the
+// bucket table.
 func selectionOf(prefixes []netip.Prefix) *selection {
 	if len(prefixes) == 0 {
 		return nil

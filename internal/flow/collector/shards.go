@@ -15,16 +15,20 @@ import (
 )
 
 const (
-	// passOver is how long a collector that did not answer is asked last. One whose machine is down would use up each query's time.
+	// failureBackoff is how long an unreachable collector is queried after all others. Otherwise a
+	// collector whose machine is down would use up the time of every query.
 	passOver = 30 * time.Second
-	// learnedTimeout is how long a collector may take for a baseline, which it has in memory.
+	// learnedTimeout is how long a collector may take to return a baseline, which it holds in
+	// memory.
 	learnedTimeout = 2 * time.Second
-	// failedTimeout is the same for one that has just failed. A preview waits a second for all of its queries.
+	// failedTimeout replaces learnedTimeout for a collector that was recently unreachable. It is
+	// short because a preview waits only one second for all its queries.
 	failedTimeout = 200 * time.Millisecond
 )
 
-// Shards is the client of collectors that divide the customers. Each of them stores all flows, so the first that answers does so for all.
-// A customer's baseline comes only from the collector that defends it.
+// Shards is the client of several collectors that divide the customers among themselves. Each
+// collector stores all flows, so any reachable one can answer a flow query. A customer's baseline
+// is available only from the collector that is responsible for that customer.
 type Shards struct {
 	all []*Store
 
@@ -32,7 +36,8 @@ type Shards struct {
 	failed map[*Store]time.Time
 }
 
-// NewShards returns a client that prefers the first URL for flows, and asks all for baselines.
+// NewShards returns a client that prefers the collector at the URL first for flow queries, and
+// queries all collectors for baselines.
 func NewShards(first string, others []string, keys func() *tls.Config) *Shards {
 	s := &Shards{all: []*Store{NewStore(first, keys)}, failed: map[*Store]time.Time{}}
 	for _, other := range others {
@@ -58,7 +63,8 @@ func (s *Shards) Coverage(ctx context.Context, targets []netip.Prefix) (flow.Cov
 	return askAny(ctx, s, func(store *Store) (flow.Coverage, error) { return store.Coverage(ctx, targets) })
 }
 
-// askAny returns the answer of the first collector that can be reached.
+// queryFirstReachable calls ask for each collector in order of preference, and returns the result
+// of the first one that is reachable.
 func askAny[A any](ctx context.Context, s *Shards, ask func(*Store) (A, error)) (answer A, err error) {
 	for _, store := range s.inOrder() {
 		answer, err = ask(store)
@@ -69,7 +75,8 @@ func askAny[A any](ctx context.Context, s *Shards, ask func(*Store) (A, error)) 
 	return answer, err
 }
 
-// noteFailure reports whether an error says that a collector does not answer, and remembers that.
+// recordIfUnreachable reports whether err means that a collector is unreachable, and if so records
+// the time of the failure. A cancelled request does not count.
 func (s *Shards) noteFailure(store *Store, err error) bool {
 	if !unreachable(err) || errors.Is(err, context.Canceled) {
 		return false
@@ -80,7 +87,7 @@ func (s *Shards) noteFailure(store *Store, err error) bool {
 	return true
 }
 
-// patience returns how long to wait for a collector's baseline.
+// baselineTimeout returns how long to wait for a collector's baseline.
 func (s *Shards) patience(store *Store) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -95,7 +102,8 @@ func unreachable(err error) bool {
 	return errors.As(err, &transport)
 }
 
-// inOrder returns the collectors with those last that have just failed.
+// storesByPreference returns the collectors in their configured order, except that those that
+// recently failed come last.
 func (s *Shards) inOrder() []*Store {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -105,8 +113,9 @@ func (s *Shards) inOrder() []*Store {
 	return stores
 }
 
-// Learned implements flow.Learner. It asks all at once, so that a dead collector delays no other's answer. Its own customers
-// count as not learned, so that their estimates take the baseline from the stored flows.
+// Learned implements flow.Learner. It queries all collectors concurrently, so that an unreachable
+// one does not delay the others. The customers of an unreachable collector yield flow.ErrNoFlows,
+// so that their estimates derive the baseline from the stored flows instead.
 func (s *Shards) Learned(ctx context.Context, targets []netip.Prefix) (*flow.Samples, error) {
 	type answer struct {
 		samples *flow.Samples

@@ -9,23 +9,28 @@ import (
 )
 
 const (
-	// shedFrom is how many flows a destination may have in a second before it is thinned. They give its rate within about 5 %.
+	// shedHostThreshold is the number of flows per second that a destination address may have
+	// before it is downsampled. That many flows give its rate to within about 5 %.
 	shedFrom = 512
-	// shedNetworkFrom is the same for what is then left of a /24 or /48, so that a carpet is thinned too. A flood on one host leaves less.
+	// shedNetworkThreshold is the corresponding limit for the remaining flows to a /24 or /48, so
+	// that carpet bombing is downsampled too. A flood on a single host leaves fewer flows than
+	// this.
 	shedNetworkFrom = 8 * shedFrom
-	// shedFor is how long thinning goes on after the last sign of overload, which thinning itself removes.
+	// shedDuration is how long shedding continues after the last sign of overload. It is needed
+	// because shedding itself removes those signs.
 	shedFor = 5 * time.Second
 	// maxShedRate is the highest sampling rate that the detector accepts.
 	maxShedRate = 1 << 24
 )
 
-// shedder thins the flows to the busiest destinations while the collector is overloaded. Otherwise the kernel drops datagrams without
-// regard to their content, and one flood hides all smaller attacks. What is kept gets the weight of what is not.
+// shedder downsamples the flows to the busiest destinations while the collector is overloaded.
+// Without it the kernel would drop datagrams regardless of their content, and one flood would hide
+// all smaller attacks. The sampling rate of the kept flows is raised to compensate.
 type shedder struct {
 	until           time.Time
 	second          int64
-	hosts, networks topdst.Counts // in that second
-	shed            uint64        // flows
+	hosts, networks topdst.Counts // flow counts in the current second
+	shed            uint64        // number of flows dropped
 	warned          time.Time
 }
 
@@ -33,7 +38,7 @@ func (s *shedder) overloaded(now time.Time) { s.until = now.Add(shedFor) }
 
 func (s *shedder) active(now time.Time) bool { return now.Before(s.until) }
 
-// filter removes flows in place.
+// filter removes the shed flows in place, and returns the remaining ones.
 func (s *shedder) filter(now time.Time, flows []decode.Flow) []decode.Flow {
 	kept := 0
 	for i := range flows {
@@ -48,7 +53,8 @@ func (s *shedder) filter(now time.Time, flows []decode.Flow) []decode.Flow {
 	return flows[:kept]
 }
 
-// keeps reports whether a flow goes on, and raises its rate if others do not.
+// shouldKeep reports whether to keep f. If other flows to its destination are shed, it raises
+// f.Rate to compensate.
 func (s *shedder) keeps(now time.Time, f *decode.Flow) bool {
 	if !s.active(now) || f.Rate == 0 {
 		return true
@@ -63,12 +69,14 @@ func (s *shedder) keeps(now time.Time, f *decode.Flow) bool {
 	return s.thin(f, s.hosts.Add(&host)/shedFrom) && s.thin(f, s.networks.AddID(decode.NetworkID(&host))/shedNetworkFrom)
 }
 
-// thin keeps one in so many flows.
+// keepOneIn reports whether to keep f, with a probability of one in flows, or higher for a record
+// of several packets. It raises the rate of a kept flow accordingly.
 func (s *shedder) thin(f *decode.Flow, flows uint32) bool {
 	if flows <= 1 {
 		return true
 	}
-	// A record of many packets is more likely to stay, so that a transfer is not multiplied.
+	// A record of many packets is more likely to be kept, so that a single large transfer is not
+	// multiplied.
 	oneIn := min(uint64(flows)/max(f.Packets, 1), maxShedRate/f.Rate)
 	if oneIn <= 1 {
 		return true

@@ -8,13 +8,15 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/downsample"
 )
 
-// sieve decides which decoded flows go on to the detector and the ring, live and in replays.
+// sieve decides which decoded flows reach the detector and the ring, both in a live collector and
+// in replays.
 type sieve struct {
 	dedup *deduplicator
 	calm  *downsample.Sampler
 }
 
-// weigh marks a duplicate in its key, and returns how many flows one stands for; 0 if another stands for it.
+// weigh records in k whether f is a duplicate, and returns the number of flows that f represents
+// after downsampling. It returns 0 if f is discarded, and 1 for a duplicate.
 func (s *sieve) weigh(k *key, f *decode.Flow, stratum *downsample.Stratum, feed uint16, at time.Time) uint64 {
 	k.duplicate = s.dedup.classify(k, f, feed, at, stratum.SkipsNext())
 	if k.duplicate != unique {
@@ -23,7 +25,8 @@ func (s *sieve) weigh(k *key, f *decode.Flow, stratum *downsample.Stratum, feed 
 	return s.calm.Weigh(stratum, f.Rate)
 }
 
-// Sieve removes duplicates and thins calm traffic as a Collector does, for replays. It is for one goroutine.
+// Sieve removes duplicates and downsamples web traffic as a Collector does, for use in replays. It
+// is not safe for concurrent use.
 type Sieve struct {
 	// Duplicates counts the flows that were sampled or exported twice.
 	Duplicates uint64
@@ -45,12 +48,13 @@ func NewSieve(bytes int64, hashSeed uint64, isCalm func(netip.Prefix) bool) *Sie
 	}
 }
 
-// Repeats reports whether an exporter's datagram has just been seen before.
+// Repeats records a datagram, and reports whether the same exporter has just sent an identical one.
 func (s *Sieve) Repeats(from netip.Addr, at time.Time, datagram []byte) bool {
 	return s.recent.repeats(from.As16(), datagram, at)
 }
 
-// Keeps reports whether a flow goes on, and raises its rate if it stands for others. Feed tells an exporter's streams of datagrams apart.
+// Keeps reports whether f passes the sieve, and raises f.Rate if f also represents discarded flows.
+// The parameter feed distinguishes an exporter's datagram streams.
 func (s *Sieve) Keeps(at time.Time, f *decode.Flow, feed uint16) bool {
 	place, known := s.places[f.Exporter]
 	if !known {

@@ -10,11 +10,12 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/decode"
 )
 
-// DefaultMinutes is the usual Config.Minutes. It is as far as the harm check looks back.
+// DefaultMinutes is the default for Config.Minutes. It equals the period that the harm check looks
+// back.
 const DefaultMinutes = 30
 
-// Simulated is a Collector's store of recent flows in simulated time, for replays. It has no sockets, files or hourly sums, and is for
-// one goroutine.
+// Simulated is a Collector's store of recent flows that runs in simulated time, for replays. It has
+// no sockets, files or hourly totals, and is not safe for concurrent use.
 type Simulated struct {
 	flow.Sampler
 	flow.Live
@@ -23,11 +24,12 @@ type Simulated struct {
 	c *Collector
 }
 
-// NewSimulated returns an empty store. It uses Minutes, Memory and Learned of the configuration.
+// NewSimulated returns an empty store whose clock is set to start. It uses the fields Minutes,
+// Memory and Learned of cfg.
 func NewSimulated(cfg Config, start time.Time) *Simulated {
 	c := &Collector{cfg: cfg, log: slog.New(slog.DiscardHandler), limits: newLimits(cfg.Memory), answers: make(chan struct{}, maxAnswers)}
 	c.ring = newRing(cfg.Minutes, cfg.ringMemory(), newServices(), start)
-	c.ring.unread = true // no query runs while flows are added
+	c.ring.unread = true // No query runs while flows are added.
 	c.now = func() time.Time { return c.ring.now }
 	c.addresses.Store(&[]netip.Addr{})
 	c.in.places = map[netip.Addr]uint16{}
@@ -35,14 +37,14 @@ func NewSimulated(cfg Config, start time.Time) *Simulated {
 	return &Simulated{Sampler: c, Live: c, Learner: c, c: c}
 }
 
-// Advance sets the clock.
+// Advance moves the simulated clock forward to now. It ignores earlier times.
 func (s *Simulated) Advance(now time.Time) {
 	if now.After(s.c.ring.now) {
 		s.c.ring.advance(now)
 	}
 }
 
-// Add keeps a flow that has passed the Sieve.
+// Add stores a flow that has passed the Sieve.
 func (s *Simulated) Add(f *decode.Flow) {
 	if place, ok := s.hear(f.Exporter); ok {
 		var one [1]record
@@ -51,17 +53,18 @@ func (s *Simulated) Add(f *decode.Flow) {
 	}
 }
 
-// AddDatagram notes that an exporter is alive, and how many of its datagrams were lost.
+// AddDatagram records that the datagram's exporter is alive, and how much of its data was lost.
 func (s *Simulated) AddDatagram(g decode.Datagram) {
 	if place, ok := s.hear(g.Exporter); ok {
 		s.c.in.exporters[place].deliveries.add(s.c.now(), g.Delivery)
 	}
 }
 
-// hear returns an exporter's place, or false if there are too many exporters.
+// markExporterSeen records that an exporter is alive, and returns its index. It returns false if
+// the exporter is new and maxExporters has been reached.
 func (s *Simulated) hear(exporter netip.Addr) (uint16, bool) {
 	in := &s.c.in
-	if !exporter.IsValid() { // stored flows may lack it
+	if !exporter.IsValid() { // Stored flows may lack the exporter's address.
 		exporter = netip.IPv4Unspecified()
 	}
 	if len(in.places) >= maxExporters {

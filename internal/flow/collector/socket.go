@@ -12,41 +12,51 @@ import (
 )
 
 const (
-	// buffer is the room for datagrams that wait in the kernel, in octets: some hundred thousand flows. Below leastBuffer, bursts are lost.
+	// receiveBufferSize is the requested size of the kernel's receive buffer, in octets. It holds
+	// several hundred thousand flows. With less than minReceiveBufferSize, bursts are lost.
 	buffer, leastBuffer = 32 << 20, 8 << 20
-	// maxDatagram is the size of the largest.
+	// maxDatagramSize is the size of the largest UDP datagram, in octets.
 	maxDatagram = 1 << 16
-	// pause is the time from one round of reading to the next, in which datagrams gather. Waking for each one costs more than decoding it.
-	// The buffer holds that time of 280,000 datagrams a second; a smaller one shortens it.
+	// maxReadInterval is the time from one round of reading to the next, during which datagrams
+	// accumulate. Waking up for each datagram would cost more than decoding it. A full-size buffer
+	// covers this interval at 280,000 datagrams a second, and a smaller buffer shortens the
+	// interval.
 	pause = 100 * time.Millisecond
-	// maxBacklog is how long a reader may go without emptying its socket before it counts as overloaded.
+	// maxBacklog is how long a reader may fail to empty its socket before the collector counts as
+	// overloaded.
 	maxBacklog = 2 * pause
-	// dropsConfirm is how long a drop by the kernel explains gaps in sequence numbers.
+	// dropConfirmPeriod is how long a drop reported by the kernel counts as confirmation of gaps in
+	// sequence numbers.
 	dropsConfirm = time.Second
 )
 
-// datagram is one that was read. Its data is valid until the next read.
+// datagram is a UDP datagram read from a socket. Its data is valid until the next read.
 type datagram struct {
-	from  netip.AddrPort
-	data  []byte
-	drops uint32 // of the socket so far; 0 if the kernel does not say
+	from netip.AddrPort
+	data []byte
+	// drops is the socket's cumulative count of dropped datagrams, or 0 if the kernel does not
+	// report it.
+	drops uint32
 }
 
-// socket is one on which datagrams are received.
+// socket holds a listening UDP socket and the state of its reader.
 type socket struct {
 	reader  *batchReader
 	address net.Addr
-	pause   time.Duration  // 0 with a small buffer
-	behind  bool           // it has not been empty for a while
-	inputs  []decode.Input // of the current batch
+	pause   time.Duration  // 0 if the receive buffer is small
+	behind  bool           // true while the reader has a backlog
+	inputs  []decode.Input // datagrams of the current batch
 
-	// Guarded by the intake's lock:
+	// The following fields are guarded by the intake's lock.
 	drops   uint32
-	dropped time.Time // when that last grew
+	dropped time.Time // time at which drops last increased
 	loss    decode.Corrector
-	busy    deliveries // microseconds of work, as received
+	// busy counts the microseconds that the reader has worked, in its received counters.
+	busy deliveries
 }
 
+// listen opens a UDP socket with a large receive buffer. It logs a warning if the kernel grants
+// only a small one.
 func listen(address string, log *slog.Logger) (*socket, error) {
 	a, err := net.ResolveUDPAddr("udp", address)
 	if err != nil {
@@ -71,11 +81,12 @@ func listen(address string, log *slog.Logger) (*socket, error) {
 	return &socket{reader: reader, address: s.LocalAddr(), pause: gathering}, nil
 }
 
-// read receives the datagrams of a socket.
+// readSocket receives and processes the datagrams of the socket with the given index until ctx is
+// done.
 func (c *Collector) read(ctx context.Context, number int) error {
 	s := c.sockets[number]
-	var behind time.Time // since when the socket has not been empty
-	var worked time.Time // until when the reader was busy
+	var behind time.Time // time since which the socket has had data
+	var worked time.Time // end of the reader's last work
 	for {
 		batch, more, err := s.reader.read()
 		if ctx.Err() != nil {
@@ -85,7 +96,7 @@ func (c *Collector) read(ctx context.Context, number int) error {
 			return fmt.Errorf("cannot receive datagrams on %s: %w", s.address, err)
 		}
 		now := c.now()
-		// A full batch may have emptied the socket too. Then the next read takes long.
+		// A full batch may have emptied the socket. That shows in the next read, which then blocks.
 		if waited := behind.IsZero() || now.Sub(worked) > pause/2; waited {
 			behind = now
 			worked = now
@@ -96,7 +107,7 @@ func (c *Collector) read(ctx context.Context, number int) error {
 		if now.Sub(behind) > maxBacklog {
 			c.in.shedder.overloaded(now)
 		}
-		if !more && len(c.queue) == 0 { // while the store is busy, chunks fill up
+		if !more && len(c.queue) == 0 { // While the store is busy, let the chunk fill up.
 			c.flush()
 		}
 		done := c.now()
@@ -107,14 +118,16 @@ func (c *Collector) read(ctx context.Context, number int) error {
 			continue
 		}
 		if s.pause > 0 && batchSize > 1 {
-			next := behind.Truncate(s.pause).Add(s.pause) // on a grid, so that each second has as many rounds
-			time.Sleep(min(next.Sub(done), s.pause))      // the clock may have been set back
+			// Align the rounds to a grid, so that every second has the same number of them.
+			next := behind.Truncate(s.pause).Add(s.pause)
+			time.Sleep(min(next.Sub(done), s.pause)) // The clock may have been set back.
 		}
 		behind = time.Time{}
 	}
 }
 
-// receiveBatch takes the datagrams of one read.
+// receiveBatch accounts for the kernel's drops, and decodes the datagrams of one read from a
+// socket.
 func (c *Collector) receiveBatch(number int, batch []datagram, now time.Time) {
 	s := c.sockets[number]
 	s.inputs = s.inputs[:0]

@@ -12,11 +12,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// dropsSize is the room for the kernel's word on how many datagrams it threw away, in octets.
+// dropCountBufferSize is the size in octets of the buffer for the control message in which the
+// kernel reports dropped datagrams.
 const dropsSize = 64
 
-// prepare asks for room in the kernel, as root beyond the limit of net.core.rmem_max, and returns what there is. It also has the kernel
-// tell how many datagrams it throws away.
+// configureSocket requests a receive buffer of the given size, and returns the size granted. With
+// root privileges it can exceed net.core.rmem_max. It also enables the kernel's reports of dropped
+// datagrams (SO_RXQ_OVFL).
 func prepare(s *net.UDPConn, octets int) (got int, err error) {
 	raw, err := s.SyscallConn()
 	if err != nil {
@@ -38,27 +40,29 @@ func prepare(s *net.UDPConn, octets int) (got int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	return got / 2, failed // the kernel doubles it for its own notes
+	return got / 2, failed // The kernel doubles the size for its bookkeeping.
 }
 
-// batchSize is how many datagrams one system call reads.
+// batchSize is the maximum number of datagrams that one system call reads.
 const batchSize = 32
 
-// message is struct mmsghdr of recvmmsg(2).
+// mmsghdr mirrors struct mmsghdr of recvmmsg(2).
 type message struct {
 	header unix.Msghdr
 	length uint32
 }
 
-// slot has the buffers of one message.
+// messageBuffers holds the buffers into which recvmmsg writes one datagram.
 type slot struct {
 	vector  unix.Iovec
 	control [dropsSize]byte
 	from    [unix.SizeofSockaddrInet6]byte
-	data    [maxDatagram + 1600]byte // buffers that are a power of two apart would compete for the same cache sets
+	// data is padded, because buffers that are a power of two apart would compete for the same CPU
+	// cache sets.
+	data [maxDatagram + 1600]byte
 }
 
-// batchReader reads with recvmmsg, and allocates nothing for a datagram.
+// batchReader reads batches of datagrams with recvmmsg, without allocating for each datagram.
 type batchReader struct {
 	file     *os.File
 	raw      syscall.RawConn
@@ -67,8 +71,9 @@ type batchReader struct {
 	batch    []datagram
 }
 
-// newBatchReader takes a socket out of Go's network poller, which would wake a thread for every datagram even while the reader pauses.
-// It closes s.
+// newBatchReader returns a reader for a duplicate of socket s, and closes s. The duplicate is not
+// registered with Go's network poller, which would wake a thread for every datagram even while the
+// reader pauses.
 func newBatchReader(s *net.UDPConn) (*batchReader, error) {
 	defer s.Close() //nolint:errcheck // its duplicate keeps the socket open
 	raw, err := s.SyscallConn()
@@ -95,13 +100,15 @@ func newBatchReader(s *net.UDPConn) (*batchReader, error) {
 	return r, err
 }
 
-// close also ends a read that waits.
+// close closes the socket and interrupts a blocked read.
 func (r *batchReader) close() error {
-	_ = unix.Shutdown(int(r.file.Fd()), unix.SHUT_RD) // it reports ENOTCONN, and wakes the reader all the same
+	// Shutdown returns ENOTCONN, but still wakes the reader.
+	_ = unix.Shutdown(int(r.file.Fd()), unix.SHUT_RD)
 	return r.file.Close()
 }
 
-// read waits for datagrams, and reports whether more may be there.
+// read blocks until datagrams are available and returns them. It also reports whether more may be
+// waiting.
 func (r *batchReader) read() (batch []datagram, more bool, err error) {
 	for i := range r.messages {
 		r.messages[i].header.Namelen = unix.SizeofSockaddrInet6
@@ -110,7 +117,8 @@ func (r *batchReader) read() (batch []datagram, more bool, err error) {
 	var n uintptr
 	var errno syscall.Errno
 	err = r.raw.Control(func(fd uintptr) {
-		// A call that cannot block needs no scheduler, which would hand the processor to another thread each time.
+		// A non-blocking call can bypass the Go scheduler, which would otherwise hand the processor
+		// to another thread on each call.
 		n, _, errno = unix.RawSyscall6(unix.SYS_RECVMMSG, fd, uintptr(unsafe.Pointer(&r.messages)), batchSize, unix.MSG_DONTWAIT, 0, 0)
 		if errno == unix.EAGAIN {
 			n, _, errno = unix.Syscall6(unix.SYS_RECVMMSG, fd, uintptr(unsafe.Pointer(&r.messages)), batchSize, unix.MSG_WAITFORONE, 0, 0)
@@ -133,7 +141,7 @@ func (r *batchReader) read() (batch []datagram, more bool, err error) {
 	return r.batch, n == batchSize, nil
 }
 
-// sender reads a sockaddr_in or a sockaddr_in6.
+// sender returns the datagram's source address, parsed from a sockaddr_in or sockaddr_in6.
 func (s *slot) sender() netip.AddrPort {
 	port := binary.BigEndian.Uint16(s.from[2:])
 	if binary.NativeEndian.Uint16(s.from[:]) == unix.AF_INET {
@@ -142,7 +150,8 @@ func (s *slot) sender() netip.AddrPort {
 	return netip.AddrPortFrom(netip.AddrFrom16([16]byte(s.from[8:])), port)
 }
 
-// drops reads how many datagrams the socket has lost so far; before the first one, the kernel says nothing.
+// parseDropCount returns the socket's cumulative count of dropped datagrams from a control message.
+// It returns 0 if there is no message, which the kernel omits until the first drop.
 func drops(control []byte) uint32 {
 	at := unix.CmsgLen(0)
 	if len(control) < at+4 {

@@ -4,7 +4,7 @@ package collector
 
 import "net"
 
-// prepare asks for room in the kernel.
+// configureSocket requests a receive buffer of the given size, and assumes that it is granted.
 func prepare(s *net.UDPConn, octets int) (int, error) { return octets, s.SetReadBuffer(octets) }
 
 const batchSize = 1

@@ -7,28 +7,38 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/decode"
 )
 
-// Status is the state of a collector. Its shares and rates are those of the last statusPeriod.
+// Status describes the state of a collector. Its fractions and rates cover the last statusPeriod.
 type Status struct {
-	Load          float64 // share of the time in which datagrams were being read; near 1, datagrams are lost
-	Lost          float64 // share of the datagrams that the kernel dropped
-	LostDatagrams uint64  // since the start
-	Shedding      bool    // it is overloaded, and thins the flows to the busiest destinations
-	Exporters     []ExporterStatus
+	// Load is the fraction of the time spent processing datagrams. Near 1, datagrams are lost.
+	Load float64
+	// Lost is the fraction of the datagrams that the kernel dropped.
+	Lost          float64
+	LostDatagrams uint64 // total since startup
+	// Shedding is true if the collector is overloaded and downsamples the flows to the busiest
+	// destinations.
+	Shedding  bool
+	Exporters []ExporterStatus
 }
 
-// ExporterStatus is the state of an exporter that was heard since the start.
+// ExporterStatus describes an exporter that has sent data since the collector started.
 type ExporterStatus struct {
 	decode.Status
 	LastDatagram   time.Time
 	FlowsPerSecond float64
-	Lost           float64 // share of its datagrams or records that did not arrive, by their sequence numbers
-	Corrected      bool    // the weight of its flows is raised to make up for loss
+	// Lost is the fraction of the exporter's datagrams or records that did not arrive, according to
+	// its sequence numbers.
+	Lost float64
+	// Corrected is true if the weight of the exporter's flows was recently raised to compensate for
+	// loss.
+	Corrected bool
 }
 
-// statusPeriod is short enough for an alert within 90 s, and long enough to smooth the bursts of a flow cache.
+// statusPeriod is short enough for an alert within 90 s, and long enough to smooth the bursts of a
+// flow cache.
 const statusPeriod = 30 * time.Second
 
-// Status returns the current state, with the exporters sorted by address. It is safe for concurrent use.
+// Status returns the current state, with the exporters sorted by address. It is safe for concurrent
+// use.
 func (c *Collector) Status() Status {
 	s := c.intakeStatus()
 	for i := range s.Exporters {
@@ -39,7 +49,7 @@ func (c *Collector) Status() Status {
 	return s
 }
 
-// intakeStatus is Status without what the decoders know.
+// intakeStatus returns the parts of Status that do not come from the decoders.
 func (c *Collector) intakeStatus() Status {
 	in := &c.in
 	in.mu.Lock()

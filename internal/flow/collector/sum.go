@@ -11,21 +11,25 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/decode"
 )
 
-// key tells flows apart. It has no pointer, so that millions of them cost the garbage collector nothing.
+// flowKey holds the fields that distinguish flows, or the rows of a result. It has no pointers, so
+// the garbage collector does not scan the millions of them.
 type key struct {
-	source, destination         [16]byte // IPv4 addresses as ::ffff:0:0/96
-	input, output               uint32
-	step                        uint32 // of time, in answers
+	source, destination [16]byte // IPv4 addresses as ::ffff:0:0/96
+	input, output       uint32
+	// step is the start of a result row's time step, in Unix minutes.
+	step                        uint32
 	sourcePort, destinationPort uint16
-	exporter                    uint16 // its place in the list of exporters
+	exporter                    uint16 // exporter index
 	protocol, flags             uint8
 	duplicate                   duplication
 }
 
-// sum is how much there was: an estimate of all packets, from some samples.
+// trafficSum holds the estimated packets and bytes of some flows, and the number of sampled packets
+// behind the estimate.
 type sum struct {
 	packets, bytes, samples uint64
-	rate                    uint64 // the largest; 0: not known of some
+	// rate is the largest sampling rate of the flows, or 0 if the rate of any flow is unknown.
+	rate uint64
 }
 
 func (s sum) plus(o sum) sum {
@@ -36,13 +40,15 @@ func (s sum) plus(o sum) sum {
 	return sum{s.packets + o.packets, s.bytes + o.bytes, s.samples + o.samples, rate}
 }
 
-// rowSums adds up flows by the rows of a grouping.
+// rowSums accumulates the totals of flows for each row of a grouping.
 type rowSums struct {
 	grouping grouping
 	sums     map[key]*sum
-	// Nearly every flow counts by its interface and by its network. Such rows are found by a number, which is faster than by their key.
-	rowID func(*key) uint64  // nil for other groupings
-	byID  *decode.Table[sum] // made at its first use
+	// rowID returns a numeric ID for the row of a flow, which is faster to look up than its key. It
+	// is set only for the groupings by interface and by destination network, in which nearly every
+	// flow is counted.
+	rowID func(*key) uint64
+	byID  *decode.Table[sum] // rows by rowID; created on first use
 }
 
 func newRowSums(g grouping) rowSums {
@@ -56,7 +62,7 @@ func newRowSums(g grouping) rowSums {
 	return r
 }
 
-// count adds a flow that was received at a time in Unix milliseconds.
+// addFlow adds a flow's traffic to its row. The time of receipt at is in Unix milliseconds.
 func (r *rowSums) count(k *key, at int64, s sum) {
 	var total *sum
 	if r.rowID != nil {
@@ -79,7 +85,7 @@ func (r *rowSums) count(k *key, at int64, s sum) {
 	*total = total.plus(s)
 }
 
-// snapshot returns a copy of the sums that later flows do not change.
+// snapshot returns a deep copy of the totals.
 func (r *rowSums) snapshot() rowSums {
 	sums := make(map[key]*sum, len(r.sums))
 	for k, s := range r.sums {
@@ -88,7 +94,8 @@ func (r *rowSums) snapshot() rowSums {
 	return rowSums{sums: sums, grouping: r.grouping}
 }
 
-// set fills an empty key from a flow. It writes in place, since copying a struct that was just written stalls the processor.
+// set fills a zero key from a flow. It writes in place, because copying a struct that was just
+// written stalls the CPU.
 func (k *key) set(f *decode.Flow, exporter uint16) {
 	decode.PutAddress(&k.source, f.Source)
 	decode.PutAddress(&k.destination, f.Destination)
@@ -101,7 +108,8 @@ func (k *key) set(f *decode.Flow, exporter uint16) {
 	k.flags = f.TCPFlags
 }
 
-// address is one of a key; not valid if the key has none.
+// keyAddress converts an address of a flowKey to a netip.Addr. It returns the zero Addr if the
+// address is all zeros.
 func address(a [16]byte) netip.Addr {
 	if a == [16]byte{} {
 		return netip.Addr{}
@@ -109,7 +117,8 @@ func address(a [16]byte) netip.Addr {
 	return netip.AddrFrom16(a).Unmap()
 }
 
-// sourceAddress returns a source in the family of its destination: an IPv6 packet may claim to come from ::ffff:192.0.2.1.
+// sourceAddress returns a source address in the family of its destination. This matters because an
+// IPv6 packet may carry a forged IPv4-mapped source such as ::ffff:192.0.2.1.
 func sourceAddress(source, destination [16]byte) netip.Addr {
 	if address(destination).Is6() {
 		return netip.AddrFrom16(source)
@@ -117,7 +126,7 @@ func sourceAddress(source, destination [16]byte) netip.Addr {
 	return netip.AddrFrom16(source).Unmap()
 }
 
-// keySource is the source of a key; not valid if the key has none.
+// keySource is like sourceAddress, but returns the zero Addr if the source is all zeros.
 func keySource(source, destination [16]byte) netip.Addr {
 	if source == [16]byte{} {
 		return netip.Addr{}
@@ -125,7 +134,7 @@ func keySource(source, destination [16]byte) netip.Addr {
 	return sourceAddress(source, destination)
 }
 
-// services says for each port whether flow.IsService knows it.
+// servicePortSet is a lookup table of the ports for which flow.IsService is true.
 type services [1 << 16]bool
 
 func newServices() *services {
@@ -136,7 +145,7 @@ func newServices() *services {
 	return &s
 }
 
-// port is a port, or 0 for one that clients choose.
+// serviceOrZero returns p if it is a service port, and 0 otherwise.
 func (s *services) port(p uint16) uint16 {
 	if s[p] {
 		return p
@@ -144,20 +153,22 @@ func (s *services) port(p uint16) uint16 {
 	return 0
 }
 
-// grouping leaves of keys what an answer is separated by.
+// grouping reduces flow keys to the columns by which a query groups its result.
 type grouping struct {
 	by       []flow.Column
 	step     time.Duration
 	services *services
 }
 
-// counts reports whether a flow is part of the answer. Queries by exporter or interface get each router's own view.
+// includes reports whether a flow counts in the result. Duplicates from another router count only
+// in groupings by exporter or interface, which show each router's own view.
 func (g *grouping) counts(k *key) bool {
 	return k.duplicate == unique || k.duplicate == otherRouter &&
 		slices.ContainsFunc(g.by, func(c flow.Column) bool { return c == flow.Exporter || c == flow.Input || c == flow.Output })
 }
 
-// group is the row that a flow of a time belongs to. It is flow.Row.Project for the compact keys of the receive path.
+// rowKey returns the key of the row for a flow received at the given time. It is the equivalent of
+// flow.Row.Project for the compact keys of the receive path.
 func (g *grouping) group(k *key, at time.Time) key {
 	out := key{}
 	for _, c := range g.by {
@@ -184,7 +195,7 @@ func (g *grouping) group(k *key, at time.Time) key {
 			out.flags = k.flags
 		case flow.Exporter:
 			out.exporter = k.exporter
-		case flow.Input: // a number means something only with its exporter
+		case flow.Input: // Interface numbers are unique only within an exporter.
 			out.input, out.exporter = k.input, k.exporter
 		case flow.Output:
 			out.output, out.exporter = k.output, k.exporter
@@ -193,7 +204,7 @@ func (g *grouping) group(k *key, at time.Time) key {
 	return out
 }
 
-// network is the /24 or /48 of an address.
+// maskToNetwork returns the first address of the /24 (IPv4) or /48 (IPv6) that contains a.
 func network(a [16]byte) [16]byte {
 	if binary.BigEndian.Uint64(a[:]) == 0 && a[10] == 0xff && a[11] == 0xff {
 		a[15] = 0
@@ -203,10 +214,12 @@ func network(a [16]byte) [16]byte {
 	return a
 }
 
-// names has an exporter and one of its interfaces in words.
+// nameResolver returns the names of an exporter and of one of its interfaces, given the exporter's
+// index and the interface number.
 type names func(exporter uint16, number uint32) (string, string)
 
-// row is a group in words.
+// toRow converts a row key to a flow.Row without counters, resolving the names of the exporter and
+// its interfaces.
 func (g *grouping) row(k *key, in names) flow.Row {
 	r := flow.Row{
 		Source: keySource(k.source, k.destination), Destination: address(k.destination), Protocol: k.protocol, SourcePort: k.sourcePort,
@@ -218,7 +231,7 @@ func (g *grouping) row(k *key, in names) flow.Row {
 	return r.Project(g.by, time.Minute)
 }
 
-// tally adds up rows without their figures.
+// rowTotals holds the totals for each result row. Its keys are rows whose counters are zero.
 type tally map[flow.Row]sum
 
 func (t tally) add(r flow.Row, s sum) {
@@ -240,14 +253,17 @@ func (t tally) rows() []flow.Row {
 	return out
 }
 
-// best is the answer to a question: the rows with the most bytes first, and no more than it takes.
+// topRows returns the result for q, with the rows sorted by descending bytes and limited to q.Most.
+// It returns flow.ErrTooLarge if q sets no limit and there are more than flow.MaxRows rows.
 func best(q *flow.SumQuery, t tally) (*flow.SumResult, error) {
 	rows := t.rows()
 	if len(q.By) == 0 && len(rows) == 0 {
 		rows = []flow.Row{{}}
 	}
 	slices.SortFunc(rows, func(a, b flow.Row) int {
-		if a.Bytes != b.Bytes { // cmp.Or would evaluate all the others too
+		// Bytes is compared separately, because cmp.Or would evaluate all the other comparisons
+		// too.
+		if a.Bytes != b.Bytes {
 			return cmp.Compare(b.Bytes, a.Bytes)
 		}
 		return cmp.Or(a.Time.Compare(b.Time), a.Source.Compare(b.Source), a.Destination.Compare(b.Destination),

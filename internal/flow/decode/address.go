@@ -5,8 +5,9 @@ import (
 	"net/netip"
 )
 
-// halves returns an address as two numbers, with IPv4 in ::ffff:0:0/96. It avoids As16 for IPv4: the copy of that result has to wait
-// for all earlier writes to memory (failed store forwarding).
+// addressHalves returns the upper and lower 64 bits of an address, with IPv4 mapped into
+// ::ffff:0:0/96. It avoids As16 for IPv4, because copying that result has to wait for all earlier
+// memory writes (failed store forwarding).
 func halves(a netip.Addr) (high, low uint64) {
 	if a.Is4() {
 		b := a.As4()
@@ -16,7 +17,7 @@ func halves(a netip.Addr) (high, low uint64) {
 	return binary.BigEndian.Uint64(b[:]), binary.BigEndian.Uint64(b[8:])
 }
 
-// PutAddress is a faster *to = a.As16(), for the path that every flow takes.
+// PutAddress is a faster equivalent of *to = a.As16(), for use on the per-flow path.
 func PutAddress(to *[16]byte, a netip.Addr) {
 	high, low := halves(a)
 	binary.BigEndian.PutUint64(to[:], high)
@@ -28,7 +29,7 @@ func hashAddress(h uint64, a netip.Addr) uint64 {
 	return mix(mix(h, high), low)
 }
 
-// HashNetwork hashes the /24 or /48 of an address.
+// HashNetwork mixes the /24 or /48 of an address into the hash h.
 func HashNetwork(h uint64, a netip.Addr) uint64 {
 	high, low := halves(a)
 	if a.Is4() {
@@ -37,7 +38,8 @@ func HashNetwork(h uint64, a netip.Addr) uint64 {
 	return mix(mix(h, high&^0xffff), 0)
 }
 
-// NetworkID numbers the /24 or /48 of an address. Neighbours get consecutive numbers, and so share the cache lines of a Table.
+// NetworkID returns a unique number for the /24 or /48 of an address. Adjacent networks get
+// consecutive numbers, so they share cache lines in a Table.
 func NetworkID(a *[16]byte) uint64 {
 	const isIPv4 = 1 << 48
 	high := binary.BigEndian.Uint64(a[:])

@@ -2,20 +2,23 @@ package decode
 
 import "time"
 
-// Routers behind one address (NAT) differ only in their source ports, which akvorado's Kafka messages lack. If they also use the same
-// observation domain, each replaces the other's templates and sampling rates.
+// Routers behind one NAT address differ only in their source ports, which akvorado's Kafka messages
+// lack. If such routers also use the same observation domain, they overwrite each other's templates
+// and sampling rates. This file detects that situation.
 
 const (
-	// minFlips is more changes than an operator makes who corrects a mistake.
+	// minAmbiguousChanges is the number of recent changes that indicates several routers behind one
+	// address. An operator who corrects a mistake makes fewer changes.
 	minFlips = 3
-	// RefreshTime is the longest time between two copies of a template or of options: the default of IOS XR is 30 minutes.
+	// RefreshTime is the longest expected interval at which an exporter resends a template or its
+	// options. The default on IOS XR is 30 minutes.
 	RefreshTime = 35 * time.Minute
-	// AmbiguousAdvice says what to do about Status.Ambiguous.
+	// AmbiguousAdvice explains Status.Ambiguous and its remedy to an operator.
 	AmbiguousAdvice = "several routers seem to share its address, since its templates or sampling rates alternate, so floods may be missed: " +
 		"give each router its own source address or observation domain"
 )
 
-// flips counts the recent changes of one template or sampling rate.
+// changeCounter counts the recent changes of one template or sampling rate.
 type flips struct {
 	count int
 	last  time.Time
@@ -25,7 +28,9 @@ func (f flips) frequent(now time.Time) bool {
 	return f.count >= minFlips && now.Sub(f.last) < RefreshTime
 }
 
-// flip counts a change, unless source ports tell the routers apart.
+// recordChange returns the counter before with one more change, and marks the exporter as ambiguous
+// if changes are frequent. It returns a zero counter if the datagram has a source port, which
+// distinguishes the routers.
 func (d *Decoder) flip(e *exporter, before flips) flips {
 	if d.in.From.Port() != 0 {
 		return flips{}
@@ -44,7 +49,8 @@ func (d *Decoder) flip(e *exporter, before flips) flips {
 	return after
 }
 
-// announce returns the sampler after an announcement of a rate. Of two rates that alternate, the lower one holds: it invents no traffic.
+// applyAnnouncedRate returns s updated with a newly announced rate. If two rates alternate, it uses
+// the lower one, so that traffic is not overestimated.
 func (d *Decoder) announce(e *exporter, s sampler, rate samplingRate) sampler {
 	if s.stated != 0 && rate.oneIn != 0 && s.stated != rate.oneIn {
 		s.replaced = s.stated

@@ -6,47 +6,61 @@ import (
 	"time"
 )
 
-// Steady gaps in sequence numbers may be forged, or an exporter may have begun to count what it sends to other collectors. Real loss also
-// shows in what arrives: the usual traffic falls, or a flood takes its place. While it does neither, the gaps raise no weight.
+// Steady gaps in sequence numbers do not prove loss: they may be forged, or an exporter may have
+// begun to count the datagrams that it sends to other collectors. Real loss also changes the
+// received flows, because either the baseline traffic falls or a flood displaces it. While neither
+// happens, the gaps do not raise the weight of flows.
 
 const (
-	// kinds is how many kinds of traffic are told apart, by a hash of the destination network, the protocol, the flags and the size.
+	// numTrafficKinds is the number of classes into which flows are hashed by destination network,
+	// protocol, TCP flags and packet size.
 	kinds = 32
-	// usualMemory and gapsMemory are the shares of their counts that last from one period to the next: about 10 s, and 2 s.
+	// baselineDecay and gapsDecay are the fractions of the counts that carry over from one period
+	// to the next. They correspond to time constants of about 10 s and 2 s.
 	usualMemory, gapsMemory = 0.95, 0.75
-	// leastUsual is for how many seconds the usual traffic must be known.
+	// minBaselineSeconds is the number of seconds of baseline traffic that a comparison requires.
 	leastUsual = 2
-	// leastExpected is how many flows a kind must usually have, for their absence to mean something.
+	// minExpectedFlows is the number of flows expected of a traffic kind from which their absence
+	// is significant.
 	leastExpected = 2
-	// refutedAfter is for how many seconds gaps must have changed nothing, so that a later surge is not taken for their proof.
+	// refutedAfter is the number of seconds without a change in traffic after which gaps are
+	// considered harmless. A later surge then does not count as evidence of loss.
 	refutedAfter = 3
-	// refutedMargin is the factor by which such gaps may grow before they are examined again.
+	// refutedMargin is the factor by which harmless gaps may grow before they are evaluated again.
 	refutedMargin = 1.5
 )
 
-// arrivals compares the flows of a stream that has gaps with those from before.
+// gapVerifier checks whether gaps in sequence numbers, or in an sFlow sample pool, indicate real
+// loss. It compares the flows that arrive during the gaps with the baseline from before.
 type arrivals struct {
-	// strict says that a surge proves no loss while the usual traffic arrives in full.
+	// strict is true if a surge does not count as evidence of loss while the baseline traffic
+	// arrives in full.
 	strict bool
 
-	start           time.Time // of the current period
+	start           time.Time // start of the current period
 	current         mixture
 	usual, withGaps mixture
-	unchanged       bool                                        // there are gaps, and the same flows arrive as without them
-	fallen          bool                                        // there are gaps, and most kinds of traffic have fallen accordingly
-	recent          struct{ sent, received, datagrams float64 } // fading with gapsMemory
+	// unchanged is true if there are gaps, but the same flows arrive as without them.
+	unchanged bool
+	// fallen is true if there are gaps, and most kinds of traffic have fallen accordingly.
+	fallen bool
+	// recent holds totals that decay by gapsDecay in each period.
+	recent struct{ sent, received, datagrams float64 }
 
-	harmlessFor  float64 // seconds in which the present gaps have changed nothing
-	harmlessGaps float64 // their size then, for each unit received
+	// harmlessFor is the number of seconds in which the current gaps have not changed the traffic.
+	harmlessFor float64
+	// harmlessGaps is the size of those gaps, as the amount missing for each unit received.
+	harmlessGaps float64
 }
 
-// mixture is what arrived in some time.
+// trafficMix holds the flow counts by traffic kind, and the amounts sent and received, for a
+// period.
 type mixture struct {
 	flows                   [kinds]float32
 	seconds, sent, received float64
 }
 
-// fade keeps a share of the mixture, and adds another.
+// decayAndAdd multiplies the counts in m by share, and adds those in more.
 func (m *mixture) fade(share float64, more *mixture) {
 	for i := range m.flows {
 		m.flows[i] = m.flows[i]*float32(share) + more.flows[i]
@@ -58,30 +72,36 @@ func (m *mixture) fade(share float64, more *mixture) {
 
 func (a *arrivals) count(kind uint64) { a.current.flows[kind]++ }
 
+// trafficKindOf hashes a flow's destination network, protocol, TCP flags and packet size class to
+// one of numTrafficKinds values.
 func kindOf(f *Flow) uint64 {
 	size := bits.Len64(f.Bytes) - bits.Len64(f.Packets)
 	traits := uint64(f.Protocol)<<16 | uint64(f.TCPFlags)<<8 | uint64(uint8(size))
 	return HashNetwork(traits<<32, f.Destination) % kinds
 }
 
-// lossy reports whether so much is missing lately that it could be taken for a fall of the traffic.
+// isLossy reports whether so much data was recently missing that the loss could be mistaken for a
+// drop in traffic.
 func (a *arrivals) lossy() bool {
 	return !a.unchanged && a.significant(a.recent.sent-a.recent.received)
 }
 
-// balanced reports whether about as much has arrived lately as was sent. More arrives if two routers share an address.
+// isBalanced reports whether about as much data was recently received as was sent. More is received
+// than sent if two routers share an address.
 func (a *arrivals) balanced() bool {
 	return !a.significant(math.Abs(a.recent.sent - a.recent.received))
 }
 
-// significant reports whether an amount is large beside what has arrived lately.
+// isSignificant reports whether amount exceeds a tenth of the recently received data, and equals at
+// least three average datagrams.
 func (a *arrivals) significant(amount float64) bool {
 	const tolerated, leastDatagrams = 0.1, 3
 	r := &a.recent
 	return amount > tolerated*r.received && amount*r.datagrams >= leastDatagrams*r.received
 }
 
-// add takes a datagram before its flows. Losing says that the last periods had gaps.
+// addDatagram records the amounts sent and received for a datagram, and must be called before its
+// flows are counted. The caller sets losing if the last periods had gaps.
 func (a *arrivals) add(now time.Time, sent, received float64, losing bool) {
 	if elapsed := now.Sub(a.start); elapsed.Abs() >= lossPeriod {
 		if a.current.received > 0 && elapsed > 0 {
@@ -101,6 +121,7 @@ func (a *arrivals) add(now time.Time, sent, received float64, losing bool) {
 	a.current.received += received
 }
 
+// closePeriod evaluates the period that has ended, and updates unchanged, fallen and the baseline.
 func (a *arrivals) closePeriod(losing bool) {
 	gaps := losing || a.current.sent >= minCorrection*a.current.received
 	if gaps {
@@ -128,10 +149,12 @@ func (a *arrivals) closePeriod(losing bool) {
 	}
 }
 
-// compare returns how many more kinds of traffic are nearer to their usual rate than to what the gaps would leave of it, and whether
-// any has surged.
+// compareWithBaseline compares the traffic during the gaps with the baseline. The result lead is
+// the number of traffic kinds that are closer to their baseline rate, minus the number that are
+// closer to the rate that real loss would leave. The result surged is true if any kind has risen
+// sharply.
 func (a *arrivals) compare() (lead int, surged bool) {
-	// A surge is far beyond chance, also for a kind that is new.
+	// A surge must be far beyond random variation, even for a kind of traffic that has no baseline.
 	const surgeFactor, standardErrors, strays = 2, 5, 10
 	halfway := (1 + a.withGaps.received/max(a.withGaps.sent, a.withGaps.received)) / 2
 	fallen := 0

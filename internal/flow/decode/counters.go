@@ -6,7 +6,8 @@ import (
 	"net/netip"
 )
 
-// Counter samples and if_counters are in section 5 of "sFlow Version 5"; port_name is in "sFlow OpenFlow Structures".
+// Counter samples and if_counters are defined in section 5 of "sFlow Version 5", and port_name in
+// "sFlow OpenFlow Structures".
 const (
 	counterSample         = 2
 	expandedCounterSample = 4
@@ -14,31 +15,37 @@ const (
 	portNameFormat        = 1005
 
 	ifCountersLength = 88
-	// ifTypeOther is the type of a Nokia SAP, whose ifSpeed holds its service and port IDs.
+	// ifTypeOther is the ifType of a Nokia SAP, whose ifSpeed holds its service and port IDs
+	// instead of a speed.
 	ifTypeOther = 1
-	// operUp is the bit of ifStatus for ifOperStatus.
+	// operUp is the bit in ifStatus that is set if the interface is operationally up.
 	operUp = 2
 )
 
-// Counters are the outbound counters of an interface, from an sFlow counter sample.
+// Counters holds the outbound counters of an interface, from an sFlow counter sample.
 type Counters struct {
 	Agent    netip.Addr
 	SubAgent uint32
-	Sequence uint32 // of the data source's counter samples; the agent resets it when it resets a counter
-	Uptime   uint32 // of the agent, in milliseconds
+	// Sequence numbers the counter samples of the data source. The agent resets it when it resets a
+	// counter.
+	Sequence uint32
+	Uptime   uint32 // agent uptime, in milliseconds
 
 	Index uint32 // ifIndex
 	Name  string // empty if the agent sends none
 	Speed uint64 // bits per second; 0 if unknown
 	Up    bool
 
-	Octets      uint64 // with Ethernet header and checksum
-	Packets     uint32 // unicast, multicast and broadcast; it wraps
-	Discards    uint32 // it wraps
+	Octets uint64 // includes Ethernet header and checksum
+	// Packets counts unicast, multicast and broadcast packets. It wraps around.
+	Packets     uint32
+	Discards    uint32 // wraps around
 	HasDiscards bool
 }
 
-// counterSample hands on the interface counters of a sample, if it has some. C has the fields of the datagram.
+// readCounterSample parses an sFlow counter sample, and passes its interface counters to
+// Config.Counters if it has usable ones. The caller has filled c with the fields of the datagram
+// header.
 func (d *Decoder) counterSample(c Counters, format uint32, b []byte) error {
 	header := 12 // sequence number, data source, number of records
 	if format == expandedCounterSample {
@@ -70,7 +77,8 @@ func (d *Decoder) counterSample(c Counters, format uint32, b []byte) error {
 	return nil
 }
 
-// readInterface reads if_counters, and reports whether octets and packets are counted. A counter that is not has its maximum value.
+// readInterface parses an if_counters record, and reports whether the agent counts both octets and
+// packets. An agent sends the maximum value for a counter that it does not support.
 func (c *Counters) readInterface(b []byte) bool {
 	c.Index = be32(b)
 	if speed := binary.BigEndian.Uint64(b[8:]); be32(b[4:]) != ifTypeOther && speed != math.MaxUint64 {
@@ -79,7 +87,9 @@ func (c *Counters) readInterface(b []byte) bool {
 	c.Up = be32(b[20:])&operUp != 0
 	c.Octets = binary.BigEndian.Uint64(b[56:])
 	unicast := be32(b[64:])
-	c.Packets = unicast + be32(b[68:]) + be32(b[72:]) // a constant maximum does not change any difference
+	// An unsupported counter is constant, so adding it does not affect the differences between
+	// samples.
+	c.Packets = unicast + be32(b[68:]) + be32(b[72:])
 	c.Discards = be32(b[76:])
 	c.HasDiscards = c.Discards != math.MaxUint32
 	return c.Octets != math.MaxUint64 && unicast != math.MaxUint32

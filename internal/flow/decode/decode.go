@@ -1,6 +1,10 @@
-// Package decode turns the datagrams of exporters into flows: sFlow v5, NetFlow v5 and v9, IPFIX. It owns what has to be remembered between
-// datagrams (templates, sampling rates, names of interfaces, what an exporter measures), for each exporter, and bounded. It allocates
-// nothing for a flow. Its caller is internal/flow/collector.
+// Package decode converts the datagrams of exporters into flows. It supports sFlow v5, NetFlow v5
+// and v9, and IPFIX.
+//
+// A Decoder reads each Input and passes every Flow to a callback, without allocating for each flow.
+// It keeps the state that spans datagrams for each exporter, in bounded memory: templates, sampling
+// rates, sequence numbers, interface names and the fields that the exporter measures. Status
+// reports that state. The decoder is run by internal/flow/collector and internal/replay.
 package decode
 
 import (
@@ -15,52 +19,72 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
-// Flow is packets of the same addresses and ports, as an exporter reported them.
+// Flow describes packets with the same addresses, ports and protocol, as reported by an exporter.
 type Flow struct {
-	Exporter                    netip.Addr
-	Source, Destination         netip.Addr // IPv4 addresses are 4 octets long
-	Protocol                    uint8
-	TCPFlags                    uint8  // all flags of the packets
-	SourcePort, DestinationPort uint16 // of ICMP, the destination port is 256*type + code, as in NetFlow
-	Input, Output               uint32 // numbers of interfaces; 0: not known
-	Packets, Bytes              uint64 // of the packets that were sampled; bytes of IP
-	Rate                        uint64 // how many packets each sampled one stands for, also for those in lost datagrams; 0: not known
+	Exporter            netip.Addr
+	Source, Destination netip.Addr // IPv4 in its 4-octet form
+	Protocol            uint8
+	TCPFlags            uint8 // union of the packets' TCP flags
+	// SourcePort and DestinationPort are the transport ports. For ICMP, DestinationPort is
+	// 256*type + code, as in NetFlow.
+	SourcePort, DestinationPort uint16
+	Input, Output               uint32 // ifIndex values; 0 if unknown
+	// Packets and Bytes are the sampled counts, not multiplied by Rate. Bytes counts IP packet
+	// lengths.
+	Packets, Bytes uint64
+	// Rate is the number of packets that each sampled packet represents, including the compensation
+	// for lost datagrams. It is 0 if unknown.
+	Rate uint64
 
-	Duration      time.Duration // from the first packet to the last; 0 if unknown
-	Age           time.Duration // from the last packet to the export; 0 if unknown
-	Domain        uint32        // observation domain (IPFIX) or source ID (NetFlow v9)
-	SourceAS      uint32        // as the exporter's routing table has it; 0 if unknown
-	Fragment      uint8         // see flowspec.FragmentBits
+	// Duration is the time from the first packet to the last, or 0 if it is unknown.
+	Duration time.Duration
+	// Age is the time from the last packet to the export, or 0 if it is unknown.
+	Age time.Duration
+	// Domain is the observation domain (IPFIX) or the source ID (NetFlow v9).
+	Domain uint32
+	// SourceAS is the source AS from the exporter's routing table, or 0 if it is unknown.
+	SourceAS      uint32
+	Fragment      uint8 // see flowspec.FragmentBits
 	FragmentKnown bool
-	Dropped       bool // the exporter discarded the packets
-	Forwarded     bool // the exporter says that it forwarded them; sFlow never does, as it may sample before the filter
-	Egress        bool // sampled on the output interface
-	Twin          bool // the exporter has counted the same packets in another record
-	Lossy         bool // over a tenth of the exporter's recent datagrams may be missing, so a fall of its traffic proves nothing
-	ClockOff      bool // the exporter's clock is wrong; Duration and Age do not depend on it
+	Dropped       bool // true if the exporter dropped them
+	// Forwarded is true if the exporter reports that it forwarded the packets. It is never set for
+	// sFlow, which may sample before the filter.
+	Forwarded bool
+	Egress    bool // true if sampled on the output side
+	// Twin is true if the exporter has counted the same packets in another record.
+	Twin bool
+	// Lossy is true if over a tenth of the exporter's recent datagrams may be missing, so a drop in
+	// its reported traffic may not be real.
+	Lossy bool
+	// ClockOff is true if the exporter's clock is wrong. Duration and Age are not affected by that.
+	ClockOff bool
 
-	Unknown missingfields.Fields // what the exporter did not measure
-	// LengthSlack is by how many octets Bytes may exceed the IP length of each packet, because the exporter may count the link layer.
-	// It is 0 if Bytes is known to count IP only, or has been corrected.
+	Unknown missingfields.Fields // fields that were not measured
+	// LengthSlack is the number of octets for each packet by which Bytes may exceed the IP length,
+	// because the exporter may count the link layer. It is 0 if Bytes is known to count only IP, or
+	// has been corrected.
 	LengthSlack uint8
 }
 
-// Config is what exporters do not say.
+// Config holds the settings of a Decoder.
 type Config struct {
-	// Sampling has sampling rates that override those of the exporters. The longest prefix counts.
+	// Sampling holds sampling rates that override those reported by the exporters in each prefix.
+	// The longest matching prefix applies.
 	Sampling map[netip.Prefix]uint64
-	// Exporters is how many are heard, so that forged addresses do not fill the memory.
+	// Exporters is the maximum number of exporters, so that forged addresses cannot fill the
+	// memory. If it is 0, only Memory limits their number.
 	Exporters int
-	// Memory bounds what is kept for all exporters together, in octets; 0: 64 MiB. The table of long flows takes a third more.
+	// Memory limits the state kept for all exporters together, in octets. The default is 64 MiB.
+	// The table of long flows uses another third of this amount.
 	Memory int
-	// Counters takes the interface counters of sFlow. If it is nil, they are not read.
+	// Counters receives the interface counters of sFlow. If it is nil, counter samples are skipped.
 	Counters func(at time.Time, c Counters)
-	// HashSeed seeds the hash tables of flows. If it is 0, the decoder chooses a random seed, so that
-	// senders cannot provoke collisions. Simulations set it to get repeatable results.
+	// HashSeed seeds the hash tables of flows. If it is 0, the decoder chooses a random seed, so
+	// that senders cannot provoke collisions. Simulations set it to get repeatable results.
 	HashSeed uint64
 }
 
-// RateOf returns the configured sampling rate of an exporter, or 0.
+// RateOf returns the configured sampling rate of an exporter, or 0 if there is none.
 func (c *Config) RateOf(exporter netip.Addr) (rate uint64) {
 	longest := -1
 	for prefix, configured := range c.Sampling {
@@ -72,81 +96,102 @@ func (c *Config) RateOf(exporter netip.Addr) (rate uint64) {
 	return rate
 }
 
-// Counts says how much was decoded, and what could not be.
+// Counts holds a Decoder's cumulative counters of decoded data and of errors.
 type Counts struct {
-	Datagrams       uint64
-	Flows           uint64
-	Bad             uint64 // datagrams that could not be read, or only in part
-	WithoutTemplate uint64 // sets of flows that were given up, because their template did not come in time
-	UnknownRate     uint64 // flows whose sampling rate is not known
-	ClockOff        uint64 // datagrams whose time is more than five minutes off; the time of receipt counts for all
+	Datagrams uint64
+	Flows     uint64
+	Bad       uint64 // datagrams with a decoding error
+	// WithoutTemplate counts the data sets that were dropped because their template did not arrive
+	// in time.
+	WithoutTemplate uint64
+	UnknownRate     uint64 // flows with an unknown sampling rate
+	// ClockOff counts the datagrams whose export time is wrong by more than five minutes. All flows
+	// are counted at their time of receipt regardless.
+	ClockOff        uint64
 	SamplingChanged uint64
-	Corrected       uint64 // flows whose weight was raised to make up for lost datagrams
-	TooMany         uint64 // datagrams of new exporters beyond Config.Exporters
+	// Corrected counts the flows whose weight was raised to compensate for lost datagrams.
+	Corrected uint64
+	// TooMany counts the datagrams from new exporters that were rejected with ErrTooMany.
+	TooMany uint64
 }
 
-// Decoder remembers what exporters say once for many datagrams. Only Interface is safe for concurrent use.
+// Decoder decodes datagrams, and keeps the state that exporters send once for many datagrams, such
+// as templates. Only the method Interface is safe for concurrent use.
 type Decoder struct {
 	Counts Counts
 
 	cfg       Config
 	log       *slog.Logger
-	flow      func(*Flow) // called for each flow, which it may not keep
+	flow      func(*Flow) // onFlow is called for each flow. It must not retain the pointer.
 	exporters map[netip.Addr]*exporter
 	names     names
 	memory    memory
-	longFlows []longFlow // made when first needed
-	crowds    *crowds    // likewise
+	longFlows []longFlow // allocated on first use
+	crowds    *crowds    // allocated on first use
 	seed      uint64
 	swept     time.Time
-	remainder float64 // of rounding a corrected rate, for the next flow
+	// remainder is the fraction left from rounding a corrected rate, which is carried over to the
+	// next flow.
+	remainder float64
 
-	// Of the datagram at hand:
+	// The following fields describe the datagram that is being decoded.
 	in       Input
 	now      time.Time
 	delivery Delivery
-	stream   *stream // nil if its sequence numbers are not followed
-	weight   float64 // of its flows; above 1 if datagrams are being lost
-	lossy    bool    // see Flow.Lossy
-	pool     *pool   // of the current sFlow sample; nil if it is not followed
+	// stream is nil if the datagram's sequence numbers are not used to correct loss.
+	stream *stream
+	// weight multiplies the rate of the datagram's flows. It exceeds 1 while datagrams are being
+	// lost.
+	weight float64
+	lossy  bool // see Flow.Lossy
+	// pool is the sample pool of the current sFlow sample, or nil if that pool is not tracked.
+	pool     *pool
 	sets     []dataSet
-	setsRead uint64  // since the start
-	fields   []field // of the template that is being read
+	setsRead uint64  // data sets read since startup
+	fields   []field // buffer for the template being parsed
 	record   record
 	current  Flow
-	reverse  Flow // of a biflow
+	reverse  Flow // reverse direction of a biflow
 }
 
-// exporter is what is known of one.
+// exporter holds the decoder's state for one exporter.
 type exporter struct {
 	address    netip.Addr
 	hash       uint64
 	protocol   string
-	first      time.Time  // when it was first heard
-	configured uint64     // sampling rate; 0: none
-	sent       exportTime // of the current datagram
+	first      time.Time
+	configured uint64     // overriding sampling rate; 0 if none
+	sent       exportTime // export time of the current datagram
 
-	templates        map[templateKey]*template
-	waiting          []waiting
-	waitingSize      int
-	templateMissed   time.Time     // when a set was last given up
-	active, inactive time.Duration // timeouts; 0: not exported
+	templates   map[templateKey]*template
+	waiting     []waiting
+	waitingSize int
+	// templateMissed is when a data set was last dropped because its template was missing.
+	templateMissed   time.Time
+	active, inactive time.Duration // 0 if not exported
 	timing           timing
 	skew             skew
-	ambiguous        time.Time // when it last seemed to be several routers
-	incomplete       time.Time // when a flow of its unordered datagrams was last lossy
-	paths            map[pathKey]*path
-	names            int // of interfaces
+	// lastAmbiguous is when the address last appeared to be shared by several routers.
+	ambiguous time.Time
+	// lastIncomplete is when a flow from the exporter's unordered datagrams was last marked as
+	// lossy.
+	incomplete time.Time
+	paths      map[pathKey]*path
+	names      int // number of stored interface names
 
-	samplers    map[scope]sampler      // from options data
-	rates       map[scope]samplingRate // of flows, found in samplers
+	samplers    map[scope]sampler      // rates announced in options data
+	rates       map[scope]samplingRate // results of lookups in samplers
 	ratePerLink bool
-	nanoseconds bool // its NetFlow v5 headers have shown them
+	// sendsNanoseconds is true once a NetFlow v5 header has had a sub-second time too large to be
+	// in microseconds.
+	nanoseconds bool
 	pools       map[poolKey]*pool
 
-	streams      map[streamKey]*stream
-	lastStream   *stream
-	nextSequence uint32 // after the last datagram, of any stream
+	streams    map[streamKey]*stream
+	lastStream *stream
+	// nextSequence is the sequence number that follows the exporter's last datagram, in whichever
+	// stream.
+	nextSequence uint32
 
 	learners learners
 	activity activity
@@ -158,19 +203,23 @@ type exporter struct {
 }
 
 const (
-	// maxOff is how far an exporter's clock may be off without a word.
+	// maxClockOffset is the largest error of an exporter's clock that is tolerated without a
+	// warning.
 	maxOff = 5 * time.Minute
-	// exporterSize is about the memory of an exporter that has sent nothing to keep, in octets.
+	// exporterSize is the approximate memory of an exporter without templates or other stored data,
+	// in octets.
 	exporterSize = 2048
 )
 
-// ErrTooMany says that there are already as many exporters as are heard.
+// ErrTooMany is returned for a datagram from a new exporter if Config.Exporters or Config.Memory
+// allows no more exporters.
 var ErrTooMany = errors.New("too many exporters")
 
-// errShort says that a datagram ends too early.
+// errTruncated indicates that a datagram is shorter than its format requires.
 var errShort = errors.New("it is cut off")
 
-// New makes a decoder that hands each flow to a function.
+// New returns a Decoder that calls flow for each decoded flow. The callback must not retain the
+// pointer.
 func New(cfg Config, log *slog.Logger, flow func(*Flow)) *Decoder {
 	return &Decoder{
 		cfg: cfg, log: log, flow: flow, exporters: map[netip.Addr]*exporter{},
@@ -179,28 +228,34 @@ func New(cfg Config, log *slog.Logger, flow func(*Flow)) *Decoder {
 	}
 }
 
-// Input is a datagram as a socket received it.
+// Input is a received datagram, with information on how it was received.
 type Input struct {
 	From netip.AddrPort
 	At   time.Time
 	Data []byte
-	// Repeated says that the same datagram was received before, as through a second relay.
+	// Repeated is true if the same datagram was received before, for example through a second
+	// relay.
 	Repeated bool
-	// Dropping says that the socket has lately dropped datagrams, and Weight is what makes up for them; 0 counts as 1.
+	// Dropping is true if the socket has recently dropped datagrams. Weight is the factor that
+	// compensates for those drops, where 0 is treated as 1.
 	Dropping bool
 	Weight   float64
-	// Unordered says that datagrams overtake each other by seconds, as in the partitions of a Kafka topic. A gap in their sequence
-	// numbers then raises no weight.
+	// Unordered is true if datagrams may be reordered by seconds, as across the partitions of a
+	// Kafka topic. Gaps in their sequence numbers then do not raise the weight of flows.
 	Unordered bool
-	// Late says that an unordered datagram has waited so long that the most recent traffic is missing.
+	// Late is true if an unordered datagram was delayed for so long that the most recent traffic is
+	// missing.
 	Late bool
-	// Stale says that its flows are too old to count. Only its templates and options are read.
+	// Stale is true if the datagram's flows are too old to count. Only its templates and options
+	// are read.
 	Stale bool
-	// SenderIsExporter says that sFlow's agent address is to be ignored.
+	// SenderIsExporter is true if the sender's address identifies the exporter, and the sFlow agent
+	// address must be ignored.
 	SenderIsExporter bool
 }
 
-// Exporter returns whose the datagram is: the address of an sFlow agent, else the sender's.
+// Exporter returns the address of the datagram's exporter. This is the agent address for sFlow,
+// unless that is unspecified or SenderIsExporter is set, and otherwise the sender's address.
 func (in *Input) Exporter() netip.Addr {
 	if len(in.Data) >= 8 && be32(in.Data) == 5 && !in.SenderIsExporter {
 		agent, _, err := sflowAgent(in.Data)
@@ -211,21 +266,28 @@ func (in *Input) Exporter() netip.Addr {
 	return in.From.Addr().Unmap().WithZone("")
 }
 
-// Datagram says whose a datagram was and whether all of its flows could be read.
+// Datagram describes a decoded datagram: its exporter, its protocol, and whether data was missing.
 type Datagram struct {
-	Exporter  netip.Addr // of sFlow the address of its agent, else the sender
-	Protocol  string     // such as "sFlow v5"; empty: it is none that an exporter sends
-	Whole     bool       // no flow of it waits for its template
-	Corrected bool       // its flows make up for lost datagrams too
-	Delivery             // since the datagram before
+	Exporter netip.Addr // see Input.Exporter
+	// Protocol is the export protocol, such as "sFlow v5". It is empty if the datagram was not
+	// recognised.
+	Protocol string
+	// Whole is true if none of the datagram's records is waiting for its template.
+	Whole bool
+	// Corrected is true if the weight of the datagram's flows was raised to compensate for lost
+	// datagrams.
+	Corrected bool
+	Delivery  // amounts since the previous datagram
 }
 
-// Decode is Read for a datagram of which only the sender's address is known.
+// Decode is a shorthand for Read, for a datagram of which only the sender's address and the time of
+// receipt are known.
 func (d *Decoder) Decode(from netip.Addr, at time.Time, b []byte) (Datagram, error) {
 	return d.Read(Input{From: netip.AddrPortFrom(from, 0), At: at, Data: b})
 }
 
-// Read decodes a datagram. It keeps nothing of its data. An error says what could not be read; the flows before that count.
+// Read decodes a datagram and passes its flows to the decoder's callback. It does not retain
+// in.Data. If it returns an error, the flows that it has already passed on remain valid.
 func (d *Decoder) Read(in Input) (Datagram, error) {
 	d.Counts.Datagrams++
 	d.begin(in)
@@ -242,17 +304,18 @@ func (d *Decoder) Read(in Input) (Datagram, error) {
 	return g, err
 }
 
-// begin forgets the previous datagram.
+// beginDatagram resets the decoder's per-datagram state for a new input.
 func (d *Decoder) begin(in Input) {
 	d.in = in
 	d.now = in.At
 	d.delivery = Delivery{}
 	d.stream = nil
 	d.pool = nil
-	d.lossy = in.Dropping || in.Unordered // until its sequence number shows otherwise
+	d.lossy = in.Dropping || in.Unordered // The sequence number may clear this later.
 	d.weight = max(in.Weight, 1)
 }
 
+// decode detects the protocol of a datagram, finds or adds its exporter, and decodes it.
 func (d *Decoder) decode(b []byte) (g Datagram, err error) {
 	g.Exporter = d.in.Exporter()
 	if len(b) < 16 {
@@ -290,12 +353,14 @@ func (d *Decoder) decode(b []byte) (g Datagram, err error) {
 	return g, err
 }
 
-// decodeAs reads a datagram; of sFlow, what follows the agent's address.
+// decodeAs decodes a datagram of the given protocol. For sFlow, b starts after the agent address.
+// The result whole has the meaning of Datagram.Whole.
 func (d *Decoder) decodeAs(e *exporter, protocol string, b []byte) (whole bool, err error) {
 	e.protocol = protocol
 	e.activity.advance(d.now)
 	e.learners.advance(d.now)
-	if d.in.Stale && e.activity.flows == 0 { // none of its flows has been heard yet
+	// Stale flows are skipped, so the observation of the exporter's flows has not started yet.
+	if d.in.Stale && e.activity.flows == 0 {
 		e.first = d.now
 	}
 	switch {
@@ -330,7 +395,8 @@ func (d *Decoder) exporter(address netip.Addr, protocol string) (*exporter, erro
 	return e, nil
 }
 
-// sweep gives up the sets that have waited too long for their templates, also those of exporters that have fallen silent.
+// expirePendingSets drops the data sets that have waited too long for their templates, including
+// those of exporters that have stopped sending. It runs at most once every five seconds.
 func (d *Decoder) sweep() {
 	const every = 5 * time.Second
 	if d.now.Sub(d.swept).Abs() < every {
@@ -338,11 +404,13 @@ func (d *Decoder) sweep() {
 	}
 	d.swept = d.now
 	for _, e := range d.exporters {
-		d.arrived(e) // there are none: each was read with its template
+		// This returns no sets, because each set is read as soon as its template arrives.
+		d.arrived(e)
 	}
 }
 
-// clock notes whether the exporter's time is right.
+// checkClock stores the export time of the current datagram, and logs a warning when the exporter's
+// clock starts to be off by more than maxClockOffset.
 func (d *Decoder) clock(e *exporter, seconds, uptime uint32) {
 	e.sent = exportTime{int64(seconds) * 1000, uptime}
 	if d.in.Stale {
@@ -359,17 +427,21 @@ func (d *Decoder) clock(e *exporter, seconds, uptime uint32) {
 	e.clockOff = is
 }
 
-// aboutIP reports whether a flow has two addresses of one family, and traffic: some exporters also report that a flow begins.
+// isIPTraffic reports whether f has valid addresses of one family and a non-zero packet or byte
+// count. Some exporters also send empty records when a flow begins.
 func (f *Flow) aboutIP() bool {
 	empty := f.Packets == 0 && f.Bytes == 0
 	unspecified := f.Source.IsUnspecified() && f.Destination.IsUnspecified()
-	mapped := f.Destination.Is4In6() // no router forwards that, but a flood may have any source
+	// No router forwards packets to an IPv4-mapped address. The source is not checked, because a
+	// flood may have any source.
+	mapped := f.Destination.Is4In6()
 	sameFamily := f.Source.IsValid() && f.Source.BitLen() == f.Destination.BitLen()
 	plausible := !empty && !unspecified && !mapped
 	return sameFamily && plausible
 }
 
-// emit hands on a flow with its weight.
+// emit sets the final sampling rate of f, including the compensation for loss, updates the
+// statistics, and passes f to the callback. It discards records that do not describe IP traffic.
 func (d *Decoder) emit(e *exporter, f *Flow, exported samplingRate) {
 	if !f.aboutIP() {
 		return
@@ -408,7 +480,8 @@ func (d *Decoder) emit(e *exporter, f *Flow, exported samplingRate) {
 	d.flow(f)
 }
 
-// chooseRate returns the configured sampling rate, or else the exported one; 0 if there is neither.
+// chooseRate returns the configured sampling rate of e, or else the exported rate if it is
+// plausible. Otherwise it returns 0.
 func (d *Decoder) chooseRate(e *exporter, exported uint64) uint64 {
 	if e.configured > 0 {
 		if exported > 0 && exported != e.configured && !e.overrideLogged {

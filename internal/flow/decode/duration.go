@@ -2,26 +2,35 @@ package decode
 
 import "time"
 
-// A record's rate is its counters divided by its duration, so a duration that is too short invents an overload. A duration is
-// therefore shortened or filled in only on evidence. Without any it stays 0, and the detector assumes the longest possible one.
+// A record's rate is its counters divided by its duration, so a duration that is too short makes
+// normal traffic look like an overload. The decoder therefore shortens or fills in a duration only
+// if it has evidence. Otherwise a missing duration stays 0, and the detector assumes the longest
+// possible one.
 
 const (
-	// FewPackets is the size up to which a record needs no duration: it counts like so many sampled packets.
+	// FewPackets is the packet count up to which a record needs no duration, because it is treated
+	// like that number of sampled packets.
 	FewPackets = 4
-	// timerTolerance is the factor by which two gaps may differ and come from the same timer. Caches are scanned about once a second.
+	// timerTolerance is the factor by which two gaps between records may differ and still be
+	// attributed to the same timer. Exporters scan their caches about once a second.
 	timerTolerance = 1.2
-	// steadyTolerance is the factor by which the packet counts of a steady flow's records differ.
+	// steadyTolerance is the factor by which the packet counts in the records of a steady flow may
+	// differ.
 	steadyTolerance = 1.5
-	// absurdSpeedup is how many times faster a steady flow must claim to be for its duration to count as wrong.
+	// implausibleSpeedup is the factor by which the rate of a steady flow must appear to rise for
+	// its duration to count as wrong.
 	absurdSpeedup = 4
-	// wrongWeight is how many plausible durations outweigh an impossible one.
+	// impossibleVoteWeight is the number of plausible durations that offset one impossible
+	// duration.
 	wrongWeight = 4
 )
 
-// votes is the lead of the records that show a habit of their exporter over those that do not.
+// voteCounter is a saturating counter that detects a behaviour of an exporter. It holds the number
+// of records that show the behaviour minus the number that do not.
 type votes int
 
-// A habit holds from minVotes. The bound lets it change soon after the router's configuration.
+// A behaviour is established at minVotes. The cap maxVotes lets the result change soon after the
+// router's configuration does.
 const minVotes, maxVotes = 8, 64
 
 func (v *votes) add(n int) { *v = min(max(*v+votes(n), 0), maxVotes) }
@@ -30,15 +39,22 @@ func (v *votes) cast(yes bool) { v.add(2*count(yes) - 1) }
 
 func (v *votes) hold() bool { return *v >= minVotes }
 
-// timing is what an exporter's records show about its timers.
+// timerProfile holds the timer behaviour of an exporter, as inferred from its records.
 type timing struct {
-	keepsStart votes // a flow keeps its start time across active timeouts
-	wrong      votes // its durations are impossible, as those of RouterOS 6 (FastNetMon's issue 620)
+	// keepsStart is established if flows keep their start time across active timeouts.
+	keepsStart votes
+	// wrongDurations is established if the exporter reports impossible durations, as RouterOS 6
+	// does (FastNetMon's issue 620).
+	wrong votes
 
-	interval      time.Duration // the most frequent gap between the records of a flow (Boyer-Moore majority vote)
+	// interval is the most frequent gap between the records of a flow, found by a Boyer-Moore
+	// majority vote.
+	interval      time.Duration
 	intervalVotes votes
 
-	continued, notGrown int // stored records that repeat a start, and those of them that cannot have total counters
+	// continued counts the stored records that repeat the start time of an earlier record. notGrown
+	// counts those among them whose counters did not grow, and so cannot be totals.
+	continued, notGrown int
 }
 
 func (t *timing) noteGap(gap time.Duration) {
@@ -48,12 +64,14 @@ func (t *timing) noteGap(gap time.Duration) {
 	t.intervalVotes.cast(within(gap, t.interval, timerTolerance))
 }
 
-// within reports whether two values differ by no more than a factor.
+// withinFactor reports whether a and b differ by no more than the given factor.
 func within[T time.Duration | uint64](a, b T, factor float64) bool {
 	return float64(max(a, b)) <= factor*float64(min(a, b))
 }
 
-// bound sets the duration of a record with delta counters to the time in which they were counted, and marks twins.
+// normalizeDeltaRecord sets the duration of a record with delta counters to the period in which
+// they were counted, and marks the record if it is a twin. The parameter extra holds further fields
+// that distinguish flows.
 func (d *Decoder) bound(e *exporter, f *Flow, t *times, extra uint64) {
 	small := f.Packets <= FewPackets
 	if small {
@@ -72,7 +90,8 @@ func (d *Decoder) bound(e *exporter, f *Flow, t *times, extra uint64) {
 	if found {
 		next.gap = time.Duration(next.received-last.received) * time.Millisecond
 	}
-	// Records that come together are of parallel flows, told apart by a field that is not read.
+	// Records that arrive together belong to parallel flows, which differ in a field that the
+	// decoder does not read.
 	follows := next.gap >= minTimeout/2
 	regular := follows && within(next.gap, last.gap, timerTolerance)
 	if !small && (regular || next.gap > twinLag) {
@@ -93,7 +112,7 @@ func (d *Decoder) bound(e *exporter, f *Flow, t *times, extra uint64) {
 	}
 }
 
-// judge counts a duration as impossible or plausible.
+// voteOnDuration counts one duration as impossible or as plausible.
 func (t *timing) judge(impossible bool) {
 	if impossible {
 		t.wrong.add(wrongWeight)
@@ -102,8 +121,9 @@ func (t *timing) judge(impossible bool) {
 	}
 }
 
-// checkDuration corrects a stated duration whose start is that of an earlier record, and reports whether it can be believed.
-// Gap is the time since the flow's last record; 0 if there is none.
+// checkDuration reports whether the duration of f is trustworthy. It shortens the duration if the
+// record repeats the start time of an earlier record. The parameter gap is the time since the
+// flow's previous record, or 0 if there is none.
 func (d *Decoder) checkDuration(e *exporter, f *Flow, t *times, last *longFlow, gap time.Duration) bool {
 	follows := gap >= minTimeout/2
 	continued := follows && f.Duration > 0 && last.continuedBy(t)
@@ -114,9 +134,10 @@ func (d *Decoder) checkDuration(e *exporter, f *Flow, t *times, last *longFlow, 
 	switch {
 	case continued:
 		f.Duration = min(f.Duration, last.elapsed(t, d.now))
-	case e.timing.keepsStart.hold() && e.overdue(f.Duration) && f.Packets <= shortFlow: // the table had no room for its last record
+	case e.timing.keepsStart.hold() && e.overdue(f.Duration) && f.Packets <= shortFlow:
+		// The table had no space for the flow's previous record.
 		f.Duration = e.active
-	case f.Packets == 1: // one packet takes no time
+	case f.Packets == 1: // A single packet has no duration.
 		impossible = !t.twoWay && f.Duration > minTimeout && !e.timing.keepsStart.hold()
 	case follows && f.Duration > 0 && f.Packets > shortFlow:
 		steady := within(f.Packets, last.packets, steadyTolerance)
@@ -129,8 +150,9 @@ func (d *Decoder) checkDuration(e *exporter, f *Flow, t *times, last *longFlow, 
 	return f.Duration > 0 && !impossible && !e.timing.wrong.hold()
 }
 
-// durationByTimer returns the duration of a record without usable times; 0 if it is unknown. Regular says that the flow's last two
-// gaps were equal.
+// durationByTimer estimates the duration of a record without usable timestamps from the exporter's
+// timers. It returns 0 if the duration is unknown. The parameter regular is true if the flow's last
+// two gaps were about equal.
 func (e *exporter) durationByTimer(f *Flow, gap time.Duration, regular bool) time.Duration {
 	if f.Packets <= FewPackets {
 		return 0
@@ -142,7 +164,8 @@ func (e *exporter) durationByTimer(f *Flow, gap time.Duration, regular bool) tim
 	case e.active > 0:
 		return min(max(gap, e.active), maxDuration)
 	case gap > 0 && e.timing.intervalVotes.hold():
-		// This does not apply to a flow's first record, because the interval may be an application's.
+		// This does not apply to a flow's first record, because the interval may be an
+		// application's.
 		return min(max(gap, e.timing.interval), maxDuration)
 	}
 	return 0

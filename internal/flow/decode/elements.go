@@ -1,12 +1,13 @@
 package decode
 
-// slot is where a record keeps the value of an information element. Elements that mean the same share one.
+// slot identifies where a record stores the value of an IPFIX information element. Elements with
+// the same meaning share a slot.
 type slot uint8
 
 const (
 	ignored slot = iota
 
-	// Numbers, in record.values.
+	// These slots hold numbers, which are stored in record.values.
 	slotProtocol
 	slotSourcePort
 	slotDestinationPort
@@ -14,7 +15,7 @@ const (
 	slotICMP // 256*type + code
 	slotICMPType
 	slotICMPCode
-	slotClass // of service
+	slotClass // class of service
 	slotVLAN
 	slotInput
 	slotOutput
@@ -30,7 +31,7 @@ const (
 
 	slotBytes
 	slotPackets
-	slotFrameBytes // with the link layer
+	slotFrameBytes // bytes including the link layer
 	slotTotalBytes
 	slotTotalPackets
 	slotPostBytes
@@ -63,7 +64,7 @@ const (
 	slotActiveTimeout
 	slotInactiveTimeout
 
-	numbers // how many slots the above are
+	numbers
 
 	slotSource
 	slotDestination
@@ -74,12 +75,12 @@ const (
 	slotDescription
 )
 
-// slots is a set of slots.
+// slotSet is a bitmask of slots.
 type slots uint64
 
 func (s slots) has(one slot) bool { return s&(1<<one) != 0 }
 
-// The elements of time (RFC 5102 section 5.9).
+// The IDs of the information elements for timestamps and durations (RFC 5102 section 5.9).
 const (
 	flowEndSysUpTime           = 21
 	flowStartSysUpTime         = 22
@@ -97,7 +98,8 @@ const (
 	flowDurationMicroseconds   = 162
 )
 
-// elementSlots has the information elements that are read, by their numbers in IANA's IPFIX registry. NetFlow v9 uses the same.
+// elementSlots maps the IDs of the supported information elements in IANA's IPFIX registry to their
+// slots. NetFlow v9 uses the same IDs.
 //
 //nolint:gochecknoglobals // a constant table
 var elementSlots = map[uint16]slot{
@@ -171,10 +173,12 @@ var elementSlots = map[uint16]slot{
 	397: slotFlowSpacing,      // samplingFlowSpacing
 }
 
-// reverse is the enterprise number of the other direction of a flow (RFC 5103 section 6.1).
+// reverseEnterprise is the enterprise number of the elements for the reverse direction of a biflow
+// (RFC 5103 section 6.1).
 const reverse = 29305
 
-// slotOf returns the slot of an element. The enterprise is 0 for those of IANA.
+// slotOf returns the slot of an information element, or slotIgnored if it is not supported. The
+// enterprise number is 0 for IANA's elements.
 func slotOf(enterprise uint32, element uint16) slot {
 	s := elementSlots[element]
 	isUptime := element == flowEndSysUpTime || element == flowStartSysUpTime
@@ -205,7 +209,8 @@ func slotOf(enterprise uint32, element uint16) slot {
 	}
 }
 
-// scopeSlot returns the slot of a scope of NetFlow v9, whose types 1 to 5 are not elements (RFC 3954 section 6.1).
+// scopeSlot returns the slot for a scope field of NetFlow v9. The scope types 1 to 5 are not
+// information element IDs (RFC 3954 section 6.1).
 func scopeSlot(scope uint16) slot {
 	switch scope {
 	case 1, 4: // system, cache

@@ -5,22 +5,29 @@ import (
 	"time"
 )
 
-// An exporter that samples whole flows reports all packets of one flow in N. Multiplying by N is right for the many flows of a flood,
-// but turns one transfer into N. So a large flow is multiplied only if several of its size have lately gone to the same network.
+// An exporter that samples whole flows reports all packets of one flow in N. Multiplying by N is
+// correct for the many flows of a flood, but turns a single transfer into N transfers. A large flow
+// is therefore multiplied only if several flows of a similar size have recently gone to the same
+// network.
 
 const (
-	// smallFlow is the number of packets up to which a flow is always multiplied: packet sampling has errors of that size too.
+	// smallFlowPackets is the packet count up to which a flow is always multiplied. Packet sampling
+	// causes errors of the same size.
 	smallFlow = 10
-	// minCrowd is how many flows of one size give an estimate with a standard error of about a third.
+	// minSimilarFlows is the number of flows of a similar size from which large flows are
+	// multiplied. It yields an estimate with a standard error of about a third.
 	minCrowd = 8
-	// crowdPeriod is how long a flow counts, at least; at most, twice as long.
+	// similarFlowsPeriod determines how long a flow stays in a similarFlowSet: between one and two
+	// such periods.
 	crowdPeriod = 10 * time.Second
 )
 
-// isIptNetflow5 recognises ipt_NETFLOW by the header of NetFlow v5, which has no field for flow sampling. It names a sampling mode and
-// no engine type, and writes microseconds where the nanoseconds belong (ipt_NETFLOW.c, netflow_export_pdu_v5).
+// isIptNetflow5 reports whether a NetFlow v5 header comes from ipt_NETFLOW, which samples whole
+// flows. NetFlow v5 has no field for that, so the exporter is recognised by its header: it sets a
+// sampling mode but no engine type, and writes microseconds into the nanoseconds field
+// (ipt_NETFLOW.c, netflow_export_pdu_v5).
 func (e *exporter) isIptNetflow5(header []byte) bool {
-	const microseconds = 1e6 // of a second
+	const microseconds = 1e6 // microseconds in a second
 	fraction := be32(header[12:])
 	engineType := header[20]
 	mode := header[22] >> 6
@@ -29,17 +36,20 @@ func (e *exporter) isIptNetflow5(header []byte) bool {
 	return sendsMicroseconds && engineType == 0 && mode != 0
 }
 
-// crowd has the recent flows of about one size to one network, each hashed to a bit.
+// similarFlowSet approximates the set of recent flows of a similar size to one destination network.
+// Each flow is hashed to one bit.
 type crowd struct {
 	tag               uint32
 	period            uint32
 	current, previous uint64
 }
 
-// crowds is a hash table in which collisions overwrite.
+// similarFlowTable is a hash table of similarFlowSets, in which a colliding entry replaces the old
+// one.
 type crowds [4096]crowd
 
-// representative reports whether a flow that was sampled whole may stand for others.
+// isRepresentative reports whether a record from flow sampling may be multiplied by the sampling
+// rate. That is the case if the flow is small, or if enough similar flows were seen recently.
 func (d *Decoder) representative(e *exporter, f *Flow) bool {
 	if f.Packets <= smallFlow {
 		return true

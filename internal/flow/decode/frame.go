@@ -2,7 +2,7 @@ package decode
 
 import "github.com/tidegate/tidegate/internal/flow/capture"
 
-// What a sampled header begins with (sFlow v5, header_protocol).
+// The values of header_protocol in sFlow v5, which identify the first layer of a sampled header.
 const (
 	etherFrame = 1
 	ipv4Frame  = 11
@@ -10,8 +10,9 @@ const (
 	mplsFrame  = 13
 )
 
-// readFrame fills in a flow from the beginning of a packet. Length is that of the whole frame, for packets that do not tell theirs. It
-// reports whether both addresses are there; ports and flags may be cut off.
+// readFrame fills f from the first bytes of a packet, and reports whether they contain both IP
+// addresses. The ports and flags may still be truncated. The parameter length is the length of the
+// whole frame, which is used if the IP header specifies none.
 func readFrame(f *Flow, protocol uint32, b []byte, length uint32) bool {
 	r := capture.Record{Data: b, Length: max(length, uint32(len(b)))}
 	switch protocol {

@@ -5,35 +5,41 @@ import (
 	"time"
 )
 
-// A long flow is exported at each active timeout. Some exporters do not start afresh then: Junos keeps the start time and resets the
-// counters (nfdump's issue 93), and a Juniper SRX keeps both (akvorado's issue 191). Such a record is read against the one before.
+// A long flow is exported at each active timeout. Some exporters do not start a new record then:
+// Junos keeps the start time and resets the counters (nfdump's issue 93), and a Juniper SRX keeps
+// both (akvorado's issue 191). The decoder therefore interprets such a record relative to the
+// flow's previous record.
 
-// longFlow is the last record of a flow in one direction.
+// longFlow holds the most recent record of a flow in one direction.
 type longFlow struct {
 	hash           uint64
-	start, end     int64 // milliseconds, on the exporter's clock
+	start, end     int64 // milliseconds on the exporter's clock
 	received       int64 // Unix milliseconds
 	packets, bytes uint64
 
-	// Of delta counters only:
-	period  time.Duration // in which they were counted; 0 if unknown
-	gap     time.Duration // since the record before
-	twinned bool          // a twin of it was seen
+	// The following fields are used only for records with delta counters.
+	period  time.Duration // counting period; 0 if unknown
+	gap     time.Duration // time since the previous record
+	twinned bool          // true if a twin of the record was seen
 }
 
 const (
 	longFlowSize = 72 // octets
-	// ways is how many places of the table a flow may take.
+	// longFlowWays is the number of table entries in which a given flow can be stored.
 	ways = 4
-	// startJitter is by how many milliseconds the start of one flow may differ between records, if they are computed from an uptime.
+	// startJitter is the number of milliseconds by which a flow's start time may differ between
+	// records if it is computed from an uptime.
 	startJitter = 1000
 	// minTimeout is the shortest active timeout of any exporter.
 	minTimeout = time.Second
-	// staleFlow is the age, in milliseconds, from which a record is replaced first. Active timeouts are seldom longer.
+	// staleFlowAge is the age in milliseconds from which a table entry is replaced first. Active
+	// timeouts are rarely longer.
 	staleFlow = 5 * 60 * 1000
-	// shortFlow is how many packets count of totals whose period is not known. The flows of a flood from many sources have fewer.
+	// shortFlowPackets is the maximum number of packets counted from total counters whose period is
+	// unknown. The flows of a flood from many sources have fewer packets.
 	shortFlow = 100
-	// counter32 is where a counter of four octets wraps: after 35 s of 1 Gbit/s.
+	// counter32Range is the value at which a 32-bit counter wraps. An octet counter reaches it
+	// after 35 s at 1 Gbit/s.
 	counter32 = 1 << 32
 )
 
@@ -41,8 +47,9 @@ func (d *Decoder) newLongFlow(hash uint64, f *Flow, t *times) longFlow {
 	return longFlow{hash: hash, start: t.start.ms, end: t.end.ms, received: d.now.UnixMilli(), packets: f.Packets, bytes: f.Bytes}
 }
 
-// previous returns the place of a flow in the table, and whether it holds that flow. Small flows are replaced first, so that a flood
-// of them does not displace a transfer.
+// findLongFlow returns the table entry of the flow with the given hash and true, or else the entry
+// to replace and false. Stale and small flows are replaced first, so that a flood of small flows
+// does not evict a large transfer.
 func (d *Decoder) previous(hash uint64) (place *longFlow, found bool) {
 	if d.longFlows == nil {
 		d.longFlows = make([]longFlow, max(d.memory.limit/3/longFlowSize, 2*ways))
@@ -68,13 +75,15 @@ func (d *Decoder) previous(hash uint64) (place *longFlow, found bool) {
 	return place, false
 }
 
-// continuedBy reports whether a record with these times has the start of the earlier one. Without times, every record has.
+// isContinuedBy reports whether a record with the times t has the same start time as l. This is
+// always true for records without timestamps.
 func (l *longFlow) continuedBy(t *times) bool {
 	sameStart := max(t.start.ms-l.start, l.start-t.start.ms) <= startJitter
 	return sameStart && (t.start.ms < l.end || t.start.ms == l.start)
 }
 
-// wrappedIn reports whether the octets in a flow's next totals are those of a 32-bit counter that has wrapped.
+// counterWrapped reports whether the total octets in f, the flow's next record, are lower than
+// those in l because a 32-bit counter has wrapped.
 func (l *longFlow) wrappedIn(f *Flow) bool {
 	const longestPacket = 9216
 	if f.Packets <= l.packets || f.Bytes >= l.bytes || l.bytes >= counter32 {
@@ -83,7 +92,9 @@ func (l *longFlow) wrappedIn(f *Flow) bool {
 	return (f.Bytes+counter32-l.bytes)/(f.Packets-l.packets) <= longestPacket
 }
 
-// resetIn reports whether a flow's next totals, which are lower, fit the time since this record. Those of a parallel flow would not.
+// counterWasReset reports whether the lower totals in f, the flow's next record, are plausible for
+// the time since l, which indicates a counter reset. The totals of a parallel flow would be too
+// high.
 func (l *longFlow) resetIn(f *Flow, t *times) bool {
 	const fluctuation = 2
 	if l.end <= l.start || t.end.ms <= l.end {
@@ -93,21 +104,24 @@ func (l *longFlow) resetIn(f *Flow, t *times) bool {
 	return float64(f.Packets) <= fluctuation*perMillisecond*float64(t.end.ms-l.end)
 }
 
-// elapsed returns the time from the earlier record to one that continues it.
+// elapsed returns the time from the end of l to the end of the record with the times t that
+// continues it, up to maxDuration.
 func (l *longFlow) elapsed(t *times, now time.Time) time.Duration {
 	ms := t.end.ms - l.end
-	if ms <= 0 { // there are no times, or the uptime has wrapped
+	if ms <= 0 { // The records have no timestamps, or the uptime has wrapped.
 		ms = now.UnixMilli() - l.received
 	}
 	return time.Duration(min(max(ms, 0), maxDuration.Milliseconds())) * time.Millisecond
 }
 
-// overdue reports whether a duration is well above the exported active timeout. Exporters scan their caches a little late.
+// exceedsActiveTimeout reports whether duration is more than 1.5 times the exported active timeout.
+// The margin allows for exporters that scan their caches late.
 func (e *exporter) overdue(duration time.Duration) bool {
 	return e.active > 0 && duration > e.active+e.active/2
 }
 
-// heardAllFlows reports whether the exporter has been heard for so long that each of its older flows has had a record.
+// hasSeenAllFlows reports whether the exporter has been observed for long enough that each flow
+// that was already running has produced a record.
 func (e *exporter) heardAllFlows(now time.Time) bool {
 	heard := now.Sub(e.first)
 	if e.active > 0 {
@@ -116,7 +130,9 @@ func (e *exporter) heardAllFlows(now time.Time) bool {
 	return heard > staleFlow*time.Millisecond
 }
 
-// difference turns the total counters of a record into what was added since the flow's last one.
+// convertTotalsToDeltas replaces the total counters of a record with their increase since the
+// flow's previous record. If there is no usable previous record, it limits the counters to a
+// plausible share.
 func (d *Decoder) difference(e *exporter, f *Flow, r *record, extra uint64) {
 	t := &r.times
 	hash := hashFlow(e, f, extra)
@@ -129,7 +145,8 @@ func (d *Decoder) difference(e *exporter, f *Flow, r *record, extra uint64) {
 	case continued && grown:
 		f.setCounts(f.Packets-last.packets, f.Bytes-last.bytes)
 		f.Duration = last.elapsed(t, d.now)
-	case continued && t.end.ms < last.end: // reordered, and counted with its successor
+	case continued && t.end.ms < last.end:
+		// This record is late, and its successor already counted it.
 		f.setCounts(0, 0)
 		return
 	case continued && last.wrappedIn(f):
@@ -137,7 +154,8 @@ func (d *Decoder) difference(e *exporter, f *Flow, r *record, extra uint64) {
 		f.Duration = last.elapsed(t, d.now)
 	case continued && last.resetIn(f, t):
 		f.Duration = min(f.Duration, last.elapsed(t, d.now))
-	case t.start.base == 0 && (found || mayBeOld): // late, begun anew, or counted since long ago
+	case t.start.base == 0 && (found || mayBeOld):
+		// The record is late, restarted, or has counted for a long time.
 		if f.Packets > shortFlow {
 			f.setCounts(shortFlow, f.Bytes/f.Packets*shortFlow)
 		}
@@ -147,7 +165,7 @@ func (d *Decoder) difference(e *exporter, f *Flow, r *record, extra uint64) {
 	case f.Duration > maxDuration:
 		f.keepLast(maxDuration)
 	}
-	// Values of flowEndReason, RFC 5102 section 5.11.3.
+	// These are values of flowEndReason (RFC 5102 section 5.11.3).
 	const (
 		idleTimeout = 1
 		endOfFlow   = 3
@@ -159,7 +177,8 @@ func (d *Decoder) difference(e *exporter, f *Flow, r *record, extra uint64) {
 	}
 }
 
-// keepLast reduces totals whose earlier records were not seen to the share of a period, at their mean rate.
+// scaleToPeriod reduces the counters of f to the share that falls into period at the flow's mean
+// rate, and sets f.Duration to period. It is used if the flow's earlier records were not seen.
 func (f *Flow) keepLast(period time.Duration) {
 	if f.Packets > 0 {
 		packets := max(uint64(float64(f.Packets)*float64(period)/float64(f.Duration)), 1)
@@ -168,7 +187,8 @@ func (f *Flow) keepLast(period time.Duration) {
 	f.Duration = period
 }
 
-// hashFlow identifies a flow of an exporter. The exporter's hash is seeded, so senders cannot choose collisions.
+// hashFlow returns a hash that identifies a flow of an exporter. The exporter's hash is seeded, so
+// senders cannot provoke collisions.
 func hashFlow(e *exporter, f *Flow, extra uint64) uint64 {
 	h := hashAddress(hashAddress(e.hash, f.Source), f.Destination)
 	transport := uint64(f.SourcePort)<<48 | uint64(f.DestinationPort)<<32 | uint64(f.Protocol)<<8

@@ -7,40 +7,50 @@ import (
 )
 
 const (
-	// A period of a Corrector lasts at least this long, and has at least so many arrivals.
+	// A measurement period of a Corrector lasts at least lossPeriod and contains at least
+	// minArrivals arrivals.
 	lossPeriod  = 500 * time.Millisecond
 	minArrivals = 6
-	// minCorrection is the least factor that is applied. Smaller loss disappears in the error of sampling.
+	// minCorrection is the smallest correction factor that is applied. A smaller loss is within the
+	// sampling error.
 	minCorrection = 1.05
-	// maxCorrection bounds the factor. With more loss, what arrives says little about the rest.
+	// maxCorrection is the largest correction factor. With more loss, the received data is not
+	// representative of the rest.
 	maxCorrection = 100
-	// catchUp is by how much a weight may exceed the measured factor, to make up for the noise of that measurement.
+	// catchUpFactor is the factor by which a weight may exceed the measured loss factor, to
+	// compensate for the noise of that measurement.
 	catchUp = 1.25
 )
 
-// Corrector raises the weight of what arrives, to make up for what was lost. Two rules keep it from inflating a rate. It corrects only
-// loss that shows in two of the last three periods, so a restart or a forged number changes nothing. And it hands out no more weight
-// than was lost, so the correction ends with the loss. The zero value corrects nothing.
+// Corrector computes the weight by which received data must be multiplied to compensate for lost
+// data. The zero value is ready to use, and starts without a correction.
+//
+// Two rules keep it from inflating a rate. It corrects only loss that appears in two of the last
+// three periods, so a restart or a forged sequence number has no effect. It also adds no more
+// weight than was lost, so the correction ends when the loss does.
 type Corrector struct {
-	// noisy says that the amount sent varies at random even without loss, as a sample pool does.
+	// noisy is true if the amount sent varies randomly even without loss, as it does for an sFlow
+	// sample pool.
 	noisy bool
 
 	period  lossCounts
-	ratios  [3]float64 // of sent to received in the last periods
-	factor  float64    // their median
-	missing float64    // lost, and not yet made up for
+	ratios  [3]float64 // sent/received in the last periods
+	factor  float64    // median of ratios
+	missing float64    // loss not yet compensated
 }
 
+// lossCounts holds the measurements of one period of a Corrector.
 type lossCounts struct {
 	start                time.Time
 	sent, received       float64
 	arrivals, gaps, late int
-	largest, second      float64 // gaps
+	largest, second      float64
 	confirmed            bool
 }
 
-// Add takes an arrival: how much was sent since the one before, and how much of it was received. Confirmed says that a second source
-// shows loss too. It returns the weight of what was received.
+// Add records one arrival and returns the weight for its data. The parameter sent is the amount
+// sent since the previous arrival, and received is the part of it that arrived. The caller sets
+// confirmed if a second source also indicates loss.
 func (c *Corrector) Add(now time.Time, sent, received float64, confirmed bool) float64 {
 	p := &c.period
 	if p.arrivals >= minArrivals && now.Sub(p.start).Abs() >= lossPeriod {
@@ -82,7 +92,8 @@ func (c *Corrector) closePeriod() {
 	sorted := c.ratios
 	slices.Sort(sorted[:])
 	c.factor = min(sorted[1], maxCorrection)
-	// What one period could not make up for is dropped, except for the size of a usual gap.
+	// Loss that the period did not compensate is discarded, except for an amount of the order of a
+	// typical gap.
 	carried := (min(c.factor, ratio) - 1) * p.received
 	if !p.confirmed {
 		carried = min(carried, 4*p.second)
@@ -90,6 +101,8 @@ func (c *Corrector) closePeriod() {
 	c.missing = max(min(c.missing, carried), 0)
 }
 
+// ratioOf returns the ratio of sent to received data in a period. It returns 1 if the gaps can be
+// explained by reordering or noise.
 func (c *Corrector) ratioOf(p *lossCounts) float64 {
 	reordered := 4*p.late > p.gaps
 	if p.received == 0 || reordered {
@@ -98,7 +111,8 @@ func (c *Corrector) ratioOf(p *lossCounts) float64 {
 	if p.confirmed {
 		return max(p.sent/p.received, 1)
 	}
-	// One gap may be anything, so the largest counts as the second largest.
+	// A single gap may have any cause, so the largest gap is capped at the size of the second
+	// largest.
 	ratio := (p.sent - p.largest + p.second) / p.received
 	const standardErrors = 4
 	if c.noisy && ratio < 1+standardErrors/math.Sqrt(float64(p.arrivals)) {

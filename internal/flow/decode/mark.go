@@ -8,15 +8,20 @@ import (
 )
 
 const (
-	// maxLinks is how many interfaces of an exporter are learned apart. Further ones share the exporter's learner.
+	// maxInterfaceLearners is the number of an exporter's interfaces that get their own learner.
+	// Further interfaces share the exporter's learner.
 	maxLinks = 1024
-	// learnerSize is about the memory of a learner, in octets.
+	// learnerSize is the approximate memory of a learner, in octets.
 	learnerSize = 576
-	// learnerPeriod is long enough for a quiet interface to show its lengths, and short enough to notice an upgrade of the router.
+	// learnerPeriod is the interval at which learners age their evidence. It is long enough to
+	// observe the packet lengths of a quiet interface, and short enough to notice an upgrade of the
+	// router.
 	learnerPeriod = 10 * time.Minute
 )
 
-// learners find out what an exporter measures. Interfaces differ in their VLAN tags and line cards, so each has its own.
+// learners holds the learners that infer which fields an exporter measures and its link-layer
+// overhead. Each interface has its own learner, because interfaces differ in their VLAN tags and
+// line cards.
 type learners struct {
 	exporter missingfields.Learner
 	links    map[uint32]*missingfields.Learner
@@ -34,6 +39,8 @@ func (l *learners) advance(now time.Time) {
 	}
 }
 
+// learnerOf returns the learner for an interface of e, creating it if necessary. It returns the
+// exporter's own learner if the limit on learners or memory is reached.
 func (d *Decoder) learnerOf(e *exporter, number uint32) *missingfields.Learner {
 	l := &e.learners
 	if link := l.links[number]; link != nil {
@@ -50,7 +57,8 @@ func (d *Decoder) learnerOf(e *exporter, number uint32) *missingfields.Learner {
 	return link
 }
 
-// mark learns from a flow that the exporter has counted, and sets what is unknown of it.
+// markAndCountFields calls markMissingFields for a flow whose length comes from the exporter's
+// counters, and adds the result to the exporter's statistics.
 func (d *Decoder) mark(e *exporter, f *Flow) {
 	if !f.aboutIP() {
 		return
@@ -62,7 +70,9 @@ func (d *Decoder) mark(e *exporter, f *Flow) {
 	t.overhead = max(t.overhead, overhead)
 }
 
-// markFields is mark without a trace in the exporter's status. It returns the overhead that it took off the flow's bytes.
+// markMissingFields trains the learners with f, marks the fields of f that the exporter does not
+// measure, and subtracts the link-layer overhead from f.Bytes. It returns that overhead for each
+// packet, and whether it is known.
 func (d *Decoder) markFields(e *exporter, f *Flow) (overhead uint8, known bool) {
 	r := missingfields.Record{
 		Source: f.Source, Protocol: f.Protocol, TCPFlags: f.TCPFlags, SourcePort: f.SourcePort, DestinationPort: f.DestinationPort,
@@ -80,11 +90,11 @@ func (d *Decoder) markFields(e *exporter, f *Flow) (overhead uint8, known bool) 
 	f.Unknown = r.Unknown
 	f.LengthSlack = r.LengthSlack
 	if f.Unknown.Has(missingfields.Length) && f.Fragment&fragmented == 0 {
-		f.FragmentKnown = false // it may have been reassembled
+		f.FragmentKnown = false // The packet may have been reassembled.
 		f.Fragment = 0
 	}
 	return overhead, known
 }
 
-// fragmented are the bits of which a fragment has one.
+// anyFragmentBits holds the fragment bits of which every fragment has one set.
 const fragmented = flowspec.IsFragment | flowspec.FirstFragment

@@ -1,12 +1,14 @@
 package decode
 
-// defaultMemory is Config.Memory if that is 0.
+// defaultMemory is the default for Config.Memory.
 const defaultMemory = 64 << 20
 
-// memory counts the octets that all exporters together make the decoder keep.
+// memoryBudget accounts for the memory, in octets, that the decoder uses for the state of all
+// exporters.
 type memory struct{ used, limit int }
 
-// take reports whether there was room for something without which flows cannot be read.
+// reserve reserves memory for state that is required to decode flows, and reports whether enough
+// was available.
 func (m *memory) take(octets int) bool {
 	if m.used+octets > m.limit {
 		return false
@@ -15,7 +17,8 @@ func (m *memory) take(octets int) bool {
 	return true
 }
 
-// takeSpare is take for what only improves the result. It leaves a quarter for templates and sampling rates.
+// reserveOptional is like reserve, but for state that only improves the results. It leaves a
+// quarter of the budget for templates and sampling rates.
 func (m *memory) takeSpare(octets int) bool {
 	return m.used+octets <= m.limit/4*3 && m.take(octets)
 }

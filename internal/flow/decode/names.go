@@ -8,9 +8,9 @@ import (
 )
 
 const (
-	maxNames      = 8192 // of an exporter
+	maxNames      = 8192 // interface names for each exporter
 	maxNameLength = 64
-	nameSize      = 160 // about the memory of the longest, in octets
+	nameSize      = 160 // approximate octets for each name
 )
 
 type link struct {
@@ -18,9 +18,10 @@ type link struct {
 	number   uint32
 }
 
-// names has the names of interfaces. Queries read them while datagrams are decoded.
+// interfaceNames holds the interface names that exporters have sent. It has its own lock, because
+// queries read the names while datagrams are decoded.
 type names struct {
-	mu  sync.RWMutex // guards all
+	mu  sync.RWMutex // guards the map
 	all map[link]string
 }
 
@@ -41,10 +42,11 @@ func (d *Decoder) setName(e *exporter, number uint32, name string) {
 	if n.all == nil {
 		n.all = map[link]string{}
 	}
-	n.all[key] = strings.Clone(name) // without the padding of its field
+	n.all[key] = strings.Clone(name) // The copy does not retain the field's padding.
 }
 
-// Interface is the name of an exporter's interface, if it told one, or else its number; empty for 0.
+// Interface returns the name of an exporter's interface if the exporter has sent one, and otherwise
+// its number as text. It returns "" for number 0.
 func (d *Decoder) Interface(address netip.Addr, number uint32) string {
 	if number == 0 {
 		return ""

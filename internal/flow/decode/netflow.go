@@ -11,7 +11,8 @@ import (
 	"time"
 )
 
-// netflow5 reads NetFlow v5 (Cisco, "NetFlow Export Datagram Format", tables B-3 and B-4).
+// decodeNetFlow5 decodes a NetFlow v5 datagram (Cisco, "NetFlow Export Datagram Format", tables B-3
+// and B-4).
 func (d *Decoder) netflow5(e *exporter, b []byte) error {
 	const headerSize, recordSize = 24, 48
 	if len(b) < headerSize {
@@ -20,7 +21,8 @@ func (d *Decoder) netflow5(e *exporter, b []byte) error {
 	announced := int(be16(b[2:]))
 	whole := min(announced, (len(b)-headerSize)/recordSize)
 	engine := uint32(be16(b[20:]))
-	rate := samplingRate{oneIn: uint64(be16(b[22:]) & 0x3fff)} // above is the mode
+	// The top two bits hold the sampling mode.
+	rate := samplingRate{oneIn: uint64(be16(b[22:]) & 0x3fff)}
 	rate.flows = e.isIptNetflow5(b)
 	d.clock(e, be32(b[8:]), be32(b[4:]))
 	d.follow(e, streamKey{5, engine}, whole, whole)
@@ -48,19 +50,20 @@ func (d *Decoder) netflow5(e *exporter, b []byte) error {
 func be16(b []byte) uint16 { return binary.BigEndian.Uint16(b) }
 func be32(b []byte) uint32 { return binary.BigEndian.Uint32(b) }
 
-// firstDataSet is the lowest ID of a template, and so of a set of records.
+// firstDataSet is the lowest valid template ID, and therefore the lowest ID of a data set.
 const firstDataSet = 256
 
-// dataSet is records with their template.
+// dataSet holds the undecoded records of one set together with their template.
 type dataSet struct {
 	key      templateKey
 	template *template
 	records  []byte
 	sent     exportTime
-	waited   time.Duration // for the template
+	waited   time.Duration // time spent waiting for the template
 }
 
-// templated reads NetFlow v9 (RFC 3954) and IPFIX (RFC 7011). Whole says that no flow of the datagram waits for its template.
+// decodeTemplated decodes a NetFlow v9 (RFC 3954) or IPFIX (RFC 7011) datagram. The result whole is
+// true if none of its records is waiting for a template.
 func (d *Decoder) templated(e *exporter, b []byte) (whole bool, err error) {
 	s := session{version: be16(b), port: d.in.From.Port()}
 	switch {
@@ -93,10 +96,11 @@ func (d *Decoder) templated(e *exporter, b []byte) (whole bool, err error) {
 		e.skip(key)
 	}
 	sets := d.sets
-	if defined && len(e.waiting) > 0 { // also those of this datagram, if the template follows the data
+	// The waiting sets include those of this datagram if their template follows the data.
+	if defined && len(e.waiting) > 0 {
 		sets = append(d.arrived(e), sets...)
 	}
-	// Options come first: they may have the sampling rate of the flows before them.
+	// Options are read first, because they may hold the sampling rate of flows that precede them.
 	for i := range sets {
 		if sets[i].template.options {
 			err = cmp.Or(err, d.readSet(e, &sets[i]))
@@ -114,9 +118,11 @@ func (d *Decoder) templated(e *exporter, b []byte) (whole bool, err error) {
 	return complete || len(e.waiting) == 0, nil
 }
 
-// split reads the templates of a message, and puts its records into d.sets. Complete says that none of them lacks its template.
+// splitSets processes the templates of a message, and collects its data sets in d.sets. Sets whose
+// template is unknown are buffered instead. The result defined is true if the message had a
+// template set, and complete is true if no set had to be buffered.
 func (d *Decoder) split(e *exporter, s session, b []byte) (defined, complete bool, err error) {
-	templateSet := uint16(0) // the next ID is that of options templates
+	templateSet := uint16(0) // Options templates use the next ID.
 	if s.version == 10 {
 		templateSet = 2
 	}
@@ -125,7 +131,7 @@ func (d *Decoder) split(e *exporter, s session, b []byte) (defined, complete boo
 	for len(b) >= 4 {
 		id := be16(b)
 		length := int(be16(b[2:]))
-		if id == 0 && length == 0 { // Cisco ACI pads its datagrams with zeros
+		if id == 0 && length == 0 { // Cisco ACI pads its datagrams with zeros.
 			break
 		}
 		if length < 4 || length > len(b) {
@@ -154,7 +160,8 @@ func (d *Decoder) split(e *exporter, s session, b []byte) (defined, complete boo
 
 var errRecordCut = errors.New("a record is cut off")
 
-// readSet reads the records of a set. What is shorter than a record is padding.
+// readSet decodes and processes the records of a data set. Trailing bytes that are shorter than a
+// record are padding.
 func (d *Decoder) readSet(e *exporter, set *dataSet) error {
 	d.setsRead++
 	r := &d.record
@@ -172,7 +179,7 @@ func (d *Decoder) readSet(e *exporter, set *dataSet) error {
 	return nil
 }
 
-// options reads sampling rates, timeouts and names of interfaces.
+// processOptionsRecord stores the sampling rate, timeouts and interface name in an options record.
 func (d *Decoder) options(e *exporter, set *dataSet, r *record) {
 	d.learnRate(e, set, r)
 	if r.present.has(slotActiveTimeout) {
@@ -180,19 +187,20 @@ func (d *Decoder) options(e *exporter, set *dataSet, r *record) {
 	}
 	name := r.name
 	if len(name) == 0 || name[0] == 0 {
-		name = r.description // IOS XR sends only that
+		name = r.description // IOS XR sends only the description.
 	}
 	if index := r.values[slotInput]; index > 0 && index < 1<<32 && len(name) > 0 {
 		d.setName(e, uint32(index), strings.ToValidUTF8(strings.TrimRight(string(name), "\x00 "), ""))
 	}
 }
 
-// seconds reads a timeout, up to the longest duration of a flow.
+// timeoutFromSeconds converts a timeout in seconds to a duration of at most maxDuration.
 func seconds(n uint64) time.Duration {
 	return time.Duration(min(n, uint64(maxDuration/time.Second))) * time.Second
 }
 
-// setTimeouts notes the timeouts in an options record. The exporter's are the longest that any of its templates has brought.
+// setTimeouts stores the timeouts from an options record in its template t. It sets the exporter's
+// timeouts to the longest among all its templates.
 func (e *exporter) setTimeouts(t *template, active, inactive time.Duration) {
 	if t.active == active && t.inactive == inactive {
 		return
@@ -207,7 +215,8 @@ func (e *exporter) setTimeouts(t *template, active, inactive time.Duration) {
 	}
 }
 
-// flows hands on both directions of a record.
+// processFlowRecord converts a data record to a flow and emits it. For a biflow it also emits the
+// reverse direction.
 func (d *Decoder) flows(e *exporter, set *dataSet, r *record) {
 	f := &d.current
 	exact := r.forward(f)
@@ -227,7 +236,7 @@ func (d *Decoder) flows(e *exporter, set *dataSet, r *record) {
 	}
 	twoWay := r.backward(f, &d.reverse)
 	r.times.twoWay = twoWay
-	// Exporters keep flows apart by more than addresses and ports.
+	// Exporters distinguish flows by more fields than addresses and ports.
 	extra := uint64(set.key.id)<<32 | r.values[slotVLAN]<<8&0xffffff00 | r.values[slotClass]&0xff
 	d.direction(e, r, extra, rate, exact)
 	if twoWay {
@@ -236,7 +245,8 @@ func (d *Decoder) flows(e *exporter, set *dataSet, r *record) {
 	}
 }
 
-// direction hands on d.current. Exact says that it was read from a packet's header.
+// normalizeAndEmit normalizes the counters and duration of d.current, and emits it. If exact is
+// true, the flow was parsed from a packet header, and only its duration is capped.
 func (d *Decoder) direction(e *exporter, r *record, extra uint64, rate samplingRate, exact bool) {
 	f := &d.current
 	if exact {

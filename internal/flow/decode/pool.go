@@ -2,40 +2,50 @@ package decode
 
 import "time"
 
-// An sFlow agent that limits its samples goes on counting all packets in sample_pool. The true sampling rate is the growth of the pool
-// divided by that of the samples' sequence number, as in pmacct (src/pkt_handlers.c, SF_counters_renormalize_handler). Samples in lost
-// datagrams advance both, so that loss is not corrected twice.
+// An sFlow agent that rate-limits its samples still counts all packets in sample_pool. The true
+// sampling rate is the growth of the pool divided by the growth of the samples' sequence number, as
+// in pmacct (src/pkt_handlers.c, SF_counters_renormalize_handler). Samples in lost datagrams
+// advance both values, so datagram loss is not corrected twice.
 //
-// A pool that grows too fast would invent traffic, so the correction needs a second sign: the drops that the agent reports explain it, or
-// its pool has agreed with its rate before, and the usual traffic no longer arrives in full.
+// A pool that grows too fast would inflate the traffic, so the correction requires confirmation.
+// Either the drops that the agent reports explain the growth, or the pool has agreed with the
+// stated rate before and the baseline traffic no longer arrives in full.
 
 const (
-	maxPools = 4096 // of an exporter
-	poolSize = 768  // about its memory in octets
-	// maxSkipped is the longest gap in the samples' numbers that is not taken for a reset.
+	maxPools = 4096 // sample pools for each exporter
+	poolSize = 768  // approximate octets for each pool
+	// maxSampleGap is the largest gap in the samples' sequence numbers that is not treated as a
+	// reset.
 	maxSkipped = 1 << 16
-	// A pool agrees with the stated rate if a block of agreeSamples is within agreeTolerance, a little more than their standard error.
+	// A pool agrees with the stated rate if, over a block of agreeSamples samples, it implies less
+	// than agreeTolerance times as many. The tolerance is slightly more than the standard error.
 	agreeSamples, agreeTolerance = 64, 1.2
-	// dropSamples is over how many samples drops are averaged, and dropTolerance by which factor they may fall short of the pool.
+	// dropSamples is the number of samples over which reported drops are averaged. dropTolerance is
+	// the factor by which the drops may fall short of the pool's excess and still explain it.
 	dropSamples, dropTolerance = 32, 1.5
 )
 
-// poolKey names a data source of an agent.
+// poolKey identifies a data source of an sFlow agent.
 type poolKey struct{ subAgent, sourceType, source uint32 }
 
-// pool has the counters of a data source's last sample.
+// samplePool tracks the sample_pool counter of one sFlow data source. It holds the counters of the
+// source's last sample and the evidence of missing samples.
 type pool struct {
 	key                            poolKey
 	sequence, rate, packets, drops uint32
 	loss                           Corrector
 	arrivals                       arrivals
 
-	expected, seen float64 // samples of the current block, by the pool and in fact
+	// expected and seen count the samples of the current block, as implied by the pool and as
+	// received.
+	expected, seen float64
 	agreed         bool
-	meanDrops      float64 // for each sample
+	meanDrops      float64 // moving average of drops per sample
 }
 
-// add takes a sample that stands for so many by the pool, after some drops. It returns its weight, and whether that is confirmed.
+// add records a sample that, according to the pool, represents the given number of samples, and
+// before which the agent reported the given number of drops. It returns the sample's weight, and
+// whether other evidence confirms that weight.
 func (p *pool) add(now time.Time, samples, drops float64) (weight float64, confirmed bool) {
 	p.expected += samples
 	p.seen++
@@ -50,7 +60,7 @@ func (p *pool) add(now time.Time, samples, drops float64) (weight float64, confi
 	}
 	weight = p.loss.Add(now, samples, 1, drops > 0)
 	losing := p.loss.factor >= minCorrection
-	if !losing { // the noise of a pool is no gap
+	if !losing { // Random variation of the pool must not count as a gap.
 		samples = 1
 	}
 	p.arrivals.add(now, samples, 1, losing)
@@ -58,9 +68,10 @@ func (p *pool) add(now time.Time, samples, drops float64) (weight float64, confi
 	return weight, explained || (p.agreed && p.arrivals.fallen)
 }
 
-// poolFactor returns by how much a sample's true rate exceeds the one that it states.
+// poolFactor returns the factor by which a sample's true sampling rate exceeds its stated rate. It
+// returns 1 unless the sample pool shows a confirmed excess and no rate is configured.
 func (d *Decoder) poolFactor(e *exporter, subAgent uint32, h *sampleHeader) float64 {
-	p := d.pool // the samples of a datagram often share it
+	p := d.pool // The samples of a datagram often share a pool.
 	d.pool = nil
 	if h.pool == 0 || h.rate == 0 || d.in.Repeated {
 		return 1
@@ -92,7 +103,7 @@ func (d *Decoder) poolFactor(e *exporter, subAgent uint32, h *sampleHeader) floa
 		p.loss = Corrector{noisy: true}
 		return 1
 	}
-	if drops > 0 && samples == drops+1 { // the agent numbers the samples that it drops
+	if drops > 0 && samples == drops+1 { // This agent also numbers the samples that it drops.
 		samples = 1
 	}
 	d.pool = p
@@ -109,7 +120,9 @@ func (d *Decoder) poolFactor(e *exporter, subAgent uint32, h *sampleHeader) floa
 	return 1
 }
 
-// ignorePool notes a gap that is not corrected. Unless the usual traffic refutes it, samples may really be missing.
+// ignorePool handles an unconfirmed excess of a sample pool, which is not corrected. It marks the
+// flows as lossy unless the baseline traffic is unchanged, because samples may really be missing.
+// It also logs a warning once the pool is considered wrong.
 func (d *Decoder) ignorePool(e *exporter, p *pool) {
 	d.lossy = d.lossy || !p.arrivals.unchanged
 	if undecided := p.agreed && p.arrivals.harmlessFor < refutedAfter; undecided {

@@ -11,7 +11,7 @@ import (
 
 const icmp, tcp, udp, icmpv6 = 1, 6, 17, 58
 
-// record is one record of NetFlow v9 or IPFIX. Its slices point into the datagram.
+// record holds the values of one NetFlow v9 or IPFIX record. Its slices point into the datagram.
 type record struct {
 	present             slots
 	values              [numbers]uint64
@@ -21,15 +21,18 @@ type record struct {
 	name, description   []byte
 }
 
-// read fills in the record from the beginning of b, and returns what follows. Where a slot has several fields, the first that is not
-// zero counts: exporters fill those of the other family or protocol with zeros.
+// read parses one record from the start of b using template t, and returns the remaining bytes. It
+// returns false if the record is truncated.
+//
+// If several fields map to the same slot, the first non-zero value is used, because exporters fill
+// the fields of the other address family or protocol with zeros.
 func (r *record) read(t *template, b []byte) (rest []byte, whole bool) {
 	*r = record{present: t.present}
 	at := 0
 	for i := range t.fields {
 		f := &t.fields[i]
 		length := int(f.length)
-		// Most fields are numbers. One load and a shift read any of their lengths.
+		// Most fields are numbers. One 8-byte load and a shift handle all their lengths.
 		if f.slot < numbers && length <= 8 && at+8 <= len(b) {
 			if r.values[f.slot] == 0 {
 				r.values[f.slot] = binary.BigEndian.Uint64(b[at:at+8]) >> ((64 - 8*length) & 63)
@@ -71,7 +74,8 @@ func (r *record) read(t *template, b []byte) (rest []byte, whole bool) {
 	return b[at:], true
 }
 
-// variableLength reads the length that stands before a value (RFC 7011 section 7). If it is cut off, it exceeds the rest.
+// readVariableLength parses the length prefix of a variable-length field (RFC 7011 section 7). If
+// the prefix is truncated, it returns a length that exceeds rest.
 func variableLength(b []byte) (length int, rest []byte) {
 	switch {
 	case len(b) >= 1 && b[0] < 255:
@@ -83,7 +87,7 @@ func variableLength(b []byte) (length int, rest []byte) {
 	}
 }
 
-// count returns how many whole records a set has.
+// countRecords returns the number of complete records in the data set b.
 func (t *template) count(b []byte) (n int) {
 	if t.fixed {
 		return len(b) / t.least
@@ -103,7 +107,8 @@ func (t *template) count(b []byte) (n int) {
 	return n
 }
 
-// number is an unsigned integer of up to 8 octets (RFC 7011 section 6.2).
+// readUint parses a big-endian unsigned integer of up to 8 octets (RFC 7011 section 6.2). It
+// returns 0 for longer input.
 func number(b []byte) uint64 {
 	switch {
 	case len(b) == 4:
@@ -120,20 +125,21 @@ func number(b []byte) uint64 {
 	return n
 }
 
+// setAddress stores the address in b in *to, unless *to already holds a specified address.
 func setAddress(to *netip.Addr, b []byte) {
 	if a, ok := netip.AddrFromSlice(b); ok && (!to.IsValid() || to.Unmap().IsUnspecified()) {
 		*to = a
 	}
 }
 
-// counters says which of its counters a record is read by.
+// counterKind identifies the information elements that hold a record's packet and byte counts.
 type counters uint8
 
 const (
 	deltaCounters      counters = iota
-	connectionCounters          // of initiator and responder, as from a Cisco ASA
-	totalCounters               // since the flow began
-	postCounters                // after the exporter has treated the packets
+	connectionCounters          // initiator and responder (Cisco ASA)
+	totalCounters               // totals since the flow began
+	postCounters                // counts after the exporter's processing
 )
 
 func (r *record) counters() counters {
@@ -150,7 +156,8 @@ func (r *record) counters() counters {
 	}
 }
 
-// forward sets f to the record's own direction, and reports whether it was read from a packet's header.
+// fillForward sets f to the forward direction of the record. It reports whether the flow was parsed
+// from a packet header in the record.
 func (r *record) forward(f *Flow) (exact bool) {
 	v := &r.values
 	const forwarded, dropped = 1, 2 // RFC 7270 section 4.12
@@ -170,21 +177,22 @@ func (r *record) forward(f *Flow) (exact bool) {
 	}
 	f.Source = r.source
 	f.Destination = r.destination.Unmap()
-	if f.Destination.Is4() { // some exporters write IPv4 into the fields of IPv6
+	if f.Destination.Is4() { // Some exporters write IPv4 addresses into IPv6 fields.
 		f.Source = r.source.Unmap()
 	}
 	r.transport(f)
 	r.fragment(f)
 	switch r.counters() {
 	case deltaCounters:
-		f.setCounts(v[slotPackets], cmp.Or(v[slotBytes], v[slotFrameBytes])) // the link layer is taken off later
+		// The link-layer overhead is subtracted later.
+		f.setCounts(v[slotPackets], cmp.Or(v[slotBytes], v[slotFrameBytes]))
 	case totalCounters:
 		f.setCounts(v[slotTotalPackets], v[slotTotalBytes])
 	case postCounters:
 		f.setCounts(v[slotPostPackets], v[slotPostBytes])
 	case connectionCounters:
 		f.setCounts(cmp.Or(v[slotInitiatorPackets], v[slotPackets]), v[slotInitiatorBytes])
-		f.Unknown |= missingfields.Length // IANA defines initiatorOctets as the payload of layer 4
+		f.Unknown |= missingfields.Length // IANA defines initiatorOctets as the layer 4 payload.
 	}
 	return false
 }
@@ -194,7 +202,8 @@ func (f *Flow) setCounts(packets, bytes uint64) {
 	f.Bytes = bytes
 }
 
-// transport sets the protocol, ports and flags, or marks them as unknown.
+// fillTransport sets the protocol, ports and TCP flags of f, and marks those that the template
+// lacks as unknown.
 func (r *record) transport(f *Flow) {
 	v := &r.values
 	p := r.present
@@ -222,7 +231,8 @@ func (r *record) transport(f *Flow) {
 	}
 }
 
-// fragment sets the flow's fragment bits. Without an offset, TCP and UDP without ports are non-initial fragments.
+// fillFragment sets the fragment bits of f. If the template has fragment flags but no offset, a TCP
+// or UDP record without ports is treated as a non-initial fragment.
 func (r *record) fragment(f *Flow) {
 	const dontFragment, moreFragments = 0x40, 0x20 // RFC 5102 section 5.4.25
 	hasFlags := r.present.has(slotFragmentFlags)
@@ -240,8 +250,9 @@ func (r *record) fragment(f *Flow) {
 	f.FragmentKnown = true
 }
 
-// backward sets back to the other direction of a biflow (RFC 5103), and reports whether that has traffic. Flags, ICMP type, fragment
-// bits and forwarding status of the forward direction say nothing about it.
+// fillReverse sets back to the reverse direction of a biflow (RFC 5103) whose forward direction is
+// f, and reports whether that direction has traffic. It does not copy the TCP flags, ICMP type,
+// fragment bits or forwarding status, which apply only to the forward direction.
 func (r *record) backward(f, back *Flow) bool {
 	v := &r.values
 	var packets, bytes uint64

@@ -7,25 +7,28 @@ import (
 )
 
 const (
-	// maxSamplers bounds the rates that are kept of an exporter.
+	// maxSamplers is the maximum number of announced sampling rates stored for one exporter.
 	maxSamplers = 4096
-	// samplerSize is about the memory of a rate, in octets.
+	// samplerSize is the approximate memory of one stored rate, in octets.
 	samplerSize = 144
-	// maxRate is the highest sampling rate that is believed. RouterOS 6 sends its rate in the wrong byte order (akvorado's issue 417),
-	// which mostly gives a higher one.
+	// maxRate is the highest plausible sampling rate. RouterOS 6 sends its rate in the wrong byte
+	// order (akvorado's issue 417), which usually yields a higher value.
 	maxRate = 1 << 24
 )
 
-// samplingRate is how an exporter chose what it reports.
+// samplingRate describes how an exporter sampled the traffic that it reports.
 type samplingRate struct {
-	oneIn uint64 // 0: it does not say
-	flows bool   // it chose whole flows (RFC 7014), not packets
-	// pool is by how much an sFlow agent's sample pool shows the rate to be higher; 0: it does not.
+	oneIn uint64 // 0 if the exporter states no rate
+	// wholeFlows is true if the exporter samples whole flows (RFC 7014) instead of packets.
+	flows bool
+	// poolFactor is the factor by which an sFlow agent's sample pool shows the true rate to exceed
+	// oneIn. Values up to 1 mean no correction.
 	pool float64
 }
 
-// rate returns the sampling rate that a record states (RFC 5477 section 8.2). A formula counts only if all of its fields are there,
-// as in pmacct (src/nfacctd.c): IOS XR sends an interval of 1 without a space, beside its size and population.
+// statedRate returns the sampling rate that a record states (RFC 5477 section 8.2). A formula
+// applies only if all its fields are present, as in pmacct (src/nfacctd.c), because IOS XR sends an
+// interval of 1 without a space in addition to its size and population.
 func (r *record) rate() samplingRate {
 	const anyRate = 1<<slotRate | 1<<slotInterval | 1<<slotSize | 1<<slotProbability | 1<<slotFlowInterval
 	if r.present&anyRate == 0 {
@@ -50,12 +53,14 @@ func (r *record) rate() samplingRate {
 	// ipt_NETFLOW sends its rate as the spacing (ipt_NETFLOW.c, samplingFlowSpacing).
 	ofFlows := quotient(v[slotFlowSpacing], v[slotFlowInterval])
 	rate := samplingRate{flows: r.present.has(slotFlowAlgorithm) || ofFlows > 0}
-	// Some releases of IOS XR send the interval alone (pmacct's test 500, where it is 1). It is assumed to be the rate.
+	// Some releases of IOS XR send only the interval (pmacct's test 500, where it is 1). It is then
+	// assumed to be the rate.
 	var alone uint64
 	if !r.present.has(slotSpace) {
 		alone = v[slotInterval]
 	}
-	// Fields that do not apply are filled with values that mean 1.
+	// Exporters fill unused fields with values that yield a rate of 1, so the first rate above 1 is
+	// used.
 	for _, oneIn := range [...]uint64{systematic, random, probable, ofFlows, v[slotRate], alone} {
 		if rate.oneIn <= 1 {
 			rate.oneIn = max(rate.oneIn, oneIn)
@@ -64,7 +69,8 @@ func (r *record) rate() samplingRate {
 	return rate
 }
 
-// quotient returns all/taken, rounded, or 0 if that is no sampling rate.
+// roundedRate returns all/taken, rounded to the nearest integer, or 0 if the values do not form a
+// valid sampling rate.
 func quotient(all, taken uint64) uint64 {
 	if taken == 0 || all < taken || all > math.MaxUint32 {
 		return 0
@@ -72,7 +78,8 @@ func quotient(all, taken uint64) uint64 {
 	return (all + taken/2) / taken
 }
 
-// probability reads a float64, which may be sent as a float32 (RFC 7011 section 6.2).
+// decodeProbability interprets bits as a float64, or as a float32 if the exporter used the
+// reduced-size encoding (RFC 7011 section 6.2).
 func probability(bits uint64) float64 {
 	if bits <= math.MaxUint32 {
 		return float64(math.Float32frombits(uint32(bits)))
@@ -80,34 +87,39 @@ func probability(bits uint64) float64 {
 	return math.Float64frombits(bits)
 }
 
-// isIptNetflowSampler recognises the NetFlow v9 options of ipt_NETFLOW by their layout (ipt_NETFLOW.c, template_sampler). It samples
-// whole flows (its README, "sampler"), and NetFlow v9 has no field to say so. Routers send a longer interval, or a name as well.
+// isIptNetflowSampler reports whether t has the layout of ipt_NETFLOW's NetFlow v9 sampler options
+// (ipt_NETFLOW.c, template_sampler). That exporter samples whole flows (its README, "sampler"),
+// which NetFlow v9 has no field to indicate. Routers differ by sending a wider interval field, or a
+// sampler name as well.
 func (t *template) isIptNetflowSampler() bool {
 	return slices.Equal(t.fields, []field{{1, 4, ignored}, {48, 1, slotSampler}, {49, 1, ignored}, {50, 2, slotRate}})
 }
 
-// scope is what a sampling rate applies to (RFC 3954 section 6.1, RFC 7011 section 3.4.2.1), or what is known of a flow whose rate is
-// looked up. Zero stands for any.
+// rateScope identifies the flows to which a sampling rate applies (RFC 3954 section 6.1, RFC 7011
+// section 3.4.2.1). It also serves to describe a flow whose rate is looked up. A zero field means
+// any value.
 type scope struct {
 	session
 	sampler  uint64
-	link     uint32 // interface
+	link     uint32
 	lineCard uint32
 	template uint16
 	egress   bool
 }
 
-// sampler is a rate from options data, with the port and the set that it came from.
+// announcedRate is a sampling rate from options data, with the source port and the data set in
+// which it arrived.
 type sampler struct {
 	samplingRate
 	port uint16
-	set  uint64 // Decoder.setsRead
+	set  uint64 // value of Decoder.setsRead at arrival
 
-	stated, replaced uint64 // the last announced rate, and the one before it
+	// stated is the last announced rate, and replaced is the different rate announced before it.
+	stated, replaced uint64
 	flips            flips
 }
 
-// scope returns what an options record of a session is about.
+// optionsScope returns the scope to which an options record of session s applies.
 func (r *record) scope(s session) scope {
 	v := &r.values
 	input := cmp.Or(v[slotInput], v[slotPhysicalInput])
@@ -119,7 +131,8 @@ func (r *record) scope(s session) scope {
 	}
 }
 
-// learnRate keeps the rate of an options record.
+// learnRate stores the sampling rate that an options record announces, if any. If the rate replaces
+// one from another source port, the old rate stays valid for that port.
 func (d *Decoder) learnRate(e *exporter, set *dataSet, r *record) {
 	rate := r.rate()
 	if rate.oneIn == 0 {
@@ -131,7 +144,9 @@ func (d *Decoder) learnRate(e *exporter, set *dataSet, r *record) {
 	shared.port = 0
 	before, known := e.samplers[shared]
 	if known && before.set == d.setsRead && before.samplingRate != rate {
-		rate = samplingRate{} // the records differ in a scope that is not read, and either rate would be a guess
+		// Two records of one set differ in a scope field that is not read, so either rate would be
+		// a guess.
+		rate = samplingRate{}
 	}
 	if earlier, kept := e.samplers[own]; kept && own != shared {
 		delete(e.samplers, own)
@@ -160,6 +175,8 @@ func (d *Decoder) learnRate(e *exporter, set *dataSet, r *record) {
 	}
 }
 
+// reserveSampler reserves memory for one more announced rate of e, and reports whether that
+// succeeded. It logs the first failure.
 func (d *Decoder) roomForSampler(e *exporter) bool {
 	if len(e.samplers) < maxSamplers && d.memory.take(samplerSize) {
 		return true
@@ -183,7 +200,8 @@ func (d *Decoder) logChange(e *exporter, s scope, before, rate uint64) {
 	}
 }
 
-// rate returns the rate of a flow that does not state its own.
+// lookUpRate returns the announced sampling rate that applies to a flow whose record states no rate
+// itself.
 func (e *exporter) rate(key templateKey, r *record, f *Flow) samplingRate {
 	if len(e.samplers) == 0 {
 		return samplingRate{}
@@ -200,7 +218,8 @@ func (e *exporter) rate(key templateKey, r *record, f *Flow) samplingRate {
 	rate, cached := e.rates[flow]
 	if !cached {
 		rate = e.closestRate(flow)
-		// The cache stays in proportion to the samplers, whose memory is counted.
+		// The cache size is kept proportional to the number of samplers, because only their memory
+		// is accounted for.
 		if len(e.rates) >= 16+4*len(e.samplers) {
 			clear(e.rates)
 		}
@@ -209,7 +228,9 @@ func (e *exporter) rate(key templateKey, r *record, f *Flow) samplingRate {
 	return rate
 }
 
-// closestRate returns the rate of the scopes that fit a flow best. If they differ there is none: a guess would be a wrong figure.
+// closestRate returns the rate of the announced scopes that match a flow best. If equally good
+// scopes have different rates, it returns no rate, because a guess could yield wrong traffic
+// estimates.
 func (e *exporter) closestRate(flow scope) (rate samplingRate) {
 	best := 0
 	for s, sampler := range e.samplers {
@@ -224,7 +245,8 @@ func (e *exporter) closestRate(flow scope) (rate samplingRate) {
 	return rate
 }
 
-// fit says how well a scope describes a flow; 0: it is that of other flows.
+// matchScore returns how well s matches the scope of a flow, where higher is better. It returns 0
+// if s applies to another sampler or source port.
 func (s scope) fit(flow scope) int {
 	otherSampler := s.sampler != 0 && flow.sampler != 0 && s.sampler != flow.sampler
 	otherPort := s.port != 0 && s.port != flow.port
@@ -239,7 +261,7 @@ func (s scope) fit(flow scope) int {
 	for _, holds := range [...]bool{ // most significant criterion first
 		coversLink && coversTemplate,
 		s.version == flow.version,
-		s.domain == flow.domain, // IOS XE sends its samplers in another domain than its flows
+		s.domain == flow.domain, // IOS XE sends samplers and flows in different domains.
 		s.sampler == flow.sampler,
 		sameLink,
 		s.egress == flow.egress,

@@ -25,47 +25,60 @@ func Sequence(b []byte) uint32 {
 	return binary.BigEndian.Uint32(b[at:])
 }
 
-// Delivery is how much an exporter sent, by its sequence numbers, and how much of that was received. NetFlow v5 and IPFIX
-// (RFC 7011 section 3.1) count records; NetFlow v9 (RFC 3954 section 5.1) and sFlow count datagrams.
+// Delivery holds the amount that an exporter sent, according to its sequence numbers, and the part
+// of it that was received. NetFlow v5 and IPFIX (RFC 7011 section 3.1) count records. NetFlow v9
+// (RFC 3954 section 5.1) and sFlow count datagrams.
 type Delivery struct{ Sent, Received uint32 }
 
-// streamKey names a series of sequence numbers: that of an engine, observation domain or sub-agent.
+// streamKey identifies one series of sequence numbers of an exporter: that of an engine,
+// observation domain or sub-agent.
 type streamKey struct {
 	version uint16
 	id      uint32
 }
 
+// sequenceStream tracks one series of sequence numbers to detect and compensate for loss.
 type stream struct {
-	next     uint32
-	known    bool // next is
-	inOrder  int  // datagrams that came exactly as expected, up to minInOrder
-	records  int  // of the last datagram
+	next  uint32
+	known bool // true if next is valid
+	// inOrder counts the datagrams that had exactly the expected sequence number, up to minInOrder.
+	inOrder  int
+	records  int // record count of the last datagram
 	jumped   time.Time
-	advanced time.Time // when next last changed
-	balanced time.Time // when as many unordered datagrams had last arrived as were sent
+	advanced time.Time // time at which next last changed
+	// lastBalanced is when the amount received in unordered datagrams last matched the amount sent.
+	balanced time.Time
 	loss     Corrector
 	arrivals arrivals
 }
 
 const (
-	maxStreams = 1024 // of an exporter
-	streamSize = 768  // about its memory in octets
-	// maxReordered is how far a sequence number may lag in a late datagram.
+	maxStreams = 1024 // streams for each exporter
+	streamSize = 768  // approximate octets for each stream
+	// maxReordered is how far the sequence number of a reordered datagram may lag behind the
+	// expected one.
 	maxReordered = 1000
-	// maxGap is the longest gap that is taken for loss. A restart from a high number looks like a longer one.
+	// maxGap is the largest gap in sequence numbers that is treated as loss. A larger gap may be a
+	// restart from a high number.
 	maxGap = 1 << 20
-	// distrust is how long gaps are ignored after the numbers jumped further: several processes may share the stream.
+	// distrustPeriod is how long gaps are ignored after an implausible jump of the sequence
+	// numbers, because several processes may share the stream.
 	distrust = time.Minute
-	// minInOrder is how many datagrams must have followed each other before a gap raises a weight. Until then the exporter may count
-	// something else, such as what it sends to all of its collectors.
+	// minInOrder is the number of datagrams that must have arrived in sequence before gaps are
+	// corrected. Until then the exporter's numbers may count something else, such as the datagrams
+	// sent to all its collectors.
 	minInOrder = 3
-	// reorderGrace is how long a gap between unordered datagrams may stay open. Each Kafka broker answers within 100 ms.
+	// reorderGrace is how long a gap between unordered datagrams may stay unfilled before the flows
+	// count as lossy. Each Kafka broker responds within 100 ms.
 	reorderGrace = 250 * time.Millisecond
-	// longestDelay exceeds the age at which messages from Kafka are stale. Numbers that lag for longer show a restart of the exporter.
+	// maxUnorderedDelay exceeds the age at which messages from Kafka become stale. Sequence numbers
+	// that lag for longer indicate a restart of the exporter.
 	longestDelay = 15 * time.Second
 )
 
-// follow sets d.delivery and d.weight for a datagram that has n of what its sequence number counts, and so many records.
+// trackSequence evaluates the sequence number of the current datagram, and sets d.delivery,
+// d.weight and d.lossy. The parameter n is the amount by which the datagram should advance the
+// sequence number, and records is its number of records.
 func (d *Decoder) follow(e *exporter, key streamKey, n, records int) {
 	if d.in.Repeated {
 		return
@@ -82,18 +95,20 @@ func (d *Decoder) follow(e *exporter, key streamKey, n, records int) {
 	sequence := Sequence(d.in.Data)
 	next := sequence + uint32(n)
 	step := int(int32(next - s.next))
-	// Against the RFCs, some exporters number all of their domains in one series, or count records in NetFlow v9.
+	// Contrary to the RFCs, some exporters use one series of numbers for all their domains, or
+	// count records in NetFlow v9.
 	oneSeries := step > n && e.lastStream != s && sequence == e.nextSequence
 	matchesRecordCount := step == records || step == s.records
 	countsRecords := key.version == 9 && step > n && matchesRecordCount
 	switch {
-	case d.in.Unordered && len(e.waiting) > 0: // the records that overtook their template were not counted
+	case d.in.Unordered && len(e.waiting) > 0:
+		// Records that overtook their template were not counted.
 		s.jumped = d.now
 	case !s.known:
 	case step < -d.mostReordered(s) || step > maxGap || oneSeries:
 		s.jumped = d.now
 	case d.now.Sub(s.jumped) < distrust:
-	case step <= 0: // it was counted as sent with the gap that it left
+	case step <= 0: // A late datagram was already counted as sent, in its gap.
 		d.delivery.Sent = 0
 		next = s.next
 	default:
@@ -114,7 +129,8 @@ func (d *Decoder) follow(e *exporter, key streamKey, n, records int) {
 		d.lossy = !d.arrivesInFull(e, s)
 		return
 	}
-	// Usable numbers show whose datagrams the socket dropped. Without them, all exporters are taken to lose the same share.
+	// Usable sequence numbers show which exporter's datagrams the socket dropped. Without them, the
+	// socket's weight remains, which assumes that all exporters lose the same share.
 	if s.inOrder < minInOrder || d.now.Sub(s.jumped) < distrust {
 		return
 	}
@@ -125,7 +141,8 @@ func (d *Decoder) follow(e *exporter, key streamKey, n, records int) {
 	d.correctLoss(s, sent, float64(n))
 }
 
-// mostReordered returns by how much a sequence number may lag without showing a restart of the exporter.
+// reorderLimit returns how far a sequence number may lag without indicating a restart of the
+// exporter.
 func (d *Decoder) mostReordered(s *stream) int {
 	if d.in.Unordered && d.now.Sub(s.advanced) < longestDelay {
 		return maxGap
@@ -133,8 +150,9 @@ func (d *Decoder) mostReordered(s *stream) int {
 	return maxReordered
 }
 
-// arrivesInFull reports whether a stream's unordered datagrams arrive in full and in time. akvorado's messages do not say what its inlet
-// has dropped, so only usable sequence numbers can show that.
+// arrivesInFull records an unordered datagram, and reports whether its stream arrives completely
+// and on time. This requires usable sequence numbers, because akvorado's messages do not report the
+// datagrams that its inlet has dropped.
 func (d *Decoder) arrivesInFull(e *exporter, s *stream) bool {
 	s.arrivals.add(d.now, float64(d.delivery.Sent), float64(d.delivery.Received), false)
 	if s.arrivals.balanced() {
@@ -144,7 +162,8 @@ func (d *Decoder) arrivesInFull(e *exporter, s *stream) bool {
 	return usable && !d.in.Late && d.now.Sub(s.balanced) < reorderGrace
 }
 
-// correctLoss sets d.weight by what a stream's numbers show as sent, and what has arrived.
+// correctLoss sets d.weight and d.lossy from the amount that a stream's sequence numbers show as
+// sent and the amount that arrived.
 func (d *Decoder) correctLoss(s *stream, sent, arrived float64) {
 	d.stream = s
 	s.arrivals.add(d.now, sent, arrived, s.loss.factor >= minCorrection)
@@ -155,7 +174,8 @@ func (d *Decoder) correctLoss(s *stream, sent, arrived float64) {
 	}
 }
 
-// skip notes a datagram whose records cannot be counted, so that the next number is not known.
+// invalidateSequence marks the next sequence number of a stream as unknown. It is called for a
+// datagram whose records cannot be counted.
 func (e *exporter) skip(key streamKey) {
 	if s := e.streams[key]; s != nil {
 		s.known = false

@@ -8,18 +8,19 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
-// The layouts are those of "sFlow Version 5" (sflow.org/sflow_version_5.txt), section 5.
+// These format numbers are defined in "sFlow Version 5" (sflow.org/sflow_version_5.txt), section 5.
 const (
 	flowSample, expandedFlowSample          = 1, 3
 	sampledHeader, sampledIPv4, sampledIPv6 = 1, 3, 4
 	extendedGateway                         = 1003
-	// discarded is the format of an output interface that holds a drop reason.
+	// discardedFormat is the format of an output interface field that holds a drop reason.
 	discarded = 1
 )
 
 var errSampleCut = fmt.Errorf("cannot read a sample of sFlow: %w", errShort)
 
-// sflowAgent reads who samples, and returns what follows: the numbers of the agent's part, of the datagram, its uptime, how many samples there are.
+// readSFlowAgent returns the agent address of an sFlow datagram and the bytes after it. These start
+// with the sub-agent ID, the sequence number, the uptime and the number of samples.
 func sflowAgent(b []byte) (netip.Addr, []byte, error) {
 	length := 0
 	switch be32(b[4:]) {
@@ -35,7 +36,8 @@ func sflowAgent(b []byte) (netip.Addr, []byte, error) {
 	return agent.Unmap(), b[8+length:], nil
 }
 
-// opaque splits off a sample or a record, which begins with its format and length.
+// splitOpaque splits the first sFlow sample or record off b, using the format and length at its
+// start. It returns false if b is truncated.
 func opaque(b []byte) (format uint32, body, rest []byte, whole bool) {
 	if len(b) < 8 || uint64(be32(b[4:])) > uint64(len(b)-8) {
 		return 0, nil, nil, false
@@ -44,7 +46,8 @@ func opaque(b []byte) (format uint32, body, rest []byte, whole bool) {
 	return be32(b), b[8:end], b[end:], true
 }
 
-// sflow reads the samples one by one, so that one that cannot be read costs no other.
+// decodeSFlow decodes the samples of an sFlow datagram individually, so that an unreadable sample
+// does not affect the others.
 func (d *Decoder) sflow(e *exporter, b []byte) (err error) {
 	subAgent := be32(b)
 	uptime := be32(b[8:])
@@ -69,16 +72,17 @@ func (d *Decoder) sflow(e *exporter, b []byte) (err error) {
 	return err
 }
 
-// sampleHeader is what stands before the records of a flow sample.
+// sampleHeader holds the fields that precede the records of an sFlow flow sample.
 type sampleHeader struct {
 	sequence, sourceType, source uint32
 	rate, pool, drops            uint32
-	input, output                uint32 // 0: not known
+	input, output                uint32 // 0 if unknown
 	dropped                      bool
 	records                      uint32
 }
 
-// read returns what follows the header, or nil if it is cut off.
+// read parses the header of a flow sample, and returns the remaining bytes. It returns nil if the
+// header is truncated.
 func (h *sampleHeader) read(format uint32, b []byte) []byte {
 	const index = 1<<30 - 1
 	var outputFormat uint32
@@ -115,15 +119,17 @@ func (h *sampleHeader) readCounts(b []byte) {
 	h.drops = be32(b[8:])
 }
 
-// interfaceOf is the number of an interface: other formats tell why a packet was discarded, or how many interfaces it left by.
+// ifIndexOf returns the ifIndex in an sFlow interface field, or 0 if it has none. Formats other
+// than 0 hold a drop reason or the number of output interfaces instead.
 func interfaceOf(format, value uint32) uint32 {
-	if format != 0 || value == 0x3fffffff { // the exporter itself
+	if format != 0 || value == 0x3fffffff { // 0x3fffffff denotes the exporter itself.
 		return 0
 	}
 	return value
 }
 
-// sample reads a flow sample.
+// readFlowSample decodes an sFlow flow sample and emits its flow. It prefers the raw packet header,
+// and falls back to the agent's summary of the packet.
 func (d *Decoder) sample(e *exporter, subAgent, format uint32, b []byte) (err error) {
 	var h sampleHeader
 	b = h.read(format, b)
@@ -132,10 +138,10 @@ func (d *Decoder) sample(e *exporter, subAgent, format uint32, b []byte) (err er
 	}
 	f := &d.current
 	*f = Flow{Input: h.input, Output: h.output, Dropped: h.dropped, Packets: 1}
-	// The data source is the interface that took the sample.
+	// The data source is the interface on which the packet was sampled.
 	f.Egress = h.sourceType == 0 && h.source == f.Output && f.Output != 0 && f.Output != f.Input
 	rate := samplingRate{oneIn: uint64(h.rate), pool: d.poolFactor(e, subAgent, &h)}
-	var summary []byte // the agent's own reading of the packet
+	var summary []byte // packet fields as parsed by the agent
 	exact := false
 	cause := noHeader
 	for range h.records {
@@ -177,9 +183,10 @@ func (d *Decoder) sample(e *exporter, subAgent, format uint32, b []byte) (err er
 	return nil
 }
 
-// gatewaySourceAS reads src_as of an extended_gateway, which follows the next hop and the router's own AS. It is 0 if the record is malformed.
+// gatewaySourceAS returns the src_as field of an extended_gateway record, which follows the next
+// hop and the router's own AS. It returns 0 if the record is malformed.
 func gatewaySourceAS(b []byte) uint32 {
-	nextHopLengths := [...]int{0, 4, 16} // by address type: unknown, IPv4, IPv6
+	nextHopLengths := [...]int{0, 4, 16} // indexed by address type
 	if len(b) < 4 || be32(b) >= uint32(len(nextHopLengths)) {
 		return 0
 	}
@@ -190,12 +197,13 @@ func gatewaySourceAS(b []byte) uint32 {
 	return be32(b[offset:])
 }
 
-// The lengths of sampled_ipv4 and sampled_ipv6, without their last field.
+// These are the lengths in octets of the records sampled_ipv4 and sampled_ipv6, without their last
+// field.
 const ipv4Summary, ipv6Summary = 28, 52
 
-// readSummary fills in a flow from a sampled_ipv4 or sampled_ipv6.
+// readSummary fills f from a sampled_ipv4 or sampled_ipv6 record.
 func readSummary(f *Flow, b []byte) {
-	size := (len(b) - 20) / 2 // of an address
+	size := (len(b) - 20) / 2 // length of one address
 	f.Bytes = uint64(be32(b))
 	f.Protocol = uint8(be32(b[4:]))
 	f.Source, _ = netip.AddrFromSlice(b[8 : 8+size])
@@ -206,7 +214,8 @@ func readSummary(f *Flow, b []byte) {
 	f.TCPFlags = uint8(be32(b[8:]))
 }
 
-// complete takes what a header that is cut off lacks from the agent's summary of the same packet.
+// completeFromSummary fills in the fields that a truncated packet header lacks from the agent's
+// summary of the same packet.
 func (d *Decoder) complete(e *exporter, f *Flow, summary []byte) {
 	s := Flow{Input: f.Input, Output: f.Output, Egress: f.Egress, Packets: 1, Unknown: missingfields.Length}
 	readSummary(&s, summary)

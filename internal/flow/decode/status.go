@@ -7,78 +7,111 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
-// RateOrigin says where an exporter's sampling rate comes from.
+// RateOrigin identifies the source of an exporter's sampling rate.
 type RateOrigin string
 
 // The origins of a sampling rate.
 const (
-	RateUnknown    RateOrigin = "unknown"     // neither exported nor configured: the flows give no traffic figure
-	RateExported   RateOrigin = "exported"    // in the flows, or in options data
-	RateConfigured RateOrigin = "configured"  // by --sampling; the exporter sends none, or the same
-	RateOverridden RateOrigin = "overridden"  // by --sampling, against Status.ExportedRate
-	RateSamplePool RateOrigin = "sample-pool" // an sFlow agent drops samples, so the rate is above Status.ExportedRate
+	// RateUnknown means that the rate is neither exported nor configured, so the traffic cannot be
+	// estimated.
+	RateUnknown RateOrigin = "unknown"
+	// RateExported means that the exporter sends the rate in its flows or in options data.
+	RateExported RateOrigin = "exported"
+	// RateConfigured means that --sampling sets the rate, and the exporter sends none or the same
+	// one.
+	RateConfigured RateOrigin = "configured"
+	// RateOverridden means that --sampling sets a rate that differs from Status.ExportedRate.
+	RateOverridden RateOrigin = "overridden"
+	// RateSamplePool means that an sFlow agent drops samples, so its sample pool raises the rate
+	// above Status.ExportedRate.
+	RateSamplePool RateOrigin = "sample-pool"
 )
 
-// Status is what the decoder knows of an exporter.
+// Status describes the decoder's state and recent statistics for one exporter.
 type Status struct {
-	Address  netip.Addr
-	Protocol string    // of its last datagram, such as "sFlow v5"
-	Flows    uint64    // since the start
-	LastFlow time.Time // zero if it has sent none, or only flows whose template is missing
+	Address netip.Addr
+	// Protocol is the protocol of the exporter's last datagram, such as "sFlow v5".
+	Protocol string
+	Flows    uint64 // total since startup
+	// LastFlow is when the last flow was decoded. It is zero if the exporter has sent none, or only
+	// records whose template is missing.
+	LastFlow time.Time
 
-	TemplateMissed time.Time // when its records were last dropped for lack of their template; zero: never
+	// TemplateMissed is when records were last dropped because their template was missing, or zero
+	// if that has not happened.
+	TemplateMissed time.Time
 
 	Ambiguous bool // see AmbiguousAdvice
-	// Incomplete says that its recent unordered datagrams were late, had gaps, or had no usable sequence numbers.
+	// Incomplete is true if the exporter's recent unordered datagrams were late, had gaps, or had
+	// no usable sequence numbers.
 	Incomplete bool
 
-	// Unreadable is the share of its recent samples that gave no flow, if they are many, and UnreadableCause is why, as a clause.
+	// Unreadable is the fraction of the exporter's recent samples that yielded no flow, or 0 if
+	// they are few. UnreadableCause is the reason, as a clause for use in a sentence.
 	Unreadable      float64
 	UnreadableCause string
 
-	PoolIgnored bool // its sample pool shows a higher rate, and nothing confirms that
+	// PoolIgnored is true if the exporter's sample pool indicates a higher rate that no other
+	// evidence confirms.
+	PoolIgnored bool
 
-	// MinRate and MaxRate are the sampling rates of its recent flows. They differ if its interfaces or samplers do. Zero is unknown.
+	// MinRate and MaxRate are the lowest and highest sampling rate of the exporter's recent flows,
+	// or 0 if unknown. They differ if its interfaces or samplers use different rates.
 	MinRate, MaxRate uint64
-	RateOrigin       RateOrigin // RateUnknown if over a tenth of its recent flows had no rate
-	ExportedRate     uint64     // the highest that it reported recently; 0: none
-	SamplesFlows     bool       // it samples whole flows instead of packets
+	// RateOrigin is the source of the sampling rate. It is RateUnknown if over a tenth of the
+	// recent flows had no rate.
+	RateOrigin RateOrigin
+	// ExportedRate is the highest rate that the exporter recently reported, or 0 if it reported
+	// none.
+	ExportedRate uint64
+	// SamplesFlows is true if the exporter samples whole flows instead of packets.
+	SamplesFlows bool
 
-	// ActiveTimeout and InactiveTimeout are those that it exports; 0: none. sFlow has no timeouts.
+	// ActiveTimeout and InactiveTimeout are the timeouts that the exporter reports, or 0 if it
+	// reports none. sFlow has no timeouts.
 	ActiveTimeout, InactiveTimeout time.Duration
-	LongestFlow                    time.Duration // of its recent records: a lower bound of the active timeout
+	// LongestFlow is the longest duration among the recent records, which is a lower bound of the
+	// active timeout.
+	LongestFlow time.Duration
 
-	Untimed uint64 // records of many packets without usable times, since the start
+	// Untimed counts the records since startup that had more than FewPackets packets and no usable
+	// timestamps.
+	Untimed uint64
 
-	// Overhead is how many octets it counts for each packet beside the IP packet. Until that is known, rules match a range of lengths.
+	// Overhead is the number of link-layer octets that the exporter counts for each packet in
+	// addition to the IP packet. Until it is known, rules match a range of packet lengths.
 	Overhead      uint8
 	OverheadKnown bool
-	Missing       missingfields.Fields // what most of its recent flows lack
+	Missing       missingfields.Fields // fields that most recent flows lack
 }
 
-// statusPeriod is how long a flow counts as recent, at least; at most, twice as long.
+// statusPeriod is the length of one statistics period. A flow counts as recent for one to two such
+// periods.
 const statusPeriod = 30 * time.Second
 
-// activity sums up the flows of an exporter. While it is silent, the last figures stay.
+// exporterStats holds the statistics of an exporter's flows. While the exporter is silent, they
+// keep their last values.
 type activity struct {
 	flows, untimed    uint64
 	last              time.Time
-	since             time.Time // the start of current
+	since             time.Time // start of the current period
 	current, previous tally
-	cause             string    // of the last unreadable sample
-	warned            time.Time // of those
+	cause             string    // cause of the last unreadable sample
+	warned            time.Time // time of the last such warning
 }
 
-// tally sums up the flows of a period.
+// periodStats holds the statistics of an exporter's flows for one statusPeriod.
 type tally struct {
-	flows, tcp                     int
-	withoutRate, unreadable        int
-	minRate, maxRate, exported     uint64
-	pool, samplesFlows             bool
-	longest                        time.Duration
-	counted, calibrated            int // flows whose length is from counters, and those of them with a known overhead
+	flows, tcp                 int
+	withoutRate, unreadable    int
+	minRate, maxRate, exported uint64
+	pool, samplesFlows         bool
+	longest                    time.Duration
+	// counted is the number of flows whose length comes from counters, and calibrated is the number
+	// of those with a known overhead.
+	counted, calibrated            int
 	overhead                       uint8
-	protocol, ports, flags, length int // flows that lack them
+	protocol, ports, flags, length int // flows that lack the respective field
 }
 
 func (a *activity) advance(now time.Time) {
@@ -118,7 +151,7 @@ func count(holds bool) int {
 	return 0
 }
 
-// lowestRate returns the lower of two rates that are known.
+// lowestRate returns the lower of two sampling rates, ignoring a rate of 0, which means unknown.
 func lowestRate(a, b uint64) uint64 {
 	if a == 0 || b == 0 {
 		return max(a, b)
@@ -126,7 +159,7 @@ func lowestRate(a, b uint64) uint64 {
 	return min(a, b)
 }
 
-// Status returns what is known of an exporter.
+// Status returns the status of the exporter with the given address.
 func (d *Decoder) Status(address netip.Addr) Status {
 	s := Status{Address: address, RateOrigin: RateUnknown}
 	e := d.exporters[address]

@@ -7,13 +7,17 @@ import (
 
 const storedProtocol = "stored"
 
-// Stored is a flow record that another collector has decoded, with the rate and the counters that its exporter sent.
+// Stored is a flow record that another collector has already decoded, with the rate and counters as
+// its exporter sent them.
 type Stored struct {
 	Flow
-	First, Last int64 // the times of its packets in Unix milliseconds, by the exporter's clock; 0 if the store has none
+	// First and Last are the times of the first and last packet, in Unix milliseconds on the
+	// exporter's clock. They are 0 if the store does not record them.
+	First, Last int64
 }
 
-// ReadStored normalizes a record as Read does those of a datagram, and hands it on. Records must come in the order of their times.
+// ReadStored normalizes a stored record in the same way as Read normalizes the records of a
+// datagram, and passes it to the decoder's callback. Records must be passed in chronological order.
 func (d *Decoder) ReadStored(at time.Time, record *Stored) {
 	d.begin(Input{At: at})
 	e, err := d.exporter(record.Exporter, storedProtocol)
@@ -36,10 +40,12 @@ func (d *Decoder) ReadStored(at time.Time, record *Stored) {
 	d.emit(e, f, samplingRate{oneIn: record.Rate})
 }
 
-// subtractTotals takes a record that continues a flow. A store does not say whether its counters are totals, as those of a Juniper SRX.
-// Totals always grow, and deltas do about half of the time. In doubt they are totals, which gives the lower rate.
+// subtractTotals subtracts the previous record's counters from f, which continues a flow, if the
+// exporter appears to send totals as a Juniper SRX does. A store does not record whether counters
+// are totals or deltas. Totals always grow, whereas deltas grow only about half of the time.
+// Without evidence they are treated as totals, which yields the lower rate.
 func (t *timing) subtractTotals(f *Flow, last *longFlow) {
-	const resetsAtMost = 20 // one in so many totals may have wrapped
+	const resetsAtMost = 20 // One in this many totals may have wrapped.
 	grown := f.Packets > last.packets && f.Bytes > last.bytes
 	t.continued++
 	t.notGrown += count(!grown)
@@ -48,12 +54,18 @@ func (t *timing) subtractTotals(f *Flow, last *longFlow) {
 	}
 }
 
-// skew estimates an exporter's clock, which stores do not keep: its freshest records of the last minutes ended as they were sent.
+// clockSkew estimates the offset of an exporter's clock, because stores do not keep the export
+// time. It assumes that the freshest record of the last one to two minutes was exported as soon as
+// its flow ended.
 type skew struct {
-	minute            int64
-	current, previous int64 // the least time from the end of a flow to its receipt, in milliseconds
+	minute int64
+	// current and previous hold the shortest time from the end of a flow to its receipt, in
+	// milliseconds, for this minute and the one before.
+	current, previous int64
 }
 
+// exportTime updates the estimate with a record, and returns the time of its export in Unix
+// milliseconds on the exporter's clock.
 func (s *skew) exportTime(received time.Time, end int64) int64 {
 	switch minute := received.Unix() / 60; minute {
 	case s.minute:

@@ -5,10 +5,12 @@ import (
 	"maps"
 )
 
-// tableSlots is a prime, so that numbers of any stride spread, and several times the busy networks of a large collector.
+// tableSlots is the size of a Table's cache. It is a prime, so that keys with any stride are spread
+// evenly, and several times the number of busy networks of a large collector.
 const tableSlots = 8191
 
-// Table is a map for the path that every flow takes. A direct-mapped cache answers most lookups from one cache line, without hashing.
+// Table is a map with numeric keys for the per-flow path. A direct-mapped cache serves most lookups
+// from one CPU cache line, without hashing.
 type Table[V any] struct {
 	all   map[uint64]*V
 	slots [tableSlots]struct {
@@ -17,10 +19,11 @@ type Table[V any] struct {
 	}
 }
 
-// NewTable returns an empty one.
+// NewTable returns an empty Table.
 func NewTable[V any]() *Table[V] { return &Table[V]{all: map[uint64]*V{}} }
 
-// Get returns nil for an unknown key. It writes to the cache.
+// Get returns the value for key, or nil if there is none. It modifies the cache, so concurrent
+// calls are not safe.
 func (t *Table[V]) Get(key uint64) *V {
 	slot := &t.slots[key%tableSlots]
 	if slot.key != key {
@@ -30,7 +33,7 @@ func (t *Table[V]) Get(key uint64) *V {
 	return slot.value
 }
 
-// Set stores a value. Nil deletes the key.
+// Set stores the value for key. A nil value deletes the key.
 func (t *Table[V]) Set(key uint64, value *V) {
 	slot := &t.slots[key%tableSlots]
 	slot.key = key
@@ -45,5 +48,5 @@ func (t *Table[V]) Set(key uint64, value *V) {
 // Len returns the number of keys.
 func (t *Table[V]) Len() int { return len(t.all) }
 
-// All yields the entries in any order.
+// All yields the entries in unspecified order.
 func (t *Table[V]) All() iter.Seq2[uint64, *V] { return maps.All(t.all) }

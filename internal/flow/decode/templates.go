@@ -9,23 +9,29 @@ import (
 	"time"
 )
 
-// Limits for one exporter, far above real use.
+// These limits apply to each exporter, and are far above the values seen in practice.
 const (
 	maxTemplates = 1024
-	maxFields    = 512       // of a template; probes that inspect applications have about 100
-	maxWaiting   = 256 << 10 // octets of flows whose template has not come yet
-	maxWait      = 30 * time.Second
+	// maxFields limits the fields of one template. Probes that inspect applications use about 100.
+	maxFields = 512
+	// maxPendingSize limits the octets of data sets that wait for their template.
+	maxWaiting = 256 << 10
+	maxWait    = 30 * time.Second
 )
 
-// variable is the length of a field in a template that stands before each value (RFC 7011 section 7).
+// variableFieldLength is the field length in a template that marks a variable-length field, whose
+// actual length precedes each value (RFC 7011 section 7).
 const variable = 0xffff
 
-// session is a series of messages with templates and options of its own (RFC 7011 section 8).
+// session identifies a series of messages that has its own templates and options (RFC 7011 section
+// 8).
 type session struct {
 	domain  uint32
 	version uint16
-	// port is the sender's. It is 0 in the key of what was heard last from any port, because some exporters send templates or options
-	// from another port than flows. What is replaced from another port stays under its own: two processes may share an address.
+	// port is the sender's UDP port. The latest template or rate from any port is stored under port
+	// 0, because some exporters send templates or options from a different port than their flows.
+	// An entry that a different port replaces is kept under its own port, because two processes may
+	// share an address.
 	port uint16
 }
 
@@ -44,24 +50,26 @@ type field struct {
 	slot            slot
 }
 
-// template is the layout of records.
+// template describes the layout of the records in a data set.
 type template struct {
 	fields  []field
 	present slots
-	least   int // octets of a record
+	least   int // octets
 	fixed   bool
 	options bool
 
 	port  uint16
 	heard time.Time
 	flips flips
-	// replaced is the previous layout among unordered datagrams. Late ones still use it, and so may another router with the same address.
+	// replaced is the previous layout with the same ID, which is kept only for unordered datagrams.
+	// Late datagrams still use it, and so may another router with the same address.
 	replaced *template
-	// The timeouts in the last record of options.
+	// activeTimeout and inactiveTimeout are the timeouts from the last options record with this
+	// template.
 	active, inactive time.Duration
 }
 
-// size is about its memory in octets.
+// memorySize returns the approximate memory of t in octets, or 0 if t is nil.
 func (t *template) size() int {
 	if t == nil {
 		return 0
@@ -69,20 +77,23 @@ func (t *template) size() int {
 	return 192 + 6*cap(t.fields) + t.replaced.size()
 }
 
-// fits reports whether a set is whole records and padding.
+// fits reports whether the length of a data set equals a whole number of records plus padding. It
+// is always true for a template with variable-length fields.
 func (t *template) fits(records []byte) bool { return !t.fixed || len(records)%t.least < 4 }
 
 var errTemplateCut = errors.New("a template is cut off")
 
-// define reads a set of templates (RFC 3954 sections 5.2 and 6.1, RFC 7011 section 3.4).
+// readTemplateSet parses a template set or an options template set, and stores or withdraws its
+// templates (RFC 3954 sections 5.2 and 6.1, RFC 7011 section 3.4).
 func (d *Decoder) define(e *exporter, s session, options bool, b []byte) (err error) {
 	for len(b) >= 4 {
 		key := templateKey{s, binary.BigEndian.Uint16(b)}
 		count := int(binary.BigEndian.Uint16(b[2:]))
-		scopes := 0 // only those of NetFlow v9 differ from other fields
+		scopes := 0 // Scope fields need special handling only in NetFlow v9.
 		b = b[4:]
 		switch {
-		case count == 0 && (!options || s.version == 10): // withdrawn (RFC 7011 section 8.1), or padding
+		case count == 0 && (!options || s.version == 10):
+			// Withdrawal (RFC 7011 section 8.1) or padding.
 			d.withdraw(e, key)
 			continue
 		case !options:
@@ -90,7 +101,7 @@ func (d *Decoder) define(e *exporter, s session, options bool, b []byte) (err er
 			return err
 		case len(b) < 2:
 			return errTemplateCut
-		case s.version == 9: // it gives lengths in octets
+		case s.version == 9: // NetFlow v9 specifies lengths in octets, not field counts.
 			scopes = count / 4
 			count = scopes + int(binary.BigEndian.Uint16(b))/4
 			b = b[2:]
@@ -120,7 +131,8 @@ func (d *Decoder) define(e *exporter, s session, options bool, b []byte) (err er
 	return err
 }
 
-// readField adds the field that b begins with, and returns what follows.
+// readField appends the field specifier at the start of b to t, and returns the remaining bytes. It
+// returns false if b is truncated.
 func (t *template) readField(b []byte, version uint16, scope bool) (rest []byte, whole bool) {
 	const enterpriseBit = 0x8000
 	if len(b) < 4 {
@@ -154,7 +166,8 @@ func (t *template) readField(b []byte, version uint16, scope bool) (rest []byte,
 	return b, true
 }
 
-// keep stores a copy of a template, and reports whether there was memory for it.
+// storeTemplate stores a copy of t, and reports whether there was enough memory. If t replaces a
+// different template from another source port, the old template stays valid for that port.
 func (d *Decoder) keep(e *exporter, key templateKey, t *template) bool {
 	shared := templateKey{key.anyPort(), key.id}
 	if key != shared {
@@ -193,6 +206,8 @@ func (d *Decoder) keep(e *exporter, key templateKey, t *template) bool {
 	return true
 }
 
+// withdrawTemplate deletes the template with the given key, including the entry for any port if
+// that came from the same source port.
 func (d *Decoder) withdraw(e *exporter, key templateKey) {
 	d.drop(e, key)
 	shared := templateKey{key.anyPort(), key.id}
@@ -208,7 +223,8 @@ func (d *Decoder) drop(e *exporter, key templateKey) {
 	}
 }
 
-// dropOldest drops the oldest of a few templates: exporters repeat those that they use.
+// evictOldTemplate deletes the least recently received among a few randomly chosen templates.
+// Exporters resend the templates that they still use.
 func (d *Decoder) dropOldest(e *exporter) {
 	const candidates = 16
 	var oldest templateKey
@@ -227,7 +243,8 @@ func (d *Decoder) dropOldest(e *exporter) {
 	d.drop(e, oldest)
 }
 
-// template returns the one for a set of records, or nil.
+// findTemplate returns the template for a data set, or nil if none is known. It prefers a template
+// from the same source port, and accepts one from another port if the set's length fits.
 func (e *exporter) template(key templateKey, records []byte) *template {
 	t := e.templates[templateKey{key.anyPort(), key.id}]
 	hasOldLayout := t != nil && t.replaced != nil
@@ -246,7 +263,7 @@ func (e *exporter) template(key templateKey, records []byte) *template {
 	return nil
 }
 
-// waiting is a set of records that came before its template.
+// pendingSet is a data set that arrived before its template.
 type waiting struct {
 	key     templateKey
 	records []byte
@@ -254,16 +271,18 @@ type waiting struct {
 	sent    exportTime
 }
 
-// size is about its memory in octets.
+// memorySize returns the approximate memory of w in octets.
 func (w *waiting) size() int { return 96 + len(w.records) }
 
-// Among unordered datagrams, so many octets may overtake their template for so long.
+// Unordered datagrams may overtake their template. For unorderedPendingPeriod after the oldest
+// pending set arrived, the buffer limit is therefore raised to maxUnorderedPendingSize octets.
 const (
 	maxOvertaking = 16 << 20
 	overtaking    = 2 * time.Second
 )
 
-// wait keeps a set for a moment.
+// bufferSet keeps a copy of a data set until its template arrives. It drops the set if the buffer
+// or the memory budget is exhausted.
 func (d *Decoder) wait(e *exporter, key templateKey, records []byte) {
 	w := waiting{key, records, d.now, e.sent}
 	room := maxWaiting
@@ -279,13 +298,14 @@ func (d *Decoder) wait(e *exporter, key templateKey, records []byte) {
 	e.waitingSize += w.size()
 }
 
-// giveUp notes a set that is dropped for lack of its template.
+// recordDroppedSet counts a data set that was dropped because its template is missing.
 func (d *Decoder) giveUp(e *exporter) {
 	d.Counts.WithoutTemplate++
 	e.templateMissed = d.now
 }
 
-// arrived returns the sets whose templates are known by now, and gives up those that waited too long.
+// popReadySets removes and returns the pending sets whose templates are now known. It drops the
+// sets that have waited longer than maxTemplateWait.
 func (d *Decoder) arrived(e *exporter) (sets []dataSet) {
 	e.waiting = slices.DeleteFunc(e.waiting, func(w waiting) bool {
 		switch t := e.template(w.key, w.records); {

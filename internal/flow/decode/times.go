@@ -3,21 +3,23 @@ package decode
 import "time"
 
 const (
-	// maxDuration bounds a flow's duration and age. Active timeouts are shorter, so a larger value is the age of a connection, or wrong.
+	// maxDuration is the upper limit of a flow's duration and age. Active timeouts are shorter, so
+	// a larger value is either the age of the whole connection or wrong.
 	maxDuration = time.Hour
-	// maxLifetime bounds the time since a flow began, so that it fits a time.Duration.
+	// maxLifetime caps the time since a flow began, so that it fits into a time.Duration.
 	maxLifetime = 365 * 24 * time.Hour
 	// ntpEpoch is the Unix epoch in NTP time, in milliseconds.
 	ntpEpoch = 2_208_988_800_000
 )
 
-// exportTime is when a datagram was sent, by the exporter's clocks, in milliseconds.
+// exportTime holds the time at which a datagram was sent, in milliseconds on the exporter's wall
+// clock and uptime clock.
 type exportTime struct {
 	unix   int64
 	uptime uint32 // 0 in IPFIX
 }
 
-// timeBase is what the timestamps of a record count from.
+// timeBase identifies the reference point of a record's timestamp.
 type timeBase uint8
 
 const (
@@ -26,18 +28,20 @@ const (
 	sinceExport
 )
 
-// timestamp is the start or end of a flow in milliseconds.
+// timestamp is the start or end time of a flow, in milliseconds relative to its base.
 type timestamp struct {
 	base timeBase
 	ms   int64
 }
 
-// times holds the time fields of a record (RFC 5102 section 5.9).
+// flowTimes holds the time fields of a record (RFC 5102 section 5.9).
 type times struct {
 	start, end timestamp
 	duration   int64 // milliseconds
-	twoWay     bool  // they cover both directions of a biflow
-	reversed   bool  // the end is well before the start; set by resolve
+	// twoWay is true if the times cover both directions of a biflow.
+	twoWay bool
+	// reversed is set by durationAndAge if the end is well before the start.
+	reversed bool
 }
 
 func (t *times) read(field uint16, b []byte) {
@@ -69,12 +73,14 @@ func (t *times) read(field uint16, b []byte) {
 	}
 }
 
-// fromNTP converts seconds since 1900 with a 32-bit fraction (RFC 7011 section 6.1.9).
+// fromNTP converts an NTP timestamp, which holds seconds since 1900 and a 32-bit fraction (RFC 7011
+// section 6.1.9).
 func fromNTP(n uint64) timestamp {
 	return timestamp{sinceEpoch, int64(n>>32*1000+n&0xffffffff*1000>>32) - ntpEpoch}
 }
 
-// resolve returns differences on the exporter's own clock, which are right even if that clock is wrong.
+// durationAndAge returns the duration of the flow and the time from its end to its export. Both are
+// differences on the exporter's own clock, so they are correct even if that clock is wrong.
 func (t *times) resolve(sent exportTime) (duration, age time.Duration) {
 	length, since := t.duration, int64(0)
 	if t.start.base == t.end.base && t.start.base != 0 && t.start != (timestamp{base: sinceEpoch}) {
@@ -85,7 +91,7 @@ func (t *times) resolve(sent exportTime) (duration, age time.Duration) {
 		since = sent.unix - t.end.ms
 	case sinceExport:
 		since = -t.end.ms
-	case sinceBoot: // wraps after 49 days
+	case sinceBoot: // The uptime wraps after 49 days.
 		length = int64(int32(length))
 		if sent.uptime != 0 && t.end.ms != 0 {
 			since = int64(int32(sent.uptime - uint32(t.end.ms)))

@@ -2,25 +2,32 @@ package decode
 
 import "time"
 
-// A router that samples on both the input and the output interface exports each flow twice, and NetFlow v5 has no field for the
-// direction (FastNetMon's issue 676). Two large records are twins if they show the same flow at the same time and rate. Small records
-// cannot be paired, since both sides sample different packets. So where the large ones have twins, every second small one is left out.
+// A router that samples on both the input and the output interface exports each flow twice, and
+// NetFlow v5 has no field for the direction (FastNetMon's issue 676). Two large records are called
+// twins if they describe the same flow at the same time and rate. Small records cannot be paired,
+// because the two interfaces sample different packets. On paths whose large records have twins,
+// every second small record is therefore marked as a twin.
 
 const (
-	// twinLag is by how much the times of twins differ at most, if their timers run in step.
+	// maxTwinLag is the largest difference between the timestamps of twins whose timers run in
+	// step.
 	twinLag = 3 * time.Second
-	// lagShare is how many times longer than that difference the records must be, to tell twins from consecutive records.
+	// minLagMultiple is the factor by which a record's duration must exceed the lag between two
+	// records, so that consecutive records are not mistaken for twins.
 	lagShare = 8
-	// The factors by which the packet counts and the mean lengths of twins may differ.
+	// twinPacketsFactor and twinLengthFactor are the factors by which the packet counts and the
+	// mean packet lengths of twins may differ.
 	twinPackets, twinLength = 3, 1.5
 
-	maxPaths = 4096 // of an exporter
-	pathSize = 96   // about its memory in octets
-	// pathLifetime is how long a path counts as sampled twice after its last twin: two long active timeouts.
+	maxPaths = 4096 // paths for each exporter
+	pathSize = 96   // approximate octets for each path
+	// pathLifetime is how long a path counts as sampled twice after its last twin. It equals two
+	// long active timeouts.
 	pathLifetime = 10 * time.Minute
 )
 
-// pathKey is a way through a router.
+// pathKey identifies a path through a router by its interfaces, address family and sampling
+// direction.
 type pathKey struct {
 	input, output uint32
 	ipv6, egress  bool
@@ -28,14 +35,17 @@ type pathKey struct {
 
 func pathOf(f *Flow) pathKey { return pathKey{f.Input, f.Output, f.Destination.Is6(), f.Egress} }
 
-// path is one on which twins were seen.
+// twinPath holds the state of a path through a router on which twin records were seen.
 type path struct {
 	doubled  votes
 	lastTwin time.Time
-	skipped  [kinds]bool // the last small record of each kind of traffic
+	// skipped records, for each kind of traffic, whether the last small record was marked as a
+	// twin.
+	skipped [kinds]bool
 }
 
-// markTwin reports whether a large record is the twin of its flow's last one.
+// markTwin sets f.Twin and reports whether a large record is the twin of its flow's previous
+// record. It also updates the evidence that the record's path is sampled twice.
 func (d *Decoder) markTwin(e *exporter, f *Flow, last, next *longFlow) bool {
 	alike := last.packets > 0 && within(f.Packets, last.packets, twinPackets) &&
 		within(f.Bytes/f.Packets, last.bytes/last.packets, twinLength)
@@ -61,23 +71,25 @@ func (d *Decoder) markTwin(e *exporter, f *Flow, last, next *longFlow) bool {
 	return true
 }
 
-// coincides reports whether two records of a flow are about the same time. Timed says that their timestamps are usable.
+// coincides reports whether two records of a flow cover about the same period. The parameter timed
+// is true if their timestamps are usable.
 func (l *longFlow) coincides(next *longFlow, timed bool) bool {
 	inStep := func(a, b int64) bool {
 		return max(a-b, b-a) < min(twinLag, l.period/lagShare).Milliseconds()
 	}
 	if !timed {
-		evicted := l.gap > 0 && l.gap < l.period/2 // a full cache exports a flow again and again
+		evicted := l.gap > 0 && l.gap < l.period/2 // A full cache exports a flow repeatedly.
 		return !evicted && inStep(l.received, next.received)
 	}
 	if sameStart := max(next.start-l.start, l.start-next.start) <= startJitter; sameStart {
-		return inStep(l.end, next.end) // a later end continues the flow
+		return inStep(l.end, next.end) // A record that ends later continues the flow.
 	}
 	overlap := min(l.end, next.end) - max(l.start, next.start)
 	return overlap > startJitter && within(uint64(l.end-l.start), uint64(next.end-next.start), twinPackets)
 }
 
-// skipsSmallRecord reports true for every second small record of a path that is sampled twice.
+// skipsSmallRecord reports whether to treat a small record as a twin. It returns true for every
+// second small record of each traffic kind on a path that is sampled twice.
 func (d *Decoder) skipsSmallRecord(e *exporter, f *Flow) bool {
 	if len(e.paths) == 0 {
 		return false

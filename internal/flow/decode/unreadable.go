@@ -3,13 +3,16 @@ package decode
 import "time"
 
 const (
-	// Unreadable samples are reported from this number and this share on. Every link has a few frames of its own.
+	// Unreadable samples are reported only if they reach both minUnreadable and minUnreadableShare,
+	// because every link carries a few non-IP frames.
 	leastUnreadable, unreadableShare = 20, 0.1
-	// damagedSamples is how many samples a damaged datagram is taken to have lost.
+	// samplesPerDamagedDatagram is the number of samples that a damaged datagram is assumed to have
+	// lost.
 	damagedSamples = 5
 )
 
-// Why a sample gives no flow.
+// These texts explain why samples yield no flow. They appear in Status.UnreadableCause and in the
+// log.
 const (
 	noHeader    = "they have no packet header; export raw headers"
 	otherHeader = "their headers are not of Ethernet, MPLS or IP"
@@ -18,12 +21,15 @@ const (
 	noAddresses = "their records have no source and destination address; add both to the template"
 )
 
-// whyUnreadable returns the cause for a sampled header without IP addresses; empty for a control frame of the link, such as ARP.
+// unreadableCause returns the reason why a sampled header has no IP addresses. It returns "" for
+// link-layer control frames such as ARP, which are expected.
 func whyUnreadable(protocol uint32, header []byte) string {
 	const (
-		etherType  = 12   // its offset
-		tag        = 4    // the length of a VLAN tag
-		longestLLC = 1500 // lower values are lengths, as in IS-IS and spanning tree
+		etherType = 12 // offset of the EtherType field
+		tag       = 4  // length of a VLAN tag
+		// Values up to longestLLC are frame lengths instead of EtherTypes, as in IS-IS and spanning
+		// tree.
+		longestLLC = 1500
 	)
 	switch protocol {
 	case etherFrame:
@@ -52,7 +58,8 @@ func whyUnreadable(protocol uint32, header []byte) string {
 	return shortHeader
 }
 
-// noteUnreadable counts samples that gave no flow, unless the cause is empty.
+// recordUnreadable counts samples that yielded no flow, and logs a warning at most once an hour if
+// there are many. It does nothing if cause is empty or the datagram is stale.
 func (d *Decoder) noteUnreadable(e *exporter, samples int, cause string) {
 	if cause == "" || d.in.Stale {
 		return
@@ -66,7 +73,8 @@ func (d *Decoder) noteUnreadable(e *exporter, samples int, cause string) {
 	}
 }
 
-// unreadable returns the share of the recent samples that gave no flow; 0 if they are few.
+// unreadableFraction returns the fraction of the recent samples that yielded no flow, or 0 if they
+// are too few to report.
 func (a *activity) unreadable() float64 {
 	samples := a.current.unreadable + a.previous.unreadable
 	share := float64(samples) / float64(samples+a.current.flows+a.previous.flows)

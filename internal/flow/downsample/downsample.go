@@ -1,8 +1,12 @@
-// Package downsample samples the web traffic of busy, calm customers once more, right after decoding. It is most of all flows, and neither
-// baselines nor estimates need that many. The collector and the replay call it, and the detector says who is calm.
+// Package downsample samples the web traffic of busy customers a second time, directly after
+// decoding, while they are not under attack. Such traffic makes up most flows, and neither
+// baselines nor estimates need that many. The package collector uses it both live and in replays,
+// and the detector decides which networks are calm enough to be downsampled.
 //
-// Of each block of n similar records to a network, one is kept at random, with n times its sampling rate. So the count of records stays
-// exact but for the unfinished block, and error bounds follow from the higher rate. All other traffic is kept, and so is any surge.
+// A Sampler assigns each web flow to a Stratum of similar records to one network. From each block
+// of n records in a stratum it keeps one at random, with n times its sampling rate. The estimated
+// number of records thus stays exact except for the unfinished block, and error bounds follow from
+// the higher rate. All other traffic is kept, and so is any surge.
 package downsample
 
 import (
@@ -17,25 +21,33 @@ import (
 )
 
 const (
-	// busyFrom is the rate, in flows a second, below which thinning would save under 2 % of a core.
+	// minFlowRate is the total rate, in flows per second, from which downsampling starts. Below it,
+	// downsampling would save less than 2 % of a core.
 	busyFrom = 10_000
-	// keptPerSecond is how many web records a network keeps, about. The detector needs some hundred from before a surge.
+	// keptPerSecond is the approximate number of web records kept per second for each network. The
+	// detector needs a few hundred records from before a surge.
 	keptPerSecond = 12
-	// maxBlock bounds the loss of precision for a small host beside large ones.
+	// maxBlockSize is the largest downsampling factor. It bounds the loss of precision for a small
+	// host in a network with large ones.
 	maxBlock = 16
-	// maxRate is the highest sampling rate that is thinned. The result must stay plausible.
+	// maxRate is the highest sampling rate of flows that are downsampled, so that the multiplied
+	// rate stays plausible.
 	maxRate = 1 << 16
-	// A surge exceeds the usual count of a second by this factor, and by so many standard errors.
+	// A stratum surges if its packets in one second exceed surgeFactor times the baseline, plus
+	// surgeErrors standard errors.
 	surgeFactor, surgeErrors = 1.5, 5
-	// usualSeconds is the time constant of the usual count. A lasting rise is thinned again, unless the detector objects.
+	// baselineSeconds is the time constant of the moving averages. A lasting rise becomes the new
+	// baseline and is downsampled again, as long as the detector considers the network calm.
 	usualSeconds = 4
-	// maxNetworks bounds the memory, at about 10 MB.
+	// maxNetworks is the maximum number of tracked networks. It limits the memory to about 10 MB.
 	maxNetworks = 1 << 15
-	// admitEvery is how many flows to unknown networks pass for one that is looked up. Busy networks are found first.
+	// admitEvery is the number of flows to untracked networks for each one whose network is
+	// considered for tracking. Busy networks are therefore found first.
 	admitEvery = 16
 )
 
-// Web traffic is divided by direction and protocol, and by packet size, so that each block has similar records.
+// Web traffic is divided into strata by direction, protocol and packet size, so that each block
+// holds similar records.
 const (
 	fromServer = iota
 	toServer
@@ -45,43 +57,50 @@ const (
 	sizes = 3
 )
 
-// Stratum is one kind of web traffic to one network.
+// Stratum holds the downsampling state for one kind of web traffic to one network.
 type Stratum struct {
-	records, usual float32 // in this second, and in a usual one
-	// The same for the packets that they stand for, and from how many these are a surge. Routers may change their sampling rates.
+	// records is the number of records in the current second, and baselineRecords is its moving
+	// average.
+	records, usual float32
+	// packets is the number of packets that this second's records represent, baselinePackets is its
+	// moving average, and surgeLimit is the value from which it is a surge. Surges are measured in
+	// packets because routers may change their sampling rates.
 	packets, usualPackets, limit float32
-	next                         uint8 // the size of further blocks
-	// The current block has size records, of which left are to come. The record at position chosen, counted from its end, is kept.
+	next                         uint8
+	// The current block has blockSize records, of which remaining have not arrived yet. The record
+	// at position chosen, counted from the end of the block, is kept.
 	size, left, chosen uint8
 }
 
-// network is a /24 or /48.
+// network holds the strata of one destination /24 or /48.
 type network struct {
 	strata  [directions * sizes]Stratum
 	prefix  netip.Prefix
-	seconds float32 // for which it has been counted
+	seconds float32 // time tracked, up to baselineSeconds
 }
 
-// Sampler thins calm traffic. It is for one goroutine.
+// Sampler downsamples the web traffic to calm networks. It is not safe for concurrent use.
 type Sampler struct {
-	// Skipped counts the flows that others stand for.
+	// Skipped counts the flows that were discarded and are represented by others.
 	Skipped uint64
 
 	isCalm   func(network netip.Prefix) bool
 	random   *rand.Rand
 	networks *decode.Table[network]
-	start    time.Time // of the current second
-	flows    int       // since then
-	rate     float64   // moving average of the flows a second
+	start    time.Time // start of the current second
+	flows    int       // flows since start
+	rate     float64   // moving average of flows per second
 	unknown  uint
 }
 
-// New returns a sampler that asks once a second whether a network may be thinned. If isCalm is nil, none may.
+// New returns a Sampler that calls isCalm about once a second for each busy network, to check
+// whether it may be downsampled. If isCalm is nil, the Sampler keeps all flows.
 func New(isCalm func(network netip.Prefix) bool, seed uint64) *Sampler {
 	return &Sampler{isCalm: isCalm, random: rand.New(rand.NewPCG(seed, 0)), networks: decode.NewTable[network]()}
 }
 
-// Advance takes the time of the next flows.
+// Advance sets the time of the following flows. Once a second it updates the baselines and block
+// sizes, and stops tracking idle networks.
 func (s *Sampler) Advance(now time.Time) {
 	elapsed := now.Sub(s.start).Abs()
 	if elapsed < time.Second || s.isCalm == nil {
@@ -100,23 +119,25 @@ func (s *Sampler) Advance(now time.Time) {
 			block = 1
 		}
 		for i := range n.strata {
-			n.strata[i].next = uint8(min(block, n.strata[i].usual)) // each keeps a record a second
+			// Each stratum keeps about one record a second or more.
+			n.strata[i].next = uint8(min(block, n.strata[i].usual))
 		}
 	}
 }
 
-// closeSecond returns the network's usual records a second.
+// closeSecond updates the baselines of the network's strata and resets their counts. It returns the
+// network's baseline in records per second.
 func (n *network) closeSecond(elapsed float32) (usual float32) {
 	n.seconds = min(n.seconds+1, usualSeconds)
 	for i := range n.strata {
 		s := &n.strata[i]
 		s.usual += (s.records/elapsed - s.usual) / n.seconds
 		s.usualPackets += (s.packets/elapsed - s.usualPackets) / n.seconds
-		if s.usual < 1e-3 { // subnormal numbers are slow
+		if s.usual < 1e-3 { // Arithmetic on subnormal numbers is slow.
 			*s = Stratum{}
 			continue
 		}
-		if s.records > 0 { // at the present sampling rate
+		if s.records > 0 { // Convert the baseline to the current sampling rate.
 			s.usual = s.usualPackets * s.records / s.packets
 		}
 		s.records = 0
@@ -127,7 +148,8 @@ func (n *network) closeSecond(elapsed float32) (usual float32) {
 	return usual
 }
 
-// StratumOf returns nil for a flow that is never thinned. Call it once for each flow.
+// StratumOf returns the stratum of f, or nil if f must not be downsampled. It must be called
+// exactly once for each flow, because it also measures the flow rate.
 func (s *Sampler) StratumOf(f *decode.Flow) *Stratum {
 	s.flows++
 	if s.rate < busyFrom {
@@ -152,14 +174,16 @@ func (s *Sampler) StratumOf(f *decode.Flow) *Stratum {
 	return nil
 }
 
-// kindOf sorts single packets of established HTTP, HTTPS and QUIC. UDP to port 443 is left out, since it may come from an amplifier.
+// stratumIndexOf returns the index of a flow's stratum, and whether the flow is a single packet of
+// established HTTP or HTTPS, or of QUIC from a server. UDP to port 443 does not qualify, because it
+// may come from an amplifier.
 func kindOf(f *decode.Flow) (kind int, web bool) {
 	const tcp, udp, http, https = 6, 17, 80, 443
 	usableRate := f.Rate != 0 && f.Rate <= maxRate
 	if f.Packets != 1 || !usableRate || f.Dropped {
 		return 0, false
 	}
-	size := int(min((f.Bytes+800)/1000, sizes-1)) // below 200 bytes, below 1,200, above
+	size := int(min((f.Bytes+800)/1000, sizes-1)) // under 200 bytes, under 1,200, or more
 	established := f.Protocol == tcp && uint16(f.TCPFlags)&^flowspec.PSH == flowspec.ACK
 	switch {
 	case established && (f.SourcePort == https || f.SourcePort == http):
@@ -170,11 +194,13 @@ func kindOf(f *decode.Flow) (kind int, web bool) {
 	return fromQUIC*sizes + size, f.Protocol == udp && f.SourcePort == https
 }
 
-// SkipsNext reports whether Weigh would leave out the next flow of a stratum, which may be nil.
+// SkipsNext reports whether Weigh would discard the next flow of the stratum. It returns false if s
+// is nil.
 func (s *Stratum) SkipsNext() bool { return s != nil && s.left > 0 && s.left-1 != s.chosen }
 
-// Weigh returns how many flows the next one of a stratum, which may be nil, stands for; 0 if it is left out.
-// Rate is its sampling rate.
+// Weigh counts the next flow of a stratum, given the flow's sampling rate, and returns the number
+// of flows that it represents. It returns 0 if the flow is to be discarded, and 1 if stratum is
+// nil.
 func (s *Sampler) Weigh(stratum *Stratum, rate uint64) (weight uint64) {
 	if stratum == nil {
 		return 1

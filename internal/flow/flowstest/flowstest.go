@@ -1,4 +1,5 @@
-// Package flowstest has a store of flow records in memory, for tests.
+// Package flowstest provides Store, an in-memory flow.Store for the tests of packages that query
+// flows. It can simulate failures, hanging queries and missing columns.
 package flowstest
 
 import (
@@ -12,7 +13,7 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
-// Store is a flow.Store. The zero value has no flows.
+// Store is an in-memory flow.Store. The zero value is an empty store.
 type Store struct {
 	mu     sync.Mutex // guards the fields below
 	rows   []flow.Row
@@ -23,49 +24,51 @@ type Store struct {
 	asked  []flow.SumQuery
 }
 
-// Add adds flows: rows in which every column has a value, with the time at which each was received.
+// Add adds flows to the store. Each row must have all columns set, with Time as the flow's time of
+// receipt.
 func (s *Store) Add(rows ...flow.Row) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.rows = append(s.rows, rows...)
 }
 
-// Fail makes the store answer with err, until it is nil again.
+// Fail makes Sum return err. A nil err restores normal operation.
 func (s *Store) Fail(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.err = err
 }
 
-// Hang makes the store answer only when the caller gives up.
+// Hang sets whether Sum blocks until its context is done.
 func (s *Store) Hang(hangs bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.hangs = hangs
 }
 
-// Lack makes the store one that does not record some columns.
+// Lack makes the store behave as if it did not record the given columns.
 func (s *Store) Lack(columns ...flow.Column) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.lacks = columns
 }
 
-// Spread makes the store one that does not know when within that time its flows came.
+// Spread sets the value that Sum returns in SumResult.Spread, to simulate a store with a coarse
+// time resolution.
 func (s *Store) Spread(over time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.spread = over
 }
 
-// Asked returns the questions so far.
+// Asked returns the queries that the store has received so far.
 func (s *Store) Asked() []flow.SumQuery {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Clone(s.asked)
 }
 
-// Sum adds up.
+// Sum implements flow.Store.
 func (s *Store) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

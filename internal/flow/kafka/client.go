@@ -1,7 +1,10 @@
-// Package kafka reads the topic in which akvorado's inlet puts the datagrams of exporters: live for `tidegate flows --kafka`, and from
-// a past time for `tidegate flows replay`. It joins no consumer group and commits nothing, so akvorado's outlets are not affected.
+// Package kafka reads the Kafka topic to which akvorado's inlet writes the datagrams of exporters.
+// A Reader follows the end of the topic for `tidegate flows --kafka`. Config.Past and
+// Config.ReadSpan read earlier messages for `tidegate flows replay`. The package joins no consumer
+// group and commits no offsets, so akvorado's outlets are not affected.
 //
-// By default the inlet gives each datagram a random partition. So every reader takes all partitions, and none can rely on their order.
+// By default the inlet assigns each datagram to a random partition. Every reader therefore needs
+// all partitions, and cannot rely on the order of the datagrams.
 package kafka
 
 import (
@@ -25,32 +28,36 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 )
 
-// DefaultTopic is akvorado's default name, to which it appends the version of its schema.
+// DefaultTopic is akvorado's default topic name, including the schema version that akvorado
+// appends.
 const DefaultTopic = "flows-v5"
 
 const (
-	// requestTimeout bounds a question to a broker.
+	// requestTimeout is the timeout of a request to a broker.
 	requestTimeout = 5 * time.Second
-	// retryPause is short, since every second without flows delays detection.
+	// retryPause is the delay before the client retries. It is short because every second without
+	// flows delays detection.
 	retryPause = 200 * time.Millisecond
-	// fetchBytes bounds one broker's answer, which is compressed.
+	// maxFetchBytes limits the compressed size of one fetch response from a broker.
 	fetchBytes = 4 << 20
 )
 
-// Config says where the topic is. The password and the client certificate are read for each connection, so they can be renewed.
+// Config specifies the brokers, the topic and the credentials. The password and the client
+// certificate are read again for each connection, so they can be renewed without a restart.
 type Config struct {
 	Brokers []string // host:port
 	Topic   string
 
-	TLS               bool   // implied by each of the files
-	CAFile            string // empty: the system's authorities
+	// TLS enables TLS. Setting CAFile, CertFile or KeyFile also enables it.
+	TLS               bool
+	CAFile            string // empty to use the system's CAs
 	CertFile, KeyFile string
 
-	User, PasswordFile string // empty: no SASL
+	User, PasswordFile string // both empty to disable SASL
 	Mechanism          string // plain, scram-sha-256 or scram-sha-512
 }
 
-// Check finds what is wrong without a connection.
+// Check validates the configuration and the files that it names, without connecting to a broker.
 func (c *Config) Check() error {
 	_, err := c.options()
 	return err
@@ -61,7 +68,8 @@ func (c *Config) options() ([]kgo.Opt, error) {
 		host, port, _ := net.SplitHostPort(broker)
 		_, err := strconv.ParseUint(port, 10, 16)
 		if err != nil || host == "" || strings.ContainsAny(host, "@/") {
-			return nil, errors.New("a broker is not host:port, such as 127.0.0.1:9092") // not repeated: it may hold a password
+			// The error does not quote the value, because it may contain a password.
+			return nil, errors.New("a broker is not host:port, such as 127.0.0.1:9092")
 		}
 	}
 	if c.Topic == "" {
@@ -133,7 +141,7 @@ func (c *Config) mechanism() (sasl.Mechanism, error) {
 			password, err := c.password()
 			return plain.Auth{User: c.User, Pass: password}, err
 		}), nil
-	case "scram-sha-256", "scram-sha256": // the second is akvorado's spelling
+	case "scram-sha-256", "scram-sha256": // The second form is akvorado's spelling.
 		return scram.Sha256(forScram), nil
 	case "scram-sha-512", "scram-sha512":
 		return scram.Sha512(forScram), nil
@@ -154,7 +162,8 @@ func (c *Config) password() (string, error) {
 	return password, nil
 }
 
-// readSmall reads a file that is at most as long as a system's bundle of authorities.
+// readSmallFile reads a file of up to 4 MiB, which is enough for a system's CA bundle. It returns
+// an error for a larger file.
 func readSmall(name string) ([]byte, error) {
 	const limit = 4 << 20
 	f, err := os.Open(name)
@@ -177,7 +186,7 @@ func (c *Config) connect(more ...kgo.Opt) (*kgo.Client, error) {
 	return kgo.NewClient(append(options, more...)...)
 }
 
-// describe returns the topic's partitions. It never creates the topic.
+// describeTopic returns the topic's metadata, including its partitions. It never creates the topic.
 func (c *Config) describe(ctx context.Context, client *kgo.Client) (*kmsg.MetadataResponseTopic, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -196,7 +205,7 @@ func (c *Config) describe(ctx context.Context, client *kgo.Client) (*kmsg.Metada
 	return &response.Topics[0], nil
 }
 
-// The faults that an operator can tell apart.
+// These errors classify the faults that are reported to an operator.
 var (
 	errNoTopic     = errors.New("the topic does not exist")
 	errLogin       = errors.New("the broker refuses the login")
@@ -205,7 +214,8 @@ var (
 	errOld         = errors.New("messages are too old for detection")
 )
 
-// explain puts an error of the client into an operator's words.
+// explainError converts an error of the Kafka client into one that tells an operator the likely
+// cause.
 func (c *Config) explain(err error) error {
 	var fromBroker *kerr.Error
 	var hangUp *kgo.ErrFirstReadEOF

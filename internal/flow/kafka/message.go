@@ -12,19 +12,22 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/decode"
 )
 
-// The fields of akvorado's message RawFlow that matter here (common/pb/rawflow.proto, schema version 5).
+// These constants describe the relevant fields of akvorado's RawFlow message
+// (common/pb/rawflow.proto, schema version 5).
 const (
-	fieldTime          = 1 // of receipt, in Unix seconds
-	fieldPayload       = 2
-	fieldSource        = 3 // 16 octets, also for IPv4
-	fieldUseSource     = 4 // the source address replaces sFlow's agent address
+	fieldTime    = 1 // time of receipt, in Unix seconds
+	fieldPayload = 2
+	fieldSource  = 3 // 16 octets, also for IPv4
+	// fieldUseSource is set if the source address replaces the sFlow agent address.
+	fieldUseSource     = 4
 	fieldDecoder       = 5
-	decoderNetFlow     = 1 // also IPFIX
+	decoderNetFlow     = 1 // NetFlow or IPFIX
 	decoderSFlow       = 2
-	latestPlausibleSec = 1 << 33 // in the year 2242
+	latestPlausibleSec = 1 << 33 // Unix seconds, in the year 2242
 )
 
-// parse returns the datagram in a record, with the time when akvorado received it. Its data is part of the record.
+// parseRawFlow returns the datagram in a Kafka record, with the time at which akvorado received it.
+// The returned data aliases the record's value.
 func parse(r *kgo.Record) (decode.Input, error) {
 	in := decode.Input{Unordered: true}
 	var seconds, decoder uint64
@@ -62,7 +65,8 @@ func parse(r *kgo.Record) (decode.Input, error) {
 	}
 	in.From = netip.AddrPortFrom(from.Unmap(), 0)
 	in.At = time.Unix(int64(seconds), 0)
-	// The record's time has milliseconds, but a broker or a mirror may have replaced it.
+	// The record's timestamp has millisecond precision, but a broker or a mirror may have replaced
+	// it. It is used only if it agrees with the time in the message.
 	if after := r.Timestamp.Sub(in.At); after > 0 && after < 2*time.Second {
 		in.At = r.Timestamp
 	}

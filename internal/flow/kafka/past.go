@@ -15,19 +15,22 @@ import (
 )
 
 const (
-	// latestOffset stands in place of a time for the end of a partition (Kafka protocol, ListOffsets).
+	// latestOffset is the special timestamp with which a ListOffsets request selects the end of a
+	// partition.
 	latestOffset = -1
-	// pastTimeout is how long a partition may deliver nothing before its rest is given up. A broker restarts in less.
+	// pastTimeout is how long a partition may deliver nothing before its remaining messages are
+	// skipped. A broker restarts in less time.
 	pastTimeout = time.Minute
 )
 
-// Span is the messages of one partition from a past time to its present end.
+// Span identifies the messages of one partition from a past time up to the partition's end at the
+// time of the request.
 type Span struct {
 	Partition  int32
-	First, End int64 // offsets; End is that after the last message
+	First, End int64 // offsets; End is exclusive
 }
 
-// Past returns the spans since a time, for the partitions that have messages in it.
+// Past returns a Span for each partition that has messages at or after since, sorted by partition.
 func (c *Config) Past(ctx context.Context, since time.Time) ([]Span, error) {
 	client, err := c.connect()
 	if err != nil {
@@ -56,7 +59,8 @@ func (c *Config) Past(ctx context.Context, since time.Time) ([]Span, error) {
 	return spans, nil
 }
 
-// offsets returns each partition's first offset at or after a time in Unix milliseconds; negative if there is none.
+// listOffsets returns, for each partition, the first offset at or after the time at, in Unix
+// milliseconds. The offset is negative if the partition has no such message.
 func (c *Config) offsets(ctx context.Context, client *kgo.Client, topic *kmsg.MetadataResponseTopic, at int64) (map[int32]int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, pastTimeout)
 	defer cancel()
@@ -85,11 +89,11 @@ func (c *Config) offsets(ctx context.Context, client *kgo.Client, topic *kmsg.Me
 	return offsets, nil
 }
 
-// ReadSpan passes on the datagrams of a span, with the share of it that has been read, until each returns false.
-// An error says what was left out.
+// ReadSpan calls each for the datagrams of a span, with the fraction of the span read so far, until
+// each returns false. The returned error describes the messages that were skipped.
 func (c *Config) ReadSpan(ctx context.Context, s Span, each func(in decode.Input, done float64) bool) error {
 	start := map[string]map[int32]kgo.Offset{c.Topic: {s.Partition: kgo.NewOffset().At(s.First)}}
-	// The last offset may be that of a transaction's marker.
+	// Control records are needed because the last offset may be a transaction marker.
 	client, err := c.connect(kgo.ConsumePartitions(start), kgo.KeepControlRecords())
 	if err != nil {
 		return err

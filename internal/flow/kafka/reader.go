@@ -17,25 +17,32 @@ import (
 )
 
 const (
-	// MaxLag is the age from which a message's flows are left out. It covers the election of a new leader.
+	// MaxLag is the message age above which flows are discarded as stale. It allows for the
+	// election of a new partition leader.
 	MaxLag = 10 * time.Second
-	// lateLag is the age from which a backlog could look like a fall of the traffic: a third of the detector's shortest window.
+	// lateLag is the message age above which a backlog could be mistaken for a drop in traffic. It
+	// is a third of the detector's shortest window.
 	lateLag = time.Second
-	// behindLag is the age from which a backlog is overload, and no longer batching.
+	// behindLag is the message age above which a backlog indicates overload instead of normal
+	// batching.
 	behindLag = 2 * time.Second
-	// skipLag is the age from which a backlog is skipped, since reading it would keep detection from the present.
+	// skipLag is the message age above which the reader skips a backlog, because reading it would
+	// delay the detection of current attacks.
 	skipLag = 2 * MaxLag
-	// A broker answers when it has fetchAtLeast octets, or after fetchWait. A fetch for each datagram would cost more than decoding it.
+	// A broker answers a fetch once it has minFetchBytes octets, or after fetchWait. Fetching each
+	// datagram separately would cost more than decoding it.
 	fetchAtLeast = 64 << 10
 	fetchWait    = 100 * time.Millisecond
-	// probeEvery is how often the brokers are asked about the topic: the client retries most faults in silence.
+	// probeInterval is the interval at which the reader requests the topic's metadata to detect
+	// faults, because the client retries most faults silently.
 	probeEvery = 2 * time.Second
 )
 
-// Sink takes datagrams in the order of their receipt. Behind says that they come faster than it takes them.
+// Sink receives a batch of datagrams, sorted by their time of receipt. The parameter behind is true
+// if datagrams arrive faster than the sink processes them.
 type Sink func(batch []decode.Input, behind bool)
 
-// Reader follows the end of the topic.
+// Reader consumes new messages from the end of the topic, and tracks faults and lag.
 type Reader struct {
 	cfg        Config
 	log        *slog.Logger
@@ -43,12 +50,13 @@ type Reader struct {
 	health     health
 }
 
-// NewReader returns an inert Reader.
+// NewReader returns a Reader for cfg. It does not connect until Run is called.
 func NewReader(cfg Config, log *slog.Logger) *Reader {
 	return &Reader{cfg: cfg, log: log, probeEvery: probeEvery, health: health{log: log, hold: faultHold}}
 }
 
-// Run reads until ctx ends. It outlasts every fault, which it logs and shows in Status.
+// Run passes the topic's datagrams to sink until ctx is done. It keeps retrying after any fault,
+// which it logs and reports in Status.
 func (r *Reader) Run(ctx context.Context, sink Sink) {
 	for {
 		if err := r.session(ctx, sink); ctx.Err() == nil {
@@ -60,8 +68,9 @@ func (r *Reader) Run(ctx context.Context, sink Sink) {
 	}
 }
 
-// session reads from the present end of the topic. The client follows leaders and reconnects by itself, without losing a message.
-// The session ends only when its offsets are of no more use.
+// runSession consumes the topic from its current end. The client follows leader changes and
+// reconnects by itself without losing messages. The session therefore ends only when ctx is done or
+// its offsets have become useless, because the topic was deleted or the backlog exceeds skipLag.
 func (r *Reader) session(ctx context.Context, sink Sink) error {
 	client, err := r.cfg.connect(kgo.ConsumeTopics(r.cfg.Topic), kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()),
 		kgo.FetchMinBytes(fetchAtLeast), kgo.FetchMaxWait(fetchWait))
@@ -87,7 +96,8 @@ func (r *Reader) session(ctx context.Context, sink Sink) error {
 	return context.Cause(ctx)
 }
 
-// deliver passes on what was fetched. It returns the largest lag among the partitions that have more to fetch.
+// deliver parses the fetched messages and passes their datagrams to sink. It returns the largest
+// lag among the partitions that have more messages to fetch.
 func (r *Reader) deliver(fetches kgo.Fetches, now time.Time, sink Sink) (backlog time.Duration) {
 	batch := make([]decode.Input, 0, fetches.NumRecords())
 	var t tally
@@ -101,7 +111,7 @@ func (r *Reader) deliver(fetches kgo.Fetches, now time.Time, sink Sink) (backlog
 				continue
 			}
 			lag = now.Sub(in.At)
-			// A time in the future is a wrong clock, which could hide any age.
+			// A time in the future indicates a wrong clock, so the message could have any age.
 			in.Stale = lag.Abs() > MaxLag
 			in.Late = lag > lateLag
 			t.add(lag, in.Stale)
@@ -119,7 +129,8 @@ func (r *Reader) deliver(fetches kgo.Fetches, now time.Time, sink Sink) (backlog
 	return backlog
 }
 
-// watch reports faults of the brokers until ctx ends, or the topic is gone.
+// watchBrokers periodically probes the brokers and reports their faults. It returns when ctx is
+// done, or when the topic is missing or has been recreated.
 func (r *Reader) watch(ctx context.Context, client *kgo.Client) error {
 	var known *kmsg.MetadataResponseTopic
 	for {
@@ -144,7 +155,8 @@ func (r *Reader) watch(ctx context.Context, client *kgo.Client) error {
 	}
 }
 
-// noteChanges logs new leaders, and has the client read new partitions at once.
+// handleLeaderChanges logs new partitions and changed leaders. It then refreshes the client's
+// metadata, so that the client reads those partitions immediately.
 func (r *Reader) noteChanges(client *kgo.Client, before, now *kmsg.MetadataResponseTopic) {
 	if before == nil {
 		return
@@ -161,7 +173,9 @@ func (r *Reader) noteChanges(client *kgo.Client, before, now *kmsg.MetadataRespo
 	}
 }
 
-// askLeaders finds a partition that cannot be read while the others can. Its flows would be missing from every rate.
+// probeLeaders returns an error if a partition has no leader or its leader does not respond. Such a
+// partition cannot be read even though the others can, and its flows would be missing from every
+// rate.
 func (r *Reader) askLeaders(ctx context.Context, client *kgo.Client, topic *kmsg.MetadataResponseTopic) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()

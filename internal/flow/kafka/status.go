@@ -10,29 +10,33 @@ import (
 )
 
 const (
-	// faultHold is how long a fault counts after its last sign. It exceeds the time between two probes that time out.
+	// faultHold is how long a fault is still reported after it was last observed. It exceeds the
+	// time between two probes that time out.
 	faultHold = 2*requestTimeout + probeEvery
-	// warnEvery is how often a lasting fault is logged.
+	// warnInterval is the interval at which a persistent fault is logged again.
 	warnEvery = time.Minute
-	// maxWarnings bounds the different texts that are logged in that time.
+	// maxWarnings is the maximum number of distinct error messages logged in one warnInterval.
 	maxWarnings = 10
-	// lagPeriod is the time over which the largest lag is taken.
+	// lagPeriod is the period over which Status.Lag holds the maximum lag.
 	lagPeriod = 5 * time.Second
 )
 
 // Status is the state of a Reader.
 type Status struct {
-	Lag     time.Duration // of the oldest among the last messages
-	Problem error         // why flows are missing; nil: none are
-	Lasted  time.Duration // from the first sign of the problem to the last
+	Lag     time.Duration // age of the oldest recent message
+	Problem error         // cause of missing flows, or nil
+	// Lasted is the time from the first to the latest observation of Problem.
+	Lasted time.Duration
 
-	Messages, Old, Foreign uint64 // since the start; the first includes the others
+	// Messages counts all messages since startup. Old counts those among them that were stale, and
+	// Foreign those that were not from akvorado's inlet.
+	Messages, Old, Foreign uint64
 }
 
-// tally counts the messages of a fetch.
+// fetchStats counts the messages of one fetch.
 type tally struct {
 	fresh, old, foreign uint64
-	lag                 time.Duration // the furthest from 0
+	lag                 time.Duration // lag with the largest absolute value
 	whyForeign          error
 }
 
@@ -47,7 +51,8 @@ func (t *tally) add(lag time.Duration, old bool) {
 	}
 }
 
-// health is what a Reader knows of itself. It is safe for concurrent use.
+// healthTracker maintains a Reader's Status and rate-limits its warnings. It is safe for concurrent
+// use.
 type health struct {
 	log  *slog.Logger
 	hold time.Duration
@@ -56,7 +61,7 @@ type health struct {
 	status                Status
 	firstFault, lastFault time.Time
 	lastFresh, lagSet     time.Time
-	warned                map[string]bool // since warnedSince
+	warned                map[string]bool // messages logged since warnedSince
 	warnedSince           time.Time
 	warnedForeign         time.Time
 }
@@ -69,7 +74,8 @@ func (h *health) fault(err error) {
 	h.warn(err, now)
 }
 
-// note is called with mu held.
+// recordFaultLocked stores err as the current problem, and updates its duration. The caller must
+// hold h.mu.
 func (h *health) note(err error, now time.Time) {
 	if now.Sub(h.lastFault) > h.hold {
 		h.firstFault = now
@@ -79,7 +85,8 @@ func (h *health) note(err error, now time.Time) {
 	h.status.Lasted = now.Sub(h.firstFault)
 }
 
-// warn is called with mu held.
+// warnLocked logs err, unless the same message or maxWarnings other messages were logged in the
+// current warnInterval. The caller must hold h.mu.
 func (h *health) warn(err error, now time.Time) {
 	if now.Sub(h.warnedSince) > warnEvery {
 		h.warned = map[string]bool{}
@@ -91,6 +98,8 @@ func (h *health) warn(err error, now time.Time) {
 	}
 }
 
+// recordFetch adds the counts of one fetch to the status, and sets or clears the current problem
+// accordingly.
 func (h *health) count(t tally) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -116,7 +125,8 @@ func (h *health) count(t tally) {
 			errOld, t.lag.Round(time.Second))
 		h.note(err, now)
 		h.warn(err, now)
-	case t.foreign > 0 && now.Sub(h.lastFresh) > h.hold: // beside akvorado's messages, others do no harm
+	case t.foreign > 0 && now.Sub(h.lastFresh) > h.hold:
+		// Foreign messages are harmless while akvorado's also arrive.
 		h.note(t.whyForeign, now)
 	case t.fresh > 0 && h.status.Problem != nil && now.Sub(h.lastFault) > h.hold:
 		h.status.Problem = nil

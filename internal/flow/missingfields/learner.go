@@ -7,9 +7,10 @@ import (
 	"slices"
 )
 
-// MaxOverhead is the most that an exporter is expected to count beside the IP packet: an Ethernet header with its checksum, and
-// three VLAN tags or MPLS labels. Captures of IOS XR 7.10 (pmacct's test 501) show 14, those of a Nokia 7250 IXR (akvorado's
-// issue 1621) 22.
+// MaxOverhead is the largest number of octets that an exporter is expected to count in addition to
+// the IP packet: an Ethernet header with its checksum, and three VLAN tags or MPLS labels. Captures
+// from IOS XR 7.10 (pmacct's test 501) show 14 octets, and those from a Nokia 7250 IXR (akvorado's
+// issue 1621) show 22.
 const MaxOverhead = 30
 
 const (
@@ -23,18 +24,19 @@ const (
 	syn = 0x02
 	ack = 0x10
 
-	ethernetHeader = 14 // the least overhead of an exporter that counts frames
-	// paddedLength is the payload to which Ethernet pads a shorter packet.
+	// ethernetHeader is the smallest overhead of an exporter that counts whole frames.
+	ethernetHeader = 14
+	// paddedLength is the payload length to which Ethernet pads shorter packets.
 	paddedLength = 46
-	// fullLength is the largest packet that crosses the Internet.
+	// fullLength is the length of the largest IP packet that crosses the Internet.
 	fullLength = 1500
-	// jumboLength is the largest packet of any link.
+	// jumboLength is the length of the largest packet on any link.
 	jumboLength = 9216
-	// The IP lengths of TCP over IPv4 without data.
+	// These are the IP lengths of TCP segments without payload over IPv4.
 	bareLength = 40 // no options
 	ackLength  = 52 // an ACK with timestamps
 	synLength  = 60 // Linux's SYN
-	// ipv6Extra is by how much the IPv6 header is longer.
+	// ipv6Extra is the number of octets by which the IPv6 header is longer than the IPv4 header.
 	ipv6Extra = 20
 	// ipv6Header is the length of the shortest IPv6 packet.
 	ipv6Header = 40
@@ -42,16 +44,20 @@ const (
 
 // Record is a flow record or a sampled packet, as an exporter reported it.
 type Record struct {
-	Source                      netip.Addr
-	Protocol, TCPFlags          uint8
-	SourcePort, DestinationPort uint16 // for ICMP, the destination port is 256*type + code
+	Source             netip.Addr
+	Protocol, TCPFlags uint8
+	// SourcePort and DestinationPort are the transport ports. For ICMP, DestinationPort is
+	// 256*type + code.
+	SourcePort, DestinationPort uint16
 	Packets, Bytes              uint64
-	// Unknown has the fields that the record's format lacks. Mark adds those that its exporter does not fill in.
+	// Unknown holds the fields that the record's format lacks. Mark adds the fields that the
+	// exporter does not fill in.
 	Unknown     Fields
 	LengthSlack uint8 // set by Mark
 }
 
-// MeanLength is bytes / packets. Most records are of one packet, and a division of 64 bits takes up to 90 cycles.
+// MeanLength returns bytes / packets. It skips the division for records of at most one packet,
+// because most records have one packet and a 64-bit division takes up to 90 cycles.
 func MeanLength(bytes, packets uint64) uint64 {
 	if packets <= 1 {
 		return bytes
@@ -59,12 +65,16 @@ func MeanLength(bytes, packets uint64) uint64 {
 	return bytes / packets
 }
 
-// witnesses is a set of flows, each hashed to one bit. It saturates, so a flood weighs no more than a few ordinary flows.
+// flowSet approximates a set of flows by hashing each to one of 16 bits. It saturates, so a flood
+// counts for no more than a few ordinary flows.
 type witnesses uint16
 
-// confirmed reports whether there are three or more: one or two may be malformed packets.
+// isConfirmed reports whether the set holds at least three distinct flows. One or two could be
+// malformed packets.
 func (w witnesses) confirmed() bool { return bits.OnesCount16(uint16(w)) >= 3 }
 
+// flowBit returns the flowSet that contains only r's flow, identified by its source address and
+// ports.
 func (r *Record) witness() witnesses {
 	a := r.Source.As16()
 	ports := uint64(r.SourcePort)<<48 | uint64(r.DestinationPort)<<32
@@ -72,10 +82,12 @@ func (r *Record) witness() witnesses {
 	return 1 << ((h ^ h>>32) * 0x9e3779b97f4a7c15 >> 60)
 }
 
-// byOverhead has the TCP packets of some well-known IP length, by how much longer they were reported.
+// flowsByOverhead holds the TCP flows whose packets may have one well-known IP length. It is
+// indexed by the number of octets by which their reported length exceeds that length.
 type byOverhead [MaxOverhead + 1]witnesses
 
-// add reports whether that made an overhead confirmed.
+// add records r as evidence for the given overhead, and reports whether the overhead has just
+// become confirmed.
 func (b *byOverhead) add(overhead int, r *Record) bool {
 	if overhead < 0 || overhead > MaxOverhead || b[overhead].confirmed() {
 		return false
@@ -84,27 +96,32 @@ func (b *byOverhead) add(overhead int, r *Record) bool {
 	return b[overhead].confirmed()
 }
 
-// lengths is the evidence of one period.
+// lengthEvidence holds the packet lengths that a Learner has observed in one period.
 type lengths struct {
 	bare, acks, syns, full byOverhead
 	jumbo                  witnesses
-	payloadOnly            witnesses // IPv6 packets that are shorter than their header
+	// payloadOnly holds the IPv6 flows whose reported packet length is shorter than the IPv6
+	// header.
+	payloadOnly witnesses
 }
 
-// Learner finds out from the records of an exporter, or of one of its interfaces, which fields it fills in, and how many octets it
-// counts beside the IP packet. The zero value knows nothing.
+// Learner infers from the records of an exporter, or of one of its interfaces, which fields the
+// exporter fills in, and its overhead: the octets that it counts in addition to the IP packet. The
+// zero value is ready to use.
 //
-// The overhead is read from the extremes: no TCP packet is shorter than its headers, and none from the Internet is longer than
-// 1,500 octets. A flood can add packets between them, but cannot hide those of ordinary traffic. Evidence that contradicts itself
-// makes the overhead unknown, which costs precision but never gives a length that no packet has.
+// The overhead is derived from the extreme lengths: no TCP packet is shorter than its headers, and
+// none from the Internet is longer than 1,500 octets. A flood can add packets between these
+// extremes, but cannot hide those of ordinary traffic. Contradictory evidence makes the overhead
+// unknown, which costs precision but never yields a length that no packet has.
 type Learner struct {
 	current, previous lengths
 	overhead          uint8
 	known             bool
 
-	// For IPv4 and IPv6, since an exporter has a template for each:
-	flags        [2]witnesses // TCP flags other than 0
-	ports, types [2]bool      // a port, or an ICMP type, other than 0
+	// The following arrays are indexed by address family, because an exporter has separate
+	// templates for IPv4 and IPv6.
+	flags        [2]witnesses // flows with non-zero TCP flags
+	ports, types [2]bool      // true once a non-zero value was seen
 }
 
 func (r *Record) family() int {
@@ -114,7 +131,8 @@ func (r *Record) family() int {
 	return 0
 }
 
-// learnFields takes note of the fields that a record fills in.
+// learnFields records whether r has non-zero ports, ICMP type or TCP flags, which shows that the
+// exporter fills in those fields.
 func (l *Learner) learnFields(r *Record) {
 	family := r.family()
 	switch r.Protocol {
@@ -128,7 +146,7 @@ func (l *Learner) learnFields(r *Record) {
 	}
 }
 
-// Learn takes note of a record's fields and length.
+// Learn updates the evidence about the exporter's fields and overhead with record r.
 func (l *Learner) Learn(r *Record) {
 	l.learnFields(r)
 	laterFragment := r.SourcePort == 0 && r.DestinationPort == 0
@@ -150,7 +168,8 @@ func (l *Learner) Learn(r *Record) {
 		l.decide()
 		return
 	}
-	// The shortest packet of a record is at most its mean.
+	// The shortest packet of a record is no longer than the mean, so the mean gives an upper bound
+	// of the overhead.
 	changed := e.bare.add(short-bareLength, r)
 	if r.Bytes == uint64(mean)*r.Packets {
 		changed = e.full.add(mean-fullLength, r) || changed
@@ -166,13 +185,16 @@ func (l *Learner) Learn(r *Record) {
 	}
 }
 
-// Age forgets the lengths from before its last call, so that a change of the exporter is noticed.
+// Age discards the length evidence from before its previous call, so that the Learner notices if
+// the exporter's behaviour changes.
 func (l *Learner) Age() {
 	l.previous = l.current
 	l.current = lengths{}
 	l.decide()
 }
 
+// inferOverhead derives the overhead from the evidence of the current and the previous period, or
+// marks it as unknown if the evidence contradicts it.
 func (l *Learner) decide() {
 	e := l.current
 	for i := range e.bare {
@@ -181,7 +203,8 @@ func (l *Learner) decide() {
 		e.syns[i] |= l.previous.syns[i]
 		e.full[i] |= l.previous.full[i]
 	}
-	// The overhead is between least and most. With jumbo frames, a long packet proves nothing.
+	// The overhead is between least and most. If there are jumbo frames, long packets give no lower
+	// bound.
 	least := -1
 	if jumbo := e.jumbo | l.previous.jumbo; !jumbo.confirmed() {
 		for overhead, w := range e.full {
@@ -218,7 +241,8 @@ func (l *Learner) settle(overhead int) {
 	l.known = true
 }
 
-// Overhead returns how many octets are counted for each packet beside the IP packet, if that is known.
+// Overhead returns the number of octets that the exporter counts for each packet in addition to the
+// IP packet, and whether that number is known.
 func (l *Learner) Overhead() (octets uint8, known bool) {
 	if !l.known {
 		return 0, false
@@ -226,14 +250,16 @@ func (l *Learner) Overhead() (octets uint8, known bool) {
 	return l.overhead, true
 }
 
-// Mark sets a record's Unknown and LengthSlack, and takes the overhead off its Bytes. The receiver has learned from the record's
-// input interface, and exporter from all of them. It returns the overhead that it applied.
+// Mark sets Unknown and LengthSlack of r, and subtracts the overhead from r.Bytes. It returns the
+// overhead for each packet, and whether it is known. The receiver l is the learner of the record's
+// input interface, and exporter is the learner of all the exporter's interfaces.
 func (l *Learner) Mark(r *Record, exporter *Learner) (overhead uint8, known bool) {
 	r.Unknown |= OfProtocol(r.Protocol, r.Source.Is6())
 	noPorts := r.SourcePort == 0 && r.DestinationPort == 0
 	switch r.Protocol {
 	case icmp, icmpv6:
-		// Type 0 is an echo reply of IPv4, whose code is 0. Anything else is of an exporter that writes type and code in another way.
+		// Type 0 is valid only for an IPv4 echo reply, whose code is 0. Any other record with type
+		// 0 comes from an exporter that encodes type and code differently.
 		echoReply := r.Protocol == icmp && noPorts && exporter.types[r.family()]
 		if r.DestinationPort>>8 == 0 && !echoReply {
 			r.Unknown |= Ports
@@ -253,7 +279,8 @@ func (l *Learner) Mark(r *Record, exporter *Learner) (overhead uint8, known bool
 
 	overhead, known = l.Overhead()
 	if !known {
-		// Interfaces differ in their tags, so only an overhead of zero carries over.
+		// Interfaces differ in their VLAN tags, so the exporter's overhead applies to this
+		// interface only if it is zero.
 		known = exporter.known && exporter.overhead == 0
 	}
 	if r.Packets == 0 || r.Unknown.Has(Length) {
@@ -273,7 +300,8 @@ func (l *Learner) Mark(r *Record, exporter *Learner) (overhead uint8, known bool
 			r.LengthSlack = uint8(mean - least)
 		}
 	}
-	// Firewalls and hosts count after reassembly, and a record does not tell that from jumbo frames.
+	// Firewalls and hosts count packets after reassembly, and a record does not distinguish those
+	// from jumbo frames.
 	if mean > fullLength+uint64(r.LengthSlack) {
 		r.Unknown |= Length
 		r.LengthSlack = 0
@@ -281,11 +309,13 @@ func (l *Learner) Mark(r *Record, exporter *Learner) (overhead uint8, known bool
 	return overhead, known
 }
 
-// OfProtocol returns what is unknown if a record names an IPv6 extension header as its protocol. Routers match the upper-layer
-// protocol (RFC 8956 section 3.3).
+// OfProtocol returns the fields that are unknown if a record's protocol is an IPv6 extension
+// header, and otherwise 0. Routers match on the upper-layer protocol instead (RFC 8956 section
+// 3.3).
 func OfProtocol(protocol uint8, ipv6 bool) Fields {
 	switch protocol {
-	case 0, 43, 44, 51, 60, 135, 139, 140: // RFC 7045 section 4, without ESP, behind which no router looks
+	// These are the headers in RFC 7045 section 4, except for ESP, which no router looks behind.
+	case 0, 43, 44, 51, 60, 135, 139, 140:
 		if ipv6 {
 			return Protocol | Ports | TCPFlags
 		}
@@ -293,8 +323,9 @@ func OfProtocol(protocol uint8, ipv6 bool) Fields {
 	return 0
 }
 
-// OfLength returns Length if the length in a captured IP header may not be that of a packet on the wire: hosts see TCP segments
-// that their network cards join or cut up.
+// OfLength returns Length if the length in a captured IP header may differ from the packet length
+// on the wire, and otherwise 0. This happens on hosts whose network cards merge or split TCP
+// segments.
 func OfLength(protocol uint8, length uint32) Fields {
 	if length > jumboLength || (protocol == tcp && length > fullLength) {
 		return Length

@@ -1,28 +1,35 @@
-// Package missingfields names the fields that a flow record lacks. Every source of flows sets them, and rule derivation makes no condition
-// of such a field: a value of zero may be a measurement or a gap, and a rule that takes one for the other matches no packet.
+// Package missingfields tracks which header fields a flow record lacks. A value of zero may be
+// either a measurement or a missing field, and a rule that confuses the two matches no packet.
+//
+// The sources of flows in internal/flow mark the missing Fields in each record, using a Learner to
+// infer them from an exporter's records. Rule derivation in internal/detect/signature then creates
+// no conditions on those fields.
 package missingfields
 
 import "strings"
 
-// Fields is a set of header fields that were not measured. The zero value says that all were.
+// Fields is a set of header fields that were not measured. The zero value means that all fields
+// were measured.
 type Fields uint8
 
-// The fields. Their values are stored in the detector's baselines.
+// The values of these constants are stored in the detector's baselines, so they must not change.
 const (
-	// Protocol is unknown if the record names an IPv6 extension header in place of the upper-layer protocol.
+	// Protocol is unknown if the record names an IPv6 extension header in place of the upper-layer
+	// protocol.
 	Protocol Fields = 1 << iota
-	// Ports stands for both ports of TCP and UDP, and for the type and code of ICMP.
+	// Ports covers both ports of TCP and UDP, and the type and code of ICMP.
 	Ports
 	// TCPFlags is unknown if the exporter omits the flags, or always reports 0.
 	TCPFlags
-	// Length is unknown if bytes divided by packets is not the length of any packet, as after reassembly.
+	// Length is unknown if bytes divided by packets is not the length of any packet, as after
+	// reassembly.
 	Length
 )
 
-// Has reports whether any of the given fields is unknown.
+// Has reports whether f contains any of the given fields.
 func (f Fields) Has(fields Fields) bool { return f&fields != 0 }
 
-// Names returns the fields in words, for example "ports" and "TCP flags".
+// Names returns the human-readable names of the fields, for example "ports" and "TCP flags".
 func (f Fields) Names() []string {
 	var names []string
 	for i, name := range []string{"protocol", "ports", "TCP flags", "packet length"} {
@@ -33,5 +40,5 @@ func (f Fields) Names() []string {
 	return names
 }
 
-// String returns the names, separated by commas.
+// String returns the names of the fields, separated by commas.
 func (f Fields) String() string { return strings.Join(f.Names(), ", ") }

@@ -14,24 +14,29 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
-// file is a file of nfcapd, with the flows that it received from one moment until before another one.
+// flowFile describes one nfcapd file, which holds the flows received in [from, to).
 type file struct {
 	path     string
 	from, to time.Time
-	first    bool // nfcapd started somewhere within it
+	// afterStartup is true if no file directly precedes this one, so nfcapd may have started at any
+	// time within its period.
+	first bool
 }
 
-// fileName is how nfcapd names its files: after the minute, or the second, in which it began them.
+// fileNamePattern matches the names of nfcapd's files, which contain the file's start time to the
+// minute or second.
 var fileName = regexp.MustCompile(`^nfcapd\.(\d{12}(?:\d{2})?)$`)
 
-// usual is how long nfcapd writes one file unless it is told otherwise.
+// defaultRotation is nfcapd's default rotation interval.
 const usual = 5 * time.Minute
 
-// margin is how far the neighbours of a period's files are sought, which tell how long those are.
+// neighbourSearchRange is how far before and after a period listFiles looks for adjacent files,
+// which reveal the rotation interval.
 const margin = 2 * time.Hour
 
-// list returns the files of a period and their neighbours, oldest first. A directory may hold hundreds of thousands, so it is only walked
-// if trying nfcapd's usual names finds too few.
+// listFiles returns the files of a period and their neighbours, oldest first. A directory may hold
+// hundreds of thousands of files, so it first probes nfcapd's standard file names. If that finds
+// fewer than two files, it walks the directory and returns all files.
 func list(dir string, zone *time.Location, from, to time.Time) (out []file, err error) {
 	p := prober{dir: dir, zone: zone}
 	from = from.Truncate(time.Minute)
@@ -53,21 +58,23 @@ func list(dir string, zone *time.Location, from, to time.Time) (out []file, err 
 	return out, checkZone(out)
 }
 
-// prober looks up files by name.
+// fileFinder looks up nfcapd files by their expected names, without listing directories.
 type prober struct {
 	dir  string
 	zone *time.Location
 	hour string
-	dirs []string // that may have the files of hour
+	dirs []string // candidate directories for that hour
 }
 
-// find returns the file that begins at a minute, if there is one, in any of the layouts of nfcapd -S.
+// find returns the file that starts at minute t, if it exists in any of the directory layouts of
+// nfcapd -S.
 func (p *prober) find(t time.Time) []file {
 	const layout = "200601021504"
 	t = t.In(p.zone)
 	stamp := t.Format(layout)
 	if same, err := time.ParseInLocation(layout, stamp, p.zone); err != nil || !same.Equal(t) {
-		return nil // the hour that repeats when daylight saving time ends has one set of files
+		// The hour that repeats at the end of daylight saving time has only one set of files.
+		return nil
 	}
 	if hour := stamp[:len(stamp)-2]; hour != p.hour {
 		p.hour, p.dirs = hour, []string{p.dir}
@@ -88,7 +95,7 @@ func (p *prober) find(t time.Time) []file {
 	return nil
 }
 
-// walk finds all files in a directory and below.
+// walkFiles returns all nfcapd files in dir and its subdirectories.
 func walk(dir string, zone *time.Location) ([]file, error) {
 	var out []file
 	err := fs.WalkDir(os.DirFS(dir), ".", func(name string, d fs.DirEntry, err error) error {
@@ -112,12 +119,15 @@ func walk(dir string, zone *time.Location) ([]file, error) {
 	return out, nil
 }
 
-// setEnds sorts files, and derives the length of each from its neighbours.
+// sortAndSetEnds sorts the files by start time, and derives the end time of each from the distance
+// to its neighbours.
 func setEnds(out []file) {
 	slices.SortFunc(out, func(a, b file) int { return a.from.Compare(b.from) })
 	for i := range out {
 		length := time.Duration(0)
-		for _, other := range []int{i - 1, i + 1} { // after a pause of nfcapd the way to the other neighbour is longer
+		// Use the nearer neighbour, because a pause of nfcapd increases the distance to the other
+		// one.
+		for _, other := range []int{i - 1, i + 1} {
 			if other < 0 || other >= len(out) {
 				continue
 			}
@@ -132,7 +142,8 @@ func setEnds(out []file) {
 	}
 }
 
-// checkZone reports that files are named in another time zone, as far as that can be seen: nothing is written before it begins.
+// checkTimeZone returns an error if the newest file was modified before the start time in its name.
+// That indicates that nfcapd names its files in a different time zone.
 func checkZone(files []file) error {
 	if len(files) == 0 {
 		return nil
@@ -149,19 +160,22 @@ func checkZone(files []file) error {
 	return nil
 }
 
-// run is a file to read, and which share of its flows belongs to which step of the answer.
+// plannedRead describes a file that a query must read, and the share of its flows that belongs to
+// each time step of the result.
 type run struct {
 	dir string
 	file
 	shares []share
 }
 
+// stepShare is the fraction of a file's period that falls into one time step of a query.
 type share struct {
-	step time.Time // zero: the answer has no times
+	step time.Time // zero unless grouped by time
 	part float64
 }
 
-// plan says what is to be read for a question, and up to when there are flows.
+// planReads returns the files to read for q, and the time up to which they cover the queried
+// period.
 func plan(q flow.SumQuery, dirs map[string][]file) (runs []run, until time.Time) {
 	until = reach(dirs)
 	if until.After(q.To) {
@@ -179,7 +193,8 @@ func plan(q flow.SumQuery, dirs map[string][]file) (runs []run, until time.Time)
 	return runs, until
 }
 
-// reach is up to when all directories have flows, but for those of routers that have not reported for longer.
+// commonEndTime returns the time up to which all directories have flows. It ignores directories
+// that lag behind the newest by more than one file, since their routers have stopped reporting.
 func reach(dirs map[string][]file) time.Time {
 	var newest, all time.Time
 	for _, files := range dirs {
@@ -199,8 +214,9 @@ func reach(dirs map[string][]file) time.Time {
 	return all
 }
 
-// shares says which part of a file's flows counts, in which step. It is for flows without a usable time of receipt, which count
-// as spread evenly over the file's period.
+// stepShares returns the fraction of the file's period that falls into each time step of q, up to
+// until. The fractions apply to flows without a usable time of receipt, which are assumed to be
+// spread evenly over the file's period.
 func (f file) shares(q flow.SumQuery, until time.Time) []share {
 	var out []share
 	from, to := latest(f.from, q.From), earliest(f.to, until)

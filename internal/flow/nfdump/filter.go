@@ -9,17 +9,19 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
-// filter selects the records that are in one of some matches. Without matches it selects all.
+// filter selects the records that match at least one of a list of FlowSpec matches. If the list is
+// empty, it selects all records.
 type filter struct {
 	groups  []group
 	unknown []flow.Unknown
 }
 
+// matchGroup is the compiled form of a flow.Group: matches that differ only in one prefix.
 type group struct {
 	flow.Group
 	prefixes bart.Lite
-	flags    func(*record) bool // nil: any
-	portless bool               // non-first fragments only
+	flags    func(*record) bool // nil matches any flags
+	portless bool
 }
 
 func newFilter(where []flowspec.Match) *filter {
@@ -54,7 +56,8 @@ func (f *filter) miss(t flowspec.ComponentType) {
 	}
 }
 
-// flags returns a test for whether one packet of a record can have had the TCP flags that m selects.
+// tcpFlagsPredicate returns a function that reports whether a packet of a record could have had TCP
+// flags that m matches.
 func (f *filter) flags(m flowspec.Match) func(*record) bool {
 	named, values := m.TakesFlags()
 	if named > 0xff {

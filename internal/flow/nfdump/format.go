@@ -18,8 +18,10 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
-// The file layout of nfdump 1.7, as its headers nffileV2.h, nfxV3.h and exporter.h define it: a header, then blocks of records, in the byte
-// order of the host. A flow record consists of extensions. Records and extensions begin with their type and size.
+// These constants describe the file format of nfdump 1.7, as defined in its headers nffileV2.h,
+// nfxV3.h and exporter.h. A file consists of a header followed by blocks of records, in host byte
+// order. A flow record consists of extensions. Both records and extensions start with their type
+// and size.
 const (
 	magic, layout                                   = 0xa50c, 2
 	fileHeaderSize, blockHeaderSize, flowHeaderSize = 40, 12, 12
@@ -39,23 +41,27 @@ var (
 	errRecord    = errors.New("a record has an invalid size")
 )
 
-// record is a flow. nfcapd has multiplied its counts by the sampling rate.
+// record is a flow record from an nfcapd file. If scaled is true, nfcapd has multiplied its counts
+// by the sampling rate.
 type record struct {
-	flowspec.Packet // Length is the mean, TCPFlags the union
-	packets, bytes  uint64
-	first, last     int64 // Unix milliseconds, by the exporter's clock
-	received        int64 // by nfcapd's clock
-	input, output   uint32
-	sourceAS        uint32
-	exporter        uint16     // nfcapd's number for an observation domain
-	sender          netip.Addr // of the datagram; invalid if the file does not say
-	egress          bool
-	status          uint8  // forwardingStatus
-	scaled          bool   // nfcapd knew the sampling rate by then
-	rate            uint64 // set by Store.read; 0: unknown
+	// Packet holds the header fields. Its Length is the mean packet length, and its TCPFlags is the
+	// union of all packets' flags.
+	flowspec.Packet
+	packets, bytes uint64
+	first, last    int64 // Unix milliseconds, exporter's clock
+	received       int64 // Unix milliseconds, nfcapd's clock
+	input, output  uint32
+	sourceAS       uint32
+	exporter       uint16     // nfcapd's ID of an observation domain
+	sender         netip.Addr // datagram source; invalid if unknown
+	egress         bool
+	status         uint8 // forwardingStatus
+	// scaled is true if nfcapd knew the sampling rate when it wrote the record.
+	scaled bool
+	rate   uint64 // set by Store.readFile; 0 if unknown
 }
 
-// samples is the number of sampled packets.
+// samples returns the number of sampled packets behind the record, which is at least 1.
 func (r *record) samples() uint64 { return max(1, r.packets/max(1, r.rate)) }
 
 // decoder holds the buffers for reading one file at a time.
@@ -78,10 +84,12 @@ func u16(b []byte) uint16 { return binary.NativeEndian.Uint16(b) }
 func u32(b []byte) uint32 { return binary.NativeEndian.Uint32(b) }
 func u64(b []byte) uint64 { return binary.NativeEndian.Uint64(b) }
 
-// samplers has the largest sampling rate of each exporter. nfcapd may write it after the flows.
+// samplingRates maps nfcapd's exporter IDs to their largest sampling rate. nfcapd may write a rate
+// after the flows to which it applies.
 type samplers map[uint16]uint64
 
-// decode passes on the flows of a file. The record is reused.
+// decode calls each for every flow of an nfcapd file, and returns the sampling rates found in the
+// file. It reuses the record between calls.
 func (d *decoder) decode(from io.Reader, each func(*record)) (samplers, error) {
 	var head [fileHeaderSize]byte
 	_, err := io.ReadFull(from, head[:])
@@ -95,7 +103,8 @@ func (d *decoder) decode(from io.Reader, each func(*record)) (samplers, error) {
 	case u16(head[2:]) != layout || head[17] != 0:
 		return nil, errors.New("it is encrypted, or newer than nfdump 1.7")
 	}
-	compression, blocks := head[16], uint64(u32(head[36:]))+uint64(u16(head[18:])) // the appendix is read to notice truncation
+	// The blocks of the appendix are also read, so that a truncated file is detected.
+	compression, blocks := head[16], uint64(u32(head[36:]))+uint64(u16(head[18:]))
 	if blocks == 0 {
 		return nil, errors.New("nfcapd did not finish it")
 	}
@@ -112,7 +121,8 @@ func (d *decoder) decode(from io.Reader, each func(*record)) (samplers, error) {
 	return rates, nil
 }
 
-// block reads and decompresses the next block. One that holds no flows by its type is empty.
+// readBlock reads and decompresses the next block. It returns no data for a block whose type holds
+// no flows.
 func (d *decoder) block(from io.Reader, compression byte) ([]byte, error) {
 	var head [blockHeaderSize]byte
 	if _, err := io.ReadFull(from, head[:]); err != nil {
@@ -154,7 +164,8 @@ func (d *decoder) block(from io.Reader, compression byte) ([]byte, error) {
 	return d.plain()[:n], nil
 }
 
-// next splits off a record or an extension, with its header; nil: its size is invalid.
+// splitElement splits the first record or extension, including its header, off b. It returns nil if
+// the element's size is invalid.
 func next(b []byte) (element, rest []byte) {
 	if len(b) < 4 || u16(b[2:]) < 4 || int(u16(b[2:])) > len(b) {
 		return nil, nil
@@ -162,6 +173,8 @@ func next(b []byte) (element, rest []byte) {
 	return b[:u16(b[2:])], b[u16(b[2:]):]
 }
 
+// decodeRecords decodes the records of one block. It calls each for the IP flows, and stores the
+// rates of the sampler records in s.
 func (s samplers) records(b []byte, each func(*record)) error {
 	var r record
 	for len(b) > 0 {
@@ -188,7 +201,7 @@ func (s samplers) records(b []byte, each func(*record)) error {
 	return nil
 }
 
-// decode reads a flow record, and reports whether it is well-formed.
+// decode parses a flow record into r, and reports whether it is well-formed.
 func (r *record) decode(b []byte) bool {
 	if len(b) < flowHeaderSize {
 		return false

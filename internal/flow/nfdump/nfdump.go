@@ -1,6 +1,10 @@
-// Package nfdump queries the files of nfcapd and sfcapd 1.7. It decodes them itself: the output of the program nfdump differs between
-// releases, omits the sampling rate of some exporters, and would take a process for each router and step. That program only converts files
-// of version 1.6, and confirms the decoding in Check.
+// Package nfdump reads the flow files of nfcapd and sfcapd 1.7. Store implements flow.Store and
+// flow.Sampler for internal/node, and File streams a single file for internal/replay.
+//
+// The package decodes the files itself, because the output of the nfdump program differs between
+// releases, omits the sampling rate of some exporters, and would require a process for each router
+// and time step. It runs that program only to convert files of version 1.6, and to verify the
+// decoding in Store.Check.
 package nfdump
 
 import (
@@ -17,18 +21,23 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
-// Config is where the flows are.
+// Config specifies where nfcapd stores its files.
 type Config struct {
-	// Directories are those in which nfcapd writes: one for each router, whose name is that of the directory.
+	// Directories lists the directories to which nfcapd writes, one for each router. The base name
+	// of a directory is used as the router's name.
 	Directories []string
-	Zone        *time.Location // in which nfcapd names its files; nil: that of this machine
-	Program     string         // empty: nfdump in PATH
+	// Zone is the time zone of the times in nfcapd's file names. The default is the local time
+	// zone.
+	Zone *time.Location
+	// Program is the path of the nfdump program. The default is nfdump in PATH.
+	Program string
 }
 
-// maxReaders is how many files are decoded at once: mitigations need the CPU too.
+// maxReaders is the number of files that are decoded concurrently. It is low to leave CPU time for
+// mitigations.
 const maxReaders = 2
 
-// Store is a flow.Store and a flow.Sampler.
+// Store queries the files of nfcapd. It implements flow.Store and flow.Sampler.
 type Store struct {
 	cfg      Config
 	decoders chan *decoder
@@ -37,7 +46,7 @@ type Store struct {
 	indexes map[fileID]*index
 }
 
-// New makes a Store. Nothing is read yet.
+// New returns a Store for cfg. It does not read any files.
 func New(cfg Config) *Store {
 	cfg.Program, cfg.Zone = cmp.Or(cfg.Program, "nfdump"), cmp.Or(cfg.Zone, time.Local)
 	s := &Store{cfg: cfg, decoders: make(chan *decoder, maxReaders), indexes: make(map[fileID]*index)}
@@ -47,7 +56,8 @@ func New(cfg Config) *Store {
 	return s
 }
 
-// total sums up records, or parts of them.
+// trafficSum holds the totals of some records. They are fractional because a record may count only
+// partly in a time step.
 type total struct {
 	packets, bytes, samples float64
 	rate                    uint64
@@ -110,6 +120,7 @@ func (s *Store) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, erro
 	return out, nil
 }
 
+// dropSmallerHalf deletes the half of the entries with the fewest bytes.
 func dropSmallerHalf[K comparable](sums map[K]total) {
 	sizes := make([]float64, 0, len(sums))
 	for _, t := range sums {
@@ -124,7 +135,8 @@ func dropSmallerHalf[K comparable](sums map[K]total) {
 	}
 }
 
-// Sample implements flow.Sampler, by reservoir sampling. The files do not tell fragments.
+// Sample implements flow.Sampler by reservoir sampling. The records have no fragment information,
+// because the files lack it.
 func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, error) {
 	if err := q.Check(); err != nil {
 		return nil, err
@@ -140,7 +152,8 @@ func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, 
 		if i >= q.Limit {
 			return
 		}
-		// Where an exporter has several rates, the record's own may be lower than r.rate: the weight makes up for that.
+		// If an exporter has several rates, the record's own rate may be lower than r.rate. The
+		// weight compensates for that.
 		perSample := float64(r.packets) / float64(r.samples())
 		vantages[i], records[i] = at, flow.Record{
 			Time: when, Duration: time.Duration(max(0, r.last-r.first)) * time.Millisecond, Source: r.Src, Destination: r.Dst,

@@ -6,14 +6,15 @@ import (
 	"time"
 )
 
-// The statistics in a file's appendix (nffileV2.h, stat_record_t in nfdump.h) have the times of its first and last packet after
-// 15 counters.
+// The statistics record in a file's appendix (nffileV2.h, and stat_record_t in nfdump.h) holds the
+// times of the first and last packet, after 15 counters.
 const (
 	statRecord = 0x8002
 	statTimes  = 4 + 15*8
 )
 
-// Period returns bounds of the times of a file's flows without reading them. Known is false if the file does not say.
+// Period returns a lower and an upper bound for the times of a file's flows, without reading the
+// whole file. It returns false if the bounds cannot be determined.
 func Period(path string) (from, to time.Time, known bool) {
 	file, err := os.Open(path)
 	if err != nil {
@@ -24,7 +25,7 @@ func Period(path string) (from, to time.Time, known bool) {
 }
 
 func (d *decoder) period(file io.ReadSeeker) (from, to time.Time, known bool) {
-	// slack covers the time that a record waits in its exporter.
+	// slack allows for the time that a record waits in its exporter.
 	const slack = 5 * time.Minute
 	var head [fileHeaderSize]byte
 	_, err := io.ReadFull(file, head[:])
@@ -46,14 +47,16 @@ func (d *decoder) period(file io.ReadSeeker) (from, to time.Time, known bool) {
 	}
 	firstSeen := int64(u64(stat[statTimes:]))
 	lastSeen := int64(u64(stat[statTimes+8:]))
-	// Those times are by the exporter's clock, and flows may count by that or by nfcapd's.
+	// The statistics use the exporter's clock, but flows may be timed by either that clock or
+	// nfcapd's, so the bounds must cover both.
 	offset := first.received - first.last
 	from = time.UnixMilli(firstSeen + min(offset, 0)).Add(-slack)
 	to = time.UnixMilli(lastSeen + max(offset, 0)).Add(slack)
 	return from, to, firstSeen <= first.last && first.last <= lastSeen && from.Before(to)
 }
 
-// find returns the first record of a kind in the next block, or nil.
+// findInNextBlock reads the next block and returns its first record of the given type, or nil if
+// there is none.
 func (d *decoder) find(file io.Reader, compression byte, kind uint16) []byte {
 	b, err := d.block(file, compression)
 	for err == nil && len(b) > 0 {

@@ -11,7 +11,8 @@ import (
 	"time"
 )
 
-// Check decodes the newest file of each router. Where nfdump is installed, it must count the same number of flows.
+// Check decodes the newest file of each router. If the nfdump program is installed, Check also
+// verifies that it counts the same number of flows.
 func (s *Store) Check(ctx context.Context, now time.Time) error {
 	for _, dir := range s.cfg.Directories {
 		files, err := list(dir, s.cfg.Zone, now, now)
@@ -36,11 +37,13 @@ func (s *Store) Check(ctx context.Context, now time.Time) error {
 	return nil
 }
 
-// convert has nfdump rewrite a file of version 1.6 to a temporary one.
+// convertOldFile runs nfdump to convert a file of version 1.6 into a temporary file of version 1.7.
+// The caller must call remove to delete that file.
 func (s *Store) convert(ctx context.Context, path string) (converted string, remove func(), err error) {
 	dir, err := os.MkdirTemp("", "tidegate-nfdump-")
 	if err == nil {
-		converted, remove = filepath.Join(dir, "flows"), func() { _ = os.RemoveAll(dir) } // a temporary directory
+		// Cleanup is best effort.
+		converted, remove = filepath.Join(dir, "flows"), func() { _ = os.RemoveAll(dir) }
 		if _, err = s.run(ctx, "-r", path, "-w", converted); err == nil {
 			return converted, remove, nil
 		}

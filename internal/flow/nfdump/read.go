@@ -11,18 +11,22 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
-// maxIndexes bounds the cache of indexes.
+// maxIndexes is the maximum number of cached file indexes.
 const maxIndexes = 2000
 
+// fileID identifies one version of a file in the cache of indexes.
 type fileID struct {
 	path           string
 	size, modified int64
 }
 
-// index is what must be known of a whole file to interpret its records.
+// fileIndex holds the information from a first pass over a file that is needed to interpret its
+// records.
 type index struct {
-	rates   samplers
-	ingress map[input]bool // sampled on ingress; interface 0 stands for any
+	rates samplers
+	// ingress holds the interfaces that are sampled on ingress. Interface 0 is set if any interface
+	// of the address family is.
+	ingress map[input]bool
 }
 
 type input struct {
@@ -30,7 +34,9 @@ type input struct {
 	ipv6   bool
 }
 
-// read passes on the records of a file. An egress record is a copy if its input interface is sampled on ingress too.
+// readFile calls each for the records of a file, converting the file first if it has version 1.6.
+// The argument egressCopy is true for an egress record whose input interface is also sampled on
+// ingress, which makes the record a duplicate.
 func (s *Store) read(ctx context.Context, path string, each func(r *record, egressCopy bool)) error {
 	var d *decoder
 	select {
@@ -70,6 +76,7 @@ func (s *Store) read(ctx context.Context, path string, each func(r *record, egre
 	return fmt.Errorf("%w %q: %w", flow.ErrDamaged, path, err)
 }
 
+// loadIndex returns the index of a file from the cache, or builds it by decoding the file.
 func (s *Store) index(ctx context.Context, d *decoder, path string) (*index, error) {
 	info, err := os.Stat(path)
 	if err != nil {
@@ -106,7 +113,8 @@ func (s *Store) index(ctx context.Context, d *decoder, path string) (*index, err
 	return x, nil
 }
 
-// file decodes a file. Closing it stops that when ctx ends.
+// decodeFile opens and decodes the file at path. When ctx is done, it closes the file to interrupt
+// the decoding.
 func (d *decoder) file(ctx context.Context, path string, each func(*record)) (samplers, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -115,7 +123,7 @@ func (d *decoder) file(ctx context.Context, path string, each func(*record)) (sa
 	if err != nil {
 		return nil, err
 	}
-	closeFile := func() { _ = f.Close() } // only read
+	closeFile := func() { _ = f.Close() } // The file is only read.
 	defer closeFile()
 	defer context.AfterFunc(ctx, closeFile)()
 	return d.decode(f, each)

@@ -17,14 +17,18 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
-// scanned is what a scan found besides records.
+// scanResult holds the information that a scan returns in addition to the records.
 type scanned struct {
-	flow.SumResult                                // without rows
-	since          time.Time                      // the files cover the period from then on
-	copies         map[flow.ObservationPoint]bool // whose records the caller must leave out
+	flow.SumResult           // Rows is not set
+	since          time.Time // start of the period that is covered
+	// duplicatePoints holds the observation points whose records the caller must discard as
+	// duplicates.
+	copies map[flow.ObservationPoint]bool
 }
 
-// scan passes on the records that a question selects, each with its time and the part of it that counts.
+// scan calls each for the records that q selects, with their observation point, their time, and the
+// fraction of the record that counts at that time. A record without a usable time of receipt may be
+// passed once for each time step.
 func (s *Store) scan(ctx context.Context, q flow.SumQuery, each func(r *record, at flow.ObservationPoint, when time.Time, part float64)) (*scanned, error) {
 	dirs := make(map[string][]file)
 	for _, dir := range s.cfg.Directories {
@@ -44,7 +48,7 @@ func (s *Store) scan(ctx context.Context, q flow.SumQuery, each func(r *record, 
 		from := latest(q.From, run.from)
 		to := earliest(until, run.to)
 		finished := run.to.Before(time.Now())
-		start := to // of the time that the file covers
+		start := to // start of the period that the file covers
 		if !run.first {
 			start = from
 		}
@@ -103,14 +107,16 @@ func (s *Store) scan(ctx context.Context, q flow.SumQuery, each func(r *record, 
 	return out, nil
 }
 
-// receipt returns when nfcapd received a record; false if that is not in the file's period, as after a replay.
+// receiptTime returns the time at which nfcapd received a record, clamped to the file's period. It
+// returns false if the recorded time is outside that period, as after a replay.
 func (f file) receipt(r *record) (time.Time, bool) {
-	const rotation = 2 * time.Second // nfcapd closes a file a moment late
+	const rotation = 2 * time.Second // nfcapd rotates its files slightly late.
 	at := time.UnixMilli(r.received)
 	return earliest(latest(at, f.from), f.to.Add(-time.Millisecond)), at.After(f.from.Add(-rotation)) && at.Before(f.to.Add(rotation))
 }
 
-// startedBy returns the time between from and limit by which a record shows that nfcapd was running.
+// runningSince returns the time from which record r shows that nfcapd was running, clamped to the
+// range from from to limit. It returns from if the record has no usable time of receipt.
 func (f file) startedBy(r *record, from, limit time.Time) time.Time {
 	if when, timed := f.receipt(r); timed && f.to.Before(time.Now()) {
 		return latest(from, earliest(when, limit))
@@ -118,16 +124,19 @@ func (f file) startedBy(r *record, from, limit time.Time) time.Time {
 	return from
 }
 
-// maxTuples bounds the 5-tuples that are compared between routers.
+// maxTuples is the maximum number of 5-tuples that are compared between routers.
 const maxTuples = 50_000
 
-// paths records at which vantages the 5-tuples to some destinations were sampled.
+// tupleTracker records at which observation points the 5-tuples to some destinations were sampled,
+// in order to find points that see the same traffic.
 type paths struct {
 	scope  *filter
-	series *flow.Series // nil: routers are not compared
+	series *flow.Series // nil if routers are not compared
 	seed   maphash.Seed
-	zeros  int                   // a 5-tuple is kept if its hash ends in that many zero bits
-	tuples map[uint64][]sighting // by hash
+	// minTrailingZeros is the number of trailing zero bits that a 5-tuple's hash needs to be
+	// tracked. It grows to keep the number of tuples within maxTuples.
+	zeros  int
+	tuples map[uint64][]sighting // keyed by the 5-tuple's hash
 }
 
 type sighting struct {

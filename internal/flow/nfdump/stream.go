@@ -13,36 +13,46 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/decode"
 )
 
-// IsFile reports whether a file that begins with these bytes is one of nfdump.
+// IsFile reports whether head, the first bytes of a file, starts with nfdump's magic number.
 func IsFile(head []byte) bool { return len(head) >= 2 && u16(head) == magic }
 
-// File is one file of nfcapd or sfcapd, read from its first flow to its last.
+// File streams all flows of one nfcapd or sfcapd file.
 type File struct {
-	Start time.Time // of its earliest flow
-	Flows int       // that can be read
-	// Unsorted says that the flows are not in the order of time, as in a file that nfdump has merged.
+	Start time.Time // time of the earliest flow
+	Flows int       // number of readable flows
+	// Unsorted is true if the flows are not in chronological order, as in a file that nfdump has
+	// merged.
 	Unsorted bool
 
-	path      string
-	byFlowEnd bool // the times of receipt are missing, or are those of an import
+	path string
+	// byFlowEnd is true if flows are timed by their end, because the times of receipt are missing
+	// or are those of an import.
+	byFlowEnd bool
 	rates     samplers
-	// divisors divide all scaled packet counts of each exporter. They stand in for the rates that a truncated file has lost.
+	// divisors holds the greatest common divisor of each exporter's scaled packet counts. It
+	// replaces the sampling rates that are missing from a truncated file.
 	divisors map[exporterKey]uint64
 }
 
-// exporterKey tells exporters apart also in a merged file, where their numbers repeat.
+// exporterKey identifies an exporter even in a merged file, in which nfcapd's exporter IDs are not
+// unique.
 type exporterKey struct {
 	sender netip.Addr
 	number uint16
 }
 
-// Open surveys a file. If it is damaged, the error says so, and the File has the flows before the damage.
+// Open reads a file once to determine its start time, number of flows and sampling rates. If the
+// file is damaged, Open returns an error together with a File that covers the flows before the
+// damage.
 func Open(ctx context.Context, path string) (*File, error) {
-	// A live file has about as many distinct flow ends as it lasts in seconds, plus the exporters' timeouts.
+	// In a file that was recorded live, the number of distinct seconds in which flows end is about
+	// the file's duration plus the exporters' timeouts.
 	const (
-		importFactor = 4       // so many times more flow ends show an imported file
+		// importFactor is the multiple of that duration above which the file is considered
+		// imported.
+		importFactor = 4
 		timeouts     = 120     // seconds
-		maxEnds      = 100_000 // bounds the memory of the survey
+		maxEnds      = 100_000 // bounds the memory of ends
 		jitter       = 1000    // milliseconds
 	)
 	f := &File{path: path, divisors: map[exporterKey]uint64{}}
@@ -82,7 +92,8 @@ func gcd(a, b uint64) uint64 {
 	return gcd(b, a%b)
 }
 
-// decode passes on the records, if need be of a copy in the layout of version 1.7.
+// decode calls each for the file's records. It decodes a converted copy if the file has version
+// 1.6.
 func (f *File) decode(ctx context.Context, each func(*record)) (samplers, error) {
 	d := newDecoder()
 	rates, err := d.file(ctx, f.path, each)
@@ -100,7 +111,8 @@ func (f *File) decode(ctx context.Context, each func(*record)) (samplers, error)
 	return rates, err
 }
 
-// Stream passes on the flows that Open has counted, each with its time, until each returns false. The flow is reused.
+// Stream calls each for the flows that Open has counted, with the time of each flow, until each
+// returns false. It reuses the flow between calls.
 func (f *File) Stream(ctx context.Context, each func(time.Time, *decode.Stored) bool) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -122,11 +134,12 @@ func (f *File) Stream(ctx context.Context, each func(time.Time, *decode.Stored) 
 		}
 	})
 	if left == 0 {
-		return nil // Open has reported any damage behind them
+		return nil // Open has already reported any damage after these flows.
 	}
 	return err
 }
 
+// toFlow converts a record to a decode.Flow, undoing nfcapd's multiplication by the sampling rate.
 func (f *File) flow(r *record) decode.Flow {
 	status := flow.StatusOf(r.status)
 	out := decode.Flow{

@@ -11,33 +11,41 @@ import (
 )
 
 const (
-	// minInterval is the shortest time over which a rate is measured, since agents copy their counters only every second or so.
+	// minInterval is the shortest period over which a rate is measured, because agents update their
+	// counters only about once a second.
 	minInterval = 4 * time.Second
-	// preambleAndGap is what Ethernet adds to each frame and interface counters leave out, in bytes.
+	// preambleAndGap is the size in bytes of the Ethernet preamble and inter-frame gap, which
+	// interface counters do not include.
 	preambleAndGap = 20
-	// shortestPacket is an IPv4 header. More packets than the octets allow mean that a counter was reset.
+	// shortestPacket is the size of an IPv4 header. A lower mean packet size indicates that a
+	// counter was reset.
 	shortestPacket = 20
-	// maxUtilization is the load, in multiples of the speed, beyond which late counters are no explanation.
+	// maxUtilization is the highest plausible load, as a multiple of the interface speed. Delayed
+	// counter updates cannot explain a higher load.
 	maxUtilization = 1.5
-	// maxClockError is by how much the agent's uptime and the times of receipt may differ before the uptime is distrusted.
+	// maxClockError is the largest difference between an interval measured by the agent's uptime
+	// and by the times of receipt at which the uptime is still trusted.
 	maxClockError = 10 * time.Second
 )
 
-// port is an interface whose counter samples are wanted.
+// port holds the last counter sample and the measured load of one monitored interface.
 type port struct {
 	key
 	customers []string
 
-	last     decode.Counters // from which the next rate is measured
-	received time.Time       // of last
-	load     *pb.PortLoad    // of the last usable interval
-	measured time.Time       // when that ended
+	last     decode.Counters // sample that starts the next interval
+	received time.Time       // time of receipt of last
+	load     *pb.PortLoad    // load in the last usable interval
+	measured time.Time       // end of that interval
 }
 
+// addSample updates the port's load from a counter sample received at the given time. It ignores
+// duplicates and samples that follow the previous one by less than minInterval.
 func (p *port) add(at time.Time, c decode.Counters) {
 	interval := at.Sub(p.received)
 	current := interval <= MaxAge
-	// The agent's clock is free of delays on the way. Unsigned subtraction is right across a wrap.
+	// The agent's uptime is preferred because network delays do not affect it. Unsigned subtraction
+	// handles a wraparound.
 	if byAgent := time.Duration(c.Uptime-p.last.Uptime) * time.Millisecond; byAgent > 0 && (byAgent-interval).Abs() <= maxClockError {
 		interval = byAgent
 	}
@@ -53,7 +61,8 @@ func (p *port) add(at time.Time, c decode.Counters) {
 	p.received = at
 }
 
-// rates returns the traffic between two samples, or nil if the counters were reset in between or are not plausible.
+// loadBetween returns the load between two counter samples. It returns nil if the counters were
+// reset in between or are implausible.
 func rates(before, after decode.Counters, interval time.Duration) *pb.PortLoad {
 	octets := float64(after.Octets - before.Octets)
 	packets := float64(after.Packets - before.Packets)
@@ -80,7 +89,8 @@ func rates(before, after decode.Counters, interval time.Duration) *pb.PortLoad {
 	return load
 }
 
-// problem says why the port has no reading, in words that stand between its agent and its name. It is empty if there is one.
+// problem returns the reason why the port has no current reading, or "" if it has one. The text is
+// a phrase to be placed between the agent's address and the interface name.
 func (p *port) problem(now time.Time) string {
 	switch {
 	case now.Sub(p.measured) <= MaxAge:

@@ -1,6 +1,9 @@
-// Package ports measures customers' lines in a collector. It turns the sFlow counter samples of the ports that the inventory names
-// into rates, and hands them to the detector, as well as those that nodes poll by SNMP. It keeps nothing of other interfaces.
-// `tidegate flows --detect` and internal/replay use it; internal/monitor/collectorhealth judges the readings on the nodes.
+// Package ports measures the load on customers' lines in a collector. A Meter converts the sFlow
+// counter samples of the ports in the inventory into rates, and ignores all other interfaces. It
+// passes these readings, and those that nodes poll by SNMP, to the detector through a Sink.
+//
+// `tidegate flows --detect` and internal/replay run a Meter. On the nodes,
+// internal/monitor/collectorhealth and internal/incident/analyzer evaluate the readings.
 package ports
 
 import (
@@ -19,32 +22,36 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// MaxAge is how long a reading counts.
+// MaxAge is the age up to which a reading is valid.
 const MaxAge = congestion.MaxAge
 
-// Sink takes the reading of a customer's line for an interval that ended at a time. The intervals of a customer do not overlap.
+// Sink receives the reading of a customer's line for an interval that ended at the given time. The
+// intervals of one customer do not overlap.
 type Sink func(customer string, at time.Time, reading congestion.Reading)
 
-// key names an interface as a document does: by its name or its ifIndex.
+// portKey identifies an interface as documents do: by its agent, and by its name or ifIndex.
 type key struct {
 	agent netip.Addr
 	name  string
 }
 
-// Meter follows the ports of all customers. It is safe for concurrent use.
+// Meter tracks the load on the ports of all customers. It is safe for concurrent use.
 type Meter struct {
 	sink Sink
 
-	mu        sync.Mutex // guards the fields below
-	ports     map[key]*port
-	lines     map[string][]*port   // by customer
-	delivered map[string]time.Time // when the sink last got a customer's reading; it has every customer
+	mu    sync.Mutex // guards the fields below
+	ports map[key]*port
+	lines map[string][]*port // ports by customer
+	// lastDelivered holds the end time of each customer's last reading that was passed to the sink.
+	// It has an entry for every customer in the inventory.
+	delivered map[string]time.Time
 }
 
-// New returns a meter that knows no ports.
+// New returns a Meter with an empty inventory that passes its readings to sink.
 func New(sink Sink) *Meter { return &Meter{sink: sink} }
 
-// SetInventory replaces the ports. Those that stay keep their counters.
+// SetInventory replaces the set of monitored ports. Ports that remain in the inventory keep their
+// counters.
 func (m *Meter) SetInventory(inventory *pb.ListTargetsResponse) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -55,7 +62,7 @@ func (m *Meter) SetInventory(inventory *pb.ListTargetsResponse) {
 		customer := target.GetCustomer()
 		delivered[customer] = m.delivered[customer]
 		for _, named := range target.GetPorts() {
-			agent, _ := netip.ParseAddr(named.GetSflow()) // the node has checked it
+			agent, _ := netip.ParseAddr(named.GetSflow()) // The node has validated the address.
 			k := key{agent, named.GetInterface()}
 			if ports[k] == nil {
 				ports[k] = cmp.Or(m.ports[k], &port{key: k})
@@ -69,7 +76,8 @@ func (m *Meter) SetInventory(inventory *pb.ListTargetsResponse) {
 	m.delivered = delivered
 }
 
-// Add takes a counter sample. The sink gets a customer's reading when each of its ports has a new one.
+// Add processes an sFlow counter sample. It passes a customer's reading to the sink once each of
+// the customer's ports has a new measurement.
 func (m *Meter) Add(at time.Time, c decode.Counters) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -88,7 +96,8 @@ func (m *Meter) Add(at time.Time, c decode.Counters) {
 	}
 }
 
-// AddPolled takes a node's readings, which are moving averages.
+// AddPolled passes the loads that a node has polled, keyed by customer, to the sink. The loads are
+// moving averages, so it skips a load whose interval overlaps the previously delivered one.
 func (m *Meter) AddPolled(now time.Time, loads map[string]*pb.PortLoad) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -105,7 +114,7 @@ func (m *Meter) deliver(customer string, at time.Time, load *pb.PortLoad) {
 	m.sink(customer, at, Reading(load))
 }
 
-// Reading converts the sum of a customer's ports.
+// Reading converts the combined load of a customer's ports to a congestion.Reading.
 func Reading(load *pb.PortLoad) congestion.Reading {
 	return congestion.Reading{
 		Speed:    load.GetSpeedBitsPerSecond(),
@@ -116,7 +125,8 @@ func Reading(load *pb.PortLoad) congestion.Reading {
 	}
 }
 
-// Load returns the sum of a customer's sFlow ports, or why there is none. Both are empty if it has no such ports.
+// Load returns the combined load of a customer's sFlow ports, or else the reason why it is
+// unavailable. Both results are empty if the customer has no such ports.
 func (m *Meter) Load(customer string, now time.Time) (load *pb.PortLoad, problem string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -130,7 +140,8 @@ func (m *Meter) load(customer string, now time.Time) (load *pb.PortLoad, problem
 			return nil, fmt.Sprintf("%s %s interface %.64q", p.agent, problem, p.name)
 		}
 		same := func(other *port) bool { return other.agent == p.agent && other.last.Index == p.last.Index }
-		if !slices.ContainsFunc(m.lines[customer][:i], same) { // listed by name and by ifIndex
+		// A port may be listed both by name and by ifIndex, and must count only once.
+		if !slices.ContainsFunc(m.lines[customer][:i], same) {
 			p.load.Age = durationpb.New(max(now.Sub(p.measured), 0))
 			loads = append(loads, p.load)
 		}
@@ -138,8 +149,9 @@ func (m *Meter) load(customer string, now time.Time) (load *pb.PortLoad, problem
 	return Sum(loads), ""
 }
 
-// Sum adds up the readings of single ports, and sets the share of discards. It returns nil for none.
-// Speed and discards are unknown if they are unknown for a port that is up.
+// Sum combines the loads of individual ports, and computes the share of discarded packets. It
+// returns nil if loads is empty. The combined speed or discard rate is unknown if it is unknown for
+// any port that is up.
 func Sum(loads []*pb.PortLoad) *pb.PortLoad {
 	if len(loads) == 0 {
 		return nil

@@ -1,4 +1,6 @@
-// Package topdst counts flows by destination in fixed memory, for those who thin the busiest destinations under load.
+// Package topdst counts flows by destination in a fixed amount of memory. The collector and the
+// detector (internal/detect) use Counts to downsample the flows to the busiest destinations under
+// load.
 package topdst
 
 import (
@@ -7,32 +9,38 @@ import (
 )
 
 const (
-	// setBits sizes the table for 4,096 destinations, in 32 KiB, so that it stays in the processor's cache.
+	// setBits is the base-2 logarithm of the number of sets. The table holds 4,096 destinations in
+	// 32 KiB, so that it stays in the CPU cache.
 	setBits = 10
-	// ways is how many destinations share a set. The one with the fewest flows makes room for another.
+	// ways is the number of destinations in one set. A new destination evicts the one with the
+	// fewest flows.
 	ways = 4
-	// golden is the multiplier of Fibonacci hashing.
+	// fibonacciMultiplier is the multiplier for Fibonacci hashing: 2^64 divided by the golden
+	// ratio.
 	golden = 0x9e3779b97f4a7c15
 )
 
 type slot struct{ tag, count uint32 }
 
-// Counts may forget a quiet destination, but does not add its flows to those of another: a flood does not make a bystander look busy.
-// The zero value is empty.
+// Counts is a set-associative table of flow counts by destination. It may forget a quiet
+// destination, but does not add that destination's flows to another's count, so a flood does not
+// make an unrelated destination look busy. The zero value is an empty table.
 type Counts struct{ sets [1 << setBits][ways]slot }
 
-// Add counts a flow, and returns how many its destination has had.
+// Add counts one flow to destination, and returns the destination's new count.
 func (c *Counts) Add(destination *[16]byte) uint32 {
 	hash := binary.BigEndian.Uint64(destination[:8]) * golden
 	return c.AddID(hash ^ hash>>32 ^ binary.BigEndian.Uint64(destination[8:]))
 }
 
-// AddID is Add for a destination that has a number.
+// AddID is like Add, but identifies the destination by a number.
 func (c *Counts) AddID(id uint64) uint32 {
 	hash := id * golden
 	tag := uint32(hash ^ hash>>32)
 	set := &c.sets[hash>>(64-setBits)]
-	least := uint64(math.MaxUint64) // a count with its index, since a branch here would mostly be mispredicted
+	// least packs the lowest count with its index, because a branch in the loop would often be
+	// mispredicted.
+	least := uint64(math.MaxUint64)
 	for i := range set {
 		s := &set[i]
 		if s.tag == tag {
@@ -45,5 +53,5 @@ func (c *Counts) AddID(id uint64) uint32 {
 	return 1
 }
 
-// Reset forgets all flows.
+// Reset clears all counts.
 func (c *Counts) Reset() { clear(c.sets[:]) }
