@@ -24,13 +24,13 @@ func MarkUnknown(records []Record, origins []Origin) {
 		if exporters[origin.Exporter] == nil {
 			exporters[origin.Exporter] = &missingfields.Learner{}
 		}
-		reported := records[i].reported()
+		reported := records[i].asLearnerRecord()
 		links[origin].Learn(&reported)
 		exporters[origin.Exporter].Learn(&reported)
 	}
 	for i, origin := range origins {
 		r := &records[i]
-		marked := r.reported()
+		marked := r.asLearnerRecord()
 		links[origin].Mark(&marked, exporters[origin.Exporter])
 		r.Bytes = marked.Bytes
 		r.Unknown = marked.Unknown
@@ -38,7 +38,7 @@ func MarkUnknown(records []Record, origins []Origin) {
 	}
 }
 
-func (r *Record) reported() missingfields.Record {
+func (r *Record) asLearnerRecord() missingfields.Record {
 	return missingfields.Record{
 		Source: r.Source, Protocol: r.Protocol, TCPFlags: r.TCPFlags, SourcePort: r.SourcePort, DestinationPort: r.DestinationPort,
 		Packets: r.Packets, Bytes: r.Bytes, Unknown: r.Unknown,

@@ -18,7 +18,7 @@ func PlaceOf(router, iface string) Place {
 	// On Junos, unit 0 is equivalent to the port itself.
 	iface = strings.TrimSuffix(strings.ToLower(iface), ".0")
 	if number := strings.IndexAny(iface, "0123456789"); number > 2 {
-		iface = abbreviate(iface[:number]) + iface[number:]
+		iface = abbreviateInterfaceType(iface[:number]) + iface[number:]
 	}
 	return Place{Router: strings.ToLower(router), Interface: iface}
 }
@@ -26,7 +26,7 @@ func PlaceOf(router, iface string) Place {
 // abbreviateInterfaceType returns the two-letter abbreviation of a vendor's interface type, or of a
 // prefix of such a type. It does not shorten other names, so that transit0 and trunk0 stay
 // distinct.
-func abbreviate(kind string) string {
+func abbreviateInterfaceType(kind string) string {
 	for _, t := range [...]struct{ long, short string }{
 		{"ethernet", "et"},
 		{"fastethernet", "fa"},

@@ -68,8 +68,8 @@ type Group struct {
 // Groups combines matches by destination or by source prefix, whichever yields fewer groups. A flow
 // matches one of the groups if and only if it matches one of the matches.
 func Groups(where []flowspec.Match) []Group {
-	byDestination := groups(where, flowspec.DestinationPrefix, flowspec.SourcePrefix)
-	bySource := groups(where, flowspec.SourcePrefix, flowspec.DestinationPrefix)
+	byDestination := groupByPrefix(where, flowspec.DestinationPrefix, flowspec.SourcePrefix)
+	bySource := groupByPrefix(where, flowspec.SourcePrefix, flowspec.DestinationPrefix)
 	if len(bySource) < len(byDestination) {
 		return bySource
 	}
@@ -79,7 +79,7 @@ func Groups(where []flowspec.Match) []Group {
 // groupByPrefix groups the matches that are equal after one prefix is removed from each. It removes
 // the prefix of type first, or else the prefix of type second. Prefixes with an offset are not
 // removed.
-func groups(where []flowspec.Match, first, second flowspec.ComponentType) []Group {
+func groupByPrefix(where []flowspec.Match, first, second flowspec.ComponentType) []Group {
 	type key struct {
 		of   flowspec.ComponentType
 		rest flowspec.Key
@@ -90,7 +90,7 @@ func groups(where []flowspec.Match, first, second flowspec.ComponentType) []Grou
 		g := Group{Rest: m}
 		for _, of := range [...]flowspec.ComponentType{first, second} {
 			if c, ok := m.Component(of); ok && c.Offset == 0 {
-				g = Group{Of: of, Prefixes: []netip.Prefix{c.Prefix}, Rest: without(m, of)}
+				g = Group{Of: of, Prefixes: []netip.Prefix{c.Prefix}, Rest: withoutComponent(m, of)}
 				break
 			}
 		}
@@ -108,7 +108,7 @@ func groups(where []flowspec.Match, first, second flowspec.ComponentType) []Grou
 	return out
 }
 
-func without(m flowspec.Match, t flowspec.ComponentType) flowspec.Match {
+func withoutComponent(m flowspec.Match, t flowspec.ComponentType) flowspec.Match {
 	m.Components = slices.DeleteFunc(slices.Clone(m.Components), func(c flowspec.Component) bool { return c.Type == t })
 	return m
 }

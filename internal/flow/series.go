@@ -31,11 +31,11 @@ func NewSeries() *Series {
 // Add counts 5-tuples that were sampled at least twice at the point at, and were also seen at the
 // point other. The caller must also add each such 5-tuple with other equal to at, which yields the
 // total for that point.
-func (s *Series) Add(at, also ObservationPoint, tuples uint64) {
-	if at == also {
+func (s *Series) Add(at, other ObservationPoint, tuples uint64) {
+	if at == other {
 		s.recurring[at] += tuples
-	} else if at.Exporter != also.Exporter {
-		s.shared[[2]ObservationPoint{at, also}] += tuples
+	} else if at.Exporter != other.Exporter {
+		s.shared[[2]ObservationPoint{at, other}] += tuples
 	}
 }
 

@@ -24,10 +24,10 @@ var ErrFormat = errors.New("this is no capture in pcap or pcapng format")
 const (
 	// maxPacketSize is the maximum packet size in a pcap file. It exceeds the size that tcpdump
 	// writes.
-	maxPacket = 1 << 20
+	maxPacketSize = 1 << 20
 	// maxReadPerPacket limits the bytes read for one packet, including the metadata before it.
 	// Without a limit, pcapgo would buffer as much as a corrupt length field specifies.
-	maxRead = 64 << 20
+	maxReadPerPacket = 64 << 20
 )
 
 // Record is one captured packet.
@@ -49,7 +49,7 @@ type Reader struct {
 
 // NewReader reads the file header from r, and returns a Reader for the packets that follow.
 func NewReader(r io.Reader) (*Reader, error) {
-	c := &Reader{input: io.LimitedReader{R: r, N: maxRead}}
+	c := &Reader{input: io.LimitedReader{R: r, N: maxReadPerPacket}}
 	buffered := bufio.NewReaderSize(&c.input, 1<<16)
 	magic, err := buffered.Peek(4)
 	switch {
@@ -61,7 +61,7 @@ func NewReader(r io.Reader) (*Reader, error) {
 	default:
 		var classic *pcapgo.Reader
 		if classic, err = pcapgo.NewReader(buffered); err == nil {
-			classic.SetSnaplen(maxPacket)
+			classic.SetSnaplen(maxPacketSize)
 			c.packets, c.link = classic, classic.LinkType()
 		}
 	}
@@ -79,11 +79,11 @@ func isEOF(err error) bool { return errors.Is(err, io.EOF) || errors.Is(err, io.
 // Next returns the next packet. It returns io.EOF at the end of the capture, and
 // io.ErrUnexpectedEOF if the file is truncated.
 func (c *Reader) Next() (Record, error) {
-	c.input.N = maxRead
+	c.input.N = maxReadPerPacket
 	data, info, err := c.packets.ZeroCopyReadPacketData()
 	switch {
 	case c.input.N == 0:
-		return Record{}, fmt.Errorf("%w: a block is larger than %d MiB", ErrFormat, maxRead>>20)
+		return Record{}, fmt.Errorf("%w: a block is larger than %d MiB", ErrFormat, maxReadPerPacket>>20)
 	case isEOF(err) && info.CaptureLength > 0:
 		return Record{}, io.ErrUnexpectedEOF
 	case isEOF(err):

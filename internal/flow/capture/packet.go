@@ -46,7 +46,7 @@ func Known(link uint32) bool {
 
 // Packet returns the header fields on which a router matches, and how much of them was captured.
 func (r *Record) Packet() (flowspec.Packet, Seen) {
-	p, seen := r.packet()
+	p, seen := r.parseHeaders()
 	// If the packet was this short on the wire, a router sees no more of it than the capture does.
 	if seen == CutOff && uint64(len(r.Data)) >= uint64(r.Length) {
 		seen = Whole
@@ -54,17 +54,17 @@ func (r *Record) Packet() (flowspec.Packet, Seen) {
 	return p, seen
 }
 
-func (r *Record) packet() (flowspec.Packet, Seen) {
+func (r *Record) parseHeaders() (flowspec.Packet, Seen) {
 	b := r.Network()
 	if len(b) == 0 {
 		return flowspec.Packet{}, NotIP
 	}
-	rest := r.Length - uint32(len(r.Data)-len(b))
+	wireLength := r.Length - uint32(len(r.Data)-len(b))
 	switch b[0] >> 4 {
 	case 4:
-		return readIPv4(b, rest)
+		return readIPv4(b, wireLength)
 	case 6:
-		return readIPv6(b, rest)
+		return readIPv6(b, wireLength)
 	}
 	return flowspec.Packet{}, NotIP
 }
@@ -74,38 +74,38 @@ func (r *Record) packet() (flowspec.Packet, Seen) {
 // other than IP.
 func (r *Record) Network() []byte {
 	b := r.Data
-	kind, skip := 0, 0
+	typeOffset, headerLength := 0, 0
 	switch r.Link {
 	case LinkRaw, linkRawBSD, linkRawOpenBSD, linkIPv4, linkIPv6:
 		return b
 	case LinkMPLS:
-		return afterLabels(b)
+		return skipMPLSLabels(b)
 	case linkNull, linkLoop:
 		return b[min(4, len(b)):]
 	case LinkEthernet:
-		kind, skip = 12, 14
+		typeOffset, headerLength = 12, 14
 	case linkCooked:
-		kind, skip = 14, 16
+		typeOffset, headerLength = 14, 16
 	case linkCooked2:
-		kind, skip = 0, 20
+		typeOffset, headerLength = 0, 20
 	default:
 		return nil
 	}
-	if len(b) < skip {
+	if len(b) < headerLength {
 		return nil
 	}
-	kindOf := binary.BigEndian.Uint16(b[kind:])
-	for b = b[skip:]; ; b = b[4:] {
-		switch kindOf {
+	etherType := binary.BigEndian.Uint16(b[typeOffset:])
+	for b = b[headerLength:]; ; b = b[4:] {
+		switch etherType {
 		case 0x0800, 0x86dd:
 			return b
 		case 0x8100, 0x88a8, 0x9100: // a VLAN tag
 			if len(b) < 4 {
 				return nil
 			}
-			kindOf = binary.BigEndian.Uint16(b[2:])
+			etherType = binary.BigEndian.Uint16(b[2:])
 		case 0x8847, 0x8848: // MPLS labels
-			return afterLabels(b)
+			return skipMPLSLabels(b)
 		default:
 			return nil
 		}
@@ -113,7 +113,7 @@ func (r *Record) Network() []byte {
 }
 
 // skipMPLSLabels returns the data after an MPLS label stack, or nil if the stack is truncated.
-func afterLabels(b []byte) []byte {
+func skipMPLSLabels(b []byte) []byte {
 	for len(b) >= 4 {
 		bottom := b[2]&1 == 1
 		if b = b[4:]; bottom {
@@ -150,7 +150,7 @@ func Unknown(p *flowspec.Packet) missingfields.Fields {
 
 // readIPv4 parses an IPv4 packet. It uses wireLength as the packet length if the header's length
 // is 0.
-func readIPv4(b []byte, rest uint32) (p flowspec.Packet, seen Seen) {
+func readIPv4(b []byte, wireLength uint32) (p flowspec.Packet, seen Seen) {
 	if len(b) < 20 {
 		return p, NotIP
 	}
@@ -160,7 +160,7 @@ func readIPv4(b []byte, rest uint32) (p flowspec.Packet, seen Seen) {
 		Length: uint32(binary.BigEndian.Uint16(b[2:])), Fragment: flowspec.FragmentBits(flags&0x4000 != 0, flags&0x2000 != 0, flags&0x1fff),
 	}
 	if p.Length == 0 { // TCP segmentation offload
-		p.Length = rest
+		p.Length = wireLength
 	}
 	if flags&0x1fff != 0 {
 		return p, Whole
@@ -169,13 +169,13 @@ func readIPv4(b []byte, rest uint32) (p flowspec.Packet, seen Seen) {
 	if head < 20 || head > len(b) {
 		return p, CutOff
 	}
-	seen = transport(&p, b[head:])
+	seen = readTransportHeader(&p, b[head:])
 	return p, seen
 }
 
 // readIPv6 parses an IPv6 packet, skipping its extension headers. It uses wireLength as the packet
 // length if the header's payload length is 0.
-func readIPv6(b []byte, rest uint32) (p flowspec.Packet, seen Seen) {
+func readIPv6(b []byte, wireLength uint32) (p flowspec.Packet, seen Seen) {
 	if len(b) < 40 {
 		return p, NotIP
 	}
@@ -185,17 +185,17 @@ func readIPv6(b []byte, rest uint32) (p flowspec.Packet, seen Seen) {
 		FlowLabel: first & 0xfffff, Length: uint32(binary.BigEndian.Uint16(b[4:])) + 40,
 	}
 	if p.Length == 40 { // jumbogram or segmentation offload
-		p.Length = rest
+		p.Length = wireLength
 	}
 	next := b[6]
 	for b = b[40:]; ; {
-		length, is := extension(next, b)
-		if !is {
+		length, isExtension := extensionHeaderLength(next, b)
+		if !isExtension {
 			p.Protocol = next
-			seen = transport(&p, b)
+			seen = readTransportHeader(&p, b)
 			return p, seen
 		}
-		if next == fragment && len(b) >= length {
+		if next == ipv6FragmentHeader && len(b) >= length {
 			field := binary.BigEndian.Uint16(b[2:])
 			if p.Fragment = flowspec.FragmentBits(false, field&1 != 0, field>>3); field>>3 != 0 {
 				p.Protocol = b[0]
@@ -213,12 +213,12 @@ func readIPv6(b []byte, rest uint32) (p flowspec.Packet, seen Seen) {
 }
 
 // ipv6FragmentHeader is the protocol number of the IPv6 Fragment extension header.
-const fragment = 44
+const ipv6FragmentHeader = 44
 
 // extensionHeaderLength returns the length in octets of the IPv6 extension header at the start of b
 // (RFC 8200 section 4), or 0 if b is too short to contain the length. It returns false if next is
 // not the number of an extension header.
-func extension(next uint8, b []byte) (length int, is bool) {
+func extensionHeaderLength(next uint8, b []byte) (length int, isExtension bool) {
 	switch next {
 	case 0, 43, 60, 135, 139, 140: // options, routing, mobility, host identity, shim
 		if len(b) >= 2 {
@@ -228,7 +228,7 @@ func extension(next uint8, b []byte) (length int, is bool) {
 		if len(b) >= 2 {
 			length = 8 + 4*int(b[1])
 		}
-	case fragment:
+	case ipv6FragmentHeader:
 		length = 8
 	default:
 		return 0, false
@@ -238,7 +238,7 @@ func extension(next uint8, b []byte) (length int, is bool) {
 
 // readTransportHeader sets the ports, TCP flags, and ICMP type and code of p from the transport
 // header in b. It returns CutOff if b is too short.
-func transport(p *flowspec.Packet, b []byte) Seen {
+func readTransportHeader(p *flowspec.Packet, b []byte) Seen {
 	switch p.Protocol {
 	case 1, 58:
 		if len(b) < 2 {

@@ -21,16 +21,16 @@ func Scan(r io.Reader, visit func(time.Time, *flowspec.Packet, Seen) error) (not
 	var seen Seen
 	var link uint32
 	packets := 0
-	timeless := 0
-	unread := 0
+	withoutTime := 0
+	unsupported := 0
 	record, err := file.Next()
 	for ; err == nil; record, err = file.Next() {
 		packets++
 		switch p, seen = record.Packet(); {
 		case record.Time.IsZero():
-			timeless++
+			withoutTime++
 		case !Known(record.Link):
-			link, unread = record.Link, unread+1
+			link, unsupported = record.Link, unsupported+1
 		case seen != NotIP:
 			if err := visit(record.Time, &p, seen); err != nil {
 				return nil, err
@@ -46,11 +46,11 @@ func Scan(r io.Reader, visit func(time.Time, *flowspec.Packet, Seen) error) (not
 	default:
 		notes = append(notes, fmt.Sprintf("the capture is damaged after %d packets: only these count", packets))
 	}
-	if timeless > 0 {
-		notes = append(notes, fmt.Sprintf("%d packets without a time were left out", timeless))
+	if withoutTime > 0 {
+		notes = append(notes, fmt.Sprintf("%d packets without a time were left out", withoutTime))
 	}
-	if unread > 0 {
-		notes = append(notes, fmt.Sprintf("%d packets of the unsupported link type %d were left out: capture Ethernet or raw IP", unread, link))
+	if unsupported > 0 {
+		notes = append(notes, fmt.Sprintf("%d packets of the unsupported link type %d were left out: capture Ethernet or raw IP", unsupported, link))
 	}
 	return notes, nil
 }
@@ -62,29 +62,29 @@ var ErrNoDuration = errors.New("all packets have the same timestamp, so their ra
 // Span measures the period that a sequence of packets covers.
 type Span struct {
 	first, last, previous time.Time
-	ticks                 int // number of distinct timestamps
+	timestamps            int // number of distinct timestamps
 }
 
 // Add extends the span by a packet's timestamp.
 func (s *Span) Add(at time.Time) {
 	if !at.Equal(s.previous) {
-		s.Merge(Span{first: at, last: at, ticks: 1})
+		s.Merge(Span{first: at, last: at, timestamps: 1})
 		s.previous = at
 	}
 }
 
 // Merge extends the span by the packets of o, which must not be empty.
 func (s *Span) Merge(o Span) {
-	if s.ticks == 0 || o.first.Before(s.first) {
+	if s.timestamps == 0 || o.first.Before(s.first) {
 		s.first = o.first
 	}
-	if s.ticks == 0 || o.last.After(s.last) {
+	if s.timestamps == 0 || o.last.After(s.last) {
 		s.last = o.last
 	}
-	s.ticks += o.ticks
+	s.timestamps += o.timestamps
 }
 
 // Period returns the period from the first timestamp until one mean packet gap after the last.
 func (s *Span) Period() (from, to time.Time) {
-	return s.first, s.last.Add(s.last.Sub(s.first) / time.Duration(max(s.ticks-1, 1)))
+	return s.first, s.last.Add(s.last.Sub(s.first) / time.Duration(max(s.timestamps-1, 1)))
 }

@@ -15,17 +15,17 @@ import (
 )
 
 // errUnexpectedColumns is returned if the rows of a response do not have the queried columns.
-var errAnswer = errors.New("the answer has unexpected columns")
+var errUnexpectedColumns = errors.New("the answer has unexpected columns")
 
 // maxResponseSize is the maximum number of octets read from a response. It exceeds the size of
 // flow.MaxRows rows.
-const maxAnswer = 256 << 20
+const maxResponseSize = 256 << 20
 
 // serverException is the error text that ClickHouse sends if a query fails after the response has
 // begun.
-type failure string
+type serverException string
 
-func (f failure) Error() string { return string(f) }
+func (f serverException) Error() string { return string(f) }
 
 // cell holds one value of a result row as text. ClickHouse encodes large numbers as JSON strings or
 // as JSON numbers, depending on its version and settings.
@@ -45,7 +45,7 @@ func (c *cell) UnmarshalJSON(b []byte) error {
 
 // runQuery sends a query to ClickHouse and calls row for each row of the result. If it returns an
 // error, the caller must discard the rows that it has received.
-func (s *Store) ask(ctx context.Context, query string, row func([]cell) error) error {
+func (s *Store) runQuery(ctx context.Context, query string, row func([]cell) error) error {
 	wrap := func(err error) error { return fmt.Errorf("cannot ask ClickHouse at %s: %w", s.cfg.URL, err) }
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, s.cfg.URL, strings.NewReader(query+" FORMAT JSONCompact"))
 	if err != nil {
@@ -56,39 +56,39 @@ func (s *Store) ask(ctx context.Context, query string, row func([]cell) error) e
 	}
 	resp, err := s.client.Do(r)
 	if err != nil {
-		return wrap(slow(ctx, err))
+		return wrap(explainTimeout(ctx, err))
 	}
 	defer resp.Body.Close() //nolint:errcheck // only read
-	limited := &io.LimitedReader{R: resp.Body, N: maxAnswer}
-	body := &tail{from: limited}
+	limited := &io.LimitedReader{R: resp.Body, N: maxResponseSize}
+	body := &tailReader{source: limited}
 	if resp.StatusCode != http.StatusOK {
-		return wrap(s.refusal(body.rest(), resp.Status))
+		return wrap(s.explainServerError(body.drain(), resp.Status))
 	}
-	err = read(body, row)
+	err = readJSONRows(body, row)
 	if err == nil || errors.Is(err, flow.ErrTooLarge) {
 		return err
 	}
 	if limited.N == 0 {
 		return flow.ErrTooLarge
 	}
-	if f, ok := errors.AsType[failure](err); ok {
-		return wrap(s.refusal(string(f), resp.Status))
+	if f, ok := errors.AsType[serverException](err); ok {
+		return wrap(s.explainServerError(string(f), resp.Status))
 	}
-	if text := body.rest(); exception.MatchString(text) {
+	if text := body.drain(); exceptionPattern.MatchString(text) {
 		// The query failed after the response had begun.
-		return wrap(s.refusal(text, resp.Status))
+		return wrap(s.explainServerError(text, resp.Status))
 	}
-	return wrap(slow(ctx, err))
+	return wrap(explainTimeout(ctx, err))
 }
 
 // runSharedQuery is like runQuery, but concurrent callers with the same query share one request. It
 // is meant for the small queries that prepare a sum, because an impact estimate requests several
 // sums for the same period at once. Only callers whose contexts are cancelled together share a
 // request.
-func (s *Store) askShared(ctx context.Context, query string, row func([]cell) error) error {
+func (s *Store) runSharedQuery(ctx context.Context, query string, row func([]cell) error) error {
 	shared, err, _ := s.flight.Do(fmt.Sprintf("%p %s", ctx.Done(), query), func() (any, error) {
 		var rows [][]cell
-		err := s.ask(ctx, query, func(cells []cell) error {
+		err := s.runQuery(ctx, query, func(cells []cell) error {
 			if rows = append(rows, cells); len(rows) > flow.MaxRows {
 				return flow.ErrTooLarge
 			}
@@ -105,7 +105,7 @@ func (s *Store) askShared(ctx context.Context, query string, row func([]cell) er
 
 // explainTimeout returns an error with advice for the operator if ctx's deadline has passed.
 // Otherwise it returns err.
-func slow(ctx context.Context, err error) error {
+func explainTimeout(ctx context.Context, err error) error {
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return fmt.Errorf("no whole answer in time; ask about a shorter time, or look at its load: %w", ctx.Err())
 	}
@@ -115,10 +115,10 @@ func slow(ctx context.Context, err error) error {
 // readJSONRows parses a response in the format JSONCompact and calls row for each row. It checks
 // the row count at the end of the response, so that a truncated response is not mistaken for a
 // complete one.
-func read(from io.Reader, row func([]cell) error) error {
+func readJSONRows(from io.Reader, row func([]cell) error) error {
 	d := json.NewDecoder(from)
-	rows, said := 0, -1
-	list := func() error {
+	rows, reportedRows := 0, -1
+	readData := func() error {
 		for d.More() {
 			var cells []cell
 			if err := d.Decode(&cells); err != nil {
@@ -131,7 +131,7 @@ func read(from io.Reader, row func([]cell) error) error {
 		}
 		return nil
 	}
-	err := opened(d, '{')
+	err := expectDelim(d, '{')
 	for err == nil && d.More() {
 		var key json.Token
 		if key, err = d.Token(); err != nil {
@@ -139,16 +139,16 @@ func read(from io.Reader, row func([]cell) error) error {
 		}
 		switch key {
 		case "data":
-			if err = opened(d, '['); err == nil {
-				err = list()
+			if err = expectDelim(d, '['); err == nil {
+				err = readData()
 			}
 			if err == nil {
 				_, err = d.Token()
 			}
 		case "rows":
-			err = d.Decode(&said)
+			err = d.Decode(&reportedRows)
 		case "exception": // Newer versions report a failure in well-formed JSON.
-			var text failure
+			var text serverException
 			if err = d.Decode(&text); err == nil {
 				err = text
 			}
@@ -168,14 +168,14 @@ func read(from io.Reader, row func([]cell) error) error {
 		return fmt.Errorf("the answer cannot be read after %d rows: %w", rows, err)
 	case err != nil:
 		return err
-	case said != rows:
-		return fmt.Errorf("the answer has %d rows and says that it has %d", rows, said)
+	case reportedRows != rows:
+		return fmt.Errorf("the answer has %d rows and says that it has %d", rows, reportedRows)
 	}
 	return nil
 }
 
 // expectDelim reads the next token, and returns an error unless it is the delimiter want.
-func opened(d *json.Decoder, want json.Delim) error {
+func expectDelim(d *json.Decoder, want json.Delim) error {
 	t, err := d.Token()
 	if err == nil && t != want {
 		return errors.New("the answer is not that of a ClickHouse")
@@ -185,47 +185,47 @@ func opened(d *json.Decoder, want json.Delim) error {
 
 // exceptionPattern matches the code and message of a ClickHouse error, which may follow any partial
 // output.
-var exception = regexp.MustCompile(`Code: (\d+)\. DB::Exception: ((?s:.*))`)
+var exceptionPattern = regexp.MustCompile(`Code: (\d+)\. DB::Exception: ((?s:.*))`)
 
 // explainServerError converts the body and HTTP status of a failed response into an error that an
 // operator can act on.
-func (s *Store) refusal(text, status string) error {
-	found := exception.FindStringSubmatch(text)
+func (s *Store) explainServerError(text, status string) error {
+	found := exceptionPattern.FindStringSubmatch(text)
 	if found == nil {
 		return fmt.Errorf("it answers %s; is that the address of its HTTP port?", status)
 	}
-	said, _, _ := strings.Cut(found[2], "\n")
-	if len(said) > 300 {
-		said = strings.ToValidUTF8(said[:300], "") + "…"
+	message, _, _ := strings.Cut(found[2], "\n")
+	if len(message) > 300 {
+		message = strings.ToValidUTF8(message[:300], "") + "…"
 	}
 	user := cmp.Or(s.cfg.User, "default")
 	switch found[1] {
 	case "516", "192", "193", "194": // AUTHENTICATION_FAILED and older codes
 		return fmt.Errorf("it refuses user %q: no such user, or a wrong password", user)
 	case "497": // ACCESS_DENIED
-		return fmt.Errorf("user %q lacks a right: %s", user, said)
+		return fmt.Errorf("user %q lacks a right: %s", user, message)
 	case "159", "160": // TIMEOUT_EXCEEDED, TOO_SLOW
-		return fmt.Errorf("the query takes longer than user %q may have; ask about a shorter time, or raise max_execution_time: %s", user, said)
+		return fmt.Errorf("the query takes longer than user %q may have; ask about a shorter time, or raise max_execution_time: %s", user, message)
 	case "241": // MEMORY_LIMIT_EXCEEDED
-		return fmt.Errorf("it lacks memory for the query; ask about a shorter time: %s", said)
+		return fmt.Errorf("it lacks memory for the query; ask about a shorter time: %s", message)
 	case "47": // UNKNOWN_IDENTIFIER
-		return fmt.Errorf("a column is gone since the question began; ask again: %s", said)
+		return fmt.Errorf("a column is gone since the question began; ask again: %s", message)
 	}
-	return fmt.Errorf("it says: %s", said)
+	return fmt.Errorf("it says: %s", message)
 }
 
 // tailReader is an io.Reader that retains the last bytes read, because ClickHouse appends its error
 // message to the end of a response.
-type tail struct {
-	from io.Reader
-	last []byte
+type tailReader struct {
+	source io.Reader
+	last   []byte
 }
 
 const tailLength = 16 << 10
 
 // Read implements io.Reader.
-func (t *tail) Read(p []byte) (int, error) {
-	n, err := t.from.Read(p)
+func (t *tailReader) Read(p []byte) (int, error) {
+	n, err := t.source.Read(p)
 	t.last = append(t.last, p[:n]...)
 	if len(t.last) > 2*tailLength {
 		t.last = append(t.last[:0], t.last[len(t.last)-tailLength:]...)
@@ -234,7 +234,7 @@ func (t *tail) Read(p []byte) (int, error) {
 }
 
 // drain reads the remaining input and returns its last part.
-func (t *tail) rest() string {
+func (t *tailReader) drain() string {
 	_, _ = io.Copy(io.Discard, t) // After a read error, the partial text suffices.
 	return string(t.last)
 }

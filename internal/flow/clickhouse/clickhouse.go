@@ -34,10 +34,10 @@ type Config struct {
 
 // Store queries a ClickHouse table of flows. It implements flow.Store and flow.Sampler.
 type Store struct {
-	cfg    Config
-	client *http.Client
-	rows   int // flow.MaxRows, except in tests
-	flight singleflight.Group
+	cfg     Config
+	client  *http.Client
+	maxRows int // flow.MaxRows, except in tests
+	flight  singleflight.Group
 }
 
 // New returns a Store for cfg. It does not contact the server.
@@ -47,7 +47,7 @@ func New(cfg Config) *Store {
 		// The transport uses no proxy, because a proxy would see the password.
 		cfg.Transport = &http.Transport{TLSHandshakeTimeout: 10 * time.Second, IdleConnTimeout: time.Minute}
 	}
-	return &Store{cfg: cfg, rows: flow.MaxRows, client: &http.Client{
+	return &Store{cfg: cfg, maxRows: flow.MaxRows, client: &http.Client{
 		Transport: cfg.Transport,
 		// Redirects are not followed, because the password is meant for one server only.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
@@ -60,40 +60,40 @@ func (s *Store) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, erro
 	if err := q.Check(); err != nil {
 		return nil, err
 	}
-	all, hours, err := s.tables(ctx)
+	all, hours, err := s.loadTables(ctx)
 	if err != nil {
 		return nil, err
 	}
 	source := all
-	if wholeHours(q) && hours.isEquivalentFor(q, all) {
-		if reaches, err := s.any(ctx, hours, time.Unix(0, 0), q.From.Add(time.Hour)); err != nil {
+	if canUseHourlyTable(q) && hours.isEquivalentFor(q, all) {
+		if reaches, err := s.hasFlows(ctx, hours, time.Unix(0, 0), q.From.Add(time.Hour)); err != nil {
 			return nil, err
 		} else if reaches {
 			source = hours
 		}
 	}
 	out := &flow.SumResult{}
-	if len(source.query(q).text) <= maxQuery {
-		if err := s.coverage(ctx, all, q.From, q.To, out); err != nil {
+	if len(source.buildQuery(q).text) <= maxQuerySize {
+		if err := s.setCoverage(ctx, all, q.From, q.To, out); err != nil {
 			return nil, err
 		}
 		if !out.Until.IsZero() {
 			q.To = out.Until // Exclude flows that arrive during the query.
 		}
-		if out.Duplicates, err = s.deduplicate(ctx, &source, q); err != nil {
+		if out.Duplicates, err = s.excludeDuplicates(ctx, &source, q); err != nil {
 			return nil, err
 		}
 	}
-	query := source.query(q)
-	if len(query.text) > maxQuery {
-		return nil, fmt.Errorf("cannot ask ClickHouse at %s: the query has %d octets, the most is %d; ask about fewer prefixes", s.cfg.URL, len(query.text), maxQuery)
+	query := source.buildQuery(q)
+	if len(query.text) > maxQuerySize {
+		return nil, fmt.Errorf("cannot ask ClickHouse at %s: the query has %d octets, the most is %d; ask about fewer prefixes", s.cfg.URL, len(query.text), maxQuerySize)
 	}
 	out.Unknown = query.unknown
-	err = s.ask(ctx, query.text, func(cells []cell) error {
-		if q.Most == 0 && len(out.Rows) == s.rows {
+	err = s.runQuery(ctx, query.text, func(cells []cell) error {
+		if q.Most == 0 && len(out.Rows) == s.maxRows {
 			return flow.ErrTooLarge
 		}
-		row, err := query.row(cells)
+		row, err := query.parseRow(cells)
 		out.Rows = append(out.Rows, row)
 		return err
 	})
@@ -101,7 +101,7 @@ func (s *Store) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, erro
 		return nil, err
 	}
 	if len(out.Rows) == 0 || out.Rows[0].Packets == 0 {
-		if found, err := s.any(ctx, all, q.From, q.To); err != nil {
+		if found, err := s.hasFlows(ctx, all, q.From, q.To); err != nil {
 			return nil, err
 		} else if !found {
 			return nil, fmt.Errorf("%w: table %s.%s of ClickHouse at %s is empty from %s to %s; does akvorado run, and how long does it keep flows?",
@@ -114,16 +114,16 @@ func (s *Store) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, erro
 // isEquivalentFor reports whether t exists and has as much information for q as other has,
 // including the flow direction.
 func (t table) isEquivalentFor(q flow.SumQuery, other table) bool {
-	if len(t.has) == 0 || t.has[direction] != other.has[direction] {
+	if len(t.hasColumn) == 0 || t.hasColumn[directionColumn] != other.hasColumn[directionColumn] {
 		return false
 	}
-	return len(t.query(q).unknown) == len(other.query(q).unknown)
+	return len(t.buildQuery(q).unknown) == len(other.buildQuery(q).unknown)
 }
 
 // canUseHourlyTable reports whether the period and the matches of q allow the use of akvorado's
 // hourly totals. These lack addresses, ports and per-packet properties such as the length, so q
 // must cover whole hours and select no more than an address family.
-func wholeHours(q flow.SumQuery) bool {
+func canUseHourlyTable(q flow.SumQuery) bool {
 	whole := func(t time.Time) bool { return t.Equal(t.Truncate(time.Hour)) }
 	// A narrow group selects by more than the address family.
 	narrow := slices.ContainsFunc(flow.Groups(q.Where), func(g flow.Group) bool {
@@ -136,30 +136,30 @@ func wholeHours(q flow.SumQuery) bool {
 
 // loadTables reads the column names of the table of all flows and of the table of hourly totals.
 // The hourly table has no columns if it does not exist.
-func (s *Store) tables(ctx context.Context) (all, hours table, err error) {
+func (s *Store) loadTables(ctx context.Context) (all, hours table, err error) {
 	byName := map[string]table{}
 	for _, name := range []string{s.cfg.Table, s.cfg.Table + "_1h0m0s"} {
-		byName[name] = table{name: quoted(s.cfg.Database, '`') + "." + quoted(name, '`'), has: map[string]bool{}}
+		byName[name] = table{name: quoteSQL(s.cfg.Database, '`') + "." + quoteSQL(name, '`'), hasColumn: map[string]bool{}}
 	}
 	all, hours = byName[s.cfg.Table], byName[s.cfg.Table+"_1h0m0s"]
 	text := fmt.Sprintf("SELECT table, name FROM system.columns WHERE database = %s AND table IN (%s, %s)",
-		quoted(s.cfg.Database, '\''), quoted(s.cfg.Table, '\''), quoted(s.cfg.Table+"_1h0m0s", '\''))
-	err = s.askShared(ctx, text, func(cells []cell) error {
-		if len(cells) != 2 || byName[string(cells[0])].has == nil {
-			return errAnswer
+		quoteSQL(s.cfg.Database, '\''), quoteSQL(s.cfg.Table, '\''), quoteSQL(s.cfg.Table+"_1h0m0s", '\''))
+	err = s.runSharedQuery(ctx, text, func(cells []cell) error {
+		if len(cells) != 2 || byName[string(cells[0])].hasColumn == nil {
+			return errUnexpectedColumns
 		}
-		byName[string(cells[0])].has[string(cells[1])] = true
+		byName[string(cells[0])].hasColumn[string(cells[1])] = true
 		return nil
 	})
 	if err != nil {
 		return all, hours, err
 	}
-	if len(all.has) == 0 {
+	if len(all.hasColumn) == 0 {
 		return all, hours, fmt.Errorf("ClickHouse at %s shows no table %s.%s to user %q: write the right database and table, or grant SELECT on it",
 			s.cfg.URL, s.cfg.Database, s.cfg.Table, cmp.Or(s.cfg.User, "default"))
 	}
 	for _, name := range []string{"TimeReceived", "SamplingRate", "Packets", "Bytes", "EType"} {
-		if !all.has[name] {
+		if !all.hasColumn[name] {
 			return all, hours, fmt.Errorf("cannot use table %s.%s of ClickHouse at %s: it has no column %s; write the database and table of akvorado's flows",
 				s.cfg.Database, s.cfg.Table, s.cfg.URL, name)
 		}
@@ -168,19 +168,19 @@ func (s *Store) tables(ctx context.Context) (all, hours table, err error) {
 }
 
 // hasFlows reports whether t contains a flow received in [from, to).
-func (s *Store) any(ctx context.Context, t table, from, to time.Time) (found bool, err error) {
-	err = s.askShared(ctx, "SELECT 1 FROM "+t.name+" WHERE "+during(from, to)+" LIMIT 1", func([]cell) error { found = true; return nil })
+func (s *Store) hasFlows(ctx context.Context, t table, from, to time.Time) (found bool, err error) {
+	err = s.runSharedQuery(ctx, "SELECT 1 FROM "+t.name+" WHERE "+timeCondition(from, to)+" LIMIT 1", func([]cell) error { found = true; return nil })
 	return found, err
 }
 
 // setCoverage sets out.Missing if the table has no flows in the first sixth of the period. It sets
 // out.Until if the table has none in the last sixth, or if akvorado lags behind.
-func (s *Store) coverage(ctx context.Context, t table, from, to time.Time, out *flow.SumResult) error {
+func (s *Store) setCoverage(ctx context.Context, t table, from, to time.Time, out *flow.SumResult) error {
 	edge := min(max(10*time.Second, to.Sub(from)/6), to.Sub(from))
 	var found [3]bool
 	for i, p := range [...][2]time.Time{{from, from.Add(edge)}, {to.Add(-edge), to}, {to.Add(-time.Second), to.Add(time.Hour)}} {
 		var err error
-		if found[i], err = s.any(ctx, t, p[0], p[1]); err != nil {
+		if found[i], err = s.hasFlows(ctx, t, p[0], p[1]); err != nil {
 			return err
 		}
 	}
@@ -188,7 +188,7 @@ func (s *Store) coverage(ctx context.Context, t table, from, to time.Time, out *
 	if head && tail {
 		return nil
 	}
-	begin, end, err := s.period(ctx, t, from, to)
+	begin, end, err := s.flowTimeRange(ctx, t, from, to)
 	if !head && !begin.IsZero() {
 		out.Missing = begin.Sub(from)
 	}
@@ -200,9 +200,9 @@ func (s *Store) coverage(ctx context.Context, t table, from, to time.Time, out *
 
 // flowTimeRange returns the period that the flows received in [from, to) cover. Both times are zero
 // if there are no such flows.
-func (s *Store) period(ctx context.Context, t table, from, to time.Time) (begin, end time.Time, err error) {
-	text := "SELECT toUnixTimestamp(min(TimeReceived)), toUnixTimestamp(max(TimeReceived)) FROM " + t.name + " WHERE " + during(from, to) + " HAVING count() > 0"
-	err = s.values(ctx, text, 0, 2, func(_ []cell, n []uint64) {
+func (s *Store) flowTimeRange(ctx context.Context, t table, from, to time.Time) (begin, end time.Time, err error) {
+	text := "SELECT toUnixTimestamp(min(TimeReceived)), toUnixTimestamp(max(TimeReceived)) FROM " + t.name + " WHERE " + timeCondition(from, to) + " HAVING count() > 0"
+	err = s.queryValues(ctx, text, 0, 2, func(_ []cell, n []uint64) {
 		begin, end = time.Unix(int64(n[0]), 0).UTC(), time.Unix(int64(n[1])+1, 0).UTC()
 	})
 	return begin, end, err
@@ -210,15 +210,15 @@ func (s *Store) period(ctx context.Context, t table, from, to time.Time) (begin,
 
 // queryValues runs a query whose rows consist of texts text columns followed by numbers numeric
 // columns. It calls row with all cells and the parsed numbers of each row.
-func (s *Store) values(ctx context.Context, query string, texts, numbers int, row func([]cell, []uint64)) error {
+func (s *Store) queryValues(ctx context.Context, query string, texts, numbers int, row func([]cell, []uint64)) error {
 	n := make([]uint64, numbers)
-	return s.askShared(ctx, query, func(cells []cell) (err error) {
+	return s.runSharedQuery(ctx, query, func(cells []cell) (err error) {
 		if len(cells) != texts+numbers {
-			return errAnswer
+			return errUnexpectedColumns
 		}
 		for i, c := range cells[texts:] {
 			if n[i], err = strconv.ParseUint(string(c), 10, 64); err != nil {
-				return errAnswer
+				return errUnexpectedColumns
 			}
 		}
 		row(cells, n)
@@ -228,16 +228,16 @@ func (s *Store) values(ctx context.Context, query string, texts, numbers int, ro
 
 // quoteSQL escapes s and encloses it in the quote character, for use as an SQL identifier or string
 // literal.
-func quoted(s string, quote byte) string {
+func quoteSQL(s string, quote byte) string {
 	q := string(quote)
 	return q + strings.NewReplacer(`\`, `\\`, q, `\`+q).Replace(s) + q
 }
 
 // parseRow converts the cells of one result row to a flow.Row.
-func (q *query) row(cells []cell) (flow.Row, error) {
+func (q *sqlQuery) parseRow(cells []cell) (flow.Row, error) {
 	var r flow.Row
 	if len(cells) != len(q.by)+4 {
-		return r, errAnswer
+		return r, errUnexpectedColumns
 	}
 	var bad bool
 	number := func(c cell, bits int) uint64 {
@@ -267,11 +267,11 @@ func (q *query) row(cells []cell) (flow.Row, error) {
 		case flow.TCPFlags:
 			r.TCPFlags = uint8(number(c, 8))
 		case flow.Exporter:
-			r.Exporter = q.name(strings.TrimPrefix(string(c), "::ffff:"))
+			r.Exporter = q.intern(strings.TrimPrefix(string(c), "::ffff:"))
 		case flow.Input:
-			r.Input = q.name(string(c))
+			r.Input = q.intern(string(c))
 		case flow.Output:
-			r.Output = q.name(string(c))
+			r.Output = q.intern(string(c))
 		}
 	}
 	r.Source, r.Destination = flow.Unmap(r.Source, r.Destination)
@@ -281,16 +281,16 @@ func (q *query) row(cells []cell) (flow.Row, error) {
 	r.Samples = number(sums[2], 64)
 	r.Rate = number(sums[3], 64)
 	if bad {
-		return r, errAnswer
+		return r, errUnexpectedColumns
 	}
 	return r, nil
 }
 
 // intern returns a shared copy of s, so that a name that occurs in many rows is stored once.
-func (q *query) name(s string) string {
-	if kept, ok := q.names[s]; ok {
+func (q *sqlQuery) intern(s string) string {
+	if kept, ok := q.interned[s]; ok {
 		return kept
 	}
-	q.names[s] = s
+	q.interned[s] = s
 	return s
 }

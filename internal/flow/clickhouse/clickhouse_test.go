@@ -55,7 +55,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.WriteString(w, s.columns)
 		return
 	}
-	if strings.HasPrefix(string(body), "SELECT 1 ") && !strings.Contains(string(body), during(hour.From, hour.To)) { // it is up to date
+	if strings.HasPrefix(string(body), "SELECT 1 ") && !strings.Contains(string(body), timeCondition(hour.From, hour.To)) { // it is up to date
 		_, _ = io.WriteString(w, rows("[1]"))
 		return
 	}
@@ -209,7 +209,7 @@ func TestRefusals(t *testing.T) {
 	t.Run("more rows than there is room for", func(t *testing.T) {
 		t.Parallel()
 		s := store(t, &server{columns: columns(all), answer: text(`{"data": [` + strings.Repeat("[1,1,1,1],", 11))})
-		s.rows = 10
+		s.maxRows = 10
 		if _, err := s.Sum(t.Context(), hour); !errors.Is(err, flow.ErrTooLarge) {
 			t.Errorf("error %v", err)
 		}
@@ -251,11 +251,11 @@ func TestWhere(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			w := where{table: table{has: map[string]bool{}}, spare: maxSplit}
+			w := whereBuilder{table: table{hasColumn: map[string]bool{}}, splitBudget: maxSplitPrefixes}
 			for name := range strings.FieldsSeq(all + " " + row.more) {
-				w.table.has[name] = true
+				w.table.hasColumn[name] = true
 			}
-			if diff := cmp.Diff(row.want, w.matches([]flowspec.Match{m})); diff != "" {
+			if diff := cmp.Diff(row.want, w.matchesCondition([]flowspec.Match{m})); diff != "" {
 				t.Errorf("(-want +got)\n%s", diff)
 			}
 			var unknown []flowspec.ComponentType
@@ -276,9 +276,9 @@ func TestFewerLengths(t *testing.T) {
 		name, given, want string
 		spare             int
 	}{
-		{"none", "", "", maxSplit},
-		{"three lengths", "192.0.2.128/27 192.0.2.0/25 192.0.2.192/26", "192.0.2.0/27 192.0.2.32/27 192.0.2.64/27 192.0.2.96/27 192.0.2.192/27 192.0.2.224/27 192.0.2.128/27", maxSplit},
-		{"too far apart", "2001:db8::/48 2001:db8:1::/126 2001:db8:2::/127", "2001:db8::/48 2001:db8:1::/127 2001:db8:1::2/127 2001:db8:2::/127", maxSplit},
+		{"none", "", "", maxSplitPrefixes},
+		{"three lengths", "192.0.2.128/27 192.0.2.0/25 192.0.2.192/26", "192.0.2.0/27 192.0.2.32/27 192.0.2.64/27 192.0.2.96/27 192.0.2.192/27 192.0.2.224/27 192.0.2.128/27", maxSplitPrefixes},
+		{"too far apart", "2001:db8::/48 2001:db8:1::/126 2001:db8:2::/127", "2001:db8::/48 2001:db8:1::/127 2001:db8:1::2/127 2001:db8:2::/127", maxSplitPrefixes},
 		{"room for one more", "192.0.2.0/25 192.0.2.128/26 192.0.2.192/27", "192.0.2.0/26 192.0.2.64/26 192.0.2.128/26 192.0.2.192/27", 1},
 		{"no room", "192.0.2.0/25 192.0.2.128/26", "192.0.2.0/25 192.0.2.128/26", 0},
 	} {
@@ -286,9 +286,9 @@ func TestFewerLengths(t *testing.T) {
 		for text := range strings.FieldsSeq(row.given) {
 			ps = append(ps, netip.MustParsePrefix(text))
 		}
-		w := where{spare: row.spare}
-		if got := fmt.Sprint(w.fewerLengths(ps)); got != "["+row.want+"]" || w.spare < 0 {
-			t.Errorf("%s: got %s and %d to spare, want %s", row.name, got, w.spare, row.want)
+		w := whereBuilder{splitBudget: row.spare}
+		if got := fmt.Sprint(w.reducePrefixLengths(ps)); got != "["+row.want+"]" || w.splitBudget < 0 {
+			t.Errorf("%s: got %s and %d to spare, want %s", row.name, got, w.splitBudget, row.want)
 		}
 	}
 }
@@ -305,8 +305,8 @@ func TestSplitNearTheLimit(t *testing.T) {
 		for i := range hosts {
 			q.Where = append(q.Where, from(netip.PrefixFrom(netip.AddrFrom4([4]byte{198, 18, byte(100 + i/70), byte(100 + i%70*2)}), 32)))
 		}
-		query := table{has: map[string]bool{"SrcAddr": true}}.query(q).text
-		if isSplit := strings.Contains(query, "192.0.2.255"); isSplit != wantSplit || len(query) > maxQuery {
+		query := table{hasColumn: map[string]bool{"SrcAddr": true}}.buildQuery(q).text
+		if isSplit := strings.Contains(query, "192.0.2.255"); isSplit != wantSplit || len(query) > maxQuerySize {
 			t.Errorf("%d hosts: the query has %d octets; split: %t, want %t", hosts, len(query), isSplit, wantSplit)
 		}
 	}
@@ -358,7 +358,7 @@ func FuzzRead(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		count := 0
-		err := read(strings.NewReader(text), func([]cell) error { count++; return nil })
+		err := readJSONRows(strings.NewReader(text), func([]cell) error { count++; return nil })
 		if err == nil && (!strings.Contains(text, "}") || !strings.Contains(text, fmt.Sprint(count))) {
 			t.Errorf("%d rows of an answer without an end", count)
 		}

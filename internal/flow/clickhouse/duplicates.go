@@ -11,43 +11,43 @@ import (
 )
 
 // directionColumn and boundaryColumn name columns that older or trimmed akvorado schemas lack.
-const direction, boundary = "FlowDirection", "InIfBoundary"
+const directionColumn, boundaryColumn = "FlowDirection", "InIfBoundary"
 
 // maxComparedRecords is the approximate number of records that are compared between routers to
 // detect duplicate sampling.
-const maxCompared = 200_000
+const maxComparedRecords = 200_000
 
 // fromWhereClause returns the FROM and WHERE clauses that select the flows of q.
-func (t table) selection(q flow.SumQuery) string {
-	text := " FROM " + t.name + " WHERE " + during(q.From, q.To)
+func (t table) fromWhereClause(q flow.SumQuery) string {
+	text := " FROM " + t.name + " WHERE " + timeCondition(q.From, q.To)
 	if len(q.Where) > 0 {
-		text += " AND " + (&where{table: t}).matches(q.Where)
+		text += " AND " + (&whereBuilder{table: t}).matchesCondition(q.Where)
 	}
-	return text + t.once
+	return text + t.dedupConditions
 }
 
 // observationPointExpr returns the two SQL expressions for the fields of a flow.ObservationPoint.
-func (t table) vantage() string {
-	return "toString(" + t.column(flow.Exporter, 0) + "), toString(InIfName)"
+func (t table) observationPointExpr() string {
+	return "toString(" + t.columnExpr(flow.Exporter, 0) + "), toString(InIfName)"
 }
 
 // excludeDuplicates sets t.dedupConditions to exclude traffic that was sampled twice. It returns
 // the names of the affected exporters.
-func (s *Store) deduplicate(ctx context.Context, t *table, q flow.SumQuery) ([]string, error) {
-	if t.column(flow.Exporter, 0) == "" || !t.has["InIfName"] {
+func (s *Store) excludeDuplicates(ctx context.Context, t *table, q flow.SumQuery) ([]string, error) {
+	if t.columnExpr(flow.Exporter, 0) == "" || !t.hasColumn["InIfName"] {
 		return nil, nil
 	}
 	exporters := make(map[string]bool)
-	if t.has[direction] {
+	if t.hasColumn[directionColumn] {
 		// An egress record is a duplicate if its input interface is also sampled on ingress.
-		key := t.vantage() + ", EType"
-		isCopy := fmt.Sprintf("(%s = 'egress' AND (%s) IN (SELECT %[2]s%s AND %[1]s != 'egress'))", direction, key, t.selection(flow.SumQuery{From: q.From, To: q.To}))
+		key := t.observationPointExpr() + ", EType"
+		isCopy := fmt.Sprintf("(%s = 'egress' AND (%s) IN (SELECT %[2]s%s AND %[1]s != 'egress'))", directionColumn, key, t.fromWhereClause(flow.SumQuery{From: q.From, To: q.To}))
 		// The first condition is cheap to evaluate and usually matches nothing, which saves the
 		// second query.
-		for _, condition := range []string{direction + " = 'egress'", isCopy} {
+		for _, condition := range []string{directionColumn + " = 'egress'", isCopy} {
 			clear(exporters)
-			text := "SELECT DISTINCT " + t.column(flow.Exporter, 0) + t.selection(flow.SumQuery{From: q.From, To: q.To}) + " AND " + condition
-			if err := s.values(ctx, text, 1, 0, func(c []cell, _ []uint64) { exporters[string(c[0])] = true }); err != nil {
+			text := "SELECT DISTINCT " + t.columnExpr(flow.Exporter, 0) + t.fromWhereClause(flow.SumQuery{From: q.From, To: q.To}) + " AND " + condition
+			if err := s.queryValues(ctx, text, 1, 0, func(c []cell, _ []uint64) { exporters[string(c[0])] = true }); err != nil {
 				return nil, err
 			}
 			if len(exporters) == 0 {
@@ -55,34 +55,34 @@ func (s *Store) deduplicate(ctx context.Context, t *table, q flow.SumQuery) ([]s
 			}
 		}
 		if len(exporters) > 0 {
-			t.once = " AND NOT " + isCopy
+			t.dedupConditions = " AND NOT " + isCopy
 		}
 	}
 	if q.Where = q.Destinations(); len(q.Where) > 0 {
-		copies, err := s.copies(ctx, *t, q)
+		copies, err := s.findDuplicatePoints(ctx, *t, q)
 		if err != nil {
 			return nil, err
 		}
 		var list []string
 		for at := range copies {
 			exporters[at.Exporter] = true
-			list = append(list, "("+quoted(at.Exporter, '\'')+", "+quoted(at.Input, '\'')+")")
+			list = append(list, "("+quoteSQL(at.Exporter, '\'')+", "+quoteSQL(at.Input, '\'')+")")
 		}
 		if len(list) > 0 {
-			t.once += " AND (" + t.vantage() + ") NOT IN (" + strings.Join(list, ", ") + ")"
+			t.dedupConditions += " AND (" + t.observationPointExpr() + ") NOT IN (" + strings.Join(list, ", ") + ")"
 		}
 	}
 	return slices.Sorted(maps.Keys(exporters)), nil
 }
 
 // findDuplicatePoints returns the observation points whose traffic another router has also counted.
-func (s *Store) copies(ctx context.Context, t table, q flow.SumQuery) (map[flow.ObservationPoint]bool, error) {
+func (s *Store) findDuplicatePoints(ctx context.Context, t table, q flow.SumQuery) (map[flow.ObservationPoint]bool, error) {
 	series := flow.NewSeries()
 	sides := make(map[flow.ObservationPoint]cell)
 	records := uint64(0)
-	text := fmt.Sprintf("SELECT %s, any(%s), sum(Bytes * %s), count()%s GROUP BY %[1]s", t.vantage(), t.or(boundary, "''"), rate, t.selection(q))
-	err := s.values(ctx, text, 3, 2, func(c []cell, n []uint64) {
-		at := vantageOf(c)
+	text := fmt.Sprintf("SELECT %s, any(%s), sum(Bytes * %s), count()%s GROUP BY %[1]s", t.observationPointExpr(), t.columnOr(boundaryColumn, "''"), samplingRateExpr, t.fromWhereClause(q))
+	err := s.queryValues(ctx, text, 3, 2, func(c []cell, n []uint64) {
+		at := observationPointOf(c)
 		sides[at] = c[2]
 		series.Bytes[at] = n[0]
 		records = records + n[1]
@@ -94,7 +94,7 @@ func (s *Store) copies(ctx context.Context, t table, q flow.SumQuery) (map[flow.
 	// interfaces see it again, which holds even if forged sources leave no 5-tuples to compare.
 	// However, a router that sees far more on its internal interfaces has traffic from inside the
 	// network, or from an edge that is not sampled.
-	var external, most uint64
+	var external, maxInternal uint64
 	routers := make(map[string]bool)
 	internal := make(map[flow.ObservationPoint]bool)
 	byRouter := make(map[string]uint64)
@@ -107,37 +107,37 @@ func (s *Store) copies(ctx context.Context, t table, q flow.SumQuery) (map[flow.
 		case "internal":
 			internal[at] = true
 			byRouter[at.Exporter] += series.Bytes[at]
-			most = max(most, byRouter[at.Exporter])
+			maxInternal = max(maxInternal, byRouter[at.Exporter])
 		default:
 			unclassified = true
 		}
 	}
-	if !unclassified && len(routers) > 1 && 4*most <= 5*external {
+	if !unclassified && len(routers) > 1 && 4*maxInternal <= 5*external {
 		return internal, nil
 	}
-	if !t.has["SrcAddr"] || !t.has["DstAddr"] {
+	if !t.hasColumn["SrcAddr"] || !t.hasColumn["DstAddr"] {
 		return nil, nil
 	}
-	tuple := fmt.Sprintf("cityHash64(SrcAddr, DstAddr, %s, %s, %s)", t.or("Proto", "0"), t.or("SrcPort", "0"), t.or("DstPort", "0"))
+	tuple := fmt.Sprintf("cityHash64(SrcAddr, DstAddr, %s, %s, %s)", t.columnOr("Proto", "0"), t.columnOr("SrcPort", "0"), t.columnOr("DstPort", "0"))
 	text = fmt.Sprintf(`SELECT a.1, a.2, b.1, b.2, count() FROM (SELECT groupArray(64)(v) AS seen, groupArrayIf(64)(v, n > 1) AS recurring FROM (
 		SELECT %s AS h, (%s) AS v, sum(Packets) AS n%s AND h %% %d = 0 GROUP BY h, v) GROUP BY h)
-		ARRAY JOIN recurring AS a ARRAY JOIN seen AS b GROUP BY a, b`, tuple, t.vantage(), t.selection(q), 1+records/maxCompared)
-	err = s.values(ctx, text, 4, 1, func(c []cell, n []uint64) {
-		if a, b := vantageOf(c), vantageOf(c[2:]); a == b || sides[a] != "external" || sides[b] != "external" {
+		ARRAY JOIN recurring AS a ARRAY JOIN seen AS b GROUP BY a, b`, tuple, t.observationPointExpr(), t.fromWhereClause(q), 1+records/maxComparedRecords)
+	err = s.queryValues(ctx, text, 4, 1, func(c []cell, n []uint64) {
+		if a, b := observationPointOf(c), observationPointOf(c[2:]); a == b || sides[a] != "external" || sides[b] != "external" {
 			series.Add(a, b, n[0])
 		}
 	})
 	return series.Copies(), err
 }
 
-func vantageOf(c []cell) flow.ObservationPoint {
+func observationPointOf(c []cell) flow.ObservationPoint {
 	return flow.ObservationPoint{Exporter: string(c[0]), Input: string(c[1])}
 }
 
 // columnOr returns the column name if the table has that column, and the SQL expression fallback
 // otherwise.
-func (t table) or(column, fallback string) string {
-	if t.has[column] {
+func (t table) columnOr(column, fallback string) string {
+	if t.hasColumn[column] {
 		return column
 	}
 	return fallback

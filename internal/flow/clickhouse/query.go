@@ -11,47 +11,47 @@ import (
 
 // table describes a ClickHouse table of flows, and builds the SQL queries for it.
 type table struct {
-	name string // quoted, with the database name
-	has  map[string]bool
+	name      string // quoted, with the database name
+	hasColumn map[string]bool
 	// dedupConditions holds the SQL conditions that exclude traffic that was sampled twice. Each
 	// begins with AND.
-	once string
+	dedupConditions string
 }
 
 // sqlQuery is a flow.SumQuery translated to SQL.
-type query struct {
-	text    string
-	by      []flow.Column // grouping columns that the table has
-	unknown []flow.Unknown
-	names   map[string]string // see intern
+type sqlQuery struct {
+	text     string
+	by       []flow.Column // grouping columns that the table has
+	unknown  []flow.Unknown
+	interned map[string]string // see intern
 }
 
 // maxQuerySize is the length in octets above which ClickHouse rejects a query (max_query_size).
-const maxQuery = 256 << 10
+const maxQuerySize = 256 << 10
 
 // samplingRateExpr is the SQL expression by which sampled counts are multiplied. It treats a rate
 // of 0, which means that the exporter reported none, as 1.
-const rate = "greatest(SamplingRate, 1)"
+const samplingRateExpr = "greatest(SamplingRate, 1)"
 
 // buildQuery translates q to SQL. It splits prefixes to speed up the query, unless the query would
 // then exceed maxQuerySize.
-func (t table) query(q flow.SumQuery) *query {
-	if fast := t.translate(q, maxSplit); len(fast.text) <= maxQuery {
+func (t table) buildQuery(q flow.SumQuery) *sqlQuery {
+	if fast := t.buildQueryWithSplits(q, maxSplitPrefixes); len(fast.text) <= maxQuerySize {
 		return fast
 	}
-	return t.translate(q, 0)
+	return t.buildQueryWithSplits(q, 0)
 }
 
 // buildQueryWithSplits translates q to SQL. Splitting prefixes may add up to splitBudget prefixes
 // to the query.
-func (t table) translate(q flow.SumQuery, spare int) *query {
-	w := where{table: t, spare: spare}
+func (t table) buildQueryWithSplits(q flow.SumQuery, splitBudget int) *sqlQuery {
+	w := whereBuilder{table: t, splitBudget: splitBudget}
 	var by []flow.Column
 	var columns, keys, hashes []string
 	for _, c := range q.By {
-		expression := t.column(c, q.Step)
+		expression := t.columnExpr(c, q.Step)
 		if expression == "" {
-			w.miss(flow.Unknown{Column: c})
+			w.addUnknown(flow.Unknown{Column: c})
 			continue
 		}
 		key := fmt.Sprintf("k%d", len(by))
@@ -70,13 +70,13 @@ func (t table) translate(q flow.SumQuery, spare int) *query {
 	if len(hashes) > 0 {
 		keys = append(keys, strings.Join(hashes, " + "))
 	}
-	columns = append(columns, "sum(Packets * "+rate+") AS all_packets", "sum(Bytes * "+rate+") AS all_bytes", "sum(Packets) AS samples",
+	columns = append(columns, "sum(Packets * "+samplingRateExpr+") AS all_packets", "sum(Bytes * "+samplingRateExpr+") AS all_bytes", "sum(Packets) AS samples",
 		"if(min(SamplingRate) = 0, 0, max(SamplingRate)) AS rate")
-	text := fmt.Sprintf("SELECT %s FROM %s WHERE %s", strings.Join(columns, ", "), t.name, during(q.From, q.To))
+	text := fmt.Sprintf("SELECT %s FROM %s WHERE %s", strings.Join(columns, ", "), t.name, timeCondition(q.From, q.To))
 	if len(q.Where) > 0 {
-		text += " AND " + w.matches(q.Where)
+		text += " AND " + w.matchesCondition(q.Where)
 	}
-	text += t.once
+	text += t.dedupConditions
 	if len(keys) > 0 {
 		text += " GROUP BY " + strings.Join(keys, ", ")
 	}
@@ -84,18 +84,18 @@ func (t table) translate(q flow.SumQuery, spare int) *query {
 	if limit == 0 {
 		limit = flow.MaxRows + 1 // The extra row reveals an oversized result.
 	}
-	return &query{text: fmt.Sprintf("%s ORDER BY all_bytes DESC LIMIT %d", text, limit), by: by, unknown: w.unknown, names: map[string]string{}}
+	return &sqlQuery{text: fmt.Sprintf("%s ORDER BY all_bytes DESC LIMIT %d", text, limit), by: by, unknown: w.unknown, interned: map[string]string{}}
 }
 
 // timeCondition returns the SQL condition that a flow was received in [from, to).
-func during(from, to time.Time) string {
+func timeCondition(from, to time.Time) string {
 	// Round up, because flow timestamps are whole seconds.
 	second := func(t time.Time) int64 { return t.Add(time.Second - 1).Unix() }
 	return fmt.Sprintf("TimeReceived >= toDateTime(%d) AND TimeReceived < toDateTime(%d)", second(from), second(to))
 }
 
 // columnExpr returns the SQL expression for column c, or "" if the table lacks the column.
-func (t table) column(c flow.Column, step time.Duration) string {
+func (t table) columnExpr(c flow.Column, step time.Duration) string {
 	var name, expression string
 	switch c {
 	case flow.Time:
@@ -114,13 +114,13 @@ func (t table) column(c flow.Column, step time.Duration) string {
 	case flow.DestinationPort:
 		name = "DstPort"
 	case flow.SourceService:
-		name, expression = "SrcPort", service("SrcPort")
+		name, expression = "SrcPort", servicePortExpr("SrcPort")
 	case flow.DestinationService:
-		name, expression = "DstPort", service("DstPort")
+		name, expression = "DstPort", servicePortExpr("DstPort")
 	case flow.TCPFlags:
 		name, expression = "TCPFlags", "bitAnd(TCPFlags, 255)"
 	case flow.Exporter:
-		if name = "ExporterName"; !t.has[name] {
+		if name = "ExporterName"; !t.hasColumn[name] {
 			name = "ExporterAddress"
 		}
 	case flow.Input:
@@ -128,7 +128,7 @@ func (t table) column(c flow.Column, step time.Duration) string {
 	case flow.Output:
 		name = "OutIfName"
 	}
-	if !t.has[name] {
+	if !t.hasColumn[name] {
 		return ""
 	}
 	return cmp.Or(expression, name)
@@ -136,7 +136,7 @@ func (t table) column(c flow.Column, step time.Duration) string {
 
 // servicePortExpr returns an SQL expression that yields the port in column if it is one of
 // flow.ServicePorts, and 0 otherwise.
-func service(column string) string {
+func servicePortExpr(column string) string {
 	known := strings.Trim(strings.Join(strings.Fields(fmt.Sprint(flow.ServicePorts())), ", "), "[]")
 	return fmt.Sprintf("if(%s IN (%s), %s, 0)", column, known, column)
 }

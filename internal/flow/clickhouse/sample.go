@@ -17,26 +17,26 @@ func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, 
 	if err := q.Check(); err != nil {
 		return nil, err
 	}
-	t, _, err := s.tables(ctx)
+	t, _, err := s.loadTables(ctx)
 	if err != nil {
 		return nil, err
 	}
 	for _, name := range []string{"SrcAddr", "DstAddr", "Proto", "SrcPort", "DstPort"} {
-		if !t.has[name] {
+		if !t.hasColumn[name] {
 			return nil, fmt.Errorf("cannot query flow samples: table %s has no column %s; enable it in akvorado's schema", t.name, name)
 		}
 	}
-	if q.From, q.To, err = s.period(ctx, t, q.From, q.To); err != nil || q.To.IsZero() {
+	if q.From, q.To, err = s.flowTimeRange(ctx, t, q.From, q.To); err != nil || q.To.IsZero() {
 		return nil, cmp.Or(err, flow.ErrNoFlows)
 	}
-	out, question := &flow.Samples{From: q.From, To: q.To}, q.AsQuestion()
-	if out.Duplicates, err = s.deduplicate(ctx, &t, question); err != nil {
+	out, sumQuery := &flow.Samples{From: q.From, To: q.To}, q.AsQuestion()
+	if out.Duplicates, err = s.excludeDuplicates(ctx, &t, sumQuery); err != nil {
 		return nil, err
 	}
 	text := fmt.Sprintf("SELECT SrcAddr, DstAddr, toUnixTimestamp(TimeReceived), Proto, %s, SrcPort, %s, %s, Packets, Bytes, SamplingRate, %s, "+
 		"cityHash64(toString(%s)), cityHash64(toString(%s)), %s%s ORDER BY rand() LIMIT %d",
-		t.or("TCPFlags", "0"), t.destinationPort(), t.or("IPFragmentOffset", "0"), t.or("ForwardingStatus", "0"),
-		t.or("ExporterAddress", t.or("ExporterName", "0")), t.or("InIfName", "0"), t.or("SrcAS", "0"), t.selection(question), q.Limit)
+		t.columnOr("TCPFlags", "0"), t.destinationPortExpr(), t.columnOr("IPFragmentOffset", "0"), t.columnOr("ForwardingStatus", "0"),
+		t.columnOr("ExporterAddress", t.columnOr("ExporterName", "0")), t.columnOr("InIfName", "0"), t.columnOr("SrcAS", "0"), t.fromWhereClause(sumQuery), q.Limit)
 	var origins []flow.Origin
 	var bad error
 	address := func(c cell) netip.Addr {
@@ -44,7 +44,7 @@ func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, 
 		bad = cmp.Or(bad, err)
 		return a
 	}
-	err = s.values(ctx, text, 2, 13, func(c []cell, n []uint64) {
+	err = s.queryValues(ctx, text, 2, 13, func(c []cell, n []uint64) {
 		r := flow.Record{
 			Time: time.Unix(int64(n[0]), 0).UTC(), Protocol: uint8(n[1]), TCPFlags: uint8(n[2]),
 			SourcePort: uint16(n[3]), DestinationPort: uint16(n[4]), Packets: n[6], Bytes: n[7], Rate: n[8], Weight: 1, Status: flow.StatusOf(uint8(n[9])),
@@ -59,7 +59,7 @@ func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, 
 		origins = append(origins, flow.Origin{Exporter: n[10], Input: n[11]})
 	})
 	if err == nil && len(out.Records) == q.Limit {
-		err = s.values(ctx, "SELECT count()"+t.selection(question), 0, 1, func(_ []cell, n []uint64) {
+		err = s.queryValues(ctx, "SELECT count()"+t.fromWhereClause(sumQuery), 0, 1, func(_ []cell, n []uint64) {
 			for i := range out.Records {
 				out.Records[i].Weight = float64(n[0]) / float64(q.Limit)
 			}
@@ -74,9 +74,9 @@ func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, 
 
 // destinationPortExpr returns the SQL expression for a flow's destination port. For ICMP it yields
 // 256*type + code, if the table has both columns.
-func (t table) destinationPort() string {
+func (t table) destinationPortExpr() string {
 	typeAndCode := func(icmp string) string {
-		if !t.has[icmp+"Type"] || !t.has[icmp+"Code"] {
+		if !t.hasColumn[icmp+"Type"] || !t.hasColumn[icmp+"Code"] {
 			return "DstPort"
 		}
 		return fmt.Sprintf("256 * %sType + %sCode", icmp, icmp)

@@ -31,31 +31,31 @@ type Reader struct {
 // NewReader checks that the table has the required columns, and returns a Reader for its flows in
 // [from, to). The error wraps flow.ErrNoFlows if there are none.
 func (s *Store) NewReader(ctx context.Context, from, to time.Time) (*Reader, error) {
-	t, _, err := s.tables(ctx)
+	t, _, err := s.loadTables(ctx)
 	if err != nil {
 		return nil, err
 	}
 	for _, name := range []string{"SrcAddr", "DstAddr", "Proto", "SrcPort", "DstPort", "ExporterAddress"} {
-		if !t.has[name] {
+		if !t.hasColumn[name] {
 			return nil, fmt.Errorf("cannot read flows: table %s has no column %s; enable it in akvorado's schema", t.name, name)
 		}
 	}
 	r := &Reader{store: s, table: t}
-	r.From, r.To, err = s.period(ctx, t, from, to)
+	r.From, r.To, err = s.flowTimeRange(ctx, t, from, to)
 	if err == nil && r.To.IsZero() {
 		err = fmt.Errorf("%w: table %s is empty from %s to %s", flow.ErrNoFlows, t.name, from.Format(time.RFC3339), to.Format(time.RFC3339))
 	}
 	return r, err
 }
 
-func (r *Reader) query(from, to time.Time) string {
+func (r *Reader) streamQuery(from, to time.Time) string {
 	t := r.table
 	columns := []string{
-		"ExporterAddress", "SrcAddr", "DstAddr", "toUnixTimestamp(TimeReceived)", "Proto", t.or("TCPFlags", "0"), "SrcPort", t.destinationPort(),
-		"Packets", "Bytes", "SamplingRate", t.or("IPFragmentOffset", "0"), t.or("ForwardingStatus", "0"),
-		"CRC32(" + t.or("InIfName", "''") + ")", t.or(direction, "''") + " = 'egress'", t.or("SrcAS", "0"),
+		"ExporterAddress", "SrcAddr", "DstAddr", "toUnixTimestamp(TimeReceived)", "Proto", t.columnOr("TCPFlags", "0"), "SrcPort", t.destinationPortExpr(),
+		"Packets", "Bytes", "SamplingRate", t.columnOr("IPFragmentOffset", "0"), t.columnOr("ForwardingStatus", "0"),
+		"CRC32(" + t.columnOr("InIfName", "''") + ")", t.columnOr(directionColumn, "''") + " = 'egress'", t.columnOr("SrcAS", "0"),
 	}
-	return fmt.Sprintf("SELECT %s FROM %s WHERE %s ORDER BY TimeReceived FORMAT TabSeparated", strings.Join(columns, ", "), t.name, during(from, to))
+	return fmt.Sprintf("SELECT %s FROM %s WHERE %s ORDER BY TimeReceived FORMAT TabSeparated", strings.Join(columns, ", "), t.name, timeCondition(from, to))
 }
 
 // Stream calls each for the flows received in [from, to), in the order of receipt, until each
@@ -65,7 +65,7 @@ func (r *Reader) query(from, to time.Time) string {
 // ClickHouse sorts the flows in memory, so the period should be short.
 func (r *Reader) Stream(ctx context.Context, from, to time.Time, each func(time.Time, *decode.Flow) bool) error {
 	s := r.store
-	request, err := http.NewRequestWithContext(ctx, http.MethodPost, s.cfg.URL, strings.NewReader(r.query(from, to)))
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, s.cfg.URL, strings.NewReader(r.streamQuery(from, to)))
 	if err != nil {
 		return err
 	}
@@ -77,17 +77,17 @@ func (r *Reader) Stream(ctx context.Context, from, to time.Time, each func(time.
 		return err
 	}
 	defer response.Body.Close() //nolint:errcheck // only read
-	body := &tail{from: response.Body}
+	body := &tailReader{source: response.Body}
 	if response.StatusCode != http.StatusOK {
-		return s.refusal(body.rest(), response.Status)
+		return s.explainServerError(body.drain(), response.Status)
 	}
 	err = r.readLines(body, each)
 	if err == nil {
 		return nil
 	}
-	if text := body.rest(); exception.MatchString(text) {
+	if text := body.drain(); exceptionPattern.MatchString(text) {
 		// The query failed after the response had begun.
-		return s.refusal(text, response.Status)
+		return s.explainServerError(text, response.Status)
 	}
 	return err
 }
@@ -103,7 +103,7 @@ func (r *Reader) readLines(body io.Reader, each func(time.Time, *decode.Flow) bo
 		if err != nil {
 			return fmt.Errorf("the answer was cut off: %w", err)
 		}
-		at, err := r.parse(string(line[:len(line)-1]), &f)
+		at, err := r.parseLine(string(line[:len(line)-1]), &f)
 		if err != nil {
 			return err
 		}
@@ -115,7 +115,7 @@ func (r *Reader) readLines(body io.Reader, each func(time.Time, *decode.Flow) bo
 
 // parseLine fills f from one tab-separated row of the result of streamQuery, and returns the flow's
 // time of receipt.
-func (r *Reader) parse(line string, f *decode.Flow) (time.Time, error) {
+func (r *Reader) parseLine(line string, f *decode.Flow) (time.Time, error) {
 	const tcp = 6
 	var failed error
 	next := func() (cell string) {
@@ -153,11 +153,11 @@ func (r *Reader) parse(line string, f *decode.Flow) (time.Time, error) {
 	f.Input = uint32(number())
 	f.Egress = number() == 1
 	f.SourceAS = uint32(number())
-	if f.Protocol == tcp && !r.table.has["TCPFlags"] {
+	if f.Protocol == tcp && !r.table.hasColumn["TCPFlags"] {
 		f.Unknown |= missingfields.TCPFlags
 	}
 	if failed != nil || line != "" {
-		return at, errAnswer
+		return at, errUnexpectedColumns
 	}
 	return at, nil
 }

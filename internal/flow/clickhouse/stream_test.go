@@ -36,7 +36,7 @@ func TestStream(t *testing.T) {
 
 func TestIPv6PacketFromMappedSource(t *testing.T) {
 	var f decode.Flow
-	_, err := new(Reader).parse(strings.Replace(strings.TrimSpace(streamedLine), "::ffff:203.0.113.7", "2001:db8::7", 1), &f)
+	_, err := new(Reader).parseLine(strings.Replace(strings.TrimSpace(streamedLine), "::ffff:203.0.113.7", "2001:db8::7", 1), &f)
 	if want := netip.MustParseAddr("::ffff:198.51.100.1"); err != nil || f.Source != want {
 		t.Errorf("source %s, %v; want %s", f.Source, err, want)
 	}

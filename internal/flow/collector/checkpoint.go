@@ -10,9 +10,9 @@ import (
 
 // checkpointInterval is the minimum time between two checkpoints. It determines how much of the
 // current hour's counters a crash can lose.
-const checkpointEvery = 45 * time.Second
+const checkpointInterval = 45 * time.Second
 
-func (f files) checkpointPath() string { return filepath.Join(f.dir, "current-hour") }
+func (f dayFiles) checkpointPath() string { return filepath.Join(f.dir, "current-hour") }
 
 // checkpoint saves the counters of the current hour if a checkpoint is due. It holds c.mu only
 // while it copies them.
@@ -20,21 +20,21 @@ func (c *Collector) checkpoint() {
 	c.mu.Lock()
 	h := c.hours
 	// The previous checkpoint is kept while its closed hour waits to be written.
-	if h.last.Sub(h.saved).Abs() < checkpointEvery || len(c.closed) > 0 {
+	if h.lastAdvance.Sub(h.lastCheckpoint).Abs() < checkpointInterval || len(c.closedHours) > 0 {
 		c.mu.Unlock()
 		return
 	}
-	h.saved = h.last
+	h.lastCheckpoint = h.lastAdvance
 	var blocks []block
 	var copies []rowSums
-	for id, q := range h.all {
-		blocks = append(blocks, h.block(id, h.last))
+	for id, q := range h.queries {
+		blocks = append(blocks, h.newBlock(id, h.lastAdvance))
 		copies = append(copies, q.snapshot())
 	}
 	c.mu.Unlock()
 
 	for i := range blocks {
-		blocks[i].Rows = counters(copies[i].sums, &copies[i].grouping, c.names)
+		blocks[i].Rows = toCounters(copies[i].sums, &copies[i].grouping, c.resolveNames)
 	}
 	b, err := encodeBlocks(blocks)
 	if err == nil {
@@ -47,7 +47,7 @@ func (c *Collector) checkpoint() {
 
 // restoreCheckpoint appends the checkpoint of the previous run to the file of its day, and then
 // removes the checkpoint. Repeating this after a crash is harmless.
-func (f files) restore() error {
+func (f dayFiles) restoreCheckpoint() error {
 	b, err := os.ReadFile(f.checkpointPath())
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -57,12 +57,12 @@ func (f files) restore() error {
 		err = decodeBlocks(b, func(uint32) bool { return true }, func(one block) { blocks = append(blocks, one) })
 	}
 	if err == nil {
-		err = f.write(blocks)
+		err = f.appendBlocks(blocks)
 	}
 	if err != nil {
 		return err
 	}
-	return f.dropCheckpoint()
+	return f.removeCheckpoint()
 }
 
-func (f files) dropCheckpoint() error { return os.RemoveAll(f.checkpointPath()) }
+func (f dayFiles) removeCheckpoint() error { return os.RemoveAll(f.checkpointPath()) }

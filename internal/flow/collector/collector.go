@@ -68,9 +68,9 @@ const (
 	// 16 bits.
 	maxExporters = 4096
 	// silenceTimeout is the time without datagrams after which an exporter is reported as silent.
-	quiet = 5 * time.Minute
+	silenceTimeout = 5 * time.Minute
 	// maxRingQueries is the number of Sum and Sample calls that may run concurrently.
-	maxAnswers = 2
+	maxRingQueries = 2
 )
 
 // Collector receives flows from exporters, stores them, and answers queries about them.
@@ -79,24 +79,24 @@ type Collector struct {
 	log     *slog.Logger
 	now     func() time.Time
 	sockets []*socket
-	files   files
-	limits  limits
+	files   dayFiles
+	limits  queryLimits
 	// querySlots is a semaphore with one element for each running query. Only a goroutine that
 	// holds a slot may read the records of a ringView.
-	answers chan struct{}
-	closed  chan []block // finished hours, waiting to be written
+	querySlots  chan struct{}
+	closedHours chan []block // finished hours, waiting to be written
 
-	lanes     []lane
-	refused   atomic.Uint64 // datagrams rejected by Config.From
-	in        intake
-	addresses atomic.Pointer[[]netip.Addr] // exporter addresses, by exporter index
-	queue     chan []record                // chunks from the intake to the store
-	free      chan []record                // emptied chunks, for reuse
+	lanes      []lane
+	refused    atomic.Uint64 // datagrams rejected by Config.From
+	in         intake
+	addresses  atomic.Pointer[[]netip.Addr] // exporter addresses, by exporter index
+	queue      chan []record                // chunks from the intake to the store
+	freeChunks chan []record                // emptied chunks, for reuse
 
-	mu      sync.Mutex // guards the fields below
-	ring    *ring
-	hours   *hours // nil in a Simulated
-	writing error  // result of writing the last hour
+	mu       sync.Mutex // guards the fields below
+	ring     *ring
+	hours    *hourlyCounters // nil in a Simulated
+	writeErr error           // result of writing the last hour
 }
 
 // New creates the data directory, loads the saved state and opens the sockets of a collector.
@@ -107,42 +107,42 @@ func New(cfg Config, log *slog.Logger) (*Collector, error) {
 // NewWithClock is like New, but reads the time from now, so that time can be simulated.
 func NewWithClock(cfg Config, log *slog.Logger, now func() time.Time) (*Collector, error) {
 	c := &Collector{
-		cfg: cfg, log: log, now: now, files: files{cfg.Dir, cfg.Keep}, answers: make(chan struct{}, maxAnswers), closed: make(chan []block, 1),
+		cfg: cfg, log: log, now: now, files: dayFiles{cfg.Dir, cfg.Keep}, querySlots: make(chan struct{}, maxRingQueries), closedHours: make(chan []block, 1),
 	}
-	c.limits = newLimits(cfg.Memory)
+	c.limits = newQueryLimits(cfg.Memory)
 	chunks := min(max(cfg.Memory/16/recordSize/chunkSize, 16), maxChunks)
 	c.queue = make(chan []record, chunks)
-	c.free = make(chan []record, chunks)
+	c.freeChunks = make(chan []record, chunks)
 	c.addresses.Store(&[]netip.Addr{})
-	c.in.places = map[netip.Addr]uint16{}
+	c.in.exporterIndexes = map[netip.Addr]uint16{}
 	c.in.dedup = newDeduplicator(min(cfg.Memory/16, 1<<30))
-	c.in.calm = downsample.New(cfg.Calm, uint64(now().UnixNano()))
-	c.openLanes()
+	c.in.downsampler = downsample.New(cfg.Calm, uint64(now().UnixNano()))
+	c.createLanes()
 	if err := os.MkdirAll(cfg.Dir, 0o700); IsDiskFull(err) {
 		log.Error("cannot make the directory of the collector; nothing is saved until the disk has room", "error", err)
 	} else if err != nil {
 		return nil, fmt.Errorf("cannot make the directory of the collector: %w", err)
 	}
-	s := newServices()
+	s := newServicePortSet()
 	c.ring = newRing(cfg.Minutes, cfg.ringMemory(), s, now())
 	var err error
-	if c.hours, err = openHours(cfg.Dir, s, now(), log); err != nil {
+	if c.hours, err = loadHourlyCounters(cfg.Dir, s, now(), log); err != nil {
 		return nil, err
 	}
-	if err := c.files.restore(); err != nil {
+	if err := c.files.restoreCheckpoint(); err != nil {
 		log.Error("cannot restore the counters of the interrupted hour", "error", err)
 	}
 	for _, address := range cfg.Listen {
 		s, err := listen(address, log)
 		if err != nil {
-			return nil, errors.Join(err, c.close())
+			return nil, errors.Join(err, c.closeSockets())
 		}
 		c.sockets = append(c.sockets, s)
 	}
 	return c, nil
 }
 
-func (c *Collector) close() (err error) {
+func (c *Collector) closeSockets() (err error) {
 	for _, s := range c.sockets {
 		err = errors.Join(err, s.reader.close())
 	}
@@ -163,11 +163,11 @@ func (c *Collector) Addresses() []string {
 func (c *Collector) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	for i := range c.sockets {
-		g.Go(func() error { return c.read(ctx, i) })
+		g.Go(func() error { return c.readSocket(ctx, i) })
 	}
 	g.Go(func() error {
 		<-ctx.Done()
-		return c.close()
+		return c.closeSockets()
 	})
 	g.Go(func() error {
 		t := time.NewTicker(time.Second)
@@ -177,13 +177,13 @@ func (c *Collector) Run(ctx context.Context) error {
 			case <-ctx.Done():
 				return nil
 			case chunk := <-c.queue:
-				c.store(chunk)
+				c.storeChunk(chunk)
 				if len(c.queue) == 0 {
-					c.drain() // Fetch the records that the intake held back.
+					c.drainQueue() // Fetch the records that the intake held back.
 				}
 			case <-t.C:
 				c.tick()
-				c.drain()
+				c.drainQueue()
 			}
 		}
 	})
@@ -194,50 +194,50 @@ func (c *Collector) Run(ctx context.Context) error {
 			select {
 			case <-ctx.Done():
 				return nil
-			case blocks := <-c.closed:
-				c.write(blocks)
+			case blocks := <-c.closedHours:
+				c.writeClosedHour(blocks)
 			case <-t.C:
 				// The disk may have been full at startup. If this still fails, the writes below
 				// report the error.
 				_ = os.MkdirAll(c.cfg.Dir, 0o700)
 				c.checkpoint()
-				if err := c.save(); err != nil {
+				if err := c.saveHourlyQueries(); err != nil {
 					c.log.Error("cannot save the list of questions to count", "error", err)
 				}
 			}
 		}
 	})
-	return errors.Join(g.Wait(), c.finish())
+	return errors.Join(g.Wait(), c.saveOnShutdown())
 }
 
 // saveOnShutdown stores the queued records, and writes the counters of the current, partial hour
 // and the list of hourly queries to disk.
-func (c *Collector) finish() error {
-	c.drain()
+func (c *Collector) saveOnShutdown() error {
+	c.drainQueue()
 	select {
-	case blocks := <-c.closed:
-		c.write(blocks)
+	case blocks := <-c.closedHours:
+		c.writeClosedHour(blocks)
 	default:
 	}
 	c.mu.Lock()
-	blocks := c.hours.close(c.now(), c.names)
+	blocks := c.hours.closeHour(c.now(), c.resolveNames)
 	c.mu.Unlock()
-	err := c.files.write(blocks)
+	err := c.files.appendBlocks(blocks)
 	if err == nil {
-		err = c.files.dropCheckpoint()
+		err = c.files.removeCheckpoint()
 	}
-	return errors.Join(err, c.save())
+	return errors.Join(err, c.saveHourlyQueries())
 }
 
 // saveHourlyQueries writes the list of hourly queries to disk if it has changed. It releases c.mu
 // during the write, so that storing flows does not wait for the disk.
-func (c *Collector) save() error {
+func (c *Collector) saveHourlyQueries() error {
 	c.mu.Lock()
 	if !c.hours.changed {
 		c.mu.Unlock()
 		return nil
 	}
-	list := c.hours.questions()
+	list := c.hours.snapshotQueries()
 	c.hours.changed = false
 	c.mu.Unlock()
 	b, err := json.Marshal(list)
@@ -254,13 +254,13 @@ func (c *Collector) save() error {
 
 // writeClosedHour appends the counters of a finished hour to the day's file. If that fails, it logs
 // the error and the collector keeps running. Queries then report the hour as missing.
-func (c *Collector) write(blocks []block) {
-	err := c.files.write(blocks)
+func (c *Collector) writeClosedHour(blocks []block) {
+	err := c.files.appendBlocks(blocks)
 	if err != nil {
 		c.log.Error("cannot save the last hour of flow sums", "error", err)
 	}
 	c.mu.Lock()
-	c.writing = err
+	c.writeErr = err
 	c.mu.Unlock()
 }
 
@@ -271,9 +271,9 @@ func (c *Collector) advance(now time.Time) {
 	if c.hours == nil || !c.hours.advance(now) {
 		return
 	}
-	blocks := c.hours.close(now, c.names)
+	blocks := c.hours.closeHour(now, c.resolveNames)
 	select {
-	case c.closed <- blocks:
+	case c.closedHours <- blocks:
 	default:
 		c.log.Error("lost an hour of flow sums: the previous hour is still being written to disk")
 	}
@@ -291,8 +291,8 @@ func (c *Collector) tick() {
 
 // resolveNames returns an exporter's address as text, and the name of its interface with the given
 // number. It acquires none of the collector's locks.
-func (c *Collector) names(place uint16, number uint32) (name, port string) {
-	a := (*c.addresses.Load())[place]
+func (c *Collector) resolveNames(exporterIndex uint16, number uint32) (name, port string) {
+	a := (*c.addresses.Load())[exporterIndex]
 	return a.String(), c.laneOf(a).decoder.Interface(a, number)
 }
 
@@ -307,24 +307,24 @@ func (c *Collector) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, 
 		}
 	}
 	select {
-	case c.answers <- struct{}{}:
-		defer func() { <-c.answers }()
+	case c.querySlots <- struct{}{}:
+		defer func() { <-c.querySlots }()
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
 	wholePeriod := q.From.Equal(q.From.Truncate(time.Hour)) && q.To.Equal(q.To.Truncate(time.Hour))
 	wholeSteps := !slices.Contains(q.By, flow.Time) || q.Step%time.Hour == 0
 	hourly := wholePeriod && wholeSteps
-	s, prefixes, shapeless := shapeOf(&q)
+	s, prefixes, shapeErr := shapeOf(&q)
 
 	c.mu.Lock()
 	now := c.now()
 	c.advance(now)
-	oldest := c.ring.oldest(!hourly)
+	oldest := c.ring.coverageStart(!hourly)
 	hour := c.hours.start
 	services := c.ring.services
-	if hourly && shapeless == nil {
-		shapeless = c.hours.remember(s, prefixes, now)
+	if hourly && shapeErr == nil {
+		shapeErr = c.hours.register(s, prefixes, now)
 	}
 	c.mu.Unlock()
 
@@ -335,15 +335,15 @@ func (c *Collector) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, 
 			flow.ErrNoFlows, oldest.UTC().Format(time.RFC3339))
 	case q.To.After(hour):
 		err = fmt.Errorf("%w: the hour from %s is not over", flow.ErrNoFlows, hour.UTC().Format(time.RFC3339))
-	case shapeless != nil:
-		err = fmt.Errorf("cannot answer about past hours: %w", shapeless)
+	case shapeErr != nil:
+		err = fmt.Errorf("cannot answer about past hours: %w", shapeErr)
 	default:
 		var blocks []block
-		if blocks, err = c.files.read(s.id(), q.From, q.To); err != nil {
+		if blocks, err = c.files.readBlocks(s.id(), q.From, q.To); err != nil {
 			return nil, err
 		}
-		a, none := past(&q, s, prefixes, blocks)
-		if err = none; !errors.Is(err, flow.ErrNoFlows) {
+		a, pastErr := sumPastHours(&q, s, prefixes, blocks)
+		if err = pastErr; !errors.Is(err, flow.ErrNoFlows) {
 			return a, err
 		}
 	}
@@ -351,10 +351,10 @@ func (c *Collector) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, 
 		return nil, err
 	}
 	c.mu.Lock()
-	v := c.ring.between(q.From, q.To)
-	first := c.ring.firstFlow()
+	v := c.ring.viewBetween(q.From, q.To)
+	first := c.ring.firstFlowTime()
 	c.mu.Unlock()
-	a, err := c.recent(&q, v, services, now)
+	a, err := c.sumRecent(&q, v, services, now)
 	if err == nil && !hourly {
 		a.Missing = max(first.Sub(q.From), 0)
 	}

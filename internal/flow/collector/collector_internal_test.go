@@ -54,14 +54,14 @@ func newBench(t testing.TB, dir string, at time.Time) *bench {
 // receive takes a datagram all the way into the store.
 func (b *bench) receive(from netip.Addr, data []byte) {
 	b.Collector.receive(0, []decode.Input{{From: netip.AddrPortFrom(from, 0), At: b.clock, Data: data}}, b.clock)
-	b.drain()
+	b.drainQueue()
 }
 
 // add does the same for a flow.
 func (b *bench) add(f *decode.Flow) {
 	b.in.at = b.clock
-	b.Collector.add([]decode.Flow{*f})
-	b.drain()
+	b.Collector.processFlows([]decode.Flow{*f})
+	b.drainQueue()
 }
 
 // eachFlow returns a Config.Tap.
@@ -91,8 +91,8 @@ func (b *bench) until(at time.Time) {
 		b.clock = b.clock.Add(time.Minute)
 		b.tick()
 		select {
-		case blocks := <-b.closed:
-			b.write(blocks)
+		case blocks := <-b.closedHours:
+			b.writeClosedHour(blocks)
 		default:
 		}
 	}
@@ -268,7 +268,7 @@ func TestPastHours(t *testing.T) {
 
 	// A restart in the middle of an hour costs nothing but the time that it takes.
 	traffic()
-	if err := b.finish(); err != nil {
+	if err := b.saveOnShutdown(); err != nil {
 		t.Fatal(err)
 	}
 	twin := &b.twin
@@ -313,9 +313,9 @@ func TestTooManySums(t *testing.T) {
 	for i := range 1000 {
 		b.hear(1, sim.Flow{Source: netip.AddrFrom4([4]byte{198, 18, byte(4 + i>>8), byte(i)}), Destination: web, Protocol: 6, Packets: 1, Bytes: 40})
 	}
-	for _, c := range b.hours.all {
+	for _, c := range b.hours.queries {
 		if c.Shape.Of != 0 {
-			c.shorten()
+			c.dropSmallerHalf()
 			if len(c.sums) != 501 {
 				t.Errorf("%d sums are left of 1001 equal ones, want 501", len(c.sums))
 			}
@@ -333,7 +333,7 @@ func TestTooManySums(t *testing.T) {
 }
 
 func TestFiles(t *testing.T) {
-	f := files{t.TempDir(), 48 * time.Hour}
+	f := dayFiles{t.TempDir(), 48 * time.Hour}
 	one := func(hour int) []block {
 		return []block{{
 			Shape: 7, From: noon.Add(time.Duration(hour) * time.Hour), To: noon.Add(time.Duration(hour+1) * time.Hour), Heard: true,
@@ -341,7 +341,7 @@ func TestFiles(t *testing.T) {
 		}}
 	}
 	hours := func() (out []int) {
-		list, err := f.read(7, noon.Add(-24*time.Hour), noon.Add(240*time.Hour))
+		list, err := f.readBlocks(7, noon.Add(-24*time.Hour), noon.Add(240*time.Hour))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -351,7 +351,7 @@ func TestFiles(t *testing.T) {
 		return out
 	}
 	write := func(hour int) {
-		if err := f.write(one(hour)); err != nil {
+		if err := f.appendBlocks(one(hour)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -372,7 +372,7 @@ func TestFiles(t *testing.T) {
 	if diff := cmp.Diff([]int{0, 2}, hours()); diff != "" {
 		t.Errorf("written after a crash (-want +got):\n%s", diff)
 	}
-	if list, err := f.read(8, noon, noon.Add(24*time.Hour)); err != nil || len(list) > 0 {
+	if list, err := f.readBlocks(8, noon, noon.Add(24*time.Hour)); err != nil || len(list) > 0 {
 		t.Errorf("another question has %v, %v", list, err)
 	}
 	write(96)

@@ -22,14 +22,14 @@ import (
 // or is silent.
 
 // duplicateKind indicates whether other records already account for a record's traffic.
-type duplication uint8
+type duplicateKind uint8
 
 const (
-	unique duplication = iota
+	unique duplicateKind = iota
 	// duplicateOfOtherRouter marks a record that counts only in queries grouped by exporter or
 	// interface.
-	otherRouter
-	sameRouter // counts in no query
+	duplicateOfOtherRouter
+	duplicateOfSameRouter // counts in no query
 )
 
 const (
@@ -38,29 +38,29 @@ const (
 	maxPoints = 32
 	// Two points are in series if at least one in seriesOneIn recurring flows at one point is also
 	// seen at the other, and those flows have at least minEvidence sampled packets.
-	seriesShare, minEvidence = 5, 3
+	seriesOneIn, minEvidence = 5, 3
 	// trackedOneIn selects the fraction of 5-tuples that is tracked even in records that
 	// downsampling discards. Too few flows recur among the kept records alone.
-	watchedShare = 16
+	trackedOneIn = 16
 	// enoughRecurring is the number of recurring records that suffices to evaluate a point. Its
 	// counters are halved when they exceed twice this number.
 	enoughRecurring = 64
 	// maxSightingGap is the longest gap, in seconds, between two sightings of a flow that count as
 	// simultaneous.
-	simultaneous = 10
+	maxSightingGap = 10
 	// catchUpPeriod is the time, in seconds, during which a point newly found to be in series has
 	// no credit yet.
-	catchUp = 5
+	catchUpPeriod = 5
 	// creditPeriod is a time in seconds. Credit lasts for one to two such periods, to bridge active
 	// timeouts.
 	creditPeriod = 60
 	// pointIdleTimeout is the idle time, in seconds, after which another point may replace a point.
-	pointIdle = 900
+	pointIdleTimeout = 900
 )
 
 // observationPoint identifies the exporter and input interface at which traffic is sampled, and the
 // export stream that reports it.
-type point struct {
+type observationPoint struct {
 	input    uint32
 	exporter uint16
 	// feed is a hash of the export protocol, socket, observation domain and direction.
@@ -68,27 +68,27 @@ type point struct {
 }
 
 // tupleSightings holds the observation points that last reported one 5-tuple, most recent first.
-type sightings struct {
+type tupleSightings struct {
 	tag    uint32
-	points [4]point
+	points [4]observationPoint
 	ends   [4]uint32 // flow end times, in Unix seconds
 }
 
 // pointState holds the state of one observation point for one destination network. Its bitmasks and
 // array indexes refer to positions in that network's list of points.
-type observer struct {
-	point
-	seen uint32
+type pointState struct {
+	observationPoint
+	lastSeen uint32
 	// recurring counts the sampled packets, up to minEvidence for each record, whose 5-tuple had
 	// been seen before.
 	recurring uint8
 	// shared holds, for each other point, the part of recurring whose 5-tuple was also seen at that
 	// point.
-	shared      [maxPoints]uint8
-	series      uint32
-	follows     uint32 // bitmask of points just found in series
-	followUntil uint32
-	period      uint32
+	shared        [maxPoints]uint8
+	inSeries      uint32
+	newlyInSeries uint32 // bitmask of points just found in series
+	catchUpUntil  uint32
+	period        uint32
 	// credit holds the packets that points in series have counted, for the previous and the current
 	// creditPeriod.
 	credit [2]float32
@@ -96,56 +96,56 @@ type observer struct {
 
 // ingressKey identifies an exporter's interface and an address family that is sampled inbound on
 // it. It is a single number to make lookups fast.
-type ingress uint64
+type ingressKey uint64
 
-func ingressOf(k *key, f *decode.Flow) ingress {
-	return ingress(k.input)<<32 | ingress(k.exporter)<<16 | ingress(f.Destination.BitLen())
+func ingressKeyOf(k *flowKey, f *decode.Flow) ingressKey {
+	return ingressKey(k.input)<<32 | ingressKey(k.exporter)<<16 | ingressKey(f.Destination.BitLen())
 }
 
 // deduplicator recognises traffic that is sampled or exported twice, in bounded memory.
 type deduplicator struct {
 	seed  uint64
-	flows []sightings // hash table; collisions overwrite
+	flows []tupleSightings // hash table; collisions overwrite
 	// networks holds the points of each destination network that has had a flow seen at two points.
-	networks map[uint64][]observer
+	networks map[uint64][]pointState
 	// recurring holds the value of pointState.recurring for points that have no pointState yet,
 	// keyed by hashPoint.
-	recurring map[uint64]uint8
-	observers int // total number of points in networks
-	ingress   map[ingress]uint32
-	fetched   uint32 // prefetchSink keeps the compiler from optimizing away the reads in prefetch.
+	recurring    map[uint64]uint8
+	pointCount   int // total number of points in networks
+	ingressSeen  map[ingressKey]uint32
+	prefetchSink uint32 // prefetchSink keeps the compiler from optimizing away the reads in prefetch.
 
 	// lastIngress and lastSecond cache the last entry written to ingressSeen, because the next flow
 	// usually repeats it.
-	lastIngress ingress
+	lastIngress ingressKey
 	lastSecond  uint32
 }
 
 // newDeduplicator returns a deduplicator that uses about the given number of bytes.
 func newDeduplicator(bytes int64) *deduplicator {
 	return &deduplicator{
-		seed: rand.Uint64(), flows: make([]sightings, max(bytes/100, 4096)), networks: map[uint64][]observer{}, ingress: map[ingress]uint32{},
+		seed: rand.Uint64(), flows: make([]tupleSightings, max(bytes/100, 4096)), networks: map[uint64][]pointState{}, ingressSeen: map[ingressKey]uint32{},
 		recurring: map[uint64]uint8{},
 	}
 }
 
 // recentDatagrams holds the hashes of recently received datagrams, to detect repeated ones.
 type recentDatagrams struct {
-	seed      maphash.Seed
-	datagrams [256]uint64
+	seed   maphash.Seed
+	hashes [256]uint64
 }
 
 func newRecentDatagrams() recentDatagrams { return recentDatagrams{seed: maphash.MakeSeed()} }
 
 // isRepeat records a datagram, and reports whether the same exporter's identical datagram arrived
 // in this or the previous second. This happens, for example, if two relays forward it.
-func (d *recentDatagrams) repeats(exporter [16]byte, datagram []byte, now time.Time) bool {
+func (d *recentDatagrams) isRepeat(exporter [16]byte, datagram []byte, now time.Time) bool {
 	// Without sequence numbers, identical datagrams may describe separate traffic.
 	if decode.Sequence(datagram) == 0 {
 		return false
 	}
 	h, second := maphash.Bytes(d.seed, datagram)^maphash.Comparable(d.seed, exporter), uint64(now.Unix())
-	slot := &d.datagrams[h%uint64(len(d.datagrams))]
+	slot := &d.hashes[h%uint64(len(d.hashes))]
 	if h+second-*slot <= 1 {
 		return true
 	}
@@ -156,44 +156,44 @@ func (d *recentDatagrams) repeats(exporter [16]byte, datagram []byte, now time.T
 // classify returns whether, and in which way, a record duplicates traffic that other records
 // account for. It must be called once for each record. The parameter feed distinguishes an
 // exporter's datagram streams, and surplus is true if downsampling is going to discard the record.
-func (d *deduplicator) classify(k *key, f *decode.Flow, feed uint16, at time.Time, surplus bool) duplication {
+func (d *deduplicator) classify(k *flowKey, f *decode.Flow, feed uint16, at time.Time, surplus bool) duplicateKind {
 	now := uint32(at.Unix())
 	if f.Twin || d.sampledOnIngress(k, f, now) {
-		return sameRouter
+		return duplicateOfSameRouter
 	}
 	net := decode.NetworkID(&k.destination)
-	if surplus && f.HashTuple(d.seed)%watchedShare != 0 && d.networks[net] == nil {
+	if surplus && f.HashTuple(d.seed)%trackedOneIn != 0 && d.networks[net] == nil {
 		return unique
 	}
-	p := point{k.input, k.exporter, (feed ^ uint16(f.Domain*0x9e3779b1>>16)) << 1}
+	p := observationPoint{k.input, k.exporter, (feed ^ uint16(f.Domain*0x9e3779b1>>16)) << 1}
 	if f.Egress {
 		p.feed++
 	}
-	var earlier [4]point
-	n := d.sight(f, p, now, &earlier)
+	var earlier [4]observationPoint
+	n := d.recordSighting(f, p, now, &earlier)
 	if n > 0 {
-		d.learn(net, p, earlier[:n], uint8(min(f.Packets, minEvidence)), now)
+		d.updateSeries(net, p, earlier[:n], uint8(min(f.Packets, minEvidence)), now)
 	}
 	all := d.networks[net]
-	i := indexOf(all, p)
+	i := indexOfPoint(all, p)
 	if i < 0 {
 		return unique
 	}
 	o := &all[i]
-	if o.seen = now; o.series == 0 {
+	if o.lastSeen = now; o.inSeries == 0 {
 		return unique
 	}
 	packets := float32(f.Packets) * float32(f.Rate)
-	following := now <= o.followUntil && slices.ContainsFunc(earlier[:n], func(q point) bool {
-		j := indexOf(all, q)
-		return j >= 0 && o.follows&o.series&(1<<j) != 0
+	catchingUp := now <= o.catchUpUntil && slices.ContainsFunc(earlier[:n], func(q observationPoint) bool {
+		j := indexOfPoint(all, q)
+		return j >= 0 && o.newlyInSeries&o.inSeries&(1<<j) != 0
 	})
-	if o.expire(now); following && f.Rate > 0 || o.credit[0]+o.credit[1] > packets/2 {
-		return debit(all, o, packets)
+	if o.expireCredit(now); catchingUp && f.Rate > 0 || o.credit[0]+o.credit[1] > packets/2 {
+		return debitDuplicate(all, o, packets)
 	}
-	for rest := o.series; rest != 0; rest &= rest - 1 {
+	for rest := o.inSeries; rest != 0; rest &= rest - 1 {
 		other := &all[bits.TrailingZeros32(rest)]
-		other.expire(now)
+		other.expireCredit(now)
 		other.credit[1] += packets
 	}
 	return unique
@@ -202,15 +202,15 @@ func (d *deduplicator) classify(k *key, f *decode.Flow, feed uint16, at time.Tim
 // debitDuplicate accounts for a duplicate record at point o, and returns its kind. It reduces the
 // credit of o and of all parallel points that are in series with the same third point, such as edge
 // routers in front of one PE router, because they share their credit.
-func debit(all []observer, o *observer, packets float32) duplication {
-	kind := sameRouter
+func debitDuplicate(all []pointState, o *pointState, packets float32) duplicateKind {
+	kind := duplicateOfSameRouter
 	for j := range all {
 		switch other := &all[j]; {
-		case o.series&(1<<j) != 0:
+		case o.inSeries&(1<<j) != 0:
 			if other.exporter != o.exporter || other.input != o.input {
-				kind = otherRouter
+				kind = duplicateOfOtherRouter
 			}
-		case other.series&o.series != 0:
+		case other.inSeries&o.inSeries != 0:
 			old := min(packets, other.credit[0])
 			other.credit = [2]float32{other.credit[0] - old, max(other.credit[1]-(packets-old), -packets/2)}
 		}
@@ -219,7 +219,7 @@ func debit(all []observer, o *observer, packets float32) duplication {
 }
 
 // expireCredit discards the credit from before the previous creditPeriod.
-func (o *observer) expire(now uint32) {
+func (o *pointState) expireCredit(now uint32) {
 	switch now/creditPeriod - o.period {
 	case 0:
 	case 1:
@@ -232,28 +232,28 @@ func (o *observer) expire(now uint32) {
 
 // sampledOnIngress reports whether f is an egress record whose input interface the router also
 // samples on ingress. For an ingress record, it remembers the interface and returns false.
-func (d *deduplicator) sampledOnIngress(k *key, f *decode.Flow, now uint32) bool {
-	in := ingressOf(k, f)
+func (d *deduplicator) sampledOnIngress(k *flowKey, f *decode.Flow, now uint32) bool {
+	in := ingressKeyOf(k, f)
 	if f.Egress {
-		return now-d.ingress[in] <= 2*creditPeriod
+		return now-d.ingressSeen[in] <= 2*creditPeriod
 	}
 	if in == d.lastIngress && now == d.lastSecond {
 		return false
 	}
 	d.lastIngress = in
 	d.lastSecond = now
-	if len(d.ingress) >= len(d.flows)/4 {
-		clear(d.ingress)
+	if len(d.ingressSeen) >= len(d.flows)/4 {
+		clear(d.ingressSeen)
 	}
 	if k.input != 0 {
-		d.ingress[in] = now
+		d.ingressSeen[in] = now
 	}
 	return false
 }
 
 // slot returns the table entry for a flow's 5-tuple, and the tag that distinguishes this 5-tuple
 // from others with the same entry.
-func (d *deduplicator) slot(f *decode.Flow) (s *sightings, tag uint32) {
+func (d *deduplicator) slot(f *decode.Flow) (s *tupleSightings, tag uint32) {
 	h := f.HashTuple(d.seed)
 	return &d.flows[uint64(uint32(h))*uint64(len(d.flows))>>32], uint32(h >> 32)
 }
@@ -261,27 +261,27 @@ func (d *deduplicator) slot(f *decode.Flow) (s *sightings, tag uint32) {
 // prefetch loads the table entries of the flows into the CPU cache. The table is larger than that
 // cache, and a tight loop lets the cache misses overlap.
 func (d *deduplicator) prefetch(flows []*decode.Flow) {
-	var slots [32]*sightings
+	var slots [32]*tupleSightings
 	for part := range slices.Chunk(flows, len(slots)) {
 		for i := range part {
 			slots[i], _ = d.slot(part[i])
 		}
 		for _, s := range slots[:len(part)] {
-			d.fetched += s.tag + s.ends[len(s.ends)-1] // An entry may span two cache lines.
+			d.prefetchSink += s.tag + s.ends[len(s.ends)-1] // An entry may span two cache lines.
 		}
 	}
 }
 
 // recordSighting records that point p has reported flow f. It fills earlier with the points that
 // reported the same 5-tuple at about the same time, which may include p, and returns their number.
-func (d *deduplicator) sight(f *decode.Flow, p point, now uint32, earlier *[4]point) (n int) {
+func (d *deduplicator) recordSighting(f *decode.Flow, p observationPoint, now uint32, earlier *[4]observationPoint) (n int) {
 	s, tag := d.slot(f)
 	if s.tag != tag {
-		*s = sightings{tag: tag}
+		*s = tupleSightings{tag: tag}
 	}
 	end, replaced := now-uint32(f.Age/time.Second), len(s.points)-1
 	for i, q := range s.points {
-		if s.ends[i]+simultaneous >= end-uint32(f.Duration/time.Second) {
+		if s.ends[i]+maxSightingGap >= end-uint32(f.Duration/time.Second) {
 			earlier[n] = q
 			n++
 		}
@@ -299,14 +299,14 @@ func (d *deduplicator) sight(f *decode.Flow, p point, now uint32, earlier *[4]po
 
 // updateSeries updates the set of points that are in series with p, given a flow at p that the
 // points in earlier have reported before.
-func (d *deduplicator) learn(net uint64, p point, earlier []point, evidence uint8, now uint32) {
-	onePath := !slices.ContainsFunc(earlier, func(q point) bool { return q != p })
+func (d *deduplicator) updateSeries(net uint64, p observationPoint, earlier []observationPoint, evidence uint8, now uint32) {
+	onePath := !slices.ContainsFunc(earlier, func(q observationPoint) bool { return q != p })
 	if onePath && d.networks[net] == nil {
 		d.countRecurring(d.hashPoint(net, p), evidence)
 		return
 	}
-	d.evict()
-	i := d.observe(net, p, now)
+	d.evictIdleNetworks()
+	i := d.findOrAddPoint(net, p, now)
 	if i < 0 {
 		return
 	}
@@ -314,7 +314,7 @@ func (d *deduplicator) learn(net uint64, p point, earlier []point, evidence uint
 		if q == p {
 			continue
 		}
-		if j := d.observe(net, q, now); j >= 0 {
+		if j := d.findOrAddPoint(net, q, now); j >= 0 {
 			d.networks[net][i].shared[j] += evidence
 		}
 	}
@@ -326,18 +326,18 @@ func (d *deduplicator) learn(net uint64, p point, earlier []point, evidence uint
 			o.shared[j] /= 2
 		}
 	}
-	if now > o.followUntil {
-		o.follows = 0
+	if now > o.catchUpUntil {
+		o.newlyInSeries = 0
 	}
 	for j := range all {
 		other := &all[j]
-		inSeries := o.overlaps(j) || other.overlaps(i)
-		if inSeries == (o.series&(1<<j) != 0) {
+		inSeries := o.sharesFlowsWith(j) || other.sharesFlowsWith(i)
+		if inSeries == (o.inSeries&(1<<j) != 0) {
 			continue
 		}
-		o.series, other.series = o.series^1<<j, other.series^1<<i
-		if other.follows &^= 1 << i; inSeries {
-			o.follows, o.followUntil = o.follows|1<<j, now+catchUp
+		o.inSeries, other.inSeries = o.inSeries^1<<j, other.inSeries^1<<i
+		if other.newlyInSeries &^= 1 << i; inSeries {
+			o.newlyInSeries, o.catchUpUntil = o.newlyInSeries|1<<j, now+catchUpPeriod
 		}
 	}
 }
@@ -358,7 +358,7 @@ func (d *deduplicator) countRecurring(hash uint64, evidence uint8) {
 	d.recurring[hash] = before + evidence
 }
 
-func (d *deduplicator) hashPoint(net uint64, p point) uint64 {
+func (d *deduplicator) hashPoint(net uint64, p observationPoint) uint64 {
 	const golden = 0x9e3779b97f4a7c15
 	h := (d.seed ^ net) * golden
 	return (h^h>>32)*golden ^ uint64(p.input)<<32 ^ uint64(p.exporter)<<16 ^ uint64(p.feed)
@@ -366,13 +366,13 @@ func (d *deduplicator) hashPoint(net uint64, p point) uint64 {
 
 // sharesFlowsWith reports whether enough of o's recurring flows were also seen at the point with
 // index other to consider both in series.
-func (o *observer) overlaps(other int) bool {
-	return o.shared[other] >= minEvidence && seriesShare*int(o.shared[other]) >= int(o.recurring)
+func (o *pointState) sharesFlowsWith(other int) bool {
+	return o.shared[other] >= minEvidence && seriesOneIn*int(o.shared[other]) >= int(o.recurring)
 }
 
-func indexOf(all []observer, p point) int {
+func indexOfPoint(all []pointState, p observationPoint) int {
 	for i := range all {
-		if all[i].point == p {
+		if all[i].observationPoint == p {
 			return i
 		}
 	}
@@ -381,37 +381,37 @@ func indexOf(all []observer, p point) int {
 
 // findOrAddPoint returns the index of p in the network's list of points, and adds p if necessary.
 // It returns -1 if the list is full.
-func (d *deduplicator) observe(net uint64, p point, now uint32) int {
+func (d *deduplicator) findOrAddPoint(net uint64, p observationPoint, now uint32) int {
 	all := d.networks[net]
-	i := indexOf(all, p)
+	i := indexOfPoint(all, p)
 	if i >= 0 {
-		all[i].seen = now
+		all[i].lastSeen = now
 		return i
 	}
-	added := observer{point: p, seen: now, recurring: d.recurring[d.hashPoint(net, p)]}
-	switch i = slices.IndexFunc(all, func(o observer) bool { return now-o.seen > pointIdle }); {
+	added := pointState{observationPoint: p, lastSeen: now, recurring: d.recurring[d.hashPoint(net, p)]}
+	switch i = slices.IndexFunc(all, func(o pointState) bool { return now-o.lastSeen > pointIdleTimeout }); {
 	case i >= 0:
 		for j := range all {
-			all[j].shared[i], all[j].series = 0, all[j].series&^(1<<i)
+			all[j].shared[i], all[j].inSeries = 0, all[j].inSeries&^(1<<i)
 		}
 		all[i] = added
 	case len(all) < maxPoints:
 		i, d.networks[net] = len(all), append(all, added)
-		d.observers++
+		d.pointCount++
 	}
 	return i
 }
 
 // evictIdleNetworks removes networks until the number of points is within the memory limit. Each
 // round removes the longest idle of a few randomly chosen networks.
-func (d *deduplicator) evict() {
-	for d.observers > len(d.flows)/3 {
+func (d *deduplicator) evictIdleNetworks() {
+	for d.pointCount > len(d.flows)/3 {
 		var oldest uint64
 		tries, least := 0, ^uint32(0)
 		for net, all := range d.networks {
 			seen := uint32(0)
 			for i := range all {
-				seen = max(seen, all[i].seen)
+				seen = max(seen, all[i].lastSeen)
 			}
 			if seen <= least {
 				oldest, least = net, seen
@@ -420,7 +420,7 @@ func (d *deduplicator) evict() {
 				break
 			}
 		}
-		d.observers -= len(d.networks[oldest])
+		d.pointCount -= len(d.networks[oldest])
 		delete(d.networks, oldest)
 	}
 }

@@ -113,17 +113,17 @@ func TestDeduplicatorIsBounded(t *testing.T) {
 	d := newDeduplicator(0)
 	for i := range 20_000 {
 		f := &decode.Flow{Source: web, Destination: nth(i / 2 << 8), Input: uint32(i), Packets: 5, Rate: 1}
-		var k key
+		var k flowKey
 		k.set(f, 0)
 		d.classify(&k, f, 0, noon, false)
 	}
 	for i := range 20_000 {
 		f := &decode.Flow{Source: server, Destination: nth(i / 2 << 8), Packets: 5, Rate: 1}
-		var k key
+		var k flowKey
 		k.set(f, 0)
 		d.classify(&k, f, 0, noon, false)
 	}
-	if len(d.recurring) > len(d.flows) || len(d.networks) > len(d.flows)/3 || len(d.ingress) > len(d.flows)/4 {
-		t.Errorf("%d networks, %d interfaces", len(d.networks), len(d.ingress))
+	if len(d.recurring) > len(d.flows) || len(d.networks) > len(d.flows)/3 || len(d.ingressSeen) > len(d.flows)/4 {
+		t.Errorf("%d networks, %d interfaces", len(d.networks), len(d.ingressSeen))
 	}
 }

@@ -54,7 +54,7 @@ func TestPartitionsNeitherLoseNorInflate(t *testing.T) {
 		}
 		for _, batch := range arrivals {
 			b.Feed(batch, false)
-			b.drain()
+			b.drainQueue()
 			b.clock = b.clock.Add(time.Second / perSecond)
 		}
 		if want := uint64(seconds * perSecond * 30 * 1000); packets != want {
@@ -155,7 +155,7 @@ func TestShardsAnswerForADeadOne(t *testing.T) {
 		if _, err := shards.Learned(t.Context(), q.Targets); !errors.Is(err, flow.ErrNoFlows) {
 			t.Errorf("the dead collector's baseline gives %v", err)
 		}
-		if got := shards.patience(shards.all[0]); got != failedTimeout {
+		if got := shards.baselineTimeout(shards.all[0]); got != failedTimeout {
 			t.Errorf("the dead collector is awaited for %v", got)
 		}
 	}
@@ -164,7 +164,7 @@ func TestShardsAnswerForADeadOne(t *testing.T) {
 // Eight exporters take turns in one batch. Each needs its own template, and its datagrams in order.
 func TestResultsDoNotDependOnTheLanes(t *testing.T) {
 	const exporters, each = 8, 20
-	for memory, lanes := range map[int64]int{16 << 20: 1, 3 * 8 * laneMemory: 3} {
+	for memory, lanes := range map[int64]int{16 << 20: 1, 3 * 8 * minLaneMemory: 3} {
 		packets := map[netip.Addr]uint64{}
 		cfg := Config{Dir: t.TempDir(), Minutes: 30, Memory: memory}
 		cfg.Tap = eachFlow(func(_ time.Time, f *decode.Flow) { packets[f.Exporter] += f.Packets * f.Rate })

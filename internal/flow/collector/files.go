@@ -48,23 +48,23 @@ type counter struct {
 }
 
 const (
-	suffix     = ".flows"
-	headerSize = 8
-	maxBlock   = 256 << 20 // octets
+	dayFileSuffix   = ".flows"
+	blockHeaderSize = 8
+	maxBlockSize    = 256 << 20 // octets
 )
 
 // dayFiles manages the daily files of hourly counters, and the checkpoint, in one directory.
-type files struct {
-	dir  string
-	keep time.Duration
+type dayFiles struct {
+	dir       string
+	retention time.Duration
 }
 
-func (f files) path(day time.Time) string {
-	return filepath.Join(f.dir, day.UTC().Format(time.DateOnly)+suffix)
+func (f dayFiles) path(day time.Time) string {
+	return filepath.Join(f.dir, day.UTC().Format(time.DateOnly)+dayFileSuffix)
 }
 
 // appendBlocks appends the blocks of one hour to the file of their day, and deletes expired files.
-func (f files) write(blocks []block) (err error) {
+func (f dayFiles) appendBlocks(blocks []block) (err error) {
 	if len(blocks) == 0 {
 		return nil
 	}
@@ -83,7 +83,7 @@ func (f files) write(blocks []block) (err error) {
 		return err
 	}
 	_, err = file.Write(out)
-	return errors.Join(err, file.Sync(), file.Close(), f.clean(blocks[0].From))
+	return errors.Join(err, file.Sync(), file.Close(), f.removeExpired(blocks[0].From))
 }
 
 func encodeBlocks(blocks []block) (out []byte, err error) {
@@ -106,23 +106,23 @@ func encodeBlocks(blocks []block) (out []byte, err error) {
 // decodeBlocks calls each for every intact block in b whose shape ID is accepted by wanted. It
 // locates blocks by zstd's magic number, so that a damaged block does not hide the following ones.
 func decodeBlocks(b []byte, wanted func(shape uint32) bool, each func(block)) error {
-	z, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(maxBlock))
+	z, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(maxBlockSize))
 	if err != nil {
 		return err
 	}
 	defer z.Close()
-	for ; len(b) > headerSize; b = b[1:] {
-		at := bytes.Index(b[headerSize:], []byte("\x28\xb5\x2f\xfd"))
+	for ; len(b) > blockHeaderSize; b = b[1:] {
+		at := bytes.Index(b[blockHeaderSize:], []byte("\x28\xb5\x2f\xfd"))
 		if at < 0 {
 			break
 		}
 		b = b[at:]
-		end := headerSize + int64(binary.BigEndian.Uint32(b))
+		end := blockHeaderSize + int64(binary.BigEndian.Uint32(b))
 		if end > int64(len(b)) || !wanted(binary.BigEndian.Uint32(b[4:])) {
 			continue
 		}
 		var one block
-		if plain, err := z.DecodeAll(b[headerSize:end], nil); err == nil && gob.NewDecoder(bytes.NewReader(plain)).Decode(&one) == nil {
+		if plain, err := z.DecodeAll(b[blockHeaderSize:end], nil); err == nil && gob.NewDecoder(bytes.NewReader(plain)).Decode(&one) == nil {
 			each(one)
 		}
 	}
@@ -130,12 +130,12 @@ func decodeBlocks(b []byte, wanted func(shape uint32) bool, each func(block)) er
 }
 
 // removeExpired deletes the files of days that ended longer ago than the retention period.
-func (f files) clean(now time.Time) error {
+func (f dayFiles) removeExpired(now time.Time) error {
 	entries, err := os.ReadDir(f.dir)
 	for _, e := range entries {
-		name, ours := strings.CutSuffix(e.Name(), suffix)
-		day, bad := time.Parse(time.DateOnly, name)
-		if ours && bad == nil && now.Sub(day) > f.keep+24*time.Hour {
+		name, hasSuffix := strings.CutSuffix(e.Name(), dayFileSuffix)
+		day, parseErr := time.Parse(time.DateOnly, name)
+		if hasSuffix && parseErr == nil && now.Sub(day) > f.retention+24*time.Hour {
 			err = errors.Join(err, os.Remove(filepath.Join(f.dir, e.Name())))
 		}
 	}
@@ -143,7 +143,7 @@ func (f files) clean(now time.Time) error {
 }
 
 // readBlocks returns the blocks of the query with the given shape ID that start in [from, to).
-func (f files) read(shape uint32, from, to time.Time) ([]block, error) {
+func (f dayFiles) readBlocks(shape uint32, from, to time.Time) ([]block, error) {
 	var out []block
 	keep := func(one block) {
 		// A restored checkpoint may have the same start as a block that was written later, so keep

@@ -13,39 +13,39 @@ import (
 
 // filter selects the flows that match at least one of a list of FlowSpec matches.
 type filter struct {
-	all     bool
-	groups  []group
-	unknown []flow.Unknown // components that records do not store
+	matchesAll bool
+	groups     []matchGroup
+	unknown    []flow.Unknown // components that records do not store
 	// destinations holds prefixes that contain the destinations of all matches. It is nil if any
 	// destination may match.
 	destinations []netip.Prefix
 }
 
 // matchGroup is the compiled form of a flow.Group: matches that differ only in one prefix.
-type group struct {
-	of       flowspec.ComponentType
-	prefixes *bart.Lite // nil matches any address
-	family   flowspec.Family
+type matchGroup struct {
+	prefixType flowspec.ComponentType
+	prefixes   *bart.Lite // nil matches any address
+	family     flowspec.Family
 	// common holds the shared components, except for TCP flags and those that records do not store.
-	rest  flowspec.Match
-	flags *flagTable // nil matches any flags
+	common flowspec.Match
+	flags  *flagTable // nil matches any flags
 }
 
 // flagTable holds, for each value of a flow's TCP flags, whether the flow matches. A flow of
 // several packets carries the union of their flags, so it matches if any subset of its flags does.
-type flagTable struct{ one, several [256]bool }
+type flagTable struct{ singlePacket, multiPacket [256]bool }
 
 func newFilter(where []flowspec.Match) *filter {
-	f := &filter{all: len(where) == 0}
+	f := &filter{matchesAll: len(where) == 0}
 	for _, from := range flow.Groups(where) {
-		g := group{of: from.Of, family: from.Rest.Family}
+		g := matchGroup{prefixType: from.Of, family: from.Rest.Family}
 		if from.Of != 0 {
 			g.prefixes = &bart.Lite{}
 			for _, p := range from.Prefixes {
 				g.prefixes.Insert(p)
 			}
 		}
-		g.rest.Family = from.Rest.Family
+		g.common.Family = from.Rest.Family
 		for _, c := range from.Rest.Components {
 			switch c.Type {
 			case flowspec.DSCP, flowspec.Fragment, flowspec.FlowLabel:
@@ -55,7 +55,7 @@ func newFilter(where []flowspec.Match) *filter {
 			case flowspec.TCPFlags:
 				g.flags = newFlagTable(c)
 			default:
-				g.rest.Components = append(g.rest.Components, c)
+				g.common.Components = append(g.common.Components, c)
 			}
 		}
 		f.groups = append(f.groups, g)
@@ -73,14 +73,14 @@ func newFilter(where []flowspec.Match) *filter {
 
 func newFlagTable(c flowspec.Component) *flagTable {
 	t, m := &flagTable{}, flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{c}}
-	p := flowspec.Packet{Dst: address([16]byte{10: 0xff, 11: 0xff, 15: 1}), Protocol: 6, HasPorts: true}
-	for flags := range t.one {
+	p := flowspec.Packet{Dst: keyAddress([16]byte{10: 0xff, 11: 0xff, 15: 1}), Protocol: 6, HasPorts: true}
+	for flags := range t.singlePacket {
 		p.TCPFlags = uint16(flags)
-		t.one[flags] = m.Matches(&p)
+		t.singlePacket[flags] = m.Matches(&p)
 	}
-	for flags := range t.several {
-		for some := range t.one {
-			t.several[flags] = t.several[flags] || some&^flags == 0 && t.one[some]
+	for flags := range t.multiPacket {
+		for some := range t.singlePacket {
+			t.multiPacket[flags] = t.multiPacket[flags] || some&^flags == 0 && t.singlePacket[some]
 		}
 	}
 	return t
@@ -88,39 +88,39 @@ func newFlagTable(c flowspec.Component) *flagTable {
 
 // matches reports whether a flow matches the filter. Components that records do not store are
 // assumed to match.
-func (f *filter) takes(k *key, s *sum) bool {
-	if f.all {
+func (f *filter) matches(k *flowKey, s *trafficSum) bool {
+	if f.matchesAll {
 		return true
 	}
-	p := flowspec.Packet{Src: keySource(k.source, k.destination), Dst: address(k.destination), Protocol: k.protocol, HasPorts: true, SrcPort: k.sourcePort, DstPort: k.destinationPort}
+	p := flowspec.Packet{Src: keySource(k.source, k.destination), Dst: keyAddress(k.destination), Protocol: k.protocol, HasPorts: true, SrcPort: k.sourcePort, DstPort: k.destinationPort}
 	for i := range f.groups {
-		if f.groups[i].takes(k, s, &p) {
+		if f.groups[i].matches(k, s, &p) {
 			return true
 		}
 	}
 	return false
 }
 
-func (g *group) takes(k *key, s *sum, p *flowspec.Packet) bool {
+func (g *matchGroup) matches(k *flowKey, s *trafficSum, p *flowspec.Packet) bool {
 	if p.Dst.Is4() != (g.family == flowspec.IPv4) {
 		return false
 	}
-	if g.of == flowspec.DestinationPrefix && !g.prefixes.Lookup(p.Dst) {
+	if g.prefixType == flowspec.DestinationPrefix && !g.prefixes.Lookup(p.Dst) {
 		return false
 	}
-	if g.of == flowspec.SourcePrefix && !g.prefixes.Lookup(p.Src) {
+	if g.prefixType == flowspec.SourcePrefix && !g.prefixes.Lookup(p.Src) {
 		return false
 	}
 	if g.flags != nil {
-		accepted := &g.flags.one
+		accepted := &g.flags.singlePacket
 		if s.samples > 1 {
-			accepted = &g.flags.several
+			accepted = &g.flags.multiPacket
 		}
 		if k.protocol != 6 || !accepted[k.flags] {
 			return false
 		}
 	}
-	m := &g.rest
+	m := &g.common
 	if len(m.Components) == 0 {
 		return true
 	}

@@ -26,19 +26,19 @@ import (
 const (
 	// maxHourGap is the part of an hour that may be missing from its counters. It allows for the
 	// delay until a node's first query, or for a restart.
-	slack = 6 * time.Minute
+	maxHourGap = 6 * time.Minute
 	// queryExpiry is how long an hourly query or one of its prefixes is still counted after it was
 	// last requested.
-	forgotten = 7 * 24 * time.Hour
+	queryExpiry = 7 * 24 * time.Hour
 	// These limits bound the number of hourly queries, and the prefixes and rows of each.
-	maxQuestions = 16
-	maxPrefixes  = 200_000
-	maxCounted   = 200_000
+	maxHourlyQueries = 16
+	maxPrefixes      = 200_000
+	maxHourlyRows    = 200_000
 )
 
 // queryShape holds the parts of an hourly query other than its period and prefixes. Queries with
 // the same shape share their counters.
-type shape struct {
+type queryShape struct {
 	By []flow.Column // ascending, without Time
 	// Of is the component type of the query's prefixes. It is 0 if the query selects all flows.
 	Of   flowspec.ComponentType
@@ -47,23 +47,23 @@ type shape struct {
 
 // registration records when the counting of a query or prefix began, and when it was last
 // requested.
-type span struct{ Since, Asked time.Time }
+type registration struct{ Since, Asked time.Time }
 
 // hourlyQuery is a registered query with its totals for the current hour.
-type counted struct {
-	Shape    shape
-	Span     span
-	Prefixes map[netip.Prefix]span
+type hourlyQuery struct {
+	Shape    queryShape
+	Span     registration
+	Prefixes map[netip.Prefix]registration
 
 	rowSums
-	filter *filter
-	cut    bool
+	filter    *filter
+	truncated bool
 }
 
 // shapeOf splits q into its shape and its prefixes. It fails if a match has no prefix, or if the
 // matches differ in more than their prefixes.
-func shapeOf(q *flow.SumQuery) (shape, []netip.Prefix, error) {
-	s := shape{By: slices.DeleteFunc(slices.Sorted(slices.Values(q.By)), func(c flow.Column) bool { return c == flow.Time })}
+func shapeOf(q *flow.SumQuery) (queryShape, []netip.Prefix, error) {
+	s := queryShape{By: slices.DeleteFunc(slices.Sorted(slices.Values(q.By)), func(c flow.Column) bool { return c == flow.Time })}
 	var prefixes []netip.Prefix
 	for i, g := range flow.Groups(q.Where) {
 		differs := i > 0 && (g.Of != s.Of || !slices.EqualFunc(g.Rest.Components, s.Rest, flowspec.Component.Equal))
@@ -83,7 +83,7 @@ func shapeOf(q *flow.SumQuery) (shape, []netip.Prefix, error) {
 }
 
 // id returns the checksum that identifies the shape in stored files.
-func (s *shape) id() uint32 {
+func (s *queryShape) id() uint32 {
 	b, err := json.Marshal(s)
 	if err != nil {
 		panic(err) // Numbers and prefixes always marshal.
@@ -93,7 +93,7 @@ func (s *shape) id() uint32 {
 
 // prefixColumn returns the grouping column that shows to which of the query's prefixes a row
 // belongs, or 0 if there is none.
-func (s *shape) column() flow.Column {
+func (s *queryShape) prefixColumn() flow.Column {
 	for _, c := range s.By {
 		bySource := s.Of == flowspec.SourcePrefix && c == flow.Source
 		byDestination := s.Of == flowspec.DestinationPrefix && (c == flow.Destination || c == flow.DestinationNet)
@@ -106,7 +106,7 @@ func (s *shape) column() flow.Column {
 
 // rebuildFilter builds the query's filter from its current prefixes, and creates its totals if they
 // do not exist yet.
-func (c *counted) prepare(s *services) {
+func (c *hourlyQuery) rebuildFilter(s *servicePortSet) {
 	var where []flowspec.Match
 	for p := range c.Prefixes {
 		m, err := flowspec.NewMatch(space.FamilyOf(p), append([]flowspec.Component{{Type: c.Shape.Of, Prefix: p}}, c.Shape.Rest...)...)
@@ -122,19 +122,19 @@ func (c *counted) prepare(s *services) {
 
 // add counts a flow if it matches the query's other components. The caller has checked that it
 // matches one of the query's prefixes.
-func (c *counted) add(k *key, s *sum) {
-	if !c.grouping.counts(k) || (len(c.Shape.Rest) > 0 && !c.filter.takes(k, s)) {
+func (c *hourlyQuery) add(k *flowKey, s *trafficSum) {
+	if !c.grouping.includes(k) || (len(c.Shape.Rest) > 0 && !c.filter.matches(k, s)) {
 		return
 	}
-	c.count(k, 0, *s)
-	if len(c.sums) > maxCounted {
-		c.shorten()
+	c.addFlow(k, 0, *s)
+	if len(c.sums) > maxHourlyRows {
+		c.dropSmallerHalf()
 	}
 }
 
 // dropSmallerHalf deletes the half of the rows with the fewest bytes. It deletes no more than half
 // even if many rows have the same size, as they do with forged addresses.
-func (c *counted) shorten() {
+func (c *hourlyQuery) dropSmallerHalf() {
 	sizes := make([]uint64, 0, len(c.sums))
 	for _, s := range c.sums {
 		sizes = append(sizes, s.bytes)
@@ -142,41 +142,41 @@ func (c *counted) shorten() {
 	slices.Sort(sizes)
 	left := len(sizes) / 2
 	half := sizes[left]
-	maps.DeleteFunc(c.sums, func(_ key, s *sum) bool {
+	maps.DeleteFunc(c.sums, func(_ flowKey, s *trafficSum) bool {
 		if left == 0 || s.bytes > half {
 			return false
 		}
 		left--
 		return true
 	})
-	c.cut = true
+	c.truncated = true
 	c.byID = nil
 }
 
 // hourlyCounters holds the registered hourly queries and their totals for the current hour.
-type hours struct {
+type hourlyCounters struct {
 	file     string // path of the saved list of queries
-	services *services
+	services *servicePortSet
 	start    time.Time // start of the current hour
 	// countingSince is the time at which counting began or resumed, which may be later than start.
-	since time.Time
-	last  time.Time // time up to which counting has run
-	saved time.Time
-	heard bool // true if a flow arrived in this hour
-	all   map[uint32]*counted
+	countingSince  time.Time
+	lastAdvance    time.Time // time up to which counting has run
+	lastCheckpoint time.Time
+	receivedFlows  bool // true if a flow arrived in this hour
+	queries        map[uint32]*hourlyQuery
 	// index maps addresses to queries. It is nil after the queries have changed, until add rebuilds
 	// it.
-	index *index
+	index *queryIndex
 	// volumeQueryID identifies the query for the traffic of each interface, which is always
 	// counted.
-	volume  uint32
-	changed bool // true if the list needs to be saved
+	volumeQueryID uint32
+	changed       bool // true if the list needs to be saved
 }
 
 // loadHourlyCounters returns hourly counters for the queries that a previous run saved in dir.
-func openHours(dir string, s *services, now time.Time, log *slog.Logger) (*hours, error) {
-	h := &hours{file: filepath.Join(dir, "questions.json"), services: s, start: now.Truncate(time.Hour), since: now, last: now, all: map[uint32]*counted{}}
-	var list []*counted
+func loadHourlyCounters(dir string, s *servicePortSet, now time.Time, log *slog.Logger) (*hourlyCounters, error) {
+	h := &hourlyCounters{file: filepath.Join(dir, "questions.json"), services: s, start: now.Truncate(time.Hour), countingSince: now, lastAdvance: now, queries: map[uint32]*hourlyQuery{}}
+	var list []*hourlyQuery
 	b, err := os.ReadFile(h.file)
 	if err == nil && (json.Unmarshal(b, &list) != nil || slices.Contains(list, nil)) {
 		log.Warn("the list of hourly queries is damaged; the leader registers them again within an hour", "moved_to", h.file+".damaged")
@@ -186,31 +186,31 @@ func openHours(dir string, s *services, now time.Time, log *slog.Logger) (*hours
 		return nil, fmt.Errorf("cannot read which questions are counted: %w; without %s the collector starts afresh", err, h.file)
 	}
 	for _, c := range list {
-		h.all[c.Shape.id()] = c
+		h.queries[c.Shape.id()] = c
 	}
 	// The traffic of each interface is always counted, so that it is known from the first day which
 	// exporters reported.
-	volume := shape{By: []flow.Column{flow.Exporter, flow.Input}}
-	h.volume = volume.id()
-	if h.all[h.volume] == nil {
-		h.all[h.volume] = &counted{Shape: volume, Span: span{now, now}}
+	volume := queryShape{By: []flow.Column{flow.Exporter, flow.Input}}
+	h.volumeQueryID = volume.id()
+	if h.queries[h.volumeQueryID] == nil {
+		h.queries[h.volumeQueryID] = &hourlyQuery{Shape: volume, Span: registration{now, now}}
 	}
-	for _, c := range h.all {
-		c.prepare(s)
+	for _, c := range h.queries {
+		c.rebuildFilter(s)
 	}
 	return h, nil
 }
 
 // register starts counting the query with shape s for the given prefixes. If the query or a prefix
 // is already registered, it renews the registration.
-func (h *hours) remember(s shape, prefixes []netip.Prefix, now time.Time) error {
-	c := h.all[s.id()]
+func (h *hourlyCounters) register(s queryShape, prefixes []netip.Prefix, now time.Time) error {
+	c := h.queries[s.id()]
 	added := c == nil
 	if added {
-		if len(h.all) >= maxQuestions {
-			return fmt.Errorf("%d different questions are counted already; one is dropped %d days after it was asked last", maxQuestions, forgotten/(24*time.Hour))
+		if len(h.queries) >= maxHourlyQueries {
+			return fmt.Errorf("%d different questions are counted already; one is dropped %d days after it was asked last", maxHourlyQueries, queryExpiry/(24*time.Hour))
 		}
-		c = &counted{Shape: s, Span: span{Since: now}, Prefixes: map[netip.Prefix]span{}}
+		c = &hourlyQuery{Shape: s, Span: registration{Since: now}, Prefixes: map[netip.Prefix]registration{}}
 	}
 	more := 0
 	for _, p := range prefixes {
@@ -227,56 +227,56 @@ func (h *hours) remember(s shape, prefixes []netip.Prefix, now time.Time) error 
 		if !known {
 			before.Since = now
 		}
-		c.Prefixes[p] = span{before.Since, now}
+		c.Prefixes[p] = registration{before.Since, now}
 	}
 	if added || more > 0 {
-		h.all[s.id()] = c
+		h.queries[s.id()] = c
 		h.changed = true
 		h.index = nil
-		c.prepare(h.services)
+		c.rebuildFilter(h.services)
 	}
 	return nil
 }
 
 // snapshotQueries returns a copy of the registered queries without their totals, for saving to
 // disk.
-func (h *hours) questions() []counted {
-	var out []counted
-	for _, c := range h.all {
-		out = append(out, counted{Shape: c.Shape, Span: c.Span, Prefixes: maps.Clone(c.Prefixes)})
+func (h *hourlyCounters) snapshotQueries() []hourlyQuery {
+	var out []hourlyQuery
+	for _, c := range h.queries {
+		out = append(out, hourlyQuery{Shape: c.Shape, Span: c.Span, Prefixes: maps.Clone(c.Prefixes)})
 	}
 	return out
 }
 
-func (h *hours) add(k *key, s *sum) {
-	h.heard = true
+func (h *hourlyCounters) add(k *flowKey, s *trafficSum) {
+	h.receivedFlows = true
 	if h.index == nil {
-		h.index = newIndex(h.all)
+		h.index = newQueryIndex(h.queries)
 	}
 	h.index.add(k, s)
 }
 
 // maxClockJump is the largest change of the clock between two updates that counts as continuous
 // operation. After a larger jump, such as a suspension, the flows in between are considered lost.
-const stopped = 2 * time.Minute
+const maxClockJump = 2 * time.Minute
 
 // advance records the current time, and reports whether the hour must be closed because it has
 // ended or the clock has jumped.
-func (h *hours) advance(now time.Time) bool {
-	if now.Sub(h.last).Abs() > stopped {
+func (h *hourlyCounters) advance(now time.Time) bool {
+	if now.Sub(h.lastAdvance).Abs() > maxClockJump {
 		return true
 	}
-	h.last = now
+	h.lastAdvance = now
 	return now.Sub(h.start) >= time.Hour
 }
 
 // newBlock returns a block without rows for the query with the given ID, covering the current hour
 // up to end.
-func (h *hours) block(id uint32, end time.Time) block {
-	c := h.all[id]
-	b := block{Shape: id, From: latest(h.start, h.since, c.Span.Since), To: end, Cut: c.cut, Heard: h.heard}
+func (h *hourlyCounters) newBlock(id uint32, end time.Time) block {
+	c := h.queries[id]
+	b := block{Shape: id, From: latest(h.start, h.countingSince, c.Span.Since), To: end, Cut: c.truncated, Heard: h.receivedFlows}
 	for p, s := range c.Prefixes {
-		if s.Since.Sub(b.From) <= slack {
+		if s.Since.Sub(b.From) <= maxHourGap {
 			b.Prefixes = append(b.Prefixes, p)
 		}
 	}
@@ -286,10 +286,10 @@ func (h *hours) block(id uint32, end time.Time) block {
 
 // toCounters converts totals to their stored form, with the names of exporters and interfaces
 // resolved.
-func counters(sums map[key]*sum, g *grouping, in names) []counter {
+func toCounters(sums map[flowKey]*trafficSum, g *grouping, in nameResolver) []counter {
 	out := make([]counter, 0, len(sums))
 	for k, s := range sums {
-		r := g.row(&k, in)
+		r := g.toRow(&k, in)
 		r.Packets = s.packets
 		r.Bytes = s.bytes
 		r.Samples = s.samples
@@ -301,40 +301,40 @@ func counters(sums map[key]*sum, g *grouping, in names) []counter {
 
 // closeHour ends the current, possibly partial, hour and returns its blocks. It resets the totals,
 // and removes expired queries and prefixes.
-func (h *hours) close(now time.Time, in names) []block {
-	end, next := h.last, h.start.Add(time.Hour)
+func (h *hourlyCounters) closeHour(now time.Time, in nameResolver) []block {
+	end, next := h.lastAdvance, h.start.Add(time.Hour)
 	if end.After(next) {
 		end = next
 	}
 	var out []block
-	for id, c := range h.all {
-		if b := h.block(id, end); b.From.Before(b.To) {
-			b.Rows = counters(c.sums, &c.grouping, in)
+	for id, c := range h.queries {
+		if b := h.newBlock(id, end); b.From.Before(b.To) {
+			b.Rows = toCounters(c.sums, &c.grouping, in)
 			out = append(out, b)
 		}
 		c.rowSums = newRowSums(c.grouping)
-		c.cut = false
-		gone := 0
+		c.truncated = false
+		expired := 0
 		for p, s := range c.Prefixes {
-			if now.Sub(s.Asked) > forgotten {
+			if now.Sub(s.Asked) > queryExpiry {
 				delete(c.Prefixes, p)
-				gone++
+				expired++
 			}
 		}
 		switch {
-		case id != h.volume && now.Sub(c.Span.Asked) > forgotten:
-			delete(h.all, id)
-		case gone > 0:
-			c.prepare(h.services)
+		case id != h.volumeQueryID && now.Sub(c.Span.Asked) > queryExpiry:
+			delete(h.queries, id)
+		case expired > 0:
+			c.rebuildFilter(h.services)
 		}
 	}
 	h.index = nil
-	if h.since = now; end.Equal(next) {
-		h.since = next
+	if h.countingSince = now; end.Equal(next) {
+		h.countingSince = next
 	}
 	h.start = now.Truncate(time.Hour)
-	h.last = now
-	h.heard = false
+	h.lastAdvance = now
+	h.receivedFlows = false
 	h.changed = true
 	return out
 }

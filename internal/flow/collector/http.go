@@ -23,25 +23,25 @@ import (
 
 // Paths of the query API.
 const (
-	questionPath = "/v1/flows"
+	sumPath      = "/v1/flows"
 	samplesPath  = "/v1/samples"
 	coveragePath = "/v1/coverage"
 )
 
 const (
-	maxConns  = 64
-	maxAnswer = 512 << 20
+	maxConns        = 64
+	maxResponseSize = 512 << 20
 )
 
 // errorResponse is the JSON body of a failed query.
-type problem struct {
+type errorResponse struct {
 	Code  string `json:"code,omitempty"` // a key of errorsByCode, or empty
 	Error string `json:"error"`
 }
 
 // errorsByCode returns the sentinel errors that are preserved across HTTP, keyed by their code in
 // an errorResponse.
-func kinds() map[string]error {
+func errorsByCode() map[string]error {
 	return map[string]error{"too_large": flow.ErrTooLarge, "no_flows": flow.ErrNoFlows}
 }
 
@@ -73,10 +73,10 @@ func (c *Collector) Serve(ctx context.Context, l net.Listener, cluster string, k
 // empty, only its members may send queries.
 func (c *Collector) handler(cluster string) http.Handler {
 	mux := http.NewServeMux()
-	mux.Handle("POST "+questionPath, endpoint(cluster, &c.limits, c.Sum))
-	mux.Handle("POST "+samplesPath, endpoint(cluster, &c.limits, c.Sample))
-	mux.Handle("POST "+coveragePath, endpoint(cluster, &c.limits, c.Coverage))
-	mux.Handle("POST "+learnedPath, endpoint(cluster, &c.limits, c.Learned))
+	mux.Handle("POST "+sumPath, queryHandler(cluster, &c.limits, c.Sum))
+	mux.Handle("POST "+samplesPath, queryHandler(cluster, &c.limits, c.Sample))
+	mux.Handle("POST "+coveragePath, queryHandler(cluster, &c.limits, c.Coverage))
+	mux.Handle("POST "+learnedPath, queryHandler(cluster, &c.limits, c.Learned))
 	mux.Handle("GET /metrics", promhttp.HandlerFor(c.metrics(), promhttp.HandlerOpts{}))
 	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "alive") })
 	return http.NewCrossOriginProtection().Handler(mux)
@@ -93,42 +93,42 @@ func isMember(s *tls.ConnectionState, cluster string) bool {
 
 // queryHandler returns a handler that authorizes a request, decodes its JSON query, calls run and
 // writes the result. It enforces the size and concurrency limits in l.
-func endpoint[Q, A any](cluster string, l *limits, run func(context.Context, Q) (A, error)) http.HandlerFunc {
+func queryHandler[Q, A any](cluster string, l *queryLimits, run func(context.Context, Q) (A, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if cluster != "" && !isMember(r.TLS, cluster) {
-			refuse(w, http.StatusForbidden, errors.New("only nodes of the cluster may ask: the certificate must be one of member/NAME"))
+			writeError(w, http.StatusForbidden, errors.New("only nodes of the cluster may ask: the certificate must be one of member/NAME"))
 			return
 		}
-		if r.ContentLength < 0 || r.ContentLength > smallQuery {
-			if !acquire(r.Context(), l.large) {
+		if r.ContentLength < 0 || r.ContentLength > maxSmallQuerySize {
+			if !acquireSlot(r.Context(), l.largeSlots) {
 				return
 			}
-			defer func() { <-l.large }()
+			defer func() { <-l.largeSlots }()
 		}
-		d, status, err := l.read(r)
+		d, status, err := l.readBody(r)
 		if err != nil {
-			refuse(w, status, err)
+			writeError(w, status, err)
 			return
 		}
-		if !acquire(r.Context(), l.running) {
+		if !acquireSlot(r.Context(), l.runningSlots) {
 			return
 		}
-		defer func() { <-l.running }()
+		defer func() { <-l.runningSlots }()
 		var q Q
 		// Reject fields from a newer node, which would otherwise be ignored silently.
 		d.DisallowUnknownFields()
 		if err := d.Decode(&q); err != nil {
-			refuse(w, http.StatusBadRequest, fmt.Errorf("cannot read the question: %w", err))
+			writeError(w, http.StatusBadRequest, fmt.Errorf("cannot read the question: %w", err))
 			return
 		}
 		a, err := run(r.Context(), q)
 		if err != nil {
-			refuse(w, http.StatusUnprocessableEntity, err)
+			writeError(w, http.StatusUnprocessableEntity, err)
 			return
 		}
-		b, mediaType, err := encodeAnswer(a, r.Header.Get("Accept"))
+		b, mediaType, err := encodeResponse(a, r.Header.Get("Accept"))
 		if err != nil {
-			refuse(w, http.StatusInternalServerError, err)
+			writeError(w, http.StatusInternalServerError, err)
 			return
 		}
 		w.Header().Set("Content-Type", mediaType)
@@ -140,9 +140,9 @@ func endpoint[Q, A any](cluster string, l *limits, run func(context.Context, Q) 
 	}
 }
 
-func refuse(w http.ResponseWriter, status int, err error) {
-	p := problem{Error: err.Error()}
-	for code, kind := range kinds() {
+func writeError(w http.ResponseWriter, status int, err error) {
+	p := errorResponse{Error: err.Error()}
+	for code, kind := range errorsByCode() {
 		if errors.Is(err, kind) {
 			p.Code = code
 		}
@@ -177,12 +177,12 @@ func (s *Store) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, erro
 	if err := q.Check(); err != nil {
 		return nil, err
 	}
-	return query[flow.SumResult](ctx, s, questionPath, q)
+	return postQuery[flow.SumResult](ctx, s, sumPath, q)
 }
 
 // Sample implements flow.Sampler.
 func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, error) {
-	samples, err := query[flow.Samples](ctx, s, samplesPath, q)
+	samples, err := postQuery[flow.Samples](ctx, s, samplesPath, q)
 	if err == nil && !samples.Marked {
 		flow.MarkUnknown(samples.Records, nil)
 	}
@@ -191,7 +191,7 @@ func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, 
 
 // Coverage implements flow.Live.
 func (s *Store) Coverage(ctx context.Context, targets []netip.Prefix) (flow.Coverage, error) {
-	c, err := query[flow.Coverage](ctx, s, coveragePath, targets)
+	c, err := postQuery[flow.Coverage](ctx, s, coveragePath, targets)
 	if err != nil {
 		return flow.Coverage{}, err
 	}
@@ -199,7 +199,7 @@ func (s *Store) Coverage(ctx context.Context, targets []netip.Prefix) (flow.Cove
 }
 
 // postQuery sends q as JSON to the given path of the collector, and decodes the response.
-func query[A any](ctx context.Context, s *Store, path string, q any) (a *A, err error) {
+func postQuery[A any](ctx context.Context, s *Store, path string, q any) (a *A, err error) {
 	defer func() {
 		if err != nil {
 			a, err = nil, fmt.Errorf("cannot ask the collector at %s: %w", s.url, err)
@@ -215,30 +215,30 @@ func query[A any](ctx context.Context, s *Store, path string, q any) (a *A, err 
 	}
 	r.Header.Set("Content-Type", "application/json")
 	if path == samplesPath {
-		r.Header.Set("Accept", packedType+", application/json")
+		r.Header.Set("Accept", packedMediaType+", application/json")
 	}
 	resp, err := s.client.Do(r)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, resp.Body.Close()) }()
-	if b, err = io.ReadAll(io.LimitReader(resp.Body, maxAnswer)); err != nil {
+	if b, err = io.ReadAll(io.LimitReader(resp.Body, maxResponseSize)); err != nil {
 		return nil, fmt.Errorf("the answer is cut off: %w", err)
 	}
-	if resp.StatusCode == http.StatusNotFound && path != questionPath {
-		return nil, &told{"it is older than this node: upgrade it", errors.ErrUnsupported}
+	if resp.StatusCode == http.StatusNotFound && path != sumPath {
+		return nil, &remoteError{"it is older than this node: upgrade it", errors.ErrUnsupported}
 	}
 	if resp.StatusCode != http.StatusOK {
-		var p problem
+		var p errorResponse
 		if json.Unmarshal(b, &p) != nil || p.Error == "" {
 			return nil, fmt.Errorf("it answers %s: is it a collector?", resp.Status)
 		}
-		if kind := kinds()[p.Code]; kind != nil {
-			return nil, &told{p.Error, kind}
+		if kind := errorsByCode()[p.Code]; kind != nil {
+			return nil, &remoteError{p.Error, kind}
 		}
 		return nil, errors.New(p.Error)
 	}
-	if err := decodeAnswer(b, resp.Header.Get("Content-Type"), &a); err != nil {
+	if err := decodeResponse(b, resp.Header.Get("Content-Type"), &a); err != nil {
 		return nil, fmt.Errorf("its answer cannot be read: %w", err)
 	}
 	if a == nil {
@@ -249,10 +249,10 @@ func query[A any](ctx context.Context, s *Store, path string, q any) (a *A, err 
 
 // remoteError is an error from a collector. It has its own message, and unwraps to a sentinel error
 // that callers can test for.
-type told struct {
+type remoteError struct {
 	text string
 	kind error
 }
 
-func (e *told) Error() string { return e.text }
-func (e *told) Unwrap() error { return e.kind }
+func (e *remoteError) Error() string { return e.text }
+func (e *remoteError) Unwrap() error { return e.kind }

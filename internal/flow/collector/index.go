@@ -14,14 +14,14 @@ import (
 
 // querySet is a bitmask with one bit for each query of a queryIndex. It has more bits than
 // maxHourlyQueries.
-type questionSet uint32
+type querySet uint32
 
 // queryIndex finds all hourly queries that cover a flow, with one lookup of its source address and
 // one of its destination address.
-type index struct {
-	questions               []*counted
-	always                  questionSet
-	bySource, byDestination bart.Table[questionSet]
+type queryIndex struct {
+	queries                 []*hourlyQuery
+	withoutPrefixes         querySet
+	bySource, byDestination bart.Table[querySet]
 	// cache holds the lookup results for IPv4 destination networks that queries cover. Unlike the
 	// trie, it is small enough to stay in the CPU cache.
 	cache [1 << 15]cachedNetwork
@@ -29,36 +29,36 @@ type index struct {
 
 // cachedNetwork holds the hourly queries that cover an IPv4 /24.
 type cachedNetwork struct {
-	number    uint32 // first 24 bits of the address
-	questions questionSet
+	number  uint32 // first 24 bits of the address
+	queries querySet
 	// mixed has one bit for each /29 that overlaps a prefix longer than /24, such as a link.
 	// Addresses in such a /29 need a lookup in the trie.
 	mixed uint32
 }
 
-func newIndex(all map[uint32]*counted) *index {
-	x := &index{}
+func newQueryIndex(all map[uint32]*hourlyQuery) *queryIndex {
+	x := &queryIndex{}
 	for _, c := range all {
 		if c.Shape.Of == 0 {
-			x.always |= 1 << len(x.questions)
+			x.withoutPrefixes |= 1 << len(x.queries)
 		}
-		x.questions = append(x.questions, c)
+		x.queries = append(x.queries, c)
 	}
-	x.fill(&x.bySource, flowspec.SourcePrefix)
-	x.fill(&x.byDestination, flowspec.DestinationPrefix)
+	x.insertPrefixes(&x.bySource, flowspec.SourcePrefix)
+	x.insertPrefixes(&x.byDestination, flowspec.DestinationPrefix)
 	return x
 }
 
 // insertPrefixes inserts the prefixes of all source queries or all destination queries, as selected
 // by side, into table. Each prefix inherits the queries of the prefixes that contain it, so that
 // the longest match yields all queries for an address.
-func (x *index) fill(table *bart.Table[questionSet], side flowspec.ComponentType) {
+func (x *queryIndex) insertPrefixes(table *bart.Table[querySet], side flowspec.ComponentType) {
 	type entry struct {
 		prefix   netip.Prefix
-		question questionSet
+		question querySet
 	}
 	var entries []entry
-	for i, c := range x.questions {
+	for i, c := range x.queries {
 		if c.Shape.Of != side {
 			continue
 		}
@@ -74,29 +74,29 @@ func (x *index) fill(table *bart.Table[questionSet], side flowspec.ComponentType
 }
 
 // queriesForDestination returns the queries that have a destination prefix containing a.
-func (x *index) toward(a netip.Addr) questionSet {
+func (x *queryIndex) queriesForDestination(a netip.Addr) querySet {
 	if !a.Is4() {
-		questions, _ := x.byDestination.Lookup(a)
-		return questions
+		queries, _ := x.byDestination.Lookup(a)
+		return queries
 	}
 	octets := a.As4()
 	number := binary.BigEndian.Uint32(octets[:]) >> 8
 	cached := &x.cache[number%uint32(len(x.cache))]
-	known := cached.number == number && cached.questions != 0
+	known := cached.number == number && cached.queries != 0
 	if known && cached.mixed&(1<<(octets[3]/8)) == 0 {
-		return cached.questions
+		return cached.queries
 	}
-	questions, _ := x.byDestination.Lookup(a)
+	queries, _ := x.byDestination.Lookup(a)
 	// The first network keeps its cache slot, because building an entry costs more than a lookup.
-	if free := *cached == (cachedNetwork{}); free && questions != 0 {
-		*cached = x.describe(flow.Network(a))
+	if free := *cached == (cachedNetwork{}); free && queries != 0 {
+		*cached = x.newCacheEntry(flow.Network(a))
 		cached.number = number
 	}
-	return questions
+	return queries
 }
 
-func (x *index) describe(network netip.Prefix) (out cachedNetwork) {
-	out.questions, _ = x.byDestination.LookupPrefix(network)
+func (x *queryIndex) newCacheEntry(network netip.Prefix) (out cachedNetwork) {
+	out.queries, _ = x.byDestination.LookupPrefix(network)
 	for p := range x.byDestination.Subnets(network) {
 		if p != network {
 			blocks := 1 << max(29-p.Bits(), 0)
@@ -107,10 +107,10 @@ func (x *index) describe(network netip.Prefix) (out cachedNetwork) {
 }
 
 // add counts a flow for each query that covers it.
-func (x *index) add(k *key, s *sum) {
+func (x *queryIndex) add(k *flowKey, s *trafficSum) {
 	from, _ := x.bySource.Lookup(keySource(k.source, k.destination))
-	to := x.toward(address(k.destination))
-	for rest := x.always | from | to; rest != 0; rest &= rest - 1 {
-		x.questions[bits.TrailingZeros32(uint32(rest))].add(k, s)
+	to := x.queriesForDestination(keyAddress(k.destination))
+	for rest := x.withoutPrefixes | from | to; rest != 0; rest &= rest - 1 {
+		x.queries[bits.TrailingZeros32(uint32(rest))].add(k, s)
 	}
 }

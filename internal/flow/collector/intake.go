@@ -33,66 +33,66 @@ type intake struct {
 	// strata holds the downsampling stratum of each flow in the current call of processFlows.
 	strata []*downsample.Stratum
 	// likelyKept holds the flows of that call that downsampling will probably keep.
-	wanted    []*decode.Flow
-	shedder   shedder
-	exporters []exporter
-	places    map[netip.Addr]uint16
-	pending   []record // records not yet queued for the store
+	likelyKept      []*decode.Flow
+	shedder         shedder
+	exporters       []exporterState
+	exporterIndexes map[netip.Addr]uint16
+	pending         []record // records not yet queued for the store
 	// deliveries counts the datagrams that were received, and those that the kernel dropped.
-	deliveries deliveries
+	deliveries deliveryHistory
 	// stored counts the records offered to the store's queue (sent) and accepted by it (received).
-	stored deliveries
+	stored deliveryHistory
 	// feedBusy counts the microseconds spent in Feed, in its received counters.
-	feeding deliveries
+	feedBusy deliveryHistory
 
 	lost       uint64 // datagrams dropped by the kernel
 	duplicates uint64 // flows classified as duplicates
 	unstored   uint64 // flows dropped due to a full queue
 	// unknownProtocolLogged is true once a datagram that is not sFlow, NetFlow or IPFIX has been
 	// logged.
-	strange    bool
-	lossLogged uint64 // value of lost at the last warning
-	lossWarned time.Time
+	unknownProtocolLogged bool
+	lossLogged            uint64 // value of lost at the last warning
+	lossWarned            time.Time
 
-	origin            // describes the current datagram
-	sender netip.Addr // exporter of the previous flow
-	place  uint16     // index of lastExporter
+	receiveInfo                  // describes the current datagram
+	lastExporter      netip.Addr // exporter of the previous flow
+	lastExporterIndex uint16     // index of lastExporter
 }
 
 // exporterState holds the intake's statistics and logging state for one exporter.
-type exporter struct {
-	address netip.Addr
-	first   time.Time
-	last    time.Time
+type exporterState struct {
+	address   netip.Addr
+	firstSeen time.Time
+	lastSeen  time.Time
 	// lastCorrected is when the weight of the exporter's flows was last raised to compensate for
 	// loss.
-	corrected time.Time
-	warned    time.Time // time of the last duplicates warning
-	silent    bool
-	bad       bool // true if the last datagram had an error
+	lastCorrected    time.Time
+	duplicatesWarned time.Time // time of the last duplicates warning
+	silent           bool
+	decodeFailed     bool // true if the last datagram had an error
 
-	flows      deliveries // flow counts, in the received counters
-	deliveries deliveries
+	flows      deliveryHistory // flow counts, in the received counters
+	deliveries deliveryHistory
 	gapsWarned time.Time
 }
 
 // recordDatagram updates the state of the exporter that sent a datagram. It logs when the exporter
 // resumes sending or starts to send undecodable data. The caller must hold c.in.mu.
-func (c *Collector) noteDatagram(g decode.Datagram, flows uint64, err error) {
+func (c *Collector) recordDatagram(g decode.Datagram, flows uint64, err error) {
 	in := &c.in
-	place := c.place(g.Exporter)
-	e := &in.exporters[place]
+	idx := c.exporterIndex(g.Exporter)
+	e := &in.exporters[idx]
 	if e.silent {
 		c.log.Info("the exporter sends again", "exporter", e.address)
 	}
-	if err != nil && !e.bad {
+	if err != nil && !e.decodeFailed {
 		c.log.Warn("cannot decode all data from an exporter", "exporter", e.address, "protocol", g.Protocol, "error", err)
 	}
-	e.last = in.at
+	e.lastSeen = in.at
 	e.silent = false
-	e.bad = err != nil
+	e.decodeFailed = err != nil
 	if g.Corrected {
-		e.corrected = in.at
+		e.lastCorrected = in.at
 	}
 	if !in.repeated {
 		e.deliveries.add(in.at, g.Delivery)
@@ -102,47 +102,47 @@ func (c *Collector) noteDatagram(g decode.Datagram, flows uint64, err error) {
 
 // exporterIndex returns the index of an exporter in c.in.exporters, and adds the exporter if it is
 // new.
-func (c *Collector) place(a netip.Addr) uint16 {
+func (c *Collector) exporterIndex(a netip.Addr) uint16 {
 	in := &c.in
-	if a == in.sender {
-		return in.place
+	if a == in.lastExporter {
+		return in.lastExporterIndex
 	}
-	place, known := in.places[a]
+	idx, known := in.exporterIndexes[a]
 	if !known {
-		place = uint16(len(in.exporters))
-		in.places[a] = place
-		in.exporters = append(in.exporters, exporter{address: a, first: in.at})
+		idx = uint16(len(in.exporters))
+		in.exporterIndexes[a] = idx
+		in.exporters = append(in.exporters, exporterState{address: a, firstSeen: in.at})
 		// Appending is safe, because readers of the old, shorter slice do not access the new
 		// element.
 		addresses := append(*c.addresses.Load(), a)
 		c.addresses.Store(&addresses)
 	}
-	in.sender = a
-	in.place = place
-	return place
+	in.lastExporter = a
+	in.lastExporterIndex = idx
+	return idx
 }
 
 // processFlows classifies and downsamples the flows of one datagram, adds them to the pending
 // records for the store, and passes the kept flows to Config.Tap. It may overwrite flows. The
 // caller must hold c.in.mu.
-func (c *Collector) add(flows []decode.Flow) {
+func (c *Collector) processFlows(flows []decode.Flow) {
 	in := &c.in
-	in.lookAhead(flows)
+	in.prefetch(flows)
 	kept := 0
 	for i := range flows {
 		f := &flows[i]
 		if len(in.pending) == chunkSize {
-			c.flush()
+			c.flushPending()
 		}
 		in.pending = append(in.pending, record{})
 		r := &in.pending[len(in.pending)-1]
-		r.set(f, c.place(f.Exporter))
-		r.duplicate = sameRouter
+		r.set(f, c.exporterIndex(f.Exporter))
+		r.duplicate = duplicateOfSameRouter
 		if !in.repeated {
-			r.weight = float32(in.weigh(&r.key, f, in.strata[i], in.feed, in.at))
+			r.weight = float32(in.weigh(&r.flowKey, f, in.strata[i], in.feed, in.at))
 		}
 		if r.duplicate != unique {
-			c.noteDuplicate(&r.key, f)
+			c.recordDuplicate(&r.flowKey, f)
 			continue
 		}
 		if r.weight == 0 { // Downsampled flows count only in the hourly totals.
@@ -162,43 +162,43 @@ func (c *Collector) add(flows []decode.Flow) {
 
 // prefetch looks up the downsampling strata of the flows, and loads the deduplicator's table
 // entries into the CPU cache. Doing this in tight loops lets the cache misses overlap.
-func (in *intake) lookAhead(flows []decode.Flow) {
-	in.calm.Advance(in.at)
+func (in *intake) prefetch(flows []decode.Flow) {
+	in.downsampler.Advance(in.at)
 	in.strata = in.strata[:0]
-	in.wanted = in.wanted[:0]
+	in.likelyKept = in.likelyKept[:0]
 	for i := range flows {
-		in.strata = append(in.strata, in.calm.StratumOf(&flows[i]))
+		in.strata = append(in.strata, in.downsampler.StratumOf(&flows[i]))
 	}
 	for i, stratum := range in.strata {
 		if !stratum.SkipsNext() {
-			in.wanted = append(in.wanted, &flows[i])
+			in.likelyKept = append(in.likelyKept, &flows[i])
 		}
 	}
-	in.dedup.prefetch(in.wanted)
+	in.dedup.prefetch(in.likelyKept)
 }
 
 // recordDuplicate counts a duplicate flow, and logs a warning at most once an hour for each
 // exporter.
-func (c *Collector) noteDuplicate(k *key, f *decode.Flow) {
+func (c *Collector) recordDuplicate(k *flowKey, f *decode.Flow) {
 	in := &c.in
 	in.duplicates++
-	if e := &in.exporters[k.exporter]; in.at.Sub(e.warned) > time.Hour {
-		e.warned = in.at
+	if e := &in.exporters[k.exporter]; in.at.Sub(e.duplicatesWarned) > time.Hour {
+		e.duplicatesWarned = in.at
 		c.log.Warn("traffic is sampled or exported twice, and is counted once: for the best estimates, sample it only where it enters the network",
-			"exporter", e.address, "input", f.Input, "destination", flow.Network(f.Destination), "same_router", k.duplicate == sameRouter)
+			"exporter", e.address, "input", f.Input, "destination", flow.Network(f.Destination), "same_router", k.duplicate == duplicateOfSameRouter)
 	}
 }
 
 // flushPending queues the pending records for the store. If the queue is full, it drops them, so
 // that detection is not blocked. The caller must hold c.in.mu.
-func (c *Collector) flush() {
+func (c *Collector) flushPending() {
 	in := &c.in
 	n := uint32(len(in.pending))
 	if n == 0 {
 		return
 	}
 	if len(c.queue) > cap(c.queue)/2 {
-		in.shedder.overloaded(in.at)
+		in.shedder.markOverloaded(in.at)
 	}
 	select {
 	case c.queue <- in.pending:
@@ -210,7 +210,7 @@ func (c *Collector) flush() {
 		return
 	}
 	select {
-	case in.pending = <-c.free:
+	case in.pending = <-c.freeChunks:
 	default:
 		in.pending = make([]record, 0, chunkSize)
 	}
@@ -218,38 +218,38 @@ func (c *Collector) flush() {
 
 // storeChunk adds a chunk of records from the queue to the hourly counters and the ring, and
 // recycles the chunk.
-func (c *Collector) store(chunk []record) {
+func (c *Collector) storeChunk(chunk []record) {
 	c.mu.Lock()
 	c.advance(c.now())
 	// A query that starts now gets its view only after this chunk.
-	c.ring.unread = len(c.answers) == 0
+	c.ring.noReaders = len(c.querySlots) == 0
 	kept := chunk[:0]
 	for i := range chunk {
 		r := &chunk[i]
 		rate := uint64(max(r.rate, 1))
-		c.hours.add(&r.key, &sum{r.packets * rate, r.bytes * rate, r.packets, uint64(r.rate)})
+		c.hours.add(&r.flowKey, &trafficSum{r.packets * rate, r.bytes * rate, r.packets, uint64(r.rate)})
 		if r.weight > 0 {
 			kept = append(kept, *r)
 		}
 	}
 	if len(chunk) == chunkSize && len(kept) <= chunkSize/2 {
-		c.ring.halved = c.ring.now
+		c.ring.lastHalved = c.ring.now
 	}
 	c.ring.add(kept)
 	c.mu.Unlock()
 	select {
-	case c.free <- chunk[:0]:
+	case c.freeChunks <- chunk[:0]:
 	default:
 	}
 }
 
 // drainQueue stores the pending records and the chunks that are in the queue.
-func (c *Collector) drain() {
+func (c *Collector) drainQueue() {
 	c.in.mu.Lock()
-	c.flush()
+	c.flushPending()
 	c.in.mu.Unlock()
 	for range len(c.queue) {
-		c.store(<-c.queue)
+		c.storeChunk(<-c.queue)
 	}
 }
 
@@ -264,7 +264,7 @@ func (c *Collector) checkExporters(now time.Time) {
 		in.lossLogged = in.lost
 		in.lossWarned = now
 	}
-	if s := &in.shedder; s.active(now) && s.shed > 0 && now.Sub(s.warned) >= time.Minute {
+	if s := &in.shedder; s.isActive(now) && s.shed > 0 && now.Sub(s.warned) >= time.Minute {
 		s.warned = now
 		c.log.Warn("the collector is overloaded: flows to the busiest destinations are thinned, and their rates are corrected")
 	}
@@ -273,14 +273,14 @@ func (c *Collector) checkExporters(now time.Time) {
 		if e.silent {
 			continue
 		}
-		if lost := 1 - e.deliveries.share(now.Add(-time.Minute), now); lost > flow.MaxLost && now.Sub(e.gapsWarned) > time.Hour {
+		if lost := 1 - e.deliveries.receivedShare(now.Add(-time.Minute), now); lost > flow.MaxLost && now.Sub(e.gapsWarned) > time.Hour {
 			e.gapsWarned = now
 			c.log.Warn("the exporter's sequence numbers have gaps: its rates are corrected while loss over UDP is steady, and are too low otherwise",
 				"exporter", e.address, "lost_percent", int(100*lost))
 		}
-		if now.Sub(e.last) > quiet {
+		if now.Sub(e.lastSeen) > silenceTimeout {
 			e.silent = true
-			c.log.Warn("an exporter has stopped sending", "exporter", e.address, "last", e.last.UTC().Format(time.RFC3339))
+			c.log.Warn("an exporter has stopped sending", "exporter", e.address, "last", e.lastSeen.UTC().Format(time.RFC3339))
 		}
 	}
 }

@@ -44,7 +44,7 @@ func TestKernelDropsAreCorrected(t *testing.T) {
 
 func TestSheddingSparesSmallAttacks(t *testing.T) {
 	var s shedder
-	s.overloaded(noon)
+	s.markOverloaded(noon)
 	kept := map[netip.Addr]float64{}
 	packets := map[netip.Addr]float64{}
 	for i := range 500_000 {
@@ -52,7 +52,7 @@ func TestSheddingSparesSmallAttacks(t *testing.T) {
 		if i%10_000 == 0 {
 			f.Destination = server.Next()
 		}
-		if s.keeps(noon, &f) {
+		if s.shouldKeep(noon, &f) {
 			kept[f.Destination]++
 			packets[f.Destination] += float64(f.Rate)
 		}
@@ -60,20 +60,20 @@ func TestSheddingSparesSmallAttacks(t *testing.T) {
 	near(t, "the flood", packets[server], 500e6, 0.2) // six standard errors
 	near(t, "its neighbour's flows", kept[server.Next()], 50, 0)
 	transfer := decode.Flow{Destination: server, Packets: 5000, Rate: 1000}
-	if kept[server] > 10_000 || !s.keeps(noon, &transfer) || transfer.Rate != 1000 {
+	if kept[server] > 10_000 || !s.shouldKeep(noon, &transfer) || transfer.Rate != 1000 {
 		t.Errorf("%v flows of the flood are kept; a transfer has rate %d", kept[server], transfer.Rate)
 	}
 }
 
 func TestSheddingThinsACarpet(t *testing.T) {
 	var s shedder
-	s.overloaded(noon)
+	s.markOverloaded(noon)
 	var kept, packets float64
 	host := netip.MustParseAddr("2001:db8::")
 	for range 500_000 {
 		host = host.Next()
 		f := decode.Flow{Destination: host, Packets: 1, Rate: 1000}
-		if s.keeps(noon, &f) {
+		if s.shouldKeep(noon, &f) {
 			kept++
 			packets += float64(f.Rate)
 		}

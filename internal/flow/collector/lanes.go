@@ -13,12 +13,12 @@ import (
 const (
 	// minLaneMemory is the minimum memory of a lane if there are several lanes. A single large
 	// exporter may need all of it.
-	laneMemory = 16 << 20
+	minLaneMemory = 16 << 20
 	// minDecoderMemory and maxDecoderMemory bound the total memory of all decoders.
-	leastForDecoders, mostForDecoders = 4 << 20, 256 << 20
+	minDecoderMemory, maxDecoderMemory = 4 << 20, 256 << 20
 	// minParallelBatch is the smallest number of datagrams for which decoding on several CPUs pays
 	// off.
-	parallelFrom = 32
+	minParallelBatch = 32
 )
 
 // lane decodes the datagrams of a subset of the exporters. An exporter always uses the same lane,
@@ -29,12 +29,12 @@ type lane struct {
 	mu      sync.Mutex
 	decoder *decode.Decoder
 	recent  recentDatagrams
-	origin  origin        // describes the current datagram
+	origin  receiveInfo   // describes the current datagram
 	flows   []decode.Flow // decoded flows, not yet in the intake
 }
 
 // receiveInfo describes where and when a datagram was received.
-type origin struct {
+type receiveInfo struct {
 	at time.Time
 	// delay is the time since another program, if any, received the datagram.
 	delay    time.Duration
@@ -43,9 +43,9 @@ type origin struct {
 }
 
 // createLanes creates as many lanes as the configured memory allows.
-func (c *Collector) openLanes() {
-	memory := int(min(max(c.cfg.Memory/8, leastForDecoders), mostForDecoders))
-	c.lanes = make([]lane, max(memory/laneMemory, 1))
+func (c *Collector) createLanes() {
+	memory := int(min(max(c.cfg.Memory/8, minDecoderMemory), maxDecoderMemory))
+	c.lanes = make([]lane, max(memory/minLaneMemory, 1))
 	cfg := decode.Config{Sampling: c.cfg.Sampling, Exporters: maxExporters, Memory: memory / len(c.lanes), Counters: c.cfg.Counters}
 	for i := range c.lanes {
 		l := &c.lanes[i]
@@ -57,7 +57,7 @@ func (c *Collector) openLanes() {
 			if len(l.flows) == chunkSize {
 				c.in.mu.Lock()
 				defer c.in.mu.Unlock()
-				c.admit(l)
+				c.moveToIntake(l)
 			}
 		})
 	}
@@ -79,7 +79,7 @@ func (c *Collector) receive(socket int, datagrams []decode.Input, now time.Time)
 	for i := range datagrams {
 		l := c.laneOf(datagrams[i].Exporter())
 		l.mu.Lock()
-		c.decode(l, socket, datagrams[i], now)
+		c.decodeDatagram(l, socket, datagrams[i], now)
 		l.mu.Unlock()
 	}
 }
@@ -95,38 +95,38 @@ func (c *Collector) receiveInParallel(socket int, datagrams []decode.Input, now 
 	}
 	var others sync.WaitGroup
 	for i, l := range lanes {
-		if len(datagrams) >= parallelFrom && i < len(lanes)-1 {
-			others.Go(func() { c.decodeOwn(l, socket, datagrams, now) })
+		if len(datagrams) >= minParallelBatch && i < len(lanes)-1 {
+			others.Go(func() { c.decodeLaneDatagrams(l, socket, datagrams, now) })
 		} else {
-			c.decodeOwn(l, socket, datagrams, now)
+			c.decodeLaneDatagrams(l, socket, datagrams, now)
 		}
 	}
 	others.Wait()
 }
 
 // decodeLaneDatagrams decodes those of the datagrams that belong to lane l.
-func (c *Collector) decodeOwn(l *lane, socket int, datagrams []decode.Input, now time.Time) {
+func (c *Collector) decodeLaneDatagrams(l *lane, socket int, datagrams []decode.Input, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for i := range datagrams {
 		if c.laneOf(datagrams[i].Exporter()) == l {
-			c.decode(l, socket, datagrams[i], now)
+			c.decodeDatagram(l, socket, datagrams[i], now)
 		}
 	}
 }
 
 // decodeDatagram decodes one datagram and passes its flows to the intake. It holds the intake's
 // lock only for that second step. The caller must hold l.mu.
-func (c *Collector) decode(l *lane, socket int, datagram decode.Input, now time.Time) {
+func (c *Collector) decodeDatagram(l *lane, socket int, datagram decode.Input, now time.Time) {
 	from := datagram.From.Addr().Unmap().WithZone("")
 	if len(c.cfg.From) > 0 && !slices.ContainsFunc(c.cfg.From, func(p netip.Prefix) bool { return p.Contains(from) }) {
 		c.refused.Add(1)
 		return
 	}
-	l.origin = origin{at: now, delay: max(now.Sub(datagram.At), 0)}
+	l.origin = receiveInfo{at: now, delay: max(now.Sub(datagram.At), 0)}
 	if len(datagram.Data) > 1 {
 		l.origin.feed = uint16(socket)<<4 ^ uint16(datagram.Data[1])
-		l.origin.repeated = l.recent.repeats(from.As16(), datagram.Data, now)
+		l.origin.repeated = l.recent.isRepeat(from.As16(), datagram.Data, now)
 	}
 	datagram.At = now
 	datagram.Repeated = l.origin.repeated
@@ -138,27 +138,27 @@ func (c *Collector) decode(l *lane, socket int, datagram decode.Input, now time.
 
 	c.in.mu.Lock()
 	defer c.in.mu.Unlock()
-	c.admit(l)
+	c.moveToIntake(l)
 	switch {
 	case g.Protocol == "":
-		if !c.in.strange {
+		if !c.in.unknownProtocolLogged {
 			c.log.Warn("received a datagram that is not sFlow, NetFlow or IPFIX; further ones are only counted", "from", from, "error", err)
 		}
-		c.in.strange = true
+		c.in.unknownProtocolLogged = true
 	case !datagram.Stale: // A stale datagram does not prove that the exporter is alive.
-		c.noteDatagram(g, l.decoder.Counts.Flows-before, err)
+		c.recordDatagram(g, l.decoder.Counts.Flows-before, err)
 	}
 }
 
 // moveToIntake passes a lane's decoded flows to the intake, shedding some of them under overload.
 // The caller must hold l.mu and c.in.mu.
-func (c *Collector) admit(l *lane) {
-	c.in.origin = l.origin
+func (c *Collector) moveToIntake(l *lane) {
+	c.in.receiveInfo = l.origin
 	kept := l.flows
-	if c.in.shedder.active(l.origin.at) {
+	if c.in.shedder.isActive(l.origin.at) {
 		kept = c.in.shedder.filter(l.origin.at, l.flows)
 	}
-	c.add(kept)
+	c.processFlows(kept)
 	l.flows = l.flows[:0]
 }
 
@@ -171,7 +171,7 @@ func (c *Collector) decoderStatus(exporter netip.Addr) decode.Status {
 }
 
 // sumDecoderCounter returns the sum of one counter over the decoders of all lanes.
-func (c *Collector) decoded(counter func(*decode.Counts) uint64) (n uint64) {
+func (c *Collector) sumDecoderCounter(counter func(*decode.Counts) uint64) (n uint64) {
 	for i := range c.lanes {
 		l := &c.lanes[i]
 		l.mu.Lock()

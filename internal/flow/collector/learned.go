@@ -23,5 +23,5 @@ func (c *Collector) Learned(_ context.Context, targets []netip.Prefix) (*flow.Sa
 
 // Learned implements flow.Learner.
 func (s *Store) Learned(ctx context.Context, targets []netip.Prefix) (*flow.Samples, error) {
-	return query[flow.Samples](ctx, s, learnedPath, targets)
+	return postQuery[flow.Samples](ctx, s, learnedPath, targets)
 }

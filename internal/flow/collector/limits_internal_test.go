@@ -11,14 +11,14 @@ func TestQueryLimits(t *testing.T) {
 	b := newBench(t, t.TempDir(), noon)
 	list := func(value string, n int) string { return "[" + strings.Repeat(value+",", n) + value + "]" }
 	for name, row := range map[string]struct{ path, body, words string }{
-		"empty prefixes": {learnedPath, list(`""`, b.limits.values+1), "--memory"},
-		"empty matches":  {questionPath, `{"Where":` + list("{}", b.limits.values+1) + "}", "--memory"},
-		"one long text":  {samplesPath, `"` + strings.Repeat("x", b.limits.octets), "--memory"},
+		"empty prefixes": {learnedPath, list(`""`, b.limits.maxValues+1), "--memory"},
+		"empty matches":  {sumPath, `{"Where":` + list("{}", b.limits.maxValues+1) + "}", "--memory"},
+		"one long text":  {samplesPath, `"` + strings.Repeat("x", b.limits.maxOctets), "--memory"},
 		"many baselines": {learnedPath, list(`"10.0.0.0/8"`, maxLearnedTargets), "the limit is"},
 	} {
 		answer := httptest.NewRecorder()
 		b.handler("").ServeHTTP(answer, httptest.NewRequest(http.MethodPost, row.path, strings.NewReader(row.body)))
-		if answer.Code == http.StatusOK || !strings.Contains(answer.Body.String(), row.words) || len(b.limits.large)+len(b.limits.running) > 0 {
+		if answer.Code == http.StatusOK || !strings.Contains(answer.Body.String(), row.words) || len(b.limits.largeSlots)+len(b.limits.runningSlots) > 0 {
 			t.Errorf("%s: %d %s", name, answer.Code, answer.Body)
 		}
 	}

@@ -7,12 +7,12 @@ import (
 )
 
 // deliveryHistory holds the amounts sent and received in each of the last 128 seconds.
-type deliveries [128]struct {
+type deliveryHistory [128]struct {
 	second         uint32
 	sent, received float32
 }
 
-func (d *deliveries) add(at time.Time, more decode.Delivery) {
+func (d *deliveryHistory) add(at time.Time, more decode.Delivery) {
 	second := uint32(at.Unix())
 	s := &d[second%uint32(len(d))]
 	if s.second != second {
@@ -24,7 +24,7 @@ func (d *deliveries) add(at time.Time, more decode.Delivery) {
 }
 
 // sum returns the amounts sent and received in the seconds from from to to, both inclusive.
-func (d *deliveries) sum(from, to time.Time) (sent, received float64) {
+func (d *deliveryHistory) sum(from, to time.Time) (sent, received float64) {
 	for _, s := range d {
 		if from.Unix() <= int64(s.second) && int64(s.second) <= to.Unix() {
 			sent, received = sent+float64(s.sent), received+float64(s.received)
@@ -35,14 +35,14 @@ func (d *deliveries) sum(from, to time.Time) (sent, received float64) {
 
 // receivedPerSecond returns the mean amount received per second in [from, to), counting whole
 // seconds.
-func (d *deliveries) perSecond(from, to time.Time) float64 {
+func (d *deliveryHistory) receivedPerSecond(from, to time.Time) float64 {
 	_, received := d.sum(from, to.Add(-time.Second))
 	return received / float64(max(to.Unix()-from.Unix(), 1))
 }
 
 // receivedShare returns the fraction of the sent amount that was received in a period. It returns 1
 // if there is no data.
-func (d *deliveries) share(from, to time.Time) float64 {
+func (d *deliveryHistory) receivedShare(from, to time.Time) float64 {
 	sent, received := d.sum(from, to)
 	if sent <= received {
 		return 1
@@ -56,14 +56,14 @@ func (c *Collector) lostShare(volumes map[uint16]float64, from, to time.Time) fl
 	c.in.mu.Lock()
 	defer c.in.mu.Unlock()
 	var sent, received float64
-	for place, volume := range volumes {
-		sent, received = sent+volume/c.in.exporters[place].deliveries.share(from, to), received+volume
+	for idx, volume := range volumes {
+		sent, received = sent+volume/c.in.exporters[idx].deliveries.receivedShare(from, to), received+volume
 	}
 	// If an exporter's sequence numbers are usable, they also show the kernel's drops. Taking the
 	// minimum avoids counting those twice.
-	share := c.in.deliveries.share(from, to)
+	share := c.in.deliveries.receivedShare(from, to)
 	if sent > 0 {
 		share = min(share, received/sent)
 	}
-	return 1 - share*c.in.stored.share(from, to)
+	return 1 - share*c.in.stored.receivedShare(from, to)
 }

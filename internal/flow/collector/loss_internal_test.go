@@ -17,7 +17,7 @@ import (
 // hearAfterDrops receives a datagram from a socket that has dropped so many in all.
 func (b *bench) hearAfterDrops(from netip.Addr, data []byte, drops int) {
 	b.receiveBatch(0, []datagram{{netip.AddrPortFrom(from, 0), data, uint32(drops)}}, b.clock)
-	b.drain()
+	b.drainQueue()
 }
 
 // Two exporters send to a target each. One loses half of its datagrams for ten seconds; later the kernel drops a fifth of all.

@@ -25,7 +25,7 @@ func (c *Collector) metrics() *prometheus.Registry {
 		}
 	}
 	decoded := func(counter func(*decode.Counts) uint64) func() float64 {
-		return func() float64 { return float64(c.decoded(counter)) }
+		return func() float64 { return float64(c.sumDecoderCounter(counter)) }
 	}
 	for _, m := range []struct {
 		name, help string
@@ -44,7 +44,7 @@ func (c *Collector) metrics() *prometheus.Registry {
 		{"duplicates", "Flows left out of totals because their traffic was sampled or exported twice.", read(func() uint64 { return c.in.duplicates })},
 		{"corrected", "Flows whose weight was raised to make up for lost datagrams.", decoded(func(n *decode.Counts) uint64 { return n.Corrected })},
 		{"shed", "Flows to the busiest destinations that were left out under overload; others carry their weight.", read(func() uint64 { return c.in.shedder.shed })},
-		{"thinned", "Web flows to calm customers that count only in the hourly sums; others carry their weight.", read(func() uint64 { return c.in.calm.Skipped })},
+		{"thinned", "Web flows to calm customers that count only in the hourly sums; others carry their weight.", read(func() uint64 { return c.in.downsampler.Skipped })},
 		{"unstored", "Flows that reached detection, but not the store, because that was too far behind.", read(func() uint64 { return c.in.unstored })},
 	} {
 		r.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{Namespace: "tidegate", Subsystem: "flows", Name: m.name + "_total", Help: m.help}, m.value))
@@ -65,7 +65,7 @@ func (c *Collector) metrics() *prometheus.Registry {
 	r.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Namespace: "tidegate", Subsystem: "flows", Name: "write_failed", Help: "1 if the last hour could not be written.",
 	}, readStore(func() uint64 {
-		if c.writing != nil {
+		if c.writeErr != nil {
 			return 1
 		}
 		return 0

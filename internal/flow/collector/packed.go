@@ -22,37 +22,37 @@ import (
 const (
 	// packedMediaType is the media type of packed samples. It must change whenever the layout
 	// changes.
-	packedType = "application/vnd.tidegate.samples.v1"
+	packedMediaType = "application/vnd.tidegate.samples.v1"
 	// packedAddressSize is the size of a packed address: one octet for its length in bits, and 16
 	// octets for the address.
-	packedAddress = 17
+	packedAddressSize = 17
 	// packedNumbersSize is the size of a packed record's numeric fields, which precede its
 	// addresses.
-	packedNumbers = 67
-	packedRecord  = packedNumbers + 3*packedAddress
+	packedNumbersSize = 67
+	packedRecordSize  = packedNumbersSize + 3*packedAddressSize
 )
 
 // encodeResponse encodes samples in the packed format if the Accept header allows it, and all other
 // results as JSON.
-func encodeAnswer(answer any, accept string) (body []byte, mediaType string, err error) {
+func encodeResponse(answer any, accept string) (body []byte, mediaType string, err error) {
 	samples, ok := answer.(*flow.Samples)
-	if !ok || !strings.Contains(accept, packedType) {
+	if !ok || !strings.Contains(accept, packedMediaType) {
 		body, err = json.Marshal(answer)
 		return body, "application/json", err
 	}
 	header := *samples
 	header.Records = nil
 	body, err = json.Marshal(header)
-	body = slices.Grow(append(body, '\n'), len(samples.Records)*packedRecord)
+	body = slices.Grow(append(body, '\n'), len(samples.Records)*packedRecordSize)
 	for i := range samples.Records {
 		body = packRecord(body, &samples.Records[i])
 	}
-	return body, packedType, err
+	return body, packedMediaType, err
 }
 
 // decodeResponse decodes a body that encodeResponse has produced.
-func decodeAnswer[A any](body []byte, mediaType string, answer **A) error {
-	if mediaType != packedType {
+func decodeResponse[A any](body []byte, mediaType string, answer **A) error {
+	if mediaType != packedMediaType {
 		return json.Unmarshal(body, answer)
 	}
 	header, records, _ := bytes.Cut(body, []byte{'\n'})
@@ -60,11 +60,11 @@ func decodeAnswer[A any](body []byte, mediaType string, answer **A) error {
 		return err
 	}
 	samples, _ := any(*answer).(*flow.Samples)
-	if samples == nil || len(records)%packedRecord != 0 {
+	if samples == nil || len(records)%packedRecordSize != 0 {
 		return errors.New("the packed samples are malformed")
 	}
-	samples.Records = slices.Grow(samples.Records, len(records)/packedRecord)
-	for b := range slices.Chunk(records, packedRecord) {
+	samples.Records = slices.Grow(samples.Records, len(records)/packedRecordSize)
+	for b := range slices.Chunk(records, packedRecordSize) {
 		samples.Records = append(samples.Records, unpackRecord(b))
 	}
 	return nil
@@ -110,14 +110,14 @@ func unpackRecord(b []byte) flow.Record {
 		Status:          flow.Status(b[64]),
 		Unknown:         missingfields.Fields(b[65]),
 		LengthSlack:     b[66],
-		Source:          unpackAddress(b[packedNumbers:]),
-		Destination:     unpackAddress(b[packedNumbers+packedAddress:]),
-		Exporter:        unpackAddress(b[packedNumbers+2*packedAddress:]),
+		Source:          unpackAddress(b[packedNumbersSize:]),
+		Destination:     unpackAddress(b[packedNumbersSize+packedAddressSize:]),
+		Exporter:        unpackAddress(b[packedNumbersSize+2*packedAddressSize:]),
 	}
 }
 
 func unpackAddress(b []byte) netip.Addr {
-	length := min(int(b[0])/8, packedAddress-1)
-	a, _ := netip.AddrFromSlice(b[packedAddress-length : packedAddress])
+	length := min(int(b[0])/8, packedAddressSize-1)
+	a, _ := netip.AddrFromSlice(b[packedAddressSize-length : packedAddressSize])
 	return a
 }

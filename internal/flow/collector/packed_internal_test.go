@@ -26,28 +26,28 @@ func TestSamplesSurviveBothEncodings(t *testing.T) {
 			t.Errorf("the field %s is not tested, and may not be packed", field.Name)
 		}
 	}
-	for accept, wantType := range map[string]string{"": "application/json", packedType: packedType} {
-		body, mediaType, err := encodeAnswer(want, accept)
+	for accept, wantType := range map[string]string{"": "application/json", packedMediaType: packedMediaType} {
+		body, mediaType, err := encodeResponse(want, accept)
 		if err != nil || mediaType != wantType {
 			t.Fatalf("accepting %q gives %q, %v", accept, mediaType, err)
 		}
 		var got *flow.Samples
-		if err := decodeAnswer(body, mediaType, &got); err != nil || !reflect.DeepEqual(got, want) {
+		if err := decodeResponse(body, mediaType, &got); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: got %+v, %v; want %+v", mediaType, got, err, want)
 		}
-		if decodeAnswer(body[:len(body)-1], mediaType, &got) == nil {
+		if decodeResponse(body[:len(body)-1], mediaType, &got) == nil {
 			t.Errorf("%s: a truncated answer is accepted", mediaType)
 		}
 	}
 }
 
 func FuzzPackedSamples(f *testing.F) {
-	body, _, _ := encodeAnswer(variedSamples(), packedType)
+	body, _, _ := encodeResponse(variedSamples(), packedMediaType)
 	f.Add(body)
 	f.Add([]byte("null\n"))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		var got *flow.Samples
-		if err := decodeAnswer(body, packedType, &got); err == nil && got == nil {
+		if err := decodeResponse(body, packedMediaType, &got); err == nil && got == nil {
 			t.Error("neither samples nor an error")
 		}
 	})

@@ -14,28 +14,28 @@ import (
 
 // sumPastHours answers a query about whole past hours from the stored blocks. It returns an error
 // if the blocks do not cover every hour sufficiently.
-func past(q *flow.SumQuery, s shape, prefixes []netip.Prefix, blocks []block) (*flow.SumResult, error) {
+func sumPastHours(q *flow.SumQuery, s queryShape, prefixes []netip.Prefix, blocks []block) (*flow.SumResult, error) {
 	for hour := q.From; hour.Before(q.To); hour = hour.Add(time.Hour) {
-		if why := missing(hour, prefixes, blocks); why != "" {
-			return nil, fmt.Errorf("%w: of the hour from %s %s; what is asked is counted from now on", flow.ErrNoFlows, hour.UTC().Format(time.RFC3339), why)
+		if reason := incompleteHourReason(hour, prefixes, blocks); reason != "" {
+			return nil, fmt.Errorf("%w: of the hour from %s %s; what is asked is counted from now on", flow.ErrNoFlows, hour.UTC().Format(time.RFC3339), reason)
 		}
 	}
-	asked, column := &bart.Lite{}, s.column()
+	queried, column := &bart.Lite{}, s.prefixColumn()
 	for _, p := range prefixes {
-		asked.Insert(p)
+		queried.Insert(p)
 	}
-	cut := false
-	sums := tally{}
+	truncated := false
+	sums := rowTotals{}
 	timed := slices.Contains(q.By, flow.Time)
 	for i := range blocks {
 		b := &blocks[i]
-		cut = cut || b.Cut
-		all := slices.Equal(b.Prefixes, space.Fewest(slices.Clone(prefixes)))
-		if !all && column == 0 {
+		truncated = truncated || b.Cut
+		samePrefixes := slices.Equal(b.Prefixes, space.Fewest(slices.Clone(prefixes)))
+		if !samePrefixes && column == 0 {
 			return nil, fmt.Errorf("%w: at that time more prefixes were counted together than are asked for", flow.ErrNoFlows)
 		}
 		for _, c := range b.Rows {
-			if !all && !isAsked(asked, column, &c) {
+			if !samePrefixes && !rowMatchesPrefixes(queried, column, &c) {
 				continue
 			}
 			r := flow.Row(c)
@@ -46,25 +46,25 @@ func past(q *flow.SumQuery, s shape, prefixes []netip.Prefix, blocks []block) (*
 			if timed {
 				r.Time = b.From.UTC().Truncate(q.Step)
 			}
-			sums.add(r, sum{c.Packets, c.Bytes, c.Samples, c.Rate})
+			sums.add(r, trafficSum{c.Packets, c.Bytes, c.Samples, c.Rate})
 		}
 	}
-	a, err := best(q, sums)
+	a, err := topRows(q, sums)
 	if err != nil {
 		return a, err
 	}
 	belowLimit := q.Most == 0 || len(a.Rows) < q.Most
-	if cut && belowLimit {
+	if truncated && belowLimit {
 		// The smallest rows were dropped. A caller that receives q.Most rows knows that there may
 		// be more, but any other caller would not notice.
-		return nil, fmt.Errorf("%w: there were more than %d sums in an hour, and the smallest are lost", flow.ErrTooLarge, maxCounted)
+		return nil, fmt.Errorf("%w: there were more than %d sums in an hour, and the smallest are lost", flow.ErrTooLarge, maxHourlyRows)
 	}
-	a.Uncounted = uncounted(prefixes, blocks)
+	a.Uncounted = uncountedPrefixes(prefixes, blocks)
 	return a, nil
 }
 
 // uncountedPrefixes returns the prefixes that at least one of the blocks did not count.
-func uncounted(prefixes []netip.Prefix, blocks []block) (out []netip.Prefix) {
+func uncountedPrefixes(prefixes []netip.Prefix, blocks []block) (out []netip.Prefix) {
 	for _, p := range prefixes {
 		if slices.ContainsFunc(blocks, func(b block) bool { _, in := space.Holding(b.Prefixes, p); return !in }) {
 			out = append(out, p)
@@ -77,26 +77,26 @@ func uncounted(prefixes []netip.Prefix, blocks []block) (out []netip.Prefix) {
 // tolerates up to a tenth of the prefixes being uncounted. Nodes query all links or customers each
 // hour, so such prefixes were added later, and they count only from then on, as they do on the
 // node.
-func missing(hour time.Time, prefixes []netip.Prefix, blocks []block) string {
+func incompleteHourReason(hour time.Time, prefixes []netip.Prefix, blocks []block) string {
 	var counted time.Duration
-	heard := false
+	receivedFlows := false
 	for i := range blocks {
 		b := &blocks[i]
 		if b.From.Before(hour) || !b.From.Before(hour.Add(time.Hour)) {
 			continue
 		}
 		counted += b.To.Sub(b.From)
-		heard = heard || b.Heard
-		if added := len(uncounted(prefixes, blocks[i:i+1])); added > len(prefixes)/10 {
+		receivedFlows = receivedFlows || b.Heard
+		if added := len(uncountedPrefixes(prefixes, blocks[i:i+1])); added > len(prefixes)/10 {
 			return fmt.Sprintf("%d of %d prefixes were not counted", added, len(prefixes))
 		}
 	}
 	switch {
 	case counted == 0:
 		return "nothing was counted"
-	case counted < time.Hour-slack:
+	case counted < time.Hour-maxHourGap:
 		return fmt.Sprintf("only %s were counted", counted.Round(time.Minute))
-	case !heard:
+	case !receivedFlows:
 		return "no exporter sent a flow"
 	default:
 		return ""
@@ -105,20 +105,20 @@ func missing(hour time.Time, prefixes []netip.Prefix, blocks []block) string {
 
 // rowMatchesPrefixes reports whether the address in the given column of a row is in one of the
 // queried prefixes. A destination network matches if any of its addresses does.
-func isAsked(asked *bart.Lite, column flow.Column, c *counter) bool {
+func rowMatchesPrefixes(queried *bart.Lite, column flow.Column, c *counter) bool {
 	switch column {
 	case flow.Source:
-		return asked.Lookup(c.Source)
+		return queried.Lookup(c.Source)
 	case flow.Destination:
-		return asked.Lookup(c.Destination)
+		return queried.Lookup(c.Destination)
 	default:
 		bits := 24
 		if c.Destination.Is6() {
 			bits = 48
 		}
-		for range asked.Subnets(netip.PrefixFrom(c.Destination, bits)) {
+		for range queried.Subnets(netip.PrefixFrom(c.Destination, bits)) {
 			return true
 		}
-		return asked.Lookup(c.Destination)
+		return queried.Lookup(c.Destination)
 	}
 }

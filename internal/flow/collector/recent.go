@@ -13,29 +13,29 @@ import (
 )
 
 // sumRecent answers a query from the records in a view of the ring.
-func (c *Collector) recent(q *flow.SumQuery, v view, s *services, now time.Time) (*flow.SumResult, error) {
-	if v.empty() {
+func (c *Collector) sumRecent(q *flow.SumQuery, v ringView, s *servicePortSet, now time.Time) (*flow.SumResult, error) {
+	if v.isEmpty() {
 		return nil, flow.ErrNoFlows
 	}
 	g, f := grouping{by: q.By, step: q.Step, services: s}, newFilter(q.Where)
 	rows := newRowSums(g)
 	duplicates := map[uint16]bool{}
-	for r := range v.records(f.destinations) {
+	for r := range v.candidateRecords(f.destinations) {
 		switch {
-		case !f.takes(&r.key, &sum{packets: r.packets, bytes: r.bytes, samples: r.packets}):
-		case !g.counts(&r.key):
+		case !f.matches(&r.flowKey, &trafficSum{packets: r.packets, bytes: r.bytes, samples: r.packets}):
+		case !g.includes(&r.flowKey):
 			duplicates[r.exporter] = true
-		case len(rows.sums) > c.limits.rows:
+		case len(rows.sums) > c.limits.maxRows:
 			return nil, flow.ErrTooLarge
 		default:
-			rows.count(&r.key, r.at, r.estimate())
+			rows.addFlow(&r.flowKey, r.at, r.estimate())
 		}
 	}
-	t := tally{}
+	t := rowTotals{}
 	for k, s := range rows.sums {
-		t.add(g.row(&k, c.names), *s)
+		t.add(g.toRow(&k, c.resolveNames), *s)
 	}
-	a, err := best(q, t)
+	a, err := topRows(q, t)
 	if err != nil {
 		return nil, err
 	}
@@ -46,10 +46,10 @@ func (c *Collector) recent(q *flow.SumQuery, v view, s *services, now time.Time)
 	return a, nil
 }
 
-func (c *Collector) exporterNames(places map[uint16]bool) (out []string) {
+func (c *Collector) exporterNames(indexes map[uint16]bool) (out []string) {
 	addresses := *c.addresses.Load()
-	for place := range places {
-		out = append(out, addresses[place].String())
+	for idx := range indexes {
+		out = append(out, addresses[idx].String())
 	}
 	slices.Sort(out)
 	return out
@@ -57,26 +57,26 @@ func (c *Collector) exporterNames(places map[uint16]bool) (out []string) {
 
 // snapshot returns a view of the ring for a period, clipped to the time between the oldest flow and
 // now. It also returns the time of the oldest flow.
-func (c *Collector) snapshot(from, to time.Time) (v view, since time.Time) {
+func (c *Collector) snapshot(from, to time.Time) (v ringView, since time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.advance(c.now())
-	since = c.ring.firstFlow()
+	since = c.ring.firstFlowTime()
 	if to.After(c.ring.now) {
 		to = c.ring.now
 	}
-	return c.ring.between(latest(from, since), to), since
+	return c.ring.viewBetween(latest(from, since), to), since
 }
 
 // recordsTo yields the records in the view whose destination is in one of the targets.
-func (v view) toward(targets []netip.Prefix) iter.Seq[*record] {
+func (v ringView) recordsTo(targets []netip.Prefix) iter.Seq[*record] {
 	set := &bart.Lite{}
 	for _, p := range targets {
 		set.Insert(p)
 	}
 	return func(yield func(*record) bool) {
-		for r := range v.records(targets) {
-			if set.Lookup(address(r.destination)) && !yield(r) {
+		for r := range v.candidateRecords(targets) {
+			if set.Lookup(keyAddress(r.destination)) && !yield(r) {
 				return
 			}
 		}
@@ -89,20 +89,20 @@ func (c *Collector) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Sampl
 		return nil, err
 	}
 	select {
-	case c.answers <- struct{}{}:
-		defer func() { <-c.answers }()
+	case c.querySlots <- struct{}{}:
+		defer func() { <-c.querySlots }()
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
 	v, _ := c.snapshot(q.From, q.To)
-	if v.empty() {
+	if v.isEmpty() {
 		return nil, flow.ErrNoFlows
 	}
 	exporters := *c.addresses.Load()
 	chosen := flow.NewChooser[*record](q.Limit)
 	duplicates := map[uint16]bool{}
 	volumes := map[uint16]float64{}
-	for r := range v.toward(q.Targets) {
+	for r := range v.recordsTo(q.Targets) {
 		if r.duplicate != unique {
 			duplicates[r.exporter] = true
 			continue
@@ -115,7 +115,7 @@ func (c *Collector) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Sampl
 	for _, r := range sample {
 		records = append(records, flow.Record{
 			Time: time.UnixMilli(r.at).UTC(), Duration: time.Duration(r.duration) * time.Second / 10,
-			Source: sourceAddress(r.source, r.destination), Destination: address(r.destination), Protocol: r.protocol, TCPFlags: r.flags,
+			Source: sourceAddress(r.source, r.destination), Destination: keyAddress(r.destination), Protocol: r.protocol, TCPFlags: r.flags,
 			SourcePort: r.sourcePort, DestinationPort: r.destinationPort, Fragment: r.fragment, FragmentKnown: r.fragmentKnown,
 			Packets: r.packets, Bytes: r.bytes, Rate: uint64(r.rate), Weight: float64(r.weight) * weight, Status: r.status,
 			Unknown: r.unknown, LengthSlack: r.lengthSlack, Exporter: exporters[r.exporter], Input: r.input, SourceAS: r.sourceAS,
@@ -123,7 +123,7 @@ func (c *Collector) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Sampl
 	}
 	return &flow.Samples{
 		Records: records, From: time.UnixMilli(v.from), To: time.UnixMilli(v.to),
-		Duplicates: c.exporterNames(duplicates), Silent: c.exporterNames(c.silentToward(q.Targets, time.UnixMilli(v.to))),
+		Duplicates: c.exporterNames(duplicates), Silent: c.exporterNames(c.silentExportersFor(q.Targets, time.UnixMilli(v.to))),
 		Lost: c.lostShare(volumes, time.UnixMilli(v.from), time.UnixMilli(v.to)), Marked: true,
 	}, nil
 }
@@ -131,12 +131,12 @@ func (c *Collector) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Sampl
 // silentExportersFor returns the indexes of the exporters that had been silent for between 70
 // seconds and 10 minutes at the time at, and that reported traffic to the targets in their last
 // active minute.
-func (c *Collector) silentToward(targets []netip.Prefix, at time.Time) map[uint16]bool {
+func (c *Collector) silentExportersFor(targets []netip.Prefix, at time.Time) map[uint16]bool {
 	const activeTimeout, rerouted = 70 * time.Second, 10 * time.Minute
 	lastHeard := map[uint16]time.Time{}
 	c.in.mu.Lock()
 	for place := range c.in.exporters {
-		if last := c.in.exporters[place].last; at.Sub(last) > activeTimeout && at.Sub(last) < rerouted {
+		if last := c.in.exporters[place].lastSeen; at.Sub(last) > activeTimeout && at.Sub(last) < rerouted {
 			lastHeard[uint16(place)] = last
 		}
 	}
@@ -144,9 +144,9 @@ func (c *Collector) silentToward(targets []netip.Prefix, at time.Time) map[uint1
 	silent := map[uint16]bool{}
 	for place, last := range lastHeard {
 		c.mu.Lock()
-		v := c.ring.between(last.Add(-time.Minute), last.Add(time.Second))
+		v := c.ring.viewBetween(last.Add(-time.Minute), last.Add(time.Second))
 		c.mu.Unlock()
-		for r := range v.toward(targets) {
+		for r := range v.recordsTo(targets) {
 			if r.exporter == place && r.duplicate == unique {
 				silent[place] = true
 				break

@@ -20,10 +20,10 @@ const (
 	// retention is how long the ring keeps records, unless its preferredAge is longer.
 	retention = 12 * time.Hour
 	// numBuckets is the number of hash buckets for destination networks.
-	buckets = 1 << 14
+	numBuckets = 1 << 14
 	// maxMergeWidth is the maximum number of segments that are downsampled into one. Merging eight
 	// at a time reads each record about once in total, whereas merging two reads it twice.
-	widestMerge = 8
+	maxMergeWidth = 8
 	// minSegments is the minimum capacity of a ring, in segments. A ring of this size merges only
 	// two segments at a time.
 	minSegments = 64
@@ -32,14 +32,14 @@ const (
 // record is a flow as stored in the ring. It has no pointers, so the garbage collector does not
 // scan it.
 type record struct {
-	key
+	flowKey
 	at             int64  // time of receipt, in Unix milliseconds
 	packets, bytes uint64 // as sampled, not scaled by rate
 	rate           uint32
 	sourceAS       uint32
 	// effectiveRate is the sampling rate that would be as imprecise as the record is after
 	// downsampling.
-	thinnedRate   uint32
+	effectiveRate uint32
 	weight        float32 // number of records that it represents
 	duration      uint16  // tenths of a second
 	fragment      uint8
@@ -51,7 +51,7 @@ type record struct {
 
 // set fills a zero record from a flow.
 func (r *record) set(f *decode.Flow, exporter uint16) {
-	r.key.set(f, exporter)
+	r.flowKey.set(f, exporter)
 	r.packets = f.Packets
 	r.bytes = f.Bytes
 	r.rate = uint32(min(f.Rate, math.MaxUint32))
@@ -79,10 +79,10 @@ func (r *record) volume() float64 {
 }
 
 // estimate returns the traffic that the record represents, scaled by its sampling rate and weight.
-func (r *record) estimate() sum {
-	s := sum{packets: uint64(float64(r.packets)*r.scale() + 0.5), bytes: uint64(float64(r.bytes)*r.scale() + 0.5), samples: r.packets}
+func (r *record) estimate() trafficSum {
+	s := trafficSum{packets: uint64(float64(r.packets)*r.scale() + 0.5), bytes: uint64(float64(r.bytes)*r.scale() + 0.5), samples: r.packets}
 	if r.rate > 0 {
-		s.rate = uint64(max(r.rate, r.thinnedRate))
+		s.rate = uint64(max(r.rate, r.effectiveRate))
 	}
 	return s
 }
@@ -104,7 +104,7 @@ type segment struct {
 }
 
 // appendToIndex appends the destination of the next record to buckets, tags and hosts.
-func (s *segment) index(destination *[16]byte) {
+func (s *segment) appendToIndex(destination *[16]byte) {
 	bucket := bucketOf(destination)
 	s.buckets = append(s.buckets, bucket)
 	s.tags = append(s.tags, uint8(bucket))
@@ -120,32 +120,32 @@ func bucketOf(destination *[16]byte) uint16 {
 // records keep all their fields.
 type ring struct {
 	// preferredAge is the age up to which records get a larger share of the memory.
-	preferred time.Duration
-	size      int // records per segment
-	limit     int
-	services  *services
-	since     time.Time // start of uninterrupted reception
-	now       time.Time // time of the last advance
-	segments  []segment // oldest first
-	merged    uint64    // records removed by downsampling
-	random    *rand.Rand
+	preferredAge time.Duration
+	segmentSize  int // records per segment
+	maxSegments  int
+	services     *servicePortSet
+	since        time.Time // start of uninterrupted reception
+	now          time.Time // time of the last advance
+	segments     []segment // oldest first
+	merged       uint64    // records removed by downsampling
+	random       *rand.Rand
 
 	// lastHalved is when the downsampling of web traffic last removed at least half of a full chunk
 	// before it reached the ring.
-	halved time.Time
+	lastHalved time.Time
 	// noReaders is true if no query holds a view, so that the memory of replaced segments can be
 	// reused.
-	unread bool
-	spare  []segment // unused segments, kept for reuse
-	sizes  []float64 // scratch space for downsampleSegments
+	noReaders    bool
+	freeSegments []segment // unused segments, kept for reuse
+	sizes        []float64 // scratch space for downsampleSegments
 }
 
 // newRing returns a ring that uses about the given number of bytes.
-func newRing(minutes int, bytes int64, s *services, now time.Time) *ring {
+func newRing(minutes int, bytes int64, s *servicePortSet, now time.Time) *ring {
 	records := int(bytes / recordSize)
 	size := min(max(records/minSegments, 16), 4096)
 	return &ring{
-		preferred: time.Duration(minutes) * time.Minute, size: size, limit: max(records/size, minSegments),
+		preferredAge: time.Duration(minutes) * time.Minute, segmentSize: size, maxSegments: max(records/size, minSegments),
 		services: s, since: now, now: now, random: rand.New(rand.NewPCG(uint64(now.UnixNano()), 1)),
 	}
 }
@@ -154,51 +154,51 @@ func newRing(minutes int, bytes int64, s *services, now time.Time) *ring {
 // discards all records if the clock jumps by more than maxClockJump.
 func (r *ring) advance(now time.Time) {
 	switch step := now.Round(0).Sub(r.now); {
-	case step.Abs() > stopped: // The machine was suspended, or its clock was set.
+	case step.Abs() > maxClockJump: // The machine was suspended, or its clock was set.
 		r.since, r.segments = now, nil
 	case step < 0:
 		return
 	}
 	r.now = now
-	for len(r.segments) > 0 && now.UnixMilli()-r.segments[0].last > max(retention, r.preferred).Milliseconds() {
+	for len(r.segments) > 0 && now.UnixMilli()-r.segments[0].last > max(retention, r.preferredAge).Milliseconds() {
 		r.segments = slices.Delete(r.segments, 0, 1)
 	}
 }
 
 // coverageStart returns the start of the period that the ring covers: the whole retention period if
 // all is true, and otherwise the period within preferredAge.
-func (r *ring) oldest(all bool) time.Time {
+func (r *ring) coverageStart(all bool) time.Time {
 	if all {
-		return latest(r.since, r.now.Add(-max(retention, r.preferred)))
+		return latest(r.since, r.now.Add(-max(retention, r.preferredAge)))
 	}
-	return latest(r.since, r.now.Truncate(time.Minute).Add(-r.preferred))
+	return latest(r.since, r.now.Truncate(time.Minute).Add(-r.preferredAge))
 }
 
 // firstFlowTime returns the time of the oldest record, but no earlier than the start of the ring's
 // coverage.
-func (r *ring) firstFlow() time.Time {
+func (r *ring) firstFlowTime() time.Time {
 	if len(r.segments) == 0 {
-		return r.oldest(true)
+		return r.coverageStart(true)
 	}
-	return latest(r.oldest(true), time.UnixMilli(r.segments[0].first))
+	return latest(r.coverageStart(true), time.UnixMilli(r.segments[0].first))
 }
 
 // add appends copies of the records to the ring, stamped with the ring's current time.
 func (r *ring) add(records []record) {
 	now := r.now.UnixMilli()
 	for len(records) > 0 {
-		if n := len(r.segments); n == 0 || len(r.segments[n-1].records) >= r.size {
-			if n >= r.room() {
+		if n := len(r.segments); n == 0 || len(r.segments[n-1].records) >= r.segmentSize {
+			if n >= r.segmentLimit() {
 				r.shrink()
 			}
 			r.segments = append(r.segments, r.newSegment(now))
 		}
 		s := &r.segments[len(r.segments)-1]
-		fitting := records[:min(len(records), r.size-len(s.records))]
+		fitting := records[:min(len(records), r.segmentSize-len(s.records))]
 		for i := range fitting {
 			fitting[i].at = now
-			fitting[i].thinnedRate = fitting[i].rate * uint32(fitting[i].weight)
-			s.index(&fitting[i].destination)
+			fitting[i].effectiveRate = fitting[i].rate * uint32(fitting[i].weight)
+			s.appendToIndex(&fitting[i].destination)
 		}
 		s.last = now
 		s.records = append(s.records, fitting...)
@@ -209,35 +209,35 @@ func (r *ring) add(records []record) {
 // segmentLimit returns the number of segments that the ring may currently use. The limit is halved
 // while downsampling removes half of the flows, because half of the memory then covers the same
 // period.
-func (r *ring) room() int {
-	if r.now.Sub(r.halved) < r.preferred {
-		return max(r.limit/2, minSegments)
+func (r *ring) segmentLimit() int {
+	if r.now.Sub(r.lastHalved) < r.preferredAge {
+		return max(r.maxSegments/2, minSegments)
 	}
-	return r.limit
+	return r.maxSegments
 }
 
 func (r *ring) newSegment(first int64) segment {
-	if len(r.spare) == 0 {
+	if len(r.freeSegments) == 0 {
 		return segment{
-			first: first, records: make([]record, 0, r.size),
-			buckets: make([]uint16, 0, r.size), tags: make([]uint8, 0, r.size), hosts: make([]uint8, 0, r.size),
+			first: first, records: make([]record, 0, r.segmentSize),
+			buckets: make([]uint16, 0, r.segmentSize), tags: make([]uint8, 0, r.segmentSize), hosts: make([]uint8, 0, r.segmentSize),
 		}
 	}
-	old := r.spare[0]
-	r.spare = slices.Delete(r.spare, 0, 1)
+	old := r.freeSegments[0]
+	r.freeSegments = slices.Delete(r.freeSegments, 0, 1)
 	return segment{first: first, records: old.records[:0], buckets: old.buckets[:0], tags: old.tags[:0], hosts: old.hosts[:0]}
 }
 
 // shrink frees space by downsampling the adjacent segments that are the most detailed for their age
 // into one segment.
 func (r *ring) shrink() {
-	width := min(max(r.limit/minSegments, 2), widestMerge)
+	width := min(max(r.maxSegments/minSegments, 2), maxMergeWidth)
 	at, best := 0, 0.0
 	for i := range len(r.segments) - width + 1 {
 		a := &r.segments[i]
 		b := &r.segments[i+width-1]
 		age := r.now.UnixMilli() - b.last
-		if age > r.preferred.Milliseconds() {
+		if age > r.preferredAge.Milliseconds() {
 			age *= 4
 		}
 		if detail := float64(age+1000) / float64(b.last-a.first+1); detail > best {
@@ -245,9 +245,9 @@ func (r *ring) shrink() {
 		}
 	}
 	old := r.segments[at : at+width]
-	thinned := r.thin(old)
-	if r.unread && len(r.spare) < widestMerge {
-		r.spare = append(r.spare, old...)
+	thinned := r.downsampleSegments(old)
+	if r.noReaders && len(r.freeSegments) < maxMergeWidth {
+		r.freeSegments = append(r.freeSegments, old...)
 	}
 	r.segments = slices.Replace(r.segments, at, at+width, thinned)
 }
@@ -257,8 +257,8 @@ func (r *ring) shrink() {
 // weight is divided by that probability, so all totals stay unbiased. A destination network's share
 // of the records grows only with the square root of its volume, so a flood does not displace the
 // records of other customers.
-func (r *ring) thin(old []segment) segment {
-	var volumes [buckets]float32
+func (r *ring) downsampleSegments(old []segment) segment {
+	var volumes [numBuckets]float32
 	sizes := r.sizes[:0]
 	for _, s := range old {
 		for i := range s.records {
@@ -280,7 +280,7 @@ func (r *ring) thin(old []segment) segment {
 			next++
 		}
 	}
-	limit := threshold(sizes, float64(r.size)-2*math.Sqrt(float64(r.size)))
+	limit := samplingThreshold(sizes, float64(r.segmentSize)-2*math.Sqrt(float64(r.segmentSize)))
 	out := r.newSegment(old[0].first)
 	out.last = old[len(old)-1].last
 	next = 0
@@ -294,9 +294,9 @@ func (r *ring) thin(old []segment) segment {
 			const fullPacket = 1500
 			rec := s.records[i]
 			rec.weight /= float32(chance)
-			rec.thinnedRate = max(rec.thinnedRate, 2, uint32(min(limit*math.Sqrt(float64(volumes[b]))/fullPacket, math.MaxUint32)))
+			rec.effectiveRate = max(rec.effectiveRate, 2, uint32(min(limit*math.Sqrt(float64(volumes[b]))/fullPacket, math.MaxUint32)))
 			out.records = append(out.records, rec)
-			out.index(&rec.destination)
+			out.appendToIndex(&rec.destination)
 		}
 	}
 	return out
@@ -304,7 +304,7 @@ func (r *ring) thin(old []segment) segment {
 
 // samplingThreshold returns the threshold t for which the sum of min(1, size/t) over all sizes is
 // close to n without exceeding it.
-func threshold(sizes []float64, n float64) float64 {
+func samplingThreshold(sizes []float64, n float64) float64 {
 	t := math.Inf(1)
 	for {
 		small, room := 0.0, n
@@ -323,14 +323,14 @@ func threshold(sizes []float64, n float64) float64 {
 }
 
 // ringView is a snapshot of the ring's segments for one period.
-type view struct {
+type ringView struct {
 	from, to int64
 	segments []segment
 }
 
 // viewBetween returns a view of the records received in [from, to).
-func (r *ring) between(from, to time.Time) view {
-	v := view{from: from.UnixMilli(), to: to.UnixMilli()}
+func (r *ring) viewBetween(from, to time.Time) ringView {
+	v := ringView{from: from.UnixMilli(), to: to.UnixMilli()}
 	for _, s := range r.segments {
 		if s.last >= v.from && s.first < v.to {
 			v.segments = append(v.segments, s)
@@ -342,14 +342,14 @@ func (r *ring) between(from, to time.Time) view {
 // candidateRecords yields the view's records to the given destinations. It may also yield records
 // to other destinations, so the caller must filter them. If destinations is empty, it yields all
 // records.
-func (v view) records(destinations []netip.Prefix) iter.Seq[*record] {
-	wanted := selectionOf(destinations)
+func (v ringView) candidateRecords(destinations []netip.Prefix) iter.Seq[*record] {
+	wanted := newDestinationSelector(destinations)
 	return func(yield func(*record) bool) {
 		var found []int
 		for _, s := range v.segments {
 			// The selected records are far apart in memory. Checking them in a separate loop lets
 			// the cache misses overlap.
-			found = slices.DeleteFunc(s.find(wanted, found[:0]), func(i int) bool { return !v.covers(&s.records[i]) })
+			found = slices.DeleteFunc(s.appendSelected(wanted, found[:0]), func(i int) bool { return !v.inPeriod(&s.records[i]) })
 			for _, i := range found {
 				if !yield(&s.records[i]) {
 					return
@@ -359,12 +359,12 @@ func (v view) records(destinations []netip.Prefix) iter.Seq[*record] {
 	}
 }
 
-func (v view) covers(r *record) bool { return r.at >= v.from && r.at < v.to }
+func (v ringView) inPeriod(r *record) bool { return r.at >= v.from && r.at < v.to }
 
-func (v view) empty() bool {
+func (v ringView) isEmpty() bool {
 	for _, s := range slices.Backward(v.segments) {
 		for i := range s.records {
-			if v.covers(&s.records[i]) {
+			if v.inPeriod(&s.records[i]) {
 				return false
 			}
 		}

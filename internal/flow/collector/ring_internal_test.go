@@ -154,11 +154,11 @@ func TestSampleHasStatusAndSilentExporters(t *testing.T) {
 }
 
 func TestQueryReadsOnlyItsOwnHosts(t *testing.T) {
-	r := newRing(30, 1<<20, newServices(), noon)
+	r := newRing(30, 1<<20, newServicePortSet(), noon)
 	for _, first := range []string{"192.0.2.0", "198.51.100.0", "2001:db8::"} {
 		host := netip.MustParseAddr(first)
 		for range 256 {
-			r.add([]record{{key: key{destination: host.As16()}}})
+			r.add([]record{{flowKey: flowKey{destination: host.As16()}}})
 			host = host.Next()
 		}
 	}
@@ -166,8 +166,8 @@ func TestQueryReadsOnlyItsOwnHosts(t *testing.T) {
 		own := netip.MustParsePrefix(text)
 		whole := netip.MustParsePrefix("198.51.100.0/24")
 		got := 0
-		for one := range r.between(noon, noon.Add(time.Second)).records([]netip.Prefix{own, whole}) {
-			if to := address(one.destination); !own.Contains(to) && !whole.Contains(to) {
+		for one := range r.viewBetween(noon, noon.Add(time.Second)).candidateRecords([]netip.Prefix{own, whole}) {
+			if to := keyAddress(one.destination); !own.Contains(to) && !whole.Contains(to) {
 				t.Errorf("%s: read a record to %s", own, to)
 			}
 			got++

@@ -11,37 +11,37 @@ import (
 
 // maxTagSearches is the number of tag searches in a segment that cost about as much as one scan of
 // all its records.
-const fewTags = 16
+const maxTagSearches = 16
 
 // destinationSelector is a fast, approximate filter for records. It selects a superset of the
 // records to some destinations.
-type selection struct {
+type destinationSelector struct {
 	// anyHost marks the buckets that contain a selected destination, and allHosts those in which
 	// every address is selected.
-	some, whole [buckets]bool
+	anyHost, allHosts [numBuckets]bool
 	// hosts marks the selected last octets for the buckets that are not in allHosts.
 	hosts [256]bool
 	tags  []uint8 // low bytes of the selected buckets
 }
 
-func (w *selection) add(bucket uint16) {
-	w.some[bucket] = true
+func (w *destinationSelector) addBucket(bucket uint16) {
+	w.anyHost[bucket] = true
 	if !slices.Contains(w.tags, uint8(bucket)) {
 		w.tags = append(w.tags, uint8(bucket))
 	}
 }
 
-func (w *selection) has(s *segment, i int) bool {
+func (w *destinationSelector) selects(s *segment, i int) bool {
 	bucket := s.buckets[i]
-	return w.some[bucket] && (w.whole[bucket] || w.hosts[s.hosts[i]])
+	return w.anyHost[bucket] && (w.allHosts[bucket] || w.hosts[s.hosts[i]])
 }
 
 // appendSelected appends the indexes of the records that wanted selects to found, in ascending
 // order. A nil selector selects all records.
-func (s *segment) find(wanted *selection, found []int) []int {
-	if wanted == nil || len(wanted.tags) > fewTags {
+func (s *segment) appendSelected(wanted *destinationSelector, found []int) []int {
+	if wanted == nil || len(wanted.tags) > maxTagSearches {
 		for i := range s.buckets {
-			if wanted == nil || wanted.has(s, i) {
+			if wanted == nil || wanted.selects(s, i) {
 				found = append(found, i)
 			}
 		}
@@ -54,7 +54,7 @@ func (s *segment) find(wanted *selection, found []int) []int {
 				break
 			}
 			i += skipped
-			if wanted.has(s, i) {
+			if wanted.selects(s, i) {
 				found = append(found, i)
 			}
 		}
@@ -66,11 +66,11 @@ func (s *segment) find(wanted *selection, found []int) []int {
 // newDestinationSelector returns a selector for the prefixes. It returns nil, which selects all
 // records, if there are no prefixes or if one of them is so short that it would fill much of the
 // bucket table.
-func selectionOf(prefixes []netip.Prefix) *selection {
+func newDestinationSelector(prefixes []netip.Prefix) *destinationSelector {
 	if len(prefixes) == 0 {
 		return nil
 	}
-	var out selection
+	var out destinationSelector
 	for _, p := range prefixes {
 		bits := max(flow.Network(p.Addr()).Bits()-p.Bits(), 0)
 		if bits > 12 {
@@ -78,7 +78,7 @@ func selectionOf(prefixes []netip.Prefix) *selection {
 		}
 		a := p.Masked().Addr().As16()
 		if hostBits := p.Addr().BitLen() - p.Bits(); hostBits < 8 {
-			out.add(bucketOf(&a))
+			out.addBucket(bucketOf(&a))
 			for host := range uint8(1) << hostBits {
 				out.hosts[a[15]+host] = true
 			}
@@ -89,8 +89,8 @@ func selectionOf(prefixes []netip.Prefix) *selection {
 			low = a[13:15]
 		}
 		for range 1 << bits {
-			out.add(bucketOf(&a))
-			out.whole[bucketOf(&a)] = true
+			out.addBucket(bucketOf(&a))
+			out.allHosts[bucketOf(&a)] = true
 			binary.BigEndian.PutUint16(low, binary.BigEndian.Uint16(low)+1)
 		}
 	}

@@ -17,7 +17,7 @@ import (
 const (
 	// failureBackoff is how long an unreachable collector is queried after all others. Otherwise a
 	// collector whose machine is down would use up the time of every query.
-	passOver = 30 * time.Second
+	failureBackoff = 30 * time.Second
 	// learnedTimeout is how long a collector may take to return a baseline, which it holds in
 	// memory.
 	learnedTimeout = 2 * time.Second
@@ -50,25 +50,25 @@ func NewShards(first string, others []string, keys func() *tls.Config) *Shards {
 
 // Sum implements flow.Store.
 func (s *Shards) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, error) {
-	return askAny(ctx, s, func(store *Store) (*flow.SumResult, error) { return store.Sum(ctx, q) })
+	return queryFirstReachable(ctx, s, func(store *Store) (*flow.SumResult, error) { return store.Sum(ctx, q) })
 }
 
 // Sample implements flow.Sampler.
 func (s *Shards) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, error) {
-	return askAny(ctx, s, func(store *Store) (*flow.Samples, error) { return store.Sample(ctx, q) })
+	return queryFirstReachable(ctx, s, func(store *Store) (*flow.Samples, error) { return store.Sample(ctx, q) })
 }
 
 // Coverage implements flow.Live.
 func (s *Shards) Coverage(ctx context.Context, targets []netip.Prefix) (flow.Coverage, error) {
-	return askAny(ctx, s, func(store *Store) (flow.Coverage, error) { return store.Coverage(ctx, targets) })
+	return queryFirstReachable(ctx, s, func(store *Store) (flow.Coverage, error) { return store.Coverage(ctx, targets) })
 }
 
 // queryFirstReachable calls ask for each collector in order of preference, and returns the result
 // of the first one that is reachable.
-func askAny[A any](ctx context.Context, s *Shards, ask func(*Store) (A, error)) (answer A, err error) {
-	for _, store := range s.inOrder() {
+func queryFirstReachable[A any](ctx context.Context, s *Shards, ask func(*Store) (A, error)) (answer A, err error) {
+	for _, store := range s.storesByPreference() {
 		answer, err = ask(store)
-		if !s.noteFailure(store, err) || ctx.Err() != nil {
+		if !s.recordIfUnreachable(store, err) || ctx.Err() != nil {
 			break
 		}
 	}
@@ -77,8 +77,8 @@ func askAny[A any](ctx context.Context, s *Shards, ask func(*Store) (A, error)) 
 
 // recordIfUnreachable reports whether err means that a collector is unreachable, and if so records
 // the time of the failure. A cancelled request does not count.
-func (s *Shards) noteFailure(store *Store, err error) bool {
-	if !unreachable(err) || errors.Is(err, context.Canceled) {
+func (s *Shards) recordIfUnreachable(store *Store, err error) bool {
+	if !isUnreachable(err) || errors.Is(err, context.Canceled) {
 		return false
 	}
 	s.mu.Lock()
@@ -88,26 +88,26 @@ func (s *Shards) noteFailure(store *Store, err error) bool {
 }
 
 // baselineTimeout returns how long to wait for a collector's baseline.
-func (s *Shards) patience(store *Store) time.Duration {
+func (s *Shards) baselineTimeout(store *Store) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if time.Since(s.failed[store]) < passOver {
+	if time.Since(s.failed[store]) < failureBackoff {
 		return failedTimeout
 	}
 	return learnedTimeout
 }
 
-func unreachable(err error) bool {
+func isUnreachable(err error) bool {
 	var transport *url.Error
 	return errors.As(err, &transport)
 }
 
 // storesByPreference returns the collectors in their configured order, except that those that
 // recently failed come last.
-func (s *Shards) inOrder() []*Store {
+func (s *Shards) storesByPreference() []*Store {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	maps.DeleteFunc(s.failed, func(_ *Store, at time.Time) bool { return time.Since(at) > passOver })
+	maps.DeleteFunc(s.failed, func(_ *Store, at time.Time) bool { return time.Since(at) > failureBackoff })
 	stores := slices.Clone(s.all)
 	slices.SortStableFunc(stores, func(a, b *Store) int { return s.failed[a].Compare(s.failed[b]) })
 	return stores
@@ -126,10 +126,10 @@ func (s *Shards) Learned(ctx context.Context, targets []netip.Prefix) (*flow.Sam
 	answers := make(chan answer, len(s.all))
 	for _, store := range s.all {
 		go func() {
-			limited, cancel := context.WithTimeout(ctx, s.patience(store))
+			limited, cancel := context.WithTimeout(ctx, s.baselineTimeout(store))
 			defer cancel()
 			samples, err := store.Learned(limited, targets)
-			s.noteFailure(store, err)
+			s.recordIfUnreachable(store, err)
 			answers <- answer{samples, err}
 		}()
 	}
@@ -139,7 +139,7 @@ func (s *Shards) Learned(ctx context.Context, targets []netip.Prefix) (*flow.Sam
 		if a.err == nil {
 			return a.samples, nil
 		}
-		if !errors.Is(a.err, flow.ErrNoFlows) && !unreachable(a.err) {
+		if !errors.Is(a.err, flow.ErrNoFlows) && !isUnreachable(a.err) {
 			failure = a.err
 		}
 	}

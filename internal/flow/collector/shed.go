@@ -11,14 +11,14 @@ import (
 const (
 	// shedHostThreshold is the number of flows per second that a destination address may have
 	// before it is downsampled. That many flows give its rate to within about 5 %.
-	shedFrom = 512
+	shedHostThreshold = 512
 	// shedNetworkThreshold is the corresponding limit for the remaining flows to a /24 or /48, so
 	// that carpet bombing is downsampled too. A flood on a single host leaves fewer flows than
 	// this.
-	shedNetworkFrom = 8 * shedFrom
+	shedNetworkThreshold = 8 * shedHostThreshold
 	// shedDuration is how long shedding continues after the last sign of overload. It is needed
 	// because shedding itself removes those signs.
-	shedFor = 5 * time.Second
+	shedDuration = 5 * time.Second
 	// maxShedRate is the highest sampling rate that the detector accepts.
 	maxShedRate = 1 << 24
 )
@@ -34,15 +34,15 @@ type shedder struct {
 	warned          time.Time
 }
 
-func (s *shedder) overloaded(now time.Time) { s.until = now.Add(shedFor) }
+func (s *shedder) markOverloaded(now time.Time) { s.until = now.Add(shedDuration) }
 
-func (s *shedder) active(now time.Time) bool { return now.Before(s.until) }
+func (s *shedder) isActive(now time.Time) bool { return now.Before(s.until) }
 
 // filter removes the shed flows in place, and returns the remaining ones.
 func (s *shedder) filter(now time.Time, flows []decode.Flow) []decode.Flow {
 	kept := 0
 	for i := range flows {
-		if !s.keeps(now, &flows[i]) {
+		if !s.shouldKeep(now, &flows[i]) {
 			continue
 		}
 		if kept != i {
@@ -55,8 +55,8 @@ func (s *shedder) filter(now time.Time, flows []decode.Flow) []decode.Flow {
 
 // shouldKeep reports whether to keep f. If other flows to its destination are shed, it raises
 // f.Rate to compensate.
-func (s *shedder) keeps(now time.Time, f *decode.Flow) bool {
-	if !s.active(now) || f.Rate == 0 {
+func (s *shedder) shouldKeep(now time.Time, f *decode.Flow) bool {
+	if !s.isActive(now) || f.Rate == 0 {
 		return true
 	}
 	if second := now.Unix(); second != s.second {
@@ -66,12 +66,12 @@ func (s *shedder) keeps(now time.Time, f *decode.Flow) bool {
 	}
 	var host [16]byte
 	decode.PutAddress(&host, f.Destination)
-	return s.thin(f, s.hosts.Add(&host)/shedFrom) && s.thin(f, s.networks.AddID(decode.NetworkID(&host))/shedNetworkFrom)
+	return s.keepOneIn(f, s.hosts.Add(&host)/shedHostThreshold) && s.keepOneIn(f, s.networks.AddID(decode.NetworkID(&host))/shedNetworkThreshold)
 }
 
 // keepOneIn reports whether to keep f, with a probability of one in flows, or higher for a record
 // of several packets. It raises the rate of a kept flow accordingly.
-func (s *shedder) thin(f *decode.Flow, flows uint32) bool {
+func (s *shedder) keepOneIn(f *decode.Flow, flows uint32) bool {
 	if flows <= 1 {
 		return true
 	}

@@ -11,18 +11,18 @@ import (
 // sieve decides which decoded flows reach the detector and the ring, both in a live collector and
 // in replays.
 type sieve struct {
-	dedup *deduplicator
-	calm  *downsample.Sampler
+	dedup       *deduplicator
+	downsampler *downsample.Sampler
 }
 
 // weigh records in k whether f is a duplicate, and returns the number of flows that f represents
 // after downsampling. It returns 0 if f is discarded, and 1 for a duplicate.
-func (s *sieve) weigh(k *key, f *decode.Flow, stratum *downsample.Stratum, feed uint16, at time.Time) uint64 {
+func (s *sieve) weigh(k *flowKey, f *decode.Flow, stratum *downsample.Stratum, feed uint16, at time.Time) uint64 {
 	k.duplicate = s.dedup.classify(k, f, feed, at, stratum.SkipsNext())
 	if k.duplicate != unique {
 		return 1
 	}
-	return s.calm.Weigh(stratum, f.Rate)
+	return s.downsampler.Weigh(stratum, f.Rate)
 }
 
 // Sieve removes duplicates and downsamples web traffic as a Collector does, for use in replays. It
@@ -32,8 +32,8 @@ type Sieve struct {
 	Duplicates uint64
 
 	sieve
-	recent recentDatagrams
-	places map[netip.Addr]uint16
+	recent          recentDatagrams
+	exporterIndexes map[netip.Addr]uint16
 }
 
 // NewSieve returns a Sieve that uses about the given number of bytes. The function isCalm has the
@@ -42,32 +42,32 @@ func NewSieve(bytes int64, hashSeed uint64, isCalm func(netip.Prefix) bool) *Sie
 	dedup := newDeduplicator(bytes)
 	dedup.seed = hashSeed
 	return &Sieve{
-		sieve:  sieve{dedup, downsample.New(isCalm, 0)},
-		recent: newRecentDatagrams(),
-		places: map[netip.Addr]uint16{},
+		sieve:           sieve{dedup, downsample.New(isCalm, 0)},
+		recent:          newRecentDatagrams(),
+		exporterIndexes: map[netip.Addr]uint16{},
 	}
 }
 
 // Repeats records a datagram, and reports whether the same exporter has just sent an identical one.
 func (s *Sieve) Repeats(from netip.Addr, at time.Time, datagram []byte) bool {
-	return s.recent.repeats(from.As16(), datagram, at)
+	return s.recent.isRepeat(from.As16(), datagram, at)
 }
 
 // Keeps reports whether f passes the sieve, and raises f.Rate if f also represents discarded flows.
 // The parameter feed distinguishes an exporter's datagram streams.
 func (s *Sieve) Keeps(at time.Time, f *decode.Flow, feed uint16) bool {
-	place, known := s.places[f.Exporter]
+	idx, known := s.exporterIndexes[f.Exporter]
 	if !known {
-		if len(s.places) >= maxExporters {
+		if len(s.exporterIndexes) >= maxExporters {
 			return true
 		}
-		place = uint16(len(s.places))
-		s.places[f.Exporter] = place
+		idx = uint16(len(s.exporterIndexes))
+		s.exporterIndexes[f.Exporter] = idx
 	}
-	var k key
-	k.set(f, place)
-	s.calm.Advance(at)
-	weight := s.weigh(&k, f, s.calm.StratumOf(f), feed, at)
+	var k flowKey
+	k.set(f, idx)
+	s.downsampler.Advance(at)
+	weight := s.weigh(&k, f, s.downsampler.StratumOf(f), feed, at)
 	if k.duplicate != unique {
 		s.Duplicates++
 		return false

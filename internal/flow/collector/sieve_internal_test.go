@@ -19,7 +19,7 @@ func TestThinningKeepsTotals(t *testing.T) {
 		tolerance float64
 	}{"one router": {seconds, 0}, "a second one in series": {8, 0.02}} {
 		b := newBench(t, t.TempDir(), noon)
-		b.in.calm = downsample.New(func(netip.Prefix) bool { return true }, 1)
+		b.in.downsampler = downsample.New(func(netip.Prefix) bool { return true }, 1)
 		var tapped, packets float64
 		b.cfg.Tap = eachFlow(func(_ time.Time, f *decode.Flow) {
 			tapped++
@@ -62,25 +62,25 @@ func TestThinningKeepsTotals(t *testing.T) {
 func TestIndexAgreesWithThePrefixes(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	anyAddress := func() netip.Addr { return nth(random.IntN(2)<<23 | random.IntN(1<<13)) } // both halves share places in the cache
-	all := map[uint32]*counted{}
-	for id := range uint32(maxQuestions) {
-		all[id] = &counted{Shape: shape{Of: flowspec.DestinationPrefix}, Prefixes: map[netip.Prefix]span{}}
+	all := map[uint32]*hourlyQuery{}
+	for id := range uint32(maxHourlyQueries) {
+		all[id] = &hourlyQuery{Shape: queryShape{Of: flowspec.DestinationPrefix}, Prefixes: map[netip.Prefix]registration{}}
 		for range 8 {
-			all[id].Prefixes[netip.PrefixFrom(anyAddress(), 22+random.IntN(11)).Masked()] = span{}
+			all[id].Prefixes[netip.PrefixFrom(anyAddress(), 22+random.IntN(11)).Masked()] = registration{}
 		}
 	}
-	x := newIndex(all)
+	x := newQueryIndex(all)
 	for range 30_000 {
 		a := anyAddress()
-		var want questionSet
-		for i, q := range x.questions {
+		var want querySet
+		for i, q := range x.queries {
 			for p := range q.Prefixes {
 				if p.Contains(a) {
 					want |= 1 << i
 				}
 			}
 		}
-		if got := x.toward(a); got != want {
+		if got := x.queriesForDestination(a); got != want {
 			t.Fatalf("%s: questions %b, want %b", a, got, want)
 		}
 	}

@@ -27,13 +27,13 @@ type Simulated struct {
 // NewSimulated returns an empty store whose clock is set to start. It uses the fields Minutes,
 // Memory and Learned of cfg.
 func NewSimulated(cfg Config, start time.Time) *Simulated {
-	c := &Collector{cfg: cfg, log: slog.New(slog.DiscardHandler), limits: newLimits(cfg.Memory), answers: make(chan struct{}, maxAnswers)}
-	c.ring = newRing(cfg.Minutes, cfg.ringMemory(), newServices(), start)
-	c.ring.unread = true // No query runs while flows are added.
+	c := &Collector{cfg: cfg, log: slog.New(slog.DiscardHandler), limits: newQueryLimits(cfg.Memory), querySlots: make(chan struct{}, maxRingQueries)}
+	c.ring = newRing(cfg.Minutes, cfg.ringMemory(), newServicePortSet(), start)
+	c.ring.noReaders = true // No query runs while flows are added.
 	c.now = func() time.Time { return c.ring.now }
 	c.addresses.Store(&[]netip.Addr{})
-	c.in.places = map[netip.Addr]uint16{}
-	c.openLanes()
+	c.in.exporterIndexes = map[netip.Addr]uint16{}
+	c.createLanes()
 	return &Simulated{Sampler: c, Live: c, Learner: c, c: c}
 }
 
@@ -46,43 +46,43 @@ func (s *Simulated) Advance(now time.Time) {
 
 // Add stores a flow that has passed the Sieve.
 func (s *Simulated) Add(f *decode.Flow) {
-	if place, ok := s.hear(f.Exporter); ok {
+	if idx, ok := s.markExporterSeen(f.Exporter); ok {
 		var one [1]record
-		one[0].set(f, place)
+		one[0].set(f, idx)
 		s.c.ring.add(one[:])
 	}
 }
 
 // AddDatagram records that the datagram's exporter is alive, and how much of its data was lost.
 func (s *Simulated) AddDatagram(g decode.Datagram) {
-	if place, ok := s.hear(g.Exporter); ok {
-		s.c.in.exporters[place].deliveries.add(s.c.now(), g.Delivery)
+	if idx, ok := s.markExporterSeen(g.Exporter); ok {
+		s.c.in.exporters[idx].deliveries.add(s.c.now(), g.Delivery)
 	}
 }
 
 // markExporterSeen records that an exporter is alive, and returns its index. It returns false if
 // the exporter is new and maxExporters has been reached.
-func (s *Simulated) hear(exporter netip.Addr) (uint16, bool) {
+func (s *Simulated) markExporterSeen(exporter netip.Addr) (uint16, bool) {
 	in := &s.c.in
 	if !exporter.IsValid() { // Stored flows may lack the exporter's address.
 		exporter = netip.IPv4Unspecified()
 	}
-	if len(in.places) >= maxExporters {
-		if _, known := in.places[exporter]; !known {
+	if len(in.exporterIndexes) >= maxExporters {
+		if _, known := in.exporterIndexes[exporter]; !known {
 			return 0, false
 		}
 	}
-	place := s.c.place(exporter)
-	in.exporters[place].last = s.c.now()
-	return place, true
+	idx := s.c.exporterIndex(exporter)
+	in.exporters[idx].lastSeen = s.c.now()
+	return idx, true
 }
 
 // Sum implements flow.Store.
 func (s *Simulated) Sum(_ context.Context, q flow.SumQuery) (*flow.SumResult, error) {
 	ring := s.c.ring
-	answer, err := s.c.recent(&q, ring.between(q.From, q.To), ring.services, ring.now)
+	answer, err := s.c.sumRecent(&q, ring.viewBetween(q.From, q.To), ring.services, ring.now)
 	if err == nil {
-		answer.Missing = max(ring.firstFlow().Sub(q.From), 0)
+		answer.Missing = max(ring.firstFlowTime().Sub(q.From), 0)
 	}
 	return answer, err
 }

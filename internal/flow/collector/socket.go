@@ -14,20 +14,20 @@ import (
 const (
 	// receiveBufferSize is the requested size of the kernel's receive buffer, in octets. It holds
 	// several hundred thousand flows. With less than minReceiveBufferSize, bursts are lost.
-	buffer, leastBuffer = 32 << 20, 8 << 20
+	receiveBufferSize, minReceiveBufferSize = 32 << 20, 8 << 20
 	// maxDatagramSize is the size of the largest UDP datagram, in octets.
-	maxDatagram = 1 << 16
+	maxDatagramSize = 1 << 16
 	// maxReadInterval is the time from one round of reading to the next, during which datagrams
 	// accumulate. Waking up for each datagram would cost more than decoding it. A full-size buffer
 	// covers this interval at 280,000 datagrams a second, and a smaller buffer shortens the
 	// interval.
-	pause = 100 * time.Millisecond
+	maxReadInterval = 100 * time.Millisecond
 	// maxBacklog is how long a reader may fail to empty its socket before the collector counts as
 	// overloaded.
-	maxBacklog = 2 * pause
+	maxBacklog = 2 * maxReadInterval
 	// dropConfirmPeriod is how long a drop reported by the kernel counts as confirmation of gaps in
 	// sequence numbers.
-	dropsConfirm = time.Second
+	dropConfirmPeriod = time.Second
 )
 
 // datagram is a UDP datagram read from a socket. Its data is valid until the next read.
@@ -41,18 +41,18 @@ type datagram struct {
 
 // socket holds a listening UDP socket and the state of its reader.
 type socket struct {
-	reader  *batchReader
-	address net.Addr
-	pause   time.Duration  // 0 if the receive buffer is small
-	behind  bool           // true while the reader has a backlog
-	inputs  []decode.Input // datagrams of the current batch
+	reader       *batchReader
+	address      net.Addr
+	readInterval time.Duration  // 0 if the receive buffer is small
+	behind       bool           // true while the reader has a backlog
+	inputs       []decode.Input // datagrams of the current batch
 
 	// The following fields are guarded by the intake's lock.
-	drops   uint32
-	dropped time.Time // time at which drops last increased
-	loss    decode.Corrector
+	drops    uint32
+	lastDrop time.Time // time at which drops last increased
+	loss     decode.Corrector
 	// busy counts the microseconds that the reader has worked, in its received counters.
-	busy deliveries
+	busy deliveryHistory
 }
 
 // listen opens a UDP socket with a large receive buffer. It logs a warning if the kernel grants
@@ -66,10 +66,10 @@ func listen(address string, log *slog.Logger) (*socket, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot listen for datagrams on %q: %w", address, err)
 	}
-	got, err := prepare(s, buffer)
+	got, err := configureSocket(s, receiveBufferSize)
 	var gathering time.Duration
-	if err == nil && got >= leastBuffer {
-		gathering = pause / time.Duration(max(buffer/got, 1))
+	if err == nil && got >= minReceiveBufferSize {
+		gathering = maxReadInterval / time.Duration(max(receiveBufferSize/got, 1))
 	} else {
 		log.Warn("the socket's buffer is small, so that datagrams may be lost: run sysctl -w net.core.rmem_max=33554432, and start again",
 			"address", address, "octets", got, "error", err)
@@ -78,15 +78,15 @@ func listen(address string, log *slog.Logger) (*socket, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot listen for datagrams on %q: %w", address, err)
 	}
-	return &socket{reader: reader, address: s.LocalAddr(), pause: gathering}, nil
+	return &socket{reader: reader, address: s.LocalAddr(), readInterval: gathering}, nil
 }
 
 // readSocket receives and processes the datagrams of the socket with the given index until ctx is
 // done.
-func (c *Collector) read(ctx context.Context, number int) error {
+func (c *Collector) readSocket(ctx context.Context, number int) error {
 	s := c.sockets[number]
-	var behind time.Time // time since which the socket has had data
-	var worked time.Time // end of the reader's last work
+	var backlogSince time.Time // time since which the socket has had data
+	var busyUntil time.Time    // end of the reader's last work
 	for {
 		batch, more, err := s.reader.read()
 		if ctx.Err() != nil {
@@ -97,32 +97,32 @@ func (c *Collector) read(ctx context.Context, number int) error {
 		}
 		now := c.now()
 		// A full batch may have emptied the socket. That shows in the next read, which then blocks.
-		if waited := behind.IsZero() || now.Sub(worked) > pause/2; waited {
-			behind = now
-			worked = now
+		if waited := backlogSince.IsZero() || now.Sub(busyUntil) > maxReadInterval/2; waited {
+			backlogSince = now
+			busyUntil = now
 		}
-		s.behind = now.Sub(behind) > maxBacklog/2
+		s.behind = now.Sub(backlogSince) > maxBacklog/2
 		c.receiveBatch(number, batch, now)
 		c.in.mu.Lock()
-		if now.Sub(behind) > maxBacklog {
-			c.in.shedder.overloaded(now)
+		if now.Sub(backlogSince) > maxBacklog {
+			c.in.shedder.markOverloaded(now)
 		}
 		if !more && len(c.queue) == 0 { // While the store is busy, let the chunk fill up.
-			c.flush()
+			c.flushPending()
 		}
 		done := c.now()
-		s.busy.add(now, decode.Delivery{Received: uint32(max(done.Sub(worked), 0).Microseconds())})
+		s.busy.add(now, decode.Delivery{Received: uint32(max(done.Sub(busyUntil), 0).Microseconds())})
 		c.in.mu.Unlock()
-		worked = done
+		busyUntil = done
 		if more {
 			continue
 		}
-		if s.pause > 0 && batchSize > 1 {
+		if s.readInterval > 0 && batchSize > 1 {
 			// Align the rounds to a grid, so that every second has the same number of them.
-			next := behind.Truncate(s.pause).Add(s.pause)
-			time.Sleep(min(next.Sub(done), s.pause)) // The clock may have been set back.
+			next := backlogSince.Truncate(s.readInterval).Add(s.readInterval)
+			time.Sleep(min(next.Sub(done), s.readInterval)) // The clock may have been set back.
 		}
-		behind = time.Time{}
+		backlogSince = time.Time{}
 	}
 }
 
@@ -139,14 +139,14 @@ func (c *Collector) receiveBatch(number int, batch []datagram, now time.Time) {
 			s.drops = d.drops
 		}
 		if dropped > 0 {
-			s.dropped = now
+			s.lastDrop = now
 			c.in.lost += uint64(dropped)
-			c.in.shedder.overloaded(now)
+			c.in.shedder.markOverloaded(now)
 		}
 		c.in.deliveries.add(now, decode.Delivery{Sent: 1 + dropped, Received: 1})
 		s.inputs = append(s.inputs, decode.Input{
 			From: d.from, At: now, Data: d.data,
-			Dropping: now.Sub(s.dropped) < dropsConfirm, Weight: s.loss.Add(now, 1+float64(dropped), 1, true),
+			Dropping: now.Sub(s.lastDrop) < dropConfirmPeriod, Weight: s.loss.Add(now, 1+float64(dropped), 1, true),
 		})
 	}
 	c.in.mu.Unlock()

@@ -14,12 +14,12 @@ import (
 
 // dropCountBufferSize is the size in octets of the buffer for the control message in which the
 // kernel reports dropped datagrams.
-const dropsSize = 64
+const dropCountBufferSize = 64
 
 // configureSocket requests a receive buffer of the given size, and returns the size granted. With
 // root privileges it can exceed net.core.rmem_max. It also enables the kernel's reports of dropped
 // datagrams (SO_RXQ_OVFL).
-func prepare(s *net.UDPConn, octets int) (got int, err error) {
+func configureSocket(s *net.UDPConn, octets int) (got int, err error) {
 	raw, err := s.SyscallConn()
 	if err != nil {
 		return 0, err
@@ -47,27 +47,27 @@ func prepare(s *net.UDPConn, octets int) (got int, err error) {
 const batchSize = 32
 
 // mmsghdr mirrors struct mmsghdr of recvmmsg(2).
-type message struct {
+type mmsghdr struct {
 	header unix.Msghdr
 	length uint32
 }
 
 // messageBuffers holds the buffers into which recvmmsg writes one datagram.
-type slot struct {
+type messageBuffers struct {
 	vector  unix.Iovec
-	control [dropsSize]byte
+	control [dropCountBufferSize]byte
 	from    [unix.SizeofSockaddrInet6]byte
 	// data is padded, because buffers that are a power of two apart would compete for the same CPU
 	// cache sets.
-	data [maxDatagram + 1600]byte
+	data [maxDatagramSize + 1600]byte
 }
 
 // batchReader reads batches of datagrams with recvmmsg, without allocating for each datagram.
 type batchReader struct {
 	file     *os.File
 	raw      syscall.RawConn
-	messages [batchSize]message
-	slots    [batchSize]slot
+	messages [batchSize]mmsghdr
+	slots    [batchSize]messageBuffers
 	batch    []datagram
 }
 
@@ -93,7 +93,7 @@ func newBatchReader(s *net.UDPConn) (*batchReader, error) {
 	for i := range r.slots {
 		slot := &r.slots[i]
 		slot.vector.Base = &slot.data[0]
-		slot.vector.SetLen(maxDatagram)
+		slot.vector.SetLen(maxDatagramSize)
 		r.messages[i].header = unix.Msghdr{Name: &slot.from[0], Iov: &slot.vector, Iovlen: 1, Control: &slot.control[0]}
 	}
 	r.raw, err = r.file.SyscallConn()
@@ -112,7 +112,7 @@ func (r *batchReader) close() error {
 func (r *batchReader) read() (batch []datagram, more bool, err error) {
 	for i := range r.messages {
 		r.messages[i].header.Namelen = unix.SizeofSockaddrInet6
-		r.messages[i].header.SetControllen(dropsSize)
+		r.messages[i].header.SetControllen(dropCountBufferSize)
 	}
 	var n uintptr
 	var errno syscall.Errno
@@ -136,13 +136,13 @@ func (r *batchReader) read() (batch []datagram, more bool, err error) {
 	for i := range n {
 		m := &r.messages[i]
 		slot := &r.slots[i]
-		r.batch = append(r.batch, datagram{slot.sender(), slot.data[:m.length], drops(slot.control[:m.header.Controllen])})
+		r.batch = append(r.batch, datagram{slot.sender(), slot.data[:m.length], parseDropCount(slot.control[:m.header.Controllen])})
 	}
 	return r.batch, n == batchSize, nil
 }
 
 // sender returns the datagram's source address, parsed from a sockaddr_in or sockaddr_in6.
-func (s *slot) sender() netip.AddrPort {
+func (s *messageBuffers) sender() netip.AddrPort {
 	port := binary.BigEndian.Uint16(s.from[2:])
 	if binary.NativeEndian.Uint16(s.from[:]) == unix.AF_INET {
 		return netip.AddrPortFrom(netip.AddrFrom4([4]byte(s.from[4:])), port)
@@ -152,7 +152,7 @@ func (s *slot) sender() netip.AddrPort {
 
 // parseDropCount returns the socket's cumulative count of dropped datagrams from a control message.
 // It returns 0 if there is no message, which the kernel omits until the first drop.
-func drops(control []byte) uint32 {
+func parseDropCount(control []byte) uint32 {
 	at := unix.CmsgLen(0)
 	if len(control) < at+4 {
 		return 0

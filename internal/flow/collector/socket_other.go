@@ -5,7 +5,7 @@ package collector
 import "net"
 
 // configureSocket requests a receive buffer of the given size, and assumes that it is granted.
-func prepare(s *net.UDPConn, octets int) (int, error) { return octets, s.SetReadBuffer(octets) }
+func configureSocket(s *net.UDPConn, octets int) (int, error) { return octets, s.SetReadBuffer(octets) }
 
 const batchSize = 1
 
@@ -16,7 +16,7 @@ type batchReader struct {
 }
 
 func newBatchReader(s *net.UDPConn) (*batchReader, error) {
-	return &batchReader{s, make([]byte, maxDatagram)}, nil
+	return &batchReader{s, make([]byte, maxDatagramSize)}, nil
 }
 
 func (r *batchReader) close() error { return r.conn.Close() }

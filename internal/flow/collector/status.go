@@ -56,19 +56,19 @@ func (c *Collector) intakeStatus() Status {
 	defer in.mu.Unlock()
 	now := c.now()
 	from := now.Add(-statusPeriod)
-	s := Status{Lost: 1 - in.deliveries.share(from, now), LostDatagrams: in.lost, Shedding: in.shedder.active(now)}
+	s := Status{Lost: 1 - in.deliveries.receivedShare(from, now), LostDatagrams: in.lost, Shedding: in.shedder.isActive(now)}
 	for _, socket := range c.sockets {
-		s.Load += socket.busy.perSecond(from, now) / 1e6
+		s.Load += socket.busy.receivedPerSecond(from, now) / 1e6
 	}
-	s.Load = min(s.Load+in.feeding.perSecond(from, now)/1e6, 1)
+	s.Load = min(s.Load+in.feedBusy.receivedPerSecond(from, now)/1e6, 1)
 	for i := range in.exporters {
 		e := &in.exporters[i]
 		s.Exporters = append(s.Exporters, ExporterStatus{
 			Status:         decode.Status{Address: e.address},
-			LastDatagram:   e.last,
-			FlowsPerSecond: e.flows.perSecond(latest(from, e.first), now),
-			Lost:           1 - e.deliveries.share(from, now),
-			Corrected:      e.corrected.After(from),
+			LastDatagram:   e.lastSeen,
+			FlowsPerSecond: e.flows.receivedPerSecond(latest(from, e.firstSeen), now),
+			Lost:           1 - e.deliveries.receivedShare(from, now),
+			Corrected:      e.lastCorrected.After(from),
 		})
 	}
 	return s

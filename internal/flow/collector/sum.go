@@ -13,7 +13,7 @@ import (
 
 // flowKey holds the fields that distinguish flows, or the rows of a result. It has no pointers, so
 // the garbage collector does not scan the millions of them.
-type key struct {
+type flowKey struct {
 	source, destination [16]byte // IPv4 addresses as ::ffff:0:0/96
 	input, output       uint32
 	// step is the start of a result row's time step, in Unix minutes.
@@ -21,61 +21,61 @@ type key struct {
 	sourcePort, destinationPort uint16
 	exporter                    uint16 // exporter index
 	protocol, flags             uint8
-	duplicate                   duplication
+	duplicate                   duplicateKind
 }
 
 // trafficSum holds the estimated packets and bytes of some flows, and the number of sampled packets
 // behind the estimate.
-type sum struct {
+type trafficSum struct {
 	packets, bytes, samples uint64
 	// rate is the largest sampling rate of the flows, or 0 if the rate of any flow is unknown.
 	rate uint64
 }
 
-func (s sum) plus(o sum) sum {
+func (s trafficSum) plus(o trafficSum) trafficSum {
 	rate := max(s.rate, o.rate)
 	if s.rate == 0 || o.rate == 0 {
 		rate = 0
 	}
-	return sum{s.packets + o.packets, s.bytes + o.bytes, s.samples + o.samples, rate}
+	return trafficSum{s.packets + o.packets, s.bytes + o.bytes, s.samples + o.samples, rate}
 }
 
 // rowSums accumulates the totals of flows for each row of a grouping.
 type rowSums struct {
 	grouping grouping
-	sums     map[key]*sum
+	sums     map[flowKey]*trafficSum
 	// rowID returns a numeric ID for the row of a flow, which is faster to look up than its key. It
 	// is set only for the groupings by interface and by destination network, in which nearly every
 	// flow is counted.
-	rowID func(*key) uint64
-	byID  *decode.Table[sum] // rows by rowID; created on first use
+	rowID func(*flowKey) uint64
+	byID  *decode.Table[trafficSum] // rows by rowID; created on first use
 }
 
 func newRowSums(g grouping) rowSums {
-	r := rowSums{grouping: g, sums: map[key]*sum{}}
+	r := rowSums{grouping: g, sums: map[flowKey]*trafficSum{}}
 	switch {
 	case slices.Equal(g.by, []flow.Column{flow.Exporter, flow.Input}):
-		r.rowID = func(k *key) uint64 { return uint64(k.exporter)<<32 | uint64(k.input) }
+		r.rowID = func(k *flowKey) uint64 { return uint64(k.exporter)<<32 | uint64(k.input) }
 	case slices.Equal(g.by, []flow.Column{flow.DestinationNet}):
-		r.rowID = func(k *key) uint64 { return decode.NetworkID(&k.destination) }
+		r.rowID = func(k *flowKey) uint64 { return decode.NetworkID(&k.destination) }
 	}
 	return r
 }
 
 // addFlow adds a flow's traffic to its row. The time of receipt at is in Unix milliseconds.
-func (r *rowSums) count(k *key, at int64, s sum) {
-	var total *sum
+func (r *rowSums) addFlow(k *flowKey, at int64, s trafficSum) {
+	var total *trafficSum
 	if r.rowID != nil {
 		if r.byID == nil {
-			r.byID = decode.NewTable[sum]()
+			r.byID = decode.NewTable[trafficSum]()
 		}
 		total = r.byID.Get(r.rowID(k))
 	}
 	if total == nil {
-		row := r.grouping.group(k, time.UnixMilli(at))
+		row := r.grouping.rowKey(k, time.UnixMilli(at))
 		total = r.sums[row]
 		if total == nil {
-			total = &sum{rate: s.rate}
+			total = &trafficSum{rate: s.rate}
 			r.sums[row] = total
 		}
 		if r.rowID != nil {
@@ -87,7 +87,7 @@ func (r *rowSums) count(k *key, at int64, s sum) {
 
 // snapshot returns a deep copy of the totals.
 func (r *rowSums) snapshot() rowSums {
-	sums := make(map[key]*sum, len(r.sums))
+	sums := make(map[flowKey]*trafficSum, len(r.sums))
 	for k, s := range r.sums {
 		sums[k] = new(*s)
 	}
@@ -96,7 +96,7 @@ func (r *rowSums) snapshot() rowSums {
 
 // set fills a zero key from a flow. It writes in place, because copying a struct that was just
 // written stalls the CPU.
-func (k *key) set(f *decode.Flow, exporter uint16) {
+func (k *flowKey) set(f *decode.Flow, exporter uint16) {
 	decode.PutAddress(&k.source, f.Source)
 	decode.PutAddress(&k.destination, f.Destination)
 	k.input = f.Input
@@ -110,7 +110,7 @@ func (k *key) set(f *decode.Flow, exporter uint16) {
 
 // keyAddress converts an address of a flowKey to a netip.Addr. It returns the zero Addr if the
 // address is all zeros.
-func address(a [16]byte) netip.Addr {
+func keyAddress(a [16]byte) netip.Addr {
 	if a == [16]byte{} {
 		return netip.Addr{}
 	}
@@ -120,7 +120,7 @@ func address(a [16]byte) netip.Addr {
 // sourceAddress returns a source address in the family of its destination. This matters because an
 // IPv6 packet may carry a forged IPv4-mapped source such as ::ffff:192.0.2.1.
 func sourceAddress(source, destination [16]byte) netip.Addr {
-	if address(destination).Is6() {
+	if keyAddress(destination).Is6() {
 		return netip.AddrFrom16(source)
 	}
 	return netip.AddrFrom16(source).Unmap()
@@ -135,10 +135,10 @@ func keySource(source, destination [16]byte) netip.Addr {
 }
 
 // servicePortSet is a lookup table of the ports for which flow.IsService is true.
-type services [1 << 16]bool
+type servicePortSet [1 << 16]bool
 
-func newServices() *services {
-	var s services
+func newServicePortSet() *servicePortSet {
+	var s servicePortSet
 	for _, p := range flow.ServicePorts() {
 		s[p] = true
 	}
@@ -146,7 +146,7 @@ func newServices() *services {
 }
 
 // serviceOrZero returns p if it is a service port, and 0 otherwise.
-func (s *services) port(p uint16) uint16 {
+func (s *servicePortSet) serviceOrZero(p uint16) uint16 {
 	if s[p] {
 		return p
 	}
@@ -157,20 +157,20 @@ func (s *services) port(p uint16) uint16 {
 type grouping struct {
 	by       []flow.Column
 	step     time.Duration
-	services *services
+	services *servicePortSet
 }
 
 // includes reports whether a flow counts in the result. Duplicates from another router count only
 // in groupings by exporter or interface, which show each router's own view.
-func (g *grouping) counts(k *key) bool {
-	return k.duplicate == unique || k.duplicate == otherRouter &&
+func (g *grouping) includes(k *flowKey) bool {
+	return k.duplicate == unique || k.duplicate == duplicateOfOtherRouter &&
 		slices.ContainsFunc(g.by, func(c flow.Column) bool { return c == flow.Exporter || c == flow.Input || c == flow.Output })
 }
 
 // rowKey returns the key of the row for a flow received at the given time. It is the equivalent of
 // flow.Row.Project for the compact keys of the receive path.
-func (g *grouping) group(k *key, at time.Time) key {
-	out := key{}
+func (g *grouping) rowKey(k *flowKey, at time.Time) flowKey {
+	out := flowKey{}
 	for _, c := range g.by {
 		switch c {
 		case flow.Time:
@@ -180,7 +180,7 @@ func (g *grouping) group(k *key, at time.Time) key {
 		case flow.Destination:
 			out.destination = k.destination
 		case flow.DestinationNet:
-			out.destination = network(k.destination)
+			out.destination = maskToNetwork(k.destination)
 		case flow.Protocol:
 			out.protocol = k.protocol
 		case flow.SourcePort:
@@ -188,9 +188,9 @@ func (g *grouping) group(k *key, at time.Time) key {
 		case flow.DestinationPort:
 			out.destinationPort = k.destinationPort
 		case flow.SourceService:
-			out.sourcePort = g.services.port(k.sourcePort)
+			out.sourcePort = g.services.serviceOrZero(k.sourcePort)
 		case flow.DestinationService:
-			out.destinationPort = g.services.port(k.destinationPort)
+			out.destinationPort = g.services.serviceOrZero(k.destinationPort)
 		case flow.TCPFlags:
 			out.flags = k.flags
 		case flow.Exporter:
@@ -205,7 +205,7 @@ func (g *grouping) group(k *key, at time.Time) key {
 }
 
 // maskToNetwork returns the first address of the /24 (IPv4) or /48 (IPv6) that contains a.
-func network(a [16]byte) [16]byte {
+func maskToNetwork(a [16]byte) [16]byte {
 	if binary.BigEndian.Uint64(a[:]) == 0 && a[10] == 0xff && a[11] == 0xff {
 		a[15] = 0
 		return a
@@ -216,13 +216,13 @@ func network(a [16]byte) [16]byte {
 
 // nameResolver returns the names of an exporter and of one of its interfaces, given the exporter's
 // index and the interface number.
-type names func(exporter uint16, number uint32) (string, string)
+type nameResolver func(exporter uint16, number uint32) (string, string)
 
 // toRow converts a row key to a flow.Row without counters, resolving the names of the exporter and
 // its interfaces.
-func (g *grouping) row(k *key, in names) flow.Row {
+func (g *grouping) toRow(k *flowKey, in nameResolver) flow.Row {
 	r := flow.Row{
-		Source: keySource(k.source, k.destination), Destination: address(k.destination), Protocol: k.protocol, SourcePort: k.sourcePort,
+		Source: keySource(k.source, k.destination), Destination: keyAddress(k.destination), Protocol: k.protocol, SourcePort: k.sourcePort,
 		DestinationPort: k.destinationPort, TCPFlags: k.flags,
 	}
 	r.Time = time.Unix(int64(k.step)*60, 0)
@@ -232,16 +232,16 @@ func (g *grouping) row(k *key, in names) flow.Row {
 }
 
 // rowTotals holds the totals for each result row. Its keys are rows whose counters are zero.
-type tally map[flow.Row]sum
+type rowTotals map[flow.Row]trafficSum
 
-func (t tally) add(r flow.Row, s sum) {
+func (t rowTotals) add(r flow.Row, s trafficSum) {
 	if before, ok := t[r]; ok {
 		s = before.plus(s)
 	}
 	t[r] = s
 }
 
-func (t tally) rows() []flow.Row {
+func (t rowTotals) rows() []flow.Row {
 	out := make([]flow.Row, 0, len(t))
 	for r, s := range t {
 		r.Packets = s.packets
@@ -255,7 +255,7 @@ func (t tally) rows() []flow.Row {
 
 // topRows returns the result for q, with the rows sorted by descending bytes and limited to q.Most.
 // It returns flow.ErrTooLarge if q sets no limit and there are more than flow.MaxRows rows.
-func best(q *flow.SumQuery, t tally) (*flow.SumResult, error) {
+func topRows(q *flow.SumQuery, t rowTotals) (*flow.SumResult, error) {
 	rows := t.rows()
 	if len(q.By) == 0 && len(rows) == 0 {
 		rows = []flow.Row{{}}

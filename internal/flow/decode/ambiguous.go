@@ -9,7 +9,7 @@ import "time"
 const (
 	// minAmbiguousChanges is the number of recent changes that indicates several routers behind one
 	// address. An operator who corrects a mistake makes fewer changes.
-	minFlips = 3
+	minAmbiguousChanges = 3
 	// RefreshTime is the longest expected interval at which an exporter resends a template or its
 	// options. The default on IOS XR is 30 minutes.
 	RefreshTime = 35 * time.Minute
@@ -19,46 +19,46 @@ const (
 )
 
 // changeCounter counts the recent changes of one template or sampling rate.
-type flips struct {
+type changeCounter struct {
 	count int
 	last  time.Time
 }
 
-func (f flips) frequent(now time.Time) bool {
-	return f.count >= minFlips && now.Sub(f.last) < RefreshTime
+func (f changeCounter) isFrequent(now time.Time) bool {
+	return f.count >= minAmbiguousChanges && now.Sub(f.last) < RefreshTime
 }
 
 // recordChange returns the counter before with one more change, and marks the exporter as ambiguous
 // if changes are frequent. It returns a zero counter if the datagram has a source port, which
 // distinguishes the routers.
-func (d *Decoder) flip(e *exporter, before flips) flips {
+func (d *Decoder) recordChange(e *exporter, before changeCounter) changeCounter {
 	if d.in.From.Port() != 0 {
-		return flips{}
+		return changeCounter{}
 	}
-	after := flips{count: 1, last: d.now}
+	after := changeCounter{count: 1, last: d.now}
 	if d.now.Sub(before.last) < RefreshTime {
 		after.count += before.count
 	}
-	if !after.frequent(d.now) {
+	if !after.isFrequent(d.now) {
 		return after
 	}
-	if d.now.Sub(e.ambiguous) >= RefreshTime {
+	if d.now.Sub(e.lastAmbiguous) >= RefreshTime {
 		d.log.Warn("cannot tell an exporter's routers apart", "exporter", e.address, "explanation", AmbiguousAdvice)
 	}
-	e.ambiguous = d.now
+	e.lastAmbiguous = d.now
 	return after
 }
 
 // applyAnnouncedRate returns s updated with a newly announced rate. If two rates alternate, it uses
 // the lower one, so that traffic is not overestimated.
-func (d *Decoder) announce(e *exporter, s sampler, rate samplingRate) sampler {
+func (d *Decoder) applyAnnouncedRate(e *exporter, s announcedRate, rate samplingRate) announcedRate {
 	if s.stated != 0 && rate.oneIn != 0 && s.stated != rate.oneIn {
 		s.replaced = s.stated
-		s.flips = d.flip(e, s.flips)
+		s.changes = d.recordChange(e, s.changes)
 	}
 	s.samplingRate = rate
 	s.stated = rate.oneIn
-	if s.flips.frequent(d.now) {
+	if s.changes.isFrequent(d.now) {
 		s.oneIn = min(s.stated, s.replaced)
 	}
 	return s

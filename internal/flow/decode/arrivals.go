@@ -14,15 +14,15 @@ import (
 const (
 	// numTrafficKinds is the number of classes into which flows are hashed by destination network,
 	// protocol, TCP flags and packet size.
-	kinds = 32
+	numTrafficKinds = 32
 	// baselineDecay and gapsDecay are the fractions of the counts that carry over from one period
 	// to the next. They correspond to time constants of about 10 s and 2 s.
-	usualMemory, gapsMemory = 0.95, 0.75
+	baselineDecay, gapsDecay = 0.95, 0.75
 	// minBaselineSeconds is the number of seconds of baseline traffic that a comparison requires.
-	leastUsual = 2
+	minBaselineSeconds = 2
 	// minExpectedFlows is the number of flows expected of a traffic kind from which their absence
 	// is significant.
-	leastExpected = 2
+	minExpectedFlows = 2
 	// refutedAfter is the number of seconds without a change in traffic after which gaps are
 	// considered harmless. A later surge then does not count as evidence of loss.
 	refutedAfter = 3
@@ -32,14 +32,14 @@ const (
 
 // gapVerifier checks whether gaps in sequence numbers, or in an sFlow sample pool, indicate real
 // loss. It compares the flows that arrive during the gaps with the baseline from before.
-type arrivals struct {
+type gapVerifier struct {
 	// strict is true if a surge does not count as evidence of loss while the baseline traffic
 	// arrives in full.
 	strict bool
 
-	start           time.Time // start of the current period
-	current         mixture
-	usual, withGaps mixture
+	start              time.Time // start of the current period
+	current            trafficMix
+	baseline, withGaps trafficMix
 	// unchanged is true if there are gaps, but the same flows arrive as without them.
 	unchanged bool
 	// fallen is true if there are gaps, and most kinds of traffic have fallen accordingly.
@@ -55,13 +55,13 @@ type arrivals struct {
 
 // trafficMix holds the flow counts by traffic kind, and the amounts sent and received, for a
 // period.
-type mixture struct {
-	flows                   [kinds]float32
+type trafficMix struct {
+	flows                   [numTrafficKinds]float32
 	seconds, sent, received float64
 }
 
 // decayAndAdd multiplies the counts in m by share, and adds those in more.
-func (m *mixture) fade(share float64, more *mixture) {
+func (m *trafficMix) decayAndAdd(share float64, more *trafficMix) {
 	for i := range m.flows {
 		m.flows[i] = m.flows[i]*float32(share) + more.flows[i]
 	}
@@ -70,31 +70,31 @@ func (m *mixture) fade(share float64, more *mixture) {
 	m.received = m.received*share + more.received
 }
 
-func (a *arrivals) count(kind uint64) { a.current.flows[kind]++ }
+func (a *gapVerifier) countFlow(kind uint64) { a.current.flows[kind]++ }
 
 // trafficKindOf hashes a flow's destination network, protocol, TCP flags and packet size class to
 // one of numTrafficKinds values.
-func kindOf(f *Flow) uint64 {
+func trafficKindOf(f *Flow) uint64 {
 	size := bits.Len64(f.Bytes) - bits.Len64(f.Packets)
 	traits := uint64(f.Protocol)<<16 | uint64(f.TCPFlags)<<8 | uint64(uint8(size))
-	return HashNetwork(traits<<32, f.Destination) % kinds
+	return HashNetwork(traits<<32, f.Destination) % numTrafficKinds
 }
 
 // isLossy reports whether so much data was recently missing that the loss could be mistaken for a
 // drop in traffic.
-func (a *arrivals) lossy() bool {
-	return !a.unchanged && a.significant(a.recent.sent-a.recent.received)
+func (a *gapVerifier) isLossy() bool {
+	return !a.unchanged && a.isSignificant(a.recent.sent-a.recent.received)
 }
 
 // isBalanced reports whether about as much data was recently received as was sent. More is received
 // than sent if two routers share an address.
-func (a *arrivals) balanced() bool {
-	return !a.significant(math.Abs(a.recent.sent - a.recent.received))
+func (a *gapVerifier) isBalanced() bool {
+	return !a.isSignificant(math.Abs(a.recent.sent - a.recent.received))
 }
 
 // isSignificant reports whether amount exceeds a tenth of the recently received data, and equals at
 // least three average datagrams.
-func (a *arrivals) significant(amount float64) bool {
+func (a *gapVerifier) isSignificant(amount float64) bool {
 	const tolerated, leastDatagrams = 0.1, 3
 	r := &a.recent
 	return amount > tolerated*r.received && amount*r.datagrams >= leastDatagrams*r.received
@@ -102,17 +102,17 @@ func (a *arrivals) significant(amount float64) bool {
 
 // addDatagram records the amounts sent and received for a datagram, and must be called before its
 // flows are counted. The caller sets losing if the last periods had gaps.
-func (a *arrivals) add(now time.Time, sent, received float64, losing bool) {
+func (a *gapVerifier) addDatagram(now time.Time, sent, received float64, losing bool) {
 	if elapsed := now.Sub(a.start); elapsed.Abs() >= lossPeriod {
 		if a.current.received > 0 && elapsed > 0 {
 			a.current.seconds = elapsed.Seconds()
 			a.closePeriod(losing)
 		}
 		a.start = now
-		a.recent.sent *= gapsMemory
-		a.recent.received *= gapsMemory
-		a.recent.datagrams *= gapsMemory
-		a.current = mixture{}
+		a.recent.sent *= gapsDecay
+		a.recent.received *= gapsDecay
+		a.recent.datagrams *= gapsDecay
+		a.current = trafficMix{}
 	}
 	a.recent.sent += sent
 	a.recent.received += received
@@ -122,18 +122,18 @@ func (a *arrivals) add(now time.Time, sent, received float64, losing bool) {
 }
 
 // closePeriod evaluates the period that has ended, and updates unchanged, fallen and the baseline.
-func (a *arrivals) closePeriod(losing bool) {
+func (a *gapVerifier) closePeriod(losing bool) {
 	gaps := losing || a.current.sent >= minCorrection*a.current.received
 	if gaps {
-		a.withGaps.fade(gapsMemory, &a.current)
+		a.withGaps.decayAndAdd(gapsDecay, &a.current)
 	} else {
-		a.withGaps = mixture{}
+		a.withGaps = trafficMix{}
 	}
 	size := a.withGaps.sent/max(a.withGaps.received, 1) - 1
 	lead := 0
 	surged := false
-	if gaps && a.usual.seconds >= leastUsual {
-		lead, surged = a.compare()
+	if gaps && a.baseline.seconds >= minBaselineSeconds {
+		lead, surged = a.compareWithBaseline()
 	}
 	switch {
 	case lead > 0 && (!surged || a.strict):
@@ -145,7 +145,7 @@ func (a *arrivals) closePeriod(losing bool) {
 	a.unchanged = a.harmlessFor > 0
 	a.fallen = lead < 0 && !a.unchanged
 	if !gaps || a.unchanged {
-		a.usual.fade(usualMemory, &a.current)
+		a.baseline.decayAndAdd(baselineDecay, &a.current)
 	}
 }
 
@@ -153,18 +153,18 @@ func (a *arrivals) closePeriod(losing bool) {
 // the number of traffic kinds that are closer to their baseline rate, minus the number that are
 // closer to the rate that real loss would leave. The result surged is true if any kind has risen
 // sharply.
-func (a *arrivals) compare() (lead int, surged bool) {
+func (a *gapVerifier) compareWithBaseline() (lead int, surged bool) {
 	// A surge must be far beyond random variation, even for a kind of traffic that has no baseline.
 	const surgeFactor, standardErrors, strays = 2, 5, 10
 	halfway := (1 + a.withGaps.received/max(a.withGaps.sent, a.withGaps.received)) / 2
 	fallen := 0
 	steady := 0
 	for i, flows := range a.withGaps.flows {
-		expected := float64(a.usual.flows[i]) * a.withGaps.seconds / a.usual.seconds
+		expected := float64(a.baseline.flows[i]) * a.withGaps.seconds / a.baseline.seconds
 		switch got := float64(flows); {
 		case got > surgeFactor*expected+standardErrors*math.Sqrt(expected)+strays:
 			surged = true
-		case expected < leastExpected:
+		case expected < minExpectedFlows:
 		case got < halfway*expected:
 			fallen++
 		default:

@@ -46,22 +46,22 @@ type Counters struct {
 // readCounterSample parses an sFlow counter sample, and passes its interface counters to
 // Config.Counters if it has usable ones. The caller has filled c with the fields of the datagram
 // header.
-func (d *Decoder) counterSample(c Counters, format uint32, b []byte) error {
+func (d *Decoder) readCounterSample(c Counters, format uint32, b []byte) error {
 	header := 12 // sequence number, data source, number of records
 	if format == expandedCounterSample {
 		header = 16
 	}
 	if len(b) < header {
-		return errSampleCut
+		return errSampleTruncated
 	}
 	c.Sequence = be32(b)
 	records := be32(b[header-4:])
 	b = b[header:]
 	usable := false
 	for range records {
-		format, body, rest, whole := opaque(b)
+		format, body, rest, whole := splitOpaque(b)
 		if !whole {
-			return errSampleCut
+			return errSampleTruncated
 		}
 		b = rest
 		switch {

@@ -120,16 +120,16 @@ type Counts struct {
 type Decoder struct {
 	Counts Counts
 
-	cfg       Config
-	log       *slog.Logger
-	flow      func(*Flow) // onFlow is called for each flow. It must not retain the pointer.
-	exporters map[netip.Addr]*exporter
-	names     names
-	memory    memory
-	longFlows []longFlow // allocated on first use
-	crowds    *crowds    // allocated on first use
-	seed      uint64
-	swept     time.Time
+	cfg          Config
+	log          *slog.Logger
+	onFlow       func(*Flow) // onFlow is called for each flow. It must not retain the pointer.
+	exporters    map[netip.Addr]*exporter
+	names        interfaceNames
+	memory       memoryBudget
+	longFlows    []longFlow        // allocated on first use
+	similarFlows *similarFlowTable // allocated on first use
+	seed         uint64
+	lastSweep    time.Time
 	// remainder is the fraction left from rounding a corrected rate, which is carried over to the
 	// next flow.
 	remainder float64
@@ -139,13 +139,13 @@ type Decoder struct {
 	now      time.Time
 	delivery Delivery
 	// stream is nil if the datagram's sequence numbers are not used to correct loss.
-	stream *stream
+	stream *sequenceStream
 	// weight multiplies the rate of the datagram's flows. It exceeds 1 while datagrams are being
 	// lost.
 	weight float64
 	lossy  bool // see Flow.Lossy
 	// pool is the sample pool of the current sFlow sample, or nil if that pool is not tracked.
-	pool     *pool
+	pool     *samplePool
 	sets     []dataSet
 	setsRead uint64  // data sets read since startup
 	fields   []field // buffer for the template being parsed
@@ -156,45 +156,45 @@ type Decoder struct {
 
 // exporter holds the decoder's state for one exporter.
 type exporter struct {
-	address    netip.Addr
-	hash       uint64
-	protocol   string
-	first      time.Time
-	configured uint64     // overriding sampling rate; 0 if none
-	sent       exportTime // export time of the current datagram
+	address        netip.Addr
+	hash           uint64
+	protocol       string
+	firstSeen      time.Time
+	configuredRate uint64     // overriding sampling rate; 0 if none
+	sent           exportTime // export time of the current datagram
 
 	templates   map[templateKey]*template
-	waiting     []waiting
-	waitingSize int
+	pendingSets []pendingSet
+	pendingSize int
 	// templateMissed is when a data set was last dropped because its template was missing.
-	templateMissed   time.Time
-	active, inactive time.Duration // 0 if not exported
-	timing           timing
-	skew             skew
+	templateMissed                 time.Time
+	activeTimeout, inactiveTimeout time.Duration // 0 if not exported
+	timing                         timerProfile
+	skew                           clockSkew
 	// lastAmbiguous is when the address last appeared to be shared by several routers.
-	ambiguous time.Time
+	lastAmbiguous time.Time
 	// lastIncomplete is when a flow from the exporter's unordered datagrams was last marked as
 	// lossy.
-	incomplete time.Time
-	paths      map[pathKey]*path
-	names      int // number of stored interface names
+	lastIncomplete time.Time
+	paths          map[pathKey]*twinPath
+	nameCount      int // number of stored interface names
 
-	samplers    map[scope]sampler      // rates announced in options data
-	rates       map[scope]samplingRate // results of lookups in samplers
-	ratePerLink bool
+	samplers         map[rateScope]announcedRate // rates announced in options data
+	rateCache        map[rateScope]samplingRate  // results of lookups in samplers
+	ratePerInterface bool
 	// sendsNanoseconds is true once a NetFlow v5 header has had a sub-second time too large to be
 	// in microseconds.
-	nanoseconds bool
-	pools       map[poolKey]*pool
+	sendsNanoseconds bool
+	pools            map[poolKey]*samplePool
 
-	streams    map[streamKey]*stream
-	lastStream *stream
+	streams    map[streamKey]*sequenceStream
+	lastStream *sequenceStream
 	// nextSequence is the sequence number that follows the exporter's last datagram, in whichever
 	// stream.
 	nextSequence uint32
 
 	learners learners
-	activity activity
+	stats    exporterStats
 
 	clockOff                                   bool
 	rateWarned, overrideLogged, samplersWarned bool
@@ -205,7 +205,7 @@ type exporter struct {
 const (
 	// maxClockOffset is the largest error of an exporter's clock that is tolerated without a
 	// warning.
-	maxOff = 5 * time.Minute
+	maxClockOffset = 5 * time.Minute
 	// exporterSize is the approximate memory of an exporter without templates or other stored data,
 	// in octets.
 	exporterSize = 2048
@@ -216,15 +216,15 @@ const (
 var ErrTooMany = errors.New("too many exporters")
 
 // errTruncated indicates that a datagram is shorter than its format requires.
-var errShort = errors.New("it is cut off")
+var errTruncated = errors.New("it is cut off")
 
 // New returns a Decoder that calls flow for each decoded flow. The callback must not retain the
 // pointer.
 func New(cfg Config, log *slog.Logger, flow func(*Flow)) *Decoder {
 	return &Decoder{
-		cfg: cfg, log: log, flow: flow, exporters: map[netip.Addr]*exporter{},
+		cfg: cfg, log: log, onFlow: flow, exporters: map[netip.Addr]*exporter{},
 		seed:   cmp.Or(cfg.HashSeed, rand.Uint64()),
-		memory: memory{limit: cmp.Or(cfg.Memory, defaultMemory)}, fields: make([]field, 0, maxFields),
+		memory: memoryBudget{limit: cmp.Or(cfg.Memory, defaultMemory)}, fields: make([]field, 0, maxFields),
 	}
 }
 
@@ -258,7 +258,7 @@ type Input struct {
 // unless that is unspecified or SenderIsExporter is set, and otherwise the sender's address.
 func (in *Input) Exporter() netip.Addr {
 	if len(in.Data) >= 8 && be32(in.Data) == 5 && !in.SenderIsExporter {
-		agent, _, err := sflowAgent(in.Data)
+		agent, _, err := readSFlowAgent(in.Data)
 		if err == nil && !agent.IsUnspecified() {
 			return agent
 		}
@@ -290,8 +290,8 @@ func (d *Decoder) Decode(from netip.Addr, at time.Time, b []byte) (Datagram, err
 // in.Data. If it returns an error, the flows that it has already passed on remain valid.
 func (d *Decoder) Read(in Input) (Datagram, error) {
 	d.Counts.Datagrams++
-	d.begin(in)
-	d.sweep()
+	d.beginDatagram(in)
+	d.expirePendingSets()
 	g, err := d.decode(in.Data)
 	g.Delivery = d.delivery
 	g.Corrected = d.weight > 1
@@ -305,7 +305,7 @@ func (d *Decoder) Read(in Input) (Datagram, error) {
 }
 
 // beginDatagram resets the decoder's per-datagram state for a new input.
-func (d *Decoder) begin(in Input) {
+func (d *Decoder) beginDatagram(in Input) {
 	d.in = in
 	d.now = in.At
 	d.delivery = Delivery{}
@@ -324,7 +324,7 @@ func (d *Decoder) decode(b []byte) (g Datagram, err error) {
 	version := be16(b)
 	switch {
 	case be32(b) == 5:
-		_, b, err = sflowAgent(b)
+		_, b, err = readSFlowAgent(b)
 		if err != nil {
 			return g, err
 		}
@@ -342,13 +342,13 @@ func (d *Decoder) decode(b []byte) (g Datagram, err error) {
 	default:
 		return g, fmt.Errorf("cannot read a datagram that begins with %x: neither sFlow v5, NetFlow v5 or v9, nor IPFIX", b[:4])
 	}
-	e, err := d.exporter(g.Exporter, g.Protocol)
+	e, err := d.findOrAddExporter(g.Exporter, g.Protocol)
 	if err != nil {
 		return g, err
 	}
 	g.Whole, err = d.decodeAs(e, g.Protocol, b)
 	if err != nil {
-		d.noteUnreadable(e, damagedSamples, err.Error())
+		d.recordUnreadable(e, samplesPerDamagedDatagram, err.Error())
 	}
 	return g, err
 }
@@ -357,39 +357,39 @@ func (d *Decoder) decode(b []byte) (g Datagram, err error) {
 // The result whole has the meaning of Datagram.Whole.
 func (d *Decoder) decodeAs(e *exporter, protocol string, b []byte) (whole bool, err error) {
 	e.protocol = protocol
-	e.activity.advance(d.now)
+	e.stats.advance(d.now)
 	e.learners.advance(d.now)
 	// Stale flows are skipped, so the observation of the exporter's flows has not started yet.
-	if d.in.Stale && e.activity.flows == 0 {
-		e.first = d.now
+	if d.in.Stale && e.stats.flows == 0 {
+		e.firstSeen = d.now
 	}
 	switch {
 	case protocol == "NetFlow v9" || protocol == "IPFIX":
-		return d.templated(e, b)
+		return d.decodeTemplated(e, b)
 	case d.in.Stale:
 		return true, nil
 	case protocol == "sFlow v5":
-		return true, d.sflow(e, b)
+		return true, d.decodeSFlow(e, b)
 	case protocol == "NetFlow v5":
-		return true, d.netflow5(e, b)
+		return true, d.decodeNetFlow5(e, b)
 	}
 	return false, fmt.Errorf("%s is not supported; export sFlow v5, NetFlow v5 or v9, or IPFIX", protocol)
 }
 
-func (d *Decoder) exporter(address netip.Addr, protocol string) (*exporter, error) {
+func (d *Decoder) findOrAddExporter(address netip.Addr, protocol string) (*exporter, error) {
 	if e := d.exporters[address]; e != nil {
 		return e, nil
 	}
 	full := d.cfg.Exporters > 0 && len(d.exporters) >= d.cfg.Exporters
-	if full || !d.memory.take(exporterSize) {
+	if full || !d.memory.reserve(exporterSize) {
 		return nil, ErrTooMany
 	}
 	e := &exporter{
-		address: address, first: d.now, hash: hashAddress(d.seed, address), templates: map[templateKey]*template{},
-		samplers: map[scope]sampler{}, rates: map[scope]samplingRate{}, pools: map[poolKey]*pool{}, streams: map[streamKey]*stream{},
-		paths: map[pathKey]*path{},
+		address: address, firstSeen: d.now, hash: hashAddress(d.seed, address), templates: map[templateKey]*template{},
+		samplers: map[rateScope]announcedRate{}, rateCache: map[rateScope]samplingRate{}, pools: map[poolKey]*samplePool{}, streams: map[streamKey]*sequenceStream{},
+		paths: map[pathKey]*twinPath{},
 	}
-	e.configured = d.cfg.RateOf(address)
+	e.configuredRate = d.cfg.RateOf(address)
 	d.exporters[address] = e
 	d.log.Info("a new exporter", "exporter", address, "protocol", protocol)
 	return e, nil
@@ -397,39 +397,39 @@ func (d *Decoder) exporter(address netip.Addr, protocol string) (*exporter, erro
 
 // expirePendingSets drops the data sets that have waited too long for their templates, including
 // those of exporters that have stopped sending. It runs at most once every five seconds.
-func (d *Decoder) sweep() {
+func (d *Decoder) expirePendingSets() {
 	const every = 5 * time.Second
-	if d.now.Sub(d.swept).Abs() < every {
+	if d.now.Sub(d.lastSweep).Abs() < every {
 		return
 	}
-	d.swept = d.now
+	d.lastSweep = d.now
 	for _, e := range d.exporters {
 		// This returns no sets, because each set is read as soon as its template arrives.
-		d.arrived(e)
+		d.popReadySets(e)
 	}
 }
 
 // checkClock stores the export time of the current datagram, and logs a warning when the exporter's
 // clock starts to be off by more than maxClockOffset.
-func (d *Decoder) clock(e *exporter, seconds, uptime uint32) {
+func (d *Decoder) checkClock(e *exporter, seconds, uptime uint32) {
 	e.sent = exportTime{int64(seconds) * 1000, uptime}
 	if d.in.Stale {
 		return
 	}
 	off := d.now.Sub(time.Unix(int64(seconds), 0))
-	is := off.Abs() > maxOff
-	if is {
+	isOff := off.Abs() > maxClockOffset
+	if isOff {
 		d.Counts.ClockOff++
 	}
-	if is && !e.clockOff {
+	if isOff && !e.clockOff {
 		d.log.Warn("the exporter's clock is off: its flows count for the time when they are received", "exporter", e.address, "off", off.Round(time.Second))
 	}
-	e.clockOff = is
+	e.clockOff = isOff
 }
 
 // isIPTraffic reports whether f has valid addresses of one family and a non-zero packet or byte
 // count. Some exporters also send empty records when a flow begins.
-func (f *Flow) aboutIP() bool {
+func (f *Flow) isIPTraffic() bool {
 	empty := f.Packets == 0 && f.Bytes == 0
 	unspecified := f.Source.IsUnspecified() && f.Destination.IsUnspecified()
 	// No router forwards packets to an IPv4-mapped address. The source is not checked, because a
@@ -443,32 +443,32 @@ func (f *Flow) aboutIP() bool {
 // emit sets the final sampling rate of f, including the compensation for loss, updates the
 // statistics, and passes f to the callback. It discards records that do not describe IP traffic.
 func (d *Decoder) emit(e *exporter, f *Flow, exported samplingRate) {
-	if !f.aboutIP() {
+	if !f.isIPTraffic() {
 		return
 	}
 	f.Exporter = e.address
 	f.ClockOff = e.clockOff
 	rate := d.chooseRate(e, exported.oneIn)
 	f.Rate = rate
-	if exported.pool > 1 {
-		rate = uint64(float64(rate) * exported.pool)
+	if exported.poolFactor > 1 {
+		rate = uint64(float64(rate) * exported.poolFactor)
 	}
-	e.activity.add(d.now, f, rate, exported)
+	e.stats.add(d.now, f, rate, exported)
 	f.Lossy = d.lossy
 	if d.lossy && d.in.Unordered {
-		e.incomplete = d.now
+		e.lastIncomplete = d.now
 	}
-	kind := kindOf(f)
+	kind := trafficKindOf(f)
 	if d.stream != nil {
-		d.stream.arrivals.count(kind)
+		d.stream.verifier.countFlow(kind)
 	}
 	if d.pool != nil {
-		d.pool.arrivals.count(kind)
+		d.pool.verifier.countFlow(kind)
 	}
-	if exported.flows && f.Rate > 1 && !d.representative(e, f) {
+	if exported.wholeFlows && f.Rate > 1 && !d.isRepresentative(e, f) {
 		f.Rate = 1
 	}
-	if weight := d.weight * max(exported.pool, 1); weight > 1 && f.Rate > 0 {
+	if weight := d.weight * max(exported.poolFactor, 1); weight > 1 && f.Rate > 0 {
 		exact := float64(f.Rate)*weight + d.remainder
 		d.remainder = exact - float64(uint64(exact))
 		f.Rate = min(uint64(exact), max(f.Rate, maxRate))
@@ -477,18 +477,18 @@ func (d *Decoder) emit(e *exporter, f *Flow, exported samplingRate) {
 		d.Counts.Corrected++
 	}
 	d.Counts.Flows++
-	d.flow(f)
+	d.onFlow(f)
 }
 
 // chooseRate returns the configured sampling rate of e, or else the exported rate if it is
 // plausible. Otherwise it returns 0.
 func (d *Decoder) chooseRate(e *exporter, exported uint64) uint64 {
-	if e.configured > 0 {
-		if exported > 0 && exported != e.configured && !e.overrideLogged {
+	if e.configuredRate > 0 {
+		if exported > 0 && exported != e.configuredRate && !e.overrideLogged {
 			e.overrideLogged = true
-			d.log.Warn("--sampling overrides the rate that the exporter sends", "exporter", e.address, "exported", exported, "rate", e.configured)
+			d.log.Warn("--sampling overrides the rate that the exporter sends", "exporter", e.address, "exported", exported, "rate", e.configuredRate)
 		}
-		return e.configured
+		return e.configuredRate
 	}
 	if exported > 0 && exported <= maxRate {
 		return exported

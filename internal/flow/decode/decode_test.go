@@ -269,7 +269,7 @@ func FuzzDecode(f *testing.F) {
 	f.Add(sim.IPFIX(noon, 1, sim.Set(2, sim.Template(256, sim.Field{Element: 315, Length: 0xffff}))),
 		sim.IPFIX(noon, 1, sim.Set(256, append([]byte{60}, sim.Frame(udp, 100)...))))
 	totals := newRouter(f, "8:4 12:4 4:1 6:1 7:2 11:2 10:4 85:8 86:8 29305/85:8 29305/86:8 152:8 153:8 136:1")
-	f.Add(totals.message(7, totals.record(values{8: 1, 12: 2, 4: 6, 85: 9000, 86: 6, 153: 5000, reverse + 85: 104, reverse + 86: 2})),
+	f.Add(totals.message(7, totals.record(values{8: 1, 12: 2, 4: 6, 85: 9000, 86: 6, 153: 5000, reverseEnterprise + 85: 104, reverseEnterprise + 86: 2})),
 		options(10, 7, "10:4 145:2 390:1 309:4 310:4 36:2 37:2 82:8", values{10: 5, 309: 1, 310: 100, 36: 10, 82: 0x6574}))
 	f.Add(totals.message(7), options(9, 7, "2:4 48:1 305:4 306:4 311:8", values{2: 5, 305: 1, 306: 99}))
 	f.Add(options(10, 7, "144:4 36:2", values{36: 30_000}), totals.message(7, totals.record(values{8: 1, 12: 2, 85: 99, 86: 1, 152: 1, 153: 1e9})))

@@ -19,70 +19,70 @@ const (
 	steadyTolerance = 1.5
 	// implausibleSpeedup is the factor by which the rate of a steady flow must appear to rise for
 	// its duration to count as wrong.
-	absurdSpeedup = 4
+	implausibleSpeedup = 4
 	// impossibleVoteWeight is the number of plausible durations that offset one impossible
 	// duration.
-	wrongWeight = 4
+	impossibleVoteWeight = 4
 )
 
 // voteCounter is a saturating counter that detects a behaviour of an exporter. It holds the number
 // of records that show the behaviour minus the number that do not.
-type votes int
+type voteCounter int
 
 // A behaviour is established at minVotes. The cap maxVotes lets the result change soon after the
 // router's configuration does.
 const minVotes, maxVotes = 8, 64
 
-func (v *votes) add(n int) { *v = min(max(*v+votes(n), 0), maxVotes) }
+func (v *voteCounter) add(n int) { *v = min(max(*v+voteCounter(n), 0), maxVotes) }
 
-func (v *votes) cast(yes bool) { v.add(2*count(yes) - 1) }
+func (v *voteCounter) cast(yes bool) { v.add(2*boolToInt(yes) - 1) }
 
-func (v *votes) hold() bool { return *v >= minVotes }
+func (v *voteCounter) isEstablished() bool { return *v >= minVotes }
 
 // timerProfile holds the timer behaviour of an exporter, as inferred from its records.
-type timing struct {
+type timerProfile struct {
 	// keepsStart is established if flows keep their start time across active timeouts.
-	keepsStart votes
+	keepsStart voteCounter
 	// wrongDurations is established if the exporter reports impossible durations, as RouterOS 6
 	// does (FastNetMon's issue 620).
-	wrong votes
+	wrongDurations voteCounter
 
 	// interval is the most frequent gap between the records of a flow, found by a Boyer-Moore
 	// majority vote.
 	interval      time.Duration
-	intervalVotes votes
+	intervalVotes voteCounter
 
 	// continued counts the stored records that repeat the start time of an earlier record. notGrown
 	// counts those among them whose counters did not grow, and so cannot be totals.
 	continued, notGrown int
 }
 
-func (t *timing) noteGap(gap time.Duration) {
+func (t *timerProfile) recordGap(gap time.Duration) {
 	if t.intervalVotes == 0 {
 		t.interval = gap
 	}
-	t.intervalVotes.cast(within(gap, t.interval, timerTolerance))
+	t.intervalVotes.cast(withinFactor(gap, t.interval, timerTolerance))
 }
 
 // withinFactor reports whether a and b differ by no more than the given factor.
-func within[T time.Duration | uint64](a, b T, factor float64) bool {
+func withinFactor[T time.Duration | uint64](a, b T, factor float64) bool {
 	return float64(max(a, b)) <= factor*float64(min(a, b))
 }
 
 // normalizeDeltaRecord sets the duration of a record with delta counters to the period in which
 // they were counted, and marks the record if it is a twin. The parameter extra holds further fields
 // that distinguish flows.
-func (d *Decoder) bound(e *exporter, f *Flow, t *times, extra uint64) {
+func (d *Decoder) normalizeDeltaRecord(e *exporter, f *Flow, t *flowTimes, extra uint64) {
 	small := f.Packets <= FewPackets
 	if small {
 		f.Twin = d.skipsSmallRecord(e, f)
 	}
 	if !f.Source.IsValid() || (small && f.Duration < minTimeout/2) {
-		e.timing.judge(t.reversed)
+		e.timing.voteOnDuration(t.reversed)
 		return
 	}
 	hash := hashFlow(e, f, extra)
-	last, found := d.previous(hash)
+	last, found := d.findLongFlow(hash)
 	next := d.newLongFlow(hash, f, t)
 	if found && !small && d.markTwin(e, f, last, &next) {
 		return
@@ -93,13 +93,13 @@ func (d *Decoder) bound(e *exporter, f *Flow, t *times, extra uint64) {
 	// Records that arrive together belong to parallel flows, which differ in a field that the
 	// decoder does not read.
 	follows := next.gap >= minTimeout/2
-	regular := follows && within(next.gap, last.gap, timerTolerance)
-	if !small && (regular || next.gap > twinLag) {
-		e.timing.noteGap(next.gap)
+	regular := follows && withinFactor(next.gap, last.gap, timerTolerance)
+	if !small && (regular || next.gap > maxTwinLag) {
+		e.timing.recordGap(next.gap)
 	}
 	isStored := e.protocol == storedProtocol
 	continued := isStored && follows && f.Duration > 0
-	if continued && last.continuedBy(t) {
+	if continued && last.isContinuedBy(t) {
 		e.timing.subtractTotals(f, last)
 	}
 	if !d.checkDuration(e, f, t, last, next.gap) {
@@ -108,25 +108,25 @@ func (d *Decoder) bound(e *exporter, f *Flow, t *times, extra uint64) {
 	next.period = f.Duration
 	*last = next
 	if f.Duration > maxDuration {
-		f.keepLast(maxDuration)
+		f.scaleToPeriod(maxDuration)
 	}
 }
 
 // voteOnDuration counts one duration as impossible or as plausible.
-func (t *timing) judge(impossible bool) {
+func (t *timerProfile) voteOnDuration(impossible bool) {
 	if impossible {
-		t.wrong.add(wrongWeight)
+		t.wrongDurations.add(impossibleVoteWeight)
 	} else {
-		t.wrong.add(-1)
+		t.wrongDurations.add(-1)
 	}
 }
 
 // checkDuration reports whether the duration of f is trustworthy. It shortens the duration if the
 // record repeats the start time of an earlier record. The parameter gap is the time since the
 // flow's previous record, or 0 if there is none.
-func (d *Decoder) checkDuration(e *exporter, f *Flow, t *times, last *longFlow, gap time.Duration) bool {
+func (d *Decoder) checkDuration(e *exporter, f *Flow, t *flowTimes, last *longFlow, gap time.Duration) bool {
 	follows := gap >= minTimeout/2
-	continued := follows && f.Duration > 0 && last.continuedBy(t)
+	continued := follows && f.Duration > 0 && last.isContinuedBy(t)
 	if follows && f.Packets > FewPackets {
 		e.timing.keepsStart.cast(continued)
 	}
@@ -134,20 +134,20 @@ func (d *Decoder) checkDuration(e *exporter, f *Flow, t *times, last *longFlow, 
 	switch {
 	case continued:
 		f.Duration = min(f.Duration, last.elapsed(t, d.now))
-	case e.timing.keepsStart.hold() && e.overdue(f.Duration) && f.Packets <= shortFlow:
+	case e.timing.keepsStart.isEstablished() && e.exceedsActiveTimeout(f.Duration) && f.Packets <= shortFlowPackets:
 		// The table had no space for the flow's previous record.
-		f.Duration = e.active
+		f.Duration = e.activeTimeout
 	case f.Packets == 1: // A single packet has no duration.
-		impossible = !t.twoWay && f.Duration > minTimeout && !e.timing.keepsStart.hold()
-	case follows && f.Duration > 0 && f.Packets > shortFlow:
-		steady := within(f.Packets, last.packets, steadyTolerance)
-		impossible = steady && absurdSpeedup*f.Duration < min(last.period, gap)
+		impossible = !t.twoWay && f.Duration > minTimeout && !e.timing.keepsStart.isEstablished()
+	case follows && f.Duration > 0 && f.Packets > shortFlowPackets:
+		steady := withinFactor(f.Packets, last.packets, steadyTolerance)
+		impossible = steady && implausibleSpeedup*f.Duration < min(last.period, gap)
 	}
-	e.timing.judge(impossible)
+	e.timing.voteOnDuration(impossible)
 	if continued || f.Packets == 1 {
 		return true
 	}
-	return f.Duration > 0 && !impossible && !e.timing.wrong.hold()
+	return f.Duration > 0 && !impossible && !e.timing.wrongDurations.isEstablished()
 }
 
 // durationByTimer estimates the duration of a record without usable timestamps from the exporter's
@@ -157,13 +157,13 @@ func (e *exporter) durationByTimer(f *Flow, gap time.Duration, regular bool) tim
 	if f.Packets <= FewPackets {
 		return 0
 	}
-	e.activity.untimed++
+	e.stats.untimed++
 	switch {
 	case regular:
 		return min(gap, maxDuration)
-	case e.active > 0:
-		return min(max(gap, e.active), maxDuration)
-	case gap > 0 && e.timing.intervalVotes.hold():
+	case e.activeTimeout > 0:
+		return min(max(gap, e.activeTimeout), maxDuration)
+	case gap > 0 && e.timing.intervalVotes.isEstablished():
 		// This does not apply to a flow's first record, because the interval may be an
 		// application's.
 		return min(max(gap, e.timing.interval), maxDuration)

@@ -5,7 +5,7 @@ package decode
 type slot uint8
 
 const (
-	ignored slot = iota
+	slotIgnored slot = iota
 
 	// These slots hold numbers, which are stored in record.values.
 	slotProtocol
@@ -64,7 +64,7 @@ const (
 	slotActiveTimeout
 	slotInactiveTimeout
 
-	numbers
+	numNumericSlots
 
 	slotSource
 	slotDestination
@@ -76,9 +76,9 @@ const (
 )
 
 // slotSet is a bitmask of slots.
-type slots uint64
+type slotSet uint64
 
-func (s slots) has(one slot) bool { return s&(1<<one) != 0 }
+func (s slotSet) has(one slot) bool { return s&(1<<one) != 0 }
 
 // The IDs of the information elements for timestamps and durations (RFC 5102 section 5.9).
 const (
@@ -175,7 +175,7 @@ var elementSlots = map[uint16]slot{
 
 // reverseEnterprise is the enterprise number of the elements for the reverse direction of a biflow
 // (RFC 5103 section 6.1).
-const reverse = 29305
+const reverseEnterprise = 29305
 
 // slotOf returns the slot of an information element, or slotIgnored if it is not supported. The
 // enterprise number is 0 for IANA's elements.
@@ -188,8 +188,8 @@ func slotOf(enterprise uint32, element uint16) slot {
 		return slotTime
 	case enterprise == 0:
 		return s
-	case enterprise != reverse:
-		return ignored
+	case enterprise != reverseEnterprise:
+		return slotIgnored
 	}
 	switch s {
 	case slotBytes:
@@ -205,7 +205,7 @@ func slotOf(enterprise uint32, element uint16) slot {
 	case slotICMP:
 		return slotReverseICMP
 	default:
-		return ignored
+		return slotIgnored
 	}
 }
 
@@ -214,7 +214,7 @@ func slotOf(enterprise uint32, element uint16) slot {
 func scopeSlot(scope uint16) slot {
 	switch scope {
 	case 1, 4: // system, cache
-		return ignored
+		return slotIgnored
 	case 2:
 		return slotInput
 	case 3:

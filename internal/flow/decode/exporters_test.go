@@ -22,8 +22,8 @@ import (
 // values are those of a record, by information element.
 type values map[int]uint64
 
-// reverse is added to an element of the other direction.
-const reverse = 1 << 15
+// reverseEnterprise is added to an element of the other direction.
+const reverseEnterprise = 1 << 15
 
 const basic = "8:4 12:4 4:1 6:1 7:2 11:2 10:4 1:8 2:8"
 
@@ -37,7 +37,7 @@ func layout(text string) (specifiers []byte, count int, record func(values) []by
 			panic(err)
 		}
 		if isReverse {
-			element += reverse
+			element += reverseEnterprise
 		}
 		fields = append(fields, [2]int{element, length})
 		specifiers = binary.BigEndian.AppendUint32(specifiers, uint32(element<<16|length))
@@ -206,7 +206,7 @@ func TestLongFlows(t *testing.T) {
 			}
 			flows := r.export(values{
 				152: uint64(start.UnixMilli()), 153: uint64(r.now.UnixMilli()), 1: 900 * n, 2: n, 85: 900 * n, 86: n,
-				reverse + 1: 10 * n, reverse + 2: n / 10, reverse + 85: 10 * n, reverse + 86: n / 10,
+				reverseEnterprise + 1: 10 * n, reverseEnterprise + 2: n / 10, reverseEnterprise + 85: 10 * n, reverseEnterprise + 86: n / 10,
 			})
 			for j, want := range []float64{1000, 100} {
 				if got := float64(flows[j].Packets) / flows[j].Duration.Seconds(); i >= row.wrong && math.Abs(got/want-1) > 0.01 {
@@ -314,7 +314,7 @@ func TestUnknownFields(t *testing.T) {
 		"no protocol":              {"8:4 12:4 1:8 2:8", 16, values{}, all},
 		"reassembled":              {basic, 16, values{4: 17, 1: 3796}, missingfields.Length},
 		"payload counters":         {"8:4 12:4 4:1 7:2 11:2 231:8 298:8", 16, values{4: 17, 231: 900, 298: 1}, missingfields.Length},
-		"flags of one direction":   {basic + " 29305/1:8 29305/2:8", 16, values{6: 2, reverse + 1: 60, reverse + 2: 1}, missingfields.TCPFlags},
+		"flags of one direction":   {basic + " 29305/1:8 29305/2:8", 16, values{6: 2, reverseEnterprise + 1: 60, reverseEnterprise + 2: 1}, missingfields.TCPFlags},
 	} {
 		r := newRouter(t, row.template)
 		for source := range uint64(20) {

@@ -13,13 +13,13 @@ import (
 const (
 	// smallFlowPackets is the packet count up to which a flow is always multiplied. Packet sampling
 	// causes errors of the same size.
-	smallFlow = 10
+	smallFlowPackets = 10
 	// minSimilarFlows is the number of flows of a similar size from which large flows are
 	// multiplied. It yields an estimate with a standard error of about a third.
-	minCrowd = 8
+	minSimilarFlows = 8
 	// similarFlowsPeriod determines how long a flow stays in a similarFlowSet: between one and two
 	// such periods.
-	crowdPeriod = 10 * time.Second
+	similarFlowsPeriod = 10 * time.Second
 )
 
 // isIptNetflow5 reports whether a NetFlow v5 header comes from ipt_NETFLOW, which samples whole
@@ -31,14 +31,14 @@ func (e *exporter) isIptNetflow5(header []byte) bool {
 	fraction := be32(header[12:])
 	engineType := header[20]
 	mode := header[22] >> 6
-	e.nanoseconds = e.nanoseconds || fraction >= microseconds
-	sendsMicroseconds := !e.nanoseconds && fraction > 0
+	e.sendsNanoseconds = e.sendsNanoseconds || fraction >= microseconds
+	sendsMicroseconds := !e.sendsNanoseconds && fraction > 0
 	return sendsMicroseconds && engineType == 0 && mode != 0
 }
 
 // similarFlowSet approximates the set of recent flows of a similar size to one destination network.
 // Each flow is hashed to one bit.
-type crowd struct {
+type similarFlowSet struct {
 	tag               uint32
 	period            uint32
 	current, previous uint64
@@ -46,28 +46,28 @@ type crowd struct {
 
 // similarFlowTable is a hash table of similarFlowSets, in which a colliding entry replaces the old
 // one.
-type crowds [4096]crowd
+type similarFlowTable [4096]similarFlowSet
 
 // isRepresentative reports whether a record from flow sampling may be multiplied by the sampling
 // rate. That is the case if the flow is small, or if enough similar flows were seen recently.
-func (d *Decoder) representative(e *exporter, f *Flow) bool {
-	if f.Packets <= smallFlow {
+func (d *Decoder) isRepresentative(e *exporter, f *Flow) bool {
+	if f.Packets <= smallFlowPackets {
 		return true
 	}
-	if d.crowds == nil {
-		d.crowds = new(crowds)
+	if d.similarFlows == nil {
+		d.similarFlows = new(similarFlowTable)
 	}
 	sizeClass := uint64(bits.Len64(f.Packets) / 2)
-	h := mix(HashNetwork(e.hash, f.Destination), sizeClass)
-	c := &d.crowds[h%uint64(len(d.crowds))]
+	h := mixHash(HashNetwork(e.hash, f.Destination), sizeClass)
+	c := &d.similarFlows[h%uint64(len(d.similarFlows))]
 	tag := uint32(h >> 32)
-	period := uint32(d.now.Unix() / int64(crowdPeriod/time.Second))
+	period := uint32(d.now.Unix() / int64(similarFlowsPeriod/time.Second))
 	switch {
 	case c.tag != tag || period-c.period > 1:
-		*c = crowd{tag: tag, period: period}
+		*c = similarFlowSet{tag: tag, period: period}
 	case period != c.period:
-		*c = crowd{tag: tag, period: period, previous: c.current}
+		*c = similarFlowSet{tag: tag, period: period, previous: c.current}
 	}
 	c.current |= 1 << (hashFlow(e, f, 0) % 64)
-	return bits.OnesCount64(c.current|c.previous) >= minCrowd
+	return bits.OnesCount64(c.current|c.previous) >= minSimilarFlows
 }

@@ -20,13 +20,13 @@ type longFlow struct {
 	// The following fields are used only for records with delta counters.
 	period  time.Duration // counting period; 0 if unknown
 	gap     time.Duration // time since the previous record
-	twinned bool          // true if a twin of the record was seen
+	hasTwin bool          // true if a twin of the record was seen
 }
 
 const (
 	longFlowSize = 72 // octets
 	// longFlowWays is the number of table entries in which a given flow can be stored.
-	ways = 4
+	longFlowWays = 4
 	// startJitter is the number of milliseconds by which a flow's start time may differ between
 	// records if it is computed from an uptime.
 	startJitter = 1000
@@ -34,68 +34,68 @@ const (
 	minTimeout = time.Second
 	// staleFlowAge is the age in milliseconds from which a table entry is replaced first. Active
 	// timeouts are rarely longer.
-	staleFlow = 5 * 60 * 1000
+	staleFlowAge = 5 * 60 * 1000
 	// shortFlowPackets is the maximum number of packets counted from total counters whose period is
 	// unknown. The flows of a flood from many sources have fewer packets.
-	shortFlow = 100
+	shortFlowPackets = 100
 	// counter32Range is the value at which a 32-bit counter wraps. An octet counter reaches it
 	// after 35 s at 1 Gbit/s.
-	counter32 = 1 << 32
+	counter32Range = 1 << 32
 )
 
-func (d *Decoder) newLongFlow(hash uint64, f *Flow, t *times) longFlow {
+func (d *Decoder) newLongFlow(hash uint64, f *Flow, t *flowTimes) longFlow {
 	return longFlow{hash: hash, start: t.start.ms, end: t.end.ms, received: d.now.UnixMilli(), packets: f.Packets, bytes: f.Bytes}
 }
 
 // findLongFlow returns the table entry of the flow with the given hash and true, or else the entry
 // to replace and false. Stale and small flows are replaced first, so that a flood of small flows
 // does not evict a large transfer.
-func (d *Decoder) previous(hash uint64) (place *longFlow, found bool) {
+func (d *Decoder) findLongFlow(hash uint64) (entry *longFlow, found bool) {
 	if d.longFlows == nil {
-		d.longFlows = make([]longFlow, max(d.memory.limit/3/longFlowSize, 2*ways))
+		d.longFlows = make([]longFlow, max(d.memory.limit/3/longFlowSize, 2*longFlowWays))
 	}
-	first := hash % uint64(len(d.longFlows)-ways)
+	first := hash % uint64(len(d.longFlows)-longFlowWays)
 	now := d.now.UnixMilli()
 	worth := func(l *longFlow) uint64 {
-		if now-l.received > staleFlow {
+		if now-l.received > staleFlowAge {
 			return 0
 		}
 		return l.packets
 	}
-	place = &d.longFlows[first]
-	for i := range uint64(ways) {
+	entry = &d.longFlows[first]
+	for i := range uint64(longFlowWays) {
 		l := &d.longFlows[first+i]
 		if l.hash == hash {
 			return l, true
 		}
-		if worth(l) < worth(place) {
-			place = l
+		if worth(l) < worth(entry) {
+			entry = l
 		}
 	}
-	return place, false
+	return entry, false
 }
 
 // isContinuedBy reports whether a record with the times t has the same start time as l. This is
 // always true for records without timestamps.
-func (l *longFlow) continuedBy(t *times) bool {
+func (l *longFlow) isContinuedBy(t *flowTimes) bool {
 	sameStart := max(t.start.ms-l.start, l.start-t.start.ms) <= startJitter
 	return sameStart && (t.start.ms < l.end || t.start.ms == l.start)
 }
 
 // counterWrapped reports whether the total octets in f, the flow's next record, are lower than
 // those in l because a 32-bit counter has wrapped.
-func (l *longFlow) wrappedIn(f *Flow) bool {
+func (l *longFlow) counterWrapped(f *Flow) bool {
 	const longestPacket = 9216
-	if f.Packets <= l.packets || f.Bytes >= l.bytes || l.bytes >= counter32 {
+	if f.Packets <= l.packets || f.Bytes >= l.bytes || l.bytes >= counter32Range {
 		return false
 	}
-	return (f.Bytes+counter32-l.bytes)/(f.Packets-l.packets) <= longestPacket
+	return (f.Bytes+counter32Range-l.bytes)/(f.Packets-l.packets) <= longestPacket
 }
 
 // counterWasReset reports whether the lower totals in f, the flow's next record, are plausible for
 // the time since l, which indicates a counter reset. The totals of a parallel flow would be too
 // high.
-func (l *longFlow) resetIn(f *Flow, t *times) bool {
+func (l *longFlow) counterWasReset(f *Flow, t *flowTimes) bool {
 	const fluctuation = 2
 	if l.end <= l.start || t.end.ms <= l.end {
 		return false
@@ -106,7 +106,7 @@ func (l *longFlow) resetIn(f *Flow, t *times) bool {
 
 // elapsed returns the time from the end of l to the end of the record with the times t that
 // continues it, up to maxDuration.
-func (l *longFlow) elapsed(t *times, now time.Time) time.Duration {
+func (l *longFlow) elapsed(t *flowTimes, now time.Time) time.Duration {
 	ms := t.end.ms - l.end
 	if ms <= 0 { // The records have no timestamps, or the uptime has wrapped.
 		ms = now.UnixMilli() - l.received
@@ -116,31 +116,31 @@ func (l *longFlow) elapsed(t *times, now time.Time) time.Duration {
 
 // exceedsActiveTimeout reports whether duration is more than 1.5 times the exported active timeout.
 // The margin allows for exporters that scan their caches late.
-func (e *exporter) overdue(duration time.Duration) bool {
-	return e.active > 0 && duration > e.active+e.active/2
+func (e *exporter) exceedsActiveTimeout(duration time.Duration) bool {
+	return e.activeTimeout > 0 && duration > e.activeTimeout+e.activeTimeout/2
 }
 
 // hasSeenAllFlows reports whether the exporter has been observed for long enough that each flow
 // that was already running has produced a record.
-func (e *exporter) heardAllFlows(now time.Time) bool {
-	heard := now.Sub(e.first)
-	if e.active > 0 {
-		return e.overdue(heard)
+func (e *exporter) hasSeenAllFlows(now time.Time) bool {
+	heard := now.Sub(e.firstSeen)
+	if e.activeTimeout > 0 {
+		return e.exceedsActiveTimeout(heard)
 	}
-	return heard > staleFlow*time.Millisecond
+	return heard > staleFlowAge*time.Millisecond
 }
 
 // convertTotalsToDeltas replaces the total counters of a record with their increase since the
 // flow's previous record. If there is no usable previous record, it limits the counters to a
 // plausible share.
-func (d *Decoder) difference(e *exporter, f *Flow, r *record, extra uint64) {
+func (d *Decoder) convertTotalsToDeltas(e *exporter, f *Flow, r *record, extra uint64) {
 	t := &r.times
 	hash := hashFlow(e, f, extra)
-	last, found := d.previous(hash)
+	last, found := d.findLongFlow(hash)
 	next := d.newLongFlow(hash, f, t)
-	continued := found && last.continuedBy(t)
+	continued := found && last.isContinuedBy(t)
 	grown := f.Packets >= last.packets && f.Bytes >= last.bytes
-	mayBeOld := f.Duration == 0 && !e.heardAllFlows(d.now)
+	mayBeOld := f.Duration == 0 && !e.hasSeenAllFlows(d.now)
 	switch {
 	case continued && grown:
 		f.setCounts(f.Packets-last.packets, f.Bytes-last.bytes)
@@ -149,21 +149,21 @@ func (d *Decoder) difference(e *exporter, f *Flow, r *record, extra uint64) {
 		// This record is late, and its successor already counted it.
 		f.setCounts(0, 0)
 		return
-	case continued && last.wrappedIn(f):
-		f.setCounts(f.Packets-last.packets, f.Bytes+counter32-last.bytes)
+	case continued && last.counterWrapped(f):
+		f.setCounts(f.Packets-last.packets, f.Bytes+counter32Range-last.bytes)
 		f.Duration = last.elapsed(t, d.now)
-	case continued && last.resetIn(f, t):
+	case continued && last.counterWasReset(f, t):
 		f.Duration = min(f.Duration, last.elapsed(t, d.now))
 	case t.start.base == 0 && (found || mayBeOld):
 		// The record is late, restarted, or has counted for a long time.
-		if f.Packets > shortFlow {
-			f.setCounts(shortFlow, f.Bytes/f.Packets*shortFlow)
+		if f.Packets > shortFlowPackets {
+			f.setCounts(shortFlowPackets, f.Bytes/f.Packets*shortFlowPackets)
 		}
 		f.Duration = min(f.Duration, maxDuration)
-	case e.overdue(f.Duration):
-		f.keepLast(e.active)
+	case e.exceedsActiveTimeout(f.Duration):
+		f.scaleToPeriod(e.activeTimeout)
 	case f.Duration > maxDuration:
-		f.keepLast(maxDuration)
+		f.scaleToPeriod(maxDuration)
 	}
 	// These are values of flowEndReason (RFC 5102 section 5.11.3).
 	const (
@@ -179,7 +179,7 @@ func (d *Decoder) difference(e *exporter, f *Flow, r *record, extra uint64) {
 
 // scaleToPeriod reduces the counters of f to the share that falls into period at the flow's mean
 // rate, and sets f.Duration to period. It is used if the flow's earlier records were not seen.
-func (f *Flow) keepLast(period time.Duration) {
+func (f *Flow) scaleToPeriod(period time.Duration) {
 	if f.Packets > 0 {
 		packets := max(uint64(float64(f.Packets)*float64(period)/float64(f.Duration)), 1)
 		f.setCounts(packets, f.Bytes/f.Packets*packets)
@@ -195,17 +195,17 @@ func hashFlow(e *exporter, f *Flow, extra uint64) uint64 {
 	if f.Egress {
 		transport++
 	}
-	h = mix(mix(h, transport), uint64(f.Input)<<32|uint64(f.Output))
-	return mix(mix(h, uint64(f.Domain)), extra)
+	h = mixHash(mixHash(h, transport), uint64(f.Input)<<32|uint64(f.Output))
+	return mixHash(mixHash(h, uint64(f.Domain)), extra)
 }
 
 // HashTuple hashes the flow's addresses, ports and protocol.
 func (f *Flow) HashTuple(seed uint64) uint64 {
 	h := hashAddress(hashAddress(seed, f.Source), f.Destination)
-	return mix(mix(h, uint64(f.SourcePort)<<48|uint64(f.DestinationPort)<<32|uint64(f.Protocol)), seed)
+	return mixHash(mixHash(h, uint64(f.SourcePort)<<48|uint64(f.DestinationPort)<<32|uint64(f.Protocol)), seed)
 }
 
-func mix(h, value uint64) uint64 {
+func mixHash(h, value uint64) uint64 {
 	high, low := bits.Mul64(h^value, 0x9e3779b97f4a7c15)
 	return high ^ low
 }

@@ -19,7 +19,7 @@ const (
 	maxCorrection = 100
 	// catchUpFactor is the factor by which a weight may exceed the measured loss factor, to
 	// compensate for the noise of that measurement.
-	catchUp = 1.25
+	catchUpFactor = 1.25
 )
 
 // Corrector computes the weight by which received data must be multiplied to compensate for lost
@@ -41,11 +41,11 @@ type Corrector struct {
 
 // lossCounts holds the measurements of one period of a Corrector.
 type lossCounts struct {
-	start                time.Time
-	sent, received       float64
-	arrivals, gaps, late int
-	largest, second      float64
-	confirmed            bool
+	start                        time.Time
+	sent, received               float64
+	arrivals, gaps, late         int
+	largestGap, secondLargestGap float64
+	confirmed                    bool
 }
 
 // Add records one arrival and returns the weight for its data. The parameter sent is the amount
@@ -67,8 +67,8 @@ func (c *Corrector) Add(now time.Time, sent, received float64, confirmed bool) f
 	switch {
 	case gap > 0:
 		p.gaps++
-		p.second = max(p.second, min(p.largest, gap))
-		p.largest = max(p.largest, gap)
+		p.secondLargestGap = max(p.secondLargestGap, min(p.largestGap, gap))
+		p.largestGap = max(p.largestGap, gap)
 	case gap < 0 && !c.noisy:
 		p.late++
 	}
@@ -79,7 +79,7 @@ func (c *Corrector) Add(now time.Time, sent, received float64, confirmed bool) f
 	if c.missing <= 0 || received == 0 {
 		return 1
 	}
-	weight := min(catchUp*c.factor, 1+c.missing/received)
+	weight := min(catchUpFactor*c.factor, 1+c.missing/received)
 	c.missing -= (weight - 1) * received
 	return weight
 }
@@ -96,7 +96,7 @@ func (c *Corrector) closePeriod() {
 	// typical gap.
 	carried := (min(c.factor, ratio) - 1) * p.received
 	if !p.confirmed {
-		carried = min(carried, 4*p.second)
+		carried = min(carried, 4*p.secondLargestGap)
 	}
 	c.missing = max(min(c.missing, carried), 0)
 }
@@ -113,7 +113,7 @@ func (c *Corrector) ratioOf(p *lossCounts) float64 {
 	}
 	// A single gap may have any cause, so the largest gap is capped at the size of the second
 	// largest.
-	ratio := (p.sent - p.largest + p.second) / p.received
+	ratio := (p.sent - p.largestGap + p.secondLargestGap) / p.received
 	const standardErrors = 4
 	if c.noisy && ratio < 1+standardErrors/math.Sqrt(float64(p.arrivals)) {
 		return 1

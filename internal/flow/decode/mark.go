@@ -10,7 +10,7 @@ import (
 const (
 	// maxInterfaceLearners is the number of an exporter's interfaces that get their own learner.
 	// Further interfaces share the exporter's learner.
-	maxLinks = 1024
+	maxInterfaceLearners = 1024
 	// learnerSize is the approximate memory of a learner, in octets.
 	learnerSize = 576
 	// learnerPeriod is the interval at which learners age their evidence. It is long enough to
@@ -23,9 +23,9 @@ const (
 // overhead. Each interface has its own learner, because interfaces differ in their VLAN tags and
 // line cards.
 type learners struct {
-	exporter missingfields.Learner
-	links    map[uint32]*missingfields.Learner
-	aged     time.Time
+	exporter    missingfields.Learner
+	byInterface map[uint32]*missingfields.Learner
+	aged        time.Time
 }
 
 func (l *learners) advance(now time.Time) {
@@ -34,7 +34,7 @@ func (l *learners) advance(now time.Time) {
 	}
 	l.aged = now
 	l.exporter.Age()
-	for _, link := range l.links {
+	for _, link := range l.byInterface {
 		link.Age()
 	}
 }
@@ -43,37 +43,37 @@ func (l *learners) advance(now time.Time) {
 // exporter's own learner if the limit on learners or memory is reached.
 func (d *Decoder) learnerOf(e *exporter, number uint32) *missingfields.Learner {
 	l := &e.learners
-	if link := l.links[number]; link != nil {
+	if link := l.byInterface[number]; link != nil {
 		return link
 	}
-	if len(l.links) >= maxLinks || !d.memory.takeSpare(learnerSize) {
+	if len(l.byInterface) >= maxInterfaceLearners || !d.memory.reserveOptional(learnerSize) {
 		return &l.exporter
 	}
-	if l.links == nil {
-		l.links = map[uint32]*missingfields.Learner{}
+	if l.byInterface == nil {
+		l.byInterface = map[uint32]*missingfields.Learner{}
 	}
 	link := &missingfields.Learner{}
-	l.links[number] = link
+	l.byInterface[number] = link
 	return link
 }
 
 // markAndCountFields calls markMissingFields for a flow whose length comes from the exporter's
 // counters, and adds the result to the exporter's statistics.
-func (d *Decoder) mark(e *exporter, f *Flow) {
-	if !f.aboutIP() {
+func (d *Decoder) markAndCountFields(e *exporter, f *Flow) {
+	if !f.isIPTraffic() {
 		return
 	}
-	overhead, known := d.markFields(e, f)
-	t := &e.activity.current
+	overhead, known := d.markMissingFields(e, f)
+	t := &e.stats.current
 	t.counted++
-	t.calibrated += count(known)
+	t.calibrated += boolToInt(known)
 	t.overhead = max(t.overhead, overhead)
 }
 
 // markMissingFields trains the learners with f, marks the fields of f that the exporter does not
 // measure, and subtracts the link-layer overhead from f.Bytes. It returns that overhead for each
 // packet, and whether it is known.
-func (d *Decoder) markFields(e *exporter, f *Flow) (overhead uint8, known bool) {
+func (d *Decoder) markMissingFields(e *exporter, f *Flow) (overhead uint8, known bool) {
 	r := missingfields.Record{
 		Source: f.Source, Protocol: f.Protocol, TCPFlags: f.TCPFlags, SourcePort: f.SourcePort, DestinationPort: f.DestinationPort,
 		Packets: f.Packets, Bytes: f.Bytes, Unknown: f.Unknown,
@@ -89,7 +89,7 @@ func (d *Decoder) markFields(e *exporter, f *Flow) (overhead uint8, known bool) 
 	f.Bytes = r.Bytes
 	f.Unknown = r.Unknown
 	f.LengthSlack = r.LengthSlack
-	if f.Unknown.Has(missingfields.Length) && f.Fragment&fragmented == 0 {
+	if f.Unknown.Has(missingfields.Length) && f.Fragment&anyFragmentBits == 0 {
 		f.FragmentKnown = false // The packet may have been reassembled.
 		f.Fragment = 0
 	}
@@ -97,4 +97,4 @@ func (d *Decoder) markFields(e *exporter, f *Flow) (overhead uint8, known bool) 
 }
 
 // anyFragmentBits holds the fragment bits of which every fragment has one set.
-const fragmented = flowspec.IsFragment | flowspec.FirstFragment
+const anyFragmentBits = flowspec.IsFragment | flowspec.FirstFragment

@@ -5,11 +5,11 @@ const defaultMemory = 64 << 20
 
 // memoryBudget accounts for the memory, in octets, that the decoder uses for the state of all
 // exporters.
-type memory struct{ used, limit int }
+type memoryBudget struct{ used, limit int }
 
 // reserve reserves memory for state that is required to decode flows, and reports whether enough
 // was available.
-func (m *memory) take(octets int) bool {
+func (m *memoryBudget) reserve(octets int) bool {
 	if m.used+octets > m.limit {
 		return false
 	}
@@ -19,8 +19,8 @@ func (m *memory) take(octets int) bool {
 
 // reserveOptional is like reserve, but for state that only improves the results. It leaves a
 // quarter of the budget for templates and sampling rates.
-func (m *memory) takeSpare(octets int) bool {
-	return m.used+octets <= m.limit/4*3 && m.take(octets)
+func (m *memoryBudget) reserveOptional(octets int) bool {
+	return m.used+octets <= m.limit/4*3 && m.reserve(octets)
 }
 
-func (m *memory) release(octets int) { m.used -= octets }
+func (m *memoryBudget) release(octets int) { m.used -= octets }

@@ -13,34 +13,34 @@ const (
 	nameSize      = 160 // approximate octets for each name
 )
 
-type link struct {
+type interfaceKey struct {
 	exporter netip.Addr
 	number   uint32
 }
 
 // interfaceNames holds the interface names that exporters have sent. It has its own lock, because
 // queries read the names while datagrams are decoded.
-type names struct {
+type interfaceNames struct {
 	mu  sync.RWMutex // guards the map
-	all map[link]string
+	all map[interfaceKey]string
 }
 
-func (d *Decoder) setName(e *exporter, number uint32, name string) {
+func (d *Decoder) setInterfaceName(e *exporter, number uint32, name string) {
 	if name == "" || len(name) > maxNameLength {
 		return
 	}
 	n := &d.names
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	key := link{e.address, number}
+	key := interfaceKey{e.address, number}
 	if _, known := n.all[key]; !known {
-		if e.names >= maxNames || !d.memory.takeSpare(nameSize) {
+		if e.nameCount >= maxNames || !d.memory.reserveOptional(nameSize) {
 			return
 		}
-		e.names++
+		e.nameCount++
 	}
 	if n.all == nil {
-		n.all = map[link]string{}
+		n.all = map[interfaceKey]string{}
 	}
 	n.all[key] = strings.Clone(name) // The copy does not retain the field's padding.
 }
@@ -53,7 +53,7 @@ func (d *Decoder) Interface(address netip.Addr, number uint32) string {
 	}
 	d.names.mu.RLock()
 	defer d.names.mu.RUnlock()
-	if name := d.names.all[link{address, number}]; name != "" {
+	if name := d.names.all[interfaceKey{address, number}]; name != "" {
 		return name
 	}
 	return strconv.FormatUint(uint64(number), 10)

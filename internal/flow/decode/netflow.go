@@ -13,19 +13,19 @@ import (
 
 // decodeNetFlow5 decodes a NetFlow v5 datagram (Cisco, "NetFlow Export Datagram Format", tables B-3
 // and B-4).
-func (d *Decoder) netflow5(e *exporter, b []byte) error {
+func (d *Decoder) decodeNetFlow5(e *exporter, b []byte) error {
 	const headerSize, recordSize = 24, 48
 	if len(b) < headerSize {
-		return fmt.Errorf("cannot read NetFlow v5: %w", errShort)
+		return fmt.Errorf("cannot read NetFlow v5: %w", errTruncated)
 	}
 	announced := int(be16(b[2:]))
 	whole := min(announced, (len(b)-headerSize)/recordSize)
 	engine := uint32(be16(b[20:]))
 	// The top two bits hold the sampling mode.
 	rate := samplingRate{oneIn: uint64(be16(b[22:]) & 0x3fff)}
-	rate.flows = e.isIptNetflow5(b)
-	d.clock(e, be32(b[8:]), be32(b[4:]))
-	d.follow(e, streamKey{5, engine}, whole, whole)
+	rate.wholeFlows = e.isIptNetflow5(b)
+	d.checkClock(e, be32(b[8:]), be32(b[4:]))
+	d.trackSequence(e, streamKey{5, engine}, whole, whole)
 	for i := range whole {
 		r := b[headerSize+i*recordSize:][:recordSize]
 		f := &d.current
@@ -35,10 +35,10 @@ func (d *Decoder) netflow5(e *exporter, b []byte) error {
 			Packets: uint64(be32(r[16:])), Bytes: uint64(be32(r[20:])),
 			SourcePort: be16(r[32:]), DestinationPort: be16(r[34:]), TCPFlags: r[37], Protocol: r[38], SourceAS: uint32(be16(r[40:])),
 		}
-		t := times{start: timestamp{sinceBoot, int64(be32(r[24:]))}, end: timestamp{sinceBoot, int64(be32(r[28:]))}}
-		f.Duration, f.Age = t.resolve(e.sent)
-		d.bound(e, f, &t, uint64(engine)<<8|uint64(r[39]))
-		d.mark(e, f)
+		t := flowTimes{start: timestamp{sinceBoot, int64(be32(r[24:]))}, end: timestamp{sinceBoot, int64(be32(r[28:]))}}
+		f.Duration, f.Age = t.durationAndAge(e.sent)
+		d.normalizeDeltaRecord(e, f, &t, uint64(engine)<<8|uint64(r[39]))
+		d.markAndCountFields(e, f)
 		d.emit(e, f, rate)
 	}
 	if whole < announced {
@@ -64,50 +64,50 @@ type dataSet struct {
 
 // decodeTemplated decodes a NetFlow v9 (RFC 3954) or IPFIX (RFC 7011) datagram. The result whole is
 // true if none of its records is waiting for a template.
-func (d *Decoder) templated(e *exporter, b []byte) (whole bool, err error) {
+func (d *Decoder) decodeTemplated(e *exporter, b []byte) (whole bool, err error) {
 	s := session{version: be16(b), port: d.in.From.Port()}
 	switch {
 	case s.version == 10:
 		s.domain = be32(b[12:])
-		d.clock(e, be32(b[4:]), 0)
+		d.checkClock(e, be32(b[4:]), 0)
 		b = b[16:max(16, min(len(b), int(be16(b[2:]))))]
 	case len(b) < 20:
-		return false, fmt.Errorf("cannot read NetFlow v9: %w", errShort)
+		return false, fmt.Errorf("cannot read NetFlow v9: %w", errTruncated)
 	default:
 		s.domain = be32(b[16:])
-		d.clock(e, be32(b[8:]), be32(b[4:]))
+		d.checkClock(e, be32(b[8:]), be32(b[4:]))
 		b = b[20:]
 	}
-	defined, complete, err := d.split(e, s, b)
+	defined, complete, err := d.splitSets(e, s, b)
 	if d.in.Stale {
-		d.sets = slices.DeleteFunc(d.sets, func(set dataSet) bool { return !set.template.options })
+		d.sets = slices.DeleteFunc(d.sets, func(set dataSet) bool { return !set.template.isOptions })
 	}
 	records := 0
 	for _, set := range d.sets {
-		records += set.template.count(set.records)
+		records += set.template.countRecords(set.records)
 	}
 	switch key := (streamKey{s.version, s.domain}); {
 	case d.in.Stale:
 	case s.version == 9:
-		d.follow(e, key, 1, records)
+		d.trackSequence(e, key, 1, records)
 	case complete && err == nil:
-		d.follow(e, key, records, records)
+		d.trackSequence(e, key, records, records)
 	default:
-		e.skip(key)
+		e.invalidateSequence(key)
 	}
 	sets := d.sets
 	// The waiting sets include those of this datagram if their template follows the data.
-	if defined && len(e.waiting) > 0 {
-		sets = append(d.arrived(e), sets...)
+	if defined && len(e.pendingSets) > 0 {
+		sets = append(d.popReadySets(e), sets...)
 	}
 	// Options are read first, because they may hold the sampling rate of flows that precede them.
 	for i := range sets {
-		if sets[i].template.options {
+		if sets[i].template.isOptions {
 			err = cmp.Or(err, d.readSet(e, &sets[i]))
 		}
 	}
 	for i := range sets {
-		if !sets[i].template.options {
+		if !sets[i].template.isOptions {
 			err = cmp.Or(err, d.readSet(e, &sets[i]))
 		}
 	}
@@ -115,13 +115,13 @@ func (d *Decoder) templated(e *exporter, b []byte) (whole bool, err error) {
 	if err != nil {
 		return false, fmt.Errorf("cannot read all of a datagram: %w", err)
 	}
-	return complete || len(e.waiting) == 0, nil
+	return complete || len(e.pendingSets) == 0, nil
 }
 
 // splitSets processes the templates of a message, and collects its data sets in d.sets. Sets whose
 // template is unknown are buffered instead. The result defined is true if the message had a
 // template set, and complete is true if no set had to be buffered.
-func (d *Decoder) split(e *exporter, s session, b []byte) (defined, complete bool, err error) {
+func (d *Decoder) splitSets(e *exporter, s session, b []byte) (defined, complete bool, err error) {
 	templateSet := uint16(0) // Options templates use the next ID.
 	if s.version == 10 {
 		templateSet = 2
@@ -141,16 +141,16 @@ func (d *Decoder) split(e *exporter, s session, b []byte) (defined, complete boo
 		b = b[length:]
 		switch {
 		case id == templateSet, id == templateSet+1:
-			err = cmp.Or(err, d.define(e, s, id != templateSet, body))
+			err = cmp.Or(err, d.readTemplateSet(e, s, id != templateSet, body))
 			defined = true
 		case id < firstDataSet:
 			err = cmp.Or(err, fmt.Errorf("set %d is of no known kind", id))
 		default:
 			key := templateKey{s, id}
-			if t := e.template(key, body); t != nil {
+			if t := e.findTemplate(key, body); t != nil {
 				d.sets = append(d.sets, dataSet{key, t, body, e.sent, 0})
 			} else if !d.in.Stale {
-				d.wait(e, key, body)
+				d.bufferSet(e, key, body)
 				complete = false
 			}
 		}
@@ -158,107 +158,107 @@ func (d *Decoder) split(e *exporter, s session, b []byte) (defined, complete boo
 	return defined, complete, err
 }
 
-var errRecordCut = errors.New("a record is cut off")
+var errRecordTruncated = errors.New("a record is cut off")
 
 // readSet decodes and processes the records of a data set. Trailing bytes that are shorter than a
 // record are padding.
 func (d *Decoder) readSet(e *exporter, set *dataSet) error {
 	d.setsRead++
 	r := &d.record
-	for b := set.records; len(b) >= set.template.least; {
+	for b := set.records; len(b) >= set.template.minRecordSize; {
 		var whole bool
 		if b, whole = r.read(set.template, b); !whole {
-			return errRecordCut
+			return errRecordTruncated
 		}
-		if set.template.options {
-			d.options(e, set, r)
+		if set.template.isOptions {
+			d.processOptionsRecord(e, set, r)
 		} else {
-			d.flows(e, set, r)
+			d.processFlowRecord(e, set, r)
 		}
 	}
 	return nil
 }
 
 // processOptionsRecord stores the sampling rate, timeouts and interface name in an options record.
-func (d *Decoder) options(e *exporter, set *dataSet, r *record) {
+func (d *Decoder) processOptionsRecord(e *exporter, set *dataSet, r *record) {
 	d.learnRate(e, set, r)
 	if r.present.has(slotActiveTimeout) {
-		e.setTimeouts(set.template, seconds(r.values[slotActiveTimeout]), seconds(r.values[slotInactiveTimeout]))
+		e.setTimeouts(set.template, timeoutFromSeconds(r.values[slotActiveTimeout]), timeoutFromSeconds(r.values[slotInactiveTimeout]))
 	}
 	name := r.name
 	if len(name) == 0 || name[0] == 0 {
 		name = r.description // IOS XR sends only the description.
 	}
 	if index := r.values[slotInput]; index > 0 && index < 1<<32 && len(name) > 0 {
-		d.setName(e, uint32(index), strings.ToValidUTF8(strings.TrimRight(string(name), "\x00 "), ""))
+		d.setInterfaceName(e, uint32(index), strings.ToValidUTF8(strings.TrimRight(string(name), "\x00 "), ""))
 	}
 }
 
 // timeoutFromSeconds converts a timeout in seconds to a duration of at most maxDuration.
-func seconds(n uint64) time.Duration {
+func timeoutFromSeconds(n uint64) time.Duration {
 	return time.Duration(min(n, uint64(maxDuration/time.Second))) * time.Second
 }
 
 // setTimeouts stores the timeouts from an options record in its template t. It sets the exporter's
 // timeouts to the longest among all its templates.
 func (e *exporter) setTimeouts(t *template, active, inactive time.Duration) {
-	if t.active == active && t.inactive == inactive {
+	if t.activeTimeout == active && t.inactiveTimeout == inactive {
 		return
 	}
-	t.active = active
-	t.inactive = inactive
-	e.active = 0
-	e.inactive = 0
+	t.activeTimeout = active
+	t.inactiveTimeout = inactive
+	e.activeTimeout = 0
+	e.inactiveTimeout = 0
 	for _, other := range e.templates {
-		e.active = max(e.active, other.active)
-		e.inactive = max(e.inactive, other.inactive)
+		e.activeTimeout = max(e.activeTimeout, other.activeTimeout)
+		e.inactiveTimeout = max(e.inactiveTimeout, other.inactiveTimeout)
 	}
 }
 
 // processFlowRecord converts a data record to a flow and emits it. For a biflow it also emits the
 // reverse direction.
-func (d *Decoder) flows(e *exporter, set *dataSet, r *record) {
+func (d *Decoder) processFlowRecord(e *exporter, set *dataSet, r *record) {
 	f := &d.current
-	exact := r.forward(f)
+	exact := r.fillForward(f)
 	switch {
 	case f.Source.IsValid() && f.Destination.IsValid():
 	case r.frame != nil:
-		d.noteUnreadable(e, 1, whyUnreadable(etherFrame, r.frame))
+		d.recordUnreadable(e, 1, unreadableCause(etherFrame, r.frame))
 	default:
-		d.noteUnreadable(e, 1, noAddresses)
+		d.recordUnreadable(e, 1, causeNoAddresses)
 	}
 	f.Domain = set.key.domain
-	f.Duration, f.Age = r.times.resolve(set.sent)
+	f.Duration, f.Age = r.times.durationAndAge(set.sent)
 	f.Age += set.waited
-	rate := r.rate()
+	rate := r.statedRate()
 	if rate.oneIn == 0 {
-		rate = e.rate(set.key, r, f)
+		rate = e.lookUpRate(set.key, r, f)
 	}
-	twoWay := r.backward(f, &d.reverse)
+	twoWay := r.fillReverse(f, &d.reverse)
 	r.times.twoWay = twoWay
 	// Exporters distinguish flows by more fields than addresses and ports.
 	extra := uint64(set.key.id)<<32 | r.values[slotVLAN]<<8&0xffffff00 | r.values[slotClass]&0xff
-	d.direction(e, r, extra, rate, exact)
+	d.normalizeAndEmit(e, r, extra, rate, exact)
 	if twoWay {
 		*f = d.reverse
-		d.direction(e, r, ^extra, rate, false)
+		d.normalizeAndEmit(e, r, ^extra, rate, false)
 	}
 }
 
 // normalizeAndEmit normalizes the counters and duration of d.current, and emits it. If exact is
 // true, the flow was parsed from a packet header, and only its duration is capped.
-func (d *Decoder) direction(e *exporter, r *record, extra uint64, rate samplingRate, exact bool) {
+func (d *Decoder) normalizeAndEmit(e *exporter, r *record, extra uint64, rate samplingRate, exact bool) {
 	f := &d.current
 	if exact {
 		f.Duration = min(f.Duration, maxDuration)
 		d.emit(e, f, rate)
 		return
 	}
-	if r.counters() == totalCounters {
-		d.difference(e, f, r, extra)
+	if r.counterKind() == totalCounters {
+		d.convertTotalsToDeltas(e, f, r, extra)
 	} else {
-		d.bound(e, f, &r.times, extra)
+		d.normalizeDeltaRecord(e, f, &r.times, extra)
 	}
-	d.mark(e, f)
+	d.markAndCountFields(e, f)
 	d.emit(e, f, rate)
 }

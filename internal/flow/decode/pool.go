@@ -16,7 +16,7 @@ const (
 	poolSize = 768  // approximate octets for each pool
 	// maxSampleGap is the largest gap in the samples' sequence numbers that is not treated as a
 	// reset.
-	maxSkipped = 1 << 16
+	maxSampleGap = 1 << 16
 	// A pool agrees with the stated rate if, over a block of agreeSamples samples, it implies less
 	// than agreeTolerance times as many. The tolerance is slightly more than the standard error.
 	agreeSamples, agreeTolerance = 64, 1.2
@@ -30,11 +30,11 @@ type poolKey struct{ subAgent, sourceType, source uint32 }
 
 // samplePool tracks the sample_pool counter of one sFlow data source. It holds the counters of the
 // source's last sample and the evidence of missing samples.
-type pool struct {
+type samplePool struct {
 	key                            poolKey
 	sequence, rate, packets, drops uint32
 	loss                           Corrector
-	arrivals                       arrivals
+	verifier                       gapVerifier
 
 	// expected and seen count the samples of the current block, as implied by the pool and as
 	// received.
@@ -46,7 +46,7 @@ type pool struct {
 // add records a sample that, according to the pool, represents the given number of samples, and
 // before which the agent reported the given number of drops. It returns the sample's weight, and
 // whether other evidence confirms that weight.
-func (p *pool) add(now time.Time, samples, drops float64) (weight float64, confirmed bool) {
+func (p *samplePool) add(now time.Time, samples, drops float64) (weight float64, confirmed bool) {
 	p.expected += samples
 	p.seen++
 	if p.seen == agreeSamples {
@@ -63,9 +63,9 @@ func (p *pool) add(now time.Time, samples, drops float64) (weight float64, confi
 	if !losing { // Random variation of the pool must not count as a gap.
 		samples = 1
 	}
-	p.arrivals.add(now, samples, 1, losing)
+	p.verifier.addDatagram(now, samples, 1, losing)
 	explained := dropTolerance*p.meanDrops >= p.loss.factor-1
-	return weight, explained || (p.agreed && p.arrivals.fallen)
+	return weight, explained || (p.agreed && p.verifier.fallen)
 }
 
 // poolFactor returns the factor by which a sample's true sampling rate exceeds its stated rate. It
@@ -81,10 +81,10 @@ func (d *Decoder) poolFactor(e *exporter, subAgent uint32, h *sampleHeader) floa
 		p = e.pools[key]
 	}
 	if p == nil {
-		if len(e.pools) >= maxPools || !d.memory.takeSpare(poolSize) {
+		if len(e.pools) >= maxPools || !d.memory.reserveOptional(poolSize) {
 			return 1
 		}
-		p = &pool{key: key, arrivals: arrivals{strict: true}}
+		p = &samplePool{key: key, verifier: gapVerifier{strict: true}}
 		e.pools[key] = p
 	}
 	samples := int32(h.sequence - p.sequence)
@@ -97,7 +97,7 @@ func (d *Decoder) poolFactor(e *exporter, subAgent uint32, h *sampleHeader) floa
 	p.sequence = h.sequence
 	p.packets = h.pool
 	p.drops = h.drops
-	countersReset := samples <= 0 || samples > maxSkipped || packets < 0
+	countersReset := samples <= 0 || samples > maxSampleGap || packets < 0
 	if p.rate != h.rate || countersReset {
 		p.rate = h.rate
 		p.loss = Corrector{noisy: true}
@@ -110,7 +110,7 @@ func (d *Decoder) poolFactor(e *exporter, subAgent uint32, h *sampleHeader) floa
 	weight, confirmed := p.add(d.now, float64(packets)/float64(h.rate)/float64(samples), float64(max(drops, 0)))
 	switch {
 	case weight == 1:
-	case e.configured > 0:
+	case e.configuredRate > 0:
 		d.lossy = d.lossy || confirmed
 	case confirmed:
 		return weight
@@ -123,9 +123,9 @@ func (d *Decoder) poolFactor(e *exporter, subAgent uint32, h *sampleHeader) floa
 // ignorePool handles an unconfirmed excess of a sample pool, which is not corrected. It marks the
 // flows as lossy unless the baseline traffic is unchanged, because samples may really be missing.
 // It also logs a warning once the pool is considered wrong.
-func (d *Decoder) ignorePool(e *exporter, p *pool) {
-	d.lossy = d.lossy || !p.arrivals.unchanged
-	if undecided := p.agreed && p.arrivals.harmlessFor < refutedAfter; undecided {
+func (d *Decoder) ignorePool(e *exporter, p *samplePool) {
+	d.lossy = d.lossy || !p.verifier.unchanged
+	if undecided := p.agreed && p.verifier.harmlessFor < refutedAfter; undecided {
 		return
 	}
 	if d.now.Sub(e.poolIgnored) > time.Hour {

@@ -13,10 +13,10 @@ const icmp, tcp, udp, icmpv6 = 1, 6, 17, 58
 
 // record holds the values of one NetFlow v9 or IPFIX record. Its slices point into the datagram.
 type record struct {
-	present             slots
-	values              [numbers]uint64
+	present             slotSet
+	values              [numNumericSlots]uint64
 	source, destination netip.Addr
-	times               times
+	times               flowTimes
 	frame, ipHeader     []byte
 	name, description   []byte
 }
@@ -33,15 +33,15 @@ func (r *record) read(t *template, b []byte) (rest []byte, whole bool) {
 		f := &t.fields[i]
 		length := int(f.length)
 		// Most fields are numbers. One 8-byte load and a shift handle all their lengths.
-		if f.slot < numbers && length <= 8 && at+8 <= len(b) {
+		if f.slot < numNumericSlots && length <= 8 && at+8 <= len(b) {
 			if r.values[f.slot] == 0 {
 				r.values[f.slot] = binary.BigEndian.Uint64(b[at:at+8]) >> ((64 - 8*length) & 63)
 			}
 			at += length
 			continue
 		}
-		if f.length == variable {
-			length, b = variableLength(b[at:])
+		if f.length == variableFieldLength {
+			length, b = readVariableLength(b[at:])
 			at = 0
 		}
 		if at+length > len(b) {
@@ -50,7 +50,7 @@ func (r *record) read(t *template, b []byte) (rest []byte, whole bool) {
 		value := b[at : at+length]
 		at += length
 		switch f.slot {
-		case ignored:
+		case slotIgnored:
 		case slotSource:
 			setAddress(&r.source, value)
 		case slotDestination:
@@ -67,7 +67,7 @@ func (r *record) read(t *template, b []byte) (rest []byte, whole bool) {
 			r.description = value
 		default:
 			if r.values[f.slot] == 0 {
-				r.values[f.slot] = number(value)
+				r.values[f.slot] = readUint(value)
 			}
 		}
 	}
@@ -76,7 +76,7 @@ func (r *record) read(t *template, b []byte) (rest []byte, whole bool) {
 
 // readVariableLength parses the length prefix of a variable-length field (RFC 7011 section 7). If
 // the prefix is truncated, it returns a length that exceeds rest.
-func variableLength(b []byte) (length int, rest []byte) {
+func readVariableLength(b []byte) (length int, rest []byte) {
 	switch {
 	case len(b) >= 1 && b[0] < 255:
 		return int(b[0]), b[1:]
@@ -88,15 +88,15 @@ func variableLength(b []byte) (length int, rest []byte) {
 }
 
 // countRecords returns the number of complete records in the data set b.
-func (t *template) count(b []byte) (n int) {
-	if t.fixed {
-		return len(b) / t.least
+func (t *template) countRecords(b []byte) (n int) {
+	if t.fixedLength {
+		return len(b) / t.minRecordSize
 	}
-	for ; len(b) >= t.least; n++ {
+	for ; len(b) >= t.minRecordSize; n++ {
 		for _, f := range t.fields {
 			length := int(f.length)
-			if f.length == variable {
-				length, b = variableLength(b)
+			if f.length == variableFieldLength {
+				length, b = readVariableLength(b)
 			}
 			if length > len(b) {
 				return n
@@ -109,7 +109,7 @@ func (t *template) count(b []byte) (n int) {
 
 // readUint parses a big-endian unsigned integer of up to 8 octets (RFC 7011 section 6.2). It
 // returns 0 for longer input.
-func number(b []byte) uint64 {
+func readUint(b []byte) uint64 {
 	switch {
 	case len(b) == 4:
 		return uint64(be32(b))
@@ -133,16 +133,16 @@ func setAddress(to *netip.Addr, b []byte) {
 }
 
 // counterKind identifies the information elements that hold a record's packet and byte counts.
-type counters uint8
+type counterKind uint8
 
 const (
-	deltaCounters      counters = iota
-	connectionCounters          // initiator and responder (Cisco ASA)
-	totalCounters               // totals since the flow began
-	postCounters                // counts after the exporter's processing
+	deltaCounters      counterKind = iota
+	connectionCounters             // initiator and responder (Cisco ASA)
+	totalCounters                  // totals since the flow began
+	postCounters                   // counts after the exporter's processing
 )
 
-func (r *record) counters() counters {
+func (r *record) counterKind() counterKind {
 	p := r.present
 	switch {
 	case p.has(slotInitiatorBytes) && (p.has(slotInitiatorPackets) || !p.has(slotBytes)):
@@ -158,7 +158,7 @@ func (r *record) counters() counters {
 
 // fillForward sets f to the forward direction of the record. It reports whether the flow was parsed
 // from a packet header in the record.
-func (r *record) forward(f *Flow) (exact bool) {
+func (r *record) fillForward(f *Flow) (exact bool) {
 	v := &r.values
 	const forwarded, dropped = 1, 2 // RFC 7270 section 4.12
 	status := v[slotForwarding] >> 6 & 3
@@ -180,9 +180,9 @@ func (r *record) forward(f *Flow) (exact bool) {
 	if f.Destination.Is4() { // Some exporters write IPv4 addresses into IPv6 fields.
 		f.Source = r.source.Unmap()
 	}
-	r.transport(f)
-	r.fragment(f)
-	switch r.counters() {
+	r.fillTransport(f)
+	r.fillFragment(f)
+	switch r.counterKind() {
 	case deltaCounters:
 		// The link-layer overhead is subtracted later.
 		f.setCounts(v[slotPackets], cmp.Or(v[slotBytes], v[slotFrameBytes]))
@@ -204,7 +204,7 @@ func (f *Flow) setCounts(packets, bytes uint64) {
 
 // fillTransport sets the protocol, ports and TCP flags of f, and marks those that the template
 // lacks as unknown.
-func (r *record) transport(f *Flow) {
+func (r *record) fillTransport(f *Flow) {
 	v := &r.values
 	p := r.present
 	f.Protocol = uint8(v[slotProtocol])
@@ -233,7 +233,7 @@ func (r *record) transport(f *Flow) {
 
 // fillFragment sets the fragment bits of f. If the template has fragment flags but no offset, a TCP
 // or UDP record without ports is treated as a non-initial fragment.
-func (r *record) fragment(f *Flow) {
+func (r *record) fillFragment(f *Flow) {
 	const dontFragment, moreFragments = 0x40, 0x20 // RFC 5102 section 5.4.25
 	hasFlags := r.present.has(slotFragmentFlags)
 	flags := r.values[slotFragmentFlags]
@@ -253,10 +253,10 @@ func (r *record) fragment(f *Flow) {
 // fillReverse sets back to the reverse direction of a biflow (RFC 5103) whose forward direction is
 // f, and reports whether that direction has traffic. It does not copy the TCP flags, ICMP type,
 // fragment bits or forwarding status, which apply only to the forward direction.
-func (r *record) backward(f, back *Flow) bool {
+func (r *record) fillReverse(f, back *Flow) bool {
 	v := &r.values
 	var packets, bytes uint64
-	switch r.counters() {
+	switch r.counterKind() {
 	case connectionCounters:
 		packets = v[slotResponderPackets]
 		bytes = v[slotResponderBytes]

@@ -20,16 +20,16 @@ const (
 type samplingRate struct {
 	oneIn uint64 // 0 if the exporter states no rate
 	// wholeFlows is true if the exporter samples whole flows (RFC 7014) instead of packets.
-	flows bool
+	wholeFlows bool
 	// poolFactor is the factor by which an sFlow agent's sample pool shows the true rate to exceed
 	// oneIn. Values up to 1 mean no correction.
-	pool float64
+	poolFactor float64
 }
 
 // statedRate returns the sampling rate that a record states (RFC 5477 section 8.2). A formula
 // applies only if all its fields are present, as in pmacct (src/nfacctd.c), because IOS XR sends an
 // interval of 1 without a space in addition to its size and population.
-func (r *record) rate() samplingRate {
+func (r *record) statedRate() samplingRate {
 	const anyRate = 1<<slotRate | 1<<slotInterval | 1<<slotSize | 1<<slotProbability | 1<<slotFlowInterval
 	if r.present&anyRate == 0 {
 		return samplingRate{}
@@ -40,10 +40,10 @@ func (r *record) rate() samplingRate {
 	}
 	var systematic, probable uint64
 	if r.present.has(slotSpace) {
-		systematic = quotient(v[slotInterval]+v[slotSpace], v[slotInterval])
+		systematic = roundedRate(v[slotInterval]+v[slotSpace], v[slotInterval])
 	}
-	random := quotient(v[slotPopulation], v[slotSize])
-	if p := probability(v[slotProbability]); p > 1e-9 && p <= 1 {
+	random := roundedRate(v[slotPopulation], v[slotSize])
+	if p := decodeProbability(v[slotProbability]); p > 1e-9 && p <= 1 {
 		probable = uint64(math.Round(1 / p))
 	}
 	const randomAlgorithm = 3 // n out of N
@@ -51,8 +51,8 @@ func (r *record) rate() samplingRate {
 		systematic = 0
 	}
 	// ipt_NETFLOW sends its rate as the spacing (ipt_NETFLOW.c, samplingFlowSpacing).
-	ofFlows := quotient(v[slotFlowSpacing], v[slotFlowInterval])
-	rate := samplingRate{flows: r.present.has(slotFlowAlgorithm) || ofFlows > 0}
+	ofFlows := roundedRate(v[slotFlowSpacing], v[slotFlowInterval])
+	rate := samplingRate{wholeFlows: r.present.has(slotFlowAlgorithm) || ofFlows > 0}
 	// Some releases of IOS XR send only the interval (pmacct's test 500, where it is 1). It is then
 	// assumed to be the rate.
 	var alone uint64
@@ -71,7 +71,7 @@ func (r *record) rate() samplingRate {
 
 // roundedRate returns all/taken, rounded to the nearest integer, or 0 if the values do not form a
 // valid sampling rate.
-func quotient(all, taken uint64) uint64 {
+func roundedRate(all, taken uint64) uint64 {
 	if taken == 0 || all < taken || all > math.MaxUint32 {
 		return 0
 	}
@@ -80,7 +80,7 @@ func quotient(all, taken uint64) uint64 {
 
 // decodeProbability interprets bits as a float64, or as a float32 if the exporter used the
 // reduced-size encoding (RFC 7011 section 6.2).
-func probability(bits uint64) float64 {
+func decodeProbability(bits uint64) float64 {
 	if bits <= math.MaxUint32 {
 		return float64(math.Float32frombits(uint32(bits)))
 	}
@@ -92,16 +92,16 @@ func probability(bits uint64) float64 {
 // which NetFlow v9 has no field to indicate. Routers differ by sending a wider interval field, or a
 // sampler name as well.
 func (t *template) isIptNetflowSampler() bool {
-	return slices.Equal(t.fields, []field{{1, 4, ignored}, {48, 1, slotSampler}, {49, 1, ignored}, {50, 2, slotRate}})
+	return slices.Equal(t.fields, []field{{1, 4, slotIgnored}, {48, 1, slotSampler}, {49, 1, slotIgnored}, {50, 2, slotRate}})
 }
 
 // rateScope identifies the flows to which a sampling rate applies (RFC 3954 section 6.1, RFC 7011
 // section 3.4.2.1). It also serves to describe a flow whose rate is looked up. A zero field means
 // any value.
-type scope struct {
+type rateScope struct {
 	session
 	sampler  uint64
-	link     uint32
+	ifIndex  uint32
 	lineCard uint32
 	template uint16
 	egress   bool
@@ -109,24 +109,24 @@ type scope struct {
 
 // announcedRate is a sampling rate from options data, with the source port and the data set in
 // which it arrived.
-type sampler struct {
+type announcedRate struct {
 	samplingRate
 	port uint16
 	set  uint64 // value of Decoder.setsRead at arrival
 
 	// stated is the last announced rate, and replaced is the different rate announced before it.
 	stated, replaced uint64
-	flips            flips
+	changes          changeCounter
 }
 
 // optionsScope returns the scope to which an options record of session s applies.
-func (r *record) scope(s session) scope {
+func (r *record) optionsScope(s session) rateScope {
 	v := &r.values
 	input := cmp.Or(v[slotInput], v[slotPhysicalInput])
 	output := cmp.Or(v[slotOutput], v[slotPhysicalOutput])
 	s.domain = cmp.Or(uint32(v[slotDomain]), s.domain)
-	return scope{
-		session: s, sampler: v[slotSampler], link: uint32(cmp.Or(input, output)), lineCard: uint32(v[slotLineCard]),
+	return rateScope{
+		session: s, sampler: v[slotSampler], ifIndex: uint32(cmp.Or(input, output)), lineCard: uint32(v[slotLineCard]),
 		template: uint16(v[slotTemplate]), egress: v[slotDirection] == 1 || (input == 0 && output != 0),
 	}
 }
@@ -134,12 +134,12 @@ func (r *record) scope(s session) scope {
 // learnRate stores the sampling rate that an options record announces, if any. If the rate replaces
 // one from another source port, the old rate stays valid for that port.
 func (d *Decoder) learnRate(e *exporter, set *dataSet, r *record) {
-	rate := r.rate()
+	rate := r.statedRate()
 	if rate.oneIn == 0 {
 		return
 	}
-	rate.flows = rate.flows || set.template.isIptNetflowSampler()
-	own := r.scope(set.key.session)
+	rate.wholeFlows = rate.wholeFlows || set.template.isIptNetflowSampler()
+	own := r.optionsScope(set.key.session)
 	shared := own
 	shared.port = 0
 	before, known := e.samplers[shared]
@@ -151,25 +151,25 @@ func (d *Decoder) learnRate(e *exporter, set *dataSet, r *record) {
 	if earlier, kept := e.samplers[own]; kept && own != shared {
 		delete(e.samplers, own)
 		d.memory.release(samplerSize)
-		clear(e.rates)
-		d.logChange(e, own, earlier.oneIn, rate.oneIn)
+		clear(e.rateCache)
+		d.logRateChange(e, own, earlier.oneIn, rate.oneIn)
 	} else if known {
-		d.logChange(e, own, before.oneIn, rate.oneIn)
+		d.logRateChange(e, own, before.oneIn, rate.oneIn)
 	}
-	if !known && !d.roomForSampler(e) {
+	if !known && !d.reserveSampler(e) {
 		return
 	}
-	after := d.announce(e, before, rate)
+	after := d.applyAnnouncedRate(e, before, rate)
 	after.port = own.port
 	after.set = d.setsRead
 	e.samplers[shared] = after
-	e.ratePerLink = e.ratePerLink || own.link != 0
+	e.ratePerInterface = e.ratePerInterface || own.ifIndex != 0
 	if before.samplingRate == after.samplingRate {
 		return
 	}
-	clear(e.rates)
+	clear(e.rateCache)
 	fromOtherPort := known && before.port != own.port && before.port != 0
-	if fromOtherPort && d.roomForSampler(e) {
+	if fromOtherPort && d.reserveSampler(e) {
 		shared.port = before.port
 		e.samplers[shared] = before
 	}
@@ -177,8 +177,8 @@ func (d *Decoder) learnRate(e *exporter, set *dataSet, r *record) {
 
 // reserveSampler reserves memory for one more announced rate of e, and reports whether that
 // succeeded. It logs the first failure.
-func (d *Decoder) roomForSampler(e *exporter) bool {
-	if len(e.samplers) < maxSamplers && d.memory.take(samplerSize) {
+func (d *Decoder) reserveSampler(e *exporter) bool {
+	if len(e.samplers) < maxSamplers && d.memory.reserve(samplerSize) {
 		return true
 	}
 	if !e.samplersWarned {
@@ -188,7 +188,7 @@ func (d *Decoder) roomForSampler(e *exporter) bool {
 	return false
 }
 
-func (d *Decoder) logChange(e *exporter, s scope, before, rate uint64) {
+func (d *Decoder) logRateChange(e *exporter, s rateScope, before, rate uint64) {
 	if before == rate || before == 0 || rate == 0 {
 		return
 	}
@@ -196,34 +196,34 @@ func (d *Decoder) logChange(e *exporter, s scope, before, rate uint64) {
 	if d.now.Sub(e.changeLogged) >= statusPeriod {
 		e.changeLogged = d.now
 		d.log.Info("the exporter samples at another rate",
-			"exporter", e.address, "domain", s.domain, "sampler", s.sampler, "interface", s.link, "before", before, "rate", rate)
+			"exporter", e.address, "domain", s.domain, "sampler", s.sampler, "interface", s.ifIndex, "before", before, "rate", rate)
 	}
 }
 
 // lookUpRate returns the announced sampling rate that applies to a flow whose record states no rate
 // itself.
-func (e *exporter) rate(key templateKey, r *record, f *Flow) samplingRate {
+func (e *exporter) lookUpRate(key templateKey, r *record, f *Flow) samplingRate {
 	if len(e.samplers) == 0 {
 		return samplingRate{}
 	}
 	v := &r.values
-	flow := scope{session: key.session, sampler: v[slotSampler], lineCard: uint32(v[slotLineCard]), template: key.id, egress: f.Egress}
+	flow := rateScope{session: key.session, sampler: v[slotSampler], lineCard: uint32(v[slotLineCard]), template: key.id, egress: f.Egress}
 	flow.domain = cmp.Or(uint32(v[slotDomain]), flow.domain)
 	switch {
-	case e.ratePerLink && f.Egress:
-		flow.link = f.Output
-	case e.ratePerLink:
-		flow.link = f.Input
+	case e.ratePerInterface && f.Egress:
+		flow.ifIndex = f.Output
+	case e.ratePerInterface:
+		flow.ifIndex = f.Input
 	}
-	rate, cached := e.rates[flow]
+	rate, cached := e.rateCache[flow]
 	if !cached {
 		rate = e.closestRate(flow)
 		// The cache size is kept proportional to the number of samplers, because only their memory
 		// is accounted for.
-		if len(e.rates) >= 16+4*len(e.samplers) {
-			clear(e.rates)
+		if len(e.rateCache) >= 16+4*len(e.samplers) {
+			clear(e.rateCache)
 		}
-		e.rates[flow] = rate
+		e.rateCache[flow] = rate
 	}
 	return rate
 }
@@ -231,10 +231,10 @@ func (e *exporter) rate(key templateKey, r *record, f *Flow) samplingRate {
 // closestRate returns the rate of the announced scopes that match a flow best. If equally good
 // scopes have different rates, it returns no rate, because a guess could yield wrong traffic
 // estimates.
-func (e *exporter) closestRate(flow scope) (rate samplingRate) {
+func (e *exporter) closestRate(flow rateScope) (rate samplingRate) {
 	best := 0
 	for s, sampler := range e.samplers {
-		switch fit := s.fit(flow); {
+		switch fit := s.matchScore(flow); {
 		case fit > best:
 			best = fit
 			rate = sampler.samplingRate
@@ -247,15 +247,15 @@ func (e *exporter) closestRate(flow scope) (rate samplingRate) {
 
 // matchScore returns how well s matches the scope of a flow, where higher is better. It returns 0
 // if s applies to another sampler or source port.
-func (s scope) fit(flow scope) int {
+func (s rateScope) matchScore(flow rateScope) int {
 	otherSampler := s.sampler != 0 && flow.sampler != 0 && s.sampler != flow.sampler
 	otherPort := s.port != 0 && s.port != flow.port
 	if otherSampler || otherPort {
 		return 0
 	}
-	sameLink := s.link == flow.link
+	sameLink := s.ifIndex == flow.ifIndex
 	sameTemplate := s.template == flow.template
-	coversLink := sameLink || s.link == 0
+	coversLink := sameLink || s.ifIndex == 0
 	coversTemplate := sameTemplate || s.template == 0
 	fit := 1
 	for _, holds := range [...]bool{ // most significant criterion first

@@ -38,18 +38,18 @@ type streamKey struct {
 }
 
 // sequenceStream tracks one series of sequence numbers to detect and compensate for loss.
-type stream struct {
-	next  uint32
-	known bool // true if next is valid
+type sequenceStream struct {
+	next      uint32
+	nextKnown bool // true if next is valid
 	// inOrder counts the datagrams that had exactly the expected sequence number, up to minInOrder.
-	inOrder  int
-	records  int // record count of the last datagram
-	jumped   time.Time
-	advanced time.Time // time at which next last changed
+	inOrder      int
+	records      int // record count of the last datagram
+	lastJump     time.Time
+	lastAdvanced time.Time // time at which next last changed
 	// lastBalanced is when the amount received in unordered datagrams last matched the amount sent.
-	balanced time.Time
-	loss     Corrector
-	arrivals arrivals
+	lastBalanced time.Time
+	loss         Corrector
+	verifier     gapVerifier
 }
 
 const (
@@ -63,7 +63,7 @@ const (
 	maxGap = 1 << 20
 	// distrustPeriod is how long gaps are ignored after an implausible jump of the sequence
 	// numbers, because several processes may share the stream.
-	distrust = time.Minute
+	distrustPeriod = time.Minute
 	// minInOrder is the number of datagrams that must have arrived in sequence before gaps are
 	// corrected. Until then the exporter's numbers may count something else, such as the datagrams
 	// sent to all its collectors.
@@ -73,23 +73,23 @@ const (
 	reorderGrace = 250 * time.Millisecond
 	// maxUnorderedDelay exceeds the age at which messages from Kafka become stale. Sequence numbers
 	// that lag for longer indicate a restart of the exporter.
-	longestDelay = 15 * time.Second
+	maxUnorderedDelay = 15 * time.Second
 )
 
 // trackSequence evaluates the sequence number of the current datagram, and sets d.delivery,
 // d.weight and d.lossy. The parameter n is the amount by which the datagram should advance the
 // sequence number, and records is its number of records.
-func (d *Decoder) follow(e *exporter, key streamKey, n, records int) {
+func (d *Decoder) trackSequence(e *exporter, key streamKey, n, records int) {
 	if d.in.Repeated {
 		return
 	}
 	d.delivery = Delivery{uint32(n), uint32(n)}
 	s := e.streams[key]
 	if s == nil {
-		if len(e.streams) >= maxStreams || !d.memory.takeSpare(streamSize) {
+		if len(e.streams) >= maxStreams || !d.memory.reserveOptional(streamSize) {
 			return
 		}
-		s = &stream{}
+		s = &sequenceStream{}
 		e.streams[key] = s
 	}
 	sequence := Sequence(d.in.Data)
@@ -101,13 +101,13 @@ func (d *Decoder) follow(e *exporter, key streamKey, n, records int) {
 	matchesRecordCount := step == records || step == s.records
 	countsRecords := key.version == 9 && step > n && matchesRecordCount
 	switch {
-	case d.in.Unordered && len(e.waiting) > 0:
+	case d.in.Unordered && len(e.pendingSets) > 0:
 		// Records that overtook their template were not counted.
-		s.jumped = d.now
-	case !s.known:
-	case step < -d.mostReordered(s) || step > maxGap || oneSeries:
-		s.jumped = d.now
-	case d.now.Sub(s.jumped) < distrust:
+		s.lastJump = d.now
+	case !s.nextKnown:
+	case step < -d.reorderLimit(s) || step > maxGap || oneSeries:
+		s.lastJump = d.now
+	case d.now.Sub(s.lastJump) < distrustPeriod:
 	case step <= 0: // A late datagram was already counted as sent, in its gap.
 		d.delivery.Sent = 0
 		next = s.next
@@ -118,10 +118,10 @@ func (d *Decoder) follow(e *exporter, key streamKey, n, records int) {
 		}
 	}
 	if next != s.next {
-		s.advanced = d.now
+		s.lastAdvanced = d.now
 	}
 	s.next = next
-	s.known = true
+	s.nextKnown = true
 	s.records = records
 	e.lastStream = s
 	e.nextSequence = sequence + uint32(n)
@@ -131,7 +131,7 @@ func (d *Decoder) follow(e *exporter, key streamKey, n, records int) {
 	}
 	// Usable sequence numbers show which exporter's datagrams the socket dropped. Without them, the
 	// socket's weight remains, which assumes that all exporters lose the same share.
-	if s.inOrder < minInOrder || d.now.Sub(s.jumped) < distrust {
+	if s.inOrder < minInOrder || d.now.Sub(s.lastJump) < distrustPeriod {
 		return
 	}
 	sent := float64(d.delivery.Sent)
@@ -143,8 +143,8 @@ func (d *Decoder) follow(e *exporter, key streamKey, n, records int) {
 
 // reorderLimit returns how far a sequence number may lag without indicating a restart of the
 // exporter.
-func (d *Decoder) mostReordered(s *stream) int {
-	if d.in.Unordered && d.now.Sub(s.advanced) < longestDelay {
+func (d *Decoder) reorderLimit(s *sequenceStream) int {
+	if d.in.Unordered && d.now.Sub(s.lastAdvanced) < maxUnorderedDelay {
 		return maxGap
 	}
 	return maxReordered
@@ -153,31 +153,31 @@ func (d *Decoder) mostReordered(s *stream) int {
 // arrivesInFull records an unordered datagram, and reports whether its stream arrives completely
 // and on time. This requires usable sequence numbers, because akvorado's messages do not report the
 // datagrams that its inlet has dropped.
-func (d *Decoder) arrivesInFull(e *exporter, s *stream) bool {
-	s.arrivals.add(d.now, float64(d.delivery.Sent), float64(d.delivery.Received), false)
-	if s.arrivals.balanced() {
-		s.balanced = d.now
+func (d *Decoder) arrivesInFull(e *exporter, s *sequenceStream) bool {
+	s.verifier.addDatagram(d.now, float64(d.delivery.Sent), float64(d.delivery.Received), false)
+	if s.verifier.isBalanced() {
+		s.lastBalanced = d.now
 	}
-	usable := d.now.Sub(s.jumped) >= distrust && d.now.Sub(e.ambiguous) >= RefreshTime
-	return usable && !d.in.Late && d.now.Sub(s.balanced) < reorderGrace
+	usable := d.now.Sub(s.lastJump) >= distrustPeriod && d.now.Sub(e.lastAmbiguous) >= RefreshTime
+	return usable && !d.in.Late && d.now.Sub(s.lastBalanced) < reorderGrace
 }
 
 // correctLoss sets d.weight and d.lossy from the amount that a stream's sequence numbers show as
 // sent and the amount that arrived.
-func (d *Decoder) correctLoss(s *stream, sent, arrived float64) {
+func (d *Decoder) correctLoss(s *sequenceStream, sent, arrived float64) {
 	d.stream = s
-	s.arrivals.add(d.now, sent, arrived, s.loss.factor >= minCorrection)
+	s.verifier.addDatagram(d.now, sent, arrived, s.loss.factor >= minCorrection)
 	d.weight = s.loss.Add(d.now, sent, arrived, d.in.Dropping)
-	d.lossy = s.arrivals.lossy()
-	if s.arrivals.unchanged && !d.in.Dropping {
+	d.lossy = s.verifier.isLossy()
+	if s.verifier.unchanged && !d.in.Dropping {
 		d.weight = 1
 	}
 }
 
 // invalidateSequence marks the next sequence number of a stream as unknown. It is called for a
 // datagram whose records cannot be counted.
-func (e *exporter) skip(key streamKey) {
+func (e *exporter) invalidateSequence(key streamKey) {
 	if s := e.streams[key]; s != nil {
-		s.known = false
+		s.nextKnown = false
 	}
 }

@@ -14,14 +14,14 @@ const (
 	sampledHeader, sampledIPv4, sampledIPv6 = 1, 3, 4
 	extendedGateway                         = 1003
 	// discardedFormat is the format of an output interface field that holds a drop reason.
-	discarded = 1
+	discardedFormat = 1
 )
 
-var errSampleCut = fmt.Errorf("cannot read a sample of sFlow: %w", errShort)
+var errSampleTruncated = fmt.Errorf("cannot read a sample of sFlow: %w", errTruncated)
 
 // readSFlowAgent returns the agent address of an sFlow datagram and the bytes after it. These start
 // with the sub-agent ID, the sequence number, the uptime and the number of samples.
-func sflowAgent(b []byte) (netip.Addr, []byte, error) {
+func readSFlowAgent(b []byte) (netip.Addr, []byte, error) {
 	length := 0
 	switch be32(b[4:]) {
 	case 1:
@@ -30,7 +30,7 @@ func sflowAgent(b []byte) (netip.Addr, []byte, error) {
 		length = 16
 	}
 	if length == 0 || len(b) < 8+length+16 {
-		return netip.Addr{}, nil, fmt.Errorf("cannot read sFlow: %w", errShort)
+		return netip.Addr{}, nil, fmt.Errorf("cannot read sFlow: %w", errTruncated)
 	}
 	agent, _ := netip.AddrFromSlice(b[8 : 8+length])
 	return agent.Unmap(), b[8+length:], nil
@@ -38,7 +38,7 @@ func sflowAgent(b []byte) (netip.Addr, []byte, error) {
 
 // splitOpaque splits the first sFlow sample or record off b, using the format and length at its
 // start. It returns false if b is truncated.
-func opaque(b []byte) (format uint32, body, rest []byte, whole bool) {
+func splitOpaque(b []byte) (format uint32, body, rest []byte, whole bool) {
 	if len(b) < 8 || uint64(be32(b[4:])) > uint64(len(b)-8) {
 		return 0, nil, nil, false
 	}
@@ -48,24 +48,24 @@ func opaque(b []byte) (format uint32, body, rest []byte, whole bool) {
 
 // decodeSFlow decodes the samples of an sFlow datagram individually, so that an unreadable sample
 // does not affect the others.
-func (d *Decoder) sflow(e *exporter, b []byte) (err error) {
+func (d *Decoder) decodeSFlow(e *exporter, b []byte) (err error) {
 	subAgent := be32(b)
 	uptime := be32(b[8:])
 	samples := be32(b[12:])
-	d.follow(e, streamKey{id: subAgent}, 1, 1)
+	d.trackSequence(e, streamKey{id: subAgent}, 1, 1)
 	b = b[16:]
 	for range samples {
-		format, body, rest, whole := opaque(b)
+		format, body, rest, whole := splitOpaque(b)
 		if !whole {
-			return fmt.Errorf("cannot read all of sFlow: %w", errShort)
+			return fmt.Errorf("cannot read all of sFlow: %w", errTruncated)
 		}
 		b = rest
 		switch format {
 		case flowSample, expandedFlowSample:
-			err = cmp.Or(err, d.sample(e, subAgent, format, body))
+			err = cmp.Or(err, d.readFlowSample(e, subAgent, format, body))
 		case counterSample, expandedCounterSample:
 			if d.cfg.Counters != nil {
-				err = cmp.Or(err, d.counterSample(Counters{Agent: e.address, SubAgent: subAgent, Uptime: uptime}, format, body))
+				err = cmp.Or(err, d.readCounterSample(Counters{Agent: e.address, SubAgent: subAgent, Uptime: uptime}, format, body))
 			}
 		}
 	}
@@ -92,23 +92,23 @@ func (h *sampleHeader) read(format uint32, b []byte) []byte {
 		h.sourceType = uint32(b[4])
 		h.source = be32(b[4:]) & 0xffffff
 		h.readCounts(b[8:])
-		h.input = interfaceOf(be32(b[20:])>>30, be32(b[20:])&index)
+		h.input = ifIndexOf(be32(b[20:])>>30, be32(b[20:])&index)
 		outputFormat = be32(b[24:]) >> 30
-		h.output = interfaceOf(outputFormat, be32(b[24:])&index)
+		h.output = ifIndexOf(outputFormat, be32(b[24:])&index)
 		b = b[28:]
 	case format == expandedFlowSample && len(b) >= 44:
 		h.sequence = be32(b)
 		h.sourceType = be32(b[4:])
 		h.source = be32(b[8:])
 		h.readCounts(b[12:])
-		h.input = interfaceOf(be32(b[24:]), be32(b[28:]))
+		h.input = ifIndexOf(be32(b[24:]), be32(b[28:]))
 		outputFormat = be32(b[32:])
-		h.output = interfaceOf(outputFormat, be32(b[36:]))
+		h.output = ifIndexOf(outputFormat, be32(b[36:]))
 		b = b[40:]
 	default:
 		return nil
 	}
-	h.dropped = outputFormat == discarded
+	h.dropped = outputFormat == discardedFormat
 	h.records = be32(b)
 	return b[4:]
 }
@@ -121,7 +121,7 @@ func (h *sampleHeader) readCounts(b []byte) {
 
 // ifIndexOf returns the ifIndex in an sFlow interface field, or 0 if it has none. Formats other
 // than 0 hold a drop reason or the number of output interfaces instead.
-func interfaceOf(format, value uint32) uint32 {
+func ifIndexOf(format, value uint32) uint32 {
 	if format != 0 || value == 0x3fffffff { // 0x3fffffff denotes the exporter itself.
 		return 0
 	}
@@ -130,24 +130,24 @@ func interfaceOf(format, value uint32) uint32 {
 
 // readFlowSample decodes an sFlow flow sample and emits its flow. It prefers the raw packet header,
 // and falls back to the agent's summary of the packet.
-func (d *Decoder) sample(e *exporter, subAgent, format uint32, b []byte) (err error) {
+func (d *Decoder) readFlowSample(e *exporter, subAgent, format uint32, b []byte) (err error) {
 	var h sampleHeader
 	b = h.read(format, b)
 	if b == nil || uint64(h.records) > uint64(len(b))/8 {
-		return errSampleCut
+		return errSampleTruncated
 	}
 	f := &d.current
 	*f = Flow{Input: h.input, Output: h.output, Dropped: h.dropped, Packets: 1}
 	// The data source is the interface on which the packet was sampled.
 	f.Egress = h.sourceType == 0 && h.source == f.Output && f.Output != 0 && f.Output != f.Input
-	rate := samplingRate{oneIn: uint64(h.rate), pool: d.poolFactor(e, subAgent, &h)}
+	rate := samplingRate{oneIn: uint64(h.rate), poolFactor: d.poolFactor(e, subAgent, &h)}
 	var summary []byte // packet fields as parsed by the agent
 	exact := false
-	cause := noHeader
+	cause := causeNoHeader
 	for range h.records {
-		format, body, rest, whole := opaque(b)
+		format, body, rest, whole := splitOpaque(b)
 		if !whole {
-			err = errSampleCut
+			err = errSampleTruncated
 			break
 		}
 		b = rest
@@ -158,26 +158,26 @@ func (d *Decoder) sample(e *exporter, subAgent, format uint32, b []byte) (err er
 			length := be32(body[4:])
 			exact = readFrame(f, be32(body), header, length-min(length, be32(body[8:])))
 			if !exact {
-				cause = whyUnreadable(be32(body), header)
+				cause = unreadableCause(be32(body), header)
 			}
 		case format == extendedGateway:
 			f.SourceAS = gatewaySourceAS(body)
 		case summary != nil:
-		case format == sampledIPv4 && len(body) >= ipv4Summary:
-			summary = body[:ipv4Summary]
-		case format == sampledIPv6 && len(body) >= ipv6Summary:
-			summary = body[:ipv6Summary]
+		case format == sampledIPv4 && len(body) >= ipv4SummaryLength:
+			summary = body[:ipv4SummaryLength]
+		case format == sampledIPv6 && len(body) >= ipv6SummaryLength:
+			summary = body[:ipv6SummaryLength]
 		}
 	}
 	switch {
 	case summary == nil && !exact:
-		d.noteUnreadable(e, 1, cause)
+		d.recordUnreadable(e, 1, cause)
 		return err
 	case !exact:
 		readSummary(f, summary)
-		d.mark(e, f)
+		d.markAndCountFields(e, f)
 	case summary != nil && f.Unknown != 0:
-		d.complete(e, f, summary)
+		d.completeFromSummary(e, f, summary)
 	}
 	d.emit(e, f, rate)
 	return nil
@@ -199,7 +199,7 @@ func gatewaySourceAS(b []byte) uint32 {
 
 // These are the lengths in octets of the records sampled_ipv4 and sampled_ipv6, without their last
 // field.
-const ipv4Summary, ipv6Summary = 28, 52
+const ipv4SummaryLength, ipv6SummaryLength = 28, 52
 
 // readSummary fills f from a sampled_ipv4 or sampled_ipv6 record.
 func readSummary(f *Flow, b []byte) {
@@ -216,7 +216,7 @@ func readSummary(f *Flow, b []byte) {
 
 // completeFromSummary fills in the fields that a truncated packet header lacks from the agent's
 // summary of the same packet.
-func (d *Decoder) complete(e *exporter, f *Flow, summary []byte) {
+func (d *Decoder) completeFromSummary(e *exporter, f *Flow, summary []byte) {
 	s := Flow{Input: f.Input, Output: f.Output, Egress: f.Egress, Packets: 1, Unknown: missingfields.Length}
 	readSummary(&s, summary)
 	sameProtocol := s.Protocol == f.Protocol || f.Unknown.Has(missingfields.Protocol)
@@ -224,7 +224,7 @@ func (d *Decoder) complete(e *exporter, f *Flow, summary []byte) {
 	if !samePacket { // The summary describes a tunnel's payload.
 		return
 	}
-	d.markFields(e, &s)
+	d.markMissingFields(e, &s)
 	f.Protocol = s.Protocol
 	f.TCPFlags = s.TCPFlags
 	if f.Unknown.Has(missingfields.Ports) {

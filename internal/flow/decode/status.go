@@ -91,17 +91,17 @@ const statusPeriod = 30 * time.Second
 
 // exporterStats holds the statistics of an exporter's flows. While the exporter is silent, they
 // keep their last values.
-type activity struct {
+type exporterStats struct {
 	flows, untimed    uint64
 	last              time.Time
 	since             time.Time // start of the current period
-	current, previous tally
+	current, previous periodStats
 	cause             string    // cause of the last unreadable sample
 	warned            time.Time // time of the last such warning
 }
 
 // periodStats holds the statistics of an exporter's flows for one statusPeriod.
-type tally struct {
+type periodStats struct {
 	flows, tcp                 int
 	withoutRate, unreadable    int
 	minRate, maxRate, exported uint64
@@ -109,43 +109,43 @@ type tally struct {
 	longest                    time.Duration
 	// counted is the number of flows whose length comes from counters, and calibrated is the number
 	// of those with a known overhead.
-	counted, calibrated            int
-	overhead                       uint8
-	protocol, ports, flags, length int // flows that lack the respective field
+	counted, calibrated                                        int
+	overhead                                                   uint8
+	withoutProtocol, withoutPorts, withoutFlags, withoutLength int // flows that lack the respective field
 }
 
-func (a *activity) advance(now time.Time) {
+func (a *exporterStats) advance(now time.Time) {
 	if now.Sub(a.since).Abs() < statusPeriod {
 		return
 	}
 	a.since = now
-	if a.current.flows > 0 || a.current.unreadable >= leastUnreadable {
+	if a.current.flows > 0 || a.current.unreadable >= minUnreadable {
 		a.previous = a.current
-		a.current = tally{}
+		a.current = periodStats{}
 	}
 }
 
-func (a *activity) add(now time.Time, f *Flow, rate uint64, exported samplingRate) {
+func (a *exporterStats) add(now time.Time, f *Flow, rate uint64, exported samplingRate) {
 	a.flows++
 	a.last = now
 	t := &a.current
 	t.flows++
-	t.tcp += count(f.Protocol == tcp)
-	t.withoutRate += count(rate == 0)
+	t.tcp += boolToInt(f.Protocol == tcp)
+	t.withoutRate += boolToInt(rate == 0)
 	t.minRate = lowestRate(t.minRate, rate)
 	t.maxRate = max(t.maxRate, rate)
 	t.exported = max(t.exported, exported.oneIn)
-	t.pool = t.pool || exported.pool > 1
-	t.samplesFlows = t.samplesFlows || exported.flows
+	t.pool = t.pool || exported.poolFactor > 1
+	t.samplesFlows = t.samplesFlows || exported.wholeFlows
 	t.longest = max(t.longest, f.Duration)
-	t.protocol += count(f.Unknown.Has(missingfields.Protocol))
-	t.ports += count(f.Unknown.Has(missingfields.Ports))
-	t.flags += count(f.Protocol == tcp && f.Unknown.Has(missingfields.TCPFlags))
-	t.length += count(f.Unknown.Has(missingfields.Length))
+	t.withoutProtocol += boolToInt(f.Unknown.Has(missingfields.Protocol))
+	t.withoutPorts += boolToInt(f.Unknown.Has(missingfields.Ports))
+	t.withoutFlags += boolToInt(f.Protocol == tcp && f.Unknown.Has(missingfields.TCPFlags))
+	t.withoutLength += boolToInt(f.Unknown.Has(missingfields.Length))
 }
 
-func count(holds bool) int {
-	if holds {
+func boolToInt(condition bool) int {
+	if condition {
 		return 1
 	}
 	return 0
@@ -166,43 +166,43 @@ func (d *Decoder) Status(address netip.Addr) Status {
 	if e == nil {
 		return s
 	}
-	a := &e.activity.current
-	b := &e.activity.previous
+	a := &e.stats.current
+	b := &e.stats.previous
 	flows := a.flows + b.flows
 	s.Protocol = e.protocol
-	s.Flows = e.activity.flows
-	s.Untimed = e.activity.untimed
-	s.Ambiguous = d.now.Sub(e.ambiguous) < RefreshTime
-	s.Incomplete = d.now.Sub(e.incomplete) < longestDelay
-	s.Unreadable = e.activity.unreadable()
-	s.UnreadableCause = e.activity.cause
+	s.Flows = e.stats.flows
+	s.Untimed = e.stats.untimed
+	s.Ambiguous = d.now.Sub(e.lastAmbiguous) < RefreshTime
+	s.Incomplete = d.now.Sub(e.lastIncomplete) < maxUnorderedDelay
+	s.Unreadable = e.stats.unreadableFraction()
+	s.UnreadableCause = e.stats.cause
 	s.PoolIgnored = d.now.Sub(e.poolIgnored) < statusPeriod
-	s.LastFlow = e.activity.last
+	s.LastFlow = e.stats.last
 	s.TemplateMissed = e.templateMissed
 	s.MinRate = lowestRate(a.minRate, b.minRate)
 	s.MaxRate = max(a.maxRate, b.maxRate)
 	s.ExportedRate = max(a.exported, b.exported)
 	s.SamplesFlows = a.samplesFlows || b.samplesFlows
-	s.ActiveTimeout = e.active
-	s.InactiveTimeout = e.inactive
+	s.ActiveTimeout = e.activeTimeout
+	s.InactiveTimeout = e.inactiveTimeout
 	s.LongestFlow = max(a.longest, b.longest)
 	s.Overhead = max(a.overhead, b.overhead)
 	s.OverheadKnown = flows > 0 && 2*(a.calibrated+b.calibrated) >= a.counted+b.counted
 	switch {
-	case e.configured > 0 && s.ExportedRate > 0 && s.ExportedRate != e.configured:
+	case e.configuredRate > 0 && s.ExportedRate > 0 && s.ExportedRate != e.configuredRate:
 		s.RateOrigin = RateOverridden
 	case a.pool || b.pool:
 		s.RateOrigin = RateSamplePool
-	case e.configured > 0:
+	case e.configuredRate > 0:
 		s.RateOrigin = RateConfigured
 	case flows > 0 && 10*(a.withoutRate+b.withoutRate) <= flows:
 		s.RateOrigin = RateExported
 	}
 	for field, mostLackIt := range map[missingfields.Fields]bool{
-		missingfields.Protocol: 2*(a.protocol+b.protocol) > flows,
-		missingfields.Ports:    2*(a.ports+b.ports) > flows,
-		missingfields.TCPFlags: 2*(a.flags+b.flags) > a.tcp+b.tcp,
-		missingfields.Length:   2*(a.length+b.length) > flows,
+		missingfields.Protocol: 2*(a.withoutProtocol+b.withoutProtocol) > flows,
+		missingfields.Ports:    2*(a.withoutPorts+b.withoutPorts) > flows,
+		missingfields.TCPFlags: 2*(a.withoutFlags+b.withoutFlags) > a.tcp+b.tcp,
+		missingfields.Length:   2*(a.withoutLength+b.withoutLength) > flows,
 	} {
 		if mostLackIt {
 			s.Missing |= field

@@ -19,24 +19,24 @@ type Stored struct {
 // ReadStored normalizes a stored record in the same way as Read normalizes the records of a
 // datagram, and passes it to the decoder's callback. Records must be passed in chronological order.
 func (d *Decoder) ReadStored(at time.Time, record *Stored) {
-	d.begin(Input{At: at})
-	e, err := d.exporter(record.Exporter, storedProtocol)
+	d.beginDatagram(Input{At: at})
+	e, err := d.findOrAddExporter(record.Exporter, storedProtocol)
 	if err != nil {
 		d.Counts.TooMany++
 		return
 	}
 	e.protocol = storedProtocol
-	e.activity.advance(at)
+	e.stats.advance(at)
 	e.learners.advance(at)
 	f := &d.current
 	*f = record.Flow
-	var t times
+	var t flowTimes
 	if record.Last != 0 {
-		t = times{start: timestamp{sinceEpoch, record.First}, end: timestamp{sinceEpoch, record.Last}}
-		f.Duration, f.Age = t.resolve(exportTime{unix: e.skew.exportTime(at, record.Last)})
+		t = flowTimes{start: timestamp{sinceEpoch, record.First}, end: timestamp{sinceEpoch, record.Last}}
+		f.Duration, f.Age = t.durationAndAge(exportTime{unix: e.skew.exportTime(at, record.Last)})
 	}
-	d.bound(e, f, &t, 0)
-	d.mark(e, f)
+	d.normalizeDeltaRecord(e, f, &t, 0)
+	d.markAndCountFields(e, f)
 	d.emit(e, f, samplingRate{oneIn: record.Rate})
 }
 
@@ -44,11 +44,11 @@ func (d *Decoder) ReadStored(at time.Time, record *Stored) {
 // exporter appears to send totals as a Juniper SRX does. A store does not record whether counters
 // are totals or deltas. Totals always grow, whereas deltas grow only about half of the time.
 // Without evidence they are treated as totals, which yields the lower rate.
-func (t *timing) subtractTotals(f *Flow, last *longFlow) {
+func (t *timerProfile) subtractTotals(f *Flow, last *longFlow) {
 	const resetsAtMost = 20 // One in this many totals may have wrapped.
 	grown := f.Packets > last.packets && f.Bytes > last.bytes
 	t.continued++
-	t.notGrown += count(!grown)
+	t.notGrown += boolToInt(!grown)
 	if grown && resetsAtMost*t.notGrown < t.continued {
 		f.setCounts(f.Packets-last.packets, f.Bytes-last.bytes)
 	}
@@ -57,7 +57,7 @@ func (t *timing) subtractTotals(f *Flow, last *longFlow) {
 // clockSkew estimates the offset of an exporter's clock, because stores do not keep the export
 // time. It assumes that the freshest record of the last one to two minutes was exported as soon as
 // its flow ended.
-type skew struct {
+type clockSkew struct {
 	minute int64
 	// current and previous hold the shortest time from the end of a flow to its receipt, in
 	// milliseconds, for this minute and the one before.
@@ -66,13 +66,13 @@ type skew struct {
 
 // exportTime updates the estimate with a record, and returns the time of its export in Unix
 // milliseconds on the exporter's clock.
-func (s *skew) exportTime(received time.Time, end int64) int64 {
+func (s *clockSkew) exportTime(received time.Time, end int64) int64 {
 	switch minute := received.Unix() / 60; minute {
 	case s.minute:
 	case s.minute + 1:
-		*s = skew{minute: minute, current: math.MaxInt64, previous: s.current}
+		*s = clockSkew{minute: minute, current: math.MaxInt64, previous: s.current}
 	default:
-		*s = skew{minute: minute, current: math.MaxInt64, previous: math.MaxInt64}
+		*s = clockSkew{minute: minute, current: math.MaxInt64, previous: math.MaxInt64}
 	}
 	s.current = min(s.current, received.UnixMilli()-end)
 	return received.UnixMilli() - min(s.current, s.previous)

@@ -15,13 +15,13 @@ const (
 	// maxFields limits the fields of one template. Probes that inspect applications use about 100.
 	maxFields = 512
 	// maxPendingSize limits the octets of data sets that wait for their template.
-	maxWaiting = 256 << 10
-	maxWait    = 30 * time.Second
+	maxPendingSize  = 256 << 10
+	maxTemplateWait = 30 * time.Second
 )
 
 // variableFieldLength is the field length in a template that marks a variable-length field, whose
 // actual length precedes each value (RFC 7011 section 7).
-const variable = 0xffff
+const variableFieldLength = 0xffff
 
 // session identifies a series of messages that has its own templates and options (RFC 7011 section
 // 8).
@@ -52,40 +52,42 @@ type field struct {
 
 // template describes the layout of the records in a data set.
 type template struct {
-	fields  []field
-	present slots
-	least   int // octets
-	fixed   bool
-	options bool
+	fields        []field
+	present       slotSet
+	minRecordSize int // octets
+	fixedLength   bool
+	isOptions     bool
 
-	port  uint16
-	heard time.Time
-	flips flips
+	port     uint16
+	lastSeen time.Time
+	changes  changeCounter
 	// replaced is the previous layout with the same ID, which is kept only for unordered datagrams.
 	// Late datagrams still use it, and so may another router with the same address.
 	replaced *template
 	// activeTimeout and inactiveTimeout are the timeouts from the last options record with this
 	// template.
-	active, inactive time.Duration
+	activeTimeout, inactiveTimeout time.Duration
 }
 
 // memorySize returns the approximate memory of t in octets, or 0 if t is nil.
-func (t *template) size() int {
+func (t *template) memorySize() int {
 	if t == nil {
 		return 0
 	}
-	return 192 + 6*cap(t.fields) + t.replaced.size()
+	return 192 + 6*cap(t.fields) + t.replaced.memorySize()
 }
 
 // fits reports whether the length of a data set equals a whole number of records plus padding. It
 // is always true for a template with variable-length fields.
-func (t *template) fits(records []byte) bool { return !t.fixed || len(records)%t.least < 4 }
+func (t *template) fits(records []byte) bool {
+	return !t.fixedLength || len(records)%t.minRecordSize < 4
+}
 
-var errTemplateCut = errors.New("a template is cut off")
+var errTemplateTruncated = errors.New("a template is cut off")
 
 // readTemplateSet parses a template set or an options template set, and stores or withdraws its
 // templates (RFC 3954 sections 5.2 and 6.1, RFC 7011 section 3.4).
-func (d *Decoder) define(e *exporter, s session, options bool, b []byte) (err error) {
+func (d *Decoder) readTemplateSet(e *exporter, s session, options bool, b []byte) (err error) {
 	for len(b) >= 4 {
 		key := templateKey{s, binary.BigEndian.Uint16(b)}
 		count := int(binary.BigEndian.Uint16(b[2:]))
@@ -94,13 +96,13 @@ func (d *Decoder) define(e *exporter, s session, options bool, b []byte) (err er
 		switch {
 		case count == 0 && (!options || s.version == 10):
 			// Withdrawal (RFC 7011 section 8.1) or padding.
-			d.withdraw(e, key)
+			d.withdrawTemplate(e, key)
 			continue
 		case !options:
 		case len(b) < 2 && key.id == 0: // padding
 			return err
 		case len(b) < 2:
-			return errTemplateCut
+			return errTemplateTruncated
 		case s.version == 9: // NetFlow v9 specifies lengths in octets, not field counts.
 			scopes = count / 4
 			count = scopes + int(binary.BigEndian.Uint16(b))/4
@@ -109,22 +111,22 @@ func (d *Decoder) define(e *exporter, s session, options bool, b []byte) (err er
 			b = b[2:]
 		}
 		if count > maxFields {
-			d.withdraw(e, key)
+			d.withdrawTemplate(e, key)
 			return fmt.Errorf("template %d has %d fields, and the limit is %d", key.id, count, maxFields)
 		}
-		t := template{fields: d.fields[:0], fixed: true, options: options, port: s.port, heard: d.now}
+		t := template{fields: d.fields[:0], fixedLength: true, isOptions: options, port: s.port, lastSeen: d.now}
 		for i := range count {
 			var whole bool
 			if b, whole = t.readField(b, s.version, i < scopes); !whole {
-				return errTemplateCut
+				return errTemplateTruncated
 			}
 		}
 		switch {
 		case key.id < firstDataSet:
-		case t.least == 0:
-			d.withdraw(e, key)
+		case t.minRecordSize == 0:
+			d.withdrawTemplate(e, key)
 			err = fmt.Errorf("the records of template %d are empty", key.id)
-		case !d.keep(e, key, &t):
+		case !d.storeTemplate(e, key, &t):
 			err = fmt.Errorf("there is no memory for template %d: raise --memory, or list the routers with --from", key.id)
 		}
 	}
@@ -155,11 +157,11 @@ func (t *template) readField(b []byte, version uint16, scope bool) (rest []byte,
 	case 0:
 		// Omit empty fields, so that reading a record never takes more steps than it has octets.
 		return b, true
-	case variable:
-		t.least++
-		t.fixed = false
+	case variableFieldLength:
+		t.minRecordSize++
+		t.fixedLength = false
 	default:
-		t.least += int(f.length)
+		t.minRecordSize += int(f.length)
 	}
 	t.fields = append(t.fields, f)
 	t.present |= 1 << f.slot
@@ -168,38 +170,38 @@ func (t *template) readField(b []byte, version uint16, scope bool) (rest []byte,
 
 // storeTemplate stores a copy of t, and reports whether there was enough memory. If t replaces a
 // different template from another source port, the old template stays valid for that port.
-func (d *Decoder) keep(e *exporter, key templateKey, t *template) bool {
+func (d *Decoder) storeTemplate(e *exporter, key templateKey, t *template) bool {
 	shared := templateKey{key.anyPort(), key.id}
 	if key != shared {
-		d.drop(e, key)
+		d.deleteTemplate(e, key)
 	}
 	before := e.templates[shared]
 	switch {
 	case before == nil:
-	case before.options == t.options && slices.Equal(before.fields, t.fields):
-		before.heard = t.heard
+	case before.isOptions == t.isOptions && slices.Equal(before.fields, t.fields):
+		before.lastSeen = t.lastSeen
 		before.port = t.port
 		return true
 	case before.port != t.port && before.port != 0:
 		delete(e.templates, shared)
 		theirs := shared
 		theirs.port = before.port
-		d.drop(e, theirs)
+		d.deleteTemplate(e, theirs)
 		e.templates[theirs] = before
 	default:
-		t.flips = d.flip(e, before.flips)
-		d.drop(e, shared)
+		t.changes = d.recordChange(e, before.changes)
+		d.deleteTemplate(e, shared)
 		if d.in.Unordered {
 			before.replaced = nil
 			t.replaced = before
 		}
 	}
 	if len(e.templates) >= maxTemplates {
-		d.dropOldest(e)
+		d.evictOldTemplate(e)
 	}
 	kept := *t
 	kept.fields = slices.Clone(t.fields)
-	if !d.memory.take(kept.size()) {
+	if !d.memory.reserve(kept.memorySize()) {
 		return false
 	}
 	e.templates[shared] = &kept
@@ -208,44 +210,44 @@ func (d *Decoder) keep(e *exporter, key templateKey, t *template) bool {
 
 // withdrawTemplate deletes the template with the given key, including the entry for any port if
 // that came from the same source port.
-func (d *Decoder) withdraw(e *exporter, key templateKey) {
-	d.drop(e, key)
+func (d *Decoder) withdrawTemplate(e *exporter, key templateKey) {
+	d.deleteTemplate(e, key)
 	shared := templateKey{key.anyPort(), key.id}
 	if t := e.templates[shared]; t != nil && t.port == key.port {
-		d.drop(e, shared)
+		d.deleteTemplate(e, shared)
 	}
 }
 
-func (d *Decoder) drop(e *exporter, key templateKey) {
+func (d *Decoder) deleteTemplate(e *exporter, key templateKey) {
 	if t := e.templates[key]; t != nil {
-		d.memory.release(t.size())
+		d.memory.release(t.memorySize())
 		delete(e.templates, key)
 	}
 }
 
 // evictOldTemplate deletes the least recently received among a few randomly chosen templates.
 // Exporters resend the templates that they still use.
-func (d *Decoder) dropOldest(e *exporter) {
+func (d *Decoder) evictOldTemplate(e *exporter) {
 	const candidates = 16
 	var oldest templateKey
 	at := d.now.Add(time.Second)
 	tried := 0
 	for key, t := range e.templates {
-		if t.heard.Before(at) {
+		if t.lastSeen.Before(at) {
 			oldest = key
-			at = t.heard
+			at = t.lastSeen
 		}
 		tried++
 		if tried == candidates {
 			break
 		}
 	}
-	d.drop(e, oldest)
+	d.deleteTemplate(e, oldest)
 }
 
 // findTemplate returns the template for a data set, or nil if none is known. It prefers a template
 // from the same source port, and accepts one from another port if the set's length fits.
-func (e *exporter) template(key templateKey, records []byte) *template {
+func (e *exporter) findTemplate(key templateKey, records []byte) *template {
 	t := e.templates[templateKey{key.anyPort(), key.id}]
 	hasOldLayout := t != nil && t.replaced != nil
 	if hasOldLayout && !t.fits(records) && t.replaced.fits(records) {
@@ -264,64 +266,64 @@ func (e *exporter) template(key templateKey, records []byte) *template {
 }
 
 // pendingSet is a data set that arrived before its template.
-type waiting struct {
-	key     templateKey
-	records []byte
-	came    time.Time
-	sent    exportTime
+type pendingSet struct {
+	key      templateKey
+	records  []byte
+	received time.Time
+	sent     exportTime
 }
 
 // memorySize returns the approximate memory of w in octets.
-func (w *waiting) size() int { return 96 + len(w.records) }
+func (w *pendingSet) memorySize() int { return 96 + len(w.records) }
 
 // Unordered datagrams may overtake their template. For unorderedPendingPeriod after the oldest
 // pending set arrived, the buffer limit is therefore raised to maxUnorderedPendingSize octets.
 const (
-	maxOvertaking = 16 << 20
-	overtaking    = 2 * time.Second
+	maxUnorderedPendingSize = 16 << 20
+	unorderedPendingPeriod  = 2 * time.Second
 )
 
 // bufferSet keeps a copy of a data set until its template arrives. It drops the set if the buffer
 // or the memory budget is exhausted.
-func (d *Decoder) wait(e *exporter, key templateKey, records []byte) {
-	w := waiting{key, records, d.now, e.sent}
-	room := maxWaiting
-	if d.in.Unordered && len(e.waiting) > 0 && d.now.Sub(e.waiting[0].came) < overtaking {
-		room = maxOvertaking
+func (d *Decoder) bufferSet(e *exporter, key templateKey, records []byte) {
+	w := pendingSet{key, records, d.now, e.sent}
+	room := maxPendingSize
+	if d.in.Unordered && len(e.pendingSets) > 0 && d.now.Sub(e.pendingSets[0].received) < unorderedPendingPeriod {
+		room = maxUnorderedPendingSize
 	}
-	if e.waitingSize+w.size() > room || !d.memory.takeSpare(w.size()) {
-		d.giveUp(e)
+	if e.pendingSize+w.memorySize() > room || !d.memory.reserveOptional(w.memorySize()) {
+		d.recordDroppedSet(e)
 		return
 	}
 	w.records = bytes.Clone(records)
-	e.waiting = append(e.waiting, w)
-	e.waitingSize += w.size()
+	e.pendingSets = append(e.pendingSets, w)
+	e.pendingSize += w.memorySize()
 }
 
 // recordDroppedSet counts a data set that was dropped because its template is missing.
-func (d *Decoder) giveUp(e *exporter) {
+func (d *Decoder) recordDroppedSet(e *exporter) {
 	d.Counts.WithoutTemplate++
 	e.templateMissed = d.now
 }
 
 // popReadySets removes and returns the pending sets whose templates are now known. It drops the
 // sets that have waited longer than maxTemplateWait.
-func (d *Decoder) arrived(e *exporter) (sets []dataSet) {
-	e.waiting = slices.DeleteFunc(e.waiting, func(w waiting) bool {
-		switch t := e.template(w.key, w.records); {
-		case d.now.Sub(w.came) > maxWait:
-			d.giveUp(e)
+func (d *Decoder) popReadySets(e *exporter) (sets []dataSet) {
+	e.pendingSets = slices.DeleteFunc(e.pendingSets, func(w pendingSet) bool {
+		switch t := e.findTemplate(w.key, w.records); {
+		case d.now.Sub(w.received) > maxTemplateWait:
+			d.recordDroppedSet(e)
 		case t == nil:
 			return false
 		default:
-			sets = append(sets, dataSet{w.key, t, w.records, w.sent, max(d.now.Sub(w.came), 0)})
+			sets = append(sets, dataSet{w.key, t, w.records, w.sent, max(d.now.Sub(w.received), 0)})
 		}
-		e.waitingSize -= w.size()
-		d.memory.release(w.size())
+		e.pendingSize -= w.memorySize()
+		d.memory.release(w.memorySize())
 		return true
 	})
-	if len(e.waiting) == 0 {
-		e.waiting = nil
+	if len(e.pendingSets) == 0 {
+		e.pendingSets = nil
 	}
 	return sets
 }

@@ -35,7 +35,7 @@ type timestamp struct {
 }
 
 // flowTimes holds the time fields of a record (RFC 5102 section 5.9).
-type times struct {
+type flowTimes struct {
 	start, end timestamp
 	duration   int64 // milliseconds
 	// twoWay is true if the times cover both directions of a biflow.
@@ -44,32 +44,32 @@ type times struct {
 	reversed bool
 }
 
-func (t *times) read(field uint16, b []byte) {
+func (t *flowTimes) read(field uint16, b []byte) {
 	switch field {
 	case flowStartSysUpTime:
-		t.start = timestamp{sinceBoot, int64(number(b))}
+		t.start = timestamp{sinceBoot, int64(readUint(b))}
 	case flowEndSysUpTime:
-		t.end = timestamp{sinceBoot, int64(number(b))}
+		t.end = timestamp{sinceBoot, int64(readUint(b))}
 	case flowStartSeconds:
-		t.start = timestamp{sinceEpoch, int64(number(b)) * 1000}
+		t.start = timestamp{sinceEpoch, int64(readUint(b)) * 1000}
 	case flowEndSeconds:
-		t.end = timestamp{sinceEpoch, int64(number(b)) * 1000}
+		t.end = timestamp{sinceEpoch, int64(readUint(b)) * 1000}
 	case flowStartMilliseconds:
-		t.start = timestamp{sinceEpoch, int64(number(b))}
+		t.start = timestamp{sinceEpoch, int64(readUint(b))}
 	case flowEndMilliseconds:
-		t.end = timestamp{sinceEpoch, int64(number(b))}
+		t.end = timestamp{sinceEpoch, int64(readUint(b))}
 	case flowStartMicroseconds, flowStartNanoseconds:
-		t.start = fromNTP(number(b))
+		t.start = fromNTP(readUint(b))
 	case flowEndMicroseconds, flowEndNanoseconds:
-		t.end = fromNTP(number(b))
+		t.end = fromNTP(readUint(b))
 	case flowStartDeltaMicroseconds:
-		t.start = timestamp{sinceExport, -int64(number(b) / 1000)}
+		t.start = timestamp{sinceExport, -int64(readUint(b) / 1000)}
 	case flowEndDeltaMicroseconds:
-		t.end = timestamp{sinceExport, -int64(number(b) / 1000)}
+		t.end = timestamp{sinceExport, -int64(readUint(b) / 1000)}
 	case flowDurationMilliseconds:
-		t.duration = int64(number(b))
+		t.duration = int64(readUint(b))
 	case flowDurationMicroseconds:
-		t.duration = int64(number(b) / 1000)
+		t.duration = int64(readUint(b) / 1000)
 	}
 }
 
@@ -81,7 +81,7 @@ func fromNTP(n uint64) timestamp {
 
 // durationAndAge returns the duration of the flow and the time from its end to its export. Both are
 // differences on the exporter's own clock, so they are correct even if that clock is wrong.
-func (t *times) resolve(sent exportTime) (duration, age time.Duration) {
+func (t *flowTimes) durationAndAge(sent exportTime) (duration, age time.Duration) {
 	length, since := t.duration, int64(0)
 	if t.start.base == t.end.base && t.start.base != 0 && t.start != (timestamp{base: sinceEpoch}) {
 		length = t.end.ms - t.start.ms

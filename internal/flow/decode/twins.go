@@ -11,13 +11,13 @@ import "time"
 const (
 	// maxTwinLag is the largest difference between the timestamps of twins whose timers run in
 	// step.
-	twinLag = 3 * time.Second
+	maxTwinLag = 3 * time.Second
 	// minLagMultiple is the factor by which a record's duration must exceed the lag between two
 	// records, so that consecutive records are not mistaken for twins.
-	lagShare = 8
+	minLagMultiple = 8
 	// twinPacketsFactor and twinLengthFactor are the factors by which the packet counts and the
 	// mean packet lengths of twins may differ.
-	twinPackets, twinLength = 3, 1.5
+	twinPacketsFactor, twinLengthFactor = 3, 1.5
 
 	maxPaths = 4096 // paths for each exporter
 	pathSize = 96   // approximate octets for each path
@@ -36,36 +36,36 @@ type pathKey struct {
 func pathOf(f *Flow) pathKey { return pathKey{f.Input, f.Output, f.Destination.Is6(), f.Egress} }
 
 // twinPath holds the state of a path through a router on which twin records were seen.
-type path struct {
-	doubled  votes
-	lastTwin time.Time
+type twinPath struct {
+	sampledTwice voteCounter
+	lastTwin     time.Time
 	// skipped records, for each kind of traffic, whether the last small record was marked as a
 	// twin.
-	skipped [kinds]bool
+	skipped [numTrafficKinds]bool
 }
 
 // markTwin sets f.Twin and reports whether a large record is the twin of its flow's previous
 // record. It also updates the evidence that the record's path is sampled twice.
 func (d *Decoder) markTwin(e *exporter, f *Flow, last, next *longFlow) bool {
-	alike := last.packets > 0 && within(f.Packets, last.packets, twinPackets) &&
-		within(f.Bytes/f.Packets, last.bytes/last.packets, twinLength)
-	timed := f.Duration > 0 && !e.timing.wrong.hold()
-	f.Twin = alike && !last.twinned && last.coincides(next, timed)
+	alike := last.packets > 0 && withinFactor(f.Packets, last.packets, twinPacketsFactor) &&
+		withinFactor(f.Bytes/f.Packets, last.bytes/last.packets, twinLengthFactor)
+	timed := f.Duration > 0 && !e.timing.wrongDurations.isEstablished()
+	f.Twin = alike && !last.hasTwin && last.coincides(next, timed)
 	p := e.paths[pathOf(f)]
 	if !f.Twin {
-		if p != nil && !last.twinned && last.packets > FewPackets {
-			p.doubled.cast(false)
+		if p != nil && !last.hasTwin && last.packets > FewPackets {
+			p.sampledTwice.cast(false)
 		}
 		return false
 	}
-	last.twinned = true
+	last.hasTwin = true
 	f.Duration = min(f.Duration, maxDuration)
-	if p == nil && len(e.paths) < maxPaths && d.memory.takeSpare(pathSize) {
-		p = &path{}
+	if p == nil && len(e.paths) < maxPaths && d.memory.reserveOptional(pathSize) {
+		p = &twinPath{}
 		e.paths[pathOf(f)] = p
 	}
 	if p != nil {
-		p.doubled.cast(true)
+		p.sampledTwice.cast(true)
 		p.lastTwin = d.now
 	}
 	return true
@@ -75,7 +75,7 @@ func (d *Decoder) markTwin(e *exporter, f *Flow, last, next *longFlow) bool {
 // is true if their timestamps are usable.
 func (l *longFlow) coincides(next *longFlow, timed bool) bool {
 	inStep := func(a, b int64) bool {
-		return max(a-b, b-a) < min(twinLag, l.period/lagShare).Milliseconds()
+		return max(a-b, b-a) < min(maxTwinLag, l.period/minLagMultiple).Milliseconds()
 	}
 	if !timed {
 		evicted := l.gap > 0 && l.gap < l.period/2 // A full cache exports a flow repeatedly.
@@ -85,7 +85,7 @@ func (l *longFlow) coincides(next *longFlow, timed bool) bool {
 		return inStep(l.end, next.end) // A record that ends later continues the flow.
 	}
 	overlap := min(l.end, next.end) - max(l.start, next.start)
-	return overlap > startJitter && within(uint64(l.end-l.start), uint64(next.end-next.start), twinPackets)
+	return overlap > startJitter && withinFactor(uint64(l.end-l.start), uint64(next.end-next.start), twinPacketsFactor)
 }
 
 // skipsSmallRecord reports whether to treat a small record as a twin. It returns true for every
@@ -95,10 +95,10 @@ func (d *Decoder) skipsSmallRecord(e *exporter, f *Flow) bool {
 		return false
 	}
 	p := e.paths[pathOf(f)]
-	if p == nil || !p.doubled.hold() || d.now.Sub(p.lastTwin) > pathLifetime {
+	if p == nil || !p.sampledTwice.isEstablished() || d.now.Sub(p.lastTwin) > pathLifetime {
 		return false
 	}
-	skipped := &p.skipped[kindOf(f)]
+	skipped := &p.skipped[trafficKindOf(f)]
 	*skipped = !*skipped
 	return *skipped
 }

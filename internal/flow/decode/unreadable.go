@@ -5,25 +5,25 @@ import "time"
 const (
 	// Unreadable samples are reported only if they reach both minUnreadable and minUnreadableShare,
 	// because every link carries a few non-IP frames.
-	leastUnreadable, unreadableShare = 20, 0.1
+	minUnreadable, minUnreadableShare = 20, 0.1
 	// samplesPerDamagedDatagram is the number of samples that a damaged datagram is assumed to have
 	// lost.
-	damagedSamples = 5
+	samplesPerDamagedDatagram = 5
 )
 
 // These texts explain why samples yield no flow. They appear in Status.UnreadableCause and in the
 // log.
 const (
-	noHeader    = "they have no packet header; export raw headers"
-	otherHeader = "their headers are not of Ethernet, MPLS or IP"
-	shortHeader = "their headers end before the IP addresses; set the header size to 128 bytes"
-	otherFrame  = "their frames carry no plain IP, as with PPPoE, MACsec or pseudowires; sample other interfaces"
-	noAddresses = "their records have no source and destination address; add both to the template"
+	causeNoHeader    = "they have no packet header; export raw headers"
+	causeOtherHeader = "their headers are not of Ethernet, MPLS or IP"
+	causeShortHeader = "their headers end before the IP addresses; set the header size to 128 bytes"
+	causeOtherFrame  = "their frames carry no plain IP, as with PPPoE, MACsec or pseudowires; sample other interfaces"
+	causeNoAddresses = "their records have no source and destination address; add both to the template"
 )
 
 // unreadableCause returns the reason why a sampled header has no IP addresses. It returns "" for
 // link-layer control frames such as ARP, which are expected.
-func whyUnreadable(protocol uint32, header []byte) string {
+func unreadableCause(protocol uint32, header []byte) string {
 	const (
 		etherType = 12 // offset of the EtherType field
 		tag       = 4  // length of a VLAN tag
@@ -34,11 +34,11 @@ func whyUnreadable(protocol uint32, header []byte) string {
 	switch protocol {
 	case etherFrame:
 	case ipv4Frame, ipv6Frame:
-		return shortHeader
+		return causeShortHeader
 	case mplsFrame:
-		return otherFrame
+		return causeOtherFrame
 	default:
-		return otherHeader
+		return causeOtherHeader
 	}
 	for at := etherType; at+2 <= len(header); at += tag {
 		kind := be16(header[at:])
@@ -50,24 +50,24 @@ func whyUnreadable(protocol uint32, header []byte) string {
 		case 0x0806, 0x8809, 0x8902, 0x88cc, 0x88f7, 0x8870: // ARP, LACP, CFM, LLDP, PTP, jumbo LLC
 			return ""
 		case 0x0800, 0x86dd: // IP
-			return shortHeader
+			return causeShortHeader
 		default:
-			return otherFrame
+			return causeOtherFrame
 		}
 	}
-	return shortHeader
+	return causeShortHeader
 }
 
 // recordUnreadable counts samples that yielded no flow, and logs a warning at most once an hour if
 // there are many. It does nothing if cause is empty or the datagram is stale.
-func (d *Decoder) noteUnreadable(e *exporter, samples int, cause string) {
+func (d *Decoder) recordUnreadable(e *exporter, samples int, cause string) {
 	if cause == "" || d.in.Stale {
 		return
 	}
-	a := &e.activity
+	a := &e.stats
 	a.current.unreadable += samples
 	a.cause = cause
-	if a.unreadable() > 0 && d.now.Sub(a.warned) > time.Hour {
+	if a.unreadableFraction() > 0 && d.now.Sub(a.warned) > time.Hour {
 		a.warned = d.now
 		d.log.Warn("many samples of an exporter cannot be read, so attacks in them are not detected", "exporter", e.address, "cause", cause)
 	}
@@ -75,10 +75,10 @@ func (d *Decoder) noteUnreadable(e *exporter, samples int, cause string) {
 
 // unreadableFraction returns the fraction of the recent samples that yielded no flow, or 0 if they
 // are too few to report.
-func (a *activity) unreadable() float64 {
+func (a *exporterStats) unreadableFraction() float64 {
 	samples := a.current.unreadable + a.previous.unreadable
 	share := float64(samples) / float64(samples+a.current.flows+a.previous.flows)
-	if samples < leastUnreadable || share < unreadableShare {
+	if samples < minUnreadable || share < minUnreadableShare {
 		return 0
 	}
 	return share

@@ -23,13 +23,13 @@ import (
 const (
 	// minFlowRate is the total rate, in flows per second, from which downsampling starts. Below it,
 	// downsampling would save less than 2 % of a core.
-	busyFrom = 10_000
+	minFlowRate = 10_000
 	// keptPerSecond is the approximate number of web records kept per second for each network. The
 	// detector needs a few hundred records from before a surge.
 	keptPerSecond = 12
 	// maxBlockSize is the largest downsampling factor. It bounds the loss of precision for a small
 	// host in a network with large ones.
-	maxBlock = 16
+	maxBlockSize = 16
 	// maxRate is the highest sampling rate of flows that are downsampled, so that the multiplied
 	// rate stays plausible.
 	maxRate = 1 << 16
@@ -38,7 +38,7 @@ const (
 	surgeFactor, surgeErrors = 1.5, 5
 	// baselineSeconds is the time constant of the moving averages. A lasting rise becomes the new
 	// baseline and is downsampled again, as long as the detector considers the network calm.
-	usualSeconds = 4
+	baselineSeconds = 4
 	// maxNetworks is the maximum number of tracked networks. It limits the memory to about 10 MB.
 	maxNetworks = 1 << 15
 	// admitEvery is the number of flows to untracked networks for each one whose network is
@@ -61,15 +61,15 @@ const (
 type Stratum struct {
 	// records is the number of records in the current second, and baselineRecords is its moving
 	// average.
-	records, usual float32
+	records, baselineRecords float32
 	// packets is the number of packets that this second's records represent, baselinePackets is its
 	// moving average, and surgeLimit is the value from which it is a surge. Surges are measured in
 	// packets because routers may change their sampling rates.
-	packets, usualPackets, limit float32
-	next                         uint8
+	packets, baselinePackets, surgeLimit float32
+	nextBlockSize                        uint8
 	// The current block has blockSize records, of which remaining have not arrived yet. The record
 	// at position chosen, counted from the end of the block, is kept.
-	size, left, chosen uint8
+	blockSize, remaining, chosen uint8
 }
 
 // network holds the strata of one destination /24 or /48.
@@ -84,13 +84,13 @@ type Sampler struct {
 	// Skipped counts the flows that were discarded and are represented by others.
 	Skipped uint64
 
-	isCalm   func(network netip.Prefix) bool
-	random   *rand.Rand
-	networks *decode.Table[network]
-	start    time.Time // start of the current second
-	flows    int       // flows since start
-	rate     float64   // moving average of flows per second
-	unknown  uint
+	isCalm         func(network netip.Prefix) bool
+	random         *rand.Rand
+	networks       *decode.Table[network]
+	start          time.Time // start of the current second
+	flows          int       // flows since start
+	rate           float64   // moving average of flows per second
+	untrackedFlows uint
 }
 
 // New returns a Sampler that calls isCalm about once a second for each busy network, to check
@@ -106,7 +106,7 @@ func (s *Sampler) Advance(now time.Time) {
 	if elapsed < time.Second || s.isCalm == nil {
 		return
 	}
-	s.rate += (float64(s.flows)/elapsed.Seconds() - s.rate) / usualSeconds
+	s.rate += (float64(s.flows)/elapsed.Seconds() - s.rate) / baselineSeconds
 	s.start = now
 	s.flows = 0
 	for id, n := range s.networks.All() {
@@ -114,13 +114,13 @@ func (s *Sampler) Advance(now time.Time) {
 		if idle := usual < 1; idle {
 			s.networks.Set(id, nil)
 		}
-		block := min(usual/keptPerSecond+0.5, maxBlock)
+		block := min(usual/keptPerSecond+0.5, maxBlockSize)
 		if block >= 2 && !s.isCalm(n.prefix) {
 			block = 1
 		}
 		for i := range n.strata {
 			// Each stratum keeps about one record a second or more.
-			n.strata[i].next = uint8(min(block, n.strata[i].usual))
+			n.strata[i].nextBlockSize = uint8(min(block, n.strata[i].baselineRecords))
 		}
 	}
 }
@@ -128,22 +128,22 @@ func (s *Sampler) Advance(now time.Time) {
 // closeSecond updates the baselines of the network's strata and resets their counts. It returns the
 // network's baseline in records per second.
 func (n *network) closeSecond(elapsed float32) (usual float32) {
-	n.seconds = min(n.seconds+1, usualSeconds)
+	n.seconds = min(n.seconds+1, baselineSeconds)
 	for i := range n.strata {
 		s := &n.strata[i]
-		s.usual += (s.records/elapsed - s.usual) / n.seconds
-		s.usualPackets += (s.packets/elapsed - s.usualPackets) / n.seconds
-		if s.usual < 1e-3 { // Arithmetic on subnormal numbers is slow.
+		s.baselineRecords += (s.records/elapsed - s.baselineRecords) / n.seconds
+		s.baselinePackets += (s.packets/elapsed - s.baselinePackets) / n.seconds
+		if s.baselineRecords < 1e-3 { // Arithmetic on subnormal numbers is slow.
 			*s = Stratum{}
 			continue
 		}
 		if s.records > 0 { // Convert the baseline to the current sampling rate.
-			s.usual = s.usualPackets * s.records / s.packets
+			s.baselineRecords = s.baselinePackets * s.records / s.packets
 		}
 		s.records = 0
 		s.packets = 0
-		s.limit = s.usualPackets * float32(surgeFactor+surgeErrors/math.Sqrt(float64(s.usual)))
-		usual += s.usual
+		s.surgeLimit = s.baselinePackets * float32(surgeFactor+surgeErrors/math.Sqrt(float64(s.baselineRecords)))
+		usual += s.baselineRecords
 	}
 	return usual
 }
@@ -152,10 +152,10 @@ func (n *network) closeSecond(elapsed float32) (usual float32) {
 // exactly once for each flow, because it also measures the flow rate.
 func (s *Sampler) StratumOf(f *decode.Flow) *Stratum {
 	s.flows++
-	if s.rate < busyFrom {
+	if s.rate < minFlowRate {
 		return nil
 	}
-	kind, web := kindOf(f)
+	kind, web := stratumIndexOf(f)
 	if !web {
 		return nil
 	}
@@ -165,8 +165,8 @@ func (s *Sampler) StratumOf(f *decode.Flow) *Stratum {
 	if n := s.networks.Get(id); n != nil {
 		return &n.strata[kind]
 	}
-	s.unknown++
-	if s.unknown%admitEvery == 0 && s.networks.Len() < maxNetworks {
+	s.untrackedFlows++
+	if s.untrackedFlows%admitEvery == 0 && s.networks.Len() < maxNetworks {
 		if prefix := flow.Network(f.Destination); s.isCalm(prefix) {
 			s.networks.Set(id, &network{prefix: prefix})
 		}
@@ -177,7 +177,7 @@ func (s *Sampler) StratumOf(f *decode.Flow) *Stratum {
 // stratumIndexOf returns the index of a flow's stratum, and whether the flow is a single packet of
 // established HTTP or HTTPS, or of QUIC from a server. UDP to port 443 does not qualify, because it
 // may come from an amplifier.
-func kindOf(f *decode.Flow) (kind int, web bool) {
+func stratumIndexOf(f *decode.Flow) (kind int, web bool) {
 	const tcp, udp, http, https = 6, 17, 80, 443
 	usableRate := f.Rate != 0 && f.Rate <= maxRate
 	if f.Packets != 1 || !usableRate || f.Dropped {
@@ -196,7 +196,7 @@ func kindOf(f *decode.Flow) (kind int, web bool) {
 
 // SkipsNext reports whether Weigh would discard the next flow of the stratum. It returns false if s
 // is nil.
-func (s *Stratum) SkipsNext() bool { return s != nil && s.left > 0 && s.left-1 != s.chosen }
+func (s *Stratum) SkipsNext() bool { return s != nil && s.remaining > 0 && s.remaining-1 != s.chosen }
 
 // Weigh counts the next flow of a stratum, given the flow's sampling rate, and returns the number
 // of flows that it represents. It returns 0 if the flow is to be discarded, and 1 if stratum is
@@ -205,7 +205,7 @@ func (s *Sampler) Weigh(stratum *Stratum, rate uint64) (weight uint64) {
 	if stratum == nil {
 		return 1
 	}
-	weight = uint64(max(stratum.size, 1))
+	weight = uint64(max(stratum.blockSize, 1))
 	if stratum.SkipsNext() {
 		weight = 0
 		s.Skipped++
@@ -213,15 +213,15 @@ func (s *Sampler) Weigh(stratum *Stratum, rate uint64) (weight uint64) {
 	stratum.records++
 	stratum.packets += float32(rate)
 	switch {
-	case stratum.left > 1:
-		stratum.left--
-	case stratum.next > 1 && stratum.packets < stratum.limit:
-		stratum.size = stratum.next
-		stratum.left = stratum.next
-		stratum.chosen = uint8(s.random.UintN(uint(stratum.next)))
+	case stratum.remaining > 1:
+		stratum.remaining--
+	case stratum.nextBlockSize > 1 && stratum.packets < stratum.surgeLimit:
+		stratum.blockSize = stratum.nextBlockSize
+		stratum.remaining = stratum.nextBlockSize
+		stratum.chosen = uint8(s.random.UintN(uint(stratum.nextBlockSize)))
 	default:
-		stratum.size = 0
-		stratum.left = 0
+		stratum.blockSize = 0
+		stratum.remaining = 0
 	}
 	return weight
 }

@@ -15,13 +15,13 @@ import (
 
 // Store is an in-memory flow.Store. The zero value is an empty store.
 type Store struct {
-	mu     sync.Mutex // guards the fields below
-	rows   []flow.Row
-	lacks  []flow.Column
-	spread time.Duration
-	err    error
-	hangs  bool
-	asked  []flow.SumQuery
+	mu             sync.Mutex // guards the fields below
+	rows           []flow.Row
+	missingColumns []flow.Column
+	spread         time.Duration
+	err            error
+	hangs          bool
+	queries        []flow.SumQuery
 }
 
 // Add adds flows to the store. Each row must have all columns set, with Time as the flow's time of
@@ -50,7 +50,7 @@ func (s *Store) Hang(hangs bool) {
 func (s *Store) Lack(columns ...flow.Column) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.lacks = columns
+	s.missingColumns = columns
 }
 
 // Spread sets the value that Sum returns in SumResult.Spread, to simulate a store with a coarse
@@ -65,14 +65,14 @@ func (s *Store) Spread(over time.Duration) {
 func (s *Store) Asked() []flow.SumQuery {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.Clone(s.asked)
+	return slices.Clone(s.queries)
 }
 
 // Sum implements flow.Store.
 func (s *Store) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.asked = append(s.asked, q)
+	s.queries = append(s.queries, q)
 	if s.hangs {
 		s.mu.Unlock()
 		<-ctx.Done()
@@ -84,15 +84,15 @@ func (s *Store) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, erro
 	}
 	answer := &flow.SumResult{Spread: s.spread}
 	for _, c := range q.By {
-		if slices.Contains(s.lacks, c) {
+		if slices.Contains(s.missingColumns, c) {
 			answer.Unknown = append(answer.Unknown, flow.Unknown{Column: c})
 		}
 	}
-	by := slices.DeleteFunc(slices.Clone(q.By), func(c flow.Column) bool { return slices.Contains(s.lacks, c) })
+	by := slices.DeleteFunc(slices.Clone(q.By), func(c flow.Column) bool { return slices.Contains(s.missingColumns, c) })
 	sums := make(map[flow.Row]*flow.Row)
 	for i := range s.rows {
 		r := &s.rows[i]
-		if r.Time.Before(q.From) || !r.Time.Before(q.To) || !matches(q.Where, r) {
+		if r.Time.Before(q.From) || !r.Time.Before(q.To) || !matchesAny(q.Where, r) {
 			continue
 		}
 		key := r.Project(by, q.Step)
@@ -123,7 +123,7 @@ func (s *Store) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, erro
 	return answer, nil
 }
 
-func matches(where []flowspec.Match, r *flow.Row) bool {
+func matchesAny(where []flowspec.Match, r *flow.Row) bool {
 	p := flowspec.Packet{
 		Src: r.Source, Dst: r.Destination, Protocol: r.Protocol, HasPorts: true, SrcPort: r.SourcePort, DstPort: r.DestinationPort,
 		TCPFlags: uint16(r.TCPFlags), Length: uint32(r.Bytes / max(r.Packets, 1)),

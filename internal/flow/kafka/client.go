@@ -39,7 +39,7 @@ const (
 	// flows delays detection.
 	retryPause = 200 * time.Millisecond
 	// maxFetchBytes limits the compressed size of one fetch response from a broker.
-	fetchBytes = 4 << 20
+	maxFetchBytes = 4 << 20
 )
 
 // Config specifies the brokers, the topic and the credentials. The password and the client
@@ -59,11 +59,11 @@ type Config struct {
 
 // Check validates the configuration and the files that it names, without connecting to a broker.
 func (c *Config) Check() error {
-	_, err := c.options()
+	_, err := c.clientOptions()
 	return err
 }
 
-func (c *Config) options() ([]kgo.Opt, error) {
+func (c *Config) clientOptions() ([]kgo.Opt, error) {
 	for _, broker := range c.Brokers {
 		host, port, _ := net.SplitHostPort(broker)
 		_, err := strconv.ParseUint(port, 10, 16)
@@ -76,7 +76,7 @@ func (c *Config) options() ([]kgo.Opt, error) {
 		return nil, errors.New("the topic is empty; akvorado's default is " + DefaultTopic)
 	}
 	options := []kgo.Opt{
-		kgo.SeedBrokers(c.Brokers...), kgo.ClientID("tidegate"), kgo.DisableClientMetrics(), kgo.FetchMaxBytes(fetchBytes),
+		kgo.SeedBrokers(c.Brokers...), kgo.ClientID("tidegate"), kgo.DisableClientMetrics(), kgo.FetchMaxBytes(maxFetchBytes),
 		kgo.DialTimeout(requestTimeout / 2), kgo.RequestRetries(1), kgo.MetadataMinAge(retryPause),
 		kgo.RetryBackoffFn(func(int) time.Duration { return retryPause }),
 	}
@@ -89,7 +89,7 @@ func (c *Config) options() ([]kgo.Opt, error) {
 		options = append(options, kgo.DialTLSConfig(config))
 	}
 	if c.User != "" || c.PasswordFile != "" {
-		mechanism, err := c.mechanism()
+		mechanism, err := c.saslMechanism()
 		if err != nil {
 			return nil, err
 		}
@@ -101,7 +101,7 @@ func (c *Config) options() ([]kgo.Opt, error) {
 func (c *Config) tlsConfig() (*tls.Config, error) {
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
 	if c.CAFile != "" {
-		pem, err := readSmall(c.CAFile)
+		pem, err := readSmallFile(c.CAFile)
 		if err != nil {
 			return nil, fmt.Errorf("cannot read the CA: %w", err)
 		}
@@ -124,21 +124,21 @@ func (c *Config) tlsConfig() (*tls.Config, error) {
 	return config, err
 }
 
-func (c *Config) mechanism() (sasl.Mechanism, error) {
+func (c *Config) saslMechanism() (sasl.Mechanism, error) {
 	if c.User == "" || c.PasswordFile == "" {
 		return nil, errors.New("SASL needs both a user and a password file")
 	}
-	if _, err := c.password(); err != nil {
+	if _, err := c.readPassword(); err != nil {
 		return nil, err
 	}
 	forScram := func(context.Context) (scram.Auth, error) {
-		password, err := c.password()
+		password, err := c.readPassword()
 		return scram.Auth{User: c.User, Pass: password}, err
 	}
 	switch strings.ToLower(c.Mechanism) {
 	case "plain":
 		return plain.Plain(func(context.Context) (plain.Auth, error) {
-			password, err := c.password()
+			password, err := c.readPassword()
 			return plain.Auth{User: c.User, Pass: password}, err
 		}), nil
 	case "scram-sha-256", "scram-sha256": // The second form is akvorado's spelling.
@@ -150,8 +150,8 @@ func (c *Config) mechanism() (sasl.Mechanism, error) {
 	}
 }
 
-func (c *Config) password() (string, error) {
-	data, err := readSmall(c.PasswordFile)
+func (c *Config) readPassword() (string, error) {
+	data, err := readSmallFile(c.PasswordFile)
 	if err != nil {
 		return "", fmt.Errorf("cannot read the password: %w", err)
 	}
@@ -164,7 +164,7 @@ func (c *Config) password() (string, error) {
 
 // readSmallFile reads a file of up to 4 MiB, which is enough for a system's CA bundle. It returns
 // an error for a larger file.
-func readSmall(name string) ([]byte, error) {
+func readSmallFile(name string) ([]byte, error) {
 	const limit = 4 << 20
 	f, err := os.Open(name)
 	if err != nil {
@@ -178,8 +178,8 @@ func readSmall(name string) ([]byte, error) {
 	return data, err
 }
 
-func (c *Config) connect(more ...kgo.Opt) (*kgo.Client, error) {
-	options, err := c.options()
+func (c *Config) newClient(more ...kgo.Opt) (*kgo.Client, error) {
+	options, err := c.clientOptions()
 	if err != nil {
 		return nil, err
 	}
@@ -187,36 +187,36 @@ func (c *Config) connect(more ...kgo.Opt) (*kgo.Client, error) {
 }
 
 // describeTopic returns the topic's metadata, including its partitions. It never creates the topic.
-func (c *Config) describe(ctx context.Context, client *kgo.Client) (*kmsg.MetadataResponseTopic, error) {
+func (c *Config) describeTopic(ctx context.Context, client *kgo.Client) (*kmsg.MetadataResponseTopic, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	request := kmsg.NewPtrMetadataRequest()
 	request.Topics = []kmsg.MetadataRequestTopic{{Topic: &c.Topic}}
 	response, err := request.RequestWith(ctx, client)
 	if err != nil {
-		return nil, c.explain(err)
+		return nil, c.explainError(err)
 	}
 	if len(response.Topics) != 1 {
-		return nil, c.explain(kerr.UnknownTopicOrPartition)
+		return nil, c.explainError(kerr.UnknownTopicOrPartition)
 	}
 	if err := kerr.ErrorForCode(response.Topics[0].ErrorCode); err != nil {
-		return nil, c.explain(err)
+		return nil, c.explainError(err)
 	}
 	return &response.Topics[0], nil
 }
 
 // These errors classify the faults that are reported to an operator.
 var (
-	errNoTopic     = errors.New("the topic does not exist")
-	errLogin       = errors.New("the broker refuses the login")
-	errUnreachable = errors.New("cannot reach a broker")
-	errForeign     = errors.New("a message is not from akvorado's inlet")
-	errOld         = errors.New("messages are too old for detection")
+	errNoTopic        = errors.New("the topic does not exist")
+	errLogin          = errors.New("the broker refuses the login")
+	errUnreachable    = errors.New("cannot reach a broker")
+	errForeignMessage = errors.New("a message is not from akvorado's inlet")
+	errStaleMessages  = errors.New("messages are too old for detection")
 )
 
 // explainError converts an error of the Kafka client into one that tells an operator the likely
 // cause.
-func (c *Config) explain(err error) error {
+func (c *Config) explainError(err error) error {
 	var fromBroker *kerr.Error
 	var hangUp *kgo.ErrFirstReadEOF
 	switch {
@@ -233,6 +233,6 @@ func (c *Config) explain(err error) error {
 	}
 }
 
-func foreign(r *kgo.Record, err error) error {
-	return fmt.Errorf("%w (partition %d, offset %d): %w", errForeign, r.Partition, r.Offset, err)
+func foreignMessageError(r *kgo.Record, err error) error {
+	return fmt.Errorf("%w (partition %d, offset %d): %w", errForeignMessage, r.Partition, r.Offset, err)
 }

@@ -83,7 +83,7 @@ func newBrokers(t *testing.T) *brokers {
 		b.startFake()
 	}
 	var err error
-	b.admin, err = b.cfg.connect(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0), kgo.RequestRetries(20),
+	b.admin, err = b.cfg.newClient(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0), kgo.RequestRetries(20),
 		kgo.DisableIdempotentWrite())
 	check(t, err)
 	t.Cleanup(b.admin.Close)
@@ -146,7 +146,7 @@ func (b *brokers) deleteTopic() {
 func (b *brokers) moveLeader() {
 	metadata, err := kmsg.NewPtrMetadataRequest().RequestWith(b.Context(), b.admin)
 	check(b.T, err)
-	topic, err := b.cfg.describe(b.Context(), b.admin)
+	topic, err := b.cfg.describeTopic(b.Context(), b.admin)
 	check(b.T, err)
 	to := metadata.Brokers[0].NodeID
 	for _, p := range topic.Partitions {
@@ -188,7 +188,7 @@ type listener struct {
 func listen(t *testing.T, cfg Config) *listener {
 	l := &listener{t: t, fresh: map[string]int{}, stale: map[string]int{}}
 	l.Reader = NewReader(cfg, slog.New(slog.NewTextHandler(l, nil)))
-	l.probeEvery = 100 * time.Millisecond
+	l.probeInterval = 100 * time.Millisecond
 	l.health.hold = 300 * time.Millisecond
 	var running sync.WaitGroup
 	running.Go(func() { l.Run(t.Context(), l.take) })
@@ -290,7 +290,7 @@ func TestReadingResumes(t *testing.T) {
 		"foreign message": func(b *brokers, l *listener) {
 			l.until("foreign messages alone are a problem", func() bool {
 				b.produce(time.Now(), []byte(`{"SrcAddr": "192.0.2.9"}`))
-				return errors.Is(l.Status().Problem, errForeign)
+				return errors.Is(l.Status().Problem, errForeignMessage)
 			})
 			l.missesNothing(b, "after the foreign ones")
 		},
@@ -301,7 +301,7 @@ func TestReadingResumes(t *testing.T) {
 				_, stale := l.got("old")
 				return stale == 2*partitions
 			})
-			if s := l.Status(); s.Old < 2*partitions || s.Lag < time.Hour || !strings.Contains(l.logged(), errOld.Error()) {
+			if s := l.Status(); s.Old < 2*partitions || s.Lag < time.Hour || !strings.Contains(l.logged(), errStaleMessages.Error()) {
 				b.Errorf("the status is %+v, the log:\n%s", s, l.logged())
 			}
 		},
@@ -356,7 +356,7 @@ func TestPast(t *testing.T) {
 		got = append(got, fmt.Sprintf("%s %s", in.Data, now.Sub(in.At)))
 		return true
 	})
-	if text := strings.Join(got, ", "); text != "20 20m0s, 10 10m0s" || !errors.Is(err, errForeign) {
+	if text := strings.Join(got, ", "); text != "20 20m0s, 10 10m0s" || !errors.Is(err, errForeignMessage) {
 		t.Errorf("read %q, %v", text, err)
 	}
 	if spans, err := b.cfg.Past(t.Context(), now.Add(time.Hour)); err != nil || len(spans) > 0 {
@@ -389,12 +389,12 @@ func TestBacklogIsOverloadButAClockIsNot(t *testing.T) {
 func TestParse(t *testing.T) {
 	at := time.Unix(1.8e9, 0)
 	good := message(at, "datagram")
-	in, err := parse(&kgo.Record{Value: number(number(bytes.Clone(good), 4, 1), 99, 7), Timestamp: at.Add(time.Hour)})
+	in, err := parseRawFlow(&kgo.Record{Value: number(number(bytes.Clone(good), 4, 1), 99, 7), Timestamp: at.Add(time.Hour)})
 	if err != nil || string(in.Data) != "datagram" || in.From.Addr() != router || !in.At.Equal(at) || !in.SenderIsExporter || !in.Unordered {
 		t.Errorf("got %+v, %v", in, err)
 	}
 	for n := range good {
-		if _, err := parse(&kgo.Record{Value: good[:n]}); err == nil {
+		if _, err := parseRawFlow(&kgo.Record{Value: good[:n]}); err == nil {
 			t.Errorf("the first %d octets are accepted", n)
 		}
 	}
@@ -404,7 +404,7 @@ func FuzzParse(f *testing.F) {
 	f.Add(message(time.Unix(1.8e9, 0), "datagram"))
 	f.Add([]byte(`{"SrcAddr": "192.0.2.9"}`))
 	f.Fuzz(func(t *testing.T, value []byte) {
-		in, err := parse(&kgo.Record{Value: value})
+		in, err := parseRawFlow(&kgo.Record{Value: value})
 		usable := len(in.Data) > 0 && bytes.Contains(value, in.Data) && in.From.IsValid() && in.At.Unix() > 0
 		if err == nil && !usable {
 			t.Errorf("accepted %+v", in)

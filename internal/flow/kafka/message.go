@@ -28,7 +28,7 @@ const (
 
 // parseRawFlow returns the datagram in a Kafka record, with the time at which akvorado received it.
 // The returned data aliases the record's value.
-func parse(r *kgo.Record) (decode.Input, error) {
+func parseRawFlow(r *kgo.Record) (decode.Input, error) {
 	in := decode.Input{Unordered: true}
 	var seconds, decoder uint64
 	var source []byte

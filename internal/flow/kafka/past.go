@@ -32,20 +32,20 @@ type Span struct {
 
 // Past returns a Span for each partition that has messages at or after since, sorted by partition.
 func (c *Config) Past(ctx context.Context, since time.Time) ([]Span, error) {
-	client, err := c.connect()
+	client, err := c.newClient()
 	if err != nil {
 		return nil, err
 	}
 	defer client.Close()
-	topic, err := c.describe(ctx, client)
+	topic, err := c.describeTopic(ctx, client)
 	if err != nil {
 		return nil, err
 	}
-	firsts, err := c.offsets(ctx, client, topic, max(since.UnixMilli(), 0))
+	firsts, err := c.listOffsets(ctx, client, topic, max(since.UnixMilli(), 0))
 	if err != nil {
 		return nil, err
 	}
-	ends, err := c.offsets(ctx, client, topic, latestOffset)
+	ends, err := c.listOffsets(ctx, client, topic, latestOffset)
 	if err != nil {
 		return nil, err
 	}
@@ -61,7 +61,7 @@ func (c *Config) Past(ctx context.Context, since time.Time) ([]Span, error) {
 
 // listOffsets returns, for each partition, the first offset at or after the time at, in Unix
 // milliseconds. The offset is negative if the partition has no such message.
-func (c *Config) offsets(ctx context.Context, client *kgo.Client, topic *kmsg.MetadataResponseTopic, at int64) (map[int32]int64, error) {
+func (c *Config) listOffsets(ctx context.Context, client *kgo.Client, topic *kmsg.MetadataResponseTopic, at int64) (map[int32]int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, pastTimeout)
 	defer cancel()
 	asked := kmsg.ListOffsetsRequestTopic{Topic: c.Topic}
@@ -75,13 +75,13 @@ func (c *Config) offsets(ctx context.Context, client *kgo.Client, topic *kmsg.Me
 	request.Topics = []kmsg.ListOffsetsRequestTopic{asked}
 	response, err := request.RequestWith(ctx, client)
 	if err != nil {
-		return nil, c.explain(err)
+		return nil, c.explainError(err)
 	}
 	offsets := map[int32]int64{}
 	for _, t := range response.Topics {
 		for _, p := range t.Partitions {
 			if err := kerr.ErrorForCode(p.ErrorCode); err != nil {
-				return nil, c.explain(err)
+				return nil, c.explainError(err)
 			}
 			offsets[p.Partition] = p.Offset
 		}
@@ -94,37 +94,37 @@ func (c *Config) offsets(ctx context.Context, client *kgo.Client, topic *kmsg.Me
 func (c *Config) ReadSpan(ctx context.Context, s Span, each func(in decode.Input, done float64) bool) error {
 	start := map[string]map[int32]kgo.Offset{c.Topic: {s.Partition: kgo.NewOffset().At(s.First)}}
 	// Control records are needed because the last offset may be a transaction marker.
-	client, err := c.connect(kgo.ConsumePartitions(start), kgo.KeepControlRecords())
+	client, err := c.newClient(kgo.ConsumePartitions(start), kgo.KeepControlRecords())
 	if err != nil {
 		return err
 	}
 	defer client.Close()
 	var firstForeign error
-	foreigners := 0
+	foreignCount := 0
 	for next := s.First; next < s.End; {
 		poll, cancel := context.WithTimeout(ctx, pastTimeout)
 		fetches := client.PollFetches(poll)
 		cancel()
 		if err := fetches.Err(); err != nil {
-			return fmt.Errorf("its last %d messages are missing: %w", s.End-next, c.explain(err))
+			return fmt.Errorf("its last %d messages are missing: %w", s.End-next, c.explainError(err))
 		}
 		for record := range fetches.RecordsAll() {
 			next = record.Offset + 1
 			if record.Attrs.IsControl() || next > s.End {
 				continue
 			}
-			in, err := parse(record)
+			in, err := parseRawFlow(record)
 			if err != nil {
-				foreigners++
-				firstForeign = cmp.Or(firstForeign, foreign(record, err))
+				foreignCount++
+				firstForeign = cmp.Or(firstForeign, foreignMessageError(record, err))
 			} else if !each(in, float64(next-s.First)/float64(s.End-s.First)) {
 				next = s.End
 				break
 			}
 		}
 	}
-	if foreigners > 0 {
-		return fmt.Errorf("%d of its messages were left out: %w", foreigners, firstForeign)
+	if foreignCount > 0 {
+		return fmt.Errorf("%d of its messages were left out: %w", foreignCount, firstForeign)
 	}
 	return nil
 }

@@ -31,11 +31,11 @@ const (
 	skipLag = 2 * MaxLag
 	// A broker answers a fetch once it has minFetchBytes octets, or after fetchWait. Fetching each
 	// datagram separately would cost more than decoding it.
-	fetchAtLeast = 64 << 10
-	fetchWait    = 100 * time.Millisecond
+	minFetchBytes = 64 << 10
+	fetchWait     = 100 * time.Millisecond
 	// probeInterval is the interval at which the reader requests the topic's metadata to detect
 	// faults, because the client retries most faults silently.
-	probeEvery = 2 * time.Second
+	probeInterval = 2 * time.Second
 )
 
 // Sink receives a batch of datagrams, sorted by their time of receipt. The parameter behind is true
@@ -44,25 +44,25 @@ type Sink func(batch []decode.Input, behind bool)
 
 // Reader consumes new messages from the end of the topic, and tracks faults and lag.
 type Reader struct {
-	cfg        Config
-	log        *slog.Logger
-	probeEvery time.Duration
-	health     health
+	cfg           Config
+	log           *slog.Logger
+	probeInterval time.Duration
+	health        healthTracker
 }
 
 // NewReader returns a Reader for cfg. It does not connect until Run is called.
 func NewReader(cfg Config, log *slog.Logger) *Reader {
-	return &Reader{cfg: cfg, log: log, probeEvery: probeEvery, health: health{log: log, hold: faultHold}}
+	return &Reader{cfg: cfg, log: log, probeInterval: probeInterval, health: healthTracker{log: log, hold: faultHold}}
 }
 
 // Run passes the topic's datagrams to sink until ctx is done. It keeps retrying after any fault,
 // which it logs and reports in Status.
 func (r *Reader) Run(ctx context.Context, sink Sink) {
 	for {
-		if err := r.session(ctx, sink); ctx.Err() == nil {
-			r.health.fault(err)
+		if err := r.runSession(ctx, sink); ctx.Err() == nil {
+			r.health.reportFault(err)
 		}
-		if sleep.For(ctx, r.probeEvery/2) != nil {
+		if sleep.For(ctx, r.probeInterval/2) != nil {
 			return
 		}
 	}
@@ -71,26 +71,26 @@ func (r *Reader) Run(ctx context.Context, sink Sink) {
 // runSession consumes the topic from its current end. The client follows leader changes and
 // reconnects by itself without losing messages. The session therefore ends only when ctx is done or
 // its offsets have become useless, because the topic was deleted or the backlog exceeds skipLag.
-func (r *Reader) session(ctx context.Context, sink Sink) error {
-	client, err := r.cfg.connect(kgo.ConsumeTopics(r.cfg.Topic), kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()),
-		kgo.FetchMinBytes(fetchAtLeast), kgo.FetchMaxWait(fetchWait))
+func (r *Reader) runSession(ctx context.Context, sink Sink) error {
+	client, err := r.cfg.newClient(kgo.ConsumeTopics(r.cfg.Topic), kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()),
+		kgo.FetchMinBytes(minFetchBytes), kgo.FetchMaxWait(fetchWait))
 	if err != nil {
 		return err
 	}
 	defer client.Close()
 	ctx, end := context.WithCancelCause(ctx)
 	var watcher sync.WaitGroup
-	watcher.Go(func() { end(r.watch(ctx, client)) })
+	watcher.Go(func() { end(r.watchBrokers(ctx, client)) })
 	defer watcher.Wait()
 	for ctx.Err() == nil {
 		fetches := client.PollFetches(ctx)
 		fetches.EachError(func(_ string, _ int32, err error) {
 			if ctx.Err() == nil {
-				r.health.fault(r.cfg.explain(err))
+				r.health.reportFault(r.cfg.explainError(err))
 			}
 		})
 		if lag := r.deliver(fetches, time.Now(), sink); lag > skipLag {
-			end(fmt.Errorf("%w: a backlog of %s is skipped", errOld, lag.Round(time.Second)))
+			end(fmt.Errorf("%w: a backlog of %s is skipped", errStaleMessages, lag.Round(time.Second)))
 		}
 	}
 	return context.Cause(ctx)
@@ -100,14 +100,14 @@ func (r *Reader) session(ctx context.Context, sink Sink) error {
 // lag among the partitions that have more messages to fetch.
 func (r *Reader) deliver(fetches kgo.Fetches, now time.Time, sink Sink) (backlog time.Duration) {
 	batch := make([]decode.Input, 0, fetches.NumRecords())
-	var t tally
+	var t fetchStats
 	fetches.EachPartition(func(p kgo.FetchTopicPartition) {
 		var lag time.Duration
 		for _, record := range p.Records {
-			in, err := parse(record)
+			in, err := parseRawFlow(record)
 			if err != nil {
 				t.foreign++
-				t.whyForeign = foreign(record, err)
+				t.foreignErr = foreignMessageError(record, err)
 				continue
 			}
 			lag = now.Sub(in.At)
@@ -122,7 +122,7 @@ func (r *Reader) deliver(fetches kgo.Fetches, now time.Time, sink Sink) (backlog
 		}
 	})
 	slices.SortStableFunc(batch, func(a, b decode.Input) int { return a.At.Compare(b.At) })
-	r.health.count(t)
+	r.health.recordFetch(t)
 	if len(batch) > 0 {
 		sink(batch, backlog > behindLag)
 	}
@@ -131,10 +131,10 @@ func (r *Reader) deliver(fetches kgo.Fetches, now time.Time, sink Sink) (backlog
 
 // watchBrokers periodically probes the brokers and reports their faults. It returns when ctx is
 // done, or when the topic is missing or has been recreated.
-func (r *Reader) watch(ctx context.Context, client *kgo.Client) error {
+func (r *Reader) watchBrokers(ctx context.Context, client *kgo.Client) error {
 	var known *kmsg.MetadataResponseTopic
 	for {
-		topic, err := r.cfg.describe(ctx, client)
+		topic, err := r.cfg.describeTopic(ctx, client)
 		if errors.Is(err, errNoTopic) {
 			return err
 		}
@@ -142,14 +142,14 @@ func (r *Reader) watch(ctx context.Context, client *kgo.Client) error {
 			if known != nil && known.TopicID != topic.TopicID {
 				return fmt.Errorf("topic %q was deleted and created again", r.cfg.Topic)
 			}
-			r.noteChanges(client, known, topic)
+			r.handleLeaderChanges(client, known, topic)
 			known = topic
-			err = r.askLeaders(ctx, client, topic)
+			err = r.probeLeaders(ctx, client, topic)
 		}
 		if err != nil && ctx.Err() == nil {
-			r.health.fault(err)
+			r.health.reportFault(err)
 		}
-		if err := sleep.For(ctx, r.probeEvery); err != nil {
+		if err := sleep.For(ctx, r.probeInterval); err != nil {
 			return err
 		}
 	}
@@ -157,7 +157,7 @@ func (r *Reader) watch(ctx context.Context, client *kgo.Client) error {
 
 // handleLeaderChanges logs new partitions and changed leaders. It then refreshes the client's
 // metadata, so that the client reads those partitions immediately.
-func (r *Reader) noteChanges(client *kgo.Client, before, now *kmsg.MetadataResponseTopic) {
+func (r *Reader) handleLeaderChanges(client *kgo.Client, before, now *kmsg.MetadataResponseTopic) {
 	if before == nil {
 		return
 	}
@@ -176,22 +176,22 @@ func (r *Reader) noteChanges(client *kgo.Client, before, now *kmsg.MetadataRespo
 // probeLeaders returns an error if a partition has no leader or its leader does not respond. Such a
 // partition cannot be read even though the others can, and its flows would be missing from every
 // rate.
-func (r *Reader) askLeaders(ctx context.Context, client *kgo.Client, topic *kmsg.MetadataResponseTopic) error {
+func (r *Reader) probeLeaders(ctx context.Context, client *kgo.Client, topic *kmsg.MetadataResponseTopic) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	asked := map[int32]bool{}
+	probed := map[int32]bool{}
 	for _, p := range topic.Partitions {
 		if p.Leader < 0 {
 			return fmt.Errorf("%w: partition %d has no leader", errUnreachable, p.Partition)
 		}
-		if asked[p.Leader] {
+		if probed[p.Leader] {
 			continue
 		}
-		asked[p.Leader] = true
+		probed[p.Leader] = true
 		request := kmsg.NewPtrMetadataRequest()
 		request.Topics = []kmsg.MetadataRequestTopic{{Topic: &r.cfg.Topic}}
 		if _, err := client.Broker(int(p.Leader)).Request(ctx, request); err != nil {
-			return fmt.Errorf("broker %d, the leader of partition %d: %w", p.Leader, p.Partition, r.cfg.explain(err))
+			return fmt.Errorf("broker %d, the leader of partition %d: %w", p.Leader, p.Partition, r.cfg.explainError(err))
 		}
 	}
 	return nil

@@ -12,9 +12,9 @@ import (
 const (
 	// faultHold is how long a fault is still reported after it was last observed. It exceeds the
 	// time between two probes that time out.
-	faultHold = 2*requestTimeout + probeEvery
+	faultHold = 2*requestTimeout + probeInterval
 	// warnInterval is the interval at which a persistent fault is logged again.
-	warnEvery = time.Minute
+	warnInterval = time.Minute
 	// maxWarnings is the maximum number of distinct error messages logged in one warnInterval.
 	maxWarnings = 10
 	// lagPeriod is the period over which Status.Lag holds the maximum lag.
@@ -34,13 +34,13 @@ type Status struct {
 }
 
 // fetchStats counts the messages of one fetch.
-type tally struct {
+type fetchStats struct {
 	fresh, old, foreign uint64
 	lag                 time.Duration // lag with the largest absolute value
-	whyForeign          error
+	foreignErr          error
 }
 
-func (t *tally) add(lag time.Duration, old bool) {
+func (t *fetchStats) add(lag time.Duration, old bool) {
 	if old {
 		t.old++
 	} else {
@@ -53,7 +53,7 @@ func (t *tally) add(lag time.Duration, old bool) {
 
 // healthTracker maintains a Reader's Status and rate-limits its warnings. It is safe for concurrent
 // use.
-type health struct {
+type healthTracker struct {
 	log  *slog.Logger
 	hold time.Duration
 
@@ -66,17 +66,17 @@ type health struct {
 	warnedForeign         time.Time
 }
 
-func (h *health) fault(err error) {
+func (h *healthTracker) reportFault(err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	now := time.Now()
-	h.note(err, now)
-	h.warn(err, now)
+	h.recordFaultLocked(err, now)
+	h.warnLocked(err, now)
 }
 
 // recordFaultLocked stores err as the current problem, and updates its duration. The caller must
 // hold h.mu.
-func (h *health) note(err error, now time.Time) {
+func (h *healthTracker) recordFaultLocked(err error, now time.Time) {
 	if now.Sub(h.lastFault) > h.hold {
 		h.firstFault = now
 	}
@@ -87,8 +87,8 @@ func (h *health) note(err error, now time.Time) {
 
 // warnLocked logs err, unless the same message or maxWarnings other messages were logged in the
 // current warnInterval. The caller must hold h.mu.
-func (h *health) warn(err error, now time.Time) {
-	if now.Sub(h.warnedSince) > warnEvery {
+func (h *healthTracker) warnLocked(err error, now time.Time) {
+	if now.Sub(h.warnedSince) > warnInterval {
 		h.warned = map[string]bool{}
 		h.warnedSince = now
 	}
@@ -100,7 +100,7 @@ func (h *health) warn(err error, now time.Time) {
 
 // recordFetch adds the counts of one fetch to the status, and sets or clears the current problem
 // accordingly.
-func (h *health) count(t tally) {
+func (h *healthTracker) recordFetch(t fetchStats) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	now := time.Now()
@@ -115,19 +115,19 @@ func (h *health) count(t tally) {
 	if t.fresh > 0 {
 		h.lastFresh = now
 	}
-	if t.foreign > 0 && now.Sub(h.warnedForeign) > warnEvery {
+	if t.foreign > 0 && now.Sub(h.warnedForeign) > warnInterval {
 		h.warnedForeign = now
-		h.log.Warn("a Kafka message is left out", "error", t.whyForeign)
+		h.log.Warn("a Kafka message is left out", "error", t.foreignErr)
 	}
 	switch {
 	case t.old > 0:
 		err := fmt.Errorf("%w: they arrive %s after akvorado received them (the collector is behind, or the clocks differ)",
-			errOld, t.lag.Round(time.Second))
-		h.note(err, now)
-		h.warn(err, now)
+			errStaleMessages, t.lag.Round(time.Second))
+		h.recordFaultLocked(err, now)
+		h.warnLocked(err, now)
 	case t.foreign > 0 && now.Sub(h.lastFresh) > h.hold:
 		// Foreign messages are harmless while akvorado's also arrive.
-		h.note(t.whyForeign, now)
+		h.recordFaultLocked(t.foreignErr, now)
 	case t.fresh > 0 && h.status.Problem != nil && now.Sub(h.lastFault) > h.hold:
 		h.status.Problem = nil
 		h.warnedSince = time.Time{}

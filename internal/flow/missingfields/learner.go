@@ -67,15 +67,15 @@ func MeanLength(bytes, packets uint64) uint64 {
 
 // flowSet approximates a set of flows by hashing each to one of 16 bits. It saturates, so a flood
 // counts for no more than a few ordinary flows.
-type witnesses uint16
+type flowSet uint16
 
 // isConfirmed reports whether the set holds at least three distinct flows. One or two could be
 // malformed packets.
-func (w witnesses) confirmed() bool { return bits.OnesCount16(uint16(w)) >= 3 }
+func (w flowSet) isConfirmed() bool { return bits.OnesCount16(uint16(w)) >= 3 }
 
 // flowBit returns the flowSet that contains only r's flow, identified by its source address and
 // ports.
-func (r *Record) witness() witnesses {
+func (r *Record) flowBit() flowSet {
 	a := r.Source.As16()
 	ports := uint64(r.SourcePort)<<48 | uint64(r.DestinationPort)<<32
 	h := (binary.BigEndian.Uint64(a[:]) ^ binary.BigEndian.Uint64(a[8:]) ^ ports) * 0x9e3779b97f4a7c15
@@ -84,25 +84,25 @@ func (r *Record) witness() witnesses {
 
 // flowsByOverhead holds the TCP flows whose packets may have one well-known IP length. It is
 // indexed by the number of octets by which their reported length exceeds that length.
-type byOverhead [MaxOverhead + 1]witnesses
+type flowsByOverhead [MaxOverhead + 1]flowSet
 
 // add records r as evidence for the given overhead, and reports whether the overhead has just
 // become confirmed.
-func (b *byOverhead) add(overhead int, r *Record) bool {
-	if overhead < 0 || overhead > MaxOverhead || b[overhead].confirmed() {
+func (b *flowsByOverhead) add(overhead int, r *Record) bool {
+	if overhead < 0 || overhead > MaxOverhead || b[overhead].isConfirmed() {
 		return false
 	}
-	b[overhead] |= r.witness()
-	return b[overhead].confirmed()
+	b[overhead] |= r.flowBit()
+	return b[overhead].isConfirmed()
 }
 
 // lengthEvidence holds the packet lengths that a Learner has observed in one period.
-type lengths struct {
-	bare, acks, syns, full byOverhead
-	jumbo                  witnesses
+type lengthEvidence struct {
+	bare, acks, syns, full flowsByOverhead
+	jumbo                  flowSet
 	// payloadOnly holds the IPv6 flows whose reported packet length is shorter than the IPv6
 	// header.
-	payloadOnly witnesses
+	payloadOnly flowSet
 }
 
 // Learner infers from the records of an exporter, or of one of its interfaces, which fields the
@@ -114,17 +114,17 @@ type lengths struct {
 // extremes, but cannot hide those of ordinary traffic. Contradictory evidence makes the overhead
 // unknown, which costs precision but never yields a length that no packet has.
 type Learner struct {
-	current, previous lengths
+	current, previous lengthEvidence
 	overhead          uint8
 	known             bool
 
 	// The following arrays are indexed by address family, because an exporter has separate
 	// templates for IPv4 and IPv6.
-	flags        [2]witnesses // flows with non-zero TCP flags
-	ports, types [2]bool      // true once a non-zero value was seen
+	flags            [2]flowSet // flows with non-zero TCP flags
+	ports, icmpTypes [2]bool    // true once a non-zero value was seen
 }
 
-func (r *Record) family() int {
+func (r *Record) familyIndex() int {
 	if r.Source.Is6() {
 		return 1
 	}
@@ -134,15 +134,15 @@ func (r *Record) family() int {
 // learnFields records whether r has non-zero ports, ICMP type or TCP flags, which shows that the
 // exporter fills in those fields.
 func (l *Learner) learnFields(r *Record) {
-	family := r.family()
+	family := r.familyIndex()
 	switch r.Protocol {
 	case icmp, icmpv6:
-		l.types[family] = l.types[family] || r.DestinationPort>>8 != 0
+		l.icmpTypes[family] = l.icmpTypes[family] || r.DestinationPort>>8 != 0
 	case tcp, udp:
 		l.ports[family] = l.ports[family] || r.SourcePort != 0 || r.DestinationPort != 0
 	}
-	if flags := &l.flags[family]; r.Protocol == tcp && r.TCPFlags != 0 && !flags.confirmed() {
-		*flags |= r.witness()
+	if flags := &l.flags[family]; r.Protocol == tcp && r.TCPFlags != 0 && !flags.isConfirmed() {
+		*flags |= r.flowBit()
 	}
 }
 
@@ -155,17 +155,17 @@ func (l *Learner) Learn(r *Record) {
 		return
 	}
 	mean := int(min(MeanLength(r.Bytes, r.Packets), jumboLength))
-	short := mean - ipv6Extra*r.family()
+	short := mean - ipv6Extra*r.familyIndex()
 	if short > synLength+MaxOverhead && mean < fullLength {
 		return
 	}
 	e := &l.current
 	if r.Source.Is6() && mean < ipv6Header {
-		e.payloadOnly |= r.witness()
+		e.payloadOnly |= r.flowBit()
 	}
 	if mean > fullLength+MaxOverhead {
-		e.jumbo |= r.witness()
-		l.decide()
+		e.jumbo |= r.flowBit()
+		l.inferOverhead()
 		return
 	}
 	// The shortest packet of a record is no longer than the mean, so the mean gives an upper bound
@@ -181,7 +181,7 @@ func (l *Learner) Learn(r *Record) {
 		}
 	}
 	if changed {
-		l.decide()
+		l.inferOverhead()
 	}
 }
 
@@ -189,13 +189,13 @@ func (l *Learner) Learn(r *Record) {
 // the exporter's behaviour changes.
 func (l *Learner) Age() {
 	l.previous = l.current
-	l.current = lengths{}
-	l.decide()
+	l.current = lengthEvidence{}
+	l.inferOverhead()
 }
 
 // inferOverhead derives the overhead from the evidence of the current and the previous period, or
 // marks it as unknown if the evidence contradicts it.
-func (l *Learner) decide() {
+func (l *Learner) inferOverhead() {
 	e := l.current
 	for i := range e.bare {
 		e.bare[i] |= l.previous.bare[i]
@@ -206,14 +206,14 @@ func (l *Learner) decide() {
 	// The overhead is between least and most. If there are jumbo frames, long packets give no lower
 	// bound.
 	least := -1
-	if jumbo := e.jumbo | l.previous.jumbo; !jumbo.confirmed() {
+	if jumbo := e.jumbo | l.previous.jumbo; !jumbo.isConfirmed() {
 		for overhead, w := range e.full {
-			if w.confirmed() {
+			if w.isConfirmed() {
 				least = overhead
 			}
 		}
 	}
-	most := slices.IndexFunc(e.bare[:], witnesses.confirmed)
+	most := slices.IndexFunc(e.bare[:], flowSet.isConfirmed)
 	bounded := most >= 0
 	if !bounded {
 		most = MaxOverhead
@@ -224,19 +224,19 @@ func (l *Learner) decide() {
 	case least > most:
 		l.known = false
 	case least <= 0 && most < ethernetHeader:
-		l.settle(0)
-	case hasBothBounds && (least == most || e.acks[least].confirmed()):
-		l.settle(least)
-	case least == 0 && e.syns[0].confirmed():
-		l.settle(0)
-	case hasUpperBoundOnly && e.acks[most].confirmed() && e.syns[most].confirmed():
-		l.settle(most)
+		l.setOverhead(0)
+	case hasBothBounds && (least == most || e.acks[least].isConfirmed()):
+		l.setOverhead(least)
+	case least == 0 && e.syns[0].isConfirmed():
+		l.setOverhead(0)
+	case hasUpperBoundOnly && e.acks[most].isConfirmed() && e.syns[most].isConfirmed():
+		l.setOverhead(most)
 	case int(l.overhead) < least || int(l.overhead) > most:
 		l.known = false
 	}
 }
 
-func (l *Learner) settle(overhead int) {
+func (l *Learner) setOverhead(overhead int) {
 	l.overhead = uint8(overhead)
 	l.known = true
 }
@@ -260,20 +260,20 @@ func (l *Learner) Mark(r *Record, exporter *Learner) (overhead uint8, known bool
 	case icmp, icmpv6:
 		// Type 0 is valid only for an IPv4 echo reply, whose code is 0. Any other record with type
 		// 0 comes from an exporter that encodes type and code differently.
-		echoReply := r.Protocol == icmp && noPorts && exporter.types[r.family()]
+		echoReply := r.Protocol == icmp && noPorts && exporter.icmpTypes[r.familyIndex()]
 		if r.DestinationPort>>8 == 0 && !echoReply {
 			r.Unknown |= Ports
 		}
 	case tcp, udp:
-		if noPorts && !exporter.ports[r.family()] {
+		if noPorts && !exporter.ports[r.familyIndex()] {
 			r.Unknown |= Ports
 		}
 	}
-	if r.Protocol == tcp && r.TCPFlags == 0 && !l.flags[r.family()].confirmed() {
+	if r.Protocol == tcp && r.TCPFlags == 0 && !l.flags[r.familyIndex()].isConfirmed() {
 		r.Unknown |= TCPFlags
 	}
 
-	if r.Source.Is6() && (exporter.current.payloadOnly | exporter.previous.payloadOnly).confirmed() {
+	if r.Source.Is6() && (exporter.current.payloadOnly | exporter.previous.payloadOnly).isConfirmed() {
 		r.Unknown |= Length
 	}
 
@@ -287,7 +287,7 @@ func (l *Learner) Mark(r *Record, exporter *Learner) (overhead uint8, known bool
 		return overhead, known
 	}
 	mean := MeanLength(r.Bytes, r.Packets)
-	least := uint64(20 + ipv6Extra*r.family())
+	least := uint64(20 + ipv6Extra*r.familyIndex())
 	switch {
 	case !known:
 		r.LengthSlack = uint8(min(MaxOverhead, mean-min(mean, least)))

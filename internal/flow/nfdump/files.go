@@ -15,51 +15,51 @@ import (
 )
 
 // flowFile describes one nfcapd file, which holds the flows received in [from, to).
-type file struct {
+type flowFile struct {
 	path     string
 	from, to time.Time
 	// afterStartup is true if no file directly precedes this one, so nfcapd may have started at any
 	// time within its period.
-	first bool
+	afterStartup bool
 }
 
 // fileNamePattern matches the names of nfcapd's files, which contain the file's start time to the
 // minute or second.
-var fileName = regexp.MustCompile(`^nfcapd\.(\d{12}(?:\d{2})?)$`)
+var fileNamePattern = regexp.MustCompile(`^nfcapd\.(\d{12}(?:\d{2})?)$`)
 
 // defaultRotation is nfcapd's default rotation interval.
-const usual = 5 * time.Minute
+const defaultRotation = 5 * time.Minute
 
 // neighbourSearchRange is how far before and after a period listFiles looks for adjacent files,
 // which reveal the rotation interval.
-const margin = 2 * time.Hour
+const neighbourSearchRange = 2 * time.Hour
 
 // listFiles returns the files of a period and their neighbours, oldest first. A directory may hold
 // hundreds of thousands of files, so it first probes nfcapd's standard file names. If that finds
 // fewer than two files, it walks the directory and returns all files.
-func list(dir string, zone *time.Location, from, to time.Time) (out []file, err error) {
-	p := prober{dir: dir, zone: zone}
+func listFiles(dir string, zone *time.Location, from, to time.Time) (out []flowFile, err error) {
+	p := fileFinder{dir: dir, zone: zone}
 	from = from.Truncate(time.Minute)
-	for t := from.Add(-time.Minute); from.Sub(t) <= margin && len(out) < 2; t = t.Add(-time.Minute) {
+	for t := from.Add(-time.Minute); from.Sub(t) <= neighbourSearchRange && len(out) < 2; t = t.Add(-time.Minute) {
 		out = append(out, p.find(t)...)
 	}
-	for t := from; t.Sub(to) <= margin; t = t.Add(time.Minute) {
+	for t := from; t.Sub(to) <= neighbourSearchRange; t = t.Add(time.Minute) {
 		found := p.find(t)
 		if out = append(out, found...); !t.Before(to) && (len(found) > 0 || t.After(time.Now())) {
 			break
 		}
 	}
 	if len(out) < 2 {
-		if out, err = walk(dir, zone); err != nil {
+		if out, err = walkFiles(dir, zone); err != nil {
 			return nil, err
 		}
 	}
-	setEnds(out)
-	return out, checkZone(out)
+	sortAndSetEnds(out)
+	return out, checkTimeZone(out)
 }
 
 // fileFinder looks up nfcapd files by their expected names, without listing directories.
-type prober struct {
+type fileFinder struct {
 	dir  string
 	zone *time.Location
 	hour string
@@ -68,7 +68,7 @@ type prober struct {
 
 // find returns the file that starts at minute t, if it exists in any of the directory layouts of
 // nfcapd -S.
-func (p *prober) find(t time.Time) []file {
+func (p *fileFinder) find(t time.Time) []flowFile {
 	const layout = "200601021504"
 	t = t.In(p.zone)
 	stamp := t.Format(layout)
@@ -89,20 +89,20 @@ func (p *prober) find(t time.Time) []file {
 	for _, dir := range p.dirs {
 		name := filepath.Join(dir, "nfcapd."+stamp)
 		if info, err := os.Stat(name); err == nil && !info.IsDir() {
-			return []file{{path: name, from: t}}
+			return []flowFile{{path: name, from: t}}
 		}
 	}
 	return nil
 }
 
 // walkFiles returns all nfcapd files in dir and its subdirectories.
-func walk(dir string, zone *time.Location) ([]file, error) {
-	var out []file
+func walkFiles(dir string, zone *time.Location) ([]flowFile, error) {
+	var out []flowFile
 	err := fs.WalkDir(os.DirFS(dir), ".", func(name string, d fs.DirEntry, err error) error {
 		if err != nil {
 			return err
 		}
-		found := fileName.FindStringSubmatch(path.Base(name))
+		found := fileNamePattern.FindStringSubmatch(path.Base(name))
 		if found == nil || d.IsDir() {
 			return nil
 		}
@@ -110,7 +110,7 @@ func walk(dir string, zone *time.Location) ([]file, error) {
 		if err != nil {
 			return nil
 		}
-		out = append(out, file{path: filepath.Join(dir, filepath.FromSlash(name)), from: from})
+		out = append(out, flowFile{path: filepath.Join(dir, filepath.FromSlash(name)), from: from})
 		return nil
 	})
 	if err != nil {
@@ -121,8 +121,8 @@ func walk(dir string, zone *time.Location) ([]file, error) {
 
 // sortAndSetEnds sorts the files by start time, and derives the end time of each from the distance
 // to its neighbours.
-func setEnds(out []file) {
-	slices.SortFunc(out, func(a, b file) int { return a.from.Compare(b.from) })
+func sortAndSetEnds(out []flowFile) {
+	slices.SortFunc(out, func(a, b flowFile) int { return a.from.Compare(b.from) })
 	for i := range out {
 		length := time.Duration(0)
 		// Use the nearer neighbour, because a pause of nfcapd increases the distance to the other
@@ -136,15 +136,15 @@ func setEnds(out []file) {
 			}
 		}
 		if length == 0 {
-			length = usual
+			length = defaultRotation
 		}
-		out[i].to, out[i].first = out[i].from.Add(length), i == 0 || out[i-1].to.Before(out[i].from)
+		out[i].to, out[i].afterStartup = out[i].from.Add(length), i == 0 || out[i-1].to.Before(out[i].from)
 	}
 }
 
 // checkTimeZone returns an error if the newest file was modified before the start time in its name.
 // That indicates that nfcapd names its files in a different time zone.
-func checkZone(files []file) error {
+func checkTimeZone(files []flowFile) error {
 	if len(files) == 0 {
 		return nil
 	}
@@ -162,32 +162,32 @@ func checkZone(files []file) error {
 
 // plannedRead describes a file that a query must read, and the share of its flows that belongs to
 // each time step of the result.
-type run struct {
+type plannedRead struct {
 	dir string
-	file
-	shares []share
+	flowFile
+	shares []stepShare
 }
 
 // stepShare is the fraction of a file's period that falls into one time step of a query.
-type share struct {
-	step time.Time // zero unless grouped by time
-	part float64
+type stepShare struct {
+	step     time.Time // zero unless grouped by time
+	fraction float64
 }
 
 // planReads returns the files to read for q, and the time up to which they cover the queried
 // period.
-func plan(q flow.SumQuery, dirs map[string][]file) (runs []run, until time.Time) {
-	until = reach(dirs)
+func planReads(q flow.SumQuery, dirs map[string][]flowFile) (runs []plannedRead, until time.Time) {
+	until = commonEndTime(dirs)
 	if until.After(q.To) {
 		until = q.To
 	}
 	for _, dir := range slices.Sorted(maps.Keys(dirs)) {
 		for _, f := range dirs[dir] {
-			shares := f.shares(q, until)
+			shares := f.stepShares(q, until)
 			if len(shares) == 0 {
 				continue
 			}
-			runs = append(runs, run{dir: dir, file: f, shares: shares})
+			runs = append(runs, plannedRead{dir: dir, flowFile: f, shares: shares})
 		}
 	}
 	return runs, until
@@ -195,7 +195,7 @@ func plan(q flow.SumQuery, dirs map[string][]file) (runs []run, until time.Time)
 
 // commonEndTime returns the time up to which all directories have flows. It ignores directories
 // that lag behind the newest by more than one file, since their routers have stopped reporting.
-func reach(dirs map[string][]file) time.Time {
+func commonEndTime(dirs map[string][]flowFile) time.Time {
 	var newest, all time.Time
 	for _, files := range dirs {
 		if n := len(files); n > 0 && files[n-1].to.After(newest) {
@@ -217,8 +217,8 @@ func reach(dirs map[string][]file) time.Time {
 // stepShares returns the fraction of the file's period that falls into each time step of q, up to
 // until. The fractions apply to flows without a usable time of receipt, which are assumed to be
 // spread evenly over the file's period.
-func (f file) shares(q flow.SumQuery, until time.Time) []share {
-	var out []share
+func (f flowFile) stepShares(q flow.SumQuery, until time.Time) []stepShare {
+	var out []stepShare
 	from, to := latest(f.from, q.From), earliest(f.to, until)
 	for from.Before(to) {
 		end, step := to, time.Time{}
@@ -226,7 +226,7 @@ func (f file) shares(q flow.SumQuery, until time.Time) []share {
 			step = from.UTC().Truncate(q.Step)
 			end = earliest(to, step.Add(q.Step))
 		}
-		out = append(out, share{step: step, part: float64(end.Sub(from)) / float64(f.to.Sub(f.from))})
+		out = append(out, stepShare{step: step, fraction: float64(end.Sub(from)) / float64(f.to.Sub(f.from))})
 		from = end
 	}
 	return out

@@ -12,21 +12,21 @@ import (
 // filter selects the records that match at least one of a list of FlowSpec matches. If the list is
 // empty, it selects all records.
 type filter struct {
-	groups  []group
+	groups  []matchGroup
 	unknown []flow.Unknown
 }
 
 // matchGroup is the compiled form of a flow.Group: matches that differ only in one prefix.
-type group struct {
+type matchGroup struct {
 	flow.Group
-	prefixes bart.Lite
-	flags    func(*record) bool // nil matches any flags
-	portless bool
+	prefixes           bart.Lite
+	flags              func(*record) bool // nil matches any flags
+	laterFragmentsOnly bool
 }
 
 func newFilter(where []flowspec.Match) *filter {
 	groups := flow.Groups(where)
-	f := &filter{groups: make([]group, len(groups))}
+	f := &filter{groups: make([]matchGroup, len(groups))}
 	for i, from := range groups {
 		g := &f.groups[i]
 		g.Of, g.Rest.Family = from.Of, from.Rest.Family
@@ -36,12 +36,12 @@ func newFilter(where []flowspec.Match) *filter {
 		for _, c := range from.Rest.Components {
 			switch c.Type {
 			case flowspec.TCPFlags:
-				g.flags = f.flags(from.Rest)
+				g.flags = f.tcpFlagsPredicate(from.Rest)
 			case flowspec.Fragment:
-				g.portless = !slices.ContainsFunc(from.Rest.TakesFragments(), func(bits uint8) bool { return bits&flowspec.IsFragment == 0 })
-				f.miss(c.Type)
+				g.laterFragmentsOnly = !slices.ContainsFunc(from.Rest.TakesFragments(), func(bits uint8) bool { return bits&flowspec.IsFragment == 0 })
+				f.addUnknown(c.Type)
 			case flowspec.FlowLabel:
-				f.miss(c.Type)
+				f.addUnknown(c.Type)
 			default:
 				g.Rest.Components = append(g.Rest.Components, c)
 			}
@@ -50,7 +50,7 @@ func newFilter(where []flowspec.Match) *filter {
 	return f
 }
 
-func (f *filter) miss(t flowspec.ComponentType) {
+func (f *filter) addUnknown(t flowspec.ComponentType) {
 	if u := (flow.Unknown{Component: t}); !slices.Contains(f.unknown, u) {
 		f.unknown = append(f.unknown, u)
 	}
@@ -58,10 +58,10 @@ func (f *filter) miss(t flowspec.ComponentType) {
 
 // tcpFlagsPredicate returns a function that reports whether a packet of a record could have had TCP
 // flags that m matches.
-func (f *filter) flags(m flowspec.Match) func(*record) bool {
+func (f *filter) tcpFlagsPredicate(m flowspec.Match) func(*record) bool {
 	named, values := m.TakesFlags()
 	if named > 0xff {
-		f.miss(flowspec.TCPFlags)
+		f.addUnknown(flowspec.TCPFlags)
 	}
 	return func(r *record) bool {
 		return r.Protocol == 6 && slices.ContainsFunc(values, func(v uint16) bool {
@@ -76,7 +76,7 @@ func (f *filter) matches(r *record) bool {
 		switch g := &f.groups[i]; {
 		case r.Dst.Is6() != (g.Rest.Family == flowspec.IPv6):
 		case g.Of == flowspec.DestinationPrefix && !g.prefixes.Contains(r.Dst), g.Of == flowspec.SourcePrefix && !g.prefixes.Contains(r.Src):
-		case g.portless && r.SrcPort|r.DstPort != 0, g.flags != nil && !g.flags(r):
+		case g.laterFragmentsOnly && r.SrcPort|r.DstPort != 0, g.flags != nil && !g.flags(r):
 		case len(g.Rest.Components) == 0 || g.Rest.Matches(&r.Packet):
 			return true
 		}

@@ -23,7 +23,7 @@ import (
 // order. A flow record consists of extensions. Both records and extensions start with their type
 // and size.
 const (
-	magic, layout                                   = 0xa50c, 2
+	magic, layoutVersion                            = 0xa50c, 2
 	fileHeaderSize, blockHeaderSize, flowHeaderSize = 40, 12, 12
 	maxBlockSize                                    = 5 << 20
 	dataBlock                                       = 3
@@ -37,8 +37,8 @@ const (
 )
 
 var (
-	errOldLayout = errors.New("it has the layout of nfdump 1.6")
-	errRecord    = errors.New("a record has an invalid size")
+	errOldLayout  = errors.New("it has the layout of nfdump 1.6")
+	errRecordSize = errors.New("a record has an invalid size")
 )
 
 // record is a flow record from an nfcapd file. If scaled is true, nfcapd has multiplied its counts
@@ -66,14 +66,14 @@ func (r *record) samples() uint64 { return max(1, r.packets/max(1, r.rate)) }
 
 // decoder holds the buffers for reading one file at a time.
 type decoder struct {
-	packed bytes.Buffer
-	plain  func() []byte
-	zstd   func() (*zstd.Decoder, error)
+	compressed  bytes.Buffer
+	plainBuffer func() []byte
+	zstd        func() (*zstd.Decoder, error)
 }
 
 func newDecoder() *decoder {
 	return &decoder{
-		plain: sync.OnceValue(func() []byte { return make([]byte, maxBlockSize) }),
+		plainBuffer: sync.OnceValue(func() []byte { return make([]byte, maxBlockSize) }),
 		zstd: sync.OnceValues(func() (*zstd.Decoder, error) {
 			return zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(2*maxBlockSize))
 		}),
@@ -86,11 +86,11 @@ func u64(b []byte) uint64 { return binary.NativeEndian.Uint64(b) }
 
 // samplingRates maps nfcapd's exporter IDs to their largest sampling rate. nfcapd may write a rate
 // after the flows to which it applies.
-type samplers map[uint16]uint64
+type samplingRates map[uint16]uint64
 
 // decode calls each for every flow of an nfcapd file, and returns the sampling rates found in the
 // file. It reuses the record between calls.
-func (d *decoder) decode(from io.Reader, each func(*record)) (samplers, error) {
+func (d *decoder) decode(from io.Reader, each func(*record)) (samplingRates, error) {
 	var head [fileHeaderSize]byte
 	_, err := io.ReadFull(from, head[:])
 	switch {
@@ -100,7 +100,7 @@ func (d *decoder) decode(from io.Reader, each func(*record)) (samplers, error) {
 		return nil, errors.New("it is not an nfcapd file")
 	case u16(head[2:]) == 1:
 		return nil, errOldLayout
-	case u16(head[2:]) != layout || head[17] != 0:
+	case u16(head[2:]) != layoutVersion || head[17] != 0:
 		return nil, errors.New("it is encrypted, or newer than nfdump 1.7")
 	}
 	// The blocks of the appendix are also read, so that a truncated file is detected.
@@ -108,11 +108,11 @@ func (d *decoder) decode(from io.Reader, each func(*record)) (samplers, error) {
 	if blocks == 0 {
 		return nil, errors.New("nfcapd did not finish it")
 	}
-	rates := samplers{}
+	rates := samplingRates{}
 	for range blocks {
-		b, err := d.block(from, compression)
+		b, err := d.readBlock(from, compression)
 		if err == nil {
-			err = rates.records(b, each)
+			err = rates.decodeRecords(b, each)
 		}
 		if err != nil {
 			return rates, err
@@ -123,7 +123,7 @@ func (d *decoder) decode(from io.Reader, each func(*record)) (samplers, error) {
 
 // readBlock reads and decompresses the next block. It returns no data for a block whose type holds
 // no flows.
-func (d *decoder) block(from io.Reader, compression byte) ([]byte, error) {
+func (d *decoder) readBlock(from io.Reader, compression byte) ([]byte, error) {
 	var head [blockHeaderSize]byte
 	if _, err := io.ReadFull(from, head[:]); err != nil {
 		return nil, err
@@ -135,38 +135,38 @@ func (d *decoder) block(from io.Reader, compression byte) ([]byte, error) {
 	if size > maxBlockSize || kind != dataBlock && kind != dataBlock+1 {
 		return nil, errors.New("a block has an invalid header")
 	}
-	d.packed.Reset()
-	if _, err := io.CopyN(&d.packed, from, int64(size)); err != nil || kind != dataBlock {
+	d.compressed.Reset()
+	if _, err := io.CopyN(&d.compressed, from, int64(size)); err != nil || kind != dataBlock {
 		return nil, err
 	}
 	decompress := lz4.UncompressBlock
 	switch compression {
 	case 0:
-		return d.packed.Bytes(), nil
+		return d.compressed.Bytes(), nil
 	case lz4Compressed:
 	case lzoCompressed:
 		decompress = lzo.Decompress
 	case bzip2Compressed:
-		return io.ReadAll(io.LimitReader(bzip2.NewReader(&d.packed), maxBlockSize))
+		return io.ReadAll(io.LimitReader(bzip2.NewReader(&d.compressed), maxBlockSize))
 	case zstdCompressed:
 		z, err := d.zstd()
 		if err != nil {
 			return nil, err
 		}
-		return z.DecodeAll(d.packed.Bytes(), d.plain()[:0])
+		return z.DecodeAll(d.compressed.Bytes(), d.plainBuffer()[:0])
 	default:
 		return nil, fmt.Errorf("compression %d is unknown", compression)
 	}
-	n, err := decompress(d.packed.Bytes(), d.plain())
+	n, err := decompress(d.compressed.Bytes(), d.plainBuffer())
 	if err != nil {
 		return nil, err
 	}
-	return d.plain()[:n], nil
+	return d.plainBuffer()[:n], nil
 }
 
 // splitElement splits the first record or extension, including its header, off b. It returns nil if
 // the element's size is invalid.
-func next(b []byte) (element, rest []byte) {
+func splitElement(b []byte) (element, rest []byte) {
 	if len(b) < 4 || u16(b[2:]) < 4 || int(u16(b[2:])) > len(b) {
 		return nil, nil
 	}
@@ -175,17 +175,17 @@ func next(b []byte) (element, rest []byte) {
 
 // decodeRecords decodes the records of one block. It calls each for the IP flows, and stores the
 // rates of the sampler records in s.
-func (s samplers) records(b []byte, each func(*record)) error {
+func (s samplingRates) decodeRecords(b []byte, each func(*record)) error {
 	var r record
 	for len(b) > 0 {
 		var e []byte
-		if e, b = next(b); e == nil {
-			return errRecord
+		if e, b = splitElement(b); e == nil {
+			return errRecordSize
 		}
 		switch kind := u16(e); {
 		case kind == flowRecord:
 			if !r.decode(e) {
-				return errRecord
+				return errRecordSize
 			}
 			if r.Dst.IsValid() {
 				each(&r)
@@ -211,7 +211,7 @@ func (r *record) decode(b []byte) bool {
 	b = b[flowHeaderSize:]
 	for range extensions {
 		var e []byte
-		if e, b = next(b); e == nil {
+		if e, b = splitElement(b); e == nil {
 			return false
 		}
 		switch kind, v := u16(e), e[4:]; {
@@ -236,16 +236,16 @@ func (r *record) decode(b []byte) bool {
 				r.DstPort = 0
 			}
 		case kind == ipv4Extension && len(v) >= 8:
-			r.Src, r.Dst = ipv4(v), ipv4(v[4:])
+			r.Src, r.Dst = readIPv4(v), readIPv4(v[4:])
 		case kind == ipv6Extension && len(v) >= 32:
 			// Some templates have fields for both families, so keep a specified IPv4 address.
 			if !r.Dst.IsValid() || r.Dst.IsUnspecified() {
-				r.Src, r.Dst = flow.Unmap(ipv6(v), ipv6(v[16:]))
+				r.Src, r.Dst = flow.Unmap(readIPv6(v), readIPv6(v[16:]))
 			}
 		case kind == ipv4SenderExtension && len(v) >= 4:
-			r.sender = ipv4(v)
+			r.sender = readIPv4(v)
 		case kind == ipv6SenderExtension && len(v) >= 16:
-			r.sender = ipv6(v).Unmap()
+			r.sender = readIPv6(v).Unmap()
 		case kind == asExtension && len(v) >= 4:
 			r.sourceAS = u32(v)
 		case kind == miscExtension && len(v) >= 12:
@@ -257,13 +257,13 @@ func (r *record) decode(b []byte) bool {
 	return true
 }
 
-func ipv4(b []byte) netip.Addr {
+func readIPv4(b []byte) netip.Addr {
 	var a [4]byte
 	binary.BigEndian.PutUint32(a[:], u32(b))
 	return netip.AddrFrom4(a)
 }
 
-func ipv6(b []byte) netip.Addr {
+func readIPv6(b []byte) netip.Addr {
 	var a [16]byte
 	binary.BigEndian.PutUint64(a[:], u64(b))
 	binary.BigEndian.PutUint64(a[8:], u64(b[8:]))

@@ -43,13 +43,13 @@ type Store struct {
 	decoders chan *decoder
 
 	mu      sync.Mutex // guards indexes
-	indexes map[fileID]*index
+	indexes map[fileID]*fileIndex
 }
 
 // New returns a Store for cfg. It does not read any files.
 func New(cfg Config) *Store {
 	cfg.Program, cfg.Zone = cmp.Or(cfg.Program, "nfdump"), cmp.Or(cfg.Zone, time.Local)
-	s := &Store{cfg: cfg, decoders: make(chan *decoder, maxReaders), indexes: make(map[fileID]*index)}
+	s := &Store{cfg: cfg, decoders: make(chan *decoder, maxReaders), indexes: make(map[fileID]*fileIndex)}
 	for range maxReaders {
 		s.decoders <- newDecoder()
 	}
@@ -58,14 +58,14 @@ func New(cfg Config) *Store {
 
 // trafficSum holds the totals of some records. They are fractional because a record may count only
 // partly in a time step.
-type total struct {
+type trafficSum struct {
 	packets, bytes, samples float64
 	rate                    uint64
-	unrated                 bool
+	rateUnknown             bool
 }
 
-func (t total) plus(o total) total {
-	return total{t.packets + o.packets, t.bytes + o.bytes, t.samples + o.samples, max(t.rate, o.rate), t.unrated || o.unrated}
+func (t trafficSum) plus(o trafficSum) trafficSum {
+	return trafficSum{t.packets + o.packets, t.bytes + o.bytes, t.samples + o.samples, max(t.rate, o.rate), t.rateUnknown || o.rateUnknown}
 }
 
 // Sum implements flow.Store.
@@ -77,32 +77,32 @@ func (s *Store) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, erro
 		row flow.Row
 		at  flow.ObservationPoint
 	}
-	sums, cut := make(map[key]total), false
+	sums, truncated := make(map[key]trafficSum), false
 	result, err := s.scan(ctx, q, func(r *record, at flow.ObservationPoint, when time.Time, part float64) {
 		row := flow.Row{
 			Time: when, Source: r.Src, Destination: r.Dst, Protocol: r.Protocol, SourcePort: r.SrcPort, DestinationPort: r.DstPort,
 			TCPFlags: uint8(r.TCPFlags), Exporter: at.Exporter, Input: at.Input, Output: strconv.FormatUint(uint64(r.output), 10),
 		}
 		k := key{row.Project(q.By, q.Step), at}
-		sums[k] = sums[k].plus(total{float64(r.packets) * part, float64(r.bytes) * part, float64(r.samples()) * part, r.rate, r.rate == 0})
+		sums[k] = sums[k].plus(trafficSum{float64(r.packets) * part, float64(r.bytes) * part, float64(r.samples()) * part, r.rate, r.rate == 0})
 		if len(sums) > flow.MaxRows {
-			cut = true
+			truncated = true
 			dropSmallerHalf(sums)
 		}
 	})
 	if err != nil {
 		return nil, err
 	}
-	rows := make(map[flow.Row]total)
+	rows := make(map[flow.Row]trafficSum)
 	if len(q.By) == 0 {
-		rows[flow.Row{}] = total{}
+		rows[flow.Row{}] = trafficSum{}
 	}
 	for k, t := range sums {
-		if !result.copies[k.at] {
+		if !result.duplicatePoints[k.at] {
 			rows[k.row] = rows[k.row].plus(t)
 		}
 	}
-	if cut && (q.Most == 0 || len(rows) < q.Most) {
+	if truncated && (q.Most == 0 || len(rows) < q.Most) {
 		return nil, flow.ErrTooLarge
 	}
 	out := &result.SumResult
@@ -110,7 +110,7 @@ func (s *Store) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, erro
 		row.Packets = uint64(math.Round(t.packets))
 		row.Bytes = uint64(math.Round(t.bytes))
 		row.Samples = uint64(math.Round(t.samples))
-		if !t.unrated {
+		if !t.rateUnknown {
 			row.Rate = t.rate
 		}
 		out.Rows = append(out.Rows, row)
@@ -121,7 +121,7 @@ func (s *Store) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, erro
 }
 
 // dropSmallerHalf deletes the half of the entries with the fewest bytes.
-func dropSmallerHalf[K comparable](sums map[K]total) {
+func dropSmallerHalf[K comparable](sums map[K]trafficSum) {
 	sizes := make([]float64, 0, len(sums))
 	for _, t := range sums {
 		sizes = append(sizes, t.bytes)
@@ -142,7 +142,7 @@ func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, 
 		return nil, err
 	}
 	records := make([]flow.Record, q.Limit)
-	vantages := make([]flow.ObservationPoint, q.Limit)
+	points := make([]flow.ObservationPoint, q.Limit)
 	seen := 0
 	result, err := s.scan(ctx, q.AsQuestion(), func(r *record, at flow.ObservationPoint, when time.Time, part float64) {
 		i := seen
@@ -155,7 +155,7 @@ func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, 
 		// If an exporter has several rates, the record's own rate may be lower than r.rate. The
 		// weight compensates for that.
 		perSample := float64(r.packets) / float64(r.samples())
-		vantages[i], records[i] = at, flow.Record{
+		points[i], records[i] = at, flow.Record{
 			Time: when, Duration: time.Duration(max(0, r.last-r.first)) * time.Millisecond, Source: r.Src, Destination: r.Dst,
 			Protocol: r.Protocol, TCPFlags: uint8(r.TCPFlags), SourcePort: r.SrcPort, DestinationPort: r.DstPort | uint16(r.ICMPType)<<8 | uint16(r.ICMPCode),
 			Packets: r.samples(), Bytes: uint64(float64(r.bytes) / max(1, perSample)), Rate: r.rate, Weight: part * perSample / float64(max(1, r.rate)),
@@ -169,9 +169,9 @@ func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, 
 	var origins []flow.Origin
 	seed := maphash.MakeSeed()
 	for i, r := range records[:min(seen, q.Limit)] {
-		if r.Weight *= max(1, float64(seen)/float64(q.Limit)); !result.copies[vantages[i]] {
+		if r.Weight *= max(1, float64(seen)/float64(q.Limit)); !result.duplicatePoints[points[i]] {
 			out.Records = append(out.Records, r)
-			origins = append(origins, flow.Origin{Exporter: maphash.String(seed, vantages[i].Exporter), Input: maphash.String(seed, vantages[i].Input)})
+			origins = append(origins, flow.Origin{Exporter: maphash.String(seed, points[i].Exporter), Input: maphash.String(seed, points[i].Input)})
 		}
 	}
 	flow.MarkUnknown(out.Records, origins)

@@ -65,7 +65,7 @@ func encode(compression uint8, flows ...testFlow) []byte {
 	if compression == zstdCompressed {
 		b = zstd.EncodeTo(nil, b)
 	}
-	return pack([]uint16{magic, layout}, [12]byte{}, compression, [19]byte{}, []uint32{1, uint32(len(flows) + 1), uint32(len(b))}, []uint16{dataBlock, 0}, b)
+	return pack([]uint16{magic, layoutVersion}, [12]byte{}, compression, [19]byte{}, []uint32{1, uint32(len(flows) + 1), uint32(len(b))}, []uint16{dataBlock, 0}, b)
 }
 
 // store writes files, whose names begin with the router's directory.

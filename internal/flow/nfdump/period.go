@@ -21,27 +21,27 @@ func Period(path string) (from, to time.Time, known bool) {
 		return from, to, false
 	}
 	defer file.Close() //nolint:errcheck // only read
-	return newDecoder().period(file)
+	return newDecoder().readPeriod(file)
 }
 
-func (d *decoder) period(file io.ReadSeeker) (from, to time.Time, known bool) {
+func (d *decoder) readPeriod(file io.ReadSeeker) (from, to time.Time, known bool) {
 	// slack allows for the time that a record waits in its exporter.
 	const slack = 5 * time.Minute
 	var head [fileHeaderSize]byte
 	_, err := io.ReadFull(file, head[:])
-	if err != nil || u16(head[2:]) != layout {
+	if err != nil || u16(head[2:]) != layoutVersion {
 		return from, to, false
 	}
 	compression := head[16]
 	appendix := int64(u64(head[24:]))
 	var first record
-	if !first.decode(d.find(file, compression, flowRecord)) || first.last == 0 {
+	if !first.decode(d.findInNextBlock(file, compression, flowRecord)) || first.last == 0 {
 		return from, to, false
 	}
 	if _, err := file.Seek(appendix, io.SeekStart); err != nil {
 		return from, to, false
 	}
-	stat := d.find(file, compression, statRecord)
+	stat := d.findInNextBlock(file, compression, statRecord)
 	if len(stat) < statTimes+16 {
 		return from, to, false
 	}
@@ -57,11 +57,11 @@ func (d *decoder) period(file io.ReadSeeker) (from, to time.Time, known bool) {
 
 // findInNextBlock reads the next block and returns its first record of the given type, or nil if
 // there is none.
-func (d *decoder) find(file io.Reader, compression byte, kind uint16) []byte {
-	b, err := d.block(file, compression)
+func (d *decoder) findInNextBlock(file io.Reader, compression byte, kind uint16) []byte {
+	b, err := d.readBlock(file, compression)
 	for err == nil && len(b) > 0 {
 		var element []byte
-		element, b = next(b)
+		element, b = splitElement(b)
 		if element != nil && u16(element) == kind {
 			return element
 		}

@@ -15,7 +15,7 @@ import (
 // verifies that it counts the same number of flows.
 func (s *Store) Check(ctx context.Context, now time.Time) error {
 	for _, dir := range s.cfg.Directories {
-		files, err := list(dir, s.cfg.Zone, now, now)
+		files, err := listFiles(dir, s.cfg.Zone, now, now)
 		if err != nil {
 			return err
 		}
@@ -23,10 +23,10 @@ func (s *Store) Check(ctx context.Context, now time.Time) error {
 			return fmt.Errorf("%q has no files of nfcapd", dir)
 		}
 		newest, flows := files[len(files)-1].path, 0
-		if err := s.read(ctx, newest, func(*record, bool) { flows++ }); err != nil {
+		if err := s.readFile(ctx, newest, func(*record, bool) { flows++ }); err != nil {
 			return err
 		}
-		switch out, err := s.run(ctx, "-r", newest, "-N", "-A", "proto", "ipv4 or ipv6"); {
+		switch out, err := s.runNfdump(ctx, "-r", newest, "-N", "-A", "proto", "ipv4 or ipv6"); {
 		case errors.Is(err, exec.ErrNotFound):
 		case err != nil:
 			return fmt.Errorf("cannot verify %q: %w", newest, err)
@@ -39,12 +39,12 @@ func (s *Store) Check(ctx context.Context, now time.Time) error {
 
 // convertOldFile runs nfdump to convert a file of version 1.6 into a temporary file of version 1.7.
 // The caller must call remove to delete that file.
-func (s *Store) convert(ctx context.Context, path string) (converted string, remove func(), err error) {
+func (s *Store) convertOldFile(ctx context.Context, path string) (converted string, remove func(), err error) {
 	dir, err := os.MkdirTemp("", "tidegate-nfdump-")
 	if err == nil {
 		// Cleanup is best effort.
 		converted, remove = filepath.Join(dir, "flows"), func() { _ = os.RemoveAll(dir) }
-		if _, err = s.run(ctx, "-r", path, "-w", converted); err == nil {
+		if _, err = s.runNfdump(ctx, "-r", path, "-w", converted); err == nil {
 			return converted, remove, nil
 		}
 		remove()
@@ -52,7 +52,7 @@ func (s *Store) convert(ctx context.Context, path string) (converted string, rem
 	return "", nil, fmt.Errorf("cannot convert %q from version 1.6, which needs the package nfdump 1.7: %w", path, err)
 }
 
-func (s *Store) run(ctx context.Context, args ...string) (string, error) {
+func (s *Store) runNfdump(ctx context.Context, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, s.cfg.Program, append([]string{"-C", "none", "-G", "none"}, args...)...)
 	cmd.Env, cmd.WaitDelay = []string{"TZ=UTC", "LC_ALL=C", "PATH=" + os.Getenv("PATH")}, time.Second
 	out, err := cmd.CombinedOutput()

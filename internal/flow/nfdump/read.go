@@ -22,14 +22,14 @@ type fileID struct {
 
 // fileIndex holds the information from a first pass over a file that is needed to interpret its
 // records.
-type index struct {
-	rates samplers
+type fileIndex struct {
+	rates samplingRates
 	// ingress holds the interfaces that are sampled on ingress. Interface 0 is set if any interface
 	// of the address family is.
-	ingress map[input]bool
+	ingress map[inputInterface]bool
 }
 
-type input struct {
+type inputInterface struct {
 	number uint32
 	ipv6   bool
 }
@@ -37,7 +37,7 @@ type input struct {
 // readFile calls each for the records of a file, converting the file first if it has version 1.6.
 // The argument egressCopy is true for an egress record whose input interface is also sampled on
 // ingress, which makes the record a duplicate.
-func (s *Store) read(ctx context.Context, path string, each func(r *record, egressCopy bool)) error {
+func (s *Store) readFile(ctx context.Context, path string, each func(r *record, egressCopy bool)) error {
 	var d *decoder
 	select {
 	case d = <-s.decoders:
@@ -46,21 +46,21 @@ func (s *Store) read(ctx context.Context, path string, each func(r *record, egre
 		return ctx.Err()
 	}
 	source := path
-	x, err := s.index(ctx, d, source)
+	x, err := s.loadIndex(ctx, d, source)
 	if errors.Is(err, errOldLayout) {
 		var remove func()
-		if source, remove, err = s.convert(ctx, path); err != nil {
+		if source, remove, err = s.convertOldFile(ctx, path); err != nil {
 			return err
 		}
 		defer remove()
-		x, err = s.index(ctx, d, source)
+		x, err = s.loadIndex(ctx, d, source)
 	}
 	if err == nil {
-		_, err = d.file(ctx, source, func(r *record) {
+		_, err = d.decodeFile(ctx, source, func(r *record) {
 			if r.rate = x.rates[r.exporter]; r.rate > 1 && !r.scaled {
 				r.rate = 0
 			}
-			each(r, r.egress && x.ingress[input{r.input, r.Dst.Is6()}])
+			each(r, r.egress && x.ingress[inputInterface{r.input, r.Dst.Is6()}])
 		})
 	}
 	switch {
@@ -77,7 +77,7 @@ func (s *Store) read(ctx context.Context, path string, each func(r *record, egre
 }
 
 // loadIndex returns the index of a file from the cache, or builds it by decoding the file.
-func (s *Store) index(ctx context.Context, d *decoder, path string) (*index, error) {
+func (s *Store) loadIndex(ctx context.Context, d *decoder, path string) (*fileIndex, error) {
 	info, err := os.Stat(path)
 	if err != nil {
 		return nil, err
@@ -89,13 +89,13 @@ func (s *Store) index(ctx context.Context, d *decoder, path string) (*index, err
 	if x != nil {
 		return x, nil
 	}
-	x = &index{ingress: make(map[input]bool)}
+	x = &fileIndex{ingress: make(map[inputInterface]bool)}
 	egress := false
-	x.rates, err = d.file(ctx, path, func(r *record) {
+	x.rates, err = d.decodeFile(ctx, path, func(r *record) {
 		const maxInterfaces = 100_000
 		egress = egress || r.egress
-		if in := (input{r.input, r.Dst.Is6()}); !r.egress && !x.ingress[in] && len(x.ingress) < maxInterfaces {
-			x.ingress[in], x.ingress[input{0, in.ipv6}] = true, true
+		if in := (inputInterface{r.input, r.Dst.Is6()}); !r.egress && !x.ingress[in] && len(x.ingress) < maxInterfaces {
+			x.ingress[in], x.ingress[inputInterface{0, in.ipv6}] = true, true
 		}
 	})
 	if err != nil {
@@ -115,7 +115,7 @@ func (s *Store) index(ctx context.Context, d *decoder, path string) (*index, err
 
 // decodeFile opens and decodes the file at path. When ctx is done, it closes the file to interrupt
 // the decoding.
-func (d *decoder) file(ctx context.Context, path string, each func(*record)) (samplers, error) {
+func (d *decoder) decodeFile(ctx context.Context, path string, each func(*record)) (samplingRates, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}

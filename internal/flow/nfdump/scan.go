@@ -18,29 +18,29 @@ import (
 )
 
 // scanResult holds the information that a scan returns in addition to the records.
-type scanned struct {
+type scanResult struct {
 	flow.SumResult           // Rows is not set
 	since          time.Time // start of the period that is covered
 	// duplicatePoints holds the observation points whose records the caller must discard as
 	// duplicates.
-	copies map[flow.ObservationPoint]bool
+	duplicatePoints map[flow.ObservationPoint]bool
 }
 
 // scan calls each for the records that q selects, with their observation point, their time, and the
 // fraction of the record that counts at that time. A record without a usable time of receipt may be
 // passed once for each time step.
-func (s *Store) scan(ctx context.Context, q flow.SumQuery, each func(r *record, at flow.ObservationPoint, when time.Time, part float64)) (*scanned, error) {
-	dirs := make(map[string][]file)
+func (s *Store) scan(ctx context.Context, q flow.SumQuery, each func(r *record, at flow.ObservationPoint, when time.Time, part float64)) (*scanResult, error) {
+	dirs := make(map[string][]flowFile)
 	for _, dir := range s.cfg.Directories {
-		files, err := list(dir, s.cfg.Zone, q.From, q.To)
+		files, err := listFiles(dir, s.cfg.Zone, q.From, q.To)
 		if err != nil {
 			return nil, err
 		}
 		dirs[dir] = files
 	}
-	runs, until := plan(q, dirs)
-	where, paths := newFilter(q.Where), newPaths(q.Destinations(), len(dirs))
-	out := &scanned{SumResult: flow.SumResult{Unknown: where.unknown}, since: q.To}
+	runs, until := planReads(q, dirs)
+	where, paths := newFilter(q.Where), newTupleTracker(q.Destinations(), len(dirs))
+	out := &scanResult{SumResult: flow.SumResult{Unknown: where.unknown}, since: q.To}
 	found, duplicates := false, make(map[string]bool)
 	covered := make(map[string]time.Duration)
 	for _, run := range runs {
@@ -49,13 +49,13 @@ func (s *Store) scan(ctx context.Context, q flow.SumQuery, each func(r *record, 
 		to := earliest(until, run.to)
 		finished := run.to.Before(time.Now())
 		start := to // start of the period that the file covers
-		if !run.first {
+		if !run.afterStartup {
 			start = from
 		}
-		err := s.read(ctx, run.path, func(r *record, egressCopy bool) {
+		err := s.readFile(ctx, run.path, func(r *record, egressCopy bool) {
 			found = true
 			if start.After(from) {
-				start = run.startedBy(r, from, start)
+				start = run.runningSince(r, from, start)
 			}
 			if !paths.scope.matches(r) {
 				return
@@ -64,7 +64,7 @@ func (s *Store) scan(ctx context.Context, q flow.SumQuery, each func(r *record, 
 				duplicates[exporter] = true
 				return
 			}
-			when, timed := run.receipt(r)
+			when, timed := run.receiptTime(r)
 			if timed = timed && finished; timed && (when.Before(from) || !when.Before(to)) {
 				return
 			}
@@ -79,7 +79,7 @@ func (s *Store) scan(ctx context.Context, q flow.SumQuery, each func(r *record, 
 					if when = share.step; when.IsZero() {
 						when = from.Add(rand.N(to.Sub(from)))
 					}
-					if each(r, at, when, share.part); share.part < 1 {
+					if each(r, at, when, share.fraction); share.fraction < 1 {
 						out.Spread = max(out.Spread, run.to.Sub(run.from))
 					}
 				}
@@ -99,8 +99,8 @@ func (s *Store) scan(ctx context.Context, q flow.SumQuery, each func(r *record, 
 		out.Until = until
 	}
 	out.Missing = max(0, until.Sub(q.From)-slices.Max(slices.Collect(maps.Values(covered))))
-	out.copies = paths.copies()
-	for at := range out.copies {
+	out.duplicatePoints = paths.duplicatePoints()
+	for at := range out.duplicatePoints {
 		duplicates[at.Exporter] = true
 	}
 	out.Duplicates = slices.Sorted(maps.Keys(duplicates))
@@ -109,7 +109,7 @@ func (s *Store) scan(ctx context.Context, q flow.SumQuery, each func(r *record, 
 
 // receiptTime returns the time at which nfcapd received a record, clamped to the file's period. It
 // returns false if the recorded time is outside that period, as after a replay.
-func (f file) receipt(r *record) (time.Time, bool) {
+func (f flowFile) receiptTime(r *record) (time.Time, bool) {
 	const rotation = 2 * time.Second // nfcapd rotates its files slightly late.
 	at := time.UnixMilli(r.received)
 	return earliest(latest(at, f.from), f.to.Add(-time.Millisecond)), at.After(f.from.Add(-rotation)) && at.Before(f.to.Add(rotation))
@@ -117,8 +117,8 @@ func (f file) receipt(r *record) (time.Time, bool) {
 
 // runningSince returns the time from which record r shows that nfcapd was running, clamped to the
 // range from from to limit. It returns from if the record has no usable time of receipt.
-func (f file) startedBy(r *record, from, limit time.Time) time.Time {
-	if when, timed := f.receipt(r); timed && f.to.Before(time.Now()) {
+func (f flowFile) runningSince(r *record, from, limit time.Time) time.Time {
+	if when, timed := f.receiptTime(r); timed && f.to.Before(time.Now()) {
 		return latest(from, earliest(when, limit))
 	}
 	return from
@@ -129,14 +129,14 @@ const maxTuples = 50_000
 
 // tupleTracker records at which observation points the 5-tuples to some destinations were sampled,
 // in order to find points that see the same traffic.
-type paths struct {
+type tupleTracker struct {
 	scope  *filter
 	series *flow.Series // nil if routers are not compared
 	seed   maphash.Seed
 	// minTrailingZeros is the number of trailing zero bits that a 5-tuple's hash needs to be
 	// tracked. It grows to keep the number of tuples within maxTuples.
-	zeros  int
-	tuples map[uint64][]sighting // keyed by the 5-tuple's hash
+	minTrailingZeros int
+	tuples           map[uint64][]sighting // keyed by the 5-tuple's hash
 }
 
 type sighting struct {
@@ -144,21 +144,21 @@ type sighting struct {
 	samples uint64
 }
 
-func newPaths(destinations []flowspec.Match, routers int) *paths {
-	p := &paths{scope: newFilter(destinations), seed: maphash.MakeSeed(), tuples: make(map[uint64][]sighting)}
+func newTupleTracker(destinations []flowspec.Match, routers int) *tupleTracker {
+	p := &tupleTracker{scope: newFilter(destinations), seed: maphash.MakeSeed(), tuples: make(map[uint64][]sighting)}
 	if len(destinations) > 0 && routers > 1 {
 		p.series = flow.NewSeries()
 	}
 	return p
 }
 
-func (p *paths) add(r *record, at flow.ObservationPoint) {
+func (p *tupleTracker) add(r *record, at flow.ObservationPoint) {
 	if p.series == nil {
 		return
 	}
 	p.series.Bytes[at] += r.bytes
 	hash := maphash.Comparable(p.seed, flowspec.Packet{Src: r.Src, Dst: r.Dst, Protocol: r.Protocol, SrcPort: r.SrcPort, DstPort: r.DstPort})
-	if bits.TrailingZeros64(hash) < p.zeros {
+	if bits.TrailingZeros64(hash) < p.minTrailingZeros {
 		return
 	}
 	const maxHops = 64
@@ -169,12 +169,12 @@ func (p *paths) add(r *record, at flow.ObservationPoint) {
 		p.tuples[hash] = append(seen, sighting{at, r.samples()})
 	}
 	if len(p.tuples) > maxTuples {
-		p.zeros++
-		maps.DeleteFunc(p.tuples, func(hash uint64, _ []sighting) bool { return bits.TrailingZeros64(hash) < p.zeros })
+		p.minTrailingZeros++
+		maps.DeleteFunc(p.tuples, func(hash uint64, _ []sighting) bool { return bits.TrailingZeros64(hash) < p.minTrailingZeros })
 	}
 }
 
-func (p *paths) copies() map[flow.ObservationPoint]bool {
+func (p *tupleTracker) duplicatePoints() map[flow.ObservationPoint]bool {
 	if p.series == nil {
 		return nil
 	}

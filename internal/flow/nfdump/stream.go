@@ -28,7 +28,7 @@ type File struct {
 	// byFlowEnd is true if flows are timed by their end, because the times of receipt are missing
 	// or are those of an import.
 	byFlowEnd bool
-	rates     samplers
+	rates     samplingRates
 	// divisors holds the greatest common divisor of each exporter's scaled packet counts. It
 	// replaces the sampling rates that are missing from a truncated file.
 	divisors map[exporterKey]uint64
@@ -94,16 +94,16 @@ func gcd(a, b uint64) uint64 {
 
 // decode calls each for the file's records. It decodes a converted copy if the file has version
 // 1.6.
-func (f *File) decode(ctx context.Context, each func(*record)) (samplers, error) {
+func (f *File) decode(ctx context.Context, each func(*record)) (samplingRates, error) {
 	d := newDecoder()
-	rates, err := d.file(ctx, f.path, each)
+	rates, err := d.decodeFile(ctx, f.path, each)
 	if errors.Is(err, errOldLayout) {
-		converted, remove, convertErr := New(Config{}).convert(ctx, f.path)
+		converted, remove, convertErr := New(Config{}).convertOldFile(ctx, f.path)
 		if convertErr != nil {
 			return nil, convertErr
 		}
 		defer remove()
-		rates, err = d.file(ctx, converted, each)
+		rates, err = d.decodeFile(ctx, converted, each)
 	}
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		err = errors.New("it is truncated")
@@ -127,7 +127,7 @@ func (f *File) Stream(ctx context.Context, each func(time.Time, *decode.Stored) 
 		if f.byFlowEnd {
 			at = r.last
 		}
-		out = decode.Stored{Flow: f.flow(r), First: r.first, Last: r.last}
+		out = decode.Stored{Flow: f.toFlow(r), First: r.first, Last: r.last}
 		if !each(time.UnixMilli(at), &out) {
 			left = 0
 			cancel()
@@ -140,7 +140,7 @@ func (f *File) Stream(ctx context.Context, each func(time.Time, *decode.Stored) 
 }
 
 // toFlow converts a record to a decode.Flow, undoing nfcapd's multiplication by the sampling rate.
-func (f *File) flow(r *record) decode.Flow {
+func (f *File) toFlow(r *record) decode.Flow {
 	status := flow.StatusOf(r.status)
 	out := decode.Flow{
 		Exporter: cmp.Or(r.sender, netip.IPv4Unspecified()), Domain: uint32(r.exporter), Source: r.Src, Destination: r.Dst,

@@ -54,7 +54,7 @@ func FuzzPeriod(f *testing.F) {
 	f.Add(file)
 	d := newDecoder()
 	f.Fuzz(func(t *testing.T, data []byte) {
-		from, to, known := d.period(bytes.NewReader(data))
+		from, to, known := d.readPeriod(bytes.NewReader(data))
 		holdsFlow := known && from.Before(minute(1)) && to.After(minute(1))
 		if bytes.Equal(data, file) && !holdsFlow {
 			t.Errorf("the period is %s to %s; known: %t", from, to, known)

@@ -30,7 +30,7 @@ const (
 
 // port holds the last counter sample and the measured load of one monitored interface.
 type port struct {
-	key
+	portKey
 	customers []string
 
 	last     decode.Counters // sample that starts the next interval
@@ -41,7 +41,7 @@ type port struct {
 
 // addSample updates the port's load from a counter sample received at the given time. It ignores
 // duplicates and samples that follow the previous one by less than minInterval.
-func (p *port) add(at time.Time, c decode.Counters) {
+func (p *port) addSample(at time.Time, c decode.Counters) {
 	interval := at.Sub(p.received)
 	current := interval <= MaxAge
 	// The agent's uptime is preferred because network delays do not affect it. Unsigned subtraction
@@ -53,7 +53,7 @@ func (p *port) add(at time.Time, c decode.Counters) {
 	if current && (duplicate || interval < minInterval) {
 		return
 	}
-	if load := rates(p.last, c, interval); current && load != nil {
+	if load := loadBetween(p.last, c, interval); current && load != nil {
 		p.load = load
 		p.measured = at
 	}
@@ -63,7 +63,7 @@ func (p *port) add(at time.Time, c decode.Counters) {
 
 // loadBetween returns the load between two counter samples. It returns nil if the counters were
 // reset in between or are implausible.
-func rates(before, after decode.Counters, interval time.Duration) *pb.PortLoad {
+func loadBetween(before, after decode.Counters, interval time.Duration) *pb.PortLoad {
 	octets := float64(after.Octets - before.Octets)
 	packets := float64(after.Packets - before.Packets)
 	hasDiscards := before.HasDiscards && after.HasDiscards

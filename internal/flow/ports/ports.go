@@ -30,7 +30,7 @@ const MaxAge = congestion.MaxAge
 type Sink func(customer string, at time.Time, reading congestion.Reading)
 
 // portKey identifies an interface as documents do: by its agent, and by its name or ifIndex.
-type key struct {
+type portKey struct {
 	agent netip.Addr
 	name  string
 }
@@ -40,11 +40,11 @@ type Meter struct {
 	sink Sink
 
 	mu    sync.Mutex // guards the fields below
-	ports map[key]*port
+	ports map[portKey]*port
 	lines map[string][]*port // ports by customer
 	// lastDelivered holds the end time of each customer's last reading that was passed to the sink.
 	// It has an entry for every customer in the inventory.
-	delivered map[string]time.Time
+	lastDelivered map[string]time.Time
 }
 
 // New returns a Meter with an empty inventory that passes its readings to sink.
@@ -55,17 +55,17 @@ func New(sink Sink) *Meter { return &Meter{sink: sink} }
 func (m *Meter) SetInventory(inventory *pb.ListTargetsResponse) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	ports := map[key]*port{}
+	ports := map[portKey]*port{}
 	delivered := map[string]time.Time{}
 	m.lines = map[string][]*port{}
 	for _, target := range inventory.GetTargets() {
 		customer := target.GetCustomer()
-		delivered[customer] = m.delivered[customer]
+		delivered[customer] = m.lastDelivered[customer]
 		for _, named := range target.GetPorts() {
 			agent, _ := netip.ParseAddr(named.GetSflow()) // The node has validated the address.
-			k := key{agent, named.GetInterface()}
+			k := portKey{agent, named.GetInterface()}
 			if ports[k] == nil {
-				ports[k] = cmp.Or(m.ports[k], &port{key: k})
+				ports[k] = cmp.Or(m.ports[k], &port{portKey: k})
 				ports[k].customers = nil
 			}
 			ports[k].customers = append(ports[k].customers, customer)
@@ -73,7 +73,7 @@ func (m *Meter) SetInventory(inventory *pb.ListTargetsResponse) {
 		}
 	}
 	m.ports = ports
-	m.delivered = delivered
+	m.lastDelivered = delivered
 }
 
 // Add processes an sFlow counter sample. It passes a customer's reading to the sink once each of
@@ -82,14 +82,14 @@ func (m *Meter) Add(at time.Time, c decode.Counters) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, name := range []string{c.Name, strconv.FormatUint(uint64(c.Index), 10)} {
-		p := m.ports[key{c.Agent, name}]
+		p := m.ports[portKey{c.Agent, name}]
 		if p == nil {
 			continue
 		}
-		p.add(at, c)
+		p.addSample(at, c)
 		for _, customer := range p.customers {
-			waiting := slices.ContainsFunc(m.lines[customer], func(p *port) bool { return !p.measured.After(m.delivered[customer]) })
-			if load, _ := m.load(customer, at); load != nil && !waiting {
+			waiting := slices.ContainsFunc(m.lines[customer], func(p *port) bool { return !p.measured.After(m.lastDelivered[customer]) })
+			if load, _ := m.loadLocked(customer, at); load != nil && !waiting {
 				m.deliver(customer, at, load)
 			}
 		}
@@ -103,14 +103,14 @@ func (m *Meter) AddPolled(now time.Time, loads map[string]*pb.PortLoad) {
 	defer m.mu.Unlock()
 	for customer, load := range loads {
 		end := now.Add(-load.GetAge().AsDuration())
-		if last, known := m.delivered[customer]; known && end.Sub(last) >= load.GetInterval().AsDuration() {
+		if last, known := m.lastDelivered[customer]; known && end.Sub(last) >= load.GetInterval().AsDuration() {
 			m.deliver(customer, end, load)
 		}
 	}
 }
 
 func (m *Meter) deliver(customer string, at time.Time, load *pb.PortLoad) {
-	m.delivered[customer] = at
+	m.lastDelivered[customer] = at
 	m.sink(customer, at, Reading(load))
 }
 
@@ -130,10 +130,10 @@ func Reading(load *pb.PortLoad) congestion.Reading {
 func (m *Meter) Load(customer string, now time.Time) (load *pb.PortLoad, problem string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.load(customer, now)
+	return m.loadLocked(customer, now)
 }
 
-func (m *Meter) load(customer string, now time.Time) (load *pb.PortLoad, problem string) {
+func (m *Meter) loadLocked(customer string, now time.Time) (load *pb.PortLoad, problem string) {
 	var loads []*pb.PortLoad
 	for i, p := range m.lines[customer] {
 		if problem := p.problem(now); problem != "" {

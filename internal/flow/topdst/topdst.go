@@ -17,7 +17,7 @@ const (
 	ways = 4
 	// fibonacciMultiplier is the multiplier for Fibonacci hashing: 2^64 divided by the golden
 	// ratio.
-	golden = 0x9e3779b97f4a7c15
+	fibonacciMultiplier = 0x9e3779b97f4a7c15
 )
 
 type slot struct{ tag, count uint32 }
@@ -29,13 +29,13 @@ type Counts struct{ sets [1 << setBits][ways]slot }
 
 // Add counts one flow to destination, and returns the destination's new count.
 func (c *Counts) Add(destination *[16]byte) uint32 {
-	hash := binary.BigEndian.Uint64(destination[:8]) * golden
+	hash := binary.BigEndian.Uint64(destination[:8]) * fibonacciMultiplier
 	return c.AddID(hash ^ hash>>32 ^ binary.BigEndian.Uint64(destination[8:]))
 }
 
 // AddID is like Add, but identifies the destination by a number.
 func (c *Counts) AddID(id uint64) uint32 {
-	hash := id * golden
+	hash := id * fibonacciMultiplier
 	tag := uint32(hash ^ hash>>32)
 	set := &c.sets[hash>>(64-setBits)]
 	// least packs the lowest count with its index, because a branch in the loop would often be
