@@ -64,7 +64,7 @@ type Column uint8
 
 // The columns by which a SumQuery can group flows.
 const (
-	Time        Column = iota + 1 // start of the step of receipt
+	Time        Column = iota + 1 // time of receipt, truncated to Step
 	Source                        // source address
 	Destination                   // destination address
 	Protocol                      // IP protocol number

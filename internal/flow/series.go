@@ -63,7 +63,7 @@ func (s *Series) Copies() map[ObservationPoint]bool {
 			}
 			kept = append(kept, v)
 			counted[v] = true
-			bytes = bytes + s.Bytes[v]
+			bytes += s.Bytes[v]
 			for _, w := range linked[v] {
 				copies[w] = true
 			}

@@ -85,7 +85,7 @@ func (s *Store) findDuplicatePoints(ctx context.Context, t table, q flow.SumQuer
 		at := observationPointOf(c)
 		sides[at] = c[2]
 		series.Bytes[at] = n[0]
-		records = records + n[1]
+		records += n[1]
 	})
 	if err != nil || len(sides) < 2 {
 		return nil, err

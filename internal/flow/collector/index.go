@@ -54,8 +54,8 @@ func newQueryIndex(all map[uint32]*hourlyQuery) *queryIndex {
 // the longest match yields all queries for an address.
 func (x *queryIndex) insertPrefixes(table *bart.Table[querySet], side flowspec.ComponentType) {
 	type entry struct {
-		prefix   netip.Prefix
-		question querySet
+		prefix netip.Prefix
+		query  querySet
 	}
 	var entries []entry
 	for i, c := range x.queries {
@@ -69,7 +69,7 @@ func (x *queryIndex) insertPrefixes(table *bart.Table[querySet], side flowspec.C
 	slices.SortFunc(entries, func(a, b entry) int { return a.prefix.Bits() - b.prefix.Bits() })
 	for _, e := range entries {
 		outer, _ := table.LookupPrefix(e.prefix)
-		table.Insert(e.prefix, outer|e.question)
+		table.Insert(e.prefix, outer|e.query)
 	}
 }
 

@@ -98,8 +98,8 @@ func (d *Decoder) normalizeDeltaRecord(e *exporter, f *Flow, t *flowTimes, extra
 		e.timing.recordGap(next.gap)
 	}
 	isStored := e.protocol == storedProtocol
-	continued := isStored && follows && f.Duration > 0
-	if continued && last.isContinuedBy(t) {
+	mayContinue := isStored && follows && f.Duration > 0
+	if mayContinue && last.isContinuedBy(t) {
 		e.timing.subtractTotals(f, last)
 	}
 	if !d.checkDuration(e, f, t, last, next.gap) {

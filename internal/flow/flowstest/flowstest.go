@@ -102,9 +102,9 @@ func (s *Store) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, erro
 			sum.Rate = r.Rate
 			sums[key] = sum
 		}
-		sum.Packets = sum.Packets + r.Packets
-		sum.Bytes = sum.Bytes + r.Bytes
-		sum.Samples = sum.Samples + r.Samples
+		sum.Packets += r.Packets
+		sum.Bytes += r.Bytes
+		sum.Samples += r.Samples
 		if sum.Rate != 0 && r.Rate != 0 {
 			sum.Rate = max(sum.Rate, r.Rate)
 		} else {
