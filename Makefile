@@ -240,7 +240,7 @@ lint-proto: $(TOOLS)/buf
 	$(TOOLS)/buf lint
 	$(TOOLS)/buf format --diff --exit-code
 	@mkdir -p bin
-	for commit in ace80b3 ba5567d7 de3fddbd df2c70f9 3952a20a; do \
+	for commit in ace80b3 ba5567d7 de3fddbd df2c70f9 3952a20a 265e2f47; do \
 	  git archive -o bin/$$commit.tar $$commit proto buf.yaml || { echo "this needs commit $$commit: git fetch --unshallow" >&2; exit 1; }; \
 	  $(TOOLS)/buf breaking --against bin/$$commit.tar || exit; \
 	done

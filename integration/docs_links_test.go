@@ -22,7 +22,7 @@ func TestLinksToDocs(t *testing.T) {
 // TestPublishedLinks: the URLs in installed alert rules and in sent emails of earlier builds still lead somewhere.
 func TestPublishedLinks(t *testing.T) {
 	t.Parallel()
-	checkLinks(t, gitGrep(t, repositoryURL+"docs/", "ba5567d7", "de3fddbd", "df2c70f9", "3952a20a"))
+	checkLinks(t, gitGrep(t, repositoryURL+"docs/", "ba5567d7", "de3fddbd", "df2c70f9", "3952a20a", "265e2f47"))
 }
 
 // TestPackagedManual: the packages contain neither the source nor the contributors' pages, so no relative link may lead there.

@@ -19,6 +19,7 @@ func TestUpgrade(t *testing.T) {
 	t.Run(compat.Level4, func(t *testing.T) { testUpgrade(t, compat.Level4, 4, false) })
 	t.Run(compat.Level5, func(t *testing.T) { testUpgrade(t, compat.Level5, 5, false) })
 	t.Run(compat.Level6, func(t *testing.T) { testUpgrade(t, compat.Level6, 6, false) })
+	t.Run(compat.Level7, func(t *testing.T) { testUpgrade(t, compat.Level7, 7, false) })
 	// The newest log entries are then in the journals only, and no running node can supply them.
 	t.Run(compat.Level3+", all nodes killed at once", func(t *testing.T) { testUpgrade(t, compat.Level3, 3, true) })
 }

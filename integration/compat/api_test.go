@@ -12,12 +12,13 @@ import (
 	"golang.org/x/exp/apidiff"
 )
 
-// TestExportedAPI: every package of df2c70f9 and 3952a20a that another module can import keeps its exported API.
+// TestExportedAPI checks that every package of df2c70f9, 3952a20a and 265e2f47 that another module
+// can import keeps its exported API.
 func TestExportedAPI(t *testing.T) {
 	// The meaning of these constants is "the newest", so their values grow.
 	growing := []string{"./policy.LevelMax: value changed", "./controller.LevelMax: value changed"}
 	now := loadModule(t, "../..")
-	for _, commit := range []string{Level5, Level6} {
+	for _, commit := range []string{Level5, Level6, Level7} {
 		for _, change := range breakingChanges(loadModule(t, sourceOf(t, commit)), now) {
 			if !slices.ContainsFunc(growing, func(start string) bool { return strings.HasPrefix(change, start) }) {
 				t.Errorf("since %s: %s", commit, change)

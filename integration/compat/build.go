@@ -22,6 +22,7 @@ const (
 	Level4 = "de3fddbd"
 	Level5 = "df2c70f9"
 	Level6 = "3952a20a"
+	Level7 = "265e2f47"
 )
 
 // written are programs against the packages of those commits.
@@ -49,7 +50,7 @@ func Build(ctx context.Context, commit string) (Programs, error) {
 	source := filepath.Join(dir, "source")
 	p := Programs{
 		Tidegate: filepath.Join(dir, "tidegate"), Client: filepath.Join(dir, "client"), FlowSpec: filepath.Join(dir, "flowspec"),
-		Tutorial: filepath.Join(source, "docs", "tutorial.md"), Source: source,
+		Tutorial: filepath.Join(source, tutorialPath(commit)), Source: source,
 	}
 	if _, err := os.Stat(dir); err == nil {
 		return p, nil
@@ -58,6 +59,16 @@ func Build(ctx context.Context, commit string) (Programs, error) {
 		return p, fmt.Errorf("cannot build the programs of %s: %w", commit, err)
 	}
 	return p, nil
+}
+
+// tutorialPath returns the path of the tutorial in the source of a commit.
+func tutorialPath(commit string) string {
+	switch commit {
+	case Level2, Level3, Level4, Level5, Level6:
+		return filepath.Join("docs", "tutorial.md")
+	default:
+		return filepath.Join("docs", "contributing", "tutorial.md")
+	}
 }
 
 // program is the source of a program in testdata.

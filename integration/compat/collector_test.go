@@ -2,7 +2,6 @@ package compat
 
 import (
 	"log/slog"
-	"math"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -15,22 +14,34 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/collector"
 )
 
-// TestCollectorData: the collector answers from the hourly counters that ba5567d7 stored.
+// TestCollectorData checks that the collector answers from the hourly counters that earlier builds
+// stored. The files of 265e2f47 include a checkpoint and the list of registered queries.
 func TestCollectorData(t *testing.T) {
-	stored, dir := filepath.Join(fixtures(Level3), "flows"), t.TempDir()
+	t.Run(Level3, func(t *testing.T) { testCollectorData(t, Level3, "api/flows/collector") })
+	t.Run(Level7, func(t *testing.T) { testCollectorData(t, Level7, "internal/flow/collector") })
+}
+
+// testCollectorData opens the files of a commit that has its collector in the directory pkg.
+func testCollectorData(t *testing.T, commit, pkg string) {
+	stored, dir := filepath.Join(fixtures(commit), "flows"), t.TempDir()
 	if *update {
-		source := filepath.Join(programs(t, Level3).Source, "api", "flows", "collector")
-		const script = `export FIXTURE=$PWD/$1 && rm -rf "$FIXTURE" && cp testdata/collector/fixture_test.go "$2" && go test -C "$2" -count=1 -run TestFixture`
-		if err := run(t.Context(), ".", "sh", "-c", script, "sh", stored, source); err != nil {
+		source := filepath.Join(programs(t, commit).Source, pkg)
+		const script = `export FIXTURE=$PWD/$1 && rm -rf "$FIXTURE" && cp "testdata/collector/$3/fixture_test.go" "$2" &&
+			go test -C "$2" -count=1 -run TestFixture`
+		if err := run(t.Context(), ".", "sh", "-c", script, "sh", stored, source, commit); err != nil {
 			t.Fatal(err)
 		}
 	}
 	if err := os.CopyFS(dir, os.DirFS(stored)); err != nil {
 		t.Fatal(err)
 	}
-	c, err := collector.New(collector.Config{Dir: dir, Minutes: 30, Memory: 16 << 20, Keep: math.MaxInt64}, slog.New(slog.DiscardHandler))
+	const century = 100 * 365 * 24 * time.Hour
+	c, err := collector.New(collector.Config{Dir: dir, Minutes: 30, Memory: 16 << 20, Keep: century}, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
+	}
+	if damaged, err := filepath.Glob(filepath.Join(dir, "*.damaged")); err != nil || len(damaged) > 0 {
+		t.Errorf("files of %s that were rejected as damaged: got %q, %v, want none", commit, damaged, err)
 	}
 	noon := time.Date(2026, 12, 21, 12, 0, 0, 0, time.UTC)
 	got, err := c.Sum(t.Context(), flow.SumQuery{

@@ -28,7 +28,7 @@ import (
 const patience = 30 * time.Second
 
 // commits are those that stay compatible, the oldest first.
-var commits = []string{Level2, Level3, Level4, Level5, Level6}
+var commits = []string{Level2, Level3, Level4, Level5, Level6, Level7}
 
 func atLeast(commit, first string) bool {
 	return slices.Index(commits, commit) >= slices.Index(commits, first)
@@ -383,6 +383,9 @@ func drive(t *testing.T, commit, cli, server string) map[string]answer {
 	if atLeast(commit, Level6) {
 		n.driveLevel6(cli, answers)
 	}
+	if atLeast(commit, Level7) {
+		n.driveLevel7(cli, answers)
+	}
 	for _, r := range requests {
 		role, token := r[2], ""
 		if role == "token" {
@@ -436,6 +439,17 @@ func (n *node) driveLevel6(cli string, answers map[string]answer) {
 		code, out := n.post(r[0], strings.ReplaceAll(r[1], "INCIDENT", id), "admin", "", r[2])
 		answers[r[0]+" "+r[1]] = answer{code, fields(n.t, out)}
 	}
+}
+
+// driveLevel7 adds the responses for the document field and the call that 265e2f47 added.
+func (n *node) driveLevel7(cli string, answers map[string]answer) {
+	n.t.Helper()
+	n.write("lab-c.yaml", []byte("{kind: Customer, id: lab-c, official: [198.18.3.0/24], probe: 198.18.3.1}"))
+	n.must(cli, "admin", "apply -f lab-c.yaml")
+	const show = "customer show lab-c -o json"
+	answers["tidegate "+show] = answer{0, fields(n.t, n.must(cli, "operator", show))}
+	code, out := n.post("POST", "/v1/probes:poll", "detector", "", `{"customers":["lab-c"]}`)
+	answers["POST /v1/probes:poll"] = answer{code, fields(n.t, out)}
 }
 
 // awaitChart waits until the node has recorded the first point of an attack's traffic.

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -111,7 +112,11 @@ var orders = [2][][]string{
 func makeData(t *testing.T, commit string) {
 	t.Helper()
 	program, dir := programs(t, commit).Tidegate, t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, "inventory.yaml"), []byte(inventory), 0o600); err != nil {
+	documents := inventory
+	if atLeast(commit, Level7) {
+		documents = strings.Replace(documents, "name: University A\n", "name: University A\nprobe: 203.0.113.9\n", 1)
+	}
+	if err := os.WriteFile(filepath.Join(dir, "inventory.yaml"), []byte(documents), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	var n *node

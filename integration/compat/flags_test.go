@@ -22,12 +22,20 @@ func completions(t *testing.T, program string, words ...string) (names []string)
 	return names
 }
 
-// TestCommandsAndFlags: every command of 3952a20a still exists, with all its flags.
+// TestCommandsAndFlags checks that every command of 3952a20a and 265e2f47 still exists, with all
+// its flags.
 //
 //suite:slow
 func TestCommandsAndFlags(t *testing.T) {
-	old := programs(t, Level6).Tidegate
 	now := present(t)
+	for _, commit := range []string{Level6, Level7} {
+		t.Run(commit, func(t *testing.T) { compareCommands(t, programs(t, commit).Tidegate, now) })
+	}
+}
+
+// compareCommands reports the commands and flags of the program old that the program now lacks.
+func compareCommands(t *testing.T, old, now string) {
+	t.Helper()
 	all := [][]string{nil}
 	for i := 0; i < len(all); i++ {
 		for _, start := range []string{"", "-"} {

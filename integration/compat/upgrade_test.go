@@ -53,7 +53,8 @@ func TestFinalize(t *testing.T) {
 	type rules struct{ Rules []struct{ Rule string } }
 	type customer struct{ Document struct{ Capacity string } }
 	now := present(t)
-	for commit, capacityBefore := range map[string]string{Level3: "", Level4: "1Gbps", Level5: "1Gbps", Level6: "1Gbps"} {
+	capacities := map[string]string{Level3: "", Level4: "1Gbps", Level5: "1Gbps", Level6: "1Gbps", Level7: "1Gbps"}
+	for commit, capacityBefore := range capacities {
 		t.Run(commit, func(t *testing.T) {
 			old := programs(t, commit).Tidegate
 			n := start(t, old, t.TempDir(), "in-process")

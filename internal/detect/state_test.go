@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
 // Both files have two customers with a web server each, and a flood. df2c70f9 wrote one while it ran, and the other when it stopped.
@@ -48,6 +50,27 @@ func TestBaselinesOfDf2c70f9Load(t *testing.T) {
 			if diff := cmp.Diff(wantRules, rules); diff != "" {
 				t.Errorf("running discards (-want +got):\n%s", diff)
 			}
+		})
+	}
+}
+
+// TestBaselinesOf265e2f47Load checks that a detector resumes from the files that 265e2f47 wrote
+// while it ran (with packed samples) and when it stopped. Both files have the baseline of
+// sim.Office and a running reflection attack.
+func TestBaselinesOf265e2f47Load(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.CopyFS(dir, os.DirFS("testdata")); err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range []string{"baselines-265e2f47-running", "baselines-265e2f47-stopped"} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t, "{}")
+			restored(t, w, filepath.Join(dir, name))
+			if r := defended(t, w.play(1, host), host, sim.Reflection()); !r.RenewOnly {
+				t.Errorf("first report after loading %s: got %+v, want a renewal", name, r)
+			}
+			// The detector needs the stored baseline to find a signature for this flood.
+			defended(t, w.play(5, host, spoofed(400e3)), host, sim.Reflection(), spoofed(400e3))
 		})
 	}
 }

@@ -26,17 +26,24 @@ func readFile(t *testing.T, path ...string) []byte {
 
 // storedNodes opens the histories of three nodes of 3952a20a, which were stopped one by one during simulated attacks. Only n1 had a
 // collector, n1 missed the last attacks, and only n3 has the last mark. Beside each file are that build's REST answers and its backup.
-func storedNodes(t *testing.T) (nodes []*History) {
+func storedNodes(t *testing.T) []*History {
+	return openFixture(t, "3952a20a", "n1", "n2", "n3")
+}
+
+// openFixture opens the histories of the named nodes in the history.tgz that a commit wrote.
+func openFixture(t *testing.T, commit string, names ...string) (nodes []*History) {
 	dir := t.TempDir()
-	must(t, exec.CommandContext(t.Context(), "tar", "-xzf", "../../../integration/compat/testdata/3952a20a/history.tgz", "-C", dir).Run())
-	for _, name := range []string{"n1", "n2", "n3"} {
+	archive := filepath.Join("../../../integration/compat/testdata", commit, "history.tgz")
+	must(t, exec.CommandContext(t.Context(), "tar", "-xzf", archive, "-C", dir).Run())
+	for _, name := range names {
 		nodes = append(nodes, open(t, filepath.Join(dir, name), today))
 	}
 	return nodes
 }
 
 func TestStoredHistoryKeepsEveryField(t *testing.T) {
-	for _, h := range storedNodes(t) {
+	// The history of 265e2f47 has one synthetic incident, which was saved with every field set.
+	for _, h := range append(storedNodes(t), openFixture(t, "265e2f47", "n1")...) {
 		var want pb.ListIncidentsResponse
 		must(t, protojson.Unmarshal(readFile(t, h.cfg.Dir, "answers.json"), &want))
 		same(t, want.GetIncidents(), everything(h))
