@@ -312,6 +312,8 @@ var layers = []layer{
 	{path: "integration/faketime"},
 	// The generated tables of the manual, for the tests of all packages.
 	{path: "internal/docstest"},
+	// The check of encoded field names, for the tests of all packages.
+	{path: "internal/encodingtest"},
 	// All else are tests.
 	{path: "integration", may: []string{anything}},
 }

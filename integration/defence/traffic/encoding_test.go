@@ -1,0 +1,17 @@
+package traffic
+
+import (
+	"testing"
+
+	"github.com/tidegate/tidegate/internal/encodingtest"
+)
+
+// TestEncodedFields checks that scenario files and the JSON output keep their keys.
+func TestEncodedFields(t *testing.T) {
+	encodingtest.CheckFields(t, "testdata/encoded-fields.txt",
+		encodingtest.JSON[scenarioSpec]("scenario"),
+		encodingtest.JSON[streamSpec]("stream"),
+		encodingtest.JSON[victimSpec]("victim"),
+		encodingtest.JSON[Options]("options"),
+	)
+}

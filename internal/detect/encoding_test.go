@@ -1,0 +1,15 @@
+package detect
+
+import (
+	"testing"
+
+	"github.com/tidegate/tidegate/internal/encodingtest"
+)
+
+// TestEncodedFields checks that the baselines file keeps the fields that earlier builds wrote.
+func TestEncodedFields(t *testing.T) {
+	encodingtest.CheckFields(t, "testdata/encoded-fields.txt",
+		encodingtest.Gob[state]("state"),
+		encodingtest.Gob[savedZone]("zone"),
+	)
+}

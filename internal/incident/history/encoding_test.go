@@ -1,0 +1,14 @@
+package history
+
+import (
+	"testing"
+
+	"github.com/tidegate/tidegate/internal/encodingtest"
+)
+
+// TestEncodedFields checks that the migration still reads every field of the traffic-history file.
+func TestEncodedFields(t *testing.T) {
+	encodingtest.CheckFields(t, "testdata/encoded-fields.txt",
+		encodingtest.JSON[oldLine]("line"),
+	)
+}

@@ -1,0 +1,14 @@
+package node
+
+import (
+	"testing"
+
+	"github.com/tidegate/tidegate/internal/encodingtest"
+)
+
+// TestEncodedFields checks that members.json keeps the fields that earlier builds wrote.
+func TestEncodedFields(t *testing.T) {
+	encodingtest.CheckFields(t, "testdata/encoded-fields.txt",
+		encodingtest.JSON[[]Member]("members"),
+	)
+}
