@@ -28,10 +28,14 @@ func (a *Assessment) Blames(t Traffic) bool {
 	case Bots:
 		return (a.Observed() && a.Surged) || a.Blames(Crowd)
 	case Crowd:
-		// A crowd's bursts pass, and its downloads may fill the outbound direction, where the replies to probes are lost.
-		return a.Severe || (a.Measures(Congested) && a.Lasting && (a.Surged || a.Usual >= Fallen))
+		// Congestion alone is not enough: the bursts of a flash crowd end by themselves, and its
+		// downloads may fill the outbound direction, where the replies to probes are then lost.
+		lastingCongestion := a.Measures(Congested) && a.Lasting
+		surgedOrFallen := a.Surged || a.Usual >= Fallen
+		return a.Severe || (lastingCongestion && surgedOrFallen)
 	case Tunnel:
-		return a.Severe || (a.Measures(Congested) && a.Lasting && a.loss > transferLoss)
+		lastingCongestion := a.Measures(Congested) && a.Lasting
+		return a.Severe || (lastingCongestion && a.loss > transferLoss)
 	case Stream:
 		return a.HeavyLoss && a.Lasting
 	default:

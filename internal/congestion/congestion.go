@@ -117,12 +117,17 @@ func Judge(w Evidence) Assessment {
 
 	overStated := w.Stated > 0 && w.Load > CrowdMargin*max(w.Stated, w.Port.Load)
 	displaced := w.Usual >= Fallen && w.mayCongest()
-	// Routers police and drop echo requests on an idle line too, so loss needs a second witness.
-	confirmedLoss := w.Probes.Lossy && (displaced || overStated || w.Port.suspects(w.Load))
-	confirmedQueue := w.Probes.Queue && (w.Probes.Lost > 1 || displaced || a.Surged)
+	// Routers also police and drop echo requests on an idle line, so a second source must confirm
+	// probe loss.
+	lossCorroborated := displaced || overStated || w.Port.suspects(w.Load)
+	confirmedLoss := w.Probes.Lossy && lossCorroborated
+	queueCorroborated := w.Probes.Lost > 1 || displaced || a.Surged
+	confirmedQueue := w.Probes.Queue && queueCorroborated
 	collapse := displaced && w.Usual == Collapsed
-	// Fair queueing spares sparse flows, so clean probes outrank only a slight fall under a modest load.
-	inferred := collapse || (displaced && (a.Surged || !w.Probes.Clean))
+	// Fair queueing spares sparse flows such as probes, so clean probes overrule only a slight drop
+	// of the baseline traffic under a modest load.
+	overruledByProbes := w.Probes.Clean && !a.Surged
+	inferred := collapse || (displaced && !overruledByProbes)
 
 	switch {
 	case confirmedLoss || confirmedQueue:
@@ -142,16 +147,18 @@ func Judge(w Evidence) Assessment {
 func (w *Evidence) uncongested(displaced, overStated bool) (State, Source) {
 	well := w.Usual == Well
 	delivers := w.Port.delivers(w.Load)
+	probesContradicted := displaced || (!well && (overStated || w.Port.Down))
+	countersContradicted := w.Probes.Lossy || (!well && w.Port.Exceeds(w.Stated))
 	switch {
 	case w.Port.Down && !well && !w.Probes.Clean:
 		return Down, ByCounters
 	case w.Probes.Silent && !well && !delivers:
 		return Down, ByProbes
-	case w.Probes.Clean && !displaced && (well || !(overStated || w.Port.Down)):
+	case w.Probes.Clean && !probesContradicted:
 		return Clear, ByProbes
 	case w.Probes.Clean:
 		return Unknown, ""
-	case delivers && !w.Probes.Lossy && (well || !w.Port.Exceeds(w.Stated)):
+	case delivers && !countersContradicted:
 		return Clear, ByCounters
 	case well:
 		return Clear, ByUsualTraffic
@@ -164,7 +171,8 @@ func (w *Evidence) uncongested(displaced, overStated bool) (State, Source) {
 // weigh sets the degree of a congestion.
 func (a *Assessment) weigh(w *Evidence, collapse bool) {
 	probes := w.Probes
-	unconfirmed := probes.Queue || ((probes.Lossy || w.Port.suspects(w.Load)) && w.Usual != Well)
+	lossSuspected := probes.Lossy || w.Port.suspects(w.Load)
+	unconfirmed := probes.Queue || (lossSuspected && w.Usual != Well)
 	a.Suspected = a.Observed() || unconfirmed
 	// A busy router adds its own loss to that of the line, so lost probes must be certain, or come with a collapse.
 	mostLost := probes.Loss() > floodedDiscards && (collapse || binomialTail(probes.Lost, probes.Sent, floodedDiscards) < lossChance)

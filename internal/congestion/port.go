@@ -118,5 +118,6 @@ func (p *Port) full() bool { return p.Speed > 0 && p.Load >= NearlyFull*p.Speed 
 
 // delivers reports whether the port sends all of an offered load. Zero discards do not show that: many shapers count none.
 func (p *Port) delivers(offered float64) bool {
-	return p.Counted && !p.full() && offered > 0 && p.Load >= NearlyFull*offered
+	forwardsOffered := offered > 0 && p.Load >= NearlyFull*offered
+	return p.Counted && !p.full() && forwardsOffered
 }

@@ -90,9 +90,10 @@ func (p *Probes) Last(period time.Duration) ProbeStats {
 	}
 	covers := s.Sent >= cleanEchoes && !p.Partial
 	s.Silent = covers && s.Lost == s.Sent
-	// Loss that is too little to prove congestion may still be too much to prove health.
+	// Loss that is too low to prove congestion may still be too high to prove a clear line.
 	doubtful := s.Lost > 1 && (s.Busy || s.Loss() > 2*p.SteadyLoss)
-	s.Clean = covers && !s.Lossy && !s.Queue && !doubtful
+	troubled := s.Lossy || s.Queue || doubtful
+	s.Clean = covers && !troubled
 	return s
 }
 

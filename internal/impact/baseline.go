@@ -67,7 +67,10 @@ func floods(bins []flow.Bin, counts []int) []bool {
 	slices.Sort(volumes)
 	n := len(bins)
 	flood := func(i int) bool {
-		return i >= 0 && i < n && counts[i] >= minRecords && bins[i].Volume > floodFactor*volumes[len(volumes)/2]
+		if i < 0 || i >= n {
+			return false
+		}
+		return counts[i] >= minRecords && bins[i].Volume > floodFactor*volumes[len(volumes)/2]
 	}
 	marked := make([]bool, n)
 	left := n

@@ -183,9 +183,10 @@ func (c *composition) beside(usual *composition) []*pb.Breakdown {
 		if len(values) == 0 {
 			continue
 		}
-		// A learned baseline does not say where its traffic entered, nor from which AS.
+		// A learned baseline records neither where its traffic entered nor its source AS.
 		optional := d.name == RouterDimension || d.name == InterfaceDimension || d.name == sourceASDimension
-		hasUsual := usual != nil && usual.total.Packets > 0 && (!optional || len(usual.parts[d.name]) > 0)
+		hasBaseline := usual != nil && usual.total.Packets > 0
+		hasUsual := hasBaseline && (!optional || len(usual.parts[d.name]) > 0)
 		if hasUsual {
 			for _, value := range usual.largest(d.name, usualParts, nil) {
 				if !slices.Contains(values, value) && usual.shareOf(d.name, value) >= minorShare {

@@ -134,7 +134,8 @@ func (m *Session) health(v *Victim, b *Baseline, current *flow.Samples, rules Ru
 	for _, rule := range rules.Rules {
 		ruled = append(ruled, destination(rule.Match))
 	}
-	flooded := !h.Transfer && !h.Partners && !h.Familiar && !h.Limited && h.Unusual.Wire() > h.Usual.Wire()
+	mayBeLegitimate := h.Transfer || h.Partners || h.Familiar
+	flooded := !mayBeLegitimate && !h.Limited && h.Unusual.Wire() > h.Usual.Wire()
 	h.Left = c.remainder(v.Targets, rules.Hidden, flooded)
 	h.LeftUnderRules = c.remainder(slices.Compact(ruled), rules.Hidden, !c.transfer)
 	return h
@@ -227,8 +228,10 @@ func (c *comparison) describeUnusual(h *Health, rules Rules) {
 	connections := h.TCP || most(recurring)
 	// Two samples of n flows share one once in n times, whatever the sampling rate. One such pair may be chance.
 	fewFlows := (sharing-1)*mostFlows > records*records/2
-	// That is weak evidence. It neither earns the wide margins of partners, nor counts where no fall of TCP could show a flood.
-	hasFlows := connections || (fewFlows && !h.Partners && h.UsualTCP)
+	// A small number of flows is weak evidence. It does not count for partners, which get wide
+	// margins, nor if there is no baseline TCP traffic whose drop could reveal a flood.
+	trustFewFlows := fewFlows && !h.Partners && h.UsualTCP
+	hasFlows := connections || trustFewFlows
 	h.Transfer = bulk && hasFlows && most(fromLargest(fewNetworks))
 	h.Familiar = most(c.familiar(loads, connections || fewFlows))
 	h.Limited = most(limited)

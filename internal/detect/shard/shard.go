@@ -20,7 +20,8 @@ func Parse(text string) (Shard, error) {
 	index, errIndex := strconv.ParseUint(first, 10, 32)
 	count, errCount := strconv.ParseUint(second, 10, 32)
 	s := Shard{uint32(index), uint32(count)}
-	if errIndex != nil || errCount != nil || !s.Valid() || s.Count == 0 {
+	malformed := errIndex != nil || errCount != nil
+	if malformed || !s.Valid() || s.Count == 0 {
 		return Shard{}, fmt.Errorf("%q is not I/N with I from 1 to N, and N up to %d; write one such as 2/4", text, Max)
 	}
 	return s, nil
@@ -28,7 +29,8 @@ func Parse(text string) (Shard, error) {
 
 // Valid reports whether s is a shard or the zero value.
 func (s Shard) Valid() bool {
-	return s == Shard{} || (s.Index >= 1 && s.Index <= s.Count && s.Count <= Max)
+	indexInRange := s.Index >= 1 && s.Index <= s.Count
+	return s == Shard{} || (indexInRange && s.Count <= Max)
 }
 
 func (s Shard) String() string { return fmt.Sprintf("%d/%d", s.Index, s.Count) }

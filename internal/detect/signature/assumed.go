@@ -29,9 +29,12 @@ func (b *baseline) assumeUnseen(current []*point) {
 
 	// Path MTU discovery (RFC 1191, RFC 8201) and neighbor discovery (RFC 4861).
 	types := []uint8{3}
-	blank.Protocol, blank.ICMPCode = protoICMP, 4
+	blank.Protocol = protoICMP
+	blank.ICMPCode = 4
 	if blank.Dst.Is6() {
-		blank.Protocol, blank.ICMPCode, types = protoICMPv6, 0, []uint8{2, 133, 134, 135, 136}
+		blank.Protocol = protoICMPv6
+		blank.ICMPCode = 0
+		types = []uint8{2, 133, 134, 135, 136}
 	}
 	for _, blank.ICMPType = range types {
 		b.assume(serviceKey{protocol: blank.Protocol, side: noField}, blank, wellSampled, func(_ int, p *point) {
@@ -51,7 +54,8 @@ func (b *baseline) assume(key serviceKey, blank Sample, n int, shape func(i int,
 	s := &service{serviceKey: key}
 	for i := range n {
 		p := &point{Sample: blank, evidence: 1, assumed: true}
-		p.Protocol, p.TCPFlags = key.protocol, key.handshake
+		p.Protocol = key.protocol
+		p.TCPFlags = key.handshake
 		p.SrcPort, p.DstPort = uint16(scatter(i, firstUserPort, 65535)), key.port
 		if key.side == sourcePort {
 			p.SrcPort, p.DstPort = p.DstPort, p.SrcPort
@@ -92,7 +96,8 @@ func (b *baseline) assumeHandshakes(blank Sample) {
 	done := map[*service]bool{}
 	for _, p := range b.points {
 		key := p.service.serviceKey
-		if p.Protocol != protoTCP || !p.ports() || key.side == noField || done[p.service] {
+		isTCPService := p.Protocol == protoTCP && p.ports() && key.side != noField
+		if !isTCPService || done[p.service] {
 			continue
 		}
 		done[p.service] = true

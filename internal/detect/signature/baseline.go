@@ -113,7 +113,8 @@ func (b *baseline) popularity(port serviceKey) int {
 }
 
 func (s *service) add(p *point) {
-	p.service, s.rate = s, s.rate.Plus(p.rate)
+	p.service = s
+	s.rate = s.rate.Plus(p.rate)
 	s.evidence += p.evidence
 }
 
@@ -165,7 +166,8 @@ func (b *baseline) unpackRecords() {
 			singles[p.service] = &donors{}
 		}
 		if d := singles[p.service]; p.Count == 1 && !p.laterFragment() {
-			d.points, d.rate = append(d.points, p), d.rate.Plus(p.rate)
+			d.points = append(d.points, p)
+			d.rate = d.rate.Plus(p.rate)
 		}
 	}
 	out := make([]*point, 0, len(b.points))
@@ -180,7 +182,8 @@ func (b *baseline) unpackRecords() {
 		copies := min(p.Count, 4)
 		for i := range copies {
 			c := *p
-			c.rate, c.evidence = p.rate.Times(1/float64(copies)), 1/float64(copies)
+			c.rate = p.rate.Times(1 / float64(copies))
+			c.evidence = 1 / float64(copies)
 			if representative {
 				donor := d.points[d.next%len(d.points)]
 				d.next++
@@ -256,7 +259,8 @@ func loss(hit []*point) (worst float64, bearable bool) {
 		packets := l.rate.Packets / s.rate.Packets
 		fraction := max(packets, l.rate.Bits/s.rate.Bits)
 		// The copies of a handshake share its length. Copies of several are a range of client ports, of which every connection may get one.
-		oneSample := l.points == 1 || (s.handshake != 0 && l.evidence < 1.5 && !l.several)
+		copiesOfOneHandshake := s.handshake != 0 && l.evidence < 1.5 && !l.several
+		oneSample := l.points == 1 || copiesOfOneHandshake
 		if oneSample && packets <= 1.0/8 {
 			// Among many small services, even a rule that matches one packet in a thousand hits some sample by chance.
 			continue
@@ -328,8 +332,11 @@ func weigh(current, usual []*point) []*point {
 	out := filter(current, func(p *point) bool {
 		c := cellsOf(p)
 		whole, sized := c[0], c[1]
-		p.excess, p.gain = Rate{}, 0
-		if grew(sized, 1.5) && grew(whole, 1) || grew(whole, 4) && sized.now > 3*sized.before {
+		p.excess = Rate{}
+		p.gain = 0
+		sizeClassGrew := grew(sized, 1.5) && grew(whole, 1)
+		serviceSurged := grew(whole, 4) && sized.now > 3*sized.before
+		if sizeClassGrew || serviceSurged {
 			p.excess = p.rate.Times(1 - sized.before/sized.now)
 			total = total.Plus(p.excess)
 		}

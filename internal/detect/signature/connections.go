@@ -26,13 +26,18 @@ func (s *Sample) Responsive() bool {
 
 // tunnel reports whether the packet may belong to a site-to-site VPN: ESP, or the same UDP port at both ends, as with WireGuard.
 func (s *Sample) tunnel() bool {
-	return s.Protocol == protoESP || (s.Protocol == protoUDP && s.ports() && s.SrcPort == s.DstPort && s.SrcPort >= firstUserPort)
+	if s.Protocol == protoESP {
+		return true
+	}
+	sameUserPort := s.SrcPort == s.DstPort && s.SrcPort >= firstUserPort
+	return s.Protocol == protoUDP && s.ports() && sameUserPort
 }
 
 // established reports whether the packet may be a segment of an open TCP connection.
 func (s *Sample) established() bool {
 	acknowledges := s.TCPFlags&flowspec.ACK != 0 || s.Unknown.Has(missingfields.TCPFlags)
-	return s.Protocol == protoTCP && s.ports() && acknowledges && s.handshake() == 0
+	isSegment := s.Protocol == protoTCP && s.ports()
+	return isSegment && acknowledges && s.handshake() == 0
 }
 
 // neededBy returns packets without which the i-th connection like a sample cannot start. They may be too rare to be sampled: a file
@@ -107,8 +112,12 @@ func (c *connections) broken(discarded func(*point) bool) float64 {
 	var evidence, lost float64
 	for _, p := range c.points {
 		closing := p.TCPFlags&(flowspec.RST|flowspec.FIN) != 0
-		// A rule on addresses or ports takes whole connections, which the needed packets have shown.
-		if !p.assumed && !closing && discarded(p) && !discarded(neededBy(p, 0)[0]) {
+		if p.assumed || closing {
+			continue
+		}
+		// A rule on addresses or ports drops whole connections, which the loop above has already
+		// counted.
+		if discarded(p) && !discarded(neededBy(p, 0)[0]) {
 			evidence += p.evidence
 			lost += p.rate.Packets / p.service.rate.Packets
 		}

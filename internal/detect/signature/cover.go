@@ -38,7 +38,9 @@ func (d *derivation) adopt(excess []*point) (out []flowspec.Match) {
 		declared := share(matched, func(p *point) bool { return matchesAny(d.Services, p) }) > 1-mostly
 		suspect := share(matched, func(p *point) bool { return Suspect(&p.Sample) || p.laterFragment() }) > mostly
 		wanted := suspect && (declared || d.requests(matched) == asked)
-		if !wanted && (suspect || !d.Learning) && !d.demoted(m) && d.fits(out, m) {
+		sparesUnlearned := suspect || !d.Learning
+		eligible := !wanted && sparesUnlearned
+		if eligible && !d.demoted(m) && d.fits(out, m) {
 			out = append(out, m)
 		}
 	}
@@ -58,7 +60,10 @@ func (d *derivation) keep(matches []flowspec.Match) (kept []flowspec.Match) {
 // fits reports whether a match adds something to a list, within the limits on rules and on legitimate traffic.
 func (d *derivation) fits(list []flowspec.Match, m flowspec.Match) bool {
 	all := append(slices.Clip(list), m)
-	return len(list) < MaxSignatures && !slices.ContainsFunc(list, m.Inside) && d.affordable(all) && d.clean(all)
+	if len(list) >= MaxSignatures || slices.ContainsFunc(list, m.Inside) {
+		return false
+	}
+	return d.affordable(all) && d.clean(all)
 }
 
 // clean reports whether discarding the matches spares the packets and the connections of every service.
@@ -199,7 +204,8 @@ func (d *derivation) eachBox(c *cover, unwanted bool, visit func(s search, found
 		rest := filter(d.current, unmatched)
 		usual := filter(d.baseline.points, unmatched)
 		excess := filter(weigh(rest, usual), func(p *point) bool {
-			return (p.unwanted || !unwanted) && !exhausted[kindOf(p)] && !matchesAny(passed, p)
+			inScope := p.unwanted || !unwanted
+			return inScope && !exhausted[kindOf(p)] && !matchesAny(passed, p)
 		})
 		if !d.worthRule(excess) {
 			return
@@ -250,8 +256,10 @@ func (d *derivation) judge(s *search, t *traits, load totals) action {
 		return leave
 	}
 	matches := s.matches()
-	expendable := !d.Learning && !t.familiar && !slices.ContainsFunc(matches, d.demoted) && d.baseline.sparesConnections(matches)
-	if d.NoLimits && expendable && !(t.recurring && t.tcp) {
+	mayBeKnown := d.Learning || t.familiar
+	expendable := !mayBeKnown && !slices.ContainsFunc(matches, d.demoted) && d.baseline.sparesConnections(matches)
+	recurringTCP := t.recurring && t.tcp
+	if d.NoLimits && expendable && !recurringTCP {
 		return discard
 	}
 	unseenServices := d.baseline.thin && !s.narrow()
@@ -260,8 +268,10 @@ func (d *derivation) judge(s *search, t *traits, load totals) action {
 
 // worthListing reports whether a person may want to see harmless new traffic. Transfers and known peers are everyday events.
 func (d *derivation) worthListing(t *traits) bool {
-	transfer := t.bulk && (t.senders == FewNetworks || (t.senders == ManyNetworks && t.tcp)) && t.kind() != congestion.Bots
-	return !d.Learning && !t.familiar && !transfer && t.gain >= fringeShare
+	transferSenders := t.senders == FewNetworks || (t.senders == ManyNetworks && t.tcp)
+	transfer := t.bulk && transferSenders && t.kind() != congestion.Bots
+	routine := t.familiar || transfer
+	return !d.Learning && !routine && t.gain >= fringeShare
 }
 
 // floods returns a box around each large class of the excess.

@@ -53,12 +53,23 @@ func harms(who Senders, s strain) bool {
 		// The demand is a lower bound, and a measured fall makes up for its margin.
 		return s.demand > 1 || (s.health >= Impaired && s.demand > congestion.NearlyFull)
 	case who == FewNetworks:
-		// Such a load, if real, makes the usual traffic collapse. A mere fall means that the capacity is stated too low.
-		confirmed := s.health == Collapsed || (s.health == Unmeasured && (s.novel || s.dozens)) || (s.health == Impaired && s.dozens)
+		// A real overload of this size makes the baseline traffic collapse. A smaller drop suggests
+		// that the stated capacity is too low, so it needs further evidence.
+		var confirmed bool
+		switch s.health {
+		case Collapsed:
+			confirmed = true
+		case Impaired:
+			confirmed = s.dozens
+		case Unmeasured:
+			confirmed = s.novel || s.dozens
+		default: // Pending, Rising and Healthy do not confirm an overload.
+		}
 		return confirmed && s.proven > congestion.TransferMargin
 	}
 	forced := (s.health == Pending || s.unresponsive) && s.proven > congestion.TransferMargin
-	unlikeACrowd := forced || s.offered > congestion.UnconfirmedMargin || (s.health <= Pending && s.novel)
+	novelAndUnmeasured := s.health <= Pending && s.novel
+	unlikeACrowd := forced || s.offered > congestion.UnconfirmedMargin || novelAndUnmeasured
 	confirmed := s.health >= Impaired || unlikeACrowd
 	return confirmed && s.demand > congestion.CrowdMargin
 }

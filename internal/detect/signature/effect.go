@@ -175,7 +175,8 @@ func newChain(rules []Rule, load []*point, e *Effect) *chain {
 				}
 			}
 		}
-		limit, passes := r.Limit*float64(max(r.Routers, 1)), 1.0
+		limit := r.Limit * float64(max(r.Routers, 1))
+		passes := 1.0
 		if all > limit || limit == 0 {
 			passes = limit / max(all, 1)
 		}
@@ -291,18 +292,23 @@ func (e *Effect) measureAttack(excess []*point, fates map[*point]fate) {
 		if f.by != 0 && !p.unwanted {
 			e.Doubtful = e.Doubtful.Plus(p.excess)
 		}
-		e.Attack, e.Passed, e.Samples = e.Attack.Plus(p.excess), e.Passed.Plus(p.excess.Times(f.passes)), e.Samples+float64(p.Count)
+		e.Attack = e.Attack.Plus(p.excess)
+		e.Passed = e.Passed.Plus(p.excess.Times(f.passes))
+		e.Samples = e.Samples + float64(p.Count)
 		redirected = redirected.Plus(p.excess.Times(f.redirected))
 		if f.by == 0 {
-			unmatched, f.intended = unmatched.Plus(p.excess), 0
+			unmatched = unmatched.Plus(p.excess)
+			f.intended = 0
 		}
 		escaped = escaped.Plus(p.excess.Times(f.passes - f.intended))
 	}
 	if len(excess) == 0 {
 		return
 	}
-	e.Matched, e.PassedShare = 1-unmatched.worstShareOf(e.Attack), e.Passed.worstShareOf(e.Attack)
-	e.Escaped, e.Redirected = escaped.worstShareOf(e.Attack), redirected.worstShareOf(e.Attack)
+	e.Matched = 1 - unmatched.worstShareOf(e.Attack)
+	e.PassedShare = e.Passed.worstShareOf(e.Attack)
+	e.Escaped = escaped.worstShareOf(e.Attack)
+	e.Redirected = redirected.worstShareOf(e.Attack)
 	for _, p := range excess {
 		p.gain = p.excess.shareOf(e.Attack) * (1 - fates[p].passes)
 	}
@@ -339,9 +345,13 @@ func newDamage(s Service) *damage { return &damage{service: s, by: map[uint64]fl
 
 func (d *damage) add(p *point, by uint64, lost, least, most float64) {
 	d.by[by] += lost * p.rate.Packets
-	d.all, d.lost = d.all.Plus(p.rate), d.lost.Plus(p.rate.Times(lost))
-	d.least, d.most, d.evidence = d.least.Plus(p.rate.Times(least)), d.most.Plus(p.rate.Times(most)), d.evidence+p.evidence
-	d.sum, d.squares = d.sum+p.evidence*lost, d.squares+p.evidence*lost*lost
+	d.all = d.all.Plus(p.rate)
+	d.lost = d.lost.Plus(p.rate.Times(lost))
+	d.least = d.least.Plus(p.rate.Times(least))
+	d.most = d.most.Plus(p.rate.Times(most))
+	d.evidence = d.evidence + p.evidence
+	d.sum = d.sum + p.evidence*lost
+	d.squares = d.squares + p.evidence*lost*lost
 }
 
 func (d *damage) loss() Loss {
@@ -368,7 +378,8 @@ func (e *Effect) measureLoss(l *Legitimate, fates []fate, c *chain) {
 	}
 	total := newDamage(Service{})
 	var services []*damage
-	of, connections := map[*service]*damage{}, map[Service]*damage{}
+	of := map[*service]*damage{}
+	connections := map[Service]*damage{}
 	for i, p := range l.points {
 		f := c.inConnection(p, fates[i])
 		lost := 1 - f.passes - f.redirected
@@ -406,7 +417,10 @@ func (e *Effect) measureLoss(l *Legitimate, fates []fate, c *chain) {
 		}
 		of[s].add(p, f.by, lost, least, most)
 	}
-	e.Usual, e.Lost, e.Loss, e.Thin = total.all, total.lost, total.loss(), l.thin
+	e.Usual = total.all
+	e.Lost = total.lost
+	e.Loss = total.loss()
+	e.Thin = l.thin
 	e.findWorst(services, connections)
 }
 
@@ -417,8 +431,12 @@ func (e *Effect) findWorst(services []*damage, connections map[Service]*damage) 
 	var high float64
 	for _, d := range services {
 		loss := d.loss()
-		if high = max(high, loss.High); loss.Share > 0 && (worst == nil || loss.Low > e.Worst.Low || loss.Low == e.Worst.Low && d.lost.Bits > worst.lost.Bits) {
-			worst, e.Worst = d, loss
+		high = max(high, loss.High)
+		isWorse := worst == nil || loss.Low > e.Worst.Low
+		winsTie := worst != nil && loss.Low == e.Worst.Low && d.lost.Bits > worst.lost.Bits
+		if loss.Share > 0 && (isWorse || winsTie) {
+			worst = d
+			e.Worst = loss
 		}
 	}
 	if e.Worst.High = high; worst == nil {
@@ -428,7 +446,8 @@ func (e *Effect) findWorst(services []*damage, connections map[Service]*damage) 
 	e.Service = worst.service
 	if all := connections[Service{Protocol: e.Service.Protocol, Replies: e.Service.Replies, Handshake: e.Service.Handshake}]; all != nil {
 		if loss := all.loss(); loss.Known() && loss.Low > 0.75 {
-			e.Service, e.Worst = all.service, loss
+			e.Service = all.service
+			e.Worst = loss
 		}
 	}
 	for owner, lost := range worst.by {

@@ -11,10 +11,13 @@ const causeShare = 1.0 / 3
 
 // harmBy measures the strain of some new traffic on each bottleneck. Load is the targets' traffic that no rule matches so far.
 func (d *derivation) harmBy(t *traits, load totals) harm {
-	// Without a baseline, connections above the capacity more likely mean that the capacity is stated too low.
-	unjudged := d.Learning && t.senders != Flowless && (t.tcp || t.senders == FewNetworks)
+	// Without a baseline, connections that exceed the capacity more likely mean that the stated
+	// capacity is too low.
+	mayBeConnections := t.senders != Flowless && (t.tcp || t.senders == FewNetworks)
+	tooEarlyToDecide := d.Learning && mayBeConnections
 	blamed := d.blames(t)
-	if unjudged || (d.Brief && !(blamed && d.Account.Measures(congestion.Congested))) {
+	causesMeasuredCongestion := blamed && d.Account.Measures(congestion.Congested)
+	if tooEarlyToDecide || (d.Brief && !causesMeasuredCongestion) {
 		return harmless
 	}
 	// A transfer displaces other traffic on any line, so that shows no narrower one.
@@ -46,14 +49,16 @@ func (d *derivation) harmBy(t *traits, load totals) harm {
 
 // uninvited reports whether traffic consists of no conversation, and nothing shows that the customer expects it.
 func (d *derivation) uninvited(t *traits) bool {
-	return t.senders == Flowless && !t.familiar && !t.requested && !d.Learning
+	mayBeExpected := t.familiar || t.requested || d.Learning
+	return t.senders == Flowless && !mayBeExpected
 }
 
 // blames reports whether the line's account holds some new traffic responsible. Spoofed packets at several times the customer's whole
 // load need no proof of overload if a rule can tell them from the usual traffic, unless the customer is shown to be unharmed.
 func (d *derivation) blames(t *traits) bool {
 	hugeCrowd := t.connections && t.fullSize
-	hostile := d.uninvited(t) && t.novel && !t.transactions && !hugeCrowd && t.provenExcess().Wire() > 2*d.Line.Usual.Wire()
+	mayBeLegitimate := !t.novel || t.transactions || hugeCrowd
+	hostile := d.uninvited(t) && !mayBeLegitimate && t.provenExcess().Wire() > 2*d.Line.Usual.Wire()
 	if hostile && d.Account.Surged && !d.Account.Unharmed() {
 		return true
 	}
@@ -84,7 +89,8 @@ func (d *derivation) strainOn(l Bottleneck, t *traits, load totals) strain {
 	s := strain{offered: l.Utilization(load.rate, l.Elsewhere), proven: l.surely(load), health: d.Health, novel: t.novel && !t.familiar}
 	s.dozens = t.dozens
 	s.suspect = s.novel && t.suspect
-	s.unresponsive = s.novel && !t.mayYield && !t.requested && !d.PortHasRoom
+	mayFitLine := t.mayYield || t.requested || d.PortHasRoom
+	s.unresponsive = s.novel && !mayFitLine
 	own := l.Utilization(l.atOneTime(t.provenExcess()), l.Usual)
 	s.demand = max(s.proven, own)
 	if d.harmed { // the overload is proven, and a further vector must not keep the line full

@@ -337,9 +337,12 @@ func (r *planner) usable(p *plan) bool {
 // The rules may then be the only harm that there is. Where the harm cannot be measured, they may take a small part of a service.
 func (r *planner) tooCostly(p *plan) bool {
 	hidesHarm := slices.ContainsFunc(r.Proposed, func(p Proposal) bool { return !p.Separable })
-	unproven := (r.assumesCapacity && !r.harmed) || (r.searched && r.Guessed)
+	onlyAssumedExceeded := r.assumesCapacity && !r.harmed
+	onlyGuessedExceeded := r.searched && r.Guessed
+	unproven := onlyAssumedExceeded || onlyGuessedExceeded
 	onlyAssumed := unproven && r.Health < Impaired && !hidesHarm
-	if (!onlyAssumed && !r.onlySeparable) || (len(p.discards) == 0 && r.baseline.spares(p.limits...)) {
+	mustSpareServices := onlyAssumed || r.onlySeparable
+	if !mustSpareServices || (len(p.discards) == 0 && r.baseline.spares(p.limits...)) {
 		return false
 	}
 	worst, _ := loss(r.baseline.matchedBy(p.limits...))

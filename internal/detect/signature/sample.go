@@ -70,17 +70,22 @@ func FromRecord(r Record) Sample {
 			s.Fragment = flowspec.IsFragment
 		}
 	}
+	bothPortsZero := r.SourcePort == 0 && r.DestinationPort == 0
 	switch {
 	case s.laterFragment():
-	case s.ports() && !r.FragmentKnown && r.SourcePort == 0 && r.DestinationPort == 0:
+	case s.ports() && !r.FragmentKnown && bothPortsZero:
 		s.Fragment = flowspec.IsFragment
 	case s.ports():
-		s.HasPorts, s.SrcPort, s.DstPort = true, r.SourcePort, r.DestinationPort
+		s.HasPorts = true
+		s.SrcPort = r.SourcePort
+		s.DstPort = r.DestinationPort
 		if r.Protocol == protoTCP {
 			s.TCPFlags = uint16(r.TCPFlags)
 		}
 	case s.icmp():
-		s.HasPorts, s.ICMPType, s.ICMPCode = true, uint8(r.DestinationPort>>8), uint8(r.DestinationPort)
+		s.HasPorts = true
+		s.ICMPType = uint8(r.DestinationPort >> 8)
+		s.ICMPCode = uint8(r.DestinationPort)
 	}
 	return s
 }
@@ -94,7 +99,9 @@ func (s *Sample) ports() bool {
 
 // icmp reports whether the packet has the ICMP header of its address family.
 func (s *Sample) icmp() bool {
-	return (s.Protocol == protoICMP && s.Dst.Is4() || s.Protocol == protoICMPv6 && s.Dst.Is6()) && s.hasHeader()
+	icmpV4 := s.Protocol == protoICMP && s.Dst.Is4()
+	icmpV6 := s.Protocol == protoICMPv6 && s.Dst.Is6()
+	return (icmpV4 || icmpV6) && s.hasHeader()
 }
 
 // hasHeader reports whether the sample shows a transport header.
@@ -258,7 +265,9 @@ func (w Window) points() []*point {
 	all, out := make([]point, len(w.Samples)), make([]*point, 0, len(w.Samples))
 	for i, s := range w.Samples {
 		packets := s.Packets / w.Seconds
-		if packets > 0 && !math.IsInf(packets, 0) && s.Length > 0 && s.Src.IsValid() && s.Src.BitLen() == s.Dst.BitLen() {
+		validRate := packets > 0 && !math.IsInf(packets, 0)
+		validAddresses := s.Src.IsValid() && s.Src.BitLen() == s.Dst.BitLen()
+		if validRate && s.Length > 0 && validAddresses {
 			s.Count = max(s.Count, 1)
 			all[i] = point{Sample: s, rate: Rate{packets * 8 * float64(s.Length), packets}, evidence: 1}
 			out = append(out, &all[i])
@@ -275,7 +284,8 @@ func (w Window) points() []*point {
 // i-th record stands for one of these lengths.
 func (p *point) splitReassembled(i int) *point {
 	const leastMTU, ethernetMTU = 1280, 1500
-	if !p.Unknown.Has(missingfields.Length) || p.Length <= ethernetMTU || p.Protocol != protoUDP || !p.ports() {
+	mayBeReassembled := p.Unknown.Has(missingfields.Length) && p.Length > ethernetMTU
+	if !mayBeReassembled || p.Protocol != protoUDP || !p.ports() {
 		return nil
 	}
 	later := *p
@@ -318,7 +328,8 @@ type totals struct {
 func sum(points []*point) (t totals) {
 	for _, p := range points {
 		if !p.assumed {
-			t.rate, t.excess = t.rate.Plus(p.rate), t.excess.Plus(p.excess)
+			t.rate = t.rate.Plus(p.rate)
+			t.excess = t.excess.Plus(p.excess)
 			t.variance = t.variance.Plus(p.Variance(p.rate))
 			t.gain += p.gain
 			t.sampled += float64(p.Count)

@@ -86,7 +86,9 @@ func (s search) run() (search, bool) {
 }
 
 func (s search) inside(b box) search {
-	s.box, s.attack, s.usual = b, filter(s.attack, b.contains), filter(s.usual, b.contains)
+	s.box = b
+	s.attack = filter(s.attack, b.contains)
+	s.usual = filter(s.usual, b.contains)
 	return s
 }
 
@@ -104,7 +106,8 @@ func (s *search) usable(t flowspec.ComponentType) bool {
 	}
 	switch t {
 	case flowspec.TCPFlags:
-		return s.abilities.has(t) && s.ports && s.protocol == protoTCP && !s.unknown.Has(missingfields.TCPFlags)
+		hasTCPHeader := s.ports && s.protocol == protoTCP
+		return s.abilities.has(t) && hasTCPHeader && !s.unknown.Has(missingfields.TCPFlags)
 	case flowspec.PacketLength:
 		return s.abilities.has(t) && !s.unknown.Has(missingfields.Length)
 	default:
@@ -167,7 +170,8 @@ func densest(points []*point, f field, reach int32) (best span, share float64) {
 // bins returns a bin for each attack point, then for each usual point. All services cost the same, whatever their size.
 func (s *search) bins(value func(*point) uint16) []bin {
 	out := make([]bin, 0, len(s.attack)+len(s.usual))
-	gain, cost := sum(s.attack).gain, 0.0
+	gain := sum(s.attack).gain
+	cost := 0.0
 	for _, p := range s.attack {
 		out = append(out, bin{value: int32(value(p)), gain: p.gain / gain, attack: float64(min(p.Count, minSamples))})
 	}
@@ -301,7 +305,8 @@ func (s *search) cut() (box, bool) {
 		if s.usable(flowspec.TCPFlags) {
 			s.cutFlags(offer)
 		}
-		if !clean && s.room > 0 && s.sources == nil && s.usable(flowspec.SourcePrefix) {
+		mayAddSources := s.room > 0 && s.sources == nil && s.usable(flowspec.SourcePrefix)
+		if !clean && mayAddSources {
 			s.cutSources(offer)
 		}
 		if most > 0 || clean {

@@ -385,11 +385,15 @@ func (d *derivation) judgeRest(r Result, c cover) Result {
 	// What no box separates from the baseline may be a flood too.
 	imitation := d.traitsOf(filter(excess, c.unlimited))
 	imitates := imitation.sampled >= minSamples/2 && d.harmBy(&imitation, sum(filter(load, c.unlimited))) != harmless
-	// A flood of about the line's size can look exactly like a transfer, so staff get to see both.
+	// A flood of about the line's capacity can look exactly like a transfer, so both are shown to
+	// operators.
 	r.Displaces = d.Account.Observed() && t.excess.Wire() > d.Line.Usual.Wire()
-	r.Unacknowledged = (r.Displaces || d.Unacknowledged) && t.connections && !t.familiar && d.unacknowledged(excess)
+	unfamiliarConnections := t.connections && !t.familiar
+	checkReplies := r.Displaces || d.Unacknowledged
+	r.Unacknowledged = checkReplies && unfamiliarConnections && d.unacknowledged(excess)
 	unstated := (&Bottleneck{Usual: d.Line.Usual}).Assumed()
 	large := max(d.Line.Utilization(t.excess, d.Line.Usual), unstated.Utilization(t.excess)) >= congestion.NearlyFull
+	displacesSeverely := r.Displaces && d.Account.Severe && large
 	planner := d.newPlanner(c.signatures)
 	switch {
 	case imitates || len(c.limitable) > 0:
@@ -423,7 +427,7 @@ func (d *derivation) judgeRest(r Result, c cover) Result {
 		r.Verdict = Doubtful
 		r.Confidence = ConfidenceDoubtful
 		r.Proposals = planner.relieve(d.floods(c, excess, sum(load).rate))
-	case (r.Displaces && d.Account.Severe && large) || r.Unacknowledged:
+	case displacesSeverely || r.Unacknowledged:
 		r.Verdict = Doubtful
 		r.Confidence = ConfidenceDoubtful
 		r.ListOnly = true

@@ -36,16 +36,19 @@ func (b *baseline) smooth() {
 			kernels[f] = b.newKernel(points, f)
 		}
 		copies := max(min(400/len(points), 16000/len(b.points), 12), 1)
-		// Client ports must be dense however large the other services are, or a rule would fit into a gap between them.
+		// Client ports must be covered densely, however large the other services are. Otherwise a rule
+		// could fit into a gap between them.
 		hasClients := kernels[sourcePort].ephemeral > 0 || kernels[destinationPort].ephemeral > 0
-		if hasClients && s.side != noField && (s.port < firstUserPort || s.handshake != 0) {
+		systemPortOrHandshake := s.port < firstUserPort || s.handshake != 0
+		if hasClients && s.side != noField && systemPortOrHandshake {
 			copies = max(min(400/len(points), 12), 1)
 		}
 		all := make([]point, copies*len(points))
 		for i := range all {
 			p := &all[i]
 			*p = *points[i/copies]
-			p.rate, p.evidence = p.rate.Times(1/float64(copies)), p.evidence/float64(copies)
+			p.rate = p.rate.Times(1 / float64(copies))
+			p.evidence = p.evidence / float64(copies)
 			if i%max(copies, 2) != 0 {
 				// Different strides keep the fields independent.
 				p.Length = uint32(kernels[length].vary(p.value(length), i))
@@ -60,7 +63,8 @@ func (b *baseline) smooth() {
 }
 
 func (b *baseline) newKernel(points []*point, f field) kernel {
-	s, k := points[0].service, kernel{seen: map[uint16]float64{}}
+	s := points[0].service
+	k := kernel{seen: map[uint16]float64{}}
 	for _, p := range points {
 		switch v := p.value(f); {
 		case f == length && s.handshake == 0 && !p.laterFragment():
@@ -78,9 +82,11 @@ func (b *baseline) newKernel(points []*point, f field) kernel {
 		gaps = append(gaps, values[i]-values[i-1])
 	}
 	slices.Sort(gaps)
+	notServicePort := f != length && s.side != f
+	widelyScattered := len(values) >= 8 && values[len(values)*7/8]-values[len(values)/8] > 20000
 	switch {
 	case len(values) == 0:
-	case f != length && s.side != f && (s.side != noField || len(values) >= 8 && values[len(values)*7/8]-values[len(values)/8] > 20000):
+	case notServicePort && (s.side != noField || widelyScattered):
 		if k.ephemeral = firstUserPort; values[0] >= 32768 && len(values) >= 5 {
 			k.ephemeral = 32768
 		}

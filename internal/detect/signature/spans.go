@@ -78,7 +78,10 @@ type bin struct {
 }
 
 func (b *bin) add(o bin) {
-	b.gain, b.cost, b.attack, b.usual = b.gain+o.gain, b.cost+o.cost, b.attack+o.attack, b.usual+o.usual
+	b.gain = b.gain + o.gain
+	b.cost = b.cost + o.cost
+	b.attack = b.attack + o.attack
+	b.usual = b.usual + o.usual
 }
 
 // histogram has a bin for each value that occurs, in ascending order.
@@ -127,17 +130,20 @@ func (h histogram) best(allowed spans, price prices) spans {
 	}
 	begin := func(s selection, value int32, score float64) selection {
 		s.spans[s.n] = span{value, value}
-		s.n, s.score = s.n+1, s.score+score
+		s.n = s.n + 1
+		s.score = s.score + score
 		return s
 	}
 	// The best selections with at most k operators. The last range of an open one reaches the current bin.
 	var closed, open [flowspec.MaxSafeValues + 1]selection
-	segment, last := -1, int32(0)
+	segment := -1
+	last := int32(0)
 	for _, b := range h {
 		net := b.gain - price.cost*b.cost
 		step := net - price.value*float64(b.value-last)
 		if i := allowed.index(uint16(b.value)); i != segment {
-			segment, step = i, math.Inf(-1)
+			segment = i
+			step = math.Inf(-1)
 		}
 		last = b.value
 		for k := flowspec.MaxSafeValues; k >= 1; k-- {

@@ -55,17 +55,18 @@ type traits struct {
 func (t *traits) kind() congestion.Traffic {
 	few := t.senders == FewNetworks
 	servers := few && (t.tcp || t.sources <= manyNetworks)
+	fewBulkServers := servers && t.bulk && !t.dozens
 	expected := t.requested || t.familiar || !t.novel
 	switch {
 	case t.senders == Flowless && (expected || t.transactions):
 		return congestion.Unresponsive
 	case t.senders == Flowless || (t.suspect && t.novel):
 		return congestion.Spoofed
-	case servers && t.bulk && t.connections && !t.dozens:
+	case fewBulkServers && t.connections:
 		return congestion.Transfer
 	case servers && t.fullSize:
 		return congestion.Stream
-	case servers && t.bulk && !t.dozens:
+	case fewBulkServers:
 		return congestion.Tunnel
 	case expected, t.mayYield && (t.fullSize || t.transactions):
 		return congestion.Crowd

@@ -50,14 +50,16 @@ func harmsTransit(t *traits, health Health) bool {
 
 // strange reports whether traffic is unlike every known service, consists of no TCP or QUIC connections, and was not asked for.
 func (t *traits) strange() bool {
-	return t.novel && !t.familiar && !t.requested && !t.connections
+	expected := t.familiar || t.requested
+	return t.novel && !expected && !t.connections
 }
 
 // mayBeLegitimate reports whether limited traffic could be a crowd or a transfer, whose target must not be blackholed.
 func (d *derivation) mayBeLegitimate(t *traits) bool {
 	beyondAnyCrowd := d.Line.Utilization(t.provenExcess()) > congestion.UnconfirmedMargin
 	bots := t.strange() && t.senders == ManyNetworks && d.Health == Collapsed
-	return t.senders != Flowless && !t.suspect && !beyondAnyCrowd && !bots
+	attackLike := t.senders == Flowless || t.suspect
+	return !attackLike && !beyondAnyCrowd && !bots
 }
 
 // fullTransit returns the name of the upstream whose circuit the targets' new traffic fills; empty if there is none.

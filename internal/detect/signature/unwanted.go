@@ -65,7 +65,8 @@ func (s *Sample) largePing() bool {
 	}
 	// Many flow exporters leave the type at 0.
 	untyped := s.NoFragmentInfo && (s.ICMPType == 0 || s.ICMPType == echoRequest+1)
-	return s.icmp() && (s.ICMPType == echoRequest || untyped) && s.shortest() > longestPing
+	mayBeEchoRequest := s.ICMPType == echoRequest || untyped
+	return s.icmp() && mayBeEchoRequest && s.shortest() > longestPing
 }
 
 // invalidTCP reports whether no TCP stack sends such a segment: a SYN without options or with a payload, or impossible flags.
@@ -183,7 +184,8 @@ func withoutUnwanted(points []*point, declared []flowspec.Match, seconds float64
 	}
 	dropFragments := dropped > first/2
 	return slices.DeleteFunc(slices.Clone(points), func(p *point) bool {
-		return drop(p) || (dropFragments && p.Protocol == protoUDP && p.laterFragment())
+		orphanedFragment := dropFragments && p.Protocol == protoUDP && p.laterFragment()
+		return drop(p) || orphanedFragment
 	})
 }
 
@@ -256,7 +258,9 @@ func (b *baseline) dropBursts(declared []flowspec.Match, w *Window) {
 		once := seen.length() < brief
 		seldom := float64(present[s])*slotTime < brief && seen.samples >= samplesPerSlot*present[s]
 		ended := seen.last < end-stillRunning
-		burst := seen.samples >= burstSamples && !seen.undated && (once || seldom) && ended
+		conclusive := seen.samples >= burstSamples && !seen.undated
+		shortLived := once || seldom
+		burst := conclusive && shortLived && ended
 		return !burst || matchesAny(declared, p)
 	})
 }
