@@ -3,22 +3,34 @@ package congestion
 // Traffic classifies new traffic by how much it resembles legitimate use.
 type Traffic uint8
 
-// The kinds of traffic, the most hostile first.
+// The kinds of traffic, ordered from the most hostile to the most likely legitimate.
 const (
-	Spoofed      Traffic = iota // its flows do not recur
-	Unresponsive                // recurring flows without congestion control
-	Bots                        // TCP or QUIC of a new kind, in half-filled packets, which neither uploads nor downloads cause
-	Crowd                       // TCP or QUIC from many networks: visitors, or bots
-	Tunnel                      // a few senders of other large packets: rented servers, or a VPN that carries a transfer
-	Stream                      // full-sized datagrams from few networks: a throughput test, or rented servers
-	Transfer                    // TCP or QUIC from few networks
+	// Spoofed is traffic whose flows do not recur.
+	Spoofed Traffic = iota
+	// Unresponsive is traffic in recurring flows without congestion control.
+	Unresponsive
+	// Bots is TCP or QUIC traffic of a new kind in half-filled packets, which neither uploads nor
+	// downloads produce.
+	Bots
+	// Crowd is TCP or QUIC traffic from many networks: a flash crowd of visitors, or bots.
+	Crowd
+	// Tunnel is large packets from a few senders that are neither a Stream nor a Transfer: rented
+	// attack servers, or a VPN that carries a transfer.
+	Tunnel
+	// Stream is full-sized datagrams from few networks: a throughput test, or rented attack
+	// servers.
+	Stream
+	// Transfer is TCP or QUIC traffic from few networks.
+	Transfer
 )
 
-// transferLoss is more than transfers make a line lose. Beside 32 parallel streams of Linux, 12 % of the probes were lost.
+// maxTransferLoss is an upper bound of the packet loss that legitimate transfers cause on a line.
+// With 32 parallel Linux TCP streams, 12 % of the probes were lost.
 const transferLoss = 0.15
 
-// Blames reports whether the evidence is enough to hold some new traffic responsible for harm, whatever the inventory says.
-// Transfers and crowds fill a line too, so the more the traffic resembles them, the more that takes.
+// Blames reports whether the evidence suffices to hold new traffic of kind t responsible for harm,
+// regardless of the capacity in the inventory. Transfers and flash crowds also fill a line, so
+// traffic that resembles them requires stronger evidence.
 func (a *Assessment) Blames(t Traffic) bool {
 	switch t {
 	case Spoofed:

@@ -1,20 +1,29 @@
-// Package congestion gives the one account of a customer's line: whether it is clear, congested or down, and what it can carry, each with
-// its source. The detector, the harm check, the judge of a rule's effect and the detection status all ask it, each with its own evidence.
+// Package congestion assesses a customer's line: whether it is clear, congested or down, and what
+// its capacity is. Each result names its Source. The detector (internal/detect), the incident
+// analyzer and the collector health check all use this package, each with its own evidence.
 //
-// Measurements (probes.go, port.go) outrank inference from the usual traffic, which outranks the inventory. Every witness can be
-// wrong, so Judge weighs them against each other. The package is pure: it has no clock, I/O or randomness.
-// All rates are bits per second on the wire.
+// The caller collects Evidence, and Assess turns it into an Assessment. Direct measurements (Probes
+// and Port) take precedence over inference from the customer's baseline traffic, which takes
+// precedence over the inventory. Any source can be wrong, so Assess checks them against each other.
+// Search finds an unknown capacity from the effect of rate limits.
+//
+// The package is pure: it uses no clock, I/O or randomness. All rates are in bits per second on the
+// wire.
 package congestion
 
-// Margins, in multiples of the capacity.
+// Load thresholds, in multiples of the line's capacity.
 const (
-	// NearlyFull is the load below which a line drops nothing, however much its usual traffic is.
+	// NearlyFull is the load below which a line is assumed to drop no packets, however much of that
+	// load is baseline traffic.
 	NearlyFull = 0.9
-	// CrowdMargin is the load from which a line is overfull. It allows for a rounded capacity.
+	// CrowdMargin is the load above which a line counts as overloaded. It allows for a stated
+	// capacity that was rounded.
 	CrowdMargin = 1.1
-	// TransferMargin is more than parallel transfers offer to a full line. With Linux, 32 BBR streams reached 1.3.
+	// TransferMargin is an upper bound of the load that parallel transfers offer to a full line. On
+	// Linux, 32 BBR streams reached 1.3.
 	TransferMargin = 1.4
-	// UnconfirmedMargin is the load that needs no measured harm. Transfers stay below it even if half the true capacity is stated.
+	// UnconfirmedMargin is the load that counts as harmful without a measurement to confirm it.
+	// Transfers stay below it even if the stated capacity is only half the true one.
 	UnconfirmedMargin = 2.6
 )
 
@@ -29,65 +38,81 @@ const (
 	Down      State = "down"
 )
 
-// Source names the witness of a state or a capacity.
+// Source identifies the kind of evidence on which a line's state or capacity is based.
 type Source string
 
-// The sources, the best first.
+// The sources of evidence, ordered from the most reliable to the least.
 const (
 	ByProbes       Source = "probes"
 	ByCounters     Source = "port_counters"
 	ByUsualTraffic Source = "usual_traffic"
-	ByDetector     Source = "detector"  // the capacity that its search has reached so far
-	ByInventory    Source = "inventory" // for a state: the sampled load against the stated capacity
-	ByPortSpeed    Source = "port_speed"
+	// ByDetector marks the value that the detector's capacity search has reached so far.
+	ByDetector Source = "detector"
+	// ByInventory marks the stated capacity, or a state that was inferred by comparing the sampled
+	// load with that capacity.
+	ByInventory Source = "inventory"
+	ByPortSpeed Source = "port_speed"
 )
 
-// Measured reports whether the source measures the line itself. The others give estimates.
+// Measured reports whether the source measures the line directly, by probes or port counters. The
+// other sources give estimates.
 func (s Source) Measured() bool { return s == ByProbes || s == ByCounters }
 
-// Capacity is what a line carries. The zero value says that this is unknown.
+// Capacity is the bit rate that a line can carry, with the source of that figure. The zero value
+// means that the capacity is unknown.
 type Capacity struct {
 	Bits   float64
 	Source Source
 }
 
-// Usual is how the customer's usual connections fare. TCP and QUIC slow down when they lose packets, and flow samples show that.
+// Usual is the condition of the customer's baseline TCP and QUIC traffic. These protocols slow down
+// when they lose packets, so flow samples reveal congestion as a drop in their rate.
 type Usual uint8
 
-// The conditions of the usual traffic.
+// The conditions of the baseline traffic.
 const (
-	Unmeasured Usual = iota // the samples cannot tell
+	Unmeasured Usual = iota // the samples are inconclusive
 	Well
 	Fallen
-	Collapsed // further than legitimate load makes it fall
+	// Collapsed means that the traffic has dropped further than legitimate load makes it drop.
+	Collapsed
 )
 
-// Shares of the usual traffic.
+// Thresholds that are expressed as shares of the baseline traffic.
 const (
-	// FallenShare is the part below which it has fallen. A flood of 0.9 times the line left 0.6 of Linux TCP.
+	// FallenShare is the share of its normal rate below which baseline traffic counts as Fallen. A
+	// flood of 0.9 times the line's capacity reduced Linux TCP to 0.6.
 	FallenShare = 0.8
-	// CollapsedShare is less than legitimate load leaves of it: crowds and parallel transfers left 0.41 to 0.55.
+	// CollapsedShare is the share of its normal rate below which baseline traffic counts as
+	// Collapsed. Flash crowds and parallel transfers only reduced it to between 0.41 and 0.55.
 	CollapsedShare = 0.4
-	// LargeSender is the part from which a sender runs a transfer that may simply end. A game update has about 20 of them.
+	// LargeSender is the share of the baseline traffic from which a single sender is assumed to run
+	// a transfer that may end at any time. A game update has about 20 such senders.
 	LargeSender = 0.03
 )
 
-// Evidence is all that a judge knows of a line. Any of it may be missing.
+// Evidence holds the measurements and settings from which a line is assessed. Any field may be zero
+// if its value is unknown.
 type Evidence struct {
 	Probes ProbeStats
-	Brief  bool // the probes cover only a few seconds, which a burst may fill
-	Port   Port
-	Usual  Usual
-	// Load is what flow samples show the rules to pass, and UsualLoad is what the line carried before the unusual traffic.
+	// Brief is true if the probes cover only a few seconds, so that a single burst may dominate
+	// them.
+	Brief bool
+	Port  Port
+	Usual Usual
+	// Load is the rate that passes the rules, according to flow samples. UsualLoad is the rate that
+	// the line carried before the anomalous traffic began.
 	Load, UsualLoad float64
-	// Carried is the highest load that the line is known to have carried well.
+	// Carried is the highest load that the line is known to have carried without harm.
 	Carried float64
-	// Stated is the capacity in the inventory, and Measured the one that an earlier congestion has shown.
+	// Stated is the capacity in the inventory. Measured is the capacity that was observed during an
+	// earlier congestion.
 	Stated   float64
 	Measured Capacity
 }
 
-// Assessment is the verdict on a line.
+// Assessment describes the state and the capacity of a line, and how strong the evidence of
+// congestion is.
 type Assessment struct {
 	State    State
 	Source   Source // empty if the state is unknown
@@ -95,21 +120,26 @@ type Assessment struct {
 	Probes   ProbeStats
 	Usual    Usual
 
-	// Suspected says that some witness speaks of congestion, even if that alone proves nothing.
+	// Suspected is true if some source indicates congestion, even if that source alone does not
+	// prove it.
 	Suspected bool
-	// Severe says that the congestion is worse than transfers or a crowd cause.
+	// Severe is true if the congestion is worse than transfers or a flash crowd would cause.
 	Severe bool
-	// HeavyLoss says that measured loss shows that.
+	// HeavyLoss is true if the measured packet loss is higher than senders with congestion control
+	// would cause.
 	HeavyLoss bool
-	// Surged says that the load is several times what the line is known to carry.
+	// Surged is true if the load exceeds UnconfirmedMargin times the load that the line is known to
+	// carry.
 	Surged bool
-	// Lasting says that the evidence covers more time than a burst takes.
+	// Lasting is true if the evidence covers a longer time than a burst lasts.
 	Lasting bool
 
-	loss float64 // the share of packets or of probes
+	// loss is the share of packets that the port discards or the share of lost probes, whichever is
+	// larger.
+	loss float64
 }
 
-// Judge weighs the witnesses.
+// Assess determines the state and the capacity of a line from the evidence.
 func Judge(w Evidence) Assessment {
 	a := Assessment{State: Unknown, Capacity: w.capacity(), Probes: w.Probes, Usual: w.Usual, Lasting: !w.Brief}
 	carried := max(w.Carried, w.UsualLoad)
@@ -143,7 +173,9 @@ func Judge(w Evidence) Assessment {
 	return a
 }
 
-// uncongested returns the state of a line on which no witness has observed congestion.
+// fallbackState returns the state of a line, and its source, when neither probes, port counters nor
+// the baseline traffic show congestion. The load may still count as congestion if it exceeds the
+// stated capacity.
 func (w *Evidence) uncongested(displaced, overStated bool) (State, Source) {
 	well := w.Usual == Well
 	delivers := w.Port.delivers(w.Load)
@@ -168,13 +200,15 @@ func (w *Evidence) uncongested(displaced, overStated bool) (State, Source) {
 	return Unknown, ""
 }
 
-// weigh sets the degree of a congestion.
+// setSeverity sets Suspected, HeavyLoss, Severe and the measured loss. The state must already be
+// set.
 func (a *Assessment) weigh(w *Evidence, collapse bool) {
 	probes := w.Probes
 	lossSuspected := probes.Lossy || w.Port.suspects(w.Load)
 	unconfirmed := probes.Queue || (lossSuspected && w.Usual != Well)
 	a.Suspected = a.Observed() || unconfirmed
-	// A busy router adds its own loss to that of the line, so lost probes must be certain, or come with a collapse.
+	// A busy router adds its own probe loss to that of the line. Heavy probe loss therefore counts
+	// only if it is statistically significant, or if the baseline traffic has collapsed.
 	mostLost := probes.Loss() > floodedDiscards && (collapse || binomialTail(probes.Lost, probes.Sent, floodedDiscards) < lossChance)
 	a.HeavyLoss = w.Port.Discards > floodedDiscards || (probes.Queue && mostLost)
 	a.Severe = a.State == Congested && (collapse || a.HeavyLoss)
@@ -186,23 +220,28 @@ func (a *Assessment) set(state State, source Source) {
 	a.Source = source
 }
 
-// Observed reports whether the line is congested by better evidence than its stated capacity.
+// CongestionObserved reports whether the line is congested according to better evidence than a
+// comparison of its load with the stated capacity.
 func (a *Assessment) Observed() bool { return a.State == Congested && a.Source != ByInventory }
 
-// Unharmed reports whether measurements show a clear line, and the usual traffic shows no bottleneck behind it.
+// Unharmed reports whether probes or port counters show a clear line, and the baseline traffic
+// shows no sign of a bottleneck behind the line.
 func (a *Assessment) Unharmed() bool { return a.Measures(Clear) && a.Usual == Well }
 
-// Measures reports whether probes or counters show the line in a state.
+// MeasuredAs reports whether probes or port counters show that the line is in the given state.
 func (a *Assessment) Measures(state State) bool { return a.State == state && a.Source.Measured() }
 
 const (
-	// AssumedCapacity stands in for the capacity of a customer that states none.
+	// AssumedCapacity is the capacity, in bits per second, that is used for a customer without a
+	// stated one.
 	AssumedCapacity = 1e9
-	// leastShare is the part of the stated capacity below which no load is blamed for a fall. Ports are shaped down to about a tenth.
+	// minBlamedLoadShare is the share of the stated capacity below which a load is not blamed for a
+	// drop in the baseline traffic. Ports may be shaped down to about a tenth of their speed.
 	leastShare = 0.08
 )
 
-// mayCongest reports whether the load can be the reason for a fall of the usual traffic. Otherwise that has ended by itself.
+// loadMayCongest reports whether the load is high enough to explain a drop in the baseline traffic.
+// If it is not, that traffic is assumed to have ended by itself.
 func (w *Evidence) mayCongest() bool {
 	stated := w.Stated
 	if stated == 0 {
@@ -213,7 +252,7 @@ func (w *Evidence) mayCongest() bool {
 	return w.Load > max(w.Carried, w.UsualLoad, leastShare*stated)
 }
 
-// capacity returns the best figure for what the line carries.
+// bestCapacity returns the line's capacity according to the most reliable source that has one.
 func (w *Evidence) capacity() Capacity {
 	switch {
 	case w.Port.Saturated > 0:

@@ -3,35 +3,42 @@ package congestion
 import "time"
 
 const (
-	// MaxAge is how long a reading counts: three of the usual polling intervals of 30 s.
+	// MaxAge is how long a reading of port counters remains valid: three of the usual polling
+	// intervals of 30 s.
 	MaxAge = 90 * time.Second
-	// SamplingTolerance is by which factor flows may show more than a port's counters. Traffic that is sampled twice exceeds it.
+	// SamplingTolerance is the factor by which the rate in flow samples may exceed the rate in a
+	// port's counters. Traffic that is sampled twice exceeds this factor.
 	SamplingTolerance = 1.5
-	// congestedDiscards is the share of discarded packets from which a port is congested. Microbursts stay below it.
+	// congestedDiscardShare is the share of discarded packets from which a port counts as
+	// congested. Microbursts stay below it.
 	congestedDiscards = 0.02
-	// floodedDiscards is more loss than senders that back off cause. Real transfers and crowds made a port discard up to 42 %.
+	// floodLossShare is the packet loss above which the senders are evidently not backing off. Real
+	// transfers and flash crowds made a port discard up to 42 %.
 	floodedDiscards = 0.5
 )
 
-// Reading is what the counters of a customer's ports show for one interval, in the direction of the customer.
+// Reading holds the counters of a customer's ports for one polling interval, in the direction
+// toward the customer.
 type Reading struct {
-	Speed    float64 // 0 if unknown
-	Load     float64
-	Discards float64 // share of the offered packets, 0 to 1
-	Counted  bool    // the ports have a discard counter
-	Down     bool    // all of them are
+	Speed float64 // bits per second; 0 if unknown
+	Load  float64
+	// Discards is the share of the offered packets that the ports discarded, from 0 to 1.
+	Discards float64
+	Counted  bool // the ports have a discard counter
+	Down     bool // all of the ports are down
 }
 
-// IgnoreDiscards makes a reading say nothing about loss.
+// IgnoreDiscards clears the reading's discards, as if the ports had no discard counter.
 func (r *Reading) IgnoreDiscards() {
 	r.Discards = 0
 	r.Counted = false
 }
 
-// Congested reports whether the port discards packets.
+// Congested reports whether the port discards enough packets to count as congested.
 func (r *Reading) Congested() bool { return r.Discards >= congestedDiscards }
 
-// Interval says for how much of a reading's time the customer had unusual traffic.
+// Interval classifies the interval of a Reading by how much of it had anomalous traffic: none
+// (Calm), a part (Mixed) or all (Surging).
 type Interval uint8
 
 // The kinds of interval.
@@ -41,19 +48,23 @@ const (
 	Surging
 )
 
-// Port is what the readings of a customer's ports add up to. The zero value has none.
+// Port accumulates the successive readings of a customer's ports. The zero value has no readings.
 type Port struct {
-	// Reading is the latest one, without a speed that a load has disproved, and without the discards that predate the event.
+	// Reading is the latest reading. Its speed is cleared if a higher load has disproved it, and
+	// its discards are cleared if the port was already discarding at a similar rate before the
+	// anomaly.
 	Reading
-	// Saturated is the load at which the port has been congested during this event; 0 if it has not.
+	// Saturated is the load at which the port has been congested during the current anomaly. It is
+	// 0 if the port has not been congested.
 	Saturated float64
 
-	wrongSpeed     float64
-	calmDiscards   float64 // of the previous reading, if that was calm
+	wrongSpeed float64
+	// calmDiscards is the share of discarded packets in the latest calm reading.
+	calmDiscards   float64
 	steadyDiscards float64
 }
 
-// Add takes the next reading.
+// Add records the next reading, and updates the saturated load.
 func (p *Port) Add(r Reading, interval Interval) {
 	before := *p
 	if r.Load > CrowdMargin*r.Speed {
@@ -62,7 +73,8 @@ func (p *Port) Add(r Reading, interval Interval) {
 	if r.Speed == p.wrongSpeed {
 		r.Speed = 0
 	}
-	// The last calm reading may include the start of the event, so steady discards must show in two.
+	// The last calm reading may include the start of the anomaly, so discards count as steady only
+	// if two calm readings show them.
 	if interval == Calm && r.Discards < floodedDiscards {
 		p.steadyDiscards = min(r.Discards, p.calmDiscards)
 		p.calmDiscards = r.Discards
@@ -75,14 +87,17 @@ func (p *Port) Add(r Reading, interval Interval) {
 	switch {
 	case interval != Surging || r.Down:
 		p.Saturated = 0
-	case p.Congested() && before.Congested(): // the first congested reading is a mean with the time before
+	case p.Congested() && before.Congested():
+		// Two congested readings are required, because the first one is averaged with the time
+		// before the congestion.
 		p.Saturated = max(r.Load, before.Load)
 	case r.Speed != before.Speed || r.Load > CrowdMargin*p.Saturated:
 		p.Saturated = 0
 	}
 }
 
-// Contradicts returns the capacity that the port suggests in place of a stated one; the zero value if they agree, or none is stated.
+// ContradictingCapacity returns the capacity that the port's counters or speed suggest, if it
+// contradicts the stated capacity. It returns the zero value if they agree, or if stated is 0.
 func (p *Port) Contradicts(stated float64) Capacity {
 	switch {
 	case p.Saturated > 0 && p.Saturated*CrowdMargin < NearlyFull*stated:
@@ -95,8 +110,9 @@ func (p *Port) Contradicts(stated float64) Capacity {
 	return Capacity{}
 }
 
-// Corrects returns the capacity against which a load proves an overload: the saturated load if that contradicts the stated capacity
-// or none is stated, and otherwise the stated one.
+// CorrectedCapacity returns the capacity with which to compare a load to prove an overload. That is
+// the port's saturated load if it is known and differs clearly from the stated capacity (which may
+// be 0), and otherwise the stated capacity.
 func (p *Port) Corrects(stated float64) float64 {
 	agrees := p.Saturated*CrowdMargin >= NearlyFull*stated && p.Saturated <= CrowdMargin*stated
 	if p.Saturated == 0 || agrees {
@@ -105,18 +121,21 @@ func (p *Port) Corrects(stated float64) float64 {
 	return p.Saturated
 }
 
-// Exceeds reports whether the port carries more than a capacity, which may be 0 for unknown.
+// Exceeds reports whether the port's load is above capacity by more than CrowdMargin. It returns
+// false if capacity is 0, which means unknown.
 func (p *Port) Exceeds(capacity float64) bool { return capacity > 0 && p.Load > CrowdMargin*capacity }
 
-// suspects reports whether the port speaks of congestion under an offered load. Its speed alone proves nothing: agents misreport it.
+// suggestsCongestion reports whether the port discards packets or is offered more than its speed.
+// The latter is not proof of congestion, because agents misreport the speed.
 func (p *Port) suspects(offered float64) bool {
 	return p.Congested() || (p.Speed > 0 && offered > CrowdMargin*p.Speed)
 }
 
-// full reports whether the port sends at its speed.
+// isFull reports whether the port sends at nearly its full speed.
 func (p *Port) full() bool { return p.Speed > 0 && p.Load >= NearlyFull*p.Speed }
 
-// delivers reports whether the port sends all of an offered load. Zero discards do not show that: many shapers count none.
+// deliversLoad reports whether the port forwards nearly all of the offered load without being full.
+// An absence of discards is not enough, because many shapers do not count them.
 func (p *Port) delivers(offered float64) bool {
 	forwardsOffered := offered > 0 && p.Load >= NearlyFull*offered
 	return p.Counted && !p.full() && forwardsOffered

@@ -7,53 +7,73 @@ import (
 )
 
 const (
-	// lossChance is how often a link's steady loss may pass for more in one window.
+	// lossSignificance is the significance level of the tests for probe loss: the probability that
+	// a link's steady loss is mistaken for a higher loss in one window.
 	lossChance = 0.01
-	// queuedShare is the part of the replies that a standing queue delays. Ordinary bursts let the queue drain between them.
+	// minQueuedShare is the share of the replies that must be late to indicate a standing queue.
+	// Ordinary bursts let the queue drain between them.
 	queuedShare = 0.8
-	// queueReplies is the least number of replies that show a standing queue: they span about a second.
+	// minQueueReplies is the number of late replies needed to indicate a standing queue. They span
+	// about a second.
 	queueReplies = 4
-	// cleanEchoes is the least number of requests that show a line to be clear, or down.
+	// minConclusiveEchoes is the number of echo requests needed to conclude that a line is clear or
+	// down.
 	cleanEchoes = 8
 )
 
 // Echo is the outcome of one echo request to the customer's end of a link.
 type Echo struct {
-	Age   time.Duration // since it was sent
-	Lost  bool
-	Delay time.Duration // beyond the calibrated round-trip time, and without the delay on the way to our end
-	Late  bool          // Delay exceeds the calibrated jitter
-	// ControlLost says that the request to our end of the link was lost, so the fault may lie in front of the line.
+	Age  time.Duration // time since the request was sent
+	Lost bool
+	// Delay is the time by which the reply exceeded the calibrated round-trip time, not counting
+	// any delay on the path to our end of the link.
+	Delay time.Duration
+	// Late is true if Delay exceeds the calibrated jitter.
+	Late bool
+	// ControlLost is true if the control request to our end of the link was lost, in which case the
+	// fault may be on the path to the line.
 	ControlLost bool
 }
 
-// Probes is the latest echo requests to a calibrated link. The zero value measures nothing.
+// Probes holds the latest echo requests to a calibrated link. The zero value contains no
+// measurements.
 type Probes struct {
-	Echoes []Echo // the oldest first
-	// SteadyLoss is the share of the requests that the link may lose without congestion. It is above 0.
+	Echoes []Echo // oldest first
+	// SteadyLoss is the share of the requests that the link may lose without congestion. It is
+	// greater than 0.
 	SteadyLoss float64
-	// Troubled is for how long requests have been lost or late without a break; 0 if the latest ones were not.
+	// Troubled is how long requests have been lost or late without interruption. It is 0 if the
+	// latest replies were on time.
 	Troubled time.Duration
-	// Partial says that congestion may go unseen: another link is not measured, or the calibration may have learned it.
+	// Partial is true if the probes may miss congestion, because another link of the customer is
+	// not probed or because the calibration may have been taken during congestion.
 	Partial bool
 }
 
-// ProbeStats is what the probes of one period show.
+// ProbeStats summarizes the loss and the delay of the echo requests in one period.
 type ProbeStats struct {
 	Sent, Lost int
-	Delay      time.Duration // the median of the replies
+	Delay      time.Duration // median delay of the replies
 
-	Lossy  bool // more requests were lost than the link's steady loss explains
-	Queue  bool // nearly all replies were late
-	Silent bool // none came
-	Clean  bool // enough requests show neither loss nor a queue
-	Busy   bool // most replies were late, as on a line that is nearly full
+	// Lossy is true if more requests were lost than the link's steady loss explains.
+	Lossy bool
+	// Queue is true if nearly all replies were late, which indicates a standing queue.
+	Queue bool
+	// Silent is true if enough requests were sent to be conclusive, and none got a reply.
+	Silent bool
+	// Clean is true if enough requests were sent to be conclusive, and they show neither loss nor a
+	// queue.
+	Clean bool
+	// Busy is true if most replies were late, as happens on a line that is nearly full.
+	Busy bool
 }
 
-// Loss returns the share of lost requests. It is not the share of the customer's packets that the line drops.
+// Loss returns the share of echo requests that were lost. This differs from the share of the
+// customer's packets that the line drops.
 func (s ProbeStats) Loss() float64 { return float64(s.Lost) / float64(max(s.Sent, 1)) }
 
-// Last evaluates the requests of the last period. It returns the zero value if their loss may lie in front of the line.
+// Last returns the statistics of the requests that were sent within the last period. It returns the
+// zero value if their loss may have occurred on the path to the line.
 func (p *Probes) Last(period time.Duration) ProbeStats {
 	var s ProbeStats
 	var late, controlsLost int
@@ -79,11 +99,13 @@ func (p *Probes) Last(period time.Duration) ProbeStats {
 		slices.Sort(delays)
 		s.Delay = delays[len(delays)/2]
 	}
-	enough := late > 1 && late+s.Lost/2 >= queueReplies // a heavy overload leaves few replies
+	// A heavy overload leaves few replies, so each lost request counts as half a late reply.
+	enough := late > 1 && late+s.Lost/2 >= queueReplies
 	s.Queue = enough && float64(late) >= queuedShare*float64(len(delays))
 	s.Busy = 2*late > len(delays)
 	s.Lossy = s.Lost > 1 && binomialTail(s.Lost, s.Sent, p.SteadyLoss) < lossChance
-	// A lossy path hits both ends alike, so a lost request is then as likely to be one to our end.
+	// A lossy path affects both ends of the link alike, so control requests to our end are then
+	// lost as often as requests to the customer's end.
 	onTheWay := controlsLost > 0 && binomialTail(s.Lost, s.Lost+controlsLost, 0.5) >= lossChance
 	if s.Lossy && onTheWay && !s.Queue {
 		return ProbeStats{}

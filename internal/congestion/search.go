@@ -5,33 +5,41 @@ import (
 	"time"
 )
 
-// Step is the resolution of a search for the capacity. One step too many overloads a line by at most a seventh.
+// Step is the factor by which a Search raises the capacity at a time. One step too many overloads a
+// line by about a seventh at most.
 const Step = 1.15
 
-// Search finds a line's capacity by the feedback to a rate limit: down quickly while the line is congested, and up slowly while it is
-// clear. The zero value has not begun.
+// Search finds a line's capacity by observing the effect of a rate limit. It lowers the estimate
+// quickly while the line is congested, and raises it slowly while the line is clear. The zero value
+// is a search that has not started.
 type Search struct {
-	// Bits is the capacity that limits are to assume now.
+	// Bits is the capacity, in bits per second, that rate limits should currently assume.
 	Bits float64
-	// Headroom is how much more the line has carried.
+	// Headroom is the rate that LeaveHeadroom has subtracted from Bits. The line has carried the
+	// sum of both.
 	Headroom float64
-	// Lowered says that the line has been congested under a limit.
+	// Lowered is true if the line has been congested despite a rate limit.
 	Lowered bool
-	// Found says that the line was clear at Bits, and has no room for another step.
+	// Found is true if the line was clear at Bits and has no room for another step.
 	Found bool
-	// Confirmed says that more than lost probes have shown that, so that Bits counts as measured.
+	// Confirmed is true if the result rests on better evidence than lost probes, so that Bits
+	// counts as a measured capacity.
 	Confirmed bool
 
-	clear float64 // Bits before the last step, if that went up
+	// lastClearBits is the capacity from which the last step went up. It is 0 if the last step did
+	// not go up.
+	clear float64
 }
 
-// Between returns the first guess for a line that carries one load and is congested by another: their geometric mean.
-// The way up is slow, so a guess is never far below the congested load.
+// InitialGuess returns the first capacity estimate for a line that has carried one load and is
+// congested by another. It is their geometric mean, but at least congested/UnconfirmedMargin,
+// because a search raises a low estimate only slowly.
 func Between(carried, congested float64) float64 {
 	return max(math.Sqrt(carried*congested), congested/UnconfirmedMargin)
 }
 
-// Lower takes back the last step if that went up, and otherwise tries a lower guess.
+// Lower reduces the capacity after congestion. If the last step went up, it reverts that step and
+// marks the capacity as found. Otherwise it continues with guess.
 func (s *Search) Lower(guess float64) {
 	if s.Raised() {
 		*s = Search{Bits: s.clear, Lowered: true, Found: true}
@@ -40,35 +48,40 @@ func (s *Search) Lower(guess float64) {
 	*s = Search{Bits: guess, Lowered: true}
 }
 
-// LeaveHeadroom goes down a step. A line that is just clear for probes still drops the bursts of calls.
+// LeaveHeadroom lowers the capacity by one step and records the difference in Headroom. A line that
+// is barely clear for probes still drops the packet bursts of calls.
 func (s *Search) LeaveHeadroom() {
 	s.Headroom = s.Bits - s.Bits/Step
 	s.Bits -= s.Headroom
 }
 
-// Raised reports whether the last step went up.
+// Raised reports whether the last step of the search raised the capacity.
 func (s *Search) Raised() bool { return s.clear > 0 }
 
-// Raise tries one step above a capacity at which the line is clear, but no more than a ceiling.
+// Raise sets the capacity to one step above from, a rate at which the line is clear, but not above
+// ceiling.
 func (s *Search) Raise(from, ceiling float64) {
 	*s = Search{Bits: min(from*Step, ceiling), Lowered: s.Lowered, clear: from}
 }
 
-// peakMemory spans the weekly rhythm of traffic. After it, a line may have been downgraded.
+// peakRetention is how long a Peak is kept before a lower load may replace it. It spans the weekly
+// traffic cycle; after that, the line may have been downgraded.
 const peakMemory = 7 * 24 * time.Hour
 
-// Peak is the highest load that a line has lately carried well, outside attacks.
+// Peak is the highest load that a line has recently carried without harm, outside attacks.
 type Peak struct {
 	Bits float64
 	At   time.Time
 }
 
-// Add notes such a load.
+// Add records a load that the line has carried without harm. The load replaces the peak if it is at
+// least as high, or if the peak has expired.
 func (p *Peak) Add(bits float64, now time.Time) {
 	if bits >= p.Bits || now.Sub(p.At) > peakMemory {
 		*p = Peak{bits, now}
 	}
 }
 
-// Carried returns a lower bound of the capacity. Flows are sampled in front of the line, where transfers offer more than it carries.
+// Carried returns a lower bound of the line's capacity. It is below the peak because flows are
+// sampled upstream of the line, where transfers offer more than the line carries.
 func (p *Peak) Carried() float64 { return p.Bits / TransferMargin }

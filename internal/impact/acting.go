@@ -13,16 +13,23 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// Acting is what routers and providers do to a victim's traffic. It is not changed once it is in use.
+// ActiveRules describes the rules that routers and upstream providers apply to a victim's traffic.
+// It must not be modified once it is in use.
 type Acting struct {
 	Rules
-	Upstream   policy.MitigationID          // asks a provider to discard, before any sample is taken
-	Offline    bool                         // that provider is asked to discard everything
-	Deliberate map[policy.MitigationID]bool // mitigations that are meant to take their targets offline
-	First      time.Time                    // when the oldest of the mitigations was started; zero if there is none
+	// Upstream is the mitigation, if any, that requests an upstream provider to discard traffic.
+	// That traffic is dropped before it can be sampled.
+	Upstream policy.MitigationID
+	// Offline is true if a provider is requested to discard all traffic to the victim.
+	Offline bool
+	// Deliberate has an entry for each mitigation on the victim. The value is true if the
+	// mitigation is meant to take addresses offline.
+	Deliberate map[policy.MitigationID]bool
+	// First is the creation time of the oldest mitigation. It is zero if there is none.
+	First time.Time
 }
 
-// Equal reports whether both do the same to every packet.
+// Equal reports whether r and o have the same effect on every packet.
 func (r *Acting) Equal(o *Acting) bool {
 	sameUpstream := r.Upstream == o.Upstream && r.Offline == o.Offline && slices.Equal(r.Hidden, o.Hidden)
 	return sameUpstream && maps.Equal(r.Lacking, o.Lacking) && slices.EqualFunc(r.Rules.Rules, o.Rules.Rules, func(a, b signature.Rule) bool {
@@ -31,7 +38,8 @@ func (r *Acting) Equal(o *Acting) bool {
 	})
 }
 
-// ActingOn returns the rules on a victim's targets, and on all other destinations that share their rate limits.
+// ActiveRulesFor returns the rules of the mitigations that apply to the targets. It includes the
+// rules for other destinations that share a rate limit with the targets.
 func ActingOn(s *policy.State, mitigations []*policy.Mitigation, targets []netip.Prefix) *Acting {
 	out := announced(s, mitigations, targets)
 	shared := slices.Clone(targets)
@@ -54,7 +62,8 @@ func destination(m flowspec.Match) netip.Prefix {
 	return c.Prefix
 }
 
-// announced returns what routers receive for some destinations: blackholes, then FlowSpec rules in the order of RFC 8955 section 5.1.
+// announcedRules returns the rules that the mitigations announce for the given destinations.
+// Blackholes come first, followed by FlowSpec rules in the order of RFC 8955 section 5.1.
 func announced(s *policy.State, mitigations []*policy.Mitigation, to []netip.Prefix) *Acting {
 	out := &Acting{Deliberate: map[policy.MitigationID]bool{}}
 	var blackholes, flowSpec []signature.Rule
@@ -86,7 +95,8 @@ func announced(s *policy.State, mitigations []*policy.Mitigation, to []netip.Pre
 					out.Hidden = append(out.Hidden, destination(all[i].Match))
 					out.Offline = out.Offline || step.Action.GivesUp() && space.Covered(to, step.Cut.Pieces)
 				case wanted.FlowSpec:
-					// Of mitigations with the same match, one decides the action.
+					// If several mitigations have the same match, the route's first owner
+					// determines the action.
 					if route, ok := s.Route(step.Action.Key(&all[i])); ok && route.Owners[0] == m.ID {
 						flowSpec = append(flowSpec, RuleOf(route.Rule, uint64(m.ID), routers+clients))
 					}
@@ -101,7 +111,8 @@ func announced(s *policy.State, mitigations []*policy.Mitigation, to []netip.Pre
 	return out
 }
 
-// InForce returns the rules of some announced mitigations that act on some destinations, in the order in which routers apply them.
+// InForce returns the rules of the announced mitigations that apply to the given destinations, in
+// the order in which routers apply them.
 func InForce(s *policy.State, mitigations []*policy.Mitigation, to []netip.Prefix) []signature.Rule {
 	return announced(s, mitigations, to).Rules.Rules
 }

@@ -7,19 +7,24 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
-// Baseline is the traffic that counts as legitimate.
+// Baseline holds the flow records of a period whose traffic counts as legitimate.
 type Baseline struct {
 	Records  []flow.Record
 	From, To time.Time
-	// Duration is the time that the records stand for: the period, without earlier floods and the silence of exporters.
+	// Duration is the time that the records represent. It excludes earlier floods and times when
+	// exporters were silent.
 	Duration time.Duration
-	Learned  bool // by the detector, at times that are not known
+	// Learned is true if the records come from the detector's learned baseline, in which case their
+	// times are synthetic.
+	Learned bool
 }
 
-// LearnedNote explains a learned baseline.
+// LearnedNote is the note that is shown to users when the baseline was learned by the detector.
 const LearnedNote = "the flow store has nothing from before the attack: the baseline is what the detector has learned"
 
-// newBaseline leaves out of a period what is not usual. Silent says whether the exporters sent nothing in a part of it; it may be nil.
+// newBaseline builds a baseline from the samples, without earlier floods, exporter outages and
+// dropped packets. The silent function, which may be nil, reports whether exporters were silent
+// during a part of the period.
 func newBaseline(s *flow.Samples, silent func(from, to time.Time) bool) *Baseline {
 	period := s.To.Sub(s.From)
 	n := max(int(period/max(currentPeriod, s.Interval())), 1)
@@ -51,12 +56,15 @@ func newBaseline(s *flow.Samples, silent func(from, to time.Time) bool) *Baselin
 	return b
 }
 
-// floods marks the steps of earlier floods, which would pass for legitimate traffic, and their neighbours. If that is most of the period,
-// they are the usual traffic, and none is marked.
+// markFloodSteps reports, for each time step, whether it contains an earlier flood or is adjacent
+// to one. Such a flood would otherwise count as legitimate traffic. If most steps would be marked,
+// the high rate is considered normal and none is marked.
 func floods(bins []flow.Bin, counts []int) []bool {
 	const (
-		floodFactor = 5   // times the median step
-		minRecords  = 200 // fewer are a few large transfers
+		floodFactor = 5 // multiple of the median step's volume
+		// minRecords is the number of records that a flood step must have. Fewer records suggest a
+		// few large transfers.
+		minRecords = 200
 	)
 	var volumes []float64
 	for _, b := range bins {
@@ -86,15 +94,18 @@ func floods(bins []flow.Bin, counts []int) []bool {
 	return marked
 }
 
-// gap is the steps from one up to another.
+// stepRange is a half-open range of time steps.
 type gap struct{ from, to int }
 
-// gaps returns the longest runs of steps without a record, where the other steps have too many for that to be chance. If an exporter was
-// silent then, the run makes the usual traffic look smaller than it is, and the difference would later count as a leaking attack.
+// longestGaps returns the longest runs of time steps without a record, omitting runs that could be
+// empty by chance. If an exporter was silent during such a run, the baseline would be too low, and
+// the difference would later count as attack traffic that leaks through the rules.
 func gaps(counts []int) []gap {
 	const (
-		minMissing = 10 // records expected in the run; none is seen once in 20,000 times
-		maxGaps    = 3  // each costs a query
+		// minMissing is the number of records that must be expected in a run. Such a run is empty
+		// by chance once in 20,000 times.
+		minMissing = 10
+		maxGaps    = 3 // each gap costs a store query
 	)
 	var all []gap
 	records := 0
@@ -110,13 +121,14 @@ func gaps(counts []int) []gap {
 			all = append(all, gap{i, i + 1})
 		}
 	}
-	// A busy step has one record by definition, so only the further ones tell the rate.
+	// A non-empty step has one record by definition, so only the additional records indicate the
+	// rate.
 	all = slices.DeleteFunc(all, func(g gap) bool { return busy == 0 || (g.to-g.from)*(records-busy) < minMissing*busy })
 	slices.SortStableFunc(all, func(a, b gap) int { return (b.to - b.from) - (a.to - a.from) })
 	return all[:min(len(all), maxGaps)]
 }
 
-// between returns the samples of a part of the period.
+// samplesBetween returns the samples whose times are in the given part of s's period.
 func between(s *flow.Samples, from, to time.Time) *flow.Samples {
 	if to.After(s.To) {
 		to = s.To

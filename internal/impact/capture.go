@@ -12,14 +12,18 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
-// captureSamples is how many packets are kept of the targets, and how many of their neighbours. The baseline may be a part of them.
+// captureSamples is the number of packets that are kept from a capture for the targets, and again
+// for the customer's other addresses. The baseline may have to be taken from these packets too.
 const captureSamples = 2 * baselineSamples
 
-// ErrNoPackets says that a capture has nothing of interest.
+// ErrNoPackets indicates that a capture contains no packet to the victim or to the customer's other
+// addresses.
 var ErrNoPackets = errors.New("it has no packet to the target")
 
-// FromCapture reads the traffic to a victim and its neighbours. The baseline is the file at baselinePath, or else what the capture holds from
-// before a steep rise or the attack's report. Packets whose headers are cut off have unknown fields.
+// FromCapture reads the traffic to a victim and to the customer's other addresses from a capture
+// file. The baseline comes from the file at baselinePath. If that is empty, it comes from the part
+// of the capture before a steep rise or before the attack was reported. Packets with truncated
+// headers have unknown fields.
 func FromCapture(v *Victim, path, baselinePath string) (*Traffic, error) {
 	whole, err := readCapture(v, path, time.Time{})
 	if err != nil {
@@ -51,7 +55,8 @@ func FromCapture(v *Victim, path, baselinePath string) (*Traffic, error) {
 		return t, nil
 	case !isRegular(path):
 		before = &captured{targets: between(all, all.From, end), neighbours: between(whole.neighbours, all.From, end)}
-	default: // the flood has crowded the earlier packets out of the sample
+	default:
+		// Read the file again, because the flood has crowded the earlier packets out of the sample.
 		before, err = readCapture(v, path, end)
 	}
 	if err != nil {
@@ -67,13 +72,15 @@ func isRegular(path string) bool {
 	return err == nil && info.Mode().IsRegular()
 }
 
-// captured is a sample of a capture.
+// captureSample holds a random sample of the packets in a capture file, and notes about problems
+// with the file.
 type captured struct {
 	targets, neighbours *flow.Samples
 	notes               []string
 }
 
-// readCapture samples the packets up to a time, if that is not zero.
+// readCapture samples the packets in a capture file. If until is not zero, it reads only the
+// packets before that time.
 func readCapture(v *Victim, path string, until time.Time) (*captured, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -121,7 +128,8 @@ func readCapture(v *Victim, path string, until time.Time) (*captured, error) {
 	return c, nil
 }
 
-// check says why no rate can be computed.
+// validate returns an error if no rate can be computed, because the capture has no relevant packets
+// or no duration.
 func (c *captured) check() error {
 	if len(c.targets.Records)+len(c.neighbours.Records) == 0 {
 		err := ErrNoPackets
@@ -144,7 +152,7 @@ func recordOf(at time.Time, p *flowspec.Packet, seen capture.Seen) flow.Record {
 	r.SourcePort, r.DestinationPort = capture.FlowPorts(p)
 	if seen == capture.CutOff {
 		r.Unknown = missingfields.Ports | missingfields.TCPFlags
-		if p.Dst.Is6() { // an extension header may be what was cut
+		if p.Dst.Is6() { // The truncated part may have included an extension header.
 			r.Unknown |= missingfields.Protocol
 		}
 	}

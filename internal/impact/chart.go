@@ -7,26 +7,34 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
-// shortestStep is how much of a step the store must cover. In less time, one late datagram changes the rate by much.
+// minStepCoverage is the part of a chart step for which the flow store must have data. In a shorter
+// time, one late datagram would change the rate too much.
 const shortestStep = 2 * time.Second
 
-// Chart is a victim's traffic over time.
+// Chart describes a victim's traffic over time.
 type Chart struct {
-	Steps []ChartStep // in order; a step without samples is left out
-	// Final is up to when the steps will not change. The next chart begins there.
+	// Steps is in chronological order, and omits steps without samples.
+	Steps []ChartStep
+	// Final is the time up to which the steps will no longer change. The next chart should begin
+	// there.
 	Final time.Time
-	// Unusual are the samples before Final that are neither usual traffic nor from one of its sources. They need a baseline.
+	// Unusual holds the records before Final that are neither baseline traffic nor from a source in
+	// the baseline. It is empty if there is no baseline.
 	Unusual []flow.Record
 }
 
-// ChartStep is the mean of one step, in bits per second, from that step's own samples.
+// ChartStep holds the mean rates of one time step, in bits per second, computed from that step's
+// samples alone.
 type ChartStep struct {
 	At      time.Time
 	Offered float64
-	Passed  float64 // with the given rules, whether or not they were in force then
+	// Passed is the rate that the given rules pass, whether or not they were active at that time.
+	Passed float64
 }
 
-// Chart samples the traffic from a time on. With long flow records it ends one active timeout early: later traffic is not exported yet.
+// Chart returns the victim's traffic from the time from until now, in steps of the given length.
+// With long flow records, the chart ends one active timeout early, because later traffic has not
+// been exported yet.
 func (m *Session) Chart(ctx context.Context, v *Victim, rules Rules, from, now time.Time, step time.Duration) (*Chart, error) {
 	out := &Chart{Final: from}
 	limit := min(meterSamples*int(now.Sub(from)/step+1), baselineSamples)
@@ -72,7 +80,8 @@ func (v *Victim) chartStep(s *flow.Samples, p *policers, rules Rules) ChartStep 
 	return out
 }
 
-// during returns the traffic of a period. A long flow counts with the part of its duration that lies within it.
+// prorateSamples returns the samples that overlap the given period. The weight of a long flow is
+// reduced to the part of its duration that lies within the period.
 func during(s *flow.Samples, from, to time.Time) *flow.Samples {
 	out := &flow.Samples{From: from, To: to}
 	for _, r := range s.Records {
@@ -91,9 +100,10 @@ func during(s *flow.Samples, from, to time.Time) *flow.Samples {
 	return out
 }
 
-// unusual returns the records of the classes that have grown, without those from the baseline's sources.
+// unusualRecords returns the records of the traffic classes that are mostly new, except those from
+// sources in the baseline. It returns nil if the session has no baseline.
 func (m *Session) unusual(v *Victim, s *flow.Samples) []flow.Record {
-	const mostlyNew = 0.8 // at most a fifth of such a class is from legitimate clients
+	const mostlyNew = 0.8 // At most a fifth of such a class comes from legitimate clients.
 	before := m.shared.Load()
 	if before == nil {
 		return nil

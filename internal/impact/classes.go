@@ -9,35 +9,42 @@ import (
 )
 
 const (
-	// majorHost is the share of the usual traffic from which a host has classes of its own. Smaller ones have too few samples.
+	// majorHostShare is the share of the baseline traffic above which a host gets its own traffic
+	// classes. Smaller hosts have too few samples for that.
 	majorHost = 0.05
-	// smallPacket separates acknowledgements and requests from data, in bytes.
+	// smallPacketLength is the length, in bytes, that separates acknowledgements and requests from
+	// data packets.
 	smallPacket = 200
 	// firstUserPort is the first port that is not a system port (RFC 6335).
 	firstUserPort = 1024
-	// usualGrowth is how many times its usual rate a class may reach and still count as usual.
+	// maxUsualGrowth is the multiple of its baseline rate that a traffic class may reach and still
+	// count as normal.
 	usualGrowth = 1.5
-	// growthErrors is how many standard errors it may add to that. Three keep chance below one in 700 for each class.
+	// growthStandardErrors is the number of standard errors by which a class must exceed
+	// maxUsualGrowth to count as grown. Three keep the chance of a false positive below one in 700
+	// for each class.
 	growthErrors = 3
 )
 
-// class is a coarse kind of traffic. The harm check uses these instead of the detector's model, so that they do not share mistakes.
+// trafficClass is a coarse category of traffic. The harm check uses these classes instead of the
+// detector's model of services, so that the two do not make the same mistakes.
 type class struct {
-	host      netip.Addr // invalid for all minor hosts
+	host      netip.Addr // zero unless the host is a major one
 	protocol  uint8
-	service   uint16 // 0: no well-known port
+	service   uint16 // well-known port, or 0 if there is none
 	replies   bool
 	small     bool
 	handshake bool
 }
 
-// classifier tells unusual traffic from that of a baseline.
+// classifier distinguishes anomalous traffic from the traffic of a baseline.
 type classifier struct {
 	major   map[netip.Addr]bool
 	sources map[netip.Addr]bool
-	usual   map[class]float64 // bits per second on the wire
+	// usual is the baseline rate of each class, in bits per second on the wire.
+	usual map[class]float64
 
-	connections map[connection]bool // of TCP
+	connections map[connection]bool // TCP connections in the baseline
 }
 
 func (v *Victim) newClassifier(b *Baseline) *classifier {
@@ -79,13 +86,14 @@ func (c *classifier) classOf(r *flow.Record) class {
 	case flow.IsService(r.SourcePort):
 		out.service = r.SourcePort
 		out.replies = true
-	case r.SourcePort < firstUserPort: // most reflectors
+	case r.SourcePort < firstUserPort: // Most reflectors respond from a system port.
 		out.replies = true
 	}
 	return out
 }
 
-// growth returns, for each class that has outgrown the baseline, the share of its current traffic that is new.
+// newTrafficShares returns, for each class that has grown significantly beyond the baseline, the
+// share of its current traffic that is new.
 func (c *classifier) growth(v *Victim, s *flow.Samples) map[class]float64 {
 	loads := map[class]float64{}
 	variances := map[class]float64{}
@@ -98,7 +106,8 @@ func (c *classifier) growth(v *Victim, s *flow.Samples) map[class]float64 {
 	}
 	out := map[class]float64{}
 	for k, load := range loads {
-		// The square root of a count has a constant variance, so this also holds for the few records that a busy store keeps.
+		// The square root of a count has a constant variance, so this test also holds for the few
+		// records that a busy store keeps.
 		standardError := math.Sqrt(variances[k]/load) / 2
 		if math.Sqrt(load)-growthErrors*standardError > math.Sqrt(usualGrowth*c.usual[k]) {
 			out[k] = 1 - c.usual[k]/load
@@ -107,7 +116,8 @@ func (c *classifier) growth(v *Victim, s *flow.Samples) map[class]float64 {
 	return out
 }
 
-// varianceOf is the sampling variance of a record's load: the router chose its packets, and the store may have chosen the record.
+// samplingVariance returns the variance of a load that was estimated from one record. It accounts
+// for packet sampling by the router and for record sampling by the store.
 func varianceOf(r *flow.Record, load float64) float64 {
 	kept := 1 / max(r.Weight, 1)
 	return load * load * (kept/float64(max(r.Packets, 1)) + 1 - kept)

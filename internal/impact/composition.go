@@ -15,31 +15,37 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// The dimensions that describe the operator's network, which customers do not see.
+// The names of the breakdown dimensions that describe the operator's network. They are hidden from
+// customers.
 const (
 	RouterDimension    = "router"
 	InterfaceDimension = "interface"
 )
 
 const (
-	// A breakdown lists this many parts of the current traffic, and of the baseline, so that it fits on a screen.
+	// maxCurrentParts and maxUsualParts are the numbers of values that a breakdown lists from the
+	// current traffic and from the baseline, so that it fits on a screen.
 	currentParts = 8
 	usualParts   = 2
-	// Beyond the first leastParts, a part below minorShare is left out: random ports and spoofed sources have no largest ones.
+	// minParts is the number of values that a breakdown lists regardless of their shares. Further
+	// values must reach minorShare, because ranking random ports or spoofed sources is meaningless.
 	leastParts = 3
 	minorShare = 0.01
-	// usualSwing is how many times its usual rate a source may show by chance, in the few samples that it has.
+	// maxChanceGrowth is the multiple of its baseline rate that a source may show by chance, given
+	// its few samples.
 	usualSwing = 3
-	// notMeasured is the value of a property that an exporter does not report.
+	// notMeasured is the label for a property that the exporter does not report.
 	notMeasured = "not measured"
-	// sourceASDimension has values only where exporters send AS numbers.
+	// sourceASDimension is the name of the dimension for the source AS, which has values only if
+	// exporters send AS numbers.
 	sourceASDimension = "source_as"
 
 	protocolTCP = 6
 	protocolUDP = 17
 )
 
-// dimension is a property of traffic. Its value is empty for a record to which it does not apply.
+// dimension is a property by which traffic is broken down, such as the protocol. Its value function
+// returns "" for a record to which it does not apply.
 type dimension struct {
 	name  string
 	value func(*flow.Record) string
@@ -79,7 +85,8 @@ func portOf(r *flow.Record, port uint16) string {
 	return protocolName(r.Protocol, 0) + "/" + strconv.Itoa(int(port))
 }
 
-// sizeOf is the range of a record's mean IP length.
+// sizeLabel returns the size range that contains the record's mean IP packet length, such as
+// "64-127 bytes".
 func sizeOf(r *flow.Record) string {
 	if r.Unknown.Has(missingfields.Length) {
 		return notMeasured
@@ -132,7 +139,7 @@ func interfaceOf(r *flow.Record) string {
 	return fmt.Sprintf("%s ifIndex %d", r.Exporter, r.Input)
 }
 
-// composition is the traffic of a period, by dimension and value.
+// composition holds the traffic rates of a period, in total and by dimension and value.
 type composition struct {
 	total signature.Rate
 	parts map[string]map[string]signature.Rate
@@ -163,7 +170,8 @@ func (v *Victim) composeBy(all []dimension, records []flow.Record, period time.D
 	return c
 }
 
-// rateOf is what a record adds to the victim's mean rate in a period.
+// rateOf returns a record's contribution to the victim's mean rate over a period. It returns zero
+// if the victim ignores the record's destination.
 func (v *Victim) rateOf(r *flow.Record, period time.Duration) signature.Rate {
 	if period <= 0 || v.ignores(r.Destination) {
 		return signature.Rate{}
@@ -172,12 +180,15 @@ func (v *Victim) rateOf(r *flow.Record, period time.Duration) signature.Rate {
 	return signature.Rate{Bits: 8 * float64(r.Bytes) * scale, Packets: float64(r.Packets) * scale}
 }
 
-// beside compares the composition with a baseline's, which may be nil.
+// breakdowns returns the largest values of each dimension, compared with the baseline composition
+// usual, which may be nil.
 func (c *composition) beside(usual *composition) []*pb.Breakdown {
 	var out []*pb.Breakdown
 	for _, d := range dimensions() {
 		values := c.largest(d.name, currentParts, nil)
-		if d.name == "source" || d.name == "source_network" { // among thousands of attackers, the busiest sources are the usual clients
+		if d.name == "source" || d.name == "source_network" {
+			// Rank sources by their growth, because among thousands of attackers the busiest
+			// sources are the normal clients.
 			values = c.largest(d.name, currentParts, usual)
 		}
 		if len(values) == 0 {
@@ -212,7 +223,9 @@ func (c *composition) shareOf(dimension, value string) float64 {
 	return min(c.parts[dimension][value].Packets/c.total.Packets, 1)
 }
 
-// largest ranks values by their share of the packets or of the bytes, whichever is higher. With a baseline, only what has outgrown it counts.
+// largestValues returns up to n values of a dimension, ranked by their share of the packets or of
+// the bytes, whichever is higher. If usual is not nil, only the traffic above maxChanceGrowth times
+// the baseline counts.
 func (c *composition) largest(dimension string, n int, usual *composition) []string {
 	weights := make(map[string]float64, len(c.parts[dimension]))
 	for value, rate := range c.parts[dimension] {
@@ -223,7 +236,8 @@ func (c *composition) largest(dimension string, n int, usual *composition) []str
 		rate.Packets -= usualSwing * before.Packets
 		rate.Bits -= usualSwing * before.Bits
 		weights[value] = max(rate.Packets/c.total.Packets, rate.Bits/max(c.total.Bits, 1))
-		if before.Packets > 0 && weights[value] < minorShare { // two samples of a small client outweigh one of an attacker
+		if before.Packets > 0 && weights[value] < minorShare {
+			// Otherwise two samples of a small client would outrank one sample of an attacker.
 			weights[value] = 0
 		}
 	}

@@ -9,10 +9,12 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// maxDeliveries bounds the services of a preview.
+// maxDeliveries is the maximum number of services that a preview or a description lists.
 const maxDeliveries = 10
 
-// deliver adds how much of each service gets through the customer's line, with the rules in force and with the new ones too.
+// addDeliveries adds to out how much of each service gets through the customer's line, both with
+// the active rules and with the new rules. It adds nothing if the capacity is unknown, a rule
+// redirects, or the baseline is too sparse.
 func (e *estimator) deliver(out *pb.Impact) error {
 	redirects := slices.ContainsFunc(e.rules, func(r signature.Rule) bool { return r.Redirect })
 	if e.Capacity == 0 || redirects || e.expected.Thin {
@@ -39,7 +41,8 @@ func (e *estimator) deliver(out *pb.Impact) error {
 		BitsPerSecond: e.expected.Usual.Bits, WithRules: after.With, WithoutRules: before.With,
 		Congested: fullAfter, CongestedWithoutRules: fullBefore,
 	}
-	for i, s := range after.Services { // both have the services of one baseline, in its order
+	for i, s := range after.Services {
+		// Both outcomes list the services of the same baseline in the same order.
 		out.Services = append(out.Services, &pb.Delivery{
 			Service: ServiceName(s.Service), BitsPerSecond: s.Usual.Bits, WithRules: s.With, WithoutRules: before.Services[i].With,
 			Congested: fullAfter, CongestedWithoutRules: fullBefore,
@@ -53,9 +56,10 @@ func (e *estimator) deliver(out *pb.Impact) error {
 	return nil
 }
 
-// Doubtful is the rate, in bits per second, of new traffic that rules drop although it may be legitimate.
+// DoubtfulDropRate returns the rate, in bits per second, of new traffic that the rules drop
+// although it may be legitimate. It returns 0 if that traffic is a negligible part of the attack.
 func Doubtful(e *signature.Effect) float64 {
-	const noise = 0.05 // any flood has a few packets of another kind
+	const noise = 0.05 // Any flood contains a few packets of another kind.
 	if !e.Sampled() || e.Doubtful.Packets <= noise*e.Attack.Packets {
 		return 0
 	}

@@ -11,16 +11,22 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Description is a measurement with the traffic's composition and what each service gets.
+// Description extends a Measurement with the composition of the traffic and the delivered share of
+// each service.
 type Description struct {
 	*Measurement
 	From        time.Time
 	Composition []*pb.Breakdown
-	Deliveries  []*pb.Delivery // the largest services first; none without a sufficient baseline
-	Elsewhere   signature.Rate // what the rules leave of the traffic to the customer's other addresses
+	// Deliveries lists the services that the rules harm most, followed by the largest ones. It is
+	// empty without a sufficient baseline.
+	Deliveries []*pb.Delivery
+	// Elsewhere is the traffic to the customer's other addresses that passes the rules.
+	Elsewhere signature.Rate
 }
 
-// Describe samples the latest traffic. Beside are the rules on the rest of the customer's space, which shares the victim's line.
+// Describe measures the latest traffic to the victim, and describes its composition and the
+// delivery of its services. The beside argument holds the rules for the customer's other addresses,
+// which share the victim's line.
 func (m *Session) Describe(ctx context.Context, v *Victim, rules Rules, beside []signature.Rule, now time.Time) (*Description, error) {
 	measured, err := m.Measure(ctx, v, rules, now)
 	if err != nil {
@@ -54,7 +60,8 @@ func (m *Session) Describe(ctx context.Context, v *Victim, rules Rules, beside [
 	return out, nil
 }
 
-// elsewhere is what the rules leave of the traffic to the customer's other addresses, in the period of some samples.
+// neighbourLoad returns the traffic to the customer's other addresses that passes the rules, during
+// the period of the given samples.
 func (m *Session) elsewhere(ctx context.Context, v *Victim, rules []signature.Rule, period *flow.Samples) (signature.Rate, error) {
 	neighbours := v.neighbours()
 	if neighbours == nil {

@@ -18,21 +18,25 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// young is the age up to which an attack may still grow, and fill a rate limit that has room now.
+// attackGrowthPeriod is the time after its first report during which an attack may still grow, and
+// fill a rate limit that it does not reach yet.
 const young = 2 * time.Minute
 
-// estimator measures one set of rules in three readings: as they are expected to act, and as they take the least and the most.
+// estimator estimates the effect of a set of rules that are not announced yet. It holds three
+// results: the expected effect, and the mildest and the harshest effect that the samples allow.
 type estimator struct {
 	*Query
 	traffic    *Traffic
 	legitimate *signature.Legitimate // nil without a baseline
 	current    signature.Window
 	rules      []signature.Rule
-	unsure     []flowspec.ComponentType // what the rules ask about, and some samples do not tell
-	harshest   []signature.Rule
-	expected   signature.Effect
-	least      signature.Effect
-	most       signature.Effect
+	// unknownComponents lists the component types that the rules test but that some samples do not
+	// show.
+	unsure   []flowspec.ComponentType
+	harshest []signature.Rule
+	expected signature.Effect
+	least    signature.Effect
+	most     signature.Effect
 }
 
 func newEstimator(q *Query, t *Traffic, l *signature.Legitimate) (*estimator, error) {
@@ -48,7 +52,7 @@ func newEstimator(q *Query, t *Traffic, l *signature.Legitimate) (*estimator, er
 		}
 	}
 	e.unsure = unsureOf(e.rules, t)
-	// What a scrubber returns is not known, so all that is redirected counts as taken.
+	// It is unknown how much a scrubber returns, so all redirected traffic counts as dropped.
 	rules := changed(e.rules, func(r *signature.Rule) {
 		if r.Redirect {
 			r.Redirect = false
@@ -64,7 +68,7 @@ func newEstimator(q *Query, t *Traffic, l *signature.Legitimate) (*estimator, er
 	if len(e.unsure) > 0 || slices.ContainsFunc(rules, Limits) {
 		mayGrow := !q.Reported.IsZero() && t.Current.To.Sub(q.Reported) < young
 		e.harshest = changed(e.harshest, func(r *signature.Rule) {
-			r.Routers = 1 // all traffic may enter at one
+			r.Routers = 1 // All traffic may enter at a single router.
 			if mayGrow && Limits(*r) {
 				r.Limit = 0
 			}
@@ -74,7 +78,8 @@ func newEstimator(q *Query, t *Traffic, l *signature.Legitimate) (*estimator, er
 	return e, nil
 }
 
-// planned is the window of some samples without their forwarding status, which is about the rules in force.
+// windowWithoutStatus converts samples to a window without their forwarding status. That status
+// reflects the active rules, not the rules to be estimated.
 func (v *Victim) planned(s *flow.Samples) (signature.Window, error) {
 	w, err := v.Window(s.Records, s.To.Sub(s.From))
 	for i := range w.Samples {
@@ -88,6 +93,8 @@ func (e *estimator) measure(rules []signature.Rule) signature.Effect {
 	return signature.Measure(e.legitimate, e.current, signature.Window{}, rules)
 }
 
+// estimate returns the estimated impact of the query's rules on the traffic t. The baseline model l
+// may be nil.
 func estimate(q *Query, t *Traffic, l *signature.Legitimate) (*pb.Impact, error) {
 	e, err := newEstimator(q, t, l)
 	if err != nil {
@@ -122,7 +129,7 @@ func estimate(q *Query, t *Traffic, l *signature.Legitimate) (*pb.Impact, error)
 	return out, e.deliver(out)
 }
 
-// noBaseline says why the legitimate traffic is not known; empty if it is.
+// noBaselineReason returns the reason why the legitimate traffic is unknown, or "" if it is known.
 func (e *estimator) noBaseline() string {
 	t := e.traffic
 	switch {
@@ -134,7 +141,8 @@ func (e *estimator) noBaseline() string {
 	return ""
 }
 
-// taken is the part of the current traffic that the rules take, in bits per second.
+// droppedRate returns the rate of the current traffic that the rules drop or redirect, in bits per
+// second.
 func (e *estimator) taken() interval {
 	if !slices.ContainsFunc(e.rules, takes) {
 		return interval{}
@@ -150,7 +158,7 @@ func (e *estimator) taken() interval {
 	return interval{total * matched.low * e.least.Dropped.Bits / hit.bits, min(total*matched.high*e.most.Dropped.Bits/hit.bits, total)}
 }
 
-// attack is the share of the attack that the rules take.
+// droppedAttackShare returns the share of the attack that the rules drop or redirect.
 func (e *estimator) attack() interval {
 	of := func(effect *signature.Effect) interval {
 		if effect.Samples == 0 || effect.Attack.Bits <= 0 {
@@ -165,7 +173,8 @@ func (e *estimator) attack() interval {
 	return interval{of(&e.least).low, max(of(&e.most).high, of(&e.expected).high)}
 }
 
-// wanted is the legitimate traffic that the rules take: in bits per second, and in percent of the bytes of the whole customer.
+// legitimateLoss returns the legitimate traffic that the rules drop or redirect, in bits per second
+// and as a percentage of the whole customer's bytes.
 func (e *estimator) wanted() (bits, percent interval) {
 	if !slices.ContainsFunc(e.rules, takes) {
 		return interval{}, interval{}
@@ -173,8 +182,9 @@ func (e *estimator) wanted() (bits, percent interval) {
 	t := e.traffic
 	lost := interval{e.least.Lost.Bits, e.most.Lost.Bits}
 	matching := e.harshest
-	// A record's mean length may hide packets that a rule matches. Measure's range allows for that, but it is of packets or bytes, whichever is
-	// worse. So the rules without their lengths bound it.
+	// A record's mean length may hide packets that a rule matches. The bounds from Measure allow
+	// for that, but they refer to packets or bytes, whichever is worse. The loss under the same
+	// rules without length conditions therefore caps the upper bound.
 	if asks(e.rules, flowspec.PacketLength) {
 		anyLength := without(e.harshest, []flowspec.ComponentType{flowspec.PacketLength})
 		bound := min(e.measure(anyLength).Lost.Bits, e.most.Loss.High*e.most.Usual.Bits)
@@ -188,11 +198,14 @@ func (e *estimator) wanted() (bits, percent interval) {
 	if neighbours := e.neighbours(); neighbours != nil && t.NeighboursBaseline != nil {
 		_, others := tallies(neighbours, t.NeighboursBaseline, func(*signature.Sample) bool { return false })
 		rest = rest.plus(others)
-		if hit.unseen == 0 && len(t.Baseline.Records) == 0 { // the targets are sampled like their neighbours
+		if hit.unseen == 0 && len(t.Baseline.Records) == 0 {
+			// Assume that the targets are sampled at the same rate as the customer's other
+			// addresses.
 			hit.unseen = others.unseen
 		}
 	}
-	// Measure spreads the ports of clients beyond those that were seen. A discard may well meet exactly the seen ones again.
+	// Measure spreads client ports beyond the sampled ones, but a discard may well hit exactly the
+	// sampled ports again.
 	if !slices.ContainsFunc(e.harshest, Limits) {
 		seen, _ := tallies(&e.Victim, t.Baseline, func(s *signature.Sample) bool { return taken(e.harshest, s) })
 		lost.high = max(lost.high, seen.bits)
@@ -203,17 +216,20 @@ func (e *estimator) wanted() (bits, percent interval) {
 	age := t.Current.To.Sub(t.Baseline.To)
 	hitDrift := hit.drift(age)
 	restDrift := rest.drift(age)
-	// Both parts are rarely at opposite ends: their deviations add up as squares do.
+	// The dropped and the remaining traffic rarely drift to opposite extremes together, so their
+	// deviations are added in quadrature.
 	both := math.Hypot(hitDrift, restDrift) / max(hitDrift+restDrift, minDrift)
 	return bits.widened(hitDrift), share(bits.widened(hitDrift*both), left.widened(restDrift*both)).times(100)
 }
 
-// mostTaken names the baseline's traffic that the rules match.
+// largestAffectedServices returns the largest baseline services that the rules may drop, limit or
+// redirect.
 func (e *estimator) mostTaken() []*pb.TakenService {
 	return e.Largest(e.traffic.Baseline, func(s *signature.Sample) bool { return taken(e.harshest, s) })
 }
 
-// Largest returns the largest services of a baseline, at most five, of the samples that are selected.
+// Largest returns up to five services with the highest bit rates in the baseline, counting only the
+// samples for which selected returns true.
 func (v *Victim) Largest(b *Baseline, selected func(*signature.Sample) bool) []*pb.TakenService {
 	const mostShown = 5
 	type key struct {
@@ -249,7 +265,7 @@ func (v *Victim) Largest(b *Baseline, selected func(*signature.Sample) bool) []*
 	return out[:min(len(out), mostShown)]
 }
 
-// notes say why the figures may be wrong.
+// notes returns the caveats that explain why the estimate may be inaccurate.
 func (e *estimator) notes() []string {
 	s := e.traffic.Current
 	out := slices.Clone(e.traffic.Notes)
@@ -280,7 +296,7 @@ func (e *estimator) notes() []string {
 	return out
 }
 
-// asks reports whether a rule has a component.
+// usesComponent reports whether any of the rules has a component of type t.
 func asks(rules []signature.Rule, t flowspec.ComponentType) bool {
 	return slices.ContainsFunc(rules, func(r signature.Rule) bool {
 		_, has := r.Match.Component(t)
@@ -288,7 +304,8 @@ func asks(rules []signature.Rule, t flowspec.ComponentType) bool {
 	})
 }
 
-// unsureOf returns the components of the rules that some records do not tell.
+// findUnknownComponents returns the component types that the rules test but that some current or
+// baseline records do not show.
 func unsureOf(rules []signature.Rule, t *Traffic) []flowspec.ComponentType {
 	fields := map[flowspec.ComponentType]missingfields.Fields{
 		flowspec.IPProtocol: missingfields.Protocol, flowspec.TCPFlags: missingfields.TCPFlags, flowspec.PacketLength: missingfields.Length,
@@ -306,7 +323,7 @@ func unsureOf(rules []signature.Rule, t *Traffic) []flowspec.ComponentType {
 		}
 		lacks := func(r flow.Record) bool { return r.Unknown.Has(fields[c]) }
 		switch c {
-		case flowspec.DSCP, flowspec.FlowLabel: // no record has them
+		case flowspec.DSCP, flowspec.FlowLabel: // Flow records do not store these fields.
 			lacks = func(flow.Record) bool { return true }
 		case flowspec.Fragment:
 			finer := slices.ContainsFunc(rules, needsFragmentBits)
@@ -320,7 +337,8 @@ func unsureOf(rules []signature.Rule, t *Traffic) []flowspec.ComponentType {
 	return out
 }
 
-// needsFragmentBits reports whether a rule asks for more than whether a packet is a later fragment, which ports of 0 show.
+// needsFragmentBits reports whether the rule tests a fragment bit other than IsFragment. IsFragment
+// alone can be inferred from zero ports.
 func needsFragmentBits(r signature.Rule) bool {
 	c, _ := r.Match.Component(flowspec.Fragment)
 	for _, op := range c.Ops {

@@ -13,59 +13,91 @@ import (
 )
 
 const (
-	// healthSamples leaves the usual traffic 40 samples beside a flood of a hundred times its packets.
+	// healthSamples is the sample limit for Session.Health. It leaves 40 samples of the baseline
+	// traffic during a flood with a hundred times its packet rate.
 	healthSamples = 4000
-	// healthPeriod averages over the bursts of ordinary transfers.
+	// healthPeriod is the shortest period that Session.Health samples. It is long enough to average
+	// out the bursts of ordinary transfers.
 	healthPeriod = 20 * time.Second
-	// fewNetworks is how many source networks (/16, IPv6 /32) a CDN or a set of partners sends most of its traffic from.
+	// fewNetworks is the number of source networks (IPv4 /16, IPv6 /32) from which a CDN or a set
+	// of partners sends most of its traffic.
 	fewNetworks = 30
-	// partnerNetworks is the same for one job, such as a backup or a download. Dozens of strangers seldom begin one together.
+	// partnerNetworks is the number of source networks from which a single job, such as a backup or
+	// a download, sends most of its traffic. Dozens of unrelated networks seldom start one
+	// together.
 	partnerNetworks = 8
-	// samplesPerNetwork lowers both for thin sampling: any 30 samples come from at most 30 networks.
+	// samplesPerNetwork lowers fewNetworks and partnerNetworks when samples are scarce, because any
+	// 30 samples come from at most 30 networks.
 	samplesPerNetwork = 4
-	// webPort is that of HTTPS and QUIC.
+	// webPort is the port of HTTPS and QUIC.
 	webPort = 443
-	// recurrenceRecords show that the connections of a download recur. With fewer, traffic from webPort is assumed to be one.
+	// minRecurrenceRecords is the number of records needed to see that the connections of a
+	// download recur. With fewer records, traffic from webPort is assumed to be a download.
 	recurrenceRecords = 200
-	// mostFlows is more than the transfers from dozens of networks have, and fewer than one host makes up with random source ports.
+	// maxTransferFlows is an upper bound of the number of flows in transfers from dozens of
+	// networks. A single host with random source ports produces more.
 	mostFlows = 10000
-	// crowdGrowth is how many times its usual rate a crowd may bring to a service. Beyond that, the service hardly existed.
+	// maxCrowdGrowth is the multiple of its baseline rate that a flash crowd may bring to a
+	// service. Higher growth means that the service barely existed before.
 	crowdGrowth = 100
-	// pulseWave is the ratio of peak to mean of senders that pause for a third of the time. Independent clients never do so together.
+	// pulsePeakRatio is the ratio of peak to mean rate above which traffic counts as a pulse wave.
+	// It corresponds to senders that pause for a third of the time, which independent clients do
+	// not do in unison.
 	pulseWave = 1.5
 )
 
-// Health is the state of a customer's line according to flow samples alone.
+// Health describes the traffic on a customer's line relative to its baseline, based on flow samples
+// alone.
 type Health struct {
-	From, To   time.Time // the sampled period
-	Baseline   bool      // without one, all traffic is unusual
-	Incomplete bool      // an exporter is silent or datagrams were lost, so a flood may be missing
-	// Usual is the baseline, and Kept the part of it that the rules pass.
+	From, To time.Time // the sampled period
+	// Baseline is true if there is a usable baseline. Without one, all traffic counts as unusual.
+	Baseline bool
+	// Incomplete is true if an exporter is silent or datagrams were lost, so that the samples may
+	// miss a flood.
+	Incomplete bool
+	// Usual is the rate of the baseline traffic, and Kept is the part of it that the rules pass.
 	Usual, Kept signature.Rate
-	UsualTCP    bool // most of Usual is TCP, which falls if it is harmed
-	// Unusual is the traffic beyond the baseline that the rules pass. If it pulses, this is the rate of a pulse, unlike MeanUnusual.
+	// UsualTCP is true if most of Usual is TCP, whose rate drops when it is harmed.
+	UsualTCP bool
+	// Unusual is the traffic in excess of the baseline that the rules pass. If that traffic pulses,
+	// Unusual is the rate during a pulse, whereas MeanUnusual is always the mean.
 	Unusual, MeanUnusual signature.Rate
-	// Filtered is the traffic beyond the baseline that the rules should drop, and that no router reports as dropped.
+	// Filtered is the traffic in excess of the baseline that the rules should drop, but that no
+	// router reports as dropped.
 	Filtered signature.Rate
 	// UnusualVariance is the sampling variance of Unusual.Wire.
 	UnusualVariance float64
-	// These describe the larger part of Unusual.
-	TCP      bool
-	Requests bool       // it is small packets
-	Transfer bool       // it is large packets from few networks, in recurring flows or TCP
-	FullSize bool       // its packets are as large as a path allows
-	Partners bool       // it comes from senders that the baseline has, or from a handful of networks
-	Familiar bool       // it goes to services that the baseline has
-	Pulses   bool       // it starts and stops
-	Limited  bool       // it has passed a rate limit
-	Host     netip.Addr // receives more of it than any other
-	Spread   bool       // Host receives less than half
+	// TCP is true if most of the Unusual traffic is TCP. The following flags also describe the
+	// majority of that traffic.
+	TCP bool
+	// Requests is true if the unusual traffic consists of small packets.
+	Requests bool
+	// Transfer is true if the unusual traffic consists of large packets from few networks, in
+	// recurring flows or TCP.
+	Transfer bool
+	// FullSize is true if the unusual traffic consists of full-sized packets.
+	FullSize bool
+	// Partners is true if the unusual traffic comes from sources in the baseline, or from a handful
+	// of networks.
+	Partners bool
+	// Familiar is true if the unusual traffic goes to services in the baseline.
+	Familiar bool
+	// Pulses is true if the unusual traffic arrives in pulses.
+	Pulses bool
+	// Limited is true if the unusual traffic has passed through a rate limit.
+	Limited bool
+	// Host is the destination that receives the most unusual traffic.
+	Host netip.Addr
+	// Spread is true if Host receives at most half of the unusual traffic.
+	Spread bool
 
-	// Left is about the whole customer, and LeftUnderRules about the destinations of the rules.
+	// Left is the remaining baseline TCP traffic of the whole customer. LeftUnderRules covers only
+	// the destinations of the rules.
 	Left, LeftUnderRules Remainder
 }
 
-// Health samples the latest traffic to a whole customer, as CustomerVictim returns it.
+// Health samples the latest traffic to a whole customer and compares it with the baseline. The
+// victim should come from CustomerVictim.
 func (m *Session) Health(ctx context.Context, v *Victim, rules Rules, now time.Time) (*Health, error) {
 	end, period, err := m.observer.Latest(ctx, v, now)
 	if err != nil {
@@ -90,7 +122,7 @@ func (m *Session) Health(ctx context.Context, v *Victim, rules Rules, now time.T
 	return m.health(v, before.baseline, current, rules), nil
 }
 
-// comparison is a customer's current traffic beside its baseline.
+// baselineComparison holds the state for comparing a customer's current traffic with its baseline.
 type comparison struct {
 	*Victim
 	*classifier
@@ -98,7 +130,8 @@ type comparison struct {
 	current  *flow.Samples
 	grown    map[class]float64
 	policers *policers
-	transfer bool // the unusual traffic may be transfers
+	// transfer is true if the unusual traffic may be legitimate transfers.
+	transfer bool
 }
 
 func (m *Session) health(v *Victim, b *Baseline, current *flow.Samples, rules Rules) *Health {
@@ -141,7 +174,9 @@ func (m *Session) health(v *Victim, b *Baseline, current *flow.Samples, rules Ru
 	return h
 }
 
-// holdsFlood reports whether a baseline was sampled during a flood, as after a slow ramp or the restart of a collector.
+// baselineContainsFlood reports whether the baseline's non-TCP traffic alone clearly exceeds the
+// line's capacity. This happens if it was sampled during a flood, as after a slow ramp-up or a
+// restart of the collector.
 func (v *Victim) holdsFlood(b *Baseline) bool {
 	var load float64
 	for i := range b.Records {
@@ -152,14 +187,14 @@ func (v *Victim) holdsFlood(b *Baseline) bool {
 	return v.Capacity > 0 && load > congestion.TransferMargin*v.Capacity
 }
 
-// connection is the addresses and ports of a flow.
+// connection identifies a flow by its addresses and ports.
 type connection struct{ from, to netip.AddrPort }
 
 func connectionOf(r *flow.Record) connection {
 	return connection{netip.AddrPortFrom(r.Source, r.SourcePort), netip.AddrPortFrom(r.Destination, r.DestinationPort)}
 }
 
-// describeUnusual sets Unusual and what is known of its senders.
+// describeUnusual sets h.Unusual, h.Filtered and the fields that characterize the unusual traffic.
 func (c *comparison) describeUnusual(h *Health, rules Rules) {
 	var total, tcp, limited, recurring, fullSize, known float64
 	networks := map[netip.Prefix]float64{}
@@ -226,7 +261,8 @@ func (c *comparison) describeUnusual(h *Health, rules Rules) {
 	h.FullSize = most(fullSize)
 	h.Partners = most(known) || most(fromLargest(partnerNetworks))
 	connections := h.TCP || most(recurring)
-	// Two samples of n flows share one once in n times, whatever the sampling rate. One such pair may be chance.
+	// Two samples from n flows belong to the same flow with probability 1/n, regardless of the
+	// sampling rate. One such pair may be a coincidence.
 	fewFlows := (sharing-1)*mostFlows > records*records/2
 	// A small number of flows is weak evidence. It does not count for partners, which get wide
 	// margins, nor if there is no baseline TCP traffic whose drop could reveal a flood.
@@ -239,10 +275,11 @@ func (c *comparison) describeUnusual(h *Health, rules Rules) {
 	c.addPulses(h, loads, total)
 }
 
-// addPulses raises Unusual from its mean to the peak of its pulses. Loads are those of the current records, and total is their sum.
+// addPulses raises h.Unusual from the mean rate to the rate during a pulse, and keeps the mean in
+// h.MeanUnusual. The loads are the unusual parts of the current records, and total is their sum.
 func (c *comparison) addPulses(h *Health, loads []float64, total float64) {
 	h.MeanUnusual = h.Unusual
-	if !h.Limited && total > 0 { // a policer flattens pulses
+	if !h.Limited && total > 0 { // A policer flattens pulses, so rate-limited traffic is skipped.
 		peak := 1 + c.pulse(loads)/total
 		h.Pulses = peak > pulseWave
 		h.Unusual = h.Unusual.Times(peak)
@@ -250,8 +287,9 @@ func (c *comparison) addPulses(h *Health, loads []float64, total float64) {
 	}
 }
 
-// familiar adds up the loads that go to services of the baseline. All unlisted ports share a class, which counts only if the flows recur.
-// That excludes a flood to random ports.
+// familiarLoad returns the sum of the loads that go to services in the baseline. Ports that are not
+// well known share one class, which counts only if connections is true (the flows recur). This
+// excludes a flood to random ports.
 func (c *comparison) familiar(loads []float64, connections bool) (sum float64) {
 	for i, load := range loads {
 		k := c.classOf(&c.current.Records[i])
@@ -262,7 +300,8 @@ func (c *comparison) familiar(loads []float64, connections bool) (sum float64) {
 	return sum
 }
 
-// providerNetwork is the /16 or /32 of an address, the size of a typical allocation.
+// providerNetwork returns the IPv4 /16 or IPv6 /32 that contains a, which is the size of a typical
+// allocation.
 func providerNetwork(a netip.Addr) netip.Prefix {
 	if a.Is4() {
 		return netip.PrefixFrom(a, 16).Masked()

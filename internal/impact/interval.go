@@ -10,29 +10,32 @@ import (
 )
 
 const (
-	// z is the quantile of the normal distribution for 95 % on each side.
+	// confidenceZ is the 95 % quantile of the standard normal distribution, which gives a two-sided
+	// confidence interval of 90 %.
 	z = 1.645
-	// longPacket is the longest packet on most lines, in bytes. Traffic that no sample shows is taken to be of these.
+	// longPacketLength is the maximum packet length on most lines, in bytes. Traffic that was not
+	// sampled is assumed to consist of such packets.
 	longPacket = 1500
-	// minDrift is how much traffic changes within ten minutes at least, as a share of it.
+	// minDrift is the minimum relative change that is assumed for any traffic within ten minutes.
 	minDrift = 0.1
-	// driftSteps is into how many steps a baseline is divided to see how much its traffic changes.
+	// driftSteps is the number of time steps into which a baseline is divided to measure how much
+	// its traffic varies.
 	driftSteps = 10
 )
 
-// interval is between which ends something lies, in nine of ten cases.
+// confidenceInterval is a 90 % confidence interval.
 type interval struct{ low, high float64 }
 
 func (i interval) proto() *pb.Interval { return &pb.Interval{Low: max(i.low, 0), High: max(i.high, 0)} }
 
 func (i interval) times(f float64) interval { return interval{i.low * f, i.high * f} }
 
-// widened allows for traffic that changes by a share of itself.
+// widened returns the interval extended for traffic that may change by the relative amount drift.
 func (i interval) widened(drift float64) interval {
 	return interval{i.low / (1 + z*drift), i.high * (1 + z*drift)}
 }
 
-// share is which part a is of a and b together.
+// shareInterval returns the confidence interval of a/(a+b).
 func share(a, b interval) interval {
 	part := func(a, b float64) float64 {
 		if a+b <= 0 {
@@ -43,7 +46,9 @@ func share(a, b interval) interval {
 	return interval{part(a.low, b.high), part(a.high, b.low)}
 }
 
-// counted is the range of a Poisson distribution's mean of which n were seen, by Wilson and Hilferty. None means up to three.
+// poissonInterval returns the confidence interval of the mean of a Poisson distribution, given n
+// observed events. It uses the Wilson-Hilferty approximation. If n is 0, the upper bound is
+// about 3.
 func counted(n float64) interval {
 	quantile := func(n, z float64) float64 {
 		if n <= 0 {
@@ -54,14 +59,17 @@ func counted(n float64) interval {
 	return interval{quantile(n, -z), quantile(n+1, z)}
 }
 
-// tally adds up samples, and how much their sum may be off. Rates are in bits per second.
+// rateTally sums the rates of samples and their sampling variance. Rates are in bits per second.
 type tally struct {
 	bits, variance float64
-	unseen         float64 // what one sample of long packets would stand for; 0 if each packet was seen
-	steps          [driftSteps]float64
+	// singleSampleRate is the unsampled traffic that one sample of full-sized packets would
+	// represent. It is 0 if every packet was recorded.
+	unseen float64
+	steps  [driftSteps]float64
 }
 
-// tallies adds up the records of a period that are selected, and the others.
+// tallyRecords returns separate tallies of the records for which selected returns true (in) and of
+// the other records (out).
 func tallies(v *Victim, b *Baseline, selected func(*signature.Sample) bool) (in, out tally) {
 	for i := range b.Records {
 		r := &b.Records[i]
@@ -84,7 +92,7 @@ func (t *tally) add(r *flow.Record, s *signature.Sample, b *Baseline) {
 	seconds := b.Duration.Seconds()
 	bits := 8 * float64(s.Length) * s.Packets / seconds
 	t.bits += bits
-	// The router chose the packets, and the store the records.
+	// Both the router's packet sampling and the store's record sampling add variance.
 	weight := max(r.Weight, 1)
 	byRouter := (1 - 1/float64(r.Rate)) / float64(max(s.Count, 1)) / weight
 	byStore := 1 - 1/weight
@@ -104,19 +112,22 @@ func (t tally) plus(o tally) tally {
 	return t
 }
 
-// interval is the range of a rate that was estimated from these samples.
+// intervalFor returns the confidence interval of the rate bits, assuming that it has the same
+// relative sampling error as the tally.
 func (t tally) interval(bits float64) interval {
 	out := interval{bits, bits}
 	if t.variance > 0 {
-		n := t.bits * t.bits / t.variance // so many samples of equal weight tell as much
+		// n is the effective sample size.
+		n := t.bits * t.bits / t.variance
 		out = counted(n).times(bits / n)
 	}
 	out.high = max(out.high, counted(0).high*t.unseen)
 	return out
 }
 
-// drift is how much the traffic may differ after some time, as a share of it: by what it changed from step to step beyond sampling error,
-// and by what all traffic changes.
+// drift returns the relative amount by which the traffic may have changed after the given time. It
+// combines the variation between the baseline's time steps, less the sampling error, with the
+// minimum drift of any traffic.
 func (t tally) drift(after time.Duration) float64 {
 	if t.bits == 0 {
 		return 0

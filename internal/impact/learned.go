@@ -11,7 +11,8 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/capture"
 )
 
-// learned returns the baseline of the store's own detector, or nil. That one outlasts a restart of the collector, and a long attack.
+// learnedBaseline returns the baseline that the store's own detector has learned, or nil if there
+// is none. That baseline survives a restart of the collector and a long attack.
 func (o *Observer) learned(ctx context.Context, v *Victim) (*Baseline, error) {
 	store, ok := o.Store.(flow.Learner)
 	if !ok {
@@ -27,7 +28,9 @@ func (o *Observer) learned(ctx context.Context, v *Victim) (*Baseline, error) {
 	return &Baseline{Records: s.Records, From: s.From, To: s.To, Duration: s.To.Sub(s.From), Learned: true}, nil
 }
 
-// SamplesOf converts a detector's baseline for flow.Learner. Its samples have no times, so they are spread over a period that ends now.
+// SamplesOf converts a detector's baseline to the flow samples that a flow.Learner returns. It
+// spreads the samples evenly over a period that ends at now, because their real times are not
+// available.
 func SamplesOf(w signature.Window, now time.Time) (*flow.Samples, error) {
 	if w.Seconds <= 0 {
 		return nil, flow.ErrNoFlows

@@ -21,13 +21,16 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// maxLoadRows bounds an answer of the flow store. The destinations beyond it carry the least traffic.
+// maxLoadRows is the maximum number of rows that CustomerLoads requests from the flow store. The
+// omitted destinations are those with the least traffic.
 const maxLoadRows = 20_000
 
-// Full reports whether a load on the wire fills a stated capacity.
+// Full reports whether a load, in bits per second on the wire, nearly fills a stated capacity. It
+// returns false if the capacity is 0.
 func Full(bits, capacity float64) bool { return capacity > 0 && bits >= congestion.NearlyFull*capacity }
 
-// OwnSpace returns a customer's official prefixes and links, without the prefixes and links of other customers inside them.
+// OwnSpace returns a customer's official prefixes and links, without the prefixes and links of
+// other customers inside them.
 func OwnSpace(s *policy.State, c *inventory.Customer) []netip.Prefix {
 	var own []netip.Prefix
 	for _, official := range c.Official {
@@ -39,11 +42,13 @@ func OwnSpace(s *policy.State, c *inventory.Customer) []netip.Prefix {
 	return space.Fewest(own)
 }
 
-// othersInside returns the official prefixes and links within p that belong to other customers than one.
+// otherCustomersPrefixes returns the official prefixes and links within p that do not belong to the
+// customer except.
 func othersInside(s *policy.State, p netip.Prefix, except inventory.CustomerID) []netip.Prefix {
 	var others []netip.Prefix
 	for inner := range s.OfficialInside(p) {
-		if _, owner, ok := s.Owner(inner); ok && owner.ID != except { // a nested customer may have the same prefix as its parent
+		if _, owner, ok := s.Owner(inner); ok && owner.ID != except {
+			// A nested customer may have the same prefix as its parent.
 			others = append(others, inner)
 		}
 	}
@@ -55,7 +60,8 @@ func othersInside(s *policy.State, p netip.Prefix, except inventory.CustomerID) 
 	return space.Fewest(others)
 }
 
-// LineOwner returns the customer whose line carries the traffic to an address, or "".
+// LineOwner returns the customer whose line carries the traffic to an address, or "" if there is
+// none.
 func LineOwner(s *policy.State, a netip.Addr) inventory.CustomerID {
 	l := s.Lookup(a)
 	switch {
@@ -68,15 +74,18 @@ func LineOwner(s *policy.State, a netip.Addr) inventory.CustomerID {
 	}
 }
 
-// Loads is the mean inbound traffic of customers, and from how many sampled packets it is estimated; 0 if the store does not say.
+// Loads holds the mean inbound rate of each customer, and the number of sampled packets on which
+// that rate is based. The number is 0 if the store does not report it.
 type Loads struct {
 	Rates   map[inventory.CustomerID]signature.Rate
 	Samples map[inventory.CustomerID]uint64
-	Seconds float64 // of the period that the store has flows of
+	// Seconds is the length of the part of the period for which the store has flows.
+	Seconds float64
 }
 
-// CustomerLoads returns the mean inbound traffic of every customer that had any in a period. It asks for sums by /24 and /48, so that
-// carpet bombing does not multiply the rows, and by address only in the networks that customers share.
+// CustomerLoads returns the mean inbound traffic of each customer that had any in the period. It
+// queries sums per /24 or /48, so that carpet bombing does not multiply the rows. It queries single
+// addresses only in networks that several customers share.
 func CustomerLoads(ctx context.Context, store flow.Store, s *policy.State, from, to time.Time) (*Loads, error) {
 	loads := &Loads{Rates: map[inventory.CustomerID]signature.Rate{}, Samples: map[inventory.CustomerID]uint64{}}
 	targets := allCustomerSpace(s)
@@ -122,7 +131,8 @@ func allCustomerSpace(s *policy.State) []netip.Prefix {
 	return space.Fewest(all)
 }
 
-// FullestLines returns the current load of all lines and shared circuits with traffic, the fullest first.
+// FullestLines returns the current load of all lines and shared circuits with traffic, the fullest
+// first.
 func FullestLines(ctx context.Context, store flow.Store, s *policy.State, now time.Time) (*pb.ListLinesResponse, error) {
 	everything := &Victim{Targets: []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0), netip.PrefixFrom(netip.IPv6Unspecified(), 0)}}
 	sampler, ok := store.(flow.Sampler)

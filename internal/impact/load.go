@@ -17,16 +17,19 @@ import (
 )
 
 const (
-	// loadSamples shows a host with 1 % of the packets to within a fifth of its rate.
+	// loadSamples is the sample limit for the current load. It gives the rate of a host with 1 % of
+	// the packets to within 20 %.
 	loadSamples = 3000
-	// fewSamples is the number below which the sampling error of a rate is above a fifth.
+	// fewSamples is the number of samples below which the sampling error of a rate exceeds 20 %.
 	fewSamples = 25
-	// loadChartSteps and loadChartSamples give each step of an even chart a sampling error of about 6 %.
+	// loadChartSteps and loadChartSamples are the number of steps and the sample limit of a load
+	// chart. With steady traffic, each step has a sampling error of about 6 %.
 	loadChartSteps   = 60
 	loadChartSamples = 16_000
 )
 
-// sampleLatest samples the shortest recent period that gives a correct rate.
+// sampleLatest samples the victim's traffic over the shortest recent period that gives a reliable
+// rate.
 func sampleLatest(ctx context.Context, store flow.Sampler, v *Victim, now time.Time) (*flow.Samples, error) {
 	o := Observer{Store: store}
 	end, period, err := o.Latest(ctx, v, now)
@@ -50,13 +53,15 @@ func sampleLatest(ctx context.Context, store flow.Sampler, v *Victim, now time.T
 	if err != nil {
 		return nil, err
 	}
-	if allSilent && s.Interval() <= period { // no timeout explains the silence, which would read as a falling load
+	if allSilent && s.Interval() <= period {
+		// No active timeout explains the silence, which would be mistaken for a drop in the load.
 		return nil, flow.ErrNoFlows
 	}
 	return s, checkRates(s.Records)
 }
 
-// DescribeLoad returns the current traffic to some prefixes beside their usual traffic, and a chart of the last period.
+// DescribeLoad returns the current traffic to the targets, compared with their baseline, and a
+// chart that covers the duration last.
 func DescribeLoad(ctx context.Context, store flow.Sampler, targets []netip.Prefix, last time.Duration, now time.Time) (*pb.GetLoadResponse, error) {
 	v := &Victim{Targets: targets}
 	current, err := sampleLatest(ctx, store, v, now)
@@ -90,8 +95,10 @@ func DescribeLoad(ctx context.Context, store flow.Sampler, targets []netip.Prefi
 	return out, nil
 }
 
-// usual returns the traffic before a recent steep rise, since a detector soon learns a legitimate one. Without such a rise, the
-// detector's baseline reaches further back than the last minutes. It returns nil if there is no baseline.
+// usualBaseline returns the baseline with which to compare the current load, or nil if there is
+// none. After a recent steep rise, it uses the traffic before the rise, because a detector soon
+// learns a legitimate increase. Otherwise it prefers the detector's learned baseline, which covers
+// more than the last few minutes.
 func (o *Observer) usual(ctx context.Context, v *Victim, now time.Time) (*Baseline, error) {
 	recent, err := o.Baseline(ctx, v, now)
 	if err != nil || !o.onset.IsZero() {
@@ -114,7 +121,7 @@ func loadCaveats(s *flow.Samples) []string {
 	return append(out, missingFlows(s)...)
 }
 
-// missingFlows says why the samples may show too little.
+// missingFlowNotes returns the reasons why the samples may understate the traffic.
 func missingFlows(s *flow.Samples) []string {
 	var out []string
 	if len(s.Silent) > 0 {
@@ -126,7 +133,8 @@ func missingFlows(s *flow.Samples) []string {
 	return out
 }
 
-// loadChart returns the load on the wire, in steps that end with the samples. A step without a sample is a gap.
+// loadChart returns a chart of the load on the wire, whose last step ends at the end of the
+// samples. A step without samples has no value.
 func (v *Victim) loadChart(s *flow.Samples) *pb.GetTrafficResponse {
 	period := s.To.Sub(s.From)
 	// The step is rounded up, so that the chart fits into a terminal.
@@ -166,7 +174,8 @@ func loadDimensions(current []flow.Record) []dimension {
 	}
 }
 
-// serviceOfRecord names a flow by its server's port: the well-known one, or else the one that more samples have, or else the lower one.
+// serviceLabel names a flow by its protocol and server port. The server port is the well-known
+// port, or else the port that more samples use, or else the lower port.
 func serviceOfRecord(r *flow.Record, portUse map[uint16]int) string {
 	if portOf(r, r.DestinationPort) == "" {
 		return protocolOf(r)
@@ -181,7 +190,8 @@ func serviceOfRecord(r *flow.Record, portUse map[uint16]int) string {
 	return portOf(r, r.DestinationPort)
 }
 
-// topTalkers returns the largest parts by their bytes, which are what fills a line. The baseline may be nil.
+// topTalkers returns the largest values of each dimension, sorted by bit rate, because bits are
+// what fill a line. The baseline composition usual may be nil.
 func (c *composition) topTalkers(by []dimension, usual *composition) []*pb.Breakdown {
 	var out []*pb.Breakdown
 	for _, d := range by {

@@ -13,20 +13,24 @@ import (
 )
 
 const (
-	// mainShare is the share of the packets whose senders are counted. The rest may be scans and other noise.
+	// mainSendersShare is the share of the packets whose senders are counted. The remaining packets
+	// may be scans and other noise.
 	mainShare = 0.9
-	// samplesPerSource is how often each main sender must be sampled on average. With fewer samples, most senders were never seen.
+	// minSamplesPerSource is the mean number of samples per main sender that is needed to count the
+	// senders. With fewer samples, most senders were probably not sampled at all.
 	samplesPerSource = 5
 )
 
-// Matching is the current traffic that some matches select.
+// Matching describes the part of the current traffic that a set of matches selects.
 type Matching struct {
 	Rate signature.Rate
-	// Sources is how many addresses send most of it. It is 0 if they are too many to be counted from samples.
+	// Sources is the number of addresses that send most of the matching traffic. It is 0 if there
+	// are too many to count from the samples.
 	Sources int
 }
 
-// MeasureMatching samples the current traffic to the targets, and describes the part that one of the matches selects.
+// MeasureMatching samples the current traffic to the targets, and describes the part that at least
+// one of the matches selects.
 func MeasureMatching(ctx context.Context, store flow.Sampler, targets []netip.Prefix, matches []flowspec.Match, now time.Time) (*Matching, error) {
 	v := &Victim{Targets: targets}
 	current, err := sampleLatest(ctx, store, v, now)

@@ -9,30 +9,39 @@ import (
 )
 
 const (
-	// BaselinePeriod is the longest baseline. It also bounds how far back the current traffic is sampled.
+	// BaselinePeriod is the maximum length of a sampled baseline. It also bounds how far back the
+	// current traffic is sampled.
 	BaselinePeriod = 10 * time.Minute
-	// lookBack is how long before its first report the start of an attack is looked for.
+	// onsetSearchPeriod is how far before an attack's first report the search for its start
+	// reaches.
 	lookBack = 30 * time.Minute
-	// ramp is how long before it shows an attack may have begun.
+	// rampUpPeriod is how long an attack may have been ramping up before it became visible.
 	ramp = 2 * time.Minute
-	// minBaseline is the shortest history that shows anything of a target's services.
+	// minBaselinePeriod is the shortest history that is useful as a baseline.
 	minBaseline = 10 * time.Second
-	// currentPeriod is short enough to follow a changing attack, and has 40 samples of 4 kpps at 1:1000.
+	// currentPeriod is the default period over which the current traffic is sampled. It is short
+	// enough to follow a changing attack, and yields 40 samples of 4 kpps at a sampling rate of
+	// 1:1000.
 	currentPeriod = 10 * time.Second
-	// baselineSamples shows a service with a thousandth of the packets.
+	// baselineSamples is the sample limit for a baseline. It is enough to reveal a service with a
+	// thousandth of the packets.
 	baselineSamples = 8000
-	// historySamples is enough to see a rise to twice the usual traffic.
+	// historySamples is the sample limit in the search for an attack's start. It is enough to
+	// detect a rise to twice the normal traffic.
 	historySamples = 3000
 )
 
-// Observer chooses the periods in which one victim's traffic is sampled. It is not safe for concurrent use.
+// Observer chooses the periods in which one victim's traffic is sampled. It is not safe for
+// concurrent use.
 type Observer struct {
 	Store flow.Sampler
 
-	onset time.Time // of the attack; zero if the flows show none
+	// onset is the start of the attack. It is zero if the flows show no steep rise.
+	onset time.Time
 }
 
-// Latest returns up to when the store has flows, and the shortest period that is worth sampling.
+// Latest returns the time up to which the store has flows, and the shortest period that is worth
+// sampling.
 func (o *Observer) Latest(ctx context.Context, v *Victim, now time.Time) (end time.Time, period time.Duration, err error) {
 	if _, live := o.Store.(flow.Live); live {
 		return now, currentPeriod, nil
@@ -44,13 +53,15 @@ func (o *Observer) Latest(ctx context.Context, v *Victim, now time.Time) (end ti
 	return s.To, time.Minute, nil
 }
 
-// Current returns at most limit samples of a period, without the quiet time before the attack.
+// Current returns at most limit samples from the period that ends at end. It shortens the period to
+// exclude the time before the attack began.
 func (o *Observer) Current(ctx context.Context, v *Victim, end time.Time, period time.Duration, limit int) (*flow.Samples, error) {
 	period = max(min(period, end.Sub(o.onset)), time.Second)
 	return o.sample(ctx, v, end.Add(-period), end, limit)
 }
 
-// Baseline samples the traffic before the attack. If the store has nothing from that time, it returns what its detector has learned, or nil.
+// Baseline samples the traffic before the attack. If the store has too little data from that time,
+// it returns the baseline that the store's detector has learned, or nil.
 func (o *Observer) Baseline(ctx context.Context, v *Victim, now time.Time) (*Baseline, error) {
 	end, err := o.baselineEnd(ctx, v, now)
 	if err != nil {
@@ -59,7 +70,9 @@ func (o *Observer) Baseline(ctx context.Context, v *Victim, now time.Time) (*Bas
 	return o.baselineUntil(ctx, v, end, baselineSamples)
 }
 
-// baselineEnd finds the start of the attack, which may be long before its report. It is zero if the store has too little from before the attack.
+// baselineEnd returns the time at which the baseline should end: shortly before the start of the
+// attack, which may be long before its report. It also sets o.onset. It returns the zero time if
+// the store has too little data from before the attack.
 func (o *Observer) baselineEnd(ctx context.Context, v *Victim, now time.Time) (time.Time, error) {
 	began := now
 	if !v.Reported.IsZero() && v.Reported.Before(now) {
@@ -80,9 +93,11 @@ func (o *Observer) baselineEnd(ctx context.Context, v *Victim, now time.Time) (t
 	return end, nil
 }
 
-// onsetOf is flow.Samples.Onset, unless so few records are missing before it that the history may begin with a lull by chance.
+// significantOnset returns s.Onset, or the zero time if so few records are expected before the
+// onset that the lull may be due to chance.
 func onsetOf(s *flow.Samples) time.Time {
-	const minExpected = 40 // of which chance leaves half or less once in 2,500 times
+	// Of this many expected records, half or fewer are seen by chance once in 2,500 times.
+	const minExpected = 40
 	onset := s.Onset()
 	after := 0
 	for i := range s.Records {
@@ -96,12 +111,14 @@ func onsetOf(s *flow.Samples) time.Time {
 	return onset
 }
 
-// beforeRamp leaves a gap for an attack that ramps up, as far as the history allows.
+// beforeRamp returns a time up to rampUpPeriod before began, so that a baseline excludes an
+// attack's ramp-up. It gives up at most a quarter of the available history.
 func beforeRamp(historyFrom, began time.Time) time.Time {
 	return began.Add(-min(began.Sub(historyFrom)/4, ramp))
 }
 
-// baselineUntil samples the traffic before a time. Without a time, it returns what the store's detector has learned, or nil.
+// baselineUntil samples a baseline that ends at end. If end is zero, it returns the baseline that
+// the store's detector has learned. It returns nil if there are no flows.
 func (o *Observer) baselineUntil(ctx context.Context, v *Victim, end time.Time, limit int) (*Baseline, error) {
 	if end.IsZero() {
 		return o.learned(ctx, v)
@@ -110,11 +127,12 @@ func (o *Observer) baselineUntil(ctx context.Context, v *Victim, end time.Time, 
 	if err != nil {
 		return nil, unlessNoFlows(err)
 	}
-	s = between(s, s.From, end) // a store may read whole files
+	s = between(s, s.From, end) // A store may read whole files, and so return records after end.
 	return newBaseline(s, func(from, to time.Time) bool { return o.silent(ctx, v, from, to) }), nil
 }
 
-// silent reports whether the victim's exporters sent nothing in a period, to whatever destination.
+// exportersSilent reports whether the store has no flows for the period, or lists an exporter as
+// silent during it.
 func (o *Observer) silent(ctx context.Context, v *Victim, from, to time.Time) bool {
 	s, err := o.sample(ctx, v, from, to, 1)
 	if err != nil {

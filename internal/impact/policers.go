@@ -9,11 +9,13 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
-// policers is the load of each rate limit at each ingress router. Every router polices on its own, so a flood that enters at one of
-// four routers gets one limit through, not four. A record's exporter is taken to be the router at which it entered.
+// policerLoads holds the load on each rate limit at each ingress router. Every router polices
+// independently, so a flood that enters at one of four routers passes at the limit, not at four
+// times the limit. A record's exporter is assumed to be its ingress router.
 type policers struct {
 	rules []signature.Rule
-	// load has, for each rule, the rate that meets it in the unit of its limit. The invalid address stands for unknown exporters.
+	// load holds, for each rule, the matched rate per exporter, in the unit of the rule's limit.
+	// The zero address represents unknown exporters.
 	load []map[netip.Addr]float64
 }
 
@@ -41,15 +43,18 @@ func (v *Victim) policersOf(rules []signature.Rule, s *flow.Samples) *policers {
 	return p
 }
 
-// ruleFor returns the index of the rule that decides the fate of a record, or -1.
+// ruleFor returns the index of the rule that determines what happens to the record's packets, or -1
+// if there is none.
 func (p *policers) ruleFor(r *flow.Record) int {
-	sample := sampleOf(r, time.Second) // its weight does not matter here
+	// Any period will do, because only the header fields are used.
+	sample := sampleOf(r, time.Second)
 	return slices.IndexFunc(p.rules, func(rule signature.Rule) bool {
 		return (takes(rule) || !rule.Continue) && sample.MayMatch(&rule.Match)
 	})
 }
 
-// through returns what is offered to a rate limit at all routers together, and what they pass.
+// offeredAndPassed returns the rate that is offered to the rate limit of rule n, and the rate that
+// passes it, each summed over all routers.
 func (p *policers) through(n int) (offered, passed float64) {
 	rule := &p.rules[n]
 	atAllRouters := rule.Limit * float64(max(rule.Routers, 1))
@@ -63,7 +68,8 @@ func (p *policers) through(n int) (offered, passed float64) {
 	return offered, min(passed, atAllRouters)
 }
 
-// passes returns the share of a record that goes on to the customer's line. What is redirected does not.
+// expectedPassShare returns the share of a record's traffic that the rules should pass on to the
+// customer's line. Redirected traffic does not count as passed.
 func (p *policers) passes(r *flow.Record) float64 {
 	n := p.ruleFor(r)
 	switch {
@@ -72,7 +78,8 @@ func (p *policers) passes(r *flow.Record) float64 {
 	case p.rules[n].Redirect || p.rules[n].Limit == 0:
 		return 0
 	}
-	// With more exporters than routers, some exporters are not the routers that police.
+	// If there are more exporters than routers, some exporters are not the policing routers, so the
+	// load per exporter cannot be used.
 	if r.Exporter.IsValid() && len(p.load[n]) <= p.rules[n].Routers {
 		return p.rules[n].Limit / max(p.load[n][r.Exporter], p.rules[n].Limit)
 	}
@@ -83,10 +90,12 @@ func (p *policers) passes(r *flow.Record) float64 {
 	return passed / offered
 }
 
-// installed is how long after its announcement a rule is taken to be in force.
+// ruleInstallDelay is the time after its announcement from which a rule is assumed to be installed
+// on the routers.
 const installed = 5 * time.Second
 
-// passed is passes, unless the exporter says what it did with a record under the rules, or lacks them.
+// actualPassShare is like expectedPassShare, but it uses the record's forwarding status if that
+// reflects the current rules. It returns 1 if the ingress router lacks the matching rules.
 func (p *policers) passed(r *flow.Record, rules Rules) float64 {
 	switch {
 	case rules.bypassedBy(r):
@@ -101,7 +110,9 @@ func (p *policers) passed(r *flow.Record, rules Rules) float64 {
 	return p.passes(r)
 }
 
-// evenly returns rules that pass as much with an even load, which is what signature.Measure assumes.
+// evenLoadRules returns a copy of the rules in which each exceeded rate limit is replaced by the
+// total rate that really passes it. This is needed because signature.Measure assumes that the load
+// is spread evenly over the routers.
 func (p *policers) evenly() []signature.Rule {
 	out := slices.Clone(p.rules)
 	for n := range out {

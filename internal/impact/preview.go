@@ -15,27 +15,37 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// neighbourSamples gives the total of the customer's other traffic to within a few percent.
+// neighbourSamples is the sample limit for the traffic to the customer's other addresses. It gives
+// their total to within a few percent.
 const neighbourSamples = 2000
 
-// Query asks about rules that are not announced yet.
+// Query describes rules that are not announced yet, and the victim for which to estimate their
+// impact.
 type Query struct {
 	Victim
-	Rules   []flowspec.Rule // with a destination; without an action it is a blackhole
-	Routers int             // that receive them: each passes the rate of a limit
-	// Before are the rules in force on the customer's space, and Beside those of them that would stay.
+	// Rules must each have a destination. A rule without an action is a blackhole.
+	Rules []flowspec.Rule
+	// Routers is the number of routers that receive the rules. Each of them passes the full rate of
+	// a limit.
+	Routers int
+	// Before are the active rules for the customer's address space. Beside are those of them that
+	// would remain active alongside the new rules.
 	Before, Beside []signature.Rule
 }
 
-// Traffic is what an estimate rests on.
+// Traffic holds the samples and baselines on which an estimate is based.
 type Traffic struct {
-	Current, Neighbours          *flow.Samples // to the targets, and to the customer's space; Neighbours may be nil
-	Baseline, NeighboursBaseline *Baseline     // nil if there is none
-	Onset                        time.Time     // of the attack; zero if the traffic shows none
-	Notes                        []string
+	// Current is the traffic to the targets. Neighbours is the traffic to the customer's other
+	// addresses, and may be nil.
+	Current, Neighbours          *flow.Samples
+	Baseline, NeighboursBaseline *Baseline // nil if there is no baseline
+	// Onset is the start of the attack. It is zero if the traffic does not show one.
+	Onset time.Time
+	Notes []string
 }
 
-// Preview estimates what the rules would take, from the samples that Measure uses once they are announced.
+// Preview estimates how much attack traffic and legitimate traffic the query's rules would drop. It
+// uses the same samples that Measure would use once the rules are announced.
 func (m *Session) Preview(ctx context.Context, q *Query, now time.Time) (*pb.Impact, error) {
 	end, period, err := m.observer.Latest(ctx, &q.Victim, now)
 	if err != nil {
@@ -53,7 +63,8 @@ func (m *Session) Preview(ctx context.Context, q *Query, now time.Time) (*pb.Imp
 	}
 	rules := Rules{Rules: q.reduced(), Since: now}
 	latest, err := m.measureLatest(ctx, &q.Victim, rules, end, period)
-	if errors.Is(err, flow.ErrNoFlows) { // older traffic still says what the rules would take, and the answer names its time
+	if errors.Is(err, flow.ErrNoFlows) {
+		// Older traffic still shows what the rules would drop, and the result states its period.
 		latest, err = m.measureLatest(ctx, &q.Victim, rules, end, BaselinePeriod/5)
 	}
 	if err != nil {
@@ -69,7 +80,8 @@ func (m *Session) Preview(ctx context.Context, q *Query, now time.Time) (*pb.Imp
 	return estimate(q, t, m.legitimate)
 }
 
-// previewBaselines reuses the session's baseline, if it has one.
+// previewBaselines returns the baselines of the victim and of the customer's other addresses. It
+// reuses the session's baseline for the victim, if there is one.
 func (m *Session) previewBaselines(ctx context.Context, v *Victim, end time.Time) (*Traffic, error) {
 	if known := m.shared.Load(); known != nil {
 		m.observer.onset = known.onset
@@ -82,7 +94,8 @@ func (m *Session) previewBaselines(ctx context.Context, v *Victim, end time.Time
 	return m.observer.baselines(ctx, v, until, nil)
 }
 
-// baselines samples the victim, unless its baseline is known, and its neighbours up to a time, both at once.
+// sampleBaselines concurrently samples the baselines, up to end, of the victim and of the
+// customer's other addresses. If known is not nil, it is used as the victim's baseline.
 func (o *Observer) baselines(ctx context.Context, v *Victim, end time.Time, known *Baseline) (*Traffic, error) {
 	t := &Traffic{Onset: o.onset, Baseline: known}
 	queries, ctx := errgroup.WithContext(ctx)
@@ -101,7 +114,8 @@ func (o *Observer) baselines(ctx context.Context, v *Victim, end time.Time, know
 	return t, queries.Wait()
 }
 
-// PreviewCapture is Preview for a capture file. One that is cut off or damaged counts up to there, and the notes say so.
+// PreviewCapture is like Session.Preview, but reads the traffic from a capture file. A truncated or
+// damaged file is used up to the damage, and the result's notes mention that.
 func PreviewCapture(q *Query, path string) (*pb.Impact, error) {
 	t, err := FromCapture(&q.Victim, path, "")
 	switch {
@@ -121,7 +135,7 @@ func PreviewCapture(q *Query, path string) (*pb.Impact, error) {
 	return Estimate(q, t)
 }
 
-// Estimate is Preview for traffic that the caller has.
+// Estimate is like Session.Preview, but uses traffic that the caller provides.
 func Estimate(q *Query, t *Traffic) (*pb.Impact, error) {
 	var m Session
 	if err := m.learn(&q.Victim, t.Baseline); err != nil {
@@ -130,11 +144,14 @@ func Estimate(q *Query, t *Traffic) (*pb.Impact, error) {
 	return estimate(q, t, m.legitimate)
 }
 
-// Collateral is the upper end of a preview's wanted_percent for rules that pass nothing. It needs no current traffic, and so fewer queries.
-// Unknown says why there is no figure.
+// Collateral returns the upper bound of the percentage of the customer's legitimate traffic that
+// the rules would drop, assuming that they pass nothing. This is the upper end of a preview's
+// wanted_percent, but it needs no current traffic and therefore fewer queries. If there is no
+// baseline, it returns 100, and the reason in unknown.
 func Collateral(ctx context.Context, store flow.Sampler, q *Query, now time.Time) (percent float64, unknown string, err error) {
 	m := NewSession(store)
-	// A signal waits for this, and a store on disk has time for one round of queries. There the report stands for the attack's start.
+	// A signal waits for this result, which leaves a store on disk time for only one round of
+	// queries. For such a store, the time of the report serves as the start of the attack.
 	until := q.Reported.Add(-ramp)
 	if _, live := store.(flow.Live); live || q.Reported.IsZero() {
 		until, err = m.observer.baselineEnd(ctx, &q.Victim, now)
@@ -161,7 +178,8 @@ func Collateral(ctx context.Context, store flow.Sampler, q *Query, now time.Time
 	return share.high, "", nil
 }
 
-// reduced returns the rules in the order in which they act.
+// estimatorRules converts the query's rules for signature.Measure, and sorts them in the order in
+// which routers apply them.
 func (q *Query) reduced() []signature.Rule {
 	const owner = 1<<64 - 1 // no mitigation has this id
 	out := make([]signature.Rule, len(q.Rules))

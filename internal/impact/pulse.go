@@ -7,18 +7,23 @@ import (
 )
 
 const (
-	// pulseSeconds of overload stall connections. A shorter burst counts with its mean over that time.
+	// pulseSeconds is the duration of an overload that stalls connections. A shorter burst is
+	// averaged over this duration.
 	pulseSeconds = 5
-	// pulseErrors is by how many standard errors a pulse must stand out. It is high because 300 overlapping windows are tested.
+	// pulseStandardErrors is the number of standard errors by which a pulse must exceed an even
+	// rate. It is high because about 300 overlapping windows are tested.
 	pulseErrors = 4
-	// clockRecords of the usual traffic show whether the exporter sends evenly.
+	// minUsualRecords is the number of records of baseline traffic that are needed to see whether
+	// an exporter sends evenly or in batches.
 	clockRecords = 20
 )
 
-// bin is the records of one second, or of several.
+// pulseBin holds the totals of the records in one or more seconds.
 type bin struct {
-	load, variance float64 // of the classes that have grown
-	// These count the records of the main exporter.
+	// load and variance cover the traffic classes that have grown.
+	load, variance float64
+	// records and usualRecords count the main exporter's records: all of them, and those of classes
+	// that have not grown.
 	records, usualRecords float64
 }
 
@@ -29,11 +34,14 @@ func (s *bin) add(other bin) {
 	s.usualRecords += other.usualRecords
 }
 
-// pulse returns by how many bits per second the unusual traffic exceeds its mean for a few seconds; 0 if sampling error explains that.
-// A pulse wave takes a customer offline although its mean fits the line. Loads has the unusual part of each current record.
+// pulseExcess returns the rate, in bits per second, by which the unusual traffic exceeds its mean
+// during a pulse of a few seconds. It returns 0 if sampling error explains the variation. A pulse
+// wave can take a customer offline although its mean rate fits the line. The loads are the unusual
+// parts of the current records.
 func (c *comparison) pulse(loads []float64) (excess float64) {
 	n := int(c.current.To.Sub(c.current.From) / time.Second)
-	// A long record does not say when its packets came, and in a long period one burst would count for many checks.
+	// A long record does not show when its packets arrived. In a long period, a single burst would
+	// affect many successive checks.
 	if n <= pulseSeconds || n > int(healthPeriod/time.Second) || c.current.Interval() > time.Second {
 		return 0
 	}
@@ -57,15 +65,18 @@ func (c *comparison) pulse(loads []float64) (excess float64) {
 	for first := range n {
 		var window bin
 		for length := 1; length < n; length++ {
-			window.add(seconds[(first+length-1)%n]) // the period may begin in one pulse and end in the next
-			// An exporter that sends in batches makes the usual traffic pulse too.
+			// Wrap around, because the period may begin in one pulse and end in the next.
+			window.add(seconds[(first+length-1)%n])
+			// An exporter that sends in batches makes the baseline traffic pulse too, so compare
+			// the window with that traffic's share.
 			even := max(float64(length)/float64(n), window.usualRecords/max(whole.usualRecords, 1))
 			standsOut := angle(window.load/whole.load)-angle(even) > pulseErrors*standardError
 			if length < pulseSeconds || !standsOut {
 				continue
 			}
-			// Ranking by the lower bound prefers a whole pulse to the part of it that happens to have the most samples.
-			// The bound uses the square-root transform, so that it stays positive for few samples.
+			// Ranking by the lower bound prefers a whole pulse to the part of it that happens to
+			// have the most samples. The bound uses the square-root transform, so that it stays
+			// positive for few samples.
 			atLeast := (math.Sqrt(window.load) - pulseErrors*math.Sqrt(window.variance/window.load)/2) / math.Sqrt(even)
 			if atLeast > highest {
 				highest = atLeast
@@ -83,7 +94,7 @@ func (c *comparison) bySecond(loads []float64, n int) []bin {
 		r := &c.current.Records[i]
 		s := &seconds[c.current.BinOf(r, n)]
 		grown := c.grown[c.classOf(r)]
-		if grown > 0 { // the usual part of a class is steady, so the whole rise is unusual
+		if grown > 0 { // The baseline part of a class is steady, so the whole rise is unusual.
 			s.load += load / grown
 			s.variance += varianceOf(r, load/grown)
 		}
@@ -98,7 +109,7 @@ func (c *comparison) bySecond(loads []float64, n int) []bin {
 	return seconds
 }
 
-// mainExporter returns the exporter of most of the loads.
+// mainExporter returns the exporter whose records carry the largest part of the loads.
 func (c *comparison) mainExporter(loads []float64) (main netip.Addr) {
 	sums := map[netip.Addr]float64{}
 	for i, load := range loads {

@@ -12,21 +12,31 @@ import (
 )
 
 const (
-	// requestLength is the mean packet length, in bytes, below which packets are counted instead of bytes. A server gets mostly
-	// acknowledgements, and its few large packets would decide the figure by chance.
+	// requestLength is the mean packet length, in bytes, below which a Remainder is measured in
+	// packets instead of bytes. A server receives mostly acknowledgements, and its few large
+	// packets would make a byte count erratic.
 	requestLength = 2 * smallPacket
-	// dnsPort is that of DNS (RFC 1035).
+	// dnsPort is the port of DNS (RFC 1035).
 	dnsPort = 53
 )
 
-// Remainder is how much of the usual TCP traffic is still sent. TCP backs off when it loses packets, so this measures harm wherever the
-// loss is. The zero value says that the samples cannot tell.
+// Remainder is the share of the baseline TCP traffic that still arrives. TCP backs off when it
+// loses packets, so this measures harm regardless of where the loss occurs. The zero value means
+// that the samples are inconclusive.
 type Remainder struct {
-	Share           float64
-	Samples         float64 // how many of equal weight are expected without a fall
-	BaselineSamples float64 // on how many that expectation rests
-	Lull            float64 // the share to which this traffic falls by itself, judging by how it varied during the baseline
-	DNS             bool    // it is mostly DNS queries, which end before they can back off, so only a fall means anything
+	Share float64
+	// Samples is the effective number of current samples that are expected if the traffic has not
+	// dropped.
+	Samples float64
+	// BaselineSamples is the effective number of baseline samples on which that expectation is
+	// based.
+	BaselineSamples float64
+	// Lull is the share to which the traffic drops in normal operation, estimated from its
+	// variation in the baseline.
+	Lull float64
+	// DNS is true if the traffic is mostly DNS queries. They finish before they can back off, so a
+	// steady rate does not rule out harm.
+	DNS bool
 }
 
 // AtMost returns the upper confidence bound of the share.
@@ -37,9 +47,11 @@ func (r Remainder) AtMost() float64 {
 	return min(counted(r.Share*r.Samples).high/r.Samples, 1)
 }
 
-// ErrorsBelow returns by how many standard errors the estimate is below a share. The baseline's sampling error counts too.
+// ErrorsBelow returns the number of standard errors by which the estimate is below share. It
+// includes the baseline's sampling error.
 func (r Remainder) ErrorsBelow(share float64) float64 {
-	// The square root of a count has a variance of a quarter. Anscombe's 3/8 of a sample keep that true for very few.
+	// The square root of a count has a variance of 1/4. Anscombe's correction of 3/8 keeps that
+	// true for very few samples.
 	const anscombe = 3.0 / 8
 	if r.Samples == 0 {
 		return 0
@@ -48,8 +60,10 @@ func (r Remainder) ErrorsBelow(share float64) float64 {
 	return (math.Sqrt(share) - math.Sqrt(r.Share+anscombe/r.Samples)) / standardError
 }
 
-// remainder measures some destinations. Only classes that have not grown can tell, and no handshakes: failing clients repeat those.
-// Cut says that a flood or a rule may have silenced senders.
+// measureRemainder returns the Remainder of the traffic to the prefixes in to, excluding those in
+// except. It uses only TCP classes that have not grown, and ignores handshakes, because failing
+// clients repeat them. The mayBeSilenced argument is true if a flood or a rule may have stopped
+// senders completely.
 func (c *comparison) remainder(to, except []netip.Prefix, cut bool) Remainder {
 	tells := func(r *flow.Record) bool {
 		if r.Protocol != protocolTCP || !contains(to, r.Destination) || contains(except, r.Destination) {
@@ -83,7 +97,8 @@ func (c *comparison) remainder(to, except []netip.Prefix, cut bool) Remainder {
 		}
 	}
 	expected := c.lasting(senders, amount(usual), tells)
-	if cut && len(senders) > 0 { // then only one of them is taken to have finished
+	if cut && len(senders) > 0 {
+		// Assume that at most one sender, the largest, has finished by itself.
 		expected = max(expected, amount(usual)-slices.Max(slices.Collect(maps.Values(senders))))
 	}
 	incomplete := len(c.current.Records) == 0 || len(c.current.Silent) > 0 || c.current.Lost > flow.MaxLost
@@ -101,7 +116,7 @@ func (c *comparison) remainder(to, except []netip.Prefix, cut bool) Remainder {
 			variance += varianceOf(r, one)
 		}
 	}
-	// One typical sample is added, so that the weight is known even if nothing is left.
+	// Add one typical sample, so that the weight per sample is defined even if no traffic is left.
 	typical := packetsPerSample * amount(usual) / usual.Packets / period.Seconds()
 	perSample := (variance + typical*typical) / (load + typical)
 	return Remainder{
@@ -110,8 +125,10 @@ func (c *comparison) remainder(to, except []netip.Prefix, cut bool) Remainder {
 	}
 }
 
-// lasting returns the usual load without the transfers that may simply have finished: those whose connections have fallen silent, or
-// all large ones where one job follows another. A transfer that a congested line slows down keeps sending.
+// ongoingLoad returns the baseline load without the large senders whose transfers may simply have
+// finished. These are the senders whose known connections no longer appear, or all large senders if
+// the unusual traffic looks like a new transfer. A transfer that is only slowed down by congestion
+// keeps sending.
 func (c *comparison) lasting(senders map[netip.Addr]float64, usual float64, tells func(*flow.Record) bool) (sum float64) {
 	sending := map[netip.Addr]bool{}
 	for i := range c.current.Records {

@@ -12,40 +12,52 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// Rules are what acts on a victim.
+// Rules holds the rules that apply to a victim's traffic, and information about where they are
+// enforced.
 type Rules struct {
-	Rules  []signature.Rule
-	Since  time.Time      // when they were last changed
-	Shared []netip.Prefix // all destinations that share their rate limits, if those reach beyond the victim
-	// Hidden are the destinations whose traffic a provider is asked to discard, before any sample is taken.
+	Rules []signature.Rule
+	Since time.Time // time of the last change to the rules
+	// Shared lists all destinations that share the rules' rate limits. It is empty unless those
+	// limits extend beyond the victim.
+	Shared []netip.Prefix
+	// Hidden lists the destinations whose traffic an upstream provider is requested to discard.
+	// That traffic is dropped before it can be sampled.
 	Hidden []netip.Prefix
-	// Lacking are the rules that a router does not have. What enters there passes them.
+	// Lacking records which routers lack the rules of which mitigations. Traffic that enters at
+	// such a router bypasses those rules.
 	Lacking map[RuleAt]bool
-	// Routers are the addresses of all routers, if any lacks a rule. Another exporter may be any of them.
+	// Routers holds the addresses of all routers, if any router lacks a rule. An exporter with
+	// another address may be any of these routers.
 	Routers map[netip.Addr]bool
 }
 
-// RuleAt names the rules of one mitigation at one router. The invalid address stands for a router that cannot be identified.
+// RuleAt identifies the rules of one mitigation at one router. The zero address represents a router
+// that cannot be identified.
 type RuleAt struct {
 	Owner    uint64
 	Exporter netip.Addr
 }
 
-// bypassedBy reports whether rules match a record, and the router at which it entered lacks all of those.
+// isBypassedBy reports whether rules match the record, but the router at which it entered lacks all
+// of those rules.
 func (rules Rules) bypassedBy(r *flow.Record) bool {
 	return r.Exporter.IsValid() && rules.lackingAt(r.Exporter, r)
 }
 
-// mayBeBypassedBy is bypassedBy for a record whose exporter is no known router, and does not say what it did.
+// mayBeBypassedBy is like isBypassedBy for a record whose exporter is not a known router, and that
+// has no forwarding status. It checks the rules that are missing at unidentified routers.
 func (rules Rules) mayBeBypassedBy(r *flow.Record) bool {
 	return !rules.Routers[r.Exporter] && r.Status != flow.Forwarded && rules.lackingAt(netip.Addr{}, r)
 }
 
+// areMissingAt reports whether at least one rule would drop, limit or redirect the record, and the
+// router lacks all such rules. It returns false for a record that was reported as dropped.
 func (rules Rules) lackingAt(router netip.Addr, r *flow.Record) (bypassed bool) {
 	if len(rules.Lacking) == 0 || r.Status == flow.Dropped {
 		return false
 	}
-	sample := sampleOf(r, time.Second) // its weight does not matter here
+	// Any period will do, because only the header fields are used.
+	sample := sampleOf(r, time.Second)
 	for _, rule := range rules.Rules {
 		if !takes(rule) || !sample.MayMatch(&rule.Match) {
 			continue
@@ -58,7 +70,8 @@ func (rules Rules) lackingAt(router netip.Addr, r *flow.Record) (bypassed bool) 
 	return bypassed
 }
 
-// RuleOf reduces a rule to what decides the fate of a packet. A rule without an action is a blackhole. Owner is not 0.
+// RuleOf converts a FlowSpec rule to the form that signature.Measure uses. A rule without an action
+// is a blackhole. The owner must not be 0.
 func RuleOf(r flowspec.Rule, owner uint64, routers int) signature.Rule {
 	out := signature.Rule{Match: r.Match, Owner: owner, Routers: routers}
 	if len(r.Actions) == 0 {
@@ -82,7 +95,7 @@ func RuleOf(r flowspec.Rule, owner uint64, routers int) signature.Rule {
 	return out
 }
 
-// Everything returns rules that discard all packets to some prefixes.
+// DiscardAllRules returns one blackhole rule for each prefix, which discards all packets to it.
 func Everything(to []netip.Prefix) []flowspec.Rule {
 	out := make([]flowspec.Rule, len(to))
 	for i, p := range to {
@@ -91,19 +104,21 @@ func Everything(to []netip.Prefix) []flowspec.Rule {
 	return out
 }
 
-// Limits reports whether a rule is a rate limit.
+// IsRateLimit reports whether the rule has a finite rate limit above 0.
 func Limits(r signature.Rule) bool { return r.Limit > 0 && !math.IsInf(r.Limit, 1) }
 
-// takes reports whether a rule keeps packets from their destination.
+// dropsOrRedirects reports whether the rule discards, rate-limits or redirects the packets that it
+// matches.
 func takes(r signature.Rule) bool { return r.Redirect || !math.IsInf(r.Limit, 1) }
 
-// ordered sorts rules in place as routers apply them (RFC 8955 section 5.1).
+// sortByPrecedence sorts the rules in place into the order in which routers apply them (RFC 8955
+// section 5.1), and returns them.
 func ordered(rules []signature.Rule) []signature.Rule {
 	slices.SortStableFunc(rules, func(a, b signature.Rule) int { return flowspec.Compare(a.Match, b.Match) })
 	return rules
 }
 
-// changed returns a copy of rules, each changed by a function.
+// mapRules returns a copy of rules with change applied to each element.
 func changed(rules []signature.Rule, change func(*signature.Rule)) []signature.Rule {
 	out := slices.Clone(rules)
 	for i := range out {
@@ -112,7 +127,8 @@ func changed(rules []signature.Rule, change func(*signature.Rule)) []signature.R
 	return out
 }
 
-// without returns a copy of rules in which those that take packets lack some components, and so match more.
+// withoutComponents returns a copy of rules in which those that drop or redirect packets have no
+// components of the given types, and so match more traffic.
 func without(rules []signature.Rule, types []flowspec.ComponentType) []signature.Rule {
 	return changed(rules, func(r *signature.Rule) {
 		if takes(*r) {
@@ -123,7 +139,8 @@ func without(rules []signature.Rule, types []flowspec.ComponentType) []signature
 	})
 }
 
-// taken reports whether a rule takes packets like that of a sample.
+// isDroppedOrRedirected reports whether the rules discard, rate-limit or redirect packets like
+// those of the sample.
 func taken(rules []signature.Rule, s *signature.Sample) bool {
 	for i := range rules {
 		r := &rules[i]

@@ -10,27 +10,33 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
-// meterSamples gives a share to within 3 points.
+// measurementSamples is the sample limit for one measurement. It gives a share to within 3
+// percentage points.
 const meterSamples = 1500
 
-// Session answers all questions about one victim from one baseline: the effect of rules, the composition, signatures and harm. It keeps
-// that baseline, which may expire in the store while the attack lasts. It is not safe for concurrent use; see Fork.
+// Session analyses the traffic of one victim against a single baseline: the effect of rules, the
+// composition, suggested signatures and harm. It keeps the baseline, because the store may expire
+// those flows while the attack lasts. It is not safe for concurrent use; see Fork.
 type Session struct {
 	observer Observer
 	shared   *atomic.Pointer[reference]
 
-	// Models of the baseline, each made at its first use.
+	// The following models of the baseline are each built on first use.
 	legitimate *signature.Legitimate
-	sampling   float64 // the baseline's highest sampling rate
+	sampling   float64 // highest sampling rate in the baseline
 	usual      *composition
 	classes    *classifier
 }
 
-// reference is the time before an attack. It is not changed once it is shared.
+// sharedBaseline holds the baseline and the start of an attack, which forked sessions share. It
+// must not be modified once it is shared.
 type reference struct {
-	onset    time.Time // zero if the flows show none
-	until    time.Time // zero if the store has too little from before the attack
-	baseline *Baseline // nil if there is none
+	// onset is the start of the attack. It is zero if the flows show no steep rise.
+	onset time.Time
+	// until is the end of the baseline. It is zero if the store has too little data from before the
+	// attack.
+	until    time.Time
+	baseline *Baseline // nil if there is no baseline
 }
 
 // NewSession returns a session without a baseline.
@@ -38,12 +44,14 @@ func NewSession(store flow.Sampler) *Session {
 	return &Session{observer: Observer{Store: store}, shared: &atomic.Pointer[reference]{}}
 }
 
-// Fork returns a session for another goroutine. Whichever of the two first samples the baseline shares it with the other.
+// Fork returns a session for use by another goroutine. Whichever of the two sessions samples the
+// baseline first shares it with the other.
 func (m *Session) Fork() *Session {
 	return &Session{observer: Observer{Store: m.observer.Store}, shared: m.shared}
 }
 
-// reference looks for a baseline until it has one.
+// loadBaseline returns the session's baseline, and samples it if there is none yet. A result
+// without a baseline is not cached, so the next call tries again.
 func (m *Session) reference(ctx context.Context, v *Victim, end time.Time) (*reference, error) {
 	if known := m.shared.Load(); known != nil {
 		m.observer.onset = known.onset
@@ -65,25 +73,36 @@ func (m *Session) reference(ctx context.Context, v *Victim, end time.Time) (*ref
 	return m.shared.Load(), nil
 }
 
-// Measurement is an effect and the data behind it.
+// Measurement holds the estimated effect of the active rules, and information about the samples on
+// which it is based.
 type Measurement struct {
 	signature.Effect
 	To       time.Time
 	Baseline bool
-	Settled  bool      // all samples were taken while routers had the rules
-	Silent   []string  // exporters
-	Gaps     float64   // flow.Samples.Lost
-	Missing  bool      // most of the legitimate traffic that the rules pass is absent
-	Paused   bool      // the attack is in the longer period only, and not in the last seconds
-	Latest   time.Time // the start of the shortest period that was sampled
-	Bypasses bool      // some traffic enters at routers that lack the rules for it
-	// MayBypass says that some does so perhaps: its exporter cannot be matched to a router.
+	// Settled is true if all samples were taken after the routers had installed the rules.
+	Settled bool
+	Silent  []string // exporters that are silent
+	Gaps    float64  // share of flow datagrams that were lost
+	// Missing is true if most of the legitimate traffic that the rules should pass is absent from
+	// the samples.
+	Missing bool
+	// Paused is true if the last few seconds show no attack, and the longer period does not suggest
+	// a merely sparse one.
+	Paused bool
+	// Latest is the start of the shortest period that was sampled.
+	Latest time.Time
+	// Bypasses is true if some traffic enters at routers that lack the matching rules.
+	Bypasses bool
+	// MayBypass is true if some traffic might bypass the rules, but its exporter cannot be matched
+	// to a router.
 	MayBypass bool
 
 	current *flow.Samples
 }
 
-// Measure samples the latest traffic: 10 seconds, or more if the attack is sparse, pauses, or is exported in long flows.
+// Measure estimates the effect of the rules on the victim's latest traffic. It samples the period
+// that Observer.Latest returns, or a longer one if the attack is sparse, pauses, or is exported in
+// long flow records.
 func (m *Session) Measure(ctx context.Context, v *Victim, rules Rules, now time.Time) (*Measurement, error) {
 	end, period, err := m.observer.Latest(ctx, v, now)
 	if err != nil {
@@ -101,7 +120,8 @@ func (m *Session) Measure(ctx context.Context, v *Victim, rules Rules, now time.
 	return m.measureLatest(ctx, v, rules, end, period)
 }
 
-// learn takes a baseline, which may be nil.
+// modelBaseline builds the session's model of the legitimate traffic from b. It does nothing if b
+// is nil.
 func (m *Session) learn(v *Victim, b *Baseline) error {
 	if b == nil {
 		return nil
@@ -117,6 +137,8 @@ func (m *Session) learn(v *Victim, b *Baseline) error {
 	return nil
 }
 
+// measureLatest measures the effect of the rules over the period that ends at end. It uses a longer
+// period if that one has no flows, has long flow records, or gives an inconclusive result.
 func (m *Session) measureLatest(ctx context.Context, v *Victim, rules Rules, end time.Time, period time.Duration) (*Measurement, error) {
 	longer := max(time.Minute, 5*period)
 	var latest *Measurement
@@ -143,14 +165,16 @@ func (m *Session) measureLatest(ctx context.Context, v *Victim, rules Rules, end
 	}
 	out, err := m.measure(ctx, v, rules, current)
 	if err == nil && latest != nil && !latest.Sampled() {
-		// A sparse attack also has few samples in the last seconds, but there the total does not fall.
+		// A sparse attack also has few samples in the last seconds, but its total rate does not
+		// drop as that of a paused attack does.
 		out.Paused = !out.Sampled() || latest.Total.Packets < out.Total.Packets-out.Attack.Packets/2
 		out.Latest = latest.Latest
 	}
 	return out, err
 }
 
-// hasLongFlows reports whether records that outlast a period have a noticeable part of the traffic.
+// hasLongFlows reports whether records that are clearly longer than period carry more than 2 % of
+// the traffic.
 func hasLongFlows(s *flow.Samples, period time.Duration) bool {
 	var long, all float64
 	for i := range s.Records {
@@ -163,10 +187,11 @@ func hasLongFlows(s *flow.Samples, period time.Duration) bool {
 	return long > all/50
 }
 
-// hasFewLargeRecords reports whether most traffic is in a few records that each last a good part of a period. The period then holds one or
-// two records of each flow by chance, which halves or doubles the rate.
+// hasFewLargeRecords reports whether most of the traffic is in a few records that each last more
+// than a quarter of period. The number of records per flow in the period is then a matter of
+// chance, which can halve or double the rate.
 func hasFewLargeRecords(s *flow.Samples, period time.Duration) bool {
-	// With more records the errors cancel, and a record of fewer packets is no long flow.
+	// With more records, the errors cancel out. A record with fewer packets is not a long flow.
 	const fewRecords, manyPackets = 50, 50
 	var large, all float64
 	records := 0
@@ -181,6 +206,8 @@ func hasFewLargeRecords(s *flow.Samples, period time.Duration) bool {
 	return records < fewRecords && large > all/2
 }
 
+// measureSamples measures the effect of the rules on the given samples. It first corrects their
+// forwarding status in place, for records that predate the rules or bypass them.
 func (m *Session) measure(ctx context.Context, v *Victim, rules Rules, current *flow.Samples) (*Measurement, error) {
 	out := &Measurement{
 		To: current.To, Baseline: m.legitimate != nil, Silent: current.Silent, Gaps: current.Lost, current: current, Latest: current.From,
@@ -220,8 +247,9 @@ func (m *Session) measure(ctx context.Context, v *Victim, rules Rules, current *
 		}
 	}
 	out.Effect = signature.Measure(m.legitimate, w, load, v.policersOf(rules.Rules, policed).evenly())
-	out.Status = out.Status && !out.Bypasses // no router has said so
-	const minExpected = 30                   // samples
+	// The status of bypassing records was set above, not reported by a router.
+	out.Status = out.Status && !out.Bypasses
+	const minExpected = 30 // samples
 	out.Missing = out.Kept.Packets*w.Seconds > minExpected*m.sampling && out.Total.Packets < out.Kept.Packets/10
 	return out, nil
 }

@@ -12,24 +12,28 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
-// currentSamples shows the shape of a vector that is 1.5 % of the attack.
+// currentSamples is the sample limit for a derivation. It is enough to derive a match for a vector
+// that is 1.5 % of the attack.
 const currentSamples = 3000
 
-// Suggestion is a derivation and the data behind it.
+// Suggestion holds the rules that were derived for a victim, and information about the samples on
+// which they are based.
 type Suggestion struct {
 	signature.Result
 	From, To                 time.Time
 	BaselineFrom, BaselineTo time.Time // zero without a baseline
 	Notes                    []string
-	// Doubtful says that some signatures match new traffic which may be legitimate.
+	// Doubtful is true if some signatures match new traffic that may be legitimate.
 	Doubtful bool
 
 	baseline *Baseline
-	// limited is the matches that a policy would only limit. A person may discard them, since they spare the usual traffic.
+	// limited holds the matches that a policy would only rate-limit, as signatures. An operator may
+	// discard them, because they spare the baseline traffic.
 	limited []signature.Signature
 }
 
-// Derive analyses the latest traffic.
+// Derive suggests rules against the victim's latest traffic. It samples a longer period if flow
+// records are long, or if the attack is sparse or has paused.
 func (m *Session) Derive(ctx context.Context, req *Request, now time.Time) (*Suggestion, error) {
 	v := &req.Victim
 	end, period, err := m.observer.Latest(ctx, v, now)
@@ -65,6 +69,8 @@ func (m *Session) Derive(ctx context.Context, req *Request, now time.Time) (*Sug
 	return derive(req, before.baseline, current)
 }
 
+// deriveSuggestion runs signature.Derive on the baseline, which may be nil, and the current
+// samples. It adds notes about the result's limitations.
 func derive(req *Request, baseline *Baseline, current *flow.Samples) (*Suggestion, error) {
 	r := &Suggestion{From: current.From, To: current.To, baseline: baseline}
 	in := signature.Input{
@@ -88,8 +94,9 @@ func derive(req *Request, baseline *Baseline, current *flow.Samples) (*Suggestio
 		}
 	}
 	r.Result = signature.Derive(in)
-	// Somebody has called this traffic an attack, which is the reason that a doubtful discard lacks. As previous matches, the prepared
-	// ones become signatures if they spare every service.
+	// The caller has identified this traffic as an attack, which supplies the reason that a
+	// doubtful discard lacks. When they are passed as previous matches, the doubtful discards
+	// become signatures if they spare every service.
 	if prepared := preparedDiscards(&r.Result); len(prepared) > 0 {
 		in.Previous = slices.Concat(r.Matches(), prepared)
 		if confirmed := signature.Derive(in); confirmed.Coverage > r.Coverage {
@@ -111,7 +118,8 @@ func derive(req *Request, baseline *Baseline, current *flow.Samples) (*Suggestio
 	return r, nil
 }
 
-// preparedDiscards returns the matches that would stop doubtful traffic.
+// doubtfulDiscards returns the matches that the result proposes to discard for Doubtful traffic, or
+// nil if there are none.
 func preparedDiscards(r *signature.Result) []flowspec.Match {
 	if r.Rest != nil {
 		r = r.Rest
@@ -122,7 +130,8 @@ func preparedDiscards(r *signature.Result) []flowspec.Match {
 	return r.Proposals[0].Matches
 }
 
-// limitedSignatures measures the matches of a rate limit that spares the usual traffic as if they were signatures.
+// limitedSignatures returns the matches of the result's rate limit as measured signatures, if that
+// limit spares the baseline traffic.
 func limitedSignatures(r *signature.Result, in signature.Input) []signature.Signature {
 	limited := separableLimit(r)
 	if len(limited) == 0 {

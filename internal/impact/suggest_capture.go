@@ -7,8 +7,9 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
-// SuggestFromCapture derives signatures from a capture file. The baseline is the file at baselinePath, or else what the capture holds from before
-// the attack. Without either, common services are assumed.
+// SuggestFromCapture derives signatures from a capture file. The baseline comes from the file at
+// baselinePath, or else from the part of the capture before the attack. Without either, common
+// services are assumed.
 func SuggestFromCapture(req *Request, path, baselinePath string) (*Suggestion, error) {
 	t, err := FromCapture(&req.Victim, path, baselinePath)
 	if err != nil {
@@ -25,7 +26,8 @@ func SuggestFromCapture(req *Request, path, baselinePath string) (*Suggestion, e
 	}
 	r.Notes = append(r.Notes, t.Notes...)
 	if t.Baseline == nil {
-		// The legitimate traffic is in the excess too, so only what dominates the capture gets a rule.
+		// Without a baseline, the excess includes the legitimate traffic, so only traffic that
+		// dominates the capture gets a rule.
 		const dominant = 0.1
 		r.Proposals = nil
 		r.Rest = nil

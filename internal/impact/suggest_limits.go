@@ -11,19 +11,21 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// Request is a victim, and what rules for it may be like.
+// Request describes a victim for which to derive rules, and the constraints on those rules.
 type Request struct {
 	Victim
 	Routers   []signature.Router
 	Without   []flowspec.ComponentType // components that must not be used
-	Services  []flowspec.Match         // that the customer declares
-	Protected func(netip.Prefix) bool  // as in signature.Input
-	// Previous and Proposed are in force. They stay while they fit.
+	Services  []flowspec.Match         // services that the customer declares
+	Protected func(netip.Prefix) bool  // see signature.Input.Protected
+	// Previous and Proposed are the active signatures and proposals. They are kept as long as they
+	// remain suitable.
 	Previous []flowspec.Match
 	Proposed []signature.Proposal
 }
 
-// RequestFor looks the targets up in the inventory, with the room that the routers' tables have for a detector, which may be unnamed.
+// RequestFor builds a Request for the targets from the inventory. Its routers have the table space
+// that is available to the named detector. The name may be empty.
 func RequestFor(s *policy.State, targets []netip.Prefix, detector string) (*Request, error) {
 	v, err := VictimOf(s, targets)
 	if err != nil {
@@ -49,7 +51,9 @@ func RequestFor(s *policy.State, targets []netip.Prefix, detector string) (*Requ
 	return r, nil
 }
 
-// room is what each target may take of a table's free part. With a full table the smallest rules are still worth a try.
+// budgetPerTarget divides a router's free rules or entries among the targets, and returns 0 if
+// there is no limit. Otherwise the result is at least signature.MaxSignatures, because the smallest
+// rules are worth trying even if the table is full.
 func (r *Request) room(free int) int {
 	if free == decide.NoLimit {
 		return 0
@@ -57,8 +61,9 @@ func (r *Request) room(free int) int {
 	return max(free/len(r.Targets), signature.MaxSignatures)
 }
 
-// DoubtfulConditions returns the components to avoid once routers have contradicted an estimate. If they drop too little, an exporter may
-// report values that the packets do not have. If they drop too much, a router may ignore or misread a component.
+// DoubtfulConditions returns the component types to avoid after routers have contradicted an
+// estimate. If they drop too little, an exporter may be reporting values that the packets do not
+// have. If they drop too much (overblocks), a router may be ignoring or misreading a component.
 func DoubtfulConditions(overblocks bool) []flowspec.ComponentType {
 	doubtful := []flowspec.ComponentType{flowspec.PacketLength, flowspec.TCPFlags}
 	if overblocks {

@@ -15,8 +15,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// LinkRequest returns the request for targets that are all in one customer's link, and that link. The request is nil for other targets.
-// Its signatures are for an access list: no rule is ever announced toward a link.
+// LinkRequest returns a Request and the link's prefix if all targets are within one customer's
+// link. Otherwise the request is nil. The resulting signatures are meant for an access list,
+// because no rule is ever announced toward a link.
 func LinkRequest(s *policy.State, targets []netip.Prefix) (*Request, netip.Prefix) {
 	if len(targets) == 0 {
 		return nil, netip.Prefix{}
@@ -33,13 +34,15 @@ func LinkRequest(s *policy.State, targets []netip.Prefix) (*Request, netip.Prefi
 	return r, link
 }
 
-// LinkProto is Proto for a link: with the legitimate traffic on it, and with its part of an access list in place of commands.
+// LinkProto is like Proto for an attack on a link. The suggestion lists the link's legitimate
+// traffic and has no commands. The second result is the input for generating an access list.
 func (r *Suggestion) LinkProto(req *Request) (*pb.Suggestion, filter.Attack) {
 	out := r.Proto(req.Targets)
 	out.Commands = nil
 	out.Options = nil
 	attack := filter.Attack{Targets: req.Targets, Signatures: r.Matches()}
-	limited := separableLimit(&r.Result) // an access list cannot limit a rate
+	// An access list cannot limit a rate, so it discards these matches.
+	limited := separableLimit(&r.Result)
 	attack.Signatures = append(attack.Signatures, limited...)
 	if len(limited) > 0 || r.Doubtful {
 		const caveat = "the list discards new traffic that may be legitimate, such as tunnels or transfers: check its sources first"
@@ -59,7 +62,8 @@ func (r *Suggestion) LinkProto(req *Request) (*pb.Suggestion, filter.Attack) {
 	return out, attack
 }
 
-// separableLimit returns the matches of a rate limit against a flood, if they spare the usual traffic.
+// separableLimitMatches returns the matches of the result's rate limit, if that is its only
+// proposal against a flood and spares the baseline traffic. Otherwise it returns nil.
 func separableLimit(r *signature.Result) []flowspec.Match {
 	if r.Rest != nil {
 		r = r.Rest

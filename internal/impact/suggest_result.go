@@ -15,7 +15,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// SignalSignatures returns the signatures as a signal carries them.
+// SignalSignatures converts the signatures to the form that an attack signal carries.
 func (r *Suggestion) SignalSignatures() (out []attack.Signature) {
 	for _, s := range r.Signatures {
 		out = append(out, attack.Signature{
@@ -25,8 +25,9 @@ func (r *Suggestion) SignalSignatures() (out []attack.Signature) {
 	return out
 }
 
-// ProposalsToSignatures is for a cluster that takes no proposals yet. The clean matches of a limit become signatures, so that the flood
-// is still mitigated, and the other proposals are dropped.
+// ProposalsToSignatures adapts the suggestion to a cluster that does not support proposals yet. The
+// matches of a rate limit that spares the baseline become signatures, so that the flood is still
+// mitigated. Other proposals are dropped.
 func (r *Suggestion) ProposalsToSignatures() {
 	for _, p := range r.Proposals {
 		if r.Verdict == signature.Inseparable && p.Separable && len(p.Matches) <= attack.MaxSignatures {
@@ -39,7 +40,7 @@ func (r *Suggestion) ProposalsToSignatures() {
 	r.Proposals = nil
 }
 
-// Proto returns the result with the commands that start its rules.
+// Proto converts the suggestion to its API message, including the commands that start its rules.
 func (r *Suggestion) Proto(targets []netip.Prefix) *pb.Suggestion {
 	out := &pb.Suggestion{
 		Verdict: string(r.Verdict), Explanation: r.Explanation, Notes: r.Notes, From: timestamppb.New(r.From), To: timestamppb.New(r.To),
@@ -89,12 +90,13 @@ func (r *Suggestion) Proto(targets []netip.Prefix) *pb.Suggestion {
 	return out
 }
 
-// command starts a rule that passes so many bits per second.
+// startCommand returns the command line that starts a mitigation for m. The limit is in bits per
+// second, and 0 means discard.
 func command(targets []string, m flowspec.Match, limit float64) string {
 	action := "--discard"
 	if limit > 0 {
 		action = "--rate " + format.Rate(limit)
 	}
-	// Single quotes, because an interactive shell expands the ! of TCP flags.
+	// Use single quotes, because an interactive shell would expand the ! in TCP flags.
 	return fmt.Sprintf("tidegate mitigation start --target %s --match '%s' %s --reason 'suggested signature'", strings.Join(targets, ","), m, action)
 }

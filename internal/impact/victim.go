@@ -1,6 +1,13 @@
-// Package impact estimates what rules do to real traffic. It chooses the samples from a flow store or a capture, a baseline from before the
-// attack and the current traffic, and hands them to signature.Measure. Previews, approvals, max_collateral, the attack list, alerts and reports
-// all get their figures here, and suggested rules are derived from the same samples. It decides nothing.
+// Package impact estimates how rules affect real traffic. It selects a baseline from before the
+// attack and the current traffic, from a flow store or a capture file, and passes them to package
+// signature. It makes no decisions itself.
+//
+// A Victim identifies the attacked addresses. A Session keeps one victim's Baseline and uses an
+// Observer to query the flow store. With these, it previews planned rules, measures active rules,
+// checks the line's Health and derives a Suggestion.
+//
+// The API, the incident analyzer and the command line use the results for previews, approvals,
+// max_collateral, the attack list, alerts and reports.
 package impact
 
 import (
@@ -17,21 +24,30 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// ErrUnknownRate is returned if the samples cannot be scaled.
+// ErrUnknownRate is returned if too many records lack a sampling rate, so that traffic rates cannot
+// be computed.
 var ErrUnknownRate = errors.New("an exporter does not send its sampling rate: configure it on the router or in the flow store")
 
-// Victim is what the cluster knows about the attacked addresses.
+// Victim describes the attacked addresses and the line of the customer that owns them.
 type Victim struct {
-	Targets        []netip.Prefix // of one address family
-	Exempt         []netip.Prefix // no rule acts on these, so their traffic is ignored
-	Space          []netip.Prefix // all official prefixes of the customer, which share its line
-	Foreign        []netip.Prefix // other customers' prefixes and links inside Space, whose traffic is ignored
-	Capacity       float64        // bits per second; 0 if unknown
-	PacketCapacity float64        // packets per second; 0 if unknown
-	Reported       time.Time      // when the attack was first reported; zero if it was not
+	Targets []netip.Prefix // all of the same address family
+	// Exempt lists addresses to which no rule applies. Their traffic is ignored.
+	Exempt []netip.Prefix
+	// Space lists all official prefixes of the customer, which share its line.
+	Space []netip.Prefix
+	// Foreign lists the prefixes and links of other customers inside Space. Their traffic is
+	// ignored.
+	Foreign        []netip.Prefix
+	Capacity       float64 // bits per second; 0 if unknown
+	PacketCapacity float64 // packets per second; 0 if unknown
+	// Reported is the time at which the attack was first reported. It is zero if no attack was
+	// reported.
+	Reported time.Time
 }
 
-// VictimOf looks the targets up in the inventory. It fails if no single mitigation can act on them.
+// VictimOf builds a Victim for the targets from the inventory. It returns an error if a single
+// mitigation could not cover them: if they are entirely protected, are not in official prefixes, or
+// belong to several customers or address families.
 func VictimOf(s *policy.State, targets []netip.Prefix) (*Victim, error) {
 	if len(targets) == 0 {
 		return nil, errors.New("no target is given")
@@ -65,7 +81,8 @@ func VictimOf(s *policy.State, targets []netip.Prefix) (*Victim, error) {
 	return v, nil
 }
 
-// CustomerVictim returns all that a customer's line carries: its official prefixes of both families, and its links.
+// CustomerVictim returns a Victim that covers all traffic on a customer's line: its official
+// prefixes of both address families, and its links.
 func CustomerVictim(s *policy.State, c *inventory.Customer) *Victim {
 	targets := slices.Clone(c.Official)
 	for _, link := range c.Links {
@@ -77,7 +94,8 @@ func CustomerVictim(s *policy.State, c *inventory.Customer) *Victim {
 	}
 }
 
-// foreignSpace returns the prefixes of nested customers, and other customers' links, inside a customer's official prefixes.
+// foreignSpace returns the prefixes of nested customers, and other customers' links, inside a
+// customer's official prefixes.
 func foreignSpace(s *policy.State, c *inventory.Customer) []netip.Prefix {
 	var out []netip.Prefix
 	for _, official := range c.Official {
@@ -86,12 +104,13 @@ func foreignSpace(s *policy.State, c *inventory.Customer) []netip.Prefix {
 	return space.Fewest(out)
 }
 
-// Line is the customer's line, without the load of other targets.
+// Line returns the customer's line as a bottleneck that has only its capacity set.
 func (v *Victim) Line() signature.Bottleneck {
 	return signature.Bottleneck{Capacity: signature.Rate{Bits: v.Capacity, Packets: v.PacketCapacity}}
 }
 
-// neighbours returns the rest of the customer's space as a victim, or nil if there is none.
+// neighbours returns a Victim for the customer's official prefixes outside the targets, or nil if
+// the targets cover them all.
 func (v *Victim) neighbours() *Victim {
 	if len(v.Space) == 0 || space.Covered(v.Space, v.Targets) {
 		return nil
@@ -99,10 +118,12 @@ func (v *Victim) neighbours() *Victim {
 	return &Victim{Targets: v.Space, Exempt: v.Targets, Foreign: v.Foreign}
 }
 
-// ignores reports whether the traffic to an address is none of the victim's.
+// ignores reports whether traffic to the address is excluded from the victim's traffic, because the
+// address is exempt or belongs to another customer.
 func (v *Victim) ignores(a netip.Addr) bool { return contains(v.Exempt, a) || contains(v.Foreign, a) }
 
-// Window converts the records of a period for package signature.
+// Window converts the records of a period to a signature.Window. It skips ignored destinations and
+// records without a sampling rate, and returns ErrUnknownRate if there are too many of the latter.
 func (v *Victim) Window(records []flow.Record, period time.Duration) (signature.Window, error) {
 	w := signature.Window{Seconds: period.Seconds(), Samples: make([]signature.Sample, 0, len(records))}
 	for i := range records {
@@ -113,7 +134,8 @@ func (v *Victim) Window(records []flow.Record, period time.Duration) (signature.
 	return w, checkRates(records)
 }
 
-// sampleOf weighs a record by the part of it that falls into a period.
+// sampleFromRecord converts a flow record to a sample. If the record is longer than period, its
+// weight is reduced in proportion.
 func sampleOf(r *flow.Record, period time.Duration) signature.Sample {
 	s := signature.FromRecord(signature.Record{
 		Source: r.Source, Destination: r.Destination, Protocol: r.Protocol, TCPFlags: r.TCPFlags,
@@ -129,7 +151,8 @@ func sampleOf(r *flow.Record, period time.Duration) signature.Sample {
 	return s
 }
 
-// checkRates tolerates a few records without a sampling rate, such as those before an exporter's first options data.
+// checkSamplingRates returns ErrUnknownRate if more than a tenth of the records lack a sampling
+// rate. A few such records are normal, for example before an exporter's first options data.
 func checkRates(records []flow.Record) error {
 	unknown := 0
 	for i := range records {

@@ -15,7 +15,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Lines says in a few lines what the rules of m would take; none if nobody asked.
+// SummaryLines returns a few lines of text that summarize the estimated impact i of mitigation m.
+// It returns nil if i is nil.
 func Lines(i *pb.Impact, m *pb.Mitigation) []string {
 	if i == nil {
 		return nil
@@ -45,10 +46,11 @@ func Lines(i *pb.Impact, m *pb.Mitigation) []string {
 	return slices.Concat(lines, deliveries(i), i.GetNotes())
 }
 
-// deliveries says how much legitimate traffic gets through the customer's line, and names the services that fare otherwise.
+// deliveryLines returns text that states how much legitimate traffic gets through the customer's
+// line, and lists the services whose share differs clearly from the total.
 func deliveries(i *pb.Impact) []string {
 	const (
-		differs   = 0.1 // a smaller difference from the total may be sampling error
+		differs   = 0.1 // A smaller difference from the total may be sampling error.
 		mostShown = 3
 	)
 	all := i.GetDelivered()
@@ -68,7 +70,8 @@ func deliveries(i *pb.Impact) []string {
 	return lines
 }
 
-// ServiceName is a service as people say it, such as "udp/53 replies" or "new tcp/443 connections".
+// ServiceName returns a readable name for a service, such as "udp/53 replies" or "new tcp/443
+// connections".
 func ServiceName(s signature.Service) string {
 	name := protocolName(s.Protocol, s.Port)
 	switch {
@@ -82,7 +85,8 @@ func ServiceName(s signature.Service) string {
 	return name
 }
 
-// protocolName is a protocol with its port, if that is not 0.
+// protocolName returns the name of an IP protocol, followed by the port unless that is 0, such as
+// "udp/53".
 func protocolName(protocol uint8, port uint16) string {
 	name := fmt.Sprintf("protocol %d", protocol)
 	if i := slices.IndexFunc(spelling.Protocols(), func(n spelling.Name) bool { return n.Value == uint64(protocol) }); i >= 0 {
@@ -105,7 +109,8 @@ func wantedText(i *pb.Impact, customer string) string {
 	return text
 }
 
-// TakenName is a service in words, such as "udp/53 answers".
+// AffectedServiceName returns a readable name for a service that rules affect, such as "udp/53
+// answers".
 func TakenName(s *pb.TakenService) string {
 	if s.GetAnswers() {
 		return s.GetService() + " answers"
@@ -113,7 +118,8 @@ func TakenName(s *pb.TakenService) string {
 	return s.GetService()
 }
 
-// rates says what is taken of what arrives, in one unit and with three significant digits: 41.2 of 42 Gbit/s.
+// formatDroppedRate formats the dropped and the arriving rate in a common unit with three
+// significant digits, such as "41.2 of 42 Gbit/s".
 func rates(i *pb.Impact) string {
 	prefix, per := format.Scale(i.GetArriving())
 	taken := digits(i.GetTaken().GetLow() / per)
@@ -123,14 +129,16 @@ func rates(i *pb.Impact) string {
 	return fmt.Sprintf("%s of %s %sbit/s", taken, digits(i.GetArriving()/per), prefix)
 }
 
-// digits prints a number with three significant digits, and without an exponent.
+// formatThreeDigits formats v with three significant digits and without an exponent.
 func digits(v float64) string {
-	const finest = 1000 // a thousandth of the unit, which has no more than three digits either
+	// Round to a thousandth of the unit first, so that small values get at most three decimals.
+	const finest = 1000
 	v, _ = strconv.ParseFloat(fmt.Sprintf("%.3g", math.Round(v*finest)/finest), 64)
 	return strconv.FormatFloat(v, 'f', -1, 64)
 }
 
-// percent prints an interval no narrower than it is.
+// formatPercentInterval formats an interval of percentages. It rounds outward, so that the text is
+// not narrower than the interval.
 func percent(i *pb.Interval) string {
 	low := rounded(i.GetLow(), math.Floor)
 	high := rounded(i.GetHigh(), math.Ceil)
@@ -140,8 +148,11 @@ func percent(i *pb.Interval) string {
 	return low + " to " + high + " %"
 }
 
+// formatRounded formats v with one decimal if it is below 10, and otherwise as an integer. It
+// rounds with the function to.
 func rounded(v float64, to func(float64) float64) string {
-	v = math.Round(v*1e6) / 1e6 // what was computed may lie a little beside 100
+	// Remove floating-point noise first, such as a result slightly above 100.
+	v = math.Round(v*1e6) / 1e6
 	if v < 10 {
 		return fmt.Sprint(to(v*10) / 10)
 	}

@@ -9,10 +9,13 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/decode"
 )
 
-// slowTimeout is the active timeout above which an attack of few long flows is seen more than a minute late.
+// slowActiveTimeout is the active flow timeout above which an attack with a few long flows is
+// detected more than a minute late.
 const slowTimeout = 65 * time.Second
 
-// advice says what to change about an exporter, the most important first. It says something of every unused one.
+// exporterAdvice returns recommendations for an exporter's configuration, the most important first.
+// The result is not empty for an exporter that is reported as unused; evaluateExporter relies on
+// this.
 func advice(e collector.ExporterStatus, counts detect.ExporterStatus, f faults) []string {
 	var out []string
 	add := func(format string, args ...any) { out = append(out, fmt.Sprintf(format, args...)) }

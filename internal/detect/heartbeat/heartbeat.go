@@ -1,5 +1,9 @@
-// Package heartbeat reports the state of a collector and its detector to the nodes, which judge it (internal/monitor/collectorhealth).
-// It runs beside the detector, so that the nodes can tell a hung detector from a dead process. `tidegate flows --detect` starts it.
+// Package heartbeat periodically reports the status of a collector and its detector to the
+// controller nodes, which evaluate it in internal/monitor/collectorhealth. The responses carry data
+// for the detector, such as the services that other collectors have seen.
+//
+// The Reporter runs independently of the detector, so that the nodes can distinguish a hung
+// detector from a dead process. `tidegate flows --detect` starts it.
 package heartbeat
 
 import (
@@ -25,44 +29,55 @@ import (
 )
 
 const (
-	// shareReports is how many reports the share of samples for customers looks back: a minute, which has a burst of any flow cache.
+	// customerShareReports is the number of reports over which an exporter's share of customer
+	// samples is computed. They span a minute, which includes at least one export burst of any flow
+	// cache.
 	shareReports = 12
-	// enoughSamples in a row without a customer are no chance: a standby router samples only its own few packets.
+	// minConclusiveSamples is the number of unusable samples from which an exporter counts as
+	// faulty. Fewer may be normal: a standby router samples only its own few packets.
 	enoughSamples = 50
-	// recentReports is how many reports the share of ignored flows looks back: 30 s, so that it alerts within 90 s.
+	// ignoredShareReports is the number of reports over which the share of ignored flows is
+	// computed. They span 30 s, so that the alert fires within 90 s.
 	recentReports = 6
-	// templateMemory is how long dropped records count as a fault: a little more than the usual active timeout.
+	// templateFaultDuration is how long a missing template counts as a fault after records were
+	// dropped for it. It is slightly longer than the usual active timeout.
 	templateMemory = 65 * time.Second
-	// flowlessAfter is the time without a flow from which a missing template is taken for that of all flows. With
-	// detection.UnusedAfter, it exceeds the usual active timeout.
+	// flowlessAfter is the time without a decoded flow after which a missing template is assumed to
+	// affect all flows of the exporter. Together with collectorhealth.UnusedAfter, it exceeds the
+	// usual active timeout.
 	flowlessAfter = 45 * time.Second
-	// blindShare is the part of an exporter's samples that must be unreadable for an alert. Some routers also carry much that is not IP.
+	// unreadableAlertShare is the share of an exporter's samples that must be unreadable to raise
+	// an alert. It is high because some routers also carry much non-IP traffic.
 	blindShare = 0.9
-	// kafkaPatience is how long a fault of Kafka must last to alert. The election of a new leader takes less.
+	// kafkaAlertDelay is how long a Kafka problem must last before it is reported. The election of
+	// a new Kafka leader takes less time.
 	kafkaPatience = 20 * time.Second
-	// maxProblem is within what nodes accept.
+	// maxProblemLength is the maximum length of a reported Kafka problem, in bytes. It is within
+	// the limit that nodes accept.
 	maxProblem = 500
 )
 
-// Config names the collector.
+// Config identifies the collector in its reports.
 type Config struct {
 	Name, Version string
 	Shard         shard.Shard
 }
 
-// Deps are what a Reporter reads, and where it reports.
+// Deps holds the components from which a Reporter reads its status and to which it passes the
+// responses, and the function that sends the reports.
 type Deps struct {
 	Collector func() collector.Status
 	Detector  func() detect.Status
-	Kafka     func() kafka.Status // nil: it reads no topic
-	Ports     *ports.Meter        // nil: it reads no counters
+	Kafka     func() kafka.Status // nil if Kafka is not used
+	Ports     *ports.Meter        // nil if port counters are not read
 	Sharer    Sharer
-	Defer     func(customers []string) // takes those that their former shard still defends
-	Send      func(context.Context, *pb.ReportCollectorRequest) (*pb.ReportCollectorResponse, error)
-	Logger    *slog.Logger
+	// Defer receives the customers that their former shard still defends.
+	Defer  func(customers []string)
+	Send   func(context.Context, *pb.ReportCollectorRequest) (*pb.ReportCollectorResponse, error)
+	Logger *slog.Logger
 }
 
-// Reporter sends the reports.
+// Reporter periodically sends the collector's status to the controller nodes.
 type Reporter struct {
 	cfg        Config
 	deps       Deps
@@ -70,41 +85,56 @@ type Reporter struct {
 	lossySince time.Time
 	exporters  map[netip.Addr]*history
 
-	inbound      uint64    // samples to customers, of all exporters
-	outboundThen uint64    // samples from customers when inbound last rose
-	outboundFrom time.Time // since when there are enough of these, and none to a customer
+	// inbound is the total number of samples of traffic to customers, from all exporters.
+	inbound uint64
+	// outboundAtLastInbound is the total number of samples of traffic from customers at the time
+	// when inbound last changed.
+	outboundThen uint64
+	// onlyOutboundSince is the time at which minConclusiveSamples outbound samples had arrived
+	// without an inbound one. It is zero once inbound samples arrive.
+	outboundFrom time.Time
 
-	servicesWanted bool // by another collector
-	nextZone       int  // where the next page of services begins
+	// servicesWanted is true if another collector needs this detector's services.
+	servicesWanted bool
+	// nextZone is the position at which the next page of services begins.
+	nextZone int
 }
 
-// overall is what holds for the whole collector.
+// collectorConditions holds the collector-wide conditions that affect the status of each exporter.
 type overall struct {
 	hasCustomers, shedding bool
-	outboundFrom           time.Time // since when it gets only samples from customers; zero: it does not
+	// onlyOutboundSince is the time since which the collector has received only samples of traffic
+	// from customers. It is zero if that is not the case.
+	outboundFrom time.Time
 }
 
-// faults is what keeps an exporter's flows from detection.
+// exporterFaults lists the problems that keep an exporter's flows from being used for detection.
 type faults struct {
 	noCustomer, onlyOutbound, ignoring, noTemplate, shedding bool
 }
 
-// history is what the earlier reports saw of an exporter.
+// exporterHistory holds the state of one exporter that is carried from one report to the next.
 type history struct {
-	counts     []detect.ExporterStatus // of the last reports, the oldest first
-	lastUsed   detect.ExporterStatus   // when a sample last reached a customer
-	unusedFrom time.Time               // the first report since then with further samples
-	blindFrom  time.Time               // since when most of its flows are ignored, or lack their template
+	// counts holds the exporter's counters at the latest reports, the oldest first.
+	counts []detect.ExporterStatus
+	// lastUsed holds the counters at the last report in which a sample belonged to a customer.
+	lastUsed detect.ExporterStatus
+	// unusedSince is the time of the first report after lastUsed that had further samples.
+	unusedFrom time.Time
+	// unusableSince is the time since which most of the exporter's flows have been ignored,
+	// unreadable or without their template.
+	blindFrom  time.Time
 	lossySince time.Time
 	warned     bool
 }
 
-// New returns an inert Reporter.
+// New returns a Reporter. It sends nothing until Run is called.
 func New(cfg Config, deps Deps) *Reporter {
 	return &Reporter{cfg: cfg, deps: deps, started: time.Now(), exporters: map[netip.Addr]*history{}}
 }
 
-// Run reports until ctx ends.
+// Run sends a report every collectorhealth.ReportEvery and applies each response, until ctx is
+// canceled. It logs the first of consecutive failures, and always returns nil.
 func (r *Reporter) Run(ctx context.Context) error {
 	tick := time.NewTicker(collectorhealth.ReportEvery)
 	defer tick.Stop()
@@ -182,7 +212,8 @@ func (r *Reporter) customer(c detect.CustomerStatus, now time.Time) *pb.Customer
 	return out
 }
 
-// followDirections notes whether only outbound traffic is sampled. One exporter may do so, if another samples the inbound traffic.
+// trackOutboundOnly updates onlyOutboundSince from the counters of all exporters together. A single
+// exporter may sample only outbound traffic, as long as another one samples the inbound traffic.
 func (r *Reporter) followDirections(exporters []detect.ExporterStatus, now time.Time) {
 	var inbound, outbound uint64
 	for _, e := range exporters {
@@ -196,7 +227,7 @@ func (r *Reporter) followDirections(exporters []detect.ExporterStatus, now time.
 	r.outboundFrom = since(r.outboundFrom, outbound-r.outboundThen >= enoughSamples, now)
 }
 
-// mostlyIgnored reports whether the detector has ignored most of the recent flows.
+// mostlyIgnored reports whether the detector has ignored most of the exporter's recent flows.
 func (h *history) mostlyIgnored() bool {
 	first := h.counts[max(0, len(h.counts)-1-recentReports)]
 	last := h.counts[len(h.counts)-1]
@@ -204,6 +235,8 @@ func (h *history) mostlyIgnored() bool {
 	return ignored >= enoughSamples && ignored > last.Samples-first.Samples
 }
 
+// evaluateExporter updates the history of an exporter, and returns its status and advice for the
+// report. It logs a warning when the exporter has been unused for collectorhealth.UnusedAfter.
 func (r *Reporter) exporter(e collector.ExporterStatus, counts detect.ExporterStatus, all overall, now time.Time) *pb.Exporter {
 	h := r.exporters[e.Address]
 	if h == nil {
@@ -267,7 +300,7 @@ func describeKafka(c *pb.Collector, s kafka.Status) {
 	if s.Problem == nil || s.Lasted < kafkaPatience {
 		return
 	}
-	// A broker's words may have any length, and any characters.
+	// A broker's error message may have any length and contain any characters.
 	words := strings.FieldsFunc(s.Problem.Error(), func(r rune) bool { return r <= ' ' || r > '~' })
 	text := strings.Join(words, " ")
 	c.KafkaProblem = text[:min(len(text), maxProblem)]
@@ -275,7 +308,8 @@ func describeKafka(c *pb.Collector, s kafka.Status) {
 
 func flowsOf(e detect.ExporterStatus) uint64 { return e.Samples + e.Ignored }
 
-// since returns from when on a condition has held, or zero.
+// conditionStart returns the time since which a condition has held, given the previous result and
+// whether the condition holds now. It returns the zero time if the condition does not hold.
 func since(before time.Time, holds bool, now time.Time) time.Time {
 	switch {
 	case !holds:
@@ -287,7 +321,8 @@ func since(before time.Time, holds bool, now time.Time) time.Time {
 	}
 }
 
-// relative places t before now by the monotonic clock, so that a step of the wall clock ages nothing. Zero is nil.
+// monotonicTimestamp converts t to a timestamp that precedes now by t's age on the monotonic clock,
+// so that a wall clock adjustment does not change that age. It returns nil if t is zero.
 func relative(t, now time.Time) *timestamppb.Timestamp {
 	if t.IsZero() {
 		return nil

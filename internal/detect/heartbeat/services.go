@@ -35,7 +35,9 @@ func (r *Reporter) nextServices() []*pb.ZoneServices {
 	return out
 }
 
-// takeServices hands the services of other collectors to the detector. It skips what it cannot read, which may be from a newer one.
+// applySharedServices passes the services of other collectors from the response to the detector,
+// and makes it drop those of untrusted or forgotten collectors. It skips entries that it cannot
+// parse, because they may come from a newer version.
 func (r *Reporter) takeServices(answer *pb.ReportCollectorResponse) {
 	r.servicesWanted = answer.GetServicesWanted()
 	var zones []detect.ZoneServices

@@ -1,4 +1,6 @@
-// Package shard divides the customers among collectors. Collectors and nodes compute it alike, so it must never change.
+// Package shard divides the customers among the collectors of a detector. Collectors
+// (internal/detect) and controller nodes (internal/monitor/collectorhealth) compute the assignment
+// independently, so the algorithm must never change.
 package shard
 
 import (
@@ -8,13 +10,14 @@ import (
 	"strings"
 )
 
-// Max is the most shards: as many collectors as a detector may have.
+// Max is the maximum number of shards. It equals the number of collectors that a detector may have.
 const Max = 64
 
-// Shard is part Index of Count parts, counted from 1. The zero value has all customers.
+// Shard identifies part Index of Count parts of the customers, where Index starts at 1. The zero
+// value contains all customers.
 type Shard struct{ Index, Count uint32 }
 
-// Parse reads a text such as 2/4.
+// Parse parses a shard in the form I/N, such as "2/4".
 func Parse(text string) (Shard, error) {
 	first, second, _ := strings.Cut(text, "/")
 	index, errIndex := strconv.ParseUint(first, 10, 32)
@@ -27,7 +30,8 @@ func Parse(text string) (Shard, error) {
 	return s, nil
 }
 
-// Valid reports whether s is a shard or the zero value.
+// Valid reports whether s is the zero value, or has an Index from 1 to Count and a Count of at most
+// Max.
 func (s Shard) Valid() bool {
 	indexInRange := s.Index >= 1 && s.Index <= s.Count
 	return s == Shard{} || (indexInRange && s.Count <= Max)
@@ -35,19 +39,22 @@ func (s Shard) Valid() bool {
 
 func (s Shard) String() string { return fmt.Sprintf("%d/%d", s.Index, s.Count) }
 
-// Whole reports whether s has all customers.
+// Whole reports whether s contains all customers.
 func (s Shard) Whole() bool { return s.Count <= 1 }
 
-// HasInfrastructure reports whether s watches the network's own addresses.
+// HasInfrastructure reports whether s also monitors the network's own addresses, which is the job
+// of the first shard.
 func (s Shard) HasInfrastructure() bool { return s.Index <= 1 }
 
-// Has reports whether a customer belongs to s. Customers that share a circuit stay together; circuit may be empty.
+// Has reports whether a customer belongs to s. Customers that share a circuit belong to the same
+// shard. The circuit name is empty for a customer without one.
 func (s Shard) Has(customer, circuit string) bool {
 	return s.Whole() || Of(customer, circuit, s.Count) == s
 }
 
-// Of returns a customer's shard. It uses rendezvous hashing: a further shard takes its part from each of the others, and no other
-// customer moves and loses its baseline.
+// Of returns the shard, out of count shards, to which a customer belongs. It uses rendezvous
+// hashing, so adding a shard moves only the customers that the new shard receives. This matters
+// because a customer that moves loses its baseline.
 func Of(customer, circuit string, count uint32) Shard {
 	name := "customer/" + customer
 	if circuit != "" {
@@ -66,7 +73,8 @@ func Of(customer, circuit string, count uint32) Shard {
 	return best
 }
 
-// mix is the finalizer of SplitMix64. FNV alone gives similar names similar values.
+// splitMix64 applies the finalizer of SplitMix64 to x. FNV alone would give similar names similar
+// hashes.
 func mix(x uint64) uint64 {
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
 	x = (x ^ x>>27) * 0x94d049bb133111eb

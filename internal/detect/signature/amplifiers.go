@@ -8,16 +8,20 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
-// portSamples is how many samples show that an amplifier takes part. One may be a client that happens to use its port.
+// minAmplifierPortSamples is the number of sampled packets from an amplifier's port that show that
+// it is part of the attack. A single sample may come from a client that happens to use the port.
 const portSamples = 3
 
-// unsolicited reports whether a packet comes from the port of an amplifier that is not used across the Internet at all.
+// isUnsolicitedAmplification reports whether the packet comes from the port of an amplifier whose
+// protocol is not used across the Internet at all. This excludes DNS, NTP and RDP.
 func (s *Sample) unsolicited() bool {
 	return s.amplified() && amplifiers()[s.SrcPort] != attack.VectorNTPAmplification
 }
 
-// listAmplifiers adds the source ports of unsolicited answers to the signatures. The port says enough, and attacks change the rest.
-// Ports share a signature, so that an attack of many vectors leaves room for the others.
+// addAmplifierSignatures returns signatures, extended to match the source ports of the unsolicited
+// amplification traffic in excess. It matches on protocol and port alone, because these are
+// sufficient and attacks vary the other fields. Several ports share one signature, so that a
+// multi-vector attack leaves room for other signatures.
 func (d *derivation) listAmplifiers(signatures []flowspec.Match, excess []*point) []flowspec.Match {
 	sampled := map[uint16]float64{}
 	for _, p := range excess {
@@ -47,7 +51,8 @@ func (d *derivation) listAmplifiers(signatures []flowspec.Match, excess []*point
 	return signatures
 }
 
-// amplifierPorts returns the ports of a match that listAmplifiers has made, and nothing for any other.
+// amplifierPorts returns the source ports of m if it has the form that addAmplifierSignatures
+// creates: UDP from single amplifier ports. Otherwise it returns nil.
 func amplifierPorts(m flowspec.Match) (ports spans) {
 	udp := slices.Equal(m.Takes(flowspec.IPProtocol), []flowspec.Range{flowspec.One(protoUDP)})
 	if _, bySource := m.Component(flowspec.SourcePort); !udp || !bySource || len(m.Components) != 2 {

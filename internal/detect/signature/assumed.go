@@ -6,18 +6,22 @@ import (
 )
 
 const (
-	// thinBaseline is the number of samples below which a baseline does not show which services a target runs.
+	// minBaselineSamples is the number of samples that a baseline needs to show which services a
+	// target runs.
 	thinBaseline = 50
-	// wellSampled is the number of samples from which a service's handshakes are taken as observed.
+	// wellSampledCount is the number of samples from which a service's handshakes count as
+	// observed. It is also the number of synthetic samples in most assumed services.
 	wellSampled = 20
 )
 
-// assumeUnseen adds legitimate traffic that sampling is likely to have missed.
+// assumeUnsampledTraffic adds synthetic samples for legitimate traffic that sampling has probably
+// missed: TCP handshakes, essential ICMP and, if the baseline is sparse, common services.
 func (b *baseline) assumeUnseen(current []*point) {
 	blank := Sample{Packet: flowspec.Packet{Dst: current[0].Dst, HasPorts: true}, Count: 1}
 	if b.thin {
 		b.assumeCommonServices(blank)
-		// Attackers aim SYN floods at open ports.
+		// Attackers aim SYN floods at open ports, so assume a service on each port that receives
+		// many SYNs.
 		syns := map[uint16]int{}
 		for _, p := range filter(current, func(p *point) bool { return p.handshake() == flowspec.SYN }) {
 			if syns[p.DstPort]++; syns[p.DstPort] == minSamples/4 {
@@ -27,7 +31,8 @@ func (b *baseline) assumeUnseen(current []*point) {
 	}
 	b.assumeHandshakes(blank)
 
-	// Path MTU discovery (RFC 1191, RFC 8201) and neighbor discovery (RFC 4861).
+	// Hosts need ICMP for path MTU discovery (RFC 1191, RFC 8201) and neighbor discovery (RFC
+	// 4861).
 	types := []uint8{3}
 	blank.Protocol = protoICMP
 	blank.ICMPCode = 4
@@ -43,13 +48,15 @@ func (b *baseline) assumeUnseen(current []*point) {
 	}
 }
 
-// anyLength makes an assumed packet stand for all lengths.
+// markLengthUnknown gives a synthetic sample a nominal length and marks the length as unknown, so
+// that the sample matches any length condition.
 func (p *point) anyLength() {
 	p.Length = 576
 	p.Unknown |= missingfields.Length
 }
 
-// assume adds a service of n packets, which shape completes.
+// addAssumedService adds a service of n synthetic samples to the baseline. Each starts as a copy of
+// blank, and shape sets its remaining fields.
 func (b *baseline) assume(key serviceKey, blank Sample, n int, shape func(i int, p *point)) {
 	s := &service{serviceKey: key}
 	for i := range n {
@@ -67,7 +74,8 @@ func (b *baseline) assume(key serviceKey, blank Sample, n int, shape func(i int,
 	}
 }
 
-// assumeCommonServices takes a quiet target for a client and a server of SSH, mail, DNS, NTP and the web.
+// assumeCommonServices adds synthetic samples that model a quiet target as both a client and a
+// server of SSH, mail, DNS, NTP and the web.
 func (b *baseline) assumeCommonServices(blank Sample) {
 	for _, side := range []field{sourcePort, destinationPort} {
 		for _, port := range []uint16{22, 25, 53, 80, 443, 993} {
@@ -83,7 +91,8 @@ func (b *baseline) assumeCommonServices(blank Sample) {
 			p.Length = p.ipHeader() + 8 + 48 // RFC 5905 section 7.3
 		})
 		b.assume(serviceKey{protocol: protoUDP, side: side, port: 53}, blank, 100, func(i int, p *point) {
-			p.Length = p.ipHeader() + 8 + 30 + uint32(i*i/20) // mostly short, up to about 512 bytes
+			// Most DNS messages are short, and the longest have about 512 bytes.
+			p.Length = p.ipHeader() + 8 + 30 + uint32(i*i/20)
 			if side == destinationPort {
 				p.Unknown |= missingfields.Length
 			}
@@ -91,7 +100,8 @@ func (b *baseline) assumeCommonServices(blank Sample) {
 	}
 }
 
-// assumeHandshakes adds the packets that must have opened the connections of each TCP service, with the usual sizes of TCP options.
+// assumeHandshakes adds synthetic handshake packets for each TCP service whose handshakes are not
+// well sampled, because such packets must have opened its connections.
 func (b *baseline) assumeHandshakes(blank Sample) {
 	done := map[*service]bool{}
 	for _, p := range b.points {
@@ -113,6 +123,8 @@ func (b *baseline) assumeHandshakes(blank Sample) {
 	}
 }
 
+// assumeHandshake adds synthetic handshake packets, with the common sizes of TCP options, as the
+// service with the given key.
 func (b *baseline) assumeHandshake(key serviceKey, blank Sample) {
 	b.assume(key, blank, wellSampled, func(i int, p *point) { p.Length = p.ipHeader() + 20 + [...]uint32{12, 20, 24}[i%3] })
 }

@@ -10,42 +10,51 @@ import (
 )
 
 const (
-	// maxLoss is the share of any one service that all signatures together may match, including two standard errors.
+	// maxServiceLoss is the largest share of any one service that all signatures together may
+	// match, including a margin of two standard errors.
 	maxLoss = 0.05
 	// firstUserPort is the first port above the system ports (RFC 6335 section 6).
 	firstUserPort = 1024
-	// serviceFlows is how many flows must share a user port to make it a service port.
+	// minServiceFlows is the number of flows that must share a user port for it to count as a
+	// service port. It also serves as the minimum number of observations that rules out chance.
 	serviceFlows = 3
 )
 
-// serviceKey tells services apart. New TCP connections are a service of their own: they are few packets, and nothing works without them.
+// serviceKey identifies a service. The handshakes of a TCP service count as a separate service,
+// because they are few packets but no connection works without them.
 type serviceKey struct {
-	protocol  uint8
-	side      field // which port names the service; noField for the rest of the protocol
+	protocol uint8
+	// side is the port field that identifies the service. It is noField for the protocol's
+	// remaining traffic.
+	side      field
 	port      uint16
 	handshake uint16
 }
 
-// service is legitimate traffic that must survive, however small it is.
+// service is a group of legitimate traffic that rules must spare, however low its rate is.
 type service struct {
 	serviceKey
 	rate     Rate
 	evidence float64
-	stray    bool // a few unrelated packets, such as scans and backscatter
+	// stray is true if the group consists of a few unrelated packets, such as scans and
+	// backscatter.
+	stray bool
 }
 
 // baseline is the legitimate traffic of a target, divided into services.
 type baseline struct {
 	points   []*point
-	flows    map[serviceKey]int // distinct flows per port
+	flows    map[serviceKey]int // number of distinct flows per port
 	services map[serviceKey]*service
-	thin     bool                  // it has too few samples to show which services there are
-	sources  map[netip.Prefix]bool // see networks
+	// sparse is true if there are too few samples to show which services the target runs.
+	thin    bool
+	sources map[netip.Prefix]bool // cached result of sourceNetworks
 
-	connections map[*service]*connections // see connectionsByService
+	connections map[*service]*connections // cached result of connectionsByService
 }
 
-// networks returns the networks (/22, IPv6 /48) that the legitimate traffic comes from.
+// sourceNetworks returns the networks (IPv4 /22, IPv6 /48) from which the observed baseline traffic
+// comes.
 func (b *baseline) networks() map[netip.Prefix]bool {
 	if b.sources == nil {
 		b.sources = map[netip.Prefix]bool{}
@@ -58,7 +67,9 @@ func (b *baseline) networks() map[netip.Prefix]bool {
 	return b.sources
 }
 
-// newBaseline models the points of a window. The current points, at least one, say what to assume about a quiet target.
+// newBaseline builds the model of a target's legitimate traffic from the samples of window w. The
+// current samples, of which there must be at least one, determine which unsampled services are
+// assumed.
 func newBaseline(points []*point, w *Window, declared []flowspec.Match, current []*point) *baseline {
 	b := &baseline{points: withoutUnwanted(points, declared, w.Seconds), flows: map[serviceKey]int{}, services: map[serviceKey]*service{}}
 	seen := make(map[flowKey]bool, len(b.points))
@@ -81,7 +92,8 @@ func newBaseline(points []*point, w *Window, declared []flowspec.Match, current 
 	return b
 }
 
-// serviceOf returns the service to which a packet belongs, or would belong.
+// serviceOf returns the service to which a packet belongs, and creates the service if it does not
+// exist.
 func (b *baseline) serviceOf(s *Sample) *service {
 	key := serviceKey{protocol: s.Protocol, side: noField}
 	if s.ports() {
@@ -96,7 +108,8 @@ func (b *baseline) serviceOf(s *Sample) *service {
 		key.handshake = s.handshake()
 	}
 	if key.port >= firstUserPort && b.flows[serviceKey{protocol: key.protocol, side: key.side, port: key.port}] < 20 {
-		key.port &^= 0xff // the sparsely sampled ports of a range, as for RTP, are one service
+		// Sparsely sampled ports in the same block of 256, as RTP uses them, form one service.
+		key.port &^= 0xff
 	}
 	if b.services[key] == nil {
 		b.services[key] = &service{serviceKey: key}
@@ -104,6 +117,8 @@ func (b *baseline) serviceOf(s *Sample) *service {
 	return b.services[key]
 }
 
+// servicePortScore rates how likely a port is to identify a service. The score is the port's number
+// of flows, plus a bonus for a system port that is in use.
 func (b *baseline) popularity(port serviceKey) int {
 	n := b.flows[port]
 	if n > 0 && port.port < firstUserPort {
@@ -118,7 +133,9 @@ func (s *service) add(p *point) {
 	s.evidence += p.evidence
 }
 
-// assignServices counts non-initial fragments, which have no ports, toward the service that sends initial ones, or else the largest.
+// assignServices adds each sample to the totals of its service, and marks stray services.
+// Non-initial fragments have no ports, so they count toward a service of their protocol that
+// receives initial fragments, or else toward its largest service.
 func (b *baseline) assignServices() {
 	var largest, fragmented [256]*service
 	for _, p := range b.points {
@@ -152,8 +169,9 @@ func (b *baseline) assignServices() {
 	}
 }
 
-// unpackRecords replaces the mean length and merged flags of multi-packet records with those of the service's single-packet records.
-// If these are too few or not representative, the lengths stay unknown.
+// unpackRecords splits multi-packet flow records into up to four samples. It replaces their mean
+// length and merged TCP flags with values from the single-packet records of the same service. If
+// those records are too few or not representative, it marks the lengths as unknown.
 func (b *baseline) unpackRecords() {
 	type donors struct {
 		points []*point
@@ -190,7 +208,9 @@ func (b *baseline) unpackRecords() {
 				c.Length, c.TCPFlags = donor.Length, donor.TCPFlags
 				c.rate.Bits = c.rate.Packets * 8 * float64(c.Length)
 			} else {
-				c.Unknown |= missingfields.Length // only a mean is known, so no length condition is sure to spare it
+				// Only the mean length is known, so no length condition is sure to spare these
+				// packets.
+				c.Unknown |= missingfields.Length
 				if c.TCPFlags&flowspec.ACK != 0 {
 					c.TCPFlags &= flowspec.ACK | flowspec.PSH*uint16(i%2)
 				}
@@ -201,7 +221,7 @@ func (b *baseline) unpackRecords() {
 	b.points = out
 }
 
-// matchedBy returns the baseline points that any of the matches may hit.
+// samplesMatching returns the baseline samples that may match at least one of the matches.
 func (b *baseline) matchedBy(matches ...flowspec.Match) []*point {
 	return filter(b.points, func(p *point) bool { return matchesAny(matches, p) })
 }
@@ -215,7 +235,8 @@ func matchesAny(matches []flowspec.Match, p *point) bool {
 	return false
 }
 
-// thinServices keeps at most 500 points of each service, with their sum of rates.
+// downsampleServices returns copies of at most 500 samples of each service, with their rates scaled
+// up to preserve the service's total.
 func thinServices(points []*point) (out []*point) {
 	const perService = 500
 	counts := map[*service]int{}
@@ -225,7 +246,9 @@ func thinServices(points []*point) (out []*point) {
 	seen := map[*service]int{}
 	for _, p := range points {
 		stride := (counts[p.service] + perService - 1) / perService
-		stride |= 1 // smoothing makes an even number of copies, and an even stride would always pick the same one
+		// The stride must be odd: smoothing often makes an even number of copies of a sample, and
+		// an even stride would pick the same variation each time.
+		stride |= 1
 		seen[p.service]++
 		if seen[p.service]%stride == 0 {
 			kept := *p
@@ -236,14 +259,18 @@ func thinServices(points []*point) (out []*point) {
 	return out
 }
 
-// loss returns the largest share that the points have of any service, and whether every service can bear to lose them.
+// worstServiceLoss returns the largest share of any service that the hit samples make up. It also
+// reports whether every service's share, including its sampling error, is within maxServiceLoss. It
+// ignores stray services.
 func loss(hit []*point) (worst float64, bearable bool) {
 	type part struct {
 		rate     Rate
 		evidence float64
 		points   int
-		source   netip.Addr // of the last point
-		several  bool       // the points are copies of different samples
+		source   netip.Addr // source of the last sample added
+		// several is true if the samples have different sources, and so are not copies of one
+		// sample.
+		several bool
 	}
 	lost := map[*service]part{}
 	for _, p := range hit {
@@ -258,22 +285,27 @@ func loss(hit []*point) (worst float64, bearable bool) {
 		}
 		packets := l.rate.Packets / s.rate.Packets
 		fraction := max(packets, l.rate.Bits/s.rate.Bits)
-		// The copies of a handshake share its length. Copies of several are a range of client ports, of which every connection may get one.
+		// The smoothed copies of one handshake share its length, so they count as one sample.
+		// Copies of several handshakes indicate a range of client ports, which any connection may
+		// use.
 		copiesOfOneHandshake := s.handshake != 0 && l.evidence < 1.5 && !l.several
 		oneSample := l.points == 1 || copiesOfOneHandshake
 		if oneSample && packets <= 1.0/8 {
-			// Among many small services, even a rule that matches one packet in a thousand hits some sample by chance.
+			// Among many small services, even a rule that matches one packet in a thousand hits
+			// some sample by chance, so a single hit is ignored.
 			continue
 		}
 		worst = max(worst, min(fraction, 1))
-		// The error of one or two samples says little, and would bar a single length from any service of many sizes.
+		// The standard error of one or two samples is so large that it would rule out matching even
+		// a single length in a service with many packet sizes. Assume at least this many samples.
 		const leastEvidence = 4
 		bearable = bearable && fraction*(1+2/math.Sqrt(max(l.evidence, leastEvidence))) <= maxLoss
 	}
 	return worst, bearable
 }
 
-// spares reports whether discarding the matches leaves every service working, also on a small host next to a large one.
+// sparesServices reports whether every service keeps working if the matches are discarded. It also
+// checks each host separately, so that a large host cannot mask the loss of a small one.
 func (b *baseline) spares(matches ...flowspec.Match) bool {
 	hit := b.matchedBy(matches...)
 	if _, bearable := loss(hit); !bearable || len(hit) == 0 {
@@ -296,12 +328,13 @@ func (b *baseline) spares(matches ...flowspec.Match) bool {
 	return true
 }
 
-// weigh sets the excess and the gain of the current points, and returns those that have any. It compares both windows by service and
-// size class, and takes growth for excess only beyond ordinary fluctuation and three standard errors.
+// computeExcess sets the excess and the gain of the current samples, and returns the samples that
+// have any excess. It compares the current and the baseline traffic by service and packet size
+// class. Growth counts as excess only if it exceeds ordinary fluctuation by three standard errors.
 func weigh(current, usual []*point) []*point {
 	type key struct {
 		*service
-		size int // 0: all
+		size int // size class; 0 for all sizes together
 	}
 	type cell struct{ now, before, variance float64 }
 	cells := map[key]*cell{}

@@ -9,7 +9,8 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
-// field is a numeric header field. For ICMP, type and code take the place of the ports.
+// headerField identifies a numeric header field. For ICMP, sourcePort denotes the type and
+// destinationPort denotes the code.
 type field uint8
 
 const (
@@ -33,14 +34,18 @@ func (p *point) value(f field) uint16 {
 	return uint16(p.ICMPCode)
 }
 
-// tcpFlags are the flags that signatures use. The ECN flags depend on the path.
+// signatureTCPFlags is the set of TCP flags that signatures may test. The ECN flags are excluded
+// because they depend on the path.
 const tcpFlags = flowspec.FIN | flowspec.SYN | flowspec.RST | flowspec.PSH | flowspec.ACK | flowspec.URG
 
-// class is the packets that have the same header fields.
+// packetClass groups the packets that have the same protocol, address family and set of matchable
+// header fields.
 type class struct {
 	protocol                    uint8
 	ipv6, ports, icmp, fragment bool
-	anyProtocol                 bool // the exporter names an extension header
+	// anyProtocol is true if the protocol is unknown, as when the exporter reports an IPv6
+	// extension header in its place.
+	anyProtocol bool
 }
 
 func (p *point) class() class {
@@ -52,7 +57,8 @@ func (p *point) class() class {
 	return c
 }
 
-// component returns the FlowSpec component of a field, or 0 if the class lacks the field.
+// componentFor returns the FlowSpec component type that matches field f, or 0 if packets of this
+// class lack the field.
 func (c class) component(f field) flowspec.ComponentType {
 	switch {
 	case f == length:
@@ -65,16 +71,20 @@ func (c class) component(f field) flowspec.ComponentType {
 	return 0
 }
 
-// box is a candidate signature: a conjunction of conditions. An empty condition holds for all packets.
+// candidateMatch is a candidate signature: a conjunction of conditions on the packets of one class.
+// An empty condition matches all packets.
 type box struct {
 	class
 	ranges     [noField]spans
-	set, unset uint16         // TCP flags
-	sources    []netip.Prefix // each costs a rule
-	slack      uint8          // the lengths are as exported, and the real ones up to so much shorter
+	set, unset uint16         // TCP flags that must be set, or clear
+	sources    []netip.Prefix // each prefix needs its own rule
+	// lengthSlack is the number of octets by which real packets may be shorter than the exported
+	// lengths that ranges holds.
+	slack uint8
 }
 
-// narrow reports whether the box names sources, or single ports or lengths. A broad box is likely to hit a service that no sample shows.
+// isNarrow reports whether the candidate is restricted to certain sources, or to a few ports or
+// lengths. A broader candidate is likely to hit a service that was not sampled.
 func (b *box) narrow() bool {
 	for _, r := range b.ranges {
 		if values, _ := r.size(); r != nil && values <= flowspec.MaxSafeValues {
@@ -84,7 +94,8 @@ func (b *box) narrow() bool {
 	return b.sources != nil
 }
 
-// allowed returns the values of a field that the box admits.
+// allowedValues returns the values of field f that the candidate matches. Without a condition on f,
+// that is the field's whole range.
 func (b *box) allowed(f field) spans {
 	switch {
 	case b.ranges[f] != nil:
@@ -95,7 +106,8 @@ func (b *box) allowed(f field) spans {
 	return spans{{0, math.MaxUint16}}
 }
 
-// contains reports whether a point of the box's class may meet all conditions. An unknown field meets any.
+// contains reports whether a sample of the candidate's class may meet all its conditions. An
+// unknown length or unknown TCP flags meet any condition on that field.
 func (b *box) contains(p *point) bool {
 	for f := range length {
 		if b.ranges[f] != nil && b.ranges[f].index(p.value(f)) < 0 {
@@ -114,7 +126,8 @@ func (b *box) contains(p *point) bool {
 	return b.sources == nil || slices.ContainsFunc(b.sources, func(s netip.Prefix) bool { return s.Contains(p.Src) })
 }
 
-// matches returns the box as FlowSpec matches without a destination, or nothing if routers cannot safely be sent them.
+// flowSpecMatches converts the candidate to FlowSpec matches without a destination, one for each
+// source prefix. It returns nil if the matches are not safe to send to routers.
 func (b *box) matches() []flowspec.Match {
 	family := flowspec.IPv4
 	if b.ipv6 {
@@ -143,7 +156,7 @@ func (b *box) matches() []flowspec.Match {
 		components = append(components, flowspec.Fragments(flowspec.IsFragment))
 	}
 	if b.anyProtocol && !b.fragment && b.sources == nil {
-		return nil // lengths alone would hit every protocol
+		return nil // A condition on the length alone would match packets of every protocol.
 	}
 	var out []flowspec.Match
 	for i := range max(1, len(b.sources)) {

@@ -7,16 +7,20 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
-// A discard also takes every retransmission, so it costs each connection that needs one matched packet, however few bytes those are.
+// A discard rule also drops every retransmission. It therefore breaks each connection that depends
+// on one matched packet, however small a share of the traffic those packets are. This file
+// estimates how many connections break.
 
 const (
 	// quicPort is the UDP port of HTTP/3.
 	quicPort = 443
-	// probesPerService is how many connections stand for a service, which resolves a loss of a few percent.
+	// modeledConnections is the number of synthetic connections that represent a service. It is
+	// enough to detect a loss of a few percent.
 	probesPerService = 60
 )
 
-// Responsive reports whether the packet belongs to a connection whose sender slows down when it loses packets: TCP or QUIC.
+// Responsive reports whether the packet appears to belong to a connection with congestion control:
+// established TCP, or QUIC.
 func (s *Sample) Responsive() bool {
 	if s.Protocol == protoTCP {
 		return s.established()
@@ -24,7 +28,8 @@ func (s *Sample) Responsive() bool {
 	return s.ports() && (s.SrcPort == quicPort || s.DstPort == quicPort)
 }
 
-// tunnel reports whether the packet may belong to a site-to-site VPN: ESP, or the same UDP port at both ends, as with WireGuard.
+// mayBeTunnel reports whether the packet may belong to a site-to-site VPN: it is ESP, or UDP with
+// the same user port at both ends, as with WireGuard.
 func (s *Sample) tunnel() bool {
 	if s.Protocol == protoESP {
 		return true
@@ -33,15 +38,17 @@ func (s *Sample) tunnel() bool {
 	return s.Protocol == protoUDP && s.ports() && sameUserPort
 }
 
-// established reports whether the packet may be a segment of an open TCP connection.
+// mayBeEstablishedTCP reports whether the packet may be a segment of an established TCP connection.
 func (s *Sample) established() bool {
 	acknowledges := s.TCPFlags&flowspec.ACK != 0 || s.Unknown.Has(missingfields.TCPFlags)
 	isSegment := s.Protocol == protoTCP && s.ports()
 	return isSegment && acknowledges && s.handshake() == 0
 }
 
-// neededBy returns packets without which the i-th connection like a sample cannot start. They may be too rare to be sampled: a file
-// server gets one full segment, that of a TLS ClientHello, for thousands of acknowledgements.
+// essentialPackets returns synthetic packets without which a connection like the given sample
+// cannot start; i selects among the typical sizes. Such packets may be too rare to be sampled: a
+// file server receives one full-sized segment, the TLS ClientHello, for thousands of
+// acknowledgements.
 func neededBy(like *point, i int) []*point {
 	packet := func(length uint32, flags uint16) *point {
 		p := *like
@@ -53,22 +60,30 @@ func neededBy(like *point, i int) []*point {
 		return &p
 	}
 	if like.Protocol == protoUDP {
-		initials := [...]uint32{1200, 1250, 1252, 1350} // datagrams are padded to at least 1,200 octets (RFC 9000 section 14.1)
+		// QUIC Initial datagrams are padded to at least 1,200 octets (RFC 9000 section 14.1).
+		initials := [...]uint32{1200, 1250, 1252, 1350}
 		return []*point{packet(like.ipHeader()+8+initials[i%len(initials)], 0)}
 	}
-	mtus := [...]uint32{1500, 1500, 1500, 1500, 1500, 1492, 1480, 1420, 1400, 1280} // Ethernet, PPPoE and tunnels
-	headers := [...]uint32{20, 32, 32}                                              // without and with timestamps
+	// MTUs of Ethernet, PPPoE and tunnels.
+	mtus := [...]uint32{1500, 1500, 1500, 1500, 1500, 1492, 1480, 1420, 1400, 1280}
+	// Without and with TCP timestamps.
+	headers := [...]uint32{20, 32, 32}
 	return []*point{packet(mtus[i%len(mtus)], flowspec.ACK), packet(like.ipHeader()+headers[i%len(headers)], flowspec.ACK)}
 }
 
-// connections is the traffic of one service with connections.
+// connectionModel models the TCP or QUIC connections of one service.
 type connections struct {
 	points []*point
-	needed [][]*point // for each of probesPerService connections
-	// packets is the mean number of a TCP connection's packets; 0 if no handshake was sampled.
+	// essential holds the result of essentialPackets for each of the modeledConnections
+	// connections.
+	needed [][]*point
+	// meanPackets is the mean number of packets in a TCP connection. It is 0 if no handshake was
+	// sampled.
 	packets float64
 }
 
+// connectionsByService returns a model for each service that carries TCP or QUIC connections. It
+// computes the models on the first call and caches them.
 func (b *baseline) connectionsByService() map[*service]*connections {
 	if b.connections != nil {
 		return b.connections
@@ -101,7 +116,8 @@ func (b *baseline) connectionsByService() map[*service]*connections {
 	return b.connections
 }
 
-// broken returns the share of the connections that need a discarded packet.
+// brokenShare returns the estimated share of the connections that break because they depend on a
+// discarded packet.
 func (c *connections) broken(discarded func(*point) bool) float64 {
 	failed := 0.0
 	for _, packets := range c.needed {
@@ -122,13 +138,14 @@ func (c *connections) broken(discarded func(*point) bool) float64 {
 			lost += p.rate.Packets / p.service.rate.Packets
 		}
 	}
-	if evidence < serviceFlows { // any rule hits a sample or two by chance
+	if evidence < serviceFlows { // Any rule hits one or two samples by chance.
 		lost = 0
 	}
 	return max(failed/probesPerService, 1-math.Pow(1-min(lost, 1), c.packets))
 }
 
-// sparesConnections reports whether discarding the matches breaks at most maxLoss of the connections of each service.
+// sparesConnections reports whether discarding the matches breaks at most maxServiceLoss of the
+// connections of each service.
 func (b *baseline) sparesConnections(matches []flowspec.Match) bool {
 	for _, c := range b.connectionsByService() {
 		if c.broken(func(p *point) bool { return matchesAny(matches, p) }) > maxLoss {
@@ -138,8 +155,9 @@ func (b *baseline) sparesConnections(matches []flowspec.Match) bool {
 	return true
 }
 
-// brokenBy returns the services of which a chain's discards break clearly more connections than packets, each with the share of its
-// passing packets that is still of use.
+// servicesBrokenBy returns the services for which the discard rules break a clearly larger share of
+// the connections than of the packets. For each, the outcome holds the share of the passing packets
+// that belong to connections that still work.
 func (b *baseline) brokenBy(rules *chain) map[*service]fate {
 	out := map[*service]fate{}
 	for s, c := range b.connectionsByService() {

@@ -9,26 +9,34 @@ import (
 )
 
 const (
-	// noticeableShare is the part of the excess from which a box is worth a rule; so is a tenth of the capacity.
+	// noticeableShare is the share of the excess from which a candidate is worth a rule. A
+	// candidate that uses more than floodShare of the line's capacity is also worth one.
 	noticeableShare = 0.015
-	// fringeShare is the part of the excess below which new traffic may be the fringe of a surge that the baseline has not seen.
+	// fringeShare is the share of the excess below which new traffic may be just a minor part of a
+	// legitimate surge that the baseline has not seen.
 	fringeShare = 0.2
 )
 
-// cover is the excess, divided into boxes that spare the baseline.
+// excessPartition divides the excess traffic into matches that spare the baseline, grouped by the
+// action that they justify.
 type cover struct {
-	signatures []flowspec.Match // there is a reason to discard them
-	limitable  []search         // they overload the line, but someone may want them
-	doubtful   []flowspec.Match // there is no reason
+	// signatures match traffic that there is a reason to discard.
+	signatures []flowspec.Match
+	// limitable holds the searches for traffic that overloads the line but may be legitimate.
+	limitable []search
+	// doubtful matches new traffic for which there is no reason to apply a rule.
+	doubtful []flowspec.Match
 }
 
-// unlimited reports whether a point is outside the limitable boxes.
+// isOutsideLimitable reports whether none of the limitable candidates contains the sample.
 func (c *cover) unlimited(p *point) bool {
 	return !slices.ContainsFunc(c.limitable, func(s search) bool { return s.class == p.class() && s.contains(p) })
 }
 
-// adopt returns the pooled signatures that match the target's excess and spare its services. What others suffer does not outweigh what
-// this customer declares or asks for, and without a baseline only unwanted shapes are sure to spare it.
+// adoptPooledSignatures returns the signatures in Input.Pooled that match the target's excess and
+// spare its services. An attack on other customers does not justify dropping traffic that this
+// customer declares or requests. While the baseline is still being learned, it adopts only
+// signatures for suspect packets, because other signatures might hit a service.
 func (d *derivation) adopt(excess []*point) (out []flowspec.Match) {
 	for _, m := range d.Pooled {
 		matched := filter(excess, func(p *point) bool { return p.MayMatch(&m) })
@@ -47,7 +55,7 @@ func (d *derivation) adopt(excess []*point) (out []flowspec.Match) {
 	return out
 }
 
-// keep returns those of the matches that still fit.
+// filterAcceptable returns the matches that canAddMatch accepts when they are added in order.
 func (d *derivation) keep(matches []flowspec.Match) (kept []flowspec.Match) {
 	for _, m := range matches {
 		if d.fits(kept, m) {
@@ -57,7 +65,8 @@ func (d *derivation) keep(matches []flowspec.Match) (kept []flowspec.Match) {
 	return kept
 }
 
-// fits reports whether a match adds something to a list, within the limits on rules and on legitimate traffic.
+// canAddMatch reports whether m may be added to list. No single match in list may already cover m,
+// and the extended list must stay within MaxSignatures, fit the routers and be safe to discard.
 func (d *derivation) fits(list []flowspec.Match, m flowspec.Match) bool {
 	all := append(slices.Clip(list), m)
 	if len(list) >= MaxSignatures || slices.ContainsFunc(list, m.Inside) {
@@ -66,23 +75,34 @@ func (d *derivation) fits(list []flowspec.Match, m flowspec.Match) bool {
 	return d.affordable(all) && d.clean(all)
 }
 
-// clean reports whether discarding the matches spares the packets and the connections of every service.
+// isSafeToDiscard reports whether discarding the matches spares both the packets and the
+// connections of every service.
 func (d *derivation) clean(matches []flowspec.Match) bool {
 	return d.baseline.spares(matches...) && d.baseline.sparesConnections(matches)
 }
 
-// demoted reports whether a match overlaps a discard that has done harm.
+// overlapsDemoted reports whether m overlaps a signature that was demoted because discarding it
+// harmed a service.
 func (d *derivation) demoted(m flowspec.Match) bool {
 	return slices.ContainsFunc(d.Demoted, func(other flowspec.Match) bool { return !m.Disjoint(other) })
 }
 
-// choose keeps the previous signatures if nothing worth a rule escapes them, and otherwise changes as few of them as it can.
+// chooseSignatures partitions the excess, and changes the previous signatures as little as
+// possible. It extends the previous and pooled signatures, unless a derivation from scratch matches
+// about as much of the excess, or clearly more if the extension adds nothing.
 func (d *derivation) choose(pooled []flowspec.Match) cover {
 	const (
-		sameGain   = 0.005 // differences below it are sampling noise
-		renewGain  = 0.03  // starting afresh must gain more if the alternative is no change at all
-		sameMatch  = 0.995 // an old signature that matches this share of a new one's traffic stands in for it
-		superseded = 0.9   // an old signature goes if the new ones match this share of its traffic
+		// sameGain is the difference in gain below which two results differ only by sampling noise.
+		sameGain = 0.005
+		// renewGain is the extra gain that a derivation from scratch needs if the alternative is to
+		// change nothing.
+		renewGain = 0.03
+		// sameMatch is the share of a new signature's traffic that an old signature must match to
+		// be used in its place.
+		sameMatch = 0.995
+		// superseded is the share of an old signature's traffic that the new ones must match for it
+		// to be dropped.
+		superseded = 0.9
 	)
 	kept := d.keep(slices.Concat(d.Previous, pooled))
 	extended := d.cover(kept)
@@ -102,7 +122,8 @@ func (d *derivation) choose(pooled []flowspec.Match) cover {
 	}
 	fresh := d.cover(nil)
 	excess = weigh(d.current, d.baseline.points)
-	// Without the previous signatures the line is overloaded again, which is no reason against traffic that has come since.
+	// A derivation from scratch sees the line as overloaded again, because it ignores the previous
+	// signatures. That must not justify discarding traffic that is merely doubtful with them.
 	widened := sum(filter(matched(fresh.signatures...), func(p *point) bool { return matchesAny(extended.doubtful, p) })).gain
 	if sum(matched(fresh.signatures...)).gain-widened < needed || widened > renewGain {
 		return extended
@@ -120,7 +141,8 @@ func (d *derivation) choose(pooled []flowspec.Match) cover {
 			out = append(out, m)
 		}
 	}
-	for _, m := range kept { // attackers return to earlier vectors
+	for _, m := range kept {
+		// Keep old signatures where possible, because attackers return to earlier vectors.
 		if share(matched(m), func(p *point) bool { return matchesAny(out, p) }) < superseded && d.fits(out, m) {
 			out = append(out, m)
 		}
@@ -129,7 +151,9 @@ func (d *derivation) choose(pooled []flowspec.Match) cover {
 	return fresh
 }
 
-// cover adds signatures for the unwanted excess first, so that the rest is judged by the load that these leave.
+// partitionExcess extends the given signatures, and sorts the rest of the excess into limitable and
+// doubtful traffic. It handles unwanted traffic first, so that the other traffic is evaluated
+// against the load that remains after those discards.
 func (d *derivation) cover(signatures []flowspec.Match) cover {
 	c := cover{signatures: slices.Clip(signatures)}
 	unwanted := filter(weigh(d.current, d.baseline.points), func(p *point) bool { return p.unwanted })
@@ -163,7 +187,8 @@ func (d *derivation) cover(signatures []flowspec.Match) cover {
 	return c
 }
 
-// coverOrphans adds the later fragments of datagrams whose first fragments the signatures discard. Nobody can use them.
+// addOrphanFragmentSignatures adds signatures for non-initial UDP fragments if the existing
+// signatures discard most of the first fragments. The receiver cannot reassemble such datagrams.
 func (d *derivation) coverOrphans(c *cover) {
 	excess := weigh(d.current, d.baseline.points)
 	first := filter(excess, func(p *point) bool { return p.Protocol == protoUDP && p.startsFragments() })
@@ -183,10 +208,14 @@ func (d *derivation) coverOrphans(c *cover) {
 	c.limitable = slices.DeleteFunc(c.limitable, func(other search) bool { return other.class == s.class })
 }
 
-// eachBox searches the largest part of the remaining excess, unwanted or not, until none is worth a rule. It calls visit for each box
-// that spares the baseline, with the load that the cover leaves so far. Visit reports whether it has made the box a signature.
+// forEachCandidate repeatedly searches for a match for the largest class of the remaining excess,
+// until the rest is not worth a rule. If unwanted is true, it considers only unwanted traffic. It
+// calls visit for each candidate that spares the baseline, and passes the load that c neither
+// discards nor limits so far. The visit function reports whether it has added the candidate to c's
+// signatures.
 func (d *derivation) eachBox(c *cover, unwanted bool, visit func(s search, found []flowspec.Match, load totals) bool) {
-	// The answers of each amplifier get a box of their own: one around all of them would take the ports in between.
+	// The responses of each amplifier get their own candidate, because one port range around all of
+	// them would also match the ports in between.
 	type kind struct {
 		class
 		amplifier attack.Vector
@@ -221,7 +250,9 @@ func (d *derivation) eachBox(c *cover, unwanted bool, visit func(s search, found
 	}
 }
 
-// searchClass returns the best box of a class and its matches, or no matches if none spares the baseline and suits the routers.
+// searchClass searches for the best candidate in packet class c, and returns the search and its
+// FlowSpec matches. The matches are nil if no candidate spares the baseline, is worth a rule and
+// fits the routers.
 func (d *derivation) searchClass(c class, excess, usual []*point, signatures []flowspec.Match) (search, []flowspec.Match) {
 	s := d.newSearch(c, excess, usual)
 	s.lost = d.baseline.matchedBy(signatures...)
@@ -239,14 +270,16 @@ func (d *derivation) searchClass(c class, excess, usual []*point, signatures []f
 	return s, found
 }
 
-// worthRule reports whether points are a noticeable part of the excess or of the capacity, and enough to tell their shape.
+// isWorthRule reports whether the samples are a noticeable share of the excess or of the line's
+// capacity, and numerous enough to derive a match from.
 func (d *derivation) worthRule(points []*point) bool {
 	t := sum(points)
 	noticeable := t.excess.Reaches(d.excess.Times(noticeableShare)) || d.Line.Utilization(t.excess) > floodShare
 	return t.sampled >= minSamples/2 && noticeable
 }
 
-// judge decides on a box that spares the baseline. Being new is no reason for a rule: so is a first backup, or a failover.
+// chooseAction returns the action for a candidate that spares the baseline. Traffic gets a rule
+// only if it does harm: a first backup or a failover is also new, but legitimate.
 func (d *derivation) judge(s *search, t *traits, load totals) action {
 	if t.gain < fringeShare && !d.harmed && t.senders != Flowless {
 		return leave
@@ -266,7 +299,8 @@ func (d *derivation) judge(s *search, t *traits, load totals) action {
 	return actionFor(h, t.senders, expendable && !unseenServices)
 }
 
-// worthListing reports whether a person may want to see harmless new traffic. Transfers and known peers are everyday events.
+// isWorthListing reports whether harmless new traffic should be shown to operators. Transfers and
+// traffic from known networks are routine, and are not listed.
 func (d *derivation) worthListing(t *traits) bool {
 	transferSenders := t.senders == FewNetworks || (t.senders == ManyNetworks && t.tcp)
 	transfer := t.bulk && transferSenders && t.kind() != congestion.Bots
@@ -274,7 +308,9 @@ func (d *derivation) worthListing(t *traits) bool {
 	return !d.Learning && !routine && t.gain >= fringeShare
 }
 
-// floods returns a box around each large class of the excess.
+// floodCandidates returns a search for each of the largest packet classes in the excess, up to
+// maxLimitedClasses. Each candidate is fitted to its class's excess, and need not spare the
+// baseline.
 func (d *derivation) floods(c cover, excess []*point, load Rate) []search {
 	usual := filter(d.baseline.points, func(p *point) bool { return !matchesAny(c.signatures, p) })
 	var out []search

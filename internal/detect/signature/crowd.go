@@ -12,8 +12,10 @@ func (r *planner) mayBeCrowd() bool {
 	return !r.mayDiscard && r.unrelieved*congestion.UnconfirmedMargin > 1
 }
 
-// anyClient widens the search for a limit on a crowd, and bars conditions on its addresses and ephemeral ports: the next connections
-// have others. A search for any other traffic is returned as it is.
+// widenForCrowd adapts the search for a rate limit to traffic that may be a flash crowd. It removes
+// and forbids conditions on specific ephemeral ports and, unless there are only a few hosts, on
+// source addresses, because later connections will use different ones. It returns a search for
+// other traffic unchanged.
 func (r *planner) anyClient(s search) search {
 	connections := share(s.attack, (*point).Responsive) > mostly && r.traitsOf(s.attack).senders != Flowless
 	if !r.mayBeCrowd() || !connections {
@@ -36,9 +38,11 @@ func (r *planner) anyClient(s search) search {
 	return wide.inside(b)
 }
 
-// ephemeral reports whether the excess has ports in a field that are chosen for each connection.
+// hasEphemeralPorts reports whether the excess uses ports in field f that are chosen anew for each
+// connection.
 func (s *search) ephemeral(f field) bool {
-	// widestService is more adjacent ports than a service listens on. GridFTP takes 1,001.
+	// widestService is an upper bound of the number of adjacent ports on which a service listens.
+	// GridFTP uses 1,001.
 	const widestService = 4096
 	allowed := s.allowed(f)
 	scattered := allowed[len(allowed)-1].hi-allowed[0].lo > widestService

@@ -2,47 +2,69 @@ package signature
 
 import "github.com/tidegate/tidegate/internal/congestion"
 
-// The decision on traffic that someone may want has two steps: does it harm the customer (harms), and which action do its senders
-// permit (actionFor)? Package detect asks afterwards whether the rule has helped.
+// The decision about traffic that may be legitimate has two steps: isHarmful checks whether it
+// harms the customer, and actionFor chooses the action that its kind of senders permits. Package
+// detect checks afterwards whether the rule has helped.
 
 // Senders classifies the sources of traffic by their behavior.
 type Senders string
 
 // The kinds of senders.
 const (
-	FewNetworks  Senders = "few_networks"  // recurring flows: transfers, tunnels, or a few rented servers
-	ManyNetworks Senders = "many_networks" // recurring flows: a crowd, or bots
-	Flowless     Senders = "flowless"      // 5-tuples do not recur, so the packets belong to no conversation
+	// FewNetworks means recurring flows from few networks: transfers, tunnels, or a few rented
+	// attack servers.
+	FewNetworks Senders = "few_networks"
+	// ManyNetworks means recurring flows from many networks: a flash crowd, or bots.
+	ManyNetworks Senders = "many_networks"
+	// Flowless means that 5-tuples do not recur, so the packets belong to no conversation.
+	Flowless Senders = "flowless"
 )
 
-// Health is what measurements say about the customer's usual traffic beside the new one.
+// Health is the measured condition of the customer's baseline traffic while the new traffic is
+// present.
 type Health uint8
 
-// The states of health. The last two are degrees of harm.
+// The values of Health. The last two indicate harm, in increasing order.
 const (
-	Unmeasured Health = iota // there is too little of it
-	Pending                  // the new traffic has only just begun, or the usual traffic seems low without proof
-	Rising                   // it is still growing, as a crowd does, and the usual traffic has not fallen so far
-	Healthy                  // it has stayed at its level for a while, or the port has room
-	Impaired                 // it has fallen, or the port discards
-	Collapsed                // more so than legitimate load causes
+	// Unmeasured means that there is too little baseline traffic to measure.
+	Unmeasured Health = iota
+	// Pending means that the new traffic has only just begun, or that the baseline traffic seems
+	// low but the drop is not proven.
+	Pending
+	// Rising means that the new traffic is still growing, as a flash crowd does, and that the
+	// baseline traffic has not dropped so far.
+	Rising
+	// Healthy means that the baseline traffic has kept its rate for a while, or that the port has
+	// free capacity.
+	Healthy
+	// Impaired means that the baseline traffic has dropped, or that the line is measured as
+	// congested.
+	Impaired
+	// Collapsed means that the drop or the packet loss is worse than legitimate load causes.
+	Collapsed
 )
 
-// strain is what some new traffic does to one bottleneck. Loads are in multiples of its capacity.
+// bottleneckLoad describes the load on one bottleneck and the new traffic that contributes to it.
+// Loads are in multiples of the bottleneck's capacity.
 type strain struct {
-	offered float64 // the load as sampled
-	proven  float64 // its lower confidence bound
-	// demand is the new traffic plus the usual one. TCP yields to a flood, so the offered load hides how much is missing.
-	demand  float64
-	health  Health
-	novel   bool // the traffic is unlike every known service
-	dozens  bool // it has more senders than a transfer
-	suspect bool // it has the shape of an attack, such as the answers of an amplifier
-	// unresponsive says that it is novel and has no congestion control, so its rate is no sign that the line carries it.
+	offered float64 // the sampled load
+	proven  float64 // lower confidence bound of the load
+	// demand is the new traffic plus the normal rate of the baseline traffic, and at least proven.
+	// TCP backs off during a flood, so the offered load understates the capacity that is needed.
+	demand float64
+	health Health
+	// novel is true if the new traffic is unlike every known service.
+	novel  bool
+	dozens bool // manySources is true if the new traffic has more senders than a transfer has.
+	// suspect is true if the new traffic has a typical attack pattern, such as amplifier responses.
+	suspect bool
+	// unresponsive is true if the new traffic is novel and has no congestion control. Its rate is
+	// then no evidence that the line can carry it.
 	unresponsive bool
 }
 
-// harms reports whether new traffic needs a rule. The more its senders resemble legitimate ones, the more evidence that takes.
+// isHarmful reports whether new traffic overloads a bottleneck enough to need a rule. The more its
+// senders resemble legitimate ones, the more evidence is required.
 func harms(who Senders, s strain) bool {
 	switch {
 	case s.proven > congestion.UnconfirmedMargin:
@@ -50,7 +72,8 @@ func harms(who Senders, s strain) bool {
 	case s.offered < congestion.NearlyFull:
 		return false
 	case who == Flowless || s.suspect:
-		// The demand is a lower bound, and a measured fall makes up for its margin.
+		// The demand is a lower bound. A measured drop in the baseline traffic makes up for that
+		// safety margin.
 		return s.demand > 1 || (s.health >= Impaired && s.demand > congestion.NearlyFull)
 	case who == FewNetworks:
 		// A real overload of this size makes the baseline traffic collapse. A smaller drop suggests
@@ -74,16 +97,19 @@ func harms(who Senders, s strain) bool {
 	return confirmed && s.demand > congestion.CrowdMargin
 }
 
-// harm is how well an overload is established.
+// harmLevel is the strength of the evidence that traffic overloads the customer.
 type harm uint8
 
 const (
-	harmless    harm = iota
-	assumedHarm      // only an assumed capacity is exceeded
-	provenHarm       // a stated or measured one is, or a collapse confirms the assumed one
+	harmless harm = iota
+	// assumedHarm means that the traffic exceeds only an assumed capacity.
+	assumedHarm
+	// provenHarm means that the traffic exceeds a stated or measured capacity, or that a collapse
+	// of the baseline traffic confirms the assumed one.
+	provenHarm
 )
 
-// action is what becomes of traffic that someone may want.
+// action is the treatment of traffic that may be legitimate: no rule, a rate limit or a discard.
 type action uint8
 
 const (
@@ -92,8 +118,10 @@ const (
 	discard
 )
 
-// actionFor chooses the action. Harm does not prove hostility, and a limit at the free capacity is the cheaper mistake: it wastes
-// nothing of the line, and drops nothing after the flood. Expendable says that no legitimate connection needs the matched packets.
+// actionFor returns the action for traffic with the given harm level and senders. Harm does not
+// prove hostility, so it prefers a rate limit at the free capacity, which wastes no capacity and
+// drops nothing after the flood. It discards only flowless traffic with proven harm that is
+// expendable, meaning that no legitimate connection needs the matched packets.
 func actionFor(h harm, who Senders, expendable bool) action {
 	switch {
 	case h == harmless:

@@ -10,11 +10,14 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
-// Rule is an announced rule, reduced to what decides the fate of a packet.
+// Rule is a FlowSpec rule or a blackhole, reduced to the properties that determine what happens to
+// a packet.
 type Rule struct {
 	Match flowspec.Match
-	Owner uint64 // the caller's name for whatever announced it; not 0
-	// Limit is what each router passes, in bits per second or else in packets. 0 discards, and +Inf passes all.
+	// Owner is the caller's ID for the origin of the rule, such as a mitigation. It must not be 0.
+	Owner uint64
+	// Limit is the rate that each router passes, in bits per second or, if Packets is true, in
+	// packets per second. A limit of 0 discards all traffic, and +Inf passes all.
 	Limit    float64
 	Packets  bool
 	Routers  int
@@ -24,94 +27,116 @@ type Rule struct {
 
 func (r *Rule) acts() bool { return r.Redirect || !math.IsInf(r.Limit, 1) }
 
-// Legitimate is a baseline against which rules are measured. It is not safe for concurrent use.
+// Legitimate is a model of a target's baseline traffic, against which Measure evaluates rules. It
+// is not safe for concurrent use.
 type Legitimate struct{ *baseline }
 
-// NewLegitimate models the traffic to a target before an attack. It keeps at most 500 samples of each service.
+// NewLegitimate models the traffic to a target before an attack. It keeps at most 500 samples of
+// each service.
 func NewLegitimate(w Window, target netip.Addr) *Legitimate {
 	b := newBaseline(w.points(), &w, nil, []*point{{Sample: Sample{Packet: flowspec.Packet{Dst: target}}}})
-	// Assumed services are spared by derivations, but nobody knows that they exist. The handshakes of observed ones must.
+	// Derivations spare assumed services, but these may not exist, so their loss is not measured.
+	// The assumed handshakes of observed services are kept, because they must exist.
 	b.points = thinServices(filter(b.points, func(p *point) bool { return !p.assumed || (!b.thin && p.service.handshake != 0) }))
 	return &Legitimate{b}
 }
 
-// Effect is what rules do to the traffic of a target. Shares are from 0 to 1, of packets or of bytes, whichever is worse.
+// Effect describes how a set of rules affects the traffic to a target. Shares range from 0 to 1,
+// and refer to packets or to bytes, whichever is worse.
 type Effect struct {
-	Total, Dropped Rate // of all current traffic
-	Passing        Rate // what goes on to the targets' line
-	// AtLimit says that a rate limit is about full, which is how an overrun one looks in samples from behind the filter.
+	// Total is the rate of all current traffic, and Dropped is the part that the rules drop.
+	Total, Dropped Rate
+	// Passing is the current traffic that continues to the targets' line.
+	Passing Rate
+	// AtLimit is true if the load on a rate limit is close to the limit. An exceeded limit looks
+	// like this if the samples are taken after the filter.
 	AtLimit bool
-	// BeforeFilter says that the samples hold traffic that the rules drop.
+	// BeforeFilter is true if the samples contain traffic that the rules drop, which shows that
+	// they were taken before the filter.
 	BeforeFilter bool
-	// Status says that most matched packets have a forwarding status.
+	// Status is true if most matched packets have an exported forwarding status.
 	Status bool
 
-	// The attack is the traffic beyond the baseline. The fields below are zero without one.
+	// The attack is the traffic in excess of the baseline. The following fields are zero if there
+	// is no baseline.
 
 	Attack, Passed Rate
-	Samples        float64 // sampled packets of the attack
+	Samples        float64 // number of sampled attack packets
 	Matched        float64
 	PassedShare    float64
-	Escaped        float64 // the part of PassedShare that no rate limit is meant to pass
-	Redirected     float64 // not part of PassedShare
-	PassedVector   attack.Vector
-	StoppedBy      uint64
-	// Doubtful is the attack that the rules match, as far as it may be legitimate: it is new, but not of a kind that nobody wants.
+	// Escaped is the part of PassedShare that is not passed on purpose by a rate limit.
+	Escaped float64
+	// Redirected is the share of the attack that is redirected. PassedShare does not include it.
+	Redirected   float64
+	PassedVector attack.Vector
+	StoppedBy    uint64
+	// Doubtful is the matched excess traffic that may be legitimate: it is new, but not of an
+	// unwanted kind.
 	Doubtful Rate
 
-	Usual, Kept, Lost Rate // of the baseline
-	Loss              Loss // of all of it
-	Worst             Loss // of the service that loses the most
+	// Usual is the rate of the baseline traffic. Kept and Lost are the parts that the rules pass
+	// and drop.
+	Usual, Kept, Lost Rate
+	Loss              Loss // loss of the whole baseline traffic
+	Worst             Loss // loss of the worst-affected service
 	Service           Service
 	HarmedBy          uint64
-	Services          []ServiceEffect // the observed ones; see Outcome
-	Thin              bool            // the baseline has too few samples for the losses
+	Services          []ServiceEffect // the observed services; see Outcome
+	// Thin is true if the baseline has too few samples for the losses to be reliable.
+	Thin bool
 }
 
-// Sampled reports whether there is an attack with enough samples to tell its rate.
+// Sampled reports whether there is an attack with enough samples to estimate its rate.
 func (e *Effect) Sampled() bool { return e.Samples >= minSamples }
 
-// Conclusive reports whether the attack has enough samples for its shares to be within 10 points.
+// Conclusive reports whether the attack has enough samples for PassedShare to be accurate to 10
+// percentage points.
 func (e *Effect) Conclusive() bool {
 	return e.Sampled() && margin(e.PassedShare, e.Samples) <= tolerance
 }
 
-// EscapesMoreThan reports whether Escaped exceeds a share by more than sampling explains.
+// EscapesMoreThan reports whether Escaped exceeds share by more than the sampling error.
 func (e *Effect) EscapesMoreThan(share float64) bool {
 	return e.Sampled() && e.Escaped > share+margin(share, e.Samples)
 }
 
-// tolerance is the error up to which a share counts as known.
+// maxShareError is the largest error with which a share still counts as known.
 const tolerance = 0.1
 
-// margin returns two standard errors of a share of n samples.
+// shareErrorMargin returns twice the standard error of a share that was estimated from n samples.
 func margin(share, n float64) float64 { return 2 * math.Sqrt(max(share*(1-share), 0)/max(n, 1)) }
 
-// Loss is a share of legitimate traffic that rules drop, and the range in which it may be.
+// Loss is the estimated share of legitimate traffic that rules drop, with its lower and upper
+// bounds.
 type Loss struct{ Share, Low, High float64 }
 
-// Known reports whether the share is within 10 points.
+// Known reports whether both bounds are within 10 percentage points of the estimate.
 func (l Loss) Known() bool { return l.High-l.Share <= tolerance && l.Share-l.Low <= tolerance }
 
-// Service names legitimate traffic. A zero Port stands for the rest of the protocol, or for all new connections.
+// Service identifies a kind of legitimate traffic. A Port of 0 denotes the protocol's remaining
+// traffic or, with Handshake, new connections to all ports.
 type Service struct {
 	Protocol  uint8
 	Port      uint16
-	Replies   bool // Port is the source's
+	Replies   bool // true if Port is the source port
 	Handshake bool
 }
 
-// chain is rules in the order in which they act, with the share that each passes of what it matches.
+// ruleChain holds rules in the order in which routers apply them. For each rule, intended is the
+// share of the matched traffic that its limit allows, and passes is that share corrected by the
+// exported forwarding status.
 type chain struct {
 	rules            []Rule
 	passes, intended []float64
-	broken           map[*service]fate // see brokenBy
+	broken           map[*service]fate // result of servicesBrokenBy
 }
 
-// fate is what a chain does to a packet.
+// packetOutcome is the result of a ruleChain for one packet: the probabilities that it passes, that
+// the rules intend it to pass, and that it is redirected.
 type fate struct {
 	passes, intended, redirected float64
-	by                           uint64 // owner of the first rule that acts on it; 0: none does
+	// owner is the Owner of the first rule that affects the packet, or 0 if no rule does.
+	by uint64
 }
 
 func (c *chain) fate(p *point) fate {
@@ -134,7 +159,8 @@ func (c *chain) fate(p *point) fate {
 	return f
 }
 
-// inConnection returns the fate of a legitimate packet, which is of no use if its connection breaks.
+// withConnectionLoss adjusts the outcome of a legitimate packet for the connections that the rules
+// break. A packet that passes is useless if its connection is broken.
 func (c *chain) inConnection(p *point, own fate) fate {
 	if left, broken := c.broken[p.service]; broken && own.passes > 0 {
 		own.passes *= left.passes
@@ -143,10 +169,12 @@ func (c *chain) inConnection(p *point, own fate) fate {
 	return own
 }
 
-// newChain finds how full each rate limit is. It assumes that the load is spread evenly over the routers.
+// newRuleChain computes the share of the load that each rule passes, and sets e.AtLimit and
+// e.Status. It assumes that the load is spread evenly over the routers.
 func newChain(rules []Rule, load []*point, e *Effect) *chain {
 	c := &chain{rules: rules, passes: make([]float64, len(rules)), intended: make([]float64, len(rules))}
-	left := make([]float64, len(load)) // the share of each point that reaches the next rule
+	// left holds the share of each sample that reaches the next rule.
+	left := make([]float64, len(load))
 	for i := range left {
 		left[i] = 1
 	}
@@ -200,11 +228,13 @@ func newChain(rules []Rule, load []*point, e *Effect) *chain {
 	return c
 }
 
-// overrun is the passed share below which sampling noise cannot explain a policer's load.
+// overrunPassShare is the passed share below which a policer is clearly overloaded, beyond what
+// sampling noise can explain.
 const overrun = 0.6
 
-// Measure applies rules, which are in the order of RFC 8955 section 5.1, to the current traffic and to the baseline, which may be nil.
-// Load is all traffic that shares their rate limits; without samples it is the current traffic.
+// Measure estimates the effect of rules on the current traffic and on the baseline l, which may be
+// nil. The rules must be in the order of RFC 8955 section 5.1. The load window holds all traffic
+// that shares their rate limits; if it is empty, the current traffic is used.
 func Measure(l *Legitimate, current, load Window, rules []Rule) Effect {
 	var e Effect
 	points, shared := current.points(), load.points()
@@ -231,7 +261,8 @@ func Measure(l *Legitimate, current, load Window, rules []Rule) Effect {
 	for _, p := range points {
 		p.service = l.serviceOf(&p.Sample)
 	}
-	// The baseline is subtracted on each side of the rules, so that an attack does not hide in a service that they split.
+	// Subtract the baseline separately from the matched and the unmatched traffic, so that an
+	// attack cannot hide in a service that the rules match only in part.
 	var now, before [2][]*point
 	side := func(f fate) uint64 { return min(f.by, 1) }
 	for _, p := range points {
@@ -251,8 +282,9 @@ func Measure(l *Legitimate, current, load Window, rules []Rule) Effect {
 	return e
 }
 
-// withoutDownloads removes the full-sized packets of a few servers or tunnels. A video or a file transfer that begins during an attack
-// is no leak, and the harm check finds an imitation that fills the line.
+// withoutDownloads removes the full-sized packets of downloads and tunnels from excess, if a few
+// flows carry most of them. A video or a file transfer that begins during an attack must not count
+// as a leak. The harm check still detects a flood that imitates one and fills the line.
 func withoutDownloads(excess []*point) []*point {
 	download := func(p *point) bool {
 		served := p.Responsive() && p.SrcPort < firstUserPort
@@ -284,6 +316,8 @@ func (r Rate) worstShareOf(total Rate) float64 {
 	return min(max(r.Bits/total.Bits, r.Packets/total.Packets, 0), 1)
 }
 
+// measureAttack sets the fields of e that describe the attack, from the excess samples and their
+// outcomes under the rules.
 func (e *Effect) measureAttack(excess []*point, fates map[*point]fate) {
 	var unmatched, escaped, redirected Rate
 	markUnwanted(excess, nil, func([]*point) evidence { return noEvidence })
@@ -321,7 +355,8 @@ func (e *Effect) measureAttack(excess []*point, fates map[*point]fate) {
 	}
 }
 
-// asExported returns the point with its length taken at face value, which is the best guess where MayMatch gives the upper bound.
+// withReportedLength returns the sample with its exported length treated as exact. Matching the
+// result gives the best estimate, whereas MayMatch on the original gives an upper bound.
 func (p *point) asExported() *point {
 	if !p.Unknown.Has(missingfields.Length) && p.LengthSlack == 0 {
 		return p
@@ -332,13 +367,15 @@ func (p *point) asExported() *point {
 	return &exact
 }
 
-// damage adds up what rules drop of some legitimate traffic.
+// lossAccumulator sums how much of some legitimate traffic the rules drop: the estimate (lost) and
+// its bounds (least and most).
 type damage struct {
 	all, lost, least, most Rate
 	evidence               float64
-	sum, squares           float64 // of the lost shares, weighted by evidence
-	service                Service
-	by                     map[uint64]float64
+	// sum and squares are the sums of the lost shares and of their squares, weighted by evidence.
+	sum, squares float64
+	service      Service
+	by           map[uint64]float64
 }
 
 func newDamage(s Service) *damage { return &damage{service: s, by: map[uint64]float64{}} }
@@ -354,20 +391,25 @@ func (d *damage) add(p *point, by uint64, lost, least, most float64) {
 	d.squares = d.squares + p.evidence*lost*lost
 }
 
+// loss returns the accumulated loss, with bounds that include the sampling error.
 func (d *damage) loss() Loss {
 	l := Loss{d.lost.worstShareOf(d.all), d.least.worstShareOf(d.all), d.most.worstShareOf(d.all)}
-	// Two standard errors. Packets that all meet the same rate limit have none.
+	// Widen the bounds by two standard errors. The error is zero if all packets have the same
+	// outcome, as under one rate limit.
 	n := max(d.evidence, 1e-9)
 	spread := 2 * math.Sqrt(max(d.squares/n-d.sum*d.sum/n/n, 0)/max(n, 1))
 	l.Low, l.High = max(l.Low-spread, 0), min(l.High+spread, 1)
-	if d.evidence < serviceFlows-0.5 { // one or two packets may be a scan
+	if d.evidence < serviceFlows-0.5 { // One or two packets may be a scan rather than a service.
 		l.Low = 0
 	}
 	return l
 }
 
+// measureLoss sets the fields of e that describe the loss of baseline traffic. The outcomes
+// correspond to the samples of l by index.
 func (e *Effect) measureLoss(l *Legitimate, fates []fate, c *chain) {
-	// A flow record's mean length says little of its packets: rules on the length match none of them, or all.
+	// A flow record's mean length does not reveal the lengths of its packets, so a rule on the
+	// length may match none or all of them. The chain without such rules gives the lower bound.
 	narrow := &chain{}
 	for i, r := range c.rules {
 		if _, byLength := r.Match.Component(flowspec.PacketLength); !byLength {
@@ -383,7 +425,9 @@ func (e *Effect) measureLoss(l *Legitimate, fates []fate, c *chain) {
 	for i, p := range l.points {
 		f := c.inConnection(p, fates[i])
 		lost := 1 - f.passes - f.redirected
-		least, most := lost, 1-f.passes // what a scrubber returns is unknown
+		// The upper bound counts redirected traffic as lost, because it is unknown how much a
+		// scrubber returns.
+		least, most := lost, 1-f.passes
 		if p.Unknown != 0 || p.LengthSlack > 0 {
 			n := narrow.fate(p.asExported())
 			least = min(least, 1-n.passes-n.redirected)
@@ -400,7 +444,8 @@ func (e *Effect) measureLoss(l *Legitimate, fates []fate, c *chain) {
 				connections[kind] = newDamage(kind)
 				connections[kind].service.Port = s.port
 			}
-			if connections[kind].service.Port != s.port || s.port >= firstUserPort { // those may stand for a range
+			if connections[kind].service.Port != s.port || s.port >= firstUserPort {
+				// A user port may represent a whole range of ports, so it is not reported.
 				connections[kind].service.Port = 0
 			}
 			connections[kind].add(p, f.by, lost, least, most)
@@ -424,9 +469,11 @@ func (e *Effect) measureLoss(l *Legitimate, fates []fate, c *chain) {
 	e.findWorst(services, connections)
 }
 
-// findWorst takes the services, and the new connections to all ports together.
+// findWorstService sets Worst, Service and HarmedBy from the losses per service. The connections
+// map holds the losses of new connections, summed over all ports.
 func (e *Effect) findWorst(services []*damage, connections map[Service]*damage) {
-	// The worst service is the one that is surest to lose much. Any other may widen the range.
+	// The worst service is the one whose loss has the highest lower bound. Any other service may
+	// raise the upper bound.
 	var worst *damage
 	var high float64
 	for _, d := range services {
@@ -442,7 +489,7 @@ func (e *Effect) findWorst(services []*damage, connections map[Service]*damage) 
 	if e.Worst.High = high; worst == nil {
 		return
 	}
-	// If most new connections fail, the port is a detail.
+	// If most new connections fail, report them as a whole instead of a single port.
 	e.Service = worst.service
 	if all := connections[Service{Protocol: e.Service.Protocol, Replies: e.Service.Replies, Handshake: e.Service.Handshake}]; all != nil {
 		if loss := all.loss(); loss.Known() && loss.Low > 0.75 {

@@ -6,10 +6,14 @@ import (
 	"github.com/tidegate/tidegate/internal/congestion"
 )
 
-// causeShare is the part of the load from which traffic counts as a cause of an overload, whatever else the line carries.
+// significantShare is the share from which a part of some traffic counts as significant. For
+// example, traffic with this share of the load counts as a cause of an overload, whatever else the
+// line carries.
 const causeShare = 1.0 / 3
 
-// harmBy measures the strain of some new traffic on each bottleneck. Load is the targets' traffic that no rule matches so far.
+// evaluateHarm returns how well it is established that the new traffic t overloads a bottleneck.
+// The load is the targets' traffic that no rule matches so far. As a side effect, it sets
+// d.harmProven, d.usesSearchedCapacity and d.assumesCapacity according to its findings.
 func (d *derivation) harmBy(t *traits, load totals) harm {
 	// Without a baseline, connections that exceed the capacity more likely mean that the stated
 	// capacity is too low.
@@ -20,7 +24,8 @@ func (d *derivation) harmBy(t *traits, load totals) harm {
 	if tooEarlyToDecide || (d.Brief && !causesMeasuredCongestion) {
 		return harmless
 	}
-	// A transfer displaces other traffic on any line, so that shows no narrower one.
+	// A transfer displaces other traffic on a line of any size, so it is no evidence for the
+	// searched capacity.
 	searched := blamed || (d.searched && t.kind() < congestion.Tunnel)
 	lines := d.bottlenecks(searched)
 	overloads := func(l Bottleneck) bool {
@@ -47,14 +52,17 @@ func (d *derivation) harmBy(t *traits, load totals) harm {
 	return harmless
 }
 
-// uninvited reports whether traffic consists of no conversation, and nothing shows that the customer expects it.
+// isUnexpectedFlowless reports whether the traffic has no recurring flows, and neither the baseline
+// nor outbound samples suggest that the customer expects it. It returns false while the baseline is
+// being learned.
 func (d *derivation) uninvited(t *traits) bool {
 	mayBeExpected := t.familiar || t.requested || d.Learning
 	return t.senders == Flowless && !mayBeExpected
 }
 
-// blames reports whether the line's account holds some new traffic responsible. Spoofed packets at several times the customer's whole
-// load need no proof of overload if a rule can tell them from the usual traffic, unless the customer is shown to be unharmed.
+// isBlamed reports whether the line's assessment holds the new traffic t responsible for harm.
+// Spoofed traffic at several times the customer's normal load needs no proof of an overload if a
+// rule can separate it from the baseline, unless measurements show that the customer is unharmed.
 func (d *derivation) blames(t *traits) bool {
 	hugeCrowd := t.connections && t.fullSize
 	mayBeLegitimate := !t.novel || t.transactions || hugeCrowd
@@ -65,7 +73,8 @@ func (d *derivation) blames(t *traits) bool {
 	return d.Account.Blames(t.kind())
 }
 
-// congestedBy reports whether traffic is large enough to have caused a congestion. A few senders must overfill the line by themselves.
+// mayBeCongestedBy reports whether the traffic t is large enough to have caused congestion on l.
+// Traffic from only a few senders must exceed the capacity by itself.
 func (l *Bottleneck) congestedBy(t *traits, load Rate) bool {
 	if t.senders == FewNetworks && !t.dozens {
 		return l.Utilization(l.atOneTime(t.provenExcess())) > congestion.CrowdMargin && l.Utilization(t.excess) > congestion.TransferMargin
@@ -73,7 +82,8 @@ func (l *Bottleneck) congestedBy(t *traits, load Rate) bool {
 	return l.Utilization(t.excess, l.Usual) > 1 && l.burdenedBy(t, load)
 }
 
-// burdenedBy reports whether traffic is a cause of the line's load, and not a bystander of an overload that no rule can end.
+// isBurdenedBy reports whether the traffic t is a real cause of the load on l, rather than a minor
+// part of an overload that a rule against t could not end.
 func (l *Bottleneck) burdenedBy(t *traits, load Rate) bool {
 	rivals := Rate{Bits: l.RivalsPassed}
 	own := l.Utilization(t.excess)
@@ -85,6 +95,7 @@ func (l *Bottleneck) burdenedBy(t *traits, load Rate) bool {
 	return major || (own >= floodShare && !fullAnyway)
 }
 
+// loadOn returns the load figures for bottleneck l and the new traffic t, as input for isHarmful.
 func (d *derivation) strainOn(l Bottleneck, t *traits, load totals) strain {
 	s := strain{offered: l.Utilization(load.rate, l.Elsewhere), proven: l.surely(load), health: d.Health, novel: t.novel && !t.familiar}
 	s.dozens = t.dozens
@@ -93,17 +104,21 @@ func (d *derivation) strainOn(l Bottleneck, t *traits, load totals) strain {
 	s.unresponsive = s.novel && !mayFitLine
 	own := l.Utilization(l.atOneTime(t.provenExcess()), l.Usual)
 	s.demand = max(s.proven, own)
-	if d.harmed { // the overload is proven, and a further vector must not keep the line full
+	if d.harmed {
+		// The overload is already proven, so a further vector needs less evidence. Otherwise it
+		// could keep the line full.
 		s.demand = max(s.demand, congestion.CrowdMargin*l.Utilization(t.excess, l.Usual))
 		s.offered = max(s.offered, l.Utilization(t.excess, l.Usual))
 	}
-	if t.senders != Flowless { // conversations are not to blame for a flood beside them
+	if t.senders != Flowless {
+		// Recurring flows must not be blamed for a flood that arrives at the same time.
 		s.proven = min(s.proven, own)
 	}
 	return s
 }
 
-// bottlenecks returns the customer's line, with the searched capacity if that is wanted and known, and then the circuits in front of it.
+// bottlenecks returns the customer's line, followed by the circuits upstream of it. If searched is
+// true and SearchedCapacity is known, that value replaces the line's capacity.
 func (d *derivation) bottlenecks(searched bool) []Bottleneck {
 	own := d.Line
 	if searched && d.SearchedCapacity > 0 {
@@ -112,7 +127,7 @@ func (d *derivation) bottlenecks(searched bool) []Bottleneck {
 	return append([]Bottleneck{own}, d.Circuits...)
 }
 
-// fullest returns the bottleneck that a load fills most.
+// fullestBottleneck returns the bottleneck that has the highest utilization under the given load.
 func (d *derivation) fullest(load Rate) Bottleneck {
 	lines := d.bottlenecks(d.searched)
 	fullest := lines[0]
@@ -127,7 +142,8 @@ func (d *derivation) fullest(load Rate) Bottleneck {
 	return fullest
 }
 
-// overloaded reports whether a load surely exceeds a stated capacity, be that harmful or not.
+// exceedsStatedCapacity reports whether the load provably exceeds the stated capacity of the line
+// or of a shared circuit, or whether a transit circuit is full. It does not check for harm.
 func (d *derivation) overloaded(load totals) bool {
 	exceeded := func(l Bottleneck) bool { return l.Full || (l.Transit == "" && l.surely(load) > congestion.CrowdMargin) }
 	return exceeded(d.Line) || slices.ContainsFunc(d.Circuits, exceeded)

@@ -7,56 +7,70 @@ import (
 )
 
 const (
-	// standardErrors is the margin of a lower confidence bound. The overload test runs every second, and a line may be full all day:
-	// 5.6 standard errors (p = 1e-8) allow one false alarm in 1,000 such days.
+	// boundStandardErrors is the margin of a lower confidence bound, in standard errors. The
+	// overload test runs every second, and a line may be full all day: 5.6 standard errors (p =
+	// 1e-8) allow one false alarm in 1,000 such days.
 	standardErrors = 5.6
 
-	// targetUtilization is how full a rate limit lets the line be. The rest is for the fluctuation of the usual traffic.
+	// targetUtilization is the share of a line's capacity that a rate limit aims to fill. The
+	// remainder absorbs fluctuations of the baseline traffic.
 	targetUtilization = 0.95
-	// smallestLimit is the share of the capacity that a rate limit always passes.
+	// minLimitShare is the share of the capacity that a rate limit passes even if other traffic
+	// fills the line.
 	smallestLimit = 0.02
 
-	// AssumedPacketCapacity is how many packets without recurring flows a customer takes if it states no packet capacity. Each may
-	// open a session, and large firewalls open some hundred thousand a second.
+	// AssumedPacketCapacity is the rate of packets without recurring flows, per second, that a
+	// customer is assumed to handle if it states no packet capacity. Each such packet may open a
+	// session, and large firewalls open a few hundred thousand sessions per second.
 	AssumedPacketCapacity = 500e3
-	// usualHeadroom is how many times its usual traffic a customer is assumed to take at least.
+	// usualHeadroom is the multiple of its normal traffic that a customer is assumed to handle at
+	// least.
 	usualHeadroom = 4
 )
 
-// Bottleneck is a bottleneck, such as a customer's line or a circuit that customers share, and its load beside the targets' traffic.
+// Bottleneck describes a customer's line, a shared circuit or a transit circuit: its capacity, and
+// its load apart from the targets' traffic.
 type Bottleneck struct {
-	// Capacity is 0 in a unit that is not stated. Its bits are those on the wire; all other rates count IP bytes.
+	// Capacity is 0 in each unit (bits or packets) for which no capacity is stated. It counts bits
+	// on the wire, whereas the other rates count the bits of IP packets.
 	Capacity Rate
-	// Usual is all that the line carried before the new traffic. Derive takes zero for the baseline plus Neighbours.
+	// Usual is the total load before the new traffic began. If it is zero in Input.Line, Derive
+	// uses the baseline plus Neighbours.
 	Usual Rate
-	// Elsewhere is what the rules in force leave of the traffic to other targets, and Variance is its sampling variance.
+	// Elsewhere is the traffic to other destinations that passes the active rules, and Variance is
+	// its sampling variance.
 	Elsewhere, Variance Rate
-	// Neighbours is the usual traffic to those targets.
+	// Neighbours is the baseline traffic to the other destinations.
 	Neighbours Rate
-	// RivalsOffered is the excess toward other victims that may need a rate limit too, and RivalsPassed is the part of Elsewhere
-	// that belongs to it. Both are in bits per second. The victims share the free capacity.
+	// RivalsOffered is the excess traffic toward other victims that may also need a rate limit, and
+	// RivalsPassed is the part of it that Elsewhere includes. Both are in bits per second. The
+	// victims share the free capacity.
 	RivalsOffered, RivalsPassed float64
-	// Unlimited is the part of that excess that has no rate limit so far.
+	// Unlimited is the part of the excess toward other victims that has no rate limit yet.
 	Unlimited Rate
-	// Peak is a lower confidence bound of the highest bit rate that the line was offered at one time; 0 if unknown. Long flow records
-	// that followed each other arrive together, and must not add up to an overload.
+	// Peak is a lower confidence bound of the highest bit rate that was offered at any one time, or
+	// 0 if unknown. The records of consecutive long flows may arrive together, and must not add up
+	// to an overload.
 	Peak float64
-	// Transit names the upstream if the line is a transit circuit, and Full says that its counters show it full.
+	// Transit is the name of the upstream provider if this is a transit circuit. Full is true if
+	// that circuit's counters show that it is full.
 	Transit string
 	Full    bool
 }
 
-// fits returns the share of a load that the line delivers. A full line drops in proportion.
+// deliveredShare returns the share of load that gets through the bottleneck. An overloaded
+// bottleneck is assumed to drop all traffic in proportion.
 func (l *Bottleneck) fits(load Rate) float64 {
 	return 1 / max(l.Utilization(load, l.Elsewhere), 1)
 }
 
-// surely returns a lower confidence bound of the utilization with the given traffic on top of the other load.
+// minUtilization returns a lower confidence bound of the utilization when the traffic t is added to
+// Elsewhere.
 func (l *Bottleneck) surely(t totals) float64 {
 	return l.Utilization(l.atOneTime(lowerBound(t.rate.Plus(l.Elsewhere), t.variance.Plus(l.Variance))))
 }
 
-// atOneTime caps a load at the line's peak.
+// capAtPeak scales load down so that its bit rate does not exceed Peak, if Peak is known.
 func (l *Bottleneck) atOneTime(load Rate) Rate {
 	if l.Peak > 0 && load.Bits > l.Peak {
 		return load.Times(l.Peak / load.Bits)
@@ -64,22 +78,26 @@ func (l *Bottleneck) atOneTime(load Rate) Rate {
 	return load
 }
 
-// Assumed returns the line with an assumed capacity in each unit in which none is stated.
+// WithAssumedCapacity returns a copy of the bottleneck in which a missing bit or packet capacity is
+// replaced by an assumed one.
 func (l *Bottleneck) Assumed() Bottleneck {
 	out := *l
 	if out.Capacity.Bits == 0 {
 		out.Capacity.Bits = max(congestion.AssumedCapacity, usualHeadroom*l.Usual.Wire())
 	}
-	if out.Capacity.Packets == 0 { // whoever has a line can fill it with transfers
+	if out.Capacity.Packets == 0 {
+		// The packet capacity must at least allow transfers to fill the line with full-sized
+		// packets.
 		out.Capacity.Packets = max(AssumedPacketCapacity, usualHeadroom*l.Usual.Packets, out.Capacity.Bits/(8*fullPacket))
 	}
 	return out
 }
 
-// Free returns the rate limit, in bits of IP per second, at which packets like those of a flood fill the line beside other traffic.
-// It is 0 without a capacity or a flood.
+// Free returns the rate limit at which packets like those of flood, together with the other
+// traffic, fill the bottleneck to targetUtilization. The result is in bits of IP packets per
+// second. It is 0 if there is no capacity or no flood.
 func (l *Bottleneck) Free(other, flood Rate) float64 {
-	share := math.Inf(1) // of the flood
+	share := math.Inf(1) // share of the flood that may pass
 	for _, unit := range []Bottleneck{{Capacity: Rate{Bits: l.Capacity.Bits}}, {Capacity: Rate{Packets: l.Capacity.Packets}}} {
 		share = min(share, max(targetUtilization-unit.Utilization(other), smallestLimit)/unit.Utilization(flood))
 	}
@@ -89,8 +107,8 @@ func (l *Bottleneck) Free(other, flood Rate) float64 {
 	return share * flood.Bits
 }
 
-// LowerBound returns the lower confidence bound of a sampled rate. The square root of a Poisson count has a constant variance,
-// so the bound also holds for few samples.
+// LowerBound returns the lower confidence bound of a sampled rate. It uses the square root of the
+// Poisson count, which has a constant variance, so the bound also holds for few samples.
 func LowerBound(rate, variance float64) float64 {
 	if rate <= 0 {
 		return 0

@@ -1,15 +1,17 @@
 package signature
 
-// ServiceEffect is what rules leave of one legitimate service.
+// ServiceEffect holds the baseline rate of one legitimate service, and the part of it that the
+// rules pass.
 type ServiceEffect struct {
 	Service
 	Usual, Kept Rate
 }
 
-// Outcome is how much legitimate traffic reaches the targets, with a set of rules and without. Shares are from 0 to 1, of packets or
-// of bytes, whichever is worse.
+// Outcome holds the shares of legitimate traffic that get through the line with a set of rules and
+// without it. Shares range from 0 to 1, and refer to packets or to bytes, whichever is worse.
 type Outcome struct {
-	// With and Without are shares of all legitimate traffic on the line, the neighbours' included.
+	// With and Without are shares of all legitimate traffic on the line, including the traffic to
+	// the customer's other addresses.
 	With, Without float64
 	Services      []ServiceOutcome
 }
@@ -21,7 +23,8 @@ type ServiceOutcome struct {
 	With, Without float64
 }
 
-// Outcome lets what the rules pass through a line, which drops in proportion when it is full.
+// Outcome estimates how much legitimate traffic gets through both the rules and the line. An
+// overloaded line is assumed to drop all traffic in proportion.
 func (e *Effect) Outcome(line Bottleneck) Outcome {
 	with := line.fits(e.Passing)
 	without := line.fits(e.Total)
@@ -37,11 +40,16 @@ func (e *Effect) Outcome(line Bottleneck) Outcome {
 	return out
 }
 
-// keptShare returns the smaller of the shares of bits and of packets, and 1 if there is nothing to lose.
+// keptShare returns kept as a share of usual, in bits or in packets, whichever is smaller. It
+// returns 1 if usual is zero.
 func keptShare(kept, usual Rate) float64 { return 1 - usual.Plus(kept.Times(-1)).worstShareOf(usual) }
 
-// measurePassage applies a chain to the current traffic and to the services. What a scrubber gets, it is assumed to clean and return.
-// It is the core of the estimator: Measure adds the attack's shares and the confidence ranges, and the detector compares its options by it.
+// measurePassingTraffic applies the rules to the current and the legitimate samples, and adds the
+// results to Total, Passing, Dropped and Services. It assumes that a scrubber returns all
+// redirected legitimate traffic and none of the attack.
+//
+// This is the core of the estimator. Measure adds the attack's shares and the confidence bounds,
+// and reliefPlanner uses it to compare its options.
 func (e *Effect) measurePassage(c *chain, current, legitimate []*point) {
 	for _, p := range current {
 		f := c.fate(p)
@@ -64,7 +72,7 @@ func (e *Effect) measurePassage(c *chain, current, legitimate []*point) {
 	}
 }
 
-// serviceName returns the name of a baseline point's service.
+// serviceName returns the exported description of the service to which a baseline sample belongs.
 func (p *point) serviceName() Service {
 	s := p.service
 	name := Service{Protocol: s.protocol, Replies: s.side == sourcePort, Handshake: s.handshake != 0}

@@ -7,16 +7,20 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// pruner removes the conditions of a box that spare nothing. Each would only cost table entries, miss a variation of the attack, or
-// depend on a router's handling of it.
+// pruner removes the conditions of a candidate that spare no legitimate traffic. Such a condition
+// would only use table entries, miss variations of the attack, or depend on how a router implements
+// it.
 type pruner struct {
 	box
-	known   []*point // observed and assumed traffic of the box's class
-	typical []*point // traffic that sampling may have missed
+	// known holds the baseline samples of the candidate's class, which widening should not hit.
+	known []*point
+	// typical holds synthetic samples of traffic that sampling may have missed.
+	typical []*point
 }
 
-// prune returns the simplest box that spares the same traffic. If the routers are short of entries, it also gives up the conditions
-// that spare typical traffic only, those that spare least first. Others are the matches that the attack has already.
+// prune returns the simplest candidate that spares the same traffic as b. If the routers are short
+// of table entries, it also drops conditions that spare only hypothetical traffic, starting with
+// those that spare the least. The others argument holds the matches that the attack already has.
 func (d *derivation) prune(b box, others []flowspec.Match) box {
 	inClass := func(p *point) bool { return p.class() == b.class }
 	r := pruner{box: b, known: filter(d.baseline.points, inClass), typical: typicalTraffic(&b, d.current[0])}
@@ -36,7 +40,7 @@ func (d *derivation) prune(b box, others []flowspec.Match) box {
 	return r.cheapen(d.thrifty, others)
 }
 
-// inForce returns the matches of the attack's present rules.
+// activeMatches returns the matches of the attack's active signatures and proposals.
 func (d *derivation) inForce() []flowspec.Match {
 	matches := slices.Clone(d.Previous)
 	for _, p := range d.Proposed {
@@ -45,8 +49,9 @@ func (d *derivation) inForce() []flowspec.Match {
 	return matches
 }
 
-// widenEvaded removes the condition that an attacker keeps changing, if it spares no known traffic. That is the only one in which
-// the box differs from an earlier rule.
+// widenEvaded removes a condition whose value the attacker keeps changing, provided that the
+// condition spares no known traffic. It recognizes that condition as the only one in which the
+// candidate differs from an earlier rule.
 func (r *pruner) widenEvaded(earlier []flowspec.Match) {
 	narrow := r.matches()
 	if len(narrow) != 1 {
@@ -74,7 +79,8 @@ func (r *pruner) widenEvaded(earlier []flowspec.Match) {
 	}
 }
 
-// hasMoved reports whether at least half of a field's values lie outside an earlier match.
+// hasMoved reports whether at least half of the candidate's values for field f lie outside the
+// earlier match old.
 func (r *pruner) hasMoved(f field, old flowspec.Match) bool {
 	outside := r.ranges[f]
 	for _, taken := range old.Takes(r.component(f)) {
@@ -85,8 +91,9 @@ func (r *pruner) hasMoved(f field, old flowspec.Match) bool {
 	return 2*moved >= all
 }
 
-// nestedOnCommonFields reports whether one match contains the other, apart from the conditions that the second lacks.
-// They need not be equal, since the ends of port ranges vary with the samples.
+// nestedOnCommonFields reports whether one match contains the other, ignoring the component types
+// that wide lacks. It does not require equality, because the ends of port ranges vary with the
+// samples.
 func nestedOnCommonFields(old, wide flowspec.Match) bool {
 	old.Components = slices.DeleteFunc(slices.Clone(old.Components), func(c flowspec.Component) bool {
 		return !slices.ContainsFunc(wide.Components, func(kept flowspec.Component) bool { return kept.Type == c.Type })
@@ -94,8 +101,9 @@ func nestedOnCommonFields(old, wide flowspec.Match) bool {
 	return old.Inside(wide) || wide.Inside(old)
 }
 
-// pruneLimit is prune for a rate limit. If the routers have no room for the box, it also gives up the conditions that spare assumed
-// services only. These then share the limit with the flood, as they would share the full line without a rule.
+// pruneLimit is like prune, but for a rate limit. If the routers have no room for the candidate, it
+// also drops conditions that spare only assumed services. Those services then share the limit with
+// the flood, just as they would share the full line without a rule.
 func (d *derivation) pruneLimit(b box, others []flowspec.Match) box {
 	r := pruner{box: d.prune(b, others)}
 	r.known = filter(d.baseline.points, func(p *point) bool { return p.class() == b.class && !p.assumed })
@@ -103,7 +111,8 @@ func (d *derivation) pruneLimit(b box, others []flowspec.Match) box {
 	return r.cheapen(d.affordable, others)
 }
 
-// cheapen widens the box until it fits beside the other matches, or until each cheaper box would hit known traffic.
+// widenToFit widens the candidate until fits accepts it together with the other matches, or until
+// every candidate with fewer table entries would hit more known traffic.
 func (r *pruner) cheapen(fits func([]flowspec.Match) bool, others []flowspec.Match) box {
 	for !fits(slices.Concat(others, r.matches())) {
 		options := slices.DeleteFunc(slices.Concat(r.roundings(), r.simplifications()), func(wider box) bool {
@@ -117,7 +126,8 @@ func (r *pruner) cheapen(fits func([]flowspec.Match) bool, others []flowspec.Mat
 	return r.box
 }
 
-// sparesTheSame reports whether a wider box hits no more legitimate traffic. A cleared flag must spare more than a trace.
+// sparesSameTraffic reports whether the wider candidate hits no more legitimate traffic than the
+// current one. If it drops a condition on a cleared TCP flag, a negligible increase is tolerated.
 func (r *pruner) sparesTheSame(wider *box) bool {
 	const trace = maxLoss / 10
 	moreTypical := count(r.typical, wider) - count(r.typical, &r.box)
@@ -139,8 +149,10 @@ func count(points []*point, b *box) (n int) {
 	return n
 }
 
-// simplifications returns the box without each of its conditions, those first that are least worth keeping: cleared flags, which
-// not every router is known to match; lengths, which exporters often get wrong; then port ranges before single ports.
+// simplifications returns copies of the candidate that each lack one condition, with the least
+// valuable conditions first. Cleared TCP flags come first, because not every router is known to
+// match them. Value ranges follow, in descending order of table entries; on a tie, lengths precede
+// ports, because exporters often report them wrongly. Set TCP flags come last.
 func (b *box) simplifications() []box {
 	var out []box
 	for flag := flowspec.URG; flag >= flowspec.FIN; flag >>= 1 {
@@ -169,7 +181,9 @@ func (b *box) simplifications() []box {
 	return out
 }
 
-// roundings returns the box with one range widened to rounder ends, which take fewer ternary entries: 540-750 takes nine, and 512-767 one.
+// roundings returns copies of the candidate in which the ranges of one field are widened to aligned
+// boundaries, so that they need fewer ternary (TCAM) entries. For example, 512-767 needs one entry,
+// whereas 540-750 needs nine.
 func (b *box) roundings() []box {
 	var out []box
 	for f := range noField {
@@ -192,7 +206,8 @@ func (b *box) roundings() []box {
 	return out
 }
 
-// entries returns the ternary entries that the ranges take together.
+// ternaryEntries returns the number of ternary (TCAM) entries that the candidate's ranges need,
+// which is the product over its fields.
 func (b *box) entries() int {
 	n := 1
 	for _, r := range b.ranges {
@@ -201,7 +216,8 @@ func (b *box) entries() int {
 	return n
 }
 
-// entries returns the number of aligned blocks that make up the spans.
+// ternaryEntries returns the number of aligned power-of-two blocks that make up the ranges. Each
+// block needs one ternary (TCAM) entry.
 func (s spans) entries() (n int) {
 	for _, r := range s {
 		for lo := r.lo; lo <= r.hi; n++ {
@@ -215,12 +231,13 @@ func (s spans) entries() (n int) {
 	return n
 }
 
-// typicalTraffic returns packets of the box's class that any host may get without a sample showing it: the common services, calls and
-// tunnels between user ports, and a service on each port that the attack aims at.
+// typicalTraffic returns synthetic packets of the candidate's class that any host may receive
+// without being sampled. They cover the common services, calls and tunnels between user ports, and
+// a service on each single port that the attack targets.
 func typicalTraffic(b *box, like *point) []*point {
 	const packetsOfEach = 40
 	if b.fragment {
-		return nil // their lengths tell no service from another
+		return nil // The lengths of fragments do not distinguish one service from another.
 	}
 	model := &baseline{}
 	blank := Sample{Packet: flowspec.Packet{Dst: like.Dst, HasPorts: true}, Count: 1}
@@ -228,7 +245,8 @@ func typicalTraffic(b *box, like *point) []*point {
 	model.assumeHandshakes(blank)
 	points := filter(model.points, func(p *point) bool { return p.class() == b.class })
 
-	if b.ports && b.protocol == protoTCP { // a few small stacks offer the maximum segment size only
+	if b.ports && b.protocol == protoTCP {
+		// A few small TCP stacks send no option other than the maximum segment size.
 		for _, flags := range []uint16{flowspec.SYN, flowspec.SYN | flowspec.ACK} {
 			p := &point{Sample: blank}
 			p.Protocol = protoTCP
@@ -244,7 +262,7 @@ func typicalTraffic(b *box, like *point) []*point {
 		flowspec.ACK, flowspec.ACK | flowspec.PSH, flowspec.ACK, flowspec.ACK | flowspec.FIN, flowspec.ACK | flowspec.PSH,
 		flowspec.RST, flowspec.ACK | flowspec.RST,
 	}
-	ports := []uint16{0} // any user port
+	ports := []uint16{0} // 0 means any user port
 	for _, s := range b.ranges[destinationPort] {
 		if s.lo == s.hi && b.ports {
 			ports = append(ports, uint16(s.lo))
@@ -270,7 +288,8 @@ func typicalTraffic(b *box, like *point) []*point {
 			points = append(points, p)
 		}
 	}
-	// Whoever shares a source network with the attackers keeps the services that are not attacked.
+	// Place the packets in an attacking network, so that legitimate clients in that network keep
+	// access to the services that are not attacked.
 	for _, p := range points {
 		if len(b.sources) > 0 {
 			p.Src = b.sources[0].Addr()
@@ -279,7 +298,8 @@ func typicalTraffic(b *box, like *point) []*point {
 	return points
 }
 
-// typicalICMP returns echo request, echo reply, time exceeded and destination unreachable in turn.
+// typicalICMP returns the i-th of the ICMP types echo request, echo reply, time exceeded and
+// destination unreachable, cyclically.
 func typicalICMP(ipv6 bool, i int) uint8 {
 	if ipv6 {
 		return [...]uint8{128, 129, 3, 1}[i%4]

@@ -7,76 +7,107 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// MaxProposalMatches is the most matches that a Proposal holds.
+// MaxProposalMatches is the maximum number of matches in a Proposal.
 const MaxProposalMatches = 128
 
 const (
-	// floodShare is the part of the load from which a class of traffic is limited. What is smaller is left alone.
+	// floodShare is the share of the load from which a class of traffic may be rate-limited.
+	// Smaller classes get no rule.
 	floodShare = 0.1
-	// maxLimitedClasses and maxNarrowings bound the search.
+	// maxLimitedClasses bounds the number of packet classes that are rate-limited, and
+	// maxNarrowings bounds the number of narrower candidates that are tried for each.
 	maxLimitedClasses = 3
 	maxNarrowings     = 4
 
-	// clearGain is how much more must arrive under rules that cost legitimate traffic, or half as much again where little arrives.
+	// minCostlyGain is the additional share of the legitimate traffic that must be delivered to
+	// justify rules that also drop some of it. If little is delivered without rules, an increase by
+	// half is enough.
 	clearGain = 0.15
-	// changeGain is by how much a plan must beat no rule, a simpler plan, or the one in force.
+	// minChangeGain is the margin by which a relief option must beat having no rule, a simpler
+	// option, or the active one.
 	changeGain = 0.03
-	// discardPenalty is the price of each share of a service that is discarded instead of limited. A rate limit costs nothing once
-	// the flood has gone, and a discard does until it is withdrawn.
+	// discardPenalty is subtracted from an option's score, in proportion to the mean share of each
+	// service that it discards. A rate limit does no harm after the flood has ended, whereas a
+	// discard does until it is withdrawn.
 	discardPenalty = 0.25
-	// harmTolerance is how much less than under a plain rate limit, or under no rule, any service may get.
+	// harmTolerance is the share of a service's traffic by which an option may deliver less than
+	// the worse of a plain rate limit and no rule.
 	harmTolerance = 0.03
-	// LimitTolerance is by which share a rate limit may be off before it is replaced.
+	// LimitTolerance is the relative deviation from the ideal rate that a rate limit may have
+	// before it is replaced.
 	LimitTolerance = 0.1
 )
 
-// Proposal is rules with one action that may cost legitimate traffic, or that lack a reason.
+// Proposal is a set of rules with one action, a discard or a rate limit. Unlike a Signature, it may
+// drop legitimate traffic, or there is no proven reason to apply it.
 type Proposal struct {
 	Matches []flowspec.Match // without a destination
-	// Limit is what all matches together pass, in bits per second, in equal parts. 0 discards.
+	// Limit is the total rate that the matches pass, in bits per second, divided equally among
+	// them. A limit of 0 means discard.
 	Limit float64
-	// Passes is how much of it is used. That is less if the traffic is uneven among the matches or the destinations.
+	// Passes is the rate that actually passes the limit, in bits per second. It is below Limit if
+	// the traffic is spread unevenly over the matches or the destinations.
 	Passes float64
-	// With and Without are the shares of the legitimate traffic that arrive with all proposals and without them.
+	// With and Without are the shares of the legitimate traffic that are delivered with all
+	// proposals and without any.
 	With, Without float64
-	Legitimate    Rate    // baseline traffic that the matches hit
-	ServiceShare  float64 // what the rules drop of the worst-hit service, 0 to 1
-	Offered       Rate    // to the rate limit
-	Assumed       bool    // the rate limit follows an assumed capacity
-	Separable     bool    // the matches of the rate limit take hardly any usual traffic
-	Shares        []Share // of the rate limit; none if the destinations share it by their sizes
+	Legitimate    Rate // baseline traffic that the matches hit
+	// ServiceShare is the share of the worst-affected service that the rules drop, from 0 to 1.
+	ServiceShare float64
+	Offered      Rate // traffic offered to the rate limit
+	// Assumed is true if the rate limit is based on an assumed capacity.
+	Assumed bool
+	// Separable is true if the matches of the rate limit hit hardly any baseline traffic.
+	Separable bool
+	// Shares divides the rate limit among the destinations. If it is empty, they share the limit in
+	// proportion to their sizes.
+	Shares []Share
 }
 
-// plan is a candidate for the relief of an overloaded line. Where a discard and the limit overlap, the discard acts.
+// reliefOption is one way to relieve an overloaded line: a set of discards and one rate limit.
+// Where they overlap, the discard applies.
 type plan struct {
 	discards, limits []flowspec.Match
 	limit            float64
 
 	outcome Outcome
-	score   float64 // mean of the delivered share of all traffic and of the mean service, after the penalty
-	blind   bool    // it discards a service that is assumed: nobody knows what that costs
+	// score ranks the option. It averages the delivered share of all legitimate traffic and the
+	// mean delivered share per service, and is reduced for a remaining overload and for discards.
+	score float64
+	// discardsAssumed is true if the option discards too much of an assumed service, so that its
+	// real cost is unknown.
+	blind bool
 }
 
 func (p *plan) limited(q *point) bool { return !matchesAny(p.discards, q) && matchesAny(p.limits, q) }
 
-// option is what a plan does about one class of traffic.
+// classRules holds the discards and rate limits that a reliefOption applies to one packet class.
 type option struct{ discards, limits []flowspec.Match }
 
-// planner compares plans by what they deliver.
+// reliefPlanner chooses rate limits and discards for an overloaded line. It compares reliefOptions
+// by how much legitimate traffic they deliver.
 type planner struct {
 	*derivation
-	line      Bottleneck
-	load      []*point // the current traffic that the signatures leave
-	observed  []*point // the baseline that they leave, thinned
+	line Bottleneck
+	// load is the current traffic that the signatures do not match.
+	load []*point
+	// observed is the downsampled baseline that the signatures do not match, without assumed and
+	// stray services.
+	observed  []*point
 	assumed   []*point
 	signature []flowspec.Match
 
-	busy          float64 // the line's load before the attack, in multiples of its baseline, which is a day's mean
-	unrelieved    float64 // the share of its demand that the line delivers if no victim gets a rule
+	// busyFactor is the line's load before the attack, as a multiple of its baseline, which is the
+	// mean of a day.
+	busy float64
+	// unmitigatedShare is the share of the demand that the line delivers if no victim gets a rule.
+	unrelieved    float64
 	mayDiscard    bool
 	onlySeparable bool
 }
 
+// newPlanner returns a planner for the traffic that the signatures do not match, on the bottleneck
+// that this traffic fills most.
 func (d *derivation) newPlanner(signatures []flowspec.Match) *planner {
 	unmatched := func(p *point) bool { return !matchesAny(signatures, p) }
 	r := &planner{derivation: d, signature: signatures, load: filter(d.current, unmatched)}
@@ -100,11 +131,13 @@ func (d *derivation) newPlanner(signatures []flowspec.Match) *planner {
 	return r
 }
 
-// leaveRoomForRivals adds to the line's other load what the excess toward other victims gets of the free capacity.
+// reserveForOtherVictims adds to the line's Elsewhere load the part of the free capacity that the
+// excess toward other victims should get.
 func (r *planner) leaveRoomForRivals(excess Rate) {
 	line := &r.line
 	free := max(targetUtilization*line.Capacity.Bits-line.Elsewhere.Wire()-r.busy*r.usual.Wire(), 0)
-	// Excess that would fit by itself gets no limit, so it needs all of its rate. But a limit that cuts a service keeps half.
+	// Excess that would fit the line by itself gets no rate limit, so its full rate is reserved.
+	// However, a limit of ours that may hit a service keeps at least half of the free capacity.
 	if reserved := line.Unlimited; reserved.Bits > 0 && line.Utilization(reserved, line.Usual) <= 1 {
 		line.RivalsOffered -= reserved.Bits
 		if !slices.ContainsFunc(r.Proposed, func(p Proposal) bool { return p.Separable }) {
@@ -118,8 +151,9 @@ func (r *planner) leaveRoomForRivals(excess Rate) {
 	}
 }
 
-// steadier returns a usual rate, or the current one if it is surely higher. The few samples of a short window would move a rate
-// limit up and down, and late flow records would understate what the other services need.
+// usualUnlessExceeded returns the usual rate, or the current rate if that is higher by three
+// standard errors. Otherwise the few samples of a short window would make a rate limit fluctuate,
+// and late flow records would understate the needs of the other services.
 func steadier(now, variance, usual Rate) Rate {
 	const noise = 3 // standard errors
 	steady := func(now, variance, usual float64) float64 {
@@ -131,8 +165,9 @@ func steadier(now, variance, usual Rate) Rate {
 	return Rate{steady(now.Bits, variance.Bits, usual.Bits), steady(now.Packets, variance.Packets, usual.Packets)}
 }
 
-// relieve returns the rules that deliver most, or nothing if no rule is clearly better than none. Floods are the boxes of the excess
-// that may be limited.
+// proposeRelief returns the rules that deliver the most legitimate traffic, or nil if no option is
+// clearly better than having no rule. The floods are the candidates for the excess traffic that may
+// be rate-limited.
 func (r *planner) relieve(floods []search) []Proposal {
 	nothing := r.evaluate(plan{})
 	nothing.outcome.With = min(nothing.outcome.With, r.unrelieved)
@@ -152,7 +187,8 @@ func (r *planner) relieve(floods []search) []Proposal {
 	if r.usable(&plain) {
 		best = plain
 	}
-	// A smaller class may only be the busy hour of a service, and is left alone unless limiting it helps.
+	// A smaller class may just be the busy hour of a service, so it gets no rule unless limiting it
+	// improves the score.
 	for i := len(floods) - 1; i > 0; i-- {
 		trial := slices.Clone(chosen)
 		trial[i] = option{}
@@ -200,8 +236,9 @@ func (r *planner) relieve(floods []search) []Proposal {
 	return r.proposals(&best, &nothing)
 }
 
-// dominant returns the search without the ranges of lengths that hold few of its bits. Without a baseline all traffic is excess, and
-// the services are in what does not dominate it.
+// withDominantLengths returns the search without the length ranges that carry less than floodShare
+// of its bits. Without a baseline, all traffic counts as excess, and the legitimate services are
+// likely to be in those minor ranges.
 func (s search) dominant() search {
 	all := sum(s.attack).rate.Bits
 	b := s.box
@@ -215,7 +252,7 @@ func (s search) dominant() search {
 	return s.inside(b)
 }
 
-// running returns the proposals in force as a plan.
+// activeOption returns the active proposals (Input.Proposed) as a reliefOption.
 func (r *planner) running() (p plan) {
 	for _, one := range r.Proposed {
 		if one.Limit == 0 {
@@ -228,7 +265,8 @@ func (r *planner) running() (p plan) {
 	return p
 }
 
-// options returns what can be done about one flood. The first is a rate limit on all of it.
+// classOptions returns the alternative sets of rules for the flood in one packet class. The first
+// is a rate limit on the whole flood.
 func (r *planner) options(s search) []option {
 	matches := func(b box) []flowspec.Match {
 		b = r.prune(b, r.signature)
@@ -238,7 +276,7 @@ func (r *planner) options(s search) []option {
 	whole := flood.matches()
 	out := []option{{limits: whole}}
 
-	// Each narrower box has less legitimate traffic for its share of the flood.
+	// Each narrower candidate contains less legitimate traffic relative to its share of the flood.
 	outer := whole
 	for range maxNarrowings {
 		next, ok := s.cut()
@@ -258,16 +296,21 @@ func (r *planner) options(s search) []option {
 	return out
 }
 
-// sourceOptions returns the options that tell a flood from a service by its sources.
+// sourceOptions returns the alternative sets of rules that separate a flood from a service by
+// source prefix.
 func (r *planner) sourceOptions(s search) []option {
-	// Each source gets an equal part of a limit, so a crowd could not use all of it.
+	// Each source prefix gets an equal part of a rate limit, so a flash crowd could not use the
+	// whole limit.
 	if r.mayBeCrowd() || !s.usable(flowspec.SourcePrefix) {
 		return nil
 	}
-	if slices.ContainsFunc(r.Demoted, namesSource) { // clients have turned out to be among the flood's sources
+	if slices.ContainsFunc(r.Demoted, namesSource) {
+		// A source rule was demoted, so the flood's sources are known to include legitimate
+		// clients.
 		return nil
 	}
-	// The clients of a service are the same whatever they send: its few SYNs show less of them than its other packets.
+	// Find the service's clients in all its packets, regardless of length and flags. Its few SYN
+	// samples alone would reveal fewer clients.
 	service := box{class: s.class, ranges: s.ranges}
 	service.ranges[length] = nil
 	clients := filter(r.baseline.points, func(p *point) bool { return p.class() == s.class && service.contains(p) })
@@ -298,12 +341,15 @@ func (r *planner) sourceOptions(s search) []option {
 	return out
 }
 
+// combineRules merges the rules chosen for each packet class into one reliefOption, and keeps the
+// active rate limits that they do not replace.
 func (r *planner) combine(options []option) (p plan) {
 	for _, o := range options {
 		p.discards = append(p.discards, o.discards...)
 		p.limits = append(p.limits, o.limits...)
 	}
-	// A vector that pauses, or that its limit hides, keeps its place. Otherwise two vectors could take turns.
+	// Keep the limit on a vector that has paused or that its limit hides from sampling. Otherwise
+	// an attacker could alternate between two vectors.
 	for _, old := range r.running().limits {
 		replaced := slices.ContainsFunc(slices.Concat(r.signature, p.discards, p.limits), func(m flowspec.Match) bool { return !m.Disjoint(old) })
 		fitsItsPart := sum(r.baseline.matchedBy(old)).rate.Bits*r.busy*float64(len(p.limits)+1) < r.running().limit
@@ -314,7 +360,9 @@ func (r *planner) combine(options []option) (p plan) {
 	return p
 }
 
-// permits reports whether a plan may have these discards.
+// permitsDiscards reports whether a relief option may include these discards. Discarding must be
+// allowed, and the matches must neither overlap a demoted signature nor break legitimate
+// connections.
 func (r *planner) permits(discards []flowspec.Match) bool {
 	if len(discards) == 0 {
 		return true
@@ -322,6 +370,8 @@ func (r *planner) permits(discards []flowspec.Match) bool {
 	return r.mayDiscard && !slices.ContainsFunc(discards, r.demoted) && r.baseline.sparesConnections(discards)
 }
 
+// isFeasible reports whether the option has at least one rule, stays within MaxProposalMatches, is
+// not too costly, and can be enforced by all routers.
 func (r *planner) usable(p *plan) bool {
 	if len(p.discards) > MaxProposalMatches || len(p.limits) > MaxProposalMatches || len(p.discards)+len(p.limits) == 0 {
 		return false
@@ -333,8 +383,10 @@ func (r *planner) usable(p *plan) bool {
 	return r.abilities.canLimit(p.limits, discards) && r.affordable(slices.Concat(discards, p.limits))
 }
 
-// tooCostly reports whether a plan cuts a service although the cluster refuses that, or although only an assumed capacity is exceeded.
-// The rules may then be the only harm that there is. Where the harm cannot be measured, they may take a small part of a service.
+// isTooCostly reports whether the option hits a service although no policy accepts that, or
+// although only an assumed or guessed capacity is exceeded. In the latter case, the rules might be
+// the only source of harm. They may then still hit a small share of a service, unless the baseline
+// traffic is measured as healthy.
 func (r *planner) tooCostly(p *plan) bool {
 	hidesHarm := slices.ContainsFunc(r.Proposed, func(p Proposal) bool { return !p.Separable })
 	onlyAssumedExceeded := r.assumesCapacity && !r.harmed
@@ -349,7 +401,8 @@ func (r *planner) tooCostly(p *plan) bool {
 	return r.onlySeparable || r.Health == Healthy || worst > clearGain
 }
 
-// worsens reports whether a plan gives some service less than both no rule and the plain rate limit would.
+// worsensAnyService reports whether option p delivers less of some service than both the plain rate
+// limit and no rule, by more than harmTolerance.
 func worsens(p, plain *plan) bool {
 	for i, s := range p.outcome.Services {
 		if s.With < min(s.Without, plain.outcome.Services[i].With)-harmTolerance {
@@ -359,7 +412,8 @@ func worsens(p, plain *plan) bool {
 	return false
 }
 
-// evaluate sets a plan's rate limit to the free capacity, unless it has one, and asks the estimator what arrives.
+// evaluate returns p with its estimated outcome and its score. If p has matches to limit but no
+// rate yet, the rate is set to the free capacity.
 func (r *planner) evaluate(p plan) plan {
 	if p.limit == 0 && len(p.limits) > 0 {
 		r.setLimit(&p)
@@ -373,7 +427,8 @@ func (r *planner) evaluate(p plan) plan {
 	assumed.Passing = observed.Passing
 	p.outcome = observed.Outcome(r.line)
 
-	// The neighbours count as one service. So do all assumed ones together, and only where nothing else is known.
+	// The traffic to the customer's other addresses counts as one service. If the baseline is
+	// sparse, all assumed services together count as one more.
 	var shares []float64
 	for _, s := range p.outcome.Services {
 		shares = append(shares, s.With)
@@ -392,7 +447,9 @@ func (r *planner) evaluate(p plan) plan {
 		}
 	}
 	p.score = (p.outcome.With + mean(shares, p.outcome.With)) / 2
-	p.score *= r.line.fits(observed.Passing) // on a full line, connections lose far more than their share
+	// Penalize a remaining overload again, because connections on a full line lose far more than
+	// their proportional share.
+	p.score *= r.line.fits(observed.Passing)
 
 	if len(p.discards) > 0 {
 		onlyDiscards := newChain(rules[:len(p.discards)], nil, &discarded)
@@ -419,18 +476,21 @@ func mean(values []float64, ifNone float64) float64 {
 	return total / float64(len(values))
 }
 
-// split returns what the line must carry beside a plan's limited traffic, and what that offers.
+// splitLoad returns the traffic that the line must carry apart from p's rate limit, and the traffic
+// that is offered to that limit.
 func (r *planner) split(p *plan) (other, offered Rate) {
 	passing := func(q *point) bool { return !matchesAny(p.discards, q) && !matchesAny(p.limits, q) }
 	now := sum(filter(r.load, passing))
 	usual := sum(filter(r.observed, passing)).rate
 	other = steadier(now.rate, now.variance, usual.Times(r.busy))
-	// TCP yields to new traffic, so the present rate hides what it needs. The excess already includes a busy hour.
+	// TCP backs off when new traffic arrives, so its current rate understates its demand. The
+	// excess already includes any busy-hour increase.
 	demand := usual.Times(min(r.busy, 1)).Plus(now.excess)
 	return steadier(demand, now.variance, other).Plus(r.line.Elsewhere), sum(filter(r.load, p.limited)).rate
 }
 
-// setLimit gives the limited traffic what the rest leaves free, and drops a limit that the discards make needless.
+// setLimit sets p's rate limit to the capacity that the other traffic leaves free. It removes the
+// limit if the offered traffic fits anyway, or if there is no capacity to compute it from.
 func (r *planner) setLimit(p *plan) {
 	other, offered := r.split(p)
 	free := r.line.Free(other, offered)
@@ -441,7 +501,7 @@ func (r *planner) setLimit(p *plan) {
 	p.limit = free
 }
 
-// passes returns what a plan's rate limit lets pass, in bits per second.
+// passedRate returns the rate that passes p's rate limit, in bits per second.
 func (r *planner) passes(p *plan) float64 {
 	limited := filter(r.load, p.limited)
 	var e Effect
@@ -449,7 +509,8 @@ func (r *planner) passes(p *plan) float64 {
 	return e.Passing.Bits
 }
 
-// rules returns a plan as routers get it, for the estimator.
+// routerRules converts p to the rules that routers would receive, as input for the estimator. The
+// discards come first.
 func (r *planner) rules(p *plan) (out []Rule) {
 	for _, m := range p.discards {
 		out = append(out, Rule{Match: m, Owner: 1})
@@ -474,7 +535,8 @@ func (r *planner) rules(p *plan) (out []Rule) {
 	return out
 }
 
-// proposals returns the discards and the limit of a plan, with their figures.
+// buildProposals converts p to at most two proposals, one for its discards and one for its rate
+// limit, with their estimated effects.
 func (r *planner) proposals(p, nothing *plan) []Proposal {
 	var out []Proposal
 	for _, part := range []plan{{discards: p.discards}, {limits: p.limits, limit: p.limit}} {

@@ -7,15 +7,16 @@ import (
 	"github.com/tidegate/tidegate/bgp/profile"
 )
 
-// mostSingleValues is how many values a condition may have on a router without ranges, where each may need its own rule.
+// maxValuesWithoutRanges is the number of values that a condition may have if a router cannot match
+// ranges, because each value may then need its own rule.
 const mostSingleValues = 4
 
-// excludes reports whether the profile of some router excludes a feature.
+// anyRouterExcludes reports whether the profile of at least one router rules out the feature.
 func (a *abilities) excludes(feature profile.Feature) bool {
 	return slices.ContainsFunc(a.routers, func(r Router) bool { return r.Profile.Excludes(a.family, feature) })
 }
 
-// expressible reports whether all routers can match these values of a field.
+// canExpress reports whether all routers can match exactly these values of field f.
 func (s *search) expressible(f field, values spans) bool {
 	if len(values) == 0 {
 		return true
@@ -31,7 +32,9 @@ func (s *search) expressible(f field, values spans) bool {
 	return !hasPortZero || !s.abilities.excludes(profile.PortZero)
 }
 
-// withPadding widens lengths to all those that a router which counts Ethernet padding cannot tell from them.
+// withPadding extends lengths to all values up to minEthernetPayload if they include such a short
+// length and some router counts Ethernet padding. That router cannot distinguish between short
+// lengths.
 func (s *search) withPadding(lengths spans) spans {
 	short := len(lengths) > 0 && lengths[0].lo-int32(s.slack) <= minPayload
 	if !short || !s.abilities.excludes(profile.ShortLengths) {
@@ -40,7 +43,8 @@ func (s *search) withPadding(lengths spans) spans {
 	return union(append(slices.Clone(lengths), span{0, minPayload}))
 }
 
-// orPresent returns the values if the routers can match them, and otherwise the condition that the field has.
+// expressibleOrCurrent returns values if all routers can match them in field f, and otherwise the
+// field's current condition. It first adjusts lengths for Ethernet padding.
 func (s *search) orPresent(f field, values spans) spans {
 	if f == length {
 		values = s.withPadding(values)
@@ -51,7 +55,8 @@ func (s *search) orPresent(f field, values spans) spans {
 	return values
 }
 
-// canLimit reports whether all routers enforce rate limits on these matches, beside those discards.
+// canLimit reports whether all routers can enforce rate limits on the matches in limits while the
+// discards are also installed.
 func (a *abilities) canLimit(limits, discards []flowspec.Match) bool {
 	if len(limits) > 0 && a.excludes(profile.PolicesBytes.Feature()) {
 		return false

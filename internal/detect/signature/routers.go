@@ -8,21 +8,25 @@ import (
 	"github.com/tidegate/tidegate/bgp/profile"
 )
 
-// Router is a kind of router that gets the rules, and the room that one destination of the attack has in its table.
+// Router describes a kind of router that receives the rules, and the table space that is available
+// on it for each destination of the attack.
 type Router struct {
 	Profile *profile.Profile
-	// Rules and Entries are what is free; 0 means no known limit.
+	// Rules and Entries are the numbers of free rules and free table entries. A value of 0 means
+	// that no limit is known.
 	Rules, Entries int
-	// Thrifty is how many entries an attack should take, to leave room for others; 0 means Entries. Above it, the conditions go that
-	// spare no observed traffic.
+	// EntryBudget is the number of table entries that an attack should use, to leave room for other
+	// attacks. Above it, conditions that spare no baseline traffic are removed. If it is 0, only
+	// Entries applies.
 	Thrifty int
 }
 
-// abilities is what all routers can match.
+// routerCapabilities describes the match conditions that all routers support.
 type abilities struct {
-	lacking  []flowspec.ComponentType
-	flags    uint16 // the TCP flags that they know
-	negation bool   // they can ask for a flag that is clear
+	lacking []flowspec.ComponentType
+	flags   uint16 // TCP flags that all routers can match
+	// negation is true if all routers can match a cleared TCP flag.
+	negation bool
 	routers  []Router
 	family   flowspec.Family
 }
@@ -48,7 +52,8 @@ func (a *abilities) has(t flowspec.ComponentType) bool {
 	return t != 0 && !slices.Contains(a.lacking, t)
 }
 
-// split returns the rules that the router needs for a match, toward a placeholder address.
+// splitMatch returns the rules into which the router's profile splits m. They have a placeholder
+// destination.
 func (r *Router) split(m flowspec.Match) ([]flowspec.Rule, error) {
 	host := netip.IPv4Unspecified()
 	if m.Family == flowspec.IPv6 {
@@ -61,17 +66,19 @@ func (r *Router) split(m flowspec.Match) ([]flowspec.Rule, error) {
 	return r.Profile.Split(flowspec.Rule{Match: m, Actions: []flowspec.Action{flowspec.Discard()}})
 }
 
-// policers returns the matches of a rate limit as the leader splits them for the routers. Each gets an equal part of the rate.
+// policerMatches splits the matches of a rate limit in the same way as the leader does for the
+// routers. Each resulting match gets an equal part of the rate.
 func (a *abilities) policers(limits []flowspec.Match) []flowspec.Match {
 	for _, r := range a.routers {
 		var split []flowspec.Match
 		for _, m := range limits {
 			pieces, err := r.split(m)
-			if err != nil { // affordable rejects such a plan
+			if err != nil { // fitsRouters rejects such matches.
 				return limits
 			}
 			for _, piece := range pieces {
-				piece.Match.Components = piece.Match.Components[1:] // without the destination
+				// Drop the placeholder destination.
+				piece.Match.Components = piece.Match.Components[1:]
 				split = append(split, piece.Match)
 			}
 		}
@@ -80,7 +87,8 @@ func (a *abilities) policers(limits []flowspec.Match) []flowspec.Match {
 	return limits
 }
 
-// cost returns the rules and table entries that matches take for one destination, and whether the router can carry them out.
+// cost returns the numbers of rules and table entries that the matches need for one destination,
+// and reports whether the router can enforce them.
 func (r *Router) cost(matches []flowspec.Match) (rules, entries int, ok bool) {
 	for _, m := range matches {
 		pieces, err := r.split(m)
@@ -95,13 +103,14 @@ func (r *Router) cost(matches []flowspec.Match) (rules, entries int, ok bool) {
 	return rules, entries, true
 }
 
-// Cost returns the rules and table entries that matches take on the router, for one destination.
+// Cost returns the numbers of rules and table entries that the matches need on the router for one
+// destination. Both are 0 if the router cannot enforce the matches.
 func (r *Router) Cost(matches []flowspec.Match) (rules, entries int) {
 	rules, entries, _ = r.cost(matches)
 	return rules, entries
 }
 
-// affordable reports whether every router can carry out the matches, and has room for them.
+// fitsRouters reports whether every router supports the matches and has table space for them.
 func (d *derivation) affordable(matches []flowspec.Match) bool {
 	for _, m := range matches {
 		if slices.ContainsFunc(m.Components, func(c flowspec.Component) bool { return !d.abilities.has(c.Type) }) {
@@ -117,7 +126,8 @@ func (d *derivation) affordable(matches []flowspec.Match) bool {
 	return true
 }
 
-// thrifty reports whether the matches leave room for other attacks.
+// fitsEntryBudget reports whether the matches stay within every router's EntryBudget and free
+// entries, and so leave room for other attacks.
 func (d *derivation) thrifty(matches []flowspec.Match) bool {
 	for _, r := range d.Routers {
 		_, entries, ok := r.cost(matches)
@@ -128,4 +138,5 @@ func (d *derivation) thrifty(matches []flowspec.Match) bool {
 	return true
 }
 
+// exceedsLimit reports whether n is above limit. A limit of 0 means unlimited.
 func exceeds(n, limit int) bool { return limit > 0 && n > limit }

@@ -20,38 +20,49 @@ const (
 
 // Record is a sampled packet or a flow record, as an exporter reports it.
 type Record struct {
-	Source, Destination         netip.Addr
-	Protocol, TCPFlags          uint8
-	SourcePort, DestinationPort uint16 // for ICMP, the destination port is 256*type + code
-	Fragment                    uint8  // see flowspec.FragmentBits
+	Source, Destination netip.Addr
+	Protocol, TCPFlags  uint8
+	// SourcePort and DestinationPort are the transport ports. For ICMP, DestinationPort holds
+	// 256*type + code.
+	SourcePort, DestinationPort uint16
+	Fragment                    uint8 // see flowspec.FragmentBits
 	FragmentKnown               bool
 	Packets, Bytes              uint64 // before scaling by Rate
 	Rate                        uint64 // one in Rate packets was sampled
 	Unknown                     missingfields.Fields
-	LengthSlack                 uint8 // by how many octets a packet may be shorter than Bytes says
+	// LengthSlack is the number of octets by which each packet may be shorter than Bytes implies.
+	LengthSlack uint8
 }
 
-// Sample is a record with its weight in a Window.
+// Sample is a Record converted to packet header fields, with the number of real packets that it
+// represents in a Window.
 type Sample struct {
 	flowspec.Packet
-	// Count is the number of sampled packets. Above 1, Length is their mean and TCPFlags their union.
+	// Count is the number of sampled packets. If it is above 1, Length is their mean length and
+	// TCPFlags is the union of their flags.
 	Count uint32
-	// Packets is the number of real packets in the window that the sample stands for. Scale it when thinning samples.
+	// Packets is the number of real packets in the window that the sample represents. Callers that
+	// downsample must scale it up.
 	Packets float64
-	// NoFragmentInfo says that the exporter reports no fragment bits.
+	// NoFragmentInfo is true if the exporter does not report fragment bits.
 	NoFragmentInfo bool
-	// Forwarded and Dropped are the forwarding status, if it is exported.
+	// Forwarded and Dropped hold the exported forwarding status. Both are false if the exporter
+	// reports none.
 	Forwarded, Dropped bool
-	// Unknown are the fields that were not measured, and LengthSlack is by how many octets Length may be too large.
+	// Unknown is the set of fields that were not measured. LengthSlack is the number of octets by
+	// which Length may be too large.
 	Unknown     missingfields.Fields
 	LengthSlack uint8
-	// First and Last are the times of the packets, in seconds on any one clock; 0 if unknown. They tell services from bursts.
+	// First and Last are the times of the first and the last packet, in seconds on any common
+	// clock, or 0 if unknown. They distinguish services from bursts.
 	First, Last float64
 
-	unthinned float64 // Packets as FromRecord set it
+	// originalPackets is the value of Packets that FromRecord set, before any downsampling.
+	unthinned float64
 }
 
-// FromRecord converts a record. Without fragment bits, TCP and UDP with both ports zero count as non-initial fragments.
+// FromRecord converts a record to a Sample. If the exporter reports no fragment bits, a TCP or UDP
+// record with both ports zero is treated as a non-initial fragment.
 func FromRecord(r Record) Sample {
 	count := max(r.Packets, 1)
 	packets := float64(count) * float64(r.Rate)
@@ -64,7 +75,8 @@ func FromRecord(r Record) Sample {
 		Unknown: r.Unknown, LengthSlack: r.LengthSlack,
 	}
 	if s.Protocol == protoFrag && s.Dst.Is6() {
-		// Routers match the upper-layer protocol (RFC 8956 section 3.3). Most fragments are not the first.
+		// Routers match on the upper-layer protocol (RFC 8956 section 3.3), which this record does
+		// not show. Most fragments are non-initial, so assume that by default.
 		s.Unknown |= missingfields.Protocol | missingfields.Ports
 		if s.Fragment == 0 {
 			s.Fragment = flowspec.IsFragment
@@ -92,22 +104,24 @@ func FromRecord(r Record) Sample {
 
 func (s *Sample) laterFragment() bool { return s.Fragment&flowspec.IsFragment != 0 }
 
-// ports reports whether the packet has a TCP or UDP header.
+// hasPortHeader reports whether the sample shows a TCP or UDP header.
 func (s *Sample) ports() bool {
 	return (s.Protocol == protoTCP || s.Protocol == protoUDP) && s.hasHeader()
 }
 
-// icmp reports whether the packet has the ICMP header of its address family.
+// hasICMPHeader reports whether the sample shows an ICMP header of its own address family.
 func (s *Sample) icmp() bool {
 	icmpV4 := s.Protocol == protoICMP && s.Dst.Is4()
 	icmpV6 := s.Protocol == protoICMPv6 && s.Dst.Is6()
 	return (icmpV4 || icmpV6) && s.hasHeader()
 }
 
-// hasHeader reports whether the sample shows a transport header.
+// hasTransportHeader reports whether the sample shows a transport header: it is not a non-initial
+// fragment, and its ports are known.
 func (s *Sample) hasHeader() bool { return !s.laterFragment() && !s.Unknown.Has(missingfields.Ports) }
 
-// shortest returns the least that the IP length can be.
+// minLength returns the smallest IP length that the packet may really have, or 0 if its length is
+// unknown.
 func (s *Sample) shortest() uint32 {
 	if s.Unknown.Has(missingfields.Length) {
 		return 0
@@ -115,7 +129,7 @@ func (s *Sample) shortest() uint32 {
 	return s.Length - min(uint32(s.LengthSlack), s.Length)
 }
 
-// keptShare returns the probability with which thinning kept the sample.
+// keepProbability returns the probability with which downsampling kept the sample.
 func (s *Sample) keptShare() float64 {
 	if s.unthinned <= 0 {
 		return 1
@@ -123,13 +137,13 @@ func (s *Sample) keptShare() float64 {
 	return min(s.unthinned/s.Packets, 1)
 }
 
-// Variance returns the sampling variance of a rate that the sample stands for.
+// Variance returns the sampling variance of r, a rate that was estimated from this sample.
 func (s *Sample) Variance(r Rate) Rate {
 	factor := max(1/float64(max(s.Count, 1)), 1-s.keptShare())
 	return Rate{r.Bits * r.Bits * factor, r.Packets * r.Packets * factor}
 }
 
-// MayMatch reports whether a match may apply to the sample's packets. An unknown field meets any condition.
+// MayMatch reports whether m may match the sample's packets. An unknown field meets any condition.
 func (s *Sample) MayMatch(m *flowspec.Match) bool {
 	if s.Unknown == 0 && s.LengthSlack == 0 {
 		return m.Matches(&s.Packet)
@@ -146,7 +160,8 @@ func (s *Sample) MayMatch(m *flowspec.Match) bool {
 	return true
 }
 
-// lacks reports whether the packets have the field of a component, and the sample does not show it.
+// isFieldUnknown reports whether the packets may have the field that component type t tests, but
+// the sample does not show its value.
 func (s *Sample) lacks(t flowspec.ComponentType) bool {
 	switch t {
 	case flowspec.IPProtocol:
@@ -162,7 +177,8 @@ func (s *Sample) lacks(t flowspec.ComponentType) bool {
 	}
 }
 
-// mayBeShorter reports whether a match of one component takes a length within the sample's slack.
+// matchesShorterLength reports whether m, which has a single component, matches a shorter packet
+// length that is within the sample's LengthSlack.
 func (s *Sample) mayBeShorter(m *flowspec.Match) bool {
 	if m.Components[0].Type != flowspec.PacketLength {
 		return false
@@ -177,7 +193,7 @@ func (s *Sample) mayBeShorter(m *flowspec.Match) bool {
 	return false
 }
 
-// ipHeader returns the length of an IP header without options.
+// ipHeaderLength returns the length of the packet's IP header without options or extension headers.
 func (s *Sample) ipHeader() uint32 {
 	if s.Dst.Is6() {
 		return 40
@@ -185,7 +201,8 @@ func (s *Sample) ipHeader() uint32 {
 	return 20
 }
 
-// handshake returns SYN or SYN|ACK for packets that open a connection, and otherwise 0, also for the record of a whole connection.
+// handshakeFlags returns SYN or SYN|ACK if the packet opens a TCP connection. It returns 0 for
+// other packets, and for a flow record that covers a whole connection.
 func (s *Sample) handshake() uint16 {
 	flags := s.TCPFlags & (flowspec.SYN | flowspec.ACK | flowspec.PSH | flowspec.FIN)
 	if flags&^flowspec.ACK == flowspec.SYN && (s.Count <= 1 || s.Length <= s.ipHeader()+60) {
@@ -194,7 +211,7 @@ func (s *Sample) handshake() uint16 {
 	return 0
 }
 
-// flowKey is the 5-tuple.
+// flowKey identifies a flow by its 5-tuple.
 type flowKey struct {
 	src, dst         netip.Addr
 	srcPort, dstPort uint16
@@ -203,7 +220,8 @@ type flowKey struct {
 
 func (s *Sample) flow() flowKey { return flowKey{s.Src, s.Dst, s.SrcPort, s.DstPort, s.Protocol} }
 
-// network returns the source's prefix, with the length given for its family.
+// sourceNetwork returns the prefix that contains the source address, with the prefix length given
+// for its address family.
 func (s *Sample) network(ipv4, ipv6 int) netip.Prefix {
 	if s.Src.Is4() {
 		return netip.PrefixFrom(s.Src, ipv4).Masked()
@@ -211,14 +229,17 @@ func (s *Sample) network(ipv4, ipv6 int) netip.Prefix {
 	return netip.PrefixFrom(s.Src, ipv6).Masked()
 }
 
-// Window is the traffic to one target during some seconds. All samples are of one address family.
+// Window holds the samples of the traffic to one target during a period. All samples must be of the
+// same address family.
 type Window struct {
 	Samples []Sample
 	Seconds float64
-	End     float64 // on the clock of the samples' times; 0 if it is that of the last sample
+	// End is the end of the period, on the same clock as the samples' times. If it is 0, the time
+	// of the last sample is used.
+	End float64
 }
 
-// Rate is traffic per second.
+// Rate is a traffic rate in bits per second and packets per second.
 type Rate struct{ Bits, Packets float64 }
 
 // Plus returns the sum of both rates.
@@ -232,7 +253,7 @@ func (r Rate) Reaches(threshold Rate) bool {
 	return r.Bits >= threshold.Bits || r.Packets >= threshold.Packets
 }
 
-// shareOf returns the mean of r's share of the bits and of the packets.
+// shareOf returns r as a share of total, averaged over bits and packets.
 func (r Rate) shareOf(total Rate) float64 {
 	if total.Bits <= 0 || total.Packets <= 0 {
 		return 0
@@ -240,24 +261,31 @@ func (r Rate) shareOf(total Rate) float64 {
 	return (r.Bits/total.Bits + r.Packets/total.Packets) / 2
 }
 
-// point is a sample during a derivation.
+// annotatedSample is a Sample with the values that a derivation computes for it, such as its rate,
+// service and excess.
 type point struct {
 	Sample
 	rate    Rate
 	service *service
 
-	// In the baseline:
-	evidence float64 // independent observations; the copies of a record share 1
-	assumed  bool    // not observed, and not part of reported rates
+	// The following fields are set for baseline samples.
+	// evidence is the number of independent observations that the sample represents. The copies of
+	// one record share a total of 1.
+	evidence float64
+	// assumed is true for a synthetic sample, which does not count toward reported rates.
+	assumed bool
 
-	// In the current window:
-	unwanted bool    // see markUnwanted
-	repeat   bool    // an earlier point has the same 5-tuple
-	excess   Rate    // the part of rate that the baseline does not explain
-	gain     float64 // its share of all excess
+	// The following fields are set for samples of the current window.
+	unwanted bool // set by markUnwanted
+	repeat   bool // repeatsFlow is true if an earlier sample has the same 5-tuple.
+	// excess is the part of rate that the baseline does not explain.
+	excess Rate
+	// gain is the sample's share of the total excess.
+	gain float64
 }
 
-// points returns the usable samples of a window.
+// annotatedSamples returns the window's valid samples with their rates. The record of a reassembled
+// UDP datagram yields two samples.
 func (w Window) points() []*point {
 	if !(w.Seconds > 0) {
 		return nil
@@ -279,9 +307,12 @@ func (w Window) points() []*point {
 	return out
 }
 
-// splitReassembled turns the record of a UDP datagram that an exporter has reassembled into its first fragment, and returns the later
-// ones. It returns nil for any other point. The first fragment is as long as some MTU, or whole if the path has jumbo frames, so the
-// i-th record stands for one of these lengths.
+// splitReassembled handles the record of a UDP datagram that an exporter has reassembled. It turns
+// p into the first fragment and returns a sample for the later fragments. For any other sample, it
+// returns nil.
+//
+// The first fragment is as long as some MTU, or is the whole datagram if the path has jumbo frames.
+// The index i selects one of these lengths.
 func (p *point) splitReassembled(i int) *point {
 	const leastMTU, ethernetMTU = 1280, 1500
 	mayBeReassembled := p.Unknown.Has(missingfields.Length) && p.Length > ethernetMTU
@@ -317,14 +348,15 @@ func filter(points []*point, keep func(*point) bool) []*point {
 	return out
 }
 
-// totals are sums over points.
+// sampleTotals holds sums over a set of samples.
 type totals struct {
 	rate, excess Rate
-	variance     Rate // of rate, from sampling
+	variance     Rate // sampling variance of rate
 	gain         float64
-	sampled      float64 // packets
+	sampled      float64 // number of sampled packets
 }
 
+// sumSamples returns the totals of the samples, excluding assumed ones.
 func sum(points []*point) (t totals) {
 	for _, p := range points {
 		if !p.assumed {
@@ -338,7 +370,7 @@ func sum(points []*point) (t totals) {
 	return t
 }
 
-// share returns the fraction of the points' excess packets that have a property.
+// excessShare returns the share of the samples' excess packets for which has returns true.
 func share(points []*point, has func(*point) bool) float64 {
 	var part, all float64
 	for _, p := range points {
@@ -353,10 +385,12 @@ func share(points []*point, has func(*point) bool) float64 {
 	return part / all
 }
 
-// majority reports whether more than half of the points' excess packets have a property.
+// holdsForMajority reports whether has returns true for more than half of the samples' excess
+// packets.
 func majority(points []*point, has func(*point) bool) bool { return share(points, has) > 0.5 }
 
-// mode returns the key with the most gain, and its share of the gain.
+// dominantKey groups the samples by key, and returns the key with the largest gain and its share of
+// the total gain.
 func mode[K comparable](points []*point, key func(*point) K) (best K, share float64) {
 	gains := map[K]float64{}
 	var most, all float64

@@ -10,37 +10,46 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
-// search narrows a box around the excess of one class until it spares the baseline.
+// matchSearch narrows a candidate match around the excess of one packet class until the candidate
+// spares the baseline.
 //
-// Two steps alternate. Tightening fits the box to the excess, which also spares services that were never sampled. A cut gives up
-// values that legitimate traffic uses. Each cut must be statistically significant: otherwise a box could thread between the samples
+// Two steps alternate. Tightening fits the candidate to the excess, which also spares services that
+// were never sampled. A cut excludes values that legitimate traffic uses. Each cut must be
+// statistically significant; otherwise the candidate could match just the gaps between the samples
 // of a service that the flood imitates.
 type search struct {
 	box
-	attack, usual []*point // inside the box
-	lost          []*point // legitimate traffic that earlier signatures match
-	abilities     *abilities
-	protected     func(netip.Prefix) bool
-	barred        []flowspec.ComponentType // get no further condition
-	unknown       missingfields.Fields     // that the excess lacks
-	room          int                      // rules left
-	selective     bool                     // a cut gave up part of the excess
+	// attack and usual are the excess samples and the baseline samples that the candidate contains.
+	attack, usual []*point
+	// lost holds the baseline samples that earlier signatures match.
+	lost      []*point
+	abilities *abilities
+	protected func(netip.Prefix) bool
+	// barred lists the component types on which the search must add no condition.
+	barred []flowspec.ComponentType
+	// unknownFields is the set of fields that too many excess samples lack.
+	unknown missingfields.Fields
+	room    int // number of rules that may still be added
+	// selective is true if a cut has excluded more than a tenth of the excess.
+	selective bool
 }
 
 const (
 	maxCuts = 10
-	// nearlyAll is the share of the excess that must agree for a condition to count as free.
+	// nearlyAll is the share of the excess that must meet a condition for the condition to be added
+	// at no cost.
 	nearlyAll = 0.99
-	// fewUnknown is the share of the excess that may lack a field without barring conditions on it.
+	// maxUnknownShare is the largest share of the excess that may lack a field if conditions on
+	// that field are to be used.
 	fewUnknown = 0.04
 )
 
-// newSearch returns a search for the excess of one class, without conditions.
+// newSearch returns a search for the excess of packet class c. Its candidate has no conditions yet.
 func (d *derivation) newSearch(c class, excess, usual []*point) search {
 	inClass := func(p *point) bool { return p.class() == c }
 	s := search{box: box{class: c, slack: d.slack}, attack: filter(excess, inClass), usual: filter(usual, inClass)}
 	s.abilities = &d.abilities
-	// Nodes would read an IPv4-mapped source as IPv4.
+	// Nodes would read an IPv4-mapped source prefix as IPv4, so such prefixes count as protected.
 	s.protected = func(p netip.Prefix) bool { return p.Addr().Is4In6() || (d.Protected != nil && d.Protected(p)) }
 	for _, f := range []missingfields.Fields{missingfields.TCPFlags, missingfields.Length} {
 		if share(s.attack, func(p *point) bool { return p.Unknown.Has(f) }) > fewUnknown {
@@ -50,7 +59,8 @@ func (d *derivation) newSearch(c class, excess, usual []*point) search {
 	return s
 }
 
-// run returns the finished search, and whether its box spares the baseline.
+// run performs the search and returns its final state. It also reports whether the resulting
+// candidate spares the baseline.
 func (s search) run() (search, bool) {
 	start := s
 	s.tighten()
@@ -85,6 +95,8 @@ func (s search) run() (search, bool) {
 	return s, true
 }
 
+// restrictedTo returns a copy of the search that has candidate b and only the samples that b
+// contains.
 func (s search) inside(b box) search {
 	s.box = b
 	s.attack = filter(s.attack, b.contains)
@@ -92,14 +104,18 @@ func (s search) inside(b box) search {
 	return s
 }
 
+// sparesBaseline reports whether every service can tolerate the loss from the candidate and the
+// earlier signatures together.
 func (s *search) clean() bool {
 	_, bearable := loss(slices.Concat(s.lost, s.usual))
-	// Picking the values with the fewest baseline samples understates the loss.
+	// Choosing the values with the fewest baseline samples understates the true loss, so a
+	// selective search must meet a stricter bound.
 	own, _ := loss(s.usual)
 	return bearable && (!s.selective || own < maxLoss/4)
 }
 
-// usable reports whether the routers can match a component, and the samples show what it is for the excess.
+// canUseComponent reports whether the search may add a condition of type t. The type must not be
+// barred, all routers must support it, and the excess samples must show its value.
 func (s *search) usable(t flowspec.ComponentType) bool {
 	if slices.Contains(s.barred, t) {
 		return false
@@ -115,12 +131,17 @@ func (s *search) usable(t flowspec.ComponentType) bool {
 	}
 }
 
-// sidestep leaves the ports around thinly sampled services out of a box with random ports. One sample is too little for a cut, but
-// sparing its neighbourhood lets next to nothing of the flood pass. Usual is the baseline of the box's class, whatever its lengths.
+// excludeSparseServicePorts removes the ports around a sparsely sampled service from a candidate
+// with random ports. One sample is too little evidence for a cut, but sparing the nearby ports lets
+// almost none of the flood pass. The usual argument holds the baseline samples of the candidate's
+// class, of any length.
 func (s *search) sidestep(usual []*point) {
 	const (
-		reach    = 64   // services use blocks of adjacent ports
-		mostCost = 0.03 // of the excess, as a few samples show it
+		// reach is the number of ports to spare on each side, because services use blocks of
+		// adjacent ports.
+		reach = 64
+		// mostCost is the largest share of the sampled excess that may be given up.
+		mostCost = 0.03
 	)
 	if !s.ports || s.narrow() {
 		return
@@ -130,7 +151,7 @@ func (s *search) sidestep(usual []*point) {
 	exposed := filter(usual, func(p *point) bool { return !p.assumed && portsOnly.contains(p) })
 	for f := range length {
 		best, share := densest(exposed, f, reach)
-		// The ports of clients are everywhere, and so no neighbourhood of theirs has a large share.
+		// Client ports are spread over the whole range, so no block of them has a large share.
 		if share < causeShare || !s.usable(s.component(f)) {
 			continue
 		}
@@ -144,7 +165,8 @@ func (s *search) sidestep(usual []*point) {
 	}
 }
 
-// densest returns the values of a field within reach of one point that hold most of the points' evidence, and that share.
+// densestRange finds the interval of width reach in field f that holds the most evidence. It
+// returns that interval, extended by reach on both sides, and its share of the samples' evidence.
 func densest(points []*point, f field, reach int32) (best span, share float64) {
 	sorted := slices.SortedFunc(slices.Values(points), func(a, b *point) int { return int(a.value(f)) - int(b.value(f)) })
 	var all, inside, most float64
@@ -167,7 +189,8 @@ func densest(points []*point, f field, reach int32) (best span, share float64) {
 	return best, most / all
 }
 
-// bins returns a bin for each attack point, then for each usual point. All services cost the same, whatever their size.
+// bins returns one bin for each attack sample, followed by one for each baseline sample. Costs are
+// normalized so that all services weigh the same, regardless of their rates.
 func (s *search) bins(value func(*point) uint16) []bin {
 	out := make([]bin, 0, len(s.attack)+len(s.usual))
 	gain := sum(s.attack).gain
@@ -184,24 +207,27 @@ func (s *search) bins(value func(*point) uint16) []bin {
 	return out
 }
 
+// histogram returns the distribution of the attack and baseline samples over the values of field f
+// that the candidate allows.
 func (s *search) histogram(f field) histogram {
 	bins := s.bins(func(p *point) uint16 { return p.value(f) })
 	out := bins[:len(s.attack)]
 	for i, p := range s.usual {
 		b := bins[len(s.attack)+i]
 		if p.service.side == f {
-			b.usual *= wellSampled // one sample is proof of a service's own port
+			b.usual *= wellSampled // One sample is enough to prove a service's own port.
 		}
 		if f != length || !p.Unknown.Has(missingfields.Length) {
 			out = append(out, b)
 		}
 	}
-	// A sample whose length is uncertain can be inside the box with a value outside of it.
+	// A sample with an uncertain length can be contained in the candidate although its exported
+	// length is outside the allowed values.
 	allowed := s.allowed(f)
 	return newHistogram(slices.DeleteFunc(out, func(b bin) bool { return allowed.index(uint16(b.value)) < 0 }))
 }
 
-// tighten adds the conditions that nearly all of the excess meets.
+// tighten adds to the candidate the conditions that nearly all of the excess meets.
 func (s *search) tighten() {
 	if len(s.attack) == 0 {
 		return
@@ -222,7 +248,8 @@ func (s *search) tighten() {
 			b.unset |= flag
 		}
 	}
-	// A flood with random ports and sizes has little else to set it apart from unsampled services on system ports.
+	// Restrict a flood with random ports and sizes to the user ports. Little else separates it from
+	// unsampled services on system ports.
 	if s.ports && !slices.ContainsFunc(b.ranges[:], func(r spans) bool { return len(r) > 0 && r[0].lo == r[0].hi }) {
 		for f := range length {
 			if b.ranges[f] == nil && s.usable(s.component(f)) && share(s.attack, func(p *point) bool { return p.value(f) >= firstUserPort }) > 0.97 {
@@ -233,18 +260,20 @@ func (s *search) tighten() {
 	*s = s.inside(b)
 }
 
-// fit returns the values of a field that the excess uses, or the present condition if that is not much wider.
+// fitValues returns the values of field f that the excess uses. It returns the current condition
+// instead if those values miss too much of the excess, or do not halve the allowed range.
 func (s *search) fit(f field) spans {
 	domain := 65536.0
 	if f == length {
 		domain = 1500
 	} else if s.icmp {
-		domain = 8 // types and codes are names: a range of them means little
+		domain = 8 // ICMP types and codes are identifiers, so a range of them has little meaning.
 	}
 	h := s.histogram(f)
 	fitted, independent := h.peaks(), s.independent(f)
 	if f != length && s.ports && independent < minSamples/2 {
-		// The ports of a few flows change with the next flow, unless all share one.
+		// With only a few flows, the next flow will use other ports, unless all flows share one
+		// port.
 		if len(fitted) != 1 || independent < serviceFlows && fitted[0].hi >= firstUserPort {
 			return s.ranges[f]
 		}
@@ -259,7 +288,8 @@ func (s *search) fit(f field) spans {
 	return fitted
 }
 
-// independent returns the number of independent observations of a field in the excess.
+// independentObservations returns the number of independent observations of field f in the excess,
+// at least 1. Samples of the same flow count only once for ports.
 func (s *search) independent(f field) float64 {
 	if f == length && !s.lengthsKnown() {
 		return 1
@@ -273,7 +303,8 @@ func (s *search) independent(f field) float64 {
 	return max(n, 1)
 }
 
-// lengthsKnown reports whether the records show the range of packet lengths. The means of long flows understate it, unless all are equal.
+// lengthsKnown reports whether the excess samples show the range of packet lengths. The mean
+// lengths of multi-packet records understate that range, unless nearly all of them are equal.
 func (s *search) lengthsKnown() bool {
 	singles := filter(s.attack, func(p *point) bool { return p.Count == 1 })
 	if len(singles) >= minSamples || 2*len(singles) > len(s.attack) {
@@ -283,7 +314,9 @@ func (s *search) lengthsKnown() bool {
 	return same > 0.9 && len(s.attack) > 2
 }
 
-// cut returns the box with the condition that spares most legitimate traffic for the least excess. It tries nearly free ones first.
+// bestCut returns the candidate with the additional condition that spares the most legitimate
+// traffic for the least excess. It first tries conditions that give up almost no excess. It returns
+// false if no condition is worthwhile.
 func (s *search) cut() (box, bool) {
 	var histograms [noField]histogram
 	for f := range noField {
@@ -316,7 +349,8 @@ func (s *search) cut() (box, bool) {
 	return s.box, false
 }
 
-// cutValues returns the box without the values of a field that are typical of legitimate traffic, and what that removes.
+// cutValues returns the candidate without the values of field f that are typical of legitimate
+// traffic, and the totals of the traffic that this excludes.
 func (s *search) cutValues(f field, h histogram, price float64) (box, bin) {
 	selected := h.pad(h.best(s.allowed(f), prices{cost: price, span: price/50 + 1/sum(s.attack).sampled}), s.allowed(f), s.independent(f))
 	kept := h.within(selected...)
@@ -344,7 +378,8 @@ func (s *search) cutValues(f field, h histogram, price float64) (box, bin) {
 	return b, removed
 }
 
-// cutFlags offers each condition on up to three more TCP flags.
+// offerFlagCuts calls offer for each statistically significant condition on up to three further TCP
+// flags.
 func (s *search) cutFlags(offer func(box, bin)) {
 	h := newHistogram(s.bins(func(p *point) uint16 { return p.TCPFlags & tcpFlags }))
 	for mask := uint16(1); mask <= tcpFlags; mask++ {

@@ -11,19 +11,25 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// A collector that gets the flows of only some routers does not know the services that enter at the others. So collectors describe
-// their services to each other, each as one match, and a derivation spares those that its own baseline lacks.
+// A collector that receives the flows of only some routers does not see the services whose traffic
+// enters at the other routers. Collectors therefore describe their services to each other, each as
+// one match, and a derivation also spares the described services that its own baseline lacks.
 
 const (
-	// maxDescribed is how many services of a baseline are described, the best sampled first. A /24 seldom has half as many.
+	// maxDescribedServices is the maximum number of services that DescribeServices returns. A /24
+	// seldom has half as many.
 	maxDescribed = 64
-	// sharedPoints is how many packets stand for all shared services of a derivation together: as many as a baseline has.
+	// sharedSampleBudget is the number of synthetic samples that a derivation divides among the
+	// services of other collectors. It is about the size of a baseline.
 	sharedPoints = 6000
-	// densePoints is how many stand for one of them at most. No useful range of ports or lengths fits between so many.
+	// maxSamplesPerSharedService is the maximum number of synthetic samples for one service of
+	// another collector. With that many, no useful range of ports or lengths fits between the
+	// samples.
 	densePoints = 400
 )
 
-// extent is the range of each field in the packets of one service.
+// serviceExtent holds the range of the destinations and of each header field in the packets of one
+// service.
 type extent struct {
 	first         *point
 	hosts         netip.Prefix
@@ -32,13 +38,15 @@ type extent struct {
 	evidence      float64
 }
 
-// extentKey is a service with its handshakes, and without its non-initial fragments.
+// extentKey identifies a serviceExtent. A service's handshakes share its key, whereas non-initial
+// fragments have one key per protocol.
 type extentKey struct {
 	serviceKey
 	fragment bool
 }
 
-// Describe returns the services of a baseline, each as the narrowest match around its hosts, ports and lengths.
+// DescribeServices returns a match for each service in the baseline window w, the best sampled
+// first. Each match is the narrowest one that covers the service's hosts, ports and lengths.
 func Describe(w Window) []flowspec.Match {
 	points := w.points()
 	if len(points) == 0 {
@@ -69,7 +77,9 @@ func Describe(w Window) []flowspec.Match {
 	return out
 }
 
-// extentKey returns false for what names no service: assumed packets, ICMP, and TCP or UDP whose ports were not exported.
+// extentKey returns the key of the sample's serviceExtent. It returns false for samples that
+// identify no service: assumed samples, ICMP, and samples whose protocol or ports were not
+// exported.
 func (p *point) extentKey() (extentKey, bool) {
 	key := extentKey{serviceKey: p.service.serviceKey}
 	key.handshake = 0
@@ -78,7 +88,8 @@ func (p *point) extentKey() (extentKey, bool) {
 		return key, false
 	case p.laterFragment():
 		return extentKey{serviceKey: serviceKey{protocol: p.Protocol}, fragment: true}, true
-	case p.ports() && key.side == noField: // few flows, such as a tunnel
+	case p.ports() && key.side == noField:
+		// Traffic with few flows, such as a tunnel, is identified by its destination port.
 		key.side = destinationPort
 		key.port = p.DstPort
 	}
@@ -116,7 +127,8 @@ func (e *extent) match() (flowspec.Match, error) {
 	return flowspec.NewMatch(space.FamilyOf(e.hosts), components...)
 }
 
-// assumeShared adds those of other collectors' services that the baseline does not show, and returns their packets.
+// assumeSharedServices adds synthetic samples for those services of other collectors that the
+// baseline does not show. It returns the added samples.
 func (b *baseline) assumeShared(shared []flowspec.Match, target netip.Addr) []*point {
 	observed := filter(b.points, func(p *point) bool { return !p.assumed })
 	var missing []flowspec.Match
@@ -141,7 +153,8 @@ func (b *baseline) assumeShared(shared []flowspec.Match, target netip.Addr) []*p
 	return b.points[before:]
 }
 
-// assumeService adds n packets that are spread over a match of Describe.
+// assumeDescribedService adds n synthetic samples that are spread over m, a match from
+// DescribeServices. For a TCP service, it also adds handshakes.
 func (b *baseline) assumeService(m flowspec.Match, target netip.Addr, n int) {
 	first := func(t flowspec.ComponentType) (lo, hi uint32, named bool) {
 		_, named = m.Component(t)
@@ -173,7 +186,7 @@ func (b *baseline) assumeService(m flowspec.Match, target netip.Addr, n int) {
 	}
 	key.handshake = 0
 	b.assume(key, blank, n, func(i int, p *point) {
-		// Different strides keep the fields independent.
+		// Different powers of i keep the fields independent of each other.
 		p.SrcPort = 0
 		p.DstPort = 0
 		if hasPorts {

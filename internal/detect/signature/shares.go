@@ -6,17 +6,20 @@ import (
 	"slices"
 )
 
-// maxShares is among how many destinations a signal can divide a rate limit. More share it by their sizes.
+// maxShares is the maximum number of destinations for which a signal can specify individual shares
+// of a rate limit. More destinations share the limit in proportion to their sizes.
 const maxShares = 64
 
-// Share is the part of a rate limit that one destination gets, 0 to 1.
+// Share is the fraction of a rate limit, from 0 to 1, that is assigned to one destination.
 type Share struct {
 	Prefix netip.Prefix
 	Share  float64
 }
 
-// shares divides a plan's rate limit among the destinations, each of which has its own policer. Each gets its usual traffic first,
-// and of the rest as much as it is offered. The shares in force stay while they are about right.
+// destinationShares divides p's rate limit among the destinations, each of which has its own
+// policer. Each destination first gets its baseline traffic, and the remainder is divided in
+// proportion to the offered traffic. The active shares are returned if they are close enough to the
+// result. It returns nil if the limit cannot be divided in this way.
 func (r *planner) shares(p *plan) []Share {
 	if len(r.Destinations) <= 1 || len(r.Destinations) > maxShares {
 		return nil
@@ -32,7 +35,8 @@ func (r *planner) shares(p *plan) []Share {
 	for _, d := range r.Destinations {
 		toward := func(q *point) bool { return d.Contains(q.Dst) }
 		bits := r.busy*sum(filter(usual, toward)).rate.Bits + spare*sum(filter(offered, toward)).rate.Bits
-		bits = max(bits, smallestLimit*p.limit/float64(len(r.Destinations))) // for what no sample shows
+		// Reserve a minimum for traffic that was not sampled.
+		bits = max(bits, smallestLimit*p.limit/float64(len(r.Destinations)))
 		out = append(out, Share{d, bits})
 		total += bits
 	}

@@ -1,10 +1,19 @@
-// Package signature derives the FlowSpec rules that serve an attacked customer best, from samples taken before and during the attack,
-// and estimates what any rules do to its services. It is pure: no clock, I/O or randomness.
+// Package signature derives FlowSpec rules against an attack from traffic samples taken before and
+// during it, and estimates how any set of rules affects the customer's services. The detector
+// (internal/detect) and internal/impact are its main callers. The package is pure: it uses no
+// clock, I/O or randomness.
 //
-// The baseline is divided into services (baseline.go), and the current traffic beyond it is the excess. A greedy cover takes one box
-// of header values after another from the excess (search.go). A box that spares every service becomes a signature if there is a reason
-// to discard it (cover.go): nobody wants such traffic (unwanted.go), or it harms the customer (harm.go, decision.go). If the line is still
-// overloaded, rate limits and source rules are compared with doing nothing (relief.go), by the estimator (outcome.go, effect.go).
+// Derive turns an Input into a Result, in these steps:
+//  1. The baseline is divided into services (baseline.go). Current traffic beyond the baseline is
+//     the excess.
+//  2. A greedy search extracts one candidate match after another from the excess (search.go).
+//  3. A candidate that spares every service becomes a Signature if there is a reason to discard its
+//     traffic (partition.go). Either the traffic is unwanted, meaning that it is never legitimate
+//     in volume (unwanted.go), or it harms the customer (harm.go, decision.go).
+//  4. If the line is still overloaded, rate limits and source rules are compared with having no
+//     rule (relief.go). The best option is returned as Proposals.
+//
+// Measure is the estimator: it computes the Effect of a list of Rules (effect.go, outcome.go).
 package signature
 
 import (
@@ -20,153 +29,217 @@ import (
 )
 
 const (
-	// MaxSignatures is the most that a Result holds.
+	// MaxSignatures is the maximum number of signatures in a Result.
 	MaxSignatures = 8
-	// minSamples is the number of sampled excess packets that a verdict needs. Their rate is then known to about 30 %.
+	// minSamples is the number of sampled excess packets that are needed to classify the traffic.
+	// Their rate is then known to about 30 %.
 	minSamples = 40
-	// minPooledSamples is how many samples show that a target gets its part of an attack whose signature is known.
+	// minPooledSamples is the number of sampled packets that show that a target is affected by an
+	// attack whose signature is already known.
 	minPooledSamples = 6
 )
 
-// DefaultThreshold returns the excess below which traffic is not worth a rule: any host takes that much.
+// DefaultThreshold returns the excess rate below which traffic is not worth a rule, because any
+// host is assumed to handle that much.
 func DefaultThreshold() Rate { return Rate{Bits: 100e6, Packets: 20e3} }
 
-// The confidences of a Result. Policies choose their caution by them.
+// The values of Result.Confidence. Policies use them to decide how cautiously to act.
 const (
-	ConfidenceUnwanted  = 0.95 // nobody wants the traffic
-	ConfidenceOverload  = 0.85 // it overloads the customer, and the matches spare every known service
-	ConfidenceRelief    = 0.7  // it overloads the customer, and every rule may cost legitimate traffic
-	ConfidenceNoHistory = 0.6  // the same without a baseline
-	ConfidenceDoubtful  = 0.3  // it is new, and harms nothing for certain
+	// ConfidenceUnwanted applies if the traffic is of a kind that is never legitimate in volume.
+	ConfidenceUnwanted = 0.95
+	// ConfidenceOverload applies if the traffic overloads the customer, and the matches spare every
+	// known service.
+	ConfidenceOverload = 0.85
+	// ConfidenceRelief applies if the traffic overloads the customer, and any rule may drop
+	// legitimate traffic.
+	ConfidenceRelief = 0.7
+	// ConfidenceNoHistory replaces ConfidenceRelief while the baseline is still being learned.
+	ConfidenceNoHistory = 0.6
+	// ConfidenceDoubtful applies if the traffic is new, but no harm is proven.
+	ConfidenceDoubtful = 0.3
 )
 
-// Input is what is known about one target.
+// Input holds the samples, measurements and constraints from which Derive computes the rules for
+// one target.
 type Input struct {
-	// Baseline must end before the attack began. With seconds but no samples, the target was quiet, and common services are assumed.
+	// Baseline and Current are the traffic before and during the attack. Baseline must end before
+	// the attack began. If it has a duration but no samples, the target was quiet, and common
+	// services are assumed.
 	Baseline, Current Window
-	// Learning says that the baseline is too short to show the services. Only unwanted traffic is discarded then.
+	// Learning is true if the baseline is still too short to show the services. Traffic that may be
+	// legitimate is then rate-limited rather than discarded by a signature.
 	Learning bool
-	// Outbound is what the targets send at present, if that is sampled. BothDirections says that it usually is, so that missing
-	// requests count as evidence.
+	// Outbound is the traffic that the targets currently send, if it is sampled. BothDirections is
+	// true if outbound traffic is normally sampled, so that an absence of requests counts as
+	// evidence.
 	Outbound       Window
 	BothDirections bool
 
-	// Line is the customer's. Circuits are the further bottlenecks in front of it, each with its Usual load.
+	// Line is the customer's line. Circuits are the bottlenecks upstream of it, and each must have
+	// its Usual load set.
 	Line     Bottleneck
 	Circuits []Bottleneck
-	// Account is the verdict on the customer's line.
+	// Assessment is the assessed state of the customer's line.
 	Account congestion.Assessment
-	// SearchedCapacity is what the line may take, in bits per second, if its stated capacity is missing or does not explain the account.
+	// SearchedCapacity is the line's estimated capacity, in bits per second, if the stated capacity
+	// is missing or does not explain the assessment.
 	SearchedCapacity float64
-	// Guessed says that no congestion has been observed which supports SearchedCapacity.
+	// Guessed is true if no observed congestion supports SearchedCapacity.
 	Guessed bool
 	Health  Health
-	// PortHasRoom says that the port's counters disprove an overload of the stated capacity.
+	// PortHasRoom is true if the port's counters disprove an overload of the stated capacity.
 	PortHasRoom bool
-	// Brief says that the load may be a burst, which harms nobody for long.
+	// Brief is true if the load may be a short burst, which does no lasting harm.
 	Brief bool
-	// Threshold is the excess from which unwanted traffic gets a rule; zero means DefaultThreshold.
+	// Threshold is the excess rate from which unwanted traffic gets a rule even if it is a small
+	// share of the excess. The zero value selects DefaultThreshold.
 	Threshold Rate
-	// Services are what the customer declares, as matches without a destination.
+	// Services are the services that the customer declares, as matches without a destination.
 	Services []flowspec.Match
-	// Shared are the services that other collectors know on the targets; see Describe.
+	// Shared are the services that other collectors have seen on the targets; see DescribeServices.
 	Shared []flowspec.Match
 
-	// Previous are the signatures in force. They stay, also while idle, unless they harm a service or better ones need their place.
+	// Previous are the matches of the active signatures. They are kept even if they match no
+	// current traffic, unless they harm a service or better signatures replace them.
 	Previous []flowspec.Match
-	// Proposed are the proposals in force. They stay unless others deliver clearly more.
+	// Proposed are the active proposals. They are kept unless other rules deliver clearly more
+	// legitimate traffic.
 	Proposed []Proposal
-	// Evaded says that the attack has changed before so that its rules missed it.
+	// Evaded is true if the attack has changed before in a way that made its rules miss it.
 	Evaded bool
-	// Demoted are signatures that have done harm. Their traffic is at most limited.
+	// Demoted are signatures that have harmed a service. Their traffic may be rate-limited, but not
+	// discarded.
 	Demoted []flowspec.Match
-	// NoLimits says that the cluster cannot announce proposals, so that a flood gets a clean discard or nothing.
+	// NoLimits is true if the cluster cannot announce proposals. A flood then gets a discard that
+	// spares the baseline, or no rule.
 	NoLimits bool
-	// CostlyRefused says that no policy takes proposals that cut a service. A separable flood must not share their fate.
+	// CostlyRefused is true if no policy accepts proposals that hit a service. A flood that can be
+	// separated from the baseline then gets a proposal of its own, so that it is not refused as
+	// well.
 	CostlyRefused bool
-	// Unacknowledged is that of the last result. It stays set while replies are missing, so that the page does not flap.
+	// Unacknowledged is the previous value of Result.Unacknowledged. It keeps that flag set while
+	// replies are missing, so that the page does not flap.
 	Unacknowledged bool
-	// Pooled are signatures that were derived, with a reason, from the samples of many customers. A few samples are enough for them.
+	// Pooled are signatures that were derived from the combined samples of many customers, with a
+	// reason to discard their traffic. A few matching samples are enough to adopt them.
 	Pooled []flowspec.Match
 
-	// Routers get the rules. Without are components that must not be used anyway.
+	// Routers are the routers that receive the rules. Without lists component types that must not
+	// be used, even if the routers support them.
 	Routers []Router
 	Without []flowspec.ComponentType
-	// Protected reports whether a prefix overlaps space that no rule may name as its source. It may be nil.
+	// Protected reports whether a prefix overlaps address space that no rule may match as its
+	// source. It may be nil.
 	Protected func(netip.Prefix) bool
-	// Destinations are the prefixes that get a rule each, and share a rate limit by their sizes. None stands for one.
+	// Destinations are the prefixes that each get a copy of every rule, and that share a rate
+	// limit. An empty list counts as one destination.
 	Destinations []netip.Prefix
 }
 
-// Classification classifies the current traffic.
+// Classification is the category that Derive assigns to the current traffic.
 type Classification string
 
-// The verdicts. Only Separable comes with signatures.
+// The classifications. Only a Separable result has signatures.
 const (
-	Separable     Classification = "separable"
-	Inseparable   Classification = "inseparable" // a flood without a clean signature; the proposals, if any, deliver more than no rule
-	Doubtful      Classification = "doubtful"    // new traffic that may be legitimate; the proposal would stop it
-	Surge         Classification = "surge"       // more traffic than usual, and probably legitimate
+	Separable Classification = "separable"
+	// Inseparable is a flood for which no signature is safe to discard. The proposals, if any,
+	// deliver more legitimate traffic than having no rule.
+	Inseparable Classification = "inseparable"
+	// Doubtful is new traffic that may be legitimate. The proposals, if any, would stop or limit
+	// it.
+	Doubtful Classification = "doubtful"
+	// Surge is more traffic than normal that is probably legitimate.
+	Surge         Classification = "surge"
 	NoExcess      Classification = "no_excess"
 	TooFewSamples Classification = "too_few_samples"
 	NoBaseline    Classification = "no_baseline"
 )
 
-// Signature is a match that is safe to discard.
+// Signature is a match whose traffic is safe to discard, with estimates of the traffic that it
+// matches.
 type Signature struct {
-	Match        flowspec.Match // without a destination; passes flowspec.CheckSafe
-	Share        float64        // of the excess, 0 to 1, without what earlier signatures match
-	Attack       Rate           // the same as a rate
-	Legitimate   Rate           // baseline traffic that it matches
-	ServiceShare float64        // of the worst-hit service, 0 to 1
-	Unwanted     bool           // nobody wants what it matches
-	Recurring    bool           // what it matches may be wanted, and has recurring flows
+	// Match has no destination, and passes flowspec.CheckSafe.
+	Match flowspec.Match
+	// Share is the share of the excess, from 0 to 1, that this signature matches and earlier
+	// signatures do not.
+	Share float64
+	// Attack is the rate of the excess that Share refers to.
+	Attack Rate
+	// Legitimate is the baseline traffic that the signature matches.
+	Legitimate Rate
+	// ServiceShare is the matched share of the worst-affected service, from 0 to 1.
+	ServiceShare float64
+	// Unwanted is true if the matched traffic is of a kind that is never legitimate in volume.
+	Unwanted bool
+	// Recurring is true if the matched traffic has recurring flows and may be legitimate.
+	Recurring bool
 }
 
-// Result is the outcome of a derivation.
+// Result holds the classification of the current traffic and the rules that Derive has found for
+// it.
 type Result struct {
 	Verdict          Classification
 	Signatures       []Signature
-	Proposals        []Proposal // at most a discard and a rate limit
+	Proposals        []Proposal // at most one discard and one rate limit
 	Confidence       float64
-	Vector           attack.Vector // the dominant one
-	Protocol         uint8         // the dominant one
+	Vector           attack.Vector // the dominant attack vector
+	Protocol         uint8         // the dominant IP protocol
 	Excess, Baseline Rate
-	Coverage         float64 // sum of the shares
-	Displaces        bool    // the usual traffic has fallen beside an excess that is larger than it
-	Unacknowledged   bool    // that excess is TCP or QUIC, and gets no reply
-	ListOnly         bool    // it is doubtful for those reasons alone, so no policy may act on it
-	Overloaded       bool    // without rules, the line is offered more than it takes
-	Free             float64 // what the rate limit in force may pass now without filling the line, in bits per second
-	Flooded          bool    // what the signatures leave is still a flood
-	CutsService      bool    // the previous signatures cut a service
-	Rest             *Result // what they leave, if the verdict is Separable and that is a flood or doubtful
-	Sources          int     // distinct addresses in the samples, so a lower bound
-	Explanation      string  // one line
+	Coverage         float64 // sum of the signatures' shares
+	// Displaces is true if congestion was observed and the excess is larger than the line's normal
+	// load.
+	Displaces bool
+	// Unacknowledged is true if the displacing excess is TCP or QUIC, but the targets send no
+	// replies to it.
+	Unacknowledged bool
+	// ListOnly is true if the traffic is Doubtful only because of Displaces or Unacknowledged. No
+	// policy may act on it then.
+	ListOnly bool
+	// Overloaded is true if the load without rules exceeds a stated capacity, or if a transit
+	// circuit is full.
+	Overloaded bool
+	// Free is the rate, in bits per second, that the active rate limit could now pass without
+	// overloading the line.
+	Free float64
+	// Flooded is true if the traffic that the signatures do not match is still a flood.
+	Flooded bool
+	// CutsService is true if the previous signatures drop too much of a service.
+	CutsService bool
+	// Rest is the result for the traffic that the signatures do not match. It is set if Verdict is
+	// Separable and that traffic is a flood or doubtful.
+	Rest *Result
+	// Sources is the number of distinct source addresses in the samples, and so a lower bound of
+	// the true number.
+	Sources     int
+	Explanation string // one line of text for operators
 
-	Harmful bool // without rules, the new traffic harms the customer
+	// Harmful is true if the new traffic harms the customer when there are no rules.
+	Harmful bool
 	Senders Senders
-	// Hostile says that a flood without a clean signature is surely neither a crowd nor a transfer.
+	// Hostile is true if an Inseparable flood is clearly neither a flash crowd nor a transfer.
 	Hostile bool
-	// Contradiction and MeasuredCapacity, in bits per second, are set by the caller, which has the measurements.
+	// Contradiction and MeasuredCapacity (in bits per second) are not set by Derive. The caller
+	// sets them from its own measurements.
 	Contradiction    Contradiction
 	MeasuredCapacity float64
 }
 
-// Contradiction names a setting that measurements contradict.
+// Contradiction identifies a configured value that measurements contradict.
 type Contradiction string
 
 // The contradictions.
 const (
 	CapacityTooLow    Contradiction = "capacity_too_low"
-	CapacityTooHigh   Contradiction = "capacity_too_high" // or missing
+	CapacityTooHigh   Contradiction = "capacity_too_high" // also used if no capacity is stated
 	WrongSamplingRate Contradiction = "sampling_rate"
 )
 
-// NeedsPerson reports whether no rule helps against a flood, or whether the rules leave the customer harmed. So does doubtful
-// traffic that does harm and is surely no transfer. A rate limit that keeps the customer online needs nobody.
+// NeedsOperator reports whether the result requires an operator's attention. That is the case if no
+// rule helps against a flood, if the rules deliver too little of the legitimate traffic, or if the
+// traffic is Unacknowledged. A rate limit that keeps the customer online needs no attention.
 func (r *Result) NeedsPerson() bool {
-	// leastDelivered is the share of the usual traffic below which TCP hardly works: it yields far more than is dropped.
+	// leastDelivered is the delivered share of the baseline traffic below which TCP hardly works,
+	// because it backs off by far more than the share that is dropped.
 	const leastDelivered = 0.75
 	if r.Verdict != Inseparable {
 		return r.Unacknowledged
@@ -174,7 +247,8 @@ func (r *Result) NeedsPerson() bool {
 	if len(r.Proposals) == 0 {
 		return true
 	}
-	// If the rules spare the usual traffic, only a guessed capacity says that it is lost. The harm check measures that.
+	// If the rules spare the baseline traffic, its predicted loss rests only on a guessed capacity.
+	// The harm check measures the real loss.
 	guessed := r.Proposals[0].Separable && r.Contradiction == CapacityTooHigh
 	return r.Proposals[0].With < leastDelivered && !guessed
 }
@@ -188,19 +262,25 @@ func (r *Result) Matches() []flowspec.Match {
 	return out
 }
 
+// derivation holds the state of one call to Derive.
 type derivation struct {
 	Input
 	abilities         abilities
 	baseline          *baseline
 	current, outbound []*point
 	usual, excess     Rate
-	slack             uint8 // by how much the lengths of the excess may be too large
-	harmed            bool  // some of the excess has been found harmful
-	searched          bool  // rate limits follow SearchedCapacity
-	assumesCapacity   bool  // rate limits follow an assumed capacity
+	// lengthSlack is the number of octets by which the lengths in the current samples may be too
+	// large.
+	slack  uint8
+	harmed bool // harmProven is true once some of the excess has been proven harmful.
+	// usesSearchedCapacity is true if rate limits are based on SearchedCapacity.
+	searched bool
+	// assumesCapacity is true if rate limits are based on an assumed capacity.
+	assumesCapacity bool
 }
 
-// Derive finds the rules for the excess traffic. It does not modify its input.
+// Derive classifies the current traffic and finds rules for the part that exceeds the baseline. It
+// does not modify its input.
 func Derive(in Input) Result {
 	if !(in.Baseline.Seconds > 0) {
 		return Result{Verdict: NoBaseline, Explanation: "There are no samples from before the attack, so the legitimate traffic is unknown."}
@@ -219,7 +299,8 @@ func Derive(in Input) Result {
 			d.searched = true
 			planner := d.newPlanner(in.Previous)
 			running := planner.running()
-			// The flood's packets count, and the present ones only if they use up the limit: a pause must not raise it.
+			// Use the current traffic only if it fills the limit, and otherwise the flood for which
+			// the limit was set. A pause in the flood must not raise the limit.
 			other, offered := planner.split(&running)
 			if offered.Bits < p.Limit {
 				offered = cmp.Or(p.Offered, offered)
@@ -243,7 +324,8 @@ func Derive(in Input) Result {
 	return r
 }
 
-// prepare models the baseline, and returns the excess.
+// prepare builds the baseline model, annotates the current samples, and returns those that have
+// excess.
 func (d *derivation) prepare() []*point {
 	if d.Threshold == (Rate{}) {
 		d.Threshold = DefaultThreshold()
@@ -256,7 +338,8 @@ func (d *derivation) prepare() []*point {
 	usual := d.Baseline.points()
 	distrustZeroFlags(slices.Concat(usual, d.current))
 	d.slack = commonSlack(d.current)
-	if d.slack == 0 { // the exporter's overhead is known by now, and was nothing or has been corrected
+	if d.slack == 0 {
+		// The exporter's length overhead is known by now, and is either zero or has been corrected.
 		for _, p := range slices.Concat(usual, d.current) {
 			p.LengthSlack = 0
 		}
@@ -281,7 +364,8 @@ func (d *derivation) prepare() []*point {
 	return excess
 }
 
-// distrustZeroFlags takes TCP flags for unknown if no segment has any: some exporters send the field and never fill it.
+// markZeroFlagsUnknown marks the TCP flags of all TCP samples as unknown if no sample has any flag
+// set. Some exporters send the field but never fill it.
 func distrustZeroFlags(points []*point) {
 	if slices.ContainsFunc(points, func(p *point) bool { return p.TCPFlags != 0 }) {
 		return
@@ -293,7 +377,8 @@ func distrustZeroFlags(points []*point) {
 	}
 }
 
-// commonSlack returns the largest length slack of the points, unless hardly any has one.
+// commonLengthSlack returns the largest LengthSlack of the samples, or 0 if only a negligible share
+// of the packets has any.
 func commonSlack(points []*point) (slack uint8) {
 	uncertain := filter(points, func(p *point) bool { return p.LengthSlack > 0 })
 	if sum(uncertain).rate.Packets <= fewUnknown*sum(points).rate.Packets {
@@ -311,11 +396,14 @@ func tooFew(r Result, n float64) Result {
 	return r
 }
 
-// allowForExport makes every other ambiguous flow record stand for its second reading.
+// varyAmbiguousFields assigns alternating interpretations to ambiguous flow records, by the parity
+// of their index i. This applies to ICMP records without a type, and to multi-packet records with
+// ACK and PSH.
 func (p *point) allowForExport(i int) {
 	switch untyped := p.icmp() && p.ICMPType == 0 && p.ICMPCode == 0; {
 	case untyped && p.Dst.Is6():
-		p.ICMPType = 128 + uint8(i%2) // many exporters omit the type: assume echo request and reply
+		// Many exporters omit the ICMP type, so assume echo requests and echo replies.
+		p.ICMPType = 128 + uint8(i%2)
 	case untyped && p.NoFragmentInfo:
 		p.ICMPType = 8 * uint8(i%2)
 	case p.Count > 1 && p.TCPFlags&tcpFlags == flowspec.ACK|flowspec.PSH && i%2 == 0:
@@ -323,7 +411,8 @@ func (p *point) allowForExport(i int) {
 	}
 }
 
-// Spares reports whether discarding the matches leaves every service of a baseline working.
+// Spares reports whether every service in the baseline window w keeps working if the matches are
+// discarded. The declared matches are the services that the customer declares.
 func Spares(w Window, declared, matches []flowspec.Match) bool {
 	points := w.points()
 	if len(points) == 0 {
@@ -333,7 +422,7 @@ func Spares(w Window, declared, matches []flowspec.Match) bool {
 	return b.spares(matches...) && b.sparesConnections(matches)
 }
 
-// conclude fills in the verdict and the figures.
+// fillResult sets r's signatures, classification, confidence and explanation from the partition c.
 func (d *derivation) conclude(r *Result, c cover) {
 	excess := weigh(d.current, d.baseline.points)
 	rest := excess
@@ -351,7 +440,8 @@ func (d *derivation) conclude(r *Result, c cover) {
 	}
 	stopped := filter(excess, func(p *point) bool { return matchesAny(c.signatures, p) })
 	if sum(stopped).sampled < minPooledSamples {
-		// Idle signatures are the caller's to keep or to end.
+		// The signatures match almost no current traffic. The caller decides whether to keep or end
+		// them.
 		*r = d.judgeRest(*r, c)
 		return
 	}
@@ -369,7 +459,8 @@ func (d *derivation) conclude(r *Result, c cover) {
 	}
 }
 
-// judgeRest decides on the excess that the signatures leave: a flood, doubtful traffic or a surge.
+// classifyRemainder classifies the excess that the signatures do not match as Inseparable, Doubtful
+// or Surge. It returns r with that classification and any proposals.
 func (d *derivation) judgeRest(r Result, c cover) Result {
 	r.Verdict = Surge
 	r.Signatures = nil
@@ -382,7 +473,7 @@ func (d *derivation) judgeRest(r Result, c cover) Result {
 		return r
 	}
 	t := d.traitsOf(excess)
-	// What no box separates from the baseline may be a flood too.
+	// Traffic that no candidate separates from the baseline may also be a flood.
 	imitation := d.traitsOf(filter(excess, c.unlimited))
 	imitates := imitation.sampled >= minSamples/2 && d.harmBy(&imitation, sum(filter(load, c.unlimited))) != harmless
 	// A flood of about the line's capacity can look exactly like a transfer, so both are shown to

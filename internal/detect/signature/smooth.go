@@ -5,20 +5,26 @@ import (
 	"slices"
 )
 
-// scatter maps successive integers evenly onto a range (Fibonacci hashing).
+// spreadOverRange maps i to a value from lo to hi, so that successive integers are spread evenly
+// over the range (Fibonacci hashing).
 func scatter(i int, lo, hi uint32) uint32 {
 	return lo + uint32(uint64(uint32(i)*0x9e3779b9)*uint64(hi-lo+1)>>32)
 }
 
-// kernel says how a field of a service varies beyond the values that were sampled.
+// smoothingKernel describes how one header field of a service may vary beyond the values that were
+// sampled.
 type kernel struct {
-	seen      map[uint16]float64 // independent observations of each value
-	width     int                // how far a rare value may move
-	ephemeral uint32             // for a client's port: the lowest that it may be
+	seen  map[uint16]float64 // independent observations of each value
+	width int                // maximum shift of a rare value
+	// minEphemeralPort is the lowest port that clients use if the field is a client's ephemeral
+	// port. Otherwise it is 0.
+	ephemeral uint32
 }
 
-// smooth makes the baseline a kernel density estimate: each sample becomes several, whose rare lengths and ports are moved a little,
-// and whose ephemeral ports are drawn anew. A rule that avoids only the sampled packets and today's connections then shows its harm.
+// smooth turns the baseline into a kernel density estimate. It replaces each sample with several
+// copies, in which rare lengths and ports are shifted slightly and ephemeral ports are chosen anew.
+// This reveals the harm of a rule that avoids only the sampled packets and the existing
+// connections.
 func (b *baseline) smooth() {
 	members := map[*service][]*point{}
 	var services []*service
@@ -36,8 +42,8 @@ func (b *baseline) smooth() {
 			kernels[f] = b.newKernel(points, f)
 		}
 		copies := max(min(400/len(points), 16000/len(b.points), 12), 1)
-		// Client ports must be covered densely, however large the other services are. Otherwise a rule
-		// could fit into a gap between them.
+		// Client ports must be covered densely, however large the other services are. Otherwise a
+		// rule could fit into a gap between them.
 		hasClients := kernels[sourcePort].ephemeral > 0 || kernels[destinationPort].ephemeral > 0
 		systemPortOrHandshake := s.port < firstUserPort || s.handshake != 0
 		if hasClients && s.side != noField && systemPortOrHandshake {
@@ -50,7 +56,7 @@ func (b *baseline) smooth() {
 			p.rate = p.rate.Times(1 / float64(copies))
 			p.evidence = p.evidence / float64(copies)
 			if i%max(copies, 2) != 0 {
-				// Different strides keep the fields independent.
+				// Different powers of i keep the fields independent of each other.
 				p.Length = uint32(kernels[length].vary(p.value(length), i))
 				if p.ports() && p.SrcPort != p.DstPort {
 					p.SrcPort, p.DstPort = kernels[sourcePort].vary(p.SrcPort, i*i), kernels[destinationPort].vary(p.DstPort, i*i*i)
@@ -62,6 +68,7 @@ func (b *baseline) smooth() {
 	b.points = out
 }
 
+// newKernel returns the smoothing kernel for field f, from the samples of one service.
 func (b *baseline) newKernel(points []*point, f field) kernel {
 	s := points[0].service
 	k := kernel{seen: map[uint16]float64{}}
@@ -98,7 +105,8 @@ func (b *baseline) newKernel(points []*point, f field) kernel {
 	return k
 }
 
-// vary returns the i-th variation of a value. Values that recur are a property of the service, and stay.
+// vary returns the i-th variation of the value v. Values that recur are characteristic of the
+// service, and are returned unchanged.
 func (k kernel) vary(v uint16, i int) uint16 {
 	switch n, seen := k.seen[v]; {
 	case !seen || n >= serviceFlows:

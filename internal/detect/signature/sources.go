@@ -11,21 +11,24 @@ import (
 )
 
 const (
-	// heavySamples is how many samples make a source network stand out from spoofed addresses.
+	// minHeavySourceSamples is the number of sampled packets that distinguish a source network from
+	// randomly spoofed addresses.
 	heavySamples = 4
-	// heavyShare is the least part of a flood that is worth a rule for its source.
+	// minHeavySourceShare is the share of a flood that a source must send to be worth its own rule.
 	heavyShare = 0.003
-	// knownSamples and knownShare are the evidence and the share of the legitimate traffic from which a network counts as known.
-	// The share keeps out networks that clients from everywhere hit by chance.
+	// minKnownNetworkSamples and minKnownNetworkShare are the number of baseline samples and the
+	// share of the baseline from which a source network counts as known. The share excludes
+	// networks in which widely scattered clients coincide by chance.
 	knownSamples = 2
 	knownShare   = 0.02
 )
 
-// prefixLengths are the lengths of a source network in IPv4 and in IPv6.
+// prefixLengths holds the prefix length of a source network for IPv4 and for IPv6.
 type prefixLengths struct{ ipv4, ipv6 int }
 
-// heaviestSources returns the networks of one size that send most of the excess, the heaviest first. Sources that the baseline knows,
-// and protected ones, are never named: anybody can spoof them.
+// heaviestSources returns up to limit source networks of at most the given size that send the most
+// excess, the heaviest first. It omits protected sources and sources that the baseline knows,
+// because an attacker can spoof them.
 func (s *search) heaviestSources(size prefixLengths, limit int) []netip.Prefix {
 	type group struct {
 		prefix netip.Prefix
@@ -56,8 +59,9 @@ func (s *search) heaviestSources(size prefixLengths, limit int) []netip.Prefix {
 	return out
 }
 
-// amongClients reports whether the flood comes from the same networks as a service's clients. Rules for some of these networks can
-// then spare the few sampled clients by chance, and still cut the others.
+// sharesClientNetworks reports whether the flood comes from the same networks as a service's
+// clients. Rules for some of these networks could then spare the few sampled clients by chance, and
+// still block the others.
 func (s *search) amongClients(size prefixLengths, clients []*point) bool {
 	heavy := space.Fewest(s.heaviestSources(size, len(s.attack)))
 	var inside, all float64
@@ -75,12 +79,15 @@ func namesSource(m flowspec.Match) bool {
 	return named
 }
 
-// sourceSizes are the sizes of networks that source rules may name, from an operator's allocation down to a host.
+// sourcePrefixLengths returns the prefix lengths that source rules may use, from an operator's
+// allocation down to a single host.
 func sourceSizes() []prefixLengths { return []prefixLengths{{16, 32}, {20, 48}, {24, 64}, {32, 128}} }
 
-// cutSources offers the heaviest source hosts, and the heaviest source networks, if they send most of the excess.
+// offerSourceCuts calls offer with the heaviest source networks of each prefix length, if they send
+// most of the excess and the cut is statistically significant.
 func (s *search) cutSources(offer func(box, bin)) {
-	if s.shareOfLargest(sourceSizes()[0], s.room) < mostly { // smaller networks hold even less
+	if s.shareOfLargest(sourceSizes()[0], s.room) < mostly {
+		// Smaller networks would cover even less of the excess.
 		return
 	}
 	for _, size := range sourceSizes() {
@@ -90,7 +97,7 @@ func (s *search) cutSources(offer func(box, bin)) {
 			continue
 		}
 		const (
-			inside  = 0 // the bin of the points that b contains
+			inside  = 0 // bin of the samples that b contains
 			outside = 1
 		)
 		var sides [2]bin
@@ -109,7 +116,8 @@ func (s *search) cutSources(offer func(box, bin)) {
 	}
 }
 
-// shareOfLargest returns the share of the excess that comes from the n heaviest networks of one size.
+// shareOfHeaviestNetworks returns the share of the excess that comes from the n heaviest source
+// networks of the given size.
 func (s *search) shareOfLargest(size prefixLengths, n int) (share float64) {
 	gains := map[netip.Prefix]float64{}
 	for _, p := range s.attack {
@@ -122,7 +130,8 @@ func (s *search) shareOfLargest(size prefixLengths, n int) (share float64) {
 	return share / sum(s.attack).gain
 }
 
-// knows reports whether legitimate traffic comes from a host, or more than a stray sample from a network.
+// isKnownSource reports whether baseline traffic within the candidate comes from the prefix. One
+// sample is enough for a single host, whereas a network needs about minServiceFlows samples.
 func (s *search) knows(sources netip.Prefix) bool {
 	seen := 0.0
 	for _, p := range s.usual {
@@ -133,8 +142,9 @@ func (s *search) knows(sources netip.Prefix) bool {
 	return seen > serviceFlows-0.5 || (seen > 0 && sources.IsSingleIP())
 }
 
-// shrink returns the longest prefix within n that holds nearly all of the points' sources. With few samples it stops early: they
-// would fit into a half by chance.
+// shrinkToSources returns the longest prefix within n that contains nearly all of the samples'
+// sources. It returns n if there are only a few samples from several sources, because those could
+// fall into one half by chance. It may reorder the samples.
 func shrink(n netip.Prefix, points []*point) netip.Prefix {
 	const enoughSamples = 8
 	if sum(points).sampled < enoughSamples && countSources(points) > 1 {
@@ -152,7 +162,9 @@ func shrink(n netip.Prefix, points []*point) netip.Prefix {
 	return n
 }
 
-// knownNetworks returns the networks of one size that most of some legitimate traffic comes from, and nothing if it comes from everywhere.
+// knownNetworks returns the networks of the given size from which the baseline samples repeatedly
+// come. It returns nil if these networks account for too little of the traffic, as when clients are
+// spread over the whole Internet.
 func knownNetworks(usual []*point, size prefixLengths) (known []netip.Prefix) {
 	evidence := map[netip.Prefix]float64{}
 	var all, recurring float64
@@ -165,7 +177,8 @@ func knownNetworks(usual []*point, size prefixLengths) (known []netip.Prefix) {
 	for network, seen := range evidence {
 		if seen > knownSamples-0.5 && seen >= knownShare*all {
 			known = append(known, network)
-			recurring += seen - 1 // the first sample of a network predicts nothing
+			// The first sample from a network is no evidence that the network recurs.
+			recurring += seen - 1
 		}
 	}
 	if recurring <= causeShare*all {
@@ -174,7 +187,9 @@ func knownNetworks(usual []*point, size prefixLengths) (known []netip.Prefix) {
 	return known
 }
 
-// strangers returns the address space outside the known networks of one size, as far as the excess comes from there.
+// unknownSourcePrefixes returns up to limit prefixes, the largest first, that contain sources of
+// the excess and overlap neither the known networks nor protected addresses. No prefix is longer
+// than size.
 func (s *search) strangers(known []netip.Prefix, size prefixLengths, limit int) []netip.Prefix {
 	if len(known) == 0 {
 		return nil

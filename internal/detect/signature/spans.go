@@ -7,17 +7,18 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// span is an inclusive range of a field's values.
+// valueRange is an inclusive range of the values of a header field.
 type span struct{ lo, hi int32 }
 
-// spans are ascending and disjoint.
+// valueRanges is a list of disjoint ranges in ascending order.
 type spans []span
 
 func (s spans) index(v uint16) int {
 	return slices.IndexFunc(s, func(r span) bool { return r.lo <= int32(v) && int32(v) <= r.hi })
 }
 
-// size returns the number of values, and of FlowSpec operators.
+// size returns the number of values in the ranges, and the number of FlowSpec operators that are
+// needed to match them.
 func (s spans) size() (values, operators int) {
 	for _, r := range s {
 		values += int(r.hi-r.lo) + 1
@@ -26,7 +27,8 @@ func (s spans) size() (values, operators int) {
 	return values, operators
 }
 
-// union merges spans that overlap or touch.
+// mergeRanges sorts the ranges in place, and returns them with overlapping and adjacent ranges
+// merged.
 func union(all []span) (out spans) {
 	slices.SortFunc(all, func(a, b span) int { return int(a.lo - b.lo) })
 	for _, r := range all {
@@ -39,7 +41,8 @@ func union(all []span) (out spans) {
 	return out
 }
 
-// without returns the rest of s when a subset is removed.
+// withoutSubset returns the values of s that are not in subset. Each range of subset must lie
+// within one range of s.
 func (s spans) without(subset spans) (out spans) {
 	for _, r := range s {
 		for _, cut := range subset {
@@ -57,7 +60,7 @@ func (s spans) without(subset spans) (out spans) {
 	return out
 }
 
-// minus returns s without the values of a span.
+// withoutRange returns the values of s that are not in cut.
 func (s spans) minus(cut span) (out spans) {
 	for _, r := range s {
 		if r.lo < cut.lo {
@@ -70,11 +73,14 @@ func (s spans) minus(cut span) (out spans) {
 	return out
 }
 
-// bin is the traffic with one value of a field.
+// bin holds the totals of the excess and the baseline traffic that have one value of a header
+// field.
 type bin struct {
-	value         int32
-	gain, cost    float64 // shares of the excess and of the legitimate traffic
-	attack, usual float64 // observations
+	value int32
+	// gain is the bin's share of the excess, and cost is its share of the legitimate traffic.
+	gain, cost float64
+	// attack and usual are the numbers of observations in the excess and in the baseline.
+	attack, usual float64
 }
 
 func (b *bin) add(o bin) {
@@ -84,11 +90,12 @@ func (b *bin) add(o bin) {
 	b.usual = b.usual + o.usual
 }
 
-// histogram has a bin for each value that occurs, in ascending order.
+// histogram holds one bin for each value that occurs, in ascending order of value.
 type histogram []bin
 
 func newHistogram(bins []bin) histogram {
-	order := make([]uint64, len(bins)) // integers sort several times faster than structs
+	// Sorting packed integers is several times faster than sorting structs.
+	order := make([]uint64, len(bins))
 	for i, b := range bins {
 		order[i] = uint64(b.value)<<32 | uint64(i)
 	}
@@ -113,15 +120,17 @@ func (h histogram) within(s ...span) (total bin) {
 	return total
 }
 
-// prices are what a selection of values pays, in shares of the excess.
+// selectionPenalties holds the amounts that selectBestRanges subtracts from the gain of a
+// selection. All are in shares of the excess.
 type prices struct {
-	cost  float64 // for all legitimate traffic
-	value float64 // for each value in a range
-	span  float64 // for each range or single value
+	cost  float64 // penalty for all legitimate traffic
+	value float64 // penalty per value in a range
+	span  float64 // penalty per range or single value
 }
 
-// best returns the subset of allowed with the most gain after prices that fits in one FlowSpec component. It is a dynamic program over
-// the bins and the number of operators used.
+// selectBestRanges returns the subset of allowed that has the highest gain after penalties and fits
+// into one FlowSpec component. It uses dynamic programming over the bins and the number of
+// operators.
 func (h histogram) best(allowed spans, price prices) spans {
 	type selection struct {
 		score float64
@@ -134,7 +143,8 @@ func (h histogram) best(allowed spans, price prices) spans {
 		s.score = s.score + score
 		return s
 	}
-	// The best selections with at most k operators. The last range of an open one reaches the current bin.
+	// closed[k] and open[k] are the best selections with at most k operators. In an open selection,
+	// the last range extends to the current bin.
 	var closed, open [flowspec.MaxSafeValues + 1]selection
 	segment := -1
 	last := int32(0)
@@ -156,7 +166,8 @@ func (h histogram) best(allowed spans, price prices) spans {
 					closed[k].spans[open[k].n-1].hi = b.value
 				}
 			}
-			// A value that was seen once or twice is more likely part of a range.
+			// A value that was seen only once or twice is probably part of a range, so it is not
+			// selected on its own.
 			if b.attack >= 3 && closed[k-1].score+net-price.span > closed[k].score {
 				closed[k] = begin(closed[k-1], b.value, net-price.span)
 			}
@@ -166,7 +177,8 @@ func (h histogram) best(allowed spans, price prices) spans {
 	return s.spans[:s.n]
 }
 
-// peaks returns the few values that hold nearly all of the gain, if there are such.
+// peaks returns the few single values that together hold nearly all of the gain, or nil if there
+// are no such values.
 func (h histogram) peaks() spans {
 	var out spans
 	for _, b := range h {
@@ -180,8 +192,9 @@ func (h histogram) peaks() spans {
 	return union(out)
 }
 
-// pad widens ranges by five mean gaps between independent samples, whose extremes fall short of the true limits. It stops
-// short of legitimate traffic.
+// padRanges widens each selected range by five times the mean gap between independent samples,
+// because the sampled extremes fall short of the true limits. It stays within allowed, and stops
+// before values that legitimate traffic uses. It modifies selected.
 func (h histogram) pad(selected, allowed spans, independent float64) spans {
 	for i, r := range selected {
 		margin := int32(5 * float64(r.hi-r.lo) / max(h.within(r).gain*independent, 2))
@@ -199,8 +212,9 @@ func (h histogram) pad(selected, allowed spans, independent float64) spans {
 	return union(selected)
 }
 
-// significant reports whether legitimate traffic is more frequent in what a condition removes than in what it keeps, by a G-test.
-// The threshold (p of about 0.00002) allows for the many conditions that are tried.
+// isSignificantCut reports whether legitimate traffic is significantly more frequent in the removed
+// traffic than in the kept traffic, according to a G-test. The strict threshold (p of about
+// 0.00002) allows for the many conditions that are tried.
 func significant(kept, removed bin) bool {
 	if removed.usual*kept.attack <= kept.usual*removed.attack {
 		return false

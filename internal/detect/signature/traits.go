@@ -8,50 +8,71 @@ import (
 )
 
 const (
-	// manyReflectors is more servers than a client gets bulk answers from.
+	// manyReflectors is an upper bound of the number of servers from which a client receives bulk
+	// responses.
 	manyReflectors = 20
-	// manyNetworks is more source networks (/16, IPv6 /32) than a CDN or a set of partners sends from.
+	// manyNetworks is an upper bound of the number of source networks (IPv4 /16, IPv6 /32) from
+	// which a CDN or a set of partners sends.
 	manyNetworks = 100
-	// manyFlows is the effective number of 5-tuples from which packets no longer look like parts of conversations.
+	// manyFlows is the effective number of 5-tuples above which traffic counts as Flowless.
 	manyFlows = 20000
-	// manyConnections replaces it for TCP segments and at high rates: a crowd or a batch farm has tens of thousands of connections.
+	// manyConnections replaces manyFlows for established TCP and at high packet rates, because a
+	// flash crowd or a batch farm has tens of thousands of connections.
 	manyConnections = 200000
-	// slowestFlow is the packet rate of a flow below which it carries no conversation.
+	// minFlowPacketRate is the rate, in packets per second, below which a flow is too slow to be a
+	// conversation.
 	slowestFlow = 5
-	// bulkLength is the mean packet length from which traffic can be a data transfer.
+	// bulkLength is the mean packet length, in bytes, above which traffic may be a data transfer.
 	bulkLength = 600
-	// FullDatagram is the mean packet length from which UDP can be a transfer with its own congestion control, such as BitTorrent's.
+	// FullDatagram is the mean packet length, in bytes, from which UDP traffic may be a transfer
+	// with its own congestion control, such as BitTorrent.
 	FullDatagram = 1200
-	// unseenPairs are added to the pairs of samples that share a flow or a network, so that a few samples do not pass for diverse.
+	// unseenPairs is added to the number of sample pairs that share a flow, source or network, so
+	// that a handful of samples is not mistaken for diverse traffic.
 	unseenPairs = 2
-	// fewReplies is the number of outbound packets for each inbound one below which nobody has asked for the inbound ones.
-	// Bulk TCP with delayed and aggregated acknowledgements stays above it.
+	// minReplyRatio is the number of outbound packets per inbound packet above which the inbound
+	// traffic counts as requested. Bulk TCP stays above it even with delayed and aggregated
+	// acknowledgements.
 	fewReplies = 0.03
-	// expectedSamples of them make their absence certain. With three, chance shows none once in twenty times; with ten, once in 20,000.
+	// minExpectedReplies is the number of outbound samples that must be expected for their absence
+	// to be conclusive. If three are expected, none is seen by chance once in 20 times; if ten are
+	// expected, once in 20,000.
 	expectedSamples = 10
 )
 
-// traits is how traffic behaves, as opposed to what its headers say.
+// trafficTraits describes the behavior of some traffic, such as its senders and packet sizes, as
+// opposed to its header values.
 type traits struct {
 	totals
-	senders   Senders
-	sources   int  // in the samples
-	dozens    bool // it is spread over more sources than a client gets bulk answers from
-	recurring bool // the samples prove that flows recur; with few samples, senders are only presumed to have flows
-	familiar  bool // most of it comes from a few networks that the baseline knows
-	requested bool // outbound samples show that the targets ask for it
-	novel     bool // a box separates it from the baseline
-	suspect   bool // it has a shape that no transfer has, but too few sources to count as unwanted
-	bulk      bool // its packets are large
-	fullSize  bool // they are as large as transfers make them
-	mayYield  bool // its protocol may have congestion control
-	tcp       bool
+	senders Senders
+	sources int // number of distinct sampled sources
+	// manySources is true if the traffic is spread over more than manyReflectors sources.
+	dozens bool
+	// recurring is true if the samples prove that flows recur. With few samples, senders may be
+	// other than Flowless without such proof.
+	recurring bool
+	// familiar is true if most of the traffic comes from a few networks that the baseline knows.
+	familiar bool
+	// requested is true if outbound samples show that the targets request the traffic.
+	requested bool
+	// novel is true if a candidate match separates the traffic from the baseline.
+	novel bool
+	// suspect is true if the traffic is not requested and mostly meets Suspect, even if it has too
+	// few sources to count as unwanted.
+	suspect  bool
+	bulk     bool // mean packet length above bulkLength
+	fullSize bool // mean packet length above FullDatagram
+	// mayBackOff is true if most of the traffic uses a protocol that may have congestion control.
+	mayYield bool
+	tcp      bool
 
-	transactions bool // it may be queries or their answers, whose flows do not recur either
-	connections  bool // most of it is TCP or QUIC
+	// transactions is true if the traffic may be queries or their responses, whose flows do not
+	// recur although they are legitimate.
+	transactions bool
+	connections  bool // most of the traffic is TCP or QUIC
 }
 
-// kind says how much the traffic resembles legitimate use.
+// trafficKind classifies the traffic by how much it resembles legitimate use.
 func (t *traits) kind() congestion.Traffic {
 	few := t.senders == FewNetworks
 	servers := few && (t.tcp || t.sources <= manyNetworks)
@@ -81,7 +102,9 @@ func (t *traits) provenExcess() Rate {
 	return lowerBound(t.rate, t.variance).Times(t.excess.shareOf(t.rate))
 }
 
-// traitsOf estimates the number of flows and networks from how often two samples share one, which does not depend on the sampling rate.
+// traitsOf computes the traits of the traffic in the samples. It estimates the numbers of flows,
+// sources and networks from how often two samples share one, which does not depend on the sampling
+// rate.
 func (d *derivation) traitsOf(points []*point) traits {
 	t := traits{totals: sum(points), sources: countSources(points), requested: d.requests(points) == asked}
 	points = d.withPorts(points)
@@ -105,7 +128,7 @@ func (d *derivation) traitsOf(points []*point) traits {
 	unseen := unseenPairs * packets * packets / float64(len(points)*len(points))
 	known := d.baseline.networks()
 
-	// A few heavy networks must not make the many others pass for a transfer.
+	// A few heavy networks must not make traffic from many other networks look like a transfer.
 	distributed := pairs > manyNetworks*(networkPairs+unseen) || mostlyLight(networks, packets)
 	segments := majority(points, (*point).established)
 	mostFlows := min(max(t.rate.Packets/slowestFlow, manyFlows), manyConnections)
@@ -134,7 +157,8 @@ func (d *derivation) traitsOf(points []*point) traits {
 	return t
 }
 
-// mostlyLight reports whether most packets come from networks that each send less than one in manyNetworks of them.
+// isMostlyFromSmallNetworks reports whether more than two thirds of the packets come from networks
+// that each send less than 1/manyNetworks of the total.
 func mostlyLight(networks map[netip.Prefix]float64, packets float64) bool {
 	light := 0.0
 	for _, own := range networks {
@@ -145,7 +169,10 @@ func mostlyLight(networks map[netip.Prefix]float64, packets float64) bool {
 	return light > (1-causeShare)*packets
 }
 
-// withPorts replaces later fragments by the first ones, if there are any. Without ports, all datagrams of a source look like one flow.
+// withoutLaterFragments removes the non-initial fragments from the samples, because without ports
+// all datagrams of a source look like one flow. If no samples remain, it uses the current first
+// fragments of the same protocol instead. It returns the input unchanged if the result would be too
+// small.
 func (d *derivation) withPorts(points []*point) []*point {
 	out := filter(points, func(p *point) bool { return !p.laterFragment() })
 	if len(out) == 0 && len(points) > 0 {
@@ -165,17 +192,24 @@ func countSources(points []*point) int {
 	return len(sources)
 }
 
-// evidence is what outbound samples say about inbound traffic.
+// requestEvidence indicates whether outbound samples show that the targets requested some inbound
+// traffic.
 type evidence uint8
 
 const (
-	noEvidence evidence = iota // outbound traffic is not sampled, or too thinly
-	unasked                    // the targets send next to nothing to these ports
-	asked                      // they send requests or acknowledgements in proportion
+	// noEvidence means that outbound traffic is not sampled, or that its samples are inconclusive.
+	noEvidence evidence = iota
+	// notRequested means that the targets send almost no additional traffic to the source ports of
+	// the inbound traffic.
+	unasked
+	// wasRequested means that the targets send requests or acknowledgements in proportion to the
+	// inbound traffic.
+	asked
 )
 
-// requests tells whether the targets have asked for answers from the points' source ports. It takes the usual answers for the usual
-// requests, so that a busy resolver's queries do not vouch for a flood.
+// requestEvidenceFor determines whether the targets have sent requests to the source ports of the
+// given inbound samples. It subtracts the baseline rate of responses from the outbound rate, so
+// that the normal queries of a busy resolver do not make a flood look requested.
 func (d *derivation) requests(answers []*point) evidence {
 	type port struct {
 		protocol uint8
@@ -187,7 +221,7 @@ func (d *derivation) requests(answers []*point) evidence {
 			ports[port{p.Protocol, p.SrcPort}] = true
 		}
 	}
-	// Hosts answer unexpected segments with resets, which ask for nothing.
+	// Hosts answer unexpected segments with resets, so resets do not count as requests.
 	sent := sum(filter(d.outbound, func(p *point) bool {
 		return p.ports() && ports[port{p.Protocol, p.DstPort}] && p.TCPFlags&flowspec.RST == 0
 	}))
@@ -206,17 +240,20 @@ func (d *derivation) requests(answers []*point) evidence {
 	return noEvidence
 }
 
-// unacknowledged reports whether outbound samples show that the targets send nothing but resets to the points' main sources.
-// Congestion control needs feedback, so this is no transfer, whatever it looks like.
+// isUnacknowledged reports whether outbound samples show that the targets send no TCP or UDP
+// packets other than resets to the main sources of the given samples. Congestion control needs
+// feedback, so such traffic cannot be a transfer, even if it looks like one.
 func (d *derivation) unacknowledged(points []*point) bool {
 	sources := map[netip.Addr]float64{}
 	for _, p := range points {
 		sources[p.Src] += p.gain
 	}
-	heavy := func(source netip.Addr) bool { return sources[source]*manyNetworks > 1 } // unlike the usual clients of the same service
+	// Only heavy sources count, which excludes the normal clients of the same service.
+	heavy := func(source netip.Addr) bool { return sources[source]*manyNetworks > 1 }
 	points = filter(points, func(p *point) bool { return heavy(p.Src) })
 	replies := filter(d.outbound, func(p *point) bool { return heavy(p.Dst) && p.ports() && p.TCPFlags&flowspec.RST == 0 })
-	// A long flow has one record, which may be yet to come, and the way out may be sampled more thinly.
+	// Count records rather than packets, because a long flow has a single record that may not have
+	// been exported yet. Outbound traffic may also be sampled more sparsely.
 	records := float64(len(points))
 	if sent := sum(d.outbound).rate.Packets; sent > 0 {
 		records = min(records, float64(len(d.outbound))*sum(points).rate.Packets/sent)

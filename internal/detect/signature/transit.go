@@ -6,21 +6,25 @@ import (
 	"github.com/tidegate/tidegate/internal/congestion"
 )
 
-// A transit circuit is a bottleneck like a line, with one difference: flows are sampled behind it. They never show more than it carries,
-// so the margins above the capacity prove nothing there. The overload is measured instead, by the counters of the circuit.
+// A transit circuit is a bottleneck like a line, except that flows are sampled downstream of it.
+// The samples cannot show more traffic than the circuit carries, so load thresholds above the
+// capacity are useless there. The circuit's counters measure the overload instead.
 
-// victimShare is the part of the largest excess from which a customer counts as a victim too, and not as a bystander.
+// victimShare is the share of the largest customer's excess from which another customer also counts
+// as a victim, rather than a bystander.
 const victimShare = 0.25
 
-// TransitVictims attributes the load of a full transit circuit. Excess is the new traffic of each customer; the result says which of
-// them fill the circuit. None does if they are too small for that together. Rise is by how much its load has grown, or 0 if that is
-// unknown. All rates are bits per second on the wire.
+// TransitVictims reports, for each customer's excess traffic, whether it is among the causes of a
+// full transit circuit. All results are false if the largest excesses together are too small to
+// explain the overload. The rise is the increase in the circuit's load, or 0 if unknown. All rates
+// are in bits per second on the wire.
 func TransitVictims(capacity, rise float64, excess []float64) []bool {
 	victims := make([]bool, len(excess))
 	if len(excess) == 0 {
 		return victims
 	}
-	least := victimShare * min(slices.Max(excess), capacity) // a larger excess comes by other paths
+	// Any excess above the circuit's capacity must arrive by other paths.
+	least := victimShare * min(slices.Max(excess), capacity)
 	total := 0.0
 	for i, bits := range excess {
 		if bits >= least {
@@ -34,8 +38,9 @@ func TransitVictims(capacity, rise float64, excess []float64) []bool {
 	return victims
 }
 
-// harmsTransit reports whether new traffic that burdens a full transit circuit needs a rule. Connections share a full circuit with
-// others, so they get one only if very many of them make the usual traffic collapse.
+// harmsTransit reports whether new traffic that burdens a full transit circuit needs a rule. TCP
+// and QUIC connections share a full circuit with other traffic, so they get a rule only if they
+// come from many networks and the baseline traffic has collapsed.
 func harmsTransit(t *traits, health Health) bool {
 	switch {
 	case t.senders == Flowless || (t.suspect && t.strange()):
@@ -48,13 +53,15 @@ func harmsTransit(t *traits, health Health) bool {
 	return health == Collapsed
 }
 
-// strange reports whether traffic is unlike every known service, consists of no TCP or QUIC connections, and was not asked for.
+// isUnexplained reports whether the traffic is unlike every known service, does not come from known
+// networks, was not requested, and is not mostly TCP or QUIC.
 func (t *traits) strange() bool {
 	expected := t.familiar || t.requested
 	return t.novel && !expected && !t.connections
 }
 
-// mayBeLegitimate reports whether limited traffic could be a crowd or a transfer, whose target must not be blackholed.
+// mayBeLegitimate reports whether rate-limited traffic could be a flash crowd or a transfer, in
+// which case its target must not be blackholed.
 func (d *derivation) mayBeLegitimate(t *traits) bool {
 	beyondAnyCrowd := d.Line.Utilization(t.provenExcess()) > congestion.UnconfirmedMargin
 	bots := t.strange() && t.senders == ManyNetworks && d.Health == Collapsed
@@ -62,7 +69,8 @@ func (d *derivation) mayBeLegitimate(t *traits) bool {
 	return !attackLike && !beyondAnyCrowd && !bots
 }
 
-// fullTransit returns the name of the upstream whose circuit the targets' new traffic fills; empty if there is none.
+// fullTransitName returns the name of the upstream provider of the first full transit circuit in
+// Circuits, or "" if none is full.
 func (d *derivation) fullTransit() string {
 	for _, l := range d.Circuits {
 		if l.Full {

@@ -8,34 +8,44 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
-// IP lengths. They allow for the IPv6 header, so that one value serves both families.
+// IP packet lengths, in octets. The same values are used for IPv4 and IPv6.
 const (
-	// longestNTP is a time answer with a message authentication code (RFC 5905 section 7.3).
+	// maxNTPLength is the length of an NTP time response over IPv6 with a message authentication
+	// code (RFC 5905 section 7.3).
 	longestNTP = 40 + 8 + 48 + 24
-	// longestDNS is the longest answer over UDP that RFC 9715 recommends, 1,400 octets, with an IPv4 header.
+	// maxDNSLength is the length of the longest DNS response over UDP that RFC 9715 recommends
+	// (1,400 octets), with UDP and IPv4 headers.
 	longestDNS = 20 + 8 + 1400
-	// longestPing is above the echo requests of monitoring and surveys, which send some dozen octets.
+	// maxPingLength is an upper bound of the length of echo requests from monitoring systems and
+	// Internet surveys, which send a few dozen octets.
 	longestPing = 512
-	// fullPacket is the length from which a packet without fragment bits may be a first fragment.
+	// fullPacketLength is the length from which a packet counts as full-sized. If fragment bits are
+	// not exported, such a packet may be a first fragment.
 	fullPacket = 1400
 )
 
-// TCP header lengths of a handshake.
+// TCP header lengths of a handshake packet, in octets.
 const (
-	bareHandshake    = 20 + 4  // operating systems offer more than the maximum segment size
-	longestHandshake = 20 + 40 // all options, and no payload
+	// bareHandshakeLength allows only for the maximum segment size option. Operating systems send
+	// more options than that.
+	bareHandshake    = 20 + 4
+	longestHandshake = 20 + 40 // maximum options and no payload
 )
 
-// mostly is the share from which a property is taken to hold for a whole kind of traffic.
+// dominantShare is the share of some traffic above which a property is assumed to hold for all of
+// it.
 const mostly = 0.8
 
-// Suspect reports whether a packet has a shape that nobody wants in volume. It is cheap, and serves triggers; a derivation also
-// looks at the senders, the customer's declared services and the outbound traffic.
+// Suspect reports whether the packet is of a kind that is not legitimate in volume: an amplifier
+// response, an oversized DNS response, invalid TCP or a large ping. It is cheap enough for the
+// detector's triggers. Derive also considers the senders, the customer's declared services and the
+// outbound traffic.
 func Suspect(s *Sample) bool {
 	return s.amplified() || s.oversizeDNS() || s.invalidTCP() || s.largePing()
 }
 
-// amplified reports whether a packet is the answer of an amplifier that is not used across the Internet, or a long NTP answer.
+// isAmplified reports whether the packet is a response from an amplifier whose protocol is not used
+// across the Internet, or an oversized NTP response.
 func (s *Sample) amplified() bool {
 	if s.Protocol != protoUDP || !s.ports() {
 		return false
@@ -69,7 +79,9 @@ func (s *Sample) largePing() bool {
 	return s.icmp() && mayBeEchoRequest && s.shortest() > longestPing
 }
 
-// invalidTCP reports whether no TCP stack sends such a segment: a SYN without options or with a payload, or impossible flags.
+// isInvalidTCP reports whether the packet is a TCP segment that normal stacks do not send: a SYN
+// with too few options or with a payload, a segment with URG, or an impossible combination of
+// flags.
 func (s *Sample) invalidTCP() bool {
 	if s.Protocol != protoTCP || !s.ports() || s.Unknown.Has(missingfields.TCPFlags) {
 		return false
@@ -81,17 +93,20 @@ func (s *Sample) invalidTCP() bool {
 		return bare || s.shortest() > s.ipHeader()+longestHandshake
 	case flags == flowspec.RST:
 		return false
-	case s.Count > 1 && flags&(flowspec.SYN|flowspec.RST) != 0: // the union of a whole connection's flags
+	case s.Count > 1 && flags&(flowspec.SYN|flowspec.RST) != 0:
+		// The record may hold the union of the flags of a whole connection.
 		return false
 	case flags&flowspec.ACK == 0:
 		return true
-	case flags&flowspec.URG != 0: // applications should not use it (RFC 6093 section 5), and none does in volume
+	case flags&flowspec.URG != 0:
+		// Applications should not use URG (RFC 6093 section 5), and none does so in volume.
 		return s.Count == 1
 	}
 	return flags&flowspec.SYN != 0 && flags&(flowspec.FIN|flowspec.RST) != 0
 }
 
-// startsFragments reports whether later fragments may follow the packet.
+// mayBeFirstFragment reports whether the packet may be the first fragment of a datagram. If
+// fragment bits are not exported, any full-sized packet may be.
 func (s *Sample) startsFragments() bool {
 	if s.NoFragmentInfo {
 		return !s.laterFragment() && s.Length >= fullPacket
@@ -99,8 +114,9 @@ func (s *Sample) startsFragments() bool {
 	return s.Fragment&flowspec.FirstFragment != 0
 }
 
-// markUnwanted marks the excess that nobody wants. Each kind is judged as a whole: the long answers of a busy resolver, taken alone,
-// would look like amplification.
+// markUnwanted sets the unwanted flag on the excess samples that are not legitimate in volume,
+// except for declared services. It evaluates each kind of traffic as a whole, because the long
+// responses to a busy resolver would look like amplification on their own.
 func markUnwanted(excess []*point, declared []flowspec.Match, requests func([]*point) evidence) {
 	undeclared := filter(excess, func(p *point) bool { return !matchesAny(declared, p) })
 	mark := func(points []*point) {
@@ -119,7 +135,8 @@ func markUnwanted(excess []*point, declared []flowspec.Match, requests func([]*p
 	}
 	if answers := filter(undeclared, (*point).dnsAnswer); fromMany(answers) {
 		said := requests(answers)
-		oversize := share(answers, (*point).oversizeDNS) > floodShare // a resolver gets hardly any
+		// A resolver receives hardly any oversized responses.
+		oversize := share(answers, (*point).oversizeDNS) > floodShare
 		if said == unasked || (oversize && said != asked) {
 			mark(answers)
 		}
@@ -129,7 +146,8 @@ func markUnwanted(excess []*point, declared []flowspec.Match, requests func([]*p
 		mark(answers)
 	}
 
-	// Later fragments have no ports, and go with the first ones.
+	// Non-initial fragments have no ports, so they are classified like most first fragments of
+	// their protocol.
 	first := filter(excess, (*point).startsFragments)
 	for _, protocol := range []uint8{protoUDP, protoICMP, protoICMPv6} {
 		ofProtocol := filter(first, func(p *point) bool { return p.Protocol == protocol })
@@ -139,8 +157,9 @@ func markUnwanted(excess []*point, declared []flowspec.Match, requests func([]*p
 	}
 }
 
-// sparePolling unmarks the answers of amplifiers while they are many packets but few bits. Without a baseline, they cannot be told
-// from those of devices that the customer has always polled.
+// unmarkPollingResponses clears the unwanted flag on UDP samples if their total bit rate is below
+// the threshold, even if their packet rate is high. Without a baseline, such amplifier responses
+// cannot be distinguished from those of devices that the customer polls regularly.
 func sparePolling(excess []*point, threshold Rate) {
 	answers := filter(excess, func(p *point) bool { return p.unwanted && p.Protocol == protoUDP })
 	if sum(answers).rate.Bits >= threshold.Bits {
@@ -151,14 +170,16 @@ func sparePolling(excess []*point, threshold Rate) {
 	}
 }
 
-// withoutUnwanted returns a baseline without the traffic that nobody wants, so that neither scans nor a weak probe become a service.
-// What the customer declares stays, and so do sources that keep sending, such as devices that are polled by SNMP.
+// withoutUnwanted returns the baseline samples without amplification traffic and TCP scans, so that
+// neither a scan nor a weak trial attack becomes a service. It keeps the declared services, and
+// amplifier ports whose sources keep sending, such as devices that are polled by SNMP.
 func withoutUnwanted(points []*point, declared []flowspec.Match, seconds float64) []*point {
 	suspect := func(p *point) bool {
 		scan := p.invalidTCP() && (p.handshake() == 0 || p.Length <= p.ipHeader()+20)
 		return (p.amplified() || scan) && !matchesAny(declared, p)
 	}
-	periods := map[uint16]period{} // by source port, of the samples whose sender was seen before
+	// periods holds, for each source port, the time spread of the samples from recurring senders.
+	periods := map[uint16]period{}
 	seen := map[flowKey]bool{}
 	for _, p := range filter(points, (*point).amplified) {
 		sender := flowKey{src: p.Src, srcPort: p.SrcPort}
@@ -190,17 +211,21 @@ func withoutUnwanted(points []*point, declared []flowspec.Match, seconds float64
 }
 
 const (
-	// steadyShare is the part of a baseline's time over which traffic must be spread to count as recurring.
+	// steadyShare is the share of a baseline's duration over which traffic must be spread to count
+	// as a service rather than a burst.
 	steadyShare = 1.0 / 3
-	// longestBurst is the time, in seconds, after which traffic counts as a service even if it has come only once.
+	// maxBurstSeconds is the duration after which traffic counts as a service, even if it has
+	// occurred only once.
 	longestBurst = 600
-	// burstSamples is how many samples show a burst. Ten samples of steady traffic fall into a third of the time once in 2,000 cases.
+	// minBurstSamples is the number of samples needed to recognize a burst. Ten samples of steady
+	// traffic fall into a third of the time only once in 2,000 cases.
 	burstSamples = 10
-	// stillRunning is how close to the end of the baseline, in seconds, traffic must have been seen to count as going on.
+	// stillRunningSeconds is how close to the end of the baseline traffic must have been seen to
+	// count as ongoing.
 	stillRunning = 5
 )
 
-// period is the time over which some samples are spread.
+// timeSpread records the first and the last time of a set of samples, and their number.
 type period struct {
 	first, last float64
 	samples     int
@@ -220,14 +245,19 @@ func (r period) with(p *point) period {
 
 func (r period) length() float64 { return r.last - r.first }
 
-// dropBursts removes traffic that came briefly and has ended: a service must recur over time, or a few probes could plant one.
+// dropBursts removes from the baseline the undeclared traffic that occurred only briefly and has
+// ended. A service must recur over time; otherwise an attacker could plant one with a few trial
+// bursts.
 func (b *baseline) dropBursts(declared []flowspec.Match, w *Window) {
 	const (
-		// slots divide the window, to measure for how long each service was present.
+		// slots is the number of time slots into which the window is divided, to measure how long
+		// each service was present.
 		slots = 30
-		// longestSlot, in seconds, keeps one probe in a long window from counting as a long presence.
+		// longestSlot is the maximum length of a slot, in seconds. It keeps one short burst in a
+		// long window from counting as a long presence.
 		longestSlot = 60
-		// samplesPerSlot is the least density that shows a burst: sparser steady traffic leaves most slots empty too.
+		// samplesPerSlot is the number of samples per occupied slot that is needed to recognize a
+		// burst. Sparser steady traffic also leaves most slots empty.
 		samplesPerSlot = 3
 	)
 	slotTime := min(w.Seconds/slots, longestSlot)

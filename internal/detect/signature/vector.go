@@ -10,7 +10,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
-// amplifiers maps UDP source ports to their vectors.
+// amplifiers returns a map from the UDP source ports of amplifiers to their attack vectors.
 //
 //nolint:gochecknoglobals // A constant table, computed once.
 var amplifiers = sync.OnceValue(func() map[uint16]attack.Vector {
@@ -51,7 +51,8 @@ func (p *point) vector() attack.Vector {
 	return attack.VectorTCPFlood
 }
 
-// noun names the packets of a vector.
+// packetNoun returns a plural noun phrase for the packets of an attack vector, such as "NTP
+// answers".
 func noun(v attack.Vector) string {
 	name := strings.ToUpper(string(v))
 	switch v {
@@ -66,12 +67,13 @@ func noun(v attack.Vector) string {
 	}
 }
 
-// explain names the main vectors of the points, and compares them with the baseline.
+// setExplanation sets r's Explanation, which names the main vectors in the samples and compares
+// their rate with the baseline. It also sets Senders, Sources, Vector and Protocol.
 func (d *derivation) explain(r *Result, points []*point) {
 	t := d.traitsOf(points)
 	r.Senders = t.senders
 	conclusion := d.conclusion(r, points)
-	// Fragments go by the name of the packets that they complete.
+	// Describe fragments by the vector of their first fragments, if enough of those were sampled.
 	if named := filter(points, func(p *point) bool { return !p.laterFragment() }); sum(named).gain > sum(points).gain/10 {
 		points = named
 	}
@@ -94,7 +96,8 @@ func (d *derivation) explain(r *Result, points []*point) {
 	r.Explanation += conclusion
 }
 
-// conclusion says why the traffic gets its rules, or none.
+// conclusionText returns the end of the explanation, with a leading space. It states why the
+// traffic gets its rules, or gets none.
 func (d *derivation) conclusion(r *Result, points []*point) string {
 	bottleneck := "the line"
 	transit := d.fullTransit()
