@@ -26,7 +26,7 @@ const (
 
 // maxTransferLoss is an upper bound of the packet loss that legitimate transfers cause on a line.
 // With 32 parallel Linux TCP streams, 12 % of the probes were lost.
-const transferLoss = 0.15
+const maxTransferLoss = 0.15
 
 // Blames reports whether the evidence suffices to hold new traffic of kind t responsible for harm,
 // regardless of the capacity in the inventory. Transfers and flash crowds also fill a line, so
@@ -47,7 +47,7 @@ func (a *Assessment) Blames(t Traffic) bool {
 		return a.Severe || (lastingCongestion && surgedOrFallen)
 	case Tunnel:
 		lastingCongestion := a.Measures(Congested) && a.Lasting
-		return a.Severe || (lastingCongestion && a.loss > transferLoss)
+		return a.Severe || (lastingCongestion && a.loss > maxTransferLoss)
 	case Stream:
 		return a.HeavyLoss && a.Lasting
 	default:

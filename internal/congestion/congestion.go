@@ -141,15 +141,15 @@ type Assessment struct {
 
 // Assess determines the state and the capacity of a line from the evidence.
 func Judge(w Evidence) Assessment {
-	a := Assessment{State: Unknown, Capacity: w.capacity(), Probes: w.Probes, Usual: w.Usual, Lasting: !w.Brief}
+	a := Assessment{State: Unknown, Capacity: w.bestCapacity(), Probes: w.Probes, Usual: w.Usual, Lasting: !w.Brief}
 	carried := max(w.Carried, w.UsualLoad)
 	a.Surged = w.Load > UnconfirmedMargin*carried
 
 	overStated := w.Stated > 0 && w.Load > CrowdMargin*max(w.Stated, w.Port.Load)
-	displaced := w.Usual >= Fallen && w.mayCongest()
+	displaced := w.Usual >= Fallen && w.loadMayCongest()
 	// Routers also police and drop echo requests on an idle line, so a second source must confirm
 	// probe loss.
-	lossCorroborated := displaced || overStated || w.Port.suspects(w.Load)
+	lossCorroborated := displaced || overStated || w.Port.suggestsCongestion(w.Load)
 	confirmedLoss := w.Probes.Lossy && lossCorroborated
 	queueCorroborated := w.Probes.Lost > 1 || displaced || a.Surged
 	confirmedQueue := w.Probes.Queue && queueCorroborated
@@ -161,24 +161,24 @@ func Judge(w Evidence) Assessment {
 
 	switch {
 	case confirmedLoss || confirmedQueue:
-		a.set(Congested, ByProbes)
-	case w.Port.Congested(), w.Port.full() && w.Port.suspects(w.Load):
-		a.set(Congested, ByCounters)
+		a.setState(Congested, ByProbes)
+	case w.Port.Congested(), w.Port.isFull() && w.Port.suggestsCongestion(w.Load):
+		a.setState(Congested, ByCounters)
 	case inferred:
-		a.set(Congested, ByUsualTraffic)
+		a.setState(Congested, ByUsualTraffic)
 	default:
-		a.set(w.uncongested(displaced, overStated))
+		a.setState(w.fallbackState(displaced, overStated))
 	}
-	a.weigh(&w, collapse)
+	a.setSeverity(&w, collapse)
 	return a
 }
 
 // fallbackState returns the state of a line, and its source, when neither probes, port counters nor
 // the baseline traffic show congestion. The load may still count as congestion if it exceeds the
 // stated capacity.
-func (w *Evidence) uncongested(displaced, overStated bool) (State, Source) {
+func (w *Evidence) fallbackState(displaced, overStated bool) (State, Source) {
 	well := w.Usual == Well
-	delivers := w.Port.delivers(w.Load)
+	delivers := w.Port.deliversLoad(w.Load)
 	probesContradicted := displaced || (!well && (overStated || w.Port.Down))
 	countersContradicted := w.Probes.Lossy || (!well && w.Port.Exceeds(w.Stated))
 	switch {
@@ -202,20 +202,20 @@ func (w *Evidence) uncongested(displaced, overStated bool) (State, Source) {
 
 // setSeverity sets Suspected, HeavyLoss, Severe and the measured loss. The state must already be
 // set.
-func (a *Assessment) weigh(w *Evidence, collapse bool) {
+func (a *Assessment) setSeverity(w *Evidence, collapse bool) {
 	probes := w.Probes
-	lossSuspected := probes.Lossy || w.Port.suspects(w.Load)
+	lossSuspected := probes.Lossy || w.Port.suggestsCongestion(w.Load)
 	unconfirmed := probes.Queue || (lossSuspected && w.Usual != Well)
 	a.Suspected = a.Observed() || unconfirmed
 	// A busy router adds its own probe loss to that of the line. Heavy probe loss therefore counts
 	// only if it is statistically significant, or if the baseline traffic has collapsed.
-	mostLost := probes.Loss() > floodedDiscards && (collapse || binomialTail(probes.Lost, probes.Sent, floodedDiscards) < lossChance)
-	a.HeavyLoss = w.Port.Discards > floodedDiscards || (probes.Queue && mostLost)
+	mostLost := probes.Loss() > floodLossShare && (collapse || binomialTail(probes.Lost, probes.Sent, floodLossShare) < lossSignificance)
+	a.HeavyLoss = w.Port.Discards > floodLossShare || (probes.Queue && mostLost)
 	a.Severe = a.State == Congested && (collapse || a.HeavyLoss)
 	a.loss = max(w.Port.Discards, probes.Loss())
 }
 
-func (a *Assessment) set(state State, source Source) {
+func (a *Assessment) setState(state State, source Source) {
 	a.State = state
 	a.Source = source
 }
@@ -237,23 +237,23 @@ const (
 	AssumedCapacity = 1e9
 	// minBlamedLoadShare is the share of the stated capacity below which a load is not blamed for a
 	// drop in the baseline traffic. Ports may be shaped down to about a tenth of their speed.
-	leastShare = 0.08
+	minBlamedLoadShare = 0.08
 )
 
 // loadMayCongest reports whether the load is high enough to explain a drop in the baseline traffic.
 // If it is not, that traffic is assumed to have ended by itself.
-func (w *Evidence) mayCongest() bool {
+func (w *Evidence) loadMayCongest() bool {
 	stated := w.Stated
 	if stated == 0 {
 		stated = AssumedCapacity
 	} else if w.Load >= NearlyFull*stated {
 		return true
 	}
-	return w.Load > max(w.Carried, w.UsualLoad, leastShare*stated)
+	return w.Load > max(w.Carried, w.UsualLoad, minBlamedLoadShare*stated)
 }
 
 // bestCapacity returns the line's capacity according to the most reliable source that has one.
-func (w *Evidence) capacity() Capacity {
+func (w *Evidence) bestCapacity() Capacity {
 	switch {
 	case w.Port.Saturated > 0:
 		return Capacity{w.Port.Saturated, ByCounters}

@@ -11,10 +11,10 @@ const (
 	SamplingTolerance = 1.5
 	// congestedDiscardShare is the share of discarded packets from which a port counts as
 	// congested. Microbursts stay below it.
-	congestedDiscards = 0.02
+	congestedDiscardShare = 0.02
 	// floodLossShare is the packet loss above which the senders are evidently not backing off. Real
 	// transfers and flash crowds made a port discard up to 42 %.
-	floodedDiscards = 0.5
+	floodLossShare = 0.5
 )
 
 // Reading holds the counters of a customer's ports for one polling interval, in the direction
@@ -35,7 +35,7 @@ func (r *Reading) IgnoreDiscards() {
 }
 
 // Congested reports whether the port discards enough packets to count as congested.
-func (r *Reading) Congested() bool { return r.Discards >= congestedDiscards }
+func (r *Reading) Congested() bool { return r.Discards >= congestedDiscardShare }
 
 // Interval classifies the interval of a Reading by how much of it had anomalous traffic: none
 // (Calm), a part (Mixed) or all (Surging).
@@ -58,7 +58,7 @@ type Port struct {
 	// 0 if the port has not been congested.
 	Saturated float64
 
-	wrongSpeed float64
+	disprovedSpeed float64
 	// calmDiscards is the share of discarded packets in the latest calm reading.
 	calmDiscards   float64
 	steadyDiscards float64
@@ -68,14 +68,14 @@ type Port struct {
 func (p *Port) Add(r Reading, interval Interval) {
 	before := *p
 	if r.Load > CrowdMargin*r.Speed {
-		p.wrongSpeed = r.Speed
+		p.disprovedSpeed = r.Speed
 	}
-	if r.Speed == p.wrongSpeed {
+	if r.Speed == p.disprovedSpeed {
 		r.Speed = 0
 	}
 	// The last calm reading may include the start of the anomaly, so discards count as steady only
 	// if two calm readings show them.
-	if interval == Calm && r.Discards < floodedDiscards {
+	if interval == Calm && r.Discards < floodLossShare {
 		p.steadyDiscards = min(r.Discards, p.calmDiscards)
 		p.calmDiscards = r.Discards
 	}
@@ -127,16 +127,16 @@ func (p *Port) Exceeds(capacity float64) bool { return capacity > 0 && p.Load > 
 
 // suggestsCongestion reports whether the port discards packets or is offered more than its speed.
 // The latter is not proof of congestion, because agents misreport the speed.
-func (p *Port) suspects(offered float64) bool {
+func (p *Port) suggestsCongestion(offered float64) bool {
 	return p.Congested() || (p.Speed > 0 && offered > CrowdMargin*p.Speed)
 }
 
 // isFull reports whether the port sends at nearly its full speed.
-func (p *Port) full() bool { return p.Speed > 0 && p.Load >= NearlyFull*p.Speed }
+func (p *Port) isFull() bool { return p.Speed > 0 && p.Load >= NearlyFull*p.Speed }
 
 // deliversLoad reports whether the port forwards nearly all of the offered load without being full.
 // An absence of discards is not enough, because many shapers do not count them.
-func (p *Port) delivers(offered float64) bool {
+func (p *Port) deliversLoad(offered float64) bool {
 	forwardsOffered := offered > 0 && p.Load >= NearlyFull*offered
-	return p.Counted && !p.full() && forwardsOffered
+	return p.Counted && !p.isFull() && forwardsOffered
 }

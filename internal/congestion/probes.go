@@ -9,16 +9,16 @@ import (
 const (
 	// lossSignificance is the significance level of the tests for probe loss: the probability that
 	// a link's steady loss is mistaken for a higher loss in one window.
-	lossChance = 0.01
+	lossSignificance = 0.01
 	// minQueuedShare is the share of the replies that must be late to indicate a standing queue.
 	// Ordinary bursts let the queue drain between them.
-	queuedShare = 0.8
+	minQueuedShare = 0.8
 	// minQueueReplies is the number of late replies needed to indicate a standing queue. They span
 	// about a second.
-	queueReplies = 4
+	minQueueReplies = 4
 	// minConclusiveEchoes is the number of echo requests needed to conclude that a line is clear or
 	// down.
-	cleanEchoes = 8
+	minConclusiveEchoes = 8
 )
 
 // Echo is the outcome of one echo request to the customer's end of a link.
@@ -100,22 +100,22 @@ func (p *Probes) Last(period time.Duration) ProbeStats {
 		s.Delay = delays[len(delays)/2]
 	}
 	// A heavy overload leaves few replies, so each lost request counts as half a late reply.
-	enough := late > 1 && late+s.Lost/2 >= queueReplies
-	s.Queue = enough && float64(late) >= queuedShare*float64(len(delays))
+	enough := late > 1 && late+s.Lost/2 >= minQueueReplies
+	s.Queue = enough && float64(late) >= minQueuedShare*float64(len(delays))
 	s.Busy = 2*late > len(delays)
-	s.Lossy = s.Lost > 1 && binomialTail(s.Lost, s.Sent, p.SteadyLoss) < lossChance
+	s.Lossy = s.Lost > 1 && binomialTail(s.Lost, s.Sent, p.SteadyLoss) < lossSignificance
 	// A lossy path affects both ends of the link alike, so control requests to our end are then
 	// lost as often as requests to the customer's end.
-	onTheWay := controlsLost > 0 && binomialTail(s.Lost, s.Lost+controlsLost, 0.5) >= lossChance
-	if s.Lossy && onTheWay && !s.Queue {
+	lossOnPath := controlsLost > 0 && binomialTail(s.Lost, s.Lost+controlsLost, 0.5) >= lossSignificance
+	if s.Lossy && lossOnPath && !s.Queue {
 		return ProbeStats{}
 	}
-	covers := s.Sent >= cleanEchoes && !p.Partial
-	s.Silent = covers && s.Lost == s.Sent
+	conclusive := s.Sent >= minConclusiveEchoes && !p.Partial
+	s.Silent = conclusive && s.Lost == s.Sent
 	// Loss that is too low to prove congestion may still be too high to prove a clear line.
 	doubtful := s.Lost > 1 && (s.Busy || s.Loss() > 2*p.SteadyLoss)
 	troubled := s.Lossy || s.Queue || doubtful
-	s.Clean = covers && !troubled
+	s.Clean = conclusive && !troubled
 	return s
 }
 

@@ -28,7 +28,7 @@ type Search struct {
 
 	// lastClearBits is the capacity from which the last step went up. It is 0 if the last step did
 	// not go up.
-	clear float64
+	lastClearBits float64
 }
 
 // InitialGuess returns the first capacity estimate for a line that has carried one load and is
@@ -42,7 +42,7 @@ func Between(carried, congested float64) float64 {
 // marks the capacity as found. Otherwise it continues with guess.
 func (s *Search) Lower(guess float64) {
 	if s.Raised() {
-		*s = Search{Bits: s.clear, Lowered: true, Found: true}
+		*s = Search{Bits: s.lastClearBits, Lowered: true, Found: true}
 		return
 	}
 	*s = Search{Bits: guess, Lowered: true}
@@ -56,17 +56,17 @@ func (s *Search) LeaveHeadroom() {
 }
 
 // Raised reports whether the last step of the search raised the capacity.
-func (s *Search) Raised() bool { return s.clear > 0 }
+func (s *Search) Raised() bool { return s.lastClearBits > 0 }
 
 // Raise sets the capacity to one step above from, a rate at which the line is clear, but not above
 // ceiling.
 func (s *Search) Raise(from, ceiling float64) {
-	*s = Search{Bits: min(from*Step, ceiling), Lowered: s.Lowered, clear: from}
+	*s = Search{Bits: min(from*Step, ceiling), Lowered: s.Lowered, lastClearBits: from}
 }
 
 // peakRetention is how long a Peak is kept before a lower load may replace it. It spans the weekly
 // traffic cycle; after that, the line may have been downgraded.
-const peakMemory = 7 * 24 * time.Hour
+const peakRetention = 7 * 24 * time.Hour
 
 // Peak is the highest load that a line has recently carried without harm, outside attacks.
 type Peak struct {
@@ -77,7 +77,7 @@ type Peak struct {
 // Add records a load that the line has carried without harm. The load replaces the peak if it is at
 // least as high, or if the peak has expired.
 func (p *Peak) Add(bits float64, now time.Time) {
-	if bits >= p.Bits || now.Sub(p.At) > peakMemory {
+	if bits >= p.Bits || now.Sub(p.At) > peakRetention {
 		*p = Peak{bits, now}
 	}
 }

@@ -41,30 +41,30 @@ func (r *Acting) Equal(o *Acting) bool {
 // ActiveRulesFor returns the rules of the mitigations that apply to the targets. It includes the
 // rules for other destinations that share a rate limit with the targets.
 func ActingOn(s *policy.State, mitigations []*policy.Mitigation, targets []netip.Prefix) *Acting {
-	out := announced(s, mitigations, targets)
+	out := announcedRules(s, mitigations, targets)
 	shared := slices.Clone(targets)
 	for _, r := range out.Rules.Rules {
 		if Limits(r) {
-			shared = append(shared, destination(r.Match))
+			shared = append(shared, destinationPrefix(r.Match))
 		}
 	}
 	shared = space.Fewest(shared)
 	if !space.Covered(shared, targets) {
-		wider := announced(s, mitigations, shared)
+		wider := announcedRules(s, mitigations, shared)
 		out.Rules.Rules = wider.Rules.Rules
 		out.Shared = shared
 	}
 	return out
 }
 
-func destination(m flowspec.Match) netip.Prefix {
+func destinationPrefix(m flowspec.Match) netip.Prefix {
 	c, _ := m.Component(flowspec.DestinationPrefix)
 	return c.Prefix
 }
 
 // announcedRules returns the rules that the mitigations announce for the given destinations.
 // Blackholes come first, followed by FlowSpec rules in the order of RFC 8955 section 5.1.
-func announced(s *policy.State, mitigations []*policy.Mitigation, to []netip.Prefix) *Acting {
+func announcedRules(s *policy.State, mitigations []*policy.Mitigation, to []netip.Prefix) *Acting {
 	out := &Acting{Deliberate: map[policy.MitigationID]bool{}}
 	var blackholes, flowSpec []signature.Rule
 	for _, m := range mitigations {
@@ -86,13 +86,13 @@ func announced(s *policy.State, mitigations []*policy.Mitigation, to []netip.Pre
 				}
 			}
 			for i := range all {
-				if routers+clients == 0 || !slices.ContainsFunc(to, destination(all[i].Match).Overlaps) {
+				if routers+clients == 0 || !slices.ContainsFunc(to, destinationPrefix(all[i].Match).Overlaps) {
 					continue
 				}
 				switch step.Action.RouteKind() {
 				case wanted.Upstream:
 					out.Upstream = m.ID
-					out.Hidden = append(out.Hidden, destination(all[i].Match))
+					out.Hidden = append(out.Hidden, destinationPrefix(all[i].Match))
 					out.Offline = out.Offline || step.Action.GivesUp() && space.Covered(to, step.Cut.Pieces)
 				case wanted.FlowSpec:
 					// If several mitigations have the same match, the route's first owner
@@ -114,7 +114,7 @@ func announced(s *policy.State, mitigations []*policy.Mitigation, to []netip.Pre
 // InForce returns the rules of the announced mitigations that apply to the given destinations, in
 // the order in which routers apply them.
 func InForce(s *policy.State, mitigations []*policy.Mitigation, to []netip.Prefix) []signature.Rule {
-	return announced(s, mitigations, to).Rules.Rules
+	return announcedRules(s, mitigations, to).Rules.Rules
 }
 
 // Overlap reports whether two lists of prefixes have an address in common.

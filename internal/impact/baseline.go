@@ -32,9 +32,9 @@ func newBaseline(s *flow.Samples, silent func(from, to time.Time) bool) *Baselin
 	for i := range s.Records {
 		counts[s.BinOf(&s.Records[i], n)]++
 	}
-	unusual := floods(s.Bins(n), counts)
+	unusual := markFloodSteps(s.Bins(n), counts)
 	step := period / time.Duration(n)
-	for _, g := range gaps(counts) {
+	for _, g := range longestGaps(counts) {
 		if silent != nil && silent(s.From.Add(time.Duration(g.from)*step), s.From.Add(time.Duration(g.to)*step)) {
 			for i := g.from; i < g.to; i++ {
 				unusual[i] = true
@@ -59,7 +59,7 @@ func newBaseline(s *flow.Samples, silent func(from, to time.Time) bool) *Baselin
 // markFloodSteps reports, for each time step, whether it contains an earlier flood or is adjacent
 // to one. Such a flood would otherwise count as legitimate traffic. If most steps would be marked,
 // the high rate is considered normal and none is marked.
-func floods(bins []flow.Bin, counts []int) []bool {
+func markFloodSteps(bins []flow.Bin, counts []int) []bool {
 	const (
 		floodFactor = 5 // multiple of the median step's volume
 		// minRecords is the number of records that a flood step must have. Fewer records suggest a
@@ -95,19 +95,19 @@ func floods(bins []flow.Bin, counts []int) []bool {
 }
 
 // stepRange is a half-open range of time steps.
-type gap struct{ from, to int }
+type stepRange struct{ from, to int }
 
 // longestGaps returns the longest runs of time steps without a record, omitting runs that could be
 // empty by chance. If an exporter was silent during such a run, the baseline would be too low, and
 // the difference would later count as attack traffic that leaks through the rules.
-func gaps(counts []int) []gap {
+func longestGaps(counts []int) []stepRange {
 	const (
 		// minMissing is the number of records that must be expected in a run. Such a run is empty
 		// by chance once in 20,000 times.
 		minMissing = 10
 		maxGaps    = 3 // each gap costs a store query
 	)
-	var all []gap
+	var all []stepRange
 	records := 0
 	busy := 0
 	for i, count := range counts {
@@ -118,18 +118,18 @@ func gaps(counts []int) []gap {
 		case i > 0 && counts[i-1] == 0:
 			all[len(all)-1].to++
 		default:
-			all = append(all, gap{i, i + 1})
+			all = append(all, stepRange{i, i + 1})
 		}
 	}
 	// A non-empty step has one record by definition, so only the additional records indicate the
 	// rate.
-	all = slices.DeleteFunc(all, func(g gap) bool { return busy == 0 || (g.to-g.from)*(records-busy) < minMissing*busy })
-	slices.SortStableFunc(all, func(a, b gap) int { return (b.to - b.from) - (a.to - a.from) })
+	all = slices.DeleteFunc(all, func(g stepRange) bool { return busy == 0 || (g.to-g.from)*(records-busy) < minMissing*busy })
+	slices.SortStableFunc(all, func(a, b stepRange) int { return (b.to - b.from) - (a.to - a.from) })
 	return all[:min(len(all), maxGaps)]
 }
 
 // samplesBetween returns the samples whose times are in the given part of s's period.
-func between(s *flow.Samples, from, to time.Time) *flow.Samples {
+func samplesBetween(s *flow.Samples, from, to time.Time) *flow.Samples {
 	if to.After(s.To) {
 		to = s.To
 	}

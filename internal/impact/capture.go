@@ -41,10 +41,10 @@ func FromCapture(v *Victim, path, baselinePath string) (*Traffic, error) {
 		if !onset.IsZero() {
 			t.Onset = onset
 		}
-		t.Current = between(all, t.Onset, all.To)
-		t.Neighbours = between(whole.neighbours, t.Onset, all.To)
+		t.Current = samplesBetween(all, t.Onset, all.To)
+		t.Neighbours = samplesBetween(whole.neighbours, t.Onset, all.To)
 	}
-	var before *captured
+	var before *captureSample
 	switch end := beforeRamp(all.From, began); {
 	case baselinePath != "":
 		before, err = readCapture(v, baselinePath, time.Time{})
@@ -53,8 +53,8 @@ func FromCapture(v *Victim, path, baselinePath string) (*Traffic, error) {
 		}
 	case began.IsZero():
 		return t, nil
-	case !isRegular(path):
-		before = &captured{targets: between(all, all.From, end), neighbours: between(whole.neighbours, all.From, end)}
+	case !isRegularFile(path):
+		before = &captureSample{targets: samplesBetween(all, all.From, end), neighbours: samplesBetween(whole.neighbours, all.From, end)}
 	default:
 		// Read the file again, because the flood has crowded the earlier packets out of the sample.
 		before, err = readCapture(v, path, end)
@@ -67,21 +67,21 @@ func FromCapture(v *Victim, path, baselinePath string) (*Traffic, error) {
 	return t, nil
 }
 
-func isRegular(path string) bool {
+func isRegularFile(path string) bool {
 	info, err := os.Stat(path)
 	return err == nil && info.Mode().IsRegular()
 }
 
 // captureSample holds a random sample of the packets in a capture file, and notes about problems
 // with the file.
-type captured struct {
+type captureSample struct {
 	targets, neighbours *flow.Samples
 	notes               []string
 }
 
 // readCapture samples the packets in a capture file. If until is not zero, it reads only the
 // packets before that time.
-func readCapture(v *Victim, path string, until time.Time) (*captured, error) {
+func readCapture(v *Victim, path string, until time.Time) (*captureSample, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, err
@@ -97,13 +97,13 @@ func readCapture(v *Victim, path string, until time.Time) (*captured, error) {
 		}
 		span.Add(at)
 		switch {
-		case contains(v.Targets, p.Dst):
-			targets.Add(recordOf(at, p, seen))
+		case anyPrefixContains(v.Targets, p.Dst):
+			targets.Add(recordFromPacket(at, p, seen))
 			if seen == capture.CutOff {
 				truncated++
 			}
-		case contains(v.Space, p.Dst):
-			neighbours.Add(recordOf(at, p, seen))
+		case anyPrefixContains(v.Space, p.Dst):
+			neighbours.Add(recordFromPacket(at, p, seen))
 		}
 		return nil
 	})
@@ -114,13 +114,13 @@ func readCapture(v *Victim, path string, until time.Time) (*captured, error) {
 	if !until.IsZero() {
 		to = until
 	}
-	c := &captured{
+	c := &captureSample{
 		targets:    &flow.Samples{Records: targets.Records(), From: from, To: to},
 		neighbours: &flow.Samples{Records: neighbours.Records(), From: from, To: to},
 		notes:      notes,
 	}
 	if err == nil && until.IsZero() {
-		err = c.check()
+		err = c.validate()
 	}
 	if err != nil {
 		return nil, fmt.Errorf("cannot use capture %q: %w", path, err)
@@ -130,7 +130,7 @@ func readCapture(v *Victim, path string, until time.Time) (*captured, error) {
 
 // validate returns an error if no rate can be computed, because the capture has no relevant packets
 // or no duration.
-func (c *captured) check() error {
+func (c *captureSample) validate() error {
 	if len(c.targets.Records)+len(c.neighbours.Records) == 0 {
 		err := ErrNoPackets
 		for _, note := range c.notes {
@@ -144,7 +144,7 @@ func (c *captured) check() error {
 	return nil
 }
 
-func recordOf(at time.Time, p *flowspec.Packet, seen capture.Seen) flow.Record {
+func recordFromPacket(at time.Time, p *flowspec.Packet, seen capture.Seen) flow.Record {
 	r := flow.Record{
 		Time: at, Source: p.Src, Destination: p.Dst, Protocol: p.Protocol, TCPFlags: uint8(p.TCPFlags),
 		Fragment: p.Fragment, FragmentKnown: true, Packets: 1, Bytes: uint64(p.Length), Rate: 1, Weight: 1,

@@ -9,7 +9,7 @@ import (
 
 // minStepCoverage is the part of a chart step for which the flow store must have data. In a shorter
 // time, one late datagram would change the rate too much.
-const shortestStep = 2 * time.Second
+const minStepCoverage = 2 * time.Second
 
 // Chart describes a victim's traffic over time.
 type Chart struct {
@@ -37,12 +37,12 @@ type ChartStep struct {
 // been exported yet.
 func (m *Session) Chart(ctx context.Context, v *Victim, rules Rules, from, now time.Time, step time.Duration) (*Chart, error) {
 	out := &Chart{Final: from}
-	limit := min(meterSamples*int(now.Sub(from)/step+1), baselineSamples)
+	limit := min(measurementSamples*int(now.Sub(from)/step+1), baselineSamples)
 	s, err := m.observer.sample(ctx, v, from, now, limit)
 	if err != nil {
-		return out, unlessNoFlows(err)
+		return out, ignoreNoFlows(err)
 	}
-	if err := checkRates(s.Records); err != nil {
+	if err := checkSamplingRates(s.Records); err != nil {
 		return nil, err
 	}
 	policed := s
@@ -53,7 +53,7 @@ func (m *Session) Chart(ctx context.Context, v *Victim, rules Rules, from, now t
 		}
 	}
 	exported := s.To.Add(-s.Interval())
-	for at := from; exported.Sub(at) >= shortestStep; at = at.Add(step) {
+	for at := from; exported.Sub(at) >= minStepCoverage; at = at.Add(step) {
 		end := at.Add(min(step, exported.Sub(at)))
 		if end.Sub(at) == step {
 			out.Final = end
@@ -61,28 +61,28 @@ func (m *Session) Chart(ctx context.Context, v *Victim, rules Rules, from, now t
 		if at.Before(s.From) {
 			continue
 		}
-		if one := v.chartStep(during(s, at, end), v.policersOf(rules.Rules, during(policed, at, end)), rules); one.Offered > 0 {
+		if one := v.chartStep(prorateSamples(s, at, end), v.policerLoadsFor(rules.Rules, prorateSamples(policed, at, end)), rules); one.Offered > 0 {
 			out.Steps = append(out.Steps, one)
 		}
 	}
-	out.Unusual = m.unusual(v, between(s, from, out.Final))
+	out.Unusual = m.unusualRecords(v, samplesBetween(s, from, out.Final))
 	return out, nil
 }
 
-func (v *Victim) chartStep(s *flow.Samples, p *policers, rules Rules) ChartStep {
+func (v *Victim) chartStep(s *flow.Samples, p *policerLoads, rules Rules) ChartStep {
 	out := ChartStep{At: s.From}
 	for i := range s.Records {
 		r := &s.Records[i]
 		bits := v.rateOf(r, s.To.Sub(s.From)).Bits
 		out.Offered += bits
-		out.Passed += bits * p.passed(r, rules)
+		out.Passed += bits * p.actualPassShare(r, rules)
 	}
 	return out
 }
 
 // prorateSamples returns the samples that overlap the given period. The weight of a long flow is
 // reduced to the part of its duration that lies within the period.
-func during(s *flow.Samples, from, to time.Time) *flow.Samples {
+func prorateSamples(s *flow.Samples, from, to time.Time) *flow.Samples {
 	out := &flow.Samples{From: from, To: to}
 	for _, r := range s.Records {
 		end := r.Time.Sub(from)
@@ -102,7 +102,7 @@ func during(s *flow.Samples, from, to time.Time) *flow.Samples {
 
 // unusualRecords returns the records of the traffic classes that are mostly new, except those from
 // sources in the baseline. It returns nil if the session has no baseline.
-func (m *Session) unusual(v *Victim, s *flow.Samples) []flow.Record {
+func (m *Session) unusualRecords(v *Victim, s *flow.Samples) []flow.Record {
 	const mostlyNew = 0.8 // At most a fifth of such a class comes from legitimate clients.
 	before := m.shared.Load()
 	if before == nil {
@@ -112,9 +112,9 @@ func (m *Session) unusual(v *Victim, s *flow.Samples) []flow.Record {
 		m.classes = v.newClassifier(before.baseline)
 	}
 	if before.onset.After(s.From) {
-		s = between(s, before.onset, s.To)
+		s = samplesBetween(s, before.onset, s.To)
 	}
-	growth := m.classes.growth(v, s)
+	growth := m.classes.newTrafficShares(v, s)
 	var out []flow.Record
 	for i := range s.Records {
 		r := &s.Records[i]

@@ -11,24 +11,24 @@ import (
 const (
 	// majorHostShare is the share of the baseline traffic above which a host gets its own traffic
 	// classes. Smaller hosts have too few samples for that.
-	majorHost = 0.05
+	majorHostShare = 0.05
 	// smallPacketLength is the length, in bytes, that separates acknowledgements and requests from
 	// data packets.
-	smallPacket = 200
+	smallPacketLength = 200
 	// firstUserPort is the first port that is not a system port (RFC 6335).
 	firstUserPort = 1024
 	// maxUsualGrowth is the multiple of its baseline rate that a traffic class may reach and still
 	// count as normal.
-	usualGrowth = 1.5
+	maxUsualGrowth = 1.5
 	// growthStandardErrors is the number of standard errors by which a class must exceed
 	// maxUsualGrowth to count as grown. Three keep the chance of a false positive below one in 700
 	// for each class.
-	growthErrors = 3
+	growthStandardErrors = 3
 )
 
 // trafficClass is a coarse category of traffic. The harm check uses these classes instead of the
 // detector's model of services, so that the two do not make the same mistakes.
-type class struct {
+type trafficClass struct {
 	host      netip.Addr // zero unless the host is a major one
 	protocol  uint8
 	service   uint16 // well-known port, or 0 if there is none
@@ -39,16 +39,16 @@ type class struct {
 
 // classifier distinguishes anomalous traffic from the traffic of a baseline.
 type classifier struct {
-	major   map[netip.Addr]bool
-	sources map[netip.Addr]bool
+	majorHosts map[netip.Addr]bool
+	sources    map[netip.Addr]bool
 	// usual is the baseline rate of each class, in bits per second on the wire.
-	usual map[class]float64
+	usual map[trafficClass]float64
 
 	connections map[connection]bool // TCP connections in the baseline
 }
 
 func (v *Victim) newClassifier(b *Baseline) *classifier {
-	c := &classifier{major: map[netip.Addr]bool{}, sources: map[netip.Addr]bool{}, usual: map[class]float64{}}
+	c := &classifier{majorHosts: map[netip.Addr]bool{}, sources: map[netip.Addr]bool{}, usual: map[trafficClass]float64{}}
 	c.connections = map[connection]bool{}
 	hosts := map[netip.Addr]float64{}
 	var total float64
@@ -63,8 +63,8 @@ func (v *Victim) newClassifier(b *Baseline) *classifier {
 		}
 	}
 	for host, load := range hosts {
-		if load > majorHost*total {
-			c.major[host] = true
+		if load > majorHostShare*total {
+			c.majorHosts[host] = true
 		}
 	}
 	for i := range b.Records {
@@ -74,10 +74,10 @@ func (v *Victim) newClassifier(b *Baseline) *classifier {
 	return c
 }
 
-func (c *classifier) classOf(r *flow.Record) class {
-	out := class{protocol: r.Protocol, small: r.Bytes < smallPacket*r.Packets}
+func (c *classifier) classOf(r *flow.Record) trafficClass {
+	out := trafficClass{protocol: r.Protocol, small: r.Bytes < smallPacketLength*r.Packets}
 	out.handshake = r.Protocol == protocolTCP && r.Packets == 1 && uint16(r.TCPFlags)&flowspec.SYN != 0
-	if c.major[r.Destination] {
+	if c.majorHosts[r.Destination] {
 		out.host = r.Destination
 	}
 	switch {
@@ -94,22 +94,22 @@ func (c *classifier) classOf(r *flow.Record) class {
 
 // newTrafficShares returns, for each class that has grown significantly beyond the baseline, the
 // share of its current traffic that is new.
-func (c *classifier) growth(v *Victim, s *flow.Samples) map[class]float64 {
-	loads := map[class]float64{}
-	variances := map[class]float64{}
+func (c *classifier) newTrafficShares(v *Victim, s *flow.Samples) map[trafficClass]float64 {
+	loads := map[trafficClass]float64{}
+	variances := map[trafficClass]float64{}
 	for i := range s.Records {
 		r := &s.Records[i]
 		k := c.classOf(r)
 		load := v.rateOf(r, s.To.Sub(s.From)).Wire()
 		loads[k] += load
-		variances[k] += varianceOf(r, load)
+		variances[k] += samplingVariance(r, load)
 	}
-	out := map[class]float64{}
+	out := map[trafficClass]float64{}
 	for k, load := range loads {
 		// The square root of a count has a constant variance, so this test also holds for the few
 		// records that a busy store keeps.
 		standardError := math.Sqrt(variances[k]/load) / 2
-		if math.Sqrt(load)-growthErrors*standardError > math.Sqrt(usualGrowth*c.usual[k]) {
+		if math.Sqrt(load)-growthStandardErrors*standardError > math.Sqrt(maxUsualGrowth*c.usual[k]) {
 			out[k] = 1 - c.usual[k]/load
 		}
 	}
@@ -118,7 +118,7 @@ func (c *classifier) growth(v *Victim, s *flow.Samples) map[class]float64 {
 
 // samplingVariance returns the variance of a load that was estimated from one record. It accounts
 // for packet sampling by the router and for record sampling by the store.
-func varianceOf(r *flow.Record, load float64) float64 {
+func samplingVariance(r *flow.Record, load float64) float64 {
 	kept := 1 / max(r.Weight, 1)
 	return load * load * (kept/float64(max(r.Packets, 1)) + 1 - kept)
 }

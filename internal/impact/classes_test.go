@@ -20,7 +20,7 @@ func TestGrowthWithFewRecords(t *testing.T) {
 		grown          bool
 	}{{0, 2, false}, {0, 5, true}, {2, 9, false}, {2, 12, true}, {100, 185, false}, {100, 195, true}} {
 		c := v.newClassifier(&Baseline{Records: slices.Repeat(record, row.usual), Duration: healthPeriod})
-		grown := c.growth(v, &flow.Samples{From: now, To: now.Add(healthPeriod), Records: slices.Repeat(record, row.current)})
+		grown := c.newTrafficShares(v, &flow.Samples{From: now, To: now.Add(healthPeriod), Records: slices.Repeat(record, row.current)})
 		if (len(grown) > 0) != row.grown {
 			t.Errorf("%+v: got %v", row, grown)
 		}
@@ -39,7 +39,7 @@ func TestFewRecordsOfQUICCountAsADownload(t *testing.T) {
 				Packets: 1, Bytes: 1300, Rate: 1000, Weight: 1,
 			})
 		}
-		if got := new(Session).health(v, &Baseline{}, current, Rules{}).Transfer; got != want {
+		if got := new(Session).computeHealth(v, &Baseline{}, current, Rules{}).Transfer; got != want {
 			t.Errorf("%d records without a recurring flow are a transfer: %t", records, got)
 		}
 	}

@@ -25,15 +25,15 @@ const (
 const (
 	// maxCurrentParts and maxUsualParts are the numbers of values that a breakdown lists from the
 	// current traffic and from the baseline, so that it fits on a screen.
-	currentParts = 8
-	usualParts   = 2
+	maxCurrentParts = 8
+	maxUsualParts   = 2
 	// minParts is the number of values that a breakdown lists regardless of their shares. Further
 	// values must reach minorShare, because ranking random ports or spoofed sources is meaningless.
-	leastParts = 3
+	minParts   = 3
 	minorShare = 0.01
 	// maxChanceGrowth is the multiple of its baseline rate that a source may show by chance, given
 	// its few samples.
-	usualSwing = 3
+	maxChanceGrowth = 3
 	// notMeasured is the label for a property that the exporter does not report.
 	notMeasured = "not measured"
 	// sourceASDimension is the name of the dimension for the source AS, which has values only if
@@ -53,27 +53,27 @@ type dimension struct {
 
 func dimensions() []dimension {
 	return []dimension{
-		{"protocol", protocolOf},
-		{"packet_size", sizeOf},
-		{"source_port", func(r *flow.Record) string { return portOf(r, r.SourcePort) }},
-		{"destination_port", func(r *flow.Record) string { return portOf(r, r.DestinationPort) }},
+		{"protocol", protocolLabel},
+		{"packet_size", sizeLabel},
+		{"source_port", func(r *flow.Record) string { return portLabel(r, r.SourcePort) }},
+		{"destination_port", func(r *flow.Record) string { return portLabel(r, r.DestinationPort) }},
 		{"source", func(r *flow.Record) string { return r.Source.String() }},
 		{"source_network", func(r *flow.Record) string { return flow.Network(r.Source).String() }},
-		{sourceASDimension, sourceASOf},
-		{RouterDimension, routerOf},
-		{InterfaceDimension, interfaceOf},
-		{"tcp_flags", flagsOf},
+		{sourceASDimension, sourceASLabel},
+		{RouterDimension, routerLabel},
+		{InterfaceDimension, interfaceLabel},
+		{"tcp_flags", tcpFlagsLabel},
 	}
 }
 
-func protocolOf(r *flow.Record) string {
+func protocolLabel(r *flow.Record) string {
 	if r.Unknown.Has(missingfields.Protocol) {
 		return notMeasured
 	}
 	return protocolName(r.Protocol, 0)
 }
 
-func portOf(r *flow.Record, port uint16) string {
+func portLabel(r *flow.Record, port uint16) string {
 	switch {
 	case r.Protocol != protocolTCP && r.Protocol != protocolUDP:
 		return ""
@@ -87,7 +87,7 @@ func portOf(r *flow.Record, port uint16) string {
 
 // sizeLabel returns the size range that contains the record's mean IP packet length, such as
 // "64-127 bytes".
-func sizeOf(r *flow.Record) string {
+func sizeLabel(r *flow.Record) string {
 	if r.Unknown.Has(missingfields.Length) {
 		return notMeasured
 	}
@@ -102,7 +102,7 @@ func sizeOf(r *flow.Record) string {
 	return "over 1500 bytes"
 }
 
-func flagsOf(r *flow.Record) string {
+func tcpFlagsLabel(r *flow.Record) string {
 	if r.Protocol != protocolTCP {
 		return ""
 	}
@@ -118,21 +118,21 @@ func flagsOf(r *flow.Record) string {
 	return cmp.Or(strings.Join(set, "+"), "none")
 }
 
-func sourceASOf(r *flow.Record) string {
+func sourceASLabel(r *flow.Record) string {
 	if r.SourceAS == 0 {
 		return ""
 	}
 	return fmt.Sprintf("AS%d", r.SourceAS)
 }
 
-func routerOf(r *flow.Record) string {
+func routerLabel(r *flow.Record) string {
 	if !r.Exporter.IsValid() {
 		return ""
 	}
 	return r.Exporter.String()
 }
 
-func interfaceOf(r *flow.Record) string {
+func interfaceLabel(r *flow.Record) string {
 	if !r.Exporter.IsValid() || r.Input == 0 {
 		return ""
 	}
@@ -145,11 +145,11 @@ type composition struct {
 	parts map[string]map[string]signature.Rate
 }
 
-func (v *Victim) compose(records []flow.Record, period time.Duration) *composition {
-	return v.composeBy(dimensions(), records, period)
+func (v *Victim) compositionOf(records []flow.Record, period time.Duration) *composition {
+	return v.compositionBy(dimensions(), records, period)
 }
 
-func (v *Victim) composeBy(all []dimension, records []flow.Record, period time.Duration) *composition {
+func (v *Victim) compositionBy(all []dimension, records []flow.Record, period time.Duration) *composition {
 	c := &composition{parts: map[string]map[string]signature.Rate{}}
 	for _, d := range all {
 		c.parts[d.name] = map[string]signature.Rate{}
@@ -182,14 +182,14 @@ func (v *Victim) rateOf(r *flow.Record, period time.Duration) signature.Rate {
 
 // breakdowns returns the largest values of each dimension, compared with the baseline composition
 // usual, which may be nil.
-func (c *composition) beside(usual *composition) []*pb.Breakdown {
+func (c *composition) breakdowns(usual *composition) []*pb.Breakdown {
 	var out []*pb.Breakdown
 	for _, d := range dimensions() {
-		values := c.largest(d.name, currentParts, nil)
+		values := c.largestValues(d.name, maxCurrentParts, nil)
 		if d.name == "source" || d.name == "source_network" {
 			// Rank sources by their growth, because among thousands of attackers the busiest
 			// sources are the normal clients.
-			values = c.largest(d.name, currentParts, usual)
+			values = c.largestValues(d.name, maxCurrentParts, usual)
 		}
 		if len(values) == 0 {
 			continue
@@ -199,18 +199,18 @@ func (c *composition) beside(usual *composition) []*pb.Breakdown {
 		hasBaseline := usual != nil && usual.total.Packets > 0
 		hasUsual := hasBaseline && (!optional || len(usual.parts[d.name]) > 0)
 		if hasUsual {
-			for _, value := range usual.largest(d.name, usualParts, nil) {
-				if !slices.Contains(values, value) && usual.shareOf(d.name, value) >= minorShare {
+			for _, value := range usual.largestValues(d.name, maxUsualParts, nil) {
+				if !slices.Contains(values, value) && usual.packetShare(d.name, value) >= minorShare {
 					values = append(values, value)
 				}
 			}
 		}
 		b := &pb.Breakdown{Dimension: d.name, Distinct: uint32(len(c.parts[d.name]))}
 		for _, value := range values {
-			part := &pb.TrafficPart{Value: value, BitsPerSecond: c.parts[d.name][value].Bits, Share: c.shareOf(d.name, value)}
+			part := &pb.TrafficPart{Value: value, BitsPerSecond: c.parts[d.name][value].Bits, Share: c.packetShare(d.name, value)}
 			if hasUsual {
 				part.UsualBitsPerSecond = new(usual.parts[d.name][value].Bits)
-				part.UsualShare = new(usual.shareOf(d.name, value))
+				part.UsualShare = new(usual.packetShare(d.name, value))
 			}
 			b.Parts = append(b.Parts, part)
 		}
@@ -219,22 +219,22 @@ func (c *composition) beside(usual *composition) []*pb.Breakdown {
 	return out
 }
 
-func (c *composition) shareOf(dimension, value string) float64 {
+func (c *composition) packetShare(dimension, value string) float64 {
 	return min(c.parts[dimension][value].Packets/c.total.Packets, 1)
 }
 
 // largestValues returns up to n values of a dimension, ranked by their share of the packets or of
 // the bytes, whichever is higher. If usual is not nil, only the traffic above maxChanceGrowth times
 // the baseline counts.
-func (c *composition) largest(dimension string, n int, usual *composition) []string {
+func (c *composition) largestValues(dimension string, n int, usual *composition) []string {
 	weights := make(map[string]float64, len(c.parts[dimension]))
 	for value, rate := range c.parts[dimension] {
 		var before signature.Rate
 		if usual != nil {
 			before = usual.parts[dimension][value]
 		}
-		rate.Packets -= usualSwing * before.Packets
-		rate.Bits -= usualSwing * before.Bits
+		rate.Packets -= maxChanceGrowth * before.Packets
+		rate.Bits -= maxChanceGrowth * before.Bits
 		weights[value] = max(rate.Packets/c.total.Packets, rate.Bits/max(c.total.Bits, 1))
 		if before.Packets > 0 && weights[value] < minorShare {
 			// Otherwise two samples of a small client would outrank one sample of an attacker.
@@ -245,7 +245,7 @@ func (c *composition) largest(dimension string, n int, usual *composition) []str
 		return cmp.Or(cmp.Compare(weights[b], weights[a]), cmp.Compare(a, b))
 	})
 	n = min(n, len(values))
-	for n > leastParts && weights[values[n-1]] < minorShare {
+	for n > minParts && weights[values[n-1]] < minorShare {
 		n--
 	}
 	return values[:n]

@@ -25,10 +25,10 @@ func TestTopSourcesAreTheAttackers(t *testing.T) {
 		return out
 	}
 	v := &Victim{Targets: []netip.Prefix{target}}
-	usual := v.compose(from(18, 10, 5), time.Second)
-	during := v.compose(append(from(18, 10, 19), from(19, 250, 2)...), time.Second)
+	usual := v.compositionOf(from(18, 10, 5), time.Second)
+	during := v.compositionOf(append(from(18, 10, 19), from(19, 250, 2)...), time.Second)
 	top := map[string]*pb.TrafficPart{}
-	for _, b := range during.beside(usual) {
+	for _, b := range during.breakdowns(usual) {
 		top[b.GetDimension()] = b.GetParts()[0]
 	}
 	for _, dimension := range []string{"source", "source_network"} {

@@ -15,7 +15,7 @@ const maxDeliveries = 10
 // addDeliveries adds to out how much of each service gets through the customer's line, both with
 // the active rules and with the new rules. It adds nothing if the capacity is unknown, a rule
 // redirects, or the baseline is too sparse.
-func (e *estimator) deliver(out *pb.Impact) error {
+func (e *estimator) addDeliveries(out *pb.Impact) error {
 	redirects := slices.ContainsFunc(e.rules, func(r signature.Rule) bool { return r.Redirect })
 	if e.Capacity == 0 || redirects || e.expected.Thin {
 		return nil
@@ -23,7 +23,7 @@ func (e *estimator) deliver(out *pb.Impact) error {
 	var neighbours signature.Window
 	if v := e.neighbours(); v != nil && e.traffic.Neighbours != nil {
 		var err error
-		neighbours, err = v.planned(e.traffic.Neighbours)
+		neighbours, err = v.windowWithoutStatus(e.traffic.Neighbours)
 		if err != nil {
 			return err
 		}
@@ -35,7 +35,7 @@ func (e *estimator) deliver(out *pb.Impact) error {
 		return effect.Outcome(line), line.Utilization(effect.Passing, line.Elsewhere) > 1
 	}
 	before, fullBefore := outcome(e.Before)
-	after, fullAfter := outcome(ordered(slices.Concat(e.rules, e.Beside)))
+	after, fullAfter := outcome(sortByPrecedence(slices.Concat(e.rules, e.Beside)))
 	out.CapacityBitsPerSecond = e.Capacity
 	out.Delivered = &pb.Delivery{
 		BitsPerSecond: e.expected.Usual.Bits, WithRules: after.With, WithoutRules: before.With,

@@ -33,15 +33,15 @@ func (m *Session) Describe(ctx context.Context, v *Victim, rules Rules, beside [
 		return nil, err
 	}
 	if before := m.shared.Load(); m.usual == nil && before != nil {
-		m.usual = v.compose(before.baseline.Records, before.baseline.Duration)
+		m.usual = v.compositionOf(before.baseline.Records, before.baseline.Duration)
 	}
 	out := &Description{Measurement: measured, From: measured.current.From}
-	out.Composition = v.compose(measured.current.Records, out.To.Sub(out.From)).beside(m.usual)
+	out.Composition = v.compositionOf(measured.current.Records, out.To.Sub(out.From)).breakdowns(m.usual)
 	if !out.Baseline || out.Thin {
 		return out, nil
 	}
 	line := v.Line()
-	line.Elsewhere, err = m.elsewhere(ctx, v, beside, measured.current)
+	line.Elsewhere, err = m.neighbourLoad(ctx, v, beside, measured.current)
 	if err != nil {
 		return nil, err
 	}
@@ -62,15 +62,15 @@ func (m *Session) Describe(ctx context.Context, v *Victim, rules Rules, beside [
 
 // neighbourLoad returns the traffic to the customer's other addresses that passes the rules, during
 // the period of the given samples.
-func (m *Session) elsewhere(ctx context.Context, v *Victim, rules []signature.Rule, period *flow.Samples) (signature.Rate, error) {
+func (m *Session) neighbourLoad(ctx context.Context, v *Victim, rules []signature.Rule, period *flow.Samples) (signature.Rate, error) {
 	neighbours := v.neighbours()
 	if neighbours == nil {
 		return signature.Rate{}, nil
 	}
-	s, err := m.observer.sample(ctx, neighbours, period.From, period.To, meterSamples)
+	s, err := m.observer.sample(ctx, neighbours, period.From, period.To, measurementSamples)
 	if err != nil {
-		return signature.Rate{}, unlessNoFlows(err)
+		return signature.Rate{}, ignoreNoFlows(err)
 	}
-	w, err := neighbours.planned(s)
+	w, err := neighbours.windowWithoutStatus(s)
 	return signature.Measure(nil, w, signature.Window{}, rules).Passing, err
 }

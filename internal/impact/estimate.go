@@ -20,7 +20,7 @@ import (
 
 // attackGrowthPeriod is the time after its first report during which an attack may still grow, and
 // fill a rate limit that it does not reach yet.
-const young = 2 * time.Minute
+const attackGrowthPeriod = 2 * time.Minute
 
 // estimator estimates the effect of a set of rules that are not announced yet. It holds three
 // results: the expected effect, and the mildest and the harshest effect that the samples allow.
@@ -32,55 +32,55 @@ type estimator struct {
 	rules      []signature.Rule
 	// unknownComponents lists the component types that the rules test but that some samples do not
 	// show.
-	unsure   []flowspec.ComponentType
-	harshest []signature.Rule
-	expected signature.Effect
-	least    signature.Effect
-	most     signature.Effect
+	unknownComponents []flowspec.ComponentType
+	harshestRules     []signature.Rule
+	expected          signature.Effect
+	mildest           signature.Effect
+	harshest          signature.Effect
 }
 
 func newEstimator(q *Query, t *Traffic, l *signature.Legitimate) (*estimator, error) {
-	e := &estimator{Query: q, traffic: t, legitimate: l, rules: q.reduced()}
+	e := &estimator{Query: q, traffic: t, legitimate: l, rules: q.estimatorRules()}
 	var err error
-	e.current, err = q.planned(t.Current)
+	e.current, err = q.windowWithoutStatus(t.Current)
 	if err != nil {
 		return nil, err
 	}
 	if t.NeighboursBaseline != nil {
-		if err := checkRates(t.NeighboursBaseline.Records); err != nil {
+		if err := checkSamplingRates(t.NeighboursBaseline.Records); err != nil {
 			return nil, err
 		}
 	}
-	e.unsure = unsureOf(e.rules, t)
+	e.unknownComponents = findUnknownComponents(e.rules, t)
 	// It is unknown how much a scrubber returns, so all redirected traffic counts as dropped.
-	rules := changed(e.rules, func(r *signature.Rule) {
+	rules := mapRules(e.rules, func(r *signature.Rule) {
 		if r.Redirect {
 			r.Redirect = false
 			r.Limit = 0
 		}
 	})
 	e.expected = e.measure(rules)
-	e.harshest = without(rules, e.unsure)
-	e.most = e.expected
-	if len(e.unsure) == 0 {
-		e.least = e.expected
+	e.harshestRules = withoutComponents(rules, e.unknownComponents)
+	e.harshest = e.expected
+	if len(e.unknownComponents) == 0 {
+		e.mildest = e.expected
 	}
-	if len(e.unsure) > 0 || slices.ContainsFunc(rules, Limits) {
-		mayGrow := !q.Reported.IsZero() && t.Current.To.Sub(q.Reported) < young
-		e.harshest = changed(e.harshest, func(r *signature.Rule) {
+	if len(e.unknownComponents) > 0 || slices.ContainsFunc(rules, Limits) {
+		mayGrow := !q.Reported.IsZero() && t.Current.To.Sub(q.Reported) < attackGrowthPeriod
+		e.harshestRules = mapRules(e.harshestRules, func(r *signature.Rule) {
 			r.Routers = 1 // All traffic may enter at a single router.
 			if mayGrow && Limits(*r) {
 				r.Limit = 0
 			}
 		})
-		e.most = e.measure(e.harshest)
+		e.harshest = e.measure(e.harshestRules)
 	}
 	return e, nil
 }
 
 // windowWithoutStatus converts samples to a window without their forwarding status. That status
 // reflects the active rules, not the rules to be estimated.
-func (v *Victim) planned(s *flow.Samples) (signature.Window, error) {
+func (v *Victim) windowWithoutStatus(s *flow.Samples) (signature.Window, error) {
 	w, err := v.Window(s.Records, s.To.Sub(s.From))
 	for i := range w.Samples {
 		w.Samples[i].Forwarded = false
@@ -101,36 +101,36 @@ func estimate(q *Query, t *Traffic, l *signature.Legitimate) (*pb.Impact, error)
 		return nil, err
 	}
 	out := &pb.Impact{From: timestamppb.New(t.Current.From), To: timestamppb.New(t.Current.To), Notes: e.notes()}
-	out.WantedUnknown = e.noBaseline()
+	out.WantedUnknown = e.noBaselineReason()
 	if len(e.current.Samples) == 0 && out.GetWantedUnknown() != "" {
 		return &pb.Impact{Unknown: "no traffic of the customer was seen", Notes: t.Notes}, nil
 	}
 	out.Arriving = e.expected.Total.Bits
-	out.Taken = e.taken().proto()
+	out.Taken = e.droppedRate().toProto()
 	if out.GetWantedUnknown() != "" {
 		return out, nil
 	}
 	out.WantedFrom = timestamppb.New(t.Baseline.From)
 	out.WantedTo = timestamppb.New(t.Baseline.To)
-	bits, percent := e.wanted()
-	out.Wanted = bits.proto()
-	out.WantedPercent = percent.proto()
-	out.Most = e.mostTaken()
+	bits, percent := e.legitimateLoss()
+	out.Wanted = bits.toProto()
+	out.WantedPercent = percent.toProto()
+	out.Most = e.largestAffectedServices()
 	if e.expected.Sampled() {
-		out.AttackPercent = e.attack().times(100).proto()
+		out.AttackPercent = e.droppedAttackShare().times(100).toProto()
 	}
-	if worst := e.expected.Worst; !e.expected.Thin && len(e.unsure) == 0 && worst.Known() {
+	if worst := e.expected.Worst; !e.expected.Thin && len(e.unknownComponents) == 0 && worst.Known() {
 		out.ServiceLostShare = wrapperspb.Double(worst.Share)
 		if worst.Share > 0 {
 			out.Service = ServiceName(e.expected.Service)
 		}
 	}
 	out.DoubtfulBitsPerSecond = Doubtful(&e.expected)
-	return out, e.deliver(out)
+	return out, e.addDeliveries(out)
 }
 
 // noBaselineReason returns the reason why the legitimate traffic is unknown, or "" if it is known.
-func (e *estimator) noBaseline() string {
+func (e *estimator) noBaselineReason() string {
 	t := e.traffic
 	switch {
 	case t.Baseline == nil:
@@ -143,89 +143,89 @@ func (e *estimator) noBaseline() string {
 
 // droppedRate returns the rate of the current traffic that the rules drop or redirect, in bits per
 // second.
-func (e *estimator) taken() interval {
-	if !slices.ContainsFunc(e.rules, takes) {
-		return interval{}
+func (e *estimator) droppedRate() confidenceInterval {
+	if !slices.ContainsFunc(e.rules, dropsOrRedirects) {
+		return confidenceInterval{}
 	}
 	s := e.traffic.Current
 	period := &Baseline{Records: s.Records, From: s.From, To: s.To, Duration: s.To.Sub(s.From)}
-	hit, rest := tallies(&e.Victim, period, func(s *signature.Sample) bool { return taken(e.harshest, s) })
-	matched := share(hit.interval(hit.bits), rest.interval(rest.bits))
+	hit, rest := tallyRecords(&e.Victim, period, func(s *signature.Sample) bool { return isDroppedOrRedirected(e.harshestRules, s) })
+	matched := shareInterval(hit.intervalFor(hit.bits), rest.intervalFor(rest.bits))
 	total := e.expected.Total.Bits
 	if hit.bits == 0 {
 		return matched.times(total)
 	}
-	return interval{total * matched.low * e.least.Dropped.Bits / hit.bits, min(total*matched.high*e.most.Dropped.Bits/hit.bits, total)}
+	return confidenceInterval{total * matched.low * e.mildest.Dropped.Bits / hit.bits, min(total*matched.high*e.harshest.Dropped.Bits/hit.bits, total)}
 }
 
 // droppedAttackShare returns the share of the attack that the rules drop or redirect.
-func (e *estimator) attack() interval {
-	of := func(effect *signature.Effect) interval {
+func (e *estimator) droppedAttackShare() confidenceInterval {
+	droppedShare := func(effect *signature.Effect) confidenceInterval {
 		if effect.Samples == 0 || effect.Attack.Bits <= 0 {
-			return interval{}
+			return confidenceInterval{}
 		}
 		passed := min(effect.Passed.Bits/effect.Attack.Bits, 1)
-		return share(counted((1-passed)*effect.Samples), counted(passed*effect.Samples))
+		return shareInterval(poissonInterval((1-passed)*effect.Samples), poissonInterval(passed*effect.Samples))
 	}
-	if !slices.ContainsFunc(e.rules, takes) {
-		return interval{}
+	if !slices.ContainsFunc(e.rules, dropsOrRedirects) {
+		return confidenceInterval{}
 	}
-	return interval{of(&e.least).low, max(of(&e.most).high, of(&e.expected).high)}
+	return confidenceInterval{droppedShare(&e.mildest).low, max(droppedShare(&e.harshest).high, droppedShare(&e.expected).high)}
 }
 
 // legitimateLoss returns the legitimate traffic that the rules drop or redirect, in bits per second
 // and as a percentage of the whole customer's bytes.
-func (e *estimator) wanted() (bits, percent interval) {
-	if !slices.ContainsFunc(e.rules, takes) {
-		return interval{}, interval{}
+func (e *estimator) legitimateLoss() (bits, percent confidenceInterval) {
+	if !slices.ContainsFunc(e.rules, dropsOrRedirects) {
+		return confidenceInterval{}, confidenceInterval{}
 	}
 	t := e.traffic
-	lost := interval{e.least.Lost.Bits, e.most.Lost.Bits}
-	matching := e.harshest
+	lost := confidenceInterval{e.mildest.Lost.Bits, e.harshest.Lost.Bits}
+	matching := e.harshestRules
 	// A record's mean length may hide packets that a rule matches. The bounds from Measure allow
 	// for that, but they refer to packets or bytes, whichever is worse. The loss under the same
 	// rules without length conditions therefore caps the upper bound.
-	if asks(e.rules, flowspec.PacketLength) {
-		anyLength := without(e.harshest, []flowspec.ComponentType{flowspec.PacketLength})
-		bound := min(e.measure(anyLength).Lost.Bits, e.most.Loss.High*e.most.Usual.Bits)
+	if usesComponent(e.rules, flowspec.PacketLength) {
+		anyLength := withoutComponents(e.harshestRules, []flowspec.ComponentType{flowspec.PacketLength})
+		bound := min(e.measure(anyLength).Lost.Bits, e.harshest.Loss.High*e.harshest.Usual.Bits)
 		if bound > 2*lost.high {
 			matching = anyLength
 		}
-		lost.low = min(lost.low, e.least.Loss.Low*e.least.Usual.Bits)
+		lost.low = min(lost.low, e.mildest.Loss.Low*e.mildest.Usual.Bits)
 		lost.high = max(lost.high, bound)
 	}
-	hit, rest := tallies(&e.Victim, t.Baseline, func(s *signature.Sample) bool { return taken(matching, s) })
+	hit, rest := tallyRecords(&e.Victim, t.Baseline, func(s *signature.Sample) bool { return isDroppedOrRedirected(matching, s) })
 	if neighbours := e.neighbours(); neighbours != nil && t.NeighboursBaseline != nil {
-		_, others := tallies(neighbours, t.NeighboursBaseline, func(*signature.Sample) bool { return false })
+		_, others := tallyRecords(neighbours, t.NeighboursBaseline, func(*signature.Sample) bool { return false })
 		rest = rest.plus(others)
-		if hit.unseen == 0 && len(t.Baseline.Records) == 0 {
+		if hit.singleSampleRate == 0 && len(t.Baseline.Records) == 0 {
 			// Assume that the targets are sampled at the same rate as the customer's other
 			// addresses.
-			hit.unseen = others.unseen
+			hit.singleSampleRate = others.singleSampleRate
 		}
 	}
 	// Measure spreads client ports beyond the sampled ones, but a discard may well hit exactly the
 	// sampled ports again.
-	if !slices.ContainsFunc(e.harshest, Limits) {
-		seen, _ := tallies(&e.Victim, t.Baseline, func(s *signature.Sample) bool { return taken(e.harshest, s) })
+	if !slices.ContainsFunc(e.harshestRules, Limits) {
+		seen, _ := tallyRecords(&e.Victim, t.Baseline, func(s *signature.Sample) bool { return isDroppedOrRedirected(e.harshestRules, s) })
 		lost.high = max(lost.high, seen.bits)
 	}
 	all := hit.bits + rest.bits
-	bits = interval{hit.interval(lost.low).low, hit.interval(lost.high).high}
-	left := interval{rest.interval(max(all-lost.high, 0)).low, rest.interval(max(all-lost.low, 0)).high}
+	bits = confidenceInterval{hit.intervalFor(lost.low).low, hit.intervalFor(lost.high).high}
+	left := confidenceInterval{rest.intervalFor(max(all-lost.high, 0)).low, rest.intervalFor(max(all-lost.low, 0)).high}
 	age := t.Current.To.Sub(t.Baseline.To)
 	hitDrift := hit.drift(age)
 	restDrift := rest.drift(age)
 	// The dropped and the remaining traffic rarely drift to opposite extremes together, so their
 	// deviations are added in quadrature.
 	both := math.Hypot(hitDrift, restDrift) / max(hitDrift+restDrift, minDrift)
-	return bits.widened(hitDrift), share(bits.widened(hitDrift*both), left.widened(restDrift*both)).times(100)
+	return bits.widened(hitDrift), shareInterval(bits.widened(hitDrift*both), left.widened(restDrift*both)).times(100)
 }
 
 // largestAffectedServices returns the largest baseline services that the rules may drop, limit or
 // redirect.
-func (e *estimator) mostTaken() []*pb.TakenService {
-	return e.Largest(e.traffic.Baseline, func(s *signature.Sample) bool { return taken(e.harshest, s) })
+func (e *estimator) largestAffectedServices() []*pb.TakenService {
+	return e.Largest(e.traffic.Baseline, func(s *signature.Sample) bool { return isDroppedOrRedirected(e.harshestRules, s) })
 }
 
 // Largest returns up to five services with the highest bit rates in the baseline, counting only the
@@ -238,7 +238,7 @@ func (v *Victim) Largest(b *Baseline, selected func(*signature.Sample) bool) []*
 	}
 	rates := map[key]float64{}
 	for i := range b.Records {
-		s := sampleOf(&b.Records[i], b.Duration)
+		s := sampleFromRecord(&b.Records[i], b.Duration)
 		if v.ignores(s.Dst) || !selected(&s) {
 			continue
 		}
@@ -281,23 +281,23 @@ func (e *estimator) notes() []string {
 	if len(s.Silent) > 0 || s.Lost > flow.MaxLost {
 		out = append(out, "flows are missing, because an exporter is silent or datagrams were lost: more may arrive")
 	}
-	if len(e.unsure) > 0 {
+	if len(e.unknownComponents) > 0 {
 		var names []string
-		for _, t := range e.unsure {
+		for _, t := range e.unknownComponents {
 			names = append(names, t.String())
 		}
 		out = append(out, fmt.Sprintf("the flows do not tell %s of each packet: the rules may take less", strings.Join(names, " and ")))
 	}
 	if b := e.traffic.Baseline; b != nil && b.Learned {
 		out = append(out, LearnedNote)
-	} else if e.Reported.IsZero() && e.noBaseline() == "" {
+	} else if e.Reported.IsZero() && e.noBaselineReason() == "" {
 		out = append(out, "no attack on the targets is reported: what arrived before counts as legitimate")
 	}
 	return out
 }
 
 // usesComponent reports whether any of the rules has a component of type t.
-func asks(rules []signature.Rule, t flowspec.ComponentType) bool {
+func usesComponent(rules []signature.Rule, t flowspec.ComponentType) bool {
 	return slices.ContainsFunc(rules, func(r signature.Rule) bool {
 		_, has := r.Match.Component(t)
 		return has
@@ -306,7 +306,7 @@ func asks(rules []signature.Rule, t flowspec.ComponentType) bool {
 
 // findUnknownComponents returns the component types that the rules test but that some current or
 // baseline records do not show.
-func unsureOf(rules []signature.Rule, t *Traffic) []flowspec.ComponentType {
+func findUnknownComponents(rules []signature.Rule, t *Traffic) []flowspec.ComponentType {
 	fields := map[flowspec.ComponentType]missingfields.Fields{
 		flowspec.IPProtocol: missingfields.Protocol, flowspec.TCPFlags: missingfields.TCPFlags, flowspec.PacketLength: missingfields.Length,
 		flowspec.Port: missingfields.Ports, flowspec.DestinationPort: missingfields.Ports, flowspec.SourcePort: missingfields.Ports,
@@ -318,7 +318,7 @@ func unsureOf(rules []signature.Rule, t *Traffic) []flowspec.ComponentType {
 	}
 	var out []flowspec.ComponentType
 	for c := flowspec.IPProtocol; c <= flowspec.FlowLabel; c++ {
-		if !asks(rules, c) {
+		if !usesComponent(rules, c) {
 			continue
 		}
 		lacks := func(r flow.Record) bool { return r.Unknown.Has(fields[c]) }

@@ -33,17 +33,17 @@ const (
 	webPort = 443
 	// minRecurrenceRecords is the number of records needed to see that the connections of a
 	// download recur. With fewer records, traffic from webPort is assumed to be a download.
-	recurrenceRecords = 200
+	minRecurrenceRecords = 200
 	// maxTransferFlows is an upper bound of the number of flows in transfers from dozens of
 	// networks. A single host with random source ports produces more.
-	mostFlows = 10000
+	maxTransferFlows = 10000
 	// maxCrowdGrowth is the multiple of its baseline rate that a flash crowd may bring to a
 	// service. Higher growth means that the service barely existed before.
-	crowdGrowth = 100
+	maxCrowdGrowth = 100
 	// pulsePeakRatio is the ratio of peak to mean rate above which traffic counts as a pulse wave.
 	// It corresponds to senders that pause for a third of the time, which independent clients do
 	// not do in unison.
-	pulseWave = 1.5
+	pulsePeakRatio = 1.5
 )
 
 // Health describes the traffic on a customer's line relative to its baseline, based on flow samples
@@ -103,7 +103,7 @@ func (m *Session) Health(ctx context.Context, v *Victim, rules Rules, now time.T
 	if err != nil {
 		return nil, err
 	}
-	before, err := m.reference(ctx, v, end)
+	before, err := m.loadBaseline(ctx, v, end)
 	if err != nil {
 		return nil, err
 	}
@@ -116,26 +116,26 @@ func (m *Session) Health(ctx context.Context, v *Victim, rules Rules, now time.T
 	if err != nil {
 		return nil, err
 	}
-	if err := checkRates(current.Records); err != nil {
+	if err := checkSamplingRates(current.Records); err != nil {
 		return nil, err
 	}
-	return m.health(v, before.baseline, current, rules), nil
+	return m.computeHealth(v, before.baseline, current, rules), nil
 }
 
 // baselineComparison holds the state for comparing a customer's current traffic with its baseline.
-type comparison struct {
+type baselineComparison struct {
 	*Victim
 	*classifier
 	baseline *Baseline
 	current  *flow.Samples
-	grown    map[class]float64
-	policers *policers
+	grown    map[trafficClass]float64
+	policers *policerLoads
 	// transfer is true if the unusual traffic may be legitimate transfers.
 	transfer bool
 }
 
-func (m *Session) health(v *Victim, b *Baseline, current *flow.Samples, rules Rules) *Health {
-	h := &Health{Baseline: b != nil && !v.holdsFlood(b), Incomplete: len(current.Silent) > 0 || current.Lost > flow.MaxLost}
+func (m *Session) computeHealth(v *Victim, b *Baseline, current *flow.Samples, rules Rules) *Health {
+	h := &Health{Baseline: b != nil && !v.baselineContainsFlood(b), Incomplete: len(current.Silent) > 0 || current.Lost > flow.MaxLost}
 	h.From = current.From
 	h.To = current.To
 	if !h.Baseline {
@@ -148,14 +148,14 @@ func (m *Session) health(v *Victim, b *Baseline, current *flow.Samples, rules Ru
 		classes = v.newClassifier(b)
 		m.classes = classes
 	}
-	c := comparison{Victim: v, classifier: classes, baseline: b, current: current, policers: v.policersOf(rules.Rules, current)}
-	c.grown = c.growth(v, current)
+	c := baselineComparison{Victim: v, classifier: classes, baseline: b, current: current, policers: v.policerLoadsFor(rules.Rules, current)}
+	c.grown = c.newTrafficShares(v, current)
 	tcp := 0.0
 	for i := range b.Records {
 		r := &b.Records[i]
 		rate := v.rateOf(r, b.Duration)
 		h.Usual = h.Usual.Plus(rate)
-		h.Kept = h.Kept.Plus(rate.Times(c.policers.passes(r)))
+		h.Kept = h.Kept.Plus(rate.Times(c.policers.expectedPassShare(r)))
 		if r.Protocol == protocolTCP {
 			tcp += rate.Bits
 		}
@@ -165,19 +165,19 @@ func (m *Session) health(v *Victim, b *Baseline, current *flow.Samples, rules Ru
 	c.transfer = h.Transfer && h.FullSize
 	var ruled []netip.Prefix
 	for _, rule := range rules.Rules {
-		ruled = append(ruled, destination(rule.Match))
+		ruled = append(ruled, destinationPrefix(rule.Match))
 	}
 	mayBeLegitimate := h.Transfer || h.Partners || h.Familiar
 	flooded := !mayBeLegitimate && !h.Limited && h.Unusual.Wire() > h.Usual.Wire()
-	h.Left = c.remainder(v.Targets, rules.Hidden, flooded)
-	h.LeftUnderRules = c.remainder(slices.Compact(ruled), rules.Hidden, !c.transfer)
+	h.Left = c.measureRemainder(v.Targets, rules.Hidden, flooded)
+	h.LeftUnderRules = c.measureRemainder(slices.Compact(ruled), rules.Hidden, !c.transfer)
 	return h
 }
 
 // baselineContainsFlood reports whether the baseline's non-TCP traffic alone clearly exceeds the
 // line's capacity. This happens if it was sampled during a flood, as after a slow ramp-up or a
 // restart of the collector.
-func (v *Victim) holdsFlood(b *Baseline) bool {
+func (v *Victim) baselineContainsFlood(b *Baseline) bool {
 	var load float64
 	for i := range b.Records {
 		if r := &b.Records[i]; r.Protocol != protocolTCP {
@@ -195,7 +195,7 @@ func connectionOf(r *flow.Record) connection {
 }
 
 // describeUnusual sets h.Unusual, h.Filtered and the fields that characterize the unusual traffic.
-func (c *comparison) describeUnusual(h *Health, rules Rules) {
+func (c *baselineComparison) describeUnusual(h *Health, rules Rules) {
 	var total, tcp, limited, recurring, fullSize, known float64
 	networks := map[netip.Prefix]float64{}
 	hosts := map[netip.Addr]float64{}
@@ -205,7 +205,7 @@ func (c *comparison) describeUnusual(h *Health, rules Rules) {
 	for i := range c.current.Records {
 		r := &c.current.Records[i]
 		offered := c.rateOf(r, c.current.To.Sub(c.current.From)).Times(c.grown[c.classOf(r)])
-		passed := c.policers.passed(r, rules)
+		passed := c.policers.actualPassShare(r, rules)
 		if r.Status != flow.Dropped {
 			h.Filtered = h.Filtered.Plus(offered.Times(1 - passed))
 		}
@@ -215,7 +215,7 @@ func (c *comparison) describeUnusual(h *Health, rules Rules) {
 			continue
 		}
 		h.Unusual = h.Unusual.Plus(rate)
-		h.UnusualVariance += varianceOf(r, load)
+		h.UnusualVariance += samplingVariance(r, load)
 		loads[i] = load
 		total += load
 		sampled += int(r.Packets)
@@ -236,7 +236,7 @@ func (c *comparison) describeUnusual(h *Health, rules Rules) {
 		if n := c.policers.ruleFor(r); n >= 0 && Limits(c.policers.rules[n]) {
 			limited += load
 		}
-		download := r.SourcePort == webPort && len(c.current.Records) < recurrenceRecords
+		download := r.SourcePort == webPort && len(c.current.Records) < minRecurrenceRecords
 		if seen[connectionOf(r)] || r.Packets > 1 || download {
 			recurring += load
 		}
@@ -263,13 +263,13 @@ func (c *comparison) describeUnusual(h *Health, rules Rules) {
 	connections := h.TCP || most(recurring)
 	// Two samples from n flows belong to the same flow with probability 1/n, regardless of the
 	// sampling rate. One such pair may be a coincidence.
-	fewFlows := (sharing-1)*mostFlows > records*records/2
+	fewFlows := (sharing-1)*maxTransferFlows > records*records/2
 	// A small number of flows is weak evidence. It does not count for partners, which get wide
 	// margins, nor if there is no baseline TCP traffic whose drop could reveal a flood.
 	trustFewFlows := fewFlows && !h.Partners && h.UsualTCP
 	hasFlows := connections || trustFewFlows
 	h.Transfer = bulk && hasFlows && most(fromLargest(fewNetworks))
-	h.Familiar = most(c.familiar(loads, connections || fewFlows))
+	h.Familiar = most(c.familiarLoad(loads, connections || fewFlows))
 	h.Limited = most(limited)
 	h.Spread = !most(hosts[h.Host])
 	c.addPulses(h, loads, total)
@@ -277,11 +277,11 @@ func (c *comparison) describeUnusual(h *Health, rules Rules) {
 
 // addPulses raises h.Unusual from the mean rate to the rate during a pulse, and keeps the mean in
 // h.MeanUnusual. The loads are the unusual parts of the current records, and total is their sum.
-func (c *comparison) addPulses(h *Health, loads []float64, total float64) {
+func (c *baselineComparison) addPulses(h *Health, loads []float64, total float64) {
 	h.MeanUnusual = h.Unusual
 	if !h.Limited && total > 0 { // A policer flattens pulses, so rate-limited traffic is skipped.
-		peak := 1 + c.pulse(loads)/total
-		h.Pulses = peak > pulseWave
+		peak := 1 + c.pulseExcess(loads)/total
+		h.Pulses = peak > pulsePeakRatio
 		h.Unusual = h.Unusual.Times(peak)
 		h.UnusualVariance *= peak * peak
 	}
@@ -290,10 +290,10 @@ func (c *comparison) addPulses(h *Health, loads []float64, total float64) {
 // familiarLoad returns the sum of the loads that go to services in the baseline. Ports that are not
 // well known share one class, which counts only if connections is true (the flows recur). This
 // excludes a flood to random ports.
-func (c *comparison) familiar(loads []float64, connections bool) (sum float64) {
+func (c *baselineComparison) familiarLoad(loads []float64, connections bool) (sum float64) {
 	for i, load := range loads {
 		k := c.classOf(&c.current.Records[i])
-		if c.grown[k] < 1-1.0/crowdGrowth && (k.service != 0 || connections) {
+		if c.grown[k] < 1-1.0/maxCrowdGrowth && (k.service != 0 || connections) {
 			sum += load
 		}
 	}

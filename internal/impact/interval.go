@@ -12,10 +12,10 @@ import (
 const (
 	// confidenceZ is the 95 % quantile of the standard normal distribution, which gives a two-sided
 	// confidence interval of 90 %.
-	z = 1.645
+	confidenceZ = 1.645
 	// longPacketLength is the maximum packet length on most lines, in bytes. Traffic that was not
 	// sampled is assumed to consist of such packets.
-	longPacket = 1500
+	longPacketLength = 1500
 	// minDrift is the minimum relative change that is assumed for any traffic within ten minutes.
 	minDrift = 0.1
 	// driftSteps is the number of time steps into which a baseline is divided to measure how much
@@ -24,71 +24,75 @@ const (
 )
 
 // confidenceInterval is a 90 % confidence interval.
-type interval struct{ low, high float64 }
+type confidenceInterval struct{ low, high float64 }
 
-func (i interval) proto() *pb.Interval { return &pb.Interval{Low: max(i.low, 0), High: max(i.high, 0)} }
+func (i confidenceInterval) toProto() *pb.Interval {
+	return &pb.Interval{Low: max(i.low, 0), High: max(i.high, 0)}
+}
 
-func (i interval) times(f float64) interval { return interval{i.low * f, i.high * f} }
+func (i confidenceInterval) times(f float64) confidenceInterval {
+	return confidenceInterval{i.low * f, i.high * f}
+}
 
 // widened returns the interval extended for traffic that may change by the relative amount drift.
-func (i interval) widened(drift float64) interval {
-	return interval{i.low / (1 + z*drift), i.high * (1 + z*drift)}
+func (i confidenceInterval) widened(drift float64) confidenceInterval {
+	return confidenceInterval{i.low / (1 + confidenceZ*drift), i.high * (1 + confidenceZ*drift)}
 }
 
 // shareInterval returns the confidence interval of a/(a+b).
-func share(a, b interval) interval {
+func shareInterval(a, b confidenceInterval) confidenceInterval {
 	part := func(a, b float64) float64 {
 		if a+b <= 0 {
 			return 0
 		}
 		return a / (a + b)
 	}
-	return interval{part(a.low, b.high), part(a.high, b.low)}
+	return confidenceInterval{part(a.low, b.high), part(a.high, b.low)}
 }
 
 // poissonInterval returns the confidence interval of the mean of a Poisson distribution, given n
 // observed events. It uses the Wilson-Hilferty approximation. If n is 0, the upper bound is
 // about 3.
-func counted(n float64) interval {
+func poissonInterval(n float64) confidenceInterval {
 	quantile := func(n, z float64) float64 {
 		if n <= 0 {
 			return 0
 		}
 		return n * math.Pow(max(0, 1-1/(9*n)+z/(3*math.Sqrt(n))), 3)
 	}
-	return interval{quantile(n, -z), quantile(n+1, z)}
+	return confidenceInterval{quantile(n, -confidenceZ), quantile(n+1, confidenceZ)}
 }
 
 // rateTally sums the rates of samples and their sampling variance. Rates are in bits per second.
-type tally struct {
+type rateTally struct {
 	bits, variance float64
 	// singleSampleRate is the unsampled traffic that one sample of full-sized packets would
 	// represent. It is 0 if every packet was recorded.
-	unseen float64
-	steps  [driftSteps]float64
+	singleSampleRate float64
+	steps            [driftSteps]float64
 }
 
 // tallyRecords returns separate tallies of the records for which selected returns true (in) and of
 // the other records (out).
-func tallies(v *Victim, b *Baseline, selected func(*signature.Sample) bool) (in, out tally) {
+func tallyRecords(v *Victim, b *Baseline, selected func(*signature.Sample) bool) (in, out rateTally) {
 	for i := range b.Records {
 		r := &b.Records[i]
 		if r.Rate == 0 || v.ignores(r.Destination) {
 			continue
 		}
-		s := sampleOf(r, b.Duration)
+		s := sampleFromRecord(r, b.Duration)
 		to := &out
 		if selected(&s) {
 			to = &in
 		}
 		to.add(r, &s, b)
 	}
-	in.unseen = max(in.unseen, out.unseen)
-	out.unseen = in.unseen
+	in.singleSampleRate = max(in.singleSampleRate, out.singleSampleRate)
+	out.singleSampleRate = in.singleSampleRate
 	return in, out
 }
 
-func (t *tally) add(r *flow.Record, s *signature.Sample, b *Baseline) {
+func (t *rateTally) add(r *flow.Record, s *signature.Sample, b *Baseline) {
 	seconds := b.Duration.Seconds()
 	bits := 8 * float64(s.Length) * s.Packets / seconds
 	t.bits += bits
@@ -97,15 +101,15 @@ func (t *tally) add(r *flow.Record, s *signature.Sample, b *Baseline) {
 	byRouter := (1 - 1/float64(r.Rate)) / float64(max(s.Count, 1)) / weight
 	byStore := 1 - 1/weight
 	t.variance += bits * bits * (byRouter + byStore)
-	t.unseen = max(t.unseen, (float64(r.Rate)*weight-1)*8*longPacket/seconds)
+	t.singleSampleRate = max(t.singleSampleRate, (float64(r.Rate)*weight-1)*8*longPacketLength/seconds)
 	step := int(driftSteps * float64(r.Time.Sub(b.From)) / float64(max(b.To.Sub(b.From), 1)))
 	t.steps[min(max(step, 0), driftSteps-1)] += bits
 }
 
-func (t tally) plus(o tally) tally {
+func (t rateTally) plus(o rateTally) rateTally {
 	t.bits += o.bits
 	t.variance += o.variance
-	t.unseen = max(t.unseen, o.unseen)
+	t.singleSampleRate = max(t.singleSampleRate, o.singleSampleRate)
 	for i, bits := range o.steps {
 		t.steps[i] += bits
 	}
@@ -114,21 +118,21 @@ func (t tally) plus(o tally) tally {
 
 // intervalFor returns the confidence interval of the rate bits, assuming that it has the same
 // relative sampling error as the tally.
-func (t tally) interval(bits float64) interval {
-	out := interval{bits, bits}
+func (t rateTally) intervalFor(bits float64) confidenceInterval {
+	out := confidenceInterval{bits, bits}
 	if t.variance > 0 {
 		// n is the effective sample size.
 		n := t.bits * t.bits / t.variance
-		out = counted(n).times(bits / n)
+		out = poissonInterval(n).times(bits / n)
 	}
-	out.high = max(out.high, counted(0).high*t.unseen)
+	out.high = max(out.high, poissonInterval(0).high*t.singleSampleRate)
 	return out
 }
 
 // drift returns the relative amount by which the traffic may have changed after the given time. It
 // combines the variation between the baseline's time steps, less the sampling error, with the
 // minimum drift of any traffic.
-func (t tally) drift(after time.Duration) float64 {
+func (t rateTally) drift(after time.Duration) float64 {
 	if t.bits == 0 {
 		return 0
 	}

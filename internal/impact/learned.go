@@ -13,7 +13,7 @@ import (
 
 // learnedBaseline returns the baseline that the store's own detector has learned, or nil if there
 // is none. That baseline survives a restart of the collector and a long attack.
-func (o *Observer) learned(ctx context.Context, v *Victim) (*Baseline, error) {
+func (o *Observer) learnedBaseline(ctx context.Context, v *Victim) (*Baseline, error) {
 	store, ok := o.Store.(flow.Learner)
 	if !ok {
 		return nil, nil
@@ -23,7 +23,7 @@ func (o *Observer) learned(ctx context.Context, v *Victim) (*Baseline, error) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, unlessNoFlows(err)
+		return nil, ignoreNoFlows(err)
 	}
 	return &Baseline{Records: s.Records, From: s.From, To: s.To, Duration: s.To.Sub(s.From), Learned: true}, nil
 }

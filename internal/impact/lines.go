@@ -34,7 +34,7 @@ func Full(bits, capacity float64) bool { return capacity > 0 && bits >= congesti
 func OwnSpace(s *policy.State, c *inventory.Customer) []netip.Prefix {
 	var own []netip.Prefix
 	for _, official := range c.Official {
-		own = append(own, space.Subtract([]netip.Prefix{official}, othersInside(s, official, c.ID))...)
+		own = append(own, space.Subtract([]netip.Prefix{official}, otherCustomersPrefixes(s, official, c.ID))...)
 	}
 	for _, l := range c.Links {
 		own = append(own, l.Prefix)
@@ -44,7 +44,7 @@ func OwnSpace(s *policy.State, c *inventory.Customer) []netip.Prefix {
 
 // otherCustomersPrefixes returns the official prefixes and links within p that do not belong to the
 // customer except.
-func othersInside(s *policy.State, p netip.Prefix, except inventory.CustomerID) []netip.Prefix {
+func otherCustomersPrefixes(s *policy.State, p netip.Prefix, except inventory.CustomerID) []netip.Prefix {
 	var others []netip.Prefix
 	for inner := range s.OfficialInside(p) {
 		if _, owner, ok := s.Owner(inner); ok && owner.ID != except {
@@ -109,7 +109,7 @@ func CustomerLoads(ctx context.Context, store flow.Store, s *policy.State, from,
 		for _, row := range answer.Rows {
 			owner := LineOwner(s, row.Destination)
 			network := flow.Network(row.Destination)
-			if column == flow.DestinationNet && len(othersInside(s, network, owner)) > 0 {
+			if column == flow.DestinationNet && len(otherCustomersPrefixes(s, network, owner)) > 0 {
 				targets = append(targets, network)
 			} else if owner != "" {
 				loads.Samples[owner] += row.Samples
@@ -147,7 +147,7 @@ func FullestLines(ctx context.Context, store flow.Store, s *policy.State, now ti
 	if err != nil {
 		return nil, err
 	}
-	return &pb.ListLinesResponse{Lines: rankLines(s, loads.Rates), Sampled: timestamppb.New(latest.To), Unknown: strings.Join(missingFlows(latest), "; ")}, nil
+	return &pb.ListLinesResponse{Lines: rankLines(s, loads.Rates), Sampled: timestamppb.New(latest.To), Unknown: strings.Join(missingFlowNotes(latest), "; ")}, nil
 }
 
 func rankLines(s *policy.State, loads map[inventory.CustomerID]signature.Rate) []*pb.LineLoad {

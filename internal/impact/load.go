@@ -37,14 +37,14 @@ func sampleLatest(ctx context.Context, store flow.Sampler, v *Victim, now time.T
 		return nil, err
 	}
 	s, err := o.Current(ctx, v, end, period, loadSamples)
-	if unlessNoFlows(err) != nil {
+	if ignoreNoFlows(err) != nil {
 		return nil, err
 	}
 	// An exporter with a long active timeout reports each flow only once in that time.
 	longer := time.Minute
 	if err == nil {
 		if len(s.Records) >= fewSamples && s.Interval() <= period {
-			return s, checkRates(s.Records)
+			return s, checkSamplingRates(s.Records)
 		}
 		longer = min(max(longer, s.Interval()), BaselinePeriod)
 	}
@@ -57,7 +57,7 @@ func sampleLatest(ctx context.Context, store flow.Sampler, v *Victim, now time.T
 		// No active timeout explains the silence, which would be mistaken for a drop in the load.
 		return nil, flow.ErrNoFlows
 	}
-	return s, checkRates(s.Records)
+	return s, checkSamplingRates(s.Records)
 }
 
 // DescribeLoad returns the current traffic to the targets, compared with their baseline, and a
@@ -69,7 +69,7 @@ func DescribeLoad(ctx context.Context, store flow.Sampler, targets []netip.Prefi
 		return nil, err
 	}
 	o := Observer{Store: store}
-	baseline, err := o.usual(ctx, v, current.To)
+	baseline, err := o.usualBaseline(ctx, v, current.To)
 	if err != nil {
 		return nil, err
 	}
@@ -78,7 +78,7 @@ func DescribeLoad(ctx context.Context, store flow.Sampler, targets []netip.Prefi
 		return nil, err
 	}
 	by := loadDimensions(current.Records)
-	traffic := v.composeBy(by, current.Records, current.To.Sub(current.From))
+	traffic := v.compositionBy(by, current.Records, current.To.Sub(current.From))
 	out := &pb.GetLoadResponse{
 		Sampled:          timestamppb.New(current.To),
 		BitsPerSecond:    new(traffic.total.Wire()),
@@ -88,7 +88,7 @@ func DescribeLoad(ctx context.Context, store flow.Sampler, targets []netip.Prefi
 	}
 	var usual *composition
 	if baseline != nil {
-		usual = v.composeBy(by, baseline.Records, baseline.Duration)
+		usual = v.compositionBy(by, baseline.Records, baseline.Duration)
 		out.UsualBitsPerSecond = new(usual.total.Wire())
 	}
 	out.Composition = traffic.topTalkers(by, usual)
@@ -99,12 +99,12 @@ func DescribeLoad(ctx context.Context, store flow.Sampler, targets []netip.Prefi
 // none. After a recent steep rise, it uses the traffic before the rise, because a detector soon
 // learns a legitimate increase. Otherwise it prefers the detector's learned baseline, which covers
 // more than the last few minutes.
-func (o *Observer) usual(ctx context.Context, v *Victim, now time.Time) (*Baseline, error) {
+func (o *Observer) usualBaseline(ctx context.Context, v *Victim, now time.Time) (*Baseline, error) {
 	recent, err := o.Baseline(ctx, v, now)
 	if err != nil || !o.onset.IsZero() {
 		return recent, err
 	}
-	learned, err := o.learned(ctx, v)
+	learned, err := o.learnedBaseline(ctx, v)
 	if learned == nil || len(learned.Records) == 0 {
 		return recent, err
 	}
@@ -118,11 +118,11 @@ func loadCaveats(s *flow.Samples) []string {
 	} else if len(s.Records) < fewSamples {
 		out = append(out, "the figures are rough, since they rest on only "+format.Plural(len(s.Records), "sample"))
 	}
-	return append(out, missingFlows(s)...)
+	return append(out, missingFlowNotes(s)...)
 }
 
 // missingFlowNotes returns the reasons why the samples may understate the traffic.
-func missingFlows(s *flow.Samples) []string {
+func missingFlowNotes(s *flow.Samples) []string {
 	var out []string
 	if len(s.Silent) > 0 {
 		out = append(out, "an exporter is silent, so some traffic is missing")
@@ -166,28 +166,28 @@ func loadDimensions(current []flow.Record) []dimension {
 	}
 	return []dimension{
 		{"host", func(r *flow.Record) string { return r.Destination.String() }},
-		{"service", func(r *flow.Record) string { return serviceOfRecord(r, portUse) }},
+		{"service", func(r *flow.Record) string { return serviceLabel(r, portUse) }},
 		{"source", func(r *flow.Record) string { return r.Source.String() }},
 		{"source_network", func(r *flow.Record) string { return flow.Network(r.Source).String() }},
-		{sourceASDimension, sourceASOf},
-		{"protocol", protocolOf},
+		{sourceASDimension, sourceASLabel},
+		{"protocol", protocolLabel},
 	}
 }
 
 // serviceLabel names a flow by its protocol and server port. The server port is the well-known
 // port, or else the port that more samples use, or else the lower port.
-func serviceOfRecord(r *flow.Record, portUse map[uint16]int) string {
-	if portOf(r, r.DestinationPort) == "" {
-		return protocolOf(r)
+func serviceLabel(r *flow.Record, portUse map[uint16]int) string {
+	if portLabel(r, r.DestinationPort) == "" {
+		return protocolLabel(r)
 	}
 	fromServer := cmp.Or(cmp.Compare(portUse[r.SourcePort], portUse[r.DestinationPort]), cmp.Compare(r.DestinationPort, r.SourcePort)) > 0
 	if flow.IsService(r.SourcePort) != flow.IsService(r.DestinationPort) {
 		fromServer = flow.IsService(r.SourcePort)
 	}
 	if fromServer {
-		return portOf(r, r.SourcePort) + " replies"
+		return portLabel(r, r.SourcePort) + " replies"
 	}
-	return portOf(r, r.DestinationPort)
+	return portLabel(r, r.DestinationPort)
 }
 
 // topTalkers returns the largest values of each dimension, sorted by bit rate, because bits are
@@ -196,7 +196,7 @@ func (c *composition) topTalkers(by []dimension, usual *composition) []*pb.Break
 	var out []*pb.Breakdown
 	for _, d := range by {
 		b := &pb.Breakdown{Dimension: d.name, Distinct: uint32(len(c.parts[d.name]))}
-		for _, value := range c.largest(d.name, currentParts, nil) {
+		for _, value := range c.largestValues(d.name, maxCurrentParts, nil) {
 			bits := c.parts[d.name][value].Bits
 			part := &pb.TrafficPart{Value: value, BitsPerSecond: bits, Share: bits / max(c.total.Bits, 1)}
 			if usual != nil && len(usual.parts[d.name]) > 0 {

@@ -15,10 +15,10 @@ import (
 const (
 	// mainSendersShare is the share of the packets whose senders are counted. The remaining packets
 	// may be scans and other noise.
-	mainShare = 0.9
+	mainSendersShare = 0.9
 	// minSamplesPerSource is the mean number of samples per main sender that is needed to count the
 	// senders. With fewer samples, most senders were probably not sampled at all.
-	samplesPerSource = 5
+	minSamplesPerSource = 5
 )
 
 // Matching describes the part of the current traffic that a set of matches selects.
@@ -43,7 +43,7 @@ func MeasureMatching(ctx context.Context, store flow.Sampler, targets []netip.Pr
 	samples := 0
 	for i := range current.Records {
 		r := &current.Records[i]
-		packet := sampleOf(r, period).Packet
+		packet := sampleFromRecord(r, period).Packet
 		if !slices.ContainsFunc(matches, func(m flowspec.Match) bool { return m.Matches(&packet) }) {
 			continue
 		}
@@ -54,13 +54,13 @@ func MeasureMatching(ctx context.Context, store flow.Sampler, targets []netip.Pr
 	}
 	counted := 0.0
 	for _, packets := range slices.Backward(slices.Sorted(maps.Values(packetsBySource))) {
-		if counted >= mainShare*out.Rate.Packets {
+		if counted >= mainSendersShare*out.Rate.Packets {
 			break
 		}
 		counted += packets
 		out.Sources++
 	}
-	if samples < samplesPerSource*out.Sources {
+	if samples < minSamplesPerSource*out.Sources {
 		out.Sources = 0
 	}
 	return out, nil

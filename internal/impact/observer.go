@@ -14,11 +14,11 @@ const (
 	BaselinePeriod = 10 * time.Minute
 	// onsetSearchPeriod is how far before an attack's first report the search for its start
 	// reaches.
-	lookBack = 30 * time.Minute
+	onsetSearchPeriod = 30 * time.Minute
 	// rampUpPeriod is how long an attack may have been ramping up before it became visible.
-	ramp = 2 * time.Minute
+	rampUpPeriod = 2 * time.Minute
 	// minBaselinePeriod is the shortest history that is useful as a baseline.
-	minBaseline = 10 * time.Second
+	minBaselinePeriod = 10 * time.Second
 	// currentPeriod is the default period over which the current traffic is sampled. It is short
 	// enough to follow a changing attack, and yields 40 samples of 4 kpps at a sampling rate of
 	// 1:1000.
@@ -78,16 +78,16 @@ func (o *Observer) baselineEnd(ctx context.Context, v *Victim, now time.Time) (t
 	if !v.Reported.IsZero() && v.Reported.Before(now) {
 		began = v.Reported
 	}
-	history, err := o.sample(ctx, v, began.Add(-lookBack), began.Add(min(now.Sub(began), time.Minute)), historySamples)
+	history, err := o.sample(ctx, v, began.Add(-onsetSearchPeriod), began.Add(min(now.Sub(began), time.Minute)), historySamples)
 	if err != nil {
-		return time.Time{}, unlessNoFlows(err)
+		return time.Time{}, ignoreNoFlows(err)
 	}
-	o.onset = onsetOf(history)
+	o.onset = significantOnset(history)
 	if !o.onset.IsZero() && o.onset.Before(began) {
 		began = o.onset
 	}
 	end := beforeRamp(history.From, began)
-	if end.Sub(history.From) < minBaseline {
+	if end.Sub(history.From) < minBaselinePeriod {
 		return time.Time{}, nil
 	}
 	return end, nil
@@ -95,7 +95,7 @@ func (o *Observer) baselineEnd(ctx context.Context, v *Victim, now time.Time) (t
 
 // significantOnset returns s.Onset, or the zero time if so few records are expected before the
 // onset that the lull may be due to chance.
-func onsetOf(s *flow.Samples) time.Time {
+func significantOnset(s *flow.Samples) time.Time {
 	// Of this many expected records, half or fewer are seen by chance once in 2,500 times.
 	const minExpected = 40
 	onset := s.Onset()
@@ -114,26 +114,26 @@ func onsetOf(s *flow.Samples) time.Time {
 // beforeRamp returns a time up to rampUpPeriod before began, so that a baseline excludes an
 // attack's ramp-up. It gives up at most a quarter of the available history.
 func beforeRamp(historyFrom, began time.Time) time.Time {
-	return began.Add(-min(began.Sub(historyFrom)/4, ramp))
+	return began.Add(-min(began.Sub(historyFrom)/4, rampUpPeriod))
 }
 
 // baselineUntil samples a baseline that ends at end. If end is zero, it returns the baseline that
 // the store's detector has learned. It returns nil if there are no flows.
 func (o *Observer) baselineUntil(ctx context.Context, v *Victim, end time.Time, limit int) (*Baseline, error) {
 	if end.IsZero() {
-		return o.learned(ctx, v)
+		return o.learnedBaseline(ctx, v)
 	}
 	s, err := o.sample(ctx, v, end.Add(-BaselinePeriod), end, limit)
 	if err != nil {
-		return nil, unlessNoFlows(err)
+		return nil, ignoreNoFlows(err)
 	}
-	s = between(s, s.From, end) // A store may read whole files, and so return records after end.
-	return newBaseline(s, func(from, to time.Time) bool { return o.silent(ctx, v, from, to) }), nil
+	s = samplesBetween(s, s.From, end) // A store may read whole files, and so return records after end.
+	return newBaseline(s, func(from, to time.Time) bool { return o.exportersSilent(ctx, v, from, to) }), nil
 }
 
 // exportersSilent reports whether the store has no flows for the period, or lists an exporter as
 // silent during it.
-func (o *Observer) silent(ctx context.Context, v *Victim, from, to time.Time) bool {
+func (o *Observer) exportersSilent(ctx context.Context, v *Victim, from, to time.Time) bool {
 	s, err := o.sample(ctx, v, from, to, 1)
 	if err != nil {
 		return errors.Is(err, flow.ErrNoFlows)
@@ -145,7 +145,7 @@ func (o *Observer) sample(ctx context.Context, v *Victim, from, to time.Time, li
 	return o.Store.Sample(ctx, flow.SampleQuery{From: from, To: to, Targets: v.Targets, Limit: limit})
 }
 
-func unlessNoFlows(err error) error {
+func ignoreNoFlows(err error) error {
 	if errors.Is(err, flow.ErrNoFlows) {
 		return nil
 	}

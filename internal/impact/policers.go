@@ -12,15 +12,15 @@ import (
 // policerLoads holds the load on each rate limit at each ingress router. Every router polices
 // independently, so a flood that enters at one of four routers passes at the limit, not at four
 // times the limit. A record's exporter is assumed to be its ingress router.
-type policers struct {
+type policerLoads struct {
 	rules []signature.Rule
 	// load holds, for each rule, the matched rate per exporter, in the unit of the rule's limit.
 	// The zero address represents unknown exporters.
 	load []map[netip.Addr]float64
 }
 
-func (v *Victim) policersOf(rules []signature.Rule, s *flow.Samples) *policers {
-	p := &policers{rules: rules, load: make([]map[netip.Addr]float64, len(rules))}
+func (v *Victim) policerLoadsFor(rules []signature.Rule, s *flow.Samples) *policerLoads {
+	p := &policerLoads{rules: rules, load: make([]map[netip.Addr]float64, len(rules))}
 	if !slices.ContainsFunc(rules, Limits) {
 		return p
 	}
@@ -45,17 +45,17 @@ func (v *Victim) policersOf(rules []signature.Rule, s *flow.Samples) *policers {
 
 // ruleFor returns the index of the rule that determines what happens to the record's packets, or -1
 // if there is none.
-func (p *policers) ruleFor(r *flow.Record) int {
+func (p *policerLoads) ruleFor(r *flow.Record) int {
 	// Any period will do, because only the header fields are used.
-	sample := sampleOf(r, time.Second)
+	sample := sampleFromRecord(r, time.Second)
 	return slices.IndexFunc(p.rules, func(rule signature.Rule) bool {
-		return (takes(rule) || !rule.Continue) && sample.MayMatch(&rule.Match)
+		return (dropsOrRedirects(rule) || !rule.Continue) && sample.MayMatch(&rule.Match)
 	})
 }
 
 // offeredAndPassed returns the rate that is offered to the rate limit of rule n, and the rate that
 // passes it, each summed over all routers.
-func (p *policers) through(n int) (offered, passed float64) {
+func (p *policerLoads) offeredAndPassed(n int) (offered, passed float64) {
 	rule := &p.rules[n]
 	atAllRouters := rule.Limit * float64(max(rule.Routers, 1))
 	for exporter, load := range p.load[n] {
@@ -70,7 +70,7 @@ func (p *policers) through(n int) (offered, passed float64) {
 
 // expectedPassShare returns the share of a record's traffic that the rules should pass on to the
 // customer's line. Redirected traffic does not count as passed.
-func (p *policers) passes(r *flow.Record) float64 {
+func (p *policerLoads) expectedPassShare(r *flow.Record) float64 {
 	n := p.ruleFor(r)
 	switch {
 	case n < 0:
@@ -83,7 +83,7 @@ func (p *policers) passes(r *flow.Record) float64 {
 	if r.Exporter.IsValid() && len(p.load[n]) <= p.rules[n].Routers {
 		return p.rules[n].Limit / max(p.load[n][r.Exporter], p.rules[n].Limit)
 	}
-	offered, passed := p.through(n)
+	offered, passed := p.offeredAndPassed(n)
 	if offered == 0 {
 		return 1
 	}
@@ -92,31 +92,31 @@ func (p *policers) passes(r *flow.Record) float64 {
 
 // ruleInstallDelay is the time after its announcement from which a rule is assumed to be installed
 // on the routers.
-const installed = 5 * time.Second
+const ruleInstallDelay = 5 * time.Second
 
 // actualPassShare is like expectedPassShare, but it uses the record's forwarding status if that
 // reflects the current rules. It returns 1 if the ingress router lacks the matching rules.
-func (p *policers) passed(r *flow.Record, rules Rules) float64 {
+func (p *policerLoads) actualPassShare(r *flow.Record, rules Rules) float64 {
 	switch {
-	case rules.bypassedBy(r):
+	case rules.isBypassedBy(r):
 		return 1
 	case r.Status == flow.Dropped:
 		return 0
-	case r.Status == flow.Forwarded && r.Time.Add(-r.Duration).Sub(rules.Since) > installed:
+	case r.Status == flow.Forwarded && r.Time.Add(-r.Duration).Sub(rules.Since) > ruleInstallDelay:
 		if n := p.ruleFor(r); n < 0 || !p.rules[n].Redirect {
 			return 1
 		}
 	}
-	return p.passes(r)
+	return p.expectedPassShare(r)
 }
 
 // evenLoadRules returns a copy of the rules in which each exceeded rate limit is replaced by the
 // total rate that really passes it. This is needed because signature.Measure assumes that the load
 // is spread evenly over the routers.
-func (p *policers) evenly() []signature.Rule {
+func (p *policerLoads) evenLoadRules() []signature.Rule {
 	out := slices.Clone(p.rules)
 	for n := range out {
-		if offered, passed := p.through(n); passed < offered {
+		if offered, passed := p.offeredAndPassed(n); passed < offered {
 			out[n].Limit = passed
 			out[n].Routers = 1
 		}

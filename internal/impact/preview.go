@@ -58,10 +58,10 @@ func (m *Session) Preview(ctx context.Context, q *Query, now time.Time) (*pb.Imp
 	if err != nil {
 		return nil, err
 	}
-	if err := m.learn(&q.Victim, t.Baseline); err != nil {
+	if err := m.modelBaseline(&q.Victim, t.Baseline); err != nil {
 		return nil, err
 	}
-	rules := Rules{Rules: q.reduced(), Since: now}
+	rules := Rules{Rules: q.estimatorRules(), Since: now}
 	latest, err := m.measureLatest(ctx, &q.Victim, rules, end, period)
 	if errors.Is(err, flow.ErrNoFlows) {
 		// Older traffic still shows what the rules would drop, and the result states its period.
@@ -73,7 +73,7 @@ func (m *Session) Preview(ctx context.Context, q *Query, now time.Time) (*pb.Imp
 	t.Current = latest.current
 	if neighbours := q.neighbours(); neighbours != nil && q.Capacity > 0 {
 		t.Neighbours, err = m.observer.sample(ctx, neighbours, t.Current.From, t.Current.To, neighbourSamples)
-		if unlessNoFlows(err) != nil {
+		if ignoreNoFlows(err) != nil {
 			return nil, err
 		}
 	}
@@ -85,18 +85,18 @@ func (m *Session) Preview(ctx context.Context, q *Query, now time.Time) (*pb.Imp
 func (m *Session) previewBaselines(ctx context.Context, v *Victim, end time.Time) (*Traffic, error) {
 	if known := m.shared.Load(); known != nil {
 		m.observer.onset = known.onset
-		return m.observer.baselines(ctx, v, known.until, known.baseline)
+		return m.observer.sampleBaselines(ctx, v, known.until, known.baseline)
 	}
 	until, err := m.observer.baselineEnd(ctx, v, end)
 	if err != nil {
 		return nil, err
 	}
-	return m.observer.baselines(ctx, v, until, nil)
+	return m.observer.sampleBaselines(ctx, v, until, nil)
 }
 
 // sampleBaselines concurrently samples the baselines, up to end, of the victim and of the
 // customer's other addresses. If known is not nil, it is used as the victim's baseline.
-func (o *Observer) baselines(ctx context.Context, v *Victim, end time.Time, known *Baseline) (*Traffic, error) {
+func (o *Observer) sampleBaselines(ctx context.Context, v *Victim, end time.Time, known *Baseline) (*Traffic, error) {
 	t := &Traffic{Onset: o.onset, Baseline: known}
 	queries, ctx := errgroup.WithContext(ctx)
 	queries.Go(func() (err error) {
@@ -138,7 +138,7 @@ func PreviewCapture(q *Query, path string) (*pb.Impact, error) {
 // Estimate is like Session.Preview, but uses traffic that the caller provides.
 func Estimate(q *Query, t *Traffic) (*pb.Impact, error) {
 	var m Session
-	if err := m.learn(&q.Victim, t.Baseline); err != nil {
+	if err := m.modelBaseline(&q.Victim, t.Baseline); err != nil {
 		return nil, err
 	}
 	return estimate(q, t, m.legitimate)
@@ -152,18 +152,18 @@ func Collateral(ctx context.Context, store flow.Sampler, q *Query, now time.Time
 	m := NewSession(store)
 	// A signal waits for this result, which leaves a store on disk time for only one round of
 	// queries. For such a store, the time of the report serves as the start of the attack.
-	until := q.Reported.Add(-ramp)
+	until := q.Reported.Add(-rampUpPeriod)
 	if _, live := store.(flow.Live); live || q.Reported.IsZero() {
 		until, err = m.observer.baselineEnd(ctx, &q.Victim, now)
 		if err != nil {
 			return 0, "", err
 		}
 	}
-	t, err := m.observer.baselines(ctx, &q.Victim, until, nil)
+	t, err := m.observer.sampleBaselines(ctx, &q.Victim, until, nil)
 	if err != nil {
 		return 0, "", err
 	}
-	if err := m.learn(&q.Victim, t.Baseline); err != nil {
+	if err := m.modelBaseline(&q.Victim, t.Baseline); err != nil {
 		return 0, "", err
 	}
 	t.Current = &flow.Samples{From: now, To: now}
@@ -171,20 +171,20 @@ func Collateral(ctx context.Context, store flow.Sampler, q *Query, now time.Time
 	if err != nil {
 		return 0, "", err
 	}
-	if why := e.noBaseline(); why != "" {
-		return 100, why, nil
+	if reason := e.noBaselineReason(); reason != "" {
+		return 100, reason, nil
 	}
-	_, share := e.wanted()
+	_, share := e.legitimateLoss()
 	return share.high, "", nil
 }
 
 // estimatorRules converts the query's rules for signature.Measure, and sorts them in the order in
 // which routers apply them.
-func (q *Query) reduced() []signature.Rule {
+func (q *Query) estimatorRules() []signature.Rule {
 	const owner = 1<<64 - 1 // no mitigation has this id
 	out := make([]signature.Rule, len(q.Rules))
 	for i, r := range q.Rules {
 		out[i] = RuleOf(r, owner, q.Routers)
 	}
-	return ordered(out)
+	return sortByPrecedence(out)
 }

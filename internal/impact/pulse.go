@@ -12,14 +12,14 @@ const (
 	pulseSeconds = 5
 	// pulseStandardErrors is the number of standard errors by which a pulse must exceed an even
 	// rate. It is high because about 300 overlapping windows are tested.
-	pulseErrors = 4
+	pulseStandardErrors = 4
 	// minUsualRecords is the number of records of baseline traffic that are needed to see whether
 	// an exporter sends evenly or in batches.
-	clockRecords = 20
+	minUsualRecords = 20
 )
 
 // pulseBin holds the totals of the records in one or more seconds.
-type bin struct {
+type pulseBin struct {
 	// load and variance cover the traffic classes that have grown.
 	load, variance float64
 	// records and usualRecords count the main exporter's records: all of them, and those of classes
@@ -27,7 +27,7 @@ type bin struct {
 	records, usualRecords float64
 }
 
-func (s *bin) add(other bin) {
+func (s *pulseBin) add(other pulseBin) {
 	s.load += other.load
 	s.variance += other.variance
 	s.records += other.records
@@ -38,15 +38,15 @@ func (s *bin) add(other bin) {
 // during a pulse of a few seconds. It returns 0 if sampling error explains the variation. A pulse
 // wave can take a customer offline although its mean rate fits the line. The loads are the unusual
 // parts of the current records.
-func (c *comparison) pulse(loads []float64) (excess float64) {
+func (c *baselineComparison) pulseExcess(loads []float64) (excess float64) {
 	n := int(c.current.To.Sub(c.current.From) / time.Second)
 	// A long record does not show when its packets arrived. In a long period, a single burst would
 	// affect many successive checks.
 	if n <= pulseSeconds || n > int(healthPeriod/time.Second) || c.current.Interval() > time.Second {
 		return 0
 	}
-	seconds := c.bySecond(loads, n)
-	var whole bin
+	seconds := c.binsBySecond(loads, n)
+	var whole pulseBin
 	exported := 0
 	for _, s := range seconds {
 		whole.add(s)
@@ -54,7 +54,7 @@ func (c *comparison) pulse(loads []float64) (excess float64) {
 			exported++
 		}
 	}
-	mayBeBatches := whole.usualRecords < clockRecords && exported <= n/2
+	mayBeBatches := whole.usualRecords < minUsualRecords && exported <= n/2
 	if whole.load == 0 || mayBeBatches {
 		return 0
 	}
@@ -63,21 +63,21 @@ func (c *comparison) pulse(loads []float64) (excess float64) {
 	angle := func(share float64) float64 { return math.Asin(math.Sqrt(min(share, 1))) }
 	highest := math.Inf(-1)
 	for first := range n {
-		var window bin
+		var window pulseBin
 		for length := 1; length < n; length++ {
 			// Wrap around, because the period may begin in one pulse and end in the next.
 			window.add(seconds[(first+length-1)%n])
 			// An exporter that sends in batches makes the baseline traffic pulse too, so compare
 			// the window with that traffic's share.
 			even := max(float64(length)/float64(n), window.usualRecords/max(whole.usualRecords, 1))
-			standsOut := angle(window.load/whole.load)-angle(even) > pulseErrors*standardError
+			standsOut := angle(window.load/whole.load)-angle(even) > pulseStandardErrors*standardError
 			if length < pulseSeconds || !standsOut {
 				continue
 			}
 			// Ranking by the lower bound prefers a whole pulse to the part of it that happens to
 			// have the most samples. The bound uses the square-root transform, so that it stays
 			// positive for few samples.
-			atLeast := (math.Sqrt(window.load) - pulseErrors*math.Sqrt(window.variance/window.load)/2) / math.Sqrt(even)
+			atLeast := (math.Sqrt(window.load) - pulseStandardErrors*math.Sqrt(window.variance/window.load)/2) / math.Sqrt(even)
 			if atLeast > highest {
 				highest = atLeast
 				excess = window.load/even - whole.load
@@ -87,16 +87,16 @@ func (c *comparison) pulse(loads []float64) (excess float64) {
 	return excess
 }
 
-func (c *comparison) bySecond(loads []float64, n int) []bin {
+func (c *baselineComparison) binsBySecond(loads []float64, n int) []pulseBin {
 	exporter := c.mainExporter(loads)
-	seconds := make([]bin, n)
+	seconds := make([]pulseBin, n)
 	for i, load := range loads {
 		r := &c.current.Records[i]
 		s := &seconds[c.current.BinOf(r, n)]
 		grown := c.grown[c.classOf(r)]
 		if grown > 0 { // The baseline part of a class is steady, so the whole rise is unusual.
 			s.load += load / grown
-			s.variance += varianceOf(r, load/grown)
+			s.variance += samplingVariance(r, load/grown)
 		}
 		if r.Exporter != exporter {
 			continue
@@ -110,7 +110,7 @@ func (c *comparison) bySecond(loads []float64, n int) []bin {
 }
 
 // mainExporter returns the exporter whose records carry the largest part of the loads.
-func (c *comparison) mainExporter(loads []float64) (main netip.Addr) {
+func (c *baselineComparison) mainExporter(loads []float64) (main netip.Addr) {
 	sums := map[netip.Addr]float64{}
 	for i, load := range loads {
 		exporter := c.current.Records[i].Exporter

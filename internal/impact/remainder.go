@@ -15,7 +15,7 @@ const (
 	// requestLength is the mean packet length, in bytes, below which a Remainder is measured in
 	// packets instead of bytes. A server receives mostly acknowledgements, and its few large
 	// packets would make a byte count erratic.
-	requestLength = 2 * smallPacket
+	requestLength = 2 * smallPacketLength
 	// dnsPort is the port of DNS (RFC 1035).
 	dnsPort = 53
 )
@@ -44,7 +44,7 @@ func (r Remainder) AtMost() float64 {
 	if r.Samples == 0 {
 		return 1
 	}
-	return min(counted(r.Share*r.Samples).high/r.Samples, 1)
+	return min(poissonInterval(r.Share*r.Samples).high/r.Samples, 1)
 }
 
 // ErrorsBelow returns the number of standard errors by which the estimate is below share. It
@@ -64,22 +64,22 @@ func (r Remainder) ErrorsBelow(share float64) float64 {
 // except. It uses only TCP classes that have not grown, and ignores handshakes, because failing
 // clients repeat them. The mayBeSilenced argument is true if a flood or a rule may have stopped
 // senders completely.
-func (c *comparison) remainder(to, except []netip.Prefix, cut bool) Remainder {
-	tells := func(r *flow.Record) bool {
-		if r.Protocol != protocolTCP || !contains(to, r.Destination) || contains(except, r.Destination) {
+func (c *baselineComparison) measureRemainder(to, except []netip.Prefix, mayBeSilenced bool) Remainder {
+	isIndicator := func(r *flow.Record) bool {
+		if r.Protocol != protocolTCP || !anyPrefixContains(to, r.Destination) || anyPrefixContains(except, r.Destination) {
 			return false
 		}
 		k := c.classOf(r)
 		return !k.handshake && c.grown[k] == 0
 	}
 	var usual signature.Rate
-	var history tally
-	var witnesses []*flow.Record
+	var history rateTally
+	var indicators []*flow.Record
 	for i := range c.baseline.Records {
-		if r := &c.baseline.Records[i]; tells(r) && r.Rate > 0 && !c.ignores(r.Destination) {
+		if r := &c.baseline.Records[i]; isIndicator(r) && r.Rate > 0 && !c.ignores(r.Destination) {
 			usual = usual.Plus(c.rateOf(r, c.baseline.Duration))
-			witnesses = append(witnesses, r)
-			history.add(r, new(sampleOf(r, c.baseline.Duration)), c.baseline)
+			indicators = append(indicators, r)
+			history.add(r, new(sampleFromRecord(r, c.baseline.Duration)), c.baseline)
 		}
 	}
 	amount := signature.Rate.Wire
@@ -88,16 +88,16 @@ func (c *comparison) remainder(to, except []netip.Prefix, cut bool) Remainder {
 	}
 	var baselineVariance, dns float64
 	senders := map[netip.Addr]float64{}
-	for _, r := range witnesses {
+	for _, r := range indicators {
 		one := amount(c.rateOf(r, c.baseline.Duration))
 		senders[r.Source] += one
-		baselineVariance += varianceOf(r, one)
+		baselineVariance += samplingVariance(r, one)
 		if c.classOf(r).service == dnsPort {
 			dns += one
 		}
 	}
-	expected := c.lasting(senders, amount(usual), tells)
-	if cut && len(senders) > 0 {
+	expected := c.ongoingLoad(senders, amount(usual), isIndicator)
+	if mayBeSilenced && len(senders) > 0 {
 		// Assume that at most one sender, the largest, has finished by itself.
 		expected = max(expected, amount(usual)-slices.Max(slices.Collect(maps.Values(senders))))
 	}
@@ -110,10 +110,10 @@ func (c *comparison) remainder(to, except []netip.Prefix, cut bool) Remainder {
 	for i := range c.current.Records {
 		r := &c.current.Records[i]
 		packetsPerSample = max(packetsPerSample, float64(r.Rate)*r.Weight)
-		if tells(r) {
+		if isIndicator(r) {
 			one := amount(c.rateOf(r, period))
 			load += one
-			variance += varianceOf(r, one)
+			variance += samplingVariance(r, one)
 		}
 	}
 	// Add one typical sample, so that the weight per sample is defined even if no traffic is left.
@@ -121,7 +121,7 @@ func (c *comparison) remainder(to, except []netip.Prefix, cut bool) Remainder {
 	perSample := (variance + typical*typical) / (load + typical)
 	return Remainder{
 		Share: load / expected, Samples: expected / perSample, DNS: dns > amount(usual)/2,
-		BaselineSamples: amount(usual) * amount(usual) / baselineVariance, Lull: 1 / (1 + z*history.drift(0)),
+		BaselineSamples: amount(usual) * amount(usual) / baselineVariance, Lull: 1 / (1 + confidenceZ*history.drift(0)),
 	}
 }
 
@@ -129,10 +129,10 @@ func (c *comparison) remainder(to, except []netip.Prefix, cut bool) Remainder {
 // finished. These are the senders whose known connections no longer appear, or all large senders if
 // the unusual traffic looks like a new transfer. A transfer that is only slowed down by congestion
 // keeps sending.
-func (c *comparison) lasting(senders map[netip.Addr]float64, usual float64, tells func(*flow.Record) bool) (sum float64) {
+func (c *baselineComparison) ongoingLoad(senders map[netip.Addr]float64, usual float64, isIndicator func(*flow.Record) bool) (sum float64) {
 	sending := map[netip.Addr]bool{}
 	for i := range c.current.Records {
-		if r := &c.current.Records[i]; !c.transfer && tells(r) && c.connections[connectionOf(r)] {
+		if r := &c.current.Records[i]; !c.transfer && isIndicator(r) && c.connections[connectionOf(r)] {
 			sending[r.Source] = true
 		}
 	}

@@ -40,26 +40,26 @@ type RuleAt struct {
 
 // isBypassedBy reports whether rules match the record, but the router at which it entered lacks all
 // of those rules.
-func (rules Rules) bypassedBy(r *flow.Record) bool {
-	return r.Exporter.IsValid() && rules.lackingAt(r.Exporter, r)
+func (rules Rules) isBypassedBy(r *flow.Record) bool {
+	return r.Exporter.IsValid() && rules.areMissingAt(r.Exporter, r)
 }
 
 // mayBeBypassedBy is like isBypassedBy for a record whose exporter is not a known router, and that
 // has no forwarding status. It checks the rules that are missing at unidentified routers.
 func (rules Rules) mayBeBypassedBy(r *flow.Record) bool {
-	return !rules.Routers[r.Exporter] && r.Status != flow.Forwarded && rules.lackingAt(netip.Addr{}, r)
+	return !rules.Routers[r.Exporter] && r.Status != flow.Forwarded && rules.areMissingAt(netip.Addr{}, r)
 }
 
 // areMissingAt reports whether at least one rule would drop, limit or redirect the record, and the
 // router lacks all such rules. It returns false for a record that was reported as dropped.
-func (rules Rules) lackingAt(router netip.Addr, r *flow.Record) (bypassed bool) {
+func (rules Rules) areMissingAt(router netip.Addr, r *flow.Record) (bypassed bool) {
 	if len(rules.Lacking) == 0 || r.Status == flow.Dropped {
 		return false
 	}
 	// Any period will do, because only the header fields are used.
-	sample := sampleOf(r, time.Second)
+	sample := sampleFromRecord(r, time.Second)
 	for _, rule := range rules.Rules {
-		if !takes(rule) || !sample.MayMatch(&rule.Match) {
+		if !dropsOrRedirects(rule) || !sample.MayMatch(&rule.Match) {
 			continue
 		}
 		if !rules.Lacking[RuleAt{rule.Owner, router}] {
@@ -109,17 +109,17 @@ func Limits(r signature.Rule) bool { return r.Limit > 0 && !math.IsInf(r.Limit, 
 
 // dropsOrRedirects reports whether the rule discards, rate-limits or redirects the packets that it
 // matches.
-func takes(r signature.Rule) bool { return r.Redirect || !math.IsInf(r.Limit, 1) }
+func dropsOrRedirects(r signature.Rule) bool { return r.Redirect || !math.IsInf(r.Limit, 1) }
 
 // sortByPrecedence sorts the rules in place into the order in which routers apply them (RFC 8955
 // section 5.1), and returns them.
-func ordered(rules []signature.Rule) []signature.Rule {
+func sortByPrecedence(rules []signature.Rule) []signature.Rule {
 	slices.SortStableFunc(rules, func(a, b signature.Rule) int { return flowspec.Compare(a.Match, b.Match) })
 	return rules
 }
 
 // mapRules returns a copy of rules with change applied to each element.
-func changed(rules []signature.Rule, change func(*signature.Rule)) []signature.Rule {
+func mapRules(rules []signature.Rule, change func(*signature.Rule)) []signature.Rule {
 	out := slices.Clone(rules)
 	for i := range out {
 		change(&out[i])
@@ -129,9 +129,9 @@ func changed(rules []signature.Rule, change func(*signature.Rule)) []signature.R
 
 // withoutComponents returns a copy of rules in which those that drop or redirect packets have no
 // components of the given types, and so match more traffic.
-func without(rules []signature.Rule, types []flowspec.ComponentType) []signature.Rule {
-	return changed(rules, func(r *signature.Rule) {
-		if takes(*r) {
+func withoutComponents(rules []signature.Rule, types []flowspec.ComponentType) []signature.Rule {
+	return mapRules(rules, func(r *signature.Rule) {
+		if dropsOrRedirects(*r) {
 			r.Match.Components = slices.DeleteFunc(slices.Clone(r.Match.Components), func(c flowspec.Component) bool {
 				return slices.Contains(types, c.Type)
 			})
@@ -141,11 +141,11 @@ func without(rules []signature.Rule, types []flowspec.ComponentType) []signature
 
 // isDroppedOrRedirected reports whether the rules discard, rate-limit or redirect packets like
 // those of the sample.
-func taken(rules []signature.Rule, s *signature.Sample) bool {
+func isDroppedOrRedirected(rules []signature.Rule, s *signature.Sample) bool {
 	for i := range rules {
 		r := &rules[i]
-		if r.Match.Matches(&s.Packet) && (takes(*r) || !r.Continue) {
-			return takes(*r)
+		if r.Match.Matches(&s.Packet) && (dropsOrRedirects(*r) || !r.Continue) {
+			return dropsOrRedirects(*r)
 		}
 	}
 	return false

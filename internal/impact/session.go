@@ -12,25 +12,25 @@ import (
 
 // measurementSamples is the sample limit for one measurement. It gives a share to within 3
 // percentage points.
-const meterSamples = 1500
+const measurementSamples = 1500
 
 // Session analyses the traffic of one victim against a single baseline: the effect of rules, the
 // composition, suggested signatures and harm. It keeps the baseline, because the store may expire
 // those flows while the attack lasts. It is not safe for concurrent use; see Fork.
 type Session struct {
 	observer Observer
-	shared   *atomic.Pointer[reference]
+	shared   *atomic.Pointer[sharedBaseline]
 
 	// The following models of the baseline are each built on first use.
-	legitimate *signature.Legitimate
-	sampling   float64 // highest sampling rate in the baseline
-	usual      *composition
-	classes    *classifier
+	legitimate      *signature.Legitimate
+	maxSamplingRate float64 // highest sampling rate in the baseline
+	usual           *composition
+	classes         *classifier
 }
 
 // sharedBaseline holds the baseline and the start of an attack, which forked sessions share. It
 // must not be modified once it is shared.
-type reference struct {
+type sharedBaseline struct {
 	// onset is the start of the attack. It is zero if the flows show no steep rise.
 	onset time.Time
 	// until is the end of the baseline. It is zero if the store has too little data from before the
@@ -41,7 +41,7 @@ type reference struct {
 
 // NewSession returns a session without a baseline.
 func NewSession(store flow.Sampler) *Session {
-	return &Session{observer: Observer{Store: store}, shared: &atomic.Pointer[reference]{}}
+	return &Session{observer: Observer{Store: store}, shared: &atomic.Pointer[sharedBaseline]{}}
 }
 
 // Fork returns a session for use by another goroutine. Whichever of the two sessions samples the
@@ -52,7 +52,7 @@ func (m *Session) Fork() *Session {
 
 // loadBaseline returns the session's baseline, and samples it if there is none yet. A result
 // without a baseline is not cached, so the next call tries again.
-func (m *Session) reference(ctx context.Context, v *Victim, end time.Time) (*reference, error) {
+func (m *Session) loadBaseline(ctx context.Context, v *Victim, end time.Time) (*sharedBaseline, error) {
 	if known := m.shared.Load(); known != nil {
 		m.observer.onset = known.onset
 		return known, nil
@@ -61,12 +61,12 @@ func (m *Session) reference(ctx context.Context, v *Victim, end time.Time) (*ref
 	if err != nil {
 		return nil, err
 	}
-	found := &reference{onset: m.observer.onset, until: until}
+	found := &sharedBaseline{onset: m.observer.onset, until: until}
 	found.baseline, err = m.observer.baselineUntil(ctx, v, until, baselineSamples)
 	if err != nil || found.baseline == nil {
 		return found, err
 	}
-	if err := checkRates(found.baseline.Records); err != nil {
+	if err := checkSamplingRates(found.baseline.Records); err != nil {
 		return nil, err
 	}
 	m.shared.CompareAndSwap(nil, found)
@@ -109,11 +109,11 @@ func (m *Session) Measure(ctx context.Context, v *Victim, rules Rules, now time.
 		return nil, err
 	}
 	if m.legitimate == nil {
-		before, err := m.reference(ctx, v, end)
+		before, err := m.loadBaseline(ctx, v, end)
 		if err != nil {
 			return nil, err
 		}
-		if err := m.learn(v, before.baseline); err != nil {
+		if err := m.modelBaseline(v, before.baseline); err != nil {
 			return nil, err
 		}
 	}
@@ -122,7 +122,7 @@ func (m *Session) Measure(ctx context.Context, v *Victim, rules Rules, now time.
 
 // modelBaseline builds the session's model of the legitimate traffic from b. It does nothing if b
 // is nil.
-func (m *Session) learn(v *Victim, b *Baseline) error {
+func (m *Session) modelBaseline(v *Victim, b *Baseline) error {
 	if b == nil {
 		return nil
 	}
@@ -131,7 +131,7 @@ func (m *Session) learn(v *Victim, b *Baseline) error {
 		return err
 	}
 	for i := range b.Records {
-		m.sampling = max(m.sampling, float64(b.Records[i].Rate))
+		m.maxSamplingRate = max(m.maxSamplingRate, float64(b.Records[i].Rate))
 	}
 	m.legitimate = signature.NewLegitimate(w, v.Targets[0].Addr())
 	return nil
@@ -142,7 +142,7 @@ func (m *Session) learn(v *Victim, b *Baseline) error {
 func (m *Session) measureLatest(ctx context.Context, v *Victim, rules Rules, end time.Time, period time.Duration) (*Measurement, error) {
 	longer := max(time.Minute, 5*period)
 	var latest *Measurement
-	current, err := m.observer.Current(ctx, v, end, period, meterSamples)
+	current, err := m.observer.Current(ctx, v, end, period, measurementSamples)
 	switch {
 	case errors.Is(err, flow.ErrNoFlows):
 	case err != nil:
@@ -150,7 +150,7 @@ func (m *Session) measureLatest(ctx context.Context, v *Victim, rules Rules, end
 	case hasLongFlows(current, period) || hasFewLargeRecords(current, period):
 		longer = min(max(longer, current.Interval()), BaselinePeriod)
 	default:
-		out, err := m.measure(ctx, v, rules, current)
+		out, err := m.measureSamples(ctx, v, rules, current)
 		if err != nil || out.Conclusive() {
 			return out, err
 		}
@@ -159,11 +159,11 @@ func (m *Session) measureLatest(ctx context.Context, v *Victim, rules Rules, end
 		}
 		latest = out
 	}
-	current, err = m.observer.Current(ctx, v, end, longer, meterSamples)
+	current, err = m.observer.Current(ctx, v, end, longer, measurementSamples)
 	if err != nil {
 		return nil, err
 	}
-	out, err := m.measure(ctx, v, rules, current)
+	out, err := m.measureSamples(ctx, v, rules, current)
 	if err == nil && latest != nil && !latest.Sampled() {
 		// A sparse attack also has few samples in the last seconds, but its total rate does not
 		// drop as that of a paused attack does.
@@ -208,10 +208,10 @@ func hasFewLargeRecords(s *flow.Samples, period time.Duration) bool {
 
 // measureSamples measures the effect of the rules on the given samples. It first corrects their
 // forwarding status in place, for records that predate the rules or bypass them.
-func (m *Session) measure(ctx context.Context, v *Victim, rules Rules, current *flow.Samples) (*Measurement, error) {
+func (m *Session) measureSamples(ctx context.Context, v *Victim, rules Rules, current *flow.Samples) (*Measurement, error) {
 	out := &Measurement{
 		To: current.To, Baseline: m.legitimate != nil, Silent: current.Silent, Gaps: current.Lost, current: current, Latest: current.From,
-		Settled: current.From.Add(-current.Interval()).After(rules.Since.Add(installed)),
+		Settled: current.From.Add(-current.Interval()).After(rules.Since.Add(ruleInstallDelay)),
 	}
 	window := func(s *flow.Samples) (signature.Window, error) {
 		for i := range s.Records {
@@ -221,7 +221,7 @@ func (m *Session) measure(ctx context.Context, v *Victim, rules Rules, current *
 				r.Status = 0
 			}
 			out.MayBypass = out.MayBypass || rules.mayBeBypassedBy(r)
-			if rules.bypassedBy(r) {
+			if rules.isBypassedBy(r) {
 				r.Status = flow.Forwarded
 				out.Bypasses = true
 			}
@@ -235,7 +235,7 @@ func (m *Session) measure(ctx context.Context, v *Victim, rules Rules, current *
 	var load signature.Window
 	policed := current
 	if len(rules.Shared) > 0 {
-		shared, err := m.observer.sample(ctx, &Victim{Targets: rules.Shared}, current.From, current.To, meterSamples)
+		shared, err := m.observer.sample(ctx, &Victim{Targets: rules.Shared}, current.From, current.To, measurementSamples)
 		if err != nil {
 			return nil, err
 		}
@@ -246,10 +246,10 @@ func (m *Session) measure(ctx context.Context, v *Victim, rules Rules, current *
 			return nil, err
 		}
 	}
-	out.Effect = signature.Measure(m.legitimate, w, load, v.policersOf(rules.Rules, policed).evenly())
+	out.Effect = signature.Measure(m.legitimate, w, load, v.policerLoadsFor(rules.Rules, policed).evenLoadRules())
 	// The status of bypassing records was set above, not reported by a router.
 	out.Status = out.Status && !out.Bypasses
 	const minExpected = 30 // samples
-	out.Missing = out.Kept.Packets*w.Seconds > minExpected*m.sampling && out.Total.Packets < out.Kept.Packets/10
+	out.Missing = out.Kept.Packets*w.Seconds > minExpected*m.maxSamplingRate && out.Total.Packets < out.Kept.Packets/10
 	return out, nil
 }

@@ -40,7 +40,7 @@ func (m *Session) Derive(ctx context.Context, req *Request, now time.Time) (*Sug
 	if err != nil {
 		return nil, err
 	}
-	before, err := m.reference(ctx, v, end)
+	before, err := m.loadBaseline(ctx, v, end)
 	if err != nil {
 		return nil, err
 	}
@@ -53,7 +53,7 @@ func (m *Session) Derive(ctx context.Context, req *Request, now time.Time) (*Sug
 	case current.Interval() > period:
 		longer = min(current.Interval(), BaselinePeriod)
 	default:
-		r, err := derive(req, before.baseline, current)
+		r, err := deriveSuggestion(req, before.baseline, current)
 		if err != nil {
 			return nil, err
 		}
@@ -66,12 +66,12 @@ func (m *Session) Derive(ctx context.Context, req *Request, now time.Time) (*Sug
 	if err != nil {
 		return nil, err
 	}
-	return derive(req, before.baseline, current)
+	return deriveSuggestion(req, before.baseline, current)
 }
 
 // deriveSuggestion runs signature.Derive on the baseline, which may be nil, and the current
 // samples. It adds notes about the result's limitations.
-func derive(req *Request, baseline *Baseline, current *flow.Samples) (*Suggestion, error) {
+func deriveSuggestion(req *Request, baseline *Baseline, current *flow.Samples) (*Suggestion, error) {
 	r := &Suggestion{From: current.From, To: current.To, baseline: baseline}
 	in := signature.Input{
 		Line: req.Line(), Routers: req.Routers, Without: req.Without, Services: req.Services, Protected: req.Protected,
@@ -97,7 +97,7 @@ func derive(req *Request, baseline *Baseline, current *flow.Samples) (*Suggestio
 	// The caller has identified this traffic as an attack, which supplies the reason that a
 	// doubtful discard lacks. When they are passed as previous matches, the doubtful discards
 	// become signatures if they spare every service.
-	if prepared := preparedDiscards(&r.Result); len(prepared) > 0 {
+	if prepared := doubtfulDiscards(&r.Result); len(prepared) > 0 {
 		in.Previous = slices.Concat(r.Matches(), prepared)
 		if confirmed := signature.Derive(in); confirmed.Coverage > r.Coverage {
 			r.Result = confirmed
@@ -120,7 +120,7 @@ func derive(req *Request, baseline *Baseline, current *flow.Samples) (*Suggestio
 
 // doubtfulDiscards returns the matches that the result proposes to discard for Doubtful traffic, or
 // nil if there are none.
-func preparedDiscards(r *signature.Result) []flowspec.Match {
+func doubtfulDiscards(r *signature.Result) []flowspec.Match {
 	if r.Rest != nil {
 		r = r.Rest
 	}
@@ -133,7 +133,7 @@ func preparedDiscards(r *signature.Result) []flowspec.Match {
 // limitedSignatures returns the matches of the result's rate limit as measured signatures, if that
 // limit spares the baseline traffic.
 func limitedSignatures(r *signature.Result, in signature.Input) []signature.Signature {
-	limited := separableLimit(r)
+	limited := separableLimitMatches(r)
 	if len(limited) == 0 {
 		return nil
 	}

@@ -20,7 +20,7 @@ func SuggestFromCapture(req *Request, path, baselinePath string) (*Suggestion, e
 		baseline = &Baseline{Duration: BaselinePeriod}
 	}
 	t.Current.Records = slices.DeleteFunc(t.Current.Records, func(r flow.Record) bool { return r.Unknown != 0 })
-	r, err := derive(req, baseline, t.Current)
+	r, err := deriveSuggestion(req, baseline, t.Current)
 	if err != nil {
 		return nil, err
 	}

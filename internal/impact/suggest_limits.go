@@ -37,7 +37,7 @@ func RequestFor(s *policy.State, targets []netip.Prefix, detector string) (*Requ
 	for _, limits := range decide.RouterLimitsOf(s, detector) {
 		profile := s.Profile(limits.Router)
 		if profile != nil && limits.Router.Speaks(family) {
-			r.Routers = append(r.Routers, signature.Router{Profile: profile, Rules: r.room(limits.Rules), Entries: r.room(limits.Entries)})
+			r.Routers = append(r.Routers, signature.Router{Profile: profile, Rules: r.budgetPerTarget(limits.Rules), Entries: r.budgetPerTarget(limits.Entries)})
 		}
 	}
 	_, owner, _ := s.Owner(targets[0])
@@ -54,7 +54,7 @@ func RequestFor(s *policy.State, targets []netip.Prefix, detector string) (*Requ
 // budgetPerTarget divides a router's free rules or entries among the targets, and returns 0 if
 // there is no limit. Otherwise the result is at least signature.MaxSignatures, because the smallest
 // rules are worth trying even if the table is full.
-func (r *Request) room(free int) int {
+func (r *Request) budgetPerTarget(free int) int {
 	if free == decide.NoLimit {
 		return 0
 	}

@@ -42,7 +42,7 @@ func (r *Suggestion) LinkProto(req *Request) (*pb.Suggestion, filter.Attack) {
 	out.Options = nil
 	attack := filter.Attack{Targets: req.Targets, Signatures: r.Matches()}
 	// An access list cannot limit a rate, so it discards these matches.
-	limited := separableLimit(&r.Result)
+	limited := separableLimitMatches(&r.Result)
 	attack.Signatures = append(attack.Signatures, limited...)
 	if len(limited) > 0 || r.Doubtful {
 		const caveat = "the list discards new traffic that may be legitimate, such as tunnels or transfers: check its sources first"
@@ -64,7 +64,7 @@ func (r *Suggestion) LinkProto(req *Request) (*pb.Suggestion, filter.Attack) {
 
 // separableLimitMatches returns the matches of the result's rate limit, if that is its only
 // proposal against a flood and spares the baseline traffic. Otherwise it returns nil.
-func separableLimit(r *signature.Result) []flowspec.Match {
+func separableLimitMatches(r *signature.Result) []flowspec.Match {
 	if r.Rest != nil {
 		r = r.Rest
 	}

@@ -58,9 +58,9 @@ func (r *Suggestion) Proto(targets []netip.Prefix) *pb.Suggestion {
 		out.Notes = append(slices.Clone(r.Notes), "the rules spare the usual traffic, but the new senders may be legitimate: a rate limit is milder")
 	}
 	for _, s := range slices.Concat(r.Signatures, r.limited) {
-		matches, why := attack.Signature{Match: s.Match}.Matches()
-		if why.Code != "" {
-			out.Notes = append(out.Notes, why.Text)
+		matches, reason := attack.Signature{Match: s.Match}.Matches()
+		if reason.Code != "" {
+			out.Notes = append(out.Notes, reason.Text)
 			continue
 		}
 		rule := &pb.SuggestedRule{
@@ -68,7 +68,7 @@ func (r *Suggestion) Proto(targets []netip.Prefix) *pb.Suggestion {
 		}
 		for _, m := range matches {
 			rule.Matches = append(rule.Matches, m.String())
-			out.Commands = append(out.Commands, command(texts, m, 0))
+			out.Commands = append(out.Commands, startCommand(texts, m, 0))
 		}
 		out.Rules = append(out.Rules, rule)
 	}
@@ -83,7 +83,7 @@ func (r *Suggestion) Proto(targets []netip.Prefix) *pb.Suggestion {
 		option := &pb.SuggestedOption{LimitBitsPerSecond: p.Limit, DeliveredWith: p.With, DeliveredWithout: p.Without, LegitimateShare: p.ServiceShare}
 		for _, m := range p.Matches {
 			option.Matches = append(option.Matches, m.String())
-			option.Commands = append(option.Commands, command(texts, m, p.Limit/float64(len(p.Matches))))
+			option.Commands = append(option.Commands, startCommand(texts, m, p.Limit/float64(len(p.Matches))))
 		}
 		out.Options = append(out.Options, option)
 	}
@@ -92,7 +92,7 @@ func (r *Suggestion) Proto(targets []netip.Prefix) *pb.Suggestion {
 
 // startCommand returns the command line that starts a mitigation for m. The limit is in bits per
 // second, and 0 means discard.
-func command(targets []string, m flowspec.Match, limit float64) string {
+func startCommand(targets []string, m flowspec.Match, limit float64) string {
 	action := "--discard"
 	if limit > 0 {
 		action = "--rate " + format.Rate(limit)

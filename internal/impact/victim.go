@@ -99,7 +99,7 @@ func CustomerVictim(s *policy.State, c *inventory.Customer) *Victim {
 func foreignSpace(s *policy.State, c *inventory.Customer) []netip.Prefix {
 	var out []netip.Prefix
 	for _, official := range c.Official {
-		out = append(out, othersInside(s, official, c.ID)...)
+		out = append(out, otherCustomersPrefixes(s, official, c.ID)...)
 	}
 	return space.Fewest(out)
 }
@@ -120,7 +120,9 @@ func (v *Victim) neighbours() *Victim {
 
 // ignores reports whether traffic to the address is excluded from the victim's traffic, because the
 // address is exempt or belongs to another customer.
-func (v *Victim) ignores(a netip.Addr) bool { return contains(v.Exempt, a) || contains(v.Foreign, a) }
+func (v *Victim) ignores(a netip.Addr) bool {
+	return anyPrefixContains(v.Exempt, a) || anyPrefixContains(v.Foreign, a)
+}
 
 // Window converts the records of a period to a signature.Window. It skips ignored destinations and
 // records without a sampling rate, and returns ErrUnknownRate if there are too many of the latter.
@@ -128,15 +130,15 @@ func (v *Victim) Window(records []flow.Record, period time.Duration) (signature.
 	w := signature.Window{Seconds: period.Seconds(), Samples: make([]signature.Sample, 0, len(records))}
 	for i := range records {
 		if r := &records[i]; r.Rate != 0 && !v.ignores(r.Destination) {
-			w.Samples = append(w.Samples, sampleOf(r, period))
+			w.Samples = append(w.Samples, sampleFromRecord(r, period))
 		}
 	}
-	return w, checkRates(records)
+	return w, checkSamplingRates(records)
 }
 
 // sampleFromRecord converts a flow record to a sample. If the record is longer than period, its
 // weight is reduced in proportion.
-func sampleOf(r *flow.Record, period time.Duration) signature.Sample {
+func sampleFromRecord(r *flow.Record, period time.Duration) signature.Sample {
 	s := signature.FromRecord(signature.Record{
 		Source: r.Source, Destination: r.Destination, Protocol: r.Protocol, TCPFlags: r.TCPFlags,
 		SourcePort: r.SourcePort, DestinationPort: r.DestinationPort, Fragment: r.Fragment, FragmentKnown: r.FragmentKnown,
@@ -153,7 +155,7 @@ func sampleOf(r *flow.Record, period time.Duration) signature.Sample {
 
 // checkSamplingRates returns ErrUnknownRate if more than a tenth of the records lack a sampling
 // rate. A few such records are normal, for example before an exporter's first options data.
-func checkRates(records []flow.Record) error {
+func checkSamplingRates(records []flow.Record) error {
 	unknown := 0
 	for i := range records {
 		if records[i].Rate == 0 {
@@ -166,6 +168,6 @@ func checkRates(records []flow.Record) error {
 	return nil
 }
 
-func contains(prefixes []netip.Prefix, a netip.Addr) bool {
+func anyPrefixContains(prefixes []netip.Prefix, a netip.Addr) bool {
 	return slices.ContainsFunc(prefixes, func(p netip.Prefix) bool { return p.Contains(a) })
 }

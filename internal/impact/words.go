@@ -32,23 +32,23 @@ func Lines(i *pb.Impact, m *pb.Mitigation) []string {
 	if len(targets) > 1 {
 		where += fmt.Sprintf(" and %d more", len(targets)-1)
 	}
-	first := fmt.Sprintf("takes %s toward %s", rates(i), where)
+	first := fmt.Sprintf("takes %s toward %s", formatDroppedRate(i), where)
 	if a := i.GetAttackPercent(); a != nil {
-		first += fmt.Sprintf(", %s of the attack", percent(a))
+		first += fmt.Sprintf(", %s of the attack", formatPercentInterval(a))
 	}
-	lines := []string{first, wantedText(i, cmp.Or(i.GetCustomerName(), m.GetCustomer(), "the customer"))}
+	lines := []string{first, legitimateLossText(i, cmp.Or(i.GetCustomerName(), m.GetCustomer(), "the customer"))}
 	if i.GetServiceLostShare().GetValue() > 0 {
 		lines = append(lines, fmt.Sprintf("worst-hit service: %s of %s", format.Percent(i.GetServiceLostShare().GetValue()), i.GetService()))
 	}
 	if i.GetDoubtfulBitsPerSecond() > 0 {
 		lines = append(lines, fmt.Sprintf("also takes %s of new traffic that may be legitimate", format.Rate(i.GetDoubtfulBitsPerSecond())))
 	}
-	return slices.Concat(lines, deliveries(i), i.GetNotes())
+	return slices.Concat(lines, deliveryLines(i), i.GetNotes())
 }
 
 // deliveryLines returns text that states how much legitimate traffic gets through the customer's
 // line, and lists the services whose share differs clearly from the total.
-func deliveries(i *pb.Impact) []string {
+func deliveryLines(i *pb.Impact) []string {
 	const (
 		differs   = 0.1 // A smaller difference from the total may be sampling error.
 		mostShown = 3
@@ -98,11 +98,11 @@ func protocolName(protocol uint8, port uint16) string {
 	return fmt.Sprintf("%s/%d", name, port)
 }
 
-func wantedText(i *pb.Impact, customer string) string {
+func legitimateLossText(i *pb.Impact, customer string) string {
 	if i.GetWantedUnknown() != "" {
 		return "legitimate traffic hit: not known, " + i.GetWantedUnknown()
 	}
-	text := fmt.Sprintf("legitimate traffic hit: %s of %s's", percent(i.GetWantedPercent()), customer)
+	text := fmt.Sprintf("legitimate traffic hit: %s of %s's", formatPercentInterval(i.GetWantedPercent()), customer)
 	if most := i.GetMost(); len(most) > 0 && i.GetWanted().GetHigh() > 0 {
 		text += ", mostly " + TakenName(most[0])
 	}
@@ -120,17 +120,17 @@ func TakenName(s *pb.TakenService) string {
 
 // formatDroppedRate formats the dropped and the arriving rate in a common unit with three
 // significant digits, such as "41.2 of 42 Gbit/s".
-func rates(i *pb.Impact) string {
+func formatDroppedRate(i *pb.Impact) string {
 	prefix, per := format.Scale(i.GetArriving())
-	taken := digits(i.GetTaken().GetLow() / per)
-	if high := digits(i.GetTaken().GetHigh() / per); high != taken {
+	taken := formatThreeDigits(i.GetTaken().GetLow() / per)
+	if high := formatThreeDigits(i.GetTaken().GetHigh() / per); high != taken {
 		taken += " to " + high
 	}
-	return fmt.Sprintf("%s of %s %sbit/s", taken, digits(i.GetArriving()/per), prefix)
+	return fmt.Sprintf("%s of %s %sbit/s", taken, formatThreeDigits(i.GetArriving()/per), prefix)
 }
 
 // formatThreeDigits formats v with three significant digits and without an exponent.
-func digits(v float64) string {
+func formatThreeDigits(v float64) string {
 	// Round to a thousandth of the unit first, so that small values get at most three decimals.
 	const finest = 1000
 	v, _ = strconv.ParseFloat(fmt.Sprintf("%.3g", math.Round(v*finest)/finest), 64)
@@ -139,9 +139,9 @@ func digits(v float64) string {
 
 // formatPercentInterval formats an interval of percentages. It rounds outward, so that the text is
 // not narrower than the interval.
-func percent(i *pb.Interval) string {
-	low := rounded(i.GetLow(), math.Floor)
-	high := rounded(i.GetHigh(), math.Ceil)
+func formatPercentInterval(i *pb.Interval) string {
+	low := formatRounded(i.GetLow(), math.Floor)
+	high := formatRounded(i.GetHigh(), math.Ceil)
 	if low == high {
 		return low + " %"
 	}
@@ -150,7 +150,7 @@ func percent(i *pb.Interval) string {
 
 // formatRounded formats v with one decimal if it is below 10, and otherwise as an integer. It
 // rounds with the function to.
-func rounded(v float64, to func(float64) float64) string {
+func formatRounded(v float64, to func(float64) float64) string {
 	// Remove floating-point noise first, such as a result slightly above 100.
 	v = math.Round(v*1e6) / 1e6
 	if v < 10 {

@@ -11,12 +11,12 @@ import (
 
 // slowActiveTimeout is the active flow timeout above which an attack with a few long flows is
 // detected more than a minute late.
-const slowTimeout = 65 * time.Second
+const slowActiveTimeout = 65 * time.Second
 
 // exporterAdvice returns recommendations for an exporter's configuration, the most important first.
 // The result is not empty for an exporter that is reported as unused; evaluateExporter relies on
 // this.
-func advice(e collector.ExporterStatus, counts detect.ExporterStatus, f faults) []string {
+func exporterAdvice(e collector.ExporterStatus, counts detect.ExporterStatus, f exporterFaults) []string {
 	var out []string
 	add := func(format string, args ...any) { out = append(out, fmt.Sprintf(format, args...)) }
 	if e.Unreadable > 0 {
@@ -59,7 +59,7 @@ func advice(e collector.ExporterStatus, counts detect.ExporterStatus, f faults) 
 	if e.SamplesFlows {
 		add("It samples whole flows, which makes rates unreliable; sample packets.")
 	}
-	if timeout := max(e.ActiveTimeout, e.LongestFlow); timeout > slowTimeout {
+	if timeout := max(e.ActiveTimeout, e.LongestFlow); timeout > slowActiveTimeout {
 		add("Long flows are exported after %s; set the active timeout to 10 s, or the router's minimum (Huawei 15 s, SR OS 30 s).", timeout.Round(time.Second))
 	}
 	if e.Missing != 0 {

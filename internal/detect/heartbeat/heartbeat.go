@@ -32,29 +32,29 @@ const (
 	// customerShareReports is the number of reports over which an exporter's share of customer
 	// samples is computed. They span a minute, which includes at least one export burst of any flow
 	// cache.
-	shareReports = 12
+	customerShareReports = 12
 	// minConclusiveSamples is the number of unusable samples from which an exporter counts as
 	// faulty. Fewer may be normal: a standby router samples only its own few packets.
-	enoughSamples = 50
+	minConclusiveSamples = 50
 	// ignoredShareReports is the number of reports over which the share of ignored flows is
 	// computed. They span 30 s, so that the alert fires within 90 s.
-	recentReports = 6
+	ignoredShareReports = 6
 	// templateFaultDuration is how long a missing template counts as a fault after records were
 	// dropped for it. It is slightly longer than the usual active timeout.
-	templateMemory = 65 * time.Second
+	templateFaultDuration = 65 * time.Second
 	// flowlessAfter is the time without a decoded flow after which a missing template is assumed to
 	// affect all flows of the exporter. Together with collectorhealth.UnusedAfter, it exceeds the
 	// usual active timeout.
 	flowlessAfter = 45 * time.Second
 	// unreadableAlertShare is the share of an exporter's samples that must be unreadable to raise
 	// an alert. It is high because some routers also carry much non-IP traffic.
-	blindShare = 0.9
+	unreadableAlertShare = 0.9
 	// kafkaAlertDelay is how long a Kafka problem must last before it is reported. The election of
 	// a new Kafka leader takes less time.
-	kafkaPatience = 20 * time.Second
+	kafkaAlertDelay = 20 * time.Second
 	// maxProblemLength is the maximum length of a reported Kafka problem, in bytes. It is within
 	// the limit that nodes accept.
-	maxProblem = 500
+	maxProblemLength = 500
 )
 
 // Config identifies the collector in its reports.
@@ -83,16 +83,16 @@ type Reporter struct {
 	deps       Deps
 	started    time.Time
 	lossySince time.Time
-	exporters  map[netip.Addr]*history
+	exporters  map[netip.Addr]*exporterHistory
 
 	// inbound is the total number of samples of traffic to customers, from all exporters.
 	inbound uint64
 	// outboundAtLastInbound is the total number of samples of traffic from customers at the time
 	// when inbound last changed.
-	outboundThen uint64
+	outboundAtLastInbound uint64
 	// onlyOutboundSince is the time at which minConclusiveSamples outbound samples had arrived
 	// without an inbound one. It is zero once inbound samples arrive.
-	outboundFrom time.Time
+	onlyOutboundSince time.Time
 
 	// servicesWanted is true if another collector needs this detector's services.
 	servicesWanted bool
@@ -101,36 +101,36 @@ type Reporter struct {
 }
 
 // collectorConditions holds the collector-wide conditions that affect the status of each exporter.
-type overall struct {
+type collectorConditions struct {
 	hasCustomers, shedding bool
 	// onlyOutboundSince is the time since which the collector has received only samples of traffic
 	// from customers. It is zero if that is not the case.
-	outboundFrom time.Time
+	onlyOutboundSince time.Time
 }
 
 // exporterFaults lists the problems that keep an exporter's flows from being used for detection.
-type faults struct {
+type exporterFaults struct {
 	noCustomer, onlyOutbound, ignoring, noTemplate, shedding bool
 }
 
 // exporterHistory holds the state of one exporter that is carried from one report to the next.
-type history struct {
+type exporterHistory struct {
 	// counts holds the exporter's counters at the latest reports, the oldest first.
 	counts []detect.ExporterStatus
 	// lastUsed holds the counters at the last report in which a sample belonged to a customer.
 	lastUsed detect.ExporterStatus
 	// unusedSince is the time of the first report after lastUsed that had further samples.
-	unusedFrom time.Time
+	unusedSince time.Time
 	// unusableSince is the time since which most of the exporter's flows have been ignored,
 	// unreadable or without their template.
-	blindFrom  time.Time
-	lossySince time.Time
-	warned     bool
+	unusableSince time.Time
+	lossySince    time.Time
+	warned        bool
 }
 
 // New returns a Reporter. It sends nothing until Run is called.
 func New(cfg Config, deps Deps) *Reporter {
-	return &Reporter{cfg: cfg, deps: deps, started: time.Now(), exporters: map[netip.Addr]*history{}}
+	return &Reporter{cfg: cfg, deps: deps, started: time.Now(), exporters: map[netip.Addr]*exporterHistory{}}
 }
 
 // Run sends a report every collectorhealth.ReportEvery and applies each response, until ctx is
@@ -141,14 +141,14 @@ func (r *Reporter) Run(ctx context.Context) error {
 	failing := false
 	for {
 		call, cancel := context.WithTimeout(ctx, collectorhealth.ReportEvery)
-		answer, err := r.deps.Send(call, r.report(time.Now()))
+		response, err := r.deps.Send(call, r.buildReport(time.Now()))
 		cancel()
-		r.takeServices(answer)
-		if customers := answer.GetDefendedElsewhere(); len(customers) > 0 {
+		r.applySharedServices(response)
+		if customers := response.GetDefendedElsewhere(); len(customers) > 0 {
 			r.deps.Defer(customers)
 		}
 		if r.deps.Ports != nil {
-			r.deps.Ports.AddPolled(time.Now(), answer.GetPorts())
+			r.deps.Ports.AddPolled(time.Now(), response.GetPorts())
 		}
 		if err != nil && !failing && ctx.Err() == nil {
 			r.deps.Logger.Warn("no node takes the collector's status: they are down, or older than this collector", "error", err)
@@ -162,11 +162,11 @@ func (r *Reporter) Run(ctx context.Context) error {
 	}
 }
 
-func (r *Reporter) report(now time.Time) *pb.ReportCollectorRequest {
+func (r *Reporter) buildReport(now time.Time) *pb.ReportCollectorRequest {
 	received := r.deps.Collector()
 	detector := r.deps.Detector()
-	r.lossySince = since(r.lossySince, received.Lost > flow.MaxLost, now)
-	stamp := func(t time.Time) *timestamppb.Timestamp { return relative(t, now) }
+	r.lossySince = conditionStart(r.lossySince, received.Lost > flow.MaxLost, now)
+	stamp := func(t time.Time) *timestamppb.Timestamp { return monotonicTimestamp(t, now) }
 	c := &pb.Collector{
 		Name: r.cfg.Name, Version: r.cfg.Version, Started: stamp(r.started), LastTick: stamp(detector.LastTick),
 		LocalMode: localMode(&detector),
@@ -175,24 +175,24 @@ func (r *Reporter) report(now time.Time) *pb.ReportCollectorRequest {
 		InventoryIndex: detector.Inventory.Index, InventoryConfirmed: stamp(cmp.Or(detector.Inventory.Confirmed, r.started)),
 	}
 	if r.deps.Kafka != nil {
-		describeKafka(c, r.deps.Kafka())
+		setKafkaStatus(c, r.deps.Kafka())
 	}
 	for _, one := range detector.Customers {
-		c.Customers = append(c.Customers, r.customer(one, now))
+		c.Customers = append(c.Customers, r.customerProto(one, now))
 	}
 	counts := map[netip.Addr]detect.ExporterStatus{}
 	for _, e := range detector.Exporters {
 		counts[e.Address] = e
 	}
-	r.followDirections(detector.Exporters, now)
-	all := overall{hasCustomers: len(detector.Customers) > 0, shedding: received.Shedding, outboundFrom: r.outboundFrom}
+	r.trackOutboundOnly(detector.Exporters, now)
+	all := collectorConditions{hasCustomers: len(detector.Customers) > 0, shedding: received.Shedding, onlyOutboundSince: r.onlyOutboundSince}
 	for _, e := range received.Exporters {
-		c.Exporters = append(c.Exporters, r.exporter(e, counts[e.Address], all, now))
+		c.Exporters = append(c.Exporters, r.evaluateExporter(e, counts[e.Address], all, now))
 	}
 	return &pb.ReportCollectorRequest{Collector: c, SentAt: timestamppb.New(now)}
 }
 
-func (r *Reporter) customer(c detect.CustomerStatus, now time.Time) *pb.CustomerDetection {
+func (r *Reporter) customerProto(c detect.CustomerStatus, now time.Time) *pb.CustomerDetection {
 	out := &pb.CustomerDetection{
 		Customer: c.ID, State: string(c.State), Observe: c.Observe, ObserveForced: c.Forced, WatchedSeconds: uint32(c.Watched),
 		UsualBitsPerSecond: max(c.Usual.Bits, 0), UsualPacketsPerSecond: max(c.Usual.Packets, 0),
@@ -214,7 +214,7 @@ func (r *Reporter) customer(c detect.CustomerStatus, now time.Time) *pb.Customer
 
 // trackOutboundOnly updates onlyOutboundSince from the counters of all exporters together. A single
 // exporter may sample only outbound traffic, as long as another one samples the inbound traffic.
-func (r *Reporter) followDirections(exporters []detect.ExporterStatus, now time.Time) {
+func (r *Reporter) trackOutboundOnly(exporters []detect.ExporterStatus, now time.Time) {
 	var inbound, outbound uint64
 	for _, e := range exporters {
 		inbound += e.Inbound
@@ -222,70 +222,70 @@ func (r *Reporter) followDirections(exporters []detect.ExporterStatus, now time.
 	}
 	if inbound != r.inbound {
 		r.inbound = inbound
-		r.outboundThen = outbound
+		r.outboundAtLastInbound = outbound
 	}
-	r.outboundFrom = since(r.outboundFrom, outbound-r.outboundThen >= enoughSamples, now)
+	r.onlyOutboundSince = conditionStart(r.onlyOutboundSince, outbound-r.outboundAtLastInbound >= minConclusiveSamples, now)
 }
 
 // mostlyIgnored reports whether the detector has ignored most of the exporter's recent flows.
-func (h *history) mostlyIgnored() bool {
-	first := h.counts[max(0, len(h.counts)-1-recentReports)]
+func (h *exporterHistory) mostlyIgnored() bool {
+	first := h.counts[max(0, len(h.counts)-1-ignoredShareReports)]
 	last := h.counts[len(h.counts)-1]
 	ignored := last.Ignored - first.Ignored
-	return ignored >= enoughSamples && ignored > last.Samples-first.Samples
+	return ignored >= minConclusiveSamples && ignored > last.Samples-first.Samples
 }
 
 // evaluateExporter updates the history of an exporter, and returns its status and advice for the
 // report. It logs a warning when the exporter has been unused for collectorhealth.UnusedAfter.
-func (r *Reporter) exporter(e collector.ExporterStatus, counts detect.ExporterStatus, all overall, now time.Time) *pb.Exporter {
+func (r *Reporter) evaluateExporter(e collector.ExporterStatus, counts detect.ExporterStatus, all collectorConditions, now time.Time) *pb.Exporter {
 	h := r.exporters[e.Address]
 	if h == nil {
-		h = &history{counts: make([]detect.ExporterStatus, 1)}
+		h = &exporterHistory{counts: make([]detect.ExporterStatus, 1)}
 		r.exporters[e.Address] = h
 	}
 	oldest := h.counts[0]
-	h.counts = append(h.counts[max(0, len(h.counts)+1-shareReports):], counts)
+	h.counts = append(h.counts[max(0, len(h.counts)+1-customerShareReports):], counts)
 	if counts.ForCustomers != h.lastUsed.ForCustomers || !all.hasCustomers {
 		h.lastUsed = counts
 	}
-	missed := flowsOf(counts) - flowsOf(h.lastUsed)
-	h.unusedFrom = since(h.unusedFrom, missed > 0, now)
-	h.lossySince = since(h.lossySince, e.Lost > flow.MaxLost, now)
+	missed := totalFlows(counts) - totalFlows(h.lastUsed)
+	h.unusedSince = conditionStart(h.unusedSince, missed > 0, now)
+	h.lossySince = conditionStart(h.lossySince, e.Lost > flow.MaxLost, now)
 
 	out := &pb.Exporter{
 		Address: e.Address.String(), Protocol: e.Protocol, FlowsPerSecond: e.FlowsPerSecond,
-		LastDatagram: relative(e.LastDatagram, now), LastFlow: relative(e.LastFlow, now),
+		LastDatagram: monotonicTimestamp(e.LastDatagram, now), LastFlow: monotonicTimestamp(e.LastFlow, now),
 		MinSamplingRate: uint32(min(e.MinRate, math.MaxUint32)), MaxSamplingRate: uint32(min(e.MaxRate, math.MaxUint32)),
 		SamplingOrigin: string(e.RateOrigin), MissingFields: e.Missing.Names(),
-		ActiveTimeout: duration(e.ActiveTimeout), InactiveTimeout: duration(e.InactiveTimeout), LongestFlow: duration(e.LongestFlow),
-		LostShare: e.Lost, LossySince: relative(h.lossySince, now), LossCorrected: e.Corrected,
+		ActiveTimeout: optionalDuration(e.ActiveTimeout), InactiveTimeout: optionalDuration(e.InactiveTimeout), LongestFlow: optionalDuration(e.LongestFlow),
+		LostShare: e.Lost, LossySince: monotonicTimestamp(h.lossySince, now), LossCorrected: e.Corrected,
 	}
 	if e.OverheadKnown {
 		out.LengthOverhead = new(uint32(e.Overhead))
 	}
-	if recent := flowsOf(counts) - flowsOf(oldest); recent > 0 {
+	if recent := totalFlows(counts) - totalFlows(oldest); recent > 0 {
 		out.CustomerShare = new(float64(counts.ForCustomers-oldest.ForCustomers) / float64(recent))
 	}
-	f := faults{
-		noCustomer:   missed >= enoughSamples && out.CustomerShare != nil,
-		onlyOutbound: !all.outboundFrom.IsZero() && counts.ForCustomers > oldest.ForCustomers,
+	f := exporterFaults{
+		noCustomer:   missed >= minConclusiveSamples && out.CustomerShare != nil,
+		onlyOutbound: !all.onlyOutboundSince.IsZero() && counts.ForCustomers > oldest.ForCustomers,
 		ignoring:     counts.Ignored > oldest.Ignored,
-		noTemplate:   now.Sub(e.TemplateMissed) < templateMemory,
+		noTemplate:   now.Sub(e.TemplateMissed) < templateFaultDuration,
 		shedding:     all.shedding,
 	}
-	out.Advice = advice(e, counts, f)
-	undecoded := e.Unreadable > blindShare || (f.noTemplate && now.Sub(e.LastFlow) >= flowlessAfter)
-	h.blindFrom = since(h.blindFrom, undecoded || (f.ignoring && h.mostlyIgnored()), now)
+	out.Advice = exporterAdvice(e, counts, f)
+	undecoded := e.Unreadable > unreadableAlertShare || (f.noTemplate && now.Sub(e.LastFlow) >= flowlessAfter)
+	h.unusableSince = conditionStart(h.unusableSince, undecoded || (f.ignoring && h.mostlyIgnored()), now)
 	var unusedFrom time.Time
 	switch {
 	case f.noCustomer:
-		unusedFrom = h.unusedFrom
+		unusedFrom = h.unusedSince
 	case f.onlyOutbound:
-		unusedFrom = all.outboundFrom
+		unusedFrom = all.onlyOutboundSince
 	default:
-		unusedFrom = h.blindFrom
+		unusedFrom = h.unusableSince
 	}
-	out.UnusedSince = relative(unusedFrom, now)
+	out.UnusedSince = monotonicTimestamp(unusedFrom, now)
 	lasting := !unusedFrom.IsZero() && now.Sub(unusedFrom) >= collectorhealth.UnusedAfter
 	if lasting && !h.warned {
 		r.deps.Logger.Warn("few or no samples of an exporter reach a customer, so attacks through it are not detected",
@@ -295,22 +295,22 @@ func (r *Reporter) exporter(e collector.ExporterStatus, counts detect.ExporterSt
 	return out
 }
 
-func describeKafka(c *pb.Collector, s kafka.Status) {
+func setKafkaStatus(c *pb.Collector, s kafka.Status) {
 	c.KafkaLag = durationpb.New(s.Lag)
-	if s.Problem == nil || s.Lasted < kafkaPatience {
+	if s.Problem == nil || s.Lasted < kafkaAlertDelay {
 		return
 	}
 	// A broker's error message may have any length and contain any characters.
 	words := strings.FieldsFunc(s.Problem.Error(), func(r rune) bool { return r <= ' ' || r > '~' })
 	text := strings.Join(words, " ")
-	c.KafkaProblem = text[:min(len(text), maxProblem)]
+	c.KafkaProblem = text[:min(len(text), maxProblemLength)]
 }
 
-func flowsOf(e detect.ExporterStatus) uint64 { return e.Samples + e.Ignored }
+func totalFlows(e detect.ExporterStatus) uint64 { return e.Samples + e.Ignored }
 
 // conditionStart returns the time since which a condition has held, given the previous result and
 // whether the condition holds now. It returns the zero time if the condition does not hold.
-func since(before time.Time, holds bool, now time.Time) time.Time {
+func conditionStart(before time.Time, holds bool, now time.Time) time.Time {
 	switch {
 	case !holds:
 		return time.Time{}
@@ -323,14 +323,14 @@ func since(before time.Time, holds bool, now time.Time) time.Time {
 
 // monotonicTimestamp converts t to a timestamp that precedes now by t's age on the monotonic clock,
 // so that a wall clock adjustment does not change that age. It returns nil if t is zero.
-func relative(t, now time.Time) *timestamppb.Timestamp {
+func monotonicTimestamp(t, now time.Time) *timestamppb.Timestamp {
 	if t.IsZero() {
 		return nil
 	}
 	return timestamppb.New(now.Add(-now.Sub(t)))
 }
 
-func duration(d time.Duration) *durationpb.Duration {
+func optionalDuration(d time.Duration) *durationpb.Duration {
 	if d == 0 {
 		return nil
 	}

@@ -74,7 +74,7 @@ func TestStates(t *testing.T) {
 				if tc.lost != nil {
 					lost = tc.lost(i)
 				}
-				if err := node.Report("flows", r.report(now).GetCollector(), now); err != nil {
+				if err := node.Report("flows", r.buildReport(now).GetCollector(), now); err != nil {
 					t.Fatal(err)
 				}
 			}

@@ -38,10 +38,10 @@ func (r *Reporter) nextServices() []*pb.ZoneServices {
 // applySharedServices passes the services of other collectors from the response to the detector,
 // and makes it drop those of untrusted or forgotten collectors. It skips entries that it cannot
 // parse, because they may come from a newer version.
-func (r *Reporter) takeServices(answer *pb.ReportCollectorResponse) {
-	r.servicesWanted = answer.GetServicesWanted()
+func (r *Reporter) applySharedServices(response *pb.ReportCollectorResponse) {
+	r.servicesWanted = response.GetServicesWanted()
 	var zones []detect.ZoneServices
-	for _, z := range answer.GetServices() {
+	for _, z := range response.GetServices() {
 		prefix, err := netip.ParsePrefix(z.GetPrefix())
 		if err != nil {
 			continue
@@ -58,8 +58,8 @@ func (r *Reporter) takeServices(answer *pb.ReportCollectorResponse) {
 	if len(zones) > 0 {
 		r.deps.Sharer.Share(zones)
 	}
-	detectors := answer.GetUntrustedDetectors()
-	collectors := answer.GetForgottenCollectors()
+	detectors := response.GetUntrustedDetectors()
+	collectors := response.GetForgottenCollectors()
 	if len(detectors)+len(collectors) > 0 {
 		r.deps.Sharer.Distrust(func(collector string) bool {
 			detector, name, _ := strings.Cut(collector, "/")

@@ -65,7 +65,7 @@ func Of(customer, circuit string, count uint32) Shard {
 	best := Shard{1, count}
 	var highest uint64
 	for index := uint32(1); index <= count; index++ {
-		if score := mix(mix(hash.Sum64()) + uint64(index)); score > highest {
+		if score := splitMix64(splitMix64(hash.Sum64()) + uint64(index)); score > highest {
 			highest = score
 			best.Index = index
 		}
@@ -75,7 +75,7 @@ func Of(customer, circuit string, count uint32) Shard {
 
 // splitMix64 applies the finalizer of SplitMix64 to x. FNV alone would give similar names similar
 // hashes.
-func mix(x uint64) uint64 {
+func splitMix64(x uint64) uint64 {
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
 	x = (x ^ x>>27) * 0x94d049bb133111eb
 	return x ^ x>>31

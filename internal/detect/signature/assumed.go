@@ -8,22 +8,22 @@ import (
 const (
 	// minBaselineSamples is the number of samples that a baseline needs to show which services a
 	// target runs.
-	thinBaseline = 50
+	minBaselineSamples = 50
 	// wellSampledCount is the number of samples from which a service's handshakes count as
 	// observed. It is also the number of synthetic samples in most assumed services.
-	wellSampled = 20
+	wellSampledCount = 20
 )
 
 // assumeUnsampledTraffic adds synthetic samples for legitimate traffic that sampling has probably
 // missed: TCP handshakes, essential ICMP and, if the baseline is sparse, common services.
-func (b *baseline) assumeUnseen(current []*point) {
+func (b *baseline) assumeUnsampledTraffic(current []*annotatedSample) {
 	blank := Sample{Packet: flowspec.Packet{Dst: current[0].Dst, HasPorts: true}, Count: 1}
-	if b.thin {
+	if b.sparse {
 		b.assumeCommonServices(blank)
 		// Attackers aim SYN floods at open ports, so assume a service on each port that receives
 		// many SYNs.
 		syns := map[uint16]int{}
-		for _, p := range filter(current, func(p *point) bool { return p.handshake() == flowspec.SYN }) {
+		for _, p := range filter(current, func(p *annotatedSample) bool { return p.handshakeFlags() == flowspec.SYN }) {
 			if syns[p.DstPort]++; syns[p.DstPort] == minSamples/4 {
 				b.assumeHandshake(serviceKey{protoTCP, destinationPort, p.DstPort, flowspec.SYN}, blank)
 			}
@@ -42,57 +42,57 @@ func (b *baseline) assumeUnseen(current []*point) {
 		types = []uint8{2, 133, 134, 135, 136}
 	}
 	for _, blank.ICMPType = range types {
-		b.assume(serviceKey{protocol: blank.Protocol, side: noField}, blank, wellSampled, func(_ int, p *point) {
-			p.anyLength()
+		b.addAssumedService(serviceKey{protocol: blank.Protocol, side: noField}, blank, wellSampledCount, func(_ int, p *annotatedSample) {
+			p.markLengthUnknown()
 		})
 	}
 }
 
 // markLengthUnknown gives a synthetic sample a nominal length and marks the length as unknown, so
 // that the sample matches any length condition.
-func (p *point) anyLength() {
+func (p *annotatedSample) markLengthUnknown() {
 	p.Length = 576
 	p.Unknown |= missingfields.Length
 }
 
 // addAssumedService adds a service of n synthetic samples to the baseline. Each starts as a copy of
 // blank, and shape sets its remaining fields.
-func (b *baseline) assume(key serviceKey, blank Sample, n int, shape func(i int, p *point)) {
+func (b *baseline) addAssumedService(key serviceKey, blank Sample, n int, shape func(i int, p *annotatedSample)) {
 	s := &service{serviceKey: key}
 	for i := range n {
-		p := &point{Sample: blank, evidence: 1, assumed: true}
+		p := &annotatedSample{Sample: blank, evidence: 1, assumed: true}
 		p.Protocol = key.protocol
 		p.TCPFlags = key.handshake
-		p.SrcPort, p.DstPort = uint16(scatter(i, firstUserPort, 65535)), key.port
+		p.SrcPort, p.DstPort = uint16(spreadOverRange(i, firstUserPort, 65535)), key.port
 		if key.side == sourcePort {
 			p.SrcPort, p.DstPort = p.DstPort, p.SrcPort
 		}
 		shape(i, p)
 		p.rate = Rate{8 * float64(p.Length), 1}
 		s.add(p)
-		b.points = append(b.points, p)
+		b.samples = append(b.samples, p)
 	}
 }
 
 // assumeCommonServices adds synthetic samples that model a quiet target as both a client and a
 // server of SSH, mail, DNS, NTP and the web.
 func (b *baseline) assumeCommonServices(blank Sample) {
-	for _, side := range []field{sourcePort, destinationPort} {
+	for _, side := range []headerField{sourcePort, destinationPort} {
 		for _, port := range []uint16{22, 25, 53, 80, 443, 993} {
-			b.assume(serviceKey{protocol: protoTCP, side: side, port: port}, blank, wellSampled, func(i int, p *point) {
-				p.anyLength()
+			b.addAssumedService(serviceKey{protocol: protoTCP, side: side, port: port}, blank, wellSampledCount, func(i int, p *annotatedSample) {
+				p.markLengthUnknown()
 				p.TCPFlags = flowspec.ACK | flowspec.PSH*uint16(i%2)
 			})
 		}
-		b.assume(serviceKey{protocol: protoUDP, side: side, port: 443}, blank, wellSampled, func(_ int, p *point) {
-			p.anyLength()
+		b.addAssumedService(serviceKey{protocol: protoUDP, side: side, port: 443}, blank, wellSampledCount, func(_ int, p *annotatedSample) {
+			p.markLengthUnknown()
 		})
-		b.assume(serviceKey{protocol: protoUDP, side: side, port: 123}, blank, wellSampled, func(_ int, p *point) {
-			p.Length = p.ipHeader() + 8 + 48 // RFC 5905 section 7.3
+		b.addAssumedService(serviceKey{protocol: protoUDP, side: side, port: 123}, blank, wellSampledCount, func(_ int, p *annotatedSample) {
+			p.Length = p.ipHeaderLength() + 8 + 48 // RFC 5905 section 7.3
 		})
-		b.assume(serviceKey{protocol: protoUDP, side: side, port: 53}, blank, 100, func(i int, p *point) {
+		b.addAssumedService(serviceKey{protocol: protoUDP, side: side, port: 53}, blank, 100, func(i int, p *annotatedSample) {
 			// Most DNS messages are short, and the longest have about 512 bytes.
-			p.Length = p.ipHeader() + 8 + 30 + uint32(i*i/20)
+			p.Length = p.ipHeaderLength() + 8 + 30 + uint32(i*i/20)
 			if side == destinationPort {
 				p.Unknown |= missingfields.Length
 			}
@@ -104,9 +104,9 @@ func (b *baseline) assumeCommonServices(blank Sample) {
 // well sampled, because such packets must have opened its connections.
 func (b *baseline) assumeHandshakes(blank Sample) {
 	done := map[*service]bool{}
-	for _, p := range b.points {
+	for _, p := range b.samples {
 		key := p.service.serviceKey
-		isTCPService := p.Protocol == protoTCP && p.ports() && key.side != noField
+		isTCPService := p.Protocol == protoTCP && p.hasPortHeader() && key.side != noField
 		if !isTCPService || done[p.service] {
 			continue
 		}
@@ -115,10 +115,10 @@ func (b *baseline) assumeHandshakes(blank Sample) {
 		if key.side == sourcePort {
 			key.handshake |= flowspec.ACK
 		}
-		if s := b.services[key]; s != nil && s.evidence >= wellSampled {
+		if s := b.services[key]; s != nil && s.evidence >= wellSampledCount {
 			continue
 		}
-		key.port = p.value(key.side)
+		key.port = p.fieldValue(key.side)
 		b.assumeHandshake(key, blank)
 	}
 }
@@ -126,5 +126,5 @@ func (b *baseline) assumeHandshakes(blank Sample) {
 // assumeHandshake adds synthetic handshake packets, with the common sizes of TCP options, as the
 // service with the given key.
 func (b *baseline) assumeHandshake(key serviceKey, blank Sample) {
-	b.assume(key, blank, wellSampled, func(i int, p *point) { p.Length = p.ipHeader() + 20 + [...]uint32{12, 20, 24}[i%3] })
+	b.addAssumedService(key, blank, wellSampledCount, func(i int, p *annotatedSample) { p.Length = p.ipHeaderLength() + 20 + [...]uint32{12, 20, 24}[i%3] })
 }

@@ -12,12 +12,12 @@ import (
 const (
 	// maxServiceLoss is the largest share of any one service that all signatures together may
 	// match, including a margin of two standard errors.
-	maxLoss = 0.05
+	maxServiceLoss = 0.05
 	// firstUserPort is the first port above the system ports (RFC 6335 section 6).
 	firstUserPort = 1024
 	// minServiceFlows is the number of flows that must share a user port for it to count as a
 	// service port. It also serves as the minimum number of observations that rules out chance.
-	serviceFlows = 3
+	minServiceFlows = 3
 )
 
 // serviceKey identifies a service. The handshakes of a TCP service count as a separate service,
@@ -26,7 +26,7 @@ type serviceKey struct {
 	protocol uint8
 	// side is the port field that identifies the service. It is noField for the protocol's
 	// remaining traffic.
-	side      field
+	side      headerField
 	port      uint16
 	handshake uint16
 }
@@ -43,52 +43,52 @@ type service struct {
 
 // baseline is the legitimate traffic of a target, divided into services.
 type baseline struct {
-	points   []*point
-	flows    map[serviceKey]int // number of distinct flows per port
-	services map[serviceKey]*service
+	samples      []*annotatedSample
+	flowsPerPort map[serviceKey]int // number of distinct flows per port
+	services     map[serviceKey]*service
 	// sparse is true if there are too few samples to show which services the target runs.
-	thin    bool
-	sources map[netip.Prefix]bool // cached result of sourceNetworks
+	sparse       bool
+	networkCache map[netip.Prefix]bool // cached result of sourceNetworks
 
-	connections map[*service]*connections // cached result of connectionsByService
+	connections map[*service]*connectionModel // cached result of connectionsByService
 }
 
 // sourceNetworks returns the networks (IPv4 /22, IPv6 /48) from which the observed baseline traffic
 // comes.
-func (b *baseline) networks() map[netip.Prefix]bool {
-	if b.sources == nil {
-		b.sources = map[netip.Prefix]bool{}
-		for _, p := range b.points {
+func (b *baseline) sourceNetworks() map[netip.Prefix]bool {
+	if b.networkCache == nil {
+		b.networkCache = map[netip.Prefix]bool{}
+		for _, p := range b.samples {
 			if !p.assumed {
-				b.sources[p.network(22, 48)] = true
+				b.networkCache[p.sourceNetwork(22, 48)] = true
 			}
 		}
 	}
-	return b.sources
+	return b.networkCache
 }
 
 // newBaseline builds the model of a target's legitimate traffic from the samples of window w. The
 // current samples, of which there must be at least one, determine which unsampled services are
 // assumed.
-func newBaseline(points []*point, w *Window, declared []flowspec.Match, current []*point) *baseline {
-	b := &baseline{points: withoutUnwanted(points, declared, w.Seconds), flows: map[serviceKey]int{}, services: map[serviceKey]*service{}}
-	seen := make(map[flowKey]bool, len(b.points))
-	for _, p := range b.points {
-		if p.ports() && !seen[p.flow()] {
-			seen[p.flow()] = true
-			b.flows[serviceKey{protocol: p.Protocol, side: sourcePort, port: p.SrcPort}]++
-			b.flows[serviceKey{protocol: p.Protocol, side: destinationPort, port: p.DstPort}]++
+func newBaseline(points []*annotatedSample, w *Window, declared []flowspec.Match, current []*annotatedSample) *baseline {
+	b := &baseline{samples: withoutUnwanted(points, declared, w.Seconds), flowsPerPort: map[serviceKey]int{}, services: map[serviceKey]*service{}}
+	seen := make(map[flowKey]bool, len(b.samples))
+	for _, p := range b.samples {
+		if p.hasPortHeader() && !seen[p.fiveTuple()] {
+			seen[p.fiveTuple()] = true
+			b.flowsPerPort[serviceKey{protocol: p.Protocol, side: sourcePort, port: p.SrcPort}]++
+			b.flowsPerPort[serviceKey{protocol: p.Protocol, side: destinationPort, port: p.DstPort}]++
 		}
 	}
-	for _, p := range b.points {
+	for _, p := range b.samples {
 		p.service = b.serviceOf(&p.Sample)
 	}
 	b.dropBursts(declared, w)
 	b.assignServices()
-	b.thin = len(b.points) < thinBaseline
+	b.sparse = len(b.samples) < minBaselineSamples
 	b.unpackRecords()
 	b.smooth()
-	b.assumeUnseen(current)
+	b.assumeUnsampledTraffic(current)
 	return b
 }
 
@@ -96,18 +96,18 @@ func newBaseline(points []*point, w *Window, declared []flowspec.Match, current 
 // exist.
 func (b *baseline) serviceOf(s *Sample) *service {
 	key := serviceKey{protocol: s.Protocol, side: noField}
-	if s.ports() {
+	if s.hasPortHeader() {
 		src := serviceKey{protocol: s.Protocol, side: sourcePort, port: s.SrcPort}
 		dst := serviceKey{protocol: s.Protocol, side: destinationPort, port: s.DstPort}
-		switch from, to := b.popularity(src), b.popularity(dst); {
-		case to >= max(from, serviceFlows), to > 0 && s.SrcPort == s.DstPort:
+		switch from, to := b.servicePortScore(src), b.servicePortScore(dst); {
+		case to >= max(from, minServiceFlows), to > 0 && s.SrcPort == s.DstPort:
 			key = dst
-		case from >= serviceFlows:
+		case from >= minServiceFlows:
 			key = src
 		}
-		key.handshake = s.handshake()
+		key.handshake = s.handshakeFlags()
 	}
-	if key.port >= firstUserPort && b.flows[serviceKey{protocol: key.protocol, side: key.side, port: key.port}] < 20 {
+	if key.port >= firstUserPort && b.flowsPerPort[serviceKey{protocol: key.protocol, side: key.side, port: key.port}] < 20 {
 		// Sparsely sampled ports in the same block of 256, as RTP uses them, form one service.
 		key.port &^= 0xff
 	}
@@ -119,15 +119,15 @@ func (b *baseline) serviceOf(s *Sample) *service {
 
 // servicePortScore rates how likely a port is to identify a service. The score is the port's number
 // of flows, plus a bonus for a system port that is in use.
-func (b *baseline) popularity(port serviceKey) int {
-	n := b.flows[port]
+func (b *baseline) servicePortScore(port serviceKey) int {
+	n := b.flowsPerPort[port]
 	if n > 0 && port.port < firstUserPort {
-		n += serviceFlows
+		n += minServiceFlows
 	}
 	return n
 }
 
-func (s *service) add(p *point) {
+func (s *service) add(p *annotatedSample) {
 	p.service = s
 	s.rate = s.rate.Plus(p.rate)
 	s.evidence += p.evidence
@@ -138,8 +138,8 @@ func (s *service) add(p *point) {
 // receives initial fragments, or else toward its largest service.
 func (b *baseline) assignServices() {
 	var largest, fragmented [256]*service
-	for _, p := range b.points {
-		if p.laterFragment() {
+	for _, p := range b.samples {
+		if p.isLaterFragment() {
 			continue
 		}
 		p.service.add(p)
@@ -150,9 +150,9 @@ func (b *baseline) assignServices() {
 			fragmented[p.Protocol] = p.service
 		}
 	}
-	for _, p := range b.points {
+	for _, p := range b.samples {
 		switch {
-		case !p.laterFragment():
+		case !p.isLaterFragment():
 		case fragmented[p.Protocol] != nil:
 			fragmented[p.Protocol].add(p)
 		case largest[p.Protocol] != nil:
@@ -161,11 +161,11 @@ func (b *baseline) assignServices() {
 			p.service.add(p)
 		}
 	}
-	for _, p := range b.points {
-		p.service.stray = p.ports() && p.service.side == noField && p.service.evidence < serviceFlows
+	for _, p := range b.samples {
+		p.service.stray = p.hasPortHeader() && p.service.side == noField && p.service.evidence < minServiceFlows
 	}
-	for _, p := range b.points {
-		p.service.stray = p.service.stray && p.Count < serviceFlows
+	for _, p := range b.samples {
+		p.service.stray = p.service.stray && p.Count < minServiceFlows
 	}
 }
 
@@ -174,23 +174,23 @@ func (b *baseline) assignServices() {
 // those records are too few or not representative, it marks the lengths as unknown.
 func (b *baseline) unpackRecords() {
 	type donors struct {
-		points []*point
+		points []*annotatedSample
 		rate   Rate
 		next   int
 	}
 	singles := map[*service]*donors{}
-	for _, p := range b.points {
+	for _, p := range b.samples {
 		if singles[p.service] == nil {
 			singles[p.service] = &donors{}
 		}
-		if d := singles[p.service]; p.Count == 1 && !p.laterFragment() {
+		if d := singles[p.service]; p.Count == 1 && !p.isLaterFragment() {
 			d.points = append(d.points, p)
 			d.rate = d.rate.Plus(p.rate)
 		}
 	}
-	out := make([]*point, 0, len(b.points))
-	for _, p := range b.points {
-		if p.Count == 1 || p.service.handshake != 0 || p.laterFragment() {
+	out := make([]*annotatedSample, 0, len(b.samples))
+	for _, p := range b.samples {
+		if p.Count == 1 || p.service.handshake != 0 || p.isLaterFragment() {
 			out = append(out, p)
 			continue
 		}
@@ -218,15 +218,15 @@ func (b *baseline) unpackRecords() {
 			out = append(out, &c)
 		}
 	}
-	b.points = out
+	b.samples = out
 }
 
 // samplesMatching returns the baseline samples that may match at least one of the matches.
-func (b *baseline) matchedBy(matches ...flowspec.Match) []*point {
-	return filter(b.points, func(p *point) bool { return matchesAny(matches, p) })
+func (b *baseline) samplesMatching(matches ...flowspec.Match) []*annotatedSample {
+	return filter(b.samples, func(p *annotatedSample) bool { return matchesAny(matches, p) })
 }
 
-func matchesAny(matches []flowspec.Match, p *point) bool {
+func matchesAny(matches []flowspec.Match, p *annotatedSample) bool {
 	for i := range matches {
 		if p.MayMatch(&matches[i]) {
 			return true
@@ -237,7 +237,7 @@ func matchesAny(matches []flowspec.Match, p *point) bool {
 
 // downsampleServices returns copies of at most 500 samples of each service, with their rates scaled
 // up to preserve the service's total.
-func thinServices(points []*point) (out []*point) {
+func downsampleServices(points []*annotatedSample) (out []*annotatedSample) {
 	const perService = 500
 	counts := map[*service]int{}
 	for _, p := range points {
@@ -262,7 +262,7 @@ func thinServices(points []*point) (out []*point) {
 // worstServiceLoss returns the largest share of any service that the hit samples make up. It also
 // reports whether every service's share, including its sampling error, is within maxServiceLoss. It
 // ignores stray services.
-func loss(hit []*point) (worst float64, bearable bool) {
+func worstServiceLoss(hit []*annotatedSample) (worst float64, bearable bool) {
 	type part struct {
 		rate     Rate
 		evidence float64
@@ -299,16 +299,16 @@ func loss(hit []*point) (worst float64, bearable bool) {
 		// The standard error of one or two samples is so large that it would rule out matching even
 		// a single length in a service with many packet sizes. Assume at least this many samples.
 		const leastEvidence = 4
-		bearable = bearable && fraction*(1+2/math.Sqrt(max(l.evidence, leastEvidence))) <= maxLoss
+		bearable = bearable && fraction*(1+2/math.Sqrt(max(l.evidence, leastEvidence))) <= maxServiceLoss
 	}
 	return worst, bearable
 }
 
 // sparesServices reports whether every service keeps working if the matches are discarded. It also
 // checks each host separately, so that a large host cannot mask the loss of a small one.
-func (b *baseline) spares(matches ...flowspec.Match) bool {
-	hit := b.matchedBy(matches...)
-	if _, bearable := loss(hit); !bearable || len(hit) == 0 {
+func (b *baseline) sparesServices(matches ...flowspec.Match) bool {
+	hit := b.samplesMatching(matches...)
+	if _, bearable := worstServiceLoss(hit); !bearable || len(hit) == 0 {
 		return bearable
 	}
 	type instance struct {
@@ -316,7 +316,7 @@ func (b *baseline) spares(matches ...flowspec.Match) bool {
 		host netip.Addr
 	}
 	all, lost := map[instance]float64{}, map[instance]float64{}
-	for _, p := range b.points {
+	for _, p := range b.samples {
 		all[instance{p.service, p.Dst}] += p.evidence
 	}
 	for _, p := range hit {
@@ -331,14 +331,14 @@ func (b *baseline) spares(matches ...flowspec.Match) bool {
 // computeExcess sets the excess and the gain of the current samples, and returns the samples that
 // have any excess. It compares the current and the baseline traffic by service and packet size
 // class. Growth counts as excess only if it exceeds ordinary fluctuation by three standard errors.
-func weigh(current, usual []*point) []*point {
+func computeExcess(current, usual []*annotatedSample) []*annotatedSample {
 	type key struct {
 		*service
 		size int // size class; 0 for all sizes together
 	}
 	type cell struct{ now, before, variance float64 }
 	cells := map[key]*cell{}
-	cellsOf := func(p *point) (out [2]*cell) {
+	cellsOf := func(p *annotatedSample) (out [2]*cell) {
 		for i, k := range [2]key{{p.service, 0}, {p.service, bits.Len32(p.Length) + int(p.Length/384)}} {
 			if out[i] = cells[k]; out[i] == nil {
 				out[i] = &cell{}
@@ -362,7 +362,7 @@ func weigh(current, usual []*point) []*point {
 	}
 	grew := func(c *cell, factor float64) bool { return c.now > factor*c.before+3*math.Sqrt(c.variance) }
 	var total Rate
-	out := filter(current, func(p *point) bool {
+	out := filter(current, func(p *annotatedSample) bool {
 		c := cellsOf(p)
 		whole, sized := c[0], c[1]
 		p.excess = Rate{}

@@ -11,24 +11,24 @@ import (
 
 // headerField identifies a numeric header field. For ICMP, sourcePort denotes the type and
 // destinationPort denotes the code.
-type field uint8
+type headerField uint8
 
 const (
-	sourcePort field = iota
+	sourcePort headerField = iota
 	destinationPort
 	length
 	noField
 )
 
-func (p *point) value(f field) uint16 {
+func (p *annotatedSample) fieldValue(f headerField) uint16 {
 	switch {
 	case f == length:
 		return uint16(min(p.Length, math.MaxUint16))
-	case f == sourcePort && p.ports():
+	case f == sourcePort && p.hasPortHeader():
 		return p.SrcPort
 	case f == sourcePort:
 		return uint16(p.ICMPType)
-	case p.ports():
+	case p.hasPortHeader():
 		return p.DstPort
 	}
 	return uint16(p.ICMPCode)
@@ -36,11 +36,11 @@ func (p *point) value(f field) uint16 {
 
 // signatureTCPFlags is the set of TCP flags that signatures may test. The ECN flags are excluded
 // because they depend on the path.
-const tcpFlags = flowspec.FIN | flowspec.SYN | flowspec.RST | flowspec.PSH | flowspec.ACK | flowspec.URG
+const signatureTCPFlags = flowspec.FIN | flowspec.SYN | flowspec.RST | flowspec.PSH | flowspec.ACK | flowspec.URG
 
 // packetClass groups the packets that have the same protocol, address family and set of matchable
 // header fields.
-type class struct {
+type packetClass struct {
 	protocol                    uint8
 	ipv6, ports, icmp, fragment bool
 	// anyProtocol is true if the protocol is unknown, as when the exporter reports an IPv6
@@ -48,18 +48,18 @@ type class struct {
 	anyProtocol bool
 }
 
-func (p *point) class() class {
-	c := class{protocol: p.Protocol, ipv6: p.Dst.Is6(), ports: p.ports(), icmp: p.icmp()}
+func (p *annotatedSample) packetClass() packetClass {
+	c := packetClass{protocol: p.Protocol, ipv6: p.Dst.Is6(), ports: p.hasPortHeader(), icmp: p.hasICMPHeader()}
 	c.anyProtocol = p.Unknown.Has(missingfields.Protocol)
 	if c.anyProtocol || slices.Contains([]uint8{protoTCP, protoUDP, protoICMP, protoICMPv6}, p.Protocol) {
-		c.fragment = p.laterFragment()
+		c.fragment = p.isLaterFragment()
 	}
 	return c
 }
 
 // componentFor returns the FlowSpec component type that matches field f, or 0 if packets of this
 // class lack the field.
-func (c class) component(f field) flowspec.ComponentType {
+func (c packetClass) componentFor(f headerField) flowspec.ComponentType {
 	switch {
 	case f == length:
 		return flowspec.PacketLength
@@ -73,19 +73,19 @@ func (c class) component(f field) flowspec.ComponentType {
 
 // candidateMatch is a candidate signature: a conjunction of conditions on the packets of one class.
 // An empty condition matches all packets.
-type box struct {
-	class
-	ranges     [noField]spans
-	set, unset uint16         // TCP flags that must be set, or clear
-	sources    []netip.Prefix // each prefix needs its own rule
+type candidateMatch struct {
+	packetClass
+	ranges               [noField]valueRanges
+	flagsSet, flagsClear uint16         // TCP flags that must be set, or clear
+	sources              []netip.Prefix // each prefix needs its own rule
 	// lengthSlack is the number of octets by which real packets may be shorter than the exported
 	// lengths that ranges holds.
-	slack uint8
+	lengthSlack uint8
 }
 
 // isNarrow reports whether the candidate is restricted to certain sources, or to a few ports or
 // lengths. A broader candidate is likely to hit a service that was not sampled.
-func (b *box) narrow() bool {
+func (b *candidateMatch) isNarrow() bool {
 	for _, r := range b.ranges {
 		if values, _ := r.size(); r != nil && values <= flowspec.MaxSafeValues {
 			return true
@@ -96,31 +96,33 @@ func (b *box) narrow() bool {
 
 // allowedValues returns the values of field f that the candidate matches. Without a condition on f,
 // that is the field's whole range.
-func (b *box) allowed(f field) spans {
+func (b *candidateMatch) allowedValues(f headerField) valueRanges {
 	switch {
 	case b.ranges[f] != nil:
 		return b.ranges[f]
 	case b.icmp && f != length:
-		return spans{{0, math.MaxUint8}}
+		return valueRanges{{0, math.MaxUint8}}
 	}
-	return spans{{0, math.MaxUint16}}
+	return valueRanges{{0, math.MaxUint16}}
 }
 
 // contains reports whether a sample of the candidate's class may meet all its conditions. An
 // unknown length or unknown TCP flags meet any condition on that field.
-func (b *box) contains(p *point) bool {
+func (b *candidateMatch) contains(p *annotatedSample) bool {
 	for f := range length {
-		if b.ranges[f] != nil && b.ranges[f].index(p.value(f)) < 0 {
+		if b.ranges[f] != nil && b.ranges[f].index(p.fieldValue(f)) < 0 {
 			return false
 		}
 	}
 	if b.ranges[length] != nil && !p.Unknown.Has(missingfields.Length) {
-		overlaps := func(s span) bool { return s.lo-int32(b.slack) <= int32(p.Length) && int32(p.shortest()) <= s.hi }
+		overlaps := func(s valueRange) bool {
+			return s.lo-int32(b.lengthSlack) <= int32(p.Length) && int32(p.minLength()) <= s.hi
+		}
 		if !slices.ContainsFunc(b.ranges[length], overlaps) {
 			return false
 		}
 	}
-	if p.TCPFlags&(b.set|b.unset) != b.set && !p.Unknown.Has(missingfields.TCPFlags) {
+	if p.TCPFlags&(b.flagsSet|b.flagsClear) != b.flagsSet && !p.Unknown.Has(missingfields.TCPFlags) {
 		return false
 	}
 	return b.sources == nil || slices.ContainsFunc(b.sources, func(s netip.Prefix) bool { return s.Contains(p.Src) })
@@ -128,7 +130,7 @@ func (b *box) contains(p *point) bool {
 
 // flowSpecMatches converts the candidate to FlowSpec matches without a destination, one for each
 // source prefix. It returns nil if the matches are not safe to send to routers.
-func (b *box) matches() []flowspec.Match {
+func (b *candidateMatch) flowSpecMatches() []flowspec.Match {
 	family := flowspec.IPv4
 	if b.ipv6 {
 		family = flowspec.IPv6
@@ -141,16 +143,16 @@ func (b *box) matches() []flowspec.Match {
 		var ranges []flowspec.Range
 		for _, s := range b.ranges[f] {
 			if f == length {
-				s.lo = max(s.lo-int32(b.slack), 0)
+				s.lo = max(s.lo-int32(b.lengthSlack), 0)
 			}
 			ranges = append(ranges, flowspec.Range{Lo: uint64(s.lo), Hi: uint64(s.hi)})
 		}
 		if ranges != nil {
-			components = append(components, flowspec.Values(b.component(f), ranges...))
+			components = append(components, flowspec.Values(b.componentFor(f), ranges...))
 		}
 	}
-	if b.set|b.unset != 0 {
-		components = append(components, flowspec.FlagsExcept(b.set, b.unset))
+	if b.flagsSet|b.flagsClear != 0 {
+		components = append(components, flowspec.FlagsExcept(b.flagsSet, b.flagsClear))
 	}
 	if b.fragment {
 		components = append(components, flowspec.Fragments(flowspec.IsFragment))

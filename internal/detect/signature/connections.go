@@ -16,41 +16,41 @@ const (
 	quicPort = 443
 	// modeledConnections is the number of synthetic connections that represent a service. It is
 	// enough to detect a loss of a few percent.
-	probesPerService = 60
+	modeledConnections = 60
 )
 
 // Responsive reports whether the packet appears to belong to a connection with congestion control:
 // established TCP, or QUIC.
 func (s *Sample) Responsive() bool {
 	if s.Protocol == protoTCP {
-		return s.established()
+		return s.mayBeEstablishedTCP()
 	}
-	return s.ports() && (s.SrcPort == quicPort || s.DstPort == quicPort)
+	return s.hasPortHeader() && (s.SrcPort == quicPort || s.DstPort == quicPort)
 }
 
 // mayBeTunnel reports whether the packet may belong to a site-to-site VPN: it is ESP, or UDP with
 // the same user port at both ends, as with WireGuard.
-func (s *Sample) tunnel() bool {
+func (s *Sample) mayBeTunnel() bool {
 	if s.Protocol == protoESP {
 		return true
 	}
 	sameUserPort := s.SrcPort == s.DstPort && s.SrcPort >= firstUserPort
-	return s.Protocol == protoUDP && s.ports() && sameUserPort
+	return s.Protocol == protoUDP && s.hasPortHeader() && sameUserPort
 }
 
 // mayBeEstablishedTCP reports whether the packet may be a segment of an established TCP connection.
-func (s *Sample) established() bool {
+func (s *Sample) mayBeEstablishedTCP() bool {
 	acknowledges := s.TCPFlags&flowspec.ACK != 0 || s.Unknown.Has(missingfields.TCPFlags)
-	isSegment := s.Protocol == protoTCP && s.ports()
-	return isSegment && acknowledges && s.handshake() == 0
+	isSegment := s.Protocol == protoTCP && s.hasPortHeader()
+	return isSegment && acknowledges && s.handshakeFlags() == 0
 }
 
 // essentialPackets returns synthetic packets without which a connection like the given sample
 // cannot start; i selects among the typical sizes. Such packets may be too rare to be sampled: a
 // file server receives one full-sized segment, the TLS ClientHello, for thousands of
 // acknowledgements.
-func neededBy(like *point, i int) []*point {
-	packet := func(length uint32, flags uint16) *point {
+func essentialPackets(like *annotatedSample, i int) []*annotatedSample {
+	packet := func(length uint32, flags uint16) *annotatedSample {
 		p := *like
 		p.Length = length
 		p.TCPFlags = flags
@@ -62,47 +62,47 @@ func neededBy(like *point, i int) []*point {
 	if like.Protocol == protoUDP {
 		// QUIC Initial datagrams are padded to at least 1,200 octets (RFC 9000 section 14.1).
 		initials := [...]uint32{1200, 1250, 1252, 1350}
-		return []*point{packet(like.ipHeader()+8+initials[i%len(initials)], 0)}
+		return []*annotatedSample{packet(like.ipHeaderLength()+8+initials[i%len(initials)], 0)}
 	}
 	// MTUs of Ethernet, PPPoE and tunnels.
 	mtus := [...]uint32{1500, 1500, 1500, 1500, 1500, 1492, 1480, 1420, 1400, 1280}
 	// Without and with TCP timestamps.
 	headers := [...]uint32{20, 32, 32}
-	return []*point{packet(mtus[i%len(mtus)], flowspec.ACK), packet(like.ipHeader()+headers[i%len(headers)], flowspec.ACK)}
+	return []*annotatedSample{packet(mtus[i%len(mtus)], flowspec.ACK), packet(like.ipHeaderLength()+headers[i%len(headers)], flowspec.ACK)}
 }
 
 // connectionModel models the TCP or QUIC connections of one service.
-type connections struct {
-	points []*point
+type connectionModel struct {
+	samples []*annotatedSample
 	// essential holds the result of essentialPackets for each of the modeledConnections
 	// connections.
-	needed [][]*point
+	essential [][]*annotatedSample
 	// meanPackets is the mean number of packets in a TCP connection. It is 0 if no handshake was
 	// sampled.
-	packets float64
+	meanPackets float64
 }
 
 // connectionsByService returns a model for each service that carries TCP or QUIC connections. It
 // computes the models on the first call and caches them.
-func (b *baseline) connectionsByService() map[*service]*connections {
+func (b *baseline) connectionsByService() map[*service]*connectionModel {
 	if b.connections != nil {
 		return b.connections
 	}
-	b.connections = map[*service]*connections{}
-	for _, p := range b.points {
+	b.connections = map[*service]*connectionModel{}
+	for _, p := range b.samples {
 		carriesConnections := p.Responsive() && (p.Protocol == protoTCP || p.service.port == quicPort)
 		if !carriesConnections || p.service.stray {
 			continue
 		}
 		if b.connections[p.service] == nil {
-			b.connections[p.service] = &connections{}
+			b.connections[p.service] = &connectionModel{}
 		}
 		c := b.connections[p.service]
-		c.points = append(c.points, p)
+		c.samples = append(c.samples, p)
 	}
 	for s, c := range b.connections {
-		for i := range probesPerService {
-			c.needed = append(c.needed, neededBy(c.points[i*len(c.points)/probesPerService], i))
+		for i := range modeledConnections {
+			c.essential = append(c.essential, essentialPackets(c.samples[i*len(c.samples)/modeledConnections], i))
 		}
 		key := s.serviceKey
 		key.handshake = flowspec.SYN
@@ -110,7 +110,7 @@ func (b *baseline) connectionsByService() map[*service]*connections {
 			key.handshake |= flowspec.ACK
 		}
 		if opened := b.services[key]; opened != nil && opened.rate.Packets > 0 {
-			c.packets = s.rate.Packets / opened.rate.Packets
+			c.meanPackets = s.rate.Packets / opened.rate.Packets
 		}
 	}
 	return b.connections
@@ -118,37 +118,37 @@ func (b *baseline) connectionsByService() map[*service]*connections {
 
 // brokenShare returns the estimated share of the connections that break because they depend on a
 // discarded packet.
-func (c *connections) broken(discarded func(*point) bool) float64 {
+func (c *connectionModel) brokenShare(discarded func(*annotatedSample) bool) float64 {
 	failed := 0.0
-	for _, packets := range c.needed {
+	for _, packets := range c.essential {
 		if len(filter(packets, discarded)) > 0 {
 			failed++
 		}
 	}
 	var evidence, lost float64
-	for _, p := range c.points {
+	for _, p := range c.samples {
 		closing := p.TCPFlags&(flowspec.RST|flowspec.FIN) != 0
 		if p.assumed || closing {
 			continue
 		}
 		// A rule on addresses or ports drops whole connections, which the loop above has already
 		// counted.
-		if discarded(p) && !discarded(neededBy(p, 0)[0]) {
+		if discarded(p) && !discarded(essentialPackets(p, 0)[0]) {
 			evidence += p.evidence
 			lost += p.rate.Packets / p.service.rate.Packets
 		}
 	}
-	if evidence < serviceFlows { // Any rule hits one or two samples by chance.
+	if evidence < minServiceFlows { // Any rule hits one or two samples by chance.
 		lost = 0
 	}
-	return max(failed/probesPerService, 1-math.Pow(1-min(lost, 1), c.packets))
+	return max(failed/modeledConnections, 1-math.Pow(1-min(lost, 1), c.meanPackets))
 }
 
 // sparesConnections reports whether discarding the matches breaks at most maxServiceLoss of the
 // connections of each service.
 func (b *baseline) sparesConnections(matches []flowspec.Match) bool {
 	for _, c := range b.connectionsByService() {
-		if c.broken(func(p *point) bool { return matchesAny(matches, p) }) > maxLoss {
+		if c.brokenShare(func(p *annotatedSample) bool { return matchesAny(matches, p) }) > maxServiceLoss {
 			return false
 		}
 	}
@@ -158,21 +158,21 @@ func (b *baseline) sparesConnections(matches []flowspec.Match) bool {
 // servicesBrokenBy returns the services for which the discard rules break a clearly larger share of
 // the connections than of the packets. For each, the outcome holds the share of the passing packets
 // that belong to connections that still work.
-func (b *baseline) brokenBy(rules *chain) map[*service]fate {
-	out := map[*service]fate{}
+func (b *baseline) servicesBrokenBy(rules *ruleChain) map[*service]packetOutcome {
+	out := map[*service]packetOutcome{}
 	for s, c := range b.connectionsByService() {
 		var by uint64
-		discarded := func(p *point) bool {
-			f := rules.fate(p.asExported())
+		discarded := func(p *annotatedSample) bool {
+			f := rules.outcomeFor(p.withReportedLength())
 			if f.passes > 0 || f.redirected > 0 {
 				return false
 			}
-			by = f.by
+			by = f.owner
 			return true
 		}
-		packets := sum(filter(c.points, discarded)).rate.worstShareOf(sum(c.points).rate)
-		if broken := c.broken(discarded); broken > packets+maxLoss {
-			out[s] = fate{passes: (1 - broken) / (1 - packets), by: by}
+		packets := sumSamples(filter(c.samples, discarded)).rate.worstShareOf(sumSamples(c.samples).rate)
+		if broken := c.brokenShare(discarded); broken > packets+maxServiceLoss {
+			out[s] = packetOutcome{passes: (1 - broken) / (1 - packets), owner: by}
 		}
 	}
 	return out

@@ -19,36 +19,36 @@ const (
 
 // excessPartition divides the excess traffic into matches that spare the baseline, grouped by the
 // action that they justify.
-type cover struct {
+type excessPartition struct {
 	// signatures match traffic that there is a reason to discard.
 	signatures []flowspec.Match
 	// limitable holds the searches for traffic that overloads the line but may be legitimate.
-	limitable []search
+	limitable []matchSearch
 	// doubtful matches new traffic for which there is no reason to apply a rule.
 	doubtful []flowspec.Match
 }
 
 // isOutsideLimitable reports whether none of the limitable candidates contains the sample.
-func (c *cover) unlimited(p *point) bool {
-	return !slices.ContainsFunc(c.limitable, func(s search) bool { return s.class == p.class() && s.contains(p) })
+func (c *excessPartition) isOutsideLimitable(p *annotatedSample) bool {
+	return !slices.ContainsFunc(c.limitable, func(s matchSearch) bool { return s.packetClass == p.packetClass() && s.contains(p) })
 }
 
 // adoptPooledSignatures returns the signatures in Input.Pooled that match the target's excess and
 // spare its services. An attack on other customers does not justify dropping traffic that this
 // customer declares or requests. While the baseline is still being learned, it adopts only
 // signatures for suspect packets, because other signatures might hit a service.
-func (d *derivation) adopt(excess []*point) (out []flowspec.Match) {
+func (d *derivation) adoptPooledSignatures(excess []*annotatedSample) (out []flowspec.Match) {
 	for _, m := range d.Pooled {
-		matched := filter(excess, func(p *point) bool { return p.MayMatch(&m) })
-		if sum(matched).sampled < minPooledSamples {
+		matched := filter(excess, func(p *annotatedSample) bool { return p.MayMatch(&m) })
+		if sumSamples(matched).sampled < minPooledSamples {
 			continue
 		}
-		declared := share(matched, func(p *point) bool { return matchesAny(d.Services, p) }) > 1-mostly
-		suspect := share(matched, func(p *point) bool { return Suspect(&p.Sample) || p.laterFragment() }) > mostly
-		wanted := suspect && (declared || d.requests(matched) == asked)
+		declared := excessShare(matched, func(p *annotatedSample) bool { return matchesAny(d.Services, p) }) > 1-dominantShare
+		suspect := excessShare(matched, func(p *annotatedSample) bool { return Suspect(&p.Sample) || p.isLaterFragment() }) > dominantShare
+		wanted := suspect && (declared || d.requestEvidenceFor(matched) == wasRequested)
 		sparesUnlearned := suspect || !d.Learning
 		eligible := !wanted && sparesUnlearned
-		if eligible && !d.demoted(m) && d.fits(out, m) {
+		if eligible && !d.overlapsDemoted(m) && d.canAddMatch(out, m) {
 			out = append(out, m)
 		}
 	}
@@ -56,9 +56,9 @@ func (d *derivation) adopt(excess []*point) (out []flowspec.Match) {
 }
 
 // filterAcceptable returns the matches that canAddMatch accepts when they are added in order.
-func (d *derivation) keep(matches []flowspec.Match) (kept []flowspec.Match) {
+func (d *derivation) filterAcceptable(matches []flowspec.Match) (kept []flowspec.Match) {
 	for _, m := range matches {
-		if d.fits(kept, m) {
+		if d.canAddMatch(kept, m) {
 			kept = append(kept, m)
 		}
 	}
@@ -67,30 +67,30 @@ func (d *derivation) keep(matches []flowspec.Match) (kept []flowspec.Match) {
 
 // canAddMatch reports whether m may be added to list. No single match in list may already cover m,
 // and the extended list must stay within MaxSignatures, fit the routers and be safe to discard.
-func (d *derivation) fits(list []flowspec.Match, m flowspec.Match) bool {
+func (d *derivation) canAddMatch(list []flowspec.Match, m flowspec.Match) bool {
 	all := append(slices.Clip(list), m)
 	if len(list) >= MaxSignatures || slices.ContainsFunc(list, m.Inside) {
 		return false
 	}
-	return d.affordable(all) && d.clean(all)
+	return d.fitsRouters(all) && d.isSafeToDiscard(all)
 }
 
 // isSafeToDiscard reports whether discarding the matches spares both the packets and the
 // connections of every service.
-func (d *derivation) clean(matches []flowspec.Match) bool {
-	return d.baseline.spares(matches...) && d.baseline.sparesConnections(matches)
+func (d *derivation) isSafeToDiscard(matches []flowspec.Match) bool {
+	return d.baseline.sparesServices(matches...) && d.baseline.sparesConnections(matches)
 }
 
 // overlapsDemoted reports whether m overlaps a signature that was demoted because discarding it
 // harmed a service.
-func (d *derivation) demoted(m flowspec.Match) bool {
+func (d *derivation) overlapsDemoted(m flowspec.Match) bool {
 	return slices.ContainsFunc(d.Demoted, func(other flowspec.Match) bool { return !m.Disjoint(other) })
 }
 
 // chooseSignatures partitions the excess, and changes the previous signatures as little as
 // possible. It extends the previous and pooled signatures, unless a derivation from scratch matches
 // about as much of the excess, or clearly more if the extension adds nothing.
-func (d *derivation) choose(pooled []flowspec.Match) cover {
+func (d *derivation) chooseSignatures(pooled []flowspec.Match) excessPartition {
 	const (
 		// sameGain is the difference in gain below which two results differ only by sampling noise.
 		sameGain = 0.005
@@ -104,46 +104,46 @@ func (d *derivation) choose(pooled []flowspec.Match) cover {
 		// to be dropped.
 		superseded = 0.9
 	)
-	kept := d.keep(slices.Concat(d.Previous, pooled))
-	extended := d.cover(kept)
+	kept := d.filterAcceptable(slices.Concat(d.Previous, pooled))
+	extended := d.partitionExcess(kept)
 	if len(kept) == 0 {
 		return extended
 	}
-	excess := weigh(d.current, d.baseline.points)
-	matched := func(matches ...flowspec.Match) []*point {
-		return filter(excess, func(p *point) bool { return matchesAny(matches, p) })
+	excess := computeExcess(d.current, d.baseline.samples)
+	matched := func(matches ...flowspec.Match) []*annotatedSample {
+		return filter(excess, func(p *annotatedSample) bool { return matchesAny(matches, p) })
 	}
-	needed := sum(matched(extended.signatures...)).gain - sameGain
+	needed := sumSamples(matched(extended.signatures...)).gain - sameGain
 	if len(extended.signatures) == len(kept) {
 		needed += renewGain
 	}
 	if needed > 1 {
 		return extended
 	}
-	fresh := d.cover(nil)
-	excess = weigh(d.current, d.baseline.points)
+	fresh := d.partitionExcess(nil)
+	excess = computeExcess(d.current, d.baseline.samples)
 	// A derivation from scratch sees the line as overloaded again, because it ignores the previous
 	// signatures. That must not justify discarding traffic that is merely doubtful with them.
-	widened := sum(filter(matched(fresh.signatures...), func(p *point) bool { return matchesAny(extended.doubtful, p) })).gain
-	if sum(matched(fresh.signatures...)).gain-widened < needed || widened > renewGain {
+	widened := sumSamples(filter(matched(fresh.signatures...), func(p *annotatedSample) bool { return matchesAny(extended.doubtful, p) })).gain
+	if sumSamples(matched(fresh.signatures...)).gain-widened < needed || widened > renewGain {
 		return extended
 	}
 	var out []flowspec.Match
 	for _, m := range fresh.signatures {
 		points := matched(m)
 		i := slices.IndexFunc(kept, func(old flowspec.Match) bool {
-			return share(points, func(p *point) bool { return p.MayMatch(&old) }) >= sameMatch
+			return excessShare(points, func(p *annotatedSample) bool { return p.MayMatch(&old) }) >= sameMatch
 		})
 		if i >= 0 {
 			m = kept[i]
 		}
-		if d.fits(out, m) {
+		if d.canAddMatch(out, m) {
 			out = append(out, m)
 		}
 	}
 	for _, m := range kept {
 		// Keep old signatures where possible, because attackers return to earlier vectors.
-		if share(matched(m), func(p *point) bool { return matchesAny(out, p) }) < superseded && d.fits(out, m) {
+		if excessShare(matched(m), func(p *annotatedSample) bool { return matchesAny(out, p) }) < superseded && d.canAddMatch(out, m) {
 			out = append(out, m)
 		}
 	}
@@ -154,12 +154,12 @@ func (d *derivation) choose(pooled []flowspec.Match) cover {
 // partitionExcess extends the given signatures, and sorts the rest of the excess into limitable and
 // doubtful traffic. It handles unwanted traffic first, so that the other traffic is evaluated
 // against the load that remains after those discards.
-func (d *derivation) cover(signatures []flowspec.Match) cover {
-	c := cover{signatures: slices.Clip(signatures)}
-	unwanted := filter(weigh(d.current, d.baseline.points), func(p *point) bool { return p.unwanted })
-	if t := sum(unwanted); t.gain >= fringeShare || t.excess.Reaches(d.Threshold) {
-		c.signatures = d.listAmplifiers(c.signatures, unwanted)
-		d.eachBox(&c, true, func(_ search, found []flowspec.Match, _ totals) bool {
+func (d *derivation) partitionExcess(signatures []flowspec.Match) excessPartition {
+	c := excessPartition{signatures: slices.Clip(signatures)}
+	unwanted := filter(computeExcess(d.current, d.baseline.samples), func(p *annotatedSample) bool { return p.unwanted })
+	if t := sumSamples(unwanted); t.gain >= fringeShare || t.excess.Reaches(d.Threshold) {
+		c.signatures = d.addAmplifierSignatures(c.signatures, unwanted)
+		d.forEachCandidate(&c, true, func(_ matchSearch, found []flowspec.Match, _ sampleTotals) bool {
 			clean := d.baseline.sparesConnections(found)
 			if clean {
 				c.signatures = slices.Concat(c.signatures, found)
@@ -167,45 +167,45 @@ func (d *derivation) cover(signatures []flowspec.Match) cover {
 			return clean
 		})
 	}
-	d.eachBox(&c, false, func(s search, found []flowspec.Match, load totals) bool {
+	d.forEachCandidate(&c, false, func(s matchSearch, found []flowspec.Match, load sampleTotals) bool {
 		t := d.traitsOf(s.attack)
 		t.novel = true
-		switch d.judge(&s, &t, load) {
-		case discard:
+		switch d.chooseAction(&s, &t, load) {
+		case actionDiscard:
 			c.signatures = slices.Concat(c.signatures, found)
 			return true
-		case limit:
+		case actionLimit:
 			c.limitable = append(c.limitable, s)
-		case leave:
-			if d.worthListing(&t) {
+		case actionNone:
+			if d.isWorthListing(&t) {
 				c.doubtful = append(c.doubtful, found...)
 			}
 		}
 		return false
 	})
-	d.coverOrphans(&c)
+	d.addOrphanFragmentSignatures(&c)
 	return c
 }
 
 // addOrphanFragmentSignatures adds signatures for non-initial UDP fragments if the existing
 // signatures discard most of the first fragments. The receiver cannot reassemble such datagrams.
-func (d *derivation) coverOrphans(c *cover) {
-	excess := weigh(d.current, d.baseline.points)
-	first := filter(excess, func(p *point) bool { return p.Protocol == protoUDP && p.startsFragments() })
-	later := filter(excess, func(p *point) bool {
-		return p.Protocol == protoUDP && p.laterFragment() && !matchesAny(c.signatures, p)
+func (d *derivation) addOrphanFragmentSignatures(c *excessPartition) {
+	excess := computeExcess(d.current, d.baseline.samples)
+	first := filter(excess, func(p *annotatedSample) bool { return p.Protocol == protoUDP && p.mayBeFirstFragment() })
+	later := filter(excess, func(p *annotatedSample) bool {
+		return p.Protocol == protoUDP && p.isLaterFragment() && !matchesAny(c.signatures, p)
 	})
-	if !d.worthRule(later) || share(first, func(p *point) bool { return matchesAny(c.signatures, p) }) <= mostly {
+	if !d.isWorthRule(later) || excessShare(first, func(p *annotatedSample) bool { return matchesAny(c.signatures, p) }) <= dominantShare {
 		return
 	}
-	usual := filter(d.baseline.points, func(p *point) bool { return !matchesAny(c.signatures, p) })
-	s, found := d.searchClass(later[0].class(), later, usual, c.signatures)
+	usual := filter(d.baseline.samples, func(p *annotatedSample) bool { return !matchesAny(c.signatures, p) })
+	s, found := d.searchClass(later[0].packetClass(), later, usual, c.signatures)
 	if found == nil || len(c.signatures)+len(found) > MaxSignatures {
 		return
 	}
 	c.signatures = slices.Concat(c.signatures, found)
 	c.doubtful = slices.DeleteFunc(c.doubtful, func(m flowspec.Match) bool { return slices.ContainsFunc(found, m.Inside) })
-	c.limitable = slices.DeleteFunc(c.limitable, func(other search) bool { return other.class == s.class })
+	c.limitable = slices.DeleteFunc(c.limitable, func(other matchSearch) bool { return other.packetClass == s.packetClass })
 }
 
 // forEachCandidate repeatedly searches for a match for the largest class of the remaining excess,
@@ -213,38 +213,38 @@ func (d *derivation) coverOrphans(c *cover) {
 // calls visit for each candidate that spares the baseline, and passes the load that c neither
 // discards nor limits so far. The visit function reports whether it has added the candidate to c's
 // signatures.
-func (d *derivation) eachBox(c *cover, unwanted bool, visit func(s search, found []flowspec.Match, load totals) bool) {
+func (d *derivation) forEachCandidate(c *excessPartition, unwanted bool, visit func(s matchSearch, found []flowspec.Match, load sampleTotals) bool) {
 	// The responses of each amplifier get their own candidate, because one port range around all of
 	// them would also match the ports in between.
 	type kind struct {
-		class
+		packetClass
 		amplifier attack.Vector
 	}
-	kindOf := func(p *point) kind {
-		if p.dnsAnswer() || p.amplified() {
-			return kind{p.class(), amplifiers()[p.SrcPort]}
+	kindOf := func(p *annotatedSample) kind {
+		if p.isDNSResponse() || p.isAmplified() {
+			return kind{p.packetClass(), amplifiers()[p.SrcPort]}
 		}
-		return kind{class: p.class()}
+		return kind{packetClass: p.packetClass()}
 	}
 	exhausted := map[kind]bool{}
 	var passed []flowspec.Match
-	unmatched := func(p *point) bool { return !matchesAny(c.signatures, p) }
+	unmatched := func(p *annotatedSample) bool { return !matchesAny(c.signatures, p) }
 	for tries := 0; len(c.signatures) < MaxSignatures && tries < 2*MaxSignatures; tries++ {
 		rest := filter(d.current, unmatched)
-		usual := filter(d.baseline.points, unmatched)
-		excess := filter(weigh(rest, usual), func(p *point) bool {
+		usual := filter(d.baseline.samples, unmatched)
+		excess := filter(computeExcess(rest, usual), func(p *annotatedSample) bool {
 			inScope := p.unwanted || !unwanted
 			return inScope && !exhausted[kindOf(p)] && !matchesAny(passed, p)
 		})
-		if !d.worthRule(excess) {
+		if !d.isWorthRule(excess) {
 			return
 		}
-		largest, _ := mode(excess, kindOf)
-		excess = filter(excess, func(p *point) bool { return kindOf(p) == largest })
-		s, found := d.searchClass(largest.class, excess, usual, c.signatures)
+		largest, _ := dominantKey(excess, kindOf)
+		excess = filter(excess, func(p *annotatedSample) bool { return kindOf(p) == largest })
+		s, found := d.searchClass(largest.packetClass, excess, usual, c.signatures)
 		if found == nil {
 			exhausted[largest] = true
-		} else if !visit(s, found, sum(filter(rest, c.unlimited))) {
+		} else if !visit(s, found, sumSamples(filter(rest, c.isOutsideLimitable))) {
 			passed = append(passed, found...)
 		}
 	}
@@ -253,18 +253,18 @@ func (d *derivation) eachBox(c *cover, unwanted bool, visit func(s search, found
 // searchClass searches for the best candidate in packet class c, and returns the search and its
 // FlowSpec matches. The matches are nil if no candidate spares the baseline, is worth a rule and
 // fits the routers.
-func (d *derivation) searchClass(c class, excess, usual []*point, signatures []flowspec.Match) (search, []flowspec.Match) {
+func (d *derivation) searchClass(c packetClass, excess, usual []*annotatedSample, signatures []flowspec.Match) (matchSearch, []flowspec.Match) {
 	s := d.newSearch(c, excess, usual)
-	s.lost = d.baseline.matchedBy(signatures...)
-	s.room = MaxSignatures - len(signatures)
+	s.lost = d.baseline.samplesMatching(signatures...)
+	s.rulesLeft = MaxSignatures - len(signatures)
 	s, clean := s.run()
-	if !clean || !d.worthRule(s.attack) {
+	if !clean || !d.isWorthRule(s.attack) {
 		return s, nil
 	}
-	s.box = d.prune(s.box, signatures)
-	found := s.matches()
+	s.candidateMatch = d.prune(s.candidateMatch, signatures)
+	found := s.flowSpecMatches()
 	all := slices.Concat(signatures, found)
-	if !d.affordable(all) || !d.baseline.spares(all...) {
+	if !d.fitsRouters(all) || !d.baseline.sparesServices(all...) {
 		return s, nil
 	}
 	return s, found
@@ -272,38 +272,38 @@ func (d *derivation) searchClass(c class, excess, usual []*point, signatures []f
 
 // isWorthRule reports whether the samples are a noticeable share of the excess or of the line's
 // capacity, and numerous enough to derive a match from.
-func (d *derivation) worthRule(points []*point) bool {
-	t := sum(points)
+func (d *derivation) isWorthRule(points []*annotatedSample) bool {
+	t := sumSamples(points)
 	noticeable := t.excess.Reaches(d.excess.Times(noticeableShare)) || d.Line.Utilization(t.excess) > floodShare
 	return t.sampled >= minSamples/2 && noticeable
 }
 
 // chooseAction returns the action for a candidate that spares the baseline. Traffic gets a rule
 // only if it does harm: a first backup or a failover is also new, but legitimate.
-func (d *derivation) judge(s *search, t *traits, load totals) action {
-	if t.gain < fringeShare && !d.harmed && t.senders != Flowless {
-		return leave
+func (d *derivation) chooseAction(s *matchSearch, t *trafficTraits, load sampleTotals) action {
+	if t.gain < fringeShare && !d.harmProven && t.senders != Flowless {
+		return actionNone
 	}
-	h := d.harmBy(t, load)
+	h := d.evaluateHarm(t, load)
 	if h == harmless {
-		return leave
+		return actionNone
 	}
-	matches := s.matches()
+	matches := s.flowSpecMatches()
 	mayBeKnown := d.Learning || t.familiar
-	expendable := !mayBeKnown && !slices.ContainsFunc(matches, d.demoted) && d.baseline.sparesConnections(matches)
+	expendable := !mayBeKnown && !slices.ContainsFunc(matches, d.overlapsDemoted) && d.baseline.sparesConnections(matches)
 	recurringTCP := t.recurring && t.tcp
 	if d.NoLimits && expendable && !recurringTCP {
-		return discard
+		return actionDiscard
 	}
-	unseenServices := d.baseline.thin && !s.narrow()
+	unseenServices := d.baseline.sparse && !s.isNarrow()
 	return actionFor(h, t.senders, expendable && !unseenServices)
 }
 
 // isWorthListing reports whether harmless new traffic should be shown to operators. Transfers and
 // traffic from known networks are routine, and are not listed.
-func (d *derivation) worthListing(t *traits) bool {
+func (d *derivation) isWorthListing(t *trafficTraits) bool {
 	transferSenders := t.senders == FewNetworks || (t.senders == ManyNetworks && t.tcp)
-	transfer := t.bulk && transferSenders && t.kind() != congestion.Bots
+	transfer := t.bulk && transferSenders && t.trafficKind() != congestion.Bots
 	routine := t.familiar || transfer
 	return !d.Learning && !routine && t.gain >= fringeShare
 }
@@ -311,22 +311,22 @@ func (d *derivation) worthListing(t *traits) bool {
 // floodCandidates returns a search for each of the largest packet classes in the excess, up to
 // maxLimitedClasses. Each candidate is fitted to its class's excess, and need not spare the
 // baseline.
-func (d *derivation) floods(c cover, excess []*point, load Rate) []search {
-	usual := filter(d.baseline.points, func(p *point) bool { return !matchesAny(c.signatures, p) })
-	var out []search
+func (d *derivation) floodCandidates(c excessPartition, excess []*annotatedSample, load Rate) []matchSearch {
+	usual := filter(d.baseline.samples, func(p *annotatedSample) bool { return !matchesAny(c.signatures, p) })
+	var out []matchSearch
 	for len(out) < maxLimitedClasses && len(excess) > 0 {
-		largest, _ := mode(excess, (*point).class)
+		largest, _ := dominantKey(excess, (*annotatedSample).packetClass)
 		s := d.newSearch(largest, excess, usual)
-		t := sum(s.attack)
+		t := sumSamples(s.attack)
 		if t.excess.worstShareOf(load) < floodShare || t.sampled < minSamples/2 {
 			break
 		}
 		s.tighten()
-		s.sidestep(filter(usual, func(p *point) bool { return p.class() == largest }))
-		if len(s.attack) > 0 && s.matches() != nil {
+		s.excludeSparseServicePorts(filter(usual, func(p *annotatedSample) bool { return p.packetClass() == largest }))
+		if len(s.attack) > 0 && s.flowSpecMatches() != nil {
 			out = append(out, s)
 		}
-		excess = filter(excess, func(p *point) bool { return p.class() != largest })
+		excess = filter(excess, func(p *annotatedSample) bool { return p.packetClass() != largest })
 	}
 	return out
 }

@@ -46,7 +46,7 @@ const (
 
 // bottleneckLoad describes the load on one bottleneck and the new traffic that contributes to it.
 // Loads are in multiples of the bottleneck's capacity.
-type strain struct {
+type bottleneckLoad struct {
 	offered float64 // the sampled load
 	proven  float64 // lower confidence bound of the load
 	// demand is the new traffic plus the normal rate of the baseline traffic, and at least proven.
@@ -54,8 +54,8 @@ type strain struct {
 	demand float64
 	health Health
 	// novel is true if the new traffic is unlike every known service.
-	novel  bool
-	dozens bool // manySources is true if the new traffic has more senders than a transfer has.
+	novel       bool
+	manySources bool // manySources is true if the new traffic has more senders than a transfer has.
 	// suspect is true if the new traffic has a typical attack pattern, such as amplifier responses.
 	suspect bool
 	// unresponsive is true if the new traffic is novel and has no congestion control. Its rate is
@@ -65,17 +65,17 @@ type strain struct {
 
 // isHarmful reports whether new traffic overloads a bottleneck enough to need a rule. The more its
 // senders resemble legitimate ones, the more evidence is required.
-func harms(who Senders, s strain) bool {
+func isHarmful(senders Senders, s bottleneckLoad) bool {
 	switch {
 	case s.proven > congestion.UnconfirmedMargin:
 		return true
 	case s.offered < congestion.NearlyFull:
 		return false
-	case who == Flowless || s.suspect:
+	case senders == Flowless || s.suspect:
 		// The demand is a lower bound. A measured drop in the baseline traffic makes up for that
 		// safety margin.
 		return s.demand > 1 || (s.health >= Impaired && s.demand > congestion.NearlyFull)
-	case who == FewNetworks:
+	case senders == FewNetworks:
 		// A real overload of this size makes the baseline traffic collapse. A smaller drop suggests
 		// that the stated capacity is too low, so it needs further evidence.
 		var confirmed bool
@@ -83,9 +83,9 @@ func harms(who Senders, s strain) bool {
 		case Collapsed:
 			confirmed = true
 		case Impaired:
-			confirmed = s.dozens
+			confirmed = s.manySources
 		case Unmeasured:
-			confirmed = s.novel || s.dozens
+			confirmed = s.novel || s.manySources
 		default: // Pending, Rising and Healthy do not confirm an overload.
 		}
 		return confirmed && s.proven > congestion.TransferMargin
@@ -98,10 +98,10 @@ func harms(who Senders, s strain) bool {
 }
 
 // harmLevel is the strength of the evidence that traffic overloads the customer.
-type harm uint8
+type harmLevel uint8
 
 const (
-	harmless harm = iota
+	harmless harmLevel = iota
 	// assumedHarm means that the traffic exceeds only an assumed capacity.
 	assumedHarm
 	// provenHarm means that the traffic exceeds a stated or measured capacity, or that a collapse
@@ -113,21 +113,21 @@ const (
 type action uint8
 
 const (
-	leave action = iota
-	limit
-	discard
+	actionNone action = iota
+	actionLimit
+	actionDiscard
 )
 
 // actionFor returns the action for traffic with the given harm level and senders. Harm does not
 // prove hostility, so it prefers a rate limit at the free capacity, which wastes no capacity and
 // drops nothing after the flood. It discards only flowless traffic with proven harm that is
 // expendable, meaning that no legitimate connection needs the matched packets.
-func actionFor(h harm, who Senders, expendable bool) action {
+func actionFor(h harmLevel, senders Senders, expendable bool) action {
 	switch {
 	case h == harmless:
-		return leave
-	case h == provenHarm && who == Flowless && expendable:
-		return discard
+		return actionNone
+	case h == provenHarm && senders == Flowless && expendable:
+		return actionDiscard
 	}
-	return limit
+	return actionLimit
 }

@@ -27,28 +27,28 @@ func TestHarmMargins(t *testing.T) {
 		"transfers that have just begun": {FewNetworks, Pending, true, 2.6},
 	} {
 		for _, load := range []float64{tt.margin - 0.01, tt.margin + 0.01} {
-			got := harms(tt.who, strain{offered: load, proven: load, demand: load, health: tt.health, novel: tt.novel})
+			got := isHarmful(tt.who, bottleneckLoad{offered: load, proven: load, demand: load, health: tt.health, novel: tt.novel})
 			if got != (load > tt.margin) {
 				t.Errorf("%s at %.2f times the capacity: harmful is %t", name, load, got)
 			}
 		}
 	}
-	if harms(Flowless, strain{offered: 1, demand: 0.89, health: Impaired}) || !harms(Flowless, strain{offered: 1, demand: 0.91, health: Impaired}) {
+	if isHarmful(Flowless, bottleneckLoad{offered: 1, demand: 0.89, health: Impaired}) || !isHarmful(Flowless, bottleneckLoad{offered: 1, demand: 0.91, health: Impaired}) {
 		t.Error("beside a fall, a flood does harm from a demand of 0.9")
 	}
-	if harms(Flowless, strain{offered: 0.89, demand: 1.2}) || !harms(Flowless, strain{offered: 0.91, demand: 1.2}) {
+	if isHarmful(Flowless, bottleneckLoad{offered: 0.89, demand: 1.2}) || !isHarmful(Flowless, bottleneckLoad{offered: 0.91, demand: 1.2}) {
 		t.Error("demand must count from a load of 90 %")
 	}
 }
 
 func TestOnlyProvenFlowlessHarmIsDiscarded(t *testing.T) {
 	for name, tt := range map[string]struct{ got, want action }{
-		"a spoofed flood":     {actionFor(provenHarm, Flowless, true), discard},
-		"connections need it": {actionFor(provenHarm, Flowless, false), limit},
-		"an assumed capacity": {actionFor(assumedHarm, Flowless, true), limit},
-		"bots or a crowd":     {actionFor(provenHarm, ManyNetworks, true), limit},
-		"a few senders":       {actionFor(provenHarm, FewNetworks, true), limit},
-		"the line has room":   {actionFor(harmless, Flowless, true), leave},
+		"a spoofed flood":     {actionFor(provenHarm, Flowless, true), actionDiscard},
+		"connections need it": {actionFor(provenHarm, Flowless, false), actionLimit},
+		"an assumed capacity": {actionFor(assumedHarm, Flowless, true), actionLimit},
+		"bots or a crowd":     {actionFor(provenHarm, ManyNetworks, true), actionLimit},
+		"a few senders":       {actionFor(provenHarm, FewNetworks, true), actionLimit},
+		"the line has room":   {actionFor(harmless, Flowless, true), actionNone},
 	} {
 		if tt.got != tt.want {
 			t.Errorf("%s: got %d, want %d", name, tt.got, tt.want)

@@ -25,7 +25,7 @@ type Rule struct {
 	Continue bool // later rules apply as well
 }
 
-func (r *Rule) acts() bool { return r.Redirect || !math.IsInf(r.Limit, 1) }
+func (r *Rule) affectsTraffic() bool { return r.Redirect || !math.IsInf(r.Limit, 1) }
 
 // Legitimate is a model of a target's baseline traffic, against which Measure evaluates rules. It
 // is not safe for concurrent use.
@@ -34,10 +34,10 @@ type Legitimate struct{ *baseline }
 // NewLegitimate models the traffic to a target before an attack. It keeps at most 500 samples of
 // each service.
 func NewLegitimate(w Window, target netip.Addr) *Legitimate {
-	b := newBaseline(w.points(), &w, nil, []*point{{Sample: Sample{Packet: flowspec.Packet{Dst: target}}}})
+	b := newBaseline(w.annotatedSamples(), &w, nil, []*annotatedSample{{Sample: Sample{Packet: flowspec.Packet{Dst: target}}}})
 	// Derivations spare assumed services, but these may not exist, so their loss is not measured.
 	// The assumed handshakes of observed services are kept, because they must exist.
-	b.points = thinServices(filter(b.points, func(p *point) bool { return !p.assumed || (!b.thin && p.service.handshake != 0) }))
+	b.samples = downsampleServices(filter(b.samples, func(p *annotatedSample) bool { return !p.assumed || (!b.sparse && p.service.handshake != 0) }))
 	return &Legitimate{b}
 }
 
@@ -92,26 +92,28 @@ func (e *Effect) Sampled() bool { return e.Samples >= minSamples }
 // Conclusive reports whether the attack has enough samples for PassedShare to be accurate to 10
 // percentage points.
 func (e *Effect) Conclusive() bool {
-	return e.Sampled() && margin(e.PassedShare, e.Samples) <= tolerance
+	return e.Sampled() && shareErrorMargin(e.PassedShare, e.Samples) <= maxShareError
 }
 
 // EscapesMoreThan reports whether Escaped exceeds share by more than the sampling error.
 func (e *Effect) EscapesMoreThan(share float64) bool {
-	return e.Sampled() && e.Escaped > share+margin(share, e.Samples)
+	return e.Sampled() && e.Escaped > share+shareErrorMargin(share, e.Samples)
 }
 
 // maxShareError is the largest error with which a share still counts as known.
-const tolerance = 0.1
+const maxShareError = 0.1
 
 // shareErrorMargin returns twice the standard error of a share that was estimated from n samples.
-func margin(share, n float64) float64 { return 2 * math.Sqrt(max(share*(1-share), 0)/max(n, 1)) }
+func shareErrorMargin(share, n float64) float64 {
+	return 2 * math.Sqrt(max(share*(1-share), 0)/max(n, 1))
+}
 
 // Loss is the estimated share of legitimate traffic that rules drop, with its lower and upper
 // bounds.
 type Loss struct{ Share, Low, High float64 }
 
 // Known reports whether both bounds are within 10 percentage points of the estimate.
-func (l Loss) Known() bool { return l.High-l.Share <= tolerance && l.Share-l.Low <= tolerance }
+func (l Loss) Known() bool { return l.High-l.Share <= maxShareError && l.Share-l.Low <= maxShareError }
 
 // Service identifies a kind of legitimate traffic. A Port of 0 denotes the protocol's remaining
 // traffic or, with Handshake, new connections to all ports.
@@ -125,32 +127,32 @@ type Service struct {
 // ruleChain holds rules in the order in which routers apply them. For each rule, intended is the
 // share of the matched traffic that its limit allows, and passes is that share corrected by the
 // exported forwarding status.
-type chain struct {
+type ruleChain struct {
 	rules            []Rule
 	passes, intended []float64
-	broken           map[*service]fate // result of servicesBrokenBy
+	broken           map[*service]packetOutcome // result of servicesBrokenBy
 }
 
 // packetOutcome is the result of a ruleChain for one packet: the probabilities that it passes, that
 // the rules intend it to pass, and that it is redirected.
-type fate struct {
+type packetOutcome struct {
 	passes, intended, redirected float64
 	// owner is the Owner of the first rule that affects the packet, or 0 if no rule does.
-	by uint64
+	owner uint64
 }
 
-func (c *chain) fate(p *point) fate {
-	f := fate{passes: 1, intended: 1}
+func (c *ruleChain) outcomeFor(p *annotatedSample) packetOutcome {
+	f := packetOutcome{passes: 1, intended: 1}
 	for i := range c.rules {
 		r := &c.rules[i]
 		if !p.MayMatch(&r.Match) {
 			continue
 		}
-		if f.by == 0 && r.acts() {
-			f.by = r.Owner
+		if f.owner == 0 && r.affectsTraffic() {
+			f.owner = r.Owner
 		}
 		if r.Redirect {
-			return fate{redirected: f.passes, by: f.by}
+			return packetOutcome{redirected: f.passes, owner: f.owner}
 		}
 		if f.passes, f.intended = f.passes*c.passes[i], f.intended*c.intended[i]; !r.Continue {
 			break
@@ -161,18 +163,18 @@ func (c *chain) fate(p *point) fate {
 
 // withConnectionLoss adjusts the outcome of a legitimate packet for the connections that the rules
 // break. A packet that passes is useless if its connection is broken.
-func (c *chain) inConnection(p *point, own fate) fate {
+func (c *ruleChain) withConnectionLoss(p *annotatedSample, own packetOutcome) packetOutcome {
 	if left, broken := c.broken[p.service]; broken && own.passes > 0 {
 		own.passes *= left.passes
-		own.by = left.by
+		own.owner = left.owner
 	}
 	return own
 }
 
 // newRuleChain computes the share of the load that each rule passes, and sets e.AtLimit and
 // e.Status. It assumes that the load is spread evenly over the routers.
-func newChain(rules []Rule, load []*point, e *Effect) *chain {
-	c := &chain{rules: rules, passes: make([]float64, len(rules)), intended: make([]float64, len(rules))}
+func newRuleChain(rules []Rule, load []*annotatedSample, e *Effect) *ruleChain {
+	c := &ruleChain{rules: rules, passes: make([]float64, len(rules)), intended: make([]float64, len(rules))}
 	// left holds the share of each sample that reaches the next rule.
 	left := make([]float64, len(load))
 	for i := range left {
@@ -197,7 +199,7 @@ func newChain(rules []Rule, load []*point, e *Effect) *chain {
 			} else if p.Dropped {
 				dropped += amount
 			}
-			if r.acts() {
+			if r.affectsTraffic() {
 				if matched += p.rate.Packets; p.Forwarded || p.Dropped {
 					reported += p.rate.Packets
 				}
@@ -208,10 +210,10 @@ func newChain(rules []Rule, load []*point, e *Effect) *chain {
 		if all > limit || limit == 0 {
 			passes = limit / max(all, 1)
 		}
-		e.AtLimit = e.AtLimit || all > 0.7*r.Limit && all < limit/overrun
+		e.AtLimit = e.AtLimit || all > 0.7*r.Limit && all < limit/overrunPassShare
 		c.intended[n] = passes
 		switch unknown := max(all-forwarded-dropped, 0); {
-		case !r.acts():
+		case !r.affectsTraffic():
 		case forwarded > 0:
 			passes = (forwarded + unknown*passes) / all
 		case dropped > 0:
@@ -230,54 +232,54 @@ func newChain(rules []Rule, load []*point, e *Effect) *chain {
 
 // overrunPassShare is the passed share below which a policer is clearly overloaded, beyond what
 // sampling noise can explain.
-const overrun = 0.6
+const overrunPassShare = 0.6
 
 // Measure estimates the effect of rules on the current traffic and on the baseline l, which may be
 // nil. The rules must be in the order of RFC 8955 section 5.1. The load window holds all traffic
 // that shares their rate limits; if it is empty, the current traffic is used.
 func Measure(l *Legitimate, current, load Window, rules []Rule) Effect {
 	var e Effect
-	points, shared := current.points(), load.points()
+	points, shared := current.annotatedSamples(), load.annotatedSamples()
 	if len(shared) == 0 {
 		shared = points
 	}
-	c := newChain(rules, shared, &e)
-	fates := make(map[*point]fate, len(points))
+	c := newRuleChain(rules, shared, &e)
+	outcomes := make(map[*annotatedSample]packetOutcome, len(points))
 	var beforeFilter float64
 	for _, p := range points {
-		f := c.fate(p)
-		fates[p] = f
-		if f.intended < overrun {
+		f := c.outcomeFor(p)
+		outcomes[p] = f
+		if f.intended < overrunPassShare {
 			beforeFilter += float64(p.Count)
 		}
 	}
 	e.BeforeFilter = beforeFilter >= minSamples/2
 	if l == nil {
-		e.measurePassage(c, points, nil)
+		e.measurePassingTraffic(c, points, nil)
 		return e
 	}
-	c.broken = l.brokenBy(c)
-	e.measurePassage(c, points, filter(l.points, func(p *point) bool { return !p.assumed && !p.service.stray }))
+	c.broken = l.servicesBrokenBy(c)
+	e.measurePassingTraffic(c, points, filter(l.samples, func(p *annotatedSample) bool { return !p.assumed && !p.service.stray }))
 	for _, p := range points {
 		p.service = l.serviceOf(&p.Sample)
 	}
 	// Subtract the baseline separately from the matched and the unmatched traffic, so that an
 	// attack cannot hide in a service that the rules match only in part.
-	var now, before [2][]*point
-	side := func(f fate) uint64 { return min(f.by, 1) }
+	var now, before [2][]*annotatedSample
+	side := func(f packetOutcome) uint64 { return min(f.owner, 1) }
 	for _, p := range points {
-		now[side(fates[p])] = append(now[side(fates[p])], p)
+		now[side(outcomes[p])] = append(now[side(outcomes[p])], p)
 	}
-	usual := make([]fate, len(l.points))
-	for i, p := range l.points {
-		usual[i] = c.fate(p.asExported())
+	usual := make([]packetOutcome, len(l.samples))
+	for i, p := range l.samples {
+		usual[i] = c.outcomeFor(p.withReportedLength())
 		before[side(usual[i])] = append(before[side(usual[i])], p)
 	}
-	unmatched := weigh(now[0], before[0])
+	unmatched := computeExcess(now[0], before[0])
 	if len(rules) > 0 {
 		unmatched = withoutDownloads(unmatched)
 	}
-	e.measureAttack(slices.Concat(unmatched, weigh(now[1], before[1])), fates)
+	e.measureAttack(slices.Concat(unmatched, computeExcess(now[1], before[1])), outcomes)
 	e.measureLoss(l, usual, c)
 	return e
 }
@@ -285,15 +287,15 @@ func Measure(l *Legitimate, current, load Window, rules []Rule) Effect {
 // withoutDownloads removes the full-sized packets of downloads and tunnels from excess, if a few
 // flows carry most of them. A video or a file transfer that begins during an attack must not count
 // as a leak. The harm check still detects a flood that imitates one and fills the line.
-func withoutDownloads(excess []*point) []*point {
-	download := func(p *point) bool {
+func withoutDownloads(excess []*annotatedSample) []*annotatedSample {
+	download := func(p *annotatedSample) bool {
 		served := p.Responsive() && p.SrcPort < firstUserPort
-		return (served || p.tunnel()) && p.Length >= FullDatagram
+		return (served || p.mayBeTunnel()) && p.Length >= FullDatagram
 	}
 	flows := map[flowKey]float64{}
 	all := 0.0
 	for _, p := range filter(excess, download) {
-		flows[p.flow()] += p.Packets
+		flows[p.fiveTuple()] += p.Packets
 		all += p.Packets
 	}
 	heavy := 0.0
@@ -305,7 +307,7 @@ func withoutDownloads(excess []*point) []*point {
 	if heavy < all/2 {
 		return excess
 	}
-	return filter(excess, func(p *point) bool { return !download(p) })
+	return filter(excess, func(p *annotatedSample) bool { return !download(p) })
 }
 
 // worstShareOf returns the larger of r's shares of the bits and of the packets.
@@ -318,19 +320,19 @@ func (r Rate) worstShareOf(total Rate) float64 {
 
 // measureAttack sets the fields of e that describe the attack, from the excess samples and their
 // outcomes under the rules.
-func (e *Effect) measureAttack(excess []*point, fates map[*point]fate) {
+func (e *Effect) measureAttack(excess []*annotatedSample, outcomes map[*annotatedSample]packetOutcome) {
 	var unmatched, escaped, redirected Rate
-	markUnwanted(excess, nil, func([]*point) evidence { return noEvidence })
+	markUnwanted(excess, nil, func([]*annotatedSample) requestEvidence { return noEvidence })
 	for _, p := range excess {
-		f := fates[p]
-		if f.by != 0 && !p.unwanted {
+		f := outcomes[p]
+		if f.owner != 0 && !p.unwanted {
 			e.Doubtful = e.Doubtful.Plus(p.excess)
 		}
 		e.Attack = e.Attack.Plus(p.excess)
 		e.Passed = e.Passed.Plus(p.excess.Times(f.passes))
 		e.Samples = e.Samples + float64(p.Count)
 		redirected = redirected.Plus(p.excess.Times(f.redirected))
-		if f.by == 0 {
+		if f.owner == 0 {
 			unmatched = unmatched.Plus(p.excess)
 			f.intended = 0
 		}
@@ -344,20 +346,20 @@ func (e *Effect) measureAttack(excess []*point, fates map[*point]fate) {
 	e.Escaped = escaped.worstShareOf(e.Attack)
 	e.Redirected = redirected.worstShareOf(e.Attack)
 	for _, p := range excess {
-		p.gain = p.excess.shareOf(e.Attack) * (1 - fates[p].passes)
+		p.gain = p.excess.shareOf(e.Attack) * (1 - outcomes[p].passes)
 	}
-	e.StoppedBy, _ = mode(excess, func(p *point) uint64 { return fates[p].by })
+	e.StoppedBy, _ = dominantKey(excess, func(p *annotatedSample) uint64 { return outcomes[p].owner })
 	for _, p := range excess {
-		p.gain = p.excess.shareOf(e.Attack) * fates[p].passes
+		p.gain = p.excess.shareOf(e.Attack) * outcomes[p].passes
 	}
 	if e.PassedShare >= 0.01 {
-		e.PassedVector, _ = mode(excess, (*point).vector)
+		e.PassedVector, _ = dominantKey(excess, (*annotatedSample).vector)
 	}
 }
 
 // withReportedLength returns the sample with its exported length treated as exact. Matching the
 // result gives the best estimate, whereas MayMatch on the original gives an upper bound.
-func (p *point) asExported() *point {
+func (p *annotatedSample) withReportedLength() *annotatedSample {
 	if !p.Unknown.Has(missingfields.Length) && p.LengthSlack == 0 {
 		return p
 	}
@@ -369,19 +371,21 @@ func (p *point) asExported() *point {
 
 // lossAccumulator sums how much of some legitimate traffic the rules drop: the estimate (lost) and
 // its bounds (least and most).
-type damage struct {
+type lossAccumulator struct {
 	all, lost, least, most Rate
 	evidence               float64
 	// sum and squares are the sums of the lost shares and of their squares, weighted by evidence.
 	sum, squares float64
 	service      Service
-	by           map[uint64]float64
+	lostByOwner  map[uint64]float64
 }
 
-func newDamage(s Service) *damage { return &damage{service: s, by: map[uint64]float64{}} }
+func newLossAccumulator(s Service) *lossAccumulator {
+	return &lossAccumulator{service: s, lostByOwner: map[uint64]float64{}}
+}
 
-func (d *damage) add(p *point, by uint64, lost, least, most float64) {
-	d.by[by] += lost * p.rate.Packets
+func (d *lossAccumulator) add(p *annotatedSample, by uint64, lost, least, most float64) {
+	d.lostByOwner[by] += lost * p.rate.Packets
 	d.all = d.all.Plus(p.rate)
 	d.lost = d.lost.Plus(p.rate.Times(lost))
 	d.least = d.least.Plus(p.rate.Times(least))
@@ -392,14 +396,14 @@ func (d *damage) add(p *point, by uint64, lost, least, most float64) {
 }
 
 // loss returns the accumulated loss, with bounds that include the sampling error.
-func (d *damage) loss() Loss {
+func (d *lossAccumulator) loss() Loss {
 	l := Loss{d.lost.worstShareOf(d.all), d.least.worstShareOf(d.all), d.most.worstShareOf(d.all)}
 	// Widen the bounds by two standard errors. The error is zero if all packets have the same
 	// outcome, as under one rate limit.
 	n := max(d.evidence, 1e-9)
 	spread := 2 * math.Sqrt(max(d.squares/n-d.sum*d.sum/n/n, 0)/max(n, 1))
 	l.Low, l.High = max(l.Low-spread, 0), min(l.High+spread, 1)
-	if d.evidence < serviceFlows-0.5 { // One or two packets may be a scan rather than a service.
+	if d.evidence < minServiceFlows-0.5 { // One or two packets may be a scan rather than a service.
 		l.Low = 0
 	}
 	return l
@@ -407,10 +411,10 @@ func (d *damage) loss() Loss {
 
 // measureLoss sets the fields of e that describe the loss of baseline traffic. The outcomes
 // correspond to the samples of l by index.
-func (e *Effect) measureLoss(l *Legitimate, fates []fate, c *chain) {
+func (e *Effect) measureLoss(l *Legitimate, outcomes []packetOutcome, c *ruleChain) {
 	// A flow record's mean length does not reveal the lengths of its packets, so a rule on the
 	// length may match none or all of them. The chain without such rules gives the lower bound.
-	narrow := &chain{}
+	narrow := &ruleChain{}
 	for i, r := range c.rules {
 		if _, byLength := r.Match.Component(flowspec.PacketLength); !byLength {
 			narrow.rules = append(narrow.rules, r)
@@ -418,63 +422,63 @@ func (e *Effect) measureLoss(l *Legitimate, fates []fate, c *chain) {
 			narrow.intended = append(narrow.intended, c.intended[i])
 		}
 	}
-	total := newDamage(Service{})
-	var services []*damage
-	of := map[*service]*damage{}
-	connections := map[Service]*damage{}
-	for i, p := range l.points {
-		f := c.inConnection(p, fates[i])
+	total := newLossAccumulator(Service{})
+	var services []*lossAccumulator
+	byService := map[*service]*lossAccumulator{}
+	connections := map[Service]*lossAccumulator{}
+	for i, p := range l.samples {
+		f := c.withConnectionLoss(p, outcomes[i])
 		lost := 1 - f.passes - f.redirected
 		// The upper bound counts redirected traffic as lost, because it is unknown how much a
 		// scrubber returns.
 		least, most := lost, 1-f.passes
 		if p.Unknown != 0 || p.LengthSlack > 0 {
-			n := narrow.fate(p.asExported())
+			n := narrow.outcomeFor(p.withReportedLength())
 			least = min(least, 1-n.passes-n.redirected)
-			most = max(most, 1-c.fate(p).passes)
+			most = max(most, 1-c.outcomeFor(p).passes)
 		}
 		s := p.service
 		kind := Service{Protocol: s.protocol, Replies: s.side == sourcePort, Handshake: s.handshake != 0}
 		if !p.assumed {
-			total.add(p, f.by, lost, least, most)
+			total.add(p, f.owner, lost, least, most)
 			e.Kept = e.Kept.Plus(p.rate.Times(f.passes))
 		}
 		if !p.assumed && kind.Handshake {
 			if connections[kind] == nil {
-				connections[kind] = newDamage(kind)
+				connections[kind] = newLossAccumulator(kind)
 				connections[kind].service.Port = s.port
 			}
 			if connections[kind].service.Port != s.port || s.port >= firstUserPort {
 				// A user port may represent a whole range of ports, so it is not reported.
 				connections[kind].service.Port = 0
 			}
-			connections[kind].add(p, f.by, lost, least, most)
+			connections[kind].add(p, f.owner, lost, least, most)
 		}
 		if s.stray {
 			continue
 		}
-		if of[s] == nil {
+		if byService[s] == nil {
 			if s.side != noField {
-				kind.Port = p.value(s.side)
+				kind.Port = p.fieldValue(s.side)
 			}
-			of[s] = newDamage(kind)
-			services = append(services, of[s])
+			byService[s] = newLossAccumulator(kind)
+			services = append(services, byService[s])
 		}
-		of[s].add(p, f.by, lost, least, most)
+		byService[s].add(p, f.owner, lost, least, most)
 	}
 	e.Usual = total.all
 	e.Lost = total.lost
 	e.Loss = total.loss()
-	e.Thin = l.thin
-	e.findWorst(services, connections)
+	e.Thin = l.sparse
+	e.findWorstService(services, connections)
 }
 
 // findWorstService sets Worst, Service and HarmedBy from the losses per service. The connections
 // map holds the losses of new connections, summed over all ports.
-func (e *Effect) findWorst(services []*damage, connections map[Service]*damage) {
+func (e *Effect) findWorstService(services []*lossAccumulator, connections map[Service]*lossAccumulator) {
 	// The worst service is the one whose loss has the highest lower bound. Any other service may
 	// raise the upper bound.
-	var worst *damage
+	var worst *lossAccumulator
 	var high float64
 	for _, d := range services {
 		loss := d.loss()
@@ -497,8 +501,8 @@ func (e *Effect) findWorst(services []*damage, connections map[Service]*damage) 
 			e.Worst = loss
 		}
 	}
-	for owner, lost := range worst.by {
-		if most := worst.by[e.HarmedBy]; lost > most || lost == most && owner < e.HarmedBy {
+	for owner, lost := range worst.lostByOwner {
+		if most := worst.lostByOwner[e.HarmedBy]; lost > most || lost == most && owner < e.HarmedBy {
 			e.HarmedBy = owner
 		}
 	}

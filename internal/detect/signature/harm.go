@@ -9,40 +9,40 @@ import (
 // significantShare is the share from which a part of some traffic counts as significant. For
 // example, traffic with this share of the load counts as a cause of an overload, whatever else the
 // line carries.
-const causeShare = 1.0 / 3
+const significantShare = 1.0 / 3
 
 // evaluateHarm returns how well it is established that the new traffic t overloads a bottleneck.
 // The load is the targets' traffic that no rule matches so far. As a side effect, it sets
 // d.harmProven, d.usesSearchedCapacity and d.assumesCapacity according to its findings.
-func (d *derivation) harmBy(t *traits, load totals) harm {
+func (d *derivation) evaluateHarm(t *trafficTraits, load sampleTotals) harmLevel {
 	// Without a baseline, connections that exceed the capacity more likely mean that the stated
 	// capacity is too low.
 	mayBeConnections := t.senders != Flowless && (t.tcp || t.senders == FewNetworks)
 	tooEarlyToDecide := d.Learning && mayBeConnections
-	blamed := d.blames(t)
+	blamed := d.isBlamed(t)
 	causesMeasuredCongestion := blamed && d.Account.Measures(congestion.Congested)
 	if tooEarlyToDecide || (d.Brief && !causesMeasuredCongestion) {
 		return harmless
 	}
 	// A transfer displaces other traffic on a line of any size, so it is no evidence for the
 	// searched capacity.
-	searched := blamed || (d.searched && t.kind() < congestion.Tunnel)
+	searched := blamed || (d.usesSearchedCapacity && t.trafficKind() < congestion.Tunnel)
 	lines := d.bottlenecks(searched)
 	overloads := func(l Bottleneck) bool {
 		if l.Transit != "" {
-			return l.Full && l.burdenedBy(t, load.rate) && harmsTransit(t, d.Health)
+			return l.Full && l.isBurdenedBy(t, load.rate) && harmsTransit(t, d.Health)
 		}
-		return l.burdenedBy(t, load.rate) && harms(t.senders, d.strainOn(l, t, load))
+		return l.isBurdenedBy(t, load.rate) && isHarmful(t.senders, d.loadOn(l, t, load))
 	}
 	assumed := lines[0].Assumed()
-	exceedsAssumed := d.uninvited(t) && assumed.Utilization(t.provenExcess()) > 1
+	exceedsAssumed := d.isUnexpectedFlowless(t) && assumed.Utilization(t.provenExcess()) > 1
 	switch {
-	case blamed && lines[0].congestedBy(t, load.rate), slices.ContainsFunc(lines, overloads):
-		d.harmed = true
-		d.searched = d.searched || searched
+	case blamed && lines[0].mayBeCongestedBy(t, load.rate), slices.ContainsFunc(lines, overloads):
+		d.harmProven = true
+		d.usesSearchedCapacity = d.usesSearchedCapacity || searched
 		return provenHarm
 	case exceedsAssumed && d.Health == Collapsed:
-		d.harmed = true
+		d.harmProven = true
 		d.assumesCapacity = true
 		return provenHarm
 	case exceedsAssumed:
@@ -55,7 +55,7 @@ func (d *derivation) harmBy(t *traits, load totals) harm {
 // isUnexpectedFlowless reports whether the traffic has no recurring flows, and neither the baseline
 // nor outbound samples suggest that the customer expects it. It returns false while the baseline is
 // being learned.
-func (d *derivation) uninvited(t *traits) bool {
+func (d *derivation) isUnexpectedFlowless(t *trafficTraits) bool {
 	mayBeExpected := t.familiar || t.requested || d.Learning
 	return t.senders == Flowless && !mayBeExpected
 }
@@ -63,48 +63,48 @@ func (d *derivation) uninvited(t *traits) bool {
 // isBlamed reports whether the line's assessment holds the new traffic t responsible for harm.
 // Spoofed traffic at several times the customer's normal load needs no proof of an overload if a
 // rule can separate it from the baseline, unless measurements show that the customer is unharmed.
-func (d *derivation) blames(t *traits) bool {
+func (d *derivation) isBlamed(t *trafficTraits) bool {
 	hugeCrowd := t.connections && t.fullSize
 	mayBeLegitimate := !t.novel || t.transactions || hugeCrowd
-	hostile := d.uninvited(t) && !mayBeLegitimate && t.provenExcess().Wire() > 2*d.Line.Usual.Wire()
+	hostile := d.isUnexpectedFlowless(t) && !mayBeLegitimate && t.provenExcess().Wire() > 2*d.Line.Usual.Wire()
 	if hostile && d.Account.Surged && !d.Account.Unharmed() {
 		return true
 	}
-	return d.Account.Blames(t.kind())
+	return d.Account.Blames(t.trafficKind())
 }
 
 // mayBeCongestedBy reports whether the traffic t is large enough to have caused congestion on l.
 // Traffic from only a few senders must exceed the capacity by itself.
-func (l *Bottleneck) congestedBy(t *traits, load Rate) bool {
-	if t.senders == FewNetworks && !t.dozens {
-		return l.Utilization(l.atOneTime(t.provenExcess())) > congestion.CrowdMargin && l.Utilization(t.excess) > congestion.TransferMargin
+func (l *Bottleneck) mayBeCongestedBy(t *trafficTraits, load Rate) bool {
+	if t.senders == FewNetworks && !t.manySources {
+		return l.Utilization(l.capAtPeak(t.provenExcess())) > congestion.CrowdMargin && l.Utilization(t.excess) > congestion.TransferMargin
 	}
-	return l.Utilization(t.excess, l.Usual) > 1 && l.burdenedBy(t, load)
+	return l.Utilization(t.excess, l.Usual) > 1 && l.isBurdenedBy(t, load)
 }
 
 // isBurdenedBy reports whether the traffic t is a real cause of the load on l, rather than a minor
 // part of an overload that a rule against t could not end.
-func (l *Bottleneck) burdenedBy(t *traits, load Rate) bool {
+func (l *Bottleneck) isBurdenedBy(t *trafficTraits, load Rate) bool {
 	rivals := Rate{Bits: l.RivalsPassed}
 	own := l.Utilization(t.excess)
 	if t.senders != FewNetworks && t.novel {
 		own = l.Utilization(t.excess, rivals)
 	}
-	major := own >= min(causeShare*l.Utilization(load, l.Elsewhere), congestion.NearlyFull)
+	major := own >= min(significantShare*l.Utilization(load, l.Elsewhere), congestion.NearlyFull)
 	fullAnyway := l.Utilization(l.Elsewhere)-l.Utilization(rivals) > congestion.NearlyFull
 	return major || (own >= floodShare && !fullAnyway)
 }
 
 // loadOn returns the load figures for bottleneck l and the new traffic t, as input for isHarmful.
-func (d *derivation) strainOn(l Bottleneck, t *traits, load totals) strain {
-	s := strain{offered: l.Utilization(load.rate, l.Elsewhere), proven: l.surely(load), health: d.Health, novel: t.novel && !t.familiar}
-	s.dozens = t.dozens
+func (d *derivation) loadOn(l Bottleneck, t *trafficTraits, load sampleTotals) bottleneckLoad {
+	s := bottleneckLoad{offered: l.Utilization(load.rate, l.Elsewhere), proven: l.minUtilization(load), health: d.Health, novel: t.novel && !t.familiar}
+	s.manySources = t.manySources
 	s.suspect = s.novel && t.suspect
-	mayFitLine := t.mayYield || t.requested || d.PortHasRoom
+	mayFitLine := t.mayBackOff || t.requested || d.PortHasRoom
 	s.unresponsive = s.novel && !mayFitLine
-	own := l.Utilization(l.atOneTime(t.provenExcess()), l.Usual)
+	own := l.Utilization(l.capAtPeak(t.provenExcess()), l.Usual)
 	s.demand = max(s.proven, own)
-	if d.harmed {
+	if d.harmProven {
 		// The overload is already proven, so a further vector needs less evidence. Otherwise it
 		// could keep the line full.
 		s.demand = max(s.demand, congestion.CrowdMargin*l.Utilization(t.excess, l.Usual))
@@ -128,8 +128,8 @@ func (d *derivation) bottlenecks(searched bool) []Bottleneck {
 }
 
 // fullestBottleneck returns the bottleneck that has the highest utilization under the given load.
-func (d *derivation) fullest(load Rate) Bottleneck {
-	lines := d.bottlenecks(d.searched)
+func (d *derivation) fullestBottleneck(load Rate) Bottleneck {
+	lines := d.bottlenecks(d.usesSearchedCapacity)
 	fullest := lines[0]
 	if d.assumesCapacity {
 		fullest = fullest.Assumed()
@@ -144,7 +144,9 @@ func (d *derivation) fullest(load Rate) Bottleneck {
 
 // exceedsStatedCapacity reports whether the load provably exceeds the stated capacity of the line
 // or of a shared circuit, or whether a transit circuit is full. It does not check for harm.
-func (d *derivation) overloaded(load totals) bool {
-	exceeded := func(l Bottleneck) bool { return l.Full || (l.Transit == "" && l.surely(load) > congestion.CrowdMargin) }
+func (d *derivation) exceedsStatedCapacity(load sampleTotals) bool {
+	exceeded := func(l Bottleneck) bool {
+		return l.Full || (l.Transit == "" && l.minUtilization(load) > congestion.CrowdMargin)
+	}
 	return exceeded(d.Line) || slices.ContainsFunc(d.Circuits, exceeded)
 }

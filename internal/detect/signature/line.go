@@ -10,14 +10,14 @@ const (
 	// boundStandardErrors is the margin of a lower confidence bound, in standard errors. The
 	// overload test runs every second, and a line may be full all day: 5.6 standard errors (p =
 	// 1e-8) allow one false alarm in 1,000 such days.
-	standardErrors = 5.6
+	boundStandardErrors = 5.6
 
 	// targetUtilization is the share of a line's capacity that a rate limit aims to fill. The
 	// remainder absorbs fluctuations of the baseline traffic.
 	targetUtilization = 0.95
 	// minLimitShare is the share of the capacity that a rate limit passes even if other traffic
 	// fills the line.
-	smallestLimit = 0.02
+	minLimitShare = 0.02
 
 	// AssumedPacketCapacity is the rate of packets without recurring flows, per second, that a
 	// customer is assumed to handle if it states no packet capacity. Each such packet may open a
@@ -60,18 +60,18 @@ type Bottleneck struct {
 
 // deliveredShare returns the share of load that gets through the bottleneck. An overloaded
 // bottleneck is assumed to drop all traffic in proportion.
-func (l *Bottleneck) fits(load Rate) float64 {
+func (l *Bottleneck) deliveredShare(load Rate) float64 {
 	return 1 / max(l.Utilization(load, l.Elsewhere), 1)
 }
 
 // minUtilization returns a lower confidence bound of the utilization when the traffic t is added to
 // Elsewhere.
-func (l *Bottleneck) surely(t totals) float64 {
-	return l.Utilization(l.atOneTime(lowerBound(t.rate.Plus(l.Elsewhere), t.variance.Plus(l.Variance))))
+func (l *Bottleneck) minUtilization(t sampleTotals) float64 {
+	return l.Utilization(l.capAtPeak(rateLowerBound(t.rate.Plus(l.Elsewhere), t.variance.Plus(l.Variance))))
 }
 
 // capAtPeak scales load down so that its bit rate does not exceed Peak, if Peak is known.
-func (l *Bottleneck) atOneTime(load Rate) Rate {
+func (l *Bottleneck) capAtPeak(load Rate) Rate {
 	if l.Peak > 0 && load.Bits > l.Peak {
 		return load.Times(l.Peak / load.Bits)
 	}
@@ -88,7 +88,7 @@ func (l *Bottleneck) Assumed() Bottleneck {
 	if out.Capacity.Packets == 0 {
 		// The packet capacity must at least allow transfers to fill the line with full-sized
 		// packets.
-		out.Capacity.Packets = max(AssumedPacketCapacity, usualHeadroom*l.Usual.Packets, out.Capacity.Bits/(8*fullPacket))
+		out.Capacity.Packets = max(AssumedPacketCapacity, usualHeadroom*l.Usual.Packets, out.Capacity.Bits/(8*fullPacketLength))
 	}
 	return out
 }
@@ -99,7 +99,7 @@ func (l *Bottleneck) Assumed() Bottleneck {
 func (l *Bottleneck) Free(other, flood Rate) float64 {
 	share := math.Inf(1) // share of the flood that may pass
 	for _, unit := range []Bottleneck{{Capacity: Rate{Bits: l.Capacity.Bits}}, {Capacity: Rate{Packets: l.Capacity.Packets}}} {
-		share = min(share, max(targetUtilization-unit.Utilization(other), smallestLimit)/unit.Utilization(flood))
+		share = min(share, max(targetUtilization-unit.Utilization(other), minLimitShare)/unit.Utilization(flood))
 	}
 	if math.IsInf(share, 1) {
 		return 0
@@ -113,10 +113,10 @@ func LowerBound(rate, variance float64) float64 {
 	if rate <= 0 {
 		return 0
 	}
-	root := max(1-standardErrors/2*math.Sqrt(max(variance, 0))/rate, 0)
+	root := max(1-boundStandardErrors/2*math.Sqrt(max(variance, 0))/rate, 0)
 	return rate * root * root
 }
 
-func lowerBound(r, variance Rate) Rate {
+func rateLowerBound(r, variance Rate) Rate {
 	return Rate{LowerBound(r.Bits, variance.Bits), LowerBound(r.Packets, variance.Packets)}
 }

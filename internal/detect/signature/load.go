@@ -4,16 +4,16 @@ package signature
 const (
 	// ethernetOverhead is the size that each packet occupies on the wire in addition to its IP
 	// length: header, checksum, preamble and interframe gap.
-	framing = 38
+	ethernetOverhead = 38
 	// minEthernetPayload is the length to which shorter packets are padded.
-	minPayload = 46
+	minEthernetPayload = 46
 )
 
 // Wire returns the bits per second that the IP traffic occupies on Ethernet, which is the figure to
 // compare with a capacity. Padding is computed from the mean packet length, so a flood of tiny
 // packets should be converted separately from other traffic where possible.
 func (r Rate) Wire() float64 {
-	return max(r.Bits, 8*minPayload*r.Packets) + 8*framing*r.Packets
+	return max(r.Bits, 8*minEthernetPayload*r.Packets) + 8*ethernetOverhead*r.Packets
 }
 
 // MeanLength returns the mean packet length in bytes, or 0 if there are no packets.
@@ -30,8 +30,8 @@ func (r Rate) Bulk() bool { return r.MeanLength() > bulkLength }
 // FromWire returns the IP rate of full-sized packets that occupy the given bits per second on
 // Ethernet.
 func FromWire(bits float64) Rate {
-	packets := bits / (8 * (fullPacket + framing))
-	return Rate{Bits: 8 * fullPacket * packets, Packets: packets}
+	packets := bits / (8 * (fullPacketLength + ethernetOverhead))
+	return Rate{Bits: 8 * fullPacketLength * packets, Packets: packets}
 }
 
 // Utilization returns the sum of the loads as a multiple of the capacity, in bits or in packets,

@@ -26,8 +26,8 @@ type ServiceOutcome struct {
 // Outcome estimates how much legitimate traffic gets through both the rules and the line. An
 // overloaded line is assumed to drop all traffic in proportion.
 func (e *Effect) Outcome(line Bottleneck) Outcome {
-	with := line.fits(e.Passing)
-	without := line.fits(e.Total)
+	with := line.deliveredShare(e.Passing)
+	without := line.deliveredShare(e.Total)
 	out := Outcome{With: with, Without: without}
 	usual := line.Neighbours
 	kept := line.Neighbours
@@ -50,9 +50,9 @@ func keptShare(kept, usual Rate) float64 { return 1 - usual.Plus(kept.Times(-1))
 //
 // This is the core of the estimator. Measure adds the attack's shares and the confidence bounds,
 // and reliefPlanner uses it to compare its options.
-func (e *Effect) measurePassage(c *chain, current, legitimate []*point) {
+func (e *Effect) measurePassingTraffic(c *ruleChain, current, legitimate []*annotatedSample) {
 	for _, p := range current {
-		f := c.fate(p)
+		f := c.outcomeFor(p)
 		e.Total = e.Total.Plus(p.rate)
 		e.Passing = e.Passing.Plus(p.rate.Times(f.passes))
 		e.Dropped = e.Dropped.Plus(p.rate.Times(1 - f.passes - f.redirected))
@@ -65,7 +65,7 @@ func (e *Effect) measurePassage(c *chain, current, legitimate []*point) {
 			index[p.service] = i
 			e.Services = append(e.Services, ServiceEffect{Service: p.serviceName()})
 		}
-		f := c.inConnection(p, c.fate(p))
+		f := c.withConnectionLoss(p, c.outcomeFor(p))
 		s := &e.Services[i]
 		s.Usual = s.Usual.Plus(p.rate)
 		s.Kept = s.Kept.Plus(p.rate.Times(f.passes + f.redirected))
@@ -73,11 +73,11 @@ func (e *Effect) measurePassage(c *chain, current, legitimate []*point) {
 }
 
 // serviceName returns the exported description of the service to which a baseline sample belongs.
-func (p *point) serviceName() Service {
+func (p *annotatedSample) serviceName() Service {
 	s := p.service
 	name := Service{Protocol: s.protocol, Replies: s.side == sourcePort, Handshake: s.handshake != 0}
 	if s.side != noField {
-		name.Port = p.value(s.side)
+		name.Port = p.fieldValue(s.side)
 	}
 	return name
 }

@@ -11,37 +11,37 @@ import (
 // would only use table entries, miss variations of the attack, or depend on how a router implements
 // it.
 type pruner struct {
-	box
+	candidateMatch
 	// known holds the baseline samples of the candidate's class, which widening should not hit.
-	known []*point
+	known []*annotatedSample
 	// typical holds synthetic samples of traffic that sampling may have missed.
-	typical []*point
+	typical []*annotatedSample
 }
 
 // prune returns the simplest candidate that spares the same traffic as b. If the routers are short
 // of table entries, it also drops conditions that spare only hypothetical traffic, starting with
 // those that spare the least. The others argument holds the matches that the attack already has.
-func (d *derivation) prune(b box, others []flowspec.Match) box {
-	inClass := func(p *point) bool { return p.class() == b.class }
-	r := pruner{box: b, known: filter(d.baseline.points, inClass), typical: typicalTraffic(&b, d.current[0])}
+func (d *derivation) prune(b candidateMatch, others []flowspec.Match) candidateMatch {
+	inClass := func(p *annotatedSample) bool { return p.packetClass() == b.packetClass }
+	r := pruner{candidateMatch: b, known: filter(d.baseline.samples, inClass), typical: typicalTraffic(&b, d.current[0])}
 	for simplified := true; simplified; {
 		simplified = false
 		for _, wider := range r.simplifications() {
-			if r.sparesTheSame(&wider) {
-				r.box = wider
+			if r.sparesSameTraffic(&wider) {
+				r.candidateMatch = wider
 				simplified = true
 				break
 			}
 		}
 	}
 	if d.Evaded && r.sources == nil {
-		r.widenEvaded(d.inForce())
+		r.widenEvaded(d.activeMatches())
 	}
-	return r.cheapen(d.thrifty, others)
+	return r.widenToFit(d.fitsEntryBudget, others)
 }
 
 // activeMatches returns the matches of the attack's active signatures and proposals.
-func (d *derivation) inForce() []flowspec.Match {
+func (d *derivation) activeMatches() []flowspec.Match {
 	matches := slices.Clone(d.Previous)
 	for _, p := range d.Proposed {
 		matches = append(matches, p.Matches...)
@@ -53,7 +53,7 @@ func (d *derivation) inForce() []flowspec.Match {
 // condition spares no known traffic. It recognizes that condition as the only one in which the
 // candidate differs from an earlier rule.
 func (r *pruner) widenEvaded(earlier []flowspec.Match) {
-	narrow := r.matches()
+	narrow := r.flowSpecMatches()
 	if len(narrow) != 1 {
 		return
 	}
@@ -64,16 +64,16 @@ func (r *pruner) widenEvaded(earlier []flowspec.Match) {
 	if slices.ContainsFunc(earlier, narrow[0].Inside) {
 		return
 	}
-	for _, f := range []field{length, destinationPort, sourcePort} {
-		wider := r.box
+	for _, f := range []headerField{length, destinationPort, sourcePort} {
+		wider := r.candidateMatch
 		wider.ranges[f] = nil
-		wide := wider.matches()
-		if r.ranges[f] == nil || len(wide) != 1 || !r.sparesKnown(&wider) {
+		wide := wider.flowSpecMatches()
+		if r.ranges[f] == nil || len(wide) != 1 || !r.sparesKnownTraffic(&wider) {
 			continue
 		}
 		evaded := func(old flowspec.Match) bool { return r.hasMoved(f, old) && nestedOnCommonFields(old, wide[0]) }
 		if slices.ContainsFunc(earlier, evaded) {
-			r.box = wider
+			r.candidateMatch = wider
 			return
 		}
 	}
@@ -81,10 +81,10 @@ func (r *pruner) widenEvaded(earlier []flowspec.Match) {
 
 // hasMoved reports whether at least half of the candidate's values for field f lie outside the
 // earlier match old.
-func (r *pruner) hasMoved(f field, old flowspec.Match) bool {
+func (r *pruner) hasMoved(f headerField, old flowspec.Match) bool {
 	outside := r.ranges[f]
-	for _, taken := range old.Takes(r.component(f)) {
-		outside = outside.minus(span{int32(taken.Lo), int32(taken.Hi)})
+	for _, taken := range old.Takes(r.componentFor(f)) {
+		outside = outside.withoutRange(valueRange{int32(taken.Lo), int32(taken.Hi)})
 	}
 	all, _ := r.ranges[f].size()
 	moved, _ := outside.size()
@@ -104,43 +104,45 @@ func nestedOnCommonFields(old, wide flowspec.Match) bool {
 // pruneLimit is like prune, but for a rate limit. If the routers have no room for the candidate, it
 // also drops conditions that spare only assumed services. Those services then share the limit with
 // the flood, just as they would share the full line without a rule.
-func (d *derivation) pruneLimit(b box, others []flowspec.Match) box {
-	r := pruner{box: d.prune(b, others)}
-	r.known = filter(d.baseline.points, func(p *point) bool { return p.class() == b.class && !p.assumed })
-	r.typical = filter(d.baseline.points, func(p *point) bool { return p.class() == b.class && p.assumed })
-	return r.cheapen(d.affordable, others)
+func (d *derivation) pruneLimit(b candidateMatch, others []flowspec.Match) candidateMatch {
+	r := pruner{candidateMatch: d.prune(b, others)}
+	r.known = filter(d.baseline.samples, func(p *annotatedSample) bool { return p.packetClass() == b.packetClass && !p.assumed })
+	r.typical = filter(d.baseline.samples, func(p *annotatedSample) bool { return p.packetClass() == b.packetClass && p.assumed })
+	return r.widenToFit(d.fitsRouters, others)
 }
 
 // widenToFit widens the candidate until fits accepts it together with the other matches, or until
 // every candidate with fewer table entries would hit more known traffic.
-func (r *pruner) cheapen(fits func([]flowspec.Match) bool, others []flowspec.Match) box {
-	for !fits(slices.Concat(others, r.matches())) {
-		options := slices.DeleteFunc(slices.Concat(r.roundings(), r.simplifications()), func(wider box) bool {
-			return wider.entries() >= r.entries() || !r.sparesKnown(&wider)
+func (r *pruner) widenToFit(fits func([]flowspec.Match) bool, others []flowspec.Match) candidateMatch {
+	for !fits(slices.Concat(others, r.flowSpecMatches())) {
+		options := slices.DeleteFunc(slices.Concat(r.roundings(), r.simplifications()), func(wider candidateMatch) bool {
+			return wider.ternaryEntries() >= r.ternaryEntries() || !r.sparesKnownTraffic(&wider)
 		})
 		if len(options) == 0 {
 			break
 		}
-		r.box = slices.MinFunc(options, func(a, b box) int { return count(r.typical, &a) - count(r.typical, &b) })
+		r.candidateMatch = slices.MinFunc(options, func(a, b candidateMatch) int { return countContained(r.typical, &a) - countContained(r.typical, &b) })
 	}
-	return r.box
+	return r.candidateMatch
 }
 
 // sparesSameTraffic reports whether the wider candidate hits no more legitimate traffic than the
 // current one. If it drops a condition on a cleared TCP flag, a negligible increase is tolerated.
-func (r *pruner) sparesTheSame(wider *box) bool {
-	const trace = maxLoss / 10
-	moreTypical := count(r.typical, wider) - count(r.typical, &r.box)
-	if wider.unset == r.unset {
-		return moreTypical == 0 && r.sparesKnown(wider)
+func (r *pruner) sparesSameTraffic(wider *candidateMatch) bool {
+	const trace = maxServiceLoss / 10
+	moreTypical := countContained(r.typical, wider) - countContained(r.typical, &r.candidateMatch)
+	if wider.flagsClear == r.flagsClear {
+		return moreTypical == 0 && r.sparesKnownTraffic(wider)
 	}
-	worst, bearable := loss(filter(r.known, func(p *point) bool { return wider.contains(p) && !r.contains(p) }))
+	worst, bearable := worstServiceLoss(filter(r.known, func(p *annotatedSample) bool { return wider.contains(p) && !r.contains(p) }))
 	return bearable && worst <= trace && float64(moreTypical) <= trace*float64(len(r.typical))
 }
 
-func (r *pruner) sparesKnown(wider *box) bool { return count(r.known, wider) == count(r.known, &r.box) }
+func (r *pruner) sparesKnownTraffic(wider *candidateMatch) bool {
+	return countContained(r.known, wider) == countContained(r.known, &r.candidateMatch)
+}
 
-func count(points []*point, b *box) (n int) {
+func countContained(points []*annotatedSample, b *candidateMatch) (n int) {
 	for _, p := range points {
 		if b.contains(p) {
 			n++
@@ -153,17 +155,17 @@ func count(points []*point, b *box) (n int) {
 // valuable conditions first. Cleared TCP flags come first, because not every router is known to
 // match them. Value ranges follow, in descending order of table entries; on a tie, lengths precede
 // ports, because exporters often report them wrongly. Set TCP flags come last.
-func (b *box) simplifications() []box {
-	var out []box
+func (b *candidateMatch) simplifications() []candidateMatch {
+	var out []candidateMatch
 	for flag := flowspec.URG; flag >= flowspec.FIN; flag >>= 1 {
-		if b.unset&flag != 0 {
+		if b.flagsClear&flag != 0 {
 			wider := *b
-			wider.unset &^= flag
+			wider.flagsClear &^= flag
 			out = append(out, wider)
 		}
 	}
-	fields := []field{length, destinationPort, sourcePort}
-	slices.SortStableFunc(fields, func(f, g field) int { return b.ranges[g].entries() - b.ranges[f].entries() })
+	fields := []headerField{length, destinationPort, sourcePort}
+	slices.SortStableFunc(fields, func(f, g headerField) int { return b.ranges[g].ternaryEntries() - b.ranges[f].ternaryEntries() })
 	for _, f := range fields {
 		if b.ranges[f] != nil {
 			wider := *b
@@ -172,9 +174,9 @@ func (b *box) simplifications() []box {
 		}
 	}
 	for flag := flowspec.URG; flag >= flowspec.FIN; flag >>= 1 {
-		if b.set&flag != 0 {
+		if b.flagsSet&flag != 0 {
 			wider := *b
-			wider.set &^= flag
+			wider.flagsSet &^= flag
 			out = append(out, wider)
 		}
 	}
@@ -184,20 +186,20 @@ func (b *box) simplifications() []box {
 // roundings returns copies of the candidate in which the ranges of one field are widened to aligned
 // boundaries, so that they need fewer ternary (TCAM) entries. For example, 512-767 needs one entry,
 // whereas 540-750 needs nine.
-func (b *box) roundings() []box {
-	var out []box
+func (b *candidateMatch) roundings() []candidateMatch {
+	var out []candidateMatch
 	for f := range noField {
 		for step := int32(8); step <= firstUserPort && b.ranges[f] != nil; step *= 2 {
-			var rounded []span
+			var rounded []valueRange
 			for _, s := range b.ranges[f] {
 				if s.lo < s.hi {
-					s = span{s.lo &^ (step - 1), min(s.hi|(step-1), math.MaxUint16)}
+					s = valueRange{s.lo &^ (step - 1), min(s.hi|(step-1), math.MaxUint16)}
 				}
 				rounded = append(rounded, s)
 			}
 			wider := *b
-			wider.ranges[f] = union(rounded)
-			if wider.entries() < b.entries() {
+			wider.ranges[f] = mergeRanges(rounded)
+			if wider.ternaryEntries() < b.ternaryEntries() {
 				out = append(out, wider)
 				break
 			}
@@ -208,17 +210,17 @@ func (b *box) roundings() []box {
 
 // ternaryEntries returns the number of ternary (TCAM) entries that the candidate's ranges need,
 // which is the product over its fields.
-func (b *box) entries() int {
+func (b *candidateMatch) ternaryEntries() int {
 	n := 1
 	for _, r := range b.ranges {
-		n *= max(r.entries(), 1)
+		n *= max(r.ternaryEntries(), 1)
 	}
 	return n
 }
 
 // ternaryEntries returns the number of aligned power-of-two blocks that make up the ranges. Each
 // block needs one ternary (TCAM) entry.
-func (s spans) entries() (n int) {
+func (s valueRanges) ternaryEntries() (n int) {
 	for _, r := range s {
 		for lo := r.lo; lo <= r.hi; n++ {
 			size := int32(1)
@@ -234,7 +236,7 @@ func (s spans) entries() (n int) {
 // typicalTraffic returns synthetic packets of the candidate's class that any host may receive
 // without being sampled. They cover the common services, calls and tunnels between user ports, and
 // a service on each single port that the attack targets.
-func typicalTraffic(b *box, like *point) []*point {
+func typicalTraffic(b *candidateMatch, like *annotatedSample) []*annotatedSample {
 	const packetsOfEach = 40
 	if b.fragment {
 		return nil // The lengths of fragments do not distinguish one service from another.
@@ -243,15 +245,15 @@ func typicalTraffic(b *box, like *point) []*point {
 	blank := Sample{Packet: flowspec.Packet{Dst: like.Dst, HasPorts: true}, Count: 1}
 	model.assumeCommonServices(blank)
 	model.assumeHandshakes(blank)
-	points := filter(model.points, func(p *point) bool { return p.class() == b.class })
+	points := filter(model.samples, func(p *annotatedSample) bool { return p.packetClass() == b.packetClass })
 
 	if b.ports && b.protocol == protoTCP {
 		// A few small TCP stacks send no option other than the maximum segment size.
 		for _, flags := range []uint16{flowspec.SYN, flowspec.SYN | flowspec.ACK} {
-			p := &point{Sample: blank}
+			p := &annotatedSample{Sample: blank}
 			p.Protocol = protoTCP
 			p.TCPFlags = flags
-			p.Length = blank.ipHeader() + bareHandshake
+			p.Length = blank.ipHeaderLength() + bareHandshakeLength
 			p.SrcPort = math.MaxUint16
 			p.DstPort = math.MaxUint16
 			points = append(points, p)
@@ -270,11 +272,11 @@ func typicalTraffic(b *box, like *point) []*point {
 	}
 	for _, port := range ports {
 		for i := range packetsOfEach {
-			p := &point{Sample: blank}
+			p := &annotatedSample{Sample: blank}
 			p.Protocol = b.protocol
-			p.Length = scatter(i, blank.ipHeader()+20, 1500)
-			p.SrcPort = uint16(scatter(i*i+1, firstUserPort, math.MaxUint16))
-			p.DstPort = uint16(scatter(i*i*i+2, firstUserPort, math.MaxUint16))
+			p.Length = spreadOverRange(i, blank.ipHeaderLength()+20, 1500)
+			p.SrcPort = uint16(spreadOverRange(i*i+1, firstUserPort, math.MaxUint16))
+			p.DstPort = uint16(spreadOverRange(i*i*i+2, firstUserPort, math.MaxUint16))
 			if port != 0 {
 				p.DstPort = port
 			}
@@ -283,7 +285,7 @@ func typicalTraffic(b *box, like *point) []*point {
 			}
 			if b.icmp {
 				p.ICMPType = typicalICMP(like.Dst.Is6(), i)
-				p.Length = scatter(i, blank.ipHeader()+8, longestPing/4)
+				p.Length = spreadOverRange(i, blank.ipHeaderLength()+8, maxPingLength/4)
 			}
 			points = append(points, p)
 		}

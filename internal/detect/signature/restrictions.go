@@ -9,47 +9,47 @@ import (
 
 // maxValuesWithoutRanges is the number of values that a condition may have if a router cannot match
 // ranges, because each value may then need its own rule.
-const mostSingleValues = 4
+const maxValuesWithoutRanges = 4
 
 // anyRouterExcludes reports whether the profile of at least one router rules out the feature.
-func (a *abilities) excludes(feature profile.Feature) bool {
+func (a *routerCapabilities) anyRouterExcludes(feature profile.Feature) bool {
 	return slices.ContainsFunc(a.routers, func(r Router) bool { return r.Profile.Excludes(a.family, feature) })
 }
 
 // canExpress reports whether all routers can match exactly these values of field f.
-func (s *search) expressible(f field, values spans) bool {
+func (s *matchSearch) canExpress(f headerField, values valueRanges) bool {
 	if len(values) == 0 {
 		return true
 	}
 	count, _ := values.size()
-	if count > mostSingleValues && s.abilities.excludes(profile.MatchFeature(s.component(f)).Range()) {
+	if count > maxValuesWithoutRanges && s.capabilities.anyRouterExcludes(profile.MatchFeature(s.componentFor(f)).Range()) {
 		return false
 	}
 	if f == length {
 		return slices.Equal(values, s.withPadding(values))
 	}
 	hasPortZero := s.ports && values[0].lo == 0
-	return !hasPortZero || !s.abilities.excludes(profile.PortZero)
+	return !hasPortZero || !s.capabilities.anyRouterExcludes(profile.PortZero)
 }
 
 // withPadding extends lengths to all values up to minEthernetPayload if they include such a short
 // length and some router counts Ethernet padding. That router cannot distinguish between short
 // lengths.
-func (s *search) withPadding(lengths spans) spans {
-	short := len(lengths) > 0 && lengths[0].lo-int32(s.slack) <= minPayload
-	if !short || !s.abilities.excludes(profile.ShortLengths) {
+func (s *matchSearch) withPadding(lengths valueRanges) valueRanges {
+	short := len(lengths) > 0 && lengths[0].lo-int32(s.lengthSlack) <= minEthernetPayload
+	if !short || !s.capabilities.anyRouterExcludes(profile.ShortLengths) {
 		return lengths
 	}
-	return union(append(slices.Clone(lengths), span{0, minPayload}))
+	return mergeRanges(append(slices.Clone(lengths), valueRange{0, minEthernetPayload}))
 }
 
 // expressibleOrCurrent returns values if all routers can match them in field f, and otherwise the
 // field's current condition. It first adjusts lengths for Ethernet padding.
-func (s *search) orPresent(f field, values spans) spans {
+func (s *matchSearch) expressibleOrCurrent(f headerField, values valueRanges) valueRanges {
 	if f == length {
 		values = s.withPadding(values)
 	}
-	if !s.expressible(f, values) {
+	if !s.canExpress(f, values) {
 		return s.ranges[f]
 	}
 	return values
@@ -57,12 +57,12 @@ func (s *search) orPresent(f field, values spans) spans {
 
 // canLimit reports whether all routers can enforce rate limits on the matches in limits while the
 // discards are also installed.
-func (a *abilities) canLimit(limits, discards []flowspec.Match) bool {
-	if len(limits) > 0 && a.excludes(profile.PolicesBytes.Feature()) {
+func (a *routerCapabilities) canLimit(limits, discards []flowspec.Match) bool {
+	if len(limits) > 0 && a.anyRouterExcludes(profile.PolicesBytes.Feature()) {
 		return false
 	}
 	overlapsDiscard := func(limit flowspec.Match) bool {
 		return slices.ContainsFunc(discards, func(m flowspec.Match) bool { return !m.Disjoint(limit) })
 	}
-	return !a.excludes(profile.Overlaps) || !slices.ContainsFunc(limits, overlapsDiscard)
+	return !a.anyRouterExcludes(profile.Overlaps) || !slices.ContainsFunc(limits, overlapsDiscard)
 }

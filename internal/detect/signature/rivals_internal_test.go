@@ -13,10 +13,10 @@ func TestRoomForUnlimitedExcess(t *testing.T) {
 		"beside one that spares all services":  {700, 700, true},
 		"it does not fit, and will be limited": {900, 187.5, true},
 	} {
-		r := planner{derivation: &derivation{usual: Rate{Bits: 200}}, busy: 1}
+		r := reliefPlanner{derivation: &derivation{usual: Rate{Bits: 200}}, busyFactor: 1}
 		r.Proposed = []Proposal{{Separable: tt.separable}}
 		r.line = Bottleneck{Capacity: Rate{Bits: 1000}, Usual: r.usual, Unlimited: Rate{Bits: tt.excess}, RivalsOffered: tt.excess}
-		r.leaveRoomForRivals(Rate{Bits: 2700})
+		r.reserveForOtherVictims(Rate{Bits: 2700})
 		if got := r.line.Elsewhere.Bits; got != tt.want {
 			t.Errorf("%s: it gets %v, want %v", name, got, tt.want)
 		}

@@ -22,21 +22,21 @@ type Router struct {
 }
 
 // routerCapabilities describes the match conditions that all routers support.
-type abilities struct {
-	lacking []flowspec.ComponentType
-	flags   uint16 // TCP flags that all routers can match
+type routerCapabilities struct {
+	unsupported []flowspec.ComponentType
+	flags       uint16 // TCP flags that all routers can match
 	// negation is true if all routers can match a cleared TCP flag.
 	negation bool
 	routers  []Router
 	family   flowspec.Family
 }
 
-func newAbilities(in *Input, family flowspec.Family) abilities {
-	a := abilities{lacking: slices.Clone(in.Without), flags: tcpFlags, negation: true, routers: in.Routers, family: family}
+func newRouterCapabilities(in *Input, family flowspec.Family) routerCapabilities {
+	a := routerCapabilities{unsupported: slices.Clone(in.Without), flags: signatureTCPFlags, negation: true, routers: in.Routers, family: family}
 	for _, r := range in.Routers {
 		for t := flowspec.SourcePrefix; t <= flowspec.FlowLabel; t++ {
 			if !r.Profile.Component(family, t).OK {
-				a.lacking = append(a.lacking, t)
+				a.unsupported = append(a.unsupported, t)
 			}
 		}
 		flags := r.Profile.Component(family, flowspec.TCPFlags)
@@ -48,13 +48,13 @@ func newAbilities(in *Input, family flowspec.Family) abilities {
 	return a
 }
 
-func (a *abilities) has(t flowspec.ComponentType) bool {
-	return t != 0 && !slices.Contains(a.lacking, t)
+func (a *routerCapabilities) supports(t flowspec.ComponentType) bool {
+	return t != 0 && !slices.Contains(a.unsupported, t)
 }
 
 // splitMatch returns the rules into which the router's profile splits m. They have a placeholder
 // destination.
-func (r *Router) split(m flowspec.Match) ([]flowspec.Rule, error) {
+func (r *Router) splitMatch(m flowspec.Match) ([]flowspec.Rule, error) {
 	host := netip.IPv4Unspecified()
 	if m.Family == flowspec.IPv6 {
 		host = netip.IPv6Unspecified()
@@ -68,11 +68,11 @@ func (r *Router) split(m flowspec.Match) ([]flowspec.Rule, error) {
 
 // policerMatches splits the matches of a rate limit in the same way as the leader does for the
 // routers. Each resulting match gets an equal part of the rate.
-func (a *abilities) policers(limits []flowspec.Match) []flowspec.Match {
+func (a *routerCapabilities) policerMatches(limits []flowspec.Match) []flowspec.Match {
 	for _, r := range a.routers {
 		var split []flowspec.Match
 		for _, m := range limits {
-			pieces, err := r.split(m)
+			pieces, err := r.splitMatch(m)
 			if err != nil { // fitsRouters rejects such matches.
 				return limits
 			}
@@ -91,7 +91,7 @@ func (a *abilities) policers(limits []flowspec.Match) []flowspec.Match {
 // and reports whether the router can enforce them.
 func (r *Router) cost(matches []flowspec.Match) (rules, entries int, ok bool) {
 	for _, m := range matches {
-		pieces, err := r.split(m)
+		pieces, err := r.splitMatch(m)
 		if err != nil {
 			return 0, 0, false
 		}
@@ -111,15 +111,15 @@ func (r *Router) Cost(matches []flowspec.Match) (rules, entries int) {
 }
 
 // fitsRouters reports whether every router supports the matches and has table space for them.
-func (d *derivation) affordable(matches []flowspec.Match) bool {
+func (d *derivation) fitsRouters(matches []flowspec.Match) bool {
 	for _, m := range matches {
-		if slices.ContainsFunc(m.Components, func(c flowspec.Component) bool { return !d.abilities.has(c.Type) }) {
+		if slices.ContainsFunc(m.Components, func(c flowspec.Component) bool { return !d.capabilities.supports(c.Type) }) {
 			return false
 		}
 	}
 	for _, r := range d.Routers {
 		rules, entries, ok := r.cost(matches)
-		if !ok || exceeds(rules, r.Rules) || exceeds(entries, r.Entries) {
+		if !ok || exceedsLimit(rules, r.Rules) || exceedsLimit(entries, r.Entries) {
 			return false
 		}
 	}
@@ -128,10 +128,10 @@ func (d *derivation) affordable(matches []flowspec.Match) bool {
 
 // fitsEntryBudget reports whether the matches stay within every router's EntryBudget and free
 // entries, and so leave room for other attacks.
-func (d *derivation) thrifty(matches []flowspec.Match) bool {
+func (d *derivation) fitsEntryBudget(matches []flowspec.Match) bool {
 	for _, r := range d.Routers {
 		_, entries, ok := r.cost(matches)
-		if !ok || exceeds(entries, r.Thrifty) || exceeds(entries, r.Entries) {
+		if !ok || exceedsLimit(entries, r.Thrifty) || exceedsLimit(entries, r.Entries) {
 			return false
 		}
 	}
@@ -139,4 +139,4 @@ func (d *derivation) thrifty(matches []flowspec.Match) bool {
 }
 
 // exceedsLimit reports whether n is above limit. A limit of 0 means unlimited.
-func exceeds(n, limit int) bool { return limit > 0 && n > limit }
+func exceedsLimit(n, limit int) bool { return limit > 0 && n > limit }

@@ -20,9 +20,9 @@ func TestPlannerSeesThePolicersOfASplitLimit(t *testing.T) {
 	} {
 		p, _ := profile.Lookup(name)
 		in := &Input{Routers: []Router{{Profile: p}}}
-		r := planner{derivation: &derivation{Input: *in, abilities: newAbilities(in, flowspec.IPv4)}}
+		r := reliefPlanner{derivation: &derivation{Input: *in, capabilities: newRouterCapabilities(in, flowspec.IPv4)}}
 		got := map[string]float64{}
-		for _, rule := range r.rules(&plan{limits: []flowspec.Match{m}, limit: 1e9}) {
+		for _, rule := range r.routerRules(&reliefOption{limits: []flowspec.Match{m}, limit: 1e9}) {
 			got[rule.Match.String()] = rule.Limit
 		}
 		if diff := cmp.Diff(want, got); diff != "" {

@@ -58,7 +58,7 @@ type Sample struct {
 	First, Last float64
 
 	// originalPackets is the value of Packets that FromRecord set, before any downsampling.
-	unthinned float64
+	originalPackets float64
 }
 
 // FromRecord converts a record to a Sample. If the exporter reports no fragment bits, a TCP or UDP
@@ -71,7 +71,7 @@ func FromRecord(r Record) Sample {
 			Src: r.Source, Dst: r.Destination, Protocol: r.Protocol, Fragment: r.Fragment,
 			Length: uint32(min(missingfields.MeanLength(r.Bytes, count), math.MaxUint16)),
 		},
-		Count: uint32(min(count, math.MaxUint32)), Packets: packets, NoFragmentInfo: !r.FragmentKnown, unthinned: packets,
+		Count: uint32(min(count, math.MaxUint32)), Packets: packets, NoFragmentInfo: !r.FragmentKnown, originalPackets: packets,
 		Unknown: r.Unknown, LengthSlack: r.LengthSlack,
 	}
 	if s.Protocol == protoFrag && s.Dst.Is6() {
@@ -84,17 +84,17 @@ func FromRecord(r Record) Sample {
 	}
 	bothPortsZero := r.SourcePort == 0 && r.DestinationPort == 0
 	switch {
-	case s.laterFragment():
-	case s.ports() && !r.FragmentKnown && bothPortsZero:
+	case s.isLaterFragment():
+	case s.hasPortHeader() && !r.FragmentKnown && bothPortsZero:
 		s.Fragment = flowspec.IsFragment
-	case s.ports():
+	case s.hasPortHeader():
 		s.HasPorts = true
 		s.SrcPort = r.SourcePort
 		s.DstPort = r.DestinationPort
 		if r.Protocol == protoTCP {
 			s.TCPFlags = uint16(r.TCPFlags)
 		}
-	case s.icmp():
+	case s.hasICMPHeader():
 		s.HasPorts = true
 		s.ICMPType = uint8(r.DestinationPort >> 8)
 		s.ICMPCode = uint8(r.DestinationPort)
@@ -102,27 +102,29 @@ func FromRecord(r Record) Sample {
 	return s
 }
 
-func (s *Sample) laterFragment() bool { return s.Fragment&flowspec.IsFragment != 0 }
+func (s *Sample) isLaterFragment() bool { return s.Fragment&flowspec.IsFragment != 0 }
 
 // hasPortHeader reports whether the sample shows a TCP or UDP header.
-func (s *Sample) ports() bool {
-	return (s.Protocol == protoTCP || s.Protocol == protoUDP) && s.hasHeader()
+func (s *Sample) hasPortHeader() bool {
+	return (s.Protocol == protoTCP || s.Protocol == protoUDP) && s.hasTransportHeader()
 }
 
 // hasICMPHeader reports whether the sample shows an ICMP header of its own address family.
-func (s *Sample) icmp() bool {
+func (s *Sample) hasICMPHeader() bool {
 	icmpV4 := s.Protocol == protoICMP && s.Dst.Is4()
 	icmpV6 := s.Protocol == protoICMPv6 && s.Dst.Is6()
-	return (icmpV4 || icmpV6) && s.hasHeader()
+	return (icmpV4 || icmpV6) && s.hasTransportHeader()
 }
 
 // hasTransportHeader reports whether the sample shows a transport header: it is not a non-initial
 // fragment, and its ports are known.
-func (s *Sample) hasHeader() bool { return !s.laterFragment() && !s.Unknown.Has(missingfields.Ports) }
+func (s *Sample) hasTransportHeader() bool {
+	return !s.isLaterFragment() && !s.Unknown.Has(missingfields.Ports)
+}
 
 // minLength returns the smallest IP length that the packet may really have, or 0 if its length is
 // unknown.
-func (s *Sample) shortest() uint32 {
+func (s *Sample) minLength() uint32 {
 	if s.Unknown.Has(missingfields.Length) {
 		return 0
 	}
@@ -130,16 +132,16 @@ func (s *Sample) shortest() uint32 {
 }
 
 // keepProbability returns the probability with which downsampling kept the sample.
-func (s *Sample) keptShare() float64 {
-	if s.unthinned <= 0 {
+func (s *Sample) keepProbability() float64 {
+	if s.originalPackets <= 0 {
 		return 1
 	}
-	return min(s.unthinned/s.Packets, 1)
+	return min(s.originalPackets/s.Packets, 1)
 }
 
 // Variance returns the sampling variance of r, a rate that was estimated from this sample.
 func (s *Sample) Variance(r Rate) Rate {
-	factor := max(1/float64(max(s.Count, 1)), 1-s.keptShare())
+	factor := max(1/float64(max(s.Count, 1)), 1-s.keepProbability())
 	return Rate{r.Bits * r.Bits * factor, r.Packets * r.Packets * factor}
 }
 
@@ -153,7 +155,7 @@ func (s *Sample) MayMatch(m *flowspec.Match) bool {
 	}
 	for i, c := range m.Components {
 		one := flowspec.Match{Family: m.Family, Components: m.Components[i : i+1]}
-		if !s.lacks(c.Type) && !one.Matches(&s.Packet) && !s.mayBeShorter(&one) {
+		if !s.isFieldUnknown(c.Type) && !one.Matches(&s.Packet) && !s.matchesShorterLength(&one) {
 			return false
 		}
 	}
@@ -162,14 +164,14 @@ func (s *Sample) MayMatch(m *flowspec.Match) bool {
 
 // isFieldUnknown reports whether the packets may have the field that component type t tests, but
 // the sample does not show its value.
-func (s *Sample) lacks(t flowspec.ComponentType) bool {
+func (s *Sample) isFieldUnknown(t flowspec.ComponentType) bool {
 	switch t {
 	case flowspec.IPProtocol:
 		return s.Unknown.Has(missingfields.Protocol)
 	case flowspec.Port, flowspec.SourcePort, flowspec.DestinationPort, flowspec.ICMPType, flowspec.ICMPCode:
-		return s.Unknown.Has(missingfields.Ports) && !s.laterFragment()
+		return s.Unknown.Has(missingfields.Ports) && !s.isLaterFragment()
 	case flowspec.TCPFlags:
-		return s.Unknown.Has(missingfields.TCPFlags|missingfields.Ports) && !s.laterFragment()
+		return s.Unknown.Has(missingfields.TCPFlags|missingfields.Ports) && !s.isLaterFragment()
 	case flowspec.PacketLength:
 		return s.Unknown.Has(missingfields.Length)
 	default:
@@ -179,12 +181,12 @@ func (s *Sample) lacks(t flowspec.ComponentType) bool {
 
 // matchesShorterLength reports whether m, which has a single component, matches a shorter packet
 // length that is within the sample's LengthSlack.
-func (s *Sample) mayBeShorter(m *flowspec.Match) bool {
+func (s *Sample) matchesShorterLength(m *flowspec.Match) bool {
 	if m.Components[0].Type != flowspec.PacketLength {
 		return false
 	}
 	shorter := s.Packet
-	for shorter.Length > s.shortest() {
+	for shorter.Length > s.minLength() {
 		shorter.Length--
 		if m.Matches(&shorter) {
 			return true
@@ -194,7 +196,7 @@ func (s *Sample) mayBeShorter(m *flowspec.Match) bool {
 }
 
 // ipHeaderLength returns the length of the packet's IP header without options or extension headers.
-func (s *Sample) ipHeader() uint32 {
+func (s *Sample) ipHeaderLength() uint32 {
 	if s.Dst.Is6() {
 		return 40
 	}
@@ -203,9 +205,9 @@ func (s *Sample) ipHeader() uint32 {
 
 // handshakeFlags returns SYN or SYN|ACK if the packet opens a TCP connection. It returns 0 for
 // other packets, and for a flow record that covers a whole connection.
-func (s *Sample) handshake() uint16 {
+func (s *Sample) handshakeFlags() uint16 {
 	flags := s.TCPFlags & (flowspec.SYN | flowspec.ACK | flowspec.PSH | flowspec.FIN)
-	if flags&^flowspec.ACK == flowspec.SYN && (s.Count <= 1 || s.Length <= s.ipHeader()+60) {
+	if flags&^flowspec.ACK == flowspec.SYN && (s.Count <= 1 || s.Length <= s.ipHeaderLength()+60) {
 		return flags
 	}
 	return 0
@@ -218,11 +220,11 @@ type flowKey struct {
 	protocol         uint8
 }
 
-func (s *Sample) flow() flowKey { return flowKey{s.Src, s.Dst, s.SrcPort, s.DstPort, s.Protocol} }
+func (s *Sample) fiveTuple() flowKey { return flowKey{s.Src, s.Dst, s.SrcPort, s.DstPort, s.Protocol} }
 
 // sourceNetwork returns the prefix that contains the source address, with the prefix length given
 // for its address family.
-func (s *Sample) network(ipv4, ipv6 int) netip.Prefix {
+func (s *Sample) sourceNetwork(ipv4, ipv6 int) netip.Prefix {
 	if s.Src.Is4() {
 		return netip.PrefixFrom(s.Src, ipv4).Masked()
 	}
@@ -263,7 +265,7 @@ func (r Rate) shareOf(total Rate) float64 {
 
 // annotatedSample is a Sample with the values that a derivation computes for it, such as its rate,
 // service and excess.
-type point struct {
+type annotatedSample struct {
 	Sample
 	rate    Rate
 	service *service
@@ -276,8 +278,8 @@ type point struct {
 	assumed bool
 
 	// The following fields are set for samples of the current window.
-	unwanted bool // set by markUnwanted
-	repeat   bool // repeatsFlow is true if an earlier sample has the same 5-tuple.
+	unwanted    bool // set by markUnwanted
+	repeatsFlow bool // repeatsFlow is true if an earlier sample has the same 5-tuple.
 	// excess is the part of rate that the baseline does not explain.
 	excess Rate
 	// gain is the sample's share of the total excess.
@@ -286,18 +288,18 @@ type point struct {
 
 // annotatedSamples returns the window's valid samples with their rates. The record of a reassembled
 // UDP datagram yields two samples.
-func (w Window) points() []*point {
+func (w Window) annotatedSamples() []*annotatedSample {
 	if !(w.Seconds > 0) {
 		return nil
 	}
-	all, out := make([]point, len(w.Samples)), make([]*point, 0, len(w.Samples))
+	all, out := make([]annotatedSample, len(w.Samples)), make([]*annotatedSample, 0, len(w.Samples))
 	for i, s := range w.Samples {
 		packets := s.Packets / w.Seconds
 		validRate := packets > 0 && !math.IsInf(packets, 0)
 		validAddresses := s.Src.IsValid() && s.Src.BitLen() == s.Dst.BitLen()
 		if validRate && s.Length > 0 && validAddresses {
 			s.Count = max(s.Count, 1)
-			all[i] = point{Sample: s, rate: Rate{packets * 8 * float64(s.Length), packets}, evidence: 1}
+			all[i] = annotatedSample{Sample: s, rate: Rate{packets * 8 * float64(s.Length), packets}, evidence: 1}
 			out = append(out, &all[i])
 			if later := all[i].splitReassembled(i); later != nil {
 				out = append(out, later)
@@ -313,10 +315,10 @@ func (w Window) points() []*point {
 //
 // The first fragment is as long as some MTU, or is the whole datagram if the path has jumbo frames.
 // The index i selects one of these lengths.
-func (p *point) splitReassembled(i int) *point {
+func (p *annotatedSample) splitReassembled(i int) *annotatedSample {
 	const leastMTU, ethernetMTU = 1280, 1500
 	mayBeReassembled := p.Unknown.Has(missingfields.Length) && p.Length > ethernetMTU
-	if !mayBeReassembled || p.Protocol != protoUDP || !p.ports() {
+	if !mayBeReassembled || p.Protocol != protoUDP || !p.hasPortHeader() {
 		return nil
 	}
 	later := *p
@@ -333,13 +335,13 @@ func (p *point) splitReassembled(i int) *point {
 	if i%2 == 0 {
 		p.Length = ethernetMTU
 	}
-	p.Length = scatter(i, leastMTU, p.Length)
+	p.Length = spreadOverRange(i, leastMTU, p.Length)
 	p.LengthSlack = 0
 	return &later
 }
 
-func filter(points []*point, keep func(*point) bool) []*point {
-	out := make([]*point, 0, len(points))
+func filter(points []*annotatedSample, keep func(*annotatedSample) bool) []*annotatedSample {
+	out := make([]*annotatedSample, 0, len(points))
 	for _, p := range points {
 		if keep(p) {
 			out = append(out, p)
@@ -349,7 +351,7 @@ func filter(points []*point, keep func(*point) bool) []*point {
 }
 
 // sampleTotals holds sums over a set of samples.
-type totals struct {
+type sampleTotals struct {
 	rate, excess Rate
 	variance     Rate // sampling variance of rate
 	gain         float64
@@ -357,7 +359,7 @@ type totals struct {
 }
 
 // sumSamples returns the totals of the samples, excluding assumed ones.
-func sum(points []*point) (t totals) {
+func sumSamples(points []*annotatedSample) (t sampleTotals) {
 	for _, p := range points {
 		if !p.assumed {
 			t.rate = t.rate.Plus(p.rate)
@@ -371,7 +373,7 @@ func sum(points []*point) (t totals) {
 }
 
 // excessShare returns the share of the samples' excess packets for which has returns true.
-func share(points []*point, has func(*point) bool) float64 {
+func excessShare(points []*annotatedSample, has func(*annotatedSample) bool) float64 {
 	var part, all float64
 	for _, p := range points {
 		all += p.excess.Packets
@@ -387,11 +389,13 @@ func share(points []*point, has func(*point) bool) float64 {
 
 // holdsForMajority reports whether has returns true for more than half of the samples' excess
 // packets.
-func majority(points []*point, has func(*point) bool) bool { return share(points, has) > 0.5 }
+func holdsForMajority(points []*annotatedSample, has func(*annotatedSample) bool) bool {
+	return excessShare(points, has) > 0.5
+}
 
 // dominantKey groups the samples by key, and returns the key with the largest gain and its share of
 // the total gain.
-func mode[K comparable](points []*point, key func(*point) K) (best K, share float64) {
+func dominantKey[K comparable](points []*annotatedSample, key func(*annotatedSample) K) (best K, share float64) {
 	gains := map[K]float64{}
 	var most, all float64
 	for _, p := range points {

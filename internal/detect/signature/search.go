@@ -17,19 +17,19 @@ import (
 // were never sampled. A cut excludes values that legitimate traffic uses. Each cut must be
 // statistically significant; otherwise the candidate could match just the gaps between the samples
 // of a service that the flood imitates.
-type search struct {
-	box
+type matchSearch struct {
+	candidateMatch
 	// attack and usual are the excess samples and the baseline samples that the candidate contains.
-	attack, usual []*point
+	attack, usual []*annotatedSample
 	// lost holds the baseline samples that earlier signatures match.
-	lost      []*point
-	abilities *abilities
-	protected func(netip.Prefix) bool
+	lost         []*annotatedSample
+	capabilities *routerCapabilities
+	protected    func(netip.Prefix) bool
 	// barred lists the component types on which the search must add no condition.
 	barred []flowspec.ComponentType
 	// unknownFields is the set of fields that too many excess samples lack.
-	unknown missingfields.Fields
-	room    int // number of rules that may still be added
+	unknownFields missingfields.Fields
+	rulesLeft     int // number of rules that may still be added
 	// selective is true if a cut has excluded more than a tenth of the excess.
 	selective bool
 }
@@ -41,19 +41,19 @@ const (
 	nearlyAll = 0.99
 	// maxUnknownShare is the largest share of the excess that may lack a field if conditions on
 	// that field are to be used.
-	fewUnknown = 0.04
+	maxUnknownShare = 0.04
 )
 
 // newSearch returns a search for the excess of packet class c. Its candidate has no conditions yet.
-func (d *derivation) newSearch(c class, excess, usual []*point) search {
-	inClass := func(p *point) bool { return p.class() == c }
-	s := search{box: box{class: c, slack: d.slack}, attack: filter(excess, inClass), usual: filter(usual, inClass)}
-	s.abilities = &d.abilities
+func (d *derivation) newSearch(c packetClass, excess, usual []*annotatedSample) matchSearch {
+	inClass := func(p *annotatedSample) bool { return p.packetClass() == c }
+	s := matchSearch{candidateMatch: candidateMatch{packetClass: c, lengthSlack: d.lengthSlack}, attack: filter(excess, inClass), usual: filter(usual, inClass)}
+	s.capabilities = &d.capabilities
 	// Nodes would read an IPv4-mapped source prefix as IPv4, so such prefixes count as protected.
 	s.protected = func(p netip.Prefix) bool { return p.Addr().Is4In6() || (d.Protected != nil && d.Protected(p)) }
 	for _, f := range []missingfields.Fields{missingfields.TCPFlags, missingfields.Length} {
-		if share(s.attack, func(p *point) bool { return p.Unknown.Has(f) }) > fewUnknown {
-			s.unknown |= f
+		if excessShare(s.attack, func(p *annotatedSample) bool { return p.Unknown.Has(f) }) > maxUnknownShare {
+			s.unknownFields |= f
 		}
 	}
 	return s
@@ -61,44 +61,44 @@ func (d *derivation) newSearch(c class, excess, usual []*point) search {
 
 // run performs the search and returns its final state. It also reports whether the resulting
 // candidate spares the baseline.
-func (s search) run() (search, bool) {
+func (s matchSearch) run() (matchSearch, bool) {
 	start := s
 	s.tighten()
 	for range maxCuts {
-		if worst, _ := loss(s.usual); worst < maxLoss/5 && s.clean() {
+		if worst, _ := worstServiceLoss(s.usual); worst < maxServiceLoss/5 && s.sparesBaseline() {
 			break
 		}
-		next, ok := s.cut()
+		next, ok := s.bestCut()
 		if !ok {
 			break
 		}
-		before := sum(s.attack).gain
-		s = s.inside(next)
-		s.selective = s.selective || sum(s.attack).gain < 0.9*before
+		before := sumSamples(s.attack).gain
+		s = s.restrictedTo(next)
+		s.selective = s.selective || sumSamples(s.attack).gain < 0.9*before
 		s.tighten()
 	}
-	if len(s.attack) == 0 || !s.clean() {
+	if len(s.attack) == 0 || !s.sparesBaseline() {
 		return s, false
 	}
 	start.selective = s.selective
 	// A later cut may have made an earlier one unnecessary.
 	for f := range noField {
-		b := s.box
+		b := s.candidateMatch
 		b.ranges[f] = nil
-		if wider := start.inside(b); sum(wider.attack).gain > 1.01*sum(s.attack).gain {
-			if wider.tighten(); wider.clean() && sum(wider.attack).gain > sum(s.attack).gain {
+		if wider := start.restrictedTo(b); sumSamples(wider.attack).gain > 1.01*sumSamples(s.attack).gain {
+			if wider.tighten(); wider.sparesBaseline() && sumSamples(wider.attack).gain > sumSamples(s.attack).gain {
 				s = wider
 			}
 		}
 	}
-	s.sidestep(start.usual)
+	s.excludeSparseServicePorts(start.usual)
 	return s, true
 }
 
 // restrictedTo returns a copy of the search that has candidate b and only the samples that b
 // contains.
-func (s search) inside(b box) search {
-	s.box = b
+func (s matchSearch) restrictedTo(b candidateMatch) matchSearch {
+	s.candidateMatch = b
 	s.attack = filter(s.attack, b.contains)
 	s.usual = filter(s.usual, b.contains)
 	return s
@@ -106,28 +106,28 @@ func (s search) inside(b box) search {
 
 // sparesBaseline reports whether every service can tolerate the loss from the candidate and the
 // earlier signatures together.
-func (s *search) clean() bool {
-	_, bearable := loss(slices.Concat(s.lost, s.usual))
+func (s *matchSearch) sparesBaseline() bool {
+	_, bearable := worstServiceLoss(slices.Concat(s.lost, s.usual))
 	// Choosing the values with the fewest baseline samples understates the true loss, so a
 	// selective search must meet a stricter bound.
-	own, _ := loss(s.usual)
-	return bearable && (!s.selective || own < maxLoss/4)
+	own, _ := worstServiceLoss(s.usual)
+	return bearable && (!s.selective || own < maxServiceLoss/4)
 }
 
 // canUseComponent reports whether the search may add a condition of type t. The type must not be
 // barred, all routers must support it, and the excess samples must show its value.
-func (s *search) usable(t flowspec.ComponentType) bool {
+func (s *matchSearch) canUseComponent(t flowspec.ComponentType) bool {
 	if slices.Contains(s.barred, t) {
 		return false
 	}
 	switch t {
 	case flowspec.TCPFlags:
 		hasTCPHeader := s.ports && s.protocol == protoTCP
-		return s.abilities.has(t) && hasTCPHeader && !s.unknown.Has(missingfields.TCPFlags)
+		return s.capabilities.supports(t) && hasTCPHeader && !s.unknownFields.Has(missingfields.TCPFlags)
 	case flowspec.PacketLength:
-		return s.abilities.has(t) && !s.unknown.Has(missingfields.Length)
+		return s.capabilities.supports(t) && !s.unknownFields.Has(missingfields.Length)
 	default:
-		return s.abilities.has(t)
+		return s.capabilities.supports(t)
 	}
 }
 
@@ -135,7 +135,7 @@ func (s *search) usable(t flowspec.ComponentType) bool {
 // with random ports. One sample is too little evidence for a cut, but sparing the nearby ports lets
 // almost none of the flood pass. The usual argument holds the baseline samples of the candidate's
 // class, of any length.
-func (s *search) sidestep(usual []*point) {
+func (s *matchSearch) excludeSparseServicePorts(usual []*annotatedSample) {
 	const (
 		// reach is the number of ports to spare on each side, because services use blocks of
 		// adjacent ports.
@@ -143,23 +143,23 @@ func (s *search) sidestep(usual []*point) {
 		// mostCost is the largest share of the sampled excess that may be given up.
 		mostCost = 0.03
 	)
-	if !s.ports || s.narrow() {
+	if !s.ports || s.isNarrow() {
 		return
 	}
-	portsOnly := s.box
+	portsOnly := s.candidateMatch
 	portsOnly.ranges[length] = nil
-	exposed := filter(usual, func(p *point) bool { return !p.assumed && portsOnly.contains(p) })
+	exposed := filter(usual, func(p *annotatedSample) bool { return !p.assumed && portsOnly.contains(p) })
 	for f := range length {
-		best, share := densest(exposed, f, reach)
+		best, share := densestRange(exposed, f, reach)
 		// Client ports are spread over the whole range, so no block of them has a large share.
-		if share < causeShare || !s.usable(s.component(f)) {
+		if share < significantShare || !s.canUseComponent(s.componentFor(f)) {
 			continue
 		}
-		b := s.box
-		b.ranges[f] = s.orPresent(f, s.allowed(f).minus(best))
-		narrower := s.inside(b)
+		b := s.candidateMatch
+		b.ranges[f] = s.expressibleOrCurrent(f, s.allowedValues(f).withoutRange(best))
+		narrower := s.restrictedTo(b)
 		_, operators := b.ranges[f].size()
-		if len(b.ranges[f]) > 0 && operators <= flowspec.MaxSafeValues && sum(narrower.attack).gain >= (1-mostCost)*sum(s.attack).gain {
+		if len(b.ranges[f]) > 0 && operators <= flowspec.MaxSafeValues && sumSamples(narrower.attack).gain >= (1-mostCost)*sumSamples(s.attack).gain {
 			*s = narrower
 		}
 	}
@@ -167,20 +167,20 @@ func (s *search) sidestep(usual []*point) {
 
 // densestRange finds the interval of width reach in field f that holds the most evidence. It
 // returns that interval, extended by reach on both sides, and its share of the samples' evidence.
-func densest(points []*point, f field, reach int32) (best span, share float64) {
-	sorted := slices.SortedFunc(slices.Values(points), func(a, b *point) int { return int(a.value(f)) - int(b.value(f)) })
+func densestRange(points []*annotatedSample, f headerField, reach int32) (best valueRange, share float64) {
+	sorted := slices.SortedFunc(slices.Values(points), func(a, b *annotatedSample) int { return int(a.fieldValue(f)) - int(b.fieldValue(f)) })
 	var all, inside, most float64
 	first := 0
 	for _, p := range sorted {
 		all += p.evidence
 		inside += p.evidence
-		for int32(p.value(f))-int32(sorted[first].value(f)) > reach {
+		for int32(p.fieldValue(f))-int32(sorted[first].fieldValue(f)) > reach {
 			inside -= sorted[first].evidence
 			first++
 		}
 		if inside > most {
 			most = inside
-			best = span{max(int32(sorted[first].value(f))-reach, 0), min(int32(p.value(f))+reach, math.MaxUint16)}
+			best = valueRange{max(int32(sorted[first].fieldValue(f))-reach, 0), min(int32(p.fieldValue(f))+reach, math.MaxUint16)}
 		}
 	}
 	if all == 0 {
@@ -191,9 +191,9 @@ func densest(points []*point, f field, reach int32) (best span, share float64) {
 
 // bins returns one bin for each attack sample, followed by one for each baseline sample. Costs are
 // normalized so that all services weigh the same, regardless of their rates.
-func (s *search) bins(value func(*point) uint16) []bin {
+func (s *matchSearch) bins(value func(*annotatedSample) uint16) []bin {
 	out := make([]bin, 0, len(s.attack)+len(s.usual))
-	gain := sum(s.attack).gain
+	gain := sumSamples(s.attack).gain
 	cost := 0.0
 	for _, p := range s.attack {
 		out = append(out, bin{value: int32(value(p)), gain: p.gain / gain, attack: float64(min(p.Count, minSamples))})
@@ -209,13 +209,13 @@ func (s *search) bins(value func(*point) uint16) []bin {
 
 // histogram returns the distribution of the attack and baseline samples over the values of field f
 // that the candidate allows.
-func (s *search) histogram(f field) histogram {
-	bins := s.bins(func(p *point) uint16 { return p.value(f) })
+func (s *matchSearch) histogram(f headerField) histogram {
+	bins := s.bins(func(p *annotatedSample) uint16 { return p.fieldValue(f) })
 	out := bins[:len(s.attack)]
 	for i, p := range s.usual {
 		b := bins[len(s.attack)+i]
 		if p.service.side == f {
-			b.usual *= wellSampled // One sample is enough to prove a service's own port.
+			b.usual *= wellSampledCount // One sample is enough to prove a service's own port.
 		}
 		if f != length || !p.Unknown.Has(missingfields.Length) {
 			out = append(out, b)
@@ -223,46 +223,46 @@ func (s *search) histogram(f field) histogram {
 	}
 	// A sample with an uncertain length can be contained in the candidate although its exported
 	// length is outside the allowed values.
-	allowed := s.allowed(f)
+	allowed := s.allowedValues(f)
 	return newHistogram(slices.DeleteFunc(out, func(b bin) bool { return allowed.index(uint16(b.value)) < 0 }))
 }
 
 // tighten adds to the candidate the conditions that nearly all of the excess meets.
-func (s *search) tighten() {
+func (s *matchSearch) tighten() {
 	if len(s.attack) == 0 {
 		return
 	}
-	b := s.box
+	b := s.candidateMatch
 	for f := range noField {
-		if s.usable(s.component(f)) && (f != length || s.lengthsKnown()) {
-			b.ranges[f] = s.orPresent(f, s.fit(f))
+		if s.canUseComponent(s.componentFor(f)) && (f != length || s.lengthsKnown()) {
+			b.ranges[f] = s.expressibleOrCurrent(f, s.fitValues(f))
 		}
 	}
-	for flag := flowspec.FIN; flag <= flowspec.URG && s.usable(flowspec.TCPFlags); flag <<= 1 {
-		set := share(s.attack, func(p *point) bool { return p.TCPFlags&flag != 0 })
+	for flag := flowspec.FIN; flag <= flowspec.URG && s.canUseComponent(flowspec.TCPFlags); flag <<= 1 {
+		set := excessShare(s.attack, func(p *annotatedSample) bool { return p.TCPFlags&flag != 0 })
 		switch {
-		case s.abilities.flags&flag == 0:
+		case s.capabilities.flags&flag == 0:
 		case set >= nearlyAll:
-			b.set |= flag
-		case set <= 1-nearlyAll && s.abilities.negation:
-			b.unset |= flag
+			b.flagsSet |= flag
+		case set <= 1-nearlyAll && s.capabilities.negation:
+			b.flagsClear |= flag
 		}
 	}
 	// Restrict a flood with random ports and sizes to the user ports. Little else separates it from
 	// unsampled services on system ports.
-	if s.ports && !slices.ContainsFunc(b.ranges[:], func(r spans) bool { return len(r) > 0 && r[0].lo == r[0].hi }) {
+	if s.ports && !slices.ContainsFunc(b.ranges[:], func(r valueRanges) bool { return len(r) > 0 && r[0].lo == r[0].hi }) {
 		for f := range length {
-			if b.ranges[f] == nil && s.usable(s.component(f)) && share(s.attack, func(p *point) bool { return p.value(f) >= firstUserPort }) > 0.97 {
-				b.ranges[f] = s.orPresent(f, spans{{firstUserPort, 65535}})
+			if b.ranges[f] == nil && s.canUseComponent(s.componentFor(f)) && excessShare(s.attack, func(p *annotatedSample) bool { return p.fieldValue(f) >= firstUserPort }) > 0.97 {
+				b.ranges[f] = s.expressibleOrCurrent(f, valueRanges{{firstUserPort, 65535}})
 			}
 		}
 	}
-	*s = s.inside(b)
+	*s = s.restrictedTo(b)
 }
 
 // fitValues returns the values of field f that the excess uses. It returns the current condition
 // instead if those values miss too much of the excess, or do not halve the allowed range.
-func (s *search) fit(f field) spans {
+func (s *matchSearch) fitValues(f headerField) valueRanges {
 	domain := 65536.0
 	if f == length {
 		domain = 1500
@@ -270,19 +270,19 @@ func (s *search) fit(f field) spans {
 		domain = 8 // ICMP types and codes are identifiers, so a range of them has little meaning.
 	}
 	h := s.histogram(f)
-	fitted, independent := h.peaks(), s.independent(f)
+	fitted, independent := h.peaks(), s.independentObservations(f)
 	if f != length && s.ports && independent < minSamples/2 {
 		// With only a few flows, the next flow will use other ports, unless all flows share one
 		// port.
-		if len(fitted) != 1 || independent < serviceFlows && fitted[0].hi >= firstUserPort {
+		if len(fitted) != 1 || independent < minServiceFlows && fitted[0].hi >= firstUserPort {
 			return s.ranges[f]
 		}
 	} else if fitted == nil {
-		fitted = h.pad(h.best(s.allowed(f), prices{value: 0.05 / domain, span: min(0.004+3/independent, 0.2)}), s.allowed(f), independent)
+		fitted = h.padRanges(h.selectBestRanges(s.allowedValues(f), selectionPenalties{value: 0.05 / domain, span: min(0.004+3/independent, 0.2)}), s.allowedValues(f), independent)
 	}
 	values, _ := fitted.size()
-	before, _ := s.allowed(f).size()
-	if h.within(fitted...).gain < 0.95 || values > before/2 {
+	before, _ := s.allowedValues(f).size()
+	if h.sumWithin(fitted...).gain < 0.95 || values > before/2 {
 		return s.ranges[f]
 	}
 	return fitted
@@ -290,13 +290,13 @@ func (s *search) fit(f field) spans {
 
 // independentObservations returns the number of independent observations of field f in the excess,
 // at least 1. Samples of the same flow count only once for ports.
-func (s *search) independent(f field) float64 {
+func (s *matchSearch) independentObservations(f headerField) float64 {
 	if f == length && !s.lengthsKnown() {
 		return 1
 	}
 	n := 0.0
 	for _, p := range s.attack {
-		if f == length || !p.repeat {
+		if f == length || !p.repeatsFlow {
 			n++
 		}
 	}
@@ -305,89 +305,89 @@ func (s *search) independent(f field) float64 {
 
 // lengthsKnown reports whether the excess samples show the range of packet lengths. The mean
 // lengths of multi-packet records understate that range, unless nearly all of them are equal.
-func (s *search) lengthsKnown() bool {
-	singles := filter(s.attack, func(p *point) bool { return p.Count == 1 })
+func (s *matchSearch) lengthsKnown() bool {
+	singles := filter(s.attack, func(p *annotatedSample) bool { return p.Count == 1 })
 	if len(singles) >= minSamples || 2*len(singles) > len(s.attack) {
 		return true
 	}
-	_, same := mode(s.attack, func(p *point) uint32 { return p.Length })
+	_, same := dominantKey(s.attack, func(p *annotatedSample) uint32 { return p.Length })
 	return same > 0.9 && len(s.attack) > 2
 }
 
 // bestCut returns the candidate with the additional condition that spares the most legitimate
 // traffic for the least excess. It first tries conditions that give up almost no excess. It returns
 // false if no condition is worthwhile.
-func (s *search) cut() (box, bool) {
+func (s *matchSearch) bestCut() (candidateMatch, bool) {
 	var histograms [noField]histogram
 	for f := range noField {
-		if s.usable(s.component(f)) {
+		if s.canUseComponent(s.componentFor(f)) {
 			histograms[f] = s.histogram(f)
 		}
 	}
-	clean := s.clean()
+	clean := s.sparesBaseline()
 	for _, price := range []float64{0.04, 0.25, 1} {
-		best, most := s.box, 0.0
-		offer := func(b box, removed bin) {
+		best, most := s.candidateMatch, 0.0
+		offer := func(b candidateMatch, removed bin) {
 			if score := price*removed.cost - removed.gain - 0.002*float64(len(b.sources)-len(s.sources)); score > most {
 				best, most = b, score
 			}
 		}
 		for f, h := range histograms {
-			offer(s.cutValues(field(f), h, price))
+			offer(s.cutValues(headerField(f), h, price))
 		}
-		if s.usable(flowspec.TCPFlags) {
-			s.cutFlags(offer)
+		if s.canUseComponent(flowspec.TCPFlags) {
+			s.offerFlagCuts(offer)
 		}
-		mayAddSources := s.room > 0 && s.sources == nil && s.usable(flowspec.SourcePrefix)
+		mayAddSources := s.rulesLeft > 0 && s.sources == nil && s.canUseComponent(flowspec.SourcePrefix)
 		if !clean && mayAddSources {
-			s.cutSources(offer)
+			s.offerSourceCuts(offer)
 		}
 		if most > 0 || clean {
 			return best, most > 0
 		}
 	}
-	return s.box, false
+	return s.candidateMatch, false
 }
 
 // cutValues returns the candidate without the values of field f that are typical of legitimate
 // traffic, and the totals of the traffic that this excludes.
-func (s *search) cutValues(f field, h histogram, price float64) (box, bin) {
-	selected := h.pad(h.best(s.allowed(f), prices{cost: price, span: price/50 + 1/sum(s.attack).sampled}), s.allowed(f), s.independent(f))
-	kept := h.within(selected...)
+func (s *matchSearch) cutValues(f headerField, h histogram, price float64) (candidateMatch, bin) {
+	selected := h.padRanges(h.selectBestRanges(s.allowedValues(f), selectionPenalties{cost: price, span: price/50 + 1/sumSamples(s.attack).sampled}), s.allowedValues(f), s.independentObservations(f))
+	kept := h.sumWithin(selected...)
 	var removed bin
-	for _, gap := range s.allowed(f).without(selected) {
-		in := h.within(gap)
-		restored := union(append(slices.Clone(selected), gap))
+	for _, gap := range s.allowedValues(f).withoutSubset(selected) {
+		in := h.sumWithin(gap)
+		restored := mergeRanges(append(slices.Clone(selected), gap))
 		_, operators := restored.size()
 		switch {
-		case significant(kept, in):
+		case isSignificantCut(kept, in):
 			removed.add(in)
 		case operators <= flowspec.MaxSafeValues:
 			selected = restored
 		case in.usual > 0:
-			return s.box, bin{}
+			return s.candidateMatch, bin{}
 		default:
 			removed.add(in)
 		}
 	}
-	if !s.expressible(f, selected) {
-		return s.box, bin{}
+	if !s.canExpress(f, selected) {
+		return s.candidateMatch, bin{}
 	}
-	b := s.box
+	b := s.candidateMatch
 	b.ranges[f] = selected
 	return b, removed
 }
 
 // offerFlagCuts calls offer for each statistically significant condition on up to three further TCP
 // flags.
-func (s *search) cutFlags(offer func(box, bin)) {
-	h := newHistogram(s.bins(func(p *point) uint16 { return p.TCPFlags & tcpFlags }))
-	for mask := uint16(1); mask <= tcpFlags; mask++ {
-		if mask&(s.set|s.unset) != 0 || mask&^s.abilities.flags != 0 || bits.OnesCount16(mask) > 3 {
+func (s *matchSearch) offerFlagCuts(offer func(candidateMatch, bin)) {
+	h := newHistogram(s.bins(func(p *annotatedSample) uint16 { return p.TCPFlags & signatureTCPFlags }))
+	for mask := uint16(1); mask <= signatureTCPFlags; mask++ {
+		if mask&(s.flagsSet|s.flagsClear) != 0 || mask&^s.capabilities.flags != 0 || bits.OnesCount16(mask) > 3 {
 			continue
 		}
 		for set := range mask + 1 {
-			if set&^mask != 0 || (set != mask && !s.abilities.negation) {
+			if set&^mask != 0 || (set != mask && !s.capabilities.negation) {
 				continue
 			}
 			var kept, removed bin
@@ -398,9 +398,9 @@ func (s *search) cutFlags(offer func(box, bin)) {
 					removed.add(b)
 				}
 			}
-			if significant(kept, removed) {
-				b := s.box
-				b.set, b.unset = b.set|set, b.unset|mask&^set
+			if isSignificantCut(kept, removed) {
+				b := s.candidateMatch
+				b.flagsSet, b.flagsClear = b.flagsSet|set, b.flagsClear|mask&^set
 				offer(b, removed)
 			}
 		}

@@ -18,20 +18,20 @@ import (
 const (
 	// maxDescribedServices is the maximum number of services that DescribeServices returns. A /24
 	// seldom has half as many.
-	maxDescribed = 64
+	maxDescribedServices = 64
 	// sharedSampleBudget is the number of synthetic samples that a derivation divides among the
 	// services of other collectors. It is about the size of a baseline.
-	sharedPoints = 6000
+	sharedSampleBudget = 6000
 	// maxSamplesPerSharedService is the maximum number of synthetic samples for one service of
 	// another collector. With that many, no useful range of ports or lengths fits between the
 	// samples.
-	densePoints = 400
+	maxSamplesPerSharedService = 400
 )
 
 // serviceExtent holds the range of the destinations and of each header field in the packets of one
 // service.
-type extent struct {
-	first         *point
+type serviceExtent struct {
+	first         *annotatedSample
 	hosts         netip.Prefix
 	low, high     [noField]uint16
 	unknownLength bool
@@ -48,27 +48,27 @@ type extentKey struct {
 // DescribeServices returns a match for each service in the baseline window w, the best sampled
 // first. Each match is the narrowest one that covers the service's hosts, ports and lengths.
 func Describe(w Window) []flowspec.Match {
-	points := w.points()
+	points := w.annotatedSamples()
 	if len(points) == 0 {
 		return nil
 	}
-	byKey := map[extentKey]*extent{}
-	var all []*extent
-	for _, p := range newBaseline(points, &w, nil, points[:1]).points {
+	byKey := map[extentKey]*serviceExtent{}
+	var all []*serviceExtent
+	for _, p := range newBaseline(points, &w, nil, points[:1]).samples {
 		key, isService := p.extentKey()
 		if !isService {
 			continue
 		}
 		if byKey[key] == nil {
-			byKey[key] = &extent{first: p, hosts: netip.PrefixFrom(p.Dst, p.Dst.BitLen())}
+			byKey[key] = &serviceExtent{first: p, hosts: netip.PrefixFrom(p.Dst, p.Dst.BitLen())}
 			all = append(all, byKey[key])
 		}
 		byKey[key].add(p)
 	}
-	all = slices.DeleteFunc(all, func(e *extent) bool { return math.Round(e.evidence) < serviceFlows })
-	slices.SortStableFunc(all, func(a, b *extent) int { return cmp.Compare(b.evidence, a.evidence) })
+	all = slices.DeleteFunc(all, func(e *serviceExtent) bool { return math.Round(e.evidence) < minServiceFlows })
+	slices.SortStableFunc(all, func(a, b *serviceExtent) int { return cmp.Compare(b.evidence, a.evidence) })
 	var out []flowspec.Match
-	for _, e := range all[:min(len(all), maxDescribed)] {
+	for _, e := range all[:min(len(all), maxDescribedServices)] {
 		m, err := e.match()
 		if err == nil {
 			out = append(out, m)
@@ -80,15 +80,15 @@ func Describe(w Window) []flowspec.Match {
 // extentKey returns the key of the sample's serviceExtent. It returns false for samples that
 // identify no service: assumed samples, ICMP, and samples whose protocol or ports were not
 // exported.
-func (p *point) extentKey() (extentKey, bool) {
+func (p *annotatedSample) extentKey() (extentKey, bool) {
 	key := extentKey{serviceKey: p.service.serviceKey}
 	key.handshake = 0
 	switch {
-	case p.assumed || p.icmp() || p.Unknown.Has(missingfields.Protocol|missingfields.Ports):
+	case p.assumed || p.hasICMPHeader() || p.Unknown.Has(missingfields.Protocol|missingfields.Ports):
 		return key, false
-	case p.laterFragment():
+	case p.isLaterFragment():
 		return extentKey{serviceKey: serviceKey{protocol: p.Protocol}, fragment: true}, true
-	case p.ports() && key.side == noField:
+	case p.hasPortHeader() && key.side == noField:
 		// Traffic with few flows, such as a tunnel, is identified by its destination port.
 		key.side = destinationPort
 		key.port = p.DstPort
@@ -96,32 +96,32 @@ func (p *point) extentKey() (extentKey, bool) {
 	return key, true
 }
 
-func (e *extent) add(p *point) {
+func (e *serviceExtent) add(p *annotatedSample) {
 	for f := range noField {
-		if p == e.first || p.value(f) < e.low[f] {
-			e.low[f] = p.value(f)
+		if p == e.first || p.fieldValue(f) < e.low[f] {
+			e.low[f] = p.fieldValue(f)
 		}
-		e.high[f] = max(e.high[f], p.value(f))
+		e.high[f] = max(e.high[f], p.fieldValue(f))
 	}
-	e.low[length] = min(e.low[length], uint16(p.shortest()))
+	e.low[length] = min(e.low[length], uint16(p.minLength()))
 	e.unknownLength = e.unknownLength || p.Unknown.Has(missingfields.Length)
 	bits := min(e.hosts.Bits(), space.CommonBits(e.first.Dst, p.Dst))
 	e.hosts = netip.PrefixFrom(p.Dst, bits).Masked()
 	e.evidence += p.evidence
 }
 
-func (e *extent) match() (flowspec.Match, error) {
-	between := func(t flowspec.ComponentType, f field) flowspec.Component {
+func (e *serviceExtent) match() (flowspec.Match, error) {
+	between := func(t flowspec.ComponentType, f headerField) flowspec.Component {
 		return flowspec.Values(t, flowspec.Range{Lo: uint64(e.low[f]), Hi: uint64(e.high[f])})
 	}
 	components := []flowspec.Component{flowspec.Destination(e.hosts), flowspec.Proto(e.first.Protocol)}
-	if e.first.ports() {
+	if e.first.hasPortHeader() {
 		components = append(components, between(flowspec.DestinationPort, destinationPort), between(flowspec.SourcePort, sourcePort))
 	}
 	if !e.unknownLength {
 		components = append(components, between(flowspec.PacketLength, length))
 	}
-	if e.first.laterFragment() {
+	if e.first.isLaterFragment() {
 		components = append(components, flowspec.Fragments(flowspec.IsFragment))
 	}
 	return flowspec.NewMatch(space.FamilyOf(e.hosts), components...)
@@ -129,8 +129,8 @@ func (e *extent) match() (flowspec.Match, error) {
 
 // assumeSharedServices adds synthetic samples for those services of other collectors that the
 // baseline does not show. It returns the added samples.
-func (b *baseline) assumeShared(shared []flowspec.Match, target netip.Addr) []*point {
-	observed := filter(b.points, func(p *point) bool { return !p.assumed })
+func (b *baseline) assumeSharedServices(shared []flowspec.Match, target netip.Addr) []*annotatedSample {
+	observed := filter(b.samples, func(p *annotatedSample) bool { return !p.assumed })
 	var missing []flowspec.Match
 	for _, m := range shared {
 		evidence := 0.0
@@ -138,24 +138,24 @@ func (b *baseline) assumeShared(shared []flowspec.Match, target netip.Addr) []*p
 			if p.MayMatch(&m) {
 				evidence += p.evidence
 			}
-			if evidence >= serviceFlows {
+			if evidence >= minServiceFlows {
 				break
 			}
 		}
-		if evidence < serviceFlows {
+		if evidence < minServiceFlows {
 			missing = append(missing, m)
 		}
 	}
-	before := len(b.points)
+	before := len(b.samples)
 	for _, m := range missing {
-		b.assumeService(m, target, min(max(sharedPoints/len(missing), wellSampled), densePoints))
+		b.assumeDescribedService(m, target, min(max(sharedSampleBudget/len(missing), wellSampledCount), maxSamplesPerSharedService))
 	}
-	return b.points[before:]
+	return b.samples[before:]
 }
 
 // assumeDescribedService adds n synthetic samples that are spread over m, a match from
 // DescribeServices. For a TCP service, it also adds handshakes.
-func (b *baseline) assumeService(m flowspec.Match, target netip.Addr, n int) {
+func (b *baseline) assumeDescribedService(m flowspec.Match, target netip.Addr, n int) {
 	first := func(t flowspec.ComponentType) (lo, hi uint32, named bool) {
 		_, named = m.Component(t)
 		if ranges := m.Takes(t); len(ranges) > 0 {
@@ -185,17 +185,17 @@ func (b *baseline) assumeService(m flowspec.Match, target netip.Addr, n int) {
 		b.assumeHandshake(key, blank)
 	}
 	key.handshake = 0
-	b.assume(key, blank, n, func(i int, p *point) {
+	b.addAssumedService(key, blank, n, func(i int, p *annotatedSample) {
 		// Different powers of i keep the fields independent of each other.
 		p.SrcPort = 0
 		p.DstPort = 0
 		if hasPorts {
-			p.SrcPort = uint16(scatter(i, lowFrom, highFrom))
-			p.DstPort = uint16(scatter(i*i*i, lowTo, highTo))
+			p.SrcPort = uint16(spreadOverRange(i, lowFrom, highFrom))
+			p.DstPort = uint16(spreadOverRange(i*i*i, lowTo, highTo))
 		}
-		p.Length = max(scatter(i*i, shortest, longest), p.ipHeader())
+		p.Length = max(spreadOverRange(i*i, shortest, longest), p.ipHeaderLength())
 		if !hasLength {
-			p.anyLength()
+			p.markLengthUnknown()
 		}
 		if isConnection {
 			p.TCPFlags = flowspec.ACK | flowspec.PSH*uint16(i%2)

@@ -20,23 +20,23 @@ type Share struct {
 // policer. Each destination first gets its baseline traffic, and the remainder is divided in
 // proportion to the offered traffic. The active shares are returned if they are close enough to the
 // result. It returns nil if the limit cannot be divided in this way.
-func (r *planner) shares(p *plan) []Share {
+func (r *reliefPlanner) destinationShares(p *reliefOption) []Share {
 	if len(r.Destinations) <= 1 || len(r.Destinations) > maxShares {
 		return nil
 	}
-	offered := filter(r.load, p.limited)
-	usual := filter(r.observed, p.limited)
+	offered := filter(r.load, p.isRateLimited)
+	usual := filter(r.observed, p.isRateLimited)
 	if len(offered) == 0 {
 		return nil
 	}
-	spare := max(p.limit-r.busy*sum(usual).rate.Bits, 0) / sum(offered).rate.Bits
+	spare := max(p.limit-r.busyFactor*sumSamples(usual).rate.Bits, 0) / sumSamples(offered).rate.Bits
 	var out []Share
 	total := 0.0
 	for _, d := range r.Destinations {
-		toward := func(q *point) bool { return d.Contains(q.Dst) }
-		bits := r.busy*sum(filter(usual, toward)).rate.Bits + spare*sum(filter(offered, toward)).rate.Bits
+		toward := func(q *annotatedSample) bool { return d.Contains(q.Dst) }
+		bits := r.busyFactor*sumSamples(filter(usual, toward)).rate.Bits + spare*sumSamples(filter(offered, toward)).rate.Bits
 		// Reserve a minimum for traffic that was not sampled.
-		bits = max(bits, smallestLimit*p.limit/float64(len(r.Destinations)))
+		bits = max(bits, minLimitShare*p.limit/float64(len(r.Destinations)))
 		out = append(out, Share{d, bits})
 		total += bits
 	}
@@ -44,7 +44,7 @@ func (r *planner) shares(p *plan) []Share {
 		out[i].Share /= total
 	}
 	similar := func(a, b Share) bool {
-		starved := b.Share > 2*a.Share+smallestLimit
+		starved := b.Share > 2*a.Share+minLimitShare
 		return a.Prefix == b.Prefix && math.Abs(a.Share-b.Share) <= LimitTolerance && !starved
 	}
 	for _, running := range r.Proposed {

@@ -265,16 +265,16 @@ func (r *Result) Matches() []flowspec.Match {
 // derivation holds the state of one call to Derive.
 type derivation struct {
 	Input
-	abilities         abilities
+	capabilities      routerCapabilities
 	baseline          *baseline
-	current, outbound []*point
+	current, outbound []*annotatedSample
 	usual, excess     Rate
 	// lengthSlack is the number of octets by which the lengths in the current samples may be too
 	// large.
-	slack  uint8
-	harmed bool // harmProven is true once some of the excess has been proven harmful.
+	lengthSlack uint8
+	harmProven  bool // harmProven is true once some of the excess has been proven harmful.
 	// usesSearchedCapacity is true if rate limits are based on SearchedCapacity.
-	searched bool
+	usesSearchedCapacity bool
 	// assumesCapacity is true if rate limits are based on an assumed capacity.
 	assumesCapacity bool
 }
@@ -285,38 +285,38 @@ func Derive(in Input) Result {
 	if !(in.Baseline.Seconds > 0) {
 		return Result{Verdict: NoBaseline, Explanation: "There are no samples from before the attack, so the legitimate traffic is unknown."}
 	}
-	d := &derivation{Input: in, current: in.Current.points(), outbound: in.Outbound.points()}
+	d := &derivation{Input: in, current: in.Current.annotatedSamples(), outbound: in.Outbound.annotatedSamples()}
 	if len(d.current) == 0 {
-		return tooFew(Result{Baseline: sum(in.Baseline.points()).rate}, 0)
+		return tooFewSamplesResult(Result{Baseline: sumSamples(in.Baseline.annotatedSamples()).rate}, 0)
 	}
 	excess := d.prepare()
-	all := sum(d.current)
-	r := Result{Excess: d.excess, Baseline: d.usual, Overloaded: d.overloaded(all)}
-	r.CutsService = len(in.Previous) > 0 && !d.clean(in.Previous)
+	all := sumSamples(d.current)
+	r := Result{Excess: d.excess, Baseline: d.usual, Overloaded: d.exceedsStatedCapacity(all)}
+	r.CutsService = len(in.Previous) > 0 && !d.isSafeToDiscard(in.Previous)
 	for _, p := range in.Proposed {
 		if p.Limit > 0 {
 			d.assumesCapacity = p.Assumed
-			d.searched = true
+			d.usesSearchedCapacity = true
 			planner := d.newPlanner(in.Previous)
-			running := planner.running()
+			running := planner.activeOption()
 			// Use the current traffic only if it fills the limit, and otherwise the flood for which
 			// the limit was set. A pause in the flood must not raise the limit.
-			other, offered := planner.split(&running)
+			other, offered := planner.splitLoad(&running)
 			if offered.Bits < p.Limit {
 				offered = cmp.Or(p.Offered, offered)
 			}
 			r.Free = planner.line.Free(other, offered)
 		}
 	}
-	pooled := d.adopt(excess)
-	sampled := sum(excess).sampled
+	pooled := d.adoptPooledSignatures(excess)
+	sampled := sumSamples(excess).sampled
 	switch {
 	case sampled >= minSamples:
-		d.conclude(&r, d.choose(pooled))
+		d.fillResult(&r, d.chooseSignatures(pooled))
 	case len(pooled) > 0:
-		d.conclude(&r, cover{signatures: d.keep(slices.Concat(d.Previous, pooled))})
+		d.fillResult(&r, excessPartition{signatures: d.filterAcceptable(slices.Concat(d.Previous, pooled))})
 	case all.sampled < minSamples || sampled > all.sampled/4:
-		return tooFew(r, sampled)
+		return tooFewSamplesResult(r, sampled)
 	default:
 		r.Verdict = NoExcess
 		r.Explanation = "The traffic is within its usual range."
@@ -326,7 +326,7 @@ func Derive(in Input) Result {
 
 // prepare builds the baseline model, annotates the current samples, and returns those that have
 // excess.
-func (d *derivation) prepare() []*point {
+func (d *derivation) prepare() []*annotatedSample {
 	if d.Threshold == (Rate{}) {
 		d.Threshold = DefaultThreshold()
 	}
@@ -334,40 +334,40 @@ func (d *derivation) prepare() []*point {
 	if d.current[0].Dst.Is6() {
 		family = flowspec.IPv6
 	}
-	d.abilities = newAbilities(&d.Input, family)
-	usual := d.Baseline.points()
-	distrustZeroFlags(slices.Concat(usual, d.current))
-	d.slack = commonSlack(d.current)
-	if d.slack == 0 {
+	d.capabilities = newRouterCapabilities(&d.Input, family)
+	usual := d.Baseline.annotatedSamples()
+	markZeroFlagsUnknown(slices.Concat(usual, d.current))
+	d.lengthSlack = commonLengthSlack(d.current)
+	if d.lengthSlack == 0 {
 		// The exporter's length overhead is known by now, and is either zero or has been corrected.
 		for _, p := range slices.Concat(usual, d.current) {
 			p.LengthSlack = 0
 		}
 	}
 	d.baseline = newBaseline(usual, &d.Baseline, d.Services, d.current)
-	d.baseline.assumeShared(d.Shared, d.current[0].Dst)
+	d.baseline.assumeSharedServices(d.Shared, d.current[0].Dst)
 	flows := make(map[flowKey]bool, len(d.current))
 	for i, p := range d.current {
-		p.repeat = flows[p.flow()]
-		flows[p.flow()] = true
+		p.repeatsFlow = flows[p.fiveTuple()]
+		flows[p.fiveTuple()] = true
 		p.service = d.baseline.serviceOf(&p.Sample)
-		p.allowForExport(i)
+		p.varyAmbiguousFields(i)
 	}
-	excess := weigh(d.current, d.baseline.points)
-	markUnwanted(excess, slices.Concat(d.Services, d.Demoted), d.requests)
+	excess := computeExcess(d.current, d.baseline.samples)
+	markUnwanted(excess, slices.Concat(d.Services, d.Demoted), d.requestEvidenceFor)
 	if d.Learning {
-		sparePolling(excess, d.Threshold)
+		unmarkPollingResponses(excess, d.Threshold)
 	}
-	d.usual = sum(d.baseline.points).rate
+	d.usual = sumSamples(d.baseline.samples).rate
 	d.Line.Usual = cmp.Or(d.Line.Usual, d.usual.Plus(d.Line.Neighbours))
-	d.excess = sum(excess).excess
+	d.excess = sumSamples(excess).excess
 	return excess
 }
 
 // markZeroFlagsUnknown marks the TCP flags of all TCP samples as unknown if no sample has any flag
 // set. Some exporters send the field but never fill it.
-func distrustZeroFlags(points []*point) {
-	if slices.ContainsFunc(points, func(p *point) bool { return p.TCPFlags != 0 }) {
+func markZeroFlagsUnknown(points []*annotatedSample) {
+	if slices.ContainsFunc(points, func(p *annotatedSample) bool { return p.TCPFlags != 0 }) {
 		return
 	}
 	for _, p := range points {
@@ -379,9 +379,9 @@ func distrustZeroFlags(points []*point) {
 
 // commonLengthSlack returns the largest LengthSlack of the samples, or 0 if only a negligible share
 // of the packets has any.
-func commonSlack(points []*point) (slack uint8) {
-	uncertain := filter(points, func(p *point) bool { return p.LengthSlack > 0 })
-	if sum(uncertain).rate.Packets <= fewUnknown*sum(points).rate.Packets {
+func commonLengthSlack(points []*annotatedSample) (slack uint8) {
+	uncertain := filter(points, func(p *annotatedSample) bool { return p.LengthSlack > 0 })
+	if sumSamples(uncertain).rate.Packets <= maxUnknownShare*sumSamples(points).rate.Packets {
 		return 0
 	}
 	for _, p := range uncertain {
@@ -390,7 +390,7 @@ func commonSlack(points []*point) (slack uint8) {
 	return slack
 }
 
-func tooFew(r Result, n float64) Result {
+func tooFewSamplesResult(r Result, n float64) Result {
 	r.Verdict = TooFewSamples
 	r.Explanation = fmt.Sprintf("Too few samples of excess traffic: %.0f, and %d are needed.", n, minSamples)
 	return r
@@ -399,14 +399,14 @@ func tooFew(r Result, n float64) Result {
 // varyAmbiguousFields assigns alternating interpretations to ambiguous flow records, by the parity
 // of their index i. This applies to ICMP records without a type, and to multi-packet records with
 // ACK and PSH.
-func (p *point) allowForExport(i int) {
-	switch untyped := p.icmp() && p.ICMPType == 0 && p.ICMPCode == 0; {
+func (p *annotatedSample) varyAmbiguousFields(i int) {
+	switch untyped := p.hasICMPHeader() && p.ICMPType == 0 && p.ICMPCode == 0; {
 	case untyped && p.Dst.Is6():
 		// Many exporters omit the ICMP type, so assume echo requests and echo replies.
 		p.ICMPType = 128 + uint8(i%2)
 	case untyped && p.NoFragmentInfo:
 		p.ICMPType = 8 * uint8(i%2)
-	case p.Count > 1 && p.TCPFlags&tcpFlags == flowspec.ACK|flowspec.PSH && i%2 == 0:
+	case p.Count > 1 && p.TCPFlags&signatureTCPFlags == flowspec.ACK|flowspec.PSH && i%2 == 0:
 		p.TCPFlags &^= flowspec.PSH
 	}
 }
@@ -414,45 +414,45 @@ func (p *point) allowForExport(i int) {
 // Spares reports whether every service in the baseline window w keeps working if the matches are
 // discarded. The declared matches are the services that the customer declares.
 func Spares(w Window, declared, matches []flowspec.Match) bool {
-	points := w.points()
+	points := w.annotatedSamples()
 	if len(points) == 0 {
 		return true
 	}
 	b := newBaseline(points, &w, declared, points[:1])
-	return b.spares(matches...) && b.sparesConnections(matches)
+	return b.sparesServices(matches...) && b.sparesConnections(matches)
 }
 
 // fillResult sets r's signatures, classification, confidence and explanation from the partition c.
-func (d *derivation) conclude(r *Result, c cover) {
-	excess := weigh(d.current, d.baseline.points)
+func (d *derivation) fillResult(r *Result, c excessPartition) {
+	excess := computeExcess(d.current, d.baseline.samples)
 	rest := excess
 	for _, m := range c.signatures {
-		matched := filter(rest, func(p *point) bool { return p.MayMatch(&m) })
+		matched := filter(rest, func(p *annotatedSample) bool { return p.MayMatch(&m) })
 		t := d.traitsOf(matched)
-		rest = filter(rest, func(p *point) bool { return !p.MayMatch(&m) })
-		hit := d.baseline.matchedBy(m)
-		worst, _ := loss(hit)
-		s := Signature{Match: m, Share: min(t.gain, 1-r.Coverage), Attack: t.excess, Legitimate: sum(hit).rate, ServiceShare: worst}
-		s.Unwanted = share(matched, func(p *point) bool { return p.unwanted }) > mostly
-		s.Recurring = t.recurring && !s.Unwanted && !matched[0].laterFragment()
+		rest = filter(rest, func(p *annotatedSample) bool { return !p.MayMatch(&m) })
+		hit := d.baseline.samplesMatching(m)
+		worst, _ := worstServiceLoss(hit)
+		s := Signature{Match: m, Share: min(t.gain, 1-r.Coverage), Attack: t.excess, Legitimate: sumSamples(hit).rate, ServiceShare: worst}
+		s.Unwanted = excessShare(matched, func(p *annotatedSample) bool { return p.unwanted }) > dominantShare
+		s.Recurring = t.recurring && !s.Unwanted && !matched[0].isLaterFragment()
 		r.Signatures = append(r.Signatures, s)
 		r.Coverage += s.Share
 	}
-	stopped := filter(excess, func(p *point) bool { return matchesAny(c.signatures, p) })
-	if sum(stopped).sampled < minPooledSamples {
+	stopped := filter(excess, func(p *annotatedSample) bool { return matchesAny(c.signatures, p) })
+	if sumSamples(stopped).sampled < minPooledSamples {
 		// The signatures match almost no current traffic. The caller decides whether to keep or end
 		// them.
-		*r = d.judgeRest(*r, c)
+		*r = d.classifyRemainder(*r, c)
 		return
 	}
 	r.Verdict = Separable
 	r.Confidence = ConfidenceOverload
-	if share(stopped, func(p *point) bool { return p.unwanted }) > nearlyAll-fewUnknown {
+	if excessShare(stopped, func(p *annotatedSample) bool { return p.unwanted }) > nearlyAll-maxUnknownShare {
 		r.Confidence = ConfidenceUnwanted
 	}
 	r.Harmful = r.Overloaded || r.Confidence == ConfidenceOverload
-	d.explain(r, stopped)
-	left := d.judgeRest(Result{Excess: sum(rest).excess, Baseline: d.usual, Overloaded: r.Overloaded}, c)
+	d.setExplanation(r, stopped)
+	left := d.classifyRemainder(Result{Excess: sumSamples(rest).excess, Baseline: d.usual, Overloaded: r.Overloaded}, c)
 	if left.Verdict != Surge {
 		r.Rest = &left
 		r.Flooded = left.Flooded
@@ -461,27 +461,27 @@ func (d *derivation) conclude(r *Result, c cover) {
 
 // classifyRemainder classifies the excess that the signatures do not match as Inseparable, Doubtful
 // or Surge. It returns r with that classification and any proposals.
-func (d *derivation) judgeRest(r Result, c cover) Result {
+func (d *derivation) classifyRemainder(r Result, c excessPartition) Result {
 	r.Verdict = Surge
 	r.Signatures = nil
 	r.Coverage = 0
-	unmatched := func(p *point) bool { return !matchesAny(c.signatures, p) }
+	unmatched := func(p *annotatedSample) bool { return !matchesAny(c.signatures, p) }
 	load := filter(d.current, unmatched)
-	excess := weigh(load, filter(d.baseline.points, unmatched))
-	if sum(excess).sampled < minSamples/2 {
+	excess := computeExcess(load, filter(d.baseline.samples, unmatched))
+	if sumSamples(excess).sampled < minSamples/2 {
 		r.Explanation = "The traffic is within its usual range."
 		return r
 	}
 	t := d.traitsOf(excess)
 	// Traffic that no candidate separates from the baseline may also be a flood.
-	imitation := d.traitsOf(filter(excess, c.unlimited))
-	imitates := imitation.sampled >= minSamples/2 && d.harmBy(&imitation, sum(filter(load, c.unlimited))) != harmless
+	imitation := d.traitsOf(filter(excess, c.isOutsideLimitable))
+	imitates := imitation.sampled >= minSamples/2 && d.evaluateHarm(&imitation, sumSamples(filter(load, c.isOutsideLimitable))) != harmless
 	// A flood of about the line's capacity can look exactly like a transfer, so both are shown to
 	// operators.
 	r.Displaces = d.Account.Observed() && t.excess.Wire() > d.Line.Usual.Wire()
 	unfamiliarConnections := t.connections && !t.familiar
 	checkReplies := r.Displaces || d.Unacknowledged
-	r.Unacknowledged = checkReplies && unfamiliarConnections && d.unacknowledged(excess)
+	r.Unacknowledged = checkReplies && unfamiliarConnections && d.isUnacknowledged(excess)
 	unstated := (&Bottleneck{Usual: d.Line.Usual}).Assumed()
 	large := max(d.Line.Utilization(t.excess, d.Line.Usual), unstated.Utilization(t.excess)) >= congestion.NearlyFull
 	displacesSeverely := r.Displaces && d.Account.Severe && large
@@ -498,10 +498,10 @@ func (d *derivation) judgeRest(r Result, c cover) Result {
 		floods := c.limitable
 		planner.onlySeparable = d.CostlyRefused && len(c.limitable) > 0
 		if imitates && !planner.onlySeparable {
-			floods = d.floods(c, excess, sum(load).rate)
+			floods = d.floodCandidates(c, excess, sumSamples(load).rate)
 		}
-		planner.mayDiscard = d.harmed && t.senders == Flowless
-		r.Proposals = planner.relieve(floods)
+		planner.mayDiscard = d.harmProven && t.senders == Flowless
+		r.Proposals = planner.proposeRelief(floods)
 		t.novel = !imitates
 		r.Hostile = !d.mayBeLegitimate(&t)
 		if len(r.Proposals) == 1 && r.Proposals[0].Separable {
@@ -510,22 +510,22 @@ func (d *derivation) judgeRest(r Result, c cover) Result {
 	case len(c.doubtful) > 0:
 		r.Verdict = Doubtful
 		r.Confidence = ConfidenceDoubtful
-		excess = filter(excess, func(p *point) bool { return matchesAny(c.doubtful, p) })
-		prepared := planner.evaluate(plan{discards: c.doubtful})
-		nothing := planner.evaluate(plan{})
-		r.Proposals = planner.proposals(&prepared, &nothing)
-	case d.overloaded(sum(load)) && planner.line.burdenedBy(&t, sum(load).rate):
+		excess = filter(excess, func(p *annotatedSample) bool { return matchesAny(c.doubtful, p) })
+		prepared := planner.evaluate(reliefOption{discards: c.doubtful})
+		noRules := planner.evaluate(reliefOption{})
+		r.Proposals = planner.buildProposals(&prepared, &noRules)
+	case d.exceedsStatedCapacity(sumSamples(load)) && planner.line.isBurdenedBy(&t, sumSamples(load).rate):
 		r.Verdict = Doubtful
 		r.Confidence = ConfidenceDoubtful
-		r.Proposals = planner.relieve(d.floods(c, excess, sum(load).rate))
+		r.Proposals = planner.proposeRelief(d.floodCandidates(c, excess, sumSamples(load).rate))
 	case displacesSeverely || r.Unacknowledged:
 		r.Verdict = Doubtful
 		r.Confidence = ConfidenceDoubtful
 		r.ListOnly = true
 		if r.Unacknowledged {
-			r.Proposals = planner.relieve(d.floods(c, excess, sum(load).rate))
+			r.Proposals = planner.proposeRelief(d.floodCandidates(c, excess, sumSamples(load).rate))
 		}
 	}
-	d.explain(&r, excess)
+	d.setExplanation(&r, excess)
 	return r
 }

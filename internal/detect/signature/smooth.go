@@ -7,18 +7,18 @@ import (
 
 // spreadOverRange maps i to a value from lo to hi, so that successive integers are spread evenly
 // over the range (Fibonacci hashing).
-func scatter(i int, lo, hi uint32) uint32 {
+func spreadOverRange(i int, lo, hi uint32) uint32 {
 	return lo + uint32(uint64(uint32(i)*0x9e3779b9)*uint64(hi-lo+1)>>32)
 }
 
 // smoothingKernel describes how one header field of a service may vary beyond the values that were
 // sampled.
-type kernel struct {
+type smoothingKernel struct {
 	seen  map[uint16]float64 // independent observations of each value
 	width int                // maximum shift of a rare value
 	// minEphemeralPort is the lowest port that clients use if the field is a client's ephemeral
 	// port. Otherwise it is 0.
-	ephemeral uint32
+	minEphemeralPort uint32
 }
 
 // smooth turns the baseline into a kernel density estimate. It replaces each sample with several
@@ -26,30 +26,30 @@ type kernel struct {
 // This reveals the harm of a rule that avoids only the sampled packets and the existing
 // connections.
 func (b *baseline) smooth() {
-	members := map[*service][]*point{}
+	members := map[*service][]*annotatedSample{}
 	var services []*service
-	for _, p := range b.points {
+	for _, p := range b.samples {
 		if members[p.service] == nil {
 			services = append(services, p.service)
 		}
 		members[p.service] = append(members[p.service], p)
 	}
-	var out []*point
+	var out []*annotatedSample
 	for _, s := range services {
 		points := members[s]
-		var kernels [noField]kernel
+		var kernels [noField]smoothingKernel
 		for f := range noField {
 			kernels[f] = b.newKernel(points, f)
 		}
-		copies := max(min(400/len(points), 16000/len(b.points), 12), 1)
+		copies := max(min(400/len(points), 16000/len(b.samples), 12), 1)
 		// Client ports must be covered densely, however large the other services are. Otherwise a
 		// rule could fit into a gap between them.
-		hasClients := kernels[sourcePort].ephemeral > 0 || kernels[destinationPort].ephemeral > 0
+		hasClients := kernels[sourcePort].minEphemeralPort > 0 || kernels[destinationPort].minEphemeralPort > 0
 		systemPortOrHandshake := s.port < firstUserPort || s.handshake != 0
 		if hasClients && s.side != noField && systemPortOrHandshake {
 			copies = max(min(400/len(points), 12), 1)
 		}
-		all := make([]point, copies*len(points))
+		all := make([]annotatedSample, copies*len(points))
 		for i := range all {
 			p := &all[i]
 			*p = *points[i/copies]
@@ -57,27 +57,27 @@ func (b *baseline) smooth() {
 			p.evidence = p.evidence / float64(copies)
 			if i%max(copies, 2) != 0 {
 				// Different powers of i keep the fields independent of each other.
-				p.Length = uint32(kernels[length].vary(p.value(length), i))
-				if p.ports() && p.SrcPort != p.DstPort {
+				p.Length = uint32(kernels[length].vary(p.fieldValue(length), i))
+				if p.hasPortHeader() && p.SrcPort != p.DstPort {
 					p.SrcPort, p.DstPort = kernels[sourcePort].vary(p.SrcPort, i*i), kernels[destinationPort].vary(p.DstPort, i*i*i)
 				}
 			}
 			out = append(out, p)
 		}
 	}
-	b.points = out
+	b.samples = out
 }
 
 // newKernel returns the smoothing kernel for field f, from the samples of one service.
-func (b *baseline) newKernel(points []*point, f field) kernel {
+func (b *baseline) newKernel(points []*annotatedSample, f headerField) smoothingKernel {
 	s := points[0].service
-	k := kernel{seen: map[uint16]float64{}}
+	k := smoothingKernel{seen: map[uint16]float64{}}
 	for _, p := range points {
-		switch v := p.value(f); {
-		case f == length && s.handshake == 0 && !p.laterFragment():
+		switch v := p.fieldValue(f); {
+		case f == length && s.handshake == 0 && !p.isLaterFragment():
 			k.seen[v] += p.evidence
-		case f != length && p.ports() && v >= firstUserPort:
-			k.seen[v] = float64(b.flows[serviceKey{protocol: p.Protocol, side: f, port: v}])
+		case f != length && p.hasPortHeader() && v >= firstUserPort:
+			k.seen[v] = float64(b.flowsPerPort[serviceKey{protocol: p.Protocol, side: f, port: v}])
 		}
 	}
 	var values, gaps []int
@@ -94,8 +94,8 @@ func (b *baseline) newKernel(points []*point, f field) kernel {
 	switch {
 	case len(values) == 0:
 	case notServicePort && (s.side != noField || widelyScattered):
-		if k.ephemeral = firstUserPort; values[0] >= 32768 && len(values) >= 5 {
-			k.ephemeral = 32768
+		if k.minEphemeralPort = firstUserPort; values[0] >= 32768 && len(values) >= 5 {
+			k.minEphemeralPort = 32768
 		}
 	case len(values) >= 8:
 		k.width = 6 * gaps[len(gaps)/2]
@@ -107,13 +107,13 @@ func (b *baseline) newKernel(points []*point, f field) kernel {
 
 // vary returns the i-th variation of the value v. Values that recur are characteristic of the
 // service, and are returned unchanged.
-func (k kernel) vary(v uint16, i int) uint16 {
+func (k smoothingKernel) vary(v uint16, i int) uint16 {
 	switch n, seen := k.seen[v]; {
-	case !seen || n >= serviceFlows:
+	case !seen || n >= minServiceFlows:
 		return v
-	case k.ephemeral > 0:
-		return uint16(scatter(i, k.ephemeral, math.MaxUint16))
+	case k.minEphemeralPort > 0:
+		return uint16(spreadOverRange(i, k.minEphemeralPort, math.MaxUint16))
 	}
 	width := min(k.width, int(v)/2)
-	return uint16(scatter(i, uint32(int(v)-width), uint32(min(int(v)+width, math.MaxUint16))))
+	return uint16(spreadOverRange(i, uint32(int(v)-width), uint32(min(int(v)+width, math.MaxUint16))))
 }

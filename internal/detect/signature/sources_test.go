@@ -38,7 +38,7 @@ func synsLikeClients(seed uint64, capacity float64) Input {
 func TestFloodFromTheClientsNetworksGetsNoSourceRules(t *testing.T) {
 	for seed := range uint64(3) {
 		r := Derive(synsLikeClients(seed, 1e9))
-		if len(r.Proposals) != 1 || slices.ContainsFunc(r.Proposals[0].Matches, namesSource) {
+		if len(r.Proposals) != 1 || slices.ContainsFunc(r.Proposals[0].Matches, hasSourcePrefix) {
 			t.Fatalf("seed %d: want one limit for all sources: %s", seed, r.Explanation)
 		}
 	}

@@ -8,18 +8,18 @@ import (
 )
 
 // valueRange is an inclusive range of the values of a header field.
-type span struct{ lo, hi int32 }
+type valueRange struct{ lo, hi int32 }
 
 // valueRanges is a list of disjoint ranges in ascending order.
-type spans []span
+type valueRanges []valueRange
 
-func (s spans) index(v uint16) int {
-	return slices.IndexFunc(s, func(r span) bool { return r.lo <= int32(v) && int32(v) <= r.hi })
+func (s valueRanges) index(v uint16) int {
+	return slices.IndexFunc(s, func(r valueRange) bool { return r.lo <= int32(v) && int32(v) <= r.hi })
 }
 
 // size returns the number of values in the ranges, and the number of FlowSpec operators that are
 // needed to match them.
-func (s spans) size() (values, operators int) {
+func (s valueRanges) size() (values, operators int) {
 	for _, r := range s {
 		values += int(r.hi-r.lo) + 1
 		operators += min(int(r.hi-r.lo)+1, 2)
@@ -29,8 +29,8 @@ func (s spans) size() (values, operators int) {
 
 // mergeRanges sorts the ranges in place, and returns them with overlapping and adjacent ranges
 // merged.
-func union(all []span) (out spans) {
-	slices.SortFunc(all, func(a, b span) int { return int(a.lo - b.lo) })
+func mergeRanges(all []valueRange) (out valueRanges) {
+	slices.SortFunc(all, func(a, b valueRange) int { return int(a.lo - b.lo) })
 	for _, r := range all {
 		if n := len(out) - 1; n >= 0 && r.lo <= out[n].hi+1 {
 			out[n].hi = max(out[n].hi, r.hi)
@@ -43,12 +43,12 @@ func union(all []span) (out spans) {
 
 // withoutSubset returns the values of s that are not in subset. Each range of subset must lie
 // within one range of s.
-func (s spans) without(subset spans) (out spans) {
+func (s valueRanges) withoutSubset(subset valueRanges) (out valueRanges) {
 	for _, r := range s {
 		for _, cut := range subset {
 			if cut.lo >= r.lo && cut.hi <= r.hi {
 				if cut.lo > r.lo {
-					out = append(out, span{r.lo, cut.lo - 1})
+					out = append(out, valueRange{r.lo, cut.lo - 1})
 				}
 				r.lo = cut.hi + 1
 			}
@@ -61,13 +61,13 @@ func (s spans) without(subset spans) (out spans) {
 }
 
 // withoutRange returns the values of s that are not in cut.
-func (s spans) minus(cut span) (out spans) {
+func (s valueRanges) withoutRange(cut valueRange) (out valueRanges) {
 	for _, r := range s {
 		if r.lo < cut.lo {
-			out = append(out, span{r.lo, min(r.hi, cut.lo-1)})
+			out = append(out, valueRange{r.lo, min(r.hi, cut.lo-1)})
 		}
 		if r.hi > cut.hi {
-			out = append(out, span{max(r.lo, cut.hi+1), r.hi})
+			out = append(out, valueRange{max(r.lo, cut.hi+1), r.hi})
 		}
 	}
 	return out
@@ -111,9 +111,9 @@ func newHistogram(bins []bin) histogram {
 	return h
 }
 
-func (h histogram) within(s ...span) (total bin) {
+func (h histogram) sumWithin(s ...valueRange) (total bin) {
 	for _, b := range h {
-		if spans(s).index(uint16(b.value)) >= 0 {
+		if valueRanges(s).index(uint16(b.value)) >= 0 {
 			total.add(b)
 		}
 	}
@@ -122,7 +122,7 @@ func (h histogram) within(s ...span) (total bin) {
 
 // selectionPenalties holds the amounts that selectBestRanges subtracts from the gain of a
 // selection. All are in shares of the excess.
-type prices struct {
+type selectionPenalties struct {
 	cost  float64 // penalty for all legitimate traffic
 	value float64 // penalty per value in a range
 	span  float64 // penalty per range or single value
@@ -131,14 +131,14 @@ type prices struct {
 // selectBestRanges returns the subset of allowed that has the highest gain after penalties and fits
 // into one FlowSpec component. It uses dynamic programming over the bins and the number of
 // operators.
-func (h histogram) best(allowed spans, price prices) spans {
+func (h histogram) selectBestRanges(allowed valueRanges, price selectionPenalties) valueRanges {
 	type selection struct {
 		score float64
 		n     int
-		spans [flowspec.MaxSafeValues]span
+		spans [flowspec.MaxSafeValues]valueRange
 	}
 	begin := func(s selection, value int32, score float64) selection {
-		s.spans[s.n] = span{value, value}
+		s.spans[s.n] = valueRange{value, value}
 		s.n = s.n + 1
 		s.score = s.score + score
 		return s
@@ -179,27 +179,27 @@ func (h histogram) best(allowed spans, price prices) spans {
 
 // peaks returns the few single values that together hold nearly all of the gain, or nil if there
 // are no such values.
-func (h histogram) peaks() spans {
-	var out spans
+func (h histogram) peaks() valueRanges {
+	var out valueRanges
 	for _, b := range h {
 		if b.attack >= 3 && b.gain >= 0.02 {
-			out = append(out, span{b.value, b.value})
+			out = append(out, valueRange{b.value, b.value})
 		}
 	}
-	if len(out) > flowspec.MaxSafeValues || h.within(out...).gain < 0.98 {
+	if len(out) > flowspec.MaxSafeValues || h.sumWithin(out...).gain < 0.98 {
 		return nil
 	}
-	return union(out)
+	return mergeRanges(out)
 }
 
 // padRanges widens each selected range by five times the mean gap between independent samples,
 // because the sampled extremes fall short of the true limits. It stays within allowed, and stops
 // before values that legitimate traffic uses. It modifies selected.
-func (h histogram) pad(selected, allowed spans, independent float64) spans {
+func (h histogram) padRanges(selected, allowed valueRanges, independent float64) valueRanges {
 	for i, r := range selected {
-		margin := int32(5 * float64(r.hi-r.lo) / max(h.within(r).gain*independent, 2))
+		margin := int32(5 * float64(r.hi-r.lo) / max(h.sumWithin(r).gain*independent, 2))
 		limit := allowed[allowed.index(uint16(r.lo))]
-		wide := span{max(r.lo-margin, limit.lo), min(r.hi+margin, limit.hi)}
+		wide := valueRange{max(r.lo-margin, limit.lo), min(r.hi+margin, limit.hi)}
 		for _, b := range h {
 			if b.usual > 0 && b.value < r.lo {
 				wide.lo = max(wide.lo, b.value+1)
@@ -209,13 +209,13 @@ func (h histogram) pad(selected, allowed spans, independent float64) spans {
 		}
 		selected[i] = wide
 	}
-	return union(selected)
+	return mergeRanges(selected)
 }
 
 // isSignificantCut reports whether legitimate traffic is significantly more frequent in the removed
 // traffic than in the kept traffic, according to a G-test. The strict threshold (p of about
 // 0.00002) allows for the many conditions that are tried.
-func significant(kept, removed bin) bool {
+func isSignificantCut(kept, removed bin) bool {
 	if removed.usual*kept.attack <= kept.usual*removed.attack {
 		return false
 	}

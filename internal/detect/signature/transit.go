@@ -41,13 +41,13 @@ func TransitVictims(capacity, rise float64, excess []float64) []bool {
 // harmsTransit reports whether new traffic that burdens a full transit circuit needs a rule. TCP
 // and QUIC connections share a full circuit with other traffic, so they get a rule only if they
 // come from many networks and the baseline traffic has collapsed.
-func harmsTransit(t *traits, health Health) bool {
+func harmsTransit(t *trafficTraits, health Health) bool {
 	switch {
-	case t.senders == Flowless || (t.suspect && t.strange()):
+	case t.senders == Flowless || (t.suspect && t.isUnexplained()):
 		return true
 	case t.senders == FewNetworks:
-		return t.strange() && health == Collapsed
-	case t.strange():
+		return t.isUnexplained() && health == Collapsed
+	case t.isUnexplained():
 		return health != Healthy && health != Rising
 	}
 	return health == Collapsed
@@ -55,23 +55,23 @@ func harmsTransit(t *traits, health Health) bool {
 
 // isUnexplained reports whether the traffic is unlike every known service, does not come from known
 // networks, was not requested, and is not mostly TCP or QUIC.
-func (t *traits) strange() bool {
+func (t *trafficTraits) isUnexplained() bool {
 	expected := t.familiar || t.requested
 	return t.novel && !expected && !t.connections
 }
 
 // mayBeLegitimate reports whether rate-limited traffic could be a flash crowd or a transfer, in
 // which case its target must not be blackholed.
-func (d *derivation) mayBeLegitimate(t *traits) bool {
+func (d *derivation) mayBeLegitimate(t *trafficTraits) bool {
 	beyondAnyCrowd := d.Line.Utilization(t.provenExcess()) > congestion.UnconfirmedMargin
-	bots := t.strange() && t.senders == ManyNetworks && d.Health == Collapsed
+	bots := t.isUnexplained() && t.senders == ManyNetworks && d.Health == Collapsed
 	attackLike := t.senders == Flowless || t.suspect
 	return !attackLike && !beyondAnyCrowd && !bots
 }
 
 // fullTransitName returns the name of the upstream provider of the first full transit circuit in
 // Circuits, or "" if none is full.
-func (d *derivation) fullTransit() string {
+func (d *derivation) fullTransitName() string {
 	for _, l := range d.Circuits {
 		if l.Full {
 			return l.Transit

@@ -12,63 +12,63 @@ import (
 const (
 	// maxNTPLength is the length of an NTP time response over IPv6 with a message authentication
 	// code (RFC 5905 section 7.3).
-	longestNTP = 40 + 8 + 48 + 24
+	maxNTPLength = 40 + 8 + 48 + 24
 	// maxDNSLength is the length of the longest DNS response over UDP that RFC 9715 recommends
 	// (1,400 octets), with UDP and IPv4 headers.
-	longestDNS = 20 + 8 + 1400
+	maxDNSLength = 20 + 8 + 1400
 	// maxPingLength is an upper bound of the length of echo requests from monitoring systems and
 	// Internet surveys, which send a few dozen octets.
-	longestPing = 512
+	maxPingLength = 512
 	// fullPacketLength is the length from which a packet counts as full-sized. If fragment bits are
 	// not exported, such a packet may be a first fragment.
-	fullPacket = 1400
+	fullPacketLength = 1400
 )
 
 // TCP header lengths of a handshake packet, in octets.
 const (
 	// bareHandshakeLength allows only for the maximum segment size option. Operating systems send
 	// more options than that.
-	bareHandshake    = 20 + 4
-	longestHandshake = 20 + 40 // maximum options and no payload
+	bareHandshakeLength = 20 + 4
+	maxHandshakeLength  = 20 + 40 // maximum options and no payload
 )
 
 // dominantShare is the share of some traffic above which a property is assumed to hold for all of
 // it.
-const mostly = 0.8
+const dominantShare = 0.8
 
 // Suspect reports whether the packet is of a kind that is not legitimate in volume: an amplifier
 // response, an oversized DNS response, invalid TCP or a large ping. It is cheap enough for the
 // detector's triggers. Derive also considers the senders, the customer's declared services and the
 // outbound traffic.
 func Suspect(s *Sample) bool {
-	return s.amplified() || s.oversizeDNS() || s.invalidTCP() || s.largePing()
+	return s.isAmplified() || s.isOversizeDNS() || s.isInvalidTCP() || s.isLargePing()
 }
 
 // isAmplified reports whether the packet is a response from an amplifier whose protocol is not used
 // across the Internet, or an oversized NTP response.
-func (s *Sample) amplified() bool {
-	if s.Protocol != protoUDP || !s.ports() {
+func (s *Sample) isAmplified() bool {
+	if s.Protocol != protoUDP || !s.hasPortHeader() {
 		return false
 	}
 	switch amplifiers()[s.SrcPort] {
 	case "", attack.VectorRDPAmplification, attack.VectorDNSAmplification:
 		return false
 	case attack.VectorNTPAmplification:
-		return s.shortest() > longestNTP
+		return s.minLength() > maxNTPLength
 	default:
 		return true
 	}
 }
 
-func (s *Sample) dnsAnswer() bool {
-	return s.Protocol == protoUDP && s.ports() && amplifiers()[s.SrcPort] == attack.VectorDNSAmplification
+func (s *Sample) isDNSResponse() bool {
+	return s.Protocol == protoUDP && s.hasPortHeader() && amplifiers()[s.SrcPort] == attack.VectorDNSAmplification
 }
 
-func (s *Sample) oversizeDNS() bool {
-	return s.dnsAnswer() && (s.shortest() > longestDNS || s.Fragment&flowspec.FirstFragment != 0)
+func (s *Sample) isOversizeDNS() bool {
+	return s.isDNSResponse() && (s.minLength() > maxDNSLength || s.Fragment&flowspec.FirstFragment != 0)
 }
 
-func (s *Sample) largePing() bool {
+func (s *Sample) isLargePing() bool {
 	echoRequest := uint8(8)
 	if s.Dst.Is6() {
 		echoRequest = 128
@@ -76,21 +76,21 @@ func (s *Sample) largePing() bool {
 	// Many flow exporters leave the type at 0.
 	untyped := s.NoFragmentInfo && (s.ICMPType == 0 || s.ICMPType == echoRequest+1)
 	mayBeEchoRequest := s.ICMPType == echoRequest || untyped
-	return s.icmp() && mayBeEchoRequest && s.shortest() > longestPing
+	return s.hasICMPHeader() && mayBeEchoRequest && s.minLength() > maxPingLength
 }
 
 // isInvalidTCP reports whether the packet is a TCP segment that normal stacks do not send: a SYN
 // with too few options or with a payload, a segment with URG, or an impossible combination of
 // flags.
-func (s *Sample) invalidTCP() bool {
-	if s.Protocol != protoTCP || !s.ports() || s.Unknown.Has(missingfields.TCPFlags) {
+func (s *Sample) isInvalidTCP() bool {
+	if s.Protocol != protoTCP || !s.hasPortHeader() || s.Unknown.Has(missingfields.TCPFlags) {
 		return false
 	}
-	flags := s.TCPFlags & tcpFlags
+	flags := s.TCPFlags & signatureTCPFlags
 	switch {
 	case flags == flowspec.SYN:
-		bare := s.Length <= s.ipHeader()+bareHandshake && !s.Unknown.Has(missingfields.Length)
-		return bare || s.shortest() > s.ipHeader()+longestHandshake
+		bare := s.Length <= s.ipHeaderLength()+bareHandshakeLength && !s.Unknown.Has(missingfields.Length)
+		return bare || s.minLength() > s.ipHeaderLength()+maxHandshakeLength
 	case flags == flowspec.RST:
 		return false
 	case s.Count > 1 && flags&(flowspec.SYN|flowspec.RST) != 0:
@@ -107,9 +107,9 @@ func (s *Sample) invalidTCP() bool {
 
 // mayBeFirstFragment reports whether the packet may be the first fragment of a datagram. If
 // fragment bits are not exported, any full-sized packet may be.
-func (s *Sample) startsFragments() bool {
+func (s *Sample) mayBeFirstFragment() bool {
 	if s.NoFragmentInfo {
-		return !s.laterFragment() && s.Length >= fullPacket
+		return !s.isLaterFragment() && s.Length >= fullPacketLength
 	}
 	return s.Fragment&flowspec.FirstFragment != 0
 }
@@ -117,42 +117,42 @@ func (s *Sample) startsFragments() bool {
 // markUnwanted sets the unwanted flag on the excess samples that are not legitimate in volume,
 // except for declared services. It evaluates each kind of traffic as a whole, because the long
 // responses to a busy resolver would look like amplification on their own.
-func markUnwanted(excess []*point, declared []flowspec.Match, requests func([]*point) evidence) {
-	undeclared := filter(excess, func(p *point) bool { return !matchesAny(declared, p) })
-	mark := func(points []*point) {
+func markUnwanted(excess []*annotatedSample, declared []flowspec.Match, requests func([]*annotatedSample) requestEvidence) {
+	undeclared := filter(excess, func(p *annotatedSample) bool { return !matchesAny(declared, p) })
+	mark := func(points []*annotatedSample) {
 		for _, p := range points {
 			p.unwanted = true
 		}
 	}
-	fromMany := func(points []*point) bool { return countSources(points) > manyReflectors }
+	fromMany := func(points []*annotatedSample) bool { return countSources(points) > manyReflectors }
 
-	mark(filter(undeclared, (*point).invalidTCP))
-	if pings := filter(undeclared, (*point).largePing); fromMany(pings) {
+	mark(filter(undeclared, (*annotatedSample).isInvalidTCP))
+	if pings := filter(undeclared, (*annotatedSample).isLargePing); fromMany(pings) {
 		mark(pings)
 	}
-	if answers := filter(undeclared, (*point).amplified); fromMany(answers) && requests(answers) != asked {
+	if answers := filter(undeclared, (*annotatedSample).isAmplified); fromMany(answers) && requests(answers) != wasRequested {
 		mark(answers)
 	}
-	if answers := filter(undeclared, (*point).dnsAnswer); fromMany(answers) {
-		said := requests(answers)
+	if answers := filter(undeclared, (*annotatedSample).isDNSResponse); fromMany(answers) {
+		requested := requests(answers)
 		// A resolver receives hardly any oversized responses.
-		oversize := share(answers, (*point).oversizeDNS) > floodShare
-		if said == unasked || (oversize && said != asked) {
+		oversize := excessShare(answers, (*annotatedSample).isOversizeDNS) > floodShare
+		if requested == notRequested || (oversize && requested != wasRequested) {
 			mark(answers)
 		}
 	}
-	synAck := func(p *point) bool { return p.handshake() == flowspec.SYN|flowspec.ACK }
-	if answers := filter(undeclared, synAck); fromMany(answers) && requests(answers) == unasked {
+	synAck := func(p *annotatedSample) bool { return p.handshakeFlags() == flowspec.SYN|flowspec.ACK }
+	if answers := filter(undeclared, synAck); fromMany(answers) && requests(answers) == notRequested {
 		mark(answers)
 	}
 
 	// Non-initial fragments have no ports, so they are classified like most first fragments of
 	// their protocol.
-	first := filter(excess, (*point).startsFragments)
+	first := filter(excess, (*annotatedSample).mayBeFirstFragment)
 	for _, protocol := range []uint8{protoUDP, protoICMP, protoICMPv6} {
-		ofProtocol := filter(first, func(p *point) bool { return p.Protocol == protocol })
-		if majority(ofProtocol, func(p *point) bool { return p.unwanted }) {
-			mark(filter(undeclared, func(p *point) bool { return p.laterFragment() && p.Protocol == protocol }))
+		ofProtocol := filter(first, func(p *annotatedSample) bool { return p.Protocol == protocol })
+		if holdsForMajority(ofProtocol, func(p *annotatedSample) bool { return p.unwanted }) {
+			mark(filter(undeclared, func(p *annotatedSample) bool { return p.isLaterFragment() && p.Protocol == protocol }))
 		}
 	}
 }
@@ -160,9 +160,9 @@ func markUnwanted(excess []*point, declared []flowspec.Match, requests func([]*p
 // unmarkPollingResponses clears the unwanted flag on UDP samples if their total bit rate is below
 // the threshold, even if their packet rate is high. Without a baseline, such amplifier responses
 // cannot be distinguished from those of devices that the customer polls regularly.
-func sparePolling(excess []*point, threshold Rate) {
-	answers := filter(excess, func(p *point) bool { return p.unwanted && p.Protocol == protoUDP })
-	if sum(answers).rate.Bits >= threshold.Bits {
+func unmarkPollingResponses(excess []*annotatedSample, threshold Rate) {
+	answers := filter(excess, func(p *annotatedSample) bool { return p.unwanted && p.Protocol == protoUDP })
+	if sumSamples(answers).rate.Bits >= threshold.Bits {
 		return
 	}
 	for _, p := range answers {
@@ -173,30 +173,30 @@ func sparePolling(excess []*point, threshold Rate) {
 // withoutUnwanted returns the baseline samples without amplification traffic and TCP scans, so that
 // neither a scan nor a weak trial attack becomes a service. It keeps the declared services, and
 // amplifier ports whose sources keep sending, such as devices that are polled by SNMP.
-func withoutUnwanted(points []*point, declared []flowspec.Match, seconds float64) []*point {
-	suspect := func(p *point) bool {
-		scan := p.invalidTCP() && (p.handshake() == 0 || p.Length <= p.ipHeader()+20)
-		return (p.amplified() || scan) && !matchesAny(declared, p)
+func withoutUnwanted(points []*annotatedSample, declared []flowspec.Match, seconds float64) []*annotatedSample {
+	suspect := func(p *annotatedSample) bool {
+		scan := p.isInvalidTCP() && (p.handshakeFlags() == 0 || p.Length <= p.ipHeaderLength()+20)
+		return (p.isAmplified() || scan) && !matchesAny(declared, p)
 	}
 	// periods holds, for each source port, the time spread of the samples from recurring senders.
-	periods := map[uint16]period{}
+	periods := map[uint16]timeSpread{}
 	seen := map[flowKey]bool{}
-	for _, p := range filter(points, (*point).amplified) {
+	for _, p := range filter(points, (*annotatedSample).isAmplified) {
 		sender := flowKey{src: p.Src, srcPort: p.SrcPort}
 		if seen[sender] || p.Count > 1 {
-			periods[p.SrcPort] = periods[p.SrcPort].with(p)
+			periods[p.SrcPort] = periods[p.SrcPort].including(p)
 		}
 		seen[sender] = true
 	}
-	drop := func(p *point) bool {
+	drop := func(p *annotatedSample) bool {
 		repeats := periods[p.SrcPort]
-		steady := p.Protocol == protoUDP && repeats.length() > min(seconds/2, longestBurst)
+		steady := p.Protocol == protoUDP && repeats.seconds() > min(seconds/2, maxBurstSeconds)
 		return suspect(p) && !steady
 	}
 	var first, dropped float64
 	for _, p := range points {
 		flagged := p.Protocol == protoUDP && p.Fragment&flowspec.FirstFragment != 0
-		if flagged || (p.amplified() && p.startsFragments()) {
+		if flagged || (p.isAmplified() && p.mayBeFirstFragment()) {
 			first += p.rate.Packets
 			if drop(p) {
 				dropped += p.rate.Packets
@@ -204,8 +204,8 @@ func withoutUnwanted(points []*point, declared []flowspec.Match, seconds float64
 		}
 	}
 	dropFragments := dropped > first/2
-	return slices.DeleteFunc(slices.Clone(points), func(p *point) bool {
-		orphanedFragment := dropFragments && p.Protocol == protoUDP && p.laterFragment()
+	return slices.DeleteFunc(slices.Clone(points), func(p *annotatedSample) bool {
+		orphanedFragment := dropFragments && p.Protocol == protoUDP && p.isLaterFragment()
 		return drop(p) || orphanedFragment
 	})
 }
@@ -216,23 +216,23 @@ const (
 	steadyShare = 1.0 / 3
 	// maxBurstSeconds is the duration after which traffic counts as a service, even if it has
 	// occurred only once.
-	longestBurst = 600
+	maxBurstSeconds = 600
 	// minBurstSamples is the number of samples needed to recognize a burst. Ten samples of steady
 	// traffic fall into a third of the time only once in 2,000 cases.
-	burstSamples = 10
+	minBurstSamples = 10
 	// stillRunningSeconds is how close to the end of the baseline traffic must have been seen to
 	// count as ongoing.
-	stillRunning = 5
+	stillRunningSeconds = 5
 )
 
 // timeSpread records the first and the last time of a set of samples, and their number.
-type period struct {
+type timeSpread struct {
 	first, last float64
 	samples     int
 	undated     bool
 }
 
-func (r period) with(p *point) period {
+func (r timeSpread) including(p *annotatedSample) timeSpread {
 	if r.samples == 0 {
 		r.first = p.First
 	}
@@ -243,7 +243,7 @@ func (r period) with(p *point) period {
 	return r
 }
 
-func (r period) length() float64 { return r.last - r.first }
+func (r timeSpread) seconds() float64 { return r.last - r.first }
 
 // dropBursts removes from the baseline the undeclared traffic that occurred only briefly and has
 // ended. A service must recur over time; otherwise an attacker could plant one with a few trial
@@ -267,28 +267,28 @@ func (b *baseline) dropBursts(declared []flowspec.Match, w *Window) {
 	}
 	occupied := map[slot]bool{}
 	present := map[*service]int{}
-	periods := map[*service]period{}
+	periods := map[*service]timeSpread{}
 	end := w.End
-	for _, p := range b.points {
+	for _, p := range b.samples {
 		s := p.service
-		periods[s] = periods[s].with(p)
+		periods[s] = periods[s].including(p)
 		end = max(end, p.Last)
-		first := int(max(p.First, p.Last-longestBurst) / slotTime)
-		for number := int(p.Last / slotTime); number >= first && float64(present[s])*slotTime <= longestBurst; number-- {
+		first := int(max(p.First, p.Last-maxBurstSeconds) / slotTime)
+		for number := int(p.Last / slotTime); number >= first && float64(present[s])*slotTime <= maxBurstSeconds; number-- {
 			if !occupied[slot{s, number}] {
 				occupied[slot{s, number}] = true
 				present[s]++
 			}
 		}
 	}
-	brief := min(steadyShare*w.Seconds, longestBurst)
-	b.points = filter(b.points, func(p *point) bool {
+	brief := min(steadyShare*w.Seconds, maxBurstSeconds)
+	b.samples = filter(b.samples, func(p *annotatedSample) bool {
 		s := p.service
 		seen := periods[s]
-		once := seen.length() < brief
+		once := seen.seconds() < brief
 		seldom := float64(present[s])*slotTime < brief && seen.samples >= samplesPerSlot*present[s]
-		ended := seen.last < end-stillRunning
-		conclusive := seen.samples >= burstSamples && !seen.undated
+		ended := seen.last < end-stillRunningSeconds
+		conclusive := seen.samples >= minBurstSamples && !seen.undated
 		shortLived := once || seldom
 		burst := conclusive && shortLived && ended
 		return !burst || matchesAny(declared, p)

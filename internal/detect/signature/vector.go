@@ -23,9 +23,9 @@ var amplifiers = sync.OnceValue(func() map[uint16]attack.Vector {
 	return ports
 })
 
-func (p *point) vector() attack.Vector {
+func (p *annotatedSample) vector() attack.Vector {
 	switch {
-	case p.class().fragment:
+	case p.packetClass().fragment:
 		return attack.VectorFragmentFlood
 	case p.Protocol == protoUDP && amplifiers()[p.SrcPort] != "":
 		return amplifiers()[p.SrcPort]
@@ -39,13 +39,13 @@ func (p *point) vector() attack.Vector {
 		return attack.VectorESPFlood
 	case p.Protocol != protoTCP:
 		return attack.VectorUnknown
-	case p.handshake() == flowspec.SYN:
+	case p.handshakeFlags() == flowspec.SYN:
 		return attack.VectorSYNFlood
-	case p.handshake() != 0:
+	case p.handshakeFlags() != 0:
 		return attack.VectorTCPAmplification
-	case p.TCPFlags&tcpFlags&^flowspec.ACK == flowspec.RST:
+	case p.TCPFlags&signatureTCPFlags&^flowspec.ACK == flowspec.RST:
 		return attack.VectorRSTFlood
-	case p.TCPFlags&tcpFlags&^flowspec.PSH == flowspec.ACK:
+	case p.TCPFlags&signatureTCPFlags&^flowspec.PSH == flowspec.ACK:
 		return attack.VectorACKFlood
 	}
 	return attack.VectorTCPFlood
@@ -53,7 +53,7 @@ func (p *point) vector() attack.Vector {
 
 // packetNoun returns a plural noun phrase for the packets of an attack vector, such as "NTP
 // answers".
-func noun(v attack.Vector) string {
+func packetNoun(v attack.Vector) string {
 	name := strings.ToUpper(string(v))
 	switch v {
 	case attack.VectorUnknown:
@@ -69,24 +69,24 @@ func noun(v attack.Vector) string {
 
 // setExplanation sets r's Explanation, which names the main vectors in the samples and compares
 // their rate with the baseline. It also sets Senders, Sources, Vector and Protocol.
-func (d *derivation) explain(r *Result, points []*point) {
+func (d *derivation) setExplanation(r *Result, points []*annotatedSample) {
 	t := d.traitsOf(points)
 	r.Senders = t.senders
-	conclusion := d.conclusion(r, points)
+	conclusion := d.conclusionText(r, points)
 	// Describe fragments by the vector of their first fragments, if enough of those were sampled.
-	if named := filter(points, func(p *point) bool { return !p.laterFragment() }); sum(named).gain > sum(points).gain/10 {
+	if named := filter(points, func(p *annotatedSample) bool { return !p.isLaterFragment() }); sumSamples(named).gain > sumSamples(points).gain/10 {
 		points = named
 	}
 	r.Sources = t.sources
-	r.Vector, _ = mode(points, (*point).vector)
-	r.Protocol, _ = mode(points, func(p *point) uint8 { return p.Protocol })
+	r.Vector, _ = dominantKey(points, (*annotatedSample).vector)
+	r.Protocol, _ = dominantKey(points, func(p *annotatedSample) uint8 { return p.Protocol })
 	var names []string
 	var usual Rate
-	for all := sum(points).gain; len(names) < 4 && sum(points).gain > all/10; {
-		v, _ := mode(points, (*point).vector)
-		names = append(names, noun(v))
-		usual = usual.Plus(sum(filter(d.baseline.points, func(p *point) bool { return p.vector() == v })).rate)
-		points = filter(points, func(p *point) bool { return p.vector() != v })
+	for all := sumSamples(points).gain; len(names) < 4 && sumSamples(points).gain > all/10; {
+		v, _ := dominantKey(points, (*annotatedSample).vector)
+		names = append(names, packetNoun(v))
+		usual = usual.Plus(sumSamples(filter(d.baseline.samples, func(p *annotatedSample) bool { return p.vector() == v })).rate)
+		points = filter(points, func(p *annotatedSample) bool { return p.vector() != v })
 	}
 	before := "usually none"
 	if usual.Bits > 0 {
@@ -98,14 +98,14 @@ func (d *derivation) explain(r *Result, points []*point) {
 
 // conclusionText returns the end of the explanation, with a leading space. It states why the
 // traffic gets its rules, or gets none.
-func (d *derivation) conclusion(r *Result, points []*point) string {
+func (d *derivation) conclusionText(r *Result, points []*annotatedSample) string {
 	bottleneck := "the line"
-	transit := d.fullTransit()
+	transit := d.fullTransitName()
 	if transit != "" {
 		bottleneck = "the transit circuit from " + transit
 	}
 	overloads := "It overloads " + bottleneck
-	unproven := d.searched && !r.Overloaded && !d.Account.Observed()
+	unproven := d.usesSearchedCapacity && !r.Overloaded && !d.Account.Observed()
 	if unproven {
 		overloads = "It may overload " + bottleneck
 	}
@@ -134,19 +134,19 @@ func (d *derivation) conclusion(r *Result, points []*point) string {
 			return " It overloads " + bottleneck + ", and there is no baseline yet: what dominates it is limited to the free capacity."
 		}
 		p := r.Proposals[0]
-		why := overloads + ", and no rule is sure to spare all legitimate traffic"
+		reason := overloads + ", and no rule is sure to spare all legitimate traffic"
 		switch {
-		case p.Assumed && !d.harmed:
-			why = "It exceeds what the customer is assumed to take (state its capacity and packet_capacity), so it is only limited"
+		case p.Assumed && !d.harmProven:
+			reason = "It exceeds what the customer is assumed to take (state its capacity and packet_capacity), so it is only limited"
 		case r.Senders != Flowless:
-			why = overloads + ", but its senders may be legitimate, so they are limited to the free capacity"
+			reason = overloads + ", but its senders may be legitimate, so they are limited to the free capacity"
 		}
 		return fmt.Sprintf(" %s: an estimated %s of the usual traffic arrives with the proposed rules, %s without.",
-			why, format.Percent(p.With), format.Percent(p.Without))
+			reason, format.Percent(p.With), format.Percent(p.Without))
 	default:
 	}
 	text := " It overloads the customer."
-	if share(points, func(p *point) bool { return p.unwanted }) > mostly {
+	if excessShare(points, func(p *annotatedSample) bool { return p.unwanted }) > dominantShare {
 		text = " Nobody asks for such traffic."
 	} else if transit != "" {
 		text = " It overloads " + bottleneck + "."

@@ -6,29 +6,29 @@ import (
 )
 
 func TestOnlyAChangedConditionIsWidened(t *testing.T) {
-	udp := func(ports, lengths spans) box {
-		b := box{class: class{protocol: protoUDP, ports: true}}
+	udp := func(ports, lengths valueRanges) candidateMatch {
+		b := candidateMatch{packetClass: packetClass{protocol: protoUDP, ports: true}}
 		b.ranges[destinationPort] = ports
 		b.ranges[length] = lengths
 		return b
 	}
-	earlier := udp(spans{{2000, 5000}}, spans{{600, 600}})
+	earlier := udp(valueRanges{{2000, 5000}}, valueRanges{{600, 600}})
 	for name, tt := range map[string]struct {
-		derived box
-		removed field
+		derived candidateMatch
+		removed headerField
 	}{
-		"sampling moves the end of a range": {udp(spans{{2000, 5010}}, spans{{600, 600}}), noField},
-		"another length":                    {udp(spans{{2000, 5010}}, spans{{900, 900}}), length},
-		"many more ports":                   {udp(spans{{2000, 9000}}, spans{{600, 600}}), destinationPort},
+		"sampling moves the end of a range": {udp(valueRanges{{2000, 5010}}, valueRanges{{600, 600}}), noField},
+		"another length":                    {udp(valueRanges{{2000, 5010}}, valueRanges{{900, 900}}), length},
+		"many more ports":                   {udp(valueRanges{{2000, 9000}}, valueRanges{{600, 600}}), destinationPort},
 	} {
-		r := pruner{box: tt.derived}
-		r.widenEvaded(earlier.matches())
+		r := pruner{candidateMatch: tt.derived}
+		r.widenEvaded(earlier.flowSpecMatches())
 		for f, want := range tt.derived.ranges {
-			if field(f) == tt.removed {
+			if headerField(f) == tt.removed {
 				want = nil
 			}
 			if !slices.Equal(r.ranges[f], want) {
-				t.Errorf("%s: %v", name, r.matches())
+				t.Errorf("%s: %v", name, r.flowSpecMatches())
 			}
 		}
 	}
