@@ -330,7 +330,7 @@ func (e *Effect) measureAttack(excess []*annotatedSample, outcomes map[*annotate
 		}
 		e.Attack = e.Attack.Plus(p.excess)
 		e.Passed = e.Passed.Plus(p.excess.Times(f.passes))
-		e.Samples = e.Samples + float64(p.Count)
+		e.Samples += float64(p.Count)
 		redirected = redirected.Plus(p.excess.Times(f.redirected))
 		if f.owner == 0 {
 			unmatched = unmatched.Plus(p.excess)
@@ -390,9 +390,9 @@ func (d *lossAccumulator) add(p *annotatedSample, by uint64, lost, least, most f
 	d.lost = d.lost.Plus(p.rate.Times(lost))
 	d.least = d.least.Plus(p.rate.Times(least))
 	d.most = d.most.Plus(p.rate.Times(most))
-	d.evidence = d.evidence + p.evidence
-	d.sum = d.sum + p.evidence*lost
-	d.squares = d.squares + p.evidence*lost*lost
+	d.evidence += p.evidence
+	d.sum += p.evidence*lost
+	d.squares += p.evidence*lost*lost
 }
 
 // loss returns the accumulated loss, with bounds that include the sampling error.

@@ -54,7 +54,7 @@ func (b *baseline) smooth() {
 			p := &all[i]
 			*p = *points[i/copies]
 			p.rate = p.rate.Times(1 / float64(copies))
-			p.evidence = p.evidence / float64(copies)
+			p.evidence /= float64(copies)
 			if i%max(copies, 2) != 0 {
 				// Different powers of i keep the fields independent of each other.
 				p.Length = uint32(kernels[length].vary(p.fieldValue(length), i))

@@ -84,10 +84,10 @@ type bin struct {
 }
 
 func (b *bin) add(o bin) {
-	b.gain = b.gain + o.gain
-	b.cost = b.cost + o.cost
-	b.attack = b.attack + o.attack
-	b.usual = b.usual + o.usual
+	b.gain += o.gain
+	b.cost += o.cost
+	b.attack += o.attack
+	b.usual += o.usual
 }
 
 // histogram holds one bin for each value that occurs, in ascending order of value.
@@ -139,8 +139,8 @@ func (h histogram) selectBestRanges(allowed valueRanges, price selectionPenaltie
 	}
 	begin := func(s selection, value int32, score float64) selection {
 		s.spans[s.n] = valueRange{value, value}
-		s.n = s.n + 1
-		s.score = s.score + score
+		s.n++
+		s.score += score
 		return s
 	}
 	// closed[k] and open[k] are the best selections with at most k operators. In an open selection,
