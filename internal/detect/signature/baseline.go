@@ -70,8 +70,8 @@ func (b *baseline) sourceNetworks() map[netip.Prefix]bool {
 // newBaseline builds the model of a target's legitimate traffic from the samples of window w. The
 // current samples, of which there must be at least one, determine which unsampled services are
 // assumed.
-func newBaseline(points []*annotatedSample, w *Window, declared []flowspec.Match, current []*annotatedSample) *baseline {
-	b := &baseline{samples: withoutUnwanted(points, declared, w.Seconds), flowsPerPort: map[serviceKey]int{}, services: map[serviceKey]*service{}}
+func newBaseline(samples []*annotatedSample, w *Window, declared []flowspec.Match, current []*annotatedSample) *baseline {
+	b := &baseline{samples: withoutUnwanted(samples, declared, w.Seconds), flowsPerPort: map[serviceKey]int{}, services: map[serviceKey]*service{}}
 	seen := make(map[flowKey]bool, len(b.samples))
 	for _, p := range b.samples {
 		if p.hasPortHeader() && !seen[p.fiveTuple()] {
@@ -174,9 +174,9 @@ func (b *baseline) assignServices() {
 // those records are too few or not representative, it marks the lengths as unknown.
 func (b *baseline) unpackRecords() {
 	type donors struct {
-		points []*annotatedSample
-		rate   Rate
-		next   int
+		samples []*annotatedSample
+		rate    Rate
+		next    int
 	}
 	singles := map[*service]*donors{}
 	for _, p := range b.samples {
@@ -184,7 +184,7 @@ func (b *baseline) unpackRecords() {
 			singles[p.service] = &donors{}
 		}
 		if d := singles[p.service]; p.Count == 1 && !p.isLaterFragment() {
-			d.points = append(d.points, p)
+			d.samples = append(d.samples, p)
 			d.rate = d.rate.Plus(p.rate)
 		}
 	}
@@ -196,14 +196,14 @@ func (b *baseline) unpackRecords() {
 		}
 		d, all := singles[p.service], p.service.rate
 		representative := d.rate.Packets >= all.Packets/3 ||
-			len(d.points) >= 10 && math.Abs(math.Log(d.rate.Bits/d.rate.Packets*all.Packets/all.Bits)) < 0.4
+			len(d.samples) >= 10 && math.Abs(math.Log(d.rate.Bits/d.rate.Packets*all.Packets/all.Bits)) < 0.4
 		copies := min(p.Count, 4)
 		for i := range copies {
 			c := *p
 			c.rate = p.rate.Times(1 / float64(copies))
 			c.evidence = 1 / float64(copies)
 			if representative {
-				donor := d.points[d.next%len(d.points)]
+				donor := d.samples[d.next%len(d.samples)]
 				d.next++
 				c.Length, c.TCPFlags = donor.Length, donor.TCPFlags
 				c.rate.Bits = c.rate.Packets * 8 * float64(c.Length)
@@ -237,14 +237,14 @@ func matchesAny(matches []flowspec.Match, p *annotatedSample) bool {
 
 // downsampleServices returns copies of at most 500 samples of each service, with their rates scaled
 // up to preserve the service's total.
-func downsampleServices(points []*annotatedSample) (out []*annotatedSample) {
+func downsampleServices(samples []*annotatedSample) (out []*annotatedSample) {
 	const perService = 500
 	counts := map[*service]int{}
-	for _, p := range points {
+	for _, p := range samples {
 		counts[p.service]++
 	}
 	seen := map[*service]int{}
-	for _, p := range points {
+	for _, p := range samples {
 		stride := (counts[p.service] + perService - 1) / perService
 		// The stride must be odd: smoothing often makes an even number of copies of a sample, and
 		// an even stride would pick the same variation each time.
@@ -266,7 +266,7 @@ func worstServiceLoss(hit []*annotatedSample) (worst float64, bearable bool) {
 	type part struct {
 		rate     Rate
 		evidence float64
-		points   int
+		samples  int
 		source   netip.Addr // source of the last sample added
 		// several is true if the samples have different sources, and so are not copies of one
 		// sample.
@@ -275,8 +275,8 @@ func worstServiceLoss(hit []*annotatedSample) (worst float64, bearable bool) {
 	lost := map[*service]part{}
 	for _, p := range hit {
 		l := lost[p.service]
-		several := l.several || (l.points > 0 && l.source != p.Src)
-		lost[p.service] = part{l.rate.Plus(p.rate), l.evidence + p.evidence, l.points + 1, p.Src, several}
+		several := l.several || (l.samples > 0 && l.source != p.Src)
+		lost[p.service] = part{l.rate.Plus(p.rate), l.evidence + p.evidence, l.samples + 1, p.Src, several}
 	}
 	bearable = true
 	for s, l := range lost {
@@ -289,7 +289,7 @@ func worstServiceLoss(hit []*annotatedSample) (worst float64, bearable bool) {
 		// Copies of several handshakes indicate a range of client ports, which any connection may
 		// use.
 		copiesOfOneHandshake := s.handshake != 0 && l.evidence < 1.5 && !l.several
-		oneSample := l.points == 1 || copiesOfOneHandshake
+		oneSample := l.samples == 1 || copiesOfOneHandshake
 		if oneSample && packets <= 1.0/8 {
 			// Among many small services, even a rule that matches one packet in a thousand hits
 			// some sample by chance, so a single hit is ignored.

@@ -239,14 +239,14 @@ const overrunPassShare = 0.6
 // that shares their rate limits; if it is empty, the current traffic is used.
 func Measure(l *Legitimate, current, load Window, rules []Rule) Effect {
 	var e Effect
-	points, shared := current.annotatedSamples(), load.annotatedSamples()
+	samples, shared := current.annotatedSamples(), load.annotatedSamples()
 	if len(shared) == 0 {
-		shared = points
+		shared = samples
 	}
 	c := newRuleChain(rules, shared, &e)
-	outcomes := make(map[*annotatedSample]packetOutcome, len(points))
+	outcomes := make(map[*annotatedSample]packetOutcome, len(samples))
 	var beforeFilter float64
-	for _, p := range points {
+	for _, p := range samples {
 		f := c.outcomeFor(p)
 		outcomes[p] = f
 		if f.intended < overrunPassShare {
@@ -255,19 +255,19 @@ func Measure(l *Legitimate, current, load Window, rules []Rule) Effect {
 	}
 	e.BeforeFilter = beforeFilter >= minSamples/2
 	if l == nil {
-		e.measurePassingTraffic(c, points, nil)
+		e.measurePassingTraffic(c, samples, nil)
 		return e
 	}
 	c.broken = l.servicesBrokenBy(c)
-	e.measurePassingTraffic(c, points, filter(l.samples, func(p *annotatedSample) bool { return !p.assumed && !p.service.stray }))
-	for _, p := range points {
+	e.measurePassingTraffic(c, samples, filter(l.samples, func(p *annotatedSample) bool { return !p.assumed && !p.service.stray }))
+	for _, p := range samples {
 		p.service = l.serviceOf(&p.Sample)
 	}
 	// Subtract the baseline separately from the matched and the unmatched traffic, so that an
 	// attack cannot hide in a service that the rules match only in part.
 	var now, before [2][]*annotatedSample
 	side := func(f packetOutcome) uint64 { return min(f.owner, 1) }
-	for _, p := range points {
+	for _, p := range samples {
 		now[side(outcomes[p])] = append(now[side(outcomes[p])], p)
 	}
 	usual := make([]packetOutcome, len(l.samples))
@@ -391,8 +391,8 @@ func (d *lossAccumulator) add(p *annotatedSample, by uint64, lost, least, most f
 	d.least = d.least.Plus(p.rate.Times(least))
 	d.most = d.most.Plus(p.rate.Times(most))
 	d.evidence += p.evidence
-	d.sum += p.evidence*lost
-	d.squares += p.evidence*lost*lost
+	d.sum += p.evidence * lost
+	d.squares += p.evidence * lost * lost
 }
 
 // loss returns the accumulated loss, with bounds that include the sampling error.

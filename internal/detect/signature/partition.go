@@ -130,9 +130,9 @@ func (d *derivation) chooseSignatures(pooled []flowspec.Match) excessPartition {
 	}
 	var out []flowspec.Match
 	for _, m := range fresh.signatures {
-		points := matched(m)
+		samples := matched(m)
 		i := slices.IndexFunc(kept, func(old flowspec.Match) bool {
-			return excessShare(points, func(p *annotatedSample) bool { return p.MayMatch(&old) }) >= sameMatch
+			return excessShare(samples, func(p *annotatedSample) bool { return p.MayMatch(&old) }) >= sameMatch
 		})
 		if i >= 0 {
 			m = kept[i]
@@ -272,8 +272,8 @@ func (d *derivation) searchClass(c packetClass, excess, usual []*annotatedSample
 
 // isWorthRule reports whether the samples are a noticeable share of the excess or of the line's
 // capacity, and numerous enough to derive a match from.
-func (d *derivation) isWorthRule(points []*annotatedSample) bool {
-	t := sumSamples(points)
+func (d *derivation) isWorthRule(samples []*annotatedSample) bool {
+	t := sumSamples(samples)
 	noticeable := t.excess.Reaches(d.excess.Times(noticeableShare)) || d.Line.Utilization(t.excess) > floodShare
 	return t.sampled >= minSamples/2 && noticeable
 }

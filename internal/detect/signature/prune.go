@@ -142,8 +142,8 @@ func (r *pruner) sparesKnownTraffic(wider *candidateMatch) bool {
 	return countContained(r.known, wider) == countContained(r.known, &r.candidateMatch)
 }
 
-func countContained(points []*annotatedSample, b *candidateMatch) (n int) {
-	for _, p := range points {
+func countContained(samples []*annotatedSample, b *candidateMatch) (n int) {
+	for _, p := range samples {
 		if b.contains(p) {
 			n++
 		}
@@ -245,7 +245,7 @@ func typicalTraffic(b *candidateMatch, like *annotatedSample) []*annotatedSample
 	blank := Sample{Packet: flowspec.Packet{Dst: like.Dst, HasPorts: true}, Count: 1}
 	model.assumeCommonServices(blank)
 	model.assumeHandshakes(blank)
-	points := filter(model.samples, func(p *annotatedSample) bool { return p.packetClass() == b.packetClass })
+	samples := filter(model.samples, func(p *annotatedSample) bool { return p.packetClass() == b.packetClass })
 
 	if b.ports && b.protocol == protoTCP {
 		// A few small TCP stacks send no option other than the maximum segment size.
@@ -256,7 +256,7 @@ func typicalTraffic(b *candidateMatch, like *annotatedSample) []*annotatedSample
 			p.Length = blank.ipHeaderLength() + bareHandshakeLength
 			p.SrcPort = math.MaxUint16
 			p.DstPort = math.MaxUint16
-			points = append(points, p)
+			samples = append(samples, p)
 		}
 	}
 
@@ -287,17 +287,17 @@ func typicalTraffic(b *candidateMatch, like *annotatedSample) []*annotatedSample
 				p.ICMPType = typicalICMP(like.Dst.Is6(), i)
 				p.Length = spreadOverRange(i, blank.ipHeaderLength()+8, maxPingLength/4)
 			}
-			points = append(points, p)
+			samples = append(samples, p)
 		}
 	}
 	// Place the packets in an attacking network, so that legitimate clients in that network keep
 	// access to the services that are not attacked.
-	for _, p := range points {
+	for _, p := range samples {
 		if len(b.sources) > 0 {
 			p.Src = b.sources[0].Addr()
 		}
 	}
-	return points
+	return samples
 }
 
 // typicalICMP returns the i-th of the ICMP types echo request, echo reply, time exceeded and

@@ -340,9 +340,9 @@ func (p *annotatedSample) splitReassembled(i int) *annotatedSample {
 	return &later
 }
 
-func filter(points []*annotatedSample, keep func(*annotatedSample) bool) []*annotatedSample {
-	out := make([]*annotatedSample, 0, len(points))
-	for _, p := range points {
+func filter(samples []*annotatedSample, keep func(*annotatedSample) bool) []*annotatedSample {
+	out := make([]*annotatedSample, 0, len(samples))
+	for _, p := range samples {
 		if keep(p) {
 			out = append(out, p)
 		}
@@ -359,8 +359,8 @@ type sampleTotals struct {
 }
 
 // sumSamples returns the totals of the samples, excluding assumed ones.
-func sumSamples(points []*annotatedSample) (t sampleTotals) {
-	for _, p := range points {
+func sumSamples(samples []*annotatedSample) (t sampleTotals) {
+	for _, p := range samples {
 		if !p.assumed {
 			t.rate = t.rate.Plus(p.rate)
 			t.excess = t.excess.Plus(p.excess)
@@ -373,9 +373,9 @@ func sumSamples(points []*annotatedSample) (t sampleTotals) {
 }
 
 // excessShare returns the share of the samples' excess packets for which has returns true.
-func excessShare(points []*annotatedSample, has func(*annotatedSample) bool) float64 {
+func excessShare(samples []*annotatedSample, has func(*annotatedSample) bool) float64 {
 	var part, all float64
-	for _, p := range points {
+	for _, p := range samples {
 		all += p.excess.Packets
 		if has(p) {
 			part += p.excess.Packets
@@ -389,16 +389,16 @@ func excessShare(points []*annotatedSample, has func(*annotatedSample) bool) flo
 
 // holdsForMajority reports whether has returns true for more than half of the samples' excess
 // packets.
-func holdsForMajority(points []*annotatedSample, has func(*annotatedSample) bool) bool {
-	return excessShare(points, has) > 0.5
+func holdsForMajority(samples []*annotatedSample, has func(*annotatedSample) bool) bool {
+	return excessShare(samples, has) > 0.5
 }
 
 // dominantKey groups the samples by key, and returns the key with the largest gain and its share of
 // the total gain.
-func dominantKey[K comparable](points []*annotatedSample, key func(*annotatedSample) K) (best K, share float64) {
+func dominantKey[K comparable](samples []*annotatedSample, key func(*annotatedSample) K) (best K, share float64) {
 	gains := map[K]float64{}
 	var most, all float64
-	for _, p := range points {
+	for _, p := range samples {
 		k := key(p)
 		gains[k] += p.gain
 		all += p.gain

@@ -167,8 +167,8 @@ func (s *matchSearch) excludeSparseServicePorts(usual []*annotatedSample) {
 
 // densestRange finds the interval of width reach in field f that holds the most evidence. It
 // returns that interval, extended by reach on both sides, and its share of the samples' evidence.
-func densestRange(points []*annotatedSample, f headerField, reach int32) (best valueRange, share float64) {
-	sorted := slices.SortedFunc(slices.Values(points), func(a, b *annotatedSample) int { return int(a.fieldValue(f)) - int(b.fieldValue(f)) })
+func densestRange(samples []*annotatedSample, f headerField, reach int32) (best valueRange, share float64) {
+	sorted := slices.SortedFunc(slices.Values(samples), func(a, b *annotatedSample) int { return int(a.fieldValue(f)) - int(b.fieldValue(f)) })
 	var all, inside, most float64
 	first := 0
 	for _, p := range sorted {

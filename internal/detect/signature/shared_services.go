@@ -48,13 +48,13 @@ type extentKey struct {
 // DescribeServices returns a match for each service in the baseline window w, the best sampled
 // first. Each match is the narrowest one that covers the service's hosts, ports and lengths.
 func Describe(w Window) []flowspec.Match {
-	points := w.annotatedSamples()
-	if len(points) == 0 {
+	samples := w.annotatedSamples()
+	if len(samples) == 0 {
 		return nil
 	}
 	byKey := map[extentKey]*serviceExtent{}
 	var all []*serviceExtent
-	for _, p := range newBaseline(points, &w, nil, points[:1]).samples {
+	for _, p := range newBaseline(samples, &w, nil, samples[:1]).samples {
 		key, isService := p.extentKey()
 		if !isService {
 			continue

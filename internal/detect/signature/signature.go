@@ -366,11 +366,11 @@ func (d *derivation) prepare() []*annotatedSample {
 
 // markZeroFlagsUnknown marks the TCP flags of all TCP samples as unknown if no sample has any flag
 // set. Some exporters send the field but never fill it.
-func markZeroFlagsUnknown(points []*annotatedSample) {
-	if slices.ContainsFunc(points, func(p *annotatedSample) bool { return p.TCPFlags != 0 }) {
+func markZeroFlagsUnknown(samples []*annotatedSample) {
+	if slices.ContainsFunc(samples, func(p *annotatedSample) bool { return p.TCPFlags != 0 }) {
 		return
 	}
-	for _, p := range points {
+	for _, p := range samples {
 		if p.Protocol == protoTCP {
 			p.Unknown |= missingfields.TCPFlags
 		}
@@ -379,9 +379,9 @@ func markZeroFlagsUnknown(points []*annotatedSample) {
 
 // commonLengthSlack returns the largest LengthSlack of the samples, or 0 if only a negligible share
 // of the packets has any.
-func commonLengthSlack(points []*annotatedSample) (slack uint8) {
-	uncertain := filter(points, func(p *annotatedSample) bool { return p.LengthSlack > 0 })
-	if sumSamples(uncertain).rate.Packets <= maxUnknownShare*sumSamples(points).rate.Packets {
+func commonLengthSlack(samples []*annotatedSample) (slack uint8) {
+	uncertain := filter(samples, func(p *annotatedSample) bool { return p.LengthSlack > 0 })
+	if sumSamples(uncertain).rate.Packets <= maxUnknownShare*sumSamples(samples).rate.Packets {
 		return 0
 	}
 	for _, p := range uncertain {
@@ -414,11 +414,11 @@ func (p *annotatedSample) varyAmbiguousFields(i int) {
 // Spares reports whether every service in the baseline window w keeps working if the matches are
 // discarded. The declared matches are the services that the customer declares.
 func Spares(w Window, declared, matches []flowspec.Match) bool {
-	points := w.annotatedSamples()
-	if len(points) == 0 {
+	samples := w.annotatedSamples()
+	if len(samples) == 0 {
 		return true
 	}
-	b := newBaseline(points, &w, declared, points[:1])
+	b := newBaseline(samples, &w, declared, samples[:1])
 	return b.sparesServices(matches...) && b.sparesConnections(matches)
 }
 

@@ -36,23 +36,23 @@ func (b *baseline) smooth() {
 	}
 	var out []*annotatedSample
 	for _, s := range services {
-		points := members[s]
+		samples := members[s]
 		var kernels [noField]smoothingKernel
 		for f := range noField {
-			kernels[f] = b.newKernel(points, f)
+			kernels[f] = b.newKernel(samples, f)
 		}
-		copies := max(min(400/len(points), 16000/len(b.samples), 12), 1)
+		copies := max(min(400/len(samples), 16000/len(b.samples), 12), 1)
 		// Client ports must be covered densely, however large the other services are. Otherwise a
 		// rule could fit into a gap between them.
 		hasClients := kernels[sourcePort].minEphemeralPort > 0 || kernels[destinationPort].minEphemeralPort > 0
 		systemPortOrHandshake := s.port < firstUserPort || s.handshake != 0
 		if hasClients && s.side != noField && systemPortOrHandshake {
-			copies = max(min(400/len(points), 12), 1)
+			copies = max(min(400/len(samples), 12), 1)
 		}
-		all := make([]annotatedSample, copies*len(points))
+		all := make([]annotatedSample, copies*len(samples))
 		for i := range all {
 			p := &all[i]
-			*p = *points[i/copies]
+			*p = *samples[i/copies]
 			p.rate = p.rate.Times(1 / float64(copies))
 			p.evidence /= float64(copies)
 			if i%max(copies, 2) != 0 {
@@ -69,10 +69,10 @@ func (b *baseline) smooth() {
 }
 
 // newKernel returns the smoothing kernel for field f, from the samples of one service.
-func (b *baseline) newKernel(points []*annotatedSample, f headerField) smoothingKernel {
-	s := points[0].service
+func (b *baseline) newKernel(samples []*annotatedSample, f headerField) smoothingKernel {
+	s := samples[0].service
 	k := smoothingKernel{seen: map[uint16]float64{}}
-	for _, p := range points {
+	for _, p := range samples {
 		switch v := p.fieldValue(f); {
 		case f == length && s.handshake == 0 && !p.isLaterFragment():
 			k.seen[v] += p.evidence

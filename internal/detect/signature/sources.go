@@ -41,10 +41,10 @@ func (s *matchSearch) heaviestSources(size prefixLengths, limit int) []netip.Pre
 	}
 	total := sumSamples(s.attack).gain
 	var groups []group
-	for network, points := range members {
-		t := sumSamples(points)
+	for network, samples := range members {
+		t := sumSamples(samples)
 		if t.gain >= minHeavySourceShare*total && t.sampled >= minHeavySourceSamples {
-			groups = append(groups, group{shrinkToSources(network, points), t.gain})
+			groups = append(groups, group{shrinkToSources(network, samples), t.gain})
 		}
 	}
 	slices.SortFunc(groups, func(a, b group) int {
@@ -147,16 +147,16 @@ func (s *matchSearch) isKnownSource(sources netip.Prefix) bool {
 // shrinkToSources returns the longest prefix within n that contains nearly all of the samples'
 // sources. It returns n if there are only a few samples from several sources, because those could
 // fall into one half by chance. It may reorder the samples.
-func shrinkToSources(n netip.Prefix, points []*annotatedSample) netip.Prefix {
+func shrinkToSources(n netip.Prefix, samples []*annotatedSample) netip.Prefix {
 	const enoughSamples = 8
-	if sumSamples(points).sampled < enoughSamples && countSources(points) > 1 {
+	if sumSamples(samples).sampled < enoughSamples && countSources(samples) > 1 {
 		return n
 	}
-	slices.SortStableFunc(points, func(a, b *annotatedSample) int { return a.Src.Compare(b.Src) })
-	median := points[len(points)/2].Src
+	slices.SortStableFunc(samples, func(a, b *annotatedSample) int { return a.Src.Compare(b.Src) })
+	median := samples[len(samples)/2].Src
 	for n.Bits() < median.BitLen() {
 		half := netip.PrefixFrom(median, n.Bits()+1).Masked()
-		if excessShare(points, func(p *annotatedSample) bool { return half.Contains(p.Src) }) < 0.97 {
+		if excessShare(samples, func(p *annotatedSample) bool { return half.Contains(p.Src) }) < 0.97 {
 			break
 		}
 		n = half
@@ -197,21 +197,21 @@ func (s *matchSearch) unknownSourcePrefixes(known []netip.Prefix, size prefixLen
 		return nil
 	}
 	var out []netip.Prefix
-	var visit func(p netip.Prefix, points []*annotatedSample)
-	visit = func(p netip.Prefix, points []*annotatedSample) {
-		if len(points) == 0 {
+	var visit func(p netip.Prefix, samples []*annotatedSample)
+	visit = func(p netip.Prefix, samples []*annotatedSample) {
+		if len(samples) == 0 {
 			return
 		}
 		if !slices.ContainsFunc(known, p.Overlaps) && !s.protected(p) {
 			out = append(out, p)
 			return
 		}
-		if p.Bits() >= points[0].sourceNetwork(size.ipv4, size.ipv6).Bits() {
+		if p.Bits() >= samples[0].sourceNetwork(size.ipv4, size.ipv6).Bits() {
 			return
 		}
 		low, high := space.Halves(p)
 		for _, half := range []netip.Prefix{low, high} {
-			visit(half, filter(points, func(p *annotatedSample) bool { return half.Contains(p.Src) }))
+			visit(half, filter(samples, func(p *annotatedSample) bool { return half.Contains(p.Src) }))
 		}
 	}
 	visit(s.attack[0].sourceNetwork(0, 0), s.attack)

@@ -105,14 +105,14 @@ func (t *trafficTraits) provenExcess() Rate {
 // traitsOf computes the traits of the traffic in the samples. It estimates the numbers of flows,
 // sources and networks from how often two samples share one, which does not depend on the sampling
 // rate.
-func (d *derivation) traitsOf(points []*annotatedSample) trafficTraits {
-	t := trafficTraits{sampleTotals: sumSamples(points), sources: countSources(points), requested: d.requestEvidenceFor(points) == wasRequested}
-	points = d.withoutLaterFragments(points)
+func (d *derivation) traitsOf(samples []*annotatedSample) trafficTraits {
+	t := trafficTraits{sampleTotals: sumSamples(samples), sources: countSources(samples), requested: d.requestEvidenceFor(samples) == wasRequested}
+	samples = d.withoutLaterFragments(samples)
 	flows := map[flowKey]float64{}
 	networks := map[netip.Prefix]float64{}
 	sources := map[netip.Addr]float64{}
 	var packets, flowPairs, networkPairs, sourcePairs float64
-	for _, p := range points {
+	for _, p := range samples {
 		inRecord := p.Packets * p.Packets * (1 - 1/float64(p.Count)) / 2 * p.keepProbability()
 		flow := p.fiveTuple()
 		network := p.sourceNetwork(16, 32)
@@ -125,12 +125,12 @@ func (d *derivation) traitsOf(points []*annotatedSample) trafficTraits {
 		packets += p.Packets
 	}
 	pairs := packets * packets / 2
-	unseen := unseenPairs * packets * packets / float64(len(points)*len(points))
+	unseen := unseenPairs * packets * packets / float64(len(samples)*len(samples))
 	known := d.baseline.sourceNetworks()
 
 	// A few heavy networks must not make traffic from many other networks look like a transfer.
 	distributed := pairs > manyNetworks*(networkPairs+unseen) || isMostlyFromSmallNetworks(networks, packets)
-	segments := holdsForMajority(points, (*annotatedSample).mayBeEstablishedTCP)
+	segments := holdsForMajority(samples, (*annotatedSample).mayBeEstablishedTCP)
 	mostFlows := min(max(t.rate.Packets/minFlowPacketRate, manyFlows), manyConnections)
 	if segments {
 		mostFlows = manyConnections
@@ -145,15 +145,15 @@ func (d *derivation) traitsOf(points []*annotatedSample) trafficTraits {
 	}
 	t.manySources = pairs > manyReflectors*(sourcePairs+unseen)
 	t.recurring = pairs < mostFlows*LowerBound(flowPairs, flowPairs*unseen)
-	t.familiar = !distributed && holdsForMajority(points, func(p *annotatedSample) bool { return known[p.sourceNetwork(22, 48)] })
-	t.suspect = !t.requested && excessShare(points, func(p *annotatedSample) bool { return Suspect(&p.Sample) }) > dominantShare
+	t.familiar = !distributed && holdsForMajority(samples, func(p *annotatedSample) bool { return known[p.sourceNetwork(22, 48)] })
+	t.suspect = !t.requested && excessShare(samples, func(p *annotatedSample) bool { return Suspect(&p.Sample) }) > dominantShare
 	t.bulk = t.excess.Bulk()
-	answers := holdsForMajority(points, func(p *annotatedSample) bool { return p.hasPortHeader() && p.SrcPort < firstUserPort })
+	answers := holdsForMajority(samples, func(p *annotatedSample) bool { return p.hasPortHeader() && p.SrcPort < firstUserPort })
 	t.transactions = answers || t.excess.MeanLength() < bulkLength/2
-	t.tcp = holdsForMajority(points, func(p *annotatedSample) bool { return p.Protocol == protoTCP })
-	t.connections = holdsForMajority(points, (*annotatedSample).Responsive)
+	t.tcp = holdsForMajority(samples, func(p *annotatedSample) bool { return p.Protocol == protoTCP })
+	t.connections = holdsForMajority(samples, (*annotatedSample).Responsive)
 	t.fullSize = t.excess.MeanLength() > FullDatagram
-	t.mayBackOff = holdsForMajority(points, func(p *annotatedSample) bool { return p.Responsive() || (t.fullSize && p.Protocol == protoUDP) })
+	t.mayBackOff = holdsForMajority(samples, func(p *annotatedSample) bool { return p.Responsive() || (t.fullSize && p.Protocol == protoUDP) })
 	return t
 }
 
@@ -173,20 +173,20 @@ func isMostlyFromSmallNetworks(networks map[netip.Prefix]float64, packets float6
 // all datagrams of a source look like one flow. If no samples remain, it uses the current first
 // fragments of the same protocol instead. It returns the input unchanged if the result would be too
 // small.
-func (d *derivation) withoutLaterFragments(points []*annotatedSample) []*annotatedSample {
-	out := filter(points, func(p *annotatedSample) bool { return !p.isLaterFragment() })
-	if len(out) == 0 && len(points) > 0 {
-		out = filter(d.current, func(p *annotatedSample) bool { return p.Protocol == points[0].Protocol && p.mayBeFirstFragment() })
+func (d *derivation) withoutLaterFragments(samples []*annotatedSample) []*annotatedSample {
+	out := filter(samples, func(p *annotatedSample) bool { return !p.isLaterFragment() })
+	if len(out) == 0 && len(samples) > 0 {
+		out = filter(d.current, func(p *annotatedSample) bool { return p.Protocol == samples[0].Protocol && p.mayBeFirstFragment() })
 	}
 	if len(out) < minSamples/2 {
-		return points
+		return samples
 	}
 	return out
 }
 
-func countSources(points []*annotatedSample) int {
+func countSources(samples []*annotatedSample) int {
 	sources := map[netip.Addr]bool{}
-	for _, p := range points {
+	for _, p := range samples {
 		sources[p.Src] = true
 	}
 	return len(sources)
@@ -243,22 +243,22 @@ func (d *derivation) requestEvidenceFor(answers []*annotatedSample) requestEvide
 // isUnacknowledged reports whether outbound samples show that the targets send no TCP or UDP
 // packets other than resets to the main sources of the given samples. Congestion control needs
 // feedback, so such traffic cannot be a transfer, even if it looks like one.
-func (d *derivation) isUnacknowledged(points []*annotatedSample) bool {
+func (d *derivation) isUnacknowledged(samples []*annotatedSample) bool {
 	sources := map[netip.Addr]float64{}
-	for _, p := range points {
+	for _, p := range samples {
 		sources[p.Src] += p.gain
 	}
 	// Only heavy sources count, which excludes the normal clients of the same service.
 	heavy := func(source netip.Addr) bool { return sources[source]*manyNetworks > 1 }
-	points = filter(points, func(p *annotatedSample) bool { return heavy(p.Src) })
+	samples = filter(samples, func(p *annotatedSample) bool { return heavy(p.Src) })
 	replies := filter(d.outbound, func(p *annotatedSample) bool {
 		return heavy(p.Dst) && p.hasPortHeader() && p.TCPFlags&flowspec.RST == 0
 	})
 	// Count records rather than packets, because a long flow has a single record that may not have
 	// been exported yet. Outbound traffic may also be sampled more sparsely.
-	records := float64(len(points))
+	records := float64(len(samples))
 	if sent := sumSamples(d.outbound).rate.Packets; sent > 0 {
-		records = min(records, float64(len(d.outbound))*sumSamples(points).rate.Packets/sent)
+		records = min(records, float64(len(d.outbound))*sumSamples(samples).rate.Packets/sent)
 	}
 	return d.BothDirections && len(replies) == 0 && minReplyRatio*records >= minExpectedReplies
 }

@@ -119,12 +119,12 @@ func (s *Sample) mayBeFirstFragment() bool {
 // responses to a busy resolver would look like amplification on their own.
 func markUnwanted(excess []*annotatedSample, declared []flowspec.Match, requests func([]*annotatedSample) requestEvidence) {
 	undeclared := filter(excess, func(p *annotatedSample) bool { return !matchesAny(declared, p) })
-	mark := func(points []*annotatedSample) {
-		for _, p := range points {
+	mark := func(samples []*annotatedSample) {
+		for _, p := range samples {
 			p.unwanted = true
 		}
 	}
-	fromMany := func(points []*annotatedSample) bool { return countSources(points) > manyReflectors }
+	fromMany := func(samples []*annotatedSample) bool { return countSources(samples) > manyReflectors }
 
 	mark(filter(undeclared, (*annotatedSample).isInvalidTCP))
 	if pings := filter(undeclared, (*annotatedSample).isLargePing); fromMany(pings) {
@@ -173,7 +173,7 @@ func unmarkPollingResponses(excess []*annotatedSample, threshold Rate) {
 // withoutUnwanted returns the baseline samples without amplification traffic and TCP scans, so that
 // neither a scan nor a weak trial attack becomes a service. It keeps the declared services, and
 // amplifier ports whose sources keep sending, such as devices that are polled by SNMP.
-func withoutUnwanted(points []*annotatedSample, declared []flowspec.Match, seconds float64) []*annotatedSample {
+func withoutUnwanted(samples []*annotatedSample, declared []flowspec.Match, seconds float64) []*annotatedSample {
 	suspect := func(p *annotatedSample) bool {
 		scan := p.isInvalidTCP() && (p.handshakeFlags() == 0 || p.Length <= p.ipHeaderLength()+20)
 		return (p.isAmplified() || scan) && !matchesAny(declared, p)
@@ -181,7 +181,7 @@ func withoutUnwanted(points []*annotatedSample, declared []flowspec.Match, secon
 	// periods holds, for each source port, the time spread of the samples from recurring senders.
 	periods := map[uint16]timeSpread{}
 	seen := map[flowKey]bool{}
-	for _, p := range filter(points, (*annotatedSample).isAmplified) {
+	for _, p := range filter(samples, (*annotatedSample).isAmplified) {
 		sender := flowKey{src: p.Src, srcPort: p.SrcPort}
 		if seen[sender] || p.Count > 1 {
 			periods[p.SrcPort] = periods[p.SrcPort].including(p)
@@ -194,7 +194,7 @@ func withoutUnwanted(points []*annotatedSample, declared []flowspec.Match, secon
 		return suspect(p) && !steady
 	}
 	var first, dropped float64
-	for _, p := range points {
+	for _, p := range samples {
 		flagged := p.Protocol == protoUDP && p.Fragment&flowspec.FirstFragment != 0
 		if flagged || (p.isAmplified() && p.mayBeFirstFragment()) {
 			first += p.rate.Packets
@@ -204,7 +204,7 @@ func withoutUnwanted(points []*annotatedSample, declared []flowspec.Match, secon
 		}
 	}
 	dropFragments := dropped > first/2
-	return slices.DeleteFunc(slices.Clone(points), func(p *annotatedSample) bool {
+	return slices.DeleteFunc(slices.Clone(samples), func(p *annotatedSample) bool {
 		orphanedFragment := dropFragments && p.Protocol == protoUDP && p.isLaterFragment()
 		return drop(p) || orphanedFragment
 	})

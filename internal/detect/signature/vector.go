@@ -69,24 +69,24 @@ func packetNoun(v attack.Vector) string {
 
 // setExplanation sets r's Explanation, which names the main vectors in the samples and compares
 // their rate with the baseline. It also sets Senders, Sources, Vector and Protocol.
-func (d *derivation) setExplanation(r *Result, points []*annotatedSample) {
-	t := d.traitsOf(points)
+func (d *derivation) setExplanation(r *Result, samples []*annotatedSample) {
+	t := d.traitsOf(samples)
 	r.Senders = t.senders
-	conclusion := d.conclusionText(r, points)
+	conclusion := d.conclusionText(r, samples)
 	// Describe fragments by the vector of their first fragments, if enough of those were sampled.
-	if named := filter(points, func(p *annotatedSample) bool { return !p.isLaterFragment() }); sumSamples(named).gain > sumSamples(points).gain/10 {
-		points = named
+	if named := filter(samples, func(p *annotatedSample) bool { return !p.isLaterFragment() }); sumSamples(named).gain > sumSamples(samples).gain/10 {
+		samples = named
 	}
 	r.Sources = t.sources
-	r.Vector, _ = dominantKey(points, (*annotatedSample).vector)
-	r.Protocol, _ = dominantKey(points, func(p *annotatedSample) uint8 { return p.Protocol })
+	r.Vector, _ = dominantKey(samples, (*annotatedSample).vector)
+	r.Protocol, _ = dominantKey(samples, func(p *annotatedSample) uint8 { return p.Protocol })
 	var names []string
 	var usual Rate
-	for all := sumSamples(points).gain; len(names) < 4 && sumSamples(points).gain > all/10; {
-		v, _ := dominantKey(points, (*annotatedSample).vector)
+	for all := sumSamples(samples).gain; len(names) < 4 && sumSamples(samples).gain > all/10; {
+		v, _ := dominantKey(samples, (*annotatedSample).vector)
 		names = append(names, packetNoun(v))
 		usual = usual.Plus(sumSamples(filter(d.baseline.samples, func(p *annotatedSample) bool { return p.vector() == v })).rate)
-		points = filter(points, func(p *annotatedSample) bool { return p.vector() != v })
+		samples = filter(samples, func(p *annotatedSample) bool { return p.vector() != v })
 	}
 	before := "usually none"
 	if usual.Bits > 0 {
@@ -98,7 +98,7 @@ func (d *derivation) setExplanation(r *Result, points []*annotatedSample) {
 
 // conclusionText returns the end of the explanation, with a leading space. It states why the
 // traffic gets its rules, or gets none.
-func (d *derivation) conclusionText(r *Result, points []*annotatedSample) string {
+func (d *derivation) conclusionText(r *Result, samples []*annotatedSample) string {
 	bottleneck := "the line"
 	transit := d.fullTransitName()
 	if transit != "" {
@@ -146,7 +146,7 @@ func (d *derivation) conclusionText(r *Result, points []*annotatedSample) string
 	default:
 	}
 	text := " It overloads the customer."
-	if excessShare(points, func(p *annotatedSample) bool { return p.unwanted }) > dominantShare {
+	if excessShare(samples, func(p *annotatedSample) bool { return p.unwanted }) > dominantShare {
 		text = " Nobody asks for such traffic."
 	} else if transit != "" {
 		text = " It overloads " + bottleneck + "."
