@@ -24,8 +24,8 @@ const (
 	Transfer
 )
 
-// maxTransferLoss is an upper bound of the packet loss that legitimate transfers cause on a line.
-// With 32 parallel Linux TCP streams, 12 % of the probes were lost.
+// maxTransferLoss is the packet loss up to which congestion by a Tunnel is attributed to a
+// legitimate transfer. With 32 parallel Linux TCP streams, 12 % of the probes were lost.
 const maxTransferLoss = 0.15
 
 // Blames reports whether the evidence suffices to hold new traffic of kind t responsible for harm,
