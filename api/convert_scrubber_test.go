@@ -121,3 +121,37 @@ func TestSafeguardsInEffect(t *testing.T) {
 		t.Errorf("safeguards (-want +got):\n%s", diff)
 	}
 }
+
+// TestPendingApprovalHidesScrubberName searches the whole response for the name, so it does not
+// depend on how any text is worded. The stored texts stand for those of earlier versions.
+func TestPendingApprovalHidesScrubberName(t *testing.T) {
+	const stored = "diverted to dc1 (dc1-east is the standby)"
+	ladder := []inventory.Step{
+		{Action: attack.Scrub("dc1")},
+		{Action: attack.Scrub("dc1-east"), After: time.Minute},
+	}
+	why := reason.ScrubberUnavailable.Textf(stored)
+	kinds := []policy.PendingApproval{
+		{Kind: policy.AskStart, Why: why},
+		{Kind: policy.AskStep, Step: 1, Why: why},
+		{Kind: policy.AskRelax, Step: 0, Why: why},
+		{Kind: policy.AskExtend, Lifetime: time.Hour, Why: why},
+	}
+	for _, awaits := range kinds {
+		t.Run(string(awaits.Kind), func(t *testing.T) {
+			m := &policy.Mitigation{
+				Origin: policy.FromPolicy, Action: attack.Scrub("dc1"), Ladder: ladder, Awaits: awaits,
+				Reason:  why,
+				Notes:   []string{stored},
+				History: []policy.Event{{What: policy.EventFellBack, By: "node/leader", Text: stored}},
+			}
+			_, customer := diverted(t, m, "=> redirect 65001:666")
+			if got := customer.String(); strings.Contains(got, "dc1") || strings.Contains(got, "east") {
+				t.Errorf("the customer sees the name of a scrubber: %s", got)
+			}
+			if got := customer.GetAwaits().GetWhat(); got == "" || got == string(awaits.Kind) {
+				t.Errorf("awaits.what = %q, want a description of the request", got)
+			}
+		})
+	}
+}

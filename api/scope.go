@@ -17,6 +17,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
@@ -370,7 +371,7 @@ func (o *owner) mitigation(in *pb.Mitigation) *pb.Mitigation {
 		out.History = append(out.History, own)
 	}
 	if a := in.GetAwaits(); a != nil {
-		out.Awaits = &pb.Awaiting{Kind: a.GetKind(), What: a.GetWhat(), By: o.by(a.GetBy()), At: a.GetAt(), Until: a.GetUntil()}
+		out.Awaits = &pb.Awaiting{Kind: a.GetKind(), What: o.describeAwaited(in), By: o.by(a.GetBy()), At: a.GetAt(), Until: a.GetUntil()}
 	}
 	if in.GetScrubberFallback() != "" {
 		out.ScrubberFallback = "traffic is not being scrubbed: ask the operator"
@@ -391,10 +392,8 @@ func withoutScrubbers(m *pb.Mitigation) *pb.Mitigation {
 		}
 	}
 	hide := func(a *pb.Action) {
-		if name := a.GetScrubber(); name != "" {
-			if a.Scrubber = hiddenScrubber; m.GetAwaits() != nil {
-				m.Awaits.What = strings.ReplaceAll(m.GetAwaits().GetWhat(), "scrubber "+name, "scrubber "+hiddenScrubber)
-			}
+		if a.GetScrubber() != "" {
+			a.Scrubber = hiddenScrubber
 		}
 	}
 	hide(m.GetAction())
@@ -402,6 +401,47 @@ func withoutScrubbers(m *pb.Mitigation) *pb.Mitigation {
 		hide(step.GetAction())
 	}
 	return m
+}
+
+// describeAwaited describes the request of m that awaits approval, without the name of a scrubber.
+// It does not edit the description in m, so no wording of that description can disclose a name.
+func (o *owner) describeAwaited(m *pb.Mitigation) string {
+	what := m.GetAwaits().GetWhat()
+	if !namesScrubber(what, m) {
+		return what
+	}
+	id := new(convert.Violations).MitigationID("id", m.GetId())
+	stored, ok := o.state.Mitigation(id)
+	if !ok || stored.Asked() != what {
+		// This node does not have the request, so it cannot describe the request again.
+		return m.GetAwaits().GetKind()
+	}
+	hide := func(a attack.Action) attack.Action {
+		if a.Scrubber != "" {
+			return attack.Scrub(hiddenScrubber)
+		}
+		return a
+	}
+	redacted := policy.Mitigation{
+		Action: hide(stored.Action),
+		Rules:  stored.Rules,
+		Ladder: slices.Clone(stored.Ladder),
+	}
+	for i, step := range redacted.Ladder {
+		redacted.Ladder[i].Action = hide(step.Action)
+	}
+	return redacted.DescribeApproval(stored.Awaits)
+}
+
+// namesScrubber reports whether text contains the name of a scrubber that m uses at any step.
+func namesScrubber(text string, m *pb.Mitigation) bool {
+	names := []string{m.GetAction().GetScrubber()}
+	for _, step := range m.GetLadder() {
+		names = append(names, step.GetAction().GetScrubber())
+	}
+	return slices.ContainsFunc(names, func(name string) bool {
+		return name != "" && name != hiddenScrubber && strings.Contains(text, name)
+	})
 }
 
 // attack is what a customer sees of an attack on it; nil for one on another. Which detector reports it, and why exactly nothing holds

@@ -1,0 +1,31 @@
+package api
+
+import (
+	"testing"
+
+	"github.com/tidegate/tidegate/policy"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// TestUnknownRequestHidesScrubberName covers descriptions that this node cannot write again,
+// because they come from a preview or from a leader that is ahead of it.
+func TestUnknownRequestHidesScrubberName(t *testing.T) {
+	tests := []struct{ scrubber, what, want string }{
+		{"dc1", "step 2 of 2, scrubber dc1", "step"},
+		{"dc1", `divert to "dc1" as the second step`, "step"},
+		{"dc1", "step 2 of 2, discard", "step 2 of 2, discard"},
+		{hiddenScrubber, "step 2 of 2, scrubber (undisclosed)", "step 2 of 2, scrubber (undisclosed)"},
+	}
+	o := &owner{id: "uni-a", state: policy.NewState()}
+	for _, tt := range tests {
+		got := o.mitigation(&pb.Mitigation{
+			Id:       "M1",
+			Customer: "uni-a",
+			Action:   &pb.Action{Scrubber: tt.scrubber},
+			Awaits:   &pb.Awaiting{Kind: "step", What: tt.what},
+		}).GetAwaits().GetWhat()
+		if got != tt.want {
+			t.Errorf("%q is shown as %q, want %q", tt.what, got, tt.want)
+		}
+	}
+}
