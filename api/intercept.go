@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"regexp"
 	"runtime/debug"
 	"strings"
 	"time"
@@ -236,11 +235,6 @@ func why(st *status.Status) slog.Attr {
 		return slog.String("fields", strings.Join(fields, ", "))
 	}
 	return slog.String("answer", clip(WithoutValues(st.Message()), 300))
-}
-
-// WithoutValues returns an error's text without what it quotes of the request: that may be a secret in the wrong field.
-func WithoutValues(text string) string {
-	return regexp.MustCompile(`"(?:[^"\\]|\\.)*("|$)`).ReplaceAllString(text, `"…"`)
 }
 
 // methodLabel is a full method name as a label, and in the log. Only methods that exist reach an interceptor.

@@ -1,14 +1,17 @@
 package api_test
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
+	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/gateway"
+	"github.com/tidegate/tidegate/api/internal/convert"
 )
 
 // fillTexts puts s into every text of m.
@@ -31,7 +34,39 @@ func fillTexts(m protoreflect.Message, s string, nesting int) {
 	}
 }
 
+// fillOneText returns a request for each text field of the message type, with s in that field
+// alone. The common fields have valid values, so that many requests pass validation and are refused
+// with a sentence instead of a list of fields.
+func fillOneText(in protoreflect.MessageType, s string) []protoreflect.Message {
+	valid := map[protoreflect.Name]string{
+		"reason": "test", "id": "M1", "router": "edge1", "customer": "uni-a", "run": "run-1",
+	}
+	var requests []protoreflect.Message
+	fields := in.Descriptor().Fields()
+	for i := range fields.Len() {
+		f := fields.Get(i)
+		if f.Kind() != protoreflect.StringKind {
+			continue
+		}
+		req := in.New()
+		for name, value := range valid {
+			other := fields.ByName(name)
+			if other != nil && other.Kind() == protoreflect.StringKind && !other.IsList() {
+				req.Set(other, protoreflect.ValueOfString(value))
+			}
+		}
+		if f.IsList() {
+			req.Mutable(f).List().Append(protoreflect.ValueOfString(s))
+		} else {
+			req.Set(f, protoreflect.ValueOfString(s))
+		}
+		requests = append(requests, req)
+	}
+	return requests
+}
+
 // TestNoValuesInLogs sends a password in every text of every request: the log holds it nowhere.
+// It fails if an error message repeats a value in a form that WithoutValues does not remove.
 func TestNoValuesInLogs(t *testing.T) {
 	const secret = "hunter2 \"x"
 	l := newLab(t, "n1")
@@ -56,18 +91,35 @@ func TestNoValuesInLogs(t *testing.T) {
 		}
 		req := in.New()
 		fillTexts(req, secret, 5)
-		if f := req.Descriptor().Fields().ByName("request_id"); f != nil { // what was done is found by it
-			req.Set(f, protoreflect.ValueOfString("r-"+name))
+		conn := l.dial("n1", roles[0], "eve")
+		for i, req := range append(fillOneText(in, secret), req) {
+			if f := req.Descriptor().Fields().ByName("request_id"); f != nil { // what was done is found by it
+				req.Set(f, protoreflect.ValueOfString(fmt.Sprintf("r-%s-%d", name, i)))
+			}
+			_ = conn.Invoke(t.Context(), method, req.Interface(), newReply(t, method)) // most are refused; what counts is the log
 		}
-		_ = l.dial("n1", roles[0], "eve").Invoke(t.Context(), method, req.Interface(), newReply(t, method)) // most are refused; what counts is the log
 	}
 	log := l.logs.String()[before:]
 	if !strings.Contains(log, "InvalidArgument") {
 		t.Errorf("no refusal is in the log, so this test shows nothing: %s", log)
 	}
+	if !strings.Contains(log, "…") {
+		t.Errorf("no value was removed from a logged answer, so this test shows nothing: %s", log)
+	}
 	for line := range strings.Lines(log) {
 		if strings.Contains(line, "hunter2") {
 			t.Errorf("the log says %s", line)
+		}
+	}
+}
+
+func TestWithoutValuesRemovesQuotedValues(t *testing.T) {
+	for _, secret := range []string{"hunter2", `a"hunter2`, `hunter2\`, strings.Repeat("hunter2", 20)} {
+		quoted := convert.Quote(secret)
+		for _, text := range []string{quoted, fmt.Sprintf("%q", secret), quoted[:len(quoted)-1]} {
+			if got, want := api.WithoutValues("no router "+text), `no router "…"`; got != want {
+				t.Errorf("WithoutValues of %s = %s, want %s", text, got, want)
+			}
 		}
 	}
 }

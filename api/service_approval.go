@@ -58,6 +58,7 @@ func mitigationApproval(m *policy.Mitigation) *pb.Approval {
 		By:  string(m.Awaits.By), At: convert.TimeProto(m.Awaits.At), Until: convert.TimeProto(m.Awaits.Until),
 	}
 	if m.Awaits.Kind == policy.AskStart {
+		// The web pages of every version parse this format; see desk/legacy_text.go.
 		out.What = m.Action.String() + " for " + strings.Join(convert.PrefixText(m.Targets[:min(len(m.Targets), shownNames)]), ", ") + ": " + out.GetWhat()
 		out.Reason = format.Words(string(m.By), m.Reason.Text)
 	}

@@ -148,16 +148,21 @@ func (p *proof) add(rule *pb.Rule) {
 			}
 		}
 	}
-	known := false
 	for _, router := range routers {
 		e := p.of(router, rule.GetKey())
 		rule.Evidence = append(rule.Evidence, e)
-		known = known || e.GetReported() != nil
 		words = append(words, router+" "+evidenceWord(e.GetState()))
 	}
-	if rule.RouterEvidence = noEvidence; known {
+	if rule.RouterEvidence = noEvidence; hasRouterReport(rule) {
 		rule.RouterEvidence = strings.Join(words, ", ")
 	}
+}
+
+// hasRouterReport reports whether any router in the evidence of rule has reported its counters.
+func hasRouterReport(rule *pb.Rule) bool {
+	return slices.ContainsFunc(rule.GetEvidence(), func(e *pb.RouterEvidence) bool {
+		return e.GetReported() != nil
+	})
 }
 
 // counterSources merges the nodes' sources, one for each router: that of the node that polls it, or that it reported to last.

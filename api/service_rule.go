@@ -33,11 +33,11 @@ func (s *ruleService) ListPeers(ctx context.Context, _ *pb.ListPeersRequest) (*p
 		if o := n.speaker.GetOut(); o != nil {
 			out.Out = append(out.Out, o)
 		}
-		state, why := "unknown", "the node does not answer"
+		state, why := peerStateUnknown, "the node does not answer"
 		switch peers := n.speaker.GetPeers(); {
 		case n.speaker == nil:
 		case len(peers) == 0 && n.node.GetUnready() != "":
-			state, why = "waiting for a leader", n.node.GetUnready()
+			state, why = peerStateNoLeader, n.node.GetUnready()
 		default:
 			out.Peers = append(out.Peers, peers...)
 			continue

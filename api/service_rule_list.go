@@ -191,7 +191,7 @@ func (s *ruleService) rulePage(ctx context.Context, q *ruleQuery, size int) (*pb
 // summarise puts summaries in the place of what grows with the routers.
 func summarise(st *policy.State, rule *pb.Rule) {
 	rule.Summaries = summaries(st, rule.GetSessions())
-	if rule.GetRouterEvidence() != noEvidence {
+	if hasRouterReport(rule) {
 		var words []string
 		for _, state := range evidenceStates() {
 			n := 0

@@ -1,0 +1,24 @@
+// This file holds the texts that package api shares with other versions.
+//
+// WithoutValues must keep recognising values in Go's double-quoted syntax. The messages that it
+// cleans may come from a leader of another version or from a stored verdict, and only their text is
+// available. Every error must therefore repeat a caller's value with %q or convert.Quote, or a
+// secret in the wrong field reaches the log. TestNoValuesInLogs checks this.
+//
+// Clients of every version compare the state of a peer with the constants below.
+
+package api
+
+import "regexp"
+
+// These are the values of Peer.state for a node that reports no sessions. Package
+// internal/router/qualify has a copy of them.
+const (
+	peerStateUnknown  = "unknown"
+	peerStateNoLeader = "waiting for a leader"
+)
+
+// WithoutValues returns an error's text without what it quotes of the request: that may be a secret in the wrong field.
+func WithoutValues(text string) string {
+	return regexp.MustCompile(`"(?:[^"\\]|\\.)*("|$)`).ReplaceAllString(text, `"…"`)
+}
