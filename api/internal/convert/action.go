@@ -95,9 +95,21 @@ func (v *Violations) mainAction(field string, a *pb.Action) attack.Action {
 func (v *Violations) routeTarget(field, s string) (flowspec.RouteTarget, bool) {
 	t, err := flowspec.ParseRouteTarget(s)
 	if err != nil {
-		v.Add(field, strings.TrimSuffix(Quote(s)+" is no route target: "+plain(err), ": not a route target"), "write the VRF's import route target, such as 65001:666, 192.0.2.1:666 or [2001:db8::1]:666")
+		problem := Quote(s) + " is no route target"
+		if resemblesRouteTarget(s) {
+			problem += ": " + cause(err)
+		}
+		v.Add(field, problem, "write the VRF's import route target, such as 65001:666, 192.0.2.1:666 or [2001:db8::1]:666")
 	}
 	return t, err == nil
+}
+
+// resemblesRouteTarget reports whether the first word of s contains a colon. Only then can the
+// parser say which part of a route target is wrong.
+func resemblesRouteTarget(s string) bool {
+	s = strings.TrimLeft(s, " \t")
+	end := strings.IndexAny(s, ": \t,")
+	return end >= 0 && s[end] == ':'
 }
 
 func (v *Violations) redirectAddress(field, s string) (netip.Addr, bool) {
@@ -150,7 +162,7 @@ func (v *Violations) Limit(field, s string) (bytes flowspec.BytesPerSecond, pack
 		bytes, err = flowspec.ParseRate(s)
 	}
 	if err != nil {
-		v.Add(field, plain(err), "write a rate with its unit, at least 8bps or 1pps, such as 10Mbps, 125kBps or 5kpps")
+		v.Add(field, cause(err), "write a rate with its unit, at least 8bps or 1pps, such as 10Mbps, 125kBps or 5kpps")
 	}
 	return bytes, packets, err == nil
 }

@@ -88,7 +88,7 @@ func (v *Violations) Read(field string, err error) bool {
 	if wrong, ok := errors.AsType[*spelling.Error](err); ok {
 		v.Add(field, wrong.Problem, wrong.Fix)
 	} else {
-		v.Add(field, plain(err), "write another value")
+		v.Add(field, err.Error(), "write another value")
 	}
 	return false
 }
@@ -177,15 +177,10 @@ func (v *Violations) Duration(field string, d *durationpb.Duration, required boo
 	return d.AsDuration()
 }
 
-// plain is an error as a problem: without the words that say which of our functions failed, and without the name of the
-// kind of error at its end, which the words before it say better.
-func plain(err error) string {
-	text := bare(err)
-	_, rest, ok := strings.Cut(text, ": ")
-	if !ok || !strings.HasPrefix(text, "cannot ") {
-		return text
-	}
-	return rest
+// cause returns the text of the error that err wraps, or of err itself if it wraps none. The
+// parsers of package flowspec wrap the problem in an error that repeats the input.
+func cause(err error) string {
+	return cmp.Or(errors.Unwrap(err), err).Error()
 }
 
 // bare is the text of an error without that of the innermost error that it wraps.
@@ -224,7 +219,7 @@ func matchProblem(err error, shift int) (problem, fix string) {
 	const example = `write conditions such as "proto udp sport 53", without a destination`
 	var syntax *flowspec.SyntaxError
 	if !errors.As(err, &syntax) {
-		return plain(err), example
+		return err.Error(), example
 	}
 	problem = fmt.Sprintf("column %d: ", max(1, syntax.Column-shift))
 	if syntax.Text != "" {

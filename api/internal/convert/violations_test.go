@@ -1,0 +1,27 @@
+package convert
+
+import "testing"
+
+// TestProblemsFromParsers checks the problems that are derived from errors of other packages.
+func TestProblemsFromParsers(t *testing.T) {
+	target := func(v *Violations, s string) { v.routeTarget("f", s) }
+	rate := func(v *Violations, s string) { v.Limit("f", s) }
+	address := func(v *Violations, s string) { v.Address("f", s) }
+	tests := []struct {
+		read        func(*Violations, string)
+		input, want string
+	}{
+		{target, "666", `"666" is no route target`},
+		{target, "vrf 1:2", `"vrf 1:2" is no route target`},
+		{target, " 65001:x", `" 65001:x" is no route target: not a number of up to four octets`},
+		{rate, "4bps", "0.5 bytes/s is below 1 byte/s, which a router may round to 0 and so discard everything"},
+		{address, "foo", `"foo" is not an IP address`},
+	}
+	for _, tt := range tests {
+		var v Violations
+		tt.read(&v, tt.input)
+		if len(v.List) != 1 || v.List[0].Problem != tt.want {
+			t.Errorf("violations of %q = %v, want one with problem %q", tt.input, v.List, tt.want)
+		}
+	}
+}
