@@ -1,11 +1,15 @@
 package desk
 
 import (
+	"context"
+	"strings"
 	"sync"
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/status"
 
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/desk/signin"
@@ -74,7 +78,9 @@ func (c *conns) of(u signin.User) (*API, error) {
 	}
 	one := c.all[key]
 	if one == nil {
-		cc, err := c.dial.Dial(u.Proof, grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxReply)))
+		cc, err := c.dial.Dial(u.Proof,
+			grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxReply)),
+			grpc.WithChainUnaryInterceptor(markRoleErrors(u.Role)))
 		if err != nil {
 			return nil, err
 		}
@@ -97,5 +103,43 @@ func (c *conns) close() {
 	for k, one := range c.all {
 		_ = one.Close() // it fails only when it is closed already
 		delete(c.all, k)
+	}
+}
+
+// roleError is the API's refusal of a method that the user's role may not call.
+type roleError struct {
+	error
+	allowed []auth.Role // the roles that may call the method
+}
+
+// GRPCStatus returns the status with which the API refused the call.
+func (e *roleError) GRPCStatus() *status.Status { return status.Convert(e.error) }
+
+// allowedRoles lists the roles that may call the method, such as "admin or operator".
+func (e *roleError) allowedRoles() string {
+	names := make([]string, len(e.allowed))
+	for i, role := range e.allowed {
+		names[i] = string(role)
+	}
+	return strings.Join(names, " or ")
+}
+
+// markRoleErrors returns an interceptor that returns a *roleError if the API denies a call that
+// only roles other than role may make.
+func markRoleErrors(role auth.Role) grpc.UnaryClientInterceptor {
+	return func(
+		ctx context.Context, method string, req, reply any,
+		cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption,
+	) error {
+		err := invoke(ctx, method, req, reply, cc, opts...)
+		if status.Code(err) != codes.PermissionDenied {
+			return err
+		}
+		rights := auth.Table()
+		allowed := rights.Holders(method)
+		if len(allowed) == 0 || rights.Allows(method, role) {
+			return err
+		}
+		return &roleError{error: err, allowed: allowed}
 	}
 }

@@ -319,3 +319,12 @@ func TestUnreadableForms(t *testing.T) {
 		}
 	}
 }
+
+func TestForbiddenPageNamesAllowedRoles(t *testing.T) {
+	code, body, _ := newSite(t).do("customer/uni-a/carl", http.MethodGet, "/audit", nil)
+	if code != http.StatusForbidden {
+		t.Errorf("GET /audit as a customer = %d, want %d", code, http.StatusForbidden)
+	}
+	const want = "You have role customer. It takes role admin or operator or viewer or approver."
+	reads(t, plain(body), want)
+}

@@ -65,8 +65,7 @@ func drillOf(dir string) drill {
 		d.When = began.Format("2006-01-02 15:04")
 	}
 	if text, err := os.ReadFile(filepath.Join(dir, "report.md")); err == nil {
-		first, _, _ := strings.Cut(string(text), "\n")
-		d.Result = strings.TrimPrefix(first, "# Drill: ")
+		d.Result = drillHeadline(string(text))
 	}
 	records, _ := filepath.Glob(filepath.Join(dir, "*.record.json")) // the pattern is right
 	for _, r := range records {

@@ -10,7 +10,6 @@ import (
 	"html/template"
 	"net/http"
 	"net/url"
-	"strings"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -215,8 +214,8 @@ func (d *Desk) fail(w http.ResponseWriter, r *http.Request, u signin.User, err e
 		code, t.Title = http.StatusNotFound, "Not found"
 	case c == codes.PermissionDenied:
 		code, t.Title = http.StatusForbidden, "You may not do this"
-		if _, roles, ok := strings.Cut(t.Text, "it takes a certificate of role "); ok {
-			t.Text = fmt.Sprintf("You have role %s. It takes role %s.", u.Role, roles)
+		if denied, ok := errors.AsType[*roleError](err); ok {
+			t.Text = fmt.Sprintf("You have role %s. It takes role %s.", u.Role, denied.allowedRoles())
 		}
 	case c == codes.InvalidArgument, c == codes.FailedPrecondition, c == codes.AlreadyExists:
 		code, t.Title = http.StatusConflict, "This was not done"

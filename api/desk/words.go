@@ -157,20 +157,8 @@ func sentence(s string) string {
 func asks(a *pb.Approval) string {
 	what := a.GetWhat()
 	switch a.GetKind() {
-	case "start": // as the API has it: ACTION for TARGETS: how many rules
-		if i := strings.LastIndex(what, ": "); i > 0 {
-			what = what[:i]
-		}
-		action, targets, ok := strings.Cut(what, " for ")
-		if !ok {
-			return what
-		}
-		all := strings.Split(targets, ", ")
-		what = action + " for " + place(all[0])
-		if len(all) > 1 {
-			what += " and more"
-		}
-		return what
+	case "start":
+		return shortenStartRequest(what)
 	case "step", "relax", "extend":
 		return a.GetId() + ": " + what
 	default:

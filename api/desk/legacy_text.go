@@ -1,0 +1,41 @@
+// This file holds the parsing of texts that other versions write. It must keep recognising:
+//
+//   - "ACTION for TARGET, TARGET: DETAIL" in Approval.what of a start request. The leader, which
+//     may run another version, writes it, and the message has no fields for the parts.
+//   - "# Drill: " at the start of a drill's report.md, because reports stay on disk.
+//
+// The writers are packages api and internal/lab/drill, which this package may not import.
+
+package desk
+
+import "strings"
+
+const (
+	beforeTargets   = " for "
+	betweenTargets  = ", "
+	beforeDetail    = ": "
+	drillHeadPrefix = "# Drill: "
+)
+
+// shortenStartRequest reduces the description of a start request to its action and first target.
+func shortenStartRequest(what string) string {
+	if i := strings.LastIndex(what, beforeDetail); i > 0 {
+		what = what[:i]
+	}
+	action, targets, ok := strings.Cut(what, beforeTargets)
+	if !ok {
+		return what
+	}
+	target, _, more := strings.Cut(targets, betweenTargets)
+	short := action + " for " + place(target)
+	if more {
+		short += " and more"
+	}
+	return short
+}
+
+// drillHeadline returns the result that the first line of a drill's report states.
+func drillHeadline(report string) string {
+	line, _, _ := strings.Cut(report, "\n")
+	return strings.TrimPrefix(line, drillHeadPrefix)
+}
