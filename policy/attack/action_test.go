@@ -94,3 +94,13 @@ func TestSharesNeverExceedTheRate(t *testing.T) {
 		}
 	}
 }
+
+// TestRedirectIPProblemOmitsAdvice checks that the advice of package flowspec, which is cut from
+// the text of its error, does not appear beside the fix of the violation.
+func TestRedirectIPProblemOmitsAdvice(t *testing.T) {
+	a := attack.Action{Kind: attack.RedirectIP, Address: netip.MustParseAddr("::ffff:192.0.2.1")}
+	const want = `cannot use redirect-to-ip: field Address: "::ffff:192.0.2.1" is IPv4 in IPv6 form`
+	if got := a.Check(flowspec.IPv6); len(got) != 1 || got[0].Problem != want {
+		t.Errorf("Check(%v) = %v, want one violation with problem %q", a, got, want)
+	}
+}
