@@ -54,6 +54,7 @@ type report struct {
 	source     *pb.CounterSource // without node and last answer
 	at, maxAge time.Duration     // maxAge is 0 while the router has not been polled
 	answered   *time.Duration    // nil: never
+	standby    bool              // the router is not polled because this node is not the leader
 	incomplete string            // why rules that are not listed are unknown
 	rules      map[flowspec.Key]*pb.RuleEvidence
 	counts     map[flowspec.Key]incident.Count // of the rules whose rates are known, zero if they are idle
@@ -161,7 +162,7 @@ func (s *Store) Put(router string, req *pb.ReportEvidenceRequest, now time.Durat
 // have one of the rules and gives no rate for it: the attack may pass there.
 func (s *Store) Rates(st *policy.State, now time.Duration) map[policy.MitigationID]incident.Count {
 	out := make(map[policy.MitigationID]incident.Count)
-	reports := slices.DeleteFunc(s.all(now), func(r *report) bool { return r.source.GetProblem() == notLeader })
+	reports := slices.DeleteFunc(s.all(now), func(r *report) bool { return r.standby })
 	if len(reports) == 0 {
 		return out
 	}

@@ -64,7 +64,7 @@ type Poller struct {
 // NewPoller returns a Poller, and lists its routers in the Store as waiting.
 func NewPoller(targets []Target, interval time.Duration, deps Deps) *Poller {
 	p := &Poller{targets: targets, interval: interval, deps: deps, polls: make(chan struct{}, maxPolls), retries: make(chan struct{}, maxRetries)}
-	p.wait(notLeader)
+	p.standBy()
 	return p
 }
 
@@ -75,16 +75,24 @@ func (t *Target) source(state, problem string) *pb.CounterSource {
 }
 
 // wait discards what is known.
-func (p *Poller) wait(why string) {
+func (p *Poller) wait() {
 	for i := range p.targets {
-		p.deps.Store.set(&report{source: p.targets[i].source(Waiting, why)})
+		p.deps.Store.set(&report{source: p.targets[i].source(Waiting, "")})
+	}
+}
+
+// standBy discards what is known, and records that this node does not poll because it is not the
+// leader.
+func (p *Poller) standBy() {
+	for i := range p.targets {
+		p.deps.Store.set(&report{source: p.targets[i].source(Waiting, notLeader), standby: true})
 	}
 }
 
 // Run polls until ctx ends.
 func (p *Poller) Run(ctx context.Context) error {
 	for p.await(ctx, true) {
-		p.wait("")
+		p.wait()
 		term, stop := context.WithCancel(ctx)
 		var all sync.WaitGroup
 		for i := range p.targets {
@@ -93,7 +101,7 @@ func (p *Poller) Run(ctx context.Context) error {
 		p.await(ctx, false)
 		stop()
 		all.Wait()
-		p.wait(notLeader)
+		p.standBy()
 	}
 	return nil
 }
