@@ -23,7 +23,7 @@ func Collect(source string, subnets []Subnet, known []*pb.Document) *importer.Co
 		var kind inventory.BlockKind
 		switch s.Kind {
 		case Link:
-			if strings.HasPrefix(s.Why, "the inventory says ") {
+			if s.disputed {
 				c.Doubt(s.place, "%s", s.String())
 			}
 			around, _, inside := in.links.LookupPrefixLPM(s.Prefix)

@@ -45,8 +45,9 @@ type Subnet struct {
 	// Official reports whether it lies in official space, where rules may act.
 	Official bool `json:"official"`
 
-	place string
-	hosts bool // it is not protected as a whole, so that attacks on its hosts can be mitigated
+	disputed bool // the inventory and the router name different customers for the link
+	place    string
+	hosts    bool // it is not protected as a whole, so that attacks on its hosts can be mitigated
 }
 
 // Place says where the subnet is configured.
@@ -159,7 +160,7 @@ func (f *finder) subnet(p netip.Prefix, ends []end) {
 	case s.Kind != "":
 	case f.isLink(p, all, official):
 		s.Kind = Link
-		s.Customer, s.Why = f.whose(p, all)
+		s.Customer, s.Why, s.disputed = f.whose(p, all)
 	default:
 		s.Kind, s.Customer, s.Why = Network, owner, "room for hosts"
 	}
@@ -234,7 +235,8 @@ func opposite(p netip.Prefix, near []netip.Addr) netip.Addr {
 }
 
 // whose returns the one customer that everything points to, and what does. Without one it says what speaks for whom.
-func (f *finder) whose(p netip.Prefix, c *clue) (customer, why string) {
+// The link is disputed if the inventory names a customer and the router points only to others.
+func (f *finder) whose(p netip.Prefix, c *clue) (customer, why string, disputed bool) {
 	found := maps.Clone(c.weak)
 	maps.Copy(found, c.strong)
 	for id := range found { // the link of a customer serves those within it, too
@@ -252,20 +254,20 @@ func (f *finder) whose(p netip.Prefix, c *clue) (customer, why string) {
 	}
 	if _, id, ok := f.links.LookupPrefixLPM(p); ok {
 		if len(ids) > 0 && !slices.Contains(ids, id) {
-			return id, fmt.Sprintf("the inventory says %s, the router %s", id, strings.Join(words, " or "))
+			return id, fmt.Sprintf("the inventory says %s, the router %s", id, strings.Join(words, " or ")), true
 		}
-		return id, "inventory"
+		return id, "inventory", false
 	}
 	switch len(ids) {
 	case 0:
 		for _, as := range slices.Sorted(maps.Keys(c.systems)) {
 			words = append(words, fmt.Sprintf("AS %d", as))
 		}
-		return "", strings.Join(words, ", ")
+		return "", strings.Join(words, ", "), false
 	case 1:
-		return ids[0], found[ids[0]]
+		return ids[0], found[ids[0]], false
 	}
-	return "", strings.Join(words, " or ")
+	return "", strings.Join(words, " or "), false
 }
 
 // Name is that of the router; Interface has one, too.
