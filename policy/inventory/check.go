@@ -123,7 +123,7 @@ func (c *crossCheck) within(d *Customer) {
 
 // liesWithin reports whether d is declared to lie within the customer id, over any number of steps.
 func (c *crossCheck) liesWithin(d *Customer, id CustomerID) bool {
-	seen := map[CustomerID]bool{} // a circle among others must not hold us
+	seen := map[CustomerID]bool{} // stops the loop if other customers form a cycle
 	for d.Within != "" && !seen[d.ID] {
 		if d.Within == id {
 			return true
@@ -161,7 +161,8 @@ func (c *crossCheck) official(d *Customer, i int, p netip.Prefix) {
 	for q, o := range opaque.Read(c.inv.official).Table.Subnets(p) {
 		for _, other := range o.owners {
 			// What is itself touched has been, or will be, reported from its own side.
-			if other.ID == d.ID || p == q || c.touched[other.Ref()] || c.liesWithin(other, d.ID) {
+			sameOwnerOrPrefix := other.ID == d.ID || p == q
+			if sameOwnerOrPrefix || c.touched[other.Ref()] || c.liesWithin(other, d.ID) {
 				continue
 			}
 			c.add(d.Ref(), item("official", i), fmt.Sprintf("%s contains %s of customer %q", p, q, other.ID),
@@ -175,7 +176,9 @@ func (c *crossCheck) link(d *Customer, i int, p netip.Prefix) {
 	report := func(q netip.Prefix, ps *protectedSpace) {
 		for _, e := range ps.reasons {
 			other := DocumentRef{KindCustomer, e.Name}
-			if e.Kind != space.ExemptLink || e.Name == string(d.ID) || c.touched[other] && e.Name < string(d.ID) {
+			// A conflict between two touched customers is reported for the one with the lower ID.
+			reportedForOther := c.touched[other] && e.Name < string(d.ID)
+			if e.Kind != space.ExemptLink || e.Name == string(d.ID) || reportedForOther {
 				continue
 			}
 			problem := fmt.Sprintf("%s overlaps link %s of customer %q", p, q, e.Name)
@@ -263,7 +266,8 @@ func (c *crossCheck) ancestry(d *Customer) {
 func (c *crossCheck) unnested(d *Customer, i int, p netip.Prefix) {
 	for q, o := range opaque.Read(c.inv.official).Table.Supernets(p) {
 		for _, other := range o.owners {
-			if other.ID == d.ID || q == p || c.touched[other.Ref()] || c.liesWithin(d, other.ID) {
+			sameOwnerOrPrefix := other.ID == d.ID || q == p
+			if sameOwnerOrPrefix || c.touched[other.Ref()] || c.liesWithin(d, other.ID) {
 				continue
 			}
 			c.add(d.Ref(), item("official", i), fmt.Sprintf("%s lies inside %s of customer %q", p, q, other.ID),

@@ -92,7 +92,8 @@ func (c *checker) contact(field, s string) {
 		return
 	}
 	user, host, mail := strings.Cut(s, "@")
-	if mail && user != "" && host != "" && !strings.ContainsAny(s, " ,;<>") && !strings.Contains(host, "@") {
+	hasUserAndHost := mail && user != "" && host != ""
+	if hasUserAndHost && !strings.ContainsAny(s, " ,;<>") && !strings.Contains(host, "@") {
 		return
 	}
 	digits := 0

@@ -138,7 +138,8 @@ func plainIssue(text string, line, column int, message string) string {
 	// Of a name below a variable that is none by itself the compiler names the first part only.
 	if parent, found := strings.CutPrefix(message, "undeclared reference to '"); found {
 		lines, parent := strings.Split(text, "\n"), strings.TrimSuffix(parent, "'")
-		if line < 1 || line > len(lines) || column < 0 || column > len(lines[line-1]) || !strings.HasPrefix(lines[line-1][column:], parent+".") {
+		inText := line >= 1 && line <= len(lines) && column >= 0
+		if !inText || column > len(lines[line-1]) || !strings.HasPrefix(lines[line-1][column:], parent+".") {
 			return message
 		}
 		name := lines[line-1][column:]

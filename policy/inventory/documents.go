@@ -452,8 +452,12 @@ func (d *Safeguards) RTBHRoutes() int {
 // Stated returns the safeguards with what they leave to the default written out.
 func (d *Safeguards) Stated() Safeguards {
 	out := *d
-	out.ShortestRTBHIPv4, out.ShortestRTBHIPv6, out.MaxRTBHRoutes = d.ShortestRTBH(flowspec.IPv4), d.ShortestRTBH(flowspec.IPv6), d.RTBHRoutes()
-	out.ApprovalTimeout, out.ApprovalRemovals, out.BreakGlassLifetime = d.ApproveTimeout(), d.UnapprovedRemovals(), d.UnapprovedLifetime()
+	out.ShortestRTBHIPv4 = d.ShortestRTBH(flowspec.IPv4)
+	out.ShortestRTBHIPv6 = d.ShortestRTBH(flowspec.IPv6)
+	out.MaxRTBHRoutes = d.RTBHRoutes()
+	out.ApprovalTimeout = d.ApproveTimeout()
+	out.ApprovalRemovals = d.UnapprovedRemovals()
+	out.BreakGlassLifetime = d.UnapprovedLifetime()
 	out.CanaryTime = d.CanaryFor()
 	return out
 }

@@ -49,8 +49,10 @@ func (m Mail) Quiet(t time.Time) (until time.Time, quiet bool) {
 	}
 	at := time.Duration(t.Hour())*time.Hour + time.Duration(t.Minute())*time.Minute
 	day := t.Day()
+	outsideDaytimeRange := from < to && (at < from || at >= to)
+	outsideOvernightRange := from > to && at < from && at >= to
 	switch {
-	case from < to && (at < from || at >= to), from > to && at < from && at >= to:
+	case outsideDaytimeRange, outsideOvernightRange:
 		return time.Time{}, false
 	case at >= to: // they end tomorrow
 		day++

@@ -47,7 +47,10 @@ func (d *Policy) LimitsCollateral() bool {
 
 // AsksSomewhere reports whether any step of the policy asks for approval.
 func (d *Policy) AsksSomewhere() bool {
-	return d.Mode != ModeObserve && (d.AsksAtStart() || d.LimitsCollateral() || slices.ContainsFunc(d.steps(), func(s Step) bool { return s.Mode == ModeApprove }))
+	if d.Mode == ModeObserve {
+		return false
+	}
+	return d.AsksAtStart() || d.LimitsCollateral() || slices.ContainsFunc(d.steps(), func(s Step) bool { return s.Mode == ModeApprove })
 }
 
 // SelectedVectors returns the vectors that the policy takes.
@@ -93,9 +96,11 @@ func within[T comparable](inner, outer []T) bool {
 
 // SelectsAll reports whether d takes each signal that other takes, vectors aside.
 func (d *Policy) SelectsAll(other *Policy) bool {
-	return within(other.Customers, d.Customers) && within(other.Sources, d.Sources) && within(other.Tags, d.Tags) &&
-		d.MinRate <= other.MinRate && d.MinPackets <= other.MinPackets && d.MinConfidence <= other.MinConfidence &&
-		(d.When == "" || d.When == other.When) && (d.Require == "" || d.Require == other.Require)
+	selectorsCover := within(other.Customers, d.Customers) && within(other.Sources, d.Sources) && within(other.Tags, d.Tags)
+	thresholdsCover := d.MinRate <= other.MinRate && d.MinPackets <= other.MinPackets && d.MinConfidence <= other.MinConfidence
+	conditionCovers := d.When == "" || d.When == other.When
+	requirementCovers := d.Require == "" || d.Require == other.Require
+	return selectorsCover && thresholdsCover && conditionCovers && requirementCovers
 }
 
 // Mode says what becomes of a signal that a policy takes.
@@ -354,11 +359,13 @@ func (d *Policy) LoosenedBy(next *Policy) []string {
 	gated := false // what comes after a step that asks is reached by a second person only
 	for i, step := range next.steps() {
 		gated = gated || i > 0 && step.Mode == ModeApprove
-		if (i > 0 || !next.AsksAtStart()) && !gated && d.asksFor(step.Action) {
+		approvedAtStart := i == 0 && next.AsksAtStart()
+		if !approvedAtStart && !gated && d.asksFor(step.Action) {
 			why = append(why, fmt.Sprintf("policy %s would take step %d (%s) without approval", d.Name, i+1, step.Action))
 		}
 	}
-	if d.LimitsCollateral() && !next.AsksAtStart() && (next.MaxCollateral == 0 || next.MaxCollateral > d.MaxCollateral) {
+	collateralRaised := next.MaxCollateral == 0 || next.MaxCollateral > d.MaxCollateral
+	if d.LimitsCollateral() && !next.AsksAtStart() && collateralRaised {
 		why = append(why, fmt.Sprintf("policy %s would match more legitimate traffic without approval (max_collateral)", d.Name))
 	}
 	if d.Relax == RelaxApprove && next.Relax == RelaxAuto {

@@ -50,7 +50,8 @@ func (c *checker) portAgent(field string, p Port) netip.AddrPort {
 	agent, err := ParseAgent(p.SFlow + p.SNMP)
 	address := agent.Addr()
 	plain := address.Zone() == "" && !address.Is4In6()
-	valid := err == nil && plain && agent.Port() != 0 && !address.IsUnspecified() && !address.IsMulticast()
+	unicast := !address.IsUnspecified() && !address.IsMulticast()
+	valid := err == nil && plain && agent.Port() != 0 && unicast
 	if _, err := netip.ParseAddr(p.SFlow); p.SFlow != "" && (err != nil || !valid) {
 		c.add(field+".sflow", fmt.Sprintf("%q is not the address of a router", Clip(p.SFlow)),
 			"write the exporter's address as tidegate detector status shows it, such as 192.0.2.11")

@@ -37,7 +37,8 @@ func (l Link) Ends() []netip.Addr {
 }
 
 func isHost(a netip.Addr) bool {
-	return (a.IsGlobalUnicast() || a.IsLoopback()) && a.Zone() == "" && !a.Is4In6()
+	unicast := a.IsGlobalUnicast() || a.IsLoopback()
+	return unicast && a.Zone() == "" && !a.Is4In6()
 }
 
 // LinkOf returns the customer's link that contains an address.

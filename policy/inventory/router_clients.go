@@ -7,7 +7,10 @@ func (d *Router) Weakest() *Router {
 		return nil
 	}
 	out := *d
-	out.Name, out.Profile, out.Clients, out.ClientProfile = "behind "+d.Name, d.ClientProfile, 0, ""
+	out.Name = "behind " + d.Name
+	out.Profile = d.ClientProfile
+	out.Clients = 0
+	out.ClientProfile = ""
 	return &out
 }
 

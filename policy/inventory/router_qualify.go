@@ -29,7 +29,8 @@ func (d *Router) TestAddresses(f flowspec.Family) (netip.Prefix, bool) {
 }
 
 func (c *checker) testPrefixes(d *Router) {
-	if len(d.TestPrefixes) > 0 && (d.Kind() != wanted.FlowSpec || d.Clients > 0 || d.Provider) {
+	qualifiable := d.Kind() == wanted.FlowSpec && d.Clients <= 0 && !d.Provider
+	if len(d.TestPrefixes) > 0 && !qualifiable {
 		c.add("test_prefixes", "a route reflector, a provider's peer or a session for blackholes cannot be qualified", "leave it out")
 		return
 	}

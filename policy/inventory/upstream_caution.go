@@ -17,7 +17,8 @@ func (inv *Inventory) Cautions(refs []DocumentRef) []string {
 	for _, ref := range refs {
 		switch ref.Kind {
 		case KindUpstream:
-			about[ref], changes = true, true
+			about[ref] = true
+			changes = true
 		case KindRouter:
 			about[ref] = true
 		case KindPolicy:
@@ -80,7 +81,8 @@ func (inv *Inventory) cautionsOf(d *Upstream) []string {
 	var edges []*Router
 	for _, e := range d.Routers {
 		if r, ok := inv.Router(e.Router); ok {
-			edges, ours[r.ASN] = append(edges, r), true
+			edges = append(edges, r)
+			ours[r.ASN] = true
 		}
 	}
 	for _, f := range [...]flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
@@ -93,7 +95,9 @@ func (inv *Inventory) cautionsOf(d *Upstream) []string {
 	}
 	for _, m := range d.marks() {
 		tag, err := community.Parse(m.tag)
-		if asn := flowspec.ASN(tag.ASN); err == nil && len(edges) > 0 && !ours[asn] && !privateASN(asn) {
+		asn := flowspec.ASN(tag.ASN)
+		foreignASN := len(edges) > 0 && !ours[asn] && !privateASN(asn)
+		if err == nil && foreignASN {
 			add("has the tag %s of AS %d, which is not that of its routers: others may use it on their own routes; write one of your own ASN", tag, asn)
 		}
 	}

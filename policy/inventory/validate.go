@@ -95,7 +95,11 @@ func (d *Router) discard(f flowspec.Family) netip.Addr {
 // Hears reports whether the router is told of routes of a kind and family that are for these groups, all if there are
 // none. A router that carries upstream is a group by itself, and no route is for all of these. A provider's router hears none.
 func (d *Router) Hears(k wanted.Kind, groups []string, f flowspec.Family) bool {
-	return !d.Provider && d.Kind() == k && d.Speaks(f) && (len(groups) == 0 && k != wanted.Upstream || slices.Contains(groups, d.Group))
+	if d.Provider || d.Kind() != k || !d.Speaks(f) {
+		return false
+	}
+	toAllGroups := len(groups) == 0 && k != wanted.Upstream
+	return toAllGroups || slices.Contains(groups, d.Group)
 }
 
 // MaxRules is the hard budget of rules that the router may hear: 80 % of its own limit.
@@ -229,7 +233,8 @@ func (d *Router) Validate() []reason.Violation {
 	if d.PasswordSecret != "" && !IsName(d.PasswordSecret) { // not repeated: it may be the password itself
 		c.add("password_secret", "it is not a name", "write the name of one of the secrets in the nodes' files: letters, digits, dots, dashes and underscores")
 	}
-	if t := d.HoldTime; t != 0 && (t < 3*time.Second || t > math.MaxUint16*time.Second || t%time.Second != 0) {
+	validHoldTime := d.HoldTime >= 3*time.Second && d.HoldTime <= math.MaxUint16*time.Second && d.HoldTime%time.Second == 0
+	if t := d.HoldTime; t != 0 && !validHoldTime {
 		c.add("hold_time", reason.Span(t)+" is no hold time (RFC 4271 section 4.2)", "write whole seconds from 3s on, for example 90s")
 	}
 	if d.TTLSecurity && d.Multihop > 1 {

@@ -29,7 +29,9 @@ func New() Ledger { return Ledger{records: opaque.NewMap[*Record]()} }
 
 // Restore adds what Judged, Note, Strays and Records of a ledger returned, which may be in several parts.
 func (l *Ledger) Restore(judged []Span, note string, strays []Stray, records []Record) {
-	l.judged, l.note, l.strays = append(l.judged, judged...), l.note+note, append(l.strays, strays...)
+	l.judged = append(l.judged, judged...)
+	l.note += note
+	l.strays = append(l.strays, strays...)
 	for i := range records {
 		opaque.Edit(&l.records).Set(records[i].Prefix, &records[i])
 	}
@@ -163,7 +165,11 @@ func (l *Ledger) Lacks(p netip.Prefix, d Day) bool {
 		return false
 	}
 	r, ok := l.Record(p)
-	if !ok || d < r.Since || r.Gone != 0 && d >= r.Gone {
+	if !ok {
+		return true
+	}
+	alreadyRemoved := r.Gone != 0 && d >= r.Gone
+	if d < r.Since || alreadyRemoved {
 		return true
 	}
 	g, gap := at(r.Gaps, d)

@@ -167,7 +167,8 @@ func (c *cleanDays) add(from, to Day) {
 	if c.n == 0 {
 		c.first = from
 	}
-	c.n, c.last = c.n+int(to-from)+1, to
+	c.n = c.n + int(to-from) + 1
+	c.last = to
 }
 
 // clean finds the clean days from one day to another, between which the link did not send.
