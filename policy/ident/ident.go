@@ -1,5 +1,6 @@
-// Package ident names who calls: principals, customers and bearer tokens. It imports nothing of ours, so that api/auth and
-// api/client can use these types without linking the policy engine.
+// Package ident defines the identities of API callers: Principal, CustomerID and the bearer Token.
+// It imports no other tidegate package, so that api/auth and api/client can use these types without
+// linking the policy engine.
 package ident
 
 import (
@@ -7,43 +8,47 @@ import (
 	"time"
 )
 
-// CustomerID is the stable name of a customer.
+// CustomerID is the stable identifier of a customer.
 type CustomerID string
 
-// Principal is who asks: the name from the certificate, in the form role/name, e.g. "operator/alice", or of a customer
-// customer/CUSTOMER/NAME.
+// Principal identifies an authenticated caller, as ROLE/NAME (such as "operator/alice") or, for a
+// customer, as customer/CUSTOMER/NAME. A suffix names the token or the account if the caller did
+// not use a certificate.
 type Principal string
 
-// CustomerPrefix is how the principal of a customer begins.
+// CustomerPrefix is the prefix of every principal that acts for a customer.
 const CustomerPrefix = "customer/"
 
-// What follows in a principal says by what it is known, if that is no certificate: the name of a token, or the account at the
-// provider of OpenID Connect.
+// These markers introduce the suffix of a principal that authenticated without a certificate. They
+// are followed by the name of the bearer token or by the OpenID Connect account.
 const (
 	byToken   = ";token="
 	byAccount = ";account="
 )
 
-// Token returns the name of the token by which p is known; empty for a certificate.
+// Token returns the name of the bearer token with which p authenticated, or an empty string if p
+// used none.
 func (p Principal) Token() string {
 	_, name, _ := strings.Cut(string(p), byToken)
 	return name
 }
 
-// Account returns the account at the provider by which p is known; empty for others.
+// Account returns the OpenID Connect account with which p authenticated, or an empty string if p
+// used none.
 func (p Principal) Account() string {
 	_, account, _ := strings.Cut(string(p), byAccount)
 	return account
 }
 
-// Who returns p as role/name, without what it is known by: for sentences that people read in a hurry.
+// Who returns p without its token or account suffix, for short messages.
 func (p Principal) Who() string {
 	who, _, _ := strings.Cut(string(p), ";")
 	return who
 }
 
-// Scope returns the customer that p speaks for, and whether it speaks for one at all: then nothing but what is that
-// customer's own may be shown to it or done for it. The id is empty if p names none, and no customer has that.
+// Scope returns the customer that p acts for, and reports whether p is a customer principal. Such a
+// principal may read and change only that customer's resources. For a malformed customer principal,
+// id is empty and matches no customer.
 func (p Principal) Scope() (id CustomerID, scoped bool) {
 	rest, scoped := strings.CutPrefix(string(p), CustomerPrefix)
 	if !scoped {
@@ -56,27 +61,31 @@ func (p Principal) Scope() (id CustomerID, scoped bool) {
 	return CustomerID(name), true
 }
 
-// Token is a bearer token: what stands in place of a certificate for those who cannot hold one. The State has its hash, and
-// never the token.
+// Token is the record of a bearer token, which authenticates a client that cannot use a
+// certificate. The replicated state stores the token's hash, and never the token itself.
 type Token struct {
 	Name     string
 	Role     string     // one of policy.TokenRoles
-	Customer CustomerID // whose, of role customer
-	Source   string     // the detector that it reports as, of role detector; empty: its name
-	// PerSecond bounds its calls on each node; 0: what its role has.
+	Customer CustomerID // set if Role is customer
+	// Source is the detector name under which a token with the role detector reports. If it is
+	// empty, Name is used.
+	Source string
+	// PerSecond limits the token's calls per second on each node. If it is 0, the role's limit
+	// applies.
 	PerSecond int
 	Hash      [32]byte // SHA-256 of the token
 	By        Principal
 	Reason    string
 	Created   time.Time
 	Expires   time.Time
-	Revoked   time.Time // zero: it is not
+	Revoked   time.Time // zero unless revoked
 	RevokedBy Principal
-	// Person is the name of whoever uses it, if that is not who made it: neither approves what was asked with it.
+	// Person is the name of the token's user, if that is not its creator. Neither of the two may
+	// approve a request that was made with the token.
 	Person string `level:"3"`
 }
 
-// Principal is who calls with the token.
+// Principal returns the identity of a caller that authenticates with the token.
 func (t *Token) Principal() Principal {
 	who := t.Name
 	switch {
@@ -88,5 +97,5 @@ func (t *Token) Principal() Principal {
 	return Principal(t.Role + "/" + who + byToken + t.Name)
 }
 
-// Good reports whether the token may be used at now.
+// Good reports whether the token is neither revoked nor expired at the time now.
 func (t *Token) Good(now time.Time) bool { return t.Revoked.IsZero() && now.Before(t.Expires) }

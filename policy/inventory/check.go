@@ -11,18 +11,27 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// Check reports where the touched documents contradict other documents of inv, which is the inventory as it would be
-// after the change. A document that was removed is named in touched too: what still refers to it is reported. What
-// concerns two touched documents is reported once. The cost is that of the touched documents, plus one walk over
-// those that could refer to them.
+// Check returns the conflicts between the touched documents and the other documents of inv, which
+// is the inventory as it would be after the change. The caller also lists removed documents in
+// touched, so that dangling references to them are reported. A conflict between two touched
+// documents is reported once. The cost is proportional to the touched documents, plus one pass over
+// the documents that could refer to them.
 //
-// The rules: official prefixes of two customers overlap only if the inner one's customer is declared, over any number
-// of steps, to lie within the outer one's, and are never equal; a customer that is declared to lie within another one
-// has all its official prefixes inside official prefixes of that one; links of two customers do not overlap; the
-// block of a link exists and contains it; no two routers have the same address; policies name customers and groups
-// that exist and lifetimes within the safeguards, blackhole only if a router carries blackhole routes, and ask upstreams that
-// exist; the routers of an upstream exist and carry upstream, and it shares no tag and no neighbour with another one; the safeguards
-// name a router that exists, if any.
+// Check enforces these rules:
+//   - Official prefixes of two customers are never equal. They may overlap only if the inner
+//     customer is declared, directly or transitively, to be nested in the outer one.
+//   - Every official prefix of a nested customer lies inside an official prefix of its parent.
+//   - Links of two customers do not overlap, and the block that a link names exists and contains
+//     it.
+//   - A customer's probe address does not belong to another customer.
+//   - Customers that share a circuit state the same capacity for it.
+//   - No two routers have the same address, and their profiles exist and suit them.
+//   - The customers, groups, upstreams and scrubbers that a policy names exist. Its lifetime is
+//     within the safeguards, and it blackholes only if a router carries blackhole routes.
+//   - The routers of an upstream exist and carry upstream routes. Two upstreams share neither a tag
+//     nor a BGP neighbour.
+//   - The canary router of the safeguards, if set, exists and is neither a provider's peer nor a
+//     route reflector.
 func (inv *Inventory) Check(touched []DocumentRef) []reason.Violation {
 	c := &crossCheck{inv: inv, touched: make(map[DocumentRef]bool, len(touched))}
 	for _, ref := range touched {
@@ -54,7 +63,8 @@ func sortedRefs(set map[DocumentRef]bool) []DocumentRef {
 	return refs
 }
 
-// CompareRefs orders references by kind, then name.
+// CompareRefs orders document references by kind, in the order of AllDocumentKinds, and then by
+// name.
 func CompareRefs(a, b DocumentRef) int {
 	if a.Kind != b.Kind {
 		kinds := AllDocumentKinds()
@@ -71,7 +81,7 @@ func CompareRefs(a, b DocumentRef) int {
 	return 0
 }
 
-// crossCheck is a check of documents against each other.
+// crossValidator collects the conflicts between the touched documents and the rest of an inventory.
 type crossCheck struct {
 	inv     *Inventory
 	touched map[DocumentRef]bool
@@ -98,7 +108,8 @@ func (c *crossCheck) customer(d *Customer) {
 	}
 }
 
-// within checks the declaration of nesting of one customer.
+// validateNesting checks that the parent named in d.Within exists, that the nesting has no cycle,
+// and that the parent's official prefixes contain those of d.
 func (c *crossCheck) within(d *Customer) {
 	if d.Within == "" {
 		return
@@ -121,7 +132,8 @@ func (c *crossCheck) within(d *Customer) {
 	}
 }
 
-// liesWithin reports whether d is declared to lie within the customer id, over any number of steps.
+// isNestedIn reports whether d is declared to be nested in the customer id, directly or
+// transitively.
 func (c *crossCheck) liesWithin(d *Customer, id CustomerID) bool {
 	seen := map[CustomerID]bool{} // stops the loop if other customers form a cycle
 	for d.Within != "" && !seen[d.ID] {
@@ -138,10 +150,11 @@ func (c *crossCheck) liesWithin(d *Customer, id CustomerID) bool {
 	return false
 }
 
-// contains reports whether all of p lies in q.
+// prefixContains reports whether inner is equal to outer or lies inside it.
 func contains(q, p netip.Prefix) bool { return q.Bits() <= p.Bits() && q.Overlaps(p) }
 
-// official checks the i-th official prefix p of d against those of others, around it and inside it.
+// validateOfficialOverlap checks p, the i-th official prefix of d, against the official prefixes of
+// other customers that contain it or lie inside it.
 func (c *crossCheck) official(d *Customer, i int, p netip.Prefix) {
 	for q, o := range opaque.Read(c.inv.official).Table.Supernets(p) {
 		for _, other := range o.owners {
@@ -160,7 +173,7 @@ func (c *crossCheck) official(d *Customer, i int, p netip.Prefix) {
 	}
 	for q, o := range opaque.Read(c.inv.official).Table.Subnets(p) {
 		for _, other := range o.owners {
-			// What is itself touched has been, or will be, reported from its own side.
+			// If the inner customer is touched too, its own validation reports the conflict.
 			sameOwnerOrPrefix := other.ID == d.ID || p == q
 			if sameOwnerOrPrefix || c.touched[other.Ref()] || c.liesWithin(other, d.ID) {
 				continue
@@ -171,7 +184,8 @@ func (c *crossCheck) official(d *Customer, i int, p netip.Prefix) {
 	}
 }
 
-// link checks the i-th link of d against those of other customers.
+// validateLinkOverlap checks that p, the i-th link of d, does not overlap a link of another
+// customer.
 func (c *crossCheck) link(d *Customer, i int, p netip.Prefix) {
 	report := func(q netip.Prefix, ps *protectedSpace) {
 		for _, e := range ps.reasons {
@@ -198,6 +212,8 @@ func (c *crossCheck) link(d *Customer, i int, p netip.Prefix) {
 	}
 }
 
+// validateLinkBlock checks that the protected block named by the i-th link of d exists and contains
+// the link's prefix p.
 func (c *crossCheck) linkBlock(d *Customer, i int, p netip.Prefix) {
 	name := d.Links[i].Block
 	if name == "" {
@@ -215,7 +231,8 @@ func (c *crossCheck) linkBlock(d *Customer, i int, p netip.Prefix) {
 	}
 }
 
-// dependants checks the customers that were not touched themselves but refer to what was touched.
+// validateDependentCustomers validates the untouched customers that a touched customer or protected
+// block may affect.
 func (c *crossCheck) dependants() {
 	if !c.touchedAny(KindCustomer) && !c.touchedAny(KindProtectedBlock) {
 		return
@@ -241,7 +258,8 @@ func (c *crossCheck) dependants() {
 	}
 }
 
-// ancestry checks the official space of a customer whose nesting was declared through a customer that was touched.
+// validateAfterAncestorChange revalidates the official prefixes of d if a customer in its chain of
+// parents was touched, because that change may have broken the declared nesting.
 func (c *crossCheck) ancestry(d *Customer) {
 	seen := map[CustomerID]bool{}
 	for at := d; at.Within != "" && !seen[at.ID]; {
@@ -262,7 +280,8 @@ func (c *crossCheck) ancestry(d *Customer) {
 	}
 }
 
-// unnested reports customers around p, not touched themselves, in which d is no longer declared to lie.
+// validateEnclosingCustomers reports each untouched customer that has an official prefix around p,
+// the i-th official prefix of d, although d is no longer declared to be nested in that customer.
 func (c *crossCheck) unnested(d *Customer, i int, p netip.Prefix) {
 	for q, o := range opaque.Read(c.inv.official).Table.Supernets(p) {
 		for _, other := range o.owners {
@@ -308,7 +327,8 @@ func (c *crossCheck) routers() {
 	}
 }
 
-// firstRouter checks that the router which the safeguards have try unusual rules first exists: with a slip in its name another one would.
+// validateCanaryRouter checks that the canary router named in the safeguards exists and is
+// suitable. A mistyped name would silently make another router the canary.
 func (c *crossCheck) firstRouter() {
 	d := c.inv.Safeguards()
 	if d.CanaryRouter == "" || !c.touchedAny(KindRouter) && !c.touchedAny(KindSafeguards) {
@@ -324,7 +344,8 @@ func (c *crossCheck) firstRouter() {
 	}
 }
 
-// policies checks every policy that was touched, or all of them if something that policies refer to was.
+// validatePolicies validates the touched policies against the inventory. It validates all policies
+// if a document of a kind that policies depend on was touched.
 func (c *crossCheck) policies() {
 	all := c.touchedAny(KindCustomer) || c.touchedAny(KindRouter) || c.touchedAny(KindSafeguards) || c.touchedAny(KindUpstream) ||
 		c.touchedAny(KindScrubber)
@@ -349,7 +370,8 @@ func (c *crossCheck) policies() {
 	}
 }
 
-// noBlackholes reports a step that blackholes, for which there is no router.
+// rejectBlackholeSteps reports every RTBH step of d as a violation. It is called when no router
+// carries blackhole routes.
 func (c *crossCheck) noBlackholes(d *Policy) {
 	for i, step := range d.steps() {
 		if step.Action.RouteKind() != wanted.RTBH {
@@ -363,6 +385,8 @@ func (c *crossCheck) noBlackholes(d *Policy) {
 	}
 }
 
+// validatePolicyReferences checks that the customers and router groups named by d exist, and that
+// its lifetime does not exceed the safeguards' maximum.
 func (c *crossCheck) policy(d *Policy, groups map[string]bool) {
 	for i, id := range d.Customers {
 		if _, ok := c.inv.Customer(id); !ok {

@@ -7,7 +7,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// upstreams checks upstreams against routers and each other, as far as the change is about one of them.
+// validateUpstreams checks the upstreams against the routers and against each other. It does
+// nothing unless an upstream or a router was touched.
 func (c *crossCheck) upstreams() {
 	if !c.touchedAny(KindUpstream) && !c.touchedAny(KindRouter) {
 		return
@@ -37,7 +38,7 @@ func (c *crossCheck) upstreams() {
 	}
 	for d := range c.inv.Upstreams() {
 		fix := "correct the community, or give the other upstream another tag: a tag never leaves the network"
-		if !c.touched[d.Ref()] { // it is shown at the tag
+		if !c.touched[d.Ref()] { // The violation is then reported at the other upstream's tag.
 			fix = "write another tag: a tag never leaves the network"
 		}
 		for _, m := range d.marks() {
@@ -50,13 +51,15 @@ func (c *crossCheck) upstreams() {
 	}
 }
 
-// place is a field of an upstream.
+// upstreamField identifies one field of an Upstream document by its path.
 type place struct {
 	upstream *Upstream
 	field    string
 }
 
-// apart reports a value that two upstreams have and may not, at the one that was touched. The second one may be missing.
+// reportSharedValue reports that two different upstreams use the same value in the fields a and b.
+// The violation is attributed to the touched upstream. It does nothing if b is zero or if neither
+// upstream was touched.
 func (c *crossCheck) apart(value string, a, b place, fix string) {
 	if b.upstream == nil || a.upstream == b.upstream {
 		return
@@ -69,14 +72,15 @@ func (c *crossCheck) apart(value string, a, b place, fix string) {
 	}
 }
 
-// edge checks the i-th router of an upstream.
+// validateEdgeRouter checks that the i-th router of the upstream d exists and can pass blackhole
+// routes to the provider.
 func (c *crossCheck) edge(d *Upstream, i int) {
 	name, at := d.Routers[i].Router, item("routers", i)+".router"
 	const another = "a Router document of its own for the edge router, with another of its addresses and carries: upstream"
 	switch r, ok := c.inv.Router(name); {
 	case !ok:
 		c.add(d.Ref(), at, fmt.Sprintf("there is no router %q", Clip(name)), "correct the name, or add "+another)
-	case d.FiltersOnly() && !r.Provider: // it is only polled for the load
+	case d.FiltersOnly() && !r.Provider: // The router is only polled for the circuit's load.
 	case r.Clients > 0:
 		c.add(d.Ref(), at, fmt.Sprintf("%s is a route reflector, and blackholes for a provider go directly to the edge router", name), "name "+another)
 	case r.Kind() != wanted.Upstream:
@@ -84,7 +88,8 @@ func (c *crossCheck) edge(d *Upstream, i int) {
 	}
 }
 
-// asked reports names in the steps of a policy by which no upstream can be asked.
+// validateUpstreamReferences checks that each upstream or upstream class named in the steps of d
+// exists and accepts blackhole routes.
 func (c *crossCheck) asked(d *Policy) {
 	for i, step := range d.steps() {
 		field := "action.upstream"

@@ -15,7 +15,8 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// checker collects what is wrong with one document.
+// documentValidator collects the violations of a single document, without consulting other
+// documents.
 type checker struct {
 	ref   DocumentRef
 	found []reason.Violation
@@ -25,10 +26,12 @@ func (c *checker) add(field, problem, fix string) {
 	c.found = append(c.found, reason.Violation{Document: c.ref.String(), Field: field, Problem: problem, Fix: fix})
 }
 
+// indexedField returns the path of the i-th element of a list field, such as "links[3]".
 func item(field string, i int) string { return fmt.Sprintf("%s[%d]", field, i) }
 
-// IsName reports whether s can name a document, a group or a secret: it begins with a letter or digit and goes on
-// with those, dots, dashes and underscores, in ASCII, so that it can stand in a URI, a file name and a command line.
+// IsName reports whether s is a valid name for a document, a group or a secret. A name has at most
+// 64 ASCII letters, digits, dots, dashes and underscores, and begins with a letter or digit, so
+// that it is safe in a URI, a file name and a command line.
 func IsName(s string) bool {
 	if s == "" || len(s) > maxNameLength {
 		return false
@@ -60,7 +63,7 @@ func (c *checker) optionalName(field, s string) {
 	}
 }
 
-// names checks a list of names, none twice.
+// validateNames checks that list is not too long and holds valid names without duplicates.
 func names[S ~string](c *checker, field string, list []S) {
 	c.count(field, len(list), maxEntries)
 	seen := make(map[S]bool, len(list))
@@ -73,7 +76,8 @@ func names[S ~string](c *checker, field string, list []S) {
 	}
 }
 
-// text checks a text for people: one line that can be printed.
+// validateText checks that s is valid UTF-8 without control characters and has at most
+// maxTextLength bytes.
 func (c *checker) text(field, s string) {
 	switch {
 	case !utf8.ValidString(s):
@@ -85,7 +89,8 @@ func (c *checker) text(field, s string) {
 	}
 }
 
-// contact checks a mail address or a telephone number, roughly: enough to notice that it is neither.
+// validateContact checks that s looks like an email address or a telephone number. The check is
+// deliberately loose.
 func (c *checker) contact(field, s string) {
 	before := len(c.found)
 	if c.text(field, s); len(c.found) > before {
@@ -128,7 +133,8 @@ func (c *checker) lifetime(field string, d time.Duration) {
 	}
 }
 
-// prefixes checks a list of prefixes, none twice.
+// validatePrefixes checks that list is not too long and holds canonical prefixes without
+// duplicates, none of them shorter than widest permits.
 func (c *checker) prefixes(field string, list []netip.Prefix, widest breadth) {
 	c.count(field, len(list), maxPrefixes)
 	seen := make(map[netip.Prefix]int, len(list))
@@ -146,7 +152,8 @@ func (c *checker) prefixes(field string, list []netip.Prefix, widest breadth) {
 	}
 }
 
-// prefix reports whether p is a prefix in canonical form.
+// validatePrefix reports whether p is a valid prefix in canonical form, and adds a violation if it
+// is not.
 func (c *checker) prefix(field string, p netip.Prefix) bool {
 	problem, fix := CheckPrefix(p)
 	if problem != "" {
@@ -155,7 +162,8 @@ func (c *checker) prefix(field string, p netip.Prefix) bool {
 	return problem == ""
 }
 
-// CheckPrefix says why p is no prefix in canonical form, and how to mend it; empty: it is one.
+// CheckPrefix returns a problem description and a suggested fix if p is invalid, is IPv4-mapped or
+// has host bits set. Both results are empty if p is canonical.
 func CheckPrefix(p netip.Prefix) (problem, fix string) {
 	switch {
 	case !p.IsValid():
@@ -193,8 +201,9 @@ func (c *checker) notBuiltIn(field string, p netip.Prefix) {
 	}
 }
 
-// overlaps yields the pairs of elements that overlap, the later element first, each later element once. Prefixes that
-// are not canonical are left out: they have a violation of their own.
+// overlappingPairs yields index pairs of overlapping prefixes in list, with the higher index first.
+// Each nested or duplicate prefix is paired once, with the outermost prefix that contains it.
+// Non-canonical prefixes are skipped, because they are reported separately.
 func overlaps(list []netip.Prefix) iter.Seq2[int, int] {
 	order := make([]int, 0, len(list))
 	for i, p := range list {
@@ -204,7 +213,8 @@ func overlaps(list []netip.Prefix) iter.Seq2[int, int] {
 	}
 	slices.SortStableFunc(order, func(i, j int) int { return list[i].Compare(list[j]) })
 	return func(yield func(int, int) bool) {
-		// In address order, wider first, a prefix overlaps an earlier one only if the widest run before it holds it.
+		// The prefixes are sorted by address and then by length, so a prefix overlaps an earlier
+		// one only if it lies inside the current outermost prefix, order[run].
 		for k, run := 1, 0; k < len(order); k++ {
 			i, j := order[run], order[k]
 			if !list[i].Overlaps(list[j]) {
@@ -218,5 +228,6 @@ func overlaps(list []netip.Prefix) iter.Seq2[int, int] {
 	}
 }
 
-// Clip shortens what somebody wrote, so that a message stays a message.
+// Clip truncates user input to 80 bytes and an ellipsis, so that an error message that quotes it
+// stays short.
 func Clip(s string) string { return spelling.Short(s) }

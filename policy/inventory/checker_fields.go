@@ -14,20 +14,20 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// aggregate checks when a policy aggregates.
+// validateAggregate checks a policy's settings for aggregating targets. The zero value is valid.
 func (c *checker) aggregate(a Aggregate) {
 	if a == (Aggregate{}) {
 		return
 	}
 	c.between("aggregate.min_targets", a.MinTargets, 2, MaxTargets)
-	if s := a.MinShare; !(s > 0 && s <= 100) { // NaN is refused too
+	if s := a.MinShare; !(s > 0 && s <= 100) { // The negated comparison also rejects NaN.
 		c.add("aggregate.min_share", fmt.Sprintf("%v is not a percentage above 0", s), "write a number such as 25")
 	}
 	c.between("aggregate.widest_ipv4", int(a.WidestIPv4), widestOfficial().v4, 32)
 	c.between("aggregate.widest_ipv6", int(a.WidestIPv6), widestOfficial().v6, 128)
 }
 
-// approvals checks what safeguards say of a second person.
+// validateApprovalSettings checks the ranges of the safeguards' approval timeouts and thresholds.
 func (c *checker) approvals(d *Safeguards) {
 	c.lifetime("approval_timeout", d.ApproveTimeout())
 	c.lifetime("break_glass_lifetime", d.UnapprovedLifetime())
@@ -36,7 +36,8 @@ func (c *checker) approvals(d *Safeguards) {
 	c.between("approval_removals", d.UnapprovedRemovals(), 0, maxCount)
 }
 
-// consent checks who may mitigate for a customer.
+// validateConsent checks the customer's Mitigation and ManualVectors fields, which limit who may
+// start mitigations for it.
 func (c *checker) consent(d *Customer) {
 	switch d.Mitigation {
 	case ConsentAuto, ConsentManual, ConsentNone:
@@ -49,7 +50,8 @@ func (c *checker) consent(d *Customer) {
 	}
 }
 
-// bounds checks what the safeguards bound by action, by share and by time.
+// validateSafeguardLimits checks the safeguards' per-action limits, budget shares, rule limits,
+// start rates and quarantine thresholds.
 func (c *checker) bounds(d *Safeguards) {
 	for _, w := range []struct {
 		name   string
@@ -64,7 +66,7 @@ func (c *checker) bounds(d *Safeguards) {
 	} {
 		c.width("widest."+w.name+".ipv4", int(w.widths.IPv4), int(d.WidestIPv4), 32)
 		c.width("widest."+w.name+".ipv6", int(w.widths.IPv6), int(d.WidestIPv6), 128)
-		if !(w.floor >= 0 && w.floor <= 1) { // NaN is refused too
+		if !(w.floor >= 0 && w.floor <= 1) { // The negated comparison also rejects NaN.
 			c.add("min_confidence."+w.name, fmt.Sprintf("%v is not between 0 and 1", w.floor), "write a confidence such as 0.8, or leave it out")
 		}
 	}
@@ -87,7 +89,8 @@ func (c *checker) bounds(d *Safeguards) {
 	}
 }
 
-// width checks a prefix length that narrows the bound for every action; 0: it does not.
+// validateActionPrefixLength checks that bits, the minimum target prefix length for one action, is
+// between generalLimit and longest. Zero means unset and is valid.
 func (c *checker) width(field string, bits, every, longest int) {
 	switch {
 	case bits == 0:
@@ -100,19 +103,21 @@ func (c *checker) width(field string, bits, every, longest int) {
 }
 
 func (c *checker) percent(field string, p float64, example string) {
-	if !(p >= 0 && p <= 100) { // NaN is refused too
+	if !(p >= 0 && p <= 100) { // The negated comparison also rejects NaN.
 		c.add(field, strconv.FormatFloat(p, 'g', -1, 64)+" is not a percentage", "write a number from 0 to 100, for example "+example)
 	}
 }
 
-// atLeast checks a threshold: 0, which asks for nothing, or a finite number above.
+// validateThreshold checks that the rate threshold v is between 0, which disables it, and
+// maxThreshold.
 func (c *checker) atLeast(field string, v float64, fix string) {
 	if !(v >= 0) || v > maxThreshold {
 		c.add(field, fmt.Sprintf("%v is no threshold", v), fix)
 	}
 }
 
-// selfService checks what a customer may do by itself.
+// validateSelfService checks that the customer's self-service permissions are known and have no
+// duplicates.
 func (c *checker) selfService(d *Customer) {
 	for i, w := range d.SelfService {
 		field := item("self_service", i)
@@ -125,7 +130,8 @@ func (c *checker) selfService(d *Customer) {
 	}
 }
 
-// ladder checks the steps of a policy.
+// validateSteps checks the policy's single action or its escalation steps. Each step must be more
+// severe than the previous one.
 func (c *checker) ladder(d *Policy) {
 	if d.Require == RequireProposal {
 		if d.Action != (attack.Action{}) || len(d.Ladder) > 0 || d.CapacityShare != 0 {
@@ -151,7 +157,8 @@ func (c *checker) ladder(d *Policy) {
 		before := len(c.found)
 		c.action(Below(at, "action"), step.Action)
 		sound := len(c.found) == before
-		if f := step.MinConfidence; !(f >= 0 && f <= 1) { // NaN is refused too
+		if f := step.MinConfidence; !(f >= 0 && f <= 1) {
+			// The negated comparison also rejects NaN.
 			c.add(Below(at, "min_confidence"), fmt.Sprintf("%v is not between 0 and 1", f), "write a confidence such as 0.8, or leave it out")
 		}
 		if step.Mode != ModeAuto && step.Mode != ModeApprove {
@@ -166,14 +173,17 @@ func (c *checker) ladder(d *Policy) {
 	}
 }
 
-// firstUpstream refuses a policy that would ask a provider at once: by itself that happens only while the link to it is full.
+// rejectUpstreamAsFirstStep reports a policy that would request an upstream blackhole immediately
+// and without approval. An automatic request is permitted only while the circuit to the provider is
+// saturated.
 func (c *checker) firstUpstream(d *Policy, field string) {
 	if d.First().Action.RouteKind() == wanted.Upstream && d.Mode != ModeObserve && !d.AsksAtStart() {
 		c.add(Below(field, "upstream"), "the first step is taken at once, and a provider is asked only while the circuit to it is full", "make it a later escalation step (ladder), or write mode: approve")
 	}
 }
 
-// stepTime checks when the i-th step of a policy is taken, counted from 0.
+// validateStepDelay checks the After field of the escalation step with index i. It must be zero for
+// the first step and must increase with each later step.
 func (c *checker) stepTime(d *Policy, i int) {
 	at, step := item("ladder", i), d.Ladder[i]
 	switch {
@@ -189,7 +199,8 @@ func (c *checker) stepTime(d *Policy, i int) {
 	}
 }
 
-// quiet checks what a policy says of the end of an attack.
+// validateHoldDown checks the policy's Quiet and Relax fields, which control how a mitigation ends
+// after its attack.
 func (c *checker) quiet(d *Policy) {
 	if d.Quiet < 0 || d.Quiet > LongestLifetime {
 		c.add("quiet", fmt.Sprintf("%s is not between 0s and %s", reason.Span(d.Quiet), reason.Span(LongestLifetime)), "write a duration such as 5m, or leave it out")
@@ -205,10 +216,11 @@ func (c *checker) quiet(d *Policy) {
 	}
 }
 
-// MaxTargets is how many targets one signal or order may have.
+// MaxTargets is the maximum number of targets in one signal or operator request.
 const MaxTargets = 1024
 
-// services checks the services of a customer.
+// validateServices checks the customer's allowed services. Their prefixes must lie inside its
+// official prefixes.
 func (c *checker) services(d *Customer) {
 	if len(d.Services) == 0 {
 		return
@@ -232,7 +244,8 @@ func (c *checker) services(d *Customer) {
 	}
 }
 
-// ports checks ports of a protocol.
+// validatePortRanges checks that list holds valid port ranges, and that it is empty unless the
+// protocol is TCP or UDP.
 func (c *checker) ports(field string, protocol uint8, list []flowspec.Range) {
 	c.count(field, len(list), attack.MaxServicePorts)
 	if len(list) > 0 && protocol != attack.ProtoTCP && protocol != attack.ProtoUDP {

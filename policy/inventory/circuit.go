@@ -6,14 +6,15 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// Circuit is a line that several customers share. All of them state the same name and capacity.
+// Circuit is an access line that several customers share. Each of their documents must state the
+// same name and capacity.
 type Circuit struct {
 	Name     string                  `level:"5"`
-	Capacity flowspec.BytesPerSecond `level:"5"` // for all of its customers together
+	Capacity flowspec.BytesPerSecond `level:"5"` // total for all its customers
 }
 
-// Bottleneck returns the most that can reach the customer: the smaller of its own capacity and that of its shared circuit.
-// It is 0 if the document states neither.
+// Bottleneck returns the maximum rate that can reach the customer, which is the smaller of its own
+// capacity and that of its shared circuit. It returns 0 if the document states neither.
 func (d *Customer) Bottleneck() flowspec.BytesPerSecond {
 	if d.Capacity == 0 || d.Circuit.Capacity == 0 {
 		return max(d.Capacity, d.Circuit.Capacity)
@@ -21,10 +22,12 @@ func (d *Customer) Bottleneck() flowspec.BytesPerSecond {
 	return min(d.Capacity, d.Circuit.Capacity)
 }
 
-// leastPacketCapacity is below what any firewall forwards: a smaller value lacks its k or M.
+// minPacketCapacity is the lowest accepted packet capacity, in packets per second. Any firewall
+// forwards more, so a smaller value indicates a missing k or M suffix.
 const leastPacketCapacity = 1000
 
-// capacities checks a customer's packet capacity and circuit. The comparisons are written so that NaN fails them.
+// validateCapacities checks a customer's packet capacity and shared circuit. The comparisons are
+// written so that NaN fails them.
 func (c *checker) capacities(d *Customer) {
 	plausible := d.PacketCapacity >= leastPacketCapacity && d.PacketCapacity <= maxThreshold
 	if d.PacketCapacity != 0 && !plausible {
@@ -41,7 +44,8 @@ func (c *checker) capacities(d *Customer) {
 	}
 }
 
-// circuits checks that the changed customers agree with all others on the capacity of their circuit.
+// validateSharedCircuits checks that each touched customer states the same capacity for its shared
+// circuit as the circuit's other customers.
 func (c *crossCheck) circuits() {
 	var changed []*Customer
 	for _, ref := range sortedRefs(c.touched) {
@@ -53,7 +57,8 @@ func (c *crossCheck) circuits() {
 	if len(changed) == 0 {
 		return
 	}
-	reference := map[string]*Customer{} // an unchanged customer of each circuit, if there is one
+	// The reference customer of a circuit is an untouched one, if there is any.
+	reference := map[string]*Customer{}
 	for d := range c.inv.Customers() {
 		if known := reference[d.Circuit.Name]; known == nil || (c.touched[known.Ref()] && !c.touched[d.Ref()]) {
 			reference[d.Circuit.Name] = d

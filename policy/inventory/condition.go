@@ -12,19 +12,23 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
-// Bounds of a condition. The cost is cel-go's: about one for each step of the evaluation, of which a microsecond has some
-// ten. What could cost more on the largest signal is refused when the document is applied, and stopped when it is asked.
+// Limits on a policy condition. Costs are in cel-go's units: one unit is roughly one evaluation
+// step, and about ten steps run per microsecond. A condition that could exceed maxConditionCost on
+// the largest signal is rejected when the policy is applied, and an evaluation that exceeds it is
+// aborted.
 const (
 	maxConditionLength = 1000
 	maxConditionCost   = 80_000
-	// unmeteredCost is what a condition may cost without being metered when it is asked: the meter takes longer than so little.
+	// maxUnmeteredCost is the highest estimated cost at which a condition is evaluated without cost
+	// tracking. For such cheap conditions, tracking would take longer than the evaluation.
 	unmeteredCost = 1000
 )
 
-// ConditionVariable is one thing that a condition may speak of.
+// ConditionVariable describes a variable that a policy's CEL condition may use.
 type ConditionVariable struct{ Name, Type, Meaning string }
 
-// ConditionVariables describes what a condition may speak of, in the order in which it is documented.
+// ConditionVariables returns the variables that a policy's CEL condition may use, in documentation
+// order.
 func ConditionVariables() []ConditionVariable {
 	return []ConditionVariable{
 		{"signal.source", "string", "the detector"},
@@ -49,10 +53,11 @@ func ConditionVariables() []ConditionVariable {
 	}
 }
 
-// Condition is the compiled text of a policy's condition. It may be used by several goroutines at once.
+// Condition is a compiled CEL condition of a policy. It is safe for concurrent use.
 type Condition struct{ program cel.Program }
 
-// conditionSizes bounds what the variables of a condition may hold, for the estimate of its cost.
+// conditionSizeEstimator gives CEL's cost estimator the maximum sizes of the string and list
+// variables.
 type conditionSizes struct{}
 
 // EstimateSize implements cost.Estimator.
@@ -62,7 +67,7 @@ func (conditionSizes) EstimateSize(node cost.AstNode) *cost.SizeEstimate {
 	case "signal.targets":
 		most = MaxTargets
 	case "signal.targets.@items":
-		most = 43 // an IPv6 prefix
+		most = 43 // longest IPv6 prefix in text form
 	case "signal.protocols":
 		most = attack.MaxProtocols
 	case "customer.tags":
@@ -75,12 +80,14 @@ func (conditionSizes) EstimateSize(node cost.AstNode) *cost.SizeEstimate {
 	return &cost.SizeEstimate{Min: 0, Max: most}
 }
 
-// EstimateCallCost implements cost.Estimator: the library's own estimates hold.
+// EstimateCallCost implements cost.Estimator. It returns nil, so that CEL uses its default
+// estimates.
 func (conditionSizes) EstimateCallCost(string, string, *cost.AstNode, []cost.AstNode) *cost.CallEstimate {
 	return nil
 }
 
-// conditionEnv is the language of conditions: CEL's own functions and macros over the variables.
+// newConditionEnv returns the CEL environment for conditions, which has the standard functions and
+// macros and the variables of ConditionVariables.
 func conditionEnv() (*cel.Env, error) {
 	kinds := map[string]*cel.Type{
 		"string": cel.StringType, "double": cel.DoubleType, "int": cel.IntType, "bool": cel.BoolType,
@@ -93,7 +100,8 @@ func conditionEnv() (*cel.Env, error) {
 	return cel.NewEnv(opts...)
 }
 
-// CompileCondition compiles a text. Its error is a sentence with the place in the text.
+// CompileCondition compiles a CEL expression that must yield a bool within the cost limit. For
+// syntax and type errors, the error message includes the line and column.
 func CompileCondition(text string) (*Condition, error) {
 	if len(text) > maxConditionLength {
 		return nil, fmt.Errorf("it has %d bytes, at most %d are permitted", len(text), maxConditionLength)
@@ -131,11 +139,14 @@ func CompileCondition(text string) (*Condition, error) {
 	return &Condition{program: program}, nil
 }
 
-// plainIssue is what the compiler says of a place in the text, in words that do not need its source to be understood.
+// simplifyCompilerMessage rewrites a CEL compiler message about the given position in text, so that
+// an operator can understand it without knowing CEL's internals.
 func plainIssue(text string, line, column int, message string) string {
-	message, _, _ = strings.Cut(message, " expecting {") // what could stand there is half of the language
+	// The list of expected tokens is too long to help.
+	message, _, _ = strings.Cut(message, " expecting {")
 	message = strings.Replace(message, "Syntax error: mismatched input '<EOF>'", "it ends too early", 1)
-	// Of a name below a variable that is none by itself the compiler names the first part only.
+	// For an unknown qualified name such as signal.foo, the compiler reports only the first part,
+	// so read the full name from the text.
 	if parent, found := strings.CutPrefix(message, "undeclared reference to '"); found {
 		lines, parent := strings.Split(text, "\n"), strings.TrimSuffix(parent, "'")
 		inText := line >= 1 && line <= len(lines) && column >= 0
@@ -158,8 +169,9 @@ func plainIssue(text string, line, column int, message string) string {
 	return message
 }
 
-// Holds evaluates the condition; value gives what a variable stands for. An error (a list is shorter than the text takes it to
-// be, the cost limit) says that it has no answer; nobody takes that for a yes.
+// Holds evaluates the condition, and calls value to resolve each variable. It returns false and an
+// error if the evaluation fails, for example because an index is out of range or the cost limit is
+// exceeded. Callers must not treat an error as a match.
 func (c *Condition) Holds(value func(name string) any) (bool, error) {
 	out, _, err := c.program.Eval(activation(value))
 	if err != nil {
@@ -172,7 +184,7 @@ func (c *Condition) Holds(value func(name string) any) (bool, error) {
 	return yes, nil
 }
 
-// activation hands the values to CEL.
+// variableResolver adapts a variable lookup function to cel.Activation.
 type activation func(name string) any
 
 // Parent implements cel.Activation.

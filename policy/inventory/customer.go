@@ -8,28 +8,29 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// Consent says who may mitigate for a customer.
+// Consent specifies who may start mitigations for a customer.
 type Consent string
 
-// The degrees of consent.
+// The values of Consent.
 const (
 	ConsentAuto   Consent = ""       // policies and operators
-	ConsentManual Consent = "manual" // operators only: signals are observed
-	ConsentNone   Consent = "none"   // nobody
+	ConsentManual Consent = "manual" // operators; signals are only observed
+	ConsentNone   Consent = "none"   // neither policies nor operators
 )
 
-// SelfService is one thing that a customer may do by itself, in its own space.
+// SelfService is a permission that lets a customer manage mitigations in its own address space.
 type SelfService string
 
-// What a customer may do by itself. Without any of them it looks only.
+// The self-service permissions. A customer without any has read-only access.
 const (
-	// SelfStart is to start mitigations by hand, and to extend and withdraw those.
+	// SelfStart lets the customer start manual mitigations, and extend and withdraw them.
 	SelfStart SelfService = "start"
-	// SelfWithdraw is to withdraw also what policies started for it.
+	// SelfWithdraw also lets the customer withdraw mitigations that policies started for it.
 	SelfWithdraw SelfService = "withdraw"
 )
 
-// May says that the operator does not let the customer do something by itself.
+// May returns the zero Reason if the customer has the self-service permission w. Otherwise it
+// returns a refusal whose text names operation.
 func (d *Customer) May(w SelfService, what string) reason.Reason {
 	if slices.Contains(d.SelfService, w) {
 		return reason.Reason{}
@@ -37,7 +38,8 @@ func (d *Customer) May(w SelfService, what string) reason.Reason {
 	return reason.SelfService.Textf("customer %s may not %s by itself (self_service: %s is not set): ask the operator", d.ID, what, w)
 }
 
-// OwnSpace tells what a customer may name instead.
+// OwnSpace returns a phrase that lists the customer's official prefixes, for messages that reject a
+// target outside them.
 func (d *Customer) OwnSpace() string {
 	if len(d.Official) == 0 {
 		return "it has none"
@@ -45,7 +47,8 @@ func (d *Customer) OwnSpace() string {
 	return "it has " + reason.List(d.Official, netip.Prefix.String)
 }
 
-// OptedOut says that a policy may not act for the customer against a vector.
+// OptedOut returns the reason why policies must not mitigate vector v for the customer, or the zero
+// Reason if they may.
 func (d *Customer) OptedOut(v attack.Vector) reason.Reason {
 	switch {
 	case d.Mitigation == ConsentManual:
@@ -60,7 +63,8 @@ func (d *Customer) OptedOut(v attack.Vector) reason.Reason {
 	return reason.Reason{}
 }
 
-// RefusesAll says that nobody may act for the customer, and what to do about that.
+// RefusesAll returns a refusal if the customer has opted out of all mitigation, including manual
+// mitigation. Otherwise it returns the zero Reason.
 func (d *Customer) RefusesAll() reason.Reason {
 	if d.Mitigation != ConsentNone {
 		return reason.Reason{}
@@ -69,7 +73,8 @@ func (d *Customer) RefusesAll() reason.Reason {
 		d.ID, d.whom())
 }
 
-// whom names who speaks for the customer.
+// primaryContact returns the customer's first contact for use in messages, or a placeholder phrase
+// if it has none.
 func (d *Customer) whom() string {
 	if len(d.Contacts) == 0 {
 		return "the customer, of whom no contact is stated"

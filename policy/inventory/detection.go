@@ -7,16 +7,18 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// DetectionMode says whether the built-in detector asks for rules.
+// DetectionMode specifies whether the built-in detector only observes attacks or also requests
+// mitigations.
 type DetectionMode string
 
-// The modes of detection.
+// The values of DetectionMode.
 const (
 	DetectionObserve  DetectionMode = "observe"
 	DetectionMitigate DetectionMode = "mitigate"
 )
 
-// Detection is the settings of the built-in detector, for the network or for one customer. A zero field overrides nothing.
+// Detection holds the settings of the built-in detector, for the whole network or for one customer.
+// A zero field keeps the inherited value.
 type Detection struct {
 	Mode       DetectionMode             `level:"5"`
 	MinRate    flowspec.BytesPerSecond   `level:"5"`
@@ -29,7 +31,8 @@ func (d *Detection) IsZero() bool {
 	return d.Mode == "" && d.MinRate == 0 && d.MinPackets == 0 && len(d.Trusted) == 0
 }
 
-// DetectionOf returns the settings of a Customer or Detector document, and the zero value for any other document or nil.
+// DetectionOf returns the detection settings of a Customer or Detector document. It returns the
+// zero value for any other document and for nil.
 func DetectionOf(d Document) Detection {
 	switch d := d.(type) {
 	case *Customer:
@@ -41,10 +44,12 @@ func DetectionOf(d Document) Detection {
 	}
 }
 
-// leastDetectedRate is 1 kbps, in bytes per second: a smaller threshold lacks its k or M.
+// minDetectionRate is the lowest accepted detection threshold: 1 kbps, in bytes per second. A
+// smaller value indicates a missing k or M suffix.
 const leastDetectedRate = 125
 
-// detection checks the settings. The comparisons are written so that NaN fails them.
+// validateDetection checks the settings of the built-in detector. The comparisons are written so
+// that NaN fails them.
 func (c *checker) detection(d *Detection) {
 	if d.Mode != "" && d.Mode != DetectionObserve && d.Mode != DetectionMitigate {
 		c.add("detection.mode", fmt.Sprintf("%q is not a mode", Clip(string(d.Mode))), "write observe or mitigate")
@@ -57,5 +62,6 @@ func (c *checker) detection(d *Detection) {
 	if d.MinPackets != 0 && !plausible {
 		c.add("detection.min_packets", fmt.Sprintf("%s is not a plausible threshold", d.MinPackets), "write a rate such as 50kpps")
 	}
-	c.prefixes("detection.trusted", d.Trusted, widestOfficial()) // a wider one would switch detection off unnoticed
+	// A wider trusted prefix would silently disable detection.
+	c.prefixes("detection.trusted", d.Trusted, widestOfficial())
 }

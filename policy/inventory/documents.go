@@ -16,7 +16,7 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// DocumentKind names a kind of document.
+// DocumentKind identifies the type of a document, such as Customer or Router.
 type DocumentKind string
 
 // The kinds of document.
@@ -32,13 +32,13 @@ const (
 	KindProfile        DocumentKind = "Profile"
 )
 
-// DocumentRef names one document.
+// DocumentRef identifies a document by its kind and name.
 type DocumentRef struct {
 	Kind DocumentKind
 	Name string
 }
 
-// String is "KIND/NAME", and nothing for the zero value.
+// String returns "KIND/NAME", or an empty string for the zero value.
 func (r DocumentRef) String() string {
 	if r == (DocumentRef{}) {
 		return ""
@@ -46,83 +46,103 @@ func (r DocumentRef) String() string {
 	return string(r.Kind) + "/" + r.Name
 }
 
-// Document is one of *Customer, *ProtectedBlock, *Router, *Policy, *Safeguards, *Detector, *Upstream, *Scrubber and *Profile. Documents are replicated; a node
-// keeps none of its own.
+// Document is a unit of configuration that operators apply: a *Customer, *ProtectedBlock, *Router,
+// *Policy, *Safeguards, *Detector, *Upstream, *Scrubber or *Profile. Documents are replicated to
+// all nodes, and no node has local ones.
 type Document interface {
 	Ref() DocumentRef
-	// Validate reports what is wrong with the document by itself, without looking at other documents.
+	// Validate returns the violations in the document, without consulting other documents.
 	Validate() []reason.Violation
 }
 
-// CustomerID is the stable name of a customer.
+// CustomerID is the stable identifier of a customer.
 type CustomerID = ident.CustomerID
 
-// Customer is an organisation that the operator serves, and the space that may be scrubbed for it.
+// Customer is the document for an organisation that the operator serves. It declares the prefixes
+// in which mitigations may act, and the links that they must never affect.
 type Customer struct {
 	ID       CustomerID
 	Name     string
-	Official []netip.Prefix // space that mitigations may act in
-	// Within declares nesting: this customer's official prefixes may lie inside those of that customer, and then
-	// belong to this one (the most specific customer).
-	Within         CustomerID
-	Links          []Link
-	Tags           []string // words of the operator, for policies to ask for
-	Contacts       []string // technical contacts: mail addresses or telephone numbers
-	MaxMitigations int      // quota of active mitigations; 0: only the safeguards' limits
-	// Services are what no mitigation keeps from the customer. They are those of this customer alone: a customer inside its
-	// space has its own.
-	Services      []attack.Service
-	MaxRules      int             // quota of the rules of active mitigations; 0: only the safeguards' limits
-	Mitigation    Consent         // who may mitigate for the customer
-	ManualVectors []attack.Vector // signals of these are observed only, as all are with ConsentManual
-	SelfService   []SelfService   // what the customer may do by itself; empty: it looks only
-	Mail          Mail            `level:"3"` // how it is told of attacks
-	// Capacity is the bandwidth of its access circuits; 0: not stated.
+	Official []netip.Prefix // prefixes that mitigations may act in
+	// Within is the ID of the customer that this one is nested in, if any. This customer's official
+	// prefixes then lie inside the parent's, and an address belongs to the customer with the most
+	// specific prefix.
+	Within CustomerID
+	Links  []Link
+	Tags   []string // labels that policies can select by
+	// Contacts are the email addresses or telephone numbers of the technical contacts.
+	Contacts []string
+	// MaxMitigations is the customer's quota of active mitigations. If it is 0, only the
+	// safeguards' limits apply.
+	MaxMitigations int
+	// Services describe the traffic that the customer continues to receive during a mitigation.
+	// Nested customers do not inherit them.
+	Services []attack.Service
+	// MaxRules is the customer's quota of rules in active mitigations. If it is 0, only the
+	// safeguards' limits apply.
+	MaxRules int
+	// Mitigation specifies who may start mitigations for the customer.
+	Mitigation Consent
+	// ManualVectors lists the vectors that are mitigated only manually. Signals for them are only
+	// observed, as all signals are with ConsentManual.
+	ManualVectors []attack.Vector
+	// SelfService lists the customer's self-service permissions. If it is empty, the customer has
+	// read-only access.
+	SelfService []SelfService
+	Mail        Mail `level:"3"` // email notification settings
+	// Capacity is the bandwidth of the customer's access line, or 0 if it is not stated.
 	Capacity flowspec.BytesPerSecond `level:"4"`
-	// PacketCapacity is the packet rate at which its equipment fails; 0: not stated.
+	// PacketCapacity is the packet rate at which the customer's equipment fails, or 0 if it is not
+	// stated.
 	PacketCapacity flowspec.PacketsPerSecond `level:"5"`
-	Circuit        Circuit                   `level:"5"` // zero: it shares none
+	Circuit        Circuit                   `level:"5"` // zero if the line is not shared
 	Detection      Detection                 `level:"5"`
-	Ports          []Port                    `level:"6"` // whose counters measure its line
-	// Probe is ProbeOff, or the address that is probed instead of its links; empty: its links are probed.
+	// Ports are the router interfaces whose counters measure the load of the customer's line.
+	Ports []Port `level:"6"`
+	// Probe is ProbeOff, or an address to probe instead of the customer's links. If it is empty,
+	// the links are probed.
 	Probe string `level:"7"`
 }
 
-// LinkState says how far a link is on its way from carrying customer traffic to joining two routers only.
+// LinkState is the declared progress of moving a customer's traffic off its link addresses, so that
+// the link only connects two routers.
 type LinkState string
 
-// The transition states of a link. All of them are protected alike.
+// The values of LinkState. A link is equally protected in every state.
 const (
-	LinkInUse    LinkState = "in-use"   // the customer uses the link address as source of its traffic
-	LinkMoving   LinkState = "moving"   // the customer is changing over to its official space
-	LinkClean    LinkState = "clean"    // only the two routers use the addresses
-	LinkUnstated LinkState = "unstated" // nobody has said
+	LinkInUse    LinkState = "in-use"   // customer traffic uses the link address
+	LinkMoving   LinkState = "moving"   // migrating to the official prefixes
+	LinkClean    LinkState = "clean"    // used only by the two routers
+	LinkUnstated LinkState = "unstated" // no state was declared
 )
 
-// Link is the point-to-point subnet that attaches a customer. It may lie inside official space; it is never acted on.
+// Link is the point-to-point subnet that connects a customer to the network. It may lie inside an
+// official prefix, but no rule ever acts on it.
 type Link struct {
 	Prefix    netip.Prefix
 	PE        string // provider edge router
-	Interface string // on the PE
-	Block     string // the ProtectedBlock that the link was taken from, if any
-	State     LinkState
+	Interface string // interface on the provider edge router
+	// Block is the name of the ProtectedBlock that the link was allocated from, if any.
+	Block string
+	State LinkState
 }
 
-// BlockKind says what a protected block is for.
+// BlockKind is the purpose of a protected block.
 type BlockKind string
 
 // The kinds of protected block.
 const (
 	BlockLinks          BlockKind = "link-block"
 	BlockInfrastructure BlockKind = "infrastructure"
-	BlockCustomerEdge   BlockKind = "customer-edge" // loopbacks that terminate BGP, IPsec, GRE
-	BlockIXPLAN         BlockKind = "ixp-lan"
-	BlockResolver       BlockKind = "resolver"
-	BlockController     BlockKind = "controller"
-	BlockDetector       BlockKind = "detector"
+	// BlockCustomerEdge marks customer loopbacks that terminate BGP, IPsec or GRE.
+	BlockCustomerEdge BlockKind = "customer-edge"
+	BlockIXPLAN       BlockKind = "ixp-lan"
+	BlockResolver     BlockKind = "resolver"
+	BlockController   BlockKind = "controller"
+	BlockDetector     BlockKind = "detector"
 )
 
-// ProtectedBlock is space in which no rule ever acts.
+// ProtectedBlock is the document for a set of prefixes on which no rule ever acts.
 type ProtectedBlock struct {
 	Name     string
 	Kind     BlockKind
@@ -130,145 +150,202 @@ type ProtectedBlock struct {
 	Note     string
 }
 
-// IsInfrastructure reports whether the block is the network's own space, and not that of customers' equipment.
+// IsInfrastructure reports whether the block holds the network's own addresses rather than those of
+// customer equipment.
 func (d *ProtectedBlock) IsInfrastructure() bool { return d.Kind != BlockCustomerEdge }
 
-// Validation says how a router is kept from dropping a central controller's rules (RFC 8955 section 6).
+// Validation specifies how a router is configured so that FlowSpec validation (RFC 8955 section 6)
+// does not reject the rules of a central controller.
 type Validation string
 
-// The ways of validation a router may declare.
+// The values of Validation.
 const (
-	ValidationIBGP9117 Validation = "ibgp-9117"                 // RFC 9117
-	ValidationDisabled Validation = "disabled-by-import-policy" // the router's import policy skips validation
+	// Relaxed iBGP validation (RFC 9117).
+	ValidationIBGP9117 Validation = "ibgp-9117"
+	ValidationDisabled Validation = "disabled-by-import-policy" // import policy skips validation
 )
 
-// Router is one BGP session with a neighbour that enforces rules or blackhole routes, or reflects them to those that do. A router that has both has two
-// documents, with two addresses.
+// Router is the document for one BGP session with a neighbour that enforces FlowSpec rules or
+// blackhole routes, or reflects them to routers that do. A router that receives both kinds needs
+// two documents with different addresses.
 type Router struct {
-	Name           string
-	Address        netip.Addr
-	Port           uint16 // 0: 179
-	ASN            flowspec.ASN
-	Group          string // rules name the groups that hear them; of a router that carries upstream: its name
-	Families       []flowspec.Family
-	Validation     Validation
-	Profile        string // e.g. "frr", see bgp/profile; empty only for blackholes, and in old logs: nothing is known of the router
-	MaxPrefix      int    // the router's own limit; tidegate uses at most 80 % of it
-	RulesPerSecond int    // pacing; 0: unpaced
-	PasswordSecret string // name of a secret in each node's file, never the secret itself (RFC 2385)
-	TTLSecurity    bool   // RFC 5082
+	Name    string
+	Address netip.Addr
+	Port    uint16 // TCP port; 0 means 179
+	ASN     flowspec.ASN
+	// Group is the router group that rules are addressed to. For a router that carries upstream
+	// routes, it equals Name.
+	Group      string
+	Families   []flowspec.Family
+	Validation Validation
+	// Profile names the router model's capability profile, such as "frr" (see bgp/profile). It is
+	// empty only for blackhole sessions and in old log entries, and then the router's capabilities
+	// are unknown.
+	Profile string
+	// MaxPrefix is the prefix limit configured on the router. Tidegate uses at most 80 % of it.
+	MaxPrefix      int
+	RulesPerSecond int // announcement rate limit; 0 for none
+	// PasswordSecret is the name of the TCP MD5 password (RFC 2385) in each node's configuration.
+	// It is never the password itself.
+	PasswordSecret string
+	TTLSecurity    bool // GTSM (RFC 5082)
 	Multihop       uint8
-	Carries        wanted.Kind // 0: FlowSpec rules
-	// DiscardIPv4 and DiscardIPv6, of a router that carries RTBH or Upstream, are the next hops that it has a discard route for
-	// (RFC 5635 section 3.1). Without one it hears no blackhole of that family.
+	Carries        wanted.Kind // route kind; 0 means FlowSpec
+	// DiscardIPv4 and DiscardIPv6 are the next hops for which the router has a discard route (RFC
+	// 5635 section 3.1). They apply to sessions that carry RTBH or upstream routes. Without one,
+	// the router receives no blackhole routes of that family.
 	DiscardIPv4, DiscardIPv6 netip.Addr
-	// AcceptUntested says that the profile may be one without a recorded run.
+	// AcceptUntested permits a profile that has no recorded test run.
 	AcceptUntested bool
-	MaxEntries     int           // room for filter entries (TCAM), of which at most 80 % is used; 0: what the profile says
-	HoldTime       time.Duration `level:"3"` // of the BGP session, in whole seconds; 0: the speaker's own
-	// Clients is how many routers hear through this one, which is a route reflector; 0: it is none. ClientProfile is that of the
-	// weakest of them, and MaxEntries is about that one too.
+	// MaxEntries is the router's capacity for filter entries (TCAM), of which at most 80 % is used.
+	// If it is 0, the profile's value applies.
+	MaxEntries int
+	// HoldTime is the BGP hold time, in whole seconds. If it is 0, the speaker's default applies.
+	HoldTime time.Duration `level:"3"`
+	// Clients is the number of route reflector clients behind this router, or 0 if it is not a
+	// route reflector. ClientProfile is the profile of the least capable client, and MaxEntries
+	// then describes that client too.
 	Clients       int    `level:"3"`
 	ClientProfile string `level:"3"`
-	// ExtraMatches are what it can match although its profile says otherwise, by the names of profile.MatchNames.
+	// ExtraMatches lists the match components that the router supports although its profile lacks
+	// them, by the names in profile.MatchNames.
 	ExtraMatches []string `level:"5"`
-	// Provider marks a provider's FlowSpec peer. It gets only rules that are offloaded to an Upstream that names it.
+	// Provider marks a provider's FlowSpec peer. It receives only the rules that are offloaded to
+	// an Upstream that names it.
 	Provider bool `level:"6"`
-	// TestPrefixes are unused addresses behind the router, one prefix for each family, on which it may be qualified.
+	// TestPrefixes are unused prefixes behind the router, at most one per address family, on which
+	// a router qualification may test rules.
 	TestPrefixes []netip.Prefix `level:"6"`
 }
 
-// Policy answers signals: those that its selectors and its condition take get its action for its lifetime. An empty
-// selector takes all.
+// Policy is the document that specifies the response to attack signals. A signal that matches its
+// selectors and its condition is mitigated with its action, for its lifetime. An empty selector
+// matches every signal.
 type Policy struct {
-	Name      string
-	Priority  int // higher is asked first; then by name
+	Name string
+	// Priority sets the evaluation order. Higher priorities come first, and ties are ordered by
+	// name.
+	Priority  int
 	Vectors   []attack.Vector
 	Customers []CustomerID
 	Sources   []string // names of detectors
-	Tags      []string // the customer has one of these
-	// MinRate, MinPackets and MinConfidence are what the signal must say at least; 0: nothing.
+	// Tags selects the customers that have at least one of these tags.
+	Tags []string
+	// MinRate, MinPackets and MinConfidence are the minimum values that a signal must report. Zero
+	// disables the threshold.
 	MinRate       flowspec.BytesPerSecond
 	MinPackets    flowspec.PacketsPerSecond
 	MinConfidence float64
-	// When is a condition in CEL on what ConditionVariables lists; empty: none. It is asked after the selectors, and what
-	// has no answer is taken for no.
+	// When is an optional CEL condition over the variables of ConditionVariables. It is evaluated
+	// after the selectors, and an evaluation error counts as false.
 	When string
 	Mode Mode
-	// MatchOn names what of the signal narrows the matches; empty: all of it.
-	MatchOn        []Hint
-	MaxMatches     int // matches for each destination; 0: MaxVariants
-	MaxMitigations int // active mitigations of the policy; 0: only the safeguards' limits
-	MaxPerHour     int // mitigations that the policy may start within an hour; 0: only the safeguards' limits
-	// Aggregate says when many targets are answered by a prefix.
+	// MatchOn lists the hints of a signal that are used to narrow the rules. If it is empty, all
+	// hints are used.
+	MatchOn []Hint
+	// MaxMatches limits the matches per destination. If it is 0, attack.MaxVariants applies, or
+	// attack.MaxProposed with RequireProposal.
+	MaxMatches int
+	// MaxMitigations limits the policy's active mitigations. If it is 0, only the safeguards'
+	// limits apply.
+	MaxMitigations int
+	// MaxPerHour limits the mitigations that the policy may start within an hour. If it is 0, only
+	// the safeguards' limits apply.
+	MaxPerHour int
+	// Aggregate specifies when many targets are replaced by one covering prefix.
 	Aggregate Aggregate
-	Quorum    int           // detectors that must report an attack before anything is done; 0 and 1: one
-	Action    attack.Action // without a ladder
-	// Ladder are the steps, the mildest first: the next one is taken when the attack outlasts one. Empty: Action alone.
+	// Quorum is the number of detectors that must report an attack before the policy acts. Zero
+	// means one.
+	Quorum int
+	Action attack.Action // used if Ladder is empty
+	// Ladder lists the escalation steps, from mildest to most severe. The mitigation escalates when
+	// the attack outlasts the current step. If Ladder is empty, Action is the only step.
 	Ladder []Step
-	// Quiet is how long a mitigation stays announced after its attack is over; 0: it ends at once.
+	// Quiet is the hold-down time, for which a mitigation stays announced after its attack has
+	// ended. If it is 0, the mitigation ends immediately.
 	Quiet    time.Duration
 	Relax    Relax
-	Lifetime time.Duration // 0: the safeguards' default
-	Groups   []string      // router groups; empty: all
-	// MaxCollateral is how much of the customer's wanted traffic the rules may take without a second person, in percent; 0: any.
+	Lifetime time.Duration // 0 means the safeguards' default
+	Groups   []string      // router groups; empty means all
+	// MaxCollateral is the percentage of the customer's legitimate traffic that the rules may match
+	// without approval. Zero means no limit.
 	MaxCollateral float64 `level:"3"`
-	// Require selects only signals whose match spares legitimate traffic; empty: any signal.
+	// Require restricts the policy to signals with evidence that their match leaves legitimate
+	// traffic alone. If it is empty, no evidence is needed.
 	Require Requirement `level:"4"`
-	// TrustHints is the confidence from which all hints are used, whatever MatchOn says; 0: never.
+	// TrustHints is the confidence at or above which all hints are used, regardless of MatchOn.
+	// Zero disables this.
 	TrustHints float64 `level:"4"`
-	// CapacityShare makes the first rate limit follow capacity and baseline. It is the lowest limit, in percent of the capacity.
+	// CapacityShare, if positive, derives the first step's rate limit from the customer's capacity
+	// and baseline traffic. It is the lower bound of that limit, in percent of the capacity.
 	CapacityShare float64 `level:"4"`
 }
 
-// Safeguards bound what any decision may do. There is at most one, named "default"; without it DefaultSafeguards hold.
+// Safeguards is the document that sets global limits on every decision. There is at most one, named
+// "default". Without it, DefaultSafeguards applies.
 type Safeguards struct {
-	Name            string
-	WidestIPv4      uint8 // shortest permitted prefix length of a target
-	WidestIPv6      uint8
-	MaxPieces       int // destinations of one mitigation after carving
-	MaxMitigations  int // active mitigations in all
+	Name       string
+	WidestIPv4 uint8 // minimum prefix length of a target
+	WidestIPv6 uint8
+	// MaxPieces limits the destination prefixes of one mitigation after protected prefixes are
+	// excluded.
+	MaxPieces       int
+	MaxMitigations  int // limit on all active mitigations
 	DefaultLifetime time.Duration
 	MaxLifetime     time.Duration
-	// MaxRemovedLinksPercent is the brake: an apply that removes more of the links than this, or half of the links of
-	// one customer or more, or any protected space of a block, must state the number.
+	// MaxRemovedLinksPercent guards against accidental mass removal. An apply must confirm the
+	// number of removals if it removes more than this percentage of all links, at least half of one
+	// customer's links, or any address space of a protected block.
 	MaxRemovedLinksPercent float64
-	// ShortestRTBHIPv4 and ShortestRTBHIPv6 are the least lengths of a blackhole route; 0: 32 and 128. MaxRTBHRoutes is how
-	// many of them one mitigation may have; 0: 8.
+	// ShortestRTBHIPv4 and ShortestRTBHIPv6 are the minimum prefix lengths of a blackhole route,
+	// and zero means 32 and 128. MaxRTBHRoutes limits the blackhole routes of one mitigation, and
+	// zero means 8.
 	ShortestRTBHIPv4, ShortestRTBHIPv6 uint8
 	MaxRTBHRoutes                      int
-	// ApprovalTimeout is how long something waits for a second person; 0: 15 minutes. A start or a step whose BlastRadius is above
-	// ApprovalAddresses awaits one, 0: none does; so does a withdrawal of more than ApprovalWithdrawals active mitigations, 0: none
-	// does; and an apply that must state a number of removals above ApprovalRemovals, 0: 100.
-	ApprovalTimeout     time.Duration
-	ApprovalAddresses   int
+	// ApprovalTimeout is how long a request waits for approval. Zero means 15 minutes.
+	ApprovalTimeout time.Duration
+	// ApprovalAddresses is the blast radius (see decide.BlastRadius) above which a start or an
+	// escalation step needs approval. Zero disables the check.
+	ApprovalAddresses int
+	// ApprovalWithdrawals is the number of active mitigations above which a bulk withdrawal needs
+	// approval. Zero disables the check.
 	ApprovalWithdrawals int
-	ApprovalRemovals    int
-	// BreakGlassLifetime is how long a mitigation lives at most for which nobody waited for a second person; 0: 15 minutes.
+	// ApprovalRemovals is the number of confirmed removals above which an apply needs approval.
+	// Zero means 100.
+	ApprovalRemovals int
+	// BreakGlassLifetime is the maximum lifetime of a mitigation for which a required approval was
+	// bypassed. Zero means 15 minutes.
 	BreakGlassLifetime time.Duration
-	// CanaryTime is how long one router must accept an unusual match by hand before the others hear it; 0: 30 seconds.
-	// CanaryRouter is the one that is the first; empty, or if it does not hear the rule: the first by name.
-	CanaryTime   time.Duration
+	// CanaryTime is how long the canary router must accept an unusual manual match before the other
+	// routers receive it. Zero means 30 seconds.
+	CanaryTime time.Duration
+	// CanaryRouter names the preferred canary. If it is empty or that router does not receive the
+	// rule, the first eligible router by name is used.
 	CanaryRouter string
 
-	// What follows was added later: zero is what held before, no bound.
+	// The following fields were added later. Their zero values impose no limit, so older documents
+	// keep their meaning.
 
 	Widest        WidestByAction
 	MinConfidence ConfidenceByAction
-	MaxRules      int // rules of all active mitigations together
-	// OperatorShare is the part of each budget, in percent, that is kept for operators: policies start nothing beyond the
-	// rest. SourceShare is the part of that rest that what one detector started may fill.
+	MaxRules      int // limit on all active mitigations' rules
+	// OperatorShare is the percentage of each budget that is reserved for operators, and that
+	// policies cannot use. SourceShare is the percentage of the remainder that the mitigations
+	// started by one detector may use.
 	OperatorShare, SourceShare float64
-	// MaxStartsPerMinute bounds what policies start, and the steps that they take, within a minute in all, and
-	// MaxStartsPerMinutePerSource by the signals of one detector. MaxRulesPerMinute bounds the rules of these.
+	// MaxStartsPerMinute limits the starts and escalation steps of all policies within a minute.
+	// MaxStartsPerMinutePerSource limits those caused by one detector, and MaxRulesPerMinute limits
+	// the rules that they create.
 	MaxStartsPerMinute, MaxStartsPerMinutePerSource, MaxRulesPerMinute int
 	Quarantine                                                         QuarantineThresholds
 
-	// MaxOperatorLifetime takes the place of MaxLifetime for manual mitigations of operators; 0: it does not.
+	// MaxOperatorLifetime replaces MaxLifetime for the manual mitigations of operators, unless it
+	// is zero.
 	MaxOperatorLifetime time.Duration `level:"4"`
 }
 
-// SameDocument reports whether two documents say the same. An absent list and an empty one are the same.
+// SameDocument reports whether a and b have the same type and content. Nil and empty lists are
+// equal, and Safeguards are compared with their defaults filled in.
 func SameDocument(a, b Document) bool {
 	if a == nil || reflect.TypeOf(a) != reflect.TypeOf(b) {
 		return false
@@ -280,7 +357,7 @@ func SameDocument(a, b Document) bool {
 	return same(reflect.ValueOf(a).Elem(), reflect.ValueOf(b).Elem())
 }
 
-// same is SameDocument for the values of a field.
+// equalValues reports whether x and y are deeply equal, and treats nil and empty slices as equal.
 func same(x, y reflect.Value) bool {
 	switch {
 	case x.Kind() == reflect.Slice:
@@ -296,8 +373,9 @@ func same(x, y reflect.Value) bool {
 	return true
 }
 
-// sameLists is same for lists. An apply compares all documents while signals wait, and reflection takes 200 times as long as ==: lists
-// that may be long are compared as what they are.
+// equalSliceValues reports whether the slices x and y have equal elements. It avoids reflection for
+// the slice types that may be long, because reflection is 200 times slower than == and signals wait
+// while an apply compares all documents.
 func sameLists(x, y reflect.Value) bool {
 	if x.Len() != y.Len() || x.Len() == 0 {
 		return x.Len() == y.Len()
@@ -325,23 +403,25 @@ func sameList[T comparable](x []T, y reflect.Value) bool {
 	return ok && slices.Equal(x, other)
 }
 
-// ApproveTimeout is how long something waits for a second person before it lapses.
+// ApproveTimeout returns how long a request waits for approval before it expires.
 func (d *Safeguards) ApproveTimeout() time.Duration {
 	return cmp.Or(d.ApprovalTimeout, defaultApprovalTimeout)
 }
 
-// UnapprovedLifetime is how long a mitigation lives at most for which nobody waited for a second person.
+// UnapprovedLifetime returns the maximum lifetime of a mitigation for which a required approval was
+// bypassed (break-glass).
 func (d *Safeguards) UnapprovedLifetime() time.Duration {
 	return cmp.Or(d.BreakGlassLifetime, defaultBreakGlassLifetime)
 }
 
-// UnapprovedRemovals is how many links and prefixes of blocks an apply may remove without a second person, once it has
-// stated the number that the brake asks for.
+// UnapprovedRemovals returns how many links, protected prefixes and router groups an apply may
+// remove without approval, once it has confirmed their number.
 func (d *Safeguards) UnapprovedRemovals() int {
 	return cmp.Or(d.ApprovalRemovals, defaultApprovalRemovals)
 }
 
-// FloorFor says why a confidence is below what the safeguards ask for before a is done.
+// FloorFor returns a LowConfidence reason if confidence is below the safeguards' minimum for the
+// action a. Otherwise it returns the zero Reason.
 func (d *Safeguards) FloorFor(a attack.Action, confidence float64) reason.Reason {
 	floor := d.MinConfidence.of(a)
 	if confidence >= floor {
@@ -351,7 +431,7 @@ func (d *Safeguards) FloorFor(a attack.Action, confidence float64) reason.Reason
 		floor, a.Words().To, StatedConfidence(confidence))
 }
 
-// QuarantineFor is how long a detector stays in quarantine that got there by itself.
+// QuarantineFor returns the duration of a detector's automatic quarantine.
 func (d *Safeguards) QuarantineFor() time.Duration {
 	if d.Quarantine.Duration == 0 {
 		return DefaultQuarantine
@@ -359,11 +439,12 @@ func (d *Safeguards) QuarantineFor() time.Duration {
 	return d.Quarantine.Duration
 }
 
-// Kept is the part of a budget that is kept for operators, rounded down.
+// Kept returns the part of the budget limit that is reserved for operators, rounded down.
 func (d *Safeguards) Kept(limit int) int { return int(float64(limit) * d.OperatorShare / 100) }
 
-// ForSource is the part of a budget that what one detector started may fill: a share of what is left to policies, at
-// least 1. False: there is no such bound.
+// ForSource returns the part of the budget limit that the mitigations started by one detector may
+// use. That is SourceShare percent of the part available to policies, and at least 1. It returns
+// false if there is no per-detector limit.
 func (d *Safeguards) ForSource(limit int) (int, bool) {
 	if d.SourceShare == 0 || limit == 0 {
 		return 0, false
@@ -371,10 +452,12 @@ func (d *Safeguards) ForSource(limit int) (int, bool) {
 	return max(1, int(float64(limit-d.Kept(limit))*d.SourceShare/100)), true
 }
 
-// MostOfSource returns how many active mitigations what one detector reported may have; false: there is no such bound.
+// MostOfSource returns the maximum number of active mitigations that one detector may have started.
+// It returns false if there is no such limit.
 func (d *Safeguards) MostOfSource() (int, bool) { return d.ForSource(d.MaxMitigations) }
 
-// CanaryFor is how long the first router must accept a rule.
+// CanaryFor returns how long the canary router must accept a rule before the other routers receive
+// it.
 func (d *Safeguards) CanaryFor() time.Duration {
 	if d.CanaryTime == 0 {
 		return defaultCanaryTime
@@ -382,7 +465,8 @@ func (d *Safeguards) CanaryFor() time.Duration {
 	return d.CanaryTime
 }
 
-// LoosenedBy says which bounds of approvals, of those that were set, become wider.
+// LoosenedBy returns a description of each approval limit that next raises or disables compared
+// with d. It returns nil if d sets none of the approval thresholds.
 func (d *Safeguards) LoosenedBy(next *Safeguards) []string {
 	var why []string
 	for _, b := range [...]struct {
@@ -401,7 +485,7 @@ func (d *Safeguards) LoosenedBy(next *Safeguards) []string {
 		}
 	}
 	if d.ApprovalAddresses == 0 && d.ApprovalWithdrawals == 0 && d.ApprovalRemovals == 0 {
-		return why // nobody asked for approvals by safeguards
+		return why // The old safeguards set no approval threshold.
 	}
 	if was, now := d.UnapprovedRemovals(), next.UnapprovedRemovals(); now > was {
 		why = append(why, fmt.Sprintf("approval_removals becomes %d, it was %d", now, was))
@@ -412,7 +496,8 @@ func (d *Safeguards) LoosenedBy(next *Safeguards) []string {
 	return why
 }
 
-// Bulk says why a withdrawal of so many mitigations awaits a second person; zero if it does not.
+// Bulk returns the reason why withdrawing n active mitigations needs approval, or the zero Reason
+// if it does not.
 func (d *Safeguards) Bulk(n int) reason.Reason {
 	if d.ApprovalWithdrawals == 0 || n <= d.ApprovalWithdrawals {
 		return reason.Reason{}
@@ -420,7 +505,8 @@ func (d *Safeguards) Bulk(n int) reason.Reason {
 	return Needed([]string{fmt.Sprintf("%s would end, above %d (approval_withdrawals)", format.Plural(n, "active mitigation"), d.ApprovalWithdrawals)})
 }
 
-// Sweeping says why an apply that removes so much awaits a second person; zero if it does not.
+// Sweeping returns the reason why an apply with the given number of removals needs approval, or the
+// zero Reason if it does not.
 func (d *Safeguards) Sweeping(removals int) reason.Reason {
 	if removals <= d.UnapprovedRemovals() {
 		return reason.Reason{}
@@ -428,7 +514,7 @@ func (d *Safeguards) Sweeping(removals int) reason.Reason {
 	return Needed([]string{fmt.Sprintf("%s of links, protected space and router groups, above %d (approval_removals)", format.Plural(removals, "removal"), d.UnapprovedRemovals())})
 }
 
-// ShortestRTBH returns the least length that the prefix of a blackhole route of family f may have.
+// ShortestRTBH returns the minimum prefix length of a blackhole route of family f.
 func (d *Safeguards) ShortestRTBH(f flowspec.Family) uint8 {
 	switch {
 	case f == flowspec.IPv4 && d.ShortestRTBHIPv4 != 0:
@@ -441,7 +527,7 @@ func (d *Safeguards) ShortestRTBH(f flowspec.Family) uint8 {
 	return defaultShortestRTBHIPv6
 }
 
-// RTBHRoutes returns how many blackhole routes one mitigation may have.
+// RTBHRoutes returns the maximum number of blackhole routes in one mitigation.
 func (d *Safeguards) RTBHRoutes() int {
 	if d.MaxRTBHRoutes == 0 {
 		return defaultMaxRTBHRoutes
@@ -449,7 +535,8 @@ func (d *Safeguards) RTBHRoutes() int {
 	return d.MaxRTBHRoutes
 }
 
-// Stated returns the safeguards with what they leave to the default written out.
+// Stated returns a copy of d in which the unset blackhole, approval and canary limits are replaced
+// by their defaults.
 func (d *Safeguards) Stated() Safeguards {
 	out := *d
 	out.ShortestRTBHIPv4 = d.ShortestRTBH(flowspec.IPv4)

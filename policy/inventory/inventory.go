@@ -1,5 +1,12 @@
-// Package inventory is what operators declare, as documents: customers, protected blocks, routers, policies, safeguards,
-// detectors, upstreams, scrubbers and profiles. It validates them, alone and against each other, and says whose an address is and what is protected.
+// Package inventory defines the configuration documents that operators apply: customers, protected
+// blocks, routers, policies, safeguards, detectors, upstreams, scrubbers and profiles.
+//
+// Each type implements Document, whose Validate method checks one document in isolation. An
+// Inventory stores the documents, checks them against each other (Check), and indexes their
+// prefixes to find the customer that owns an address and whether the address is protected (Lookup).
+//
+// policy.State holds the replicated Inventory, and policy/decide validates changes to it. The API,
+// the importers and the monitors use the document types.
 package inventory
 
 import (
@@ -21,10 +28,16 @@ import (
 // SafeguardsName is the only name that a Safeguards document may have.
 const SafeguardsName = "default"
 
-// DefaultSafeguards returns the bounds that hold while there is no Safeguards document: targets of at most /20 (IPv4)
-// and /40 (IPv6), 32 pieces, 10,000 mitigations, a lifetime of an hour and at most a day, a brake at 2 % of the links, and of
-// one mitigation eight blackhole routes for single addresses. Policies leave a tenth of each budget to operators, no detector
-// fills more than half of the rest with what does harm if it is wrong, and what policies start in a minute is bounded.
+// DefaultSafeguards returns the limits that apply while there is no Safeguards document. They
+// include:
+//   - Targets are no wider than /20 (IPv4) or /40 (IPv6).
+//   - There are at most 10,000 mitigations, each with at most 32 destination prefixes or eight
+//     single-address blackhole routes.
+//   - The default lifetime is an hour, and the maximum is a day.
+//   - Removing more than 2 % of the links needs confirmation.
+//   - A tenth of each budget is reserved for operators. One detector may use half of the remainder
+//     for mitigations that would do harm if the detector were wrong.
+//   - The starts of policies per minute are limited.
 func DefaultSafeguards() *Safeguards {
 	return &Safeguards{
 		Name:                   SafeguardsName,
@@ -51,11 +64,12 @@ func DefaultSafeguards() *Safeguards {
 	}
 }
 
-// Inventory is the documents of a State and what is derived from them. Copying the struct copies the inventory.
+// Inventory holds the documents of a policy.State and the indexes derived from them. It is a
+// persistent data structure, so copying the struct after Commit yields an independent snapshot.
 //
-// It takes documents as they are, sound or not: an entry of the log must have the same effect under every version of
-// the rules in Validate and check. So space of two customers, links listed twice and prefixes that are none
-// must do no harm here.
+// It stores documents without validating them, because a log entry must have the same effect under
+// every version of the rules in Validate and Check. It must therefore tolerate prefixes claimed by
+// two customers, duplicate links and invalid prefixes.
 type Inventory struct {
 	customers  table.Table[*Customer]
 	blocks     table.Table[*ProtectedBlock]
@@ -67,29 +81,32 @@ type Inventory struct {
 	scrubbers  table.Table[*Scrubber]
 	profiles   table.Table[*Profile]
 
-	builtIn table.Table[*profile.Profile] // never changed
-	derived table.Table[*profile.Profile] // of the Profile documents
+	builtIn table.Table[*profile.Profile] // immutable after New
+	derived table.Table[*profile.Profile] // built from the Profile documents
 
-	byPriority table.Table[*Policy] // by priority descending, then name
+	// byPriority indexes the policies by descending priority, then by name.
+	byPriority table.Table[*Policy]
 	official   opaque.Map[*officialSpace]
 	protected  opaque.Map[*protectedSpace]
 	links      int
 	effective  *Safeguards
 }
 
-// officialSpace is one official prefix. Sound inventories have one owner for each.
+// officialEntry holds one official prefix and its owners. In a valid inventory, each prefix has
+// exactly one owner.
 type officialSpace struct {
 	prefix netip.Prefix
-	owner  *Customer   // the first of owners
-	owners []*Customer // by id, never empty
+	owner  *Customer   // first element of owners
+	owners []*Customer // sorted by ID; never empty
 }
 
-// protectedSpace is one protected prefix with all the reasons to protect it.
+// protectedEntry holds all the reasons for which one prefix is protected.
 type protectedSpace struct {
-	reasons []space.Exemption // sorted, never empty; the same reason may stand there twice
+	reasons []space.Exemption // sorted, non-empty, may have duplicates
 }
 
-// New returns an inventory without documents, in which only built-in space is protected.
+// New returns an inventory without documents, in which only the prefixes of BuiltInProtected are
+// protected.
 func New() Inventory {
 	inv := Inventory{
 		customers:  table.New[*Customer](),
@@ -116,9 +133,10 @@ func New() Inventory {
 	return inv
 }
 
-// BuiltInProtected is the space that no inventory needs to list: RFC 1122 section 3.2.1.3 (this network, loopback,
-// limited broadcast), RFC 3927 (link-local), RFC 5771 (multicast), RFC 4291 section 2.4 for IPv6. IPv4-mapped space needs
-// no entry: it is looked up as the IPv4 space that it stands for.
+// BuiltInProtected returns the special-purpose prefixes that are always protected: "this network",
+// loopback and limited broadcast (RFC 1122 section 3.2.1.3), link-local (RFC 3927), multicast (RFC
+// 5771), and their IPv6 counterparts (RFC 4291 section 2.4). IPv4-mapped addresses need no entry,
+// because they are looked up as IPv4 addresses.
 func BuiltInProtected() []space.Exemption {
 	all := []space.Exemption{
 		{Name: "unspecified", Prefix: prefix4(0, 0, 0, 0, 8)},
@@ -141,7 +159,8 @@ func prefix4(a, b, c, d byte, bits int) netip.Prefix {
 	return netip.PrefixFrom(netip.AddrFrom4([4]byte{a, b, c, d}), bits)
 }
 
-// Commit ends the changes: from here on the inventory may be read by many.
+// Commit ends a series of in-place changes. Afterwards the inventory may be copied and read
+// concurrently.
 func (inv *Inventory) Commit() {
 	inv.customers.Commit()
 	inv.blocks.Commit()
@@ -195,7 +214,8 @@ func (inv *Inventory) Put(doc Document) error {
 	return nil
 }
 
-// Remove takes a document out; one that is not there is no error.
+// Remove deletes a document, and does nothing if the document does not exist. It returns an error
+// if the kind is unknown.
 func (inv *Inventory) Remove(ref DocumentRef) error {
 	key := []byte(ref.Name)
 	switch ref.Kind {
@@ -236,7 +256,7 @@ func (inv *Inventory) Remove(ref DocumentRef) error {
 	return nil
 }
 
-// RefOf is doc.Ref that also survives a nil document.
+// RefOf returns doc.Ref(), or the zero DocumentRef if doc is nil or a nil pointer.
 func RefOf(doc Document) DocumentRef {
 	switch d := doc.(type) {
 	case *Customer:
@@ -305,7 +325,8 @@ func (inv *Inventory) Document(ref DocumentRef) (Document, bool) {
 	return nil, false
 }
 
-// found keeps a typed nil out of the interface.
+// documentIfFound converts the result of a table lookup to a Document. If ok is false, it returns a
+// nil interface rather than a typed nil pointer.
 func found[D Document](d D, ok bool) (Document, bool) {
 	if !ok {
 		return nil, false
@@ -313,31 +334,31 @@ func found[D Document](d D, ok bool) (Document, bool) {
 	return d, true
 }
 
-// Customer returns a document by its name.
+// Customer returns the Customer document with the given ID.
 func (inv *Inventory) Customer(id CustomerID) (*Customer, bool) { return inv.customers.Get([]byte(id)) }
 
-// Block returns a document by its name.
+// Block returns the ProtectedBlock document with the given name.
 func (inv *Inventory) Block(name string) (*ProtectedBlock, bool) { return inv.blocks.Get([]byte(name)) }
 
-// Router returns a document by its name.
+// Router returns the Router document with the given name.
 func (inv *Inventory) Router(name string) (*Router, bool) { return inv.routers.Get([]byte(name)) }
 
-// Policy returns a document by its name.
+// Policy returns the Policy document with the given name.
 func (inv *Inventory) Policy(name string) (*Policy, bool) { return inv.policies.Get([]byte(name)) }
 
-// Detector returns a document by its name.
+// Detector returns the Detector document with the given name.
 func (inv *Inventory) Detector(name string) (*Detector, bool) { return inv.detectors.Get([]byte(name)) }
 
-// Upstream returns a document by its name.
+// Upstream returns the Upstream document with the given name.
 func (inv *Inventory) Upstream(name string) (*Upstream, bool) { return inv.upstreams.Get([]byte(name)) }
 
-// Scrubber returns a document by its name.
+// Scrubber returns the Scrubber document with the given name.
 func (inv *Inventory) Scrubber(name string) (*Scrubber, bool) { return inv.scrubbers.Get([]byte(name)) }
 
-// Scrubbers yields the scrubbers, by name.
+// Scrubbers yields the scrubbers in name order.
 func (inv *Inventory) Scrubbers() iter.Seq[*Scrubber] { return inv.scrubbers.Values() }
 
-// ScrubberCount returns their number.
+// ScrubberCount returns the number of Scrubber documents.
 func (inv *Inventory) ScrubberCount() int { return inv.scrubbers.N }
 
 // Count returns the number of documents.
@@ -345,34 +366,36 @@ func (inv *Inventory) Count() int {
 	return inv.customers.N + inv.blocks.N + inv.routers.N + inv.policies.N + inv.safeguards.N + inv.detectors.N + inv.upstreams.N + inv.scrubbers.N + inv.profiles.N
 }
 
-// Own prepares the spaces for an entry with many prefixes: they are copied once, not for each.
+// Own clones the official and protected prefix maps, so that changes until Commit modify them in
+// place. For a log entry with many prefixes, this is cheaper than copying a trie path for each
+// prefix.
 func (inv *Inventory) Own() {
 	opaque.Edit(&inv.official).Own()
 	opaque.Edit(&inv.protected).Own()
 }
 
-// Customers yields the customers, by id.
+// Customers yields the customers in ID order.
 func (inv *Inventory) Customers() iter.Seq[*Customer] { return inv.customers.Values() }
 
-// CustomerCount returns their number.
+// CustomerCount returns the number of Customer documents.
 func (inv *Inventory) CustomerCount() int { return inv.customers.N }
 
-// Routers yields the routers, by name.
+// Routers yields the routers in name order.
 func (inv *Inventory) Routers() iter.Seq[*Router] { return inv.routers.Values() }
 
-// Policies yields the policies in the order in which they are asked: by priority descending, then by name.
+// Policies yields the policies in evaluation order: by descending priority, then by name.
 func (inv *Inventory) Policies() iter.Seq[*Policy] { return inv.byPriority.Values() }
 
-// Detectors yields the detector documents, by name.
+// Detectors yields the Detector documents in name order.
 func (inv *Inventory) Detectors() iter.Seq[*Detector] { return inv.detectors.Values() }
 
-// Upstreams yields the upstreams, by name.
+// Upstreams yields the upstreams in name order.
 func (inv *Inventory) Upstreams() iter.Seq[*Upstream] { return inv.upstreams.Values() }
 
-// Safeguards returns the bounds that hold: the document of that kind, or else DefaultSafeguards.
+// Safeguards returns the Safeguards document, or DefaultSafeguards if there is none.
 func (inv *Inventory) Safeguards() *Safeguards { return inv.effective }
 
-// LinkCount returns how many links all customers have together.
+// LinkCount returns the total number of links of all customers.
 func (inv *Inventory) LinkCount() int { return inv.links }
 
 // Official returns all official prefixes, sorted.
@@ -381,7 +404,7 @@ func (inv *Inventory) Official() []netip.Prefix { return opaque.Read(inv.officia
 // Protected returns all protected prefixes, sorted.
 func (inv *Inventory) Protected() []netip.Prefix { return opaque.Read(inv.protected).Prefixes() }
 
-// Documents yields the documents of a kind, by name.
+// Documents yields the documents of kind k in name order.
 func (inv *Inventory) Documents(k DocumentKind) iter.Seq[Document] {
 	switch k {
 	case KindCustomer:
@@ -416,13 +439,14 @@ func asDocuments[D Document](seq iter.Seq[D]) iter.Seq[Document] {
 	}
 }
 
-// AllDocumentKinds is every kind, in the order in which records are written.
+// AllDocumentKinds returns every document kind, in the order in which their records are written.
 func AllDocumentKinds() []DocumentKind {
 	first := DocumentKinds()
 	return append(first[:], KindProfile)
 }
 
-// DocumentKinds is the kinds up to log level 5. Its length is part of its type, so later kinds are only in AllDocumentKinds.
+// DocumentKinds returns the document kinds that exist up to cluster level 5. The array length is
+// part of the function's signature, so later kinds appear only in AllDocumentKinds.
 func DocumentKinds() [8]DocumentKind {
 	return [...]DocumentKind{KindCustomer, KindProtectedBlock, KindRouter, KindPolicy, KindSafeguards, KindDetector, KindUpstream, KindScrubber}
 }
@@ -435,14 +459,16 @@ func (inv *Inventory) chooseSafeguards() {
 	inv.effective = DefaultSafeguards()
 }
 
+// priorityKey returns a table key that sorts policies by descending priority, then by name.
 func priorityKey(d *Policy) []byte {
-	// Inverting all bits but the sign turns the order of signed numbers around.
+	// Inverting all bits except the sign bit makes signed numbers sort in descending byte order.
 	k := binary.BigEndian.AppendUint64(nil, uint64(int64(d.Priority))^(1<<63-1))
 	return append(k, d.Name...)
 }
 
-// canonicalOfficial is canonical for space that may be acted on: there an IPv4-mapped prefix, which Validate refuses,
-// counts for nothing, while protection by one holds for the IPv4 space that it stands for.
+// canonicalOfficial is like space.Canonical, but rejects IPv4-mapped prefixes, as Validate does.
+// Such a prefix therefore never permits a mitigation, whereas an IPv4-mapped protected prefix still
+// protects the corresponding IPv4 addresses.
 func canonicalOfficial(p netip.Prefix) (netip.Prefix, bool) {
 	if p.Addr().Is4In6() {
 		return netip.Prefix{}, false
@@ -450,10 +476,11 @@ func canonicalOfficial(p netip.Prefix) (netip.Prefix, bool) {
 	return space.Canonical(p)
 }
 
-// exchange puts the space of one version of a customer in place of that of another. Either may be nil. Links are
-// compared first, because copying the paths to thousands of unchanged prefixes would be the greater part of an apply.
+// reindexCustomer updates the official and protected prefix maps when the customer old is replaced
+// by next. Either may be nil. It skips unchanged links, because copying the trie paths of thousands
+// of unchanged prefixes would dominate the cost of an apply.
 func (inv *Inventory) exchange(old, now *Customer) {
-	links := map[space.Exemption]int{} // how much more often now lists it than old
+	links := map[space.Exemption]int{} // count in next minus count in old
 	stays := map[netip.Prefix]bool{}
 	if now != nil {
 		for _, p := range now.Official {
@@ -490,7 +517,8 @@ func (inv *Inventory) exchange(old, now *Customer) {
 	}
 }
 
-// setOfficial makes now an owner of p in place of old. Either may be nil. It may be done twice.
+// replaceOfficialOwner removes old from the owners of the official prefix p and adds replacement.
+// Either may be nil. The operation is idempotent.
 func (inv *Inventory) setOfficial(p netip.Prefix, old, now *Customer) {
 	p, ok := canonicalOfficial(p)
 	if !ok {
@@ -545,7 +573,8 @@ func (inv *Inventory) unprotect(e space.Exemption) {
 	opaque.Edit(&inv.protected).Set(e.Prefix, next)
 }
 
-// removeOne returns list without the first element that is v: what was added twice must be removed twice.
+// withoutFirstMatch returns list without the first occurrence of v, and does not modify list. A
+// value that was added twice must be removed twice.
 func removeOne[E comparable](list []E, v E) []E {
 	if i := slices.Index(list, v); i >= 0 {
 		return slices.Delete(slices.Clone(list), i, i+1)

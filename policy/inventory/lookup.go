@@ -9,17 +9,19 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// Lookup is what is known of an address.
+// Lookup describes the owner and the protection of an address.
 type Lookup struct {
-	Customer *Customer    // whose it is; nil: nobody's
-	Official netip.Prefix // the most specific official prefix that holds the address
-	// Protected: no rule ever acts on packets to this address.
-	Protected  bool
-	Protection space.Exemption // the most specific one; with equal prefixes a link goes before a block
+	Customer *Customer    // owner of the address, or nil
+	Official netip.Prefix // most specific matching official prefix
+	// Protected is true if no rule may ever act on packets to the address.
+	Protected bool
+	// Protection is the most specific exemption that contains the address. For equal prefixes, a
+	// link takes precedence over a block.
+	Protection space.Exemption
 }
 
-// Lookup says whose address a is, and whether it is protected. An IPv4-mapped IPv6 address is looked up as the IPv4
-// address that it stands for; a zone is ignored. It allocates nothing.
+// Lookup returns the customer that owns a and whether a is protected. It treats an IPv4-mapped IPv6
+// address as IPv4 and ignores the zone. It does not allocate.
 func (inv *Inventory) Lookup(a netip.Addr) Lookup {
 	if a.Is4In6() || a.Zone() != "" {
 		a = a.Unmap().WithZone("")
@@ -34,7 +36,8 @@ func (inv *Inventory) Lookup(a netip.Addr) Lookup {
 	return l
 }
 
-// Owner returns the most specific official prefix that contains all of p, and the customer that it belongs to.
+// Owner returns the most specific official prefix that contains all of p, and the customer that it
+// belongs to.
 func (inv *Inventory) Owner(p netip.Prefix) (netip.Prefix, *Customer, bool) {
 	p, ok := space.Canonical(p)
 	if !ok {
@@ -47,8 +50,10 @@ func (inv *Inventory) Owner(p netip.Prefix) (netip.Prefix, *Customer, bool) {
 	return o.prefix, o.owner, true
 }
 
-// Owns reports whether all of p is space of the customer: inside one of its official prefixes, or of several that lie side by
-// side. Of the space of customers nested in it that is true as well: a cut leaves it out.
+// Owns reports whether p belongs to the customer c. If an official prefix contains p, the most
+// specific one must be c's. Otherwise, adjacent official prefixes of c must cover p together. The
+// prefixes of nested customers inside p do not affect the result, because they are excluded when a
+// mitigation's destinations are computed.
 func (inv *Inventory) Owns(c *Customer, p netip.Prefix) bool {
 	if _, owner, ok := inv.Owner(p); ok {
 		return owner.ID == c.ID
@@ -56,8 +61,8 @@ func (inv *Inventory) Owns(c *Customer, p netip.Prefix) bool {
 	return space.Covered([]netip.Prefix{p}, space.Fewest(c.Official))
 }
 
-// OwnersInside returns the customers that have the official space inside of p, which no official prefix holds: without those
-// that are nested in another one.
+// OwnersInside returns the customers that own the outermost official prefixes inside p, so it omits
+// nested customers. It is meant for a prefix p that no official prefix contains.
 func (inv *Inventory) OwnersInside(p netip.Prefix) []*Customer {
 	var out []*Customer
 	var last netip.Prefix
@@ -73,7 +78,7 @@ func (inv *Inventory) OwnersInside(p netip.Prefix) []*Customer {
 	return out
 }
 
-// BeyondOfficial returns the part of targets that is official space of nobody.
+// BeyondOfficial returns the parts of targets that lie outside every official prefix.
 func (inv *Inventory) BeyondOfficial(targets []netip.Prefix) []netip.Prefix {
 	var out []netip.Prefix
 	for _, t := range targets {
@@ -89,8 +94,8 @@ func (inv *Inventory) BeyondOfficial(targets []netip.Prefix) []netip.Prefix {
 	return out
 }
 
-// OfficialInside yields the official prefixes that are equal to p or inside it, in address order, each with its
-// customer.
+// OfficialInside yields the official prefixes that are equal to p or inside it, in address order,
+// each with its customer.
 func (inv *Inventory) OfficialInside(p netip.Prefix) iter.Seq2[netip.Prefix, CustomerID] {
 	return func(yield func(netip.Prefix, CustomerID) bool) {
 		p, ok := space.Canonical(p)
@@ -107,8 +112,9 @@ func (inv *Inventory) OfficialInside(p netip.Prefix) iter.Seq2[netip.Prefix, Cus
 	}
 }
 
-// ProtectedOverlapping returns every protected prefix that overlaps p, those that cover it as well as those inside
-// it, with all reasons for which it is protected: sorted by prefix, then links, blocks, built-in ones.
+// ProtectedOverlapping returns the exemptions for all protected prefixes that contain p or lie
+// inside it. The result is sorted by prefix, and then in the order links, blocks, built-in
+// prefixes.
 func (inv *Inventory) ProtectedOverlapping(p netip.Prefix) []space.Exemption {
 	p, ok := space.Canonical(p)
 	if !ok {
@@ -116,7 +122,7 @@ func (inv *Inventory) ProtectedOverlapping(p netip.Prefix) []space.Exemption {
 	}
 	var out []space.Exemption
 	for q, ps := range opaque.Read(inv.protected).Table.Supernets(p) {
-		if q != p { // p itself is among its subnets
+		if q != p { // Subnets yields p itself below.
 			out = append(out, ps.reasons...)
 		}
 	}
@@ -127,7 +133,8 @@ func (inv *Inventory) ProtectedOverlapping(p netip.Prefix) []space.Exemption {
 	return slices.Compact(out)
 }
 
-// Covering returns the most telling protection that all of t lies in: the most specific one, a link before a block.
+// Covering returns the most specific exemption that contains all of t. For equal prefixes, a link
+// takes precedence over a block.
 func (inv *Inventory) Covering(t netip.Prefix) (space.Exemption, bool) {
 	t, ok := space.Canonical(t)
 	if !ok {

@@ -7,22 +7,27 @@ import (
 	"time"
 )
 
-// Mail says how a customer is told by mail of what is done about attacks on it. The zero value: in the language of the nodes' files, at any
-// hour, to the mail addresses among its contacts.
+// Mail holds a customer's settings for email about attacks and mitigations. With the zero value,
+// email goes to the email addresses among the customer's contacts at any hour, in the language of
+// the node configuration.
 type Mail struct {
-	To         []string `level:"3"` // contacts; only MailToNobody: nobody
-	Language   string   `level:"3"` // ISO 639-1, e.g. "fr"
-	QuietHours string   `level:"3"` // e.g. "22:00-07:00", in the time zone of the nodes' files: what is not urgent waits until they end
+	// To lists the contacts that receive email. The single entry MailToNobody disables email.
+	To       []string `level:"3"`
+	Language string   `level:"3"` // ISO 639-1, e.g. "fr"
+	// QuietHours is a daily period such as "22:00-07:00", in the time zone of the node
+	// configuration. Non-urgent email is delayed until the period ends.
+	QuietHours string `level:"3"`
 }
 
 const (
-	// MailToNobody stands in Mail.To for a customer who wants no mail.
+	// MailToNobody, as the only entry of Mail.To, disables email to the customer.
 	MailToNobody = "none"
-	// MaxMailTo is how many addresses of a customer get mail.
+	// MaxMailTo is the maximum number of email recipients per customer.
 	MaxMailTo = 8
 )
 
-// MailTo returns the addresses of the customer that get mail, at most MaxMailTo.
+// MailTo returns the customer's email recipients. If Mail.To is empty, these are the first
+// MaxMailTo email addresses among its contacts.
 func (d *Customer) MailTo() []string {
 	if len(d.Mail.To) > 0 {
 		if d.Mail.To[0] == MailToNobody {
@@ -41,7 +46,8 @@ func (d *Customer) MailTo() []string {
 
 func isMail(contact string) bool { return strings.Contains(contact, "@") }
 
-// Quiet reports whether t, in the time zone that the hours are meant in, is in the customer's quiet hours, and when those end.
+// Quiet reports whether t is within the quiet hours and, if so, returns the time at which they end.
+// The caller must pass t in the time zone of the quiet hours.
 func (m Mail) Quiet(t time.Time) (until time.Time, quiet bool) {
 	from, to, ok := hours(m.QuietHours)
 	if !ok {
@@ -54,13 +60,14 @@ func (m Mail) Quiet(t time.Time) (until time.Time, quiet bool) {
 	switch {
 	case outsideDaytimeRange, outsideOvernightRange:
 		return time.Time{}, false
-	case at >= to: // they end tomorrow
+	case at >= to: // The quiet hours end tomorrow.
 		day++
 	}
 	return time.Date(t.Year(), t.Month(), day, int(to.Hours()), int(to.Minutes())%60, 0, 0, t.Location()), true
 }
 
-// hours reads a span of the day such as 22:00-07:00.
+// parseTimeRange parses a daily period such as "22:00-07:00" into two offsets from midnight. It
+// rejects a period whose start equals its end.
 func hours(text string) (from, to time.Duration, ok bool) {
 	first, last, ok := strings.Cut(text, "-")
 	a, errA := time.Parse("15:04", strings.TrimSpace(first))
@@ -72,7 +79,8 @@ func hours(text string) (from, to time.Duration, ok bool) {
 	return a.Sub(midnight), b.Sub(midnight), true
 }
 
-// mail checks who is told, how and when.
+// validateMail checks the recipients, the language and the quiet hours in a customer's email
+// settings.
 func (c *checker) mail(d *Customer) {
 	c.count("mail.to", len(d.Mail.To), MaxMailTo)
 	for i, s := range d.Mail.To {

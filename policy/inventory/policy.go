@@ -12,21 +12,24 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// Aggregate says when many targets in one prefix are answered by the prefix. A zero Aggregate says nothing: then the
-// defaults hold, for vector carpet_bombing, and for others only where rules run out.
+// Aggregate specifies when many targets within one prefix are mitigated as that whole prefix. If a
+// policy's Aggregate is zero, DefaultAggregate applies: always for the vector carpet_bombing, and
+// for other vectors only when rule capacity runs low.
 type Aggregate struct {
-	MinTargets int // in a prefix
-	// MinShare is how much of the prefix the targets are, in percent: of its addresses, in IPv6 of its /64s.
+	MinTargets int // minimum targets within the prefix
+	// MinShare is the minimum percentage of the prefix that the targets must cover. It counts
+	// addresses for IPv4 and /64s for IPv6.
 	MinShare               float64
-	WidestIPv4, WidestIPv6 uint8 // shortest permitted length of the prefix
+	WidestIPv4, WidestIPv6 uint8 // minimum length of the covering prefix
 }
 
-// DefaultAggregate returns what holds where a policy is silent.
+// DefaultAggregate returns the aggregation settings for a policy that specifies none.
 func DefaultAggregate() Aggregate {
 	return Aggregate{MinTargets: 8, MinShare: 25, WidestIPv4: 22, WidestIPv6: 48}
 }
 
-// Aggregates returns when the policy aggregates targets of a vector; false if only where rules run out.
+// Aggregates returns the policy's aggregation settings for vector v. The boolean is true if they
+// always apply, and false if they apply only when rule capacity runs low.
 func (d *Policy) Aggregates(v attack.Vector) (Aggregate, bool) {
 	if d.Aggregate != (Aggregate{}) {
 		return d.Aggregate, true
@@ -34,18 +37,19 @@ func (d *Policy) Aggregates(v attack.Vector) (Aggregate, bool) {
 	return DefaultAggregate(), v == attack.VectorCarpetBombing
 }
 
-// AsksAtStart reports whether each start by the policy awaits a second person.
+// AsksAtStart reports whether every mitigation that the policy starts needs approval.
 func (d *Policy) AsksAtStart() bool { return d.Mode == ModeApprove || d.steps()[0].Mode == ModeApprove }
 
-// LimitsCollateral reports whether a start awaits a second person if the rules take too much wanted traffic. They take some if a step does
-// that no second person approves.
+// LimitsCollateral reports whether MaxCollateral can make a start wait for approval. That requires
+// a limit, a start that does not need approval anyway, and a step that drops or diverts traffic
+// without approval.
 func (d *Policy) LimitsCollateral() bool {
 	return d.MaxCollateral > 0 && !d.AsksAtStart() && slices.ContainsFunc(d.steps(), func(s Step) bool {
 		return s.Mode != ModeApprove && s.Action.Holds() > attack.HoldNothing
 	})
 }
 
-// AsksSomewhere reports whether any step of the policy asks for approval.
+// AsksSomewhere reports whether the start or any escalation step of the policy may need approval.
 func (d *Policy) AsksSomewhere() bool {
 	if d.Mode == ModeObserve {
 		return false
@@ -53,7 +57,8 @@ func (d *Policy) AsksSomewhere() bool {
 	return d.AsksAtStart() || d.LimitsCollateral() || slices.ContainsFunc(d.steps(), func(s Step) bool { return s.Mode == ModeApprove })
 }
 
-// SelectedVectors returns the vectors that the policy takes.
+// SelectedVectors returns the vectors that the policy matches, which are all vectors if it lists
+// none.
 func (d *Policy) SelectedVectors() []attack.Vector {
 	if len(d.Vectors) > 0 {
 		return d.Vectors
@@ -61,12 +66,15 @@ func (d *Policy) SelectedVectors() []attack.Vector {
 	return attack.AllVectors()
 }
 
-// OpenTo reports whether p may take a signal that d takes too, and does by itself what d asks for.
+// OpenTo reports whether the policy p could bypass an approval that d requires. That is the case if
+// their source and customer selectors overlap, and p acts automatically where d needs approval.
 func (d *Policy) OpenTo(p *Policy) bool {
 	return meet(p.Sources, d.Sources) && meet(p.Customers, d.Customers) && len(d.LoosenedBy(p)) > 0
 }
 
-// Guards returns, for each vector, the place of the first policy of all that takes each signal that d takes: none behind it is asked.
+// Guards returns a function that maps a vector to the index of the first policy in all that matches
+// every signal of that vector that d matches. Such signals never reach a later policy. The function
+// returns len(all) if there is no such policy.
 func (d *Policy) Guards(all []*Policy) func(attack.Vector) int {
 	var places []int
 	for i, p := range all {
@@ -84,17 +92,20 @@ func (d *Policy) Guards(all []*Policy) func(attack.Vector) int {
 	}
 }
 
-// meet reports whether two selectors may take the same.
+// selectorsOverlap reports whether some value matches both selectors. An empty selector matches
+// every value.
 func meet[T comparable](a, b []T) bool {
 	return len(a) == 0 || len(b) == 0 || slices.ContainsFunc(a, func(v T) bool { return slices.Contains(b, v) })
 }
 
-// within reports whether a selector takes nothing that outer does not.
+// isSelectorSubset reports whether outer matches every value that inner matches. An empty selector
+// matches every value.
 func within[T comparable](inner, outer []T) bool {
 	return len(outer) == 0 || len(inner) > 0 && !slices.ContainsFunc(inner, func(v T) bool { return !slices.Contains(outer, v) })
 }
 
-// SelectsAll reports whether d takes each signal that other takes, vectors aside.
+// SelectsAll reports whether d is certain to match every signal that other matches, ignoring their
+// vectors.
 func (d *Policy) SelectsAll(other *Policy) bool {
 	selectorsCover := within(other.Customers, d.Customers) && within(other.Sources, d.Sources) && within(other.Tags, d.Tags)
 	thresholdsCover := d.MinRate <= other.MinRate && d.MinPackets <= other.MinPackets && d.MinConfidence <= other.MinConfidence
@@ -103,56 +114,66 @@ func (d *Policy) SelectsAll(other *Policy) bool {
 	return selectorsCover && thresholdsCover && conditionCovers && requirementCovers
 }
 
-// Mode says what becomes of a signal that a policy takes.
+// Mode specifies whether a policy mitigates a matching signal automatically, after approval, or not
+// at all.
 type Mode string
 
 // The modes of a policy.
 const (
-	ModeAuto    Mode = ""        // it is mitigated
-	ModeObserve Mode = "observe" // it is noted what would have been done, and nothing is done
-	ModeApprove Mode = "approve" // it is mitigated when a second person approves it
+	ModeAuto    Mode = ""        // mitigate automatically
+	ModeObserve Mode = "observe" // only record the intended action
+	ModeApprove Mode = "approve" // mitigate after approval
 )
 
-// Requirement is the evidence that a policy needs that a signal's match spares legitimate traffic.
+// Requirement is the evidence that a policy demands to show that a signal's match leaves legitimate
+// traffic alone.
 type Requirement string
 
 // The requirements of a policy.
 const (
-	RequireCleanSignature Requirement = "clean_signature" // the detector measured it
-	RequireDistinctHints  Requirement = "distinct_hints"  // the match is unlike common services
-	RequireProposal       Requirement = "proposal"        // the detector proposes rules and an action that deliver more than none
+	// RequireCleanSignature demands that the detector has measured that the match leaves legitimate
+	// traffic alone.
+	RequireCleanSignature Requirement = "clean_signature"
+	// RequireDistinctHints demands a match that does not resemble the traffic of common services.
+	RequireDistinctHints Requirement = "distinct_hints"
+	// RequireProposal demands that the detector proposes rules and an action that deliver more
+	// legitimate traffic than no mitigation would.
+	RequireProposal Requirement = "proposal"
 )
 
-// Hint is a part of a signal that narrows what a mitigation matches.
+// Hint identifies a field of a signal that can narrow the rules of a mitigation.
 type Hint string
 
-// The hints that a policy may use. Source prefixes are spoofed in most floods: a policy that uses them matches less than
-// the attack as soon as the attacker moves on.
+// The hints that a policy may use. Source addresses are spoofed in most floods, so rules that use
+// HintSources miss part of the attack as soon as the attacker changes them.
 const (
 	HintProtocols        Hint = "protocols"
 	HintSourcePorts      Hint = "source_ports"
 	HintDestinationPorts Hint = "destination_ports"
 	HintLengths          Hint = "lengths"
 	HintSources          Hint = "sources"
-	HintNone             Hint = "none" // by itself: only what the vector says
+	// HintNone makes the rules depend on the vector alone. It cannot be combined with other hints.
+	HintNone Hint = "none"
 )
 
-// hints returns the known hints, in a fixed order.
+// knownHints returns all Hint values in a fixed order.
 func hints() []Hint {
 	return []Hint{HintProtocols, HintSourcePorts, HintDestinationPorts, HintLengths, HintSources, HintNone}
 }
 
-// SelectsTags reports whether the customer has one of the policy's tags; a policy without tags takes all.
+// SelectsTags reports whether the customer has one of the policy's tags. A policy without tags
+// matches every customer.
 func (d *Policy) SelectsTags(c *Customer) bool {
 	return len(d.Tags) == 0 || slices.ContainsFunc(d.Tags, func(t string) bool { return slices.Contains(c.Tags, t) })
 }
 
-// Selects reports whether a selector takes v; an empty one takes all.
+// Selects reports whether selector contains v or is empty. An empty selector matches every value.
 func Selects[T comparable](selector []T, v T) bool {
 	return len(selector) == 0 || slices.Contains(selector, v)
 }
 
-// Narrowed returns the signal with those hints only that the policy uses.
+// Narrowed returns a copy of sig without the hints that MatchOn omits. It returns sig itself if
+// MatchOn is empty.
 func (d *Policy) Narrowed(sig *attack.Signal) *attack.Signal {
 	if len(d.MatchOn) == 0 {
 		return sig
@@ -173,7 +194,7 @@ func (d *Policy) Narrowed(sig *attack.Signal) *attack.Signal {
 	if !slices.Contains(d.MatchOn, HintSources) {
 		cp.SourcePrefixes = nil
 	}
-	// Port 0 stands for fragments, whichever of the two hints lists it.
+	// Port 0 in either port list indicates fragments, so preserve it when that list is dropped.
 	if cp.SourcePorts == nil && len(cp.DestinationPorts) > 0 && attack.HasPortZero(sig.SourcePorts) {
 		cp.DestinationPorts = append(slices.Clip(cp.DestinationPorts), flowspec.One(0))
 	}
@@ -183,7 +204,8 @@ func (d *Policy) Narrowed(sig *attack.Signal) *attack.Signal {
 	return &cp
 }
 
-// TooMany refuses a signal for which the policy would need more matches, or more active mitigations, than it may have.
+// TooMany returns a refusal if the given number of matches per destination exceeds the policy's
+// MaxMatches. Otherwise it returns the zero Reason.
 func (d *Policy) TooMany(matches int) reason.Reason {
 	if d.MaxMatches > 0 && matches > d.MaxMatches {
 		return reason.TooManyVariants.Textf("policy %s would need %d matches for each destination, its max_matches is %d: "+
@@ -192,7 +214,8 @@ func (d *Policy) TooMany(matches int) reason.Reason {
 	return reason.Reason{}
 }
 
-// validateChoice checks what a policy says of the signals that it takes.
+// validateSignalHandling checks the policy's tags, thresholds, mode, condition, hints, limits,
+// aggregation and quorum.
 func (d *Policy) validateChoice(c *checker) {
 	names(c, "tags", d.Tags)
 	c.atLeast("min_rate", float64(d.MinRate), "write it with its unit, such as 500Mbps")
@@ -218,7 +241,7 @@ func (d *Policy) validateChoice(c *checker) {
 	c.between("max_mitigations", d.MaxMitigations, 0, maxCount)
 	c.between("max_per_hour", d.MaxPerHour, 0, maxCount)
 	c.aggregate(d.Aggregate)
-	if v := d.MaxCollateral; !(v >= 0 && v <= 100) { // NaN is refused too
+	if v := d.MaxCollateral; !(v >= 0 && v <= 100) { // The negated comparison also rejects NaN.
 		c.add("max_collateral", fmt.Sprintf("%v is no percentage", v), "write one such as 1%, or leave it out")
 	}
 	c.between("quorum", d.Quorum, 0, MaxQuorum)
@@ -227,6 +250,7 @@ func (d *Policy) validateChoice(c *checker) {
 	}
 }
 
+// validateRequirementAndTuning checks the policy's Require, TrustHints and CapacityShare fields.
 func (d *Policy) validatePrecision(c *checker) {
 	switch {
 	case d.Require == "":
@@ -243,15 +267,18 @@ func (d *Policy) validatePrecision(c *checker) {
 	}
 }
 
-// TakesDoubtful reports whether the policy opts in to doubtful signals, which it does by naming them in its condition.
+// TakesDoubtful reports whether the policy accepts signals for traffic that may be legitimate. A
+// policy opts in by mentioning signal.doubtful in its condition.
 func (d *Policy) TakesDoubtful() bool { return strings.Contains(d.When, "signal.doubtful") }
 
-// Scales reports whether the policy's first step is a rate limit that follows capacity and baseline.
+// Scales reports whether the policy's first step is a rate limit that is derived from the
+// customer's capacity and baseline traffic.
 func (d *Policy) Scales() bool {
 	return d.CapacityShare > 0 && d.First().Action.Kind == attack.RateLimit
 }
 
-// Diverts reports whether the policy reaches a scrubber or a blackhole without discarding first.
+// Diverts reports whether the policy reaches a scrubber or a blackhole without discarding first. A
+// discard step does not count if the policy starts with a scaled rate limit (see Scales).
 func (d *Policy) Diverts() bool {
 	for _, step := range d.steps() {
 		if step.Action.Diverts() || step.Action.Kind == attack.Discard && !d.Scales() {
@@ -277,19 +304,22 @@ func (d *Policy) validateHints(c *checker) {
 	}
 }
 
-// maxThreshold is more than any network carries, in bytes or packets per second.
+// maxThreshold is the upper bound for configured rates, in bytes or packets per second. It exceeds
+// the capacity of any network.
 const maxThreshold = 1e15
 
 const (
-	// MaxQuorum bounds how many detectors a policy may ask for.
+	// MaxQuorum is the maximum value of Policy.Quorum.
 	MaxQuorum = 16
 )
 
-// HalfFull is how much of a budget may be in use before targets are joined that are less dense than usual.
+// HalfFull is the fraction of a budget in use above which targets are aggregated at a lower density
+// than configured.
 const HalfFull = 0.5
 
-// Under is how targets are aggregated when so much of the room is in use: beyond half of it the less dense they need be, the
-// fuller it is. The square joins them early enough that a prefix without any neighbours finds room.
+// Under returns the aggregation settings to use when the fraction fullness of a budget is in use.
+// Above HalfFull, MinShare falls quadratically and reaches zero when the budget is full. The
+// quadratic curve aggregates early enough to leave capacity for an isolated target.
 func (a Aggregate) Under(fullness float64) Aggregate {
 	if fullness > HalfFull {
 		left := (1 - fullness) / (1 - HalfFull)
@@ -298,8 +328,9 @@ func (a Aggregate) Under(fullness float64) Aggregate {
 	return a
 }
 
-// WidestAggregate is how the policy aggregates where an attack would be refused otherwise: if it does not say how wide a prefix may
-// be, only the safeguards do.
+// WidestAggregate returns the aggregation settings to use as a last resort, before an attack is
+// refused for lack of capacity. If the policy has no settings of its own, only the safeguards limit
+// the prefix length.
 func (d *Policy) WidestAggregate() Aggregate {
 	if d.Aggregate != (Aggregate{}) {
 		return d.Aggregate
@@ -309,26 +340,30 @@ func (d *Policy) WidestAggregate() Aggregate {
 	return how
 }
 
-// LifetimeUnder is how long a mitigation of the policy lives under the safeguards.
+// LifetimeUnder returns the lifetime of the policy's mitigations, after applying the default and
+// the maximum of the safeguards sg.
 func (d *Policy) LifetimeUnder(sg *Safeguards) time.Duration {
 	return min(cmp.Or(d.Lifetime, sg.DefaultLifetime), sg.MaxLifetime)
 }
 
-// Step is one step of a policy's ladder: what is done when the attack has lasted for so long.
+// Step is one escalation step of a policy. Its action applies once the attack has lasted long
+// enough.
 type Step struct {
 	Action attack.Action
-	// After is counted from the first step, whose own is 0.
+	// After is the delay between the first step and this one. It is 0 for the first step.
 	After time.Duration
-	// MinConfidence is what the last signal must state at least for the step to be taken; 0: any signal will do.
+	// MinConfidence is the confidence that the latest signal must report for this step to apply.
+	// Zero accepts any signal.
 	MinConfidence float64
-	// Mode is ModeApprove if a second person must approve the step, or of the first one the start; else ModeAuto.
+	// Mode is ModeApprove if the step needs approval, and otherwise ModeAuto. For the first step,
+	// the approval applies to the start of the mitigation.
 	Mode Mode
 }
 
-// MaxSteps bounds the steps of a ladder.
+// MaxSteps is the maximum number of escalation steps in a policy.
 const MaxSteps = 8
 
-// steps returns the steps of the policy: an action alone is a ladder of one step.
+// steps returns the policy's escalation steps. A policy without a ladder has a single step.
 func (d *Policy) steps() []Step {
 	if len(d.Ladder) > 0 {
 		return d.Ladder
@@ -336,7 +371,8 @@ func (d *Policy) steps() []Step {
 	return []Step{d.First()}
 }
 
-// First is the first of the steps. A policy that takes its action from a proposal counts as the most that it may do, a discard.
+// First returns the policy's first escalation step. For a policy that uses the action proposed by
+// the detector, it returns a discard, which is the most severe action that such a policy can apply.
 func (d *Policy) First() Step {
 	if len(d.Ladder) > 0 {
 		return d.Ladder[0]
@@ -347,16 +383,18 @@ func (d *Policy) First() Step {
 	return Step{Action: d.Action}
 }
 
-// LoosenedBy says what the policy asks a second person for, and next, of the same name, does by itself.
+// LoosenedBy returns a description of each action that needs approval under d but would be
+// automatic under next, the policy that replaces it.
 func (d *Policy) LoosenedBy(next *Policy) []string {
-	if next.Mode == ModeObserve { // it does nothing
+	if next.Mode == ModeObserve { // An observing policy never acts.
 		return nil
 	}
 	var why []string
 	if d.AsksAtStart() && !next.AsksAtStart() {
 		why = append(why, fmt.Sprintf("policy %s would start without approval", d.Name))
 	}
-	gated := false // what comes after a step that asks is reached by a second person only
+	// Steps from the first one that needs approval onward cannot be reached automatically.
+	gated := false
 	for i, step := range next.steps() {
 		gated = gated || i > 0 && step.Mode == ModeApprove
 		approvedAtStart := i == 0 && next.AsksAtStart()
@@ -374,7 +412,8 @@ func (d *Policy) LoosenedBy(next *Policy) []string {
 	return why
 }
 
-// asksFor reports whether a later step of the policy awaits a second person for as much as a, or for less.
+// requiresApprovalFor reports whether a step after the first one needs approval for an action that
+// is no more severe than a.
 func (d *Policy) asksFor(a attack.Action) bool {
 	for i, step := range d.steps() {
 		if i > 0 && step.Mode == ModeApprove && !step.Action.MoreSevere(a) {
@@ -384,13 +423,17 @@ func (d *Policy) asksFor(a attack.Action) bool {
 	return false
 }
 
-// Relax says whether a mitigation whose attack is over goes down its ladder step by step.
+// Relax specifies whether a mitigation de-escalates step by step after its attack has ended.
 type Relax string
 
-// The ways to end a mitigation that is beyond its first step.
+// The values of Relax. They affect only a mitigation that has escalated beyond its first step.
 const (
-	RelaxNever Relax = ""     // it ends from the step that it is at
-	RelaxAuto  Relax = "auto" // it goes one step down for another quiet time, to see whether it is over
-	// RelaxApprove is RelaxAuto if a second person approves it within the quiet time, else RelaxNever.
+	// RelaxNever ends the mitigation at its current step.
+	RelaxNever Relax = ""
+	// RelaxAuto moves the mitigation down one step for another hold-down time, to test whether the
+	// attack has ended.
+	RelaxAuto Relax = "auto"
+	// RelaxApprove acts like RelaxAuto if the de-escalation is approved within the hold-down time,
+	// and otherwise like RelaxNever.
 	RelaxApprove Relax = "approve"
 )

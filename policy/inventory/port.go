@@ -6,18 +6,22 @@ import (
 	"slices"
 )
 
-// Port is an interface of ours that faces a customer. Its outbound counters measure the customer's line.
-// Exactly one of SFlow and SNMP is set.
+// Port is a customer-facing interface of one of the operator's routers. Its outbound counters
+// measure the load of the customer's line. Exactly one of SFlow and SNMP is set.
 type Port struct {
-	SFlow     string `level:"6"` // the address of the sFlow agent that sends its counter samples
-	SNMP      string `level:"6"` // where the router answers SNMP, as ParseAgent reads it
-	Interface string `level:"6"` // its name or ifIndex
+	// SFlow is the address of the sFlow agent that sends the interface's counter samples.
+	SFlow string `level:"6"`
+	// SNMP is the address of the router's SNMP agent, in the format of ParseAgent.
+	SNMP      string `level:"6"`
+	Interface string `level:"6"` // interface name or ifIndex
 }
 
-// maxPorts allows for the members of a large bundle.
+// maxPorts is the maximum number of ports per customer. It allows for the members of a large link
+// aggregation group.
 const maxPorts = 16
 
-// customerPorts checks a customer's ports. They are added up, so all need the same source, and none may be listed twice.
+// validateCustomerPorts checks a customer's ports. Their counters are summed, so all must use the
+// same protocol (sFlow or SNMP) and none may be listed twice.
 func (c *checker) customerPorts(ports []Port) {
 	if len(ports) > maxPorts {
 		c.add("ports", fmt.Sprintf("there are %d, at most %d", len(ports), maxPorts), "name the bundle instead of its members")
@@ -42,6 +46,8 @@ func (c *checker) customerPorts(ports []Port) {
 	}
 }
 
+// validatePortAgent checks that p names exactly one valid sFlow or SNMP agent, and returns the
+// agent's address.
 func (c *checker) portAgent(field string, p Port) netip.AddrPort {
 	if (p.SFlow == "") == (p.SNMP == "") {
 		c.add(field, "it needs either sflow or snmp", "write where its counters come from, such as {sflow: 192.0.2.11, interface: xe-0/0/1}")

@@ -8,10 +8,11 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// ProbeOff in Customer.Probe opts the customer out of probes.
+// ProbeOff is the value of Customer.Probe that disables probes for the customer.
 const ProbeOff = "off"
 
-// ProbeAddress returns the address that the customer names for probes, if it names one.
+// ProbeAddress returns the address in the customer's Probe field, and reports whether the field
+// holds a valid unicast address.
 func (d *Customer) ProbeAddress() (netip.Addr, bool) {
 	if d.Probe == "" {
 		return netip.Addr{}, false
@@ -20,7 +21,8 @@ func (d *Customer) ProbeAddress() (netip.Addr, bool) {
 	return a, err == nil && isHost(a)
 }
 
-// Ends returns the two addresses of a link that is a /30, /31, /126 or /127 of routable unicast addresses, and otherwise nil.
+// Ends returns the two host addresses of a link that is a /30, /31, /126 or /127 of routable
+// unicast addresses. It returns nil for any other link.
 func (l Link) Ends() []netip.Addr {
 	first := l.Prefix.Addr()
 	switch first.BitLen() - l.Prefix.Bits() {
@@ -36,6 +38,8 @@ func (l Link) Ends() []netip.Addr {
 	return []netip.Addr{first, first.Next()}
 }
 
+// isUnicastHost reports whether a is a global unicast or loopback address that has no zone and is
+// not IPv4-mapped.
 func isHost(a netip.Addr) bool {
 	unicast := a.IsGlobalUnicast() || a.IsLoopback()
 	return unicast && a.Zone() == "" && !a.Is4In6()
@@ -70,8 +74,9 @@ func (c *checker) probe(d *Customer) {
 	}
 }
 
-// otherProbeOwner returns the customer that the named probe address really belongs to: one that is nested in this one, or whose link
-// lies in its prefixes. It is empty if there is none.
+// otherProbeOwner returns the ID of another customer that owns d's probe address, either because it
+// is nested in d or because its link lies inside d's official prefixes. It returns an empty ID if
+// there is none.
 func (d *Customer) otherProbeOwner(lookup func(netip.Addr) Lookup) CustomerID {
 	a, named := d.ProbeAddress()
 	if _, onLink := d.LinkOf(a); !named || onLink {

@@ -12,13 +12,15 @@ import (
 	"github.com/tidegate/tidegate/policy/table"
 )
 
-// shortestRuleLimit is the length of a rule with only an IPv6 destination. A lower limit would exclude every IPv6 rule.
+// minRuleOctetsLimit is the lowest valid Profile.MaxRuleOctets. It is the encoded length of a rule
+// with only an IPv6 destination, so a lower limit would exclude every IPv6 rule.
 const shortestRuleLimit = 19
 
-// Profile is a built-in router profile without what the operator's routers get wrong. See profile.Restrictions.
+// Profile is the document that derives a router profile from a built-in one, by removing the
+// features that the operator's routers implement incorrectly. See profile.Restrictions.
 type Profile struct {
 	Name          string            `level:"6"`
-	Base          string            `level:"6"` // a built-in profile
+	Base          string            `level:"6"` // name of a built-in profile
 	Without       []profile.Feature `level:"6"`
 	WithoutIPv4   []profile.Feature `level:"6"`
 	WithoutIPv6   []profile.Feature `level:"6"`
@@ -27,10 +29,11 @@ type Profile struct {
 	Note          string            `level:"6"`
 }
 
-// Ref names the document.
+// Ref returns the kind and the name of d.
 func (d *Profile) Ref() DocumentRef { return DocumentRef{KindProfile, d.Name} }
 
-// Restrict returns the profile that the document derives from base.
+// Restrict returns the router profile that results from applying the document's restrictions to
+// base.
 func (d *Profile) Restrict(base *profile.Profile) *profile.Profile {
 	return base.Restrict(d.Name, profile.Restrictions{
 		Without:       d.Without,
@@ -41,7 +44,7 @@ func (d *Profile) Restrict(base *profile.Profile) *profile.Profile {
 	})
 }
 
-// Validate reports what is wrong with the profile by itself.
+// Validate returns the violations in the Profile document, without consulting other documents.
 func (d *Profile) Validate() []reason.Violation {
 	c := checker{ref: d.Ref()}
 	builtIn := profile.Names()
@@ -81,7 +84,8 @@ func (c *checker) features(field string, list []profile.Feature) {
 	}
 }
 
-// builtInProfiles returns the profiles by name. They are made once for an inventory, because making them is not cheap.
+// newBuiltInProfileTable returns the built-in profiles, keyed by name. Building them is expensive,
+// so New calls it once per inventory.
 func builtInProfiles() table.Table[*profile.Profile] {
 	all := table.New[*profile.Profile]()
 	for _, p := range profile.All() {
@@ -98,8 +102,9 @@ func (inv *Inventory) putProfile(d *Profile) {
 	}
 }
 
-// Profile returns the profile of a Profile document, or else the built-in one. The document comes first, so that a later
-// version may add a built-in profile of the same name. The pointer stays the same until the document changes.
+// Profile returns the named router profile, from a Profile document or else from the built-in
+// profiles. Documents take precedence, so that a later version can safely add a built-in profile of
+// the same name. The returned pointer stays the same until the document changes.
 func (inv *Inventory) Profile(name string) (*profile.Profile, bool) {
 	if p, ok := inv.derived.Get([]byte(name)); ok {
 		return p, true
@@ -108,7 +113,8 @@ func (inv *Inventory) Profile(name string) (*profile.Profile, bool) {
 	return p, ok
 }
 
-// profileNamed returns the profile that a field of a document names, and reports it if there is none.
+// resolveProfile returns the named router profile. If there is none, it adds a violation for the
+// given field of the document ref.
 func (c *crossCheck) profileNamed(ref DocumentRef, field, name string) (*profile.Profile, bool) {
 	p, ok := c.inv.Profile(name)
 	if !ok {
@@ -121,7 +127,8 @@ func profileChoices() string {
 	return "write one of " + strings.Join(profile.Names(), ", ") + ", or the name of a Profile document; for any other model generic, with accept_untested: true"
 }
 
-// routerProfiles checks the routers that name a Profile document. Router.Validate checks those with a built-in profile.
+// validateRouterProfiles validates the routers that refer to a Profile document. Router.Validate
+// covers those that use a built-in profile.
 func (c *crossCheck) routerProfiles() {
 	for r := range c.inv.Routers() {
 		c.routerProfile(r, "profile", r.Profile)

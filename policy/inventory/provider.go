@@ -7,8 +7,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// sessionGroup is the group under which the speaker knows the router. A provider's router has one of its own, which no document can
-// name, so that rules for all groups do not reach it.
+// sessionGroup returns the router's group as the speaker sees it. A provider's router gets a
+// private group that no document can name, so that rules addressed to all groups do not reach it.
 func (d *Router) sessionGroup() string {
 	if d.Provider {
 		return "provider/" + d.Name
@@ -16,12 +16,13 @@ func (d *Router) sessionGroup() string {
 	return d.Group
 }
 
-// FiltersOnly reports whether the provider takes FlowSpec rules and no blackhole routes.
+// FiltersOnly reports whether the provider accepts FlowSpec rules but no blackhole routes.
 func (d *Upstream) FiltersOnly() bool {
 	return len(d.FlowSpec) > 0 && d.Tag == "" && len(d.Communities) == 0 && len(d.Classes) == 0
 }
 
-// provider checks the document of a provider's FlowSpec peer.
+// validateProviderPeer checks the extra constraints on a Router document for a provider's FlowSpec
+// peer.
 func (c *checker) provider(d *Router) {
 	if !d.Provider {
 		return
@@ -38,7 +39,8 @@ func (c *checker) provider(d *Router) {
 	}
 }
 
-// providerRouters checks the FlowSpec peers that an upstream names.
+// validateProviderRouters checks that each FlowSpec peer of the upstream d exists and is marked as
+// a provider's router.
 func (c *crossCheck) providerRouters(d *Upstream) {
 	for i, name := range d.FlowSpec {
 		r, known := c.inv.Router(name)

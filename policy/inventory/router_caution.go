@@ -7,8 +7,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// Caution says why the router drops what it hears on the session that its document describes, and what to configure; empty
-// if nothing is known of the kind. Ours is the AS of the cluster; 0 if that is not known.
+// Caution returns a warning, with a remedy, if the router has an eBGP session on which it would
+// drop or leak the announced routes. It returns an empty string if no such problem is known, or if
+// clusterASN is 0 (unknown).
 func (d *Router) Caution(ours flowspec.ASN) string {
 	if ours == 0 || d.ASN == ours {
 		return ""

@@ -1,7 +1,8 @@
 package inventory
 
-// Weakest is a router that stands for the clients of this one, a route reflector: the weakest of them. Nil: it is none. Rules are judged,
-// and counted, for both.
+// Weakest returns a synthetic Router that represents the least capable client of the route
+// reflector d, or nil if d is not a route reflector. Rules are validated and counted for both the
+// reflector and that client.
 func (d *Router) Weakest() *Router {
 	if d.Clients == 0 {
 		return nil
@@ -14,7 +15,8 @@ func (d *Router) Weakest() *Router {
 	return &out
 }
 
-// TableSize is MaxEntries as far as it is about the router itself, and not about those behind it.
+// TableSize returns the configured number of filter entries of the router itself. It returns 0 for
+// a route reflector, whose MaxEntries describes its clients.
 func (d *Router) TableSize() int {
 	if d.Clients > 0 {
 		return 0

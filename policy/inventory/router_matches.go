@@ -10,7 +10,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// ExtraComponents returns the components that ExtraMatches names, sorted. It skips a name that only a later version knows.
+// ExtraComponents returns the sorted FlowSpec component types that ExtraMatches names. It skips
+// unknown names, which a later version may have written.
 func (d *Router) ExtraComponents() []flowspec.ComponentType {
 	var types []flowspec.ComponentType
 	for _, name := range d.ExtraMatches {
@@ -22,7 +23,8 @@ func (d *Router) ExtraComponents() []flowspec.ComponentType {
 	return types
 }
 
-// MatchesLike reports whether both routers carry out the same rules.
+// MatchesLike reports whether both routers have the same profile and extra matches, and therefore
+// support the same rules.
 func (d *Router) MatchesLike(other *Router) bool {
 	return d.Profile == other.Profile && slices.Equal(d.ExtraComponents(), other.ExtraComponents())
 }

@@ -11,14 +11,17 @@ import (
 )
 
 const (
-	// TestAddressBits is the number of host bits that a qualification uses: the first 16 addresses of a test prefix.
+	// TestAddressBits is the number of host bits that a router qualification uses. It selects the
+	// first 16 addresses of a test prefix.
 	TestAddressBits = 4
-	// The widest test prefixes are the longest that the Internet routes. A wider one is probably a customer's whole network.
+	// A test prefix must be at least as long as the longest prefix that is routed on the Internet.
+	// A wider one is probably a customer's whole network.
 	widestTestIPv4 = 24
 	widestTestIPv6 = 48
 )
 
-// TestAddresses returns the part of the router's test prefix that test rules may act on, and whether the family has one.
+// TestAddresses returns the part of the router's test prefix that test rules may act on, and
+// whether the family has one.
 func (d *Router) TestAddresses(f flowspec.Family) (netip.Prefix, bool) {
 	for _, p := range d.TestPrefixes {
 		if space.FamilyOf(p) == f {

@@ -5,8 +5,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// Session is the BGP session with the router as its document describes it: without the budget, which depends on the profile
-// too, and without the password, which nodes add.
+// Session returns the speaker's configuration for the BGP session with the router. It leaves out
+// the rule budget, which also depends on the profile, and the password, which each node adds.
 func (d *Router) Session() wanted.Router {
 	return wanted.Router{
 		Name: d.Name, Address: d.Address, Port: d.Port, ASN: d.ASN, Group: d.sessionGroup(), Carries: d.Kind(),

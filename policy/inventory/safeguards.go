@@ -11,14 +11,15 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// What holds for approvals if the safeguards do not say otherwise.
+// Defaults for the approval settings that the Safeguards document leaves unset.
 const (
 	defaultApprovalTimeout    = 15 * time.Minute
 	defaultApprovalRemovals   = 100
 	defaultBreakGlassLifetime = 15 * time.Minute
 )
 
-// Needed makes one reason of all that ask for approval; zero for none.
+// Needed joins reasons into one Reason with the code AwaitsApproval. It returns the zero Reason if
+// the list is empty.
 func Needed(why []string) reason.Reason {
 	if len(why) == 0 {
 		return reason.Reason{}
@@ -26,14 +27,16 @@ func Needed(why []string) reason.Reason {
 	return reason.Reason{Code: reason.AwaitsApproval, Text: strings.Join(why, "; ")}
 }
 
-// What holds while there is no Safeguards document, and what a document that leaves them out is given.
+// Defaults that apply while there is no Safeguards document, and that are filled into a document
+// that omits them.
 //
-// A router that was validated for 3,000 rules is the common one (docs/reference/configuration.md): policies that start more than that
-// within a minute are no answer to an attack, and routers program about 250 rules a second, which is 15,000 a minute. What is kept
-// for operators there, and for other detectors, leaves room for 1,000 attacks of two rules each.
+// A typical router is validated for 3,000 rules (docs/reference/configuration.md), so more starts
+// than that within a minute are not a sensible response to an attack. Routers program about 250
+// rules per second, or 15,000 per minute. On such a router, the reserves for operators and for
+// other detectors still leave capacity for 1,000 attacks of two rules each.
 const (
 	defaultOperatorShare            = 10 // percent
-	defaultSourceShare              = 50 // percent of what is left to policies
+	defaultSourceShare              = 50 // percent of the policies' part
 	defaultStartsPerMinute          = 3000
 	defaultStartsPerMinutePerSource = 1500
 	defaultRulesPerMinute           = 15_000
@@ -42,37 +45,45 @@ const (
 	defaultTooFastMinutes           = 10
 )
 
-// DefaultQuarantine is how long a detector is in quarantine that got there by itself.
+// DefaultQuarantine is the default duration of a detector's automatic quarantine.
 const DefaultQuarantine = time.Hour
 
-// Widths are the shortest permitted prefix lengths of a target, by family; 0: that of every action.
+// Widths holds the minimum prefix length of a target for each address family. Zero means that the
+// safeguards' general limit applies.
 type Widths struct{ IPv4, IPv6 uint8 }
 
-// WidestByAction bounds targets by what is done to them, besides the bound for every action.
+// WidestByAction holds the minimum prefix lengths of a target for each action. They apply in
+// addition to the safeguards' general limit.
 type WidestByAction struct {
 	Discard  Widths
-	Rate     Widths // of bytes or packets
-	Redirect Widths // into a VRF or to an address, copies included
+	Rate     Widths // byte and packet rate limits
+	Redirect Widths // to a VRF or next hop, including copies
 	RTBH     Widths
 	Mark     Widths
 }
 
-// ConfidenceByAction is what a signal must state at least before a policy does something to its target, whatever the
-// policy asks for itself; 0: nothing.
+// ConfidenceByAction holds, for each action, the minimum confidence that a signal must report
+// before any policy may apply that action. Zero means no minimum.
 type ConfidenceByAction struct{ Discard, Rate, Redirect, RTBH, Mark float64 }
 
-// QuarantineThresholds say when the leader puts a detector into quarantine by itself. It counts anew in each term, and
-// looks at what a detector reported in the last ten minutes. 0 of each: never for that reason.
+// QuarantineThresholds specifies when the leader automatically quarantines a detector. The leader
+// counts the detector's reports of the last ten minutes, and restarts the counts in each raft term.
+// A zero threshold disables that trigger.
 type QuarantineThresholds struct {
-	// WrongTargets are attacks on addresses outside official and protected space, if they are more than half of the attacks
-	// that the detector reported. An attack on a link or a protected block is a correct report.
-	WrongTargets   int
-	SeqConflicts   int           // signals with the sequence number of another one
-	TooFastMinutes int           // minutes in a row in which it went beyond MaxStartsPerMinutePerSource
-	Duration       time.Duration // 0: DefaultQuarantine
+	// WrongTargets is the threshold for reported attacks on addresses that are neither official nor
+	// protected. It applies only if they are more than half of the detector's attacks. An attack on
+	// a link or a protected block counts as a correct report.
+	WrongTargets int
+	// SeqConflicts is the threshold for signals that reuse the sequence number of a different
+	// signal.
+	SeqConflicts int
+	// TooFastMinutes is the threshold for consecutive minutes in which the detector exceeded
+	// MaxStartsPerMinutePerSource.
+	TooFastMinutes int
+	Duration       time.Duration // 0 means DefaultQuarantine
 }
 
-// Of returns the bound for an action.
+// Of returns the minimum target prefix lengths for the action a.
 func (w *WidestByAction) Of(a attack.Action) Widths {
 	switch a.Kind {
 	case attack.Discard:
@@ -89,7 +100,7 @@ func (w *WidestByAction) Of(a attack.Action) Widths {
 	return Widths{}
 }
 
-// Bits returns the width for a family.
+// Bits returns the minimum prefix length for the address family f.
 func (w Widths) Bits(f flowspec.Family) int {
 	if f == flowspec.IPv4 {
 		return int(w.IPv4)
@@ -97,7 +108,7 @@ func (w Widths) Bits(f flowspec.Family) int {
 	return int(w.IPv6)
 }
 
-// of returns the floor for an action.
+// forAction returns the minimum confidence for the action a.
 func (f *ConfidenceByAction) of(a attack.Action) float64 {
 	switch a.Kind {
 	case attack.Discard:
@@ -114,12 +125,14 @@ func (f *ConfidenceByAction) of(a attack.Action) float64 {
 	return 0
 }
 
-// defaultCanaryTime is how long the first router must accept a rule if the safeguards do not say otherwise.
+// defaultCanaryTime is the default for Safeguards.CanaryTime, the time for which the canary router
+// must accept a rule.
 const defaultCanaryTime = 30 * time.Second
 
 var errUnknownKind = errors.New("unknown kind of document")
 
-// StatedConfidence says what a signal states: "states 0.7", "states none".
+// StatedConfidence formats a signal's confidence for a message, as "states 0.7", or as "states
+// none" for zero.
 func StatedConfidence(c float64) string {
 	if c == 0 {
 		return "states none"
@@ -127,34 +140,40 @@ func StatedConfidence(c float64) string {
 	return fmt.Sprintf("states %v", c)
 }
 
-// routerShare is the part of a router's own limit that is used: beyond it some close the session and so lose
-// every mitigation at once.
-const routerShare = 80 // percent
+// usableRouterLimitPercent is the percentage of a router's prefix limit that tidegate uses. The
+// margin matters because some routers close the session when the limit is exceeded, and thereby
+// lose every mitigation at once.
+const routerShare = 80
 
-// What holds for blackhole routes if the safeguards do not say otherwise.
+// Defaults for the blackhole limits that the Safeguards document leaves unset.
 //
-// A blackhole completes the attack for the address: nothing reaches it any more. For a few addresses that can be the
-// lesser evil; a target of more than eight, a /29, is carpet bombing, where blackholes take the customer off the net and
-// rules are the answer. RFC 7999 section 3.1 has single addresses as the usual case.
+// A blackhole completes the attack, because no traffic reaches the address any more. For a few
+// addresses, that can be the lesser evil. A target of more than eight addresses (a /29) indicates
+// carpet bombing, where blackholes would take the customer offline and FlowSpec rules are the right
+// response. RFC 7999 section 3.1 describes single addresses as the usual case.
 const (
 	defaultShortestRTBHIPv4 = 32
 	defaultShortestRTBHIPv6 = 128
 	defaultMaxRTBHRoutes    = 8
 )
 
-// restForOthers is the part of what is left to policies that one detector never fills: one in so many.
+// reserveDivisor sets the reserve for other detectors: one detector leaves at least
+// 1/reserveDivisor of the policies' budget unused.
 const restForOthers = 20
 
-// AllButReserve is the part of a budget that what one detector started may fill with answers that do little harm where it is wrong, and the
-// part of a customer's own quota that it may fill with anything: all that is left to policies but a reserve for other detectors. The
-// reserve is a twentieth, at least what is asked for, and never so much that a single attack finds no room in an empty budget.
+// AllButReserve returns the part of the budget limit that is available to policies, minus a reserve
+// for other detectors. One detector may use this much of a budget for mitigations that do little
+// harm if it is wrong, and this much of a customer's own quota for any mitigation. The reserve is
+// the larger of a twentieth and the argument reserve, but it shrinks if a single attack would
+// otherwise not fit into an empty budget.
 func (d *Safeguards) AllButReserve(limit, reserve int) int {
 	left := limit - d.Kept(limit)
 	reserve = max(1, reserve)
 	return max(left-max(reserve, left/restForOthers), min(left, reserve))
 }
 
-// What an attack on one address takes of a budget at least: a mitigation, and two rules, by port and for the fragments, which have none.
+// The minimum budget that an attack on one address consumes: one mitigation and two rules. One rule
+// matches by port, and the other matches fragments, which carry no port.
 const (
 	MitigationsOfAttack = 1
 	RulesOfAttack       = 2

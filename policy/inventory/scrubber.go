@@ -13,41 +13,46 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// Scrubber is a scrubbing appliance or cluster in the operator's own network.
+// Scrubber is the document for a scrubbing appliance or cluster in the operator's own network.
 type Scrubber struct {
 	Name        string                  `level:"4"`
-	IPv4        ScrubberTarget          `level:"4"` // zero: it takes no IPv4
+	IPv4        ScrubberTarget          `level:"4"` // zero if IPv4 is not scrubbed
 	IPv6        ScrubberTarget          `level:"4"`
-	Capacity    flowspec.BytesPerSecond `level:"4"` // for all diverted attacks together
+	Capacity    flowspec.BytesPerSecond `level:"4"` // total for all diverted attacks
 	HealthCheck HealthCheck             `level:"4"`
 	Disabled    bool                    `level:"4"` // drained for maintenance
 	Note        string                  `level:"4"`
 }
 
-// ScrubberTarget is how routers reach a scrubber: by one of the two.
+// ScrubberTarget specifies how routers redirect traffic to a scrubber. At most one of its fields is
+// set.
 type ScrubberTarget struct {
-	RouteTarget flowspec.RouteTarget `level:"4"` // import route target of its VRF
+	// RouteTarget is the import route target of the scrubber's VRF.
+	RouteTarget flowspec.RouteTarget `level:"4"`
 	NextHop     netip.Addr           `level:"4"`
 }
 
-// HealthCheck says how the leader probes a scrubber.
+// HealthCheck specifies how the leader checks the health of a scrubber.
 type HealthCheck struct {
-	URL      string        `level:"4"` // see Endpoint
-	Interval time.Duration `level:"4"` // also the timeout; 0: 2 seconds
-	HoldDown time.Duration `level:"4"` // before it is used again after a failure; 0: a minute
+	URL string `level:"4"` // see Endpoint for the format
+	// Interval is the time between checks, and also their timeout. Zero means 2 seconds.
+	Interval time.Duration `level:"4"`
+	// HoldDown is how long the scrubber stays unused after a failure. Zero means one minute.
+	HoldDown time.Duration `level:"4"`
 }
 
 // MaxCheckInterval is the longest interval of a health check.
 const MaxCheckInterval = 10 * time.Second
 
-// Every is the interval between two checks.
+// Every returns the interval between two health checks, or its default.
 func (h HealthCheck) Every() time.Duration { return cmp.Or(h.Interval, 2*time.Second) }
 
-// Hold is the hold-down time after a first failure.
+// Hold returns the hold-down time after a scrubber's first failure, or its default.
 func (h HealthCheck) Hold() time.Duration { return cmp.Or(h.HoldDown, time.Minute) }
 
-// Endpoint parses the URL: tcp://ADDRESS:PORT, or http(s)://ADDRESS[:PORT][/PATH]. Host names are refused, because DNS may be what is
-// under attack, and so are link-local addresses, where clouds serve credentials.
+// Endpoint parses the health check URL, which is tcp://ADDRESS:PORT or
+// http(s)://ADDRESS[:PORT][/PATH]. It rejects host names, because DNS may be under attack, and
+// link-local addresses, because cloud providers serve credentials there.
 func (h HealthCheck) Endpoint() (scheme string, at netip.AddrPort, err error) {
 	scheme, rest, _ := strings.Cut(h.URL, "://")
 	host, path, _ := strings.Cut(rest, "/")
@@ -72,10 +77,11 @@ func (h HealthCheck) Endpoint() (scheme string, at netip.AddrPort, err error) {
 	return scheme, at, err
 }
 
-// Ref names the document.
+// Ref returns the kind and the name of d.
 func (d *Scrubber) Ref() DocumentRef { return DocumentRef{KindScrubber, d.Name} }
 
-// Redirect returns the action that diverts a family to the scrubber; false if it has no target for that family.
+// Redirect returns the action that diverts traffic of family f to the scrubber. The boolean is
+// false if the scrubber has no target for that family.
 func (d *Scrubber) Redirect(f flowspec.Family) (attack.Action, bool) {
 	t := d.IPv4
 	if f == flowspec.IPv6 {
@@ -87,7 +93,7 @@ func (d *Scrubber) Redirect(f flowspec.Family) (attack.Action, bool) {
 	return attack.Action{Kind: attack.Redirect, Target: t.RouteTarget, Scrubber: d.Name}, t != ScrubberTarget{}
 }
 
-// Validate reports what is wrong with the scrubber by itself.
+// Validate returns the violations in the Scrubber document, without consulting other documents.
 func (d *Scrubber) Validate() []reason.Violation {
 	c := checker{ref: d.Ref()}
 	c.name("name", d.Name)
@@ -96,7 +102,8 @@ func (d *Scrubber) Validate() []reason.Violation {
 	}
 	c.scrubberTarget("ipv4", d.IPv4, flowspec.IPv4)
 	c.scrubberTarget("ipv6", d.IPv6, flowspec.IPv6)
-	if !(d.Capacity >= leastCapacity && d.Capacity <= maxThreshold) { // NaN is refused too
+	if !(d.Capacity >= leastCapacity && d.Capacity <= maxThreshold) {
+		// The negated comparison also rejects NaN.
 		c.add("capacity", "it is missing or not plausible", "write how much attack traffic the scrubber handles, such as 40Gbps")
 	}
 	const example = "write a URL such as http://192.0.2.50:8080/health or tcp://192.0.2.50:443"
@@ -131,7 +138,7 @@ func (c *checker) scrubberTarget(field string, t ScrubberTarget, f flowspec.Fami
 	}
 }
 
-// scrubbers reports steps of a policy that name a scrubber that does not exist.
+// validateScrubberReferences checks that each scrubber named in the steps of d exists.
 func (c *crossCheck) scrubbers(d *Policy) {
 	for i, step := range d.steps() {
 		name, field := step.Action.Scrubber, "action.scrubber"

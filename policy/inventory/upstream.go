@@ -9,43 +9,58 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// Upstream is a provider, or another network that discards for us what would fill the link to it, when one of our edge routers passes on a
-// route with the provider's communities. The texts of communities are those that community.Parse reads.
+// Upstream is the document for a provider or another network that can discard attack traffic before
+// it saturates the circuit to the operator. The provider does so when one of the operator's edge
+// routers passes it a route with its blackhole communities. Communities are written in the format
+// of community.Parse.
 type Upstream struct {
 	Name     string                  `level:"3"`
 	ASN      flowspec.ASN            `level:"3"`
 	Routers  []UpstreamRouter        `level:"3"`
-	Capacity flowspec.BytesPerSecond `level:"3"` // of all links to it together
-	// Tag is a community of our own: it names the upstream on the way to the edge router, and never leaves the network.
+	Capacity flowspec.BytesPerSecond `level:"3"` // total of all circuits to the provider
+	// Tag is one of the operator's own communities. It identifies the upstream to the edge routers,
+	// and never leaves the network.
 	Tag string `level:"3"`
-	// Communities are what the provider wants to see on a route whose traffic it shall discard.
+	// Communities are the provider's blackhole communities, which make it discard the traffic of a
+	// route.
 	Communities []string        `level:"3"`
 	Classes     []UpstreamClass `level:"3"`
-	// ShortestIPv4 to LongestIPv6 are the prefix lengths that the provider takes; 0: it takes single addresses.
-	ShortestIPv4 uint8          `level:"3"`
-	LongestIPv4  uint8          `level:"3"`
-	ShortestIPv6 uint8          `level:"3"`
-	LongestIPv6  uint8          `level:"3"`
-	MaxRoutes    int            `level:"3"` // at once; 0: the provider states no limit
-	Effect       UpstreamEffect `level:"3"`
-	RPKI         UpstreamRPKI   `level:"3"`
-	Note         string         `level:"3"`
-	// FlowSpec names the Router documents of the provider's FlowSpec peers; empty: it is never sent rules.
+	// ShortestIPv4, LongestIPv4, ShortestIPv6 and LongestIPv6 bound the prefix lengths that the
+	// provider accepts. Zero means single addresses.
+	ShortestIPv4 uint8 `level:"3"`
+	LongestIPv4  uint8 `level:"3"`
+	ShortestIPv6 uint8 `level:"3"`
+	LongestIPv6  uint8 `level:"3"`
+	// MaxRoutes is the number of simultaneous blackhole routes that the provider accepts. Zero
+	// means no limit.
+	MaxRoutes int            `level:"3"`
+	Effect    UpstreamEffect `level:"3"`
+	RPKI      UpstreamRPKI   `level:"3"`
+	Note      string         `level:"3"`
+	// FlowSpec names the Router documents of the provider's FlowSpec peers. If it is empty, the
+	// provider receives no rules.
 	FlowSpec []string `level:"6"`
 }
 
-// UpstreamRouter is one of our edge routers with a link to the provider.
+// UpstreamRouter is one of the operator's edge routers that has a circuit to the provider.
 type UpstreamRouter struct {
-	Router    string `level:"3"` // the name of a Router document that carries upstream
-	Neighbour string `level:"3"` // the provider's end of its BGP session with the router; empty: not known
-	Interface string `level:"3"` // of the router, to the provider, as SNMP and the store of flows name it; empty: not known
-	SNMP      string `level:"3"` // where the router answers SNMP, as ParseAgent reads it; empty: at the address of its document
+	// Router is the name of a Router document whose session carries upstream routes.
+	Router string `level:"3"`
+	// Neighbour is the provider's address in its BGP session with the router, or empty if unknown.
+	Neighbour string `level:"3"`
+	// Interface is the router's provider-facing interface, as named in SNMP and in the flow store,
+	// or empty if unknown.
+	Interface string `level:"3"`
+	// SNMP is the address of the router's SNMP agent, in the format of ParseAgent. If it is empty,
+	// the address in the Router document is used.
+	SNMP string `level:"3"`
 }
 
-// SNMPPort is the UDP port at which routers answer SNMP (RFC 3417).
+// SNMPPort is the default UDP port of an SNMP agent (RFC 3417).
 const SNMPPort = 161
 
-// ParseAgent reads where a router answers SNMP: an address, with a port or without.
+// ParseAgent parses the address of an SNMP agent, which is an IP address with an optional port. The
+// port defaults to SNMPPort.
 func ParseAgent(text string) (netip.AddrPort, error) {
 	if a, err := netip.ParseAddr(text); err == nil {
 		return netip.AddrPortFrom(a, SNMPPort), nil
@@ -53,7 +68,8 @@ func ParseAgent(text string) (netip.AddrPort, error) {
 	return netip.ParseAddrPort(text)
 }
 
-// Agent returns where the router answers SNMP, if its document has that address.
+// Agent returns the address of the router's SNMP agent. If u.SNMP is empty or invalid, it returns
+// address, which the caller takes from the Router document, with the default port.
 func (u UpstreamRouter) Agent(address netip.Addr) netip.AddrPort {
 	if at, err := ParseAgent(u.SNMP); err == nil {
 		return at
@@ -61,8 +77,9 @@ func (u UpstreamRouter) Agent(address netip.Addr) netip.AddrPort {
 	return netip.AddrPortFrom(address, SNMPPort)
 }
 
-// UpstreamClass is a part of the traffic that the provider discards by itself, when it sees communities of its own for that. Our edge
-// router passes such a route on, and does not act on it.
+// UpstreamClass is a class of traffic that the provider can discard selectively when a route
+// carries the class's communities. The operator's edge router passes such a route on without
+// discarding any traffic itself.
 type UpstreamClass struct {
 	Name             string           `level:"3"`
 	Protocol         uint8            `level:"3"`
@@ -72,29 +89,34 @@ type UpstreamClass struct {
 	Communities      []string         `level:"3"`
 }
 
-// UpstreamEffect says how much of the traffic to an address ends when the upstream discards.
+// UpstreamEffect specifies how much of the traffic to an address stops when the upstream blackholes
+// it.
 type UpstreamEffect string
 
-// The effects.
+// The values of UpstreamEffect.
 const (
-	EffectFull    UpstreamEffect = ""        // all that would come over its links
-	EffectPartial UpstreamEffect = "partial" // what some of its members send, as with the route server of an exchange
+	// EffectFull means that all traffic through the upstream's circuits stops.
+	EffectFull UpstreamEffect = ""
+	// EffectPartial means that only some members discard the traffic, as with the route server of
+	// an Internet exchange.
+	EffectPartial UpstreamEffect = "partial"
 )
 
-// UpstreamRPKI says what the provider does with a blackhole route that is invalid by its origin (RFC 6811), which nearly all single
-// addresses are.
+// UpstreamRPKI specifies how the provider treats blackhole routes that fail RPKI origin validation
+// (RFC 6811), as nearly all host routes do.
 type UpstreamRPKI string
 
-// What providers do.
+// The values of UpstreamRPKI.
 const (
-	RPKIExempt UpstreamRPKI = ""       // blackhole routes are exempt from validation
-	RPKIOrigin UpstreamRPKI = "origin" // they are validated, and dropped if they are invalid
+	RPKIExempt UpstreamRPKI = ""       // blackhole routes are not validated
+	RPKIOrigin UpstreamRPKI = "origin" // invalid blackhole routes are dropped
 )
 
 // Ref returns the kind and the name of d.
 func (d *Upstream) Ref() DocumentRef { return DocumentRef{KindUpstream, d.Name} }
 
-// TakesHosts reports whether the provider takes routes for single addresses of family f, which are all that it is asked for.
+// TakesHosts reports whether the provider accepts host routes of family f. Tidegate sends providers
+// no other blackhole routes.
 func (d *Upstream) TakesHosts(f flowspec.Family) bool {
 	if f == flowspec.IPv4 {
 		return d.LongestIPv4 == 0 || d.LongestIPv4 == 32
@@ -102,10 +124,11 @@ func (d *Upstream) TakesHosts(f flowspec.Family) bool {
 	return d.LongestIPv6 == 0 || d.LongestIPv6 == 128
 }
 
-// marks are the communities by which the upstream, or one of its classes, is asked.
+// blackholeService holds the tag and the communities that request a blackhole from an upstream,
+// either for all traffic or for one of its classes.
 type marks struct {
-	service     string // its name in an action
-	at          string // the field with the communities; empty for the upstream itself
+	service     string // "UPSTREAM" or "UPSTREAM/CLASS"
+	at          string // field path of the class, or empty
 	tag         string
 	communities []string
 }
@@ -117,6 +140,8 @@ func (m marks) field(name string) string {
 	return Below(m.at, name)
 }
 
+// blackholeServices returns the upstream's full blackhole, followed by one service for each class.
+// It returns nil if the provider accepts only FlowSpec rules.
 func (d *Upstream) marks() []marks {
 	if d.FiltersOnly() {
 		return nil
@@ -128,7 +153,9 @@ func (d *Upstream) marks() []marks {
 	return out
 }
 
-// CheckAsked says why a name in an action asks no upstream, and how to mend it; empty: it asks one.
+// CheckAsked returns a problem description and a suggested fix unless name, which is "UPSTREAM" or
+// "UPSTREAM/CLASS", refers to an existing upstream or class that accepts blackhole routes. Both
+// results are empty if name is valid.
 func (inv *Inventory) CheckAsked(name string) (problem, fix string) {
 	upstream, class, one := strings.Cut(name, "/")
 	d, ok := inv.Upstream(upstream)

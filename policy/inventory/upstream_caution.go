@@ -10,8 +10,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// Cautions says what is sound about upstreams in these documents, of which some may be removed, and will still disappoint: a sentence
-// each, without its end.
+// Cautions returns warnings about upstream configuration that is valid but will not work as
+// expected, for the upstreams and routers that the documents refs affect. The list refs may include
+// removed documents. Each warning is a sentence without a final period.
 func (inv *Inventory) Cautions(refs []DocumentRef) []string {
 	about, changes := map[DocumentRef]bool{}, false
 	for _, ref := range refs {
@@ -104,7 +105,7 @@ func (inv *Inventory) cautionsOf(d *Upstream) []string {
 	return out
 }
 
-// privateASN reports whether anybody may use the ASN inside a network (RFC 6996).
+// isPrivateASN reports whether n is in one of the private-use ASN ranges (RFC 6996).
 func privateASN(n flowspec.ASN) bool {
 	return 64512 <= n && n < lastASN16 || 4_200_000_000 <= n
 }

@@ -12,15 +12,17 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// Bounds of an upstream.
+// Limits on an Upstream document.
 const (
-	maxUpstreamRouters                         = 64
-	maxUpstreamClasses                         = 5
-	maxCommunities                             = 32
-	leastCapacity      flowspec.BytesPerSecond = 1e6 / 8 // a link of less is a slip: somebody left out the unit
+	maxUpstreamRouters = 64
+	maxUpstreamClasses = 5
+	maxCommunities     = 32
+	// minCapacity is the lowest accepted circuit capacity, 1 Mbps. A smaller value indicates a
+	// missing unit.
+	leastCapacity flowspec.BytesPerSecond = 1e6 / 8
 )
 
-// Validate reports what is wrong with the upstream by itself.
+// Validate returns the violations in the Upstream document, without consulting other documents.
 func (d *Upstream) Validate() []reason.Violation {
 	c := checker{ref: d.Ref()}
 	c.name("name", d.Name)
@@ -31,7 +33,8 @@ func (d *Upstream) Validate() []reason.Violation {
 		c.upstreamRouters(d.Routers)
 	}
 	names(&c, "flowspec", d.FlowSpec)
-	if d.Capacity != 0 && !(d.Capacity >= leastCapacity && d.Capacity <= maxThreshold) { // NaN is refused too
+	if d.Capacity != 0 && !(d.Capacity >= leastCapacity && d.Capacity <= maxThreshold) {
+		// The negated comparison also rejects NaN.
 		c.add("capacity", fmt.Sprintf("%s is not a plausible capacity for transit circuits of a provider", d.Capacity), "write what all of them carry together, such as 100Gbps")
 	}
 	c.classes(d.Classes)
@@ -108,10 +111,12 @@ func (c *checker) classes(list []UpstreamClass) {
 	}
 }
 
-// marks checks the communities: by its tag an edge router knows what it is asked to pass on to whom, so a tag has that one meaning.
+// validateBlackholeServices checks the tags and communities of the upstream and its classes. An
+// edge router uses the tag to select the provider and the communities to send, so each tag must be
+// unique and must not be a community of the provider.
 func (c *checker) marks(d *Upstream) {
 	all := d.marks()
-	provider := map[community.Community]bool{} // what it acts on
+	provider := map[community.Community]bool{} // all communities the provider acts on
 	var everything map[community.Community]bool
 	for _, m := range all {
 		at := m.field("communities")
@@ -143,7 +148,8 @@ func (c *checker) marks(d *Upstream) {
 
 const tagFix = "write a community of your own ASN that nothing else uses, such as 64500:9001"
 
-// tag reads what an edge router knows an upstream by; false if it cannot be that.
+// parseTag parses an upstream's tag. It adds a violation and returns false if text is not a
+// community that edge routers can use as a tag.
 func (c *checker) tag(field, text string) (community.Community, bool) {
 	if text == "" {
 		c.add(field, "it is missing: edge routers tell providers apart by it", tagFix)
@@ -166,7 +172,8 @@ func (c *checker) tag(field, text string) (community.Community, bool) {
 	return tag, true
 }
 
-// communities reads what a provider wants to see.
+// parseCommunities parses a provider's blackhole communities and returns the set of valid ones. It
+// adds violations for an empty or overlong list, and for invalid or duplicate entries.
 func (c *checker) communities(field string, list []string) map[community.Community]bool {
 	if len(list) == 0 {
 		c.add(field, "the provider's blackhole communities are missing", "write what its documentation names, such as 65535:666 (RFC 7999)")

@@ -16,12 +16,13 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// The bounds of what a single document may say. They are there to catch slips and floods, not to be reached.
+// Limits on a single document. They are meant to catch typing errors and oversized input, and
+// normal documents stay far below them.
 const (
 	maxNameLength   = 64
 	maxTextLength   = 200
-	maxPrefixes     = 4096 // official prefixes of a customer, its links, prefixes of a block
-	maxEntries      = 1024 // other lists
+	maxPrefixes     = 4096 // per list of prefixes or links
+	maxEntries      = 1024 // per other list
 	MaxContacts     = 32
 	maxTags         = 32
 	maxPriority     = 1_000_000
@@ -29,24 +30,31 @@ const (
 	maxMaxPieces    = 1024
 	LongestLifetime = 366 * 24 * time.Hour
 	ShortestLife    = time.Second
-	asTrans         = 23456 // RFC 6793 section 9: stands for another ASN, belongs to nobody
-	lastASN16       = 65535 // RFC 7300
+	asTrans         = 23456 // AS_TRANS (RFC 6793 section 9)
+	lastASN16       = 65535 // reserved by RFC 7300
 )
 
-// reservedASN reports whether no network has the ASN.
+// isReservedASN reports whether n is a reserved ASN that no network may use.
 func reservedASN(n flowspec.ASN) bool {
 	return n == 0 || n == asTrans || n == lastASN16 || n == math.MaxUint32
 }
 
-// breadth is the shortest prefix length that something may have, by family.
+// minPrefixLengths holds the shortest permitted prefix length for each address family.
 type breadth struct{ v4, v6 int }
 
-// The widest that a document may say. A link that is too wide would silently leave a customer without protection
-// against attacks.
+// minOfficialLengths returns the shortest lengths that an official prefix may have.
 func widestOfficial() breadth { return breadth{8, 16} }
-func widestBlock() breadth    { return breadth{8, 16} }
-func widestLink() breadth     { return breadth{24, 48} }
-func widestRTBH() breadth     { return breadth{24, 48} } // beyond that others take no route either, blackhole or not
+
+// minBlockLengths returns the shortest lengths that a prefix of a protected block may have.
+func widestBlock() breadth { return breadth{8, 16} }
+
+// minLinkLengths returns the shortest lengths that a link may have. A link that is too wide would
+// silently exempt the customer's addresses from mitigation.
+func widestLink() breadth { return breadth{24, 48} }
+
+// minRTBHLengths returns the shortest lengths that the safeguards may permit for a blackhole route.
+// They equal the longest prefixes that other networks accept as ordinary routes.
+func widestRTBH() breadth { return breadth{24, 48} }
 
 // Ref returns the kind and the id of d.
 func (d *Customer) Ref() DocumentRef { return DocumentRef{KindCustomer, string(d.ID)} }
@@ -63,7 +71,8 @@ func (d *Policy) Ref() DocumentRef { return DocumentRef{KindPolicy, d.Name} }
 // Ref returns the kind and the name of d.
 func (d *Safeguards) Ref() DocumentRef { return DocumentRef{KindSafeguards, d.Name} }
 
-// Kind is what the session with the router carries: FlowSpec rules, if it is not said.
+// Kind returns the kind of routes that the session with the router carries. The default is
+// FlowSpec.
 func (d *Router) Kind() wanted.Kind {
 	if d.Carries == 0 {
 		return wanted.FlowSpec
@@ -71,13 +80,14 @@ func (d *Router) Kind() wanted.Kind {
 	return d.Carries
 }
 
-// takesBlackholes reports whether the session is for blackhole routes, of our own or for providers.
+// carriesBlackholes reports whether the session carries blackhole routes, either for the local
+// network or for providers.
 func (d *Router) takesBlackholes() bool {
 	return d.Kind() == wanted.RTBH || d.Kind() == wanted.Upstream
 }
 
-// Speaks reports whether the router takes routes of family f. A router that lists no family takes both; blackholes need a
-// next hop of the family besides.
+// Speaks reports whether the router accepts routes of family f. A router that lists no families
+// accepts both. A blackhole session also needs a discard next hop for the family.
 func (d *Router) Speaks(f flowspec.Family) bool {
 	if d.takesBlackholes() && !d.discard(f).IsValid() {
 		return false
@@ -92,8 +102,9 @@ func (d *Router) discard(f flowspec.Family) netip.Addr {
 	return d.DiscardIPv6
 }
 
-// Hears reports whether the router is told of routes of a kind and family that are for these groups, all if there are
-// none. A router that carries upstream is a group by itself, and no route is for all of these. A provider's router hears none.
+// Hears reports whether the router receives routes of kind k and family f that are addressed to
+// groups. An empty list addresses all groups, except for upstream routes, which must name the
+// router's own group. Hears always returns false for a provider's router.
 func (d *Router) Hears(k wanted.Kind, groups []string, f flowspec.Family) bool {
 	if d.Provider || d.Kind() != k || !d.Speaks(f) {
 		return false
@@ -102,10 +113,11 @@ func (d *Router) Hears(k wanted.Kind, groups []string, f flowspec.Family) bool {
 	return toAllGroups || slices.Contains(groups, d.Group)
 }
 
-// MaxRules is the hard budget of rules that the router may hear: 80 % of its own limit.
+// MaxRules returns the maximum number of rules that may be announced to the router, which is 80 %
+// of MaxPrefix.
 func (d *Router) MaxRules() int { return d.MaxPrefix/100*routerShare + d.MaxPrefix%100*routerShare/100 }
 
-// Validate reports what is wrong with the customer by itself.
+// Validate returns the violations in the Customer document, without consulting other documents.
 func (d *Customer) Validate() []reason.Violation {
 	c := checker{ref: d.Ref()}
 	c.name("id", string(d.ID))
@@ -132,7 +144,8 @@ func (d *Customer) Validate() []reason.Violation {
 	c.consent(d)
 	c.selfService(d)
 	c.mail(d)
-	if d.Capacity != 0 && !(d.Capacity >= leastCapacity && d.Capacity <= maxThreshold) { // NaN is refused too
+	if d.Capacity != 0 && !(d.Capacity >= leastCapacity && d.Capacity <= maxThreshold) {
+		// The negated comparison also rejects NaN.
 		c.add("capacity", fmt.Sprintf("%s is not a plausible capacity", d.Capacity), "write the bandwidth of the access circuits, at least 1Mbps")
 	}
 	c.capacities(d)
@@ -170,7 +183,8 @@ func (c *checker) links(links []Link) {
 	}
 }
 
-// Validate reports what is wrong with the block by itself.
+// Validate returns the violations in the ProtectedBlock document, without consulting other
+// documents.
 func (d *ProtectedBlock) Validate() []reason.Violation {
 	c := checker{ref: d.Ref()}
 	c.name("name", d.Name)
@@ -188,7 +202,7 @@ func (d *ProtectedBlock) Validate() []reason.Violation {
 	return c.found
 }
 
-// Validate reports what is wrong with the router by itself.
+// Validate returns the violations in the Router document, without consulting other documents.
 func (d *Router) Validate() []reason.Violation {
 	c := checker{ref: d.Ref()}
 	c.name("name", d.Name)
@@ -230,7 +244,8 @@ func (d *Router) Validate() []reason.Violation {
 		c.between("max_prefix", d.MaxPrefix, 2, maxCount)
 	}
 	c.between("rules_per_second", d.RulesPerSecond, 0, maxCount)
-	if d.PasswordSecret != "" && !IsName(d.PasswordSecret) { // not repeated: it may be the password itself
+	if d.PasswordSecret != "" && !IsName(d.PasswordSecret) {
+		// The message omits the value, which may be the password itself.
 		c.add("password_secret", "it is not a name", "write the name of one of the secrets in the nodes' files: letters, digits, dots, dashes and underscores")
 	}
 	validHoldTime := d.HoldTime >= 3*time.Second && d.HoldTime <= math.MaxUint16*time.Second && d.HoldTime%time.Second == 0
@@ -245,7 +260,8 @@ func (d *Router) Validate() []reason.Violation {
 	return c.found
 }
 
-// profile checks the models of a router and of the clients behind it.
+// validateProfileSettings checks the router's profile and table size and, for a route reflector,
+// the number and the profile of its clients.
 func (c *checker) profile(d *Router) {
 	c.between("max_entries", d.MaxEntries, 0, maxCount)
 	c.between("clients", d.Clients, 0, maxCount)
@@ -258,7 +274,8 @@ func (c *checker) profile(d *Router) {
 	}
 }
 
-// model checks the name of a model, and that one without a recorded run is accepted.
+// validateProfileName checks that a FlowSpec session names a profile, and that a built-in profile
+// suits the router. The argument subject names the device in messages.
 func (c *checker) model(field, whose, name string, d *Router) {
 	if name == "" {
 		if d.Kind() == wanted.FlowSpec {
@@ -275,17 +292,19 @@ func (c *checker) model(field, whose, name string, d *Router) {
 	switch {
 	case builtIn:
 		c.suits(field, p, d)
-	case !IsName(name): // otherwise Inventory.Check looks for a Profile document
+	case !IsName(name): // Inventory.Check resolves valid names to Profile documents.
 		c.add(field, fmt.Sprintf("there is no profile %q", Clip(name)), profileChoices())
 	}
 }
 
-// suits checks that the profile which a field names can be that of the router.
+// validateProfileSuitability checks that the router d may use the profile p. An untested profile
+// must be accepted explicitly, and the profile must support the session's role and route kind.
 func (c *checker) suits(field string, p *profile.Profile, d *Router) {
 	if f, ok := p.Admit(d.AcceptUntested); !ok {
 		c.add(field, f.Text, f.Fix)
 	}
-	reflects := field == "profile" && d.Clients > 0 // and needs no table of its own for blackholes
+	// A route reflector only passes blackhole routes on, so it need not support RTBH itself.
+	reflects := field == "profile" && d.Clients > 0
 	if reflects && p.Base() == "frr" && d.Kind() == wanted.FlowSpec {
 		c.add("profile", "as a route reflector FRR writes messages that are too long when there are several hundred rules, and all clients lose all rules",
 			"write frr-reflector, which limits the rules to what fits into one message")
@@ -295,7 +314,8 @@ func (c *checker) suits(field string, p *profile.Profile, d *Router) {
 	}
 }
 
-// carries checks what a router carries, and the next hops of blackholes.
+// validateRouteKind checks the router's Carries field, and that discard next hops are set for
+// blackhole sessions and only for them.
 func (c *checker) carries(d *Router) {
 	c.discardAddress("discard_ipv4", d.DiscardIPv4, flowspec.IPv4)
 	c.discardAddress("discard_ipv6", d.DiscardIPv6, flowspec.IPv6)
@@ -326,7 +346,8 @@ func (c *checker) carries(d *Router) {
 	}
 }
 
-// edge checks what is special about a router that passes blackholes on to a provider.
+// validateUpstreamSession checks the extra constraints on a router that passes blackhole routes on
+// to a provider.
 func (c *checker) edge(d *Router) {
 	if d.Group != d.Name {
 		c.add("group", fmt.Sprintf("%q: a router that carries upstream is in no group, Upstream documents say which routes it receives", Clip(d.Group)), "leave it out")
@@ -343,7 +364,8 @@ func discardField(f flowspec.Family) string {
 	return "discard_ipv6"
 }
 
-// discardAddress checks the next hop of blackholes of family f; it may be missing.
+// validateDiscardAddress checks that a, if set, is a usable next hop for blackhole routes of family
+// f.
 func (c *checker) discardAddress(field string, a netip.Addr, f flowspec.Family) {
 	example := "write an address that the router has a discard route for, for example 192.0.2.66"
 	if f == flowspec.IPv6 {
@@ -371,7 +393,7 @@ func (c *checker) routerAddress(field string, a netip.Addr) {
 	}
 }
 
-// Validate reports what is wrong with the policy by itself.
+// Validate returns the violations in the Policy document, without consulting other documents.
 func (d *Policy) Validate() []reason.Violation {
 	c := checker{ref: d.Ref()}
 	c.name("name", d.Name)
@@ -403,14 +425,15 @@ func (c *checker) vectors(field string, list []attack.Vector) {
 	}
 }
 
-// action checks an action as a policy may ask for it, whose targets may be of either family.
+// validateAction checks a policy's action without assuming an address family, because the policy's
+// targets may be IPv4 or IPv6.
 func (c *checker) action(field string, a attack.Action) {
 	for _, w := range a.Check(0) {
 		c.add(Below(field, w.Field), w.Problem, w.Fix)
 	}
 }
 
-// Below is the path of a field inside another; an empty one is the other itself.
+// Below returns the path "outer.field" of a nested field, or outer if field is empty.
 func Below(outer, field string) string {
 	if field == "" {
 		return outer
@@ -418,7 +441,7 @@ func Below(outer, field string) string {
 	return outer + "." + field
 }
 
-// Validate reports what is wrong with the safeguards by themselves.
+// Validate returns the violations in the Safeguards document, without consulting other documents.
 func (d *Safeguards) Validate() []reason.Violation {
 	c := checker{ref: d.Ref()}
 	if d.Name != SafeguardsName {
@@ -448,7 +471,8 @@ func (d *Safeguards) Validate() []reason.Violation {
 		c.add("default_lifetime", fmt.Sprintf("%s is longer than the maximum of %s", reason.Span(d.DefaultLifetime), reason.Span(d.MaxLifetime)),
 			"lower default_lifetime or raise max_lifetime")
 	}
-	if p := d.MaxRemovedLinksPercent; !(p >= 0 && p <= 100) { // NaN is refused too
+	if p := d.MaxRemovedLinksPercent; !(p >= 0 && p <= 100) {
+		// The negated comparison also rejects NaN.
 		c.add("max_removed_links_percent", strconv.FormatFloat(p, 'g', -1, 64)+" is not a percentage", "write a number from 0 to 100, for example 2")
 	}
 	c.bounds(d)

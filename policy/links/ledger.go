@@ -10,24 +10,29 @@ import (
 )
 
 const (
-	// keptGone is for how many days the record of a link is kept after the link has left the inventory.
+	// removedLinkRetentionDays is the number of days for which a link's record is kept after the
+	// link has left the inventory.
 	keptGone = 400
-	// maxJudged bounds the times without a gap in which days were judged.
+	// maxEvaluatedSpans is the maximum number of runs of consecutive evaluated days that the ledger
+	// keeps.
 	maxJudged = 100
 )
 
-// Ledger has the records of all links. It is persistent: a copy of the struct is a copy of the ledger, and what was handed out never changes.
+// Ledger holds the usage history of all links. It is a persistent data structure: copying the
+// struct after Commit yields an independent snapshot, and records that it has returned never
+// change.
 type Ledger struct {
-	judged  []Span  // the days that were judged
-	note    string  // of the last of them
-	strays  []Stray // of the latest CleanWindow days
+	judged  []Span  // days with a final report
+	note    string  // Report.Note of the last evaluated day
+	strays  []Stray // seen in the last CleanWindow days
 	records opaque.Map[*Record]
 }
 
 // New returns an empty ledger.
 func New() Ledger { return Ledger{records: opaque.NewMap[*Record]()} }
 
-// Restore adds what Judged, Note, Strays and Records of a ledger returned, which may be in several parts.
+// Restore loads the data that Judged, Note, Strays and Records returned for another ledger. It
+// appends to the existing data, so a snapshot may be restored in several calls.
 func (l *Ledger) Restore(judged []Span, note string, strays []Stray, records []Record) {
 	l.judged = append(l.judged, judged...)
 	l.note += note
@@ -37,22 +42,26 @@ func (l *Ledger) Restore(judged []Span, note string, strays []Stray, records []R
 	}
 }
 
-// Own makes the ledger ready for many changes, until Commit.
+// Own clones the record map, so that changes until Commit modify it in place. This speeds up bulk
+// changes.
 func (l *Ledger) Own() { opaque.Edit(&l.records).Own() }
 
-// Commit ends the changes: from here on the ledger may be read by many.
+// Commit ends a series of in-place changes. Afterwards the ledger may be copied and read
+// concurrently.
 func (l *Ledger) Commit() { opaque.Edit(&l.records).Commit() }
 
-// Len is the number of records.
+// Len returns the number of link records.
 func (l *Ledger) Len() int { return opaque.Read(l.records).Table.Size() }
 
-// Judged returns the days that were judged.
+// Judged returns the evaluated days, which are those for which a final report was applied, in
+// ascending order.
 func (l *Ledger) Judged() []Span { return l.judged }
 
-// Strays returns the addresses that sent lately from blocks of links, and that no link had.
+// Strays returns the addresses in link blocks that recently sent traffic but belong to no link of
+// the inventory.
 func (l *Ledger) Strays() []Stray { return l.strays }
 
-// Last is the last day that was judged; 0: none.
+// Last returns the last evaluated day, or 0 if there is none.
 func (l *Ledger) Last() Day {
 	if len(l.judged) == 0 {
 		return 0
@@ -60,15 +69,16 @@ func (l *Ledger) Last() Day {
 	return l.judged[len(l.judged)-1].To
 }
 
-// Note is what may have been missed on the last day that was judged of links that did not send.
+// Note returns the note of the last evaluated day, which describes traffic that may have been
+// missed for the links that appeared idle.
 func (l *Ledger) Note() string {
 	return l.note
 }
 
-// Record returns what is known of a link.
+// Record returns the record of the link with exactly the prefix p.
 func (l *Ledger) Record(p netip.Prefix) (*Record, bool) { return opaque.Read(l.records).Get(p) }
 
-// Around returns what is known of the link that an address or a prefix lies in.
+// Around returns the record of the most specific link that contains p.
 func (l *Ledger) Around(p netip.Prefix) (*Record, bool) {
 	return opaque.Read(l.records).Table.LookupPrefix(p)
 }
@@ -84,27 +94,31 @@ func (l *Ledger) Records() iter.Seq[*Record] {
 	}
 }
 
-// Change is what a report changes in the ledger. It names links only of which something else is said than before.
+// Change is the difference that a Report makes to the ledger. Links whose records need no update
+// are omitted.
 type Change struct {
-	Day       Day            `level:"3"`
-	Over      bool           `level:"3"`
-	Sending   []Use          `level:"3"`
-	Unknown   []Group        `level:"3"`
-	Clean     []netip.Prefix `level:"3"` // new links, and those of which something else was said of the day
-	Gone      []netip.Prefix `level:"3"` // they are not in the inventory any more
-	Forgotten []netip.Prefix `level:"3"` // they left it long ago
-	Note      string         `level:"3"` // of the report
+	Day     Day     `level:"3"`
+	Over    bool    `level:"3"`
+	Sending []Use   `level:"3"`
+	Unknown []Group `level:"3"`
+	// Clean lists idle links that are new in the inventory, or that were previously recorded as
+	// sending or unknown on Day.
+	Clean     []netip.Prefix `level:"3"`
+	Gone      []netip.Prefix `level:"3"` // links that left the inventory
+	Forgotten []netip.Prefix `level:"3"` // links whose records have expired
+	Note      string         `level:"3"` // copied from Report.Note
 	Strays    []netip.Prefix `level:"3"`
-	Backfill  bool           `level:"4"` // the history of the named links is extended back to Day
+	// Backfill is true if the change extends the history of the listed links back to Day.
+	Backfill bool `level:"4"`
 }
 
-// Group is links of which nothing is known for the same reason.
+// Group is a set of links whose usage is unknown for the same reason.
 type Group struct {
 	Why   string         `level:"3"`
 	Links []netip.Prefix `level:"3"`
 }
 
-// Size is how many links the change names.
+// Size returns the number of links that the change lists.
 func (c *Change) Size() int {
 	n := len(c.Sending) + len(c.Clean) + len(c.Gone) + len(c.Forgotten)
 	for i := range c.Unknown {
@@ -113,7 +127,8 @@ func (c *Change) Size() int {
 	return n
 }
 
-// Compare says what a report changes; false: nothing. Links that are not in the inventory are passed over. All prefixes are canonical.
+// Compare returns the change that the report r makes to the ledger, and false if r changes nothing.
+// It ignores reported links that are not in inventory. All prefixes must be canonical.
 func (l *Ledger) Compare(r *Report, inventory iter.Seq[netip.Prefix]) (Change, bool) {
 	c := Change{Day: r.Day, Over: r.Over, Note: r.Note, Strays: r.Strays}
 	_, judged := at(l.judged, r.Day)
@@ -159,7 +174,8 @@ func (l *Ledger) Compare(r *Report, inventory iter.Seq[netip.Prefix]) (Change, b
 	return c, !judged || c.Size() > 0
 }
 
-// Lacks reports whether a day was judged while a link was not in the inventory.
+// Lacks reports whether day d was evaluated while the link p was not in the inventory, so that the
+// link's history lacks that day.
 func (l *Ledger) Lacks(p netip.Prefix, d Day) bool {
 	if _, judged := at(l.judged, d); !judged {
 		return false
@@ -176,7 +192,8 @@ func (l *Ledger) Lacks(p netip.Prefix, d Day) bool {
 	return gap && g.Why == NotInInventory
 }
 
-// backfill returns the change for a report with Backfill. It never revises a verdict.
+// backfillChange returns the change for a report that has Backfill set. It fills in missing days,
+// and never revises a day that was already evaluated for a link.
 func (l *Ledger) backfill(r *Report, sending map[netip.Prefix]*Use, unknown map[netip.Prefix]string) Change {
 	c := Change{Day: r.Day, Backfill: true}
 	for _, p := range r.Backfill {
@@ -193,8 +210,9 @@ func (l *Ledger) backfill(r *Report, sending map[netip.Prefix]*Use, unknown map[
 	return c
 }
 
-// news reports whether it is worth an entry that a link sends. Before the day is over it is for one of which that was not known: what it sent
-// in all is told at the end of the day.
+// isNewUsage reports whether the usage u is worth a log entry. A final report counts if it changes
+// the link's volume for the day. An interim report counts only if the link was not yet known to be
+// sending, because the final report supplies the total.
 func (l *Ledger) news(r *Report, u *Use) bool {
 	old, ok := l.Record(u.Prefix)
 	if !ok || old.Gone != 0 {
@@ -207,7 +225,8 @@ func (l *Ledger) news(r *Report, u *Use) bool {
 	return !sent && l.Find(old).Stage != StageSending
 }
 
-// compare adds to the change what is said of a link that did not send, or of which nothing is known.
+// addCleanOrUnknown adds the link p to c.Clean if unknownReason is empty, and otherwise to
+// c.Unknown. It skips the link if the ledger already has the same result for c.Day.
 func (l *Ledger) compare(c *Change, p netip.Prefix, why string) {
 	old, ok := l.Record(p)
 	if why == "" {
@@ -229,7 +248,7 @@ func (l *Ledger) compare(c *Change, p netip.Prefix, why string) {
 	c.Unknown[i].Links = append(c.Unknown[i].Links, p)
 }
 
-// Apply carries out a change.
+// Apply updates the ledger with the change c.
 func (l *Ledger) Apply(c *Change) {
 	if c.Size() >= space.BulkPrefixes {
 		l.Own()
@@ -272,7 +291,8 @@ func (l *Ledger) Apply(c *Change) {
 	}
 }
 
-// stray remembers the strays of a day.
+// updateStrays records the stray addresses of c, drops those not seen for CleanWindow days, and
+// keeps at most MaxStrays.
 func (l *Ledger) stray(c *Change) {
 	kept := slices.DeleteFunc(slices.Clone(l.strays), func(s Stray) bool {
 		return s.Last <= l.Last()-CleanWindow || s.Last <= c.Day && slices.Contains(c.Strays, s.Prefix)
@@ -285,11 +305,13 @@ func (l *Ledger) stray(c *Change) {
 	l.strays = kept[max(0, len(kept)-MaxStrays):]
 }
 
-// next is the first day that a link is judged for which is new in the inventory, or left it, by a report on a day. Days before were judged
-// without it, or with it.
+// firstEffectiveDay returns the first day on which a link's addition to or removal from the
+// inventory counts, if a report for day d reveals it. That is d, or the day after the last
+// evaluated day if that is later.
 func (l *Ledger) next(d Day) Day { return max(d, l.Last()+1) }
 
-// edit returns the record that a change modifies. The days that a backfill has not reached yet stay unknown.
+// recordForChange returns a modifiable copy of the record of link p. For a backfill, it extends the
+// record back to c.Day and marks the added days as unknown until the backfill reaches them.
 func (l *Ledger) edit(p netip.Prefix, c *Change) *Record {
 	r := l.enter(p, c.Day)
 	if since := r.Since; c.Backfill && c.Day < since {
@@ -299,7 +321,9 @@ func (l *Ledger) edit(p netip.Prefix, c *Change) *Record {
 	return r
 }
 
-// enter returns a copy of the record of a link that is in the inventory, or a new one.
+// copyOrCreateRecord returns a copy of the record of link p, or a new record if there is none. If
+// the link had left the inventory, the copy marks it as present again and records the absence as a
+// gap.
 func (l *Ledger) enter(p netip.Prefix, d Day) *Record {
 	old, ok := l.Record(p)
 	if !ok {
@@ -319,28 +343,35 @@ func (l *Ledger) enter(p netip.Prefix, d Day) *Record {
 	return &r
 }
 
-// Stage says how far a link is on its way from carrying its customer's traffic to joining two routers only.
+// Stage is the progress of moving a customer's traffic off a link's addresses, so that the link
+// only connects two routers.
 type Stage string
 
-// The stages. What flows say makes a link unknown, sending or clean.
+// The values of Stage. Flow data alone yields StageUnknown, StageSending or StageClean.
 const (
-	StageUnknown  Stage = "unknown"
-	StageSending  Stage = "sending"
-	StageAgreed   Stage = "agreed" // it sends, and the customer agreed on a date that has not passed
-	StageClean    Stage = "clean"
-	StageFiltered Stage = "filtered" // a filter at the edge discards what is sent to it
+	StageUnknown Stage = "unknown"
+	StageSending Stage = "sending"
+	// StageAgreed means that the link still sends, but the customer has agreed to a deadline that
+	// has not passed.
+	StageAgreed Stage = "agreed"
+	StageClean  Stage = "clean"
+	// StageFiltered means that a filter at the network edge discards traffic to the link.
+	StageFiltered Stage = "filtered"
 )
 
-// Finding is what follows from the record of a link.
+// Finding is the current status of a link, derived from its Record.
 type Finding struct {
-	Stage     Stage
-	Since     Day    // the first day of the stage; 0: nothing was judged yet
-	Last      Sent   // the last day on which it sent; zero: never
-	CleanDays int    // days since then on which it did not
-	Why       string // why nothing is known of it lately; empty: there is no reason
+	Stage Stage
+	// Since is the first day of the stage, or 0 if no day has been evaluated yet.
+	Since     Day
+	Last      Sent // last day with traffic; zero if none
+	CleanDays int  // idle days since Last
+	// Why is the reason why the link's recent usage is unknown. It is empty if there is no recent
+	// gap.
+	Why string
 }
 
-// Find says what follows from a record of the ledger, as of the last day that was judged.
+// Find derives the status of a link from its record r, as of the last evaluated day.
 func (l *Ledger) Find(r *Record) Finding {
 	f := Finding{Last: r.last()}
 	until := l.Last()
@@ -349,7 +380,8 @@ func (l *Ledger) Find(r *Record) Finding {
 	if n := len(r.Gaps); n > 0 && r.Gaps[n-1].From > max(clean.last, f.Last.Day) {
 		f.Why = r.Gaps[n-1].Why
 	}
-	sustained := r.busy(until) && r.busy(until-1) // a single day may be a flood
+	// Two days are required, because a single day may be a flood.
+	sustained := r.busy(until) && r.busy(until-1)
 	switch {
 	case !sustained && r.clean(l.judged, max(f.Last.Day+1, until-CleanWindow+1), until).n >= CleanDays:
 		f.Stage, f.Since = StageClean, clean.first

@@ -1,5 +1,10 @@
-// Package links is the ledger of links: which customers still send traffic from the address of their own link, and since when others do
-// not. It owns what the records mean; policy.State keeps them, and internal/monitor/linkusage finds out what a link sent.
+// Package links tracks which customers still send traffic from their point-to-point link addresses,
+// and since when the other links have been idle.
+//
+// internal/monitor/linkusage derives a Report for each day from flow data. Ledger.Compare turns the
+// report into a Change, and Ledger.Apply updates the Record of each link. Ledger.Find derives a
+// link's Stage from its record. Plan, Block and Letter record the operator's work on renumbering.
+// policy.State stores all of these, and the API and the mailer read them.
 package links
 
 import (
@@ -8,10 +13,10 @@ import (
 	"time"
 )
 
-// Day is a calendar day in UTC, in days since 1970-01-01. 0: none.
+// Day is a UTC calendar day, counted from 1970-01-01. Zero means no day.
 type Day int32
 
-// DayOf returns the day of a moment.
+// DayOf returns the UTC day that contains t, or 0 if t is before 1970.
 func DayOf(t time.Time) Day {
 	s := t.Unix()
 	if s < 0 {
@@ -20,7 +25,7 @@ func DayOf(t time.Time) Day {
 	return Day(s / 86400)
 }
 
-// ParseDay reads a day as it is printed.
+// ParseDay parses a date in the format YYYY-MM-DD.
 func ParseDay(text string) (Day, error) {
 	t, err := time.Parse(time.DateOnly, text)
 	if err != nil || t.Unix() <= 0 {
@@ -29,10 +34,10 @@ func ParseDay(text string) (Day, error) {
 	return DayOf(t), nil
 }
 
-// Time is when the day begins.
+// Time returns midnight UTC at the start of the day.
 func (d Day) Time() time.Time { return time.Unix(int64(d)*86400, 0).UTC() }
 
-// String is the day as in 2026-12-21, and nothing for no day.
+// String formats the day as YYYY-MM-DD. It returns an empty string for the zero Day.
 func (d Day) String() string {
 	if d == 0 {
 		return ""
@@ -40,51 +45,69 @@ func (d Day) String() string {
 	return d.Time().Format(time.DateOnly)
 }
 
-// Use is what a link sent from its own address on a day.
+// Use describes the traffic that a link sent from its own addresses on one day.
 type Use struct {
 	Prefix netip.Prefix `level:"3"`
-	Bytes  uint64       `level:"3"` // estimated
-	// Services are what for, the most first, at most 5: "tcp/443" for connections that it opened, "from udp/4500" for a service on it.
+	Bytes  uint64       `level:"3"` // estimated volume
+	// Services lists up to five services that caused the traffic, largest first. "tcp/443" denotes
+	// outgoing connections, and "from udp/4500" a service that runs on the link address.
 	Services []string `level:"3"`
-	Basis    string   `level:"4"` // Unscaled or Inbound; empty: Bytes is what the link sent
+	// Basis is Unscaled or Inbound if Bytes needs that qualification. If it is empty, Bytes is the
+	// volume that the link sent.
+	Basis string `level:"4"`
 }
 
-// Qualifiers of a link's volume.
+// The values of Use.Basis, which qualify a link's traffic volume.
 const (
-	Unscaled = "unscaled" // a lower bound: the sampling rate is unknown
-	Inbound  = "inbound"  // what the link received: its outbound traffic is not sampled
+	// Unscaled means that the volume is a lower bound, because the sampling rate is unknown.
+	Unscaled = "unscaled"
+	// Inbound means that the volume is the traffic that the link received, because its outbound
+	// traffic is not sampled.
+	Inbound = "inbound"
 )
 
-// Reasons for an unknown day that mean substantial traffic, not missing data.
+// The values of Unknown.Why that indicate substantial traffic rather than missing data.
 const (
-	Receiving = "receiving"  // traffic to the link address that nothing explains
-	OverLimit = "over_limit" // more routing traffic or scan replies than their exemption covers
+	// Receiving means that the link address received unexplained traffic.
+	Receiving = "receiving"
+	// OverLimit means that routing traffic or replies to scans exceeded the volume that is ignored
+	// for them.
+	OverLimit = "over_limit"
 )
 
-// Unknown is a link of which nothing can be said for a day.
+// Unknown identifies a link whose usage on a day could not be determined.
 type Unknown struct {
 	Prefix netip.Prefix `level:"3"`
-	Why    string       `level:"3"` // a short code: exporter_silent, quiet_customer, no_flows; ": " and a detail may follow
+	// Why is a short code such as exporter_silent, quiet_customer or no_flows, optionally followed
+	// by ": " and a detail.
+	Why string `level:"3"`
 }
 
-// Report is what flows say about a day. Each link of the inventory that it does not name sent nothing that day.
+// Report is the link usage on one day, according to flow data. In a final report, every link of the
+// inventory that is not listed was idle on that day.
 type Report struct {
-	Day     Day       `level:"3"`
-	Over    bool      `level:"3"` // the day is over; before that only Sending counts, so that a relapse is noticed within the hour
+	Day Day `level:"3"`
+	// Over is true for the final report of a day that has ended. In an interim report only Sending
+	// counts, so that a link that resumes sending is noticed within the hour.
+	Over    bool      `level:"3"`
 	Sending []Use     `level:"3"`
 	Unknown []Unknown `level:"3"`
-	Note    string    `level:"3"` // what may have been missed of the links that are not named; empty: nothing
-	// Strays are addresses in blocks of links that sent, and that no link of the inventory has; at most MaxStrays.
+	// Note describes traffic that may have been missed for the unlisted links. It is empty if there
+	// is no such caveat.
+	Note string `level:"3"`
+	// Strays lists up to MaxStrays addresses in link blocks that sent traffic but belong to no link
+	// of the inventory.
 	Strays []netip.Prefix `level:"3"`
-	// Backfill limits the report to links that were added after the day was judged. Empty: it covers all links.
+	// Backfill limits the report to these links, which were added after the day was evaluated. If
+	// it is empty, the report covers all links.
 	Backfill []netip.Prefix `level:"4"`
 }
 
-// MaxStrays bounds the strays that are remembered.
+// MaxStrays is the maximum number of stray addresses that the ledger keeps.
 const MaxStrays = 100
 
-// Stray is an address in a block of links that sent, though no link of the inventory has it.
+// Stray is an address in a link block that sent traffic but belongs to no link of the inventory.
 type Stray struct {
 	Prefix netip.Prefix `level:"3"`
-	Last   Day          `level:"3"` // on which it sent
+	Last   Day          `level:"3"` // last day with traffic
 }

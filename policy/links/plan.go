@@ -5,65 +5,72 @@ import (
 	"time"
 )
 
-// Plan is what was agreed with a customer about all of its links.
+// Plan is the agreement with a customer on moving its traffic off all of its link addresses.
 type Plan struct {
-	Customer string         `level:"3"`
-	Owner    string         `level:"3"` // who of the operator looks after it
-	Deadline Day            `level:"3"` // when the customer means to be done; 0: nothing is agreed
-	Notes    string         `level:"3"`
-	MovesTo  []netip.Prefix `level:"3"` // where it sends from then on, such as the pool of its NAT
-	Set      Stamp          `level:"3"`
+	Customer string `level:"3"`
+	Owner    string `level:"3"` // responsible person at the operator
+	Deadline Day    `level:"3"` // agreed completion day; 0 if none
+	Notes    string `level:"3"`
+	// MovesTo lists the customer's new source prefixes, such as its NAT pool.
+	MovesTo []netip.Prefix `level:"3"`
+	Set     Stamp          `level:"3"`
 }
 
-// Empty reports whether the plan says nothing, as one does that is taken back.
+// Empty reports whether the plan has no content, as is the case after it has been cleared.
 func (p *Plan) Empty() bool {
 	return p.Owner == "" && p.Deadline == 0 && p.Notes == "" && len(p.MovesTo) == 0
 }
 
-// Stamp says who recorded something.
+// Stamp records when, by whom and why an entry was made.
 type Stamp struct {
 	At  time.Time `level:"3"`
 	By  string    `level:"3"`
 	Why string    `level:"3"`
 }
 
-// Filter is what stands at the edge for a block of links.
+// Filter is the kind of packet filter that the network edge applies to traffic toward a link block.
 type Filter string
 
-// The filters.
+// The values of Filter.
 const (
 	NoFilter Filter = ""
-	Counting Filter = "counting" // it counts what is sent to the links, and lets it pass
-	Denying  Filter = "denying"  // it discards that
+	Counting Filter = "counting" // counts traffic to the links
+	Denying  Filter = "denying"  // discards traffic to the links
 )
 
-// Block is what is recorded of a protected block of links.
+// Block holds the deadline and the edge filter that operators have recorded for a protected block
+// of links.
 type Block struct {
-	Name     string `level:"3"`
-	Due      Day    `level:"3"` // when it has to be free; 0: no date is set
-	Planned  Stamp  `level:"3"` // who set the date
+	Name string `level:"3"`
+	// Due is the day by which the block's links must be free of customer traffic, or 0 if no day is
+	// set.
+	Due      Day    `level:"3"`
+	Planned  Stamp  `level:"3"` // last change of Due
 	Filter   Filter `level:"3"`
-	Filtered Stamp  `level:"3"` // who recorded the filter, or that it is gone
-	// Prefixes are those of the block when the filter was recorded. It does not hold what was added to the block later.
+	Filtered Stamp  `level:"3"` // last change of Filter
+	// Prefixes are the block's prefixes at the time the filter was recorded. The filter does not
+	// cover prefixes that were added later.
 	Prefixes []netip.Prefix `level:"3"`
 }
 
-// Letter is a mail to an address of a customer about its links.
+// Letter is an email to one address of a customer about the customer's links.
 type Letter struct {
 	Customer string `level:"3"`
 	Kind     string `level:"3"` // first, reminder, clean or attack
 	Day      Day    `level:"3"`
 	Address  string `level:"3"`
-	Failed   string `level:"3"` // why it could not be sent; empty: it was sent, or waits
-	// Queued is since when it waits to be sent; zero: it does not any more.
+	// Failed is the reason why the email could not be sent. It is empty if the email was sent or is
+	// still queued.
+	Failed string `level:"3"`
+	// Queued is the time at which the email was queued, or zero if it is no longer queued.
 	Queued time.Time `level:"3"`
-	Attack Attack    `level:"4"` // of kind attack
+	Attack Attack    `level:"4"` // set if Kind is "attack"
 }
 
-// Attack is an attack on the addresses of a link.
+// Attack describes an attack on the addresses of a link, for an email to the customer.
 type Attack struct {
 	Link          netip.Prefix `level:"4"`
 	Began         time.Time    `level:"4"`
 	Vector        string       `level:"4"`
-	BitsPerSecond uint64       `level:"4"` // 0: not reported
+	BitsPerSecond uint64       `level:"4"` // 0 if not reported
 }

@@ -5,25 +5,28 @@ import (
 	"slices"
 )
 
-// A link is clean when it did not send on CleanDays of the latest CleanWindow days, nor on any day since.
+// A link is clean if it was idle on at least CleanDays of the last CleanWindow days, counting only
+// the days since it last sent traffic.
 const (
 	CleanDays   = 7
 	CleanWindow = 14
-	// Kept is how many days are remembered on which a link sent, and how many gaps in what is known of it. Reports on older days come too late.
+	// Kept is the maximum number of sending days, and of gaps, in a link's record. Reports for
+	// older days are too late to be accepted.
 	Kept = 35
 )
 
-// NotInInventory is why nothing is known of the days on which a link was not in the inventory.
+// NotInInventory is the reason in a gap that covers the days on which a link was not in the
+// inventory.
 const NotInInventory = "not_in_inventory"
 
-// Span is some days in a row.
+// Span is a range of consecutive days.
 type Span struct {
 	From Day    `level:"3"`
-	To   Day    `level:"3"` // the last of them
-	Why  string `level:"3"` // what they have in common
+	To   Day    `level:"3"` // last day, inclusive
+	Why  string `level:"3"` // reason, if the span is a gap
 }
 
-// cut returns spans, which are in order, without the days from one to another.
+// removeDays returns a copy of the sorted spans without the days in the inclusive range [from, to].
 func cut(spans []Span, from, to Day) []Span {
 	out := make([]Span, 0, len(spans)+2)
 	for _, s := range spans {
@@ -41,7 +44,8 @@ func cut(spans []Span, from, to Day) []Span {
 	return out
 }
 
-// put returns spans with another one, which takes the place of what was said of its days.
+// insertSpan returns a copy of the sorted spans in which n replaces any overlapping days. It merges
+// n with adjacent spans that have the same reason.
 func put(spans []Span, n Span) []Span {
 	out := cut(spans, n.From, n.To)
 	i, _ := slices.BinarySearchFunc(out, n.From, func(s Span, d Day) int { return int(s.From - d) })
@@ -56,7 +60,8 @@ func put(spans []Span, n Span) []Span {
 	return slices.Insert(out, i, n)
 }
 
-// at returns what is said of a day.
+// spanAt returns the element of the sorted spans that contains day d, and reports whether there is
+// one.
 func at(spans []Span, d Day) (Span, bool) {
 	for _, s := range slices.Backward(spans) {
 		if s.From <= d {
@@ -66,27 +71,34 @@ func at(spans []Span, d Day) (Span, bool) {
 	return Span{}, false
 }
 
-// Sent is what a link sent on a day.
+// Sent is the traffic volume that a link sent on one day.
 type Sent struct {
 	Day   Day    `level:"3"`
-	Bytes uint64 `level:"3"` // estimated
-	Basis string `level:"4"` // as in Use
+	Bytes uint64 `level:"3"` // estimated volume
+	Basis string `level:"4"` // see Use.Basis
 }
 
-// Record is what is known of a link. It has the days on which the link sent, or on which nothing can be said of it; on every other one that was
-// judged it did not send. Records are never changed.
+// Record is the usage history of one link. It lists the days on which the link sent traffic or its
+// usage is unknown. On every other evaluated day, the link was idle. A record is immutable once it
+// is in a Ledger.
 type Record struct {
 	Prefix netip.Prefix `level:"3"`
-	Since  Day          `level:"3"` // judged days before it say nothing of the link; 0: each does
-	Gone   Day          `level:"3"` // from then on it was not in the inventory any more; 0: it is
-	// Began is the first day of sending, if days of it are forgotten that Sent had.
-	Began    Day      `level:"3"`
-	Sent     []Sent   `level:"3"` // the latest Kept
-	Gaps     []Span   `level:"3"` // the latest Kept; Why is that of Unknown
-	Services []string `level:"3"` // on the last day of Sent
+	// Since is the first day that the record covers. If it is 0, the record covers all evaluated
+	// days.
+	Since Day `level:"3"`
+	// Gone is the first day on which the link was no longer in the inventory, or 0 if it still is.
+	Gone Day `level:"3"`
+	// Began is the first day of the oldest sending period in Sent, if that day has been dropped
+	// from Sent. Otherwise it is 0.
+	Began Day    `level:"3"`
+	Sent  []Sent `level:"3"` // at most the latest Kept sending days
+	// Gaps holds the latest Kept periods of unknown usage, each with its reason (see Unknown.Why).
+	Gaps     []Span   `level:"3"`
+	Services []string `level:"3"` // Use.Services of the last day in Sent
 }
 
-// last is the last day on which the link sent; zero: none.
+// lastSent returns the entry for the last day on which the link sent traffic, or the zero value if
+// there is none.
 func (r *Record) last() Sent {
 	if len(r.Sent) == 0 {
 		return Sent{}
@@ -94,24 +106,26 @@ func (r *Record) last() Sent {
 	return r.Sent[len(r.Sent)-1]
 }
 
+// searchSent returns the index of day d in r.Sent, or the index at which to insert it, and reports
+// whether it was found.
 func (r *Record) sentOn(d Day) (int, bool) {
 	return slices.BinarySearchFunc(r.Sent, d, func(s Sent, d Day) int { return int(s.Day - d) })
 }
 
-// named reports whether the record says something of a day by itself.
+// hasEntryFor reports whether the record lists day d as a sending day or as part of a gap.
 func (r *Record) named(d Day) bool {
 	_, sent := r.sentOn(d)
 	_, gap := at(r.Gaps, d)
 	return sent || gap
 }
 
-// busy reports whether the link had substantial unexplained traffic on a day.
+// hadUnexplainedTraffic reports whether the link had substantial unexplained traffic on day d.
 func (r *Record) busy(d Day) bool {
 	g, ok := at(r.Gaps, d)
 	return ok && (g.Why == Receiving || g.Why == OverLimit)
 }
 
-// forget makes a day one on which the link did not send.
+// clearDay removes day d from the sending days and the gaps, so that it counts as idle.
 func (r *Record) forget(d Day) {
 	if i, ok := r.sentOn(d); ok {
 		if i == len(r.Sent)-1 {
@@ -124,7 +138,8 @@ func (r *Record) forget(d Day) {
 	}
 }
 
-// send makes a day one on which the link sent.
+// recordUsage records that the link sent the traffic u on day d, and drops the oldest sending day
+// if there are more than Kept.
 func (r *Record) send(judged []Span, d Day, u *Use) {
 	r.forget(d)
 	i, _ := r.sentOn(d)
@@ -145,16 +160,19 @@ func (r *Record) send(judged []Span, d Day, u *Use) {
 	}
 }
 
-// gap makes days ones of which nothing is known.
+// addGap marks the link's usage as unknown on the days of s, and drops the oldest gaps if there are
+// more than Kept.
 func (r *Record) gap(s Span) {
 	r.Gaps = put(r.Gaps, s)
-	if n := len(r.Gaps) - Kept; n > 0 { // what was before is forgotten with it: nobody could tell its clean days from the others
+	if n := len(r.Gaps) - Kept; n > 0 {
+		// Since moves past the dropped gaps, because their days would otherwise count as idle.
 		r.Since = max(r.Since, r.Gaps[n-1].To+1)
 		r.Gaps = r.Gaps[n:]
 	}
 }
 
-// cleanDays are days on which a link did not send.
+// cleanDayCount holds the number of idle days of a link within a period, and the first and the last
+// of them.
 type cleanDays struct {
 	n           int
 	first, last Day
@@ -171,7 +189,8 @@ func (c *cleanDays) add(from, to Day) {
 	c.last = to
 }
 
-// clean finds the clean days from one day to another, between which the link did not send.
+// countCleanDays counts the evaluated days in [from, to] that the record covers and that lie in no
+// gap. The caller must choose a range without sending days.
 func (r *Record) clean(judged []Span, from, to Day) cleanDays {
 	from = max(from, r.Since)
 	if r.Gone != 0 {
@@ -192,12 +211,14 @@ func (r *Record) clean(judged []Span, from, to Day) cleanDays {
 	return c
 }
 
-// apart reports whether the link was clean between two days on which it sent, one after the other.
+// wasCleanBetween reports whether the link was idle for at least CleanDays days between the
+// successive sending days a and b.
 func (r *Record) apart(judged []Span, a, b Day) bool {
 	return b-a > CleanDays && r.clean(judged, a+1, b-1).n >= CleanDays
 }
 
-// sendingSince is the first day of the time in which the link sent last.
+// sendingSince returns the first day of the link's latest sending period. Sending periods are
+// separated by at least CleanDays idle days.
 func (r *Record) sendingSince(judged []Span) Day {
 	i := len(r.Sent) - 1
 	for i > 0 && !r.apart(judged, r.Sent[i-1].Day, r.Sent[i].Day) {

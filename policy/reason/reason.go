@@ -1,4 +1,9 @@
-// Package reason says why something was decided, or is malformed: stable codes, violations, and the words that sentences are made of.
+// Package reason defines the explanations that accompany decisions and validation errors. A Reason
+// pairs a stable Code with a sentence for operators, and a Violation describes one invalid field
+// and its fix. The package also has helpers that format lists and durations for such sentences.
+//
+// policy/decide, policy/inventory and the controller produce these values. The API and the CLI
+// present them.
 package reason
 
 import (
@@ -6,10 +11,11 @@ import (
 	"strings"
 )
 
-// MaxListed bounds the items that a sentence names.
+// MaxListed is the maximum number of items that List prints.
 const MaxListed = 8
 
-// List prints at most maxListed items and says how many there are beyond.
+// List formats up to MaxListed items with text, separated by commas, and appends the number of
+// omitted items. It returns "none" for an empty list.
 func List[T any](items []T, text func(T) string) string {
 	if len(items) == 1 {
 		return text(items[0])
@@ -31,15 +37,17 @@ func List[T any](items []T, text func(T) string) string {
 	return b.String()
 }
 
-// Code is the stable, machine-readable part of a reason, in lower_snake_case. Codes are appended, never reused.
+// Code is the stable, machine-readable part of a Reason, in lower_snake_case. New codes may be
+// added, but a code is never reused.
 type Code string
 
-// Textf returns the code with its sentence, as fmt.Sprintf makes it.
+// Textf returns a Reason with the code c and a text formatted as by fmt.Sprintf.
 func (c Code) Textf(format string, args ...any) Reason {
 	return Reason{c, fmt.Sprintf(format, args...)}
 }
 
-// Reason says why something was decided: a stable code and a sentence that a network engineer understands at 3 a.m.
+// Reason explains a decision with a stable code and a sentence that an on-call network engineer can
+// understand quickly.
 type Reason struct {
 	Code Code
 	Text string

@@ -1,318 +1,361 @@
 package reason
 
-// The codes of reasons: those of Decide, and last those of the controller, which carries decisions out. Those of
-// refusals are also the reason of the API's ErrorInfo. Codes are appended, never reused; what a code means never
-// changes.
+// The reason codes of policy/decide and of the controller, which applies its decisions. For a
+// refusal, the code is also the reason in the API's ErrorInfo. New codes may be added, but a code
+// is never reused and its meaning never changes.
 const (
-	// Malformed is a request with a value that cannot be meant, or an inventory that contradicts itself; the
-	// violations of the decision say what, field by field.
+	// Malformed means that a request has an invalid value or would make the inventory inconsistent.
+	// The decision's violations name the fields.
 	Malformed Code = "malformed"
-	// UnknownRequest is a request of a type that this version does not know.
+	// UnknownRequest means that this version does not know the request's type.
 	UnknownRequest Code = "unknown_request"
-	// Internal is a decision that came out inconsistent and was thrown away: a fault of the program.
+	// Internal means that a decision was inconsistent and was discarded, which indicates a bug.
 	Internal Code = "internal"
 
-	// Mitigated is a signal that a policy answered with a new mitigation.
+	// Mitigated means that a policy started a new mitigation for the signal.
 	Mitigated Code = "mitigated"
-	// Merged is a signal that became a further cause of an active mitigation.
+	// Merged means that the signal was added as a further cause of an active mitigation.
 	Merged Code = "merged"
-	// Repetition is a signal that was seen before and changes nothing.
+	// Repetition means that the signal was seen before and changes nothing.
 	Repetition Code = "repetition"
-	// AttackOver is the end of an attack, recorded.
+	// AttackOver means that the end of an attack was recorded.
 	AttackOver Code = "attack_over"
-	// UnknownAttack is the end of an attack that is not known, or that caused nothing.
+	// UnknownAttack means that the signal ends an attack that is unknown or caused no mitigation.
 	UnknownAttack Code = "unknown_attack"
-	// Stale is a signal with a lower sequence number than one seen before.
+	// Stale means that the signal has a lower sequence number than an earlier one.
 	Stale Code = "stale"
-	// SeqConflict is a signal with the sequence number of one seen before and another body.
+	// SeqConflict means that the signal reuses the sequence number of an earlier signal with
+	// different content.
 	SeqConflict Code = "seq_conflict"
-	// Drill is a drill signal: judged, never announced.
+	// Drill means that the signal is a drill, which is evaluated but never announced.
 	Drill Code = "drill"
-	// NoPolicy is a signal that no policy takes.
+	// NoPolicy means that no policy matches the signal.
 	NoPolicy Code = "no_policy"
-	// StaysWithdrawn is a signal of an attack whose mitigation an operator withdrew.
+	// StaysWithdrawn means that an operator withdrew the attack's mitigation, so the signal does
+	// not restart it.
 	StaysWithdrawn Code = "stays_withdrawn"
-	// Excepted is a signal about traffic that an operator declared legitimate.
+	// Excepted means that an operator has declared the reported traffic legitimate.
 	Excepted Code = "excepted"
 
-	// TargetNotOfficial is a target outside of every customer's official space.
+	// TargetNotOfficial means that the target lies outside the official prefixes of all customers.
 	TargetNotOfficial Code = "target_not_official"
-	// TargetProtected is a target inside a link or a protected block.
+	// TargetProtected means that the target lies inside a link or a protected block.
 	TargetProtected Code = "target_protected"
-	// TargetBuiltIn is a target in multicast, link-local, loopback or unspecified space.
+	// TargetBuiltIn means that the target is a multicast, link-local, loopback or unspecified
+	// address.
 	TargetBuiltIn Code = "target_built_in"
-	// TargetEverything is a target of prefix length 0.
+	// TargetEverything means that a target has the prefix length 0.
 	TargetEverything Code = "target_everything"
-	// TargetsSpanCustomers is a list of targets of more than one customer.
+	// TargetsSpanCustomers means that the targets belong to more than one customer.
 	TargetsSpanCustomers Code = "targets_span_customers"
-	// TooWide is a target wider than the safeguards permit.
+	// TooWide means that a target is wider than the safeguards permit.
 	TooWide Code = "too_wide"
-	// NothingLeft is a target of which nothing remains after nested customers and protected space.
+	// NothingLeft means that no address of the target remains after nested customers and protected
+	// prefixes are excluded.
 	NothingLeft Code = "nothing_left"
-	// TooManyPieces is a target with so many holes that it cannot be covered within the budget of destinations.
+	// TooManyPieces means that excluding protected prefixes splits the target into more destination
+	// prefixes than the safeguards permit.
 	TooManyPieces Code = "too_many_pieces"
 
-	// TooVague is a signal of an unknown vector that names no protocol.
+	// TooVague means that the signal has an unknown vector and names no protocol.
 	TooVague Code = "too_vague"
-	// NoSafeRule is an attack against which every filter would be worse than none.
+	// NoSafeRule means that every filter against the attack would do more harm than no filter.
 	NoSafeRule Code = "no_safe_rule"
-	// LegitimateSurge is a reported attack that flow data shows to be legitimate traffic.
+	// LegitimateSurge means that flow data shows the reported attack to be legitimate traffic.
 	LegitimateSurge Code = "legitimate_surge"
-	// Doubtful is new traffic that may be legitimate.
+	// Doubtful means that the signal reports new traffic that may be legitimate.
 	Doubtful Code = "doubtful"
-	// Infrastructure is an analysed attack on the network's own protected space.
+	// Infrastructure means that an analysed attack targets the network's own protected prefixes.
 	Infrastructure Code = "target_infrastructure"
-	// UnknownException is a mitigation for which no exception holds.
+	// UnknownException means that the request names an exception that does not exist.
 	UnknownException Code = "unknown_exception"
-	// NothingToRenew is a signal that may only renew, of an attack without a mitigation to renew.
+	// NothingToRenew means that a renew-only signal has no mitigation to renew.
 	NothingToRenew Code = "nothing_to_renew"
-	// Contradiction is a signal or a match whose parts exclude each other, so that no packet could match.
+	// Contradiction means that the conditions of a signal or a match exclude each other, so that no
+	// packet could match.
 	Contradiction Code = "contradiction"
-	// PolicyLimit is a policy that has as many active mitigations as it may have.
+	// PolicyLimit means that the policy has reached its limit of active mitigations.
 	PolicyLimit Code = "policy_limit"
-	// PolicyObserves is a signal taken by a policy that only observes.
+	// PolicyObserves means that the policy that matches the signal is in observe mode.
 	PolicyObserves Code = "policy_observes"
-	// TooManyVariants is a signal that needs more matches per destination than MaxVariants.
+	// TooManyVariants means that the signal needs more matches per destination than
+	// attack.MaxVariants or the policy permits.
 	TooManyVariants Code = "too_many_variants"
-	// SourceProtected is a source prefix that overlaps protected space: sources are spoofed.
+	// SourceProtected means that a source prefix overlaps a protected prefix. Such a match is
+	// refused because source addresses can be spoofed.
 	SourceProtected Code = "source_protected"
-	// RedirectTarget is a redirect to an address that is protected, or attacked itself.
+	// RedirectTarget means that a redirect's next hop is protected or is itself under attack.
 	RedirectTarget Code = "redirect_target"
-	// UnsafeMatch is a match that common routers do not survive (flowspec.CheckSafe).
+	// UnsafeMatch means that common routers reset the BGP session when they receive the match (see
+	// flowspec.CheckSafe).
 	UnsafeMatch Code = "unsafe_match"
-	// RateTooLow is a rate that leaves less than 1 byte/s, or 1 packet/s, for each of the rules that share it.
+	// RateTooLow means that a rate limit leaves less than 1 byte/s or 1 packet/s for each rule that
+	// shares it.
 	RateTooLow Code = "rate_too_low"
-	// ShieldsStronger is an action that would come before, and so shield packets from, one that holds back more: a rate
-	// limit before a discard, a mark before either.
+	// ShieldsStronger means that the rule would take precedence over, and thereby shadow, a
+	// stricter rule. For example, a rate limit would shadow a discard, and a DSCP mark would shadow
+	// either.
 	ShieldsStronger Code = "shields_stronger"
 
-	// CustomerQuota is a customer whose quota of active mitigations is used up.
+	// CustomerQuota means that the customer's quota of active mitigations or rules is exhausted.
 	CustomerQuota Code = "customer_quota"
-	// MitigationLimit is the safeguards' limit of active mitigations in all.
+	// MitigationLimit means that the safeguards' global limit on active mitigations or their rules
+	// is reached.
 	MitigationLimit Code = "mitigation_limit"
-	// RouterBudget is a router that cannot take that many rules within 80 % of its max-prefix.
+	// RouterBudget means that the rules would exceed 80 % of a router's prefix limit.
 	RouterBudget Code = "router_budget"
-	// NoRouter is a request that no router could enforce.
+	// NoRouter means that no router could enforce the request.
 	NoRouter Code = "no_router"
-	// LifetimeTooLong is a lifetime above the safeguards' maximum.
+	// LifetimeTooLong means that the requested lifetime exceeds the safeguards' maximum.
 	LifetimeTooLong Code = "lifetime_too_long"
 
-	// Started is a mitigation started by hand.
+	// Started means that a mitigation was started manually.
 	Started Code = "started"
-	// AlreadyActive is a request that an active mitigation already carries out, to the letter.
+	// AlreadyActive means that an active mitigation already does exactly what was requested.
 	AlreadyActive Code = "already_active"
-	// Extended is a mitigation whose remaining lifetime was set.
+	// Extended means that the remaining lifetime of a mitigation was changed.
 	Extended Code = "extended"
-	// Withdrawn is one or more mitigations ended by an operator.
+	// Withdrawn means that an operator ended one or more mitigations.
 	Withdrawn Code = "withdrawn"
-	// Expired is one or more mitigations whose lifetime is over.
+	// Expired means that one or more mitigations reached the end of their lifetime.
 	Expired Code = "expired"
-	// Renewed is one or more mitigations back at their full lifetime.
+	// Renewed means that one or more mitigations were reset to their full lifetime.
 	Renewed Code = "renewed"
-	// Lease is a recorded lease.
+	// Lease means that a lease entry was recorded in the log.
 	Lease Code = "lease"
-	// NothingToDo is a request that found nothing to change.
+	// NothingToDo means that the request required no change.
 	NothingToDo Code = "nothing_to_do"
-	// UnknownMitigation is a number that no mitigation has.
+	// UnknownMitigation means that no mitigation has the given ID.
 	UnknownMitigation Code = "unknown_mitigation"
-	// MitigationOver is a mitigation that is over and cannot be changed.
+	// MitigationOver means that the mitigation has ended and cannot be changed.
 	MitigationOver Code = "mitigation_over"
-	// UnknownCustomer is a name that no customer has.
+	// UnknownCustomer means that no customer has the given ID.
 	UnknownCustomer Code = "unknown_customer"
 
-	// Applied is an apply that changed documents.
+	// Applied means that an apply request changed documents.
 	Applied Code = "applied"
-	// Unchanged is an apply that found everything as it already is.
+	// Unchanged means that the documents of an apply request equal the stored ones.
 	Unchanged Code = "unchanged"
-	// RemovalsNeedNumber is an apply that removes links or protected space without stating how much.
+	// RemovalsNeedNumber means that an apply request removes links or protected prefixes without
+	// confirming their number.
 	RemovalsNeedNumber Code = "removals_need_number"
 
-	// RequestIDReused is a write under the request id of another request. Given by the controller.
+	// RequestIDReused means that a write reuses the request ID of a different request. The
+	// controller returns this code.
 	RequestIDReused Code = "request_id_reused"
-	// TooLarge is a decision that does not fit into one entry of the log. Given by the controller.
+	// TooLarge means that a decision does not fit into one raft log entry. The controller returns
+	// this code.
 	TooLarge Code = "too_large"
-	// Overload is a signal for which there was no room: it may be sent again. Given by the controller.
+	// Overload means that the controller had no capacity for the signal. The detector may send it
+	// again.
 	Overload Code = "overload"
-	// RTBHTooWide is a blackhole of more routes than the safeguards permit.
+	// RTBHTooWide means that a blackhole needs more routes than the safeguards permit.
 	RTBHTooWide Code = "rtbh_too_wide"
-	// ActionFamily is a policy's action that cannot be done to packets of the targets' family.
+	// ActionFamily means that the policy's action is not available for the address family of the
+	// targets.
 	ActionFamily Code = "action_family"
-	// CannotQualify is a qualification of a router that cannot start or continue.
+	// CannotQualify means that a router qualification cannot start or continue.
 	CannotQualify Code = "cannot_qualify"
-	// RouterProfile is a rule that a router would ignore or approximate, by its profile.
+	// RouterProfile means that, according to its profile, a router would ignore or approximate the
+	// rule.
 	RouterProfile Code = "router_profile"
-	// RouterEntries is a router whose table cannot hold that many entries within 80 % of it.
+	// RouterEntries means that the rules would fill more than 80 % of a router's filter table.
 	RouterEntries Code = "router_entries"
 
-	// Escalated is one or more mitigations whose attack outlasts a step and that take the next.
+	// Escalated means that one or more mitigations moved to their next step because the attack
+	// continued.
 	Escalated Code = "escalated"
-	// Narrowed is a report that left a mitigation of several attacks with less to act on.
+	// Narrowed means that a signal reduced the scope of a mitigation that covers several attacks.
 	Narrowed Code = "narrowed"
-	// Revived is a signal within the quiet time of a mitigation, which is active again.
+	// Revived means that a signal arrived during a mitigation's hold-down time and reactivated the
+	// mitigation.
 	Revived Code = "revived"
-	// LowConfidence is a signal that is less sure than a step of the policy asks for.
+	// LowConfidence means that the signal's confidence is below the minimum for a step or its
+	// action.
 	LowConfidence Code = "low_confidence"
 
-	// AllAllowed is a signal or a request for packets that are all of allowed services of the customer: nothing is left,
-	// and nothing wider is taken.
+	// AllAllowed means that all matched packets belong to the customer's allowed services. No rule
+	// remains, and no wider match is tried.
 	AllAllowed Code = "all_allowed"
-	// ServiceLimited is a step of a ladder that would take packets away, and would no longer limit those of an allowed service, which the
-	// step before does.
+	// ServiceLimited means that an escalation step is refused because it would exempt an allowed
+	// service that the current step rate-limits.
 	ServiceLimited Code = "service_limited"
-	// Frozen is a signal while the cluster is frozen, and the freeze itself.
+	// Frozen means that the cluster has been frozen, or that a signal arrived while it is frozen.
 	Frozen Code = "frozen"
-	// Unfrozen is the end of a freeze.
+	// Unfrozen means that a freeze has ended.
 	Unfrozen Code = "unfrozen"
-	// SourceQuarantined is a signal of a detector in quarantine, and the quarantine itself.
+	// SourceQuarantined means that a detector has been quarantined, or that a signal came from a
+	// quarantined detector.
 	SourceQuarantined Code = "source_quarantined"
-	// SourceReleased is the end of a quarantine.
+	// SourceReleased means that a detector's quarantine has ended.
 	SourceReleased Code = "source_released"
-	// CustomerOptedOut is a customer for whom policies, or nobody at all, may mitigate: a signal is observed, an
-	// operator's request refused.
+	// CustomerOptedOut means that the customer has opted out of automatic mitigation or of all
+	// mitigation. Signals are only observed, and in the second case operator requests are refused
+	// too.
 	CustomerOptedOut Code = "customer_opted_out"
-	// OperatorShare is a budget of which only the part is left that is kept for operators.
+	// OperatorShare means that the remainder of a budget is reserved for operators.
 	OperatorShare Code = "operator_share"
-	// SourceShare is a detector that fills as much of a budget as one may.
+	// SourceShare means that the detector has used up its share of a budget.
 	SourceShare Code = "source_share"
-	// StartRate is a signal that would have policies do too much within a minute, or one policy within an hour: it may
-	// be sent again. Of a step it says that the step waits.
+	// StartRate means that the signal would exceed the per-minute limit for all policies, or the
+	// hourly limit of one policy. The detector may send it again. For an escalation step, the code
+	// means that the step is delayed.
 	StartRate Code = "start_rate"
 
-	// Quorum is a signal that a policy answers only when more detectors report the same.
+	// Quorum means that the policy acts only after more detectors have reported the same attack.
 	Quorum Code = "quorum"
-	// TooManyUnanswered is a signal of a detector that has reported too many attacks that nothing was done about.
+	// TooManyUnanswered means that the detector has reported too many attacks that led to no
+	// mitigation.
 	TooManyUnanswered Code = "too_many_unanswered"
 
-	// LeaderLost is a signal whose verdict is not known, because the leader changed: it may be sent again. Given by
-	// the controller.
+	// LeaderLost means that the signal's verdict is unknown because the leader changed. The
+	// detector may send it again. The controller returns this code.
 	LeaderLost Code = "leader_lost"
 
-	// AwaitsApproval is a request that is judged, and carried out only when a second person approves it.
+	// AwaitsApproval means that the request was evaluated, but takes effect only after another
+	// person approves it.
 	AwaitsApproval Code = "awaits_approval"
-	// Approved is a request that a second person approved and that is carried out.
+	// Approved means that a pending request was approved and applied.
 	Approved Code = "approved"
-	// Rejected is a request that a second person rejected.
+	// Rejected means that an approver rejected a pending request.
 	Rejected Code = "rejected"
-	// NotApproved is what a second person rejected, or nobody approved in time, and that is not asked for again.
+	// NotApproved means that an action was rejected or was not approved in time, and that approval
+	// is not requested again.
 	NotApproved Code = "not_approved"
-	// SecondPerson is an approval by the one who asked.
+	// SecondPerson means that the requester tried to approve their own request.
 	SecondPerson Code = "second_person"
-	// PendingLimit is one thing more than may await approval.
+	// PendingLimit means that the maximum number of pending approvals is reached.
 	PendingLimit Code = "pending_limit"
-	// MitigationPending is a mitigation that awaits approval and cannot be changed before.
+	// MitigationPending means that the mitigation cannot be changed while it awaits approval.
 	MitigationPending Code = "mitigation_pending"
-	// UnknownApproval is a number under which nothing ever awaited approval, as far as it is remembered.
+	// UnknownApproval means that no pending or remembered approval has the given ID.
 	UnknownApproval Code = "unknown_approval"
-	// ApprovalOver is something that does not await approval any more: it was decided, it lapsed, or it is over.
+	// ApprovalOver means that the request no longer awaits approval, because it was decided,
+	// expired or has ended.
 	ApprovalOver Code = "approval_over"
-	// ApprovalChanged is a request that would do more now than what was asked for.
+	// ApprovalChanged means that the request would now have a larger effect than when approval was
+	// requested.
 	ApprovalChanged Code = "approval_changed"
-	// BreakGlass is a request that was carried out without approval.
+	// BreakGlass means that the request was applied without a required approval.
 	BreakGlass Code = "break_glass"
-	// NotReported is the approval of a step for an attack that was not reported lately.
+	// NotReported means that an escalation step cannot be approved because its attack has not been
+	// reported recently.
 	NotReported Code = "not_reported"
-	// BreakGlassRefused is a request that needs approval, also with break-glass.
+	// BreakGlassRefused means that the request needs an approval that break-glass cannot bypass.
 	BreakGlassRefused Code = "break_glass_refused"
 
-	// NotYours is a customer's request about what is not its own, or that customers do not make.
+	// NotYours means that a customer's request concerns a resource that it does not own, or is of a
+	// type that customers may not make.
 	NotYours Code = "not_yours"
-	// SelfService is a customer's request for what the operator does not let it do by itself.
+	// SelfService means that the customer lacks the self-service permission for its request.
 	SelfService Code = "self_service"
-	// TokenMade is a bearer token that was made known.
+	// TokenMade means that a bearer token was registered.
 	TokenMade Code = "token_made"
-	// TokenRevoked is a bearer token that is no longer valid.
+	// TokenRevoked means that a bearer token was revoked.
 	TokenRevoked Code = "token_revoked"
-	// TokenExists is a new bearer token with the name, or the hash, of one that is remembered.
+	// TokenExists means that a new bearer token has the name or the hash of a stored one.
 	TokenExists Code = "token_exists"
-	// TokenLimit is one bearer token more than are remembered.
+	// TokenLimit means that the maximum number of stored bearer tokens is reached.
 	TokenLimit Code = "token_limit"
-	// CertificateRevoked is a certificate that was added to the revocation list.
+	// CertificateRevoked means that a certificate was added to the revocation list.
 	CertificateRevoked Code = "certificate_revoked"
-	// SignInsRevoked is somebody who was signed out of the desk on every node.
+	// SignInsRevoked means that a user was signed out of the web UI on every node.
 	SignInsRevoked Code = "sign_ins_revoked"
-	// SignInLimit is one revocation of sign-ins more than are remembered.
+	// SignInLimit means that the maximum number of stored sign-in revocations is reached.
 	SignInLimit Code = "sign_in_limit"
-	// UnknownToken is a name that no bearer token has.
+	// UnknownToken means that no bearer token has the given name.
 	UnknownToken Code = "unknown_token"
-	// Level is something that not every member of the cluster may understand yet.
+	// Level means that the request needs a higher cluster level, because some members may not
+	// understand it yet.
 	Level Code = "level_not_finalized"
-	// Finalized is a cluster that was raised to a level.
+	// Finalized means that the cluster level was raised.
 	Finalized Code = "finalized"
-	// ModeSet is a detection mode that an operator has set.
+	// ModeSet means that an operator has set the detection mode.
 	ModeSet Code = "mode_set"
-	// MemberJoins is a node that belongs to the cluster from now on.
+	// MemberJoins means that a node was added to the cluster.
 	MemberJoins Code = "member_joins"
-	// MemberExists is a new member with the address of another one.
+	// MemberExists means that a new member has the address of an existing one.
 	MemberExists Code = "member_exists"
-	// MemberLimit is one member more than there may be.
+	// MemberLimit means that the cluster has reached its maximum number of members.
 	MemberLimit Code = "member_limit"
-	// MemberRemoved is a member that belongs to the cluster no more.
+	// MemberRemoved means that a node was removed from the cluster.
 	MemberRemoved Code = "member_removed"
-	// UnknownMember is a name that no member has.
+	// UnknownMember means that no cluster member has the given name.
 	UnknownMember Code = "unknown_member"
-	// QuorumLost is a removal after which nobody could decide.
+	// QuorumLost means that removing the member would leave the cluster without a raft quorum.
 	QuorumLost Code = "quorum_lost"
-	// LeaderMoves is a leader that hands over on request.
+	// LeaderMoves means that the leader is transferring leadership on request.
 	LeaderMoves Code = "leader_moves"
-	// NoSuccessor is a leader that cannot hand over.
+	// NoSuccessor means that the leader found no suitable member to transfer leadership to.
 	NoSuccessor Code = "no_successor"
-	// RuleQuarantined is a rule that is quarantined at a router, which ended its session after it.
+	// RuleQuarantined means that a rule is withheld from a router because the router closed its BGP
+	// session after receiving the rule.
 	RuleQuarantined Code = "rule_quarantined"
-	// CanaryBorne is a mitigation that its canary accepted.
+	// CanaryAccepted means that the canary router accepted the mitigation's rules.
 	CanaryAccepted Code = "canary_borne"
-	// CanaryFailed is a mitigation that its canary did not accept.
+	// CanaryFailed means that the session with the canary router ended while it tested the
+	// mitigation's rules.
 	CanaryFailed Code = "canary_failed"
-	// CanaryMoved is a mitigation whose canary gave no result.
+	// CanaryMoved means that the canary router gave no result, so another router tests the rules.
 	CanaryMoved Code = "canary_moved"
-	// RuleReleased is a router that receives its quarantined rules again.
+	// RuleReleased means that a router receives its quarantined rules again.
 	RuleReleased Code = "rule_released"
-	// Mailed is what became of mail to a customer.
+	// Mailed means that the delivery result of an email to a customer was recorded.
 	Mailed Code = "mailed"
-	// LinksReported is what flows said of links on a day.
+	// LinksReported means that a report on one day's link usage was recorded.
 	LinksReported Code = "links_reported"
-	// LinksPlanned is what people recorded about the links of a customer or of a block.
+	// LinksPlanned means that an operator's plan for the links of a customer or of a block was
+	// recorded.
 	LinksPlanned Code = "links_planned"
-	// LettersQueued is one or more letters to customers about their links.
+	// LettersQueued means that one or more emails to customers about their links were queued.
 	LettersQueued Code = "letters_queued"
-	// UnknownBlock is a name that no protected block of links has.
+	// UnknownBlock means that no protected block of links has the given name.
 	UnknownBlock Code = "unknown_block"
-	// MovesTo is a policy's action that would discard everything to the address that a customer sends from since it left that of its link.
+	// MovesTo means that a policy's action would discard all traffic to an address that a customer
+	// now sends from instead of its link address (see links.Plan).
 	MovesTo Code = "moves_to"
 
-	// UnknownUpstream is the name of an upstream, or of a class of packets of one, that does not exist.
+	// UnknownUpstream means that the named upstream or upstream class does not exist.
 	UnknownUpstream Code = "unknown_upstream"
-	// UpstreamUnfit is an upstream that takes no route for a single address, or a class of packets that does not cover the attack.
+	// UpstreamUnfit means that the upstream accepts no host routes, or that the named class does
+	// not cover the attack.
 	UpstreamUnfit Code = "upstream_unfit"
-	// UpstreamRoutes is an upstream that is asked for as many routes as it takes.
+	// UpstreamRoutes means that the upstream's limit on blackhole routes is reached.
 	UpstreamRoutes Code = "upstream_routes"
-	// UnknownScrubber is the name of a scrubber that does not exist.
+	// UnknownScrubber means that the named scrubber does not exist.
 	UnknownScrubber Code = "unknown_scrubber"
-	// ScrubberUnavailable is a scrubber that is down, disabled, of unknown health, or without a target for the address family.
+	// ScrubberUnavailable means that the scrubber is down, disabled or of unknown health, or has no
+	// target for the address family.
 	ScrubberUnavailable Code = "scrubber_unavailable"
-	// ScrubberFull is a scrubber without capacity for the attack.
+	// ScrubberFull means that the scrubber has no capacity left for the attack.
 	ScrubberFull Code = "scrubber_full"
-	// Scrubbers is a change of a scrubber's health or load.
+	// Scrubbers means that a change in a scrubber's health or load was recorded.
 	Scrubbers Code = "scrubbers"
-	// LastAddress is a policy's action that would give up the last address of a customer.
+	// LastAddress means that a policy's action would blackhole the last reachable address of a
+	// customer.
 	LastAddress Code = "last_address"
-	// PartlyEnforced is a mitigation whose action does not reach all its packets because of an overlap.
+	// PartlyEnforced means that a mitigation's action does not apply to all of its packets, because
+	// it overlaps another mitigation.
 	PartlyEnforced Code = "partly_enforced"
-	// NoRelief is an upstream step that is not taken because earlier blackholes did not relieve the transit circuit.
+	// NoRelief means that an upstream step is skipped because earlier blackholes did not relieve
+	// the transit circuit.
 	NoRelief Code = "no_relief"
-	// LinkNotFull is a step that asks an upstream, and waits until the links to it are full.
+	// LinkNotFull means that an upstream step waits until the circuits to the provider are
+	// saturated.
 	LinkNotFull Code = "link_not_full"
-	// Probe is a step that asked an upstream, and is lifted to see whether the links fill again.
+	// Probe means that an upstream step is suspended temporarily, to test whether the circuits
+	// become saturated again.
 	Probe Code = "probe"
 )
 
-// Info describes a code: `tidegate help reason-codes` prints it.
+// Info describes a reason code for the output of `tidegate help reason-codes`.
 type Info struct {
 	Code    Code
-	Refusal bool // the verdict is Refused
+	Refusal bool // true if the code marks a refusal
 	Meaning string
 }
 
-// All returns every code that Decide and the controller give, in a fixed order.
+// All returns a description of every reason code, in a fixed order.
 func All() []Info {
 	return []Info{
 		{Malformed, true, "a value is malformed, or the inventory contradicts itself; the violations name the field and the fix"},

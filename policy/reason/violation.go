@@ -5,15 +5,20 @@ import (
 	"strings"
 )
 
-// Violation is one thing wrong with a document or a request: where, what and how to mend it.
+// Violation describes one error in a document or a request: its location, the problem and a
+// suggested fix.
 type Violation struct {
-	Document string // such as "Customer/uni-a"; empty for a request that is not a document
-	Field    string // its path in the words of the YAML form, such as "links[3].prefix"; empty for the whole
-	Problem  string // such as "203.0.113.1/30 has host bits"
-	Fix      string // such as "write 203.0.113.0/30"
+	// Document identifies the document, such as "Customer/uni-a". It is empty for a request that is
+	// not a document.
+	Document string
+	// Field is the field's path in YAML notation, such as "links[3].prefix". It is empty if the
+	// violation concerns the whole document or request.
+	Field   string
+	Problem string // such as "203.0.113.1/30 has host bits"
+	Fix     string // such as "write 203.0.113.0/30"
 }
 
-// String is "DOCUMENT: FIELD: PROBLEM; FIX", without what is empty.
+// String formats the violation as "DOCUMENT: FIELD: PROBLEM; FIX", and omits the empty parts.
 func (v Violation) String() string {
 	var b strings.Builder
 	for _, s := range []string{v.Document, v.Field} {
@@ -28,7 +33,8 @@ func (v Violation) String() string {
 	return b.String()
 }
 
-// Sentence sums up violations: the first one in full, and how many more there are.
+// Sentence summarizes list as the first violation in full, followed by the number of further
+// violations.
 func Sentence(list []Violation) string {
 	if len(list) == 0 {
 		return "the request is malformed"

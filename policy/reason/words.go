@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Choose returns the word that goes with n: "is" or "are".
+// Choose returns the singular form one if n is 1, and otherwise the plural form many.
 func Choose(n int, one, many string) string {
 	if n == 1 {
 		return one
@@ -13,7 +13,7 @@ func Choose(n int, one, many string) string {
 	return many
 }
 
-// Span prints a duration without what is zero at its end: "5m", "1h30m".
+// Span formats a duration without trailing zero units, such as "5m" or "1h30m".
 func Span(d time.Duration) string {
 	s := d.String()
 	if t, ok := strings.CutSuffix(s, "m0s"); ok {

@@ -8,10 +8,11 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// ExemptList prints exemptions for a sentence.
+// ExemptList formats exemptions as a comma-separated list for a message, truncated as by
+// reason.List.
 func ExemptList(es []Exemption) string { return reason.List(es, Exemption.text) }
 
-// text returns the exemption in words, e.g. "203.0.113.4/30 (link of uni-a)".
+// describe formats the exemption for a message, such as "203.0.113.4/30 (link of uni-a)".
 func (e Exemption) text() string {
 	switch e.Kind {
 	case ExemptLink:
@@ -26,7 +27,8 @@ func (e Exemption) text() string {
 	return e.Prefix.String()
 }
 
-// CompareExemptions orders by prefix, then the more telling reason: a link, a block, what is built in.
+// CompareExemptions orders exemptions by prefix, then by kind, then by name. The more informative
+// kinds come first: link, protected block, nested customer, built-in.
 func CompareExemptions(a, b Exemption) int {
 	return cmp.Or(a.Prefix.Compare(b.Prefix), cmp.Compare(a.Kind.rank(), b.Kind.rank()), cmp.Compare(a.Name, b.Name))
 }
@@ -45,7 +47,7 @@ func (k ExemptionKind) rank() int {
 	return 4
 }
 
-// ExemptionKind says why a part of the target is not acted on.
+// ExemptionKind is the reason why a prefix is excluded from a mitigation.
 type ExemptionKind string
 
 // The kinds of exemption.
@@ -56,9 +58,12 @@ const (
 	ExemptBuiltIn ExemptionKind = "built-in" // multicast, link-local, loopback, unspecified
 )
 
-// Exemption is one part of the target that no rule acts on, and why.
+// Exemption is a prefix that is excluded from a mitigation's rules, with the reason for the
+// exclusion.
 type Exemption struct {
 	Prefix netip.Prefix
 	Kind   ExemptionKind
-	Name   string // of the block or of the customer
+	// Name is the name of the protected block, the customer or the built-in range, depending on
+	// Kind.
+	Name string
 }

@@ -11,23 +11,28 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// Mark is something that happens at a prefix when a walk comes down through the address space.
+// Mark is an input of Walker. It labels a prefix, including all addresses inside it, as requested,
+// owned or protected.
 type Mark struct {
 	At   netip.Prefix
 	Kind MarkKind
-	Mine bool      // Wanted: whether the space around it belongs to the customer
-	Ex   Exemption // Other, Protected: what to report
+	// Mine is used with the kind Wanted. It is true if the most specific official prefix that
+	// contains At belongs to the customer.
+	Mine bool
+	// Ex is the exemption to report for a mark of kind Other or Protected.
+	Ex Exemption
 }
 
-// MarkKind is the kind of a mark; of several at one prefix the lower one is met first.
+// MarkKind specifies the label that a Mark gives its prefix. Marks at the same prefix are processed
+// in ascending order of kind.
 type MarkKind uint8
 
 // The kinds of mark.
 const (
-	Wanted    MarkKind = iota // from here on space is asked for
-	Mine                      // from here on space belongs to the customer
-	Other                     // from here on space belongs to another customer
-	Protected                 // nothing from here on is acted on
+	Wanted    MarkKind = iota // the prefix is a requested target
+	Mine                      // the customer owns the prefix
+	Other                     // another customer owns the prefix
+	Protected                 // the prefix is protected
 )
 
 func compareMark(a, b Mark) int {
@@ -37,19 +42,21 @@ func compareMark(a, b Mark) int {
 	return int(a.Kind) - int(b.Kind)
 }
 
-// Walker finds the space that is wanted, the customer's, and not protected, as the fewest CIDRs.
+// Walker computes the addresses that are requested, owned by the customer and not protected. Run
+// stores them in Pieces as a minimal list of CIDRs, and stores the excluded prefixes in Exempt.
 type Walker struct {
 	Pieces []netip.Prefix
 	Exempt []Exemption
 }
 
-// Run walks over all marks; it sorts them.
+// Run processes marks and appends the results to w.Pieces and w.Exempt. It sorts marks in place.
 func (w *Walker) Run(marks []Mark) {
 	if len(marks) == 0 {
 		return
 	}
 	slices.SortFunc(marks, compareMark)
-	if six := slices.IndexFunc(marks, func(m Mark) bool { return m.At.Addr().Is6() }); six > 0 { // no prefix holds both families
+	if six := slices.IndexFunc(marks, func(m Mark) bool { return m.At.Addr().Is6() }); six > 0 {
+		// No prefix contains both address families, so walk them separately.
 		w.Run(marks[:six])
 		marks = marks[six:]
 	}
@@ -59,8 +66,10 @@ func (w *Walker) Run(marks []Mark) {
 	}
 }
 
-// walk appends to w.pieces what is to be acted on inside p, unless that is all of p: then it appends nothing and
-// returns true, so that two halves can become one piece. marks are those at or inside p.
+// walk appends the prefixes inside p that rules may act on to w.Pieces. If that is all of p, it
+// appends nothing and returns true, so that the caller can merge two halves. The marks must be
+// sorted and lie at or inside p. The flags requested and owned are inherited from the enclosing
+// prefixes.
 func (w *Walker) walk(p netip.Prefix, marks []Mark, wanted, mine bool) bool {
 	for len(marks) > 0 && marks[0].At == p {
 		m := marks[0]
@@ -84,7 +93,7 @@ func (w *Walker) walk(p netip.Prefix, marks []Mark, wanted, mine bool) bool {
 		return wanted && mine
 	}
 	if !wanted || !mine {
-		// Nothing is found on the way to the next mark, so the levels in between need no visit.
+		// No address outside the marks can be selected here, so skip ahead to their common prefix.
 		if next := commonPrefix(marks); next != p {
 			if w.walk(next, marks, wanted, mine) {
 				w.Pieces = append(w.Pieces, next)
@@ -95,7 +104,8 @@ func (w *Walker) walk(p netip.Prefix, marks []Mark, wanted, mine bool) bool {
 	return w.split(p, marks, wanted, mine)
 }
 
-// split is walk for the two halves of p, with marks inside of them.
+// walkHalves calls walk for both halves of p, and returns true if both are fully selected. The
+// marks must lie strictly inside p.
 func (w *Walker) split(p netip.Prefix, marks []Mark, wanted, mine bool) bool {
 	low, high := Halves(p)
 	i, _ := slices.BinarySearchFunc(marks, high.Addr(), func(m Mark, a netip.Addr) int { return m.At.Addr().Compare(a) })
@@ -115,8 +125,8 @@ func (w *Walker) split(p netip.Prefix, marks []Mark, wanted, mine bool) bool {
 	return false
 }
 
-// exemptAt reports the protected prefixes at p, the first of marks among them, if they take something away: the
-// space is the customer's, or some of it is.
+// recordExemptions appends the exemptions of the Protected marks at p to w.Exempt. It does so only
+// if they exclude addresses, that is, if p is requested and the customer owns at least part of it.
 func (w *Walker) exemptAt(p netip.Prefix, marks []Mark, wanted, mine bool) {
 	if !wanted || !mine && !slices.ContainsFunc(marks, func(m Mark) bool { return m.Kind == Mine }) {
 		return
@@ -128,15 +138,16 @@ func (w *Walker) exemptAt(p netip.Prefix, marks []Mark, wanted, mine bool) {
 	}
 }
 
-// commonPrefix returns the longest prefix that all marks, sorted, lie in.
+// commonPrefix returns the longest prefix that contains all marks. The marks must be sorted.
 func commonPrefix(marks []Mark) netip.Prefix {
 	first, last := marks[0].At, marks[len(marks)-1].At
 	n := min(first.Bits(), CommonBits(first.Addr(), last.Addr()))
-	p, _ := first.Addr().Prefix(n) // n is never beyond the address
+	p, _ := first.Addr().Prefix(n) // n never exceeds the address length.
 	return p
 }
 
-// CommonBits returns how many leading bits a and b, of one family, have in common.
+// CommonBits returns the number of leading bits that a and b have in common. Both must be of the
+// same address family.
 func CommonBits(a, b netip.Addr) int {
 	if a.Is4() {
 		x, y := a.As4(), b.As4()
@@ -156,7 +167,8 @@ func CommonBits(a, b netip.Addr) int {
 	return 128
 }
 
-// Halves returns the two prefixes that make up p, which is not a single address.
+// Halves splits p into its two subnets that are one bit longer. The prefix p must not be a single
+// address.
 func Halves(p netip.Prefix) (low, high netip.Prefix) {
 	n := p.Bits()
 	low = netip.PrefixFrom(p.Addr(), n+1)
@@ -175,7 +187,8 @@ func Inside(p, outer netip.Prefix) bool {
 	return p.Bits() >= outer.Bits() && outer.Contains(p.Addr())
 }
 
-// Outermost returns ps sorted and without those that lie inside another one. It does not change ps.
+// Outermost returns the prefixes of ps that lie inside no other one, sorted and without duplicates.
+// It does not modify ps, but may return it.
 func Outermost(ps []netip.Prefix) []netip.Prefix {
 	ps = SortedSet(ps, Compare)
 	for i := 1; i < len(ps); i++ {
@@ -196,7 +209,8 @@ func dropInner(ps []netip.Prefix) []netip.Prefix {
 	return out
 }
 
-// Holding returns the prefix of ps, sorted and none inside another, that p lies in.
+// Holding returns the element of ps that contains p. The list ps must be sorted and free of
+// overlaps.
 func Holding(ps []netip.Prefix, p netip.Prefix) (netip.Prefix, bool) {
 	i, found := slices.BinarySearchFunc(ps, p, Compare)
 	if found {
@@ -208,8 +222,9 @@ func Holding(ps []netip.Prefix, p netip.Prefix) (netip.Prefix, bool) {
 	return netip.Prefix{}, false
 }
 
-// Covered reports whether every one of inner lies in one of outer. Outer is sorted, none inside another. If both are
-// the fewest CIDRs of their spaces, that is whether the one space lies in the other.
+// Covered reports whether every prefix of inner lies inside a prefix of outer, which must be sorted
+// and free of overlaps. If both are minimal CIDR lists (see Fewest), this is a subset test on their
+// addresses.
 func Covered(inner, outer []netip.Prefix) bool {
 	for _, p := range inner {
 		if _, ok := Holding(outer, p); !ok {
@@ -219,7 +234,8 @@ func Covered(inner, outer []netip.Prefix) bool {
 	return true
 }
 
-// Intersect returns the space that is in both a and b, each the fewest CIDRs of its space; the result is, too.
+// Intersect returns the addresses that are in both a and b. The arguments must be minimal CIDR
+// lists (see Fewest), and the result is one too.
 func Intersect(a, b []netip.Prefix) []netip.Prefix {
 	var out []netip.Prefix
 	for i, j := 0, 0; i < len(a) && j < len(b); {
@@ -239,7 +255,7 @@ func Intersect(a, b []netip.Prefix) []netip.Prefix {
 	return out
 }
 
-// Subtract returns the space of a that is not in b, as the fewest CIDRs.
+// Subtract returns the addresses that are in a but not in b, as a minimal list of CIDRs.
 func Subtract(a, b []netip.Prefix) []netip.Prefix {
 	marks := make([]Mark, 0, len(a)+len(b))
 	for _, p := range Outermost(a) {
@@ -253,7 +269,8 @@ func Subtract(a, b []netip.Prefix) []netip.Prefix {
 	return w.Pieces
 }
 
-// SizeOf returns how much of its family's space the prefixes hold, as a share between 0 and 1.
+// SizeOf returns the fraction of their address family's space that the prefixes cover. They must
+// not overlap.
 func SizeOf(ps []netip.Prefix) float64 {
 	total := 0.0
 	for _, p := range ps {
@@ -262,7 +279,7 @@ func SizeOf(ps []netip.Prefix) float64 {
 	return total
 }
 
-// FamilyOf returns the family of p.
+// FamilyOf returns the address family of p.
 func FamilyOf(p netip.Prefix) flowspec.Family {
 	if p.Addr().Is4() {
 		return flowspec.IPv4
@@ -270,7 +287,8 @@ func FamilyOf(p netip.Prefix) flowspec.Family {
 	return flowspec.IPv6
 }
 
-// FamilyOfFirst returns the family of the first of ps; 0 if there is none, or if that is no prefix.
+// FamilyOfFirst returns the address family of the first prefix in ps, or 0 if ps is empty or that
+// prefix is invalid.
 func FamilyOfFirst(ps []netip.Prefix) flowspec.Family {
 	if len(ps) == 0 || !ps[0].IsValid() {
 		return 0
@@ -278,7 +296,8 @@ func FamilyOfFirst(ps []netip.Prefix) flowspec.Family {
 	return FamilyOf(ps[0])
 }
 
-// Fewest returns the space of ps, of both families, as the fewest CIDRs.
+// Fewest returns the minimal list of CIDRs that covers the same addresses as ps. The list may mix
+// IPv4 and IPv6.
 func Fewest(ps []netip.Prefix) []netip.Prefix {
 	if len(ps) == 1 {
 		return slices.Clone(ps)
@@ -286,10 +305,11 @@ func Fewest(ps []netip.Prefix) []netip.Prefix {
 	return Subtract(ps, nil)
 }
 
-// List prints prefixes for a sentence, single addresses without their length.
+// List formats prefixes with Text as a comma-separated list for a message, truncated as by
+// reason.List.
 func List(ps []netip.Prefix) string { return reason.List(ps, Text) }
 
-// Text prints p, a single address without its length.
+// Text formats p in CIDR notation, or as a plain address if p is a single address.
 func Text(p netip.Prefix) string {
 	if p.IsSingleIP() {
 		return p.Addr().String()
@@ -297,7 +317,8 @@ func Text(p netip.Prefix) string {
 	return p.String()
 }
 
-// SortedSet returns vs sorted and without repetitions. It never changes vs, and copies only when it must.
+// SortedSet returns vs sorted and without duplicates. It never modifies vs, and returns vs itself
+// if it is already in that form.
 func SortedSet[T comparable](vs []T, compare func(a, b T) int) []T {
 	sorted := true
 	for i := 1; i < len(vs) && sorted; i++ {
@@ -311,8 +332,8 @@ func SortedSet[T comparable](vs []T, compare func(a, b T) int) []T {
 	return slices.Compact(vs)
 }
 
-// Compare orders prefixes by address, the wider first among those that begin at one address: the order in which
-// a walk through the address space meets them.
+// Compare orders prefixes by address and then by length, so that a prefix comes directly before the
+// prefixes inside it.
 func Compare(a, b netip.Prefix) int {
 	return cmp.Or(a.Addr().Compare(b.Addr()), cmp.Compare(a.Bits(), b.Bits()))
 }

@@ -1,5 +1,10 @@
-// Package space is the algebra of address space: prefixes as sets, and maps from prefixes that can be changed without
-// changing the version before.
+// Package space provides set operations on lists of IP prefixes, and Map, a persistent
+// (copy-on-write) map keyed by prefix.
+//
+// Walker computes the destinations of a mitigation for policy/decide: it excludes protected
+// prefixes and nested customers from the targets, and reports each as an Exemption. Map backs the
+// prefix indexes of policy/inventory and policy/links. The detector, the flow store and the API
+// also use the set operations.
 package space
 
 import (
@@ -8,30 +13,33 @@ import (
 	"github.com/gaissmai/bart"
 )
 
-// BulkPrefixes is the number of prefixes from which an entry clones a space once and changes the clone in place,
-// instead of copying the path to each prefix: a large apply is then linear in its own size.
+// BulkPrefixes is the number of changed prefixes at which a log entry should call Map.Own. Cloning
+// the map once is then cheaper than copying the path to each prefix, and keeps the cost of a large
+// apply linear in its size.
 const BulkPrefixes = 256
 
-// Map is a map of the State with prefixes as keys: persistent like table. Its prefixes are canonical.
+// Map is a persistent (copy-on-write) map keyed by canonical IP prefix. As with table.Table,
+// copying the struct after Commit yields an independent snapshot.
 type Map[V any] struct {
 	Table *bart.Fast[V]
-	owned bool // the table is a clone that nobody else has seen yet, so it may be changed in place
+	// owned is true while Table is a private clone that may be modified in place.
+	owned bool
 }
 
 // NewMap returns an empty map.
 func NewMap[V any]() Map[V] { return Map[V]{Table: &bart.Fast[V]{}} }
 
-// Own clones the table for the Apply that is under way.
+// Own clones the underlying trie, so that changes until Commit modify the clone in place.
 func (s *Map[V]) Own() {
 	if !s.owned {
 		s.Table, s.owned = s.Table.Clone(), true
 	}
 }
 
-// Commit ends the changes in place.
+// Commit ends the in-place changes that Own enabled. Later changes copy the affected nodes again.
 func (s *Map[V]) Commit() { s.owned = false }
 
-// Prefixes returns all of them, sorted.
+// Prefixes returns all keys of the map in sorted order.
 func (s *Map[V]) Prefixes() []netip.Prefix {
 	out := make([]netip.Prefix, 0, s.Table.Size())
 	for p := range s.Table.AllSorted() {
@@ -40,10 +48,10 @@ func (s *Map[V]) Prefixes() []netip.Prefix {
 	return out
 }
 
-// Get returns the value of exactly this prefix.
+// Get returns the value stored for exactly the prefix p.
 func (s *Map[V]) Get(p netip.Prefix) (V, bool) { return s.Table.Get(p) }
 
-// Set adds or replaces a value.
+// Set stores v for the prefix p, and replaces any existing value.
 func (s *Map[V]) Set(p netip.Prefix, v V) {
 	if s.owned {
 		s.Table.Insert(p, v)
@@ -52,7 +60,7 @@ func (s *Map[V]) Set(p netip.Prefix, v V) {
 	s.Table = s.Table.InsertPersist(p, v)
 }
 
-// Remove takes a prefix out.
+// Remove deletes the entry for the prefix p, if there is one.
 func (s *Map[V]) Remove(p netip.Prefix) {
 	if s.owned {
 		s.Table.Delete(p)
@@ -61,8 +69,8 @@ func (s *Map[V]) Remove(p netip.Prefix) {
 	s.Table = s.Table.DeletePersist(p)
 }
 
-// Canonical returns p without host bits and, if it is an IPv4-mapped IPv6 prefix, as the IPv4 prefix that it stands
-// for: tables would otherwise hold the two side by side. It reports false for what is no prefix.
+// Canonical returns p with its host bits cleared, and converts an IPv4-mapped IPv6 prefix to IPv4,
+// so that a map cannot hold both forms. It returns false if p is invalid.
 func Canonical(p netip.Prefix) (netip.Prefix, bool) {
 	if !p.IsValid() {
 		return netip.Prefix{}, false

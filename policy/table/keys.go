@@ -7,18 +7,22 @@ import (
 	"time"
 )
 
-// keys are the keys of a node of a table, one after the other in one piece of memory. Each as a slice of its own would take
-// three times as much, and the collector would look at all of them.
+// packedKeys stores the sorted keys of a tree node contiguously in one byte slice. A separate slice
+// per key would need three times the memory, and the garbage collector would have to scan each one.
 type keys struct {
 	octets []byte
-	shared bool // an earlier version of the node has the same octets
+	// shared is true while an earlier version of the node uses the same octets.
+	shared bool
 	n      int16
-	ends   [fanout + 1]uint32 // where each of the n keys ends; one more than a node keeps, until it is split
+	// ends holds the end offset of each of the n keys. The extra element lets a node overflow by
+	// one key before it is split.
+	ends [fanout + 1]uint32
 }
 
 func (k *keys) len() int { return int(k.n) }
 
-// at returns a key. It must not be changed, and is good until the table changes.
+// at returns the i-th key. The caller must not modify it, and it is valid only until the table
+// changes.
 func (k *keys) at(i int) []byte {
 	from, end := k.start(i), k.ends[i]
 	return k.octets[from:end:end]
@@ -31,7 +35,8 @@ func (k *keys) start(i int) uint32 {
 	return k.ends[i-1]
 }
 
-// search returns the place of key among the keys from the one at lo on, or where it would be.
+// search does a binary search for key, starting at index lo. It returns the key's index, or the
+// index at which to insert it, and whether it was found.
 func (k *keys) search(lo int, key []byte) (at int, found bool) {
 	hi := k.len()
 	for lo < hi {
@@ -48,7 +53,9 @@ func (k *keys) search(lo int, key []byte) (at int, found bool) {
 	return lo, false
 }
 
-// own makes the octets k's alone, with room for so many more. Most nodes on the way to a change keep their keys, and never need it.
+// unshare copies the key bytes if they are shared with an earlier version, and reserves capacity
+// for more additional bytes. The copy is made lazily, because most nodes on the path to a change
+// keep their keys.
 func (k *keys) own(more int) {
 	if k.shared {
 		k.octets, k.shared = append(make([]byte, 0, len(k.octets)+more), k.octets...), false
@@ -74,14 +81,14 @@ func (k *keys) remove(i int) {
 	k.shift(i, int(from)-int(end))
 }
 
-// shift moves the ends of the keys from i on.
+// shiftEnds adds the offset by to the end offsets of the keys from index i onward.
 func (k *keys) shift(i, by int) {
 	for ; i < k.len(); i++ {
 		k.ends[i] = uint32(int(k.ends[i]) + by)
 	}
 }
 
-// cut takes the keys from i on away.
+// splitOff removes the keys from index i onward and returns them.
 func (k *keys) cut(i int) keys {
 	from := k.start(i)
 	end := keys{octets: slices.Clone(k.octets[from:]), n: k.n - int16(i)}
@@ -91,25 +98,26 @@ func (k *keys) cut(i int) keys {
 	return end
 }
 
-// Keys are made so that the order of their octets is the order that is wanted, and so that no key of several parts
-// can be read as another one.
+// The following functions encode keys so that their byte order is the intended sort order, and so
+// that composite keys are unambiguous.
 
-// NumberKey returns a key that sorts like the number.
+// NumberKey encodes n as a big-endian key, so that keys sort in numeric order.
 func NumberKey(n uint64) []byte { return binary.BigEndian.AppendUint64(make([]byte, 0, 8), n) }
 
-// AppendTime appends a time so that keys sort by it.
+// AppendTime appends a 12-byte encoding of t to the key k, so that keys sort chronologically.
 func AppendTime(k []byte, t time.Time) []byte {
-	// The sign bit is inverted so that times before 1970, the zero time among them, stand before the others.
+	// The sign bit is inverted so that times before 1970, including the zero time, sort first.
 	k = binary.BigEndian.AppendUint64(k, uint64(t.Unix())^(1<<63))
 	return binary.BigEndian.AppendUint32(k, uint32(t.Nanosecond()))
 }
 
-// KeyTime returns the time that a key begins with.
+// KeyTime decodes the time that AppendTime wrote at the start of the key k.
 func KeyTime(k []byte) time.Time {
 	return time.Unix(int64(binary.BigEndian.Uint64(k)^(1<<63)), int64(binary.BigEndian.Uint32(k[8:])))
 }
 
-// AppendText appends s so that it ends where it ends: with its length in front.
+// AppendText appends s to the key k with a length prefix, so that s cannot be confused with the key
+// parts that follow it.
 func AppendText(k []byte, s string) []byte {
 	k = binary.AppendUvarint(k, uint64(len(s)))
 	return append(k, s...)

@@ -5,11 +5,13 @@ import (
 	"net/netip"
 )
 
-// Prefixes is a Table by IP prefix, for entries that change all the time. Unlike a persistent trie, which copies nodes of up to 256 children,
-// it copies only small nodes. Host bits and invalid prefixes are ignored.
+// Prefixes is a Table keyed by IP prefix, for entries that change frequently. A change copies only
+// small nodes, whereas a persistent trie copies nodes of up to 256 children. Host bits and invalid
+// prefixes are ignored.
 type Prefixes[V any] struct {
 	table Table[V]
-	// lengths has a bit for each length that an entry ever had, of IPv4 and of IPv6. Supernets looks up no others.
+	// lengths holds one bitmap per address family of the prefix lengths that have ever been stored.
+	// Supernets looks up only these lengths.
 	lengths [2][3]uint64
 }
 
@@ -23,7 +25,8 @@ func family(p netip.Prefix) byte {
 	return 1
 }
 
-// appendPrefix appends a key that sorts by address, then by length: what lies inside a prefix follows it.
+// appendPrefixKey appends the key for p to k. Keys sort by family, address and length, so the
+// prefixes inside p directly follow p.
 func appendPrefix(k []byte, p netip.Prefix) []byte {
 	k = append(k, family(p))
 	if a := p.Masked().Addr(); a.Is4() {
@@ -36,16 +39,16 @@ func appendPrefix(k []byte, p netip.Prefix) []byte {
 	return append(k, byte(p.Bits()))
 }
 
-// Commit ends the changes in place.
+// Commit ends a series of in-place changes. See Table.Commit.
 func (t *Prefixes[V]) Commit() { t.table.Commit() }
 
-// Resume calls Table.Resume.
+// Resume lets the following changes modify the nodes of owner in place. See Table.Resume.
 func (t *Prefixes[V]) Resume(owner *Stamp) { t.table.Resume(owner) }
 
 // Len returns the number of entries.
 func (t *Prefixes[V]) Len() int { return t.table.N }
 
-// Get returns the value of a prefix.
+// Get returns the value stored for exactly the prefix p.
 func (t *Prefixes[V]) Get(p netip.Prefix) (v V, ok bool) {
 	if !p.IsValid() {
 		return v, false
@@ -53,7 +56,7 @@ func (t *Prefixes[V]) Get(p netip.Prefix) (v V, ok bool) {
 	return t.table.Get(appendPrefix(make([]byte, 0, prefixKeySize), p))
 }
 
-// Set adds or replaces a value.
+// Set stores v for the prefix p, and replaces any existing value.
 func (t *Prefixes[V]) Set(p netip.Prefix, v V) {
 	if p.IsValid() {
 		t.lengths[family(p)][p.Bits()/64] |= 1 << (p.Bits() % 64)
@@ -61,14 +64,14 @@ func (t *Prefixes[V]) Set(p netip.Prefix, v V) {
 	}
 }
 
-// Remove takes a prefix out; one that is not there is no error.
+// Remove deletes the entry for the prefix p, if there is one.
 func (t *Prefixes[V]) Remove(p netip.Prefix) {
 	if p.IsValid() {
 		t.table.Remove(appendPrefix(make([]byte, 0, prefixKeySize), p))
 	}
 }
 
-// Supernets walks the values of p and of the prefixes that contain it, the longest first.
+// Supernets yields the values of p and of the prefixes that contain it, longest prefix first.
 func (t *Prefixes[V]) Supernets(p netip.Prefix) iter.Seq[V] {
 	return func(yield func(V) bool) {
 		used := &t.lengths[family(p)]
@@ -83,14 +86,15 @@ func (t *Prefixes[V]) Supernets(p netip.Prefix) iter.Seq[V] {
 	}
 }
 
-// Subnets walks the values of p and of the prefixes inside it, by address, then by length.
+// Subnets yields the values of p and of the prefixes inside it, ordered by address and then by
+// length.
 func (t *Prefixes[V]) Subnets(p netip.Prefix) iter.Seq[V] {
 	return func(yield func(V) bool) {
 		if !p.IsValid() {
 			return
 		}
 		for k, v := range t.table.From(appendPrefix(make([]byte, 0, prefixKeySize), p)) {
-			a, _ := netip.AddrFromSlice(k[1 : len(k)-1]) // 4 octets or 16
+			a, _ := netip.AddrFromSlice(k[1 : len(k)-1]) // The address has 4 or 16 bytes.
 			if !p.Contains(a) || !yield(v) {
 				return
 			}

@@ -1,5 +1,7 @@
-// Package table is an ordered map that can be changed without changing the version before: the two share almost all of
-// their memory. The State is made of such tables.
+// Package table provides Table, a persistent (copy-on-write) ordered map with byte-slice keys. A
+// change leaves earlier versions intact, and the versions share almost all of their memory.
+// Prefixes wraps a Table for IP prefix keys, and functions such as NumberKey build sortable keys.
+// policy.State and policy/inventory store their records in these tables.
 package table
 
 import (
@@ -8,40 +10,45 @@ import (
 	"slices"
 )
 
-// Table is an ordered map of the State: persistent, so that a copy of the struct is a copy of the map. It is a B+tree
-// whose nodes are copied on the way to a change. A State that was handed out has no change under way; between the first
-// change and commit a table belongs to one Apply alone, which changes the nodes that it has copied in place. Resume extends that
-// to several changes with commits between them.
+// Table is a persistent ordered map, implemented as a B+tree that copies the nodes on the path to a
+// change. Copying the struct after Commit yields an independent snapshot.
+//
+// Between its first change and Commit, a table belongs to a single writer, which modifies the nodes
+// that it has already copied in place. A published policy.State has no uncommitted changes. Resume
+// lets a writer keep modifying its nodes in place across several commits.
 type Table[V any] struct {
-	Root  *node[V] // nil: empty
-	owner *Stamp   // of the Apply under way; nil: none
-	N     int      // entries
+	Root  *node[V] // nil if the table is empty
+	owner *Stamp   // current writer; nil after Commit
+	N     int      // number of entries
 }
 
-// fanout bounds the entries of a node. A change copies one node of each level, so a node shall be small; what is read
-// goes through all levels, so they shall be few.
+// fanout is the maximum number of entries in a node. It balances writes, which copy one node per
+// level and favour small nodes, against reads, which visit every level and favour a shallow tree.
 const fanout = 16
 
-// node is a leaf with entries in the order of their keys, or an inner node with children. In that, key i is not above any
-// key under children[i] and above all keys under children[i-1]; key 0 means nothing. Only the root may be empty.
+// node is a B+tree node: either a leaf with values in key order, or an inner node with children. In
+// an inner node, key i is at most the smallest key under children[i] and greater than all keys
+// under children[i-1], and key 0 is unused. Only the root may be empty.
 type node[V any] struct {
-	owner    *Stamp // who may change it in place; any other copies it
+	owner    *Stamp // writer that may modify it in place
 	keys     keys
-	values   []V        // of a leaf
-	children []*node[V] // of an inner node
+	values   []V        // set in leaves
+	children []*node[V] // set in inner nodes
 }
 
 // New returns an empty table.
 func New[V any]() Table[V] { return Table[V]{} }
 
-// Commit ends the changes in place.
+// Commit ends a series of in-place changes. Later changes copy the nodes again, so the current
+// version may be shared.
 func (t *Table[V]) Commit() { t.owner = nil }
 
-// Resume sets the owner of all changes until Commit. Nodes that owner has copied before are changed in place, so the versions that owner
-// made before become invalid. Nil is a new owner.
+// Resume makes owner the writer of all changes until Commit. Nodes that owner copied earlier are
+// modified in place, which invalidates the earlier versions that owner created. A nil owner starts
+// a new writer.
 func (t *Table[V]) Resume(owner *Stamp) { t.owner = owner }
 
-// Get returns the value of a key.
+// Get returns the value stored for the key k, and whether it exists.
 func (t *Table[V]) Get(k []byte) (v V, ok bool) {
 	n := t.Root
 	if n == nil {
@@ -56,7 +63,7 @@ func (t *Table[V]) Get(k []byte) (v V, ok bool) {
 	return v, false
 }
 
-// Min returns the first entry. The key is good until the table changes.
+// Min returns the entry with the smallest key. The key is valid only until the table changes.
 func (t *Table[V]) Min() (k []byte, v V, ok bool) {
 	n := t.Root
 	if n == nil {
@@ -68,7 +75,7 @@ func (t *Table[V]) Min() (k []byte, v V, ok bool) {
 	return n.keys.at(0), n.values[0], true
 }
 
-// Set adds or replaces a value.
+// Set stores v for the key k, and replaces any existing value.
 func (t *Table[V]) Set(k []byte, v V) {
 	t.own()
 	if t.Root == nil {
@@ -86,7 +93,7 @@ func (t *Table[V]) Set(k []byte, v V) {
 	}
 }
 
-// Remove takes a key out; one that is not there is no error.
+// Remove deletes the entry for the key k, if there is one.
 func (t *Table[V]) Remove(k []byte) {
 	if _, there := t.Get(k); !there {
 		return
@@ -109,10 +116,10 @@ func (t *Table[V]) own() {
 	}
 }
 
-// Values walks the table in the order of its keys. The table must not be changed meanwhile.
+// Values yields all values in key order. The table must not be modified during the iteration.
 func (t *Table[V]) Values() iter.Seq[V] { return t.ValuesUnder(nil) }
 
-// ValuesUnder walks the entries whose key begins with prefix.
+// ValuesUnder yields the values whose keys begin with prefix, in key order.
 func (t *Table[V]) ValuesUnder(prefix []byte) iter.Seq[V] {
 	entries := t.Under(prefix)
 	return func(yield func(V) bool) {
@@ -124,14 +131,16 @@ func (t *Table[V]) ValuesUnder(prefix []byte) iter.Seq[V] {
 	}
 }
 
-// Under walks the entries whose key begins with prefix, as they are now, in the order of the keys. A key is good until the
-// table changes.
+// Under yields the entries whose keys begin with prefix, in key order, from the version that is
+// current when Under is called. A key is valid only until the table changes.
 func (t *Table[V]) Under(prefix []byte) iter.Seq2[[]byte, V] { return t.walk(prefix, prefix) }
 
-// From walks the entries whose key is k or comes after it, as Under does.
+// From yields the entries whose keys are greater than or equal to k, in key order. A key is valid
+// only until the table changes.
 func (t *Table[V]) From(k []byte) iter.Seq2[[]byte, V] { return t.walk(k, nil) }
 
-// Before walks the entries whose key comes before k, the last one first; nil comes after all.
+// Before yields the entries whose keys are less than k, in descending order. If k is nil, it yields
+// all entries.
 func (t *Table[V]) Before(k []byte) iter.Seq2[[]byte, V] {
 	root := t.Root
 	return func(yield func([]byte, V) bool) {
@@ -150,8 +159,9 @@ func (t *Table[V]) walk(start, prefix []byte) iter.Seq2[[]byte, V] {
 	}
 }
 
-// walk yields the entries from start on that have the prefix; from says that some under n may come before start. It reports whether to
-// go on.
+// ascend yields the entries under n from the key start onward, until a key lacks prefix. The flag
+// seek must be true if n may hold keys before start. It reports whether the iteration should
+// continue.
 func (n *node[V]) walk(start, prefix []byte, from bool, yield func([]byte, V) bool) bool {
 	if n.children == nil {
 		i := 0
@@ -177,7 +187,8 @@ func (n *node[V]) walk(start, prefix []byte, from bool, yield func([]byte, V) bo
 	return true
 }
 
-// back yields the entries before end, the last one first. It reports whether to go on.
+// descend yields the entries under n whose keys are less than end, in descending order. A nil end
+// imposes no bound. It reports whether the iteration should continue.
 func (n *node[V]) back(end []byte, yield func([]byte, V) bool) bool {
 	i := n.keys.len()
 	if n.children == nil {
@@ -198,12 +209,12 @@ func (n *node[V]) back(end []byte, yield func([]byte, V) bool) bool {
 		if !n.children[i].back(end, yield) {
 			return false
 		}
-		end = nil // all under the other children come before it
+		end = nil // All keys under the remaining children are less than end.
 	}
 	return true
 }
 
-// child returns which child of an inner node may have k.
+// childIndex returns the index of the child of the inner node n whose subtree would hold the key k.
 func (n *node[V]) child(k []byte) int {
 	i, found := n.keys.search(1, k)
 	if !found {
@@ -212,7 +223,8 @@ func (n *node[V]) child(k []byte) int {
 	return i
 }
 
-// writable returns n itself if owner may change it, or else a copy, with room for more entries.
+// writable returns n if owner may modify it in place. Otherwise it returns a copy that belongs to
+// owner and has capacity for more additional entries.
 func (n *node[V]) writable(owner *Stamp, more int) *node[V] {
 	if n.owner == owner {
 		return n
@@ -227,7 +239,8 @@ func (n *node[V]) writable(owner *Stamp, more int) *node[V] {
 	return c
 }
 
-// insert returns what n becomes with the entry, and what goes to the right of it if it had to be split.
+// insert stores v for the key k under n. It returns the updated node, the new right sibling if the
+// node was split, and whether the key is new.
 func (n *node[V]) insert(owner *Stamp, k []byte, v V) (next, right *node[V], added bool) {
 	if n.children == nil {
 		i, found := n.keys.search(0, k)
@@ -253,8 +266,9 @@ func (n *node[V]) insert(owner *Stamp, k []byte, v V) (next, right *node[V], add
 	return next, right, added
 }
 
-// split takes the right part of a node away that has become too large by the entry at i. What grows at its end, as keys
-// that are numbers or times do, stays full on the left.
+// splitIfOverfull splits n if the insertion at index i made it exceed fanout, and returns the new
+// right sibling, or nil. If the insertion was at the end, n stays full, which keeps the tree
+// compact for ascending keys such as IDs and times.
 func (n *node[V]) split(i int) *node[V] {
 	if n.keys.len() <= fanout {
 		return nil
@@ -272,14 +286,14 @@ func (n *node[V]) split(i int) *node[V] {
 	return right
 }
 
-// cut takes the end of s from at on away.
+// splitSlice returns a copy of s[at:] and the remainder s[:at]. It zeroes the moved elements in s.
 func cut[T any](s []T, at int) (end, rest []T) {
 	end = slices.Clone(s[at:])
 	clear(s[at:])
 	return end, s[:at]
 }
 
-// remove returns what n becomes without the entry of k, which is there.
+// remove deletes the key k, which must exist, from the subtree of n and returns the updated node.
 func (n *node[V]) remove(owner *Stamp, k []byte) *node[V] {
 	next := n.writable(owner, 0)
 	if n.children == nil {
@@ -302,13 +316,14 @@ func (n *node[V]) remove(owner *Stamp, k []byte) *node[V] {
 	return next
 }
 
-// drop takes the child i away.
+// removeChild removes the i-th child and its key from the inner node n.
 func (n *node[V]) drop(i int) {
 	n.keys.remove(i)
 	n.children = slices.Delete(n.children, i, i+1)
 }
 
-// join makes one of the children i and i+1 if that leaves room for more, so that a table that shrinks has fewer nodes.
+// mergeChildren merges the children i and i+1 if the result is at most three quarters full, so that
+// a shrinking table releases nodes.
 func (n *node[V]) join(owner *Stamp, i int) {
 	if i+1 == len(n.children) {
 		return
@@ -321,7 +336,8 @@ func (n *node[V]) join(owner *Stamp, i int) {
 	for j := range b.keys.len() {
 		k := b.keys.at(j)
 		if j == 0 && b.children != nil {
-			k = n.keys.at(i + 1) // the first key of b meant nothing
+			// Key 0 of an inner node is unused, so take the parent's separator.
+			k = n.keys.at(i + 1)
 		}
 		a.keys.insert(a.keys.len(), k)
 	}
@@ -330,5 +346,7 @@ func (n *node[V]) join(owner *Stamp, i int) {
 	n.drop(i + 1)
 }
 
-// Stamp tells one State from all others without keeping it alive.
+// Stamp is an identity token that is compared by pointer. It identifies a table's writer or a
+// policy.State without keeping that state alive. The field ensures that stamps have distinct
+// addresses.
 type Stamp struct{ _ byte }

@@ -1,5 +1,6 @@
-// Package hashedtest has the checks that the tests of records (package policy) and of requests (package decide) share: all versions
-// must hash the same names and fields.
+// Package hashedtest provides the checks that the tests of policy (for records) and of
+// policy/decide (for requests) share. They verify that the hashed type names and fields stay
+// stable, because all versions must compute the same hashes.
 package hashedtest
 
 import (
@@ -27,10 +28,12 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// Places returns the hashed fields of a struct; nil if it has no line in a table.
+// Places returns the hashed fields of a struct type, or nil if the type is missing from the table
+// of hashed fields.
 type Places func(reflect.Type) []policy.FieldPlace
 
-// CheckNames checks that a table has exactly the wanted names, for exactly the types of the tested package that have a method.
+// CheckNames checks that table holds exactly the names in want, and exactly the types of the
+// package under test that declare the given method.
 func CheckNames(t *testing.T, table map[reflect.Type]string, want []string, method string) {
 	t.Helper()
 	var names, types []string
@@ -51,7 +54,8 @@ func CheckNames(t *testing.T, table map[reflect.Type]string, want []string, meth
 	}
 }
 
-// receivers are the types of the tested package that have a method.
+// typesWithMethod returns the names of the types that declare the given method in the non-test
+// files of the current directory.
 func receivers(t *testing.T, method string) []string {
 	t.Helper()
 	entries, err := os.ReadDir(".")
@@ -76,7 +80,8 @@ func receivers(t *testing.T, method string) []string {
 	return types
 }
 
-// CheckFields checks that every field of the types, and of the structs within them, is hashed once.
+// CheckFields checks that every exported field of the given types, and of the structs nested in
+// them, is hashed exactly once. It skips fields that are excluded from JSON.
 func CheckFields(t *testing.T, placesOf Places, types []reflect.Type) {
 	t.Helper()
 	seen := make(map[reflect.Type]bool)
@@ -116,7 +121,8 @@ func CheckFields(t *testing.T, placesOf Places, types []reflect.Type) {
 	}
 }
 
-// Fill gives v a value that depends on nothing but the names that are hashed. Fields with a level stay zero.
+// Fill sets v to a deterministic value that depends only on path and on the hashed field names.
+// Fields that require a cluster level stay zero.
 func Fill(t *testing.T, places Places, v reflect.Value, path string) {
 	t.Helper()
 	sum := sha256.Sum256([]byte(path))
@@ -171,8 +177,10 @@ func Fill(t *testing.T, places Places, v reflect.Value, path string) {
 	}
 }
 
-// CheckReleased checks that a level keeps the fields that it was released with, in their places. Until its release it takes new ones.
-// The table is that of the requests, or that of all else; root is the top of the repository.
+// CheckReleased checks that each released cluster level still has exactly the fields, at the same
+// positions, that policy/testdata/released_fields.txt lists. An unreleased level may gain fields.
+// The argument ofRequests specifies whether table describes the request types or all other types,
+// and root is the repository's root directory.
 func CheckReleased(t *testing.T, root string, table map[reflect.Type][]policy.FieldPlace, ofRequests bool) {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(root, "policy/testdata/released_fields.txt"))
@@ -180,7 +188,8 @@ func CheckReleased(t *testing.T, root string, table map[reflect.Type][]policy.Fi
 		t.Fatal(err)
 	}
 	want := slices.DeleteFunc(strings.Split(strings.TrimSpace(string(text)), "\n"), func(line string) bool {
-		return strings.HasSuffix(strings.Fields(line)[2], "Request") != ofRequests // "level 3: TYPE PLACE FIELD"
+		// A line has the format "level 3: TYPE PLACE FIELD".
+		return strings.HasSuffix(strings.Fields(line)[2], "Request") != ofRequests
 	})
 	releasedName := strings.NewReplacer("decide.", "policy.", "PendingRequest", "Order", "PendingApproval", "Ask", "RequestScope", "Effect")
 	released := releasedLevels(t, root)
@@ -201,7 +210,9 @@ func CheckReleased(t *testing.T, root string, table map[reflect.Type][]policy.Fi
 	}
 }
 
-// releasedLevels are the levels that a release writes: docs/upgrade-notes.md names its version, and CHANGELOG.md says whether it is out.
+// releasedLevels returns, for each cluster level, whether a released version writes it. It reads
+// each level's version from docs/upgrade-notes.md, and that version's release status from
+// CHANGELOG.md.
 func releasedLevels(t *testing.T, root string) map[policy.Level]bool {
 	t.Helper()
 	levels, err := os.ReadFile(filepath.Join(root, "docs/upgrade-notes.md"))

@@ -1,8 +1,9 @@
 // Package opaque hides the type of a space.Map from the importers of the struct that holds it.
 //
-// The compiler instantiates each generic type that it can reach from an imported type, with all methods, in every importing package.
-// Without this package, some thirty packages that use policy.State would each compile the prefix trie again. Read and Edit are
-// functions because methods would be instantiated too.
+// The compiler instantiates each generic type that it can reach from an imported type, with all
+// methods, in every importing package. Without this package, some thirty packages that use
+// policy.State would each compile the prefix trie again. Read and Edit are functions because
+// methods would be instantiated too.
 package opaque
 
 import "github.com/tidegate/tidegate/policy/space"
@@ -18,13 +19,14 @@ func NewMap[V any]() Map[V] {
 	return Map[V]{held: &m}
 }
 
-// Read returns the map, which the caller must not change.
+// Read returns the space.Map inside m. The caller must not modify it.
 func Read[V any](m Map[V]) *space.Map[V] {
 	held, _ := m.held.(*space.Map[V])
 	return held
 }
 
-// Edit returns the map for a change that earlier copies of m do not see.
+// Edit replaces the space.Map inside m with a shallow copy and returns it, so that earlier copies
+// of m do not see the caller's changes.
 func Edit[V any](m *Map[V]) *space.Map[V] {
 	own := *Read(*m)
 	m.held = &own
