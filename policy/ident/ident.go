@@ -22,21 +22,21 @@ const CustomerPrefix = "customer/"
 // These markers introduce the suffix of a principal that authenticated without a certificate. They
 // are followed by the name of the bearer token or by the OpenID Connect account.
 const (
-	byToken   = ";token="
-	byAccount = ";account="
+	tokenMarker   = ";token="
+	accountMarker = ";account="
 )
 
 // Token returns the name of the bearer token with which p authenticated, or an empty string if p
 // used none.
 func (p Principal) Token() string {
-	_, name, _ := strings.Cut(string(p), byToken)
+	_, name, _ := strings.Cut(string(p), tokenMarker)
 	return name
 }
 
 // Account returns the OpenID Connect account with which p authenticated, or an empty string if p
 // used none.
 func (p Principal) Account() string {
-	_, account, _ := strings.Cut(string(p), byAccount)
+	_, account, _ := strings.Cut(string(p), accountMarker)
 	return account
 }
 
@@ -94,7 +94,7 @@ func (t *Token) Principal() Principal {
 	case t.Source != "":
 		who = t.Source
 	}
-	return Principal(t.Role + "/" + who + byToken + t.Name)
+	return Principal(t.Role + "/" + who + tokenMarker + t.Name)
 }
 
 // Good reports whether the token is neither revoked nor expired at the time now.

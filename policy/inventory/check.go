@@ -33,25 +33,25 @@ import (
 //   - The canary router of the safeguards, if set, exists and is neither a provider's peer nor a
 //     route reflector.
 func (inv *Inventory) Check(touched []DocumentRef) []reason.Violation {
-	c := &crossCheck{inv: inv, touched: make(map[DocumentRef]bool, len(touched))}
+	c := &crossValidator{inv: inv, touched: make(map[DocumentRef]bool, len(touched))}
 	for _, ref := range touched {
 		c.touched[ref] = true
 	}
 	for _, ref := range sortedRefs(c.touched) {
 		if ref.Kind == KindCustomer {
 			if d, ok := inv.Customer(CustomerID(ref.Name)); ok {
-				c.customer(d)
+				c.validateCustomer(d)
 			}
 		}
 	}
-	c.dependants()
-	c.circuits()
-	c.routers()
-	c.routerProfiles()
-	c.upstreams()
-	c.policies()
-	c.firstRouter()
-	return c.found
+	c.validateDependentCustomers()
+	c.validateSharedCircuits()
+	c.validateUniqueRouterAddresses()
+	c.validateRouterProfiles()
+	c.validateUpstreams()
+	c.validatePolicies()
+	c.validateCanaryRouter()
+	return c.violations
 }
 
 func sortedRefs(set map[DocumentRef]bool) []DocumentRef {
@@ -82,51 +82,51 @@ func CompareRefs(a, b DocumentRef) int {
 }
 
 // crossValidator collects the conflicts between the touched documents and the rest of an inventory.
-type crossCheck struct {
-	inv     *Inventory
-	touched map[DocumentRef]bool
-	found   []reason.Violation
+type crossValidator struct {
+	inv        *Inventory
+	touched    map[DocumentRef]bool
+	violations []reason.Violation
 }
 
-func (c *crossCheck) add(ref DocumentRef, field, problem, fix string) {
-	c.found = append(c.found, reason.Violation{Document: ref.String(), Field: field, Problem: problem, Fix: fix})
+func (c *crossValidator) addViolation(ref DocumentRef, field, problem, fix string) {
+	c.violations = append(c.violations, reason.Violation{Document: ref.String(), Field: field, Problem: problem, Fix: fix})
 }
 
-func (c *crossCheck) customer(d *Customer) {
-	c.within(d)
-	c.probe(d)
+func (c *crossValidator) validateCustomer(d *Customer) {
+	c.validateNesting(d)
+	c.validateProbeOwner(d)
 	for i, p := range d.Official {
 		if p, ok := space.Canonical(p); ok {
-			c.official(d, i, p)
+			c.validateOfficialOverlap(d, i, p)
 		}
 	}
 	for i := range d.Links {
 		if p, ok := space.Canonical(d.Links[i].Prefix); ok {
-			c.link(d, i, p)
-			c.linkBlock(d, i, p)
+			c.validateLinkOverlap(d, i, p)
+			c.validateLinkBlock(d, i, p)
 		}
 	}
 }
 
 // validateNesting checks that the parent named in d.Within exists, that the nesting has no cycle,
 // and that the parent's official prefixes contain those of d.
-func (c *crossCheck) within(d *Customer) {
+func (c *crossValidator) validateNesting(d *Customer) {
 	if d.Within == "" {
 		return
 	}
 	parent, ok := c.inv.Customer(d.Within)
 	if !ok {
-		c.add(d.Ref(), "within", fmt.Sprintf("there is no customer %q", d.Within), "name an existing customer, or leave it out")
+		c.addViolation(d.Ref(), "within", fmt.Sprintf("there is no customer %q", d.Within), "name an existing customer, or leave it out")
 		return
 	}
-	if c.liesWithin(parent, d.ID) {
-		c.add(d.Ref(), "within", fmt.Sprintf("%q lies within %q itself: the nesting is a circle", d.Within, d.ID),
+	if c.isNestedIn(parent, d.ID) {
+		c.addViolation(d.Ref(), "within", fmt.Sprintf("%q lies within %q itself: the nesting is a circle", d.Within, d.ID),
 			"leave out within for the outermost customer")
 		return
 	}
 	for i, p := range d.Official {
-		if !slices.ContainsFunc(parent.Official, func(q netip.Prefix) bool { return contains(q, p) }) {
-			c.add(d.Ref(), item("official", i), fmt.Sprintf("%s is not inside an official prefix of %q, in which %q is declared to lie",
+		if !slices.ContainsFunc(parent.Official, func(q netip.Prefix) bool { return prefixContains(q, p) }) {
+			c.addViolation(d.Ref(), indexedField("official", i), fmt.Sprintf("%s is not inside an official prefix of %q, in which %q is declared to lie",
 				p, parent.ID, d.ID), "correct the prefix, leave out within, or make a customer of its own for this prefix")
 		}
 	}
@@ -134,7 +134,7 @@ func (c *crossCheck) within(d *Customer) {
 
 // isNestedIn reports whether d is declared to be nested in the customer id, directly or
 // transitively.
-func (c *crossCheck) liesWithin(d *Customer, id CustomerID) bool {
+func (c *crossValidator) isNestedIn(d *Customer, id CustomerID) bool {
 	seen := map[CustomerID]bool{} // stops the loop if other customers form a cycle
 	for d.Within != "" && !seen[d.ID] {
 		if d.Within == id {
@@ -151,22 +151,24 @@ func (c *crossCheck) liesWithin(d *Customer, id CustomerID) bool {
 }
 
 // prefixContains reports whether inner is equal to outer or lies inside it.
-func contains(q, p netip.Prefix) bool { return q.Bits() <= p.Bits() && q.Overlaps(p) }
+func prefixContains(outer, inner netip.Prefix) bool {
+	return outer.Bits() <= inner.Bits() && outer.Overlaps(inner)
+}
 
 // validateOfficialOverlap checks p, the i-th official prefix of d, against the official prefixes of
 // other customers that contain it or lie inside it.
-func (c *crossCheck) official(d *Customer, i int, p netip.Prefix) {
+func (c *crossValidator) validateOfficialOverlap(d *Customer, i int, p netip.Prefix) {
 	for q, o := range opaque.Read(c.inv.official).Table.Supernets(p) {
 		for _, other := range o.owners {
 			switch {
 			case other.ID == d.ID:
 			case p == q:
 				if !c.touched[other.Ref()] || d.ID < other.ID {
-					c.add(d.Ref(), item("official", i), fmt.Sprintf("%s is also an official prefix of customer %q", p, other.ID),
+					c.addViolation(d.Ref(), indexedField("official", i), fmt.Sprintf("%s is also an official prefix of customer %q", p, other.ID),
 						"remove it from one of the two: space has one owner")
 				}
-			case !c.liesWithin(d, other.ID):
-				c.add(d.Ref(), item("official", i), fmt.Sprintf("%s lies inside %s of customer %q", p, q, other.ID),
+			case !c.isNestedIn(d, other.ID):
+				c.addViolation(d.Ref(), indexedField("official", i), fmt.Sprintf("%s lies inside %s of customer %q", p, q, other.ID),
 					fmt.Sprintf("declare within: %s, or correct the prefix", other.ID))
 			}
 		}
@@ -175,10 +177,10 @@ func (c *crossCheck) official(d *Customer, i int, p netip.Prefix) {
 		for _, other := range o.owners {
 			// If the inner customer is touched too, its own validation reports the conflict.
 			sameOwnerOrPrefix := other.ID == d.ID || p == q
-			if sameOwnerOrPrefix || c.touched[other.Ref()] || c.liesWithin(other, d.ID) {
+			if sameOwnerOrPrefix || c.touched[other.Ref()] || c.isNestedIn(other, d.ID) {
 				continue
 			}
-			c.add(d.Ref(), item("official", i), fmt.Sprintf("%s contains %s of customer %q", p, q, other.ID),
+			c.addViolation(d.Ref(), indexedField("official", i), fmt.Sprintf("%s contains %s of customer %q", p, q, other.ID),
 				fmt.Sprintf("declare within: %s in customer %q, or correct the prefix", d.ID, other.ID))
 		}
 	}
@@ -186,9 +188,9 @@ func (c *crossCheck) official(d *Customer, i int, p netip.Prefix) {
 
 // validateLinkOverlap checks that p, the i-th link of d, does not overlap a link of another
 // customer.
-func (c *crossCheck) link(d *Customer, i int, p netip.Prefix) {
-	report := func(q netip.Prefix, ps *protectedSpace) {
-		for _, e := range ps.reasons {
+func (c *crossValidator) validateLinkOverlap(d *Customer, i int, p netip.Prefix) {
+	report := func(q netip.Prefix, ps *protectedEntry) {
+		for _, e := range ps.exemptions {
 			other := DocumentRef{KindCustomer, e.Name}
 			// A conflict between two touched customers is reported for the one with the lower ID.
 			reportedForOther := c.touched[other] && e.Name < string(d.ID)
@@ -199,7 +201,7 @@ func (c *crossCheck) link(d *Customer, i int, p netip.Prefix) {
 			if p == q {
 				problem = fmt.Sprintf("%s is also a link of customer %q", p, e.Name)
 			}
-			c.add(d.Ref(), item("links", i)+".prefix", problem, "correct the prefix, or remove it from one of the two: a link has one customer")
+			c.addViolation(d.Ref(), indexedField("links", i)+".prefix", problem, "correct the prefix, or remove it from one of the two: a link has one customer")
 		}
 	}
 	for q, ps := range opaque.Read(c.inv.protected).Table.Supernets(p) {
@@ -214,27 +216,27 @@ func (c *crossCheck) link(d *Customer, i int, p netip.Prefix) {
 
 // validateLinkBlock checks that the protected block named by the i-th link of d exists and contains
 // the link's prefix p.
-func (c *crossCheck) linkBlock(d *Customer, i int, p netip.Prefix) {
+func (c *crossValidator) validateLinkBlock(d *Customer, i int, p netip.Prefix) {
 	name := d.Links[i].Block
 	if name == "" {
 		return
 	}
-	field := item("links", i) + ".block"
+	field := indexedField("links", i) + ".block"
 	b, ok := c.inv.Block(name)
 	if !ok {
-		c.add(d.Ref(), field, fmt.Sprintf("there is no protected block %q", name), "name an existing block, or leave it out")
+		c.addViolation(d.Ref(), field, fmt.Sprintf("there is no protected block %q", name), "name an existing block, or leave it out")
 		return
 	}
-	if !slices.ContainsFunc(b.Prefixes, func(q netip.Prefix) bool { return contains(q, p) }) {
-		c.add(d.Ref(), field, fmt.Sprintf("protected block %q does not contain %s", name, p),
+	if !slices.ContainsFunc(b.Prefixes, func(q netip.Prefix) bool { return prefixContains(q, p) }) {
+		c.addViolation(d.Ref(), field, fmt.Sprintf("protected block %q does not contain %s", name, p),
 			"name the block that the link was taken from, or correct one of the two prefixes")
 	}
 }
 
 // validateDependentCustomers validates the untouched customers that a touched customer or protected
 // block may affect.
-func (c *crossCheck) dependants() {
-	if !c.touchedAny(KindCustomer) && !c.touchedAny(KindProtectedBlock) {
+func (c *crossValidator) validateDependentCustomers() {
+	if !c.isKindTouched(KindCustomer) && !c.isKindTouched(KindProtectedBlock) {
 		return
 	}
 	for d := range c.inv.Customers() {
@@ -242,17 +244,17 @@ func (c *crossCheck) dependants() {
 			continue
 		}
 		if d.Within != "" && c.touched[DocumentRef{KindCustomer, string(d.Within)}] {
-			c.within(d)
+			c.validateNesting(d)
 		}
-		c.ancestry(d)
-		c.probe(d)
+		c.validateAfterAncestorChange(d)
+		c.validateProbeOwner(d)
 		for i := range d.Links {
 			l := &d.Links[i]
 			if l.Block == "" || !c.touched[DocumentRef{KindProtectedBlock, l.Block}] {
 				continue
 			}
 			if p, ok := space.Canonical(l.Prefix); ok {
-				c.linkBlock(d, i, p)
+				c.validateLinkBlock(d, i, p)
 			}
 		}
 	}
@@ -260,7 +262,7 @@ func (c *crossCheck) dependants() {
 
 // validateAfterAncestorChange revalidates the official prefixes of d if a customer in its chain of
 // parents was touched, because that change may have broken the declared nesting.
-func (c *crossCheck) ancestry(d *Customer) {
+func (c *crossValidator) validateAfterAncestorChange(d *Customer) {
 	seen := map[CustomerID]bool{}
 	for at := d; at.Within != "" && !seen[at.ID]; {
 		seen[at.ID] = true
@@ -268,7 +270,7 @@ func (c *crossCheck) ancestry(d *Customer) {
 		if c.touched[DocumentRef{KindCustomer, string(at.Within)}] {
 			for i, p := range d.Official {
 				if p, valid := space.Canonical(p); valid {
-					c.unnested(d, i, p)
+					c.validateEnclosingCustomers(d, i, p)
 				}
 			}
 			return
@@ -282,20 +284,20 @@ func (c *crossCheck) ancestry(d *Customer) {
 
 // validateEnclosingCustomers reports each untouched customer that has an official prefix around p,
 // the i-th official prefix of d, although d is no longer declared to be nested in that customer.
-func (c *crossCheck) unnested(d *Customer, i int, p netip.Prefix) {
+func (c *crossValidator) validateEnclosingCustomers(d *Customer, i int, p netip.Prefix) {
 	for q, o := range opaque.Read(c.inv.official).Table.Supernets(p) {
 		for _, other := range o.owners {
 			sameOwnerOrPrefix := other.ID == d.ID || q == p
-			if sameOwnerOrPrefix || c.touched[other.Ref()] || c.liesWithin(d, other.ID) {
+			if sameOwnerOrPrefix || c.touched[other.Ref()] || c.isNestedIn(d, other.ID) {
 				continue
 			}
-			c.add(d.Ref(), item("official", i), fmt.Sprintf("%s lies inside %s of customer %q", p, q, other.ID),
+			c.addViolation(d.Ref(), indexedField("official", i), fmt.Sprintf("%s lies inside %s of customer %q", p, q, other.ID),
 				fmt.Sprintf("declare within: %s, or correct the prefix", other.ID))
 		}
 	}
 }
 
-func (c *crossCheck) touchedAny(k DocumentKind) bool {
+func (c *crossValidator) isKindTouched(k DocumentKind) bool {
 	for ref := range c.touched {
 		if ref.Kind == k {
 			return true
@@ -304,8 +306,8 @@ func (c *crossCheck) touchedAny(k DocumentKind) bool {
 	return false
 }
 
-func (c *crossCheck) routers() {
-	if !c.touchedAny(KindRouter) {
+func (c *crossValidator) validateUniqueRouterAddresses() {
+	if !c.isKindTouched(KindRouter) {
 		return
 	}
 	first := map[netip.Addr]*Router{}
@@ -321,7 +323,7 @@ func (c *crossCheck) routers() {
 			at, against = other, d
 		}
 		if c.touched[at.Ref()] {
-			c.add(at.Ref(), "address", fmt.Sprintf("%s is also the address of router %q", a, against.Name),
+			c.addViolation(at.Ref(), "address", fmt.Sprintf("%s is also the address of router %q", a, against.Name),
 				"correct one of the two: there is one session to an address")
 		}
 	}
@@ -329,27 +331,27 @@ func (c *crossCheck) routers() {
 
 // validateCanaryRouter checks that the canary router named in the safeguards exists and is
 // suitable. A mistyped name would silently make another router the canary.
-func (c *crossCheck) firstRouter() {
+func (c *crossValidator) validateCanaryRouter() {
 	d := c.inv.Safeguards()
-	if d.CanaryRouter == "" || !c.touchedAny(KindRouter) && !c.touchedAny(KindSafeguards) {
+	if d.CanaryRouter == "" || !c.isKindTouched(KindRouter) && !c.isKindTouched(KindSafeguards) {
 		return
 	}
 	switch r, ok := c.inv.Router(d.CanaryRouter); {
 	case !ok:
-		c.add(d.Ref(), "canary_router", fmt.Sprintf("there is no router %q", Clip(d.CanaryRouter)), "correct the name, or leave it out for the first by name")
+		c.addViolation(d.Ref(), "canary_router", fmt.Sprintf("there is no router %q", Clip(d.CanaryRouter)), "correct the name, or leave it out for the first by name")
 	case r.Provider:
-		c.add(d.Ref(), "canary_router", r.Name+" belongs to a provider", "name one of your own routers, or leave it out")
+		c.addViolation(d.Ref(), "canary_router", r.Name+" belongs to a provider", "name one of your own routers, or leave it out")
 	case r.Clients > 0:
-		c.add(d.Ref(), "canary_router", fmt.Sprintf("%s is a route reflector, whose clients would all try a rule at once", r.Name), "name a router with a session of its own, or leave it out")
+		c.addViolation(d.Ref(), "canary_router", fmt.Sprintf("%s is a route reflector, whose clients would all try a rule at once", r.Name), "name a router with a session of its own, or leave it out")
 	}
 }
 
 // validatePolicies validates the touched policies against the inventory. It validates all policies
 // if a document of a kind that policies depend on was touched.
-func (c *crossCheck) policies() {
-	all := c.touchedAny(KindCustomer) || c.touchedAny(KindRouter) || c.touchedAny(KindSafeguards) || c.touchedAny(KindUpstream) ||
-		c.touchedAny(KindScrubber)
-	if !all && !c.touchedAny(KindPolicy) {
+func (c *crossValidator) validatePolicies() {
+	all := c.isKindTouched(KindCustomer) || c.isKindTouched(KindRouter) || c.isKindTouched(KindSafeguards) || c.isKindTouched(KindUpstream) ||
+		c.isKindTouched(KindScrubber)
+	if !all && !c.isKindTouched(KindPolicy) {
 		return
 	}
 	groups := map[string]bool{}
@@ -360,11 +362,11 @@ func (c *crossCheck) policies() {
 	}
 	for d := range c.inv.policies.Values() {
 		if all || c.touched[d.Ref()] {
-			c.policy(d, groups)
-			c.asked(d)
-			c.scrubbers(d)
+			c.validatePolicyReferences(d, groups)
+			c.validateUpstreamReferences(d)
+			c.validateScrubberReferences(d)
 			if !blackholes {
-				c.noBlackholes(d)
+				c.rejectBlackholeSteps(d)
 			}
 		}
 	}
@@ -372,34 +374,34 @@ func (c *crossCheck) policies() {
 
 // rejectBlackholeSteps reports every RTBH step of d as a violation. It is called when no router
 // carries blackhole routes.
-func (c *crossCheck) noBlackholes(d *Policy) {
+func (c *crossValidator) rejectBlackholeSteps(d *Policy) {
 	for i, step := range d.steps() {
 		if step.Action.RouteKind() != wanted.RTBH {
 			continue
 		}
-		field, what := "action.rtbh", "every signal would be refused"
+		field, consequence := "action.rtbh", "every signal would be refused"
 		if len(d.Ladder) > 0 {
-			field, what = item("ladder", i)+".action.rtbh", "the step would always be refused"
+			field, consequence = indexedField("ladder", i)+".action.rtbh", "the step would always be refused"
 		}
-		c.add(d.Ref(), field, "no router carries blackhole routes: "+what, "add a router with carries: rtbh, or choose another action")
+		c.addViolation(d.Ref(), field, "no router carries blackhole routes: "+consequence, "add a router with carries: rtbh, or choose another action")
 	}
 }
 
 // validatePolicyReferences checks that the customers and router groups named by d exist, and that
 // its lifetime does not exceed the safeguards' maximum.
-func (c *crossCheck) policy(d *Policy, groups map[string]bool) {
+func (c *crossValidator) validatePolicyReferences(d *Policy, groups map[string]bool) {
 	for i, id := range d.Customers {
 		if _, ok := c.inv.Customer(id); !ok {
-			c.add(d.Ref(), item("customers", i), fmt.Sprintf("there is no customer %q", id), "correct the name, or remove it from the policy")
+			c.addViolation(d.Ref(), indexedField("customers", i), fmt.Sprintf("there is no customer %q", id), "correct the name, or remove it from the policy")
 		}
 	}
 	for i, g := range d.Groups {
 		if !groups[g] {
-			c.add(d.Ref(), item("groups", i), fmt.Sprintf("no router is in group %q", g), "correct the name, or remove it from the policy")
+			c.addViolation(d.Ref(), indexedField("groups", i), fmt.Sprintf("no router is in group %q", g), "correct the name, or remove it from the policy")
 		}
 	}
 	if limit := c.inv.Safeguards().MaxLifetime; d.Lifetime > limit {
-		c.add(d.Ref(), "lifetime", fmt.Sprintf("%s is longer than the safeguards' maximum of %s", reason.Span(d.Lifetime), reason.Span(limit)),
+		c.addViolation(d.Ref(), "lifetime", fmt.Sprintf("%s is longer than the safeguards' maximum of %s", reason.Span(d.Lifetime), reason.Span(limit)),
 			"lower it, or raise max_lifetime in the safeguards")
 	}
 }

@@ -9,29 +9,29 @@ import (
 
 // validateUpstreams checks the upstreams against the routers and against each other. It does
 // nothing unless an upstream or a router was touched.
-func (c *crossCheck) upstreams() {
-	if !c.touchedAny(KindUpstream) && !c.touchedAny(KindRouter) {
+func (c *crossValidator) validateUpstreams() {
+	if !c.isKindTouched(KindUpstream) && !c.isKindTouched(KindRouter) {
 		return
 	}
-	sessions := map[UpstreamRouter]place{}
-	tags := map[community.Community]place{}
+	sessions := map[UpstreamRouter]upstreamField{}
+	tags := map[community.Community]upstreamField{}
 	for d := range c.inv.Upstreams() {
-		c.providerRouters(d)
+		c.validateProviderRouters(d)
 		for i, e := range d.Routers {
 			if c.touched[d.Ref()] || c.touched[DocumentRef{KindRouter, e.Router}] {
-				c.edge(d, i)
+				c.validateEdgeRouter(d, i)
 			}
 			if e.Neighbour == "" {
 				continue
 			}
-			session, here := UpstreamRouter{Router: e.Router, Neighbour: e.Neighbour}, place{d, item("routers", i) + ".neighbour"}
-			c.apart(e.Neighbour, here, sessions[session], "correct one of the two: a neighbour of a router is one provider")
+			session, here := UpstreamRouter{Router: e.Router, Neighbour: e.Neighbour}, upstreamField{d, indexedField("routers", i) + ".neighbour"}
+			c.reportSharedValue(e.Neighbour, here, sessions[session], "correct one of the two: a neighbour of a router is one provider")
 			sessions[session] = here
 		}
-		for _, m := range d.marks() {
+		for _, m := range d.blackholeServices() {
 			if tag, err := community.Parse(m.tag); err == nil {
-				here := place{d, m.field("tag")}
-				c.apart(tag.String(), here, tags[tag], "give each a tag of its own, by which edge routers tell them apart")
+				here := upstreamField{d, m.fieldPath("tag")}
+				c.reportSharedValue(tag.String(), here, tags[tag], "give each a tag of its own, by which edge routers tell them apart")
 				tags[tag] = here
 			}
 		}
@@ -41,10 +41,10 @@ func (c *crossCheck) upstreams() {
 		if !c.touched[d.Ref()] { // The violation is then reported at the other upstream's tag.
 			fix = "write another tag: a tag never leaves the network"
 		}
-		for _, m := range d.marks() {
+		for _, m := range d.blackholeServices() {
 			for i, text := range m.communities {
 				if one, err := community.Parse(text); err == nil {
-					c.apart(one.String(), place{d, item(m.field("communities"), i)}, tags[one], fix)
+					c.reportSharedValue(one.String(), upstreamField{d, indexedField(m.fieldPath("communities"), i)}, tags[one], fix)
 				}
 			}
 		}
@@ -52,7 +52,7 @@ func (c *crossCheck) upstreams() {
 }
 
 // upstreamField identifies one field of an Upstream document by its path.
-type place struct {
+type upstreamField struct {
 	upstream *Upstream
 	field    string
 }
@@ -60,7 +60,7 @@ type place struct {
 // reportSharedValue reports that two different upstreams use the same value in the fields a and b.
 // The violation is attributed to the touched upstream. It does nothing if b is zero or if neither
 // upstream was touched.
-func (c *crossCheck) apart(value string, a, b place, fix string) {
+func (c *crossValidator) reportSharedValue(value string, a, b upstreamField, fix string) {
 	if b.upstream == nil || a.upstream == b.upstream {
 		return
 	}
@@ -68,37 +68,37 @@ func (c *crossCheck) apart(value string, a, b place, fix string) {
 		a, b = b, a
 	}
 	if c.touched[a.upstream.Ref()] {
-		c.add(a.upstream.Ref(), a.field, fmt.Sprintf("%s is also %s of upstream %q", value, b.field, b.upstream.Name), fix)
+		c.addViolation(a.upstream.Ref(), a.field, fmt.Sprintf("%s is also %s of upstream %q", value, b.field, b.upstream.Name), fix)
 	}
 }
 
 // validateEdgeRouter checks that the i-th router of the upstream d exists and can pass blackhole
 // routes to the provider.
-func (c *crossCheck) edge(d *Upstream, i int) {
-	name, at := d.Routers[i].Router, item("routers", i)+".router"
+func (c *crossValidator) validateEdgeRouter(d *Upstream, i int) {
+	name, at := d.Routers[i].Router, indexedField("routers", i)+".router"
 	const another = "a Router document of its own for the edge router, with another of its addresses and carries: upstream"
 	switch r, ok := c.inv.Router(name); {
 	case !ok:
-		c.add(d.Ref(), at, fmt.Sprintf("there is no router %q", Clip(name)), "correct the name, or add "+another)
+		c.addViolation(d.Ref(), at, fmt.Sprintf("there is no router %q", Clip(name)), "correct the name, or add "+another)
 	case d.FiltersOnly() && !r.Provider: // The router is only polled for the circuit's load.
 	case r.Clients > 0:
-		c.add(d.Ref(), at, fmt.Sprintf("%s is a route reflector, and blackholes for a provider go directly to the edge router", name), "name "+another)
+		c.addViolation(d.Ref(), at, fmt.Sprintf("%s is a route reflector, and blackholes for a provider go directly to the edge router", name), "name "+another)
 	case r.Kind() != wanted.Upstream:
-		c.add(d.Ref(), at, fmt.Sprintf("the session with %s does not carry upstream", name), "name "+another)
+		c.addViolation(d.Ref(), at, fmt.Sprintf("the session with %s does not carry upstream", name), "name "+another)
 	}
 }
 
 // validateUpstreamReferences checks that each upstream or upstream class named in the steps of d
 // exists and accepts blackhole routes.
-func (c *crossCheck) asked(d *Policy) {
+func (c *crossValidator) validateUpstreamReferences(d *Policy) {
 	for i, step := range d.steps() {
 		field := "action.upstream"
 		if len(d.Ladder) > 0 {
-			field = item("ladder", i) + ".action.upstream"
+			field = indexedField("ladder", i) + ".action.upstream"
 		}
 		for _, name := range step.Action.Upstream() {
 			if problem, fix := c.inv.CheckAsked(name); problem != "" {
-				c.add(d.Ref(), field, problem, fix)
+				c.addViolation(d.Ref(), field, problem, fix)
 			}
 		}
 	}

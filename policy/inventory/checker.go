@@ -17,17 +17,17 @@ import (
 
 // documentValidator collects the violations of a single document, without consulting other
 // documents.
-type checker struct {
-	ref   DocumentRef
-	found []reason.Violation
+type documentValidator struct {
+	ref        DocumentRef
+	violations []reason.Violation
 }
 
-func (c *checker) add(field, problem, fix string) {
-	c.found = append(c.found, reason.Violation{Document: c.ref.String(), Field: field, Problem: problem, Fix: fix})
+func (c *documentValidator) addViolation(field, problem, fix string) {
+	c.violations = append(c.violations, reason.Violation{Document: c.ref.String(), Field: field, Problem: problem, Fix: fix})
 }
 
 // indexedField returns the path of the i-th element of a list field, such as "links[3]".
-func item(field string, i int) string { return fmt.Sprintf("%s[%d]", field, i) }
+func indexedField(field string, i int) string { return fmt.Sprintf("%s[%d]", field, i) }
 
 // IsName reports whether s is a valid name for a document, a group or a secret. A name has at most
 // 64 ASCII letters, digits, dots, dashes and underscores, and begins with a letter or digit, so
@@ -47,30 +47,30 @@ func IsName(s string) bool {
 	return true
 }
 
-func (c *checker) name(field, s string) {
+func (c *documentValidator) validateName(field, s string) {
 	switch {
 	case s == "":
-		c.add(field, "it is missing", "write a name of letters, digits, dots, dashes and underscores")
+		c.addViolation(field, "it is missing", "write a name of letters, digits, dots, dashes and underscores")
 	case !IsName(s):
-		c.add(field, fmt.Sprintf("%q is not a name", Clip(s)),
+		c.addViolation(field, fmt.Sprintf("%q is not a name", Clip(s)),
 			fmt.Sprintf("write at most %d letters, digits, dots, dashes and underscores, a letter or digit first", maxNameLength))
 	}
 }
 
-func (c *checker) optionalName(field, s string) {
+func (c *documentValidator) validateOptionalName(field, s string) {
 	if s != "" {
-		c.name(field, s)
+		c.validateName(field, s)
 	}
 }
 
 // validateNames checks that list is not too long and holds valid names without duplicates.
-func names[S ~string](c *checker, field string, list []S) {
-	c.count(field, len(list), maxEntries)
+func validateNames[S ~string](c *documentValidator, field string, list []S) {
+	c.validateListLength(field, len(list), maxEntries)
 	seen := make(map[S]bool, len(list))
 	for i, s := range list {
-		c.name(item(field, i), string(s))
+		c.validateName(indexedField(field, i), string(s))
 		if seen[s] {
-			c.add(item(field, i), fmt.Sprintf("%q is listed twice", Clip(string(s))), "remove one of the two")
+			c.addViolation(indexedField(field, i), fmt.Sprintf("%q is listed twice", Clip(string(s))), "remove one of the two")
 		}
 		seen[s] = true
 	}
@@ -78,22 +78,22 @@ func names[S ~string](c *checker, field string, list []S) {
 
 // validateText checks that s is valid UTF-8 without control characters and has at most
 // maxTextLength bytes.
-func (c *checker) text(field, s string) {
+func (c *documentValidator) validateText(field, s string) {
 	switch {
 	case !utf8.ValidString(s):
-		c.add(field, "the text is not UTF-8", "save the file as UTF-8")
+		c.addViolation(field, "the text is not UTF-8", "save the file as UTF-8")
 	case strings.ContainsFunc(s, unicode.IsControl):
-		c.add(field, fmt.Sprintf("%q has control characters", Clip(s)), "write one line of plain text")
+		c.addViolation(field, fmt.Sprintf("%q has control characters", Clip(s)), "write one line of plain text")
 	case len(s) > maxTextLength:
-		c.add(field, fmt.Sprintf("the text has %d bytes, at most %d", len(s), maxTextLength), "shorten it")
+		c.addViolation(field, fmt.Sprintf("the text has %d bytes, at most %d", len(s), maxTextLength), "shorten it")
 	}
 }
 
 // validateContact checks that s looks like an email address or a telephone number. The check is
 // deliberately loose.
-func (c *checker) contact(field, s string) {
-	before := len(c.found)
-	if c.text(field, s); len(c.found) > before {
+func (c *documentValidator) validateContact(field, s string) {
+	before := len(c.violations)
+	if c.validateText(field, s); len(c.violations) > before {
 		return
 	}
 	user, host, mail := strings.Cut(s, "@")
@@ -111,41 +111,41 @@ func (c *checker) contact(field, s string) {
 		}
 	}
 	if digits < 3 {
-		c.add(field, fmt.Sprintf("%q is neither a mail address nor a telephone number", Clip(s)), "write noc@example.net or +49 30 1234567")
+		c.addViolation(field, fmt.Sprintf("%q is neither a mail address nor a telephone number", Clip(s)), "write noc@example.net or +49 30 1234567")
 	}
 }
 
-func (c *checker) count(field string, n, limit int) {
+func (c *documentValidator) validateListLength(field string, n, limit int) {
 	if n > limit {
-		c.add(field, fmt.Sprintf("there are %d, at most %d", n, limit), "split the document, or remove some")
+		c.addViolation(field, fmt.Sprintf("there are %d, at most %d", n, limit), "split the document, or remove some")
 	}
 }
 
-func (c *checker) between(field string, v, lo, hi int) {
+func (c *documentValidator) validateRange(field string, v, lo, hi int) {
 	if v < lo || v > hi {
-		c.add(field, fmt.Sprintf("%d is not between %d and %d", v, lo, hi), fmt.Sprintf("write a number from %d to %d", lo, hi))
+		c.addViolation(field, fmt.Sprintf("%d is not between %d and %d", v, lo, hi), fmt.Sprintf("write a number from %d to %d", lo, hi))
 	}
 }
 
-func (c *checker) lifetime(field string, d time.Duration) {
+func (c *documentValidator) validateLifetime(field string, d time.Duration) {
 	if d < ShortestLife || d > LongestLifetime {
-		c.add(field, fmt.Sprintf("%s is not between %s and %s", reason.Span(d), reason.Span(ShortestLife), reason.Span(LongestLifetime)), "write a lifetime such as 1h")
+		c.addViolation(field, fmt.Sprintf("%s is not between %s and %s", reason.Span(d), reason.Span(ShortestLife), reason.Span(LongestLifetime)), "write a lifetime such as 1h")
 	}
 }
 
 // validatePrefixes checks that list is not too long and holds canonical prefixes without
 // duplicates, none of them shorter than widest permits.
-func (c *checker) prefixes(field string, list []netip.Prefix, widest breadth) {
-	c.count(field, len(list), maxPrefixes)
+func (c *documentValidator) validatePrefixes(field string, list []netip.Prefix, widest minPrefixLengths) {
+	c.validateListLength(field, len(list), maxPrefixes)
 	seen := make(map[netip.Prefix]int, len(list))
 	for i, p := range list {
-		at := item(field, i)
-		if !c.prefix(at, p) {
+		at := indexedField(field, i)
+		if !c.validatePrefix(at, p) {
 			continue
 		}
-		c.breadth(at, p, widest)
+		c.validatePrefixLength(at, p, widest)
 		if j, twice := seen[p]; twice {
-			c.add(at, fmt.Sprintf("%s is listed twice, also as %s", p, item(field, j)), "remove one of the two")
+			c.addViolation(at, fmt.Sprintf("%s is listed twice, also as %s", p, indexedField(field, j)), "remove one of the two")
 			continue
 		}
 		seen[p] = i
@@ -154,10 +154,10 @@ func (c *checker) prefixes(field string, list []netip.Prefix, widest breadth) {
 
 // validatePrefix reports whether p is a valid prefix in canonical form, and adds a violation if it
 // is not.
-func (c *checker) prefix(field string, p netip.Prefix) bool {
+func (c *documentValidator) validatePrefix(field string, p netip.Prefix) bool {
 	problem, fix := CheckPrefix(p)
 	if problem != "" {
-		c.add(field, problem, fix)
+		c.addViolation(field, problem, fix)
 	}
 	return problem == ""
 }
@@ -180,22 +180,22 @@ func CheckPrefix(p netip.Prefix) (problem, fix string) {
 	return "", ""
 }
 
-func (c *checker) breadth(field string, p netip.Prefix, widest breadth) {
+func (c *documentValidator) validatePrefixLength(field string, p netip.Prefix, widest minPrefixLengths) {
 	limit := widest.v6
 	if p.Addr().Is4() {
 		limit = widest.v4
 	}
 	if p.Bits() < limit {
-		c.add(field, fmt.Sprintf("%s is wider than /%d", p, limit), "check the prefix length, or list its parts")
+		c.addViolation(field, fmt.Sprintf("%s is wider than /%d", p, limit), "check the prefix length, or list its parts")
 	}
 }
 
-var builtIn = BuiltInProtected() //nolint:gochecknoglobals // never changed, and read for every prefix
+var builtInProtectedPrefixes = BuiltInProtected() //nolint:gochecknoglobals // never changed, and read for every prefix
 
-func (c *checker) notBuiltIn(field string, p netip.Prefix) {
-	for _, b := range builtIn {
+func (c *documentValidator) rejectBuiltInOverlap(field string, p netip.Prefix) {
+	for _, b := range builtInProtectedPrefixes {
 		if p.IsValid() && p.Overlaps(b.Prefix) {
-			c.add(field, fmt.Sprintf("%s overlaps %s, which is %s space", p, b.Prefix, b.Name), "list the customer's own prefixes only")
+			c.addViolation(field, fmt.Sprintf("%s overlaps %s, which is %s space", p, b.Prefix, b.Name), "list the customer's own prefixes only")
 			return
 		}
 	}
@@ -204,7 +204,7 @@ func (c *checker) notBuiltIn(field string, p netip.Prefix) {
 // overlappingPairs yields index pairs of overlapping prefixes in list, with the higher index first.
 // Each nested or duplicate prefix is paired once, with the outermost prefix that contains it.
 // Non-canonical prefixes are skipped, because they are reported separately.
-func overlaps(list []netip.Prefix) iter.Seq2[int, int] {
+func overlappingPairs(list []netip.Prefix) iter.Seq2[int, int] {
 	order := make([]int, 0, len(list))
 	for i, p := range list {
 		if q, ok := space.Canonical(p); ok && q == p {

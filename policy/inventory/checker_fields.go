@@ -15,44 +15,44 @@ import (
 )
 
 // validateAggregate checks a policy's settings for aggregating targets. The zero value is valid.
-func (c *checker) aggregate(a Aggregate) {
+func (c *documentValidator) validateAggregate(a Aggregate) {
 	if a == (Aggregate{}) {
 		return
 	}
-	c.between("aggregate.min_targets", a.MinTargets, 2, MaxTargets)
+	c.validateRange("aggregate.min_targets", a.MinTargets, 2, MaxTargets)
 	if s := a.MinShare; !(s > 0 && s <= 100) { // The negated comparison also rejects NaN.
-		c.add("aggregate.min_share", fmt.Sprintf("%v is not a percentage above 0", s), "write a number such as 25")
+		c.addViolation("aggregate.min_share", fmt.Sprintf("%v is not a percentage above 0", s), "write a number such as 25")
 	}
-	c.between("aggregate.widest_ipv4", int(a.WidestIPv4), widestOfficial().v4, 32)
-	c.between("aggregate.widest_ipv6", int(a.WidestIPv6), widestOfficial().v6, 128)
+	c.validateRange("aggregate.widest_ipv4", int(a.WidestIPv4), minOfficialLengths().v4, 32)
+	c.validateRange("aggregate.widest_ipv6", int(a.WidestIPv6), minOfficialLengths().v6, 128)
 }
 
 // validateApprovalSettings checks the ranges of the safeguards' approval timeouts and thresholds.
-func (c *checker) approvals(d *Safeguards) {
-	c.lifetime("approval_timeout", d.ApproveTimeout())
-	c.lifetime("break_glass_lifetime", d.UnapprovedLifetime())
-	c.between("approval_addresses", d.ApprovalAddresses, 0, math.MaxUint32)
-	c.between("approval_withdrawals", d.ApprovalWithdrawals, 0, maxCount)
-	c.between("approval_removals", d.UnapprovedRemovals(), 0, maxCount)
+func (c *documentValidator) validateApprovalSettings(d *Safeguards) {
+	c.validateLifetime("approval_timeout", d.ApproveTimeout())
+	c.validateLifetime("break_glass_lifetime", d.UnapprovedLifetime())
+	c.validateRange("approval_addresses", d.ApprovalAddresses, 0, math.MaxUint32)
+	c.validateRange("approval_withdrawals", d.ApprovalWithdrawals, 0, maxCount)
+	c.validateRange("approval_removals", d.UnapprovedRemovals(), 0, maxCount)
 }
 
 // validateConsent checks the customer's Mitigation and ManualVectors fields, which limit who may
 // start mitigations for it.
-func (c *checker) consent(d *Customer) {
+func (c *documentValidator) validateConsent(d *Customer) {
 	switch d.Mitigation {
 	case ConsentAuto, ConsentManual, ConsentNone:
 	default:
-		c.add("mitigation", fmt.Sprintf("%q is not known", Clip(string(d.Mitigation))), "write auto, manual or none, or leave it out")
+		c.addViolation("mitigation", fmt.Sprintf("%q is not known", Clip(string(d.Mitigation))), "write auto, manual or none, or leave it out")
 	}
-	c.vectors("manual_vectors", d.ManualVectors)
+	c.validateVectors("manual_vectors", d.ManualVectors)
 	if d.Mitigation != ConsentAuto && len(d.ManualVectors) > 0 {
-		c.add("manual_vectors", fmt.Sprintf("with mitigation: %s no signal is answered anyway", d.Mitigation), "leave it out, or write mitigation: auto")
+		c.addViolation("manual_vectors", fmt.Sprintf("with mitigation: %s no signal is answered anyway", d.Mitigation), "leave it out, or write mitigation: auto")
 	}
 }
 
 // validateSafeguardLimits checks the safeguards' per-action limits, budget shares, rule limits,
 // start rates and quarantine thresholds.
-func (c *checker) bounds(d *Safeguards) {
+func (c *documentValidator) validateSafeguardLimits(d *Safeguards) {
 	for _, w := range []struct {
 		name   string
 		widths Widths
@@ -64,109 +64,109 @@ func (c *checker) bounds(d *Safeguards) {
 		{"rtbh", d.Widest.RTBH, d.MinConfidence.RTBH},
 		{"mark", d.Widest.Mark, d.MinConfidence.Mark},
 	} {
-		c.width("widest."+w.name+".ipv4", int(w.widths.IPv4), int(d.WidestIPv4), 32)
-		c.width("widest."+w.name+".ipv6", int(w.widths.IPv6), int(d.WidestIPv6), 128)
+		c.validateActionPrefixLength("widest."+w.name+".ipv4", int(w.widths.IPv4), int(d.WidestIPv4), 32)
+		c.validateActionPrefixLength("widest."+w.name+".ipv6", int(w.widths.IPv6), int(d.WidestIPv6), 128)
 		if !(w.floor >= 0 && w.floor <= 1) { // The negated comparison also rejects NaN.
-			c.add("min_confidence."+w.name, fmt.Sprintf("%v is not between 0 and 1", w.floor), "write a confidence such as 0.8, or leave it out")
+			c.addViolation("min_confidence."+w.name, fmt.Sprintf("%v is not between 0 and 1", w.floor), "write a confidence such as 0.8, or leave it out")
 		}
 	}
-	c.percent("operator_share", d.OperatorShare, "20")
-	c.percent("source_share", d.SourceShare, "50")
-	c.between("max_rules", d.MaxRules, 0, maxCount)
-	c.between("max_starts_per_minute", d.MaxStartsPerMinute, 0, maxCount)
-	c.between("max_starts_per_minute_per_source", d.MaxStartsPerMinutePerSource, 0, maxCount)
+	c.validatePercentage("operator_share", d.OperatorShare, "20")
+	c.validatePercentage("source_share", d.SourceShare, "50")
+	c.validateRange("max_rules", d.MaxRules, 0, maxCount)
+	c.validateRange("max_starts_per_minute", d.MaxStartsPerMinute, 0, maxCount)
+	c.validateRange("max_starts_per_minute_per_source", d.MaxStartsPerMinutePerSource, 0, maxCount)
 	if all, one := d.MaxStartsPerMinute, d.MaxStartsPerMinutePerSource; all > 0 && one > all {
-		c.add("max_starts_per_minute_per_source", fmt.Sprintf("one source may start %d a minute, and all together %d", one, all),
+		c.addViolation("max_starts_per_minute_per_source", fmt.Sprintf("one source may start %d a minute, and all together %d", one, all),
 			fmt.Sprintf("write at most %d, better half of it", all))
 	}
-	c.between("max_rules_per_minute", d.MaxRulesPerMinute, 0, maxCount)
+	c.validateRange("max_rules_per_minute", d.MaxRulesPerMinute, 0, maxCount)
 	q := &d.Quarantine
-	c.between("quarantine.wrong_targets", q.WrongTargets, 0, maxCount)
-	c.between("quarantine.seq_conflicts", q.SeqConflicts, 0, maxCount)
-	c.between("quarantine.too_fast_minutes", q.TooFastMinutes, 0, 24*60)
+	c.validateRange("quarantine.wrong_targets", q.WrongTargets, 0, maxCount)
+	c.validateRange("quarantine.seq_conflicts", q.SeqConflicts, 0, maxCount)
+	c.validateRange("quarantine.too_fast_minutes", q.TooFastMinutes, 0, 24*60)
 	if q.Duration != 0 {
-		c.lifetime("quarantine.duration", q.Duration)
+		c.validateLifetime("quarantine.duration", q.Duration)
 	}
 }
 
 // validateActionPrefixLength checks that bits, the minimum target prefix length for one action, is
 // between generalLimit and longest. Zero means unset and is valid.
-func (c *checker) width(field string, bits, every, longest int) {
+func (c *documentValidator) validateActionPrefixLength(field string, bits, generalLimit, longest int) {
 	switch {
 	case bits == 0:
 	case bits > longest:
-		c.add(field, fmt.Sprintf("%d is above %d", bits, longest), fmt.Sprintf("write a prefix length from %d to %d", every, longest))
-	case bits < every:
-		c.add(field, fmt.Sprintf("/%d is wider than /%d, the widest target of every action", bits, every),
-			fmt.Sprintf("write %d or more, or leave it out", every))
+		c.addViolation(field, fmt.Sprintf("%d is above %d", bits, longest), fmt.Sprintf("write a prefix length from %d to %d", generalLimit, longest))
+	case bits < generalLimit:
+		c.addViolation(field, fmt.Sprintf("/%d is wider than /%d, the widest target of every action", bits, generalLimit),
+			fmt.Sprintf("write %d or more, or leave it out", generalLimit))
 	}
 }
 
-func (c *checker) percent(field string, p float64, example string) {
+func (c *documentValidator) validatePercentage(field string, p float64, example string) {
 	if !(p >= 0 && p <= 100) { // The negated comparison also rejects NaN.
-		c.add(field, strconv.FormatFloat(p, 'g', -1, 64)+" is not a percentage", "write a number from 0 to 100, for example "+example)
+		c.addViolation(field, strconv.FormatFloat(p, 'g', -1, 64)+" is not a percentage", "write a number from 0 to 100, for example "+example)
 	}
 }
 
 // validateThreshold checks that the rate threshold v is between 0, which disables it, and
 // maxThreshold.
-func (c *checker) atLeast(field string, v float64, fix string) {
+func (c *documentValidator) validateThreshold(field string, v float64, fix string) {
 	if !(v >= 0) || v > maxThreshold {
-		c.add(field, fmt.Sprintf("%v is no threshold", v), fix)
+		c.addViolation(field, fmt.Sprintf("%v is no threshold", v), fix)
 	}
 }
 
 // validateSelfService checks that the customer's self-service permissions are known and have no
 // duplicates.
-func (c *checker) selfService(d *Customer) {
+func (c *documentValidator) validateSelfService(d *Customer) {
 	for i, w := range d.SelfService {
-		field := item("self_service", i)
+		field := indexedField("self_service", i)
 		switch {
 		case w != SelfStart && w != SelfWithdraw:
-			c.add(field, fmt.Sprintf("%q is not known", Clip(string(w))), "write start or withdraw, or leave it out")
+			c.addViolation(field, fmt.Sprintf("%q is not known", Clip(string(w))), "write start or withdraw, or leave it out")
 		case slices.Index(d.SelfService, w) < i:
-			c.add(field, fmt.Sprintf("%s is there twice", w), "remove one")
+			c.addViolation(field, fmt.Sprintf("%s is there twice", w), "remove one")
 		}
 	}
 }
 
 // validateSteps checks the policy's single action or its escalation steps. Each step must be more
 // severe than the previous one.
-func (c *checker) ladder(d *Policy) {
+func (c *documentValidator) validateSteps(d *Policy) {
 	if d.Require == RequireProposal {
 		if d.Action != (attack.Action{}) || len(d.Ladder) > 0 || d.CapacityShare != 0 {
-			c.add("action", "with require: proposal the signal states the action and its rate", "leave out action, ladder and capacity_share")
+			c.addViolation("action", "with require: proposal the signal states the action and its rate", "leave out action, ladder and capacity_share")
 		}
 		return
 	}
 	if len(d.Ladder) == 0 {
-		c.action("action", d.Action)
-		c.firstUpstream(d, "action")
+		c.validateAction("action", d.Action)
+		c.rejectUpstreamAsFirstStep(d, "action")
 		return
 	}
-	c.firstUpstream(d, "ladder[0].action")
+	c.rejectUpstreamAsFirstStep(d, "ladder[0].action")
 	if d.Action != (attack.Action{}) {
-		c.add("action", "there is a ladder as well", "make the action the first step of the ladder, or remove the ladder")
+		c.addViolation("action", "there is a ladder as well", "make the action the first step of the ladder, or remove the ladder")
 	}
 	if n := len(d.Ladder); n > MaxSteps {
-		c.add("ladder", fmt.Sprintf("there are %d steps, at most %d", n, MaxSteps), "leave some out")
+		c.addViolation("ladder", fmt.Sprintf("there are %d steps, at most %d", n, MaxSteps), "leave some out")
 		return
 	}
 	for i, step := range d.Ladder {
-		at := item("ladder", i)
-		before := len(c.found)
-		c.action(Below(at, "action"), step.Action)
-		sound := len(c.found) == before
+		at := indexedField("ladder", i)
+		before := len(c.violations)
+		c.validateAction(Below(at, "action"), step.Action)
+		actionValid := len(c.violations) == before
 		if f := step.MinConfidence; !(f >= 0 && f <= 1) {
 			// The negated comparison also rejects NaN.
-			c.add(Below(at, "min_confidence"), fmt.Sprintf("%v is not between 0 and 1", f), "write a confidence such as 0.8, or leave it out")
+			c.addViolation(Below(at, "min_confidence"), fmt.Sprintf("%v is not between 0 and 1", f), "write a confidence such as 0.8, or leave it out")
 		}
 		if step.Mode != ModeAuto && step.Mode != ModeApprove {
-			c.add(Below(at, "mode"), fmt.Sprintf("%q is not the mode of a step", Clip(string(step.Mode))), "write auto or approve")
+			c.addViolation(Below(at, "mode"), fmt.Sprintf("%q is not the mode of a step", Clip(string(step.Mode))), "write auto or approve")
 		}
-		c.stepTime(d, i)
-		if i > 0 && sound && !step.Action.MoreSevere(d.Ladder[i-1].Action) {
-			c.add(Below(at, "action"), fmt.Sprintf("%s does not do more than %s of the step before", step.Action, d.Ladder[i-1].Action),
+		c.validateStepDelay(d, i)
+		if i > 0 && actionValid && !step.Action.MoreSevere(d.Ladder[i-1].Action) {
+			c.addViolation(Below(at, "action"), fmt.Sprintf("%s does not do more than %s of the step before", step.Action, d.Ladder[i-1].Action),
 				"put the steps in this order: copy, mark, rate of packets, rate of bytes, discard, redirect to an address, redirect or scrubber, rtbh, upstream; a lower rate after a higher one, "+
 					"a class of an upstream before all of it")
 		}
@@ -176,43 +176,43 @@ func (c *checker) ladder(d *Policy) {
 // rejectUpstreamAsFirstStep reports a policy that would request an upstream blackhole immediately
 // and without approval. An automatic request is permitted only while the circuit to the provider is
 // saturated.
-func (c *checker) firstUpstream(d *Policy, field string) {
+func (c *documentValidator) rejectUpstreamAsFirstStep(d *Policy, field string) {
 	if d.First().Action.RouteKind() == wanted.Upstream && d.Mode != ModeObserve && !d.AsksAtStart() {
-		c.add(Below(field, "upstream"), "the first step is taken at once, and a provider is asked only while the circuit to it is full", "make it a later escalation step (ladder), or write mode: approve")
+		c.addViolation(Below(field, "upstream"), "the first step is taken at once, and a provider is asked only while the circuit to it is full", "make it a later escalation step (ladder), or write mode: approve")
 	}
 }
 
 // validateStepDelay checks the After field of the escalation step with index i. It must be zero for
 // the first step and must increase with each later step.
-func (c *checker) stepTime(d *Policy, i int) {
-	at, step := item("ladder", i), d.Ladder[i]
+func (c *documentValidator) validateStepDelay(d *Policy, i int) {
+	at, step := indexedField("ladder", i), d.Ladder[i]
 	switch {
 	case i == 0 && step.After != 0:
-		c.add(Below(at, "after"), fmt.Sprintf("the first step is taken at once, not after %s", reason.Span(step.After)), "leave it out")
+		c.addViolation(Below(at, "after"), fmt.Sprintf("the first step is taken at once, not after %s", reason.Span(step.After)), "leave it out")
 	case i > 0 && step.After == 0:
-		c.add(Below(at, "after"), "it is not said after how long the step is taken", "write a duration such as 5m: it is counted from the first step")
+		c.addViolation(Below(at, "after"), "it is not said after how long the step is taken", "write a duration such as 5m: it is counted from the first step")
 	case i > 0 && step.After <= d.Ladder[i-1].After:
-		c.add(Below(at, "after"), fmt.Sprintf("%s is not later than the %s of the step before", reason.Span(step.After), reason.Span(d.Ladder[i-1].After)),
+		c.addViolation(Below(at, "after"), fmt.Sprintf("%s is not later than the %s of the step before", reason.Span(step.After), reason.Span(d.Ladder[i-1].After)),
 			"write a longer time: it is counted from the first step")
 	case step.After > LongestLifetime:
-		c.add(Below(at, "after"), fmt.Sprintf("%s is longer than any lifetime", reason.Span(step.After)), "write a duration such as 5m")
+		c.addViolation(Below(at, "after"), fmt.Sprintf("%s is longer than any lifetime", reason.Span(step.After)), "write a duration such as 5m")
 	}
 }
 
 // validateHoldDown checks the policy's Quiet and Relax fields, which control how a mitigation ends
 // after its attack.
-func (c *checker) quiet(d *Policy) {
+func (c *documentValidator) validateHoldDown(d *Policy) {
 	if d.Quiet < 0 || d.Quiet > LongestLifetime {
-		c.add("quiet", fmt.Sprintf("%s is not between 0s and %s", reason.Span(d.Quiet), reason.Span(LongestLifetime)), "write a duration such as 5m, or leave it out")
+		c.addViolation("quiet", fmt.Sprintf("%s is not between 0s and %s", reason.Span(d.Quiet), reason.Span(LongestLifetime)), "write a duration such as 5m, or leave it out")
 	}
 	switch d.Relax {
 	case RelaxNever:
 	case RelaxAuto, RelaxApprove:
 		if d.Quiet == 0 || len(d.Ladder) < 2 {
-			c.add("relax", "there is nothing to relax to: it takes several escalation steps (ladder), and a hold-down time", "add them, or leave relax out")
+			c.addViolation("relax", "there is nothing to relax to: it takes several escalation steps (ladder), and a hold-down time", "add them, or leave relax out")
 		}
 	default:
-		c.add("relax", fmt.Sprintf("%q is not known", Clip(string(d.Relax))), "write auto, approve or never")
+		c.addViolation("relax", fmt.Sprintf("%q is not known", Clip(string(d.Relax))), "write auto, approve or never")
 	}
 }
 
@@ -221,39 +221,39 @@ const MaxTargets = 1024
 
 // validateServices checks the customer's allowed services. Their prefixes must lie inside its
 // official prefixes.
-func (c *checker) services(d *Customer) {
+func (c *documentValidator) validateServices(d *Customer) {
 	if len(d.Services) == 0 {
 		return
 	}
-	c.count("services", len(d.Services), attack.MaxServices)
+	c.validateListLength("services", len(d.Services), attack.MaxServices)
 	official := space.Fewest(slices.DeleteFunc(slices.Clone(d.Official), func(p netip.Prefix) bool {
 		problem, _ := CheckPrefix(p)
 		return problem != ""
 	}))
 	for i := range d.Services {
-		v, at := &d.Services[i], item("services", i)
-		c.count(Below(at, "prefixes"), len(v.Prefixes), attack.MaxServicePrefixes)
+		v, at := &d.Services[i], indexedField("services", i)
+		c.validateListLength(Below(at, "prefixes"), len(v.Prefixes), attack.MaxServicePrefixes)
 		for j, p := range v.Prefixes {
-			field := item(Below(at, "prefixes"), j)
-			if c.prefix(field, p) && !space.Covered([]netip.Prefix{p}, official) {
-				c.add(field, fmt.Sprintf("%s is not inside official prefixes of %s", p, d.ID), "name a part of it, or leave prefixes out for all of it")
+			field := indexedField(Below(at, "prefixes"), j)
+			if c.validatePrefix(field, p) && !space.Covered([]netip.Prefix{p}, official) {
+				c.addViolation(field, fmt.Sprintf("%s is not inside official prefixes of %s", p, d.ID), "name a part of it, or leave prefixes out for all of it")
 			}
 		}
-		c.ports(Below(at, "ports"), v.Protocol, v.Ports)
-		c.text(Below(at, "note"), v.Note)
+		c.validatePortRanges(Below(at, "ports"), v.Protocol, v.Ports)
+		c.validateText(Below(at, "note"), v.Note)
 	}
 }
 
 // validatePortRanges checks that list holds valid port ranges, and that it is empty unless the
 // protocol is TCP or UDP.
-func (c *checker) ports(field string, protocol uint8, list []flowspec.Range) {
-	c.count(field, len(list), attack.MaxServicePorts)
+func (c *documentValidator) validatePortRanges(field string, protocol uint8, list []flowspec.Range) {
+	c.validateListLength(field, len(list), attack.MaxServicePorts)
 	if len(list) > 0 && protocol != attack.ProtoTCP && protocol != attack.ProtoUDP {
-		c.add(field, fmt.Sprintf("protocol %d has no ports", protocol), "leave them out, or write protocol: tcp or udp")
+		c.addViolation(field, fmt.Sprintf("protocol %d has no ports", protocol), "leave them out, or write protocol: tcp or udp")
 	}
 	for i, r := range list {
 		if r.Lo > r.Hi || r.Hi > 65535 {
-			c.add(item(field, i), attack.RangeText(r)+" is not a range of ports", "write a port from 0 to 65535, or a range such as 8000-8100")
+			c.addViolation(indexedField(field, i), attack.RangeText(r)+" is not a range of ports", "write a port from 0 to 65535, or a range such as 8000-8100")
 		}
 	}
 }

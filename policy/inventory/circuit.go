@@ -24,29 +24,29 @@ func (d *Customer) Bottleneck() flowspec.BytesPerSecond {
 
 // minPacketCapacity is the lowest accepted packet capacity, in packets per second. Any firewall
 // forwards more, so a smaller value indicates a missing k or M suffix.
-const leastPacketCapacity = 1000
+const minPacketCapacity = 1000
 
 // validateCapacities checks a customer's packet capacity and shared circuit. The comparisons are
 // written so that NaN fails them.
-func (c *checker) capacities(d *Customer) {
-	plausible := d.PacketCapacity >= leastPacketCapacity && d.PacketCapacity <= maxThreshold
+func (c *documentValidator) validateCapacities(d *Customer) {
+	plausible := d.PacketCapacity >= minPacketCapacity && d.PacketCapacity <= maxThreshold
 	if d.PacketCapacity != 0 && !plausible {
-		c.add("packet_capacity", fmt.Sprintf("%s is not a plausible packet capacity", d.PacketCapacity),
+		c.addViolation("packet_capacity", fmt.Sprintf("%s is not a plausible packet capacity", d.PacketCapacity),
 			"write what the customer's firewall forwards, such as 500kpps")
 	}
 	if d.Circuit == (Circuit{}) {
 		return
 	}
-	c.name("circuit.name", d.Circuit.Name)
-	plausible = d.Circuit.Capacity >= leastCapacity && d.Circuit.Capacity <= maxThreshold
+	c.validateName("circuit.name", d.Circuit.Name)
+	plausible = d.Circuit.Capacity >= minCapacity && d.Circuit.Capacity <= maxThreshold
 	if !plausible {
-		c.add("circuit.capacity", "it is missing or not plausible", "write the bandwidth of the shared circuit, at least 1Mbps")
+		c.addViolation("circuit.capacity", "it is missing or not plausible", "write the bandwidth of the shared circuit, at least 1Mbps")
 	}
 }
 
 // validateSharedCircuits checks that each touched customer states the same capacity for its shared
 // circuit as the circuit's other customers.
-func (c *crossCheck) circuits() {
+func (c *crossValidator) validateSharedCircuits() {
 	var changed []*Customer
 	for _, ref := range sortedRefs(c.touched) {
 		d, ok := c.inv.Customer(CustomerID(ref.Name))
@@ -66,7 +66,7 @@ func (c *crossCheck) circuits() {
 	}
 	for _, d := range changed {
 		if other := reference[d.Circuit.Name]; other.Circuit != d.Circuit {
-			c.add(d.Ref(), "circuit.capacity",
+			c.addViolation(d.Ref(), "circuit.capacity",
 				fmt.Sprintf("customer %s states %s for circuit %s", other.ID, other.Circuit.Capacity, d.Circuit.Name),
 				"write the same capacity for all customers of the circuit, and apply them together")
 		}

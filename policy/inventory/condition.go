@@ -21,7 +21,7 @@ const (
 	maxConditionCost   = 80_000
 	// maxUnmeteredCost is the highest estimated cost at which a condition is evaluated without cost
 	// tracking. For such cheap conditions, tracking would take longer than the evaluation.
-	unmeteredCost = 1000
+	maxUnmeteredCost = 1000
 )
 
 // ConditionVariable describes a variable that a policy's CEL condition may use.
@@ -58,10 +58,10 @@ type Condition struct{ program cel.Program }
 
 // conditionSizeEstimator gives CEL's cost estimator the maximum sizes of the string and list
 // variables.
-type conditionSizes struct{}
+type conditionSizeEstimator struct{}
 
 // EstimateSize implements cost.Estimator.
-func (conditionSizes) EstimateSize(node cost.AstNode) *cost.SizeEstimate {
+func (conditionSizeEstimator) EstimateSize(node cost.AstNode) *cost.SizeEstimate {
 	most := uint64(0)
 	switch path := node.Path(); strings.Join(path, ".") {
 	case "signal.targets":
@@ -82,13 +82,13 @@ func (conditionSizes) EstimateSize(node cost.AstNode) *cost.SizeEstimate {
 
 // EstimateCallCost implements cost.Estimator. It returns nil, so that CEL uses its default
 // estimates.
-func (conditionSizes) EstimateCallCost(string, string, *cost.AstNode, []cost.AstNode) *cost.CallEstimate {
+func (conditionSizeEstimator) EstimateCallCost(string, string, *cost.AstNode, []cost.AstNode) *cost.CallEstimate {
 	return nil
 }
 
 // newConditionEnv returns the CEL environment for conditions, which has the standard functions and
 // macros and the variables of ConditionVariables.
-func conditionEnv() (*cel.Env, error) {
+func newConditionEnv() (*cel.Env, error) {
 	kinds := map[string]*cel.Type{
 		"string": cel.StringType, "double": cel.DoubleType, "int": cel.IntType, "bool": cel.BoolType,
 		"list(string)": cel.ListType(cel.StringType), "list(int)": cel.ListType(cel.IntType),
@@ -106,33 +106,33 @@ func CompileCondition(text string) (*Condition, error) {
 	if len(text) > maxConditionLength {
 		return nil, fmt.Errorf("it has %d bytes, at most %d are permitted", len(text), maxConditionLength)
 	}
-	env, err := conditionEnv()
+	env, err := newConditionEnv()
 	if err != nil {
 		return nil, err
 	}
 	ast, issues := env.Compile(text)
 	if issues.Err() != nil {
-		var said []string
+		var messages []string
 		for _, e := range issues.Errors() {
-			said = append(said, fmt.Sprintf("line %d, column %d: %s", e.Location.Line(), e.Location.Column()+1, plainIssue(text, e.Location.Line(), e.Location.Column(), e.Message)))
+			messages = append(messages, fmt.Sprintf("line %d, column %d: %s", e.Location.Line(), e.Location.Column()+1, simplifyCompilerMessage(text, e.Location.Line(), e.Location.Column(), e.Message)))
 		}
-		return nil, errors.New(strings.Join(said, "; "))
+		return nil, errors.New(strings.Join(messages, "; "))
 	}
 	if out := ast.OutputType(); !out.IsExactType(cel.BoolType) {
 		return nil, fmt.Errorf("it says %s, where true or false is asked for", out)
 	}
-	estimate, err := env.EstimateCost(ast, conditionSizes{})
+	estimate, err := env.EstimateCost(ast, conditionSizeEstimator{})
 	if err != nil {
 		return nil, err
 	}
 	if estimate.Max > maxConditionCost {
 		return nil, fmt.Errorf("it may cost %d steps on the largest signal, at most %d are permitted", estimate.Max, maxConditionCost)
 	}
-	how := []cel.ProgramOption{cel.EvalOptions(cel.OptOptimize)}
-	if estimate.Max > unmeteredCost {
-		how = append(how, cel.CostLimit(maxConditionCost))
+	options := []cel.ProgramOption{cel.EvalOptions(cel.OptOptimize)}
+	if estimate.Max > maxUnmeteredCost {
+		options = append(options, cel.CostLimit(maxConditionCost))
 	}
-	program, err := env.Program(ast, how...)
+	program, err := env.Program(ast, options...)
 	if err != nil {
 		return nil, err
 	}
@@ -141,7 +141,7 @@ func CompileCondition(text string) (*Condition, error) {
 
 // simplifyCompilerMessage rewrites a CEL compiler message about the given position in text, so that
 // an operator can understand it without knowing CEL's internals.
-func plainIssue(text string, line, column int, message string) string {
+func simplifyCompilerMessage(text string, line, column int, message string) string {
 	// The list of expected tokens is too long to help.
 	message, _, _ = strings.Cut(message, " expecting {")
 	message = strings.Replace(message, "Syntax error: mismatched input '<EOF>'", "it ends too early", 1)
@@ -173,7 +173,7 @@ func plainIssue(text string, line, column int, message string) string {
 // error if the evaluation fails, for example because an index is out of range or the cost limit is
 // exceeded. Callers must not treat an error as a match.
 func (c *Condition) Holds(value func(name string) any) (bool, error) {
-	out, _, err := c.program.Eval(activation(value))
+	out, _, err := c.program.Eval(variableResolver(value))
 	if err != nil {
 		return false, err
 	}
@@ -185,13 +185,13 @@ func (c *Condition) Holds(value func(name string) any) (bool, error) {
 }
 
 // variableResolver adapts a variable lookup function to cel.Activation.
-type activation func(name string) any
+type variableResolver func(name string) any
 
 // Parent implements cel.Activation.
-func (activation) Parent() cel.Activation { return nil }
+func (variableResolver) Parent() cel.Activation { return nil }
 
 // ResolveName implements cel.Activation.
-func (a activation) ResolveName(name string) (any, bool) {
+func (a variableResolver) ResolveName(name string) (any, bool) {
 	v := a(name)
 	return v, v != nil
 }

@@ -31,11 +31,11 @@ const (
 
 // May returns the zero Reason if the customer has the self-service permission w. Otherwise it
 // returns a refusal whose text names operation.
-func (d *Customer) May(w SelfService, what string) reason.Reason {
+func (d *Customer) May(w SelfService, operation string) reason.Reason {
 	if slices.Contains(d.SelfService, w) {
 		return reason.Reason{}
 	}
-	return reason.SelfService.Textf("customer %s may not %s by itself (self_service: %s is not set): ask the operator", d.ID, what, w)
+	return reason.SelfService.Textf("customer %s may not %s by itself (self_service: %s is not set): ask the operator", d.ID, operation, w)
 }
 
 // OwnSpace returns a phrase that lists the customer's official prefixes, for messages that reject a
@@ -53,12 +53,12 @@ func (d *Customer) OptedOut(v attack.Vector) reason.Reason {
 	switch {
 	case d.Mitigation == ConsentManual:
 		return reason.CustomerOptedOut.Textf("customer %s is mitigated manually only (mitigation: manual): start it manually if %s agrees",
-			d.ID, d.whom())
+			d.ID, d.primaryContact())
 	case d.Mitigation == ConsentNone:
 		return d.RefusesAll()
 	case slices.Contains(d.ManualVectors, v):
 		return reason.CustomerOptedOut.Textf("customer %s is mitigated manually only against %s (manual_vectors): start it manually if %s agrees",
-			d.ID, v, d.whom())
+			d.ID, v, d.primaryContact())
 	}
 	return reason.Reason{}
 }
@@ -70,12 +70,12 @@ func (d *Customer) RefusesAll() reason.Reason {
 		return reason.Reason{}
 	}
 	return reason.CustomerOptedOut.Textf("nobody mitigates for customer %s (mitigation: none): ask %s, then apply its document with mitigation: auto or manual",
-		d.ID, d.whom())
+		d.ID, d.primaryContact())
 }
 
 // primaryContact returns the customer's first contact for use in messages, or a placeholder phrase
 // if it has none.
-func (d *Customer) whom() string {
+func (d *Customer) primaryContact() string {
 	if len(d.Contacts) == 0 {
 		return "the customer, of whom no contact is stated"
 	}

@@ -46,22 +46,22 @@ func DetectionOf(d Document) Detection {
 
 // minDetectionRate is the lowest accepted detection threshold: 1 kbps, in bytes per second. A
 // smaller value indicates a missing k or M suffix.
-const leastDetectedRate = 125
+const minDetectionRate = 125
 
 // validateDetection checks the settings of the built-in detector. The comparisons are written so
 // that NaN fails them.
-func (c *checker) detection(d *Detection) {
+func (c *documentValidator) validateDetection(d *Detection) {
 	if d.Mode != "" && d.Mode != DetectionObserve && d.Mode != DetectionMitigate {
-		c.add("detection.mode", fmt.Sprintf("%q is not a mode", Clip(string(d.Mode))), "write observe or mitigate")
+		c.addViolation("detection.mode", fmt.Sprintf("%q is not a mode", Clip(string(d.Mode))), "write observe or mitigate")
 	}
-	plausible := d.MinRate >= leastDetectedRate && d.MinRate <= maxThreshold
+	plausible := d.MinRate >= minDetectionRate && d.MinRate <= maxThreshold
 	if d.MinRate != 0 && !plausible {
-		c.add("detection.min_rate", fmt.Sprintf("%s is not a plausible threshold", d.MinRate), "write a rate such as 200Mbps")
+		c.addViolation("detection.min_rate", fmt.Sprintf("%s is not a plausible threshold", d.MinRate), "write a rate such as 200Mbps")
 	}
 	plausible = d.MinPackets >= 1 && d.MinPackets <= maxThreshold
 	if d.MinPackets != 0 && !plausible {
-		c.add("detection.min_packets", fmt.Sprintf("%s is not a plausible threshold", d.MinPackets), "write a rate such as 50kpps")
+		c.addViolation("detection.min_packets", fmt.Sprintf("%s is not a plausible threshold", d.MinPackets), "write a rate such as 50kpps")
 	}
 	// A wider trusted prefix would silently disable detection.
-	c.prefixes("detection.trusted", d.Trusted, widestOfficial())
+	c.validatePrefixes("detection.trusted", d.Trusted, minOfficialLengths())
 }

@@ -24,12 +24,12 @@ func (d *Detector) Ref() DocumentRef { return DocumentRef{KindDetector, d.Name} 
 
 // Validate returns the violations in the Detector document, without consulting other documents.
 func (d *Detector) Validate() []reason.Violation {
-	c := checker{ref: d.Ref()}
-	c.name("name", d.Name)
+	c := documentValidator{ref: d.Ref()}
+	c.validateName("name", d.Name)
 	if t := d.Trust; !(t >= 0 && t <= 1) { // The negated comparison also rejects NaN.
-		c.add("trust", fmt.Sprintf("%v is not from 0 to 1", t), "write a number such as 0.7, or leave it out for 1")
+		c.addViolation("trust", fmt.Sprintf("%v is not from 0 to 1", t), "write a number such as 0.7, or leave it out for 1")
 	}
-	c.text("note", d.Note)
-	c.detection(&d.Detection)
-	return c.found
+	c.validateText("note", d.Note)
+	c.validateDetection(&d.Detection)
+	return c.violations
 }

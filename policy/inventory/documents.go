@@ -354,19 +354,19 @@ func SameDocument(a, b Document) bool {
 		y, _ := b.(*Safeguards)
 		return x.Stated() == y.Stated()
 	}
-	return same(reflect.ValueOf(a).Elem(), reflect.ValueOf(b).Elem())
+	return equalValues(reflect.ValueOf(a).Elem(), reflect.ValueOf(b).Elem())
 }
 
 // equalValues reports whether x and y are deeply equal, and treats nil and empty slices as equal.
-func same(x, y reflect.Value) bool {
+func equalValues(x, y reflect.Value) bool {
 	switch {
 	case x.Kind() == reflect.Slice:
-		return sameLists(x, y)
+		return equalSliceValues(x, y)
 	case x.Kind() != reflect.Struct || x.Comparable():
 		return x.Equal(y)
 	}
 	for i := range x.NumField() {
-		if !same(x.Field(i), y.Field(i)) {
+		if !equalValues(x.Field(i), y.Field(i)) {
 			return false
 		}
 	}
@@ -376,29 +376,29 @@ func same(x, y reflect.Value) bool {
 // equalSliceValues reports whether the slices x and y have equal elements. It avoids reflection for
 // the slice types that may be long, because reflection is 200 times slower than == and signals wait
 // while an apply compares all documents.
-func sameLists(x, y reflect.Value) bool {
+func equalSliceValues(x, y reflect.Value) bool {
 	if x.Len() != y.Len() || x.Len() == 0 {
 		return x.Len() == y.Len()
 	}
 	switch list := x.Interface().(type) {
 	case []Link:
-		return sameList(list, y)
+		return equalTypedSlices(list, y)
 	case []netip.Prefix:
-		return sameList(list, y)
+		return equalTypedSlices(list, y)
 	case []CustomerID:
-		return sameList(list, y)
+		return equalTypedSlices(list, y)
 	case []string:
-		return sameList(list, y)
+		return equalTypedSlices(list, y)
 	}
 	for i := range x.Len() {
-		if !same(x.Index(i), y.Index(i)) {
+		if !equalValues(x.Index(i), y.Index(i)) {
 			return false
 		}
 	}
 	return true
 }
 
-func sameList[T comparable](x []T, y reflect.Value) bool {
+func equalTypedSlices[T comparable](x []T, y reflect.Value) bool {
 	other, ok := y.Interface().([]T)
 	return ok && slices.Equal(x, other)
 }
@@ -423,7 +423,7 @@ func (d *Safeguards) UnapprovedRemovals() int {
 // FloorFor returns a LowConfidence reason if confidence is below the safeguards' minimum for the
 // action a. Otherwise it returns the zero Reason.
 func (d *Safeguards) FloorFor(a attack.Action, confidence float64) reason.Reason {
-	floor := d.MinConfidence.of(a)
+	floor := d.MinConfidence.forAction(a)
 	if confidence >= floor {
 		return reason.Reason{}
 	}
@@ -468,7 +468,7 @@ func (d *Safeguards) CanaryFor() time.Duration {
 // LoosenedBy returns a description of each approval limit that next raises or disables compared
 // with d. It returns nil if d sets none of the approval thresholds.
 func (d *Safeguards) LoosenedBy(next *Safeguards) []string {
-	var why []string
+	var loosened []string
 	for _, b := range [...]struct {
 		field    string
 		was, now int
@@ -479,21 +479,21 @@ func (d *Safeguards) LoosenedBy(next *Safeguards) []string {
 		switch {
 		case b.was == 0:
 		case b.now == 0:
-			why = append(why, fmt.Sprintf("%s is switched off, it was %d", b.field, b.was))
+			loosened = append(loosened, fmt.Sprintf("%s is switched off, it was %d", b.field, b.was))
 		case b.now > b.was:
-			why = append(why, fmt.Sprintf("%s becomes %d, it was %d", b.field, b.now, b.was))
+			loosened = append(loosened, fmt.Sprintf("%s becomes %d, it was %d", b.field, b.now, b.was))
 		}
 	}
 	if d.ApprovalAddresses == 0 && d.ApprovalWithdrawals == 0 && d.ApprovalRemovals == 0 {
-		return why // The old safeguards set no approval threshold.
+		return loosened // The old safeguards set no approval threshold.
 	}
 	if was, now := d.UnapprovedRemovals(), next.UnapprovedRemovals(); now > was {
-		why = append(why, fmt.Sprintf("approval_removals becomes %d, it was %d", now, was))
+		loosened = append(loosened, fmt.Sprintf("approval_removals becomes %d, it was %d", now, was))
 	}
 	if was, now := d.UnapprovedLifetime(), next.UnapprovedLifetime(); now > was {
-		why = append(why, fmt.Sprintf("break_glass_lifetime becomes %s, it was %s", reason.Span(now), reason.Span(was)))
+		loosened = append(loosened, fmt.Sprintf("break_glass_lifetime becomes %s, it was %s", reason.Span(now), reason.Span(was)))
 	}
-	return why
+	return loosened
 }
 
 // Bulk returns the reason why withdrawing n active mitigations needs approval, or the zero Reason

@@ -81,53 +81,53 @@ type Inventory struct {
 	scrubbers  table.Table[*Scrubber]
 	profiles   table.Table[*Profile]
 
-	builtIn table.Table[*profile.Profile] // immutable after New
-	derived table.Table[*profile.Profile] // built from the Profile documents
+	builtInProfiles table.Table[*profile.Profile] // immutable after New
+	derivedProfiles table.Table[*profile.Profile] // built from the Profile documents
 
 	// byPriority indexes the policies by descending priority, then by name.
-	byPriority table.Table[*Policy]
-	official   opaque.Map[*officialSpace]
-	protected  opaque.Map[*protectedSpace]
-	links      int
-	effective  *Safeguards
+	byPriority          table.Table[*Policy]
+	official            opaque.Map[*officialEntry]
+	protected           opaque.Map[*protectedEntry]
+	linkCount           int
+	effectiveSafeguards *Safeguards
 }
 
 // officialEntry holds one official prefix and its owners. In a valid inventory, each prefix has
 // exactly one owner.
-type officialSpace struct {
+type officialEntry struct {
 	prefix netip.Prefix
 	owner  *Customer   // first element of owners
 	owners []*Customer // sorted by ID; never empty
 }
 
 // protectedEntry holds all the reasons for which one prefix is protected.
-type protectedSpace struct {
-	reasons []space.Exemption // sorted, non-empty, may have duplicates
+type protectedEntry struct {
+	exemptions []space.Exemption // sorted, non-empty, may have duplicates
 }
 
 // New returns an inventory without documents, in which only the prefixes of BuiltInProtected are
 // protected.
 func New() Inventory {
 	inv := Inventory{
-		customers:  table.New[*Customer](),
-		blocks:     table.New[*ProtectedBlock](),
-		routers:    table.New[*Router](),
-		policies:   table.New[*Policy](),
-		safeguards: table.New[*Safeguards](),
-		detectors:  table.New[*Detector](),
-		upstreams:  table.New[*Upstream](),
-		scrubbers:  table.New[*Scrubber](),
-		profiles:   table.New[*Profile](),
-		builtIn:    builtInProfiles(),
-		derived:    table.New[*profile.Profile](),
-		byPriority: table.New[*Policy](),
-		official:   opaque.NewMap[*officialSpace](),
-		protected:  opaque.NewMap[*protectedSpace](),
-		effective:  DefaultSafeguards(),
+		customers:           table.New[*Customer](),
+		blocks:              table.New[*ProtectedBlock](),
+		routers:             table.New[*Router](),
+		policies:            table.New[*Policy](),
+		safeguards:          table.New[*Safeguards](),
+		detectors:           table.New[*Detector](),
+		upstreams:           table.New[*Upstream](),
+		scrubbers:           table.New[*Scrubber](),
+		profiles:            table.New[*Profile](),
+		builtInProfiles:     newBuiltInProfileTable(),
+		derivedProfiles:     table.New[*profile.Profile](),
+		byPriority:          table.New[*Policy](),
+		official:            opaque.NewMap[*officialEntry](),
+		protected:           opaque.NewMap[*protectedEntry](),
+		effectiveSafeguards: DefaultSafeguards(),
 	}
 	opaque.Edit(&inv.protected).Own()
 	for _, e := range BuiltInProtected() {
-		inv.protect(e)
+		inv.addExemption(e)
 	}
 	inv.Commit()
 	return inv
@@ -139,11 +139,11 @@ func New() Inventory {
 // because they are looked up as IPv4 addresses.
 func BuiltInProtected() []space.Exemption {
 	all := []space.Exemption{
-		{Name: "unspecified", Prefix: prefix4(0, 0, 0, 0, 8)},
-		{Name: "loopback", Prefix: prefix4(127, 0, 0, 0, 8)},
-		{Name: "link-local", Prefix: prefix4(169, 254, 0, 0, 16)},
-		{Name: "multicast", Prefix: prefix4(224, 0, 0, 0, 4)},
-		{Name: "broadcast", Prefix: prefix4(255, 255, 255, 255, 32)},
+		{Name: "unspecified", Prefix: ipv4Prefix(0, 0, 0, 0, 8)},
+		{Name: "loopback", Prefix: ipv4Prefix(127, 0, 0, 0, 8)},
+		{Name: "link-local", Prefix: ipv4Prefix(169, 254, 0, 0, 16)},
+		{Name: "multicast", Prefix: ipv4Prefix(224, 0, 0, 0, 4)},
+		{Name: "broadcast", Prefix: ipv4Prefix(255, 255, 255, 255, 32)},
 		{Name: "unspecified", Prefix: netip.PrefixFrom(netip.IPv6Unspecified(), 128)},
 		{Name: "loopback", Prefix: netip.PrefixFrom(netip.IPv6Loopback(), 128)},
 		{Name: "link-local", Prefix: netip.PrefixFrom(netip.AddrFrom16([16]byte{0xfe, 0x80}), 10)},
@@ -155,7 +155,7 @@ func BuiltInProtected() []space.Exemption {
 	return all
 }
 
-func prefix4(a, b, c, d byte, bits int) netip.Prefix {
+func ipv4Prefix(a, b, c, d byte, bits int) netip.Prefix {
 	return netip.PrefixFrom(netip.AddrFrom4([4]byte{a, b, c, d}), bits)
 }
 
@@ -171,7 +171,7 @@ func (inv *Inventory) Commit() {
 	inv.upstreams.Commit()
 	inv.scrubbers.Commit()
 	inv.profiles.Commit()
-	inv.derived.Commit()
+	inv.derivedProfiles.Commit()
 	inv.byPriority.Commit()
 	opaque.Edit(&inv.official).Commit()
 	opaque.Edit(&inv.protected).Commit()
@@ -182,7 +182,7 @@ func (inv *Inventory) Put(doc Document) error {
 	if d, ok := doc.(*Customer); ok {
 		old, _ := inv.customers.Get([]byte(d.ID))
 		inv.customers.Set([]byte(d.ID), d)
-		inv.exchange(old, d)
+		inv.reindexCustomer(old, d)
 		return nil
 	}
 	if err := inv.Remove(RefOf(doc)); err != nil {
@@ -192,7 +192,7 @@ func (inv *Inventory) Put(doc Document) error {
 	case *ProtectedBlock:
 		inv.blocks.Set([]byte(d.Name), d)
 		for _, p := range d.Prefixes {
-			inv.protect(space.Exemption{Prefix: p, Kind: space.ExemptBlock, Name: d.Name})
+			inv.addExemption(space.Exemption{Prefix: p, Kind: space.ExemptBlock, Name: d.Name})
 		}
 	case *Router:
 		inv.routers.Set([]byte(d.Name), d)
@@ -201,7 +201,7 @@ func (inv *Inventory) Put(doc Document) error {
 		inv.byPriority.Set(priorityKey(d), d)
 	case *Safeguards:
 		inv.safeguards.Set([]byte(d.Name), d)
-		inv.chooseSafeguards()
+		inv.updateEffectiveSafeguards()
 	case *Detector:
 		inv.detectors.Set([]byte(d.Name), d)
 	case *Upstream:
@@ -222,13 +222,13 @@ func (inv *Inventory) Remove(ref DocumentRef) error {
 	case KindCustomer:
 		if d, ok := inv.customers.Get(key); ok {
 			inv.customers.Remove(key)
-			inv.exchange(d, nil)
+			inv.reindexCustomer(d, nil)
 		}
 	case KindProtectedBlock:
 		if d, ok := inv.blocks.Get(key); ok {
 			inv.blocks.Remove(key)
 			for _, p := range d.Prefixes {
-				inv.unprotect(space.Exemption{Prefix: p, Kind: space.ExemptBlock, Name: d.Name})
+				inv.removeExemption(space.Exemption{Prefix: p, Kind: space.ExemptBlock, Name: d.Name})
 			}
 		}
 	case KindRouter:
@@ -240,7 +240,7 @@ func (inv *Inventory) Remove(ref DocumentRef) error {
 		}
 	case KindSafeguards:
 		inv.safeguards.Remove(key)
-		inv.chooseSafeguards()
+		inv.updateEffectiveSafeguards()
 	case KindDetector:
 		inv.detectors.Remove(key)
 	case KindUpstream:
@@ -249,7 +249,7 @@ func (inv *Inventory) Remove(ref DocumentRef) error {
 		inv.scrubbers.Remove(key)
 	case KindProfile:
 		inv.profiles.Remove(key)
-		inv.derived.Remove(key)
+		inv.derivedProfiles.Remove(key)
 	default:
 		return fmt.Errorf("cannot remove document %q: %w %q", ref.Name, errUnknownKind, ref.Kind)
 	}
@@ -304,30 +304,30 @@ func (inv *Inventory) Document(ref DocumentRef) (Document, bool) {
 	key := []byte(ref.Name)
 	switch ref.Kind {
 	case KindCustomer:
-		return found(inv.customers.Get(key))
+		return documentIfFound(inv.customers.Get(key))
 	case KindProtectedBlock:
-		return found(inv.blocks.Get(key))
+		return documentIfFound(inv.blocks.Get(key))
 	case KindRouter:
-		return found(inv.routers.Get(key))
+		return documentIfFound(inv.routers.Get(key))
 	case KindPolicy:
-		return found(inv.policies.Get(key))
+		return documentIfFound(inv.policies.Get(key))
 	case KindSafeguards:
-		return found(inv.safeguards.Get(key))
+		return documentIfFound(inv.safeguards.Get(key))
 	case KindDetector:
-		return found(inv.detectors.Get(key))
+		return documentIfFound(inv.detectors.Get(key))
 	case KindUpstream:
-		return found(inv.upstreams.Get(key))
+		return documentIfFound(inv.upstreams.Get(key))
 	case KindScrubber:
-		return found(inv.scrubbers.Get(key))
+		return documentIfFound(inv.scrubbers.Get(key))
 	case KindProfile:
-		return found(inv.profiles.Get(key))
+		return documentIfFound(inv.profiles.Get(key))
 	}
 	return nil, false
 }
 
 // documentIfFound converts the result of a table lookup to a Document. If ok is false, it returns a
 // nil interface rather than a typed nil pointer.
-func found[D Document](d D, ok bool) (Document, bool) {
+func documentIfFound[D Document](d D, ok bool) (Document, bool) {
 	if !ok {
 		return nil, false
 	}
@@ -393,10 +393,10 @@ func (inv *Inventory) Detectors() iter.Seq[*Detector] { return inv.detectors.Val
 func (inv *Inventory) Upstreams() iter.Seq[*Upstream] { return inv.upstreams.Values() }
 
 // Safeguards returns the Safeguards document, or DefaultSafeguards if there is none.
-func (inv *Inventory) Safeguards() *Safeguards { return inv.effective }
+func (inv *Inventory) Safeguards() *Safeguards { return inv.effectiveSafeguards }
 
 // LinkCount returns the total number of links of all customers.
-func (inv *Inventory) LinkCount() int { return inv.links }
+func (inv *Inventory) LinkCount() int { return inv.linkCount }
 
 // Official returns all official prefixes, sorted.
 func (inv *Inventory) Official() []netip.Prefix { return opaque.Read(inv.official).Prefixes() }
@@ -451,12 +451,12 @@ func DocumentKinds() [8]DocumentKind {
 	return [...]DocumentKind{KindCustomer, KindProtectedBlock, KindRouter, KindPolicy, KindSafeguards, KindDetector, KindUpstream, KindScrubber}
 }
 
-func (inv *Inventory) chooseSafeguards() {
+func (inv *Inventory) updateEffectiveSafeguards() {
 	if d, ok := inv.safeguards.Get([]byte(SafeguardsName)); ok {
-		inv.effective = d
+		inv.effectiveSafeguards = d
 		return
 	}
-	inv.effective = DefaultSafeguards()
+	inv.effectiveSafeguards = DefaultSafeguards()
 }
 
 // priorityKey returns a table key that sorts policies by descending priority, then by name.
@@ -479,61 +479,61 @@ func canonicalOfficial(p netip.Prefix) (netip.Prefix, bool) {
 // reindexCustomer updates the official and protected prefix maps when the customer old is replaced
 // by next. Either may be nil. It skips unchanged links, because copying the trie paths of thousands
 // of unchanged prefixes would dominate the cost of an apply.
-func (inv *Inventory) exchange(old, now *Customer) {
-	links := map[space.Exemption]int{} // count in next minus count in old
-	stays := map[netip.Prefix]bool{}
-	if now != nil {
-		for _, p := range now.Official {
-			stays[p] = true
+func (inv *Inventory) reindexCustomer(old, next *Customer) {
+	linkDelta := map[space.Exemption]int{} // count in next minus count in old
+	retained := map[netip.Prefix]bool{}
+	if next != nil {
+		for _, p := range next.Official {
+			retained[p] = true
 		}
 	}
 	if old != nil {
 		for _, p := range old.Official {
-			if !stays[p] {
-				inv.setOfficial(p, old, nil)
+			if !retained[p] {
+				inv.replaceOfficialOwner(p, old, nil)
 			}
 		}
 		for i := range old.Links {
-			links[space.Exemption{Prefix: old.Links[i].Prefix, Kind: space.ExemptLink, Name: string(old.ID)}]--
+			linkDelta[space.Exemption{Prefix: old.Links[i].Prefix, Kind: space.ExemptLink, Name: string(old.ID)}]--
 		}
-		inv.links -= len(old.Links)
+		inv.linkCount -= len(old.Links)
 	}
-	if now != nil {
-		for _, p := range now.Official {
-			inv.setOfficial(p, old, now)
+	if next != nil {
+		for _, p := range next.Official {
+			inv.replaceOfficialOwner(p, old, next)
 		}
-		for i := range now.Links {
-			links[space.Exemption{Prefix: now.Links[i].Prefix, Kind: space.ExemptLink, Name: string(now.ID)}]++
+		for i := range next.Links {
+			linkDelta[space.Exemption{Prefix: next.Links[i].Prefix, Kind: space.ExemptLink, Name: string(next.ID)}]++
 		}
-		inv.links += len(now.Links)
+		inv.linkCount += len(next.Links)
 	}
-	for _, e := range slices.SortedFunc(maps.Keys(links), space.CompareExemptions) {
-		for n := links[e]; n > 0; n-- {
-			inv.protect(e)
+	for _, e := range slices.SortedFunc(maps.Keys(linkDelta), space.CompareExemptions) {
+		for n := linkDelta[e]; n > 0; n-- {
+			inv.addExemption(e)
 		}
-		for n := links[e]; n < 0; n++ {
-			inv.unprotect(e)
+		for n := linkDelta[e]; n < 0; n++ {
+			inv.removeExemption(e)
 		}
 	}
 }
 
 // replaceOfficialOwner removes old from the owners of the official prefix p and adds replacement.
 // Either may be nil. The operation is idempotent.
-func (inv *Inventory) setOfficial(p netip.Prefix, old, now *Customer) {
+func (inv *Inventory) replaceOfficialOwner(p netip.Prefix, old, replacement *Customer) {
 	p, ok := canonicalOfficial(p)
 	if !ok {
 		return
 	}
-	next := &officialSpace{prefix: p}
+	next := &officialEntry{prefix: p}
 	if o, ok := opaque.Read(inv.official).Get(p); ok {
 		for _, c := range o.owners {
-			if c != old && c != now {
+			if c != old && c != replacement {
 				next.owners = append(next.owners, c)
 			}
 		}
 	}
-	if now != nil {
-		next.owners = append(next.owners, now)
+	if replacement != nil {
+		next.owners = append(next.owners, replacement)
 		slices.SortFunc(next.owners, func(a, b *Customer) int { return cmp.Compare(a.ID, b.ID) })
 	}
 	if len(next.owners) == 0 {
@@ -544,29 +544,29 @@ func (inv *Inventory) setOfficial(p netip.Prefix, old, now *Customer) {
 	opaque.Edit(&inv.official).Set(p, next)
 }
 
-func (inv *Inventory) protect(e space.Exemption) {
+func (inv *Inventory) addExemption(e space.Exemption) {
 	p, ok := space.Canonical(e.Prefix)
 	if !ok {
 		return
 	}
 	e.Prefix = p
-	next := &protectedSpace{}
+	next := &protectedEntry{}
 	if old, ok := opaque.Read(inv.protected).Get(p); ok {
-		next.reasons = slices.Clone(old.reasons)
+		next.exemptions = slices.Clone(old.exemptions)
 	}
-	next.reasons = append(next.reasons, e)
-	slices.SortFunc(next.reasons, space.CompareExemptions)
+	next.exemptions = append(next.exemptions, e)
+	slices.SortFunc(next.exemptions, space.CompareExemptions)
 	opaque.Edit(&inv.protected).Set(p, next)
 }
 
-func (inv *Inventory) unprotect(e space.Exemption) {
+func (inv *Inventory) removeExemption(e space.Exemption) {
 	e.Prefix, _ = space.Canonical(e.Prefix)
 	old, ok := opaque.Read(inv.protected).Get(e.Prefix)
 	if !ok {
 		return
 	}
-	next := &protectedSpace{reasons: removeOne(old.reasons, e)}
-	if len(next.reasons) == 0 {
+	next := &protectedEntry{exemptions: withoutFirstMatch(old.exemptions, e)}
+	if len(next.exemptions) == 0 {
 		opaque.Edit(&inv.protected).Remove(e.Prefix)
 		return
 	}
@@ -575,7 +575,7 @@ func (inv *Inventory) unprotect(e space.Exemption) {
 
 // withoutFirstMatch returns list without the first occurrence of v, and does not modify list. A
 // value that was added twice must be removed twice.
-func removeOne[E comparable](list []E, v E) []E {
+func withoutFirstMatch[E comparable](list []E, v E) []E {
 	if i := slices.Index(list, v); i >= 0 {
 		return slices.Delete(slices.Clone(list), i, i+1)
 	}

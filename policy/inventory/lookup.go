@@ -31,7 +31,7 @@ func (inv *Inventory) Lookup(a netip.Addr) Lookup {
 		l.Customer, l.Official = o.owner, o.prefix
 	}
 	if p, ok := opaque.Read(inv.protected).Table.Lookup(a); ok {
-		l.Protected, l.Protection = true, p.reasons[0]
+		l.Protected, l.Protection = true, p.exemptions[0]
 	}
 	return l
 }
@@ -123,11 +123,11 @@ func (inv *Inventory) ProtectedOverlapping(p netip.Prefix) []space.Exemption {
 	var out []space.Exemption
 	for q, ps := range opaque.Read(inv.protected).Table.Supernets(p) {
 		if q != p { // Subnets yields p itself below.
-			out = append(out, ps.reasons...)
+			out = append(out, ps.exemptions...)
 		}
 	}
 	for _, ps := range opaque.Read(inv.protected).Table.Subnets(p) {
-		out = append(out, ps.reasons...)
+		out = append(out, ps.exemptions...)
 	}
 	slices.SortFunc(out, space.CompareExemptions)
 	return slices.Compact(out)
@@ -144,5 +144,5 @@ func (inv *Inventory) Covering(t netip.Prefix) (space.Exemption, bool) {
 	if !ok {
 		return space.Exemption{}, false
 	}
-	return p.reasons[0], true
+	return p.exemptions[0], true
 }

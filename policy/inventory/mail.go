@@ -37,19 +37,19 @@ func (d *Customer) MailTo() []string {
 	}
 	var out []string
 	for _, s := range d.Contacts {
-		if isMail(s) && len(out) < MaxMailTo && !slices.Contains(out, s) {
+		if isEmailAddress(s) && len(out) < MaxMailTo && !slices.Contains(out, s) {
 			out = append(out, s)
 		}
 	}
 	return out
 }
 
-func isMail(contact string) bool { return strings.Contains(contact, "@") }
+func isEmailAddress(contact string) bool { return strings.Contains(contact, "@") }
 
 // Quiet reports whether t is within the quiet hours and, if so, returns the time at which they end.
 // The caller must pass t in the time zone of the quiet hours.
 func (m Mail) Quiet(t time.Time) (until time.Time, quiet bool) {
-	from, to, ok := hours(m.QuietHours)
+	from, to, ok := parseTimeRange(m.QuietHours)
 	if !ok {
 		return time.Time{}, false
 	}
@@ -68,7 +68,7 @@ func (m Mail) Quiet(t time.Time) (until time.Time, quiet bool) {
 
 // parseTimeRange parses a daily period such as "22:00-07:00" into two offsets from midnight. It
 // rejects a period whose start equals its end.
-func hours(text string) (from, to time.Duration, ok bool) {
+func parseTimeRange(text string) (from, to time.Duration, ok bool) {
 	first, last, ok := strings.Cut(text, "-")
 	a, errA := time.Parse("15:04", strings.TrimSpace(first))
 	b, errB := time.Parse("15:04", strings.TrimSpace(last))
@@ -81,25 +81,25 @@ func hours(text string) (from, to time.Duration, ok bool) {
 
 // validateMail checks the recipients, the language and the quiet hours in a customer's email
 // settings.
-func (c *checker) mail(d *Customer) {
-	c.count("mail.to", len(d.Mail.To), MaxMailTo)
+func (c *documentValidator) validateMail(d *Customer) {
+	c.validateListLength("mail.to", len(d.Mail.To), MaxMailTo)
 	for i, s := range d.Mail.To {
-		field := item("mail.to", i)
+		field := indexedField("mail.to", i)
 		switch {
 		case s == MailToNobody && len(d.Mail.To) == 1:
 		case s == MailToNobody:
-			c.add(field, "none stands beside addresses", "write none alone, or remove it")
-		case !isMail(s) || !slices.Contains(d.Contacts, s):
-			c.add(field, fmt.Sprintf("%q is not a mail address among the contacts", Clip(s)), "add it to contacts, or remove it here")
+			c.addViolation(field, "none stands beside addresses", "write none alone, or remove it")
+		case !isEmailAddress(s) || !slices.Contains(d.Contacts, s):
+			c.addViolation(field, fmt.Sprintf("%q is not a mail address among the contacts", Clip(s)), "add it to contacts, or remove it here")
 		case slices.Index(d.Mail.To, s) < i:
-			c.add(field, fmt.Sprintf("%q is listed twice", Clip(s)), "remove one of the two")
+			c.addViolation(field, fmt.Sprintf("%q is listed twice", Clip(s)), "remove one of the two")
 		}
 	}
-	letter := func(r rune) bool { return r < 'a' || r > 'z' }
-	if l := d.Mail.Language; l != "" && (len(l) != 2 || strings.ContainsFunc(l, letter)) {
-		c.add("mail.language", fmt.Sprintf("%q is not a language", Clip(l)), "write en, fr, or the two letters of another one that your templates have")
+	notLowercase := func(r rune) bool { return r < 'a' || r > 'z' }
+	if l := d.Mail.Language; l != "" && (len(l) != 2 || strings.ContainsFunc(l, notLowercase)) {
+		c.addViolation("mail.language", fmt.Sprintf("%q is not a language", Clip(l)), "write en, fr, or the two letters of another one that your templates have")
 	}
-	if _, _, ok := hours(d.Mail.QuietHours); !ok && d.Mail.QuietHours != "" {
-		c.add("mail.quiet_hours", fmt.Sprintf("%q is not a part of the day", Clip(d.Mail.QuietHours)), "write 22:00-07:00")
+	if _, _, ok := parseTimeRange(d.Mail.QuietHours); !ok && d.Mail.QuietHours != "" {
+		c.addViolation("mail.quiet_hours", fmt.Sprintf("%q is not a part of the day", Clip(d.Mail.QuietHours)), "write 22:00-07:00")
 	}
 }

@@ -69,21 +69,21 @@ func (d *Policy) SelectedVectors() []attack.Vector {
 // OpenTo reports whether the policy p could bypass an approval that d requires. That is the case if
 // their source and customer selectors overlap, and p acts automatically where d needs approval.
 func (d *Policy) OpenTo(p *Policy) bool {
-	return meet(p.Sources, d.Sources) && meet(p.Customers, d.Customers) && len(d.LoosenedBy(p)) > 0
+	return selectorsOverlap(p.Sources, d.Sources) && selectorsOverlap(p.Customers, d.Customers) && len(d.LoosenedBy(p)) > 0
 }
 
 // Guards returns a function that maps a vector to the index of the first policy in all that matches
 // every signal of that vector that d matches. Such signals never reach a later policy. The function
 // returns len(all) if there is no such policy.
 func (d *Policy) Guards(all []*Policy) func(attack.Vector) int {
-	var places []int
+	var indexes []int
 	for i, p := range all {
 		if p.SelectsAll(d) {
-			places = append(places, i)
+			indexes = append(indexes, i)
 		}
 	}
 	return func(v attack.Vector) int {
-		for _, i := range places {
+		for _, i := range indexes {
 			if Selects(all[i].Vectors, v) {
 				return i
 			}
@@ -94,20 +94,20 @@ func (d *Policy) Guards(all []*Policy) func(attack.Vector) int {
 
 // selectorsOverlap reports whether some value matches both selectors. An empty selector matches
 // every value.
-func meet[T comparable](a, b []T) bool {
+func selectorsOverlap[T comparable](a, b []T) bool {
 	return len(a) == 0 || len(b) == 0 || slices.ContainsFunc(a, func(v T) bool { return slices.Contains(b, v) })
 }
 
 // isSelectorSubset reports whether outer matches every value that inner matches. An empty selector
 // matches every value.
-func within[T comparable](inner, outer []T) bool {
+func isSelectorSubset[T comparable](inner, outer []T) bool {
 	return len(outer) == 0 || len(inner) > 0 && !slices.ContainsFunc(inner, func(v T) bool { return !slices.Contains(outer, v) })
 }
 
 // SelectsAll reports whether d is certain to match every signal that other matches, ignoring their
 // vectors.
 func (d *Policy) SelectsAll(other *Policy) bool {
-	selectorsCover := within(other.Customers, d.Customers) && within(other.Sources, d.Sources) && within(other.Tags, d.Tags)
+	selectorsCover := isSelectorSubset(other.Customers, d.Customers) && isSelectorSubset(other.Sources, d.Sources) && isSelectorSubset(other.Tags, d.Tags)
 	thresholdsCover := d.MinRate <= other.MinRate && d.MinPackets <= other.MinPackets && d.MinConfidence <= other.MinConfidence
 	conditionCovers := d.When == "" || d.When == other.When
 	requirementCovers := d.Require == "" || d.Require == other.Require
@@ -157,7 +157,7 @@ const (
 )
 
 // knownHints returns all Hint values in a fixed order.
-func hints() []Hint {
+func knownHints() []Hint {
 	return []Hint{HintProtocols, HintSourcePorts, HintDestinationPorts, HintLengths, HintSources, HintNone}
 }
 
@@ -216,54 +216,54 @@ func (d *Policy) TooMany(matches int) reason.Reason {
 
 // validateSignalHandling checks the policy's tags, thresholds, mode, condition, hints, limits,
 // aggregation and quorum.
-func (d *Policy) validateChoice(c *checker) {
-	names(c, "tags", d.Tags)
-	c.atLeast("min_rate", float64(d.MinRate), "write it with its unit, such as 500Mbps")
-	c.atLeast("min_packets", float64(d.MinPackets), "write it with its unit, such as 100kpps")
+func (d *Policy) validateSignalHandling(c *documentValidator) {
+	validateNames(c, "tags", d.Tags)
+	c.validateThreshold("min_rate", float64(d.MinRate), "write it with its unit, such as 500Mbps")
+	c.validateThreshold("min_packets", float64(d.MinPackets), "write it with its unit, such as 100kpps")
 	if v := d.MinConfidence; !(v >= 0 && v <= 1) {
-		c.add("min_confidence", fmt.Sprintf("%v is not from 0 to 1", v), "write a number such as 0.8")
+		c.addViolation("min_confidence", fmt.Sprintf("%v is not from 0 to 1", v), "write a number such as 0.8")
 	}
 	if d.Mode != ModeAuto && d.Mode != ModeObserve && d.Mode != ModeApprove {
-		c.add("mode", fmt.Sprintf("%q is not a mode", Clip(string(d.Mode))), "write auto, observe or approve")
+		c.addViolation("mode", fmt.Sprintf("%q is not a mode", Clip(string(d.Mode))), "write auto, observe or approve")
 	}
 	if d.When != "" {
 		if _, err := CompileCondition(d.When); err != nil {
-			c.add("when", fmt.Sprintf("the condition cannot be used: %v", err), "tidegate policy variables lists what a condition may speak of")
+			c.addViolation("when", fmt.Sprintf("the condition cannot be used: %v", err), "tidegate policy variables lists what a condition may speak of")
 		}
 	}
 	d.validateHints(c)
-	d.validatePrecision(c)
+	d.validateRequirementAndTuning(c)
 	if d.Require == RequireProposal {
-		c.between("max_matches", d.MaxMatches, 0, attack.MaxProposed)
+		c.validateRange("max_matches", d.MaxMatches, 0, attack.MaxProposed)
 	} else {
-		c.between("max_matches", d.MaxMatches, 0, attack.MaxVariants)
+		c.validateRange("max_matches", d.MaxMatches, 0, attack.MaxVariants)
 	}
-	c.between("max_mitigations", d.MaxMitigations, 0, maxCount)
-	c.between("max_per_hour", d.MaxPerHour, 0, maxCount)
-	c.aggregate(d.Aggregate)
+	c.validateRange("max_mitigations", d.MaxMitigations, 0, maxCount)
+	c.validateRange("max_per_hour", d.MaxPerHour, 0, maxCount)
+	c.validateAggregate(d.Aggregate)
 	if v := d.MaxCollateral; !(v >= 0 && v <= 100) { // The negated comparison also rejects NaN.
-		c.add("max_collateral", fmt.Sprintf("%v is no percentage", v), "write one such as 1%, or leave it out")
+		c.addViolation("max_collateral", fmt.Sprintf("%v is no percentage", v), "write one such as 1%, or leave it out")
 	}
-	c.between("quorum", d.Quorum, 0, MaxQuorum)
+	c.validateRange("quorum", d.Quorum, 0, MaxQuorum)
 	if n := len(d.Sources); n > 0 && d.Quorum > n {
-		c.add("quorum", fmt.Sprintf("%d detectors are asked for, and it listens to %d", d.Quorum, n), "name more sources, or a smaller number")
+		c.addViolation("quorum", fmt.Sprintf("%d detectors are asked for, and it listens to %d", d.Quorum, n), "name more sources, or a smaller number")
 	}
 }
 
 // validateRequirementAndTuning checks the policy's Require, TrustHints and CapacityShare fields.
-func (d *Policy) validatePrecision(c *checker) {
+func (d *Policy) validateRequirementAndTuning(c *documentValidator) {
 	switch {
 	case d.Require == "":
 	case d.Require != RequireCleanSignature && d.Require != RequireDistinctHints && d.Require != RequireProposal:
-		c.add("require", fmt.Sprintf("%q is not a requirement", Clip(string(d.Require))), "write clean_signature, distinct_hints or proposal")
+		c.addViolation("require", fmt.Sprintf("%q is not a requirement", Clip(string(d.Require))), "write clean_signature, distinct_hints or proposal")
 	case len(d.MatchOn) > 0:
-		c.add("match_on", "it would widen the match that require has checked", "remove one of the two")
+		c.addViolation("match_on", "it would widen the match that require has checked", "remove one of the two")
 	}
 	if v := d.TrustHints; !(v >= 0 && v <= 1) {
-		c.add("trust_hints", fmt.Sprintf("%v is not from 0 to 1", v), "write a confidence such as 0.8")
+		c.addViolation("trust_hints", fmt.Sprintf("%v is not from 0 to 1", v), "write a confidence such as 0.8")
 	}
 	if v := d.CapacityShare; !(v >= 0 && v <= 100) {
-		c.add("capacity_share", fmt.Sprintf("%v is not a percentage", v), "write one such as 5%")
+		c.addViolation("capacity_share", fmt.Sprintf("%v is not a percentage", v), "write one such as 5%")
 	}
 }
 
@@ -288,17 +288,17 @@ func (d *Policy) Diverts() bool {
 	return false
 }
 
-func (d *Policy) validateHints(c *checker) {
+func (d *Policy) validateHints(c *documentValidator) {
 	seen := make(map[Hint]bool)
 	for i, h := range d.MatchOn {
 		switch {
-		case !slices.Contains(hints(), h):
-			c.add(item("match_on", i), fmt.Sprintf("%q is not a hint", Clip(string(h))),
-				"write "+reason.List(hints(), func(h Hint) string { return string(h) }))
+		case !slices.Contains(knownHints(), h):
+			c.addViolation(indexedField("match_on", i), fmt.Sprintf("%q is not a hint", Clip(string(h))),
+				"write "+reason.List(knownHints(), func(h Hint) string { return string(h) }))
 		case seen[h]:
-			c.add(item("match_on", i), fmt.Sprintf("%q is listed twice", h), "remove one of the two")
+			c.addViolation(indexedField("match_on", i), fmt.Sprintf("%q is listed twice", h), "remove one of the two")
 		case h == HintNone && len(d.MatchOn) > 1:
-			c.add(item("match_on", i), "none stands beside other hints", "write it alone, or leave it out")
+			c.addViolation(indexedField("match_on", i), "none stands beside other hints", "write it alone, or leave it out")
 		}
 		seen[h] = true
 	}
@@ -335,9 +335,9 @@ func (d *Policy) WidestAggregate() Aggregate {
 	if d.Aggregate != (Aggregate{}) {
 		return d.Aggregate
 	}
-	how := DefaultAggregate()
-	how.WidestIPv4, how.WidestIPv6 = 0, 0
-	return how
+	aggregate := DefaultAggregate()
+	aggregate.WidestIPv4, aggregate.WidestIPv6 = 0, 0
+	return aggregate
 }
 
 // LifetimeUnder returns the lifetime of the policy's mitigations, after applying the default and
@@ -389,32 +389,32 @@ func (d *Policy) LoosenedBy(next *Policy) []string {
 	if next.Mode == ModeObserve { // An observing policy never acts.
 		return nil
 	}
-	var why []string
+	var loosened []string
 	if d.AsksAtStart() && !next.AsksAtStart() {
-		why = append(why, fmt.Sprintf("policy %s would start without approval", d.Name))
+		loosened = append(loosened, fmt.Sprintf("policy %s would start without approval", d.Name))
 	}
 	// Steps from the first one that needs approval onward cannot be reached automatically.
 	gated := false
 	for i, step := range next.steps() {
 		gated = gated || i > 0 && step.Mode == ModeApprove
 		approvedAtStart := i == 0 && next.AsksAtStart()
-		if !approvedAtStart && !gated && d.asksFor(step.Action) {
-			why = append(why, fmt.Sprintf("policy %s would take step %d (%s) without approval", d.Name, i+1, step.Action))
+		if !approvedAtStart && !gated && d.requiresApprovalFor(step.Action) {
+			loosened = append(loosened, fmt.Sprintf("policy %s would take step %d (%s) without approval", d.Name, i+1, step.Action))
 		}
 	}
 	collateralRaised := next.MaxCollateral == 0 || next.MaxCollateral > d.MaxCollateral
 	if d.LimitsCollateral() && !next.AsksAtStart() && collateralRaised {
-		why = append(why, fmt.Sprintf("policy %s would match more legitimate traffic without approval (max_collateral)", d.Name))
+		loosened = append(loosened, fmt.Sprintf("policy %s would match more legitimate traffic without approval (max_collateral)", d.Name))
 	}
 	if d.Relax == RelaxApprove && next.Relax == RelaxAuto {
-		why = append(why, fmt.Sprintf("policy %s would relax without approval", d.Name))
+		loosened = append(loosened, fmt.Sprintf("policy %s would relax without approval", d.Name))
 	}
-	return why
+	return loosened
 }
 
 // requiresApprovalFor reports whether a step after the first one needs approval for an action that
 // is no more severe than a.
-func (d *Policy) asksFor(a attack.Action) bool {
+func (d *Policy) requiresApprovalFor(a attack.Action) bool {
 	for i, step := range d.steps() {
 		if i > 0 && step.Mode == ModeApprove && !step.Action.MoreSevere(a) {
 			return true

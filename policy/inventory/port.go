@@ -22,35 +22,35 @@ const maxPorts = 16
 
 // validateCustomerPorts checks a customer's ports. Their counters are summed, so all must use the
 // same protocol (sFlow or SNMP) and none may be listed twice.
-func (c *checker) customerPorts(ports []Port) {
+func (c *documentValidator) validateCustomerPorts(ports []Port) {
 	if len(ports) > maxPorts {
-		c.add("ports", fmt.Sprintf("there are %d, at most %d", len(ports), maxPorts), "name the bundle instead of its members")
+		c.addViolation("ports", fmt.Sprintf("there are %d, at most %d", len(ports), maxPorts), "name the bundle instead of its members")
 		return
 	}
 	agents := make([]netip.AddrPort, len(ports))
 	for i, p := range ports {
-		field := item("ports", i)
-		agents[i] = c.portAgent(field, p)
-		c.text(field+".interface", p.Interface)
+		field := indexedField("ports", i)
+		agents[i] = c.validatePortAgent(field, p)
+		c.validateText(field+".interface", p.Interface)
 		if p.Interface == "" {
-			c.add(field+".interface", "it is missing", "write the name or the ifIndex of the interface that faces the customer")
+			c.addViolation(field+".interface", "it is missing", "write the name or the ifIndex of the interface that faces the customer")
 		}
 		for j, other := range ports[:i] {
 			if agents[j] == agents[i] && other.Interface == p.Interface {
-				c.add(field, "the port is listed twice", "remove one of the two")
+				c.addViolation(field, "the port is listed twice", "remove one of the two")
 			}
 		}
 	}
 	if slices.ContainsFunc(ports, func(p Port) bool { return (p.SNMP == "") != (ports[0].SNMP == "") }) {
-		c.add("ports", "some have sflow and others snmp", "use one of the two for all ports of a customer")
+		c.addViolation("ports", "some have sflow and others snmp", "use one of the two for all ports of a customer")
 	}
 }
 
 // validatePortAgent checks that p names exactly one valid sFlow or SNMP agent, and returns the
 // agent's address.
-func (c *checker) portAgent(field string, p Port) netip.AddrPort {
+func (c *documentValidator) validatePortAgent(field string, p Port) netip.AddrPort {
 	if (p.SFlow == "") == (p.SNMP == "") {
-		c.add(field, "it needs either sflow or snmp", "write where its counters come from, such as {sflow: 192.0.2.11, interface: xe-0/0/1}")
+		c.addViolation(field, "it needs either sflow or snmp", "write where its counters come from, such as {sflow: 192.0.2.11, interface: xe-0/0/1}")
 		return netip.AddrPort{}
 	}
 	agent, err := ParseAgent(p.SFlow + p.SNMP)
@@ -59,11 +59,11 @@ func (c *checker) portAgent(field string, p Port) netip.AddrPort {
 	unicast := !address.IsUnspecified() && !address.IsMulticast()
 	valid := err == nil && plain && agent.Port() != 0 && unicast
 	if _, err := netip.ParseAddr(p.SFlow); p.SFlow != "" && (err != nil || !valid) {
-		c.add(field+".sflow", fmt.Sprintf("%q is not the address of a router", Clip(p.SFlow)),
+		c.addViolation(field+".sflow", fmt.Sprintf("%q is not the address of a router", Clip(p.SFlow)),
 			"write the exporter's address as tidegate detector status shows it, such as 192.0.2.11")
 	}
 	if p.SNMP != "" && !valid {
-		c.add(field+".snmp", fmt.Sprintf("%q is not the address of a router, with or without a port", Clip(p.SNMP)),
+		c.addViolation(field+".snmp", fmt.Sprintf("%q is not the address of a router, with or without a port", Clip(p.SNMP)),
 			"write where the router answers SNMP, such as 192.0.2.11 or 192.0.2.11:1161")
 	}
 	return agent

@@ -22,10 +22,10 @@ func TestPorts(t *testing.T) {
 		"mixed sources":       {[]Port{{"192.0.2.1", "", "7"}, {"", "192.0.2.2", "7"}}, "ports"},
 		"too many":            {make([]Port, maxPorts+1), "ports"},
 	} {
-		var c checker
-		c.customerPorts(row.ports)
+		var c documentValidator
+		c.validateCustomerPorts(row.ports)
 		var fields []string
-		for _, violation := range c.found {
+		for _, violation := range c.violations {
 			fields = append(fields, violation.Field)
 		}
 		if got := strings.Join(fields, " "); got != row.want {

@@ -18,7 +18,7 @@ func (d *Customer) ProbeAddress() (netip.Addr, bool) {
 		return netip.Addr{}, false
 	}
 	a, err := netip.ParseAddr(d.Probe)
-	return a, err == nil && isHost(a)
+	return a, err == nil && isUnicastHost(a)
 }
 
 // Ends returns the two host addresses of a link that is a /30, /31, /126 or /127 of routable
@@ -32,7 +32,7 @@ func (l Link) Ends() []netip.Addr {
 	default:
 		return nil
 	}
-	if !isHost(first) || !isHost(first.Next()) {
+	if !isUnicastHost(first) || !isUnicastHost(first.Next()) {
 		return nil
 	}
 	return []netip.Addr{first, first.Next()}
@@ -40,7 +40,7 @@ func (l Link) Ends() []netip.Addr {
 
 // isUnicastHost reports whether a is a global unicast or loopback address that has no zone and is
 // not IPv4-mapped.
-func isHost(a netip.Addr) bool {
+func isUnicastHost(a netip.Addr) bool {
 	unicast := a.IsGlobalUnicast() || a.IsLoopback()
 	return unicast && a.Zone() == "" && !a.Is4In6()
 }
@@ -55,7 +55,7 @@ func (d *Customer) LinkOf(a netip.Addr) (Link, bool) {
 	return Link{}, false
 }
 
-func (c *checker) probe(d *Customer) {
+func (c *documentValidator) validateProbeAddress(d *Customer) {
 	if d.Probe == "" || d.Probe == ProbeOff {
 		return
 	}
@@ -66,11 +66,11 @@ func (c *checker) probe(d *Customer) {
 	hasBroadcast := onLink && a.Is4() && link.Prefix.Bits() < 31
 	switch {
 	case !valid:
-		c.add("probe", fmt.Sprintf("%q is not a routable unicast address", Clip(d.Probe)), fix)
+		c.addViolation("probe", fmt.Sprintf("%q is not a routable unicast address", Clip(d.Probe)), fix)
 	case !onLink && !official:
-		c.add("probe", fmt.Sprintf("%s is not an address of this customer", a), fix)
+		c.addViolation("probe", fmt.Sprintf("%s is not an address of this customer", a), fix)
 	case hasBroadcast && (a == link.Prefix.Addr() || !link.Prefix.Contains(a.Next())):
-		c.add("probe", fmt.Sprintf("%s is the network or broadcast address of %s", a, link.Prefix), "write the address of the customer's router")
+		c.addViolation("probe", fmt.Sprintf("%s is the network or broadcast address of %s", a, link.Prefix), "write the address of the customer's router")
 	}
 }
 
@@ -92,8 +92,8 @@ func (d *Customer) otherProbeOwner(lookup func(netip.Addr) Lookup) CustomerID {
 	return ""
 }
 
-func (c *crossCheck) probe(d *Customer) {
+func (c *crossValidator) validateProbeOwner(d *Customer) {
 	if other := d.otherProbeOwner(c.inv.Lookup); other != "" {
-		c.add(d.Ref(), "probe", fmt.Sprintf("%s belongs to customer %q", d.Probe, other), "name an address that this customer uses itself")
+		c.addViolation(d.Ref(), "probe", fmt.Sprintf("%s belongs to customer %q", d.Probe, other), "name an address that this customer uses itself")
 	}
 }

@@ -14,7 +14,7 @@ import (
 
 // minRuleOctetsLimit is the lowest valid Profile.MaxRuleOctets. It is the encoded length of a rule
 // with only an IPv6 destination, so a lower limit would exclude every IPv6 rule.
-const shortestRuleLimit = 19
+const minRuleOctetsLimit = 19
 
 // Profile is the document that derives a router profile from a built-in one, by removing the
 // features that the operator's routers implement incorrectly. See profile.Restrictions.
@@ -46,29 +46,29 @@ func (d *Profile) Restrict(base *profile.Profile) *profile.Profile {
 
 // Validate returns the violations in the Profile document, without consulting other documents.
 func (d *Profile) Validate() []reason.Violation {
-	c := checker{ref: d.Ref()}
+	c := documentValidator{ref: d.Ref()}
 	builtIn := profile.Names()
-	c.name("name", d.Name)
+	c.validateName("name", d.Name)
 	if slices.Contains(builtIn, d.Name) {
-		c.add("name", d.Name+" is a built-in profile", "choose another name, and write base: "+d.Name)
+		c.addViolation("name", d.Name+" is a built-in profile", "choose another name, and write base: "+d.Name)
 	}
 	if !slices.Contains(builtIn, d.Base) {
-		c.add("base", fmt.Sprintf("%q is not a built-in profile", Clip(d.Base)), "write one of "+strings.Join(builtIn, ", "))
+		c.addViolation("base", fmt.Sprintf("%q is not a built-in profile", Clip(d.Base)), "write one of "+strings.Join(builtIn, ", "))
 	}
-	c.features("without", d.Without)
-	c.features("without_ipv4", d.WithoutIPv4)
-	c.features("without_ipv6", d.WithoutIPv6)
+	c.validateFeatures("without", d.Without)
+	c.validateFeatures("without_ipv4", d.WithoutIPv4)
+	c.validateFeatures("without_ipv6", d.WithoutIPv6)
 	if d.MaxRuleOctets != 0 {
-		c.between("max_rule_octets", d.MaxRuleOctets, shortestRuleLimit, flowspec.MaxNLRILength)
+		c.validateRange("max_rule_octets", d.MaxRuleOctets, minRuleOctetsLimit, flowspec.MaxNLRILength)
 	}
-	c.between("max_rules", d.MaxRules, 0, maxCount)
-	c.text("note", d.Note)
-	return c.found
+	c.validateRange("max_rules", d.MaxRules, 0, maxCount)
+	c.validateText("note", d.Note)
+	return c.violations
 }
 
-func (c *checker) features(field string, list []profile.Feature) {
+func (c *documentValidator) validateFeatures(field string, list []profile.Feature) {
 	known := profile.Features()
-	c.count(field, len(list), len(known))
+	c.validateListLength(field, len(list), len(known))
 	for i, feature := range list[:min(len(list), len(known))] {
 		switch {
 		case !slices.Contains(known, feature):
@@ -76,17 +76,17 @@ func (c *checker) features(field string, list []profile.Feature) {
 			nearest := slices.MinFunc(known, func(a, b profile.Feature) int {
 				return spelling.Distance(written, string(a)) - spelling.Distance(written, string(b))
 			})
-			c.add(item(field, i), fmt.Sprintf("%q is not a feature", written),
+			c.addViolation(indexedField(field, i), fmt.Sprintf("%q is not a feature", written),
 				fmt.Sprintf("the nearest is %s; docs/reference/routers.md#restricted-profiles lists all", nearest))
 		case slices.Contains(list[:i], feature):
-			c.add(item(field, i), "the feature is listed twice", "remove one of the two")
+			c.addViolation(indexedField(field, i), "the feature is listed twice", "remove one of the two")
 		}
 	}
 }
 
 // newBuiltInProfileTable returns the built-in profiles, keyed by name. Building them is expensive,
 // so New calls it once per inventory.
-func builtInProfiles() table.Table[*profile.Profile] {
+func newBuiltInProfileTable() table.Table[*profile.Profile] {
 	all := table.New[*profile.Profile]()
 	for _, p := range profile.All() {
 		all.Set([]byte(p.Name), p)
@@ -97,8 +97,8 @@ func builtInProfiles() table.Table[*profile.Profile] {
 
 func (inv *Inventory) putProfile(d *Profile) {
 	inv.profiles.Set([]byte(d.Name), d)
-	if base, ok := inv.builtIn.Get([]byte(d.Base)); ok {
-		inv.derived.Set([]byte(d.Name), d.Restrict(base))
+	if base, ok := inv.builtInProfiles.Get([]byte(d.Base)); ok {
+		inv.derivedProfiles.Set([]byte(d.Name), d.Restrict(base))
 	}
 }
 
@@ -106,45 +106,45 @@ func (inv *Inventory) putProfile(d *Profile) {
 // profiles. Documents take precedence, so that a later version can safely add a built-in profile of
 // the same name. The returned pointer stays the same until the document changes.
 func (inv *Inventory) Profile(name string) (*profile.Profile, bool) {
-	if p, ok := inv.derived.Get([]byte(name)); ok {
+	if p, ok := inv.derivedProfiles.Get([]byte(name)); ok {
 		return p, true
 	}
-	p, ok := inv.builtIn.Get([]byte(name))
+	p, ok := inv.builtInProfiles.Get([]byte(name))
 	return p, ok
 }
 
 // resolveProfile returns the named router profile. If there is none, it adds a violation for the
 // given field of the document ref.
-func (c *crossCheck) profileNamed(ref DocumentRef, field, name string) (*profile.Profile, bool) {
+func (c *crossValidator) resolveProfile(ref DocumentRef, field, name string) (*profile.Profile, bool) {
 	p, ok := c.inv.Profile(name)
 	if !ok {
-		c.add(ref, field, fmt.Sprintf("there is no profile %q", Clip(name)), profileChoices())
+		c.addViolation(ref, field, fmt.Sprintf("there is no profile %q", Clip(name)), unknownProfileFix())
 	}
 	return p, ok
 }
 
-func profileChoices() string {
+func unknownProfileFix() string {
 	return "write one of " + strings.Join(profile.Names(), ", ") + ", or the name of a Profile document; for any other model generic, with accept_untested: true"
 }
 
 // validateRouterProfiles validates the routers that refer to a Profile document. Router.Validate
 // covers those that use a built-in profile.
-func (c *crossCheck) routerProfiles() {
+func (c *crossValidator) validateRouterProfiles() {
 	for r := range c.inv.Routers() {
-		c.routerProfile(r, "profile", r.Profile)
-		c.routerProfile(r, "client_profile", r.ClientProfile)
+		c.validateRouterProfile(r, "profile", r.Profile)
+		c.validateRouterProfile(r, "client_profile", r.ClientProfile)
 	}
 }
 
-func (c *crossCheck) routerProfile(r *Router, field, name string) {
+func (c *crossValidator) validateRouterProfile(r *Router, field, name string) {
 	touched := c.touched[r.Ref()] || c.touched[DocumentRef{KindProfile, name}]
-	_, builtIn := c.inv.builtIn.Get([]byte(name))
+	_, builtIn := c.inv.builtInProfiles.Get([]byte(name))
 	if !touched || name == "" || builtIn {
 		return
 	}
-	if p, ok := c.profileNamed(r.Ref(), field, name); ok {
-		one := checker{ref: r.Ref()}
-		one.suits(field, p, r)
-		c.found = append(c.found, one.found...)
+	if p, ok := c.resolveProfile(r.Ref(), field, name); ok {
+		one := documentValidator{ref: r.Ref()}
+		one.validateProfileSuitability(field, p, r)
+		c.violations = append(c.violations, one.violations...)
 	}
 }

@@ -23,32 +23,32 @@ func (d *Upstream) FiltersOnly() bool {
 
 // validateProviderPeer checks the extra constraints on a Router document for a provider's FlowSpec
 // peer.
-func (c *checker) provider(d *Router) {
+func (c *documentValidator) validateProviderPeer(d *Router) {
 	if !d.Provider {
 		return
 	}
 	if d.Kind() != wanted.FlowSpec {
-		c.add("carries", "a session with a provider carries only FlowSpec rules", "leave it out; blackhole routes go through your own edge router")
+		c.addViolation("carries", "a session with a provider carries only FlowSpec rules", "leave it out; blackhole routes go through your own edge router")
 	}
 	if d.Clients > 0 {
-		c.add("clients", "the routers behind a provider's peer are not counted", "leave it out, and name the profile of what the provider accepts")
+		c.addViolation("clients", "the routers behind a provider's peer are not counted", "leave it out, and name the profile of what the provider accepts")
 	}
 	if d.Validation == ValidationIBGP9117 {
-		c.add("validation", "RFC 9117 relaxes validation only within one AS, so a provider would reject every rule",
+		c.addViolation("validation", "RFC 9117 relaxes validation only within one AS, so a provider would reject every rule",
 			"ask the provider to validate by your prefix list, and write disabled-by-import-policy")
 	}
 }
 
 // validateProviderRouters checks that each FlowSpec peer of the upstream d exists and is marked as
 // a provider's router.
-func (c *crossCheck) providerRouters(d *Upstream) {
+func (c *crossValidator) validateProviderRouters(d *Upstream) {
 	for i, name := range d.FlowSpec {
 		r, known := c.inv.Router(name)
 		switch {
 		case !known:
-			c.add(d.Ref(), item("flowspec", i), fmt.Sprintf("there is no router %q", Clip(name)), "add a Router document with provider: true for the provider's peer")
+			c.addViolation(d.Ref(), indexedField("flowspec", i), fmt.Sprintf("there is no router %q", Clip(name)), "add a Router document with provider: true for the provider's peer")
 		case !r.Provider:
-			c.add(d.Ref(), item("flowspec", i), name+" is one of your own routers", "name the provider's peer, whose document has provider: true")
+			c.addViolation(d.Ref(), indexedField("flowspec", i), name+" is one of your own routers", "name the provider's peer, whose document has provider: true")
 		}
 	}
 }

@@ -29,20 +29,20 @@ func (d *Router) MatchesLike(other *Router) bool {
 	return d.Profile == other.Profile && slices.Equal(d.ExtraComponents(), other.ExtraComponents())
 }
 
-func (c *checker) extraMatches(d *Router) {
+func (c *documentValidator) validateExtraMatches(d *Router) {
 	if len(d.ExtraMatches) > 0 && d.Kind() != wanted.FlowSpec {
-		c.add("extra_matches", "it is about FlowSpec rules, and the session carries blackhole routes", "leave it out")
+		c.addViolation("extra_matches", "it is about FlowSpec rules, and the session carries blackhole routes", "leave it out")
 		return
 	}
-	c.count("extra_matches", len(d.ExtraMatches), int(flowspec.FlowLabel))
+	c.validateListLength("extra_matches", len(d.ExtraMatches), int(flowspec.FlowLabel))
 	for i, name := range d.ExtraMatches[:min(len(d.ExtraMatches), int(flowspec.FlowLabel))] {
 		_, known := profile.MatchNamed(name)
 		switch {
 		case !known:
-			c.add(item("extra_matches", i), fmt.Sprintf("%q is not a match", Clip(name)),
+			c.addViolation(indexedField("extra_matches", i), fmt.Sprintf("%q is not a match", Clip(name)),
 				"write one of "+strings.Join(profile.MatchNames(), ", "))
 		case slices.Contains(d.ExtraMatches[:i], name):
-			c.add(item("extra_matches", i), "the match is listed twice", "remove one of the two")
+			c.addViolation(indexedField("extra_matches", i), "the match is listed twice", "remove one of the two")
 		}
 	}
 }

@@ -31,15 +31,15 @@ func (d *Router) TestAddresses(f flowspec.Family) (netip.Prefix, bool) {
 	return netip.Prefix{}, false
 }
 
-func (c *checker) testPrefixes(d *Router) {
+func (c *documentValidator) validateTestPrefixes(d *Router) {
 	qualifiable := d.Kind() == wanted.FlowSpec && d.Clients <= 0 && !d.Provider
 	if len(d.TestPrefixes) > 0 && !qualifiable {
-		c.add("test_prefixes", "a route reflector, a provider's peer or a session for blackholes cannot be qualified", "leave it out")
+		c.addViolation("test_prefixes", "a route reflector, a provider's peer or a session for blackholes cannot be qualified", "leave it out")
 		return
 	}
 	for i, p := range d.TestPrefixes {
-		field := item("test_prefixes", i)
-		if !c.prefix(field, p) {
+		field := indexedField("test_prefixes", i)
+		if !c.validatePrefix(field, p) {
 			return
 		}
 		widest := widestTestIPv6
@@ -48,10 +48,10 @@ func (c *checker) testPrefixes(d *Router) {
 		}
 		longest := p.Addr().BitLen() - TestAddressBits
 		if p.Bits() < widest || p.Bits() > longest {
-			c.add(field, fmt.Sprintf("%s is not between /%d and /%d", p, widest, longest), fmt.Sprintf("name unused addresses; a /%d is enough", longest))
+			c.addViolation(field, fmt.Sprintf("%s is not between /%d and /%d", p, widest, longest), fmt.Sprintf("name unused addresses; a /%d is enough", longest))
 		}
 		if slices.ContainsFunc(d.TestPrefixes[:i], func(q netip.Prefix) bool { return q.Addr().Is4() == p.Addr().Is4() }) {
-			c.add(field, "this address family has a test prefix already", "name one prefix for IPv4 and one for IPv6")
+			c.addViolation(field, "this address family has a test prefix already", "name one prefix for IPv4 and one for IPv6")
 			return
 		}
 	}

@@ -20,11 +20,11 @@ const (
 
 // Needed joins reasons into one Reason with the code AwaitsApproval. It returns the zero Reason if
 // the list is empty.
-func Needed(why []string) reason.Reason {
-	if len(why) == 0 {
+func Needed(reasons []string) reason.Reason {
+	if len(reasons) == 0 {
 		return reason.Reason{}
 	}
-	return reason.Reason{Code: reason.AwaitsApproval, Text: strings.Join(why, "; ")}
+	return reason.Reason{Code: reason.AwaitsApproval, Text: strings.Join(reasons, "; ")}
 }
 
 // Defaults that apply while there is no Safeguards document, and that are filled into a document
@@ -109,7 +109,7 @@ func (w Widths) Bits(f flowspec.Family) int {
 }
 
 // forAction returns the minimum confidence for the action a.
-func (f *ConfidenceByAction) of(a attack.Action) float64 {
+func (f *ConfidenceByAction) forAction(a attack.Action) float64 {
 	switch a.Kind {
 	case attack.Discard:
 		return f.Discard
@@ -143,7 +143,7 @@ func StatedConfidence(c float64) string {
 // usableRouterLimitPercent is the percentage of a router's prefix limit that tidegate uses. The
 // margin matters because some routers close the session when the limit is exceeded, and thereby
 // lose every mitigation at once.
-const routerShare = 80
+const usableRouterLimitPercent = 80
 
 // Defaults for the blackhole limits that the Safeguards document leaves unset.
 //
@@ -159,7 +159,7 @@ const (
 
 // reserveDivisor sets the reserve for other detectors: one detector leaves at least
 // 1/reserveDivisor of the policies' budget unused.
-const restForOthers = 20
+const reserveDivisor = 20
 
 // AllButReserve returns the part of the budget limit that is available to policies, minus a reserve
 // for other detectors. One detector may use this much of a budget for mitigations that do little
@@ -169,7 +169,7 @@ const restForOthers = 20
 func (d *Safeguards) AllButReserve(limit, reserve int) int {
 	left := limit - d.Kept(limit)
 	reserve = max(1, reserve)
-	return max(left-max(reserve, left/restForOthers), min(left, reserve))
+	return max(left-max(reserve, left/reserveDivisor), min(left, reserve))
 }
 
 // The minimum budget that an attack on one address consumes: one mitigation and two rules. One rule

@@ -95,58 +95,58 @@ func (d *Scrubber) Redirect(f flowspec.Family) (attack.Action, bool) {
 
 // Validate returns the violations in the Scrubber document, without consulting other documents.
 func (d *Scrubber) Validate() []reason.Violation {
-	c := checker{ref: d.Ref()}
-	c.name("name", d.Name)
+	c := documentValidator{ref: d.Ref()}
+	c.validateName("name", d.Name)
 	if d.IPv4 == (ScrubberTarget{}) && d.IPv6 == (ScrubberTarget{}) {
-		c.add("ipv4", "the scrubber has no target", `write ipv4, ipv6 or both, such as {route_target: "65001:666"} or {next_hop: 192.0.2.1}`)
+		c.addViolation("ipv4", "the scrubber has no target", `write ipv4, ipv6 or both, such as {route_target: "65001:666"} or {next_hop: 192.0.2.1}`)
 	}
-	c.scrubberTarget("ipv4", d.IPv4, flowspec.IPv4)
-	c.scrubberTarget("ipv6", d.IPv6, flowspec.IPv6)
-	if !(d.Capacity >= leastCapacity && d.Capacity <= maxThreshold) {
+	c.validateScrubberTarget("ipv4", d.IPv4, flowspec.IPv4)
+	c.validateScrubberTarget("ipv6", d.IPv6, flowspec.IPv6)
+	if !(d.Capacity >= minCapacity && d.Capacity <= maxThreshold) {
 		// The negated comparison also rejects NaN.
-		c.add("capacity", "it is missing or not plausible", "write how much attack traffic the scrubber handles, such as 40Gbps")
+		c.addViolation("capacity", "it is missing or not plausible", "write how much attack traffic the scrubber handles, such as 40Gbps")
 	}
 	const example = "write a URL such as http://192.0.2.50:8080/health or tcp://192.0.2.50:443"
 	if _, _, err := d.HealthCheck.Endpoint(); d.HealthCheck.URL == "" {
-		c.add("health_check.url", "it is missing", example)
+		c.addViolation("health_check.url", "it is missing", example)
 	} else if err != nil {
-		c.add("health_check.url", err.Error(), example)
+		c.addViolation("health_check.url", err.Error(), example)
 	}
 	if t := d.HealthCheck.Every(); t < time.Second || t > MaxCheckInterval {
-		c.add("health_check.interval", reason.Span(t)+" is not between 1s and "+reason.Span(MaxCheckInterval), "leave it out for 2s")
+		c.addViolation("health_check.interval", reason.Span(t)+" is not between 1s and "+reason.Span(MaxCheckInterval), "leave it out for 2s")
 	}
 	if t := d.HealthCheck.Hold(); t < time.Second || t > time.Hour {
-		c.add("health_check.hold_down", reason.Span(t)+" is not between 1s and 1h", "leave it out for 1m")
+		c.addViolation("health_check.hold_down", reason.Span(t)+" is not between 1s and 1h", "leave it out for 1m")
 	}
-	c.text("note", d.Note)
-	return c.found
+	c.validateText("note", d.Note)
+	return c.violations
 }
 
-func (c *checker) scrubberTarget(field string, t ScrubberTarget, f flowspec.Family) {
+func (c *documentValidator) validateScrubberTarget(field string, t ScrubberTarget, f flowspec.Family) {
 	action, key := attack.Action{Kind: attack.Redirect, Target: t.RouteTarget}, "route_target"
 	switch {
 	case t == ScrubberTarget{}:
 		return
 	case t.NextHop.IsValid() && t.RouteTarget != flowspec.RouteTarget{}:
-		c.add(field, "route_target and next_hop exclude each other", "leave one out")
+		c.addViolation(field, "route_target and next_hop exclude each other", "leave one out")
 		return
 	case t.NextHop.IsValid():
 		action, key = attack.Action{Kind: attack.RedirectIP, Address: t.NextHop}, "next_hop"
 	}
 	for _, w := range action.Check(f) {
-		c.add(Below(field, key), w.Problem, w.Fix)
+		c.addViolation(Below(field, key), w.Problem, w.Fix)
 	}
 }
 
 // validateScrubberReferences checks that each scrubber named in the steps of d exists.
-func (c *crossCheck) scrubbers(d *Policy) {
+func (c *crossValidator) validateScrubberReferences(d *Policy) {
 	for i, step := range d.steps() {
 		name, field := step.Action.Scrubber, "action.scrubber"
 		if len(d.Ladder) > 0 {
-			field = Below(item("ladder", i), field)
+			field = Below(indexedField("ladder", i), field)
 		}
 		if _, ok := c.inv.Scrubber(name); name != "" && !ok {
-			c.add(d.Ref(), field, fmt.Sprintf("there is no scrubber %q", Clip(name)),
+			c.addViolation(d.Ref(), field, fmt.Sprintf("there is no scrubber %q", Clip(name)),
 				"correct the name or remove the step; to take a scrubber out of service, write disabled: true in its document")
 		}
 	}

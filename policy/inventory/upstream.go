@@ -126,29 +126,29 @@ func (d *Upstream) TakesHosts(f flowspec.Family) bool {
 
 // blackholeService holds the tag and the communities that request a blackhole from an upstream,
 // either for all traffic or for one of its classes.
-type marks struct {
-	service     string // "UPSTREAM" or "UPSTREAM/CLASS"
-	at          string // field path of the class, or empty
+type blackholeService struct {
+	name        string // "UPSTREAM" or "UPSTREAM/CLASS"
+	path        string // field path of the class, or empty
 	tag         string
 	communities []string
 }
 
-func (m marks) field(name string) string {
-	if m.at == "" {
+func (m blackholeService) fieldPath(name string) string {
+	if m.path == "" {
 		return name
 	}
-	return Below(m.at, name)
+	return Below(m.path, name)
 }
 
 // blackholeServices returns the upstream's full blackhole, followed by one service for each class.
 // It returns nil if the provider accepts only FlowSpec rules.
-func (d *Upstream) marks() []marks {
+func (d *Upstream) blackholeServices() []blackholeService {
 	if d.FiltersOnly() {
 		return nil
 	}
-	out := []marks{{d.Name, "", d.Tag, d.Communities}}
+	out := []blackholeService{{d.Name, "", d.Tag, d.Communities}}
 	for i, k := range d.Classes {
-		out = append(out, marks{d.Name + "/" + k.Name, item("classes", i), k.Tag, k.Communities})
+		out = append(out, blackholeService{d.Name + "/" + k.Name, indexedField("classes", i), k.Tag, k.Communities})
 	}
 	return out
 }
@@ -157,14 +157,14 @@ func (d *Upstream) marks() []marks {
 // "UPSTREAM/CLASS", refers to an existing upstream or class that accepts blackhole routes. Both
 // results are empty if name is valid.
 func (inv *Inventory) CheckAsked(name string) (problem, fix string) {
-	upstream, class, one := strings.Cut(name, "/")
+	upstream, class, hasClass := strings.Cut(name, "/")
 	d, ok := inv.Upstream(upstream)
 	switch {
 	case !ok:
 		return fmt.Sprintf("there is no upstream %q", Clip(upstream)), "name one that has an Upstream document"
 	case d.FiltersOnly():
 		return fmt.Sprintf("upstream %q takes no blackhole routes", upstream), "add tag and communities to its document; its FlowSpec rules need no step"
-	case one && !slices.ContainsFunc(d.Classes, func(k UpstreamClass) bool { return k.Name == class }):
+	case hasClass && !slices.ContainsFunc(d.Classes, func(k UpstreamClass) bool { return k.Name == class }):
 		return fmt.Sprintf("upstream %q has no class %q", upstream, Clip(class)), "add the class to its document, or write " + upstream + " alone, which discards everything to the address"
 	}
 	return "", ""

@@ -14,43 +14,43 @@ import (
 // expected, for the upstreams and routers that the documents refs affect. The list refs may include
 // removed documents. Each warning is a sentence without a final period.
 func (inv *Inventory) Cautions(refs []DocumentRef) []string {
-	about, changes := map[DocumentRef]bool{}, false
+	affected, upstreamChanged := map[DocumentRef]bool{}, false
 	for _, ref := range refs {
 		switch ref.Kind {
 		case KindUpstream:
-			about[ref] = true
-			changes = true
+			affected[ref] = true
+			upstreamChanged = true
 		case KindRouter:
-			about[ref] = true
+			affected[ref] = true
 		case KindPolicy:
 			if d, ok := inv.Policy(ref.Name); ok {
 				for _, step := range d.steps() {
 					for _, name := range step.Action.Upstream() {
 						upstream, _, _ := strings.Cut(name, "/")
-						about[DocumentRef{KindUpstream, upstream}] = true
+						affected[DocumentRef{KindUpstream, upstream}] = true
 					}
 				}
 			}
 		case KindCustomer, KindProtectedBlock, KindSafeguards, KindDetector, KindScrubber, KindProfile:
 		}
 	}
-	if len(about) == 0 {
+	if len(affected) == 0 {
 		return nil
 	}
 	var out []string
 	named := map[string]bool{}
 	for d := range inv.Upstreams() {
-		concerned := about[d.Ref()]
+		concerned := affected[d.Ref()]
 		for _, e := range d.Routers {
 			named[e.Router] = true
-			concerned = concerned || about[DocumentRef{KindRouter, e.Router}]
+			concerned = concerned || affected[DocumentRef{KindRouter, e.Router}]
 		}
 		if concerned {
-			out = append(out, inv.cautionsOf(d)...)
+			out = append(out, inv.upstreamWarnings(d)...)
 		}
 	}
 	for r := range inv.Routers() {
-		if !changes && !about[r.Ref()] {
+		if !upstreamChanged && !affected[r.Ref()] {
 			continue
 		}
 		if inv.isUnusedProvider(r) {
@@ -63,7 +63,7 @@ func (inv *Inventory) Cautions(refs []DocumentRef) []string {
 	return out
 }
 
-func (inv *Inventory) cautionsOf(d *Upstream) []string {
+func (inv *Inventory) upstreamWarnings(d *Upstream) []string {
 	var out []string
 	add := func(format string, args ...any) {
 		out = append(out, fmt.Sprintf("upstream %s ", d.Name)+fmt.Sprintf(format, args...))
@@ -78,12 +78,12 @@ func (inv *Inventory) cautionsOf(d *Upstream) []string {
 		add("drops blackhole routes that are invalid by RPKI, and a single address nearly always is, so no policy asks it: ask the provider to exempt routes with its blackhole communities from " +
 			"validation. Never make a ROA or a maxLength for them: others could then take over the addresses (RFC 9319 section 6)")
 	}
-	ours := map[flowspec.ASN]bool{}
+	edgeASNs := map[flowspec.ASN]bool{}
 	var edges []*Router
 	for _, e := range d.Routers {
 		if r, ok := inv.Router(e.Router); ok {
 			edges = append(edges, r)
-			ours[r.ASN] = true
+			edgeASNs[r.ASN] = true
 		}
 	}
 	for _, f := range [...]flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
@@ -91,13 +91,13 @@ func (inv *Inventory) cautionsOf(d *Upstream) []string {
 		case f == flowspec.IPv6 && !d.TakesHosts(f):
 			add("does not help against attacks on %s: it takes nothing longer than /%d, and tidegate asks for single addresses only; ask the provider to take a /128", f, d.LongestIPv6)
 		case !slices.ContainsFunc(edges, func(r *Router) bool { return r.Speaks(f) }):
-			add("does not help against attacks on %s: none of its routers takes such routes; write %s in their documents, and the family if they list families", f, discardField(f))
+			add("does not help against attacks on %s: none of its routers takes such routes; write %s in their documents, and the family if they list families", f, discardFieldName(f))
 		}
 	}
-	for _, m := range d.marks() {
+	for _, m := range d.blackholeServices() {
 		tag, err := community.Parse(m.tag)
 		asn := flowspec.ASN(tag.ASN)
-		foreignASN := len(edges) > 0 && !ours[asn] && !privateASN(asn)
+		foreignASN := len(edges) > 0 && !edgeASNs[asn] && !isPrivateASN(asn)
 		if err == nil && foreignASN {
 			add("has the tag %s of AS %d, which is not that of its routers: others may use it on their own routes; write one of your own ASN", tag, asn)
 		}
@@ -106,6 +106,6 @@ func (inv *Inventory) cautionsOf(d *Upstream) []string {
 }
 
 // isPrivateASN reports whether n is in one of the private-use ASN ranges (RFC 6996).
-func privateASN(n flowspec.ASN) bool {
+func isPrivateASN(n flowspec.ASN) bool {
 	return 64512 <= n && n < lastASN16 || 4_200_000_000 <= n
 }

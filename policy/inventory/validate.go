@@ -19,42 +19,42 @@ import (
 // Limits on a single document. They are meant to catch typing errors and oversized input, and
 // normal documents stay far below them.
 const (
-	maxNameLength   = 64
-	maxTextLength   = 200
-	maxPrefixes     = 4096 // per list of prefixes or links
-	maxEntries      = 1024 // per other list
-	MaxContacts     = 32
-	maxTags         = 32
-	maxPriority     = 1_000_000
-	maxCount        = 10_000_000
-	maxMaxPieces    = 1024
-	LongestLifetime = 366 * 24 * time.Hour
-	ShortestLife    = time.Second
-	asTrans         = 23456 // AS_TRANS (RFC 6793 section 9)
-	lastASN16       = 65535 // reserved by RFC 7300
+	maxNameLength       = 64
+	maxTextLength       = 200
+	maxPrefixes         = 4096 // per list of prefixes or links
+	maxEntries          = 1024 // per other list
+	MaxContacts         = 32
+	maxTags             = 32
+	maxPriority         = 1_000_000
+	maxCount            = 10_000_000
+	maxDestinationLimit = 1024
+	LongestLifetime     = 366 * 24 * time.Hour
+	ShortestLife        = time.Second
+	asTrans             = 23456 // AS_TRANS (RFC 6793 section 9)
+	lastASN16           = 65535 // reserved by RFC 7300
 )
 
 // isReservedASN reports whether n is a reserved ASN that no network may use.
-func reservedASN(n flowspec.ASN) bool {
+func isReservedASN(n flowspec.ASN) bool {
 	return n == 0 || n == asTrans || n == lastASN16 || n == math.MaxUint32
 }
 
 // minPrefixLengths holds the shortest permitted prefix length for each address family.
-type breadth struct{ v4, v6 int }
+type minPrefixLengths struct{ v4, v6 int }
 
 // minOfficialLengths returns the shortest lengths that an official prefix may have.
-func widestOfficial() breadth { return breadth{8, 16} }
+func minOfficialLengths() minPrefixLengths { return minPrefixLengths{8, 16} }
 
 // minBlockLengths returns the shortest lengths that a prefix of a protected block may have.
-func widestBlock() breadth { return breadth{8, 16} }
+func minBlockLengths() minPrefixLengths { return minPrefixLengths{8, 16} }
 
 // minLinkLengths returns the shortest lengths that a link may have. A link that is too wide would
 // silently exempt the customer's addresses from mitigation.
-func widestLink() breadth { return breadth{24, 48} }
+func minLinkLengths() minPrefixLengths { return minPrefixLengths{24, 48} }
 
 // minRTBHLengths returns the shortest lengths that the safeguards may permit for a blackhole route.
 // They equal the longest prefixes that other networks accept as ordinary routes.
-func widestRTBH() breadth { return breadth{24, 48} }
+func minRTBHLengths() minPrefixLengths { return minPrefixLengths{24, 48} }
 
 // Ref returns the kind and the id of d.
 func (d *Customer) Ref() DocumentRef { return DocumentRef{KindCustomer, string(d.ID)} }
@@ -82,20 +82,20 @@ func (d *Router) Kind() wanted.Kind {
 
 // carriesBlackholes reports whether the session carries blackhole routes, either for the local
 // network or for providers.
-func (d *Router) takesBlackholes() bool {
+func (d *Router) carriesBlackholes() bool {
 	return d.Kind() == wanted.RTBH || d.Kind() == wanted.Upstream
 }
 
 // Speaks reports whether the router accepts routes of family f. A router that lists no families
 // accepts both. A blackhole session also needs a discard next hop for the family.
 func (d *Router) Speaks(f flowspec.Family) bool {
-	if d.takesBlackholes() && !d.discard(f).IsValid() {
+	if d.carriesBlackholes() && !d.discardNextHop(f).IsValid() {
 		return false
 	}
 	return len(d.Families) == 0 || slices.Contains(d.Families, f)
 }
 
-func (d *Router) discard(f flowspec.Family) netip.Addr {
+func (d *Router) discardNextHop(f flowspec.Family) netip.Addr {
 	if f == flowspec.IPv4 {
 		return d.DiscardIPv4
 	}
@@ -115,70 +115,72 @@ func (d *Router) Hears(k wanted.Kind, groups []string, f flowspec.Family) bool {
 
 // MaxRules returns the maximum number of rules that may be announced to the router, which is 80 %
 // of MaxPrefix.
-func (d *Router) MaxRules() int { return d.MaxPrefix/100*routerShare + d.MaxPrefix%100*routerShare/100 }
+func (d *Router) MaxRules() int {
+	return d.MaxPrefix/100*usableRouterLimitPercent + d.MaxPrefix%100*usableRouterLimitPercent/100
+}
 
 // Validate returns the violations in the Customer document, without consulting other documents.
 func (d *Customer) Validate() []reason.Violation {
-	c := checker{ref: d.Ref()}
-	c.name("id", string(d.ID))
-	c.text("name", d.Name)
-	c.prefixes("official", d.Official, widestOfficial())
+	c := documentValidator{ref: d.Ref()}
+	c.validateName("id", string(d.ID))
+	c.validateText("name", d.Name)
+	c.validatePrefixes("official", d.Official, minOfficialLengths())
 	for i, p := range d.Official {
-		c.notBuiltIn(item("official", i), p)
+		c.rejectBuiltInOverlap(indexedField("official", i), p)
 	}
 	if d.Within != "" {
-		c.name("within", string(d.Within))
+		c.validateName("within", string(d.Within))
 		if d.Within == d.ID {
-			c.add("within", "a customer cannot lie within itself", "name the customer whose space this one's is part of, or leave it out")
+			c.addViolation("within", "a customer cannot lie within itself", "name the customer whose space this one's is part of, or leave it out")
 		}
 	}
-	c.links(d.Links)
-	c.services(d)
-	names(&c, "tags", d.Tags)
-	c.count("contacts", len(d.Contacts), MaxContacts)
+	c.validateLinks(d.Links)
+	c.validateServices(d)
+	validateNames(&c, "tags", d.Tags)
+	c.validateListLength("contacts", len(d.Contacts), MaxContacts)
 	for i, s := range d.Contacts {
-		c.contact(item("contacts", i), s)
+		c.validateContact(indexedField("contacts", i), s)
 	}
-	c.between("max_mitigations", d.MaxMitigations, 0, maxCount)
-	c.between("max_rules", d.MaxRules, 0, maxCount)
-	c.consent(d)
-	c.selfService(d)
-	c.mail(d)
-	if d.Capacity != 0 && !(d.Capacity >= leastCapacity && d.Capacity <= maxThreshold) {
+	c.validateRange("max_mitigations", d.MaxMitigations, 0, maxCount)
+	c.validateRange("max_rules", d.MaxRules, 0, maxCount)
+	c.validateConsent(d)
+	c.validateSelfService(d)
+	c.validateMail(d)
+	if d.Capacity != 0 && !(d.Capacity >= minCapacity && d.Capacity <= maxThreshold) {
 		// The negated comparison also rejects NaN.
-		c.add("capacity", fmt.Sprintf("%s is not a plausible capacity", d.Capacity), "write the bandwidth of the access circuits, at least 1Mbps")
+		c.addViolation("capacity", fmt.Sprintf("%s is not a plausible capacity", d.Capacity), "write the bandwidth of the access circuits, at least 1Mbps")
 	}
-	c.capacities(d)
-	c.customerPorts(d.Ports)
-	c.probe(d)
-	c.detection(&d.Detection)
-	return c.found
+	c.validateCapacities(d)
+	c.validateCustomerPorts(d.Ports)
+	c.validateProbeAddress(d)
+	c.validateDetection(&d.Detection)
+	return c.violations
 }
 
-func (c *checker) links(links []Link) {
-	c.count("links", len(links), maxPrefixes)
+func (c *documentValidator) validateLinks(links []Link) {
+	c.validateListLength("links", len(links), maxPrefixes)
 	all := make([]netip.Prefix, len(links))
 	for i, l := range links {
-		at := item("links", i)
+		at := indexedField("links", i)
 		all[i] = l.Prefix
-		if c.prefix(at+".prefix", l.Prefix) {
-			c.breadth(at+".prefix", l.Prefix, widestLink())
+		if c.validatePrefix(at+".prefix", l.Prefix) {
+			c.validatePrefixLength(at+".prefix", l.Prefix, minLinkLengths())
 		}
-		c.text(at+".pe", l.PE)
-		c.text(at+".interface", l.Interface)
-		c.optionalName(at+".block", l.Block)
+		c.validateText(at+".pe", l.PE)
+		c.validateText(at+".interface", l.Interface)
+		c.validateOptionalName(at+".block", l.Block)
 		switch l.State {
 		case LinkInUse, LinkMoving, LinkClean, LinkUnstated, "":
 		default:
-			c.add(at+".state", fmt.Sprintf("%q is not a state of a link", l.State), "write in-use, moving, clean or unstated")
+			c.addViolation(at+".state", fmt.Sprintf("%q is not a state of a link", l.State), "write in-use, moving, clean or unstated")
 		}
 	}
-	for i, j := range overlaps(all) {
+	for i, j := range overlappingPairs(all) {
 		if all[i] == all[j] {
-			c.add(item("links", i)+".prefix", fmt.Sprintf("%s is listed twice, also as links[%d]", all[i], j), "remove one of the two")
+			c.addViolation(indexedField("links", i)+".prefix", fmt.Sprintf("%s is listed twice, also as links[%d]", all[i], j), "remove one of the two")
 			continue
 		}
-		c.add(item("links", i)+".prefix", fmt.Sprintf("%s overlaps %s of links[%d]", all[i], all[j], j),
+		c.addViolation(indexedField("links", i)+".prefix", fmt.Sprintf("%s overlaps %s of links[%d]", all[i], all[j], j),
 			"correct the prefix length of one of the two: links are subnets of their own")
 	}
 }
@@ -186,178 +188,178 @@ func (c *checker) links(links []Link) {
 // Validate returns the violations in the ProtectedBlock document, without consulting other
 // documents.
 func (d *ProtectedBlock) Validate() []reason.Violation {
-	c := checker{ref: d.Ref()}
-	c.name("name", d.Name)
+	c := documentValidator{ref: d.Ref()}
+	c.validateName("name", d.Name)
 	switch d.Kind {
 	case BlockLinks, BlockInfrastructure, BlockCustomerEdge, BlockIXPLAN, BlockResolver, BlockController, BlockDetector:
 	default:
-		c.add("purpose", fmt.Sprintf("%q is not a kind of block", d.Kind),
+		c.addViolation("purpose", fmt.Sprintf("%q is not a kind of block", d.Kind),
 			"write link-block, infrastructure, customer-edge, ixp-lan, resolver, controller or detector")
 	}
 	if len(d.Prefixes) == 0 {
-		c.add("prefixes", "a block without prefixes protects nothing", "list its prefixes, or remove the document")
+		c.addViolation("prefixes", "a block without prefixes protects nothing", "list its prefixes, or remove the document")
 	}
-	c.prefixes("prefixes", d.Prefixes, widestBlock())
-	c.text("note", d.Note)
-	return c.found
+	c.validatePrefixes("prefixes", d.Prefixes, minBlockLengths())
+	c.validateText("note", d.Note)
+	return c.violations
 }
 
 // Validate returns the violations in the Router document, without consulting other documents.
 func (d *Router) Validate() []reason.Violation {
-	c := checker{ref: d.Ref()}
-	c.name("name", d.Name)
-	c.routerAddress("address", d.Address)
-	if reservedASN(d.ASN) {
-		c.add("asn", fmt.Sprintf("%d is a reserved ASN", d.ASN), "write the router's own ASN")
+	c := documentValidator{ref: d.Ref()}
+	c.validateName("name", d.Name)
+	c.validateRouterAddress("address", d.Address)
+	if isReservedASN(d.ASN) {
+		c.addViolation("asn", fmt.Sprintf("%d is a reserved ASN", d.ASN), "write the router's own ASN")
 	}
 	if d.Kind() != wanted.Upstream {
-		c.name("group", d.Group)
+		c.validateName("group", d.Group)
 	}
 	for i, f := range d.Families {
 		switch {
 		case f != flowspec.IPv4 && f != flowspec.IPv6:
-			c.add(item("families", i), fmt.Sprintf("there is no family %d", uint8(f)), "write ipv4 or ipv6")
+			c.addViolation(indexedField("families", i), fmt.Sprintf("there is no family %d", uint8(f)), "write ipv4 or ipv6")
 		case slices.Contains(d.Families[:i], f):
-			c.add(item("families", i), "the family is listed twice", "remove one of the two")
+			c.addViolation(indexedField("families", i), "the family is listed twice", "remove one of the two")
 		}
 	}
 	switch d.Validation {
 	case ValidationIBGP9117, ValidationDisabled:
-		if d.takesBlackholes() {
-			c.add("validation", "it is about FlowSpec rules, and the session carries blackhole routes", "leave it out")
+		if d.carriesBlackholes() {
+			c.addViolation("validation", "it is about FlowSpec rules, and the session carries blackhole routes", "leave it out")
 		}
 	case "":
-		if d.takesBlackholes() {
+		if d.carriesBlackholes() {
 			break
 		}
-		c.add("validation", "it is not said how the router is kept from dropping the rules of a central controller (RFC 8955 section 6)",
+		c.addViolation("validation", "it is not said how the router is kept from dropping the rules of a central controller (RFC 8955 section 6)",
 			"write ibgp-9117 or disabled-by-import-policy, as the router is configured")
 	default:
-		c.add("validation", fmt.Sprintf("%q is not a way of validation", d.Validation), "write ibgp-9117 or disabled-by-import-policy")
+		c.addViolation("validation", fmt.Sprintf("%q is not a way of validation", d.Validation), "write ibgp-9117 or disabled-by-import-policy")
 	}
-	c.profile(d)
-	c.extraMatches(d)
-	c.testPrefixes(d)
+	c.validateProfileSettings(d)
+	c.validateExtraMatches(d)
+	c.validateTestPrefixes(d)
 	if d.MaxPrefix == 0 {
-		c.add("max_prefix", "it is missing", "write how many routes the router may take on the session, such as 1000")
+		c.addViolation("max_prefix", "it is missing", "write how many routes the router may take on the session, such as 1000")
 	} else {
-		c.between("max_prefix", d.MaxPrefix, 2, maxCount)
+		c.validateRange("max_prefix", d.MaxPrefix, 2, maxCount)
 	}
-	c.between("rules_per_second", d.RulesPerSecond, 0, maxCount)
+	c.validateRange("rules_per_second", d.RulesPerSecond, 0, maxCount)
 	if d.PasswordSecret != "" && !IsName(d.PasswordSecret) {
 		// The message omits the value, which may be the password itself.
-		c.add("password_secret", "it is not a name", "write the name of one of the secrets in the nodes' files: letters, digits, dots, dashes and underscores")
+		c.addViolation("password_secret", "it is not a name", "write the name of one of the secrets in the nodes' files: letters, digits, dots, dashes and underscores")
 	}
 	validHoldTime := d.HoldTime >= 3*time.Second && d.HoldTime <= math.MaxUint16*time.Second && d.HoldTime%time.Second == 0
 	if t := d.HoldTime; t != 0 && !validHoldTime {
-		c.add("hold_time", reason.Span(t)+" is no hold time (RFC 4271 section 4.2)", "write whole seconds from 3s on, for example 90s")
+		c.addViolation("hold_time", reason.Span(t)+" is no hold time (RFC 4271 section 4.2)", "write whole seconds from 3s on, for example 90s")
 	}
 	if d.TTLSecurity && d.Multihop > 1 {
-		c.add("multihop", "TTL security takes packets from direct neighbours only (RFC 5082)", "leave out multihop or ttl_security")
+		c.addViolation("multihop", "TTL security takes packets from direct neighbours only (RFC 5082)", "leave out multihop or ttl_security")
 	}
-	c.carries(d)
-	c.provider(d)
-	return c.found
+	c.validateRouteKind(d)
+	c.validateProviderPeer(d)
+	return c.violations
 }
 
 // validateProfileSettings checks the router's profile and table size and, for a route reflector,
 // the number and the profile of its clients.
-func (c *checker) profile(d *Router) {
-	c.between("max_entries", d.MaxEntries, 0, maxCount)
-	c.between("clients", d.Clients, 0, maxCount)
-	c.model("profile", "the router", d.Profile, d)
+func (c *documentValidator) validateProfileSettings(d *Router) {
+	c.validateRange("max_entries", d.MaxEntries, 0, maxCount)
+	c.validateRange("clients", d.Clients, 0, maxCount)
+	c.validateProfileName("profile", "the router", d.Profile, d)
 	switch {
 	case d.Clients > 0:
-		c.model("client_profile", "the weakest client", d.ClientProfile, d)
+		c.validateProfileName("client_profile", "the weakest client", d.ClientProfile, d)
 	case d.ClientProfile != "":
-		c.add("clients", "it is not said how many clients this route reflector has", "write their number, or leave out client_profile")
+		c.addViolation("clients", "it is not said how many clients this route reflector has", "write their number, or leave out client_profile")
 	}
 }
 
 // validateProfileName checks that a FlowSpec session names a profile, and that a built-in profile
 // suits the router. The argument subject names the device in messages.
-func (c *checker) model(field, whose, name string, d *Router) {
+func (c *documentValidator) validateProfileName(field, subject, name string, d *Router) {
 	if name == "" {
 		if d.Kind() == wanted.FlowSpec {
-			c.add(field, "it is not said which model "+whose+" is, so that nothing would tell which rules it carries out, and at what price",
+			c.addViolation(field, "it is not said which model "+subject+" is, so that nothing would tell which rules it carries out, and at what price",
 				"write one of "+strings.Join(profile.Names(), ", ")+"; for any other model write generic, with accept_untested: true")
 			return
 		}
 		if d.MaxEntries != 0 {
-			c.add("max_entries", "what a rule costs is known of a profile only", "name the router's profile: "+strings.Join(profile.Names(), ", "))
+			c.addViolation("max_entries", "what a rule costs is known of a profile only", "name the router's profile: "+strings.Join(profile.Names(), ", "))
 		}
 		return
 	}
 	p, builtIn := profile.Lookup(name)
 	switch {
 	case builtIn:
-		c.suits(field, p, d)
+		c.validateProfileSuitability(field, p, d)
 	case !IsName(name): // Inventory.Check resolves valid names to Profile documents.
-		c.add(field, fmt.Sprintf("there is no profile %q", Clip(name)), profileChoices())
+		c.addViolation(field, fmt.Sprintf("there is no profile %q", Clip(name)), unknownProfileFix())
 	}
 }
 
 // validateProfileSuitability checks that the router d may use the profile p. An untested profile
 // must be accepted explicitly, and the profile must support the session's role and route kind.
-func (c *checker) suits(field string, p *profile.Profile, d *Router) {
+func (c *documentValidator) validateProfileSuitability(field string, p *profile.Profile, d *Router) {
 	if f, ok := p.Admit(d.AcceptUntested); !ok {
-		c.add(field, f.Text, f.Fix)
+		c.addViolation(field, f.Text, f.Fix)
 	}
 	// A route reflector only passes blackhole routes on, so it need not support RTBH itself.
 	reflects := field == "profile" && d.Clients > 0
 	if reflects && p.Base() == "frr" && d.Kind() == wanted.FlowSpec {
-		c.add("profile", "as a route reflector FRR writes messages that are too long when there are several hundred rules, and all clients lose all rules",
+		c.addViolation("profile", "as a route reflector FRR writes messages that are too long when there are several hundred rules, and all clients lose all rules",
 			"write frr-reflector, which limits the rules to what fits into one message")
 	}
-	if d.takesBlackholes() && !p.RTBH.OK && !reflects {
-		c.add("carries", fmt.Sprintf("profile %s %s", p.Name, p.RTBH.Instead), "announce blackhole routes to other routers")
+	if d.carriesBlackholes() && !p.RTBH.OK && !reflects {
+		c.addViolation("carries", fmt.Sprintf("profile %s %s", p.Name, p.RTBH.Instead), "announce blackhole routes to other routers")
 	}
 }
 
 // validateRouteKind checks the router's Carries field, and that discard next hops are set for
 // blackhole sessions and only for them.
-func (c *checker) carries(d *Router) {
-	c.discardAddress("discard_ipv4", d.DiscardIPv4, flowspec.IPv4)
-	c.discardAddress("discard_ipv6", d.DiscardIPv6, flowspec.IPv6)
+func (c *documentValidator) validateRouteKind(d *Router) {
+	c.validateDiscardAddress("discard_ipv4", d.DiscardIPv4, flowspec.IPv4)
+	c.validateDiscardAddress("discard_ipv6", d.DiscardIPv6, flowspec.IPv6)
 	switch d.Kind() {
 	case wanted.FlowSpec:
 		for _, f := range [...]flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
-			if d.discard(f).IsValid() {
-				c.add(discardField(f), "it is the next hop of blackhole routes, and the session carries flowspec", "leave it out, or write carries: rtbh, or carries: upstream")
+			if d.discardNextHop(f).IsValid() {
+				c.addViolation(discardFieldName(f), "it is the next hop of blackhole routes, and the session carries flowspec", "leave it out, or write carries: rtbh, or carries: upstream")
 			}
 		}
 	case wanted.RTBH, wanted.Upstream:
 		if d.Kind() == wanted.Upstream {
-			c.edge(d)
+			c.validateUpstreamSession(d)
 		}
 		if !d.DiscardIPv4.IsValid() && !d.DiscardIPv6.IsValid() {
-			c.add("discard_ipv4", "there is no next hop for blackhole routes",
+			c.addViolation("discard_ipv4", "there is no next hop for blackhole routes",
 				"write the address that the router has a discard route for, for example 192.0.2.66, and discard_ipv6, for example 100::1")
 			return
 		}
 		for i, f := range d.Families {
-			if (f == flowspec.IPv4 || f == flowspec.IPv6) && !d.discard(f).IsValid() {
-				c.add(discardField(f), fmt.Sprintf("there is no next hop for blackhole routes of families[%d]", i),
+			if (f == flowspec.IPv4 || f == flowspec.IPv6) && !d.discardNextHop(f).IsValid() {
+				c.addViolation(discardFieldName(f), fmt.Sprintf("there is no next hop for blackhole routes of families[%d]", i),
 					"write the address that the router has a discard route for, or leave the family out")
 			}
 		}
 	default:
-		c.add("carries", fmt.Sprintf("there is no kind of route %d", uint8(d.Carries)), "write flowspec, rtbh or upstream")
+		c.addViolation("carries", fmt.Sprintf("there is no kind of route %d", uint8(d.Carries)), "write flowspec, rtbh or upstream")
 	}
 }
 
 // validateUpstreamSession checks the extra constraints on a router that passes blackhole routes on
 // to a provider.
-func (c *checker) edge(d *Router) {
+func (c *documentValidator) validateUpstreamSession(d *Router) {
 	if d.Group != d.Name {
-		c.add("group", fmt.Sprintf("%q: a router that carries upstream is in no group, Upstream documents say which routes it receives", Clip(d.Group)), "leave it out")
+		c.addViolation("group", fmt.Sprintf("%q: a router that carries upstream is in no group, Upstream documents say which routes it receives", Clip(d.Group)), "leave it out")
 	}
 	if d.Clients > 0 {
-		c.add("clients", "a route reflector would pass on to all its clients what one provider is asked for", "write a Router document for a session with the edge router itself")
+		c.addViolation("clients", "a route reflector would pass on to all its clients what one provider is asked for", "write a Router document for a session with the edge router itself")
 	}
 }
 
-func discardField(f flowspec.Family) string {
+func discardFieldName(f flowspec.Family) string {
 	if f == flowspec.IPv4 {
 		return "discard_ipv4"
 	}
@@ -366,7 +368,7 @@ func discardField(f flowspec.Family) string {
 
 // validateDiscardAddress checks that a, if set, is a usable next hop for blackhole routes of family
 // f.
-func (c *checker) discardAddress(field string, a netip.Addr, f flowspec.Family) {
+func (c *documentValidator) validateDiscardAddress(field string, a netip.Addr, f flowspec.Family) {
 	example := "write an address that the router has a discard route for, for example 192.0.2.66"
 	if f == flowspec.IPv6 {
 		example = "write an address that the router has a discard route for, for example 100::1 (RFC 6666)"
@@ -374,62 +376,62 @@ func (c *checker) discardAddress(field string, a netip.Addr, f flowspec.Family) 
 	switch {
 	case !a.IsValid():
 	case a.Zone() != "" || a.Is4In6() || a.Is4() != (f == flowspec.IPv4):
-		c.add(field, fmt.Sprintf("%s is not an %s address", a, f), example)
+		c.addViolation(field, fmt.Sprintf("%s is not an %s address", a, f), example)
 	case !a.IsGlobalUnicast():
-		c.add(field, fmt.Sprintf("%s cannot be a next hop", a), example)
+		c.addViolation(field, fmt.Sprintf("%s cannot be a next hop", a), example)
 	}
 }
 
-func (c *checker) routerAddress(field string, a netip.Addr) {
+func (c *documentValidator) validateRouterAddress(field string, a netip.Addr) {
 	switch {
 	case !a.IsValid():
-		c.add(field, "the address is missing or is none", "write the address of the BGP session, for example 192.0.2.1")
+		c.addViolation(field, "the address is missing or is none", "write the address of the BGP session, for example 192.0.2.1")
 	case a.Zone() != "":
-		c.add(field, fmt.Sprintf("%s has a zone, which means something on one machine only", a), "write the global address of the router")
+		c.addViolation(field, fmt.Sprintf("%s has a zone, which means something on one machine only", a), "write the global address of the router")
 	case a.Is4In6():
-		c.add(field, fmt.Sprintf("%s is an IPv4-mapped IPv6 address", a), "write "+a.Unmap().String())
-	case a.IsUnspecified() || a.IsMulticast() || a == prefix4(255, 255, 255, 255, 32).Addr():
-		c.add(field, fmt.Sprintf("%s is not the address of one machine", a), "write the address of the BGP session, for example 192.0.2.1")
+		c.addViolation(field, fmt.Sprintf("%s is an IPv4-mapped IPv6 address", a), "write "+a.Unmap().String())
+	case a.IsUnspecified() || a.IsMulticast() || a == ipv4Prefix(255, 255, 255, 255, 32).Addr():
+		c.addViolation(field, fmt.Sprintf("%s is not the address of one machine", a), "write the address of the BGP session, for example 192.0.2.1")
 	}
 }
 
 // Validate returns the violations in the Policy document, without consulting other documents.
 func (d *Policy) Validate() []reason.Violation {
-	c := checker{ref: d.Ref()}
-	c.name("name", d.Name)
-	c.between("priority", d.Priority, -maxPriority, maxPriority)
-	c.vectors("vectors", d.Vectors)
-	names(&c, "customers", d.Customers)
-	names(&c, "sources", d.Sources)
-	names(&c, "groups", d.Groups)
-	d.validateChoice(&c)
-	c.ladder(d)
-	c.quiet(d)
+	c := documentValidator{ref: d.Ref()}
+	c.validateName("name", d.Name)
+	c.validateRange("priority", d.Priority, -maxPriority, maxPriority)
+	c.validateVectors("vectors", d.Vectors)
+	validateNames(&c, "customers", d.Customers)
+	validateNames(&c, "sources", d.Sources)
+	validateNames(&c, "groups", d.Groups)
+	d.validateSignalHandling(&c)
+	c.validateSteps(d)
+	c.validateHoldDown(d)
 	if d.Lifetime != 0 {
-		c.lifetime("lifetime", d.Lifetime)
+		c.validateLifetime("lifetime", d.Lifetime)
 	}
-	return c.found
+	return c.violations
 }
 
-func (c *checker) vectors(field string, list []attack.Vector) {
-	if c.count(field, len(list), maxEntries); len(list) > maxEntries {
+func (c *documentValidator) validateVectors(field string, list []attack.Vector) {
+	if c.validateListLength(field, len(list), maxEntries); len(list) > maxEntries {
 		return
 	}
 	for i, v := range list {
 		if !v.Known() {
-			c.add(item(field, i), fmt.Sprintf("there is no vector %q", Clip(string(v))), attack.VectorFix("write", v))
+			c.addViolation(indexedField(field, i), fmt.Sprintf("there is no vector %q", Clip(string(v))), attack.VectorFix("write", v))
 		}
 		if slices.Contains(list[:i], v) {
-			c.add(item(field, i), fmt.Sprintf("%q is listed twice", Clip(string(v))), "remove one of the two")
+			c.addViolation(indexedField(field, i), fmt.Sprintf("%q is listed twice", Clip(string(v))), "remove one of the two")
 		}
 	}
 }
 
 // validateAction checks a policy's action without assuming an address family, because the policy's
 // targets may be IPv4 or IPv6.
-func (c *checker) action(field string, a attack.Action) {
+func (c *documentValidator) validateAction(field string, a attack.Action) {
 	for _, w := range a.Check(0) {
-		c.add(Below(field, w.Field), w.Problem, w.Fix)
+		c.addViolation(Below(field, w.Field), w.Problem, w.Fix)
 	}
 }
 
@@ -443,38 +445,38 @@ func Below(outer, field string) string {
 
 // Validate returns the violations in the Safeguards document, without consulting other documents.
 func (d *Safeguards) Validate() []reason.Violation {
-	c := checker{ref: d.Ref()}
+	c := documentValidator{ref: d.Ref()}
 	if d.Name != SafeguardsName {
-		c.add("name", fmt.Sprintf("%q: there is one document of this kind only", d.Name), "write name: "+SafeguardsName)
+		c.addViolation("name", fmt.Sprintf("%q: there is one document of this kind only", d.Name), "write name: "+SafeguardsName)
 	}
-	c.between("widest_ipv4", int(d.WidestIPv4), widestOfficial().v4, 32)
-	c.between("widest_ipv6", int(d.WidestIPv6), widestOfficial().v6, 128)
-	c.between("max_pieces", d.MaxPieces, 1, maxMaxPieces)
-	c.between("max_mitigations", d.MaxMitigations, 0, maxCount)
-	c.between("shortest_rtbh_ipv4", int(d.ShortestRTBH(flowspec.IPv4)), widestRTBH().v4, 32)
-	c.between("shortest_rtbh_ipv6", int(d.ShortestRTBH(flowspec.IPv6)), widestRTBH().v6, 128)
-	c.between("max_rtbh_routes", d.RTBHRoutes(), 1, maxMaxPieces)
-	c.approvals(d)
+	c.validateRange("widest_ipv4", int(d.WidestIPv4), minOfficialLengths().v4, 32)
+	c.validateRange("widest_ipv6", int(d.WidestIPv6), minOfficialLengths().v6, 128)
+	c.validateRange("max_pieces", d.MaxPieces, 1, maxDestinationLimit)
+	c.validateRange("max_mitigations", d.MaxMitigations, 0, maxCount)
+	c.validateRange("shortest_rtbh_ipv4", int(d.ShortestRTBH(flowspec.IPv4)), minRTBHLengths().v4, 32)
+	c.validateRange("shortest_rtbh_ipv6", int(d.ShortestRTBH(flowspec.IPv6)), minRTBHLengths().v6, 128)
+	c.validateRange("max_rtbh_routes", d.RTBHRoutes(), 1, maxDestinationLimit)
+	c.validateApprovalSettings(d)
 	if t := d.CanaryFor(); t < time.Second || t > time.Hour {
-		c.add("canary_time", reason.Span(t)+" is no time for this", "write 1s to 1h, or leave it out, which stands for "+reason.Span(defaultCanaryTime))
+		c.addViolation("canary_time", reason.Span(t)+" is no time for this", "write 1s to 1h, or leave it out, which stands for "+reason.Span(defaultCanaryTime))
 	}
-	c.lifetime("default_lifetime", d.DefaultLifetime)
-	c.lifetime("max_lifetime", d.MaxLifetime)
+	c.validateLifetime("default_lifetime", d.DefaultLifetime)
+	c.validateLifetime("max_lifetime", d.MaxLifetime)
 	if d.MaxOperatorLifetime != 0 {
-		c.lifetime("max_operator_lifetime", d.MaxOperatorLifetime)
+		c.validateLifetime("max_operator_lifetime", d.MaxOperatorLifetime)
 		if d.MaxOperatorLifetime > 0 && d.MaxOperatorLifetime < d.MaxLifetime {
-			c.add("max_operator_lifetime", fmt.Sprintf("%s is shorter than the max_lifetime of %s", reason.Span(d.MaxOperatorLifetime), reason.Span(d.MaxLifetime)),
+			c.addViolation("max_operator_lifetime", fmt.Sprintf("%s is shorter than the max_lifetime of %s", reason.Span(d.MaxOperatorLifetime), reason.Span(d.MaxLifetime)),
 				"raise it, or leave it out")
 		}
 	}
 	if d.DefaultLifetime > d.MaxLifetime {
-		c.add("default_lifetime", fmt.Sprintf("%s is longer than the maximum of %s", reason.Span(d.DefaultLifetime), reason.Span(d.MaxLifetime)),
+		c.addViolation("default_lifetime", fmt.Sprintf("%s is longer than the maximum of %s", reason.Span(d.DefaultLifetime), reason.Span(d.MaxLifetime)),
 			"lower default_lifetime or raise max_lifetime")
 	}
 	if p := d.MaxRemovedLinksPercent; !(p >= 0 && p <= 100) {
 		// The negated comparison also rejects NaN.
-		c.add("max_removed_links_percent", strconv.FormatFloat(p, 'g', -1, 64)+" is not a percentage", "write a number from 0 to 100, for example 2")
+		c.addViolation("max_removed_links_percent", strconv.FormatFloat(p, 'g', -1, 64)+" is not a percentage", "write a number from 0 to 100, for example 2")
 	}
-	c.bounds(d)
-	return c.found
+	c.validateSafeguardLimits(d)
+	return c.violations
 }

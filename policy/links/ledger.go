@@ -12,20 +12,20 @@ import (
 const (
 	// removedLinkRetentionDays is the number of days for which a link's record is kept after the
 	// link has left the inventory.
-	keptGone = 400
+	removedLinkRetentionDays = 400
 	// maxEvaluatedSpans is the maximum number of runs of consecutive evaluated days that the ledger
 	// keeps.
-	maxJudged = 100
+	maxEvaluatedSpans = 100
 )
 
 // Ledger holds the usage history of all links. It is a persistent data structure: copying the
 // struct after Commit yields an independent snapshot, and records that it has returned never
 // change.
 type Ledger struct {
-	judged  []Span  // days with a final report
-	note    string  // Report.Note of the last evaluated day
-	strays  []Stray // seen in the last CleanWindow days
-	records opaque.Map[*Record]
+	evaluated []Span  // days with a final report
+	note      string  // Report.Note of the last evaluated day
+	strays    []Stray // seen in the last CleanWindow days
+	records   opaque.Map[*Record]
 }
 
 // New returns an empty ledger.
@@ -33,8 +33,8 @@ func New() Ledger { return Ledger{records: opaque.NewMap[*Record]()} }
 
 // Restore loads the data that Judged, Note, Strays and Records returned for another ledger. It
 // appends to the existing data, so a snapshot may be restored in several calls.
-func (l *Ledger) Restore(judged []Span, note string, strays []Stray, records []Record) {
-	l.judged = append(l.judged, judged...)
+func (l *Ledger) Restore(evaluated []Span, note string, strays []Stray, records []Record) {
+	l.evaluated = append(l.evaluated, evaluated...)
 	l.note += note
 	l.strays = append(l.strays, strays...)
 	for i := range records {
@@ -55,7 +55,7 @@ func (l *Ledger) Len() int { return opaque.Read(l.records).Table.Size() }
 
 // Judged returns the evaluated days, which are those for which a final report was applied, in
 // ascending order.
-func (l *Ledger) Judged() []Span { return l.judged }
+func (l *Ledger) Judged() []Span { return l.evaluated }
 
 // Strays returns the addresses in link blocks that recently sent traffic but belong to no link of
 // the inventory.
@@ -63,10 +63,10 @@ func (l *Ledger) Strays() []Stray { return l.strays }
 
 // Last returns the last evaluated day, or 0 if there is none.
 func (l *Ledger) Last() Day {
-	if len(l.judged) == 0 {
+	if len(l.evaluated) == 0 {
 		return 0
 	}
-	return l.judged[len(l.judged)-1].To
+	return l.evaluated[len(l.evaluated)-1].To
 }
 
 // Note returns the note of the last evaluated day, which describes traffic that may have been
@@ -131,8 +131,8 @@ func (c *Change) Size() int {
 // It ignores reported links that are not in inventory. All prefixes must be canonical.
 func (l *Ledger) Compare(r *Report, inventory iter.Seq[netip.Prefix]) (Change, bool) {
 	c := Change{Day: r.Day, Over: r.Over, Note: r.Note, Strays: r.Strays}
-	_, judged := at(l.judged, r.Day)
-	if judged && !r.Over {
+	_, evaluated := spanAt(l.evaluated, r.Day)
+	if evaluated && !r.Over {
 		return c, false
 	}
 	sending := make(map[netip.Prefix]*Use, len(r.Sending))
@@ -144,40 +144,40 @@ func (l *Ledger) Compare(r *Report, inventory iter.Seq[netip.Prefix]) (Change, b
 		unknown[u.Prefix] = u.Why
 	}
 	if len(r.Backfill) > 0 {
-		c = l.backfill(r, sending, unknown)
+		c = l.backfillChange(r, sending, unknown)
 		return c, c.Size() > 0
 	}
-	there := make(map[netip.Prefix]struct{}, l.Len())
+	inInventory := make(map[netip.Prefix]struct{}, l.Len())
 	for p := range inventory {
-		there[p] = struct{}{}
+		inInventory[p] = struct{}{}
 		if u := sending[p]; u != nil {
-			if l.news(r, u) {
+			if l.isNewUsage(r, u) {
 				c.Sending = append(c.Sending, *u)
 			}
 		} else if r.Over {
-			l.compare(&c, p, unknown[p])
+			l.addCleanOrUnknown(&c, p, unknown[p])
 		}
 	}
 	if !r.Over {
 		return c, len(c.Sending) > 0
 	}
 	for rec := range l.Records() {
-		if _, ok := there[rec.Prefix]; ok {
+		if _, ok := inInventory[rec.Prefix]; ok {
 			continue
 		}
 		if rec.Gone == 0 {
 			c.Gone = append(c.Gone, rec.Prefix)
-		} else if r.Day-rec.Gone > keptGone {
+		} else if r.Day-rec.Gone > removedLinkRetentionDays {
 			c.Forgotten = append(c.Forgotten, rec.Prefix)
 		}
 	}
-	return c, !judged || c.Size() > 0
+	return c, !evaluated || c.Size() > 0
 }
 
 // Lacks reports whether day d was evaluated while the link p was not in the inventory, so that the
 // link's history lacks that day.
 func (l *Ledger) Lacks(p netip.Prefix, d Day) bool {
-	if _, judged := at(l.judged, d); !judged {
+	if _, judged := spanAt(l.evaluated, d); !judged {
 		return false
 	}
 	r, ok := l.Record(p)
@@ -188,13 +188,13 @@ func (l *Ledger) Lacks(p netip.Prefix, d Day) bool {
 	if d < r.Since || alreadyRemoved {
 		return true
 	}
-	g, gap := at(r.Gaps, d)
+	g, gap := spanAt(r.Gaps, d)
 	return gap && g.Why == NotInInventory
 }
 
 // backfillChange returns the change for a report that has Backfill set. It fills in missing days,
 // and never revises a day that was already evaluated for a link.
-func (l *Ledger) backfill(r *Report, sending map[netip.Prefix]*Use, unknown map[netip.Prefix]string) Change {
+func (l *Ledger) backfillChange(r *Report, sending map[netip.Prefix]*Use, unknown map[netip.Prefix]string) Change {
 	c := Change{Day: r.Day, Backfill: true}
 	for _, p := range r.Backfill {
 		switch {
@@ -204,7 +204,7 @@ func (l *Ledger) backfill(r *Report, sending map[netip.Prefix]*Use, unknown map[
 		case unknown[p] == "":
 			c.Clean = append(c.Clean, p)
 		default:
-			l.compare(&c, p, unknown[p])
+			l.addCleanOrUnknown(&c, p, unknown[p])
 		}
 	}
 	return c
@@ -213,12 +213,12 @@ func (l *Ledger) backfill(r *Report, sending map[netip.Prefix]*Use, unknown map[
 // isNewUsage reports whether the usage u is worth a log entry. A final report counts if it changes
 // the link's volume for the day. An interim report counts only if the link was not yet known to be
 // sending, because the final report supplies the total.
-func (l *Ledger) news(r *Report, u *Use) bool {
+func (l *Ledger) isNewUsage(r *Report, u *Use) bool {
 	old, ok := l.Record(u.Prefix)
 	if !ok || old.Gone != 0 {
 		return true
 	}
-	i, sent := old.sentOn(r.Day)
+	i, sent := old.searchSent(r.Day)
 	if r.Over {
 		return !sent || old.Sent[i].Bytes != u.Bytes
 	}
@@ -227,23 +227,23 @@ func (l *Ledger) news(r *Report, u *Use) bool {
 
 // addCleanOrUnknown adds the link p to c.Clean if unknownReason is empty, and otherwise to
 // c.Unknown. It skips the link if the ledger already has the same result for c.Day.
-func (l *Ledger) compare(c *Change, p netip.Prefix, why string) {
+func (l *Ledger) addCleanOrUnknown(c *Change, p netip.Prefix, unknownReason string) {
 	old, ok := l.Record(p)
-	if why == "" {
-		if !ok || old.Gone != 0 || old.named(c.Day) {
+	if unknownReason == "" {
+		if !ok || old.Gone != 0 || old.hasEntryFor(c.Day) {
 			c.Clean = append(c.Clean, p)
 		}
 		return
 	}
 	if ok && old.Gone == 0 {
-		if g, gap := at(old.Gaps, c.Day); gap && g.Why == why {
+		if g, gap := spanAt(old.Gaps, c.Day); gap && g.Why == unknownReason {
 			return
 		}
 	}
-	i := slices.IndexFunc(c.Unknown, func(g Group) bool { return g.Why == why })
+	i := slices.IndexFunc(c.Unknown, func(g Group) bool { return g.Why == unknownReason })
 	if i < 0 {
 		i = len(c.Unknown)
-		c.Unknown = append(c.Unknown, Group{Why: why})
+		c.Unknown = append(c.Unknown, Group{Why: unknownReason})
 	}
 	c.Unknown[i].Links = append(c.Unknown[i].Links, p)
 }
@@ -254,27 +254,27 @@ func (l *Ledger) Apply(c *Change) {
 		l.Own()
 	}
 	for i := range c.Sending {
-		r := l.edit(c.Sending[i].Prefix, c)
-		r.send(l.judged, c.Day, &c.Sending[i])
+		r := l.recordForChange(c.Sending[i].Prefix, c)
+		r.recordUsage(l.evaluated, c.Day, &c.Sending[i])
 		opaque.Edit(&l.records).Set(r.Prefix, r)
 	}
 	for i := range c.Unknown {
 		for _, p := range c.Unknown[i].Links {
-			r := l.edit(p, c)
-			r.forget(c.Day)
-			r.gap(Span{c.Day, c.Day, c.Unknown[i].Why})
+			r := l.recordForChange(p, c)
+			r.clearDay(c.Day)
+			r.addGap(Span{c.Day, c.Day, c.Unknown[i].Why})
 			opaque.Edit(&l.records).Set(p, r)
 		}
 	}
 	for _, p := range c.Clean {
-		r := l.edit(p, c)
-		r.forget(c.Day)
+		r := l.recordForChange(p, c)
+		r.clearDay(c.Day)
 		opaque.Edit(&l.records).Set(p, r)
 	}
 	for _, p := range c.Gone {
 		if old, ok := l.Record(p); ok {
 			r := *old
-			r.Gone = l.next(c.Day)
+			r.Gone = l.firstEffectiveDay(c.Day)
 			opaque.Edit(&l.records).Set(p, &r)
 		}
 	}
@@ -285,15 +285,15 @@ func (l *Ledger) Apply(c *Change) {
 		if c.Day >= l.Last() {
 			l.note = c.Note
 		}
-		l.judged = put(l.judged, Span{From: c.Day, To: c.Day})
-		l.judged = l.judged[max(0, len(l.judged)-maxJudged):]
-		l.stray(c)
+		l.evaluated = insertSpan(l.evaluated, Span{From: c.Day, To: c.Day})
+		l.evaluated = l.evaluated[max(0, len(l.evaluated)-maxEvaluatedSpans):]
+		l.updateStrays(c)
 	}
 }
 
 // updateStrays records the stray addresses of c, drops those not seen for CleanWindow days, and
 // keeps at most MaxStrays.
-func (l *Ledger) stray(c *Change) {
+func (l *Ledger) updateStrays(c *Change) {
 	kept := slices.DeleteFunc(slices.Clone(l.strays), func(s Stray) bool {
 		return s.Last <= l.Last()-CleanWindow || s.Last <= c.Day && slices.Contains(c.Strays, s.Prefix)
 	})
@@ -308,15 +308,15 @@ func (l *Ledger) stray(c *Change) {
 // firstEffectiveDay returns the first day on which a link's addition to or removal from the
 // inventory counts, if a report for day d reveals it. That is d, or the day after the last
 // evaluated day if that is later.
-func (l *Ledger) next(d Day) Day { return max(d, l.Last()+1) }
+func (l *Ledger) firstEffectiveDay(d Day) Day { return max(d, l.Last()+1) }
 
 // recordForChange returns a modifiable copy of the record of link p. For a backfill, it extends the
 // record back to c.Day and marks the added days as unknown until the backfill reaches them.
-func (l *Ledger) edit(p netip.Prefix, c *Change) *Record {
-	r := l.enter(p, c.Day)
+func (l *Ledger) recordForChange(p netip.Prefix, c *Change) *Record {
+	r := l.copyOrCreateRecord(p, c.Day)
 	if since := r.Since; c.Backfill && c.Day < since {
 		r.Since = c.Day
-		r.gap(Span{c.Day, since - 1, NotInInventory})
+		r.addGap(Span{c.Day, since - 1, NotInInventory})
 	}
 	return r
 }
@@ -324,19 +324,19 @@ func (l *Ledger) edit(p netip.Prefix, c *Change) *Record {
 // copyOrCreateRecord returns a copy of the record of link p, or a new record if there is none. If
 // the link had left the inventory, the copy marks it as present again and records the absence as a
 // gap.
-func (l *Ledger) enter(p netip.Prefix, d Day) *Record {
+func (l *Ledger) copyOrCreateRecord(p netip.Prefix, d Day) *Record {
 	old, ok := l.Record(p)
 	if !ok {
 		r := &Record{Prefix: p}
-		if len(l.judged) > 0 {
-			r.Since = l.next(d)
+		if len(l.evaluated) > 0 {
+			r.Since = l.firstEffectiveDay(d)
 		}
 		return r
 	}
 	r := *old
 	if r.Gone != 0 {
-		if from := l.next(d); from > r.Gone {
-			r.gap(Span{r.Gone, from - 1, NotInInventory})
+		if from := l.firstEffectiveDay(d); from > r.Gone {
+			r.addGap(Span{r.Gone, from - 1, NotInInventory})
 		}
 		r.Gone = 0
 	}
@@ -373,26 +373,26 @@ type Finding struct {
 
 // Find derives the status of a link from its record r, as of the last evaluated day.
 func (l *Ledger) Find(r *Record) Finding {
-	f := Finding{Last: r.last()}
+	f := Finding{Last: r.lastSent()}
 	until := l.Last()
-	clean := r.clean(l.judged, f.Last.Day+1, until)
+	clean := r.countCleanDays(l.evaluated, f.Last.Day+1, until)
 	f.CleanDays = clean.n
 	if n := len(r.Gaps); n > 0 && r.Gaps[n-1].From > max(clean.last, f.Last.Day) {
 		f.Why = r.Gaps[n-1].Why
 	}
 	// Two days are required, because a single day may be a flood.
-	sustained := r.busy(until) && r.busy(until-1)
+	sustained := r.hadUnexplainedTraffic(until) && r.hadUnexplainedTraffic(until-1)
 	switch {
-	case !sustained && r.clean(l.judged, max(f.Last.Day+1, until-CleanWindow+1), until).n >= CleanDays:
+	case !sustained && r.countCleanDays(l.evaluated, max(f.Last.Day+1, until-CleanWindow+1), until).n >= CleanDays:
 		f.Stage, f.Since = StageClean, clean.first
 	case f.Last.Day != 0 && clean.n < CleanDays:
-		f.Stage, f.Since = StageSending, r.sendingSince(l.judged)
+		f.Stage, f.Since = StageSending, r.sendingSince(l.evaluated)
 	case clean.n >= CleanDays:
 		f.Stage, f.Since = StageUnknown, clean.last+1
 	default:
 		f.Stage, f.Since = StageUnknown, r.Since
-		if f.Since == 0 && len(l.judged) > 0 {
-			f.Since = l.judged[0].From
+		if f.Since == 0 && len(l.evaluated) > 0 {
+			f.Since = l.evaluated[0].From
 		}
 	}
 	return f

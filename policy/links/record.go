@@ -27,7 +27,7 @@ type Span struct {
 }
 
 // removeDays returns a copy of the sorted spans without the days in the inclusive range [from, to].
-func cut(spans []Span, from, to Day) []Span {
+func removeDays(spans []Span, from, to Day) []Span {
 	out := make([]Span, 0, len(spans)+2)
 	for _, s := range spans {
 		if s.To < from || s.From > to {
@@ -46,8 +46,8 @@ func cut(spans []Span, from, to Day) []Span {
 
 // insertSpan returns a copy of the sorted spans in which n replaces any overlapping days. It merges
 // n with adjacent spans that have the same reason.
-func put(spans []Span, n Span) []Span {
-	out := cut(spans, n.From, n.To)
+func insertSpan(spans []Span, n Span) []Span {
+	out := removeDays(spans, n.From, n.To)
 	i, _ := slices.BinarySearchFunc(out, n.From, func(s Span, d Day) int { return int(s.From - d) })
 	if i < len(out) && out[i].From == n.To+1 && out[i].Why == n.Why {
 		n.To = out[i].To
@@ -62,7 +62,7 @@ func put(spans []Span, n Span) []Span {
 
 // spanAt returns the element of the sorted spans that contains day d, and reports whether there is
 // one.
-func at(spans []Span, d Day) (Span, bool) {
+func spanAt(spans []Span, d Day) (Span, bool) {
 	for _, s := range slices.Backward(spans) {
 		if s.From <= d {
 			return s, d <= s.To
@@ -99,7 +99,7 @@ type Record struct {
 
 // lastSent returns the entry for the last day on which the link sent traffic, or the zero value if
 // there is none.
-func (r *Record) last() Sent {
+func (r *Record) lastSent() Sent {
 	if len(r.Sent) == 0 {
 		return Sent{}
 	}
@@ -108,41 +108,41 @@ func (r *Record) last() Sent {
 
 // searchSent returns the index of day d in r.Sent, or the index at which to insert it, and reports
 // whether it was found.
-func (r *Record) sentOn(d Day) (int, bool) {
+func (r *Record) searchSent(d Day) (int, bool) {
 	return slices.BinarySearchFunc(r.Sent, d, func(s Sent, d Day) int { return int(s.Day - d) })
 }
 
 // hasEntryFor reports whether the record lists day d as a sending day or as part of a gap.
-func (r *Record) named(d Day) bool {
-	_, sent := r.sentOn(d)
-	_, gap := at(r.Gaps, d)
+func (r *Record) hasEntryFor(d Day) bool {
+	_, sent := r.searchSent(d)
+	_, gap := spanAt(r.Gaps, d)
 	return sent || gap
 }
 
 // hadUnexplainedTraffic reports whether the link had substantial unexplained traffic on day d.
-func (r *Record) busy(d Day) bool {
-	g, ok := at(r.Gaps, d)
+func (r *Record) hadUnexplainedTraffic(d Day) bool {
+	g, ok := spanAt(r.Gaps, d)
 	return ok && (g.Why == Receiving || g.Why == OverLimit)
 }
 
 // clearDay removes day d from the sending days and the gaps, so that it counts as idle.
-func (r *Record) forget(d Day) {
-	if i, ok := r.sentOn(d); ok {
+func (r *Record) clearDay(d Day) {
+	if i, ok := r.searchSent(d); ok {
 		if i == len(r.Sent)-1 {
 			r.Services = nil
 		}
 		r.Sent = slices.Delete(slices.Clone(r.Sent), i, i+1)
 	}
-	if _, ok := at(r.Gaps, d); ok {
-		r.Gaps = cut(r.Gaps, d, d)
+	if _, ok := spanAt(r.Gaps, d); ok {
+		r.Gaps = removeDays(r.Gaps, d, d)
 	}
 }
 
 // recordUsage records that the link sent the traffic u on day d, and drops the oldest sending day
 // if there are more than Kept.
-func (r *Record) send(judged []Span, d Day, u *Use) {
-	r.forget(d)
-	i, _ := r.sentOn(d)
+func (r *Record) recordUsage(evaluated []Span, d Day, u *Use) {
+	r.clearDay(d)
+	i, _ := r.searchSent(d)
 	r.Sent = slices.Insert(slices.Clone(r.Sent), i, Sent{d, u.Bytes, u.Basis})
 	if i == len(r.Sent)-1 {
 		r.Services = u.Services
@@ -153,7 +153,7 @@ func (r *Record) send(judged []Span, d Day, u *Use) {
 	oldest := r.Sent[0].Day
 	r.Sent = r.Sent[1:]
 	switch {
-	case r.apart(judged, oldest, r.Sent[0].Day):
+	case r.wasCleanBetween(evaluated, oldest, r.Sent[0].Day):
 		r.Began = 0
 	case r.Began == 0:
 		r.Began = oldest
@@ -162,8 +162,8 @@ func (r *Record) send(judged []Span, d Day, u *Use) {
 
 // addGap marks the link's usage as unknown on the days of s, and drops the oldest gaps if there are
 // more than Kept.
-func (r *Record) gap(s Span) {
-	r.Gaps = put(r.Gaps, s)
+func (r *Record) addGap(s Span) {
+	r.Gaps = insertSpan(r.Gaps, s)
 	if n := len(r.Gaps) - Kept; n > 0 {
 		// Since moves past the dropped gaps, because their days would otherwise count as idle.
 		r.Since = max(r.Since, r.Gaps[n-1].To+1)
@@ -173,12 +173,12 @@ func (r *Record) gap(s Span) {
 
 // cleanDayCount holds the number of idle days of a link within a period, and the first and the last
 // of them.
-type cleanDays struct {
+type cleanDayCount struct {
 	n           int
 	first, last Day
 }
 
-func (c *cleanDays) add(from, to Day) {
+func (c *cleanDayCount) add(from, to Day) {
 	if from > to {
 		return
 	}
@@ -191,13 +191,13 @@ func (c *cleanDays) add(from, to Day) {
 
 // countCleanDays counts the evaluated days in [from, to] that the record covers and that lie in no
 // gap. The caller must choose a range without sending days.
-func (r *Record) clean(judged []Span, from, to Day) cleanDays {
+func (r *Record) countCleanDays(evaluated []Span, from, to Day) cleanDayCount {
 	from = max(from, r.Since)
 	if r.Gone != 0 {
 		to = min(to, r.Gone-1)
 	}
-	var c cleanDays
-	for _, j := range judged {
+	var c cleanDayCount
+	for _, j := range evaluated {
 		next, end := max(j.From, from), min(j.To, to)
 		for _, g := range r.Gaps {
 			if g.To < next || g.From > end {
@@ -213,15 +213,15 @@ func (r *Record) clean(judged []Span, from, to Day) cleanDays {
 
 // wasCleanBetween reports whether the link was idle for at least CleanDays days between the
 // successive sending days a and b.
-func (r *Record) apart(judged []Span, a, b Day) bool {
-	return b-a > CleanDays && r.clean(judged, a+1, b-1).n >= CleanDays
+func (r *Record) wasCleanBetween(evaluated []Span, a, b Day) bool {
+	return b-a > CleanDays && r.countCleanDays(evaluated, a+1, b-1).n >= CleanDays
 }
 
 // sendingSince returns the first day of the link's latest sending period. Sending periods are
 // separated by at least CleanDays idle days.
-func (r *Record) sendingSince(judged []Span) Day {
+func (r *Record) sendingSince(evaluated []Span) Day {
 	i := len(r.Sent) - 1
-	for i > 0 && !r.apart(judged, r.Sent[i-1].Day, r.Sent[i].Day) {
+	for i > 0 && !r.wasCleanBetween(evaluated, r.Sent[i-1].Day, r.Sent[i].Day) {
 		i--
 	}
 	if i == 0 && r.Began != 0 {

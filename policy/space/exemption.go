@@ -10,10 +10,10 @@ import (
 
 // ExemptList formats exemptions as a comma-separated list for a message, truncated as by
 // reason.List.
-func ExemptList(es []Exemption) string { return reason.List(es, Exemption.text) }
+func ExemptList(es []Exemption) string { return reason.List(es, Exemption.describe) }
 
 // describe formats the exemption for a message, such as "203.0.113.4/30 (link of uni-a)".
-func (e Exemption) text() string {
+func (e Exemption) describe() string {
 	switch e.Kind {
 	case ExemptLink:
 		return fmt.Sprintf("%s (link of %s)", e.Prefix, e.Name)
@@ -30,10 +30,10 @@ func (e Exemption) text() string {
 // CompareExemptions orders exemptions by prefix, then by kind, then by name. The more informative
 // kinds come first: link, protected block, nested customer, built-in.
 func CompareExemptions(a, b Exemption) int {
-	return cmp.Or(a.Prefix.Compare(b.Prefix), cmp.Compare(a.Kind.rank(), b.Kind.rank()), cmp.Compare(a.Name, b.Name))
+	return cmp.Or(a.Prefix.Compare(b.Prefix), cmp.Compare(a.Kind.sortRank(), b.Kind.sortRank()), cmp.Compare(a.Name, b.Name))
 }
 
-func (k ExemptionKind) rank() int {
+func (k ExemptionKind) sortRank() int {
 	switch k {
 	case ExemptLink:
 		return 0

@@ -55,10 +55,10 @@ func (w *Walker) Run(marks []Mark) {
 		return
 	}
 	slices.SortFunc(marks, compareMark)
-	if six := slices.IndexFunc(marks, func(m Mark) bool { return m.At.Addr().Is6() }); six > 0 {
+	if firstIPv6 := slices.IndexFunc(marks, func(m Mark) bool { return m.At.Addr().Is6() }); firstIPv6 > 0 {
 		// No prefix contains both address families, so walk them separately.
-		w.Run(marks[:six])
-		marks = marks[six:]
+		w.Run(marks[:firstIPv6])
+		marks = marks[firstIPv6:]
 	}
 	root := commonPrefix(marks)
 	if w.walk(root, marks, false, false) {
@@ -70,51 +70,51 @@ func (w *Walker) Run(marks []Mark) {
 // appends nothing and returns true, so that the caller can merge two halves. The marks must be
 // sorted and lie at or inside p. The flags requested and owned are inherited from the enclosing
 // prefixes.
-func (w *Walker) walk(p netip.Prefix, marks []Mark, wanted, mine bool) bool {
+func (w *Walker) walk(p netip.Prefix, marks []Mark, requested, owned bool) bool {
 	for len(marks) > 0 && marks[0].At == p {
 		m := marks[0]
 		switch m.Kind {
 		case Wanted:
-			wanted, mine = true, m.Mine
+			requested, owned = true, m.Mine
 		case Mine:
-			mine = true
+			owned = true
 		case Other:
-			if wanted && mine {
+			if requested && owned {
 				w.Exempt = append(w.Exempt, m.Ex)
 			}
-			mine = false
+			owned = false
 		case Protected:
-			w.exemptAt(p, marks, wanted, mine)
+			w.recordExemptions(p, marks, requested, owned)
 			return false
 		}
 		marks = marks[1:]
 	}
 	if len(marks) == 0 {
-		return wanted && mine
+		return requested && owned
 	}
-	if !wanted || !mine {
+	if !requested || !owned {
 		// No address outside the marks can be selected here, so skip ahead to their common prefix.
 		if next := commonPrefix(marks); next != p {
-			if w.walk(next, marks, wanted, mine) {
+			if w.walk(next, marks, requested, owned) {
 				w.Pieces = append(w.Pieces, next)
 			}
 			return false
 		}
 	}
-	return w.split(p, marks, wanted, mine)
+	return w.walkHalves(p, marks, requested, owned)
 }
 
 // walkHalves calls walk for both halves of p, and returns true if both are fully selected. The
 // marks must lie strictly inside p.
-func (w *Walker) split(p netip.Prefix, marks []Mark, wanted, mine bool) bool {
+func (w *Walker) walkHalves(p netip.Prefix, marks []Mark, requested, owned bool) bool {
 	low, high := Halves(p)
 	i, _ := slices.BinarySearchFunc(marks, high.Addr(), func(m Mark, a netip.Addr) int { return m.At.Addr().Compare(a) })
 	before := len(w.Pieces)
-	fullLow := w.walk(low, marks[:i], wanted, mine)
+	fullLow := w.walk(low, marks[:i], requested, owned)
 	if fullLow {
 		w.Pieces = append(w.Pieces, low)
 	}
-	fullHigh := w.walk(high, marks[i:], wanted, mine)
+	fullHigh := w.walk(high, marks[i:], requested, owned)
 	if fullLow && fullHigh {
 		w.Pieces = w.Pieces[:before]
 		return true
@@ -127,8 +127,8 @@ func (w *Walker) split(p netip.Prefix, marks []Mark, wanted, mine bool) bool {
 
 // recordExemptions appends the exemptions of the Protected marks at p to w.Exempt. It does so only
 // if they exclude addresses, that is, if p is requested and the customer owns at least part of it.
-func (w *Walker) exemptAt(p netip.Prefix, marks []Mark, wanted, mine bool) {
-	if !wanted || !mine && !slices.ContainsFunc(marks, func(m Mark) bool { return m.Kind == Mine }) {
+func (w *Walker) recordExemptions(p netip.Prefix, marks []Mark, requested, owned bool) {
+	if !requested || !owned && !slices.ContainsFunc(marks, func(m Mark) bool { return m.Kind == Mine }) {
 		return
 	}
 	for _, m := range marks {
@@ -193,13 +193,13 @@ func Outermost(ps []netip.Prefix) []netip.Prefix {
 	ps = SortedSet(ps, Compare)
 	for i := 1; i < len(ps); i++ {
 		if Inside(ps[i], ps[i-1]) {
-			return dropInner(ps)
+			return removeNestedPrefixes(ps)
 		}
 	}
 	return ps
 }
 
-func dropInner(ps []netip.Prefix) []netip.Prefix {
+func removeNestedPrefixes(ps []netip.Prefix) []netip.Prefix {
 	out := ps[:1:1]
 	for _, p := range ps[1:] {
 		if !Inside(p, out[len(out)-1]) {

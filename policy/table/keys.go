@@ -9,7 +9,7 @@ import (
 
 // packedKeys stores the sorted keys of a tree node contiguously in one byte slice. A separate slice
 // per key would need three times the memory, and the garbage collector would have to scan each one.
-type keys struct {
+type packedKeys struct {
 	octets []byte
 	// shared is true while an earlier version of the node uses the same octets.
 	shared bool
@@ -19,16 +19,16 @@ type keys struct {
 	ends [fanout + 1]uint32
 }
 
-func (k *keys) len() int { return int(k.n) }
+func (k *packedKeys) len() int { return int(k.n) }
 
 // at returns the i-th key. The caller must not modify it, and it is valid only until the table
 // changes.
-func (k *keys) at(i int) []byte {
-	from, end := k.start(i), k.ends[i]
+func (k *packedKeys) at(i int) []byte {
+	from, end := k.startOffset(i), k.ends[i]
 	return k.octets[from:end:end]
 }
 
-func (k *keys) start(i int) uint32 {
+func (k *packedKeys) startOffset(i int) uint32 {
 	if i == 0 {
 		return 0
 	}
@@ -37,7 +37,7 @@ func (k *keys) start(i int) uint32 {
 
 // search does a binary search for key, starting at index lo. It returns the key's index, or the
 // index at which to insert it, and whether it was found.
-func (k *keys) search(lo int, key []byte) (at int, found bool) {
+func (k *packedKeys) search(lo int, key []byte) (at int, found bool) {
 	hi := k.len()
 	for lo < hi {
 		mid := int(uint(lo+hi) >> 1)
@@ -56,44 +56,44 @@ func (k *keys) search(lo int, key []byte) (at int, found bool) {
 // unshare copies the key bytes if they are shared with an earlier version, and reserves capacity
 // for more additional bytes. The copy is made lazily, because most nodes on the path to a change
 // keep their keys.
-func (k *keys) own(more int) {
+func (k *packedKeys) unshare(more int) {
 	if k.shared {
 		k.octets, k.shared = append(make([]byte, 0, len(k.octets)+more), k.octets...), false
 	}
 }
 
-func (k *keys) insert(i int, key []byte) {
-	k.own(len(key))
-	from := k.start(i)
+func (k *packedKeys) insert(i int, key []byte) {
+	k.unshare(len(key))
+	from := k.startOffset(i)
 	k.octets = slices.Insert(k.octets, int(from), key...)
 	copy(k.ends[i+1:], k.ends[i:k.n])
 	k.ends[i] = from
 	k.n++
-	k.shift(i, len(key))
+	k.shiftEnds(i, len(key))
 }
 
-func (k *keys) remove(i int) {
-	k.own(0)
-	from, end := k.start(i), k.ends[i]
+func (k *packedKeys) remove(i int) {
+	k.unshare(0)
+	from, end := k.startOffset(i), k.ends[i]
 	k.octets = slices.Delete(k.octets, int(from), int(end))
 	copy(k.ends[i:], k.ends[i+1:k.n])
 	k.n--
-	k.shift(i, int(from)-int(end))
+	k.shiftEnds(i, int(from)-int(end))
 }
 
 // shiftEnds adds the offset by to the end offsets of the keys from index i onward.
-func (k *keys) shift(i, by int) {
+func (k *packedKeys) shiftEnds(i, by int) {
 	for ; i < k.len(); i++ {
 		k.ends[i] = uint32(int(k.ends[i]) + by)
 	}
 }
 
 // splitOff removes the keys from index i onward and returns them.
-func (k *keys) cut(i int) keys {
-	from := k.start(i)
-	end := keys{octets: slices.Clone(k.octets[from:]), n: k.n - int16(i)}
+func (k *packedKeys) splitOff(i int) packedKeys {
+	from := k.startOffset(i)
+	end := packedKeys{octets: slices.Clone(k.octets[from:]), n: k.n - int16(i)}
 	copy(end.ends[:], k.ends[i:k.n])
-	end.shift(0, -int(from))
+	end.shiftEnds(0, -int(from))
 	k.octets, k.n = k.octets[:from], int16(i)
 	return end
 }

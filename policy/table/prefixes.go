@@ -18,7 +18,7 @@ type Prefixes[V any] struct {
 // prefixKeySize is the size of an IPv6 key: the family, the address and the length.
 const prefixKeySize = 1 + 16 + 1
 
-func family(p netip.Prefix) byte {
+func familyIndex(p netip.Prefix) byte {
 	if p.Addr().Is4() {
 		return 0
 	}
@@ -27,8 +27,8 @@ func family(p netip.Prefix) byte {
 
 // appendPrefixKey appends the key for p to k. Keys sort by family, address and length, so the
 // prefixes inside p directly follow p.
-func appendPrefix(k []byte, p netip.Prefix) []byte {
-	k = append(k, family(p))
+func appendPrefixKey(k []byte, p netip.Prefix) []byte {
+	k = append(k, familyIndex(p))
 	if a := p.Masked().Addr(); a.Is4() {
 		octets := a.As4()
 		k = append(k, octets[:]...)
@@ -53,28 +53,28 @@ func (t *Prefixes[V]) Get(p netip.Prefix) (v V, ok bool) {
 	if !p.IsValid() {
 		return v, false
 	}
-	return t.table.Get(appendPrefix(make([]byte, 0, prefixKeySize), p))
+	return t.table.Get(appendPrefixKey(make([]byte, 0, prefixKeySize), p))
 }
 
 // Set stores v for the prefix p, and replaces any existing value.
 func (t *Prefixes[V]) Set(p netip.Prefix, v V) {
 	if p.IsValid() {
-		t.lengths[family(p)][p.Bits()/64] |= 1 << (p.Bits() % 64)
-		t.table.Set(appendPrefix(make([]byte, 0, prefixKeySize), p), v)
+		t.lengths[familyIndex(p)][p.Bits()/64] |= 1 << (p.Bits() % 64)
+		t.table.Set(appendPrefixKey(make([]byte, 0, prefixKeySize), p), v)
 	}
 }
 
 // Remove deletes the entry for the prefix p, if there is one.
 func (t *Prefixes[V]) Remove(p netip.Prefix) {
 	if p.IsValid() {
-		t.table.Remove(appendPrefix(make([]byte, 0, prefixKeySize), p))
+		t.table.Remove(appendPrefixKey(make([]byte, 0, prefixKeySize), p))
 	}
 }
 
 // Supernets yields the values of p and of the prefixes that contain it, longest prefix first.
 func (t *Prefixes[V]) Supernets(p netip.Prefix) iter.Seq[V] {
 	return func(yield func(V) bool) {
-		used := &t.lengths[family(p)]
+		used := &t.lengths[familyIndex(p)]
 		for bits := p.Bits(); bits >= 0; bits-- {
 			if used[bits/64]&(1<<(bits%64)) == 0 {
 				continue
@@ -93,7 +93,7 @@ func (t *Prefixes[V]) Subnets(p netip.Prefix) iter.Seq[V] {
 		if !p.IsValid() {
 			return
 		}
-		for k, v := range t.table.From(appendPrefix(make([]byte, 0, prefixKeySize), p)) {
+		for k, v := range t.table.From(appendPrefixKey(make([]byte, 0, prefixKeySize), p)) {
 			a, _ := netip.AddrFromSlice(k[1 : len(k)-1]) // The address has 4 or 16 bytes.
 			if !p.Contains(a) || !yield(v) {
 				return

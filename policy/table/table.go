@@ -31,7 +31,7 @@ const fanout = 16
 // under children[i-1], and key 0 is unused. Only the root may be empty.
 type node[V any] struct {
 	owner    *Stamp // writer that may modify it in place
-	keys     keys
+	keys     packedKeys
 	values   []V        // set in leaves
 	children []*node[V] // set in inner nodes
 }
@@ -55,7 +55,7 @@ func (t *Table[V]) Get(k []byte) (v V, ok bool) {
 		return v, false
 	}
 	for n.children != nil {
-		n = n.children[n.child(k)]
+		n = n.children[n.childIndex(k)]
 	}
 	if i, found := n.keys.search(0, k); found {
 		return n.values[i], true
@@ -77,7 +77,7 @@ func (t *Table[V]) Min() (k []byte, v V, ok bool) {
 
 // Set stores v for the key k, and replaces any existing value.
 func (t *Table[V]) Set(k []byte, v V) {
-	t.own()
+	t.ensureOwner()
 	if t.Root == nil {
 		t.Root = &node[V]{owner: t.owner}
 	}
@@ -98,7 +98,7 @@ func (t *Table[V]) Remove(k []byte) {
 	if _, there := t.Get(k); !there {
 		return
 	}
-	t.own()
+	t.ensureOwner()
 	root := t.Root.remove(t.owner, k)
 	for len(root.children) == 1 {
 		root = root.children[0]
@@ -110,7 +110,7 @@ func (t *Table[V]) Remove(k []byte) {
 	t.N--
 }
 
-func (t *Table[V]) own() {
+func (t *Table[V]) ensureOwner() {
 	if t.owner == nil {
 		t.owner = new(Stamp)
 	}
@@ -133,11 +133,11 @@ func (t *Table[V]) ValuesUnder(prefix []byte) iter.Seq[V] {
 
 // Under yields the entries whose keys begin with prefix, in key order, from the version that is
 // current when Under is called. A key is valid only until the table changes.
-func (t *Table[V]) Under(prefix []byte) iter.Seq2[[]byte, V] { return t.walk(prefix, prefix) }
+func (t *Table[V]) Under(prefix []byte) iter.Seq2[[]byte, V] { return t.ascend(prefix, prefix) }
 
 // From yields the entries whose keys are greater than or equal to k, in key order. A key is valid
 // only until the table changes.
-func (t *Table[V]) From(k []byte) iter.Seq2[[]byte, V] { return t.walk(k, nil) }
+func (t *Table[V]) From(k []byte) iter.Seq2[[]byte, V] { return t.ascend(k, nil) }
 
 // Before yields the entries whose keys are less than k, in descending order. If k is nil, it yields
 // all entries.
@@ -145,16 +145,16 @@ func (t *Table[V]) Before(k []byte) iter.Seq2[[]byte, V] {
 	root := t.Root
 	return func(yield func([]byte, V) bool) {
 		if root != nil {
-			root.back(k, yield)
+			root.descend(k, yield)
 		}
 	}
 }
 
-func (t *Table[V]) walk(start, prefix []byte) iter.Seq2[[]byte, V] {
+func (t *Table[V]) ascend(start, prefix []byte) iter.Seq2[[]byte, V] {
 	root := t.Root
 	return func(yield func([]byte, V) bool) {
 		if root != nil {
-			root.walk(start, prefix, true, yield)
+			root.ascend(start, prefix, true, yield)
 		}
 	}
 }
@@ -162,10 +162,10 @@ func (t *Table[V]) walk(start, prefix []byte) iter.Seq2[[]byte, V] {
 // ascend yields the entries under n from the key start onward, until a key lacks prefix. The flag
 // seek must be true if n may hold keys before start. It reports whether the iteration should
 // continue.
-func (n *node[V]) walk(start, prefix []byte, from bool, yield func([]byte, V) bool) bool {
+func (n *node[V]) ascend(start, prefix []byte, seek bool, yield func([]byte, V) bool) bool {
 	if n.children == nil {
 		i := 0
-		if from {
+		if seek {
 			i, _ = n.keys.search(0, start)
 		}
 		for ; i < n.keys.len(); i++ {
@@ -176,11 +176,11 @@ func (n *node[V]) walk(start, prefix []byte, from bool, yield func([]byte, V) bo
 		return true
 	}
 	first := 0
-	if from {
-		first = n.child(start)
+	if seek {
+		first = n.childIndex(start)
 	}
 	for i := first; i < len(n.children); i++ {
-		if !n.children[i].walk(start, prefix, from && i == first, yield) {
+		if !n.children[i].ascend(start, prefix, seek && i == first, yield) {
 			return false
 		}
 	}
@@ -189,7 +189,7 @@ func (n *node[V]) walk(start, prefix []byte, from bool, yield func([]byte, V) bo
 
 // descend yields the entries under n whose keys are less than end, in descending order. A nil end
 // imposes no bound. It reports whether the iteration should continue.
-func (n *node[V]) back(end []byte, yield func([]byte, V) bool) bool {
+func (n *node[V]) descend(end []byte, yield func([]byte, V) bool) bool {
 	i := n.keys.len()
 	if n.children == nil {
 		if end != nil {
@@ -203,10 +203,10 @@ func (n *node[V]) back(end []byte, yield func([]byte, V) bool) bool {
 		return true
 	}
 	if end != nil {
-		i = n.child(end) + 1
+		i = n.childIndex(end) + 1
 	}
 	for i--; i >= 0; i-- {
-		if !n.children[i].back(end, yield) {
+		if !n.children[i].descend(end, yield) {
 			return false
 		}
 		end = nil // All keys under the remaining children are less than end.
@@ -215,7 +215,7 @@ func (n *node[V]) back(end []byte, yield func([]byte, V) bool) bool {
 }
 
 // childIndex returns the index of the child of the inner node n whose subtree would hold the key k.
-func (n *node[V]) child(k []byte) int {
+func (n *node[V]) childIndex(k []byte) int {
 	i, found := n.keys.search(1, k)
 	if !found {
 		i--
@@ -252,16 +252,16 @@ func (n *node[V]) insert(owner *Stamp, k []byte, v V) (next, right *node[V], add
 		next = n.writable(owner, 1)
 		next.keys.insert(i, k)
 		next.values = slices.Insert(next.values, i, v)
-		return next, next.split(i), true
+		return next, next.splitIfOverfull(i), true
 	}
 	next = n.writable(owner, 0)
-	i := next.child(k)
+	i := next.childIndex(k)
 	child, beside, added := next.children[i].insert(owner, k, v)
 	next.children[i] = child
 	if beside != nil {
 		next.keys.insert(i+1, beside.keys.at(0))
 		next.children = slices.Insert(next.children, i+1, beside)
-		right = next.split(i + 1)
+		right = next.splitIfOverfull(i + 1)
 	}
 	return next, right, added
 }
@@ -269,7 +269,7 @@ func (n *node[V]) insert(owner *Stamp, k []byte, v V) (next, right *node[V], add
 // splitIfOverfull splits n if the insertion at index i made it exceed fanout, and returns the new
 // right sibling, or nil. If the insertion was at the end, n stays full, which keeps the tree
 // compact for ascending keys such as IDs and times.
-func (n *node[V]) split(i int) *node[V] {
+func (n *node[V]) splitIfOverfull(i int) *node[V] {
 	if n.keys.len() <= fanout {
 		return nil
 	}
@@ -277,17 +277,17 @@ func (n *node[V]) split(i int) *node[V] {
 	if i == n.keys.len()-1 {
 		at = i
 	}
-	right := &node[V]{owner: n.owner, keys: n.keys.cut(at)}
+	right := &node[V]{owner: n.owner, keys: n.keys.splitOff(at)}
 	if n.children == nil {
-		right.values, n.values = cut(n.values, at)
+		right.values, n.values = splitSlice(n.values, at)
 	} else {
-		right.children, n.children = cut(n.children, at)
+		right.children, n.children = splitSlice(n.children, at)
 	}
 	return right
 }
 
 // splitSlice returns a copy of s[at:] and the remainder s[:at]. It zeroes the moved elements in s.
-func cut[T any](s []T, at int) (end, rest []T) {
+func splitSlice[T any](s []T, at int) (end, rest []T) {
 	end = slices.Clone(s[at:])
 	clear(s[at:])
 	return end, s[:at]
@@ -302,29 +302,29 @@ func (n *node[V]) remove(owner *Stamp, k []byte) *node[V] {
 		next.values = slices.Delete(next.values, i, i+1)
 		return next
 	}
-	i := next.child(k)
+	i := next.childIndex(k)
 	child := next.children[i].remove(owner, k)
 	next.children[i] = child
 	switch {
 	case child.keys.len() == 0:
-		next.drop(i)
+		next.removeChild(i)
 	case child.keys.len() <= fanout/4 && i > 0:
-		next.join(owner, i-1)
+		next.mergeChildren(owner, i-1)
 	case child.keys.len() <= fanout/4:
-		next.join(owner, i)
+		next.mergeChildren(owner, i)
 	}
 	return next
 }
 
 // removeChild removes the i-th child and its key from the inner node n.
-func (n *node[V]) drop(i int) {
+func (n *node[V]) removeChild(i int) {
 	n.keys.remove(i)
 	n.children = slices.Delete(n.children, i, i+1)
 }
 
 // mergeChildren merges the children i and i+1 if the result is at most three quarters full, so that
 // a shrinking table releases nodes.
-func (n *node[V]) join(owner *Stamp, i int) {
+func (n *node[V]) mergeChildren(owner *Stamp, i int) {
 	if i+1 == len(n.children) {
 		return
 	}
@@ -343,7 +343,7 @@ func (n *node[V]) join(owner *Stamp, i int) {
 	}
 	a.values, a.children = append(a.values, b.values...), append(a.children, b.children...)
 	n.children[i] = a
-	n.drop(i + 1)
+	n.removeChild(i + 1)
 }
 
 // Stamp is an identity token that is compared by pointer. It identifies a table's writer or a

@@ -46,7 +46,7 @@ func CheckNames(t *testing.T, table map[reflect.Type]string, want []string, meth
 	if diff := cmp.Diff(want, names); diff != "" {
 		t.Errorf("names that are hashed (-want +got):\n%s", diff)
 	}
-	declared := receivers(t, method)
+	declared := typesWithMethod(t, method)
 	slices.Sort(declared)
 	slices.Sort(types)
 	if diff := cmp.Diff(declared, types); diff != "" {
@@ -56,7 +56,7 @@ func CheckNames(t *testing.T, table map[reflect.Type]string, want []string, meth
 
 // typesWithMethod returns the names of the types that declare the given method in the non-test
 // files of the current directory.
-func receivers(t *testing.T, method string) []string {
+func typesWithMethod(t *testing.T, method string) []string {
 	t.Helper()
 	entries, err := os.ReadDir(".")
 	if err != nil {

@@ -10,18 +10,18 @@ import "github.com/tidegate/tidegate/policy/space"
 
 // Map holds a space.Map. As with that type, a copy of the struct is a copy of the map.
 type Map[V any] struct {
-	held any // always a *space.Map[V]
+	inner any // always a *space.Map[V]
 }
 
 // NewMap returns an empty map.
 func NewMap[V any]() Map[V] {
 	m := space.NewMap[V]()
-	return Map[V]{held: &m}
+	return Map[V]{inner: &m}
 }
 
 // Read returns the space.Map inside m. The caller must not modify it.
 func Read[V any](m Map[V]) *space.Map[V] {
-	held, _ := m.held.(*space.Map[V])
+	held, _ := m.inner.(*space.Map[V])
 	return held
 }
 
@@ -29,6 +29,6 @@ func Read[V any](m Map[V]) *space.Map[V] {
 // of m do not see the caller's changes.
 func Edit[V any](m *Map[V]) *space.Map[V] {
 	own := *Read(*m)
-	m.held = &own
+	m.inner = &own
 	return &own
 }
