@@ -57,7 +57,8 @@ func (c *Cluster) Node(id string) *Controller {
 func (c *Cluster) Lead(id string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.leader, c.loads = id, nil
+	c.leader = id
+	c.loads = nil
 	c.term++
 }
 
@@ -281,7 +282,8 @@ func (n *Controller) Status() controller.Status {
 		st.SinceLeaderContact = 10 * time.Second
 	}
 	if n.Behind.Load() {
-		st.CaughtUp, st.SinceLeaderContact = false, -1
+		st.CaughtUp = false
+		st.SinceLeaderContact = -1
 	}
 	st.Joining = n.Joining.Load()
 	if s := n.Applied.Load(); s != nil {

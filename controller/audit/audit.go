@@ -181,7 +181,9 @@ func (e *Encoder) put(kind string, h *head, v any) error {
 	if _, err := e.w.Write(line); err != nil {
 		return fmt.Errorf("cannot write audit line: %w", err)
 	}
-	e.n, e.last, e.size = e.n+1, sum, e.size+int64(len(line))
+	e.n = e.n + 1
+	e.last = sum
+	e.size = e.size + int64(len(line))
 	return nil
 }
 

@@ -52,7 +52,8 @@ func (r *Refusals) turn() {
 		return
 	}
 	r.close()
-	r.minute, r.early = minute, 0
+	r.minute = minute
+	r.early = 0
 }
 
 // close moves the counts to those that are done; mu is held. What nobody fetches is bounded too: the oldest goes.

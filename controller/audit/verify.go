@@ -94,7 +94,8 @@ type verifier struct {
 
 func (v *verifier) run(in io.Reader) error {
 	r := bufio.NewReaderSize(in, maxLine+1)
-	v.whole, v.endBefore = 0, v.end
+	v.whole = 0
+	v.endBefore = v.end
 	for {
 		line, err := r.ReadSlice('\n')
 		switch {

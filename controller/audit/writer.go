@@ -212,7 +212,10 @@ func (w *Writer) untouched() bool {
 		return false
 	}
 	there, err := os.Lstat(w.name)
-	return err == nil && os.SameFile(mine, there) && mine.Size() == w.base+w.enc.size && mine.ModTime().Equal(w.left)
+	if err != nil || !os.SameFile(mine, there) {
+		return false
+	}
+	return mine.Size() == w.base+w.enc.size && mine.ModTime().Equal(w.left)
 }
 
 // leave notes when the file was written last: a word in it may be changed to one of the same length.
@@ -341,7 +344,8 @@ func (w *Writer) resume() error {
 			w.changed.CompareAndSwap(nil, &text)
 		}
 	}
-	w.base, w.enc = report.whole, &Encoder{w: f, n: uint64(report.Lines), last: report.end}
+	w.base = report.whole
+	w.enc = &Encoder{w: f, n: uint64(report.Lines), last: report.end}
 	w.written.Store(w.seq)
 	return nil
 }
@@ -374,8 +378,11 @@ func (w *Writer) begin(name string, b Begin) error {
 
 // head writes the first line of the file f.
 func (w *Writer) head(f *os.File, b Begin) (err error) {
-	b.Cluster, b.Node, b.At = w.cfg.Cluster, w.cfg.Node, w.deps.Now()
-	w.file, w.base = f, 0
+	b.Cluster = w.cfg.Cluster
+	b.Node = w.cfg.Node
+	b.At = w.deps.Now()
+	w.file = f
+	w.base = 0
 	if w.enc, err = NewEncoder(f, b); err != nil {
 		return err
 	}

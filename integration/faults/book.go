@@ -140,7 +140,8 @@ func (b *book) firstWrite(t time.Time) time.Time {
 		if x.respond.Before(t) {
 			break // they are in order of their answers
 		}
-		if x.index != 0 && x.invoke.After(t) && (first.IsZero() || x.respond.Before(first)) {
+		committedAfter := x.index != 0 && x.invoke.After(t)
+		if committedAfter && (first.IsZero() || x.respond.Before(first)) {
 			first = x.respond
 		}
 	}

@@ -134,7 +134,9 @@ func (w *World) start(ctx, run context.Context) error {
 // startRouters starts the three that record. Only the one of package bgprouter tells each UPDATE as it was on the wire; what
 // BIRD and gobgpd tell comes from their own logs.
 func (w *World) startRouters(run context.Context) error {
-	bird, gobgpd, own := w.book.witness("bird", false), w.book.witness("gobgpd", true), w.book.witness("recorder", true)
+	bird := w.book.witness("bird", false)
+	gobgpd := w.book.witness("gobgpd", true)
+	own := w.book.witness("recorder", true)
 	if _, err := w.lab.RecordBIRD(run, hub(12), 65020, bird.hear); err != nil {
 		return err
 	}

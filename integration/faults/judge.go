@@ -51,7 +51,8 @@ func (b *book) lives() (map[string]*life, map[flowspec.Key]*life) {
 		}
 	}
 	for _, x := range b.writes {
-		if m := byID[x.id]; m != nil && x.withdra && x.refused == "" && m.end == nil {
+		successfulWithdrawal := x.withdra && x.refused == ""
+		if m := byID[x.id]; m != nil && successfulWithdrawal && m.end == nil {
 			m.end = x
 		}
 	}
@@ -96,7 +97,9 @@ func (b *book) bound(m *life, t time.Time, at netip.Addr) time.Time {
 	for changed := true; changed; {
 		changed = false
 		for _, s := range b.impaired {
-			if s.node.IsValid() && s.node != at || s.start.After(bound) || !s.end.IsZero() && s.end.Before(t) {
+			otherNode := s.node.IsValid() && s.node != at
+			endedEarlier := !s.end.IsZero() && s.end.Before(t)
+			if otherNode || s.start.After(bound) || endedEarlier {
 				continue
 			}
 			end := s.end.Add(grace)
@@ -224,7 +227,9 @@ func (w *World) Finish(ctx context.Context) (Score, error) {
 	if settled != nil {
 		s.Findings = append(s.Findings, settled.Error())
 	}
-	s.Faults, s.Gaps, s.Stalls = w.tally, slices.Sorted(slices.Values(w.gaps)), w.stalls
+	s.Faults = w.tally
+	s.Gaps = slices.Sorted(slices.Values(w.gaps))
+	s.Stalls = w.stalls
 	return s, nil
 }
 
@@ -373,7 +378,8 @@ func (b *book) twoAtOnce(from, to time.Time) bool {
 					hi = earlier(hi, end)
 				}
 			}
-			if x.node.IsValid() && y.node.IsValid() && x.node != y.node && !hi.Before(lo) {
+			differentNodes := x.node.IsValid() && y.node.IsValid() && x.node != y.node
+			if differentNodes && !hi.Before(lo) {
 				return true
 			}
 		}
@@ -392,8 +398,9 @@ func (b *book) judgeReads(s *Score, lives map[string]*life) {
 			began := m.start.index <= r.index
 			ended := m.end != nil && m.end.index != 0 && m.end.index <= r.index
 			mayBeOver := r.at.After(m.start.invoke.Add(m.start.lifetime - clockSkew))
+			mustBeActive := began && !ended && !mayBeOver
 			switch {
-			case began && !ended && !mayBeOver && !r.active[id]:
+			case mustBeActive && !r.active[id]:
 				s.Lost++
 				s.find("%s at index %d does not show %s, which began at %d", r.node, r.index, id, m.start.index)
 			case (!began || ended) && r.active[id]:

@@ -63,9 +63,10 @@ func (b *book) judgeUpdates(s *Score, v *witness, byKey map[flowspec.Key]*life) 
 			end = b.links[link]
 		}
 		late := end != nil && h.At.After(end.respond.Add(routerLag))
+		listedInResponse := late && !withdrawn[p] && h.At.Before(end.deadline(v.name, h.From))
 		switch {
 		case !late && !withdrawn[p]:
-		case !withdrawn[p] && h.At.Before(end.deadline(v.name, h.From)) && (advertised[p] || b.heldUp(m.start, end, h.From)):
+		case listedInResponse && (advertised[p] || b.heldUp(m.start, end, h.From)):
 			s.NamedUpdates++
 		case link >= 0:
 			s.OntoLink++
@@ -83,7 +84,8 @@ func (b *book) judgeUpdates(s *Score, v *witness, byKey map[flowspec.Key]*life) 
 func (b *book) heldUp(start, end *write, at netip.Addr) bool {
 	hit := func(from, to time.Time) bool {
 		return slices.ContainsFunc(b.impaired, func(s span) bool {
-			return (s.node == at || !s.node.IsValid()) && s.start.After(from) && s.start.Before(to)
+			affectsNode := s.node == at || !s.node.IsValid()
+			return affectsNode && s.start.After(from) && s.start.Before(to)
 		})
 	}
 	return hit(start.invoke.Add(-inFlight), start.respond.Add(inFlight)) || slices.ContainsFunc(b.impaired, func(s span) bool {

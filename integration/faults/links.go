@@ -119,7 +119,11 @@ func (l *workload) applyLink(ctx context.Context, client int, link netip.Prefix)
 	if x.refused != "" {
 		return nil, l.failed(fmt.Errorf("link %s was refused: %s", link, x.refused))
 	}
-	x.slot, x.link, x.lifetime, x.index, x.carriers = "link "+link.String(), link, 15*time.Minute, answer.GetWrite().GetIndex(), answer.GetStillCarried()
+	x.slot = "link " + link.String()
+	x.link = link
+	x.lifetime = 15 * time.Minute
+	x.index = answer.GetWrite().GetIndex()
+	x.carriers = answer.GetStillCarried()
 	return x, nil
 }
 

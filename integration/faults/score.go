@@ -56,7 +56,9 @@ func (s *Score) find(format string, args ...any) {
 
 // Good reports whether nothing is wrong.
 func (s Score) Good() bool {
-	return s.Lost == 0 && s.WrongWithdrawals == 0 && s.Absent == 0 && s.PastBound == 0 && s.Unasked == 0 && s.Linearizable && len(s.Findings) == 0
+	rulesCorrect := s.WrongWithdrawals == 0 && s.Absent == 0 && s.PastBound == 0 && s.Unasked == 0
+	writesCorrect := s.Lost == 0 && s.Linearizable
+	return rulesCorrect && writesCorrect && len(s.Findings) == 0
 }
 
 // quantile is that part of the gaps in order; zero if there are none.
@@ -70,16 +72,26 @@ func (s Score) quantile(part float64) time.Duration {
 // Add joins another run's.
 func (s *Score) Add(o Score) {
 	if s.Faults == nil {
-		s.Faults, s.Linearizable = make(map[string]int), true
+		s.Faults = make(map[string]int)
+		s.Linearizable = true
 	}
 	for k, n := range o.Faults {
 		s.Faults[k] += n
 	}
-	s.Writes, s.Reads, s.Updates = s.Writes+o.Writes, s.Reads+o.Reads, s.Updates+o.Updates
-	s.Lost, s.WrongWithdrawals, s.Unasked = s.Lost+o.Lost, s.WrongWithdrawals+o.WrongWithdrawals, s.Unasked+o.Unasked
-	s.Absent, s.Dark, s.PastBound = s.Absent+o.Absent, s.Dark+o.Dark, s.PastBound+o.PastBound
-	s.Links, s.OntoLink, s.Stale = s.Links+o.Links, s.OntoLink+o.OntoLink, s.Stale+o.Stale
-	s.NamedUpdates, s.Unnamed = s.NamedUpdates+o.NamedUpdates, s.Unnamed+o.Unnamed
+	s.Writes += o.Writes
+	s.Reads += o.Reads
+	s.Updates += o.Updates
+	s.Lost += o.Lost
+	s.WrongWithdrawals += o.WrongWithdrawals
+	s.Unasked += o.Unasked
+	s.Absent += o.Absent
+	s.Dark += o.Dark
+	s.PastBound += o.PastBound
+	s.Links += o.Links
+	s.OntoLink += o.OntoLink
+	s.Stale += o.Stale
+	s.NamedUpdates += o.NamedUpdates
+	s.Unnamed += o.Unnamed
 	s.Linearizable = s.Linearizable && o.Linearizable
 	s.Gaps = append(s.Gaps, o.Gaps...)
 	slices.Sort(s.Gaps)

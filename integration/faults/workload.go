@@ -194,7 +194,10 @@ func (l *workload) attack(ctx context.Context, client int, _ *rand.Rand) {
 		}
 		if x == nil && v.GetMitigation() != "" {
 			x = y
-			x.id, x.slot, x.lifetime, x.renewed = v.GetMitigation(), "attack", 24*time.Hour, true
+			x.id = v.GetMitigation()
+			x.slot = "attack"
+			x.lifetime = 24 * time.Hour
+			x.renewed = true
 			_, err := l.call(ctx, client, func(ctx context.Context, n *node) error {
 				r, err := pb.NewMitigationServiceClient(n.api).Get(ctx, &pb.GetRequest{Id: x.id})
 				if err != nil || len(r.GetMitigation().GetRules()) == 0 {
@@ -290,7 +293,10 @@ func (l *workload) withdraw(ctx context.Context, client int, slot, id string) er
 	if err != nil {
 		return err
 	}
-	x.withdra, x.slot, x.id, x.carriers = true, slot, id, answer.GetStillCarried()
+	x.withdra = true
+	x.slot = slot
+	x.id = id
+	x.carriers = answer.GetStillCarried()
 	if x.refused == "" {
 		x.index = answer.GetWrite().GetIndex()
 	}

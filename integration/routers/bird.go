@@ -135,8 +135,10 @@ func entriesBIRD(f flowspec.Family, text string) ([]Entry, error) {
 				return nil, fmt.Errorf("cannot read neighbour in %q of bird: %w", line, err)
 			}
 			path := rule
-			path.from, path.raw = a, slices.Clone(rule.raw)
-			paths, open = append(paths, path), true
+			path.from = a
+			path.raw = slices.Clone(rule.raw)
+			paths = append(paths, path)
+			open = true
 		case open:
 			paths[len(paths)-1].attribute(word)
 		}
@@ -160,7 +162,8 @@ func (p *birdPath) attribute(line string) {
 		return
 	}
 	p.raw = append(p.raw, line)
-	p.actions, p.why = append(p.actions, actions...), errors.Join(p.why, err)
+	p.actions = append(p.actions, actions...)
+	p.why = errors.Join(p.why, err)
 }
 
 // parseBIRDCommunities reads "(generic, 0x80060000, 0x49989680)" or "(unknown 0x10c, 198.51.100.1, 0)", several of them

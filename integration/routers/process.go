@@ -39,7 +39,9 @@ type Result struct {
 func (l *Lab) Run(ctx context.Context, env []string, argv ...string) (Result, error) {
 	var stdout, stderr bytes.Buffer
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
-	cmd.Stdout, cmd.Stderr, cmd.Dir = &stdout, &stderr, l.dir
+	cmd.Stdout = &stdout
+	cmd.Stderr = &stderr
+	cmd.Dir = l.dir
 	cmd.Env = append(os.Environ(), env...)
 	cmd.WaitDelay = time.Second
 	if err := l.ns.Start(cmd); err != nil {

@@ -90,11 +90,13 @@ func (l *Lab) birdRecord(line string, down map[string]bool) (Heard, bool, error)
 	h := Heard{From: l.cfg.Neighbours[i]}
 	switch rest {
 	case "State changed to up":
-		down[name], h.Kind = false, SessionUp
+		down[name] = false
+		h.Kind = SessionUp
 		return h, true, nil
 	case "State changed to stop", "State changed to flush", "State changed to down":
 		was := down[name]
-		down[name], h.Kind = true, SessionDown
+		down[name] = true
+		h.Kind = SessionDown
 		return h, !was, nil
 	}
 	switch {
@@ -144,7 +146,8 @@ func followGoBGP(ctx context.Context, dir string, heard func(Heard)) {
 	sessions := &tail{path: filepath.Join(dir, "gobgpd.log"), take: func(line string, at time.Time) error {
 		h, ok := gobgpSession(line)
 		if ok {
-			h.At, up[h.From] = at, h.Kind == SessionUp
+			h.At = at
+			up[h.From] = h.Kind == SessionUp
 			heard(h)
 		}
 		return nil

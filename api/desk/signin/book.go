@@ -104,8 +104,11 @@ func (b *book) take(secret string) (entry, bool) {
 
 // good reports whether an entry still counts.
 func (b *book) good(e *entry) bool {
-	now, st := time.Now(), b.state()
-	if !now.Before(e.ends) || now.Sub(e.used) >= b.idle || !e.cert.Expires.IsZero() && !now.Before(e.cert.Expires) {
+	now := time.Now()
+	st := b.state()
+	timedOut := !now.Before(e.ends) || now.Sub(e.used) >= b.idle
+	certExpired := !e.cert.Expires.IsZero() && !now.Before(e.cert.Expires)
+	if timedOut || certExpired {
 		return false
 	}
 	if id := e.who.CustomerID(); id != "" && e.choices != nil { // the claim named a customer that existed

@@ -41,8 +41,13 @@ func flowOf(r *http.Request) (flow, bool) {
 
 // ownPage returns next if it is a page of the desk, else the first one: nobody is sent elsewhere by a link to the sign-in.
 func ownPage(next string) string {
-	u, err := url.Parse(next) // it refuses control characters
-	if err != nil || u.IsAbs() || u.Host != "" || !strings.HasPrefix(next, "/") || strings.HasPrefix(next, "//") || strings.Contains(next, `\`) || len(next) > 1000 {
+	u, err := url.Parse(next) // Parse rejects control characters.
+	if err != nil || len(next) > 1000 {
+		return "/"
+	}
+	namesHost := u.IsAbs() || u.Host != "" || strings.HasPrefix(next, "//")
+	isPlainPath := strings.HasPrefix(next, "/") && !strings.Contains(next, `\`)
+	if namesHost || !isPlainPath {
 		return "/"
 	}
 	return next
@@ -153,7 +158,8 @@ func (s *SignIn) providerFailed(w http.ResponseWriter, err error) {
 		p.Title = "The provider did not confirm the sign-in"
 		p.Text = fmt.Sprintf("It says: %.100s. %.500s", cmp.Or(refusal.ErrorCode, refusal.Response.Status), refusal.ErrorDescription)
 	} else if _, unreachable := errors.AsType[*url.Error](err); !unreachable {
-		p.Title, p.Text = "The provider's answer cannot be used", fmt.Sprintf("Tell an admin: %.300s.", err)
+		p.Title = "The provider's answer cannot be used"
+		p.Text = fmt.Sprintf("Tell an admin: %.300s.", err)
 	}
 	s.show(w, p)
 }

@@ -60,7 +60,9 @@ func (s *SignIn) showSignIn(w http.ResponseWriter, r *http.Request) {
 		}
 		p := page{Title: "Sign in", Text: "This node knows you by a URL from tidegate desk, or by a certificate in your browser.", ByLink: true}
 		if s.provider != nil {
-			p.Text, p.Href, p.Link = "", providerPath+"?next="+url.QueryEscape(next), "Sign in with "+hostOf(s.provider.cfg.Issuer)
+			p.Text = ""
+			p.Href = providerPath + "?next=" + url.QueryEscape(next)
+			p.Link = "Sign in with " + hostOf(s.provider.cfg.Issuer)
 		}
 		s.show(w, p)
 		return

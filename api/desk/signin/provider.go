@@ -153,8 +153,10 @@ func (p *provider) finish(ctx context.Context, f flow, code string, level policy
 
 // incomplete reports whether a claim is missing that may decide who somebody is.
 func (p *provider) incomplete(claims map[string]any) bool {
-	return claims[p.cfg.Name] == nil || claims[p.cfg.Groups] == nil && !p.overage(claims) ||
-		p.cfg.Customer != "" && claims[p.cfg.Customer] == nil && len(p.rolesOf(claims[p.cfg.Groups])) == 0
+	nameMissing := claims[p.cfg.Name] == nil
+	groupsMissing := claims[p.cfg.Groups] == nil && !p.overage(claims)
+	customerMissing := p.cfg.Customer != "" && claims[p.cfg.Customer] == nil && len(p.rolesOf(claims[p.cfg.Groups])) == 0
+	return nameMissing || groupsMissing || customerMissing
 }
 
 // valuesOf returns the strings of a claim that holds one or a list.

@@ -122,7 +122,9 @@ func (p *PackedDocuments) packChanges(it Item, more []policy.Change) (raw []byte
 	raw = slices.Concat(head, p.raw, tail)
 	return raw, func() (Item, error) {
 		out, err := readItem(slices.Concat(head, tail))
-		out.Raw, out.Changes, out.Precomputed = raw, slices.Concat(p.read, out.Changes), p.precomputed
+		out.Raw = raw
+		out.Changes = slices.Concat(p.read, out.Changes)
+		out.Precomputed = p.precomputed
 		return out, err
 	}, nil
 }

@@ -86,7 +86,8 @@ func checkLength(path string) error {
 			continue
 		}
 		if tx := binary.NativeEndian.Uint64(m[boltTxID:]); !found || tx > newest {
-			found, newest = true, tx
+			found = true
+			newest = tx
 			need = int64(binary.NativeEndian.Uint64(m[boltHighWater:])) * int64(binary.NativeEndian.Uint32(m[8:]))
 		}
 	}

@@ -68,7 +68,8 @@ func readRecords(data, mark []byte) (logs []*raft.Log, commit uint64, err error)
 		}
 		commit = max(commit, binary.BigEndian.Uint64(body))
 		for index, rest := binary.BigEndian.Uint64(body[8:]), body[16:size]; len(rest) >= 4; index++ {
-			end, l := 4+min(int(binary.BigEndian.Uint32(rest)), len(rest)-4), &raft.Log{}
+			end := 4 + min(int(binary.BigEndian.Uint32(rest)), len(rest)-4)
+			l := &raft.Log{}
 			if err := decodeLog(index, rest[4:end], l); err != nil {
 				return nil, 0, err
 			}
