@@ -1,6 +1,7 @@
-// Package apitest has a controller without raft, for tests of the API and of its clients: decisions are package
-// policy's own, several nodes share one State, and a test says who leads, what is overloaded and what fails. It keeps
-// nothing on disk and starts nothing.
+// Package apitest provides a fake controller without raft, for tests of the API and its clients. A
+// Cluster holds one policy.State and makes real decisions with package decide. Each node is a
+// Controller that shares this state. A test chooses the leader, and can simulate overload and
+// failures. The package writes nothing to disk and starts no goroutines.
 package apitest
 
 import (
@@ -21,39 +22,44 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// Lease is how long a node of a Cluster announces without a leader.
+// Lease is how long the nodes of a Cluster report that they keep announcing rules without a leader.
 const Lease = time.Hour
 
-// Cluster is a log that several nodes share.
+// Cluster is a fake cluster whose nodes share one state and one manual clock.
 type Cluster struct {
 	members []controller.Member
 
-	// mu guards everything below.
+	// mu guards the fields below.
 	mu      sync.Mutex
 	state   *policy.State
 	updated chan struct{}
 	now     time.Time
-	leader  string // empty: none
+	leader  string // empty if there is no leader
 	term    uint64
-	err     error // what Report, Write and Preview answer instead
-	busy    bool  // Report answers Retry
-	panics  bool
-	mute    bool // of a cluster that is older than levels
-	loads   []policy.LinkLoad
+	// err, if not nil, is returned by Report, Write and Preview.
+	err error
+	// busy makes Report return the verdict Retry.
+	busy   bool
+	panics bool
+	mute   bool // legacy simulates a cluster that predates cluster levels and the audit chain.
+	loads  []policy.LinkLoad
 }
 
-// NewCluster returns a cluster with an empty State, led by the first member. Its clock stands still; see Advance.
+// NewCluster returns a cluster with an empty State, whose leader is the first member. Its clock
+// starts at now and moves only when Advance is called.
 func NewCluster(now time.Time, members ...controller.Member) *Cluster {
 	return &Cluster{members: members, state: policy.NewState(), updated: make(chan struct{}), now: now, leader: members[0].ID, term: 1}
 }
 
-// Node returns the controller of one member.
+// Node returns a new Controller for the member with the given ID. It panics if there is no such
+// member.
 func (c *Cluster) Node(id string) *Controller {
 	i := slices.IndexFunc(c.members, func(m controller.Member) bool { return m.ID == id })
 	return &Controller{cluster: c, self: c.members[i]}
 }
 
-// Lead makes the member the leader; an empty id leaves the cluster without one.
+// Lead makes the given member the leader in a new term, and clears the reported loads. An empty id
+// leaves the cluster without a leader.
 func (c *Cluster) Lead(id string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -62,35 +68,37 @@ func (c *Cluster) Lead(id string) {
 	c.term++
 }
 
-// Advance moves the clock.
+// Advance moves the cluster's clock forward by d.
 func (c *Cluster) Advance(d time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.now = c.now.Add(d)
 }
 
-// Fail makes Report, Write and Preview on the leader answer err, until it is nil again.
+// Fail makes Preview, and the leader's Report, Write, Barrier and Transfer, return err. Call it
+// with nil to end the failure.
 func (c *Cluster) Fail(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.err = err
 }
 
-// Overload makes Report answer every signal with Retry while busy.
+// Overload sets whether Report returns the verdict Retry for every signal.
 func (c *Cluster) Overload(busy bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.busy = busy
 }
 
-// Panic makes Report, Write and Preview panic while set.
+// Panic sets whether the leader's Report, Write, Barrier and Transfer panic.
 func (c *Cluster) Panic(panics bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.panics = panics
 }
 
-// Old makes the cluster one that is older than levels and the audit chain. It must not have written anything.
+// Old simulates a cluster that predates cluster levels and the audit chain. It must be called
+// before the first write.
 func (c *Cluster) Old() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -104,31 +112,36 @@ func (c *Cluster) State() *policy.State {
 	return c.state
 }
 
-// Controller is one node of a Cluster. It satisfies api.Controller.
+// Controller is one node of a Cluster. It implements api.Controller.
 type Controller struct {
 	cluster *Cluster
 	self    controller.Member
 
-	// Behind makes the node one that has heard from no leader since its start: its speaker has no sessions.
+	// Behind simulates a node that has not been contacted by a leader since it started. Its speaker
+	// has no sessions.
 	Behind atomic.Bool
-	// Applied, when set, is the State that this node still has: it has not applied what came after it.
+	// Applied, if set, is the older State that this node returns, to simulate a node that lags
+	// behind the log.
 	Applied atomic.Pointer[policy.State]
-	// Digests are this node's checkpoints, and Heard those of others, by node.
+	// Digests holds the checkpoints that Checkpoints returns.
 	Digests []controller.Checkpoint
-	Heard   sync.Map
-	// Cut makes the node one that believes that it leads, and cannot reach the others.
+	// Heard holds the checkpoints that HeardCheckpoints has received, by node name.
+	Heard sync.Map
+	// Cut simulates a leader that cannot reach the other nodes, so that Barrier and Transfer fail.
 	Cut atomic.Bool
-	// Joining makes the node one that waits to be made a member.
+	// Joining simulates a node that is waiting to be added to the cluster.
 	Joining atomic.Bool
-	// RaftAddress, when set, is this node's own as it knows it itself.
+	// RaftAddress, if set, overrides this node's own raft address in the result of Members.
 	RaftAddress string
-	// Believes, when set, is whom this node takes for the leader, as after an election that it has not heard of.
+	// Believes, if set, is the ID of the member that this node considers the leader, as if it had
+	// missed an election.
 	Believes string
-	// Speaker, when set, is what the node's speaker says; else it has sent every rule of the State to every router.
+	// Speaker, if set, provides the status of the node's speaker. Otherwise, SpeakerStatus reports
+	// all routes of the State as sent.
 	Speaker func() wanted.Status
 }
 
-// State returns the shared State, or the older one that the node still has.
+// State returns Applied if it is set, and otherwise the cluster's shared State.
 func (n *Controller) State() *policy.State {
 	if s := n.Applied.Load(); s != nil {
 		return s
@@ -143,7 +156,8 @@ func (n *Controller) Updated() <-chan struct{} {
 	return n.cluster.updated
 }
 
-// Leader returns whom this node takes for the leader.
+// Leader returns the member that this node considers the leader, whether that is this node, and
+// whether a leader is known.
 func (n *Controller) Leader() (m controller.Member, self, known bool) {
 	n.cluster.mu.Lock()
 	defer n.cluster.mu.Unlock()
@@ -162,14 +176,15 @@ func (n *Controller) leader() (m controller.Member, self, known bool) {
 	return n.cluster.members[i], id == n.self.ID, true
 }
 
-// SetRaftAddress changes RaftAddress while a server uses the controller.
+// SetRaftAddress sets RaftAddress under the cluster's lock, so it is safe while a server uses the
+// controller.
 func (n *Controller) SetRaftAddress(address string) {
 	n.cluster.mu.Lock()
 	defer n.cluster.mu.Unlock()
 	n.RaftAddress = address
 }
 
-// Members returns the members.
+// Members returns a copy of the cluster's members, with RaftAddress applied to this node.
 func (n *Controller) Members() []controller.Member {
 	n.cluster.mu.Lock()
 	defer n.cluster.mu.Unlock()
@@ -182,21 +197,21 @@ func (n *Controller) Members() []controller.Member {
 	return out
 }
 
-// Backup writes that there is none here.
+// Backup writes a placeholder text to w instead of a real backup.
 func (n *Controller) Backup(w io.Writer) (controller.BackupHead, error) {
 	_, err := io.WriteString(w, "a backup")
 	return controller.BackupHead{}, err
 }
 
-// Checkpoints returns what the test says that this node's state was.
+// Checkpoints returns the checkpoints that the test has set in Digests.
 func (n *Controller) Checkpoints() []controller.Checkpoint { return n.Digests }
 
-// HeardCheckpoints keeps what another node said.
+// HeardCheckpoints stores another node's checkpoints in Heard.
 func (n *Controller) HeardCheckpoints(node string, theirs []controller.Checkpoint) {
 	n.Heard.Store(node, theirs)
 }
 
-// Barrier returns on a leader that can reach the others.
+// Barrier returns nil if this node is the leader, Cut is not set and no failure is simulated.
 func (n *Controller) Barrier(ctx context.Context) error {
 	if n.Cut.Load() {
 		return &controller.NotLeaderError{}
@@ -208,13 +223,15 @@ func (n *Controller) Barrier(ctx context.Context) error {
 	return err
 }
 
-// Belongs reports whether a member's certificate of that name is one of a member.
+// Belongs reports whether a member certificate with the given name is accepted. It returns false
+// only if the State records that member as removed.
 func (n *Controller) Belongs(name string) bool {
 	m, ok := n.State().Member(name)
 	return !ok || m.Removed.IsZero()
 }
 
-// Transfer has the leader give way to the member of that name, or to the next one.
+// Transfer moves the leadership to the member named to or, if to is empty, to the first other
+// member.
 func (n *Controller) Transfer(ctx context.Context, to string) error {
 	unlock, err := n.lead(ctx)
 	if err != nil {
@@ -234,7 +251,8 @@ func (n *Controller) Transfer(ctx context.Context, to string) error {
 	return fmt.Errorf("cannot give way to %q", to)
 }
 
-// informed adds to a request what only a leader knows: here all members vote and answer.
+// withVoters adds the list of voters, which only the leader knows, to a request that removes a
+// member or moves the leader. In this fake, all members are voters and are reachable.
 func (n *Controller) informed(r decide.Request) decide.Request {
 	var voters []policy.Voter
 	for _, m := range n.cluster.members {
@@ -249,14 +267,14 @@ func (n *Controller) informed(r decide.Request) decide.Request {
 	return r
 }
 
-// ReportLoad keeps the last load of each upstream and source.
+// ReportLoad stores l, replacing any earlier load for the same upstream and source.
 func (n *Controller) ReportLoad(l policy.LinkLoad) {
 	n.cluster.mu.Lock()
 	defer n.cluster.mu.Unlock()
 	n.cluster.loads = append(slices.DeleteFunc(n.cluster.loads, func(o policy.LinkLoad) bool { return o.Upstream == l.Upstream && o.Source == l.Source }), l)
 }
 
-// Loads returns what was reported to the leader; another node knows nothing.
+// Loads returns the reported loads if this node is the leader, and nil otherwise.
 func (n *Controller) Loads() []policy.LinkLoad {
 	n.cluster.mu.Lock()
 	defer n.cluster.mu.Unlock()
@@ -266,7 +284,8 @@ func (n *Controller) Loads() []policy.LinkLoad {
 	return slices.Clone(n.cluster.loads)
 }
 
-// Status returns where the node stands.
+// Status returns a simulated raft status that reflects the current leader and the fields Behind,
+// Joining and Applied.
 func (n *Controller) Status() controller.Status {
 	_, self, known := n.Leader()
 	n.cluster.mu.Lock()
@@ -292,7 +311,8 @@ func (n *Controller) Status() controller.Status {
 	return st
 }
 
-// lead locks the cluster if this node leads and nothing is set to fail. The caller unlocks.
+// lockAsLeader locks the cluster and returns the function that unlocks it. If this node is not the
+// leader, or a failure is simulated, it returns an error and leaves the cluster unlocked.
 func (n *Controller) lead(ctx context.Context) (unlock func(), err error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -315,7 +335,8 @@ func (n *Controller) lead(ctx context.Context) (unlock func(), err error) {
 	return n.cluster.mu.Unlock, nil
 }
 
-// Report judges signals on the leader.
+// Report decides and applies each signal, and returns the verdicts. It fails unless this node is
+// the leader.
 func (n *Controller) Report(ctx context.Context, by policy.Principal, signals []attack.Signal) ([]policy.Verdict, error) {
 	unlock, err := n.lead(ctx)
 	if err != nil {
@@ -337,7 +358,8 @@ func (n *Controller) Report(ctx context.Context, by policy.Principal, signals []
 	return out, nil
 }
 
-// Write carries out a command on the leader.
+// Write decides and applies a command. For a repeated request ID, it returns the stored result. It
+// fails unless this node is the leader.
 func (n *Controller) Write(ctx context.Context, cmd controller.Command) (controller.Outcome, error) {
 	unlock, err := n.lead(ctx)
 	if err != nil {
@@ -358,7 +380,8 @@ func (n *Controller) Write(ctx context.Context, cmd controller.Command) (control
 	return controller.Outcome{Decision: d, Index: n.cluster.state.Index()}, err
 }
 
-// decide judges and applies; mu is held.
+// decideAndApply decides a command, applies the resulting changes as one log entry and publishes
+// the new State. The caller must hold mu.
 func (c *Cluster) decide(cmd controller.Command) (decide.Decision, error) {
 	e := policy.Entry{Index: c.state.Index() + 1, At: c.now, By: cmd.By, Reason: cmd.Reason, RequestID: cmd.RequestID}
 	d := decide.Decide(c.state, cmd.Request, e)
@@ -373,7 +396,8 @@ func (c *Cluster) decide(cmd controller.Command) (decide.Decision, error) {
 		}
 		changes = append(slices.Clone(changes), &policy.PutResult{Result: r})
 	}
-	if c.state.Index() == 0 && !c.mute { // as a controller does in a new cluster
+	if c.state.Index() == 0 && !c.mute {
+		// A real controller also sets the level and starts the audit chain in a new cluster.
 		changes = append([]policy.Change{&policy.PutLevel{Level: policy.LevelMax}, &policy.BeginAudit{}}, changes...)
 	}
 	e.Digest = [32]byte{1, byte(e.Index >> 8), byte(e.Index)}
@@ -385,7 +409,8 @@ func (c *Cluster) decide(cmd controller.Command) (decide.Decision, error) {
 	return d, nil
 }
 
-// Put makes changes that nobody has decided, in one entry: a State of any size, at once.
+// Put applies the changes as one log entry, without deciding them. Tests use it to build a State of
+// any size quickly.
 func (c *Cluster) Put(changes ...policy.Change) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -397,14 +422,16 @@ func (c *Cluster) Put(changes ...policy.Change) error {
 	return nil
 }
 
-// publish makes next the State; mu is held.
+// publish replaces the shared State with next and closes the channel from Updated. The caller must
+// hold mu.
 func (c *Cluster) publish(next *policy.State) {
 	c.state = next
 	close(c.updated)
 	c.updated = make(chan struct{})
 }
 
-// Preview judges without applying, on any node.
+// Preview decides a command without applying it, and returns the decision and the index of the
+// State that it used. It works on any node.
 func (n *Controller) Preview(ctx context.Context, cmd controller.Command) (decide.Decision, policy.Index, error) {
 	if err := ctx.Err(); err != nil {
 		return decide.Decision{}, 0, err
@@ -418,14 +445,16 @@ func (n *Controller) Preview(ctx context.Context, cmd controller.Command) (decid
 	return decide.Decide(s, cmd.Request, policy.Entry{Index: s.Index() + 1, At: n.cluster.now, By: cmd.By, Reason: cmd.Reason}), s.Index(), nil
 }
 
-// SilentAtLatest returns when a node that is cut off now has withdrawn everything.
+// SilentAtLatest returns the latest time at which a node that is partitioned now will have
+// withdrawn all its rules.
 func (n *Controller) SilentAtLatest() time.Time {
 	n.cluster.mu.Lock()
 	defer n.cluster.mu.Unlock()
 	return n.cluster.now.Add(Lease)
 }
 
-// GoneAtLatest returns when a node that is cut off has withdrawn the rules of m.
+// GoneAtLatest returns the latest time at which a partitioned node will have withdrawn the rules of
+// m: the end of the lease or the expiry of m, whichever comes first.
 func (n *Controller) GoneAtLatest(m *policy.Mitigation) time.Time {
 	n.cluster.mu.Lock()
 	defer n.cluster.mu.Unlock()
@@ -435,7 +464,8 @@ func (n *Controller) GoneAtLatest(m *policy.Mitigation) time.Time {
 	return m.Expires
 }
 
-// SpeakerStatus returns what Speaker says or, without one, that everything was sent, with the routes of p.
+// SpeakerStatus returns the status from Speaker or, if Speaker is nil, a status in which all routes
+// of the State were sent. The result lists the routes that p selects. It is empty if Behind is set.
 func (n *Controller) SpeakerStatus(p wanted.Part) wanted.Status {
 	if n.Behind.Load() {
 		return wanted.Status{}

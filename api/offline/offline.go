@@ -1,5 +1,9 @@
-// Package offline stands in for a cluster: it judges signals with the code that a leader uses, on a simulated clock. It announces
-// nothing and stores nothing. It has no flow store and no operator, and never quarantines a detector.
+// Package offline simulates a cluster in memory. A Cluster decides signals with the same code as a
+// real leader, on a simulated clock. It announces no routes and stores nothing on disk. It has no
+// flow store and no operator, and does not quarantine detectors.
+//
+// Its callers are api.Rehearsal, which tests policies against signals, and internal/replay, which
+// replays recorded flows.
 package offline
 
 import (
@@ -20,14 +24,17 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Detector is the name under which Report and Targets speak to the cluster.
+// Detector is the name of the simulated detector. Targets uses it, and callers pass it to Judge as
+// the source of that detector's signals.
 const Detector = "flows"
 
-// Cluster is the state of a simulated cluster. It is for one goroutine.
+// Cluster holds the state and the clock of a simulated cluster. It is not safe for concurrent use.
 type Cluster struct {
-	// Full is the links to upstreams that count as full.
+	// Full lists the loads of the upstream links that are simulated as full. Advance reports them
+	// for escalation.
 	Full []policy.LinkLoad
-	// Judged is told of each well-formed signal, as sent and as read, and of its verdict. It may be nil.
+	// Judged, if not nil, is called for each well-formed signal, with the signal in its API form
+	// and its parsed form, and with the verdict.
 	Judged func(*pb.Signal, *attack.Signal, policy.Verdict)
 
 	state      *policy.State
@@ -35,13 +42,15 @@ type Cluster struct {
 	reported   map[policy.MitigationID]lastReport
 }
 
-// lastReport is what was last heard of the attacks of a mitigation, as a leader keeps it.
+// lastReport holds the latest signals for a mitigation, which a real leader also keeps in memory.
 type lastReport struct {
-	renewed time.Time           // by any signal that says that the attack goes on
-	step    policy.AttackReport // the last one that counts for a step of the ladder
+	// renewed is the time of the last signal that reported the attack as ongoing.
+	renewed time.Time
+	// step is the last report that counts towards an escalation step.
+	step policy.AttackReport
 }
 
-// InvalidError lists what is wrong with documents.
+// InvalidError lists the validation errors in the documents that were passed to New.
 type InvalidError struct{ Violations []*pb.FieldViolation }
 
 func (e *InvalidError) Error() string {
@@ -53,7 +62,8 @@ func (e *InvalidError) Error() string {
 	return text
 }
 
-// New returns a new cluster with the documents as its whole inventory.
+// New returns a simulated cluster at the highest cluster level, with the documents as its whole
+// inventory and its clock set to now. It returns an *InvalidError if the documents are invalid.
 func New(documents []*pb.Document, now time.Time) (*Cluster, error) {
 	const operator = "operator/rehearsal"
 	valid, violations := convert.DocumentsFrom(documents)
@@ -79,7 +89,8 @@ func (c *Cluster) State() *policy.State { return c.state }
 // Now returns the simulated time.
 func (c *Cluster) Now() time.Time { return c.now }
 
-// Advance sets the clock, and does what a leader does by itself: it renews, ends and escalates mitigations.
+// Advance sets the clock to now and performs the leader's periodic work: it renews, expires and
+// escalates mitigations, and reports all scrubbers as healthy.
 func (c *Cluster) Advance(now time.Time) {
 	const leader = "member/rehearsal"
 	c.now = now
@@ -114,6 +125,7 @@ func (c *Cluster) Advance(now time.Time) {
 	}
 }
 
+// healthyScrubbers returns a request that reports a successful health check for every scrubber.
 func (c *Cluster) healthyScrubbers() *decide.ScrubberRequest {
 	var request decide.ScrubberRequest
 	for scrubber := range c.state.Scrubbers() {
@@ -124,7 +136,9 @@ func (c *Cluster) healthyScrubbers() *decide.ScrubberRequest {
 	return &request
 }
 
-// Judge answers a detector's signal. The estimate is what a flow store would say that the rules cost; nil if there is none.
+// Judge decides a signal from the detector source, applies the resulting changes and returns the
+// verdict. estimate replaces the flow store's estimate of the legitimate traffic that the rules
+// would affect. It may be nil.
 func (c *Cluster) Judge(source string, in *pb.Signal, estimate *attack.Estimate) *pb.Verdict {
 	var violations convert.Violations
 	signal := violations.Signal(source, in)
@@ -153,7 +167,8 @@ func (c *Cluster) Judge(source string, in *pb.Signal, estimate *attack.Estimate)
 	return convert.VerdictProto(verdict)
 }
 
-// Mitigation returns the mitigation that a verdict names, as it is now; nil if there is none.
+// Mitigation returns the current state of the mitigation with the given ID, such as "M1". It
+// returns nil if there is none.
 func (c *Cluster) Mitigation(id string) *pb.Mitigation {
 	_, number, err := spelling.ID(id, "M")
 	if err != nil {
@@ -166,7 +181,8 @@ func (c *Cluster) Mitigation(id string) *pb.Mitigation {
 	return convert.MitigationProto(c.state, m)
 }
 
-// Targets returns what a detector learns of the inventory, all pages in one.
+// Targets returns the inventory as ListTargets would return it to Detector, with all pages merged
+// into one response.
 func (c *Cluster) Targets(context.Context) (*pb.ListTargetsResponse, error) {
 	all := convert.Targets(c.state, Detector, "")
 	for all.GetNextPageToken() != "" {
@@ -177,7 +193,8 @@ func (c *Cluster) Targets(context.Context) (*pb.ListTargetsResponse, error) {
 	return all, nil
 }
 
-// decide judges a request and applies the result, as a log entry of its own.
+// decideAndApply decides a request and applies the resulting changes as one log entry. If they
+// cannot be applied, it returns a refusal.
 func (c *Cluster) decide(by policy.Principal, request decide.Request) decide.Decision {
 	entry := policy.Entry{Index: c.state.Index() + 1, At: c.now, By: by, Reason: "rehearsal"}
 	decision := decide.Decide(c.state, request, entry)
@@ -194,5 +211,5 @@ func (c *Cluster) decide(by policy.Principal, request decide.Request) decide.Dec
 	return decision
 }
 
-// Transits returns no circuits: their past loads are not known.
+// Transits returns no transit circuits, because their past loads are unknown.
 func (c *Cluster) Transits(context.Context) ([]*pb.TransitLoad, error) { return nil, nil }

@@ -1,13 +1,17 @@
-// Package audit keeps the audit chain in files, one directory on each node, and checks such files. It owns the form of
-// a line, the rotation of files, the counting of refusals, and what a torn or a changed file means. The chain itself is
-// made in package policy, on every node alike; this package only writes down what the State holds.
+// Package audit writes the audit chain to files, in one directory on each node, and verifies such
+// files. It defines the line format, rotates the files, counts refused calls, and detects truncated
+// or modified files. Package policy builds the chain itself, identically on every node. A Writer
+// copies its records from the policy.State to the files through an Encoder, along with the counts
+// from Refusals, and Verify checks files and returns a Report.
 //
-// A file is JSON lines. Each line holds its number in the file ("n") and, as its last field, "line": the SHA-256 of the
-// line field of the line before and of this line up to that field. So no line can be changed, removed, added or moved
-// without a trace in the file. Records have besides the hash of the cluster's chain, which every other node knows: a
-// file that was written anew from some line on agrees with itself and not with the cluster.
+// A file consists of JSON lines. Each line holds its line number ("n") and ends with the field
+// "line": the SHA-256 of the previous line's "line" field followed by this line up to that field.
+// Changing, removing, adding or moving a line therefore breaks the hashes. Each record also holds
+// its hash in the cluster's chain, which the other nodes know. A file that was rewritten from some
+// line on is consistent in itself, but does not match the cluster.
 //
-// Callers are internal/node, which runs a Writer, and `tidegate audit`, which verifies files and writes exports.
+// The callers are internal/node, which runs a Writer, and `tidegate audit`, which verifies files
+// and writes exports.
 package audit
 
 import (
@@ -25,16 +29,17 @@ import (
 
 // The kinds of line.
 const (
-	kindBegin    = "begin"    // of a file
-	kindRecord   = "record"   // of the chain
-	kindGap      = "gap"      // records that this file does not have
-	kindRefusals = "refusals" // calls of one principal that this node refused in one minute
+	kindBegin    = "begin"    // first line of a file
+	kindRecord   = "record"   // record of the audit chain
+	kindGap      = "gap"      // records missing from this file
+	kindRefusals = "refusals" // count of refused calls in one minute
 )
 
-// maxLine bounds one line, in octets: a reason has at most 1,000 characters, names are short.
+// maxLineBytes is the maximum length of a line. It suffices because a reason has at most 1,000
+// characters and names are short.
 const maxLine = 64 << 10
 
-// Digest is a SHA-256, in hexadecimal digits in a file.
+// Digest is a SHA-256 hash. In a file, it is written in hexadecimal.
 type Digest [32]byte
 
 // MarshalText implements encoding.TextMarshaler.
@@ -49,28 +54,35 @@ func (d *Digest) UnmarshalText(text []byte) error {
 	return err
 }
 
-// String returns the hexadecimal digits.
+// String returns the digest in hexadecimal.
 func (d Digest) String() string { return hex.EncodeToString(d[:]) }
 
-// head is what every line begins with.
+// lineHeader holds the fields with which every line begins.
 type head struct {
 	Kind string `json:"kind"`
-	N    uint64 `json:"n"` // from 1
+	N    uint64 `json:"n"` // line number, starting at 1
 }
 
-// Begin is the first line of a file.
+// Begin is the first line of an audit file. It links the file to the previous one.
 type Begin struct {
 	head
 	Cluster string    `json:"cluster"`
 	Node    string    `json:"node"`
 	At      time.Time `json:"at"`
-	After   Digest    `json:"after"`         // the line field of the last line of the file before; zero for none
-	Seq     uint64    `json:"seq"`           // of the last record before this file; 0: none, or it is not known
-	Hash    Digest    `json:"hash"`          // of that record
-	Why     string    `json:"why,omitempty"` // why the file before was not continued, if not for its size
+	// After is the "line" field of the previous file's last line. It is zero if this file does not
+	// continue another one.
+	After Digest `json:"after"`
+	// Seq is the sequence number of the last record before this file. It is 0 if there is none or
+	// it is unknown.
+	Seq uint64 `json:"seq"`
+	// Hash is the chain hash of the record with the number Seq.
+	Hash Digest `json:"hash"`
+	// Why is the reason why the previous file was abandoned. It is empty after a normal rotation by
+	// size.
+	Why string `json:"why,omitempty"`
 }
 
-// recordLine is a policy.AuditRecord.
+// recordLine is the JSON form of a policy.AuditRecord.
 type recordLine struct {
 	head
 	Seq         uint64    `json:"seq"`
@@ -93,7 +105,7 @@ type change struct {
 	Count int    `json:"count"`
 }
 
-// Gap is a stretch of records that a file lacks.
+// Gap is a line that marks the records From to To, inclusive, as missing from the file.
 type Gap struct {
 	head
 	From uint64    `json:"from"`
@@ -102,7 +114,8 @@ type Gap struct {
 	Why  string    `json:"why"`
 }
 
-// Refusal is how often a principal was refused with one code in one minute. A minute may have several, which add up.
+// Refusal is a line that counts how often one principal's calls were refused with one code in one
+// minute. The counts of several lines for the same minute add up.
 type Refusal struct {
 	head
 	Minute time.Time `json:"minute"`
@@ -133,36 +146,40 @@ func (l *recordLine) record() *policy.AuditRecord {
 	return r
 }
 
-// Encoder writes the lines of one file.
+// Encoder writes the lines of one audit file, and links each line to the previous one by its hash.
 type Encoder struct {
 	w    io.Writer
 	n    uint64
-	last Digest // the line field of the last line
+	last Digest // "line" field of the last line
 	size int64
 }
 
-// NewEncoder returns the Encoder of a new file on w, whose first line is b.
+// NewEncoder writes b to w as the first line of a new file, and returns an Encoder for the
+// following lines.
 func NewEncoder(w io.Writer, b Begin) (*Encoder, error) {
 	e := &Encoder{w: w}
 	b.At = b.At.UTC()
 	return e, e.put(kindBegin, &b.head, &b)
 }
 
-// Record writes a record of the chain.
+// Record writes a line with one record of the audit chain.
 func (e *Encoder) Record(r *policy.AuditRecord) error {
 	l := lineOf(r)
 	return e.put(kindRecord, &l.head, l)
 }
 
-// Gap writes that records are missing here.
+// Gap writes a line that marks a range of records as missing.
 func (e *Encoder) Gap(g Gap) error { return e.put(kindGap, &g.head, &g) }
 
-// Refusal writes a count of refusals.
+// Refusal writes a line with a count of refused calls.
 func (e *Encoder) Refusal(r Refusal) error { return e.put(kindRefusals, &r.head, &r) }
 
-// tail is the end of each line before its line feed: ,"line":"…"}.
+// lineFieldLength is the length of the suffix ,"line":"…"} with which each line ends, excluding the
+// line feed.
 const tailLength = len(`,"line":"`) + 2*sha256.Size + len(`"}`)
 
+// writeLine sets the kind and line number in h, which must be the header of v, and writes v as JSON
+// with the "line" field appended.
 func (e *Encoder) put(kind string, h *head, v any) error {
 	h.Kind, h.N = kind, e.n+1
 	var buf bytes.Buffer
@@ -187,7 +204,8 @@ func (e *Encoder) put(kind string, h *head, v any) error {
 	return nil
 }
 
-// link is the line field of a line: of the field of the line before and of the line up to its own field.
+// lineDigest returns the value of a line's "line" field: the SHA-256 of the previous line's field
+// followed by body, the line up to its own field.
 func link(before Digest, body []byte) Digest {
 	h := sha256.New()
 	h.Write(before[:])
@@ -195,7 +213,7 @@ func link(before Digest, body []byte) Digest {
 	return Digest(h.Sum(nil))
 }
 
-// split takes the line field off a line.
+// splitLineField splits a line into the part before its "line" field and the value of that field.
 func split(line []byte) (body []byte, field Digest, err error) {
 	cut := len(line) - tailLength
 	if cut < 0 || !bytes.HasPrefix(line[cut:], []byte(`,"line":"`)) || !bytes.HasSuffix(line, []byte(`"}`)) {

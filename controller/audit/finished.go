@@ -9,19 +9,22 @@ import (
 	"time"
 )
 
-// finished is a file that another one follows, as it was when this node looked at it last. Nobody writes to it any more.
+// rotatedFile holds the size and modification time that an older audit file had when the Writer
+// last checked it. Such a file should no longer change.
 type finished struct {
 	size int64
-	at   time.Time // of its last change, by the file system
+	at   time.Time
 }
 
-// lookBack notices that somebody changed or removed a finished file. A look costs the names, sizes and times of the files. A file is
-// read when its size or time has changed, and when this process has not seen it before and it changed after the next file began: one
-// file at a time, since new records wait meanwhile.
+// checkRotatedFiles reports audit files before the current one that were modified or removed.
+// Normally it reads only the files' names, sizes and modification times. It verifies a file's
+// content if its size or time has changed, or if this process sees the file for the first time and
+// it was modified after the next file began. It verifies at most one file per call, because new
+// records wait meanwhile.
 func (w *Writer) lookBack() {
 	files, err := Files(w.cfg.Dir)
 	if err != nil {
-		return // then nothing can be written either, which is told
+		return // Writing fails too in this case, and that failure is reported.
 	}
 	for name := range w.finished {
 		if !slices.Contains(files, name) {
@@ -35,7 +38,7 @@ func (w *Writer) lookBack() {
 	for i, name := range files[:max(0, slices.Index(files, w.name))] {
 		info, err := os.Lstat(name)
 		if err != nil {
-			continue // it is gone, which the next look tells
+			continue // The file was removed, which the next call reports.
 		}
 		was, known := w.finished[name]
 		if known && was.size == info.Size() && was.at.Equal(info.ModTime()) {
@@ -44,7 +47,9 @@ func (w *Writer) lookBack() {
 		w.finished[name] = finished{info.Size(), info.ModTime()}
 		first, began, err := firstLine(files[i+1])
 		switch {
-		case err != nil: // the next file is damaged, which is told in its turn and is no fault of this one
+		case err != nil:
+			// The next file is damaged. That is reported separately, and must not be blamed on this
+			// file.
 			w.compare(name)
 		case !known && !info.ModTime().After(began):
 			continue
@@ -55,7 +60,9 @@ func (w *Writer) lookBack() {
 	}
 }
 
-// compare reads a finished file and tells what is wrong with it. Next is the beginning of the file that follows it, if that can be read.
+// verifyRotatedFile verifies the named file and reports its first problem as tampering. next
+// optionally holds the first line of the following file, against which the end of this file is
+// checked.
 func (w *Writer) compare(name string, next ...File) {
 	f, err := os.Open(name)
 	if err != nil {
@@ -73,7 +80,8 @@ func (w *Writer) compare(name string, next ...File) {
 	}
 }
 
-// firstLine returns the first line of a file, and when it was written.
+// readFirstLine returns the verified first line of an audit file, and the time that the line
+// states.
 func firstLine(name string) (line []byte, at time.Time, err error) {
 	f, err := os.Open(name)
 	if err != nil {

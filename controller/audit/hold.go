@@ -6,11 +6,13 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// mostHeld bounds the States that hold keeps, in case the disk hangs. They cover 15 s.
+// maxRetainedStates limits the states that retainStates keeps, in case the disk hangs. They cover
+// 15 s.
 const mostHeld = 60
 
-// hold saves the State now and four times a second, until stop returns them. Verifying a large file takes seconds, in which records may
-// leave the State.
+// retainStates saves the source's State now and then four times a second, until stop is called,
+// which returns the saved states. Verifying a large file takes seconds, during which older records
+// may be evicted from the current State.
 func hold(from Source) (stop func() []*policy.State) {
 	ctx, cancel := context.WithCancel(context.Background())
 	held := make(chan []*policy.State, 1)

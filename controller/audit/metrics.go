@@ -7,7 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Register has r collect the metrics of the files.
+// Register registers the Writer's metrics with r.
 func (w *Writer) Register(r prometheus.Registerer) error {
 	gauge := func(name, help string, f func() float64) prometheus.Collector {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, f)
@@ -36,6 +36,7 @@ func (w *Writer) Register(r prometheus.Registerer) error {
 	return nil
 }
 
+// unwrittenRecords returns the number of audit records in the State that are not yet in the files.
 func (w *Writer) behind() float64 {
 	head, _ := w.deps.Source.State().AuditHead()
 	if written := w.written.Load(); head != nil && head.Seq > written {

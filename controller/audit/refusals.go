@@ -8,12 +8,13 @@ import (
 	"time"
 )
 
-// maxRefused bounds how many pairs of principal and code are counted apart in one minute; the rest is counted together. It is
-// also how many counts of a minute are given out before its end.
+// maxRefusalKeys is the number of pairs of principal and code that are counted separately in one
+// minute. Further pairs are counted together. It also limits the counts that drain returns before
+// their minute has ended.
 const maxRefused = 256
 
-// Refusals counts what this node refused, by principal, code and minute, until the Writer writes it down. It may be used
-// by several goroutines.
+// Refusals counts the calls that this node refused, by principal, code and minute, until the Writer
+// writes the counts to the audit file. It is safe for concurrent use.
 type Refusals struct {
 	now   func() time.Time
 	total atomic.Uint64
@@ -21,18 +22,20 @@ type Refusals struct {
 	mu     sync.Mutex // guards the fields below
 	minute time.Time
 	counts map[refused]int
-	early  int       // counts of this minute that were given out
-	done   []Refusal // not given out yet
+	// flushedEarly is the number of counts of the current minute that drain has already returned.
+	early int
+	done  []Refusal // counts not yet returned by drain
 }
 
 type refused struct{ by, code string }
 
-// NewRefusals returns Refusals without any; now is the wall clock.
+// NewRefusals returns an empty Refusals that reads the wall clock from now.
 func NewRefusals(now func() time.Time) *Refusals {
 	return &Refusals{now: now, counts: map[refused]int{}}
 }
 
-// Note counts one refusal. It keeps nothing of what was asked for.
+// Note counts one call of principal by that was refused with the given code. It stores nothing
+// about the request.
 func (r *Refusals) Note(by, code string) {
 	r.total.Add(1)
 	r.mu.Lock()
@@ -45,7 +48,8 @@ func (r *Refusals) Note(by, code string) {
 	r.counts[k]++
 }
 
-// turn closes the minute if it is over; mu is held.
+// advanceMinute moves the counts to pending and starts a new minute if the current one has ended.
+// The caller must hold mu.
 func (r *Refusals) turn() {
 	minute := r.now().UTC().Truncate(time.Minute)
 	if minute.Equal(r.minute) {
@@ -56,7 +60,8 @@ func (r *Refusals) turn() {
 	r.early = 0
 }
 
-// close moves the counts to those that are done; mu is held. What nobody fetches is bounded too: the oldest goes.
+// moveCountsToPending moves the current counts to pending. It drops the oldest pending counts
+// beyond a limit, in case drain is not called. The caller must hold mu.
 func (r *Refusals) close() {
 	var out []Refusal
 	for k, n := range r.counts {
@@ -68,8 +73,9 @@ func (r *Refusals) close() {
 	clear(r.counts)
 }
 
-// take returns the counts since the last call. Somebody who is refused without end must not fill the files: after maxRefused
-// counts, the rest of a minute is returned at its end, or now with all.
+// drain removes and returns the counts since the last call. To keep a client that is refused
+// continuously from filling the files, it returns at most maxRefusalKeys counts of a minute early,
+// and holds back the rest until the minute ends. If all is true, it holds nothing back.
 func (r *Refusals) take(all bool) []Refusal {
 	r.mu.Lock()
 	defer r.mu.Unlock()

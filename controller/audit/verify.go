@@ -11,42 +11,46 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// maxProblems bounds how many problems a Report lists; one change may break many lines after it.
+// maxProblems limits the problems that a Report lists, because one modification may invalidate many
+// later lines.
 const maxProblems = 20
 
-// Problem is something in a file that the Writer did not write so.
+// Problem describes a place where an audit file differs from anything that the Writer would have
+// written.
 type Problem struct {
-	File string // as given
-	Line int    // from 1
+	File string // name as passed to Verify
+	Line int    // line number, starting at 1
 	Text string
 }
 
 // String returns FILE:LINE: text.
 func (p Problem) String() string { return fmt.Sprintf("%s:%d: %s", p.File, p.Line, p.Text) }
 
-// Report is what Verify found in one file, or in several that follow each other.
+// Report is the result of verifying one audit file, or several consecutive ones.
 type Report struct {
 	Lines    int
 	Records  int
-	Refused  int // refusals that were counted
+	Refused  int // total number of refused calls
 	First    *policy.AuditRecord
 	Last     *policy.AuditRecord
-	Begin    Begin // of the first file
+	Begin    Begin // first line of the first file
 	Gaps     []Gap
-	Problems []Problem // the first ones
-	More     int       // problems beyond those
-	// Torn says that the last line of the last file has no end: the node was stopped in the middle of writing it, or
-	// somebody cut the file.
+	Problems []Problem // the first maxProblems problems
+	More     int       // number of further problems
+	// Torn is true if the last line of the last file is incomplete, because the node stopped while
+	// writing it or the file was truncated.
 	Torn bool
 
-	end   Digest // line field of the last line
-	seq   uint64 // of the last record that is known to be before, in this file or by its begin
-	hash  Digest
-	whole int64 // octets up to the end of the last whole line
+	end Digest // "line" field of the last line
+	// seq and hash identify the last record so far, according to a record, Begin or Gap line.
+	seq  uint64
+	hash Digest
+	// completeBytes is the offset of the end of the last complete line in the last file.
+	whole int64
 }
 
-// OK reports whether nothing was changed, removed or moved, and nothing is missing between the first record and the
-// last one. What is missing at the end only the cluster knows.
+// OK reports whether the files have no problems, no gaps and no incomplete last line. Records that
+// are missing at the end can be detected only by comparison with the cluster.
 func (r *Report) OK() bool { return len(r.Problems) == 0 && len(r.Gaps) == 0 && !r.Torn }
 
 func (r *Report) problem(file string, line int, format string, args ...any) {
@@ -57,9 +61,10 @@ func (r *Report) problem(file string, line int, format string, args ...any) {
 	r.Problems = append(r.Problems, Problem{file, line, fmt.Sprintf(format, args...)})
 }
 
-// Verify checks files that follow each other, in that order: each line against the one before, each record against its
-// own hash and the record before. A file that does not continue the one before is a problem. With each record it
-// calls see, which may be nil. Its error is one of reading; what is wrong with the content stands in the Report.
+// Verify checks consecutive audit files in the given order. It checks each line against the
+// previous line, each record against its own hash and the previous record, and each file against
+// the end of the previous file. If onRecord is not nil, Verify calls it for each record. The error
+// reports a failure to read; problems with the content are listed in the Report.
 func Verify(see func(*policy.AuditRecord), files ...File) (*Report, error) {
 	out := &Report{}
 	for i, f := range files {
@@ -75,21 +80,23 @@ func Verify(see func(*policy.AuditRecord), files ...File) (*Report, error) {
 	return out, nil
 }
 
-// File is a file to verify.
+// File is an audit file to verify. Its name is used in problems and errors.
 type File struct {
 	Name string
 	Data io.Reader
 }
 
+// verifier checks one audit file and adds its findings to a Report, which it shares with the
+// verifiers of the other files.
 type verifier struct {
 	*Report
 	file  string
 	see   func(*policy.AuditRecord)
-	first bool // of the files
+	first bool
 
 	line      int
-	before    Digest // line field of the line before
-	endBefore Digest // line field of the last line of the file before
+	before    Digest // "line" field of the previous line
+	endBefore Digest // prevFileDigest is the "line" field of the previous file's last line.
 }
 
 func (v *verifier) run(in io.Reader) error {
@@ -116,12 +123,12 @@ func (v *verifier) run(in io.Reader) error {
 		v.line++
 		v.Lines++
 		v.whole += int64(len(line))
-		v.check(bytes.TrimRight(line, "\r\n")) // a copy may have other line ends
+		v.check(bytes.TrimRight(line, "\r\n")) // A copy of the file may have CRLF line endings.
 	}
 }
 
-// check checks one line. The line after a broken one is compared with what the broken one states, so that one change is
-// one problem.
+// checkLine verifies one line. The line after a modified one is checked against the digest that the
+// modified line states, so that one modification is reported as one problem.
 func (v *verifier) check(line []byte) {
 	body, field, err := split(line)
 	if err != nil {
@@ -137,7 +144,7 @@ func (v *verifier) check(line []byte) {
 		return
 	}
 	err = v.read(h.Kind, whole)
-	switch { // one change is one problem
+	switch { // Report only the first failed check, so that one modification is one problem.
 	case h.N != uint64(v.line):
 		v.problem(v.file, v.line, "states that it is line %d: lines before it were removed, added or moved", h.N)
 	case v.line == 1 && h.Kind != kindBegin:
@@ -149,6 +156,8 @@ func (v *verifier) check(line []byte) {
 	}
 }
 
+// checkContent decodes a line of the given kind, checks it against the preceding lines, and updates
+// the Report.
 func (v *verifier) read(kind string, line []byte) error {
 	switch kind {
 	case kindBegin:
@@ -182,6 +191,7 @@ func (v *verifier) read(kind string, line []byte) error {
 	return fmt.Errorf("is of the unknown kind %q", kind)
 }
 
+// decodeStrict decodes a JSON line and rejects unknown fields.
 func strict(line []byte, into any) error {
 	d := json.NewDecoder(bytes.NewReader(line))
 	d.DisallowUnknownFields()
@@ -191,6 +201,7 @@ func strict(line []byte, into any) error {
 	return nil
 }
 
+// checkBegin checks that b is the first line of its file and continues the previous file.
 func (v *verifier) begin(b Begin) error {
 	if v.line != 1 {
 		return errors.New("is the beginning of a file, in the middle of one")
@@ -202,7 +213,7 @@ func (v *verifier) begin(b Begin) error {
 		return nil
 	}
 	if b.Why != "" {
-		return nil // it says itself that it does not continue the file before
+		return nil // The line itself states that it does not continue the previous file.
 	}
 	if b.After != v.endBefore {
 		return errors.New("does not continue the file before: lines at its end were removed or changed, or a file is missing")
@@ -213,6 +224,8 @@ func (v *verifier) begin(b Begin) error {
 	return nil
 }
 
+// checkRecord adds r to the Report, and checks its hash, its sequence number and its link to the
+// previous record.
 func (v *verifier) record(r *policy.AuditRecord) error {
 	seq, hash := v.seq, v.hash
 	v.seq, v.hash = r.Seq, r.Hash

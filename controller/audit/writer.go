@@ -24,30 +24,34 @@ const (
 )
 
 const (
-	// pause is the least time between two batches: each ends with an fsync, which raft's own would wait for.
+	// minBatchInterval is the minimum time between two batches. Each batch ends with an fsync,
+	// which would delay raft's own.
 	pause = 250 * time.Millisecond
-	// idle is how long the Writer waits for records before it looks for refusals: they are on the disk within a second.
+	// idleInterval is how long the Writer waits for new records before it writes the refusal
+	// counts, which thus reach the disk within a second.
 	idle = 500 * time.Millisecond
-	// again is how long the Writer waits after the disk failed.
+	// retryInterval is how long the Writer waits after a disk error.
 	again = 5 * time.Second
 )
 
-// Source is where the chain comes from; a controller.Controller is one.
+// Source provides the state that holds the audit chain. controller.Controller implements it.
 type Source interface {
 	State() *policy.State
 	Updated() <-chan struct{}
 }
 
-// Config says where and how much is kept.
+// Config specifies the directory of the audit files and their rotation.
 type Config struct {
-	Dir     string // made if it is missing
+	Dir     string // created if it does not exist
 	Cluster string
 	Node    string
-	MaxFile int64 // octets after which a new file begins; 0: 64 MiB
-	Keep    int   // files; the oldest beyond goes; 0: 16
+	// MaxFile is the size in bytes at which a new file is started. The default is DefaultMaxFile.
+	MaxFile int64
+	// Keep is the number of files to retain. Older files are removed. The default is DefaultKeep.
+	Keep int
 }
 
-// Deps is what a Writer works with; all are mandatory.
+// Deps holds the dependencies of a Writer. All fields are required.
 type Deps struct {
 	Source   Source
 	Refusals *Refusals
@@ -55,8 +59,9 @@ type Deps struct {
 	Now      func() time.Time // wall clock
 }
 
-// Writer appends the chain to this node's files. It reads from the State, which holds the last 10,000 records, so it
-// never keeps anybody waiting; what it could not write in time is a gap that says so.
+// Writer appends the audit chain to this node's files. It reads the records from the State, which
+// holds the last 10,000, so it does not block the controller. If records leave the State before
+// they are written, it writes a Gap line instead.
 type Writer struct {
 	cfg  Config
 	deps Deps
@@ -65,21 +70,24 @@ type Writer struct {
 	file *os.File
 	name string
 	enc  *Encoder
-	base int64     // of the file when enc's size is 0
-	left time.Time // when this node wrote to the file last, by the file system
+	base int64     // size of the file when enc was created
+	left time.Time // lastModTime is the file's modification time after this node's last write.
 
-	finished map[string]finished // the files before it, by name, as far as they were looked at
+	// rotated holds the older files that checkRotatedFiles has seen, by name.
+	finished map[string]finished
 
-	seq  uint64 // of the last record in the files
-	hash Digest // of that record
+	seq  uint64 // number of the last record in the files
+	hash Digest // chain hash of record seq
 
-	written atomic.Uint64 // seq, for others
-	total   atomic.Uint64 // records that this process wrote
+	written atomic.Uint64 // copy of seq for other goroutines
+	total   atomic.Uint64 // records written by this process
 	failure atomic.Pointer[string]
-	changed atomic.Pointer[string] // what somebody else did to the files
+	// tampering describes the last external modification of the files. It is nil if none was
+	// detected.
+	changed atomic.Pointer[string]
 }
 
-// NewWriter returns a Writer. Nothing is read or written before Run.
+// NewWriter returns a Writer. It does not access the files until Run is called.
 func NewWriter(cfg Config, deps Deps) *Writer {
 	if cfg.MaxFile <= 0 {
 		cfg.MaxFile = DefaultMaxFile
@@ -90,8 +98,8 @@ func NewWriter(cfg Config, deps Deps) *Writer {
 	return &Writer{cfg: cfg, deps: deps, log: deps.Logger}
 }
 
-// Written returns the sequence number of the last record that is in the files, and what is wrong with them; empty:
-// nothing.
+// Written returns the sequence number of the last record in the files, and a description of the
+// current write error or of detected tampering. failure is empty if there is neither.
 func (w *Writer) Written() (seq uint64, failure string) {
 	for _, p := range []*atomic.Pointer[string]{&w.failure, &w.changed} {
 		if text := p.Load(); text != nil {
@@ -101,19 +109,22 @@ func (w *Writer) Written() (seq uint64, failure string) {
 	return w.written.Load(), ""
 }
 
-// tell has the log, Written and the metrics say what somebody else did to a file.
+// reportTampering logs that an audit file was modified externally, and stores the text for Written
+// and the metrics.
 func (w *Writer) tell(file, text string, args ...any) {
 	w.log.Error("an audit file is not as this node left it", append([]any{"file", file, "problem", text}, args...)...)
 	text = filepath.Base(file) + ": " + text
 	w.changed.Store(&text)
 }
 
-// Run writes until ctx ends, and then what there still is. A disk that fails does not end it: the node works on, says
-// so, and Run tries again.
+// Run writes new records and refusal counts until ctx is done, and then writes the remaining ones.
+// After a disk error, it reports the error and retries, so that the node keeps working. It returns
+// nil.
 func (w *Writer) Run(ctx context.Context) error {
 	defer w.closeFile()
 	for {
-		updated := w.deps.Source.Updated() // before the look, or an update between the two is missed
+		// Get the channel before reading the state, so that no update is missed.
+		updated := w.deps.Source.Updated()
 		wait := idle
 		if err := w.batch(false); err != nil {
 			w.fail(err)
@@ -134,7 +145,8 @@ func (w *Writer) Run(ctx context.Context) error {
 	}
 }
 
-// sleep waits until wake, the end of ctx or for d, and reports whether ctx ended.
+// sleep waits until d has passed, wake is ready or ctx is done. It returns true if it was ended by
+// ctx.
 func sleep(ctx context.Context, wake <-chan struct{}, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
@@ -147,12 +159,14 @@ func sleep(ctx context.Context, wake <-chan struct{}, d time.Duration) bool {
 	return false
 }
 
+// reportFailure stores err for Written, logs it unless it repeats the previous error, and closes
+// the file.
 func (w *Writer) fail(err error) {
 	text := err.Error()
 	if old := w.failure.Swap(&text); old == nil || *old != text {
 		w.log.Error("cannot keep the audit file; the records stay in the cluster's state, and the node tries again", "error", err)
 	}
-	w.closeFile() // what is in it is read anew
+	w.closeFile() // The next batch reopens the file and verifies its content.
 }
 
 func (w *Writer) closeFile() {
@@ -164,7 +178,9 @@ func (w *Writer) closeFile() {
 	}
 }
 
-// batch writes what is new and brings it to the disk.
+// writeBatch checks the files for tampering, appends the new records and refusal counts, and syncs
+// the file. It rotates the file if it has reached MaxFile. If last is true, it also writes the
+// counts that would be held back.
 func (w *Writer) batch(last bool) error {
 	if w.file != nil && !w.untouched() {
 		w.tell(w.name, "somebody else wrote to the audit file, replaced or removed it; compare it with the files of other nodes")
@@ -204,8 +220,9 @@ func (w *Writer) batch(last bool) error {
 	return w.next("")
 }
 
-// untouched reports whether the file is where it was, and as long as it was left. An editor puts another file in its place: what is
-// written to the old one is nowhere.
+// isFileUnmodified reports whether the open file is still at its path, with the size and
+// modification time of the last write. An editor may replace the file, and data written to the old
+// one would then be lost.
 func (w *Writer) untouched() bool {
 	mine, err := w.file.Stat()
 	if err != nil {
@@ -218,7 +235,8 @@ func (w *Writer) untouched() bool {
 	return mine.Size() == w.base+w.enc.size && mine.ModTime().Equal(w.left)
 }
 
-// leave notes when the file was written last: a word in it may be changed to one of the same length.
+// recordModTime stores the file's modification time, so that an edit that keeps the size can be
+// detected.
 func (w *Writer) leave() {
 	if w.file == nil {
 		return
@@ -228,11 +246,12 @@ func (w *Writer) leave() {
 	}
 }
 
-// records writes the records that follow what is in the files.
+// writeRecords appends the records of s that are newer than the last one in the files. It writes a
+// Gap line for records that s no longer holds.
 func (w *Writer) records(s *policy.State) error {
 	head, _ := s.AuditHead()
 	if head == nil || head.Seq < w.seq {
-		return nil // the node has not read its log yet
+		return nil // The node has not replayed its raft log yet.
 	}
 	if w.seq > 0 {
 		for r := range s.AuditFrom(w.seq) {
@@ -259,7 +278,8 @@ func (w *Writer) records(s *policy.State) error {
 	return nil
 }
 
-// foreign begins a new file, since the last record of the old one is not the cluster's.
+// rotateAfterHashMismatch reports that the file's last record differs from the cluster's record r,
+// starts a new file, and writes all records of s to it.
 func (w *Writer) foreign(s *policy.State, r *policy.AuditRecord) error {
 	w.tell(w.name, "the audit file was changed: its last record is not the cluster's; it is left as it is, and a new one begins",
 		"seq", r.Seq, "file_hash", w.hash.String(), "cluster_hash", Digest(r.Hash).String())
@@ -271,10 +291,11 @@ func (w *Writer) foreign(s *policy.State, r *policy.AuditRecord) error {
 	return w.records(s)
 }
 
-// pattern is the name of a file by its number; names sort in the order of the numbers.
+// fileNamePattern is the format of an audit file's name. The number is padded so that the names
+// sort in numerical order.
 const pattern = "audit-%06d.jsonl"
 
-// Files returns the audit files in dir, the oldest first.
+// Files returns the paths of the audit files in dir, oldest first.
 func Files(dir string) ([]string, error) {
 	list, err := os.ReadDir(dir)
 	if err != nil {
@@ -290,7 +311,7 @@ func Files(dir string) ([]string, error) {
 	return out, nil
 }
 
-// open continues the newest file, or begins the first one.
+// open resumes the newest audit file, or creates the first one.
 func (w *Writer) open() error {
 	if err := os.MkdirAll(w.cfg.Dir, 0o700); err != nil {
 		return fmt.Errorf("cannot make audit directory: %w", err)
@@ -307,8 +328,9 @@ func (w *Writer) open() error {
 	return w.resume()
 }
 
-// resume reads the newest file to its end and goes on there. A line without an end is what a crash in the middle of
-// writing leaves: it was told to nobody, and is cut off.
+// resumeFile verifies the newest file and prepares to append to it. If the file was modified, it
+// starts a new one. It truncates an incomplete last line, which a crash during a write leaves
+// behind and which was never reported as written.
 func (w *Writer) resume() error {
 	f, err := os.OpenFile(w.name, os.O_RDWR|os.O_APPEND, 0)
 	if err != nil {
@@ -320,7 +342,7 @@ func (w *Writer) resume() error {
 		return err
 	}
 	w.seq, w.hash = report.seq, report.hash
-	if report.Lines == 0 { // not even the first line was written whole
+	if report.Lines == 0 { // Not even the first line is complete.
 		if err := f.Truncate(0); err != nil {
 			return fmt.Errorf("cannot cut audit file: %w", err)
 		}
@@ -329,7 +351,7 @@ func (w *Writer) resume() error {
 	if len(report.Problems) > 0 {
 		p := report.Problems[0]
 		w.tell(w.name, "the audit file was changed; it is left as it is, and a new one begins", "line", p.Line, "line_problem", p.Text)
-		w.seq, w.hash = 0, Digest{} // what the State still holds is written down again
+		w.seq, w.hash = 0, Digest{} // Write all records that the State still holds again.
 		return w.next(fmt.Sprintf("line %d of %s: %s", p.Line, filepath.Base(w.name), p.Text))
 	}
 	if report.Torn {
@@ -338,7 +360,9 @@ func (w *Writer) resume() error {
 			return fmt.Errorf("cannot cut audit file: %w", err)
 		}
 	}
-	if why := report.Begin.Why; why != "" { // told before the restart; until somebody took the changed file away
+	if why := report.Begin.Why; why != "" {
+		// The file was started because of tampering before a restart. Keep reporting that until an
+		// operator has removed the older files.
 		if files, err := Files(w.cfg.Dir); err == nil && len(files) > 1 {
 			text := "a file was changed, and " + filepath.Base(w.name) + " begun: " + why
 			w.changed.CompareAndSwap(nil, &text)
@@ -350,7 +374,8 @@ func (w *Writer) resume() error {
 	return nil
 }
 
-// next begins the next file.
+// rotate closes the current file, starts the next one and removes the oldest files. reason is empty
+// for a normal rotation by size.
 func (w *Writer) next(why string) error {
 	b := Begin{Seq: w.seq, Hash: w.hash, Why: why}
 	if w.enc != nil {
@@ -376,7 +401,7 @@ func (w *Writer) begin(name string, b Begin) error {
 	return w.head(f, b)
 }
 
-// head writes the first line of the file f.
+// writeBeginLine makes f the current file, writes b as its first line, and syncs the directory.
 func (w *Writer) head(f *os.File, b Begin) (err error) {
 	b.Cluster = w.cfg.Cluster
 	b.Node = w.cfg.Node
@@ -389,7 +414,7 @@ func (w *Writer) head(f *os.File, b Begin) (err error) {
 	return atomicfile.SyncDir(w.cfg.Dir)
 }
 
-// forget removes the oldest files beyond those that are kept.
+// removeOldFiles removes the oldest audit files, so that at most Config.Keep remain.
 func (w *Writer) forget() error {
 	files, err := Files(w.cfg.Dir)
 	if err != nil {

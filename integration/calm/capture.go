@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// save writes a run's datagrams and inventory into a directory, as input for `tidegate flows replay`.
+// save writes the run's datagrams and inventories to dir, as input for `tidegate flows replay`.
 func (r run) save(ctx context.Context, dir string) error {
 	if err := os.MkdirAll(dir, 0o750); err != nil {
 		return err
@@ -28,12 +28,13 @@ func (r run) save(ctx context.Context, dir string) error {
 	return errors.Join(n.capture(ctx, file), file.Close())
 }
 
-// capture writes the datagrams as a pcap of Ethernet frames to 192.0.2.1:6343.
+// writePcap simulates the traffic and writes the exported datagrams to w, as a pcap of Ethernet
+// frames addressed to 192.0.2.1:6343.
 func (n *network) capture(ctx context.Context, w io.Writer) error {
 	const collector = 192<<24 | 2<<8 | 1
 	out := bufio.NewWriter(w)
 	b := words(nil, 0xa1b2c3d4, 2<<16|4, 0, 0, 65535, 1)
-	_, err := out.Write(b) // every later write repeats an error
+	_, err := out.Write(b) // A bufio.Writer returns this error again from each later write.
 	write := func(router uint32, datagram []byte, now time.Time) {
 		size := uint32(len(datagram))
 		b = words(b[:0], uint32(now.Unix()), uint32(now.Nanosecond()/1000), size+42, size+42)

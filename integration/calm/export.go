@@ -10,10 +10,12 @@ const (
 	firstRouter     = 192<<24 | 2<<8 | 11 // 192.0.2.11
 	activeTimeout   = 60 * time.Second
 	inactiveTimeout = 15 * time.Second
-	fullDatagram    = 1280 // bytes; one more sample still fits the MTU
+	// flushThreshold is the body size in bytes above which a datagram is sent. At this size, one
+	// more sample still fits the MTU.
+	fullDatagram = 1280
 )
 
-// words appends 32-bit words in network byte order.
+// appendUint32s appends the values to b in network byte order.
 func words(b []byte, w ...uint32) []byte {
 	for _, v := range w {
 		b = binary.BigEndian.AppendUint32(b, v)
@@ -29,10 +31,10 @@ type cacheEntry struct {
 	first, last    time.Time
 }
 
-// sink takes a router's datagram, and must not keep it.
+// datagramSink receives a datagram that a router exported. It must not retain the datagram.
 type sink func(router uint32, datagram []byte, now time.Time)
 
-// router exports samples as sFlow, or as IPFIX if it has a cache.
+// router simulates a flow exporter. It exports IPFIX if cache is not nil, and sFlow otherwise.
 type router struct {
 	address, sampling           uint32
 	boot                        time.Time
@@ -43,6 +45,8 @@ type router struct {
 	n, datagrams, samples, sent uint32
 }
 
+// addSample adds a sampled packet to the IPFIX flow cache, or appends it to the pending datagram as
+// an sFlow flow sample.
 func (e *router) add(p packet, now time.Time) {
 	if e.cache != nil {
 		r := e.cache[p.tuple]
@@ -74,20 +78,25 @@ func (e *router) add(p packet, now time.Time) {
 		binary.BigEndian.PutUint16(h[38:], p.length-20)
 	}
 	e.samples++
-	e.body = words(e.body, 1, 116, e.samples, 1)                          // flow sample: length, sequence number, source
-	e.body = words(e.body, e.sampling, e.samples*e.sampling, 0, 1, 2, 1)  // rate, pool, drops, input, output, records
-	e.body = words(e.body, 1, 76, 1, max(uint32(p.length)+18, 64), 4, 60) // raw header: length, Ethernet, frame, stripped, header
+	// The flow sample begins with its type, length, sequence number and source.
+	e.body = words(e.body, 1, 116, e.samples, 1)
+	// Then follow the sampling rate, pool, drops, input, output and number of records.
+	e.body = words(e.body, e.sampling, e.samples*e.sampling, 0, 1, 2, 1)
+	// The raw header record has its type, length, protocol (Ethernet), frame length, stripped bytes
+	// and header length.
+	e.body = words(e.body, 1, 76, 1, max(uint32(p.length)+18, 64), 4, 60)
 	e.body = append(e.body, h[:]...)
 	e.added(now)
 }
 
-// port holds the counters of the interface that faces a customer.
+// portCounters holds the counters of the router interface that faces a customer.
 type port struct {
 	index, polls                     uint32
 	speed, octets, packets, discards float64
 }
 
-// counters exports an sFlow counter sample with the generic interface counters.
+// exportCounters appends an sFlow counter sample with the generic interface counters of p to the
+// pending datagram.
 func (e *router) counters(p *port, now time.Time) {
 	p.polls++
 	b := binary.BigEndian.AppendUint64(words(e.body, 2, 108, p.polls, p.index, 1, 1, 88, p.index, 6), uint64(p.speed))
@@ -96,10 +105,11 @@ func (e *router) counters(p *port, now time.Time) {
 	e.added(now)
 }
 
-// expire exports the template, and the records whose timeout has passed.
+// exportExpiredFlows exports the IPFIX template, and the cached flows whose active or inactive
+// timeout has passed.
 func (e *router) expire(now time.Time) {
 	template := words(nil, 256<<16|13)
-	// Pairs of an information element and its length.
+	// Each pair is the ID of an information element and its length.
 	for f := range slices.Chunk([]uint32{8, 4, 12, 4, 7, 2, 11, 2, 4, 1, 6, 1, 1, 4, 2, 4, 10, 4, 14, 4, 34, 4, 152, 8, 153, 8}, 2) {
 		template = words(template, f[0]<<16|f[1])
 	}
@@ -117,6 +127,8 @@ func (e *router) expire(now time.Time) {
 	})
 }
 
+// recordAdded counts a record that was appended to the pending datagram, and sends the datagram if
+// it is full.
 func (e *router) added(now time.Time) {
 	e.n++
 	if len(e.body) > fullDatagram {
@@ -124,6 +136,7 @@ func (e *router) added(now time.Time) {
 	}
 }
 
+// flush sends the pending records, if there are any, as one sFlow or IPFIX datagram.
 func (e *router) flush(now time.Time) {
 	if e.n == 0 {
 		return
@@ -140,7 +153,7 @@ func (e *router) flush(now time.Time) {
 	e.body = e.body[:0]
 }
 
-// set sends an IPFIX message of one set.
+// sendIPFIXSet sends an IPFIX message that consists of one set.
 func (e *router) set(id uint32, body []byte, now time.Time) {
 	e.out = append(words(e.out[:0], 10<<16|uint32(20+len(body)), uint32(now.Unix()), e.sent, 1, id<<16|uint32(4+len(body))), body...)
 	e.send(e.address, e.out, now)

@@ -9,21 +9,28 @@ import (
 )
 
 const (
-	floodFactor   = 3        // times the line
-	floodLasts    = 480      // seconds
-	floodsAfter   = 1200     // seconds at the start of a run, in which baselines fill
-	floodsMargin  = 900      // seconds at its end, in which the last flood ends and its aftermath shows
-	largestVictim = 2 * giga // floods of larger lines take too long to simulate
+	floodFactor = 3   // multiple of the line's capacity
+	floodLasts  = 480 // seconds
+	// floodFreeStart is the number of seconds without floods at the start of a run, in which the
+	// baselines are learned.
+	floodsAfter = 1200
+	// floodFreeEnd is the number of seconds at the end of a run in which no flood starts, so that
+	// the last flood ends and its aftermath is observed.
+	floodsMargin = 900
+	// maxVictimCapacity is the capacity of the largest line that is flooded. Floods of larger lines
+	// take too long to simulate.
+	largestVictim = 2 * giga
 )
 
-// flood is a planted attack on an official address.
+// flood is a simulated attack on an official address of a customer.
 type flood struct {
 	flow
-	victim      *site
-	filteredFor int // seconds in which the rules dropped nearly all of it
+	victim *site
+	// filteredSeconds counts the seconds in which the rules dropped more than 95 % of the flood.
+	filteredFor int
 }
 
-// floodVectors returns those that a list names.
+// floodVectors returns a flow template for each attack vector whose name occurs in names.
 func floodVectors(names string) []flow {
 	all := []flow{
 		{app: "flood-ntp", proto: udp, sport: 123, conns: 3000, shape: newShape(part{1, 468, 468, 0})},
@@ -34,7 +41,9 @@ func floodVectors(names string) []flow {
 	return slices.DeleteFunc(all, func(f flow) bool { return !strings.Contains(names, strings.TrimPrefix(f.app, "flood-")) })
 }
 
-// planFloods takes the victims and the vectors in turn.
+// planFloods schedules a flood every floodEvery seconds, rotating through the victims and the
+// vectors. It skips customers whose NAT address is their link address, and those with very large
+// lines.
 func (n *network) planFloods() {
 	vectors := floodVectors(n.vectors)
 	victims := slices.DeleteFunc(slices.Clone(n.sites), func(s *site) bool { return s.only == s.link || s.capacity > largestVictim })
@@ -57,6 +66,7 @@ func (n *network) planFloods() {
 	}
 }
 
+// startFloods adds the floods that begin in second t to their victims' lines.
 func (n *network) plantFloods(t int) {
 	for _, f := range n.floods {
 		if f.from == t {
@@ -65,10 +75,12 @@ func (n *network) plantFloods(t int) {
 	}
 }
 
-// filter applies the rules to the flood for one second. They do not act on other traffic.
+// applyRules estimates the share of the flood that the rules drop in the current second, by
+// matching random packets of the flood against them. The simulation does not apply rules to other
+// traffic.
 func (f *flood) filter(rules []flowspec.Rule, random *rand.Rand) {
 	const (
-		draws     = 100 // gives each rule's share in percent
+		draws     = 100 // With 100 draws, each rule's count is a percentage.
 		nearlyAll = 0.95
 	)
 	matched := make([]float64, len(rules))
@@ -87,7 +99,8 @@ func (f *flood) filter(rules []flowspec.Rule, random *rand.Rand) {
 	for i, rule := range rules {
 		for _, action := range rule.Actions {
 			if bits, limits := bitsPerUnit[action.Type]; limits {
-				passed := routerCount * bits * float64(action.Rate) // each router polices by itself
+				// Each router enforces the rate limit independently.
+				passed := routerCount * bits * float64(action.Rate)
 				f.filtered += max(0, matched[i]/draws-passed/f.limit)
 			}
 		}

@@ -7,18 +7,24 @@ import (
 )
 
 const (
-	learning   = 90  // seconds at the start of a run that do not count as watched
-	afterFlood = 600 // seconds in which an event still belongs to a flood
+	// learningSeconds is the time at the start of a run that does not count towards the
+	// customer-hours.
+	learning = 90
+	// floodAftermath is the number of seconds after a flood in which an event is still attributed
+	// to it.
+	afterFlood = 600
 
-	// The target allows maxAttacks listed attacks in up to targetHours customer-hours, and no rule or page.
+	// The target allows no rule, no page, and at most maxAttacks listed attacks per targetHours
+	// customer-hours. Shorter runs are also allowed maxAttacks.
 	maxAttacks  = 5
 	targetHours = 2000
 )
 
-// score counts the events that no flood explains, and the floods.
+// score counts the false alarms, which are the events that no flood explains, and the simulated and
+// detected floods.
 type score struct {
 	hours         float64
-	counts        map[string]int // by the kind of event
+	counts        map[string]int // false alarms, by kind of event
 	floods, found int
 }
 
@@ -36,7 +42,8 @@ func (s *score) String() string {
 		s.hours, s.counts[mitigation], s.counts[page], s.counts[warning], s.counts[attack], s.counts[harmless], s.found, s.floods)
 }
 
-// check returns an error if the target is missed.
+// checkTarget returns an error that wraps errTargetMissed if there were too many false alarms or a
+// flood was not detected.
 func (s *score) check() error {
 	allowed := int(maxAttacks * max(1, s.hours/targetHours))
 	quiet := s.counts[mitigation] == 0 && s.counts[page] == 0 && s.counts[attack] <= allowed
@@ -46,7 +53,7 @@ func (s *score) check() error {
 	return fmt.Errorf("%w: no rule, no page, at most %d listed attacks, and every flood found", errMissed, allowed)
 }
 
-// judge prints and counts the events of a finished run.
+// evaluate prints the floods and false alarms of a finished run, and returns their score.
 func (o *observer) judge(out io.Writer) score {
 	s := score{hours: o.hours(), counts: map[string]int{}, floods: len(o.floods)}
 	rest := slices.Clone(o.events)
@@ -57,10 +64,13 @@ func (o *observer) judge(out io.Writer) score {
 		rest = slices.DeleteFunc(rest, f.explains)
 	}
 	pagedUntil := map[string]int{}
-	counted := map[string]string{} // the kind of event, by the ID of an incident or mitigation
+	// counted holds the kind of event for the ID of each incident or mitigation, so that each
+	// counts once.
+	counted := map[string]string{}
 	for _, e := range rest {
 		switch e.what {
-		case page: // overlapping alerts about one customer wake a person once
+		case page:
+			// Overlapping alerts for one customer wake a person once, so they count as one page.
 			if until, paged := pagedUntil[e.customer]; !paged || e.from > until {
 				s.counts[page]++
 			}
@@ -83,16 +93,20 @@ func (o *observer) judge(out io.Writer) score {
 	return s
 }
 
-// hours returns the customer-hours of one kind of capacity.
+// customerHours returns the number of customer-hours that one observer watches, excluding the
+// learning time.
 func (n *network) hours() float64 {
 	return float64(len(n.sites)*(n.end()-n.first()-learning)) / hour
 }
 
+// explains reports whether e concerns the flood's victim and began during the flood or its
+// aftermath.
 func (f *flood) explains(e *event) bool {
 	return e.customer == f.victim.id && f.from <= e.from && e.from < f.until+afterFlood
 }
 
-// judgeFlood prints a flood with its rules and alerts, and reports whether it was listed as an attack while it lasted.
+// evaluateFlood prints a flood with its rules and alerts, and reports whether tidegate listed it as
+// an attack while it lasted.
 func (o *observer) judgeFlood(out io.Writer, f *flood) (found bool) {
 	outcome := "MISSED"
 	held := 0
@@ -117,6 +131,8 @@ func (o *observer) judgeFlood(out io.Writer, f *flood) (found bool) {
 	return found
 }
 
+// printEvent prints an event, the true state of the customer's line, and the flags that reproduce
+// the event.
 func (o *observer) print(out io.Writer, e *event) {
 	fmt.Fprintf(out, "%s %s capacity=%s %s for %d s: %s\n", clock(e.from), e.customer, o.capacity, e.what, e.until-e.from, e.text)
 	for _, s := range o.sites {

@@ -1,6 +1,7 @@
 package main
 
-// This file shares a line among flows, second by second, and samples their packets before the line.
+// This file divides a line's capacity among its flows, second by second, and samples their packets
+// upstream of the line.
 
 import (
 	"math"
@@ -9,38 +10,52 @@ import (
 )
 
 const (
-	roundTrip = 0.03 // seconds
-	chunk     = 5    // seconds of a video that are fetched at once
+	// videoChunkSeconds is the playing time of the video data that a player fetches at once.
+	roundTrip = 0.03
+	chunk     = 5 // seconds of a video that are fetched at once
 )
 
-// flow is the connections of one activity.
+// flow models the connections of one activity, such as a download or a flood.
 type flow struct {
-	app               string
-	key               uint64
-	shape             *shape
-	proto             uint8
-	src, dst          uint32 // without src, each connection has its own source
-	sport, dport      uint16 // 0: each connection has its own
-	servers, hosts    int    // consecutive addresses from src and dst on
-	conns             int    // 0: each sample belongs to another connection
+	app   string
+	key   uint64
+	shape *shape
+	proto uint8
+	// src and dst are the first source and destination addresses. If src is 0, each connection has
+	// its own source.
+	src, dst uint32
+	// sport and dport are the ports. If one is 0, each connection has its own ephemeral port.
+	sport, dport uint16
+	// servers and hosts are the numbers of consecutive addresses that begin at src and at dst.
+	servers, hosts int
+	// conns is the number of connections. If it is 0, each sample belongs to a different
+	// connection.
+	conns             int
 	from, until, ramp int
-	left              float64 // bytes; 0 if only time ends the flow
-	limit             float64 // what the rest of the path allows
-	pace, buffer      float64 // a video's rate, and the bits that it still asks for
-	rigid             bool    // does not back off
-	filtered          float64 // the share that routers drop after sampling
-	rate              float64 // sent in this second
-	started, done     bool
+	left              float64 // 0 if the flow has no fixed size
+	limit             float64 // rateLimit is the rate in bit/s that the rest of the path allows.
+	// videoRate is the bit rate of a video, and videoBacklog is the number of bits that its player
+	// has requested and not yet received.
+	pace, buffer float64
+	rigid        bool // inelastic is true if the flow does not slow down under congestion.
+	// filtered is the share of the packets that the routers drop after sampling.
+	filtered      float64
+	rate          float64 // bit/s sent in the current second
+	started, done bool
 }
 
+// line models a customer's access line and the flows that share it.
 type line struct {
-	capacity      float64
-	flows         []*flow
-	offered, lost float64 // in this second, on the wire
+	capacity float64
+	flows    []*flow
+	// offered and lost are the bits on the wire that were offered and dropped in the current
+	// second.
+	offered, lost float64
 	packets       float64
 }
 
-// want is the flow's rate on an empty line.
+// demand returns the rate in bit/s at which the flow would send in second t on an idle line. It
+// also advances the flow's slow start and video state.
 func (f *flow) want(t int, r *rand.Rand) float64 {
 	if t < f.from {
 		return 0
@@ -49,7 +64,7 @@ func (f *flow) want(t int, r *rand.Rand) float64 {
 	if !f.rigid {
 		rate *= .85 + .15*r.Float64()
 		if !f.started {
-			rate /= 2 // slow start
+			rate /= 2 // The first second is spent in slow start.
 			f.buffer = 2 * chunk * f.pace
 		}
 	}
@@ -69,8 +84,9 @@ func (f *flow) want(t int, r *rand.Rand) float64 {
 	return rate
 }
 
-// share gives each connection an equal part of what the rigid flows leave.
-// On a full line, senders exceed their part by the loss of Mathis's formula, and by 5 % at most.
+// allocateCapacity sets the rate of each flow for second t, and the line's load and loss. Elastic
+// connections get fair shares of the capacity that the inelastic flows leave. On a full line, they
+// exceed their share by the loss rate from Mathis's formula, capped at 5 %.
 func (l *line) share(t int, r *rand.Rand) {
 	l.flows = slices.DeleteFunc(l.flows, func(f *flow) bool { return f.done || f.until != 0 && t >= f.until })
 	var rigid, elastic float64
@@ -106,7 +122,7 @@ func (l *line) share(t int, r *rand.Rand) {
 	l.lost = max(0, l.offered-l.capacity)
 }
 
-// fairShare is the max-min fair rate of a connection.
+// fairShare returns the max-min fair rate of one elastic connection, given the free capacity.
 func (l *line) fairShare(free float64) (each float64) {
 	for {
 		rest := free
@@ -140,7 +156,7 @@ type packet struct {
 	flags  uint8
 }
 
-// sample emits one in n of this second's packets, at random.
+// sample calls emit for a random sample of the current second's packets, on average one in n.
 func (l *line) sample(r *rand.Rand, n float64, emit func(packet)) {
 	due := -r.ExpFloat64()
 	for _, f := range l.flows {
@@ -152,7 +168,7 @@ func (l *line) sample(r *rand.Rand, n float64, emit func(packet)) {
 	}
 }
 
-// draw returns a random packet of the flow.
+// randomPacket returns a random packet of the flow.
 func (f *flow) draw(r *rand.Rand) packet {
 	conn := r.Uint64()
 	if f.conns > 0 {

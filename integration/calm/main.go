@@ -1,5 +1,10 @@
-// Calm plays ordinary days of a regional network through tidegate in simulated time, and counts the rules, pages and listed attacks
-// that no attack explains. It sends no packet. See README.md.
+// Calm measures tidegate's false alarms. It feeds generated traffic of ordinary days in a regional
+// network to tidegate in simulated time, and counts the rules, pages and listed attacks that no
+// attack explains. It sends no packets. `make calm` runs it; see README.md.
+//
+// A run selects the customers and the period. Its network generates their traffic and exports it as
+// sFlow or IPFIX. Each observer feeds these datagrams to a replay.Pipeline and records the events,
+// which a score then counts.
 package main
 
 import (
@@ -21,13 +26,13 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// customRun is the name of a run that the flags alone describe.
+// customRun is the name of a run that uses no preset and is defined by the command line alone.
 const customRun = "custom"
 
 var errMissed = errors.New("the target is missed")
 
 func main() {
-	debug.SetGCPercent(200) // trades memory for time
+	debug.SetGCPercent(200) // Use more memory to save CPU time.
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	err := execute(ctx, os.Args[1:], os.Stdout)
 	stop()
@@ -41,7 +46,7 @@ func main() {
 	os.Exit(2)
 }
 
-// options are the flags.
+// options holds the values of the command-line flags.
 type options struct {
 	run
 	names, policies, profile, saveTo string
@@ -86,7 +91,8 @@ func runNames() (names []string) {
 	return names
 }
 
-// selectRuns returns the chosen runs that have customers. The command line overrides the flags of each.
+// selectRuns returns the runs that -run selects, omitting those without customers. The flags in
+// args override the preset flags of each run.
 func (o *options) selectRuns(args []string) (runs []run, err error) {
 	names := runNames()
 	if o.names != "" {
@@ -147,7 +153,8 @@ func execute(ctx context.Context, args []string, out io.Writer) (err error) {
 	return o.playAll(ctx, runs, out)
 }
 
-// playAll prints each run when it ends, and then the total.
+// simulateAll simulates the runs in parallel, prints the result of each when it ends, and then
+// prints the total. It returns an error if the total misses the target.
 func (o *options) playAll(ctx context.Context, runs []run, out io.Writer) error {
 	policies, err := os.ReadFile(o.policies)
 	if err != nil {

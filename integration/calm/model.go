@@ -1,6 +1,7 @@
 package main
 
-// This file says who the customers are and what they do. The order of the random draws is part of the traffic.
+// This file models the customers and their traffic. Changing the order of the random draws changes
+// the traffic.
 
 import (
 	"fmt"
@@ -8,29 +9,42 @@ import (
 	"math/rand/v2"
 )
 
+// customer is a simulated customer, with its access line and the state of its traffic model.
 type customer struct {
 	*kind
-	*rand.Rand // decides the traffic; sampling has its own, so that it does not change the traffic
+	// Rand generates the traffic. Sampling uses a separate generator, so that it does not change
+	// the traffic.
+	*rand.Rand
 	line
 	id      string
 	number  int
-	network uint32  // a /22
+	network uint32  // first address of the official /22
 	link    uint32  // the customer's end of a /31
-	only    uint32  // the NAT address, if any
-	busy    float64 // the rate of browsing in the busiest hour
-	mood    float64 // the logarithm of a slowly drifting factor of activity
-	partner uint32  // the other site, for tunnels and backups
-	vpn     flow    // its protocol is 0 if there is no tunnel
-	bell    int     // the second of the day at which lessons begin
+	only    uint32  // 0 if the customer has no NAT
+	busy    float64 // peakRate is the rate of browsing traffic in the busiest hour, in bit/s.
+	// logActivityDrift is the logarithm of a slowly drifting factor by which the activity is
+	// multiplied.
+	mood float64
+	// partner is the address of the remote site for tunnels and backups.
+	partner uint32
+	// vpn holds the protocol and ports of the customer's tunnel. The protocol is 0 if there is no
+	// tunnel.
+	vpn  flow
+	bell int // second of the day; used for schools
 
-	backupAt   int // second of the day; -1: never
+	backupAt   int // second of the day; -1 for no backup
 	backupSize float64
-	backupIn   bool // it receives the backup
+	backupIn   bool
 
-	mice, dns, visit *flow   // these never end
-	crowd, crowdGoal float64 // additional visitors, as a multiple of the usual ones
+	// smallFlows, dns and visitors are permanent flows whose rates are updated every second.
+	mice, dns, visit *flow
+	// crowd is the number of additional visitors, as a multiple of the normal number. It moves
+	// towards crowdGoal.
+	crowd, crowdGoal float64
 }
 
+// newCustomer returns the customer with the given number. Its kind depends on the number, and its
+// other properties are drawn from a generator seeded with seed and the number.
 func newCustomer(seed uint64, number int) *customer {
 	c := &customer{Rand: rand.New(rand.NewPCG(seed, mix(uint64(number)))), number: number}
 	for i, n := 0, number*13%50; n >= 0; i++ {
@@ -69,13 +83,18 @@ func newCustomer(seed uint64, number int) *customer {
 }
 
 func (c *customer) chance(p float64) bool { return c.Float64() < p }
-func (c *customer) daily(n float64) bool  { return c.chance(n / day) }
 
-// around draws from a log-normal distribution.
+// occursPerDay reports whether an event that happens n times a day on average occurs in the current
+// second.
+func (c *customer) daily(n float64) bool { return c.chance(n / day) }
+
+// logNormal returns a random value from a log-normal distribution.
 func (c *customer) around(median, sigma float64) float64 {
 	return median * math.Exp(sigma*c.NormFloat64())
 }
 
+// hostAddress returns the nth address of the customer's prefix, or the NAT address if the customer
+// has one.
 func (c *customer) server(n int) uint32 {
 	if c.only != 0 {
 		return c.only
@@ -91,7 +110,8 @@ func (c *customer) add(f flow) *flow {
 	return &f
 }
 
-// size draws from AGH's flows above 1 MB, with a power law between the published points.
+// randomFlowSize returns a size in bytes from the distribution of flows above 1 MB at the AGH
+// campus (see README.md). It interpolates between the published points with a power law.
 func (c *customer) size() float64 {
 	share := flowsAbove[0] * (1 - c.Float64())
 	i := 0
@@ -101,7 +121,8 @@ func (c *customer) size() float64 {
 	return mega * math.Pow(10, min(4.5, float64(i)+math.Log(flowsAbove[i]/share)/math.Log(flowsAbove[i]/flowsAbove[i+1])))
 }
 
-// download is one connection to a content server. Half of them are videos.
+// newDownload returns a flow of one connection from a content server. Half of these flows are
+// videos.
 func (c *customer) download() flow {
 	f := flow{app: "download", proto: tcp, shape: segments, src: content(c.Uint64()), sport: 443, dst: c.client(), conns: 1}
 	f.left = c.size()
@@ -118,7 +139,7 @@ func (c *customer) download() flow {
 	return f
 }
 
-// level is the activity, relative to the busiest hour.
+// activityLevel returns the customer's activity in second t, relative to the busiest hour.
 func (c *customer) level(t int) float64 {
 	h := t % day / hour
 	within := float64(t%hour) / hour
@@ -130,7 +151,7 @@ func (c *customer) level(t int) float64 {
 		switch since := t%day - c.bell; {
 		case weekend(t) || since < -1800 || since > 8*3300:
 			level *= .2
-		case since%3300 >= 2700: // a break
+		case since%3300 >= 2700: // This is a break between lessons.
 			level *= 2
 		}
 	}
@@ -139,9 +160,11 @@ func (c *customer) level(t int) float64 {
 
 func weekend(t int) bool { return t/day%7 >= 5 }
 
-// act starts what the customer's people and machines start in second t.
+// generateTraffic updates the rates of the customer's permanent flows, and adds the flows that
+// start in second t.
 func (c *customer) act(t int) {
-	c.mood += -c.mood/1800 + .3*math.Sqrt(2.0/1800)*c.NormFloat64() // log-normal volumes: Alasmar et al., INFOCOM 2019
+	// Traffic volumes are log-normal (Alasmar et al., INFOCOM 2019).
+	c.mood += -c.mood/1800 + .3*math.Sqrt(2.0/1800)*c.NormFloat64()
 	level := c.level(t) * math.Exp(c.mood)
 	rate := c.busy * level
 	people := c.busy / (.3 * mega)
@@ -174,7 +197,7 @@ func (c *customer) act(t int) {
 		c.add(c.tunnelled(flow{app: "file", conns: 1, left: c.size(), limit: min(c.around(80*mega, .8), hostRate)}))
 	}
 	if c.visit != nil {
-		if c.daily(1.0 / 7) { // a newsletter, or exam results
+		if c.daily(1.0 / 7) { // Once a week, a newsletter or exam results cause a flash crowd.
 			c.crowdGoal = c.around(3, .5)
 		}
 		c.crowd += (c.crowdGoal - c.crowd) / 60
@@ -192,18 +215,20 @@ func (c *customer) act(t int) {
 	}
 }
 
-// work starts the calls, updates and lessons of working hours.
+// generateWorkTraffic adds the video calls, software updates and classroom videos that start in
+// second t of working hours.
 func (c *customer) work(t int, people float64) {
 	meetingsBegin := t%hour < 180
 	if c.name != "school" && meetingsBegin {
-		for due := .05*people/180 - c.ExpFloat64(); due > 0; due -= c.ExpFloat64() { // Teams: UDP 3478 to 3481, at most 4 Mbit/s
+		for due := .05*people/180 - c.ExpFloat64(); due > 0; due -= c.ExpFloat64() {
+			// Teams calls use UDP ports 3478 to 3481 and at most 4 Mbit/s.
 			c.add(flow{
 				app: "call", proto: udp, shape: media, src: 52<<24 | 112<<16 + c.Uint32N(1<<18), sport: 3478 + uint16(c.IntN(4)), dst: c.client(),
 				conns: 1, rigid: true, until: t + 1500 + c.IntN(1800), limit: min(c.around(1.2*mega, .5), 4*mega),
 			})
 		}
 	}
-	if c.daily(3.0 / 5) { // once a week, a room of computers updates itself
+	if c.daily(3.0 / 5) { // About once a week, a room of computers downloads an update.
 		size := c.around(500*mega, .6)
 		network := cdn(c.Uint64()) &^ 63
 		for range 10 + c.IntN(20) {
@@ -213,7 +238,7 @@ func (c *customer) work(t int, people float64) {
 			})
 		}
 	}
-	if c.name == "school" && c.daily(3*people/100) { // a class opens the same video
+	if c.name == "school" && c.daily(3*people/100) { // A whole class opens the same video.
 		f := c.download()
 		for range 25 {
 			f.app = "class-video"
@@ -226,13 +251,14 @@ func (c *customer) work(t int, people float64) {
 	}
 }
 
-// play starts a dormitory's game updates and torrents.
+// generateDormTraffic adds a dormitory's game updates and torrents that start in second t.
 func (c *customer) play(t int, level, people float64) {
 	games := level * people / 25
-	if since := t%(7*day) - (day + 19*hour); since >= 0 && since < 2*hour { // a popular game's weekly patch
+	if since := t%(7*day) - (day + 19*hour); since >= 0 && since < 2*hour {
+		// A popular game releases its weekly patch on Tuesday at 19:00.
 		games *= 8
 	}
-	if c.daily(games) { // Steam opens about 20 connections: the bloat mailing list, April 2017
+	if c.daily(games) { // Steam opens about 20 connections (the bloat mailing list, April 2017).
 		c.add(flow{
 			app: "game-update", proto: tcp, shape: segments, src: cdn(c.Uint64()), servers: 4 + c.IntN(5), sport: 443, dst: c.client(), conns: 20,
 			left: min(c.around(2*giga, 1.3), 100*giga), limit: min(c.around(250*mega, .7), hostRate),
@@ -253,7 +279,8 @@ func (c *customer) play(t int, level, people float64) {
 	}
 }
 
-// research starts a laboratory's transfers and throughput tests.
+// generateLabTraffic adds a laboratory's data transfers and throughput tests that start in second
+// t.
 func (c *customer) research(t int) {
 	if c.daily(200) {
 		f := flow{
@@ -273,7 +300,8 @@ func (c *customer) research(t int) {
 	}
 }
 
-// outgoing turns a transfer round. What comes in is one acknowledgement for two to eight segments.
+// acksOfUpload treats the transfer f as an upload, and returns its inbound traffic: one
+// acknowledgement for every two to eight segments.
 func (c *customer) outgoing(f flow) flow {
 	ratio := acks.bits / segments.bits / float64(2+c.IntN(7))
 	f.app += "-acks"
@@ -284,6 +312,7 @@ func (c *customer) outgoing(f flow) flow {
 	return f
 }
 
+// tunnelled returns f as it appears inside the customer's VPN tunnel from its partner site.
 func (c *customer) tunnelled(f flow) flow {
 	f.app = "vpn-" + f.app
 	f.shape = tunnel
@@ -295,7 +324,8 @@ func (c *customer) tunnelled(f flow) flow {
 	return f
 }
 
-// content is a server. Three in four belong to a CDN.
+// contentServerAddress returns the address of a content server, chosen by the hash h. Three in four
+// servers belong to a CDN.
 func content(h uint64) uint32 {
 	if h&3 == 0 {
 		return outside(h >> 2 % 50000)
@@ -303,12 +333,14 @@ func content(h uint64) uint32 {
 	return cdn(h >> 2)
 }
 
-// cdn is one of 64 servers in one of two /24 of eight networks. The first network has a third of the traffic.
+// cdnAddress returns the address of a CDN server, chosen by the hash h. There are eight networks,
+// each with two /24s of 64 servers. The first network has about a third of the traffic.
 func cdn(h uint64) uint32 {
 	network := [16]uint64{0, 0, 0, 0, 0, 1, 1, 1, 2, 2, 3, 3, 4, 5, 6, 7}[h&15]
 	return outside(1<<40+network)&^0xfff + uint32(h>>4&1)<<8 + uint32(h>>5&63)
 }
 
+// externalAddress maps n to a pseudo-random address outside the simulated network.
 func outside(n uint64) uint32   { return 20<<24 + uint32(mix(n+1)%(79<<24)) }
 func ephemeral(h uint64) uint16 { return 32768 + uint16(h%28000) }
 

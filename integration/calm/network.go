@@ -11,26 +11,29 @@ import (
 )
 
 const (
-	ticks           = 4 // exports in a second
-	routerCount     = 2
-	counterInterval = 20   // seconds, a usual setting of sFlow agents
+	ticks       = 4 // export rounds per second
+	routerCount = 2
+	// counterInterval is the number of seconds between counter samples. The value is a common
+	// setting of sFlow agents.
+	counterInterval = 20
 	maxCustomers    = 4096 // each has a /22 of 100.64.0.0/10
 )
 
 func address(a uint32) netip.Addr { return netip.AddrFrom4([4]byte(words(make([]byte, 0, 4), a))) }
 
-// date returns the time of a second of the model, which begins on a Monday.
+// modelTime converts a second of the model to a time. Second 0 is midnight on a Monday.
 func date(t int) time.Time { return time.Date(2026, 10, 5, 0, 0, t, 0, time.UTC) }
 
-// site is a customer and what is measured of it.
+// measuredCustomer is a customer together with its packet sampler, its port counters and the true
+// statistics of its line.
 type site struct {
 	*customer
 	sampler *rand.Rand
 	port    port
-	truth   map[int]interval // by the second divided by truthStep
+	truth   map[int]interval // keyed by second / truthStep
 }
 
-// network is the traffic of a run.
+// network holds the customers and floods of a run, and generates their traffic.
 type network struct {
 	run
 	sites  []*site
@@ -62,7 +65,8 @@ func newNetwork(r run) *network {
 	return n
 }
 
-// inventory returns the routers and customers, with one kind of capacity.
+// inventory returns the Router and Customer documents as YAML. capacity selects the value that is
+// stated for each line: "true" for its real capacity, "port" for the port's speed, or "none".
 func (n *network) inventory(capacity string) []byte {
 	const settings = "asn: 65001, group: edge, profile: bird, validation: ibgp-9117, max_prefix: 3000, families: [ipv4]"
 	var b []byte
@@ -85,7 +89,7 @@ func (n *network) inventory(capacity string) []byte {
 	return b
 }
 
-// warmUp plays the time before the export.
+// warmUp advances the traffic model from the run's origin to the start of the export.
 func (n *network) warmUp() {
 	for _, s := range n.sites {
 		for t := int(n.origin.Seconds()); t < n.first(); t++ {
@@ -95,7 +99,8 @@ func (n *network) warmUp() {
 	}
 }
 
-// play exports the traffic. It calls step in the middle of each second.
+// simulate generates the run's traffic and passes the exported datagrams to send. It calls step in
+// the middle of each simulated second.
 func (n *network) play(ctx context.Context, send sink, step func(t int, now time.Time) error) error {
 	n.warmUp()
 	now := date(n.first())
@@ -128,7 +133,8 @@ func (n *network) play(ctx context.Context, send sink, step func(t int, now time
 				}
 			}
 			for _, p := range due[tick] {
-				routers[mix(uint64(p.src>>12))%routerCount].add(p, now) // a source network keeps its router
+				// Each source network enters through a fixed router.
+				routers[mix(uint64(p.src>>12))%routerCount].add(p, now)
 			}
 			for _, e := range routers {
 				if n.ipfix && tick == 0 {

@@ -19,10 +19,10 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// detectorMemory is that of a collector with default settings.
+// detectorMemory is the detector's memory budget in bytes, as in a collector with default settings.
 const detectorMemory = 320 << 20
 
-// The kinds of event. The first two are severities of alerts.
+// The kinds of event. page and warning are also the severities of alerts.
 const (
 	page       = "page"
 	warning    = "warning"
@@ -31,32 +31,36 @@ const (
 	harmless   = "harmless"
 )
 
-// subject is what stays the same during an event.
+// eventKey holds the properties that identify an event. If one of them changes, a new event begins.
 type subject struct {
 	what, id, customer string
-	held               bool // the incident is shown as mitigated
+	held               bool // mitigated is true if the incident is shown as mitigated.
 }
 
-// event is something that tidegate showed without a break.
+// event is an alert, incident or mitigation that tidegate showed continuously during the seconds
+// [from, until).
 type event struct {
 	subject
 	from, until int
-	text        string // at its start
+	text        string // description when the event began
 }
 
-// observer runs tidegate with one kind of capacity, and records what it shows.
+// observer runs a tidegate pipeline with one capacity setting in the inventory, and records its
+// alerts, incidents and mitigations as events.
 type observer struct {
 	*network
 	capacity string
 	pipeline *replay.Pipeline
 	random   *rand.Rand
 	state    *policy.State
-	rules    []flowspec.Rule // of that state
-	events   []*event        // by their start
+	rules    []flowspec.Rule // FlowSpec rules cached for state
+	events   []*event        // ordered by start
 	latest   map[subject]*event
 
-	second    int            // the second that is being played
-	decisions *record.Record // has one scenario, which is named after the capacity
+	second int // current simulated second
+	// decisions records the signals and verdicts, under one scenario that is named after the
+	// capacity setting.
+	decisions *record.Record
 }
 
 func newObserver(n *network, capacity string, policies []byte, log *slog.Logger) (*observer, error) {
@@ -76,7 +80,8 @@ func newObserver(n *network, capacity string, policies []byte, log *slog.Logger)
 	return o, err
 }
 
-// step plays second t.
+// step advances the pipeline to second t, records its alerts and incidents, and applies the
+// announced rules to the active floods.
 func (o *observer) step(ctx context.Context, t int, now time.Time) error {
 	o.second = t
 	if err := o.pipeline.Step(ctx, now); err != nil {
@@ -101,6 +106,7 @@ func (o *observer) step(ctx context.Context, t int, now time.Time) error {
 	return nil
 }
 
+// recordIncident records an event for an ongoing incident, and one for each of its mitigations.
 func (o *observer) noteIncident(t int, in *pb.Incident) {
 	about := subject{what: harmless, id: in.GetId(), customer: in.GetCustomer(), held: in.GetState() == pb.AttackState_ATTACK_STATE_HELD}
 	if in.GetKind() == pb.IncidentKind_INCIDENT_KIND_ATTACK {
@@ -114,7 +120,8 @@ func (o *observer) noteIncident(t int, in *pb.Incident) {
 	}
 }
 
-// note begins an event, or extends it by second t.
+// recordEvent extends the event with the given key to include second t. If that event was not
+// active in the previous second, it begins a new one and calls text for its description.
 func (o *observer) note(t int, about subject, text func() string) {
 	e := o.latest[about]
 	if e == nil || e.until < t {
@@ -125,7 +132,7 @@ func (o *observer) note(t int, about subject, text func() string) {
 	e.until = t + 1
 }
 
-// announced returns the rules that the routers have.
+// announcedRules returns the FlowSpec rules that the simulated cluster currently announces.
 func (o *observer) announced() []flowspec.Rule {
 	if s := o.pipeline.Cluster.State(); s != o.state {
 		o.state = s

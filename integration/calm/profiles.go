@@ -1,7 +1,8 @@
 package main
 
-// This file has the tables of the model. A number is assumed unless its comment names a source.
-// Rates are in bit/s of IP, sizes in bytes, and times in seconds since Monday 00:00.
+// This file holds the tables of the traffic model. A number is an assumption unless its comment
+// names a source. Rates are in bit/s at the IP layer, sizes are in bytes, and times are in seconds
+// since Monday 00:00.
 
 const (
 	mega = 1e6
@@ -20,23 +21,30 @@ const (
 	psh = 8
 	ack = 16
 
-	framing      = 38 * 8      // bits that Ethernet adds to a packet
-	hostRate     = 940 * mega  // Gigabit Ethernet
-	quicShare    = 0.23        // CESNET-TimeSeries24: hosts 103 and 10256 have 22 and 24 % that is not TCP
-	miceShare    = 0.082       // AGH: bytes in flows below 1 MB
-	meanDownload = 15.3 * mega // of customer.size
+	framing  = 38 * 8     // bits that Ethernet adds to a packet
+	hostRate = 940 * mega // Gigabit Ethernet
+	// quicShare is the share of downloads that use QUIC. In CESNET-TimeSeries24, 22 % and 24 % of
+	// the traffic of hosts 103 and 10256 is not TCP.
+	quicShare = 0.23
+	// smallFlowShare is the share of bytes in flows below 1 MB, as measured at the AGH campus.
+	miceShare    = 0.082
+	meanDownload = 15.3 * mega // mean of customer.randomFlowSize
 )
 
 //nolint:gochecknoglobals // constant tables
 var (
-	// Percent of the busiest hour on weekdays, in local time. CESNET-TimeSeries24: hosts 103 and 10256, first three weeks.
+	// workDay and homeDay hold the traffic in each hour of a weekday (local time), in percent of
+	// the busiest hour. They come from the first three weeks of hosts 103 and 10256 in
+	// CESNET-TimeSeries24.
 	workDay = [24]float64{10, 7, 5, 7, 13, 35, 72, 100, 100, 100, 95, 95, 83, 91, 70, 57, 40, 40, 35, 35, 33, 29, 23, 16}
 	homeDay = [24]float64{5, 5, 3, 8, 12, 25, 33, 62, 36, 45, 49, 64, 47, 76, 95, 79, 76, 86, 100, 94, 85, 56, 28, 12}
 
-	// AGH: percent of all flows that are larger than 1 MB, 10 MB, 100 MB and 1 GB. The value for 10 GB is extrapolated.
+	// flowsAbove holds the percentages of flows at the AGH campus that are larger than 1 MB, 10 MB,
+	// 100 MB, 1 GB and 10 GB. The last value is extrapolated.
 	flowsAbove = []float64{0.395, 0.0835, 0.0124, 0.0003, 0.000007}
 
-	// Each part is a share of the packets, a range of IP lengths, and TCP flags.
+	// These are the packet mixes of the applications. Each class has a share of the packets, a
+	// range of IP lengths, and TCP flags.
 	segments = newShape(part{.85, 1500, 1500, ack}, part{.1, 1500, 1500, ack | psh}, part{.05, 100, 1499, ack | psh})
 	quic     = newShape(part{.94, 1278, 1278, 0}, part{.06, 55, 1277, 0})
 	tunnel   = newShape(part{.9, 1452, 1452, 0}, part{.1, 108, 1451, 0})
@@ -48,13 +56,16 @@ var (
 	scans    = newShape(part{.6, 40, 44, syn}, part{.4, 52, 60, syn})
 )
 
-// kind is a sort of customer.
+// customerKind holds the model parameters for one type of customer, such as schools.
 type kind struct {
-	name    string
-	in50    int       // so many of 50 customers
-	lines   []float64 // Mbit/s
-	use     float64   // median share of the line that browsing takes in the busiest hour
-	nat     float64   // share of customers with one address; for half of them it is the link's
+	name  string
+	in50  int       // customers of this kind among 50
+	lines []float64 // possible line capacities in Mbit/s
+	// peakUtilisation is the median share of the line that browsing uses in the busiest hour.
+	use float64
+	// natShare is the share of customers that use a single NAT address. For half of them, it is
+	// their link address.
+	nat     float64
 	profile *[24]float64
 }
 
@@ -68,17 +79,20 @@ var kinds = []kind{
 	{"lab", 2, []float64{10000}, .01, 0, &workDay},
 }
 
-// part is the packets of a shape that have the same flags and range of lengths.
+// packetClass is a share of the packets in a packetMix that have the same TCP flags and the same
+// range of IP lengths.
 type part struct {
 	share     float64
 	low, high int
 	flags     uint8
 }
 
-// shape is a mix of packets.
+// packetMix is the distribution of an application's packet lengths and TCP flags.
 type shape struct {
-	parts      []part
-	bits, wire float64 // of the mean packet; bits on the wire for each bit of IP
+	parts []part
+	// meanBits is the mean size of an IP packet in bits, and wireFactor is the number of bits on
+	// the wire for each bit of IP.
+	bits, wire float64
 }
 
 func newShape(parts ...part) *shape {

@@ -16,7 +16,8 @@ import (
 // preset is a named set of flags.
 type preset struct{ name, flags string }
 
-// standardRuns returns the runs of the target. The long ones come first, so that all processors stay busy.
+// standardRuns returns the presets on which the false alarm target is measured. The long runs come
+// first, so that all processors stay busy.
 func standardRuns() []preset {
 	const small = "-only school,office,hosting "
 	return []preset{
@@ -31,10 +32,12 @@ func standardRuns() []preset {
 	}
 }
 
-// run is a period of some customers' traffic.
+// run holds the parameters of one simulation: the customers, the period, the export settings and
+// the floods.
 type run struct {
 	name string
-	args []string // the flags of the command line that change its traffic or its policies
+	// args holds the command-line flags that affect the traffic or the policies, for repeatFlags.
+	args []string
 
 	seed                 uint64
 	customers            int
@@ -94,14 +97,16 @@ func (r run) check() error {
 func (r run) first() int { return int(r.from.Seconds()) }
 func (r run) end() int   { return int((r.from + r.length).Seconds()) }
 
-// repeatFlags returns the flags that play one customer until a while after second t. The floods up to then stay the same.
+// repeatFlags returns the command-line flags that reproduce one customer's traffic until
+// floodFreeEnd seconds after second t. That margin keeps the floods up to t unchanged.
 func (r run) repeatFlags(customer, capacity string, t int) string {
 	length := date(min(t+floodsMargin+1, r.end())).Sub(date(r.first()))
 	flags := append([]string{"-run", r.name}, r.args...)
 	return fmt.Sprintf("%s -for %s -capacity %s -customer=%s", strings.Join(flags, " "), length, capacity, customer)
 }
 
-// streams splits a run by capacity if it has floods, because rules then change the traffic.
+// splitByCapacity returns one run for each capacity setting if r has floods, because the rules then
+// change the traffic. Otherwise it returns r alone.
 func (r run) streams() (out []run) {
 	if r.floodEvery == 0 {
 		return []run{r}
@@ -114,7 +119,8 @@ func (r run) streams() (out []run) {
 	return out
 }
 
-// observe generates the traffic once, and feeds it to one tidegate for each kind of capacity. The log may be nil.
+// observe generates the run's traffic once, feeds it to one observer for each capacity setting, and
+// returns the observers. logTo receives tidegate's log, and may be nil.
 func (r run) observe(ctx context.Context, policies []byte, logTo io.Writer) ([]*observer, error) {
 	n := newNetwork(r)
 	second := r.first()

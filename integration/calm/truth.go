@@ -3,20 +3,22 @@ package main
 import "fmt"
 
 const (
-	truthStep   = 10 // seconds
-	truthBefore = 60 // seconds before an event that may have caused it
+	truthStep = 10 // seconds
+	// truthBefore is the number of seconds before an event in which its cause is sought.
+	truthBefore = 60
 )
 
-// interval is what a line carried in one truthStep.
+// lineStats holds the true load and loss of a line during one truthStep.
 type interval struct {
 	offered, lost float64 // bits on the wire
-	top           string  // the largest application in its last second
-	topRate       float64
+	// topApp is the application with the highest rate in the step's last second.
+	top     string
+	topRate float64
 }
 
-// measure adds second t to the port's counters and to the truth.
+// measure adds the traffic of second t to the port's counters and to groundTruth.
 func (s *site) measure(t int) {
-	const uncounted = 20 // bytes of preamble and gap, which a port does not count
+	const uncounted = 20 // A port does not count the bytes of the preamble and the inter-frame gap.
 	passed := 1 - s.lost/s.offered
 	s.port.octets += passed * (s.offered/8 - uncounted*s.packets)
 	s.port.packets += passed * s.packets
@@ -38,7 +40,8 @@ func (s *site) measure(t int) {
 	s.truth[t/truthStep] = current
 }
 
-// truthAt describes the line in the minute up to an event, and names the largest application.
+// describeGroundTruth returns a text with the line's largest application, peak load and peak loss
+// in the minute before an event.
 func (s *site) truthAt(e *event) string {
 	var load, loss float64
 	cause := "-"
@@ -51,7 +54,9 @@ func (s *site) truthAt(e *event) string {
 		}
 		load = max(load, one.offered/truthStep/s.capacity)
 		loss = max(loss, one.lost/one.offered)
-		if e.what == page || i >= last-1 { // only a page waits before it fires
+		if e.what == page || i >= last-1 {
+			// Only pages fire with a delay, so the cause of other events is sought in the last two
+			// steps.
 			rates[one.top] += one.topRate
 		}
 		if rates[one.top] > rates[cause] {

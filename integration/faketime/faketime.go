@@ -1,4 +1,5 @@
-// Package faketime runs tests on the fake clock of testing/synctest, safely under the race detector.
+// Package faketime runs tests on the fake clock of testing/synctest, and works around a crash of
+// synctest under the race detector. Tests throughout the module call Test instead of synctest.Test.
 package faketime
 
 import (
@@ -8,12 +9,13 @@ import (
 	"testing/synctest"
 )
 
-// Test is synctest.Test. Under the race detector the process has one processor until f ends; parallel tests share it.
+// Test calls synctest.Test. Under the race detector, it sets GOMAXPROCS to 1 until f returns, which
+// also affects parallel tests.
 //
-// Go gives all timers of a bubble one context of the race detector. When two goroutines receive from timers that are already due,
-// two threads use that context at once, and the process crashes: https://go.dev/issue/78156.
-// On one processor the detector still finds races, though it sees fewer interleavings. Delete this package when go.mod asks for a Go
-// without that bug.
+// Go uses one race detector context for all timers of a bubble. When two goroutines receive from
+// timers that are already due, two threads use that context at once, and the process crashes:
+// https://go.dev/issue/78156. On one processor the detector still finds races, although it sees
+// fewer interleavings. Delete this package once go.mod requires a Go version without that bug.
 func Test(t *testing.T, f func(*testing.T)) {
 	t.Helper()
 	if raceDetector {
@@ -23,14 +25,15 @@ func Test(t *testing.T, f func(*testing.T)) {
 	synctest.Test(t, f) //nolint:forbidigo // all other tests come through here
 }
 
-// limit counts the tests that need one processor; parallel tests overlap.
+// singleProcessor counts the running tests that need GOMAXPROCS to be 1. Parallel tests can
+// overlap.
 var limit struct { //nolint:gochecknoglobals // GOMAXPROCS belongs to the process
 	sync.Mutex
 	tests  int
-	before int // GOMAXPROCS before the first of them
+	before int // GOMAXPROCS before the first test
 }
 
-// oneProcessor sets GOMAXPROCS to 1 until every caller has called release.
+// limitToOneProcessor sets GOMAXPROCS to 1 until every caller has called release.
 func oneProcessor() (release func()) {
 	limit.Lock()
 	defer limit.Unlock()

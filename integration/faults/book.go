@@ -13,56 +13,71 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// book is all that is recorded of one run.
+// history holds everything that is recorded during one run: client calls, router events and faults.
 type book struct {
-	mu        sync.Mutex // guards what follows, and the witnesses' records
+	// mu guards the fields below and the contents of each routerLog.
+	mu        sync.Mutex
 	witnesses []*witness
 	writes    []*write
-	links     []*write // applies, each with the mitigation that it narrowed and the rules that were left
-	reads     []read
-	impaired  []span // a node was not its whole self: killed, cut off, stopped, without a session
-	dark      []span // no node could be heard, by the fault's own doing
-	problems  []string
-	upgraded  time.Time // before then an earlier build ran
+	// linkWrites are the Apply calls that added a link. Each holds the ID of the mitigation that
+	// the link narrowed, and the keys of the remaining rules.
+	links []*write
+	reads []read
+	// impaired lists the periods in which a node was killed, partitioned, stopped or without a BGP
+	// session.
+	impaired []span
+	// outages lists the periods in which the injected fault left no speaker running.
+	dark     []span
+	problems []string
+	// upgradedAt is the end of the rolling upgrade. Before that time, the previous build was
+	// running.
+	upgraded time.Time
 }
 
-// span is a time; a zero end has not come.
+// faultPeriod is the time during which a fault affected a node. Its end is zero while the fault
+// lasts.
 type span struct {
 	what       string
-	node       netip.Addr // zero: all of them
+	node       netip.Addr // zero if all nodes are affected
 	start, end time.Time
 }
 
-// witness is a router that records.
+// routerLog holds the BGP events that one router has recorded.
 type witness struct {
-	book   *book
-	name   string
-	clears bool // its rules go with the session, without a word on each of them
+	book *book
+	name string
+	// clearsOnSessionDown is true if the router drops a peer's rules when the session ends, without
+	// recording an event for each rule.
+	clears bool
 	heard  []routers.Heard
 	up     map[netip.Addr]bool
 }
 
-// write is one call of a client, from its first attempt to the answer that settles it.
+// write is one mutating API call of a client, from its first attempt to its definitive response.
 type write struct {
 	client  int
-	withdra bool // else it is a start
+	withdra bool // false for a start
 	slot    string
 	id      string
 	keys    []flowspec.Key
 	index   uint64
-	// lifetime of a start; over, within an attack, it is renewed.
+	// lifetime is the lifetime that a start requested.
 	lifetime time.Duration
-	renewed  bool
-	// refused is the reason of the answer; empty when it was done.
+	// renewed is true if a detector started the mitigation and keeps renewing it.
+	renewed bool
+	// refusalReason is the reason for which the call was refused. It is empty if the call
+	// succeeded.
 	refused         string
 	invoke, respond time.Time
 	attempts        int
-	// link is the one that an apply added, and carriers are the nodes that the answer named.
-	link     netip.Prefix
+	// link is the prefix of the link that an Apply call added.
+	link netip.Prefix
+	// carriers lists the nodes that, according to the response, may still advertise the old rules.
 	carriers []*pb.Carrier
 }
 
-// read is one plain read of what is active, at one node.
+// readResult holds the IDs of the active mitigations that one node returned, and the log index that
+// the node had applied.
 type read struct {
 	node   string
 	index  uint64
@@ -72,12 +87,14 @@ type read struct {
 
 func newBook() *book { return &book{} }
 
+// addRouterLog creates the event log for one router and adds it to the history.
 func (b *book) witness(name string, clears bool) *witness {
 	v := &witness{book: b, name: name, clears: clears, up: make(map[netip.Addr]bool)}
 	b.witnesses = append(b.witnesses, v)
 	return v
 }
 
+// record appends a router event to the log and updates the state of the sender's session.
 func (v *witness) hear(h routers.Heard) {
 	v.book.mu.Lock()
 	defer v.book.mu.Unlock()
@@ -91,7 +108,7 @@ func (v *witness) hear(h routers.Heard) {
 	}
 }
 
-// sessions is an error unless every router has one with each of the nodes.
+// checkSessions returns an error unless every router has a BGP session with each of the nodes.
 func (b *book) sessions(nodes []*node) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -111,13 +128,15 @@ func (b *book) wrote(x *write) {
 	b.writes = append(b.writes, x)
 }
 
+// recordProblem records a timestamped failure, which becomes a finding of the run.
 func (b *book) problem(format string, args ...any) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.problems = append(b.problems, time.Now().Format(time.StampMicro)+" "+fmt.Sprintf(format, args...))
 }
 
-// during notes that something is the matter until the returned function is called.
+// beginPeriod appends a fault period that starts now to periods, and returns a function that ends
+// it.
 func (b *book) during(spans *[]span, what string, at netip.Addr) (end func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -130,15 +149,16 @@ func (b *book) during(spans *[]span, what string, at netip.Addr) (end func()) {
 	}
 }
 
-// firstWrite is the answer to the first order that was called after t and for which an entry was written; zero if there is none yet. A
-// leader whose disk hangs still answers what needs none, such as a refusal.
+// firstWriteAfter returns the earliest response time among the writes that were called after t and
+// produced a log entry, or zero if there is none yet. Other writes do not count, because a leader
+// whose disk hangs still answers calls that need no log entry, such as those that it refuses.
 func (b *book) firstWrite(t time.Time) time.Time {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	var first time.Time
 	for _, x := range slices.Backward(b.writes) {
 		if x.respond.Before(t) {
-			break // they are in order of their answers
+			break // The writes are ordered by response time.
 		}
 		committedAfter := x.index != 0 && x.invoke.After(t)
 		if committedAfter && (first.IsZero() || x.respond.Before(first)) {
@@ -148,7 +168,8 @@ func (b *book) firstWrite(t time.Time) time.Time {
 	return first
 }
 
-// text is the whole history, for people.
+// format returns the writes, router events and faults as a readable timeline, followed by the
+// recorded problems.
 func (b *book) text() string {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -10,11 +10,12 @@ import (
 	"strings"
 )
 
-// program is what is built.
+// mainPackage is the package from which the tidegate binary is built.
 const program = "./cmd/tidegate"
 
-// Build builds what is not given of Binary, Previous and Faulty into a directory. The previous build is that of the commit
-// before this one. Without one there is no rolling upgrade to try, which is an error: a clone needs its history.
+// Build builds the binaries for those of Binary, Previous and Faulty that are empty, and writes
+// them to dir. Previous is built from the parent of the current commit. Build fails if the clone
+// lacks that commit, because the rolling upgrade cannot be tested without it.
 func (c *Config) Build(ctx context.Context, dir string) error {
 	top, err := output(ctx, ".", "go", "list", "-m", "-f", "{{.Dir}}")
 	if err != nil {
@@ -41,6 +42,8 @@ func (c *Config) Build(ctx context.Context, dir string) error {
 	return nil
 }
 
+// buildPrevious builds the parent of the current commit of the repository at top, and returns the
+// path of the binary in dir.
 func buildPrevious(ctx context.Context, top, dir string) (string, error) {
 	commit, err := output(ctx, top, "git", "-c", "safe.directory=*", "rev-parse", "--verify", "HEAD~1^{commit}")
 	if err != nil {
@@ -66,6 +69,8 @@ func build(ctx context.Context, in, out string, flags ...string) (string, error)
 	return out, err
 }
 
+// runCommand runs a program in the directory in, with cgo disabled, and returns its trimmed
+// standard output.
 func output(ctx context.Context, in, name string, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Dir, cmd.Env = in, append(os.Environ(), "CGO_ENABLED=0")

@@ -1,12 +1,16 @@
-// Package faults tries a cluster of three real nodes, each on a machine of its own (network namespace and disk), while
-// things break: processes, networks, disks, clocks, sessions. Clients write and read all the while; three routers record
-// what they hear. Afterwards the records are held against each other: no acknowledged write may be lost, no rule that
-// should be there may be withdrawn or be absent from a router, none may stay past its bound, and no UPDATE may
-// advertise a rule that was withdrawn or covers a link.
+// Package faults injects faults into a cluster of three real nodes, each with its own network
+// namespace and disk. The faults affect processes, networks, disks, clocks and BGP sessions.
+// Meanwhile, clients write and read continuously, and three routers record the UPDATEs that they
+// receive. Afterwards, the records are checked against these invariants:
+//   - No acknowledged write is lost.
+//   - A rule that must be active is not withdrawn, and is not missing from a router.
+//   - No rule remains after its withdrawal deadline.
+//   - No UPDATE advertises a rule that was withdrawn or that covers a link.
 //
-// It owns the cluster (World), the faults (Faults), the workload and the judgement (Score). TestFaults runs each fault
-// in `make faults`; command soak draws them at random for as long as it is told. It needs root, Linux and what
-// routers.RequireFaults names.
+// A World is the running cluster with its workload. World.Inject injects one of the Faults, and
+// World.Finish evaluates the records and returns a Score. TestFaults, which `make faults` runs,
+// injects each fault. The soak command injects random faults for a given duration. The package
+// requires Linux, root, and the programs that routers.RequireFaults checks for.
 package faults
 
 import (
@@ -33,58 +37,67 @@ import (
 
 const (
 	nodeASN = 65001
-	// diskMiB is the size of a node's disk.
+	// diskMiB is the size of each node's disk.
 	diskMiB = 160
-	// calmWithin is how long the cluster may take to be whole again after a fault: an election, sessions that were lost
-	// (hold time 90 s at worst), and a slow machine.
+	// recoveryTimeout is how long the cluster may take to recover from a fault. It allows for an
+	// election, for re-establishing BGP sessions (a hold time of up to 90 s), and for a slow
+	// machine.
 	calmWithin = 150 * time.Second
 	look       = 100 * time.Millisecond
 )
 
-// Config says what is tried.
+// Config selects the binaries under test and the random seed.
 type Config struct {
-	// Binary is the program; Previous an earlier build of it, Faulty one with the build tag faults. Build makes what is
-	// not given.
+	// Binary is the path of the binary under test. Previous is an earlier build, and Faulty is a
+	// build with the tag "faults". Build fills in the paths that are empty.
 	Binary, Previous, Faulty string
 	// NoUpgrade starts the cluster with Binary, so that Previous is not needed.
 	NoUpgrade bool
-	// Seed makes the random choices: of faults, of nodes, of what clients do.
+	// Seed seeds the random choice of faults, nodes and client actions.
 	Seed uint64
-	// Log is told what happens.
+	// Log receives progress messages.
 	Log func(format string, args ...any)
 }
 
-// node is one machine of the cluster.
+// node is one cluster node, with its simulated machine, its process and the clients' connections to
+// it.
 type node struct {
 	id       string
 	address  netip.Addr
 	site     *routers.Site
-	file     string // its configuration
+	file     string
 	binary   string
 	process  *routers.Process
 	starts   int
-	api      *grpc.ClientConn // of operators
+	api      *grpc.ClientConn // connection with the operator role
 	admin    *grpc.ClientConn
 	detector *grpc.ClientConn
 }
 
-// World is a cluster at work. Make one with Start, end it with Close.
+// World is a running test cluster with its routers and clients. Create it with Start and release it
+// with Close.
 type World struct {
-	cfg      Config
-	rng      *rand.Rand // of the goroutine that injects
+	cfg Config
+	// rng is used by the goroutine that injects faults.
+	rng      *rand.Rand
 	lab      *routers.Lab
 	nodes    []*node
 	recorder *bgprouter.Router
 	book     *book
-	stop     context.CancelFunc // of everything that runs here
-	wg       sync.WaitGroup
-	work     *workload
-	tally    map[string]int  // faults by kind
-	gaps     []time.Duration // without writes, after the leader was lost
-	stalls   []time.Duration // the same after its disk hung: it has to notice first
+	// stop cancels the clients and the router recorders.
+	stop  context.CancelFunc
+	wg    sync.WaitGroup
+	work  *workload
+	tally map[string]int // injected faults, by name
+	// writeGaps holds the time from each loss of the leader to the next successful write.
+	gaps []time.Duration
+	// diskStalls holds the time from each hang of the leader's disk to the next successful write.
+	// These gaps are kept apart because the leader must first detect the hang.
+	stalls []time.Duration
 }
 
-// Start makes the lab, its machines and routers, and a cluster with sessions to all of them, with standing rules.
+// Start creates the lab with its machines and routers, starts the cluster and waits for its BGP
+// sessions. It then starts the permanent mitigations and the clients.
 func Start(ctx context.Context, cfg Config) (*World, error) {
 	w := &World{cfg: cfg, rng: rand.New(rand.NewPCG(cfg.Seed, 1)), book: newBook(), tally: make(map[string]int)}
 	run, stop := context.WithCancel(context.Background())
@@ -95,15 +108,18 @@ func Start(ctx context.Context, cfg Config) (*World, error) {
 	return w, nil
 }
 
-// hub is where the routers and the clients are.
+// labAddress returns the address in the lab's subnet 10.99.0.0/24 with the given last byte.
 func hub(last byte) netip.Addr { return netip.AddrFrom4([4]byte{10, 99, 0, last}) }
 
 const subnetBits = 24
 
+// start sets up the lab, the cluster and the workload. ctx bounds the setup, and run bounds the
+// goroutines that outlive it.
 func (w *World) start(ctx, run context.Context) error {
 	var addresses []netip.Addr
 	for i := range 3 {
-		w.nodes = append(w.nodes, &node{id: fmt.Sprintf("n%d", i+1), address: hub(byte(i + 1)), binary: w.cfg.Previous}) // the upgrade is the first of the faults
+		// The nodes start with the previous build, because the rolling upgrade is the first fault.
+		w.nodes = append(w.nodes, &node{id: fmt.Sprintf("n%d", i+1), address: hub(byte(i + 1)), binary: w.cfg.Previous})
 		addresses = append(addresses, w.nodes[i].address)
 	}
 	var err error
@@ -131,8 +147,9 @@ func (w *World) start(ctx, run context.Context) error {
 	return w.work.begin(ctx, run)
 }
 
-// startRouters starts the three that record. Only the one of package bgprouter tells each UPDATE as it was on the wire; what
-// BIRD and gobgpd tell comes from their own logs.
+// startRouters starts the three recording routers. The in-process router of package bgprouter
+// reports each UPDATE as it was on the wire. The events of BIRD and gobgpd are parsed from their
+// logs.
 func (w *World) startRouters(run context.Context) error {
 	bird := w.book.witness("bird", false)
 	gobgpd := w.book.witness("gobgpd", true)
@@ -251,7 +268,7 @@ validation: disabled-by-import-policy
 max_prefix: 3000
 `
 
-// configure makes certificates, starts the nodes and applies the documents.
+// configure issues the certificates, starts the nodes and applies the initial documents.
 func (w *World) configure(ctx context.Context) error {
 	commands := [][]string{{"pki", "init", "--dir", "authority", "--cluster", "lab"}}
 	for _, n := range w.nodes {
@@ -288,7 +305,8 @@ func (w *World) configure(ctx context.Context) error {
 	})
 }
 
-// command runs the program as an administrator at the hub.
+// runCLI runs a tidegate command as an administrator in the lab's own namespace. It returns an
+// error if the exit code is not 0.
 func (w *World) command(ctx context.Context, args ...string) error {
 	var servers []string
 	for _, n := range w.nodes {
@@ -302,7 +320,8 @@ func (w *World) command(ctx context.Context, args ...string) error {
 	return err
 }
 
-// connect makes the clients' connections to a node. They connect when they are used.
+// connect creates the operator, admin and detector connections to a node. Each one dials on first
+// use.
 func (w *World) connect(n *node) error {
 	for role, out := range map[string]**grpc.ClientConn{"operator": &n.api, "admin": &n.admin, "detector": &n.detector} {
 		cfg, _, _, err := auth.ClientTLS(auth.FilesIn(filepath.Join(w.lab.Dir(), role)))
@@ -317,7 +336,7 @@ func (w *World) connect(n *node) error {
 	return nil
 }
 
-// run starts a node's process.
+// startNode starts the node's "tidegate serve" process.
 func (w *World) run(n *node) error {
 	n.starts++
 	p, err := n.site.Start(fmt.Sprintf("%s-%d", n.id, n.starts), "env", clockVariable+"="+w.clockFile(), n.binary, "serve", "--config", n.file)
@@ -325,7 +344,7 @@ func (w *World) run(n *node) error {
 	return err
 }
 
-// Close ends everything that runs and removes the lab.
+// Close stops the clients and all processes, and removes the lab.
 func (w *World) Close() error {
 	w.stop()
 	if w.work != nil {
@@ -335,7 +354,7 @@ func (w *World) Close() error {
 	for _, n := range w.nodes {
 		for _, c := range []*grpc.ClientConn{n.api, n.admin, n.detector} {
 			if c != nil {
-				_ = c.Close() // the other end may be dead
+				_ = c.Close() // The node may already be dead, so the error is ignored.
 			}
 		}
 	}
@@ -345,7 +364,8 @@ func (w *World) Close() error {
 	return w.lab.Close()
 }
 
-// Keep copies the logs of all processes, and the routers' own records, to a directory.
+// Keep copies the process logs and the routers' MRT dumps to dir, and writes the run's timeline to
+// history.txt there.
 func (w *World) Keep(dir string) error {
 	logs, err := filepath.Glob(filepath.Join(w.lab.Dir(), "*.*"))
 	if err != nil {
@@ -369,14 +389,15 @@ func (w *World) Keep(dir string) error {
 	return os.WriteFile(filepath.Join(dir, "history.txt"), []byte(w.book.text()), 0o600)
 }
 
-// status is what a node itself says of the cluster.
+// status returns this node's view of the cluster status.
 func (n *node) status(ctx context.Context) (*pb.StatusResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	return pb.NewClusterServiceClient(n.api).Status(ctx, &pb.StatusRequest{})
 }
 
-// leader waits for a node that says that it leads, in the highest term that anybody knows of.
+// waitForLeader waits until a node reports itself as the leader, and returns that node. If several
+// do, it returns the one with the highest term.
 func (w *World) leader(ctx context.Context) (*node, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, calmWithin, errors.New("nobody leads"))
 	defer cancel()
@@ -397,8 +418,8 @@ func (w *World) leader(ctx context.Context) (*node, error) {
 	return found, err
 }
 
-// calm waits until the cluster is whole: one leader, everybody has applied what is committed, and each node has a session
-// with every router.
+// waitForRecovery waits until the nodes agree on a leader, are serving and have applied the
+// committed entries, and until each node has a BGP session with every router.
 func (w *World) calm(ctx context.Context) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, calmWithin, fmt.Errorf("the cluster is not whole again after %v", calmWithin))
 	defer cancel()
@@ -429,7 +450,7 @@ func (w *World) calm(ctx context.Context) error {
 	})
 }
 
-// flowspecKey is the key of a rule in text form.
+// flowspecKey parses a rule in text form and returns the key of its match.
 func flowspecKey(text string) (flowspec.Key, error) {
 	r, err := flowspec.ParseRule(text)
 	if err != nil {

@@ -15,21 +15,22 @@ import (
 	"github.com/tidegate/tidegate/internal/sleep"
 )
 
-// Fault is one way in which things break.
+// Fault is a kind of failure that World.Inject can cause.
 type Fault struct {
-	// Name is that of the fault in the scoreboard and of the test.
+	// Name identifies the fault in the scoreboard and in the test's name.
 	Name string
-	// Times is how often `make faults` causes it.
+	// Times is how many times `make faults` injects the fault.
 	Times int
-	// once is set of what can be caused only once in a World.
+	// once is true if the fault can be injected only once in a World.
 	once   bool
 	inject func(ctx context.Context, w *World) error
 }
 
-// Upgrade is the name of the fault for which the cluster is started with the previous build.
+// Upgrade is the name of the rolling upgrade fault, for which the cluster starts with the previous
+// build.
 const Upgrade = "rolling upgrade"
 
-// Faults are all of them, in the order in which `make faults` causes them.
+// Faults returns all faults, in the order in which `make faults` injects them.
 func Faults() []Fault {
 	return []Fault{
 		{Name: Upgrade, Times: 1, once: true, inject: upgrade},
@@ -61,10 +62,11 @@ func Faults() []Fault {
 	}
 }
 
-// Repeatable reports whether it can be caused more than once in a World.
+// Repeatable reports whether the fault can be injected more than once in a World.
 func (f Fault) Repeatable() bool { return !f.once }
 
-// Inject causes a fault, undoes it and waits until the cluster is whole again.
+// Inject causes a fault, repairs it and waits until the cluster has recovered. An error is also
+// recorded as a finding of the run.
 func (w *World) Inject(ctx context.Context, f Fault) error {
 	began := time.Now()
 	w.tally[f.Name]++
@@ -81,15 +83,17 @@ func (w *World) Inject(ctx context.Context, f Fault) error {
 	return nil
 }
 
-// all is every node at once.
+// allNodes is the zero address, which marks a faultPeriod as affecting every node.
 var all netip.Addr //nolint:gochecknoglobals // The zero address, by name; nobody writes to it.
 
-// impair notes that a node is not its whole self until the returned function is called.
+// markImpaired records that the node with the given address is impaired, until the returned
+// function is called.
 func (w *World) impair(what string, at netip.Addr) func() {
 	return w.book.during(&w.book.impaired, what, at)
 }
 
-// lost waits for the first write after the leader was lost at t, and notes the gap.
+// measureWriteGap waits for the first successful write after the leader was lost at time t, and
+// records the gap.
 func (w *World) lost(ctx context.Context, t time.Time) error {
 	first, err := w.written(ctx, t)
 	if err == nil {
@@ -98,7 +102,8 @@ func (w *World) lost(ctx context.Context, t time.Time) error {
 	return err
 }
 
-// written waits for the answer to a write that was called after t, and returns when it came.
+// waitForWrite waits until a write that was called after t has produced a log entry, and returns
+// the time of its response.
 func (w *World) written(ctx context.Context, t time.Time) (first time.Time, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, settleWithin, errors.New("no write was answered"))
 	defer cancel()
@@ -111,24 +116,24 @@ func (w *World) written(ctx context.Context, t time.Time) (first time.Time, err 
 	return first, err
 }
 
-// signal sends a signal to every process of a machine.
+// signalMachine sends a signal to every process on the node's machine.
 func signal(n *node, s syscall.Signal) error {
 	pids, err := n.site.Processes()
 	for _, pid := range pids {
-		_ = syscall.Kill(pid, s) // it may be gone by now
+		_ = syscall.Kill(pid, s) // The process may have exited already.
 	}
 	return err
 }
 
-// followers are all nodes but one.
+// followers returns all nodes except the given one.
 func (w *World) followers(leader *node) []*node {
 	return slices.DeleteFunc(slices.Clone(w.nodes), func(n *node) bool { return n == leader })
 }
 
-// anyone is a node by chance.
+// randomNode returns a randomly chosen node.
 func (w *World) anyone() *node { return w.nodes[w.rng.IntN(len(w.nodes))] }
 
-// restored starts the nodes again and waits until the cluster is whole.
+// startAndRecover starts the given nodes again and waits until the cluster has recovered.
 func (w *World) restored(ctx context.Context, nodes ...*node) error {
 	for _, n := range nodes {
 		if err := w.run(n); err != nil {
@@ -138,8 +143,9 @@ func (w *World) restored(ctx context.Context, nodes ...*node) error {
 	return w.calm(ctx)
 }
 
-// onLeader calls f with the leader, while it counts as impaired. Afterwards the cluster must have begun another term: a fault
-// that a leader survives as such has not hit it.
+// injectOnLeader calls f with the current leader, and marks that node as impaired during the call.
+// It returns an error if the raft term is unchanged afterwards, because the fault then had no
+// effect on the leader.
 func (w *World) onLeader(ctx context.Context, what string, f func(leader *node) error) error {
 	before, err := w.term(ctx)
 	if err != nil {
@@ -161,7 +167,8 @@ func (w *World) onLeader(ctx context.Context, what string, f func(leader *node) 
 
 var errToothless = errors.New("the fault had no effect")
 
-// killLeader kills the leader's controller; its speaker lives on.
+// killLeader kills the leader's controller and restarts it after the next successful write. The
+// node's speaker keeps running.
 func killLeader(ctx context.Context, w *World) error {
 	return w.onLeader(ctx, "killed", func(leader *node) error {
 		leader.process.Kill()
@@ -169,7 +176,8 @@ func killLeader(ctx context.Context, w *World) error {
 	})
 }
 
-// killLeadersMachine kills everything that runs on the leader's machine.
+// killLeadersMachine kills all processes on the leader's machine, and restarts the node after the
+// next successful write.
 func killLeadersMachine(ctx context.Context, w *World) error {
 	return w.onLeader(ctx, "machine killed", func(leader *node) error {
 		err := signal(leader, syscall.SIGKILL)
@@ -179,6 +187,8 @@ func killLeadersMachine(ctx context.Context, w *World) error {
 	})
 }
 
+// killFollower kills all processes on a random follower's machine, and restarts the node after the
+// next successful write.
 func killFollower(ctx context.Context, w *World) error {
 	leader, err := w.leader(ctx)
 	if err != nil {
@@ -190,12 +200,13 @@ func killFollower(ctx context.Context, w *World) error {
 		return err
 	}
 	<-n.process.Ended()
-	// Work goes on without it, and is to be caught up with.
+	// Wait for a write without the follower, so that it has to catch up.
 	_, err = w.written(ctx, time.Now())
 	return errors.Join(err, w.restored(ctx, n))
 }
 
-// killControllers leaves only the speakers.
+// killControllers kills all controllers and restarts them in random order after three seconds. The
+// speakers keep running.
 func killControllers(ctx context.Context, w *World) error {
 	defer w.impair("all controllers killed", all)()
 	for _, n := range w.nodes {
@@ -208,12 +219,14 @@ func killControllers(ctx context.Context, w *World) error {
 	return w.restored(ctx, w.nodes[order[0]], w.nodes[order[1]], w.nodes[order[2]])
 }
 
-// settled is how long before its end a speaker has heard the last write: it keeps what it announces on disk within 100 ms.
+// speakerPersistDelay is how long killAll waits after the last write before it kills the speakers.
+// A speaker saves the rules that it announces to disk within 100 ms.
 const settled = 500 * time.Millisecond
 
-// killAll leaves nobody to be heard: what a router without graceful restart then lacks is by the fault's own doing. It waits for
-// the writes under way, as what speakers have announced in their last milliseconds they do not know any more when all of them
-// crash at once: see docs/reference/failure-modes.md.
+// killAll kills the processes on all machines and restarts the nodes. It records an outage, because
+// routers without graceful restart inevitably lose their rules. It first waits for the writes in
+// progress, because speakers that all crash at once forget the rules that they announced in their
+// last milliseconds (see docs/reference/failure-modes.md).
 func killAll(ctx context.Context, w *World) error {
 	defer w.impair("all processes killed", all)()
 	w.work.calls.Lock()
@@ -232,7 +245,7 @@ func killAll(ctx context.Context, w *World) error {
 	return w.restored(ctx, w.nodes...)
 }
 
-// killSpeaker kills a node's speaker, which its controller is to start again.
+// killSpeaker kills the speaker of a random node. The node's controller must restart it.
 func killSpeaker(ctx context.Context, w *World) error {
 	n := w.anyone()
 	defer w.impair("speaker killed "+n.id, n.address)()
@@ -254,7 +267,7 @@ func signalSpeaker(n *node, s syscall.Signal) error {
 		line, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
 		if err == nil && slices.Contains(strings.Split(string(line), "\x00"), "speaker") {
 			found = true
-			_ = syscall.Kill(pid, s) // it may be gone by now
+			_ = syscall.Kill(pid, s) // The process may have exited already.
 		}
 	}
 	if !found {
@@ -263,7 +276,8 @@ func signalSpeaker(n *node, s syscall.Signal) error {
 	return nil
 }
 
-// gone waits until the recorder has seen the end of a node's session after t.
+// waitForSessionDown waits until the in-process router has recorded, after time t, the end of its
+// session with the given address.
 func (w *World) gone(ctx context.Context, at netip.Addr, t time.Time) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, calmWithin, errors.New("the session does not end"))
 	defer cancel()
@@ -283,7 +297,8 @@ func (w *World) gone(ctx context.Context, at netip.Addr, t time.Time) error {
 	})
 }
 
-// stopLeader stops the leader's machine, and lets it go on when another leads.
+// stopLeader suspends the processes on the leader's machine with SIGSTOP, adds a link through the
+// new leader, and then resumes them.
 func stopLeader(ctx context.Context, w *World) error {
 	return w.onLeader(ctx, "stopped", func(leader *node) error {
 		err := signal(leader, syscall.SIGSTOP)

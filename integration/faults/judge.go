@@ -12,30 +12,38 @@ import (
 )
 
 const (
-	// grace is how long a rule may take from the answer to a write until it is at, or gone from, a router: the leader may
-	// be lost in between, and the machine may be slow.
+	// propagationGrace is how long after the response to a write a rule may take to reach or leave
+	// a router. It allows for a loss of the leader and for a slow machine.
 	grace = 20 * time.Second
-	// helperTime is how long a router keeps, by graceful restart (RFC 4724), what a speaker announced that is gone.
+	// gracefulRestartTime is how long a router retains the rules of a speaker that has disappeared
+	// (RFC 4724).
 	helperTime = 60 * time.Second
-	// clockSkew is how much earlier than its lifetime a rule may end: a leader goes on from what it knows of the clock of the last one,
-	// or of an earlier one if it was started anew. 28 ms were measured after many restarts.
+	// clockSkew is how much earlier than its lifetime a rule may expire. A new leader continues
+	// from its estimate of the previous leader's clock, or of an earlier leader's clock if it was
+	// restarted. After many restarts, 28 ms were measured.
 	clockSkew = 100 * time.Millisecond
 )
 
-// life is a mitigation as the clients know it.
+// ruleLifecycle pairs the writes that started and ended a mitigation or one of its rules, as the
+// clients observed them.
 type life struct {
-	start, end *write // end: the withdrawal that was acknowledged, or nil
-	shared     bool   // others act on the same key
+	// start and end are the acknowledged writes that started and ended the rules. end is nil if no
+	// write ended them.
+	start, end *write
+	// shared is true if another mitigation has a rule with the same key.
+	shared bool
 }
 
-// lives joins starts and withdrawals.
+// buildLifecycles pairs the successful starts with their withdrawals, and returns the lifecycles by
+// mitigation ID and by rule key.
 func (b *book) lives() (map[string]*life, map[flowspec.Key]*life) {
 	byID, byKey := make(map[string]*life), make(map[flowspec.Key]*life)
 	for _, x := range b.writes {
 		if x.withdra || x.refused != "" {
 			continue
 		}
-		if known := byID[x.id]; known != nil { // another start found it active
+		if known := byID[x.id]; known != nil {
+			// Several starts returned this mitigation. Keep the one with the lowest log index.
 			if x.index > 0 && (known.start.index == 0 || x.index < known.start.index) {
 				known.start = x
 			}
@@ -56,7 +64,8 @@ func (b *book) lives() (map[string]*life, map[flowspec.Key]*life) {
 			m.end = x
 		}
 	}
-	for _, x := range b.links { // it ends the first rule of a mitigation, and starts the narrower ones
+	for _, x := range b.links {
+		// Adding a link ends the mitigation's original rule and starts the narrower rules.
 		m := byID[x.id]
 		byKey[m.start.keys[0]] = &life{start: m.start, end: x}
 		for _, k := range x.keys {
@@ -66,7 +75,8 @@ func (b *book) lives() (map[string]*life, map[flowspec.Key]*life) {
 	return byID, byKey
 }
 
-// due is until when the rules must be there for certain.
+// requiredUntil returns the time until which the rules must be present: the earliest of now, the
+// call that ended them, and their earliest possible expiry.
 func (m *life) due(now time.Time) time.Time {
 	until := now
 	if m.end != nil {
@@ -78,7 +88,8 @@ func (m *life) due(now time.Time) time.Time {
 	return until
 }
 
-// over is when the rules are to go, by the clients' knowledge; zero if they stay.
+// endedAt returns the time at which the clients knew that the rules had been withdrawn or had
+// expired. It returns zero if the rules are still active.
 func (m *life) over(now time.Time) time.Time {
 	var at time.Time
 	if m.end != nil {
@@ -90,8 +101,9 @@ func (m *life) over(now time.Time) time.Time {
 	return at
 }
 
-// bound is until when a node may announce what was over at t: at once, if it is its whole self, else some time after it
-// is again, and never longer than the lifetime and a graceful restart.
+// withdrawalDeadline returns the time until which a node may still announce rules that ended at t.
+// The deadline is propagationGrace after t or, if the node was impaired, after its recovery. It is
+// capped at the mitigation's expiry plus gracefulRestartTime and propagationGrace.
 func (b *book) bound(m *life, t time.Time, at netip.Addr) time.Time {
 	bound := t.Add(grace)
 	for changed := true; changed; {
@@ -117,22 +129,27 @@ func (b *book) bound(m *life, t time.Time, at netip.Addr) time.Time {
 	return bound
 }
 
-// trace is when a key was announced at one router.
+// ruleTrace records when, and from which nodes, one router held one rule.
 type trace struct {
-	any    []edge                // by anybody
-	of     map[netip.Addr][]edge // by each node
-	nodes  map[netip.Addr]bool   // now
-	twice  time.Time             // when two nodes announced it first
-	thrice time.Time             // when three did
-	pulled []routers.Heard       // withdrawals in so many words
+	// anyNode records when the first node announced the rule and when the last one stopped.
+	any   []edge
+	of    map[netip.Addr][]edge // transitions of each node
+	nodes map[netip.Addr]bool   // nodes that announce the rule now
+	// twoNodesAt is the first time at which two nodes announced the rule.
+	twice time.Time
+	// threeNodesAt is the first time at which three nodes announced the rule.
+	thrice time.Time
+	// withdrawals lists the explicit withdrawals, excluding rules lost with a session.
+	pulled []routers.Heard
 }
 
-// edge is a change: from then on it is announced, or is not.
+// transition is a moment at which a rule became announced or stopped being announced.
 type edge struct {
 	at time.Time
 	on bool
 }
 
+// setAnnounced records that a node started or stopped announcing the rule at the given time.
 func (t *trace) set(at time.Time, node netip.Addr, on bool) {
 	if t.nodes[node] == on {
 		return
@@ -155,7 +172,7 @@ func (t *trace) set(at time.Time, node netip.Addr, on bool) {
 	}
 }
 
-// traces replays what a router heard.
+// buildTraces replays the router's events and returns a trace for each rule key.
 func (v *witness) traces() map[flowspec.Key]*trace {
 	out := make(map[flowspec.Key]*trace)
 	for _, h := range v.heard {
@@ -180,7 +197,8 @@ func (v *witness) traces() map[flowspec.Key]*trace {
 	return out
 }
 
-// sum is how much of [from, to] it was announced (on), or was not.
+// timeInState returns how long during [from, to] the rule was announced (if on is true) or not
+// announced (if on is false).
 func sum(edges []edge, from, to time.Time, on bool) time.Duration {
 	var total time.Duration
 	state, since := false, from
@@ -202,7 +220,8 @@ func sum(edges []edge, from, to time.Time, on bool) time.Duration {
 	return total
 }
 
-// Finish lets the clients end, waits until every rule is where it should be, and judges.
+// Finish stops the clients, waits for the routers to converge, and returns the evaluation of the
+// run.
 func (w *World) Finish(ctx context.Context) (Score, error) {
 	w.work.quiesce()
 	if err := w.calm(ctx); err != nil {
@@ -233,7 +252,8 @@ func (w *World) Finish(ctx context.Context) (Score, error) {
 	return s, nil
 }
 
-// settle waits until the routers have exactly the rules that are to be there, from every node.
+// waitForExpectedRules waits until each rule that a router has seen is either active and announced
+// by every node, or ended and announced by none. It ignores rules that are close to their expiry.
 func (w *World) settle(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*grace)
 	defer cancel()
@@ -243,7 +263,7 @@ func (w *World) settle(ctx context.Context) error {
 		now := time.Now()
 		byID, _ := w.book.lives()
 		want := make(map[flowspec.Key]bool)
-		unsure := make(map[flowspec.Key]bool) // they expire about now
+		unsure := make(map[flowspec.Key]bool) // rules close to their expiry
 		for _, m := range byID {
 			for _, k := range m.start.keys {
 				if m.over(now).IsZero() {
@@ -268,7 +288,8 @@ func (w *World) settle(ctx context.Context) error {
 	})
 }
 
-// judge holds the records against each other.
+// evaluate checks the recorded writes, reads and router events against each other, and returns the
+// score. The caller must hold mu.
 func (b *book) judge(now time.Time) Score {
 	s := Score{Findings: slices.Clone(b.problems), Reads: len(b.reads), Links: len(b.links)}
 	byID, byKey := b.lives()
@@ -312,7 +333,9 @@ func (b *book) judge(now time.Time) Score {
 	return s
 }
 
-// judgeRule judges what one router heard of one rule that only one mitigation has.
+// checkRule checks one router's trace of a rule that belongs to a single mitigation. It counts
+// premature withdrawals, the time for which the rule was missing, and the time for which it
+// remained after its deadline.
 func (b *book) judgeRule(s *Score, v *witness, k flowspec.Key, t *trace, m *life, now time.Time) {
 	until := m.due(now)
 	for _, h := range t.pulled {
@@ -353,7 +376,7 @@ func (b *book) judgeRule(s *Score, v *witness, k flowspec.Key, t *trace, m *life
 	}
 }
 
-// standsFrom is the moment from which a router must have a rule without a break.
+// requiredFrom returns the time from which a router must hold a rule without interruption.
 func (b *book) standsFrom(t *trace, m *life) time.Time {
 	from := m.start.respond.Add(grace)
 	if !t.twice.IsZero() && t.twice.Before(from) {
@@ -361,14 +384,15 @@ func (b *book) standsFrom(t *trace, m *life) time.Time {
 			from = earlier(from, t.thrice)
 		}
 		if !b.twoAtOnce(t.twice, from) {
-			from = t.twice // two nodes are enough for it to stay, whichever is lost
+			from = t.twice // Once two nodes announce the rule, it survives the loss of either one.
 		}
 	}
 	return from
 }
 
-// twoAtOnce reports whether a fault hit two nodes, each by itself, at one moment of [from, to]. A rule that only these two had
-// announced by then comes back with the third, which hears of a commit up to some 0.2 s after the leader.
+// twoNodesImpairedAtOnce reports whether the fault periods of two different nodes overlap within
+// [from, to]. A rule that only these two had announced then disappears until the third node
+// announces it. A follower learns of a commit up to about 0.2 s after the leader.
 func (b *book) twoAtOnce(from, to time.Time) bool {
 	for i, x := range b.impaired {
 		for _, y := range b.impaired[:i] {
@@ -387,13 +411,14 @@ func (b *book) twoAtOnce(from, to time.Time) bool {
 	return false
 }
 
-// judgeReads holds every read against the writes by their place in the log: a node that has applied the log so far shows
-// each mitigation that began there and did not end, and no other.
+// checkReads checks each read against the writes by log index. A read must list the unexpired
+// mitigations that had started and had not been withdrawn at its index, and must not list those
+// that started later or were withdrawn.
 func (b *book) judgeReads(s *Score, lives map[string]*life) {
 	for _, r := range b.reads {
 		for id, m := range lives {
 			if m.start.index == 0 {
-				continue // of a signal, whose answer has no index
+				continue // A signal started this mitigation, and verdicts have no log index.
 			}
 			began := m.start.index <= r.index
 			ended := m.end != nil && m.end.index != 0 && m.end.index <= r.index

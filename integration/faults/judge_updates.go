@@ -11,20 +11,24 @@ import (
 )
 
 const (
-	// routerLag is how long a router may take to record an UPDATE that its kernel has acknowledged.
+	// routerLag is how long a router may take to log an UPDATE after its kernel has acknowledged
+	// the data.
 	routerLag = 500 * time.Millisecond
-	// inFlight is how long before a fault a rule may have started whose UPDATE the fault holds up.
+	// inFlight is how long an UPDATE may be in transit. A fault within this time of a rule's start
+	// may delay its UPDATE.
 	inFlight = 250 * time.Millisecond
 )
 
-// destination is the destination prefix of a rule; zero if it has none.
+// destination returns the destination prefix of a rule, or the zero prefix if it has none.
 func destination(k flowspec.Key) netip.Prefix {
-	m, _ := k.Match() // a malformed rule counts as one that nobody asked for
+	m, _ := k.Match() // A malformed rule is reported elsewhere, as one that no client requested.
 	c, _ := m.Component(flowspec.DestinationPrefix)
 	return c.Prefix
 }
 
-// deadline is until when the answer said that a router may hold the old rules from a node; zero if it did not name them.
+// carrierDeadline returns the time until which, according to the write's response, the router may
+// still hold the old rules from the given node. It returns zero if the response does not list that
+// node and router.
 func (x *write) deadline(router string, from netip.Addr) time.Time {
 	for _, c := range x.carriers {
 		if c.GetNode() == fmt.Sprint("n", from.As4()[3]) && slices.Contains(c.GetRouters(), router) {
@@ -34,8 +38,10 @@ func (x *write) deadline(router string, from netip.Addr) time.Time {
 	return time.Time{}
 }
 
-// judgeUpdates judges each advertisement that a router received. After the answer that ended a rule only a node that the answer named may
-// advertise it: again on a new session, or because a fault held up its UPDATE. No node advertises a rule that it has withdrawn.
+// checkAdvertisements checks each advertisement that a router received. After the response that
+// ended a rule, only a node that the response lists may advertise the rule, either again on a new
+// session or because a fault delayed its UPDATE. A node must not advertise a rule that it has
+// withdrawn.
 func (b *book) judgeUpdates(s *Score, v *witness, byKey map[flowspec.Key]*life) {
 	type path struct {
 		from netip.Addr
@@ -79,8 +85,9 @@ func (b *book) judgeUpdates(s *Score, v *witness, byKey map[flowspec.Key]*life) 
 	}
 }
 
-// heldUp reports whether a fault hit a node while the rules of start were on their way: right after the start, or right after the node
-// returned from another fault and learned of them before their end.
+// faultDelayedUpdate reports whether a fault hit the node while the UPDATE for start was in
+// transit. That is the case around the time of the start, or right after the node recovered from
+// another fault and learned of the rules before they ended.
 func (b *book) heldUp(start, end *write, at netip.Addr) bool {
 	hit := func(from, to time.Time) bool {
 		return slices.ContainsFunc(b.impaired, func(s span) bool {
@@ -94,7 +101,8 @@ func (b *book) heldUp(start, end *write, at netip.Addr) bool {
 	})
 }
 
-// judgeAnswer checks that a router held a rule after its end only from nodes that the answer named, and only until their deadline.
+// checkCarriers checks that, after a rule ended, the router held it only from the nodes that the
+// response listed, and only until their deadlines.
 func (b *book) judgeAnswer(s *Score, v *witness, t *trace, m *life, now time.Time) {
 	if m.end == nil || m.end.invoke.Before(b.upgraded) {
 		return

@@ -22,7 +22,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// linkCustomer gets a link inside each of its mitigations. The document ends with its list of links.
+// linkCustomer is the document of the customer to which links are added during mitigations. It ends
+// with the list of links, so that further links can be appended.
 const linkCustomer = `kind: Customer
 id: uni-b
 name: University B
@@ -31,7 +32,8 @@ links:
   - {prefix: 198.18.0.4/30}
 `
 
-// addLinks is the client that adds links inside running mitigations, whatever fails meanwhile.
+// runLinkClient repeatedly starts a mitigation and adds a link inside its target, regardless of the
+// current fault.
 func (l *workload) addLinks(ctx context.Context, client int, rng *rand.Rand) {
 	for l.sleep(ctx, time.Second) {
 		wide, err := l.startBlock(ctx, client)
@@ -45,14 +47,15 @@ func (l *workload) addLinks(ctx context.Context, client int, rng *rand.Rand) {
 	}
 }
 
-// newLink starts a mitigation, writes more entries than one AppendEntries request takes, and adds a link inside the mitigation. A node that
-// catches up passes through a state with a rule on the link.
+// addLinkToNewMitigation starts a mitigation, writes more log entries than fit into one
+// AppendEntries request, and adds a link inside the mitigation's target. A node that catches up
+// later therefore passes through a state in which a rule covers the link.
 func (l *workload) newLink(ctx context.Context) error {
 	wide, err := l.startBlock(ctx, 0)
 	if err != nil {
 		return err
 	}
-	client := wide.attempts - 1 // begins at the node that answered
+	client := wide.attempts - 1 // Send the next call to the node that answered.
 	for i := range 64 {
 		request := &pb.ExtendRequest{RequestId: l.requestID(), Reason: "fault test", Id: wide.id, Lifetime: durationpb.New(wide.lifetime + time.Duration(i)*time.Second)}
 		x, err := l.call(ctx, client, func(ctx context.Context, n *node) error {
@@ -67,13 +70,15 @@ func (l *workload) newLink(ctx context.Context) error {
 	return l.addLink(ctx, wide)
 }
 
-// startBlock discards traffic to an unused /28 of linkCustomer.
+// startWideMitigation starts a mitigation that discards UDP traffic to an unused /28 of
+// linkCustomer.
 func (l *workload) startBlock(ctx context.Context, client int) (*write, error) {
 	n := l.blocks.Add(1)
 	return l.start(ctx, client, slot{fmt.Sprintf("198.18.%d.%d/28", n/16, n%16*16), "proto udp"}, 20*time.Minute)
 }
 
-// addLink adds a link inside the mitigation that wide started, and then withdraws the mitigation.
+// addLink adds a link inside the target of the mitigation that wide started, records the narrowed
+// rules, and then withdraws the mitigation.
 func (l *workload) addLink(ctx context.Context, wide *write) error {
 	if len(wide.keys) != 1 {
 		return l.failed(fmt.Errorf("%s has %d rules: %s", wide.slot, len(wide.keys), wide.refused))
@@ -99,6 +104,8 @@ func (l *workload) addLink(ctx context.Context, wide *write) error {
 	return l.withdraw(ctx, wide.client, wide.slot, wide.id)
 }
 
+// applyLink adds a link to linkCustomer through the Apply RPC, and returns the write without
+// recording it.
 func (l *workload) applyLink(ctx context.Context, client int, link netip.Prefix) (*write, error) {
 	l.linking.Lock()
 	defer l.linking.Unlock()
@@ -127,6 +134,7 @@ func (l *workload) applyLink(ctx context.Context, client int, link netip.Prefix)
 	return x, nil
 }
 
+// recordFailure records err as a problem of the run and returns it.
 func (l *workload) failed(err error) error {
 	l.w.book.problem("%v", err)
 	return err
@@ -135,7 +143,8 @@ func (l *workload) failed(err error) error {
 // impairment breaks a node, calls during, and repairs the node.
 type impairment func(ctx context.Context, w *World, n *node, during func() error) error
 
-// withLinks impairs a follower, and meanwhile adds two links: inside a rule that the node advertises, and inside one that it never had.
+// withLinks returns a fault that impairs a random follower and meanwhile adds two links: one inside
+// a rule that the follower advertises, and one inside a rule that starts during the impairment.
 func withLinks(impair impairment) func(context.Context, *World) error {
 	return func(ctx context.Context, w *World) error {
 		old, err := w.work.startBlock(ctx, 0)
@@ -153,6 +162,7 @@ func withLinks(impair impairment) func(context.Context, *World) error {
 	}
 }
 
+// isolate is an impairment that drops the packets that the other nodes send to n.
 func isolate(_ context.Context, w *World, n *node, during func() error) error {
 	end, err := w.silence(map[*node][]*node{n: w.followers(n)}, "")
 	if err != nil {
@@ -169,13 +179,17 @@ func pauseSpeaker(_ context.Context, _ *World, n *node, during func() error) err
 	return errors.Join(signalSpeaker(n, syscall.SIGSTOP), during(), signalSpeaker(n, syscall.SIGCONT))
 }
 
-// cutRouters restarts a speaker that cannot reach the routers. BIRD keeps the rules of its predecessor.
+// restartSpeakerWithoutRouters is an impairment that drops the routers' packets to n and kills its
+// speaker, so that the new speaker cannot establish sessions. BIRD retains the rules of the old
+// speaker.
 func cutRouters(_ context.Context, _ *World, n *node, during func() error) error {
 	return errors.Join(n.site.Filter(fmt.Sprint("tcp sport ", routers.Port)), signalSpeaker(n, syscall.SIGKILL), during(), n.site.Filter())
 }
 
-// restartAlone cuts a controller off from raft, so that its speaker follows the other nodes. Then the speaker restarts and reaches only
-// that controller, which still has the old rules.
+// restartSpeakerIsolated returns an impairment that cuts a controller off from raft, so that its
+// speaker follows the other nodes. It then isolates the machine and kills the speaker. The new
+// speaker reaches only the local controller, which still has the old rules. If diskFull is true,
+// the node's disk is filled first.
 func restartAlone(diskFull bool) impairment {
 	return func(ctx context.Context, w *World, n *node, during func() error) (err error) {
 		if diskFull {

@@ -14,10 +14,12 @@ import (
 	"github.com/tidegate/tidegate/internal/sleep"
 )
 
-// roomLasts is how long a log may go on in the room that its files have.
+// diskFullTimeout is how long a leader with a full disk may keep leading, because its log can still
+// use the space that its files have already allocated.
 const roomLasts = 2 * time.Minute
 
-// fillDisk fills the disk of the leader to the last block, until another node has led for some seconds.
+// fillDisk fills the leader's disk completely, and frees it after another node has led for a few
+// seconds.
 func fillDisk(ctx context.Context, w *World) error {
 	return w.onLeader(ctx, "disk full", func(leader *node) error {
 		filler := filepath.Join(leader.site.Disk(), "filler")
@@ -47,7 +49,8 @@ func fillDisk(ctx context.Context, w *World) error {
 	})
 }
 
-// revived starts a node again if it has ended by itself, and waits until the cluster is whole.
+// restartIfExited starts the node again if its process has exited, and waits until the cluster has
+// recovered.
 func (w *World) revived(ctx context.Context, n *node) error {
 	if err := n.process.Check(); err != nil {
 		w.cfg.Log("  it ended: %v", err)
@@ -56,16 +59,18 @@ func (w *World) revived(ctx context.Context, n *node) error {
 	return w.calm(ctx)
 }
 
-// giveWay is how long a leader whose disk hangs may keep others from writing: 15 s are promised, the rest is for slow machines.
+// stepDownTimeout is how long a leader whose disk hangs may block writes. tidegate promises 15 s,
+// and the rest allows for slow machines.
 const giveWay = 25 * time.Second
 
-// hangDisk makes the writes to the leader's disk hang.
+// hangDisk freezes the leader's file system, and checks that writes succeed again within
+// stepDownTimeout.
 func hangDisk(ctx context.Context, w *World) error {
 	return w.onLeader(ctx, "disk hangs", func(leader *node) error {
 		if err := leader.site.Freeze(true); err != nil {
 			return err
 		}
-		t := time.Now() // before that, writes still went through
+		t := time.Now() // Measure from here, because writes still succeeded until the freeze.
 		first, err := w.written(ctx, t)
 		if err == nil {
 			gap := first.Sub(t)
@@ -75,7 +80,7 @@ func hangDisk(ctx context.Context, w *World) error {
 			}
 		}
 		err = errors.Join(err, leader.site.Freeze(false))
-		select { // a leader that gave way exits once its disk answers
+		select { // A leader that stepped down exits once its disk responds again.
 		case <-leader.process.Ended():
 		case <-time.After(giveWay):
 		}
@@ -83,11 +88,13 @@ func hangDisk(ctx context.Context, w *World) error {
 	})
 }
 
-// tornLog is what is left of a torn log, in octets: the end of the file is room that was never used.
+// tornLogSize is the size in bytes to which tearLog truncates the raft log. It is small because the
+// end of the file is preallocated and unused.
 const tornLog = 32 << 10
 
-// tearLog cuts off the end of a killed node's log, as a disk that lies about what it has written may. The node must say so
-// and not start; then the file is as it was again.
+// tearLog kills a random node and truncates its raft log, as a disk that acknowledges unwritten
+// data might. The node must report the damage and refuse to start. tearLog then restores the file
+// and restarts the node.
 func tearLog(ctx context.Context, w *World) error {
 	n := w.anyone()
 	defer w.impair("log torn "+n.id, n.address)()
@@ -121,14 +128,16 @@ func tearLog(ctx context.Context, w *World) error {
 	return w.restored(ctx, n)
 }
 
-// clockVariable names the file from which a program with the build tag faults reads how far its wall clock is off.
+// clockVariable is the environment variable that names the file from which a binary with the build
+// tag "faults" reads the offset of its wall clock.
 const clockVariable = "TIDEGATE_FAULT_CLOCK"
 
 func (w *World) clockFile() string { return filepath.Join(w.lab.Dir(), "clock") }
 
-// stepClock makes the wall clocks of all nodes jump ahead, and back behind the truth, and then right again. The machine's
-// clock stays. While they are wrong all controllers are killed, so that those that follow have nothing else to go by but what
-// the last ones have kept. The program that does so stays: with a right clock it is like any other.
+// stepClock steps the wall clocks of all nodes two hours ahead, then three hours behind, and then
+// back to the true time. The host's clock is not changed. After each of the first two steps it
+// kills all controllers, so that their successors can rely only on persisted state. The nodes keep
+// the Faulty binary afterwards, because it behaves normally without an offset.
 func stepClock(ctx context.Context, w *World) error {
 	if w.nodes[0].binary != w.cfg.Faulty {
 		if err := w.exchange(ctx, w.cfg.Faulty); err != nil {
@@ -143,7 +152,7 @@ func stepClock(ctx context.Context, w *World) error {
 	return w.setClock("0s")
 }
 
-// setClock says how far the wall clocks are off.
+// setClockOffset sets the offset of all nodes' wall clocks to a duration such as "2h".
 func (w *World) setClock(off string) error {
 	next := w.clockFile() + ".new"
 	if err := os.WriteFile(next, []byte(off), 0o600); err != nil {
@@ -152,7 +161,8 @@ func (w *World) setClock(off string) error {
 	return os.Rename(next, w.clockFile())
 }
 
-// upgrade replaces the previous build, with which the cluster was started, by this one, node by node.
+// upgrade performs a rolling upgrade from the previous build, with which the cluster started, to
+// the binary under test.
 func upgrade(ctx context.Context, w *World) error {
 	err := w.exchange(ctx, w.cfg.Binary)
 	w.book.mu.Lock()
@@ -161,7 +171,7 @@ func upgrade(ctx context.Context, w *World) error {
 	return err
 }
 
-// exchange restarts every node with another program, one after the other, followers first.
+// replaceBinary restarts the nodes one at a time with the given binary, followers first.
 func (w *World) exchange(ctx context.Context, binary string) error {
 	leader, err := w.leader(ctx)
 	if err != nil {
@@ -175,7 +185,8 @@ func (w *World) exchange(ctx context.Context, binary string) error {
 	return nil
 }
 
-// restart ends a node in order and starts it again.
+// restart stops a node gracefully, starts it with the given binary and waits until the cluster has
+// recovered.
 func (w *World) restart(ctx context.Context, n *node, binary string) error {
 	defer w.impair("restart "+n.id, n.address)()
 	stopping, cancel := context.WithTimeoutCause(ctx, time.Minute, errors.New("it does not end"))
@@ -187,8 +198,8 @@ func (w *World) restart(ctx context.Context, n *node, binary string) error {
 	return w.restored(ctx, n)
 }
 
-// restartAll restarts the nodes in every order of the three, with this build: any three in a row that differ are one, and all six
-// are there.
+// restartAll restarts the nodes with the binary under test, in a sequence that contains all six
+// permutations of the three nodes as consecutive restarts.
 func restartAll(ctx context.Context, w *World) error {
 	for _, i := range []int{0, 1, 2, 0, 1, 0, 2, 1, 0} {
 		if err := w.restart(ctx, w.nodes[i], w.cfg.Binary); err != nil {

@@ -12,8 +12,9 @@ import (
 	"github.com/tidegate/tidegate/internal/sleep"
 )
 
-// silence lets nodes lose what matches of the packets that others send them, until the returned function is called. That fails
-// when nothing was lost: such a fault would prove nothing.
+// dropPackets makes each node in blockedSenders drop the packets from the nodes listed for it,
+// until end is called. match is an optional nftables expression that restricts the drop. end
+// returns an error if a node dropped no packet, because such a fault would prove nothing.
 func (w *World) silence(deaf map[*node][]*node, match string) (end func() error, err error) {
 	for n, from := range deaf {
 		var drop []string
@@ -37,7 +38,8 @@ func (w *World) silence(deaf map[*node][]*node, match string) (end func() error,
 	}, nil
 }
 
-// cut loses the leader by who does not hear whom, for a while.
+// partitionLeader drops packets as blockedSenders specifies, measures the write gap and adds a
+// link. It then heals the partition and waits until the cluster has recovered.
 func (w *World) cut(ctx context.Context, deaf map[*node][]*node) error {
 	end, err := w.silence(deaf, "")
 	if err != nil {
@@ -46,7 +48,8 @@ func (w *World) cut(ctx context.Context, deaf map[*node][]*node) error {
 	return errors.Join(w.lost(ctx, time.Now()), w.work.newLink(ctx), sleep.For(ctx, 2*time.Second), end(), w.calm(ctx))
 }
 
-// isolateLeader cuts the leader off from the other nodes; clients and routers reach it.
+// isolateLeader drops the packets between the leader and the other nodes in both directions.
+// Clients and routers can still reach the leader.
 func isolateLeader(ctx context.Context, w *World) error {
 	return w.onLeader(ctx, "isolated", func(leader *node) error {
 		deaf := map[*node][]*node{leader: w.followers(leader)}
@@ -57,7 +60,8 @@ func isolateLeader(ctx context.Context, w *World) error {
 	})
 }
 
-// leaderUnheard: the leader hears the others, and they do not hear it.
+// dropPacketsFromLeader makes the followers drop the leader's packets. The leader still receives
+// theirs.
 func leaderUnheard(ctx context.Context, w *World) error {
 	return w.onLeader(ctx, "unheard", func(leader *node) error {
 		deaf := make(map[*node][]*node)
@@ -68,14 +72,16 @@ func leaderUnheard(ctx context.Context, w *World) error {
 	})
 }
 
-// leaderDeaf: the others hear the leader, and it does not hear them.
+// dropPacketsToLeader makes the leader drop the followers' packets. The followers still receive the
+// leader's.
 func leaderDeaf(ctx context.Context, w *World) error {
 	return w.onLeader(ctx, "deaf", func(leader *node) error {
 		return w.cut(ctx, map[*node][]*node{leader: w.followers(leader)})
 	})
 }
 
-// bridgePartition cuts the leader and one follower off from each other; the third node hears both.
+// bridgePartition drops the packets between the leader and one follower. The third node can reach
+// both.
 func bridgePartition(ctx context.Context, w *World) error {
 	defer w.impair("bridge", all)()
 	leader, err := w.leader(ctx)
@@ -91,7 +97,7 @@ func bridgePartition(ctx context.Context, w *World) error {
 	return errors.Join(err, w.work.newLink(ctx), sleep.For(ctx, 2*time.Second), end(), w.calm(ctx))
 }
 
-// term is the one in which the leader leads.
+// currentTerm waits for a leader and returns its raft term.
 func (w *World) term(ctx context.Context) (uint64, error) {
 	leader, err := w.leader(ctx)
 	if err != nil {
@@ -108,7 +114,8 @@ func (w *World) term(ctx context.Context) (uint64, error) {
 	return term, err
 }
 
-// loseTenth loses a tenth of the packets between nodes.
+// dropTenPercent randomly drops 10 % of the packets between the nodes for at least eight seconds,
+// and checks that writes still succeed.
 func loseTenth(ctx context.Context, w *World) error {
 	defer w.impair("packet loss", all)()
 	deaf := make(map[*node][]*node)
@@ -130,7 +137,7 @@ func loseTenth(ctx context.Context, w *World) error {
 	return errors.Join(err, e, silent, end())
 }
 
-// live is the session of the recorder with a node.
+// activeSession returns the ID of the in-process router's established BGP session with a node.
 func (w *World) live(n *node) (bgprouter.SessionID, error) {
 	for _, s := range slices.Backward(w.recorder.Sessions()) {
 		if s.RouterID == n.address && s.Down.IsZero() {
@@ -140,7 +147,8 @@ func (w *World) live(n *node) (bgprouter.SessionID, error) {
 	return 0, fmt.Errorf("the recorder has no session with %s", n.id)
 }
 
-// resetSessions ends a node's session with a NOTIFICATION, and that of the next without a word.
+// resetSessions makes the in-process router end its session with the first node with a
+// NOTIFICATION, and then its session with the second node without one.
 func resetSessions(ctx context.Context, w *World) error {
 	for i, n := range w.nodes[:2] {
 		err := func() error {
@@ -164,8 +172,9 @@ func resetSessions(ctx context.Context, w *World) error {
 	return nil
 }
 
-// sendMalformed sends UPDATEs that no speaker may send to two nodes at a time, each time to others. Whatever becomes of the
-// sessions, the third node holds the rules, and those of the two come back.
+// sendMalformed sends malformed UPDATEs to two nodes at a time, rotating through the nodes. Even if
+// both sessions fail, the third node must keep the rules in place, and the other two must announce
+// them again.
 func sendMalformed(ctx context.Context, w *World) error {
 	bodies := malformed()
 	for i := 0; i < len(bodies); i += 2 {
@@ -190,24 +199,32 @@ func sendMalformed(ctx context.Context, w *World) error {
 	return nil
 }
 
-// malformed are bodies of UPDATEs (RFC 4271 section 4.3) with something wrong.
+// malformedUpdates returns invalid bodies of UPDATE messages (RFC 4271 section 4.3).
 func malformed() [][]byte {
 	attributes := func(b ...byte) []byte { return append([]byte{0, 0, 0, byte(len(b))}, b...) }
 	return [][]byte{
 		{},
-		{0, 9, 0, 0},              // more withdrawn routes than there are octets
-		{0, 0, 0, 9},              // more attributes than there are octets
-		attributes(0x40, 1, 0),    // ORIGIN of no length
-		attributes(0x40, 1, 1, 7), // ORIGIN that is none
-		attributes(0x40, 1, 1, 0, 0x40, 2, 3, 2, 200, 1),               // AS_PATH with 200 ASs in one octet
-		attributes(0x90, 14, 0, 5, 0, 1, 133, 0, 0),                    // FlowSpec without a rule
-		attributes(0x90, 14, 0, 7, 0, 1, 133, 0, 0, 9, 1),              // a rule that is longer than the message
-		attributes(0x90, 14, 0, 9, 0, 1, 133, 0, 0, 3, 3, 0x81, 17),    // a rule without a destination and attributes
-		attributes(0x90, 14, 0, 8, 0, 1, 133, 0, 0, 2, 77, 1),          // a component of no known type
-		attributes(0x90, 14, 0, 9, 0, 1, 133, 0, 0, 3, 1, 99, 10),      // a destination of 99 bits
-		attributes(0x90, 14, 0, 9, 0, 1, 133, 0, 0, 3, 5, 0xb1, 1),     // a port of eight octets, of which one is there
-		attributes(0x90, 15, 0, 6, 0, 1, 133, 2, 1, 32),                // a withdrawal that is cut off
-		attributes(0xc0, 16, 3, 0x80, 6, 0),                            // a community of three octets
-		attributes(0x40, 3, 4, 127, 0, 0, 1, 0x40, 3, 4, 127, 0, 0, 1), // the same attribute twice
+		{0, 9, 0, 0},              // withdrawn routes length too large
+		{0, 0, 0, 9},              // path attribute length too large
+		attributes(0x40, 1, 0),    // ORIGIN of length zero
+		attributes(0x40, 1, 1, 7), // ORIGIN with an undefined value
+		// AS_PATH of 200 ASNs in one octet.
+		attributes(0x40, 1, 1, 0, 0x40, 2, 3, 2, 200, 1),
+		// FlowSpec NLRI without a rule.
+		attributes(0x90, 14, 0, 5, 0, 1, 133, 0, 0),
+		// Rule longer than the message.
+		attributes(0x90, 14, 0, 7, 0, 1, 133, 0, 0, 9, 1),
+		// No destination and no attributes.
+		attributes(0x90, 14, 0, 9, 0, 1, 133, 0, 0, 3, 3, 0x81, 17),
+		// Component of an unknown type.
+		attributes(0x90, 14, 0, 8, 0, 1, 133, 0, 0, 2, 77, 1),
+		// Destination prefix of 99 bits.
+		attributes(0x90, 14, 0, 9, 0, 1, 133, 0, 0, 3, 1, 99, 10),
+		// Truncated eight-octet port.
+		attributes(0x90, 14, 0, 9, 0, 1, 133, 0, 0, 3, 5, 0xb1, 1),
+		attributes(0x90, 15, 0, 6, 0, 1, 133, 2, 1, 32), // truncated withdrawal
+		// Extended community of three octets.
+		attributes(0xc0, 16, 3, 0x80, 6, 0),
+		attributes(0x40, 3, 4, 127, 0, 0, 1, 0x40, 3, 4, 127, 0, 0, 1), // duplicate attribute
 	}
 }

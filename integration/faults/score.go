@@ -14,39 +14,49 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// stamp is how times are written.
+// timeLayout is the format of the times in findings.
 const stamp = "15:04:05.000000"
 
-// Score is what a run showed.
+// Score summarises one or more runs: the faults and calls, and the invariants that were violated.
 type Score struct {
-	Faults                 map[string]int // caused, by kind
-	Writes, Reads, Updates int            // acknowledged; answered; events at the routers
-	// Lost is how often a read did not show what an acknowledged write had done by the index it was made from.
+	Faults map[string]int // injected faults, by name
+	// Writes, Reads and Updates count the successful writes, the answered reads and the events at
+	// the routers.
+	Writes, Reads, Updates int
+	// Lost counts the cases in which a read contradicted a write that was acknowledged with a log
+	// index.
 	Lost int
-	// WrongWithdrawals are withdrawals of rules that were due.
+	// WrongWithdrawals counts the withdrawals of rules that were still required.
 	WrongWithdrawals int
-	// Absent is for how long rules that were due had no path at a router, over all rules and routers.
+	// Absent is the total time for which required rules were missing from a router, summed over all
+	// rules and routers.
 	Absent time.Duration
-	// Dark is the same while no node ran, by the fault's own doing.
+	// Dark is the total time for which required rules were missing because the fault had killed all
+	// nodes. It is not included in Absent.
 	Dark time.Duration
-	// PastBound is for how long nodes announced rules past their bound.
+	// PastBound is the total time for which nodes announced rules after their withdrawal deadline.
 	PastBound time.Duration
-	// Unasked are rules that no client asked for.
+	// Unasked counts the rules at the routers that no client requested.
 	Unasked int
-	// Links were added inside running mitigations.
+	// Links counts the links that were added inside the targets of active mitigations.
 	Links int
-	// OntoLink and Stale count advertisements of rules that covered a link, or were withdrawn. NamedUpdates are such advertisements that
-	// could not be prevented and that the answer named.
+	// OntoLink and Stale count the advertisements of rules that covered a link or had ended,
+	// respectively. NamedUpdates counts such advertisements separately if they were unavoidable and
+	// the write's response had listed the node.
 	OntoLink, Stale, NamedUpdates int
-	// Unnamed is how often a router held a withdrawn rule although the answer did not name it, or past the deadline.
+	// Unnamed counts the cases in which a router held an ended rule from a node that the write's
+	// response did not list, or held it after the listed deadline.
 	Unnamed int
-	// Linearizable: the answers to writes that compete have an order that explains all of them.
+	// Linearizable is true if some sequential order of the competing writes explains all their
+	// responses.
 	Linearizable bool
-	// Gaps are the times from the loss of the leader to the first answer to a write called after it, in order.
+	// Gaps holds the times from each loss of the leader to the first successful write that was
+	// called after it, in ascending order.
 	Gaps []time.Duration
-	// Stalls are the same for leaders whose disk hung, which have to notice first.
+	// Stalls holds the write gaps after the leader's disk hung. They are kept apart from Gaps
+	// because the leader must first detect the hang.
 	Stalls []time.Duration
-	// Findings are what is wrong, in words.
+	// Findings describes each violation in text.
 	Findings []string
 }
 
@@ -54,14 +64,14 @@ func (s *Score) find(format string, args ...any) {
 	s.Findings = append(s.Findings, fmt.Sprintf(format, args...))
 }
 
-// Good reports whether nothing is wrong.
+// Good reports whether the run violated no invariant.
 func (s Score) Good() bool {
 	rulesCorrect := s.WrongWithdrawals == 0 && s.Absent == 0 && s.PastBound == 0 && s.Unasked == 0
 	writesCorrect := s.Lost == 0 && s.Linearizable
 	return rulesCorrect && writesCorrect && len(s.Findings) == 0
 }
 
-// quantile is that part of the gaps in order; zero if there are none.
+// gapQuantile returns the q-quantile of the write gaps, or zero if there are none.
 func (s Score) quantile(part float64) time.Duration {
 	if len(s.Gaps) == 0 {
 		return 0
@@ -69,7 +79,7 @@ func (s Score) quantile(part float64) time.Duration {
 	return s.Gaps[min(len(s.Gaps)-1, int(part*float64(len(s.Gaps))))]
 }
 
-// Add joins another run's.
+// Add adds the results of another run to s.
 func (s *Score) Add(o Score) {
 	if s.Faults == nil {
 		s.Faults = make(map[string]int)
@@ -99,10 +109,10 @@ func (s *Score) Add(o Score) {
 	s.Findings = append(s.Findings, o.Findings...)
 }
 
-// shownFindings is how many of them the scoreboard names.
+// maxPrintedFindings is the number of findings that Print lists in full.
 const shownFindings = 30
 
-// Print writes the scoreboard.
+// Print writes the score to w as a table, followed by the first findings.
 func (s Score) Print(w io.Writer) {
 	fmt.Fprintln(w, "faults")
 	total := 0
@@ -144,28 +154,29 @@ func (s Score) Print(w io.Writer) {
 	}
 }
 
-// rivalry is one call on a contended slot, as porcupine's model sees it.
+// slotInput is a start or a withdrawal on one slot, as the input of the porcupine model.
 type rivalry struct {
 	withdraw bool
-	id       string // withdrawn
+	id       string // ID of the mitigation to withdraw
 }
 
-// answer is what came of it.
+// slotOutput is the response to a slotInput: the refusal reason, if any, and the mitigation's ID.
 type answer struct{ refused, id string }
 
-// slotState is the id of the active mitigation, empty for none, and the newest id that there was.
+// slotState is the model's state of one slot: the ID of the active mitigation (empty if there is
+// none) and the highest ID so far.
 type slotState struct {
 	active string
 	newest policy.MitigationID
 }
 
-// contradiction is a slot whose writes no order explains; empty if there is none. A slot holds the id of one active
-// mitigation, or none.
+// findNonLinearizableSlot returns the name of a slot whose writes are not linearizable, or "" if
+// there is none. A slot holds at most one active mitigation.
 func contradiction(writes []*write) string {
 	slots := make(map[string][]porcupine.Operation)
 	for _, x := range writes {
 		if x.renewed {
-			continue // nobody competes with a detector, whose answers have no index
+			continue // No client competes with the detector, and its verdicts have no log index.
 		}
 		slots[x.slot] = append(slots[x.slot], porcupine.Operation{
 			ClientId: x.client, Input: rivalry{x.withdra, x.id}, Output: answer{x.refused, x.id},
@@ -180,7 +191,8 @@ func contradiction(writes []*write) string {
 	return ""
 }
 
-// slotModel is one slot. A start that finds its like active is answered with that one; ids are never given twice.
+// slotModel returns the sequential specification of one slot. A start returns the active mitigation
+// if there is one, and otherwise creates a mitigation with a higher ID than any before.
 func slotModel() porcupine.Model {
 	return porcupine.Model{
 		Init: func() any { return slotState{} },

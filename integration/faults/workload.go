@@ -19,9 +19,9 @@ import (
 )
 
 const (
-	// attemptFor bounds one attempt at one node.
+	// attemptTimeout is the timeout of one attempt at one node.
 	attemptFor = 1500 * time.Millisecond
-	// settleWithin is how long a write may remain without an answer that settles it, whatever happens.
+	// writeTimeout is how long a write may go without a definitive response, under any fault.
 	settleWithin = 120 * time.Second
 	standing     = 12
 	churners     = 3
@@ -29,28 +29,31 @@ const (
 	contended    = 3
 )
 
-// workload is the clients.
+// workload runs the clients that write to and read from the cluster during the faults.
 type workload struct {
-	w       *World
-	wg      sync.WaitGroup
-	pause   chan struct{} // closed: no new work
-	calls   sync.RWMutex  // held for reading by each write under way
-	next    atomic.Int64  // number of the next rule
+	w     *World
+	wg    sync.WaitGroup
+	pause chan struct{} // closed to make the clients finish
+	// calls is read-locked by each write in progress, so that killAll can wait for them.
+	calls   sync.RWMutex
+	next    atomic.Int64 // number of the last slot used
 	request atomic.Int64
 
-	mu   sync.Mutex // guards last
+	mu   sync.Mutex // guards lastIDByTarget
 	last map[string]string
 
-	blocks  atomic.Int64 // number of the last prefix that got a link
-	linking sync.Mutex   // guards links; held during their apply
-	links   string       // as items of a YAML list
+	// lastWidePrefix is the number of the last /28 that startWideMitigation used.
+	blocks  atomic.Int64
+	linking sync.Mutex // linksMu guards links, and is held while they are applied.
+	links   string     // added links, as YAML list items
 }
 
 func newWorkload(w *World) *workload {
 	return &workload{w: w, pause: make(chan struct{}), last: make(map[string]string)}
 }
 
-// begin starts the standing mitigations, then the clients.
+// startClients starts the permanent mitigations, and then the client goroutines, which run until
+// run is cancelled or quiesce is called.
 func (l *workload) begin(ctx, run context.Context) error {
 	for range standing {
 		if _, err := l.start(ctx, 0, l.fresh(), 24*time.Hour); err != nil {
@@ -77,7 +80,8 @@ func (l *workload) begin(ctx, run context.Context) error {
 	return nil
 }
 
-// quiesce lets the clients end what they have begun.
+// quiesce stops the clients from starting new work, and waits until they have finished their
+// current calls.
 func (l *workload) quiesce() {
 	close(l.pause)
 	l.wg.Wait()
@@ -85,7 +89,7 @@ func (l *workload) quiesce() {
 
 func (l *workload) wait() { l.wg.Wait() }
 
-// sleep pauses a client; false when it is to end.
+// sleep pauses a client for d. It returns false if the client must stop.
 func (l *workload) sleep(ctx context.Context, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
@@ -98,16 +102,17 @@ func (l *workload) sleep(ctx context.Context, d time.Duration) bool {
 	return false
 }
 
-// slot is what one mitigation acts on. Its key is nobody else's.
+// slot is the target and match of a mitigation. Different slots yield different rule keys.
 type slot struct{ target, match string }
 
-// fresh is a slot that was never used.
+// newSlot returns a slot that has not been used before.
 func (l *workload) fresh() slot {
 	n := l.next.Add(1)
 	return slot{fmt.Sprintf("203.0.113.%d", 16+n%200), fmt.Sprintf("proto udp dport %d", 1024+n%64000)}
 }
 
-// churn starts mitigations of its own and withdraws most of them; the others expire.
+// runChurnClient repeatedly starts a mitigation on a new slot. It withdraws four in five of them,
+// and lets the others expire.
 func (l *workload) churn(ctx context.Context, client int, rng *rand.Rand) {
 	for {
 		lifetime := time.Duration(5+rng.IntN(20)) * time.Minute
@@ -131,7 +136,8 @@ func (l *workload) churn(ctx context.Context, client int, rng *rand.Rand) {
 	}
 }
 
-// contend starts and withdraws what other clients start and withdraw as well.
+// runContendingClient starts and withdraws mitigations on the slots that it shares with the other
+// contending clients.
 func (l *workload) contend(ctx context.Context, client int, rng *rand.Rand) {
 	for l.sleep(ctx, time.Duration(100+rng.IntN(600))*time.Millisecond) {
 		s := slot{fmt.Sprintf("203.0.113.%d", 240+rng.IntN(contended)), "proto udp dport 53"}
@@ -157,7 +163,8 @@ func (l *workload) contend(ctx context.Context, client int, rng *rand.Rand) {
 
 func (s slot) String() string { return s.target + " " + s.match }
 
-// pulse writes without pause: the time between its answers is the gap in writing.
+// runGapProbeClient starts and withdraws a mitigation every 150 ms, so that the times of its
+// responses reveal how long the cluster accepted no writes.
 func (l *workload) pulse(ctx context.Context, client int, _ *rand.Rand) {
 	for l.sleep(ctx, 150*time.Millisecond) {
 		x, err := l.start(ctx, client, l.fresh(), 5*time.Minute)
@@ -172,7 +179,8 @@ func (l *workload) pulse(ctx context.Context, client int, _ *rand.Rand) {
 	}
 }
 
-// attack is a detector that reports an attack as long as the run lasts.
+// runDetectorClient acts as a detector that reports one attack every three seconds for the whole
+// run.
 func (l *workload) attack(ctx context.Context, client int, _ *rand.Rand) {
 	s := &pb.Signal{AttackId: "attack-1", Targets: []string{"203.0.113.250/32"}, Vector: "dns_amplification", Kind: pb.SignalKind_SIGNAL_KIND_START}
 	var x *write
@@ -217,7 +225,7 @@ func (l *workload) attack(ctx context.Context, client int, _ *rand.Rand) {
 	}
 }
 
-// read reads what is active, at one node after the other.
+// runReadClient lists the active mitigations at a random node every 200 ms.
 func (l *workload) read(ctx context.Context, _ int, rng *rand.Rand) {
 	for l.sleep(ctx, 200*time.Millisecond) {
 		n := l.w.nodes[rng.IntN(len(l.w.nodes))]
@@ -225,12 +233,14 @@ func (l *workload) read(ctx context.Context, _ int, rng *rand.Rand) {
 	}
 }
 
+// readActiveMitigations lists the active mitigations at node n and records the result. It reports
+// whether the node answered.
 func (l *workload) readAt(ctx context.Context, n *node) bool {
 	attempt, cancel := context.WithTimeout(ctx, attemptFor)
 	defer cancel()
 	r, err := pb.NewMitigationServiceClient(n.api).List(attempt, &pb.ListRequest{})
 	if err != nil {
-		return false // it is down, or cut off
+		return false // The node is down or unreachable.
 	}
 	out := read{node: n.id, index: r.GetRead().GetIndex(), at: time.Now(), active: make(map[string]bool)}
 	for _, m := range r.GetMitigations() {
@@ -244,7 +254,8 @@ func (l *workload) readAt(ctx context.Context, n *node) bool {
 
 func (l *workload) requestID() string { return fmt.Sprintf("faults-%d", l.request.Add(1)) }
 
-// start starts a mitigation by hand.
+// startMitigation starts a manual mitigation that discards the slot's traffic, and records the
+// write.
 func (l *workload) start(ctx context.Context, client int, s slot, lifetime time.Duration) (*write, error) {
 	request := &pb.StartRequest{
 		RequestId: l.requestID(), Reason: "fault test", Targets: []string{s.target}, Match: s.match,
@@ -269,7 +280,7 @@ func (l *workload) start(ctx context.Context, client int, s slot, lifetime time.
 	return x, nil
 }
 
-// take notes what a mitigation is.
+// recordMitigation stores the ID and the rule keys of m in the write.
 func (x *write) take(m *pb.Mitigation) error {
 	x.id = m.GetId()
 	for _, r := range m.GetRules() {
@@ -282,7 +293,7 @@ func (x *write) take(m *pb.Mitigation) error {
 	return nil
 }
 
-// withdraw ends a mitigation by hand.
+// withdrawMitigation withdraws a mitigation as an operator, and records the write.
 func (l *workload) withdraw(ctx context.Context, client int, slot, id string) error {
 	request := &pb.WithdrawRequest{RequestId: l.requestID(), Reason: "fault test", Id: id}
 	var answer *pb.WithdrawResponse
@@ -304,11 +315,14 @@ func (l *workload) withdraw(ctx context.Context, client int, slot, id string) er
 	return nil
 }
 
-// errUnanswered ends a client. That alone makes the run one that shows what must not be; what the write did is not known, so
-// that its history explains nothing any more.
+// errUnanswered stops a client whose write got no definitive response within writeTimeout. This
+// fails the run. The write's effect is unknown, so the rest of the history can no longer be checked
+// reliably.
 var errUnanswered = errors.New("a write had no answer that settles it")
 
-// call repeats a call at one node after the other until an answer settles it, as clients do: with the same request id.
+// callWithRetries calls f at one node after another until it gets a definitive response, and
+// returns the timing and the result as a write. As with real clients, the attempts must share one
+// request ID.
 func (l *workload) call(ctx context.Context, client int, f func(context.Context, *node) error) (*write, error) {
 	l.calls.RLock()
 	defer l.calls.RUnlock()
@@ -337,7 +351,8 @@ func (l *workload) call(ctx context.Context, client int, f func(context.Context,
 	}
 }
 
-// outcome reads an answer: why it was refused, and whether it settles the call.
+// classifyResponse reports whether err is a definitive response, which needs no retry, and returns
+// the reason if the call was refused.
 func outcome(err error) (refused string, settled bool) {
 	if err == nil {
 		return "", true

@@ -1,12 +1,14 @@
-// Package lab holds the topology of the drills, as files for `tidegate lab`, containerlab and compose.
+// Package lab holds the network topology of the drills, as files for `tidegate lab`, containerlab
+// and compose. Package drill reads the embedded copy.
 package lab
 
 import "embed"
 
-// Files are the topology of the drills and what lies beside it, so that the program can run its lab wherever it is.
+// Files holds the topology, the node configurations and the inventory of the drills. They are
+// embedded so that `tidegate lab` works without the source tree.
 //
 //go:embed tidegate.clab.yml nodes inventory
 var Files embed.FS
 
-// TopologyFile is the name of the topology in Files.
+// TopologyFile is the name of the topology file in Files.
 const TopologyFile = "tidegate.clab.yml"

@@ -21,15 +21,17 @@ const birdConfig = `router id {{.Address}};
 protocol device {}
 `
 
-// bird is BIRD 2.
+// bird is a running BIRD 2 daemon.
 type bird struct{ daemon }
 
-// StartBIRD starts BIRD and waits until birdc is answered.
+// StartBIRD starts BIRD with FlowSpec sessions for the lab's neighbours, and waits until it answers
+// birdc.
 func (l *Lab) StartBIRD(ctx context.Context, address netip.Addr, asn flowspec.ASN) (Router, error) {
 	return l.StartBIRDWith(ctx, l.side(setup.BIRD, wanted.FlowSpec, address, asn), asn, address)
 }
 
-// StartBIRDWith is StartBIRD with that configuration of the sessions, which has its addresses, and that router id.
+// StartBIRDWith is like StartBIRD, but uses the session configuration in text, which includes the
+// local addresses, and the router ID id.
 func (l *Lab) StartBIRDWith(ctx context.Context, text string, asn flowspec.ASN, id netip.Addr) (Router, error) {
 	r, err := l.startBIRD(ctx, birdConfig+text, id, asn)
 	if err != nil {
@@ -38,7 +40,7 @@ func (l *Lab) StartBIRDWith(ctx context.Context, text string, asn flowspec.ASN, 
 	return r, nil
 }
 
-// startBIRD starts BIRD with a configuration that is yet to be filled in.
+// startBIRD starts BIRD with the configuration template in text, and waits until it answers birdc.
 func (l *Lab) startBIRD(ctx context.Context, text string, address netip.Addr, asn flowspec.ASN) (*bird, error) {
 	config, err := l.config("bird.conf", text, address, asn)
 	if err != nil {
@@ -55,6 +57,7 @@ func (l *Lab) startBIRD(ctx context.Context, text string, address netip.Addr, as
 	})
 }
 
+// birdc runs a command in BIRD's read-only CLI and returns its output.
 func (r *bird) birdc(ctx context.Context, command string) ([]byte, error) {
 	out, err := r.lab.output(ctx, "birdc", "-r", "-s", filepath.Join(r.lab.dir, "bird.ctl"), command)
 	if err != nil {
@@ -72,12 +75,14 @@ func (r *bird) Table(ctx context.Context) ([]Seen, error) {
 // Entries implements Lister.
 func (r *bird) Entries(ctx context.Context) ([]Entry, error) { return r.show(ctx, "all") }
 
-// Best is the path of each rule that BIRD chose.
+// Best returns the best path that BIRD selected for each rule.
 func (r *bird) Best(ctx context.Context) ([]Seen, error) {
 	entries, err := r.show(ctx, "primary all")
 	return table("bird", entries, err)
 }
 
+// showRoutes runs "show route" with the options in which on both FlowSpec tables, and parses the
+// output.
 func (r *bird) show(ctx context.Context, which string) ([]Entry, error) {
 	return bothFamilies(func(f flowspec.Family) ([]Entry, error) {
 		text, err := r.birdc(ctx, "show route table flowtab"+strings.TrimPrefix(f.String(), "IPv")+" "+which)
@@ -88,14 +93,15 @@ func (r *bird) show(ctx context.Context, which string) ([]Entry, error) {
 	})
 }
 
-// parseBIRD reads the output of "show route table flowtab4 all": a line with the match and the first neighbour, a line for
-// each further neighbour, and below each of them its attributes.
+// parseBIRD parses the output of "show route table flowtab4 all". The output has a line with the
+// match and the first neighbour, a line for each further neighbour, and the path attributes below
+// each of these lines.
 func parseBIRD(f flowspec.Family, text string) ([]Seen, error) {
 	entries, err := entriesBIRD(f, text)
 	return table("bird", entries, err)
 }
 
-// birdPath is one path while its lines are read.
+// birdPath accumulates one path while its lines are parsed.
 type birdPath struct {
 	raw     []string
 	comps   []flowspec.Component
@@ -104,11 +110,11 @@ type birdPath struct {
 	why     error
 }
 
-// entriesBIRD is parseBIRD, of entries too that cannot be read in full.
+// parseBIRDEntries is like parseBIRD, but also returns the entries that it cannot fully parse.
 func entriesBIRD(f flowspec.Family, text string) ([]Entry, error) {
 	var paths []birdPath
-	var rule birdPath // the match, for the paths below it
-	open := false     // attributes of the last path follow
+	var rule birdPath // the match of the paths that follow
+	open := false     // whether a path's attributes follow
 	for line := range strings.Lines(text) {
 		line = strings.TrimRight(line, "\n")
 		rest := line
@@ -116,7 +122,8 @@ func entriesBIRD(f flowspec.Family, text string) ([]Entry, error) {
 			_, body, _ = strings.Cut(body, "{ ")
 			whole := false
 			if body, rest, whole = strings.Cut(body, "; }"); !whole {
-				if body, rest, ok = strings.Cut(body, " ...}"); !ok { // BIRD prints no more than some 250 octets of a rule
+				if body, rest, ok = strings.Cut(body, " ...}"); !ok {
+					// BIRD truncates a rule after about 250 characters.
 					return nil, fmt.Errorf("cannot read %q of bird", line)
 				}
 			}
@@ -150,13 +157,15 @@ func entriesBIRD(f flowspec.Family, text string) ([]Entry, error) {
 	return out, nil
 }
 
-// attribute reads one line below a path.
+// parseAttribute adds the actions from one attribute line to the path. It ignores attributes other
+// than extended communities.
 func (p *birdPath) attribute(line string) {
 	var actions []flowspec.Action
 	var err error
 	if text, ok := strings.CutPrefix(line, "BGP.ext_community: "); ok {
 		actions, err = parseBIRDCommunities(text)
-	} else if text, ok := strings.CutPrefix(line, "BGP.19 [t]: "); ok { // attribute 25, of which BIRD knows no more
+	} else if text, ok := strings.CutPrefix(line, "BGP.19 [t]: "); ok {
+		// BIRD prints attribute 25 (0x19) as raw octets, because it does not know the type.
 		actions, err = parseBIRDOctets(text)
 	} else {
 		return
@@ -166,8 +175,8 @@ func (p *birdPath) attribute(line string) {
 	p.why = errors.Join(p.why, err)
 }
 
-// parseBIRDCommunities reads "(generic, 0x80060000, 0x49989680)" or "(unknown 0x10c, 198.51.100.1, 0)", several of them
-// apart by spaces.
+// parseBIRDCommunities parses a space-separated list of extended communities, such as "(generic,
+// 0x80060000, 0x49989680)" or "(unknown 0x10c, 198.51.100.1, 0)".
 func parseBIRDCommunities(text string) ([]flowspec.Action, error) {
 	var out []flowspec.Action
 	for part := range strings.SplitSeq(text, ") ") {
@@ -199,7 +208,8 @@ func parseBIRDCommunities(text string) ([]flowspec.Action, error) {
 	return out, nil
 }
 
-// parseBIRDOctets reads an attribute that BIRD does not know: octets in hexadecimal, twenty to a community.
+// parseBIRDOctets parses the hexadecimal dump of attribute 25, which holds extended communities of
+// 20 octets each.
 func parseBIRDOctets(text string) ([]flowspec.Action, error) {
 	octets, err := hex.DecodeString(strings.ReplaceAll(text, " ", ""))
 	if err != nil {
@@ -216,8 +226,8 @@ func parseBIRDOctets(text string) ([]flowspec.Action, error) {
 	return out, nil
 }
 
-// parseBIRDMatch reads conditions such as "dst 203.0.113.0/28; proto 6,17; dport 80,8000..8080", with an error as many
-// of them as it can.
+// parseBIRDMatch parses match components such as "dst 203.0.113.0/28; proto 6,17; dport
+// 80,8000..8080". On error, it still returns the components that it could parse.
 func parseBIRDMatch(text string) ([]flowspec.Component, error) {
 	var comps []flowspec.Component
 	var why error
@@ -265,7 +275,8 @@ func parseBIRDComponent(part string) (flowspec.Component, error) {
 	return flowspec.Component{}, errors.New("unknown condition")
 }
 
-// parseBIRDOps reads a list joined by "," or "||" (or) and "&&" (and).
+// parseBIRDOps parses a list of conditions that are joined by "," or "||" for OR, and by "&&" for
+// AND.
 func parseBIRDOps(t flowspec.ComponentType, text string) ([]flowspec.Op, error) {
 	text = strings.NewReplacer(" && ", "\n&", " || ", "\n", ",", "\n").Replace(text)
 	var ops []flowspec.Op
@@ -287,7 +298,7 @@ func parseBIRDOps(t flowspec.ComponentType, text string) ([]flowspec.Op, error) 
 	return ops, nil
 }
 
-// birdNumber reads "80", ">= 1024" or "8000..8080".
+// parseBIRDNumber parses a numeric condition such as "80", ">= 1024" or "8000..8080".
 func birdNumber(item string) ([]flowspec.Op, error) {
 	if low, high, ok := strings.Cut(item, ".."); ok {
 		l, err := strconv.ParseUint(low, 10, 32)
@@ -311,8 +322,9 @@ func birdNumber(item string) ([]flowspec.Op, error) {
 	return []flowspec.Op{{Flags: flags, Value: v}}, err
 }
 
-// birdMask reads VALUE/MASK, true where the bits of the mask have the value: B/B is all of B, !B/B not all, !0/B any
-// and 0/B none. A single fragment bit has a name in place of both numbers, and then "!" stands for none, "!!" for any.
+// parseBIRDMask parses a bitmask condition VALUE/MASK, which is true if the masked bits equal the
+// value. B/B means all bits of B, !B/B not all of them, !0/B any of them, and 0/B none. BIRD prints
+// a single fragment bit by name instead, with the prefix "!" for none and "!!" for any.
 func birdMask(item string) ([]flowspec.Op, error) {
 	for _, n := range []struct {
 		name string

@@ -16,7 +16,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// ExaBGP has no table: it hands what it hears to a process, as JSON.
+// exabgpConfig is the template of ExaBGP's configuration. ExaBGP keeps no table, so it passes the
+// received messages as JSON to a helper process, which writes them to a file.
 const exabgpConfig = `process dump { run {{.Dir}}/exabgp_dump.py {{.Dir}}/exabgp.json; encoder json; }
 {{- range .Neighbours}}
 neighbor {{.}} {
@@ -31,16 +32,16 @@ neighbor {{.}} {
 //go:embed exabgp_dump.py
 var exabgpDump []byte
 
-// exabgp is ExaBGP 4.
+// exabgp is a running ExaBGP 4 daemon.
 type exabgp struct {
 	daemon
 
-	mu   sync.Mutex // guards what follows
+	mu   sync.Mutex // guards rib and offset
 	rib  exabgpRIB
-	read int64 // octets taken so far
+	read int64 // bytes of exabgp.json parsed so far
 }
 
-// StartExaBGP starts ExaBGP and waits until it listens.
+// StartExaBGP starts ExaBGP and waits until it accepts TCP connections.
 func (l *Lab) StartExaBGP(ctx context.Context, address netip.Addr, asn flowspec.ASN) (Router, error) {
 	config, err := l.config("exabgp.conf", exabgpConfig, address, asn)
 	if err != nil {
@@ -59,7 +60,8 @@ func (l *Lab) StartExaBGP(ctx context.Context, address netip.Addr, asn flowspec.
 	r := &exabgp{daemon: daemon{Process: p, lab: l, address: address, asn: asn}}
 	return r, r.ready(ctx, func(ctx context.Context) error {
 		return l.ns.Do(func() error {
-			// From no neighbour's address: it would be taken for that neighbour.
+			// Connect from an address that no neighbour has, or ExaBGP would mistake the probe for
+			// that neighbour.
 			d := net.Dialer{LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(nobody(), 0))}
 			c, err := d.DialContext(ctx, "tcp", netip.AddrPortFrom(address, Port).String())
 			if err != nil {
@@ -76,7 +78,8 @@ func (r *exabgp) Table(ctx context.Context) ([]Seen, error) {
 	return table("exabgp", entries, err)
 }
 
-// Entries implements Lister: it reads what the process has written since the last time.
+// Entries implements Lister. It applies the lines that the helper process has written since the
+// last call, and returns the resulting table.
 func (r *exabgp) Entries(context.Context) ([]Entry, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -89,7 +92,7 @@ func (r *exabgp) Entries(context.Context) ([]Entry, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot read what exabgp said: %w", err)
 	}
-	whole := data[:bytes.LastIndexByte(data, '\n')+1] // a line may be half written
+	whole := data[:bytes.LastIndexByte(data, '\n')+1] // The last line may be incomplete.
 	for line := range bytes.Lines(whole) {
 		if err := r.rib.take(line); err != nil {
 			return nil, fmt.Errorf("cannot read %q of exabgp: %w", line, err)
@@ -99,5 +102,5 @@ func (r *exabgp) Entries(context.Context) ([]Entry, error) {
 	return r.rib.entries(), nil
 }
 
-// nobody is an address of the loopback interface that no neighbour has.
+// nonNeighbourAddress returns a loopback address that no BGP neighbour uses.
 func nobody() netip.Addr { return netip.AddrFrom4([4]byte{127, 0, 0, 99}) }

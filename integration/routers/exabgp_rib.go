@@ -15,13 +15,13 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// exabgpRIB is the table that follows from what ExaBGP says, since it keeps none itself: by neighbour, then by the
-// family and the text of the rule.
+// exabgpRIB is the table reconstructed from ExaBGP's JSON messages, because ExaBGP keeps none
+// itself. The paths are keyed by neighbour, and then by the rule's family and text.
 type exabgpRIB struct {
 	paths map[netip.Addr]map[string]Entry
 }
 
-// exabgpLine is the part of ExaBGP's JSON that is read here.
+// exabgpLine holds the fields of an ExaBGP JSON message that this package uses.
 type exabgpLine struct {
 	Type     string
 	Neighbor struct {
@@ -30,7 +30,8 @@ type exabgpLine struct {
 		Message struct {
 			Update struct {
 				Attribute map[string]json.RawMessage
-				// By family ("ipv4 flow"), then by next hop, of which FlowSpec has none.
+				// Announce is keyed by family, such as "ipv4 flow", and then by next hop, although
+				// FlowSpec routes have none.
 				Announce map[string]map[string][]exabgpFlow
 				Withdraw map[string][]exabgpFlow
 			}
@@ -38,17 +39,20 @@ type exabgpLine struct {
 	}
 }
 
-// The attributes that hold actions: 16, and 25, of which ExaBGP knows no name.
+// ExaBGP's JSON keys for the path attributes that hold actions: attribute 16, and attribute 25, for
+// which ExaBGP has no name.
 const (
 	exabgpCommunities  = "extended-community"
 	exabgpCommunities6 = "attribute-0x19-0xC0"
 )
 
-// exabgpFlow is one rule: lists of values by the name of the component, and a text of the whole as "string".
+// exabgpFlow is one rule in ExaBGP's JSON. It maps each component's name to a list of values, and
+// the key "string" to the text of the whole rule.
 type exabgpFlow map[string]json.RawMessage
 
-// take brings one line into the table. What of a rule cannot be read stands in its entry; a line of which nothing can
-// be read is an error.
+// applyLine updates the table with one JSON message. If a rule is only partly parsed, the error is
+// stored in its entry. applyLine returns an error if the message or a rule's text cannot be
+// decoded.
 func (r *exabgpRIB) take(line []byte) error {
 	var l exabgpLine
 	if err := json.Unmarshal(line, &l); err != nil {
@@ -59,7 +63,7 @@ func (r *exabgpRIB) take(line []byte) error {
 	}
 	peer := l.Neighbor.Address.Peer
 	if l.Type == "state" {
-		delete(r.paths, peer) // a session that begins, and one that is over, has no rules
+		delete(r.paths, peer) // A session has no rules when it begins or ends.
 		return nil
 	}
 	if r.paths[peer] == nil {
@@ -91,7 +95,7 @@ func (r *exabgpRIB) take(line []byte) error {
 	return nil
 }
 
-// entries is the table, in a fixed order.
+// entries returns the table, sorted by neighbour and then by the rule's family and text.
 func (r *exabgpRIB) entries() []Entry {
 	var out []Entry
 	for _, peer := range slices.SortedFunc(maps.Keys(r.paths), netip.Addr.Compare) {
@@ -109,7 +113,8 @@ func exabgpFamily(name string) flowspec.Family {
 	return flowspec.IPv4
 }
 
-// exabgpActions reads the communities of an UPDATE. raw is what ExaBGP says of them.
+// parseExaBGPActions parses the extended communities of an UPDATE into actions. raw is ExaBGP's
+// JSON for these communities.
 func exabgpActions(attributes map[string]json.RawMessage) (actions []flowspec.Action, raw string, err error) {
 	if text, ok := attributes[exabgpCommunities]; ok {
 		raw += "; " + string(text)
@@ -134,8 +139,8 @@ func exabgpActions(attributes map[string]json.RawMessage) (actions []flowspec.Ac
 	return actions, raw, err
 }
 
-// exabgpCommunity6 reads attribute 25: "redirect-to-nexthop-ietf 2001:db8::1", "copy-to-nexthop-ietf 2001:db8::1 (with
-// copy)", or the octets as a number in hexadecimal.
+// parseExaBGPCommunity6 parses attribute 25, which ExaBGP prints as "redirect-to-nexthop-ietf
+// 2001:db8::1", as "copy-to-nexthop-ietf 2001:db8::1 (with copy)", or as a hexadecimal number.
 func exabgpCommunity6(text string) (flowspec.Action, error) {
 	word, rest, _ := strings.Cut(text, " ")
 	switch word {
@@ -161,6 +166,8 @@ func (f exabgpFlow) text() (string, error) {
 	return text, err
 }
 
+// components parses the rule's match components and sorts them by type. On error, it still returns
+// those that it could parse.
 func (f exabgpFlow) components(text string) ([]flowspec.Component, error) {
 	var comps []flowspec.Component
 	var why error
@@ -184,8 +191,8 @@ func (f exabgpFlow) components(text string) ([]flowspec.Component, error) {
 	return comps, why
 }
 
-// exabgpComponent reads one component. Bitmasks are taken from the text, because the lists do not tell "syn+ack" from
-// "syn or ack".
+// parseExaBGPComponent parses one match component. It reads bitmasks from the rule's text, because
+// the JSON lists do not distinguish "syn+ack" from "syn or ack".
 func exabgpComponent(name string, values []string, text string) (flowspec.Component, error) {
 	t, ok := exabgpType(name)
 	if !ok {
@@ -197,7 +204,7 @@ func exabgpComponent(name string, values []string, text string) (flowspec.Compon
 		if len(values) != 1 {
 			return c, fmt.Errorf("not one prefix")
 		}
-		if strings.Count(values[0], "/") == 2 { // IPv6 has the offset behind the length
+		if strings.Count(values[0], "/") == 2 { // An IPv6 prefix has its offset after the length.
 			return parsePrefix(t, strings.TrimSuffix(values[0], "/0"))
 		}
 		return parsePrefix(t, values[0])
@@ -257,7 +264,8 @@ func exabgpType(name string) (flowspec.ComponentType, bool) {
 	}
 }
 
-// exabgpMasks finds " tcp-flags =syn+ack" or " tcp-flags [ =syn&!ack =fin ]" in the text of a rule.
+// findExaBGPMasks returns the conditions of the named bitmask component from a rule's text, such as
+// " tcp-flags =syn+ack" or " tcp-flags [ =syn&!ack =fin ]".
 func exabgpMasks(name, text string) ([]string, error) {
 	_, rest, ok := strings.Cut(text, " "+name+" ")
 	if !ok {
@@ -274,7 +282,7 @@ func exabgpMasks(name, text string) ([]string, error) {
 	return []string{one}, nil
 }
 
-// exabgpOp reads one operator with its value: ">=1000", "=udp", "!=syn+ack".
+// parseExaBGPOp parses one operator and its value, such as ">=1000", "=udp" or "!=syn+ack".
 func exabgpOp(t flowspec.ComponentType, item string) (flowspec.Op, error) {
 	value := strings.TrimLeft(item, "<>=!")
 	sign := item[:len(item)-len(value)]
@@ -308,6 +316,8 @@ func exabgpOp(t flowspec.ComponentType, item string) (flowspec.Op, error) {
 	return op, nil
 }
 
+// parseExaBGPBit returns the bit for the name of a TCP flag or a fragment flag, and reports whether
+// the name is known.
 func exabgpBit(t flowspec.ComponentType, name string) (uint64, bool) {
 	names := []string{"fin", "syn", "rst", "push", "ack", "urg", "ece", "cwr", "ns"}
 	if t == flowspec.Fragment {
@@ -317,8 +327,8 @@ func exabgpBit(t flowspec.ComponentType, name string) (uint64, bool) {
 	return 1 << max(i, 0), i >= 0
 }
 
-// exabgpNumber reads a number, which ExaBGP replaces by a name where it knows one, and by "unknown protocol type 58"
-// where it should.
+// parseExaBGPNumber parses a numeric value. ExaBGP prints known protocols and ICMP types by name,
+// and unknown ones as a text such as "unknown protocol type 58".
 func exabgpNumber(t flowspec.ComponentType, text string) (uint64, error) {
 	names := map[string]uint64{}
 	switch t {
@@ -327,7 +337,8 @@ func exabgpNumber(t flowspec.ComponentType, text string) (uint64, error) {
 			"icmp": 1, "igmp": 2, "tcp": 6, "egp": 8, "udp": 17, "rsvp": 46, "gre": 47, "esp": 50, "ah": 51, "ospf": 89,
 			"ipip": 94, "pim": 103, "sctp": 132,
 		}
-	case flowspec.ICMPType: // also those of ICMPv6, by number
+	case flowspec.ICMPType:
+		// ExaBGP also uses these ICMPv4 names for the ICMPv6 types with the same numbers.
 		names = map[string]uint64{
 			"echo-reply": 0, "unreachable": 3, "source-quench": 4, "redirect": 5, "echo-request": 8,
 			"router-advertisement": 9, "router-solicit": 10, "time-exceeded": 11, "parameter-problem": 12, "timestamp": 13,

@@ -17,30 +17,35 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// bgpd is where Debian keeps FRR's BGP daemon.
+// bgpdPath is the path of FRR's BGP daemon on Debian.
 const bgpd = "/usr/lib/frr/bgpd"
 
-// FRR's bgpd takes rules and shows them, and enforces nothing. The neighbours of a lab are loopback addresses.
+// frrConfig is the template of bgpd's initial configuration. bgpd accepts and displays rules, but
+// does not enforce them. Martian next hops are allowed because the lab's neighbours have loopback
+// addresses.
 const frrConfig = `hostname frr
 router bgp {{.ASN}}
  bgp router-id {{.Address}}
  bgp allow-martian-nexthop
 `
 
-// frr is FRR's bgpd.
+// frr is a running FRR bgpd daemon.
 type frr struct{ daemon }
 
-// StartFRR starts FRR's bgpd and waits until vtysh is answered.
+// StartFRR starts FRR's bgpd with FlowSpec sessions for the lab's neighbours, and waits until they
+// can connect.
 func (l *Lab) StartFRR(ctx context.Context, address netip.Addr, asn flowspec.ASN) (Router, error) {
 	return l.StartFRRWith(ctx, l.side(setup.FRR, wanted.FlowSpec, address, asn), asn, address)
 }
 
-// StartFRRWith is StartFRR with that configuration of the sessions, at more addresses if it needs them.
+// StartFRRWith is like StartFRR, but uses the session configuration in text, and also listens on
+// the addresses in more.
 func (l *Lab) StartFRRWith(ctx context.Context, text string, asn flowspec.ASN, address netip.Addr, more ...netip.Addr) (Router, error) {
 	return l.loadFRR(ctx, text, []string{"-Z", "-n"}, asn, address, more...)
 }
 
-// loadFRR is StartFRRWith; the options say how bgpd finds zebra.
+// startAndConfigureFRR starts bgpd and loads the configuration in text. options holds the
+// command-line flags that disable zebra or locate its socket.
 func (l *Lab) loadFRR(ctx context.Context, text string, options []string, asn flowspec.ASN, address netip.Addr, more ...netip.Addr) (Router, error) {
 	r, err := l.startFRR(ctx, options, address, asn, more...)
 	if err != nil {
@@ -49,8 +54,8 @@ func (l *Lab) loadFRR(ctx context.Context, text string, options []string, asn fl
 	return r, r.load(ctx, text)
 }
 
-// load has vtysh read a configuration, as an operator does, and waits until all neighbours may connect: FRR turns them away
-// for a second after it has read one.
+// loadConfig loads a configuration through vtysh, as an operator would, and waits until no
+// neighbour is idle. FRR rejects connections for a second after it has loaded a configuration.
 func (r *frr) load(ctx context.Context, text string) error {
 	file := filepath.Join(r.lab.dir, "frr.conf")
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
@@ -68,7 +73,7 @@ func (r *frr) load(ctx context.Context, text string) error {
 	})
 }
 
-// startFRR starts FRR's bgpd.
+// startFRR starts FRR's bgpd without sessions, and waits until it answers vtysh.
 func (l *Lab) startFRR(ctx context.Context, options []string, address netip.Addr, asn flowspec.ASN, more ...netip.Addr) (*frr, error) {
 	config, err := l.config("bgpd.conf", frrConfig, address, asn)
 	if err != nil {
@@ -107,7 +112,8 @@ func (r *frr) Table(ctx context.Context) ([]Seen, error) {
 	return table("frr", entries, err)
 }
 
-// Entries implements Lister. FRR's JSON of its table is not valid JSON, so the text is read.
+// Entries implements Lister. It parses FRR's text output, because FRR's JSON output for this table
+// is not valid JSON.
 func (r *frr) Entries(ctx context.Context) ([]Entry, error) {
 	return bothFamilies(func(f flowspec.Family) ([]Entry, error) {
 		text, err := r.vtysh(ctx, "show bgp "+strings.ToLower(f.String())+" flowspec detail")
@@ -115,9 +121,9 @@ func (r *frr) Entries(ctx context.Context) ([]Entry, error) {
 	})
 }
 
-// Shown implements Router. FRR writes a comma between two numbers whether they are joined by AND or by OR: ">= 1000 ,
-// <= 1500" may be a range or all packets. The numbers and their comparisons are compared, how they are joined is not. It
-// does not show the AS of a rate, which is informative.
+// Shown implements Router. It clears the AND flag of numeric operators, because FRR prints a comma
+// for both AND and OR: ">= 1000 , <= 1500" may be a range or match all packets. It also clears the
+// informational ASN of a rate limit, which FRR does not print.
 func (r *frr) Shown(rule flowspec.Rule) flowspec.Rule {
 	rule.Actions = slices.Clone(rule.Actions)
 	for i := range rule.Actions {
@@ -131,18 +137,20 @@ func (r *frr) Shown(rule flowspec.Rule) flowspec.Rule {
 	})
 }
 
-// ShowsFrom implements Router: the detailed view, the only one with actions, does not name the neighbour.
+// ShowsFrom implements Router. It returns false, because the detailed view, the only one that shows
+// actions, omits the neighbour.
 func (r *frr) ShowsFrom() bool { return false }
 
-// parseFRR reads the output of "show bgp ipv4 flowspec detail".
+// parseFRR parses the output of "show bgp ipv4 flowspec detail".
 func parseFRR(f flowspec.Family, text string) ([]Seen, error) {
 	return table("frr", entriesFRR(f, text), nil)
 }
 
-// entriesFRR is parseFRR, of entries too that cannot be read in full.
+// parseFRREntries is like parseFRR, but also returns the entries that it cannot fully parse.
 func entriesFRR(f flowspec.Family, text string) []Entry {
 	var out []Entry
-	communities := strings.NewReplacer(" FS:", "\nFS:", " NH:", "\nNH:", " UNK:", "\nUNK:") // several stand on one line
+	// FRR prints several communities on one line.
+	communities := strings.NewReplacer(" FS:", "\nFS:", " NH:", "\nNH:", " UNK:", "\nUNK:")
 	entries := strings.Split(text, "BGP flowspec entry:")
 	for _, entry := range entries[1:] {
 		var comps []flowspec.Component
@@ -150,9 +158,9 @@ func entriesFRR(f flowspec.Family, text string) []Entry {
 		var why error
 		var raw []string
 		lines := strings.Split(entry, "\n")
-		for _, line := range lines[1:] { // the first one holds flags
+		for _, line := range lines[1:] { // The first line holds flags.
 			if !strings.HasPrefix(line, "\t") {
-				break // the count at the end
+				break // This is the count at the end of the output.
 			}
 			line = strings.TrimSpace(line)
 			if strings.HasPrefix(line, "received for ") || line == "not installed in PBR" {
@@ -177,7 +185,8 @@ func entriesFRR(f flowspec.Family, text string) []Entry {
 	return out
 }
 
-// parseFRRAction reads a line such as "FS:rate 1250000.000000"; false if it is none of an action that is known.
+// parseFRRAction parses a line such as "FS:rate 1250000.000000". ok is false if the line is not a
+// known action.
 func parseFRRAction(line string) (a flowspec.Action, ok bool, err error) {
 	if rate, ok := strings.CutPrefix(line, "FS:rate "); ok {
 		v, err := strconv.ParseFloat(rate, 32)
@@ -192,17 +201,18 @@ func parseFRRAction(line string) (a flowspec.Action, ok bool, err error) {
 		return flowspec.Mark(uint8(v)), true, err
 	}
 	if hop, ok := strings.CutPrefix(line, "NH:"); ok {
-		// An IPv4 address specific community: address and local administrator, which holds the C bit.
+		// This is an IPv4-address-specific community, whose local administrator field holds the
+		// copy bit.
 		t, err := parseRouteTarget(hop)
 		return flowspec.RedirectIP(t.Address, t.Local&1 != 0), true, err
 	}
-	if line == "FS:action eval stops" { // neither bit
+	if line == "FS:action eval stops" { // Neither the terminal bit nor the sample bit is set.
 		return flowspec.Action{Type: flowspec.TrafficAction}, true, nil
 	}
 	return flowspec.Action{}, false, nil
 }
 
-// parseFRRComponent reads a line such as "IP Protocol = 6 , = 17".
+// parseFRRComponent parses a match component such as "IP Protocol = 6 , = 17".
 func parseFRRComponent(line string) (flowspec.Component, error) {
 	for _, w := range []struct {
 		word string
@@ -235,7 +245,8 @@ func parseFRRComponent(line string) (flowspec.Component, error) {
 	return flowspec.Component{}, errors.New("unknown condition")
 }
 
-// parseFRROps reads numbers such as "= 80 , >= 8000" or bitmasks such as "= 2,&∋ ! 16".
+// parseFRROps parses numeric conditions such as "= 80 , >= 8000", or bitmask conditions such as "=
+// 2,&∋ ! 16".
 func parseFRROps(t flowspec.ComponentType, text string) ([]flowspec.Op, error) {
 	var ops []flowspec.Op
 	for i, part := range strings.Split(text, ",") {
@@ -272,7 +283,8 @@ func parseFRROps(t flowspec.ComponentType, text string) ([]flowspec.Op, error) {
 	return ops, nil
 }
 
-// frrMask reads the sign before a bitmask: "=" all bits, "∋" any of them, "!" negates.
+// parseFRRMaskSign parses the operator before a bitmask: "=" matches all bits, "∋" matches any of
+// them, and "!" negates the match.
 func frrMask(sign string) (flowspec.OpFlags, error) {
 	switch sign {
 	case "=":

@@ -15,15 +15,17 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// gobgpd is GoBGP's daemon, of an older major version than the library that tidegate embeds.
+// gobgpd is a running GoBGP daemon. Its major version is older than that of the GoBGP library that
+// tidegate uses.
 type gobgpd struct{ daemon }
 
-// StartGoBGP starts gobgpd and waits until all neighbours may connect.
+// StartGoBGP starts gobgpd with FlowSpec sessions for the lab's neighbours, and waits until they
+// can connect.
 func (l *Lab) StartGoBGP(ctx context.Context, address netip.Addr, asn flowspec.ASN) (Router, error) {
 	return l.StartGoBGPWith(ctx, l.side(setup.GoBGP, wanted.FlowSpec, address, asn), asn, address)
 }
 
-// StartGoBGPWith is StartGoBGP with that configuration.
+// StartGoBGPWith is like StartGoBGP, but uses the configuration in text.
 func (l *Lab) StartGoBGPWith(ctx context.Context, text string, asn flowspec.ASN, address netip.Addr) (Router, error) {
 	config, err := l.config("gobgpd.toml", text, address, asn)
 	if err != nil {
@@ -36,7 +38,7 @@ func (l *Lab) StartGoBGPWith(ctx context.Context, text string, asn flowspec.ASN,
 	r := &gobgpd{daemon{Process: p, lab: l, address: address, asn: asn}}
 	neighbours := strings.Count(text, "[[neighbors]]")
 	return r, r.ready(ctx, func(ctx context.Context) error {
-		out, err := r.gobgp(ctx, "neighbor") // it answers before it has them all
+		out, err := r.gobgp(ctx, "neighbor") // gobgpd answers before it has loaded all neighbours.
 		if err != nil {
 			return err
 		}
@@ -44,7 +46,8 @@ func (l *Lab) StartGoBGPWith(ctx context.Context, text string, asn flowspec.ASN,
 	})
 }
 
-// gobgpListens reads the output of "gobgp neighbor -j": nil if there are that many neighbours, none of them idle.
+// checkGoBGPNeighboursReady parses the output of "gobgp neighbor -j", and returns an error unless
+// exactly want neighbours have left the Idle state.
 func gobgpListens(text []byte, want int) error {
 	var all []struct {
 		State struct {
@@ -88,7 +91,7 @@ func (r *gobgpd) Entries(ctx context.Context) ([]Entry, error) {
 	})
 }
 
-// gobgpPath is the part of a path in gobgp's JSON that is read here.
+// gobgpPath holds the fields of a path in gobgp's JSON output that this package uses.
 type gobgpPath struct {
 	NLRI struct {
 		Value []gobgpComponent
@@ -100,6 +103,7 @@ type gobgpPath struct {
 	NeighborIP netip.Addr `json:"neighbor-ip"`
 }
 
+// gobgpComponent is one match component in gobgp's JSON output.
 type gobgpComponent struct {
 	Type   flowspec.ComponentType
 	Offset int
@@ -113,13 +117,14 @@ const (
 	gobgpCommunities6 = 25
 )
 
-// parseGoBGP reads the output of "gobgp global rib -j": the paths of each rule by its text.
+// parseGoBGP parses the output of "gobgp global rib -j", which maps the text of each rule to its
+// paths.
 func parseGoBGP(f flowspec.Family, text []byte) ([]Seen, error) {
 	entries, err := entriesGoBGP(f, text)
 	return table("gobgpd", entries, err)
 }
 
-// entriesGoBGP is parseGoBGP, of entries too that cannot be read in full.
+// parseGoBGPEntries is like parseGoBGP, but also returns the entries that it cannot fully parse.
 func entriesGoBGP(f flowspec.Family, text []byte) ([]Entry, error) {
 	if strings.TrimSpace(string(text)) == "Network not in table" {
 		return nil, nil
@@ -185,13 +190,14 @@ func (v *gobgpComponent) component() (flowspec.Component, error) {
 	var ops []struct{ Op, Value uint64 }
 	err := json.Unmarshal(v.Value, &ops)
 	for _, op := range ops {
-		// The end-of-list bit and the length of the value are matters of encoding.
+		// Mask out the end-of-list bit and the value length, which only concern the encoding.
 		c.Ops = append(c.Ops, flowspec.Op{Flags: flowspec.OpFlags(op.Op) & (flowspec.And | 7), Value: op.Value})
 	}
 	return c, err
 }
 
-// parseGoBGPCommunity reads a community, whose fields depend on its type.
+// parseGoBGPCommunity parses an extended community in gobgp's JSON, whose fields depend on the
+// community's type.
 func parseGoBGPCommunity(text json.RawMessage) (flowspec.Action, error) {
 	var v struct {
 		Type, Subtype    byte
@@ -207,13 +213,15 @@ func parseGoBGPCommunity(text json.RawMessage) (flowspec.Action, error) {
 	switch kind := uint16(v.Type)<<8 | uint16(v.Subtype); {
 	case kind == 0x8006 && v.Rate != nil:
 		return flowspec.Action{Type: flowspec.TrafficRateBytes, ASN: v.AS, Rate: *v.Rate}, nil
-	case kind == 0x8007: // "terminal" is the bit T, which means that later rules are evaluated
+	case kind == 0x8007:
+		// "terminal" is the T bit, which means that later rules are also evaluated.
 		return flowspec.Action{Type: flowspec.TrafficAction, Continue: v.Terminal, Sample: v.Sample}, nil
 	case kind == 0x8009:
 		var dscp uint8
 		err := json.Unmarshal(v.Value, &dscp)
 		return flowspec.Mark(dscp), err
-	case kind == 0x800c: // unknown to it: the octets after the first
+	case kind == 0x800c:
+		// gobgpd does not know this type, and prints the octets after the first one.
 		var octets []byte
 		if err := json.Unmarshal(v.Value, &octets); err != nil {
 			return flowspec.Action{}, err
@@ -227,7 +235,9 @@ func parseGoBGPCommunity(text json.RawMessage) (flowspec.Action, error) {
 		return flowspec.Action{}, errors.New("unknown type")
 	}
 	t, err := parseRouteTarget(word)
-	if v.Subtype == 0x0c { // an address specific community, whose local administrator holds the C bit
+	if v.Subtype == 0x0c {
+		// This is an address-specific community, whose local administrator field holds the copy
+		// bit.
 		return flowspec.RedirectIP(t.Address, t.Local&1 != 0), err
 	}
 	return flowspec.Redirect(t), err

@@ -19,32 +19,34 @@ import (
 type Hole struct {
 	Prefix  netip.Prefix
 	NextHop netip.Addr
-	// Blackhole and NoExport say that the route carries the communities BLACKHOLE and NO_EXPORT.
+	// Blackhole and NoExport are true if the route carries the BLACKHOLE or NO_EXPORT community,
+	// respectively.
 	Blackhole, NoExport bool
 	MED                 uint32
-	// Discards says that the router would discard what is sent to Prefix.
+	// Discards is true if the router would discard packets to Prefix.
 	Discards bool
 }
 
-// BlackholeRouter is a BGP daemon that takes unicast routes which carry BLACKHOLE, and no other.
+// BlackholeRouter is a BGP daemon that accepts only unicast routes with the BLACKHOLE community.
 type BlackholeRouter interface {
 	Name() string
 	Address() netip.Addr
 	ASN() flowspec.ASN
-	// Holes are all routes in the router's own unicast tables, of both families, in order.
+	// Holes returns the routes in the router's IPv4 and IPv6 unicast tables, sorted by prefix.
 	Holes(ctx context.Context) ([]Hole, error)
-	// ShowsDiscard reports whether Holes says what the router would do with packets.
+	// ShowsDiscard reports whether Holes fills in Hole.Discards for this router.
 	ShowsDiscard() bool
 }
 
 type birdHole struct{ bird }
 
-// StartBlackholeBIRD starts BIRD 2 for RTBH routes and waits until birdc is answered.
+// StartBlackholeBIRD starts BIRD 2 with RTBH sessions for the lab's neighbours, and waits until it
+// answers birdc.
 func (l *Lab) StartBlackholeBIRD(ctx context.Context, address netip.Addr, asn flowspec.ASN) (BlackholeRouter, error) {
 	return blackholes(l.StartBIRDWith(ctx, l.side(setup.BIRD, wanted.RTBH, address, asn), asn, address))
 }
 
-// Blackholes is the view of the RTBH routes of FRR or BIRD.
+// Blackholes returns a view of the RTBH routes of r. It returns an error unless r is FRR or BIRD.
 func Blackholes(r Router) (BlackholeRouter, error) { return blackholes(r, nil) }
 
 func blackholes(r Router, err error) (BlackholeRouter, error) {
@@ -69,10 +71,12 @@ func (r *birdHole) Holes(ctx context.Context) ([]Hole, error) {
 	return parseBIRDHoles(string(text))
 }
 
-// ShowsDiscard implements BlackholeRouter: BIRD shows where a route leads.
+// ShowsDiscard implements BlackholeRouter. It returns true, because BIRD shows the destination of
+// each route.
 func (r *birdHole) ShowsDiscard() bool { return true }
 
-// parseBIRDHoles reads the output of "show route all": a line with prefix and kind, and its attributes below.
+// parseBIRDHoles parses the output of "show route all", which has a line with each route's prefix
+// and type, followed by its attributes.
 func parseBIRDHoles(text string) ([]Hole, error) {
 	var out []Hole
 	for line := range strings.Lines(text) {
@@ -117,8 +121,9 @@ func sortHoles(h []Hole) {
 
 type frrHole struct{ frr }
 
-// StartBlackholeFRR starts FRR's bgpd for RTBH routes and waits until vtysh is answered. Without zebra it resolves no next hop;
-// what it received is there all the same.
+// StartBlackholeFRR starts FRR's bgpd with RTBH sessions for the lab's neighbours, and waits until
+// they can connect. Without zebra, bgpd does not resolve next hops, but it still lists the received
+// routes.
 func (l *Lab) StartBlackholeFRR(ctx context.Context, address netip.Addr, asn flowspec.ASN) (BlackholeRouter, error) {
 	return blackholes(l.StartFRRWith(ctx, l.side(setup.FRR, wanted.RTBH, address, asn), asn, address))
 }
@@ -150,10 +155,11 @@ func (r *frrHole) Holes(ctx context.Context) ([]Hole, error) {
 	return out, nil
 }
 
-// ShowsDiscard implements BlackholeRouter: what a next hop leads to is zebra's business.
+// ShowsDiscard implements BlackholeRouter. It returns false, because next hops are resolved by
+// zebra and not by bgpd.
 func (r *frrHole) ShowsDiscard() bool { return false }
 
-// parseFRRPrefixes reads the prefixes in the output of "show bgp ipv4 unicast json".
+// parseFRRPrefixes returns the prefixes in the output of "show bgp ipv4 unicast json".
 func parseFRRPrefixes(text []byte) ([]netip.Prefix, error) {
 	var in struct {
 		Routes map[netip.Prefix]json.RawMessage `json:"routes"`
@@ -168,7 +174,8 @@ func parseFRRPrefixes(text []byte) ([]netip.Prefix, error) {
 	return out, nil
 }
 
-// parseFRRHoles reads the output of "show bgp ipv4 unicast PREFIX json". A prefix that has gone meanwhile is no error.
+// parseFRRHoles parses the output of "show bgp ipv4 unicast PREFIX json". If the prefix has been
+// withdrawn meanwhile, it returns no routes and no error.
 func parseFRRHoles(text []byte) ([]Hole, error) {
 	var in struct {
 		Prefix netip.Prefix `json:"prefix"`

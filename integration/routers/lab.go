@@ -1,11 +1,15 @@
-// Package routers puts real routers in front of tidegate: FRR, BIRD, ExaBGP and gobgpd, started in a network namespace of
-// their own, so that they may all use the loopback addresses and nothing on the machine is disturbed. It reads each
-// router's own view of its FlowSpec table back into the words of package flowspec, so that a test can compare what was
-// wanted with what a router understood.
+// Package routers runs real BGP daemons for tests: FRR, BIRD, ExaBGP and gobgpd. They run in a
+// dedicated network namespace, so that they can use loopback addresses without disturbing the host.
+// The package parses each router's FlowSpec table into the types of package flowspec, so that a
+// test can compare the announced rules with the rules that the router understood.
 //
-// It owns the namespace, the processes in it and the parsers of the routers' output. It knows nothing of clusters,
-// documents or mitigations; the tests in package integration bring those. It needs root, Linux, and the Debian
-// packages frr, bird2, exabgp, gobgpd and iproute2 (Require).
+// A Lab owns the namespace and the processes in it. Its Start methods return a Router or a
+// BlackholeRouter, and its Record methods report each received route as a Heard event. A Site is a
+// further simulated machine with its own namespace and disk.
+//
+// The package knows nothing of clusters, documents or mitigations. Its callers are package faults
+// and the integration tests. It requires Linux, root, and the Debian packages frr, bird2, exabgp,
+// gobgpd and iproute2 (see Require).
 package routers
 
 import (
@@ -28,29 +32,31 @@ import (
 	"github.com/tidegate/tidegate/internal/sleep"
 )
 
-// Port is where the routers of a lab listen for BGP.
+// Port is the TCP port on which the lab's routers listen for BGP.
 const Port = 1790
 
-// Config says who the routers of a lab expect.
+// Config describes the BGP speakers from which the lab's routers accept sessions.
 type Config struct {
-	// Neighbours are the speakers' addresses, from which they connect.
+	// Neighbours are the source addresses of the speakers.
 	Neighbours []netip.Addr
-	// ASN is the speakers' autonomous system. The routers have their own: the sessions are eBGP.
+	// ASN is the speakers' AS number. Each router has a different one, so the sessions are eBGP.
 	ASN flowspec.ASN
 }
 
-// Lab is a namespace and what runs in it. Make one with New, end it with Close.
+// Lab is a network namespace and the processes that run in it. Create it with New and release it
+// with Close.
 type Lab struct {
 	cfg Config
 	ns  *Namespace
 	dir string
 
-	mu        sync.Mutex // guards what follows
+	mu        sync.Mutex // guards processes and sites
 	processes []*Process
 	sites     []*Site
 }
 
-// New makes a namespace and a directory for files and logs. Leftovers of labs whose test was killed are removed first.
+// New creates a lab with its own network namespace and a directory for files and logs. It first
+// removes the leftovers of labs whose tests were killed.
 func New(cfg Config) (*Lab, error) {
 	if err := netns.RemoveLeftovers(); err != nil {
 		return nil, err
@@ -62,11 +68,12 @@ func New(cfg Config) (*Lab, error) {
 	return inDirectory(cfg, ns, ns.Name())
 }
 
-// NewLocal makes a lab without a namespace: what is started in it shares the network of this process. It needs no
-// root, and has no routers.
+// NewLocal creates a lab without routers that shares the network namespace of the calling process.
+// It does not require root.
 func NewLocal() (*Lab, error) { return NewLocalWith(Config{}) }
 
-// NewLocalWith is NewLocal with routers, which this process can then speak to.
+// NewLocalWith is like NewLocal, but takes a Config, so that the lab can start routers that the
+// calling process can reach.
 func NewLocalWith(cfg Config) (*Lab, error) {
 	ns, err := netns.Current()
 	if err != nil {
@@ -83,20 +90,24 @@ func inDirectory(cfg Config, ns *Namespace, name string) (*Lab, error) {
 	return &Lab{cfg: cfg, ns: ns, dir: dir}, nil
 }
 
-// Dir is the lab's directory: configurations, logs, control sockets. Close removes it.
+// Dir returns the directory that holds the lab's configuration files, logs and control sockets.
+// Close removes it.
 func (l *Lab) Dir() string { return l.dir }
 
-// Namespace is where everything of the lab runs.
+// Namespace returns the network namespace in which the lab's processes run.
 func (l *Lab) Namespace() *Namespace { return l.ns }
 
-// Close ends every process in the namespace, also those that nobody here started, and removes namespace and directory.
+// Close kills the lab's processes, including those that they started in turn, and removes the
+// namespaces and the directory.
 func (l *Lab) Close() error {
 	l.mu.Lock()
 	processes := slices.Clone(l.processes)
 	sites := slices.Clone(l.sites)
 	l.mu.Unlock()
 	for _, s := range sites {
-		_ = s.Freeze(false) // who waits for a frozen disk survives SIGKILL; most are not frozen
+		// A process that is blocked on a frozen disk survives SIGKILL. The error is ignored because
+		// most disks are not frozen.
+		_ = s.Freeze(false)
 	}
 	for _, p := range slices.Backward(processes) {
 		p.Kill()
@@ -108,8 +119,8 @@ func (l *Lab) Close() error {
 	return errors.Join(err, l.ns.Close(), os.RemoveAll(l.dir))
 }
 
-// endLeft kills what a process of this lab has started and left running, as a killed node leaves its speaker: processes
-// whose command line names a file of the lab.
+// killOrphans kills the processes whose command line contains a path in the lab's directory. This
+// catches children that outlived their parent, such as the speaker of a killed node.
 func (l *Lab) endLeft() error {
 	all, err := filepath.Glob("/proc/[0-9]*/cmdline")
 	if err != nil {
@@ -118,11 +129,11 @@ func (l *Lab) endLeft() error {
 	for _, file := range all {
 		line, err := os.ReadFile(file)
 		if err != nil || !strings.Contains(string(line), l.dir+string(filepath.Separator)) {
-			continue // gone by now, or somebody else's
+			continue // The process has exited, or does not belong to this lab.
 		}
 		pid, err := strconv.Atoi(filepath.Base(filepath.Dir(file)))
 		if err == nil && pid != os.Getpid() {
-			_ = syscall.Kill(pid, syscall.SIGKILL) // gone by now is what is wanted
+			_ = syscall.Kill(pid, syscall.SIGKILL) // The process may have exited already.
 		}
 	}
 	return nil
@@ -140,7 +151,8 @@ func (l *Lab) Logs(w io.Writer, lines int) {
 	}
 }
 
-// Start runs a program in the namespace; its standard output and error go to a log of that name.
+// Start starts a program in the lab's namespace. Its standard output and standard error go to
+// name.log in the lab's directory.
 func (l *Lab) Start(name string, argv ...string) (*Process, error) {
 	p, err := l.ns.Process(name, filepath.Join(l.dir, name+".log"), nil, argv...)
 	if err != nil {
@@ -152,13 +164,14 @@ func (l *Lab) Start(name string, argv ...string) (*Process, error) {
 	return p, nil
 }
 
-// Until calls cond at once and then every so often until it returns nil, or until ctx is done; then it returns ctx's
-// error and the last one of cond that was not made by ctx itself.
+// Until calls cond immediately and then at the given interval until it returns nil. If ctx is done
+// first, the error wraps the context's cause and the last error that cond returned before then.
 func Until(ctx context.Context, every time.Duration, cond func(context.Context) error) error {
 	return sleep.Until(ctx, every, cond)
 }
 
-// Check is an error if the process that was started last under that name is gone, or if there is none.
+// Check returns an error if the most recently started process with the given name has exited, or if
+// there is no such process.
 func (l *Lab) Check(name string) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

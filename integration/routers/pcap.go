@@ -11,16 +11,18 @@ import (
 	"github.com/gopacket/gopacket/pcapgo"
 )
 
-// Capture is a file in pcap format of one BGP speaker's side of a session, for tools that read captures. Nothing was
-// ever on a wire: packets, sequence numbers and times follow from the messages alone.
+// Capture writes a synthetic pcap file of the messages that one BGP speaker sends, as input for
+// tools that read captures. The packets, sequence numbers and timestamps are derived from the
+// messages, and nothing is sent.
 type Capture struct {
 	w   *pcapgo.Writer
-	seq uint32 // of the next octet
-	n   uint32 // packets so far
+	seq uint32 // TCP sequence number of the next octet
+	n   uint32 // packets written so far
 }
 
-// NewCapture writes the head of the file to w: little-endian, microseconds, packets that begin with their IP header
-// (LINKTYPE_RAW, draft-ietf-opsawg-pcap).
+// NewCapture writes the pcap file header to w and returns a Capture. The file is little-endian, has
+// microsecond timestamps, and holds packets that begin with the IP header (LINKTYPE_RAW,
+// draft-ietf-opsawg-pcap).
 func NewCapture(w io.Writer) (*Capture, error) {
 	file := pcapgo.NewWriter(w)
 	if err := file.WriteFileHeader(65535, layers.LinkTypeRaw); err != nil {
@@ -29,8 +31,8 @@ func NewCapture(w io.Writer) (*Capture, error) {
 	return &Capture{w: file, seq: 1}, nil
 }
 
-// Update writes one packet that holds one BGP UPDATE with the given path attributes, from 127.0.0.1 to 127.0.0.11,
-// port Port (RFC 4271 section 4.3).
+// Update writes a packet from 127.0.0.1 to port Port of 127.0.0.11 that holds one BGP UPDATE with
+// the given path attributes (RFC 4271 section 4.3).
 func (c *Capture) Update(attributes []byte) error {
 	const bgpHead, withdrawn, update = 19, 2, 2
 	be := binary.BigEndian
@@ -43,11 +45,13 @@ func (c *Capture) Update(attributes []byte) error {
 	message = be.AppendUint16(message, uint16(len(attributes)))
 	message = append(message, attributes...)
 
-	packet := []byte{0x45, 0, 0, 0, 0, 0, 0x40, 0, 64, 6, 0, 0, 127, 0, 0, 1, 127, 0, 0, 11} // RFC 791; no checksum
+	// The IPv4 header (RFC 791) has no checksum.
+	packet := []byte{0x45, 0, 0, 0, 0, 0, 0x40, 0, 64, 6, 0, 0, 127, 0, 0, 1, 127, 0, 0, 11}
 	be.PutUint16(packet[2:], uint16(40+len(message)))
-	packet = be.AppendUint16(be.AppendUint16(packet, 40000), Port) // RFC 9293; no checksum
+	// The TCP header (RFC 9293) has no checksum.
+	packet = be.AppendUint16(be.AppendUint16(packet, 40000), Port)
 	packet = be.AppendUint32(be.AppendUint32(packet, c.seq), 1)
-	packet = append(packet, 0x50, 0x18, 0xff, 0xff, 0, 0, 0, 0) // 20 octets of header; PSH, ACK; window
+	packet = append(packet, 0x50, 0x18, 0xff, 0xff, 0, 0, 0, 0) // 20-octet header; PSH, ACK; window
 	packet = append(packet, message...)
 	c.seq += uint32(len(message))
 	c.n++

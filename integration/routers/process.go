@@ -16,26 +16,27 @@ import (
 // Namespace is a network namespace with its loopback interface up.
 type Namespace = netns.Namespace
 
-// Process is a program at work in the namespace.
+// Process is a program that runs in the lab's namespace.
 type Process = netns.Process
 
-// Relay leads connections from this process's own network into the lab.
+// Relay forwards connections from the calling process's network namespace into the lab.
 type Relay = netns.Relay
 
-// Relay opens a Relay whose connections come from the address from, and lead to to, both inside of the lab. Close it
-// before the Lab.
+// Relay opens a Relay that listens on a local loopback port and forwards each connection to the
+// address to inside the lab, with the source address from. Close it before the Lab.
 func (l *Lab) Relay(from netip.Addr, to netip.AddrPort) (*Relay, error) {
 	return l.ns.Relay(netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), 0), from, to)
 }
 
-// Result is what a program that has ended left behind.
+// Result holds the exit code and the output of a program that has exited.
 type Result struct {
 	Code           int
 	Stdout, Stderr string
 }
 
-// Run runs a program in the namespace to its end. An exit code other than 0 is no error; a program that cannot be
-// started, or that ctx had to kill, is one. env is added to the environment.
+// Run runs a program in the lab's namespace and waits for it to exit. env is added to the
+// environment. Run returns an error if the program cannot be started, is killed by a signal or
+// outlasts ctx. A non-zero exit code is not an error.
 func (l *Lab) Run(ctx context.Context, env []string, argv ...string) (Result, error) {
 	var stdout, stderr bytes.Buffer
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
@@ -58,7 +59,8 @@ func (l *Lab) Run(ctx context.Context, env []string, argv ...string) (Result, er
 	return r, nil
 }
 
-// output is Run for a router's control program: its standard output, and an error unless it ended well.
+// commandOutput runs a program, such as a router's CLI, and returns its standard output. Unlike
+// Run, it returns an error if the exit code is not 0.
 func (l *Lab) output(ctx context.Context, argv ...string) ([]byte, error) {
 	r, err := l.Run(ctx, nil, argv...)
 	if err != nil {

@@ -17,19 +17,22 @@ import (
 	"github.com/tidegate/tidegate/internal/sleep"
 )
 
-// Heard is one event at a router that records.
+// Heard is a route or session event that a recording router reported.
 type Heard struct {
-	At   time.Time // with the monotonic clock: when the record was read, at most some 20 ms after it was made
+	// At is the time at which the event was read from the router's log, up to about 20 ms after it
+	// was logged. It has a monotonic clock reading.
+	At   time.Time
 	From netip.Addr
-	// Kind is what happened. Lost is a rule that went with its session.
+	// Kind is the type of the event.
 	Kind HeardKind
-	Key  flowspec.Key // of the rule; none with SessionUp and SessionDown
+	// Key identifies the rule. It is empty for SessionUp and SessionDown.
+	Key flowspec.Key
 }
 
-// HeardKind is what happened at a router.
+// HeardKind is the type of a router event.
 type HeardKind int
 
-// What a router can hear.
+// The types of router event. Lost means that a rule was removed because its session ended.
 const (
 	Announced HeardKind = iota
 	Withdrawn
@@ -57,14 +60,17 @@ protocol bgp n{{$i}} {
 {{- end}}
 `
 
-// RecordBIRD starts BIRD and hands every change of its tables to heard, until ctx is done. Its messages are kept in
-// bird.mrt in the lab's directory as well (RFC 6396).
+// RecordBIRD starts BIRD and calls onEvent for each change of its FlowSpec tables and sessions,
+// until ctx is done. BIRD also dumps the BGP messages to bird.mrt in the lab's directory (RFC
+// 6396).
 func (l *Lab) RecordBIRD(ctx context.Context, address netip.Addr, asn flowspec.ASN, heard func(Heard)) (Router, error) {
 	r, err := l.startBIRD(ctx, birdRecordConfig, address, asn)
 	if err != nil {
 		return nil, err
 	}
-	down := make(map[string]bool) // protocols whose session ends: what is removed then was not withdrawn
+	// down marks the BIRD protocols whose session has ended. Their routes are reported as lost
+	// instead of withdrawn.
+	down := make(map[string]bool)
 	go follow(ctx, heard, &tail{path: filepath.Join(l.dir, "bird-record.log"), take: func(line string, at time.Time) error {
 		h, ok, err := l.birdRecord(line, down)
 		if h.At = at; err == nil && ok {
@@ -75,7 +81,8 @@ func (l *Lab) RecordBIRD(ctx context.Context, address netip.Addr, asn flowspec.A
 	return r, nil
 }
 
-// birdRecord reads one line of BIRD's log.
+// parseBIRDLogLine parses one line of BIRD's log and reports whether it is an event. It tracks the
+// state of each session in down.
 func (l *Lab) birdRecord(line string, down map[string]bool) (Heard, bool, error) {
 	_, text, ok := strings.Cut(line, "<TRACE> ")
 	if !ok {
@@ -127,7 +134,8 @@ func (l *Lab) birdRecord(line string, down map[string]bool) (Heard, bool, error)
 	return h, true, err
 }
 
-// RecordGoBGP starts gobgpd and hands every UPDATE that it takes to heard, and the ends of sessions, until ctx is done.
+// RecordGoBGP starts gobgpd and calls onEvent for each rule that it receives or that is withdrawn,
+// and for each session change, until ctx is done.
 func (l *Lab) RecordGoBGP(ctx context.Context, address netip.Addr, asn flowspec.ASN, heard func(Heard)) (Router, error) {
 	r, err := l.StartGoBGP(ctx, address, asn)
 	if err != nil {
@@ -140,7 +148,8 @@ func (l *Lab) RecordGoBGP(ctx context.Context, address netip.Addr, asn flowspec.
 	return r, nil
 }
 
-// followGoBGP hands over what gobgpd and its monitor write into a directory, until ctx is done.
+// followGoBGP tails the logs of gobgpd and of "gobgp monitor" in dir, and calls onEvent for each
+// event until ctx is done.
 func followGoBGP(ctx context.Context, dir string, heard func(Heard)) {
 	up := make(map[netip.Addr]bool)
 	sessions := &tail{path: filepath.Join(dir, "gobgpd.log"), take: func(line string, at time.Time) error {
@@ -154,7 +163,8 @@ func followGoBGP(ctx context.Context, dir string, heard func(Heard)) {
 	}}
 	rules := &tail{path: filepath.Join(dir, "gobgp-monitor.log"), take: func(line string, at time.Time) error {
 		return gobgpRecord(line, func(h Heard) {
-			if up[h.From] { // else it went with its session, of whose end the other file told first
+			if up[h.From] {
+				// If the other log has already reported the end of the session, the rule is gone.
 				h.At = at
 				heard(h)
 			}
@@ -163,14 +173,15 @@ func followGoBGP(ctx context.Context, dir string, heard func(Heard)) {
 	follow(ctx, heard, sessions, rules)
 }
 
-// gobgpSession reads one line of gobgpd's log, of which only the beginnings and ends of sessions matter.
+// parseGoBGPSessionEvent parses one line of gobgpd's log, and reports whether it is the start or
+// the end of a session.
 func gobgpSession(line string) (Heard, bool) {
 	var in struct {
 		Key netip.Addr `json:"Key"`
 		Msg string     `json:"msg"`
 	}
 	if json.Unmarshal([]byte(line), &in) != nil || !in.Key.IsValid() {
-		return Heard{}, false // other lines have no address, or are not JSON
+		return Heard{}, false // Other lines have no peer address, or are not JSON.
 	}
 	switch in.Msg {
 	case "Peer Up":
@@ -181,7 +192,8 @@ func gobgpSession(line string) (Heard, bool) {
 	return Heard{}, false
 }
 
-// gobgpRecord reads one line of "gobgp -j monitor adj-in".
+// parseGoBGPMonitorLine parses one line of "gobgp -j monitor adj-in", and calls onEvent for each
+// rule in it.
 func gobgpRecord(line string, heard func(Heard)) error {
 	var paths []struct {
 		gobgpPath
@@ -200,7 +212,7 @@ func gobgpRecord(line string, heard func(Heard)) error {
 			comps = append(comps, c)
 		}
 		if len(comps) == 0 {
-			continue // an End-of-RIB marker
+			continue // This is an End-of-RIB marker.
 		}
 		family := flowspec.IPv4
 		if comps[0].Prefix.Addr().Is6() {
@@ -219,24 +231,24 @@ func gobgpRecord(line string, heard func(Heard)) error {
 	return nil
 }
 
-// followEvery is how often a file is looked at for more lines.
+// followInterval is the interval at which log files are polled for new lines.
 const followEvery = 20 * time.Millisecond
 
-// tail is a file that grows.
+// logTail reads the lines that are appended to a log file.
 type tail struct {
 	path   string
 	take   func(line string, at time.Time) error
 	offset int64
-	rest   []byte // after the last line that was taken
+	rest   []byte // data after the last handled line
 }
 
-// read reads what the file has more than before.
+// readAppended adds the data that was appended to the file since the last call to pending.
 func (t *tail) read() {
 	f, err := os.Open(t.path)
 	if err != nil {
-		return // not there yet
+		return // The file does not exist yet.
 	}
-	defer func() { _ = f.Close() }() // only read
+	defer func() { _ = f.Close() }() // The file is only read, so the error is irrelevant.
 	buf := make([]byte, 64<<10)
 	for err == nil {
 		var n int
@@ -246,10 +258,14 @@ func (t *tail) read() {
 	}
 }
 
-// follow hands each line that is appended to one of the files to its take, until ctx is done. What the last file told before
-// something in the first one is taken after it: of two files of one program nobody knows the order, and so the first one may run
-// ahead of the last, and never the other way round. A line that cannot be read ends it with an event of no neighbour, which
-// nobody can take for a rule.
+// followLogs passes each new line of the files to that file's handleLine, until ctx is done.
+//
+// The order of lines across files is unknown. followLogs reads the files in reverse order and
+// handles them in the given order, so an earlier file may run ahead of a later one, but does not
+// lag behind it.
+//
+// If handleLine fails, followLogs calls onEvent with a withdrawal that has no neighbour and whose
+// key holds the line, so that it cannot be mistaken for a real rule.
 func follow(ctx context.Context, heard func(Heard), files ...*tail) {
 	for sleep.For(ctx, followEvery) == nil {
 		for _, t := range slices.Backward(files) {

@@ -9,7 +9,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/setup"
 )
 
-// StartReflector starts the daemon of a format with a configuration for its sessions, those with clients too, and waits until they may connect.
+// StartReflector starts the BGP daemon for configuration format f as a route reflector, and waits
+// until it is ready. text configures its sessions, including those with its clients.
 func (l *Lab) StartReflector(ctx context.Context, f setup.Format, text string, asn flowspec.ASN, address netip.Addr) (Router, error) {
 	switch f {
 	case setup.FRR:

@@ -10,15 +10,16 @@ import (
 	"strings"
 )
 
-// test is what is needed of a testing.TB. The program has this package linked in, and no "testing".
+// testingT is the subset of testing.TB that this package uses. It avoids importing package testing
+// into programs that use this package, such as soak.
 type test interface {
 	Helper()
 	Fatal(args ...any)
 	Skip(args ...any)
 }
 
-// Require skips the test where a lab cannot be: without Linux, root or the routers. In CI (CI=true) a test that cannot
-// run proves nothing, so that there it fails.
+// Require skips the test unless it runs on Linux, as root and with the router packages installed.
+// In CI (CI=true) it fails the test instead, because a skipped test proves nothing.
 func Require(t test) {
 	t.Helper()
 	missing := absent()
@@ -28,7 +29,8 @@ func Require(t test) {
 	Missing(t, missing...)
 }
 
-// Missing skips the test for want of what is named, or fails it in CI.
+// Missing skips the test with a message that lists the missing requirements. In CI (CI=true) it
+// fails the test instead.
 func Missing(t test, what ...string) {
 	t.Helper()
 	text := "needs " + strings.Join(what, ", ") + " (see make setup)"
@@ -38,7 +40,7 @@ func Missing(t test, what ...string) {
 	t.Skip(text)
 }
 
-// absent lists what a lab needs and this machine does not have.
+// missingRequirements returns the requirements of a lab that this machine does not meet.
 func absent() []string {
 	var out []string
 	if runtime.GOOS != "linux" {
@@ -67,7 +69,8 @@ func absent() []string {
 	return out
 }
 
-// Versions are the versions of the routers that StartRouters starts, by name, as they say themselves.
+// Versions returns the version that each of the routers of StartRouters reports, keyed by the
+// router's name.
 func Versions(ctx context.Context) (map[string]string, error) {
 	number := regexp.MustCompile(`\d+(\.\d+)+`)
 	out := map[string]string{}
@@ -83,8 +86,8 @@ func Versions(ctx context.Context) (map[string]string, error) {
 	return out, nil
 }
 
-// RequireFaults is Require for tests that break networks and disks: nftables, file systems in files, and what the kernel
-// must have for them.
+// RequireFaults is like Require, but also checks for nftables, the tools for ext4 images, and loop
+// devices. Tests that inject network and disk faults need them.
 func RequireFaults(t test) {
 	t.Helper()
 	if missing := AbsentForFaults(); len(missing) > 0 {
@@ -92,7 +95,7 @@ func RequireFaults(t test) {
 	}
 }
 
-// AbsentForFaults lists what this machine does not have of what RequireFaults asks for.
+// AbsentForFaults returns the requirements of RequireFaults that this machine does not meet.
 func AbsentForFaults() []string {
 	missing := absent()
 	for deb, program := range map[string]string{"nftables": "nft", "e2fsprogs": "mkfs.ext4", "mount": "losetup"} {

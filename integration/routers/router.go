@@ -24,46 +24,51 @@ import (
 
 // Seen is one path of one rule in a router's own table.
 type Seen struct {
-	// Rule is what the router shows, in the words of package flowspec, in the form of Plain.
+	// Rule is the rule that the router shows, normalised by Plain.
 	Rule flowspec.Rule
-	// From is the neighbour that announced it; zero if the router does not say.
+	// From is the neighbour that announced the rule. It is zero if the router does not show the
+	// neighbour.
 	From netip.Addr
 }
 
-// Entry is one path of one rule in a router's own table, whether or not all of it could be read.
+// Entry is one path of one rule in a router's table, which may be only partly parsed.
 type Entry struct {
-	// Seen is what was read; with Err as much as was understood, not checked.
+	// Seen is the parsed path. If Err is not nil, it holds the parts that could be parsed, without
+	// validation.
 	Seen
-	// Raw is what the router shows, as it prints it.
+	// Raw is the router's own text for the path.
 	Raw string
-	// Err says what could not be read; nil if nothing.
+	// Err describes the parts that could not be parsed. It is nil if the whole path was parsed.
 	Err error
 }
 
-// Router is a BGP daemon at work in the lab.
+// Router is a BGP daemon that runs in the lab.
 type Router interface {
 	Name() string
 	Address() netip.Addr
 	ASN() flowspec.ASN
-	// Table is the router's own view of its FlowSpec rules, of both families: one entry for each neighbour that
-	// announces a rule.
+	// Table returns the IPv4 and IPv6 FlowSpec rules in the router's table, with one element for
+	// each neighbour that announces a rule. It fails if a rule cannot be fully parsed.
 	Table(ctx context.Context) ([]Seen, error)
-	// Shown is what Table shows of a rule that is announced as r: the form of Plain, without what this router's output
-	// leaves out. Two rules that look the same here cannot be told apart by this router's view.
+	// Shown returns the rule that Table would return if r were announced: r normalised by Plain,
+	// without the details that this router's output omits. Table cannot distinguish two rules for
+	// which Shown returns the same result.
 	Shown(r flowspec.Rule) flowspec.Rule
-	// ShowsFrom reports whether Table says who announced a rule.
+	// ShowsFrom reports whether Table fills in Seen.From.
 	ShowsFrom() bool
 }
 
-// Lister is a Router whose table can be read although not all of it is understood; all that StartRouters starts are.
+// Lister is a Router that can also list rules that are only partly parsed. The routers that
+// StartRouters returns implement it.
 type Lister interface {
 	Router
-	// Entries is Table, of rules too that cannot be read in full.
+	// Entries is like Table, but also returns the rules that it cannot fully parse.
 	Entries(ctx context.Context) ([]Entry, error)
 }
 
-// Plain is r in the one form that all routers can be compared in: where a bitmask has a single bit, "any of" and "all
-// of" mean the same packets and become "any of". Nothing that matters to a packet is lost.
+// Plain returns r in a normal form in which the tables of all routers can be compared. For a
+// bitmask with a single bit, "all of" and "any of" match the same packets, so Plain uses "any of".
+// The result matches the same packets as r.
 func Plain(r flowspec.Rule) flowspec.Rule {
 	return edit(r, func(t flowspec.ComponentType, op flowspec.Op) flowspec.Op {
 		if (t == flowspec.TCPFlags || t == flowspec.Fragment) && bits.OnesCount64(op.Value) == 1 {
@@ -73,7 +78,7 @@ func Plain(r flowspec.Rule) flowspec.Rule {
 	})
 }
 
-// edit is r with each operator and value pair replaced by what f makes of it.
+// mapOps returns a copy of r in which each operator-value pair is replaced by the result of f.
 func edit(r flowspec.Rule, f func(flowspec.ComponentType, flowspec.Op) flowspec.Op) flowspec.Rule {
 	out := flowspec.Rule{Match: flowspec.Match{Family: r.Match.Family}, Actions: slices.Clone(r.Actions)}
 	for _, c := range r.Match.Components {
@@ -86,7 +91,7 @@ func edit(r flowspec.Rule, f func(flowspec.ComponentType, flowspec.Op) flowspec.
 	return out
 }
 
-// numeric reports whether components of type t hold numbers, not prefixes or bitmasks.
+// isNumeric reports whether components of type t hold numbers, as opposed to prefixes or bitmasks.
 func numeric(t flowspec.ComponentType) bool {
 	switch t {
 	case flowspec.DestinationPrefix, flowspec.SourcePrefix, flowspec.TCPFlags, flowspec.Fragment:
@@ -96,7 +101,8 @@ func numeric(t flowspec.ComponentType) bool {
 	}
 }
 
-// newEntry makes an entry from what a parser has read, and from why it could not read the rest.
+// newEntry builds an Entry from a parser's results. If parseErr is nil, it validates the rule and
+// normalises it with Plain.
 func newEntry(raw string, f flowspec.Family, comps []flowspec.Component, actions []flowspec.Action, from netip.Addr, why error) Entry {
 	e := Entry{Raw: raw, Err: why, Seen: Seen{From: from, Rule: flowspec.Rule{
 		Match: flowspec.Match{Family: f, Components: comps}, Actions: actions,
@@ -115,7 +121,8 @@ func newEntry(raw string, f flowspec.Family, comps []flowspec.Component, actions
 	return e
 }
 
-// table is what was read in full, all of it.
+// fullyParsedPaths returns the paths of the entries from the named router. It returns err if that
+// is not nil, and fails if any entry is only partly parsed.
 func table(name string, entries []Entry, err error) ([]Seen, error) {
 	if err != nil {
 		return nil, err
@@ -130,7 +137,7 @@ func table(name string, entries []Entry, err error) ([]Seen, error) {
 	return out, nil
 }
 
-// bothFamilies joins what read returns for each family.
+// readBothFamilies calls read for IPv4 and for IPv6, and concatenates the results.
 func bothFamilies(read func(flowspec.Family) ([]Entry, error)) ([]Entry, error) {
 	var out []Entry
 	for _, f := range []flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
@@ -143,13 +150,14 @@ func bothFamilies(read func(flowspec.Family) ([]Entry, error)) ([]Entry, error) 
 	return out, nil
 }
 
-// parsePrefix reads a destination or source.
+// parsePrefix parses a destination or source prefix component.
 func parsePrefix(t flowspec.ComponentType, text string) (flowspec.Component, error) {
 	p, err := netip.ParsePrefix(text)
 	return flowspec.Component{Type: t, Prefix: p}, err
 }
 
-// compareFlags are the comparisons of numbers as all routers write them.
+// parseComparison returns the operator flags for a numeric comparison such as ">=". An empty sign
+// means equality.
 func compareFlags(sign string) (flowspec.OpFlags, error) {
 	switch sign {
 	case "", "=":
@@ -169,13 +177,16 @@ func compareFlags(sign string) (flowspec.OpFlags, error) {
 	}
 }
 
-// community reads an extended community as an action. One that is no action of package flowspec is an error: what a
-// router shows must be understood in full.
+// decodeCommunityValue decodes an eight-octet extended community, given as a number, into an
+// action. It returns an error for a community that is not a FlowSpec action, because a router's
+// output must be understood in full.
 func community(value uint64) (flowspec.Action, error) {
 	return communityOf(binary.BigEndian.AppendUint64(nil, value))
 }
 
-// communityOf is community for the octets of attribute 16, eight of them, or of attribute 25, twenty (RFC 5701).
+// decodeCommunity decodes an extended community into an action. The community has 8 octets in
+// attribute 16, or 20 octets in attribute 25 (RFC 5701). It returns an error if the community is
+// not a FlowSpec action.
 func communityOf(octets []byte) (a flowspec.Action, err error) {
 	ok := false
 	switch len(octets) {
@@ -190,8 +201,8 @@ func communityOf(octets []byte) (a flowspec.Action, err error) {
 	return a, err
 }
 
-// parseRouteTarget reads ASN:LOCAL or ADDRESS:LOCAL; an ASN may be written high.low (RFC 5396), which is always one of
-// four octets.
+// parseRouteTarget parses ASN:LOCAL or ADDRESS:LOCAL. An ASN in the form high.low (RFC 5396) is
+// treated as a four-octet ASN.
 func parseRouteTarget(text string) (flowspec.RouteTarget, error) {
 	at := strings.LastIndexByte(text, ':')
 	if at < 0 {
@@ -213,7 +224,7 @@ func parseRouteTarget(text string) (flowspec.RouteTarget, error) {
 	return flowspec.RouteTargetAS(flowspec.ASN(asn), uint32(local)), err
 }
 
-// daemon is what the routers have in common.
+// daemon holds the fields and default methods that the Router implementations share.
 type daemon struct {
 	*Process
 	lab     *Lab
@@ -221,22 +232,24 @@ type daemon struct {
 	asn     flowspec.ASN
 }
 
-// Address is where the router listens.
+// Address returns the address on which the router listens.
 func (d *daemon) Address() netip.Addr { return d.address }
 
-// ASN is the router's autonomous system.
+// ASN returns the router's AS number.
 func (d *daemon) ASN() flowspec.ASN { return d.asn }
 
-// readyWithin is how long a router may take to answer on its control socket. It promises nothing: a machine may be busy.
+// readyTimeout is how long a router may take to become ready. It is generous because the machine
+// may be busy.
 const readyWithin = time.Minute
 
-// Shown implements Router for a daemon that shows everything.
+// Shown implements Router for a daemon whose output omits no detail of a rule.
 func (d *daemon) Shown(rule flowspec.Rule) flowspec.Rule { return Plain(rule) }
 
 // ShowsFrom implements Router.
 func (d *daemon) ShowsFrom() bool { return true }
 
-// ready waits until probe answers, or the daemon ends.
+// waitUntilReady polls probe until it succeeds. It returns an error if the daemon exits or
+// readyTimeout passes first.
 func (d *daemon) ready(ctx context.Context, probe func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, readyWithin)
 	defer cancel()
@@ -256,24 +269,27 @@ func (d *daemon) ready(ctx context.Context, probe func(context.Context) error) e
 	return nil
 }
 
-// side is a router's configuration of its sessions with the lab's neighbours, as `tidegate router setup` prints it.
+// sessionConfig returns a router's configuration for its sessions with the lab's neighbours, as
+// `tidegate router setup` prints it.
 func (l *Lab) side(f setup.Format, carries wanted.Kind, address netip.Addr, asn flowspec.ASN) string {
 	c := setup.Config{
 		Router: wanted.Router{
 			Name: "lab", Address: address, Port: Port, ASN: asn, Carries: carries, IPv4: true, IPv6: true,
 			DiscardIPv4: netip.AddrFrom4([4]byte{192, 0, 2, 1}), DiscardIPv6: netip.AddrFrom16([16]byte{0: 1, 15: 1}),
-			Multihop: 8, // loopback addresses are on no link
+			Multihop: 8, // Loopback addresses are not directly connected.
 		},
 		MaxPrefix: 1_000_000, NodeASN: l.cfg.ASN,
 	}
 	for i, n := range l.cfg.Neighbours {
 		c.Nodes = append(c.Nodes, setup.Node{Name: fmt.Sprintf("n%d", i+1), Address: n})
 	}
-	text, _ := setup.Print(f, c) // what is to be done by hand is done: the port
+	// Ignore the manual steps. The only one is to set the port, which the lab does itself.
+	text, _ := setup.Print(f, c)
 	return text
 }
 
-// config fills in a configuration and writes it to a file of that name in the lab's directory.
+// writeConfig executes the configuration template in text, writes the result to the named file in
+// the lab's directory, and returns the file's path.
 func (l *Lab) config(name, text string, address netip.Addr, asn flowspec.ASN) (string, error) {
 	t, err := template.New(name).Parse(text)
 	if err != nil {
@@ -294,7 +310,8 @@ func (l *Lab) config(name, text string, address netip.Addr, asn flowspec.ASN) (s
 	return path, nil
 }
 
-// StartRouters starts one router of each kind, on 127.0.0.11 to 14.
+// StartRouters starts FRR, BIRD, ExaBGP and gobgpd, in that order on the addresses 127.0.0.11 to
+// 127.0.0.14.
 func (l *Lab) StartRouters(ctx context.Context) ([]Router, error) {
 	starts := []func(context.Context, netip.Addr, flowspec.ASN) (Router, error){l.StartFRR, l.StartBIRD, l.StartExaBGP, l.StartGoBGP}
 	out := make([]Router, len(starts))

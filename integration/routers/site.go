@@ -11,20 +11,22 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/netns"
 )
 
-// bridgeName is the switch in a Lab's namespace, once the Lab has a Site.
+// bridgeName is the name of the Linux bridge in the lab's namespace to which the sites are
+// attached.
 const bridgeName = "br0"
 
-// Site is a machine of its own: a network namespace behind the switch of a Lab, with a disk that only it sees. Lab.Close
-// ends it.
+// Site is a simulated machine: a network namespace that is attached to the lab's bridge, with a
+// disk that is mounted only for its own processes. Lab.Close removes it.
 type Site struct {
 	name    string
 	address netip.Addr
 	lab     *Lab
 	ns      *Namespace
-	disk    string // directory where the disk is mounted
+	disk    string // mount point of the disk
 }
 
-// Bridge makes the switch, and gives the Lab's own namespace these addresses at it, all in one subnet of that length.
+// Bridge creates the bridge in the lab's namespace, and assigns it the given addresses with the
+// prefix length bits. Call it before Site.
 func (l *Lab) Bridge(bits int, addresses ...netip.Addr) error {
 	in := []string{"-n", l.ns.Name()}
 	err := netns.IP(append(in, "link", "add", bridgeName, "type", "bridge", "forward_delay", "0")...)
@@ -37,7 +39,8 @@ func (l *Lab) Bridge(bits int, addresses ...netip.Addr) error {
 	return errors.Join(err, netns.IP(append(in, "link", "set", bridgeName, "up")...))
 }
 
-// Site adds a machine with that address to the switch, and a disk of so many MiB (ext4 in a loop device).
+// Site creates a simulated machine with the given address and attaches it to the bridge. Its disk
+// is an ext4 file system of the given size on a loop device.
 func (l *Lab) Site(name string, address netip.Prefix, mebibytes int) (*Site, error) {
 	ns, err := netns.NewWithMounts()
 	if err != nil {
@@ -67,19 +70,21 @@ func (l *Lab) Site(name string, address netip.Prefix, mebibytes int) (*Site, err
 	return s, nil
 }
 
-// Address is where the machine is reached.
+// Address returns the machine's IP address.
 func (s *Site) Address() netip.Addr { return s.address }
 
-// Disk is the directory of the machine's disk; it is mounted for the machine's own processes, not for others.
+// Disk returns the mount point of the machine's disk. The disk is mounted there only for the
+// machine's own processes.
 func (s *Site) Disk() string { return s.disk }
 
-// Processes are the ids of all processes of the machine, whoever started them.
+// Processes returns the PIDs of all processes on the machine, including those that the lab did not
+// start itself.
 func (s *Site) Processes() ([]int, error) { return s.ns.Processes() }
 
-// Do runs f on a thread of the machine: f sees its network and its disk.
+// Do runs f on a thread in the machine's namespaces, so that f sees the machine's network and disk.
 func (s *Site) Do(f func() error) error { return s.ns.Do(f) }
 
-// Start runs a program on the machine, as Lab.Start does.
+// Start starts a program on the machine, and logs its output as Lab.Start does.
 func (s *Site) Start(name string, argv ...string) (*Process, error) {
 	p, err := s.ns.Process(name, filepath.Join(s.lab.dir, name+".log"), nil, argv...)
 	if err != nil {
@@ -91,11 +96,13 @@ func (s *Site) Start(name string, argv ...string) (*Process, error) {
 	return p, nil
 }
 
-// Filter replaces what the machine's packet filter drops of what arrives: matches of nftables such as
-// "ip saddr 10.99.0.2". None lets everything pass.
+// Filter replaces the machine's input filter with one that drops the packets that match any of the
+// given nftables expressions, such as "ip saddr 10.99.0.2". Without arguments, it removes the
+// filter.
 func (s *Site) Filter(drop ...string) error {
 	var b strings.Builder
-	b.WriteString("table inet lab\ndelete table inet lab\n") // the first line makes the second one work
+	// Declare the table first, so that deleting it cannot fail.
+	b.WriteString("table inet lab\ndelete table inet lab\n")
 	if len(drop) > 0 {
 		b.WriteString("table inet lab {\n counter lost {}\n chain arrives {\n  type filter hook input priority 0; policy accept;\n")
 		for _, match := range drop {
@@ -113,7 +120,7 @@ func (s *Site) Filter(drop ...string) error {
 	})
 }
 
-// Dropped is how many packets Filter has dropped since it was called last.
+// Dropped returns the number of packets that the filter has dropped since the last call of Filter.
 func (s *Site) Dropped() (packets int, err error) {
 	err = s.ns.Do(func() error {
 		out, err := exec.Command("nft", "list", "counter", "inet", "lab", "lost").CombinedOutput()
@@ -129,7 +136,7 @@ func (s *Site) Dropped() (packets int, err error) {
 	return packets, err
 }
 
-// Freeze makes every write to the machine's disk hang, or lets them go on.
+// Freeze freezes the machine's file system, so that writes to it block, or thaws it if on is false.
 func (s *Site) Freeze(on bool) error {
 	return s.ns.Do(func() error {
 		if err := netns.Freeze(s.disk, on); err != nil {
@@ -139,7 +146,7 @@ func (s *Site) Freeze(on bool) error {
 	})
 }
 
-// run runs a program to its end, on the machine.
+// run runs a program on the machine and waits for it to exit.
 func (s *Site) run(argv ...string) error {
 	return s.ns.Do(func() error {
 		out, err := exec.Command(argv[0], argv[1:]...).CombinedOutput()

@@ -14,8 +14,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// StartForwardingFRR is StartFRRWith with zebra, which writes the routes into the kernel of the lab's namespace, and staticd. To zebra
-// 127.0.0.0/8 is no network: bgpd has no session with a neighbour there.
+// StartForwardingFRR is like StartFRRWith, but also starts staticd and zebra, which installs the
+// routes in the kernel of the lab's namespace. The neighbours must be outside 127.0.0.0/8, because
+// zebra does not treat that range as a network, and bgpd then establishes no session.
 func (l *Lab) StartForwardingFRR(ctx context.Context, text string, asn flowspec.ASN, address netip.Addr, more ...netip.Addr) (Router, error) {
 	if l.ns.Name() == "" {
 		return nil, errors.New("cannot start zebra without a namespace: it would change the routes of this machine")
@@ -42,7 +43,7 @@ func (l *Lab) StartForwardingFRR(ctx context.Context, text string, asn flowspec.
 	return l.loadFRR(ctx, text, []string{"-z", zserv}, asn, address, more...)
 }
 
-// forFRR makes a directory for the user frr: zebra runs as no other.
+// makeFRRDir creates dir and gives it to the user frr, because zebra runs only as that user.
 func (l *Lab) forFRR(dir string) error {
 	frr, err := user.Lookup("frr")
 	if err != nil {

@@ -1,5 +1,6 @@
-// Command soak causes faults at random, for as long as it is told, and prints a scoreboard. `make soak MINUTES=n` calls
-// it. A run that shows what must not be ends with exit code 1; it has kept its logs and prints the command that repeats it.
+// Soak injects random faults into test clusters for a given duration, using package faults, and
+// prints the total score. `make soak MINUTES=n` runs it. If a cluster violates an invariant, soak
+// keeps its logs, prints the command that repeats the run, and finally exits with code 1.
 package main
 
 import (
@@ -19,7 +20,8 @@ import (
 	"github.com/tidegate/tidegate/integration/routers"
 )
 
-// epoch is how long one cluster lives: then it is judged, and the next one begins with the next seed.
+// clusterLifetime is how long faults are injected into one cluster. The cluster is then evaluated,
+// and the next one starts with the next seed.
 const epoch = 6 * time.Minute
 
 func main() {
@@ -50,7 +52,8 @@ func run(ctx context.Context, args []string) error {
 	if err != nil {
 		return fmt.Errorf("cannot make a directory for the programs: %w", err)
 	}
-	defer func() { _ = os.RemoveAll(dir) }() // what is left lies in the system's directory for such
+	// Any leftovers are in the system's temporary directory.
+	defer func() { _ = os.RemoveAll(dir) }()
 	cfg := faults.Config{Binary: *binary, Previous: os.Getenv("FAULTS_PREVIOUS"), Faulty: os.Getenv("FAULTS_FAULTY"), Log: func(format string, args ...any) {
 		fmt.Printf(time.Now().Format(time.TimeOnly)+" "+format+"\n", args...)
 	}}
@@ -71,7 +74,8 @@ func run(ctx context.Context, args []string) error {
 	return nil
 }
 
-// cluster tries one cluster and adds its score to total.
+// soakCluster starts one cluster, injects random faults until clusterLifetime has passed or until
+// is reached, and adds the score to total. If the cluster fails, it saves the logs below keep.
 func cluster(ctx context.Context, cfg faults.Config, until time.Time, keep string, total *faults.Score) (err error) {
 	cfg.Log("seed %d", cfg.Seed)
 	w, err := faults.Start(ctx, cfg)
@@ -98,7 +102,7 @@ func cluster(ctx context.Context, cfg faults.Config, until time.Time, keep strin
 	}
 	for end := time.Now().Add(epoch); time.Now().Before(end) && time.Now().Before(until) && ctx.Err() == nil; {
 		if err := w.Inject(ctx, kinds[rng.IntN(len(kinds))]); err != nil {
-			break // it is among the findings
+			break // Inject has recorded the error as a finding.
 		}
 	}
 	if ctx.Err() != nil {

@@ -10,24 +10,29 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// entry is somebody who was authenticated.
+// session holds an authenticated identity, for a browser's sign-in or for an unused sign-in link.
 type entry struct {
-	who     auth.Identity
-	choices []auth.Identity  // that it may take; of an account at the provider only
-	cert    auth.Certificate // that requested the sign-in URL; zero: none
+	who auth.Identity
+	// choices lists the identities that an OIDC account may use. It is nil for other sessions.
+	choices []auth.Identity
+	// cert is the client certificate with which the sign-in link was requested, if any.
+	cert auth.Certificate
 
-	index policy.Index // of the state when it was proven: what is revoked later ends it
-	ends  time.Time    // at the latest
+	// index is the log index at the time of authentication. A revocation at a later index ends the
+	// session.
+	index policy.Index
+	ends  time.Time // expiry time, regardless of use
 	used  time.Time
 }
 
-// book keeps entries, each by a secret of which it knows only the hash. It is safe for concurrent use.
+// sessionStore holds sessions in memory, keyed by the SHA-256 of their secrets. It is safe for
+// concurrent use.
 type book struct {
 	state      func() *policy.State
 	most       int
 	idle, life time.Duration
 
-	mu  sync.Mutex // guards all
+	mu  sync.Mutex // guards sessions
 	all map[[32]byte]entry
 }
 
@@ -35,8 +40,10 @@ func newBook(state func() *policy.State, most int, idle, life time.Duration) *bo
 	return &book{state: state, most: most, idle: idle, life: life, all: make(map[[32]byte]entry)}
 }
 
-// put adds e and returns its secret, which has 130 random bits. Where e has an end or an index already they stay. If there are too
-// many, the one that was not used for longest gives way; of an identity with maxOfOne it is one of its own.
+// add stores a session and returns its new secret, which has 130 random bits. It keeps the
+// session's expiry time and index if they are set. If the identity already has maxPerIdentity
+// sessions, add evicts the least recently used of those. Otherwise, if the store is full, it evicts
+// the least recently used of all.
 func (b *book) put(e entry) (secret string) {
 	e.used = time.Now()
 	if e.ends.IsZero() {
@@ -75,7 +82,8 @@ func (b *book) put(e entry) (secret string) {
 	return secret
 }
 
-// get returns the entry of a secret, if it still counts; used: it counts for longer by that.
+// get returns the session with the given secret, if it is still valid. If touch is true, it
+// restarts the session's idle timeout.
 func (b *book) get(secret string, used bool) (entry, bool) {
 	k := sha256.Sum256([]byte(secret))
 	b.mu.Lock()
@@ -92,7 +100,8 @@ func (b *book) get(secret string, used bool) (entry, bool) {
 	return e, true
 }
 
-// take returns the entry of a secret, if it still counts, and removes it.
+// pop removes and returns the session with the given secret, and reports whether it was still
+// valid.
 func (b *book) take(secret string) (entry, bool) {
 	k := sha256.Sum256([]byte(secret))
 	b.mu.Lock()
@@ -102,7 +111,8 @@ func (b *book) take(secret string) (entry, bool) {
 	return e, ok && b.good(&e)
 }
 
-// good reports whether an entry still counts.
+// isValid reports whether a session has neither expired nor been revoked, and whether its
+// certificate, token and customer, if it has them, are still valid.
 func (b *book) good(e *entry) bool {
 	now := time.Now()
 	st := b.state()
@@ -111,7 +121,8 @@ func (b *book) good(e *entry) bool {
 	if timedOut || certExpired {
 		return false
 	}
-	if id := e.who.CustomerID(); id != "" && e.choices != nil { // the claim named a customer that existed
+	if id := e.who.CustomerID(); id != "" && e.choices != nil {
+		// The customer existed when the OIDC claim named it, but may have been deleted since.
 		if _, ok := st.Customer(id); !ok {
 			return false
 		}

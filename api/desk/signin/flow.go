@@ -16,16 +16,20 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// flowCookie holds a flow while somebody signs in at the provider, for flowTime seconds. No node has to remember it.
+// flowCookie holds the authFlow while a user signs in at the OIDC provider, for at most
+// flowCookieMaxAge seconds. The nodes therefore need not store it.
 const (
 	flowCookie = "__Host-tidegate-flow"
 	flowTime   = 600
 )
 
+// String encodes the flow as the value of flowCookie.
 func (f flow) String() string {
 	return strings.Join([]string{f.state, f.nonce, f.verifier, url.QueryEscape(f.next)}, ".")
 }
 
+// flowFromCookie decodes the request's flowCookie, and reports whether it is present and
+// well-formed.
 func flowOf(r *http.Request) (flow, bool) {
 	c, err := r.Cookie(flowCookie)
 	if err != nil {
@@ -39,7 +43,8 @@ func flowOf(r *http.Request) (flow, bool) {
 	return flow{parts[0], parts[1], parts[2], ownPage(next)}, err == nil
 }
 
-// ownPage returns next if it is a page of the desk, else the first one: nobody is sent elsewhere by a link to the sign-in.
+// safeRedirectPath returns next if it is a path on this site, and "/" otherwise. This prevents open
+// redirects through links to the sign-in page.
 func ownPage(next string) string {
 	u, err := url.Parse(next) // Parse rejects control characters.
 	if err != nil || len(next) > 1000 {
@@ -53,9 +58,12 @@ func ownPage(next string) string {
 	return next
 }
 
-// toProvider sends the browser to the provider. It is a link and no form: a form's answer may not lead to another site.
+// redirectToProvider starts an OIDC sign-in by redirecting the browser to the provider. It is
+// reached by a link instead of a form, because the Content-Security-Policy does not let a form's
+// response redirect to another site.
 func (s *SignIn) toProvider(w http.ResponseWriter, r *http.Request) {
-	if s.deps.State().Level() < policy.LevelRelease { // older nodes know no accounts, and no revocation
+	if s.deps.State().Level() < policy.LevelRelease {
+		// Older nodes support neither OIDC accounts nor the revocation of sign-ins.
 		s.show(w, page{
 			code: http.StatusServiceUnavailable, Title: "The cluster is being upgraded",
 			Text: "You can sign in with the provider once an admin has run tidegate cluster finalize.", ByLink: true,
@@ -72,12 +80,14 @@ func (s *SignIn) toProvider(w http.ResponseWriter, r *http.Request) {
 	http.Redirect(w, r, to, http.StatusSeeOther)
 }
 
-// fromProvider signs in whom the provider sends back.
+// handleCallback completes an OIDC sign-in when the provider redirects the browser back. It starts
+// a session, and sends a user with several possible identities to the page for choosing one.
 func (s *SignIn) fromProvider(w http.ResponseWriter, r *http.Request) {
 	f, ok := flowOf(r)
 	http.SetCookie(w, newCookie(flowCookie, "", -1))
 	if state := r.FormValue("state"); !ok || subtle.ConstantTimeCompare([]byte(state), []byte(f.state)) != 1 {
-		if _, already := s.User(r); already { // in another tab, or the page was loaded again
+		if _, already := s.User(r); already {
+			// The user signed in from another tab, or reloaded this page.
 			http.Redirect(w, r, "/", http.StatusSeeOther)
 			return
 		}
@@ -127,7 +137,8 @@ func (s *SignIn) fromProvider(w http.ResponseWriter, r *http.Request) {
 	http.Redirect(w, r, next, http.StatusSeeOther)
 }
 
-// choices returns the identities that an account may take: its staff roles, or else one for each of its customers.
+// allowedIdentities returns the identities that an OIDC account may use: one for each of its staff
+// roles or, if it has none, one for each of its customers.
 func (s *SignIn) choices(account auth.Identity, claims map[string]any) []auth.Identity {
 	var out []auth.Identity
 	for _, role := range s.provider.rolesOf(claims[s.provider.cfg.Groups]) {
@@ -142,12 +153,14 @@ func (s *SignIn) choices(account auth.Identity, claims map[string]any) []auth.Id
 	return out
 }
 
-// choiceName is how forms and buttons name one of the choices: "operator", "customer uni-a".
+// choiceName returns the name of an identity in the form for choosing a role, such as "operator" or
+// "customer uni-a".
 func choiceName(id auth.Identity) string {
 	return strings.TrimSpace(string(id.Role) + " " + string(id.CustomerID()))
 }
 
-// providerFailed answers when the provider does not do its part.
+// showProviderError logs err and renders an error page for a provider that is unreachable, rejected
+// the request or sent an unusable response.
 func (s *SignIn) providerFailed(w http.ResponseWriter, err error) {
 	s.deps.Logger.Warn("OIDC sign-in failed", "error", err)
 	p := page{

@@ -2,7 +2,7 @@ package signin
 
 import (
 	"bytes"
-	_ "embed" // the template
+	_ "embed" // for the page template
 	"fmt"
 	"html/template"
 	"net/http"
@@ -14,21 +14,25 @@ import (
 //go:embed page.tmpl
 var pageText string
 
-// page is what somebody sees who is not signed in. It has not the frame of the other pages, whose links would lead back here.
+// page holds the template data of a sign-in page. These pages lack the web UI's navigation, whose
+// links would only redirect back to the sign-in.
 type page struct {
-	code        int // 0: 200
+	code        int // HTTP status; 0 means 200
 	Title, Text string
-	Href, Link  string // what to do next; empty: nothing
-	Forms       []form
-	ByLink      bool // explain how to sign in by a link
+	// Href and Link are the target and the text of the link to the next step. There is no link if
+	// Link is empty.
+	Href, Link string
+	Forms      []form
+	// ByLink adds instructions for signing in with a link from `tidegate desk`.
+	ByLink bool
 
 	Node, Cluster string
 }
 
-// form is a button that posts a value.
+// form is an HTML form with one button, which posts the field Name with Value to Action.
 type form struct{ Action, Name, Value, Button, Note, Next string }
 
-// show answers with a page.
+// renderPage writes p to w as an HTML response that must not be cached.
 func (s *SignIn) show(w http.ResponseWriter, p page) {
 	p.Node, p.Cluster = s.cfg.Node, s.cfg.Cluster
 	t, err := template.New("page").Parse(pageText)
@@ -46,10 +50,11 @@ func (s *SignIn) show(w http.ResponseWriter, p page) {
 	if p.code != 0 {
 		w.WriteHeader(p.code)
 	}
-	_, _ = w.Write(b.Bytes()) // who went away does not read
+	_, _ = w.Write(b.Bytes()) // A write error means that the client has disconnected.
 }
 
-// showSignIn offers the ways to sign in; to somebody who is signed in the other roles, and the way out.
+// showSignIn renders the available sign-in methods. For a user who is signed in, it renders the
+// other available roles and a sign-out button.
 func (s *SignIn) showSignIn(w http.ResponseWriter, r *http.Request) {
 	next := ownPage(r.FormValue("next"))
 	e, ok := s.signedIn(r, true)
@@ -80,7 +85,7 @@ func (s *SignIn) showSignIn(w http.ResponseWriter, r *http.Request) {
 	s.show(w, p)
 }
 
-// does says what a role is for that is one of several.
+// roleDescription returns a short explanation of a role, for users who can choose between several.
 func does(r auth.Role) string {
 	switch r {
 	case auth.Approver:
@@ -106,7 +111,8 @@ func linkOver() page {
 	}
 }
 
-// noRole tells somebody whom the provider knows which groups would help.
+// noRolePage returns the error page for a user whom the provider authenticated, but whose claims
+// grant no role.
 func noRole(name, why string) page {
 	return page{
 		code: http.StatusForbidden, Title: "You have no role here", Href: Path, Link: "Sign in again",

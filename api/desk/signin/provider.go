@@ -23,34 +23,40 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// Provider is a provider of OpenID Connect.
+// Provider is the configuration of an OpenID Connect (OIDC) provider.
 type Provider struct {
-	Issuer           string // its address
+	Issuer           string // issuer URL
 	ClientID, Secret string
-	Scopes           []string // besides openid
-	Name, Groups     string   // claims
-	Roles            map[string]auth.Role
-	// Customer is the claim that says which customer an account without a role belongs to; empty: customers do not sign in here.
+	Scopes           []string // scopes in addition to "openid"
+	// Name and Groups are the names of the claims that hold the user's name and groups.
+	Name, Groups string
+	Roles        map[string]auth.Role
+	// Customer is the name of the claim that holds the customers of an account without a staff
+	// role. If it is empty, customers cannot sign in through the provider.
 	Customer string
-	// Customers maps values of that claim to customer IDs; empty: the values are the IDs.
+	// Customers maps values of the Customer claim to customer IDs. If it is empty, the values are
+	// used as IDs.
 	Customers map[string]string
 }
 
-// The claims that most providers have.
+// The defaults of Provider.Name and Provider.Groups. Most providers send these claims.
 const (
 	DefaultName   = "preferred_username"
 	DefaultGroups = "groups"
 )
 
-// patience is how long the provider may take for an answer.
+// providerTimeout is the timeout of an HTTP request to the OIDC provider.
 const patience = 5 * time.Second
 
-// provider talks to a Provider.
+// oidcClient performs the OIDC authorization code flow with a Provider, and maps the claims to
+// identities.
 type provider struct {
 	cfg      Provider
 	callback string
 	client   *http.Client
-	found    atomic.Pointer[oidc.Provider] // nil: what it is like has to be asked, for the first time or after a failure
+	// discovered caches the provider's discovery document. It is nil before the first use and after
+	// a failed code exchange.
+	found atomic.Pointer[oidc.Provider]
 }
 
 func newProvider(cfg Provider, callback string) *provider {
@@ -59,7 +65,8 @@ func newProvider(cfg Provider, callback string) *provider {
 	if cfg.Name == "email" {
 		scopes = append(scopes, "email")
 	}
-	if cfg.Name == DefaultName || len(cfg.Scopes) == 0 { // OpenID Connect Core, section 5.4
+	if cfg.Name == DefaultName || len(cfg.Scopes) == 0 {
+		// The scope "profile" requests the default name claim (OpenID Connect Core, section 5.4).
 		scopes = append(scopes, "profile")
 	}
 	for _, scope := range cfg.Scopes {
@@ -71,10 +78,12 @@ func newProvider(cfg Provider, callback string) *provider {
 	return &provider{cfg: cfg, callback: callback, client: &http.Client{Timeout: patience}}
 }
 
-// flow is one sign-in on its way to the provider and back. The browser keeps it in a cookie.
+// authFlow holds the state of an OIDC sign-in in progress: the state parameter, the nonce, the PKCE
+// verifier and the page to return to. The browser keeps it in a cookie.
 type flow struct{ state, nonce, verifier, next string }
 
-// oauth returns what is needed to talk to the provider, which is asked what it is like if that is not known.
+// oauthConfig returns the OAuth 2.0 client configuration and the provider's metadata. It fetches
+// the discovery document unless that is cached.
 func (p *provider) oauth(ctx context.Context) (*oauth2.Config, *oidc.Provider, error) {
 	found := p.found.Load()
 	if found == nil {
@@ -90,7 +99,7 @@ func (p *provider) oauth(ctx context.Context) (*oauth2.Config, *oidc.Provider, e
 	}, found, nil
 }
 
-// begin returns the address at the provider where somebody signs in.
+// authorizationURL returns the URL of the provider's sign-in page for flow f.
 func (p *provider) begin(ctx context.Context, f flow) (string, error) {
 	cfg, _, err := p.oauth(ctx)
 	if err != nil {
@@ -99,14 +108,17 @@ func (p *provider) begin(ctx context.Context, f flow) (string, error) {
 	return cfg.AuthCodeURL(f.state, oidc.Nonce(f.nonce), oauth2.S256ChallengeOption(f.verifier)), nil
 }
 
-// errClaim is an answer of the provider that does not say who somebody is.
+// errClaim means that the provider's response does not identify the user.
 var errClaim = errors.New("the provider does not say who this is")
 
-// finish returns whom the provider means by a code, without a role, and the claims.
+// exchangeCode exchanges an authorization code for an ID token, verifies the token, and returns the
+// user's identity, without a role, and the claims.
 func (p *provider) finish(ctx context.Context, f flow, code string, level policy.Level) (id auth.Identity, claims map[string]any, err error) {
 	defer func() {
 		if err != nil {
-			p.found.Store(nil) // it may have other keys and addresses by now
+			// Repeat the discovery next time, because the provider's keys or endpoints may have
+			// changed.
+			p.found.Store(nil)
 		}
 	}()
 	cfg, found, err := p.oauth(ctx)
@@ -130,7 +142,8 @@ func (p *provider) finish(ctx context.Context, f flow, code string, level policy
 		return id, nil, fmt.Errorf("cannot read the ID token: %w", err)
 	}
 	account := p.account(said, claims, level)
-	// Some providers keep the token short, and tell the rest when they are asked.
+	// Some providers keep the ID token short, and return the other claims from the UserInfo
+	// endpoint.
 	if p.incomplete(claims) && found.UserInfoEndpoint() != "" {
 		more, err := found.UserInfo(ctx, oauth2.StaticTokenSource(token))
 		if err != nil {
@@ -151,7 +164,8 @@ func (p *provider) finish(ctx context.Context, f flow, code string, level policy
 	return id, claims, nil
 }
 
-// incomplete reports whether a claim is missing that may decide who somebody is.
+// needsUserInfo reports whether the claims lack one that may determine the user's name, role or
+// customer.
 func (p *provider) incomplete(claims map[string]any) bool {
 	nameMissing := claims[p.cfg.Name] == nil
 	groupsMissing := claims[p.cfg.Groups] == nil && !p.overage(claims)
@@ -159,7 +173,7 @@ func (p *provider) incomplete(claims map[string]any) bool {
 	return nameMissing || groupsMissing || customerMissing
 }
 
-// valuesOf returns the strings of a claim that holds one or a list.
+// claimStrings returns the strings in a claim, which may be a single value or a list.
 func valuesOf(claim any) []string {
 	list, ok := claim.([]any)
 	if !ok {
@@ -174,14 +188,14 @@ func valuesOf(claim any) []string {
 	return out
 }
 
-// customersOf returns the IDs of the existing customers that the claims name, sorted.
+// customersFromClaims returns the sorted IDs of the existing customers that the claims name.
 func (p *provider) customersOf(claims map[string]any, st *policy.State) []string {
 	if p.cfg.Customer == "" {
 		return nil
 	}
 	var out []string
 	for _, value := range valuesOf(claims[p.cfg.Customer]) {
-		id := strings.TrimPrefix(value, "/") // Keycloak sends a top-level group as /NAME
+		id := strings.TrimPrefix(value, "/") // Keycloak sends a top-level group as /NAME.
 		if len(p.cfg.Customers) > 0 {
 			id = cmp.Or(p.cfg.Customers[value], p.cfg.Customers[id])
 		}
@@ -193,8 +207,9 @@ func (p *provider) customersOf(claims map[string]any, st *policy.State) []string
 	return slices.Compact(out)
 }
 
-// rolesOf returns the roles to choose from. Who may do more has no use for the lesser role: an admin does what all others do, and a
-// viewer what operators and approvers do as well.
+// rolesFromGroups returns the roles from which a user with the given groups claim may choose. It
+// omits roles that a higher one includes: admin includes all others, and operator and approver each
+// include viewer.
 func (p *provider) rolesOf(claim any) []auth.Role {
 	has := make(map[auth.Role]bool)
 	for _, name := range valuesOf(claim) {
@@ -209,17 +224,20 @@ func (p *provider) rolesOf(claim any) []auth.Role {
 	return nil
 }
 
-// overage reports whether the provider left the groups out of the token, as Entra ID does above 200.
+// hasGroupsOverage reports whether the provider omitted the groups from the token because there are
+// too many, as Entra ID does above 200.
 func (p *provider) overage(claims map[string]any) bool {
 	elsewhere, _ := claims["_claim_names"].(map[string]any)
 	return elsewhere[p.cfg.Groups] != nil || p.cfg.Groups == DefaultGroups && claims["hasgroups"] != nil
 }
 
-// whyNoRole explains why the claims give no role, and what to do.
+// explainMissingRole returns a text for the user that explains why the claims grant no role, and
+// how to fix that.
 func (p *provider) whyNoRole(claims map[string]any) string {
 	need := "You need one of these: " + strings.Join(slices.Sorted(maps.Keys(p.cfg.Roles)), ", ") + "."
 	switch groups := claims[p.cfg.Groups]; {
-	case p.cfg.Customer != "" && !p.overage(claims): // outsiders read this, so it names no staff groups
+	case p.cfg.Customer != "" && !p.overage(claims):
+		// Outsiders may read this text, so it does not name the staff groups.
 		return fmt.Sprintf("Your groups give no role, and your claim %q names no customer: %.200q. Ask the network operator.", p.cfg.Customer, valuesOf(claims[p.cfg.Customer]))
 	case groups != nil:
 		return fmt.Sprintf("Your groups are %.1000s. %s", fmt.Sprint(groups), need)
@@ -230,14 +248,17 @@ func (p *provider) whyNoRole(claims map[string]any) string {
 	return fmt.Sprintf("It sent no claim %q: you are in no group, or an admin must add that claim to the ID token. %s", p.cfg.Groups, need)
 }
 
-// account returns SUBJECT.CLIENT. The subject may differ for each client (OpenID Connect Core, section 8), so approvals must know
-// which subjects are comparable. Entra ID's object ID is the same for all clients.
+// accountID returns the account's ID in the form SUBJECT.CLIENT, where both parts are hashes. A
+// provider may assign different subjects for different clients (OpenID Connect Core, section 8), so
+// approvals must know which subjects are comparable. Entra ID's object ID is the same for all
+// clients, and gets the suffix ".oid" instead. Below policy.LevelDefence, the ID has no suffix.
 func (p *provider) account(token *oidc.IDToken, claims map[string]any, level policy.Level) string {
 	subject := accountOf(token.Issuer, token.Subject)
 	tenant, _ := claims["tid"].(string)
 	object, _ := claims["oid"].(string)
 	switch {
-	case level < policy.LevelDefence: // an older leader would take two spellings of one account for two people
+	case level < policy.LevelDefence:
+		// An older leader would treat two forms of one account's ID as two people.
 		return subject
 	case tenant != "" && object != "":
 		return accountOf(tenant, object) + ".oid"
@@ -245,13 +266,16 @@ func (p *provider) account(token *oidc.IDToken, claims map[string]any, level pol
 	return subject + "." + accountOf(token.Issuer, p.cfg.ClientID)[:6]
 }
 
-// accountOf is the account as principals name it: the same for ever, and of no other account, whatever its name is.
+// hashAccount returns a stable identifier for an issuer and a subject, for use in principals. It
+// does not depend on the user's name.
 func accountOf(issuer, subject string) string {
 	sum := sha256.Sum256([]byte(issuer + "\n" + subject))
 	return strings.ToLower(base32.StdEncoding.EncodeToString(sum[:10]))
 }
 
-// nameOf makes what a provider calls somebody a name: alice of alice@example.net, Zoe-Muller of Zoë Müller; empty if nothing is left.
+// sanitizeName converts the provider's name for a user to a valid principal name, such as "alice"
+// for "alice@example.net" and "Zoe-Muller" for "Zoë Müller". It returns "" if no valid characters
+// remain.
 func nameOf(claim string) string {
 	claim, _, _ = strings.Cut(claim, "@")
 	var b strings.Builder

@@ -1,10 +1,14 @@
-// Package signin says who uses a browser: somebody whom a provider of OpenID Connect knows, who opened a link of `tidegate desk`, or
-// whose browser has a certificate of the cluster. It answers everything below Path.
+// Package signin authenticates the users of the web UI (package desk). A user signs in through an
+// OpenID Connect (OIDC) provider, with a one-time link from `tidegate desk`, or with a client
+// certificate of the cluster in the browser.
 //
-// Who signed in is kept in the memory of this node alone, and known by a cookie. A sign-in ends by time, when what it rests on does
-// (a certificate, a token), and when the cluster's log says that it was revoked.
+// internal/node creates a SignIn with New, which does not contact the provider until a user signs
+// in. Package desk passes the requests below Path to the SignIn, and calls its User method to
+// authenticate other requests.
 //
-// Use: New(Config, Deps) is inert. It asks the provider nothing before somebody signs in.
+// Sessions are identified by a cookie and are kept only in this node's memory. A session ends when
+// it times out, when the certificate or token on which it is based becomes invalid, or when it is
+// revoked in the cluster's log.
 package signin
 
 import (
@@ -21,52 +25,58 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// How long things last.
+// Timeouts of sessions and sign-in links.
 const (
-	IdleTime = time.Hour       // a sign-in without a page being asked for
-	LinkTime = 5 * time.Minute // a link that nobody used
+	// IdleTime is how long a session lasts without a page request.
+	IdleTime = time.Hour
+	// LinkTime is how long an unused sign-in link is valid.
+	LinkTime = 5 * time.Minute
 )
 
-// Bounds of what is kept.
+// Limits on the sessions and sign-in links in memory.
 const (
 	maxSignIns = 10_000
 	maxLinks   = 1000
-	maxOfOne   = 10 // of each, for one identity
+	maxOfOne   = 10 // maxPerIdentity limits one identity's sessions, and separately its links.
 )
 
-// cookie is the name of the cookie that holds a sign-in. Its prefix has browsers refuse one that another host set.
+// sessionCookie is the name of the cookie that holds the session's secret. The prefix __Host- makes
+// browsers reject such a cookie if another host sets it.
 const cookie = "__Host-tidegate"
 
-// Config is what the node's file says.
+// Config holds the sign-in settings from the node's configuration file.
 type Config struct {
 	Cluster, Node string
-	URL           string    // of the desk, as browsers reach this node
-	Provider      *Provider // nil: there is none
+	// URL is the base URL under which browsers reach this node's web UI.
+	URL      string
+	Provider *Provider // nil if OIDC is not configured
 }
 
-// Deps are the neighbours of a SignIn.
+// Deps holds the dependencies of a SignIn. Both fields are required.
 type Deps struct {
-	State  func() *policy.State // for tokens and revocations
+	// State returns the cluster's current state, for checking tokens, customers and revocations.
+	State  func() *policy.State
 	Logger *slog.Logger
 }
 
-// User is who uses a browser.
+// User is an authenticated user of the web UI.
 type User struct {
 	auth.Identity
-	Proof credentials.AuthInfo // for auth.Inside
+	// Proof authenticates the user's API calls over the in-process connection auth.Inside.
+	Proof credentials.AuthInfo
 }
 
-// SignIn knows the users of one node's desk.
+// SignIn serves the sign-in pages of one node's web UI, and holds its sessions and sign-in links.
 type SignIn struct {
 	cfg      Config
 	deps     Deps
-	provider *provider // nil: there is none
+	provider *provider // nil if OIDC is not configured
 	signIns  *book
 	links    *book
 	handler  http.Handler
 }
 
-// New returns a SignIn.
+// New returns a SignIn. It returns an error if a dependency is missing.
 func New(cfg Config, deps Deps) (*SignIn, error) {
 	if deps.State == nil || deps.Logger == nil {
 		return nil, errors.New("cannot make the sign-in without the state and a logger")
@@ -91,7 +101,8 @@ func New(cfg Config, deps Deps) (*SignIn, error) {
 	return s, nil
 }
 
-// Path is where somebody signs in who is not known yet; ?next= is the page to go on with.
+// Path is the URL path of the sign-in page. The query parameter "next" names the page to show after
+// signing in.
 const Path = "/sign-in/"
 
 const (
@@ -102,11 +113,12 @@ const (
 	linkPath     = Path + "link/"
 )
 
-// ServeHTTP answers everything below Path.
+// ServeHTTP handles the requests for the paths below Path.
 func (s *SignIn) ServeHTTP(w http.ResponseWriter, r *http.Request) { s.handler.ServeHTTP(w, r) }
 
-// User returns who sends a request; false: nobody is signed in. Who signed in counts before the browser's certificate. An open page that is kept up to date does not
-// keep anybody signed in.
+// User returns the user who sent r, and reports whether the request is authenticated. A session
+// takes precedence over the browser's client certificate. Requests for /live, which update an open
+// page, do not restart the session's idle timeout.
 func (s *SignIn) User(r *http.Request) (User, bool) {
 	if e, ok := s.signedIn(r, r.URL.Path != "/live"); ok && e.who.Role != "" {
 		proof, err := auth.VouchFor(e.who)
@@ -119,7 +131,9 @@ func (s *SignIn) User(r *http.Request) (User, bool) {
 	return User{Identity: id, Proof: credentials.TLSInfo{State: *r.TLS}}, err == nil && id.Role.IsPerson()
 }
 
-// signedIn returns the sign-in of the browser. Its role is empty until somebody with several has chosen one.
+// currentSession returns the valid session that the request's cookie identifies, and restarts its
+// idle timeout if touch is true. The session's role is empty until a user with several roles has
+// chosen one.
 func (s *SignIn) signedIn(r *http.Request, used bool) (entry, bool) {
 	c, err := r.Cookie(cookie)
 	if err != nil {
@@ -128,20 +142,22 @@ func (s *SignIn) signedIn(r *http.Request, used bool) (entry, bool) {
 	return s.signIns.get(c.Value, used)
 }
 
-// begin signs e in, in place of whoever was signed in with this browser. The cookie is new each time.
+// startSession replaces the browser's current session, if any, with e, and sets a cookie with a new
+// secret.
 func (s *SignIn) begin(w http.ResponseWriter, r *http.Request, e entry) {
 	s.end(r)
 	http.SetCookie(w, newCookie(cookie, s.signIns.put(e), 0))
 }
 
-// end ends the sign-in of the browser, if there is one.
+// endSession removes the session that the request's cookie identifies, if there is one.
 func (s *SignIn) end(r *http.Request) {
 	if c, err := r.Cookie(cookie); err == nil {
 		s.signIns.take(c.Value)
 	}
 }
 
-// newCookie returns a cookie that only this host gets, over TLS, and no script; also when somebody follows a link from elsewhere.
+// newCookie returns a cookie that browsers send only to this host and over TLS, and hide from
+// scripts. It is SameSite=Lax, so it is also sent when the user follows a link from another site.
 func newCookie(name, value string, maxAge int) *http.Cookie {
 	return &http.Cookie{Name: name, Value: value, Path: "/", MaxAge: maxAge, Secure: true, HttpOnly: true, SameSite: http.SameSiteLaxMode}
 }
@@ -152,7 +168,8 @@ func (s *SignIn) signOut(w http.ResponseWriter, r *http.Request) {
 	http.Redirect(w, r, Path, http.StatusSeeOther)
 }
 
-// chooseRole changes the role of somebody whose claims give several, or several customers.
+// chooseRole switches the session to the posted identity, for a user whose claims grant several
+// roles or customers.
 func (s *SignIn) chooseRole(w http.ResponseWriter, r *http.Request) {
 	e, ok := s.signedIn(r, true)
 	i := slices.IndexFunc(e.choices, func(id auth.Identity) bool { return choiceName(id) == r.PostFormValue("role") })
@@ -166,15 +183,17 @@ func (s *SignIn) chooseRole(w http.ResponseWriter, r *http.Request) {
 	http.Redirect(w, r, ownPage(r.PostFormValue("next")), http.StatusSeeOther)
 }
 
-// Link implements api.Links.
+// Link implements api.Links. It returns a one-time URL that signs a browser in as id, and the URL's
+// expiry time. cert is the client certificate of the requester, if any.
 func (s *SignIn) Link(id auth.Identity, cert auth.Certificate) (url string, expires time.Time) {
 	secret := s.links.put(entry{who: id, cert: cert})
 	return s.cfg.URL + linkPath + secret, time.Now().Add(LinkTime)
 }
 
-// showLink asks whether to sign in. It changes nothing, since chat programs and mail scanners open links.
+// showLinkConfirmation renders a page that asks the user to confirm signing in with a link. It does
+// not consume the link, because chat programs and mail scanners open links.
 func (s *SignIn) showLink(w http.ResponseWriter, r *http.Request) {
-	w.Header().Set("Referrer-Policy", "no-referrer") // the address is the secret
+	w.Header().Set("Referrer-Policy", "no-referrer") // The URL contains the secret.
 	secret := r.PathValue("secret")
 	e, ok := s.links.get(secret, false)
 	if !ok {
@@ -187,13 +206,15 @@ func (s *SignIn) showLink(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
+// redeemLink consumes the posted sign-in link and starts a session for its identity.
 func (s *SignIn) useLink(w http.ResponseWriter, r *http.Request) {
 	e, ok := s.links.take(r.PostFormValue("link"))
 	if !ok {
 		s.show(w, linkOver())
 		return
 	}
-	e.ends = time.Time{} // that was the link's
+	// Clear the link's expiry time, so that the session gets its full lifetime.
+	e.ends = time.Time{}
 	s.begin(w, r, e)
 	s.deps.Logger.Info("signed in by a link", "by", e.who.String())
 	http.Redirect(w, r, "/", http.StatusSeeOther)

@@ -40,7 +40,7 @@ func (c *codec) action(a *raftv1.Action) attack.Action {
 	}
 }
 
-// packTarget keeps the zero target as "none".
+// packTarget converts a route target to its protobuf form. It returns nil for the zero target.
 func (c *codec) packTarget(t flowspec.RouteTarget) *raftv1.RouteTarget {
 	if t == (flowspec.RouteTarget{}) {
 		return nil

@@ -6,21 +6,26 @@ import (
 	raftv1 "github.com/tidegate/tidegate/proto/tidegate/raft/v1"
 )
 
+// askKinds returns the kinds of pending approval, indexed by their numbers in raftv1.AskKind.
 func askKinds() []policy.AskKind {
 	return []policy.AskKind{"", policy.AskStart, policy.AskStep, policy.AskRelax, policy.AskExtend}
 }
 
+// orderKinds returns the kinds of pending request, indexed by their numbers in raftv1.OrderKind.
 func orderKinds() []policy.OrderKind {
 	return []policy.OrderKind{"", policy.OrderWithdrawAll, policy.OrderApply}
 }
 
+// orderStates returns the statuses of a pending request, indexed by their numbers in
+// raftv1.OrderStatus.
 func orderStates() []policy.OrderStatus {
 	return []policy.OrderStatus{
 		"", policy.OrderPending, policy.OrderApproved, policy.OrderRejected, policy.OrderLapsed, policy.OrderBreakGlass,
 	}
 }
 
-// packAsk leaves out what is not asked.
+// packPendingApproval converts a pending approval to its protobuf form. It returns nil for the zero
+// value.
 func (c *codec) packAsk(a policy.PendingApproval) *raftv1.Ask {
 	if a == (policy.PendingApproval{}) {
 		return nil

@@ -8,6 +8,8 @@ import (
 	raftv1 "github.com/tidegate/tidegate/proto/tidegate/raft/v1"
 )
 
+// packChange converts a change to its protobuf form. It records an error and returns nil for an
+// unknown type.
 func (c *codec) packChange(ch policy.Change) *raftv1.Change {
 	switch ch := ch.(type) {
 	case *policy.PutDocument:
@@ -75,6 +77,8 @@ func (c *codec) packChange(ch policy.Change) *raftv1.Change {
 	return nil
 }
 
+// unpackChange converts a change from its protobuf form. It records an error and returns nil for an
+// unknown type.
 func (c *codec) change(ch *raftv1.Change) policy.Change {
 	switch ch := ch.GetChange().(type) {
 	case *raftv1.Change_PutDocument:

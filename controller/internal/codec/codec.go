@@ -1,5 +1,11 @@
-// Package codec encodes and decodes raft log entries and snapshots for package controller, in the format of each log level.
-// Anything that this version does not know is an error, never skipped.
+// Package codec encodes and decodes the raft log entries and snapshots of package controller, in
+// the format of each cluster level. A type, field or value that this version does not know is an
+// error, and is not skipped.
+//
+// A log entry is an Envelope of Items, each of which holds the changes of one decision. PackItem
+// encodes an Item, and a Packer combines encoded items into an entry and decodes entries.
+// PackedDocuments encodes the documents of a large decision in advance. WriteSnapshot and
+// ReadSnapshot encode and decode a whole policy.State. Package logstore uses the error values.
 package codec
 
 import (
@@ -16,24 +22,28 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// codec turns domain values into records and back. It remembers the first value that has no counterpart and goes on,
-// so that the code that walks the values stays plain; whoever uses it looks at err at the end.
+// codec converts domain values to their protobuf form (the pack methods) and back (the unpack
+// methods). It records the first error and continues, so that the conversion code needs no error
+// handling. The caller must check err at the end.
 type codec struct {
-	level policy.Level // of the cluster that reads what is written
+	// level is the cluster level for which values are encoded.
+	level policy.Level
 	err   error
 }
 
+// fail records err, unless an earlier error has been recorded.
 func (c *codec) fail(err error) {
 	if c.err == nil {
 		c.err = err
 	}
 }
 
-// unknown remembers a value that this version does not know.
+// failUnknown records an ErrUnknownRecord for a value that this version does not know.
 func (c *codec) unknown(what string, v any) {
 	c.fail(fmt.Errorf("cannot convert %s %v: %w", what, v, ErrUnknownRecord))
 }
 
+// mapSlice returns the results of applying f to each element of in, or nil if in is empty.
 func list[A, B any](in []A, f func(A) B) []B {
 	if len(in) == 0 {
 		return nil
@@ -47,7 +57,8 @@ func list[A, B any](in []A, f func(A) B) []B {
 
 func texts[B, A ~string](in []A) []B { return list(in, func(v A) B { return B(v) }) }
 
-// number narrows an integer, and fails when it does not fit.
+// convertInt converts an integer to another integer type. If the value does not fit, it records an
+// error and returns 0.
 func number[To, From interface {
 	~int | ~int32 | ~int64 | ~uint8 | ~uint16 | ~uint32 | ~uint64
 }](c *codec, v From,
@@ -60,7 +71,8 @@ func number[To, From interface {
 	return n
 }
 
-// enumerated checks the value of an enum whose numbers are those of the domain; zero stands for "not set".
+// convertEnum converts between a domain enum and a protobuf enum that use the same numbers, where
+// zero means unset. If v is not in names, it records an error and returns 0.
 func enumerated[To, From ~int32 | ~uint8](c *codec, v From, names map[int32]string, what string) To {
 	if _, ok := names[int32(v)]; !ok {
 		c.unknown(what, v)
@@ -69,7 +81,8 @@ func enumerated[To, From ~int32 | ~uint8](c *codec, v From, names map[int32]stri
 	return To(v)
 }
 
-// wordToEnum and enumToWord convert an enum whose domain form is a word: the number is the place in the list.
+// stringToEnum returns the protobuf enum number of a string-valued domain enum, which is the index
+// of v in values. If v is not in values, it records an error and returns 0.
 func wordToEnum[To ~int32, From ~string](c *codec, v From, words []From, what string) To {
 	for i, w := range words {
 		if w == v {
@@ -80,6 +93,8 @@ func wordToEnum[To ~int32, From ~string](c *codec, v From, words []From, what st
 	return 0
 }
 
+// enumToString returns the element of values at index v. If v is out of range, it records an error
+// and returns "".
 func enumToWord[To ~string, From ~int32](c *codec, v From, words []To, what string) To {
 	if v < 0 || int(v) >= len(words) {
 		c.unknown(what, int32(v))
@@ -88,7 +103,7 @@ func enumToWord[To ~string, From ~int32](c *codec, v From, words []To, what stri
 	return words[v]
 }
 
-// stamp keeps the zero time as "not set".
+// packTime converts a time to a protobuf timestamp. It returns nil for the zero time.
 func stamp(t time.Time) *timestamppb.Timestamp {
 	if t.IsZero() {
 		return nil
@@ -123,12 +138,14 @@ func (c *codec) duration(d *durationpb.Duration) time.Duration {
 		return 0
 	}
 	v := d.AsDuration()
-	if v == math.MaxInt64 || v == math.MinInt64 { // AsDuration saturates
+	if v == math.MaxInt64 || v == math.MinInt64 { // AsDuration saturates on overflow.
 		c.fail(fmt.Errorf("cannot convert duration of %d s: %w", d.GetSeconds(), ErrCorrupt))
 	}
 	return v
 }
 
+// packPrefix encodes a prefix as its address followed by one byte for its length. It returns nil
+// for an invalid prefix.
 func packPrefix(p netip.Prefix) []byte {
 	if !p.IsValid() {
 		return nil
@@ -180,10 +197,12 @@ func packDigest(d [32]byte) []byte {
 	return d[:]
 }
 
-// parse reads b into m and refuses fields that this version does not know, at any depth.
+// unmarshalStrict decodes b into m, and rejects fields that this version does not know, at any
+// depth.
 //
-// Looking through a message for what has no name takes as long as decoding it. What this library writes it writes in one
-// way only, so of a message that is as long again without them there were none; only another one is looked through.
+// Searching a message for unknown fields takes as long as decoding it. The protobuf library encodes
+// a message in only one way, so a message whose size without unknown fields equals len(b) had none.
+// The search runs only if the sizes differ.
 func parse(b []byte, m proto.Message) error {
 	if err := (proto.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(b, m); err == nil && proto.Size(m) == len(b) {
 		return nil
@@ -194,7 +213,7 @@ func parse(b []byte, m proto.Message) error {
 	return known(m.ProtoReflect())
 }
 
-// known says whether every field that was on the wire has a name here.
+// rejectUnknownFields returns an ErrUnknownRecord if m or a nested message has an unknown field.
 func known(m protoreflect.Message) (err error) {
 	if u := m.GetUnknown(); len(u) > 0 {
 		return fmt.Errorf("cannot use field of %s (% x): %w", m.Descriptor().Name(), u[:min(len(u), 8)], ErrUnknownRecord)

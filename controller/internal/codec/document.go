@@ -20,13 +20,16 @@ import (
 	raftv1 "github.com/tidegate/tidegate/proto/tidegate/raft/v1"
 )
 
-// From level 3 on a document is written as the fields of its structs, in the wire format of protobuf. The number of a field is its
-// place in hashedFields of policy, so that a new one needs no code here. What is zero or empty is left out.
+// From cluster level 3 on, a document is encoded by reflection, as the fields of its structs in the
+// protobuf wire format. A field's number is its position in hashedFields of package policy, so a
+// new field needs no code here. Zero values and empty slices are omitted.
 //
-// The form of the API would not do: it says less than the State holds (a bound that is left out is the default there, and none in the
-// State), and its meaning may change with a version, while an entry of the log means the same for ever.
+// The API's messages are not suitable for the log. They hold less information than the State: an
+// omitted limit means the default in the API, but no limit in the State. Their meaning may also
+// change between versions, while the meaning of a log entry must not change.
 
-// DocumentKinds are the kinds of document. The place of each is its number in the records: kinds are appended, never moved.
+// DocumentKinds returns the kinds of document, indexed by their numbers in raftv1.DocumentKind. New
+// kinds must be appended, and existing ones must not be moved.
 func DocumentKinds() []inventory.DocumentKind {
 	return []inventory.DocumentKind{
 		"", inventory.KindCustomer, inventory.KindProtectedBlock, inventory.KindRouter, inventory.KindPolicy, inventory.KindSafeguards,
@@ -34,7 +37,7 @@ func DocumentKinds() []inventory.DocumentKind {
 	}
 }
 
-// newDocument returns an empty document; nil for an unknown kind.
+// newDocument returns an empty document of kind k, or nil if the kind is unknown.
 func newDocument(k inventory.DocumentKind) inventory.Document {
 	switch k {
 	case inventory.KindCustomer:
@@ -59,7 +62,8 @@ func newDocument(k inventory.DocumentKind) inventory.Document {
 	return nil
 }
 
-// packDocument writes a document in the form that every member of the cluster reads.
+// packDocument encodes a document in the format of the codec's cluster level, which every member
+// can read.
 func (c *codec) packDocument(d inventory.Document) *raftv1.Document {
 	if d == nil || c.level < policy.LevelRelease {
 		return c.packDocumentLevel2(d)
@@ -84,10 +88,10 @@ func (c *codec) document(d *raftv1.Document) inventory.Document {
 	return out
 }
 
-// packFields writes the struct that v points to as documents are written.
+// packFields encodes the struct that v points to with encodeFields.
 func (c *codec) packFields(v any) []byte { return c.encodeFields(reflect.ValueOf(v).Elem()) }
 
-// unpackFields is the way back.
+// unpackFields decodes a struct that packFields encoded. It returns the zero value if b is empty.
 func unpackFields[T any](c *codec, b []byte) (out T) {
 	if len(b) > 0 {
 		v := new(T)
@@ -97,6 +101,8 @@ func unpackFields[T any](c *codec, b []byte) (out T) {
 	return out
 }
 
+// encodeFields encodes the fields of the struct v in the protobuf wire format, with the numbers
+// from policy.FieldPlaces. It omits zero values.
 func (c *codec) encodeFields(v reflect.Value) (b []byte) {
 	for _, place := range policy.FieldPlaces(v.Type()) {
 		f, n := v.Field(place.Index), protowire.Number(place.Number)
@@ -112,6 +118,7 @@ func (c *codec) encodeFields(v reflect.Value) (b []byte) {
 	return b
 }
 
+// appendField appends v to b as protobuf field number n.
 func (c *codec) appendField(b []byte, n protowire.Number, v reflect.Value) []byte {
 	b = protowire.AppendTag(b, n, wireType(v))
 	switch x := v.Addr().Interface().(type) {
@@ -145,7 +152,8 @@ func (c *codec) appendField(b []byte, n protowire.Number, v reflect.Value) []byt
 	return b
 }
 
-// knows fails at an action, a kind of block or the like that this version does not know, as levels 1 and 2 do.
+// checkEnumValue records an error if v is an enum, such as an action or a block kind, with a value
+// that this version does not know. The format of levels 1 and 2 rejects such values too.
 func (c *codec) knows(v reflect.Value) {
 	switch x := v.Addr().Interface().(type) {
 	case *attack.ActionKind:
@@ -177,7 +185,8 @@ func wireType(v reflect.Value) protowire.Type {
 	return protowire.BytesType
 }
 
-// fields reads what encodeFields wrote. A field that this version does not know is an error, as in parse.
+// decodeFields decodes the output of encodeFields into the struct v. As in unmarshalStrict, an
+// unknown field is an error.
 func (c *codec) fields(v reflect.Value, b []byte) {
 	places := policy.FieldPlaces(v.Type())
 	for len(b) > 0 && c.err == nil {
@@ -205,7 +214,8 @@ func (c *codec) fields(v reflect.Value, b []byte) {
 	}
 }
 
-// field reads one value at the beginning of b and returns its size; below 0: it is none.
+// decodeField decodes the value at the beginning of b into v and returns its encoded size. The size
+// is negative if the value is invalid for the type of v.
 func (c *codec) field(v reflect.Value, wire protowire.Type, b []byte) (size int) {
 	var number uint64
 	var octets []byte

@@ -10,11 +10,13 @@ import (
 	raftv1 "github.com/tidegate/tidegate/proto/tidegate/raft/v1"
 )
 
-// Documents as levels 1 and 2 have them, field by field. A field that is newer than these levels has no place here, and no document
-// with one comes here: see policy.LevelOf.
+// This file converts documents in the format of cluster levels 1 and 2, which has an explicit
+// protobuf field for each struct field. Newer fields are missing here, because policy.LevelOf keeps
+// documents that use them out of clusters at these levels.
 
-// The words that fields of documents may have, at any level. The place of a word is its number in the enum of the records. A node stops
-// at a word that it does not know, so a new one needs a level: add it to policy.LevelOf, in policy/level.go.
+// The following functions return the string values that document fields may have at any level. The
+// index of a value is its number in the protobuf enum. A node stops when it reads an unknown value,
+// so a new value needs a cluster level: add it to policy.LevelOf in policy/level.go.
 
 func linkStates() []inventory.LinkState {
 	return []inventory.LinkState{"", inventory.LinkInUse, inventory.LinkMoving, inventory.LinkClean, inventory.LinkUnstated}

@@ -16,48 +16,55 @@ import (
 )
 
 const (
-	// MaxEntry bounds one entry of the log, compressed, in octets: raft sends an entry in one piece.
+	// MaxEntry is the maximum compressed size of a log entry's body, in bytes. It is limited
+	// because raft sends an entry in one piece.
 	MaxEntry = 8 << 20
-	// maxBody bounds the same entry decompressed, so that a small entry cannot fill a node's memory.
+	// maxBody is the maximum decompressed size of a log entry's body, so that a small entry cannot
+	// exhaust a node's memory.
 	maxBody = 64 << 20
-	// Before LevelRelease entries are smaller: older nodes take no larger ones.
+	// maxEntryLegacy and maxBodyLegacy are the limits below policy.LevelRelease. Older nodes reject
+	// larger entries.
 	maxEntryBefore = 512 << 10
 	maxBodyBefore  = 16 << 20
-	// compressAbove is the size from which a body is worth compressing.
+	// compressAbove is the body size in bytes above which an entry is compressed.
 	compressAbove = 1 << 10
 )
 
-// Envelope is one command of the log.
+// Envelope is one decoded command of the raft log, which holds a batch of decisions.
 type Envelope struct {
 	Level uint32
-	Base  policy.Index // of the command before
+	Base  policy.Index // log index of the previous command
 	At    time.Time
 	Items []Item
 }
 
-// Item is one decision within an envelope.
+// Item holds the changes of one decision within an Envelope.
 type Item struct {
-	By          policy.Principal
-	Reason      string
-	RequestID   policy.RequestID
-	Changes     []policy.Change
-	Raw         []byte              // as it stands in the entry; only of an item that was read
-	Precomputed *policy.Precomputed // what its first changes come to, if that is known
+	By        policy.Principal
+	Reason    string
+	RequestID policy.RequestID
+	Changes   []policy.Change
+	// Raw is the item's encoding in the entry. It is set only in decoded items.
+	Raw []byte
+	// Precomputed is the result of the item's leading document changes. It is nil if they were not
+	// precomputed.
+	Precomputed *policy.Precomputed
 }
 
-// Packer writes and reads log entries. It may be used by several goroutines.
+// Packer encodes and decodes raft log entries. It is safe for concurrent use.
 type Packer struct {
-	enc   *zstd.Encoder
-	dec   *zstd.Decoder
-	level atomic.Uint32 // of the cluster, as far as this node has heard; 0: the first
+	enc *zstd.Encoder
+	dec *zstd.Decoder
+	// level is the cluster level as this node knows it. Zero means policy.LevelFirst.
+	level atomic.Uint32
 }
 
-// packing is how entries are compressed.
+// compressionOptions returns the zstd options with which log entries are compressed.
 func packing() []zstd.EOption {
 	return []zstd.EOption{zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(1 << 20)}
 }
 
-// NewPacker returns a Packer for a cluster at the first level.
+// NewPacker returns a Packer for a cluster at policy.LevelFirst.
 func NewPacker() (*Packer, error) {
 	enc, err := zstd.NewWriter(nil, packing()...)
 	if err != nil {
@@ -70,10 +77,11 @@ func NewPacker() (*Packer, error) {
 	return &Packer{enc: enc, dec: dec}, nil
 }
 
-// SetLevel sets the log level of the entries that Pack writes.
+// SetLevel sets the cluster level of the entries that Pack encodes.
 func (p *Packer) SetLevel(level policy.Level) { p.level.Store(uint32(level)) }
 
-// PackItem encodes one item for a cluster of a level; its length is what the item adds to the body of an envelope.
+// PackItem encodes one item in the format of the given cluster level. The result is an input for
+// Packer.Pack.
 func PackItem(level policy.Level, it Item) ([]byte, error) {
 	c := codec{level: level}
 	out := &raftv1.Item{By: string(it.By), Reason: it.Reason, RequestId: string(it.RequestID)}
@@ -88,13 +96,16 @@ func PackItem(level policy.Level, it Item) ([]byte, error) {
 	return b, nil
 }
 
-// tooLargeError says that an entry would be larger than the log takes.
+// tooLargeError reports that an entry would exceed the size limit of the raft log.
 type tooLargeError struct {
-	size, most, release int // octets; release is the most from LevelRelease on
+	// size, limit and releaseLimit are in bytes. releaseLimit is the limit from policy.LevelRelease
+	// on.
+	size, most, release int
 	what                string
 }
 
-// Error implements error. It is what an operator reads whose documents do not fit.
+// Error implements error. The text is addressed to an operator whose documents do not fit into one
+// entry.
 func (e *tooLargeError) Error() string {
 	const mebi = 1 << 20
 	text := fmt.Sprintf("this takes %.1f MiB %s in the log, and one entry may take %g MiB", math.Ceil(float64(e.size)*10/mebi)/10, e.what, float64(e.most)/mebi)
@@ -104,10 +115,11 @@ func (e *tooLargeError) Error() string {
 	return text + "; apply some of the files first, without --prune: what is applied already takes no room after that"
 }
 
-// Is makes it an ErrTooLarge.
+// Is reports whether target is ErrTooLarge.
 func (e *tooLargeError) Is(target error) bool { return target == ErrTooLarge }
 
-// EntryLimits are how many octets an entry may have in a cluster of a level, compressed and before.
+// EntryLimits returns the maximum compressed and uncompressed size of an entry's body at the given
+// cluster level, in bytes.
 func EntryLimits(level policy.Level) (compressed, body int) {
 	if level < policy.LevelRelease {
 		return maxEntryBefore, maxBodyBefore
@@ -115,8 +127,9 @@ func EntryLimits(level policy.Level) (compressed, body int) {
 	return MaxEntry, maxBody
 }
 
-// Pack encodes an entry of packed items. It fails with ErrTooLarge beyond 8 MiB compressed or 64 MiB before; in a cluster below
-// LevelRelease beyond 512 KiB or 16 MiB.
+// Pack encodes a log entry from items that PackItem has encoded. It returns ErrTooLarge if the body
+// exceeds 8 MiB compressed or 64 MiB uncompressed. Below policy.LevelRelease, the limits are 512
+// KiB and 16 MiB.
 func (p *Packer) Pack(base policy.Index, at time.Time, items [][]byte) ([]byte, error) {
 	level := max(p.level.Load(), uint32(policy.LevelFirst))
 	most, mostBody := EntryLimits(policy.Level(level))
@@ -128,7 +141,8 @@ func (p *Packer) Pack(base policy.Index, at time.Time, items [][]byte) ([]byte, 
 		return nil, &tooLargeError{size, mostBody, maxBody, "uncompressed"}
 	}
 	body := make([]byte, 0, size)
-	for _, it := range items { // a Batch, by hand: each item is already encoded
+	for _, it := range items {
+		// Encode the Batch message by hand, because its items are already encoded.
 		body = protowire.AppendTag(body, 1, protowire.BytesType)
 		body = protowire.AppendBytes(body, it)
 	}
@@ -150,7 +164,8 @@ func (p *Packer) Pack(base policy.Index, at time.Time, items [][]byte) ([]byte, 
 	return b, nil
 }
 
-// Unpack decodes an entry. Whatever it does not know, or would not have written itself, is an error.
+// Unpack decodes a log entry. It returns an error if the entry is corrupt, or has a type, level,
+// field or value that this version does not know.
 func (p *Packer) Unpack(b []byte) (Envelope, error) {
 	var e raftv1.Envelope
 	if err := parse(b, &e); err != nil {
@@ -177,7 +192,8 @@ func (p *Packer) Unpack(b []byte) (Envelope, error) {
 	return out, nil
 }
 
-// readItems decodes the body of an entry: a Batch, by hand, since the octets of each item are kept.
+// readItems decodes the Batch message in an entry's body. It parses the message by hand, in order
+// to keep the encoding of each item.
 func readItems(body []byte) ([]Item, error) {
 	var items []Item
 	for len(body) > 0 {
@@ -201,7 +217,7 @@ func readItems(body []byte) ([]Item, error) {
 	return items, nil
 }
 
-// readItem decodes one item.
+// readItem decodes one item, and stores raw in its Raw field.
 func readItem(raw []byte) (Item, error) {
 	var it raftv1.Item
 	if err := parse(raw, &it); err != nil {

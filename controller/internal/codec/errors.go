@@ -2,12 +2,13 @@ package codec
 
 import "errors"
 
-// Errors about stored data.
+// Errors in encoding or decoding log entries and snapshots.
 var (
-	// ErrTooLarge: an entry of the log would be larger than its limit.
+	// ErrTooLarge means that a log entry or a snapshot record exceeds its size limit.
 	ErrTooLarge = errors.New("too large for one entry of the log")
-	// ErrCorrupt: what was read from disk or from another node is not what was written.
+	// ErrCorrupt means that data from the disk or from another node is damaged.
 	ErrCorrupt = errors.New("corrupt")
-	// ErrUnknownRecord: an entry or a record of a type, field, value or level that this version does not know.
+	// ErrUnknownRecord means that an entry or a record has a type, field, value or level that this
+	// version does not know.
 	ErrUnknownRecord = errors.New("not known to this version")
 )

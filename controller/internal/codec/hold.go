@@ -6,7 +6,8 @@ import (
 	raftv1 "github.com/tidegate/tidegate/proto/tidegate/raft/v1"
 )
 
-// What bounds policies and detectors, and what holds them back.
+// This file converts the safeguards that limit policies and detectors, and the freezes and
+// quarantines that suspend them.
 
 func packWidths(w inventory.Widths) *raftv1.Widths {
 	if w == (inventory.Widths{}) {
@@ -61,7 +62,8 @@ func (c *codec) thresholds(q *raftv1.QuarantineThresholds) inventory.QuarantineT
 	}
 }
 
-// packHold is packChange for what holds policies and detectors back; nil for any other change.
+// packFreezeOrQuarantine converts a change that starts or ends a freeze or a detector's quarantine
+// to its protobuf form. It returns nil for any other change.
 func packHold(ch policy.Change) *raftv1.Change {
 	switch ch := ch.(type) {
 	case *policy.PutFreeze:
@@ -82,7 +84,8 @@ func packHold(ch policy.Change) *raftv1.Change {
 	return nil
 }
 
-// hold is the way back; nil for any other change.
+// unpackFreezeOrQuarantine converts a change that starts or ends a freeze or a detector's
+// quarantine from its protobuf form. It returns nil for any other change.
 func (c *codec) hold(ch *raftv1.Change) policy.Change {
 	switch ch := ch.GetChange().(type) {
 	case *raftv1.Change_PutFreeze:

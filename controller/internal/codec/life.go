@@ -32,7 +32,8 @@ func (c *codec) event(ev *raftv1.Event) policy.Event {
 	}
 }
 
-// packReasonOf leaves a reason out that is none.
+// packOptionalReason converts a reason to its protobuf form. Unlike packReason, it returns nil for
+// the zero reason.
 func packReasonOf(r reason.Reason) *raftv1.Reason {
 	if r == (reason.Reason{}) {
 		return nil

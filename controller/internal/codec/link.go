@@ -8,13 +8,14 @@ import (
 	raftv1 "github.com/tidegate/tidegate/proto/tidegate/raft/v1"
 )
 
-// newLinkChanges returns an empty change of each kind that is about links. The place of each is its number in the records: kinds are
-// appended, never moved.
+// newLinkChanges returns an empty change of each type that updates the link ledger, indexed by its
+// number in raftv1.LinkChangeKind. New types must be appended, and existing ones must not be moved.
 func newLinkChanges() []policy.Change {
 	return []policy.Change{nil, &policy.NoteLinkDay{}, &policy.PutLinks{}, &policy.PutLinkPlan{}, &policy.PutLinkBlock{}, &policy.PutLetter{}}
 }
 
-// packLink is packChange for the ledger of links; nil for any other change. It is written as documents are.
+// packLinkChange encodes a change of the link ledger with encodeFields. It returns nil for any
+// other change.
 func (c *codec) packLink(ch policy.Change) *raftv1.Change {
 	kind := slices.IndexFunc(newLinkChanges(), func(k policy.Change) bool { return reflect.TypeOf(k) == reflect.TypeOf(ch) })
 	if kind < 1 {
@@ -25,7 +26,8 @@ func (c *codec) packLink(ch policy.Change) *raftv1.Change {
 	}}}
 }
 
-// link is the way back.
+// unpackLinkChange decodes a change of the link ledger. It records an error and returns nil for an
+// unknown kind.
 func (c *codec) link(l *raftv1.LinkChange) policy.Change {
 	all := newLinkChanges()
 	if k := int(l.GetKind()); k < 1 || k >= len(all) {

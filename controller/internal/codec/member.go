@@ -5,7 +5,8 @@ import (
 	raftv1 "github.com/tidegate/tidegate/proto/tidegate/raft/v1"
 )
 
-// packMembers is packChange for who belongs to the cluster and what it understands; nil for any other change.
+// packMembershipChange converts a change of the cluster's members, leader or level to its protobuf
+// form. It returns nil for any other change.
 func packMembers(ch policy.Change) *raftv1.Change {
 	switch ch := ch.(type) {
 	case *policy.PutLevel:
@@ -24,7 +25,8 @@ func packMembers(ch policy.Change) *raftv1.Change {
 	return nil
 }
 
-// members is the way back; nil for any other change.
+// unpackMembershipChange converts a change of the cluster's members, leader or level from its
+// protobuf form. It returns nil for any other change.
 func (c *codec) members(ch *raftv1.Change) policy.Change {
 	switch ch := ch.GetChange().(type) {
 	case *raftv1.Change_PutLevel:

@@ -10,6 +10,7 @@ import (
 	raftv1 "github.com/tidegate/tidegate/proto/tidegate/raft/v1"
 )
 
+// endCauses returns the causes of a mitigation's end, indexed by their numbers in raftv1.EndCause.
 func endCauses() []policy.EndCause {
 	return []policy.EndCause{
 		"", policy.EndExpired, policy.EndWithdrawn, policy.EndAttackOver, policy.EndSuperseded, policy.EndNothingLeft,
@@ -17,6 +18,7 @@ func endCauses() []policy.EndCause {
 	}
 }
 
+// exemptionKinds returns the kinds of exemption, indexed by their numbers in raftv1.ExemptionKind.
 func exemptionKinds() []space.ExemptionKind {
 	return []space.ExemptionKind{
 		"", space.ExemptLink, space.ExemptBlock, space.ExemptNested, space.ExemptBuiltIn,

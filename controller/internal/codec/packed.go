@@ -10,18 +10,27 @@ import (
 	raftv1 "github.com/tidegate/tidegate/proto/tidegate/raft/v1"
 )
 
-// PackedDocuments are the documents of a decision as they go into an entry: those of its first changes, or of the order with which it begins.
+// PackedDocuments caches the encoded and decoded form of a decision's documents, so that Pack does
+// not have to repeat that work. The documents are those of the decision's leading changes, or those
+// of the pending request in its first change.
 type PackedDocuments struct {
 	level policy.Level
-	raw   []byte // as they stand in an item, or in an order
+	// raw is the encoding of the documents, as fields of a raftv1.Item or a raftv1.Order.
+	raw []byte
 
-	changes, read []policy.Change     // as they were decided, and as every node reads them
-	precomputed   *policy.Precomputed // what read comes to
+	// changes are the document changes as they were decided, and decodedChanges are the same
+	// changes as every node decodes them.
+	changes, read []policy.Change
+	precomputed   *policy.Precomputed // result of applying decodedChanges
 
-	asked, readAsked []inventory.Document // the same of an order
+	// requestDocs are the documents of a pending request, and decodedRequestDocs are the same
+	// documents as every node decodes them.
+	asked, readAsked []inventory.Document
 }
 
-// PackDocuments returns nil if changes have no documents, or if they cannot be packed: the decider finds out why.
+// PackDocuments encodes the documents with which changes begin, at the level of s. It returns nil
+// if there are none, or if they cannot be encoded or applied. The error then surfaces when the
+// decision is made.
 func PackDocuments(s *policy.State, changes []policy.Change) *PackedDocuments {
 	p := &PackedDocuments{level: s.Level()}
 	if o := orderOf(changes); o != nil {
@@ -56,6 +65,8 @@ func PackDocuments(s *policy.State, changes []policy.Change) *PackedDocuments {
 	return p
 }
 
+// packRequestDocuments encodes the documents of a pending request and decodes them again. It
+// returns p, or nil on error.
 func (p *PackedDocuments) packAsked(docs []inventory.Document) *PackedDocuments {
 	c := codec{level: p.level}
 	var o raftv1.Order
@@ -71,7 +82,8 @@ func (p *PackedDocuments) packAsked(docs []inventory.Document) *PackedDocuments 
 	return p
 }
 
-// orderOf returns the order with documents with which changes begin; nil: they begin with none.
+// leadingRequestWithDocuments returns the pending request that the first change stores, if it has
+// documents. Otherwise it returns nil.
 func orderOf(changes []policy.Change) *policy.PendingRequest {
 	if len(changes) > 0 {
 		if put, ok := changes[0].(*policy.PutOrder); ok && len(put.Order.Documents) > 0 {
@@ -81,13 +93,13 @@ func orderOf(changes []policy.Change) *policy.PendingRequest {
 	return nil
 }
 
-// Fits fails with ErrTooLarge if the documents do not fit into one entry.
+// Fits returns ErrTooLarge if the compressed documents do not fit into one log entry.
 func (p *PackedDocuments) Fits() error {
 	most, _ := EntryLimits(p.level)
 	return compressedFits(p.raw, most)
 }
 
-// Size returns the encoded size in bytes; 0 for nil.
+// Size returns the encoded size of the documents in bytes, or 0 if p is nil.
 func (p *PackedDocuments) Size() int {
 	if p == nil {
 		return 0
@@ -95,7 +107,8 @@ func (p *PackedDocuments) Size() int {
 	return len(p.raw)
 }
 
-// Pack is PackItem, and read is readItem of what it returns. Neither repeats what p has.
+// Pack encodes an item like PackItem, and returns a function that decodes the result. Both reuse
+// the cached documents if the item begins with them and the level is the same. p may be nil.
 func (p *PackedDocuments) Pack(level policy.Level, it Item) (raw []byte, read func() (Item, error), err error) {
 	if p != nil && p.level == level {
 		if o := orderOf(it.Changes); o != nil && slices.Equal(o.Documents, p.asked) {
@@ -109,7 +122,8 @@ func (p *PackedDocuments) Pack(level policy.Level, it Item) (raw []byte, read fu
 	return raw, func() (Item, error) { return readItem(raw) }, err
 }
 
-// packChanges packs an item whose changes are those of p and more.
+// packItemWithChanges encodes an item whose changes are the cached ones followed by more. It relies
+// on the fact that concatenated protobuf messages decode as one merged message.
 func (p *PackedDocuments) packChanges(it Item, more []policy.Change) (raw []byte, read func() (Item, error), err error) {
 	head, err := PackItem(p.level, Item{By: it.By, Reason: it.Reason, RequestID: it.RequestID})
 	if err != nil {
@@ -129,7 +143,8 @@ func (p *PackedDocuments) packChanges(it Item, more []policy.Change) (raw []byte
 	}, nil
 }
 
-// packOrder packs an item that begins with the order o, which asks for the documents of p.
+// packItemWithRequest encodes an item whose first change stores the pending request o, which holds
+// the cached documents.
 func (p *PackedDocuments) packOrder(it Item, o policy.PendingRequest) (raw []byte, read func() (Item, error), err error) {
 	o.Documents = nil
 	it.Changes = slices.Concat([]policy.Change{&policy.PutOrder{Order: o}}, it.Changes[1:])
@@ -141,7 +156,8 @@ func (p *PackedDocuments) packOrder(it Item, o policy.PendingRequest) (raw []byt
 	if err := parse(rest, &whole); err != nil {
 		return nil, nil, err
 	}
-	whole.GetChanges()[0].GetPutOrder().GetOrder().ProtoReflect().SetUnknown(p.raw) // written as it is
+	// Unknown fields are marshalled verbatim, so this inserts the cached encoding.
+	whole.GetChanges()[0].GetPutOrder().GetOrder().ProtoReflect().SetUnknown(p.raw)
 	if raw, err = (proto.MarshalOptions{Deterministic: true}).Marshal(&whole); err != nil {
 		return nil, nil, err
 	}

@@ -6,7 +6,8 @@ import (
 	raftv1 "github.com/tidegate/tidegate/proto/tidegate/raft/v1"
 )
 
-// packRuleQuarantine is packChange for what routers do not accept; nil for any other change.
+// packRuleQuarantine converts a change that quarantines or releases a rule that a router rejects to
+// its protobuf form. It returns nil for any other change.
 func packRuleQuarantine(ch policy.Change) *raftv1.Change {
 	switch ch := ch.(type) {
 	case *policy.PutQuarantinedRule:
@@ -20,7 +21,8 @@ func packRuleQuarantine(ch policy.Change) *raftv1.Change {
 	return nil
 }
 
-// ruleQuarantine is the way back; nil for any other change.
+// unpackRuleQuarantine converts a change that quarantines or releases a rule from its protobuf
+// form. It returns nil for any other change.
 func ruleQuarantine(c *codec, ch *raftv1.Change) policy.Change {
 	switch ch := ch.GetChange().(type) {
 	case *raftv1.Change_PutUnborne:

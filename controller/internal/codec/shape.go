@@ -25,7 +25,8 @@ func (c *codec) service(v *raftv1.Service) attack.Service {
 	}
 }
 
-// packAggregate leaves out one that says nothing.
+// packAggregate converts a policy's aggregation settings to their protobuf form. It returns nil for
+// the zero value.
 func packAggregate(a inventory.Aggregate) *raftv1.Aggregate {
 	if a == (inventory.Aggregate{}) {
 		return nil

@@ -10,7 +10,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// counter counts what is written.
+// countingWriter is an io.Writer that discards its input and counts the bytes.
 type counter int
 
 func (n *counter) Write(b []byte) (int, error) {
@@ -18,8 +18,10 @@ func (n *counter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// Fits fails with ErrTooLarge if changes take more than an entry may, as soon as that is clear. What is close to the limit is compressed
-// once more, as the entry will be. Whatever else is wrong with them is found out later.
+// Fits returns ErrTooLarge if the changes do not fit into one log entry at the given cluster level.
+// It compresses them as a stream and stops as soon as they clearly exceed the limit. If the size is
+// close to the limit, it compresses them again in the same way as the entry. It ignores other
+// errors, which surface when the entry is encoded.
 func Fits(level policy.Level, changes []policy.Change) error {
 	most, mostBody := EntryLimits(level)
 	var compressed counter
@@ -27,10 +29,11 @@ func Fits(level policy.Level, changes []policy.Change) error {
 	if err != nil {
 		return nil
 	}
-	defer func() { _ = z.Close() }() // a counter takes everything
+	defer func() { _ = z.Close() }() // A countingWriter does not fail.
 	var raw []byte
 	parts := slices.Collect(slices.Chunk(changes, 1000))
-	for several := range slices.Chunk(parts, runtime.GOMAXPROCS(0)) { // packed at the same time
+	for several := range slices.Chunk(parts, runtime.GOMAXPROCS(0)) {
+		// Encode the parts of each group concurrently.
 		packed := make([][]byte, len(several))
 		var g errgroup.Group
 		for i, part := range several {
@@ -59,8 +62,8 @@ func Fits(level policy.Level, changes []policy.Change) error {
 	return compressedFits(raw, most)
 }
 
-// compressedFits fails with ErrTooLarge if the body of an entry takes more than most octets once it is compressed. The compressor is not
-// that of the node, which takes one entry after the other: signals would wait.
+// checkCompressedSize returns ErrTooLarge if raw exceeds limit bytes after compression. It uses its
+// own compressor, because the node's Packer compresses one entry at a time and would delay signals.
 func compressedFits(raw []byte, most int) error {
 	if len(raw) <= most {
 		return nil
@@ -69,7 +72,7 @@ func compressedFits(raw []byte, most int) error {
 	if err != nil {
 		return nil
 	}
-	if n := len(own.enc.EncodeAll(raw, nil)); n > most { // the entry is larger still
+	if n := len(own.enc.EncodeAll(raw, nil)); n > most { // The whole entry would be even larger.
 		return &tooLargeError{n, most, MaxEntry, "compressed"}
 	}
 	return nil

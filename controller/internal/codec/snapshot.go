@@ -22,10 +22,10 @@ import (
 const (
 	snapshotMagic  = "tidegate\x00\x01"
 	snapshotFormat = 1
-	maxRecord      = maxBody // a record is at most as large as the entry that it came from
+	maxRecord      = maxBody // A record is at most as large as the entry from which it came.
 )
 
-// recordWriter writes records and sums them up.
+// recordWriter writes length-prefixed snapshot records, and counts and hashes them for the trailer.
 type recordWriter struct {
 	w   io.Writer
 	sum hash.Hash
@@ -44,12 +44,14 @@ func (w *recordWriter) put(r *raftv1.Record) error {
 	binary.BigEndian.PutUint32(b, uint32(len(b)-4))
 	w.buf = b
 	w.n++
-	_, _ = w.sum.Write(b) // never fails
+	_, _ = w.sum.Write(b) // A hash does not return errors.
 	_, err = w.w.Write(b)
 	return err
 }
 
-// WriteSnapshot encodes s. It calls pause, if not nil, after each record.
+// WriteSnapshot writes a snapshot of s to out: a magic string, and then a zstd stream with a
+// header, the records of s and a trailer with their checksum. If pause is not nil, it is called
+// after each record of s.
 func WriteSnapshot(out io.Writer, s *policy.State, pause func()) error {
 	if _, err := io.WriteString(out, snapshotMagic); err != nil {
 		return err
@@ -86,8 +88,8 @@ func WriteSnapshot(out io.Writer, s *policy.State, pause func()) error {
 	return errors.Join(buf.Flush(), z.Close())
 }
 
-// ReadSnapshot makes the State from a snapshot. A snapshot that is cut short, changed or of a later version is an
-// error.
+// ReadSnapshot restores a State from a snapshot. It returns an error if the snapshot is truncated,
+// damaged, or in a format of a later version.
 func ReadSnapshot(in io.Reader) (*policy.State, error) {
 	magic := make([]byte, len(snapshotMagic))
 	if _, err := io.ReadFull(in, magic); err != nil || string(magic) != snapshotMagic {
@@ -102,7 +104,8 @@ func ReadSnapshot(in io.Reader) (*policy.State, error) {
 	return policy.Restore(r.records())
 }
 
-// recordReader reads records and checks their sum.
+// recordReader reads length-prefixed snapshot records, and verifies their count and hash against
+// the trailer.
 type recordReader struct {
 	r   *bufio.Reader
 	sum hash.Hash
@@ -110,7 +113,8 @@ type recordReader struct {
 	buf []byte
 }
 
-// records yields the records between header and trailer.
+// records returns an iterator over the records between the header and the trailer. Another
+// goroutine reads them ahead.
 func (r *recordReader) records() iter.Seq2[policy.Record, error] {
 	return func(yield func(policy.Record, error) bool) {
 		for rec, err := range readahead.Seq(r.read) {
@@ -127,9 +131,10 @@ func (r *recordReader) records() iter.Seq2[policy.Record, error] {
 	}
 }
 
-// read reads the snapshot to its end, or until put reports false.
+// readAll passes each record between the header and the trailer to put, and stops early if put
+// returns false.
 func (r *recordReader) read(put func(*raftv1.Record) bool) (err error) {
-	defer func() { // a snapshot that we cannot read must not end the process
+	defer func() { // A damaged snapshot must not crash the process.
 		if p := recover(); p != nil {
 			err = fmt.Errorf("cannot read record %d: %w: %v", r.n, ErrCorrupt, p)
 		}
@@ -149,6 +154,8 @@ func (r *recordReader) read(put func(*raftv1.Record) bool) (err error) {
 	}
 }
 
+// readRecord reads and decodes the next record. If it is the trailer, readRecord verifies the count
+// and the hash in it.
 func (r *recordReader) next() (*raftv1.Record, error) {
 	var head [4]byte
 	if _, err := io.ReadFull(r.r, head[:]); err != nil {
@@ -175,12 +182,13 @@ func (r *recordReader) next() (*raftv1.Record, error) {
 		}
 		return &rec, nil
 	}
-	_, _ = r.sum.Write(head[:]) // never fails
+	_, _ = r.sum.Write(head[:]) // A hash does not return errors.
 	_, _ = r.sum.Write(b)
 	r.n++
 	return &rec, nil
 }
 
+// readHeader reads the first record, and checks that it is a header with a known format and level.
 func (r *recordReader) header() error {
 	rec, err := r.next()
 	if err != nil {
@@ -196,7 +204,8 @@ func (r *recordReader) header() error {
 	return nil
 }
 
-// end makes sure that nothing follows the trailer, which also makes the decompressor check its own sum.
+// expectEOF returns an error if data follows the trailer. Reading to the end also makes the
+// decompressor verify its checksum.
 func (r *recordReader) end() error {
 	if _, err := r.r.ReadByte(); !errors.Is(err, io.EOF) {
 		return fmt.Errorf("cannot read snapshot: something follows its end: %w", ErrCorrupt)

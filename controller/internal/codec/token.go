@@ -6,7 +6,8 @@ import (
 	raftv1 "github.com/tidegate/tidegate/proto/tidegate/raft/v1"
 )
 
-// packToken is packChange for bearer tokens and revocations; nil for any other change.
+// packCredentialChange converts a change that creates a bearer token, or revokes a token, a
+// certificate or sign-ins, to its protobuf form. It returns nil for any other change.
 func packToken(ch policy.Change) *raftv1.Change {
 	switch ch := ch.(type) {
 	case *policy.PutToken:
@@ -28,7 +29,8 @@ func packToken(ch policy.Change) *raftv1.Change {
 	return nil
 }
 
-// token is the way back; nil for any other change.
+// unpackCredentialChange converts a change that creates a bearer token, or revokes a token, a
+// certificate or sign-ins, from its protobuf form. It returns nil for any other change.
 func (c *codec) token(ch *raftv1.Change) policy.Change {
 	switch ch := ch.GetChange().(type) {
 	case *raftv1.Change_PutToken:

@@ -16,12 +16,15 @@ import (
 	"github.com/tidegate/tidegate/controller/internal/codec"
 )
 
-// checkPages reads all keys of a bbolt file: opened for writing, bbolt ends the process when it meets a damaged page.
+// checkPages opens a bbolt file read-only and reads all its keys, to detect damaged pages. If the
+// file were opened for writing, bbolt would crash the process on such a page. A missing or empty
+// file passes.
 func checkPages(path string) (err error) {
 	if info, err := os.Stat(path); err != nil || info.Size() == 0 {
 		return nil
 	}
-	// A damaged page may point anywhere, and reading there is a fault of memory.
+	// A damaged page may point outside the mapped file. Turn the memory fault into a panic that can
+	// be recovered.
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if p := recover(); p != nil {
@@ -47,18 +50,19 @@ func checkPages(path string) (err error) {
 	})
 }
 
-// The head of a bbolt page and of its meta page: bbolt trusts it and maps the file, so that reading beyond the end of
-// a file that was cut short kills the process.
+// The layout of a bbolt meta page. bbolt trusts the meta page and maps the file into memory, so
+// reading beyond the end of a truncated file would crash the process.
 const (
 	boltPageHead  = 16
-	boltMeta      = 64 // with the checksum
+	boltMeta      = 64 // including the checksum
 	boltMagic     = 0xED0CDAED
 	boltHighWater = 40 // offset of the number of pages
 	boltTxID      = 48
 	boltSum       = 56
 )
 
-// checkLength reports whether the file has all the pages that its newest valid meta page counts.
+// checkLength returns codec.ErrCorrupt if the file has no valid meta page, or is shorter than the
+// page count in its newest one. A missing or empty file passes.
 func checkLength(path string) error {
 	f, err := os.Open(path)
 	if errors.Is(err, os.ErrNotExist) {
@@ -67,13 +71,13 @@ func checkLength(path string) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = f.Close() }() // only read from
+	defer func() { _ = f.Close() }() // The file is only read, so the error is irrelevant.
 	info, err := f.Stat()
 	if err != nil {
 		return err
 	}
 	if info.Size() == 0 {
-		return nil // bbolt makes a new one
+		return nil // bbolt initialises an empty file.
 	}
 	need, found := int64(0), false
 	var newest uint64
@@ -100,7 +104,8 @@ func checkLength(path string) error {
 	return nil
 }
 
-// metaOffsets returns where the two meta pages are: the second one page after the first.
+// metaOffsets returns the file offsets of the two meta pages. It reads the page size from the first
+// one, and uses the operating system's page size if that page is invalid.
 func metaOffsets(f io.ReaderAt) []int64 {
 	m := make([]byte, boltMeta)
 	if _, err := f.ReadAt(m, boltPageHead); err == nil && validMeta(m) {
@@ -109,8 +114,9 @@ func metaOffsets(f io.ReaderAt) []int64 {
 	return []int64{0, int64(os.Getpagesize())}
 }
 
+// isValidMeta reports whether a meta page has bbolt's magic number and a correct checksum.
 func validMeta(m []byte) bool {
 	h := fnv.New64a()
-	_, _ = h.Write(m[:boltSum]) // never fails
+	_, _ = h.Write(m[:boltSum]) // A hash does not return errors.
 	return binary.NativeEndian.Uint32(m) == boltMagic && binary.NativeEndian.Uint64(m[boltSum:]) == h.Sum64()
 }

@@ -17,18 +17,23 @@ import (
 const (
 	journalSuffix = "-journal"
 	journalSize   = 1 << 20
-	// journalBlock is where records begin, so that a torn write cannot damage the record before it.
+	// journalBlock is the alignment of the journal's records, which keeps a torn write from
+	// damaging the previous record.
 	journalBlock = 4 << 10
 	markSize     = 16
 )
 
-// markKey is where bbolt has the mark of the journal's valid records; absent: the journal has none.
+// markKey returns the bbolt key of the mark with which the journal's valid records begin. If the
+// key is absent, the journal has no valid records.
 func markKey() []byte { return []byte("journal") }
 
-// importJournal moves into bbolt the entries that an older version left in its write-ahead journal when it was killed.
+// importJournal moves into bbolt the entries that an older version left in its write-ahead journal
+// when it was killed.
 //
-// A record is one StoreLogs: mark (16), CRC-32C of the body (4), length of the body (4), body. The body is: commit index (8), index of the
-// first entry (8), and for each entry its length (4) and what encodeLog writes.
+// Each journal record holds one StoreLogs call. With sizes in bytes, it consists of the mark (16),
+// the CRC-32C of the body (4), the length of the body (4) and the body. The body consists of the
+// commit index (8), the index of the first entry (8), and for each entry its length (4) and the
+// output of encodeLog.
 func importJournal(tx *bbolt.Tx, path string) error {
 	meta := tx.Bucket(metaBucket())
 	mark := meta.Get(markKey())
@@ -54,12 +59,15 @@ func importJournal(tx *bbolt.Tx, path string) error {
 	return errors.Join(putLogs(tx, logs, commit), meta.Delete(markKey()))
 }
 
-// recordSize is what a record with such a body takes, in whole blocks.
+// journalRecordSize returns the size of a journal record with a body of the given length, rounded
+// up to whole blocks.
 func recordSize(body int) int {
 	return (markSize + 8 + body + journalBlock - 1) / journalBlock * journalBlock
 }
 
-// readRecords reads up to the first record that is not whole. Only the last one can be torn: one behind it means damage.
+// readJournalRecords returns the entries and the highest commit index in the journal, up to the
+// first incomplete record. Only the last record can be torn, so it returns codec.ErrCorrupt if
+// another record follows.
 func readRecords(data, mark []byte) (logs []*raft.Log, commit uint64, err error) {
 	for len(data) >= journalBlock && bytes.HasPrefix(data, mark) {
 		size, body := int(binary.BigEndian.Uint32(data[markSize+4:])), data[markSize+8:]

@@ -1,5 +1,6 @@
-// Package logstore keeps raft's log, stable store and commit index in one bbolt file, for package controller.
-// It detects damaged files, and does not interpret entries.
+// Package logstore stores raft's log, stable store and commit index in one bbolt file, for package
+// controller. Open checks the file for damage and returns a Store. The package does not interpret
+// the entries.
 package logstore
 
 import (
@@ -18,30 +19,32 @@ import (
 	"github.com/tidegate/tidegate/controller/internal/codec"
 )
 
-// Store is raft's log, its stable store and its commit index in one bbolt file. One StoreLogs is written whole or not at all.
-// It implements raft.LogStore, raft.StableStore and raft.CommitTrackingLogStore.
+// Store holds raft's log, stable store and commit index in one bbolt file. Each StoreLogs call is
+// atomic. Store implements raft.LogStore, raft.StableStore and raft.CommitTrackingLogStore.
 type Store struct {
 	db     *bbolt.DB
 	path   string
-	staged atomic.Uint64 // commit index to be written with the next entries
+	staged atomic.Uint64 // stagedCommit is the commit index that the next StoreLogs call writes.
 
-	writing sync.Mutex // serialises writes, so that recent agrees with the file
+	// writeMu serialises writes to the log, so that recent stays consistent with the file.
+	writing sync.Mutex
 
 	mu     sync.Mutex // guards recent
 	recent [recentLogs]*raft.Log
 }
 
 const (
-	// recentLogs is how many entries are kept in memory, by index modulo this: what replication to followers reads.
+	// recentLogs is the number of entries that are cached in memory for replication to followers.
+	// An entry's slot is its index modulo recentLogs.
 	recentLogs = 512
-	// recentSize is the size up to which an entry is kept, in octets: all together take 32 MiB at most. Larger ones are read from the
-	// file, which the operating system has in its cache.
+	// maxRecentSize is the size in bytes of the largest cached entry, which limits the cache to 32
+	// MiB. Larger entries are read from the file, which the operating system caches.
 	recentSize = 64 << 10
 )
 
 const logFormat = 1
 
-// errNotFound is what raft expects for an absent key, word for word: it compares the text.
+// errNotFound is returned for a missing key. Its text must not change, because raft compares it.
 var errNotFound = errors.New("not found")
 
 func logBucket() []byte    { return []byte("log") }
@@ -49,7 +52,8 @@ func stableBucket() []byte { return []byte("stable") }
 func metaBucket() []byte   { return []byte("meta") }
 func commitKey() []byte    { return []byte("commit") }
 
-// Open opens or creates the store. It fails with codec.ErrCorrupt when a file is shorter than it was or damaged, or a journal that it needs is missing.
+// Open opens or creates the store at path. It returns codec.ErrCorrupt if the file is truncated or
+// damaged, or if a journal that it refers to is missing.
 func Open(path string) (*Store, error) {
 	err := checkLength(path)
 	if err == nil {
@@ -76,7 +80,8 @@ func Open(path string) (*Store, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("cannot prepare log %q: %w", path, err), db.Close())
 	}
-	_ = os.Remove(path + journalSuffix) // without a mark it is never read again
+	// The error is irrelevant, because the journal is not read again once its mark is deleted.
+	_ = os.Remove(path + journalSuffix)
 	return s, nil
 }
 
@@ -102,6 +107,8 @@ func (s *Store) edge(move func(*bbolt.Cursor) ([]byte, []byte)) (n uint64, err e
 	return n, err
 }
 
+// boundaryIndex returns the index of the first or last log entry, depending on the cursor method
+// move. It returns 0 if the log is empty.
 func edgeOf(tx *bbolt.Tx, move func(*bbolt.Cursor) ([]byte, []byte)) uint64 {
 	k, _ := move(tx.Bucket(logBucket()).Cursor())
 	if k == nil {
@@ -132,7 +139,8 @@ func (s *Store) GetLog(index uint64, log *raft.Log) error {
 // StoreLog implements raft.LogStore.
 func (s *Store) StoreLog(log *raft.Log) error { return s.StoreLogs([]*raft.Log{log}) }
 
-// StoreLogs implements raft.LogStore: the entries and the staged commit index are on disk when it returns.
+// StoreLogs implements raft.LogStore. When it returns, the entries and the staged commit index are
+// on disk.
 func (s *Store) StoreLogs(logs []*raft.Log) error {
 	if len(logs) == 0 {
 		return nil
@@ -155,9 +163,11 @@ func (s *Store) StoreLogs(logs []*raft.Log) error {
 	return nil
 }
 
+// putLogs writes the entries in tx, and raises the stored commit index to commit, but not beyond
+// the last entry.
 func putLogs(tx *bbolt.Tx, logs []*raft.Log, commit uint64) error {
 	b := tx.Bucket(logBucket())
-	b.FillPercent = 0.9 // entries are appended
+	b.FillPercent = 0.9 // Entries are appended, so the pages can be nearly full.
 	for _, l := range logs {
 		if err := b.Put(indexKey(l.Index), encodeLog(l)); err != nil {
 			return err
@@ -169,7 +179,7 @@ func putLogs(tx *bbolt.Tx, logs []*raft.Log, commit uint64) error {
 	return tx.Bucket(metaBucket()).Put(commitKey(), indexKey(commit))
 }
 
-// DeleteRange implements raft.LogStore: both ends are included.
+// DeleteRange implements raft.LogStore. The range includes both from and to.
 func (s *Store) DeleteRange(from, to uint64) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
@@ -182,7 +192,9 @@ func (s *Store) DeleteRange(from, to uint64) error {
 	s.mu.Unlock()
 	err := s.db.Update(func(tx *bbolt.Tx) error {
 		b := tx.Bucket(logBucket())
-		var keys [][]byte // a cursor that deletes skips keys in pages that the transaction has changed
+		// Collect the keys first, because deleting through a cursor skips keys in pages that the
+		// transaction has changed.
+		var keys [][]byte
 		c := b.Cursor()
 		for k, _ := c.Seek(indexKey(from)); k != nil && binary.BigEndian.Uint64(k) <= to; k, _ = c.Next() {
 			keys = append(keys, k)
@@ -200,13 +212,15 @@ func (s *Store) DeleteRange(from, to uint64) error {
 	return nil
 }
 
-// StageCommitIndex implements raft.CommitTrackingLogStore: idx reaches the disk with the next StoreLogs.
+// StageCommitIndex implements raft.CommitTrackingLogStore. The next StoreLogs call writes idx to
+// disk.
 func (s *Store) StageCommitIndex(idx uint64) error {
 	s.staged.Store(idx)
 	return nil
 }
 
-// GetCommitIndex implements raft.CommitTrackingLogStore: the last index known to be committed, never beyond the log.
+// GetCommitIndex implements raft.CommitTrackingLogStore. It returns the stored commit index, capped
+// at the index of the last entry.
 func (s *Store) GetCommitIndex() (n uint64, err error) {
 	err = s.db.View(func(tx *bbolt.Tx) error {
 		n = min(commitOf(tx), edgeOf(tx, (*bbolt.Cursor).Last))
@@ -262,8 +276,9 @@ func (s *Store) GetUint64(key []byte) (uint64, error) {
 
 func indexKey(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) }
 
-// encodeLog writes: format (1), CRC-32C of the index and the rest (4), term (8), type (1), time of appending in ns (8),
-// length of the extensions (4), extensions, data.
+// encodeLog encodes a raft log entry. With sizes in bytes, the fields are the format (1), the
+// CRC-32C of the index and the following fields (4), the term (8), the type (1), the append time in
+// Unix nanoseconds (8), the length of the extensions (4), the extensions and the data.
 func encodeLog(l *raft.Log) []byte {
 	b := make([]byte, 5, 26+len(l.Extensions)+len(l.Data))
 	b[0] = logFormat
@@ -281,11 +296,14 @@ func encodeLog(l *raft.Log) []byte {
 	return b
 }
 
+// logChecksum returns the CRC-32C of the index followed by b.
 func logSum(index uint64, b []byte) uint32 {
-	t := crc32.MakeTable(crc32.Castagnoli) // made once by the library
+	t := crc32.MakeTable(crc32.Castagnoli) // The library caches this table.
 	return crc32.Update(crc32.Checksum(indexKey(index), t), t, b)
 }
 
+// decodeLog verifies the output of encodeLog for the entry with the given index, and decodes it
+// into l. It copies the data out of b.
 func decodeLog(index uint64, b []byte, l *raft.Log) error {
 	if len(b) < 26 {
 		return fmt.Errorf("cannot read log entry %d of %d octets: %w", index, len(b), codec.ErrCorrupt)

@@ -1,4 +1,6 @@
-// Package readahead runs a producer ahead of its consumer, so that a starting node decodes and applies its log in parallel.
+// Package readahead runs a producer in a goroutine ahead of its consumer. Packages controller and
+// codec use it when a node starts, to decode the raft log and the snapshot while earlier records
+// are applied.
 package readahead
 
 import (
@@ -6,14 +8,15 @@ import (
 	"sync"
 )
 
-// What is read ahead is handed over in batches: one by one, each value would wake the other goroutine.
+// Values are passed in batches, because each single value would wake the other goroutine.
 const (
 	batchAhead   = 64
 	batchesAhead = 16
 )
 
-// Seq yields the values that read puts, and then its error. Another goroutine runs read: at a start, decoding takes as long as
-// applying. read must return once put reports false.
+// Seq returns an iterator over the values that read passes to put, followed by the error of read,
+// if any. read runs in another goroutine, because decoding a log takes as long as applying it. read
+// must return once put returns false.
 func Seq[T any](read func(put func(T) bool) error) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		batches, stop := make(chan []T, batchesAhead), make(chan struct{})
@@ -39,7 +42,8 @@ func Seq[T any](read func(put func(T) bool) error) iter.Seq2[T, error] {
 	}
 }
 
-// inBatches sends what read puts, until stop is closed.
+// sendBatches calls read and sends its values to the channel to in batches, until read returns or
+// stop is closed.
 func inBatches[T any](read func(put func(T) bool) error, to chan<- []T, stop <-chan struct{}) error {
 	var batch []T
 	send := func() bool {

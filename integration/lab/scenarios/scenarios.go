@@ -1,10 +1,10 @@
-// Package scenarios holds the exercises that the program brings along, as the files that package drill reads. Who writes
-// one of her own begins with a copy of one of these.
+// Package scenarios embeds the built-in drill scenarios, which package drill reads. To write a new
+// scenario, start from a copy of one of these YAML files.
 package scenarios
 
 import "embed"
 
-// Files are the scenarios; the name of each is its file's, without .yaml.
+// Files holds the scenarios. A scenario's name is its file name without the extension .yaml.
 //
 //go:embed *.yaml
 var Files embed.FS
