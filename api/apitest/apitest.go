@@ -41,7 +41,7 @@ type Cluster struct {
 	// busy makes Report return the verdict Retry.
 	busy   bool
 	panics bool
-	mute   bool // legacy simulates a cluster that predates cluster levels and the audit chain.
+	legacy bool // legacy simulates a cluster that predates cluster levels and the audit chain.
 	loads  []policy.LinkLoad
 }
 
@@ -102,7 +102,7 @@ func (c *Cluster) Panic(panics bool) {
 func (c *Cluster) Old() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.mute = true
+	c.legacy = true
 }
 
 // State returns the shared State.
@@ -161,10 +161,10 @@ func (n *Controller) Updated() <-chan struct{} {
 func (n *Controller) Leader() (m controller.Member, self, known bool) {
 	n.cluster.mu.Lock()
 	defer n.cluster.mu.Unlock()
-	return n.leader()
+	return n.leaderLocked()
 }
 
-func (n *Controller) leader() (m controller.Member, self, known bool) {
+func (n *Controller) leaderLocked() (m controller.Member, self, known bool) {
 	id := n.cluster.leader
 	if n.Believes != "" {
 		id = n.Believes
@@ -216,7 +216,7 @@ func (n *Controller) Barrier(ctx context.Context) error {
 	if n.Cut.Load() {
 		return &controller.NotLeaderError{}
 	}
-	unlock, err := n.lead(ctx)
+	unlock, err := n.lockAsLeader(ctx)
 	if err == nil {
 		unlock()
 	}
@@ -233,7 +233,7 @@ func (n *Controller) Belongs(name string) bool {
 // Transfer moves the leadership to the member named to or, if to is empty, to the first other
 // member.
 func (n *Controller) Transfer(ctx context.Context, to string) error {
-	unlock, err := n.lead(ctx)
+	unlock, err := n.lockAsLeader(ctx)
 	if err != nil {
 		return err
 	}
@@ -253,7 +253,7 @@ func (n *Controller) Transfer(ctx context.Context, to string) error {
 
 // withVoters adds the list of voters, which only the leader knows, to a request that removes a
 // member or moves the leader. In this fake, all members are voters and are reachable.
-func (n *Controller) informed(r decide.Request) decide.Request {
+func (n *Controller) withVoters(r decide.Request) decide.Request {
 	var voters []policy.Voter
 	for _, m := range n.cluster.members {
 		voters = append(voters, policy.Voter{Name: m.ID, Answers: true, Leads: m.ID == n.self.ID})
@@ -278,7 +278,7 @@ func (n *Controller) ReportLoad(l policy.LinkLoad) {
 func (n *Controller) Loads() []policy.LinkLoad {
 	n.cluster.mu.Lock()
 	defer n.cluster.mu.Unlock()
-	if _, self, _ := n.leader(); !self {
+	if _, self, _ := n.leaderLocked(); !self {
 		return nil
 	}
 	return slices.Clone(n.cluster.loads)
@@ -313,12 +313,12 @@ func (n *Controller) Status() controller.Status {
 
 // lockAsLeader locks the cluster and returns the function that unlocks it. If this node is not the
 // leader, or a failure is simulated, it returns an error and leaves the cluster unlocked.
-func (n *Controller) lead(ctx context.Context) (unlock func(), err error) {
+func (n *Controller) lockAsLeader(ctx context.Context) (unlock func(), err error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
 	n.cluster.mu.Lock()
-	m, self, known := n.leader()
+	m, self, known := n.leaderLocked()
 	switch {
 	case !self:
 		err = &controller.NotLeaderError{Leader: m, Known: known}
@@ -338,7 +338,7 @@ func (n *Controller) lead(ctx context.Context) (unlock func(), err error) {
 // Report decides and applies each signal, and returns the verdicts. It fails unless this node is
 // the leader.
 func (n *Controller) Report(ctx context.Context, by policy.Principal, signals []attack.Signal) ([]policy.Verdict, error) {
-	unlock, err := n.lead(ctx)
+	unlock, err := n.lockAsLeader(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -349,7 +349,7 @@ func (n *Controller) Report(ctx context.Context, by policy.Principal, signals []
 			out[i] = policy.Verdict{Kind: policy.Retry, Reason: reason.Reason{Code: "overloaded", Text: "too many signals are waiting"}, RetryAfter: 250 * time.Millisecond}
 			continue
 		}
-		d, err := n.cluster.decide(controller.Command{By: by, Request: &decide.SignalRequest{Signal: sig}})
+		d, err := n.cluster.decideAndApply(controller.Command{By: by, Request: &decide.SignalRequest{Signal: sig}})
 		if err != nil {
 			return nil, err
 		}
@@ -361,7 +361,7 @@ func (n *Controller) Report(ctx context.Context, by policy.Principal, signals []
 // Write decides and applies a command. For a repeated request ID, it returns the stored result. It
 // fails unless this node is the leader.
 func (n *Controller) Write(ctx context.Context, cmd controller.Command) (controller.Outcome, error) {
-	unlock, err := n.lead(ctx)
+	unlock, err := n.lockAsLeader(ctx)
 	if err != nil {
 		return controller.Outcome{}, err
 	}
@@ -375,14 +375,14 @@ func (n *Controller) Write(ctx context.Context, cmd controller.Command) (control
 		}
 		return controller.Outcome{Decision: d, Index: r.Index, Repeated: true}, nil
 	}
-	cmd.Request = n.informed(cmd.Request)
-	d, err := n.cluster.decide(cmd)
+	cmd.Request = n.withVoters(cmd.Request)
+	d, err := n.cluster.decideAndApply(cmd)
 	return controller.Outcome{Decision: d, Index: n.cluster.state.Index()}, err
 }
 
 // decideAndApply decides a command, applies the resulting changes as one log entry and publishes
 // the new State. The caller must hold mu.
-func (c *Cluster) decide(cmd controller.Command) (decide.Decision, error) {
+func (c *Cluster) decideAndApply(cmd controller.Command) (decide.Decision, error) {
 	e := policy.Entry{Index: c.state.Index() + 1, At: c.now, By: cmd.By, Reason: cmd.Reason, RequestID: cmd.RequestID}
 	d := decide.Decide(c.state, cmd.Request, e)
 	changes := d.Changes
@@ -396,7 +396,7 @@ func (c *Cluster) decide(cmd controller.Command) (decide.Decision, error) {
 		}
 		changes = append(slices.Clone(changes), &policy.PutResult{Result: r})
 	}
-	if c.state.Index() == 0 && !c.mute {
+	if c.state.Index() == 0 && !c.legacy {
 		// A real controller also sets the level and starts the audit chain in a new cluster.
 		changes = append([]policy.Change{&policy.PutLevel{Level: policy.LevelMax}, &policy.BeginAudit{}}, changes...)
 	}

@@ -37,9 +37,9 @@ type Cluster struct {
 	// and its parsed form, and with the verdict.
 	Judged func(*pb.Signal, *attack.Signal, policy.Verdict)
 
-	state      *policy.State
-	start, now time.Time
-	reported   map[policy.MitigationID]lastReport
+	state       *policy.State
+	start, now  time.Time
+	lastReports map[policy.MitigationID]lastReport
 }
 
 // lastReport holds the latest signals for a mitigation, which a real leader also keeps in memory.
@@ -70,9 +70,9 @@ func New(documents []*pb.Document, now time.Time) (*Cluster, error) {
 	if len(violations) > 0 {
 		return nil, &InvalidError{convert.ViolationsProto(violations)}
 	}
-	c := &Cluster{state: policy.NewState(), start: now, now: now, reported: map[policy.MitigationID]lastReport{}}
-	c.decide(operator, &decide.FinalizeRequest{Level: policy.LevelMax})
-	decision := c.decide(operator, &decide.ApplyRequest{Documents: valid})
+	c := &Cluster{state: policy.NewState(), start: now, now: now, lastReports: map[policy.MitigationID]lastReport{}}
+	c.decideAndApply(operator, &decide.FinalizeRequest{Level: policy.LevelMax})
+	decision := c.decideAndApply(operator, &decide.ApplyRequest{Documents: valid})
 	switch {
 	case len(decision.Violations) > 0:
 		return nil, &InvalidError{convert.ViolationsProto(decision.Violations)}
@@ -96,13 +96,13 @@ func (c *Cluster) Advance(now time.Time) {
 	c.now = now
 	var renew decide.RenewRequest
 	var escalate decide.EscalateRequest
-	for _, id := range slices.Sorted(maps.Keys(c.reported)) {
+	for _, id := range slices.Sorted(maps.Keys(c.lastReports)) {
 		m, ok := c.state.Mitigation(id)
 		if !ok || m.Phase != policy.Active {
-			delete(c.reported, id)
+			delete(c.lastReports, id)
 			continue
 		}
-		last := c.reported[id]
+		last := c.lastReports[id]
 		if decide.RenewalDue(m, last.renewed, now) {
 			renew.IDs = append(renew.IDs, id)
 			renew.Reported = append(renew.Reported, last.renewed)
@@ -110,18 +110,18 @@ func (c *Cluster) Advance(now time.Time) {
 		escalate.Reports = append(escalate.Reports, last.step)
 	}
 	if len(renew.IDs) > 0 {
-		c.decide(leader, &renew)
+		c.decideAndApply(leader, &renew)
 	}
-	c.decide(leader, &decide.ExpireRequest{})
+	c.decideAndApply(leader, &decide.ExpireRequest{})
 	if c.state.UsesScrubbers() {
-		c.decide(leader, c.healthyScrubbers())
+		c.decideAndApply(leader, c.healthyScrubbers())
 	}
 	for _, load := range c.Full {
 		load.At = now
 		escalate.Loads = append(escalate.Loads, load)
 	}
 	if len(escalate.Reports) > 0 {
-		c.decide(leader, &escalate)
+		c.decideAndApply(leader, &escalate)
 	}
 }
 
@@ -149,9 +149,9 @@ func (c *Cluster) Judge(source string, in *pb.Signal, estimate *attack.Estimate)
 		}
 	}
 	signal.Estimate = estimate
-	verdict := c.decide(policy.Principal("detector/"+source), &decide.SignalRequest{Signal: signal}).Verdict
+	verdict := c.decideAndApply(policy.Principal("detector/"+source), &decide.SignalRequest{Signal: signal}).Verdict
 	if decide.Renews(&verdict, &signal) {
-		last := c.reported[verdict.Mitigation]
+		last := c.lastReports[verdict.Mitigation]
 		last.renewed = c.now
 		if verdict.Kind != policy.Observed {
 			last.step = policy.AttackReport{
@@ -159,7 +159,7 @@ func (c *Cluster) Judge(source string, in *pb.Signal, estimate *attack.Estimate)
 				Rate: flowspec.BytesPerSecond(signal.BitsPerSecond / 8),
 			}
 		}
-		c.reported[verdict.Mitigation] = last
+		c.lastReports[verdict.Mitigation] = last
 	}
 	if c.Judged != nil {
 		c.Judged(in, &signal, verdict)
@@ -195,7 +195,7 @@ func (c *Cluster) Targets(context.Context) (*pb.ListTargetsResponse, error) {
 
 // decideAndApply decides a request and applies the resulting changes as one log entry. If they
 // cannot be applied, it returns a refusal.
-func (c *Cluster) decide(by policy.Principal, request decide.Request) decide.Decision {
+func (c *Cluster) decideAndApply(by policy.Principal, request decide.Request) decide.Decision {
 	entry := policy.Entry{Index: c.state.Index() + 1, At: c.now, By: by, Reason: "rehearsal"}
 	decision := decide.Decide(c.state, request, entry)
 	if len(decision.Changes) == 0 {

@@ -37,7 +37,7 @@ const (
 
 // maxLineBytes is the maximum length of a line. It suffices because a reason has at most 1,000
 // characters and names are short.
-const maxLine = 64 << 10
+const maxLineBytes = 64 << 10
 
 // Digest is a SHA-256 hash. In a file, it is written in hexadecimal.
 type Digest [32]byte
@@ -58,14 +58,14 @@ func (d *Digest) UnmarshalText(text []byte) error {
 func (d Digest) String() string { return hex.EncodeToString(d[:]) }
 
 // lineHeader holds the fields with which every line begins.
-type head struct {
+type lineHeader struct {
 	Kind string `json:"kind"`
 	N    uint64 `json:"n"` // line number, starting at 1
 }
 
 // Begin is the first line of an audit file. It links the file to the previous one.
 type Begin struct {
-	head
+	lineHeader
 	Cluster string    `json:"cluster"`
 	Node    string    `json:"node"`
 	At      time.Time `json:"at"`
@@ -84,30 +84,30 @@ type Begin struct {
 
 // recordLine is the JSON form of a policy.AuditRecord.
 type recordLine struct {
-	head
-	Seq         uint64    `json:"seq"`
-	Index       uint64    `json:"index"`
-	At          time.Time `json:"at"`
-	By          string    `json:"by"`
-	RequestID   string    `json:"request_id,omitempty"`
-	Reason      string    `json:"reason,omitempty"`
-	Changes     []change  `json:"changes"`
-	Objects     []string  `json:"objects,omitempty"`
-	Differences []string  `json:"differences,omitempty"`
-	More        int       `json:"more,omitempty"`
-	Digest      Digest    `json:"digest"`
-	Prev        Digest    `json:"prev"`
-	Hash        Digest    `json:"hash"`
+	lineHeader
+	Seq         uint64        `json:"seq"`
+	Index       uint64        `json:"index"`
+	At          time.Time     `json:"at"`
+	By          string        `json:"by"`
+	RequestID   string        `json:"request_id,omitempty"`
+	Reason      string        `json:"reason,omitempty"`
+	Changes     []changeCount `json:"changes"`
+	Objects     []string      `json:"objects,omitempty"`
+	Differences []string      `json:"differences,omitempty"`
+	More        int           `json:"more,omitempty"`
+	Digest      Digest        `json:"digest"`
+	Prev        Digest        `json:"prev"`
+	Hash        Digest        `json:"hash"`
 }
 
-type change struct {
+type changeCount struct {
 	Kind  string `json:"kind"`
 	Count int    `json:"count"`
 }
 
 // Gap is a line that marks the records From to To, inclusive, as missing from the file.
 type Gap struct {
-	head
+	lineHeader
 	From uint64    `json:"from"`
 	To   uint64    `json:"to"`
 	At   time.Time `json:"at"`
@@ -117,25 +117,25 @@ type Gap struct {
 // Refusal is a line that counts how often one principal's calls were refused with one code in one
 // minute. The counts of several lines for the same minute add up.
 type Refusal struct {
-	head
+	lineHeader
 	Minute time.Time `json:"minute"`
 	By     string    `json:"by"`
 	Code   string    `json:"code"`
 	Count  int       `json:"count"`
 }
 
-func lineOf(r *policy.AuditRecord) *recordLine {
+func newRecordLine(r *policy.AuditRecord) *recordLine {
 	out := &recordLine{
 		Seq: r.Seq, Index: uint64(r.Index), At: r.At.UTC(), By: string(r.By), RequestID: string(r.RequestID), Reason: r.Reason,
-		Objects: r.Objects, Differences: r.Differences, More: r.More, Digest: r.Digest, Prev: r.Prev, Hash: r.Hash, Changes: []change{},
+		Objects: r.Objects, Differences: r.Differences, More: r.More, Digest: r.Digest, Prev: r.Prev, Hash: r.Hash, Changes: []changeCount{},
 	}
 	for _, k := range r.Kinds {
-		out.Changes = append(out.Changes, change{k.Kind, k.Count})
+		out.Changes = append(out.Changes, changeCount{k.Kind, k.Count})
 	}
 	return out
 }
 
-func (l *recordLine) record() *policy.AuditRecord {
+func (l *recordLine) toAuditRecord() *policy.AuditRecord {
 	r := &policy.AuditRecord{
 		Seq: l.Seq, Index: policy.Index(l.Index), At: l.At.UTC(), By: policy.Principal(l.By), RequestID: policy.RequestID(l.RequestID),
 		Reason: l.Reason, Objects: l.Objects, Differences: l.Differences, More: l.More, Digest: l.Digest, Prev: l.Prev, Hash: l.Hash,
@@ -148,10 +148,10 @@ func (l *recordLine) record() *policy.AuditRecord {
 
 // Encoder writes the lines of one audit file, and links each line to the previous one by its hash.
 type Encoder struct {
-	w    io.Writer
-	n    uint64
-	last Digest // "line" field of the last line
-	size int64
+	w          io.Writer
+	lines      uint64
+	lastDigest Digest // "line" field of the last line
+	size       int64
 }
 
 // NewEncoder writes b to w as the first line of a new file, and returns an Encoder for the
@@ -159,29 +159,29 @@ type Encoder struct {
 func NewEncoder(w io.Writer, b Begin) (*Encoder, error) {
 	e := &Encoder{w: w}
 	b.At = b.At.UTC()
-	return e, e.put(kindBegin, &b.head, &b)
+	return e, e.writeLine(kindBegin, &b.lineHeader, &b)
 }
 
 // Record writes a line with one record of the audit chain.
 func (e *Encoder) Record(r *policy.AuditRecord) error {
-	l := lineOf(r)
-	return e.put(kindRecord, &l.head, l)
+	l := newRecordLine(r)
+	return e.writeLine(kindRecord, &l.lineHeader, l)
 }
 
 // Gap writes a line that marks a range of records as missing.
-func (e *Encoder) Gap(g Gap) error { return e.put(kindGap, &g.head, &g) }
+func (e *Encoder) Gap(g Gap) error { return e.writeLine(kindGap, &g.lineHeader, &g) }
 
 // Refusal writes a line with a count of refused calls.
-func (e *Encoder) Refusal(r Refusal) error { return e.put(kindRefusals, &r.head, &r) }
+func (e *Encoder) Refusal(r Refusal) error { return e.writeLine(kindRefusals, &r.lineHeader, &r) }
 
 // lineFieldLength is the length of the suffix ,"line":"…"} with which each line ends, excluding the
 // line feed.
-const tailLength = len(`,"line":"`) + 2*sha256.Size + len(`"}`)
+const lineFieldLength = len(`,"line":"`) + 2*sha256.Size + len(`"}`)
 
 // writeLine sets the kind and line number in h, which must be the header of v, and writes v as JSON
 // with the "line" field appended.
-func (e *Encoder) put(kind string, h *head, v any) error {
-	h.Kind, h.N = kind, e.n+1
+func (e *Encoder) writeLine(kind string, h *lineHeader, v any) error {
+	h.Kind, h.N = kind, e.lines+1
 	var buf bytes.Buffer
 	enc := json.NewEncoder(&buf)
 	enc.SetEscapeHTML(false)
@@ -189,24 +189,24 @@ func (e *Encoder) put(kind string, h *head, v any) error {
 		return fmt.Errorf("cannot encode audit line: %w", err)
 	}
 	body := bytes.TrimSuffix(buf.Bytes(), []byte("}\n"))
-	sum := link(e.last, body)
+	sum := lineDigest(e.lastDigest, body)
 	line := append(append(append([]byte{}, body...), `,"line":"`...), sum.String()...)
 	line = append(line, "\"}\n"...)
-	if len(line) > maxLine {
-		return fmt.Errorf("cannot write audit line of %d bytes: at most %d", len(line), maxLine)
+	if len(line) > maxLineBytes {
+		return fmt.Errorf("cannot write audit line of %d bytes: at most %d", len(line), maxLineBytes)
 	}
 	if _, err := e.w.Write(line); err != nil {
 		return fmt.Errorf("cannot write audit line: %w", err)
 	}
-	e.n = e.n + 1
-	e.last = sum
+	e.lines = e.lines + 1
+	e.lastDigest = sum
 	e.size = e.size + int64(len(line))
 	return nil
 }
 
 // lineDigest returns the value of a line's "line" field: the SHA-256 of the previous line's field
 // followed by body, the line up to its own field.
-func link(before Digest, body []byte) Digest {
+func lineDigest(before Digest, body []byte) Digest {
 	h := sha256.New()
 	h.Write(before[:])
 	h.Write(body)
@@ -214,8 +214,8 @@ func link(before Digest, body []byte) Digest {
 }
 
 // splitLineField splits a line into the part before its "line" field and the value of that field.
-func split(line []byte) (body []byte, field Digest, err error) {
-	cut := len(line) - tailLength
+func splitLineField(line []byte) (body []byte, field Digest, err error) {
+	cut := len(line) - lineFieldLength
 	if cut < 0 || !bytes.HasPrefix(line[cut:], []byte(`,"line":"`)) || !bytes.HasSuffix(line, []byte(`"}`)) {
 		return nil, field, errors.New("does not end in its line field")
 	}

@@ -11,9 +11,9 @@ import (
 
 // rotatedFile holds the size and modification time that an older audit file had when the Writer
 // last checked it. Such a file should no longer change.
-type finished struct {
-	size int64
-	at   time.Time
+type rotatedFile struct {
+	size    int64
+	modTime time.Time
 }
 
 // checkRotatedFiles reports audit files before the current one that were modified or removed.
@@ -21,40 +21,40 @@ type finished struct {
 // content if its size or time has changed, or if this process sees the file for the first time and
 // it was modified after the next file began. It verifies at most one file per call, because new
 // records wait meanwhile.
-func (w *Writer) lookBack() {
+func (w *Writer) checkRotatedFiles() {
 	files, err := Files(w.cfg.Dir)
 	if err != nil {
 		return // Writing fails too in this case, and that failure is reported.
 	}
-	for name := range w.finished {
+	for name := range w.rotated {
 		if !slices.Contains(files, name) {
-			delete(w.finished, name)
-			w.tell(name, "somebody removed the audit file; the files of other nodes have its records")
+			delete(w.rotated, name)
+			w.reportTampering(name, "somebody removed the audit file; the files of other nodes have its records")
 		}
 	}
-	if w.finished == nil {
-		w.finished = map[string]finished{}
+	if w.rotated == nil {
+		w.rotated = map[string]rotatedFile{}
 	}
 	for i, name := range files[:max(0, slices.Index(files, w.name))] {
 		info, err := os.Lstat(name)
 		if err != nil {
 			continue // The file was removed, which the next call reports.
 		}
-		was, known := w.finished[name]
-		if known && was.size == info.Size() && was.at.Equal(info.ModTime()) {
+		was, known := w.rotated[name]
+		if known && was.size == info.Size() && was.modTime.Equal(info.ModTime()) {
 			continue
 		}
-		w.finished[name] = finished{info.Size(), info.ModTime()}
-		first, began, err := firstLine(files[i+1])
+		w.rotated[name] = rotatedFile{info.Size(), info.ModTime()}
+		first, began, err := readFirstLine(files[i+1])
 		switch {
 		case err != nil:
 			// The next file is damaged. That is reported separately, and must not be blamed on this
 			// file.
-			w.compare(name)
+			w.verifyRotatedFile(name)
 		case !known && !info.ModTime().After(began):
 			continue
 		default:
-			w.compare(name, File{Name: files[i+1], Data: bytes.NewReader(first)})
+			w.verifyRotatedFile(name, File{Name: files[i+1], Data: bytes.NewReader(first)})
 		}
 		return
 	}
@@ -63,32 +63,32 @@ func (w *Writer) lookBack() {
 // verifyRotatedFile verifies the named file and reports its first problem as tampering. next
 // optionally holds the first line of the following file, against which the end of this file is
 // checked.
-func (w *Writer) compare(name string, next ...File) {
+func (w *Writer) verifyRotatedFile(name string, next ...File) {
 	f, err := os.Open(name)
 	if err != nil {
-		w.tell(name, "cannot read the audit file", "error", err)
+		w.reportTampering(name, "cannot read the audit file", "error", err)
 		return
 	}
 	defer f.Close() //nolint:errcheck // it was only read
 	report, err := Verify(nil, append([]File{{Name: name, Data: f}}, next...)...)
 	switch {
 	case err != nil:
-		w.tell(name, "cannot read the audit file", "error", err)
+		w.reportTampering(name, "cannot read the audit file", "error", err)
 	case len(report.Problems) > 0:
 		p := report.Problems[0]
-		w.tell(name, "somebody changed the audit file; compare it with the files of other nodes", "line", p.Line, "line_problem", p.Text)
+		w.reportTampering(name, "somebody changed the audit file; compare it with the files of other nodes", "line", p.Line, "line_problem", p.Text)
 	}
 }
 
 // readFirstLine returns the verified first line of an audit file, and the time that the line
 // states.
-func firstLine(name string) (line []byte, at time.Time, err error) {
+func readFirstLine(name string) (line []byte, at time.Time, err error) {
 	f, err := os.Open(name)
 	if err != nil {
 		return nil, at, err
 	}
 	defer f.Close() //nolint:errcheck // it was only read
-	if line, err = bufio.NewReaderSize(f, maxLine).ReadBytes('\n'); err != nil {
+	if line, err = bufio.NewReaderSize(f, maxLineBytes).ReadBytes('\n'); err != nil {
 		return nil, at, err
 	}
 	report, err := Verify(nil, File{Name: name, Data: bytes.NewReader(line)})

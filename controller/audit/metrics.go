@@ -20,9 +20,9 @@ func (w *Writer) Register(r prometheus.Registerer) error {
 		total("tidegate_audit_records_total", "Audit records that this process wrote to the node's files.", func() float64 { return float64(w.total.Load()) }),
 		total("tidegate_audit_refusals_total", "Calls that this process refused, which the node's files count by caller and minute.", func() float64 { return float64(w.deps.Refusals.total.Load()) }),
 		gauge("tidegate_audit_last_record", "Number of the newest audit record in the node's files.", func() float64 { return float64(w.written.Load()) }),
-		gauge("tidegate_audit_behind_records", "Audit records that this node holds and that are not in its files yet. It stays above 0 while the disk fails.", w.behind),
+		gauge("tidegate_audit_behind_records", "Audit records that this node holds and that are not in its files yet. It stays above 0 while the disk fails.", w.unwrittenRecords),
 		gauge("tidegate_audit_changed", "1 when somebody else changed, replaced or removed an audit file of this node; else 0.", func() float64 {
-			if w.changed.Load() != nil {
+			if w.tampering.Load() != nil {
 				return 1
 			}
 			return 0
@@ -37,7 +37,7 @@ func (w *Writer) Register(r prometheus.Registerer) error {
 }
 
 // unwrittenRecords returns the number of audit records in the State that are not yet in the files.
-func (w *Writer) behind() float64 {
+func (w *Writer) unwrittenRecords() float64 {
 	head, _ := w.deps.Source.State().AuditHead()
 	if written := w.written.Load(); head != nil && head.Seq > written {
 		return float64(head.Seq - written)

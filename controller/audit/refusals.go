@@ -11,7 +11,7 @@ import (
 // maxRefusalKeys is the number of pairs of principal and code that are counted separately in one
 // minute. Further pairs are counted together. It also limits the counts that drain returns before
 // their minute has ended.
-const maxRefused = 256
+const maxRefusalKeys = 256
 
 // Refusals counts the calls that this node refused, by principal, code and minute, until the Writer
 // writes the counts to the audit file. It is safe for concurrent use.
@@ -21,17 +21,17 @@ type Refusals struct {
 
 	mu     sync.Mutex // guards the fields below
 	minute time.Time
-	counts map[refused]int
+	counts map[refusalKey]int
 	// flushedEarly is the number of counts of the current minute that drain has already returned.
-	early int
-	done  []Refusal // counts not yet returned by drain
+	flushedEarly int
+	pending      []Refusal // counts not yet returned by drain
 }
 
-type refused struct{ by, code string }
+type refusalKey struct{ by, code string }
 
 // NewRefusals returns an empty Refusals that reads the wall clock from now.
 func NewRefusals(now func() time.Time) *Refusals {
-	return &Refusals{now: now, counts: map[refused]int{}}
+	return &Refusals{now: now, counts: map[refusalKey]int{}}
 }
 
 // Note counts one call of principal by that was refused with the given code. It stores nothing
@@ -40,51 +40,51 @@ func (r *Refusals) Note(by, code string) {
 	r.total.Add(1)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.turn()
-	k := refused{by, code}
-	if _, known := r.counts[k]; !known && len(r.counts) >= maxRefused {
-		k = refused{"others", "others"}
+	r.advanceMinute()
+	k := refusalKey{by, code}
+	if _, known := r.counts[k]; !known && len(r.counts) >= maxRefusalKeys {
+		k = refusalKey{"others", "others"}
 	}
 	r.counts[k]++
 }
 
 // advanceMinute moves the counts to pending and starts a new minute if the current one has ended.
 // The caller must hold mu.
-func (r *Refusals) turn() {
+func (r *Refusals) advanceMinute() {
 	minute := r.now().UTC().Truncate(time.Minute)
 	if minute.Equal(r.minute) {
 		return
 	}
-	r.close()
+	r.moveCountsToPending()
 	r.minute = minute
-	r.early = 0
+	r.flushedEarly = 0
 }
 
 // moveCountsToPending moves the current counts to pending. It drops the oldest pending counts
 // beyond a limit, in case drain is not called. The caller must hold mu.
-func (r *Refusals) close() {
+func (r *Refusals) moveCountsToPending() {
 	var out []Refusal
 	for k, n := range r.counts {
 		out = append(out, Refusal{Minute: r.minute, By: k.by, Code: k.code, Count: n})
 	}
 	slices.SortFunc(out, func(a, b Refusal) int { return cmp.Or(cmp.Compare(a.By, b.By), cmp.Compare(a.Code, b.Code)) })
-	r.done = append(r.done, out...)
-	r.done = r.done[max(0, len(r.done)-8*maxRefused):]
+	r.pending = append(r.pending, out...)
+	r.pending = r.pending[max(0, len(r.pending)-8*maxRefusalKeys):]
 	clear(r.counts)
 }
 
 // drain removes and returns the counts since the last call. To keep a client that is refused
 // continuously from filling the files, it returns at most maxRefusalKeys counts of a minute early,
 // and holds back the rest until the minute ends. If all is true, it holds nothing back.
-func (r *Refusals) take(all bool) []Refusal {
+func (r *Refusals) drain(all bool) []Refusal {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.turn()
-	if all || r.early+len(r.counts) <= maxRefused {
-		r.early += len(r.counts)
-		r.close()
+	r.advanceMinute()
+	if all || r.flushedEarly+len(r.counts) <= maxRefusalKeys {
+		r.flushedEarly += len(r.counts)
+		r.moveCountsToPending()
 	}
-	out := r.done
-	r.done = nil
+	out := r.pending
+	r.pending = nil
 	return out
 }

@@ -41,19 +41,19 @@ type Report struct {
 	// writing it or the file was truncated.
 	Torn bool
 
-	end Digest // "line" field of the last line
+	lastDigest Digest // "line" field of the last line
 	// seq and hash identify the last record so far, according to a record, Begin or Gap line.
 	seq  uint64
 	hash Digest
 	// completeBytes is the offset of the end of the last complete line in the last file.
-	whole int64
+	completeBytes int64
 }
 
 // OK reports whether the files have no problems, no gaps and no incomplete last line. Records that
 // are missing at the end can be detected only by comparison with the cluster.
 func (r *Report) OK() bool { return len(r.Problems) == 0 && len(r.Gaps) == 0 && !r.Torn }
 
-func (r *Report) problem(file string, line int, format string, args ...any) {
+func (r *Report) addProblem(file string, line int, format string, args ...any) {
 	if len(r.Problems) == maxProblems {
 		r.More++
 		return
@@ -65,15 +65,15 @@ func (r *Report) problem(file string, line int, format string, args ...any) {
 // previous line, each record against its own hash and the previous record, and each file against
 // the end of the previous file. If onRecord is not nil, Verify calls it for each record. The error
 // reports a failure to read; problems with the content are listed in the Report.
-func Verify(see func(*policy.AuditRecord), files ...File) (*Report, error) {
+func Verify(onRecord func(*policy.AuditRecord), files ...File) (*Report, error) {
 	out := &Report{}
 	for i, f := range files {
-		v := verifier{Report: out, file: f.Name, see: see, first: i == 0}
+		v := verifier{Report: out, file: f.Name, onRecord: onRecord, isFirstFile: i == 0}
 		if out.Torn {
-			out.problem(files[i-1].Name, out.Lines, "the last line is cut off, and another file follows")
+			out.addProblem(files[i-1].Name, out.Lines, "the last line is cut off, and another file follows")
 			out.Torn = false
 		}
-		if err := v.run(f.Data); err != nil {
+		if err := v.verifyFile(f.Data); err != nil {
 			return out, fmt.Errorf("cannot read %q: %w", f.Name, err)
 		}
 	}
@@ -90,88 +90,88 @@ type File struct {
 // verifiers of the other files.
 type verifier struct {
 	*Report
-	file  string
-	see   func(*policy.AuditRecord)
-	first bool
+	file        string
+	onRecord    func(*policy.AuditRecord)
+	isFirstFile bool
 
-	line      int
-	before    Digest // "line" field of the previous line
-	endBefore Digest // prevFileDigest is the "line" field of the previous file's last line.
+	line           int
+	prevDigest     Digest // "line" field of the previous line
+	prevFileDigest Digest // prevFileDigest is the "line" field of the previous file's last line.
 }
 
-func (v *verifier) run(in io.Reader) error {
-	r := bufio.NewReaderSize(in, maxLine+1)
-	v.whole = 0
-	v.endBefore = v.end
+func (v *verifier) verifyFile(in io.Reader) error {
+	r := bufio.NewReaderSize(in, maxLineBytes+1)
+	v.completeBytes = 0
+	v.prevFileDigest = v.lastDigest
 	for {
 		line, err := r.ReadSlice('\n')
 		switch {
 		case errors.Is(err, io.EOF) && len(line) == 0:
 			if v.line == 0 {
-				v.problem(v.file, 1, "the file is empty")
+				v.addProblem(v.file, 1, "the file is empty")
 			}
 			return nil
 		case errors.Is(err, io.EOF):
 			v.Torn = true
 			return nil
 		case errors.Is(err, bufio.ErrBufferFull):
-			v.problem(v.file, v.line+1, "the line has more than %d bytes", maxLine)
+			v.addProblem(v.file, v.line+1, "the line has more than %d bytes", maxLineBytes)
 			return nil
 		case err != nil:
 			return err
 		}
 		v.line++
 		v.Lines++
-		v.whole += int64(len(line))
-		v.check(bytes.TrimRight(line, "\r\n")) // A copy of the file may have CRLF line endings.
+		v.completeBytes += int64(len(line))
+		v.checkLine(bytes.TrimRight(line, "\r\n")) // A copy of the file may have CRLF line endings.
 	}
 }
 
 // checkLine verifies one line. The line after a modified one is checked against the digest that the
 // modified line states, so that one modification is reported as one problem.
-func (v *verifier) check(line []byte) {
-	body, field, err := split(line)
+func (v *verifier) checkLine(line []byte) {
+	body, field, err := splitLineField(line)
 	if err != nil {
-		v.problem(v.file, v.line, "was changed: it %v", err)
+		v.addProblem(v.file, v.line, "was changed: it %v", err)
 		return
 	}
-	before := v.before
-	v.before, v.end = field, field
+	before := v.prevDigest
+	v.prevDigest, v.lastDigest = field, field
 	whole := append(append([]byte{}, body...), '}')
-	var h head
+	var h lineHeader
 	if err := json.Unmarshal(whole, &h); err != nil {
-		v.problem(v.file, v.line, "was changed: %v", err)
+		v.addProblem(v.file, v.line, "was changed: %v", err)
 		return
 	}
-	err = v.read(h.Kind, whole)
+	err = v.checkContent(h.Kind, whole)
 	switch { // Report only the first failed check, so that one modification is one problem.
 	case h.N != uint64(v.line):
-		v.problem(v.file, v.line, "states that it is line %d: lines before it were removed, added or moved", h.N)
+		v.addProblem(v.file, v.line, "states that it is line %d: lines before it were removed, added or moved", h.N)
 	case v.line == 1 && h.Kind != kindBegin:
-		v.problem(v.file, v.line, "is not the beginning of a file: the lines before it were removed")
+		v.addProblem(v.file, v.line, "is not the beginning of a file: the lines before it were removed")
 	case err != nil:
-		v.problem(v.file, v.line, "%v", err)
-	case link(before, body) != field:
-		v.problem(v.file, v.line, "was changed, or the line before it was")
+		v.addProblem(v.file, v.line, "%v", err)
+	case lineDigest(before, body) != field:
+		v.addProblem(v.file, v.line, "was changed, or the line before it was")
 	}
 }
 
 // checkContent decodes a line of the given kind, checks it against the preceding lines, and updates
 // the Report.
-func (v *verifier) read(kind string, line []byte) error {
+func (v *verifier) checkContent(kind string, line []byte) error {
 	switch kind {
 	case kindBegin:
 		var b Begin
-		return errors.Join(strict(line, &b), v.begin(b))
+		return errors.Join(decodeStrict(line, &b), v.checkBegin(b))
 	case kindRecord:
 		var l recordLine
-		if err := strict(line, &l); err != nil {
+		if err := decodeStrict(line, &l); err != nil {
 			return err
 		}
-		return v.record(l.record())
+		return v.checkRecord(l.toAuditRecord())
 	case kindGap:
 		var g Gap
-		if err := strict(line, &g); err != nil {
+		if err := decodeStrict(line, &g); err != nil {
 			return err
 		}
 		if g.From != v.seq+1 || g.To < g.From {
@@ -182,7 +182,7 @@ func (v *verifier) read(kind string, line []byte) error {
 		return nil
 	case kindRefusals:
 		var r Refusal
-		if err := strict(line, &r); err != nil {
+		if err := decodeStrict(line, &r); err != nil {
 			return err
 		}
 		v.Refused += r.Count
@@ -192,7 +192,7 @@ func (v *verifier) read(kind string, line []byte) error {
 }
 
 // decodeStrict decodes a JSON line and rejects unknown fields.
-func strict(line []byte, into any) error {
+func decodeStrict(line []byte, into any) error {
 	d := json.NewDecoder(bytes.NewReader(line))
 	d.DisallowUnknownFields()
 	if err := d.Decode(into); err != nil {
@@ -202,20 +202,20 @@ func strict(line []byte, into any) error {
 }
 
 // checkBegin checks that b is the first line of its file and continues the previous file.
-func (v *verifier) begin(b Begin) error {
+func (v *verifier) checkBegin(b Begin) error {
 	if v.line != 1 {
 		return errors.New("is the beginning of a file, in the middle of one")
 	}
 	seq, hash := v.seq, v.hash
 	v.seq, v.hash = b.Seq, b.Hash
-	if v.first {
+	if v.isFirstFile {
 		v.Begin = b
 		return nil
 	}
 	if b.Why != "" {
 		return nil // The line itself states that it does not continue the previous file.
 	}
-	if b.After != v.endBefore {
+	if b.After != v.prevFileDigest {
 		return errors.New("does not continue the file before: lines at its end were removed or changed, or a file is missing")
 	}
 	if b.Seq != seq || b.Hash != hash && hash != (Digest{}) {
@@ -226,7 +226,7 @@ func (v *verifier) begin(b Begin) error {
 
 // checkRecord adds r to the Report, and checks its hash, its sequence number and its link to the
 // previous record.
-func (v *verifier) record(r *policy.AuditRecord) error {
+func (v *verifier) checkRecord(r *policy.AuditRecord) error {
 	seq, hash := v.seq, v.hash
 	v.seq, v.hash = r.Seq, r.Hash
 	v.Records++
@@ -234,8 +234,8 @@ func (v *verifier) record(r *policy.AuditRecord) error {
 		v.First = r
 	}
 	v.Last = r
-	if v.see != nil {
-		v.see(r)
+	if v.onRecord != nil {
+		v.onRecord(r)
 	}
 	switch {
 	case r.Hash != r.Sum():

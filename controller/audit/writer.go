@@ -26,12 +26,12 @@ const (
 const (
 	// minBatchInterval is the minimum time between two batches. Each batch ends with an fsync,
 	// which would delay raft's own.
-	pause = 250 * time.Millisecond
+	minBatchInterval = 250 * time.Millisecond
 	// idleInterval is how long the Writer waits for new records before it writes the refusal
 	// counts, which thus reach the disk within a second.
-	idle = 500 * time.Millisecond
+	idleInterval = 500 * time.Millisecond
 	// retryInterval is how long the Writer waits after a disk error.
-	again = 5 * time.Second
+	retryInterval = 5 * time.Second
 )
 
 // Source provides the state that holds the audit chain. controller.Controller implements it.
@@ -67,14 +67,14 @@ type Writer struct {
 	deps Deps
 	log  *slog.Logger
 
-	file *os.File
-	name string
-	enc  *Encoder
-	base int64     // size of the file when enc was created
-	left time.Time // lastModTime is the file's modification time after this node's last write.
+	file        *os.File
+	name        string
+	enc         *Encoder
+	baseSize    int64     // size of the file when enc was created
+	lastModTime time.Time // lastModTime is the file's modification time after this node's last write.
 
 	// rotated holds the older files that checkRotatedFiles has seen, by name.
-	finished map[string]finished
+	rotated map[string]rotatedFile
 
 	seq  uint64 // number of the last record in the files
 	hash Digest // chain hash of record seq
@@ -84,7 +84,7 @@ type Writer struct {
 	failure atomic.Pointer[string]
 	// tampering describes the last external modification of the files. It is nil if none was
 	// detected.
-	changed atomic.Pointer[string]
+	tampering atomic.Pointer[string]
 }
 
 // NewWriter returns a Writer. It does not access the files until Run is called.
@@ -101,7 +101,7 @@ func NewWriter(cfg Config, deps Deps) *Writer {
 // Written returns the sequence number of the last record in the files, and a description of the
 // current write error or of detected tampering. failure is empty if there is neither.
 func (w *Writer) Written() (seq uint64, failure string) {
-	for _, p := range []*atomic.Pointer[string]{&w.failure, &w.changed} {
+	for _, p := range []*atomic.Pointer[string]{&w.failure, &w.tampering} {
 		if text := p.Load(); text != nil {
 			return w.written.Load(), *text
 		}
@@ -111,10 +111,10 @@ func (w *Writer) Written() (seq uint64, failure string) {
 
 // reportTampering logs that an audit file was modified externally, and stores the text for Written
 // and the metrics.
-func (w *Writer) tell(file, text string, args ...any) {
+func (w *Writer) reportTampering(file, text string, args ...any) {
 	w.log.Error("an audit file is not as this node left it", append([]any{"file", file, "problem", text}, args...)...)
 	text = filepath.Base(file) + ": " + text
-	w.changed.Store(&text)
+	w.tampering.Store(&text)
 }
 
 // Run writes new records and refusal counts until ctx is done, and then writes the remaining ones.
@@ -125,20 +125,20 @@ func (w *Writer) Run(ctx context.Context) error {
 	for {
 		// Get the channel before reading the state, so that no update is missed.
 		updated := w.deps.Source.Updated()
-		wait := idle
-		if err := w.batch(false); err != nil {
-			w.fail(err)
-			wait = again
+		wait := idleInterval
+		if err := w.writeBatch(false); err != nil {
+			w.reportFailure(err)
+			wait = retryInterval
 			updated = nil
 		} else {
 			w.failure.Store(nil)
 		}
-		if ctx.Err() == nil && !sleep(ctx, nil, pause) {
+		if ctx.Err() == nil && !sleep(ctx, nil, minBatchInterval) {
 			sleep(ctx, updated, wait)
 		}
 		if ctx.Err() != nil {
-			if err := w.batch(true); err != nil {
-				w.fail(err)
+			if err := w.writeBatch(true); err != nil {
+				w.reportFailure(err)
 			}
 			return nil
 		}
@@ -161,7 +161,7 @@ func sleep(ctx context.Context, wake <-chan struct{}, d time.Duration) bool {
 
 // reportFailure stores err for Written, logs it unless it repeats the previous error, and closes
 // the file.
-func (w *Writer) fail(err error) {
+func (w *Writer) reportFailure(err error) {
 	text := err.Error()
 	if old := w.failure.Swap(&text); old == nil || *old != text {
 		w.log.Error("cannot keep the audit file; the records stay in the cluster's state, and the node tries again", "error", err)
@@ -181,28 +181,28 @@ func (w *Writer) closeFile() {
 // writeBatch checks the files for tampering, appends the new records and refusal counts, and syncs
 // the file. It rotates the file if it has reached MaxFile. If last is true, it also writes the
 // counts that would be held back.
-func (w *Writer) batch(last bool) error {
-	if w.file != nil && !w.untouched() {
-		w.tell(w.name, "somebody else wrote to the audit file, replaced or removed it; compare it with the files of other nodes")
+func (w *Writer) writeBatch(last bool) error {
+	if w.file != nil && !w.isFileUnmodified() {
+		w.reportTampering(w.name, "somebody else wrote to the audit file, replaced or removed it; compare it with the files of other nodes")
 		w.closeFile()
 	}
 	var states []*policy.State
 	if w.file == nil {
-		stop := hold(w.deps.Source)
+		stop := retainStates(w.deps.Source)
 		err := w.open()
 		if states = stop(); err != nil {
 			return err
 		}
 	}
-	w.lookBack()
-	defer w.leave()
+	w.checkRotatedFiles()
+	defer w.recordModTime()
 	before := w.enc.size
 	for _, s := range append(states, w.deps.Source.State()) {
-		if err := w.records(s); err != nil {
+		if err := w.writeRecords(s); err != nil {
 			return err
 		}
 	}
-	for _, r := range w.deps.Refusals.take(last) {
+	for _, r := range w.deps.Refusals.drain(last) {
 		if err := w.enc.Refusal(r); err != nil {
 			return err
 		}
@@ -214,41 +214,41 @@ func (w *Writer) batch(last bool) error {
 		return fmt.Errorf("cannot write audit file %q: %w", w.name, err)
 	}
 	w.written.Store(w.seq)
-	if w.base+w.enc.size < w.cfg.MaxFile {
+	if w.baseSize+w.enc.size < w.cfg.MaxFile {
 		return nil
 	}
-	return w.next("")
+	return w.rotate("")
 }
 
 // isFileUnmodified reports whether the open file is still at its path, with the size and
 // modification time of the last write. An editor may replace the file, and data written to the old
 // one would then be lost.
-func (w *Writer) untouched() bool {
-	mine, err := w.file.Stat()
+func (w *Writer) isFileUnmodified() bool {
+	opened, err := w.file.Stat()
 	if err != nil {
 		return false
 	}
-	there, err := os.Lstat(w.name)
-	if err != nil || !os.SameFile(mine, there) {
+	atPath, err := os.Lstat(w.name)
+	if err != nil || !os.SameFile(opened, atPath) {
 		return false
 	}
-	return mine.Size() == w.base+w.enc.size && mine.ModTime().Equal(w.left)
+	return opened.Size() == w.baseSize+w.enc.size && opened.ModTime().Equal(w.lastModTime)
 }
 
 // recordModTime stores the file's modification time, so that an edit that keeps the size can be
 // detected.
-func (w *Writer) leave() {
+func (w *Writer) recordModTime() {
 	if w.file == nil {
 		return
 	}
-	if mine, err := w.file.Stat(); err == nil {
-		w.left = mine.ModTime()
+	if info, err := w.file.Stat(); err == nil {
+		w.lastModTime = info.ModTime()
 	}
 }
 
 // writeRecords appends the records of s that are newer than the last one in the files. It writes a
 // Gap line for records that s no longer holds.
-func (w *Writer) records(s *policy.State) error {
+func (w *Writer) writeRecords(s *policy.State) error {
 	head, _ := s.AuditHead()
 	if head == nil || head.Seq < w.seq {
 		return nil // The node has not replayed its raft log yet.
@@ -256,7 +256,7 @@ func (w *Writer) records(s *policy.State) error {
 	if w.seq > 0 {
 		for r := range s.AuditFrom(w.seq) {
 			if r.Seq == w.seq && Digest(r.Hash) != w.hash {
-				return w.foreign(s, r)
+				return w.rotateAfterHashMismatch(s, r)
 			}
 			break
 		}
@@ -280,20 +280,20 @@ func (w *Writer) records(s *policy.State) error {
 
 // rotateAfterHashMismatch reports that the file's last record differs from the cluster's record r,
 // starts a new file, and writes all records of s to it.
-func (w *Writer) foreign(s *policy.State, r *policy.AuditRecord) error {
-	w.tell(w.name, "the audit file was changed: its last record is not the cluster's; it is left as it is, and a new one begins",
+func (w *Writer) rotateAfterHashMismatch(s *policy.State, r *policy.AuditRecord) error {
+	w.reportTampering(w.name, "the audit file was changed: its last record is not the cluster's; it is left as it is, and a new one begins",
 		"seq", r.Seq, "file_hash", w.hash.String(), "cluster_hash", Digest(r.Hash).String())
 	why := fmt.Sprintf("record %d of %s is not the cluster's", r.Seq, filepath.Base(w.name))
 	w.seq, w.hash = 0, Digest{}
-	if err := w.next(why); err != nil {
+	if err := w.rotate(why); err != nil {
 		return err
 	}
-	return w.records(s)
+	return w.writeRecords(s)
 }
 
 // fileNamePattern is the format of an audit file's name. The number is padded so that the names
 // sort in numerical order.
-const pattern = "audit-%06d.jsonl"
+const fileNamePattern = "audit-%06d.jsonl"
 
 // Files returns the paths of the audit files in dir, oldest first.
 func Files(dir string) ([]string, error) {
@@ -322,16 +322,16 @@ func (w *Writer) open() error {
 	}
 	if len(files) == 0 {
 		w.seq, w.hash = 0, Digest{}
-		return w.begin(filepath.Join(w.cfg.Dir, fmt.Sprintf(pattern, 1)), Begin{})
+		return w.createFile(filepath.Join(w.cfg.Dir, fmt.Sprintf(fileNamePattern, 1)), Begin{})
 	}
 	w.name = files[len(files)-1]
-	return w.resume()
+	return w.resumeFile()
 }
 
 // resumeFile verifies the newest file and prepares to append to it. If the file was modified, it
 // starts a new one. It truncates an incomplete last line, which a crash during a write leaves
 // behind and which was never reported as written.
-func (w *Writer) resume() error {
+func (w *Writer) resumeFile() error {
 	f, err := os.OpenFile(w.name, os.O_RDWR|os.O_APPEND, 0)
 	if err != nil {
 		return fmt.Errorf("cannot open audit file: %w", err)
@@ -346,17 +346,17 @@ func (w *Writer) resume() error {
 		if err := f.Truncate(0); err != nil {
 			return fmt.Errorf("cannot cut audit file: %w", err)
 		}
-		return w.head(f, Begin{Why: "the beginning of this file was cut off"})
+		return w.writeBeginLine(f, Begin{Why: "the beginning of this file was cut off"})
 	}
 	if len(report.Problems) > 0 {
 		p := report.Problems[0]
-		w.tell(w.name, "the audit file was changed; it is left as it is, and a new one begins", "line", p.Line, "line_problem", p.Text)
+		w.reportTampering(w.name, "the audit file was changed; it is left as it is, and a new one begins", "line", p.Line, "line_problem", p.Text)
 		w.seq, w.hash = 0, Digest{} // Write all records that the State still holds again.
-		return w.next(fmt.Sprintf("line %d of %s: %s", p.Line, filepath.Base(w.name), p.Text))
+		return w.rotate(fmt.Sprintf("line %d of %s: %s", p.Line, filepath.Base(w.name), p.Text))
 	}
 	if report.Torn {
 		w.log.Warn("the last line of the audit file has no end; it is cut off", "file", w.name, "line", report.Lines+1)
-		if err := f.Truncate(report.whole); err != nil {
+		if err := f.Truncate(report.completeBytes); err != nil {
 			return fmt.Errorf("cannot cut audit file: %w", err)
 		}
 	}
@@ -365,49 +365,49 @@ func (w *Writer) resume() error {
 		// operator has removed the older files.
 		if files, err := Files(w.cfg.Dir); err == nil && len(files) > 1 {
 			text := "a file was changed, and " + filepath.Base(w.name) + " begun: " + why
-			w.changed.CompareAndSwap(nil, &text)
+			w.tampering.CompareAndSwap(nil, &text)
 		}
 	}
-	w.base = report.whole
-	w.enc = &Encoder{w: f, n: uint64(report.Lines), last: report.end}
+	w.baseSize = report.completeBytes
+	w.enc = &Encoder{w: f, lines: uint64(report.Lines), lastDigest: report.lastDigest}
 	w.written.Store(w.seq)
 	return nil
 }
 
 // rotate closes the current file, starts the next one and removes the oldest files. reason is empty
 // for a normal rotation by size.
-func (w *Writer) next(why string) error {
-	b := Begin{Seq: w.seq, Hash: w.hash, Why: why}
+func (w *Writer) rotate(reason string) error {
+	b := Begin{Seq: w.seq, Hash: w.hash, Why: reason}
 	if w.enc != nil {
-		b.After = w.enc.last
+		b.After = w.enc.lastDigest
 	}
 	var n int
-	if _, err := fmt.Sscanf(filepath.Base(w.name), pattern, &n); err != nil {
+	if _, err := fmt.Sscanf(filepath.Base(w.name), fileNamePattern, &n); err != nil {
 		return fmt.Errorf("cannot read the number of audit file %q: %w", w.name, err)
 	}
 	w.closeFile()
-	if err := w.begin(filepath.Join(w.cfg.Dir, fmt.Sprintf(pattern, n+1)), b); err != nil {
+	if err := w.createFile(filepath.Join(w.cfg.Dir, fmt.Sprintf(fileNamePattern, n+1)), b); err != nil {
 		return err
 	}
-	return w.forget()
+	return w.removeOldFiles()
 }
 
-func (w *Writer) begin(name string, b Begin) error {
+func (w *Writer) createFile(name string, b Begin) error {
 	f, err := os.OpenFile(name, os.O_RDWR|os.O_APPEND|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return fmt.Errorf("cannot begin audit file: %w", err)
 	}
 	w.name = name
-	return w.head(f, b)
+	return w.writeBeginLine(f, b)
 }
 
 // writeBeginLine makes f the current file, writes b as its first line, and syncs the directory.
-func (w *Writer) head(f *os.File, b Begin) (err error) {
+func (w *Writer) writeBeginLine(f *os.File, b Begin) (err error) {
 	b.Cluster = w.cfg.Cluster
 	b.Node = w.cfg.Node
 	b.At = w.deps.Now()
 	w.file = f
-	w.base = 0
+	w.baseSize = 0
 	if w.enc, err = NewEncoder(f, b); err != nil {
 		return err
 	}
@@ -415,7 +415,7 @@ func (w *Writer) head(f *os.File, b Begin) (err error) {
 }
 
 // removeOldFiles removes the oldest audit files, so that at most Config.Keep remain.
-func (w *Writer) forget() error {
+func (w *Writer) removeOldFiles() error {
 	files, err := Files(w.cfg.Dir)
 	if err != nil {
 		return err
@@ -424,7 +424,7 @@ func (w *Writer) forget() error {
 		if err := os.Remove(f); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("cannot remove the oldest audit file: %w", err)
 		}
-		delete(w.finished, f)
+		delete(w.rotated, f)
 		w.log.Info("removed the oldest audit file", "file", f)
 	}
 	return nil

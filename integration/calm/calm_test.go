@@ -13,7 +13,7 @@ import (
 
 func networkOf(t *testing.T, flags string) *network {
 	t.Helper()
-	o, err := parse(strings.Fields(flags))
+	o, err := parseOptions(strings.Fields(flags))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -38,7 +38,7 @@ func TestTrafficIsPinned(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			hash := sha256.New()
-			if err := networkOf(t, row.flags).capture(t.Context(), hash); err != nil {
+			if err := networkOf(t, row.flags).writePcap(t.Context(), hash); err != nil {
 				t.Fatal(err)
 			}
 			if got := fmt.Sprintf("%x", hash.Sum(nil)); got != row.want {
@@ -54,9 +54,9 @@ func TestStandardRunsCoverTheTarget(t *testing.T) {
 	seen := map[string]bool{}
 	for _, standard := range standardRuns() {
 		n := networkOf(t, standard.flags)
-		hours += n.hours() * float64(len(n.capacities))
+		hours += n.customerHours() * float64(len(n.capacities))
 		floods += len(n.floods)
-		flooded := map[*site]bool{}
+		flooded := map[*measuredCustomer]bool{}
 		for _, f := range n.floods {
 			if flooded[f.victim] {
 				t.Errorf("%s is flooded twice, so one incident would count for both floods", f.victim.id)
@@ -67,7 +67,7 @@ func TestStandardRunsCoverTheTarget(t *testing.T) {
 			seen[s.name] = true
 		}
 	}
-	if hours < targetHours || floods == 0 || len(seen) != len(kinds) {
+	if hours < targetHours || floods == 0 || len(seen) != len(customerKinds) {
 		t.Errorf("%.0f customer-hours, %d floods, kinds %v", hours, floods, seen)
 	}
 }
@@ -75,7 +75,7 @@ func TestStandardRunsCoverTheTarget(t *testing.T) {
 func TestJudge(t *testing.T) {
 	n := networkOf(t, "-floods 1200 -for 40m")
 	at := func(what, id string, from int) *event {
-		return &event{subject: subject{what: what, id: id, customer: n.floods[0].victim.id}, from: from, until: from + 10}
+		return &event{eventKey: eventKey{kind: what, id: id, customer: n.floods[0].victim.id}, from: from, until: from + 10}
 	}
 	found := at(attack, "flood", 1205)
 	attacks := []*event{found}
@@ -96,9 +96,9 @@ func TestJudge(t *testing.T) {
 		{"few attacks", attacks[:len(attacks)-1], 0, false},
 		{"too many attacks", attacks, 0, true},
 	} {
-		s := (&observer{network: n, events: row.events}).judge(io.Discard)
-		if s.counts[page] != row.pages || errors.Is(s.check(), errMissed) != row.missed {
-			t.Errorf("%s: %s; %v", row.name, &s, s.check())
+		s := (&observer{network: n, events: row.events}).evaluate(io.Discard)
+		if s.counts[page] != row.pages || errors.Is(s.checkTarget(), errTargetMissed) != row.missed {
+			t.Errorf("%s: %s; %v", row.name, &s, s.checkTarget())
 		}
 	}
 }

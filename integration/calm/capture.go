@@ -25,26 +25,26 @@ func (r run) save(ctx context.Context, dir string) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(n.capture(ctx, file), file.Close())
+	return errors.Join(n.writePcap(ctx, file), file.Close())
 }
 
 // writePcap simulates the traffic and writes the exported datagrams to w, as a pcap of Ethernet
 // frames addressed to 192.0.2.1:6343.
-func (n *network) capture(ctx context.Context, w io.Writer) error {
+func (n *network) writePcap(ctx context.Context, w io.Writer) error {
 	const collector = 192<<24 | 2<<8 | 1
 	out := bufio.NewWriter(w)
-	b := words(nil, 0xa1b2c3d4, 2<<16|4, 0, 0, 65535, 1)
+	b := appendUint32s(nil, 0xa1b2c3d4, 2<<16|4, 0, 0, 65535, 1)
 	_, err := out.Write(b) // A bufio.Writer returns this error again from each later write.
 	write := func(router uint32, datagram []byte, now time.Time) {
 		size := uint32(len(datagram))
-		b = words(b[:0], uint32(now.Unix()), uint32(now.Nanosecond()/1000), size+42, size+42)
-		b = append(words(b, 2<<24, 2<<8, 1), 8, 0)                             // Ethernet
-		b = words(b, 0x45<<24|(size+28), 0, 64<<24|udp<<16, router, collector) // IP
-		b = words(b, 50000<<16|6343, (size+8)<<16)                             // UDP
+		b = appendUint32s(b[:0], uint32(now.Unix()), uint32(now.Nanosecond()/1000), size+42, size+42)
+		b = append(appendUint32s(b, 2<<24, 2<<8, 1), 8, 0)                             // Ethernet
+		b = appendUint32s(b, 0x45<<24|(size+28), 0, 64<<24|udp<<16, router, collector) // IP
+		b = appendUint32s(b, 50000<<16|6343, (size+8)<<16)                             // UDP
 		b = append(b, datagram...)
 		_, err = out.Write(b)
 	}
-	if err := n.play(ctx, write, func(int, time.Time) error { return err }); err != nil {
+	if err := n.simulate(ctx, write, func(int, time.Time) error { return err }); err != nil {
 		return err
 	}
 	return out.Flush()

@@ -12,11 +12,11 @@ const (
 	inactiveTimeout = 15 * time.Second
 	// flushThreshold is the body size in bytes above which a datagram is sent. At this size, one
 	// more sample still fits the MTU.
-	fullDatagram = 1280
+	flushThreshold = 1280
 )
 
 // appendUint32s appends the values to b in network byte order.
-func words(b []byte, w ...uint32) []byte {
+func appendUint32s(b []byte, w ...uint32) []byte {
 	for _, v := range w {
 		b = binary.BigEndian.AppendUint32(b, v)
 	}
@@ -25,34 +25,34 @@ func words(b []byte, w ...uint32) []byte {
 
 // cacheEntry is an entry of a router's flow cache.
 type cacheEntry struct {
-	tuple
+	fiveTuple
 	flags          uint8
 	bytes, packets uint32
 	first, last    time.Time
 }
 
 // datagramSink receives a datagram that a router exported. It must not retain the datagram.
-type sink func(router uint32, datagram []byte, now time.Time)
+type datagramSink func(router uint32, datagram []byte, now time.Time)
 
 // router simulates a flow exporter. It exports IPFIX if cache is not nil, and sFlow otherwise.
 type router struct {
-	address, sampling           uint32
-	boot                        time.Time
-	send                        sink
-	cache                       map[tuple]*cacheEntry
-	records                     []*cacheEntry
-	body, out                   []byte
-	n, datagrams, samples, sent uint32
+	address, sampling                        uint32
+	boot                                     time.Time
+	send                                     datagramSink
+	cache                                    map[fiveTuple]*cacheEntry
+	records                                  []*cacheEntry
+	body, out                                []byte
+	pendingRecords, datagrams, samples, sent uint32
 }
 
 // addSample adds a sampled packet to the IPFIX flow cache, or appends it to the pending datagram as
 // an sFlow flow sample.
-func (e *router) add(p packet, now time.Time) {
+func (e *router) addSample(p packet, now time.Time) {
 	if e.cache != nil {
-		r := e.cache[p.tuple]
+		r := e.cache[p.fiveTuple]
 		if r == nil {
-			r = &cacheEntry{tuple: p.tuple, first: now}
-			e.cache[p.tuple] = r
+			r = &cacheEntry{fiveTuple: p.fiveTuple, first: now}
+			e.cache[p.fiveTuple] = r
 			e.records = append(e.records, r)
 		}
 		r.flags |= p.flags
@@ -69,7 +69,7 @@ func (e *router) add(p packet, now time.Time) {
 	h[22] = 58   // TTL
 	h[23] = p.proto
 	binary.BigEndian.PutUint16(h[16:], p.length)
-	words(h[:26], p.src, p.dst, uint32(p.sport)<<16|uint32(p.dport))
+	appendUint32s(h[:26], p.src, p.dst, uint32(p.sport)<<16|uint32(p.dport))
 	if p.proto == tcp {
 		h[46] = 0x50 // data offset
 		h[47] = p.flags
@@ -79,82 +79,82 @@ func (e *router) add(p packet, now time.Time) {
 	}
 	e.samples++
 	// The flow sample begins with its type, length, sequence number and source.
-	e.body = words(e.body, 1, 116, e.samples, 1)
+	e.body = appendUint32s(e.body, 1, 116, e.samples, 1)
 	// Then follow the sampling rate, pool, drops, input, output and number of records.
-	e.body = words(e.body, e.sampling, e.samples*e.sampling, 0, 1, 2, 1)
+	e.body = appendUint32s(e.body, e.sampling, e.samples*e.sampling, 0, 1, 2, 1)
 	// The raw header record has its type, length, protocol (Ethernet), frame length, stripped bytes
 	// and header length.
-	e.body = words(e.body, 1, 76, 1, max(uint32(p.length)+18, 64), 4, 60)
+	e.body = appendUint32s(e.body, 1, 76, 1, max(uint32(p.length)+18, 64), 4, 60)
 	e.body = append(e.body, h[:]...)
-	e.added(now)
+	e.recordAdded(now)
 }
 
 // portCounters holds the counters of the router interface that faces a customer.
-type port struct {
+type portCounters struct {
 	index, polls                     uint32
 	speed, octets, packets, discards float64
 }
 
 // exportCounters appends an sFlow counter sample with the generic interface counters of p to the
 // pending datagram.
-func (e *router) counters(p *port, now time.Time) {
+func (e *router) exportCounters(p *portCounters, now time.Time) {
 	p.polls++
-	b := binary.BigEndian.AppendUint64(words(e.body, 2, 108, p.polls, p.index, 1, 1, 88, p.index, 6), uint64(p.speed))
-	b = binary.BigEndian.AppendUint64(words(b, 1, 3, 0, 0, 0, 0, 0, 0, 0, 0), uint64(p.octets))
-	e.body = words(b, uint32(uint64(p.packets)), 0, 0, uint32(uint64(p.discards)), 0, 0)
-	e.added(now)
+	b := binary.BigEndian.AppendUint64(appendUint32s(e.body, 2, 108, p.polls, p.index, 1, 1, 88, p.index, 6), uint64(p.speed))
+	b = binary.BigEndian.AppendUint64(appendUint32s(b, 1, 3, 0, 0, 0, 0, 0, 0, 0, 0), uint64(p.octets))
+	e.body = appendUint32s(b, uint32(uint64(p.packets)), 0, 0, uint32(uint64(p.discards)), 0, 0)
+	e.recordAdded(now)
 }
 
 // exportExpiredFlows exports the IPFIX template, and the cached flows whose active or inactive
 // timeout has passed.
-func (e *router) expire(now time.Time) {
-	template := words(nil, 256<<16|13)
+func (e *router) exportExpiredFlows(now time.Time) {
+	template := appendUint32s(nil, 256<<16|13)
 	// Each pair is the ID of an information element and its length.
 	for f := range slices.Chunk([]uint32{8, 4, 12, 4, 7, 2, 11, 2, 4, 1, 6, 1, 1, 4, 2, 4, 10, 4, 14, 4, 34, 4, 152, 8, 153, 8}, 2) {
-		template = words(template, f[0]<<16|f[1])
+		template = appendUint32s(template, f[0]<<16|f[1])
 	}
-	e.set(2, template, now)
+	e.sendIPFIXSet(2, template, now)
 	e.records = slices.DeleteFunc(e.records, func(r *cacheEntry) bool {
 		if now.Sub(r.first) < activeTimeout && now.Sub(r.last) < inactiveTimeout {
 			return false
 		}
-		b := append(words(e.body, r.src, r.dst, uint32(r.sport)<<16|uint32(r.dport)), r.proto, r.flags)
-		b = words(b, r.bytes, r.packets, 1, 2, e.sampling)
+		b := append(appendUint32s(e.body, r.src, r.dst, uint32(r.sport)<<16|uint32(r.dport)), r.proto, r.flags)
+		b = appendUint32s(b, r.bytes, r.packets, 1, 2, e.sampling)
 		e.body = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, uint64(r.first.UnixMilli())), uint64(r.last.UnixMilli()))
-		e.added(now)
-		delete(e.cache, r.tuple)
+		e.recordAdded(now)
+		delete(e.cache, r.fiveTuple)
 		return true
 	})
 }
 
 // recordAdded counts a record that was appended to the pending datagram, and sends the datagram if
 // it is full.
-func (e *router) added(now time.Time) {
-	e.n++
-	if len(e.body) > fullDatagram {
+func (e *router) recordAdded(now time.Time) {
+	e.pendingRecords++
+	if len(e.body) > flushThreshold {
 		e.flush(now)
 	}
 }
 
 // flush sends the pending records, if there are any, as one sFlow or IPFIX datagram.
 func (e *router) flush(now time.Time) {
-	if e.n == 0 {
+	if e.pendingRecords == 0 {
 		return
 	}
 	e.datagrams++
 	if e.cache == nil {
-		e.out = append(words(e.out[:0], 5, 1, e.address, 0, e.datagrams, uint32(now.Sub(e.boot).Milliseconds()), e.n), e.body...)
+		e.out = append(appendUint32s(e.out[:0], 5, 1, e.address, 0, e.datagrams, uint32(now.Sub(e.boot).Milliseconds()), e.pendingRecords), e.body...)
 		e.send(e.address, e.out, now)
 	} else {
-		e.set(256, e.body, now)
+		e.sendIPFIXSet(256, e.body, now)
 	}
-	e.sent += e.n
-	e.n = 0
+	e.sent += e.pendingRecords
+	e.pendingRecords = 0
 	e.body = e.body[:0]
 }
 
 // sendIPFIXSet sends an IPFIX message that consists of one set.
-func (e *router) set(id uint32, body []byte, now time.Time) {
-	e.out = append(words(e.out[:0], 10<<16|uint32(20+len(body)), uint32(now.Unix()), e.sent, 1, id<<16|uint32(4+len(body))), body...)
+func (e *router) sendIPFIXSet(id uint32, body []byte, now time.Time) {
+	e.out = append(appendUint32s(e.out[:0], 10<<16|uint32(20+len(body)), uint32(now.Unix()), e.sent, 1, id<<16|uint32(4+len(body))), body...)
 	e.send(e.address, e.out, now)
 }

@@ -9,10 +9,10 @@ import (
 const (
 	// learningSeconds is the time at the start of a run that does not count towards the
 	// customer-hours.
-	learning = 90
+	learningSeconds = 90
 	// floodAftermath is the number of seconds after a flood in which an event is still attributed
 	// to it.
-	afterFlood = 600
+	floodAftermath = 600
 
 	// The target allows no rule, no page, and at most maxAttacks listed attacks per targetHours
 	// customer-hours. Shorter runs are also allowed maxAttacks.
@@ -32,8 +32,8 @@ func (s *score) add(other score) {
 	s.hours += other.hours
 	s.floods += other.floods
 	s.found += other.found
-	for what, n := range other.counts {
-		s.counts[what] += n
+	for kind, n := range other.counts {
+		s.counts[kind] += n
 	}
 }
 
@@ -44,21 +44,21 @@ func (s *score) String() string {
 
 // checkTarget returns an error that wraps errTargetMissed if there were too many false alarms or a
 // flood was not detected.
-func (s *score) check() error {
+func (s *score) checkTarget() error {
 	allowed := int(maxAttacks * max(1, s.hours/targetHours))
 	quiet := s.counts[mitigation] == 0 && s.counts[page] == 0 && s.counts[attack] <= allowed
 	if quiet && s.found == s.floods {
 		return nil
 	}
-	return fmt.Errorf("%w: no rule, no page, at most %d listed attacks, and every flood found", errMissed, allowed)
+	return fmt.Errorf("%w: no rule, no page, at most %d listed attacks, and every flood found", errTargetMissed, allowed)
 }
 
 // evaluate prints the floods and false alarms of a finished run, and returns their score.
-func (o *observer) judge(out io.Writer) score {
-	s := score{hours: o.hours(), counts: map[string]int{}, floods: len(o.floods)}
+func (o *observer) evaluate(out io.Writer) score {
+	s := score{hours: o.customerHours(), counts: map[string]int{}, floods: len(o.floods)}
 	rest := slices.Clone(o.events)
 	for _, f := range o.floods {
-		if o.judgeFlood(out, f) {
+		if o.evaluateFlood(out, f) {
 			s.found++
 		}
 		rest = slices.DeleteFunc(rest, f.explains)
@@ -68,7 +68,7 @@ func (o *observer) judge(out io.Writer) score {
 	// counts once.
 	counted := map[string]string{}
 	for _, e := range rest {
-		switch e.what {
+		switch e.kind {
 		case page:
 			// Overlapping alerts for one customer wake a person once, so they count as one page.
 			if until, paged := pagedUntil[e.customer]; !paged || e.from > until {
@@ -78,69 +78,69 @@ func (o *observer) judge(out io.Writer) score {
 		case warning:
 			s.counts[warning]++
 		default:
-			if before := counted[e.id]; before == e.what || before == attack {
+			if before := counted[e.id]; before == e.kind || before == attack {
 				continue
 			}
-			counted[e.id] = e.what
+			counted[e.id] = e.kind
 		}
-		if e.what != harmless {
-			o.print(out, e)
+		if e.kind != harmless {
+			o.printEvent(out, e)
 		}
 	}
-	for _, what := range counted {
-		s.counts[what]++
+	for _, kind := range counted {
+		s.counts[kind]++
 	}
 	return s
 }
 
 // customerHours returns the number of customer-hours that one observer watches, excluding the
 // learning time.
-func (n *network) hours() float64 {
-	return float64(len(n.sites)*(n.end()-n.first()-learning)) / hour
+func (n *network) customerHours() float64 {
+	return float64(len(n.sites)*(n.endSecond()-n.startSecond()-learningSeconds)) / hour
 }
 
 // explains reports whether e concerns the flood's victim and began during the flood or its
 // aftermath.
 func (f *flood) explains(e *event) bool {
-	return e.customer == f.victim.id && f.from <= e.from && e.from < f.until+afterFlood
+	return e.customer == f.victim.id && f.from <= e.from && e.from < f.until+floodAftermath
 }
 
 // evaluateFlood prints a flood with its rules and alerts, and reports whether tidegate listed it as
 // an attack while it lasted.
-func (o *observer) judgeFlood(out io.Writer, f *flood) (found bool) {
+func (o *observer) evaluateFlood(out io.Writer, f *flood) (found bool) {
 	outcome := "MISSED"
 	held := 0
 	var details string
 	for _, e := range o.events {
 		overlap := min(e.until, f.until) - max(e.from, f.from)
-		listed := e.customer == f.victim.id && e.what == attack && overlap > 0
+		listed := e.customer == f.victim.id && e.kind == attack && overlap > 0
 		if listed && !found {
 			found = true
 			outcome = fmt.Sprintf("found after %d s", max(0, e.from-f.from))
 		}
-		if listed && e.held {
+		if listed && e.mitigated {
 			held += overlap
 		}
-		if f.explains(e) && e.what != attack && e.what != harmless {
-			details += fmt.Sprintf("    %s after %d s: %s [%s]\n", e.what, e.from-f.from, e.text, f.victim.truthAt(e))
+		if f.explains(e) && e.kind != attack && e.kind != harmless {
+			details += fmt.Sprintf("    %s after %d s: %s [%s]\n", e.kind, e.from-f.from, e.text, f.victim.describeGroundTruth(e))
 		}
 	}
 	fmt.Fprintf(out, "%s %s capacity=%s %s: %s; of %d s, filtered %d, shown as mitigated %d\n%s",
-		clock(f.from), f.victim.id, o.capacity, f.app, outcome, floodLasts, f.filteredFor, held, details)
+		formatTime(f.from), f.victim.id, o.capacity, f.app, outcome, floodDuration, f.filteredSeconds, held, details)
 	fmt.Fprintln(out, "    repeat:", o.repeatFlags(f.victim.id, o.capacity, f.until))
 	return found
 }
 
 // printEvent prints an event, the true state of the customer's line, and the flags that reproduce
 // the event.
-func (o *observer) print(out io.Writer, e *event) {
-	fmt.Fprintf(out, "%s %s capacity=%s %s for %d s: %s\n", clock(e.from), e.customer, o.capacity, e.what, e.until-e.from, e.text)
+func (o *observer) printEvent(out io.Writer, e *event) {
+	fmt.Fprintf(out, "%s %s capacity=%s %s for %d s: %s\n", formatTime(e.from), e.customer, o.capacity, e.kind, e.until-e.from, e.text)
 	for _, s := range o.sites {
 		if s.id == e.customer {
-			fmt.Fprintln(out, "    truth: ", s.truthAt(e))
+			fmt.Fprintln(out, "    truth: ", s.describeGroundTruth(e))
 		}
 	}
 	fmt.Fprintln(out, "    repeat:", o.repeatFlags(e.customer, o.capacity, e.from))
 }
 
-func clock(t int) string { return date(t).Format("Mon 15:04:05") }
+func formatTime(t int) string { return modelTime(t).Format("Mon 15:04:05") }

@@ -11,16 +11,16 @@ import (
 
 const (
 	// videoChunkSeconds is the playing time of the video data that a player fetches at once.
-	roundTrip = 0.03
-	chunk     = 5 // seconds of a video that are fetched at once
+	roundTrip         = 0.03
+	videoChunkSeconds = 5 // seconds of a video that are fetched at once
 )
 
 // flow models the connections of one activity, such as a download or a flood.
 type flow struct {
-	app   string
-	key   uint64
-	shape *shape
-	proto uint8
+	app       string
+	key       uint64
+	packetMix *packetMix
+	proto     uint8
 	// src and dst are the first source and destination addresses. If src is 0, each connection has
 	// its own source.
 	src, dst uint32
@@ -32,12 +32,12 @@ type flow struct {
 	// connection.
 	conns             int
 	from, until, ramp int
-	left              float64 // 0 if the flow has no fixed size
-	limit             float64 // rateLimit is the rate in bit/s that the rest of the path allows.
+	bytesLeft         float64 // 0 if the flow has no fixed size
+	rateLimit         float64 // rateLimit is the rate in bit/s that the rest of the path allows.
 	// videoRate is the bit rate of a video, and videoBacklog is the number of bits that its player
 	// has requested and not yet received.
-	pace, buffer float64
-	rigid        bool // inelastic is true if the flow does not slow down under congestion.
+	videoRate, videoBacklog float64
+	inelastic               bool // inelastic is true if the flow does not slow down under congestion.
 	// filtered is the share of the packets that the routers drop after sampling.
 	filtered      float64
 	rate          float64 // bit/s sent in the current second
@@ -56,30 +56,30 @@ type line struct {
 
 // demand returns the rate in bit/s at which the flow would send in second t on an idle line. It
 // also advances the flow's slow start and video state.
-func (f *flow) want(t int, r *rand.Rand) float64 {
+func (f *flow) demand(t int, r *rand.Rand) float64 {
 	if t < f.from {
 		return 0
 	}
-	rate := f.limit
-	if !f.rigid {
+	rate := f.rateLimit
+	if !f.inelastic {
 		rate *= .85 + .15*r.Float64()
 		if !f.started {
 			rate /= 2 // The first second is spent in slow start.
-			f.buffer = 2 * chunk * f.pace
+			f.videoBacklog = 2 * videoChunkSeconds * f.videoRate
 		}
 	}
 	f.started = true
 	if t < f.from+f.ramp {
 		rate *= float64(t-f.from+1) / float64(f.ramp)
 	}
-	if f.pace > 0 {
-		if (uint64(t)+f.key>>1)%chunk == 0 {
-			f.buffer = min(f.buffer+chunk*f.pace, 3*chunk*f.pace)
+	if f.videoRate > 0 {
+		if (uint64(t)+f.key>>1)%videoChunkSeconds == 0 {
+			f.videoBacklog = min(f.videoBacklog+videoChunkSeconds*f.videoRate, 3*videoChunkSeconds*f.videoRate)
 		}
-		rate = min(rate, f.buffer)
+		rate = min(rate, f.videoBacklog)
 	}
-	if f.left > 0 {
-		rate = min(rate, f.left*8)
+	if f.bytesLeft > 0 {
+		rate = min(rate, f.bytesLeft*8)
 	}
 	return rate
 }
@@ -87,15 +87,15 @@ func (f *flow) want(t int, r *rand.Rand) float64 {
 // allocateCapacity sets the rate of each flow for second t, and the line's load and loss. Elastic
 // connections get fair shares of the capacity that the inelastic flows leave. On a full line, they
 // exceed their share by the loss rate from Mathis's formula, capped at 5 %.
-func (l *line) share(t int, r *rand.Rand) {
+func (l *line) allocateCapacity(t int, r *rand.Rand) {
 	l.flows = slices.DeleteFunc(l.flows, func(f *flow) bool { return f.done || f.until != 0 && t >= f.until })
 	var rigid, elastic float64
 	for _, f := range l.flows {
-		f.rate = f.want(t, r)
-		if f.rigid {
-			rigid += f.rate * f.shape.wire * (1 - f.filtered)
+		f.rate = f.demand(t, r)
+		if f.inelastic {
+			rigid += f.rate * f.packetMix.wireFactor * (1 - f.filtered)
 		} else {
-			elastic += f.rate * f.shape.wire
+			elastic += f.rate * f.packetMix.wireFactor
 		}
 	}
 	each := math.Inf(1)
@@ -107,17 +107,17 @@ func (l *line) share(t int, r *rand.Rand) {
 	l.offered = 0
 	l.packets = 0
 	for _, f := range l.flows {
-		if !f.rigid {
-			got := min(f.rate, each*float64(f.conns)/f.shape.wire)
+		if !f.inelastic {
+			got := min(f.rate, each*float64(f.conns)/f.packetMix.wireFactor)
 			f.rate = got * (1 + loss)
-			f.buffer = max(0, f.buffer-got)
-			if f.left > 0 {
-				f.left -= got / 8
-				f.done = f.left < 1
+			f.videoBacklog = max(0, f.videoBacklog-got)
+			if f.bytesLeft > 0 {
+				f.bytesLeft -= got / 8
+				f.done = f.bytesLeft < 1
 			}
 		}
-		l.offered += f.rate * (1 - f.filtered) * f.shape.wire
-		l.packets += f.rate * (1 - f.filtered) / f.shape.bits
+		l.offered += f.rate * (1 - f.filtered) * f.packetMix.wireFactor
+		l.packets += f.rate * (1 - f.filtered) / f.packetMix.meanBits
 	}
 	l.lost = max(0, l.offered-l.capacity)
 }
@@ -128,10 +128,10 @@ func (l *line) fairShare(free float64) (each float64) {
 		rest := free
 		conns := 0
 		for _, f := range l.flows {
-			if f.rigid {
+			if f.inelastic {
 				continue
 			}
-			if wire := f.rate * f.shape.wire; wire <= each*float64(f.conns) {
+			if wire := f.rate * f.packetMix.wireFactor; wire <= each*float64(f.conns) {
 				rest -= wire
 			} else {
 				conns += f.conns
@@ -144,14 +144,14 @@ func (l *line) fairShare(free float64) (each float64) {
 	}
 }
 
-type tuple struct {
+type fiveTuple struct {
 	src, dst     uint32
 	sport, dport uint16
 	proto        uint8
 }
 
 type packet struct {
-	tuple
+	fiveTuple
 	length uint16
 	flags  uint8
 }
@@ -160,16 +160,16 @@ type packet struct {
 func (l *line) sample(r *rand.Rand, n float64, emit func(packet)) {
 	due := -r.ExpFloat64()
 	for _, f := range l.flows {
-		due += f.rate / f.shape.bits / n
+		due += f.rate / f.packetMix.meanBits / n
 		for due > 0 {
-			emit(f.draw(r))
+			emit(f.randomPacket(r))
 			due -= r.ExpFloat64()
 		}
 	}
 }
 
 // randomPacket returns a random packet of the flow.
-func (f *flow) draw(r *rand.Rand) packet {
+func (f *flow) randomPacket(r *rand.Rand) packet {
 	conn := r.Uint64()
 	if f.conns > 0 {
 		conn %= uint64(f.conns)
@@ -177,26 +177,26 @@ func (f *flow) draw(r *rand.Rand) packet {
 	h := mix(f.key + conn)
 	server := uint32(conn % uint64(max(1, f.servers)))
 	host := uint32(h>>40) % uint32(max(1, f.hosts))
-	p := packet{tuple: tuple{f.src + server, f.dst + host, f.sport, f.dport, f.proto}}
+	p := packet{fiveTuple: fiveTuple{f.src + server, f.dst + host, f.sport, f.dport, f.proto}}
 	switch {
-	case f.shape == pages:
-		p.src = content(h)
-	case f.shape == answers:
-		p.src = outside(h % (1 + h>>32%3000))
+	case f.packetMix == webPages:
+		p.src = contentServerAddress(h)
+	case f.packetMix == dnsResponses:
+		p.src = externalAddress(h % (1 + h>>32%3000))
 	case f.src == 0:
-		p.src = outside(h)
+		p.src = externalAddress(h)
 	}
 	if p.sport == 0 && p.proto != esp {
-		p.sport = ephemeral(h >> 8)
+		p.sport = ephemeralPort(h >> 8)
 	}
-	if f.shape == scans {
+	if f.packetMix == scans {
 		p.dport = []uint16{22, 23, 80, 443, 445, 3389, 8080, 0, 0, 0}[h>>20%10]
 	}
 	if p.dport == 0 && p.proto != esp {
-		p.dport = ephemeral(h >> 24)
+		p.dport = ephemeralPort(h >> 24)
 	}
 	x := r.Float64()
-	parts := f.shape.parts
+	parts := f.packetMix.classes
 	for len(parts) > 1 && x >= parts[0].share {
 		x -= parts[0].share
 		parts = parts[1:]

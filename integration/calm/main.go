@@ -29,7 +29,7 @@ import (
 // customRun is the name of a run that uses no preset and is defined by the command line alone.
 const customRun = "custom"
 
-var errMissed = errors.New("the target is missed")
+var errTargetMissed = errors.New("the target is missed")
 
 func main() {
 	debug.SetGCPercent(200) // Use more memory to save CPU time.
@@ -40,7 +40,7 @@ func main() {
 		return
 	}
 	fmt.Fprintln(os.Stderr, "calm:", err)
-	if errors.Is(err, errMissed) {
+	if errors.Is(err, errTargetMissed) {
 		os.Exit(1)
 	}
 	os.Exit(2)
@@ -49,19 +49,19 @@ func main() {
 // options holds the values of the command-line flags.
 type options struct {
 	run
-	names, policies, profile, saveTo string
-	recordDir                        string
-	parallel                         int
-	verbose                          bool
+	runNames, policies, cpuProfile, saveTo string
+	recordDir                              string
+	parallel                               int
+	verbose                                bool
 }
 
-func parse(args []string) (*options, error) {
+func parseOptions(args []string) (*options, error) {
 	o := &options{}
 	set := flag.NewFlagSet("calm", flag.ExitOnError)
-	o.define(set)
-	set.StringVar(&o.names, "run", "", "standard runs, with commas; other flags override theirs (default: "+strings.Join(runNames(), ",")+")")
+	o.defineFlags(set)
+	set.StringVar(&o.runNames, "run", "", "standard runs, with commas; other flags override theirs (default: "+strings.Join(runNames(), ",")+")")
 	set.StringVar(&o.policies, "policies", "cmd/tidegate/defaults/policies.yaml", "file of policies")
-	set.StringVar(&o.profile, "cpuprofile", "", "write a CPU profile to this file")
+	set.StringVar(&o.cpuProfile, "cpuprofile", "", "write a CPU profile to this file")
 	set.StringVar(&o.saveTo, "save", "", "only write one run's pcap and inventories to this directory")
 	set.StringVar(&o.recordDir, "record", "", "write the decision record to this directory")
 	set.IntVar(&o.parallel, "parallel", runtime.GOMAXPROCS(0), "runs at a time")
@@ -74,8 +74,8 @@ func parse(args []string) (*options, error) {
 	}
 	notRepeated := []string{"run", "for", "capacity", "customer", "cpuprofile", "parallel", "record", "v"}
 	set.Visit(func(f *flag.Flag) {
-		if f.Name == "from" && o.names == "" {
-			o.names = customRun
+		if f.Name == "from" && o.runNames == "" {
+			o.runNames = customRun
 		}
 		if !slices.Contains(notRepeated, f.Name) {
 			o.args = append(o.args, fmt.Sprintf("-%s=%s", f.Name, f.Value))
@@ -95,8 +95,8 @@ func runNames() (names []string) {
 // args override the preset flags of each run.
 func (o *options) selectRuns(args []string) (runs []run, err error) {
 	names := runNames()
-	if o.names != "" {
-		names = strings.Split(o.names, ",")
+	if o.runNames != "" {
+		names = strings.Split(o.runNames, ",")
 	}
 	known := append(standardRuns(), preset{name: customRun})
 	for _, name := range names {
@@ -104,14 +104,14 @@ func (o *options) selectRuns(args []string) (runs []run, err error) {
 		if i < 0 {
 			return nil, fmt.Errorf("unknown run %q; use %s", name, strings.Join(runNames(), ", "))
 		}
-		merged, err := parse(append(strings.Fields(known[i].flags), args...))
+		merged, err := parseOptions(append(strings.Fields(known[i].flags), args...))
 		if err != nil {
 			return nil, err
 		}
 		r := merged.run
 		r.name = name
 		r.args = o.args
-		if err := r.check(); err != nil {
+		if err := r.validate(); err != nil {
 			return nil, err
 		}
 		if len(newNetwork(r).sites) > 0 {
@@ -125,7 +125,7 @@ func (o *options) selectRuns(args []string) (runs []run, err error) {
 }
 
 func execute(ctx context.Context, args []string, out io.Writer) (err error) {
-	o, err := parse(args)
+	o, err := parseOptions(args)
 	if err != nil {
 		return err
 	}
@@ -139,8 +139,8 @@ func execute(ctx context.Context, args []string, out io.Writer) (err error) {
 		}
 		return runs[0].save(ctx, o.saveTo)
 	}
-	if o.profile != "" {
-		file, createErr := os.Create(o.profile)
+	if o.cpuProfile != "" {
+		file, createErr := os.Create(o.cpuProfile)
 		if createErr != nil {
 			return createErr
 		}
@@ -150,12 +150,12 @@ func execute(ctx context.Context, args []string, out io.Writer) (err error) {
 		}
 		defer pprof.StopCPUProfile()
 	}
-	return o.playAll(ctx, runs, out)
+	return o.simulateAll(ctx, runs, out)
 }
 
 // simulateAll simulates the runs in parallel, prints the result of each when it ends, and then
 // prints the total. It returns an error if the total misses the target.
-func (o *options) playAll(ctx context.Context, runs []run, out io.Writer) error {
+func (o *options) simulateAll(ctx context.Context, runs []run, out io.Writer) error {
 	policies, err := os.ReadFile(o.policies)
 	if err != nil {
 		return err
@@ -169,7 +169,7 @@ func (o *options) playAll(ctx context.Context, runs []run, out io.Writer) error 
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(max(o.parallel, 1))
 	for _, r := range runs {
-		for _, stream := range r.streams() {
+		for _, stream := range r.splitByCapacity() {
 			group.Go(func() error {
 				observers, err := stream.observe(ctx, policies, log)
 				if err != nil {
@@ -178,7 +178,7 @@ func (o *options) playAll(ctx context.Context, runs []run, out io.Writer) error 
 				mu.Lock()
 				defer mu.Unlock()
 				for _, one := range observers {
-					s := one.judge(out)
+					s := one.evaluate(out)
 					fmt.Fprintf(out, "== %s, capacity=%s, %s\n", r.name, one.capacity, &s)
 					total.add(s)
 					if o.recordDir == "" {
@@ -198,5 +198,5 @@ func (o *options) playAll(ctx context.Context, runs []run, out io.Writer) error 
 	const hundredCustomerWeeks = 100 * 7 * 24
 	fmt.Fprintf(out, "== total, %s\n", &total)
 	fmt.Fprintf(out, "That is %.0f pages a week for 100 customers.\n", float64(total.counts[page])*hundredCustomerWeeks/total.hours)
-	return total.check()
+	return total.checkTarget()
 }

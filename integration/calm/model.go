@@ -11,33 +11,33 @@ import (
 
 // customer is a simulated customer, with its access line and the state of its traffic model.
 type customer struct {
-	*kind
+	*customerKind
 	// Rand generates the traffic. Sampling uses a separate generator, so that it does not change
 	// the traffic.
 	*rand.Rand
 	line
-	id      string
-	number  int
-	network uint32  // first address of the official /22
-	link    uint32  // the customer's end of a /31
-	only    uint32  // 0 if the customer has no NAT
-	busy    float64 // peakRate is the rate of browsing traffic in the busiest hour, in bit/s.
+	id         string
+	number     int
+	network    uint32  // first address of the official /22
+	link       uint32  // the customer's end of a /31
+	natAddress uint32  // 0 if the customer has no NAT
+	peakRate   float64 // peakRate is the rate of browsing traffic in the busiest hour, in bit/s.
 	// logActivityDrift is the logarithm of a slowly drifting factor by which the activity is
 	// multiplied.
-	mood float64
+	logActivityDrift float64
 	// partner is the address of the remote site for tunnels and backups.
 	partner uint32
 	// vpn holds the protocol and ports of the customer's tunnel. The protocol is 0 if there is no
 	// tunnel.
-	vpn  flow
-	bell int // second of the day; used for schools
+	vpn          flow
+	lessonsStart int // second of the day; used for schools
 
-	backupAt   int // second of the day; -1 for no backup
-	backupSize float64
-	backupIn   bool
+	backupAt       int // second of the day; -1 for no backup
+	backupSize     float64
+	receivesBackup bool
 
 	// smallFlows, dns and visitors are permanent flows whose rates are updated every second.
-	mice, dns, visit *flow
+	smallFlows, dns, visitors *flow
 	// crowd is the number of additional visitors, as a multiple of the normal number. It moves
 	// towards crowdGoal.
 	crowd, crowdGoal float64
@@ -48,36 +48,36 @@ type customer struct {
 func newCustomer(seed uint64, number int) *customer {
 	c := &customer{Rand: rand.New(rand.NewPCG(seed, mix(uint64(number)))), number: number}
 	for i, n := 0, number*13%50; n >= 0; i++ {
-		c.kind = &kinds[i]
-		n -= c.in50
+		c.customerKind = &customerKinds[i]
+		n -= c.countPer50
 	}
 	c.id = fmt.Sprintf("%s%d", c.name, number)
 	c.network = 100<<24 | 64<<16 + uint32(number)<<10
 	c.link = 198<<24 | 18<<16 + uint32(2*number+1)
-	c.capacity = c.lines[c.IntN(len(c.lines))] * mega
-	c.busy = c.capacity * min(c.around(c.use, .6), .4)
-	if c.chance(c.nat) {
-		c.only = []uint32{c.link, c.network + 1}[c.IntN(2)]
+	c.capacity = c.capacities[c.IntN(len(c.capacities))] * mega
+	c.peakRate = c.capacity * min(c.logNormal(c.peakUtilisation, .6), .4)
+	if c.chance(c.natShare) {
+		c.natAddress = []uint32{c.link, c.network + 1}[c.IntN(2)]
 	}
-	c.partner = outside(c.Uint64())
-	c.bell = 8*hour + 300*c.IntN(4)
+	c.partner = externalAddress(c.Uint64())
+	c.lessonsStart = 8*hour + 300*c.IntN(4)
 	c.backupAt = -1
 	if c.name != "school" && c.name != "dorm" && c.chance(.6) {
 		c.backupAt = (22+c.IntN(6))%24*hour + c.IntN(60)
-		c.backupIn = c.chance(.4)
-		c.backupSize = c.around(min(c.capacity, giga)/8*600, .8)
+		c.receivesBackup = c.chance(.4)
+		c.backupSize = c.logNormal(min(c.capacity, giga)/8*600, .8)
 	}
 	if (c.name == "office" || c.name == "campus") && c.chance(.5) {
 		c.vpn = []flow{{proto: esp}, {proto: udp, sport: 4500, dport: 4500}, {proto: udp, sport: 51820, dport: 51820}}[c.IntN(3)]
 	}
-	c.add(flow{app: "scans", proto: tcp, shape: scans, dst: c.network, hosts: 1024, rigid: true, limit: 100 * scans.bits})
-	c.mice = c.add(flow{app: "pages", proto: tcp, shape: pages, sport: 443, dst: c.server(100), rigid: true})
-	if c.only == 0 {
-		c.mice.hosts = 400
+	c.addFlow(flow{app: "scans", proto: tcp, packetMix: scans, dst: c.network, hosts: 1024, inelastic: true, rateLimit: 100 * scans.meanBits})
+	c.smallFlows = c.addFlow(flow{app: "pages", proto: tcp, packetMix: webPages, sport: 443, dst: c.hostAddress(100), inelastic: true})
+	if c.natAddress == 0 {
+		c.smallFlows.hosts = 400
 	}
-	c.dns = c.add(flow{app: "dns", proto: udp, shape: answers, sport: 53, dst: c.server(53), rigid: true})
+	c.dns = c.addFlow(flow{app: "dns", proto: udp, packetMix: dnsResponses, sport: 53, dst: c.hostAddress(53), inelastic: true})
 	if c.name == "hosting" || c.name == "campus" {
-		c.visit = c.add(flow{app: "visitors", proto: tcp, shape: requests, dport: 443, dst: c.server(80), rigid: true})
+		c.visitors = c.addFlow(flow{app: "visitors", proto: tcp, packetMix: webRequests, dport: 443, dst: c.hostAddress(80), inelastic: true})
 	}
 	return c
 }
@@ -86,25 +86,25 @@ func (c *customer) chance(p float64) bool { return c.Float64() < p }
 
 // occursPerDay reports whether an event that happens n times a day on average occurs in the current
 // second.
-func (c *customer) daily(n float64) bool { return c.chance(n / day) }
+func (c *customer) occursPerDay(n float64) bool { return c.chance(n / day) }
 
 // logNormal returns a random value from a log-normal distribution.
-func (c *customer) around(median, sigma float64) float64 {
+func (c *customer) logNormal(median, sigma float64) float64 {
 	return median * math.Exp(sigma*c.NormFloat64())
 }
 
 // hostAddress returns the nth address of the customer's prefix, or the NAT address if the customer
 // has one.
-func (c *customer) server(n int) uint32 {
-	if c.only != 0 {
-		return c.only
+func (c *customer) hostAddress(n int) uint32 {
+	if c.natAddress != 0 {
+		return c.natAddress
 	}
 	return c.network + uint32(n)
 }
 
-func (c *customer) client() uint32 { return c.server(100 + c.IntN(400)) }
+func (c *customer) randomClientAddress() uint32 { return c.hostAddress(100 + c.IntN(400)) }
 
-func (c *customer) add(f flow) *flow {
+func (c *customer) addFlow(f flow) *flow {
 	f.key = c.Uint64()
 	c.flows = append(c.flows, &f)
 	return &f
@@ -112,7 +112,7 @@ func (c *customer) add(f flow) *flow {
 
 // randomFlowSize returns a size in bytes from the distribution of flows above 1 MB at the AGH
 // campus (see README.md). It interpolates between the published points with a power law.
-func (c *customer) size() float64 {
+func (c *customer) randomFlowSize() float64 {
 	share := flowsAbove[0] * (1 - c.Float64())
 	i := 0
 	for i < 3 && share < flowsAbove[i+1] {
@@ -123,33 +123,33 @@ func (c *customer) size() float64 {
 
 // newDownload returns a flow of one connection from a content server. Half of these flows are
 // videos.
-func (c *customer) download() flow {
-	f := flow{app: "download", proto: tcp, shape: segments, src: content(c.Uint64()), sport: 443, dst: c.client(), conns: 1}
-	f.left = c.size()
-	f.limit = min(c.around(40*mega, 1), hostRate)
+func (c *customer) newDownload() flow {
+	f := flow{app: "download", proto: tcp, packetMix: segments, src: contentServerAddress(c.Uint64()), sport: 443, dst: c.randomClientAddress(), conns: 1}
+	f.bytesLeft = c.randomFlowSize()
+	f.rateLimit = min(c.logNormal(40*mega, 1), hostRate)
 	if c.chance(quicShare) {
 		f.app = "quic-download"
 		f.proto = udp
-		f.shape = quic
+		f.packetMix = quic
 	}
 	if c.chance(.5) {
 		f.app = "video"
-		f.pace = c.around(3*mega, .6)
+		f.videoRate = c.logNormal(3*mega, .6)
 	}
 	return f
 }
 
 // activityLevel returns the customer's activity in second t, relative to the busiest hour.
-func (c *customer) level(t int) float64 {
+func (c *customer) activityLevel(t int) float64 {
 	h := t % day / hour
 	within := float64(t%hour) / hour
 	level := (c.profile[h]*(1-within) + c.profile[(h+1)%24]*within) / 100
-	if weekend(t) && c.profile == &workDay {
+	if isWeekend(t) && c.profile == &workDay {
 		level = min(level, .25)
 	}
 	if c.name == "school" {
-		switch since := t%day - c.bell; {
-		case weekend(t) || since < -1800 || since > 8*3300:
+		switch since := t%day - c.lessonsStart; {
+		case isWeekend(t) || since < -1800 || since > 8*3300:
 			level *= .2
 		case since%3300 >= 2700: // This is a break between lessons.
 			level *= 2
@@ -158,166 +158,166 @@ func (c *customer) level(t int) float64 {
 	return level
 }
 
-func weekend(t int) bool { return t/day%7 >= 5 }
+func isWeekend(t int) bool { return t/day%7 >= 5 }
 
 // generateTraffic updates the rates of the customer's permanent flows, and adds the flows that
 // start in second t.
-func (c *customer) act(t int) {
+func (c *customer) generateTraffic(t int) {
 	// Traffic volumes are log-normal (Alasmar et al., INFOCOM 2019).
-	c.mood += -c.mood/1800 + .3*math.Sqrt(2.0/1800)*c.NormFloat64()
-	level := c.level(t) * math.Exp(c.mood)
-	rate := c.busy * level
-	people := c.busy / (.3 * mega)
-	working := !weekend(t) && t%day >= 8*hour && t%day < 16*hour
+	c.logActivityDrift += -c.logActivityDrift/1800 + .3*math.Sqrt(2.0/1800)*c.NormFloat64()
+	level := c.activityLevel(t) * math.Exp(c.logActivityDrift)
+	rate := c.peakRate * level
+	people := c.peakRate / (.3 * mega)
+	working := !isWeekend(t) && t%day >= 8*hour && t%day < 16*hour
 
-	c.mice.limit = c.around(rate*miceShare, .3)
-	c.dns.limit = c.mice.limit / 100
-	for due := rate*(1-miceShare)/8/meanDownload - c.ExpFloat64(); due > 0; due -= c.ExpFloat64() {
-		c.add(c.download())
+	c.smallFlows.rateLimit = c.logNormal(rate*smallFlowShare, .3)
+	c.dns.rateLimit = c.smallFlows.rateLimit / 100
+	for due := rate*(1-smallFlowShare)/8/meanDownload - c.ExpFloat64(); due > 0; due -= c.ExpFloat64() {
+		c.addFlow(c.newDownload())
 	}
-	if c.daily(level * (1 + people/100)) {
-		c.add(flow{
-			app: "speed-test", proto: tcp, shape: segments, src: outside(c.Uint64N(8)), sport: 8080, dst: c.client(), conns: 4 + c.IntN(5),
-			until: t + 10 + c.IntN(6), limit: min(c.around(300*mega, .8), hostRate),
+	if c.occursPerDay(level * (1 + people/100)) {
+		c.addFlow(flow{
+			app: "speed-test", proto: tcp, packetMix: segments, src: externalAddress(c.Uint64N(8)), sport: 8080, dst: c.randomClientAddress(), conns: 4 + c.IntN(5),
+			until: t + 10 + c.IntN(6), rateLimit: min(c.logNormal(300*mega, .8), hostRate),
 		})
 	}
 	if t%day == c.backupAt {
 		f := flow{
-			app: "backup", proto: tcp, shape: segments, src: c.partner, dport: 22, dst: c.server(20), conns: 1 + c.number%4,
-			left: c.around(c.backupSize, .4), limit: min(c.around(500*mega, .4), hostRate),
+			app: "backup", proto: tcp, packetMix: segments, src: c.partner, dport: 22, dst: c.hostAddress(20), conns: 1 + c.number%4,
+			bytesLeft: c.logNormal(c.backupSize, .4), rateLimit: min(c.logNormal(500*mega, .4), hostRate),
 		}
-		if !c.backupIn {
-			f = c.outgoing(f)
+		if !c.receivesBackup {
+			f = c.acksOfUpload(f)
 		} else if c.vpn.proto != 0 {
 			f = c.tunnelled(f)
 		}
-		c.add(f)
+		c.addFlow(f)
 	}
 	if c.vpn.proto != 0 && c.chance(.1*rate/8/meanDownload) {
-		c.add(c.tunnelled(flow{app: "file", conns: 1, left: c.size(), limit: min(c.around(80*mega, .8), hostRate)}))
+		c.addFlow(c.tunnelled(flow{app: "file", conns: 1, bytesLeft: c.randomFlowSize(), rateLimit: min(c.logNormal(80*mega, .8), hostRate)}))
 	}
-	if c.visit != nil {
-		if c.daily(1.0 / 7) { // Once a week, a newsletter or exam results cause a flash crowd.
-			c.crowdGoal = c.around(3, .5)
+	if c.visitors != nil {
+		if c.occursPerDay(1.0 / 7) { // Once a week, a newsletter or exam results cause a flash crowd.
+			c.crowdGoal = c.logNormal(3, .5)
 		}
 		c.crowd += (c.crowdGoal - c.crowd) / 60
 		c.crowdGoal *= 1 - 1.0/900
-		c.visit.limit = min(c.around(5000*level*(1+c.crowd), .2), 40000) * requests.bits
+		c.visitors.rateLimit = min(c.logNormal(5000*level*(1+c.crowd), .2), 40000) * webRequests.meanBits
 	}
 	if working && c.profile == &workDay {
-		c.work(t, people)
+		c.generateWorkTraffic(t, people)
 	}
 	switch c.name {
 	case "dorm":
-		c.play(t, level, people)
+		c.generateDormTraffic(t, level, people)
 	case "lab":
-		c.research(t)
+		c.generateLabTraffic(t)
 	}
 }
 
 // generateWorkTraffic adds the video calls, software updates and classroom videos that start in
 // second t of working hours.
-func (c *customer) work(t int, people float64) {
+func (c *customer) generateWorkTraffic(t int, people float64) {
 	meetingsBegin := t%hour < 180
 	if c.name != "school" && meetingsBegin {
 		for due := .05*people/180 - c.ExpFloat64(); due > 0; due -= c.ExpFloat64() {
 			// Teams calls use UDP ports 3478 to 3481 and at most 4 Mbit/s.
-			c.add(flow{
-				app: "call", proto: udp, shape: media, src: 52<<24 | 112<<16 + c.Uint32N(1<<18), sport: 3478 + uint16(c.IntN(4)), dst: c.client(),
-				conns: 1, rigid: true, until: t + 1500 + c.IntN(1800), limit: min(c.around(1.2*mega, .5), 4*mega),
+			c.addFlow(flow{
+				app: "call", proto: udp, packetMix: media, src: 52<<24 | 112<<16 + c.Uint32N(1<<18), sport: 3478 + uint16(c.IntN(4)), dst: c.randomClientAddress(),
+				conns: 1, inelastic: true, until: t + 1500 + c.IntN(1800), rateLimit: min(c.logNormal(1.2*mega, .5), 4*mega),
 			})
 		}
 	}
-	if c.daily(3.0 / 5) { // About once a week, a room of computers downloads an update.
-		size := c.around(500*mega, .6)
-		network := cdn(c.Uint64()) &^ 63
+	if c.occursPerDay(3.0 / 5) { // About once a week, a room of computers downloads an update.
+		size := c.logNormal(500*mega, .6)
+		network := cdnAddress(c.Uint64()) &^ 63
 		for range 10 + c.IntN(20) {
-			c.add(flow{
-				app: "os-update", proto: tcp, shape: segments, src: network + c.Uint32N(16), sport: 80, dst: c.client(), conns: 2,
-				from: t + c.IntN(300), left: size, limit: min(c.around(60*mega, .6), hostRate),
+			c.addFlow(flow{
+				app: "os-update", proto: tcp, packetMix: segments, src: network + c.Uint32N(16), sport: 80, dst: c.randomClientAddress(), conns: 2,
+				from: t + c.IntN(300), bytesLeft: size, rateLimit: min(c.logNormal(60*mega, .6), hostRate),
 			})
 		}
 	}
-	if c.name == "school" && c.daily(3*people/100) { // A whole class opens the same video.
-		f := c.download()
+	if c.name == "school" && c.occursPerDay(3*people/100) { // A whole class opens the same video.
+		f := c.newDownload()
 		for range 25 {
 			f.app = "class-video"
-			f.dst = c.client()
+			f.dst = c.randomClientAddress()
 			f.from = t + c.IntN(40)
-			f.pace = 2.5 * mega
-			f.left = 100 * mega
-			c.add(f)
+			f.videoRate = 2.5 * mega
+			f.bytesLeft = 100 * mega
+			c.addFlow(f)
 		}
 	}
 }
 
 // generateDormTraffic adds a dormitory's game updates and torrents that start in second t.
-func (c *customer) play(t int, level, people float64) {
+func (c *customer) generateDormTraffic(t int, level, people float64) {
 	games := level * people / 25
 	if since := t%(7*day) - (day + 19*hour); since >= 0 && since < 2*hour {
 		// A popular game releases its weekly patch on Tuesday at 19:00.
 		games *= 8
 	}
-	if c.daily(games) { // Steam opens about 20 connections (the bloat mailing list, April 2017).
-		c.add(flow{
-			app: "game-update", proto: tcp, shape: segments, src: cdn(c.Uint64()), servers: 4 + c.IntN(5), sport: 443, dst: c.client(), conns: 20,
-			left: min(c.around(2*giga, 1.3), 100*giga), limit: min(c.around(250*mega, .7), hostRate),
+	if c.occursPerDay(games) { // Steam opens about 20 connections (the bloat mailing list, April 2017).
+		c.addFlow(flow{
+			app: "game-update", proto: tcp, packetMix: segments, src: cdnAddress(c.Uint64()), servers: 4 + c.IntN(5), sport: 443, dst: c.randomClientAddress(), conns: 20,
+			bytesLeft: min(c.logNormal(2*giga, 1.3), 100*giga), rateLimit: min(c.logNormal(250*mega, .7), hostRate),
 		})
 	}
-	if c.daily(level * people / 50) {
+	if c.occursPerDay(level * people / 50) {
 		f := flow{
-			app: "torrent", proto: tcp, shape: segments, dst: c.client(), conns: 20 + c.IntN(60), from: t, ramp: 30,
-			left: min(c.around(2*giga, 1), 60*giga), limit: min(c.around(80*mega, .8), hostRate),
+			app: "torrent", proto: tcp, packetMix: segments, dst: c.randomClientAddress(), conns: 20 + c.IntN(60), from: t, ramp: 30,
+			bytesLeft: min(c.logNormal(2*giga, 1), 60*giga), rateLimit: min(c.logNormal(80*mega, .8), hostRate),
 		}
 		if c.chance(.6) {
 			f.app = "torrent-utp"
 			f.proto = udp
-			f.shape = tunnel
-			f.dport = ephemeral(c.Uint64())
+			f.packetMix = tunnel
+			f.dport = ephemeralPort(c.Uint64())
 		}
-		c.add(f)
+		c.addFlow(f)
 	}
 }
 
 // generateLabTraffic adds a laboratory's data transfers and throughput tests that start in second
 // t.
-func (c *customer) research(t int) {
-	if c.daily(200) {
+func (c *customer) generateLabTraffic(t int) {
+	if c.occursPerDay(200) {
 		f := flow{
-			app: "transfer", proto: tcp, shape: segments, src: outside(100 + c.Uint64N(20)), servers: 1 + c.IntN(4), dst: c.server(10 + c.IntN(2)),
-			conns: 4 << c.IntN(3), left: min(c.around(5*giga, 1.6), 2000*giga), limit: min(c.around(giga, 1), 9.5*giga),
+			app: "transfer", proto: tcp, packetMix: segments, src: externalAddress(100 + c.Uint64N(20)), servers: 1 + c.IntN(4), dst: c.hostAddress(10 + c.IntN(2)),
+			conns: 4 << c.IntN(3), bytesLeft: min(c.logNormal(5*giga, 1.6), 2000*giga), rateLimit: min(c.logNormal(giga, 1), 9.5*giga),
 		}
 		if c.chance(.5) {
-			f = c.outgoing(f)
+			f = c.acksOfUpload(f)
 		}
-		c.add(f)
+		c.addFlow(f)
 	}
-	if c.daily(16) {
-		c.add(flow{
-			app: "throughput-test", proto: tcp, shape: segments, src: outside(200 + c.Uint64N(4)), dport: 5201, dst: c.server(12), conns: 1,
-			until: t + 20, limit: min(c.around(5*giga, .5), 9.5*giga),
+	if c.occursPerDay(16) {
+		c.addFlow(flow{
+			app: "throughput-test", proto: tcp, packetMix: segments, src: externalAddress(200 + c.Uint64N(4)), dport: 5201, dst: c.hostAddress(12), conns: 1,
+			until: t + 20, rateLimit: min(c.logNormal(5*giga, .5), 9.5*giga),
 		})
 	}
 }
 
 // acksOfUpload treats the transfer f as an upload, and returns its inbound traffic: one
 // acknowledgement for every two to eight segments.
-func (c *customer) outgoing(f flow) flow {
-	ratio := acks.bits / segments.bits / float64(2+c.IntN(7))
+func (c *customer) acksOfUpload(f flow) flow {
+	ratio := acks.meanBits / segments.meanBits / float64(2+c.IntN(7))
 	f.app += "-acks"
-	f.shape = acks
+	f.packetMix = acks
 	f.sport, f.dport = f.dport, f.sport
-	f.left *= ratio
-	f.limit = min(f.limit, .95*c.capacity) * ratio
+	f.bytesLeft *= ratio
+	f.rateLimit = min(f.rateLimit, .95*c.capacity) * ratio
 	return f
 }
 
 // tunnelled returns f as it appears inside the customer's VPN tunnel from its partner site.
 func (c *customer) tunnelled(f flow) flow {
 	f.app = "vpn-" + f.app
-	f.shape = tunnel
+	f.packetMix = tunnel
 	f.src = c.partner
-	f.dst = c.server(2)
+	f.dst = c.hostAddress(2)
 	f.proto = c.vpn.proto
 	f.sport = c.vpn.sport
 	f.dport = c.vpn.dport
@@ -326,23 +326,23 @@ func (c *customer) tunnelled(f flow) flow {
 
 // contentServerAddress returns the address of a content server, chosen by the hash h. Three in four
 // servers belong to a CDN.
-func content(h uint64) uint32 {
+func contentServerAddress(h uint64) uint32 {
 	if h&3 == 0 {
-		return outside(h >> 2 % 50000)
+		return externalAddress(h >> 2 % 50000)
 	}
-	return cdn(h >> 2)
+	return cdnAddress(h >> 2)
 }
 
 // cdnAddress returns the address of a CDN server, chosen by the hash h. There are eight networks,
 // each with two /24s of 64 servers. The first network has about a third of the traffic.
-func cdn(h uint64) uint32 {
+func cdnAddress(h uint64) uint32 {
 	network := [16]uint64{0, 0, 0, 0, 0, 1, 1, 1, 2, 2, 3, 3, 4, 5, 6, 7}[h&15]
-	return outside(1<<40+network)&^0xfff + uint32(h>>4&1)<<8 + uint32(h>>5&63)
+	return externalAddress(1<<40+network)&^0xfff + uint32(h>>4&1)<<8 + uint32(h>>5&63)
 }
 
 // externalAddress maps n to a pseudo-random address outside the simulated network.
-func outside(n uint64) uint32   { return 20<<24 + uint32(mix(n+1)%(79<<24)) }
-func ephemeral(h uint64) uint16 { return 32768 + uint16(h%28000) }
+func externalAddress(n uint64) uint32 { return 20<<24 + uint32(mix(n+1)%(79<<24)) }
+func ephemeralPort(h uint64) uint16   { return 32768 + uint16(h%28000) }
 
 // mix is the finalizer of SplitMix64.
 func mix(x uint64) uint64 {

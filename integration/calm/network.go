@@ -11,32 +11,34 @@ import (
 )
 
 const (
-	ticks       = 4 // export rounds per second
-	routerCount = 2
+	ticksPerSecond = 4 // export rounds per second
+	routerCount    = 2
 	// counterInterval is the number of seconds between counter samples. The value is a common
 	// setting of sFlow agents.
 	counterInterval = 20
 	maxCustomers    = 4096 // each has a /22 of 100.64.0.0/10
 )
 
-func address(a uint32) netip.Addr { return netip.AddrFrom4([4]byte(words(make([]byte, 0, 4), a))) }
+func toAddr(a uint32) netip.Addr {
+	return netip.AddrFrom4([4]byte(appendUint32s(make([]byte, 0, 4), a)))
+}
 
 // modelTime converts a second of the model to a time. Second 0 is midnight on a Monday.
-func date(t int) time.Time { return time.Date(2026, 10, 5, 0, 0, t, 0, time.UTC) }
+func modelTime(t int) time.Time { return time.Date(2026, 10, 5, 0, 0, t, 0, time.UTC) }
 
 // measuredCustomer is a customer together with its packet sampler, its port counters and the true
 // statistics of its line.
-type site struct {
+type measuredCustomer struct {
 	*customer
-	sampler *rand.Rand
-	port    port
-	truth   map[int]interval // keyed by second / truthStep
+	sampler     *rand.Rand
+	port        portCounters
+	groundTruth map[int]lineStats // keyed by second / truthStep
 }
 
 // network holds the customers and floods of a run, and generates their traffic.
 type network struct {
 	run
-	sites  []*site
+	sites  []*measuredCustomer
 	floods []*flood
 }
 
@@ -44,11 +46,11 @@ func newNetwork(r run) *network {
 	n := &network{run: r}
 	names := strings.Split(r.only, ",")
 	for i := range r.customers {
-		s := &site{
-			customer: newCustomer(r.seed, i),
-			sampler:  rand.New(rand.NewPCG(^r.seed, mix(uint64(i)))),
-			port:     port{index: uint32(100 + i), speed: giga},
-			truth:    map[int]interval{},
+		s := &measuredCustomer{
+			customer:    newCustomer(r.seed, i),
+			sampler:     rand.New(rand.NewPCG(^r.seed, mix(uint64(i)))),
+			port:        portCounters{index: uint32(100 + i), speed: giga},
+			groundTruth: map[int]lineStats{},
 		}
 		if s.capacity > giga {
 			s.port.speed = 10 * giga
@@ -58,9 +60,9 @@ func newNetwork(r run) *network {
 		}
 	}
 	n.planFloods()
-	if r.alone != "" {
-		n.sites = slices.DeleteFunc(n.sites, func(s *site) bool { return s.id != r.alone })
-		n.floods = slices.DeleteFunc(n.floods, func(f *flood) bool { return f.victim.id != r.alone })
+	if r.singleCustomer != "" {
+		n.sites = slices.DeleteFunc(n.sites, func(s *measuredCustomer) bool { return s.id != r.singleCustomer })
+		n.floods = slices.DeleteFunc(n.floods, func(f *flood) bool { return f.victim.id != r.singleCustomer })
 	}
 	return n
 }
@@ -71,10 +73,10 @@ func (n *network) inventory(capacity string) []byte {
 	const settings = "asn: 65001, group: edge, profile: bird, validation: ibgp-9117, max_prefix: 3000, families: [ipv4]"
 	var b []byte
 	for i := range uint32(routerCount) {
-		b = fmt.Appendf(b, "---\n{kind: Router, name: edge%d, address: %s, %s}\n", i+1, address(firstRouter+i), settings)
+		b = fmt.Appendf(b, "---\n{kind: Router, name: edge%d, address: %s, %s}\n", i+1, toAddr(firstRouter+i), settings)
 	}
 	for _, s := range n.sites {
-		b = fmt.Appendf(b, "---\n{kind: Customer, id: %s, official: [%s/22], links: [{prefix: %s/31}]", s.id, address(s.network), address(s.link-1))
+		b = fmt.Appendf(b, "---\n{kind: Customer, id: %s, official: [%s/22], links: [{prefix: %s/31}]", s.id, toAddr(s.network), toAddr(s.link-1))
 		switch capacity {
 		case "true":
 			b = fmt.Appendf(b, ", capacity: %.0fMbps", s.capacity/mega)
@@ -82,7 +84,7 @@ func (n *network) inventory(capacity string) []byte {
 			b = fmt.Appendf(b, ", capacity: %.0fMbps", s.port.speed/mega)
 		}
 		if n.counters {
-			b = fmt.Appendf(b, `, ports: [{sflow: %s, interface: "%d"}]`, address(firstRouter), s.port.index)
+			b = fmt.Appendf(b, `, ports: [{sflow: %s, interface: "%d"}]`, toAddr(firstRouter), s.port.index)
 		}
 		b = append(b, "}\n"...)
 	}
@@ -92,58 +94,58 @@ func (n *network) inventory(capacity string) []byte {
 // warmUp advances the traffic model from the run's origin to the start of the export.
 func (n *network) warmUp() {
 	for _, s := range n.sites {
-		for t := int(n.origin.Seconds()); t < n.first(); t++ {
-			s.act(t)
-			s.share(t, s.Rand)
+		for t := int(n.origin.Seconds()); t < n.startSecond(); t++ {
+			s.generateTraffic(t)
+			s.allocateCapacity(t, s.Rand)
 		}
 	}
 }
 
 // simulate generates the run's traffic and passes the exported datagrams to send. It calls step in
 // the middle of each simulated second.
-func (n *network) play(ctx context.Context, send sink, step func(t int, now time.Time) error) error {
+func (n *network) simulate(ctx context.Context, send datagramSink, step func(t int, now time.Time) error) error {
 	n.warmUp()
-	now := date(n.first())
+	now := modelTime(n.startSecond())
 	var routers [routerCount]*router
 	for i := range routers {
 		routers[i] = &router{address: firstRouter + uint32(i), sampling: uint32(n.sampling), boot: now.Add(-time.Hour), send: send}
 		if n.ipfix {
-			routers[i].cache = map[tuple]*cacheEntry{}
+			routers[i].cache = map[fiveTuple]*cacheEntry{}
 		}
 	}
-	var due [ticks][]packet
-	for t := n.first(); t < n.end() && ctx.Err() == nil; t++ {
+	var due [ticksPerSecond][]packet
+	for t := n.startSecond(); t < n.endSecond() && ctx.Err() == nil; t++ {
 		for _, s := range n.sites {
-			s.act(t)
-			s.share(t, s.Rand)
+			s.generateTraffic(t)
+			s.allocateCapacity(t, s.Rand)
 			s.measure(t)
 			s.sample(s.sampler, float64(n.sampling), func(p packet) {
-				tick := s.sampler.IntN(ticks)
+				tick := s.sampler.IntN(ticksPerSecond)
 				due[tick] = append(due[tick], p)
 			})
 			if n.counters && (t+s.number)%counterInterval == 0 {
-				routers[0].counters(&s.port, now)
+				routers[0].exportCounters(&s.port, now)
 			}
 		}
-		n.plantFloods(t)
+		n.startFloods(t)
 		for tick := range due {
-			if tick == ticks/2 {
+			if tick == ticksPerSecond/2 {
 				if err := step(t, now); err != nil {
 					return err
 				}
 			}
 			for _, p := range due[tick] {
 				// Each source network enters through a fixed router.
-				routers[mix(uint64(p.src>>12))%routerCount].add(p, now)
+				routers[mix(uint64(p.src>>12))%routerCount].addSample(p, now)
 			}
 			for _, e := range routers {
 				if n.ipfix && tick == 0 {
-					e.expire(now)
+					e.exportExpiredFlows(now)
 				}
 				e.flush(now)
 			}
 			due[tick] = due[tick][:0]
-			now = now.Add(time.Second / ticks)
+			now = now.Add(time.Second / ticksPerSecond)
 		}
 	}
 	return ctx.Err()

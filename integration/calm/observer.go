@@ -32,15 +32,15 @@ const (
 )
 
 // eventKey holds the properties that identify an event. If one of them changes, a new event begins.
-type subject struct {
-	what, id, customer string
-	held               bool // mitigated is true if the incident is shown as mitigated.
+type eventKey struct {
+	kind, id, customer string
+	mitigated          bool // mitigated is true if the incident is shown as mitigated.
 }
 
 // event is an alert, incident or mitigation that tidegate showed continuously during the seconds
 // [from, until).
 type event struct {
-	subject
+	eventKey
 	from, until int
 	text        string // description when the event began
 }
@@ -55,7 +55,7 @@ type observer struct {
 	state    *policy.State
 	rules    []flowspec.Rule // FlowSpec rules cached for state
 	events   []*event        // ordered by start
-	latest   map[subject]*event
+	latest   map[eventKey]*event
 
 	second int // current simulated second
 	// decisions records the signals and verdicts, under one scenario that is named after the
@@ -70,13 +70,13 @@ func newObserver(n *network, capacity string, policies []byte, log *slog.Logger)
 	if err != nil {
 		return nil, err
 	}
-	o := &observer{network: n, capacity: capacity, random: rand.New(rand.NewPCG(1, 1)), latest: map[subject]*event{}}
+	o := &observer{network: n, capacity: capacity, random: rand.New(rand.NewPCG(1, 1)), latest: map[eventKey]*event{}}
 	cfg := replay.Config{Documents: manifest.Protos(documents), Measure: true, Detect: detect.Config{Memory: detectorMemory, Seed: n.seed}}
 	o.decisions = record.New(capacity)
 	cfg.Judged = func(signal *pb.Signal, verdict *pb.Verdict) {
 		o.decisions.AddSignal(capacity, o.second, signal, verdict)
 	}
-	o.pipeline, err = replay.NewPipeline(cfg, date(n.first()), log)
+	o.pipeline, err = replay.NewPipeline(cfg, modelTime(n.startSecond()), log)
 	return o, err
 }
 
@@ -89,32 +89,32 @@ func (o *observer) step(ctx context.Context, t int, now time.Time) error {
 	}
 	for _, a := range o.pipeline.Alerts() {
 		if severity := a.Labels["severity"]; severity == page || severity == warning {
-			about := subject{what: severity, id: fmt.Sprint(a.Labels), customer: a.Labels["customer"]}
-			o.note(t, about, func() string { return a.Labels["alertname"] + ": " + a.Annotations["summary"] })
+			key := eventKey{kind: severity, id: fmt.Sprint(a.Labels), customer: a.Labels["customer"]}
+			o.recordEvent(t, key, func() string { return a.Labels["alertname"] + ": " + a.Annotations["summary"] })
 		}
 	}
 	for _, in := range o.pipeline.Incidents.Snapshot() {
 		if in.GetEnded() == nil {
-			o.noteIncident(t, in)
+			o.recordIncident(t, in)
 		}
 	}
 	for _, f := range o.floods {
 		if f.from <= t && t < f.until {
-			f.filter(o.announced(), o.random)
+			f.applyRules(o.announcedRules(), o.random)
 		}
 	}
 	return nil
 }
 
 // recordIncident records an event for an ongoing incident, and one for each of its mitigations.
-func (o *observer) noteIncident(t int, in *pb.Incident) {
-	about := subject{what: harmless, id: in.GetId(), customer: in.GetCustomer(), held: in.GetState() == pb.AttackState_ATTACK_STATE_HELD}
+func (o *observer) recordIncident(t int, in *pb.Incident) {
+	key := eventKey{kind: harmless, id: in.GetId(), customer: in.GetCustomer(), mitigated: in.GetState() == pb.AttackState_ATTACK_STATE_HELD}
 	if in.GetKind() == pb.IncidentKind_INCIDENT_KIND_ATTACK {
-		about.what = attack
+		key.kind = attack
 	}
-	o.note(t, about, func() string { return fmt.Sprintf("%s on %s: %s", in.GetVectors(), in.GetTargets(), in.GetWhy()) })
+	o.recordEvent(t, key, func() string { return fmt.Sprintf("%s on %s: %s", in.GetVectors(), in.GetTargets(), in.GetWhy()) })
 	for _, id := range in.GetMitigations() {
-		o.note(t, subject{what: mitigation, id: id, customer: in.GetCustomer()}, func() string {
+		o.recordEvent(t, eventKey{kind: mitigation, id: id, customer: in.GetCustomer()}, func() string {
 			return id + ": " + strings.Join(o.pipeline.Cluster.Mitigation(id).GetRules(), "; ")
 		})
 	}
@@ -122,18 +122,18 @@ func (o *observer) noteIncident(t int, in *pb.Incident) {
 
 // recordEvent extends the event with the given key to include second t. If that event was not
 // active in the previous second, it begins a new one and calls text for its description.
-func (o *observer) note(t int, about subject, text func() string) {
-	e := o.latest[about]
+func (o *observer) recordEvent(t int, key eventKey, text func() string) {
+	e := o.latest[key]
 	if e == nil || e.until < t {
-		e = &event{subject: about, from: t, text: text()}
-		o.latest[about] = e
+		e = &event{eventKey: key, from: t, text: text()}
+		o.latest[key] = e
 		o.events = append(o.events, e)
 	}
 	e.until = t + 1
 }
 
 // announcedRules returns the FlowSpec rules that the simulated cluster currently announces.
-func (o *observer) announced() []flowspec.Rule {
+func (o *observer) announcedRules() []flowspec.Rule {
 	if s := o.pipeline.Cluster.State(); s != o.state {
 		o.state = s
 		o.rules = nil

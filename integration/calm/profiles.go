@@ -27,8 +27,8 @@ const (
 	// the traffic of hosts 103 and 10256 is not TCP.
 	quicShare = 0.23
 	// smallFlowShare is the share of bytes in flows below 1 MB, as measured at the AGH campus.
-	miceShare    = 0.082
-	meanDownload = 15.3 * mega // mean of customer.randomFlowSize
+	smallFlowShare = 0.082
+	meanDownload   = 15.3 * mega // mean of customer.randomFlowSize
 )
 
 //nolint:gochecknoglobals // constant tables
@@ -45,32 +45,32 @@ var (
 
 	// These are the packet mixes of the applications. Each class has a share of the packets, a
 	// range of IP lengths, and TCP flags.
-	segments = newShape(part{.85, 1500, 1500, ack}, part{.1, 1500, 1500, ack | psh}, part{.05, 100, 1499, ack | psh})
-	quic     = newShape(part{.94, 1278, 1278, 0}, part{.06, 55, 1277, 0})
-	tunnel   = newShape(part{.9, 1452, 1452, 0}, part{.1, 108, 1451, 0})
-	acks     = newShape(part{.97, 52, 52, ack}, part{.03, 64, 200, ack | psh})
-	media    = newShape(part{.75, 850, 1230, 0}, part{.25, 90, 300, 0})
-	pages    = newShape(part{.3, 1500, 1500, ack}, part{.27, 80, 1000, ack | psh}, part{.35, 52, 52, ack}, part{.04, 60, 60, syn | ack}, part{.04, 52, 52, fin | ack})
-	requests = newShape(part{.8, 52, 52, ack}, part{.12, 100, 900, ack | psh}, part{.02, 1500, 1500, ack}, part{.03, 60, 60, syn}, part{.03, 52, 52, fin | ack})
-	answers  = newShape(part{.85, 80, 300, 0}, part{.15, 301, 1260, 0})
-	scans    = newShape(part{.6, 40, 44, syn}, part{.4, 52, 60, syn})
+	segments     = newPacketMix(packetClass{.85, 1500, 1500, ack}, packetClass{.1, 1500, 1500, ack | psh}, packetClass{.05, 100, 1499, ack | psh})
+	quic         = newPacketMix(packetClass{.94, 1278, 1278, 0}, packetClass{.06, 55, 1277, 0})
+	tunnel       = newPacketMix(packetClass{.9, 1452, 1452, 0}, packetClass{.1, 108, 1451, 0})
+	acks         = newPacketMix(packetClass{.97, 52, 52, ack}, packetClass{.03, 64, 200, ack | psh})
+	media        = newPacketMix(packetClass{.75, 850, 1230, 0}, packetClass{.25, 90, 300, 0})
+	webPages     = newPacketMix(packetClass{.3, 1500, 1500, ack}, packetClass{.27, 80, 1000, ack | psh}, packetClass{.35, 52, 52, ack}, packetClass{.04, 60, 60, syn | ack}, packetClass{.04, 52, 52, fin | ack})
+	webRequests  = newPacketMix(packetClass{.8, 52, 52, ack}, packetClass{.12, 100, 900, ack | psh}, packetClass{.02, 1500, 1500, ack}, packetClass{.03, 60, 60, syn}, packetClass{.03, 52, 52, fin | ack})
+	dnsResponses = newPacketMix(packetClass{.85, 80, 300, 0}, packetClass{.15, 301, 1260, 0})
+	scans        = newPacketMix(packetClass{.6, 40, 44, syn}, packetClass{.4, 52, 60, syn})
 )
 
 // customerKind holds the model parameters for one type of customer, such as schools.
-type kind struct {
-	name  string
-	in50  int       // customers of this kind among 50
-	lines []float64 // possible line capacities in Mbit/s
+type customerKind struct {
+	name       string
+	countPer50 int       // customers of this kind among 50
+	capacities []float64 // possible line capacities in Mbit/s
 	// peakUtilisation is the median share of the line that browsing uses in the busiest hour.
-	use float64
+	peakUtilisation float64
 	// natShare is the share of customers that use a single NAT address. For half of them, it is
 	// their link address.
-	nat     float64
-	profile *[24]float64
+	natShare float64
+	profile  *[24]float64
 }
 
 //nolint:gochecknoglobals // a constant table
-var kinds = []kind{
+var customerKinds = []customerKind{
 	{"school", 20, []float64{100, 200, 300, 500, 1000}, .10, .9, &workDay},
 	{"office", 17, []float64{100, 100, 200, 500, 1000}, .06, .6, &workDay},
 	{"dorm", 5, []float64{500, 1000, 1000, 2000}, .15, .4, &homeDay},
@@ -81,25 +81,25 @@ var kinds = []kind{
 
 // packetClass is a share of the packets in a packetMix that have the same TCP flags and the same
 // range of IP lengths.
-type part struct {
+type packetClass struct {
 	share     float64
 	low, high int
 	flags     uint8
 }
 
 // packetMix is the distribution of an application's packet lengths and TCP flags.
-type shape struct {
-	parts []part
+type packetMix struct {
+	classes []packetClass
 	// meanBits is the mean size of an IP packet in bits, and wireFactor is the number of bits on
 	// the wire for each bit of IP.
-	bits, wire float64
+	meanBits, wireFactor float64
 }
 
-func newShape(parts ...part) *shape {
-	s := &shape{parts: parts}
+func newPacketMix(parts ...packetClass) *packetMix {
+	s := &packetMix{classes: parts}
 	for _, p := range parts {
-		s.bits += p.share * float64(p.low+p.high) * 4
+		s.meanBits += p.share * float64(p.low+p.high) * 4
 	}
-	s.wire = 1 + framing/s.bits
+	s.wireFactor = 1 + framing/s.meanBits
 	return s
 }

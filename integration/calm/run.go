@@ -41,7 +41,7 @@ type run struct {
 
 	seed                 uint64
 	customers            int
-	only, alone          string
+	only, singleCustomer string
 	origin, from, length time.Duration
 	sampling             uint
 	ipfix, counters      bool
@@ -50,11 +50,11 @@ type run struct {
 	vectors              string
 }
 
-func (r *run) define(set *flag.FlagSet) {
+func (r *run) defineFlags(set *flag.FlagSet) {
 	set.Uint64Var(&r.seed, "seed", 1, "seed of the traffic")
 	set.IntVar(&r.customers, "customers", 50, "size of the network, before -only")
 	set.StringVar(&r.only, "only", "", "IDs or kinds of customer, with commas: school, office, hosting, dorm, campus, lab")
-	set.StringVar(&r.alone, "customer", "", "play only this customer, with the traffic and the floods that it has in the whole run")
+	set.StringVar(&r.singleCustomer, "customer", "", "play only this customer, with the traffic and the floods that it has in the whole run")
 	set.DurationVar(&r.origin, "origin", 0, "when the model starts, since Monday 00:00")
 	set.DurationVar(&r.from, "from", 0, "when the export starts, since Monday 00:00; without -run, it replaces the standard runs")
 	set.DurationVar(&r.length, "for", time.Hour, "how long the export lasts")
@@ -73,14 +73,14 @@ func (r *run) define(set *flag.FlagSet) {
 	})
 }
 
-func (r run) check() error {
+func (r run) validate() error {
 	switch {
 	case r.customers < 1 || r.customers > maxCustomers:
 		return fmt.Errorf("-customers must be from 1 to %d", maxCustomers)
 	case r.origin < 0 || r.from < r.origin:
 		return errors.New("-origin must be between 0 and -from")
-	case r.end()-r.first() <= learning:
-		return fmt.Errorf("-for must be longer than the %d s of learning", learning)
+	case r.endSecond()-r.startSecond() <= learningSeconds:
+		return fmt.Errorf("-for must be longer than the %d s of learning", learningSeconds)
 	case r.sampling == 0:
 		return errors.New("-sampling must be at least 1")
 	case r.ipfix && r.counters:
@@ -94,20 +94,20 @@ func (r run) check() error {
 	}
 }
 
-func (r run) first() int { return int(r.from.Seconds()) }
-func (r run) end() int   { return int((r.from + r.length).Seconds()) }
+func (r run) startSecond() int { return int(r.from.Seconds()) }
+func (r run) endSecond() int   { return int((r.from + r.length).Seconds()) }
 
 // repeatFlags returns the command-line flags that reproduce one customer's traffic until
 // floodFreeEnd seconds after second t. That margin keeps the floods up to t unchanged.
 func (r run) repeatFlags(customer, capacity string, t int) string {
-	length := date(min(t+floodsMargin+1, r.end())).Sub(date(r.first()))
+	length := modelTime(min(t+floodFreeEnd+1, r.endSecond())).Sub(modelTime(r.startSecond()))
 	flags := append([]string{"-run", r.name}, r.args...)
 	return fmt.Sprintf("%s -for %s -capacity %s -customer=%s", strings.Join(flags, " "), length, capacity, customer)
 }
 
 // splitByCapacity returns one run for each capacity setting if r has floods, because the rules then
 // change the traffic. Otherwise it returns r alone.
-func (r run) streams() (out []run) {
+func (r run) splitByCapacity() (out []run) {
 	if r.floodEvery == 0 {
 		return []run{r}
 	}
@@ -123,10 +123,10 @@ func (r run) streams() (out []run) {
 // returns the observers. logTo receives tidegate's log, and may be nil.
 func (r run) observe(ctx context.Context, policies []byte, logTo io.Writer) ([]*observer, error) {
 	n := newNetwork(r)
-	second := r.first()
+	second := r.startSecond()
 	simulatedTime := func(_ []string, a slog.Attr) slog.Attr {
 		if a.Key == slog.TimeKey {
-			return slog.String(a.Key, clock(second))
+			return slog.String(a.Key, formatTime(second))
 		}
 		return a
 	}
@@ -145,10 +145,10 @@ func (r run) observe(ctx context.Context, policies []byte, logTo io.Writer) ([]*
 	var failure error
 	send := func(router uint32, datagram []byte, now time.Time) {
 		for _, o := range observers {
-			failure = cmp.Or(failure, o.pipeline.Datagram(address(router), now, datagram))
+			failure = cmp.Or(failure, o.pipeline.Datagram(toAddr(router), now, datagram))
 		}
 	}
-	err := n.play(ctx, send, func(t int, now time.Time) error {
+	err := n.simulate(ctx, send, func(t int, now time.Time) error {
 		second = t
 		for _, o := range observers {
 			failure = cmp.Or(failure, o.step(ctx, t, now))

@@ -19,7 +19,7 @@ import (
 func Test(t *testing.T, f func(*testing.T)) {
 	t.Helper()
 	if raceDetector {
-		release := oneProcessor()
+		release := limitToOneProcessor()
 		defer release()
 	}
 	synctest.Test(t, f) //nolint:forbidigo // all other tests come through here
@@ -27,24 +27,24 @@ func Test(t *testing.T, f func(*testing.T)) {
 
 // singleProcessor counts the running tests that need GOMAXPROCS to be 1. Parallel tests can
 // overlap.
-var limit struct { //nolint:gochecknoglobals // GOMAXPROCS belongs to the process
+var singleProcessor struct { //nolint:gochecknoglobals // GOMAXPROCS belongs to the process
 	sync.Mutex
 	tests  int
 	before int // GOMAXPROCS before the first test
 }
 
 // limitToOneProcessor sets GOMAXPROCS to 1 until every caller has called release.
-func oneProcessor() (release func()) {
-	limit.Lock()
-	defer limit.Unlock()
-	if limit.tests++; limit.tests == 1 {
-		limit.before = runtime.GOMAXPROCS(1)
+func limitToOneProcessor() (release func()) {
+	singleProcessor.Lock()
+	defer singleProcessor.Unlock()
+	if singleProcessor.tests++; singleProcessor.tests == 1 {
+		singleProcessor.before = runtime.GOMAXPROCS(1)
 	}
 	return func() {
-		limit.Lock()
-		defer limit.Unlock()
-		if limit.tests--; limit.tests == 0 {
-			runtime.GOMAXPROCS(limit.before)
+		singleProcessor.Lock()
+		defer singleProcessor.Unlock()
+		if singleProcessor.tests--; singleProcessor.tests == 0 {
+			runtime.GOMAXPROCS(singleProcessor.before)
 		}
 	}
 }

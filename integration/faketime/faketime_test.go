@@ -32,7 +32,7 @@ func TestTimersDueAtOnce(t *testing.T) {
 
 func TestLastReleaseRestoresProcessors(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(4))
-	first, second := oneProcessor(), oneProcessor()
+	first, second := limitToOneProcessor(), limitToOneProcessor()
 	first()
 	if got := runtime.GOMAXPROCS(0); got != 1 {
 		t.Errorf("%d processors while a test still runs, want 1", got)

@@ -14,62 +14,62 @@ import (
 )
 
 // history holds everything that is recorded during one run: client calls, router events and faults.
-type book struct {
+type history struct {
 	// mu guards the fields below and the contents of each routerLog.
-	mu        sync.Mutex
-	witnesses []*witness
-	writes    []*write
+	mu         sync.Mutex
+	routerLogs []*routerLog
+	writes     []*write
 	// linkWrites are the Apply calls that added a link. Each holds the ID of the mitigation that
 	// the link narrowed, and the keys of the remaining rules.
-	links []*write
-	reads []read
+	linkWrites []*write
+	reads      []readResult
 	// impaired lists the periods in which a node was killed, partitioned, stopped or without a BGP
 	// session.
-	impaired []span
+	impaired []faultPeriod
 	// outages lists the periods in which the injected fault left no speaker running.
-	dark     []span
+	outages  []faultPeriod
 	problems []string
 	// upgradedAt is the end of the rolling upgrade. Before that time, the previous build was
 	// running.
-	upgraded time.Time
+	upgradedAt time.Time
 }
 
 // faultPeriod is the time during which a fault affected a node. Its end is zero while the fault
 // lasts.
-type span struct {
-	what       string
-	node       netip.Addr // zero if all nodes are affected
-	start, end time.Time
+type faultPeriod struct {
+	description string
+	node        netip.Addr // zero if all nodes are affected
+	start, end  time.Time
 }
 
 // routerLog holds the BGP events that one router has recorded.
-type witness struct {
-	book *book
-	name string
+type routerLog struct {
+	history *history
+	name    string
 	// clearsOnSessionDown is true if the router drops a peer's rules when the session ends, without
 	// recording an event for each rule.
-	clears bool
-	heard  []routers.Heard
-	up     map[netip.Addr]bool
+	clearsOnSessionDown bool
+	events              []routers.Heard
+	sessionUp           map[netip.Addr]bool
 }
 
 // write is one mutating API call of a client, from its first attempt to its definitive response.
 type write struct {
-	client  int
-	withdra bool // false for a start
-	slot    string
-	id      string
-	keys    []flowspec.Key
-	index   uint64
+	client       int
+	isWithdrawal bool // false for a start
+	slot         string
+	id           string
+	keys         []flowspec.Key
+	index        uint64
 	// lifetime is the lifetime that a start requested.
 	lifetime time.Duration
 	// renewed is true if a detector started the mitigation and keeps renewing it.
 	renewed bool
 	// refusalReason is the reason for which the call was refused. It is empty if the call
 	// succeeded.
-	refused         string
-	invoke, respond time.Time
-	attempts        int
+	refusalReason         string
+	calledAt, respondedAt time.Time
+	attempts              int
 	// link is the prefix of the link that an Apply call added.
 	link netip.Prefix
 	// carriers lists the nodes that, according to the response, may still advertise the old rules.
@@ -78,43 +78,43 @@ type write struct {
 
 // readResult holds the IDs of the active mitigations that one node returned, and the log index that
 // the node had applied.
-type read struct {
+type readResult struct {
 	node   string
 	index  uint64
 	at     time.Time
 	active map[string]bool
 }
 
-func newBook() *book { return &book{} }
+func newHistory() *history { return &history{} }
 
 // addRouterLog creates the event log for one router and adds it to the history.
-func (b *book) witness(name string, clears bool) *witness {
-	v := &witness{book: b, name: name, clears: clears, up: make(map[netip.Addr]bool)}
-	b.witnesses = append(b.witnesses, v)
+func (b *history) addRouterLog(name string, clears bool) *routerLog {
+	v := &routerLog{history: b, name: name, clearsOnSessionDown: clears, sessionUp: make(map[netip.Addr]bool)}
+	b.routerLogs = append(b.routerLogs, v)
 	return v
 }
 
 // record appends a router event to the log and updates the state of the sender's session.
-func (v *witness) hear(h routers.Heard) {
-	v.book.mu.Lock()
-	defer v.book.mu.Unlock()
-	v.heard = append(v.heard, h)
+func (v *routerLog) record(h routers.Heard) {
+	v.history.mu.Lock()
+	defer v.history.mu.Unlock()
+	v.events = append(v.events, h)
 	switch h.Kind {
 	case routers.SessionUp:
-		v.up[h.From] = true
+		v.sessionUp[h.From] = true
 	case routers.SessionDown:
-		v.up[h.From] = false
+		v.sessionUp[h.From] = false
 	case routers.Announced, routers.Withdrawn, routers.Lost:
 	}
 }
 
 // checkSessions returns an error unless every router has a BGP session with each of the nodes.
-func (b *book) sessions(nodes []*node) error {
+func (b *history) checkSessions(nodes []*node) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for _, v := range b.witnesses {
+	for _, v := range b.routerLogs {
 		for _, n := range nodes {
-			if !v.up[n.address] {
+			if !v.sessionUp[n.address] {
 				return fmt.Errorf("%s has no session with %s", v.name, n.id)
 			}
 		}
@@ -122,14 +122,14 @@ func (b *book) sessions(nodes []*node) error {
 	return nil
 }
 
-func (b *book) wrote(x *write) {
+func (b *history) recordWrite(x *write) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.writes = append(b.writes, x)
 }
 
 // recordProblem records a timestamped failure, which becomes a finding of the run.
-func (b *book) problem(format string, args ...any) {
+func (b *history) recordProblem(format string, args ...any) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.problems = append(b.problems, time.Now().Format(time.StampMicro)+" "+fmt.Sprintf(format, args...))
@@ -137,32 +137,32 @@ func (b *book) problem(format string, args ...any) {
 
 // beginPeriod appends a fault period that starts now to periods, and returns a function that ends
 // it.
-func (b *book) during(spans *[]span, what string, at netip.Addr) (end func()) {
+func (b *history) beginPeriod(periods *[]faultPeriod, description string, at netip.Addr) (end func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	i := len(*spans)
-	*spans = append(*spans, span{what: what, node: at, start: time.Now()})
+	i := len(*periods)
+	*periods = append(*periods, faultPeriod{description: description, node: at, start: time.Now()})
 	return func() {
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		(*spans)[i].end = time.Now()
+		(*periods)[i].end = time.Now()
 	}
 }
 
 // firstWriteAfter returns the earliest response time among the writes that were called after t and
 // produced a log entry, or zero if there is none yet. Other writes do not count, because a leader
 // whose disk hangs still answers calls that need no log entry, such as those that it refuses.
-func (b *book) firstWrite(t time.Time) time.Time {
+func (b *history) firstWriteAfter(t time.Time) time.Time {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	var first time.Time
 	for _, x := range slices.Backward(b.writes) {
-		if x.respond.Before(t) {
+		if x.respondedAt.Before(t) {
 			break // The writes are ordered by response time.
 		}
-		committedAfter := x.index != 0 && x.invoke.After(t)
-		if committedAfter && (first.IsZero() || x.respond.Before(first)) {
-			first = x.respond
+		committedAfter := x.index != 0 && x.calledAt.After(t)
+		if committedAfter && (first.IsZero() || x.respondedAt.Before(first)) {
+			first = x.respondedAt
 		}
 	}
 	return first
@@ -170,7 +170,7 @@ func (b *book) firstWrite(t time.Time) time.Time {
 
 // format returns the writes, router events and faults as a readable timeline, followed by the
 // recorded problems.
-func (b *book) text() string {
+func (b *history) format() string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	type line struct {
@@ -178,24 +178,24 @@ func (b *book) text() string {
 		text string
 	}
 	var lines []line
-	for _, x := range slices.Concat(b.writes, b.links) {
+	for _, x := range slices.Concat(b.writes, b.linkWrites) {
 		what := "start"
-		if x.withdra {
+		if x.isWithdrawal {
 			what = "withdraw"
 		}
-		lines = append(lines, line{x.invoke, fmt.Sprintf("client %d: %s %s %s: call", x.client, what, x.slot, x.id)})
-		lines = append(lines, line{x.respond, fmt.Sprintf("client %d: %s %s %s: %q, index %d, %d attempts, names %v", x.client, what, x.slot, x.id, x.refused, x.index, x.attempts, x.carriers)})
+		lines = append(lines, line{x.calledAt, fmt.Sprintf("client %d: %s %s %s: call", x.client, what, x.slot, x.id)})
+		lines = append(lines, line{x.respondedAt, fmt.Sprintf("client %d: %s %s %s: %q, index %d, %d attempts, names %v", x.client, what, x.slot, x.id, x.refusalReason, x.index, x.attempts, x.carriers)})
 	}
-	for _, v := range b.witnesses {
-		for _, h := range v.heard {
+	for _, v := range b.routerLogs {
+		for _, h := range v.events {
 			kind := [...]string{"announced", "withdrawn", "lost", "session up", "session down"}[h.Kind]
 			lines = append(lines, line{h.At, fmt.Sprintf("%s from %s: %s %x", v.name, h.From, kind, string(h.Key))})
 		}
 	}
-	for _, s := range slices.Concat(b.impaired, b.dark) {
-		lines = append(lines, line{s.start, "begins: " + s.what})
+	for _, s := range slices.Concat(b.impaired, b.outages) {
+		lines = append(lines, line{s.start, "begins: " + s.description})
 		if !s.end.IsZero() {
-			lines = append(lines, line{s.end, "ended: " + s.what})
+			lines = append(lines, line{s.end, "ended: " + s.description})
 		}
 	}
 	slices.SortStableFunc(lines, func(a, b line) int { return a.at.Compare(b.at) })

@@ -11,23 +11,23 @@ import (
 )
 
 // mainPackage is the package from which the tidegate binary is built.
-const program = "./cmd/tidegate"
+const mainPackage = "./cmd/tidegate"
 
 // Build builds the binaries for those of Binary, Previous and Faulty that are empty, and writes
 // them to dir. Previous is built from the parent of the current commit. Build fails if the clone
 // lacks that commit, because the rolling upgrade cannot be tested without it.
 func (c *Config) Build(ctx context.Context, dir string) error {
-	top, err := output(ctx, ".", "go", "list", "-m", "-f", "{{.Dir}}")
+	top, err := runCommand(ctx, ".", "go", "list", "-m", "-f", "{{.Dir}}")
 	if err != nil {
 		return err
 	}
 	if c.Binary == "" {
-		if c.Binary, err = build(ctx, top, filepath.Join(dir, "tidegate")); err != nil {
+		if c.Binary, err = buildBinary(ctx, top, filepath.Join(dir, "tidegate")); err != nil {
 			return err
 		}
 	}
 	if c.Faulty == "" {
-		if c.Faulty, err = build(ctx, top, filepath.Join(dir, "tidegate-faulty"), "-tags", "faults"); err != nil {
+		if c.Faulty, err = buildBinary(ctx, top, filepath.Join(dir, "tidegate-faulty"), "-tags", "faults"); err != nil {
 			return err
 		}
 	}
@@ -45,7 +45,7 @@ func (c *Config) Build(ctx context.Context, dir string) error {
 // buildPrevious builds the parent of the current commit of the repository at top, and returns the
 // path of the binary in dir.
 func buildPrevious(ctx context.Context, top, dir string) (string, error) {
-	commit, err := output(ctx, top, "git", "-c", "safe.directory=*", "rev-parse", "--verify", "HEAD~1^{commit}")
+	commit, err := runCommand(ctx, top, "git", "-c", "safe.directory=*", "rev-parse", "--verify", "HEAD~1^{commit}")
 	if err != nil {
 		return "", fmt.Errorf("there is none here (git fetch --unshallow brings what a shallow clone lacks): %w", err)
 	}
@@ -54,24 +54,24 @@ func buildPrevious(ctx context.Context, top, dir string) (string, error) {
 	if err := os.MkdirAll(tree, 0o700); err != nil {
 		return "", fmt.Errorf("cannot make a directory for it: %w", err)
 	}
-	if _, err := output(ctx, top, "git", "-c", "safe.directory=*", "archive", "-o", archive, commit); err != nil {
+	if _, err := runCommand(ctx, top, "git", "-c", "safe.directory=*", "archive", "-o", archive, commit); err != nil {
 		return "", err
 	}
-	if _, err := output(ctx, tree, "tar", "-xf", archive); err != nil {
+	if _, err := runCommand(ctx, tree, "tar", "-xf", archive); err != nil {
 		return "", err
 	}
-	binary, err := build(ctx, tree, filepath.Join(dir, "tidegate-previous"))
+	binary, err := buildBinary(ctx, tree, filepath.Join(dir, "tidegate-previous"))
 	return binary, errors.Join(err, os.RemoveAll(tree), os.Remove(archive))
 }
 
-func build(ctx context.Context, in, out string, flags ...string) (string, error) {
-	_, err := output(ctx, in, "go", append(append([]string{"build", "-buildvcs=false", "-o", out}, flags...), program)...)
+func buildBinary(ctx context.Context, in, out string, flags ...string) (string, error) {
+	_, err := runCommand(ctx, in, "go", append(append([]string{"build", "-buildvcs=false", "-o", out}, flags...), mainPackage)...)
 	return out, err
 }
 
 // runCommand runs a program in the directory in, with cgo disabled, and returns its trimmed
 // standard output.
-func output(ctx context.Context, in, name string, args ...string) (string, error) {
+func runCommand(ctx context.Context, in, name string, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Dir, cmd.Env = in, append(os.Environ(), "CGO_ENABLED=0")
 	out, err := cmd.Output()

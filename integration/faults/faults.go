@@ -42,8 +42,8 @@ const (
 	// recoveryTimeout is how long the cluster may take to recover from a fault. It allows for an
 	// election, for re-establishing BGP sessions (a hold time of up to 90 s), and for a slow
 	// machine.
-	calmWithin = 150 * time.Second
-	look       = 100 * time.Millisecond
+	recoveryTimeout = 150 * time.Second
+	pollInterval    = 100 * time.Millisecond
 )
 
 // Config selects the binaries under test and the random seed.
@@ -62,16 +62,16 @@ type Config struct {
 // node is one cluster node, with its simulated machine, its process and the clients' connections to
 // it.
 type node struct {
-	id       string
-	address  netip.Addr
-	site     *routers.Site
-	file     string
-	binary   string
-	process  *routers.Process
-	starts   int
-	api      *grpc.ClientConn // connection with the operator role
-	admin    *grpc.ClientConn
-	detector *grpc.ClientConn
+	id         string
+	address    netip.Addr
+	site       *routers.Site
+	configFile string
+	binary     string
+	process    *routers.Process
+	starts     int
+	api        *grpc.ClientConn // connection with the operator role
+	admin      *grpc.ClientConn
+	detector   *grpc.ClientConn
 }
 
 // World is a running test cluster with its routers and clients. Create it with Start and release it
@@ -83,23 +83,23 @@ type World struct {
 	lab      *routers.Lab
 	nodes    []*node
 	recorder *bgprouter.Router
-	book     *book
+	history  *history
 	// stop cancels the clients and the router recorders.
-	stop  context.CancelFunc
-	wg    sync.WaitGroup
-	work  *workload
-	tally map[string]int // injected faults, by name
+	stop        context.CancelFunc
+	wg          sync.WaitGroup
+	workload    *workload
+	faultCounts map[string]int // injected faults, by name
 	// writeGaps holds the time from each loss of the leader to the next successful write.
-	gaps []time.Duration
+	writeGaps []time.Duration
 	// diskStalls holds the time from each hang of the leader's disk to the next successful write.
 	// These gaps are kept apart because the leader must first detect the hang.
-	stalls []time.Duration
+	diskStalls []time.Duration
 }
 
 // Start creates the lab with its machines and routers, starts the cluster and waits for its BGP
 // sessions. It then starts the permanent mitigations and the clients.
 func Start(ctx context.Context, cfg Config) (*World, error) {
-	w := &World{cfg: cfg, rng: rand.New(rand.NewPCG(cfg.Seed, 1)), book: newBook(), tally: make(map[string]int)}
+	w := &World{cfg: cfg, rng: rand.New(rand.NewPCG(cfg.Seed, 1)), history: newHistory(), faultCounts: make(map[string]int)}
 	run, stop := context.WithCancel(context.Background())
 	w.stop = stop
 	if err := w.start(ctx, run); err != nil {
@@ -109,7 +109,7 @@ func Start(ctx context.Context, cfg Config) (*World, error) {
 }
 
 // labAddress returns the address in the lab's subnet 10.99.0.0/24 with the given last byte.
-func hub(last byte) netip.Addr { return netip.AddrFrom4([4]byte{10, 99, 0, last}) }
+func labAddress(last byte) netip.Addr { return netip.AddrFrom4([4]byte{10, 99, 0, last}) }
 
 const subnetBits = 24
 
@@ -119,14 +119,14 @@ func (w *World) start(ctx, run context.Context) error {
 	var addresses []netip.Addr
 	for i := range 3 {
 		// The nodes start with the previous build, because the rolling upgrade is the first fault.
-		w.nodes = append(w.nodes, &node{id: fmt.Sprintf("n%d", i+1), address: hub(byte(i + 1)), binary: w.cfg.Previous})
+		w.nodes = append(w.nodes, &node{id: fmt.Sprintf("n%d", i+1), address: labAddress(byte(i + 1)), binary: w.cfg.Previous})
 		addresses = append(addresses, w.nodes[i].address)
 	}
 	var err error
 	if w.lab, err = routers.New(routers.Config{Neighbours: addresses, ASN: nodeASN}); err != nil {
 		return err
 	}
-	if err := w.lab.Bridge(subnetBits, hub(12), hub(14), hub(15), hub(254)); err != nil {
+	if err := w.lab.Bridge(subnetBits, labAddress(12), labAddress(14), labAddress(15), labAddress(254)); err != nil {
 		return err
 	}
 	for _, n := range w.nodes {
@@ -140,30 +140,30 @@ func (w *World) start(ctx, run context.Context) error {
 	if err := w.configure(ctx); err != nil {
 		return err
 	}
-	if err := w.calm(ctx); err != nil {
+	if err := w.waitForRecovery(ctx); err != nil {
 		return err
 	}
-	w.work = newWorkload(w)
-	return w.work.begin(ctx, run)
+	w.workload = newWorkload(w)
+	return w.workload.startClients(ctx, run)
 }
 
 // startRouters starts the three recording routers. The in-process router of package bgprouter
 // reports each UPDATE as it was on the wire. The events of BIRD and gobgpd are parsed from their
 // logs.
 func (w *World) startRouters(run context.Context) error {
-	bird := w.book.witness("bird", false)
-	gobgpd := w.book.witness("gobgpd", true)
-	own := w.book.witness("recorder", true)
-	if _, err := w.lab.RecordBIRD(run, hub(12), 65020, bird.hear); err != nil {
+	bird := w.history.addRouterLog("bird", false)
+	gobgpd := w.history.addRouterLog("gobgpd", true)
+	own := w.history.addRouterLog("recorder", true)
+	if _, err := w.lab.RecordBIRD(run, labAddress(12), 65020, bird.record); err != nil {
 		return err
 	}
-	if _, err := w.lab.RecordGoBGP(run, hub(14), 65040, gobgpd.hear); err != nil {
+	if _, err := w.lab.RecordGoBGP(run, labAddress(14), 65040, gobgpd.record); err != nil {
 		return err
 	}
 	from, live := make(map[bgprouter.SessionID]netip.Addr), make(map[netip.Addr]bgprouter.SessionID)
 	err := w.lab.Namespace().Do(func() (err error) {
 		w.recorder, err = bgprouter.NewRouter(bgprouter.Config{
-			Addr: netip.AddrPortFrom(hub(15), routers.Port), ASN: 65050, RouterID: hub(15), HoldTime: 30 * time.Second,
+			Addr: netip.AddrPortFrom(labAddress(15), routers.Port), ASN: 65050, RouterID: labAddress(15), HoldTime: 30 * time.Second,
 			ExtendedMessages: true, HistoryLimit: 1,
 			OnSession: func(s bgprouter.Session) {
 				// A node may reconnect before the end of its last session is reported.
@@ -171,11 +171,11 @@ func (w *World) startRouters(run context.Context) error {
 				if old != 0 && up != (old == s.ID) {
 					delete(live, s.RouterID)
 					delete(from, old)
-					own.hear(routers.Heard{At: time.Now(), From: s.RouterID, Kind: routers.SessionDown})
+					own.record(routers.Heard{At: time.Now(), From: s.RouterID, Kind: routers.SessionDown})
 				}
 				if up {
 					live[s.RouterID], from[s.ID] = s.ID, s.RouterID
-					own.hear(routers.Heard{At: time.Now(), From: s.RouterID, Kind: routers.SessionUp})
+					own.record(routers.Heard{At: time.Now(), From: s.RouterID, Kind: routers.SessionUp})
 				}
 			},
 			OnUpdate: func(u bgprouter.Update, _ bgprouter.Table) {
@@ -183,10 +183,10 @@ func (w *World) startRouters(run context.Context) error {
 					return
 				}
 				for _, r := range u.Announced {
-					own.hear(routers.Heard{At: u.At, From: from[u.Session], Key: r.Key})
+					own.record(routers.Heard{At: u.At, From: from[u.Session], Key: r.Key})
 				}
 				for _, k := range u.Withdrawn {
-					own.hear(routers.Heard{At: u.At, From: from[u.Session], Kind: routers.Withdrawn, Key: k})
+					own.record(routers.Heard{At: u.At, From: from[u.Session], Kind: routers.Withdrawn, Key: k})
 				}
 			},
 		})
@@ -203,7 +203,7 @@ func (w *World) startRouters(run context.Context) error {
 	return nil
 }
 
-const nodeFile = `node: %[1]s
+const nodeConfigTemplate = `node: %[1]s
 data_dir: %[3]s/data
 api: %[2]s:7400
 http: %[2]s:7401
@@ -278,19 +278,19 @@ func (w *World) configure(ctx context.Context) error {
 		commands = append(commands, []string{"pki", "issue", role + "/test", "--dir", "authority", "--out", role})
 	}
 	for _, c := range commands {
-		if err := w.command(ctx, c...); err != nil {
+		if err := w.runCLI(ctx, c...); err != nil {
 			return err
 		}
 	}
 	for _, n := range w.nodes {
-		n.file = filepath.Join(w.lab.Dir(), n.id+".yaml")
-		if err := os.WriteFile(n.file, []byte(fmt.Sprintf(nodeFile, n.id, n.address, n.site.Disk())), 0o600); err != nil {
+		n.configFile = filepath.Join(w.lab.Dir(), n.id+".yaml")
+		if err := os.WriteFile(n.configFile, []byte(fmt.Sprintf(nodeConfigTemplate, n.id, n.address, n.site.Disk())), 0o600); err != nil {
 			return fmt.Errorf("cannot configure node: %w", err)
 		}
 		if err := w.connect(n); err != nil {
 			return err
 		}
-		if err := w.run(n); err != nil {
+		if err := w.startNode(n); err != nil {
 			return err
 		}
 	}
@@ -298,16 +298,16 @@ func (w *World) configure(ctx context.Context) error {
 	if err := os.WriteFile(path, []byte(documents), 0o600); err != nil {
 		return fmt.Errorf("cannot write documents: %w", err)
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, calmWithin, errors.New("the documents cannot be applied"))
+	ctx, cancel := context.WithTimeoutCause(ctx, recoveryTimeout, errors.New("the documents cannot be applied"))
 	defer cancel()
-	return routers.Until(ctx, look, func(ctx context.Context) error {
-		return w.command(ctx, "apply", "-f", path, "--reason", "first inventory")
+	return routers.Until(ctx, pollInterval, func(ctx context.Context) error {
+		return w.runCLI(ctx, "apply", "-f", path, "--reason", "first inventory")
 	})
 }
 
 // runCLI runs a tidegate command as an administrator in the lab's own namespace. It returns an
 // error if the exit code is not 0.
-func (w *World) command(ctx context.Context, args ...string) error {
+func (w *World) runCLI(ctx context.Context, args ...string) error {
 	var servers []string
 	for _, n := range w.nodes {
 		servers = append(servers, n.address.String()+":7400")
@@ -337,9 +337,9 @@ func (w *World) connect(n *node) error {
 }
 
 // startNode starts the node's "tidegate serve" process.
-func (w *World) run(n *node) error {
+func (w *World) startNode(n *node) error {
 	n.starts++
-	p, err := n.site.Start(fmt.Sprintf("%s-%d", n.id, n.starts), "env", clockVariable+"="+w.clockFile(), n.binary, "serve", "--config", n.file)
+	p, err := n.site.Start(fmt.Sprintf("%s-%d", n.id, n.starts), "env", clockVariable+"="+w.clockFile(), n.binary, "serve", "--config", n.configFile)
 	n.process = p
 	return err
 }
@@ -347,8 +347,8 @@ func (w *World) run(n *node) error {
 // Close stops the clients and all processes, and removes the lab.
 func (w *World) Close() error {
 	w.stop()
-	if w.work != nil {
-		w.work.wait()
+	if w.workload != nil {
+		w.workload.wait()
 	}
 	w.wg.Wait()
 	for _, n := range w.nodes {
@@ -386,7 +386,7 @@ func (w *World) Keep(dir string) error {
 			return fmt.Errorf("cannot keep %q: %w", f, err)
 		}
 	}
-	return os.WriteFile(filepath.Join(dir, "history.txt"), []byte(w.book.text()), 0o600)
+	return os.WriteFile(filepath.Join(dir, "history.txt"), []byte(w.history.format()), 0o600)
 }
 
 // status returns this node's view of the cluster status.
@@ -398,11 +398,11 @@ func (n *node) status(ctx context.Context) (*pb.StatusResponse, error) {
 
 // waitForLeader waits until a node reports itself as the leader, and returns that node. If several
 // do, it returns the one with the highest term.
-func (w *World) leader(ctx context.Context) (*node, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, calmWithin, errors.New("nobody leads"))
+func (w *World) waitForLeader(ctx context.Context) (*node, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, recoveryTimeout, errors.New("nobody leads"))
 	defer cancel()
 	var found *node
-	err := routers.Until(ctx, look, func(ctx context.Context) error {
+	err := routers.Until(ctx, pollInterval, func(ctx context.Context) error {
 		var term uint64
 		for _, n := range w.nodes {
 			s, err := n.status(ctx)
@@ -420,10 +420,10 @@ func (w *World) leader(ctx context.Context) (*node, error) {
 
 // waitForRecovery waits until the nodes agree on a leader, are serving and have applied the
 // committed entries, and until each node has a BGP session with every router.
-func (w *World) calm(ctx context.Context) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, calmWithin, fmt.Errorf("the cluster is not whole again after %v", calmWithin))
+func (w *World) waitForRecovery(ctx context.Context) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, recoveryTimeout, fmt.Errorf("the cluster is not whole again after %v", recoveryTimeout))
 	defer cancel()
-	return routers.Until(ctx, look, func(ctx context.Context) error {
+	return routers.Until(ctx, pollInterval, func(ctx context.Context) error {
 		leader := ""
 		var newest uint64
 		for _, n := range w.nodes {
@@ -446,7 +446,7 @@ func (w *World) calm(ctx context.Context) error {
 				}
 			}
 		}
-		return w.book.sessions(w.nodes)
+		return w.history.checkSessions(w.nodes)
 	})
 }
 

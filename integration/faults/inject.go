@@ -42,16 +42,16 @@ func Faults() []Fault {
 		{Name: "speaker killed", Times: 2, inject: killSpeaker},
 		{Name: "leader stopped", Times: 1, inject: stopLeader},
 		{Name: "leader isolated", Times: 1, inject: isolateLeader},
-		{Name: "leader unheard", Times: 1, inject: leaderUnheard},
-		{Name: "leader deaf", Times: 1, inject: leaderDeaf},
+		{Name: "leader unheard", Times: 1, inject: dropPacketsFromLeader},
+		{Name: "leader deaf", Times: 1, inject: dropPacketsToLeader},
 		{Name: "bridge", Times: 1, inject: bridgePartition},
 		{Name: "follower isolated", Times: 1, inject: withLinks(isolate)},
 		{Name: "follower stopped", Times: 1, inject: withLinks(pauseMachine)},
 		{Name: "speaker stopped", Times: 1, inject: withLinks(pauseSpeaker)},
-		{Name: "routers cut off", Times: 1, inject: withLinks(cutRouters)},
-		{Name: "speaker restarts alone", Times: 1, inject: withLinks(restartAlone(false))},
-		{Name: "speaker restarts, disk full", Times: 1, inject: withLinks(restartAlone(true))},
-		{Name: "packet loss", Times: 1, inject: loseTenth},
+		{Name: "routers cut off", Times: 1, inject: withLinks(restartSpeakerWithoutRouters)},
+		{Name: "speaker restarts alone", Times: 1, inject: withLinks(restartSpeakerIsolated(false))},
+		{Name: "speaker restarts, disk full", Times: 1, inject: withLinks(restartSpeakerIsolated(true))},
+		{Name: "packet loss", Times: 1, inject: dropTenPercent},
 		{Name: "disk full", Times: 1, inject: fillDisk},
 		{Name: "disk hangs", Times: 1, inject: hangDisk},
 		{Name: "log torn", Times: 1, inject: tearLog},
@@ -69,14 +69,14 @@ func (f Fault) Repeatable() bool { return !f.once }
 // recorded as a finding of the run.
 func (w *World) Inject(ctx context.Context, f Fault) error {
 	began := time.Now()
-	w.tally[f.Name]++
+	w.faultCounts[f.Name]++
 	err := f.inject(ctx, w)
 	if err == nil {
-		err = w.calm(ctx)
+		err = w.waitForRecovery(ctx)
 	}
 	if err != nil {
 		err = fmt.Errorf("%s: %w", f.Name, err)
-		w.book.problem("%v", err)
+		w.history.recordProblem("%v", err)
 		return err
 	}
 	w.cfg.Log("%-24s whole again after %.1fs", f.Name, time.Since(began).Seconds())
@@ -84,31 +84,31 @@ func (w *World) Inject(ctx context.Context, f Fault) error {
 }
 
 // allNodes is the zero address, which marks a faultPeriod as affecting every node.
-var all netip.Addr //nolint:gochecknoglobals // The zero address, by name; nobody writes to it.
+var allNodes netip.Addr //nolint:gochecknoglobals // The zero address, by name; nobody writes to it.
 
 // markImpaired records that the node with the given address is impaired, until the returned
 // function is called.
-func (w *World) impair(what string, at netip.Addr) func() {
-	return w.book.during(&w.book.impaired, what, at)
+func (w *World) markImpaired(description string, at netip.Addr) func() {
+	return w.history.beginPeriod(&w.history.impaired, description, at)
 }
 
 // measureWriteGap waits for the first successful write after the leader was lost at time t, and
 // records the gap.
-func (w *World) lost(ctx context.Context, t time.Time) error {
-	first, err := w.written(ctx, t)
+func (w *World) measureWriteGap(ctx context.Context, t time.Time) error {
+	first, err := w.waitForWrite(ctx, t)
 	if err == nil {
-		w.gaps = append(w.gaps, first.Sub(t))
+		w.writeGaps = append(w.writeGaps, first.Sub(t))
 	}
 	return err
 }
 
 // waitForWrite waits until a write that was called after t has produced a log entry, and returns
 // the time of its response.
-func (w *World) written(ctx context.Context, t time.Time) (first time.Time, err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, settleWithin, errors.New("no write was answered"))
+func (w *World) waitForWrite(ctx context.Context, t time.Time) (first time.Time, err error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, writeTimeout, errors.New("no write was answered"))
 	defer cancel()
-	err = routers.Until(ctx, look, func(context.Context) error {
-		if first = w.book.firstWrite(t); first.IsZero() {
+	err = routers.Until(ctx, pollInterval, func(context.Context) error {
+		if first = w.history.firstWriteAfter(t); first.IsZero() {
 			return errors.New("none yet")
 		}
 		return nil
@@ -117,7 +117,7 @@ func (w *World) written(ctx context.Context, t time.Time) (first time.Time, err 
 }
 
 // signalMachine sends a signal to every process on the node's machine.
-func signal(n *node, s syscall.Signal) error {
+func signalMachine(n *node, s syscall.Signal) error {
 	pids, err := n.site.Processes()
 	for _, pid := range pids {
 		_ = syscall.Kill(pid, s) // The process may have exited already.
@@ -131,84 +131,84 @@ func (w *World) followers(leader *node) []*node {
 }
 
 // randomNode returns a randomly chosen node.
-func (w *World) anyone() *node { return w.nodes[w.rng.IntN(len(w.nodes))] }
+func (w *World) randomNode() *node { return w.nodes[w.rng.IntN(len(w.nodes))] }
 
 // startAndRecover starts the given nodes again and waits until the cluster has recovered.
-func (w *World) restored(ctx context.Context, nodes ...*node) error {
+func (w *World) startAndRecover(ctx context.Context, nodes ...*node) error {
 	for _, n := range nodes {
-		if err := w.run(n); err != nil {
+		if err := w.startNode(n); err != nil {
 			return err
 		}
 	}
-	return w.calm(ctx)
+	return w.waitForRecovery(ctx)
 }
 
 // injectOnLeader calls f with the current leader, and marks that node as impaired during the call.
 // It returns an error if the raft term is unchanged afterwards, because the fault then had no
 // effect on the leader.
-func (w *World) onLeader(ctx context.Context, what string, f func(leader *node) error) error {
-	before, err := w.term(ctx)
+func (w *World) injectOnLeader(ctx context.Context, description string, f func(leader *node) error) error {
+	before, err := w.currentTerm(ctx)
 	if err != nil {
 		return err
 	}
-	leader, err := w.leader(ctx)
+	leader, err := w.waitForLeader(ctx)
 	if err != nil {
 		return err
 	}
-	defer w.impair(what+" "+leader.id, leader.address)()
+	defer w.markImpaired(description+" "+leader.id, leader.address)()
 	if err := f(leader); err != nil {
 		return err
 	}
-	if after, err := w.term(ctx); err != nil || after == before {
-		return fmt.Errorf("%s led on through all of it, in term %d: %w", leader.id, before, errors.Join(err, errToothless))
+	if after, err := w.currentTerm(ctx); err != nil || after == before {
+		return fmt.Errorf("%s led on through all of it, in term %d: %w", leader.id, before, errors.Join(err, errNoEffect))
 	}
 	return nil
 }
 
-var errToothless = errors.New("the fault had no effect")
+var errNoEffect = errors.New("the fault had no effect")
 
 // killLeader kills the leader's controller and restarts it after the next successful write. The
 // node's speaker keeps running.
 func killLeader(ctx context.Context, w *World) error {
-	return w.onLeader(ctx, "killed", func(leader *node) error {
+	return w.injectOnLeader(ctx, "killed", func(leader *node) error {
 		leader.process.Kill()
-		return errors.Join(w.lost(ctx, time.Now()), w.restored(ctx, leader))
+		return errors.Join(w.measureWriteGap(ctx, time.Now()), w.startAndRecover(ctx, leader))
 	})
 }
 
 // killLeadersMachine kills all processes on the leader's machine, and restarts the node after the
 // next successful write.
 func killLeadersMachine(ctx context.Context, w *World) error {
-	return w.onLeader(ctx, "machine killed", func(leader *node) error {
-		err := signal(leader, syscall.SIGKILL)
+	return w.injectOnLeader(ctx, "machine killed", func(leader *node) error {
+		err := signalMachine(leader, syscall.SIGKILL)
 		t := time.Now()
 		<-leader.process.Ended()
-		return errors.Join(err, w.lost(ctx, t), w.restored(ctx, leader))
+		return errors.Join(err, w.measureWriteGap(ctx, t), w.startAndRecover(ctx, leader))
 	})
 }
 
 // killFollower kills all processes on a random follower's machine, and restarts the node after the
 // next successful write.
 func killFollower(ctx context.Context, w *World) error {
-	leader, err := w.leader(ctx)
+	leader, err := w.waitForLeader(ctx)
 	if err != nil {
 		return err
 	}
 	n := w.followers(leader)[w.rng.IntN(len(w.nodes)-1)]
-	defer w.impair("machine killed "+n.id, n.address)()
-	if err := signal(n, syscall.SIGKILL); err != nil {
+	defer w.markImpaired("machine killed "+n.id, n.address)()
+	if err := signalMachine(n, syscall.SIGKILL); err != nil {
 		return err
 	}
 	<-n.process.Ended()
 	// Wait for a write without the follower, so that it has to catch up.
-	_, err = w.written(ctx, time.Now())
-	return errors.Join(err, w.restored(ctx, n))
+	_, err = w.waitForWrite(ctx, time.Now())
+	return errors.Join(err, w.startAndRecover(ctx, n))
 }
 
 // killControllers kills all controllers and restarts them in random order after three seconds. The
 // speakers keep running.
 func killControllers(ctx context.Context, w *World) error {
-	defer w.impair("all controllers killed", all)()
+	defer w.markImpaired("all controllers killed", allNodes)()
 	for _, n := range w.nodes {
 		n.process.Kill()
 	}
@@ -216,44 +216,44 @@ func killControllers(ctx context.Context, w *World) error {
 		return err
 	}
 	order := w.rng.Perm(len(w.nodes))
-	return w.restored(ctx, w.nodes[order[0]], w.nodes[order[1]], w.nodes[order[2]])
+	return w.startAndRecover(ctx, w.nodes[order[0]], w.nodes[order[1]], w.nodes[order[2]])
 }
 
 // speakerPersistDelay is how long killAll waits after the last write before it kills the speakers.
 // A speaker saves the rules that it announces to disk within 100 ms.
-const settled = 500 * time.Millisecond
+const speakerPersistDelay = 500 * time.Millisecond
 
 // killAll kills the processes on all machines and restarts the nodes. It records an outage, because
 // routers without graceful restart inevitably lose their rules. It first waits for the writes in
 // progress, because speakers that all crash at once forget the rules that they announced in their
 // last milliseconds (see docs/reference/failure-modes.md).
 func killAll(ctx context.Context, w *World) error {
-	defer w.impair("all processes killed", all)()
-	w.work.calls.Lock()
-	err := sleep.For(ctx, settled)
-	defer w.book.during(&w.book.dark, "all processes killed", all)()
+	defer w.markImpaired("all processes killed", allNodes)()
+	w.workload.calls.Lock()
+	err := sleep.For(ctx, speakerPersistDelay)
+	defer w.history.beginPeriod(&w.history.outages, "all processes killed", allNodes)()
 	for _, n := range w.nodes {
-		err = errors.Join(err, signal(n, syscall.SIGKILL))
+		err = errors.Join(err, signalMachine(n, syscall.SIGKILL))
 	}
-	w.work.calls.Unlock()
+	w.workload.calls.Unlock()
 	if err != nil {
 		return err
 	}
 	for _, n := range w.nodes {
 		<-n.process.Ended()
 	}
-	return w.restored(ctx, w.nodes...)
+	return w.startAndRecover(ctx, w.nodes...)
 }
 
 // killSpeaker kills the speaker of a random node. The node's controller must restart it.
 func killSpeaker(ctx context.Context, w *World) error {
-	n := w.anyone()
-	defer w.impair("speaker killed "+n.id, n.address)()
+	n := w.randomNode()
+	defer w.markImpaired("speaker killed "+n.id, n.address)()
 	t := time.Now()
 	if err := signalSpeaker(n, syscall.SIGKILL); err != nil {
 		return err
 	}
-	return errors.Join(w.gone(ctx, n.address, t), w.calm(ctx))
+	return errors.Join(w.waitForSessionDown(ctx, n.address, t), w.waitForRecovery(ctx))
 }
 
 // signalSpeaker sends a signal to a node's speaker.
@@ -278,14 +278,14 @@ func signalSpeaker(n *node, s syscall.Signal) error {
 
 // waitForSessionDown waits until the in-process router has recorded, after time t, the end of its
 // session with the given address.
-func (w *World) gone(ctx context.Context, at netip.Addr, t time.Time) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, calmWithin, errors.New("the session does not end"))
+func (w *World) waitForSessionDown(ctx context.Context, at netip.Addr, t time.Time) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, recoveryTimeout, errors.New("the session does not end"))
 	defer cancel()
-	return routers.Until(ctx, look/5, func(context.Context) error {
-		w.book.mu.Lock()
-		defer w.book.mu.Unlock()
-		recorder := w.book.witnesses[len(w.book.witnesses)-1]
-		for _, h := range slices.Backward(recorder.heard) {
+	return routers.Until(ctx, pollInterval/5, func(context.Context) error {
+		w.history.mu.Lock()
+		defer w.history.mu.Unlock()
+		recorder := w.history.routerLogs[len(w.history.routerLogs)-1]
+		for _, h := range slices.Backward(recorder.events) {
 			if h.At.Before(t) {
 				break
 			}
@@ -300,9 +300,9 @@ func (w *World) gone(ctx context.Context, at netip.Addr, t time.Time) error {
 // stopLeader suspends the processes on the leader's machine with SIGSTOP, adds a link through the
 // new leader, and then resumes them.
 func stopLeader(ctx context.Context, w *World) error {
-	return w.onLeader(ctx, "stopped", func(leader *node) error {
-		err := signal(leader, syscall.SIGSTOP)
-		err = errors.Join(err, w.lost(ctx, time.Now()), w.work.newLink(ctx), sleep.For(ctx, 2*time.Second))
-		return errors.Join(err, signal(leader, syscall.SIGCONT), w.calm(ctx))
+	return w.injectOnLeader(ctx, "stopped", func(leader *node) error {
+		err := signalMachine(leader, syscall.SIGSTOP)
+		err = errors.Join(err, w.measureWriteGap(ctx, time.Now()), w.workload.addLinkToNewMitigation(ctx), sleep.For(ctx, 2*time.Second))
+		return errors.Join(err, signalMachine(leader, syscall.SIGCONT), w.waitForRecovery(ctx))
 	})
 }

@@ -20,13 +20,13 @@ func TestJudgeFinds(t *testing.T) {
 	at := func(seconds int) time.Time { return zero.Add(time.Duration(seconds) * time.Second) }
 	n1, n2, n3 := netip.MustParseAddr("10.99.0.1"), netip.MustParseAddr("10.99.0.2"), netip.MustParseAddr("10.99.0.3")
 	begin := func(client, from int, id string, index uint64) *write {
-		return &write{client: client, slot: "s", id: id, keys: []flowspec.Key{key}, index: index, lifetime: time.Hour, invoke: at(from), respond: at(from + 1)}
+		return &write{client: client, slot: "s", id: id, keys: []flowspec.Key{key}, index: index, lifetime: time.Hour, calledAt: at(from), respondedAt: at(from + 1)}
 	}
 	end := func(client, from int, id, refused string, index uint64) *write {
-		return &write{client: client, withdra: true, slot: "s", id: id, refused: refused, index: index, invoke: at(from), respond: at(from + 1)}
+		return &write{client: client, isWithdrawal: true, slot: "s", id: id, refusalReason: refused, index: index, calledAt: at(from), respondedAt: at(from + 1)}
 	}
-	shows := func(index uint64, ids ...string) read {
-		r := read{node: "n1", index: index, at: at(50), active: make(map[string]bool)}
+	shows := func(index uint64, ids ...string) readResult {
+		r := readResult{node: "n1", index: index, at: at(50), active: make(map[string]bool)}
 		for _, id := range ids {
 			r.active[id] = true
 		}
@@ -49,18 +49,18 @@ func TestJudgeFinds(t *testing.T) {
 	tests := []struct {
 		name     string
 		writes   []*write
-		reads    []read
+		reads    []readResult
 		heard    []routers.Heard
-		impaired []span
-		dark     []span
+		impaired []faultPeriod
+		dark     []faultPeriod
 		want     verdict
 	}{
 		{
-			name: "all is well", writes: good, reads: []read{shows(4), shows(5, "M1"), shows(8, "M1"), shows(9)},
+			name: "all is well", writes: good, reads: []readResult{shows(4), shows(5, "M1"), shows(8, "M1"), shows(9)},
 			heard: []routers.Heard{up(11, n1), up(12, n2), session(50, n1), up(60, n1), down(101, n1), down(102, n2)}, want: verdict{Linearizable: true},
 		},
-		{name: "a write is lost", writes: good[:1], reads: []read{shows(6)}, heard: []routers.Heard{up(11, n1)}, want: verdict{Lost: 1, Linearizable: true}},
-		{name: "a withdrawal is lost", writes: good, reads: []read{shows(9, "M1")}, heard: []routers.Heard{up(11, n1), down(101, n1)}, want: verdict{Lost: 1, Linearizable: true}},
+		{name: "a write is lost", writes: good[:1], reads: []readResult{shows(6)}, heard: []routers.Heard{up(11, n1)}, want: verdict{Lost: 1, Linearizable: true}},
+		{name: "a withdrawal is lost", writes: good, reads: []readResult{shows(9, "M1")}, heard: []routers.Heard{up(11, n1), down(101, n1)}, want: verdict{Lost: 1, Linearizable: true}},
 		{
 			name: "one node withdraws what is due", writes: good,
 			heard: []routers.Heard{up(11, n1), up(11, n2), down(50, n1), down(101, n2)}, want: verdict{Wrong: 1, Linearizable: true},
@@ -73,25 +73,25 @@ func TestJudgeFinds(t *testing.T) {
 		{
 			name: "and none of them runs, by the fault's own doing", writes: good,
 			heard: []routers.Heard{up(11, n1), session(50, n1), up(55, n1), down(101, n1)},
-			dark:  []span{{start: at(49), end: at(56)}}, want: verdict{Linearizable: true},
+			dark:  []faultPeriod{{start: at(49), end: at(56)}}, want: verdict{Linearizable: true},
 		},
 		{
 			name: "two sessions are ended at once, before the third node had it", writes: good,
 			heard:    []routers.Heard{up(11, n1), up(11, n2), session(13, n1), session(13, n2), up(14, n3), up(20, n1), down(101, n1), down(101, n3)},
-			impaired: []span{{node: n1, start: at(12), end: at(20)}, {node: n2, start: at(13), end: at(20)}}, want: verdict{Linearizable: true},
+			impaired: []faultPeriod{{node: n1, start: at(12), end: at(20)}, {node: n2, start: at(13), end: at(20)}}, want: verdict{Linearizable: true},
 		},
 		{
 			name: "and when the third node had it, too, but loses it", writes: good,
 			heard: []routers.Heard{
 				up(11, n1), up(11, n2), up(12, n3), session(13, n1), session(13, n2), session(15, n3), up(18, n3), down(101, n3),
 			},
-			impaired: []span{{node: n1, start: at(12), end: at(20)}, {node: n2, start: at(13), end: at(20)}},
+			impaired: []faultPeriod{{node: n1, start: at(12), end: at(20)}, {node: n2, start: at(13), end: at(20)}},
 			want:     verdict{Absent: 3 * time.Second, Linearizable: true},
 		},
 		{
 			name: "one session is ended by a fault and the other by itself", writes: good,
 			heard:    []routers.Heard{up(11, n1), up(11, n2), session(13, n1), session(13, n2), up(14, n3), down(101, n3)},
-			impaired: []span{{node: n1, start: at(12), end: at(20)}}, want: verdict{Absent: time.Second, Linearizable: true},
+			impaired: []faultPeriod{{node: n1, start: at(12), end: at(20)}}, want: verdict{Absent: time.Second, Linearizable: true},
 		},
 		{
 			name: "it comes too late", writes: good,
@@ -103,11 +103,11 @@ func TestJudgeFinds(t *testing.T) {
 			heard: []routers.Heard{up(11, n1), down(131, n1)}, want: verdict{PastBound: 10 * time.Second, Linearizable: true},
 		},
 		{
-			name: "it stays at a node that is cut off", writes: good, impaired: []span{{node: n1, start: at(90), end: at(125)}},
+			name: "it stays at a node that is cut off", writes: good, impaired: []faultPeriod{{node: n1, start: at(90), end: at(125)}},
 			heard: []routers.Heard{up(11, n1), down(131, n1)}, want: verdict{Linearizable: true},
 		},
 		{
-			name: "it stays while another node is cut off", writes: good, impaired: []span{{node: n2, start: at(90), end: at(125)}},
+			name: "it stays while another node is cut off", writes: good, impaired: []faultPeriod{{node: n2, start: at(90), end: at(125)}},
 			heard: []routers.Heard{up(11, n1), down(131, n1)}, want: verdict{PastBound: 10 * time.Second, Linearizable: true},
 		},
 		{
@@ -129,10 +129,10 @@ func TestJudgeFinds(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			b := newBook()
-			v := b.witness("recorder", true)
-			v.heard, b.writes, b.reads, b.impaired, b.dark = tt.heard, tt.writes, tt.reads, tt.impaired, tt.dark
-			s := b.judge(at(200))
+			b := newHistory()
+			v := b.addRouterLog("recorder", true)
+			v.events, b.writes, b.reads, b.impaired, b.outages = tt.heard, tt.writes, tt.reads, tt.impaired, tt.dark
+			s := b.evaluate(at(200))
 			got := verdict{s.Lost, s.WrongWithdrawals, s.Unasked, s.Absent, s.PastBound, s.Linearizable}
 			if diff := cmp.Diff(tt.want, got); diff != "" {
 				t.Errorf("judge (-want +got)\n%s\n%v", diff, s.Findings)
@@ -148,15 +148,15 @@ func TestJudgeFinds(t *testing.T) {
 func TestFirstWrite(t *testing.T) {
 	zero := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	at := func(seconds int) time.Time { return zero.Add(time.Duration(seconds) * time.Second) }
-	b := newBook()
-	b.wrote(&write{index: 7, invoke: at(1), respond: at(11)})
-	b.wrote(&write{refused: "mitigation_over", invoke: at(11), respond: at(12)})
-	if got := b.firstWrite(at(10)); !got.IsZero() {
+	b := newHistory()
+	b.recordWrite(&write{index: 7, calledAt: at(1), respondedAt: at(11)})
+	b.recordWrite(&write{refusalReason: "mitigation_over", calledAt: at(11), respondedAt: at(12)})
+	if got := b.firstWriteAfter(at(10)); !got.IsZero() {
 		t.Errorf("before anything was written, the first write was answered at %v", got)
 	}
-	b.wrote(&write{index: 8, invoke: at(12), respond: at(15)})
-	b.wrote(&write{index: 9, invoke: at(14), respond: at(16)})
-	if got := b.firstWrite(at(10)); !got.Equal(at(15)) {
+	b.recordWrite(&write{index: 8, calledAt: at(12), respondedAt: at(15)})
+	b.recordWrite(&write{index: 9, calledAt: at(14), respondedAt: at(16)})
+	if got := b.firstWriteAfter(at(10)); !got.Equal(at(15)) {
 		t.Errorf("the first write was answered at %v, want %v", got, at(15))
 	}
 }
@@ -194,27 +194,27 @@ func TestEveryUpdateIsJudged(t *testing.T) {
 		"repeated, and not named":      {updates: []int{10, 30, -31}, want: [3]int{1, 0, 1}},
 	} {
 		for _, byLink := range []bool{true, false} {
-			b := newBook()
-			b.wrote(&write{id: "M1", keys: []flowspec.Key{key}, lifetime: time.Hour, invoke: at(10), respond: at(10)})
-			end := &write{id: "M1", withdra: !byLink, invoke: at(20), respond: at(20), carriers: named(at(row.deadline), "n1")}
+			b := newHistory()
+			b.recordWrite(&write{id: "M1", keys: []flowspec.Key{key}, lifetime: time.Hour, calledAt: at(10), respondedAt: at(10)})
+			end := &write{id: "M1", isWithdrawal: !byLink, calledAt: at(20), respondedAt: at(20), carriers: named(at(row.deadline), "n1")}
 			if byLink {
-				end.link, b.links = netip.MustParsePrefix("198.18.1.4/30"), []*write{end}
+				end.link, b.linkWrites = netip.MustParsePrefix("198.18.1.4/30"), []*write{end}
 			} else {
-				b.wrote(end)
+				b.recordWrite(end)
 			}
-			b.impaired = []span{{start: at(row.fault), end: at(60)}}
+			b.impaired = []faultPeriod{{start: at(row.fault), end: at(60)}}
 			if row.again > 0 {
-				b.impaired = []span{{node: hub(1), start: at(row.fault), end: at(row.again)}, {node: hub(1), start: at(row.again), end: at(60)}}
+				b.impaired = []faultPeriod{{node: labAddress(1), start: at(row.fault), end: at(row.again)}, {node: labAddress(1), start: at(row.again), end: at(60)}}
 			}
-			v := b.witness("recorder", true)
+			v := b.addRouterLog("recorder", true)
 			for _, second := range row.updates {
-				h := routers.Heard{At: at(max(second, -second)), From: hub(1), Key: key}
+				h := routers.Heard{At: at(max(second, -second)), From: labAddress(1), Key: key}
 				if second < 0 {
 					h.Kind = routers.Withdrawn
 				}
-				v.hear(h)
+				v.record(h)
 			}
-			s := b.judge(at(100))
+			s := b.evaluate(at(100))
 			got := [3]int{map[bool]int{true: s.OntoLink, false: s.Stale}[byLink], s.NamedUpdates, s.Unnamed}
 			if got != row.want || s.Good() != (got[0]+got[2] == 0) {
 				t.Errorf("%s, by a link: %t: got %v, want %v: %q", name, byLink, got, row.want, s.Findings)

@@ -29,7 +29,7 @@ func destination(k flowspec.Key) netip.Prefix {
 // carrierDeadline returns the time until which, according to the write's response, the router may
 // still hold the old rules from the given node. It returns zero if the response does not list that
 // node and router.
-func (x *write) deadline(router string, from netip.Addr) time.Time {
+func (x *write) carrierDeadline(router string, from netip.Addr) time.Time {
 	for _, c := range x.carriers {
 		if c.GetNode() == fmt.Sprint("n", from.As4()[3]) && slices.Contains(c.GetRouters(), router) {
 			return c.GetUntil().AsTime()
@@ -42,17 +42,17 @@ func (x *write) deadline(router string, from netip.Addr) time.Time {
 // ended a rule, only a node that the response lists may advertise the rule, either again on a new
 // session or because a fault delayed its UPDATE. A node must not advertise a rule that it has
 // withdrawn.
-func (b *book) judgeUpdates(s *Score, v *witness, byKey map[flowspec.Key]*life) {
+func (b *history) checkAdvertisements(s *Score, v *routerLog, byKey map[flowspec.Key]*ruleLifecycle) {
 	type path struct {
 		from netip.Addr
 		key  flowspec.Key
 	}
 	advertised := make(map[path]bool)
 	withdrawn := make(map[path]bool)
-	for _, h := range v.heard {
+	for _, h := range v.events {
 		p := path{h.From, h.Key}
 		m := byKey[h.Key]
-		if m == nil || m.shared || h.At.Before(b.upgraded) {
+		if m == nil || m.shared || h.At.Before(b.upgradedAt) {
 			advertised[p] = true
 			continue
 		}
@@ -64,22 +64,22 @@ func (b *book) judgeUpdates(s *Score, v *witness, byKey map[flowspec.Key]*life) 
 		}
 		end := m.end
 		dst := destination(h.Key)
-		link := slices.IndexFunc(b.links, func(x *write) bool { return x.link.Overlaps(dst) })
+		link := slices.IndexFunc(b.linkWrites, func(x *write) bool { return x.link.Overlaps(dst) })
 		if link >= 0 {
-			end = b.links[link]
+			end = b.linkWrites[link]
 		}
-		late := end != nil && h.At.After(end.respond.Add(routerLag))
-		listedInResponse := late && !withdrawn[p] && h.At.Before(end.deadline(v.name, h.From))
+		late := end != nil && h.At.After(end.respondedAt.Add(routerLag))
+		listedInResponse := late && !withdrawn[p] && h.At.Before(end.carrierDeadline(v.name, h.From))
 		switch {
 		case !late && !withdrawn[p]:
-		case listedInResponse && (advertised[p] || b.heldUp(m.start, end, h.From)):
+		case listedInResponse && (advertised[p] || b.faultDelayedUpdate(m.start, end, h.From)):
 			s.NamedUpdates++
 		case link >= 0:
 			s.OntoLink++
-			s.find("%s: %s advertised %s of %s onto link %s at %s", v.name, h.From, dst, m.start.id, end.link, h.At.Format(stamp))
+			s.addFinding("%s: %s advertised %s of %s onto link %s at %s", v.name, h.From, dst, m.start.id, end.link, h.At.Format(timeLayout))
 		default:
 			s.Stale++
-			s.find("%s: %s advertised %x of %s after its end, at %s", v.name, h.From, string(h.Key), m.start.id, h.At.Format(stamp))
+			s.addFinding("%s: %s advertised %x of %s after its end, at %s", v.name, h.From, string(h.Key), m.start.id, h.At.Format(timeLayout))
 		}
 		advertised[p] = true
 	}
@@ -88,30 +88,30 @@ func (b *book) judgeUpdates(s *Score, v *witness, byKey map[flowspec.Key]*life) 
 // faultDelayedUpdate reports whether a fault hit the node while the UPDATE for start was in
 // transit. That is the case around the time of the start, or right after the node recovered from
 // another fault and learned of the rules before they ended.
-func (b *book) heldUp(start, end *write, at netip.Addr) bool {
+func (b *history) faultDelayedUpdate(start, end *write, at netip.Addr) bool {
 	hit := func(from, to time.Time) bool {
-		return slices.ContainsFunc(b.impaired, func(s span) bool {
+		return slices.ContainsFunc(b.impaired, func(s faultPeriod) bool {
 			affectsNode := s.node == at || !s.node.IsValid()
 			return affectsNode && s.start.After(from) && s.start.Before(to)
 		})
 	}
-	return hit(start.invoke.Add(-inFlight), start.respond.Add(inFlight)) || slices.ContainsFunc(b.impaired, func(s span) bool {
-		missed := s.node == at && s.start.Before(start.respond) && s.end.After(start.invoke)
-		return missed && s.end.Before(end.respond) && hit(s.end.Add(-time.Nanosecond), s.end.Add(inFlight))
+	return hit(start.calledAt.Add(-inFlight), start.respondedAt.Add(inFlight)) || slices.ContainsFunc(b.impaired, func(s faultPeriod) bool {
+		missed := s.node == at && s.start.Before(start.respondedAt) && s.end.After(start.calledAt)
+		return missed && s.end.Before(end.respondedAt) && hit(s.end.Add(-time.Nanosecond), s.end.Add(inFlight))
 	})
 }
 
 // checkCarriers checks that, after a rule ended, the router held it only from the nodes that the
 // response listed, and only until their deadlines.
-func (b *book) judgeAnswer(s *Score, v *witness, t *trace, m *life, now time.Time) {
-	if m.end == nil || m.end.invoke.Before(b.upgraded) {
+func (b *history) checkCarriers(s *Score, v *routerLog, t *ruleTrace, m *ruleLifecycle, now time.Time) {
+	if m.end == nil || m.end.calledAt.Before(b.upgradedAt) {
 		return
 	}
-	for node, edges := range t.of {
-		bound := later(m.end.respond, m.end.deadline(v.name, node)).Add(routerLag)
-		if held := sum(edges, bound, now, true); held > 0 {
+	for node, edges := range t.byNode {
+		bound := later(m.end.respondedAt, m.end.carrierDeadline(v.name, node)).Add(routerLag)
+		if held := timeInState(edges, bound, now, true); held > 0 {
 			s.Unnamed++
-			s.find("%s held a rule of %s from %s for %v after %s, and the answer did not say so", v.name, m.start.id, node, held, bound.Format(stamp))
+			s.addFinding("%s held a rule of %s from %s for %v after %s, and the answer did not say so", v.name, m.start.id, node, held, bound.Format(timeLayout))
 		}
 	}
 }

@@ -34,9 +34,9 @@ links:
 
 // runLinkClient repeatedly starts a mitigation and adds a link inside its target, regardless of the
 // current fault.
-func (l *workload) addLinks(ctx context.Context, client int, rng *rand.Rand) {
+func (l *workload) runLinkClient(ctx context.Context, client int, rng *rand.Rand) {
 	for l.sleep(ctx, time.Second) {
-		wide, err := l.startBlock(ctx, client)
+		wide, err := l.startWideMitigation(ctx, client)
 		if err != nil {
 			return
 		}
@@ -50,15 +50,15 @@ func (l *workload) addLinks(ctx context.Context, client int, rng *rand.Rand) {
 // addLinkToNewMitigation starts a mitigation, writes more log entries than fit into one
 // AppendEntries request, and adds a link inside the mitigation's target. A node that catches up
 // later therefore passes through a state in which a rule covers the link.
-func (l *workload) newLink(ctx context.Context) error {
-	wide, err := l.startBlock(ctx, 0)
+func (l *workload) addLinkToNewMitigation(ctx context.Context) error {
+	wide, err := l.startWideMitigation(ctx, 0)
 	if err != nil {
 		return err
 	}
 	client := wide.attempts - 1 // Send the next call to the node that answered.
 	for i := range 64 {
 		request := &pb.ExtendRequest{RequestId: l.requestID(), Reason: "fault test", Id: wide.id, Lifetime: durationpb.New(wide.lifetime + time.Duration(i)*time.Second)}
-		x, err := l.call(ctx, client, func(ctx context.Context, n *node) error {
+		x, err := l.callWithRetries(ctx, client, func(ctx context.Context, n *node) error {
 			_, err := pb.NewMitigationServiceClient(n.api).Extend(ctx, request)
 			return err
 		})
@@ -72,59 +72,59 @@ func (l *workload) newLink(ctx context.Context) error {
 
 // startWideMitigation starts a mitigation that discards UDP traffic to an unused /28 of
 // linkCustomer.
-func (l *workload) startBlock(ctx context.Context, client int) (*write, error) {
-	n := l.blocks.Add(1)
-	return l.start(ctx, client, slot{fmt.Sprintf("198.18.%d.%d/28", n/16, n%16*16), "proto udp"}, 20*time.Minute)
+func (l *workload) startWideMitigation(ctx context.Context, client int) (*write, error) {
+	n := l.lastWidePrefix.Add(1)
+	return l.startMitigation(ctx, client, slot{fmt.Sprintf("198.18.%d.%d/28", n/16, n%16*16), "proto udp"}, 20*time.Minute)
 }
 
 // addLink adds a link inside the target of the mitigation that wide started, records the narrowed
 // rules, and then withdraws the mitigation.
 func (l *workload) addLink(ctx context.Context, wide *write) error {
 	if len(wide.keys) != 1 {
-		return l.failed(fmt.Errorf("%s has %d rules: %s", wide.slot, len(wide.keys), wide.refused))
+		return l.recordFailure(fmt.Errorf("%s has %d rules: %s", wide.slot, len(wide.keys), wide.refusalReason))
 	}
 	x, err := l.applyLink(ctx, wide.client, netip.PrefixFrom(destination(wide.keys[0]).Addr(), 30))
 	if err != nil {
 		return err
 	}
-	_, err = l.call(ctx, wide.client+x.attempts-1, func(ctx context.Context, n *node) error {
+	_, err = l.callWithRetries(ctx, wide.client+x.attempts-1, func(ctx context.Context, n *node) error {
 		r, err := pb.NewMitigationServiceClient(n.api).Get(ctx, &pb.GetRequest{Id: wide.id})
 		if err != nil || r.GetRead().GetIndex() < x.index {
 			return status.Error(codes.Unavailable, "not applied yet")
 		}
-		return x.take(r.GetMitigation())
+		return x.recordMitigation(r.GetMitigation())
 	})
 	if err != nil {
 		return err
 	}
-	l.w.book.mu.Lock()
-	l.w.book.links = append(l.w.book.links, x)
-	l.w.book.mu.Unlock()
+	l.w.history.mu.Lock()
+	l.w.history.linkWrites = append(l.w.history.linkWrites, x)
+	l.w.history.mu.Unlock()
 	l.sleep(ctx, 2*routerLag)
-	return l.withdraw(ctx, wide.client, wide.slot, wide.id)
+	return l.withdrawMitigation(ctx, wide.client, wide.slot, wide.id)
 }
 
 // applyLink adds a link to linkCustomer through the Apply RPC, and returns the write without
 // recording it.
 func (l *workload) applyLink(ctx context.Context, client int, link netip.Prefix) (*write, error) {
-	l.linking.Lock()
-	defer l.linking.Unlock()
+	l.linksMu.Lock()
+	defer l.linksMu.Unlock()
 	l.links += fmt.Sprintf("  - {prefix: %s}\n", link)
 	docs, err := manifest.Parse("links.yaml", []byte(linkCustomer+l.links))
 	if err != nil {
-		return nil, l.failed(err)
+		return nil, l.recordFailure(err)
 	}
 	request := &pb.ApplyRequest{RequestId: l.requestID(), Reason: "fault test", Documents: manifest.Protos(docs)}
 	var answer *pb.ApplyResponse
-	x, err := l.call(ctx, client, func(ctx context.Context, n *node) (err error) {
+	x, err := l.callWithRetries(ctx, client, func(ctx context.Context, n *node) (err error) {
 		answer, err = pb.NewInventoryServiceClient(n.admin).Apply(ctx, request)
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	if x.refused != "" {
-		return nil, l.failed(fmt.Errorf("link %s was refused: %s", link, x.refused))
+	if x.refusalReason != "" {
+		return nil, l.recordFailure(fmt.Errorf("link %s was refused: %s", link, x.refusalReason))
 	}
 	x.slot = "link " + link.String()
 	x.link = link
@@ -135,8 +135,8 @@ func (l *workload) applyLink(ctx context.Context, client int, link netip.Prefix)
 }
 
 // recordFailure records err as a problem of the run and returns it.
-func (l *workload) failed(err error) error {
-	l.w.book.problem("%v", err)
+func (l *workload) recordFailure(err error) error {
+	l.w.history.recordProblem("%v", err)
 	return err
 }
 
@@ -147,24 +147,24 @@ type impairment func(ctx context.Context, w *World, n *node, during func() error
 // a rule that the follower advertises, and one inside a rule that starts during the impairment.
 func withLinks(impair impairment) func(context.Context, *World) error {
 	return func(ctx context.Context, w *World) error {
-		old, err := w.work.startBlock(ctx, 0)
+		old, err := w.workload.startWideMitigation(ctx, 0)
 		if err != nil {
 			return err
 		}
-		leader, err := w.leader(ctx)
-		if err := errors.Join(err, w.calm(ctx)); err != nil {
+		leader, err := w.waitForLeader(ctx)
+		if err := errors.Join(err, w.waitForRecovery(ctx)); err != nil {
 			return err
 		}
 		n := w.followers(leader)[w.rng.IntN(len(w.nodes)-1)]
-		defer w.impair("links added without "+n.id, n.address)()
-		err = impair(ctx, w, n, func() error { return errors.Join(w.work.addLink(ctx, old), w.work.newLink(ctx)) })
-		return errors.Join(err, w.revived(ctx, n))
+		defer w.markImpaired("links added without "+n.id, n.address)()
+		err = impair(ctx, w, n, func() error { return errors.Join(w.workload.addLink(ctx, old), w.workload.addLinkToNewMitigation(ctx)) })
+		return errors.Join(err, w.restartIfExited(ctx, n))
 	}
 }
 
 // isolate is an impairment that drops the packets that the other nodes send to n.
 func isolate(_ context.Context, w *World, n *node, during func() error) error {
-	end, err := w.silence(map[*node][]*node{n: w.followers(n)}, "")
+	end, err := w.dropPackets(map[*node][]*node{n: w.followers(n)}, "")
 	if err != nil {
 		return err
 	}
@@ -172,7 +172,7 @@ func isolate(_ context.Context, w *World, n *node, during func() error) error {
 }
 
 func pauseMachine(_ context.Context, _ *World, n *node, during func() error) error {
-	return errors.Join(signal(n, syscall.SIGSTOP), during(), signal(n, syscall.SIGCONT))
+	return errors.Join(signalMachine(n, syscall.SIGSTOP), during(), signalMachine(n, syscall.SIGCONT))
 }
 
 func pauseSpeaker(_ context.Context, _ *World, n *node, during func() error) error {
@@ -182,7 +182,7 @@ func pauseSpeaker(_ context.Context, _ *World, n *node, during func() error) err
 // restartSpeakerWithoutRouters is an impairment that drops the routers' packets to n and kills its
 // speaker, so that the new speaker cannot establish sessions. BIRD retains the rules of the old
 // speaker.
-func cutRouters(_ context.Context, _ *World, n *node, during func() error) error {
+func restartSpeakerWithoutRouters(_ context.Context, _ *World, n *node, during func() error) error {
 	return errors.Join(n.site.Filter(fmt.Sprint("tcp sport ", routers.Port)), signalSpeaker(n, syscall.SIGKILL), during(), n.site.Filter())
 }
 
@@ -190,7 +190,7 @@ func cutRouters(_ context.Context, _ *World, n *node, during func() error) error
 // speaker follows the other nodes. It then isolates the machine and kills the speaker. The new
 // speaker reaches only the local controller, which still has the old rules. If diskFull is true,
 // the node's disk is filled first.
-func restartAlone(diskFull bool) impairment {
+func restartSpeakerIsolated(diskFull bool) impairment {
 	return func(ctx context.Context, w *World, n *node, during func() error) (err error) {
 		if diskFull {
 			filler := filepath.Join(n.site.Disk(), "filler")

@@ -16,88 +16,88 @@ import (
 
 // diskFullTimeout is how long a leader with a full disk may keep leading, because its log can still
 // use the space that its files have already allocated.
-const roomLasts = 2 * time.Minute
+const diskFullTimeout = 2 * time.Minute
 
 // fillDisk fills the leader's disk completely, and frees it after another node has led for a few
 // seconds.
 func fillDisk(ctx context.Context, w *World) error {
-	return w.onLeader(ctx, "disk full", func(leader *node) error {
+	return w.injectOnLeader(ctx, "disk full", func(leader *node) error {
 		filler := filepath.Join(leader.site.Disk(), "filler")
 		if err := leader.site.Do(func() error { return netns.FillDisk(filler) }); err != nil {
 			return err
 		}
 		filled := time.Now()
-		full, cancel := context.WithTimeout(ctx, roomLasts)
+		full, cancel := context.WithTimeout(ctx, diskFullTimeout)
 		defer cancel()
 		var stalled error
-		err := routers.Until(full, look, func(context.Context) error {
-			if time.Since(filled) > giveWay && w.book.firstWrite(time.Now().Add(-giveWay)).IsZero() {
-				stalled = fmt.Errorf("no write was answered for %v while the disk of %s was full", giveWay, leader.id)
+		err := routers.Until(full, pollInterval, func(context.Context) error {
+			if time.Since(filled) > stepDownTimeout && w.history.firstWriteAfter(time.Now().Add(-stepDownTimeout)).IsZero() {
+				stalled = fmt.Errorf("no write was answered for %v while the disk of %s was full", stepDownTimeout, leader.id)
 			}
-			if now, err := w.leader(ctx); err != nil || now == leader {
-				return errors.Join(err, w.work.newLink(ctx), fmt.Errorf("%s leads on with a full disk", leader.id))
+			if now, err := w.waitForLeader(ctx); err != nil || now == leader {
+				return errors.Join(err, w.workload.addLinkToNewMitigation(ctx), fmt.Errorf("%s leads on with a full disk", leader.id))
 			}
 			return nil
 		})
-		err = errors.Join(err, stalled, w.work.newLink(ctx), sleep.For(ctx, 6*time.Second))
-		_, silent := w.written(ctx, time.Now())
-		err = errors.Join(err, silent)
+		err = errors.Join(err, stalled, w.workload.addLinkToNewMitigation(ctx), sleep.For(ctx, 6*time.Second))
+		_, writeErr := w.waitForWrite(ctx, time.Now())
+		err = errors.Join(err, writeErr)
 		if e := leader.site.Do(func() error { return os.Remove(filler) }); e != nil {
 			err = errors.Join(err, e)
 		}
-		return errors.Join(err, w.revived(ctx, leader))
+		return errors.Join(err, w.restartIfExited(ctx, leader))
 	})
 }
 
 // restartIfExited starts the node again if its process has exited, and waits until the cluster has
 // recovered.
-func (w *World) revived(ctx context.Context, n *node) error {
+func (w *World) restartIfExited(ctx context.Context, n *node) error {
 	if err := n.process.Check(); err != nil {
 		w.cfg.Log("  it ended: %v", err)
-		return w.restored(ctx, n)
+		return w.startAndRecover(ctx, n)
 	}
-	return w.calm(ctx)
+	return w.waitForRecovery(ctx)
 }
 
 // stepDownTimeout is how long a leader whose disk hangs may block writes. tidegate promises 15 s,
 // and the rest allows for slow machines.
-const giveWay = 25 * time.Second
+const stepDownTimeout = 25 * time.Second
 
 // hangDisk freezes the leader's file system, and checks that writes succeed again within
 // stepDownTimeout.
 func hangDisk(ctx context.Context, w *World) error {
-	return w.onLeader(ctx, "disk hangs", func(leader *node) error {
+	return w.injectOnLeader(ctx, "disk hangs", func(leader *node) error {
 		if err := leader.site.Freeze(true); err != nil {
 			return err
 		}
 		t := time.Now() // Measure from here, because writes still succeeded until the freeze.
-		first, err := w.written(ctx, t)
+		first, err := w.waitForWrite(ctx, t)
 		if err == nil {
 			gap := first.Sub(t)
-			w.stalls = append(w.stalls, gap)
-			if gap > giveWay {
+			w.diskStalls = append(w.diskStalls, gap)
+			if gap > stepDownTimeout {
 				err = fmt.Errorf("%s gave way %v after its disk hung", leader.id, gap)
 			}
 		}
 		err = errors.Join(err, leader.site.Freeze(false))
 		select { // A leader that stepped down exits once its disk responds again.
 		case <-leader.process.Ended():
-		case <-time.After(giveWay):
+		case <-time.After(stepDownTimeout):
 		}
-		return errors.Join(err, w.revived(ctx, leader))
+		return errors.Join(err, w.restartIfExited(ctx, leader))
 	})
 }
 
 // tornLogSize is the size in bytes to which tearLog truncates the raft log. It is small because the
 // end of the file is preallocated and unused.
-const tornLog = 32 << 10
+const tornLogSize = 32 << 10
 
 // tearLog kills a random node and truncates its raft log, as a disk that acknowledges unwritten
 // data might. The node must report the damage and refuse to start. tearLog then restores the file
 // and restarts the node.
 func tearLog(ctx context.Context, w *World) error {
-	n := w.anyone()
-	defer w.impair("log torn "+n.id, n.address)()
+	n := w.randomNode()
+	defer w.markImpaired("log torn "+n.id, n.address)()
 	n.process.Kill()
 	var whole []byte
 	path := filepath.Join(n.site.Disk(), "data", "raft.db")
@@ -105,12 +105,12 @@ func tearLog(ctx context.Context, w *World) error {
 		if whole, err = os.ReadFile(path); err != nil {
 			return err
 		}
-		return os.Truncate(path, tornLog)
+		return os.Truncate(path, tornLogSize)
 	})
 	if err != nil {
 		return err
 	}
-	if err := w.run(n); err != nil {
+	if err := w.startNode(n); err != nil {
 		return err
 	}
 	waiting, cancel := context.WithTimeoutCause(ctx, time.Minute, errors.New("it runs"))
@@ -119,13 +119,13 @@ func tearLog(ctx context.Context, w *World) error {
 	if err != nil || code == 0 {
 		return fmt.Errorf("%s starts on a log that is torn: exit code %d, %w", n.id, code, err)
 	}
-	if said := strings.Join(n.process.Tail(5), " "); !strings.Contains(said, "corrupt") && !strings.Contains(said, "shorter") {
-		return fmt.Errorf("%s does not say that its log is torn: %s", n.id, said)
+	if logTail := strings.Join(n.process.Tail(5), " "); !strings.Contains(logTail, "corrupt") && !strings.Contains(logTail, "shorter") {
+		return fmt.Errorf("%s does not say that its log is torn: %s", n.id, logTail)
 	}
 	if err := n.site.Do(func() error { return os.WriteFile(path, whole, 0o600) }); err != nil {
 		return err
 	}
-	return w.restored(ctx, n)
+	return w.startAndRecover(ctx, n)
 }
 
 // clockVariable is the environment variable that names the file from which a binary with the build
@@ -140,20 +140,20 @@ func (w *World) clockFile() string { return filepath.Join(w.lab.Dir(), "clock") 
 // the Faulty binary afterwards, because it behaves normally without an offset.
 func stepClock(ctx context.Context, w *World) error {
 	if w.nodes[0].binary != w.cfg.Faulty {
-		if err := w.exchange(ctx, w.cfg.Faulty); err != nil {
+		if err := w.replaceBinary(ctx, w.cfg.Faulty); err != nil {
 			return err
 		}
 	}
 	for _, step := range []string{"2h", "-3h"} {
-		if err := errors.Join(w.setClock(step), killControllers(ctx, w)); err != nil {
+		if err := errors.Join(w.setClockOffset(step), killControllers(ctx, w)); err != nil {
 			return fmt.Errorf("clocks off by %s: %w", step, err)
 		}
 	}
-	return w.setClock("0s")
+	return w.setClockOffset("0s")
 }
 
 // setClockOffset sets the offset of all nodes' wall clocks to a duration such as "2h".
-func (w *World) setClock(off string) error {
+func (w *World) setClockOffset(off string) error {
 	next := w.clockFile() + ".new"
 	if err := os.WriteFile(next, []byte(off), 0o600); err != nil {
 		return fmt.Errorf("cannot set the clocks: %w", err)
@@ -164,16 +164,16 @@ func (w *World) setClock(off string) error {
 // upgrade performs a rolling upgrade from the previous build, with which the cluster started, to
 // the binary under test.
 func upgrade(ctx context.Context, w *World) error {
-	err := w.exchange(ctx, w.cfg.Binary)
-	w.book.mu.Lock()
-	defer w.book.mu.Unlock()
-	w.book.upgraded = time.Now()
+	err := w.replaceBinary(ctx, w.cfg.Binary)
+	w.history.mu.Lock()
+	defer w.history.mu.Unlock()
+	w.history.upgradedAt = time.Now()
 	return err
 }
 
 // replaceBinary restarts the nodes one at a time with the given binary, followers first.
-func (w *World) exchange(ctx context.Context, binary string) error {
-	leader, err := w.leader(ctx)
+func (w *World) replaceBinary(ctx context.Context, binary string) error {
+	leader, err := w.waitForLeader(ctx)
 	if err != nil {
 		return err
 	}
@@ -188,14 +188,14 @@ func (w *World) exchange(ctx context.Context, binary string) error {
 // restart stops a node gracefully, starts it with the given binary and waits until the cluster has
 // recovered.
 func (w *World) restart(ctx context.Context, n *node, binary string) error {
-	defer w.impair("restart "+n.id, n.address)()
+	defer w.markImpaired("restart "+n.id, n.address)()
 	stopping, cancel := context.WithTimeoutCause(ctx, time.Minute, errors.New("it does not end"))
 	defer cancel()
 	if code, err := n.process.Stop(stopping); err != nil || code != 0 {
 		return fmt.Errorf("%s ends with exit code %d: %w", n.id, code, err)
 	}
 	n.binary = binary
-	return w.restored(ctx, n)
+	return w.startAndRecover(ctx, n)
 }
 
 // restartAll restarts the nodes with the binary under test, in a sequence that contains all six

@@ -15,8 +15,8 @@ import (
 // dropPackets makes each node in blockedSenders drop the packets from the nodes listed for it,
 // until end is called. match is an optional nftables expression that restricts the drop. end
 // returns an error if a node dropped no packet, because such a fault would prove nothing.
-func (w *World) silence(deaf map[*node][]*node, match string) (end func() error, err error) {
-	for n, from := range deaf {
+func (w *World) dropPackets(blockedSenders map[*node][]*node, match string) (end func() error, err error) {
+	for n, from := range blockedSenders {
 		var drop []string
 		for _, m := range from {
 			drop = append(drop, "ip saddr "+m.address.String()+match)
@@ -27,7 +27,7 @@ func (w *World) silence(deaf map[*node][]*node, match string) (end func() error,
 	}
 	return func() error {
 		var errs []error
-		for n := range deaf {
+		for n := range blockedSenders {
 			dropped, err := n.site.Dropped()
 			if err == nil && dropped == 0 {
 				err = fmt.Errorf("%s lost no packet", n.id)
@@ -40,73 +40,73 @@ func (w *World) silence(deaf map[*node][]*node, match string) (end func() error,
 
 // partitionLeader drops packets as blockedSenders specifies, measures the write gap and adds a
 // link. It then heals the partition and waits until the cluster has recovered.
-func (w *World) cut(ctx context.Context, deaf map[*node][]*node) error {
-	end, err := w.silence(deaf, "")
+func (w *World) partitionLeader(ctx context.Context, blockedSenders map[*node][]*node) error {
+	end, err := w.dropPackets(blockedSenders, "")
 	if err != nil {
 		return err
 	}
-	return errors.Join(w.lost(ctx, time.Now()), w.work.newLink(ctx), sleep.For(ctx, 2*time.Second), end(), w.calm(ctx))
+	return errors.Join(w.measureWriteGap(ctx, time.Now()), w.workload.addLinkToNewMitigation(ctx), sleep.For(ctx, 2*time.Second), end(), w.waitForRecovery(ctx))
 }
 
 // isolateLeader drops the packets between the leader and the other nodes in both directions.
 // Clients and routers can still reach the leader.
 func isolateLeader(ctx context.Context, w *World) error {
-	return w.onLeader(ctx, "isolated", func(leader *node) error {
+	return w.injectOnLeader(ctx, "isolated", func(leader *node) error {
 		deaf := map[*node][]*node{leader: w.followers(leader)}
 		for _, n := range w.followers(leader) {
 			deaf[n] = []*node{leader}
 		}
-		return w.cut(ctx, deaf)
+		return w.partitionLeader(ctx, deaf)
 	})
 }
 
 // dropPacketsFromLeader makes the followers drop the leader's packets. The leader still receives
 // theirs.
-func leaderUnheard(ctx context.Context, w *World) error {
-	return w.onLeader(ctx, "unheard", func(leader *node) error {
+func dropPacketsFromLeader(ctx context.Context, w *World) error {
+	return w.injectOnLeader(ctx, "unheard", func(leader *node) error {
 		deaf := make(map[*node][]*node)
 		for _, n := range w.followers(leader) {
 			deaf[n] = []*node{leader}
 		}
-		return w.cut(ctx, deaf)
+		return w.partitionLeader(ctx, deaf)
 	})
 }
 
 // dropPacketsToLeader makes the leader drop the followers' packets. The followers still receive the
 // leader's.
-func leaderDeaf(ctx context.Context, w *World) error {
-	return w.onLeader(ctx, "deaf", func(leader *node) error {
-		return w.cut(ctx, map[*node][]*node{leader: w.followers(leader)})
+func dropPacketsToLeader(ctx context.Context, w *World) error {
+	return w.injectOnLeader(ctx, "deaf", func(leader *node) error {
+		return w.partitionLeader(ctx, map[*node][]*node{leader: w.followers(leader)})
 	})
 }
 
 // bridgePartition drops the packets between the leader and one follower. The third node can reach
 // both.
 func bridgePartition(ctx context.Context, w *World) error {
-	defer w.impair("bridge", all)()
-	leader, err := w.leader(ctx)
+	defer w.markImpaired("bridge", allNodes)()
+	leader, err := w.waitForLeader(ctx)
 	if err != nil {
 		return err
 	}
 	n := w.followers(leader)[w.rng.IntN(len(w.nodes)-1)]
-	end, err := w.silence(map[*node][]*node{leader: {n}, n: {leader}}, "")
+	end, err := w.dropPackets(map[*node][]*node{leader: {n}, n: {leader}}, "")
 	if err != nil {
 		return err
 	}
-	_, err = w.written(ctx, time.Now())
-	return errors.Join(err, w.work.newLink(ctx), sleep.For(ctx, 2*time.Second), end(), w.calm(ctx))
+	_, err = w.waitForWrite(ctx, time.Now())
+	return errors.Join(err, w.workload.addLinkToNewMitigation(ctx), sleep.For(ctx, 2*time.Second), end(), w.waitForRecovery(ctx))
 }
 
 // currentTerm waits for a leader and returns its raft term.
-func (w *World) term(ctx context.Context) (uint64, error) {
-	leader, err := w.leader(ctx)
+func (w *World) currentTerm(ctx context.Context) (uint64, error) {
+	leader, err := w.waitForLeader(ctx)
 	if err != nil {
 		return 0, err
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, calmWithin, errors.New("the leader does not answer"))
+	ctx, cancel := context.WithTimeoutCause(ctx, recoveryTimeout, errors.New("the leader does not answer"))
 	defer cancel()
 	var term uint64
-	err = routers.Until(ctx, look, func(ctx context.Context) error {
+	err = routers.Until(ctx, pollInterval, func(ctx context.Context) error {
 		s, err := leader.status(ctx)
 		term = s.GetTerm()
 		return err
@@ -116,29 +116,29 @@ func (w *World) term(ctx context.Context) (uint64, error) {
 
 // dropTenPercent randomly drops 10 % of the packets between the nodes for at least eight seconds,
 // and checks that writes still succeed.
-func loseTenth(ctx context.Context, w *World) error {
-	defer w.impair("packet loss", all)()
+func dropTenPercent(ctx context.Context, w *World) error {
+	defer w.markImpaired("packet loss", allNodes)()
 	deaf := make(map[*node][]*node)
 	for _, n := range w.nodes {
 		deaf[n] = w.followers(n)
 	}
-	before, err := w.term(ctx)
+	before, err := w.currentTerm(ctx)
 	if err != nil {
 		return err
 	}
-	end, err := w.silence(deaf, " numgen random mod 100 < 10")
+	end, err := w.dropPackets(deaf, " numgen random mod 100 < 10")
 	if err != nil {
 		return err
 	}
 	err = sleep.For(ctx, 8*time.Second)
-	after, e := w.term(ctx)
+	after, e := w.currentTerm(ctx)
 	w.cfg.Log("  terms begun in 8 s under loss: %d", after-before)
-	_, silent := w.written(ctx, time.Now())
-	return errors.Join(err, e, silent, end())
+	_, writeErr := w.waitForWrite(ctx, time.Now())
+	return errors.Join(err, e, writeErr, end())
 }
 
 // activeSession returns the ID of the in-process router's established BGP session with a node.
-func (w *World) live(n *node) (bgprouter.SessionID, error) {
+func (w *World) activeSession(n *node) (bgprouter.SessionID, error) {
 	for _, s := range slices.Backward(w.recorder.Sessions()) {
 		if s.RouterID == n.address && s.Down.IsZero() {
 			return s.ID, nil
@@ -152,8 +152,8 @@ func (w *World) live(n *node) (bgprouter.SessionID, error) {
 func resetSessions(ctx context.Context, w *World) error {
 	for i, n := range w.nodes[:2] {
 		err := func() error {
-			defer w.impair("session reset "+n.id, n.address)()
-			id, err := w.live(n)
+			defer w.markImpaired("session reset "+n.id, n.address)()
+			id, err := w.activeSession(n)
 			if err != nil {
 				return err
 			}
@@ -163,7 +163,7 @@ func resetSessions(ctx context.Context, w *World) error {
 			} else {
 				err = w.recorder.Cut(id)
 			}
-			return errors.Join(err, w.gone(ctx, n.address, t), w.calm(ctx))
+			return errors.Join(err, w.waitForSessionDown(ctx, n.address, t), w.waitForRecovery(ctx))
 		}()
 		if err != nil {
 			return err
@@ -176,13 +176,13 @@ func resetSessions(ctx context.Context, w *World) error {
 // both sessions fail, the third node must keep the rules in place, and the other two must announce
 // them again.
 func sendMalformed(ctx context.Context, w *World) error {
-	bodies := malformed()
+	bodies := malformedUpdates()
 	for i := 0; i < len(bodies); i += 2 {
 		err := func() error {
 			for j, body := range bodies[i:min(i+2, len(bodies))] {
 				n := w.nodes[(i+j)%len(w.nodes)]
-				defer w.impair("malformed updates "+n.id, n.address)()
-				id, err := w.live(n)
+				defer w.markImpaired("malformed updates "+n.id, n.address)()
+				id, err := w.activeSession(n)
 				if err == nil {
 					err = w.recorder.Send(id, body)
 				}
@@ -190,7 +190,7 @@ func sendMalformed(ctx context.Context, w *World) error {
 					return fmt.Errorf("update %d: %w", i+j, err)
 				}
 			}
-			return errors.Join(sleep.For(ctx, 200*time.Millisecond), w.calm(ctx))
+			return errors.Join(sleep.For(ctx, 200*time.Millisecond), w.waitForRecovery(ctx))
 		}()
 		if err != nil {
 			return fmt.Errorf("after update %d: %w", i, err)
@@ -200,7 +200,7 @@ func sendMalformed(ctx context.Context, w *World) error {
 }
 
 // malformedUpdates returns invalid bodies of UPDATE messages (RFC 4271 section 4.3).
-func malformed() [][]byte {
+func malformedUpdates() [][]byte {
 	attributes := func(b ...byte) []byte { return append([]byte{0, 0, 0, byte(len(b))}, b...) }
 	return [][]byte{
 		{},

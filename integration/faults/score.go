@@ -15,7 +15,7 @@ import (
 )
 
 // timeLayout is the format of the times in findings.
-const stamp = "15:04:05.000000"
+const timeLayout = "15:04:05.000000"
 
 // Score summarises one or more runs: the faults and calls, and the invariants that were violated.
 type Score struct {
@@ -60,7 +60,7 @@ type Score struct {
 	Findings []string
 }
 
-func (s *Score) find(format string, args ...any) {
+func (s *Score) addFinding(format string, args ...any) {
 	s.Findings = append(s.Findings, fmt.Sprintf(format, args...))
 }
 
@@ -72,11 +72,11 @@ func (s Score) Good() bool {
 }
 
 // gapQuantile returns the q-quantile of the write gaps, or zero if there are none.
-func (s Score) quantile(part float64) time.Duration {
+func (s Score) gapQuantile(q float64) time.Duration {
 	if len(s.Gaps) == 0 {
 		return 0
 	}
-	return s.Gaps[min(len(s.Gaps)-1, int(part*float64(len(s.Gaps))))]
+	return s.Gaps[min(len(s.Gaps)-1, int(q*float64(len(s.Gaps))))]
 }
 
 // Add adds the results of another run to s.
@@ -110,7 +110,7 @@ func (s *Score) Add(o Score) {
 }
 
 // maxPrintedFindings is the number of findings that Print lists in full.
-const shownFindings = 30
+const maxPrintedFindings = 30
 
 // Print writes the score to w as a table, followed by the first findings.
 func (s Score) Print(w io.Writer) {
@@ -141,12 +141,12 @@ func (s Score) Print(w io.Writer) {
 	row("rule-seconds absent", "%8.3f", s.Absent.Seconds())
 	row("  of which no process ran at all", "%8.3f  (not counted)", s.Dark.Seconds())
 	row("rule-seconds past bound", "%8.3f", s.PastBound.Seconds())
-	fmt.Fprintf(w, "%-38s %8.2f / %.2f / %.2f s of %d\n", "write gap p50 / p99 / max", s.quantile(0.5).Seconds(), s.quantile(0.99).Seconds(), s.quantile(1).Seconds(), len(s.Gaps))
+	fmt.Fprintf(w, "%-38s %8.2f / %.2f / %.2f s of %d\n", "write gap p50 / p99 / max", s.gapQuantile(0.5).Seconds(), s.gapQuantile(0.99).Seconds(), s.gapQuantile(1).Seconds(), len(s.Gaps))
 	if len(s.Stalls) > 0 {
 		row("  after a leader's disk hung, max", "%8.2f s", slices.Max(s.Stalls).Seconds())
 	}
 	for i, f := range s.Findings {
-		if i == shownFindings {
+		if i == maxPrintedFindings {
 			fmt.Fprintf(w, "and %d more\n", len(s.Findings)-i)
 			break
 		}
@@ -155,13 +155,13 @@ func (s Score) Print(w io.Writer) {
 }
 
 // slotInput is a start or a withdrawal on one slot, as the input of the porcupine model.
-type rivalry struct {
+type slotInput struct {
 	withdraw bool
 	id       string // ID of the mitigation to withdraw
 }
 
 // slotOutput is the response to a slotInput: the refusal reason, if any, and the mitigation's ID.
-type answer struct{ refused, id string }
+type slotOutput struct{ refused, id string }
 
 // slotState is the model's state of one slot: the ID of the active mitigation (empty if there is
 // none) and the highest ID so far.
@@ -172,15 +172,15 @@ type slotState struct {
 
 // findNonLinearizableSlot returns the name of a slot whose writes are not linearizable, or "" if
 // there is none. A slot holds at most one active mitigation.
-func contradiction(writes []*write) string {
+func findNonLinearizableSlot(writes []*write) string {
 	slots := make(map[string][]porcupine.Operation)
 	for _, x := range writes {
 		if x.renewed {
 			continue // No client competes with the detector, and its verdicts have no log index.
 		}
 		slots[x.slot] = append(slots[x.slot], porcupine.Operation{
-			ClientId: x.client, Input: rivalry{x.withdra, x.id}, Output: answer{x.refused, x.id},
-			Call: x.invoke.Sub(writes[0].invoke).Nanoseconds(), Return: x.respond.Sub(writes[0].invoke).Nanoseconds(),
+			ClientId: x.client, Input: slotInput{x.isWithdrawal, x.id}, Output: slotOutput{x.refusalReason, x.id},
+			Call: x.calledAt.Sub(writes[0].calledAt).Nanoseconds(), Return: x.respondedAt.Sub(writes[0].calledAt).Nanoseconds(),
 		})
 	}
 	for _, name := range slices.Sorted(maps.Keys(slots)) {
@@ -198,8 +198,8 @@ func slotModel() porcupine.Model {
 		Init: func() any { return slotState{} },
 		Step: func(state, input, output any) (bool, any) {
 			now, _ := state.(slotState)
-			call, _ := input.(rivalry)
-			got, _ := output.(answer)
+			call, _ := input.(slotInput)
+			got, _ := output.(slotOutput)
 			switch {
 			case call.withdraw && got.refused == "":
 				return now.active == call.id, slotState{newest: now.newest}

@@ -27,7 +27,7 @@ type bird struct{ daemon }
 // StartBIRD starts BIRD with FlowSpec sessions for the lab's neighbours, and waits until it answers
 // birdc.
 func (l *Lab) StartBIRD(ctx context.Context, address netip.Addr, asn flowspec.ASN) (Router, error) {
-	return l.StartBIRDWith(ctx, l.side(setup.BIRD, wanted.FlowSpec, address, asn), asn, address)
+	return l.StartBIRDWith(ctx, l.sessionConfig(setup.BIRD, wanted.FlowSpec, address, asn), asn, address)
 }
 
 // StartBIRDWith is like StartBIRD, but uses the session configuration in text, which includes the
@@ -42,7 +42,7 @@ func (l *Lab) StartBIRDWith(ctx context.Context, text string, asn flowspec.ASN, 
 
 // startBIRD starts BIRD with the configuration template in text, and waits until it answers birdc.
 func (l *Lab) startBIRD(ctx context.Context, text string, address netip.Addr, asn flowspec.ASN) (*bird, error) {
-	config, err := l.config("bird.conf", text, address, asn)
+	config, err := l.writeConfig("bird.conf", text, address, asn)
 	if err != nil {
 		return nil, err
 	}
@@ -51,7 +51,7 @@ func (l *Lab) startBIRD(ctx context.Context, text string, address netip.Addr, as
 		return nil, err
 	}
 	r := &bird{daemon{Process: p, lab: l, address: address, asn: asn}}
-	return r, r.ready(ctx, func(ctx context.Context) error {
+	return r, r.waitUntilReady(ctx, func(ctx context.Context) error {
 		_, err := r.birdc(ctx, "show status")
 		return err
 	})
@@ -59,7 +59,7 @@ func (l *Lab) startBIRD(ctx context.Context, text string, address netip.Addr, as
 
 // birdc runs a command in BIRD's read-only CLI and returns its output.
 func (r *bird) birdc(ctx context.Context, command string) ([]byte, error) {
-	out, err := r.lab.output(ctx, "birdc", "-r", "-s", filepath.Join(r.lab.dir, "bird.ctl"), command)
+	out, err := r.lab.commandOutput(ctx, "birdc", "-r", "-s", filepath.Join(r.lab.dir, "bird.ctl"), command)
 	if err != nil {
 		return nil, fmt.Errorf("cannot ask bird: %w", err)
 	}
@@ -68,28 +68,28 @@ func (r *bird) birdc(ctx context.Context, command string) ([]byte, error) {
 
 // Table implements Router.
 func (r *bird) Table(ctx context.Context) ([]Seen, error) {
-	entries, err := r.show(ctx, "all")
-	return table("bird", entries, err)
+	entries, err := r.showRoutes(ctx, "all")
+	return fullyParsedPaths("bird", entries, err)
 }
 
 // Entries implements Lister.
-func (r *bird) Entries(ctx context.Context) ([]Entry, error) { return r.show(ctx, "all") }
+func (r *bird) Entries(ctx context.Context) ([]Entry, error) { return r.showRoutes(ctx, "all") }
 
 // Best returns the best path that BIRD selected for each rule.
 func (r *bird) Best(ctx context.Context) ([]Seen, error) {
-	entries, err := r.show(ctx, "primary all")
-	return table("bird", entries, err)
+	entries, err := r.showRoutes(ctx, "primary all")
+	return fullyParsedPaths("bird", entries, err)
 }
 
 // showRoutes runs "show route" with the options in which on both FlowSpec tables, and parses the
 // output.
-func (r *bird) show(ctx context.Context, which string) ([]Entry, error) {
-	return bothFamilies(func(f flowspec.Family) ([]Entry, error) {
+func (r *bird) showRoutes(ctx context.Context, which string) ([]Entry, error) {
+	return readBothFamilies(func(f flowspec.Family) ([]Entry, error) {
 		text, err := r.birdc(ctx, "show route table flowtab"+strings.TrimPrefix(f.String(), "IPv")+" "+which)
 		if err != nil {
 			return nil, err
 		}
-		return entriesBIRD(f, string(text))
+		return parseBIRDEntries(f, string(text))
 	})
 }
 
@@ -97,8 +97,8 @@ func (r *bird) show(ctx context.Context, which string) ([]Entry, error) {
 // match and the first neighbour, a line for each further neighbour, and the path attributes below
 // each of these lines.
 func parseBIRD(f flowspec.Family, text string) ([]Seen, error) {
-	entries, err := entriesBIRD(f, text)
-	return table("bird", entries, err)
+	entries, err := parseBIRDEntries(f, text)
+	return fullyParsedPaths("bird", entries, err)
 }
 
 // birdPath accumulates one path while its lines are parsed.
@@ -107,11 +107,11 @@ type birdPath struct {
 	comps   []flowspec.Component
 	actions []flowspec.Action
 	from    netip.Addr
-	why     error
+	err     error
 }
 
 // parseBIRDEntries is like parseBIRD, but also returns the entries that it cannot fully parse.
-func entriesBIRD(f flowspec.Family, text string) ([]Entry, error) {
+func parseBIRDEntries(f flowspec.Family, text string) ([]Entry, error) {
 	var paths []birdPath
 	var rule birdPath // the match of the paths that follow
 	open := false     // whether a path's attributes follow
@@ -128,9 +128,9 @@ func entriesBIRD(f flowspec.Family, text string) ([]Entry, error) {
 				}
 			}
 			rule = birdPath{raw: []string{body}}
-			rule.comps, rule.why = parseBIRDMatch(body)
+			rule.comps, rule.err = parseBIRDMatch(body)
 			if !whole {
-				rule.why = fmt.Errorf("cannot read %q of bird: the rest is not shown", line)
+				rule.err = fmt.Errorf("cannot read %q of bird: the rest is not shown", line)
 			}
 		}
 		switch word := strings.TrimSpace(rest); {
@@ -147,19 +147,19 @@ func entriesBIRD(f flowspec.Family, text string) ([]Entry, error) {
 			paths = append(paths, path)
 			open = true
 		case open:
-			paths[len(paths)-1].attribute(word)
+			paths[len(paths)-1].parseAttribute(word)
 		}
 	}
 	var out []Entry
 	for _, p := range paths {
-		out = append(out, newEntry(strings.Join(p.raw, "; "), f, p.comps, p.actions, p.from, p.why))
+		out = append(out, newEntry(strings.Join(p.raw, "; "), f, p.comps, p.actions, p.from, p.err))
 	}
 	return out, nil
 }
 
 // parseAttribute adds the actions from one attribute line to the path. It ignores attributes other
 // than extended communities.
-func (p *birdPath) attribute(line string) {
+func (p *birdPath) parseAttribute(line string) {
 	var actions []flowspec.Action
 	var err error
 	if text, ok := strings.CutPrefix(line, "BGP.ext_community: "); ok {
@@ -172,7 +172,7 @@ func (p *birdPath) attribute(line string) {
 	}
 	p.raw = append(p.raw, line)
 	p.actions = append(p.actions, actions...)
-	p.why = errors.Join(p.why, err)
+	p.err = errors.Join(p.err, err)
 }
 
 // parseBIRDCommunities parses a space-separated list of extended communities, such as "(generic,
@@ -199,7 +199,7 @@ func parseBIRDCommunities(text string) ([]flowspec.Action, error) {
 			octets = append(binary.BigEndian.AppendUint16(nil, kind), a.AsSlice()...)
 			octets = binary.BigEndian.AppendUint16(octets, local)
 		}
-		a, err := communityOf(octets)
+		a, err := decodeCommunity(octets)
 		if err != nil {
 			return nil, fmt.Errorf("cannot read community %q: %w", part, err)
 		}
@@ -217,7 +217,7 @@ func parseBIRDOctets(text string) ([]flowspec.Action, error) {
 	}
 	var out []flowspec.Action
 	for part := range slices.Chunk(octets, 20) {
-		a, err := communityOf(part)
+		a, err := decodeCommunity(part)
 		if err != nil {
 			return nil, err
 		}
@@ -230,16 +230,16 @@ func parseBIRDOctets(text string) ([]flowspec.Action, error) {
 // 80,8000..8080". On error, it still returns the components that it could parse.
 func parseBIRDMatch(text string) ([]flowspec.Component, error) {
 	var comps []flowspec.Component
-	var why error
+	var errs error
 	for part := range strings.SplitSeq(text, "; ") {
 		c, err := parseBIRDComponent(part)
 		if err != nil {
-			why = errors.Join(why, fmt.Errorf("%q: %w", part, err))
+			errs = errors.Join(errs, fmt.Errorf("%q: %w", part, err))
 			continue
 		}
 		comps = append(comps, c)
 	}
-	return comps, why
+	return comps, errs
 }
 
 func parseBIRDComponent(part string) (flowspec.Component, error) {
@@ -285,9 +285,9 @@ func parseBIRDOps(t flowspec.ComponentType, text string) ([]flowspec.Op, error) 
 		if rest, ok := strings.CutPrefix(item, "&"); ok {
 			item, join = rest, flowspec.And
 		}
-		found, err := birdNumber(item)
-		if !numeric(t) {
-			found, err = birdMask(item)
+		found, err := parseBIRDNumber(item)
+		if !isNumeric(t) {
+			found, err = parseBIRDMask(item)
 		}
 		if err != nil {
 			return nil, err
@@ -299,7 +299,7 @@ func parseBIRDOps(t flowspec.ComponentType, text string) ([]flowspec.Op, error) 
 }
 
 // parseBIRDNumber parses a numeric condition such as "80", ">= 1024" or "8000..8080".
-func birdNumber(item string) ([]flowspec.Op, error) {
+func parseBIRDNumber(item string) ([]flowspec.Op, error) {
 	if low, high, ok := strings.Cut(item, ".."); ok {
 		l, err := strconv.ParseUint(low, 10, 32)
 		if err != nil {
@@ -318,14 +318,14 @@ func birdNumber(item string) ([]flowspec.Op, error) {
 	if err != nil {
 		return nil, err
 	}
-	flags, err := compareFlags(sign)
+	flags, err := parseComparison(sign)
 	return []flowspec.Op{{Flags: flags, Value: v}}, err
 }
 
 // parseBIRDMask parses a bitmask condition VALUE/MASK, which is true if the masked bits equal the
 // value. B/B means all bits of B, !B/B not all of them, !0/B any of them, and 0/B none. BIRD prints
 // a single fragment bit by name instead, with the prefix "!" for none and "!!" for any.
-func birdMask(item string) ([]flowspec.Op, error) {
+func parseBIRDMask(item string) ([]flowspec.Op, error) {
 	for _, n := range []struct {
 		name string
 		bit  uint64

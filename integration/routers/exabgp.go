@@ -36,14 +36,14 @@ var exabgpDump []byte
 type exabgp struct {
 	daemon
 
-	mu   sync.Mutex // guards rib and offset
-	rib  exabgpRIB
-	read int64 // bytes of exabgp.json parsed so far
+	mu     sync.Mutex // guards rib and offset
+	rib    exabgpRIB
+	offset int64 // bytes of exabgp.json parsed so far
 }
 
 // StartExaBGP starts ExaBGP and waits until it accepts TCP connections.
 func (l *Lab) StartExaBGP(ctx context.Context, address netip.Addr, asn flowspec.ASN) (Router, error) {
-	config, err := l.config("exabgp.conf", exabgpConfig, address, asn)
+	config, err := l.writeConfig("exabgp.conf", exabgpConfig, address, asn)
 	if err != nil {
 		return nil, err
 	}
@@ -58,11 +58,11 @@ func (l *Lab) StartExaBGP(ctx context.Context, address netip.Addr, asn flowspec.
 		return nil, err
 	}
 	r := &exabgp{daemon: daemon{Process: p, lab: l, address: address, asn: asn}}
-	return r, r.ready(ctx, func(ctx context.Context) error {
+	return r, r.waitUntilReady(ctx, func(ctx context.Context) error {
 		return l.ns.Do(func() error {
 			// Connect from an address that no neighbour has, or ExaBGP would mistake the probe for
 			// that neighbour.
-			d := net.Dialer{LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(nobody(), 0))}
+			d := net.Dialer{LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(nonNeighbourAddress(), 0))}
 			c, err := d.DialContext(ctx, "tcp", netip.AddrPortFrom(address, Port).String())
 			if err != nil {
 				return err
@@ -75,7 +75,7 @@ func (l *Lab) StartExaBGP(ctx context.Context, address netip.Addr, asn flowspec.
 // Table implements Router.
 func (r *exabgp) Table(ctx context.Context) ([]Seen, error) {
 	entries, err := r.Entries(ctx)
-	return table("exabgp", entries, err)
+	return fullyParsedPaths("exabgp", entries, err)
 }
 
 // Entries implements Lister. It applies the lines that the helper process has written since the
@@ -88,19 +88,19 @@ func (r *exabgp) Entries(context.Context) ([]Entry, error) {
 		return nil, fmt.Errorf("cannot read what exabgp said: %w", err)
 	}
 	defer f.Close() //nolint:errcheck // It was only read.
-	data, err := io.ReadAll(io.NewSectionReader(f, r.read, 1<<40))
+	data, err := io.ReadAll(io.NewSectionReader(f, r.offset, 1<<40))
 	if err != nil {
 		return nil, fmt.Errorf("cannot read what exabgp said: %w", err)
 	}
 	whole := data[:bytes.LastIndexByte(data, '\n')+1] // The last line may be incomplete.
 	for line := range bytes.Lines(whole) {
-		if err := r.rib.take(line); err != nil {
+		if err := r.rib.applyLine(line); err != nil {
 			return nil, fmt.Errorf("cannot read %q of exabgp: %w", line, err)
 		}
 	}
-	r.read += int64(len(whole))
+	r.offset += int64(len(whole))
 	return r.rib.entries(), nil
 }
 
 // nonNeighbourAddress returns a loopback address that no BGP neighbour uses.
-func nobody() netip.Addr { return netip.AddrFrom4([4]byte{127, 0, 0, 99}) }
+func nonNeighbourAddress() netip.Addr { return netip.AddrFrom4([4]byte{127, 0, 0, 99}) }

@@ -53,7 +53,7 @@ type exabgpFlow map[string]json.RawMessage
 // applyLine updates the table with one JSON message. If a rule is only partly parsed, the error is
 // stored in its entry. applyLine returns an error if the message or a rule's text cannot be
 // decoded.
-func (r *exabgpRIB) take(line []byte) error {
+func (r *exabgpRIB) applyLine(line []byte) error {
 	var l exabgpLine
 	if err := json.Unmarshal(line, &l); err != nil {
 		return err
@@ -79,7 +79,7 @@ func (r *exabgpRIB) take(line []byte) error {
 			delete(r.paths[peer], family+" "+text)
 		}
 	}
-	actions, raw, why := exabgpActions(update.Attribute)
+	actions, raw, actionsErr := parseExaBGPActions(update.Attribute)
 	for family, hops := range update.Announce {
 		for _, flows := range hops {
 			for _, flow := range flows {
@@ -88,7 +88,7 @@ func (r *exabgpRIB) take(line []byte) error {
 					return err
 				}
 				comps, err := flow.components(text)
-				r.paths[peer][family+" "+text] = newEntry(text+raw, exabgpFamily(family), comps, actions, peer, errors.Join(err, why))
+				r.paths[peer][family+" "+text] = newEntry(text+raw, parseExaBGPFamily(family), comps, actions, peer, errors.Join(err, actionsErr))
 			}
 		}
 	}
@@ -106,7 +106,7 @@ func (r *exabgpRIB) entries() []Entry {
 	return out
 }
 
-func exabgpFamily(name string) flowspec.Family {
+func parseExaBGPFamily(name string) flowspec.Family {
 	if name == "ipv6 flow" {
 		return flowspec.IPv6
 	}
@@ -115,13 +115,13 @@ func exabgpFamily(name string) flowspec.Family {
 
 // parseExaBGPActions parses the extended communities of an UPDATE into actions. raw is ExaBGP's
 // JSON for these communities.
-func exabgpActions(attributes map[string]json.RawMessage) (actions []flowspec.Action, raw string, err error) {
+func parseExaBGPActions(attributes map[string]json.RawMessage) (actions []flowspec.Action, raw string, err error) {
 	if text, ok := attributes[exabgpCommunities]; ok {
 		raw += "; " + string(text)
 		var all []struct{ Value uint64 }
 		err = json.Unmarshal(text, &all)
 		for _, c := range all {
-			a, bad := community(c.Value)
+			a, bad := decodeCommunityValue(c.Value)
 			actions, err = append(actions, a), errors.Join(err, bad)
 		}
 	}
@@ -131,7 +131,7 @@ func exabgpActions(attributes map[string]json.RawMessage) (actions []flowspec.Ac
 		bad := json.Unmarshal(text, &word)
 		if bad == nil {
 			var a flowspec.Action
-			a, bad = exabgpCommunity6(word)
+			a, bad = parseExaBGPCommunity6(word)
 			actions = append(actions, a)
 		}
 		err = errors.Join(err, bad)
@@ -141,7 +141,7 @@ func exabgpActions(attributes map[string]json.RawMessage) (actions []flowspec.Ac
 
 // parseExaBGPCommunity6 parses attribute 25, which ExaBGP prints as "redirect-to-nexthop-ietf
 // 2001:db8::1", as "copy-to-nexthop-ietf 2001:db8::1 (with copy)", or as a hexadecimal number.
-func exabgpCommunity6(text string) (flowspec.Action, error) {
+func parseExaBGPCommunity6(text string) (flowspec.Action, error) {
 	word, rest, _ := strings.Cut(text, " ")
 	switch word {
 	case "redirect-to-nexthop-ietf", "copy-to-nexthop-ietf":
@@ -157,7 +157,7 @@ func exabgpCommunity6(text string) (flowspec.Action, error) {
 	if err != nil {
 		return flowspec.Action{}, fmt.Errorf("cannot read attribute 25 %q: %w", text, err)
 	}
-	return communityOf(octets)
+	return decodeCommunity(octets)
 }
 
 func (f exabgpFlow) text() (string, error) {
@@ -170,31 +170,31 @@ func (f exabgpFlow) text() (string, error) {
 // those that it could parse.
 func (f exabgpFlow) components(text string) ([]flowspec.Component, error) {
 	var comps []flowspec.Component
-	var why error
+	var errs error
 	for name, raw := range f {
 		if name == "string" {
 			continue
 		}
 		var values []string
 		if err := json.Unmarshal(raw, &values); err != nil {
-			why = errors.Join(why, err)
+			errs = errors.Join(errs, err)
 			continue
 		}
-		c, err := exabgpComponent(name, values, text)
+		c, err := parseExaBGPComponent(name, values, text)
 		if err != nil {
-			why = errors.Join(why, fmt.Errorf("cannot read %s %q: %w", name, values, err))
+			errs = errors.Join(errs, fmt.Errorf("cannot read %s %q: %w", name, values, err))
 			continue
 		}
 		comps = append(comps, c)
 	}
 	slices.SortFunc(comps, func(a, b flowspec.Component) int { return cmp.Compare(a.Type, b.Type) })
-	return comps, why
+	return comps, errs
 }
 
 // parseExaBGPComponent parses one match component. It reads bitmasks from the rule's text, because
 // the JSON lists do not distinguish "syn+ack" from "syn or ack".
-func exabgpComponent(name string, values []string, text string) (flowspec.Component, error) {
-	t, ok := exabgpType(name)
+func parseExaBGPComponent(name string, values []string, text string) (flowspec.Component, error) {
+	t, ok := parseExaBGPComponentType(name)
 	if !ok {
 		return flowspec.Component{}, fmt.Errorf("unknown component")
 	}
@@ -210,7 +210,7 @@ func exabgpComponent(name string, values []string, text string) (flowspec.Compon
 		return parsePrefix(t, values[0])
 	case flowspec.TCPFlags, flowspec.Fragment:
 		var err error
-		values, err = exabgpMasks(name, text)
+		values, err = findExaBGPMasks(name, text)
 		if err != nil {
 			return c, err
 		}
@@ -218,7 +218,7 @@ func exabgpComponent(name string, values []string, text string) (flowspec.Compon
 	}
 	for _, v := range values {
 		for i, item := range strings.Split(v, "&") {
-			op, err := exabgpOp(t, item)
+			op, err := parseExaBGPOp(t, item)
 			if err != nil {
 				return c, err
 			}
@@ -231,7 +231,7 @@ func exabgpComponent(name string, values []string, text string) (flowspec.Compon
 	return c, nil
 }
 
-func exabgpType(name string) (flowspec.ComponentType, bool) {
+func parseExaBGPComponentType(name string) (flowspec.ComponentType, bool) {
 	switch name {
 	case "destination-ipv4", "destination-ipv6":
 		return flowspec.DestinationPrefix, true
@@ -266,7 +266,7 @@ func exabgpType(name string) (flowspec.ComponentType, bool) {
 
 // findExaBGPMasks returns the conditions of the named bitmask component from a rule's text, such as
 // " tcp-flags =syn+ack" or " tcp-flags [ =syn&!ack =fin ]".
-func exabgpMasks(name, text string) ([]string, error) {
+func findExaBGPMasks(name, text string) ([]string, error) {
 	_, rest, ok := strings.Cut(text, " "+name+" ")
 	if !ok {
 		return nil, fmt.Errorf("not in %q", text)
@@ -283,15 +283,15 @@ func exabgpMasks(name, text string) ([]string, error) {
 }
 
 // parseExaBGPOp parses one operator and its value, such as ">=1000", "=udp" or "!=syn+ack".
-func exabgpOp(t flowspec.ComponentType, item string) (flowspec.Op, error) {
+func parseExaBGPOp(t flowspec.ComponentType, item string) (flowspec.Op, error) {
 	value := strings.TrimLeft(item, "<>=!")
 	sign := item[:len(item)-len(value)]
-	if numeric(t) {
-		flags, err := compareFlags(sign)
+	if isNumeric(t) {
+		flags, err := parseComparison(sign)
 		if err != nil {
 			return flowspec.Op{}, err
 		}
-		v, err := exabgpNumber(t, value)
+		v, err := parseExaBGPNumber(t, value)
 		return flowspec.Op{Flags: flags, Value: v}, err
 	}
 	var op flowspec.Op
@@ -307,7 +307,7 @@ func exabgpOp(t flowspec.ComponentType, item string) (flowspec.Op, error) {
 		return op, fmt.Errorf("unknown sign %q", sign)
 	}
 	for bit := range strings.SplitSeq(value, "+") {
-		v, ok := exabgpBit(t, bit)
+		v, ok := parseExaBGPBit(t, bit)
 		if !ok {
 			return op, fmt.Errorf("unknown bit %q", bit)
 		}
@@ -318,7 +318,7 @@ func exabgpOp(t flowspec.ComponentType, item string) (flowspec.Op, error) {
 
 // parseExaBGPBit returns the bit for the name of a TCP flag or a fragment flag, and reports whether
 // the name is known.
-func exabgpBit(t flowspec.ComponentType, name string) (uint64, bool) {
+func parseExaBGPBit(t flowspec.ComponentType, name string) (uint64, bool) {
 	names := []string{"fin", "syn", "rst", "push", "ack", "urg", "ece", "cwr", "ns"}
 	if t == flowspec.Fragment {
 		names = []string{"dont-fragment", "is-fragment", "first-fragment", "last-fragment"}
@@ -329,7 +329,7 @@ func exabgpBit(t flowspec.ComponentType, name string) (uint64, bool) {
 
 // parseExaBGPNumber parses a numeric value. ExaBGP prints known protocols and ICMP types by name,
 // and unknown ones as a text such as "unknown protocol type 58".
-func exabgpNumber(t flowspec.ComponentType, text string) (uint64, error) {
+func parseExaBGPNumber(t flowspec.ComponentType, text string) (uint64, error) {
 	names := map[string]uint64{}
 	switch t {
 	case flowspec.IPProtocol:

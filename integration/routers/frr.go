@@ -18,7 +18,7 @@ import (
 )
 
 // bgpdPath is the path of FRR's BGP daemon on Debian.
-const bgpd = "/usr/lib/frr/bgpd"
+const bgpdPath = "/usr/lib/frr/bgpd"
 
 // frrConfig is the template of bgpd's initial configuration. bgpd accepts and displays rules, but
 // does not enforce them. Martian next hops are allowed because the lab's neighbours have loopback
@@ -35,36 +35,36 @@ type frr struct{ daemon }
 // StartFRR starts FRR's bgpd with FlowSpec sessions for the lab's neighbours, and waits until they
 // can connect.
 func (l *Lab) StartFRR(ctx context.Context, address netip.Addr, asn flowspec.ASN) (Router, error) {
-	return l.StartFRRWith(ctx, l.side(setup.FRR, wanted.FlowSpec, address, asn), asn, address)
+	return l.StartFRRWith(ctx, l.sessionConfig(setup.FRR, wanted.FlowSpec, address, asn), asn, address)
 }
 
 // StartFRRWith is like StartFRR, but uses the session configuration in text, and also listens on
 // the addresses in more.
 func (l *Lab) StartFRRWith(ctx context.Context, text string, asn flowspec.ASN, address netip.Addr, more ...netip.Addr) (Router, error) {
-	return l.loadFRR(ctx, text, []string{"-Z", "-n"}, asn, address, more...)
+	return l.startAndConfigureFRR(ctx, text, []string{"-Z", "-n"}, asn, address, more...)
 }
 
 // startAndConfigureFRR starts bgpd and loads the configuration in text. options holds the
 // command-line flags that disable zebra or locate its socket.
-func (l *Lab) loadFRR(ctx context.Context, text string, options []string, asn flowspec.ASN, address netip.Addr, more ...netip.Addr) (Router, error) {
+func (l *Lab) startAndConfigureFRR(ctx context.Context, text string, options []string, asn flowspec.ASN, address netip.Addr, more ...netip.Addr) (Router, error) {
 	r, err := l.startFRR(ctx, options, address, asn, more...)
 	if err != nil {
 		return nil, err
 	}
-	return r, r.load(ctx, text)
+	return r, r.loadConfig(ctx, text)
 }
 
 // loadConfig loads a configuration through vtysh, as an operator would, and waits until no
 // neighbour is idle. FRR rejects connections for a second after it has loaded a configuration.
-func (r *frr) load(ctx context.Context, text string) error {
+func (r *frr) loadConfig(ctx context.Context, text string) error {
 	file := filepath.Join(r.lab.dir, "frr.conf")
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		return fmt.Errorf("cannot write configuration: %w", err)
 	}
-	if _, err := r.lab.output(ctx, "vtysh", "--vty_socket", filepath.Join(r.lab.dir, "frr"), "-f", file); err != nil {
+	if _, err := r.lab.commandOutput(ctx, "vtysh", "--vty_socket", filepath.Join(r.lab.dir, "frr"), "-f", file); err != nil {
 		return err
 	}
-	return r.ready(ctx, func(ctx context.Context) error {
+	return r.waitUntilReady(ctx, func(ctx context.Context) error {
 		out, err := r.vtysh(ctx, "show bgp summary")
 		if err == nil && bytes.Contains(out, []byte("Idle")) {
 			err = errors.New("a neighbour is idle")
@@ -75,7 +75,7 @@ func (r *frr) load(ctx context.Context, text string) error {
 
 // startFRR starts FRR's bgpd without sessions, and waits until it answers vtysh.
 func (l *Lab) startFRR(ctx context.Context, options []string, address netip.Addr, asn flowspec.ASN, more ...netip.Addr) (*frr, error) {
-	config, err := l.config("bgpd.conf", frrConfig, address, asn)
+	config, err := l.writeConfig("bgpd.conf", frrConfig, address, asn)
 	if err != nil {
 		return nil, err
 	}
@@ -84,7 +84,7 @@ func (l *Lab) startFRR(ctx context.Context, options []string, address netip.Addr
 		return nil, fmt.Errorf("cannot make the directory of frr: %w", err)
 	}
 	argv := []string{
-		bgpd, "-S", "-p", fmt.Sprint(Port), "-f", config,
+		bgpdPath, "-S", "-p", fmt.Sprint(Port), "-f", config,
 		"-i", filepath.Join(sockets, "bgpd.pid"), "--vty_socket", sockets, "-A", "127.0.0.1", "-P", "0", "--log", "stdout",
 	}
 	argv = append(argv, options...)
@@ -96,28 +96,28 @@ func (l *Lab) startFRR(ctx context.Context, options []string, address netip.Addr
 		return nil, err
 	}
 	r := &frr{daemon{Process: p, lab: l, address: address, asn: asn}}
-	return r, r.ready(ctx, func(ctx context.Context) error {
+	return r, r.waitUntilReady(ctx, func(ctx context.Context) error {
 		_, err := r.vtysh(ctx, "show bgp summary")
 		return err
 	})
 }
 
 func (r *frr) vtysh(ctx context.Context, command string) ([]byte, error) {
-	return r.lab.output(ctx, "vtysh", "--vty_socket", filepath.Join(r.lab.dir, "frr"), "-d", "bgpd", "-c", command)
+	return r.lab.commandOutput(ctx, "vtysh", "--vty_socket", filepath.Join(r.lab.dir, "frr"), "-d", "bgpd", "-c", command)
 }
 
 // Table implements Router.
 func (r *frr) Table(ctx context.Context) ([]Seen, error) {
 	entries, err := r.Entries(ctx)
-	return table("frr", entries, err)
+	return fullyParsedPaths("frr", entries, err)
 }
 
 // Entries implements Lister. It parses FRR's text output, because FRR's JSON output for this table
 // is not valid JSON.
 func (r *frr) Entries(ctx context.Context) ([]Entry, error) {
-	return bothFamilies(func(f flowspec.Family) ([]Entry, error) {
+	return readBothFamilies(func(f flowspec.Family) ([]Entry, error) {
 		text, err := r.vtysh(ctx, "show bgp "+strings.ToLower(f.String())+" flowspec detail")
-		return entriesFRR(f, string(text)), err
+		return parseFRREntries(f, string(text)), err
 	})
 }
 
@@ -129,8 +129,8 @@ func (r *frr) Shown(rule flowspec.Rule) flowspec.Rule {
 	for i := range rule.Actions {
 		rule.Actions[i].ASN = 0
 	}
-	return edit(Plain(rule), func(t flowspec.ComponentType, op flowspec.Op) flowspec.Op {
-		if numeric(t) {
+	return mapOps(Plain(rule), func(t flowspec.ComponentType, op flowspec.Op) flowspec.Op {
+		if isNumeric(t) {
 			op.Flags &^= flowspec.And
 		}
 		return op
@@ -143,11 +143,11 @@ func (r *frr) ShowsFrom() bool { return false }
 
 // parseFRR parses the output of "show bgp ipv4 flowspec detail".
 func parseFRR(f flowspec.Family, text string) ([]Seen, error) {
-	return table("frr", entriesFRR(f, text), nil)
+	return fullyParsedPaths("frr", parseFRREntries(f, text), nil)
 }
 
 // parseFRREntries is like parseFRR, but also returns the entries that it cannot fully parse.
-func entriesFRR(f flowspec.Family, text string) []Entry {
+func parseFRREntries(f flowspec.Family, text string) []Entry {
 	var out []Entry
 	// FRR prints several communities on one line.
 	communities := strings.NewReplacer(" FS:", "\nFS:", " NH:", "\nNH:", " UNK:", "\nUNK:")
@@ -155,7 +155,7 @@ func entriesFRR(f flowspec.Family, text string) []Entry {
 	for _, entry := range entries[1:] {
 		var comps []flowspec.Component
 		var actions []flowspec.Action
-		var why error
+		var errs error
 		var raw []string
 		lines := strings.Split(entry, "\n")
 		for _, line := range lines[1:] { // The first line holds flags.
@@ -169,18 +169,18 @@ func entriesFRR(f flowspec.Family, text string) []Entry {
 			raw = append(raw, line)
 			for part := range strings.SplitSeq(communities.Replace(line), "\n") {
 				if a, ok, err := parseFRRAction(part); ok {
-					actions, why = append(actions, a), errors.Join(why, err)
+					actions, errs = append(actions, a), errors.Join(errs, err)
 					continue
 				}
 				c, err := parseFRRComponent(part)
 				if err != nil {
-					why = errors.Join(why, fmt.Errorf("cannot read %q of frr: %w", part, err))
+					errs = errors.Join(errs, fmt.Errorf("cannot read %q of frr: %w", part, err))
 					continue
 				}
 				comps = append(comps, c)
 			}
 		}
-		out = append(out, newEntry(strings.Join(raw, "; "), f, comps, actions, netip.Addr{}, why))
+		out = append(out, newEntry(strings.Join(raw, "; "), f, comps, actions, netip.Addr{}, errs))
 	}
 	return out
 }
@@ -252,7 +252,7 @@ func parseFRROps(t flowspec.ComponentType, text string) ([]flowspec.Op, error) {
 	for i, part := range strings.Split(text, ",") {
 		part = strings.TrimSpace(part)
 		var op flowspec.Op
-		if !numeric(t) {
+		if !isNumeric(t) {
 			join := ""
 			if i > 0 && part != "" {
 				join, part = part[:1], part[1:]
@@ -270,9 +270,9 @@ func parseFRROps(t flowspec.ComponentType, text string) ([]flowspec.Op, error) {
 			return nil, err
 		}
 		op.Value = v
-		flags, err := compareFlags(sign)
-		if !numeric(t) {
-			flags, err = frrMask(sign)
+		flags, err := parseComparison(sign)
+		if !isNumeric(t) {
+			flags, err = parseFRRMaskSign(sign)
 		}
 		if err != nil {
 			return nil, err
@@ -285,7 +285,7 @@ func parseFRROps(t flowspec.ComponentType, text string) ([]flowspec.Op, error) {
 
 // parseFRRMaskSign parses the operator before a bitmask: "=" matches all bits, "∋" matches any of
 // them, and "!" negates the match.
-func frrMask(sign string) (flowspec.OpFlags, error) {
+func parseFRRMaskSign(sign string) (flowspec.OpFlags, error) {
 	switch sign {
 	case "=":
 		return flowspec.All, nil

@@ -22,12 +22,12 @@ type gobgpd struct{ daemon }
 // StartGoBGP starts gobgpd with FlowSpec sessions for the lab's neighbours, and waits until they
 // can connect.
 func (l *Lab) StartGoBGP(ctx context.Context, address netip.Addr, asn flowspec.ASN) (Router, error) {
-	return l.StartGoBGPWith(ctx, l.side(setup.GoBGP, wanted.FlowSpec, address, asn), asn, address)
+	return l.StartGoBGPWith(ctx, l.sessionConfig(setup.GoBGP, wanted.FlowSpec, address, asn), asn, address)
 }
 
 // StartGoBGPWith is like StartGoBGP, but uses the configuration in text.
 func (l *Lab) StartGoBGPWith(ctx context.Context, text string, asn flowspec.ASN, address netip.Addr) (Router, error) {
-	config, err := l.config("gobgpd.toml", text, address, asn)
+	config, err := l.writeConfig("gobgpd.toml", text, address, asn)
 	if err != nil {
 		return nil, err
 	}
@@ -37,18 +37,18 @@ func (l *Lab) StartGoBGPWith(ctx context.Context, text string, asn flowspec.ASN,
 	}
 	r := &gobgpd{daemon{Process: p, lab: l, address: address, asn: asn}}
 	neighbours := strings.Count(text, "[[neighbors]]")
-	return r, r.ready(ctx, func(ctx context.Context) error {
+	return r, r.waitUntilReady(ctx, func(ctx context.Context) error {
 		out, err := r.gobgp(ctx, "neighbor") // gobgpd answers before it has loaded all neighbours.
 		if err != nil {
 			return err
 		}
-		return gobgpListens(out, neighbours)
+		return checkGoBGPNeighboursReady(out, neighbours)
 	})
 }
 
 // checkGoBGPNeighboursReady parses the output of "gobgp neighbor -j", and returns an error unless
 // exactly want neighbours have left the Idle state.
-func gobgpListens(text []byte, want int) error {
+func checkGoBGPNeighboursReady(text []byte, want int) error {
 	var all []struct {
 		State struct {
 			Session int `json:"session_state"`
@@ -71,23 +71,23 @@ func gobgpListens(text []byte, want int) error {
 }
 
 func (r *gobgpd) gobgp(ctx context.Context, args ...string) ([]byte, error) {
-	return r.lab.output(ctx, append([]string{"gobgp", "-u", r.address.String(), "-p", "50051", "-j"}, args...)...)
+	return r.lab.commandOutput(ctx, append([]string{"gobgp", "-u", r.address.String(), "-p", "50051", "-j"}, args...)...)
 }
 
 // Table implements Router.
 func (r *gobgpd) Table(ctx context.Context) ([]Seen, error) {
 	entries, err := r.Entries(ctx)
-	return table("gobgpd", entries, err)
+	return fullyParsedPaths("gobgpd", entries, err)
 }
 
 // Entries implements Lister.
 func (r *gobgpd) Entries(ctx context.Context) ([]Entry, error) {
-	return bothFamilies(func(f flowspec.Family) ([]Entry, error) {
+	return readBothFamilies(func(f flowspec.Family) ([]Entry, error) {
 		text, err := r.gobgp(ctx, "global", "rib", "-a", strings.ToLower(f.String())+"-flowspec")
 		if err != nil {
 			return nil, err
 		}
-		return entriesGoBGP(f, text)
+		return parseGoBGPEntries(f, text)
 	})
 }
 
@@ -120,12 +120,12 @@ const (
 // parseGoBGP parses the output of "gobgp global rib -j", which maps the text of each rule to its
 // paths.
 func parseGoBGP(f flowspec.Family, text []byte) ([]Seen, error) {
-	entries, err := entriesGoBGP(f, text)
-	return table("gobgpd", entries, err)
+	entries, err := parseGoBGPEntries(f, text)
+	return fullyParsedPaths("gobgpd", entries, err)
 }
 
 // parseGoBGPEntries is like parseGoBGP, but also returns the entries that it cannot fully parse.
-func entriesGoBGP(f flowspec.Family, text []byte) ([]Entry, error) {
+func parseGoBGPEntries(f flowspec.Family, text []byte) ([]Entry, error) {
 	if strings.TrimSpace(string(text)) == "Network not in table" {
 		return nil, nil
 	}
@@ -136,21 +136,21 @@ func entriesGoBGP(f flowspec.Family, text []byte) ([]Entry, error) {
 	var out []Entry
 	for _, name := range slices.Sorted(maps.Keys(rib)) {
 		for _, p := range rib[name] {
-			out = append(out, p.entry(f, name))
+			out = append(out, p.toEntry(f, name))
 		}
 	}
 	return out, nil
 }
 
-func (p *gobgpPath) entry(f flowspec.Family, name string) Entry {
+func (p *gobgpPath) toEntry(f flowspec.Family, name string) Entry {
 	var comps []flowspec.Component
 	var actions []flowspec.Action
-	var why error
+	var errs error
 	raw := name
 	for _, v := range p.NLRI.Value {
-		c, err := v.component()
+		c, err := v.toComponent()
 		if err != nil {
-			why = errors.Join(why, fmt.Errorf("cannot read component %s of gobgpd: %w", v.Value, err))
+			errs = errors.Join(errs, fmt.Errorf("cannot read component %s of gobgpd: %w", v.Value, err))
 			continue
 		}
 		comps = append(comps, c)
@@ -162,21 +162,21 @@ func (p *gobgpPath) entry(f flowspec.Family, name string) Entry {
 		raw += "; " + string(a.Value)
 		var list []json.RawMessage
 		if err := json.Unmarshal(a.Value, &list); err != nil {
-			why = errors.Join(why, fmt.Errorf("cannot read communities %s of gobgpd: %w", a.Value, err))
+			errs = errors.Join(errs, fmt.Errorf("cannot read communities %s of gobgpd: %w", a.Value, err))
 		}
 		for _, v := range list {
 			action, err := parseGoBGPCommunity(v)
 			if err != nil {
-				why = errors.Join(why, fmt.Errorf("cannot read community %s of gobgpd: %w", v, err))
+				errs = errors.Join(errs, fmt.Errorf("cannot read community %s of gobgpd: %w", v, err))
 				continue
 			}
 			actions = append(actions, action)
 		}
 	}
-	return newEntry(raw, f, comps, actions, p.NeighborIP, why)
+	return newEntry(raw, f, comps, actions, p.NeighborIP, errs)
 }
 
-func (v *gobgpComponent) component() (flowspec.Component, error) {
+func (v *gobgpComponent) toComponent() (flowspec.Component, error) {
 	c := flowspec.Component{Type: v.Type}
 	if v.Type == flowspec.DestinationPrefix || v.Type == flowspec.SourcePrefix {
 		var value struct{ Prefix netip.Prefix }
@@ -226,7 +226,7 @@ func parseGoBGPCommunity(text json.RawMessage) (flowspec.Action, error) {
 		if err := json.Unmarshal(v.Value, &octets); err != nil {
 			return flowspec.Action{}, err
 		}
-		return communityOf(append([]byte{v.Type}, octets...))
+		return decodeCommunity(append([]byte{v.Type}, octets...))
 	case v.Subtype == 0x08 || v.Subtype == 0x0c || v.Subtype == 0x0d:
 		if err := json.Unmarshal(v.Value, &word); err != nil {
 			return flowspec.Action{}, err

@@ -38,32 +38,32 @@ type BlackholeRouter interface {
 	ShowsDiscard() bool
 }
 
-type birdHole struct{ bird }
+type birdBlackholeRouter struct{ bird }
 
 // StartBlackholeBIRD starts BIRD 2 with RTBH sessions for the lab's neighbours, and waits until it
 // answers birdc.
 func (l *Lab) StartBlackholeBIRD(ctx context.Context, address netip.Addr, asn flowspec.ASN) (BlackholeRouter, error) {
-	return blackholes(l.StartBIRDWith(ctx, l.side(setup.BIRD, wanted.RTBH, address, asn), asn, address))
+	return asBlackholeRouter(l.StartBIRDWith(ctx, l.sessionConfig(setup.BIRD, wanted.RTBH, address, asn), asn, address))
 }
 
 // Blackholes returns a view of the RTBH routes of r. It returns an error unless r is FRR or BIRD.
-func Blackholes(r Router) (BlackholeRouter, error) { return blackholes(r, nil) }
+func Blackholes(r Router) (BlackholeRouter, error) { return asBlackholeRouter(r, nil) }
 
-func blackholes(r Router, err error) (BlackholeRouter, error) {
+func asBlackholeRouter(r Router, err error) (BlackholeRouter, error) {
 	if err != nil {
 		return nil, err
 	}
 	switch r := r.(type) {
 	case *bird:
-		return &birdHole{*r}, nil
+		return &birdBlackholeRouter{*r}, nil
 	case *frr:
-		return &frrHole{*r}, nil
+		return &frrBlackholeRouter{*r}, nil
 	}
 	return nil, fmt.Errorf("cannot read the RTBH routes of %s", r.Name())
 }
 
 // Holes implements BlackholeRouter.
-func (r *birdHole) Holes(ctx context.Context) ([]Hole, error) {
+func (r *birdBlackholeRouter) Holes(ctx context.Context) ([]Hole, error) {
 	text, err := r.birdc(ctx, "show route all")
 	if err != nil {
 		return nil, err
@@ -73,7 +73,7 @@ func (r *birdHole) Holes(ctx context.Context) ([]Hole, error) {
 
 // ShowsDiscard implements BlackholeRouter. It returns true, because BIRD shows the destination of
 // each route.
-func (r *birdHole) ShowsDiscard() bool { return true }
+func (r *birdBlackholeRouter) ShowsDiscard() bool { return true }
 
 // parseBIRDHoles parses the output of "show route all", which has a line with each route's prefix
 // and type, followed by its attributes.
@@ -119,17 +119,17 @@ func sortHoles(h []Hole) {
 	slices.SortFunc(h, func(a, b Hole) int { return a.Prefix.Compare(b.Prefix) })
 }
 
-type frrHole struct{ frr }
+type frrBlackholeRouter struct{ frr }
 
 // StartBlackholeFRR starts FRR's bgpd with RTBH sessions for the lab's neighbours, and waits until
 // they can connect. Without zebra, bgpd does not resolve next hops, but it still lists the received
 // routes.
 func (l *Lab) StartBlackholeFRR(ctx context.Context, address netip.Addr, asn flowspec.ASN) (BlackholeRouter, error) {
-	return blackholes(l.StartFRRWith(ctx, l.side(setup.FRR, wanted.RTBH, address, asn), asn, address))
+	return asBlackholeRouter(l.StartFRRWith(ctx, l.sessionConfig(setup.FRR, wanted.RTBH, address, asn), asn, address))
 }
 
 // Holes implements BlackholeRouter.
-func (r *frrHole) Holes(ctx context.Context) ([]Hole, error) {
+func (r *frrBlackholeRouter) Holes(ctx context.Context) ([]Hole, error) {
 	var out []Hole
 	for _, family := range []string{"ipv4", "ipv6"} {
 		text, err := r.vtysh(ctx, "show bgp "+family+" unicast json")
@@ -157,7 +157,7 @@ func (r *frrHole) Holes(ctx context.Context) ([]Hole, error) {
 
 // ShowsDiscard implements BlackholeRouter. It returns false, because next hops are resolved by
 // zebra and not by bgpd.
-func (r *frrHole) ShowsDiscard() bool { return false }
+func (r *frrBlackholeRouter) ShowsDiscard() bool { return false }
 
 // parseFRRPrefixes returns the prefixes in the output of "show bgp ipv4 unicast json".
 func parseFRRPrefixes(text []byte) ([]netip.Prefix, error) {

@@ -65,7 +65,7 @@ func New(cfg Config) (*Lab, error) {
 	if err != nil {
 		return nil, err
 	}
-	return inDirectory(cfg, ns, ns.Name())
+	return newLabWithTempDir(cfg, ns, ns.Name())
 }
 
 // NewLocal creates a lab without routers that shares the network namespace of the calling process.
@@ -79,10 +79,10 @@ func NewLocalWith(cfg Config) (*Lab, error) {
 	if err != nil {
 		return nil, err
 	}
-	return inDirectory(cfg, ns, "tidegate-local")
+	return newLabWithTempDir(cfg, ns, "tidegate-local")
 }
 
-func inDirectory(cfg Config, ns *Namespace, name string) (*Lab, error) {
+func newLabWithTempDir(cfg Config, ns *Namespace, name string) (*Lab, error) {
 	dir, err := os.MkdirTemp("", name+"-")
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("cannot make a directory for the lab: %w", err), ns.Close())
@@ -112,7 +112,7 @@ func (l *Lab) Close() error {
 	for _, p := range slices.Backward(processes) {
 		p.Kill()
 	}
-	err := l.endLeft()
+	err := l.killOrphans()
 	for _, s := range sites {
 		err = errors.Join(err, s.ns.Close())
 	}
@@ -121,7 +121,7 @@ func (l *Lab) Close() error {
 
 // killOrphans kills the processes whose command line contains a path in the lab's directory. This
 // catches children that outlived their parent, such as the speaker of a killed node.
-func (l *Lab) endLeft() error {
+func (l *Lab) killOrphans() error {
 	all, err := filepath.Glob("/proc/[0-9]*/cmdline")
 	if err != nil {
 		return fmt.Errorf("cannot list processes: %w", err)

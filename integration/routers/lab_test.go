@@ -119,11 +119,11 @@ func TestParsers(t *testing.T) {
 		{"exabgp", func(t *testing.T) ([]Seen, error) {
 			var r exabgpRIB
 			for line := range bytes.Lines(readSample(t, "exabgp.json")) {
-				if err := r.take(line); err != nil {
+				if err := r.applyLine(line); err != nil {
 					return nil, err
 				}
 			}
-			return table("exabgp", r.entries(), nil)
+			return fullyParsedPaths("exabgp", r.entries(), nil)
 		}, expect(later, (&exabgp{}).Shown, one)},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -145,13 +145,13 @@ func TestExaBGPBefore(t *testing.T) {
 		if bytes.Contains(line, []byte(`"withdraw"`)) {
 			break
 		}
-		if err := r.take(line); err != nil {
+		if err := r.applyLine(line); err != nil {
 			t.Fatal(err)
 		}
 	}
 	one, two := netip.MustParseAddr("127.0.0.1"), netip.MustParseAddr("127.0.0.2")
 	all := expect(rulesOf(t, captured), Plain, one)
-	got, err := table("exabgp", r.entries(), nil)
+	got, err := fullyParsedPaths("exabgp", r.entries(), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -182,10 +182,10 @@ func TestParsersActions(t *testing.T) {
 	}
 	exabgp6 := func(text string) ([]Seen, error) {
 		var r exabgpRIB
-		err := r.take([]byte(`{"type":"update","neighbor":{"address":{"peer":"127.0.0.1"},"message":{"update":{"attribute":{"origin":"igp",` + text +
+		err := r.applyLine([]byte(`{"type":"update","neighbor":{"address":{"peer":"127.0.0.1"},"message":{"update":{"attribute":{"origin":"igp",` + text +
 			`},"announce":{"ipv6 flow":{"no-nexthop":[{"destination-ipv6":["2001:db8::1/128/0"],"next-header":["=udp"],` +
 			`"string":"flow destination-ipv6 2001:db8::1/128/0 next-header =udp"}]}}}}}}`))
-		return table("exabgp", r.entries(), err)
+		return fullyParsedPaths("exabgp", r.entries(), err)
 	}
 	for _, tt := range []struct {
 		name, text, want string
@@ -226,14 +226,14 @@ func TestParsersActions(t *testing.T) {
 
 // TestEntries: what cannot be read of one rule stands with it, and the others are read.
 func TestEntries(t *testing.T) {
-	entries := entriesFRR(flowspec.IPv4, "BGP flowspec entry: (flags 0x418)\n\tDestination Address 192.0.2.1/32\n\tUNK:128, 12\n\nBGP flowspec entry: (flags 0x418)\n\tDestination Address 192.0.2.2/32\n\tFS:rate 0.000000\n")
+	entries := parseFRREntries(flowspec.IPv4, "BGP flowspec entry: (flags 0x418)\n\tDestination Address 192.0.2.1/32\n\tUNK:128, 12\n\nBGP flowspec entry: (flags 0x418)\n\tDestination Address 192.0.2.2/32\n\tFS:rate 0.000000\n")
 	if len(entries) != 2 || entries[0].Err == nil || entries[1].Err != nil {
 		t.Fatalf("entries %+v", entries)
 	}
 	if dst, ok := entries[0].Rule.Match.Destination(); !ok || dst != netip.MustParsePrefix("192.0.2.1/32") || entries[0].Raw != "Destination Address 192.0.2.1/32; UNK:128, 12" {
 		t.Errorf("what cannot be read: %+v", entries[0])
 	}
-	cut, err := entriesBIRD(flowspec.IPv4, "flow4 { dst 192.0.2.1/32; proto 6,6 ...}  [n0 x from 127.0.0.1]\n")
+	cut, err := parseBIRDEntries(flowspec.IPv4, "flow4 { dst 192.0.2.1/32; proto 6,6 ...}  [n0 x from 127.0.0.1]\n")
 	if err != nil || len(cut) != 1 || cut[0].Err == nil {
 		t.Errorf("a rule of which BIRD shows a part: %+v, %v", cut, err)
 	}
@@ -247,10 +247,10 @@ func TestParsersRefuse(t *testing.T) {
 	}
 	take := func(text string) error {
 		var r exabgpRIB
-		if err := r.take([]byte(text)); err != nil {
+		if err := r.applyLine([]byte(text)); err != nil {
 			return err
 		}
-		_, err := table("exabgp", r.entries(), nil)
+		_, err := fullyParsedPaths("exabgp", r.entries(), nil)
 		return err
 	}
 	frr4 := func(text string) error {
@@ -320,8 +320,8 @@ func FuzzParsers(f *testing.F) {
 			}
 		}
 		var r exabgpRIB
-		if r.take(data) == nil {
-			if seen, err := table("exabgp", r.entries(), nil); err == nil {
+		if r.applyLine(data) == nil {
+			if seen, err := fullyParsedPaths("exabgp", r.entries(), nil); err == nil {
 				all = append(all, seen...)
 			}
 		}

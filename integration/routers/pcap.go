@@ -15,9 +15,9 @@ import (
 // tools that read captures. The packets, sequence numbers and timestamps are derived from the
 // messages, and nothing is sent.
 type Capture struct {
-	w   *pcapgo.Writer
-	seq uint32 // TCP sequence number of the next octet
-	n   uint32 // packets written so far
+	w       *pcapgo.Writer
+	seq     uint32 // TCP sequence number of the next octet
+	packets uint32 // packets written so far
 }
 
 // NewCapture writes the pcap file header to w and returns a Capture. The file is little-endian, has
@@ -54,9 +54,9 @@ func (c *Capture) Update(attributes []byte) error {
 	packet = append(packet, 0x50, 0x18, 0xff, 0xff, 0, 0, 0, 0) // 20-octet header; PSH, ACK; window
 	packet = append(packet, message...)
 	c.seq += uint32(len(message))
-	c.n++
+	c.packets++
 
-	info := gopacket.CaptureInfo{Timestamp: time.Unix(int64(c.n), 0), CaptureLength: len(packet), Length: len(packet)}
+	info := gopacket.CaptureInfo{Timestamp: time.Unix(int64(c.packets), 0), CaptureLength: len(packet), Length: len(packet)}
 	if err := c.w.WritePacket(info, packet); err != nil {
 		return fmt.Errorf("cannot write capture: %w", err)
 	}

@@ -61,7 +61,7 @@ func (l *Lab) Run(ctx context.Context, env []string, argv ...string) (Result, er
 
 // commandOutput runs a program, such as a router's CLI, and returns its standard output. Unlike
 // Run, it returns an error if the exit code is not 0.
-func (l *Lab) output(ctx context.Context, argv ...string) ([]byte, error) {
+func (l *Lab) commandOutput(ctx context.Context, argv ...string) ([]byte, error) {
 	r, err := l.Run(ctx, nil, argv...)
 	if err != nil {
 		return nil, err

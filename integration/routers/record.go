@@ -63,7 +63,7 @@ protocol bgp n{{$i}} {
 // RecordBIRD starts BIRD and calls onEvent for each change of its FlowSpec tables and sessions,
 // until ctx is done. BIRD also dumps the BGP messages to bird.mrt in the lab's directory (RFC
 // 6396).
-func (l *Lab) RecordBIRD(ctx context.Context, address netip.Addr, asn flowspec.ASN, heard func(Heard)) (Router, error) {
+func (l *Lab) RecordBIRD(ctx context.Context, address netip.Addr, asn flowspec.ASN, onEvent func(Heard)) (Router, error) {
 	r, err := l.startBIRD(ctx, birdRecordConfig, address, asn)
 	if err != nil {
 		return nil, err
@@ -71,10 +71,10 @@ func (l *Lab) RecordBIRD(ctx context.Context, address netip.Addr, asn flowspec.A
 	// down marks the BIRD protocols whose session has ended. Their routes are reported as lost
 	// instead of withdrawn.
 	down := make(map[string]bool)
-	go follow(ctx, heard, &tail{path: filepath.Join(l.dir, "bird-record.log"), take: func(line string, at time.Time) error {
-		h, ok, err := l.birdRecord(line, down)
+	go followLogs(ctx, onEvent, &logTail{path: filepath.Join(l.dir, "bird-record.log"), handleLine: func(line string, at time.Time) error {
+		h, ok, err := l.parseBIRDLogLine(line, down)
 		if h.At = at; err == nil && ok {
-			heard(h)
+			onEvent(h)
 		}
 		return err
 	}})
@@ -83,7 +83,7 @@ func (l *Lab) RecordBIRD(ctx context.Context, address netip.Addr, asn flowspec.A
 
 // parseBIRDLogLine parses one line of BIRD's log and reports whether it is an event. It tracks the
 // state of each session in down.
-func (l *Lab) birdRecord(line string, down map[string]bool) (Heard, bool, error) {
+func (l *Lab) parseBIRDLogLine(line string, down map[string]bool) (Heard, bool, error) {
 	_, text, ok := strings.Cut(line, "<TRACE> ")
 	if !ok {
 		return Heard{}, false, nil
@@ -136,7 +136,7 @@ func (l *Lab) birdRecord(line string, down map[string]bool) (Heard, bool, error)
 
 // RecordGoBGP starts gobgpd and calls onEvent for each rule that it receives or that is withdrawn,
 // and for each session change, until ctx is done.
-func (l *Lab) RecordGoBGP(ctx context.Context, address netip.Addr, asn flowspec.ASN, heard func(Heard)) (Router, error) {
+func (l *Lab) RecordGoBGP(ctx context.Context, address netip.Addr, asn flowspec.ASN, onEvent func(Heard)) (Router, error) {
 	r, err := l.StartGoBGP(ctx, address, asn)
 	if err != nil {
 		return nil, err
@@ -144,38 +144,38 @@ func (l *Lab) RecordGoBGP(ctx context.Context, address netip.Addr, asn flowspec.
 	if _, err := l.Start("gobgp-monitor", "gobgp", "-u", address.String(), "-p", "50051", "-j", "monitor", "adj-in"); err != nil {
 		return nil, err
 	}
-	go followGoBGP(ctx, l.dir, heard)
+	go followGoBGP(ctx, l.dir, onEvent)
 	return r, nil
 }
 
 // followGoBGP tails the logs of gobgpd and of "gobgp monitor" in dir, and calls onEvent for each
 // event until ctx is done.
-func followGoBGP(ctx context.Context, dir string, heard func(Heard)) {
+func followGoBGP(ctx context.Context, dir string, onEvent func(Heard)) {
 	up := make(map[netip.Addr]bool)
-	sessions := &tail{path: filepath.Join(dir, "gobgpd.log"), take: func(line string, at time.Time) error {
-		h, ok := gobgpSession(line)
+	sessions := &logTail{path: filepath.Join(dir, "gobgpd.log"), handleLine: func(line string, at time.Time) error {
+		h, ok := parseGoBGPSessionEvent(line)
 		if ok {
 			h.At = at
 			up[h.From] = h.Kind == SessionUp
-			heard(h)
+			onEvent(h)
 		}
 		return nil
 	}}
-	rules := &tail{path: filepath.Join(dir, "gobgp-monitor.log"), take: func(line string, at time.Time) error {
-		return gobgpRecord(line, func(h Heard) {
+	rules := &logTail{path: filepath.Join(dir, "gobgp-monitor.log"), handleLine: func(line string, at time.Time) error {
+		return parseGoBGPMonitorLine(line, func(h Heard) {
 			if up[h.From] {
 				// If the other log has already reported the end of the session, the rule is gone.
 				h.At = at
-				heard(h)
+				onEvent(h)
 			}
 		})
 	}}
-	follow(ctx, heard, sessions, rules)
+	followLogs(ctx, onEvent, sessions, rules)
 }
 
 // parseGoBGPSessionEvent parses one line of gobgpd's log, and reports whether it is the start or
 // the end of a session.
-func gobgpSession(line string) (Heard, bool) {
+func parseGoBGPSessionEvent(line string) (Heard, bool) {
 	var in struct {
 		Key netip.Addr `json:"Key"`
 		Msg string     `json:"msg"`
@@ -194,7 +194,7 @@ func gobgpSession(line string) (Heard, bool) {
 
 // parseGoBGPMonitorLine parses one line of "gobgp -j monitor adj-in", and calls onEvent for each
 // rule in it.
-func gobgpRecord(line string, heard func(Heard)) error {
+func parseGoBGPMonitorLine(line string, onEvent func(Heard)) error {
 	var paths []struct {
 		gobgpPath
 		Withdrawal bool
@@ -205,7 +205,7 @@ func gobgpRecord(line string, heard func(Heard)) error {
 	for _, p := range paths {
 		var comps []flowspec.Component
 		for _, v := range p.NLRI.Value {
-			c, err := v.component()
+			c, err := v.toComponent()
 			if err != nil {
 				return fmt.Errorf("cannot read %q of gobgpd: %w", line, err)
 			}
@@ -226,24 +226,24 @@ func gobgpRecord(line string, heard func(Heard)) error {
 		if p.Withdrawal {
 			h.Kind = Withdrawn
 		}
-		heard(h)
+		onEvent(h)
 	}
 	return nil
 }
 
 // followInterval is the interval at which log files are polled for new lines.
-const followEvery = 20 * time.Millisecond
+const followInterval = 20 * time.Millisecond
 
 // logTail reads the lines that are appended to a log file.
-type tail struct {
-	path   string
-	take   func(line string, at time.Time) error
-	offset int64
-	rest   []byte // data after the last handled line
+type logTail struct {
+	path       string
+	handleLine func(line string, at time.Time) error
+	offset     int64
+	pending    []byte // data after the last handled line
 }
 
 // readAppended adds the data that was appended to the file since the last call to pending.
-func (t *tail) read() {
+func (t *logTail) readAppended() {
 	f, err := os.Open(t.path)
 	if err != nil {
 		return // The file does not exist yet.
@@ -254,7 +254,7 @@ func (t *tail) read() {
 		var n int
 		n, err = f.ReadAt(buf, t.offset)
 		t.offset += int64(n)
-		t.rest = append(t.rest, buf[:n]...)
+		t.pending = append(t.pending, buf[:n]...)
 	}
 }
 
@@ -266,22 +266,22 @@ func (t *tail) read() {
 //
 // If handleLine fails, followLogs calls onEvent with a withdrawal that has no neighbour and whose
 // key holds the line, so that it cannot be mistaken for a real rule.
-func follow(ctx context.Context, heard func(Heard), files ...*tail) {
-	for sleep.For(ctx, followEvery) == nil {
+func followLogs(ctx context.Context, onEvent func(Heard), files ...*logTail) {
+	for sleep.For(ctx, followInterval) == nil {
 		for _, t := range slices.Backward(files) {
-			t.read()
+			t.readAppended()
 		}
 		at := time.Now()
 		for _, t := range files {
 			for {
-				line, after, ok := bytes.Cut(t.rest, []byte("\n"))
+				line, after, ok := bytes.Cut(t.pending, []byte("\n"))
 				if !ok {
 					break
 				}
-				if len(line) > 0 && t.take(string(line), at) != nil {
-					heard(Heard{At: at, Kind: Withdrawn, Key: flowspec.Key("unreadable: " + string(line))})
+				if len(line) > 0 && t.handleLine(string(line), at) != nil {
+					onEvent(Heard{At: at, Kind: Withdrawn, Key: flowspec.Key("unreadable: " + string(line))})
 				}
-				t.rest = after
+				t.pending = after
 			}
 		}
 	}

@@ -12,7 +12,7 @@ import (
 
 // testingT is the subset of testing.TB that this package uses. It avoids importing package testing
 // into programs that use this package, such as soak.
-type test interface {
+type testingT interface {
 	Helper()
 	Fatal(args ...any)
 	Skip(args ...any)
@@ -20,9 +20,9 @@ type test interface {
 
 // Require skips the test unless it runs on Linux, as root and with the router packages installed.
 // In CI (CI=true) it fails the test instead, because a skipped test proves nothing.
-func Require(t test) {
+func Require(t testingT) {
 	t.Helper()
-	missing := absent()
+	missing := missingRequirements()
 	if len(missing) == 0 {
 		return
 	}
@@ -31,9 +31,9 @@ func Require(t test) {
 
 // Missing skips the test with a message that lists the missing requirements. In CI (CI=true) it
 // fails the test instead.
-func Missing(t test, what ...string) {
+func Missing(t testingT, requirements ...string) {
 	t.Helper()
-	text := "needs " + strings.Join(what, ", ") + " (see make setup)"
+	text := "needs " + strings.Join(requirements, ", ") + " (see make setup)"
 	if os.Getenv("CI") == "true" {
 		t.Fatal("this test " + text + ", and in CI it must run")
 	}
@@ -41,7 +41,7 @@ func Missing(t test, what ...string) {
 }
 
 // missingRequirements returns the requirements of a lab that this machine does not meet.
-func absent() []string {
+func missingRequirements() []string {
 	var out []string
 	if runtime.GOOS != "linux" {
 		out = append(out, "Linux")
@@ -54,7 +54,7 @@ func absent() []string {
 		programs []string
 	}{
 		{"iproute2", []string{"ip"}},
-		{"frr", []string{bgpd, "vtysh"}},
+		{"frr", []string{bgpdPath, "vtysh"}},
 		{"bird2", []string{"bird", "birdc"}},
 		{"exabgp", []string{"exabgp"}},
 		{"gobgpd", []string{"gobgpd", "gobgp"}},
@@ -74,7 +74,7 @@ func absent() []string {
 func Versions(ctx context.Context) (map[string]string, error) {
 	number := regexp.MustCompile(`\d+(\.\d+)+`)
 	out := map[string]string{}
-	for name, program := range map[string]string{"frr": bgpd, "bird": "bird", "exabgp": "exabgp", "gobgpd": "gobgpd"} {
+	for name, program := range map[string]string{"frr": bgpdPath, "bird": "bird", "exabgp": "exabgp", "gobgpd": "gobgpd"} {
 		text, err := exec.CommandContext(ctx, program, "--version").CombinedOutput()
 		if err != nil {
 			return nil, fmt.Errorf("cannot ask %s for its version: %w: %s", name, err, text)
@@ -88,7 +88,7 @@ func Versions(ctx context.Context) (map[string]string, error) {
 
 // RequireFaults is like Require, but also checks for nftables, the tools for ext4 images, and loop
 // devices. Tests that inject network and disk faults need them.
-func RequireFaults(t test) {
+func RequireFaults(t testingT) {
 	t.Helper()
 	if missing := AbsentForFaults(); len(missing) > 0 {
 		Missing(t, missing...)
@@ -97,7 +97,7 @@ func RequireFaults(t test) {
 
 // AbsentForFaults returns the requirements of RequireFaults that this machine does not meet.
 func AbsentForFaults() []string {
-	missing := absent()
+	missing := missingRequirements()
 	for deb, program := range map[string]string{"nftables": "nft", "e2fsprogs": "mkfs.ext4", "mount": "losetup"} {
 		if _, err := exec.LookPath(program); err != nil {
 			missing = append(missing, "the Debian package "+deb+" ("+program+" is not in PATH)")

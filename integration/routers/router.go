@@ -70,7 +70,7 @@ type Lister interface {
 // bitmask with a single bit, "all of" and "any of" match the same packets, so Plain uses "any of".
 // The result matches the same packets as r.
 func Plain(r flowspec.Rule) flowspec.Rule {
-	return edit(r, func(t flowspec.ComponentType, op flowspec.Op) flowspec.Op {
+	return mapOps(r, func(t flowspec.ComponentType, op flowspec.Op) flowspec.Op {
 		if (t == flowspec.TCPFlags || t == flowspec.Fragment) && bits.OnesCount64(op.Value) == 1 {
 			op.Flags &^= flowspec.All
 		}
@@ -79,7 +79,7 @@ func Plain(r flowspec.Rule) flowspec.Rule {
 }
 
 // mapOps returns a copy of r in which each operator-value pair is replaced by the result of f.
-func edit(r flowspec.Rule, f func(flowspec.ComponentType, flowspec.Op) flowspec.Op) flowspec.Rule {
+func mapOps(r flowspec.Rule, f func(flowspec.ComponentType, flowspec.Op) flowspec.Op) flowspec.Rule {
 	out := flowspec.Rule{Match: flowspec.Match{Family: r.Match.Family}, Actions: slices.Clone(r.Actions)}
 	for _, c := range r.Match.Components {
 		c.Ops = slices.Clone(c.Ops)
@@ -92,7 +92,7 @@ func edit(r flowspec.Rule, f func(flowspec.ComponentType, flowspec.Op) flowspec.
 }
 
 // isNumeric reports whether components of type t hold numbers, as opposed to prefixes or bitmasks.
-func numeric(t flowspec.ComponentType) bool {
+func isNumeric(t flowspec.ComponentType) bool {
 	switch t {
 	case flowspec.DestinationPrefix, flowspec.SourcePrefix, flowspec.TCPFlags, flowspec.Fragment:
 		return false
@@ -103,8 +103,8 @@ func numeric(t flowspec.ComponentType) bool {
 
 // newEntry builds an Entry from a parser's results. If parseErr is nil, it validates the rule and
 // normalises it with Plain.
-func newEntry(raw string, f flowspec.Family, comps []flowspec.Component, actions []flowspec.Action, from netip.Addr, why error) Entry {
-	e := Entry{Raw: raw, Err: why, Seen: Seen{From: from, Rule: flowspec.Rule{
+func newEntry(raw string, f flowspec.Family, comps []flowspec.Component, actions []flowspec.Action, from netip.Addr, parseErr error) Entry {
+	e := Entry{Raw: raw, Err: parseErr, Seen: Seen{From: from, Rule: flowspec.Rule{
 		Match: flowspec.Match{Family: f, Components: comps}, Actions: actions,
 	}}}
 	if e.Err != nil {
@@ -123,7 +123,7 @@ func newEntry(raw string, f flowspec.Family, comps []flowspec.Component, actions
 
 // fullyParsedPaths returns the paths of the entries from the named router. It returns err if that
 // is not nil, and fails if any entry is only partly parsed.
-func table(name string, entries []Entry, err error) ([]Seen, error) {
+func fullyParsedPaths(name string, entries []Entry, err error) ([]Seen, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -138,7 +138,7 @@ func table(name string, entries []Entry, err error) ([]Seen, error) {
 }
 
 // readBothFamilies calls read for IPv4 and for IPv6, and concatenates the results.
-func bothFamilies(read func(flowspec.Family) ([]Entry, error)) ([]Entry, error) {
+func readBothFamilies(read func(flowspec.Family) ([]Entry, error)) ([]Entry, error) {
 	var out []Entry
 	for _, f := range []flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
 		entries, err := read(f)
@@ -158,7 +158,7 @@ func parsePrefix(t flowspec.ComponentType, text string) (flowspec.Component, err
 
 // parseComparison returns the operator flags for a numeric comparison such as ">=". An empty sign
 // means equality.
-func compareFlags(sign string) (flowspec.OpFlags, error) {
+func parseComparison(sign string) (flowspec.OpFlags, error) {
 	switch sign {
 	case "", "=":
 		return flowspec.EQ, nil
@@ -180,14 +180,14 @@ func compareFlags(sign string) (flowspec.OpFlags, error) {
 // decodeCommunityValue decodes an eight-octet extended community, given as a number, into an
 // action. It returns an error for a community that is not a FlowSpec action, because a router's
 // output must be understood in full.
-func community(value uint64) (flowspec.Action, error) {
-	return communityOf(binary.BigEndian.AppendUint64(nil, value))
+func decodeCommunityValue(value uint64) (flowspec.Action, error) {
+	return decodeCommunity(binary.BigEndian.AppendUint64(nil, value))
 }
 
 // decodeCommunity decodes an extended community into an action. The community has 8 octets in
 // attribute 16, or 20 octets in attribute 25 (RFC 5701). It returns an error if the community is
 // not a FlowSpec action.
-func communityOf(octets []byte) (a flowspec.Action, err error) {
+func decodeCommunity(octets []byte) (a flowspec.Action, err error) {
 	ok := false
 	switch len(octets) {
 	case 8:
@@ -240,7 +240,7 @@ func (d *daemon) ASN() flowspec.ASN { return d.asn }
 
 // readyTimeout is how long a router may take to become ready. It is generous because the machine
 // may be busy.
-const readyWithin = time.Minute
+const readyTimeout = time.Minute
 
 // Shown implements Router for a daemon whose output omits no detail of a rule.
 func (d *daemon) Shown(rule flowspec.Rule) flowspec.Rule { return Plain(rule) }
@@ -250,8 +250,8 @@ func (d *daemon) ShowsFrom() bool { return true }
 
 // waitUntilReady polls probe until it succeeds. It returns an error if the daemon exits or
 // readyTimeout passes first.
-func (d *daemon) ready(ctx context.Context, probe func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, readyWithin)
+func (d *daemon) waitUntilReady(ctx context.Context, probe func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	var dead error
 	err := Until(ctx, 50*time.Millisecond, func(ctx context.Context) error {
@@ -271,7 +271,7 @@ func (d *daemon) ready(ctx context.Context, probe func(context.Context) error) e
 
 // sessionConfig returns a router's configuration for its sessions with the lab's neighbours, as
 // `tidegate router setup` prints it.
-func (l *Lab) side(f setup.Format, carries wanted.Kind, address netip.Addr, asn flowspec.ASN) string {
+func (l *Lab) sessionConfig(f setup.Format, carries wanted.Kind, address netip.Addr, asn flowspec.ASN) string {
 	c := setup.Config{
 		Router: wanted.Router{
 			Name: "lab", Address: address, Port: Port, ASN: asn, Carries: carries, IPv4: true, IPv6: true,
@@ -290,7 +290,7 @@ func (l *Lab) side(f setup.Format, carries wanted.Kind, address netip.Addr, asn 
 
 // writeConfig executes the configuration template in text, writes the result to the named file in
 // the lab's directory, and returns the file's path.
-func (l *Lab) config(name, text string, address netip.Addr, asn flowspec.ASN) (string, error) {
+func (l *Lab) writeConfig(name, text string, address netip.Addr, asn flowspec.ASN) (string, error) {
 	t, err := template.New(name).Parse(text)
 	if err != nil {
 		return "", fmt.Errorf("cannot read the template of %q: %w", name, err)

@@ -22,29 +22,29 @@ func (l *Lab) StartForwardingFRR(ctx context.Context, text string, asn flowspec.
 		return nil, errors.New("cannot start zebra without a namespace: it would change the routes of this machine")
 	}
 	sockets := filepath.Join(l.dir, "frr")
-	if err := l.forFRR(sockets); err != nil {
+	if err := l.makeFRRDir(sockets); err != nil {
 		return nil, err
 	}
 	zserv := filepath.Join(sockets, "zserv.api")
 	for _, name := range []string{"zebra", "staticd"} {
-		p, err := l.Start(name, filepath.Join(filepath.Dir(bgpd), name), "-f", os.DevNull, "-z", zserv,
+		p, err := l.Start(name, filepath.Join(filepath.Dir(bgpdPath), name), "-f", os.DevNull, "-z", zserv,
 			"-i", filepath.Join(sockets, name+".pid"), "--vty_socket", sockets, "-A", "127.0.0.1", "-P", "0", "--log", "stdout")
 		if err != nil {
 			return nil, err
 		}
 		err = Until(ctx, 50*time.Millisecond, func(ctx context.Context) error {
-			_, err := l.output(ctx, "vtysh", "--vty_socket", sockets, "-d", name, "-c", "show version")
+			_, err := l.commandOutput(ctx, "vtysh", "--vty_socket", sockets, "-d", name, "-c", "show version")
 			return errors.Join(err, p.Check())
 		})
 		if err != nil {
 			return nil, fmt.Errorf("%s is not ready: %w", name, err)
 		}
 	}
-	return l.loadFRR(ctx, text, []string{"-z", zserv}, asn, address, more...)
+	return l.startAndConfigureFRR(ctx, text, []string{"-z", zserv}, asn, address, more...)
 }
 
 // makeFRRDir creates dir and gives it to the user frr, because zebra runs only as that user.
-func (l *Lab) forFRR(dir string) error {
+func (l *Lab) makeFRRDir(dir string) error {
 	frr, err := user.Lookup("frr")
 	if err != nil {
 		return fmt.Errorf("cannot find the user of zebra: %w", err)

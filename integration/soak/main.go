@@ -22,7 +22,7 @@ import (
 
 // clusterLifetime is how long faults are injected into one cluster. The cluster is then evaluated,
 // and the next one starts with the next seed.
-const epoch = 6 * time.Minute
+const clusterLifetime = 6 * time.Minute
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -34,7 +34,7 @@ func main() {
 	}
 }
 
-var errWrong = errors.New("the run shows what must not be")
+var errViolations = errors.New("the run shows what must not be")
 
 func run(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("soak", flag.ContinueOnError)
@@ -63,20 +63,20 @@ func run(ctx context.Context, args []string) error {
 	until := time.Now().Add(time.Duration(*minutes * float64(time.Minute)))
 	var total faults.Score
 	for cfg.Seed = *seed; time.Now().Before(until) && ctx.Err() == nil; cfg.Seed++ {
-		if err := cluster(ctx, cfg, until, *keep, &total); err != nil && ctx.Err() == nil {
+		if err := soakCluster(ctx, cfg, until, *keep, &total); err != nil && ctx.Err() == nil {
 			return err
 		}
 	}
 	total.Print(os.Stdout)
 	if !total.Good() {
-		return errWrong
+		return errViolations
 	}
 	return nil
 }
 
 // soakCluster starts one cluster, injects random faults until clusterLifetime has passed or until
 // is reached, and adds the score to total. If the cluster fails, it saves the logs below keep.
-func cluster(ctx context.Context, cfg faults.Config, until time.Time, keep string, total *faults.Score) (err error) {
+func soakCluster(ctx context.Context, cfg faults.Config, until time.Time, keep string, total *faults.Score) (err error) {
 	cfg.Log("seed %d", cfg.Seed)
 	w, err := faults.Start(ctx, cfg)
 	if err != nil {
@@ -87,7 +87,7 @@ func cluster(ctx context.Context, cfg faults.Config, until time.Time, keep strin
 		if !good && ctx.Err() == nil {
 			at := filepath.Join(keep, fmt.Sprintf("tidegate-soak-%d", cfg.Seed))
 			err = errors.Join(err, w.Keep(at))
-			fmt.Printf("logs are in %s; the same again: make soak MINUTES=%.0f SEED=%d\n", at, epoch.Minutes(), cfg.Seed)
+			fmt.Printf("logs are in %s; the same again: make soak MINUTES=%.0f SEED=%d\n", at, clusterLifetime.Minutes(), cfg.Seed)
 		}
 		err = errors.Join(err, w.Close())
 	}()
@@ -100,7 +100,7 @@ func cluster(ctx context.Context, cfg faults.Config, until time.Time, keep strin
 			return err
 		}
 	}
-	for end := time.Now().Add(epoch); time.Now().Before(end) && time.Now().Before(until) && ctx.Err() == nil; {
+	for end := time.Now().Add(clusterLifetime); time.Now().Before(end) && time.Now().Before(until) && ctx.Err() == nil; {
 		if err := w.Inject(ctx, kinds[rng.IntN(len(kinds))]); err != nil {
 			break // Inject has recorded the error as a finding.
 		}

@@ -19,33 +19,33 @@ import (
 // flowCookie holds the authFlow while a user signs in at the OIDC provider, for at most
 // flowCookieMaxAge seconds. The nodes therefore need not store it.
 const (
-	flowCookie = "__Host-tidegate-flow"
-	flowTime   = 600
+	flowCookie       = "__Host-tidegate-flow"
+	flowCookieMaxAge = 600
 )
 
 // String encodes the flow as the value of flowCookie.
-func (f flow) String() string {
+func (f authFlow) String() string {
 	return strings.Join([]string{f.state, f.nonce, f.verifier, url.QueryEscape(f.next)}, ".")
 }
 
 // flowFromCookie decodes the request's flowCookie, and reports whether it is present and
 // well-formed.
-func flowOf(r *http.Request) (flow, bool) {
+func flowFromCookie(r *http.Request) (authFlow, bool) {
 	c, err := r.Cookie(flowCookie)
 	if err != nil {
-		return flow{}, false
+		return authFlow{}, false
 	}
 	parts := strings.SplitN(c.Value, ".", 4)
 	if len(parts) != 4 {
-		return flow{}, false
+		return authFlow{}, false
 	}
 	next, err := url.QueryUnescape(parts[3])
-	return flow{parts[0], parts[1], parts[2], ownPage(next)}, err == nil
+	return authFlow{parts[0], parts[1], parts[2], safeRedirectPath(next)}, err == nil
 }
 
 // safeRedirectPath returns next if it is a path on this site, and "/" otherwise. This prevents open
 // redirects through links to the sign-in page.
-func ownPage(next string) string {
+func safeRedirectPath(next string) string {
 	u, err := url.Parse(next) // Parse rejects control characters.
 	if err != nil || len(next) > 1000 {
 		return "/"
@@ -61,29 +61,29 @@ func ownPage(next string) string {
 // redirectToProvider starts an OIDC sign-in by redirecting the browser to the provider. It is
 // reached by a link instead of a form, because the Content-Security-Policy does not let a form's
 // response redirect to another site.
-func (s *SignIn) toProvider(w http.ResponseWriter, r *http.Request) {
+func (s *SignIn) redirectToProvider(w http.ResponseWriter, r *http.Request) {
 	if s.deps.State().Level() < policy.LevelRelease {
 		// Older nodes support neither OIDC accounts nor the revocation of sign-ins.
-		s.show(w, page{
-			code: http.StatusServiceUnavailable, Title: "The cluster is being upgraded",
+		s.renderPage(w, page{
+			status: http.StatusServiceUnavailable, Title: "The cluster is being upgraded",
 			Text: "You can sign in with the provider once an admin has run tidegate cluster finalize.", ByLink: true,
 		})
 		return
 	}
-	f := flow{state: rand.Text(), nonce: rand.Text(), verifier: oauth2.GenerateVerifier(), next: ownPage(r.FormValue("next"))}
-	to, err := s.provider.begin(r.Context(), f)
+	f := authFlow{state: rand.Text(), nonce: rand.Text(), verifier: oauth2.GenerateVerifier(), next: safeRedirectPath(r.FormValue("next"))}
+	to, err := s.provider.authorizationURL(r.Context(), f)
 	if err != nil {
-		s.providerFailed(w, err)
+		s.showProviderError(w, err)
 		return
 	}
-	http.SetCookie(w, newCookie(flowCookie, f.String(), flowTime))
+	http.SetCookie(w, newCookie(flowCookie, f.String(), flowCookieMaxAge))
 	http.Redirect(w, r, to, http.StatusSeeOther)
 }
 
 // handleCallback completes an OIDC sign-in when the provider redirects the browser back. It starts
 // a session, and sends a user with several possible identities to the page for choosing one.
-func (s *SignIn) fromProvider(w http.ResponseWriter, r *http.Request) {
-	f, ok := flowOf(r)
+func (s *SignIn) handleCallback(w http.ResponseWriter, r *http.Request) {
+	f, ok := flowFromCookie(r)
 	http.SetCookie(w, newCookie(flowCookie, "", -1))
 	if state := r.FormValue("state"); !ok || subtle.ConstantTimeCompare([]byte(state), []byte(f.state)) != 1 {
 		if _, already := s.User(r); already {
@@ -91,63 +91,63 @@ func (s *SignIn) fromProvider(w http.ResponseWriter, r *http.Request) {
 			http.Redirect(w, r, "/", http.StatusSeeOther)
 			return
 		}
-		s.show(w, page{
-			code: http.StatusBadRequest, Title: "This sign-in did not begin here",
+		s.renderPage(w, page{
+			status: http.StatusBadRequest, Title: "This sign-in did not begin here",
 			Text: "It was begun in another browser or more than 10 minutes ago, or was finished before.", Href: Path, Link: "Begin again",
 		})
 		return
 	}
 	if why := r.FormValue("error"); why != "" {
 		s.deps.Logger.Warn("the provider refused a sign-in", "error", why, "description", r.FormValue("error_description"))
-		s.show(w, page{
-			code: http.StatusForbidden, Title: "The provider did not sign you in",
+		s.renderPage(w, page{
+			status: http.StatusForbidden, Title: "The provider did not sign you in",
 			Text: fmt.Sprintf("It says: %.100s. %.500s", why, r.FormValue("error_description")),
 			Href: Path, Link: "Begin again", ByLink: true,
 		})
 		return
 	}
-	id, claims, err := s.provider.finish(r.Context(), f, r.FormValue("code"), s.deps.State().Level())
-	choices := s.choices(id, claims)
+	id, claims, err := s.provider.exchangeCode(r.Context(), f, r.FormValue("code"), s.deps.State().Level())
+	choices := s.allowedIdentities(id, claims)
 	switch {
 	case errors.Is(err, errClaim):
 		s.deps.Logger.Error("cannot sign somebody in", "error", err)
-		s.show(w, page{
-			code: http.StatusInternalServerError, Title: "The provider does not say who you are",
+		s.renderPage(w, page{
+			status: http.StatusInternalServerError, Title: "The provider does not say who you are",
 			Text: "Tell an admin: " + err.Error() + ".", ByLink: true,
 		})
 		return
 	case err != nil:
-		s.providerFailed(w, err)
+		s.showProviderError(w, err)
 		return
 	case len(choices) == 0:
-		why := s.provider.whyNoRole(claims)
+		why := s.provider.explainMissingRole(claims)
 		s.deps.Logger.Warn("no group of an account has a role", "name", id.Name, "account", id.Account, "why", why)
-		s.show(w, noRole(id.Name, why))
+		s.renderPage(w, noRolePage(id.Name, why))
 		return
 	}
-	e := entry{who: id, choices: choices}
+	e := session{identity: id, choices: choices}
 	next := f.next
 	if len(choices) == 1 {
-		e.who = choices[0]
-		s.deps.Logger.Info("signed in", "by", e.who.String())
+		e.identity = choices[0]
+		s.deps.Logger.Info("signed in", "by", e.identity.String())
 	} else {
 		next = Path + "?next=" + url.QueryEscape(next)
 	}
-	s.begin(w, r, e)
+	s.startSession(w, r, e)
 	http.Redirect(w, r, next, http.StatusSeeOther)
 }
 
 // allowedIdentities returns the identities that an OIDC account may use: one for each of its staff
 // roles or, if it has none, one for each of its customers.
-func (s *SignIn) choices(account auth.Identity, claims map[string]any) []auth.Identity {
+func (s *SignIn) allowedIdentities(account auth.Identity, claims map[string]any) []auth.Identity {
 	var out []auth.Identity
-	for _, role := range s.provider.rolesOf(claims[s.provider.cfg.Groups]) {
+	for _, role := range s.provider.rolesFromGroups(claims[s.provider.cfg.Groups]) {
 		out = append(out, auth.Identity{Role: role, Name: account.Name, Account: account.Account})
 	}
 	if len(out) > 0 {
 		return out
 	}
-	for _, id := range s.provider.customersOf(claims, s.deps.State()) {
+	for _, id := range s.provider.customersFromClaims(claims, s.deps.State()) {
 		out = append(out, auth.Identity{Role: auth.Customer, Name: id + "/" + account.Name, Account: account.Account})
 	}
 	return out
@@ -161,10 +161,10 @@ func choiceName(id auth.Identity) string {
 
 // showProviderError logs err and renders an error page for a provider that is unreachable, rejected
 // the request or sent an unusable response.
-func (s *SignIn) providerFailed(w http.ResponseWriter, err error) {
+func (s *SignIn) showProviderError(w http.ResponseWriter, err error) {
 	s.deps.Logger.Warn("OIDC sign-in failed", "error", err)
 	p := page{
-		code: http.StatusServiceUnavailable, Title: "The provider does not answer",
+		status: http.StatusServiceUnavailable, Title: "The provider does not answer",
 		Text: "Mitigations are not affected. The log of node " + s.cfg.Node + " has the cause.", Href: Path, Link: "Try again", ByLink: true,
 	}
 	if refusal, ok := errors.AsType[*oauth2.RetrieveError](err); ok {
@@ -174,5 +174,5 @@ func (s *SignIn) providerFailed(w http.ResponseWriter, err error) {
 		p.Title = "The provider's answer cannot be used"
 		p.Text = fmt.Sprintf("Tell an admin: %.300s.", err)
 	}
-	s.show(w, p)
+	s.renderPage(w, p)
 }

@@ -17,7 +17,7 @@ var pageText string
 // page holds the template data of a sign-in page. These pages lack the web UI's navigation, whose
 // links would only redirect back to the sign-in.
 type page struct {
-	code        int // HTTP status; 0 means 200
+	status      int // HTTP status; 0 means 200
 	Title, Text string
 	// Href and Link are the target and the text of the link to the next step. There is no link if
 	// Link is empty.
@@ -33,7 +33,7 @@ type page struct {
 type form struct{ Action, Name, Value, Button, Note, Next string }
 
 // renderPage writes p to w as an HTML response that must not be cached.
-func (s *SignIn) show(w http.ResponseWriter, p page) {
+func (s *SignIn) renderPage(w http.ResponseWriter, p page) {
 	p.Node, p.Cluster = s.cfg.Node, s.cfg.Cluster
 	t, err := template.New("page").Parse(pageText)
 	var b bytes.Buffer
@@ -47,8 +47,8 @@ func (s *SignIn) show(w http.ResponseWriter, p page) {
 	}
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	w.Header().Set("Cache-Control", "no-store")
-	if p.code != 0 {
-		w.WriteHeader(p.code)
+	if p.status != 0 {
+		w.WriteHeader(p.status)
 	}
 	_, _ = w.Write(b.Bytes()) // A write error means that the client has disconnected.
 }
@@ -56,11 +56,11 @@ func (s *SignIn) show(w http.ResponseWriter, p page) {
 // showSignIn renders the available sign-in methods. For a user who is signed in, it renders the
 // other available roles and a sign-out button.
 func (s *SignIn) showSignIn(w http.ResponseWriter, r *http.Request) {
-	next := ownPage(r.FormValue("next"))
-	e, ok := s.signedIn(r, true)
+	next := safeRedirectPath(r.FormValue("next"))
+	e, ok := s.currentSession(r, true)
 	if !ok {
 		if u, ok := s.User(r); ok {
-			s.show(w, page{Title: "You are " + u.Name, Text: "This browser has a certificate for role " + string(u.Role) + ".", Href: next, Link: "Go on"})
+			s.renderPage(w, page{Title: "You are " + u.Name, Text: "This browser has a certificate for role " + string(u.Role) + ".", Href: next, Link: "Go on"})
 			return
 		}
 		p := page{Title: "Sign in", Text: "This node knows you by a URL from tidegate desk, or by a certificate in your browser.", ByLink: true}
@@ -69,24 +69,24 @@ func (s *SignIn) showSignIn(w http.ResponseWriter, r *http.Request) {
 			p.Href = providerPath + "?next=" + url.QueryEscape(next)
 			p.Link = "Sign in with " + hostOf(s.provider.cfg.Issuer)
 		}
-		s.show(w, p)
+		s.renderPage(w, p)
 		return
 	}
 	p := page{Title: "Which role do you need?", Text: "You can change it here at any time."}
-	if e.who.Role != "" {
-		p = page{Title: "You are " + e.who.Name, Text: "You have role " + string(e.who.Role) + ".", Href: next, Link: "Go on"}
+	if e.identity.Role != "" {
+		p = page{Title: "You are " + e.identity.Name, Text: "You have role " + string(e.identity.Role) + ".", Href: next, Link: "Go on"}
 	}
 	for _, id := range e.choices {
-		if name := choiceName(id); id != e.who {
-			p.Forms = append(p.Forms, form{Action: rolePath, Name: "role", Value: name, Button: "Go on as " + name, Note: does(id.Role), Next: next})
+		if name := choiceName(id); id != e.identity {
+			p.Forms = append(p.Forms, form{Action: rolePath, Name: "role", Value: name, Button: "Go on as " + name, Note: roleDescription(id.Role), Next: next})
 		}
 	}
-	p.Forms = append(p.Forms, form{Action: outPath, Button: "Sign out"})
-	s.show(w, p)
+	p.Forms = append(p.Forms, form{Action: signOutPath, Button: "Sign out"})
+	s.renderPage(w, p)
 }
 
 // roleDescription returns a short explanation of a role, for users who can choose between several.
-func does(r auth.Role) string {
+func roleDescription(r auth.Role) string {
 	switch r {
 	case auth.Approver:
 		return "approves what others ask for"
@@ -104,18 +104,18 @@ func hostOf(address string) string {
 	return address
 }
 
-func linkOver() page {
+func linkExpiredPage() page {
 	return page{
-		code: http.StatusGone, Title: "This link is used up or too old", ByLink: true,
+		status: http.StatusGone, Title: "This link is used up or too old", ByLink: true,
 		Text: fmt.Sprintf("It signs in once, within %d minutes. If you did not use it yourself, somebody else did: tell an admin.", int(LinkTime.Minutes())),
 	}
 }
 
 // noRolePage returns the error page for a user whom the provider authenticated, but whose claims
 // grant no role.
-func noRole(name, why string) page {
+func noRolePage(name, explanation string) page {
 	return page{
-		code: http.StatusForbidden, Title: "You have no role here", Href: Path, Link: "Sign in again",
-		Text: "The provider knows you as " + name + ". " + why,
+		status: http.StatusForbidden, Title: "You have no role here", Href: Path, Link: "Sign in again",
+		Text: "The provider knows you as " + name + ". " + explanation,
 	}
 }

@@ -46,20 +46,20 @@ const (
 )
 
 // providerTimeout is the timeout of an HTTP request to the OIDC provider.
-const patience = 5 * time.Second
+const providerTimeout = 5 * time.Second
 
 // oidcClient performs the OIDC authorization code flow with a Provider, and maps the claims to
 // identities.
-type provider struct {
-	cfg      Provider
-	callback string
-	client   *http.Client
+type oidcClient struct {
+	cfg         Provider
+	callbackURL string
+	client      *http.Client
 	// discovered caches the provider's discovery document. It is nil before the first use and after
 	// a failed code exchange.
-	found atomic.Pointer[oidc.Provider]
+	discovered atomic.Pointer[oidc.Provider]
 }
 
-func newProvider(cfg Provider, callback string) *provider {
+func newOIDCClient(cfg Provider, callback string) *oidcClient {
 	cfg.Name, cfg.Groups = cmp.Or(cfg.Name, DefaultName), cmp.Or(cfg.Groups, DefaultGroups)
 	scopes := []string{oidc.ScopeOpenID}
 	if cfg.Name == "email" {
@@ -75,33 +75,33 @@ func newProvider(cfg Provider, callback string) *provider {
 		}
 	}
 	cfg.Scopes = scopes
-	return &provider{cfg: cfg, callback: callback, client: &http.Client{Timeout: patience}}
+	return &oidcClient{cfg: cfg, callbackURL: callback, client: &http.Client{Timeout: providerTimeout}}
 }
 
 // authFlow holds the state of an OIDC sign-in in progress: the state parameter, the nonce, the PKCE
 // verifier and the page to return to. The browser keeps it in a cookie.
-type flow struct{ state, nonce, verifier, next string }
+type authFlow struct{ state, nonce, verifier, next string }
 
 // oauthConfig returns the OAuth 2.0 client configuration and the provider's metadata. It fetches
 // the discovery document unless that is cached.
-func (p *provider) oauth(ctx context.Context) (*oauth2.Config, *oidc.Provider, error) {
-	found := p.found.Load()
+func (p *oidcClient) oauthConfig(ctx context.Context) (*oauth2.Config, *oidc.Provider, error) {
+	found := p.discovered.Load()
 	if found == nil {
 		var err error
 		if found, err = oidc.NewProvider(oidc.ClientContext(ctx, p.client), p.cfg.Issuer); err != nil {
 			return nil, nil, fmt.Errorf("cannot read the provider's discovery document: %w", err)
 		}
-		p.found.Store(found)
+		p.discovered.Store(found)
 	}
 	return &oauth2.Config{
-		ClientID: p.cfg.ClientID, ClientSecret: p.cfg.Secret, Endpoint: found.Endpoint(), RedirectURL: p.callback,
+		ClientID: p.cfg.ClientID, ClientSecret: p.cfg.Secret, Endpoint: found.Endpoint(), RedirectURL: p.callbackURL,
 		Scopes: p.cfg.Scopes,
 	}, found, nil
 }
 
 // authorizationURL returns the URL of the provider's sign-in page for flow f.
-func (p *provider) begin(ctx context.Context, f flow) (string, error) {
-	cfg, _, err := p.oauth(ctx)
+func (p *oidcClient) authorizationURL(ctx context.Context, f authFlow) (string, error) {
+	cfg, _, err := p.oauthConfig(ctx)
 	if err != nil {
 		return "", err
 	}
@@ -113,15 +113,15 @@ var errClaim = errors.New("the provider does not say who this is")
 
 // exchangeCode exchanges an authorization code for an ID token, verifies the token, and returns the
 // user's identity, without a role, and the claims.
-func (p *provider) finish(ctx context.Context, f flow, code string, level policy.Level) (id auth.Identity, claims map[string]any, err error) {
+func (p *oidcClient) exchangeCode(ctx context.Context, f authFlow, code string, level policy.Level) (id auth.Identity, claims map[string]any, err error) {
 	defer func() {
 		if err != nil {
 			// Repeat the discovery next time, because the provider's keys or endpoints may have
 			// changed.
-			p.found.Store(nil)
+			p.discovered.Store(nil)
 		}
 	}()
-	cfg, found, err := p.oauth(ctx)
+	cfg, found, err := p.oauthConfig(ctx)
 	if err != nil {
 		return id, nil, err
 	}
@@ -131,33 +131,33 @@ func (p *provider) finish(ctx context.Context, f flow, code string, level policy
 		return id, nil, fmt.Errorf("cannot exchange the code: %w", err)
 	}
 	raw, _ := token.Extra("id_token").(string)
-	said, err := found.Verifier(&oidc.Config{ClientID: p.cfg.ClientID}).Verify(ctx, raw)
+	idToken, err := found.Verifier(&oidc.Config{ClientID: p.cfg.ClientID}).Verify(ctx, raw)
 	if err != nil {
 		return id, nil, fmt.Errorf("cannot verify the ID token: %w", err)
 	}
-	if said.Nonce != f.nonce {
+	if idToken.Nonce != f.nonce {
 		return id, nil, fmt.Errorf("cannot use the ID token: %w: it is for another sign-in", errClaim)
 	}
-	if err := said.Claims(&claims); err != nil {
+	if err := idToken.Claims(&claims); err != nil {
 		return id, nil, fmt.Errorf("cannot read the ID token: %w", err)
 	}
-	account := p.account(said, claims, level)
+	account := p.accountID(idToken, claims, level)
 	// Some providers keep the ID token short, and return the other claims from the UserInfo
 	// endpoint.
-	if p.incomplete(claims) && found.UserInfoEndpoint() != "" {
-		more, err := found.UserInfo(ctx, oauth2.StaticTokenSource(token))
+	if p.needsUserInfo(claims) && found.UserInfoEndpoint() != "" {
+		userInfo, err := found.UserInfo(ctx, oauth2.StaticTokenSource(token))
 		if err != nil {
 			return id, nil, fmt.Errorf("cannot ask for the groups: %w", err)
 		}
-		if more.Subject != said.Subject {
+		if userInfo.Subject != idToken.Subject {
 			return id, nil, fmt.Errorf("cannot use the user's details: %w: they are of another account", errClaim)
 		}
-		if err := more.Claims(&claims); err != nil {
+		if err := userInfo.Claims(&claims); err != nil {
 			return id, nil, fmt.Errorf("cannot read the user's details: %w", err)
 		}
 	}
 	name, _ := claims[p.cfg.Name].(string)
-	if id = (auth.Identity{Name: nameOf(name), Account: account}); id.Name == "" {
+	if id = (auth.Identity{Name: sanitizeName(name), Account: account}); id.Name == "" {
 		return id, nil, fmt.Errorf("cannot use claim %q: %w: it holds no name; add its scope, or set oidc.name to one of %s",
 			p.cfg.Name, errClaim, strings.Join(slices.Sorted(maps.Keys(claims)), ", "))
 	}
@@ -166,15 +166,15 @@ func (p *provider) finish(ctx context.Context, f flow, code string, level policy
 
 // needsUserInfo reports whether the claims lack one that may determine the user's name, role or
 // customer.
-func (p *provider) incomplete(claims map[string]any) bool {
+func (p *oidcClient) needsUserInfo(claims map[string]any) bool {
 	nameMissing := claims[p.cfg.Name] == nil
-	groupsMissing := claims[p.cfg.Groups] == nil && !p.overage(claims)
-	customerMissing := p.cfg.Customer != "" && claims[p.cfg.Customer] == nil && len(p.rolesOf(claims[p.cfg.Groups])) == 0
+	groupsMissing := claims[p.cfg.Groups] == nil && !p.hasGroupsOverage(claims)
+	customerMissing := p.cfg.Customer != "" && claims[p.cfg.Customer] == nil && len(p.rolesFromGroups(claims[p.cfg.Groups])) == 0
 	return nameMissing || groupsMissing || customerMissing
 }
 
 // claimStrings returns the strings in a claim, which may be a single value or a list.
-func valuesOf(claim any) []string {
+func claimStrings(claim any) []string {
 	list, ok := claim.([]any)
 	if !ok {
 		list = []any{claim}
@@ -189,12 +189,12 @@ func valuesOf(claim any) []string {
 }
 
 // customersFromClaims returns the sorted IDs of the existing customers that the claims name.
-func (p *provider) customersOf(claims map[string]any, st *policy.State) []string {
+func (p *oidcClient) customersFromClaims(claims map[string]any, st *policy.State) []string {
 	if p.cfg.Customer == "" {
 		return nil
 	}
 	var out []string
-	for _, value := range valuesOf(claims[p.cfg.Customer]) {
+	for _, value := range claimStrings(claims[p.cfg.Customer]) {
 		id := strings.TrimPrefix(value, "/") // Keycloak sends a top-level group as /NAME.
 		if len(p.cfg.Customers) > 0 {
 			id = cmp.Or(p.cfg.Customers[value], p.cfg.Customers[id])
@@ -210,9 +210,9 @@ func (p *provider) customersOf(claims map[string]any, st *policy.State) []string
 // rolesFromGroups returns the roles from which a user with the given groups claim may choose. It
 // omits roles that a higher one includes: admin includes all others, and operator and approver each
 // include viewer.
-func (p *provider) rolesOf(claim any) []auth.Role {
+func (p *oidcClient) rolesFromGroups(claim any) []auth.Role {
 	has := make(map[auth.Role]bool)
-	for _, name := range valuesOf(claim) {
+	for _, name := range claimStrings(claim) {
 		// Keycloak sends a top-level group as /NAME.
 		has[cmp.Or(p.cfg.Roles[name], p.cfg.Roles[strings.TrimPrefix(name, "/")])] = true
 	}
@@ -226,22 +226,22 @@ func (p *provider) rolesOf(claim any) []auth.Role {
 
 // hasGroupsOverage reports whether the provider omitted the groups from the token because there are
 // too many, as Entra ID does above 200.
-func (p *provider) overage(claims map[string]any) bool {
+func (p *oidcClient) hasGroupsOverage(claims map[string]any) bool {
 	elsewhere, _ := claims["_claim_names"].(map[string]any)
 	return elsewhere[p.cfg.Groups] != nil || p.cfg.Groups == DefaultGroups && claims["hasgroups"] != nil
 }
 
 // explainMissingRole returns a text for the user that explains why the claims grant no role, and
 // how to fix that.
-func (p *provider) whyNoRole(claims map[string]any) string {
+func (p *oidcClient) explainMissingRole(claims map[string]any) string {
 	need := "You need one of these: " + strings.Join(slices.Sorted(maps.Keys(p.cfg.Roles)), ", ") + "."
 	switch groups := claims[p.cfg.Groups]; {
-	case p.cfg.Customer != "" && !p.overage(claims):
+	case p.cfg.Customer != "" && !p.hasGroupsOverage(claims):
 		// Outsiders may read this text, so it does not name the staff groups.
-		return fmt.Sprintf("Your groups give no role, and your claim %q names no customer: %.200q. Ask the network operator.", p.cfg.Customer, valuesOf(claims[p.cfg.Customer]))
+		return fmt.Sprintf("Your groups give no role, and your claim %q names no customer: %.200q. Ask the network operator.", p.cfg.Customer, claimStrings(claims[p.cfg.Customer]))
 	case groups != nil:
 		return fmt.Sprintf("Your groups are %.1000s. %s", fmt.Sprint(groups), need)
-	case p.overage(claims):
+	case p.hasGroupsOverage(claims):
 		return "You are in too many groups for the ID token (groups overage). An admin must have the provider send only the groups " +
 			"assigned to this application, or use app roles with oidc.groups: roles."
 	}
@@ -252,8 +252,8 @@ func (p *provider) whyNoRole(claims map[string]any) string {
 // provider may assign different subjects for different clients (OpenID Connect Core, section 8), so
 // approvals must know which subjects are comparable. Entra ID's object ID is the same for all
 // clients, and gets the suffix ".oid" instead. Below policy.LevelDefence, the ID has no suffix.
-func (p *provider) account(token *oidc.IDToken, claims map[string]any, level policy.Level) string {
-	subject := accountOf(token.Issuer, token.Subject)
+func (p *oidcClient) accountID(token *oidc.IDToken, claims map[string]any, level policy.Level) string {
+	subject := hashAccount(token.Issuer, token.Subject)
 	tenant, _ := claims["tid"].(string)
 	object, _ := claims["oid"].(string)
 	switch {
@@ -261,14 +261,14 @@ func (p *provider) account(token *oidc.IDToken, claims map[string]any, level pol
 		// An older leader would treat two forms of one account's ID as two people.
 		return subject
 	case tenant != "" && object != "":
-		return accountOf(tenant, object) + ".oid"
+		return hashAccount(tenant, object) + ".oid"
 	}
-	return subject + "." + accountOf(token.Issuer, p.cfg.ClientID)[:6]
+	return subject + "." + hashAccount(token.Issuer, p.cfg.ClientID)[:6]
 }
 
 // hashAccount returns a stable identifier for an issuer and a subject, for use in principals. It
 // does not depend on the user's name.
-func accountOf(issuer, subject string) string {
+func hashAccount(issuer, subject string) string {
 	sum := sha256.Sum256([]byte(issuer + "\n" + subject))
 	return strings.ToLower(base32.StdEncoding.EncodeToString(sum[:10]))
 }
@@ -276,7 +276,7 @@ func accountOf(issuer, subject string) string {
 // sanitizeName converts the provider's name for a user to a valid principal name, such as "alice"
 // for "alice@example.net" and "Zoe-Muller" for "Zoë Müller". It returns "" if no valid characters
 // remain.
-func nameOf(claim string) string {
+func sanitizeName(claim string) string {
 	claim, _, _ = strings.Cut(claim, "@")
 	var b strings.Builder
 	for _, r := range norm.NFD.String(claim) {

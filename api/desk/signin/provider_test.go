@@ -130,7 +130,7 @@ const begin = "https://desk.test/sign-in/provider?next=/attack/M17"
 
 // TestProvider: who somebody is by what the provider says.
 func TestProvider(t *testing.T) {
-	account := ";account=" + accountOf("https://login.test", "s1") + "." + accountOf("https://login.test", "desk")[:6]
+	account := ";account=" + hashAccount("https://login.test", "s1") + "." + hashAccount("https://login.test", "desk")[:6]
 	said := func(name string, groups any) map[string]any {
 		return map[string]any{"sub": "s1", "preferred_username": name, "groups": groups}
 	}
@@ -159,7 +159,7 @@ func TestProvider(t *testing.T) {
 			},
 		},
 		{
-			name: "an object ID", code: 200, who: "operator/alice;account=" + accountOf("t", "o") + ".oid",
+			name: "an object ID", code: 200, who: "operator/alice;account=" + hashAccount("t", "o") + ".oid",
 			claims: map[string]any{"sub": "s1", "preferred_username": "alice", "groups": "noc", "tid": "t", "oid": "o"},
 		},
 		{name: "no name", claims: said("", "noc"), code: 500, says: "does not say who you are", who: "nobody"},
@@ -249,7 +249,7 @@ func TestChooseRole(t *testing.T) {
 	newLogin(t, s, map[string]any{"sub": "s1", "preferred_username": "alice", "groups": []string{"noc", "leads"}})
 	b := s.browser()
 	b.do(http.MethodGet, begin, nil)
-	account := ";account=" + accountOf("https://login.test", "s1") + "." + accountOf("https://login.test", "desk")[:6]
+	account := ";account=" + hashAccount("https://login.test", "s1") + "." + hashAccount("https://login.test", "desk")[:6]
 	for _, row := range []struct{ role, who string }{{"admin", "nobody"}, {"approver", "approver/alice"}, {"operator", "operator/alice"}, {"", "operator/alice"}} {
 		b.do(http.MethodPost, "https://desk.test/sign-in/role", url.Values{"role": {row.role}, "next": {"/attack/M17"}})
 		if got := strings.TrimSuffix(b.who(), account); got != row.who {
@@ -294,7 +294,7 @@ func TestCallback(t *testing.T) {
 			}, http.StatusBadRequest},
 			{"after ten minutes", func(b *browser) (int, string) {
 				at := callback(b)
-				time.Sleep(flowTime * time.Second)
+				time.Sleep(flowCookieMaxAge * time.Second)
 				return b.do(http.MethodGet, at, nil)
 			}, http.StatusBadRequest},
 			{"with a made-up code", func(b *browser) (int, string) {
@@ -323,7 +323,7 @@ func TestNameOf(t *testing.T) {
 		"alice": "alice", "alice@example.net": "alice", "Zoë Müller": "Zoe-Muller", `EXAMPLE\bob`: "EXAMPLE-bob", "-x": "x", "王": "", "a;account=b": "aaccountb",
 		strings.Repeat("a", 70): strings.Repeat("a", 64),
 	} {
-		got := nameOf(claim)
+		got := sanitizeName(claim)
 		if got != want {
 			t.Errorf("nameOf(%q) = %q, want %q", claim, got, want)
 		}
@@ -339,7 +339,7 @@ func TestScopes(t *testing.T) {
 		"openid profile groups": {Scopes: []string{"groups", "openid", "profile"}},
 		"openid email groups":   {Name: "email", Scopes: []string{"groups"}},
 	} {
-		if got := strings.Join(newProvider(cfg, "").cfg.Scopes, " "); got != want {
+		if got := strings.Join(newOIDCClient(cfg, "").cfg.Scopes, " "); got != want {
 			t.Errorf("scopes %q, want %q", got, want)
 		}
 	}
@@ -347,7 +347,7 @@ func TestScopes(t *testing.T) {
 
 // TestCustomerClaim: an account without a staff role belongs to the customers that its claim names, and to no others.
 func TestCustomerClaim(t *testing.T) {
-	account := ";account=" + accountOf("https://login.test", "s1") + "." + accountOf("https://login.test", "desk")[:6]
+	account := ";account=" + hashAccount("https://login.test", "s1") + "." + hashAccount("https://login.test", "desk")[:6]
 	for _, row := range []struct {
 		name, claim string
 		mapping     map[string]string

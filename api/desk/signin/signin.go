@@ -35,14 +35,14 @@ const (
 
 // Limits on the sessions and sign-in links in memory.
 const (
-	maxSignIns = 10_000
-	maxLinks   = 1000
-	maxOfOne   = 10 // maxPerIdentity limits one identity's sessions, and separately its links.
+	maxSignIns     = 10_000
+	maxLinks       = 1000
+	maxPerIdentity = 10 // maxPerIdentity limits one identity's sessions, and separately its links.
 )
 
 // sessionCookie is the name of the cookie that holds the session's secret. The prefix __Host- makes
 // browsers reject such a cookie if another host sets it.
-const cookie = "__Host-tidegate"
+const sessionCookie = "__Host-tidegate"
 
 // Config holds the sign-in settings from the node's configuration file.
 type Config struct {
@@ -70,9 +70,9 @@ type User struct {
 type SignIn struct {
 	cfg      Config
 	deps     Deps
-	provider *provider // nil if OIDC is not configured
-	signIns  *book
-	links    *book
+	provider *oidcClient // nil if OIDC is not configured
+	sessions *sessionStore
+	links    *sessionStore
 	handler  http.Handler
 }
 
@@ -84,19 +84,19 @@ func New(cfg Config, deps Deps) (*SignIn, error) {
 	cfg.URL = strings.TrimSuffix(cfg.URL, "/")
 	s := &SignIn{
 		cfg: cfg, deps: deps,
-		signIns: newBook(deps.State, maxSignIns, IdleTime, policy.MaxSignIn), links: newBook(deps.State, maxLinks, LinkTime, LinkTime),
+		sessions: newSessionStore(deps.State, maxSignIns, IdleTime, policy.MaxSignIn), links: newSessionStore(deps.State, maxLinks, LinkTime, LinkTime),
 	}
 	mux := http.NewServeMux()
 	if cfg.Provider != nil {
-		s.provider = newProvider(*cfg.Provider, cfg.URL+callbackPath)
-		mux.HandleFunc("GET "+providerPath, s.toProvider)
-		mux.HandleFunc("GET "+callbackPath, s.fromProvider)
+		s.provider = newOIDCClient(*cfg.Provider, cfg.URL+callbackPath)
+		mux.HandleFunc("GET "+providerPath, s.redirectToProvider)
+		mux.HandleFunc("GET "+callbackPath, s.handleCallback)
 	}
 	mux.HandleFunc("GET "+Path, s.showSignIn)
 	mux.HandleFunc("POST "+rolePath, s.chooseRole)
-	mux.HandleFunc("POST "+outPath, s.signOut)
-	mux.HandleFunc("GET "+linkPath+"{secret}", s.showLink)
-	mux.HandleFunc("POST "+linkPath, s.useLink)
+	mux.HandleFunc("POST "+signOutPath, s.signOut)
+	mux.HandleFunc("GET "+linkPath+"{secret}", s.showLinkConfirmation)
+	mux.HandleFunc("POST "+linkPath, s.redeemLink)
 	s.handler = http.NewCrossOriginProtection().Handler(mux)
 	return s, nil
 }
@@ -109,7 +109,7 @@ const (
 	providerPath = Path + "provider"
 	callbackPath = Path + "callback"
 	rolePath     = Path + "role"
-	outPath      = Path + "out"
+	signOutPath  = Path + "out"
 	linkPath     = Path + "link/"
 )
 
@@ -120,9 +120,9 @@ func (s *SignIn) ServeHTTP(w http.ResponseWriter, r *http.Request) { s.handler.S
 // takes precedence over the browser's client certificate. Requests for /live, which update an open
 // page, do not restart the session's idle timeout.
 func (s *SignIn) User(r *http.Request) (User, bool) {
-	if e, ok := s.signedIn(r, r.URL.Path != "/live"); ok && e.who.Role != "" {
-		proof, err := auth.VouchFor(e.who)
-		return User{Identity: e.who, Proof: proof}, err == nil
+	if e, ok := s.currentSession(r, r.URL.Path != "/live"); ok && e.identity.Role != "" {
+		proof, err := auth.VouchFor(e.identity)
+		return User{Identity: e.identity, Proof: proof}, err == nil
 	}
 	if r.TLS == nil || len(r.TLS.VerifiedChains) == 0 {
 		return User{}, false
@@ -134,25 +134,25 @@ func (s *SignIn) User(r *http.Request) (User, bool) {
 // currentSession returns the valid session that the request's cookie identifies, and restarts its
 // idle timeout if touch is true. The session's role is empty until a user with several roles has
 // chosen one.
-func (s *SignIn) signedIn(r *http.Request, used bool) (entry, bool) {
-	c, err := r.Cookie(cookie)
+func (s *SignIn) currentSession(r *http.Request, touch bool) (session, bool) {
+	c, err := r.Cookie(sessionCookie)
 	if err != nil {
-		return entry{}, false
+		return session{}, false
 	}
-	return s.signIns.get(c.Value, used)
+	return s.sessions.get(c.Value, touch)
 }
 
 // startSession replaces the browser's current session, if any, with e, and sets a cookie with a new
 // secret.
-func (s *SignIn) begin(w http.ResponseWriter, r *http.Request, e entry) {
-	s.end(r)
-	http.SetCookie(w, newCookie(cookie, s.signIns.put(e), 0))
+func (s *SignIn) startSession(w http.ResponseWriter, r *http.Request, e session) {
+	s.endSession(r)
+	http.SetCookie(w, newCookie(sessionCookie, s.sessions.add(e), 0))
 }
 
 // endSession removes the session that the request's cookie identifies, if there is one.
-func (s *SignIn) end(r *http.Request) {
-	if c, err := r.Cookie(cookie); err == nil {
-		s.signIns.take(c.Value)
+func (s *SignIn) endSession(r *http.Request) {
+	if c, err := r.Cookie(sessionCookie); err == nil {
+		s.sessions.pop(c.Value)
 	}
 }
 
@@ -163,59 +163,59 @@ func newCookie(name, value string, maxAge int) *http.Cookie {
 }
 
 func (s *SignIn) signOut(w http.ResponseWriter, r *http.Request) {
-	s.end(r)
-	http.SetCookie(w, newCookie(cookie, "", -1))
+	s.endSession(r)
+	http.SetCookie(w, newCookie(sessionCookie, "", -1))
 	http.Redirect(w, r, Path, http.StatusSeeOther)
 }
 
 // chooseRole switches the session to the posted identity, for a user whose claims grant several
 // roles or customers.
 func (s *SignIn) chooseRole(w http.ResponseWriter, r *http.Request) {
-	e, ok := s.signedIn(r, true)
+	e, ok := s.currentSession(r, true)
 	i := slices.IndexFunc(e.choices, func(id auth.Identity) bool { return choiceName(id) == r.PostFormValue("role") })
 	if !ok || i < 0 || s.deps.State().SignInsRevoked(e.choices[i].Principal()) > e.index {
 		http.Redirect(w, r, Path, http.StatusSeeOther)
 		return
 	}
-	e.who = e.choices[i]
-	s.begin(w, r, e)
-	s.deps.Logger.Info("signed in", "by", e.who.String())
-	http.Redirect(w, r, ownPage(r.PostFormValue("next")), http.StatusSeeOther)
+	e.identity = e.choices[i]
+	s.startSession(w, r, e)
+	s.deps.Logger.Info("signed in", "by", e.identity.String())
+	http.Redirect(w, r, safeRedirectPath(r.PostFormValue("next")), http.StatusSeeOther)
 }
 
 // Link implements api.Links. It returns a one-time URL that signs a browser in as id, and the URL's
 // expiry time. cert is the client certificate of the requester, if any.
 func (s *SignIn) Link(id auth.Identity, cert auth.Certificate) (url string, expires time.Time) {
-	secret := s.links.put(entry{who: id, cert: cert})
+	secret := s.links.add(session{identity: id, cert: cert})
 	return s.cfg.URL + linkPath + secret, time.Now().Add(LinkTime)
 }
 
 // showLinkConfirmation renders a page that asks the user to confirm signing in with a link. It does
 // not consume the link, because chat programs and mail scanners open links.
-func (s *SignIn) showLink(w http.ResponseWriter, r *http.Request) {
+func (s *SignIn) showLinkConfirmation(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Referrer-Policy", "no-referrer") // The URL contains the secret.
 	secret := r.PathValue("secret")
 	e, ok := s.links.get(secret, false)
 	if !ok {
-		s.show(w, linkOver())
+		s.renderPage(w, linkExpiredPage())
 		return
 	}
-	s.show(w, page{
-		Title: "Sign in as " + e.who.Name, Text: "You will have role " + string(e.who.Role) + " on this node. The link is used up by that.",
-		Forms: []form{{Action: linkPath, Name: "link", Value: secret, Button: "Sign in as " + e.who.Name}},
+	s.renderPage(w, page{
+		Title: "Sign in as " + e.identity.Name, Text: "You will have role " + string(e.identity.Role) + " on this node. The link is used up by that.",
+		Forms: []form{{Action: linkPath, Name: "link", Value: secret, Button: "Sign in as " + e.identity.Name}},
 	})
 }
 
 // redeemLink consumes the posted sign-in link and starts a session for its identity.
-func (s *SignIn) useLink(w http.ResponseWriter, r *http.Request) {
-	e, ok := s.links.take(r.PostFormValue("link"))
+func (s *SignIn) redeemLink(w http.ResponseWriter, r *http.Request) {
+	e, ok := s.links.pop(r.PostFormValue("link"))
 	if !ok {
-		s.show(w, linkOver())
+		s.renderPage(w, linkExpiredPage())
 		return
 	}
 	// Clear the link's expiry time, so that the session gets its full lifetime.
-	e.ends = time.Time{}
-	s.begin(w, r, e)
-	s.deps.Logger.Info("signed in by a link", "by", e.who.String())
+	e.expires = time.Time{}
+	s.startSession(w, r, e)
+	s.deps.Logger.Info("signed in by a link", "by", e.identity.String())
 	http.Redirect(w, r, "/", http.StatusSeeOther)
 }

@@ -270,7 +270,7 @@ func TestSignOut(t *testing.T) {
 
 // TestCookie: what browsers do with it.
 func TestCookie(t *testing.T) {
-	c := newCookie(cookie, "x", 0).String()
+	c := newCookie(sessionCookie, "x", 0).String()
 	if c != "__Host-tidegate=x; Path=/; HttpOnly; Secure; SameSite=Lax" {
 		t.Error(c)
 	}
@@ -292,7 +292,7 @@ func TestCertificate(t *testing.T) {
 		if _, ok := s.User(r); ok != want {
 			t.Errorf("%s: %t", uri, ok)
 		}
-		r.AddCookie(newCookie(cookie, s.signIns.put(entry{who: auth.Identity{Role: auth.Viewer, Name: "carol"}}), 0))
+		r.AddCookie(newCookie(sessionCookie, s.sessions.add(session{identity: auth.Identity{Role: auth.Viewer, Name: "carol"}}), 0))
 		if got, _ := s.User(r); got.Identity.String() != "viewer/carol" {
 			t.Errorf("%s, and signed in as carol: %s", uri, got.Identity)
 		}
@@ -302,13 +302,13 @@ func TestCertificate(t *testing.T) {
 // TestBook: who signs in again and again takes no room from others.
 func TestBook(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		b := newBook(policy.NewState, 12, time.Hour, time.Hour)
+		b := newSessionStore(policy.NewState, 12, time.Hour, time.Hour)
 		put := func(name string) string {
 			time.Sleep(time.Second)
-			return b.put(entry{who: auth.Identity{Role: auth.Viewer, Name: name}})
+			return b.add(session{identity: auth.Identity{Role: auth.Viewer, Name: name}})
 		}
 		bob, first, second := put("bob"), put("alice"), put("alice")
-		for range maxOfOne - 1 {
+		for range maxPerIdentity - 1 {
 			put("alice")
 		}
 		has := func(secret string) bool { _, ok := b.get(secret, false); return ok }
@@ -316,8 +316,8 @@ func TestBook(t *testing.T) {
 			t.Errorf("bob's, alice's first, alice's second (-want +got):\n%s", diff)
 		}
 		carol, dave := put("carol"), put("dave")
-		if diff := cmp.Diff([]bool{false, true, true}, []bool{has(bob), has(carol), has(dave)}); diff != "" || len(b.all) != 12 {
-			t.Errorf("%d are kept; bob's, carol's, dave's (-want +got):\n%s", len(b.all), diff)
+		if diff := cmp.Diff([]bool{false, true, true}, []bool{has(bob), has(carol), has(dave)}); diff != "" || len(b.sessions) != 12 {
+			t.Errorf("%d are kept; bob's, carol's, dave's (-want +got):\n%s", len(b.sessions), diff)
 		}
 	})
 }
@@ -327,7 +327,7 @@ func TestOwnPage(t *testing.T) {
 		"/": "/", "/attack/M17?x=1": "/attack/M17?x=1", "": "/", "//evil.test/": "/", "https://evil.test/": "/", `/\evil.test`: "/", "/\t/evil.test": "/",
 		"javascript:alert(1)": "/", "x": "/", "/" + strings.Repeat("a", 1000): "/",
 	} {
-		if got := ownPage(next); got != want {
+		if got := safeRedirectPath(next); got != want {
 			t.Errorf("ownPage(%q) = %q, want %q", next, got, want)
 		}
 	}

@@ -26,40 +26,40 @@ func orderStates() []policy.OrderStatus {
 
 // packPendingApproval converts a pending approval to its protobuf form. It returns nil for the zero
 // value.
-func (c *codec) packAsk(a policy.PendingApproval) *raftv1.Ask {
+func (c *codec) packPendingApproval(a policy.PendingApproval) *raftv1.Ask {
 	if a == (policy.PendingApproval{}) {
 		return nil
 	}
 	return &raftv1.Ask{
-		Kind:     wordToEnum[raftv1.AskKind](c, a.Kind, askKinds(), "question"),
+		Kind:     stringToEnum[raftv1.AskKind](c, a.Kind, askKinds(), "question"),
 		Step:     int64(a.Step),
-		Lifetime: span(a.Lifetime),
-		Why:      packReasonOf(a.Why),
+		Lifetime: packDuration(a.Lifetime),
+		Why:      packOptionalReason(a.Why),
 		By:       string(a.By),
-		At:       stamp(a.At),
-		Until:    stamp(a.Until),
+		At:       packTime(a.At),
+		Until:    packTime(a.Until),
 	}
 }
 
-func (c *codec) ask(a *raftv1.Ask) policy.PendingApproval {
+func (c *codec) unpackPendingApproval(a *raftv1.Ask) policy.PendingApproval {
 	return policy.PendingApproval{
-		Kind:     enumToWord(c, a.GetKind(), askKinds(), "question"),
-		Step:     number[int](c, a.GetStep()),
-		Lifetime: c.duration(a.GetLifetime()),
-		Why:      toReason(a.GetWhy()),
+		Kind:     enumToString(c, a.GetKind(), askKinds(), "question"),
+		Step:     convertInt[int](c, a.GetStep()),
+		Lifetime: c.unpackDuration(a.GetLifetime()),
+		Why:      unpackReason(a.GetWhy()),
 		By:       policy.Principal(a.GetBy()),
-		At:       c.time(a.GetAt()),
-		Until:    c.time(a.GetUntil()),
+		At:       c.unpackTime(a.GetAt()),
+		Until:    c.unpackTime(a.GetUntil()),
 	}
 }
 
-func (c *codec) packOrder(o policy.PendingRequest) *raftv1.Order {
+func (c *codec) packPendingRequest(o policy.PendingRequest) *raftv1.Order {
 	return &raftv1.Order{
 		Id:        uint64(o.ID),
-		Kind:      wordToEnum[raftv1.OrderKind](c, o.Kind, orderKinds(), "order"),
+		Kind:      stringToEnum[raftv1.OrderKind](c, o.Kind, orderKinds(), "order"),
 		Customer:  string(o.Customer),
 		UpTo:      uint64(o.UpTo),
-		Documents: list(o.Documents, c.packDocument),
+		Documents: mapSlice(o.Documents, c.packDocument),
 		Prune:     o.Prune,
 		Effect: &raftv1.Effect{
 			Ended: int64(o.Effect.Ended), Added: int64(o.Effect.Added), Changed: int64(o.Effect.Changed),
@@ -67,45 +67,45 @@ func (c *codec) packOrder(o policy.PendingRequest) *raftv1.Order {
 		},
 		By:        string(o.By),
 		Reason:    o.Reason,
-		At:        stamp(o.At),
-		Until:     stamp(o.Until),
-		Why:       packReasonOf(o.Why),
-		Status:    wordToEnum[raftv1.OrderStatus](c, o.Status, orderStates(), "status of an order"),
+		At:        packTime(o.At),
+		Until:     packTime(o.Until),
+		Why:       packOptionalReason(o.Why),
+		Status:    stringToEnum[raftv1.OrderStatus](c, o.Status, orderStates(), "status of an order"),
 		DecidedBy: string(o.DecidedBy),
-		DecidedAt: stamp(o.DecidedAt),
+		DecidedAt: packTime(o.DecidedAt),
 		Note:      o.Note,
 		Changed:   uint64(o.Changed),
-		Deletes: list(o.Deletes, func(ref inventory.DocumentRef) *raftv1.DocumentRef {
-			return &raftv1.DocumentRef{Kind: wordToEnum[raftv1.DocumentKind](c, ref.Kind, DocumentKinds(), "document kind"), Name: ref.Name}
+		Deletes: mapSlice(o.Deletes, func(ref inventory.DocumentRef) *raftv1.DocumentRef {
+			return &raftv1.DocumentRef{Kind: stringToEnum[raftv1.DocumentKind](c, ref.Kind, DocumentKinds(), "document kind"), Name: ref.Name}
 		}),
 	}
 }
 
-func (c *codec) order(o *raftv1.Order) policy.PendingRequest {
+func (c *codec) unpackPendingRequest(o *raftv1.Order) policy.PendingRequest {
 	x := o.GetEffect()
 	return policy.PendingRequest{
 		ID:        policy.ApprovalID(o.GetId()),
-		Kind:      enumToWord(c, o.GetKind(), orderKinds(), "order"),
+		Kind:      enumToString(c, o.GetKind(), orderKinds(), "order"),
 		Customer:  inventory.CustomerID(o.GetCustomer()),
 		UpTo:      policy.MitigationID(o.GetUpTo()),
-		Documents: list(o.GetDocuments(), c.document),
+		Documents: mapSlice(o.GetDocuments(), c.unpackDocument),
 		Prune:     o.GetPrune(),
 		Effect: policy.RequestScope{
-			Ended: number[int](c, x.GetEnded()), Added: number[int](c, x.GetAdded()), Changed: number[int](c, x.GetChanged()),
-			Removed: number[int](c, x.GetRemoved()), Removals: number[int](c, x.GetRemovals()),
+			Ended: convertInt[int](c, x.GetEnded()), Added: convertInt[int](c, x.GetAdded()), Changed: convertInt[int](c, x.GetChanged()),
+			Removed: convertInt[int](c, x.GetRemoved()), Removals: convertInt[int](c, x.GetRemovals()),
 		},
 		By:        policy.Principal(o.GetBy()),
 		Reason:    o.GetReason(),
-		At:        c.time(o.GetAt()),
-		Until:     c.time(o.GetUntil()),
-		Why:       toReason(o.GetWhy()),
-		Status:    enumToWord(c, o.GetStatus(), orderStates(), "status of an order"),
+		At:        c.unpackTime(o.GetAt()),
+		Until:     c.unpackTime(o.GetUntil()),
+		Why:       unpackReason(o.GetWhy()),
+		Status:    enumToString(c, o.GetStatus(), orderStates(), "status of an order"),
 		DecidedBy: policy.Principal(o.GetDecidedBy()),
-		DecidedAt: c.time(o.GetDecidedAt()),
+		DecidedAt: c.unpackTime(o.GetDecidedAt()),
 		Note:      o.GetNote(),
 		Changed:   policy.Index(o.GetChanged()),
-		Deletes: list(o.GetDeletes(), func(ref *raftv1.DocumentRef) inventory.DocumentRef {
-			return inventory.DocumentRef{Kind: enumToWord(c, ref.GetKind(), DocumentKinds(), "document kind"), Name: ref.GetName()}
+		Deletes: mapSlice(o.GetDeletes(), func(ref *raftv1.DocumentRef) inventory.DocumentRef {
+			return inventory.DocumentRef{Kind: enumToString(c, ref.GetKind(), DocumentKinds(), "document kind"), Name: ref.GetName()}
 		}),
 	}
 }

@@ -18,7 +18,7 @@ func (c *codec) packChange(ch policy.Change) *raftv1.Change {
 		}}}
 	case *policy.DeleteDocument:
 		return &raftv1.Change{Change: &raftv1.Change_DeleteDocument{DeleteDocument: &raftv1.DeleteDocument{
-			Kind: wordToEnum[raftv1.DocumentKind](c, ch.Ref.Kind, DocumentKinds(), "document kind"), Name: ch.Ref.Name,
+			Kind: stringToEnum[raftv1.DocumentKind](c, ch.Ref.Kind, DocumentKinds(), "document kind"), Name: ch.Ref.Name,
 		}}}
 	case *policy.PutMitigation:
 		return &raftv1.Change{Change: &raftv1.Change_PutMitigation{PutMitigation: &raftv1.PutMitigation{
@@ -26,7 +26,7 @@ func (c *codec) packChange(ch policy.Change) *raftv1.Change {
 		}}}
 	case *policy.EndMitigation:
 		return &raftv1.Change{Change: &raftv1.Change_EndMitigation{EndMitigation: &raftv1.EndMitigation{
-			Id: uint64(ch.ID), Cause: wordToEnum[raftv1.EndCause](c, ch.Cause, endCauses(), "end"), By: string(ch.By), Note: ch.Note,
+			Id: uint64(ch.ID), Cause: stringToEnum[raftv1.EndCause](c, ch.Cause, endCauses(), "end"), By: string(ch.By), Note: ch.Note,
 		}}}
 	case *policy.PutAttack:
 		return &raftv1.Change{Change: &raftv1.Change_PutAttack{PutAttack: &raftv1.PutAttack{Attack: c.packAttack(ch.Attack)}}}
@@ -37,7 +37,7 @@ func (c *codec) packChange(ch policy.Change) *raftv1.Change {
 	case *policy.NoteDifferences:
 		return &raftv1.Change{Change: &raftv1.Change_NoteDifferences{NoteDifferences: &raftv1.NoteDifferences{Lines: ch.Lines}}}
 	case *policy.PutOrder:
-		return &raftv1.Change{Change: &raftv1.Change_PutOrder{PutOrder: &raftv1.PutOrder{Order: c.packOrder(ch.Order)}}}
+		return &raftv1.Change{Change: &raftv1.Change_PutOrder{PutOrder: &raftv1.PutOrder{Order: c.packPendingRequest(ch.Order)}}}
 	case *policy.PutScrubberStatus:
 		return &raftv1.Change{Change: &raftv1.Change_PutScrubberStatus{PutScrubberStatus: c.packFields(&ch.Status)}}
 	case *policy.PutException:
@@ -55,13 +55,13 @@ func (c *codec) packChange(ch policy.Change) *raftv1.Change {
 	case *policy.PutLease:
 		return &raftv1.Change{Change: &raftv1.Change_PutLease{PutLease: &raftv1.PutLease{}}}
 	}
-	if out := packHold(ch); out != nil {
+	if out := packFreezeOrQuarantine(ch); out != nil {
 		return out
 	}
-	if out := packToken(ch); out != nil {
+	if out := packCredentialChange(ch); out != nil {
 		return out
 	}
-	if out := packMembers(ch); out != nil {
+	if out := packMembershipChange(ch); out != nil {
 		return out
 	}
 	if out := packRuleQuarantine(ch); out != nil {
@@ -70,42 +70,42 @@ func (c *codec) packChange(ch policy.Change) *raftv1.Change {
 	if m, ok := ch.(*policy.NoteMailed); ok {
 		return packMailed(m)
 	}
-	if out := c.packLink(ch); out != nil {
+	if out := c.packLinkChange(ch); out != nil {
 		return out
 	}
-	c.unknown("change of type", fmt.Sprintf("%T", ch))
+	c.failUnknown("change of type", fmt.Sprintf("%T", ch))
 	return nil
 }
 
 // unpackChange converts a change from its protobuf form. It records an error and returns nil for an
 // unknown type.
-func (c *codec) change(ch *raftv1.Change) policy.Change {
+func (c *codec) unpackChange(ch *raftv1.Change) policy.Change {
 	switch ch := ch.GetChange().(type) {
 	case *raftv1.Change_PutDocument:
-		return &policy.PutDocument{Document: c.document(ch.PutDocument.GetDocument())}
+		return &policy.PutDocument{Document: c.unpackDocument(ch.PutDocument.GetDocument())}
 	case *raftv1.Change_DeleteDocument:
 		return &policy.DeleteDocument{Ref: inventory.DocumentRef{
-			Kind: enumToWord(c, ch.DeleteDocument.GetKind(), DocumentKinds(), "document kind"),
+			Kind: enumToString(c, ch.DeleteDocument.GetKind(), DocumentKinds(), "document kind"),
 			Name: ch.DeleteDocument.GetName(),
 		}}
 	case *raftv1.Change_PutMitigation:
-		return &policy.PutMitigation{Mitigation: c.mitigation(ch.PutMitigation.GetMitigation())}
+		return &policy.PutMitigation{Mitigation: c.unpackMitigation(ch.PutMitigation.GetMitigation())}
 	case *raftv1.Change_EndMitigation:
 		end := ch.EndMitigation
 		return &policy.EndMitigation{
-			ID: policy.MitigationID(end.GetId()), Cause: enumToWord(c, end.GetCause(), endCauses(), "end"),
+			ID: policy.MitigationID(end.GetId()), Cause: enumToString(c, end.GetCause(), endCauses(), "end"),
 			By: policy.Principal(end.GetBy()), Note: end.GetNote(),
 		}
 	case *raftv1.Change_PutAttack:
-		return &policy.PutAttack{Attack: c.attack(ch.PutAttack.GetAttack())}
+		return &policy.PutAttack{Attack: c.unpackAttack(ch.PutAttack.GetAttack())}
 	case *raftv1.Change_PutResult:
-		return &policy.PutResult{Result: c.result(ch.PutResult.GetResult())}
+		return &policy.PutResult{Result: c.unpackResult(ch.PutResult.GetResult())}
 	case *raftv1.Change_BeginAudit:
 		return &policy.BeginAudit{}
 	case *raftv1.Change_NoteDifferences:
 		return &policy.NoteDifferences{Lines: ch.NoteDifferences.GetLines()}
 	case *raftv1.Change_PutOrder:
-		return &policy.PutOrder{Order: c.order(ch.PutOrder.GetOrder())}
+		return &policy.PutOrder{Order: c.unpackPendingRequest(ch.PutOrder.GetOrder())}
 	case *raftv1.Change_PutScrubberStatus:
 		return &policy.PutScrubberStatus{Status: unpackFields[policy.ScrubberStatus](c, ch.PutScrubberStatus)}
 	case *raftv1.Change_PutException:
@@ -125,22 +125,22 @@ func (c *codec) change(ch *raftv1.Change) policy.Change {
 	case *raftv1.Change_PutLease:
 		return &policy.PutLease{}
 	case *raftv1.Change_NoteMailed:
-		return c.mailed(ch.NoteMailed)
+		return c.unpackMailed(ch.NoteMailed)
 	case *raftv1.Change_Link:
-		return c.link(ch.Link)
+		return c.unpackLinkChange(ch.Link)
 	}
-	if out := c.hold(ch); out != nil {
+	if out := c.unpackFreezeOrQuarantine(ch); out != nil {
 		return out
 	}
-	if out := c.token(ch); out != nil {
+	if out := c.unpackCredentialChange(ch); out != nil {
 		return out
 	}
-	if out := c.members(ch); out != nil {
+	if out := c.unpackMembershipChange(ch); out != nil {
 		return out
 	}
-	if out := ruleQuarantine(c, ch); out != nil {
+	if out := unpackRuleQuarantine(c, ch); out != nil {
 		return out
 	}
-	c.unknown("change", "without a kind")
+	c.failUnknown("change", "without a kind")
 	return nil
 }

@@ -39,12 +39,12 @@ func (c *codec) fail(err error) {
 }
 
 // failUnknown records an ErrUnknownRecord for a value that this version does not know.
-func (c *codec) unknown(what string, v any) {
-	c.fail(fmt.Errorf("cannot convert %s %v: %w", what, v, ErrUnknownRecord))
+func (c *codec) failUnknown(description string, v any) {
+	c.fail(fmt.Errorf("cannot convert %s %v: %w", description, v, ErrUnknownRecord))
 }
 
 // mapSlice returns the results of applying f to each element of in, or nil if in is empty.
-func list[A, B any](in []A, f func(A) B) []B {
+func mapSlice[A, B any](in []A, f func(A) B) []B {
 	if len(in) == 0 {
 		return nil
 	}
@@ -55,11 +55,11 @@ func list[A, B any](in []A, f func(A) B) []B {
 	return out
 }
 
-func texts[B, A ~string](in []A) []B { return list(in, func(v A) B { return B(v) }) }
+func convertStrings[B, A ~string](in []A) []B { return mapSlice(in, func(v A) B { return B(v) }) }
 
 // convertInt converts an integer to another integer type. If the value does not fit, it records an
 // error and returns 0.
-func number[To, From interface {
+func convertInt[To, From interface {
 	~int | ~int32 | ~int64 | ~uint8 | ~uint16 | ~uint32 | ~uint64
 }](c *codec, v From,
 ) To {
@@ -73,9 +73,9 @@ func number[To, From interface {
 
 // convertEnum converts between a domain enum and a protobuf enum that use the same numbers, where
 // zero means unset. If v is not in names, it records an error and returns 0.
-func enumerated[To, From ~int32 | ~uint8](c *codec, v From, names map[int32]string, what string) To {
+func convertEnum[To, From ~int32 | ~uint8](c *codec, v From, names map[int32]string, description string) To {
 	if _, ok := names[int32(v)]; !ok {
-		c.unknown(what, v)
+		c.failUnknown(description, v)
 		return 0
 	}
 	return To(v)
@@ -83,35 +83,35 @@ func enumerated[To, From ~int32 | ~uint8](c *codec, v From, names map[int32]stri
 
 // stringToEnum returns the protobuf enum number of a string-valued domain enum, which is the index
 // of v in values. If v is not in values, it records an error and returns 0.
-func wordToEnum[To ~int32, From ~string](c *codec, v From, words []From, what string) To {
-	for i, w := range words {
+func stringToEnum[To ~int32, From ~string](c *codec, v From, values []From, description string) To {
+	for i, w := range values {
 		if w == v {
 			return To(i)
 		}
 	}
-	c.unknown(what, fmt.Sprintf("%q", string(v)))
+	c.failUnknown(description, fmt.Sprintf("%q", string(v)))
 	return 0
 }
 
 // enumToString returns the element of values at index v. If v is out of range, it records an error
 // and returns "".
-func enumToWord[To ~string, From ~int32](c *codec, v From, words []To, what string) To {
-	if v < 0 || int(v) >= len(words) {
-		c.unknown(what, int32(v))
+func enumToString[To ~string, From ~int32](c *codec, v From, values []To, description string) To {
+	if v < 0 || int(v) >= len(values) {
+		c.failUnknown(description, int32(v))
 		return ""
 	}
-	return words[v]
+	return values[v]
 }
 
 // packTime converts a time to a protobuf timestamp. It returns nil for the zero time.
-func stamp(t time.Time) *timestamppb.Timestamp {
+func packTime(t time.Time) *timestamppb.Timestamp {
 	if t.IsZero() {
 		return nil
 	}
 	return timestamppb.New(t)
 }
 
-func (c *codec) time(t *timestamppb.Timestamp) time.Time {
+func (c *codec) unpackTime(t *timestamppb.Timestamp) time.Time {
 	if t == nil {
 		return time.Time{}
 	}
@@ -122,14 +122,14 @@ func (c *codec) time(t *timestamppb.Timestamp) time.Time {
 	return t.AsTime()
 }
 
-func span(d time.Duration) *durationpb.Duration {
+func packDuration(d time.Duration) *durationpb.Duration {
 	if d == 0 {
 		return nil
 	}
 	return durationpb.New(d)
 }
 
-func (c *codec) duration(d *durationpb.Duration) time.Duration {
+func (c *codec) unpackDuration(d *durationpb.Duration) time.Duration {
 	if d == nil {
 		return 0
 	}
@@ -153,7 +153,7 @@ func packPrefix(p netip.Prefix) []byte {
 	return append(p.Addr().AsSlice(), byte(p.Bits()))
 }
 
-func (c *codec) prefix(b []byte) netip.Prefix {
+func (c *codec) unpackPrefix(b []byte) netip.Prefix {
 	if len(b) == 0 {
 		return netip.Prefix{}
 	}
@@ -166,11 +166,11 @@ func (c *codec) prefix(b []byte) netip.Prefix {
 	return p
 }
 
-func (c *codec) prefixes(in [][]byte) []netip.Prefix { return list(in, c.prefix) }
+func (c *codec) unpackPrefixes(in [][]byte) []netip.Prefix { return mapSlice(in, c.unpackPrefix) }
 
 func packAddr(a netip.Addr) []byte { return a.AsSlice() }
 
-func (c *codec) addr(b []byte) netip.Addr {
+func (c *codec) unpackAddr(b []byte) netip.Addr {
 	if len(b) == 0 {
 		return netip.Addr{}
 	}
@@ -181,7 +181,7 @@ func (c *codec) addr(b []byte) netip.Addr {
 	return a
 }
 
-func (c *codec) digest(b []byte) (d [32]byte) {
+func (c *codec) unpackDigest(b []byte) (d [32]byte) {
 	if len(b) != len(d) && len(b) != 0 {
 		c.fail(fmt.Errorf("cannot convert digest of %d octets: %w", len(b), ErrCorrupt))
 		return d
@@ -203,18 +203,18 @@ func packDigest(d [32]byte) []byte {
 // Searching a message for unknown fields takes as long as decoding it. The protobuf library encodes
 // a message in only one way, so a message whose size without unknown fields equals len(b) had none.
 // The search runs only if the sizes differ.
-func parse(b []byte, m proto.Message) error {
+func unmarshalStrict(b []byte, m proto.Message) error {
 	if err := (proto.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(b, m); err == nil && proto.Size(m) == len(b) {
 		return nil
 	}
 	if err := proto.Unmarshal(b, m); err != nil {
 		return fmt.Errorf("cannot decode %s: %w: %w", m.ProtoReflect().Descriptor().Name(), ErrCorrupt, err)
 	}
-	return known(m.ProtoReflect())
+	return rejectUnknownFields(m.ProtoReflect())
 }
 
 // rejectUnknownFields returns an ErrUnknownRecord if m or a nested message has an unknown field.
-func known(m protoreflect.Message) (err error) {
+func rejectUnknownFields(m protoreflect.Message) (err error) {
 	if u := m.GetUnknown(); len(u) > 0 {
 		return fmt.Errorf("cannot use field of %s (% x): %w", m.Descriptor().Name(), u[:min(len(u), 8)], ErrUnknownRecord)
 	}
@@ -223,11 +223,11 @@ func known(m protoreflect.Message) (err error) {
 			return true
 		}
 		if !f.IsList() {
-			err = known(v.Message())
+			err = rejectUnknownFields(v.Message())
 			return err == nil
 		}
 		for i := range v.List().Len() {
-			if err = known(v.List().Get(i).Message()); err != nil {
+			if err = rejectUnknownFields(v.List().Get(i).Message()); err != nil {
 				return false
 			}
 		}

@@ -130,25 +130,25 @@ func limits() map[reflect.Type]uint64 {
 func wordsOf(t reflect.Type) []string {
 	switch t {
 	case reflect.TypeFor[inventory.DocumentKind]():
-		return texts[string](DocumentKinds())
+		return convertStrings[string](DocumentKinds())
 	case reflect.TypeFor[inventory.LinkState]():
-		return texts[string](linkStates())
+		return convertStrings[string](linkStates())
 	case reflect.TypeFor[inventory.BlockKind]():
-		return texts[string](blockKinds())
+		return convertStrings[string](blockKinds())
 	case reflect.TypeFor[inventory.Validation]():
-		return texts[string](validations())
+		return convertStrings[string](validations())
 	case reflect.TypeFor[policy.EndCause]():
-		return texts[string](endCauses())
+		return convertStrings[string](endCauses())
 	case reflect.TypeFor[space.ExemptionKind]():
-		return texts[string](exemptionKinds())
+		return convertStrings[string](exemptionKinds())
 	case reflect.TypeFor[policy.AskKind]():
-		return texts[string](askKinds())
+		return convertStrings[string](askKinds())
 	case reflect.TypeFor[policy.OrderKind]():
-		return texts[string](orderKinds())
+		return convertStrings[string](orderKinds())
 	case reflect.TypeFor[policy.ScrubberState]():
 		return []string{"", string(policy.ScrubberUp), string(policy.ScrubberDown), string(policy.ScrubberUnknown)}
 	case reflect.TypeFor[policy.OrderStatus]():
-		return texts[string](orderStates())
+		return convertStrings[string](orderStates())
 	}
 	return nil
 }
@@ -246,7 +246,7 @@ func TestFieldsOfDocuments(t *testing.T) {
 					continue
 				}
 				c := codec{level: level}
-				got := c.document(c.packDocument(want))
+				got := c.unpackDocument(c.packDocument(want))
 				if diff := cmp.Diff(want, got, cmpNetip()); diff != "" || c.err != nil {
 					t.Errorf("%s.%s at level %d: %v (-want +got):\n%s", typ.Name(), typ.Field(i).Name, level, c.err, diff)
 				}
@@ -285,7 +285,7 @@ func TestDocumentOfLaterVersion(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			var c codec
-			d := c.document(&raftv1.Document{Document: &raftv1.Document_Stored{Stored: &raftv1.StoredDocument{Kind: row.kind, Fields: row.fields}}})
+			d := c.unpackDocument(&raftv1.Document{Document: &raftv1.Document_Stored{Stored: &raftv1.StoredDocument{Kind: row.kind, Fields: row.fields}}})
 			if !errors.Is(c.err, row.want) {
 				t.Errorf("read as %+v, error %v, want %v", d, c.err, row.want)
 			}
@@ -318,10 +318,10 @@ func TestEveryRecordComesBackFromASnapshot(t *testing.T) {
 					t.Fatal(err, c.err)
 				}
 				var rec raftv1.Record
-				if err := parse(b, &rec); err != nil {
+				if err := unmarshalStrict(b, &rec); err != nil {
 					t.Fatal(err)
 				}
-				if diff := cmp.Diff(want, c.record(&rec), cmpNetip()); diff != "" || c.err != nil {
+				if diff := cmp.Diff(want, c.unpackRecord(&rec), cmpNetip()); diff != "" || c.err != nil {
 					t.Fatalf("%T at level %d: %v (-want +got):\n%s", want, level, c.err, diff)
 				}
 			}
@@ -415,12 +415,12 @@ func TestParseRefusesWhatHasNoName(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := parse(plain, &raftv1.Item{}); err != nil {
+	if err := unmarshalStrict(plain, &raftv1.Item{}); err != nil {
 		t.Fatalf("as written: %v", err)
 	}
 	twice := protowire.AppendString(protowire.AppendTag(bytes.Clone(plain), 1, protowire.BytesType), "operator/bob")
 	var again raftv1.Item
-	if err := parse(twice, &again); err != nil || again.GetBy() != "operator/bob" {
+	if err := unmarshalStrict(twice, &again); err != nil || again.GetBy() != "operator/bob" {
 		t.Errorf("known fields in another encoding than ours: by %q, error %v", again.GetBy(), err)
 	}
 	for _, field := range [][]byte{
@@ -446,7 +446,7 @@ func TestParseRefusesWhatHasNoName(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if err := parse(b, &raftv1.Item{}); !errors.Is(err, ErrUnknownRecord) {
+			if err := unmarshalStrict(b, &raftv1.Item{}); !errors.Is(err, ErrUnknownRecord) {
 				t.Errorf("message %d of %d, %s, with field % x: got %v", i, messages, name, field, err)
 			}
 		}

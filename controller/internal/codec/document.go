@@ -69,22 +69,22 @@ func (c *codec) packDocument(d inventory.Document) *raftv1.Document {
 		return c.packDocumentLevel2(d)
 	}
 	return &raftv1.Document{Document: &raftv1.Document_Stored{Stored: &raftv1.StoredDocument{
-		Kind:   wordToEnum[raftv1.DocumentKind](c, d.Ref().Kind, DocumentKinds(), "document kind"),
+		Kind:   stringToEnum[raftv1.DocumentKind](c, d.Ref().Kind, DocumentKinds(), "document kind"),
 		Fields: c.encodeFields(reflect.ValueOf(d).Elem()),
 	}}}
 }
 
-func (c *codec) document(d *raftv1.Document) inventory.Document {
+func (c *codec) unpackDocument(d *raftv1.Document) inventory.Document {
 	stored := d.GetStored()
 	if stored == nil {
-		return c.documentLevel2(d)
+		return c.unpackDocumentLevel2(d)
 	}
-	out := newDocument(enumToWord(c, stored.GetKind(), DocumentKinds(), "document kind"))
+	out := newDocument(enumToString(c, stored.GetKind(), DocumentKinds(), "document kind"))
 	if out == nil {
-		c.unknown("document of kind", stored.GetKind())
+		c.failUnknown("document of kind", stored.GetKind())
 		return nil
 	}
-	c.fields(reflect.ValueOf(out).Elem(), stored.GetFields())
+	c.decodeFields(reflect.ValueOf(out).Elem(), stored.GetFields())
 	return out
 }
 
@@ -95,7 +95,7 @@ func (c *codec) packFields(v any) []byte { return c.encodeFields(reflect.ValueOf
 func unpackFields[T any](c *codec, b []byte) (out T) {
 	if len(b) > 0 {
 		v := new(T)
-		c.fields(reflect.ValueOf(v).Elem(), b)
+		c.decodeFields(reflect.ValueOf(v).Elem(), b)
 		out = *v
 	}
 	return out
@@ -136,7 +136,7 @@ func (c *codec) appendField(b []byte, n protowire.Number, v reflect.Value) []byt
 		if !utf8.ValidString(v.String()) {
 			c.fail(fmt.Errorf("cannot convert text %q: it is not UTF-8", v.String()))
 		}
-		c.knows(v)
+		c.checkEnumValue(v)
 		return protowire.AppendString(b, v.String())
 	case v.Kind() == reflect.Bool:
 		return protowire.AppendVarint(b, protowire.EncodeBool(v.Bool()))
@@ -145,33 +145,33 @@ func (c *codec) appendField(b []byte, n protowire.Number, v reflect.Value) []byt
 	case v.CanInt():
 		return protowire.AppendVarint(b, protowire.EncodeZigZag(v.Int()))
 	case v.CanUint():
-		c.knows(v)
+		c.checkEnumValue(v)
 		return protowire.AppendVarint(b, v.Uint())
 	}
-	c.unknown("field of type", v.Type())
+	c.failUnknown("field of type", v.Type())
 	return b
 }
 
 // checkEnumValue records an error if v is an enum, such as an action or a block kind, with a value
 // that this version does not know. The format of levels 1 and 2 rejects such values too.
-func (c *codec) knows(v reflect.Value) {
+func (c *codec) checkEnumValue(v reflect.Value) {
 	switch x := v.Addr().Interface().(type) {
 	case *attack.ActionKind:
-		enumerated[int32](c, *x, raftv1.ActionKind_name, "action")
+		convertEnum[int32](c, *x, raftv1.ActionKind_name, "action")
 	case *flowspec.Family:
-		enumerated[int32](c, *x, raftv1.Family_name, "family")
+		convertEnum[int32](c, *x, raftv1.Family_name, "family")
 	case *flowspec.RTForm:
-		enumerated[int32](c, *x, raftv1.RouteTargetForm_name, "form of a route target")
+		convertEnum[int32](c, *x, raftv1.RouteTargetForm_name, "form of a route target")
 	case *wanted.Kind:
-		enumerated[int32](c, *x, raftv1.RouteKind_name, "kind of route")
+		convertEnum[int32](c, *x, raftv1.RouteKind_name, "kind of route")
 	case *policy.ScrubberState:
-		wordToEnum[int32](c, *x, []policy.ScrubberState{policy.ScrubberUp, policy.ScrubberDown, policy.ScrubberUnknown}, "health of a scrubber")
+		stringToEnum[int32](c, *x, []policy.ScrubberState{policy.ScrubberUp, policy.ScrubberDown, policy.ScrubberUnknown}, "health of a scrubber")
 	case *inventory.LinkState:
-		wordToEnum[int32](c, *x, linkStates(), "link state")
+		stringToEnum[int32](c, *x, linkStates(), "link state")
 	case *inventory.BlockKind:
-		wordToEnum[int32](c, *x, blockKinds(), "block kind")
+		stringToEnum[int32](c, *x, blockKinds(), "block kind")
 	case *inventory.Validation:
-		wordToEnum[int32](c, *x, validations(), "validation")
+		stringToEnum[int32](c, *x, validations(), "validation")
 	}
 }
 
@@ -187,7 +187,7 @@ func wireType(v reflect.Value) protowire.Type {
 
 // decodeFields decodes the output of encodeFields into the struct v. As in unmarshalStrict, an
 // unknown field is an error.
-func (c *codec) fields(v reflect.Value, b []byte) {
+func (c *codec) decodeFields(v reflect.Value, b []byte) {
 	places := policy.FieldPlaces(v.Type())
 	for len(b) > 0 && c.err == nil {
 		n, wire, size := protowire.ConsumeTag(b)
@@ -197,7 +197,7 @@ func (c *codec) fields(v reflect.Value, b []byte) {
 		}
 		i := slices.IndexFunc(places, func(p policy.FieldPlace) bool { return p.Number == int(n) })
 		if i < 0 {
-			c.unknown("field of "+v.Type().Name(), n)
+			c.failUnknown("field of "+v.Type().Name(), n)
 			return
 		}
 		f := v.Field(places[i].Index)
@@ -206,7 +206,7 @@ func (c *codec) fields(v reflect.Value, b []byte) {
 			f = f.Index(f.Len() - 1)
 		}
 		b = b[size:]
-		if size = c.field(f, wire, b); size < 0 {
+		if size = c.decodeField(f, wire, b); size < 0 {
 			c.fail(fmt.Errorf("cannot convert field %d of %s: %w", n, v.Type().Name(), ErrCorrupt))
 			return
 		}
@@ -216,7 +216,7 @@ func (c *codec) fields(v reflect.Value, b []byte) {
 
 // decodeField decodes the value at the beginning of b into v and returns its encoded size. The size
 // is negative if the value is invalid for the type of v.
-func (c *codec) field(v reflect.Value, wire protowire.Type, b []byte) (size int) {
+func (c *codec) decodeField(v reflect.Value, wire protowire.Type, b []byte) (size int) {
 	var number uint64
 	var octets []byte
 	switch want := wireType(v); {
@@ -234,10 +234,10 @@ func (c *codec) field(v reflect.Value, wire protowire.Type, b []byte) (size int)
 	}
 	switch p := v.Addr().Interface().(type) {
 	case *netip.Prefix:
-		*p = c.prefix(octets)
+		*p = c.unpackPrefix(octets)
 		return size
 	case *netip.Addr:
-		*p = c.addr(octets)
+		*p = c.unpackAddr(octets)
 		return size
 	case *time.Time:
 		if len(octets) != len(table.AppendTime(nil, *p)) {
@@ -249,10 +249,10 @@ func (c *codec) field(v reflect.Value, wire protowire.Type, b []byte) (size int)
 	signed := protowire.DecodeZigZag(number)
 	switch {
 	case v.Kind() == reflect.Struct:
-		c.fields(v, octets)
+		c.decodeFields(v, octets)
 	case v.Kind() == reflect.String && utf8.Valid(octets):
 		v.SetString(string(octets))
-		c.knows(v)
+		c.checkEnumValue(v)
 	case v.Kind() == reflect.Bool:
 		v.SetBool(protowire.DecodeBool(number))
 	case v.CanFloat():
@@ -261,7 +261,7 @@ func (c *codec) field(v reflect.Value, wire protowire.Type, b []byte) (size int)
 		v.SetInt(signed)
 	case v.CanUint() && !v.OverflowUint(number):
 		v.SetUint(number)
-		c.knows(v)
+		c.checkEnumValue(v)
 	default:
 		return -1
 	}

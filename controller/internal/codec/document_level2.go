@@ -40,8 +40,8 @@ func (c *codec) packDocumentLevel2(d inventory.Document) *raftv1.Document {
 	case *inventory.ProtectedBlock:
 		return &raftv1.Document{Document: &raftv1.Document_ProtectedBlock{ProtectedBlock: &raftv1.ProtectedBlock{
 			Name:     d.Name,
-			Purpose:  wordToEnum[raftv1.BlockKind](c, d.Kind, blockKinds(), "block kind"),
-			Prefixes: list(d.Prefixes, packPrefix),
+			Purpose:  stringToEnum[raftv1.BlockKind](c, d.Kind, blockKinds(), "block kind"),
+			Prefixes: mapSlice(d.Prefixes, packPrefix),
 			Note:     d.Note,
 		}}}
 	case *inventory.Router:
@@ -55,18 +55,18 @@ func (c *codec) packDocumentLevel2(d inventory.Document) *raftv1.Document {
 			WidestIpv6:             uint32(d.WidestIPv6),
 			MaxPieces:              int64(d.MaxPieces),
 			MaxMitigations:         int64(d.MaxMitigations),
-			DefaultLifetime:        span(d.DefaultLifetime),
-			MaxLifetime:            span(d.MaxLifetime),
+			DefaultLifetime:        packDuration(d.DefaultLifetime),
+			MaxLifetime:            packDuration(d.MaxLifetime),
 			MaxRemovedLinksPercent: d.MaxRemovedLinksPercent,
 			ShortestRtbhIpv4:       uint32(d.ShortestRTBHIPv4),
 			ShortestRtbhIpv6:       uint32(d.ShortestRTBHIPv6),
 			MaxRtbhRoutes:          int64(d.MaxRTBHRoutes),
-			ApprovalTimeout:        span(d.ApprovalTimeout),
+			ApprovalTimeout:        packDuration(d.ApprovalTimeout),
 			ApprovalAddresses:      int64(d.ApprovalAddresses),
 			ApprovalWithdrawals:    int64(d.ApprovalWithdrawals),
 			ApprovalRemovals:       int64(d.ApprovalRemovals),
-			BreakGlassLifetime:     span(d.BreakGlassLifetime),
-			CanaryTime:             span(d.CanaryTime),
+			BreakGlassLifetime:     packDuration(d.BreakGlassLifetime),
+			CanaryTime:             packDuration(d.CanaryTime),
 			CanaryRouter:           d.CanaryRouter,
 
 			Widest:                      packWidest(&d.Widest),
@@ -82,62 +82,62 @@ func (c *codec) packDocumentLevel2(d inventory.Document) *raftv1.Document {
 	case *inventory.Detector:
 		return &raftv1.Document{Document: &raftv1.Document_Detector{Detector: &raftv1.Detector{Name: d.Name, Trust: d.Trust, Note: d.Note}}}
 	}
-	c.unknown("document of type", fmt.Sprintf("%T", d))
+	c.failUnknown("document of type", fmt.Sprintf("%T", d))
 	return nil
 }
 
-func (c *codec) documentLevel2(d *raftv1.Document) inventory.Document {
+func (c *codec) unpackDocumentLevel2(d *raftv1.Document) inventory.Document {
 	switch d := d.GetDocument().(type) {
 	case *raftv1.Document_Customer:
-		return c.customer(d.Customer)
+		return c.unpackCustomer(d.Customer)
 	case *raftv1.Document_ProtectedBlock:
 		b := d.ProtectedBlock
 		return &inventory.ProtectedBlock{
 			Name:     b.GetName(),
-			Kind:     enumToWord(c, b.GetPurpose(), blockKinds(), "block kind"),
-			Prefixes: c.prefixes(b.GetPrefixes()),
+			Kind:     enumToString(c, b.GetPurpose(), blockKinds(), "block kind"),
+			Prefixes: c.unpackPrefixes(b.GetPrefixes()),
 			Note:     b.GetNote(),
 		}
 	case *raftv1.Document_Router:
-		return c.router(d.Router)
+		return c.unpackRouter(d.Router)
 	case *raftv1.Document_Policy:
-		return c.policy(d.Policy)
+		return c.unpackPolicy(d.Policy)
 	case *raftv1.Document_Safeguards:
 		s := d.Safeguards
 		return &inventory.Safeguards{
 			Name:                   s.GetName(),
-			WidestIPv4:             number[uint8](c, s.GetWidestIpv4()),
-			WidestIPv6:             number[uint8](c, s.GetWidestIpv6()),
-			MaxPieces:              number[int](c, s.GetMaxPieces()),
-			MaxMitigations:         number[int](c, s.GetMaxMitigations()),
-			DefaultLifetime:        c.duration(s.GetDefaultLifetime()),
-			MaxLifetime:            c.duration(s.GetMaxLifetime()),
+			WidestIPv4:             convertInt[uint8](c, s.GetWidestIpv4()),
+			WidestIPv6:             convertInt[uint8](c, s.GetWidestIpv6()),
+			MaxPieces:              convertInt[int](c, s.GetMaxPieces()),
+			MaxMitigations:         convertInt[int](c, s.GetMaxMitigations()),
+			DefaultLifetime:        c.unpackDuration(s.GetDefaultLifetime()),
+			MaxLifetime:            c.unpackDuration(s.GetMaxLifetime()),
 			MaxRemovedLinksPercent: s.GetMaxRemovedLinksPercent(),
-			ShortestRTBHIPv4:       number[uint8](c, s.GetShortestRtbhIpv4()),
-			ShortestRTBHIPv6:       number[uint8](c, s.GetShortestRtbhIpv6()),
-			MaxRTBHRoutes:          number[int](c, s.GetMaxRtbhRoutes()),
-			ApprovalTimeout:        c.duration(s.GetApprovalTimeout()),
-			ApprovalAddresses:      number[int](c, s.GetApprovalAddresses()),
-			ApprovalWithdrawals:    number[int](c, s.GetApprovalWithdrawals()),
-			ApprovalRemovals:       number[int](c, s.GetApprovalRemovals()),
-			BreakGlassLifetime:     c.duration(s.GetBreakGlassLifetime()),
-			CanaryTime:             c.duration(s.GetCanaryTime()),
+			ShortestRTBHIPv4:       convertInt[uint8](c, s.GetShortestRtbhIpv4()),
+			ShortestRTBHIPv6:       convertInt[uint8](c, s.GetShortestRtbhIpv6()),
+			MaxRTBHRoutes:          convertInt[int](c, s.GetMaxRtbhRoutes()),
+			ApprovalTimeout:        c.unpackDuration(s.GetApprovalTimeout()),
+			ApprovalAddresses:      convertInt[int](c, s.GetApprovalAddresses()),
+			ApprovalWithdrawals:    convertInt[int](c, s.GetApprovalWithdrawals()),
+			ApprovalRemovals:       convertInt[int](c, s.GetApprovalRemovals()),
+			BreakGlassLifetime:     c.unpackDuration(s.GetBreakGlassLifetime()),
+			CanaryTime:             c.unpackDuration(s.GetCanaryTime()),
 			CanaryRouter:           s.GetCanaryRouter(),
 
-			Widest:                      c.widest(s.GetWidest()),
-			MinConfidence:               confidence(s.GetMinConfidence()),
-			MaxRules:                    number[int](c, s.GetMaxRules()),
+			Widest:                      c.unpackWidest(s.GetWidest()),
+			MinConfidence:               unpackConfidence(s.GetMinConfidence()),
+			MaxRules:                    convertInt[int](c, s.GetMaxRules()),
 			OperatorShare:               s.GetOperatorShare(),
 			SourceShare:                 s.GetSourceShare(),
-			MaxStartsPerMinute:          number[int](c, s.GetMaxStartsPerMinute()),
-			MaxStartsPerMinutePerSource: number[int](c, s.GetMaxStartsPerMinutePerSource()),
-			MaxRulesPerMinute:           number[int](c, s.GetMaxRulesPerMinute()),
-			Quarantine:                  c.thresholds(s.GetQuarantine()),
+			MaxStartsPerMinute:          convertInt[int](c, s.GetMaxStartsPerMinute()),
+			MaxStartsPerMinutePerSource: convertInt[int](c, s.GetMaxStartsPerMinutePerSource()),
+			MaxRulesPerMinute:           convertInt[int](c, s.GetMaxRulesPerMinute()),
+			Quarantine:                  c.unpackThresholds(s.GetQuarantine()),
 		}
 	case *raftv1.Document_Detector:
 		return &inventory.Detector{Name: d.Detector.GetName(), Trust: d.Detector.GetTrust(), Note: d.Detector.GetNote()}
 	}
-	c.unknown("document", "without a kind")
+	c.failUnknown("document", "without a kind")
 	return nil
 }
 
@@ -145,8 +145,8 @@ func (c *codec) packPolicy(d *inventory.Policy) *raftv1.Policy {
 	return &raftv1.Policy{
 		Name:           d.Name,
 		Priority:       int64(d.Priority),
-		Vectors:        texts[string](d.Vectors),
-		Customers:      texts[string](d.Customers),
+		Vectors:        convertStrings[string](d.Vectors),
+		Customers:      convertStrings[string](d.Customers),
 		Sources:        d.Sources,
 		Tags:           d.Tags,
 		MinRate:        float64(d.MinRate),
@@ -154,27 +154,27 @@ func (c *codec) packPolicy(d *inventory.Policy) *raftv1.Policy {
 		MinConfidence:  d.MinConfidence,
 		When:           d.When,
 		Mode:           string(d.Mode),
-		MatchOn:        texts[string](d.MatchOn),
+		MatchOn:        convertStrings[string](d.MatchOn),
 		MaxMatches:     int64(d.MaxMatches),
 		MaxMitigations: int64(d.MaxMitigations),
 		MaxPerHour:     int64(d.MaxPerHour),
 		Quorum:         int64(d.Quorum),
 		Aggregate:      packAggregate(d.Aggregate),
 		Action:         c.packAction(d.Action),
-		Ladder:         list(d.Ladder, c.packStep),
-		Quiet:          span(d.Quiet),
+		Ladder:         mapSlice(d.Ladder, c.packStep),
+		Quiet:          packDuration(d.Quiet),
 		Relax:          string(d.Relax),
-		Lifetime:       span(d.Lifetime),
+		Lifetime:       packDuration(d.Lifetime),
 		Groups:         d.Groups,
 	}
 }
 
-func (c *codec) policy(p *raftv1.Policy) *inventory.Policy {
+func (c *codec) unpackPolicy(p *raftv1.Policy) *inventory.Policy {
 	return &inventory.Policy{
 		Name:           p.GetName(),
-		Priority:       number[int](c, p.GetPriority()),
-		Vectors:        texts[attack.Vector](p.GetVectors()),
-		Customers:      texts[inventory.CustomerID](p.GetCustomers()),
+		Priority:       convertInt[int](c, p.GetPriority()),
+		Vectors:        convertStrings[attack.Vector](p.GetVectors()),
+		Customers:      convertStrings[inventory.CustomerID](p.GetCustomers()),
 		Sources:        p.GetSources(),
 		Tags:           p.GetTags(),
 		MinRate:        flowspec.BytesPerSecond(p.GetMinRate()),
@@ -182,17 +182,17 @@ func (c *codec) policy(p *raftv1.Policy) *inventory.Policy {
 		MinConfidence:  p.GetMinConfidence(),
 		When:           p.GetWhen(),
 		Mode:           inventory.Mode(p.GetMode()),
-		MatchOn:        texts[inventory.Hint](p.GetMatchOn()),
-		MaxMatches:     number[int](c, p.GetMaxMatches()),
-		MaxMitigations: number[int](c, p.GetMaxMitigations()),
-		MaxPerHour:     number[int](c, p.GetMaxPerHour()),
-		Quorum:         number[int](c, p.GetQuorum()),
-		Aggregate:      c.aggregate(p.GetAggregate()),
-		Action:         c.action(p.GetAction()),
-		Ladder:         list(p.GetLadder(), c.step),
-		Quiet:          c.duration(p.GetQuiet()),
+		MatchOn:        convertStrings[inventory.Hint](p.GetMatchOn()),
+		MaxMatches:     convertInt[int](c, p.GetMaxMatches()),
+		MaxMitigations: convertInt[int](c, p.GetMaxMitigations()),
+		MaxPerHour:     convertInt[int](c, p.GetMaxPerHour()),
+		Quorum:         convertInt[int](c, p.GetQuorum()),
+		Aggregate:      c.unpackAggregate(p.GetAggregate()),
+		Action:         c.unpackAction(p.GetAction()),
+		Ladder:         mapSlice(p.GetLadder(), c.unpackStep),
+		Quiet:          c.unpackDuration(p.GetQuiet()),
 		Relax:          inventory.Relax(p.GetRelax()),
-		Lifetime:       c.duration(p.GetLifetime()),
+		Lifetime:       c.unpackDuration(p.GetLifetime()),
 		Groups:         p.GetGroups(),
 	}
 }
@@ -201,43 +201,43 @@ func (c *codec) packCustomer(d *inventory.Customer) *raftv1.Customer {
 	return &raftv1.Customer{
 		Id:             string(d.ID),
 		Name:           d.Name,
-		Official:       list(d.Official, packPrefix),
+		Official:       mapSlice(d.Official, packPrefix),
 		Within:         string(d.Within),
 		Contacts:       d.Contacts,
 		Tags:           d.Tags,
 		MaxMitigations: int64(d.MaxMitigations),
-		Services:       list(d.Services, c.packService),
+		Services:       mapSlice(d.Services, c.packService),
 		MaxRules:       int64(d.MaxRules),
 		Mitigation:     string(d.Mitigation),
-		ManualVectors:  texts[string](d.ManualVectors),
-		SelfService:    texts[string](d.SelfService),
-		Links: list(d.Links, func(l inventory.Link) *raftv1.Link {
+		ManualVectors:  convertStrings[string](d.ManualVectors),
+		SelfService:    convertStrings[string](d.SelfService),
+		Links: mapSlice(d.Links, func(l inventory.Link) *raftv1.Link {
 			return &raftv1.Link{
 				Prefix: packPrefix(l.Prefix), Pe: l.PE, Interface: l.Interface, Block: l.Block,
-				State: wordToEnum[raftv1.LinkState](c, l.State, linkStates(), "link state"),
+				State: stringToEnum[raftv1.LinkState](c, l.State, linkStates(), "link state"),
 			}
 		}),
 	}
 }
 
-func (c *codec) customer(d *raftv1.Customer) *inventory.Customer {
+func (c *codec) unpackCustomer(d *raftv1.Customer) *inventory.Customer {
 	return &inventory.Customer{
 		ID:             inventory.CustomerID(d.GetId()),
 		Name:           d.GetName(),
-		Official:       c.prefixes(d.GetOfficial()),
+		Official:       c.unpackPrefixes(d.GetOfficial()),
 		Within:         inventory.CustomerID(d.GetWithin()),
 		Contacts:       d.GetContacts(),
 		Tags:           d.GetTags(),
-		MaxMitigations: number[int](c, d.GetMaxMitigations()),
-		Services:       list(d.GetServices(), c.service),
-		MaxRules:       number[int](c, d.GetMaxRules()),
+		MaxMitigations: convertInt[int](c, d.GetMaxMitigations()),
+		Services:       mapSlice(d.GetServices(), c.unpackService),
+		MaxRules:       convertInt[int](c, d.GetMaxRules()),
 		Mitigation:     inventory.Consent(d.GetMitigation()),
-		ManualVectors:  texts[attack.Vector](d.GetManualVectors()),
-		SelfService:    texts[inventory.SelfService](d.GetSelfService()),
-		Links: list(d.GetLinks(), func(l *raftv1.Link) inventory.Link {
+		ManualVectors:  convertStrings[attack.Vector](d.GetManualVectors()),
+		SelfService:    convertStrings[inventory.SelfService](d.GetSelfService()),
+		Links: mapSlice(d.GetLinks(), func(l *raftv1.Link) inventory.Link {
 			return inventory.Link{
-				Prefix: c.prefix(l.GetPrefix()), PE: l.GetPe(), Interface: l.GetInterface(), Block: l.GetBlock(),
-				State: enumToWord(c, l.GetState(), linkStates(), "link state"),
+				Prefix: c.unpackPrefix(l.GetPrefix()), PE: l.GetPe(), Interface: l.GetInterface(), Block: l.GetBlock(),
+				State: enumToString(c, l.GetState(), linkStates(), "link state"),
 			}
 		}),
 	}
@@ -250,17 +250,17 @@ func (c *codec) packRouter(d *inventory.Router) *raftv1.Router {
 		Port:    uint32(d.Port),
 		Asn:     uint32(d.ASN),
 		Group:   d.Group,
-		Families: list(d.Families, func(f flowspec.Family) raftv1.Family {
-			return enumerated[raftv1.Family](c, f, raftv1.Family_name, "family")
+		Families: mapSlice(d.Families, func(f flowspec.Family) raftv1.Family {
+			return convertEnum[raftv1.Family](c, f, raftv1.Family_name, "family")
 		}),
-		Validation:     wordToEnum[raftv1.Validation](c, d.Validation, validations(), "validation"),
+		Validation:     stringToEnum[raftv1.Validation](c, d.Validation, validations(), "validation"),
 		Profile:        d.Profile,
 		MaxPrefix:      int64(d.MaxPrefix),
 		RulesPerSecond: int64(d.RulesPerSecond),
 		PasswordSecret: d.PasswordSecret,
 		TtlSecurity:    d.TTLSecurity,
 		Multihop:       uint32(d.Multihop),
-		Carries:        enumerated[raftv1.RouteKind](c, d.Carries, raftv1.RouteKind_name, "kind of route"),
+		Carries:        convertEnum[raftv1.RouteKind](c, d.Carries, raftv1.RouteKind_name, "kind of route"),
 		DiscardIpv4:    packAddr(d.DiscardIPv4),
 		DiscardIpv6:    packAddr(d.DiscardIPv6),
 		AcceptUntested: d.AcceptUntested,
@@ -268,27 +268,27 @@ func (c *codec) packRouter(d *inventory.Router) *raftv1.Router {
 	}
 }
 
-func (c *codec) router(d *raftv1.Router) *inventory.Router {
+func (c *codec) unpackRouter(d *raftv1.Router) *inventory.Router {
 	return &inventory.Router{
 		Name:    d.GetName(),
-		Address: c.addr(d.GetAddress()),
-		Port:    number[uint16](c, d.GetPort()),
+		Address: c.unpackAddr(d.GetAddress()),
+		Port:    convertInt[uint16](c, d.GetPort()),
 		ASN:     flowspec.ASN(d.GetAsn()),
 		Group:   d.GetGroup(),
-		Families: list(d.GetFamilies(), func(f raftv1.Family) flowspec.Family {
-			return enumerated[flowspec.Family](c, f, raftv1.Family_name, "family")
+		Families: mapSlice(d.GetFamilies(), func(f raftv1.Family) flowspec.Family {
+			return convertEnum[flowspec.Family](c, f, raftv1.Family_name, "family")
 		}),
-		Validation:     enumToWord(c, d.GetValidation(), validations(), "validation"),
+		Validation:     enumToString(c, d.GetValidation(), validations(), "validation"),
 		Profile:        d.GetProfile(),
-		MaxPrefix:      number[int](c, d.GetMaxPrefix()),
-		RulesPerSecond: number[int](c, d.GetRulesPerSecond()),
+		MaxPrefix:      convertInt[int](c, d.GetMaxPrefix()),
+		RulesPerSecond: convertInt[int](c, d.GetRulesPerSecond()),
 		PasswordSecret: d.GetPasswordSecret(),
 		TTLSecurity:    d.GetTtlSecurity(),
-		Multihop:       number[uint8](c, d.GetMultihop()),
-		Carries:        enumerated[wanted.Kind](c, d.GetCarries(), raftv1.RouteKind_name, "kind of route"),
-		DiscardIPv4:    c.addr(d.GetDiscardIpv4()),
-		DiscardIPv6:    c.addr(d.GetDiscardIpv6()),
+		Multihop:       convertInt[uint8](c, d.GetMultihop()),
+		Carries:        convertEnum[wanted.Kind](c, d.GetCarries(), raftv1.RouteKind_name, "kind of route"),
+		DiscardIPv4:    c.unpackAddr(d.GetDiscardIpv4()),
+		DiscardIPv6:    c.unpackAddr(d.GetDiscardIpv6()),
 		AcceptUntested: d.GetAcceptUntested(),
-		MaxEntries:     number[int](c, d.GetMaxEntries()),
+		MaxEntries:     convertInt[int](c, d.GetMaxEntries()),
 	}
 }

@@ -24,8 +24,8 @@ const (
 	maxBody = 64 << 20
 	// maxEntryLegacy and maxBodyLegacy are the limits below policy.LevelRelease. Older nodes reject
 	// larger entries.
-	maxEntryBefore = 512 << 10
-	maxBodyBefore  = 16 << 20
+	maxEntryLegacy = 512 << 10
+	maxBodyLegacy  = 16 << 20
 	// compressAbove is the body size in bytes above which an entry is compressed.
 	compressAbove = 1 << 10
 )
@@ -60,13 +60,13 @@ type Packer struct {
 }
 
 // compressionOptions returns the zstd options with which log entries are compressed.
-func packing() []zstd.EOption {
+func compressionOptions() []zstd.EOption {
 	return []zstd.EOption{zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(1 << 20)}
 }
 
 // NewPacker returns a Packer for a cluster at policy.LevelFirst.
 func NewPacker() (*Packer, error) {
-	enc, err := zstd.NewWriter(nil, packing()...)
+	enc, err := zstd.NewWriter(nil, compressionOptions()...)
 	if err != nil {
 		return nil, fmt.Errorf("cannot make compressor: %w", err)
 	}
@@ -85,7 +85,7 @@ func (p *Packer) SetLevel(level policy.Level) { p.level.Store(uint32(level)) }
 func PackItem(level policy.Level, it Item) ([]byte, error) {
 	c := codec{level: level}
 	out := &raftv1.Item{By: string(it.By), Reason: it.Reason, RequestId: string(it.RequestID)}
-	out.Changes = list(it.Changes, c.packChange)
+	out.Changes = mapSlice(it.Changes, c.packChange)
 	if c.err != nil {
 		return nil, fmt.Errorf("cannot encode decision: %w", c.err)
 	}
@@ -100,17 +100,17 @@ func PackItem(level policy.Level, it Item) ([]byte, error) {
 type tooLargeError struct {
 	// size, limit and releaseLimit are in bytes. releaseLimit is the limit from policy.LevelRelease
 	// on.
-	size, most, release int
-	what                string
+	size, limit, releaseLimit int
+	form                      string
 }
 
 // Error implements error. The text is addressed to an operator whose documents do not fit into one
 // entry.
 func (e *tooLargeError) Error() string {
 	const mebi = 1 << 20
-	text := fmt.Sprintf("this takes %.1f MiB %s in the log, and one entry may take %g MiB", math.Ceil(float64(e.size)*10/mebi)/10, e.what, float64(e.most)/mebi)
-	if e.most < e.release {
-		text += fmt.Sprintf("; when every node runs this version, tidegate cluster finalize raises that to %d MiB", e.release/mebi)
+	text := fmt.Sprintf("this takes %.1f MiB %s in the log, and one entry may take %g MiB", math.Ceil(float64(e.size)*10/mebi)/10, e.form, float64(e.limit)/mebi)
+	if e.limit < e.releaseLimit {
+		text += fmt.Sprintf("; when every node runs this version, tidegate cluster finalize raises that to %d MiB", e.releaseLimit/mebi)
 	}
 	return text + "; apply some of the files first, without --prune: what is applied already takes no room after that"
 }
@@ -122,7 +122,7 @@ func (e *tooLargeError) Is(target error) bool { return target == ErrTooLarge }
 // cluster level, in bytes.
 func EntryLimits(level policy.Level) (compressed, body int) {
 	if level < policy.LevelRelease {
-		return maxEntryBefore, maxBodyBefore
+		return maxEntryLegacy, maxBodyLegacy
 	}
 	return MaxEntry, maxBody
 }
@@ -132,13 +132,13 @@ func EntryLimits(level policy.Level) (compressed, body int) {
 // KiB and 16 MiB.
 func (p *Packer) Pack(base policy.Index, at time.Time, items [][]byte) ([]byte, error) {
 	level := max(p.level.Load(), uint32(policy.LevelFirst))
-	most, mostBody := EntryLimits(policy.Level(level))
+	maxCompressed, maxUncompressed := EntryLimits(policy.Level(level))
 	size := 0
 	for _, it := range items {
 		size += protowire.SizeTag(1) + protowire.SizeBytes(len(it))
 	}
-	if size > mostBody {
-		return nil, &tooLargeError{size, mostBody, maxBody, "uncompressed"}
+	if size > maxUncompressed {
+		return nil, &tooLargeError{size, maxUncompressed, maxBody, "uncompressed"}
 	}
 	body := make([]byte, 0, size)
 	for _, it := range items {
@@ -147,15 +147,15 @@ func (p *Packer) Pack(base policy.Index, at time.Time, items [][]byte) ([]byte, 
 		body = protowire.AppendBytes(body, it)
 	}
 	e := &raftv1.Envelope{
-		Type: raftv1.EnvelopeType_ENVELOPE_TYPE_BATCH, Level: level, Base: uint64(base), At: stamp(at),
+		Type: raftv1.EnvelopeType_ENVELOPE_TYPE_BATCH, Level: level, Base: uint64(base), At: packTime(at),
 		Compression: raftv1.Compression_COMPRESSION_NONE, Body: body,
 	}
 	if len(body) > compressAbove {
 		e.Compression = raftv1.Compression_COMPRESSION_ZSTD
 		e.Body = p.enc.EncodeAll(body, nil)
 	}
-	if len(e.GetBody()) > most {
-		return nil, &tooLargeError{len(e.GetBody()), most, MaxEntry, "compressed"}
+	if len(e.GetBody()) > maxCompressed {
+		return nil, &tooLargeError{len(e.GetBody()), maxCompressed, MaxEntry, "compressed"}
 	}
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(e)
 	if err != nil {
@@ -168,7 +168,7 @@ func (p *Packer) Pack(base policy.Index, at time.Time, items [][]byte) ([]byte, 
 // field or value that this version does not know.
 func (p *Packer) Unpack(b []byte) (Envelope, error) {
 	var e raftv1.Envelope
-	if err := parse(b, &e); err != nil {
+	if err := unmarshalStrict(b, &e); err != nil {
 		return Envelope{}, err
 	}
 	if e.GetType() != raftv1.EnvelopeType_ENVELOPE_TYPE_BATCH {
@@ -177,12 +177,12 @@ func (p *Packer) Unpack(b []byte) (Envelope, error) {
 	if e.GetLevel() == 0 || e.GetLevel() > uint32(policy.LevelMax) {
 		return Envelope{}, fmt.Errorf("cannot use entry of level %d, this version knows up to %d: %w", e.GetLevel(), uint32(policy.LevelMax), ErrUnknownRecord)
 	}
-	body, err := p.body(&e)
+	body, err := p.decompressBody(&e)
 	if err != nil {
 		return Envelope{}, err
 	}
 	var c codec
-	out := Envelope{Level: e.GetLevel(), Base: policy.Index(e.GetBase()), At: c.time(e.GetAt())}
+	out := Envelope{Level: e.GetLevel(), Base: policy.Index(e.GetBase()), At: c.unpackTime(e.GetAt())}
 	if c.err != nil {
 		return Envelope{}, c.err
 	}
@@ -220,16 +220,16 @@ func readItems(body []byte) ([]Item, error) {
 // readItem decodes one item, and stores raw in its Raw field.
 func readItem(raw []byte) (Item, error) {
 	var it raftv1.Item
-	if err := parse(raw, &it); err != nil {
+	if err := unmarshalStrict(raw, &it); err != nil {
 		return Item{}, err
 	}
 	var c codec
 	out := Item{By: policy.Principal(it.GetBy()), Reason: it.GetReason(), RequestID: policy.RequestID(it.GetRequestId()), Raw: raw}
-	out.Changes = list(it.GetChanges(), c.change)
+	out.Changes = mapSlice(it.GetChanges(), c.unpackChange)
 	return out, c.err
 }
 
-func (p *Packer) body(e *raftv1.Envelope) ([]byte, error) {
+func (p *Packer) decompressBody(e *raftv1.Envelope) ([]byte, error) {
 	switch e.GetCompression() {
 	case raftv1.Compression_COMPRESSION_NONE:
 		return e.GetBody(), nil

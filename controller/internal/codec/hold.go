@@ -16,8 +16,8 @@ func packWidths(w inventory.Widths) *raftv1.Widths {
 	return &raftv1.Widths{Ipv4: uint32(w.IPv4), Ipv6: uint32(w.IPv6)}
 }
 
-func (c *codec) widths(w *raftv1.Widths) inventory.Widths {
-	return inventory.Widths{IPv4: number[uint8](c, w.GetIpv4()), IPv6: number[uint8](c, w.GetIpv6())}
+func (c *codec) unpackWidths(w *raftv1.Widths) inventory.Widths {
+	return inventory.Widths{IPv4: convertInt[uint8](c, w.GetIpv4()), IPv6: convertInt[uint8](c, w.GetIpv6())}
 }
 
 func packWidest(w *inventory.WidestByAction) *raftv1.WidestByAction {
@@ -29,9 +29,9 @@ func packWidest(w *inventory.WidestByAction) *raftv1.WidestByAction {
 	}
 }
 
-func (c *codec) widest(w *raftv1.WidestByAction) inventory.WidestByAction {
+func (c *codec) unpackWidest(w *raftv1.WidestByAction) inventory.WidestByAction {
 	return inventory.WidestByAction{
-		Discard: c.widths(w.GetDiscard()), Rate: c.widths(w.GetRate()), Redirect: c.widths(w.GetRedirect()), RTBH: c.widths(w.GetRtbh()), Mark: c.widths(w.GetMark()),
+		Discard: c.unpackWidths(w.GetDiscard()), Rate: c.unpackWidths(w.GetRate()), Redirect: c.unpackWidths(w.GetRedirect()), RTBH: c.unpackWidths(w.GetRtbh()), Mark: c.unpackWidths(w.GetMark()),
 	}
 }
 
@@ -42,7 +42,7 @@ func packConfidence(f *inventory.ConfidenceByAction) *raftv1.ConfidenceByAction 
 	return &raftv1.ConfidenceByAction{Discard: f.Discard, Rate: f.Rate, Redirect: f.Redirect, Rtbh: f.RTBH, Mark: f.Mark}
 }
 
-func confidence(f *raftv1.ConfidenceByAction) inventory.ConfidenceByAction {
+func unpackConfidence(f *raftv1.ConfidenceByAction) inventory.ConfidenceByAction {
 	return inventory.ConfidenceByAction{Discard: f.GetDiscard(), Rate: f.GetRate(), Redirect: f.GetRedirect(), RTBH: f.GetRtbh(), Mark: f.GetMark()}
 }
 
@@ -51,32 +51,32 @@ func packThresholds(q *inventory.QuarantineThresholds) *raftv1.QuarantineThresho
 		return nil
 	}
 	return &raftv1.QuarantineThresholds{
-		WrongTargets: int64(q.WrongTargets), SeqConflicts: int64(q.SeqConflicts), TooFastMinutes: int64(q.TooFastMinutes), Duration: span(q.Duration),
+		WrongTargets: int64(q.WrongTargets), SeqConflicts: int64(q.SeqConflicts), TooFastMinutes: int64(q.TooFastMinutes), Duration: packDuration(q.Duration),
 	}
 }
 
-func (c *codec) thresholds(q *raftv1.QuarantineThresholds) inventory.QuarantineThresholds {
+func (c *codec) unpackThresholds(q *raftv1.QuarantineThresholds) inventory.QuarantineThresholds {
 	return inventory.QuarantineThresholds{
-		WrongTargets: number[int](c, q.GetWrongTargets()), SeqConflicts: number[int](c, q.GetSeqConflicts()),
-		TooFastMinutes: number[int](c, q.GetTooFastMinutes()), Duration: c.duration(q.GetDuration()),
+		WrongTargets: convertInt[int](c, q.GetWrongTargets()), SeqConflicts: convertInt[int](c, q.GetSeqConflicts()),
+		TooFastMinutes: convertInt[int](c, q.GetTooFastMinutes()), Duration: c.unpackDuration(q.GetDuration()),
 	}
 }
 
 // packFreezeOrQuarantine converts a change that starts or ends a freeze or a detector's quarantine
 // to its protobuf form. It returns nil for any other change.
-func packHold(ch policy.Change) *raftv1.Change {
+func packFreezeOrQuarantine(ch policy.Change) *raftv1.Change {
 	switch ch := ch.(type) {
 	case *policy.PutFreeze:
 		f := &ch.Freeze
 		return &raftv1.Change{Change: &raftv1.Change_PutFreeze{PutFreeze: &raftv1.PutFreeze{
-			Freeze: &raftv1.Freeze{By: string(f.By), Reason: f.Reason, Since: stamp(f.Since), Until: stamp(f.Until)},
+			Freeze: &raftv1.Freeze{By: string(f.By), Reason: f.Reason, Since: packTime(f.Since), Until: packTime(f.Until)},
 		}}}
 	case *policy.EndFreeze:
 		return &raftv1.Change{Change: &raftv1.Change_EndFreeze{EndFreeze: &raftv1.EndFreeze{}}}
 	case *policy.PutQuarantine:
 		q := &ch.Quarantine
 		return &raftv1.Change{Change: &raftv1.Change_PutQuarantine{PutQuarantine: &raftv1.PutQuarantine{Quarantine: &raftv1.Quarantine{
-			Source: q.Source, By: string(q.By), Reason: q.Reason, Since: stamp(q.Since), Until: stamp(q.Until), Automatic: q.Automatic,
+			Source: q.Source, By: string(q.By), Reason: q.Reason, Since: packTime(q.Since), Until: packTime(q.Until), Automatic: q.Automatic,
 		}}}}
 	case *policy.EndQuarantine:
 		return &raftv1.Change{Change: &raftv1.Change_EndQuarantine{EndQuarantine: &raftv1.EndQuarantine{Source: ch.Source}}}
@@ -86,19 +86,19 @@ func packHold(ch policy.Change) *raftv1.Change {
 
 // unpackFreezeOrQuarantine converts a change that starts or ends a freeze or a detector's
 // quarantine from its protobuf form. It returns nil for any other change.
-func (c *codec) hold(ch *raftv1.Change) policy.Change {
+func (c *codec) unpackFreezeOrQuarantine(ch *raftv1.Change) policy.Change {
 	switch ch := ch.GetChange().(type) {
 	case *raftv1.Change_PutFreeze:
 		f := ch.PutFreeze.GetFreeze()
 		return &policy.PutFreeze{Freeze: policy.Freeze{
-			By: policy.Principal(f.GetBy()), Reason: f.GetReason(), Since: c.time(f.GetSince()), Until: c.time(f.GetUntil()),
+			By: policy.Principal(f.GetBy()), Reason: f.GetReason(), Since: c.unpackTime(f.GetSince()), Until: c.unpackTime(f.GetUntil()),
 		}}
 	case *raftv1.Change_EndFreeze:
 		return &policy.EndFreeze{}
 	case *raftv1.Change_PutQuarantine:
 		q := ch.PutQuarantine.GetQuarantine()
 		return &policy.PutQuarantine{Quarantine: policy.Quarantine{
-			Source: q.GetSource(), By: policy.Principal(q.GetBy()), Reason: q.GetReason(), Since: c.time(q.GetSince()), Until: c.time(q.GetUntil()),
+			Source: q.GetSource(), By: policy.Principal(q.GetBy()), Reason: q.GetReason(), Since: c.unpackTime(q.GetSince()), Until: c.unpackTime(q.GetUntil()),
 			Automatic: q.GetAutomatic(),
 		}}
 	case *raftv1.Change_EndQuarantine:

@@ -8,33 +8,33 @@ import (
 )
 
 func (c *codec) packStep(s inventory.Step) *raftv1.Step {
-	return &raftv1.Step{Action: c.packAction(s.Action), After: span(s.After), MinConfidence: s.MinConfidence, Mode: string(s.Mode)}
+	return &raftv1.Step{Action: c.packAction(s.Action), After: packDuration(s.After), MinConfidence: s.MinConfidence, Mode: string(s.Mode)}
 }
 
-func (c *codec) step(s *raftv1.Step) inventory.Step {
+func (c *codec) unpackStep(s *raftv1.Step) inventory.Step {
 	return inventory.Step{
-		Action: c.action(s.GetAction()), After: c.duration(s.GetAfter()), MinConfidence: s.GetMinConfidence(), Mode: inventory.Mode(s.GetMode()),
+		Action: c.unpackAction(s.GetAction()), After: c.unpackDuration(s.GetAfter()), MinConfidence: s.GetMinConfidence(), Mode: inventory.Mode(s.GetMode()),
 	}
 }
 
 func packEvent(ev policy.Event) *raftv1.Event {
 	return &raftv1.Event{
-		At: stamp(ev.At), Index: uint64(ev.Index), What: string(ev.What), By: string(ev.By),
+		At: packTime(ev.At), Index: uint64(ev.Index), What: string(ev.What), By: string(ev.By),
 		Reason: packReason(reason.Reason{Code: ev.Code, Text: ev.Text}),
 	}
 }
 
-func (c *codec) event(ev *raftv1.Event) policy.Event {
-	r := toReason(ev.GetReason())
+func (c *codec) unpackEvent(ev *raftv1.Event) policy.Event {
+	r := unpackReason(ev.GetReason())
 	return policy.Event{
-		At: c.time(ev.GetAt()), Index: policy.Index(ev.GetIndex()), What: policy.EventKind(ev.GetWhat()), By: policy.Principal(ev.GetBy()),
+		At: c.unpackTime(ev.GetAt()), Index: policy.Index(ev.GetIndex()), What: policy.EventKind(ev.GetWhat()), By: policy.Principal(ev.GetBy()),
 		Code: r.Code, Text: r.Text,
 	}
 }
 
 // packOptionalReason converts a reason to its protobuf form. Unlike packReason, it returns nil for
 // the zero reason.
-func packReasonOf(r reason.Reason) *raftv1.Reason {
+func packOptionalReason(r reason.Reason) *raftv1.Reason {
 	if r == (reason.Reason{}) {
 		return nil
 	}

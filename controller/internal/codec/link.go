@@ -16,7 +16,7 @@ func newLinkChanges() []policy.Change {
 
 // packLinkChange encodes a change of the link ledger with encodeFields. It returns nil for any
 // other change.
-func (c *codec) packLink(ch policy.Change) *raftv1.Change {
+func (c *codec) packLinkChange(ch policy.Change) *raftv1.Change {
 	kind := slices.IndexFunc(newLinkChanges(), func(k policy.Change) bool { return reflect.TypeOf(k) == reflect.TypeOf(ch) })
 	if kind < 1 {
 		return nil
@@ -28,13 +28,13 @@ func (c *codec) packLink(ch policy.Change) *raftv1.Change {
 
 // unpackLinkChange decodes a change of the link ledger. It records an error and returns nil for an
 // unknown kind.
-func (c *codec) link(l *raftv1.LinkChange) policy.Change {
+func (c *codec) unpackLinkChange(l *raftv1.LinkChange) policy.Change {
 	all := newLinkChanges()
 	if k := int(l.GetKind()); k < 1 || k >= len(all) {
-		c.unknown("change of links of kind", k)
+		c.failUnknown("change of links of kind", k)
 		return nil
 	}
 	out := all[l.GetKind()]
-	c.fields(reflect.ValueOf(out).Elem(), l.GetFields())
+	c.decodeFields(reflect.ValueOf(out).Elem(), l.GetFields())
 	return out
 }

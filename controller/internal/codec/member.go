@@ -7,15 +7,15 @@ import (
 
 // packMembershipChange converts a change of the cluster's members, leader or level to its protobuf
 // form. It returns nil for any other change.
-func packMembers(ch policy.Change) *raftv1.Change {
+func packMembershipChange(ch policy.Change) *raftv1.Change {
 	switch ch := ch.(type) {
 	case *policy.PutLevel:
 		return &raftv1.Change{Change: &raftv1.Change_PutLevel{PutLevel: &raftv1.PutLevel{Level: uint32(ch.Level)}}}
 	case *policy.PutMember:
 		m := &ch.Member
 		return &raftv1.Change{Change: &raftv1.Change_PutMember{PutMember: &raftv1.PutMember{Member: &raftv1.Member{
-			Name: m.Name, RaftAddress: m.RaftAddress, ApiAddress: m.APIAddress, Since: stamp(m.Since), By: string(m.By),
-			Removed: stamp(m.Removed), RemovedBy: string(m.RemovedBy), Why: m.Why,
+			Name: m.Name, RaftAddress: m.RaftAddress, ApiAddress: m.APIAddress, Since: packTime(m.Since), By: string(m.By),
+			Removed: packTime(m.Removed), RemovedBy: string(m.RemovedBy), Why: m.Why,
 		}}}}
 	case *policy.RemoveMember:
 		return &raftv1.Change{Change: &raftv1.Change_RemoveMember{RemoveMember: &raftv1.RemoveMember{Name: ch.Name}}}
@@ -27,15 +27,15 @@ func packMembers(ch policy.Change) *raftv1.Change {
 
 // unpackMembershipChange converts a change of the cluster's members, leader or level from its
 // protobuf form. It returns nil for any other change.
-func (c *codec) members(ch *raftv1.Change) policy.Change {
+func (c *codec) unpackMembershipChange(ch *raftv1.Change) policy.Change {
 	switch ch := ch.GetChange().(type) {
 	case *raftv1.Change_PutLevel:
 		return &policy.PutLevel{Level: policy.Level(ch.PutLevel.GetLevel())}
 	case *raftv1.Change_PutMember:
 		m := ch.PutMember.GetMember()
 		return &policy.PutMember{Member: policy.Member{
-			Name: m.GetName(), RaftAddress: m.GetRaftAddress(), APIAddress: m.GetApiAddress(), Since: c.time(m.GetSince()),
-			By: policy.Principal(m.GetBy()), Removed: c.time(m.GetRemoved()), RemovedBy: policy.Principal(m.GetRemovedBy()), Why: m.GetWhy(),
+			Name: m.GetName(), RaftAddress: m.GetRaftAddress(), APIAddress: m.GetApiAddress(), Since: c.unpackTime(m.GetSince()),
+			By: policy.Principal(m.GetBy()), Removed: c.unpackTime(m.GetRemoved()), RemovedBy: policy.Principal(m.GetRemovedBy()), Why: m.GetWhy(),
 		}}
 	case *raftv1.Change_RemoveMember:
 		return &policy.RemoveMember{Name: ch.RemoveMember.GetName()}

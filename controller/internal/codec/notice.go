@@ -6,28 +6,28 @@ import (
 )
 
 func packNotice(n policy.Notice) *raftv1.Notice {
-	return &raftv1.Notice{Kind: string(n.Kind), Due: stamp(n.Due), Told: n.Told}
+	return &raftv1.Notice{Kind: string(n.Kind), Due: packTime(n.Due), Told: n.Told}
 }
 
-func (c *codec) notice(n *raftv1.Notice) policy.Notice {
-	return policy.Notice{Kind: policy.NoticeKind(n.GetKind()), Due: c.time(n.GetDue()), Told: n.GetTold()}
+func (c *codec) unpackNotice(n *raftv1.Notice) policy.Notice {
+	return policy.Notice{Kind: policy.NoticeKind(n.GetKind()), Due: c.unpackTime(n.GetDue()), Told: n.GetTold()}
 }
 
 func packMailed(ch *policy.NoteMailed) *raftv1.Change {
 	m := &ch.Mailed
 	return &raftv1.Change{Change: &raftv1.Change_NoteMailed{NoteMailed: &raftv1.NoteMailed{
 		Address: m.Address, What: string(m.What), Text: m.Text,
-		Notices: list(m.Notices, func(k policy.NoticeKey) *raftv1.NoticeKey {
-			return &raftv1.NoticeKey{Mitigation: uint64(k.Mitigation), Kind: string(k.Kind), Due: stamp(k.Due)}
+		Notices: mapSlice(m.Notices, func(k policy.NoticeKey) *raftv1.NoticeKey {
+			return &raftv1.NoticeKey{Mitigation: uint64(k.Mitigation), Kind: string(k.Kind), Due: packTime(k.Due)}
 		}),
 	}}}
 }
 
-func (c *codec) mailed(m *raftv1.NoteMailed) policy.Change {
+func (c *codec) unpackMailed(m *raftv1.NoteMailed) policy.Change {
 	return &policy.NoteMailed{Mailed: policy.Mailed{
 		Address: m.GetAddress(), What: policy.EventKind(m.GetWhat()), Text: m.GetText(),
-		Notices: list(m.GetNotices(), func(k *raftv1.NoticeKey) policy.NoticeKey {
-			return policy.NoticeKey{Mitigation: policy.MitigationID(k.GetMitigation()), Kind: policy.NoticeKind(k.GetKind()), Due: c.time(k.GetDue())}
+		Notices: mapSlice(m.GetNotices(), func(k *raftv1.NoticeKey) policy.NoticeKey {
+			return policy.NoticeKey{Mitigation: policy.MitigationID(k.GetMitigation()), Kind: policy.NoticeKind(k.GetKind()), Due: c.unpackTime(k.GetDue())}
 		}),
 	}}
 }

@@ -20,12 +20,12 @@ type PackedDocuments struct {
 
 	// changes are the document changes as they were decided, and decodedChanges are the same
 	// changes as every node decodes them.
-	changes, read []policy.Change
-	precomputed   *policy.Precomputed // result of applying decodedChanges
+	changes, decodedChanges []policy.Change
+	precomputed             *policy.Precomputed // result of applying decodedChanges
 
 	// requestDocs are the documents of a pending request, and decodedRequestDocs are the same
 	// documents as every node decodes them.
-	asked, readAsked []inventory.Document
+	requestDocs, decodedRequestDocs []inventory.Document
 }
 
 // PackDocuments encodes the documents with which changes begin, at the level of s. It returns nil
@@ -33,8 +33,8 @@ type PackedDocuments struct {
 // decision is made.
 func PackDocuments(s *policy.State, changes []policy.Change) *PackedDocuments {
 	p := &PackedDocuments{level: s.Level()}
-	if o := orderOf(changes); o != nil {
-		return p.packAsked(o.Documents)
+	if o := leadingRequestWithDocuments(changes); o != nil {
+		return p.packRequestDocuments(o.Documents)
 	}
 	n := slices.IndexFunc(changes, func(c policy.Change) bool {
 		switch c.(type) {
@@ -58,8 +58,8 @@ func PackDocuments(s *policy.State, changes []policy.Change) *PackedDocuments {
 	if err != nil {
 		return nil
 	}
-	p.read = it.Changes
-	if p.precomputed, err = s.Precompute(p.read); err != nil {
+	p.decodedChanges = it.Changes
+	if p.precomputed, err = s.Precompute(p.decodedChanges); err != nil {
 		return nil
 	}
 	return p
@@ -67,15 +67,15 @@ func PackDocuments(s *policy.State, changes []policy.Change) *PackedDocuments {
 
 // packRequestDocuments encodes the documents of a pending request and decodes them again. It
 // returns p, or nil on error.
-func (p *PackedDocuments) packAsked(docs []inventory.Document) *PackedDocuments {
+func (p *PackedDocuments) packRequestDocuments(docs []inventory.Document) *PackedDocuments {
 	c := codec{level: p.level}
 	var o raftv1.Order
 	var err error
-	p.raw, err = proto.MarshalOptions{Deterministic: true}.Marshal(&raftv1.Order{Documents: list(docs, c.packDocument)})
-	if err != nil || parse(p.raw, &o) != nil {
+	p.raw, err = proto.MarshalOptions{Deterministic: true}.Marshal(&raftv1.Order{Documents: mapSlice(docs, c.packDocument)})
+	if err != nil || unmarshalStrict(p.raw, &o) != nil {
 		return nil
 	}
-	p.asked, p.readAsked = docs, list(o.GetDocuments(), c.document)
+	p.requestDocs, p.decodedRequestDocs = docs, mapSlice(o.GetDocuments(), c.unpackDocument)
 	if c.err != nil {
 		return nil
 	}
@@ -84,7 +84,7 @@ func (p *PackedDocuments) packAsked(docs []inventory.Document) *PackedDocuments 
 
 // leadingRequestWithDocuments returns the pending request that the first change stores, if it has
 // documents. Otherwise it returns nil.
-func orderOf(changes []policy.Change) *policy.PendingRequest {
+func leadingRequestWithDocuments(changes []policy.Change) *policy.PendingRequest {
 	if len(changes) > 0 {
 		if put, ok := changes[0].(*policy.PutOrder); ok && len(put.Order.Documents) > 0 {
 			return &put.Order
@@ -95,8 +95,8 @@ func orderOf(changes []policy.Change) *policy.PendingRequest {
 
 // Fits returns ErrTooLarge if the compressed documents do not fit into one log entry.
 func (p *PackedDocuments) Fits() error {
-	most, _ := EntryLimits(p.level)
-	return compressedFits(p.raw, most)
+	limit, _ := EntryLimits(p.level)
+	return checkCompressedSize(p.raw, limit)
 }
 
 // Size returns the encoded size of the documents in bytes, or 0 if p is nil.
@@ -111,11 +111,11 @@ func (p *PackedDocuments) Size() int {
 // the cached documents if the item begins with them and the level is the same. p may be nil.
 func (p *PackedDocuments) Pack(level policy.Level, it Item) (raw []byte, read func() (Item, error), err error) {
 	if p != nil && p.level == level {
-		if o := orderOf(it.Changes); o != nil && slices.Equal(o.Documents, p.asked) {
-			return p.packOrder(it, *o)
+		if o := leadingRequestWithDocuments(it.Changes); o != nil && slices.Equal(o.Documents, p.requestDocs) {
+			return p.packItemWithRequest(it, *o)
 		}
 		if n := len(p.changes); n > 0 && n <= len(it.Changes) && slices.Equal(p.changes, it.Changes[:n]) {
-			return p.packChanges(it, it.Changes[n:])
+			return p.packItemWithChanges(it, it.Changes[n:])
 		}
 	}
 	raw, err = PackItem(level, it)
@@ -124,7 +124,7 @@ func (p *PackedDocuments) Pack(level policy.Level, it Item) (raw []byte, read fu
 
 // packItemWithChanges encodes an item whose changes are the cached ones followed by more. It relies
 // on the fact that concatenated protobuf messages decode as one merged message.
-func (p *PackedDocuments) packChanges(it Item, more []policy.Change) (raw []byte, read func() (Item, error), err error) {
+func (p *PackedDocuments) packItemWithChanges(it Item, more []policy.Change) (raw []byte, read func() (Item, error), err error) {
 	head, err := PackItem(p.level, Item{By: it.By, Reason: it.Reason, RequestID: it.RequestID})
 	if err != nil {
 		return nil, nil, err
@@ -137,7 +137,7 @@ func (p *PackedDocuments) packChanges(it Item, more []policy.Change) (raw []byte
 	return raw, func() (Item, error) {
 		out, err := readItem(slices.Concat(head, tail))
 		out.Raw = raw
-		out.Changes = slices.Concat(p.read, out.Changes)
+		out.Changes = slices.Concat(p.decodedChanges, out.Changes)
 		out.Precomputed = p.precomputed
 		return out, err
 	}, nil
@@ -145,7 +145,7 @@ func (p *PackedDocuments) packChanges(it Item, more []policy.Change) (raw []byte
 
 // packItemWithRequest encodes an item whose first change stores the pending request o, which holds
 // the cached documents.
-func (p *PackedDocuments) packOrder(it Item, o policy.PendingRequest) (raw []byte, read func() (Item, error), err error) {
+func (p *PackedDocuments) packItemWithRequest(it Item, o policy.PendingRequest) (raw []byte, read func() (Item, error), err error) {
 	o.Documents = nil
 	it.Changes = slices.Concat([]policy.Change{&policy.PutOrder{Order: o}}, it.Changes[1:])
 	rest, err := PackItem(p.level, it)
@@ -153,7 +153,7 @@ func (p *PackedDocuments) packOrder(it Item, o policy.PendingRequest) (raw []byt
 		return nil, nil, err
 	}
 	var whole raftv1.Item
-	if err := parse(rest, &whole); err != nil {
+	if err := unmarshalStrict(rest, &whole); err != nil {
 		return nil, nil, err
 	}
 	// Unknown fields are marshalled verbatim, so this inserts the cached encoding.
@@ -167,7 +167,7 @@ func (p *PackedDocuments) packOrder(it Item, o policy.PendingRequest) (raw []byt
 			return Item{}, err
 		}
 		if put, ok := out.Changes[0].(*policy.PutOrder); ok {
-			put.Order.Documents = p.readAsked
+			put.Order.Documents = p.decodedRequestDocs
 		}
 		out.Raw = raw
 		return out, nil

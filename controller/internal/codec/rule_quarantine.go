@@ -13,7 +13,7 @@ func packRuleQuarantine(ch policy.Change) *raftv1.Change {
 	case *policy.PutQuarantinedRule:
 		u := &ch.Rule
 		return &raftv1.Change{Change: &raftv1.Change_PutUnborne{PutUnborne: &raftv1.PutUnborne{Unborne: &raftv1.Unborne{
-			Router: u.Router, Key: []byte(u.Key), Said: u.Said, By: string(u.By), Since: stamp(u.Since), Until: stamp(u.Until),
+			Router: u.Router, Key: []byte(u.Key), Said: u.Said, By: string(u.By), Since: packTime(u.Since), Until: packTime(u.Until),
 		}}}}
 	case *policy.EndQuarantinedRule:
 		return &raftv1.Change{Change: &raftv1.Change_EndUnborne{EndUnborne: &raftv1.EndUnborne{Router: ch.Router, Key: []byte(ch.Key)}}}
@@ -23,12 +23,12 @@ func packRuleQuarantine(ch policy.Change) *raftv1.Change {
 
 // unpackRuleQuarantine converts a change that quarantines or releases a rule from its protobuf
 // form. It returns nil for any other change.
-func ruleQuarantine(c *codec, ch *raftv1.Change) policy.Change {
+func unpackRuleQuarantine(c *codec, ch *raftv1.Change) policy.Change {
 	switch ch := ch.GetChange().(type) {
 	case *raftv1.Change_PutUnborne:
 		u := ch.PutUnborne.GetUnborne()
 		return &policy.PutQuarantinedRule{Rule: policy.QuarantinedRule{
-			Router: u.GetRouter(), Key: flowspec.Key(u.GetKey()), Said: u.GetSaid(), By: policy.Principal(u.GetBy()), Since: c.time(u.GetSince()), Until: c.time(u.GetUntil()),
+			Router: u.GetRouter(), Key: flowspec.Key(u.GetKey()), Said: u.GetSaid(), By: policy.Principal(u.GetBy()), Since: c.unpackTime(u.GetSince()), Until: c.unpackTime(u.GetUntil()),
 		}}
 	case *raftv1.Change_EndUnborne:
 		return &policy.EndQuarantinedRule{Router: ch.EndUnborne.GetRouter(), Key: flowspec.Key(ch.EndUnborne.GetKey())}

@@ -9,17 +9,17 @@ import (
 
 func (c *codec) packService(v attack.Service) *raftv1.Service {
 	return &raftv1.Service{
-		Prefixes: list(v.Prefixes, packPrefix), Protocol: uint32(v.Protocol), Note: v.Note,
-		Ports: list(v.Ports, func(r flowspec.Range) *raftv1.PortRange {
+		Prefixes: mapSlice(v.Prefixes, packPrefix), Protocol: uint32(v.Protocol), Note: v.Note,
+		Ports: mapSlice(v.Ports, func(r flowspec.Range) *raftv1.PortRange {
 			return &raftv1.PortRange{Lo: r.Lo, Hi: r.Hi}
 		}),
 	}
 }
 
-func (c *codec) service(v *raftv1.Service) attack.Service {
+func (c *codec) unpackService(v *raftv1.Service) attack.Service {
 	return attack.Service{
-		Prefixes: c.prefixes(v.GetPrefixes()), Protocol: number[uint8](c, v.GetProtocol()), Note: v.GetNote(),
-		Ports: list(v.GetPorts(), func(r *raftv1.PortRange) flowspec.Range {
+		Prefixes: c.unpackPrefixes(v.GetPrefixes()), Protocol: convertInt[uint8](c, v.GetProtocol()), Note: v.GetNote(),
+		Ports: mapSlice(v.GetPorts(), func(r *raftv1.PortRange) flowspec.Range {
 			return flowspec.Range{Lo: r.GetLo(), Hi: r.GetHi()}
 		}),
 	}
@@ -34,9 +34,9 @@ func packAggregate(a inventory.Aggregate) *raftv1.Aggregate {
 	return &raftv1.Aggregate{MinTargets: int64(a.MinTargets), MinShare: a.MinShare, WidestIpv4: uint32(a.WidestIPv4), WidestIpv6: uint32(a.WidestIPv6)}
 }
 
-func (c *codec) aggregate(a *raftv1.Aggregate) inventory.Aggregate {
+func (c *codec) unpackAggregate(a *raftv1.Aggregate) inventory.Aggregate {
 	return inventory.Aggregate{
-		MinTargets: number[int](c, a.GetMinTargets()), MinShare: a.GetMinShare(),
-		WidestIPv4: number[uint8](c, a.GetWidestIpv4()), WidestIPv6: number[uint8](c, a.GetWidestIpv6()),
+		MinTargets: convertInt[int](c, a.GetMinTargets()), MinShare: a.GetMinShare(),
+		WidestIPv4: convertInt[uint8](c, a.GetWidestIpv4()), WidestIPv6: convertInt[uint8](c, a.GetWidestIpv6()),
 	}
 }

@@ -11,10 +11,10 @@ import (
 )
 
 // countingWriter is an io.Writer that discards its input and counts the bytes.
-type counter int
+type countingWriter int
 
-func (n *counter) Write(b []byte) (int, error) {
-	*n += counter(len(b))
+func (n *countingWriter) Write(b []byte) (int, error) {
+	*n += countingWriter(len(b))
 	return len(b), nil
 }
 
@@ -23,9 +23,9 @@ func (n *counter) Write(b []byte) (int, error) {
 // close to the limit, it compresses them again in the same way as the entry. It ignores other
 // errors, which surface when the entry is encoded.
 func Fits(level policy.Level, changes []policy.Change) error {
-	most, mostBody := EntryLimits(level)
-	var compressed counter
-	z, err := zstd.NewWriter(&compressed, packing()...)
+	maxCompressed, maxUncompressed := EntryLimits(level)
+	var compressed countingWriter
+	z, err := zstd.NewWriter(&compressed, compressionOptions()...)
 	if err != nil {
 		return nil
 	}
@@ -49,31 +49,31 @@ func Fits(level policy.Level, changes []policy.Change) error {
 			raw = append(raw, b...)
 			_, _ = z.Write(b)
 			switch {
-			case len(raw) > mostBody:
-				return &tooLargeError{len(raw), mostBody, maxBody, "uncompressed"}
-			case int(compressed) > most+most/20:
-				return &tooLargeError{int(compressed), most, MaxEntry, "compressed"}
+			case len(raw) > maxUncompressed:
+				return &tooLargeError{len(raw), maxUncompressed, maxBody, "uncompressed"}
+			case int(compressed) > maxCompressed+maxCompressed/20:
+				return &tooLargeError{int(compressed), maxCompressed, MaxEntry, "compressed"}
 			}
 		}
 	}
-	if int(compressed) < most-most/20 {
+	if int(compressed) < maxCompressed-maxCompressed/20 {
 		return nil
 	}
-	return compressedFits(raw, most)
+	return checkCompressedSize(raw, maxCompressed)
 }
 
 // checkCompressedSize returns ErrTooLarge if raw exceeds limit bytes after compression. It uses its
 // own compressor, because the node's Packer compresses one entry at a time and would delay signals.
-func compressedFits(raw []byte, most int) error {
-	if len(raw) <= most {
+func checkCompressedSize(raw []byte, limit int) error {
+	if len(raw) <= limit {
 		return nil
 	}
 	own, err := NewPacker()
 	if err != nil {
 		return nil
 	}
-	if n := len(own.enc.EncodeAll(raw, nil)); n > most { // The whole entry would be even larger.
-		return &tooLargeError{n, most, MaxEntry, "compressed"}
+	if n := len(own.enc.EncodeAll(raw, nil)); n > limit { // The whole entry would be even larger.
+		return &tooLargeError{n, limit, MaxEntry, "compressed"}
 	}
 	return nil
 }

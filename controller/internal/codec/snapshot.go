@@ -33,7 +33,7 @@ type recordWriter struct {
 	buf []byte
 }
 
-func (w *recordWriter) put(r *raftv1.Record) error {
+func (w *recordWriter) writeRecord(r *raftv1.Record) error {
 	b, err := proto.MarshalOptions{Deterministic: true}.MarshalAppend(append(w.buf[:0], 0, 0, 0, 0), r)
 	if err != nil {
 		return fmt.Errorf("cannot encode record %d: %w", w.n, err)
@@ -62,7 +62,7 @@ func WriteSnapshot(out io.Writer, s *policy.State, pause func()) error {
 	}
 	buf := bufio.NewWriterSize(z, 64<<10)
 	w := &recordWriter{w: buf, sum: sha256.New()}
-	err = w.put(&raftv1.Record{Record: &raftv1.Record_Header{Header: &raftv1.SnapshotHeader{
+	err = w.writeRecord(&raftv1.Record{Record: &raftv1.Record_Header{Header: &raftv1.SnapshotHeader{
 		Format: snapshotFormat, Level: uint32(s.Level()),
 	}}})
 	if err != nil {
@@ -74,7 +74,7 @@ func WriteSnapshot(out io.Writer, s *policy.State, pause func()) error {
 		if c.err != nil {
 			return c.err
 		}
-		if err := w.put(rec); err != nil {
+		if err := w.writeRecord(rec); err != nil {
 			return err
 		}
 		if pause != nil {
@@ -82,7 +82,7 @@ func WriteSnapshot(out io.Writer, s *policy.State, pause func()) error {
 		}
 	}
 	trailer := &raftv1.SnapshotTrailer{Count: w.n, Digest: w.sum.Sum(nil)}
-	if err := w.put(&raftv1.Record{Record: &raftv1.Record_Trailer{Trailer: trailer}}); err != nil {
+	if err := w.writeRecord(&raftv1.Record{Record: &raftv1.Record_Trailer{Trailer: trailer}}); err != nil {
 		return err
 	}
 	return errors.Join(buf.Flush(), z.Close())
@@ -117,13 +117,13 @@ type recordReader struct {
 // goroutine reads them ahead.
 func (r *recordReader) records() iter.Seq2[policy.Record, error] {
 	return func(yield func(policy.Record, error) bool) {
-		for rec, err := range readahead.Seq(r.read) {
+		for rec, err := range readahead.Seq(r.readAll) {
 			if err != nil {
 				yield(nil, err)
 				return
 			}
 			var c codec
-			out := c.record(rec)
+			out := c.unpackRecord(rec)
 			if !yield(out, c.err) || c.err != nil {
 				return
 			}
@@ -133,21 +133,21 @@ func (r *recordReader) records() iter.Seq2[policy.Record, error] {
 
 // readAll passes each record between the header and the trailer to put, and stops early if put
 // returns false.
-func (r *recordReader) read(put func(*raftv1.Record) bool) (err error) {
+func (r *recordReader) readAll(put func(*raftv1.Record) bool) (err error) {
 	defer func() { // A damaged snapshot must not crash the process.
 		if p := recover(); p != nil {
 			err = fmt.Errorf("cannot read record %d: %w: %v", r.n, ErrCorrupt, p)
 		}
 	}()
-	if err := r.header(); err != nil {
+	if err := r.readHeader(); err != nil {
 		return err
 	}
 	for {
-		switch rec, err := r.next(); {
+		switch rec, err := r.readRecord(); {
 		case err != nil:
 			return err
 		case rec.GetTrailer() != nil:
-			return r.end()
+			return r.expectEOF()
 		case !put(rec):
 			return nil
 		}
@@ -156,7 +156,7 @@ func (r *recordReader) read(put func(*raftv1.Record) bool) (err error) {
 
 // readRecord reads and decodes the next record. If it is the trailer, readRecord verifies the count
 // and the hash in it.
-func (r *recordReader) next() (*raftv1.Record, error) {
+func (r *recordReader) readRecord() (*raftv1.Record, error) {
 	var head [4]byte
 	if _, err := io.ReadFull(r.r, head[:]); err != nil {
 		return nil, fmt.Errorf("cannot read record %d: %w: %w", r.n, ErrCorrupt, err)
@@ -173,7 +173,7 @@ func (r *recordReader) next() (*raftv1.Record, error) {
 		return nil, fmt.Errorf("cannot read record %d: %w: %w", r.n, ErrCorrupt, err)
 	}
 	var rec raftv1.Record
-	if err := parse(b, &rec); err != nil {
+	if err := unmarshalStrict(b, &rec); err != nil {
 		return nil, fmt.Errorf("cannot read record %d: %w", r.n, err)
 	}
 	if t := rec.GetTrailer(); t != nil {
@@ -189,8 +189,8 @@ func (r *recordReader) next() (*raftv1.Record, error) {
 }
 
 // readHeader reads the first record, and checks that it is a header with a known format and level.
-func (r *recordReader) header() error {
-	rec, err := r.next()
+func (r *recordReader) readHeader() error {
+	rec, err := r.readRecord()
 	if err != nil {
 		return err
 	}
@@ -206,7 +206,7 @@ func (r *recordReader) header() error {
 
 // expectEOF returns an error if data follows the trailer. Reading to the end also makes the
 // decompressor verify its checksum.
-func (r *recordReader) end() error {
+func (r *recordReader) expectEOF() error {
 	if _, err := r.r.ReadByte(); !errors.Is(err, io.EOF) {
 		return fmt.Errorf("cannot read snapshot: something follows its end: %w", ErrCorrupt)
 	}
@@ -217,7 +217,7 @@ func (c *codec) packRecord(r policy.Record) *raftv1.Record {
 	switch r := r.(type) {
 	case *policy.MetaRecord:
 		return &raftv1.Record{Record: &raftv1.Record_Meta{Meta: &raftv1.Meta{
-			Index: uint64(r.Index), At: stamp(r.At), LeaseAt: stamp(r.LeaseAt), NextId: uint64(r.NextID), Count: r.Count,
+			Index: uint64(r.Index), At: packTime(r.At), LeaseAt: packTime(r.LeaseAt), NextId: uint64(r.NextID), Count: r.Count,
 			NextOrder: uint64(r.NextOrder), Level: uint32(r.Level),
 		}}}
 	case *policy.RouteRecord:
@@ -229,28 +229,28 @@ func (c *codec) packRecord(r policy.Record) *raftv1.Record {
 	case policy.Change:
 		return &raftv1.Record{Record: &raftv1.Record_Change{Change: c.packChange(r)}}
 	}
-	c.unknown("record of type", fmt.Sprintf("%T", r))
+	c.failUnknown("record of type", fmt.Sprintf("%T", r))
 	return nil
 }
 
-func (c *codec) record(r *raftv1.Record) policy.Record {
+func (c *codec) unpackRecord(r *raftv1.Record) policy.Record {
 	switch r := r.GetRecord().(type) {
 	case *raftv1.Record_Meta:
 		m := r.Meta
 		return &policy.MetaRecord{
-			Index: policy.Index(m.GetIndex()), At: c.time(m.GetAt()), LeaseAt: c.time(m.GetLeaseAt()),
+			Index: policy.Index(m.GetIndex()), At: c.unpackTime(m.GetAt()), LeaseAt: c.unpackTime(m.GetLeaseAt()),
 			NextID: policy.MitigationID(m.GetNextId()), Count: m.GetCount(), NextOrder: policy.ApprovalID(m.GetNextOrder()),
 			Level: policy.Level(m.GetLevel()),
 		}
 	case *raftv1.Record_Route:
 		return &policy.RouteRecord{Key: flowspec.Key(r.Route.GetKey()), Changed: policy.Index(r.Route.GetChanged())}
 	case *raftv1.Record_Audit:
-		return c.audit(r.Audit)
+		return c.unpackAudit(r.Audit)
 	case *raftv1.Record_Change:
-		if rec, ok := c.change(r.Change).(policy.Record); ok {
+		if rec, ok := c.unpackChange(r.Change).(policy.Record); ok {
 			return rec
 		}
 	}
-	c.unknown("record", "without a place in a snapshot")
+	c.failUnknown("record", "without a place in a snapshot")
 	return nil
 }

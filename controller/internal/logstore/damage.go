@@ -53,12 +53,12 @@ func checkPages(path string) (err error) {
 // The layout of a bbolt meta page. bbolt trusts the meta page and maps the file into memory, so
 // reading beyond the end of a truncated file would crash the process.
 const (
-	boltPageHead  = 16
-	boltMeta      = 64 // including the checksum
-	boltMagic     = 0xED0CDAED
-	boltHighWater = 40 // offset of the number of pages
-	boltTxID      = 48
-	boltSum       = 56
+	boltPageHeaderSize  = 16
+	boltMetaSize        = 64 // including the checksum
+	boltMagic           = 0xED0CDAED
+	boltHighWaterOffset = 40 // offset of the number of pages
+	boltTxIDOffset      = 48
+	boltChecksumOffset  = 56
 )
 
 // checkLength returns codec.ErrCorrupt if the file has no valid meta page, or is shorter than the
@@ -82,17 +82,17 @@ func checkLength(path string) error {
 	need, found := int64(0), false
 	var newest uint64
 	for _, at := range metaOffsets(f) {
-		m := make([]byte, boltMeta)
-		if _, err := f.ReadAt(m, at+boltPageHead); err != nil && !errors.Is(err, io.EOF) {
+		m := make([]byte, boltMetaSize)
+		if _, err := f.ReadAt(m, at+boltPageHeaderSize); err != nil && !errors.Is(err, io.EOF) {
 			return err
 		}
-		if !validMeta(m) {
+		if !isValidMeta(m) {
 			continue
 		}
-		if tx := binary.NativeEndian.Uint64(m[boltTxID:]); !found || tx > newest {
+		if tx := binary.NativeEndian.Uint64(m[boltTxIDOffset:]); !found || tx > newest {
 			found = true
 			newest = tx
-			need = int64(binary.NativeEndian.Uint64(m[boltHighWater:])) * int64(binary.NativeEndian.Uint32(m[8:]))
+			need = int64(binary.NativeEndian.Uint64(m[boltHighWaterOffset:])) * int64(binary.NativeEndian.Uint32(m[8:]))
 		}
 	}
 	if !found {
@@ -107,16 +107,16 @@ func checkLength(path string) error {
 // metaOffsets returns the file offsets of the two meta pages. It reads the page size from the first
 // one, and uses the operating system's page size if that page is invalid.
 func metaOffsets(f io.ReaderAt) []int64 {
-	m := make([]byte, boltMeta)
-	if _, err := f.ReadAt(m, boltPageHead); err == nil && validMeta(m) {
+	m := make([]byte, boltMetaSize)
+	if _, err := f.ReadAt(m, boltPageHeaderSize); err == nil && isValidMeta(m) {
 		return []int64{0, int64(binary.NativeEndian.Uint32(m[8:]))}
 	}
 	return []int64{0, int64(os.Getpagesize())}
 }
 
 // isValidMeta reports whether a meta page has bbolt's magic number and a correct checksum.
-func validMeta(m []byte) bool {
+func isValidMeta(m []byte) bool {
 	h := fnv.New64a()
-	_, _ = h.Write(m[:boltSum]) // A hash does not return errors.
-	return binary.NativeEndian.Uint32(m) == boltMagic && binary.NativeEndian.Uint64(m[boltSum:]) == h.Sum64()
+	_, _ = h.Write(m[:boltChecksumOffset]) // A hash does not return errors.
+	return binary.NativeEndian.Uint32(m) == boltMagic && binary.NativeEndian.Uint64(m[boltChecksumOffset:]) == h.Sum64()
 }

@@ -49,11 +49,11 @@ func importJournal(tx *bbolt.Tx, path string) error {
 	case len(data) < journalSize:
 		return fmt.Errorf("%w: its journal %q was cut short, to %d octets of %d", codec.ErrCorrupt, path, len(data), journalSize)
 	}
-	logs, commit, err := readRecords(data, mark)
+	logs, commit, err := readJournalRecords(data, mark)
 	if err != nil {
 		return fmt.Errorf("its journal %q: %w", path, err)
 	}
-	if len(logs) > 0 && logs[0].Index != edgeOf(tx, (*bbolt.Cursor).Last)+1 {
+	if len(logs) > 0 && logs[0].Index != boundaryIndex(tx, (*bbolt.Cursor).Last)+1 {
 		return fmt.Errorf("%w: its journal %q does not continue it", codec.ErrCorrupt, path)
 	}
 	return errors.Join(putLogs(tx, logs, commit), meta.Delete(markKey()))
@@ -61,17 +61,17 @@ func importJournal(tx *bbolt.Tx, path string) error {
 
 // journalRecordSize returns the size of a journal record with a body of the given length, rounded
 // up to whole blocks.
-func recordSize(body int) int {
+func journalRecordSize(body int) int {
 	return (markSize + 8 + body + journalBlock - 1) / journalBlock * journalBlock
 }
 
 // readJournalRecords returns the entries and the highest commit index in the journal, up to the
 // first incomplete record. Only the last record can be torn, so it returns codec.ErrCorrupt if
 // another record follows.
-func readRecords(data, mark []byte) (logs []*raft.Log, commit uint64, err error) {
+func readJournalRecords(data, mark []byte) (logs []*raft.Log, commit uint64, err error) {
 	for len(data) >= journalBlock && bytes.HasPrefix(data, mark) {
 		size, body := int(binary.BigEndian.Uint32(data[markSize+4:])), data[markSize+8:]
-		if size < 16 || size > len(body) || logSum(0, body[:size]) != binary.BigEndian.Uint32(data[markSize:]) {
+		if size < 16 || size > len(body) || logChecksum(0, body[:size]) != binary.BigEndian.Uint32(data[markSize:]) {
 			break
 		}
 		commit = max(commit, binary.BigEndian.Uint64(body))
@@ -83,7 +83,7 @@ func readRecords(data, mark []byte) (logs []*raft.Log, commit uint64, err error)
 			}
 			logs, rest = append(logs, l), rest[end:]
 		}
-		data = data[min(len(data), recordSize(size)):]
+		data = data[min(len(data), journalRecordSize(size)):]
 	}
 	if bytes.Contains(data[min(len(data), journalBlock):], mark) {
 		return nil, 0, fmt.Errorf("%w: a record is damaged", codec.ErrCorrupt)

@@ -104,8 +104,8 @@ func FuzzReadRecords(f *testing.F) {
 	f.Add(slices.Concat(indexKey(6), indexKey(7), binary.BigEndian.AppendUint32(nil, uint32(len(l))), l))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		mark := bytes.Repeat([]byte{0xa5}, markSize)
-		head := binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(nil, logSum(0, body)), uint32(len(body)))
-		logs, _, err := readRecords(slices.Concat(mark, head, body, make([]byte, journalBlock)), mark)
+		head := binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(nil, logChecksum(0, body)), uint32(len(body)))
+		logs, _, err := readJournalRecords(slices.Concat(mark, head, body, make([]byte, journalBlock)), mark)
 		for i, l := range logs {
 			if err != nil || l.Index != logs[0].Index+uint64(i) {
 				t.Fatalf("entry %d has index %d: %v", i, l.Index, err)

@@ -22,12 +22,12 @@ import (
 // Store holds raft's log, stable store and commit index in one bbolt file. Each StoreLogs call is
 // atomic. Store implements raft.LogStore, raft.StableStore and raft.CommitTrackingLogStore.
 type Store struct {
-	db     *bbolt.DB
-	path   string
-	staged atomic.Uint64 // stagedCommit is the commit index that the next StoreLogs call writes.
+	db           *bbolt.DB
+	path         string
+	stagedCommit atomic.Uint64 // stagedCommit is the commit index that the next StoreLogs call writes.
 
 	// writeMu serialises writes to the log, so that recent stays consistent with the file.
-	writing sync.Mutex
+	writeMu sync.Mutex
 
 	mu     sync.Mutex // guards recent
 	recent [recentLogs]*raft.Log
@@ -39,7 +39,7 @@ const (
 	recentLogs = 512
 	// maxRecentSize is the size in bytes of the largest cached entry, which limits the cache to 32
 	// MiB. Larger entries are read from the file, which the operating system caches.
-	recentSize = 64 << 10
+	maxRecentSize = 64 << 10
 )
 
 const logFormat = 1
@@ -94,14 +94,14 @@ func (s *Store) Close() error {
 }
 
 // FirstIndex implements raft.LogStore.
-func (s *Store) FirstIndex() (uint64, error) { return s.edge((*bbolt.Cursor).First) }
+func (s *Store) FirstIndex() (uint64, error) { return s.readBoundaryIndex((*bbolt.Cursor).First) }
 
 // LastIndex implements raft.LogStore.
-func (s *Store) LastIndex() (uint64, error) { return s.edge((*bbolt.Cursor).Last) }
+func (s *Store) LastIndex() (uint64, error) { return s.readBoundaryIndex((*bbolt.Cursor).Last) }
 
-func (s *Store) edge(move func(*bbolt.Cursor) ([]byte, []byte)) (n uint64, err error) {
+func (s *Store) readBoundaryIndex(move func(*bbolt.Cursor) ([]byte, []byte)) (n uint64, err error) {
 	err = s.db.View(func(tx *bbolt.Tx) error {
-		n = edgeOf(tx, move)
+		n = boundaryIndex(tx, move)
 		return nil
 	})
 	return n, err
@@ -109,7 +109,7 @@ func (s *Store) edge(move func(*bbolt.Cursor) ([]byte, []byte)) (n uint64, err e
 
 // boundaryIndex returns the index of the first or last log entry, depending on the cursor method
 // move. It returns 0 if the log is empty.
-func edgeOf(tx *bbolt.Tx, move func(*bbolt.Cursor) ([]byte, []byte)) uint64 {
+func boundaryIndex(tx *bbolt.Tx, move func(*bbolt.Cursor) ([]byte, []byte)) uint64 {
 	k, _ := move(tx.Bucket(logBucket()).Cursor())
 	if k == nil {
 		return 0
@@ -145,9 +145,9 @@ func (s *Store) StoreLogs(logs []*raft.Log) error {
 	if len(logs) == 0 {
 		return nil
 	}
-	s.writing.Lock()
-	defer s.writing.Unlock()
-	commit := min(s.staged.Load(), logs[len(logs)-1].Index)
+	s.writeMu.Lock()
+	defer s.writeMu.Unlock()
+	commit := min(s.stagedCommit.Load(), logs[len(logs)-1].Index)
 	err := s.db.Update(func(tx *bbolt.Tx) error { return putLogs(tx, logs, commit) })
 	if err != nil {
 		return fmt.Errorf("cannot store %d log entries: %w", len(logs), err)
@@ -156,7 +156,7 @@ func (s *Store) StoreLogs(logs []*raft.Log) error {
 	defer s.mu.Unlock()
 	for _, l := range logs {
 		s.recent[l.Index%recentLogs] = nil
-		if len(l.Data) <= recentSize {
+		if len(l.Data) <= maxRecentSize {
 			s.recent[l.Index%recentLogs] = l
 		}
 	}
@@ -173,7 +173,7 @@ func putLogs(tx *bbolt.Tx, logs []*raft.Log, commit uint64) error {
 			return err
 		}
 	}
-	if commit = min(commit, edgeOf(tx, (*bbolt.Cursor).Last)); commit <= commitOf(tx) {
+	if commit = min(commit, boundaryIndex(tx, (*bbolt.Cursor).Last)); commit <= storedCommitIndex(tx) {
 		return nil
 	}
 	return tx.Bucket(metaBucket()).Put(commitKey(), indexKey(commit))
@@ -181,8 +181,8 @@ func putLogs(tx *bbolt.Tx, logs []*raft.Log, commit uint64) error {
 
 // DeleteRange implements raft.LogStore. The range includes both from and to.
 func (s *Store) DeleteRange(from, to uint64) error {
-	s.writing.Lock()
-	defer s.writing.Unlock()
+	s.writeMu.Lock()
+	defer s.writeMu.Unlock()
 	s.mu.Lock()
 	for i, l := range s.recent {
 		if l != nil && from <= l.Index && l.Index <= to {
@@ -215,7 +215,7 @@ func (s *Store) DeleteRange(from, to uint64) error {
 // StageCommitIndex implements raft.CommitTrackingLogStore. The next StoreLogs call writes idx to
 // disk.
 func (s *Store) StageCommitIndex(idx uint64) error {
-	s.staged.Store(idx)
+	s.stagedCommit.Store(idx)
 	return nil
 }
 
@@ -223,13 +223,13 @@ func (s *Store) StageCommitIndex(idx uint64) error {
 // at the index of the last entry.
 func (s *Store) GetCommitIndex() (n uint64, err error) {
 	err = s.db.View(func(tx *bbolt.Tx) error {
-		n = min(commitOf(tx), edgeOf(tx, (*bbolt.Cursor).Last))
+		n = min(storedCommitIndex(tx), boundaryIndex(tx, (*bbolt.Cursor).Last))
 		return nil
 	})
 	return n, err
 }
 
-func commitOf(tx *bbolt.Tx) uint64 {
+func storedCommitIndex(tx *bbolt.Tx) uint64 {
 	v := tx.Bucket(metaBucket()).Get(commitKey())
 	if len(v) != 8 {
 		return 0
@@ -292,12 +292,12 @@ func encodeLog(l *raft.Log) []byte {
 	b = binary.BigEndian.AppendUint32(b, uint32(len(l.Extensions)))
 	b = append(b, l.Extensions...)
 	b = append(b, l.Data...)
-	binary.BigEndian.PutUint32(b[1:], logSum(l.Index, b[5:]))
+	binary.BigEndian.PutUint32(b[1:], logChecksum(l.Index, b[5:]))
 	return b
 }
 
 // logChecksum returns the CRC-32C of the index followed by b.
-func logSum(index uint64, b []byte) uint32 {
+func logChecksum(index uint64, b []byte) uint32 {
 	t := crc32.MakeTable(crc32.Castagnoli) // The library caches this table.
 	return crc32.Update(crc32.Checksum(indexKey(index), t), t, b)
 }
@@ -311,7 +311,7 @@ func decodeLog(index uint64, b []byte, l *raft.Log) error {
 	if b[0] != logFormat {
 		return fmt.Errorf("cannot read log entry %d of format %d: %w", index, b[0], codec.ErrUnknownRecord)
 	}
-	if binary.BigEndian.Uint32(b[1:]) != logSum(index, b[5:]) {
+	if binary.BigEndian.Uint32(b[1:]) != logChecksum(index, b[5:]) {
 		return fmt.Errorf("cannot read log entry %d, its checksum is wrong: %w", index, codec.ErrCorrupt)
 	}
 	ext := uint64(binary.BigEndian.Uint32(b[22:]))

@@ -217,7 +217,7 @@ func TestTornFile(t *testing.T) {
 func TestLargeEntriesAreNotKeptInMemory(t *testing.T) {
 	s := openStore(t, filepath.Join(t.TempDir(), "raft.db"))
 	defer func() { _ = s.Close() }()
-	large := &raft.Log{Index: 1 + recentLogs, Data: make([]byte, recentSize+1)}
+	large := &raft.Log{Index: 1 + recentLogs, Data: make([]byte, maxRecentSize+1)}
 	if err := errors.Join(s.StoreLogs([]*raft.Log{entry(1), entry(2)}), s.StoreLog(large)); err != nil {
 		t.Fatal(err)
 	}

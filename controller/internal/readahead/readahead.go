@@ -10,8 +10,8 @@ import (
 
 // Values are passed in batches, because each single value would wake the other goroutine.
 const (
-	batchAhead   = 64
-	batchesAhead = 16
+	batchSize        = 64
+	maxQueuedBatches = 16
 )
 
 // Seq returns an iterator over the values that read passes to put, followed by the error of read,
@@ -19,14 +19,14 @@ const (
 // must return once put returns false.
 func Seq[T any](read func(put func(T) bool) error) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
-		batches, stop := make(chan []T, batchesAhead), make(chan struct{})
+		batches, stop := make(chan []T, maxQueuedBatches), make(chan struct{})
 		var reader sync.WaitGroup
 		defer reader.Wait()
 		defer close(stop)
 		var err error
 		reader.Go(func() {
 			defer close(batches)
-			err = inBatches(read, batches, stop)
+			err = sendBatches(read, batches, stop)
 		})
 		for batch := range batches {
 			for _, v := range batch {
@@ -44,7 +44,7 @@ func Seq[T any](read func(put func(T) bool) error) iter.Seq2[T, error] {
 
 // sendBatches calls read and sends its values to the channel to in batches, until read returns or
 // stop is closed.
-func inBatches[T any](read func(put func(T) bool) error, to chan<- []T, stop <-chan struct{}) error {
+func sendBatches[T any](read func(put func(T) bool) error, to chan<- []T, stop <-chan struct{}) error {
 	var batch []T
 	send := func() bool {
 		select {
@@ -58,6 +58,6 @@ func inBatches[T any](read func(put func(T) bool) error, to chan<- []T, stop <-c
 	defer send()
 	return read(func(v T) bool {
 		batch = append(batch, v)
-		return len(batch) < batchAhead || send()
+		return len(batch) < batchSize || send()
 	})
 }

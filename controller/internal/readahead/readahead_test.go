@@ -15,8 +15,8 @@ func TestReadAhead(t *testing.T) {
 		end  error
 	}{
 		{"none", 0, nil},
-		{"whole batches", 2 * batchesAhead * batchAhead, nil},
-		{"an error", batchAhead + 1, io.ErrUnexpectedEOF},
+		{"whole batches", 2 * maxQueuedBatches * batchSize, nil},
+		{"an error", batchSize + 1, io.ErrUnexpectedEOF},
 	} {
 		got := 0
 		var last error
@@ -53,7 +53,7 @@ func TestReadAheadStops(t *testing.T) {
 	}) {
 		break
 	}
-	if most := (batchesAhead + 2) * batchAhead; !ended || read > most {
+	if most := (maxQueuedBatches + 2) * batchSize; !ended || read > most {
 		t.Errorf("ended: %t, after %d values; want %d at most", ended, read, most)
 	}
 }
