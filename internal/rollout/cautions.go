@@ -61,8 +61,9 @@ func keptModes(s *policy.State, documents []inventory.Document, detectors []stri
 		ref := d.Ref()
 		_, exists := s.Document(ref)
 		isNewMode := s.StatesNewMode(d)
+		isNewCustomer := ref.Kind == inventory.KindCustomer && !exists
 		switch {
-		case ref.Kind == inventory.KindCustomer && !exists && !isNewMode && s.StoredMode(ref) != "":
+		case isNewCustomer && !isNewMode && s.StoredMode(ref) != "":
 			ids = append(ids, ref.Name)
 		case ref.Kind == inventory.KindDetector && isNewMode && slices.Contains(detectors, ref.Name):
 			for c := range s.Customers() {

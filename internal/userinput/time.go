@@ -161,7 +161,8 @@ func (c Clock) wallClock(s string) (Time, bool) {
 	}
 	if t, err := time.Parse("2006", s); err == nil {
 		const firstYear = 2001 // other numbers, such as 1800 or 2200, are seconds or a time of day
-		return Time{At: t, End: t.AddDate(1, 0, 0)}, c.From.IsZero() && t.Year() >= firstYear && t.Before(today)
+		plausibleYear := t.Year() >= firstYear && t.Before(today)
+		return Time{At: t, End: t.AddDate(1, 0, 0)}, c.From.IsZero() && plausibleYear
 	}
 	for _, layout := range []string{"01-02 15:04", "2 Jan 15:04"} {
 		if t, ok := c.withYear(layout, s); ok {

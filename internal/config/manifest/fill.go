@@ -156,12 +156,13 @@ func document(r *strict.Reader, n *yaml.Node, m protoreflect.Message, path strin
 			rest = append(rest, p)
 		}
 	}
+	wrapped := kind == nil && len(pairs) == 1
 	for i := range kinds.Len() {
 		k := kinds.Get(i)
 		names = append(names, string(k.Message().Name()))
 		if kind != nil && strings.EqualFold(kind.Value, names[i]) {
 			field = k
-		} else if kind == nil && len(pairs) == 1 && (pairs[0].Key.Value == string(k.Name()) || pairs[0].Key.Value == k.JSONName()) {
+		} else if wrapped && (pairs[0].Key.Value == string(k.Name()) || pairs[0].Key.Value == k.JSONName()) {
 			field = k // as REST prints it
 			n = pairs[0].Value
 			rest, _ = r.Pairs(n, pairs[0].Path)

@@ -115,7 +115,8 @@ func ParseSample(files []strict.File, size int) Sample {
 	s := Sample{Share: share}
 	for _, f := range pieces {
 		docs, _ := read(f.Reader(), f)
-		s.Text, s.Documents = append(s.Text, f.Data...), append(s.Documents, Protos(docs)...)
+		s.Text = append(s.Text, f.Data...)
+		s.Documents = append(s.Documents, Protos(docs)...)
 	}
 	return s
 }

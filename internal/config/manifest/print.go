@@ -126,7 +126,9 @@ func Portable(n *yaml.Node) {
 func keepLineBreaks(n *yaml.Node) *yaml.Node {
 	for i, c := range n.Content {
 		key := n.Content[max(i-1, 0)].Value
-		if key != "when" && strings.HasSuffix(c.Value, "\n") || key == "note" && strings.Contains(c.Value, "\n") {
+		losesFinalBreak := key != "when" && strings.HasSuffix(c.Value, "\n")
+		losesInnerBreaks := key == "note" && strings.Contains(c.Value, "\n")
+		if losesFinalBreak || losesInnerBreaks {
 			c.Style = yaml.DoubleQuotedStyle
 		}
 		keepLineBreaks(c)

@@ -118,11 +118,16 @@ func (t *tree) walk(dir string) error {
 		return err
 	}
 	for _, e := range entries {
-		name, hidden, ours := filepath.Join(dir, e.Name()), strings.HasPrefix(e.Name(), "."), IsFile(e.Name())
+		name := filepath.Join(dir, e.Name())
+		hidden := strings.HasPrefix(e.Name(), ".")
+		ours := IsFile(e.Name())
 		info, err := os.Stat(name)
 		folder := err == nil && info.IsDir()
+		// Editors and operating systems leave entries such as the dangling link .#a.yaml and .DS_Store.
+		clutter := hidden && (err != nil || !folder && !ours)
+		unusable := err != nil || !info.Mode().IsRegular()
 		switch {
-		case err != nil && hidden, !folder && hidden && !ours, e.Name() == ".git": // such as .#a.yaml, the lock of an editor, and .DS_Store
+		case clutter, e.Name() == ".git":
 		case err != nil && ours:
 			return err
 		case folder && hidden:
@@ -131,7 +136,7 @@ func (t *tree) walk(dir string) error {
 			if err := t.walk(name); err != nil {
 				return err
 			}
-		case err != nil || hidden || !ours || !info.Mode().IsRegular():
+		case unusable || hidden || !ours:
 			t.passed = append(t.passed, name)
 		default:
 			first, err := t.first(name)

@@ -100,7 +100,8 @@ func (r *Reader) fields(n *yaml.Node, path string, v reflect.Value) {
 	for i := range v.NumField() {
 		key, _, _ := strings.Cut(v.Type().Field(i).Tag.Get("yaml"), ",")
 		if key != "" && key != "-" {
-			known, byKey[key] = append(known, key), v.Field(i)
+			known = append(known, key)
+			byKey[key] = v.Field(i)
 		}
 	}
 	for _, p := range pairs {

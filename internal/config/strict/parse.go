@@ -54,7 +54,9 @@ func Secret(data []byte) string {
 
 // isControl reports whether a character has no place in a text.
 func isControl(c rune) bool {
-	return c < ' ' && !strings.ContainsRune("\t\r\n", c) || c >= 0x7f && c < 0xa0 && c != 0x85
+	asciiControl := c < ' ' && !strings.ContainsRune("\t\r\n", c)
+	highControl := c >= 0x7f && c < 0xa0 && c != 0x85
+	return asciiControl || highControl
 }
 
 // Documents parses YAML or JSON, in UTF-8 or UTF-16, and returns the documents that are not empty. Aliases and merge keys are
@@ -123,7 +125,9 @@ func odd() *regexp.Regexp {
 func (r *Reader) syntax(data []byte, err error) {
 	problem, at := strings.Join(strings.Fields(strings.TrimPrefix(err.Error(), "yaml: ")), " "), &yaml.Node{}
 	if e, ok := errors.AsType[*yaml.LoadError](err); ok {
-		problem, at.Line, at.Column = e.Message, e.Mark.Line, max(0, e.Mark.Column)
+		problem = e.Message
+		at.Line = e.Mark.Line
+		at.Column = max(0, e.Mark.Column)
 	}
 	before := data // up to the end of the line with the error
 	for i, line := 0, 0; i < len(data) && at.Line > 0; i++ {
@@ -245,7 +249,8 @@ func parseJSON(data []byte) ([]*yaml.Node, bool) {
 	}
 	d := json.NewDecoder(bytes.NewReader(data))
 	d.UseNumber()
-	line, column, counted := 1, 1, 0 // the place of the octet counted
+	line, column := 1, 1 // position of data[counted]
+	counted := 0
 	var value func(depth int) (*yaml.Node, error)
 	value = func(depth int) (*yaml.Node, error) {
 		at := int(d.InputOffset())
@@ -255,7 +260,8 @@ func parseJSON(data []byte) ([]*yaml.Node, bool) {
 			line, column = line+bytes.Count(passed, []byte("\n")), 1
 			passed = passed[end+1:]
 		}
-		column, counted = column+utf8.RuneCount(passed), at
+		column = column + utf8.RuneCount(passed)
+		counted = at
 		n := &yaml.Node{Kind: yaml.ScalarNode, Line: line, Column: column}
 		token, err := d.Token()
 		if depth > 1000 {

@@ -13,7 +13,8 @@ const partSize = 1 << 20
 func (f File) Parts() []File {
 	text := Decode(f.Data)
 	directive := bytes.HasPrefix(text, []byte("%")) || bytes.Contains(text, []byte("\n%")) // it is about the document behind it
-	if len(text) <= partSize || len(text) > MaxSize || directive || !utf8.Valid(text) {
+	splittableSize := len(text) > partSize && len(text) <= MaxSize
+	if !splittableSize || directive || !utf8.Valid(text) {
 		return []File{f}
 	}
 	var parts []File

@@ -14,7 +14,8 @@ func Sample(files []File, size int) (pieces []File, share float64) {
 	for _, f := range files {
 		for _, p := range f.Parts() {
 			text := Decode(p.Data)
-			parts, total = append(parts, text), total+len(text)
+			parts = append(parts, text)
+			total = total + len(text)
 		}
 	}
 	const short = 64 << 10
@@ -42,7 +43,8 @@ func head(text []byte, n int) []byte {
 		return text[:bytes.LastIndexByte(text[:n], '\n')+1]
 	}
 	var open []byte // the closing brackets, the innermost last
-	quoted, end, depth := false, 0, 0
+	quoted := false
+	end, depth := 0, 0
 	for i := 0; i < n; i++ {
 		switch c := text[i]; {
 		case c == '\\':

@@ -71,7 +71,8 @@ func (d *demo) startByHand(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	d.byHand, d.reported = append(d.byHand, m.GetId()), append(d.reported, keys...)
+	d.byHand = append(d.byHand, m.GetId())
+	d.reported = append(d.reported, keys...)
 	if err := d.waitHeard(ctx, keys, 2); err != nil {
 		return err
 	}

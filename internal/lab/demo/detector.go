@@ -62,7 +62,8 @@ func (d *detector) report(ctx context.Context, a *attack) (*pb.Verdict, error) {
 			return nil, err
 		}
 		if v.GetKind() != pb.VerdictKind_VERDICT_KIND_RETRY {
-			a.judged, a.repeated = time.Now(), attempt > 1
+			a.judged = time.Now()
+			a.repeated = attempt > 1
 			if v.GetMitigation() != "" {
 				a.mitigation = v.GetMitigation()
 			}

@@ -96,7 +96,10 @@ func (l *lab) fill() error {
 		if err != nil {
 			return err
 		}
-		m.API, m.HTTP, m.Raft, m.Web = ports[0], ports[1], ports[2], ports[3]
+		m.API = ports[0]
+		m.HTTP = ports[1]
+		m.Raft = ports[2]
+		m.Web = ports[3]
 		m.file, m.log = filepath.Join(l.dir, m.ID+".yaml"), filepath.Join(l.dir, m.ID+".log")
 		m.name, m.args = "node "+m.ID, []string{"serve", "--config", m.file}
 		l.members = append(l.members, m)
@@ -203,7 +206,9 @@ func (l *lab) start(m *process) error {
 	}
 	ended := make(chan struct{})
 	m.mu.Lock()
-	m.cmd, m.ended, m.killed = c, ended, false
+	m.cmd = c
+	m.ended = ended
+	m.killed = false
 	m.mu.Unlock()
 	go func() {
 		_ = c.Wait() // how it ended is in its log; that it ended is what we wait for

@@ -71,8 +71,12 @@ func otherTraffic() []service {
 func amplification() service {
 	whole := sim.Stream{PPS: 120e3, Protocol: udp, From: values{{53}}, Size: values{{1200, 1500}}, Crowd: 3, Sources: 4000}
 	first, rest := whole, whole
-	first.PPS, first.Size, first.Fragment = 60e3, values{{1500}}, flowspec.FirstFragment
-	rest.PPS, rest.Size, rest.Fragment = 60e3, values{{300, 1400}}, flowspec.IsFragment|flowspec.LastFragment
+	first.PPS = 60e3
+	first.Size = values{{1500}}
+	first.Fragment = flowspec.FirstFragment
+	rest.PPS = 60e3
+	rest.Size = values{{300, 1400}}
+	rest.Fragment = flowspec.IsFragment | flowspec.LastFragment
 	return newService("DNS amplification", resolver, whole, first, rest)
 }
 

@@ -68,7 +68,9 @@ func (f *FastNetMon) Write() ([]string, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot configure FastNetMon: %w", err)
 	}
-	if len(f.Interfaces) == 0 || len(f.Inside) == 0 || f.Threshold < 1 || len(f.Servers) == 0 || strings.ContainsAny(dir+f.Program+f.TLSDir, "' \n") {
+	incomplete := len(f.Interfaces) == 0 || len(f.Inside) == 0 || len(f.Servers) == 0
+	unsafePath := strings.ContainsAny(dir+f.Program+f.TLSDir, "' \n")
+	if incomplete || f.Threshold < 1 || unsafePath {
 		return nil, errors.New("cannot configure FastNetMon: it needs interfaces, networks, a threshold of at least 1 and servers, and paths without spaces")
 	}
 	var networks strings.Builder

@@ -134,7 +134,9 @@ func (to *target) add(v attack.Vector, p *flowspec.Packet) {
 // vote finds the port that most packets go to, without a list of all ports (the majority vote of Boyer and Moore).
 func (t *tally) vote(port uint16) {
 	if t.lead == 0 {
-		t.port, t.toPort, t.all = port, 0, 0
+		t.port = port
+		t.toPort = 0
+		t.all = 0
 	}
 	t.all++
 	if port != t.port {

@@ -95,9 +95,12 @@ func (q *queue) signal(c *change, now time.Time) *pb.Signal {
 		s.Kind = pb.SignalKind_SIGNAL_KIND_END
 		return s
 	}
-	s.Targets, s.Vector = []string{c.to.String()}, string(c.vector)
+	s.Targets = []string{c.to.String()}
+	s.Vector = string(c.vector)
 	// They are measured over a fraction of a second: more digits would say nothing.
-	s.PacketsPerSecond, s.BitsPerSecond, s.Confidence = math.Round(c.rate.packets), math.Round(c.rate.bits/1000)*1000, q.cfg.Confidence
+	s.PacketsPerSecond = math.Round(c.rate.packets)
+	s.BitsPerSecond = math.Round(c.rate.bits/1000) * 1000
+	s.Confidence = q.cfg.Confidence
 	t := c.rate.tally
 	if (c.vector == attack.VectorFragmentFlood || c.vector == attack.VectorUnknown) && !t.manyProtocol {
 		s.Protocols = []uint32{uint32(t.protocol)}

@@ -85,7 +85,9 @@ func setRoute(r Route) error {
 		if err != nil {
 			return err
 		}
-		n.Type, n.Table, n.LinkIndex = unix.RTN_LOCAL, unix.RT_TABLE_LOCAL, lo.Attrs().Index
+		n.Type = unix.RTN_LOCAL
+		n.Table = unix.RT_TABLE_LOCAL
+		n.LinkIndex = lo.Attrs().Index
 		if r.Prefix.Addr().Is4() {
 			n.Scope = netlink.SCOPE_HOST
 		}

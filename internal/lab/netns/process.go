@@ -30,7 +30,9 @@ func (n *Namespace) Process(name, log string, env []string, argv ...string) (*Pr
 	}
 	defer f.Close() //nolint:errcheck // The child has its own; nothing is written here.
 	cmd := exec.Command(argv[0], argv[1:]...)
-	cmd.Stdout, cmd.Stderr, cmd.Dir = f, f, filepath.Dir(log)
+	cmd.Stdout = f
+	cmd.Stderr = f
+	cmd.Dir = filepath.Dir(log)
 	cmd.Env = append(os.Environ(), env...)
 	if err := n.Start(cmd); err != nil {
 		return nil, fmt.Errorf("cannot start %s: %w", name, err)

@@ -111,9 +111,12 @@ func Options(id int, scope Field, fields ...Field) []byte {
 
 // FlowFields is the template of the records that Record makes.
 func FlowFields(v6 bool) []Field {
-	source, destination, length := uint16(8), uint16(12), uint16(4)
+	source, destination := uint16(8), uint16(12)
+	length := uint16(4)
 	if v6 {
-		source, destination, length = 27, 28, 16
+		source = 27
+		destination = 28
+		length = 16
 	}
 	return []Field{{source, length}, {destination, length}, {7, 2}, {11, 2}, {4, 1}, {6, 1}, {10, 4}, {14, 4}, {2, 4}, {1, 4}, {48, 2}}
 }

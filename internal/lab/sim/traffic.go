@@ -107,6 +107,8 @@ func Resets() Stream {
 // Imitation returns a spoofed flood with the headers of the stream.
 func (s *Stream) Imitation(pps float64) Stream {
 	out := *s
-	out.PPS, out.Sources, out.Flows = pps, 0, 0
+	out.PPS = pps
+	out.Sources = 0
+	out.Flows = 0
 	return out
 }

@@ -229,7 +229,7 @@ func (n *Network) filterLinks(a, b string, on bool) error {
 		ends = append(ends, Endpoint{a, managementInterface})
 	}
 	for _, l := range n.topology.Links {
-		if l.A.Node == a && l.B.Node == b || l.A.Node == b && l.B.Node == a {
+		if l.connects(a, b) {
 			ends = append(ends, l.A, l.B)
 		}
 	}

@@ -287,7 +287,8 @@ func parsePort(text string) (Port, error) {
 	}
 	host, err := netip.ParseAddrPort(text[:i])
 	node, errNode := strconv.ParseUint(text[i+1:], 10, 16)
-	if err != nil || errNode != nil || host.Port() == 0 || node == 0 {
+	malformed := err != nil || errNode != nil
+	if malformed || host.Port() == 0 || node == 0 {
 		return Port{}, fmt.Errorf("%q is not ADDRESS:PORT:PORT, e.g. 127.0.0.1:17401:7400", text)
 	}
 	return Port{Host: host, Node: uint16(node)}, nil
@@ -355,7 +356,8 @@ func split(line string) ([]string, error) {
 		case quote != 0:
 			b.WriteRune(c)
 		case strings.ContainsRune(`'"`, c):
-			quote, open = c, true
+			quote = c
+			open = true
 		case strings.ContainsRune("$\\`", c):
 			return nil, fmt.Errorf("%q has no meaning here; there is no shell", c)
 		case unicode.IsSpace(c):

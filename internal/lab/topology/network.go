@@ -279,7 +279,7 @@ func (n *Network) plug(a, b, state string) error {
 		}
 	}
 	for i, l := range n.topology.Links {
-		if l.A.Node == a && l.B.Node == b || l.A.Node == b && l.B.Node == a {
+		if l.connects(a, b) {
 			lines = append(lines, fmt.Sprintf("link set a%d %s", i, state), fmt.Sprintf("link set b%d %s", i, state))
 		}
 	}

@@ -64,8 +64,15 @@ type Port struct {
 	Node uint16
 }
 
-// Link is a cable between two interfaces.
+// Link is a virtual cable between the interfaces of two nodes.
 type Link struct{ A, B Endpoint }
+
+// connects reports whether the link joins the nodes a and b, in either order.
+func (l Link) connects(a, b string) bool {
+	forward := l.A.Node == a && l.B.Node == b
+	backward := l.A.Node == b && l.B.Node == a
+	return forward || backward
+}
 
 // Endpoint is one end of a Link.
 type Endpoint struct{ Node, Interface string }

@@ -84,7 +84,8 @@ func walk(block []byte, indexes []int, each func(time.Time, []byte)) {
 	at := ne.Uint32(block[firstAt:])
 	for range ne.Uint32(block[packetsAt:]) {
 		p := block[at:]
-		seconds, nanoseconds, captured := ne.Uint32(p[4:]), ne.Uint32(p[8:]), ne.Uint32(p[12:])
+		seconds, nanoseconds := ne.Uint32(p[4:]), ne.Uint32(p[8:])
+		captured := ne.Uint32(p[12:])
 		begin := uint32(ne.Uint16(p[26:])) // of the IP header
 		protocol, index := binary.BigEndian.Uint16(p[linkAt+2:]), int(int32(ne.Uint32(p[linkAt+4:])))
 		if (protocol == unix.ETH_P_IP || protocol == unix.ETH_P_IPV6) && slices.Contains(indexes, index) {

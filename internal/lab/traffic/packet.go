@@ -107,7 +107,9 @@ func (d *datagram) packet(part []byte, at int, more bool) []byte {
 	const life = 64
 	if d.dst.Is4() {
 		p := make([]byte, ipv4Header, ipv4Header+len(part))
-		p[0], p[8], p[9] = 0x45, life, d.protocol
+		p[0] = 0x45 // version and header length
+		p[8] = life
+		p[9] = d.protocol
 		be.PutUint16(p[2:], uint16(ipv4Header+len(part)))
 		be.PutUint16(p[4:], uint16(d.id))
 		offset := uint16(at / 8)
@@ -121,7 +123,9 @@ func (d *datagram) packet(part []byte, at int, more bool) []byte {
 		return append(p, part...)
 	}
 	p := make([]byte, ipv6Header, ipv6Header+fragmentHeader+len(part))
-	p[0], p[6], p[7] = 0x60, d.protocol, life
+	p[0] = 0x60 // version
+	p[6] = d.protocol
+	p[7] = life
 	copy(p[8:], d.src.AsSlice())
 	copy(p[24:], d.dst.AsSlice())
 	if at > 0 || more { // RFC 8200 section 4.5
@@ -270,7 +274,9 @@ func (p *Packet) parse4(b []byte) ([]byte, bool) {
 		return nil, false
 	}
 	p.Src, p.Dst = netip.AddrFrom4([4]byte(b[12:16])), netip.AddrFrom4([4]byte(b[16:20]))
-	p.Length, p.DSCP, p.Protocol = uint32(be.Uint16(b[2:])), b[1]>>2, b[9]
+	p.Length = uint32(be.Uint16(b[2:]))
+	p.DSCP = b[1] >> 2
+	p.Protocol = b[9]
 	bits := be.Uint16(b[6:])
 	p.Fragment = flowspec.FragmentBits(bits&0x4000 != 0, bits&0x2000 != 0, bits&0x1fff)
 	return b[header:], true
@@ -285,7 +291,8 @@ func (p *Packet) parse6(b []byte) ([]byte, bool) {
 	p.Src, p.Dst = netip.AddrFrom16([16]byte(b[8:24])), netip.AddrFrom16([16]byte(b[24:40]))
 	head := be.Uint32(b)
 	p.Length = ipv6Header + uint32(be.Uint16(b[4:]))
-	p.DSCP, p.FlowLabel = uint8(head>>22&0x3f), head&0xfffff
+	p.DSCP = uint8(head >> 22 & 0x3f)
+	p.FlowLabel = head & 0xfffff
 	next, rest := b[6], b[ipv6Header:]
 	for {
 		length := 0
@@ -322,11 +329,17 @@ func (p *Packet) transport(b []byte) {
 	be := binary.BigEndian
 	switch {
 	case p.Protocol == protoTCP && len(b) >= 14:
-		p.HasPorts, p.SrcPort, p.DstPort = true, be.Uint16(b), be.Uint16(b[2:])
+		p.HasPorts = true
+		p.SrcPort = be.Uint16(b)
+		p.DstPort = be.Uint16(b[2:])
 		p.TCPFlags = be.Uint16(b[12:]) & 0x0fff
 	case p.Protocol == protoUDP && len(b) >= 4:
-		p.HasPorts, p.SrcPort, p.DstPort = true, be.Uint16(b), be.Uint16(b[2:])
+		p.HasPorts = true
+		p.SrcPort = be.Uint16(b)
+		p.DstPort = be.Uint16(b[2:])
 	case (p.Protocol == protoICMP || p.Protocol == protoICMPv6) && len(b) >= 2:
-		p.HasPorts, p.ICMPType, p.ICMPCode = true, b[0], b[1]
+		p.HasPorts = true
+		p.ICMPType = b[0]
+		p.ICMPCode = b[1]
 	}
 }

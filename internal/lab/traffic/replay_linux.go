@@ -45,7 +45,8 @@ func (r *Recording) play(ctx context.Context, file *pcap, out *wire, l *ledger) 
 			continue
 		}
 		if !begun {
-			begun, first = true, at
+			begun = true
+			first = at
 		}
 		due := r.due(first, at)
 		if due > MaxDuration {

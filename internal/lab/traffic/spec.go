@@ -189,7 +189,8 @@ func (t *Trip) check() error {
 }
 
 func (t *Trip) checkTransfer() error {
-	hasKeys := t.Upload != 0 || t.Download != 0 || t.Congestion != "" || len(t.Sources) > 0
+	hasSize := t.Upload != 0 || t.Download != 0
+	hasKeys := hasSize || t.Congestion != "" || len(t.Sources) > 0
 	seconds := min(cmp.Or(t.Every, usualEvery).Seconds(), 1)
 	switch {
 	case hasKeys && !t.UsesTLS():
@@ -205,10 +206,13 @@ func (t *Trip) checkTransfer() error {
 }
 
 func (t *Trip) checkNumbers() error {
-	if t.Every != 0 && t.Every < leastEvery || t.Patience < 0 || t.Patience > time.Minute {
+	badInterval := t.Every != 0 && t.Every < leastEvery
+	badTimeout := t.Patience < 0 || t.Patience > time.Minute
+	if badInterval || badTimeout {
 		return fmt.Errorf("every %s, patience %s: write at least %s for the one, and at most 1m for the other", t.Every, t.Patience, leastEvery)
 	}
-	if t.Size != 0 && (t.Kind != PMTUD || t.Size < 576 || t.Size > mtu) {
+	sizeOutOfRange := t.Size < 576 || t.Size > mtu
+	if t.Size != 0 && (t.Kind != PMTUD || sizeOutOfRange) {
 		return fmt.Errorf("size %d: only pmtud has one, from 576 to %d octets", t.Size, mtu)
 	}
 	if (t.Kind == Traceroute) != (t.Hops != 0) || t.Hops < 0 || t.Hops > farthest {

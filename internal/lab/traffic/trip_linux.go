@@ -221,9 +221,15 @@ func (t *Trip) askDNS(ctx context.Context) error {
 
 // askPing sends an echo request and wants the reply to it.
 func (t *Trip) askPing(ctx context.Context) error {
-	network, any4or6, request, reply, protocol := "ip4:icmp", "0.0.0.0", icmp.Type(ipv4.ICMPTypeEcho), icmp.Type(ipv4.ICMPTypeEchoReply), protoICMP
+	network := "ip4:icmp"
+	any4or6 := "0.0.0.0"
+	request, reply := icmp.Type(ipv4.ICMPTypeEcho), icmp.Type(ipv4.ICMPTypeEchoReply)
+	protocol := protoICMP
 	if t.To.Is6() {
-		network, any4or6, request, reply, protocol = "ip6:ipv6-icmp", "::", ipv6.ICMPTypeEchoRequest, ipv6.ICMPTypeEchoReply, protoICMPv6
+		network = "ip6:ipv6-icmp"
+		any4or6 = "::"
+		request, reply = ipv6.ICMPTypeEchoRequest, ipv6.ICMPTypeEchoReply
+		protocol = protoICMPv6
 	}
 	if t.From.IsValid() {
 		any4or6 = t.From.String()
@@ -304,9 +310,15 @@ func (t *Trip) askRouter(ctx context.Context) error {
 
 // prepare has the socket keep errors, and gives the packet what ends its way.
 func (t *Trip) prepare(fd int) error {
-	level, report, discover, probe, life := unix.IPPROTO_IP, unix.IP_RECVERR, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_PROBE, unix.IP_TTL
+	level := unix.IPPROTO_IP
+	report := unix.IP_RECVERR
+	discover, probe := unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_PROBE
+	life := unix.IP_TTL
 	if t.To.Is6() {
-		level, report, discover, probe, life = unix.IPPROTO_IPV6, unix.IPV6_RECVERR, unix.IPV6_MTU_DISCOVER, unix.IPV6_PMTUDISC_PROBE, unix.IPV6_UNICAST_HOPS
+		level = unix.IPPROTO_IPV6
+		report = unix.IPV6_RECVERR
+		discover, probe = unix.IPV6_MTU_DISCOVER, unix.IPV6_PMTUDISC_PROBE
+		life = unix.IPV6_UNICAST_HOPS
 	}
 	if err := unix.SetsockoptInt(fd, level, report, 1); err != nil {
 		return err

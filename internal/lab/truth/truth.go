@@ -75,7 +75,8 @@ func (t Timeline) Untruths(c Case) (out []string) {
 	add(!c.OnlyBusy && t.staysOffline(heldWithin+c.Delay, func(at Moment) bool { return at.Calm }), CalmWhileOffline)
 	add(t.lasts(checkingWithin+c.Delay, func(at Moment) bool { return at.Well && at.Probed && at.Checking }), CheckingTooLong)
 	add(t.lasts(blameWithin+c.Delay, func(at Moment) bool { return at.Well && at.BlamesRule }), HelpfulBlamed)
-	add(paged && unwell <= backWithin && !c.Exhausts && !c.OnlyBusy, PagedThoughBack)
+	pageExcused := c.Exhausts || c.OnlyBusy
+	add(paged && unwell <= backWithin && !pageExcused, PagedThoughBack)
 	return out
 }
 
