@@ -11,50 +11,63 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// These bound the memory of a result.
+// These constants limit the memory that a Result uses.
 const (
 	maxAttacks = 20_000
 	maxListed  = 256 // entries in each list of an attack
 )
 
-// Attack is what the detector would have reported, and what the cluster would have done about it.
+// Attack describes an attack that the detector would have reported, and how the cluster would have
+// responded.
 type Attack struct {
-	ID           string    `json:"id"`
-	Incident     string    `json:"incident"` // attacks on one victim without a long break share it
-	Customer     string    `json:"customer,omitempty"`
-	Targets      []string  `json:"targets"`
-	Vector       string    `json:"vector"`
-	Start        time.Time `json:"start"` // of the first report
-	End          time.Time `json:"end"`   // of the traffic, or else the last report with recent samples
-	PeakBits     float64   `json:"peak_bits_per_second"`
-	PeakPackets  float64   `json:"peak_packets_per_second"`
-	Doubtful     bool      `json:"doubtful"` // the traffic may be legitimate
-	Explanation  string    `json:"explanation"`
-	Status       string    `json:"status"`  // needs_you if it ever did, or else the last one while the traffic lasted
-	Verdict      string    `json:"verdict"` // mitigated, pending, observed or refused
-	Code         string    `json:"code"`
-	Text         string    `json:"text"`
-	Rules        []string  `json:"rules"`                   // that would have been announced at some time
-	OmittedRules bool      `json:"omitted_rules,omitempty"` // there were more than are listed
-	Suggested    []string  `json:"suggested,omitempty"`     // matches that got no rule
-	Estimate     Estimate  `json:"estimate"`
+	ID string `json:"id"`
+	// Incident is the incident ID, which attacks on one victim share unless a long break separates
+	// them.
+	Incident string    `json:"incident"`
+	Customer string    `json:"customer,omitempty"`
+	Targets  []string  `json:"targets"`
+	Vector   string    `json:"vector"`
+	Start    time.Time `json:"start"` // time of the first report
+	// End is the time at which the traffic ended, or else the time of the last report with recent
+	// samples.
+	End         time.Time `json:"end"`
+	PeakBits    float64   `json:"peak_bits_per_second"`
+	PeakPackets float64   `json:"peak_packets_per_second"`
+	Doubtful    bool      `json:"doubtful"` // the traffic may be legitimate
+	Explanation string    `json:"explanation"`
+	// Status is needs_you if the attack ever needed an operator, and otherwise its last status
+	// while the traffic lasted.
+	Status  string `json:"status"`
+	Verdict string `json:"verdict"` // mitigated, pending, observed or refused
+	Code    string `json:"code"`
+	Text    string `json:"text"`
+	// Rules lists the rules that would have been announced at some time.
+	Rules        []string `json:"rules"`
+	OmittedRules bool     `json:"omitted_rules,omitempty"` // Rules is truncated
+	Suggested    []string `json:"suggested,omitempty"`     // matches that got no rule
+	Estimate     Estimate `json:"estimate"`
 
-	harmless bool // it has been so throughout
+	harmless bool // harmless throughout its duration
 }
 
-// Estimate is what the detector expects of its matches near the attack's peak. Shares are from 0 to 1; nil is unknown.
+// Estimate holds the detector's estimates for the effect of its matches near the attack's peak.
+// Each field is a fraction from 0 to 1, or nil if it is unknown.
 type Estimate struct {
-	AttackMatched     *float64 `json:"attack_matched"`
-	LegitimateMatched *float64 `json:"legitimate_matched"` // of the worst-hit service
-	DeliveredWith     *float64 `json:"delivered_with"`     // of the legitimate traffic, with the proposed rules
-	DeliveredWithout  *float64 `json:"delivered_without"`
+	AttackMatched *float64 `json:"attack_matched"`
+	// LegitimateMatched is the matched fraction of the worst-hit legitimate service.
+	LegitimateMatched *float64 `json:"legitimate_matched"`
+	// DeliveredWith is the fraction of the legitimate traffic that is delivered with the proposed
+	// rules.
+	DeliveredWith    *float64 `json:"delivered_with"`
+	DeliveredWithout *float64 `json:"delivered_without"`
 }
 
-// attackList adds to each row of the incident store the rules that it would have got.
+// attackList builds the attacks of a Result. It combines the merged attacks in the incident store
+// with the verdicts and rules that their signals received.
 type attackList struct {
 	attacks, harmless []*Attack
-	running           map[string]*Attack // by the IDs of their reports
-	answers           []answer           // of the current second
+	running           map[string]*Attack // keyed by the attack IDs of the signals
+	answers           []answer           // verdicts of the current second
 	overflow          bool
 }
 
@@ -67,7 +80,8 @@ func (l *attackList) judged(signal *pb.Signal, verdict *pb.Verdict) {
 	l.answers = append(l.answers, answer{signal, verdict})
 }
 
-// follow takes the answers of a second, once the store has grouped their signals.
+// update applies the current second's verdicts to the attacks. It must run after the incident store
+// has merged their signals.
 func (l *attackList) follow(p *Pipeline) {
 	if len(l.answers)+len(l.running) == 0 {
 		return
@@ -98,7 +112,8 @@ func (l *attackList) follow(p *Pipeline) {
 	l.answers = nil
 }
 
-// find returns the attack of a row; nil if the list is full.
+// findOrAdd returns the Attack for a merged attack, and creates it if necessary. It moves an attack
+// that is no longer harmless to l.attacks. It returns nil if a new attack would exceed maxAttacks.
 func (l *attackList) find(row *incident.MergedAttack) *Attack {
 	var a *Attack
 	for _, report := range row.Reports {
@@ -130,6 +145,8 @@ func (a *Attack) noteStatus(row *incident.MergedAttack) {
 	}
 }
 
+// addSignal updates the attack's end, targets, peak rates, rules and description from a signal and
+// its verdict.
 func (a *Attack) add(cluster *offline.Cluster, one answer, effect *incident.SignatureEffect) {
 	signal := one.signal
 	verdict := one.verdict
@@ -143,7 +160,8 @@ func (a *Attack) add(cluster *offline.Cluster, one answer, effect *incident.Sign
 	addNew(&a.Targets, signal.GetTargets())
 	a.PeakBits = max(a.PeakBits, signal.GetBitsPerSecond())
 	a.PeakPackets = max(a.PeakPackets, signal.GetPacketsPerSecond())
-	// What is said of an attack comes from a signal that got rules, if any did, and not from its fading end.
+	// Describe the attack from a signal that received rules, if there is one, and not from a signal
+	// of its fading end.
 	nearPeak := signal.GetBitsPerSecond() >= a.PeakBits/2
 	switch {
 	case acts && !hadRules:
@@ -171,7 +189,8 @@ func (a *Attack) describe(signal *pb.Signal, verdict *pb.Verdict, effect *incide
 	}
 }
 
-// update takes the figures that a signal states, and returns its matches.
+// update copies the estimates from a signal's proposal, or else from effect. It returns the matches
+// of the proposal or of the signal's signatures.
 func (e *Estimate) update(signal *pb.Signal, effect *incident.SignatureEffect) (matches []string) {
 	if proposal := signal.GetProposal(); proposal != nil {
 		e.DeliveredWith = new(proposal.GetDeliveredWith())
@@ -191,7 +210,8 @@ func (e *Estimate) update(signal *pb.Signal, effect *incident.SignatureEffect) (
 	return matches
 }
 
-// addNew appends the texts that a list lacks, and reports whether all fit.
+// appendUnique appends the texts that are not yet in list, up to maxListed entries. It reports
+// whether all of them fit.
 func addNew(list *[]string, texts []string) bool {
 	for _, text := range texts {
 		if slices.Contains(*list, text) {

@@ -9,15 +9,18 @@ import (
 )
 
 const (
-	// queryPeriod is the flows of one query. ClickHouse sorts them in memory.
+	// queryPeriod is the time range of one query. It is short because ClickHouse sorts the flows in
+	// memory.
 	queryPeriod = time.Minute
-	// queryTimeout ends a query that hangs. It includes the replay of its flows.
+	// queryTimeout cancels a query that hangs. It includes the time spent replaying the query's
+	// flows.
 	queryTimeout = 5 * time.Minute
-	// maxFailures is how many queries in a row may fail before the store counts as gone.
+	// maxFailures is the number of consecutive failed queries after which the source stops reading.
 	maxFailures = 5
 )
 
-// ClickHouse returns the flows of akvorado between two times. A minute that cannot be read is noted and skipped.
+// ClickHouse returns a Source for the flows between since and until in akvorado's ClickHouse
+// database. If a minute cannot be read, the source records a note and skips it.
 func ClickHouse(ctx context.Context, cfg clickhouse.Config, since, until time.Time) (Source, error) {
 	first, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()

@@ -17,8 +17,10 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/nfdump"
 )
 
-// Files returns a source for each capture and nfdump file, also of those in and below directories. It leaves out files that are known
-// to lie outside a period, whose ends may be zero. Files that cannot be used are noted. A path that does not exist is an error.
+// Files returns a Source for each capture or nfdump file in paths, and searches directories
+// recursively. It omits files that are known to lie outside the period from since to until, either
+// of which may be zero. It calls note for each unusable file, and returns an error if a path does
+// not exist.
 func Files(ctx context.Context, paths []string, since, until time.Time, note Note) ([]Source, error) {
 	s := survey{since: since, until: until, note: note, seen: map[string]bool{}}
 	for _, path := range paths {
@@ -29,15 +31,18 @@ func Files(ctx context.Context, paths []string, since, until time.Time, note Not
 	return s.sources, nil
 }
 
-// survey finds the files of a replay.
+// fileScanner walks the input paths of a replay and collects a Source for each usable file.
 type survey struct {
 	since, until time.Time
 	note         Note
-	seen         map[string]bool // by real path, so that links neither repeat a file nor loop
-	sources      []Source
+	// seen holds the resolved paths that were visited, so that symbolic links cause neither
+	// duplicates nor loops.
+	seen    map[string]bool
+	sources []Source
 }
 
-// visit adds a file or a directory, and follows symbolic links.
+// visit adds the file at path, or all files under it if it is a directory. It follows symbolic
+// links.
 func (s *survey) visit(ctx context.Context, path string) error {
 	info, err := os.Stat(path)
 	if err != nil {
@@ -90,7 +95,8 @@ var (
 	errOutside = errors.New("it is outside the period")
 )
 
-// openFile returns a source, an error, or both for a file that is usable in part.
+// openFile detects the format of a file and returns a Source for it. For a damaged file that is
+// partly usable, it returns both a Source and an error.
 func (s *survey) openFile(ctx context.Context, path string, info os.FileInfo) (Source, error) {
 	if !info.Mode().IsRegular() {
 		return Source{}, errors.New("it is not a regular file; write the stream to one first")
@@ -113,7 +119,8 @@ func (s *survey) openFile(ctx context.Context, path string, info os.FileInfo) (S
 	if err != nil {
 		return Source{}, err
 	}
-	// The earlier of two packets, since a damaged time must not keep the file waiting.
+	// Use the earlier of the first two timestamps, so that one corrupt timestamp cannot delay the
+	// whole file.
 	for range 2 {
 		record, err := packets.Next()
 		if err != nil {
@@ -123,7 +130,9 @@ func (s *survey) openFile(ctx context.Context, path string, info os.FileInfo) (S
 			source.Start = record.Time
 		}
 	}
-	// No packet is younger than its file, if both times are from one clock. The templates may be in an earlier file than the flows.
+	// Skip a file that was last modified before the period: if both times come from one clock, no
+	// packet is newer than its file. The margin keeps earlier files that may hold the templates for
+	// the flows.
 	if written := info.ModTime(); written.After(source.Start) && written.Add(decode.RefreshTime).Before(s.since) {
 		return Source{}, errOutside
 	}
@@ -165,7 +174,7 @@ func (s *survey) nfdumpSource(ctx context.Context, source Source) (Source, error
 	return source, err
 }
 
-// newCaptureReader reads a capture that may be compressed with gzip.
+// newCaptureReader returns a reader for a packet capture, which may be compressed with gzip.
 func newCaptureReader(input *bufio.Reader) (*capture.Reader, error) {
 	head, _ := input.Peek(2) // the capture reader reports a short file
 	if string(head) != "\x1f\x8b" {
@@ -190,7 +199,8 @@ func (r *countingReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// isExport reports whether a payload begins like sFlow v5, NetFlow v5 or v9, or IPFIX.
+// isFlowExport reports whether a UDP payload starts with the version number of sFlow v5, NetFlow v5
+// or v9, or IPFIX.
 func isExport(payload []byte) bool {
 	if len(payload) < 4 {
 		return false
@@ -199,6 +209,8 @@ func isExport(payload []byte) bool {
 	return version == 5 || version == 9 || version == 10 || binary.BigEndian.Uint32(payload) == 5
 }
 
+// readCapture calls each for every flow export datagram in a capture file, after reassembling IP
+// fragments. It calls note to summarise the packets that it could not use.
 func readCapture(path string, size float64, note Note, each func(*Event) bool) error {
 	file, err := os.Open(path)
 	if err != nil {

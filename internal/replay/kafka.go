@@ -9,9 +9,10 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/kafka"
 )
 
-// Kafka returns a source for each partition of akvorado's topic, from a past time to its present end.
+// Kafka returns a Source for each partition of akvorado's Kafka topic. The sources cover the time
+// from shortly before since to the current end of the partition.
 func Kafka(ctx context.Context, cfg *kafka.Config, since time.Time) ([]Source, error) {
-	since = since.Add(-decode.RefreshTime) // for the templates
+	since = since.Add(-decode.RefreshTime) // start early to receive the templates
 	spans, err := cfg.Past(ctx, since)
 	if err != nil {
 		return nil, err

@@ -10,7 +10,8 @@ import (
 	"github.com/tidegate/tidegate/internal/format"
 )
 
-// noteGaps says what detection could not see, so that an empty list is not taken for a quiet network.
+// noteGaps adds notes about input that was skipped and about attacks that detection may have
+// missed, so that an empty result is not mistaken for a quiet network.
 func (p *player) noteGaps() {
 	note := p.result.Note
 	if p.bad > 0 {
@@ -56,9 +57,11 @@ func (p *player) noteGaps() {
 	}
 }
 
-// noteExporter says what an exporter's records lack.
+// noteExporter adds notes about an exporter's ignored flows, and about fields and timestamps that
+// its records lack.
 func (p *player) noteExporter(e detect.ExporterStatus) {
-	// untimedShare is the part of the records from which missing times matter. A few flows begin and end in the same millisecond.
+	// Missing timestamps are reported if more than one in untimedShare records lacks them. A few
+	// are normal, because some flows start and end in the same millisecond.
 	const untimedShare = 1000
 	note := p.result.Note
 	if e.Ignored > 0 {
@@ -74,9 +77,10 @@ func (p *player) noteExporter(e detect.ExporterStatus) {
 	}
 }
 
-// noteHandler turns the warnings that a collector would log into notes, one for each message and subject.
+// noteHandler is a slog.Handler that turns the warnings that a collector would log into notes. It
+// records each message once per exporter or customer.
 type noteHandler struct {
-	mu   sync.Mutex // guards both fields
+	mu   sync.Mutex // guards note and seen
 	note Note
 	seen map[string]bool
 }
@@ -88,7 +92,7 @@ func (h *noteHandler) Handle(_ context.Context, r slog.Record) error {
 	subject := r.Message
 	for a := range r.Attrs {
 		switch a.Key {
-		case "attack", "advice": // the result lists the attacks and the ignored flows
+		case "attack", "advice": // the result already lists attacks and ignored flows
 			return nil
 		case "exporter", "customer":
 			subject += a.String()

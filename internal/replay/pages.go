@@ -7,32 +7,37 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// maxPages bounds the memory of a result. Further pages are only counted.
+// maxPages limits the number of pages that a Result lists, to bound its memory. Further pages are
+// only counted.
 const maxPages = 10_000
 
-// Page is one call for the person on call. Overlapping alerts about one victim are one page.
+// Page is one notification of the on-call operator. Overlapping alerts about the same victim count
+// as one page.
 type Page struct {
 	Start    time.Time `json:"start"`
 	End      time.Time `json:"end"`
 	Customer string    `json:"customer,omitempty"`
-	Alerts   []string  `json:"alerts"`  // their names
-	Summary  string    `json:"summary"` // of the first alert, when it fired
-	// Uncertain says that the page began while the customer had rules. Recorded traffic does not recover under them, as live traffic may.
+	Alerts   []string  `json:"alerts"`  // alert names
+	Summary  string    `json:"summary"` // summary of the first alert
+	// Uncertain is true if the customer already had rules when the page began. Rules cannot affect
+	// recorded traffic, whereas live traffic might have recovered and caused no page.
 	Uncertain bool `json:"uncertain"`
 }
 
-// Paging is the pages that the traffic would have raised without probes.
+// Paging holds the pages that the replayed traffic would have raised without probes.
 type Paging struct {
 	Pages          []*Page `json:"pages"`
-	PageCount      int     `json:"page_count"` // with those that are not listed
+	PageCount      int     `json:"page_count"` // includes pages that Pages omits
 	UncertainPages int     `json:"uncertain_page_count"`
-	PagesPerWeek   float64 `json:"pages_per_week"`   // extrapolated from Seconds
-	Seconds        int     `json:"replayed_seconds"` // without the skipped part of long gaps
+	PagesPerWeek   float64 `json:"pages_per_week"` // extrapolated from Seconds
+	// Seconds is the simulated time, excluding the skipped parts of long gaps.
+	Seconds int `json:"replayed_seconds"`
 
-	firing map[string]*Page // by the alerts' label incident
+	firing map[string]*Page // keyed by the alert label "incident"
 }
 
-// follow takes the alerts of one second.
+// recordAlerts starts, extends and ends pages according to the pipeline's current alerts. It must
+// be called once per simulated second.
 func (g *Paging) follow(p *Pipeline) {
 	const week = 7 * 24 * time.Hour
 	now := p.Cluster.Now()

@@ -1,4 +1,9 @@
-// Package replay runs flows through the decoder, the detector and the policy engine in simulated time. It announces nothing.
+// Package replay runs recorded flows through the decoder, the detector and the policy engine in
+// simulated time, to show what tidegate would have done. It announces no routes.
+//
+// Files, ClickHouse and Kafka return Sources of recorded Events. Run merges them in time order,
+// feeds them to a Pipeline, and collects the attacks and pages in a Result. The CLI calls Run, and
+// the benchmarks in integration/calm and integration/defence drive a Pipeline directly.
 package replay
 
 import (
@@ -25,10 +30,12 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// inventoryInterval is how often the detector asks for the inventory, as it does in a collector.
+// inventoryInterval is how often the pipeline refreshes the detector's inventory. A collector uses
+// the same interval.
 const inventoryInterval = 15 * time.Second
 
-// duplicatesShare is the detector's memory divided by that of the duplicate filter, as in a collector.
+// duplicatesShare is the ratio of the detector's memory to that of the duplicate filter. A
+// collector uses the same ratio.
 const duplicatesShare = 16
 
 // hashSeed replaces the random hash seeds of a collector, so that the same input always causes the
@@ -41,42 +48,47 @@ type Config struct {
 	Documents []*pb.Document // the inventory and the policies
 	Decode    decode.Config
 	Detect    detect.Config
-	// Judged is told of every signal and its verdict. It may be nil.
+	// Judged is called with every signal and its verdict. It may be nil.
 	Judged func(*pb.Signal, *pb.Verdict)
-	// Measure keeps recent flows for the leader's estimates and its harm check. As in a collector, they get as much memory as the detector.
+	// Measure enables a store of recent flows, which the leader's estimates and harm check need. As
+	// in a collector, the store gets as much memory as the detector.
 	Measure bool
-	// Probes stands in for the leader's prober. It may be nil.
+	// Probes returns a customer's probe results, in place of the leader's prober. It may be nil.
 	Probes func(customer string) congestion.Probes
-	// Recorded says that the routers never had the rules. That they forwarded a packet then does not show that a rule fails.
+	// Recorded indicates that the flows come from routers that never had the rules. A forwarded
+	// packet then does not count as evidence that a rule is ineffective.
 	Recorded bool
 }
 
-// Pipeline is a collector with detection, and a cluster. It is for one goroutine.
+// Pipeline simulates a collector with its detector, and a cluster that evaluates the detector's
+// signals. It is not safe for concurrent use.
 type Pipeline struct {
 	Decoder  *decode.Decoder
 	Detector *detect.Detector
 	Cluster  *offline.Cluster
-	// Incidents is what a node would show and alert about.
+	// Incidents holds the incidents that a node would display and alert on.
 	Incidents *incident.Store
 	Ports     *ports.Meter
 
-	// Flows counts those that were decoded, and Duplicates those of them that others account for.
+	// Flows is the number of decoded flows. Duplicates is the number of those whose traffic other
+	// flows already account for.
 	Flows, Duplicates uint64
 
-	judged        func(*pb.Signal, *pb.Verdict)
-	probes        func(customer string) congestion.Probes
-	recorded      bool
-	sieve         *collector.Sieve
-	received      time.Time     // of the datagram that is being decoded
-	feed          uint16        // its port and protocol version
-	delay         time.Duration // by which it is late
+	judged   func(*pb.Signal, *pb.Verdict)
+	probes   func(customer string) congestion.Probes
+	recorded bool
+	sieve    *collector.Sieve
+	received time.Time // arrival time of the current event
+	// feed identifies the current datagram's stream by its destination port and protocol version.
+	feed          uint16
+	delay         time.Duration // lateness of the current event
 	inventory     *pb.ListTargetsResponse
 	nextInventory time.Time
 	scheduler     *analyzer.Scheduler
 	samples       *collector.Simulated // nil without Config.Measure
 }
 
-// NewPipeline returns a pipeline whose clock stands at start.
+// NewPipeline returns a Pipeline whose simulated clock is set to start.
 func NewPipeline(cfg Config, start time.Time, log *slog.Logger) (*Pipeline, error) {
 	cluster, err := offline.New(cfg.Documents, start)
 	if err != nil {
@@ -92,7 +104,8 @@ func NewPipeline(cfg Config, start time.Time, log *slog.Logger) (*Pipeline, erro
 	return p, p.poll(context.Background(), start)
 }
 
-// watchIncidents wires the incidents as a leader does.
+// watchIncidents creates the incident store and its analyzer, and connects them to the cluster as a
+// leader does.
 func (p *Pipeline) watchIncidents(cfg Config, log *slog.Logger) {
 	var store flow.Sampler
 	if cfg.Measure {
@@ -115,12 +128,14 @@ func (p *Pipeline) watchIncidents(cfg Config, log *slog.Logger) {
 	}
 }
 
-// Datagram takes a datagram of an exporter. After an error, the flows before the damage count.
+// Datagram processes an export datagram that arrived from an exporter at the given time. If it
+// returns a decoding error, the flows before the damaged part have still been processed.
 func (p *Pipeline) Datagram(from netip.Addr, at time.Time, datagram []byte) error {
 	return p.read(&Event{From: netip.AddrPortFrom(from, 0), At: at, Datagram: datagram}, at)
 }
 
-// read takes an event, which counts for now.
+// processEvent decodes an event and processes its flows at the simulated time now, which may be
+// later than e.At.
 func (p *Pipeline) read(e *Event, now time.Time) error {
 	p.received = now
 	p.delay = now.Sub(e.At)
@@ -145,12 +160,13 @@ func (p *Pipeline) read(e *Event, now time.Time) error {
 	return err
 }
 
-// flow takes one from the decoder.
+// processFlow receives a flow from the decoder. Unless the duplicate filter drops the flow, it
+// passes it to the detector and the flow store.
 func (p *Pipeline) flow(f *decode.Flow) {
 	at := p.received
 	p.Flows++
 	if p.sieve.Keeps(at, f, p.feed) {
-		f.Age += p.delay // so that a backlog is not taken for a burst
+		f.Age += p.delay // a backlog must not look like a burst
 		f.Forwarded = f.Forwarded && !p.recorded
 		p.Detector.Add(at, f)
 		if p.samples != nil {
@@ -160,7 +176,8 @@ func (p *Pipeline) flow(f *decode.Flow) {
 	p.Duplicates = p.sieve.Duplicates
 }
 
-// Step does the work of one second: the leader's timers, the detector's tick, the verdicts on its signals, and the incidents.
+// Step simulates one second. It runs the leader's timers and the detector, evaluates the detector's
+// signals, and updates the incidents.
 func (p *Pipeline) Step(ctx context.Context, now time.Time) error {
 	p.Cluster.Advance(now)
 	if !now.Before(p.nextInventory) {
@@ -180,7 +197,7 @@ func (p *Pipeline) Step(ctx context.Context, now time.Time) error {
 		p.samples.Advance(now)
 	}
 	p.scheduler.Step(ctx)
-	p.Incidents.Unsaved(false) // there is no history to take them
+	p.Incidents.Unsaved(false) // discard them: a replay has no history
 	return err
 }
 
@@ -200,7 +217,7 @@ func (p *Pipeline) poll(ctx context.Context, now time.Time) error {
 	return err
 }
 
-// connection is the detector's view of the cluster.
+// offlineConnection connects the detector to the simulated cluster, in place of an API client.
 type connection struct {
 	*offline.Cluster
 	judged func(*pb.Signal, *pb.Verdict)
@@ -217,7 +234,7 @@ func (c connection) Report(_ context.Context, signals ...*pb.Signal) ([]*pb.Verd
 	return verdicts, nil
 }
 
-// ReportOnce is Report, which never retries either.
+// ReportOnce is the same as Report, because the simulated cluster needs no retries.
 func (c connection) ReportOnce(ctx context.Context, signals ...*pb.Signal) ([]*pb.Verdict, error) {
 	return c.Report(ctx, signals...)
 }

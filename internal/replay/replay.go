@@ -14,43 +14,50 @@ import (
 )
 
 const (
-	// longestPause is how much of a gap in the flows is played second by second. The rest is skipped.
+	// maxSimulatedGap is how much of a gap in the flows is simulated second by second. The rest of
+	// the gap is skipped.
 	longestPause = 10 * time.Minute
-	// maxLateness is how far behind the clock a record may be and still count, as in a collector that reads Kafka.
+	// maxLateness is how far a record may lag behind the simulated clock and still be processed. A
+	// collector that reads Kafka has the same limit.
 	maxLateness = kafka.MaxLag
-	// maxNotes bounds the notes of a result.
+	// maxNotes limits the number of notes in a Result.
 	maxNotes = 1000
 )
 
-// ErrNoFlows says that the input has no flow in the period.
+// ErrNoFlows is returned by Run if the input has no flows in the selected period.
 var ErrNoFlows = errors.New("the input has no flows to replay")
 
-// Options says what to replay.
+// Options configures a replay: the pipeline, the period and progress reporting.
 type Options struct {
 	Config
-	Since, Until time.Time // zero: no bound
+	Since, Until time.Time // zero means unbounded
 	// Progress is called for every simulated second. It may be nil.
 	Progress func(result *Result, done float64)
 }
 
-// Result is what a replay found.
+// Result holds the attacks, pages and notes that a replay produced.
 type Result struct {
-	From       time.Time `json:"from"`
-	To         time.Time `json:"to"`
-	Flows      uint64    `json:"flows"`
-	Duplicates uint64    `json:"duplicates"` // flows that others account for
+	From  time.Time `json:"from"`
+	To    time.Time `json:"to"`
+	Flows uint64    `json:"flows"`
+	// Duplicates is the number of flows whose traffic other flows already account for.
+	Duplicates uint64    `json:"duplicates"`
 	Attacks    []*Attack `json:"attacks"`
-	Harmless   []*Attack `json:"harmless,omitempty"` // surges that may be legitimate, and are small for the line
-	Notes      []string  `json:"notes"`              // what was left out, and what detection could not see
+	// Harmless lists traffic surges that may be legitimate and are small relative to the line's
+	// capacity.
+	Harmless []*Attack `json:"harmless,omitempty"`
+	// Notes describes skipped input and the blind spots of detection.
+	Notes []string `json:"notes"`
 	Paging
-	// Probes is false: recordings have no answers to probes.
+	// Probes is always false, because recordings contain no probe responses.
 	Probes bool `json:"probes"`
 
-	// Detector has the baselines at the end.
+	// Detector is the replay's detector, which holds the baselines learned by the end.
 	Detector *detect.Detector `json:"-"`
 }
 
-// Note adds to the notes.
+// Note appends a formatted note to r.Notes. After maxNotes notes, it appends one line about the
+// omission and drops the rest.
 func (r *Result) Note(format string, args ...any) {
 	switch {
 	case len(r.Notes) < maxNotes:
@@ -60,7 +67,7 @@ func (r *Result) Note(format string, args ...any) {
 	}
 }
 
-// player feeds a pipeline, and keeps its clock.
+// player feeds events to a Pipeline and advances the simulated clock.
 type player struct {
 	Options
 	result   *Result
@@ -71,10 +78,11 @@ type player struct {
 
 	late, bad int
 	firstBad  error
-	unchecked string // why the harm check first failed
+	unchecked string // first reason why the harm check failed
 }
 
-// Run replays the sources into the result. When ctx ends, the result has what was found until then.
+// Run replays the sources and stores the outcome in result. If ctx is cancelled, result holds the
+// findings up to that point.
 func Run(ctx context.Context, options Options, sources []Source, result *Result) error {
 	p := &player{Options: options, result: result, input: newMerger(sources)}
 	defer p.input.close()
@@ -113,7 +121,8 @@ func (p *player) play(ctx context.Context) error {
 	}
 }
 
-// advance plays the seconds up to a time.
+// advance simulates each second up to the time to, but skips the part of a gap that exceeds
+// maxSimulatedGap. The first call starts the replay.
 func (p *player) advance(ctx context.Context, to time.Time) error {
 	if p.nextTick.IsZero() {
 		return p.begin(to.UTC())
@@ -132,7 +141,7 @@ func (p *player) advance(ctx context.Context, to time.Time) error {
 	return nil
 }
 
-// open makes the pipeline, unless there is one.
+// ensurePipeline creates the pipeline with its clock at start, unless it already exists.
 func (p *player) open(start time.Time) (err error) {
 	if p.pipeline == nil {
 		cfg := p.Config
@@ -144,7 +153,8 @@ func (p *player) open(start time.Time) (err error) {
 	return err
 }
 
-// prime reads the templates and sampling rates in a datagram from before the period.
+// loadTemplates reads the templates and sampling rates from a datagram that precedes the replayed
+// period.
 func (p *player) prime(e *Event) error {
 	if e.Datagram == nil {
 		return nil
@@ -152,7 +162,7 @@ func (p *player) prime(e *Event) error {
 	if err := p.open(p.Since.UTC()); err != nil {
 		return err
 	}
-	// Damage outside the period is not worth a note.
+	// Decoding errors outside the period are not worth a note.
 	_, _ = p.pipeline.Decoder.Read(decode.Input{From: e.From, At: e.At, Data: e.Datagram, Stale: true, SenderIsExporter: e.SenderIsExporter})
 	return nil
 }
@@ -170,6 +180,7 @@ func (p *player) begin(start time.Time) error {
 	return nil
 }
 
+// tick simulates the next second and updates the result.
 func (p *player) tick(ctx context.Context) error {
 	if err := errors.Join(ctx.Err(), p.pipeline.Step(ctx, p.nextTick)); err != nil {
 		return err
@@ -188,6 +199,8 @@ func (p *player) tick(ctx context.Context) error {
 	return nil
 }
 
+// processEvent passes an event to the pipeline, unless it is more than maxLateness old. It counts
+// late events and decoding errors.
 func (p *player) take(e *Event) {
 	if e.At.After(p.result.To) {
 		p.result.To = e.At.UTC()

@@ -10,10 +10,11 @@ import (
 	"slices"
 )
 
-// runLength is how many events are sorted in memory, about 30 MB.
+// runLength is the number of events that are sorted in memory at a time. They occupy about 30 MB.
 const runLength = 100_000
 
-// sorted returns a source of stored flows in the order of time. It is an external merge sort, with runs of the given length.
+// sorted returns a Source that yields the stored flows of s in time order. It uses an external
+// merge sort with runs of the given length.
 func (s Source) sorted(length int) Source {
 	unsorted := s.Read
 	s.Read = func(ctx context.Context, note Note, each func(*Event) bool) {
@@ -48,7 +49,7 @@ func (s Source) sorted(length int) Source {
 	return s
 }
 
-// spool keeps sorted runs in a temporary file.
+// spool stores the sorted runs of an external merge sort in a temporary file.
 type spool struct {
 	file *os.File
 	size int64
@@ -61,7 +62,9 @@ func (s *spool) add(run []*Event) (err error) {
 		if err != nil {
 			return err
 		}
-		_ = os.Remove(s.file.Name()) // so that a killed replay leaves nothing; where that fails, close does it
+		// Unlink the file now, so that a killed replay leaves nothing behind. If that fails, close
+		// removes it.
+		_ = os.Remove(s.file.Name())
 	}
 	slices.SortStableFunc(run, func(a, b *Event) int { return a.At.Compare(b.At) })
 	buffered := bufio.NewWriter(s.file)
@@ -99,6 +102,6 @@ func readRun(from io.Reader, note Note, each func(*Event) bool) {
 
 func (s *spool) close() {
 	if s.file != nil {
-		_ = errors.Join(s.file.Close(), os.Remove(s.file.Name())) // nothing in it is needed any more
+		_ = errors.Join(s.file.Close(), os.Remove(s.file.Name())) // the data is no longer needed
 	}
 }

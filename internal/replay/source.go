@@ -11,34 +11,40 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/decode"
 )
 
-// Event is a datagram or a flow, and when it was received. Its Datagram is valid until the next event.
+// Event is a recorded export datagram or a stored flow, with the time at which it was received.
+// Datagram is valid only until the next event is read.
 type Event struct {
 	At       time.Time
-	From     netip.AddrPort // the port is 0 if the source lacks it
-	Port     uint16         // that the datagram was sent to, likewise
-	Datagram []byte         // nil: the event is Flow
+	From     netip.AddrPort // the port is 0 if unknown
+	Port     uint16         // destination port, or 0 if unknown
+	Datagram []byte         // nil if the event is a stored Flow
 	Flow     decode.Stored
-	Done     float64 // the share of its source that has been read
+	Done     float64 // fraction of the source read so far
 
-	Unordered, SenderIsExporter bool // as in decode.Input
+	// Unordered and SenderIsExporter have the same meaning as in decode.Input.
+	Unordered, SenderIsExporter bool
 }
 
-// Source is a file or a period of a flow store.
+// Source is one input of a replay: a file, a Kafka partition or a period of a flow store.
 type Source struct {
 	Name  string
-	Start time.Time // no event is earlier
-	Size  float64   // its weight in the progress
-	// Read passes on the events, about in the order of time, until each returns false. It notes what it cannot use.
+	Start time.Time // lower bound for the events' times
+	Size  float64   // weight in the overall progress
+	// Read calls each for the source's events, roughly in time order, until each returns false. It
+	// calls note for input that it cannot use.
 	Read func(ctx context.Context, note Note, each func(*Event) bool)
 }
 
-// Note records a sentence about input that was left out, or about what detection could not see.
+// Note records a formatted message about skipped input or a blind spot of detection.
 type Note func(format string, args ...any)
 
-// maxJump is the longest step in time that one event may take on its own word.
+// maxTimeJump is the largest time step between two events that is accepted without confirmation by
+// the following event.
 const maxJump = time.Minute
 
-// events returns a source's events without those whose time is far from both neighbours: one of them would move the clock for good.
+// plausibleEvents returns the source's events, but drops an event whose timestamp is far from those
+// of both its neighbours and out of order. A single corrupt timestamp would otherwise advance the
+// simulated clock permanently.
 func (s Source) events(ctx context.Context, note Note) iter.Seq[*Event] {
 	return func(yield func(*Event) bool) {
 		var last time.Time
@@ -77,7 +83,7 @@ func (s Source) events(ctx context.Context, note Note) iter.Seq[*Event] {
 	}
 }
 
-// cursor is an open source and its next event.
+// cursor holds an open Source and its next event.
 type cursor struct {
 	size  float64
 	event *Event
@@ -85,12 +91,13 @@ type cursor struct {
 	stop  func()
 }
 
-// merger reads sources in the order of time. Only those that overlap in time are open at once.
+// merger merges the events of several sources in time order. It keeps only the sources open that
+// overlap in time.
 type merger struct {
-	waiting         []Source // by their start
+	waiting         []Source // sorted by start time
 	open            []*cursor
-	taken           *cursor // whose event was returned last
-	total, finished float64 // sizes
+	taken           *cursor // source of the last returned event
+	total, finished float64 // sums of Source.Size
 }
 
 func newMerger(sources []Source) *merger {
@@ -102,7 +109,7 @@ func newMerger(sources []Source) *merger {
 	return m
 }
 
-// next returns the earliest event; nil at the end.
+// next returns the earliest remaining event, or nil if all sources are exhausted.
 func (m *merger) next(ctx context.Context, note Note) *Event {
 	if m.taken != nil {
 		m.advance(m.taken)
@@ -138,7 +145,7 @@ func (m *merger) advance(c *cursor) {
 	}
 }
 
-// done returns the share of all input that has been read.
+// progress returns the fraction of the whole input that has been read.
 func (m *merger) done() float64 {
 	done := m.finished
 	for _, c := range m.open {

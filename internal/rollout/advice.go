@@ -10,11 +10,14 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Advice names the policies and customers that get less from the built-in detector than they could. Detectors are those with collectors.
+// Advice returns advice about the policies and customers whose settings limit the benefit of the
+// built-in detector. detectors lists the names of the detectors that have collectors.
 func Advice(s *policy.State, detectors []string) []*pb.Advice {
 	return append(policyAdvice(s, detectors), capacityAdvice(s, func(string) bool { return true })...)
 }
 
+// capacityAdvice lists the selected customers that have neither a capacity nor ports in their
+// document.
 func capacityAdvice(s *policy.State, selected func(customer string) bool) []*pb.Advice {
 	var names []string
 	for c := range s.Customers() {
@@ -31,7 +34,8 @@ func policyAdvice(s *policy.State, detectors []string) []*pb.Advice {
 	return append(proposalAdvice(s), confidenceAdvice(s, detectors)...)
 }
 
-// proposalAdvice names the policies that act, if none of them takes the detector's proposals.
+// proposalAdvice lists the policies that are not in observe mode, if no policy has "require:
+// proposal" to accept the detector's proposals.
 func proposalAdvice(s *policy.State) []*pb.Advice {
 	var names []string
 	for _, p := range policies(s) {
@@ -50,15 +54,20 @@ func proposalAdvice(s *policy.State) []*pb.Advice {
 		"None of the policies (%s) has require: proposal, so a flood that resembles legitimate traffic may get no rule. %s.", fix)
 }
 
-// The confidences that the built-in detector states for unwanted traffic, and for other harmful floods with a clean signature.
+// These are the confidences that the built-in detector reports for unwanted traffic, and for other
+// harmful floods with a clean signature.
 const (
 	unwantedConfidence = 0.95
 	floodConfidence    = 0.85
 )
 
+// confidenceAdvice lists the policies and safeguards whose confidence threshold is above the
+// confidence that a detector reports for harmful floods.
 func confidenceAdvice(s *policy.State, detectors []string) (out []*pb.Advice) {
 	if len(detectors) == 0 {
-		detectors = []string{""} // collectors from before level 5 do not report
+		// Collectors from before cluster level 5 do not report their status, so assume one fully
+		// trusted detector.
+		detectors = []string{""}
 	}
 	for _, detector := range detectors {
 		trust := 1.0
@@ -86,8 +95,9 @@ func confidenceAdvice(s *policy.State, detectors []string) (out []*pb.Advice) {
 	return out
 }
 
-// startsAbove reports whether a document's high threshold keeps a mitigation from starting. One for a later step, such as a
-// blackhole, is usual and needs no advice.
+// thresholdPreventsStart reports whether a document's confidence threshold prevents a signal with
+// the given confidence from starting a mitigation. A high threshold for a later escalation step,
+// such as a blackhole, is normal and needs no advice.
 func startsAbove(s *policy.State, ref inventory.DocumentRef, confidence float64) bool {
 	if ref.Kind == inventory.KindSafeguards {
 		floors := s.Safeguards().MinConfidence
@@ -95,6 +105,6 @@ func startsAbove(s *policy.State, ref inventory.DocumentRef, confidence float64)
 	}
 	p, _ := s.Policy(ref.Name)
 	inStep := slices.ContainsFunc(p.Ladder, func(step inventory.Step) bool { return step.MinConfidence > confidence })
-	inCondition := !inStep && p.TrustHints <= confidence // no other place is left
+	inCondition := !inStep && p.TrustHints <= confidence // the threshold must be in the condition
 	return max(p.MinConfidence, p.First().MinConfidence) > confidence || inCondition
 }

@@ -9,7 +9,9 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// Cautions says what an apply does to detection modes, and which of its detection settings have no effect. S is the state before it.
+// Cautions returns warnings for an apply request: how it changes detection modes, which of its
+// detection settings have no effect, and which new prefixes a provider's filter may reject. s is
+// the state before the apply.
 func Cautions(s *policy.State, collectors *collectorhealth.Registry, applied []inventory.Document, removed []inventory.DocumentRef) (out []string) {
 	var ignored, dropped []string
 	changed := map[inventory.DetectionMode][]string{}
@@ -23,7 +25,8 @@ func Cautions(s *policy.State, collectors *collectorhealth.Registry, applied []i
 		mode := inventory.DetectionOf(d).Mode
 		stored := s.StoredMode(ref)
 		switch {
-		case ref.Kind == inventory.KindDetector && len(detectors) > 0 && !slices.Contains(detectors, ref.Name): // it has no effect
+		case ref.Kind == inventory.KindDetector && len(detectors) > 0 && !slices.Contains(detectors, ref.Name):
+			// No collector uses this document.
 		case mode == "" && losesMode(ref):
 			dropped = append(dropped, ref.String())
 		case mode == "" || mode == stored:
@@ -54,8 +57,9 @@ func Cautions(s *policy.State, collectors *collectorhealth.Registry, applied []i
 	return append(out, providerCautions(s, applied)...)
 }
 
-// keptModes returns the customers whose stored mode may surprise: it differs from a new mode of the network, or they were deleted
-// and are added again.
+// customersKeepingMode returns the IDs of the customers that keep a detection mode set by an
+// earlier command, where that may be unexpected. Either the mode differs from a new mode in a
+// Detector document, or the customer was deleted and is being added again.
 func keptModes(s *policy.State, documents []inventory.Document, detectors []string) (ids []string) {
 	for _, d := range documents {
 		ref := d.Ref()
@@ -79,7 +83,9 @@ func keptModes(s *policy.State, documents []inventory.Document, detectors []stri
 	return slices.Compact(ids)
 }
 
-// statedLive returns the customers for which the documents ask for mitigation.
+// customersRequestedLive returns the IDs of the customers for which the documents set the detection
+// mode to mitigate: in their own document, or in a Detector document if they have no mode of their
+// own.
 func statedLive(s *policy.State, documents []inventory.Document, detectors []string) (ids []string) {
 	for _, d := range documents {
 		switch {

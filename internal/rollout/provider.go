@@ -9,7 +9,9 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// providerCautions warns of new address space. The import filter that router setup has printed for a provider rejects rules for it.
+// providerCautions returns a warning for each provider's router if the applied documents add
+// official prefixes. The import filter that `tidegate router setup` printed earlier rejects rules
+// for new prefixes.
 func providerCautions(s *policy.State, applied []inventory.Document) (out []string) {
 	for r := range s.Routers() {
 		if !r.Provider {
@@ -23,7 +25,8 @@ func providerCautions(s *policy.State, applied []inventory.Document) (out []stri
 	return out
 }
 
-// addedSpace returns the official prefixes of the documents that no customer has yet.
+// newOfficialPrefixes returns the address space in the applied customers' official prefixes that is
+// not yet an official prefix of any customer.
 func addedSpace(s *policy.State, applied []inventory.Document) []netip.Prefix {
 	var before, after []netip.Prefix
 	for _, d := range applied {

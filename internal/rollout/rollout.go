@@ -1,5 +1,9 @@
-// Package rollout says what an operator should know before going live, before an apply that changes a detection mode, and after an
-// upgrade. It changes nothing. Package api calls it.
+// Package rollout generates advice for operators who introduce automatic mitigation. Trial
+// summarises a trial in observe mode and lists what is missing before going live. Cautions warns
+// about the effects of an apply, and Advice points out settings that limit detection, for example
+// after an upgrade.
+//
+// The package does not modify any state. Package api calls it.
 package rollout
 
 import (
@@ -12,7 +16,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Facts is what a node knows about a trial.
+// Facts holds the state from which Trial evaluates a trial in observe mode.
 type Facts struct {
 	State            *policy.State
 	Collectors       *collectorhealth.Registry
@@ -21,7 +25,8 @@ type Facts struct {
 	HasAlertReceiver bool
 }
 
-// Trial returns the tally and what is missing for some customers, or for all if none is named.
+// Trial counts the incidents that were reported in observe mode, and lists what is missing before
+// going live. It covers the given customers, or all if customers is empty.
 func Trial(f Facts, customers []string) *pb.GetTrialResponse {
 	status := f.Collectors.Status(f.State, "")
 	out := &pb.GetTrialResponse{Summary: status.GetSummary(), Tally: &pb.TrialTally{}}
@@ -55,7 +60,8 @@ func Trial(f Facts, customers []string) *pb.GetTrialResponse {
 	return out
 }
 
-// missedHarm names the harmful incidents that are in no tally and had no mitigation, such as floods that no detector reported.
+// missedHarmAdvice lists the incidents that harmed a selected customer but were neither mitigated
+// nor reported in observe mode, such as floods that no detector reported.
 func (f Facts) missedHarm(selected func(customer string) bool) []*pb.Advice {
 	var ids []string
 	for _, in := range f.Incidents {
@@ -69,7 +75,8 @@ func (f Facts) missedHarm(selected func(customer string) bool) []*pb.Advice {
 		"Incidents that harmed a customer, and were neither mitigated nor reported in observe mode: %s. Review them with tidegate attack show.")
 }
 
-// observedByDocument names the customers that an admin may have meant to keep in observe mode.
+// observeModeAdvice lists the selected customers whose own document sets observe mode. Going live
+// overrides that mode, although an admin may have meant to keep it.
 func (f Facts) observedByDocument(selected func(customer string) bool) []*pb.Advice {
 	var names []string
 	for c := range f.State.Customers() {
@@ -94,6 +101,8 @@ func count(tally *pb.TrialTally, in *pb.Incident) {
 	}
 }
 
+// setupAdvice lists the problems of the whole installation that matter before going live, such as a
+// missing collector, policy, router or alert receiver.
 func (f Facts) missingInNetwork() (out []*pb.Advice) {
 	add := func(kind, text string) { out = append(out, &pb.Advice{Kind: kind, Text: text}) }
 	if f.Collectors.Empty() {
@@ -122,7 +131,9 @@ func (f Facts) missingInNetwork() (out []*pb.Advice) {
 	return slices.Concat(out, routers, policyAdvice(f.State, f.Collectors.Detectors()))
 }
 
-// withoutPolicy names the customers that would get no automatic rule when live, although there are policies.
+// noPolicyAdvice lists the selected customers that would get no automatic rule when live, because
+// they have opted out or no policy acts on their attacks. It returns nil if there are no policies
+// or no collectors.
 func (f Facts) withoutPolicy(selected func(customer string) bool) []*pb.Advice {
 	all := policies(f.State)
 	detectors := f.Collectors.Detectors()
@@ -145,6 +156,8 @@ func (f Facts) withoutPolicy(selected func(customer string) bool) []*pb.Advice {
 		"Customers that get no automatic rule even when live: %s. They have mitigation: manual or none, or no policy acts on their attacks.")
 }
 
+// detectionAdvice lists the customers whose state is not "watched", and adds the collectors' advice
+// about overridden modes.
 func (f Facts) missingDetection(customers []*pb.CustomerTrial) []*pb.Advice {
 	var all, unwatched []string
 	for _, c := range customers {

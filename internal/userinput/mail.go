@@ -5,8 +5,9 @@ import (
 	"strings"
 )
 
-// MailAddresses returns the bare addresses of a list such as "NOC <noc@example.net>, soc@example.net". Semicolons may separate
-// them too. The result is nil for any other text.
+// MailAddresses returns the bare addresses in a list such as "NOC <noc@example.net>,
+// soc@example.net". It also accepts semicolons as separators. It returns nil if text is not such a
+// list.
 func MailAddresses(text string) []string {
 	list, err := mail.ParseAddressList(strings.ReplaceAll(text, ";", ","))
 	if err != nil {
@@ -14,7 +15,8 @@ func MailAddresses(text string) []string {
 	}
 	var out []string
 	for _, a := range list {
-		if _, err := mail.ParseAddress(a.Address); err != nil { // it is only valid with quotation marks
+		if _, err := mail.ParseAddress(a.Address); err != nil {
+			// The address is valid only with quotes.
 			return nil
 		}
 		out = append(out, a.Address)
@@ -22,7 +24,8 @@ func MailAddresses(text string) []string {
 	return out
 }
 
-// Contacts replaces names and lists by their bare mail addresses, and keeps all other entries.
+// Contacts replaces each entry that is a list of mail addresses, or an address with a display name,
+// with the bare addresses. It keeps all other entries.
 func Contacts(entries []string) (out []string) {
 	for _, entry := range entries {
 		if addresses := MailAddresses(entry); addresses != nil && strings.ContainsAny(entry, "<,;") {

@@ -9,10 +9,12 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 )
 
-// maxPieces bounds the work on a text. No request may have that many matches.
+// maxMatches limits the number of pieces into which a text is split, to bound the work. It is
+// higher than the number of matches that a request may have.
 const maxPieces = 256
 
-// separator stands between two matches. With "or" it cannot be mistaken for the end of a condition.
+// separator matches the separator between two alternative matches: a semicolon, optionally followed
+// by "or". With "or", the semicolon cannot be mistaken for the end of a condition.
 //
 //nolint:gochecknoglobals // Compiled once, and never written to.
 var separator = spelling.Pattern(`;(?i:\s*or\s)?`)
@@ -20,8 +22,9 @@ var separator = spelling.Pattern(`;(?i:\s*or\s)?`)
 // Matches splits a text into its alternative matches.
 func Matches(text string) []string { return separator().Split(text, maxPieces) }
 
-// JoinMatches writes matches of a family so that they get no doubt. Where needed, each repeats the family: unlike "or", nodes of
-// earlier versions accept that.
+// JoinMatches joins alternative matches of one address family into a text for which MatchWarning
+// returns no warning. If necessary, it prefixes each match with the family. It does not use "or",
+// because nodes of earlier versions reject that.
 func JoinMatches(family flowspec.Family, matches []string) string {
 	if text := strings.Join(matches, "; "); MatchDoubt(text) == "" {
 		return text
@@ -30,8 +33,9 @@ func JoinMatches(family flowspec.Family, matches []string) string {
 	return word + strings.Join(matches, "; "+word)
 }
 
-// OneMatch returns the text as BIRD, ExaBGP and Junos read it, where a semicolon ends each condition of a single rule. It is
-// empty if the pieces do not form a valid match.
+// OneMatch joins the pieces of text into a single match. That is how BIRD, ExaBGP and Junos read
+// it, where a semicolon ends each condition of one rule. It returns "" if the result is not a valid
+// match.
 func OneMatch(text string) string {
 	joined := strings.Join(pieces(text), " ")
 	if !isMatch(joined) {
@@ -40,8 +44,9 @@ func OneMatch(text string) string {
 	return joined
 }
 
-// MatchDoubt returns the doubt about matches that read as conditions of one rule: two neighbours complement each other, and have
-// no "or" between them. It is empty for any other text.
+// MatchWarning returns a warning if the user may have meant alternative matches as conditions of
+// one rule. That is the case if two adjacent matches would also be valid as a single match and have
+// no "or" between them. Otherwise it returns "".
 func MatchDoubt(text string) string {
 	all := pieces(text)
 	separators := separator().FindAllString(text, maxPieces)
@@ -61,12 +66,14 @@ func MatchDoubt(text string) string {
 	return ""
 }
 
-// complement reports whether two matches also form a single one. They do not if both name the family, or the same component.
+// formSingleMatch reports whether two valid matches are also valid when joined into one. They are
+// not if both specify the address family or the same component.
 func complement(first, second string) bool {
 	return isMatch(first) && isMatch(second) && OneMatch(first+";"+second) != ""
 }
 
-// pieces returns the matches of a text that are not empty, without surrounding spaces.
+// trimmedMatches splits text into its alternative matches, trims white space from them and drops
+// the empty ones.
 func pieces(text string) (out []string) {
 	for _, piece := range Matches(text) {
 		piece = strings.TrimSpace(piece)
@@ -77,7 +84,7 @@ func pieces(text string) (out []string) {
 	return out
 }
 
-// isMatch reports whether a text is a match of either family.
+// isMatch reports whether text is a valid FlowSpec match for IPv4 or IPv6.
 func isMatch(text string) bool {
 	return slices.ContainsFunc([]string{"ipv4 ", "ipv6 ", ""}, func(family string) bool {
 		_, err := flowspec.ParseMatch(family + strings.TrimSpace(text))

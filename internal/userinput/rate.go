@@ -10,16 +10,19 @@ import (
 
 //nolint:gochecknoglobals // Compiled once, and never written to.
 var (
-	// pointedThousands is a number whose point separates thousands in many countries: 1.000Mbps.
+	// dotAsThousandsSeparator matches a rate such as 1.000Mbps, whose point is a thousands
+	// separator in many countries.
 	pointedThousands = spelling.Pattern(`^([1-9][0-9]{0,2})\.([0-9]{3})($|[^0-9.,eE].*)`)
-	// amountOfBytes is mostly meant as bits per second: 10 GB.
+	// amountOfBytes matches a rate such as 10 GB, whose author usually means bits per second.
 	amountOfBytes = spelling.Pattern(`^(.*[0-9]\W*[kKmMgGtT])B$`)
 )
 
-// slowestLine is in bit/s. A smaller number without a unit was probably meant in Mbit/s.
+// minPlausibleRate is the lowest plausible rate of a line in bit/s. A smaller number without a unit
+// was probably meant as Mbit/s.
 const slowestLine = 1e6
 
-// RateDoubt returns the doubt about a rate in a field of that unit. It is empty if the text is clear or invalid.
+// RateWarning returns a warning if text is a valid rate that may not mean what the user intended.
+// field is the default unit of the field. It returns "" if the text is unambiguous or invalid.
 func RateDoubt(text string, field spelling.Unit) string {
 	text = strings.TrimSpace(text)
 	value, unit, err := spelling.Rate(text, field)

@@ -10,37 +10,41 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 )
 
-// Layout is how a time is repeated to the user.
+// Layout is the format in which a parsed time is shown to the user.
 const Layout = "2006-01-02 15:04:05 MST"
 
-// lateStart is how long after 22:00 a start at "22:00" still means today.
+// startGracePeriod is how far in the past the time of day of a planned start may lie and still mean
+// today. At 22:30, for example, "22:00" does not mean tomorrow.
 const lateStart = time.Hour
 
-// Clock is the context in which times are read.
+// Clock holds the reference times against which relative and incomplete times are parsed.
 type Clock struct {
-	// Now is in the zone of times that name none.
+	// Now is the current time. Its location applies to input without a time zone.
 	Now time.Time
-	// From is set where a time lies ahead: a time of day is then the next one, and a duration counts from it. Otherwise both lie
-	// before Now.
+	// From is set if the input denotes a future time. A time of day then means its next occurrence
+	// after From, and a duration is added to From. If From is zero, both denote a time before Now.
 	From time.Time
 }
 
-// Time is a time that was read.
+// Time is a parsed time, with a warning if the input was ambiguous.
 type Time struct {
-	At    time.Time
-	End   time.Time // of the day, month or year that the text names; zero if it has a time of day
+	At time.Time
+	// End is the end of the day, month or year that the input names. It is zero if the input
+	// denotes a point in time.
+	End   time.Time
 	Doubt string
 }
 
 //nolint:gochecknoglobals // Compiled once, and never written to.
 var (
-	// remark is what tidegate prints after a time.
+	// relativeTimeSuffix matches the suffix that tidegate prints after a time, such as " (2h ago)".
 	remark         = spelling.Pattern(` \((?:in [^()]+|[^()]+ ago)\)$`)
 	calendarPeriod = spelling.Pattern(`^([0-9]{1,3}) ?(y|years?|mo|months?)$`)
 	timeOfDay      = spelling.Pattern(`^([01]?[0-9]|2[0-3]):[0-5][0-9](:[0-5][0-9])?$`)
 )
 
-// Time reads a time in any form that docs/reference/formats.md lists. Errors are of type *spelling.Error.
+// Time parses a time in any of the formats in docs/reference/formats.md. Errors are of type
+// *spelling.Error.
 func (c Clock) Time(text string) (Time, error) {
 	s := remark().ReplaceAllString(strings.Join(strings.Fields(text), " "), "")
 	if at, ok := c.relative(s); ok {
@@ -60,7 +64,8 @@ func (c Clock) Time(text string) (Time, error) {
 		return Time{}, &spelling.Error{Problem: quoted + " has an unknown or ambiguous time zone", Fix: "write UTC, or an offset such as +01:00"}
 	}
 	if timeOfDay().MatchString(s) {
-		printedToday := zoneName != "" && len(s) == len(time.TimeOnly) // as tidegate prints today's times
+		// Tidegate's own format for today's times.
+		printedToday := zoneName != "" && len(s) == len(time.TimeOnly)
 		followsStart := c.From.After(c.Now)
 		wall.At = c.withDay(wall.At, zone, printedToday && !followsStart)
 	}
@@ -74,7 +79,8 @@ func (c Clock) Time(text string) (Time, error) {
 	return t, nil
 }
 
-// Start reads the start of something planned.
+// Start parses the start time of a planned event, which normally lies in the future. A time of day
+// up to startGracePeriod ago means that past time, not the next day.
 func (c Clock) Start(text string) (Time, error) {
 	c.From = c.Now
 	if s, _ := cutZone(strings.TrimSpace(text)); timeOfDay().MatchString(s) {
@@ -83,7 +89,8 @@ func (c Clock) Start(text string) (Time, error) {
 	return c.Time(text)
 }
 
-// TimeOrDuration is Time for a field in which every duration counts as one, even 04:00:00.
+// TimeOrDuration is like Time, but reads any text that is a valid duration as a duration. For a
+// text such as 04:00:00, which could also be a time of day, it sets a warning.
 func (c Clock) TimeOrDuration(text string) (Time, error) {
 	d, err := spelling.Duration(text)
 	if err != nil {
@@ -100,21 +107,25 @@ func (c Clock) TimeOrDuration(text string) (Time, error) {
 	return t, nil
 }
 
-// Reading says what the text of t was understood as.
+// Interpretation returns a sentence for the user that states that text was parsed as the time t.
 func (t Time) Reading(text string) string {
 	return fmt.Sprintf("%q is read as %s", spelling.Short(text), t.At.Format(Layout))
 }
 
-// AsEnd returns t as the end of a period. A day or month is not part of it, which gets a doubt.
+// AsEnd returns t for use as the exclusive end of a period. If text names a whole day, month or
+// year, AsEnd adds a warning that the period does not include it. A full date on the first of a
+// month gets no warning.
 func (t Time) AsEnd(text string) Time {
-	firstOfMonth := t.At.Day() == 1 && strings.Count(text, "-") == 2 // the usual way to end the month before
+	// A common way to end the previous month.
+	firstOfMonth := t.At.Day() == 1 && strings.Count(text, "-") == 2
 	if !t.End.IsZero() && !firstOfMonth {
 		t.Doubt = t.Reading(text) + ", so it is not included; to include it, write " + t.End.Format("2006-01-02T15:04")
 	}
 	return t
 }
 
-// relative reads now, 2h, 2h ago, in 2h and 1y.
+// parseRelative parses a relative time such as "now", "2h", "2h ago", "in 2h" or "1y". It returns
+// false for any other text.
 func (c Clock) relative(s string) (time.Time, bool) {
 	if strings.EqualFold(s, "now") {
 		return c.Now, true
@@ -131,7 +142,7 @@ func (c Clock) relative(s string) (time.Time, bool) {
 		sign = 1
 	}
 	if m := calendarPeriod().FindStringSubmatch(s); m != nil {
-		months, _ := strconv.Atoi(m[1]) // the expression takes nothing else
+		months, _ := strconv.Atoi(m[1]) // the pattern allows only digits
 		if m[2][0] == 'y' {
 			months *= 12
 		}
@@ -141,7 +152,8 @@ func (c Clock) relative(s string) (time.Time, bool) {
 	return base.Add(time.Duration(sign) * d), err == nil && !strings.ContainsAny(s, ":+-")
 }
 
-// wallClock reads a time without a zone, as if it were UTC. A missing day is today.
+// parseWallClock parses a date or time without a time zone, and returns it as if it were UTC. A
+// time without a date gets today's date.
 func (c Clock) wallClock(s string) (Time, bool) {
 	today := inZone(c.Now, time.UTC)
 	day := func(n int) string { return today.AddDate(0, 0, n).Format(time.DateOnly) }
@@ -160,7 +172,8 @@ func (c Clock) wallClock(s string) (Time, bool) {
 		}
 	}
 	if t, err := time.Parse("2006", s); err == nil {
-		const firstYear = 2001 // other numbers, such as 1800 or 2200, are seconds or a time of day
+		// Other numbers, such as 1800 or 2200, are probably seconds or a time of day.
+		const firstYear = 2001
 		plausibleYear := t.Year() >= firstYear && t.Before(today)
 		return Time{At: t, End: t.AddDate(1, 0, 0)}, c.From.IsZero() && plausibleYear
 	}
@@ -182,8 +195,8 @@ func (c Clock) wallClock(s string) (Time, bool) {
 	return Time{At: t}, err == nil && zoneless != nil
 }
 
-// withYear reads a date without a year as the most recent one, or the next one if it lies ahead. One within a month of today is
-// never moved by a year.
+// parseWithoutYear parses a date that lacks a year. It selects the most recent such date, or the
+// next one if c.From is set. A date within a month of today is never moved by a year.
 func (c Clock) withYear(layout, s string) (time.Time, bool) {
 	earliest := c.Now.AddDate(0, -1, 0)
 	if c.From.IsZero() {
@@ -197,20 +210,22 @@ func (c Clock) withYear(layout, s string) (time.Time, bool) {
 	return time.Time{}, false
 }
 
-// withDay moves a time of day to the day that is meant.
+// resolveDay returns the time of day in wall on the intended date: its most recent occurrence, or
+// its next one if c.From is set. If today is true, it uses today's date.
 func (c Clock) withDay(wall time.Time, zone *time.Location, today bool) time.Time {
 	base := c.Now
 	if !today {
 		base = cmp.Or(c.From, c.Now)
 	}
 	year, month, day := base.In(zone).Date()
-	if _, local := localOffset(zone.String(), base); today && local { // the offset may have changed since midnight
+	if _, local := localOffset(zone.String(), base); today && local {
+		// The offset may have changed today.
 		year, month, day = base.Date()
 	}
 	wall = time.Date(year, month, day, wall.Hour(), wall.Minute(), wall.Second(), 0, time.UTC)
 	switch later := inZone(wall, zone).After(base); {
 	case today:
-	case repeated(base) && repeated(inZone(wall, zone)): // their order is not known
+	case repeated(base) && repeated(inZone(wall, zone)): // order is unknown when clocks go back
 	case later && c.From.IsZero():
 		return wall.AddDate(0, 0, -1)
 	case !later && !c.From.IsZero():

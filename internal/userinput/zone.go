@@ -8,7 +8,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 )
 
-// zoneSuffix finds an abbreviation or an offset after a time, but not the month in "31 Dec".
+// zoneSuffix matches a time that ends with a zone abbreviation or a UTC offset. It does not mistake
+// the month in "31 Dec" for a zone.
 //
 //nolint:gochecknoglobals // Compiled once, and never written to.
 var zoneSuffix = spelling.Pattern(`^(.{2,}[0-9],?) ([A-Za-z]{3,5}|[+-][0-9:]{2,5})$`)
@@ -20,13 +21,15 @@ func cutZone(s string) (rest, zone string) {
 	return s, ""
 }
 
-// inZone returns the time at which the clocks of a zone show the same as those of t.
+// sameWallClockIn returns the time in zone that has the same date and clock reading as t.
 func inZone(t time.Time, zone *time.Location) time.Time {
 	return time.Date(t.Year(), t.Month(), t.Day(), t.Hour(), t.Minute(), t.Second(), t.Nanosecond(), zone)
 }
 
-// zoneNamed resolves an offset or an abbreviation. The zone of near comes first, since CST or IST mean different offsets around
-// the world. time.Parse is of no use here: it reads an unknown abbreviation as UTC.
+// resolveZone returns the time zone for a UTC offset or an abbreviation, or the zone of near if
+// name is empty. It prefers the abbreviations of near's zone, because names such as CST or IST
+// denote different offsets around the world. time.Parse is unsuitable, because it treats an unknown
+// abbreviation as UTC.
 func zoneNamed(name string, near time.Time) (*time.Location, bool) {
 	if name == "" {
 		return near.Location(), true
@@ -39,7 +42,7 @@ func zoneNamed(name string, near time.Time) (*time.Location, bool) {
 			return t.Location(), true
 		}
 	}
-	// Each has a single current meaning in the IANA time zone database.
+	// Each of these abbreviations has a single current meaning in the IANA time zone database.
 	hours, ok := map[string]int{
 		"UTC": 0, "GMT": 0, "WET": 0, "WEST": 1, "BST": 1, "CET": 1, "CEST": 2, "EET": 2, "EEST": 3, "MSK": 3,
 		"WAT": 1, "CAT": 2, "SAST": 2, "EAT": 3, "HKT": 8, "JST": 9, "KST": 9, "AWST": 8, "AEST": 10, "AEDT": 11, "NZST": 12, "NZDT": 13,
@@ -48,11 +51,13 @@ func zoneNamed(name string, near time.Time) (*time.Location, bool) {
 	return time.FixedZone(name, hours*int(time.Hour/time.Second)), ok
 }
 
-// localOffset looks for an abbreviation in the zone of a time: then, or beyond the previous or the next change of clocks.
+// localOffset returns the UTC offset that an abbreviation has in near's time zone. It checks the
+// abbreviation in effect at near, and those after the next and before the previous daylight saving
+// transition.
 func localOffset(name string, near time.Time) (seconds int, ok bool) {
 	start, end := near.ZoneBounds()
 	for _, t := range []time.Time{near, end, start.Add(-time.Second)} {
-		recent := t.Sub(near).Abs() < 366*24*time.Hour // a zone that no longer changes its clocks has no second name
+		recent := t.Sub(near).Abs() < 366*24*time.Hour // ignore transitions over a year away
 		if abbreviation, offset := t.Zone(); recent && strings.EqualFold(abbreviation, name) {
 			return offset, true
 		}
@@ -60,7 +65,9 @@ func localOffset(name string, near time.Time) (seconds int, ok bool) {
 	return 0, false
 }
 
-// zoneAdvice says how daylight saving time makes a wall clock time doubtful that was read as at; empty if it does not.
+// daylightSavingAdvice returns advice if daylight saving time makes a parsed time ambiguous or
+// surprising, and "" otherwise. wall and name are the clock reading and the zone name in the input,
+// and at is the parsed time.
 func zoneAdvice(wall time.Time, name string, at time.Time) string {
 	shifted := !inZone(at, time.UTC).Equal(wall)
 	_, local := localOffset(name, at)
@@ -73,7 +80,8 @@ func zoneAdvice(wall time.Time, name string, at time.Time) string {
 	return ""
 }
 
-// repeated reports whether the clocks show a time twice, because they are set back by an hour or half an hour.
+// occursTwice reports whether the clock reading of t occurs twice in its zone, because clocks are
+// set back by an hour or half an hour.
 func repeated(t time.Time) bool {
 	return slices.ContainsFunc([]time.Duration{-time.Hour, -time.Hour / 2, time.Hour / 2, time.Hour}, func(d time.Duration) bool {
 		return t.Add(d).Format(time.TimeOnly) == t.Format(time.TimeOnly)

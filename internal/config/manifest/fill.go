@@ -21,10 +21,12 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// kindKey is the key that selects what a document is. No field of a document may bear this name; a test sees to it.
+// kindKey is the key that selects the type of a document. No document may have a field with this
+// name, which a test verifies.
 const kindKey = "kind"
 
-// Unmarshal reads a message from JSON in which values are spelled as in files. Its errors are of type *strict.Error.
+// Unmarshal resets m and decodes JSON into it, accepting the same value syntax as in document
+// files. Its errors are of type *strict.Error.
 func Unmarshal(data []byte, m proto.Message) error {
 	proto.Reset(m)
 	r := strict.NewReader("")
@@ -40,7 +42,8 @@ func Unmarshal(data []byte, m proto.Message) error {
 	return r.Err()
 }
 
-// Fill reads keys and values into a message. A key is the name of a field, as in the proto file or as in JSON.
+// Fill decodes key-value pairs into m and records problems in r. A key is the proto name or the
+// JSON name of a field.
 func Fill(r *strict.Reader, pairs []strict.Pair, m protoreflect.Message) {
 	fields := m.Descriptor().Fields()
 	for _, p := range pairs {
@@ -56,7 +59,7 @@ func Fill(r *strict.Reader, pairs []strict.Pair, m protoreflect.Message) {
 			r.Unknown(p, keysOf(m.Descriptor()))
 			continue
 		case strict.IsNull(p.Value):
-			if p.Value.Value == "" { // a null that is written means that nothing is there
+			if p.Value.Value == "" { // an explicit null just means unset
 				r.Problem(p.Value, p.Path, "has no value; write one or remove the key; is the file complete?")
 			}
 			continue
@@ -67,7 +70,7 @@ func Fill(r *strict.Reader, pairs []strict.Pair, m protoreflect.Message) {
 			r.Problem(p.Value, p.Path, "this version cannot read it from a file")
 			continue
 		}
-		p.Key.Value = string(f.Name()) // by which the server calls it
+		p.Key.Value = string(f.Name()) // server errors use the proto name
 		if !f.IsList() {
 			if v, ok := value(r, p.Value, m.NewField(f), f, p.Path); ok {
 				m.Set(f, v)
@@ -86,13 +89,15 @@ func Fill(r *strict.Reader, pairs []strict.Pair, m protoreflect.Message) {
 	}
 }
 
-// value reads one value. For a message, fresh is the one to fill.
+// decodeValue decodes a node as one value of field f, and returns false if it rejects the node. For
+// a message field, empty is the new message to fill in.
 func value(r *strict.Reader, n *yaml.Node, fresh protoreflect.Value, f protoreflect.FieldDescriptor, path string) (protoreflect.Value, bool) {
 	if f.Message() != nil && (n.Kind != yaml.ScalarNode || !isSpelled(f.Message())) {
 		message(r, n, fresh.Message(), path)
 		return fresh, true
 	}
-	if n.Kind == yaml.SequenceNode && f.FullName() == "tidegate.v1.Action.upstream" { // a comma would end the value in { }
+	if n.Kind == yaml.SequenceNode && f.FullName() == "tidegate.v1.Action.upstream" {
+		// Accept a list of upstreams, because a comma would end a plain value inside { }.
 		var names []string
 		for i, name := range n.Content {
 			if name.Kind != yaml.ScalarNode {
@@ -111,7 +116,8 @@ func value(r *strict.Reader, n *yaml.Node, fresh protoreflect.Value, f protorefl
 	return v, !r.Wrong(n, path, err)
 }
 
-// isSpelled reports whether a message is written as a single value.
+// isScalarMessage reports whether a message type is written as a single scalar, such as a duration
+// or a port range.
 func isSpelled(d protoreflect.MessageDescriptor) bool {
 	switch d.FullName() {
 	case "google.protobuf.Duration", "google.protobuf.Timestamp", "google.protobuf.DoubleValue", "tidegate.v1.Range":
@@ -136,8 +142,9 @@ func message(r *strict.Reader, n *yaml.Node, m protoreflect.Message, path string
 	Fill(r, pairs, m)
 }
 
-// document reads one document into a tidegate.v1.Document, and returns its name, the field that it stands in, and the node with its
-// keys; nil when it is none.
+// decodeDocument decodes a node into m, which must be a tidegate.v1.Document. It returns the
+// document's name, the oneof field for its kind, and the node that holds its keys. The field and
+// the node are nil if n is not a document of a known kind.
 func document(r *strict.Reader, n *yaml.Node, m protoreflect.Message, path string) (string, protoreflect.FieldDescriptor, *yaml.Node) {
 	if n.Kind != yaml.MappingNode {
 		r.Problem(n, path, "a document is made of keys and values, this is %s; begin it with kind: Customer, for example", strict.Describe(n))
@@ -163,7 +170,7 @@ func document(r *strict.Reader, n *yaml.Node, m protoreflect.Message, path strin
 		if kind != nil && strings.EqualFold(kind.Value, names[i]) {
 			field = k
 		} else if wrapped && (pairs[0].Key.Value == string(k.Name()) || pairs[0].Key.Value == k.JSONName()) {
-			field = k // as REST prints it
+			field = k // the form that the REST API returns
 			n = pairs[0].Value
 			rest, _ = r.Pairs(n, pairs[0].Path)
 		}
@@ -186,14 +193,14 @@ func document(r *strict.Reader, n *yaml.Node, m protoreflect.Message, path strin
 	}
 	inner := m.Mutable(field).Message()
 	Fill(r, rest, inner)
-	name := inner.Descriptor().Fields().ByName("id") // of a customer
+	name := inner.Descriptor().Fields().ByName("id") // a customer has an ID, not a name
 	if name == nil {
 		name = inner.Descriptor().Fields().ByName("name")
 	}
 	return inner.Get(name).String(), field, n
 }
 
-// single reads a single value for a field.
+// parseScalar parses text as a value of field f.
 func single(text string, f protoreflect.FieldDescriptor) (protoreflect.Value, error) {
 	switch f.Kind() { //nolint:exhaustive // Those that the API has no fields of are refused below.
 	case protoreflect.MessageKind:
@@ -240,7 +247,8 @@ func single(text string, f protoreflect.FieldDescriptor) (protoreflect.Value, er
 	return protoreflect.Value{}, errors.New("this version cannot read it from a file")
 }
 
-// number reads one that may have the unit of its field.
+// parseNumber parses a floating-point value. Depending on the field, the text may have a unit or a
+// percent sign.
 func number(text string, f protoreflect.FieldDescriptor) (float64, error) {
 	switch f.Name() {
 	case "bits_per_second", "baseline_bits_per_second", "legitimate_bits_per_second":
@@ -257,7 +265,8 @@ func number(text string, f protoreflect.FieldDescriptor) (float64, error) {
 	return spelling.Number(text)
 }
 
-// spelled reads a message that is written as a single value.
+// parseScalarMessage parses text as a message of the named type, for which isScalarMessage must be
+// true.
 func spelled(text string, name protoreflect.FullName) (proto.Message, error) {
 	switch name {
 	case "google.protobuf.Duration":

@@ -1,19 +1,21 @@
-// Package manifest reads and writes documents (customers, protected blocks, routers, upstreams, policies, safeguards, detectors) as YAML.
-// It owns the form of the files: which keys there are comes from the descriptors of proto/tidegate/v1, so that a new
-// field needs no change here. It checks form only; what the values mean is judged by the server, whose answer Locate
-// maps back to file and line.
+// Package manifest reads and writes documents (customers, protected blocks, routers, upstreams,
+// policies, safeguards, detectors) as YAML or JSON. It derives the keys from the descriptors in
+// proto/tidegate/v1, so a new field needs no change here. It checks only the syntax. The server
+// validates the values, and Locate maps its errors back to a file and line.
 //
-// A file holds one or several documents, separated by lines of three hyphens. The key kind selects what a document
-// is; all other keys are the proto field names:
+// A file holds one or more documents, separated by lines of three hyphens. The key "kind" selects
+// the document type, and all other keys are proto field names:
 //
 //	kind: Customer
 //	id: uni-a
 //	official: [203.0.113.0/24]
 //
-// JSON has the same keys. A list of documents is taken, too, and what the product prints with -o json, -o yaml or over REST. All
-// that is wrong is reported, each with file, line and column (internal/config/strict).
+// JSON uses the same keys. The parser also accepts a list of documents, and the output of -o json,
+// -o yaml and the REST API. It reports all problems at once, each with its file, line and column
+// (see internal/config/strict).
 //
-// Callers are `tidegate apply`, `plan`, and everything that prints -o yaml (Print works for every message).
+// Its callers include `tidegate apply` and `tidegate plan`, the REST gateway, the web UI, and the
+// commands that print -o yaml. Print works for any message.
 package manifest
 
 import (
@@ -32,37 +34,39 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Document is one document and where it stands.
+// Document is a parsed document together with its location in a file.
 type Document struct {
 	Proto *pb.Document
-	Kind  string // as in a DocumentRef, e.g. "Customer"
+	Kind  string // document kind, such as "Customer"
 	Name  string
 	part  *part
-	at    int // which one it is of its part
+	at    int // position among the part's documents
 }
 
-// part is a part of a file. The trees of a long file take more memory than all else, so that they are made again for those who ask
-// where something stands.
+// filePart is a section of a file that is parsed on its own. The YAML trees of a long file would
+// dominate memory use, so they are discarded after parsing. trees parses them again when a position
+// is needed.
 type part struct {
 	file  strict.File
 	trees func() []*yaml.Node
 }
 
-// Ref returns kind/name, as the server names documents.
+// Ref returns "kind/name", the form in which the server identifies documents.
 func (d *Document) Ref() string { return d.Kind + "/" + d.Name }
 
-// File returns the name of the file that has the document.
+// File returns the name of the file that contains the document.
 func (d *Document) File() string { return d.part.file.Name }
 
-// problem is one about a field, given its path, such as "links[3].prefix". That of a field that is not in the file stands at what
-// contains it, in the end at the begin of the document.
+// problemAt returns a Problem located at a field path such as "links[3].prefix". If the field is
+// not in the file, it uses the nearest enclosing key, or else the start of the document.
 func (d *Document) problem(field, text string) strict.Problem {
 	n := strict.Find(d.part.trees()[d.at], field)
 	return strict.Problem{File: d.part.file.Name, Line: n.Line, Column: n.Column, Key: field, Text: text}
 }
 
-// Load reads a file, or all files of a directory, or, for "-", stdin; passed is what lies in the directory and was not read (see
-// strict.Read). Errors about what is written are of type *strict.Error; a document that stands twice is one of them.
+// Load parses the documents in a file, in all files under a directory, or in stdin if path is "-".
+// skipped lists the directory entries that were not read (see strict.Read). Errors in the content,
+// including duplicate documents, are of type *strict.Error.
 func Load(path string, stdin io.Reader) (docs []*Document, passed []string, err error) {
 	files, passed, err := strict.Read(path, stdin)
 	if err != nil {
@@ -72,12 +76,14 @@ func Load(path string, stdin io.Reader) (docs []*Document, passed []string, err 
 	return docs, passed, err
 }
 
-// Parse reads the documents in data. The name stands in positions. Errors are of type *strict.Error.
+// Parse parses the documents in data. name is the file name to use in error positions. Errors are
+// of type *strict.Error.
 func Parse(name string, data []byte) ([]*Document, error) {
 	return ParseFiles(strict.File{Name: name, Data: data})
 }
 
-// ParseFiles is Parse for several files. A document may stand in one of them only.
+// ParseFiles is like Parse for several files. It returns an error if the same document appears more
+// than once.
 func ParseFiles(files ...strict.File) ([]*Document, error) {
 	var docs []*Document
 	all := &strict.Error{}
@@ -85,7 +91,8 @@ func ParseFiles(files ...strict.File) ([]*Document, error) {
 	for _, f := range files {
 		r := f.Reader()
 		for _, d := range documents(r, f) {
-			if same, twice := first[d.Ref()]; twice && d.Name != "" { // the server says that a name is missing
+			if same, twice := first[d.Ref()]; twice && d.Name != "" {
+				// The server reports missing names.
 				r.Problem(d.part.trees()[d.at], "", "%s stands twice, first at %s; remove one of the two", d.Ref(), same.problem("", "").Place())
 			} else {
 				first[d.Ref()] = d
@@ -102,14 +109,16 @@ func ParseFiles(files ...strict.File) ([]*Document, error) {
 	return docs, nil
 }
 
-// Sample is a small part of some files.
+// Sample holds a small parsed excerpt of some files, from which callers estimate the size of the
+// whole input.
 type Sample struct {
 	Text      []byte
-	Documents []*pb.Document // those in Text
-	Share     float64        // of the text of all files
+	Documents []*pb.Document // documents parsed from Text
+	Share     float64        // sampled fraction of the input
 }
 
-// ParseSample parses about size octets of the files. What is wrong in them is passed over.
+// ParseSample parses an excerpt of about size octets from the files. It ignores errors in the
+// content.
 func ParseSample(files []strict.File, size int) Sample {
 	pieces, share := strict.Sample(files, size)
 	s := Sample{Share: share}
@@ -121,7 +130,7 @@ func ParseSample(files []strict.File, size int) Sample {
 	return s
 }
 
-// Protos returns the documents as a request holds them.
+// Protos returns the protobuf messages of the documents, for use in a request.
 func Protos(docs []*Document) []*pb.Document {
 	out := make([]*pb.Document, len(docs))
 	for i, d := range docs {
@@ -130,8 +139,8 @@ func Protos(docs []*Document) []*pb.Document {
 	return out
 }
 
-// Locate returns the server's violation with its place in the files. One about a document that is in none of them has the name of
-// that document for a place.
+// Locate converts a violation that the server reported into a Problem with a file and line. If the
+// document is not in docs, the Problem has the document's name in place of a file name.
 func Locate(docs []*Document, v *pb.FieldViolation) strict.Problem {
 	text := reason.Violation{Problem: v.GetProblem(), Fix: v.GetFix()}.String()
 	for _, d := range docs {
@@ -142,7 +151,8 @@ func Locate(docs []*Document, v *pb.FieldViolation) strict.Problem {
 	return strict.Problem{File: v.GetDocument(), Key: v.GetField(), Text: text}
 }
 
-// documents reads those of one file.
+// parseFile parses the documents of one file and records problems in r. It parses the parts of a
+// long file concurrently.
 func documents(r *strict.Reader, f strict.File) []*Document {
 	if isTable(f.Data) {
 		r.Problem(nil, "", "this is a table, as spreadsheets save them (CSV), and documents are YAML or JSON; turn it into documents with tidegate import table")
@@ -159,7 +169,7 @@ func documents(r *strict.Reader, f strict.File) []*Document {
 			return nil
 		})
 	}
-	_ = g.Wait() // what is wrong is in the readers
+	_ = g.Wait() // the readers hold the errors
 	r.Add(readers...)
 	docs := slices.Concat(parts...)
 	if len(docs) == 0 && r.Err() == nil {
@@ -168,7 +178,8 @@ func documents(r *strict.Reader, f strict.File) []*Document {
 	return docs
 }
 
-// read reads a part of a file, and returns the keys of each document with it.
+// parsePart parses one part of a file. It returns the documents and, at the same indexes, the YAML
+// nodes that hold their keys.
 func read(r *strict.Reader, f strict.File) (docs []*Document, trees []*yaml.Node) {
 	p := &part{f, sync.OnceValue(func() []*yaml.Node {
 		_, trees := read(f.Reader(), f)
@@ -186,14 +197,15 @@ func read(r *strict.Reader, f strict.File) (docs []*Document, trees []*yaml.Node
 	return docs, trees
 }
 
-// isTable reports whether the first line is the head of a table.
+// isTable reports whether the first line of data looks like the header of a CSV or tab-separated
+// table.
 func isTable(data []byte) bool {
 	head, _, _ := bytes.Cut(strict.Decode(data), []byte("\n"))
 	return !bytes.ContainsAny(head, ":{[#") && max(bytes.Count(head, []byte(",")), bytes.Count(head, []byte(";")), bytes.Count(head, []byte("\t"))) > 1
 }
 
-// listed returns the documents of a list, and of an answer of the API: one that has documents or a document, and says besides what
-// was read.
+// unwrapDocuments returns the document nodes in a top-level node. That node may be a single
+// document, a list, or an API response whose only keys are "documents" or "document", and "read".
 func listed(top *yaml.Node) []*yaml.Node {
 	if top.Kind == yaml.MappingNode {
 		var inside []*yaml.Node

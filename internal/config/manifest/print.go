@@ -19,8 +19,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Write writes documents so that Parse reads the same ones again: kind first, then the fields in their order, those
-// that are not set left out.
+// Write writes documents as YAML that Parse reads back unchanged. It writes the kind first and then
+// the fields in declaration order, omitting unset fields.
 func Write(w io.Writer, docs ...*pb.Document) error {
 	for i, d := range docs {
 		m := d.ProtoReflect()
@@ -40,9 +40,9 @@ func Write(w io.Writer, docs ...*pb.Document) error {
 	return nil
 }
 
-// Print writes any message as YAML, in the form of the documents: proto field names, durations like 1h30m, times in
-// RFC 3339, unset fields left out but for lists, which are empty then: who reads a list need not ask whether there is
-// one. A tidegate.v1.Document is printed as Write does.
+// Print writes any message as YAML in the style of documents: with proto field names, durations
+// such as 1h30m, and times in RFC 3339. It omits unset fields, but prints empty lists so that
+// consumers need not check for their presence. It prints a tidegate.v1.Document like Write.
 func Print(w io.Writer, m proto.Message) error {
 	if d, ok := m.(*pb.Document); ok {
 		return Write(w, d)
@@ -50,7 +50,7 @@ func Print(w io.Writer, m proto.Message) error {
 	return dump(w, printer{lists: true}.mapping(m.ProtoReflect()))
 }
 
-// JSON is Print in JSON: the same keys, the same words.
+// JSON returns a message as JSON, with the same keys and value syntax as Print.
 func JSON(m proto.Message) ([]byte, error) {
 	var b bytes.Buffer
 	if err := writeJSON(&b, printer{lists: true}.messageNode(m.ProtoReflect())); err != nil {
@@ -59,8 +59,8 @@ func JSON(m proto.Message) ([]byte, error) {
 	return b.Bytes(), nil
 }
 
-// writeJSON writes a node that a printer made. Its numbers and truth values are those of JSON, but for infinity and
-// not-a-number, which JSON does not have: they become words.
+// writeJSON writes a node from a printer as JSON. Numbers and booleans are written unquoted.
+// Infinity and NaN become strings, because JSON cannot represent them.
 func writeJSON(b *bytes.Buffer, n *yaml.Node) error {
 	open, end := byte('['), byte(']')
 	switch {
@@ -71,7 +71,7 @@ func writeJSON(b *bytes.Buffer, n *yaml.Node) error {
 		return nil
 	case n.Kind == yaml.ScalarNode:
 		e := json.NewEncoder(b)
-		e.SetEscapeHTML(false) // rules have a > in them
+		e.SetEscapeHTML(false) // rules contain the character >
 		return e.Encode(n.Value)
 	}
 	b.WriteByte(open)
@@ -91,30 +91,33 @@ func writeJSON(b *bytes.Buffer, n *yaml.Node) error {
 	return nil
 }
 
-// printer turns messages into nodes.
+// printer converts protobuf messages to YAML nodes.
 type printer struct {
-	lists bool // also those that are empty
+	lists bool // also print empty lists
 }
 
-// documentNode is the document in the field f of the oneof, with its kind in front.
+// documentNode returns the node for the document in the oneof field f of m, with the key "kind"
+// first.
 func (p printer) documentNode(m protoreflect.Message, f protoreflect.FieldDescriptor) *yaml.Node {
 	body := p.mapping(m.Get(f).Message())
 	body.Content = append([]*yaml.Node{text(kindKey), text(string(f.Message().Name()))}, body.Content...)
 	return keepLineBreaks(body)
 }
 
-// typedInYAML11 matches plain scalars that YAML 1.1 reads as a boolean, a number (base 60 too), a date or a special key.
+// typedInYAML11 matches the plain scalars that YAML 1.1 does not read as strings: booleans, numbers
+// (including base 60), dates and special keys.
 //
 //nolint:gochecknoglobals // Compiled once, and never written to.
 var typedInYAML11 = spelling.Pattern(`^(?:(?i:y|n|yes|no|on|off)|=|<<|[-+]?(?:0[bx][0-9a-fA-F_]+|[0-9][0-9_]*(?::[0-5]?[0-9])*(?:\.[0-9_]*)?)|` +
 	`[0-9]{4}-[0-9]{1,2}-[0-9]{1,2}(?:[Tt ] *[0-9]{1,2}:[0-9:.]+ *[-+Z0-9:]*)?)$`)
 
-// Portable adjusts the scalars below a node so that YAML 1.1 readers, such as PyYAML and Ansible, get the same values as Parse does.
+// Portable adjusts the scalars in the tree n so that YAML 1.1 parsers, such as PyYAML and Ansible,
+// read the same values as Parse does.
 func Portable(n *yaml.Node) {
 	switch {
 	case n.Tag == "!!str" && typedInYAML11().MatchString(n.Value):
 		n.Style = yaml.SingleQuotedStyle
-	case n.Tag == "!!float" && !strings.Contains(n.Value, "."): // 1e+09 is a string there
+	case n.Tag == "!!float" && !strings.Contains(n.Value, "."): // YAML 1.1 reads 1e+09 as a string
 		n.Value = strings.Replace(n.Value, "e", ".0e", 1)
 	}
 	for _, c := range n.Content {
@@ -122,7 +125,8 @@ func Portable(n *yaml.Node) {
 	}
 }
 
-// keepLineBreaks quotes the texts of a document whose line breaks Parse would remove from a block scalar.
+// keepLineBreaks double-quotes the strings in a document whose line breaks would be lost if Parse
+// read them from a block scalar.
 func keepLineBreaks(n *yaml.Node) *yaml.Node {
 	for i, c := range n.Content {
 		key := n.Content[max(i-1, 0)].Value
@@ -148,7 +152,8 @@ func dump(w io.Writer, n *yaml.Node) error {
 	return nil
 }
 
-// mapping is a message as a node.
+// mappingNode returns a YAML mapping with the populated fields of m, and with its empty lists if
+// p.emptyLists is set.
 func (p printer) mapping(m protoreflect.Message) *yaml.Node {
 	out := &yaml.Node{Kind: yaml.MappingNode, Tag: "!!map"}
 	fields := m.Descriptor().Fields()
@@ -186,7 +191,9 @@ func (p printer) valueNode(v protoreflect.Value, f protoreflect.FieldDescriptor)
 	case protoreflect.DoubleKind, protoreflect.FloatKind:
 		s := strconv.FormatFloat(v.Float(), 'g', -1, 64)
 		if !strings.ContainsAny(s, ".eIN") {
-			return scalar("!!int", s) // as a reader of YAML sees it; with another tag it would be printed with the tag
+			// YAML reads this text as an integer. With the tag !!float, the encoder would print the
+			// tag too.
+			return scalar("!!int", s)
 		}
 		return scalar("!!float", s)
 	default:
@@ -208,7 +215,8 @@ func (p printer) messageNode(m protoreflect.Message) *yaml.Node {
 	return p.mapping(m)
 }
 
-// enumText is the name of an enum value without what all of its values begin with: mitigated.
+// enumText returns the lower-case name of an enum value without the enum's common prefix, for
+// example "mitigated". It returns the number if the value is unknown.
 func enumText(d protoreflect.EnumDescriptor, n protoreflect.EnumNumber) string {
 	v := d.Values().ByNumber(n)
 	if v == nil {
@@ -218,7 +226,8 @@ func enumText(d protoreflect.EnumDescriptor, n protoreflect.EnumNumber) string {
 	return strings.ToLower(strings.TrimPrefix(string(v.Name()), strings.TrimSuffix(zero, "UNSPECIFIED")))
 }
 
-// formatDuration is time.Duration's text without units that are zero: 1h and not 1h0m0s.
+// formatDuration formats d like Duration.String, but drops trailing zero units: 1h instead of
+// 1h0m0s.
 func formatDuration(d time.Duration) string {
 	s := d.String()
 	if strings.HasSuffix(s, "m0s") {
@@ -230,7 +239,8 @@ func formatDuration(d time.Duration) string {
 	return s
 }
 
-// text is a string; the dumper quotes it where it would be read as something else.
+// stringNode returns a YAML string node. The encoder quotes it if it would otherwise be read as
+// another type.
 func text(s string) *yaml.Node { return scalar("!!str", s) }
 
 func scalar(tag, s string) *yaml.Node { return &yaml.Node{Kind: yaml.ScalarNode, Tag: tag, Value: s} }

@@ -12,7 +12,8 @@ import (
 	"github.com/tidegate/tidegate/internal/userinput"
 )
 
-// AmbiguousRates returns a warning for each rate that is valid, but that its author may have meant differently.
+// AmbiguousRates returns a warning for each rate in the document that is valid but may not mean
+// what its author intended.
 func (d *Document) AmbiguousRates() (warnings []string) {
 	visit := func(p protopath.Values) error {
 		last := p.Index(-1)
@@ -24,7 +25,7 @@ func (d *Document) AmbiguousRates() (warnings []string) {
 		unit := spelling.Bits
 		if strings.Contains(field.TextName(), "packet") {
 			unit = spelling.Packets
-		} else if field.TextName() == "rate" { // that of an action needs its unit
+		} else if field.TextName() == "rate" { // an action's rate has no default unit
 			unit = spelling.Anything
 		}
 		if doubt := userinput.RateDoubt(text, unit); doubt != "" {

@@ -1,5 +1,6 @@
-// Package profiledoc turns a Profile document, as the API carries it, into a router profile. Collectors and commands use it, since
-// they have no inventory.
+// Package profiledoc converts between the API's Profile documents and the router profiles of
+// package bgp/profile. The detector, router qualification and the CLI use it because they have no
+// inventory, and the API uses it to convert documents.
 package profiledoc
 
 import (
@@ -10,7 +11,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Lookup returns the profile of the document with that name, or else the built-in one. Documents may be nil.
+// Lookup returns the profile that the document with the given name defines, or else the built-in
+// profile with that name. It returns false if the profile or its base is unknown. It skips nil
+// documents.
 func Lookup(name string, documents ...*pb.Profile) (*profile.Profile, bool) {
 	for _, d := range documents {
 		if d != nil && d.GetName() == name {
@@ -20,7 +23,8 @@ func Lookup(name string, documents ...*pb.Profile) (*profile.Profile, bool) {
 	return profile.Lookup(name)
 }
 
-// Derive returns the profile of a document; false if this version does not know its base.
+// Derive returns the profile that a document defines. It returns false if this version does not
+// know the document's base profile.
 func Derive(d *pb.Profile) (*profile.Profile, bool) {
 	base, known := profile.Lookup(d.GetBase())
 	if !known {
@@ -29,7 +33,8 @@ func Derive(d *pb.Profile) (*profile.Profile, bool) {
 	return base.Restrict(d.GetName(), Restrictions(d)), true
 }
 
-// Restrictions returns what a document removes from its base.
+// Restrictions returns the features that a document removes from its base profile, and the limits
+// that it sets.
 func Restrictions(d *pb.Profile) profile.Restrictions {
 	return profile.Restrictions{
 		Without:       Features(d.GetWithout()),
@@ -40,7 +45,8 @@ func Restrictions(d *pb.Profile) profile.Restrictions {
 	}
 }
 
-// Features reads names of features. A match may have any name that rules accept, such as frag or sport:range.
+// Features converts feature names from a document to profile features. A match component may have
+// any name that rules accept, such as frag or sport:range.
 func Features(names []string) (out []profile.Feature) {
 	for _, name := range names {
 		match, _, _ := strings.Cut(name, ":")
@@ -52,7 +58,7 @@ func Features(names []string) (out []profile.Feature) {
 	return out
 }
 
-// Names returns features as a document lists them.
+// Names returns the names under which a document lists the given features.
 func Names(features []profile.Feature) (out []string) {
 	for _, f := range features {
 		out = append(out, string(f))

@@ -10,24 +10,29 @@ import (
 	"strings"
 )
 
-// ErrTooLong says that a file, or all files of a directory together, have more than MaxSize octets.
+// ErrTooLong is the error for a file, or for all files of a directory together, that exceed MaxSize
+// octets.
 var ErrTooLong = fmt.Errorf("this is longer than %d MiB; split it, and give one part after the other", MaxSize>>20)
 
-// IsFile reports whether a name is that of a file in YAML or JSON.
+// IsFile reports whether a file name has a YAML or JSON extension.
 func IsFile(name string) bool {
 	return slices.Contains([]string{".yaml", ".yml", ".json"}, strings.ToLower(filepath.Ext(name)))
 }
 
-// File is a file that was read, or a part of one.
+// File holds the content of a file, or of one part of it.
 type File struct {
 	Name string
 	Data []byte
-	line int // how many lines of the file stand before it
+	line int // number of lines before this part
 }
 
-// Read reads a file, standard input for "-", or a directory: all files below it whose names are those of YAML or JSON, each once.
-// Links are followed. Hidden folders are left out, and hidden files, since editors and systems leave such files there. What may
-// have been meant and was not read is in passed: hidden files and folders only if there is YAML or JSON in them.
+// Read reads a file, standard input if path is "-", or all YAML and JSON files under a directory.
+// It follows symbolic links and reads each file once. It skips hidden files and directories,
+// because editors and operating systems create them.
+//
+// skipped lists the entries that were not read although the user may have expected it. It includes
+// hidden files only if they are YAML or JSON, and hidden directories only if they contain such
+// files.
 func Read(path string, stdin io.Reader) (files []File, passed []string, err error) {
 	names := []string{path}
 	if info, err := os.Stat(path); path != "-" && err == nil && info.IsDir() {
@@ -56,13 +61,13 @@ func Read(path string, stdin io.Reader) (files []File, passed []string, err erro
 				return nil, nil, fmt.Errorf("cannot read file: %w", err)
 			}
 			if info, err := f.Stat(); err == nil && info.Size() > left {
-				_ = f.Close() // nothing was read
+				_ = f.Close() // nothing was read yet
 				return nil, nil, tooLong
 			}
 			in, end = f, f.Close
 		}
-		data, err := io.ReadAll(io.LimitReader(in, left+1)) // one more is enough to see that it is too long
-		_ = end()                                           // only read
+		data, err := io.ReadAll(io.LimitReader(in, left+1)) // one extra byte reveals an overflow
+		_ = end()                                           // the file was only read
 		if err != nil {
 			return nil, nil, fmt.Errorf("cannot read %q: %w", name, err)
 		}
@@ -74,15 +79,16 @@ func Read(path string, stdin io.Reader) (files []File, passed []string, err erro
 	return files, passed, nil
 }
 
-// tree is what stands below a directory.
+// dirScan collects the files to read and the entries to skip under a directory.
 type tree struct {
 	files, passed []string
-	hidden        []string        // folders
-	seen          map[string]bool // by the path without links
+	hidden        []string
+	seen          map[string]bool // keyed by resolved path
 }
 
-// unread reports whether a hidden folder has files in YAML or JSON that were not read by another name, as those of a Kubernetes volume
-// are. One that cannot be searched may have some.
+// hasUnreadFiles reports whether a hidden directory contains YAML or JSON files that are not read
+// under another name. In a Kubernetes volume, for example, they are read through symbolic links. It
+// also returns true if the directory cannot be searched.
 func (t *tree) unread(dir string) bool {
 	found := false
 	whole, err := filepath.EvalSymlinks(dir)
@@ -101,7 +107,8 @@ func (t *tree) unread(dir string) bool {
 	return found || err != nil
 }
 
-// first reports whether a file or folder was not met before, under this name or another.
+// markSeen records a file or directory by its resolved path, and reports whether this is the first
+// visit.
 func (t *tree) first(name string) (bool, error) {
 	whole, err := filepath.EvalSymlinks(name)
 	met := t.seen[whole]
@@ -123,7 +130,8 @@ func (t *tree) walk(dir string) error {
 		ours := IsFile(e.Name())
 		info, err := os.Stat(name)
 		folder := err == nil && info.IsDir()
-		// Editors and operating systems leave entries such as the dangling link .#a.yaml and .DS_Store.
+		// Editors and operating systems leave entries such as the dangling link .#a.yaml and
+		// .DS_Store.
 		clutter := hidden && (err != nil || !folder && !ours)
 		unusable := err != nil || !info.Mode().IsRegular()
 		switch {

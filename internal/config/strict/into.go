@@ -13,7 +13,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 )
 
-// Load reads a file of one document into what out points to, see Into.
+// Load decodes a file with a single document into the value that out points to. See Reader.Into for
+// the supported types.
 func Load(file string, data []byte, out any) error {
 	r := NewReader(file)
 	if s, ok := r.Top(data); ok {
@@ -22,8 +23,9 @@ func Load(file string, data []byte, out any) error {
 	return r.Err()
 }
 
-// Into reads a node into what out points to: a struct by its yaml tags, a list, a text, a number, a truth value, a time.Duration, or
-// what reads texts by itself (encoding.TextUnmarshaler).
+// Into decodes a node into the value that out points to, and records any problems under path. It
+// supports structs with yaml tags, slices, pointers, strings, numbers, booleans, time.Duration and
+// implementations of encoding.TextUnmarshaler.
 func (r *Reader) Into(n *yaml.Node, path string, out any) {
 	r.into(n, path, reflect.ValueOf(out).Elem())
 }
@@ -33,7 +35,7 @@ func (r *Reader) into(n *yaml.Node, path string, v reflect.Value) {
 	switch {
 	case IsNull(n):
 		return
-	case own: // a single value, whatever is behind it
+	case own: // a scalar, whatever the Go type is
 	case v.Kind() == reflect.Pointer:
 		v.Set(reflect.New(v.Type().Elem()))
 		r.into(n, path, v.Elem())
@@ -57,7 +59,7 @@ func (r *Reader) into(n *yaml.Node, path string, v reflect.Value) {
 	switch {
 	case own:
 		err = reads.UnmarshalText([]byte(strings.TrimSpace(n.Value)))
-		if err != nil && v.Type().PkgPath() == "net/netip" { // which speaks to programmers
+		if err != nil && v.Type().PkgPath() == "net/netip" { // netip's errors are too technical
 			err = fmt.Errorf("%q is not an address of the form that is needed; write %s", spelling.Short(n.Value),
 				map[string]string{"Addr": "203.0.113.10", "AddrPort": "203.0.113.10:80", "Prefix": "203.0.113.0/24"}[v.Type().Name()])
 		}

@@ -15,15 +15,19 @@ import (
 	"golang.org/x/text/transform"
 )
 
-// MaxSize is how long a file, or all files of a directory together, may be, in octets: ten times what 20,000 customers take.
+// MaxSize is the size limit in octets for a file, or for all files of a directory together. It is
+// ten times the size of the documents for 20,000 customers.
 const MaxSize = 128 << 20
 
-// Decode returns a text that was saved in UTF-16, or with a byte-order mark, as plain UTF-8. What is neither comes back as it is.
+// Decode converts UTF-16 text to UTF-8 and removes a leading byte-order mark. It returns other data
+// unchanged.
 func Decode(data []byte) []byte {
 	if text, ok := bytes.CutPrefix(data, []byte("\xef\xbb\xbf")); ok {
 		return text
 	}
-	if len(data) > 1 && (data[0] == 0) != (data[1] == 0) { // UTF-16 without its mark, since no text begins with a zero
+	if len(data) > 1 && (data[0] == 0) != (data[1] == 0) {
+		// One zero in the first two bytes indicates UTF-16 without a byte-order mark, because text
+		// never starts with NUL.
 		mark := []byte{0xff, 0xfe}
 		if data[0] == 0 {
 			slices.Reverse(mark)
@@ -37,8 +41,11 @@ func Decode(data []byte) []byte {
 	return out
 }
 
-// Secret returns the text of a file that holds a secret, without the line end that editors put there. A secret may be random octets:
-// what is no text stays as it is, and so does what has no byte-order mark and would be more than Latin letters in UTF-16.
+// Secret returns the content of a file that holds a secret, converted by Decode and without the
+// trailing line breaks that editors add.
+//
+// A secret may consist of random octets, so Secret skips the conversion if the result is not plain
+// text. Without a byte-order mark, it also skips it if the result has characters beyond Latin-1.
 func Secret(data []byte) string {
 	text, most := string(Decode(data)), rune(0xff)
 	for _, mark := range []string{"\xef\xbb\xbf", "\xff\xfe", "\xfe\xff"} {
@@ -52,15 +59,15 @@ func Secret(data []byte) string {
 	return strings.TrimRight(text, "\r\n")
 }
 
-// isControl reports whether a character has no place in a text.
+// isControl reports whether c is a control character other than tab, CR, LF and NEL (U+0085).
 func isControl(c rune) bool {
 	asciiControl := c < ' ' && !strings.ContainsRune("\t\r\n", c)
 	highControl := c >= 0x7f && c < 0xa0 && c != 0x85
 	return asciiControl || highControl
 }
 
-// Documents parses YAML or JSON, in UTF-8 or UTF-16, and returns the documents that are not empty. Aliases and merge keys are
-// replaced by what they stand for.
+// Documents parses YAML or JSON in UTF-8 or UTF-16, and returns the root nodes of the non-empty
+// documents. It expands aliases and merge keys.
 func (r *Reader) Documents(data []byte) []*yaml.Node {
 	if len(data) > MaxSize {
 		r.Problem(nil, "", "the file has %d octets, the most is %d MiB; split it", len(data), MaxSize>>20)
@@ -70,7 +77,8 @@ func (r *Reader) Documents(data []byte) []*yaml.Node {
 	for i := 0; i < len(data); {
 		c, size := utf8.DecodeRune(data[i:])
 		switch {
-		case c == utf8.RuneError && (size == 1 || i+size == len(data)): // or the half of a character at the end of UTF-16
+		case c == utf8.RuneError && (size == 1 || i+size == len(data)):
+			// Invalid UTF-8, or truncated UTF-16.
 			r.Problem(r.place(data, i), "", "this is not UTF-8 text, but perhaps Windows-1252 or a file of another program; save it as UTF-8")
 			return nil
 		case isControl(c):
@@ -92,17 +100,21 @@ func (r *Reader) Documents(data []byte) []*yaml.Node {
 	return out
 }
 
-// place is a node for an offset in a text.
+// positionAt returns a node that holds only the line and column of byte offset at in data, for
+// reporting a problem.
 func (r *Reader) place(data []byte, at int) *yaml.Node {
 	begin := bytes.LastIndexByte(data[:at], '\n') + 1
 	return &yaml.Node{Line: r.line + 1 + bytes.Count(data[:begin], []byte("\n")), Column: 1 + utf8.RuneCount(data[begin:at])}
 }
 
 func (r *Reader) parseYAML(data []byte) []*yaml.Node {
-	if bytes.Contains(data, []byte("%YAML")) { // the library accepts only 1.1; the versions differ in how scalars are typed, which we do ourselves
+	if bytes.Contains(data, []byte("%YAML")) {
+		// The library accepts only YAML 1.1. Version 1.2 differs in how scalars are typed, and this
+		// package determines their types itself.
 		data = regexp.MustCompile(`(?m)^(%YAML[ \t]+1\.)2\b`).ReplaceAll(data, []byte("${1}1"))
 	}
-	loader, err := yaml.NewLoader(bytes.NewReader(data), yaml.WithUniqueKeys(false)) // keys are compared here, with a better message
+	// Pairs reports duplicates more clearly.
+	loader, err := yaml.NewLoader(bytes.NewReader(data), yaml.WithUniqueKeys(false))
 	var out []*yaml.Node
 	for err == nil {
 		n := &yaml.Node{}
@@ -116,12 +128,13 @@ func (r *Reader) parseYAML(data []byte) []*yaml.Node {
 	return out
 }
 
-// odd finds characters that look like a space where one has a meaning, and are none; or a tab that indents.
+// badWhitespacePattern returns a pattern that matches a tab used for indentation, and look-alikes
+// of a space, such as a no-break space, where YAML needs a real one.
 func odd() *regexp.Regexp {
 	return regexp.MustCompile(`(?m)^ *\t|(?:^|[\s:,\[{-])[\x{a0}\x{2000}-\x{200b}\x{202f}\x{2060}\x{3000}\x{feff}]`)
 }
 
-// syntax adds a problem about a text that is no YAML, with its usual cause.
+// addSyntaxProblem records a YAML syntax error, with a hint about its likely cause.
 func (r *Reader) syntax(data []byte, err error) {
 	problem, at := strings.Join(strings.Fields(strings.TrimPrefix(err.Error(), "yaml: ")), " "), &yaml.Node{}
 	if e, ok := errors.AsType[*yaml.LoadError](err); ok {
@@ -129,7 +142,7 @@ func (r *Reader) syntax(data []byte, err error) {
 		at.Line = e.Mark.Line
 		at.Column = max(0, e.Mark.Column)
 	}
-	before := data // up to the end of the line with the error
+	before := data // text through the line with the error
 	for i, line := 0, 0; i < len(data) && at.Line > 0; i++ {
 		if data[i] == '\n' {
 			if line++; line == at.Line {
@@ -162,10 +175,12 @@ func (r *Reader) syntax(data []byte, err error) {
 	r.Problem(at, "", "this is not valid YAML: %s; %s", problem, fix)
 }
 
-// plain replaces aliases and merge keys (<<) by what they stand for, and the tags of YAML itself by nothing. Lines are then those of the
-// whole file.
+// normalize expands the aliases and merge keys (<<) in a tree, trims block scalars, and reports
+// unsupported tags. It also makes the line numbers relative to the whole file.
 func (r *Reader) plain(top *yaml.Node) *yaml.Node {
-	const most = 1_000_000 // values that aliases may add: a short file could stand for more than any memory holds
+	// Limit the number of values that aliases may add, because a short file could otherwise expand
+	// beyond any memory.
+	const most = 1_000_000
 	sizes, added := map[*yaml.Node]int{}, 0
 	var walk func(n *yaml.Node) (*yaml.Node, int)
 	walk = func(n *yaml.Node) (*yaml.Node, int) {
@@ -173,7 +188,7 @@ func (r *Reader) plain(top *yaml.Node) *yaml.Node {
 		if n.Kind == yaml.AliasNode {
 			size, done := sizes[n.Alias]
 			if before := added; !done || added+size > most {
-				if added = most; before < most { // said once
+				if added = most; before < most { // report the problem only once
 					r.Problem(n, "", "this alias stands for too much, or for itself; write the value out")
 				}
 				return &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!null", Line: n.Line, Column: n.Column}, 1
@@ -205,18 +220,20 @@ func (r *Reader) plain(top *yaml.Node) *yaml.Node {
 	return out
 }
 
-// blockText returns the value that a block scalar (| or >) gives a key: as a rule, the text without its final line break.
+// blockText returns the value of a block scalar (| or >) for the given key. For most keys, that is
+// the text without trailing line breaks.
 func blockText(key, text string) string {
 	switch key {
-	case "when": // stored conditions have the line break, and must not show up as changed
+	case "when": // Stored conditions include the line break, and must not appear to have changed.
 		return text
-	case "note": // stored as one line
+	case "note": // notes are stored as one line
 		return strings.Join(strings.Fields(text), " ")
 	}
 	return strings.TrimRight(text, "\n")
 }
 
-// merge puts what the key << names into a mapping, as far as it has no such key itself.
+// expandMergeKeys replaces each merge key (<<) in a mapping with the entries that it refers to.
+// Keys that the mapping already has take precedence.
 func merge(n *yaml.Node) {
 	for i := 0; i+1 < len(n.Content); i += 2 {
 		if n.Content[i].Tag != "!!merge" {
@@ -235,14 +252,15 @@ func merge(n *yaml.Node) {
 	}
 }
 
-// looksLikeJSON reports whether a text begins with a bracket.
+// looksLikeJSON reports whether the first character of text after white space is { or [.
 func looksLikeJSON(text []byte) bool {
 	text = bytes.TrimLeft(text, " \t\r\n")
 	return len(text) > 0 && (text[0] == '{' || text[0] == '[')
 }
 
-// parseJSON reads JSON, one value or several, and reports whether data is that. JSON is YAML but for some escapes, and for several
-// values one after the other.
+// parseJSON parses one or more consecutive JSON values into YAML nodes. It returns false if data is
+// not JSON. The YAML parser cannot be used, because it rejects some JSON escapes and consecutive
+// values.
 func parseJSON(data []byte) ([]*yaml.Node, bool) {
 	if !looksLikeJSON(data) {
 		return nil, false
@@ -255,7 +273,7 @@ func parseJSON(data []byte) ([]*yaml.Node, bool) {
 	value = func(depth int) (*yaml.Node, error) {
 		at := int(d.InputOffset())
 		at += len(data[at:]) - len(bytes.TrimLeft(data[at:], " \t\r\n,:"))
-		passed := data[counted:at] // a line may be long, so that no part of it is read twice
+		passed := data[counted:at] // avoids rescanning a long line
 		if end := bytes.LastIndexByte(passed, '\n'); end >= 0 {
 			line, column = line+bytes.Count(passed, []byte("\n")), 1
 			passed = passed[end+1:]

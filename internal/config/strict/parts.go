@@ -6,13 +6,16 @@ import (
 	"unicode/utf8"
 )
 
-// partSize is how many octets a part of a file has at least, but for the last one.
+// partSize is the minimum size in octets of each part of a file except the last.
 const partSize = 1 << 20
 
-// Parts divides a file where documents begin, so that several can be read at a time. A short file is one part.
+// Parts splits a file at document boundaries, so that the parts can be parsed concurrently. It
+// returns a single part if the file is short, too long, not valid UTF-8, or contains a YAML
+// directive.
 func (f File) Parts() []File {
 	text := Decode(f.Data)
-	directive := bytes.HasPrefix(text, []byte("%")) || bytes.Contains(text, []byte("\n%")) // it is about the document behind it
+	// A directive applies to the document after it, so a split would separate the two.
+	directive := bytes.HasPrefix(text, []byte("%")) || bytes.Contains(text, []byte("\n%"))
 	splittableSize := len(text) > partSize && len(text) <= MaxSize
 	if !splittableSize || directive || !utf8.Valid(text) {
 		return []File{f}
@@ -27,7 +30,8 @@ func (f File) Parts() []File {
 	return parts
 }
 
-// nextDocument returns where the first document begins that has at least partSize octets before it, or the end of the text.
+// partEnd returns the offset of the first document separator (---) after partSize octets, or the
+// length of text if there is none.
 func nextDocument(text []byte) int {
 	for i := partSize; i < len(text); {
 		at := bytes.Index(text[i:], []byte("\n---"))

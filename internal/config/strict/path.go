@@ -7,8 +7,9 @@ import (
 	"strings"
 )
 
-// Path resolves a path that a config file in dir names. A leading ~ or ~USER is a home directory, unless dir has an entry of that very name:
-// it may hold a node's data.
+// Path resolves a path from a configuration file that is in the directory dir. It expands a leading
+// ~ or ~USER to the home directory, unless dir has an entry with that literal name, which may hold
+// a node's data.
 func Path(dir, path string) string {
 	if path == "" || filepath.IsAbs(path) {
 		return path
@@ -24,7 +25,8 @@ func Path(dir, path string) string {
 	return filepath.Join(dir, path)
 }
 
-// homeOf returns the home directory of a user, of the current one for the empty name, or "" if it is unknown.
+// homeDir returns the home directory of the named user, or of the current user if name is empty. It
+// returns "" if the directory is unknown.
 func homeOf(name string) string {
 	if home, err := os.UserHomeDir(); name == "" && err == nil {
 		return home

@@ -6,8 +6,10 @@ import (
 	"slices"
 )
 
-// Sample returns about size octets of the files, and which share of their text that is: some of the short files, and the start of each
-// part of the others. In the usual layouts a piece can be parsed by itself. Its last document may be incomplete.
+// Sample returns excerpts that total about size octets, and the fraction of the files' text that
+// they represent. It picks whole short files at random, and takes the start of each part of a
+// longer file. With common layouts, each excerpt can be parsed on its own, but its last document
+// may be incomplete.
 func Sample(files []File, size int) (pieces []File, share float64) {
 	var parts [][]byte
 	total := 1 // avoids a division by zero
@@ -29,12 +31,15 @@ func Sample(files []File, size int) (pieces []File, share float64) {
 			continue
 		}
 		pieces = append(pieces, File{Data: head(text, n)})
-		taken += n // with what head cuts off, so that a very long line cannot make the rest seem more
+		// Include the text that truncateText removes, so that a very long line does not inflate the
+		// estimate.
+		taken += n
 	}
 	return pieces, float64(taken) / float64(total)
 }
 
-// head cuts a text to about n octets: YAML at the end of a line, and JSON after a closing bracket, with the open brackets closed.
+// truncateText shortens text to about n octets so that it remains parsable. It cuts YAML at the end
+// of a line. It cuts JSON after a closing bracket, and closes the brackets that are still open.
 func head(text []byte, n int) []byte {
 	if len(text) <= n {
 		return text
@@ -42,7 +47,7 @@ func head(text []byte, n int) []byte {
 	if !looksLikeJSON(text) {
 		return text[:bytes.LastIndexByte(text[:n], '\n')+1]
 	}
-	var open []byte // the closing brackets, the innermost last
+	var open []byte // stack of expected closing brackets
 	quoted := false
 	end, depth := 0, 0
 	for i := 0; i < n; i++ {

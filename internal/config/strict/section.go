@@ -8,16 +8,18 @@ import (
 	"go.yaml.in/yaml/v4"
 )
 
-// Section is one mapping of the file. Keys are taken out one by one; what is left at Done is unknown.
+// Section gives access to one YAML mapping. The caller reads its keys one by one, and Done reports
+// the unread keys as unknown.
 type Section struct {
 	r     *Reader
 	path  string
 	node  *yaml.Node
-	pairs []Pair // in the order of the file
+	pairs []Pair // in file order
 	known []string
 }
 
-// Top parses data, which must be one YAML document with a mapping in it.
+// Top parses data, which must be a single YAML document that holds a mapping, and returns that
+// mapping as a Section. Otherwise it records a problem and returns false.
 func (r *Reader) Top(data []byte) (*Section, bool) {
 	docs := r.Documents(data)
 	switch {
@@ -33,13 +35,14 @@ func (r *Reader) Top(data []byte) (*Section, bool) {
 	return r.Section(docs[0], "")
 }
 
-// Section reads a mapping by its keys.
+// Section returns a Section for the mapping n, whose key path is path. If n is not a mapping, it
+// records a problem and returns false.
 func (r *Reader) Section(n *yaml.Node, path string) (*Section, bool) {
 	pairs, ok := r.Pairs(n, path)
 	return &Section{r: r, path: path, node: n, pairs: pairs}, ok
 }
 
-// take returns the value of key and marks it as known.
+// consume marks key as known and returns its entry. It returns false if the key is absent or null.
 func (s *Section) take(key string) (Pair, bool) {
 	s.known = append(s.known, key)
 	i := slices.IndexFunc(s.pairs, func(p Pair) bool { return p.Key.Value == key })
@@ -49,7 +52,8 @@ func (s *Section) take(key string) (Pair, bool) {
 	return s.pairs[i], true
 }
 
-// Text reads a single value as it is written; absent or wrong is "".
+// Text returns the scalar value of key as it is written. It returns "" if the key is absent, and
+// also records a problem if the value is not a scalar.
 func (s *Section) Text(key string) string {
 	p, ok := s.take(key)
 	if ok && p.Value.Kind != yaml.ScalarNode {
@@ -62,25 +66,27 @@ func (s *Section) Text(key string) string {
 	return p.Value.Value
 }
 
-// Into reads a value into what out points to, see Reader.Into; absent leaves it as it is.
+// Into decodes the value of key into out, like Reader.Into. It leaves out unchanged if the key is
+// absent.
 func (s *Section) Into(key string, out any) {
 	if p, ok := s.take(key); ok {
 		s.r.Into(p.Value, p.Path, out)
 	}
 }
 
-// Path is the key of the section itself, e.g. "cluster.members[1]"; empty at the top.
+// Path returns the key path of the section, for example "cluster.members[1]". It is empty for the
+// top level.
 func (s *Section) Path() string { return s.path }
 
-// Place is where the section begins, FILE:LINE:COLUMN.
+// Place returns the position at which the section starts, as FILE:LINE:COLUMN.
 func (s *Section) Place() string {
 	return Problem{File: s.r.file, Line: s.node.Line, Column: s.node.Column}.Place()
 }
 
-// Ignore takes a key whatever its value is.
+// Ignore marks key as known without reading its value.
 func (s *Section) Ignore(key string) { s.take(key) }
 
-// Item is one value of a list.
+// Item is one scalar in a list, with its position for reporting problems.
 type Item struct {
 	Value string
 
@@ -89,10 +95,11 @@ type Item struct {
 	path string
 }
 
-// Bad reports a problem with the value.
+// Bad records a problem at the item's position.
 func (t Item) Bad(format string, args ...any) { t.r.Problem(t.node, t.path, format, args...) }
 
-// Texts reads a list of single values; absent is nil.
+// Texts returns the list of scalars under key, or nil if the key is absent. It records a problem
+// for each entry that is not a scalar.
 func (s *Section) Texts(key string) []Item {
 	p, ok := s.take(key)
 	if !ok {
@@ -110,7 +117,7 @@ func (s *Section) Texts(key string) []Item {
 	return out
 }
 
-// Bad reports a problem with a key's value, or with the section when the key is missing.
+// Bad records a problem at the value of key, or at the start of the section if the key is missing.
 func (s *Section) Bad(key, format string, args ...any) {
 	at := s.node
 	for _, p := range s.pairs {
@@ -121,7 +128,8 @@ func (s *Section) Bad(key, format string, args ...any) {
 	s.r.Problem(at, strings.TrimPrefix(s.path+"."+key, "."), format, args...)
 }
 
-// Sub reads a mapping.
+// Sub returns the mapping under key as a Section. It returns false if the key is absent, and also
+// records a problem if the value is not a mapping.
 func (s *Section) Sub(key string) (*Section, bool) {
 	p, ok := s.take(key)
 	if !ok {
@@ -130,7 +138,7 @@ func (s *Section) Sub(key string) (*Section, bool) {
 	return s.r.Section(p.Value, p.Path)
 }
 
-// List reads a list of mappings.
+// List returns a Section for each mapping in the list under key, or nil if the key is absent.
 func (s *Section) List(key string) []*Section {
 	p, ok := s.take(key)
 	if !ok {
@@ -145,12 +153,12 @@ func (s *Section) List(key string) []*Section {
 	return out
 }
 
-// Left returns what nobody took, in the order of the file.
+// Left returns the entries that have not been read yet, in file order.
 func (s *Section) Left() []Pair {
 	return slices.DeleteFunc(slices.Clone(s.pairs), func(p Pair) bool { return slices.Contains(s.known, p.Key.Value) })
 }
 
-// Rest returns the keys that nobody took.
+// Rest returns the keys that have not been read yet, in file order.
 func (s *Section) Rest() []string {
 	var out []string
 	for _, p := range s.Left() {
@@ -159,7 +167,8 @@ func (s *Section) Rest() []string {
 	return out
 }
 
-// Done reports what is left over.
+// Done records an "unknown key" problem for each key that has not been read. It does nothing if s
+// is nil.
 func (s *Section) Done() {
 	if s == nil {
 		return

@@ -1,9 +1,11 @@
-// Package strict reads the files that people write: documents, a node's file, cases, topologies, scenarios. It says in one go
-// everything that is wrong with one: line, column, key, and how to mend it. A key that nobody asked for is an error, because a
-// misspelt one would be ignored otherwise.
+// Package strict decodes hand-written YAML and JSON files: documents, node configurations, policy
+// test cases, lab topologies and scenarios. A Reader collects all problems of a file in one pass,
+// each with its line, column, key and a suggested fix. Unknown keys are errors, because a misspelt
+// key would otherwise be ignored.
 //
-// It knows no file's keys. Its callers take them out of a Section one by one, hand over a struct (Into), or follow their protobuf
-// messages (internal/config/manifest). How values are spelled is said in bgp/flowspec/spelling.
+// The package knows no file's schema. Callers read keys from a Section one by one (as internal/node
+// does), decode into a struct with Into, or follow protobuf descriptors (internal/config/manifest).
+// Package bgp/flowspec/spelling defines the syntax of single values.
 package strict
 
 import (
@@ -17,16 +19,20 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 )
 
-// Problem is one thing wrong with a file: where, what, and how to mend it.
+// Problem describes one error in a file: its position, and a text that explains the error and how
+// to fix it.
 type Problem struct {
 	File   string
-	Line   int    // from 1; 0: the file as a whole
-	Column int    // from 1; 0: the line as a whole
-	Key    string // path of the key, e.g. "cluster.members[1].raft"; empty: it is about no key
-	Text   string
+	Line   int // 1-based; 0 for the whole file
+	Column int // 1-based; 0 for the whole line
+	// Key is the key path, for example "cluster.members[1].raft". It is empty if the problem
+	// concerns no key.
+	Key  string
+	Text string
 }
 
-// Place is FILE:LINE:COLUMN, as editors like it, without what is unknown.
+// Place returns the position as FILE:LINE:COLUMN, the form that editors recognise. It omits an
+// unknown line or column.
 func (p Problem) Place() string {
 	out := p.File
 	for _, n := range []int{p.Line, p.Column} {
@@ -38,16 +44,16 @@ func (p Problem) Place() string {
 	return out
 }
 
-// Error is "PLACE: KEY: TEXT".
+// Error formats the problem as "PLACE: KEY: TEXT", omitting empty parts.
 func (p Problem) Error() string {
 	parts := []string{p.Place(), p.Key, p.Text}
 	return strings.Join(slices.DeleteFunc(parts, func(s string) bool { return s == "" }), ": ")
 }
 
-// Error is everything that is wrong, in the order of files and lines.
+// Error holds all problems that were found, ordered by file and line.
 type Error struct{ Problems []Problem }
 
-// Error has one line for each problem.
+// Error returns one line of text for each problem.
 func (e *Error) Error() string {
 	lines := make([]string, len(e.Problems))
 	for i, p := range e.Problems {
@@ -56,30 +62,33 @@ func (e *Error) Error() string {
 	return strings.Join(lines, "\n")
 }
 
-// maxProblems bounds how many are collected; more help nobody.
+// maxProblems limits the number of problems that a Reader collects. A longer list would not help
+// the user.
 const maxProblems = 100
 
-// Reader reads one file and collects what is wrong with it.
+// Reader parses one file and collects the problems in it.
 type Reader struct {
 	file     string
-	line     int // how many lines stand before what is read
+	line     int // number of lines before this part
 	problems []Problem
 }
 
-// NewReader returns a reader whose problems name that file.
+// NewReader returns a Reader that reports problems under the given file name.
 func NewReader(file string) *Reader { return &Reader{file: file} }
 
-// Reader returns a reader for the file.
+// Reader returns a Reader for f. If f is a part of a file, line numbers refer to the whole file.
 func (f File) Reader() *Reader { return &Reader{file: f.Name, line: f.line} }
 
-// Add adds what others found, each in its part of the file.
+// Add appends the problems that other Readers found in parts of the same file, up to maxProblems in
+// total.
 func (r *Reader) Add(parts ...*Reader) {
 	for _, p := range parts {
 		r.problems = append(r.problems, p.problems[:min(len(p.problems), maxProblems-len(r.problems))]...)
 	}
 }
 
-// Problem adds one about a node; nil is the file as a whole.
+// Problem records a problem at node n under the given key path. If n is nil, the problem concerns
+// the whole file.
 func (r *Reader) Problem(n *yaml.Node, key, format string, args ...any) {
 	p := Problem{File: r.file, Key: spelling.Short(key), Text: fmt.Sprintf(format, args...)}
 	if n != nil {
@@ -90,7 +99,8 @@ func (r *Reader) Problem(n *yaml.Node, key, format string, args ...any) {
 	}
 }
 
-// Wrong adds what a reader of values says of a node, and reports whether there was something.
+// Wrong records err as a problem at node n if err is not nil, and reports whether that was the
+// case.
 func (r *Reader) Wrong(n *yaml.Node, key string, err error) bool {
 	if err != nil {
 		r.Problem(n, key, "%v", err)
@@ -98,7 +108,7 @@ func (r *Reader) Wrong(n *yaml.Node, key string, err error) bool {
 	return err != nil
 }
 
-// Err is an *Error with everything that was found wrong so far, or nil.
+// Err returns an *Error with the problems found so far, sorted by line, or nil if there are none.
 func (r *Reader) Err() error {
 	if len(r.problems) == 0 {
 		return nil
@@ -107,13 +117,15 @@ func (r *Reader) Err() error {
 	return &Error{Problems: r.problems}
 }
 
-// Pair is a key with its value.
+// Pair is a key and its value in a YAML mapping.
 type Pair struct {
 	Key, Value *yaml.Node
-	Path       string // of the key, from the top
+	Path       string // full key path from the top level
 }
 
-// Pairs returns what stands in a mapping. Path is that of the mapping.
+// Pairs returns the entries of the mapping n, whose key path is path. It records a problem for each
+// duplicate or non-scalar key, and omits that entry. If n is not a mapping, it records a problem
+// and returns false.
 func (r *Reader) Pairs(n *yaml.Node, path string) ([]Pair, bool) {
 	if n.Kind != yaml.MappingNode {
 		r.Problem(n, path, "keys and values are needed, this is %s; write KEY: VALUE", Describe(n))
@@ -138,9 +150,12 @@ func (r *Reader) Pairs(n *yaml.Node, path string) ([]Pair, bool) {
 	return out, true
 }
 
-// Unknown adds a key that nobody asked for, with the one that was probably meant.
+// Unknown records an "unknown key" problem for p. It suggests the most similar of the known keys,
+// or lists them all.
 func (r *Reader) Unknown(p Pair, known []string) {
-	if len(r.problems) >= maxProblems { // a request may have 100,000, and each search takes time
+	if len(r.problems) >= maxProblems {
+		// Skip the costly search for a similar key, because a request may contain 100,000 unknown
+		// keys.
 		return
 	}
 	near := spelling.Nearest(p.Key.Value, known)
@@ -154,7 +169,7 @@ func (r *Reader) Unknown(p Pair, known []string) {
 	}
 }
 
-// Items are the entries of a list; a single value is a list of one.
+// Items returns the entries of a list. It treats any other node as a list with one entry.
 func Items(n *yaml.Node) []*yaml.Node {
 	if n.Kind == yaml.SequenceNode {
 		return n.Content
@@ -162,10 +177,11 @@ func Items(n *yaml.Node) []*yaml.Node {
 	return []*yaml.Node{n}
 }
 
-// IsNull reports whether nothing is there, written as null or as nothing.
+// IsNull reports whether n is a YAML null, either explicit or an empty value.
 func IsNull(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.Tag == "!!null" }
 
-// Describe says what a node is, in words. It does not repeat a value, which may be a secret.
+// Describe returns a phrase for the type of a node, such as "a list", for error messages. It never
+// includes the value, which may be a secret.
 func Describe(n *yaml.Node) string {
 	switch {
 	case n.Kind == yaml.MappingNode:
@@ -180,7 +196,7 @@ func Describe(n *yaml.Node) string {
 	return "a single value"
 }
 
-// lookup finds a key of a mapping, and its value.
+// lookupKey returns the nodes of a key and its value in the mapping n, or nil if the key is absent.
 func lookup(n *yaml.Node, key string) (k, v *yaml.Node) {
 	for i := 0; n.Kind == yaml.MappingNode && i+1 < len(n.Content); i += 2 {
 		if n.Content[i].Value == key {
@@ -190,7 +206,8 @@ func lookup(n *yaml.Node, key string) (k, v *yaml.Node) {
 	return nil, nil
 }
 
-// Find returns the key or the entry that a path such as "links[3].prefix" leads to, or the last one on the way.
+// Find returns the key or list entry at a path such as "links[3].prefix". If the path does not
+// exist, it returns the last node that it found along the path.
 func Find(n *yaml.Node, path string) *yaml.Node {
 	at := n
 	for step := range strings.FieldsFuncSeq(path, func(c rune) bool { return strings.ContainsRune(".[]", c) }) {

@@ -7,8 +7,9 @@ import (
 	"golang.org/x/text/encoding/charmap"
 )
 
-// Text is Decode for files that programs of others wrote. What is not UTF-8 is read as Windows-1252; assumed reports that there was such a
-// letter. The rest stays: some files are put together from both.
+// Text is like Decode, for files that third-party programs wrote. It decodes bytes that are not
+// valid UTF-8 as Windows-1252, and sets assumed if there were any. It keeps valid UTF-8 sequences,
+// because some files mix both encodings.
 func Text(data []byte) (text []byte, assumed bool) {
 	data = withoutInnerMarks(Decode(data))
 	if utf8.Valid(data) {
@@ -25,7 +26,8 @@ func Text(data []byte) (text []byte, assumed bool) {
 	return out, true
 }
 
-// withoutInnerMarks removes the byte-order marks that concatenated files have at the start of a line.
+// removeInnerBOMs removes byte-order marks that follow a line break, which occur in concatenated
+// files.
 func withoutInnerMarks(text []byte) []byte {
 	if !bytes.Contains(text, []byte("\ufeff")) {
 		return text

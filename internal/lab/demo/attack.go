@@ -15,14 +15,17 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// attackOn reports an attack and follows its rules to the router.
+// reportAttack sends the attack's signal, checks that it is mitigated, and waits until the router
+// has received each rule from the given number of sessions. It returns the mitigation and the keys
+// of its rules.
 func (d *demo) attackOn(ctx context.Context, a *attack, sessions int) (*pb.Mitigation, []flowspec.Key, error) {
 	v, err := d.detector.report(ctx, a)
 	if err != nil {
 		return nil, nil, err
 	}
 	d.s.fact("Signal %s: %s toward %s, %s.", a.signal.GetAttackId(), a.signal.GetVector(), join(a.signal.GetTargets()), format.Rate(a.signal.GetBitsPerSecond()))
-	// During an election an attempt may be committed although its verdict asks for a retry.
+	// During an election, an attempt may be committed although its verdict requests a retry. The
+	// retry is then merged into that mitigation.
 	mitigated := v.GetKind() == pb.VerdictKind_VERDICT_KIND_MITIGATED || a.repeated && v.GetKind() == pb.VerdictKind_VERDICT_KIND_MERGED
 	if err := d.s.check(mitigated && a.mitigation != "", "%s %s, %s after the signal: %s",
 		output.VerdictWord(v.GetKind()), a.mitigation, ms(a.judged.Sub(a.sent)), v.GetText()); err != nil {
@@ -45,8 +48,8 @@ func (d *demo) attackOn(ctx context.Context, a *attack, sessions int) (*pb.Mitig
 	return m, keys, nil
 }
 
-// get reads a mitigation. A node answers from its own copy of the state, which may be some milliseconds behind the
-// leader's, so that what was just committed may have to be asked for again.
+// getMitigation fetches a mitigation and retries while it is not found. A node responds from its
+// own copy of the state, which may lag the leader's by a few milliseconds.
 func (d *demo) get(ctx context.Context, id string) (*pb.Mitigation, error) {
 	var m *pb.Mitigation
 	err := until(ctx, "mitigation "+id, func(ctx context.Context) (bool, error) {
@@ -63,7 +66,8 @@ func (d *demo) get(ctx context.Context, id string) (*pb.Mitigation, error) {
 	return m, err
 }
 
-// verify compares what the router decoded with what was decided.
+// verifyRules prints the mitigation's rules, and checks that the router decoded them exactly as
+// they were decided and that they carry NO_EXPORT.
 func (d *demo) verify(m *pb.Mitigation, keys []flowspec.Key) error {
 	d.show(keys)
 	err := d.sameRules(m, keys)
@@ -74,7 +78,8 @@ func (d *demo) verify(m *pb.Mitigation, keys []flowspec.Key) error {
 	return d.s.check(err == nil && d.marked(keys), "%s", text)
 }
 
-// refused reports an attack on a link address: nothing may come of it.
+// runLinkAttack reports an attack on a link address, and checks that the signal is refused and that
+// no rule matches attack packets to the link.
 func (d *demo) refused(ctx context.Context) error {
 	a := &attack{signal: &pb.Signal{
 		AttackId: "link-1", Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.5/32"},
@@ -94,6 +99,8 @@ func (d *demo) refused(ctx context.Context) error {
 	return err
 }
 
+// runCarpetBombing reports an attack on a whole /24, and checks that the rules exclude the link and
+// the nested customer within it.
 func (d *demo) carpet(ctx context.Context) error {
 	if err := d.openDetector(ctx); err != nil {
 		return err
@@ -117,8 +124,9 @@ func (d *demo) carpet(ctx context.Context) error {
 	if m.GetRatePerRule() != "" {
 		d.s.fact("The rules share the rate limit of %s.", m.GetAction().GetRate())
 	}
-	// A packet of the attack to each of the 256 addresses, held against the rules as the router has them. Link
-	// 203.0.113.4/30 and the nested customer's 203.0.113.64/27 are 4 + 32 addresses.
+	// Match an attack packet to each of the 256 addresses against the router's rules. The link
+	// 203.0.113.4/30 and the nested customer's 203.0.113.64/27 must stay unmatched, which makes 4 +
+	// 32 addresses.
 	packet := flowspec.Packet{Src: netip.MustParseAddr("192.0.2.250"), Protocol: 17, HasPorts: true, SrcPort: 123, DstPort: 40000, Length: 468}
 	acted, spared := d.actedOn(netip.MustParsePrefix("203.0.113.0/24"), packet)
 	wrong := 0
@@ -146,6 +154,8 @@ func (d *demo) six(ctx context.Context) error {
 	return d.verify(m, keys)
 }
 
+// endReportedAttacks ends the attacks that the demo reported, withdraws the manual mitigations, and
+// waits until their rules have left the router.
 func (d *demo) calm(ctx context.Context) error {
 	began := time.Now()
 	for _, a := range d.attacks {
@@ -153,7 +163,8 @@ func (d *demo) calm(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		d.s.fact("%s: %s", output.VerdictWord(v.GetKind()), v.GetText()) // the router's table is checked below
+		// waitWithdrawn checks the router below.
+		d.s.fact("%s: %s", output.VerdictWord(v.GetKind()), v.GetText())
 	}
 	for _, id := range d.byHand {
 		r, err := d.operator.Mitigations.Withdraw(ctx, &pb.WithdrawRequest{RequestId: "demo-withdraw-" + id, Reason: "demo is over", Id: id})

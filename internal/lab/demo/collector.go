@@ -15,14 +15,16 @@ import (
 // collectorName is the name in the collector's detector certificate.
 const collectorName = "flows"
 
-// collector is `tidegate flows --detect` as a child process. It is also the nodes' flow store.
+// collector is a child process that runs `tidegate flows --detect`. It also serves as the nodes'
+// flow store.
 type collector struct {
 	process
 	sflow string // UDP address
-	url   string // of queries and metrics
+	url   string // base URL for queries and metrics
 }
 
-// newCollector writes the files of a collector that reports to the lab's nodes.
+// newCollector writes the certificate and configuration of a flow collector that reports to the
+// lab's nodes. It does not start the process.
 func (l *lab) newCollector(ca *pki.CA, host string) (*collector, error) {
 	ports, err := freePorts(host, 1)
 	if err != nil {

@@ -11,12 +11,13 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// showComposition prints the largest parts of the resolver's traffic, as `tidegate attack show` has them.
+// showComposition prints the most frequent header values in the resolver's traffic, from the same
+// data as `tidegate attack show`, and checks them.
 func (d *demo) showComposition(ctx context.Context) error {
 	var composition []*pb.Breakdown
 	if err := poll(ctx, listInterval, "the attack's composition", func(ctx context.Context) (bool, error) {
 		r, err := d.operator.Traffic.GetAttack(ctx, &pb.GetAttackRequest{Target: resolver})
-		if status.Code(err) == codes.NotFound { // a follower has not heard of it yet
+		if status.Code(err) == codes.NotFound { // a follower may still lag behind
 			return false, nil
 		}
 		composition = r.GetSummary().GetComposition()
@@ -35,7 +36,8 @@ func (d *demo) showComposition(ctx context.Context) error {
 	return d.checkComposition(composition)
 }
 
-// checkComposition compares a composition with what the exporter sent: DNS answers as always, but in sizes that the resolver never gets.
+// checkComposition checks that a composition reflects the exported traffic: DNS responses from the
+// normal source port, but with packet sizes that do not occur in the resolver's baseline.
 func (d *demo) checkComposition(composition []*pb.Breakdown) error {
 	port := largest(composition, "source_port")
 	size := largest(composition, "packet_size")
@@ -44,7 +46,8 @@ func (d *demo) checkComposition(composition []*pb.Breakdown) error {
 	return d.s.check(usualPort && newSize, "The size tells the attack from the usual DNS responses. The source port does not.")
 }
 
-// largest returns nil if the composition lacks the dimension.
+// largestPart returns the most frequent value of a dimension, or nil if the composition lacks the
+// dimension.
 func largest(composition []*pb.Breakdown, dimension string) *pb.TrafficPart {
 	i := slices.IndexFunc(composition, func(b *pb.Breakdown) bool { return b.GetDimension() == dimension })
 	if i < 0 || len(composition[i].GetParts()) == 0 {

@@ -17,6 +17,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
+// runLeaderCrash kills the leader, and checks that the remaining nodes accept new mitigations and
+// that the router loses no rule.
 func (d *demo) crash(ctx context.Context) error {
 	if err := d.openDetector(ctx); err != nil {
 		return err
@@ -55,7 +57,8 @@ func (d *demo) crash(ctx context.Context) error {
 	return d.noGap(keys, fresh, killed)
 }
 
-// startByHand starts a mitigation as an operator does, with the dead node in the list of servers.
+// startManualMitigation starts a mitigation as an operator would, with the killed node still in the
+// client's list of servers.
 func (d *demo) startByHand(ctx context.Context) error {
 	sent := time.Now()
 	r, err := d.operator.Mitigations.Start(ctx, &pb.StartRequest{
@@ -85,7 +88,9 @@ func (d *demo) startByHand(ctx context.Context) error {
 	return nil
 }
 
-// noGap is the promise of every node speaking: no rule was ever absent from the router's table.
+// checkNoGaps checks that no rule has been missing from the router's table since the leader was
+// killed, and that at least two nodes advertised each rule in keys throughout. This is the benefit
+// of running a BGP speaker on every node.
 func (d *demo) noGap(keys, fresh []flowspec.Key, killed time.Time) error {
 	low := len(d.lab.members)
 	for _, k := range keys {
@@ -97,7 +102,8 @@ func (d *demo) noGap(keys, fresh []flowspec.Key, killed time.Time) error {
 		n, ms(sum), low, format.Plural(len(keys), "rule"))
 }
 
-// waitDown waits until the router has lost the session of m.
+// waitSessionDown waits until the router has lost its BGP session with node m, and returns that
+// session.
 func (d *demo) waitDown(ctx context.Context, m *member) (bgprouter.Session, error) {
 	id := netip.MustParseAddr(m.RouterID)
 	ctx, cancel := context.WithTimeoutCause(ctx, patience, fmt.Errorf("the router still has %s's session", m.ID))
@@ -114,6 +120,8 @@ func (d *demo) waitDown(ctx context.Context, m *member) (bgprouter.Session, erro
 	return last, err
 }
 
+// restartKilledNode starts the killed node again, and checks that it advertises all rules and that
+// no rule went missing meanwhile.
 func (d *demo) comeBack(ctx context.Context) error {
 	var m *member
 	for _, each := range d.lab.members {
@@ -138,7 +146,7 @@ func (d *demo) comeBack(ctx context.Context) error {
 	return d.s.check(n == 0, "It advertises all %s again after %s (%d gaps, %s).", format.Plural(len(keys), "rule"), ms(last), n, ms(sum))
 }
 
-// waitReady waits until the readiness URL of m says so.
+// waitReady waits until the /readyz endpoint of node m returns 200 OK.
 func (d *demo) waitReady(ctx context.Context, m *member) error {
 	return until(ctx, m.ID+" to be ready", func(ctx context.Context) (bool, error) {
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+m.HTTP+"/readyz", http.NoBody)
@@ -153,14 +161,14 @@ func (d *demo) waitReady(ctx context.Context, m *member) error {
 	})
 }
 
-// waitGone waits until the router has none of the rules.
+// waitWithdrawn waits until the router's table contains none of the given rules.
 func (d *demo) waitGone(ctx context.Context, keys []flowspec.Key) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, patience, fmt.Errorf("the router still has rules %s after the end", output.Short(patience)))
 	defer cancel()
 	return d.router.WaitRoutes(ctx, func(t bgprouter.Table) bool { return !slices.ContainsFunc(keys, t.Has) })
 }
 
-// lastLoss is when the router lost the last rule.
+// lastWithdrawalTime returns the time of the last BGP update that withdrew a rule from the router.
 func (d *demo) lastLoss() time.Time {
 	var last time.Time
 	for _, u := range d.router.Updates() {

@@ -1,7 +1,12 @@
-// Package demo shows tidegate on one machine, without root and without configuration. Three nodes and a flow collector run as child
-// processes, in front of an edge router that speaks BGP over loopback and exports sFlow of simulated traffic. An attack is detected and
-// mitigated, a false alarm is corrected, other attacks are reported, and the leader is killed. Every figure is measured, and every claim
-// is checked against the rules that the router received; a failed check ends the demo with an error.
+// Package demo implements `tidegate demo`, which runs tidegate on one machine without root or
+// configuration. Three nodes and a flow collector run as child processes. An in-process edge router
+// peers with the nodes over loopback, and an exporter sends sFlow of simulated traffic to the
+// collector.
+//
+// Run plays a sequence of chapters: an attack is detected and mitigated, a false alarm is
+// corrected, other attacks are reported, and the leader is killed. The printed results are measured
+// and checked against the rules that the router received. A failed check ends the demo with an
+// error.
 package demo
 
 import (
@@ -21,20 +26,23 @@ import (
 	"github.com/tidegate/tidegate/internal/cli/client"
 )
 
-// Config says where the demo runs and what it prints on.
+// Config holds the demo's output settings, the binary that it runs and the location of its files.
 type Config struct {
 	Out        io.Writer
 	Colour     bool
 	Width      int
 	Executable string // the tidegate binary
-	TempDir    string // parent of the demo's directory; empty: the system's
-	Keep       bool   // leave everything running until ctx ends
+	// TempDir is the parent of the demo's directory. If it is empty, the system's temporary
+	// directory is used.
+	TempDir string
+	// Keep leaves the cluster running after the last chapter, until the context is done.
+	Keep bool
 }
 
-// patience bounds every wait of the demo, beyond anything that a healthy machine needs.
+// waitTimeout limits each wait in the demo. It is far longer than a healthy machine needs.
 const patience = time.Minute
 
-// demo is one run.
+// demo holds the state of one run of the demo.
 type demo struct {
 	cfg      Config
 	s        *screen
@@ -45,24 +53,30 @@ type demo struct {
 	admin, operator *client.Client
 	detector        *detector
 	leader          *member
-	attacks         []attack       // reported and not ended
-	byHand          []string       // mitigations that the operator started
-	reported        []flowspec.Key // the rules of both
-	detectedAfter   time.Duration  // from the start of the detected attack to its first rule
-	corrected       correction
+	attacks         []attack // attacks that the demo has reported
+	byHand          []string // IDs of the manual mitigations
+	// rulesToWithdraw holds the rules of the reported attacks and of the manual mitigations.
+	reported []flowspec.Key
+	// detectedAfter is the time from the start of the detected attack to the arrival of its first
+	// rule at the router.
+	detectedAfter time.Duration
+	corrected     correction
 
-	kept atomic.Bool // the story is told, and what is left belongs to whoever tries something out
+	// interactive is set when the chapters have ended and the cluster is left running for the user.
+	// A child process that exits then no longer ends the demo.
+	kept atomic.Bool
 }
 
-// Run tells the story. It returns nil when every expectation held. Its children are gone and its directory is removed
-// when it returns; after a failure the nodes' logs stay, and it is printed where.
+// Run runs the demo and returns nil if all checks pass. Before it returns, it kills its child
+// processes and removes its directory. After a failure, it keeps the logs and prints their
+// location.
 func Run(ctx context.Context, cfg Config) (err error) {
 	d := &demo{cfg: cfg, s: &screen{w: cfg.Out, colour: cfg.Colour, width: cfg.Width, start: time.Now()}}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	d.s.w = &audience{w: cfg.Out, gone: func(err error) { cancel(fmt.Errorf("cannot print: %w", err)) }}
 	d.lab, err = newLab(cfg.TempDir, cfg.Executable, func(p *process) {
-		if d.kept.Load() { // killed, most likely, to see what the others do
+		if d.kept.Load() { // the user has probably killed it
 			fmt.Fprintf(d.s.w, "\nThe process of %s has ended. To restart it: %s %s\n", p.name, cfg.Executable, strings.Join(p.args, " "))
 			return
 		}
@@ -90,12 +104,13 @@ func Run(ctx context.Context, cfg Config) (err error) {
 	defer stopTraffic()
 	err = d.tell(ctx)
 	if cause := context.Cause(ctx); err != nil && cause != nil {
-		return cause // what came of it is less telling than what ended it
+		return cause // the cause explains more than err
 	}
 	return err
 }
 
-// audience is who reads the story. When nobody does any more (head(1) has seen enough), the demo ends and tidies up.
+// cancelingWriter calls onError when a write fails. The demo uses it to stop and clean up when its
+// output is closed, for example by head(1).
 type audience struct {
 	w    io.Writer
 	gone func(error)
@@ -109,7 +124,8 @@ func (a *audience) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// tell runs the chapters in order.
+// runChapters runs the chapters in order and prints the summary. With Config.Keep, it then blocks
+// until ctx is done.
 func (d *demo) tell(ctx context.Context) error {
 	fmt.Fprintln(d.s.w, d.s.paint("1", "tidegate demo")+": detect an attack, stop it, and keep the victim online. About 30 seconds.")
 	if err := d.connect(); err != nil {
@@ -130,7 +146,7 @@ func (d *demo) tell(ctx context.Context) error {
 	return nil
 }
 
-// chapter is a part of the story.
+// chapter is one titled step of the demo.
 type chapter struct {
 	title string
 	run   func(*demo, context.Context) error
@@ -168,12 +184,13 @@ func (d *demo) disconnect() {
 	}
 	for _, c := range []*client.Client{d.admin, d.operator} {
 		if c != nil {
-			_ = c.Close() // nothing is on its way
+			_ = c.Close() // no request is in flight
 		}
 	}
 }
 
-// end stops the children and tidies up; after a failure it says where the logs are.
+// cleanUp kills the child processes and removes the demo's files. If err is a real failure, and not
+// an interrupt or a closed pipe, it keeps the logs and prints their location.
 func (d *demo) end(err error) error {
 	interrupted := errors.Is(err, context.Canceled)
 	failed := err != nil && !interrupted && !errors.Is(err, syscall.EPIPE)

@@ -17,13 +17,15 @@ import (
 )
 
 const (
-	// learnTime is the detector's learning period, shortened from 90 s. The nodes need as much for their effect estimates.
+	// learnTime is the detector's learning period, shortened from 90 s. The nodes need this much
+	// traffic history to estimate the effect of rules.
 	learnTime = 13 * time.Second
-	// measureTime is how much traffic is held against the rules.
+	// measureTime is the period of traffic over which the effect of the rules is measured.
 	measureTime = 2 * time.Second
-	// target is the least share of the attack to stop, and of each legitimate service to keep.
+	// requiredShare is the minimum fraction of the attack that the rules must stop, and of each
+	// legitimate service that they must let through.
 	target = 0.95
-	// listInterval is the pause between two requests for attacks.
+	// listInterval is the interval at which the demo polls the API for attacks.
 	listInterval = 100 * time.Millisecond
 )
 
@@ -53,7 +55,8 @@ func (d *demo) startTraffic(ctx context.Context, fail func(error)) (stop func(),
 	}, nil
 }
 
-// learned reports whether the collector's metrics show baselines, and none that is still being learned.
+// hasLearnedBaselines reports whether the collector's metrics show at least one baseline that is
+// ready and none that is still being learned.
 func (c *collector) learned(ctx context.Context) (bool, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, c.url+"/metrics", http.NoBody)
 	if err != nil {
@@ -61,7 +64,7 @@ func (c *collector) learned(ctx context.Context) (bool, error) {
 	}
 	r, err := http.DefaultClient.Do(req)
 	if err != nil {
-		return false, nil // it does not listen yet
+		return false, nil // the collector is not listening yet
 	}
 	defer r.Body.Close() //nolint:errcheck // only read
 	metrics, err := io.ReadAll(r.Body)
@@ -71,7 +74,8 @@ func (c *collector) learned(ctx context.Context) (bool, error) {
 	return regexp.Match(`tidegate_detect_zones\{state="learning"\} 0\ntidegate_detect_zones\{state="ready"\} [1-9]`, metrics)
 }
 
-// detect starts an attack that nobody reports, and measures what the resulting rules do to the traffic.
+// runDetection starts an attack in the simulated traffic without sending a signal. It waits until
+// the collector detects the attack, and measures the effect of the resulting rules.
 func (d *demo) detect(ctx context.Context) error {
 	d.s.fact("edge1 exports sFlow of simulated traffic, sampled 1:%d. The detector learns the baseline for %s.", samplingRate, learnTime)
 	if err := poll(ctx, 250*time.Millisecond, "the detector's baseline", d.lab.collector.learned); err != nil {
@@ -113,7 +117,8 @@ func (d *demo) detect(ctx context.Context) error {
 	return d.checkEffect(measured, "The rules")
 }
 
-// detected returns the attack on a customer that the collector reports; nil if there is none.
+// detectedAttack returns the attack that the collector reports for a customer, or nil if there is
+// none.
 func (d *demo) detected(ctx context.Context, customer string) (*pb.Attack, error) {
 	r, err := d.operator.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Customer: customer})
 	for _, a := range r.GetAttacks() {
@@ -124,6 +129,8 @@ func (d *demo) detected(ctx context.Context, customer string) (*pb.Attack, error
 	return nil, err
 }
 
+// waitMitigated waits until the collector reports an attack on the customer and the attack has a
+// mitigation.
 func (d *demo) waitMitigated(ctx context.Context, customer string) (found *pb.Attack, err error) {
 	err = poll(ctx, listInterval, "a mitigated attack on "+customer, func(ctx context.Context) (bool, error) {
 		found, err = d.detected(ctx, customer)
@@ -132,7 +139,8 @@ func (d *demo) waitMitigated(ctx context.Context, customer string) (found *pb.At
 	return found, err
 }
 
-// showEffect prints what the rules and the port filter do to each service.
+// showEffect prints a table that compares the effect of the rules with that of a plain port filter,
+// for the attack and for each of the university's services.
 func (d *demo) showEffect(m measurement) {
 	const columns = "%-31s %9s %13s %13s"
 	d.s.row(columns, "TRAFFIC", "RATE", "SIGNATURE", "PORT FILTER")
@@ -145,16 +153,19 @@ func (d *demo) showEffect(m measurement) {
 	}
 }
 
+// checkEffect checks that the rules stopped at least requiredShare of the attack, and let through
+// at least that share of each legitimate service.
 func (d *demo) checkEffect(m measurement, subject string) error {
 	stopped, kept := m.effect()
 	return d.s.check(stopped >= target && kept >= target, "%s stopped %s of the attack and kept %s of the worst-hit legitimate service (required: %s).",
 		subject, percent(stopped), percent(kept), percent(target))
 }
 
-// percent rounds down, so that "at least" stays true.
+// formatPercent formats a fraction as a percentage. It rounds down, so that "at least" in the
+// output stays true.
 func percent(share float64) string { return format.Percent(math.Floor(100*share) / 100) }
 
-// summary prints the outcome of the whole demo.
+// printSummary prints the outcome of the whole demo.
 func (d *demo) summary() {
 	m := d.exporter.measured()
 	stopped, kept := m.effect()

@@ -14,7 +14,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// detector is a detection system with one open stream to one node.
+// detector simulates an external detection system that keeps one signal stream open to one node.
 type detector struct {
 	node   string
 	client *client.Client
@@ -23,13 +23,14 @@ type detector struct {
 	batch  uint64
 }
 
-// attack is an attack as the detector reports it.
+// attack holds the signal that the simulated detector sends for an attack, and the outcome of
+// sending it.
 type attack struct {
 	signal     *pb.Signal
 	mitigation string
 	sent       time.Time
 	judged     time.Time
-	repeated   bool // a verdict asked for a retry
+	repeated   bool // an earlier verdict requested a retry
 }
 
 func newDetector(ctx context.Context, node *member, tlsDir string) (*detector, error) {
@@ -48,11 +49,12 @@ func newDetector(ctx context.Context, node *member, tlsDir string) (*detector, e
 
 func (d *detector) close() {
 	d.cancel()
-	_ = d.client.Close() // nothing is on its way
+	_ = d.client.Close() // no request is in flight
 }
 
-// report sends one signal over the stream and returns the verdict. A verdict that asks to come again is followed, on
-// the same stream, until ctx ends; the times are kept in a.
+// report sends the attack's signal and returns the verdict. While the verdict requests a retry, it
+// resends the signal on the same stream until ctx is done. It records the timing and the mitigation
+// ID in a.
 func (d *detector) report(ctx context.Context, a *attack) (*pb.Verdict, error) {
 	a.signal.DetectedAt = timestamppb.Now()
 	a.sent = time.Now()
@@ -75,7 +77,7 @@ func (d *detector) report(ctx context.Context, a *attack) (*pb.Verdict, error) {
 	}
 }
 
-// end reports the end of an attack.
+// reportEnd sends the signal that ends an attack, and returns the verdict.
 func (d *detector) end(ctx context.Context, a *attack) (*pb.Verdict, error) {
 	a.signal.Kind, a.signal.Seq = pb.SignalKind_SIGNAL_KIND_END, a.signal.GetSeq()+1
 	return d.report(ctx, a)

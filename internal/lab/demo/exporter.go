@@ -19,38 +19,43 @@ import (
 const (
 	samplingRate   = 200
 	exportInterval = 100 * time.Millisecond
-	// maxCatchUp bounds the burst after the process was suspended, which would look like an attack.
+	// maxCatchUp limits how much traffic is exported at once after the process was suspended. A
+	// larger burst would look like an attack.
 	maxCatchUp = time.Second
 	// samplesPerDatagram keeps a datagram below 1,500 bytes.
 	samplesPerDatagram = 12
 )
 
-// exporter simulates the data plane of the edge router. It draws sampled packets, exports them as sFlow before any rule acts, and
-// applies the router's rules to them. The traffic itself is never sent.
+// exporter simulates the data plane of the edge router. It generates sampled packets, exports them
+// as sFlow before filtering, and counts what the router's rules would do to them. The simulated
+// packets themselves are never sent.
 type exporter struct {
-	collector  io.Writer // one datagram per write
-	random     *rand.Rand
-	portFilter flowspec.RuleSet // for comparison; never announced
+	collector io.Writer // one datagram per write
+	random    *rand.Rand
+	// portFilter is a plain port filter that is evaluated for comparison, and never announced.
+	portFilter flowspec.RuleSet
 
 	mu       sync.Mutex // guards the fields below
 	services []service
 	counted  measurement
 }
 
-// measurement is the exported traffic of some time.
+// measurement holds the counts of the traffic that was exported during a period.
 type measurement struct {
 	seconds float64
-	tallies map[string]tally // by service
+	tallies map[string]tally // keyed by service name
 }
 
-// tally counts the sampled packets of a service.
+// serviceCounts counts the sampled packets of a service, and their outcome under the router's rules
+// and under the port filter.
 type tally struct {
 	packets         int
 	bytes           float64
 	rules, portRule fate
 }
 
-// fate is the bytes that a rule set discards, and those that it leaves untouched. Rate-limited bytes count as neither.
+// filterOutcome counts the bytes that a rule set discards and the bytes that it leaves untouched.
+// Rate-limited bytes count as neither.
 type fate struct{ stopped, kept float64 }
 
 func (f *fate) add(rules flowspec.RuleSet, p *flowspec.Packet) {
@@ -77,7 +82,7 @@ func newExporter(collector io.Writer, seed uint64) (*exporter, error) {
 	}, err
 }
 
-// run exports in real time until ctx ends.
+// run exports samples every exportInterval until ctx is done.
 func (e *exporter) run(ctx context.Context, router *bgprouter.Router) error {
 	ticker := time.NewTicker(exportInterval)
 	defer ticker.Stop()
@@ -102,7 +107,7 @@ func (e *exporter) run(ctx context.Context, router *bgprouter.Router) error {
 	}
 }
 
-// installed returns the rules that a router with this table enforces.
+// installedRules returns the FlowSpec rules that a router with table t enforces.
 func installed(t bgprouter.Table) (flowspec.RuleSet, error) {
 	var rules []flowspec.Rule
 	for _, k := range t.Keys() {
@@ -113,7 +118,8 @@ func installed(t bgprouter.Table) (flowspec.RuleSet, error) {
 	return flowspec.NewRuleSet(rules)
 }
 
-// export sends and counts the samples of an interval. The caller holds mu.
+// export generates the samples for an interval, counts the effect of the rules on them, and sends
+// them to the collector. The caller must hold e.mu.
 func (e *exporter) export(interval time.Duration, rules flowspec.RuleSet) {
 	var frames [][]byte
 	e.counted.seconds += interval.Seconds()
@@ -130,12 +136,12 @@ func (e *exporter) export(interval time.Duration, rules flowspec.RuleSet) {
 	}
 	const transitInterface = 1
 	for some := range slices.Chunk(frames, samplesPerDatagram) {
-		// Like a router, it ignores an absent collector.
+		// Like a real router, the exporter ignores an unreachable collector.
 		_, _ = e.collector.Write(sim.Sampled(netip.AddrFrom4([4]byte{127, 0, 0, 1}), samplingRate, transitInterface, some...))
 	}
 }
 
-// frame returns the headers of an IPv4 packet.
+// encodeFrame returns the Ethernet, IPv4 and transport headers of a sampled packet.
 func frame(r signature.Record) []byte {
 	f := sim.Flow{
 		Source: r.Source, Destination: r.Destination, Protocol: r.Protocol, TCPFlags: r.TCPFlags, SourcePort: r.SourcePort, DestinationPort: r.DestinationPort,
@@ -153,34 +159,35 @@ func frame(r signature.Record) []byte {
 	return sim.Frame(f, int(r.Bytes)-headers)
 }
 
-// add starts more traffic.
+// addServices adds services to the simulated traffic.
 func (e *exporter) add(services ...service) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.services = append(e.services, services...)
 }
 
-// reset starts a new measurement.
+// resetMeasurement clears the traffic counts and starts a new measurement.
 func (e *exporter) reset() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.counted = measurement{tallies: map[string]tally{}}
 }
 
-// measured returns the traffic since the last reset.
+// measured returns a copy of the traffic counts since the last call to resetMeasurement.
 func (e *exporter) measured() measurement {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return measurement{e.counted.seconds, maps.Clone(e.counted.tallies)}
 }
 
-// rate returns the bits per second of a service.
+// rate returns the estimated traffic rate of a service in bits per second.
 func (m measurement) rate(s service) float64 {
 	return m.tallies[s.name].bytes * 8 * samplingRate / m.seconds
 }
 
-// effect returns the share of the attack that the rules stopped, and the share that they kept of the worst-hit legitimate service.
-// A share is NaN if a service had no traffic.
+// effect returns the fraction of the attack that the rules stopped, and the fraction of the
+// worst-hit legitimate service that they let through. A result is NaN if one of the services behind
+// it had no traffic.
 func (m measurement) effect() (stopped, kept float64) {
 	kept = 1
 	for _, s := range universityTraffic() {

@@ -9,20 +9,23 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// laboratory is the customer that runs the survey.
+// laboratory is the ID of the customer whose NTP survey causes the false alarm.
 const laboratory = "lab-c"
 
-// collectorReports is the interval at which a collector repeats the report of a running attack.
+// collectorReportInterval is the interval at which a collector repeats its signal for an ongoing
+// attack.
 const collectorReports = 10 * time.Second
 
-// correction is the state of the survey when its rules had left the router.
+// correction records when the rules of the false alarm left the router, and the NTP survey's
+// traffic counts at that time.
 type correction struct {
 	attack  string // the collector's ID of the false alarm
 	at      time.Time
 	counted tally
 }
 
-// falseAlarm finds the mitigation of the survey, which began with the attack, and withdraws it as legitimate.
+// runFalseAlarm waits until the collector has mistaken the NTP survey for an attack, and then
+// withdraws the mitigation as legitimate. The survey started together with the DNS attack.
 func (d *demo) falseAlarm(ctx context.Context) error {
 	found, err := d.waitMitigated(ctx, laboratory)
 	if err != nil {
@@ -58,8 +61,11 @@ func (d *demo) falseAlarm(ctx context.Context) error {
 		ms(d.corrected.at.Sub(sent)), exception.GetExpires().AsTime().Format(time.DateOnly))
 }
 
-// stillCorrected raises the survey's rate, and watches it for longer than a detection took. That time counts from the last listing of the
-// false alarm itself: the collector hears of the exception with its next report, and a restarted node lists that only later.
+// verifyFalseAlarmStaysCorrected raises the rate of the NTP survey and checks that it causes no new
+// alarm, for longer than the earlier detection took.
+//
+// That period starts when the original false alarm was last listed. The collector learns of the
+// exception only with its next signal, and a restarted node lists the alarm even later.
 func (d *demo) stillCorrected(ctx context.Context) error {
 	d.s.fact("The survey goes on, and now grows by half.")
 	d.exporter.add(surveyGrowth())
@@ -84,7 +90,8 @@ func (d *demo) stillCorrected(ctx context.Context) error {
 	return d.checkCorrected(again)
 }
 
-// checkCorrected holds if no attack is reported, and the rules have touched no packet of the survey since the correction.
+// checkCorrected checks that the survey was not reported again, which means that again is nil, and
+// that the rules have not affected any of its packets since the correction.
 func (d *demo) checkCorrected(again *pb.Attack) error {
 	if again != nil {
 		return d.s.check(false, "The survey is reported again, as %s.", again.GetVector())

@@ -34,7 +34,7 @@ Metrics: http://%s/metrics   Logs: %s
 A process that you kill is not restarted. Ctrl-C stops everything and removes the files.
 `
 
-// keep leaves the cluster and the traffic running until ctx ends.
+// keepRunning starts two more attacks, prints how to use the cluster, and blocks until ctx is done.
 func (d *demo) keep(ctx context.Context) error {
 	link, err := d.operator.Desk.CreateLink(ctx, &pb.CreateLinkRequest{})
 	if err != nil {

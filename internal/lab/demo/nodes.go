@@ -15,10 +15,11 @@ import (
 	"github.com/tidegate/tidegate/api/auth/pki"
 )
 
-// clusterName is in all certificates of the demo.
+// clusterName is the cluster name in the demo's certificates and node configurations.
 const clusterName = "demo"
 
-// nodeASN is the AS of the nodes, routerASN that of the edge router: they speak eBGP.
+// These are the AS numbers of the nodes and of the edge router. They differ, so the sessions use
+// eBGP.
 const (
 	nodeASN   = 65001
 	routerASN = 65010
@@ -26,18 +27,18 @@ const (
 
 // process is a child process of the demo.
 type process struct {
-	name string // in messages
+	name string // name for messages
 	args []string
 	log  string
 
 	// mu guards the fields below.
 	mu     sync.Mutex
 	cmd    *exec.Cmd
-	ended  chan struct{} // closed when the process of cmd is gone
-	killed bool          // by us
+	ended  chan struct{} // closed when cmd has exited
+	killed bool          // true if the demo killed it
 }
 
-// member is one node.
+// member is one node of the demo's cluster, with its process and addresses.
 type member struct {
 	process
 	ID, Host, API, HTTP, Raft, Web string
@@ -45,13 +46,14 @@ type member struct {
 	file                           string
 }
 
-// lab is the child processes and their files: certificates, config files, data directories and logs.
+// lab manages the demo's child processes and their files: certificates, configuration files, data
+// directories and logs.
 type lab struct {
 	dir        string
 	executable string
 	members    []*member
 	collector  *collector
-	// died is called when a process ends that the demo did not kill.
+	// onUnexpectedExit is called when a child process exits without having been killed by the demo.
 	died func(*process)
 }
 
@@ -76,7 +78,8 @@ cluster:
 {{- end}}
 `
 
-// newLab makes three nodes' files and everybody's certificates in a new temporary directory.
+// newLab creates a temporary directory with the configuration files and certificates of three
+// nodes, the collector and the clients. It starts no process.
 func newLab(parent, executable string, died func(*process)) (*lab, error) {
 	dir, err := os.MkdirTemp(parent, "tidegate-demo-")
 	if err != nil {
@@ -89,6 +92,8 @@ func newLab(parent, executable string, died func(*process)) (*lab, error) {
 	return l, nil
 }
 
+// writeFiles chooses the addresses of the nodes and the collector, and writes all configuration
+// files and certificates.
 func (l *lab) fill() error {
 	for i := range 3 {
 		m := &member{ID: fmt.Sprintf("n%d", i+1), Host: loopback(i), RouterID: fmt.Sprintf("10.0.0.%d", i+1)}
@@ -133,7 +138,7 @@ func (l *lab) fill() error {
 	return nil
 }
 
-// names gives each role a person.
+// principalName returns the name in the demo's client certificate for a role.
 func names(r auth.Role) string {
 	switch r {
 	case auth.Detector:
@@ -155,7 +160,7 @@ func issue(ca *pki.CA, dir string, role auth.Role, name string, hosts ...string)
 
 func (l *lab) tlsDir(r auth.Role) string { return filepath.Join(l.dir, string(r)) }
 
-// servers are the API addresses of the nodes.
+// servers returns the API addresses of the nodes.
 func (l *lab) servers() []string {
 	var out []string
 	for _, m := range l.members {
@@ -164,18 +169,20 @@ func (l *lab) servers() []string {
 	return out
 }
 
-// loopback is an address of the loopback network of the node's own. Where there is only 127.0.0.1, it is that.
+// loopbackAddress returns a separate loopback address for the i-th process. It falls back to
+// 127.0.0.1 on systems that have no other loopback address.
 func loopback(i int) string {
 	host := fmt.Sprintf("127.0.0.%d", 11+i)
 	if l, err := net.Listen("tcp", net.JoinHostPort(host, "0")); err == nil {
-		_ = l.Close() // it was opened to see that it opens
+		_ = l.Close() // the listener was only a test
 		return host
 	}
 	return "127.0.0.1"
 }
 
-// freePorts finds n free TCP ports of host. They are closed again for the child; that nobody else takes them
-// meanwhile is likely, since connections start from 127.0.0.1 and nothing else uses the address.
+// freePorts returns n free TCP addresses (host:port) on host. It closes the ports again so that a
+// child process can listen on them. They are unlikely to be taken meanwhile, because outgoing
+// connections use 127.0.0.1 and nothing else uses host.
 func freePorts(host string, n int) (out []string, err error) {
 	for range n {
 		l, err := net.Listen("tcp", net.JoinHostPort(host, "0"))
@@ -188,7 +195,7 @@ func freePorts(host string, n int) (out []string, err error) {
 	return out, nil
 }
 
-// start runs m. Its output is appended to its log.
+// start starts the child process m and appends its output to its log file.
 func (l *lab) start(m *process) error {
 	f, err := os.OpenFile(m.log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
@@ -199,7 +206,7 @@ func (l *lab) start(m *process) error {
 	tie(c)
 	err = c.Start()
 	if cerr := f.Close(); err == nil {
-		err = cerr // the child has its own
+		err = cerr // the child has its own descriptor
 	}
 	if err != nil {
 		return fmt.Errorf("cannot start %s: %w", m.name, err)
@@ -211,7 +218,7 @@ func (l *lab) start(m *process) error {
 	m.killed = false
 	m.mu.Unlock()
 	go func() {
-		_ = c.Wait() // how it ended is in its log; that it ended is what we wait for
+		_ = c.Wait() // only the exit matters, not the status
 		close(ended)
 		m.mu.Lock()
 		killed := m.killed
@@ -223,7 +230,7 @@ func (l *lab) start(m *process) error {
 	return nil
 }
 
-// kill ends m with SIGKILL and waits until it is gone.
+// kill sends SIGKILL to the process and waits until it has exited.
 func (m *process) kill() {
 	m.mu.Lock()
 	c, ended := m.cmd, m.ended
@@ -232,7 +239,7 @@ func (m *process) kill() {
 	if c == nil {
 		return
 	}
-	_ = c.Process.Kill() // gone already is as good
+	_ = c.Process.Kill() // it may have exited already
 	<-ended
 }
 
@@ -245,7 +252,8 @@ func (l *lab) member(id string) *member {
 	return nil
 }
 
-// close ends all children. With keepLogs the nodes' files and logs stay; everything else goes.
+// close kills all child processes and removes the lab's directory. With keepLogs, it removes only
+// the subdirectories, so that the configuration files and logs remain.
 func (l *lab) close(keepLogs bool) error {
 	l.collector.kill()
 	for _, m := range l.members {
@@ -267,7 +275,7 @@ func (l *lab) close(keepLogs bool) error {
 	return errors.Join(errs...)
 }
 
-// lastWords are the last lines of the log of m.
+// logTail returns the last n lines of the process's log.
 func (m *process) lastWords(n int) []string {
 	b, err := os.ReadFile(m.log)
 	if err != nil {

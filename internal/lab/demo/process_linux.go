@@ -5,8 +5,8 @@ import (
 	"syscall"
 )
 
-// tie makes a child end with this process, whatever happens to it, and keeps a Ctrl-C on the terminal from reaching
-// the child first: the demo ends its children itself.
+// tieToParent makes the kernel kill the child when this process dies. It also gives the child its
+// own process group, so that Ctrl-C does not reach it: the demo stops its children itself.
 func tie(c *exec.Cmd) {
 	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
 }

@@ -4,5 +4,5 @@ package demo
 
 import "os/exec"
 
-// tie does nothing here: only Linux can end a child with its parent.
+// tieToParent does nothing on this platform, because it relies on the parent-death signal of Linux.
 func tie(*exec.Cmd) {}

@@ -9,7 +9,8 @@ import (
 	"github.com/tidegate/tidegate/internal/cli/output"
 )
 
-// screen prints the story: chapters, facts with the time since the start, and expectations with their outcome.
+// screen prints the demo's output: chapter headings, facts with the elapsed time, and checks with
+// their results.
 type screen struct {
 	w      io.Writer
 	colour bool
@@ -26,31 +27,32 @@ func (s *screen) paint(code, text string) string {
 	return "\x1b[" + code + "m" + text + "\x1b[0m"
 }
 
-// chapter begins a part of the story.
+// printHeading prints the numbered heading of the next chapter.
 func (s *screen) chapter(format string, args ...any) {
 	s.chapters++
 	fmt.Fprintf(s.w, "\n%s\n", s.paint("1", fmt.Sprintf("%d. %s", s.chapters, fmt.Sprintf(format, args...))))
 }
 
-// at is the time since the start of the demo.
+// elapsed returns the formatted time since the start of the demo.
 func (s *screen) at() string { return fmt.Sprintf("%7.3fs", time.Since(s.start).Seconds()) }
 
-// fact prints something that was measured just now.
+// printFact prints a message, prefixed with the time since the start of the demo.
 func (s *screen) fact(format string, args ...any) {
 	s.paragraph(s.paint("2", s.at())+"       ", 15, fmt.Sprintf(format, args...))
 }
 
-// detail prints a line below a fact.
+// printDetail prints an indented line that belongs to the previous message.
 func (s *screen) detail(format string, args ...any) {
 	s.paragraph(strings.Repeat(" ", 15)+"   ", 18, fmt.Sprintf(format, args...))
 }
 
-// row prints a line of a table, which is not wrapped.
+// printRow prints a table row without wrapping it.
 func (s *screen) row(format string, args ...any) {
 	fmt.Fprintln(s.w, strings.Repeat(" ", min(max(s.width-70, 0), 18))+fmt.Sprintf(format, args...))
 }
 
-// check prints an expectation and whether it held; one that did not hold is returned as an error.
+// check prints a message marked "ok" or "FAIL". If ok is false, it also returns the message as an
+// *expectationError.
 func (s *screen) check(ok bool, format string, args ...any) error {
 	text := fmt.Sprintf(format, args...)
 	if !ok {
@@ -62,7 +64,8 @@ func (s *screen) check(ok bool, format string, args ...any) error {
 	return nil
 }
 
-// paragraph wraps text behind a prefix that is indent columns wide on the screen.
+// printWrapped prints text after a prefix and wraps it to the screen width. indent is the visible
+// width of the prefix, and further lines are indented by it.
 func (s *screen) paragraph(prefix string, indent int, text string) {
 	var b strings.Builder
 	output.Paragraph(&b, "", text, max(s.width-indent, 40))
@@ -74,12 +77,12 @@ func (s *screen) paragraph(prefix string, indent int, text string) {
 	}
 }
 
-// expectationError is an expectation that did not come true.
+// expectationError is the error for a failed check of the demo.
 type expectationError struct{ text string }
 
 func (e *expectationError) Error() string { return "check failed: " + e.text }
 
-// ms is a duration in milliseconds, as all of the demo's measurements are printed.
+// formatMillis formats a duration in milliseconds, with one decimal place below 100 ms.
 func ms(d time.Duration) string {
 	if d < 100*time.Millisecond {
 		return fmt.Sprintf("%.1f ms", float64(d)/float64(time.Millisecond))

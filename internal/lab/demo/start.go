@@ -13,14 +13,17 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// every is the pause between two looks at something that cannot be waited for.
+// defaultPollInterval is the interval at which waitUntil checks its condition.
 const every = 25 * time.Millisecond
 
-// until polls until look returns true, at most for patience.
+// waitUntil calls done every defaultPollInterval until it returns true or an error, for at most
+// waitTimeout.
 func until(ctx context.Context, what string, look func(context.Context) (bool, error)) error {
 	return poll(ctx, every, what, look)
 }
 
+// poll calls done at the given interval until it returns true or an error, for at most waitTimeout.
+// The description appears in the timeout error.
 func poll(ctx context.Context, interval time.Duration, what string, look func(context.Context) (bool, error)) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, patience, fmt.Errorf("timed out after %s waiting for %s", output.Short(patience), what))
 	defer cancel()
@@ -39,6 +42,7 @@ func poll(ctx context.Context, interval time.Duration, what string, look func(co
 	}
 }
 
+// startUp starts the collector and the nodes, waits for a leader, and applies the sample inventory.
 func (d *demo) startUp(ctx context.Context) error {
 	began := time.Now()
 	if err := d.lab.start(&d.lab.collector.process); err != nil {
@@ -66,7 +70,8 @@ func (d *demo) startUp(ctx context.Context) error {
 	return d.loadInventory(ctx)
 }
 
-// waitCluster waits until n nodes answer and serve under one leader, which it notes.
+// waitCluster waits until the cluster has a leader and exactly n nodes are serving. It stores the
+// leader in d.leader.
 func (d *demo) waitCluster(ctx context.Context, n int) (*pb.StatusResponse, error) {
 	var st *pb.StatusResponse
 	err := until(ctx, fmt.Sprintf("a leader and %d serving nodes", n), func(ctx context.Context) (bool, error) {
@@ -86,7 +91,8 @@ func (d *demo) waitCluster(ctx context.Context, n int) (*pb.StatusResponse, erro
 	return st, err
 }
 
-// documents are the sample inventory, with the port of our router in it.
+// inventoryDocuments returns the documents of the sample inventory, with the port of the demo's
+// router filled in.
 func (d *demo) documents() ([]*pb.Document, error) {
 	var out []*pb.Document
 	for name, text := range map[string]string{"inventory.yaml": sampleInventory, "router.yaml": sampleRouter} {
@@ -130,8 +136,9 @@ func (d *demo) loadInventory(ctx context.Context) error {
 	return d.waitSessions(ctx, began)
 }
 
-// lookup asks the node that took the write, or one that answers instead of it: after a write through a node that node
-// has it.
+// checkLookup looks up an address and checks its customer and whether it is protected. It relies on
+// reading from the node that accepted the inventory, because a node has applied a write by the time
+// that it acknowledges it.
 func (d *demo) lookup(ctx context.Context, address, customer string, protected bool) error {
 	r, err := d.operator.Lookup(ctx, &pb.LookupRequest{Address: address})
 	if err != nil {
@@ -141,7 +148,7 @@ func (d *demo) lookup(ctx context.Context, address, customer string, protected b
 	return d.s.check(ok, "%s", r.GetText())
 }
 
-// waitSessions waits until every node has its session with the router.
+// waitSessions waits until every node has established a BGP session with the router.
 func (d *demo) waitSessions(ctx context.Context, since time.Time) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, patience, fmt.Errorf("not every node has a session with the router after %s", output.Short(patience)))
 	defer cancel()
@@ -154,8 +161,9 @@ func (d *demo) waitSessions(ctx context.Context, since time.Time) error {
 	return nil
 }
 
-// openDetector connects the detector to a follower, so that its signals are forwarded, and its stream outlives the
-// leader. On a busy machine the leader may have changed since the last call.
+// openDetector connects the simulated detector to a follower, so that its signals are forwarded and
+// its stream survives the leader's crash. It reconnects if that node has become the leader since
+// the last call, which can happen on a busy machine.
 func (d *demo) openDetector(ctx context.Context) error {
 	if _, err := d.waitCluster(ctx, len(d.lab.members)); err != nil {
 		return err

@@ -18,7 +18,7 @@ const (
 	surveyHost = "192.0.2.99/32"
 )
 
-// service is one kind of generated traffic to one address.
+// service is one kind of simulated traffic to one address.
 type service struct {
 	name    string
 	target  netip.Prefix
@@ -40,7 +40,8 @@ func dnsResponses(pps float64) sim.Stream {
 	return sim.Stream{PPS: pps, Protocol: udp, From: values{{53}}, Size: values{{70, 200}, {70, 200}, {200, 540}}, Crowd: 1, Sources: 3000}
 }
 
-// connections are packets of established TCP connections.
+// tcpConnections returns a stream of packets of established TCP connections, with the given source
+// and destination ports.
 func connections(pps float64, from, to values) sim.Stream {
 	return sim.Stream{
 		PPS: pps, Protocol: tcp, From: from, To: to, Size: values{{52}, {1500}, {1500}, {70, 1400}},
@@ -48,7 +49,8 @@ func connections(pps float64, from, to values) sim.Stream {
 	}
 }
 
-// universityTraffic is the legitimate traffic whose fate the demo measures.
+// universityTraffic returns the legitimate traffic on which the demo measures the collateral damage
+// of the rules.
 func universityTraffic() []service {
 	return []service{
 		newService("DNS responses to the resolver", resolver, dnsResponses(8000)),
@@ -58,7 +60,7 @@ func universityTraffic() []service {
 	}
 }
 
-// otherTraffic is the legitimate traffic of the other customers.
+// otherTraffic returns the legitimate traffic of the customers other than the university.
 func otherTraffic() []service {
 	handshakes := sim.Stream{PPS: 3000, Protocol: tcp, To: values{{443}}, Size: values{{52}, {60}, {64}}, Flags: values{{syn}}, Crowd: 2, Sources: 900}
 	return []service{
@@ -67,7 +69,8 @@ func otherTraffic() []service {
 	}
 }
 
-// amplification is about 2.4 Gbps of large DNS responses, some of them fragmented.
+// dnsAmplification returns the attack on the resolver: about 2.4 Gbps of large DNS responses, some
+// of them fragmented.
 func amplification() service {
 	whole := sim.Stream{PPS: 120e3, Protocol: udp, From: values{{53}}, Size: values{{1200, 1500}}, Crowd: 3, Sources: 4000}
 	first, rest := whole, whole
@@ -80,20 +83,24 @@ func amplification() service {
 	return newService("DNS amplification", resolver, whole, first, rest)
 }
 
-// survey is about 200 Mbps of answers that the laboratory has asked thousands of NTP servers for. In flows it looks like an attack.
+// ntpSurvey returns about 200 Mbps of legitimate responses from thousands of NTP servers that the
+// laboratory has queried. In flow data, they look like an amplification attack.
 func survey() service { return surveyAt(surveyPackets) }
 
-// surveyPackets is the survey's packet rate, well above the detector's threshold.
+// surveyPackets is the NTP survey's rate in packets per second, well above the detector's
+// threshold.
 const surveyPackets = 55e3
 
-// surveyGrowth is enough for a new detection, and stays clear of the exception's bound, which is twice the observed rate.
+// surveyGrowth returns additional survey traffic that raises the rate by half. That is enough for a
+// new detection, but stays below the exception's limit of twice the observed rate.
 func surveyGrowth() service { return surveyAt(surveyPackets / 2) }
 
 func surveyAt(packets float64) service {
 	return newService("NTP survey", surveyHost, sim.Stream{PPS: packets, Protocol: udp, From: values{{123}}, Size: values{{400, 500}}, Crowd: 5, Sources: 20000})
 }
 
-// laterAttacks start when the demo is kept: one that is mitigated, and one on a link, which needs an operator.
+// laterAttacks returns the attacks that start when Config.Keep leaves the demo running: one that is
+// mitigated automatically, and one on a link, which needs an operator.
 func laterAttacks() []service {
 	return []service{
 		newService("SYN flood", webServer, sim.Stream{PPS: 120e3, Protocol: tcp, To: values{{443}}, Size: values{{40}}, Flags: values{{syn}}}),

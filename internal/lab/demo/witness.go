@@ -13,7 +13,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// getWithKeys fetches a mitigation, and returns the keys of its rules too.
+// getWithKeys fetches a mitigation and returns it with the keys of its rules.
 func (d *demo) getWithKeys(ctx context.Context, id string) (*pb.Mitigation, []flowspec.Key, error) {
 	m, err := d.get(ctx, id)
 	if err != nil {
@@ -23,7 +23,8 @@ func (d *demo) getWithKeys(ctx context.Context, id string) (*pb.Mitigation, []fl
 	return m, keys, err
 }
 
-// keysOf parses the rules of a mitigation, as the API prints them, into the keys under which a router knows them.
+// ruleKeys parses the rule texts of a mitigation and returns the keys under which the router stores
+// the rules.
 func keysOf(m *pb.Mitigation) ([]flowspec.Key, error) {
 	var out []flowspec.Key
 	for _, text := range m.GetRules() {
@@ -36,7 +37,7 @@ func keysOf(m *pb.Mitigation) ([]flowspec.Key, error) {
 	return out, nil
 }
 
-// waitHeard waits until the router hears every key from at least n speakers.
+// waitAdvertised waits until the router has received each of the rules from at least n speakers.
 func (d *demo) waitHeard(ctx context.Context, keys []flowspec.Key, n int) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, patience, fmt.Errorf("the router has not received %d rules from %d nodes", len(keys), n))
 	defer cancel()
@@ -45,8 +46,8 @@ func (d *demo) waitHeard(ctx context.Context, keys []flowspec.Key, n int) error 
 	})
 }
 
-// arrivals are the times, since from, of the first announcement of any key, and of the last one of any key on any
-// session.
+// announcementDelays returns how long after from the router received the first and the last
+// announcement of any of the rules, on any session. It ignores announcements before from.
 func (d *demo) arrivals(keys []flowspec.Key, from time.Time) (first, last time.Duration) {
 	for _, k := range keys {
 		for _, c := range d.router.History(k) {
@@ -63,7 +64,8 @@ func (d *demo) arrivals(keys []flowspec.Key, from time.Time) (first, last time.D
 	return first, last
 }
 
-// sameRules compares the rules of a mitigation with what the router decoded from its sessions, text by text.
+// compareRules returns an error if the text of a rule that the router decoded on any session
+// differs from the mitigation's rule. keys must be in the order of the mitigation's rules.
 func (d *demo) sameRules(m *pb.Mitigation, keys []flowspec.Key) error {
 	t := d.router.Table()
 	for i, k := range keys {
@@ -79,7 +81,7 @@ func (d *demo) sameRules(m *pb.Mitigation, keys []flowspec.Key) error {
 // noExport is the well-known community NO_EXPORT (RFC 1997).
 const noExport = 0xffffff01
 
-// marked reports whether every path of the keys carries NO_EXPORT.
+// allHaveNoExport reports whether every path of the given rules carries the NO_EXPORT community.
 func (d *demo) marked(keys []flowspec.Key) bool {
 	t := d.router.Table()
 	for _, k := range keys {
@@ -92,8 +94,9 @@ func (d *demo) marked(keys []flowspec.Key) bool {
 	return true
 }
 
-// actedOn counts the addresses of a prefix to which a packet like this one would be acted on, by the rules as the
-// router decoded them, and returns those that are left alone.
+// countMatchedAddresses matches the packet against the router's rules once for each destination
+// address in p. It returns the number of addresses that a rule matches, and the addresses that none
+// matches.
 func (d *demo) actedOn(p netip.Prefix, like flowspec.Packet) (acted int, spared []netip.Addr) {
 	t := d.router.Table()
 	for a := p.Addr(); p.Contains(a); a = a.Next() {
@@ -112,7 +115,7 @@ func (d *demo) actedOn(p netip.Prefix, like flowspec.Packet) (acted int, spared 
 	return acted, spared
 }
 
-// fewest is the lowest number of sessions that announced a key at any time since from.
+// minSessions returns the lowest number of sessions that advertised rule k at any time since from.
 func (d *demo) fewest(k flowspec.Key, from time.Time) int {
 	up := map[bgprouter.SessionID]bool{}
 	low := -1
@@ -135,7 +138,8 @@ func (d *demo) fewest(k flowspec.Key, from time.Time) int {
 	return low
 }
 
-// absences are the times, after from, in which the router heard one of the keys from nobody.
+// ruleGaps returns the number and total duration of the periods in which no session advertised one
+// of the rules. It counts the periods that end after from or still last.
 func (d *demo) absences(keys []flowspec.Key, from time.Time) (n int, sum time.Duration) {
 	for _, k := range keys {
 		for _, i := range d.router.Absent(k) {
@@ -152,7 +156,8 @@ func (d *demo) absences(keys []flowspec.Key, from time.Time) (n int, sum time.Du
 	return n, sum
 }
 
-// nodeOf is the node with a router id.
+// nodeIDFor returns the ID of the node with the given BGP router ID, or the router ID itself if no
+// node has it.
 func (d *demo) nodeOf(id netip.Addr) string {
 	for _, m := range d.lab.members {
 		if m.RouterID == id.String() {
@@ -162,7 +167,7 @@ func (d *demo) nodeOf(id netip.Addr) string {
 	return id.String()
 }
 
-// show prints the rules as the router decoded them, with who announces each.
+// printRules prints the rules as the router decoded them, each with the nodes that advertise it.
 func (d *demo) show(keys []flowspec.Key) {
 	t := d.router.Table()
 	for _, k := range keys {

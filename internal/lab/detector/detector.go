@@ -1,9 +1,14 @@
-// Package detector is a small attack detector for labs: it counts the packets that come in at an edge router's upstream
-// interface, per destination and vector, and reports what passes a threshold to a cluster, by the same client that real
-// detectors use. It finds floods toward single addresses, in tens of milliseconds; that many of them are one carpet is
-// for the cluster's policies to see. It also writes the configuration with which FastNetMon Community does the same job.
+// Package detector is a small attack detector for labs. Run counts the packets that arrive at an
+// edge router's upstream interface, per destination address and vector, and reports rates above a
+// threshold to a cluster through the same client as real detectors. It detects floods toward single
+// addresses within tens of milliseconds, and leaves it to the cluster's policies to recognise
+// carpet bombing.
 //
-// It is an instrument: it knows neither baselines nor flow exports, and does not belong into a production network.
+// The package also supports two other ways to detect attacks in a lab: FastNetMon writes the
+// configuration for FastNetMon Community, and SFlow exports samples to a flow collector. Package
+// drill and the `tidegate lab` commands use it.
+//
+// The detector has no baselines and reads no flow exports. It is not meant for production networks.
 package detector
 
 import (
@@ -21,30 +26,35 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Config says what an attack is. Zero values are the defaults.
+// Config holds the detection settings. Zero values select the defaults.
 type Config struct {
-	// Interfaces are those at which packets come in; none: all but the loopback.
+	// Interfaces lists the interfaces whose inbound packets are counted. The default is all except
+	// loopback.
 	Interfaces []string
-	// Inside are the destinations that are looked at; none: all.
+	// Inside lists the destination prefixes to monitor. The default is all destinations.
 	Inside []netip.Prefix
-	// Threshold is the rate in packets per second, of one vector to one address, that is an attack; 1,000.
+	// Threshold is the rate, in packets per second of one vector to one address, at which an attack
+	// starts. The default is 1,000.
 	Threshold float64
-	// Window is the time over which rates are averaged; 200 ms. An attack far above the threshold is seen earlier.
+	// Window is the period over which rates are averaged. An attack far above the threshold is
+	// detected before a full window has passed. The default is 200 ms.
 	Window time.Duration
-	// Update is how often a lasting attack is reported again; 10 s.
+	// Update is the interval at which an ongoing attack is reported again. The default is 10 s.
 	Update time.Duration
-	// Quiet is how long an attack must stay below half of the threshold to be over; 5 s.
+	// Quiet is how long the rate must stay below half of Threshold for an attack to end. The
+	// default is 5 s.
 	Quiet time.Duration
-	// Confidence is what every signal states, 0 to 1; 0.9.
+	// Confidence is the confidence that the signals report, from 0 to 1. The default is 0.9.
 	Confidence float64
-	// Drill marks every signal as an exercise: it is judged, and nothing is announced.
+	// Drill marks every signal as an exercise, which the cluster evaluates without announcing
+	// rules.
 	Drill bool
 }
 
-// tick is how often the counters are looked at.
+// evaluationInterval is how often the packet counters are compared with the threshold.
 const tick = 10 * time.Millisecond
 
-// Check says what cannot be used.
+// Check returns an error if the configuration is invalid.
 func (c Config) Check() error {
 	_, err := c.withDefaults()
 	return err
@@ -75,13 +85,14 @@ func (c Config) withDefaults() (Config, error) {
 	return c, nil
 }
 
-// Reporter has signals judged; *client.Client of api/client is one.
+// Reporter sends signals to a cluster and returns their verdicts. *client.Client in api/client
+// implements it.
 type Reporter interface {
 	Report(ctx context.Context, signals ...*pb.Signal) ([]*pb.Verdict, error)
 }
 
-// Run detects until ctx ends, which is no error. For each signal that was judged it writes a Line to w. It needs root and
-// Linux.
+// Run detects attacks and reports them to r until ctx is done, which is not an error. It writes a
+// LogRecord to w for each signal that received a verdict. It requires Linux and root.
 func Run(ctx context.Context, cfg Config, r Reporter, w io.Writer) error {
 	cfg, err := cfg.withDefaults()
 	if err != nil {
@@ -109,7 +120,7 @@ func Run(ctx context.Context, cfg Config, r Reporter, w io.Writer) error {
 				return nil
 			case now := <-t.C:
 				mu.Lock()
-				q.put(m.judge(now)) // it reads what is counted
+				q.put(m.judge(now)) // enqueue reads m's counters
 				mu.Unlock()
 			}
 		}

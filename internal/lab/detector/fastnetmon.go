@@ -9,25 +9,29 @@ import (
 	"strings"
 )
 
-// FastNetMon is FastNetMon Community 1.2.x, of the Debian package fastnetmon, as a detector in a lab: it sees the packets at
-// an interface, and calls `tidegate signal fastnetmon`.
+// FastNetMon configures FastNetMon Community 1.2.x (Debian package fastnetmon) as a lab detector.
+// It captures packets at the given interfaces and reports attacks by running `tidegate signal
+// fastnetmon`.
 type FastNetMon struct {
-	// Dir takes its files: configuration, log, the memory of the notify script. It is made if it is missing.
+	// Dir is the directory for the configuration, the log and the state of the notify script. Write
+	// creates it if necessary.
 	Dir string
-	// Interfaces are those at which packets come in.
+	// Interfaces lists the interfaces on which FastNetMon captures packets.
 	Interfaces []string
-	// Inside are the networks that it protects; it looks at nothing else.
+	// Inside lists the networks that FastNetMon monitors. It ignores other destinations.
 	Inside []netip.Prefix
-	// Threshold is the rate in packets per second to one address that is an attack.
+	// Threshold is the rate, in packets per second to one address, at which an attack starts.
 	Threshold int
-	// Program is the path of tidegate; Servers and TLSDir are how its signals reach the cluster.
+	// Program is the path of the tidegate binary. The notify script passes Servers and TLSDir to
+	// it, to reach the cluster.
 	Program string
 	Servers []string
 	TLSDir  string
 }
 
-// settings make FastNetMon as quick as it can be: it looks at the packets of one second, once a second. Everything that
-// listens or writes outside of Dir is off.
+// fastNetMonConfig is the format string for fastnetmon.conf. It selects the fastest possible
+// detection: FastNetMon evaluates the last second of packets once a second. Features that listen on
+// a port or write outside FastNetMon.Dir are disabled.
 const settings = `logging_level = info
 disable_usage_report = on
 enable_ban = on
@@ -62,7 +66,8 @@ enable_api = off
 prometheus = off
 `
 
-// Write writes its files, and returns the command line that runs it, in the foreground until SIGTERM.
+// Write writes FastNetMon's configuration files and notify script. It returns the command line that
+// runs FastNetMon in the foreground until SIGTERM.
 func (f *FastNetMon) Write() ([]string, error) {
 	dir, err := filepath.Abs(f.Dir)
 	if err != nil {

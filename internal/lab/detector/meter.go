@@ -11,13 +11,16 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
-// maxTargets bounds the destinations that are counted at the same time; further ones wait until others are quiet.
+// maxTargets limits the number of destinations that are counted at the same time. Further
+// destinations are ignored until others become idle.
 const maxTargets = 1 << 16
 
-// later stands for fragments after the first, which say no vector of their own.
+// laterFragments is a pseudo-vector for fragments after the first. They have no transport header
+// from which to derive a vector.
 const later attack.Vector = ""
 
-// meter counts packets and says which attacks begin, go on and end. It has no clock of its own.
+// meter counts packets per destination and vector, and determines when attacks start, continue and
+// end. It has no clock: the caller passes the time to evaluate.
 type meter struct {
 	cfg     Config
 	table   []attack.VectorInfo
@@ -31,26 +34,30 @@ type attackKey struct {
 	vector attack.Vector
 }
 
-// target is what goes to one address.
+// targetCounters holds the counters of one destination address, one per vector.
 type target struct{ tallies []*tally }
 
-// tally counts one vector in this window and the one before.
+// vectorCounter counts the packets of one vector to one address, in the current and the previous
+// window.
 type tally struct {
-	vector       attack.Vector
-	now, before  window
-	port         uint16 // that most packets go to, see vote
-	lead         int
-	toPort, all  float64 // packets since port leads
-	protocol     uint8   // that all packets have
+	vector      attack.Vector
+	now, before window
+	// port is the leading destination port in the majority vote (see votePort).
+	port uint16
+	lead int
+	// portPackets and votedPackets count the packets to port and all packets since port took the
+	// lead.
+	toPort, all  float64
+	protocol     uint8 // IP protocol of the first packet
 	manyProtocol bool
 }
 
 type window struct {
 	packets, octets float64
-	first           float64 // of packets: first fragments
+	first           float64 // first fragments among the packets
 }
 
-// rate is what was measured of a vector, per second.
+// vectorRate holds the measured rates of one vector, per second.
 type rate struct {
 	tally                *tally
 	vector               attack.Vector
@@ -59,7 +66,7 @@ type rate struct {
 
 type sighting struct{ seen, told time.Time }
 
-// change is news of an attack.
+// attackEvent describes an attack that has started, is due for an update, or has ended.
 type change struct {
 	attackKey
 	over bool
@@ -76,14 +83,16 @@ func newMeter(cfg Config) *meter {
 	return m
 }
 
-// vectorOf is the first vector of the product's table that looks like the packet.
+// classify returns the first vector in attack.Vectors whose protocol, TCP flags and source ports
+// match the packet. It returns laterFragments for a fragment after the first, and VectorUnknown if
+// no vector matches.
 func (m *meter) vectorOf(p *flowspec.Packet) attack.Vector {
 	if p.Fragment&flowspec.IsFragment != 0 {
 		return later
 	}
 	protocol := p.Protocol
 	if protocol == 58 {
-		protocol = 1 // the table says ICMP for both
+		protocol = 1 // the vectors list ICMPv6 as ICMP
 	}
 	for i := range m.table {
 		v := &m.table[i]
@@ -99,7 +108,7 @@ func (m *meter) vectorOf(p *flowspec.Packet) attack.Vector {
 	return attack.VectorUnknown
 }
 
-// add counts a packet.
+// add counts a packet, unless its destination is not monitored or would exceed maxTargets.
 func (m *meter) add(p *traffic.Packet) {
 	if len(m.cfg.Inside) > 0 && !slices.ContainsFunc(m.cfg.Inside, func(in netip.Prefix) bool { return in.Contains(p.Dst) }) {
 		return
@@ -131,7 +140,8 @@ func (to *target) add(v attack.Vector, p *flowspec.Packet) {
 	t.manyProtocol = t.manyProtocol || t.protocol != p.Protocol
 }
 
-// vote finds the port that most packets go to, without a list of all ports (the majority vote of Boyer and Moore).
+// votePort tracks the most common destination port in constant memory, with the Boyer-Moore
+// majority vote algorithm.
 func (t *tally) vote(port uint16) {
 	if t.lead == 0 {
 		t.port = port
@@ -147,10 +157,12 @@ func (t *tally) vote(port uint16) {
 	t.toPort++
 }
 
-// most is the share of the packets of a flood that go to the service under attack; the rest are those who use another one.
+// minPortShare is the fraction of a flood's packets that must go to one port for that port to count
+// as the service under attack. The remainder allows for legitimate traffic to other ports.
 const most = 0.8
 
-// service is the port that a flood is on; 0: it is on many.
+// dominantPort returns the destination port that receives at least minPortShare of the packets, or
+// 0 if there is no such port.
 func (t *tally) service() uint16 {
 	if t.toPort < most*max(t.all, t.now.packets+t.before.packets) {
 		return 0
@@ -158,7 +170,8 @@ func (t *tally) service() uint16 {
 	return t.port
 }
 
-// judge returns what has changed by now.
+// evaluate compares the current rates with the threshold. It returns an event for each attack that
+// has started, is due for an update, or has ended.
 func (m *meter) judge(now time.Time) []change {
 	if now.Sub(m.rotated) >= m.cfg.Window {
 		m.rotate(now)
@@ -192,9 +205,10 @@ func (m *meter) judge(now time.Time) []change {
 	return out
 }
 
-// rotate begins a new window, and forgets what has come to an end.
+// rotate starts a new window and deletes the counters that saw no packets in the window that just
+// ended.
 func (m *meter) rotate(now time.Time) {
-	long := now.Sub(m.rotated) >= 2*m.cfg.Window // nobody looked for so long that all of it is old
+	long := now.Sub(m.rotated) >= 2*m.cfg.Window // the current window has expired too
 	m.rotated = now
 	for addr, to := range m.targets {
 		to.tallies = slices.DeleteFunc(to.tallies, func(t *tally) bool {
@@ -209,9 +223,12 @@ func (m *meter) rotate(now time.Time) {
 	}
 }
 
-// rates are those of each vector. Of the window before, the part counts that is not older than a window. Fragments after
-// the first belong to the amplification whose first fragments come to the same address; without one they are, with the
-// first ones, a flood of fragments.
+// rates returns the rate of each vector over a sliding window of the given length. previousWeight
+// is the fraction of the previous window that still lies within the sliding window.
+//
+// Fragments after the first are added to the vector with the most first fragments, if the rules for
+// that vector cover fragments. Otherwise they form a fragment flood, together with those first
+// fragments.
 func (to *target) rates(old float64, length time.Duration) []rate {
 	per := 1 / length.Seconds()
 	var out []rate
@@ -248,7 +265,7 @@ func (to *target) rates(old float64, length time.Duration) []rate {
 	return out
 }
 
-// fragmented says whether the rules against a vector take its later fragments along.
+// coversLaterFragments reports whether the rules for a vector also match fragments after the first.
 func fragmented(v attack.Vector) bool {
 	return slices.ContainsFunc(attack.Vectors(), func(i attack.VectorInfo) bool { return i.Name == v && i.Fragments })
 }

@@ -17,9 +17,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// LogRecord is a line of JSON about a signal that was judged.
+// LogRecord is the line of JSON that Run writes for a signal and its verdict.
 type LogRecord struct {
-	At               time.Time `json:"at"` // when the detector saw it
+	At               time.Time `json:"at"` // time of detection
 	Attack           string    `json:"attack"`
 	Kind             string    `json:"kind"` // start, update, end
 	Target           string    `json:"target,omitempty"`
@@ -32,38 +32,41 @@ type LogRecord struct {
 }
 
 const (
-	// batch is how many signals one call takes.
+	// maxBatchSize is the maximum number of signals in one Report call.
 	batch = 1000
-	// patience is how long a call may take before it goes out again with what is new by then.
+	// reportTimeout limits one Report call. After a timeout, the signals are sent again, or
+	// replaced by newer ones for the same attacks.
 	patience = 2 * time.Second
 )
 
-// book is what is known of the reports about one attack.
+// reportState tracks the signals that were sent for one attack, and holds the next one to send.
 type book struct {
 	id    string
 	seq   uint64
-	tried bool // something was sent
-	known bool // something was judged
+	tried bool // a signal has been sent
+	known bool // a signal has received a verdict
 	next  *pb.Signal
 }
 
-// queue reports attacks. Of each only the latest news waits, so that it is no longer than the list of attacks.
+// reportQueue sends attack signals to a Reporter. It keeps only the latest pending signal of each
+// attack, so it never holds more signals than there are attacks.
 type queue struct {
 	cfg      Config
 	reporter Reporter
 	w        io.Writer
 	wake     chan struct{}
 
-	mu    sync.Mutex // guards books
+	mu    sync.Mutex // guards attacks and order
 	books map[attackKey]*book
-	order []attackKey // of those with news
+	order []attackKey // attacks with a pending signal
 }
 
 func newQueue(cfg Config, r Reporter, w io.Writer) *queue {
 	return &queue{cfg: cfg, reporter: r, w: w, wake: make(chan struct{}, 1), books: map[attackKey]*book{}}
 }
 
-// put takes news.
+// enqueue queues a signal for each event, replacing any pending signal of the same attack, and
+// wakes the sender.
 func (q *queue) put(changes []change) {
 	if len(changes) == 0 {
 		return
@@ -84,11 +87,12 @@ func (q *queue) put(changes []change) {
 	}
 	select {
 	case q.wake <- struct{}{}:
-	default: // it is awake
+	default: // a wake-up is already pending
 	}
 }
 
-// signal describes an attack as it is now.
+// buildSignal returns the signal for an event. popBatch later sets its attack ID and sequence
+// number, and its kind unless the attack has ended.
 func (q *queue) signal(c *change, now time.Time) *pb.Signal {
 	s := &pb.Signal{DetectedAt: timestamppb.New(now), Drill: q.cfg.Drill}
 	if c.over {
@@ -97,7 +101,7 @@ func (q *queue) signal(c *change, now time.Time) *pb.Signal {
 	}
 	s.Targets = []string{c.to.String()}
 	s.Vector = string(c.vector)
-	// They are measured over a fraction of a second: more digits would say nothing.
+	// The rates are measured over a fraction of a second, so more digits would be meaningless.
 	s.PacketsPerSecond = math.Round(c.rate.packets)
 	s.BitsPerSecond = math.Round(c.rate.bits/1000) * 1000
 	s.Confidence = q.cfg.Confidence
@@ -105,7 +109,7 @@ func (q *queue) signal(c *change, now time.Time) *pb.Signal {
 	if (c.vector == attack.VectorFragmentFlood || c.vector == attack.VectorUnknown) && !t.manyProtocol {
 		s.Protocols = []uint32{uint32(t.protocol)}
 	}
-	switch c.vector { // floods of a service: what else goes to the target is spared
+	switch c.vector { // name the port to exempt other services
 	case attack.VectorUDPFlood, attack.VectorSYNFlood, attack.VectorACKFlood, attack.VectorRSTFlood, attack.VectorTCPFlood:
 		if port := uint32(t.service()); port != 0 {
 			s.DestinationPorts = []*pb.Range{{Low: port, High: port}}
@@ -115,7 +119,8 @@ func (q *queue) signal(c *change, now time.Time) *pb.Signal {
 	return s
 }
 
-// take returns the next signals and whose they are.
+// popBatch removes up to maxBatchSize pending signals from the queue, and returns them with the
+// keys of their attacks.
 func (q *queue) take() ([]*pb.Signal, []attackKey) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -130,7 +135,7 @@ func (q *queue) take() ([]*pb.Signal, []attackKey) {
 		if s.Kind == pb.SignalKind_SIGNAL_KIND_END {
 			delete(q.books, key)
 			if !b.tried {
-				continue // over before anybody heard of it
+				continue // ended before it was ever reported
 			}
 		} else if s.Kind = pb.SignalKind_SIGNAL_KIND_START; b.known {
 			s.Kind = pb.SignalKind_SIGNAL_KIND_UPDATE
@@ -143,7 +148,7 @@ func (q *queue) take() ([]*pb.Signal, []attackKey) {
 	return out, keys
 }
 
-// run sends what is new until ctx ends.
+// run sends the pending signals until ctx is done.
 func (q *queue) run(ctx context.Context) error {
 	for {
 		select {
@@ -168,7 +173,8 @@ func (q *queue) run(ctx context.Context) error {
 	}
 }
 
-// judged notes verdicts, and has the rest sent again.
+// recordVerdicts logs the signals that received a verdict. It requeues those that received none, or
+// a verdict that requests a retry.
 func (q *queue) judged(signals []*pb.Signal, keys []attackKey, verdicts []*pb.Verdict) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -188,13 +194,15 @@ func (q *queue) judged(signals []*pb.Signal, keys []attackKey, verdicts []*pb.Ve
 	return nil
 }
 
-// again puts a signal back, unless there is news of the attack.
+// requeue puts a signal back into the queue, unless a newer signal for the attack is pending. b is
+// the attack's state, or nil if it was deleted.
 func (q *queue) again(s *pb.Signal, key attackKey, b *book) {
-	if b == nil { // it was the end
+	if b == nil { // the end signal deleted the state
 		b = &book{id: s.GetAttackId(), seq: s.GetSeq(), tried: true}
 		q.books[key] = b
 	}
-	// If the same attack has begun again meanwhile, the old one ends with its lifetime.
+	// If a new attack with the same key has started meanwhile, the signal is dropped, and the old
+	// attack ends when its lifetime expires.
 	if b.next == nil && b.id == s.GetAttackId() {
 		b.next = s
 		q.order = append(q.order, key)

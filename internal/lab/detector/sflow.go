@@ -14,12 +14,13 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/traffic"
 )
 
-// SFlow is the sFlow v5 agent of a lab router. It samples inbound packets before any rule acts on them.
+// SFlow is the sFlow v5 agent of a lab router. It samples inbound packets before any rule acts on
+// them.
 type SFlow struct {
 	Agent      netip.Addr // IPv4
 	Collector  netip.AddrPort
 	Interfaces []string
-	Rate       uint32 // one packet in so many
+	Rate       uint32 // samples one in Rate packets
 }
 
 // Run exports samples from the caller's network namespace until ctx ends.
@@ -34,13 +35,15 @@ func (s SFlow) Run(ctx context.Context) error {
 		const shortestHeader = 20
 		if len(packet) >= shortestHeader && rand.N(s.Rate) == 0 {
 			sequence++
-			_, _ = conn.Write(s.datagram(sequence, at.Sub(began), packet)) // like a router, it ignores an absent collector
+			// Ignore an unreachable collector.
+			_, _ = conn.Write(s.datagram(sequence, at.Sub(began), packet))
 		}
 	})
 	return errors.Join(err, conn.Close())
 }
 
-// datagram is one flow sample with the first bytes of an IP packet in an Ethernet frame.
+// datagram returns an sFlow datagram with one flow sample, which holds the start of the IP packet
+// behind a synthetic Ethernet header.
 func (s SFlow) datagram(sequence int, uptime time.Duration, packet []byte) []byte {
 	const (
 		macAddresses = 12

@@ -6,33 +6,35 @@ import (
 	"strings"
 )
 
-// Addressing is what a machine's network gets beside its interfaces. It is there so that an image without a shell and
-// without iproute2 can be set up by the one program that it holds.
+// Addressing describes the addresses, routes, NAT and port mirrors of a machine. It lets the
+// tidegate binary configure the network of a container image that has neither a shell nor iproute2.
 type Addressing struct {
 	Addresses []Address
 	Routes    []Route
-	// NAT are interfaces on which what leaves with a private source address (RFC 1918) gets that of the interface.
+	// NAT lists the interfaces that masquerade outgoing packets with a private source address (RFC
+	// 1918).
 	NAT []string
-	// Mirrors copy what arrives, before anything is done with it.
+	// Mirrors copy inbound packets to another interface before they are filtered.
 	Mirrors []Mirror
 }
 
-// Address is one of an interface.
+// Address is an IP address of a network interface.
 type Address struct {
 	Interface string
-	Prefix    netip.Prefix // not masked: the address and the length of its subnet
+	Prefix    netip.Prefix // host address and subnet length
 }
 
-// Route says where a prefix is. Without a gateway the machine itself answers for all of it.
+// Route is a static route. If Gateway is not set, it is a local route: the machine itself accepts
+// packets for the whole prefix.
 type Route struct {
 	Prefix  netip.Prefix
 	Gateway netip.Addr
 }
 
-// Mirror copies packets that arrive at From out of To.
+// Mirror sends a copy of each packet that arrives at interface From out of interface To.
 type Mirror struct{ From, To string }
 
-// ParseAddress reads INTERFACE=ADDRESS/LENGTH.
+// ParseAddress parses INTERFACE=ADDRESS/LENGTH.
 func ParseAddress(text string) (Address, error) {
 	name, prefix, _ := strings.Cut(text, "=")
 	p, err := netip.ParsePrefix(prefix)
@@ -42,7 +44,7 @@ func ParseAddress(text string) (Address, error) {
 	return Address{name, p}, nil
 }
 
-// ParseRoute reads PREFIX=GATEWAY or PREFIX=local.
+// ParseRoute parses PREFIX=GATEWAY or PREFIX=local.
 func ParseRoute(text string) (Route, error) {
 	prefix, gateway, _ := strings.Cut(text, "=")
 	p, err := netip.ParsePrefix(prefix)
@@ -59,7 +61,7 @@ func ParseRoute(text string) (Route, error) {
 	return Route{p, g}, nil
 }
 
-// ParseMirror reads FROM=TO.
+// ParseMirror parses FROM=TO, where both are interface names.
 func ParseMirror(text string) (Mirror, error) {
 	from, to, _ := strings.Cut(text, "=")
 	if from == "" || to == "" || from == to {
@@ -68,5 +70,5 @@ func ParseMirror(text string) (Mirror, error) {
 	return Mirror{from, to}, nil
 }
 
-// sysctlPath is the file of a setting.
+// sysctlPath returns the file under /proc/sys for a sysctl key.
 func sysctlPath(key string) string { return "/proc/sys/" + strings.ReplaceAll(key, ".", "/") }

@@ -14,7 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Set gives the network of this process what a says. It may be repeated.
+// Set applies the addresses, routes, NAT and mirrors to the current network namespace. It is
+// idempotent.
 func (a Addressing) Set() error {
 	var errs []error
 	up := map[string]bool{}
@@ -38,7 +39,7 @@ func (a Addressing) Set() error {
 	return errors.Join(errs...)
 }
 
-// interfaceNamed finds an interface of this network.
+// interfaceNamed returns the interface with the given name in the current network namespace.
 func interfaceNamed(name string) (netlink.Link, error) {
 	l, err := netlink.LinkByName(name)
 	if err != nil {
@@ -65,7 +66,7 @@ func setAddress(a Address) error {
 	}
 	n := &netlink.Addr{IPNet: ipNet(a.Prefix)}
 	if a.Prefix.Addr().Is6() {
-		n.Flags = unix.IFA_F_NODAD // usable at once: nobody else has it
+		n.Flags = unix.IFA_F_NODAD // skip duplicate address detection
 	}
 	if err := netlink.AddrReplace(l, n); err != nil {
 		return fmt.Errorf("cannot give %q the address %s: %w", a.Interface, a.Prefix, err)
@@ -98,15 +99,16 @@ func setRoute(r Route) error {
 	return nil
 }
 
-// ipNet is p as the kernel's interface wants it.
+// ipNet converts p to the type that package netlink requires.
 func ipNet(p netip.Prefix) *net.IPNet { //nolint:forbidigo // netlink speaks of nothing else
 	return &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())} //nolint:forbidigo // as above
 }
 
-// filterName is that of our nftables; whoever else has some is left alone.
+// nftTableName is the name of the lab's nftables tables. Tables with other names are not touched.
 const filterName = "tidegate-lab"
 
-// setFilter replaces our own tables.
+// replaceNftTables replaces the lab's nftables tables for NAT and for mirroring. It leaves a table
+// alone if the corresponding list is empty.
 func setFilter(nat []string, mirrors []Mirror) error {
 	if len(nat)+len(mirrors) == 0 {
 		return nil
@@ -129,15 +131,17 @@ func setFilter(nat []string, mirrors []Mirror) error {
 	return nil
 }
 
-// fresh is an empty table of ours.
+// resetTable queues the commands that replace the lab's table of the given family with an empty
+// one, and returns the new table.
 func fresh(c *nftables.Conn, family nftables.TableFamily) *nftables.Table {
 	t := &nftables.Table{Family: family, Name: filterName}
-	c.AddTable(t) // so that there is one to delete
+	c.AddTable(t) // deleting a missing table would fail
 	c.DelTable(t)
 	return c.AddTable(t)
 }
 
-// translate makes an interface the source of what leaves it from private addresses.
+// addMasqueradeRules queues rules that masquerade packets with a private source address when they
+// leave through one of the interfaces.
 func translate(c *nftables.Conn, interfaces []string) {
 	t := fresh(c, nftables.TableFamilyIPv4)
 	chain := c.AddChain(&nftables.Chain{
@@ -150,7 +154,8 @@ func translate(c *nftables.Conn, interfaces []string) {
 			c.AddRule(&nftables.Rule{Table: t, Chain: chain, Exprs: []expr.Any{
 				&expr.Meta{Key: expr.MetaKeyOIFNAME, Register: 1},
 				&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: interfaceName(name)},
-				&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: 12, Len: 4}, // source, RFC 791 section 3.1
+				// The source address is at offset 12 of the IPv4 header (RFC 791 section 3.1).
+				&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: 12, Len: 4},
 				&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 4, Mask: mask, Xor: make([]byte, 4)},
 				&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: p.Addr().AsSlice()},
 				&expr.Masq{},
@@ -159,7 +164,8 @@ func translate(c *nftables.Conn, interfaces []string) {
 	}
 }
 
-// mirror copies at the first place where nftables sees a packet: what is discarded later has been copied.
+// addMirrorRules queues rules that copy inbound packets to another interface. They use the ingress
+// hook, the earliest in nftables, so that packets are copied even if they are dropped later.
 func mirror(c *nftables.Conn, mirrors []Mirror) error {
 	t := fresh(c, nftables.TableFamilyNetdev)
 	for _, m := range mirrors {
@@ -179,14 +185,15 @@ func mirror(c *nftables.Conn, mirrors []Mirror) error {
 	return nil
 }
 
-// interfaceName is a name as the kernel compares it: 16 octets, the rest zero.
+// paddedInterfaceName returns an interface name zero-padded to 16 octets, the form in which the
+// kernel compares it.
 func interfaceName(name string) []byte {
 	out := make([]byte, unix.IFNAMSIZ)
 	copy(out, name)
 	return out
 }
 
-// SetSysctl writes a setting of the network, such as net.ipv4.ip_forward.
+// SetSysctl sets a kernel parameter, such as net.ipv4.ip_forward, in the current network namespace.
 func SetSysctl(key, value string) error {
 	if err := os.WriteFile(sysctlPath(key), []byte(value), 0o644); err != nil {
 		return fmt.Errorf("cannot set %s to %q: %w", key, value, err)

@@ -7,7 +7,8 @@ import (
 	"syscall"
 )
 
-// FillDisk writes to a file until its file system, which must be a lab's own, has no space left.
+// FillDisk writes to the file at path until its file system is full. The file system must be one
+// that belongs to the lab.
 func FillDisk(path string) error {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY, 0o600)
 	if err != nil {

@@ -1,7 +1,13 @@
-// Package netns gives labs their machines: network namespaces, with mounts of their own if need be, and the processes in
-// them. Everything made here ends with the process that made it, or is found and removed by the next one
-// (RemoveLeftovers), however that process ended.
+// Package netns provides the simulated machines of a lab: Linux network namespaces, optionally with
+// private mounts, and the processes that run in them.
 //
-// It owns names, locks, threads and children. It knows nothing of routers and clusters, and needs no "testing". Its callers
-// are package lab and package topology.
+// A Namespace has a worker thread inside the network namespace, on which it opens sockets and
+// starts each Process. A Relay forwards TCP connections from the host into a Namespace. Addressing
+// configures the addresses and routes of the current namespace.
+//
+// Child processes die with the process that started them. If that process is killed, the next run
+// deletes its namespaces with RemoveLeftovers.
+//
+// The package knows nothing about routers or clusters and does not import "testing". Packages
+// topology and drill, the `tidegate lab` commands and the integration tests use it.
 package netns

@@ -17,11 +17,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// prefix begins the name of every namespace that a lab makes.
+// namePrefix starts the name of every namespace that this package creates.
 const prefix = "tidegate-lab-"
 
-// namespaces is where ip netns keeps them, locks where each of ours has a file that its owner holds locked: a lock ends
-// with its process, however that ends, so that a later run knows which namespaces are left over.
+// namespaceDir is the directory in which `ip netns` keeps named namespaces. lockDir holds a file
+// for each lab namespace, which the owning process keeps locked. The kernel releases the lock when
+// that process dies, so a later run can identify leftover namespaces.
 const (
 	namespaces = "/run/netns"
 	locks      = "/run/lock"
@@ -29,18 +30,23 @@ const (
 
 // Namespace is a network namespace with its loopback interface up.
 type Namespace struct {
-	name string   // by which ip netns knows it; empty: somebody else made it
-	path string   // the file that stands for the network; empty: that of this process
-	own  bool     // mounts made inside are seen inside only
-	lock *os.File // held for as long as this process lives and uses it; nil with an empty name
+	// name is the name known to `ip netns`. It is empty if this package did not create the
+	// namespace.
+	name string
+	// path is the namespace's file. It is empty for the namespace of this process.
+	path string
+	own  bool // privateMounts is true if the worker also has its own mount namespace.
+	// lock is the lock file that marks the namespace as in use. It is nil if name is empty.
+	lock *os.File
 	work chan func()
 	done chan struct{} // closed when the worker has ended
 }
 
-// New makes a namespace and the worker that lives in it.
+// New creates a network namespace and starts a worker thread inside it.
 func New() (*Namespace, error) { return makeNamespace(false) }
 
-// NewWithMounts is New; what is mounted inside is seen inside only, and gone with the last process.
+// NewWithMounts is like New, but also creates a mount namespace. Mounts made inside are invisible
+// outside, and disappear with the last process.
 func NewWithMounts() (*Namespace, error) { return makeNamespace(true) }
 
 func makeNamespace(own bool) (*Namespace, error) {
@@ -65,31 +71,35 @@ func makeNamespace(own bool) (*Namespace, error) {
 	return ns, nil
 }
 
-// Current is no namespace of its own: what runs in it shares the network of this process.
+// Current returns a Namespace for the network of this process. It creates no new network namespace.
 func Current() (*Namespace, error) {
 	ns := &Namespace{work: make(chan func()), done: make(chan struct{})}
 	return ns, ns.begin()
 }
 
-// Of is the network that a process is in. Close leaves it, and everybody who is there, as they are.
+// OfProcess returns a Namespace for the network of the process with the given ID. Closing it
+// neither deletes the namespace nor kills any process.
 func Of(pid int) (*Namespace, error) {
 	ns := &Namespace{path: fmt.Sprintf("/proc/%d/ns/net", pid), work: make(chan func()), done: make(chan struct{})}
 	return ns, ns.begin()
 }
 
-// begin starts the worker.
+// startWorker starts the worker thread and waits until it has entered the namespace.
 func (n *Namespace) begin() error {
 	ready := make(chan error, 1)
 	go n.live(ready)
 	return <-ready
 }
 
-// live runs the worker: one OS thread that is inside of the namespace and never leaves it. A socket belongs to the
-// namespace of the thread that makes it, a child process to that of the thread that starts it. The thread must live as
-// long as its children, because they are told to die with it (Pdeathsig), so that a killed test leaves nobody behind.
+// runWorker locks an OS thread, moves it into the namespace for good, and runs the functions from
+// n.work on it. A socket or a child process belongs to the namespace of the thread that creates it.
+//
+// The thread must outlive its children, because Pdeathsig kills them when it exits. That ensures
+// that a killed test leaves no processes behind.
 func (n *Namespace) live(ready chan<- error) {
 	defer close(n.done)
-	runtime.LockOSThread() // never unlocked: the runtime throws the thread away when the goroutine ends
+	// The thread is never unlocked, so the runtime discards it when the goroutine ends.
+	runtime.LockOSThread()
 	err := n.enter()
 	if ready <- err; err != nil {
 		return
@@ -99,7 +109,8 @@ func (n *Namespace) live(ready chan<- error) {
 	}
 }
 
-// enter moves the calling thread.
+// enter moves the calling thread into the network namespace, and into a new mount namespace if
+// n.privateMounts is set.
 func (n *Namespace) enter() error {
 	if n.path == "" {
 		return nil
@@ -109,7 +120,8 @@ func (n *Namespace) enter() error {
 		err = errors.Join(unix.Setns(fd, unix.CLONE_NEWNET), unix.Close(fd))
 	}
 	if err == nil && n.own {
-		// CLONE_FS: a thread that shares its working directory with others may not leave their mounts.
+		// CLONE_FS is needed because a thread cannot leave the mount namespace while it shares its
+		// working directory with other threads.
 		err = errors.Join(unix.Unshare(unix.CLONE_FS|unix.CLONE_NEWNS), unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""))
 	}
 	if err != nil {
@@ -118,14 +130,15 @@ func (n *Namespace) enter() error {
 	return nil
 }
 
-// Dial connects to a literal address from inside of the namespace, without keeping others from Do meanwhile.
+// Dial opens a TCP connection from inside the namespace. The address must be a literal IP address
+// and port. Dial uses a separate thread, so it does not block calls to Do.
 func (n *Namespace) Dial(ctx context.Context, address string) (net.Conn, error) {
 	var conn net.Conn
 	var err error
 	dialled := make(chan struct{})
 	go func() {
 		defer close(dialled)
-		runtime.LockOSThread() // never unlocked, as in live
+		runtime.LockOSThread() // never unlocked, as in runWorker
 		visitor := Namespace{path: n.path}
 		if err = visitor.enter(); err == nil {
 			var d net.Dialer
@@ -136,16 +149,18 @@ func (n *Namespace) Dial(ctx context.Context, address string) (net.Conn, error) 
 	return conn, err
 }
 
-// Processes are the ids of all processes inside, whoever started them.
+// Processes returns the IDs of all processes in the namespace except this one, including those that
+// this package did not start.
 func (n *Namespace) Processes() ([]int, error) { return pidsIn(n.name) }
 
-// Name is the name by which ip netns knows it.
+// Name returns the name known to `ip netns`. It is empty if this package did not create the
+// namespace.
 func (n *Namespace) Name() string { return n.name }
 
-// Path is the file that stands for the network.
+// Path returns the path of the namespace's file, which nsenter and setns accept.
 func (n *Namespace) Path() string { return n.path }
 
-// Batch runs iproute2's commands in the namespace, one a line, by one process.
+// Batch runs ip commands in the namespace, one per argument, in a single `ip -batch` process.
 func (n *Namespace) Batch(lines ...string) error {
 	cmd := iproute("-n", n.name, "-batch", "-")
 	cmd.Stdin = strings.NewReader(strings.Join(lines, "\n") + "\n")
@@ -156,8 +171,9 @@ func (n *Namespace) Batch(lines ...string) error {
 	return nil
 }
 
-// Do runs f on a thread inside of the namespace: sockets that f itself opens, and processes that it starts, belong to
-// the namespace. Goroutines that f starts do not run there. One f runs at a time.
+// Do runs f on the namespace's worker thread, so that the sockets and processes that f creates
+// belong to the namespace. Goroutines that f starts run outside the namespace. Calls to Do run one
+// at a time.
 func (n *Namespace) Do(f func() error) error {
 	var err error
 	ran := make(chan struct{})
@@ -169,7 +185,8 @@ func (n *Namespace) Do(f func() error) error {
 	return err
 }
 
-// Run is Do for a function that runs long: it gets a thread of its own.
+// Run is like Do, but runs f on a new thread, so that a long-running f does not block the worker.
+// That thread enters only the network namespace, not the private mounts.
 func (n *Namespace) Run(f func() error) error {
 	file, err := os.Open(n.path)
 	if err != nil {
@@ -177,7 +194,7 @@ func (n *Namespace) Run(f func() error) error {
 	}
 	done := make(chan error)
 	go func() {
-		runtime.LockOSThread() // never unlocked, so that the thread ends with the goroutine
+		runtime.LockOSThread() // The thread is never unlocked, so that it exits with the goroutine.
 		if err := unix.Setns(int(file.Fd()), unix.CLONE_NEWNET); err != nil {
 			done <- fmt.Errorf("cannot enter namespace %q: %w", n.path, err)
 			return
@@ -187,13 +204,14 @@ func (n *Namespace) Run(f func() error) error {
 	return errors.Join(<-done, file.Close())
 }
 
-// Start starts cmd inside of the namespace, to die with this process.
+// Start starts cmd inside the namespace. The kernel kills the command when this process dies.
 func (n *Namespace) Start(cmd *exec.Cmd) error {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	return n.Do(cmd.Start)
 }
 
-// Close kills every process in the namespace and removes it.
+// Close stops the worker. If this package created the namespace, Close also kills all processes in
+// it and deletes it.
 func (n *Namespace) Close() error {
 	var err error
 	if n.name != "" {
@@ -204,10 +222,10 @@ func (n *Namespace) Close() error {
 	return err
 }
 
-// removalDeadline bounds how long killed processes may take to disappear.
+// removalDeadline is how long killProcessesIn waits for killed processes to disappear.
 const removalDeadline = 5 * time.Second
 
-// removeNamespace kills whoever is left in a namespace and deletes it.
+// removeNamespace kills the remaining processes in a namespace and deletes it.
 func removeNamespace(name string) error {
 	if err := empty(name); err != nil {
 		return err
@@ -215,10 +233,12 @@ func removeNamespace(name string) error {
 	return IP("netns", "del", name)
 }
 
-// Kill ends every process in the namespace, whoever started it, and waits until all are gone.
+// Kill kills all processes in the namespace, including those that this package did not start, and
+// waits until they are gone.
 func (n *Namespace) Kill() error { return empty(n.name) }
 
-// empty kills whoever is in a namespace.
+// killProcessesIn sends SIGKILL to all processes in the named namespace, and waits up to
+// removalDeadline until they are gone.
 func empty(name string) error {
 	deadline := time.NewTimer(removalDeadline)
 	defer deadline.Stop()
@@ -236,7 +256,7 @@ func empty(name string) error {
 			thaw(pids)
 		}
 		for _, pid := range pids {
-			// That it is gone by now is what is wanted.
+			// An error means that the process has already exited, which is the goal.
 			_ = syscall.Kill(pid, syscall.SIGKILL)
 		}
 		select {
@@ -247,13 +267,14 @@ func empty(name string) error {
 	}
 }
 
-// thaw ends the freeze of every file system of a lab that one of the processes sees: who waits for a frozen one survives
-// SIGKILL. Errors do not matter: most are not frozen.
+// thawFileSystems unfreezes the lab's ext4 file systems that the given processes have mounted,
+// because a process that is blocked on a frozen file system survives SIGKILL. It ignores errors,
+// since most file systems are not frozen.
 func thaw(pids []int) {
 	for _, pid := range pids {
 		mounts, err := os.ReadFile(fmt.Sprintf("/proc/%d/mounts", pid))
 		if err != nil {
-			continue // it is gone
+			continue // the process has exited
 		}
 		for line := range strings.Lines(string(mounts)) {
 			words := strings.Fields(line)
@@ -268,21 +289,22 @@ func thaw(pids []int) {
 	}
 }
 
-// The requests of ioctl that fsfreeze makes (linux/fs.h): FIFREEZE and FITHAW.
+// These are the ioctl requests FIFREEZE and FITHAW from linux/fs.h, which fsfreeze uses.
 const (
 	fiFreeze = 0xc0045877
 	fiThaw   = 0xc0045878
 )
 
-// iproute is a call of iproute2 that Ctrl-C does not reach: a terminal sends it to the whole group, and cleaning up needs
-// these calls most just then.
+// ipCommand returns a command that runs ip in its own process group. A terminal sends Ctrl-C to the
+// whole foreground group, and would otherwise interrupt the commands that clean up after it.
 func iproute(args ...string) *exec.Cmd {
 	cmd := exec.Command("ip", args...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	return cmd
 }
 
-// pidsIn lists the processes of a namespace, but not this one, whose worker thread is inside.
+// pidsIn returns the IDs of the processes in a namespace. It omits this process, whose worker
+// thread is inside.
 func pidsIn(name string) ([]int, error) {
 	out, err := iproute("netns", "pids", name).Output()
 	if err != nil {
@@ -301,7 +323,8 @@ func pidsIn(name string) ([]int, error) {
 	return pids, nil
 }
 
-// RemoveLeftovers removes the namespaces and directories of owners that live no more.
+// RemoveLeftovers deletes the lab namespaces whose owning process has died, together with their
+// processes and temporary directories.
 func RemoveLeftovers() error {
 	entries, err := os.ReadDir(namespaces)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -318,7 +341,7 @@ func RemoveLeftovers() error {
 			continue
 		}
 		if _, err := os.Stat(filepath.Join(namespaces, e.Name())); errors.Is(err, os.ErrNotExist) {
-			errs = append(errs, release(lock)) // its owner has removed it since the list was made
+			errs = append(errs, release(lock)) // its owner has just deleted it
 			continue
 		}
 		errs = append(errs, removeNamespace(e.Name()))
@@ -332,7 +355,8 @@ func RemoveLeftovers() error {
 	return errors.Join(errs...)
 }
 
-// take locks the name of a namespace; nil if somebody else has it.
+// tryLockName locks the lock file of a namespace name without blocking. It returns a nil file and
+// no error if the name is already in use.
 func take(name string) (*os.File, error) {
 	f, err := os.OpenFile(filepath.Join(locks, name), os.O_CREATE|os.O_RDWR, 0o600)
 	if err == nil {
@@ -344,7 +368,8 @@ func take(name string) (*os.File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot lock namespace %q: %w", name, err)
 	}
-	// Whoever had it may have removed the file between the two calls. Then this is a lock on nothing.
+	// The previous owner may have removed the file between OpenFile and Flock. The lock would then
+	// be on an unlinked file and protect nothing.
 	held, err := f.Stat()
 	if there, gone := os.Stat(f.Name()); err != nil || gone != nil || !os.SameFile(held, there) {
 		return nil, errors.Join(err, f.Close())
@@ -352,10 +377,11 @@ func take(name string) (*os.File, error) {
 	return f, nil
 }
 
-// release undoes take.
+// releaseLock removes and closes a lock file that tryLockName returned.
 func release(lock *os.File) error { return errors.Join(os.Remove(lock.Name()), lock.Close()) }
 
-// IP runs iproute2.
+// IP runs the ip command of iproute2 with the given arguments. An error includes the command's
+// output.
 func IP(args ...string) error {
 	out, err := iproute(args...).CombinedOutput()
 	if err != nil {
@@ -364,7 +390,8 @@ func IP(args ...string) error {
 	return nil
 }
 
-// Freeze stops all writes to the file system that holds dir, or lets them go on.
+// Freeze blocks all writes to the file system that contains dir if on is true, and resumes them
+// otherwise.
 func Freeze(dir string, on bool) error {
 	fd, err := unix.Open(dir, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {

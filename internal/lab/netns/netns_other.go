@@ -10,71 +10,71 @@ import (
 	"os/exec"
 )
 
-// errLinux is what a lab says elsewhere.
+// errNeedsLinux is returned by the operations that this platform does not support.
 var errLinux = errors.New("network namespaces need Linux")
 
-// Namespace is the network of this process; there is no other on this system.
+// Namespace represents the network of this process. This platform has no network namespaces.
 type Namespace struct{}
 
-// New needs Linux.
+// New returns an error, because network namespaces require Linux.
 func New() (*Namespace, error) { return nil, errLinux }
 
-// Current is the network of this process.
+// Current returns a Namespace for the network of this process.
 func Current() (*Namespace, error) { return &Namespace{}, nil }
 
-// Of needs Linux.
+// OfProcess returns an error, because network namespaces require Linux.
 func Of(int) (*Namespace, error) { return nil, errLinux }
 
-// RemoveLeftovers needs Linux.
+// RemoveLeftovers returns an error, because network namespaces require Linux.
 func RemoveLeftovers() error { return errLinux }
 
-// NewWithMounts needs Linux.
+// NewWithMounts returns an error, because network namespaces require Linux.
 func NewWithMounts() (*Namespace, error) { return nil, errLinux }
 
-// Dial needs Linux.
+// Dial returns an error, because network namespaces require Linux.
 func (*Namespace) Dial(context.Context, string) (net.Conn, error) { return nil, errLinux }
 
-// Processes needs Linux.
+// Processes returns an error, because network namespaces require Linux.
 func (*Namespace) Processes() ([]int, error) { return nil, errLinux }
 
-// Freeze needs Linux.
+// Freeze returns an error, because freezing a file system requires Linux.
 func Freeze(string, bool) error { return errLinux }
 
-// Name is empty.
+// Name returns an empty string on this platform.
 func (*Namespace) Name() string { return "" }
 
-// Do runs f.
+// Do calls f directly on this platform.
 func (*Namespace) Do(f func() error) error { return f() }
 
-// Start starts cmd.
+// Start starts cmd in the network of this process.
 func (*Namespace) Start(cmd *exec.Cmd) error { return cmd.Start() }
 
-// Close does nothing.
+// Close does nothing on this platform.
 func (*Namespace) Close() error { return nil }
 
-// IP needs Linux.
+// IP returns an error, because iproute2 requires Linux.
 func IP(...string) error { return errLinux }
 
-// Set needs Linux.
+// Set returns an error, because configuring the network requires Linux.
 func (Addressing) Set() error { return errLinux }
 
-// Path is empty.
+// Path returns an empty string on this platform.
 func (*Namespace) Path() string { return "" }
 
-// Kill needs Linux.
+// Kill returns an error, because network namespaces require Linux.
 func (*Namespace) Kill() error { return errLinux }
 
-// Batch needs Linux.
+// Batch returns an error, because iproute2 requires Linux.
 func (*Namespace) Batch(...string) error { return errLinux }
 
-// Received needs Linux.
+// ReceivedBytes returns an error, because reading interface counters requires Linux.
 func Received(string) (uint64, error) { return 0, errLinux }
 
-// Discarded needs Linux.
+// BlackholedPrefixes returns an error, because reading routes requires Linux.
 func Discarded() ([]netip.Prefix, error) { return nil, errLinux }
 
-// Run needs Linux.
+// Run calls f directly on this platform.
 func (n *Namespace) Run(f func() error) error { return n.Do(f) }
 
-// SetSysctl needs Linux.
+// SetSysctl returns an error, because it requires Linux.
 func SetSysctl(string, string) error { return errLinux }

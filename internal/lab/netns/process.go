@@ -11,18 +11,19 @@ import (
 	"syscall"
 )
 
-// Process is a program at work in the namespace.
+// Process is a child process that was started in a Namespace.
 type Process struct {
 	name, log string
 	cmd       *exec.Cmd
-	ended     chan struct{} // closed when it is gone and has been waited for
+	ended     chan struct{} // closed after cmd.Wait has returned
 
 	mu  sync.Mutex // guards err
-	err error      // of Wait
+	err error      // result of cmd.Wait
 }
 
-// Process starts argv under that name. What it prints is appended to the file log, whose directory it works in. env is
-// added to the environment.
+// Process starts the command line argv in the namespace, with env added to the environment. The
+// name identifies the process in messages. The process appends its output to the file log and runs
+// in that file's directory.
 func (n *Namespace) Process(name, log string, env []string, argv ...string) (*Process, error) {
 	f, err := os.OpenFile(log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
@@ -48,32 +49,33 @@ func (n *Namespace) Process(name, log string, env []string, argv ...string) (*Pr
 	return p, nil
 }
 
-// Name is what it was started as.
+// Name returns the name that was passed to Namespace.Process.
 func (p *Process) Name() string { return p.name }
 
-// PID is the process id.
+// PID returns the process ID.
 func (p *Process) PID() int { return p.cmd.Process.Pid }
 
-// Ended is closed when the process is gone.
+// Ended returns a channel that is closed when the process has exited.
 func (p *Process) Ended() <-chan struct{} { return p.ended }
 
-// Signal sends a signal. That the process is gone already is no error.
+// Signal sends s to the process. It ignores errors, for example if the process has already exited.
 func (p *Process) Signal(s syscall.Signal) { _ = p.cmd.Process.Signal(s) }
 
-// Kill ends the process with SIGKILL and waits until it is gone.
+// Kill sends SIGKILL to the process and waits until it has exited.
 func (p *Process) Kill() {
 	p.Signal(syscall.SIGKILL)
 	<-p.ended
 }
 
-// Stop asks the process to end with SIGTERM and returns its exit code. If it has not ended when ctx is done, it is
-// killed and that is an error.
+// Stop sends SIGTERM to the process, waits for it to exit and returns its exit code. If ctx is done
+// first, Stop kills the process and returns an error.
 func (p *Process) Stop(ctx context.Context) (int, error) {
 	p.Signal(syscall.SIGTERM)
 	return p.Wait(ctx)
 }
 
-// Wait returns the exit code once the process has ended by itself; when ctx is done before, it is killed.
+// Wait waits for the process to exit and returns its exit code. If ctx is done first, Wait kills
+// the process and returns an error.
 func (p *Process) Wait(ctx context.Context) (int, error) {
 	select {
 	case <-p.ended:
@@ -84,7 +86,8 @@ func (p *Process) Wait(ctx context.Context) (int, error) {
 	}
 }
 
-// Check is an error if the process is gone.
+// Check returns an error with the exit status and the last log lines if the process has exited, and
+// nil otherwise.
 func (p *Process) Check() error {
 	select {
 	case <-p.ended:
@@ -94,7 +97,7 @@ func (p *Process) Check() error {
 	}
 }
 
-// State says in a word or two whether it runs, or how it ended.
+// State returns "running", or a short description of how the process exited.
 func (p *Process) State() string {
 	select {
 	case <-p.ended:
@@ -109,7 +112,7 @@ func (p *Process) State() string {
 	}
 }
 
-// Tail is the last lines of what it printed.
+// Tail returns the given number of lines from the end of the process's log.
 func (p *Process) Tail(lines int) []string {
 	b, err := os.ReadFile(p.log)
 	if err != nil {

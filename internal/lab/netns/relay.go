@@ -11,21 +11,23 @@ import (
 	"sync/atomic"
 )
 
-// Relay is a port of this process's own network from which every connection leads to a port inside of a lab, so that a
-// speaker in a test's own process reaches the routers, and a person the nodes. Close it before the Namespace.
+// Relay forwards TCP connections from a port in this process's network to a port inside a lab. It
+// lets a BGP speaker in a test process reach the lab's routers, and a user reach the nodes. Close
+// it before closing its Namespace.
 type Relay struct {
 	ns       *Namespace
 	from     netip.Addr
 	to       netip.AddrPort
 	listener *net.TCPListener
-	ctx      context.Context // done when it is closed
+	ctx      context.Context // done when the Relay is closed
 	stop     context.CancelFunc
 	accepted atomic.Int64
 	wg       sync.WaitGroup
 }
 
-// Relay opens a Relay at an address of this process's own network; port 0 is a free one. Its connections come from the
-// address from and lead to to, both inside of the namespace; a from that is not set leaves it to the kernel.
+// Relay starts a Relay that listens on at, in this process's network. Port 0 selects a free port.
+// For each accepted connection, the Relay connects to the address to inside the namespace. It uses
+// from as the source address, or lets the kernel choose if from is not set.
 func (n *Namespace) Relay(at netip.AddrPort, from netip.Addr, to netip.AddrPort) (*Relay, error) {
 	listener, err := net.ListenTCP("tcp", net.TCPAddrFromAddrPort(at))
 	if err != nil {
@@ -37,16 +39,17 @@ func (n *Namespace) Relay(at netip.AddrPort, from netip.Addr, to netip.AddrPort)
 	return r, nil
 }
 
-// Addr is where the speaker connects to.
+// Addr returns the address on which the relay listens.
 func (r *Relay) Addr() netip.AddrPort {
 	a, _ := netip.ParseAddrPort(r.listener.Addr().String())
 	return a
 }
 
-// Accepted is how many connections there were so far: a speaker whose session is lost connects again.
+// Accepted returns the number of connections accepted so far. It reveals lost BGP sessions, because
+// the speaker reconnects after each loss.
 func (r *Relay) Accepted() int { return int(r.accepted.Load()) }
 
-// Close ends all connections and returns when they are down.
+// Close stops listening, closes all connections, and waits until forwarding has stopped.
 func (r *Relay) Close() error {
 	r.stop()
 	err := r.listener.Close()
@@ -65,11 +68,14 @@ func (r *Relay) accept() {
 	}
 }
 
-// carry copies both ways until one side ends. What cannot be led on is closed, upon which the speaker dials again.
+// forward connects to the target inside the namespace, and copies data in both directions until one
+// side closes. If it cannot connect, it closes the accepted connection, which makes a BGP speaker
+// dial again.
 func (r *Relay) carry(outside net.Conn) {
 	var inside net.Conn
 	err := r.ns.Do(func() error {
-		// One literal address: the socket is made by this goroutine, and so inside of the namespace.
+		// With a single literal address, DialTCP creates the socket on this goroutine, and
+		// therefore inside the namespace.
 		var from *net.TCPAddr
 		if r.from.IsValid() {
 			from = net.TCPAddrFromAddrPort(netip.AddrPortFrom(r.from, 0))
@@ -84,14 +90,14 @@ func (r *Relay) carry(outside net.Conn) {
 		_ = outside.Close()
 		return
 	}
-	end := func() { _ = errors.Join(outside.Close(), inside.Close()) } // each copy sees it
+	end := func() { _ = errors.Join(outside.Close(), inside.Close()) } // stops both copies
 	stop := context.AfterFunc(r.ctx, end)
 	defer stop()
 	var wg sync.WaitGroup
 	for _, ends := range [][2]net.Conn{{outside, inside}, {inside, outside}} {
 		wg.Go(func() {
 			defer end()
-			_, _ = io.Copy(ends[0], ends[1]) // the end of a session is no error here
+			_, _ = io.Copy(ends[0], ends[1]) // a closed connection is expected
 		})
 	}
 	wg.Wait()

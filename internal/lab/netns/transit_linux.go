@@ -8,7 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Received is how many octets have come in at an interface of this network since it is there.
+// ReceivedBytes returns the number of bytes that an interface in the current network namespace has
+// received since it was created.
 func Received(name string) (uint64, error) {
 	l, err := interfaceNamed(name)
 	if err != nil {
@@ -17,7 +18,8 @@ func Received(name string) (uint64, error) {
 	return l.Attrs().Statistics.RxBytes, nil
 }
 
-// Discarded are the IPv4 prefixes that the routes of this network discard.
+// BlackholedPrefixes returns the IPv4 prefixes that have a blackhole route in the current network
+// namespace.
 func Discarded() ([]netip.Prefix, error) {
 	routes, err := netlink.RouteListFiltered(netlink.FAMILY_V4, &netlink.Route{Type: unix.RTN_BLACKHOLE}, netlink.RT_FILTER_TYPE)
 	if err != nil {

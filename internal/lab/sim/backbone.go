@@ -9,27 +9,31 @@ import (
 )
 
 const (
-	// BackboneRouters is how many routers share a Backbone's traffic.
+	// BackboneRouters is the number of routers across which a Backbone spreads its traffic.
 	BackboneRouters = 8
-	// BackbonePackets is its ordinary traffic, in packets a second. Sampled at 1:200, that gives 200,000 flows a second.
+	// BackbonePackets is a Backbone's normal traffic in packets per second. Sampled at 1:200, it
+	// yields 200,000 flows per second.
 	BackbonePackets = 40e6
 
-	// A customer has so many connections at a time, to so many hosts.
+	// Each customer has backboneConnections concurrent connections, spread over backboneHosts
+	// hosts.
 	backboneConnections, backboneHosts = 512, 32
-	// connectionSeconds is how long a connection lasts.
+	// connectionSeconds is the lifetime of a simulated connection.
 	connectionSeconds = 20
-	// zipfOffset flattens the top of the distribution: the largest of 2,000 customers gets about 2 % of the traffic.
+	// zipfOffset flattens the top of the distribution: the largest of 2,000 customers gets about 2
+	// % of the traffic.
 	zipfOffset = 10
-	// So many records fit into a datagram of 1,400 octets.
+	// These are the numbers of sFlow and IPFIX records that fit into a datagram of 1,400 octets.
 	sflowPerDatagram, ipfixPerDatagram = 7, 25
 )
 
-// Backbone exports the traffic of customers of unequal size (Zipf's law) from several routers, for benchmarks. Each record is one packet.
+// Backbone simulates the flow exports of several routers, for benchmarks. The traffic volumes of
+// its customers follow Zipf's law. Each exported record represents one sampled packet.
 type Backbone struct {
 	ipfix      bool
 	send       func(router int, datagram []byte)
 	random     *rand.Rand
-	cumulative []float64 // weights of the customers up to each
+	cumulative []float64 // running sum of the customers' weights
 	routers    [BackboneRouters]backboneRouter
 }
 
@@ -38,7 +42,9 @@ type backboneRouter struct {
 	datagrams, records, pool int
 }
 
-// NewBackbone returns one that exports IPFIX or sFlow. Every one draws the same packets.
+// NewBackbone returns a Backbone that passes its datagrams to send. They are IPFIX if ipfix is
+// true, and sFlow otherwise. The random seed is fixed, so every Backbone generates the same
+// packets.
 func NewBackbone(customers int, ipfix bool, send func(router int, datagram []byte)) *Backbone {
 	b := &Backbone{ipfix: ipfix, send: send, random: rand.New(rand.NewPCG(1, 2))}
 	total := 0.0
@@ -49,7 +55,8 @@ func NewBackbone(customers int, ipfix bool, send func(router int, datagram []byt
 	return b
 }
 
-// RelativeSize returns the traffic of a Backbone's customer as a share of that of the first.
+// RelativeSize returns the traffic volume of a Backbone's customer as a fraction of that of
+// customer 0, the largest.
 func RelativeSize(customer int) float64 { return zipfOffset / float64(customer+zipfOffset) }
 
 // CustomerHost returns an address in the /24 of a Backbone's customer.
@@ -67,7 +74,8 @@ func RouterAddress(router int) netip.Addr {
 	return netip.AddrFrom4([4]byte{127, 0, 0, byte(1 + router)})
 }
 
-// Ordinary draws a packet of a download, of QUIC, to a web server, or from a name server.
+// Ordinary returns a random packet of legitimate traffic: a TCP or QUIC download, a request to a
+// web server, or a DNS response.
 func (b *Backbone) Ordinary(now time.Time) Flow {
 	const tcp, udp, syn, ack, push = 6, 17, 0x02, 0x10, 0x08
 	customer, _ := slices.BinarySearch(b.cumulative, b.random.Float64()*b.cumulative[len(b.cumulative)-1])
@@ -102,7 +110,8 @@ func (b *Backbone) Ordinary(now time.Time) Flow {
 	return f
 }
 
-// Export hands a sampled packet to the router of its connection, which sends a datagram when it has one full.
+// Export queues a sampled packet at the router that carries its connection. When the router has
+// enough records to fill a datagram, Export sends the datagram.
 func (b *Backbone) Export(now time.Time, sampling int, f Flow) {
 	number := (int(f.Source.As4()[3]) + int(f.DestinationPort)) % BackboneRouters
 	r := &b.routers[number]

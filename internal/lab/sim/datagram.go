@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Flow is what a datagram says of a flow.
+// Flow holds the fields of one exported flow record.
 type Flow struct {
 	Source, Destination         netip.Addr
 	Protocol, TCPFlags          uint8
@@ -14,10 +14,11 @@ type Flow struct {
 	Input, Output               uint16
 	Packets, Bytes              uint32
 	Sampler                     uint16 // NetFlow v9 and IPFIX only
-	FragmentField               uint16 // flags and offset of an IPv4 Frame
+	FragmentField               uint16 // IPv4 flags and offset, used by Frame
 }
 
-// Field is one of a template: an information element and its length.
+// Field is a field specifier in a NetFlow v9 or IPFIX template: an information element and its
+// length.
 type Field struct{ Element, Length uint16 }
 
 func u16(b []byte, n ...int) []byte {
@@ -34,7 +35,7 @@ func u32(b []byte, n ...int) []byte {
 	return b
 }
 
-// V5 is a datagram of NetFlow v5 with a sampling rate, or 0.
+// V5 encodes a NetFlow v5 datagram. rate is the sampling rate in the header, and may be 0.
 func V5(at time.Time, rate uint16, flows ...Flow) []byte {
 	b := u32(u16(nil, 5, len(flows)), 0, int(at.Unix()), 0, 0)
 	b = u16(b, 0, 1<<14|int(rate))
@@ -50,7 +51,7 @@ func V5(at time.Time, rate uint16, flows ...Flow) []byte {
 	return b
 }
 
-// V9 is a datagram of NetFlow v9.
+// V9 encodes a NetFlow v9 datagram that contains the given sets.
 func V9(at time.Time, domain int, sets ...[]byte) []byte {
 	b := u32(u16(nil, 9, len(sets)), 0, int(at.Unix()), 0, domain)
 	for _, s := range sets {
@@ -59,7 +60,7 @@ func V9(at time.Time, domain int, sets ...[]byte) []byte {
 	return b
 }
 
-// IPFIX is a message of IPFIX.
+// IPFIX encodes an IPFIX message that contains the given sets.
 func IPFIX(at time.Time, domain int, sets ...[]byte) []byte {
 	b := u32(u16(nil, 10, 0), int(at.Unix()), 0, domain)
 	for _, s := range sets {
@@ -69,7 +70,9 @@ func IPFIX(at time.Time, domain int, sets ...[]byte) []byte {
 	return b
 }
 
-// Set is a set of a datagram: 0 and 2 are templates, 1 and 3 those of options, in NetFlow v9 and IPFIX; above 255 are data.
+// Set encodes a NetFlow v9 or IPFIX set, padded to four octets. The ID of a template set is 0 in
+// NetFlow v9 and 2 in IPFIX, and that of an options template set is 1 and 3. IDs above 255 denote
+// data sets.
 func Set(id int, records ...[]byte) []byte {
 	b := u16(nil, id, 0)
 	for _, r := range records {
@@ -82,7 +85,7 @@ func Set(id int, records ...[]byte) []byte {
 	return b
 }
 
-// Template is a record of a set of templates.
+// Template encodes a NetFlow v9 or IPFIX template record.
 func Template(id int, fields ...Field) []byte {
 	b := u16(nil, id, len(fields))
 	for _, f := range fields {
@@ -91,7 +94,7 @@ func Template(id int, fields ...Field) []byte {
 	return b
 }
 
-// OptionsV9 is a record of a set of templates of options in NetFlow v9.
+// OptionsV9 encodes a NetFlow v9 options template record with one scope field.
 func OptionsV9(id int, scope Field, fields ...Field) []byte {
 	b := u16(nil, id, 4, 4*len(fields), int(scope.Element), int(scope.Length))
 	for _, f := range fields {
@@ -100,7 +103,7 @@ func OptionsV9(id int, scope Field, fields ...Field) []byte {
 	return b
 }
 
-// Options is a record of a set of templates of options in IPFIX.
+// Options encodes an IPFIX options template record with one scope field.
 func Options(id int, scope Field, fields ...Field) []byte {
 	b := u16(nil, id, 1+len(fields), 1, int(scope.Element), int(scope.Length))
 	for _, f := range fields {
@@ -109,7 +112,7 @@ func Options(id int, scope Field, fields ...Field) []byte {
 	return b
 }
 
-// FlowFields is the template of the records that Record makes.
+// FlowFields returns the template fields that describe the output of Record, for IPv4 or IPv6.
 func FlowFields(v6 bool) []Field {
 	source, destination := uint16(8), uint16(12)
 	length := uint16(4)
@@ -121,14 +124,16 @@ func FlowFields(v6 bool) []Field {
 	return []Field{{source, length}, {destination, length}, {7, 2}, {11, 2}, {4, 1}, {6, 1}, {10, 4}, {14, 4}, {2, 4}, {1, 4}, {48, 2}}
 }
 
-// Record is a flow in a set of data, as FlowFields says.
+// Record encodes a flow as a data record with the layout of FlowFields.
 func Record(f Flow) []byte {
 	b := append(f.Source.AsSlice(), f.Destination.AsSlice()...)
 	b = append(u16(b, int(f.SourcePort), int(f.DestinationPort)), f.Protocol, f.TCPFlags)
 	return u16(u32(b, int(f.Input), int(f.Output), int(f.Packets), int(f.Bytes)), int(f.Sampler))
 }
 
-// Frame is an Ethernet frame with headers and so much payload, which is not filled in. Between are tags in front of the IP header.
+// Frame encodes the Ethernet, IP and transport headers of a packet. The IP length field includes
+// payload bytes, but the payload itself is omitted. The tags, such as VLAN tags, are inserted
+// before the EtherType.
 func Frame(f Flow, payload int, between ...byte) []byte {
 	b := append(make([]byte, 12, 128), between...)
 	transport := []byte{}

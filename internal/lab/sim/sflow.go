@@ -13,30 +13,31 @@ type SFlow struct {
 	Samples  []FlowSample
 }
 
-// FlowSample is the beginning of one sampled Ethernet frame.
+// FlowSample is an sFlow flow sample that holds the first bytes of an Ethernet frame.
 type FlowSample struct {
 	Sequence      int
-	Source        int // ifIndex of the interface that samples
-	Rate          int // one packet in so many
+	Source        int // ifIndex of the sampling interface
+	Rate          int // one in Rate packets is sampled
 	Pool          int // packets that could have been sampled so far
 	Input, Output int // ifIndex
 	Header        []byte
-	Length        int // of the whole frame, without its checksum
+	Length        int // frame length without the checksum
 }
 
 // Bytes encodes the datagram (sflow.org/sflow_version_5.txt, section 5).
 func (d SFlow) Bytes() []byte {
 	const (
-		version     = 5
-		ipv4Agent   = 1
-		flowSample  = 1 // sample format
-		rawHeader   = 1 // record format
-		ethernet    = 1 // header protocol
-		checksum    = 4 // bytes that the frame length counts and the header lacks
-		subAgent    = 0
-		drops       = 0
-		records     = 1
-		sampleBytes = 40 // eight words of the sample, and the format and length of its record
+		version    = 5
+		ipv4Agent  = 1
+		flowSample = 1 // sample format
+		rawHeader  = 1 // record format
+		ethernet   = 1 // header protocol
+		checksum   = 4 // bytes of the Ethernet checksum
+		subAgent   = 0
+		drops      = 0
+		records    = 1
+		// sampleBytes covers the sample's eight words, and the format and length of its record.
+		sampleBytes = 40
 		recordBytes = 16 // four words in front of the header
 	)
 	b := append(u32(nil, version, ipv4Agent), d.Agent.AsSlice()...)
@@ -52,7 +53,7 @@ func (d SFlow) Bytes() []byte {
 	return b
 }
 
-// Sampled is an sFlow datagram with one sample for each frame, and no sequence numbers.
+// Sampled encodes an sFlow datagram with one sample for each frame. Its sequence numbers are zero.
 func Sampled(agent netip.Addr, rate, input int, frames ...[]byte) []byte {
 	d := SFlow{Agent: agent}
 	for _, frame := range frames {

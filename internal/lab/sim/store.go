@@ -9,7 +9,8 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
-// Store is a flow store that draws its samples on demand. The same second always has the same samples.
+// Store is a simulated flow store that generates samples on demand. Repeated queries for the same
+// second generate the same samples.
 type Store struct {
 	Since   time.Time
 	Streams func(at time.Time) []Stream
@@ -48,12 +49,14 @@ func (s *Store) Coverage(context.Context, []netip.Prefix) (flow.Coverage, error)
 	return flow.Coverage{Since: s.Since}, nil
 }
 
-// Sum implements flow.Store, for a store without sums.
+// Sum implements flow.Store. It always returns flow.ErrNoFlows, because the simulated store keeps
+// no sums.
 func (*Store) Sum(context.Context, flow.SumQuery) (*flow.SumResult, error) {
 	return nil, flow.ErrNoFlows
 }
 
-// OfficeWith returns the Office's traffic, and more streams from a time on.
+// OfficeWith returns a function for Store.Streams that yields the Office streams, plus the
+// additional streams from the given time on.
 func OfficeWith(from time.Time, more ...Stream) func(time.Time) []Stream {
 	return func(at time.Time) []Stream {
 		if at.Before(from) {

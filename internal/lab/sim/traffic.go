@@ -1,4 +1,9 @@
-// Package sim simulates sampled traffic, and the datagrams in which exporters send it, for the demo, drills and tests.
+// Package sim simulates sampled traffic and encodes the sFlow, NetFlow and IPFIX datagrams in which
+// routers export it.
+//
+// A Stream describes one kind of packets, and Sample generates the samples that a router would take
+// from streams. Store serves such samples as a flow store, and Backbone generates the exports of a
+// large network for benchmarks. The demo, the lab's sFlow agent and many tests use the package.
 package sim
 
 import (
@@ -11,7 +16,9 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 )
 
-// Values are equally likely inclusive ranges. An upper bound of 0 makes a single value. No ranges mean any user port.
+// Values is a set of inclusive ranges from which a header value is picked at random. Each range is
+// equally likely. A range with an upper bound of 0 is a single value. A nil Values means any port
+// from 1024 to 65535.
 type Values [][2]int
 
 func (v Values) draw(r *rand.Rand) int {
@@ -22,18 +29,25 @@ func (v Values) draw(r *rand.Rand) int {
 	return one[0] + r.IntN(max(one[1]-one[0], 0)+1)
 }
 
-// Stream is packets of one kind.
+// Stream describes one kind of simulated traffic: its packet rate and the distribution of its
+// header values.
 type Stream struct {
-	Name                  string
-	PPS                   float64
-	Protocol              uint8
-	From, To, Size, Flags Values // source and destination port, IPv4 length, TCP flags
+	Name     string
+	PPS      float64
+	Protocol uint8
+	// From, To, Size and Flags are the source ports, destination ports, IPv4 packet lengths and TCP
+	// flags.
+	From, To, Size, Flags Values
 	Fragment              uint8
-	Crowd                 uint64 // streams with the same crowd have the same sources
-	Sources, Flows        uint64 // 0: a new one for each packet
+	// Crowd seeds the source addresses, so streams with the same Crowd share their sources.
+	Crowd uint64
+	// Sources and Flows are the numbers of distinct source addresses and flows. Zero means a new
+	// one for each packet.
+	Sources, Flows uint64
 }
 
-// Draw returns a packet to one of the first 256 addresses of a prefix, sampled at one in rate.
+// Draw returns a random packet of the stream, addressed to one of the first 256 addresses of
+// target. The record has the sampling rate 1:rate.
 func (s *Stream) Draw(r *rand.Rand, target netip.Prefix, rate uint64) signature.Record {
 	flow := r
 	if s.Flows > 0 {
@@ -60,7 +74,8 @@ func (s *Stream) Draw(r *rand.Rand, target netip.Prefix, rate uint64) signature.
 	return out
 }
 
-// Sample returns what a router picks from the streams in some seconds, as a Poisson process.
+// Sample returns the packets that a router with the sampling rate 1:rate would sample from the
+// streams in the given number of seconds. Arrivals follow a Poisson process.
 func Sample(r *rand.Rand, target netip.Prefix, rate uint64, seconds float64, streams ...Stream) (out []signature.Record) {
 	for _, s := range streams {
 		for left := s.PPS*seconds/float64(rate) - r.ExpFloat64(); left > 0; left -= r.ExpFloat64() {
@@ -70,7 +85,8 @@ func Sample(r *rand.Rand, target netip.Prefix, rate uint64, seconds float64, str
 	return out
 }
 
-// Matched returns the share of a stream's packets that the matches hit, from fresh draws.
+// Matched estimates the fraction of the stream's packets that at least one of the matches selects,
+// from 1,000 random packets.
 func (s *Stream) Matched(target netip.Prefix, matches []flowspec.Match) float64 {
 	const draws = 1000
 	r, hits := rand.New(rand.NewPCG(0, 0)), 0.0
@@ -83,7 +99,8 @@ func (s *Stream) Matched(target netip.Prefix, matches []flowspec.Match) float64 
 	return hits / draws
 }
 
-// Office returns the legitimate traffic, about 70 Mbps, of a site with a mail server, telephony and a tunnel.
+// Office returns the legitimate traffic, about 70 Mbps, of a site with a mail server, telephony and
+// a tunnel.
 func Office() []Stream {
 	return []Stream{
 		{Name: "mail", PPS: 7000, Protocol: 6, To: Values{{587}}, Size: Values{{52}, {1500}, {70, 1100}}, Flags: Values{{16}, {16}, {24}}, Crowd: 1, Sources: 800, Flows: 900},
@@ -94,17 +111,18 @@ func Office() []Stream {
 	}
 }
 
-// Reflection returns about 2.6 Gbps of CharGen answers.
+// Reflection returns a reflection attack of about 2.6 Gbps of CharGen responses.
 func Reflection() Stream {
 	return Stream{Name: "reflection", PPS: 350e3, Protocol: 17, From: Values{{19}}, Size: Values{{700, 1150}}, Crowd: 9, Sources: 1500}
 }
 
-// Resets returns a spoofed flood of TCP resets to the Office's mail server.
+// Resets returns a spoofed flood of TCP resets to the mail server that Office simulates.
 func Resets() Stream {
 	return Stream{Name: "resets", PPS: 400e3, Protocol: 6, To: Values{{587}}, Size: Values{{40}}, Flags: Values{{4}}}
 }
 
-// Imitation returns a spoofed flood with the headers of the stream.
+// Imitation returns a flood of pps packets per second that has the same header values as s, but
+// random spoofed sources.
 func (s *Stream) Imitation(pps float64) Stream {
 	out := *s
 	out.PPS = pps

@@ -20,17 +20,18 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/netns"
 )
 
-// The labels that containerlab gives its containers.
+// These are the Docker labels that containerlab sets on its containers.
 const (
 	labLabel  = "containerlab"
 	nodeLabel = "clab-node-name"
-	rootLabel = "clab-root-node-name" // the node's name, if each of its cards has a container
+	// rootLabel holds the node's name if each of the node's cards has its own container.
+	rootLabel = "clab-root-node-name"
 	kindLabel = "clab-node-kind"
 	fileLabel = "clab-topo-file"
-	toolLabel = "tool-type" // on what is no node
+	toolLabel = "tool-type" // marks containers that are not nodes
 )
 
-// container is what `docker inspect` says of one.
+// container holds the fields of the `docker inspect` output that this package uses.
 type container struct {
 	Name  string
 	State struct {
@@ -43,8 +44,11 @@ type container struct {
 	}
 }
 
-// Deployed reads the topology of a lab that containerlab has deployed: from file, or from the one that it was deployed with. Nodes may
-// be of any kind there. Up then enters the lab in place of making one, and Close leaves it as it is.
+// Deployed loads the topology of a lab that containerlab has deployed, and checks that all its
+// containers are running. It reads file or, if that is empty, the file from which the lab was
+// deployed. Nodes may be of any kind.
+//
+// Up attaches to such a lab instead of creating one, and Network.Close leaves it running.
 func Deployed(ctx context.Context, lab, file string) (*Topology, error) {
 	if err := Possible(); err != nil {
 		return nil, err
@@ -86,7 +90,8 @@ func Deployed(ctx context.Context, lab, file string) (*Topology, error) {
 
 func (c *container) name() string { return strings.TrimPrefix(c.Name, "/") }
 
-// containers asks Docker for those of a lab.
+// listContainers returns the Docker containers of the named containerlab lab, including stopped
+// ones. It returns an error if there are none.
 func containers(ctx context.Context, lab string) ([]container, error) {
 	ids, err := docker(ctx, "ps", "--all", "--quiet", "--no-trunc", "--filter", "label="+labLabel)
 	if errors.Is(err, exec.ErrNotFound) {
@@ -135,13 +140,14 @@ func docker(ctx context.Context, args ...string) ([]byte, error) {
 	return out, nil
 }
 
-// docker does something to the node's containers.
+// runDocker runs a docker subcommand on the node's containers and returns its output.
 func (n *Node) docker(verb string, options ...string) (string, error) {
 	out, err := docker(context.Background(), slices.Concat([]string{verb}, options, n.containers)...)
 	return string(out), err
 }
 
-// restart starts the containers again after Kill. They have another network then, and no links.
+// restartContainers starts the node's containers again after Kill. They get a new network
+// namespace, without the topology's links.
 func (n *Node) restart() error {
 	_, err := n.docker("start")
 	if err != nil {
@@ -159,7 +165,8 @@ func (n *Node) restart() error {
 	return nil
 }
 
-// Image is what the node's containers were made of; empty if containerlab has not deployed the lab.
+// Image returns the image of the node's first container. It returns an empty string if containerlab
+// has not deployed the lab.
 func (n *Node) Image() string {
 	for _, c := range n.network.topology.deployed[n.Name()] {
 		return c.Config.Image
@@ -167,13 +174,15 @@ func (n *Node) Image() string {
 	return ""
 }
 
-// Foreign reports whether the node is a router of another maker: only its neighbours are entered.
+// Foreign reports whether the node is of a kind other than "linux", such as a vendor's router. This
+// package does not enter the namespace of such a node, only those of its neighbours.
 func (n *Node) Foreign() bool { return n.spec.Kind != "" }
 
 // Deployed reports whether containerlab has deployed the lab.
 func (t *Topology) Deployed() bool { return t.deployed != nil }
 
-// enter makes a Network of a deployed lab.
+// attachToDeployed returns a Network for a lab that containerlab has deployed. It enters the
+// network namespace of each node of kind "linux".
 func enter(t *Topology, o Options) (*Network, error) {
 	o.Dir = t.LabDir()
 	if o.Binary == "" {
@@ -205,8 +214,9 @@ func enter(t *Topology, o Options) (*Network, error) {
 	return n, nil
 }
 
-// hasAddress is an error if this network is not the node's: with an engine on another machine, the process with that id here is
-// somebody else.
+// checkManagementAddress returns an error if the current network namespace lacks the node's
+// management address. That happens if the Docker engine runs on another machine, where the
+// container's PID denotes a different process than here.
 func (n *Node) hasAddress() error {
 	all, err := net.InterfaceAddrs()
 	if err != nil {
@@ -221,8 +231,9 @@ func (n *Node) hasAddress() error {
 	return nil
 }
 
-// filterLinks discards, or no longer, what passes the links between two nodes, or a's place in the management network. Where both ends
-// are linux, both do, so that no copy is made of a packet either.
+// filterLinks starts or stops dropping all packets on the links between nodes a and b of a deployed
+// lab. If b is ManagementLAN, it filters a's management interface instead. It filters at every end
+// of kind "linux", so that a packet is dropped before the receiving end can copy it.
 func (n *Network) filterLinks(a, b string, on bool) error {
 	var ends []Endpoint
 	if b == ManagementLAN {
@@ -244,8 +255,9 @@ func (n *Network) filterLinks(a, b string, on bool) error {
 	return errors.Join(errs...)
 }
 
-// filterPair discards, or no longer, what two nodes send each other over the management network. Both do it: one of them may have been
-// killed, and have another network when it is back.
+// filterPair starts or stops dropping the packets between two nodes on the management network of a
+// deployed lab. It filters on both nodes, because a node that is killed loses its filter when it
+// restarts with a new network namespace.
 func (n *Network) filterPair(a, b string, on bool) error {
 	ends := []*Node{n.Node(a), n.Node(b)}
 	if ends[0] == nil || ends[1] == nil || ends[0] == ends[1] {
@@ -268,9 +280,12 @@ func (n *Network) filterPair(a, b string, on bool) error {
 	return errors.Join(errs...)
 }
 
-// discard has the node's kernel discard what comes in and goes out at an interface, in a table of its own, or ends that.
+// setDropRules installs or removes an nftables table that drops packets at one of the node's
+// interfaces. in and out are nftables matches for the ingress and egress rules. An empty match
+// drops all packets.
 func (n *Node) discard(table, device, in, out string, on bool) error {
-	rules := fmt.Sprintf("add table netdev %[1]s\ndelete table netdev %[1]s\n", table) // to delete it, it has to be there
+	// Deleting a missing table would fail.
+	rules := fmt.Sprintf("add table netdev %[1]s\ndelete table netdev %[1]s\n", table)
 	if on {
 		rules += fmt.Sprintf(`add table netdev %[1]s
 add chain netdev %[1]s comes { type filter hook ingress device "%[2]s" priority -450; }

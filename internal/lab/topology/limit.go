@@ -5,23 +5,26 @@ import (
 	"fmt"
 )
 
-// queued is how many packets wait for a limited link before further ones are lost. They are counted, not their octets, so that short
-// packets are lost as often as long ones.
+// queueLimitPackets is the queue length of a rate-limited link. The limit is in packets, not
+// octets, so that short packets are dropped as often as long ones.
 const queued = 50
 
-// Limit bounds what one node sends over its links to another, in bits per second, by a token bucket (TBF); 0 removes the bound. The
-// other direction stays as it is.
+// Limit limits the traffic on the links from one node to another to the given bits per second, with
+// a token bucket filter (TBF). A rate of 0 removes the limit. The opposite direction is not
+// affected.
 func (n *Network) Limit(ctx context.Context, from, to string, bits uint64) error {
 	return n.limit(ctx, from, to, bits, 0)
 }
 
-// Shape is Limit for an Ethernet line, on which checksum, preamble and inter-frame gap count too.
+// Shape is like Limit, but also counts the checksum, preamble and inter-frame gap of each packet,
+// as an Ethernet line does.
 func (n *Network) Shape(ctx context.Context, from, to string, bits uint64) error {
-	const framing = 24 // the kernel counts the header
+	const framing = 24 // the kernel already counts the header
 	return n.limit(ctx, from, to, bits, framing)
 }
 
-// SetOffload turns TCP segmentation offload on or off on all links. While it is on, samplers and rules see packets of up to 64 kB.
+// SetOffload turns TCP segmentation offload on or off on all links. While it is on, samplers and
+// rules see packets of up to 64 kB.
 func (n *Network) SetOffload(ctx context.Context, on bool) error {
 	segments := "1"
 	if on {

@@ -15,35 +15,36 @@ import (
 	"github.com/tidegate/tidegate/internal/config/strict"
 )
 
-// Of a containerlab topology these keys have a meaning for containers only: they are right in the file, and nothing comes
-// of them in namespaces. Of images and capabilities that is so because the nodes run this machine's programs as root.
+// containerOnlyKeys returns the containerlab keys that are accepted in a topology file, but have no
+// effect in namespaces. They include images and capabilities, because nodes in namespaces run the
+// host's programs as root.
 func containersOnly() []string {
 	return []string{
 		"image", "image-pull-policy", "restart-policy", "privileged", "cap-add", "group", "memory", "cpu", "cpu-set",
 	}
 }
 
-// What the words of a topology may look like.
+// These regular expressions validate the names in a topology file.
 const (
 	nameForm      = `^[a-z][a-z0-9-]{0,30}$`
-	interfaceForm = `^[a-zA-Z][a-zA-Z0-9_.-]{0,14}$` // the kernel takes 15 octets
+	interfaceForm = `^[a-zA-Z][a-zA-Z0-9_.-]{0,14}$` // the kernel allows 15 octets
 	sysctlForm    = `^net(\.[a-z0-9_-]+)+$`
 )
 
-// managementInterface is what every node's interface in the management network is called.
+// managementInterface is the name of each node's interface in the management network.
 const managementInterface = "eth0"
 
-// nodeDir and labDir are containerlab's words for the directory of a node and of the lab.
+// These are containerlab's path variables for the directory of a node and of the lab.
 const (
 	nodeDir = "__clabNodeDir__"
 	labDir  = "__clabDir__"
 )
 
-// Load reads a containerlab topology. What is wrong with it comes back as a *strict.Error, with the line, the key and what
-// to write in its place.
+// Load reads a containerlab topology file. It reports invalid content as a *strict.Error, which
+// gives the line, the key and a suggested fix.
 func Load(path string) (*Topology, error) { return load(path, &Topology{}) }
 
-// LoadAny is Load for a lab that runs in containers only: its nodes may be of any kind.
+// LoadAny is like Load, but accepts nodes of any kind. Such a topology can run only in containers.
 func LoadAny(path string) (*Topology, error) { return load(path, &Topology{anyKind: true}) }
 
 func load(path string, t *Topology) (*Topology, error) {
@@ -60,7 +61,7 @@ func load(path string, t *Topology) (*Topology, error) {
 	return t, nil
 }
 
-// read fills in what a file says.
+// read parses and validates the content of a topology file into t.
 func (t *Topology) read(file string, data []byte) error {
 	r := strict.NewReader(file)
 	top, ok := r.Top(data)
@@ -84,7 +85,8 @@ func (t *Topology) read(file string, data []byte) error {
 	return r.Err()
 }
 
-// word reads a mandatory text of that form.
+// readName returns the value of a required key, and records a problem if it does not match the
+// pattern.
 func word(s *strict.Section, key, form string) string {
 	text := s.Text(key)
 	if !regexp.MustCompile(form).MatchString(text) {
@@ -143,10 +145,11 @@ func readNodes(s *strict.Section, t *Topology) {
 	}
 }
 
-// linux is the kind of nodes that run our program.
+// kindLinux is containerlab's kind for plain Linux nodes, which can run the tidegate binary.
 const linux = "linux"
 
-// readCommon reads what holds for all nodes.
+// readCommon reads the "defaults" or "kinds.linux" section, whose settings apply to all Linux
+// nodes.
 func readCommon(s *strict.Section, common *Spec) {
 	readShared(s, common, dirs{})
 	if len(common.Binds) > 0 {
@@ -155,7 +158,8 @@ func readCommon(s *strict.Section, common *Spec) {
 	s.Done()
 }
 
-// ignoreRest takes keys that have a meaning for containerlab only.
+// ignoreRest accepts and ignores the remaining keys of a section, which only containerlab
+// interprets.
 func ignoreRest(s *strict.Section) {
 	for _, key := range s.Rest() {
 		s.Ignore(key)
@@ -167,7 +171,8 @@ func readNode(s *strict.Section, common Spec, name string, t *Topology) Spec {
 	spec.Name = name
 	if kind := s.Text("kind"); t.anyKind && kind != "" && kind != linux {
 		spec = Spec{Name: name, Kind: kind}
-		spec.Management, _ = netip.ParseAddr(s.Text("mgmt-ipv4")) // Docker chooses one if there is none
+		// If unset, Docker chooses an address.
+		spec.Management, _ = netip.ParseAddr(s.Text("mgmt-ipv4"))
 		ignoreRest(s)
 		return spec
 	}
@@ -197,10 +202,11 @@ func readNode(s *strict.Section, common Spec, name string, t *Topology) Spec {
 	return spec
 }
 
-// dirs is what relative binds are relative to.
+// bindBase holds the directory against which relative bind sources are resolved.
 type dirs struct{ topology string }
 
-// readShared reads what may stand at defaults and at a node; what stands at the node wins.
+// readShared reads the keys that may appear both in the defaults and in a node. A node is read
+// after the defaults, so its values take precedence.
 func readShared(s *strict.Section, spec *Spec, d dirs) {
 	if kind := s.Text("kind"); kind != "" && kind != linux {
 		s.Bad("kind", "%q cannot run here; the only kind is linux", kind)
@@ -218,7 +224,7 @@ func readShared(s *strict.Section, spec *Spec, d dirs) {
 		}
 	}
 	pairs(s, "env", `^[A-Za-z_][A-Za-z0-9_]*$`, func(key, value string) {
-		spec.Env = append(spec.Env, key+"="+value) // of two, a process sees the last
+		spec.Env = append(spec.Env, key+"="+value) // the last duplicate wins
 	})
 	pairs(s, "sysctls", sysctlForm, func(key, value string) {
 		spec.Sysctls = append(spec.Sysctls, Sysctl{key, value})
@@ -238,7 +244,8 @@ func readShared(s *strict.Section, spec *Spec, d dirs) {
 	}
 }
 
-// pairs reads a mapping of words to words.
+// readStringMap reads the mapping under key and calls put for each entry. It records a problem for
+// each entry whose key does not match the pattern.
 func pairs(s *strict.Section, key, form string, put func(key, value string)) {
 	m, ok := s.Sub(key)
 	if !ok {
@@ -252,7 +259,8 @@ func pairs(s *strict.Section, key, form string, put func(key, value string)) {
 	}
 }
 
-// parseBind reads SOURCE:TARGET, with :ro or :rw behind it.
+// parseBind parses SOURCE:TARGET with an optional suffix :ro or :rw. It resolves a relative SOURCE
+// against dir, unless it starts with a containerlab directory variable.
 func parseBind(text, dir string) (Bind, error) {
 	parts := strings.Split(text, ":")
 	if len(parts) == 3 && (parts[2] == "ro" || parts[2] == "rw") {
@@ -271,7 +279,8 @@ func parseBind(text, dir string) (Bind, error) {
 	return b, nil
 }
 
-// machines are the directories that every node has from the machine, and the place of our program.
+// reservedDirs returns the top-level names that a bind must not hide: the directories that nodes
+// share with the host, and the path of the tidegate binary.
 func machines() []string {
 	return []string{
 		"bin", "boot", "dev", "etc", "home", "lib", "lib32", "lib64", "media", "mnt", "opt", "proc", "root", "run", "sbin", "srv", "sys",
@@ -279,7 +288,7 @@ func machines() []string {
 	}
 }
 
-// parsePort reads ADDRESS:PORT:NODEPORT.
+// parsePort parses a published port of the form ADDRESS:PORT:NODEPORT.
 func parsePort(text string) (Port, error) {
 	i := strings.LastIndexByte(text, ':')
 	if i < 0 {
@@ -331,19 +340,21 @@ func readEndpoint(e strict.Item, t *Topology) Endpoint {
 	switch {
 	case port == managementInterface:
 		e.Bad("%s is the interface in the management network; take eth1 or higher", port)
-	case t.foreign(node): // its interfaces have names of their own
+	case t.foreign(node): // other kinds have other naming rules
 	case !regexp.MustCompile(interfaceForm).MatchString(port):
 		e.Bad("%q is not NODE:INTERFACE, e.g. edge1:eth1", e.Value)
 	}
 	return Endpoint{node, port}
 }
 
-// foreign reports whether a node is of another kind than those that run our program.
+// isForeign reports whether the named node is of a kind other than "linux".
 func (t *Topology) foreign(node string) bool {
 	return slices.ContainsFunc(t.Nodes, func(n Spec) bool { return n.Name == node && n.Kind != "" })
 }
 
-// split reads a command line as containerlab does: words apart by spaces, quotes around what has some.
+// splitCommandLine splits a command line at white space as containerlab does. Single or double
+// quotes group words. It rejects an unquoted $, backslash or backquote, because no shell interprets
+// them.
 func split(line string) ([]string, error) {
 	var out []string
 	var b strings.Builder

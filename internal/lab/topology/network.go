@@ -18,13 +18,14 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/netns"
 )
 
-// Network is a topology at work. Make one with Up, end it with Close.
+// Network is a running topology. Create it with Up and stop it with Close.
 type Network struct {
 	topology *Topology
 	options  Options
-	temp     bool // Dir goes with the lab
-	// panel is where all cables meet: the switch of the management network, and one of two ports for each link, so that a
-	// cable can be unplugged without touching what its ends are set to.
+	temp     bool // Close removes options.Dir
+	// patchPanel is the namespace in which all links meet. It holds the bridge of the management
+	// network and a two-port bridge for each link, so that a link can be unplugged without changing
+	// the configuration of its ends.
 	panel  *netns.Namespace
 	nodes  []*Node
 	relays []*netns.Relay
@@ -33,8 +34,12 @@ type Network struct {
 	closed bool
 }
 
-// Up realises a topology: namespaces, links, certificates, then each node's exec lines and main process. It removes what
-// killed runs have left behind, and on an error everything that it has made. ctx bounds the start only.
+// Up starts a topology. It creates the certificates, namespaces and links, and then runs each
+// node's exec lines and main process. If t comes from Deployed, Up attaches to the running lab
+// instead.
+//
+// Up first removes the leftovers of killed runs. On an error, it undoes its own work. ctx limits
+// only the startup.
 func Up(ctx context.Context, t *Topology, o Options) (*Network, error) {
 	if err := Possible(); err != nil {
 		return nil, err
@@ -63,7 +68,8 @@ func Up(ctx context.Context, t *Topology, o Options) (*Network, error) {
 	return n, nil
 }
 
-// Clean removes what killed labs have left behind.
+// Clean removes the namespaces, processes and temporary directories that killed labs have left
+// behind.
 func Clean() error {
 	if err := Possible(); err != nil {
 		return err
@@ -71,7 +77,8 @@ func Clean() error {
 	return netns.RemoveLeftovers()
 }
 
-// Possible is an error if this machine cannot realise any topology: it names all that is missing.
+// CheckRequirements returns an error that lists the missing prerequisites if this machine cannot
+// run a lab.
 func Possible() error {
 	missing := absent()
 	if len(missing) == 0 {
@@ -86,8 +93,9 @@ func (n *Network) log(format string, args ...any) {
 	}
 }
 
-// directory makes the panel, whose name is that of a temporary directory too: so the next lab finds what a killed one has
-// left. Then it makes the certificates.
+// prepareDirectory creates the patch panel namespace, the lab's directory and the certificates. A
+// temporary directory is named after that namespace, so that the next run can find and remove it if
+// this process is killed.
 func (n *Network) directory(context.Context) error {
 	var err error
 	if n.panel, err = netns.New(); err != nil {
@@ -110,7 +118,7 @@ func (n *Network) directory(context.Context) error {
 	return Prepare(n.topology, n.options.Dir)
 }
 
-// machines makes a namespace for each node.
+// createNamespaces creates a namespace for each node and applies the node's sysctls.
 func (n *Network) machines(context.Context) error {
 	for _, spec := range n.topology.Nodes {
 		ns, err := netns.NewWithMounts()
@@ -118,7 +126,7 @@ func (n *Network) machines(context.Context) error {
 			return err
 		}
 		n.nodes = append(n.nodes, &Node{spec: spec, network: n, ns: ns})
-		for _, s := range spec.Sysctls { // before the interfaces come, which take the default of their kind
+		for _, s := range spec.Sysctls { // before interfaces inherit the defaults
 			if err := ns.Do(func() error { return netns.SetSysctl(s.Key, s.Value) }); err != nil {
 				return fmt.Errorf("node %s: %w", spec.Name, err)
 			}
@@ -128,9 +136,11 @@ func (n *Network) machines(context.Context) error {
 	return nil
 }
 
-// cables plugs everything in.
+// createLinks connects each node to the management network and creates the topology's links, as
+// veth pairs that end at bridges in the patch panel.
 func (n *Network) cables(context.Context) error {
-	quiet := func() error { return netns.SetSysctl("net.ipv6.conf.default.disable_ipv6", "1") } // the panel itself says nothing
+	// Disable IPv6 so that the patch panel sends no packets of its own.
+	quiet := func() error { return netns.SetSysctl("net.ipv6.conf.default.disable_ipv6", "1") }
 	if err := n.panel.Do(quiet); err != nil {
 		return err
 	}
@@ -164,7 +174,7 @@ func (n *Network) cables(context.Context) error {
 	return nil
 }
 
-// roots gives each node its own view of the file system.
+// mountRoots gives each node its own root file system.
 func (n *Network) roots(context.Context) error {
 	for _, node := range n.nodes {
 		if err := node.root(); err != nil {
@@ -174,7 +184,7 @@ func (n *Network) roots(context.Context) error {
 	return nil
 }
 
-// executions runs the exec lines, those of different nodes side by side.
+// runExecLines runs the exec lines of each node in order. Different nodes run concurrently.
 func (n *Network) executions(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	for _, node := range n.nodes {
@@ -190,7 +200,7 @@ func (n *Network) executions(ctx context.Context) error {
 	return g.Wait()
 }
 
-// publish opens the ports.
+// publishPorts forwards the published host ports to the nodes, if Options.Publish is set.
 func (n *Network) publish(context.Context) error {
 	if !n.options.Publish {
 		return nil
@@ -210,7 +220,7 @@ func (n *Network) publish(context.Context) error {
 	return nil
 }
 
-// mains starts the main processes.
+// startMainProcesses starts the main process of each node that is not listed in Options.Without.
 func (n *Network) mains(context.Context) error {
 	for _, node := range n.nodes {
 		if slices.Contains(n.options.Without, node.Name()) {
@@ -223,7 +233,8 @@ func (n *Network) mains(context.Context) error {
 	return nil
 }
 
-// Wait returns when ctx is done. Of each main process that ends before it tells the log, with its last lines.
+// Wait blocks until ctx is done. If a node's main process exits before then, Wait logs that with
+// the last lines of its output.
 func (n *Network) Wait(ctx context.Context) {
 	var wg sync.WaitGroup
 	for _, node := range n.nodes {
@@ -243,13 +254,14 @@ func (n *Network) Wait(ctx context.Context) {
 	wg.Wait()
 }
 
-// Dir is where certificates, data and logs are.
+// Dir returns the directory that holds the lab's certificates, data and logs.
 func (n *Network) Dir() string { return n.options.Dir }
 
-// TLSDir is the --tls-dir of somebody who talks to the cluster: "admin", "operator" or "detector".
+// TLSDir returns the --tls-dir of the client certificate for a role: "admin", "approver",
+// "operator" or "detector".
 func (n *Network) TLSDir(role string) string { return tlsDir(n.options.Dir, role) }
 
-// Node returns the node of that name; nil if there is none.
+// Node returns the node with the given name, or nil if there is none.
 func (n *Network) Node(name string) *Node {
 	i := slices.IndexFunc(n.nodes, func(node *Node) bool { return node.spec.Name == name })
 	if i < 0 {
@@ -258,14 +270,15 @@ func (n *Network) Node(name string) *Node {
 	return n.nodes[i]
 }
 
-// Nodes are all nodes in the order of the file.
+// Nodes returns all nodes in the order of the topology file.
 func (n *Network) Nodes() []*Node { return slices.Clone(n.nodes) }
 
-// Cut unplugs every link between two nodes: nothing passes, and both see their interface without a carrier, its addresses
-// and routes as they were. With ManagementLAN in place of b it is a's place in the management network.
+// Cut disconnects all links between nodes a and b. If b is ManagementLAN, it disconnects a from the
+// management network. The interfaces lose their carrier but keep their addresses and routes. In a
+// lab that containerlab has deployed, Cut drops the packets instead.
 func (n *Network) Cut(a, b string) error { return n.plug(a, b, "down") }
 
-// Join plugs in again what Cut has unplugged.
+// Join reconnects the links that Cut has disconnected.
 func (n *Network) Join(a, b string) error { return n.plug(a, b, "up") }
 
 func (n *Network) plug(a, b, state string) error {
@@ -289,7 +302,8 @@ func (n *Network) plug(a, b, state string) error {
 	return n.panel.Batch(lines...)
 }
 
-// Partition discards what the two nodes send each other over the management network, where both still reach everybody else.
+// Partition drops the packets between two nodes on the management network. Both can still reach all
+// other nodes.
 func (n *Network) Partition(a, b string) error {
 	if n.topology.deployed != nil {
 		return n.filterPair(a, b, true)
@@ -305,7 +319,7 @@ add rule bridge %[1]s passes ip saddr %[3]s ip daddr %[2]s drop
 `, table, n.Node(a).spec.Management, n.Node(b).spec.Management))
 }
 
-// Heal ends a Partition.
+// Heal removes the partition between two nodes that Partition created.
 func (n *Network) Heal(a, b string) error {
 	if n.topology.deployed != nil {
 		return n.filterPair(a, b, false)
@@ -314,10 +328,12 @@ func (n *Network) Heal(a, b string) error {
 	if err != nil {
 		return err
 	}
-	return n.filter(fmt.Sprintf("add table bridge %[1]s\ndelete table bridge %[1]s\n", table)) // to delete it, it has to be there
+	// Deleting a missing table would fail.
+	return n.filter(fmt.Sprintf("add table bridge %[1]s\ndelete table bridge %[1]s\n", table))
 }
 
-// parted names the table that keeps two nodes apart.
+// partitionTableName returns the name of the nftables table that partitions two nodes. The order of
+// a and b does not matter.
 func (n *Network) parted(a, b string) (string, error) {
 	i, j := slices.Index(n.nodes, n.Node(a)), slices.Index(n.nodes, n.Node(b))
 	if i < 0 || j < 0 || i == j {
@@ -337,8 +353,9 @@ func (n *Network) filter(rules string) error {
 	})
 }
 
-// Close ends every process in the lab, also those that nobody here started, and removes all that Up has made. A second
-// call does nothing.
+// Close kills all processes in the lab, including those that this package did not start, and
+// removes the namespaces and any temporary directory. A lab that containerlab has deployed keeps
+// running. Further calls do nothing.
 func (n *Network) Close() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -358,9 +375,11 @@ func (n *Network) Close() error {
 		if len(node.containers) > 0 {
 			continue
 		}
-		_ = os.Remove(filepath.Join(node.Dir(), "root")) // an empty directory; it goes with the rest if there is no rest
+		_ = os.Remove(filepath.Join(node.Dir(), "root")) // an empty mount point
 	}
-	if n.temp { // while the panel is there, by whose name the next lab finds it if this process is killed now
+	if n.temp {
+		// Remove the directory before the patch panel. If this process is killed now, the next run
+		// finds the directory by the panel's name.
 		errs = append(errs, os.RemoveAll(n.options.Dir))
 	}
 	if n.panel != nil {

@@ -17,43 +17,50 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/netns"
 )
 
-// Node is a machine of the lab.
+// Node is one machine of a running lab: a namespace that Up created, or containers that
+// containerlab deployed.
 type Node struct {
 	spec    Spec
 	network *Network
 	ns      *netns.Namespace
-	// view is where /proc shows the mounts and the root of the node.
+	// threadProcDir is the /proc directory of the namespace's worker thread, through which nsenter
+	// finds the node's mounts and root.
 	view string
-	// containers are Docker's names for the node, one for each card of some routers; none: it is a namespace of ours. With containers ns
-	// is nil if the node is no linux.
+	// containers holds the Docker names of the node's containers. Some routers have one per card.
+	// It is empty if Up created the node. If the node is a container of a kind other than "linux",
+	// ns is nil.
 	containers []string
-	// pid is a process in the network of the first container, which a restart changes; ns is the network that it began with.
+	// pid is the ID of a process in the first container's network namespace. A restart updates it,
+	// while ns keeps referring to the original namespace.
 	pid atomic.Int64
 
 	mu    sync.Mutex // guards the fields below
 	main  *netns.Process
-	extra []string // further arguments of main
+	extra []string // additional arguments for main
 }
 
-// Spec is what the file says of the node. It is not to be changed.
+// Spec returns the node's settings from the topology file. The caller must not modify its slices or
+// maps.
 func (n *Node) Spec() Spec { return n.spec }
 
-// Name is the node's name.
+// Name returns the node's name.
 func (n *Node) Name() string { return n.spec.Name }
 
-// Address is that on the management LAN.
+// Address returns the node's address in the management network.
 func (n *Node) Address() netip.Addr { return n.spec.Management }
 
-// Dir is the node's directory on this machine, __clabNodeDir__ in the file.
+// Dir returns the node's directory on the host, which the topology file calls __clabNodeDir__.
 func (n *Node) Dir() string { return filepath.Join(n.network.options.Dir, n.spec.Name) }
 
-// Log is the file with what the main process and the exec lines have printed.
+// Log returns the path of the file that receives the output of the node's main process.
 func (n *Node) Log() string { return filepath.Join(n.Dir(), "log") }
 
-// Command returns a command that will run on the node: in its network, with its binds visible, in the directory /. It is
-// started and waited for like every other exec.Cmd, on any goroutine.
+// Command returns a command that runs in the node's network namespace. Unless the node is a
+// container, the command also sees the node's binds and runs in the directory /. Like any exec.Cmd,
+// it can be started and waited for on any goroutine.
 func (n *Node) Command(ctx context.Context, argv ...string) *exec.Cmd {
-	if len(n.containers) > 0 { // its image may have nothing but its own program: only the network is the node's
+	if len(n.containers) > 0 {
+		// A container image may hold only its own program, so enter just the network namespace.
 		return exec.CommandContext(ctx, "nsenter", append([]string{"--net=" + n.ns.Path(), "--"}, argv...)...)
 	}
 	cmd := exec.CommandContext(ctx, "nsenter", append([]string{
@@ -63,10 +70,13 @@ func (n *Node) Command(ctx context.Context, argv ...string) *exec.Cmd {
 	return cmd
 }
 
-// StartCommand starts what Command returned, to die with this process: the namespaces of a deployed lab outlive it.
+// StartCommand starts a command from Command so that it is killed when this process dies. That is
+// needed in a deployed lab, whose namespaces outlive this process.
 func (n *Node) StartCommand(cmd *exec.Cmd) error { return n.ns.Start(cmd) }
 
-// Path is where commands, and functions given to Do, find what the node has at that path: /tidegate, or a bind.
+// Path translates a path on the node, such as /tidegate or a bind target, to the path that Command
+// and Do must use. For a container, that is the corresponding host path. Otherwise the path is
+// unchanged.
 func (n *Node) Path(path string) string {
 	if len(n.containers) == 0 {
 		return path
@@ -82,12 +92,12 @@ func (n *Node) Path(path string) string {
 	return path
 }
 
-// program is our program as every node has it.
+// programPath is the path of the tidegate binary on every node.
 const program = "/tidegate"
 
 func (n *Node) environment() []string { return slices.Concat(os.Environ(), n.spec.Env) }
 
-// run runs an exec line to its end.
+// run runs a command on the node and waits for it. An error includes the command's output.
 func (n *Node) run(ctx context.Context, argv []string) error {
 	out, err := n.Command(ctx, argv...).CombinedOutput()
 	if err != nil {
@@ -96,19 +106,22 @@ func (n *Node) run(ctx context.Context, argv []string) error {
 	return nil
 }
 
-// Do runs f on a thread of the node: sockets that f itself opens, and files that it names, are the node's. Goroutines that
-// f starts do not run there.
+// Do runs f on the node's worker thread, so that f opens sockets in the node's network and, unless
+// the node is a container, sees the node's files. Goroutines that f starts run outside the node.
 func (n *Node) Do(f func() error) error { return n.ns.Do(f) }
 
-// Run is Do for a function that runs long.
+// Run is like Do, but gives a long-running f its own thread. That thread enters the node's network,
+// but not its file system.
 func (n *Node) Run(f func() error) error { return n.ns.Run(f) }
 
-// Dial connects from the node to a literal address, for grpc.WithContextDialer.
+// Dial opens a TCP connection from the node to a literal IP address and port. It fits
+// grpc.WithContextDialer.
 func (n *Node) Dial(ctx context.Context, address string) (net.Conn, error) {
 	return n.ns.Dial(ctx, address)
 }
 
-// Start starts the main process, if there is one to start and it does not run.
+// Start starts the node's main process, unless it has none or it is already running. In a deployed
+// lab, it starts the node's containers.
 func (n *Node) Start() error {
 	if len(n.containers) > 0 {
 		return n.restart()
@@ -127,7 +140,8 @@ func (n *Node) Start() error {
 	return nil
 }
 
-// RestartWith kills a node that is no container, and starts it with further arguments. Later starts have them too.
+// RestartWith kills the node's processes and starts the main process with additional arguments,
+// which later starts use too. The node must not be a container.
 func (n *Node) RestartWith(extra ...string) error {
 	if err := n.Kill(); err != nil {
 		return err
@@ -139,24 +153,24 @@ func (n *Node) RestartWith(extra ...string) error {
 	return n.Start()
 }
 
-// process is the main process that was started last; nil if there was none.
+// mainProcess returns the most recently started main process, or nil if there is none.
 func (n *Node) process() *netns.Process {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.main
 }
 
-// running needs mu.
+// runningLocked reports whether the main process is running. The caller must hold n.mu.
 func (n *Node) running() bool { return n.main != nil && n.main.Check() == nil }
 
-// Running reports whether the main process lives.
+// Running reports whether the main process is running.
 func (n *Node) Running() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.running()
 }
 
-// Check is an error with the last lines of the log if the main process has ended.
+// Check returns an error with the last log lines if the main process has exited.
 func (n *Node) Check() error {
 	if main := n.process(); main != nil {
 		return main.Check()
@@ -164,8 +178,9 @@ func (n *Node) Check() error {
 	return nil
 }
 
-// Stop asks the main process to end with SIGTERM and waits; it is killed when ctx is done before. What is left of the
-// node's processes is killed, as when a container stops.
+// Stop sends SIGTERM to the main process and waits for it. It then kills the node's remaining
+// processes, as when a container stops. If ctx is done first, Stop kills the main process and
+// returns an error.
 func (n *Node) Stop(ctx context.Context) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -177,7 +192,7 @@ func (n *Node) Stop(ctx context.Context) error {
 	return n.ns.Kill()
 }
 
-// Kill ends all processes of the node with SIGKILL and waits until they are gone.
+// Kill sends SIGKILL to all processes of the node and waits until they are gone.
 func (n *Node) Kill() error {
 	if len(n.containers) > 0 {
 		_, err := n.docker("kill")
@@ -186,7 +201,8 @@ func (n *Node) Kill() error {
 	return n.ns.Kill()
 }
 
-// Pause stops all processes of the node where they are; its kernel goes on answering pings and keeping connections.
+// Pause suspends all processes of the node. The kernel still answers pings and keeps connections
+// open.
 func (n *Node) Pause() error {
 	if len(n.containers) > 0 {
 		_, err := n.docker("pause")
@@ -195,7 +211,7 @@ func (n *Node) Pause() error {
 	return n.signal(syscall.SIGSTOP)
 }
 
-// Resume lets them go on.
+// Resume continues the processes that Pause has suspended.
 func (n *Node) Resume() error {
 	if len(n.containers) > 0 {
 		_, err := n.docker("unpause")
@@ -207,7 +223,7 @@ func (n *Node) Resume() error {
 func (n *Node) signal(s syscall.Signal) error {
 	pids, err := n.ns.Processes()
 	for _, pid := range pids {
-		_ = syscall.Kill(pid, s) // gone by now is as good
+		_ = syscall.Kill(pid, s) // it may have exited already
 	}
 	return err
 }

@@ -12,19 +12,22 @@ import (
 	"github.com/tidegate/tidegate/api/auth/pki"
 )
 
-// IdentityLabel is the label of a node that talks to the cluster: ROLE/NAME, as in "tidegate pki issue". Its certificate
-// is in the node's directory, under tls.
+// IdentityLabel is the topology label of a node that needs a cluster certificate. Its value is
+// ROLE/NAME, as in "tidegate pki issue". Prepare writes the certificate to the subdirectory tls of
+// the node's directory.
 const IdentityLabel = "tidegate-identity"
 
-// people are those outside of the nodes who talk to the cluster, by role.
+// clientNamesByRole returns the names in the client certificates that are issued for use outside
+// the nodes, keyed by role.
 func people() map[string]string {
 	return map[string]string{"admin": "root", "approver": "carol", "operator": "alice", "detector": "flowmon"}
 }
 
-// tlsDir is the --tls-dir of somebody with that role.
+// tlsDir returns the --tls-dir of the client certificate for a role, in the lab directory dir.
 func tlsDir(dir, role string) string { return filepath.Join(dir, "pki", role) }
 
-// place replaces containerlab's words for directories at the beginning of a path.
+// expandDirVariables replaces a leading __clabNodeDir__ or __clabDir__ in path with the directory
+// of the node or of the lab.
 func place(path, dir, node string) string {
 	if rest, ok := strings.CutPrefix(path, nodeDir); ok {
 		return filepath.Join(dir, node, rest)
@@ -35,11 +38,12 @@ func place(path, dir, node string) string {
 	return path
 }
 
-// LabDir is the directory that containerlab keeps the lab's files in.
+// LabDir returns the directory in which containerlab keeps the lab's files.
 func (t *Topology) LabDir() string { return filepath.Join(t.Dir, "clab-"+t.Name) }
 
-// Prepare makes what the nodes find in their directories below dir when they start: certificates of an authority of the
-// lab's own, and the directories that they keep data in. What is there already stays, so that a lab can go on.
+// Prepare creates the files under dir that the nodes need to start: the lab's CA, the certificates
+// of nodes and clients, and the data directories. It keeps existing ones, so that a lab can be
+// resumed.
 func Prepare(t *Topology, dir string) error {
 	authority := filepath.Join(dir, "pki", "authority")
 	ca, err := pki.ReadCA(authority)
@@ -83,7 +87,8 @@ func Prepare(t *Topology, dir string) error {
 	return nil
 }
 
-// IssueMember writes a member's certificate for the node's address into a directory.
+// IssueMember writes a cluster member certificate for the node's name and address to dir, unless
+// dir already has a key.
 func (n *Node) IssueMember(dir string) error {
 	ca, err := pki.ReadCA(filepath.Join(n.network.Dir(), "pki", "authority"))
 	if err != nil {
@@ -100,5 +105,5 @@ func issue(ca *pki.CA, dir, role, name string, hosts ...string) error {
 	if err != nil {
 		return err
 	}
-	return b.Write(dir, true) // what is there is half of a start that was cut short
+	return b.Write(dir, true) // overwrite an interrupted run's files
 }

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// absent lists what this machine lacks.
+// missingRequirements returns the privileges and programs that a lab needs and this machine lacks.
 func absent() []string {
 	var out []string
 	if os.Geteuid() != 0 {
@@ -26,8 +26,10 @@ func absent() []string {
 	return out
 }
 
-// root gives the node's thread, and so its processes, a file system of their own: the directories of this machine, our
-// program at /tidegate as in the image, and the binds. It lives in the mounts of the node, so that it is gone with it.
+// mountRoot builds a root file system for the node and changes the root of the worker thread, and
+// so of its processes, to it. It contains the host's directories, the binds, and the tidegate
+// binary at /tidegate as in the container image. The mounts are in the node's mount namespace and
+// disappear with it.
 func (n *Node) root() error {
 	base := filepath.Join(n.Dir(), "root")
 	if err := os.MkdirAll(base, 0o755); err != nil {
@@ -48,12 +50,12 @@ func (n *Node) root() error {
 			}
 		}
 		n.view = fmt.Sprintf("/proc/%d/task/%d", os.Getpid(), unix.Gettid())
-		// The thread has a root of its own since it left the mounts of the others.
+		// Chroot affects only this thread, because it was unshared with CLONE_FS.
 		return errors.Join(unix.Chroot(base), unix.Chdir("/"))
 	})
 }
 
-// machine shows the top directories of this machine below base.
+// mountHostDirs makes the host's top-level directories and symbolic links available under base.
 func (n *Node) machine(base string) error {
 	entries, err := os.ReadDir("/")
 	if err != nil {
@@ -71,14 +73,14 @@ func (n *Node) machine(base string) error {
 				return err
 			}
 		case !e.IsDir():
-		case e.Name() == "sys": // one that shows the interfaces of this network
+		case e.Name() == "sys": // a new sysfs shows the node's interfaces
 			if err := errors.Join(os.Mkdir(to, 0o755), unix.Mount("sysfs", to, "sysfs", 0, "")); err != nil {
 				return fmt.Errorf("cannot mount %s: %w", from, err)
 			}
 		default:
 			flags := uintptr(unix.MS_BIND | unix.MS_REC)
 			if strings.HasPrefix(base, from+"/") {
-				flags = unix.MS_BIND // or what is made here would be in itself
+				flags = unix.MS_BIND // recursion would mount base in itself
 			}
 			if err := errors.Join(os.Mkdir(to, 0o755), unix.Mount(from, to, "", flags, "")); err != nil {
 				return fmt.Errorf("cannot show %s: %w", from, err)
@@ -88,7 +90,7 @@ func (n *Node) machine(base string) error {
 	return nil
 }
 
-// bind shows a file or directory below base.
+// bindMount mounts the file or directory b.Source at b.Target under base.
 func bind(base string, b Bind) error {
 	info, err := os.Stat(b.Source)
 	if err != nil {

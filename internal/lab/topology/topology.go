@@ -1,10 +1,13 @@
-// Package topology runs a lab from one file: a containerlab topology (https://containerlab.dev), which containerlab
-// realises with containers, and this package in plain network namespaces, on any Linux machine as root. Both run the same
-// command lines at the same addresses.
+// Package topology runs a lab from a containerlab topology file (https://containerlab.dev).
+// containerlab runs such a file with containers. This package runs it in plain network namespaces,
+// as root on any Linux machine. Both run the same command lines at the same addresses.
 //
-// It owns the reader of the file, which takes a stated subset and refuses the rest (Load), and the machines, links and
-// processes that come of it (Up). It knows nothing of attacks or of what is expected of the cluster: package drill and the
-// command "tidegate lab" bring that.
+// Load parses a supported subset of the format into a Topology and rejects anything else. Up starts
+// a Topology as a Network of Nodes, whose links and processes the caller can then disrupt. Deployed
+// and Up attach to a lab that containerlab is already running.
+//
+// The package knows nothing about attacks or the expected behaviour of the cluster. Its callers,
+// package drill and the command "tidegate lab", add that.
 package topology
 
 import (
@@ -12,35 +15,40 @@ import (
 	"net/netip"
 )
 
-// ManagementLAN stands for the management network where a node is named, in Cut and Join.
+// ManagementLAN selects the management network when it is passed as the second node name to Cut or
+// Join.
 const ManagementLAN = "mgmt"
 
-// Topology is what a file says. Make one with Load; it is not changed by Up.
+// Topology is a parsed topology file. Create it with Load. Up does not modify it.
 type Topology struct {
-	// Name is part of what is made for the lab.
+	// Name is the lab's name. It is used in the names of the lab's directory and CA.
 	Name string
-	// Dir is where the file lies: binds are relative to it.
+	// Dir is the directory of the topology file. Relative bind sources are resolved against it.
 	Dir string
-	// Management is the network that every node has eth0 in, and Gateway an address in it that no node has.
+	// Management is the subnet of every node's eth0, and Gateway is an address in it that no node
+	// uses.
 	Management netip.Prefix
 	Gateway    netip.Addr
-	Nodes      []Spec // in the order of the file
+	Nodes      []Spec // in file order
 	Links      []Link
-	anyKind    bool // nodes need not be linux
-	// deployed are the containers of the nodes, by name, if containerlab has deployed the lab; else nil.
+	anyKind    bool // kinds other than "linux" are allowed
+	// deployed holds the containers of each node, keyed by node name. It is nil unless containerlab
+	// has deployed the lab.
 	deployed map[string][]container
 }
 
-// Spec is a node as the file describes it.
+// Spec holds the settings of one node in a topology file.
 type Spec struct {
 	Name string
-	// Kind is containerlab's, if it is not "linux". Of such a node nothing is known but its address.
+	// Kind is the containerlab kind, or empty for "linux". For other kinds, only Name, Kind and
+	// Management are set.
 	Kind string
 	// Management is the node's address on eth0.
 	Management netip.Addr
-	// Entrypoint and Cmd are the command line of the node's main process. Both empty: it has none.
+	// Entrypoint and Cmd together form the command line of the node's main process. If both are
+	// empty, the node has none.
 	Entrypoint, Cmd []string
-	// Exec are command lines that run to their end once the links are there, in this order.
+	// Exec holds command lines that run to completion, in order, after the links have been created.
 	Exec    [][]string
 	Env     []string // KEY=VALUE
 	Binds   []Bind
@@ -49,16 +57,16 @@ type Spec struct {
 	Labels  map[string]string
 }
 
-// Bind shows a file or directory of the machine at a path of the node.
+// Bind mounts the host's file or directory Source at the path Target on a node.
 type Bind struct {
 	Source, Target string
 	ReadOnly       bool
 }
 
-// Sysctl is a setting of the node's kernel network, such as net.ipv4.ip_forward.
+// Sysctl is a kernel network setting of a node, such as net.ipv4.ip_forward.
 type Sysctl struct{ Key, Value string }
 
-// Port is a TCP port of the node that is reached at an address of the machine.
+// Port publishes a node's TCP port at an address of the host.
 type Port struct {
 	Host netip.AddrPort
 	Node uint16
@@ -77,17 +85,19 @@ func (l Link) connects(a, b string) bool {
 // Endpoint is one end of a Link.
 type Endpoint struct{ Node, Interface string }
 
-// Options say how a topology is realised. All may be left empty.
+// Options configures how Up runs a topology. All fields are optional.
 type Options struct {
-	// Dir is where certificates, data and logs are kept, one directory per node; it is made and stays. Empty: a temporary
-	// directory that Close removes.
+	// Dir is the directory for certificates, data and logs, with one subdirectory per node. Up
+	// creates it and Close keeps it. If Dir is empty, Up uses a temporary directory that Close
+	// removes.
 	Dir string
-	// Binary is the program that nodes call /tidegate. Empty: this program.
+	// Binary is the program that nodes see at /tidegate. The default is the running executable.
 	Binary string
-	// Log gets a line for each thing done; nil: nobody does.
+	// Log receives progress messages, one per line. It may be nil.
 	Log io.Writer
-	// Publish makes the nodes' ports reachable at this machine's addresses. Two labs cannot do that at once.
+	// Publish makes the nodes' ports reachable at the host's addresses. Two labs cannot publish the
+	// same ports at the same time.
 	Publish bool
-	// Without are nodes whose main process is not started.
+	// Without lists the nodes whose main process is not started.
 	Without []string
 }

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// Subset says what a file may hold, for people who write one.
+// SupportedKeysHelp returns help text that lists the keys that a topology file may contain.
 func Subset() string {
 	return `A topology has name, mgmt (network, ipv4-subnet, ipv4-gw) and topology (defaults, kinds with linux, nodes,
 links). A node, of kind linux, has mgmt-ipv4, entrypoint, cmd, exec, env, binds, sysctls, ports and labels; defaults and linux hold
@@ -14,12 +14,13 @@ all but mgmt-ipv4, exec, binds and ports. A link has two endpoints, NODE:INTERFA
 ` + strings.Join(containersOnly(), ", ") + ".\n"
 }
 
-// Apply is the command that gives the cluster of a lab its inventory.
+// ApplyCommand returns the command line that applies the lab's inventory to its cluster.
 func (t *Topology) Apply() string {
 	return fmt.Sprintf(`tidegate apply -f %s --reason "inventory of the lab"`, filepath.Join(t.Dir, "inventory"))
 }
 
-// Welcome says how to talk to the cluster of a lab whose files are in dir, and what to begin with.
+// Welcome returns instructions for connecting to the cluster of a lab whose files are in dir. They
+// suggest command as the next step.
 func (t *Topology) Welcome(dir, command string) string {
 	var servers []string
 	for _, n := range t.Nodes {
@@ -39,7 +40,8 @@ Other certificates: %s (operator), %s (detector)
 `, strings.Join(servers, ","), tlsDir(dir, "admin"), command, tlsDir(dir, "operator"), tlsDir(dir, "detector"))
 }
 
-// Welcome says how to talk to the cluster, what to begin with, and how to enter a node.
+// Welcome returns instructions for connecting to the cluster, with command as the suggested next
+// step. Unless containerlab has deployed the lab, they also explain how to run commands on a node.
 func (n *Network) Welcome(command string) string {
 	if n.topology.deployed != nil {
 		return n.topology.Welcome(n.options.Dir, command)
@@ -52,7 +54,7 @@ Ctrl-C ends the lab and removes all of it.
 `, filepath.Join(n.options.Dir, "NODE", "log"), n.names())
 }
 
-// names are the namespaces of the nodes.
+// namespaceList returns one line for each node, with the node's name and the name of its namespace.
 func (n *Network) names() string {
 	var b strings.Builder
 	for _, node := range n.nodes {

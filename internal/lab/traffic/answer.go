@@ -12,10 +12,10 @@ import (
 	"golang.org/x/net/dns/dnsmessage"
 )
 
-// longestSession ends connections whose other end is gone without a word.
+// idleTimeout closes server connections whose client has disappeared without closing them.
 const longestSession = time.Minute
 
-// serve answers trips until ctx ends.
+// serve runs the server for a.Kind at a.At until ctx is done.
 func (a Answer) serve(ctx context.Context) error {
 	if a.Kind == HTTPS {
 		return a.serveHTTPS(ctx)
@@ -43,16 +43,16 @@ func (a Answer) serve(ctx context.Context) error {
 		}
 		open.Go(func() {
 			defer context.AfterFunc(ctx, func() { _ = c.Close() })()
-			// The same comes back, also for a KEEPALIVE: the other end sees what is missing.
+			// Echo the data, including BGP KEEPALIVE messages, so that the client can detect loss.
 			buf := make([]byte, 512)
 			for {
-				_ = c.SetDeadline(time.Now().Add(longestSession)) // fails only when it is closed
+				_ = c.SetDeadline(time.Now().Add(longestSession)) // fails only if c is closed
 				n, err := c.Read(buf)
 				if err == nil {
 					_, err = c.Write(buf[:n])
 				}
 				if err != nil {
-					_ = c.Close() // the other end has hung up
+					_ = c.Close() // the client has gone
 					return
 				}
 			}
@@ -60,7 +60,7 @@ func (a Answer) serve(ctx context.Context) error {
 	}
 }
 
-// ended is nil if it was ctx that made an error.
+// ignoreShutdownError returns nil if ctx is done or err is io.EOF, and err otherwise.
 func ended(ctx context.Context, err error) error {
 	if ctx.Err() != nil || errors.Is(err, io.EOF) {
 		return nil
@@ -68,7 +68,7 @@ func ended(ctx context.Context, err error) error {
 	return err
 }
 
-// answerDNS answers every question with the address 192.0.2.1.
+// answerDNS responds to every DNS query on c with the address 192.0.2.1, until a read fails.
 func answerDNS(c net.PacketConn) error {
 	for buf := make([]byte, mtu); ; {
 		n, from, err := c.ReadFrom(buf)
@@ -86,7 +86,7 @@ func answerDNS(c net.PacketConn) error {
 		}}
 		m.Additionals = nil
 		if b, err := m.Pack(); err == nil {
-			_, _ = c.WriteTo(b, from) // an answer may get lost
+			_, _ = c.WriteTo(b, from) // the client counts lost responses
 		}
 	}
 }

@@ -15,20 +15,26 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The ring that the kernel fills: at 20,000 packets a second it holds about three seconds of them, so that a machine that is
-// busy with a whole lab loses none.
+// These constants size the capture's TPACKET_V3 ring buffer. It holds about three seconds of
+// traffic at 20,000 packets per second, so that a machine that is busy with a whole lab loses no
+// packets.
 const (
 	blockSize = 1 << 18
 	blocks    = 64
-	retire    = 5 // ms after which a block is handed over although it has room
+	// retireMillis is the time after which the kernel passes a partly filled block to user space.
+	retire = 5
 )
 
 // ignoreOutgoing is PACKET_IGNORE_OUTGOING (linux/if_packet.h).
 const ignoreOutgoing = 23
 
-// Capture hands over each IP packet that comes in at the interfaces, before any firewall sees it: when it came, and its
-// first octets, which are valid during the call only. No interfaces: all but the loopback. It returns when ctx ends, or
-// with an error if it cannot begin or has lost packets. An interface may go down and come up again.
+// Capture calls each for every IP packet that arrives at the given interfaces, before any firewall
+// sees it. It passes the arrival time and the first octets of the packet, which are valid only
+// during the call. If interfaces is empty, it captures on all except loopback. An interface may go
+// down and come up again.
+//
+// Capture runs until ctx is done. It returns an error if it cannot start or if the kernel dropped
+// packets.
 func Capture(ctx context.Context, interfaces []string, each func(at time.Time, packet []byte)) error {
 	indexes, err := indexesOf(interfaces)
 	if err != nil {
@@ -41,7 +47,9 @@ func Capture(ctx context.Context, interfaces []string, each func(at time.Time, p
 	defer unix.Close(fd)    //nolint:errcheck // a socket that was read only
 	defer unix.Munmap(ring) //nolint:errcheck // it is ours
 	poll := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN | unix.POLLERR}}
-	var end time.Time // set when ctx has ended: what came before is in a block that is yet to be handed over
+	// end is set when ctx is done. Reading continues until then, because the last packets are in a
+	// block that the kernel has not yet released.
+	var end time.Time
 	for n := 0; end.IsZero() || time.Now().Before(end); {
 		if end.IsZero() && ctx.Err() != nil {
 			end = time.Now().Add(10 * retire * time.Millisecond)
@@ -53,7 +61,8 @@ func Capture(ctx context.Context, interfaces []string, each func(at time.Time, p
 				return fmt.Errorf("cannot wait for packets: %w", err)
 			}
 			if poll[0].Revents&unix.POLLERR != 0 {
-				// An interface went down. Reading the error clears it, and the next poll waits again.
+				// An interface went down. Reading the error clears it, and the next poll waits
+				// again.
 				if _, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_ERROR); err != nil {
 					return fmt.Errorf("cannot wait for packets: %w", err)
 				}
@@ -70,7 +79,8 @@ func Capture(ctx context.Context, interfaces []string, each func(at time.Time, p
 	return nil
 }
 
-// Places in a block and in the head of a packet (linux/if_packet.h: tpacket_block_desc, tpacket3_hdr, sockaddr_ll).
+// These are byte offsets in a ring block and in a packet's header. See tpacket_block_desc,
+// tpacket3_hdr and sockaddr_ll in linux/if_packet.h.
 const (
 	statusAt  = 8
 	packetsAt = 12
@@ -78,7 +88,8 @@ const (
 	linkAt    = 48
 )
 
-// walk hands over the packets of a block.
+// forEachPacket calls each for the IP packets in a ring block that arrived at one of the given
+// interface indexes.
 func walk(block []byte, indexes []int, each func(time.Time, []byte)) {
 	ne := binary.NativeEndian
 	at := ne.Uint32(block[firstAt:])
@@ -86,7 +97,7 @@ func walk(block []byte, indexes []int, each func(time.Time, []byte)) {
 		p := block[at:]
 		seconds, nanoseconds := ne.Uint32(p[4:]), ne.Uint32(p[8:])
 		captured := ne.Uint32(p[12:])
-		begin := uint32(ne.Uint16(p[26:])) // of the IP header
+		begin := uint32(ne.Uint16(p[26:])) // offset of the IP header
 		protocol, index := binary.BigEndian.Uint16(p[linkAt+2:]), int(int32(ne.Uint32(p[linkAt+4:])))
 		if (protocol == unix.ETH_P_IP || protocol == unix.ETH_P_IPV6) && slices.Contains(indexes, index) {
 			each(time.Unix(int64(seconds), int64(nanoseconds)), p[begin:begin+captured])
@@ -95,7 +106,7 @@ func walk(block []byte, indexes []int, each func(time.Time, []byte)) {
 	}
 }
 
-// openRing makes a socket that sees what comes in, and maps its ring.
+// openRing opens an AF_PACKET socket for inbound packets and maps its receive ring into memory.
 func openRing(indexes []int) (fd int, ring []byte, err error) {
 	fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -107,7 +118,7 @@ func openRing(indexes []int) (fd int, ring []byte, err error) {
 	req := unix.TpacketReq3{
 		Block_size: blockSize, Block_nr: blocks, Frame_size: 2048, Frame_nr: blockSize / 2048 * blocks, Retire_blk_tov: retire,
 	}
-	// The only instruction of the filter: keep so many octets of each packet.
+	// The BPF filter has a single instruction, which truncates each packet to snapLength octets.
 	keep := []unix.SockFilter{{Code: unix.BPF_RET | unix.BPF_K, K: kept}}
 	for _, set := range []func() error{
 		func() error { return unix.SetsockoptInt(fd, unix.SOL_PACKET, unix.PACKET_VERSION, unix.TPACKET_V3) },
@@ -138,7 +149,8 @@ func networkOrder(n uint16) uint16 {
 	return binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, n))
 }
 
-// indexesOf finds interfaces by their names; no names: all but the loopback.
+// interfaceIndexes returns the indexes of the named interfaces. If names is empty, it returns those
+// of all interfaces except loopback.
 func indexesOf(names []string) ([]int, error) {
 	all, err := net.Interfaces()
 	if err != nil {
@@ -163,7 +175,8 @@ func indexesOf(names []string) ([]int, error) {
 	return out, nil
 }
 
-// privileged adds to the answer for somebody without rights what he needs.
+// wrapWithPrivilegeHint prefixes err with the failed operation. For a permission error, it adds
+// that root or the capability NET_RAW is required.
 func privileged(what string, err error) error {
 	if errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES) {
 		return fmt.Errorf("%s: %w: run it as root, or with the capability NET_RAW", what, err)

@@ -6,7 +6,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// classifier finds the classes of packets.
+// classifier assigns received packets to traffic classes, by their mark or by a Watch.
 type classifier struct {
 	marks   map[uint32]string
 	watches []watched
@@ -35,6 +35,8 @@ func newClassifier(s *Spec) (*classifier, error) {
 	return c, nil
 }
 
+// classify returns the class of the packet's mark, or else that of the first matching Watch, or
+// else Other.
 func (c *classifier) class(p *Packet) string {
 	if class, ok := c.marks[p.Mark]; ok && p.Mark != 0 {
 		return class

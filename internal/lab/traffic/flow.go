@@ -10,7 +10,8 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
-// Packets returns the IP packets of the first so many datagrams of a flow, as Send sends them.
+// Packets returns the IP packets, including fragments, of the flow's first datagrams, built in the
+// same way as in Send.
 func (f *Flow) Packets(datagrams int) ([][]byte, error) {
 	if err := f.check(); err != nil {
 		return nil, err
@@ -23,12 +24,12 @@ func (f *Flow) Packets(datagrams int) ([][]byte, error) {
 	return out, nil
 }
 
-// maker makes the packets of a flow, the same ones in each run.
+// packetGenerator builds the packets of a Flow. The same seed yields the same packets in every run.
 type maker struct {
 	flow    *Flow
 	info    attack.VectorInfo
 	mark    uint32
-	sources map[bool][]Prefix // by whether they are IPv4
+	sources map[bool][]Prefix // the key is true for IPv4
 	chance  *rand.Rand
 	turn    uint64
 }
@@ -46,13 +47,14 @@ func newMaker(f *Flow, seed uint64) *maker {
 	return m
 }
 
-// infoOf is what the product knows of a vector; checked before.
+// vectorInfo returns the entry of attack.Vectors for v. It panics if v is unknown, so the flow must
+// have been validated.
 func infoOf(v attack.Vector) attack.VectorInfo {
 	all := attack.Vectors()
 	return all[slices.IndexFunc(all, func(i attack.VectorInfo) bool { return i.Name == v })]
 }
 
-// next appends the packets of the next datagram.
+// appendNext generates the next datagram and appends its IP packets to out.
 func (m *maker) next(out [][]byte) [][]byte {
 	d := m.datagram()
 	return d.packets(out)
@@ -70,7 +72,8 @@ func (m *maker) datagram() datagram {
 	return d
 }
 
-// destination takes the prefixes in turn, and their addresses in order.
+// nextDestination returns the next destination address. It cycles through the flow's prefixes, and
+// through the addresses of each prefix in order.
 func (m *maker) destination() netip.Addr {
 	n := uint64(len(m.flow.Destinations))
 	p := m.flow.Destinations[m.turn%n]
@@ -79,14 +82,14 @@ func (m *maker) destination() netip.Addr {
 	return a
 }
 
-// source draws an address of the family.
+// randomSource returns a random source address of the given address family.
 func (m *maker) source(is4 bool) netip.Addr {
 	fit := m.sources[is4]
 	return addressIn(fit[m.chance.IntN(len(fit))].Prefix, m.chance.Uint64())
 }
 
-// addressIn is the n-th address of a prefix, and begins again at its end. Of prefixes that are greater than that only
-// the lowest 64 bits vary.
+// nthAddress returns the n-th address of a prefix, wrapping around at its end. In a prefix with
+// more than 64 host bits, only the lowest 64 bits vary.
 func addressIn(p netip.Prefix, n uint64) netip.Addr {
 	b := p.Addr().As16()
 	hostBits := p.Addr().BitLen() - p.Bits()
@@ -103,7 +106,8 @@ func addressIn(p netip.Prefix, n uint64) netip.Addr {
 	return a
 }
 
-// port draws from what the flow says, else from what the vector says.
+// randomPort returns a random port from one of the configured ranges, or from fallback if none is
+// configured.
 func (m *maker) port(said []Ports, usual flowspec.Range) uint16 {
 	if len(said) > 0 {
 		usual = said[m.chance.IntN(len(said))].Range
@@ -111,19 +115,21 @@ func (m *maker) port(said []Ports, usual flowspec.Range) uint16 {
 	return uint16(usual.Lo + m.chance.Uint64N(usual.Hi-usual.Lo+1))
 }
 
-// sourcePorts are those from which the vector comes. A service with two ports answers from either.
+// sourcePorts returns the default source port range for the flow's vector. If the vector has
+// several ranges, it picks one at random.
 func (m *maker) sourcePorts() flowspec.Range {
 	switch {
 	case len(m.info.SourcePorts) > 0:
 		return m.info.SourcePorts[m.chance.IntN(len(m.info.SourcePorts))]
 	case m.flow.Vector == attack.VectorTCPAmplification:
-		return flowspec.One(443) // a server that answers
+		return flowspec.One(443) // responses of an HTTPS server
 	default:
 		return flowspec.Range{Lo: 1024, Hi: maxPacket}
 	}
 }
 
-// destinationPorts: answers go to whichever port was forged, floods of TCP to a service.
+// destinationPorts returns the default destination port range. TCP floods go to port 443. Other
+// traffic, such as reflected responses to spoofed ports, goes to any port from 1024 up.
 func (m *maker) destinationPorts(protocol uint8) flowspec.Range {
 	if protocol == protoTCP && m.flow.Vector != attack.VectorTCPAmplification {
 		return flowspec.One(443)
@@ -131,7 +137,8 @@ func (m *maker) destinationPorts(protocol uint8) flowspec.Range {
 	return flowspec.Range{Lo: 1024, Hi: maxPacket}
 }
 
-// flags are the TCP flags of the vector; of one without any, those that no other vector has.
+// tcpFlags returns the TCP flags of the flow's vector. If the vector specifies none, it returns
+// FIN, PSH and URG, a combination that no other vector uses.
 func (m *maker) flags() uint8 {
 	if m.info.FlagsSet == 0 {
 		return uint8(flowspec.FIN | flowspec.PSH | flowspec.URG)
@@ -139,7 +146,8 @@ func (m *maker) flags() uint8 {
 	return uint8(m.info.FlagsSet)
 }
 
-// protocolOf is the vector's protocol in a family, else the flow's, else UDP.
+// flowProtocol returns the IP protocol for a flow's packets: that of the vector, or else
+// f.Protocol, or else UDP. For IPv6, it replaces ICMP with ICMPv6.
 func protocolOf(f *Flow, info *attack.VectorInfo, is4 bool) uint8 {
 	protocol := uint8(protoUDP)
 	switch {
@@ -154,16 +162,17 @@ func protocolOf(f *Flow, info *attack.VectorInfo, is4 bool) uint8 {
 	return protocol
 }
 
-// usualSize is the length of a packet of a vector, in octets: where a protocol bounds its answers, that bound; else the
-// order of magnitude that amplifiers are known to reach. Zero: as short as can be.
+// defaultPacketSize returns the typical IP packet length of a vector in octets. It is the
+// protocol's maximum response size if there is one, and otherwise roughly the size that amplifiers
+// are known to reach. Zero means the shortest possible packet.
 func usualSize(v attack.Vector) int {
 	switch v {
 	case attack.VectorDNSAmplification:
-		return 4096 + udpHeader + ipv4Header // the buffer that resolvers offer (RFC 6891 section 6.2.5)
+		return 4096 + udpHeader + ipv4Header // EDNS buffer, RFC 6891 section 6.2.5
 	case attack.VectorNTPAmplification:
-		return 468 // six clients in a list of those that asked last
+		return 468 // a monlist response with six entries
 	case attack.VectorMemcachedAmplification:
-		return 1428 // its own bound for UDP is 1,400 octets
+		return 1428 // memcached's UDP limit is 1,400 octets
 	case attack.VectorSNMPAmplification, attack.VectorCLDAPAmplification, attack.VectorFragmentFlood:
 		return 3000
 	case attack.VectorRDPAmplification, attack.VectorSLPAmplification, attack.VectorCoAPAmplification, attack.VectorARMSAmplification,
@@ -174,11 +183,13 @@ func usualSize(v attack.Vector) int {
 	case attack.VectorICMPFlood:
 		return 84 // ping
 	default:
-		return 540 // 512 octets: the bound of CharGen, QOTD and RIP (RFC 864, RFC 865, RFC 1058)
+		// CharGen, QOTD and RIP limit their messages to 512 octets (RFC 864, RFC 865, RFC 1058).
+		return 540
 	}
 }
 
-// checkSize refuses packets without room for their headers and mark.
+// checkSize returns an error if f.Size is too small for the headers and the mark, or too small to
+// be fragmented when the vector consists of fragments.
 func (f *Flow) checkSize() error {
 	if f.Size == 0 {
 		return nil

@@ -21,20 +21,24 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// downloadPace is the bytes per second at which the server sends to one client. The lab's links have no delay, so an unpaced
-// download would be one burst with hardly any acknowledgements.
+// downloadPacingRate is the rate in bytes per second at which the server sends to one client. The
+// lab's links have no delay, so an unpaced download would be one burst with hardly any
+// acknowledgements.
 const downloadPace = 3_000_000
 
-// httpsClient returns the function that makes one request, and the one that closes the kept connection of a Bulk trip.
+// httpsClient returns a function that makes one HTTPS request, and a function that closes the
+// persistent connection of a Bulk trip.
 func (t *Trip) httpsClient() (ask func(context.Context) error, hangUp func()) {
 	transport := &http.Transport{
 		DialContext:         t.dialClient,
 		DisableKeepAlives:   t.Kind == HTTPS,
 		TLSHandshakeTimeout: t.patience(),
-		// The post-quantum key share makes the ClientHello longer than one segment, as it is in current browsers.
+		// The post-quantum key share makes the ClientHello longer than one segment, as it is in
+		// current browsers.
 		TLSClientConfig: &tls.Config{
 			ServerName: "www.customer.example", NextProtos: []string{"http/1.1"}, CurvePreferences: []tls.CurveID{tls.X25519MLKEM768, tls.X25519},
-			InsecureSkipVerify: true, // the lab's server signs its own certificate, and only zeros are sent
+			// The lab's server has a self-signed certificate, and the payload consists of zeros.
+			InsecureSkipVerify: true,
 		},
 	}
 	url := fmt.Sprintf("https://%s/?bytes=%d", netip.AddrPortFrom(t.To, cmp.Or(t.Port, HTTPSPort)), t.Download)
@@ -60,8 +64,9 @@ func (t *Trip) httpsClient() (ask func(context.Context) error, hangUp func()) {
 	return ask, transport.CloseIdleConnections
 }
 
-// inTurn makes requests one after the other. One that has waited counts as lost at its deadline, but is not aborted:
-// that would close the connection for every request of a backlog, and the transfer would never catch up.
+// serialize wraps request so that calls run one at a time. A call that has waited counts as lost
+// once its deadline passes, but its transfer is not aborted at that deadline. Aborting would close
+// the connection for every request in a backlog, and the transfer would never catch up.
 func (t *Trip) inTurn(ask func(context.Context) error) func(context.Context) error {
 	turn := make(chan struct{}, 1)
 	return func(ctx context.Context) error {
@@ -92,14 +97,16 @@ func (t *Trip) dialClient(ctx context.Context, network, address string) (net.Con
 func (t *Trip) setClientOptions(fd int) error {
 	algorithm := cmp.Or(t.Congestion, "cubic")
 	err := unix.SetsockoptString(fd, unix.IPPROTO_TCP, unix.TCP_CONGESTION, algorithm)
-	if err != nil && t.Congestion != "" { // without CUBIC, the kernel's default will do
+	if err != nil && t.Congestion != "" { // without CUBIC, use the kernel's default
 		return fmt.Errorf("cannot use congestion control %q, which needs the kernel module tcp_%[1]s: %w", algorithm, err)
 	}
-	// Without this, the kernel would go on sending an upload that its user has given up.
+	// A linger time of zero stops the kernel from continuing an upload after the client has
+	// abandoned it.
 	return unix.SetsockoptLinger(fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1})
 }
 
-// checkClient returns an error if the node cannot make the trip's connections, which would otherwise count as lost.
+// checkClient returns an error if this node cannot use the trip's source prefixes or socket
+// options. Without this check, the requests would silently count as lost.
 func (t *Trip) checkClient() error {
 	for _, source := range t.Sources {
 		if err := (&Trip{From: source.Addr()}).own(); err != nil {
@@ -121,7 +128,8 @@ func socketOptions(set func(fd int) error) func(network, address string, c sysca
 	}
 }
 
-// serveHTTPS takes uploads and sends downloads until ctx ends.
+// serveHTTPS runs an HTTPS server until ctx is done. The server discards each upload and responds
+// with the requested number of zero bytes.
 func (a Answer) serveHTTPS(ctx context.Context) error {
 	public, private, err := ed25519.GenerateKey(nil)
 	if err != nil {
@@ -134,7 +142,7 @@ func (a Answer) serveHTTPS(ctx context.Context) error {
 	cfg := net.ListenConfig{Control: socketOptions(func(fd int) error {
 		return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_MAX_PACING_RATE, downloadPace)
 	})}
-	cfg.SetMultipathTCP(false) // such a socket has no pacing rate
+	cfg.SetMultipathTCP(false) // MPTCP sockets have no pacing rate
 	listener, err := cfg.Listen(ctx, "tcp", a.At.String())
 	if err != nil {
 		return fmt.Errorf("cannot answer %s: %w", a.Kind, err)
@@ -150,7 +158,7 @@ func (a Answer) serveHTTPS(ctx context.Context) error {
 				w.WriteHeader(http.StatusBadRequest)
 				return
 			}
-			_, _ = w.Write(zeros[:size]) // the client notices
+			_, _ = w.Write(zeros[:size]) // the client detects a failed write
 		}),
 	}
 	defer context.AfterFunc(ctx, func() { _ = server.Close() })()

@@ -13,24 +13,24 @@ import (
 	"time"
 )
 
-// flushEvery is how often Samples are written.
+// flushInterval is how often the recorder writes Samples.
 const flushEvery = 50 * time.Millisecond
 
-// entry is what one line counts.
+// counterKey identifies the counter behind one Sample.
 type entry struct {
-	at    time.Time // begin of the bucket
+	at    time.Time // start of the bucket
 	class string
 	event Event
 }
 
 type count struct{ packets, bytes uint64 }
 
-// ledger adds up what happens and writes it as Samples.
+// recorder counts packets per time bucket, class and event, and writes the counts as Samples.
 type ledger struct {
 	begin  time.Time
-	totals bool // nothing is written but the summary
+	totals bool // write only the final summary
 
-	mu     sync.Mutex // guards what follows
+	mu     sync.Mutex // guards the fields below
 	recent map[entry]count
 	total  map[entry]count
 }
@@ -39,7 +39,7 @@ func newLedger(totals bool) *ledger {
 	return &ledger{begin: time.Now(), totals: totals, recent: map[entry]count{}, total: map[entry]count{}}
 }
 
-// add counts packets of a class that were sent, received or lost at a time.
+// add counts packets and bytes for a class and an event at the given time.
 func (l *ledger) add(at time.Time, class string, event Event, packets, bytes uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -51,7 +51,8 @@ func (l *ledger) add(at time.Time, class string, event Event, packets, bytes uin
 
 func (c count) plus(packets, bytes uint64) count { return count{c.packets + packets, c.bytes + bytes} }
 
-// take returns the Samples of buckets that ended before a time, and forgets them.
+// popCompleted removes and returns the Samples of the buckets that ended at or before the given
+// time.
 func (l *ledger) take(before time.Time) []Sample {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -60,7 +61,8 @@ func (l *ledger) take(before time.Time) []Sample {
 	return out
 }
 
-// samples are those of buckets that began at a time at the latest, in order.
+// sortedSamples returns the Samples of the buckets that started at or before latest, sorted by
+// time, class and event.
 func samples(of map[entry]count, latest time.Time) []Sample {
 	var out []Sample
 	for e, c := range of {
@@ -74,8 +76,8 @@ func samples(of map[entry]count, latest time.Time) []Sample {
 	return out
 }
 
-// write writes Samples while f works, and the summary when it has returned. It returns f's error, or that of w, which
-// ends f.
+// writeWhileRunning runs f, periodically writes Samples to w, and writes the totals when f returns.
+// If a write fails, it cancels f. It returns the error of f or of the write.
 func (l *ledger) write(ctx context.Context, w io.Writer, f func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -86,7 +88,8 @@ func (l *ledger) write(ctx context.Context, w io.Writer, f func(context.Context)
 	for {
 		select {
 		case <-tick.C:
-			// A capture hands over what is a few milliseconds old.
+			// Keep the newest buckets open, because Capture delivers packets a few milliseconds
+			// late.
 			if err := writeAll(w, l.take(time.Now().Add(-flushEvery/2))); err != nil {
 				cancel(err)
 				return errors.Join(err, <-done)

@@ -2,8 +2,8 @@ package traffic
 
 import "hash/fnv"
 
-// markOf is the number by which packets say their class. It depends on nothing but the word, so that whoever counts
-// needs no list of who sends.
+// classMark returns the number that identifies a class in generated packets. It is a hash of the
+// class name, so a receiver needs no list of the senders.
 func markOf(class string) uint32 {
 	h := fnv.New32a()
 	h.Write([]byte(class))

@@ -2,17 +2,18 @@ package traffic
 
 import "time"
 
-// forgiven is how late a packet may leave. What a busy machine has not sent by then is not made up for, or a pause would
-// be followed by a burst that nobody asked for.
+// maxSendLag is how far a flow may fall behind its schedule. Packets that a busy machine has not
+// sent by then are skipped, because a pause would otherwise be followed by an unintended burst.
 const forgiven = 200 * time.Millisecond
 
-// schedule says how many packets of a flow are due. Its times count from the begin of the Spec.
+// schedule tracks how many packets of a flow are due. Its times are relative to the start of Send.
 type schedule struct {
 	flow *Flow
 	sent float64
 }
 
-// due is how many packets are to leave now.
+// packetsDue returns the number of packets to send at the time now. It skips packets that are more
+// than maxSendLag late.
 func (s *schedule) due(now time.Duration) int {
 	f := s.flow
 	wanted := f.active(now-f.Start).Seconds() * float64(f.PPS)
@@ -20,7 +21,8 @@ func (s *schedule) due(now time.Duration) int {
 	return int(wanted - s.sent)
 }
 
-// active is for how long the flow has been sending when a time has passed since its start.
+// activeTime returns how long the flow has been sending when passed has elapsed since its start. It
+// excludes the pauses of a Pulse.
 func (f *Flow) active(passed time.Duration) time.Duration {
 	passed = min(max(passed, 0), f.Duration)
 	if f.Pulse == nil {
@@ -30,14 +32,15 @@ func (f *Flow) active(passed time.Duration) time.Duration {
 	return passed/rhythm*f.Pulse.On + min(passed%rhythm, f.Pulse.On)
 }
 
-// gate holds the bound of MaxPacketsPerSecond over each second, whatever the schedules say.
+// rateLimiter enforces MaxPacketsPerSecond over a sliding window of one second, regardless of the
+// flows' schedules.
 type gate struct {
-	slots [100]int // packets of each 10 ms of the last second
+	slots [100]int // packets per 10 ms of the last second
 	last  int64    // number of the newest slot
 	sum   int
 }
 
-// room is how many packets may still leave now.
+// remaining advances the window to now and returns how many more packets may be sent.
 func (g *gate) room(now time.Duration) int {
 	slot := int64(now / Bucket)
 	for n := int64(len(g.slots)); g.last < slot && n > 0; n-- {
@@ -49,7 +52,7 @@ func (g *gate) room(now time.Duration) int {
 	return MaxPacketsPerSecond - g.sum
 }
 
-// pass notes packets that have left.
+// consume records that n packets were sent.
 func (g *gate) pass(n int) {
 	g.slots[g.last%int64(len(g.slots))] += n
 	g.sum += n

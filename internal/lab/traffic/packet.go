@@ -7,7 +7,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// The protocols that have a header of their own here.
+// These are the IP protocol numbers for which this package builds a header.
 const (
 	protoICMP   = 1
 	protoTCP    = 6
@@ -17,17 +17,20 @@ const (
 	protoICMPv6 = 58
 )
 
-// magic begins each mark; the class follows.
+// markMagic is the first half of the mark that identifies a generated packet. The class's number
+// follows it.
 const magic = 0x74646774 // "tdgt"
 
-// kept is how much of each packet a capture keeps: headers, and the mark behind the longest of them.
+// snapLength is the number of octets that Capture keeps of each packet. It covers the longest
+// headers and the mark after them.
 const kept = 192
 
-// markLength is that of a mark in octets.
+// markLength is the length of a mark in octets: markMagic and the class's number.
 const markLength = 8
 
-// markAt is where the payload of an IP packet has its mark: behind the transport header, or in the sequence and
-// acknowledgement numbers of TCP, whose floods have no payload. Fragments after the first begin with it.
+// markOffset returns the offset of the mark in the payload of an IP packet. The mark normally
+// follows the transport header. TCP floods have no payload, so it occupies their sequence and
+// acknowledgement numbers. Fragments after the first start with the mark.
 func markAt(protocol uint8, later bool) int {
 	switch {
 	case later:
@@ -43,7 +46,7 @@ func markAt(protocol uint8, later bool) int {
 	}
 }
 
-// Lengths of headers in octets.
+// These are header lengths in octets.
 const (
 	ipv4Header     = 20
 	ipv6Header     = 40
@@ -53,18 +56,18 @@ const (
 	greHeader      = 4
 )
 
-// datagram is an IP packet before it is cut into fragments.
+// datagram describes an IP packet before fragmentation.
 type datagram struct {
 	src, dst         netip.Addr
 	protocol         uint8
 	srcPort, dstPort uint16
-	flags            uint8  // of TCP
-	mark             uint32 // of the class
-	size             int    // of the whole packet, as if it were not cut
-	id               uint32 // of its fragments
+	flags            uint8  // TCP flags
+	mark             uint32 // class number from classMark
+	size             int    // total length before fragmentation
+	id               uint32 // IP identification of the fragments
 }
 
-// headerOf is the length of the IP header without fragments.
+// headerLength returns the length of the IP header, without an IPv6 fragment header.
 func (d *datagram) header() int {
 	if d.dst.Is4() {
 		return ipv4Header
@@ -72,7 +75,8 @@ func (d *datagram) header() int {
 	return ipv6Header
 }
 
-// least is the smallest packet that has room for the transport header and the mark.
+// minSize returns the smallest packet length that fits the IP header, the transport header and the
+// mark.
 func (d *datagram) least() int {
 	if d.protocol == protoTCP {
 		return d.header() + tcpHeader
@@ -80,7 +84,8 @@ func (d *datagram) least() int {
 	return d.header() + markAt(d.protocol, false) + markLength
 }
 
-// piece is how much of a datagram's payload one packet takes, in octets: all of it, or a multiple of eight.
+// fragmentPayloadSize returns how many octets of the payload one packet carries: all of it if the
+// datagram fits the MTU, and otherwise the largest multiple of eight that fits.
 func (d *datagram) piece() int {
 	if d.size <= mtu {
 		return d.size - d.header()
@@ -91,7 +96,7 @@ func (d *datagram) piece() int {
 	return (mtu - ipv6Header - fragmentHeader) / 8 * 8
 }
 
-// packets appends to out the IP packets that carry the datagram, the first fragment first.
+// appendPackets appends the IP packets that carry the datagram to out, with fragments in order.
 func (d *datagram) packets(out [][]byte) [][]byte {
 	body, piece := d.body(), d.piece()
 	for at := 0; at < len(body); at += piece {
@@ -101,7 +106,8 @@ func (d *datagram) packets(out [][]byte) [][]byte {
 	return out
 }
 
-// packet is one IP packet (RFC 791, RFC 8200) with the part of the body that begins at an offset.
+// encodePacket returns an IP packet (RFC 791, RFC 8200) that carries part, which starts at offset
+// at in the datagram's payload. more sets the more-fragments flag.
 func (d *datagram) packet(part []byte, at int, more bool) []byte {
 	be := binary.BigEndian
 	const life = 64
@@ -143,13 +149,13 @@ func (d *datagram) packet(part []byte, at int, more bool) []byte {
 	return p
 }
 
-// body is the transport header and what follows, with a mark wherever a fragment will begin.
+// encodePayload returns the datagram's transport header and data, with a mark for each fragment.
 func (d *datagram) body() []byte {
 	be := binary.BigEndian
 	piece := d.piece()
 	length := d.size - d.header()
 	if rest := length % piece; rest > 0 && rest < markLength {
-		length += markLength - rest // the last fragment has room for its mark
+		length += markLength - rest // pad the last fragment to fit a mark
 	}
 	b := make([]byte, length)
 	for at := piece; at < length; at += piece {
@@ -163,7 +169,7 @@ func (d *datagram) body() []byte {
 		be.PutUint16(b[4:], uint16(length))
 		sum := checksum(b, d.pseudo(length))
 		if sum == 0 {
-			sum = 0xffff // RFC 768: zero means that there is none
+			sum = 0xffff // zero means no checksum (RFC 768)
 		}
 		be.PutUint16(b[6:], sum)
 	case protoTCP:
@@ -200,12 +206,13 @@ func (d *datagram) writeMark(b []byte) {
 	binary.BigEndian.PutUint32(b[4:], d.mark)
 }
 
-// pseudo is the sum over the pseudo-header of RFC 768, RFC 9293 and RFC 8200 section 8.1.
+// pseudoHeaderSum returns the sum of the pseudo-header for transport checksums (RFC 768, RFC 9293
+// and RFC 8200 section 8.1).
 func (d *datagram) pseudo(length int) uint32 {
 	return sum(d.src.AsSlice()) + sum(d.dst.AsSlice()) + uint32(d.protocol) + uint32(length)
 }
 
-// checksum is that of RFC 1071 over b and what was summed up before.
+// checksum returns the Internet checksum (RFC 1071) of b, starting from the partial sum before.
 func checksum(b []byte, before uint32) uint16 {
 	s := before + sum(b)
 	for s > 0xffff {
@@ -214,7 +221,8 @@ func checksum(b []byte, before uint32) uint16 {
 	return ^uint16(s)
 }
 
-// sum adds up 16-bit words. A packet has too few of them to overflow.
+// sumWords returns the sum of the big-endian 16-bit words in b. A packet is too short to overflow
+// the result.
 func sum(b []byte) uint32 {
 	var s uint32
 	for ; len(b) >= 2; b = b[2:] {
@@ -226,17 +234,17 @@ func sum(b []byte) uint32 {
 	return s
 }
 
-// Packet is what a capture shows of an IP packet.
+// Packet holds the parsed headers and the class mark of a captured IP packet.
 type Packet struct {
 	flowspec.Packet
-	// Mark is that of the packet's class; zero if it bears none.
+	// Mark is the number of the packet's class, or zero if the packet has no mark.
 	Mark uint32
-	// body is how many octets follow the IP headers.
+	// payloadLength is the number of captured octets after the IP headers.
 	body int
 }
 
-// Parse reads an IP packet, of which a capture may have kept the beginning only. It reports false for what is no IP
-// packet, and for one whose headers are cut off or contradict themselves.
+// Parse parses an IP packet, which the capture may have truncated. It returns false if b is not an
+// IP packet, or if its IP headers are incomplete or inconsistent.
 func Parse(b []byte) (Packet, bool) {
 	var p Packet
 	if len(b) == 0 {
@@ -282,7 +290,8 @@ func (p *Packet) parse4(b []byte) ([]byte, bool) {
 	return b[header:], true
 }
 
-// parse6 follows extension headers to the upper-layer protocol (RFC 8956 section 3.3).
+// parse6 parses an IPv6 header and follows the extension headers to the upper-layer protocol (RFC
+// 8956 section 3.3). It returns the remaining payload.
 func (p *Packet) parse6(b []byte) ([]byte, bool) {
 	if len(b) < ipv6Header {
 		return nil, false
@@ -324,7 +333,8 @@ func (p *Packet) parse6(b []byte) ([]byte, bool) {
 	}
 }
 
-// transport reads the header behind the IP headers, as far as it is there.
+// parseTransport sets the ports, TCP flags or ICMP type and code from the transport header in b, if
+// enough of it was captured.
 func (p *Packet) transport(b []byte) {
 	be := binary.BigEndian
 	switch {

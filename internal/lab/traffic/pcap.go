@@ -9,10 +9,11 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/capture"
 )
 
-// pcap reads the IP packets of a capture.
+// pcapReader reads the IP packets of a capture file.
 type pcap struct{ file *capture.Reader }
 
-// longestRecord bounds one packet of a file; no writer keeps more.
+// maxRecordLength is the largest packet length accepted in a capture file. Capture tools write no
+// longer records.
 const longestRecord = 1 << 18
 
 func newPcap(r io.Reader) (*pcap, error) {
@@ -20,8 +21,8 @@ func newPcap(r io.Reader) (*pcap, error) {
 	return &pcap{file}, err
 }
 
-// next returns the next IP packet as it was on the wire, and when it was. What the capture has not kept is zero. The
-// error is io.EOF at the end.
+// next returns the timestamp and content of the next IP packet, or io.EOF at the end of the file. A
+// packet that the capture truncated is padded with zeros to its original length.
 func (p *pcap) next() (time.Time, []byte, error) {
 	for {
 		r, err := p.file.Next()
@@ -39,7 +40,7 @@ func (p *pcap) next() (time.Time, []byte, error) {
 		copy(frame, r.Data)
 		r.Data = frame
 		b := r.Network()
-		// What says that it is longer than it was cannot be sent.
+		// Skip a packet whose IP length field exceeds its real length, because it cannot be sent.
 		if parsed, ok := Parse(b); ok && int(parsed.Length) <= len(b) && parsed.Length >= ipv4Header {
 			return r.Time, b[:parsed.Length], nil
 		}

@@ -8,9 +8,11 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// Receive counts what comes in by its class, answers what s says, and writes Samples to w, until s.Duration is over or ctx
-// ends, which is no error. It needs root. A packet belongs to the class whose mark it bears, of the flows of s; else to
-// that of the first Watch that matches; else to Other.
+// Receive counts inbound packets by class, runs the servers in s.Answers, and writes Samples to w.
+// It runs until s.Duration has passed or ctx is done, which is not an error. It requires root.
+//
+// A packet belongs to the class of its mark, if s.Flows or s.Classes names that class. Otherwise it
+// belongs to the class of the first matching Watch, or to Other.
 func Receive(ctx context.Context, s Spec, w io.Writer) error {
 	if err := s.Check(); err != nil {
 		return err

@@ -10,20 +10,24 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// Recording says how a capture is sent again.
+// Recording configures how Replay sends a packet capture.
 type Recording struct {
-	// File is a capture in the classic pcap format, of Ethernet or raw IP.
+	// File is a capture in the classic pcap format, with Ethernet or raw IP packets.
 	File io.Reader
-	// Class is the word under which what is sent is counted. The packets bear no mark: Receive knows them by a Watch.
+	// Class is the name under which the sent packets are counted. They carry no mark, so Receive
+	// needs a Watch to classify them.
 	Class string
-	// To takes the place of the destinations: an address, or a prefix whose hosts are numbered as the recorded ones. It is
-	// mandatory, so that nothing goes where the recording went. Packets of the other family are left out.
+	// To replaces the recorded destinations. If it is a prefix, each destination keeps its host
+	// bits. It is required, so that no packet goes to the recorded destinations. Packets of the
+	// other address family are skipped.
 	To Prefix
-	// From takes the place of the sources in the same way, if it is set: routers discard what comes from private space.
+	// From optionally replaces the recorded sources in the same way as To. This is useful because
+	// routers drop packets from private addresses.
 	From Prefix
-	// Speed is how many times faster than recorded; 0: once. Whatever it is, MaxPacketsPerSecond holds.
+	// Speed is the factor by which the replay is faster than the recording. Zero means the original
+	// speed. MaxPacketsPerSecond applies at any speed.
 	Speed float64
-	// Totals: only the closing summary is written.
+	// Totals suppresses all output except the final summary.
 	Totals bool
 }
 
@@ -43,7 +47,8 @@ func (r *Recording) check() error {
 	return nil
 }
 
-// due is when a packet is to leave, counted from the first one.
+// sendOffset returns when to send a packet that was recorded at the time at, relative to the first
+// packet and scaled by r.Speed.
 func (r *Recording) due(first, at time.Time) time.Duration {
 	passed := max(at.Sub(first), 0)
 	if r.Speed == 0 {
@@ -52,8 +57,9 @@ func (r *Recording) due(first, at time.Time) time.Duration {
 	return time.Duration(float64(passed) / r.Speed)
 }
 
-// redirect writes other addresses into a packet, and mends the checksums by the difference (RFC 1624); it reports false
-// for a packet of the other family, and for what is none. Link addresses need no rewriting: the kernel makes a new frame.
+// rewriteAddresses moves the packet's addresses into r.To and r.From, and updates its checksums
+// incrementally (RFC 1624). It returns false if b is not an IP packet of the same family as r.To.
+// MAC addresses need no rewriting, because the kernel builds a new frame.
 func (r *Recording) redirect(b []byte) bool {
 	p, ok := Parse(b)
 	is4 := p.Dst.Is4()
@@ -75,7 +81,7 @@ func (r *Recording) redirect(b []byte) bool {
 		mend(b[10:], before, after)
 	}
 	if p.Fragment&flowspec.IsFragment != 0 {
-		return true // the checksum is in the first one
+		return true // only the first fragment has a checksum
 	}
 	at := 0
 	switch p.Protocol {
@@ -95,15 +101,17 @@ func (r *Recording) redirect(b []byte) bool {
 	return true
 }
 
-// put moves an address into the prefix.
+// replaceNetworkBits overwrites the network bits of address with those of p, and keeps the host
+// bits.
 func (p *Prefix) put(address []byte) {
 	for i, n := range p.Addr().AsSlice() {
-		host := byte(0xff) >> min(max(p.Bits()-8*i, 0), 8) // its bits
+		host := byte(0xff) >> min(max(p.Bits()-8*i, 0), 8) // mask of this octet's host bits
 		address[i] = address[i]&host | n&^host
 	}
 }
 
-// mend changes a checksum as one of the words that it covers changes.
+// updateChecksum adjusts the Internet checksum at the start of b, after the sum of some words that
+// it covers has changed from before to after (RFC 1624).
 func mend(b []byte, before, after uint32) {
 	s := uint32(^binary.BigEndian.Uint16(b)) + after
 	for before > 0xffff {

@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// Replay sends a recording again, with its own timing, and writes Samples of it to w. It needs root.
+// Replay sends the packets of a recording with their recorded timing, scaled by r.Speed, and writes
+// Samples of them to w. It requires root.
 func Replay(ctx context.Context, r Recording, w io.Writer) error {
 	if err := r.check(); err != nil {
 		return err

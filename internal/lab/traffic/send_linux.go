@@ -12,9 +12,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Send sends the flows of s and makes its trips, and writes Samples of them to w, until all are over or ctx ends. It
-// needs root. What could not leave, as a link is down, counts as Lost; a destination without a route is an error at the
-// begin.
+// Send sends the flows and runs the trips of s, and writes Samples to w, until all have ended or
+// ctx is done. It requires root. A packet that cannot be sent, for example because a link is down,
+// counts as Lost. If a flow's destination has no route at the start, Send returns an error.
 func Send(ctx context.Context, s Spec, w io.Writer) error {
 	if err := s.Check(); err != nil {
 		return err
@@ -47,7 +47,8 @@ func Send(ctx context.Context, s Spec, w io.Writer) error {
 	})
 }
 
-// flood sends the flows. One goroutine serves them all, so that one gate bounds them.
+// sendFlows sends the packets of all flows on schedule. It uses a single goroutine, so that one
+// rateLimiter covers them all.
 func flood(ctx context.Context, flows []Flow, out *wire, l *ledger) {
 	type stream struct {
 		schedule
@@ -99,7 +100,8 @@ func flood(ctx context.Context, flows []Flow, out *wire, l *ledger) {
 	}
 }
 
-// note adds what became of packets just now.
+// recordSendResult counts the packets of a class that were just sent, and those that could not be
+// sent.
 func (l *ledger) note(class string, sent, lost count) {
 	now := time.Now()
 	if sent.packets > 0 {
@@ -110,11 +112,12 @@ func (l *ledger) note(class string, sent, lost count) {
 	}
 }
 
-// wire sends IP packets as they are. The kernel finds the way and the neighbour; it touches neither source nor
-// fragments.
+// rawSender sends complete IP packets through raw sockets. The kernel chooses the route and the
+// next hop, but does not change the source address or the fragmentation.
 type wire struct{ v4, v6 int }
 
-// open makes the socket for the family of an address, and sees whether there is a way to it.
+// open creates the raw socket for the address family of to, if necessary, and returns an error if
+// there is no route to that address.
 func (o *wire) open(to netip.Addr) error {
 	fd, family := &o.v4, unix.AF_INET
 	if to.Is6() {
@@ -141,12 +144,12 @@ func (o *wire) open(to netip.Addr) error {
 func (o *wire) close() {
 	for _, fd := range []int{o.v4, o.v6} {
 		if fd >= 0 {
-			_ = unix.Close(fd) // what was sent is sent
+			_ = unix.Close(fd) // there is nothing to flush
 		}
 	}
 }
 
-// send sends one packet.
+// send sends one IP packet to the destination in its header.
 func (o *wire) send(p []byte) error {
 	if p[0]>>4 == 4 {
 		return unix.Sendto(o.v4, p, 0, &unix.SockaddrInet4{Addr: [4]byte(p[16:20])})

@@ -14,9 +14,9 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
-// The bounds of a Spec that are no bounds of the network.
+// These are the limits and defaults for the values in a Spec.
 const (
-	maxEntries = 256 // of each list
+	maxEntries = 256 // entries per list
 	maxClass   = 64  // octets
 	maxPacket  = 65_535
 	mtu        = 1500
@@ -25,7 +25,8 @@ const (
 	farthest   = 64 // hops
 )
 
-// Load reads a Spec in YAML or JSON and checks it. Unknown keys are errors; an error names the file, the entry and the key.
+// Load parses and validates a Spec in YAML or JSON. Unknown keys are errors. An error names the
+// file, the entry and the key.
 func Load(name string, text []byte) (Spec, error) {
 	var s Spec
 	if err := strict.Load(name, text, &s); err != nil {
@@ -37,7 +38,7 @@ func Load(name string, text []byte) (Spec, error) {
 	return s, nil
 }
 
-// Check says what cannot be done, or must not.
+// Check returns an error if the Spec is invalid or exceeds the limits on rate and duration.
 func (s *Spec) Check() error {
 	if most := max(len(s.Classes), len(s.Flows), len(s.Trips), len(s.Answers), len(s.Watches)); most > maxEntries {
 		return fmt.Errorf("a list of %d entries is too long: at most %d", most, maxEntries)
@@ -74,7 +75,7 @@ func (s *Spec) Check() error {
 	return errors.Join(s.checkMarks(), s.checkRate())
 }
 
-// checkMarks refuses classes that packets could not tell apart.
+// checkMarks returns an error if a class name is invalid, or if two classes hash to the same mark.
 func (s *Spec) checkMarks() error {
 	classes := slices.Clone(s.Classes)
 	for _, f := range s.Flows {
@@ -94,7 +95,8 @@ func (s *Spec) checkMarks() error {
 	return nil
 }
 
-// checkRate adds up the flows that are active at the same time; the most are when one begins.
+// checkRate returns an error if the flows that are active at the same time exceed
+// MaxPacketsPerSecond. It checks the start of each flow, because the sum can only rise there.
 func (s *Spec) checkRate() error {
 	for _, at := range s.Flows {
 		sum := 0
@@ -221,21 +223,21 @@ func (t *Trip) checkNumbers() error {
 	return nil
 }
 
-// UnmarshalText reads 203.0.113.0/24 as well as 203.0.113.10.
+// UnmarshalText parses a prefix such as 203.0.113.0/24, or a single address such as 203.0.113.10.
 func (p *Prefix) UnmarshalText(text []byte) (err error) {
 	p.Prefix, err = spelling.Prefix(string(text))
 	p.Prefix = p.Masked()
 	return err
 }
 
-// UnmarshalText reads 53 and 1024-65535.
+// UnmarshalText parses a port such as 53, or a range such as 1024-65535.
 func (p *Ports) UnmarshalText(text []byte) error {
 	low, high, err := spelling.Ports(string(text))
 	p.Range = flowspec.Range{Lo: uint64(low), Hi: uint64(high)}
 	return err
 }
 
-// MarshalText writes what UnmarshalText reads.
+// MarshalText formats the port or range in the form that UnmarshalText parses.
 func (p Ports) MarshalText() ([]byte, error) {
 	if p.Lo == p.Hi {
 		return strconv.AppendUint(nil, p.Lo, 10), nil

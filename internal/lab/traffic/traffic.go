@@ -1,11 +1,17 @@
-// Package traffic makes and measures packets for drills: attacks in the words of the product's own table of vectors,
-// wanted traffic that asks and is answered, and counters that say per class what came through, in buckets of 10 ms. It
-// knows nothing of clusters, routers or topologies: it runs on one node, in the network of its process, and says what
-// happened there in lines of JSON (Sample). `tidegate lab traffic` is its command line.
+// Package traffic generates and measures packets for drills. A Spec describes the work of one node.
+// Send transmits its Flows, which imitate the vectors of package attack, and runs its Trips, which
+// are legitimate requests that expect a response. Receive serves those requests and counts the
+// packets that arrive. Both write their counts per class and 10 ms bucket as lines of JSON (see
+// Sample).
 //
-// Every packet of a flow says to which class it belongs, in its payload or, where there is none, in its TCP numbers, so
-// that what arrives can be told apart whoever sent it. Sending and counting need root and Linux, and are bounded in
-// rate and time: this is an instrument for labs.
+// Every packet of a flow carries a mark that identifies its class, so that the receiver can
+// classify it regardless of the sender. The mark is in the payload or, for TCP, in the sequence and
+// acknowledgement numbers.
+//
+// The package knows nothing about clusters, routers or topologies, and runs in the network
+// namespace of its process. It is meant for labs: it requires Linux and root, and limits the rate
+// and duration of what it sends. `tidegate lab traffic`, package drill and the lab's detector use
+// it.
 package traffic
 
 import (
@@ -16,34 +22,40 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
-// The bounds of what one process sends.
+// These constants limit the traffic of one process and set the resolution of its counts.
 const (
-	// MaxPacketsPerSecond holds for all flows that are active at the same time together.
+	// MaxPacketsPerSecond limits the combined rate of all flows that are active at the same time.
 	MaxPacketsPerSecond = 20_000
-	// MaxDuration is the latest end of a flow, counted from the begin of the Spec.
+	// MaxDuration is the latest time at which a flow or trip may end, relative to the start of
+	// Send.
 	MaxDuration = 30 * time.Minute
-	// MaxTransfer is the most bytes that a trip uploads or downloads in one request, and in one second.
+	// MaxTransfer is the maximum number of bytes that a trip may upload or download, both per
+	// request and per second.
 	MaxTransfer = 12_500_000
-	// Bucket is the time that a Sample speaks of.
+	// Bucket is the period that one Sample covers.
 	Bucket = 10 * time.Millisecond
 )
 
 // HTTPSPort is the default port of HTTPS and Bulk trips.
 const HTTPSPort = 443
 
-// Other is the class of packets that bear no mark and that no Watch names.
+// Other is the class of packets that have no known mark and match no Watch.
 const Other = "other"
 
-// Spec is what one node does: Send sends its Flows and makes its Trips, Receive counts and answers. One file may serve
-// both ends. Times count from the moment at which Send or Receive begins.
+// Spec describes the work of one node. Send uses its Flows and Trips, and Receive counts packets
+// and serves its Answers, so one file can serve both ends. Times are relative to the start of Send
+// or Receive.
 type Spec struct {
-	// Duration ends Receive. Send ends with the last flow or trip. Zero: until the context ends.
+	// Duration is how long Receive runs. If it is zero, Receive runs until its context is done.
+	// Send ignores it and ends with the last flow or trip.
 	Duration time.Duration `yaml:"duration,omitempty"`
-	// Interfaces are those at which Receive counts what comes in; none: all but the loopback.
+	// Interfaces lists the interfaces on which Receive counts inbound packets. The default is all
+	// except loopback.
 	Interfaces []string `yaml:"interfaces,omitempty"`
-	// Totals: only the closing summary is written.
+	// Totals suppresses all output except the final summary.
 	Totals bool `yaml:"totals,omitempty"`
-	// Classes are those that Receive looks for besides the ones of Flows, if the flows stand in another file.
+	// Classes lists the classes that Receive recognises in addition to those of Flows. It is needed
+	// if the flows are defined in another file.
 	Classes []string `yaml:"classes,omitempty"`
 	Flows   []Flow   `yaml:"flows,omitempty"`
 	Trips   []Trip   `yaml:"trips,omitempty"`
@@ -51,114 +63,131 @@ type Spec struct {
 	Watches []Watch  `yaml:"watches,omitempty"`
 }
 
-// Flow is a stream of packets that nobody answers: an attack, or wanted traffic that looks like one.
+// Flow is a one-way stream of packets: an attack, or legitimate traffic that resembles one.
 type Flow struct {
-	// Class is the word under which packets are counted: attack, legitimate, link, office. A word of your choice.
+	// Class is a freely chosen name under which the packets are counted, such as attack,
+	// legitimate, link or office.
 	Class string `yaml:"class"`
-	// Vector is what they look like; see Vectors.
+	// Vector is the attack vector that the packets imitate. Vectors lists the valid values.
 	Vector attack.Vector `yaml:"vector"`
-	// Destinations are taken in turn, address by address: a prefix is a carpet.
+	// Destinations are used in turn, address by address, so a prefix produces carpet bombing.
 	Destinations []Prefix `yaml:"destinations"`
-	// Sources are drawn at random, which is to say spoofed; none: 198.18.0.0/15 and 2001:2::/48, the space of benchmarks
-	// (RFC 2544, RFC 5180).
+	// Sources are the prefixes from which spoofed source addresses are picked at random. The
+	// defaults are the benchmarking ranges 198.18.0.0/15 and 2001:2::/48 (RFC 2544, RFC 5180).
 	Sources []Prefix `yaml:"sources,omitempty"`
-	// Protocol is for vectors that name none (carpet_bombing, fragment_flood, unknown); 0: UDP.
+	// Protocol is the IP protocol for vectors that specify none (carpet_bombing, fragment_flood,
+	// unknown). The default is UDP.
 	Protocol uint8 `yaml:"protocol,omitempty"`
-	// SourcePorts and DestinationPorts are drawn at random; none: those of the vector, else any.
+	// SourcePorts and DestinationPorts are the ranges from which ports are picked at random. The
+	// defaults depend on the vector.
 	SourcePorts      []Ports `yaml:"source_ports,omitempty"`
 	DestinationPorts []Ports `yaml:"destination_ports,omitempty"`
-	// Size is the length of a whole IP packet in octets; 0: what is usual for the vector. What is longer than 1,500 octets
-	// is sent in fragments.
+	// Size is the length of a whole IP packet in octets. The default depends on the vector. Packets
+	// longer than 1,500 octets are fragmented.
 	Size int `yaml:"size,omitempty"`
-	// PPS is how many packets leave each second; fragments are packets.
+	// PPS is the rate in packets per second. Each fragment counts as a packet.
 	PPS int `yaml:"pps"`
-	// Start and Duration bound it in time.
+	// Start is the delay before the flow begins, and Duration is how long it lasts.
 	Start    time.Duration `yaml:"start,omitempty"`
 	Duration time.Duration `yaml:"duration"`
-	// Pulse, if it is set, lets the flow pause.
+	// Pulse optionally makes the flow alternate between sending and pausing.
 	Pulse *Pulse `yaml:"pulse,omitempty"`
 }
 
-// Pulse is the rhythm of an attack that comes and goes. It begins with On.
+// Pulse makes a flow send for the duration On and pause for the duration Off, repeatedly, starting
+// with On.
 type Pulse struct {
 	On  time.Duration `yaml:"on"`
 	Off time.Duration `yaml:"off"`
 }
 
-// Kind is what a Trip does.
+// Kind selects the protocol of a Trip or an Answer.
 type Kind string
 
 // The kinds of trips.
 const (
-	// TCP opens a connection, sends a request, reads the answer and closes, each time anew.
+	// TCP opens a new connection for each request, reads the response and closes the connection.
 	TCP Kind = "tcp"
-	// HTTPS makes each request on a new TLS connection, whose ClientHello takes two segments.
+	// HTTPS opens a new TLS connection for each request. Its ClientHello spans two TCP segments.
 	HTTPS Kind = "https"
-	// Bulk makes HTTPS requests one after the other on a single connection. It is opened again when a request times out.
+	// Bulk makes HTTPS requests one after the other on a single connection, and reconnects when a
+	// request times out.
 	Bulk Kind = "bulk"
-	// BGP keeps one connection open as a BGP session does, and sends a KEEPALIVE (RFC 4271 section 4.4) that is answered by
-	// another one. It is opened again when it breaks.
+	// BGP imitates a BGP session: it sends KEEPALIVE messages (RFC 4271 section 4.4) on one
+	// connection and expects one in response to each. It reconnects if the connection breaks.
 	BGP Kind = "bgp"
-	// DNS asks for an address over UDP, and wants an answer to this question.
+	// DNS sends an address query over UDP and expects a response with the same ID.
 	DNS Kind = "dns"
 	// Ping sends an ICMP echo request.
 	Ping Kind = "ping"
-	// PMTUD sends a UDP packet of Size octets that may not be fragmented, over a path with a smaller MTU, and wants the ICMP
-	// message that says so (RFC 1191, RFC 8201): discovery of the path MTU works if it comes back. In a lab a route makes a
-	// path narrow (ip route add … mtu 1400): a veth with a smaller MTU would also lose the long packets that come to it.
+	// PMTUD tests path MTU discovery (RFC 1191, RFC 8201). It sends a UDP packet of Size octets
+	// that must not be fragmented over a path with a smaller MTU, and expects the ICMP error.
+	//
+	// In a lab, lower the MTU with a route (ip route add … mtu 1400). A veth with a smaller MTU
+	// would also drop the long packets that it receives.
 	PMTUD Kind = "pmtud"
-	// Traceroute sends a UDP packet that lives for Hops hops, and wants the ICMP message of the router at which it ends, or
-	// that of its destination. Toward a link address, or through it, it is what operators do to a link.
+	// Traceroute sends a UDP packet with a TTL of Hops, and expects an ICMP error from the router
+	// at which it expires or from the destination. It imitates an operator who traces to or through
+	// a link address.
 	Traceroute Kind = "traceroute"
 )
 
-// Trip is wanted traffic that asks and wants an answer, again and again. It is made by the kernel's own sockets, so that
-// addresses, NAT and firewalls act on it as on that of any program.
+// Trip is legitimate traffic that repeatedly sends a request and expects a response. It uses
+// ordinary kernel sockets, so addressing, NAT and firewalls affect it like the traffic of any
+// program.
 type Trip struct {
-	Class string     `yaml:"class"`
-	Kind  Kind       `yaml:"kind"`
-	From  netip.Addr `yaml:"from"` // an address of this node; none: the kernel's choice
-	To    netip.Addr `yaml:"to"`
-	Port  uint16     `yaml:"port,omitempty"` // 0: 80 for TCP, 179 for BGP, 53 for DNS, 33434 else
-	Size  int        `yaml:"size,omitempty"` // of a whole PMTUD packet; 0: 1,500 octets
-	Hops  int        `yaml:"hops,omitempty"` // of Traceroute
-	// Every is the time from one question to the next, at least 10 ms; 0: 100 ms, of Traceroute 1 s, since routers answer no
-	// faster than that (Linux: net.ipv4.icmp_ratelimit).
+	Class string `yaml:"class"`
+	Kind  Kind   `yaml:"kind"`
+	// From is an optional source address, which must belong to this node. By default, the kernel
+	// chooses one.
+	From netip.Addr `yaml:"from"`
+	To   netip.Addr `yaml:"to"`
+	// Port is the destination port. The default is 80 for TCP, 443 for HTTPS and Bulk, 179 for BGP,
+	// 53 for DNS, and 33434 for PMTUD and Traceroute.
+	Port uint16 `yaml:"port,omitempty"`
+	// Size is the length of a whole PMTUD packet in octets. The default is 1,500.
+	Size int `yaml:"size,omitempty"`
+	Hops int `yaml:"hops,omitempty"` // TTL for Traceroute
+	// Every is the interval between requests, at least 10 ms. The default is 100 ms, or 1 s for
+	// Traceroute, because routers respond no faster (net.ipv4.icmp_ratelimit on Linux).
 	Every time.Duration `yaml:"every,omitempty"`
-	// Patience is how long an answer may take before it is lost; 0: 1 s.
+	// Patience is the timeout after which a request counts as lost. The default is 1 s.
 	Patience time.Duration `yaml:"patience,omitempty"`
 	Start    time.Duration `yaml:"start,omitempty"`
 	Duration time.Duration `yaml:"duration"`
 
-	// Only of HTTPS and Bulk:
-	Upload     int      `yaml:"upload,omitempty"`     // bytes of each request
-	Download   int      `yaml:"download,omitempty"`   // bytes of each response
-	Congestion string   `yaml:"congestion,omitempty"` // cubic (the default), bbr or reno
-	Sources    []Prefix `yaml:"sources,omitempty"`    // local IPv4 prefixes; each connection comes from a random address of them
+	// The following fields apply only to HTTPS and Bulk trips.
+	Upload     int    `yaml:"upload,omitempty"`     // bytes of each request
+	Download   int    `yaml:"download,omitempty"`   // bytes of each response
+	Congestion string `yaml:"congestion,omitempty"` // cubic (the default), bbr or reno
+	// Sources lists local IPv4 prefixes. Each connection uses a random source address from them.
+	Sources []Prefix `yaml:"sources,omitempty"`
 }
 
 // UsesTLS reports whether the trip needs an HTTPS server.
 func (t *Trip) UsesTLS() bool { return t.Kind == HTTPS || t.Kind == Bulk }
 
-// Answer is a service that Receive offers to trips of other nodes: TCP, HTTPS, BGP or DNS.
+// Answer is a server that Receive runs for the trips of other nodes. Its Kind is TCP, HTTPS, BGP or
+// DNS.
 type Answer struct {
 	Kind Kind           `yaml:"kind"`
 	At   netip.AddrPort `yaml:"at"`
 }
 
-// Watch gives a class to packets without a mark: replayed ones, and what the kernels of the lab say to each other. The
-// first that matches decides.
+// Watch assigns a class to packets without a mark, such as replayed packets and those that the
+// lab's kernels exchange. The first matching Watch applies.
 type Watch struct {
 	Class string `yaml:"class"`
-	// Match is one in the words of `tidegate help match`, e.g. "dst 192.0.2.1/32".
+	// Match selects packets in the syntax of `tidegate help match`, for example "dst 192.0.2.1/32".
 	Match string `yaml:"match"`
 }
 
-// Event is what a Sample counts.
+// Event is the kind of occurrence that a Sample counts, such as a sent or a lost packet.
 type Event string
 
-// The events. A trip is sent, and later answered or lost; all three bear the time at which it was sent, so that in each
-// bucket, once it is complete, sent is answered plus lost.
+// These are the events that a Sample can count. A trip's request counts as Sent, and later as
+// Answered or Lost. All three use the time at which the request was sent, so in a completed bucket
+// Sent equals Answered plus Lost.
 const (
 	Sent     Event = "sent"
 	Received Event = "received"
@@ -166,19 +195,23 @@ const (
 	Lost     Event = "lost"
 )
 
-// Sample is a line of JSON: what happened to a class in the 10 ms from At on. Buckets without an event have no line.
-// Lines are in the order of time but for answers, which come when it is known what became of the question.
+// Sample is one line of JSON output: the count of one event for one class in the 10 ms starting at
+// At. Empty buckets produce no line. Lines are in time order, except that the outcome of a trip's
+// request is written once it is known.
 type Sample struct {
 	At      time.Time `json:"at"`
 	Class   string    `json:"class"`
 	Event   Event     `json:"event"`
-	Packets uint64    `json:"packets"` // of trips: questions
-	Bytes   uint64    `json:"bytes"`   // of IP packets, headers included; of trips 0
-	// Total marks the closing summary: one line for each class and event, over the whole run, from At on.
+	Packets uint64    `json:"packets"` // packets, or requests for a trip
+	// Bytes is the length of the IP packets, including headers. It is 0 for trips.
+	Bytes uint64 `json:"bytes"`
+	// Total marks a line of the final summary, which covers one class and event over the whole run.
+	// At is then the start of the run.
 	Total bool `json:"total,omitempty"`
 }
 
-// Vectors returns the vectors that flows may have: all that the product knows.
+// Vectors returns the names of the vectors that a Flow may use, which are all those in
+// attack.Vectors.
 func Vectors() []attack.Vector {
 	var out []attack.Vector
 	for _, v := range attack.Vectors() {
@@ -187,8 +220,8 @@ func Vectors() []attack.Vector {
 	return out
 }
 
-// Prefix is a prefix, or an address, which may be written without a length.
+// Prefix is an IP prefix whose text form may also be a single address without a length.
 type Prefix struct{ netip.Prefix }
 
-// Ports is a range of ports: 53, or 1024-65535.
+// Ports is a port range, written as 53 or 1024-65535.
 type Ports struct{ flowspec.Range }

@@ -9,16 +9,16 @@ import (
 	"time"
 )
 
-// Send needs Linux.
+// Send returns an error, because it requires Linux.
 func Send(context.Context, Spec, io.Writer) error { return onlyLinux() }
 
-// Receive needs Linux.
+// Receive returns an error, because it requires Linux.
 func Receive(context.Context, Spec, io.Writer) error { return onlyLinux() }
 
-// Replay needs Linux.
+// Replay returns an error, because it requires Linux.
 func Replay(context.Context, Recording, io.Writer) error { return onlyLinux() }
 
-// Capture needs Linux.
+// Capture returns an error, because it requires Linux.
 func Capture(context.Context, []string, func(time.Time, []byte)) error { return onlyLinux() }
 
 func (Answer) serveHTTPS(context.Context) error { return onlyLinux() }

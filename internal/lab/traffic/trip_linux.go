@@ -22,8 +22,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// run asks again and again until the trip is over, and notes what became of each question under the time at which it was
-// asked. It returns an error if the node has no address From.
+// run sends the trip's requests on schedule, and records the outcome of each under the time at
+// which it was sent. It returns an error if this node cannot use the trip's source addresses or
+// socket options.
 func (t *Trip) run(ctx context.Context, l *ledger) error {
 	if t.From.IsValid() {
 		if err := t.own(); err != nil {
@@ -58,7 +59,8 @@ func (t *Trip) run(ctx context.Context, l *ledger) error {
 		at := time.Now()
 		l.add(at, t.Class, Sent, 1, 0)
 		asked.Go(func() {
-			// A question that was asked is waited for, also when ctx ends: what became of it is not known before.
+			// Wait for the response even if ctx is done, because the request's outcome is unknown
+			// until then.
 			ctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), at.Add(t.patience()))
 			defer cancel()
 			event := Answered
@@ -73,7 +75,7 @@ func (t *Trip) run(ctx context.Context, l *ledger) error {
 
 func (t *Trip) patience() time.Duration { return cmp.Or(t.Patience, time.Second) }
 
-// randomSource returns an address of one of some IPv4 prefixes.
+// randomSource returns a random address from one of the given IPv4 prefixes.
 func randomSource(sources []Prefix) netip.Addr {
 	prefix := sources[rand.N(len(sources))]
 	octets := prefix.Addr().As4()
@@ -81,7 +83,7 @@ func randomSource(sources []Prefix) netip.Addr {
 	return netip.AddrFrom4(octets)
 }
 
-// own sees whether From is an address of this node.
+// checkSourceAddress returns an error if t.From is not an address of this node.
 func (t *Trip) own() error {
 	c, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(t.From, 0)))
 	if err != nil {
@@ -90,7 +92,8 @@ func (t *Trip) own() error {
 	return c.Close()
 }
 
-// question returns what asks once and returns nil if there was an answer, and what ends the asking.
+// newRequester returns a function that sends one request of the trip's kind and returns nil if it
+// is answered. It also returns a function that closes any persistent connection.
 func (t *Trip) question() (ask func(context.Context) error, hangUp func()) {
 	nothing := func() {}
 	switch t.Kind {
@@ -110,7 +113,8 @@ func (t *Trip) question() (ask func(context.Context) error, hangUp func()) {
 	}
 }
 
-// dial connects a socket to where the trip goes.
+// dial connects to the trip's destination, at defaultPort unless t.Port is set. The connection gets
+// the deadline of ctx.
 func (t *Trip) dial(ctx context.Context, network string, usual uint16) (net.Conn, error) {
 	d := net.Dialer{}
 	if t.From.IsValid() {
@@ -127,7 +131,7 @@ func (t *Trip) dial(ctx context.Context, network string, usual uint16) (net.Conn
 	return c, errors.Join(c.SetDeadline(deadline))
 }
 
-// askTCP makes a whole session: handshake, request, answer, end.
+// probeTCP opens a TCP connection, sends a request, waits for its echo and closes the connection.
 func (t *Trip) askTCP(ctx context.Context) error {
 	c, err := t.dial(ctx, "tcp", 80)
 	if err != nil {
@@ -136,7 +140,7 @@ func (t *Trip) askTCP(ctx context.Context) error {
 	return errors.Join(echo(c, []byte("GET / HTTP/1.0\r\n\r\n")), c.Close())
 }
 
-// echo sends a message and wants the same back.
+// expectEcho sends a message and returns an error unless the same bytes come back.
 func echo(c net.Conn, message []byte) error {
 	if _, err := c.Write(message); err != nil {
 		return err
@@ -151,14 +155,15 @@ func echo(c net.Conn, message []byte) error {
 	return nil
 }
 
-// session is a connection that is kept.
+// bgpSession holds the persistent TCP connection of a BGP trip.
 type session struct {
 	trip *Trip
-	mu   sync.Mutex // held while a message is on its way: answers come in order
+	mu   sync.Mutex // held during an exchange, to keep order
 	conn net.Conn
 }
 
-// ask sends a KEEPALIVE. A session on which an answer is missing is lost.
+// exchangeKeepalive sends a BGP KEEPALIVE and waits for its echo, connecting first if necessary.
+// After a failure, it closes the connection, so the next call reconnects.
 func (s *session) ask(ctx context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -184,11 +189,11 @@ func (s *session) ask(ctx context.Context) error {
 
 func (s *session) close() {
 	if s.conn != nil {
-		_ = s.conn.Close() // everything was answered
+		_ = s.conn.Close() // no exchange is in progress
 	}
 }
 
-// askDNS asks for the address of a name that exists in examples only (RFC 2606).
+// probeDNS sends a DNS query for a reserved example name (RFC 2606) and waits for the response.
 func (t *Trip) askDNS(ctx context.Context) error {
 	c, err := t.dial(ctx, "udp", 53)
 	if err != nil {
@@ -219,7 +224,7 @@ func (t *Trip) askDNS(ctx context.Context) error {
 	}
 }
 
-// askPing sends an echo request and wants the reply to it.
+// probePing sends an ICMP echo request and waits for the matching reply.
 func (t *Trip) askPing(ctx context.Context) error {
 	network := "ip4:icmp"
 	any4or6 := "0.0.0.0"
@@ -266,8 +271,9 @@ func (t *Trip) askPing(ctx context.Context) error {
 	}
 }
 
-// askRouter sends a UDP packet that cannot arrive, and wants to be told why by ICMP: the kernel queues that message as an
-// error of the socket from which the packet left (ip(7): IP_RECVERR).
+// probeICMPError sends the UDP packet of a PMTUD or Traceroute trip and waits for the ICMP error
+// that it provokes. The kernel delivers that error to the sending socket's error queue (see
+// IP_RECVERR in ip(7)).
 func (t *Trip) askRouter(ctx context.Context) error {
 	c, err := t.dial(ctx, "udp", 33434)
 	if err != nil {
@@ -302,13 +308,15 @@ func (t *Trip) askRouter(ctx context.Context) error {
 		return !errors.Is(told, unix.EAGAIN)
 	})
 	if err != nil {
-		// What wakes the reader is an error of the socket, which Go may take for its own. The queue knows, also at the end.
+		// The reader is woken by a socket error, which the Go runtime may treat as a failed read.
+		// The error queue is authoritative, also after the deadline, so check it once more.
 		err = raw.Control(func(fd uintptr) { told = t.readError(int(fd)) })
 	}
 	return errors.Join(err, told)
 }
 
-// prepare has the socket keep errors, and gives the packet what ends its way.
+// setProbeOptions enables the socket's error queue. It then forbids fragmentation for a PMTUD trip,
+// or sets the TTL for a Traceroute trip.
 func (t *Trip) prepare(fd int) error {
 	level := unix.IPPROTO_IP
 	report := unix.IP_RECVERR
@@ -323,13 +331,14 @@ func (t *Trip) prepare(fd int) error {
 	if err := unix.SetsockoptInt(fd, level, report, 1); err != nil {
 		return err
 	}
-	if t.Kind == PMTUD { // sent whole although the kernel remembers that the path is narrow
+	if t.Kind == PMTUD { // ignore the kernel's cached path MTU
 		return unix.SetsockoptInt(fd, level, discover, probe)
 	}
 	return unix.SetsockoptInt(fd, level, life, t.Hops)
 }
 
-// readError returns nil if the socket was told what the trip is about.
+// readErrorQueue reads one message from the socket's error queue. It returns nil if that is the
+// ICMP error that the trip expects: "packet too big" for PMTUD, and any other for Traceroute.
 func (t *Trip) readError(fd int) error {
 	control := make([]byte, 512)
 	_, n, _, _, err := unix.Recvmsg(fd, make([]byte, mtu), control, unix.MSG_ERRQUEUE)
@@ -346,7 +355,7 @@ func (t *Trip) readError(fd int) error {
 		}
 		number, origin := syscall.Errno(uint32(m.Data[0])|uint32(m.Data[1])<<8), m.Data[4]
 		if origin != unix.SO_EE_ORIGIN_ICMP && origin != unix.SO_EE_ORIGIN_ICMP6 {
-			continue // this node's own opinion
+			continue // a local error, not an ICMP message
 		}
 		if tooBig := number == unix.EMSGSIZE; tooBig == (t.Kind == PMTUD) {
 			return nil

@@ -1,25 +1,33 @@
-// Package truth compares what an operator was told with what happened to a customer. The simulated benchmark and the drills use it.
-// It shares no code with the product.
+// Package truth checks the statuses and pages that an operator saw against the actual condition of
+// a customer. A Timeline holds both for each second, and its methods find missing pages and
+// misleading statuses.
+//
+// The simulated benchmark in integration/defence and package drill use it. It shares no code with
+// the product that it checks.
 package truth
 
 import "slices"
 
 const (
-	// pageWithin is how many seconds a customer may be offline without a page.
+	// maxUnpagedSeconds is how long a customer may be offline without a page.
 	pageWithin = 90
-	// heldWithin is how many seconds the status may say "held" while the customer is offline: the time allowed for a revision.
+	// maxHeldSeconds is how long an attack may be shown as "held" while the customer is offline. It
+	// is the time allowed for revising the status.
 	heldWithin = 30
-	// recoveredAfter is how many seconds online end an outage. The seconds of one that pulses faster are added up.
+	// recoverySeconds is how long a customer must be online for an outage to end. Outages with
+	// shorter breaks between them are added up.
 	recoveredAfter = 30
-	// checkingWithin is how many seconds the status may say "checking" while probes are clean and the usual traffic is back.
+	// maxCheckingSeconds is how long the status may remain "checking" while probes succeed and the
+	// normal traffic has returned.
 	checkingWithin = 60
-	// backWithin is the longest outage, in seconds, that is not worth a page.
+	// maxBriefOutageSeconds is the longest outage that does not justify a page.
 	backWithin = 30
-	// blameWithin is how many seconds a rule may be blamed while the customer is well: 20 of samples, and 20 against flapping.
+	// maxBlameSeconds is how long a rule may be blamed for harm while the customer is healthy: 20
+	// seconds to collect samples, and 20 to avoid flapping.
 	blameWithin = 40
 )
 
-// The ways in which a status can be untrue.
+// These are the descriptions of misleading statuses that Timeline.Untruths returns.
 const (
 	CalmWhileOffline = "is shown as protected, watching or over while it is offline"
 	CheckingTooLong  = "is shown as checking despite clean probes and returned traffic"
@@ -27,23 +35,30 @@ const (
 	PagedThoughBack  = "pages although it was back within 30 s"
 )
 
-// Moment is one second of a customer.
+// Moment holds the actual and the reported condition of a customer during one second.
 type Moment struct {
-	Offline, Well, Probed                   bool // the truth
-	Paged, Held, Calm, Checking, BlamesRule bool // what the operator is told
+	// Offline, Well and Probed are the actual condition: the customer has an outage, its legitimate
+	// traffic gets through, and its link answers probes.
+	Offline, Well, Probed bool
+	// Paged, Held, Calm, Checking and BlamesRule describe the pages and statuses that the operator
+	// sees.
+	Paged, Held, Calm, Checking, BlamesRule bool
 }
 
-// Timeline is consecutive seconds.
+// Timeline holds one Moment for each consecutive second.
 type Timeline []Moment
 
-// Case is what a timeline is judged with.
+// Case holds the properties of a scenario that relax the checks of Timeline.Untruths.
 type Case struct {
-	Delay    int  // of the export, in seconds
-	OnlyBusy bool // nothing but transfers fills the line
-	Exhausts bool // the attack may exhaust a router or a server, which the line does not show, so it may page without an outage
+	Delay int // flow export delay in seconds
+	// OnlyBusy is true if only legitimate transfers fill the line.
+	OnlyBusy bool
+	// Exhausts is true if the attack may exhaust a router or a server. The line does not show that,
+	// so a page without an outage is acceptable.
+	Exhausts bool
 }
 
-// IsCalm reports whether a status says that all is well.
+// IsCalm reports whether an incident status signals to the operator that there is no problem.
 func IsCalm(status string) bool {
 	return slices.Contains([]string{"protected", "watching", "over"}, status)
 }
@@ -53,12 +68,14 @@ func (t Timeline) Unpaged() bool {
 	return t.staysOffline(pageWithin, func(at Moment) bool { return !at.Paged })
 }
 
-// HeldOffline reports whether the attack was shown as held for too long while the customer was offline.
+// HeldOffline reports whether the attack was shown as held for too long while the customer was
+// offline.
 func (t Timeline) HeldOffline() bool {
 	return t.staysOffline(heldWithin, func(at Moment) bool { return at.Held })
 }
 
-// Untruths compares each second's status with the truth.
+// Untruths returns a description of each way in which the statuses or pages in the timeline misled
+// the operator.
 func (t Timeline) Untruths(c Case) (out []string) {
 	add := func(applies bool, text string) {
 		if applies {
@@ -80,7 +97,8 @@ func (t Timeline) Untruths(c Case) (out []string) {
 	return out
 }
 
-// lasts reports whether a condition held for more than so many seconds without a break.
+// holdsLongerThan reports whether a condition held without interruption for more than the given
+// number of seconds.
 func (t Timeline) lasts(seconds int, holds func(Moment) bool) bool {
 	run := 0
 	for _, at := range t {
@@ -95,7 +113,9 @@ func (t Timeline) lasts(seconds int, holds func(Moment) bool) bool {
 	return false
 }
 
-// staysOffline reports whether an outage had more than so many seconds while a condition held without a break.
+// offlineLongerThan reports whether the customer was offline for more than the given number of
+// seconds while a condition held without interruption. Outages less than recoverySeconds apart are
+// added up.
 func (t Timeline) staysOffline(seconds int, while func(Moment) bool) bool {
 	var offline, online int
 	for _, at := range t {
