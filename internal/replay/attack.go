@@ -67,54 +67,54 @@ type Estimate struct {
 type attackList struct {
 	attacks, harmless []*Attack
 	running           map[string]*Attack // keyed by the attack IDs of the signals
-	answers           []answer           // verdicts of the current second
+	verdicts          []signalVerdict    // verdicts of the current second
 	overflow          bool
 }
 
-type answer struct {
+type signalVerdict struct {
 	signal  *pb.Signal
 	verdict *pb.Verdict
 }
 
-func (l *attackList) judged(signal *pb.Signal, verdict *pb.Verdict) {
-	l.answers = append(l.answers, answer{signal, verdict})
+func (l *attackList) recordVerdict(signal *pb.Signal, verdict *pb.Verdict) {
+	l.verdicts = append(l.verdicts, signalVerdict{signal, verdict})
 }
 
 // update applies the current second's verdicts to the attacks. It must run after the incident store
 // has merged their signals.
-func (l *attackList) follow(p *Pipeline) {
-	if len(l.answers)+len(l.running) == 0 {
+func (l *attackList) update(p *Pipeline) {
+	if len(l.verdicts)+len(l.running) == 0 {
 		return
 	}
 	running := map[string]*Attack{}
 	reports := map[string]*incident.SignalRecord{}
 	for _, row := range p.Incidents.Rows(p.Cluster.State(), "", p.Cluster.Now()) {
-		a := l.find(&row)
+		a := l.findOrAdd(&row)
 		if a == nil {
 			continue
 		}
 		a.Incident = p.Incidents.IncidentOf(&row)
-		a.noteStatus(&row)
+		a.updateStatus(&row)
 		for _, report := range row.Reports {
 			running[report.ID] = a
 			reports[report.ID] = report
 		}
 	}
-	for _, one := range l.answers {
+	for _, one := range l.verdicts {
 		id := one.signal.GetAttackId()
 		stale := one.signal.GetRenewOnly() && !one.signal.GetListOnly()
 		fresh := one.signal.GetKind() != pb.SignalKind_SIGNAL_KIND_END && !stale
 		if a := running[id]; a != nil && fresh {
-			a.add(p.Cluster, one, reports[id].SignatureEffect)
+			a.addSignal(p.Cluster, one, reports[id].SignatureEffect)
 		}
 	}
 	l.running = running
-	l.answers = nil
+	l.verdicts = nil
 }
 
 // findOrAdd returns the Attack for a merged attack, and creates it if necessary. It moves an attack
 // that is no longer harmless to l.attacks. It returns nil if a new attack would exceed maxAttacks.
-func (l *attackList) find(row *incident.MergedAttack) *Attack {
+func (l *attackList) findOrAdd(row *incident.MergedAttack) *Attack {
 	var a *Attack
 	for _, report := range row.Reports {
 		a = cmp.Or(a, l.running[report.ID], l.running[report.PartOf])
@@ -135,7 +135,7 @@ func (l *attackList) find(row *incident.MergedAttack) *Attack {
 	return a
 }
 
-func (a *Attack) noteStatus(row *incident.MergedAttack) {
+func (a *Attack) updateStatus(row *incident.MergedAttack) {
 	switch status := row.Judge().Status; {
 	case status == incident.Over:
 		a.End = row.Effect.QuietSince
@@ -147,43 +147,43 @@ func (a *Attack) noteStatus(row *incident.MergedAttack) {
 
 // addSignal updates the attack's end, targets, peak rates, rules and description from a signal and
 // its verdict.
-func (a *Attack) add(cluster *offline.Cluster, one answer, effect *incident.SignatureEffect) {
+func (a *Attack) addSignal(cluster *offline.Cluster, one signalVerdict, effect *incident.SignatureEffect) {
 	signal := one.signal
 	verdict := one.verdict
 	a.End = cluster.Now()
 	hadRules := len(a.Rules) > 0
 	mitigation := cluster.Mitigation(verdict.GetMitigation())
-	acts := mitigation.GetPhase() == "active"
-	if acts {
-		a.OmittedRules = !addNew(&a.Rules, mitigation.GetRules()) || a.OmittedRules
+	active := mitigation.GetPhase() == "active"
+	if active {
+		a.OmittedRules = !appendUnique(&a.Rules, mitigation.GetRules()) || a.OmittedRules
 	}
-	addNew(&a.Targets, signal.GetTargets())
+	appendUnique(&a.Targets, signal.GetTargets())
 	a.PeakBits = max(a.PeakBits, signal.GetBitsPerSecond())
 	a.PeakPackets = max(a.PeakPackets, signal.GetPacketsPerSecond())
 	// Describe the attack from a signal that received rules, if there is one, and not from a signal
 	// of its fading end.
 	nearPeak := signal.GetBitsPerSecond() >= a.PeakBits/2
 	switch {
-	case acts && !hadRules:
+	case active && !hadRules:
 		a.Estimate = Estimate{}
-		a.describe(signal, verdict, effect, acts)
-	case nearPeak && acts == hadRules:
-		a.describe(signal, verdict, effect, acts)
+		a.setDescription(signal, verdict, effect, active)
+	case nearPeak && active == hadRules:
+		a.setDescription(signal, verdict, effect, active)
 	}
 }
 
-func (a *Attack) describe(signal *pb.Signal, verdict *pb.Verdict, effect *incident.SignatureEffect, acts bool) {
+func (a *Attack) setDescription(signal *pb.Signal, verdict *pb.Verdict, effect *incident.SignatureEffect, active bool) {
 	a.Vector = signal.GetVector()
 	a.Doubtful = signal.GetDoubtful()
 	a.Explanation = signal.GetExplanation()
-	isRepetition := acts && verdict.GetKind() != pb.VerdictKind_VERDICT_KIND_MITIGATED
+	isRepetition := active && verdict.GetKind() != pb.VerdictKind_VERDICT_KIND_MITIGATED
 	if !isRepetition || a.Verdict != "mitigated" {
 		a.Verdict = strings.ToLower(strings.TrimPrefix(verdict.GetKind().String(), "VERDICT_KIND_"))
 		a.Code = verdict.GetCode()
 		a.Text = verdict.GetText()
 	}
 	a.Suggested = a.Estimate.update(signal, effect)
-	if acts {
+	if active {
 		a.Verdict = "mitigated"
 		a.Suggested = nil
 	}
@@ -212,7 +212,7 @@ func (e *Estimate) update(signal *pb.Signal, effect *incident.SignatureEffect) (
 
 // appendUnique appends the texts that are not yet in list, up to maxListed entries. It reports
 // whether all of them fit.
-func addNew(list *[]string, texts []string) bool {
+func appendUnique(list *[]string, texts []string) bool {
 	for _, text := range texts {
 		if slices.Contains(*list, text) {
 			continue

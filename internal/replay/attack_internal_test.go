@@ -25,8 +25,8 @@ func TestEstimateIsThatOfObserveMode(t *testing.T) {
 		signal.Signatures = append(signal.Signatures, &pb.Signature{Match: match, AttackShare: 0.5, LegitimateShare: wrapperspb.Double(0.04)})
 	}
 	var list attackList
-	list.judged(signal, p.Cluster.Judge("d", signal, nil))
-	list.follow(p)
+	list.recordVerdict(signal, p.Cluster.Judge("d", signal, nil))
+	list.update(p)
 	s := p.Cluster.State()
 	listed := p.Incidents.Rows(s, "", p.Cluster.Now())[0].Proto(s).GetSignatureEffect().GetLegitimateShare()
 	if replayed := *list.attacks[0].Estimate.LegitimateMatched; replayed != 0.08 || listed != 0.08 {

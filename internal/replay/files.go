@@ -22,7 +22,7 @@ import (
 // of which may be zero. It calls note for each unusable file, and returns an error if a path does
 // not exist.
 func Files(ctx context.Context, paths []string, since, until time.Time, note Note) ([]Source, error) {
-	s := survey{since: since, until: until, note: note, seen: map[string]bool{}}
+	s := fileScanner{since: since, until: until, note: note, seen: map[string]bool{}}
 	for _, path := range paths {
 		if err := errors.Join(s.visit(ctx, path), ctx.Err()); err != nil {
 			return nil, err
@@ -32,7 +32,7 @@ func Files(ctx context.Context, paths []string, since, until time.Time, note Not
 }
 
 // fileScanner walks the input paths of a replay and collects a Source for each usable file.
-type survey struct {
+type fileScanner struct {
 	since, until time.Time
 	note         Note
 	// seen holds the resolved paths that were visited, so that symbolic links cause neither
@@ -43,7 +43,7 @@ type survey struct {
 
 // visit adds the file at path, or all files under it if it is a directory. It follows symbolic
 // links.
-func (s *survey) visit(ctx context.Context, path string) error {
+func (s *fileScanner) visit(ctx context.Context, path string) error {
 	info, err := os.Stat(path)
 	if err != nil {
 		return err
@@ -76,10 +76,10 @@ func (s *survey) visit(ctx context.Context, path string) error {
 	return nil
 }
 
-func (s *survey) addFile(ctx context.Context, path string, info os.FileInfo) {
+func (s *fileScanner) addFile(ctx context.Context, path string, info os.FileInfo) {
 	source, err := s.openFile(ctx, path, info)
 	switch {
-	case errors.Is(err, errOutside):
+	case errors.Is(err, errOutsidePeriod):
 	case source.Read == nil:
 		s.note("%s was left out: %v", path, err)
 	case err != nil:
@@ -91,13 +91,13 @@ func (s *survey) addFile(ctx context.Context, path string, info os.FileInfo) {
 }
 
 var (
-	errEmpty   = errors.New("it has no flows")
-	errOutside = errors.New("it is outside the period")
+	errEmpty         = errors.New("it has no flows")
+	errOutsidePeriod = errors.New("it is outside the period")
 )
 
 // openFile detects the format of a file and returns a Source for it. For a damaged file that is
 // partly usable, it returns both a Source and an error.
-func (s *survey) openFile(ctx context.Context, path string, info os.FileInfo) (Source, error) {
+func (s *fileScanner) openFile(ctx context.Context, path string, info os.FileInfo) (Source, error) {
 	if !info.Mode().IsRegular() {
 		return Source{}, errors.New("it is not a regular file; write the stream to one first")
 	}
@@ -134,7 +134,7 @@ func (s *survey) openFile(ctx context.Context, path string, info os.FileInfo) (S
 	// packet is newer than its file. The margin keeps earlier files that may hold the templates for
 	// the flows.
 	if written := info.ModTime(); written.After(source.Start) && written.Add(decode.RefreshTime).Before(s.since) {
-		return Source{}, errOutside
+		return Source{}, errOutsidePeriod
 	}
 	source.Read = func(_ context.Context, note Note, each func(*Event) bool) {
 		if err := readCapture(path, source.Size, note, each); err != nil {
@@ -144,11 +144,11 @@ func (s *survey) openFile(ctx context.Context, path string, info os.FileInfo) (S
 	return source, nil
 }
 
-func (s *survey) nfdumpSource(ctx context.Context, source Source) (Source, error) {
+func (s *fileScanner) nfdumpSource(ctx context.Context, source Source) (Source, error) {
 	from, to, known := nfdump.Period(source.Name)
 	tooLate := !s.until.IsZero() && from.After(s.until)
 	if known && (to.Before(s.since) || tooLate) {
-		return Source{}, errOutside
+		return Source{}, errOutsidePeriod
 	}
 	file, err := nfdump.Open(ctx, source.Name)
 	if file.Flows == 0 && err == nil {
@@ -201,7 +201,7 @@ func (r *countingReader) Read(p []byte) (int, error) {
 
 // isFlowExport reports whether a UDP payload starts with the version number of sFlow v5, NetFlow v5
 // or v9, or IPFIX.
-func isExport(payload []byte) bool {
+func isFlowExport(payload []byte) bool {
 	if len(payload) < 4 {
 		return false
 	}
@@ -227,7 +227,7 @@ func readCapture(path string, size float64, note Note, each func(*Event) bool) e
 	wanted := true
 	datagrams := capture.Reassembler{Each: func(d capture.Datagram) {
 		switch {
-		case !isExport(d.Payload):
+		case !isFlowExport(d.Payload):
 			other++
 			return
 		case d.LacksFragments:

@@ -14,8 +14,8 @@ import (
 // missed, so that an empty result is not mistaken for a quiet network.
 func (p *player) noteGaps() {
 	note := p.result.Note
-	if p.bad > 0 {
-		note("%s could not be decoded, or only in part; the first %v", format.Plural(p.bad, "datagram"), p.firstBad)
+	if p.badDatagrams > 0 {
+		note("%s could not be decoded, or only in part; the first %v", format.Plural(p.badDatagrams, "datagram"), p.firstDecodeError)
 	}
 	if sets := p.pipeline.Decoder.Counts.WithoutTemplate; sets > 0 {
 		note("%d sets of flows were left out, because their template did not come in time", sets)
@@ -23,8 +23,8 @@ func (p *player) noteGaps() {
 	if n := p.pipeline.Decoder.Counts.TooMany; n > 0 {
 		note("%d datagrams or records were left out, because there are too many exporters", n)
 	}
-	if p.late > 0 {
-		note("%d records were left out, because they come after flows that are more than %s newer; sort a capture with reordercap", p.late, maxLateness)
+	if p.lateRecords > 0 {
+		note("%d records were left out, because they come after flows that are more than %s newer; sort a capture with reordercap", p.lateRecords, maxLateness)
 	}
 	if n := len(p.list.harmless); n > 0 {
 		note("%s not listed: -o json has them", format.Plural(n, "harmless surge"))
@@ -35,8 +35,8 @@ func (p *player) noteGaps() {
 	if p.result.PageCount > maxPages {
 		note("only the first %d pages are listed; all are counted", maxPages)
 	}
-	if p.unchecked != "" {
-		note("pages may be missing, because the harm check failed at times: %s", p.unchecked)
+	if p.harmCheckFailure != "" {
+		note("pages may be missing, because the harm check failed at times: %s", p.harmCheckFailure)
 	}
 	for u := range p.pipeline.Cluster.State().Upstreams() {
 		note("flows do not show the load of the transit circuit from %s, so a flood that fills only that circuit may be missing", u.Name)

@@ -38,7 +38,7 @@ type Paging struct {
 
 // recordAlerts starts, extends and ends pages according to the pipeline's current alerts. It must
 // be called once per simulated second.
-func (g *Paging) follow(p *Pipeline) {
+func (g *Paging) recordAlerts(p *Pipeline) {
 	const week = 7 * 24 * time.Hour
 	now := p.Cluster.Now()
 	for _, alert := range p.Alerts() {
@@ -52,17 +52,17 @@ func (g *Paging) follow(p *Pipeline) {
 			for m := range p.Cluster.State().ActiveOf(inventory.CustomerID(page.Customer)) {
 				page.Uncertain = page.Uncertain || m.Announced()
 			}
-			g.add(victim, page)
+			g.addPage(victim, page)
 		}
 		page.End = now
-		addNew(&page.Alerts, []string{alert.Labels["alertname"]})
+		appendUnique(&page.Alerts, []string{alert.Labels["alertname"]})
 	}
 	maps.DeleteFunc(g.firing, func(_ string, page *Page) bool { return page.End.Before(now) })
 	g.Seconds++
 	g.PagesPerWeek = float64(g.PageCount) * week.Seconds() / float64(g.Seconds)
 }
 
-func (g *Paging) add(victim string, page *Page) {
+func (g *Paging) addPage(victim string, page *Page) {
 	g.firing[victim] = page
 	g.PageCount++
 	if page.Uncertain {

@@ -74,11 +74,11 @@ type Pipeline struct {
 	// flows already account for.
 	Flows, Duplicates uint64
 
-	judged   func(*pb.Signal, *pb.Verdict)
-	probes   func(customer string) congestion.Probes
-	recorded bool
-	sieve    *collector.Sieve
-	received time.Time // arrival time of the current event
+	onVerdict func(*pb.Signal, *pb.Verdict)
+	probes    func(customer string) congestion.Probes
+	recorded  bool
+	sieve     *collector.Sieve
+	received  time.Time // arrival time of the current event
 	// feed identifies the current datagram's stream by its destination port and protocol version.
 	feed          uint16
 	delay         time.Duration // lateness of the current event
@@ -94,14 +94,14 @@ func NewPipeline(cfg Config, start time.Time, log *slog.Logger) (*Pipeline, erro
 	if err != nil {
 		return nil, err
 	}
-	p := &Pipeline{Detector: detect.New(cfg.Detect, log), Cluster: cluster, judged: cfg.Judged, probes: cfg.Probes, recorded: cfg.Recorded}
+	p := &Pipeline{Detector: detect.New(cfg.Detect, log), Cluster: cluster, onVerdict: cfg.Judged, probes: cfg.Probes, recorded: cfg.Recorded}
 	p.sieve = collector.NewSieve(cfg.Detect.Memory/duplicatesShare, hashSeed, p.Detector.Calm)
 	p.Ports = ports.New(p.Detector.AddPort)
 	cfg.Decode.Counters = p.Ports.Add
 	cfg.Decode.HashSeed = hashSeed
-	p.Decoder = decode.New(cfg.Decode, log, p.flow)
+	p.Decoder = decode.New(cfg.Decode, log, p.processFlow)
 	p.watchIncidents(cfg, log)
-	return p, p.poll(context.Background(), start)
+	return p, p.refreshInventory(context.Background(), start)
 }
 
 // watchIncidents creates the incident store and its analyzer, and connects them to the cluster as a
@@ -131,12 +131,12 @@ func (p *Pipeline) watchIncidents(cfg Config, log *slog.Logger) {
 // Datagram processes an export datagram that arrived from an exporter at the given time. If it
 // returns a decoding error, the flows before the damaged part have still been processed.
 func (p *Pipeline) Datagram(from netip.Addr, at time.Time, datagram []byte) error {
-	return p.read(&Event{From: netip.AddrPortFrom(from, 0), At: at, Datagram: datagram}, at)
+	return p.processEvent(&Event{From: netip.AddrPortFrom(from, 0), At: at, Datagram: datagram}, at)
 }
 
 // processEvent decodes an event and processes its flows at the simulated time now, which may be
 // later than e.At.
-func (p *Pipeline) read(e *Event, now time.Time) error {
+func (p *Pipeline) processEvent(e *Event, now time.Time) error {
 	p.received = now
 	p.delay = now.Sub(e.At)
 	p.feed = 0
@@ -162,7 +162,7 @@ func (p *Pipeline) read(e *Event, now time.Time) error {
 
 // processFlow receives a flow from the decoder. Unless the duplicate filter drops the flow, it
 // passes it to the detector and the flow store.
-func (p *Pipeline) flow(f *decode.Flow) {
+func (p *Pipeline) processFlow(f *decode.Flow) {
 	at := p.received
 	p.Flows++
 	if p.sieve.Keeps(at, f, p.feed) {
@@ -181,7 +181,7 @@ func (p *Pipeline) flow(f *decode.Flow) {
 func (p *Pipeline) Step(ctx context.Context, now time.Time) error {
 	p.Cluster.Advance(now)
 	if !now.Before(p.nextInventory) {
-		if err := p.poll(ctx, now); err != nil {
+		if err := p.refreshInventory(ctx, now); err != nil {
 			return err
 		}
 	}
@@ -192,7 +192,7 @@ func (p *Pipeline) Step(ctx context.Context, now time.Time) error {
 		}
 		p.Detector.SetProbes(wanted)
 	}
-	_, err := p.Detector.Step(ctx, now, connection{p.Cluster, p.judged})
+	_, err := p.Detector.Step(ctx, now, offlineConnection{p.Cluster, p.onVerdict})
 	if p.samples != nil {
 		p.samples.Advance(now)
 	}
@@ -206,7 +206,7 @@ func (p *Pipeline) Alerts() []notify.Alert {
 	return notify.TrafficAlerts(p.Cluster.State(), p.Incidents, p.Cluster.Now())
 }
 
-func (p *Pipeline) poll(ctx context.Context, now time.Time) error {
+func (p *Pipeline) refreshInventory(ctx context.Context, now time.Time) error {
 	p.nextInventory = now.Add(inventoryInterval)
 	inventory, err := p.Cluster.Targets(ctx)
 	if err == nil && !proto.Equal(inventory, p.inventory) {
@@ -218,23 +218,23 @@ func (p *Pipeline) poll(ctx context.Context, now time.Time) error {
 }
 
 // offlineConnection connects the detector to the simulated cluster, in place of an API client.
-type connection struct {
+type offlineConnection struct {
 	*offline.Cluster
-	judged func(*pb.Signal, *pb.Verdict)
+	onVerdict func(*pb.Signal, *pb.Verdict)
 }
 
-func (c connection) Report(_ context.Context, signals ...*pb.Signal) ([]*pb.Verdict, error) {
+func (c offlineConnection) Report(_ context.Context, signals ...*pb.Signal) ([]*pb.Verdict, error) {
 	verdicts := make([]*pb.Verdict, len(signals))
 	for i, signal := range signals {
 		verdicts[i] = c.Judge(offline.Detector, signal, nil)
-		if c.judged != nil {
-			c.judged(signal, verdicts[i])
+		if c.onVerdict != nil {
+			c.onVerdict(signal, verdicts[i])
 		}
 	}
 	return verdicts, nil
 }
 
 // ReportOnce is the same as Report, because the simulated cluster needs no retries.
-func (c connection) ReportOnce(ctx context.Context, signals ...*pb.Signal) ([]*pb.Verdict, error) {
+func (c offlineConnection) ReportOnce(ctx context.Context, signals ...*pb.Signal) ([]*pb.Verdict, error) {
 	return c.Report(ctx, signals...)
 }

@@ -16,7 +16,7 @@ import (
 const (
 	// maxSimulatedGap is how much of a gap in the flows is simulated second by second. The rest of
 	// the gap is skipped.
-	longestPause = 10 * time.Minute
+	maxSimulatedGap = 10 * time.Minute
 	// maxLateness is how far a record may lag behind the simulated clock and still be processed. A
 	// collector that reads Kafka has the same limit.
 	maxLateness = kafka.MaxLag
@@ -76,9 +76,9 @@ type player struct {
 	list     attackList
 	nextTick time.Time
 
-	late, bad int
-	firstBad  error
-	unchecked string // first reason why the harm check failed
+	lateRecords, badDatagrams int
+	firstDecodeError          error
+	harmCheckFailure          string // first reason why the harm check failed
 }
 
 // Run replays the sources and stores the outcome in result. If ctx is cancelled, result holds the
@@ -107,7 +107,7 @@ func (p *player) play(ctx context.Context) error {
 		case e == nil:
 			return ctx.Err()
 		case e.At.Before(p.Since):
-			if err := p.prime(e); err != nil {
+			if err := p.loadTemplates(e); err != nil {
 				return err
 			}
 			continue
@@ -117,7 +117,7 @@ func (p *player) play(ctx context.Context) error {
 		if err := p.advance(ctx, e.At); err != nil {
 			return err
 		}
-		p.take(e)
+		p.processEvent(e)
 	}
 }
 
@@ -127,11 +127,11 @@ func (p *player) advance(ctx context.Context, to time.Time) error {
 	if p.nextTick.IsZero() {
 		return p.begin(to.UTC())
 	}
-	if pause := to.Sub(p.result.To); pause > longestPause {
+	if pause := to.Sub(p.result.To); pause > maxSimulatedGap {
 		p.result.Note("there are no flows for %s after %s", pause.Round(time.Second), p.result.To.Format(time.RFC3339))
 	}
 	for !to.Before(p.nextTick) {
-		if p.nextTick.Sub(p.result.To) > longestPause {
+		if p.nextTick.Sub(p.result.To) > maxSimulatedGap {
 			p.nextTick = to.UTC().Truncate(time.Second)
 		}
 		if err := p.tick(ctx); err != nil {
@@ -142,10 +142,10 @@ func (p *player) advance(ctx context.Context, to time.Time) error {
 }
 
 // ensurePipeline creates the pipeline with its clock at start, unless it already exists.
-func (p *player) open(start time.Time) (err error) {
+func (p *player) ensurePipeline(start time.Time) (err error) {
 	if p.pipeline == nil {
 		cfg := p.Config
-		cfg.Judged = p.list.judged
+		cfg.Judged = p.list.recordVerdict
 		cfg.Measure = true
 		cfg.Recorded = true
 		p.pipeline, err = NewPipeline(cfg, start, slog.New(&noteHandler{note: p.result.Note, seen: map[string]bool{}}))
@@ -155,11 +155,11 @@ func (p *player) open(start time.Time) (err error) {
 
 // loadTemplates reads the templates and sampling rates from a datagram that precedes the replayed
 // period.
-func (p *player) prime(e *Event) error {
+func (p *player) loadTemplates(e *Event) error {
 	if e.Datagram == nil {
 		return nil
 	}
-	if err := p.open(p.Since.UTC()); err != nil {
+	if err := p.ensurePipeline(p.Since.UTC()); err != nil {
 		return err
 	}
 	// Decoding errors outside the period are not worth a note.
@@ -168,7 +168,7 @@ func (p *player) prime(e *Event) error {
 }
 
 func (p *player) begin(start time.Time) error {
-	if err := p.open(start); err != nil {
+	if err := p.ensurePipeline(start); err != nil {
 		return err
 	}
 	p.list = attackList{attacks: []*Attack{}}
@@ -188,34 +188,34 @@ func (p *player) tick(ctx context.Context) error {
 	p.nextTick = p.nextTick.Add(time.Second)
 	p.result.Flows = p.pipeline.Flows
 	p.result.Duplicates = p.pipeline.Duplicates
-	p.list.follow(p.pipeline)
-	p.result.follow(p.pipeline)
-	p.unchecked = cmp.Or(p.unchecked, p.pipeline.Incidents.Unchecked())
+	p.list.update(p.pipeline)
+	p.result.recordAlerts(p.pipeline)
+	p.harmCheckFailure = cmp.Or(p.harmCheckFailure, p.pipeline.Incidents.Unchecked())
 	p.result.Harmless = p.list.harmless
 	p.result.Attacks = p.list.attacks
 	if p.Progress != nil {
-		p.Progress(p.result, p.input.done())
+		p.Progress(p.result, p.input.progress())
 	}
 	return nil
 }
 
 // processEvent passes an event to the pipeline, unless it is more than maxLateness old. It counts
 // late events and decoding errors.
-func (p *player) take(e *Event) {
+func (p *player) processEvent(e *Event) {
 	if e.At.After(p.result.To) {
 		p.result.To = e.At.UTC()
 	}
 	now := p.result.To
 	if now.Sub(e.At) > maxLateness {
-		p.late++
+		p.lateRecords++
 		return
 	}
-	err := p.pipeline.read(e, now)
+	err := p.pipeline.processEvent(e, now)
 	if err == nil {
 		return
 	}
-	p.bad++
-	if p.firstBad == nil {
-		p.firstBad = fmt.Errorf("from %s at %s: %w", e.From.Addr(), now.Format(time.RFC3339), err)
+	p.badDatagrams++
+	if p.firstDecodeError == nil {
+		p.firstDecodeError = fmt.Errorf("from %s at %s: %w", e.From.Addr(), now.Format(time.RFC3339), err)
 	}
 }

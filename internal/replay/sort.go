@@ -40,7 +40,7 @@ func (s Source) sorted(length int) Source {
 		runs := newMerger(spool.runs)
 		defer runs.close()
 		for e := runs.next(ctx, note); e != nil; e = runs.next(ctx, note) {
-			e.Done = runs.done()
+			e.Done = runs.progress()
 			if !each(e) {
 				return
 			}

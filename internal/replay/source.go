@@ -40,12 +40,12 @@ type Note func(format string, args ...any)
 
 // maxTimeJump is the largest time step between two events that is accepted without confirmation by
 // the following event.
-const maxJump = time.Minute
+const maxTimeJump = time.Minute
 
 // plausibleEvents returns the source's events, but drops an event whose timestamp is far from those
 // of both its neighbours and out of order. A single corrupt timestamp would otherwise advance the
 // simulated clock permanently.
-func (s Source) events(ctx context.Context, note Note) iter.Seq[*Event] {
+func (s Source) plausibleEvents(ctx context.Context, note Note) iter.Seq[*Event] {
 	return func(yield func(*Event) bool) {
 		var last time.Time
 		var held *Event
@@ -55,7 +55,7 @@ func (s Source) events(ctx context.Context, note Note) iter.Seq[*Event] {
 		s.Read(ctx, named, func(e *Event) bool {
 			if held != nil {
 				movesOn := held.At.After(last) && !e.At.Before(held.At)
-				if movesOn || e.At.Sub(held.At).Abs() <= maxJump {
+				if movesOn || e.At.Sub(held.At).Abs() <= maxTimeJump {
 					last = held.At
 					stopped = !yield(held)
 				} else {
@@ -65,7 +65,7 @@ func (s Source) events(ctx context.Context, note Note) iter.Seq[*Event] {
 			}
 			switch {
 			case stopped:
-			case e.At.Sub(last).Abs() > maxJump:
+			case e.At.Sub(last).Abs() > maxTimeJump:
 				held = new(*e)
 				held.Datagram = slices.Clone(e.Datagram)
 			default:
@@ -94,15 +94,15 @@ type cursor struct {
 // merger merges the events of several sources in time order. It keeps only the sources open that
 // overlap in time.
 type merger struct {
-	waiting         []Source // sorted by start time
+	unopened        []Source // sorted by start time
 	open            []*cursor
-	taken           *cursor // source of the last returned event
+	current         *cursor // source of the last returned event
 	total, finished float64 // sums of Source.Size
 }
 
 func newMerger(sources []Source) *merger {
-	m := &merger{waiting: slices.Clone(sources)}
-	slices.SortStableFunc(m.waiting, func(a, b Source) int { return a.Start.Compare(b.Start) })
+	m := &merger{unopened: slices.Clone(sources)}
+	slices.SortStableFunc(m.unopened, func(a, b Source) int { return a.Start.Compare(b.Start) })
 	for _, source := range sources {
 		m.total += source.Size
 	}
@@ -111,26 +111,26 @@ func newMerger(sources []Source) *merger {
 
 // next returns the earliest remaining event, or nil if all sources are exhausted.
 func (m *merger) next(ctx context.Context, note Note) *Event {
-	if m.taken != nil {
-		m.advance(m.taken)
+	if m.current != nil {
+		m.advance(m.current)
 	}
 	for {
-		m.taken = nil
+		m.current = nil
 		for _, c := range m.open {
-			if m.taken == nil || c.event.At.Before(m.taken.event.At) {
-				m.taken = c
+			if m.current == nil || c.event.At.Before(m.current.event.At) {
+				m.current = c
 			}
 		}
-		moreWaiting := len(m.waiting) > 0
-		if m.taken == nil && !moreWaiting {
+		moreWaiting := len(m.unopened) > 0
+		if m.current == nil && !moreWaiting {
 			return nil
 		}
-		if m.taken != nil && (!moreWaiting || m.taken.event.At.Before(m.waiting[0].Start)) {
-			return m.taken.event
+		if m.current != nil && (!moreWaiting || m.current.event.At.Before(m.unopened[0].Start)) {
+			return m.current.event
 		}
-		c := &cursor{size: m.waiting[0].Size}
-		c.next, c.stop = iter.Pull(m.waiting[0].events(ctx, note))
-		m.waiting = m.waiting[1:]
+		c := &cursor{size: m.unopened[0].Size}
+		c.next, c.stop = iter.Pull(m.unopened[0].plausibleEvents(ctx, note))
+		m.unopened = m.unopened[1:]
 		m.open = append(m.open, c)
 		m.advance(c)
 	}
@@ -146,7 +146,7 @@ func (m *merger) advance(c *cursor) {
 }
 
 // progress returns the fraction of the whole input that has been read.
-func (m *merger) done() float64 {
+func (m *merger) progress() float64 {
 	done := m.finished
 	for _, c := range m.open {
 		done += c.size * c.event.Done

@@ -38,7 +38,7 @@ func policyAdvice(s *policy.State, detectors []string) []*pb.Advice {
 // proposal" to accept the detector's proposals.
 func proposalAdvice(s *policy.State) []*pb.Advice {
 	var names []string
-	for _, p := range policies(s) {
+	for _, p := range allPolicies(s) {
 		if p.Require == inventory.RequireProposal {
 			return nil
 		}
@@ -80,7 +80,7 @@ func confidenceAdvice(s *policy.State, detectors []string) (out []*pb.Advice) {
 			switch {
 			case s.HasLegacyConfidence(ref):
 				legacy = append(legacy, ref.String())
-			case startsAbove(s, ref, flood):
+			case thresholdPreventsStart(s, ref, flood):
 				high = append(high, ref.String())
 			}
 		}
@@ -98,7 +98,7 @@ func confidenceAdvice(s *policy.State, detectors []string) (out []*pb.Advice) {
 // thresholdPreventsStart reports whether a document's confidence threshold prevents a signal with
 // the given confidence from starting a mitigation. A high threshold for a later escalation step,
 // such as a blackhole, is normal and needs no advice.
-func startsAbove(s *policy.State, ref inventory.DocumentRef, confidence float64) bool {
+func thresholdPreventsStart(s *policy.State, ref inventory.DocumentRef, confidence float64) bool {
 	if ref.Kind == inventory.KindSafeguards {
 		floors := s.Safeguards().MinConfidence
 		return max(floors.Discard, floors.Rate) > confidence

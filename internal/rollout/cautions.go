@@ -46,10 +46,10 @@ func Cautions(s *policy.State, collectors *collectorhealth.Registry, applied []i
 		collectorhealth.NewAdvice("", changed[inventory.DetectionObserve], "The detection mode of %s becomes observe."),
 		collectorhealth.NewAdvice("", dropped, "This removes detection.mode from %s, which may start or stop automatic mitigation. See tidegate detector status."),
 		collectorhealth.NewAdvice("", ignored, "The detection.mode of %s has no effect: tidegate detector live or observe has set the other mode since."),
-		collectorhealth.NewAdvice("", keptModes(s, applied, detectors),
+		collectorhealth.NewAdvice("", customersKeepingMode(s, applied, detectors),
 			"These customers keep the mode that an earlier tidegate detector live or observe gave them: %s. See tidegate detector trial."),
 		collectorhealth.UnusedSettings(applied, detectors),
-		collectors.Overrides(statedLive(s, applied, detectors)),
+		collectors.Overrides(customersRequestedLive(s, applied, detectors)),
 	)
 	for _, advice := range all {
 		out = append(out, strings.TrimSuffix(advice.GetText(), ".")) // clients add the full stop
@@ -60,7 +60,7 @@ func Cautions(s *policy.State, collectors *collectorhealth.Registry, applied []i
 // customersKeepingMode returns the IDs of the customers that keep a detection mode set by an
 // earlier command, where that may be unexpected. Either the mode differs from a new mode in a
 // Detector document, or the customer was deleted and is being added again.
-func keptModes(s *policy.State, documents []inventory.Document, detectors []string) (ids []string) {
+func customersKeepingMode(s *policy.State, documents []inventory.Document, detectors []string) (ids []string) {
 	for _, d := range documents {
 		ref := d.Ref()
 		_, exists := s.Document(ref)
@@ -86,7 +86,7 @@ func keptModes(s *policy.State, documents []inventory.Document, detectors []stri
 // customersRequestedLive returns the IDs of the customers for which the documents set the detection
 // mode to mitigate: in their own document, or in a Detector document if they have no mode of their
 // own.
-func statedLive(s *policy.State, documents []inventory.Document, detectors []string) (ids []string) {
+func customersRequestedLive(s *policy.State, documents []inventory.Document, detectors []string) (ids []string) {
 	for _, d := range documents {
 		switch {
 		case inventory.DetectionOf(d).Mode != inventory.DetectionMitigate:

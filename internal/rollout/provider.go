@@ -17,7 +17,7 @@ func providerCautions(s *policy.State, applied []inventory.Document) (out []stri
 		if !r.Provider {
 			continue
 		}
-		if added := addedSpace(s, applied); len(added) > 0 {
+		if added := newOfficialPrefixes(s, applied); len(added) > 0 {
 			out = append(out, fmt.Sprintf("The provider's filter on %s may reject rules for %s; send it the new output of tidegate router setup %[1]s",
 				r.Name, space.List(added)))
 		}
@@ -27,7 +27,7 @@ func providerCautions(s *policy.State, applied []inventory.Document) (out []stri
 
 // newOfficialPrefixes returns the address space in the applied customers' official prefixes that is
 // not yet an official prefix of any customer.
-func addedSpace(s *policy.State, applied []inventory.Document) []netip.Prefix {
+func newOfficialPrefixes(s *policy.State, applied []inventory.Document) []netip.Prefix {
 	var before, after []netip.Prefix
 	for _, d := range applied {
 		if c, ok := d.(*inventory.Customer); ok {

@@ -49,20 +49,20 @@ func Trial(f Facts, customers []string) *pb.GetTrialResponse {
 		if !in.GetObserveMode() || !selected(in.GetCustomer()) {
 			continue
 		}
-		count(out.GetTally(), in)
+		countIncident(out.GetTally(), in)
 		if own, ok := tallies[in.GetCustomer()]; ok {
-			count(own, in)
+			countIncident(own, in)
 		}
 	}
 	out.Total = uint32(len(out.GetCustomers()))
-	out.Missing = slices.Concat(f.missingInNetwork(), f.withoutPolicy(selected), capacityAdvice(f.State, selected), f.missingDetection(out.GetCustomers()))
-	out.Missing = slices.Concat(out.GetMissing(), f.missedHarm(selected), f.observedByDocument(selected))
+	out.Missing = slices.Concat(f.setupAdvice(), f.noPolicyAdvice(selected), capacityAdvice(f.State, selected), f.detectionAdvice(out.GetCustomers()))
+	out.Missing = slices.Concat(out.GetMissing(), f.missedHarmAdvice(selected), f.observeModeAdvice(selected))
 	return out
 }
 
 // missedHarmAdvice lists the incidents that harmed a selected customer but were neither mitigated
 // nor reported in observe mode, such as floods that no detector reported.
-func (f Facts) missedHarm(selected func(customer string) bool) []*pb.Advice {
+func (f Facts) missedHarmAdvice(selected func(customer string) bool) []*pb.Advice {
 	var ids []string
 	for _, in := range f.Incidents {
 		handled := in.GetObserveMode() || len(in.GetMitigations()) > 0 || in.GetMark().GetNotAnAttack()
@@ -77,7 +77,7 @@ func (f Facts) missedHarm(selected func(customer string) bool) []*pb.Advice {
 
 // observeModeAdvice lists the selected customers whose own document sets observe mode. Going live
 // overrides that mode, although an admin may have meant to keep it.
-func (f Facts) observedByDocument(selected func(customer string) bool) []*pb.Advice {
+func (f Facts) observeModeAdvice(selected func(customer string) bool) []*pb.Advice {
 	var names []string
 	for c := range f.State.Customers() {
 		observed := c.Detection.Mode == inventory.DetectionObserve && f.State.CustomerMode(c) == inventory.DetectionObserve
@@ -88,7 +88,7 @@ func (f Facts) observedByDocument(selected func(customer string) bool) []*pb.Adv
 	return collectorhealth.NewAdvice("observed_by_document", names, "Customers whose own document asks for observe mode: %s. Going live overrides that.")
 }
 
-func count(tally *pb.TrialTally, in *pb.Incident) {
+func countIncident(tally *pb.TrialTally, in *pb.Incident) {
 	switch {
 	case in.GetKind() == pb.IncidentKind_INCIDENT_KIND_HARMLESS:
 		tally.Harmless++
@@ -103,12 +103,12 @@ func count(tally *pb.TrialTally, in *pb.Incident) {
 
 // setupAdvice lists the problems of the whole installation that matter before going live, such as a
 // missing collector, policy, router or alert receiver.
-func (f Facts) missingInNetwork() (out []*pb.Advice) {
+func (f Facts) setupAdvice() (out []*pb.Advice) {
 	add := func(kind, text string) { out = append(out, &pb.Advice{Kind: kind, Text: text}) }
 	if f.Collectors.Empty() {
 		add("no_collector", "No collector has reported. Set one up with tidegate init --exporter ADDRESS.")
 	}
-	if len(policies(f.State)) == 0 {
+	if len(allPolicies(f.State)) == 0 {
 		add("no_policy", "There is no policy, so no attack would get a rule. Apply the output of tidegate policy defaults.")
 	}
 	if _, frozen := f.State.Frozen(); frozen {
@@ -134,8 +134,8 @@ func (f Facts) missingInNetwork() (out []*pb.Advice) {
 // noPolicyAdvice lists the selected customers that would get no automatic rule when live, because
 // they have opted out or no policy acts on their attacks. It returns nil if there are no policies
 // or no collectors.
-func (f Facts) withoutPolicy(selected func(customer string) bool) []*pb.Advice {
-	all := policies(f.State)
+func (f Facts) noPolicyAdvice(selected func(customer string) bool) []*pb.Advice {
+	all := allPolicies(f.State)
 	detectors := f.Collectors.Detectors()
 	if len(all) == 0 || len(detectors) == 0 {
 		return nil
@@ -158,7 +158,7 @@ func (f Facts) withoutPolicy(selected func(customer string) bool) []*pb.Advice {
 
 // detectionAdvice lists the customers whose state is not "watched", and adds the collectors' advice
 // about overridden modes.
-func (f Facts) missingDetection(customers []*pb.CustomerTrial) []*pb.Advice {
+func (f Facts) detectionAdvice(customers []*pb.CustomerTrial) []*pb.Advice {
 	var all, unwatched []string
 	for _, c := range customers {
 		id := c.GetDetection().GetCustomer()
@@ -172,7 +172,7 @@ func (f Facts) missingDetection(customers []*pb.CustomerTrial) []*pb.Advice {
 	return append(advice, f.Collectors.Overrides(all)...)
 }
 
-func policies(s *policy.State) (out []*inventory.Policy) {
+func allPolicies(s *policy.State) (out []*inventory.Policy) {
 	for d := range s.Documents(inventory.KindPolicy) {
 		if p, ok := d.(*inventory.Policy); ok {
 			out = append(out, p)

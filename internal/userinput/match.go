@@ -11,7 +11,7 @@ import (
 
 // maxMatches limits the number of pieces into which a text is split, to bound the work. It is
 // higher than the number of matches that a request may have.
-const maxPieces = 256
+const maxMatches = 256
 
 // separator matches the separator between two alternative matches: a semicolon, optionally followed
 // by "or". With "or", the semicolon cannot be mistaken for the end of a condition.
@@ -20,7 +20,7 @@ const maxPieces = 256
 var separator = spelling.Pattern(`;(?i:\s*or\s)?`)
 
 // Matches splits a text into its alternative matches.
-func Matches(text string) []string { return separator().Split(text, maxPieces) }
+func Matches(text string) []string { return separator().Split(text, maxMatches) }
 
 // JoinMatches joins alternative matches of one address family into a text for which MatchWarning
 // returns no warning. If necessary, it prefixes each match with the family. It does not use "or",
@@ -37,7 +37,7 @@ func JoinMatches(family flowspec.Family, matches []string) string {
 // it, where a semicolon ends each condition of one rule. It returns "" if the result is not a valid
 // match.
 func OneMatch(text string) string {
-	joined := strings.Join(pieces(text), " ")
+	joined := strings.Join(trimmedMatches(text), " ")
 	if !isMatch(joined) {
 		return ""
 	}
@@ -48,16 +48,16 @@ func OneMatch(text string) string {
 // one rule. That is the case if two adjacent matches would also be valid as a single match and have
 // no "or" between them. Otherwise it returns "".
 func MatchDoubt(text string) string {
-	all := pieces(text)
-	separators := separator().FindAllString(text, maxPieces)
+	all := trimmedMatches(text)
+	separators := separator().FindAllString(text, maxMatches)
 	matches := Matches(text)
 	for i := range len(matches) - 1 {
-		if separators[i] != ";" || !complement(matches[i], matches[i+1]) {
+		if separators[i] != ";" || !formSingleMatch(matches[i], matches[i+1]) {
 			continue
 		}
 		one := OneMatch(text)
 		if one == "" {
-			one = strings.Join(pieces(matches[i]+";"+matches[i+1]), " ")
+			one = strings.Join(trimmedMatches(matches[i]+";"+matches[i+1]), " ")
 		}
 		return fmt.Sprintf("a semicolon means OR, so these are %d separate matches, and %q alone is enough. "+
 			"To combine conditions in one rule, write %q. For separate rules, write %q",
@@ -68,13 +68,13 @@ func MatchDoubt(text string) string {
 
 // formSingleMatch reports whether two valid matches are also valid when joined into one. They are
 // not if both specify the address family or the same component.
-func complement(first, second string) bool {
+func formSingleMatch(first, second string) bool {
 	return isMatch(first) && isMatch(second) && OneMatch(first+";"+second) != ""
 }
 
 // trimmedMatches splits text into its alternative matches, trims white space from them and drops
 // the empty ones.
-func pieces(text string) (out []string) {
+func trimmedMatches(text string) (out []string) {
 	for _, piece := range Matches(text) {
 		piece = strings.TrimSpace(piece)
 		if piece != "" {

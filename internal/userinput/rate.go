@@ -12,14 +12,14 @@ import (
 var (
 	// dotAsThousandsSeparator matches a rate such as 1.000Mbps, whose point is a thousands
 	// separator in many countries.
-	pointedThousands = spelling.Pattern(`^([1-9][0-9]{0,2})\.([0-9]{3})($|[^0-9.,eE].*)`)
+	dotAsThousandsSeparator = spelling.Pattern(`^([1-9][0-9]{0,2})\.([0-9]{3})($|[^0-9.,eE].*)`)
 	// amountOfBytes matches a rate such as 10 GB, whose author usually means bits per second.
 	amountOfBytes = spelling.Pattern(`^(.*[0-9]\W*[kKmMgGtT])B$`)
 )
 
 // minPlausibleRate is the lowest plausible rate of a line in bit/s. A smaller number without a unit
 // was probably meant as Mbit/s.
-const slowestLine = 1e6
+const minPlausibleRate = 1e6
 
 // RateWarning returns a warning if text is a valid rate that may not mean what the user intended.
 // field is the default unit of the field. It returns "" if the text is unambiguous or invalid.
@@ -30,9 +30,9 @@ func RateDoubt(text string, field spelling.Unit) string {
 		return ""
 	}
 	var advice string
-	if _, err := spelling.Number(text); err == nil && unit == spelling.Bits && value < slowestLine {
+	if _, err := spelling.Number(text); err == nil && unit == spelling.Bits && value < minPlausibleRate {
 		advice = "it has no unit, so for megabits write " + text + "Mbps"
-	} else if m := pointedThousands().FindStringSubmatch(text); m != nil {
+	} else if m := dotAsThousandsSeparator().FindStringSubmatch(text); m != nil {
 		advice = "if the point separates thousands, write " + m[1] + m[2] + m[3]
 	} else if m := amountOfBytes().FindStringSubmatch(text); m != nil {
 		advice = "B means bytes, so for bits write " + m[1] + "bps"

@@ -15,7 +15,7 @@ const Layout = "2006-01-02 15:04:05 MST"
 
 // startGracePeriod is how far in the past the time of day of a planned start may lie and still mean
 // today. At 22:30, for example, "22:00" does not mean tomorrow.
-const lateStart = time.Hour
+const startGracePeriod = time.Hour
 
 // Clock holds the reference times against which relative and incomplete times are parsed.
 type Clock struct {
@@ -38,16 +38,16 @@ type Time struct {
 //nolint:gochecknoglobals // Compiled once, and never written to.
 var (
 	// relativeTimeSuffix matches the suffix that tidegate prints after a time, such as " (2h ago)".
-	remark         = spelling.Pattern(` \((?:in [^()]+|[^()]+ ago)\)$`)
-	calendarPeriod = spelling.Pattern(`^([0-9]{1,3}) ?(y|years?|mo|months?)$`)
-	timeOfDay      = spelling.Pattern(`^([01]?[0-9]|2[0-3]):[0-5][0-9](:[0-5][0-9])?$`)
+	relativeTimeSuffix = spelling.Pattern(` \((?:in [^()]+|[^()]+ ago)\)$`)
+	calendarPeriod     = spelling.Pattern(`^([0-9]{1,3}) ?(y|years?|mo|months?)$`)
+	timeOfDay          = spelling.Pattern(`^([01]?[0-9]|2[0-3]):[0-5][0-9](:[0-5][0-9])?$`)
 )
 
 // Time parses a time in any of the formats in docs/reference/formats.md. Errors are of type
 // *spelling.Error.
 func (c Clock) Time(text string) (Time, error) {
-	s := remark().ReplaceAllString(strings.Join(strings.Fields(text), " "), "")
-	if at, ok := c.relative(s); ok {
+	s := relativeTimeSuffix().ReplaceAllString(strings.Join(strings.Fields(text), " "), "")
+	if at, ok := c.parseRelative(s); ok {
 		return Time{At: at}, nil
 	}
 	if at, err := spelling.Time(s, nil); err == nil {
@@ -55,11 +55,11 @@ func (c Clock) Time(text string) (Time, error) {
 	}
 	quoted := strconv.Quote(spelling.Short(text))
 	s, zoneName := cutZone(s)
-	wall, ok := c.wallClock(s)
+	wall, ok := c.parseWallClock(s)
 	if !ok {
 		return Time{}, &spelling.Error{Problem: quoted + " is not a time", Fix: "write one such as 22:00, yesterday or 2026-12-21 04:03, or a duration such as 24h"}
 	}
-	zone, ok := zoneNamed(zoneName, inZone(wall.At, c.Now.Location()))
+	zone, ok := resolveZone(zoneName, sameWallClockIn(wall.At, c.Now.Location()))
 	if !ok {
 		return Time{}, &spelling.Error{Problem: quoted + " has an unknown or ambiguous time zone", Fix: "write UTC, or an offset such as +01:00"}
 	}
@@ -67,13 +67,13 @@ func (c Clock) Time(text string) (Time, error) {
 		// Tidegate's own format for today's times.
 		printedToday := zoneName != "" && len(s) == len(time.TimeOnly)
 		followsStart := c.From.After(c.Now)
-		wall.At = c.withDay(wall.At, zone, printedToday && !followsStart)
+		wall.At = c.resolveDay(wall.At, zone, printedToday && !followsStart)
 	}
-	t := Time{At: inZone(wall.At, zone).In(c.Now.Location())}
+	t := Time{At: sameWallClockIn(wall.At, zone).In(c.Now.Location())}
 	if !wall.End.IsZero() {
-		t.End = inZone(wall.End, zone)
+		t.End = sameWallClockIn(wall.End, zone)
 	}
-	if advice := zoneAdvice(wall.At, zoneName, t.At); advice != "" {
+	if advice := daylightSavingAdvice(wall.At, zoneName, t.At); advice != "" {
 		t.Doubt = t.Reading(text) + "; " + advice
 	}
 	return t, nil
@@ -84,7 +84,7 @@ func (c Clock) Time(text string) (Time, error) {
 func (c Clock) Start(text string) (Time, error) {
 	c.From = c.Now
 	if s, _ := cutZone(strings.TrimSpace(text)); timeOfDay().MatchString(s) {
-		c.From = c.Now.Add(-lateStart)
+		c.From = c.Now.Add(-startGracePeriod)
 	}
 	return c.Time(text)
 }
@@ -126,7 +126,7 @@ func (t Time) AsEnd(text string) Time {
 
 // parseRelative parses a relative time such as "now", "2h", "2h ago", "in 2h" or "1y". It returns
 // false for any other text.
-func (c Clock) relative(s string) (time.Time, bool) {
+func (c Clock) parseRelative(s string) (time.Time, bool) {
 	if strings.EqualFold(s, "now") {
 		return c.Now, true
 	}
@@ -154,8 +154,8 @@ func (c Clock) relative(s string) (time.Time, bool) {
 
 // parseWallClock parses a date or time without a time zone, and returns it as if it were UTC. A
 // time without a date gets today's date.
-func (c Clock) wallClock(s string) (Time, bool) {
-	today := inZone(c.Now, time.UTC)
+func (c Clock) parseWallClock(s string) (Time, bool) {
+	today := sameWallClockIn(c.Now, time.UTC)
 	day := func(n int) string { return today.AddDate(0, 0, n).Format(time.DateOnly) }
 	s = strings.NewReplacer("yesterday", day(-1), "today", day(0), "tomorrow", day(1), " at ", " ").Replace(strings.ToLower(s))
 	if timeOfDay().MatchString(s) {
@@ -178,11 +178,11 @@ func (c Clock) wallClock(s string) (Time, bool) {
 		return Time{At: t, End: t.AddDate(1, 0, 0)}, c.From.IsZero() && plausibleYear
 	}
 	for _, layout := range []string{"01-02 15:04", "2 Jan 15:04"} {
-		if t, ok := c.withYear(layout, s); ok {
+		if t, ok := c.parseWithoutYear(layout, s); ok {
 			return Time{At: t}, true
 		}
 	}
-	if t, ok := c.withYear("2 Jan", s); ok {
+	if t, ok := c.parseWithoutYear("2 Jan", s); ok {
 		return Time{At: t, End: t.AddDate(0, 0, 1)}, true
 	}
 	for _, layout := range []string{"2 Jan 2006 15h", "2 Jan 2006 15:04"} {
@@ -197,7 +197,7 @@ func (c Clock) wallClock(s string) (Time, bool) {
 
 // parseWithoutYear parses a date that lacks a year. It selects the most recent such date, or the
 // next one if c.From is set. A date within a month of today is never moved by a year.
-func (c Clock) withYear(layout, s string) (time.Time, bool) {
+func (c Clock) parseWithoutYear(layout, s string) (time.Time, bool) {
 	earliest := c.Now.AddDate(0, -1, 0)
 	if c.From.IsZero() {
 		earliest = c.Now.AddDate(-1, 1, 0)
@@ -212,7 +212,7 @@ func (c Clock) withYear(layout, s string) (time.Time, bool) {
 
 // resolveDay returns the time of day in wall on the intended date: its most recent occurrence, or
 // its next one if c.From is set. If today is true, it uses today's date.
-func (c Clock) withDay(wall time.Time, zone *time.Location, today bool) time.Time {
+func (c Clock) resolveDay(wall time.Time, zone *time.Location, today bool) time.Time {
 	base := c.Now
 	if !today {
 		base = cmp.Or(c.From, c.Now)
@@ -223,9 +223,9 @@ func (c Clock) withDay(wall time.Time, zone *time.Location, today bool) time.Tim
 		year, month, day = base.Date()
 	}
 	wall = time.Date(year, month, day, wall.Hour(), wall.Minute(), wall.Second(), 0, time.UTC)
-	switch later := inZone(wall, zone).After(base); {
+	switch later := sameWallClockIn(wall, zone).After(base); {
 	case today:
-	case repeated(base) && repeated(inZone(wall, zone)): // order is unknown when clocks go back
+	case occursTwice(base) && occursTwice(sameWallClockIn(wall, zone)): // order is unknown when clocks go back
 	case later && c.From.IsZero():
 		return wall.AddDate(0, 0, -1)
 	case !later && !c.From.IsZero():

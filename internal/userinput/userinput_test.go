@@ -61,7 +61,7 @@ func FuzzTyped(f *testing.F) {
 		if old, errOld := spelling.Time(text, c.Now.Location()); errOld == nil && (err != nil || !got.At.Equal(old)) {
 			t.Errorf("%s, %v; in a file it is %s", got.At, err, old)
 		}
-		if MatchDoubt(text) != "" && MatchDoubt(strings.Join(pieces(text), "; or ")) != "" {
+		if MatchDoubt(text) != "" && MatchDoubt(strings.Join(trimmedMatches(text), "; or ")) != "" {
 			t.Error("the suggested spelling is doubted too")
 		}
 		if _, _, err := spelling.Rate(strings.TrimSpace(text), spelling.Bits); RateDoubt(text, spelling.Bits) != "" && err != nil {

@@ -22,7 +22,7 @@ func cutZone(s string) (rest, zone string) {
 }
 
 // sameWallClockIn returns the time in zone that has the same date and clock reading as t.
-func inZone(t time.Time, zone *time.Location) time.Time {
+func sameWallClockIn(t time.Time, zone *time.Location) time.Time {
 	return time.Date(t.Year(), t.Month(), t.Day(), t.Hour(), t.Minute(), t.Second(), t.Nanosecond(), zone)
 }
 
@@ -30,7 +30,7 @@ func inZone(t time.Time, zone *time.Location) time.Time {
 // name is empty. It prefers the abbreviations of near's zone, because names such as CST or IST
 // denote different offsets around the world. time.Parse is unsuitable, because it treats an unknown
 // abbreviation as UTC.
-func zoneNamed(name string, near time.Time) (*time.Location, bool) {
+func resolveZone(name string, near time.Time) (*time.Location, bool) {
 	if name == "" {
 		return near.Location(), true
 	}
@@ -68,13 +68,13 @@ func localOffset(name string, near time.Time) (seconds int, ok bool) {
 // daylightSavingAdvice returns advice if daylight saving time makes a parsed time ambiguous or
 // surprising, and "" otherwise. wall and name are the clock reading and the zone name in the input,
 // and at is the parsed time.
-func zoneAdvice(wall time.Time, name string, at time.Time) string {
-	shifted := !inZone(at, time.UTC).Equal(wall)
+func daylightSavingAdvice(wall time.Time, name string, at time.Time) string {
+	shifted := !sameWallClockIn(at, time.UTC).Equal(wall)
 	_, local := localOffset(name, at)
 	switch {
 	case local && shifted:
 		return name + " is not in effect then, so leave it out for local time"
-	case name == "" && (shifted || repeated(at)):
+	case name == "" && (shifted || occursTwice(at)):
 		return "the clocks change then, so add an offset such as " + at.Format("-07:00")
 	}
 	return ""
@@ -82,7 +82,7 @@ func zoneAdvice(wall time.Time, name string, at time.Time) string {
 
 // occursTwice reports whether the clock reading of t occurs twice in its zone, because clocks are
 // set back by an hour or half an hour.
-func repeated(t time.Time) bool {
+func occursTwice(t time.Time) bool {
 	return slices.ContainsFunc([]time.Duration{-time.Hour, -time.Hour / 2, time.Hour / 2, time.Hour}, func(d time.Duration) bool {
 		return t.Add(d).Format(time.TimeOnly) == t.Format(time.TimeOnly)
 	})

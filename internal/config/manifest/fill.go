@@ -56,7 +56,7 @@ func Fill(r *strict.Reader, pairs []strict.Pair, m protoreflect.Message) {
 			r.Problem(p.Key, p.Path, "accept rules are not supported; to exempt traffic, declare a service of the customer or a ProtectedBlock")
 			continue
 		case f == nil:
-			r.Unknown(p, keysOf(m.Descriptor()))
+			r.Unknown(p, fieldNames(m.Descriptor()))
 			continue
 		case strict.IsNull(p.Value):
 			if p.Value.Value == "" { // an explicit null just means unset
@@ -72,7 +72,7 @@ func Fill(r *strict.Reader, pairs []strict.Pair, m protoreflect.Message) {
 		}
 		p.Key.Value = string(f.Name()) // server errors use the proto name
 		if !f.IsList() {
-			if v, ok := value(r, p.Value, m.NewField(f), f, p.Path); ok {
+			if v, ok := decodeValue(r, p.Value, m.NewField(f), f, p.Path); ok {
 				m.Set(f, v)
 			}
 			continue
@@ -82,7 +82,7 @@ func Fill(r *strict.Reader, pairs []strict.Pair, m protoreflect.Message) {
 			path := fmt.Sprintf("%s[%d]", p.Path, i)
 			if strict.IsNull(n) {
 				r.Problem(n, path, "has no value; write one or remove the entry")
-			} else if v, ok := value(r, n, list.NewElement(), f, path); ok {
+			} else if v, ok := decodeValue(r, n, list.NewElement(), f, path); ok {
 				list.Append(v)
 			}
 		}
@@ -91,10 +91,10 @@ func Fill(r *strict.Reader, pairs []strict.Pair, m protoreflect.Message) {
 
 // decodeValue decodes a node as one value of field f, and returns false if it rejects the node. For
 // a message field, empty is the new message to fill in.
-func value(r *strict.Reader, n *yaml.Node, fresh protoreflect.Value, f protoreflect.FieldDescriptor, path string) (protoreflect.Value, bool) {
-	if f.Message() != nil && (n.Kind != yaml.ScalarNode || !isSpelled(f.Message())) {
-		message(r, n, fresh.Message(), path)
-		return fresh, true
+func decodeValue(r *strict.Reader, n *yaml.Node, empty protoreflect.Value, f protoreflect.FieldDescriptor, path string) (protoreflect.Value, bool) {
+	if f.Message() != nil && (n.Kind != yaml.ScalarNode || !isScalarMessage(f.Message())) {
+		decodeMessage(r, n, empty.Message(), path)
+		return empty, true
 	}
 	if n.Kind == yaml.SequenceNode && f.FullName() == "tidegate.v1.Action.upstream" {
 		// Accept a list of upstreams, because a comma would end a plain value inside { }.
@@ -102,7 +102,7 @@ func value(r *strict.Reader, n *yaml.Node, fresh protoreflect.Value, f protorefl
 		for i, name := range n.Content {
 			if name.Kind != yaml.ScalarNode {
 				r.Problem(name, fmt.Sprintf("%s[%d]", path, i), "must be a single value, this is %s", strict.Describe(name))
-				return fresh, false
+				return empty, false
 			}
 			names = append(names, name.Value)
 		}
@@ -110,15 +110,15 @@ func value(r *strict.Reader, n *yaml.Node, fresh protoreflect.Value, f protorefl
 	}
 	if n.Kind != yaml.ScalarNode {
 		r.Problem(n, path, "must be a single value, this is %s", strict.Describe(n))
-		return fresh, false
+		return empty, false
 	}
-	v, err := single(n.Value, f)
+	v, err := parseScalar(n.Value, f)
 	return v, !r.Wrong(n, path, err)
 }
 
 // isScalarMessage reports whether a message type is written as a single scalar, such as a duration
 // or a port range.
-func isSpelled(d protoreflect.MessageDescriptor) bool {
+func isScalarMessage(d protoreflect.MessageDescriptor) bool {
 	switch d.FullName() {
 	case "google.protobuf.Duration", "google.protobuf.Timestamp", "google.protobuf.DoubleValue", "tidegate.v1.Range":
 		return true
@@ -126,18 +126,18 @@ func isSpelled(d protoreflect.MessageDescriptor) bool {
 	return false
 }
 
-func message(r *strict.Reader, n *yaml.Node, m protoreflect.Message, path string) {
+func decodeMessage(r *strict.Reader, n *yaml.Node, m protoreflect.Message, path string) {
 	if m.Descriptor().FullName() == "tidegate.v1.Document" {
-		document(r, n, m, path)
+		decodeDocument(r, n, m, path)
 		return
 	}
 	if n.Kind != yaml.MappingNode {
-		r.Problem(n, path, "keys and values are needed, this is %s; write one or more of these as KEY: VALUE in { }: %s", strict.Describe(n), strings.Join(keysOf(m.Descriptor()), ", "))
+		r.Problem(n, path, "keys and values are needed, this is %s; write one or more of these as KEY: VALUE in { }: %s", strict.Describe(n), strings.Join(fieldNames(m.Descriptor()), ", "))
 		return
 	}
 	pairs, _ := r.Pairs(n, path)
 	if len(pairs) == 0 {
-		r.Problem(n, path, "is empty; write %s, or remove the key", strings.Join(keysOf(m.Descriptor()), ", "))
+		r.Problem(n, path, "is empty; write %s, or remove the key", strings.Join(fieldNames(m.Descriptor()), ", "))
 	}
 	Fill(r, pairs, m)
 }
@@ -145,7 +145,7 @@ func message(r *strict.Reader, n *yaml.Node, m protoreflect.Message, path string
 // decodeDocument decodes a node into m, which must be a tidegate.v1.Document. It returns the
 // document's name, the oneof field for its kind, and the node that holds its keys. The field and
 // the node are nil if n is not a document of a known kind.
-func document(r *strict.Reader, n *yaml.Node, m protoreflect.Message, path string) (string, protoreflect.FieldDescriptor, *yaml.Node) {
+func decodeDocument(r *strict.Reader, n *yaml.Node, m protoreflect.Message, path string) (string, protoreflect.FieldDescriptor, *yaml.Node) {
 	if n.Kind != yaml.MappingNode {
 		r.Problem(n, path, "a document is made of keys and values, this is %s; begin it with kind: Customer, for example", strict.Describe(n))
 		return "", nil, nil
@@ -201,10 +201,10 @@ func document(r *strict.Reader, n *yaml.Node, m protoreflect.Message, path strin
 }
 
 // parseScalar parses text as a value of field f.
-func single(text string, f protoreflect.FieldDescriptor) (protoreflect.Value, error) {
+func parseScalar(text string, f protoreflect.FieldDescriptor) (protoreflect.Value, error) {
 	switch f.Kind() { //nolint:exhaustive // Those that the API has no fields of are refused below.
 	case protoreflect.MessageKind:
-		m, err := spelled(text, f.Message().FullName())
+		m, err := parseScalarMessage(text, f.Message().FullName())
 		return protoreflect.ValueOfMessage(m.ProtoReflect()), err
 	case protoreflect.StringKind:
 		return protoreflect.ValueOfString(text), nil
@@ -229,7 +229,7 @@ func single(text string, f protoreflect.FieldDescriptor) (protoreflect.Value, er
 		v, err := spelling.Whole[uint64](text, 0, math.MaxUint64)
 		return protoreflect.ValueOfUint64(v), err
 	case protoreflect.DoubleKind:
-		v, err := number(text, f)
+		v, err := parseNumber(text, f)
 		return protoreflect.ValueOfFloat64(v), err
 	case protoreflect.EnumKind:
 		zero := strings.TrimSuffix(string(f.Enum().Values().ByNumber(0).Name()), "UNSPECIFIED")
@@ -249,7 +249,7 @@ func single(text string, f protoreflect.FieldDescriptor) (protoreflect.Value, er
 
 // parseNumber parses a floating-point value. Depending on the field, the text may have a unit or a
 // percent sign.
-func number(text string, f protoreflect.FieldDescriptor) (float64, error) {
+func parseNumber(text string, f protoreflect.FieldDescriptor) (float64, error) {
 	switch f.Name() {
 	case "bits_per_second", "baseline_bits_per_second", "legitimate_bits_per_second":
 		return spelling.Measured(text, spelling.Bits)
@@ -267,7 +267,7 @@ func number(text string, f protoreflect.FieldDescriptor) (float64, error) {
 
 // parseScalarMessage parses text as a message of the named type, for which isScalarMessage must be
 // true.
-func spelled(text string, name protoreflect.FullName) (proto.Message, error) {
+func parseScalarMessage(text string, name protoreflect.FullName) (proto.Message, error) {
 	switch name {
 	case "google.protobuf.Duration":
 		d, err := spelling.Duration(text)
@@ -283,7 +283,7 @@ func spelled(text string, name protoreflect.FullName) (proto.Message, error) {
 	return &pb.Range{Low: uint32(low), High: uint32(high)}, err
 }
 
-func keysOf(d protoreflect.MessageDescriptor) []string {
+func fieldNames(d protoreflect.MessageDescriptor) []string {
 	var out []string
 	for i := range d.Fields().Len() {
 		out = append(out, string(d.Fields().Get(i).Name()))

@@ -39,14 +39,14 @@ type Document struct {
 	Proto *pb.Document
 	Kind  string // document kind, such as "Customer"
 	Name  string
-	part  *part
-	at    int // position among the part's documents
+	part  *filePart
+	index int // position among the part's documents
 }
 
 // filePart is a section of a file that is parsed on its own. The YAML trees of a long file would
 // dominate memory use, so they are discarded after parsing. trees parses them again when a position
 // is needed.
-type part struct {
+type filePart struct {
 	file  strict.File
 	trees func() []*yaml.Node
 }
@@ -59,21 +59,21 @@ func (d *Document) File() string { return d.part.file.Name }
 
 // problemAt returns a Problem located at a field path such as "links[3].prefix". If the field is
 // not in the file, it uses the nearest enclosing key, or else the start of the document.
-func (d *Document) problem(field, text string) strict.Problem {
-	n := strict.Find(d.part.trees()[d.at], field)
+func (d *Document) problemAt(field, text string) strict.Problem {
+	n := strict.Find(d.part.trees()[d.index], field)
 	return strict.Problem{File: d.part.file.Name, Line: n.Line, Column: n.Column, Key: field, Text: text}
 }
 
 // Load parses the documents in a file, in all files under a directory, or in stdin if path is "-".
 // skipped lists the directory entries that were not read (see strict.Read). Errors in the content,
 // including duplicate documents, are of type *strict.Error.
-func Load(path string, stdin io.Reader) (docs []*Document, passed []string, err error) {
-	files, passed, err := strict.Read(path, stdin)
+func Load(path string, stdin io.Reader) (docs []*Document, skipped []string, err error) {
+	files, skipped, err := strict.Read(path, stdin)
 	if err != nil {
 		return nil, nil, err
 	}
 	docs, err = ParseFiles(files...)
-	return docs, passed, err
+	return docs, skipped, err
 }
 
 // Parse parses the documents in data. name is the file name to use in error positions. Errors are
@@ -90,10 +90,10 @@ func ParseFiles(files ...strict.File) ([]*Document, error) {
 	first := map[string]*Document{}
 	for _, f := range files {
 		r := f.Reader()
-		for _, d := range documents(r, f) {
+		for _, d := range parseFile(r, f) {
 			if same, twice := first[d.Ref()]; twice && d.Name != "" {
 				// The server reports missing names.
-				r.Problem(d.part.trees()[d.at], "", "%s stands twice, first at %s; remove one of the two", d.Ref(), same.problem("", "").Place())
+				r.Problem(d.part.trees()[d.index], "", "%s stands twice, first at %s; remove one of the two", d.Ref(), same.problemAt("", "").Place())
 			} else {
 				first[d.Ref()] = d
 			}
@@ -123,7 +123,7 @@ func ParseSample(files []strict.File, size int) Sample {
 	pieces, share := strict.Sample(files, size)
 	s := Sample{Share: share}
 	for _, f := range pieces {
-		docs, _ := read(f.Reader(), f)
+		docs, _ := parsePart(f.Reader(), f)
 		s.Text = append(s.Text, f.Data...)
 		s.Documents = append(s.Documents, Protos(docs)...)
 	}
@@ -145,7 +145,7 @@ func Locate(docs []*Document, v *pb.FieldViolation) strict.Problem {
 	text := reason.Violation{Problem: v.GetProblem(), Fix: v.GetFix()}.String()
 	for _, d := range docs {
 		if d.Ref() == v.GetDocument() {
-			return d.problem(v.GetField(), text)
+			return d.problemAt(v.GetField(), text)
 		}
 	}
 	return strict.Problem{File: v.GetDocument(), Key: v.GetField(), Text: text}
@@ -153,7 +153,7 @@ func Locate(docs []*Document, v *pb.FieldViolation) strict.Problem {
 
 // parseFile parses the documents of one file and records problems in r. It parses the parts of a
 // long file concurrently.
-func documents(r *strict.Reader, f strict.File) []*Document {
+func parseFile(r *strict.Reader, f strict.File) []*Document {
 	if isTable(f.Data) {
 		r.Problem(nil, "", "this is a table, as spreadsheets save them (CSV), and documents are YAML or JSON; turn it into documents with tidegate import table")
 		return nil
@@ -165,7 +165,7 @@ func documents(r *strict.Reader, f strict.File) []*Document {
 	for i, f := range files {
 		g.Go(func() error {
 			readers[i] = f.Reader()
-			parts[i], _ = read(readers[i], f)
+			parts[i], _ = parsePart(readers[i], f)
 			return nil
 		})
 	}
@@ -180,15 +180,15 @@ func documents(r *strict.Reader, f strict.File) []*Document {
 
 // parsePart parses one part of a file. It returns the documents and, at the same indexes, the YAML
 // nodes that hold their keys.
-func read(r *strict.Reader, f strict.File) (docs []*Document, trees []*yaml.Node) {
-	p := &part{f, sync.OnceValue(func() []*yaml.Node {
-		_, trees := read(f.Reader(), f)
+func parsePart(r *strict.Reader, f strict.File) (docs []*Document, trees []*yaml.Node) {
+	p := &filePart{f, sync.OnceValue(func() []*yaml.Node {
+		_, trees := parsePart(f.Reader(), f)
 		return trees
 	})}
 	for _, top := range r.Documents(f.Data) {
-		for _, n := range listed(top) {
+		for _, n := range unwrapDocuments(top) {
 			m := &pb.Document{}
-			if name, field, keys := document(r, n, m.ProtoReflect(), ""); field != nil {
+			if name, field, keys := decodeDocument(r, n, m.ProtoReflect(), ""); field != nil {
 				docs = append(docs, &Document{m, string(field.Message().Name()), name, p, len(docs)})
 				trees = append(trees, keys)
 			}
@@ -206,7 +206,7 @@ func isTable(data []byte) bool {
 
 // unwrapDocuments returns the document nodes in a top-level node. That node may be a single
 // document, a list, or an API response whose only keys are "documents" or "document", and "read".
-func listed(top *yaml.Node) []*yaml.Node {
+func unwrapDocuments(top *yaml.Node) []*yaml.Node {
 	if top.Kind == yaml.MappingNode {
 		var inside []*yaml.Node
 		for i := 0; i+1 < len(top.Content); i += 2 {

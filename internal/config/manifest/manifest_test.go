@@ -103,7 +103,7 @@ func TestParse(t *testing.T) {
 	}
 	var refs []string
 	for _, d := range docs {
-		refs = append(refs, fmt.Sprintf("%s at %s", d.Ref(), d.problem("", "").Place()))
+		refs = append(refs, fmt.Sprintf("%s at %s", d.Ref(), d.problemAt("", "").Place()))
 	}
 	want := []string{
 		"Customer/uni-a at inv.yaml:2:1", "ProtectedBlock/links-1 at inv.yaml:14:1", "Router/edge1 at inv.yaml:20:1",
@@ -545,7 +545,7 @@ func TestLongFile(t *testing.T) {
 		}
 	}
 	for i := 0; i < many; i += many / 10 {
-		if got, want := docs[i].problem("official", "").Place(), fmt.Sprintf("all.yaml:%d:1", 7*i+7); got != want {
+		if got, want := docs[i].problemAt("official", "").Place(), fmt.Sprintf("all.yaml:%d:1", 7*i+7); got != want {
 			t.Errorf("document %d has its space at %s, want %s", i, got, want)
 		}
 	}

@@ -33,7 +33,7 @@ func Write(w io.Writer, docs ...*pb.Document) error {
 				return fmt.Errorf("cannot write documents: %w", err)
 			}
 		}
-		if err := dump(w, printer{}.documentNode(m, f)); err != nil {
+		if err := writeYAML(w, printer{}.documentNode(m, f)); err != nil {
 			return err
 		}
 	}
@@ -47,13 +47,13 @@ func Print(w io.Writer, m proto.Message) error {
 	if d, ok := m.(*pb.Document); ok {
 		return Write(w, d)
 	}
-	return dump(w, printer{lists: true}.mapping(m.ProtoReflect()))
+	return writeYAML(w, printer{emptyLists: true}.mappingNode(m.ProtoReflect()))
 }
 
 // JSON returns a message as JSON, with the same keys and value syntax as Print.
 func JSON(m proto.Message) ([]byte, error) {
 	var b bytes.Buffer
-	if err := writeJSON(&b, printer{lists: true}.messageNode(m.ProtoReflect())); err != nil {
+	if err := writeJSON(&b, printer{emptyLists: true}.messageNode(m.ProtoReflect())); err != nil {
 		return nil, fmt.Errorf("cannot write JSON: %w", err)
 	}
 	return b.Bytes(), nil
@@ -93,14 +93,14 @@ func writeJSON(b *bytes.Buffer, n *yaml.Node) error {
 
 // printer converts protobuf messages to YAML nodes.
 type printer struct {
-	lists bool // also print empty lists
+	emptyLists bool // also print empty lists
 }
 
 // documentNode returns the node for the document in the oneof field f of m, with the key "kind"
 // first.
 func (p printer) documentNode(m protoreflect.Message, f protoreflect.FieldDescriptor) *yaml.Node {
-	body := p.mapping(m.Get(f).Message())
-	body.Content = append([]*yaml.Node{text(kindKey), text(string(f.Message().Name()))}, body.Content...)
+	body := p.mappingNode(m.Get(f).Message())
+	body.Content = append([]*yaml.Node{stringNode(kindKey), stringNode(string(f.Message().Name()))}, body.Content...)
 	return keepLineBreaks(body)
 }
 
@@ -140,7 +140,7 @@ func keepLineBreaks(n *yaml.Node) *yaml.Node {
 	return n
 }
 
-func dump(w io.Writer, n *yaml.Node) error {
+func writeYAML(w io.Writer, n *yaml.Node) error {
 	Portable(n)
 	out, err := yaml.Dump(n, yaml.WithIndent(2), yaml.WithLineWidth(-1))
 	if err != nil {
@@ -154,15 +154,15 @@ func dump(w io.Writer, n *yaml.Node) error {
 
 // mappingNode returns a YAML mapping with the populated fields of m, and with its empty lists if
 // p.emptyLists is set.
-func (p printer) mapping(m protoreflect.Message) *yaml.Node {
+func (p printer) mappingNode(m protoreflect.Message) *yaml.Node {
 	out := &yaml.Node{Kind: yaml.MappingNode, Tag: "!!map"}
 	fields := m.Descriptor().Fields()
 	for i := range fields.Len() {
 		f := fields.Get(i)
-		if !m.Has(f) && !(p.lists && f.IsList()) {
+		if !m.Has(f) && !(p.emptyLists && f.IsList()) {
 			continue
 		}
-		out.Content = append(out.Content, text(string(f.Name())), p.fieldNode(m.Get(f), f))
+		out.Content = append(out.Content, stringNode(string(f.Name())), p.fieldNode(m.Get(f), f))
 	}
 	return out
 }
@@ -183,36 +183,36 @@ func (p printer) valueNode(v protoreflect.Value, f protoreflect.FieldDescriptor)
 	case protoreflect.MessageKind:
 		return p.messageNode(v.Message())
 	case protoreflect.EnumKind:
-		return text(enumText(f.Enum(), v.Enum()))
+		return stringNode(enumText(f.Enum(), v.Enum()))
 	case protoreflect.BoolKind:
-		return scalar("!!bool", strconv.FormatBool(v.Bool()))
+		return scalarNode("!!bool", strconv.FormatBool(v.Bool()))
 	case protoreflect.StringKind:
-		return text(v.String())
+		return stringNode(v.String())
 	case protoreflect.DoubleKind, protoreflect.FloatKind:
 		s := strconv.FormatFloat(v.Float(), 'g', -1, 64)
 		if !strings.ContainsAny(s, ".eIN") {
 			// YAML reads this text as an integer. With the tag !!float, the encoder would print the
 			// tag too.
-			return scalar("!!int", s)
+			return scalarNode("!!int", s)
 		}
-		return scalar("!!float", s)
+		return scalarNode("!!float", s)
 	default:
-		return scalar("!!int", v.String())
+		return scalarNode("!!int", v.String())
 	}
 }
 
 func (p printer) messageNode(m protoreflect.Message) *yaml.Node {
 	switch x := m.Interface().(type) {
 	case *durationpb.Duration:
-		return text(formatDuration(x.AsDuration()))
+		return stringNode(formatDuration(x.AsDuration()))
 	case *timestamppb.Timestamp:
-		return text(x.AsTime().UTC().Format(time.RFC3339Nano))
+		return stringNode(x.AsTime().UTC().Format(time.RFC3339Nano))
 	case *pb.Document:
 		if f := m.WhichOneof(m.Descriptor().Oneofs().Get(0)); f != nil {
 			return p.documentNode(m, f)
 		}
 	}
-	return p.mapping(m)
+	return p.mappingNode(m)
 }
 
 // enumText returns the lower-case name of an enum value without the enum's common prefix, for
@@ -241,6 +241,8 @@ func formatDuration(d time.Duration) string {
 
 // stringNode returns a YAML string node. The encoder quotes it if it would otherwise be read as
 // another type.
-func text(s string) *yaml.Node { return scalar("!!str", s) }
+func stringNode(s string) *yaml.Node { return scalarNode("!!str", s) }
 
-func scalar(tag, s string) *yaml.Node { return &yaml.Node{Kind: yaml.ScalarNode, Tag: tag, Value: s} }
+func scalarNode(tag, s string) *yaml.Node {
+	return &yaml.Node{Kind: yaml.ScalarNode, Tag: tag, Value: s}
+}

@@ -21,9 +21,9 @@ func IsFile(name string) bool {
 
 // File holds the content of a file, or of one part of it.
 type File struct {
-	Name string
-	Data []byte
-	line int // number of lines before this part
+	Name       string
+	Data       []byte
+	lineOffset int // number of lines before this part
 }
 
 // Read reads a file, standard input if path is "-", or all YAML and JSON files under a directory.
@@ -33,20 +33,20 @@ type File struct {
 // skipped lists the entries that were not read although the user may have expected it. It includes
 // hidden files only if they are YAML or JSON, and hidden directories only if they contain such
 // files.
-func Read(path string, stdin io.Reader) (files []File, passed []string, err error) {
+func Read(path string, stdin io.Reader) (files []File, skipped []string, err error) {
 	names := []string{path}
 	if info, err := os.Stat(path); path != "-" && err == nil && info.IsDir() {
-		t := tree{seen: map[string]bool{}}
+		t := dirScan{seen: map[string]bool{}}
 		if err := t.walk(path); err != nil {
 			return nil, nil, fmt.Errorf("cannot read directory: %w", err)
 		}
-		for _, dir := range t.hidden {
-			if t.unread(dir) {
-				t.passed = append(t.passed, dir)
+		for _, dir := range t.hiddenDirs {
+			if t.hasUnreadFiles(dir) {
+				t.skipped = append(t.skipped, dir)
 			}
 		}
-		slices.Sort(t.passed)
-		if names, passed = t.files, t.passed; len(names) == 0 {
+		slices.Sort(t.skipped)
+		if names, skipped = t.files, t.skipped; len(names) == 0 {
 			return nil, nil, &Error{[]Problem{{File: path, Text: "there is no file in the directory that ends in .yaml, .yml or .json"}}}
 		}
 	}
@@ -76,20 +76,20 @@ func Read(path string, stdin io.Reader) (files []File, passed []string, err erro
 		}
 		files = append(files, File{Name: name, Data: data})
 	}
-	return files, passed, nil
+	return files, skipped, nil
 }
 
 // dirScan collects the files to read and the entries to skip under a directory.
-type tree struct {
-	files, passed []string
-	hidden        []string
-	seen          map[string]bool // keyed by resolved path
+type dirScan struct {
+	files, skipped []string
+	hiddenDirs     []string
+	seen           map[string]bool // keyed by resolved path
 }
 
 // hasUnreadFiles reports whether a hidden directory contains YAML or JSON files that are not read
 // under another name. In a Kubernetes volume, for example, they are read through symbolic links. It
 // also returns true if the directory cannot be searched.
-func (t *tree) unread(dir string) bool {
+func (t *dirScan) hasUnreadFiles(dir string) bool {
 	found := false
 	whole, err := filepath.EvalSymlinks(dir)
 	if err == nil {
@@ -109,15 +109,15 @@ func (t *tree) unread(dir string) bool {
 
 // markSeen records a file or directory by its resolved path, and reports whether this is the first
 // visit.
-func (t *tree) first(name string) (bool, error) {
+func (t *dirScan) markSeen(name string) (bool, error) {
 	whole, err := filepath.EvalSymlinks(name)
 	met := t.seen[whole]
 	t.seen[whole] = true
 	return !met, err
 }
 
-func (t *tree) walk(dir string) error {
-	if first, err := t.first(dir); err != nil || !first {
+func (t *dirScan) walk(dir string) error {
+	if first, err := t.markSeen(dir); err != nil || !first {
 		return err
 	}
 	entries, err := os.ReadDir(dir)
@@ -127,27 +127,27 @@ func (t *tree) walk(dir string) error {
 	for _, e := range entries {
 		name := filepath.Join(dir, e.Name())
 		hidden := strings.HasPrefix(e.Name(), ".")
-		ours := IsFile(e.Name())
+		isDocument := IsFile(e.Name())
 		info, err := os.Stat(name)
 		folder := err == nil && info.IsDir()
 		// Editors and operating systems leave entries such as the dangling link .#a.yaml and
 		// .DS_Store.
-		clutter := hidden && (err != nil || !folder && !ours)
+		clutter := hidden && (err != nil || !folder && !isDocument)
 		unusable := err != nil || !info.Mode().IsRegular()
 		switch {
 		case clutter, e.Name() == ".git":
-		case err != nil && ours:
+		case err != nil && isDocument:
 			return err
 		case folder && hidden:
-			t.hidden = append(t.hidden, name)
+			t.hiddenDirs = append(t.hiddenDirs, name)
 		case folder:
 			if err := t.walk(name); err != nil {
 				return err
 			}
-		case unusable || hidden || !ours:
-			t.passed = append(t.passed, name)
+		case unusable || hidden || !isDocument:
+			t.skipped = append(t.skipped, name)
 		default:
-			first, err := t.first(name)
+			first, err := t.markSeen(name)
 			if err != nil {
 				return err
 			}

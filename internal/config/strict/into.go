@@ -27,28 +27,28 @@ func Load(file string, data []byte, out any) error {
 // supports structs with yaml tags, slices, pointers, strings, numbers, booleans, time.Duration and
 // implementations of encoding.TextUnmarshaler.
 func (r *Reader) Into(n *yaml.Node, path string, out any) {
-	r.into(n, path, reflect.ValueOf(out).Elem())
+	r.decodeInto(n, path, reflect.ValueOf(out).Elem())
 }
 
-func (r *Reader) into(n *yaml.Node, path string, v reflect.Value) {
-	reads, own := v.Addr().Interface().(encoding.TextUnmarshaler)
+func (r *Reader) decodeInto(n *yaml.Node, path string, v reflect.Value) {
+	unmarshaler, isUnmarshaler := v.Addr().Interface().(encoding.TextUnmarshaler)
 	switch {
 	case IsNull(n):
 		return
-	case own: // a scalar, whatever the Go type is
+	case isUnmarshaler: // a scalar, whatever the Go type is
 	case v.Kind() == reflect.Pointer:
 		v.Set(reflect.New(v.Type().Elem()))
-		r.into(n, path, v.Elem())
+		r.decodeInto(n, path, v.Elem())
 		return
 	case v.Kind() == reflect.Slice:
 		items := Items(n)
 		v.Set(reflect.MakeSlice(v.Type(), len(items), len(items)))
 		for i, item := range items {
-			r.into(item, fmt.Sprintf("%s[%d]", path, i), v.Index(i))
+			r.decodeInto(item, fmt.Sprintf("%s[%d]", path, i), v.Index(i))
 		}
 		return
 	case v.Kind() == reflect.Struct:
-		r.fields(n, path, v)
+		r.decodeStruct(n, path, v)
 		return
 	}
 	if n.Kind != yaml.ScalarNode {
@@ -57,8 +57,8 @@ func (r *Reader) into(n *yaml.Node, path string, v reflect.Value) {
 	}
 	var err error
 	switch {
-	case own:
-		err = reads.UnmarshalText([]byte(strings.TrimSpace(n.Value)))
+	case isUnmarshaler:
+		err = unmarshaler.UnmarshalText([]byte(strings.TrimSpace(n.Value)))
 		if err != nil && v.Type().PkgPath() == "net/netip" { // netip's errors are too technical
 			err = fmt.Errorf("%q is not an address of the form that is needed; write %s", spelling.Short(n.Value),
 				map[string]string{"Addr": "203.0.113.10", "AddrPort": "203.0.113.10:80", "Prefix": "203.0.113.0/24"}[v.Type().Name()])
@@ -95,7 +95,7 @@ func (r *Reader) into(n *yaml.Node, path string, v reflect.Value) {
 	r.Wrong(n, path, err)
 }
 
-func (r *Reader) fields(n *yaml.Node, path string, v reflect.Value) {
+func (r *Reader) decodeStruct(n *yaml.Node, path string, v reflect.Value) {
 	pairs, _ := r.Pairs(n, path)
 	byKey := map[string]reflect.Value{}
 	var known []string
@@ -108,7 +108,7 @@ func (r *Reader) fields(n *yaml.Node, path string, v reflect.Value) {
 	}
 	for _, p := range pairs {
 		if field, ok := byKey[p.Key.Value]; ok {
-			r.into(p.Value, p.Path, field)
+			r.decodeInto(p.Value, p.Path, field)
 		} else {
 			r.Unknown(p, known)
 		}

@@ -73,16 +73,16 @@ func (r *Reader) Documents(data []byte) []*yaml.Node {
 		r.Problem(nil, "", "the file has %d octets, the most is %d MiB; split it", len(data), MaxSize>>20)
 		return nil
 	}
-	data = withoutInnerMarks(Decode(data))
+	data = removeInnerBOMs(Decode(data))
 	for i := 0; i < len(data); {
 		c, size := utf8.DecodeRune(data[i:])
 		switch {
 		case c == utf8.RuneError && (size == 1 || i+size == len(data)):
 			// Invalid UTF-8, or truncated UTF-16.
-			r.Problem(r.place(data, i), "", "this is not UTF-8 text, but perhaps Windows-1252 or a file of another program; save it as UTF-8")
+			r.Problem(r.positionAt(data, i), "", "this is not UTF-8 text, but perhaps Windows-1252 or a file of another program; save it as UTF-8")
 			return nil
 		case isControl(c):
-			r.Problem(r.place(data, i), "", "there is a control character (%U), as in no text; remove it, or save the file as text", c)
+			r.Problem(r.positionAt(data, i), "", "there is a control character (%U), as in no text; remove it, or save the file as text", c)
 			return nil
 		}
 		i += size
@@ -93,7 +93,7 @@ func (r *Reader) Documents(data []byte) []*yaml.Node {
 	}
 	var out []*yaml.Node
 	for _, d := range docs {
-		if d = r.plain(d); !IsNull(d) {
+		if d = r.normalize(d); !IsNull(d) {
 			out = append(out, d)
 		}
 	}
@@ -102,9 +102,9 @@ func (r *Reader) Documents(data []byte) []*yaml.Node {
 
 // positionAt returns a node that holds only the line and column of byte offset at in data, for
 // reporting a problem.
-func (r *Reader) place(data []byte, at int) *yaml.Node {
+func (r *Reader) positionAt(data []byte, at int) *yaml.Node {
 	begin := bytes.LastIndexByte(data[:at], '\n') + 1
-	return &yaml.Node{Line: r.line + 1 + bytes.Count(data[:begin], []byte("\n")), Column: 1 + utf8.RuneCount(data[begin:at])}
+	return &yaml.Node{Line: r.lineOffset + 1 + bytes.Count(data[:begin], []byte("\n")), Column: 1 + utf8.RuneCount(data[begin:at])}
 }
 
 func (r *Reader) parseYAML(data []byte) []*yaml.Node {
@@ -123,19 +123,19 @@ func (r *Reader) parseYAML(data []byte) []*yaml.Node {
 		}
 	}
 	if !errors.Is(err, io.EOF) {
-		r.syntax(data, err)
+		r.addSyntaxProblem(data, err)
 	}
 	return out
 }
 
 // badWhitespacePattern returns a pattern that matches a tab used for indentation, and look-alikes
 // of a space, such as a no-break space, where YAML needs a real one.
-func odd() *regexp.Regexp {
+func badWhitespacePattern() *regexp.Regexp {
 	return regexp.MustCompile(`(?m)^ *\t|(?:^|[\s:,\[{-])[\x{a0}\x{2000}-\x{200b}\x{202f}\x{2060}\x{3000}\x{feff}]`)
 }
 
 // addSyntaxProblem records a YAML syntax error, with a hint about its likely cause.
-func (r *Reader) syntax(data []byte, err error) {
+func (r *Reader) addSyntaxProblem(data []byte, err error) {
 	problem, at := strings.Join(strings.Fields(strings.TrimPrefix(err.Error(), "yaml: ")), " "), &yaml.Node{}
 	if e, ok := errors.AsType[*yaml.LoadError](err); ok {
 		problem = e.Message
@@ -152,7 +152,7 @@ func (r *Reader) syntax(data []byte, err error) {
 		}
 	}
 	if at.Line > 0 {
-		at.Line += r.line
+		at.Line += r.lineOffset
 	}
 	fix := "is the file complete, and the indentation right?"
 	for _, known := range []struct{ message, fix string }{
@@ -165,9 +165,9 @@ func (r *Reader) syntax(data []byte, err error) {
 			fix = known.fix
 		}
 	}
-	if all := odd().FindAllIndex(before, -1); len(all) > 0 {
+	if all := badWhitespacePattern().FindAllIndex(before, -1); len(all) > 0 {
 		last := all[len(all)-1]
-		at = r.place(data, last[0])
+		at = r.positionAt(data, last[0])
 		if fix = "there is a no-break space or the like in this line: write an ordinary space"; bytes.HasSuffix(before[last[0]:last[1]], []byte("\t")) {
 			fix = "there is a tab at the begin of this line: indent by spaces"
 		}
@@ -177,14 +177,14 @@ func (r *Reader) syntax(data []byte, err error) {
 
 // normalize expands the aliases and merge keys (<<) in a tree, trims block scalars, and reports
 // unsupported tags. It also makes the line numbers relative to the whole file.
-func (r *Reader) plain(top *yaml.Node) *yaml.Node {
+func (r *Reader) normalize(top *yaml.Node) *yaml.Node {
 	// Limit the number of values that aliases may add, because a short file could otherwise expand
 	// beyond any memory.
 	const most = 1_000_000
 	sizes, added := map[*yaml.Node]int{}, 0
 	var walk func(n *yaml.Node) (*yaml.Node, int)
 	walk = func(n *yaml.Node) (*yaml.Node, int) {
-		n.Line += r.line
+		n.Line += r.lineOffset
 		if n.Kind == yaml.AliasNode {
 			size, done := sizes[n.Alias]
 			if before := added; !done || added+size > most {
@@ -209,7 +209,7 @@ func (r *Reader) plain(top *yaml.Node) *yaml.Node {
 			size += s
 		}
 		if n.Kind == yaml.MappingNode {
-			merge(n)
+			expandMergeKeys(n)
 		}
 		if n.Anchor != "" {
 			sizes[n] = size
@@ -234,7 +234,7 @@ func blockText(key, text string) string {
 
 // expandMergeKeys replaces each merge key (<<) in a mapping with the entries that it refers to.
 // Keys that the mapping already has take precedence.
-func merge(n *yaml.Node) {
+func expandMergeKeys(n *yaml.Node) {
 	for i := 0; i+1 < len(n.Content); i += 2 {
 		if n.Content[i].Tag != "!!merge" {
 			continue
@@ -244,7 +244,7 @@ func merge(n *yaml.Node) {
 		i -= 2
 		for _, m := range from {
 			for j := 0; m.Kind == yaml.MappingNode && j+1 < len(m.Content); j += 2 {
-				if key, _ := lookup(n, m.Content[j].Value); key == nil {
+				if key, _ := lookupKey(n, m.Content[j].Value); key == nil {
 					n.Content = append(n.Content, m.Content[j], m.Content[j+1])
 				}
 			}

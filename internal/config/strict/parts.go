@@ -21,8 +21,8 @@ func (f File) Parts() []File {
 		return []File{f}
 	}
 	var parts []File
-	for line := f.line; len(text) > 0; {
-		end := nextDocument(text)
+	for line := f.lineOffset; len(text) > 0; {
+		end := partEnd(text)
 		parts = append(parts, File{f.Name, text[:end], line})
 		line += bytes.Count(text[:end], []byte("\n"))
 		text = text[end:]
@@ -32,7 +32,7 @@ func (f File) Parts() []File {
 
 // partEnd returns the offset of the first document separator (---) after partSize octets, or the
 // length of text if there is none.
-func nextDocument(text []byte) int {
+func partEnd(text []byte) int {
 	for i := partSize; i < len(text); {
 		at := bytes.Index(text[i:], []byte("\n---"))
 		if at < 0 {

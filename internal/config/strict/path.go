@@ -17,7 +17,7 @@ func Path(dir, path string) string {
 	first, rest, _ := strings.Cut(path, "/")
 	if name, ok := strings.CutPrefix(first, "~"); ok {
 		if _, err := os.Lstat(filepath.Join(dir, first)); err != nil {
-			if home := homeOf(name); home != "" {
+			if home := homeDir(name); home != "" {
 				return filepath.Join(home, rest)
 			}
 		}
@@ -27,7 +27,7 @@ func Path(dir, path string) string {
 
 // homeDir returns the home directory of the named user, or of the current user if name is empty. It
 // returns "" if the directory is unknown.
-func homeOf(name string) string {
+func homeDir(name string) string {
 	if home, err := os.UserHomeDir(); name == "" && err == nil {
 		return home
 	}

@@ -21,16 +21,16 @@ func Sample(files []File, size int) (pieces []File, share float64) {
 		}
 	}
 	const short = 64 << 10
-	wanted, taken := min(1, float64(size)/float64(total)), 0
+	targetShare, taken := min(1, float64(size)/float64(total)), 0
 	pick := rand.New(rand.NewPCG(1, 1)) // the same files give the same sample
 	for _, text := range parts {
 		n := len(text)
 		if n > short {
-			n = int(wanted * float64(n))
-		} else if pick.Float64() > wanted {
+			n = int(targetShare * float64(n))
+		} else if pick.Float64() > targetShare {
 			continue
 		}
-		pieces = append(pieces, File{Data: head(text, n)})
+		pieces = append(pieces, File{Data: truncateText(text, n)})
 		// Include the text that truncateText removes, so that a very long line does not inflate the
 		// estimate.
 		taken += n
@@ -40,7 +40,7 @@ func Sample(files []File, size int) (pieces []File, share float64) {
 
 // truncateText shortens text to about n octets so that it remains parsable. It cuts YAML at the end
 // of a line. It cuts JSON after a closing bracket, and closes the brackets that are still open.
-func head(text []byte, n int) []byte {
+func truncateText(text []byte, n int) []byte {
 	if len(text) <= n {
 		return text
 	}

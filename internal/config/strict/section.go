@@ -43,7 +43,7 @@ func (r *Reader) Section(n *yaml.Node, path string) (*Section, bool) {
 }
 
 // consume marks key as known and returns its entry. It returns false if the key is absent or null.
-func (s *Section) take(key string) (Pair, bool) {
+func (s *Section) consume(key string) (Pair, bool) {
 	s.known = append(s.known, key)
 	i := slices.IndexFunc(s.pairs, func(p Pair) bool { return p.Key.Value == key })
 	if i < 0 || IsNull(s.pairs[i].Value) {
@@ -55,7 +55,7 @@ func (s *Section) take(key string) (Pair, bool) {
 // Text returns the scalar value of key as it is written. It returns "" if the key is absent, and
 // also records a problem if the value is not a scalar.
 func (s *Section) Text(key string) string {
-	p, ok := s.take(key)
+	p, ok := s.consume(key)
 	if ok && p.Value.Kind != yaml.ScalarNode {
 		s.r.Problem(p.Value, p.Path, "must be a single value, this is %s", Describe(p.Value))
 		return ""
@@ -69,7 +69,7 @@ func (s *Section) Text(key string) string {
 // Into decodes the value of key into out, like Reader.Into. It leaves out unchanged if the key is
 // absent.
 func (s *Section) Into(key string, out any) {
-	if p, ok := s.take(key); ok {
+	if p, ok := s.consume(key); ok {
 		s.r.Into(p.Value, p.Path, out)
 	}
 }
@@ -84,7 +84,7 @@ func (s *Section) Place() string {
 }
 
 // Ignore marks key as known without reading its value.
-func (s *Section) Ignore(key string) { s.take(key) }
+func (s *Section) Ignore(key string) { s.consume(key) }
 
 // Item is one scalar in a list, with its position for reporting problems.
 type Item struct {
@@ -101,7 +101,7 @@ func (t Item) Bad(format string, args ...any) { t.r.Problem(t.node, t.path, form
 // Texts returns the list of scalars under key, or nil if the key is absent. It records a problem
 // for each entry that is not a scalar.
 func (s *Section) Texts(key string) []Item {
-	p, ok := s.take(key)
+	p, ok := s.consume(key)
 	if !ok {
 		return nil
 	}
@@ -131,7 +131,7 @@ func (s *Section) Bad(key, format string, args ...any) {
 // Sub returns the mapping under key as a Section. It returns false if the key is absent, and also
 // records a problem if the value is not a mapping.
 func (s *Section) Sub(key string) (*Section, bool) {
-	p, ok := s.take(key)
+	p, ok := s.consume(key)
 	if !ok {
 		return nil, false
 	}
@@ -140,7 +140,7 @@ func (s *Section) Sub(key string) (*Section, bool) {
 
 // List returns a Section for each mapping in the list under key, or nil if the key is absent.
 func (s *Section) List(key string) []*Section {
-	p, ok := s.take(key)
+	p, ok := s.consume(key)
 	if !ok {
 		return nil
 	}

@@ -68,16 +68,16 @@ const maxProblems = 100
 
 // Reader parses one file and collects the problems in it.
 type Reader struct {
-	file     string
-	line     int // number of lines before this part
-	problems []Problem
+	file       string
+	lineOffset int // number of lines before this part
+	problems   []Problem
 }
 
 // NewReader returns a Reader that reports problems under the given file name.
 func NewReader(file string) *Reader { return &Reader{file: file} }
 
 // Reader returns a Reader for f. If f is a part of a file, line numbers refer to the whole file.
-func (f File) Reader() *Reader { return &Reader{file: f.Name, line: f.line} }
+func (f File) Reader() *Reader { return &Reader{file: f.Name, lineOffset: f.lineOffset} }
 
 // Add appends the problems that other Readers found in parts of the same file, up to maxProblems in
 // total.
@@ -160,7 +160,7 @@ func (r *Reader) Unknown(p Pair, known []string) {
 	}
 	near := spelling.Nearest(p.Key.Value, known)
 	switch {
-	case odd().MatchString(p.Key.Value):
+	case badWhitespacePattern().MatchString(p.Key.Value):
 		r.Problem(p.Key, p.Path, "unknown key: there is a no-break space or the like in it; write an ordinary space")
 	case near != "":
 		r.Problem(p.Key, p.Path, "unknown key; did you mean %q?", near)
@@ -190,14 +190,14 @@ func Describe(n *yaml.Node) string {
 		return "a list"
 	case IsNull(n):
 		return "nothing"
-	case odd().MatchString(n.Value):
+	case badWhitespacePattern().MatchString(n.Value):
 		return "a single value with a no-break space or the like in it, where an ordinary space belongs"
 	}
 	return "a single value"
 }
 
 // lookupKey returns the nodes of a key and its value in the mapping n, or nil if the key is absent.
-func lookup(n *yaml.Node, key string) (k, v *yaml.Node) {
+func lookupKey(n *yaml.Node, key string) (k, v *yaml.Node) {
 	for i := 0; n.Kind == yaml.MappingNode && i+1 < len(n.Content); i += 2 {
 		if n.Content[i].Value == key {
 			return n.Content[i], n.Content[i+1]
@@ -220,7 +220,7 @@ func Find(n *yaml.Node, path string) *yaml.Node {
 			at = n
 			continue
 		}
-		key, value := lookup(n, step)
+		key, value := lookupKey(n, step)
 		if key == nil {
 			break
 		}

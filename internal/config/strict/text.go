@@ -11,7 +11,7 @@ import (
 // valid UTF-8 as Windows-1252, and sets assumed if there were any. It keeps valid UTF-8 sequences,
 // because some files mix both encodings.
 func Text(data []byte) (text []byte, assumed bool) {
-	data = withoutInnerMarks(Decode(data))
+	data = removeInnerBOMs(Decode(data))
 	if utf8.Valid(data) {
 		return data, false
 	}
@@ -28,7 +28,7 @@ func Text(data []byte) (text []byte, assumed bool) {
 
 // removeInnerBOMs removes byte-order marks that follow a line break, which occur in concatenated
 // files.
-func withoutInnerMarks(text []byte) []byte {
+func removeInnerBOMs(text []byte) []byte {
 	if !bytes.Contains(text, []byte("\ufeff")) {
 		return text
 	}

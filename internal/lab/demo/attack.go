@@ -18,17 +18,17 @@ import (
 // reportAttack sends the attack's signal, checks that it is mitigated, and waits until the router
 // has received each rule from the given number of sessions. It returns the mitigation and the keys
 // of its rules.
-func (d *demo) attackOn(ctx context.Context, a *attack, sessions int) (*pb.Mitigation, []flowspec.Key, error) {
+func (d *demo) reportAttack(ctx context.Context, a *attack, sessions int) (*pb.Mitigation, []flowspec.Key, error) {
 	v, err := d.detector.report(ctx, a)
 	if err != nil {
 		return nil, nil, err
 	}
-	d.s.fact("Signal %s: %s toward %s, %s.", a.signal.GetAttackId(), a.signal.GetVector(), join(a.signal.GetTargets()), format.Rate(a.signal.GetBitsPerSecond()))
+	d.screen.printFact("Signal %s: %s toward %s, %s.", a.signal.GetAttackId(), a.signal.GetVector(), joinWithCommas(a.signal.GetTargets()), format.Rate(a.signal.GetBitsPerSecond()))
 	// During an election, an attempt may be committed although its verdict requests a retry. The
 	// retry is then merged into that mitigation.
-	mitigated := v.GetKind() == pb.VerdictKind_VERDICT_KIND_MITIGATED || a.repeated && v.GetKind() == pb.VerdictKind_VERDICT_KIND_MERGED
-	if err := d.s.check(mitigated && a.mitigation != "", "%s %s, %s after the signal: %s",
-		output.VerdictWord(v.GetKind()), a.mitigation, ms(a.judged.Sub(a.sent)), v.GetText()); err != nil {
+	mitigated := v.GetKind() == pb.VerdictKind_VERDICT_KIND_MITIGATED || a.retried && v.GetKind() == pb.VerdictKind_VERDICT_KIND_MERGED
+	if err := d.screen.check(mitigated && a.mitigation != "", "%s %s, %s after the signal: %s",
+		output.VerdictWord(v.GetKind()), a.mitigation, formatMillis(a.verdictAt.Sub(a.sentAt)), v.GetText()); err != nil {
 		return nil, nil, err
 	}
 	d.attacks = append(d.attacks, *a)
@@ -36,13 +36,13 @@ func (d *demo) attackOn(ctx context.Context, a *attack, sessions int) (*pb.Mitig
 	if err != nil {
 		return nil, nil, err
 	}
-	d.reported = append(d.reported, keys...)
-	if err := d.waitHeard(ctx, keys, sessions); err != nil {
+	d.rulesToWithdraw = append(d.rulesToWithdraw, keys...)
+	if err := d.waitAdvertised(ctx, keys, sessions); err != nil {
 		return nil, nil, err
 	}
-	first, last := d.arrivals(keys, a.sent)
-	if err := d.s.check(len(keys) > 0, "edge1 received the first rule %s after the signal, and all %s from %d nodes after %s.",
-		ms(first), format.Plural(len(keys), "rule"), sessions, ms(last)); err != nil {
+	first, last := d.announcementDelays(keys, a.sentAt)
+	if err := d.screen.check(len(keys) > 0, "edge1 received the first rule %s after the signal, and all %s from %d nodes after %s.",
+		formatMillis(first), format.Plural(len(keys), "rule"), sessions, formatMillis(last)); err != nil {
 		return nil, nil, err
 	}
 	return m, keys, nil
@@ -50,9 +50,9 @@ func (d *demo) attackOn(ctx context.Context, a *attack, sessions int) (*pb.Mitig
 
 // getMitigation fetches a mitigation and retries while it is not found. A node responds from its
 // own copy of the state, which may lag the leader's by a few milliseconds.
-func (d *demo) get(ctx context.Context, id string) (*pb.Mitigation, error) {
+func (d *demo) getMitigation(ctx context.Context, id string) (*pb.Mitigation, error) {
 	var m *pb.Mitigation
-	err := until(ctx, "mitigation "+id, func(ctx context.Context) (bool, error) {
+	err := waitUntil(ctx, "mitigation "+id, func(ctx context.Context) (bool, error) {
 		r, err := d.operator.Mitigations.Get(ctx, &pb.GetRequest{Id: id})
 		if status.Code(err) == codes.NotFound {
 			return false, nil
@@ -68,19 +68,19 @@ func (d *demo) get(ctx context.Context, id string) (*pb.Mitigation, error) {
 
 // verifyRules prints the mitigation's rules, and checks that the router decoded them exactly as
 // they were decided and that they carry NO_EXPORT.
-func (d *demo) verify(m *pb.Mitigation, keys []flowspec.Key) error {
-	d.show(keys)
-	err := d.sameRules(m, keys)
+func (d *demo) verifyRules(m *pb.Mitigation, keys []flowspec.Key) error {
+	d.printRules(keys)
+	err := d.compareRules(m, keys)
 	text := fmt.Sprintf("edge1 decoded exactly the rules of %s on every session, each with NO_EXPORT.", m.GetId())
 	if err != nil {
 		text = err.Error()
 	}
-	return d.s.check(err == nil && d.marked(keys), "%s", text)
+	return d.screen.check(err == nil && d.allHaveNoExport(keys), "%s", text)
 }
 
 // runLinkAttack reports an attack on a link address, and checks that the signal is refused and that
 // no rule matches attack packets to the link.
-func (d *demo) refused(ctx context.Context) error {
+func (d *demo) runLinkAttack(ctx context.Context) error {
 	a := &attack{signal: &pb.Signal{
 		AttackId: "link-1", Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.5/32"},
 		Vector: "dns_amplification", BitsPerSecond: 1e9, Confidence: 0.9,
@@ -89,19 +89,19 @@ func (d *demo) refused(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	d.s.fact("Signal link-1: dns_amplification toward 203.0.113.5, an address of the link.")
+	d.screen.printFact("Signal link-1: dns_amplification toward 203.0.113.5, an address of the link.")
 	link := flowspec.Packet{Src: netip.MustParseAddr("192.0.2.250"), Protocol: udp, HasPorts: true, SrcPort: 53, DstPort: 40000, Length: 1400}
-	acted, _ := d.actedOn(netip.MustParsePrefix("203.0.113.4/30"), link)
-	if err := d.s.check(v.GetKind() == pb.VerdictKind_VERDICT_KIND_REFUSED && acted == 0, "%s (%s): %s", output.VerdictWord(v.GetKind()), v.GetCode(), v.GetText()); err != nil {
+	acted, _ := d.countMatchedAddresses(netip.MustParsePrefix("203.0.113.4/30"), link)
+	if err := d.screen.check(v.GetKind() == pb.VerdictKind_VERDICT_KIND_REFUSED && acted == 0, "%s (%s): %s", output.VerdictWord(v.GetKind()), v.GetCode(), v.GetText()); err != nil {
 		return err
 	}
-	_, err = d.detector.end(ctx, a)
+	_, err = d.detector.reportEnd(ctx, a)
 	return err
 }
 
 // runCarpetBombing reports an attack on a whole /24, and checks that the rules exclude the link and
 // the nested customer within it.
-func (d *demo) carpet(ctx context.Context) error {
+func (d *demo) runCarpetBombing(ctx context.Context) error {
 	if err := d.openDetector(ctx); err != nil {
 		return err
 	}
@@ -109,75 +109,75 @@ func (d *demo) carpet(ctx context.Context) error {
 		AttackId: "carpet-1", Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.0/24"},
 		Vector: "carpet_bombing", Protocols: []uint32{17}, SourcePorts: []*pb.Range{{Low: 123}}, BitsPerSecond: 11e9, Confidence: 0.9,
 	}}
-	m, keys, err := d.attackOn(ctx, a, len(d.lab.members))
+	m, keys, err := d.reportAttack(ctx, a, len(d.lab.members))
 	if err != nil {
 		return err
 	}
-	if err := d.verify(m, keys); err != nil {
+	if err := d.verifyRules(m, keys); err != nil {
 		return err
 	}
 	var exempt []string
 	for _, e := range m.GetExempt() {
 		exempt = append(exempt, output.Exemption(e))
 	}
-	d.s.fact("Exempt: %s.", join(exempt))
+	d.screen.printFact("Exempt: %s.", joinWithCommas(exempt))
 	if m.GetRatePerRule() != "" {
-		d.s.fact("The rules share the rate limit of %s.", m.GetAction().GetRate())
+		d.screen.printFact("The rules share the rate limit of %s.", m.GetAction().GetRate())
 	}
 	// Match an attack packet to each of the 256 addresses against the router's rules. The link
 	// 203.0.113.4/30 and the nested customer's 203.0.113.64/27 must stay unmatched, which makes 4 +
 	// 32 addresses.
 	packet := flowspec.Packet{Src: netip.MustParseAddr("192.0.2.250"), Protocol: 17, HasPorts: true, SrcPort: 123, DstPort: 40000, Length: 468}
-	acted, spared := d.actedOn(netip.MustParsePrefix("203.0.113.0/24"), packet)
+	acted, spared := d.countMatchedAddresses(netip.MustParsePrefix("203.0.113.0/24"), packet)
 	wrong := 0
 	for _, s := range spared {
 		if !netip.MustParsePrefix("203.0.113.4/30").Contains(s) && !netip.MustParsePrefix("203.0.113.64/27").Contains(s) {
 			wrong++
 		}
 	}
-	if err := d.s.check(acted == 220 && len(spared) == 36 && wrong == 0,
+	if err := d.screen.check(acted == 220 && len(spared) == 36 && wrong == 0,
 		"The rules match attack packets to %d of the 256 addresses. The other %d are the link and the nested customer.", acted, len(spared)); err != nil {
 		return err
 	}
-	return d.refused(ctx)
+	return d.runLinkAttack(ctx)
 }
 
-func (d *demo) six(ctx context.Context) error {
+func (d *demo) runIPv6Attack(ctx context.Context) error {
 	a := &attack{signal: &pb.Signal{
 		AttackId: "dns-6", Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{"2001:db8:a:1::53/128"},
 		Vector: "dns_amplification", BitsPerSecond: 2.1e9, Confidence: 0.95,
 	}}
-	m, keys, err := d.attackOn(ctx, a, len(d.lab.members))
+	m, keys, err := d.reportAttack(ctx, a, len(d.lab.members))
 	if err != nil {
 		return err
 	}
-	return d.verify(m, keys)
+	return d.verifyRules(m, keys)
 }
 
 // endReportedAttacks ends the attacks that the demo reported, withdraws the manual mitigations, and
 // waits until their rules have left the router.
-func (d *demo) calm(ctx context.Context) error {
+func (d *demo) endReportedAttacks(ctx context.Context) error {
 	began := time.Now()
 	for _, a := range d.attacks {
-		v, err := d.detector.end(ctx, &a)
+		v, err := d.detector.reportEnd(ctx, &a)
 		if err != nil {
 			return err
 		}
 		// waitWithdrawn checks the router below.
-		d.s.fact("%s: %s", output.VerdictWord(v.GetKind()), v.GetText())
+		d.screen.printFact("%s: %s", output.VerdictWord(v.GetKind()), v.GetText())
 	}
-	for _, id := range d.byHand {
+	for _, id := range d.manualIDs {
 		r, err := d.operator.Mitigations.Withdraw(ctx, &pb.WithdrawRequest{RequestId: "demo-withdraw-" + id, Reason: "demo is over", Id: id})
 		if err != nil {
 			return fmt.Errorf("cannot withdraw %s: %w", id, err)
 		}
-		if err := d.s.check(r.GetMitigation().GetPhase() == "over", "The operator withdraws %s.", id); err != nil {
+		if err := d.screen.check(r.GetMitigation().GetPhase() == "over", "The operator withdraws %s.", id); err != nil {
 			return err
 		}
 	}
-	if err := d.waitGone(ctx, d.reported); err != nil {
+	if err := d.waitWithdrawn(ctx, d.rulesToWithdraw); err != nil {
 		return err
 	}
-	d.s.fact("Their %s were withdrawn from edge1 after %s. The attack on the resolver goes on, and its rules stay.", format.Plural(len(d.reported), "rule"), ms(d.lastLoss().Sub(began)))
+	d.screen.printFact("Their %s were withdrawn from edge1 after %s. The attack on the resolver goes on, and its rules stay.", format.Plural(len(d.rulesToWithdraw), "rule"), formatMillis(d.lastWithdrawalTime().Sub(began)))
 	return d.checkEffect(d.exporter.measured(), "Since they arrived, they have")
 }

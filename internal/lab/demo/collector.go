@@ -42,5 +42,5 @@ func (l *lab) newCollector(ca *pki.CA, host string) (*collector, error) {
 		"flows", "--detect", "--detect-config", config, "--listen", c.sflow, "--answer", ports[0], "--data", filepath.Join(dir, "data"),
 		"--memory", "256", "--server", strings.Join(l.servers(), ","), "--tls-dir", tls,
 	}
-	return c, errors.Join(socket.Close(), issue(ca, tls, auth.Detector, collectorName), os.WriteFile(config, fmt.Appendf(nil, "learn: %s\n", learnTime), 0o600))
+	return c, errors.Join(socket.Close(), issueCertificate(ca, tls, auth.Detector, collectorName), os.WriteFile(config, fmt.Appendf(nil, "learn: %s\n", learnTime), 0o600))
 }

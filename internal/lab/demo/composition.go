@@ -25,12 +25,12 @@ func (d *demo) showComposition(ctx context.Context) error {
 	}); err != nil {
 		return err
 	}
-	d.s.fact(`The most frequent values among its packets, from "tidegate attack show":`)
+	d.screen.printFact(`The most frequent values among its packets, from "tidegate attack show":`)
 	const columns = "%-18s %-16s %17s %7s"
-	d.s.row(columns, "BY", "VALUE", "DURING THE ATTACK", "USUAL")
+	d.screen.printRow(columns, "BY", "VALUE", "DURING THE ATTACK", "USUAL")
 	for _, dimension := range []string{"protocol", "source_port", "packet_size", "interface"} {
-		if part := largest(composition, dimension); part != nil {
-			d.s.row(columns, format.Dimension(dimension), part.GetValue(), format.Percent(part.GetShare()), format.Percent(part.GetUsualShare()))
+		if part := largestPart(composition, dimension); part != nil {
+			d.screen.printRow(columns, format.Dimension(dimension), part.GetValue(), format.Percent(part.GetShare()), format.Percent(part.GetUsualShare()))
 		}
 	}
 	return d.checkComposition(composition)
@@ -39,16 +39,16 @@ func (d *demo) showComposition(ctx context.Context) error {
 // checkComposition checks that a composition reflects the exported traffic: DNS responses from the
 // normal source port, but with packet sizes that do not occur in the resolver's baseline.
 func (d *demo) checkComposition(composition []*pb.Breakdown) error {
-	port := largest(composition, "source_port")
-	size := largest(composition, "packet_size")
-	usualPort := port.GetValue() == "udp/53" && port.GetUsualShare() >= target
+	port := largestPart(composition, "source_port")
+	size := largestPart(composition, "packet_size")
+	usualPort := port.GetValue() == "udp/53" && port.GetUsualShare() >= requiredShare
 	newSize := size != nil && size.UsualShare != nil && size.GetUsualShare() == 0
-	return d.s.check(usualPort && newSize, "The size tells the attack from the usual DNS responses. The source port does not.")
+	return d.screen.check(usualPort && newSize, "The size tells the attack from the usual DNS responses. The source port does not.")
 }
 
 // largestPart returns the most frequent value of a dimension, or nil if the composition lacks the
 // dimension.
-func largest(composition []*pb.Breakdown, dimension string) *pb.TrafficPart {
+func largestPart(composition []*pb.Breakdown, dimension string) *pb.TrafficPart {
 	i := slices.IndexFunc(composition, func(b *pb.Breakdown) bool { return b.GetDimension() == dimension })
 	if i < 0 || len(composition[i].GetParts()) == 0 {
 		return nil

@@ -40,12 +40,12 @@ type Config struct {
 }
 
 // waitTimeout limits each wait in the demo. It is far longer than a healthy machine needs.
-const patience = time.Minute
+const waitTimeout = time.Minute
 
 // demo holds the state of one run of the demo.
 type demo struct {
 	cfg      Config
-	s        *screen
+	screen   *screen
 	lab      *lab
 	router   *bgprouter.Router
 	exporter *exporter
@@ -54,9 +54,9 @@ type demo struct {
 	detector        *detector
 	leader          *member
 	attacks         []attack // attacks that the demo has reported
-	byHand          []string // IDs of the manual mitigations
+	manualIDs       []string // IDs of the manual mitigations
 	// rulesToWithdraw holds the rules of the reported attacks and of the manual mitigations.
-	reported []flowspec.Key
+	rulesToWithdraw []flowspec.Key
 	// detectedAfter is the time from the start of the detected attack to the arrival of its first
 	// rule at the router.
 	detectedAfter time.Duration
@@ -64,28 +64,28 @@ type demo struct {
 
 	// interactive is set when the chapters have ended and the cluster is left running for the user.
 	// A child process that exits then no longer ends the demo.
-	kept atomic.Bool
+	interactive atomic.Bool
 }
 
 // Run runs the demo and returns nil if all checks pass. Before it returns, it kills its child
 // processes and removes its directory. After a failure, it keeps the logs and prints their
 // location.
 func Run(ctx context.Context, cfg Config) (err error) {
-	d := &demo{cfg: cfg, s: &screen{w: cfg.Out, colour: cfg.Colour, width: cfg.Width, start: time.Now()}}
+	d := &demo{cfg: cfg, screen: &screen{w: cfg.Out, colour: cfg.Colour, width: cfg.Width, start: time.Now()}}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	d.s.w = &audience{w: cfg.Out, gone: func(err error) { cancel(fmt.Errorf("cannot print: %w", err)) }}
+	d.screen.w = &cancelingWriter{w: cfg.Out, onError: func(err error) { cancel(fmt.Errorf("cannot print: %w", err)) }}
 	d.lab, err = newLab(cfg.TempDir, cfg.Executable, func(p *process) {
-		if d.kept.Load() { // the user has probably killed it
-			fmt.Fprintf(d.s.w, "\nThe process of %s has ended. To restart it: %s %s\n", p.name, cfg.Executable, strings.Join(p.args, " "))
+		if d.interactive.Load() { // the user has probably killed it
+			fmt.Fprintf(d.screen.w, "\nThe process of %s has ended. To restart it: %s %s\n", p.name, cfg.Executable, strings.Join(p.args, " "))
 			return
 		}
-		cancel(fmt.Errorf("%s ended by itself:\n%s", p.name, strings.Join(p.lastWords(5), "\n")))
+		cancel(fmt.Errorf("%s ended by itself:\n%s", p.name, strings.Join(p.logTail(5), "\n")))
 	})
 	if err != nil {
 		return err
 	}
-	defer func() { err = d.end(err) }()
+	defer func() { err = d.cleanUp(err) }()
 	d.router, err = bgprouter.NewRouter(bgprouter.Config{ASN: routerASN, KeepUpdates: true})
 	if err != nil {
 		return err
@@ -102,7 +102,7 @@ func Run(ctx context.Context, cfg Config) (err error) {
 		return err
 	}
 	defer stopTraffic()
-	err = d.tell(ctx)
+	err = d.runChapters(ctx)
 	if cause := context.Cause(ctx); err != nil && cause != nil {
 		return cause // the cause explains more than err
 	}
@@ -111,38 +111,38 @@ func Run(ctx context.Context, cfg Config) (err error) {
 
 // cancelingWriter calls onError when a write fails. The demo uses it to stop and clean up when its
 // output is closed, for example by head(1).
-type audience struct {
-	w    io.Writer
-	gone func(error)
+type cancelingWriter struct {
+	w       io.Writer
+	onError func(error)
 }
 
-func (a *audience) Write(b []byte) (int, error) {
+func (a *cancelingWriter) Write(b []byte) (int, error) {
 	n, err := a.w.Write(b)
 	if err != nil {
-		a.gone(err)
+		a.onError(err)
 	}
 	return n, err
 }
 
 // runChapters runs the chapters in order and prints the summary. With Config.Keep, it then blocks
 // until ctx is done.
-func (d *demo) tell(ctx context.Context) error {
-	fmt.Fprintln(d.s.w, d.s.paint("1", "tidegate demo")+": detect an attack, stop it, and keep the victim online. About 30 seconds.")
+func (d *demo) runChapters(ctx context.Context) error {
+	fmt.Fprintln(d.screen.w, d.screen.colourize("1", "tidegate demo")+": detect an attack, stop it, and keep the victim online. About 30 seconds.")
 	if err := d.connect(); err != nil {
 		return err
 	}
 	defer d.disconnect()
 	for _, c := range chapters() {
-		d.s.chapter("%s", c.title)
+		d.screen.printHeading("%s", c.title)
 		if err := c.run(d, ctx); err != nil {
 			return err
 		}
 	}
-	d.summary()
+	d.printSummary()
 	if d.cfg.Keep {
-		return d.keep(ctx)
+		return d.keepRunning(ctx)
 	}
-	fmt.Fprintln(d.s.w, "To watch it in the web UI: tidegate demo --keep")
+	fmt.Fprintln(d.screen.w, "To watch it in the web UI: tidegate demo --keep")
 	return nil
 }
 
@@ -155,21 +155,21 @@ type chapter struct {
 func chapters() []chapter {
 	return []chapter{
 		{"Three nodes, a flow collector and an edge router start", (*demo).startUp},
-		{"A DNS amplification attack on a resolver is detected and mitigated", (*demo).detect},
-		{"A false alarm is corrected", (*demo).falseAlarm},
-		{"Another detector reports a carpet bombing attack around a link", (*demo).carpet},
-		{"An attack over IPv6", (*demo).six},
-		{"The leader is killed during the attacks", (*demo).crash},
-		{"The killed node restarts", (*demo).comeBack},
-		{"The reported attacks end", (*demo).calm},
-		{"The false alarm does not return", (*demo).stillCorrected},
+		{"A DNS amplification attack on a resolver is detected and mitigated", (*demo).runDetection},
+		{"A false alarm is corrected", (*demo).runFalseAlarm},
+		{"Another detector reports a carpet bombing attack around a link", (*demo).runCarpetBombing},
+		{"An attack over IPv6", (*demo).runIPv6Attack},
+		{"The leader is killed during the attacks", (*demo).runLeaderCrash},
+		{"The killed node restarts", (*demo).restartKilledNode},
+		{"The reported attacks end", (*demo).endReportedAttacks},
+		{"The false alarm does not return", (*demo).verifyFalseAlarmStaysCorrected},
 	}
 }
 
 func (d *demo) connect() error {
 	var err error
 	to := func(r auth.Role) client.Config {
-		return client.Config{Servers: d.lab.servers(), TLSDir: d.lab.tlsDir(r), Patience: patience}
+		return client.Config{Servers: d.lab.servers(), TLSDir: d.lab.tlsDir(r), Patience: waitTimeout}
 	}
 	if d.admin, err = client.New(to(auth.Admin)); err != nil {
 		return err
@@ -191,12 +191,12 @@ func (d *demo) disconnect() {
 
 // cleanUp kills the child processes and removes the demo's files. If err is a real failure, and not
 // an interrupt or a closed pipe, it keeps the logs and prints their location.
-func (d *demo) end(err error) error {
+func (d *demo) cleanUp(err error) error {
 	interrupted := errors.Is(err, context.Canceled)
 	failed := err != nil && !interrupted && !errors.Is(err, syscall.EPIPE)
 	cerr := d.lab.close(failed)
 	if failed {
-		fmt.Fprintf(d.s.w, "\n%s The logs are kept: %s\n", d.s.paint("31;1", "The demo failed."), filepath.Join(d.lab.dir, "*.log"))
+		fmt.Fprintf(d.screen.w, "\n%s The logs are kept: %s\n", d.screen.colourize("31;1", "The demo failed."), filepath.Join(d.lab.dir, "*.log"))
 	}
 	return errors.Join(err, cerr)
 }

@@ -24,8 +24,8 @@ import (
 func TestScreen(t *testing.T) {
 	var b bytes.Buffer
 	s := &screen{w: &b, width: 60, start: time.Now()}
-	s.chapter("A %s", "flood")
-	s.fact("something was measured")
+	s.printHeading("A %s", "flood")
+	s.printFact("something was measured")
 	if err := s.check(true, "it held"); err != nil {
 		t.Errorf("an expectation that held: %v", err)
 	}
@@ -44,8 +44,8 @@ func TestScreen(t *testing.T) {
 			t.Errorf("%d columns: %q", len(l), l)
 		}
 	}
-	if s.held != 1 {
-		t.Errorf("%d expectations held, want 1", s.held)
+	if s.passedChecks != 1 {
+		t.Errorf("%d expectations held, want 1", s.passedChecks)
 	}
 }
 
@@ -59,7 +59,7 @@ func TestSample(t *testing.T) {
 	cancel()
 	defer router.Run(ctx) //nolint:errcheck // it only closes the listener
 	d := &demo{router: router}
-	docs, err := d.documents()
+	docs, err := d.inventoryDocuments()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -182,8 +182,8 @@ func witnessOf(t *testing.T, rules ...string) (*demo, []flowspec.Key, func()) {
 		}
 		keys = append(keys, r.Match.Key())
 	}
-	d := &demo{router: edge, lab: &lab{members: []*member{{ID: "n1", RouterID: "10.0.0.1"}}}, s: &screen{w: &bytes.Buffer{}, start: time.Now(), width: 100}}
-	if err := d.waitHeard(ctx, keys, 1); err != nil {
+	d := &demo{router: edge, lab: &lab{members: []*member{{ID: "n1", RouterID: "10.0.0.1"}}}, screen: &screen{w: &bytes.Buffer{}, start: time.Now(), width: 100}}
+	if err := d.waitAdvertised(ctx, keys, 1); err != nil {
 		t.Fatal(err)
 	}
 	return d, keys, stopPeer
@@ -195,38 +195,38 @@ func TestWitnessSees(t *testing.T) {
 	began := time.Now()
 	d, keys, stopPeer := witnessOf(t, text)
 	m := &pb.Mitigation{Id: "M1", Rules: []string{text}}
-	if err := d.sameRules(m, keys); err != nil {
+	if err := d.compareRules(m, keys); err != nil {
 		t.Errorf("the same rules: %v", err)
 	}
 	m.Rules[0] = "dst 203.0.113.0/30 proto udp sport 123 => rate 10Mbps"
-	if err := d.sameRules(m, keys); err == nil {
+	if err := d.compareRules(m, keys); err == nil {
 		t.Error("a rule with another action was not seen")
 	}
-	if d.marked(keys) {
+	if d.allHaveNoExport(keys) {
 		t.Error("a path without NO_EXPORT was not seen")
 	}
 	packet := flowspec.Packet{Src: netip.MustParseAddr("192.0.2.250"), Protocol: 17, HasPorts: true, SrcPort: 123, DstPort: 40000, Length: 468}
-	if acted, spared := d.actedOn(netip.MustParsePrefix("203.0.113.0/29"), packet); acted != 4 || len(spared) != 4 {
+	if acted, spared := d.countMatchedAddresses(netip.MustParsePrefix("203.0.113.0/29"), packet); acted != 4 || len(spared) != 4 {
 		t.Errorf("acted on %d and spared %v, want 4 of each", acted, spared)
 	}
-	if n, sum := d.absences(keys, began); n != 0 || sum != 0 {
+	if n, sum := d.ruleGaps(keys, began); n != 0 || sum != 0 {
 		t.Errorf("%d absences, %s in sum, before anything was lost", n, sum)
 	}
-	if low := d.fewest(keys[0], time.Now()); low != 1 {
+	if low := d.minSessions(keys[0], time.Now()); low != 1 {
 		t.Errorf("at least %d sessions, want 1", low)
 	}
 	from := time.Now()
 	stopPeer() // the only session goes, and the rule with it
-	if err := d.waitGone(t.Context(), keys); err != nil {
+	if err := d.waitWithdrawn(t.Context(), keys); err != nil {
 		t.Fatal(err)
 	}
-	if n, sum := d.absences(keys, from); n != 1 || sum <= 0 {
+	if n, sum := d.ruleGaps(keys, from); n != 1 || sum <= 0 {
 		t.Errorf("%d absences, %s in sum, after the loss of the rule; want 1", n, sum)
 	}
-	if low := d.fewest(keys[0], from); low != 0 {
+	if low := d.minSessions(keys[0], from); low != 0 {
 		t.Errorf("at least %d sessions, want 0", low)
 	}
-	if err := d.noGap(keys, nil, from); err == nil {
+	if err := d.checkNoGaps(keys, nil, from); err == nil {
 		t.Error("a gap was not seen")
 	}
 }

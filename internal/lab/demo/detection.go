@@ -24,7 +24,7 @@ const (
 	measureTime = 2 * time.Second
 	// requiredShare is the minimum fraction of the attack that the rules must stop, and of each
 	// legitimate service that they must let through.
-	target = 0.95
+	requiredShare = 0.95
 	// listInterval is the interval at which the demo polls the API for attacks.
 	listInterval = 100 * time.Millisecond
 )
@@ -57,7 +57,7 @@ func (d *demo) startTraffic(ctx context.Context, fail func(error)) (stop func(),
 
 // hasLearnedBaselines reports whether the collector's metrics show at least one baseline that is
 // ready and none that is still being learned.
-func (c *collector) learned(ctx context.Context) (bool, error) {
+func (c *collector) hasLearnedBaselines(ctx context.Context) (bool, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, c.url+"/metrics", http.NoBody)
 	if err != nil {
 		return false, err
@@ -76,34 +76,34 @@ func (c *collector) learned(ctx context.Context) (bool, error) {
 
 // runDetection starts an attack in the simulated traffic without sending a signal. It waits until
 // the collector detects the attack, and measures the effect of the resulting rules.
-func (d *demo) detect(ctx context.Context) error {
-	d.s.fact("edge1 exports sFlow of simulated traffic, sampled 1:%d. The detector learns the baseline for %s.", samplingRate, learnTime)
-	if err := poll(ctx, 250*time.Millisecond, "the detector's baseline", d.lab.collector.learned); err != nil {
+func (d *demo) runDetection(ctx context.Context) error {
+	d.screen.printFact("edge1 exports sFlow of simulated traffic, sampled 1:%d. The detector learns the baseline for %s.", samplingRate, learnTime)
+	if err := poll(ctx, 250*time.Millisecond, "the detector's baseline", d.lab.collector.hasLearnedBaselines); err != nil {
 		return err
 	}
 	began := time.Now()
-	d.exporter.add(amplification(), survey())
-	d.s.fact("The attack on the resolver %s starts. Nobody sends a signal.", strings.TrimSuffix(resolver, "/32"))
+	d.exporter.addServices(dnsAmplification(), ntpSurvey())
+	d.screen.printFact("The attack on the resolver %s starts. Nobody sends a signal.", strings.TrimSuffix(resolver, "/32"))
 	found, err := d.waitMitigated(ctx, "uni-a")
 	if err != nil {
 		return err
 	}
-	if err := d.s.check(join(found.GetTargets()) == resolver, "Detected on %s: %s", join(found.GetTargets()), found.GetExplanation()); err != nil {
+	if err := d.screen.check(joinWithCommas(found.GetTargets()) == resolver, "Detected on %s: %s", joinWithCommas(found.GetTargets()), found.GetExplanation()); err != nil {
 		return err
 	}
 	m, keys, err := d.getWithKeys(ctx, found.GetMitigation())
 	if err != nil {
 		return err
 	}
-	if err := d.waitHeard(ctx, keys, len(d.lab.members)); err != nil {
+	if err := d.waitAdvertised(ctx, keys, len(d.lab.members)); err != nil {
 		return err
 	}
-	d.detectedAfter, _ = d.arrivals(keys, began)
-	d.s.fact("The derived signature reached edge1 %.1f s after the attack started, as %s:", d.detectedAfter.Seconds(), m.GetId())
-	d.show(keys)
+	d.detectedAfter, _ = d.announcementDelays(keys, began)
+	d.screen.printFact("The derived signature reached edge1 %.1f s after the attack started, as %s:", d.detectedAfter.Seconds(), m.GetId())
+	d.printRules(keys)
 
-	d.exporter.reset()
-	if err := until(ctx, "traffic to measure", func(context.Context) (bool, error) {
+	d.exporter.resetMeasurement()
+	if err := waitUntil(ctx, "traffic to measure", func(context.Context) (bool, error) {
 		return d.exporter.measured().seconds >= measureTime.Seconds(), nil
 	}); err != nil {
 		return err
@@ -112,14 +112,14 @@ func (d *demo) detect(ctx context.Context) error {
 	if err := d.showComposition(ctx); err != nil {
 		return err
 	}
-	d.s.fact("The rules, applied to %.0f s of traffic, and for comparison a port filter (UDP source port 53 and fragments to %s):", measured.seconds, university)
+	d.screen.printFact("The rules, applied to %.0f s of traffic, and for comparison a port filter (UDP source port 53 and fragments to %s):", measured.seconds, university)
 	d.showEffect(measured)
 	return d.checkEffect(measured, "The rules")
 }
 
 // detectedAttack returns the attack that the collector reports for a customer, or nil if there is
 // none.
-func (d *demo) detected(ctx context.Context, customer string) (*pb.Attack, error) {
+func (d *demo) detectedAttack(ctx context.Context, customer string) (*pb.Attack, error) {
 	r, err := d.operator.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Customer: customer})
 	for _, a := range r.GetAttacks() {
 		if a.GetSource() == collectorName {
@@ -133,7 +133,7 @@ func (d *demo) detected(ctx context.Context, customer string) (*pb.Attack, error
 // mitigation.
 func (d *demo) waitMitigated(ctx context.Context, customer string) (found *pb.Attack, err error) {
 	err = poll(ctx, listInterval, "a mitigated attack on "+customer, func(ctx context.Context) (bool, error) {
-		found, err = d.detected(ctx, customer)
+		found, err = d.detectedAttack(ctx, customer)
 		return found.GetMitigation() != "", err
 	})
 	return found, err
@@ -143,13 +143,13 @@ func (d *demo) waitMitigated(ctx context.Context, customer string) (found *pb.At
 // for the attack and for each of the university's services.
 func (d *demo) showEffect(m measurement) {
 	const columns = "%-31s %9s %13s %13s"
-	d.s.row(columns, "TRAFFIC", "RATE", "SIGNATURE", "PORT FILTER")
-	attack := amplification()
-	t := m.tallies[attack.name]
-	d.s.row(columns, attack.name, format.Rate(m.rate(attack)), percent(t.rules.stopped/t.bytes)+" stopped", percent(t.portRule.stopped/t.bytes)+" stopped")
+	d.screen.printRow(columns, "TRAFFIC", "RATE", "SIGNATURE", "PORT FILTER")
+	attack := dnsAmplification()
+	t := m.byService[attack.name]
+	d.screen.printRow(columns, attack.name, format.Rate(m.rate(attack)), formatPercent(t.rules.stopped/t.bytes)+" stopped", formatPercent(t.portRule.stopped/t.bytes)+" stopped")
 	for _, s := range universityTraffic() {
-		t := m.tallies[s.name]
-		d.s.row(columns, s.name, format.Rate(m.rate(s)), percent(t.rules.kept/t.bytes)+" kept", percent(t.portRule.kept/t.bytes)+" kept")
+		t := m.byService[s.name]
+		d.screen.printRow(columns, s.name, format.Rate(m.rate(s)), formatPercent(t.rules.kept/t.bytes)+" kept", formatPercent(t.portRule.kept/t.bytes)+" kept")
 	}
 }
 
@@ -157,27 +157,27 @@ func (d *demo) showEffect(m measurement) {
 // at least that share of each legitimate service.
 func (d *demo) checkEffect(m measurement, subject string) error {
 	stopped, kept := m.effect()
-	return d.s.check(stopped >= target && kept >= target, "%s stopped %s of the attack and kept %s of the worst-hit legitimate service (required: %s).",
-		subject, percent(stopped), percent(kept), percent(target))
+	return d.screen.check(stopped >= requiredShare && kept >= requiredShare, "%s stopped %s of the attack and kept %s of the worst-hit legitimate service (required: %s).",
+		subject, formatPercent(stopped), formatPercent(kept), formatPercent(requiredShare))
 }
 
 // formatPercent formats a fraction as a percentage. It rounds down, so that "at least" in the
 // output stays true.
-func percent(share float64) string { return format.Percent(math.Floor(100*share) / 100) }
+func formatPercent(share float64) string { return format.Percent(math.Floor(100*share) / 100) }
 
 // printSummary prints the outcome of the whole demo.
-func (d *demo) summary() {
+func (d *demo) printSummary() {
 	m := d.exporter.measured()
 	stopped, kept := m.effect()
-	fmt.Fprintln(d.s.w)
-	d.s.paragraph("", 0, fmt.Sprintf("A %s DNS amplification attack was detected and mitigated in %.1f s. From then on, also while the leader was down, %s of it was stopped, and each legitimate service kept %s.",
-		format.Rate(m.rate(amplification())), d.detectedAfter.Seconds(), percent(stopped), atLeast(kept)))
-	fmt.Fprintln(d.s.w, d.s.paint("1;32", fmt.Sprintf("All %d checks passed in %.1f s.", d.s.held, time.Since(d.s.start).Seconds())))
+	fmt.Fprintln(d.screen.w)
+	d.screen.printWrapped("", 0, fmt.Sprintf("A %s DNS amplification attack was detected and mitigated in %.1f s. From then on, also while the leader was down, %s of it was stopped, and each legitimate service kept %s.",
+		format.Rate(m.rate(dnsAmplification())), d.detectedAfter.Seconds(), formatPercent(stopped), formatLowerBound(kept)))
+	fmt.Fprintln(d.screen.w, d.screen.colourize("1;32", fmt.Sprintf("All %d checks passed in %.1f s.", d.screen.passedChecks, time.Since(d.screen.start).Seconds())))
 }
 
-func atLeast(share float64) string {
+func formatLowerBound(share float64) string {
 	if share < 1 {
-		return "at least " + percent(share)
+		return "at least " + formatPercent(share)
 	}
-	return percent(share)
+	return formatPercent(share)
 }

@@ -16,11 +16,11 @@ import (
 
 // detector simulates an external detection system that keeps one signal stream open to one node.
 type detector struct {
-	node   string
-	client *client.Client
-	stream grpc.BidiStreamingClient[pb.StreamSignalsRequest, pb.StreamSignalsResponse]
-	cancel context.CancelFunc
-	batch  uint64
+	node    string
+	client  *client.Client
+	stream  grpc.BidiStreamingClient[pb.StreamSignalsRequest, pb.StreamSignalsResponse]
+	cancel  context.CancelFunc
+	batchID uint64
 }
 
 // attack holds the signal that the simulated detector sends for an attack, and the outcome of
@@ -28,13 +28,13 @@ type detector struct {
 type attack struct {
 	signal     *pb.Signal
 	mitigation string
-	sent       time.Time
-	judged     time.Time
-	repeated   bool // an earlier verdict requested a retry
+	sentAt     time.Time
+	verdictAt  time.Time
+	retried    bool // an earlier verdict requested a retry
 }
 
 func newDetector(ctx context.Context, node *member, tlsDir string) (*detector, error) {
-	c, err := client.New(client.Config{Servers: []string{node.API}, TLSDir: tlsDir, Patience: patience})
+	c, err := client.New(client.Config{Servers: []string{node.API}, TLSDir: tlsDir, Patience: waitTimeout})
 	if err != nil {
 		return nil, err
 	}
@@ -57,15 +57,15 @@ func (d *detector) close() {
 // ID in a.
 func (d *detector) report(ctx context.Context, a *attack) (*pb.Verdict, error) {
 	a.signal.DetectedAt = timestamppb.Now()
-	a.sent = time.Now()
+	a.sentAt = time.Now()
 	for attempt := 1; ; attempt++ {
-		v, err := d.once(a.signal)
+		v, err := d.sendSignal(a.signal)
 		if err != nil {
 			return nil, err
 		}
 		if v.GetKind() != pb.VerdictKind_VERDICT_KIND_RETRY {
-			a.judged = time.Now()
-			a.repeated = attempt > 1
+			a.verdictAt = time.Now()
+			a.retried = attempt > 1
 			if v.GetMitigation() != "" {
 				a.mitigation = v.GetMitigation()
 			}
@@ -78,22 +78,22 @@ func (d *detector) report(ctx context.Context, a *attack) (*pb.Verdict, error) {
 }
 
 // reportEnd sends the signal that ends an attack, and returns the verdict.
-func (d *detector) end(ctx context.Context, a *attack) (*pb.Verdict, error) {
+func (d *detector) reportEnd(ctx context.Context, a *attack) (*pb.Verdict, error) {
 	a.signal.Kind, a.signal.Seq = pb.SignalKind_SIGNAL_KIND_END, a.signal.GetSeq()+1
 	return d.report(ctx, a)
 }
 
-func (d *detector) once(s *pb.Signal) (*pb.Verdict, error) {
-	d.batch++
-	if err := d.stream.Send(&pb.StreamSignalsRequest{BatchId: d.batch, Signals: []*pb.Signal{s}}); err != nil {
+func (d *detector) sendSignal(s *pb.Signal) (*pb.Verdict, error) {
+	d.batchID++
+	if err := d.stream.Send(&pb.StreamSignalsRequest{BatchId: d.batchID, Signals: []*pb.Signal{s}}); err != nil {
 		return nil, fmt.Errorf("the detector's stream to %s broke: %w", d.node, err)
 	}
 	r, err := d.stream.Recv()
 	if err != nil {
 		return nil, fmt.Errorf("the detector's stream to %s broke: %w", d.node, err)
 	}
-	if r.GetBatchId() != d.batch || len(r.GetVerdicts()) != 1 {
-		return nil, fmt.Errorf("batch %d was answered by batch %d with %d verdicts", d.batch, r.GetBatchId(), len(r.GetVerdicts()))
+	if r.GetBatchId() != d.batchID || len(r.GetVerdicts()) != 1 {
+		return nil, fmt.Errorf("batch %d was answered by batch %d with %d verdicts", d.batchID, r.GetBatchId(), len(r.GetVerdicts()))
 	}
 	return r.GetVerdicts()[0], nil
 }

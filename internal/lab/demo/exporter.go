@@ -42,23 +42,23 @@ type exporter struct {
 
 // measurement holds the counts of the traffic that was exported during a period.
 type measurement struct {
-	seconds float64
-	tallies map[string]tally // keyed by service name
+	seconds   float64
+	byService map[string]serviceCounts // keyed by service name
 }
 
 // serviceCounts counts the sampled packets of a service, and their outcome under the router's rules
 // and under the port filter.
-type tally struct {
+type serviceCounts struct {
 	packets         int
 	bytes           float64
-	rules, portRule fate
+	rules, portRule filterOutcome
 }
 
 // filterOutcome counts the bytes that a rule set discards and the bytes that it leaves untouched.
 // Rate-limited bytes count as neither.
-type fate struct{ stopped, kept float64 }
+type filterOutcome struct{ stopped, kept float64 }
 
-func (f *fate) add(rules flowspec.RuleSet, p *flowspec.Packet) {
+func (f *filterOutcome) add(rules flowspec.RuleSet, p *flowspec.Packet) {
 	if o := rules.Evaluate(p); o.Discarded {
 		f.stopped += float64(p.Length)
 	} else if len(o.Actions) == 0 {
@@ -78,7 +78,7 @@ func newExporter(collector io.Writer, seed uint64) (*exporter, error) {
 	portFilter, err := flowspec.NewRuleSet(rules)
 	return &exporter{
 		collector: collector, random: rand.New(rand.NewPCG(seed, 0)), portFilter: portFilter,
-		services: slices.Concat(universityTraffic(), otherTraffic()), counted: measurement{tallies: map[string]tally{}},
+		services: slices.Concat(universityTraffic(), otherTraffic()), counted: measurement{byService: map[string]serviceCounts{}},
 	}, err
 }
 
@@ -95,7 +95,7 @@ func (e *exporter) run(ctx context.Context, router *bgprouter.Router) error {
 		now := time.Now()
 		// The lock keeps a measurement from starting between reading the rules and applying them.
 		e.mu.Lock()
-		rules, err := installed(router.Table())
+		rules, err := installedRules(router.Table())
 		if err == nil {
 			e.export(min(now.Sub(last), maxCatchUp), rules)
 		}
@@ -108,7 +108,7 @@ func (e *exporter) run(ctx context.Context, router *bgprouter.Router) error {
 }
 
 // installedRules returns the FlowSpec rules that a router with table t enforces.
-func installed(t bgprouter.Table) (flowspec.RuleSet, error) {
+func installedRules(t bgprouter.Table) (flowspec.RuleSet, error) {
 	var rules []flowspec.Rule
 	for _, k := range t.Keys() {
 		if r, ok := t.Best(k); ok && !r.Unicast {
@@ -124,15 +124,15 @@ func (e *exporter) export(interval time.Duration, rules flowspec.RuleSet) {
 	var frames [][]byte
 	e.counted.seconds += interval.Seconds()
 	for _, s := range e.services {
-		t := e.counted.tallies[s.name]
+		t := e.counted.byService[s.name]
 		for _, r := range sim.Sample(e.random, s.target, samplingRate, interval.Seconds(), s.streams...) {
 			p := signature.FromRecord(r).Packet
 			t.packets, t.bytes = t.packets+1, t.bytes+float64(p.Length)
 			t.rules.add(rules, &p)
 			t.portRule.add(e.portFilter, &p)
-			frames = append(frames, frame(r))
+			frames = append(frames, encodeFrame(r))
 		}
-		e.counted.tallies[s.name] = t
+		e.counted.byService[s.name] = t
 	}
 	const transitInterface = 1
 	for some := range slices.Chunk(frames, samplesPerDatagram) {
@@ -142,7 +142,7 @@ func (e *exporter) export(interval time.Duration, rules flowspec.RuleSet) {
 }
 
 // encodeFrame returns the Ethernet, IPv4 and transport headers of a sampled packet.
-func frame(r signature.Record) []byte {
+func encodeFrame(r signature.Record) []byte {
 	f := sim.Flow{
 		Source: r.Source, Destination: r.Destination, Protocol: r.Protocol, TCPFlags: r.TCPFlags, SourcePort: r.SourcePort, DestinationPort: r.DestinationPort,
 	}
@@ -160,29 +160,29 @@ func frame(r signature.Record) []byte {
 }
 
 // addServices adds services to the simulated traffic.
-func (e *exporter) add(services ...service) {
+func (e *exporter) addServices(services ...service) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.services = append(e.services, services...)
 }
 
 // resetMeasurement clears the traffic counts and starts a new measurement.
-func (e *exporter) reset() {
+func (e *exporter) resetMeasurement() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.counted = measurement{tallies: map[string]tally{}}
+	e.counted = measurement{byService: map[string]serviceCounts{}}
 }
 
 // measured returns a copy of the traffic counts since the last call to resetMeasurement.
 func (e *exporter) measured() measurement {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return measurement{e.counted.seconds, maps.Clone(e.counted.tallies)}
+	return measurement{e.counted.seconds, maps.Clone(e.counted.byService)}
 }
 
 // rate returns the estimated traffic rate of a service in bits per second.
 func (m measurement) rate(s service) float64 {
-	return m.tallies[s.name].bytes * 8 * samplingRate / m.seconds
+	return m.byService[s.name].bytes * 8 * samplingRate / m.seconds
 }
 
 // effect returns the fraction of the attack that the rules stopped, and the fraction of the
@@ -191,9 +191,9 @@ func (m measurement) rate(s service) float64 {
 func (m measurement) effect() (stopped, kept float64) {
 	kept = 1
 	for _, s := range universityTraffic() {
-		t := m.tallies[s.name]
+		t := m.byService[s.name]
 		kept = min(kept, t.rules.kept/t.bytes)
 	}
-	t := m.tallies[amplification().name]
+	t := m.byService[dnsAmplification().name]
 	return t.rules.stopped / t.bytes, kept
 }

@@ -56,16 +56,16 @@ func TestEffectCheck(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			e.add(amplification())
+			e.addServices(dnsAmplification())
 			e.export(measureTime, ruleSet(t, tt.rules...))
 			if stopped, kept := e.measured().effect(); !(math.Abs(stopped-tt.stopped) < 0.03) || kept != tt.kept {
 				t.Errorf("stopped %.2f and kept %.2f, want %.2f and %.2f", stopped, kept, tt.stopped, tt.kept)
 			}
-			d := &demo{s: &screen{w: io.Discard}}
+			d := &demo{screen: &screen{w: io.Discard}}
 			if err := d.checkEffect(e.measured(), "The rules"); (err == nil) != (tt.stopped == 1 && tt.kept == 1) {
 				t.Errorf("check: %v", err)
 			}
-			e.reset()
+			e.resetMeasurement()
 			if d.checkEffect(e.measured(), "The rules") == nil {
 				t.Error("the check passes without traffic")
 			}
@@ -92,10 +92,10 @@ func TestCorrectionCheck(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			d := &demo{s: &screen{w: io.Discard}, exporter: e}
-			e.add(survey())
+			d := &demo{screen: &screen{w: io.Discard}, exporter: e}
+			e.addServices(ntpSurvey())
 			e.export(time.Second, ruleSet(t, "dst "+surveyHost+" => discard"))
-			d.corrected.counted = d.surveyed()
+			d.corrected.counted = d.surveyCounts()
 			e.export(tt.seconds, ruleSet(t, tt.rules...))
 			if err := d.checkCorrected(tt.again); (err == nil) != tt.holds {
 				t.Errorf("check: %v", err)
@@ -111,7 +111,7 @@ func TestCompositionCheck(t *testing.T) {
 			{Dimension: "packet_size", Parts: []*pb.TrafficPart{{UsualShare: usualSize}}},
 		}
 	}
-	d := &demo{s: &screen{w: io.Discard}}
+	d := &demo{screen: &screen{w: io.Discard}}
 	if err := d.checkComposition(composition("udp/53", new(0.0))); err != nil {
 		t.Error(err)
 	}
@@ -149,7 +149,7 @@ func TestTrafficIsDetected(t *testing.T) {
 		var first []string
 		for second := range 30 {
 			if second == int(learnTime.Seconds()) {
-				e.add(amplification())
+				e.addServices(dnsAmplification())
 			}
 			e.export(time.Duration((0.1+1.5*e.random.Float64())*float64(time.Second)), ruleSet(t, first...))
 			now = now.Add(time.Second)
@@ -160,14 +160,14 @@ func TestTrafficIsDetected(t *testing.T) {
 				}
 				if first == nil {
 					first = rules
-					e.reset()
+					e.resetMeasurement()
 				}
 				if len(r.Targets) != 1 || fmt.Sprint(rules) != fmt.Sprint(first) {
 					t.Errorf("seed %d, second %d: %v on %v, after %v", seed, second, rules, r.Targets, first)
 				}
 			}
 		}
-		if stopped, kept := e.measured().effect(); !(stopped >= target && kept >= target) {
+		if stopped, kept := e.measured().effect(); !(stopped >= requiredShare && kept >= requiredShare) {
 			t.Errorf("seed %d: %v stopped %.3f and kept %.3f", seed, first, stopped, kept)
 		}
 	}

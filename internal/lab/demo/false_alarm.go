@@ -14,19 +14,19 @@ const laboratory = "lab-c"
 
 // collectorReportInterval is the interval at which a collector repeats its signal for an ongoing
 // attack.
-const collectorReports = 10 * time.Second
+const collectorReportInterval = 10 * time.Second
 
 // correction records when the rules of the false alarm left the router, and the NTP survey's
 // traffic counts at that time.
 type correction struct {
 	attack  string // the collector's ID of the false alarm
 	at      time.Time
-	counted tally
+	counted serviceCounts
 }
 
 // runFalseAlarm waits until the collector has mistaken the NTP survey for an attack, and then
 // withdraws the mitigation as legitimate. The survey started together with the DNS attack.
-func (d *demo) falseAlarm(ctx context.Context) error {
+func (d *demo) runFalseAlarm(ctx context.Context) error {
 	found, err := d.waitMitigated(ctx, laboratory)
 	if err != nil {
 		return err
@@ -35,30 +35,30 @@ func (d *demo) falseAlarm(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := until(ctx, "the rules to act on the survey", func(context.Context) (bool, error) {
-		return d.surveyed().rules.stopped > 0, nil
+	if err := waitUntil(ctx, "the rules to act on the survey", func(context.Context) (bool, error) {
+		return d.surveyCounts().rules.stopped > 0, nil
 	}); err != nil {
 		return err
 	}
-	if err := d.s.check(join(found.GetTargets()) == surveyHost, "Laboratory C has begun a survey of NTP servers. Their %s of answers were taken for %s, and %s discards them:",
-		format.Rate(d.exporter.measured().rate(survey())), found.GetVector(), m.GetId()); err != nil {
+	if err := d.screen.check(joinWithCommas(found.GetTargets()) == surveyHost, "Laboratory C has begun a survey of NTP servers. Their %s of answers were taken for %s, and %s discards them:",
+		format.Rate(d.exporter.measured().rate(ntpSurvey())), found.GetVector(), m.GetId()); err != nil {
 		return err
 	}
-	d.show(keys)
+	d.printRules(keys)
 
-	d.s.fact(`The operator runs: tidegate mitigation withdraw %s --legitimate --reason "NTP survey"`, m.GetId())
+	d.screen.printFact(`The operator runs: tidegate mitigation withdraw %s --legitimate --reason "NTP survey"`, m.GetId())
 	sent := time.Now()
 	r, err := d.operator.Mitigations.Withdraw(ctx, &pb.WithdrawRequest{RequestId: "demo-false-alarm", Reason: "NTP survey", Id: m.GetId(), Legitimate: true})
 	if err != nil {
 		return fmt.Errorf("cannot withdraw %s: %w", m.GetId(), err)
 	}
-	if err := d.waitGone(ctx, keys); err != nil {
+	if err := d.waitWithdrawn(ctx, keys); err != nil {
 		return err
 	}
-	d.corrected = correction{attack: found.GetAttackId(), at: time.Now(), counted: d.surveyed()}
+	d.corrected = correction{attack: found.GetAttackId(), at: time.Now(), counted: d.surveyCounts()}
 	exception := r.GetException()
-	return d.s.check(join(exception.GetTargets()) == surveyHost, "The rules left edge1 after %s. An exception for this traffic holds until %s.",
-		ms(d.corrected.at.Sub(sent)), exception.GetExpires().AsTime().Format(time.DateOnly))
+	return d.screen.check(joinWithCommas(exception.GetTargets()) == surveyHost, "The rules left edge1 after %s. An exception for this traffic holds until %s.",
+		formatMillis(d.corrected.at.Sub(sent)), exception.GetExpires().AsTime().Format(time.DateOnly))
 }
 
 // verifyFalseAlarmStaysCorrected raises the rate of the NTP survey and checks that it causes no new
@@ -66,16 +66,16 @@ func (d *demo) falseAlarm(ctx context.Context) error {
 //
 // That period starts when the original false alarm was last listed. The collector learns of the
 // exception only with its next signal, and a restarted node lists the alarm even later.
-func (d *demo) stillCorrected(ctx context.Context) error {
-	d.s.fact("The survey goes on, and now grows by half.")
-	d.exporter.add(surveyGrowth())
+func (d *demo) verifyFalseAlarmStaysCorrected(ctx context.Context) error {
+	d.screen.printFact("The survey goes on, and now grows by half.")
+	d.exporter.addServices(surveyGrowth())
 	lastListed := time.Now()
 	var again *pb.Attack
 	if err := poll(ctx, listInterval, "the end of the false alarm", func(ctx context.Context) (bool, error) {
-		found, err := d.detected(ctx, laboratory)
+		found, err := d.detectedAttack(ctx, laboratory)
 		switch {
 		case found == nil:
-			heard := time.Since(d.corrected.at) > collectorReports
+			heard := time.Since(d.corrected.at) > collectorReportInterval
 			return heard && time.Since(lastListed) > d.detectedAfter+measureTime, err
 		case found.GetAttackId() == d.corrected.attack:
 			lastListed = time.Now()
@@ -94,13 +94,13 @@ func (d *demo) stillCorrected(ctx context.Context) error {
 // that the rules have not affected any of its packets since the correction.
 func (d *demo) checkCorrected(again *pb.Attack) error {
 	if again != nil {
-		return d.s.check(false, "The survey is reported again, as %s.", again.GetVector())
+		return d.screen.check(false, "The survey is reported again, as %s.", again.GetVector())
 	}
 	before := d.corrected.counted
-	now := d.surveyed()
+	now := d.surveyCounts()
 	kept := (now.rules.kept - before.rules.kept) / (now.bytes - before.bytes)
-	return d.s.check(kept == 1, "It raises no new alarm. In the %.0f s since the correction, %s of it passed.",
-		time.Since(d.corrected.at).Seconds(), percent(kept))
+	return d.screen.check(kept == 1, "It raises no new alarm. In the %.0f s since the correction, %s of it passed.",
+		time.Since(d.corrected.at).Seconds(), formatPercent(kept))
 }
 
-func (d *demo) surveyed() tally { return d.exporter.measured().tallies[survey().name] }
+func (d *demo) surveyCounts() serviceCounts { return d.exporter.measured().byService[ntpSurvey().name] }

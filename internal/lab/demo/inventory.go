@@ -11,4 +11,4 @@ var sampleInventory string
 //go:embed sample/router.yaml
 var sampleRouter string
 
-func join(words []string) string { return strings.Join(words, ", ") }
+func joinWithCommas(words []string) string { return strings.Join(words, ", ") }

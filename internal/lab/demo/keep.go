@@ -35,14 +35,14 @@ A process that you kill is not restarted. Ctrl-C stops everything and removes th
 `
 
 // keepRunning starts two more attacks, prints how to use the cluster, and blocks until ctx is done.
-func (d *demo) keep(ctx context.Context) error {
+func (d *demo) keepRunning(ctx context.Context) error {
 	link, err := d.operator.Desk.CreateLink(ctx, &pb.CreateLinkRequest{})
 	if err != nil {
 		return fmt.Errorf("cannot create a sign-in URL: %w", err)
 	}
-	d.kept.Store(true)
-	d.exporter.add(laterAttacks()...)
-	fmt.Fprintf(d.s.w, keepText, link.GetUrl(), strings.Join(d.lab.servers(), ","), d.lab.tlsDir(auth.Admin), d.lab.tlsDir(auth.Detector),
+	d.interactive.Store(true)
+	d.exporter.addServices(laterAttacks()...)
+	fmt.Fprintf(d.screen.w, keepText, link.GetUrl(), strings.Join(d.lab.servers(), ","), d.lab.tlsDir(auth.Admin), d.lab.tlsDir(auth.Detector),
 		d.lab.members[0].HTTP, filepath.Join(d.lab.dir, "*.log"))
 	<-ctx.Done()
 	if cause := context.Cause(ctx); !errors.Is(cause, context.Canceled) {

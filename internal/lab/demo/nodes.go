@@ -54,10 +54,10 @@ type lab struct {
 	members    []*member
 	collector  *collector
 	// onUnexpectedExit is called when a child process exits without having been killed by the demo.
-	died func(*process)
+	onUnexpectedExit func(*process)
 }
 
-const nodeFile = `# Made by tidegate demo.
+const nodeConfigTemplate = `# Made by tidegate demo.
 node: {{.Self.ID}}
 data_dir: {{.Self.ID}}/data
 api: {{.Self.API}}
@@ -85,8 +85,8 @@ func newLab(parent, executable string, died func(*process)) (*lab, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot make a directory for the demo: %w", err)
 	}
-	l := &lab{dir: dir, executable: executable, died: died}
-	if err := l.fill(); err != nil {
+	l := &lab{dir: dir, executable: executable, onUnexpectedExit: died}
+	if err := l.writeFiles(); err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
 	return l, nil
@@ -94,9 +94,9 @@ func newLab(parent, executable string, died func(*process)) (*lab, error) {
 
 // writeFiles chooses the addresses of the nodes and the collector, and writes all configuration
 // files and certificates.
-func (l *lab) fill() error {
+func (l *lab) writeFiles() error {
 	for i := range 3 {
-		m := &member{ID: fmt.Sprintf("n%d", i+1), Host: loopback(i), RouterID: fmt.Sprintf("10.0.0.%d", i+1)}
+		m := &member{ID: fmt.Sprintf("n%d", i+1), Host: loopbackAddress(i), RouterID: fmt.Sprintf("10.0.0.%d", i+1)}
 		ports, err := freePorts(m.Host, 4)
 		if err != nil {
 			return err
@@ -113,12 +113,12 @@ func (l *lab) fill() error {
 	if err != nil {
 		return err
 	}
-	if l.collector, err = l.newCollector(ca, loopback(len(l.members))); err != nil {
+	if l.collector, err = l.newCollector(ca, loopbackAddress(len(l.members))); err != nil {
 		return err
 	}
-	tmpl := template.Must(template.New("node").Parse(nodeFile))
+	tmpl := template.Must(template.New("node").Parse(nodeConfigTemplate))
 	for _, m := range l.members {
-		if err := issue(ca, filepath.Join(l.dir, m.ID, "tls"), auth.Member, m.ID, m.Host); err != nil {
+		if err := issueCertificate(ca, filepath.Join(l.dir, m.ID, "tls"), auth.Member, m.ID, m.Host); err != nil {
 			return err
 		}
 		var b strings.Builder
@@ -131,7 +131,7 @@ func (l *lab) fill() error {
 		}
 	}
 	for _, who := range []auth.Role{auth.Admin, auth.Operator, auth.Detector} {
-		if err := issue(ca, l.tlsDir(who), who, names(who)); err != nil {
+		if err := issueCertificate(ca, l.tlsDir(who), who, principalName(who)); err != nil {
 			return err
 		}
 	}
@@ -139,7 +139,7 @@ func (l *lab) fill() error {
 }
 
 // principalName returns the name in the demo's client certificate for a role.
-func names(r auth.Role) string {
+func principalName(r auth.Role) string {
 	switch r {
 	case auth.Detector:
 		return "flowmon"
@@ -150,7 +150,7 @@ func names(r auth.Role) string {
 	}
 }
 
-func issue(ca *pki.CA, dir string, role auth.Role, name string, hosts ...string) error {
+func issueCertificate(ca *pki.CA, dir string, role auth.Role, name string, hosts ...string) error {
 	b, err := ca.Issue(role, name, hosts...)
 	if err != nil {
 		return err
@@ -171,7 +171,7 @@ func (l *lab) servers() []string {
 
 // loopbackAddress returns a separate loopback address for the i-th process. It falls back to
 // 127.0.0.1 on systems that have no other loopback address.
-func loopback(i int) string {
+func loopbackAddress(i int) string {
 	host := fmt.Sprintf("127.0.0.%d", 11+i)
 	if l, err := net.Listen("tcp", net.JoinHostPort(host, "0")); err == nil {
 		_ = l.Close() // the listener was only a test
@@ -203,7 +203,7 @@ func (l *lab) start(m *process) error {
 	}
 	c := exec.Command(l.executable, m.args...)
 	c.Stdout, c.Stderr = f, f
-	tie(c)
+	tieToParent(c)
 	err = c.Start()
 	if cerr := f.Close(); err == nil {
 		err = cerr // the child has its own descriptor
@@ -224,7 +224,7 @@ func (l *lab) start(m *process) error {
 		killed := m.killed
 		m.mu.Unlock()
 		if !killed {
-			l.died(m)
+			l.onUnexpectedExit(m)
 		}
 	}()
 	return nil
@@ -276,7 +276,7 @@ func (l *lab) close(keepLogs bool) error {
 }
 
 // logTail returns the last n lines of the process's log.
-func (m *process) lastWords(n int) []string {
+func (m *process) logTail(n int) []string {
 	b, err := os.ReadFile(m.log)
 	if err != nil {
 		return []string{err.Error()}

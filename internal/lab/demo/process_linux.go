@@ -7,6 +7,6 @@ import (
 
 // tieToParent makes the kernel kill the child when this process dies. It also gives the child its
 // own process group, so that Ctrl-C does not reach it: the demo stops its children itself.
-func tie(c *exec.Cmd) {
+func tieToParent(c *exec.Cmd) {
 	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
 }

@@ -5,4 +5,4 @@ package demo
 import "os/exec"
 
 // tieToParent does nothing on this platform, because it relies on the parent-death signal of Linux.
-func tie(*exec.Cmd) {}
+func tieToParent(*exec.Cmd) {}

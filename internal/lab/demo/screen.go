@@ -17,10 +17,10 @@ type screen struct {
 	width  int
 	start  time.Time
 
-	chapters, held int
+	chapters, passedChecks int
 }
 
-func (s *screen) paint(code, text string) string {
+func (s *screen) colourize(code, text string) string {
 	if !s.colour {
 		return text
 	}
@@ -28,26 +28,26 @@ func (s *screen) paint(code, text string) string {
 }
 
 // printHeading prints the numbered heading of the next chapter.
-func (s *screen) chapter(format string, args ...any) {
+func (s *screen) printHeading(format string, args ...any) {
 	s.chapters++
-	fmt.Fprintf(s.w, "\n%s\n", s.paint("1", fmt.Sprintf("%d. %s", s.chapters, fmt.Sprintf(format, args...))))
+	fmt.Fprintf(s.w, "\n%s\n", s.colourize("1", fmt.Sprintf("%d. %s", s.chapters, fmt.Sprintf(format, args...))))
 }
 
 // elapsed returns the formatted time since the start of the demo.
-func (s *screen) at() string { return fmt.Sprintf("%7.3fs", time.Since(s.start).Seconds()) }
+func (s *screen) elapsed() string { return fmt.Sprintf("%7.3fs", time.Since(s.start).Seconds()) }
 
 // printFact prints a message, prefixed with the time since the start of the demo.
-func (s *screen) fact(format string, args ...any) {
-	s.paragraph(s.paint("2", s.at())+"       ", 15, fmt.Sprintf(format, args...))
+func (s *screen) printFact(format string, args ...any) {
+	s.printWrapped(s.colourize("2", s.elapsed())+"       ", 15, fmt.Sprintf(format, args...))
 }
 
 // printDetail prints an indented line that belongs to the previous message.
-func (s *screen) detail(format string, args ...any) {
-	s.paragraph(strings.Repeat(" ", 15)+"   ", 18, fmt.Sprintf(format, args...))
+func (s *screen) printDetail(format string, args ...any) {
+	s.printWrapped(strings.Repeat(" ", 15)+"   ", 18, fmt.Sprintf(format, args...))
 }
 
 // printRow prints a table row without wrapping it.
-func (s *screen) row(format string, args ...any) {
+func (s *screen) printRow(format string, args ...any) {
 	fmt.Fprintln(s.w, strings.Repeat(" ", min(max(s.width-70, 0), 18))+fmt.Sprintf(format, args...))
 }
 
@@ -56,17 +56,17 @@ func (s *screen) row(format string, args ...any) {
 func (s *screen) check(ok bool, format string, args ...any) error {
 	text := fmt.Sprintf(format, args...)
 	if !ok {
-		s.paragraph(s.paint("2", s.at())+" "+s.paint("31;1", "FAIL")+"  ", 15, text)
+		s.printWrapped(s.colourize("2", s.elapsed())+" "+s.colourize("31;1", "FAIL")+"  ", 15, text)
 		return &expectationError{text: text}
 	}
-	s.held++
-	s.paragraph(s.paint("2", s.at())+" "+s.paint("32", "ok")+"    ", 15, text)
+	s.passedChecks++
+	s.printWrapped(s.colourize("2", s.elapsed())+" "+s.colourize("32", "ok")+"    ", 15, text)
 	return nil
 }
 
 // printWrapped prints text after a prefix and wraps it to the screen width. indent is the visible
 // width of the prefix, and further lines are indented by it.
-func (s *screen) paragraph(prefix string, indent int, text string) {
+func (s *screen) printWrapped(prefix string, indent int, text string) {
 	var b strings.Builder
 	output.Paragraph(&b, "", text, max(s.width-indent, 40))
 	for i, l := range strings.Split(strings.TrimRight(b.String(), "\n"), "\n") {
@@ -83,7 +83,7 @@ type expectationError struct{ text string }
 func (e *expectationError) Error() string { return "check failed: " + e.text }
 
 // formatMillis formats a duration in milliseconds, with one decimal place below 100 ms.
-func ms(d time.Duration) string {
+func formatMillis(d time.Duration) string {
 	if d < 100*time.Millisecond {
 		return fmt.Sprintf("%.1f ms", float64(d)/float64(time.Millisecond))
 	}

@@ -14,23 +14,23 @@ import (
 )
 
 // defaultPollInterval is the interval at which waitUntil checks its condition.
-const every = 25 * time.Millisecond
+const defaultPollInterval = 25 * time.Millisecond
 
 // waitUntil calls done every defaultPollInterval until it returns true or an error, for at most
 // waitTimeout.
-func until(ctx context.Context, what string, look func(context.Context) (bool, error)) error {
-	return poll(ctx, every, what, look)
+func waitUntil(ctx context.Context, description string, done func(context.Context) (bool, error)) error {
+	return poll(ctx, defaultPollInterval, description, done)
 }
 
 // poll calls done at the given interval until it returns true or an error, for at most waitTimeout.
 // The description appears in the timeout error.
-func poll(ctx context.Context, interval time.Duration, what string, look func(context.Context) (bool, error)) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, patience, fmt.Errorf("timed out after %s waiting for %s", output.Short(patience), what))
+func poll(ctx context.Context, interval time.Duration, description string, done func(context.Context) (bool, error)) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, waitTimeout, fmt.Errorf("timed out after %s waiting for %s", output.Short(waitTimeout), description))
 	defer cancel()
 	t := time.NewTicker(interval)
 	defer t.Stop()
 	for {
-		ok, err := look(ctx)
+		ok, err := done(ctx)
 		if ok || err != nil && ctx.Err() == nil {
 			return err
 		}
@@ -53,7 +53,7 @@ func (d *demo) startUp(ctx context.Context) error {
 			return err
 		}
 	}
-	d.s.fact("Everything listens on loopback. Certificates, raft data and logs are in %s.", d.lab.dir)
+	d.screen.printFact("Everything listens on loopback. Certificates, raft data and logs are in %s.", d.lab.dir)
 	for _, m := range d.lab.members {
 		if err := d.waitReady(ctx, m); err != nil {
 			return err
@@ -64,7 +64,7 @@ func (d *demo) startUp(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := d.s.check(d.leader != nil, "All nodes are ready after %s; %s is the leader.", ms(took), st.GetLeader()); err != nil {
+	if err := d.screen.check(d.leader != nil, "All nodes are ready after %s; %s is the leader.", formatMillis(took), st.GetLeader()); err != nil {
 		return err
 	}
 	return d.loadInventory(ctx)
@@ -74,7 +74,7 @@ func (d *demo) startUp(ctx context.Context) error {
 // leader in d.leader.
 func (d *demo) waitCluster(ctx context.Context, n int) (*pb.StatusResponse, error) {
 	var st *pb.StatusResponse
-	err := until(ctx, fmt.Sprintf("a leader and %d serving nodes", n), func(ctx context.Context) (bool, error) {
+	err := waitUntil(ctx, fmt.Sprintf("a leader and %d serving nodes", n), func(ctx context.Context) (bool, error) {
 		var err error
 		if st, err = d.admin.Cluster.Status(ctx, &pb.StatusRequest{}); err != nil {
 			return false, fmt.Errorf("cannot ask the cluster: %w", err)
@@ -93,7 +93,7 @@ func (d *demo) waitCluster(ctx context.Context, n int) (*pb.StatusResponse, erro
 
 // inventoryDocuments returns the documents of the sample inventory, with the port of the demo's
 // router filled in.
-func (d *demo) documents() ([]*pb.Document, error) {
+func (d *demo) inventoryDocuments() ([]*pb.Document, error) {
 	var out []*pb.Document
 	for name, text := range map[string]string{"inventory.yaml": sampleInventory, "router.yaml": sampleRouter} {
 		docs, err := manifest.Parse(name, []byte(text))
@@ -111,7 +111,7 @@ func (d *demo) documents() ([]*pb.Document, error) {
 }
 
 func (d *demo) loadInventory(ctx context.Context) error {
-	docs, err := d.documents()
+	docs, err := d.inventoryDocuments()
 	if err != nil {
 		return err
 	}
@@ -121,15 +121,15 @@ func (d *demo) loadInventory(ctx context.Context) error {
 		return fmt.Errorf("cannot apply the inventory: %w", err)
 	}
 	took := time.Since(began)
-	if err := d.s.check(len(r.GetPlan().GetAdded()) == len(docs), "The inventory is committed after %s: 3 customers with %d links, 2 protected blocks, 3 policies, router edge1.",
-		ms(took), r.GetPlan().GetLinksAfter()); err != nil {
+	if err := d.screen.check(len(r.GetPlan().GetAdded()) == len(docs), "The inventory is committed after %s: 3 customers with %d links, 2 protected blocks, 3 policies, router edge1.",
+		formatMillis(took), r.GetPlan().GetLinksAfter()); err != nil {
 		return err
 	}
 	for _, l := range []struct {
 		address, customer string
 		protected         bool
 	}{{"203.0.113.10", "uni-a", false}, {"203.0.113.5", "uni-a", true}} {
-		if err := d.lookup(ctx, l.address, l.customer, l.protected); err != nil {
+		if err := d.checkLookup(ctx, l.address, l.customer, l.protected); err != nil {
 			return err
 		}
 	}
@@ -139,25 +139,25 @@ func (d *demo) loadInventory(ctx context.Context) error {
 // checkLookup looks up an address and checks its customer and whether it is protected. It relies on
 // reading from the node that accepted the inventory, because a node has applied a write by the time
 // that it acknowledges it.
-func (d *demo) lookup(ctx context.Context, address, customer string, protected bool) error {
+func (d *demo) checkLookup(ctx context.Context, address, customer string, protected bool) error {
 	r, err := d.operator.Lookup(ctx, &pb.LookupRequest{Address: address})
 	if err != nil {
 		return fmt.Errorf("cannot look up %s: %w", address, err)
 	}
 	ok := r.GetProtected() == protected && r.GetCustomer() == customer
-	return d.s.check(ok, "%s", r.GetText())
+	return d.screen.check(ok, "%s", r.GetText())
 }
 
 // waitSessions waits until every node has established a BGP session with the router.
 func (d *demo) waitSessions(ctx context.Context, since time.Time) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, patience, fmt.Errorf("not every node has a session with the router after %s", output.Short(patience)))
+	ctx, cancel := context.WithTimeoutCause(ctx, waitTimeout, fmt.Errorf("not every node has a session with the router after %s", output.Short(waitTimeout)))
 	defer cancel()
 	for _, m := range d.lab.members {
 		if _, err := d.router.WaitSession(ctx, netip.MustParseAddr(m.RouterID)); err != nil {
 			return err
 		}
 	}
-	d.s.fact("Each node has established a BGP session with edge1 after %s.", ms(time.Since(since)))
+	d.screen.printFact("Each node has established a BGP session with edge1 after %s.", formatMillis(time.Since(since)))
 	return nil
 }
 
@@ -182,7 +182,7 @@ func (d *demo) openDetector(ctx context.Context) error {
 		if d.detector, err = newDetector(ctx, m, d.lab.tlsDir(auth.Detector)); err != nil {
 			return err
 		}
-		d.s.fact("The detector %s connects to the follower %s, which forwards its signals to the leader.", names(auth.Detector), m.ID)
+		d.screen.printFact("The detector %s connects to the follower %s, which forwards its signals to the leader.", principalName(auth.Detector), m.ID)
 		return nil
 	}
 	return os.ErrNotExist

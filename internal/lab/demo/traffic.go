@@ -42,7 +42,7 @@ func dnsResponses(pps float64) sim.Stream {
 
 // tcpConnections returns a stream of packets of established TCP connections, with the given source
 // and destination ports.
-func connections(pps float64, from, to values) sim.Stream {
+func tcpConnections(pps float64, from, to values) sim.Stream {
 	return sim.Stream{
 		PPS: pps, Protocol: tcp, From: from, To: to, Size: values{{52}, {1500}, {1500}, {70, 1400}},
 		Flags: values{{ack}, {ack}, {ack | psh}}, Crowd: 2, Sources: 900, Flows: 2000,
@@ -55,8 +55,8 @@ func universityTraffic() []service {
 	return []service{
 		newService("DNS responses to the resolver", resolver, dnsResponses(8000)),
 		newService("DNS responses to the link (NAT)", natAddress, dnsResponses(4000)),
-		newService("HTTPS to the link (NAT)", natAddress, connections(9000, values{{443}}, nil)),
-		newService("SMTP to the mail server", mailServer, connections(4000, nil, values{{25}})),
+		newService("HTTPS to the link (NAT)", natAddress, tcpConnections(9000, values{{443}}, nil)),
+		newService("SMTP to the mail server", mailServer, tcpConnections(4000, nil, values{{25}})),
 	}
 }
 
@@ -64,14 +64,14 @@ func universityTraffic() []service {
 func otherTraffic() []service {
 	handshakes := sim.Stream{PPS: 3000, Protocol: tcp, To: values{{443}}, Size: values{{52}, {60}, {64}}, Flags: values{{syn}}, Crowd: 2, Sources: 900}
 	return []service{
-		newService("HTTPS to the school", schoolLink, connections(4000, values{{443}}, nil)),
-		newService("HTTPS to the web server", webServer, connections(8000, nil, values{{443}}), handshakes),
+		newService("HTTPS to the school", schoolLink, tcpConnections(4000, values{{443}}, nil)),
+		newService("HTTPS to the web server", webServer, tcpConnections(8000, nil, values{{443}}), handshakes),
 	}
 }
 
 // dnsAmplification returns the attack on the resolver: about 2.4 Gbps of large DNS responses, some
 // of them fragmented.
-func amplification() service {
+func dnsAmplification() service {
 	whole := sim.Stream{PPS: 120e3, Protocol: udp, From: values{{53}}, Size: values{{1200, 1500}}, Crowd: 3, Sources: 4000}
 	first, rest := whole, whole
 	first.PPS = 60e3
@@ -85,7 +85,7 @@ func amplification() service {
 
 // ntpSurvey returns about 200 Mbps of legitimate responses from thousands of NTP servers that the
 // laboratory has queried. In flow data, they look like an amplification attack.
-func survey() service { return surveyAt(surveyPackets) }
+func ntpSurvey() service { return surveyAt(surveyPackets) }
 
 // surveyPackets is the NTP survey's rate in packets per second, well above the detector's
 // threshold.

@@ -15,17 +15,17 @@ import (
 
 // getWithKeys fetches a mitigation and returns it with the keys of its rules.
 func (d *demo) getWithKeys(ctx context.Context, id string) (*pb.Mitigation, []flowspec.Key, error) {
-	m, err := d.get(ctx, id)
+	m, err := d.getMitigation(ctx, id)
 	if err != nil {
 		return nil, nil, err
 	}
-	keys, err := keysOf(m)
+	keys, err := ruleKeys(m)
 	return m, keys, err
 }
 
 // ruleKeys parses the rule texts of a mitigation and returns the keys under which the router stores
 // the rules.
-func keysOf(m *pb.Mitigation) ([]flowspec.Key, error) {
+func ruleKeys(m *pb.Mitigation) ([]flowspec.Key, error) {
 	var out []flowspec.Key
 	for _, text := range m.GetRules() {
 		r, err := flowspec.ParseRule(text)
@@ -38,8 +38,8 @@ func keysOf(m *pb.Mitigation) ([]flowspec.Key, error) {
 }
 
 // waitAdvertised waits until the router has received each of the rules from at least n speakers.
-func (d *demo) waitHeard(ctx context.Context, keys []flowspec.Key, n int) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, patience, fmt.Errorf("the router has not received %d rules from %d nodes", len(keys), n))
+func (d *demo) waitAdvertised(ctx context.Context, keys []flowspec.Key, n int) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, waitTimeout, fmt.Errorf("the router has not received %d rules from %d nodes", len(keys), n))
 	defer cancel()
 	return d.router.WaitRoutes(ctx, func(t bgprouter.Table) bool {
 		return !slices.ContainsFunc(keys, func(k flowspec.Key) bool { return len(t.Paths(k)) < n })
@@ -48,7 +48,7 @@ func (d *demo) waitHeard(ctx context.Context, keys []flowspec.Key, n int) error 
 
 // announcementDelays returns how long after from the router received the first and the last
 // announcement of any of the rules, on any session. It ignores announcements before from.
-func (d *demo) arrivals(keys []flowspec.Key, from time.Time) (first, last time.Duration) {
+func (d *demo) announcementDelays(keys []flowspec.Key, from time.Time) (first, last time.Duration) {
 	for _, k := range keys {
 		for _, c := range d.router.History(k) {
 			if !c.Announce || c.At.Before(from) {
@@ -66,7 +66,7 @@ func (d *demo) arrivals(keys []flowspec.Key, from time.Time) (first, last time.D
 
 // compareRules returns an error if the text of a rule that the router decoded on any session
 // differs from the mitigation's rule. keys must be in the order of the mitigation's rules.
-func (d *demo) sameRules(m *pb.Mitigation, keys []flowspec.Key) error {
+func (d *demo) compareRules(m *pb.Mitigation, keys []flowspec.Key) error {
 	t := d.router.Table()
 	for i, k := range keys {
 		for _, p := range t.Paths(k) {
@@ -82,7 +82,7 @@ func (d *demo) sameRules(m *pb.Mitigation, keys []flowspec.Key) error {
 const noExport = 0xffffff01
 
 // allHaveNoExport reports whether every path of the given rules carries the NO_EXPORT community.
-func (d *demo) marked(keys []flowspec.Key) bool {
+func (d *demo) allHaveNoExport(keys []flowspec.Key) bool {
 	t := d.router.Table()
 	for _, k := range keys {
 		for _, p := range t.Paths(k) {
@@ -97,26 +97,26 @@ func (d *demo) marked(keys []flowspec.Key) bool {
 // countMatchedAddresses matches the packet against the router's rules once for each destination
 // address in p. It returns the number of addresses that a rule matches, and the addresses that none
 // matches.
-func (d *demo) actedOn(p netip.Prefix, like flowspec.Packet) (acted int, spared []netip.Addr) {
+func (d *demo) countMatchedAddresses(p netip.Prefix, packet flowspec.Packet) (matched int, unmatched []netip.Addr) {
 	t := d.router.Table()
 	for a := p.Addr(); p.Contains(a); a = a.Next() {
-		like.Dst = a
+		packet.Dst = a
 		hit := false
-		t.Matching(&like, func(bgprouter.Route) bool {
+		t.Matching(&packet, func(bgprouter.Route) bool {
 			hit = true
 			return false
 		})
 		if hit {
-			acted++
+			matched++
 		} else {
-			spared = append(spared, a)
+			unmatched = append(unmatched, a)
 		}
 	}
-	return acted, spared
+	return matched, unmatched
 }
 
 // minSessions returns the lowest number of sessions that advertised rule k at any time since from.
-func (d *demo) fewest(k flowspec.Key, from time.Time) int {
+func (d *demo) minSessions(k flowspec.Key, from time.Time) int {
 	up := map[bgprouter.SessionID]bool{}
 	low := -1
 	for _, c := range d.router.History(k) {
@@ -140,7 +140,7 @@ func (d *demo) fewest(k flowspec.Key, from time.Time) int {
 
 // ruleGaps returns the number and total duration of the periods in which no session advertised one
 // of the rules. It counts the periods that end after from or still last.
-func (d *demo) absences(keys []flowspec.Key, from time.Time) (n int, sum time.Duration) {
+func (d *demo) ruleGaps(keys []flowspec.Key, from time.Time) (n int, sum time.Duration) {
 	for _, k := range keys {
 		for _, i := range d.router.Absent(k) {
 			end := i.End
@@ -158,7 +158,7 @@ func (d *demo) absences(keys []flowspec.Key, from time.Time) (n int, sum time.Du
 
 // nodeIDFor returns the ID of the node with the given BGP router ID, or the router ID itself if no
 // node has it.
-func (d *demo) nodeOf(id netip.Addr) string {
+func (d *demo) nodeIDFor(id netip.Addr) string {
 	for _, m := range d.lab.members {
 		if m.RouterID == id.String() {
 			return m.ID
@@ -168,7 +168,7 @@ func (d *demo) nodeOf(id netip.Addr) string {
 }
 
 // printRules prints the rules as the router decoded them, each with the nodes that advertise it.
-func (d *demo) show(keys []flowspec.Key) {
+func (d *demo) printRules(keys []flowspec.Key) {
 	t := d.router.Table()
 	for _, k := range keys {
 		paths := t.Paths(k)
@@ -177,9 +177,9 @@ func (d *demo) show(keys []flowspec.Key) {
 		}
 		var from []string
 		for _, p := range paths {
-			from = append(from, d.nodeOf(p.From))
+			from = append(from, d.nodeIDFor(p.From))
 		}
 		slices.Sort(from)
-		d.s.detail("%s  [%s]", format.RoundRates(paths[0].Rule.String()), join(from))
+		d.screen.printDetail("%s  [%s]", format.RoundRates(paths[0].Rule.String()), joinWithCommas(from))
 	}
 }

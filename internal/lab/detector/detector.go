@@ -52,7 +52,7 @@ type Config struct {
 }
 
 // evaluationInterval is how often the packet counters are compared with the threshold.
-const tick = 10 * time.Millisecond
+const evaluationInterval = 10 * time.Millisecond
 
 // Check returns an error if the configuration is invalid.
 func (c Config) Check() error {
@@ -69,8 +69,8 @@ func (c Config) withDefaults() (Config, error) {
 		if *d.value == 0 {
 			*d.value = d.usual
 		}
-		if *d.value < 2*tick {
-			return c, fmt.Errorf("%s %s: write a duration of at least %s", d.name, *d.value, 2*tick)
+		if *d.value < 2*evaluationInterval {
+			return c, fmt.Errorf("%s %s: write a duration of at least %s", d.name, *d.value, 2*evaluationInterval)
 		}
 	}
 	if c.Threshold == 0 {
@@ -99,7 +99,7 @@ func Run(ctx context.Context, cfg Config, r Reporter, w io.Writer) error {
 		return err
 	}
 	m := newMeter(cfg)
-	q := newQueue(cfg, r, w)
+	q := newReportQueue(cfg, r, w)
 	var mu sync.Mutex // guards m
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error {
@@ -112,7 +112,7 @@ func Run(ctx context.Context, cfg Config, r Reporter, w io.Writer) error {
 		})
 	})
 	g.Go(func() error {
-		t := time.NewTicker(tick)
+		t := time.NewTicker(evaluationInterval)
 		defer t.Stop()
 		for {
 			select {
@@ -120,7 +120,7 @@ func Run(ctx context.Context, cfg Config, r Reporter, w io.Writer) error {
 				return nil
 			case now := <-t.C:
 				mu.Lock()
-				q.put(m.judge(now)) // enqueue reads m's counters
+				q.enqueue(m.evaluate(now)) // enqueue reads m's counters
 				mu.Unlock()
 			}
 		}

@@ -58,7 +58,7 @@ func TestNames(t *testing.T) {
 			t.Run(fmt.Sprint(vector, " ", to), func(t *testing.T) {
 				m := newMeter(defaults(t, Config{}))
 				now := time.Unix(1000, 0)
-				m.judge(now)
+				m.evaluate(now)
 				for _, p := range packets(t, vector, to, 300) {
 					m.add(&p)
 				}
@@ -67,7 +67,7 @@ func TestNames(t *testing.T) {
 					want = attack.VectorUDPFlood // what they are made of here, to one address
 				}
 				var got []attack.Vector
-				for _, c := range m.judge(now.Add(100 * time.Millisecond)) {
+				for _, c := range m.evaluate(now.Add(100 * time.Millisecond)) {
 					got = append(got, c.vector)
 				}
 				if diff := cmp.Diff([]attack.Vector{want}, got); diff != "" {
@@ -99,17 +99,17 @@ func TestService(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			cfg := defaults(t, Config{})
 			m, now := newMeter(cfg), time.Unix(1000, 0)
-			m.judge(now)
+			m.evaluate(now)
 			for n, p := range packets(t, attack.VectorSYNFlood, "203.0.113.10", 300) {
 				p.DstPort = row.port(n)
 				m.add(&p)
 			}
-			changes := m.judge(now.Add(100 * time.Millisecond))
+			changes := m.evaluate(now.Add(100 * time.Millisecond))
 			if len(changes) != 1 {
 				t.Fatalf("%d changes, want 1", len(changes))
 			}
 			got := ""
-			for _, r := range newQueue(cfg, nil, nil).signal(&changes[0], now).GetDestinationPorts() {
+			for _, r := range newReportQueue(cfg, nil, nil).buildSignal(&changes[0], now).GetDestinationPorts() {
 				got += fmt.Sprintf("%d-%d", r.GetLow(), r.GetHigh())
 			}
 			if got != row.want {
@@ -165,20 +165,20 @@ func TestReports(t *testing.T) {
 		cfg := defaults(t, Config{Inside: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}})
 		var c cluster
 		var out bytes.Buffer
-		m, q := newMeter(cfg), newQueue(cfg, &c, &out)
+		m, q := newMeter(cfg), newReportQueue(cfg, &c, &out)
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error, 1)
 		go func() { done <- q.run(ctx) }()
 		attack, elsewhere := packets(t, attack.VectorSYNFlood, "203.0.113.10", 1)[0], packets(t, attack.VectorSYNFlood, "198.51.100.1", 1)[0]
 		// pass lets time go by with so many packets every 10 ms.
 		pass := func(d time.Duration, each int) {
-			for range d / tick {
+			for range d / evaluationInterval {
 				for range each {
 					m.add(&attack)
 					m.add(&elsewhere)
 				}
-				q.put(m.judge(time.Now()))
-				time.Sleep(tick)
+				q.enqueue(m.evaluate(time.Now()))
+				time.Sleep(evaluationInterval)
 			}
 			synctest.Wait()
 		}

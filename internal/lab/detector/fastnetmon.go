@@ -32,7 +32,7 @@ type FastNetMon struct {
 // fastNetMonConfig is the format string for fastnetmon.conf. It selects the fastest possible
 // detection: FastNetMon evaluates the last second of packets once a second. Features that listen on
 // a port or write outside FastNetMon.Dir are disabled.
-const settings = `logging_level = info
+const fastNetMonConfig = `logging_level = info
 disable_usage_report = on
 enable_ban = on
 enable_ban_ipv6 = on
@@ -89,7 +89,7 @@ func (f *FastNetMon) Write() ([]string, error) {
 		name, text string
 		mode       os.FileMode
 	}{
-		{"fastnetmon.conf", fmt.Sprintf(settings, dir, f.Threshold, strings.Join(f.Interfaces, ",")), 0o600},
+		{"fastnetmon.conf", fmt.Sprintf(fastNetMonConfig, dir, f.Threshold, strings.Join(f.Interfaces, ",")), 0o600},
 		{"networks", networks.String(), 0o600},
 		{"nobody", "", 0o600},
 		{"notify", script, 0o700},

@@ -17,16 +17,16 @@ const maxTargets = 1 << 16
 
 // laterFragments is a pseudo-vector for fragments after the first. They have no transport header
 // from which to derive a vector.
-const later attack.Vector = ""
+const laterFragments attack.Vector = ""
 
 // meter counts packets per destination and vector, and determines when attacks start, continue and
 // end. It has no clock: the caller passes the time to evaluate.
 type meter struct {
-	cfg     Config
-	table   []attack.VectorInfo
-	targets map[netip.Addr]*target
-	attacks map[attackKey]*sighting
-	rotated time.Time
+	cfg         Config
+	vectors     []attack.VectorInfo
+	targets     map[netip.Addr]*targetCounters
+	attacks     map[attackKey]*activeAttack
+	windowStart time.Time
 }
 
 type attackKey struct {
@@ -35,49 +35,49 @@ type attackKey struct {
 }
 
 // targetCounters holds the counters of one destination address, one per vector.
-type target struct{ tallies []*tally }
+type targetCounters struct{ counters []*vectorCounter }
 
 // vectorCounter counts the packets of one vector to one address, in the current and the previous
 // window.
-type tally struct {
-	vector      attack.Vector
-	now, before window
+type vectorCounter struct {
+	vector            attack.Vector
+	current, previous windowCounts
 	// port is the leading destination port in the majority vote (see votePort).
-	port uint16
-	lead int
+	port     uint16
+	voteLead int
 	// portPackets and votedPackets count the packets to port and all packets since port took the
 	// lead.
-	toPort, all  float64
-	protocol     uint8 // IP protocol of the first packet
-	manyProtocol bool
+	portPackets, votedPackets float64
+	protocol                  uint8 // IP protocol of the first packet
+	mixedProtocols            bool
 }
 
-type window struct {
+type windowCounts struct {
 	packets, octets float64
-	first           float64 // first fragments among the packets
+	firstFragments  float64 // first fragments among the packets
 }
 
 // vectorRate holds the measured rates of one vector, per second.
-type rate struct {
-	tally                *tally
-	vector               attack.Vector
-	packets, bits, first float64
+type vectorRate struct {
+	counter                       *vectorCounter
+	vector                        attack.Vector
+	packets, bits, firstFragments float64
 }
 
-type sighting struct{ seen, told time.Time }
+type activeAttack struct{ lastSeen, lastReported time.Time }
 
 // attackEvent describes an attack that has started, is due for an update, or has ended.
-type change struct {
+type attackEvent struct {
 	attackKey
-	over bool
-	rate rate
+	ended bool
+	rate  vectorRate
 }
 
 func newMeter(cfg Config) *meter {
-	m := &meter{cfg: cfg, targets: map[netip.Addr]*target{}, attacks: map[attackKey]*sighting{}}
+	m := &meter{cfg: cfg, targets: map[netip.Addr]*targetCounters{}, attacks: map[attackKey]*activeAttack{}}
 	for _, info := range attack.Vectors() {
 		if len(info.Protocols) > 0 {
-			m.table = append(m.table, info)
+			m.vectors = append(m.vectors, info)
 		}
 	}
 	return m
@@ -86,16 +86,16 @@ func newMeter(cfg Config) *meter {
 // classify returns the first vector in attack.Vectors whose protocol, TCP flags and source ports
 // match the packet. It returns laterFragments for a fragment after the first, and VectorUnknown if
 // no vector matches.
-func (m *meter) vectorOf(p *flowspec.Packet) attack.Vector {
+func (m *meter) classify(p *flowspec.Packet) attack.Vector {
 	if p.Fragment&flowspec.IsFragment != 0 {
-		return later
+		return laterFragments
 	}
 	protocol := p.Protocol
 	if protocol == 58 {
 		protocol = 1 // the vectors list ICMPv6 as ICMP
 	}
-	for i := range m.table {
-		v := &m.table[i]
+	for i := range m.vectors {
+		v := &m.vectors[i]
 		if v.Protocols[0] != protocol || p.TCPFlags&v.FlagsSet != v.FlagsSet || p.TCPFlags&v.FlagsUnset != 0 {
 			continue
 		}
@@ -118,53 +118,53 @@ func (m *meter) add(p *traffic.Packet) {
 		if len(m.targets) >= maxTargets {
 			return
 		}
-		to = &target{}
+		to = &targetCounters{}
 		m.targets[p.Dst] = to
 	}
-	to.add(m.vectorOf(&p.Packet), &p.Packet)
+	to.add(m.classify(&p.Packet), &p.Packet)
 }
 
-func (to *target) add(v attack.Vector, p *flowspec.Packet) {
-	i := slices.IndexFunc(to.tallies, func(t *tally) bool { return t.vector == v })
+func (to *targetCounters) add(v attack.Vector, p *flowspec.Packet) {
+	i := slices.IndexFunc(to.counters, func(t *vectorCounter) bool { return t.vector == v })
 	if i < 0 {
-		i = len(to.tallies)
-		to.tallies = append(to.tallies, &tally{vector: v, protocol: p.Protocol})
+		i = len(to.counters)
+		to.counters = append(to.counters, &vectorCounter{vector: v, protocol: p.Protocol})
 	}
-	t := to.tallies[i]
-	t.now.packets++
-	t.now.octets += float64(p.Length)
+	t := to.counters[i]
+	t.current.packets++
+	t.current.octets += float64(p.Length)
 	if p.Fragment&flowspec.FirstFragment != 0 {
-		t.now.first++
+		t.current.firstFragments++
 	}
-	t.vote(p.DstPort)
-	t.manyProtocol = t.manyProtocol || t.protocol != p.Protocol
+	t.votePort(p.DstPort)
+	t.mixedProtocols = t.mixedProtocols || t.protocol != p.Protocol
 }
 
 // votePort tracks the most common destination port in constant memory, with the Boyer-Moore
 // majority vote algorithm.
-func (t *tally) vote(port uint16) {
-	if t.lead == 0 {
+func (t *vectorCounter) votePort(port uint16) {
+	if t.voteLead == 0 {
 		t.port = port
-		t.toPort = 0
-		t.all = 0
+		t.portPackets = 0
+		t.votedPackets = 0
 	}
-	t.all++
+	t.votedPackets++
 	if port != t.port {
-		t.lead--
+		t.voteLead--
 		return
 	}
-	t.lead++
-	t.toPort++
+	t.voteLead++
+	t.portPackets++
 }
 
 // minPortShare is the fraction of a flood's packets that must go to one port for that port to count
 // as the service under attack. The remainder allows for legitimate traffic to other ports.
-const most = 0.8
+const minPortShare = 0.8
 
 // dominantPort returns the destination port that receives at least minPortShare of the packets, or
 // 0 if there is no such port.
-func (t *tally) service() uint16 {
-	if t.toPort < most*max(t.all, t.now.packets+t.before.packets) {
+func (t *vectorCounter) dominantPort() uint16 {
+	if t.portPackets < minPortShare*max(t.votedPackets, t.current.packets+t.previous.packets) {
 		return 0
 	}
 	return t.port
@@ -172,34 +172,34 @@ func (t *tally) service() uint16 {
 
 // evaluate compares the current rates with the threshold. It returns an event for each attack that
 // has started, is due for an update, or has ended.
-func (m *meter) judge(now time.Time) []change {
-	if now.Sub(m.rotated) >= m.cfg.Window {
+func (m *meter) evaluate(now time.Time) []attackEvent {
+	if now.Sub(m.windowStart) >= m.cfg.Window {
 		m.rotate(now)
 	}
-	old := 1 - now.Sub(m.rotated).Seconds()/m.cfg.Window.Seconds()
-	var out []change
+	previousWeight := 1 - now.Sub(m.windowStart).Seconds()/m.cfg.Window.Seconds()
+	var out []attackEvent
 	for _, addr := range slices.SortedFunc(maps.Keys(m.targets), netip.Addr.Compare) {
-		for _, r := range m.targets[addr].rates(old, m.cfg.Window) {
+		for _, r := range m.targets[addr].rates(previousWeight, m.cfg.Window) {
 			key := attackKey{addr, r.vector}
 			a := m.attacks[key]
 			if a == nil && r.packets >= m.cfg.Threshold {
-				m.attacks[key] = &sighting{seen: now, told: now}
-				out = append(out, change{attackKey: key, rate: r})
+				m.attacks[key] = &activeAttack{lastSeen: now, lastReported: now}
+				out = append(out, attackEvent{attackKey: key, rate: r})
 			}
 			if a == nil || r.packets < m.cfg.Threshold/2 {
 				continue
 			}
-			a.seen = now
-			if now.Sub(a.told) >= m.cfg.Update {
-				a.told = now
-				out = append(out, change{attackKey: key, rate: r})
+			a.lastSeen = now
+			if now.Sub(a.lastReported) >= m.cfg.Update {
+				a.lastReported = now
+				out = append(out, attackEvent{attackKey: key, rate: r})
 			}
 		}
 	}
 	for key, a := range m.attacks {
-		if now.Sub(a.seen) >= m.cfg.Quiet {
+		if now.Sub(a.lastSeen) >= m.cfg.Quiet {
 			delete(m.attacks, key)
-			out = append(out, change{attackKey: key, over: true})
+			out = append(out, attackEvent{attackKey: key, ended: true})
 		}
 	}
 	return out
@@ -208,16 +208,16 @@ func (m *meter) judge(now time.Time) []change {
 // rotate starts a new window and deletes the counters that saw no packets in the window that just
 // ended.
 func (m *meter) rotate(now time.Time) {
-	long := now.Sub(m.rotated) >= 2*m.cfg.Window // the current window has expired too
-	m.rotated = now
+	long := now.Sub(m.windowStart) >= 2*m.cfg.Window // the current window has expired too
+	m.windowStart = now
 	for addr, to := range m.targets {
-		to.tallies = slices.DeleteFunc(to.tallies, func(t *tally) bool {
-			if t.before, t.now = t.now, (window{}); long {
-				t.before = window{}
+		to.counters = slices.DeleteFunc(to.counters, func(t *vectorCounter) bool {
+			if t.previous, t.current = t.current, (windowCounts{}); long {
+				t.previous = windowCounts{}
 			}
-			return t.before.packets == 0
+			return t.previous.packets == 0
 		})
-		if len(to.tallies) == 0 {
+		if len(to.counters) == 0 {
 			delete(m.targets, addr)
 		}
 	}
@@ -229,36 +229,36 @@ func (m *meter) rotate(now time.Time) {
 // Fragments after the first are added to the vector with the most first fragments, if the rules for
 // that vector cover fragments. Otherwise they form a fragment flood, together with those first
 // fragments.
-func (to *target) rates(old float64, length time.Duration) []rate {
+func (to *targetCounters) rates(previousWeight float64, length time.Duration) []vectorRate {
 	per := 1 / length.Seconds()
-	var out []rate
-	var rest rate
+	var out []vectorRate
+	var rest vectorRate
 	owner := -1
-	for _, t := range to.tallies {
-		r := rate{
-			tally: t, vector: t.vector, packets: (t.now.packets + old*t.before.packets) * per,
-			bits: (t.now.octets + old*t.before.octets) * 8 * per, first: (t.now.first + old*t.before.first) * per,
+	for _, t := range to.counters {
+		r := vectorRate{
+			counter: t, vector: t.vector, packets: (t.current.packets + previousWeight*t.previous.packets) * per,
+			bits: (t.current.octets + previousWeight*t.previous.octets) * 8 * per, firstFragments: (t.current.firstFragments + previousWeight*t.previous.firstFragments) * per,
 		}
-		if t.vector == later {
+		if t.vector == laterFragments {
 			rest = r
 			continue
 		}
-		if r.first > 0 && (owner < 0 || r.first > out[owner].first) {
+		if r.firstFragments > 0 && (owner < 0 || r.firstFragments > out[owner].firstFragments) {
 			owner = len(out)
 		}
 		out = append(out, r)
 	}
 	switch {
-	case rest.tally == nil:
-	case owner >= 0 && fragmented(out[owner].vector):
+	case rest.counter == nil:
+	case owner >= 0 && coversLaterFragments(out[owner].vector):
 		out[owner].packets += rest.packets
 		out[owner].bits += rest.bits
 	default:
 		rest.vector = attack.VectorFragmentFlood
 		if owner >= 0 {
 			o := &out[owner]
-			rest.packets += o.first
-			o.packets -= o.first
+			rest.packets += o.firstFragments
+			o.packets -= o.firstFragments
 		}
 		out = append(out, rest)
 	}
@@ -266,6 +266,6 @@ func (to *target) rates(old float64, length time.Duration) []rate {
 }
 
 // coversLaterFragments reports whether the rules for a vector also match fragments after the first.
-func fragmented(v attack.Vector) bool {
+func coversLaterFragments(v attack.Vector) bool {
 	return slices.ContainsFunc(attack.Vectors(), func(i attack.VectorInfo) bool { return i.Name == v && i.Fragments })
 }

@@ -33,41 +33,41 @@ type LogRecord struct {
 
 const (
 	// maxBatchSize is the maximum number of signals in one Report call.
-	batch = 1000
+	maxBatchSize = 1000
 	// reportTimeout limits one Report call. After a timeout, the signals are sent again, or
 	// replaced by newer ones for the same attacks.
-	patience = 2 * time.Second
+	reportTimeout = 2 * time.Second
 )
 
 // reportState tracks the signals that were sent for one attack, and holds the next one to send.
-type book struct {
-	id    string
-	seq   uint64
-	tried bool // a signal has been sent
-	known bool // a signal has received a verdict
-	next  *pb.Signal
+type reportState struct {
+	id         string
+	seq        uint64
+	sent       bool // a signal has been sent
+	gotVerdict bool // a signal has received a verdict
+	pending    *pb.Signal
 }
 
 // reportQueue sends attack signals to a Reporter. It keeps only the latest pending signal of each
 // attack, so it never holds more signals than there are attacks.
-type queue struct {
+type reportQueue struct {
 	cfg      Config
 	reporter Reporter
 	w        io.Writer
 	wake     chan struct{}
 
-	mu    sync.Mutex // guards attacks and order
-	books map[attackKey]*book
-	order []attackKey // attacks with a pending signal
+	mu      sync.Mutex // guards attacks and order
+	attacks map[attackKey]*reportState
+	order   []attackKey // attacks with a pending signal
 }
 
-func newQueue(cfg Config, r Reporter, w io.Writer) *queue {
-	return &queue{cfg: cfg, reporter: r, w: w, wake: make(chan struct{}, 1), books: map[attackKey]*book{}}
+func newReportQueue(cfg Config, r Reporter, w io.Writer) *reportQueue {
+	return &reportQueue{cfg: cfg, reporter: r, w: w, wake: make(chan struct{}, 1), attacks: map[attackKey]*reportState{}}
 }
 
 // enqueue queues a signal for each event, replacing any pending signal of the same attack, and
 // wakes the sender.
-func (q *queue) put(changes []change) {
+func (q *reportQueue) enqueue(changes []attackEvent) {
 	if len(changes) == 0 {
 		return
 	}
@@ -75,15 +75,15 @@ func (q *queue) put(changes []change) {
 	defer q.mu.Unlock()
 	now := time.Now()
 	for _, c := range changes {
-		b := q.books[c.attackKey]
+		b := q.attacks[c.attackKey]
 		if b == nil {
-			b = &book{id: fmt.Sprintf("lab-%s-%s-%d", c.to, c.vector, now.UnixNano())}
-			q.books[c.attackKey] = b
+			b = &reportState{id: fmt.Sprintf("lab-%s-%s-%d", c.to, c.vector, now.UnixNano())}
+			q.attacks[c.attackKey] = b
 		}
-		if b.next == nil {
+		if b.pending == nil {
 			q.order = append(q.order, c.attackKey)
 		}
-		b.next = q.signal(&c, now)
+		b.pending = q.buildSignal(&c, now)
 	}
 	select {
 	case q.wake <- struct{}{}:
@@ -93,9 +93,9 @@ func (q *queue) put(changes []change) {
 
 // buildSignal returns the signal for an event. popBatch later sets its attack ID and sequence
 // number, and its kind unless the attack has ended.
-func (q *queue) signal(c *change, now time.Time) *pb.Signal {
+func (q *reportQueue) buildSignal(c *attackEvent, now time.Time) *pb.Signal {
 	s := &pb.Signal{DetectedAt: timestamppb.New(now), Drill: q.cfg.Drill}
-	if c.over {
+	if c.ended {
 		s.Kind = pb.SignalKind_SIGNAL_KIND_END
 		return s
 	}
@@ -105,13 +105,13 @@ func (q *queue) signal(c *change, now time.Time) *pb.Signal {
 	s.PacketsPerSecond = math.Round(c.rate.packets)
 	s.BitsPerSecond = math.Round(c.rate.bits/1000) * 1000
 	s.Confidence = q.cfg.Confidence
-	t := c.rate.tally
-	if (c.vector == attack.VectorFragmentFlood || c.vector == attack.VectorUnknown) && !t.manyProtocol {
+	t := c.rate.counter
+	if (c.vector == attack.VectorFragmentFlood || c.vector == attack.VectorUnknown) && !t.mixedProtocols {
 		s.Protocols = []uint32{uint32(t.protocol)}
 	}
 	switch c.vector { // name the port to exempt other services
 	case attack.VectorUDPFlood, attack.VectorSYNFlood, attack.VectorACKFlood, attack.VectorRSTFlood, attack.VectorTCPFlood:
-		if port := uint32(t.service()); port != 0 {
+		if port := uint32(t.dominantPort()); port != 0 {
 			s.DestinationPorts = []*pb.Range{{Low: port, High: port}}
 		}
 	default:
@@ -121,27 +121,27 @@ func (q *queue) signal(c *change, now time.Time) *pb.Signal {
 
 // popBatch removes up to maxBatchSize pending signals from the queue, and returns them with the
 // keys of their attacks.
-func (q *queue) take() ([]*pb.Signal, []attackKey) {
+func (q *reportQueue) popBatch() ([]*pb.Signal, []attackKey) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	var out []*pb.Signal
 	var keys []attackKey
-	for len(q.order) > 0 && len(out) < batch {
+	for len(q.order) > 0 && len(out) < maxBatchSize {
 		key := q.order[0]
 		q.order = q.order[1:]
-		b := q.books[key]
-		s := b.next
-		b.next = nil
+		b := q.attacks[key]
+		s := b.pending
+		b.pending = nil
 		if s.Kind == pb.SignalKind_SIGNAL_KIND_END {
-			delete(q.books, key)
-			if !b.tried {
+			delete(q.attacks, key)
+			if !b.sent {
 				continue // ended before it was ever reported
 			}
-		} else if s.Kind = pb.SignalKind_SIGNAL_KIND_START; b.known {
+		} else if s.Kind = pb.SignalKind_SIGNAL_KIND_START; b.gotVerdict {
 			s.Kind = pb.SignalKind_SIGNAL_KIND_UPDATE
 		}
 		b.seq++
-		b.tried = true
+		b.sent = true
 		s.AttackId, s.Seq = b.id, b.seq
 		out, keys = append(out, s), append(keys, key)
 	}
@@ -149,15 +149,15 @@ func (q *queue) take() ([]*pb.Signal, []attackKey) {
 }
 
 // run sends the pending signals until ctx is done.
-func (q *queue) run(ctx context.Context) error {
+func (q *reportQueue) run(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-q.wake:
 		}
-		for signals, keys := q.take(); len(signals) > 0; signals, keys = q.take() {
-			calling, cancel := context.WithTimeout(ctx, patience)
+		for signals, keys := q.popBatch(); len(signals) > 0; signals, keys = q.popBatch() {
+			calling, cancel := context.WithTimeout(ctx, reportTimeout)
 			verdicts, err := q.reporter.Report(calling, signals...)
 			cancel()
 			if ctx.Err() != nil {
@@ -166,7 +166,7 @@ func (q *queue) run(ctx context.Context) error {
 			if err != nil && !errors.Is(err, context.DeadlineExceeded) {
 				return fmt.Errorf("cannot report: %w", err)
 			}
-			if err := q.judged(signals, keys, verdicts); err != nil {
+			if err := q.recordVerdicts(signals, keys, verdicts); err != nil {
 				return err
 			}
 		}
@@ -175,19 +175,19 @@ func (q *queue) run(ctx context.Context) error {
 
 // recordVerdicts logs the signals that received a verdict. It requeues those that received none, or
 // a verdict that requests a retry.
-func (q *queue) judged(signals []*pb.Signal, keys []attackKey, verdicts []*pb.Verdict) error {
+func (q *reportQueue) recordVerdicts(signals []*pb.Signal, keys []attackKey, verdicts []*pb.Verdict) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for i, s := range signals {
-		b := q.books[keys[i]]
+		b := q.attacks[keys[i]]
 		if i >= len(verdicts) || verdicts[i] == nil || verdicts[i].GetKind() == pb.VerdictKind_VERDICT_KIND_RETRY {
-			q.again(s, keys[i], b)
+			q.requeue(s, keys[i], b)
 			continue
 		}
 		if b != nil && b.id == s.GetAttackId() {
-			b.known = true
+			b.gotVerdict = true
 		}
-		if err := q.write(s, verdicts[i]); err != nil {
+		if err := q.logVerdict(s, verdicts[i]); err != nil {
 			return err
 		}
 	}
@@ -196,20 +196,20 @@ func (q *queue) judged(signals []*pb.Signal, keys []attackKey, verdicts []*pb.Ve
 
 // requeue puts a signal back into the queue, unless a newer signal for the attack is pending. b is
 // the attack's state, or nil if it was deleted.
-func (q *queue) again(s *pb.Signal, key attackKey, b *book) {
+func (q *reportQueue) requeue(s *pb.Signal, key attackKey, b *reportState) {
 	if b == nil { // the end signal deleted the state
-		b = &book{id: s.GetAttackId(), seq: s.GetSeq(), tried: true}
-		q.books[key] = b
+		b = &reportState{id: s.GetAttackId(), seq: s.GetSeq(), sent: true}
+		q.attacks[key] = b
 	}
 	// If a new attack with the same key has started meanwhile, the signal is dropped, and the old
 	// attack ends when its lifetime expires.
-	if b.next == nil && b.id == s.GetAttackId() {
-		b.next = s
+	if b.pending == nil && b.id == s.GetAttackId() {
+		b.pending = s
 		q.order = append(q.order, key)
 	}
 }
 
-func (q *queue) write(s *pb.Signal, v *pb.Verdict) error {
+func (q *reportQueue) logVerdict(s *pb.Signal, v *pb.Verdict) error {
 	word := func(s, prefix string) string { return strings.ToLower(strings.TrimPrefix(s, prefix)) }
 	line, err := json.Marshal(LogRecord{
 		At: s.GetDetectedAt().AsTime(), Attack: s.GetAttackId(), Kind: word(s.GetKind().String(), "SIGNAL_KIND_"),

@@ -27,7 +27,7 @@ func (a Addressing) Set() error {
 		up[m.From], up[m.To] = true, true
 	}
 	for name := range up {
-		errs = append(errs, setUp(name))
+		errs = append(errs, setInterfaceUp(name))
 	}
 	if err := errors.Join(errs...); err != nil {
 		return err
@@ -35,7 +35,7 @@ func (a Addressing) Set() error {
 	for _, r := range a.Routes {
 		errs = append(errs, setRoute(r))
 	}
-	errs = append(errs, setFilter(a.NAT, a.Mirrors))
+	errs = append(errs, replaceNftTables(a.NAT, a.Mirrors))
 	return errors.Join(errs...)
 }
 
@@ -48,7 +48,7 @@ func interfaceNamed(name string) (netlink.Link, error) {
 	return l, nil
 }
 
-func setUp(name string) error {
+func setInterfaceUp(name string) error {
 	l, err := interfaceNamed(name)
 	if err == nil {
 		err = netlink.LinkSetUp(l)
@@ -105,11 +105,11 @@ func ipNet(p netip.Prefix) *net.IPNet { //nolint:forbidigo // netlink speaks of 
 }
 
 // nftTableName is the name of the lab's nftables tables. Tables with other names are not touched.
-const filterName = "tidegate-lab"
+const nftTableName = "tidegate-lab"
 
 // replaceNftTables replaces the lab's nftables tables for NAT and for mirroring. It leaves a table
 // alone if the corresponding list is empty.
-func setFilter(nat []string, mirrors []Mirror) error {
+func replaceNftTables(nat []string, mirrors []Mirror) error {
 	if len(nat)+len(mirrors) == 0 {
 		return nil
 	}
@@ -118,10 +118,10 @@ func setFilter(nat []string, mirrors []Mirror) error {
 		return fmt.Errorf("cannot speak with nftables: %w", err)
 	}
 	if len(nat) > 0 {
-		translate(c, nat)
+		addMasqueradeRules(c, nat)
 	}
 	if len(mirrors) > 0 {
-		if err := mirror(c, mirrors); err != nil {
+		if err := addMirrorRules(c, mirrors); err != nil {
 			return err
 		}
 	}
@@ -133,8 +133,8 @@ func setFilter(nat []string, mirrors []Mirror) error {
 
 // resetTable queues the commands that replace the lab's table of the given family with an empty
 // one, and returns the new table.
-func fresh(c *nftables.Conn, family nftables.TableFamily) *nftables.Table {
-	t := &nftables.Table{Family: family, Name: filterName}
+func resetTable(c *nftables.Conn, family nftables.TableFamily) *nftables.Table {
+	t := &nftables.Table{Family: family, Name: nftTableName}
 	c.AddTable(t) // deleting a missing table would fail
 	c.DelTable(t)
 	return c.AddTable(t)
@@ -142,8 +142,8 @@ func fresh(c *nftables.Conn, family nftables.TableFamily) *nftables.Table {
 
 // addMasqueradeRules queues rules that masquerade packets with a private source address when they
 // leave through one of the interfaces.
-func translate(c *nftables.Conn, interfaces []string) {
-	t := fresh(c, nftables.TableFamilyIPv4)
+func addMasqueradeRules(c *nftables.Conn, interfaces []string) {
+	t := resetTable(c, nftables.TableFamilyIPv4)
 	chain := c.AddChain(&nftables.Chain{
 		Name: "leaves", Table: t, Type: nftables.ChainTypeNAT, Hooknum: nftables.ChainHookPostrouting, Priority: nftables.ChainPriorityNATSource,
 	})
@@ -153,7 +153,7 @@ func translate(c *nftables.Conn, interfaces []string) {
 			mask := net.CIDRMask(p.Bits(), 32) //nolint:forbidigo // the four octets of a mask
 			c.AddRule(&nftables.Rule{Table: t, Chain: chain, Exprs: []expr.Any{
 				&expr.Meta{Key: expr.MetaKeyOIFNAME, Register: 1},
-				&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: interfaceName(name)},
+				&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: paddedInterfaceName(name)},
 				// The source address is at offset 12 of the IPv4 header (RFC 791 section 3.1).
 				&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: 12, Len: 4},
 				&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 4, Mask: mask, Xor: make([]byte, 4)},
@@ -166,8 +166,8 @@ func translate(c *nftables.Conn, interfaces []string) {
 
 // addMirrorRules queues rules that copy inbound packets to another interface. They use the ingress
 // hook, the earliest in nftables, so that packets are copied even if they are dropped later.
-func mirror(c *nftables.Conn, mirrors []Mirror) error {
-	t := fresh(c, nftables.TableFamilyNetdev)
+func addMirrorRules(c *nftables.Conn, mirrors []Mirror) error {
+	t := resetTable(c, nftables.TableFamilyNetdev)
 	for _, m := range mirrors {
 		to, err := interfaceNamed(m.To)
 		if err != nil {
@@ -187,7 +187,7 @@ func mirror(c *nftables.Conn, mirrors []Mirror) error {
 
 // paddedInterfaceName returns an interface name zero-padded to 16 octets, the form in which the
 // kernel compares it.
-func interfaceName(name string) []byte {
+func paddedInterfaceName(name string) []byte {
 	out := make([]byte, unix.IFNAMSIZ)
 	copy(out, name)
 	return out

@@ -18,14 +18,14 @@ import (
 )
 
 // namePrefix starts the name of every namespace that this package creates.
-const prefix = "tidegate-lab-"
+const namePrefix = "tidegate-lab-"
 
 // namespaceDir is the directory in which `ip netns` keeps named namespaces. lockDir holds a file
 // for each lab namespace, which the owning process keeps locked. The kernel releases the lock when
 // that process dies, so a later run can identify leftover namespaces.
 const (
-	namespaces = "/run/netns"
-	locks      = "/run/lock"
+	namespaceDir = "/run/netns"
+	lockDir      = "/run/lock"
 )
 
 // Namespace is a network namespace with its loopback interface up.
@@ -34,8 +34,8 @@ type Namespace struct {
 	// namespace.
 	name string
 	// path is the namespace's file. It is empty for the namespace of this process.
-	path string
-	own  bool // privateMounts is true if the worker also has its own mount namespace.
+	path          string
+	privateMounts bool // privateMounts is true if the worker also has its own mount namespace.
 	// lock is the lock file that marks the namespace as in use. It is nil if name is empty.
 	lock *os.File
 	work chan func()
@@ -49,21 +49,21 @@ func New() (*Namespace, error) { return makeNamespace(false) }
 // outside, and disappear with the last process.
 func NewWithMounts() (*Namespace, error) { return makeNamespace(true) }
 
-func makeNamespace(own bool) (*Namespace, error) {
-	ns := &Namespace{own: own, work: make(chan func()), done: make(chan struct{})}
+func makeNamespace(privateMounts bool) (*Namespace, error) {
+	ns := &Namespace{privateMounts: privateMounts, work: make(chan func()), done: make(chan struct{})}
 	for i := 1; ns.lock == nil; i++ {
-		ns.name = fmt.Sprintf("%s%d-%d", prefix, os.Getpid(), i)
-		ns.path = filepath.Join(namespaces, ns.name)
+		ns.name = fmt.Sprintf("%s%d-%d", namePrefix, os.Getpid(), i)
+		ns.path = filepath.Join(namespaceDir, ns.name)
 		var err error
-		if ns.lock, err = take(ns.name); err != nil {
+		if ns.lock, err = tryLockName(ns.name); err != nil {
 			return nil, err
 		}
 	}
 	if err := IP("netns", "add", ns.name); err != nil {
-		return nil, errors.Join(err, release(ns.lock))
+		return nil, errors.Join(err, releaseLock(ns.lock))
 	}
-	if err := ns.begin(); err != nil {
-		return nil, errors.Join(err, IP("netns", "del", ns.name), release(ns.lock))
+	if err := ns.startWorker(); err != nil {
+		return nil, errors.Join(err, IP("netns", "del", ns.name), releaseLock(ns.lock))
 	}
 	if err := IP("-n", ns.name, "link", "set", "lo", "up"); err != nil {
 		return nil, errors.Join(err, ns.Close())
@@ -74,20 +74,20 @@ func makeNamespace(own bool) (*Namespace, error) {
 // Current returns a Namespace for the network of this process. It creates no new network namespace.
 func Current() (*Namespace, error) {
 	ns := &Namespace{work: make(chan func()), done: make(chan struct{})}
-	return ns, ns.begin()
+	return ns, ns.startWorker()
 }
 
 // OfProcess returns a Namespace for the network of the process with the given ID. Closing it
 // neither deletes the namespace nor kills any process.
 func Of(pid int) (*Namespace, error) {
 	ns := &Namespace{path: fmt.Sprintf("/proc/%d/ns/net", pid), work: make(chan func()), done: make(chan struct{})}
-	return ns, ns.begin()
+	return ns, ns.startWorker()
 }
 
 // startWorker starts the worker thread and waits until it has entered the namespace.
-func (n *Namespace) begin() error {
+func (n *Namespace) startWorker() error {
 	ready := make(chan error, 1)
-	go n.live(ready)
+	go n.runWorker(ready)
 	return <-ready
 }
 
@@ -96,7 +96,7 @@ func (n *Namespace) begin() error {
 //
 // The thread must outlive its children, because Pdeathsig kills them when it exits. That ensures
 // that a killed test leaves no processes behind.
-func (n *Namespace) live(ready chan<- error) {
+func (n *Namespace) runWorker(ready chan<- error) {
 	defer close(n.done)
 	// The thread is never unlocked, so the runtime discards it when the goroutine ends.
 	runtime.LockOSThread()
@@ -119,7 +119,7 @@ func (n *Namespace) enter() error {
 	if err == nil {
 		err = errors.Join(unix.Setns(fd, unix.CLONE_NEWNET), unix.Close(fd))
 	}
-	if err == nil && n.own {
+	if err == nil && n.privateMounts {
 		// CLONE_FS is needed because a thread cannot leave the mount namespace while it shares its
 		// working directory with other threads.
 		err = errors.Join(unix.Unshare(unix.CLONE_FS|unix.CLONE_NEWNS), unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""))
@@ -162,7 +162,7 @@ func (n *Namespace) Path() string { return n.path }
 
 // Batch runs ip commands in the namespace, one per argument, in a single `ip -batch` process.
 func (n *Namespace) Batch(lines ...string) error {
-	cmd := iproute("-n", n.name, "-batch", "-")
+	cmd := ipCommand("-n", n.name, "-batch", "-")
 	cmd.Stdin = strings.NewReader(strings.Join(lines, "\n") + "\n")
 	out, err := cmd.CombinedOutput()
 	if err != nil {
@@ -215,7 +215,7 @@ func (n *Namespace) Start(cmd *exec.Cmd) error {
 func (n *Namespace) Close() error {
 	var err error
 	if n.name != "" {
-		err = errors.Join(removeNamespace(n.name), release(n.lock))
+		err = errors.Join(removeNamespace(n.name), releaseLock(n.lock))
 	}
 	close(n.work)
 	<-n.done
@@ -227,7 +227,7 @@ const removalDeadline = 5 * time.Second
 
 // removeNamespace kills the remaining processes in a namespace and deletes it.
 func removeNamespace(name string) error {
-	if err := empty(name); err != nil {
+	if err := killProcessesIn(name); err != nil {
 		return err
 	}
 	return IP("netns", "del", name)
@@ -235,11 +235,11 @@ func removeNamespace(name string) error {
 
 // Kill kills all processes in the namespace, including those that this package did not start, and
 // waits until they are gone.
-func (n *Namespace) Kill() error { return empty(n.name) }
+func (n *Namespace) Kill() error { return killProcessesIn(n.name) }
 
 // killProcessesIn sends SIGKILL to all processes in the named namespace, and waits up to
 // removalDeadline until they are gone.
-func empty(name string) error {
+func killProcessesIn(name string) error {
 	deadline := time.NewTimer(removalDeadline)
 	defer deadline.Stop()
 	tick := time.NewTicker(5 * time.Millisecond)
@@ -253,7 +253,7 @@ func empty(name string) error {
 			return nil
 		}
 		if first {
-			thaw(pids)
+			thawFileSystems(pids)
 		}
 		for _, pid := range pids {
 			// An error means that the process has already exited, which is the goal.
@@ -270,7 +270,7 @@ func empty(name string) error {
 // thawFileSystems unfreezes the lab's ext4 file systems that the given processes have mounted,
 // because a process that is blocked on a frozen file system survives SIGKILL. It ignores errors,
 // since most file systems are not frozen.
-func thaw(pids []int) {
+func thawFileSystems(pids []int) {
 	for _, pid := range pids {
 		mounts, err := os.ReadFile(fmt.Sprintf("/proc/%d/mounts", pid))
 		if err != nil {
@@ -278,7 +278,7 @@ func thaw(pids []int) {
 		}
 		for line := range strings.Lines(string(mounts)) {
 			words := strings.Fields(line)
-			if len(words) < 3 || words[2] != "ext4" || !strings.Contains(words[1], "/"+prefix) {
+			if len(words) < 3 || words[2] != "ext4" || !strings.Contains(words[1], "/"+namePrefix) {
 				continue
 			}
 			if fd, err := unix.Open(fmt.Sprintf("/proc/%d/root%s", pid, words[1]), unix.O_RDONLY|unix.O_CLOEXEC, 0); err == nil {
@@ -297,7 +297,7 @@ const (
 
 // ipCommand returns a command that runs ip in its own process group. A terminal sends Ctrl-C to the
 // whole foreground group, and would otherwise interrupt the commands that clean up after it.
-func iproute(args ...string) *exec.Cmd {
+func ipCommand(args ...string) *exec.Cmd {
 	cmd := exec.Command("ip", args...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	return cmd
@@ -306,7 +306,7 @@ func iproute(args ...string) *exec.Cmd {
 // pidsIn returns the IDs of the processes in a namespace. It omits this process, whose worker
 // thread is inside.
 func pidsIn(name string) ([]int, error) {
-	out, err := iproute("netns", "pids", name).Output()
+	out, err := ipCommand("netns", "pids", name).Output()
 	if err != nil {
 		return nil, fmt.Errorf("cannot list the processes of namespace %q: %w", name, err)
 	}
@@ -326,22 +326,22 @@ func pidsIn(name string) ([]int, error) {
 // RemoveLeftovers deletes the lab namespaces whose owning process has died, together with their
 // processes and temporary directories.
 func RemoveLeftovers() error {
-	entries, err := os.ReadDir(namespaces)
+	entries, err := os.ReadDir(namespaceDir)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("cannot list the namespaces: %w", err)
 	}
 	var errs []error
 	for _, e := range entries {
-		if !strings.HasPrefix(e.Name(), prefix) {
+		if !strings.HasPrefix(e.Name(), namePrefix) {
 			continue
 		}
-		lock, err := take(e.Name())
+		lock, err := tryLockName(e.Name())
 		if err != nil || lock == nil {
 			errs = append(errs, err)
 			continue
 		}
-		if _, err := os.Stat(filepath.Join(namespaces, e.Name())); errors.Is(err, os.ErrNotExist) {
-			errs = append(errs, release(lock)) // its owner has just deleted it
+		if _, err := os.Stat(filepath.Join(namespaceDir, e.Name())); errors.Is(err, os.ErrNotExist) {
+			errs = append(errs, releaseLock(lock)) // its owner has just deleted it
 			continue
 		}
 		errs = append(errs, removeNamespace(e.Name()))
@@ -350,15 +350,15 @@ func RemoveLeftovers() error {
 		for _, dir := range dirs {
 			errs = append(errs, os.RemoveAll(dir))
 		}
-		errs = append(errs, release(lock))
+		errs = append(errs, releaseLock(lock))
 	}
 	return errors.Join(errs...)
 }
 
 // tryLockName locks the lock file of a namespace name without blocking. It returns a nil file and
 // no error if the name is already in use.
-func take(name string) (*os.File, error) {
-	f, err := os.OpenFile(filepath.Join(locks, name), os.O_CREATE|os.O_RDWR, 0o600)
+func tryLockName(name string) (*os.File, error) {
+	f, err := os.OpenFile(filepath.Join(lockDir, name), os.O_CREATE|os.O_RDWR, 0o600)
 	if err == nil {
 		err = syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
 	}
@@ -378,12 +378,12 @@ func take(name string) (*os.File, error) {
 }
 
 // releaseLock removes and closes a lock file that tryLockName returned.
-func release(lock *os.File) error { return errors.Join(os.Remove(lock.Name()), lock.Close()) }
+func releaseLock(lock *os.File) error { return errors.Join(os.Remove(lock.Name()), lock.Close()) }
 
 // IP runs the ip command of iproute2 with the given arguments. An error includes the command's
 // output.
 func IP(args ...string) error {
-	out, err := iproute(args...).CombinedOutput()
+	out, err := ipCommand(args...).CombinedOutput()
 	if err != nil {
 		return fmt.Errorf("cannot run ip %s: %w: %s", strings.Join(args, " "), err, strings.TrimSpace(string(out)))
 	}

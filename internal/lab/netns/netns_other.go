@@ -11,34 +11,34 @@ import (
 )
 
 // errNeedsLinux is returned by the operations that this platform does not support.
-var errLinux = errors.New("network namespaces need Linux")
+var errNeedsLinux = errors.New("network namespaces need Linux")
 
 // Namespace represents the network of this process. This platform has no network namespaces.
 type Namespace struct{}
 
 // New returns an error, because network namespaces require Linux.
-func New() (*Namespace, error) { return nil, errLinux }
+func New() (*Namespace, error) { return nil, errNeedsLinux }
 
 // Current returns a Namespace for the network of this process.
 func Current() (*Namespace, error) { return &Namespace{}, nil }
 
 // OfProcess returns an error, because network namespaces require Linux.
-func Of(int) (*Namespace, error) { return nil, errLinux }
+func Of(int) (*Namespace, error) { return nil, errNeedsLinux }
 
 // RemoveLeftovers returns an error, because network namespaces require Linux.
-func RemoveLeftovers() error { return errLinux }
+func RemoveLeftovers() error { return errNeedsLinux }
 
 // NewWithMounts returns an error, because network namespaces require Linux.
-func NewWithMounts() (*Namespace, error) { return nil, errLinux }
+func NewWithMounts() (*Namespace, error) { return nil, errNeedsLinux }
 
 // Dial returns an error, because network namespaces require Linux.
-func (*Namespace) Dial(context.Context, string) (net.Conn, error) { return nil, errLinux }
+func (*Namespace) Dial(context.Context, string) (net.Conn, error) { return nil, errNeedsLinux }
 
 // Processes returns an error, because network namespaces require Linux.
-func (*Namespace) Processes() ([]int, error) { return nil, errLinux }
+func (*Namespace) Processes() ([]int, error) { return nil, errNeedsLinux }
 
 // Freeze returns an error, because freezing a file system requires Linux.
-func Freeze(string, bool) error { return errLinux }
+func Freeze(string, bool) error { return errNeedsLinux }
 
 // Name returns an empty string on this platform.
 func (*Namespace) Name() string { return "" }
@@ -53,28 +53,28 @@ func (*Namespace) Start(cmd *exec.Cmd) error { return cmd.Start() }
 func (*Namespace) Close() error { return nil }
 
 // IP returns an error, because iproute2 requires Linux.
-func IP(...string) error { return errLinux }
+func IP(...string) error { return errNeedsLinux }
 
 // Set returns an error, because configuring the network requires Linux.
-func (Addressing) Set() error { return errLinux }
+func (Addressing) Set() error { return errNeedsLinux }
 
 // Path returns an empty string on this platform.
 func (*Namespace) Path() string { return "" }
 
 // Kill returns an error, because network namespaces require Linux.
-func (*Namespace) Kill() error { return errLinux }
+func (*Namespace) Kill() error { return errNeedsLinux }
 
 // Batch returns an error, because iproute2 requires Linux.
-func (*Namespace) Batch(...string) error { return errLinux }
+func (*Namespace) Batch(...string) error { return errNeedsLinux }
 
 // ReceivedBytes returns an error, because reading interface counters requires Linux.
-func Received(string) (uint64, error) { return 0, errLinux }
+func Received(string) (uint64, error) { return 0, errNeedsLinux }
 
 // BlackholedPrefixes returns an error, because reading routes requires Linux.
-func Discarded() ([]netip.Prefix, error) { return nil, errLinux }
+func Discarded() ([]netip.Prefix, error) { return nil, errNeedsLinux }
 
 // Run calls f directly on this platform.
 func (n *Namespace) Run(f func() error) error { return n.Do(f) }
 
 // SetSysctl returns an error, because it requires Linux.
-func SetSysctl(string, string) error { return errLinux }
+func SetSysctl(string, string) error { return errNeedsLinux }

@@ -64,14 +64,14 @@ func (r *Relay) accept() {
 			return
 		}
 		r.accepted.Add(1)
-		r.wg.Go(func() { r.carry(outside) })
+		r.wg.Go(func() { r.forward(outside) })
 	}
 }
 
 // forward connects to the target inside the namespace, and copies data in both directions until one
 // side closes. If it cannot connect, it closes the accepted connection, which makes a BGP speaker
 // dial again.
-func (r *Relay) carry(outside net.Conn) {
+func (r *Relay) forward(outside net.Conn) {
 	var inside net.Conn
 	err := r.ns.Do(func() error {
 		// With a single literal address, DialTCP creates the socket on this goroutine, and

@@ -38,7 +38,7 @@ type Backbone struct {
 }
 
 type backboneRouter struct {
-	waiting                  []Flow
+	pending                  []Flow
 	datagrams, records, pool int
 }
 
@@ -118,21 +118,21 @@ func (b *Backbone) Export(now time.Time, sampling int, f Flow) {
 	f.Packets = 1
 	f.Input = 1
 	f.Output = 2
-	r.waiting = append(r.waiting, f)
+	r.pending = append(r.pending, f)
 	switch {
-	case b.ipfix && len(r.waiting) == ipfixPerDatagram:
-		b.send(number, r.ipfix(now, sampling))
-	case !b.ipfix && len(r.waiting) == sflowPerDatagram:
-		b.send(number, r.sflow(RouterAddress(number), sampling))
+	case b.ipfix && len(r.pending) == ipfixPerDatagram:
+		b.send(number, r.encodeIPFIX(now, sampling))
+	case !b.ipfix && len(r.pending) == sflowPerDatagram:
+		b.send(number, r.encodeSFlow(RouterAddress(number), sampling))
 	default:
 		return
 	}
 	r.datagrams++
-	r.records += len(r.waiting)
-	r.waiting = r.waiting[:0]
+	r.records += len(r.pending)
+	r.pending = r.pending[:0]
 }
 
-func (r *backboneRouter) ipfix(now time.Time, sampling int) []byte {
+func (r *backboneRouter) encodeIPFIX(now time.Time, sampling int) []byte {
 	const (
 		templateEvery = 100 // datagrams
 		rate          = 34
@@ -144,8 +144,8 @@ func (r *backboneRouter) ipfix(now time.Time, sampling int) []byte {
 		sets = append(sets, Set(2, Template(256, append(FlowFields(false), Field{rate, 4}, Field{start, 8}, Field{end, 8})...)))
 	}
 	var records []byte
-	for _, f := range r.waiting {
-		records = u32(append(records, Record(f)...), sampling)
+	for _, f := range r.pending {
+		records = appendUint32s(append(records, Record(f)...), sampling)
 		records = binary.BigEndian.AppendUint64(records, uint64(now.UnixMilli()))
 		records = binary.BigEndian.AppendUint64(records, uint64(now.UnixMilli()))
 	}
@@ -154,10 +154,10 @@ func (r *backboneRouter) ipfix(now time.Time, sampling int) []byte {
 	return datagram
 }
 
-func (r *backboneRouter) sflow(agent netip.Addr, sampling int) []byte {
+func (r *backboneRouter) encodeSFlow(agent netip.Addr, sampling int) []byte {
 	const ethernetHeader, captured = 14, 128 // octets
 	datagram := SFlow{Agent: agent, Sequence: r.datagrams + 1}
-	for i, f := range r.waiting {
+	for i, f := range r.pending {
 		length := int(f.Bytes) + ethernetHeader
 		header := make([]byte, min(length, captured))
 		copy(header, Frame(f, length-len(Frame(f, 0))))

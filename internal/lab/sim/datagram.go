@@ -21,14 +21,14 @@ type Flow struct {
 // length.
 type Field struct{ Element, Length uint16 }
 
-func u16(b []byte, n ...int) []byte {
+func appendUint16s(b []byte, n ...int) []byte {
 	for _, v := range n {
 		b = binary.BigEndian.AppendUint16(b, uint16(v))
 	}
 	return b
 }
 
-func u32(b []byte, n ...int) []byte {
+func appendUint32s(b []byte, n ...int) []byte {
 	for _, v := range n {
 		b = binary.BigEndian.AppendUint32(b, uint32(v))
 	}
@@ -37,23 +37,23 @@ func u32(b []byte, n ...int) []byte {
 
 // V5 encodes a NetFlow v5 datagram. rate is the sampling rate in the header, and may be 0.
 func V5(at time.Time, rate uint16, flows ...Flow) []byte {
-	b := u32(u16(nil, 5, len(flows)), 0, int(at.Unix()), 0, 0)
-	b = u16(b, 0, 1<<14|int(rate))
+	b := appendUint32s(appendUint16s(nil, 5, len(flows)), 0, int(at.Unix()), 0, 0)
+	b = appendUint16s(b, 0, 1<<14|int(rate))
 	for _, f := range flows {
 		b = append(append(b, f.Source.AsSlice()...), f.Destination.AsSlice()...)
-		b = u32(b, 0)
-		b = u16(b, int(f.Input), int(f.Output))
-		b = u32(b, int(f.Packets), int(f.Bytes), 0, 0)
-		b = u16(b, int(f.SourcePort), int(f.DestinationPort))
+		b = appendUint32s(b, 0)
+		b = appendUint16s(b, int(f.Input), int(f.Output))
+		b = appendUint32s(b, int(f.Packets), int(f.Bytes), 0, 0)
+		b = appendUint16s(b, int(f.SourcePort), int(f.DestinationPort))
 		b = append(b, 0, f.TCPFlags, f.Protocol, 0)
-		b = u16(b, 0, 0, 0, 0)
+		b = appendUint16s(b, 0, 0, 0, 0)
 	}
 	return b
 }
 
 // V9 encodes a NetFlow v9 datagram that contains the given sets.
 func V9(at time.Time, domain int, sets ...[]byte) []byte {
-	b := u32(u16(nil, 9, len(sets)), 0, int(at.Unix()), 0, domain)
+	b := appendUint32s(appendUint16s(nil, 9, len(sets)), 0, int(at.Unix()), 0, domain)
 	for _, s := range sets {
 		b = append(b, s...)
 	}
@@ -62,7 +62,7 @@ func V9(at time.Time, domain int, sets ...[]byte) []byte {
 
 // IPFIX encodes an IPFIX message that contains the given sets.
 func IPFIX(at time.Time, domain int, sets ...[]byte) []byte {
-	b := u32(u16(nil, 10, 0), int(at.Unix()), 0, domain)
+	b := appendUint32s(appendUint16s(nil, 10, 0), int(at.Unix()), 0, domain)
 	for _, s := range sets {
 		b = append(b, s...)
 	}
@@ -74,7 +74,7 @@ func IPFIX(at time.Time, domain int, sets ...[]byte) []byte {
 // NetFlow v9 and 2 in IPFIX, and that of an options template set is 1 and 3. IDs above 255 denote
 // data sets.
 func Set(id int, records ...[]byte) []byte {
-	b := u16(nil, id, 0)
+	b := appendUint16s(nil, id, 0)
 	for _, r := range records {
 		b = append(b, r...)
 	}
@@ -87,27 +87,27 @@ func Set(id int, records ...[]byte) []byte {
 
 // Template encodes a NetFlow v9 or IPFIX template record.
 func Template(id int, fields ...Field) []byte {
-	b := u16(nil, id, len(fields))
+	b := appendUint16s(nil, id, len(fields))
 	for _, f := range fields {
-		b = u16(b, int(f.Element), int(f.Length))
+		b = appendUint16s(b, int(f.Element), int(f.Length))
 	}
 	return b
 }
 
 // OptionsV9 encodes a NetFlow v9 options template record with one scope field.
 func OptionsV9(id int, scope Field, fields ...Field) []byte {
-	b := u16(nil, id, 4, 4*len(fields), int(scope.Element), int(scope.Length))
+	b := appendUint16s(nil, id, 4, 4*len(fields), int(scope.Element), int(scope.Length))
 	for _, f := range fields {
-		b = u16(b, int(f.Element), int(f.Length))
+		b = appendUint16s(b, int(f.Element), int(f.Length))
 	}
 	return b
 }
 
 // Options encodes an IPFIX options template record with one scope field.
 func Options(id int, scope Field, fields ...Field) []byte {
-	b := u16(nil, id, 1+len(fields), 1, int(scope.Element), int(scope.Length))
+	b := appendUint16s(nil, id, 1+len(fields), 1, int(scope.Element), int(scope.Length))
 	for _, f := range fields {
-		b = u16(b, int(f.Element), int(f.Length))
+		b = appendUint16s(b, int(f.Element), int(f.Length))
 	}
 	return b
 }
@@ -127,27 +127,27 @@ func FlowFields(v6 bool) []Field {
 // Record encodes a flow as a data record with the layout of FlowFields.
 func Record(f Flow) []byte {
 	b := append(f.Source.AsSlice(), f.Destination.AsSlice()...)
-	b = append(u16(b, int(f.SourcePort), int(f.DestinationPort)), f.Protocol, f.TCPFlags)
-	return u16(u32(b, int(f.Input), int(f.Output), int(f.Packets), int(f.Bytes)), int(f.Sampler))
+	b = append(appendUint16s(b, int(f.SourcePort), int(f.DestinationPort)), f.Protocol, f.TCPFlags)
+	return appendUint16s(appendUint32s(b, int(f.Input), int(f.Output), int(f.Packets), int(f.Bytes)), int(f.Sampler))
 }
 
 // Frame encodes the Ethernet, IP and transport headers of a packet. The IP length field includes
 // payload bytes, but the payload itself is omitted. The tags, such as VLAN tags, are inserted
 // before the EtherType.
-func Frame(f Flow, payload int, between ...byte) []byte {
-	b := append(make([]byte, 12, 128), between...)
+func Frame(f Flow, payload int, tags ...byte) []byte {
+	b := append(make([]byte, 12, 128), tags...)
 	transport := []byte{}
 	if f.Protocol == 6 {
-		transport = append(u16(nil, int(f.SourcePort), int(f.DestinationPort), 0, 0, 0, 0), 0x50, f.TCPFlags, 0, 0, 0, 0, 0, 0)
+		transport = append(appendUint16s(nil, int(f.SourcePort), int(f.DestinationPort), 0, 0, 0, 0), 0x50, f.TCPFlags, 0, 0, 0, 0, 0, 0)
 	} else {
-		transport = u16(transport, int(f.SourcePort), int(f.DestinationPort), 0, 0)
+		transport = appendUint16s(transport, int(f.SourcePort), int(f.DestinationPort), 0, 0)
 	}
 	if f.Source.Is6() {
-		b = append(u16(u16(b, 0x86dd, 0x6000, 0), len(transport)+payload), f.Protocol, 64)
+		b = append(appendUint16s(appendUint16s(b, 0x86dd, 0x6000, 0), len(transport)+payload), f.Protocol, 64)
 		b = append(append(b, f.Source.AsSlice()...), f.Destination.AsSlice()...)
 		return append(b, transport...)
 	}
-	b = append(u16(u16(b, 0x0800, 0x4500), 20+len(transport)+payload, 0, int(f.FragmentField)), 64, f.Protocol, 0, 0)
+	b = append(appendUint16s(appendUint16s(b, 0x0800, 0x4500), 20+len(transport)+payload, 0, int(f.FragmentField)), 64, f.Protocol, 0, 0)
 	b = append(append(b, f.Source.AsSlice()...), f.Destination.AsSlice()...)
 	return append(b, transport...)
 }

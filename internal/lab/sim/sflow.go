@@ -40,13 +40,13 @@ func (d SFlow) Bytes() []byte {
 		sampleBytes = 40
 		recordBytes = 16 // four words in front of the header
 	)
-	b := append(u32(nil, version, ipv4Agent), d.Agent.AsSlice()...)
-	b = u32(b, subAgent, d.Sequence, int(d.Uptime.Milliseconds()), len(d.Samples))
+	b := append(appendUint32s(nil, version, ipv4Agent), d.Agent.AsSlice()...)
+	b = appendUint32s(b, subAgent, d.Sequence, int(d.Uptime.Milliseconds()), len(d.Samples))
 	for _, s := range d.Samples {
 		padding := -len(s.Header) & 3
 		record := recordBytes + len(s.Header) + padding
-		b = u32(b, flowSample, sampleBytes+record, s.Sequence, s.Source, s.Rate, s.Pool, drops, s.Input, s.Output, records)
-		b = u32(b, rawHeader, record, ethernet, s.Length+checksum, checksum, len(s.Header))
+		b = appendUint32s(b, flowSample, sampleBytes+record, s.Sequence, s.Source, s.Rate, s.Pool, drops, s.Input, s.Output, records)
+		b = appendUint32s(b, rawHeader, record, ethernet, s.Length+checksum, checksum, len(s.Header))
 		b = append(b, s.Header...)
 		b = append(b, make([]byte, padding)...)
 	}

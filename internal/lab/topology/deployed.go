@@ -53,7 +53,7 @@ func Deployed(ctx context.Context, lab, file string) (*Topology, error) {
 	if err := Possible(); err != nil {
 		return nil, err
 	}
-	all, err := containers(ctx, lab)
+	all, err := listContainers(ctx, lab)
 	if err != nil {
 		return nil, err
 	}
@@ -80,7 +80,7 @@ func Deployed(ctx context.Context, lab, file string) (*Topology, error) {
 			switch kind := c.Config.Labels[kindLabel]; {
 			case !c.State.Running:
 				return nil, fmt.Errorf("node %s of lab %q does not run: see docker logs %s", n.Name, lab, c.name())
-			case kind != cmp.Or(n.Kind, linux):
+			case kind != cmp.Or(n.Kind, kindLinux):
 				return nil, fmt.Errorf("node %s of lab %q is of kind %q, and of another one in %s: deploy it again", n.Name, lab, kind, file)
 			}
 		}
@@ -92,8 +92,8 @@ func (c *container) name() string { return strings.TrimPrefix(c.Name, "/") }
 
 // listContainers returns the Docker containers of the named containerlab lab, including stopped
 // ones. It returns an error if there are none.
-func containers(ctx context.Context, lab string) ([]container, error) {
-	ids, err := docker(ctx, "ps", "--all", "--quiet", "--no-trunc", "--filter", "label="+labLabel)
+func listContainers(ctx context.Context, lab string) ([]container, error) {
+	ids, err := runDocker(ctx, "ps", "--all", "--quiet", "--no-trunc", "--filter", "label="+labLabel)
 	if errors.Is(err, exec.ErrNotFound) {
 		return nil, fmt.Errorf("cannot find lab %q: this machine has no docker command; play on the machine where containerlab deployed the lab, or without --deployed", lab)
 	}
@@ -102,7 +102,7 @@ func containers(ctx context.Context, lab string) ([]container, error) {
 	}
 	var all, out []container
 	if names := strings.Fields(string(ids)); len(names) > 0 {
-		text, err := docker(ctx, append([]string{"inspect", "--type", "container"}, names...)...)
+		text, err := runDocker(ctx, append([]string{"inspect", "--type", "container"}, names...)...)
 		if err != nil {
 			return nil, err
 		}
@@ -129,7 +129,7 @@ func containers(ctx context.Context, lab string) ([]container, error) {
 	return out, nil
 }
 
-func docker(ctx context.Context, args ...string) ([]byte, error) {
+func runDocker(ctx context.Context, args ...string) ([]byte, error) {
 	cmd := exec.CommandContext(ctx, "docker", args...)
 	var complaint bytes.Buffer
 	cmd.Stderr = &complaint
@@ -141,19 +141,19 @@ func docker(ctx context.Context, args ...string) ([]byte, error) {
 }
 
 // runDocker runs a docker subcommand on the node's containers and returns its output.
-func (n *Node) docker(verb string, options ...string) (string, error) {
-	out, err := docker(context.Background(), slices.Concat([]string{verb}, options, n.containers)...)
+func (n *Node) runDocker(verb string, options ...string) (string, error) {
+	out, err := runDocker(context.Background(), slices.Concat([]string{verb}, options, n.containers)...)
 	return string(out), err
 }
 
 // restartContainers starts the node's containers again after Kill. They get a new network
 // namespace, without the topology's links.
-func (n *Node) restart() error {
-	_, err := n.docker("start")
+func (n *Node) restartContainers() error {
+	_, err := n.runDocker("start")
 	if err != nil {
 		return err
 	}
-	out, err := n.docker("inspect", "--format", "{{.State.Pid}}")
+	out, err := n.runDocker("inspect", "--format", "{{.State.Pid}}")
 	if err != nil {
 		return err
 	}
@@ -183,7 +183,7 @@ func (t *Topology) Deployed() bool { return t.deployed != nil }
 
 // attachToDeployed returns a Network for a lab that containerlab has deployed. It enters the
 // network namespace of each node of kind "linux".
-func enter(t *Topology, o Options) (*Network, error) {
+func attachToDeployed(t *Topology, o Options) (*Network, error) {
 	o.Dir = t.LabDir()
 	if o.Binary == "" {
 		var err error
@@ -207,7 +207,7 @@ func enter(t *Topology, o Options) (*Network, error) {
 			node.ns = nil
 			return nil, errors.Join(fmt.Errorf("node %s: %w", spec.Name, err), n.Close())
 		}
-		if err := node.ns.Do(node.hasAddress); err != nil {
+		if err := node.ns.Do(node.checkManagementAddress); err != nil {
 			return nil, errors.Join(err, n.Close())
 		}
 	}
@@ -217,7 +217,7 @@ func enter(t *Topology, o Options) (*Network, error) {
 // checkManagementAddress returns an error if the current network namespace lacks the node's
 // management address. That happens if the Docker engine runs on another machine, where the
 // container's PID denotes a different process than here.
-func (n *Node) hasAddress() error {
+func (n *Node) checkManagementAddress() error {
 	all, err := net.InterfaceAddrs()
 	if err != nil {
 		return fmt.Errorf("cannot list the addresses of %s: %w", n.Name(), err)
@@ -250,7 +250,7 @@ func (n *Network) filterLinks(a, b string, on bool) error {
 	}
 	var errs []error
 	for _, e := range ends {
-		errs = append(errs, n.Node(e.Node).discard("tidegate_cut_"+strings.NewReplacer("-", "_", ".", "_").Replace(e.Interface), e.Interface, "", "", on))
+		errs = append(errs, n.Node(e.Node).setDropRules("tidegate_cut_"+strings.NewReplacer("-", "_", ".", "_").Replace(e.Interface), e.Interface, "", "", on))
 	}
 	return errors.Join(errs...)
 }
@@ -271,7 +271,7 @@ func (n *Network) filterPair(a, b string, on bool) error {
 			continue
 		}
 		address := there.spec.Management.String()
-		errs = append(errs, here.discard("tidegate_part_"+strings.ReplaceAll(there.Name(), "-", "_"), managementInterface, "ip saddr "+address, "ip daddr "+address, on))
+		errs = append(errs, here.setDropRules("tidegate_part_"+strings.ReplaceAll(there.Name(), "-", "_"), managementInterface, "ip saddr "+address, "ip daddr "+address, on))
 		done = true
 	}
 	if !done {
@@ -283,7 +283,7 @@ func (n *Network) filterPair(a, b string, on bool) error {
 // setDropRules installs or removes an nftables table that drops packets at one of the node's
 // interfaces. in and out are nftables matches for the ingress and egress rules. An empty match
 // drops all packets.
-func (n *Node) discard(table, device, in, out string, on bool) error {
+func (n *Node) setDropRules(table, device, in, out string, on bool) error {
 	// Deleting a missing table would fail.
 	rules := fmt.Sprintf("add table netdev %[1]s\ndelete table netdev %[1]s\n", table)
 	if on {

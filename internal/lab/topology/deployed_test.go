@@ -26,7 +26,7 @@ topology:
 //
 //suite:root
 func TestDeployedLabs(t *testing.T) {
-	if missing := absent(); len(missing) > 0 {
+	if missing := missingRequirements(); len(missing) > 0 {
 		routers.Missing(t, missing...)
 	}
 	file := filepath.Join(t.TempDir(), "small.clab.yml")

@@ -7,20 +7,20 @@ import (
 
 // queueLimitPackets is the queue length of a rate-limited link. The limit is in packets, not
 // octets, so that short packets are dropped as often as long ones.
-const queued = 50
+const queueLimitPackets = 50
 
 // Limit limits the traffic on the links from one node to another to the given bits per second, with
 // a token bucket filter (TBF). A rate of 0 removes the limit. The opposite direction is not
 // affected.
 func (n *Network) Limit(ctx context.Context, from, to string, bits uint64) error {
-	return n.limit(ctx, from, to, bits, 0)
+	return n.limitLinks(ctx, from, to, bits, 0)
 }
 
 // Shape is like Limit, but also counts the checksum, preamble and inter-frame gap of each packet,
 // as an Ethernet line does.
 func (n *Network) Shape(ctx context.Context, from, to string, bits uint64) error {
 	const framing = 24 // the kernel already counts the header
-	return n.limit(ctx, from, to, bits, framing)
+	return n.limitLinks(ctx, from, to, bits, framing)
 }
 
 // SetOffload turns TCP segmentation offload on or off on all links. While it is on, samplers and
@@ -40,7 +40,7 @@ func (n *Network) SetOffload(ctx context.Context, on bool) error {
 	return nil
 }
 
-func (n *Network) limit(ctx context.Context, from, to string, bits uint64, overhead int) error {
+func (n *Network) limitLinks(ctx context.Context, from, to string, bits uint64, overhead int) error {
 	found := false
 	for _, l := range n.topology.Links {
 		for _, end := range [][2]Endpoint{{l.A, l.B}, {l.B, l.A}} {
@@ -48,7 +48,7 @@ func (n *Network) limit(ctx context.Context, from, to string, bits uint64, overh
 				continue
 			}
 			found = true
-			if err := n.Node(from).limit(ctx, end[0].Interface, bits, overhead); err != nil {
+			if err := n.Node(from).limitInterface(ctx, end[0].Interface, bits, overhead); err != nil {
 				return fmt.Errorf("cannot limit the link from %s to %s (the kernel needs sch_tbf): %w", from, to, err)
 			}
 		}
@@ -59,7 +59,7 @@ func (n *Network) limit(ctx context.Context, from, to string, bits uint64, overh
 	return nil
 }
 
-func (n *Node) limit(ctx context.Context, device string, bits uint64, overhead int) error {
+func (n *Node) limitInterface(ctx context.Context, device string, bits uint64, overhead int) error {
 	if bits == 0 {
 		return n.run(ctx, []string{"tc", "qdisc", "delete", "dev", device, "root"})
 	}
@@ -70,5 +70,5 @@ func (n *Node) limit(ctx context.Context, device string, bits uint64, overhead i
 	if err != nil {
 		return err
 	}
-	return n.run(ctx, []string{"tc", "qdisc", "replace", "dev", device, "parent", "1:1", "handle", "10:", "pfifo", "limit", fmt.Sprint(queued)})
+	return n.run(ctx, []string{"tc", "qdisc", "replace", "dev", device, "parent", "1:1", "handle", "10:", "pfifo", "limit", fmt.Sprint(queueLimitPackets)})
 }

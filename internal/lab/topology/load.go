@@ -18,7 +18,7 @@ import (
 // containerOnlyKeys returns the containerlab keys that are accepted in a topology file, but have no
 // effect in namespaces. They include images and capabilities, because nodes in namespaces run the
 // host's programs as root.
-func containersOnly() []string {
+func containerOnlyKeys() []string {
 	return []string{
 		"image", "image-pull-policy", "restart-policy", "privileged", "cap-add", "group", "memory", "cpu", "cpu-set",
 	}
@@ -26,9 +26,9 @@ func containersOnly() []string {
 
 // These regular expressions validate the names in a topology file.
 const (
-	nameForm      = `^[a-z][a-z0-9-]{0,30}$`
-	interfaceForm = `^[a-zA-Z][a-zA-Z0-9_.-]{0,14}$` // the kernel allows 15 octets
-	sysctlForm    = `^net(\.[a-z0-9_-]+)+$`
+	namePattern      = `^[a-z][a-z0-9-]{0,30}$`
+	interfacePattern = `^[a-zA-Z][a-zA-Z0-9_.-]{0,14}$` // the kernel allows 15 octets
+	sysctlPattern    = `^net(\.[a-z0-9_-]+)+$`
 )
 
 // managementInterface is the name of each node's interface in the management network.
@@ -36,8 +36,8 @@ const managementInterface = "eth0"
 
 // These are containerlab's path variables for the directory of a node and of the lab.
 const (
-	nodeDir = "__clabNodeDir__"
-	labDir  = "__clabDir__"
+	nodeDirVariable = "__clabNodeDir__"
+	labDirVariable  = "__clabDir__"
 )
 
 // Load reads a containerlab topology file. It reports invalid content as a *strict.Error, which
@@ -68,7 +68,7 @@ func (t *Topology) read(file string, data []byte) error {
 	if !ok {
 		return r.Err()
 	}
-	t.Name = word(top, "name", nameForm)
+	t.Name = readName(top, "name", namePattern)
 	if m, ok := top.Sub("mgmt"); ok {
 		readManagement(m, t)
 	} else {
@@ -87,10 +87,10 @@ func (t *Topology) read(file string, data []byte) error {
 
 // readName returns the value of a required key, and records a problem if it does not match the
 // pattern.
-func word(s *strict.Section, key, form string) string {
+func readName(s *strict.Section, key, pattern string) string {
 	text := s.Text(key)
-	if !regexp.MustCompile(form).MatchString(text) {
-		s.Bad(key, "%q is no such name; it must match %s", text, form)
+	if !regexp.MustCompile(pattern).MatchString(text) {
+		s.Bad(key, "%q is no such name; it must match %s", text, pattern)
 	}
 	return text
 }
@@ -113,7 +113,7 @@ func readNodes(s *strict.Section, t *Topology) {
 		readCommon(d, &common)
 	}
 	if kinds, ok := s.Sub("kinds"); ok {
-		if d, ok := kinds.Sub(linux); ok {
+		if d, ok := kinds.Sub(kindLinux); ok {
 			readCommon(d, &common)
 		}
 		if t.anyKind {
@@ -128,8 +128,8 @@ func readNodes(s *strict.Section, t *Topology) {
 	}
 	taken := map[string]string{t.Gateway.String(): "the gateway"}
 	for _, name := range all.Rest() {
-		if !regexp.MustCompile(nameForm).MatchString(name) || name == ManagementLAN {
-			all.Bad(name, "cannot be the name of a node; it must match %s and not be %s", nameForm, ManagementLAN)
+		if !regexp.MustCompile(namePattern).MatchString(name) || name == ManagementLAN {
+			all.Bad(name, "cannot be the name of a node; it must match %s and not be %s", namePattern, ManagementLAN)
 		}
 		n, ok := all.Sub(name)
 		if !ok {
@@ -146,12 +146,12 @@ func readNodes(s *strict.Section, t *Topology) {
 }
 
 // kindLinux is containerlab's kind for plain Linux nodes, which can run the tidegate binary.
-const linux = "linux"
+const kindLinux = "linux"
 
 // readCommon reads the "defaults" or "kinds.linux" section, whose settings apply to all Linux
 // nodes.
 func readCommon(s *strict.Section, common *Spec) {
-	readShared(s, common, dirs{})
+	readShared(s, common, bindBase{})
 	if len(common.Binds) > 0 {
 		s.Bad("binds", "are read at the nodes only; write them there")
 	}
@@ -169,7 +169,7 @@ func ignoreRest(s *strict.Section) {
 func readNode(s *strict.Section, common Spec, name string, t *Topology) Spec {
 	spec := common
 	spec.Name = name
-	if kind := s.Text("kind"); t.anyKind && kind != "" && kind != linux {
+	if kind := s.Text("kind"); t.anyKind && kind != "" && kind != kindLinux {
 		spec = Spec{Name: name, Kind: kind}
 		// If unset, Docker chooses an address.
 		spec.Management, _ = netip.ParseAddr(s.Text("mgmt-ipv4"))
@@ -178,13 +178,13 @@ func readNode(s *strict.Section, common Spec, name string, t *Topology) Spec {
 	}
 	spec.Labels = maps.Clone(common.Labels)
 	spec.Env, spec.Sysctls = slices.Clone(common.Env), slices.Clone(common.Sysctls)
-	readShared(s, &spec, dirs{topology: t.Dir})
+	readShared(s, &spec, bindBase{topology: t.Dir})
 	var err error
 	if spec.Management, err = netip.ParseAddr(s.Text("mgmt-ipv4")); err != nil || !t.Management.Contains(spec.Management) {
 		s.Bad("mgmt-ipv4", "must be the node's address in %s", t.Management)
 	}
 	for _, line := range s.Texts("exec") {
-		argv, err := split(line.Value)
+		argv, err := splitCommandLine(line.Value)
 		if err != nil || len(argv) == 0 {
 			line.Bad("%q is no command line: %v", line.Value, err)
 			continue
@@ -203,33 +203,33 @@ func readNode(s *strict.Section, common Spec, name string, t *Topology) Spec {
 }
 
 // bindBase holds the directory against which relative bind sources are resolved.
-type dirs struct{ topology string }
+type bindBase struct{ topology string }
 
 // readShared reads the keys that may appear both in the defaults and in a node. A node is read
 // after the defaults, so its values take precedence.
-func readShared(s *strict.Section, spec *Spec, d dirs) {
-	if kind := s.Text("kind"); kind != "" && kind != linux {
+func readShared(s *strict.Section, spec *Spec, d bindBase) {
+	if kind := s.Text("kind"); kind != "" && kind != kindLinux {
 		s.Bad("kind", "%q cannot run here; the only kind is linux", kind)
 	}
-	for _, key := range containersOnly() {
+	for _, key := range containerOnlyKeys() {
 		s.Ignore(key)
 	}
 	for key, to := range map[string]*[]string{"entrypoint": &spec.Entrypoint, "cmd": &spec.Cmd} {
 		if text := s.Text(key); text != "" {
-			argv, err := split(text)
+			argv, err := splitCommandLine(text)
 			if err != nil {
 				s.Bad(key, "%q is no command line: %s", text, err)
 			}
 			*to = argv
 		}
 	}
-	pairs(s, "env", `^[A-Za-z_][A-Za-z0-9_]*$`, func(key, value string) {
+	readStringMap(s, "env", `^[A-Za-z_][A-Za-z0-9_]*$`, func(key, value string) {
 		spec.Env = append(spec.Env, key+"="+value) // the last duplicate wins
 	})
-	pairs(s, "sysctls", sysctlForm, func(key, value string) {
+	readStringMap(s, "sysctls", sysctlPattern, func(key, value string) {
 		spec.Sysctls = append(spec.Sysctls, Sysctl{key, value})
 	})
-	pairs(s, "labels", `.`, func(key, value string) {
+	readStringMap(s, "labels", `.`, func(key, value string) {
 		if spec.Labels == nil {
 			spec.Labels = map[string]string{}
 		}
@@ -246,14 +246,14 @@ func readShared(s *strict.Section, spec *Spec, d dirs) {
 
 // readStringMap reads the mapping under key and calls put for each entry. It records a problem for
 // each entry whose key does not match the pattern.
-func pairs(s *strict.Section, key, form string, put func(key, value string)) {
+func readStringMap(s *strict.Section, key, pattern string, put func(key, value string)) {
 	m, ok := s.Sub(key)
 	if !ok {
 		return
 	}
 	for _, k := range m.Rest() {
-		if !regexp.MustCompile(form).MatchString(k) {
-			m.Bad(k, "cannot be set; it must match %s", form)
+		if !regexp.MustCompile(pattern).MatchString(k) {
+			m.Bad(k, "cannot be set; it must match %s", pattern)
 		}
 		put(k, m.Text(k))
 	}
@@ -270,10 +270,10 @@ func parseBind(text, dir string) (Bind, error) {
 		return Bind{}, fmt.Errorf("%q is not SOURCE:TARGET or SOURCE:TARGET:ro, with an absolute TARGET", text)
 	}
 	b := Bind{Source: parts[0], Target: filepath.Clean(parts[1]), ReadOnly: strings.HasSuffix(text, ":ro")}
-	if first := strings.Split(b.Target, "/")[1]; slices.Contains(machines(), first) || first == "" {
+	if first := strings.Split(b.Target, "/")[1]; slices.Contains(reservedDirs(), first) || first == "" {
 		return Bind{}, fmt.Errorf("%q hides a part of /%s, which nodes in namespaces share with the machine; bind to a directory of its own, e.g. /lab", text, first)
 	}
-	if !filepath.IsAbs(b.Source) && !strings.HasPrefix(b.Source, nodeDir) && !strings.HasPrefix(b.Source, labDir) {
+	if !filepath.IsAbs(b.Source) && !strings.HasPrefix(b.Source, nodeDirVariable) && !strings.HasPrefix(b.Source, labDirVariable) {
 		b.Source = filepath.Join(dir, b.Source)
 	}
 	return b, nil
@@ -281,7 +281,7 @@ func parseBind(text, dir string) (Bind, error) {
 
 // reservedDirs returns the top-level names that a bind must not hide: the directories that nodes
 // share with the host, and the path of the tidegate binary.
-func machines() []string {
+func reservedDirs() []string {
 	return []string{
 		"bin", "boot", "dev", "etc", "home", "lib", "lib32", "lib64", "media", "mnt", "opt", "proc", "root", "run", "sbin", "srv", "sys",
 		"tmp", "usr", "var", "tidegate",
@@ -340,22 +340,22 @@ func readEndpoint(e strict.Item, t *Topology) Endpoint {
 	switch {
 	case port == managementInterface:
 		e.Bad("%s is the interface in the management network; take eth1 or higher", port)
-	case t.foreign(node): // other kinds have other naming rules
-	case !regexp.MustCompile(interfaceForm).MatchString(port):
+	case t.isForeign(node): // other kinds have other naming rules
+	case !regexp.MustCompile(interfacePattern).MatchString(port):
 		e.Bad("%q is not NODE:INTERFACE, e.g. edge1:eth1", e.Value)
 	}
 	return Endpoint{node, port}
 }
 
 // isForeign reports whether the named node is of a kind other than "linux".
-func (t *Topology) foreign(node string) bool {
+func (t *Topology) isForeign(node string) bool {
 	return slices.ContainsFunc(t.Nodes, func(n Spec) bool { return n.Name == node && n.Kind != "" })
 }
 
 // splitCommandLine splits a command line at white space as containerlab does. Single or double
 // quotes group words. It rejects an unquoted $, backslash or backquote, because no shell interprets
 // them.
-func split(line string) ([]string, error) {
+func splitCommandLine(line string) ([]string, error) {
 	var out []string
 	var b strings.Builder
 	var quote rune

@@ -38,7 +38,7 @@ func TestLoadShipped(t *testing.T) {
 	}
 	for _, n := range lab.Nodes {
 		for _, b := range n.Binds {
-			if strings.HasPrefix(b.Source, nodeDir) {
+			if strings.HasPrefix(b.Source, nodeDirVariable) {
 				continue
 			}
 			if _, err := os.Stat(b.Source); err != nil {

@@ -22,13 +22,13 @@ import (
 type Network struct {
 	topology *Topology
 	options  Options
-	temp     bool // Close removes options.Dir
+	tempDir  bool // Close removes options.Dir
 	// patchPanel is the namespace in which all links meet. It holds the bridge of the management
 	// network and a two-port bridge for each link, so that a link can be unplugged without changing
 	// the configuration of its ends.
-	panel  *netns.Namespace
-	nodes  []*Node
-	relays []*netns.Relay
+	patchPanel *netns.Namespace
+	nodes      []*Node
+	relays     []*netns.Relay
 
 	mu     sync.Mutex // guards closed
 	closed bool
@@ -48,7 +48,7 @@ func Up(ctx context.Context, t *Topology, o Options) (*Network, error) {
 		return nil, err
 	}
 	if t.deployed != nil {
-		return enter(t, o)
+		return attachToDeployed(t, o)
 	}
 	n := &Network{topology: t, options: o}
 	for _, name := range o.Without {
@@ -56,7 +56,7 @@ func Up(ctx context.Context, t *Topology, o Options) (*Network, error) {
 			return nil, fmt.Errorf("cannot leave out %q: there is no such node", name)
 		}
 	}
-	for _, step := range []func(context.Context) error{n.directory, n.machines, n.cables, n.roots, n.executions, n.publish, n.mains} {
+	for _, step := range []func(context.Context) error{n.prepareDirectory, n.createNamespaces, n.createLinks, n.mountRoots, n.runExecLines, n.publishPorts, n.startMainProcesses} {
 		err := step(ctx)
 		if ctx.Err() != nil {
 			err = fmt.Errorf("the lab was ended before it was up: %w", context.Cause(ctx))
@@ -80,7 +80,7 @@ func Clean() error {
 // CheckRequirements returns an error that lists the missing prerequisites if this machine cannot
 // run a lab.
 func Possible() error {
-	missing := absent()
+	missing := missingRequirements()
 	if len(missing) == 0 {
 		return nil
 	}
@@ -96,9 +96,9 @@ func (n *Network) log(format string, args ...any) {
 // prepareDirectory creates the patch panel namespace, the lab's directory and the certificates. A
 // temporary directory is named after that namespace, so that the next run can find and remove it if
 // this process is killed.
-func (n *Network) directory(context.Context) error {
+func (n *Network) prepareDirectory(context.Context) error {
 	var err error
-	if n.panel, err = netns.New(); err != nil {
+	if n.patchPanel, err = netns.New(); err != nil {
 		return err
 	}
 	if n.options.Binary == "" {
@@ -107,8 +107,8 @@ func (n *Network) directory(context.Context) error {
 		}
 	}
 	if n.options.Dir == "" {
-		n.temp = true
-		n.options.Dir, err = os.MkdirTemp("", n.panel.Name()+"-")
+		n.tempDir = true
+		n.options.Dir, err = os.MkdirTemp("", n.patchPanel.Name()+"-")
 	} else if n.options.Dir, err = filepath.Abs(n.options.Dir); err == nil {
 		err = os.MkdirAll(n.options.Dir, 0o700)
 	}
@@ -119,7 +119,7 @@ func (n *Network) directory(context.Context) error {
 }
 
 // createNamespaces creates a namespace for each node and applies the node's sysctls.
-func (n *Network) machines(context.Context) error {
+func (n *Network) createNamespaces(context.Context) error {
 	for _, spec := range n.topology.Nodes {
 		ns, err := netns.NewWithMounts()
 		if err != nil {
@@ -138,10 +138,10 @@ func (n *Network) machines(context.Context) error {
 
 // createLinks connects each node to the management network and creates the topology's links, as
 // veth pairs that end at bridges in the patch panel.
-func (n *Network) cables(context.Context) error {
+func (n *Network) createLinks(context.Context) error {
 	// Disable IPv6 so that the patch panel sends no packets of its own.
 	quiet := func() error { return netns.SetSysctl("net.ipv6.conf.default.disable_ipv6", "1") }
-	if err := n.panel.Do(quiet); err != nil {
+	if err := n.patchPanel.Do(quiet); err != nil {
 		return err
 	}
 	panel := []string{"link add mgmt type bridge forward_delay 0 mcast_snooping 0", "link set mgmt up"}
@@ -162,7 +162,7 @@ func (n *Network) cables(context.Context) error {
 		plug(fmt.Sprintf("a%d", i), n.Node(l.A.Node), l.A.Interface, into)
 		plug(fmt.Sprintf("b%d", i), n.Node(l.B.Node), l.B.Interface, into)
 	}
-	if err := n.panel.Batch(panel...); err != nil {
+	if err := n.patchPanel.Batch(panel...); err != nil {
 		return err
 	}
 	for _, node := range n.nodes {
@@ -175,9 +175,9 @@ func (n *Network) cables(context.Context) error {
 }
 
 // mountRoots gives each node its own root file system.
-func (n *Network) roots(context.Context) error {
+func (n *Network) mountRoots(context.Context) error {
 	for _, node := range n.nodes {
-		if err := node.root(); err != nil {
+		if err := node.mountRoot(); err != nil {
 			return fmt.Errorf("node %s: %w", node.Name(), err)
 		}
 	}
@@ -185,7 +185,7 @@ func (n *Network) roots(context.Context) error {
 }
 
 // runExecLines runs the exec lines of each node in order. Different nodes run concurrently.
-func (n *Network) executions(ctx context.Context) error {
+func (n *Network) runExecLines(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	for _, node := range n.nodes {
 		g.Go(func() error {
@@ -201,7 +201,7 @@ func (n *Network) executions(ctx context.Context) error {
 }
 
 // publishPorts forwards the published host ports to the nodes, if Options.Publish is set.
-func (n *Network) publish(context.Context) error {
+func (n *Network) publishPorts(context.Context) error {
 	if !n.options.Publish {
 		return nil
 	}
@@ -221,7 +221,7 @@ func (n *Network) publish(context.Context) error {
 }
 
 // startMainProcesses starts the main process of each node that is not listed in Options.Without.
-func (n *Network) mains(context.Context) error {
+func (n *Network) startMainProcesses(context.Context) error {
 	for _, node := range n.nodes {
 		if slices.Contains(n.options.Without, node.Name()) {
 			continue
@@ -238,7 +238,7 @@ func (n *Network) mains(context.Context) error {
 func (n *Network) Wait(ctx context.Context) {
 	var wg sync.WaitGroup
 	for _, node := range n.nodes {
-		main := node.process()
+		main := node.mainProcess()
 		if main == nil {
 			continue
 		}
@@ -276,12 +276,12 @@ func (n *Network) Nodes() []*Node { return slices.Clone(n.nodes) }
 // Cut disconnects all links between nodes a and b. If b is ManagementLAN, it disconnects a from the
 // management network. The interfaces lose their carrier but keep their addresses and routes. In a
 // lab that containerlab has deployed, Cut drops the packets instead.
-func (n *Network) Cut(a, b string) error { return n.plug(a, b, "down") }
+func (n *Network) Cut(a, b string) error { return n.setLinkState(a, b, "down") }
 
 // Join reconnects the links that Cut has disconnected.
-func (n *Network) Join(a, b string) error { return n.plug(a, b, "up") }
+func (n *Network) Join(a, b string) error { return n.setLinkState(a, b, "up") }
 
-func (n *Network) plug(a, b, state string) error {
+func (n *Network) setLinkState(a, b, state string) error {
 	if n.topology.deployed != nil {
 		return n.filterLinks(a, b, state == "down")
 	}
@@ -299,7 +299,7 @@ func (n *Network) plug(a, b, state string) error {
 	if len(lines) == 0 {
 		return fmt.Errorf("cannot set a link %s: there is none between %q and %q", state, a, b)
 	}
-	return n.panel.Batch(lines...)
+	return n.patchPanel.Batch(lines...)
 }
 
 // Partition drops the packets between two nodes on the management network. Both can still reach all
@@ -308,11 +308,11 @@ func (n *Network) Partition(a, b string) error {
 	if n.topology.deployed != nil {
 		return n.filterPair(a, b, true)
 	}
-	table, err := n.parted(a, b)
+	table, err := n.partitionTableName(a, b)
 	if err != nil {
 		return err
 	}
-	return n.filter(fmt.Sprintf(`add table bridge %[1]s
+	return n.applyNftRules(fmt.Sprintf(`add table bridge %[1]s
 add chain bridge %[1]s passes { type filter hook forward priority 0; policy accept; }
 add rule bridge %[1]s passes ip saddr %[2]s ip daddr %[3]s drop
 add rule bridge %[1]s passes ip saddr %[3]s ip daddr %[2]s drop
@@ -324,17 +324,17 @@ func (n *Network) Heal(a, b string) error {
 	if n.topology.deployed != nil {
 		return n.filterPair(a, b, false)
 	}
-	table, err := n.parted(a, b)
+	table, err := n.partitionTableName(a, b)
 	if err != nil {
 		return err
 	}
 	// Deleting a missing table would fail.
-	return n.filter(fmt.Sprintf("add table bridge %[1]s\ndelete table bridge %[1]s\n", table))
+	return n.applyNftRules(fmt.Sprintf("add table bridge %[1]s\ndelete table bridge %[1]s\n", table))
 }
 
 // partitionTableName returns the name of the nftables table that partitions two nodes. The order of
 // a and b does not matter.
-func (n *Network) parted(a, b string) (string, error) {
+func (n *Network) partitionTableName(a, b string) (string, error) {
 	i, j := slices.Index(n.nodes, n.Node(a)), slices.Index(n.nodes, n.Node(b))
 	if i < 0 || j < 0 || i == j {
 		return "", fmt.Errorf("cannot part %q and %q: these are not two nodes", a, b)
@@ -342,8 +342,8 @@ func (n *Network) parted(a, b string) (string, error) {
 	return fmt.Sprintf("parted_%d_%d", min(i, j), max(i, j)), nil
 }
 
-func (n *Network) filter(rules string) error {
-	return n.panel.Do(func() error {
+func (n *Network) applyNftRules(rules string) error {
+	return n.patchPanel.Do(func() error {
 		cmd := exec.Command("nft", "-f", "-")
 		cmd.Stdin = strings.NewReader(rules)
 		if out, err := cmd.CombinedOutput(); err != nil {
@@ -377,13 +377,13 @@ func (n *Network) Close() error {
 		}
 		_ = os.Remove(filepath.Join(node.Dir(), "root")) // an empty mount point
 	}
-	if n.temp {
+	if n.tempDir {
 		// Remove the directory before the patch panel. If this process is killed now, the next run
 		// finds the directory by the panel's name.
 		errs = append(errs, os.RemoveAll(n.options.Dir))
 	}
-	if n.panel != nil {
-		errs = append(errs, n.panel.Close())
+	if n.patchPanel != nil {
+		errs = append(errs, n.patchPanel.Close())
 	}
 	return errors.Join(errs...)
 }

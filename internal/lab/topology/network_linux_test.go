@@ -38,7 +38,7 @@ func binary(t *testing.T) string {
 // require skips, or fails in CI, where no lab can be.
 func require(t *testing.T) {
 	t.Helper()
-	if missing := absent(); len(missing) > 0 {
+	if missing := missingRequirements(); len(missing) > 0 {
 		routers.Missing(t, missing...)
 	}
 	if _, err := exec.LookPath("bird"); err != nil {

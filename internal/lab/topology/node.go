@@ -25,7 +25,7 @@ type Node struct {
 	ns      *netns.Namespace
 	// threadProcDir is the /proc directory of the namespace's worker thread, through which nsenter
 	// finds the node's mounts and root.
-	view string
+	threadProcDir string
 	// containers holds the Docker names of the node's containers. Some routers have one per card.
 	// It is empty if Up created the node. If the node is a container of a kind other than "linux",
 	// ns is nil.
@@ -34,9 +34,9 @@ type Node struct {
 	// while ns keeps referring to the original namespace.
 	pid atomic.Int64
 
-	mu    sync.Mutex // guards the fields below
-	main  *netns.Process
-	extra []string // additional arguments for main
+	mu        sync.Mutex // guards the fields below
+	main      *netns.Process
+	extraArgs []string // additional arguments for main
 }
 
 // Spec returns the node's settings from the topology file. The caller must not modify its slices or
@@ -64,7 +64,7 @@ func (n *Node) Command(ctx context.Context, argv ...string) *exec.Cmd {
 		return exec.CommandContext(ctx, "nsenter", append([]string{"--net=" + n.ns.Path(), "--"}, argv...)...)
 	}
 	cmd := exec.CommandContext(ctx, "nsenter", append([]string{
-		"--net=" + n.ns.Path(), "--mount=" + n.view + "/ns/mnt", "--root=" + n.view + "/root", "--",
+		"--net=" + n.ns.Path(), "--mount=" + n.threadProcDir + "/ns/mnt", "--root=" + n.threadProcDir + "/root", "--",
 	}, argv...)...)
 	cmd.Env = n.environment()
 	return cmd
@@ -81,19 +81,19 @@ func (n *Node) Path(path string) string {
 	if len(n.containers) == 0 {
 		return path
 	}
-	if path == program {
+	if path == programPath {
 		return n.network.options.Binary
 	}
 	for _, b := range n.spec.Binds {
 		if rest, ok := strings.CutPrefix(path, b.Target); ok {
-			return place(b.Source, n.network.options.Dir, n.Name()) + rest
+			return expandDirVariables(b.Source, n.network.options.Dir, n.Name()) + rest
 		}
 	}
 	return path
 }
 
 // programPath is the path of the tidegate binary on every node.
-const program = "/tidegate"
+const programPath = "/tidegate"
 
 func (n *Node) environment() []string { return slices.Concat(os.Environ(), n.spec.Env) }
 
@@ -124,15 +124,15 @@ func (n *Node) Dial(ctx context.Context, address string) (net.Conn, error) {
 // lab, it starts the node's containers.
 func (n *Node) Start() error {
 	if len(n.containers) > 0 {
-		return n.restart()
+		return n.restartContainers()
 	}
 	argv := slices.Concat(n.spec.Entrypoint, n.spec.Cmd)
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if len(argv) == 0 || n.running() {
+	if len(argv) == 0 || n.runningLocked() {
 		return nil
 	}
-	p, err := n.ns.Process(n.Name(), n.Log(), n.spec.Env, append(argv, n.extra...)...)
+	p, err := n.ns.Process(n.Name(), n.Log(), n.spec.Env, append(argv, n.extraArgs...)...)
 	if err != nil {
 		return err
 	}
@@ -148,31 +148,31 @@ func (n *Node) RestartWith(extra ...string) error {
 	}
 	n.mu.Lock()
 	n.main = nil
-	n.extra = extra
+	n.extraArgs = extra
 	n.mu.Unlock()
 	return n.Start()
 }
 
 // mainProcess returns the most recently started main process, or nil if there is none.
-func (n *Node) process() *netns.Process {
+func (n *Node) mainProcess() *netns.Process {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.main
 }
 
 // runningLocked reports whether the main process is running. The caller must hold n.mu.
-func (n *Node) running() bool { return n.main != nil && n.main.Check() == nil }
+func (n *Node) runningLocked() bool { return n.main != nil && n.main.Check() == nil }
 
 // Running reports whether the main process is running.
 func (n *Node) Running() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.running()
+	return n.runningLocked()
 }
 
 // Check returns an error with the last log lines if the main process has exited.
 func (n *Node) Check() error {
-	if main := n.process(); main != nil {
+	if main := n.mainProcess(); main != nil {
 		return main.Check()
 	}
 	return nil
@@ -184,7 +184,7 @@ func (n *Node) Check() error {
 func (n *Node) Stop(ctx context.Context) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.running() {
+	if n.runningLocked() {
 		if _, err := n.main.Stop(ctx); err != nil {
 			return err
 		}
@@ -195,7 +195,7 @@ func (n *Node) Stop(ctx context.Context) error {
 // Kill sends SIGKILL to all processes of the node and waits until they are gone.
 func (n *Node) Kill() error {
 	if len(n.containers) > 0 {
-		_, err := n.docker("kill")
+		_, err := n.runDocker("kill")
 		return err
 	}
 	return n.ns.Kill()
@@ -205,22 +205,22 @@ func (n *Node) Kill() error {
 // open.
 func (n *Node) Pause() error {
 	if len(n.containers) > 0 {
-		_, err := n.docker("pause")
+		_, err := n.runDocker("pause")
 		return err
 	}
-	return n.signal(syscall.SIGSTOP)
+	return n.signalAll(syscall.SIGSTOP)
 }
 
 // Resume continues the processes that Pause has suspended.
 func (n *Node) Resume() error {
 	if len(n.containers) > 0 {
-		_, err := n.docker("unpause")
+		_, err := n.runDocker("unpause")
 		return err
 	}
-	return n.signal(syscall.SIGCONT)
+	return n.signalAll(syscall.SIGCONT)
 }
 
-func (n *Node) signal(s syscall.Signal) error {
+func (n *Node) signalAll(s syscall.Signal) error {
 	pids, err := n.ns.Processes()
 	for _, pid := range pids {
 		_ = syscall.Kill(pid, s) // it may have exited already

@@ -19,7 +19,7 @@ const IdentityLabel = "tidegate-identity"
 
 // clientNamesByRole returns the names in the client certificates that are issued for use outside
 // the nodes, keyed by role.
-func people() map[string]string {
+func clientNamesByRole() map[string]string {
 	return map[string]string{"admin": "root", "approver": "carol", "operator": "alice", "detector": "flowmon"}
 }
 
@@ -28,11 +28,11 @@ func tlsDir(dir, role string) string { return filepath.Join(dir, "pki", role) }
 
 // expandDirVariables replaces a leading __clabNodeDir__ or __clabDir__ in path with the directory
 // of the node or of the lab.
-func place(path, dir, node string) string {
-	if rest, ok := strings.CutPrefix(path, nodeDir); ok {
+func expandDirVariables(path, dir, node string) string {
+	if rest, ok := strings.CutPrefix(path, nodeDirVariable); ok {
 		return filepath.Join(dir, node, rest)
 	}
-	if rest, ok := strings.CutPrefix(path, labDir); ok {
+	if rest, ok := strings.CutPrefix(path, labDirVariable); ok {
 		return filepath.Join(dir, rest)
 	}
 	return path
@@ -55,15 +55,15 @@ func Prepare(t *Topology, dir string) error {
 	if err != nil {
 		return fmt.Errorf("cannot create the CA of the lab: %w", err)
 	}
-	for role, name := range people() {
-		if err := issue(ca, tlsDir(dir, role), role, name); err != nil {
+	for role, name := range clientNamesByRole() {
+		if err := issueIfMissing(ca, tlsDir(dir, role), role, name); err != nil {
 			return err
 		}
 	}
 	for _, n := range t.Nodes {
 		for _, b := range n.Binds {
-			if strings.HasPrefix(b.Source, nodeDir) {
-				if err := os.MkdirAll(place(b.Source, dir, n.Name), 0o700); err != nil {
+			if strings.HasPrefix(b.Source, nodeDirVariable) {
+				if err := os.MkdirAll(expandDirVariables(b.Source, dir, n.Name), 0o700); err != nil {
 					return fmt.Errorf("cannot make a directory of node %s: %w", n.Name, err)
 				}
 			}
@@ -80,7 +80,7 @@ func Prepare(t *Topology, dir string) error {
 				hosts = append(hosts, p.Host.Addr().String())
 			}
 		}
-		if err := issue(ca, filepath.Join(dir, n.Name, "tls"), role, name, hosts...); err != nil {
+		if err := issueIfMissing(ca, filepath.Join(dir, n.Name, "tls"), role, name, hosts...); err != nil {
 			return fmt.Errorf("node %s, label %s: %w", n.Name, IdentityLabel, err)
 		}
 	}
@@ -94,10 +94,10 @@ func (n *Node) IssueMember(dir string) error {
 	if err != nil {
 		return err
 	}
-	return issue(ca, dir, string(auth.Member), n.Name(), n.Address().String())
+	return issueIfMissing(ca, dir, string(auth.Member), n.Name(), n.Address().String())
 }
 
-func issue(ca *pki.CA, dir, role, name string, hosts ...string) error {
+func issueIfMissing(ca *pki.CA, dir, role, name string, hosts ...string) error {
 	if _, err := os.Stat(auth.FilesIn(dir).Key); err == nil {
 		return nil
 	}

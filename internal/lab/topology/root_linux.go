@@ -13,7 +13,7 @@ import (
 )
 
 // missingRequirements returns the privileges and programs that a lab needs and this machine lacks.
-func absent() []string {
+func missingRequirements() []string {
 	var out []string
 	if os.Geteuid() != 0 {
 		out = append(out, "root (try sudo)")
@@ -30,7 +30,7 @@ func absent() []string {
 // so of its processes, to it. It contains the host's directories, the binds, and the tidegate
 // binary at /tidegate as in the container image. The mounts are in the node's mount namespace and
 // disappear with it.
-func (n *Node) root() error {
+func (n *Node) mountRoot() error {
 	base := filepath.Join(n.Dir(), "root")
 	if err := os.MkdirAll(base, 0o755); err != nil {
 		return fmt.Errorf("cannot make the node's directory: %w", err)
@@ -39,24 +39,24 @@ func (n *Node) root() error {
 		if err := unix.Mount("tmpfs", base, "tmpfs", 0, "size=1m,mode=755"); err != nil {
 			return fmt.Errorf("cannot mount the node's root: %w", err)
 		}
-		if err := n.machine(base); err != nil {
+		if err := n.mountHostDirs(base); err != nil {
 			return err
 		}
-		binds := append([]Bind{{Source: n.network.options.Binary, Target: program, ReadOnly: true}}, n.spec.Binds...)
+		binds := append([]Bind{{Source: n.network.options.Binary, Target: programPath, ReadOnly: true}}, n.spec.Binds...)
 		for _, b := range binds {
-			b.Source = place(b.Source, n.network.options.Dir, n.Name())
-			if err := bind(base, b); err != nil {
+			b.Source = expandDirVariables(b.Source, n.network.options.Dir, n.Name())
+			if err := bindMount(base, b); err != nil {
 				return err
 			}
 		}
-		n.view = fmt.Sprintf("/proc/%d/task/%d", os.Getpid(), unix.Gettid())
+		n.threadProcDir = fmt.Sprintf("/proc/%d/task/%d", os.Getpid(), unix.Gettid())
 		// Chroot affects only this thread, because it was unshared with CLONE_FS.
 		return errors.Join(unix.Chroot(base), unix.Chdir("/"))
 	})
 }
 
 // mountHostDirs makes the host's top-level directories and symbolic links available under base.
-func (n *Node) machine(base string) error {
+func (n *Node) mountHostDirs(base string) error {
 	entries, err := os.ReadDir("/")
 	if err != nil {
 		return err
@@ -91,7 +91,7 @@ func (n *Node) machine(base string) error {
 }
 
 // bindMount mounts the file or directory b.Source at b.Target under base.
-func bind(base string, b Bind) error {
+func bindMount(base string, b Bind) error {
 	info, err := os.Stat(b.Source)
 	if err != nil {
 		return fmt.Errorf("cannot bind to %s: %w", b.Target, err)

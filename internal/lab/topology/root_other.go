@@ -4,6 +4,6 @@ package topology
 
 import "errors"
 
-func absent() []string { return []string{"Linux"} }
+func missingRequirements() []string { return []string{"Linux"} }
 
-func (*Node) root() error { return errors.New("mounts of a node's own need Linux") }
+func (*Node) mountRoot() error { return errors.New("mounts of a node's own need Linux") }

@@ -11,7 +11,7 @@ func Subset() string {
 	return `A topology has name, mgmt (network, ipv4-subnet, ipv4-gw) and topology (defaults, kinds with linux, nodes,
 links). A node, of kind linux, has mgmt-ipv4, entrypoint, cmd, exec, env, binds, sysctls, ports and labels; defaults and linux hold
 all but mgmt-ipv4, exec, binds and ports. A link has two endpoints, NODE:INTERFACE. Anything else is refused. These have a meaning for containers only:
-` + strings.Join(containersOnly(), ", ") + ".\n"
+` + strings.Join(containerOnlyKeys(), ", ") + ".\n"
 }
 
 // ApplyCommand returns the command line that applies the lab's inventory to its cluster.
@@ -51,11 +51,11 @@ Logs: %s
 To run something on a node, as root: ip netns exec NAMESPACE COMMAND
 %s
 Ctrl-C ends the lab and removes all of it.
-`, filepath.Join(n.options.Dir, "NODE", "log"), n.names())
+`, filepath.Join(n.options.Dir, "NODE", "log"), n.namespaceList())
 }
 
 // namespaceList returns one line for each node, with the node's name and the name of its namespace.
-func (n *Network) names() string {
+func (n *Network) namespaceList() string {
 	var b strings.Builder
 	for _, node := range n.nodes {
 		fmt.Fprintf(&b, "  %-10s %s\n", node.Name(), node.ns.Name())

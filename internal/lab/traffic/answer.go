@@ -13,7 +13,7 @@ import (
 )
 
 // idleTimeout closes server connections whose client has disappeared without closing them.
-const longestSession = time.Minute
+const idleTimeout = time.Minute
 
 // serve runs the server for a.Kind at a.At until ctx is done.
 func (a Answer) serve(ctx context.Context) error {
@@ -27,7 +27,7 @@ func (a Answer) serve(ctx context.Context) error {
 			return fmt.Errorf("cannot answer %s: %w", a.Kind, err)
 		}
 		defer context.AfterFunc(ctx, func() { _ = c.Close() })()
-		return ended(ctx, answerDNS(c))
+		return ignoreShutdownError(ctx, answerDNS(c))
 	}
 	l, err := cfg.Listen(ctx, "tcp", a.At.String())
 	if err != nil {
@@ -39,14 +39,14 @@ func (a Answer) serve(ctx context.Context) error {
 	for {
 		c, err := l.Accept()
 		if err != nil {
-			return ended(ctx, err)
+			return ignoreShutdownError(ctx, err)
 		}
 		open.Go(func() {
 			defer context.AfterFunc(ctx, func() { _ = c.Close() })()
 			// Echo the data, including BGP KEEPALIVE messages, so that the client can detect loss.
 			buf := make([]byte, 512)
 			for {
-				_ = c.SetDeadline(time.Now().Add(longestSession)) // fails only if c is closed
+				_ = c.SetDeadline(time.Now().Add(idleTimeout)) // fails only if c is closed
 				n, err := c.Read(buf)
 				if err == nil {
 					_, err = c.Write(buf[:n])
@@ -61,7 +61,7 @@ func (a Answer) serve(ctx context.Context) error {
 }
 
 // ignoreShutdownError returns nil if ctx is done or err is io.EOF, and err otherwise.
-func ended(ctx context.Context, err error) error {
+func ignoreShutdownError(ctx context.Context, err error) error {
 	if ctx.Err() != nil || errors.Is(err, io.EOF) {
 		return nil
 	}

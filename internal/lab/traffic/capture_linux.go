@@ -19,10 +19,10 @@ import (
 // traffic at 20,000 packets per second, so that a machine that is busy with a whole lab loses no
 // packets.
 const (
-	blockSize = 1 << 18
-	blocks    = 64
+	blockSize  = 1 << 18
+	blockCount = 64
 	// retireMillis is the time after which the kernel passes a partly filled block to user space.
-	retire = 5
+	retireMillis = 5
 )
 
 // ignoreOutgoing is PACKET_IGNORE_OUTGOING (linux/if_packet.h).
@@ -36,7 +36,7 @@ const ignoreOutgoing = 23
 // Capture runs until ctx is done. It returns an error if it cannot start or if the kernel dropped
 // packets.
 func Capture(ctx context.Context, interfaces []string, each func(at time.Time, packet []byte)) error {
-	indexes, err := indexesOf(interfaces)
+	indexes, err := interfaceIndexes(interfaces)
 	if err != nil {
 		return err
 	}
@@ -52,12 +52,12 @@ func Capture(ctx context.Context, interfaces []string, each func(at time.Time, p
 	var end time.Time
 	for n := 0; end.IsZero() || time.Now().Before(end); {
 		if end.IsZero() && ctx.Err() != nil {
-			end = time.Now().Add(10 * retire * time.Millisecond)
+			end = time.Now().Add(10 * retireMillis * time.Millisecond)
 		}
 		block := ring[n*blockSize : (n+1)*blockSize]
-		status := (*uint32)(unsafe.Pointer(&block[statusAt]))
+		status := (*uint32)(unsafe.Pointer(&block[blockStatusOffset]))
 		if atomic.LoadUint32(status)&unix.TP_STATUS_USER == 0 {
-			if _, err := unix.Poll(poll, 4*retire); err != nil && !errors.Is(err, unix.EINTR) {
+			if _, err := unix.Poll(poll, 4*retireMillis); err != nil && !errors.Is(err, unix.EINTR) {
 				return fmt.Errorf("cannot wait for packets: %w", err)
 			}
 			if poll[0].Revents&unix.POLLERR != 0 {
@@ -69,9 +69,9 @@ func Capture(ctx context.Context, interfaces []string, each func(at time.Time, p
 			}
 			continue
 		}
-		walk(block, indexes, each)
+		forEachPacket(block, indexes, each)
 		atomic.StoreUint32(status, unix.TP_STATUS_KERNEL)
-		n = (n + 1) % blocks
+		n = (n + 1) % blockCount
 	}
 	if stats, err := unix.GetsockoptTpacketStatsV3(fd, unix.SOL_PACKET, unix.PACKET_STATISTICS); err == nil && stats.Drops > 0 {
 		return fmt.Errorf("the capture lost %d packets of %d: the machine is too busy, lower the rates", stats.Drops, stats.Packets)
@@ -82,23 +82,23 @@ func Capture(ctx context.Context, interfaces []string, each func(at time.Time, p
 // These are byte offsets in a ring block and in a packet's header. See tpacket_block_desc,
 // tpacket3_hdr and sockaddr_ll in linux/if_packet.h.
 const (
-	statusAt  = 8
-	packetsAt = 12
-	firstAt   = 16
-	linkAt    = 48
+	blockStatusOffset = 8
+	packetCountOffset = 12
+	firstPacketOffset = 16
+	linkAddressOffset = 48
 )
 
 // forEachPacket calls each for the IP packets in a ring block that arrived at one of the given
 // interface indexes.
-func walk(block []byte, indexes []int, each func(time.Time, []byte)) {
+func forEachPacket(block []byte, indexes []int, each func(time.Time, []byte)) {
 	ne := binary.NativeEndian
-	at := ne.Uint32(block[firstAt:])
-	for range ne.Uint32(block[packetsAt:]) {
+	at := ne.Uint32(block[firstPacketOffset:])
+	for range ne.Uint32(block[packetCountOffset:]) {
 		p := block[at:]
 		seconds, nanoseconds := ne.Uint32(p[4:]), ne.Uint32(p[8:])
 		captured := ne.Uint32(p[12:])
 		begin := uint32(ne.Uint16(p[26:])) // offset of the IP header
-		protocol, index := binary.BigEndian.Uint16(p[linkAt+2:]), int(int32(ne.Uint32(p[linkAt+4:])))
+		protocol, index := binary.BigEndian.Uint16(p[linkAddressOffset+2:]), int(int32(ne.Uint32(p[linkAddressOffset+4:])))
 		if (protocol == unix.ETH_P_IP || protocol == unix.ETH_P_IPV6) && slices.Contains(indexes, index) {
 			each(time.Unix(int64(seconds), int64(nanoseconds)), p[begin:begin+captured])
 		}
@@ -110,16 +110,16 @@ func walk(block []byte, indexes []int, each func(time.Time, []byte)) {
 func openRing(indexes []int) (fd int, ring []byte, err error) {
 	fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
-		return 0, nil, privileged("cannot see packets", err)
+		return 0, nil, wrapWithPrivilegeHint("cannot see packets", err)
 	}
 	fail := func(err error) (int, []byte, error) {
 		return 0, nil, errors.Join(fmt.Errorf("cannot see packets: %w", err), unix.Close(fd))
 	}
 	req := unix.TpacketReq3{
-		Block_size: blockSize, Block_nr: blocks, Frame_size: 2048, Frame_nr: blockSize / 2048 * blocks, Retire_blk_tov: retire,
+		Block_size: blockSize, Block_nr: blockCount, Frame_size: 2048, Frame_nr: blockSize / 2048 * blockCount, Retire_blk_tov: retireMillis,
 	}
 	// The BPF filter has a single instruction, which truncates each packet to snapLength octets.
-	keep := []unix.SockFilter{{Code: unix.BPF_RET | unix.BPF_K, K: kept}}
+	keep := []unix.SockFilter{{Code: unix.BPF_RET | unix.BPF_K, K: snapLength}}
 	for _, set := range []func() error{
 		func() error { return unix.SetsockoptInt(fd, unix.SOL_PACKET, unix.PACKET_VERSION, unix.TPACKET_V3) },
 		func() error { return unix.SetsockoptInt(fd, unix.SOL_PACKET, ignoreOutgoing, 1) },
@@ -132,7 +132,7 @@ func openRing(indexes []int) (fd int, ring []byte, err error) {
 			return fail(err)
 		}
 	}
-	if ring, err = unix.Mmap(fd, 0, blockSize*blocks, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED); err != nil {
+	if ring, err = unix.Mmap(fd, 0, blockSize*blockCount, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED); err != nil {
 		return fail(err)
 	}
 	bind := &unix.SockaddrLinklayer{Protocol: networkOrder(unix.ETH_P_ALL)}
@@ -151,7 +151,7 @@ func networkOrder(n uint16) uint16 {
 
 // interfaceIndexes returns the indexes of the named interfaces. If names is empty, it returns those
 // of all interfaces except loopback.
-func indexesOf(names []string) ([]int, error) {
+func interfaceIndexes(names []string) ([]int, error) {
 	all, err := net.Interfaces()
 	if err != nil {
 		return nil, fmt.Errorf("cannot list the interfaces: %w", err)
@@ -177,9 +177,9 @@ func indexesOf(names []string) ([]int, error) {
 
 // wrapWithPrivilegeHint prefixes err with the failed operation. For a permission error, it adds
 // that root or the capability NET_RAW is required.
-func privileged(what string, err error) error {
+func wrapWithPrivilegeHint(operation string, err error) error {
 	if errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES) {
-		return fmt.Errorf("%s: %w: run it as root, or with the capability NET_RAW", what, err)
+		return fmt.Errorf("%s: %w: run it as root, or with the capability NET_RAW", operation, err)
 	}
-	return fmt.Errorf("%s: %w", what, err)
+	return fmt.Errorf("%s: %w", operation, err)
 }

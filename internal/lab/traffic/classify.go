@@ -9,10 +9,10 @@ import (
 // classifier assigns received packets to traffic classes, by their mark or by a Watch.
 type classifier struct {
 	marks   map[uint32]string
-	watches []watched
+	watches []parsedWatch
 }
 
-type watched struct {
+type parsedWatch struct {
 	class string
 	match flowspec.Match
 }
@@ -20,24 +20,24 @@ type watched struct {
 func newClassifier(s *Spec) (*classifier, error) {
 	c := &classifier{marks: map[uint32]string{}}
 	for _, f := range s.Flows {
-		c.marks[markOf(f.Class)] = f.Class
+		c.marks[classMark(f.Class)] = f.Class
 	}
 	for _, class := range s.Classes {
-		c.marks[markOf(class)] = class
+		c.marks[classMark(class)] = class
 	}
 	for _, w := range s.Watches {
 		m, err := flowspec.ParseMatch(w.Match)
 		if err != nil {
 			return nil, fmt.Errorf("cannot watch for %s: %w", w.Class, err)
 		}
-		c.watches = append(c.watches, watched{w.Class, m})
+		c.watches = append(c.watches, parsedWatch{w.Class, m})
 	}
 	return c, nil
 }
 
 // classify returns the class of the packet's mark, or else that of the first matching Watch, or
 // else Other.
-func (c *classifier) class(p *Packet) string {
+func (c *classifier) classify(p *Packet) string {
 	if class, ok := c.marks[p.Mark]; ok && p.Mark != 0 {
 		return class
 	}

@@ -16,26 +16,26 @@ func (f *Flow) Packets(datagrams int) ([][]byte, error) {
 	if err := f.check(); err != nil {
 		return nil, err
 	}
-	m := newMaker(f, 0)
+	m := newPacketGenerator(f, 0)
 	var out [][]byte
 	for range datagrams {
-		out = m.next(out)
+		out = m.appendNext(out)
 	}
 	return out, nil
 }
 
 // packetGenerator builds the packets of a Flow. The same seed yields the same packets in every run.
-type maker struct {
-	flow    *Flow
-	info    attack.VectorInfo
-	mark    uint32
-	sources map[bool][]Prefix // the key is true for IPv4
-	chance  *rand.Rand
-	turn    uint64
+type packetGenerator struct {
+	flow             *Flow
+	info             attack.VectorInfo
+	mark             uint32
+	sources          map[bool][]Prefix // the key is true for IPv4
+	random           *rand.Rand
+	destinationCount uint64
 }
 
-func newMaker(f *Flow, seed uint64) *maker {
-	m := &maker{flow: f, info: infoOf(f.Vector), mark: markOf(f.Class), sources: map[bool][]Prefix{}, chance: rand.New(rand.NewPCG(seed, uint64(markOf(f.Class))))}
+func newPacketGenerator(f *Flow, seed uint64) *packetGenerator {
+	m := &packetGenerator{flow: f, info: vectorInfo(f.Vector), mark: classMark(f.Class), sources: map[bool][]Prefix{}, random: rand.New(rand.NewPCG(seed, uint64(classMark(f.Class))))}
 	sources := f.Sources
 	if len(sources) == 0 {
 		sources = []Prefix{{netip.MustParsePrefix("198.18.0.0/15")}, {netip.MustParsePrefix("2001:2::/48")}}
@@ -49,48 +49,48 @@ func newMaker(f *Flow, seed uint64) *maker {
 
 // vectorInfo returns the entry of attack.Vectors for v. It panics if v is unknown, so the flow must
 // have been validated.
-func infoOf(v attack.Vector) attack.VectorInfo {
+func vectorInfo(v attack.Vector) attack.VectorInfo {
 	all := attack.Vectors()
 	return all[slices.IndexFunc(all, func(i attack.VectorInfo) bool { return i.Name == v })]
 }
 
 // appendNext generates the next datagram and appends its IP packets to out.
-func (m *maker) next(out [][]byte) [][]byte {
-	d := m.datagram()
-	return d.packets(out)
+func (m *packetGenerator) appendNext(out [][]byte) [][]byte {
+	d := m.nextDatagram()
+	return d.appendPackets(out)
 }
 
-func (m *maker) datagram() datagram {
-	d := datagram{dst: m.destination(), mark: m.mark, id: m.chance.Uint32(), flags: m.flags()}
-	d.src = m.source(d.dst.Is4())
-	d.protocol = protocolOf(m.flow, &m.info, d.dst.Is4())
-	d.srcPort = m.port(m.flow.SourcePorts, m.sourcePorts())
-	d.dstPort = m.port(m.flow.DestinationPorts, m.destinationPorts(d.protocol))
+func (m *packetGenerator) nextDatagram() datagram {
+	d := datagram{dst: m.nextDestination(), mark: m.mark, id: m.random.Uint32(), flags: m.tcpFlags()}
+	d.src = m.randomSource(d.dst.Is4())
+	d.protocol = flowProtocol(m.flow, &m.info, d.dst.Is4())
+	d.srcPort = m.randomPort(m.flow.SourcePorts, m.sourcePorts())
+	d.dstPort = m.randomPort(m.flow.DestinationPorts, m.destinationPorts(d.protocol))
 	if d.size = m.flow.Size; d.size == 0 {
-		d.size = max(usualSize(m.flow.Vector), d.least())
+		d.size = max(defaultPacketSize(m.flow.Vector), d.minSize())
 	}
 	return d
 }
 
 // nextDestination returns the next destination address. It cycles through the flow's prefixes, and
 // through the addresses of each prefix in order.
-func (m *maker) destination() netip.Addr {
+func (m *packetGenerator) nextDestination() netip.Addr {
 	n := uint64(len(m.flow.Destinations))
-	p := m.flow.Destinations[m.turn%n]
-	a := addressIn(p.Prefix, m.turn/n)
-	m.turn++
+	p := m.flow.Destinations[m.destinationCount%n]
+	a := nthAddress(p.Prefix, m.destinationCount/n)
+	m.destinationCount++
 	return a
 }
 
 // randomSource returns a random source address of the given address family.
-func (m *maker) source(is4 bool) netip.Addr {
+func (m *packetGenerator) randomSource(is4 bool) netip.Addr {
 	fit := m.sources[is4]
-	return addressIn(fit[m.chance.IntN(len(fit))].Prefix, m.chance.Uint64())
+	return nthAddress(fit[m.random.IntN(len(fit))].Prefix, m.random.Uint64())
 }
 
 // nthAddress returns the n-th address of a prefix, wrapping around at its end. In a prefix with
 // more than 64 host bits, only the lowest 64 bits vary.
-func addressIn(p netip.Prefix, n uint64) netip.Addr {
+func nthAddress(p netip.Prefix, n uint64) netip.Addr {
 	b := p.Addr().As16()
 	hostBits := p.Addr().BitLen() - p.Bits()
 	if hostBits < 64 {
@@ -108,19 +108,19 @@ func addressIn(p netip.Prefix, n uint64) netip.Addr {
 
 // randomPort returns a random port from one of the configured ranges, or from fallback if none is
 // configured.
-func (m *maker) port(said []Ports, usual flowspec.Range) uint16 {
-	if len(said) > 0 {
-		usual = said[m.chance.IntN(len(said))].Range
+func (m *packetGenerator) randomPort(configured []Ports, fallback flowspec.Range) uint16 {
+	if len(configured) > 0 {
+		fallback = configured[m.random.IntN(len(configured))].Range
 	}
-	return uint16(usual.Lo + m.chance.Uint64N(usual.Hi-usual.Lo+1))
+	return uint16(fallback.Lo + m.random.Uint64N(fallback.Hi-fallback.Lo+1))
 }
 
 // sourcePorts returns the default source port range for the flow's vector. If the vector has
 // several ranges, it picks one at random.
-func (m *maker) sourcePorts() flowspec.Range {
+func (m *packetGenerator) sourcePorts() flowspec.Range {
 	switch {
 	case len(m.info.SourcePorts) > 0:
-		return m.info.SourcePorts[m.chance.IntN(len(m.info.SourcePorts))]
+		return m.info.SourcePorts[m.random.IntN(len(m.info.SourcePorts))]
 	case m.flow.Vector == attack.VectorTCPAmplification:
 		return flowspec.One(443) // responses of an HTTPS server
 	default:
@@ -130,7 +130,7 @@ func (m *maker) sourcePorts() flowspec.Range {
 
 // destinationPorts returns the default destination port range. TCP floods go to port 443. Other
 // traffic, such as reflected responses to spoofed ports, goes to any port from 1024 up.
-func (m *maker) destinationPorts(protocol uint8) flowspec.Range {
+func (m *packetGenerator) destinationPorts(protocol uint8) flowspec.Range {
 	if protocol == protoTCP && m.flow.Vector != attack.VectorTCPAmplification {
 		return flowspec.One(443)
 	}
@@ -139,7 +139,7 @@ func (m *maker) destinationPorts(protocol uint8) flowspec.Range {
 
 // tcpFlags returns the TCP flags of the flow's vector. If the vector specifies none, it returns
 // FIN, PSH and URG, a combination that no other vector uses.
-func (m *maker) flags() uint8 {
+func (m *packetGenerator) tcpFlags() uint8 {
 	if m.info.FlagsSet == 0 {
 		return uint8(flowspec.FIN | flowspec.PSH | flowspec.URG)
 	}
@@ -148,7 +148,7 @@ func (m *maker) flags() uint8 {
 
 // flowProtocol returns the IP protocol for a flow's packets: that of the vector, or else
 // f.Protocol, or else UDP. For IPv6, it replaces ICMP with ICMPv6.
-func protocolOf(f *Flow, info *attack.VectorInfo, is4 bool) uint8 {
+func flowProtocol(f *Flow, info *attack.VectorInfo, is4 bool) uint8 {
 	protocol := uint8(protoUDP)
 	switch {
 	case len(info.Protocols) > 0:
@@ -165,7 +165,7 @@ func protocolOf(f *Flow, info *attack.VectorInfo, is4 bool) uint8 {
 // defaultPacketSize returns the typical IP packet length of a vector in octets. It is the
 // protocol's maximum response size if there is one, and otherwise roughly the size that amplifiers
 // are known to reach. Zero means the shortest possible packet.
-func usualSize(v attack.Vector) int {
+func defaultPacketSize(v attack.Vector) int {
 	switch v {
 	case attack.VectorDNSAmplification:
 		return 4096 + udpHeader + ipv4Header // EDNS buffer, RFC 6891 section 6.2.5
@@ -194,10 +194,10 @@ func (f *Flow) checkSize() error {
 	if f.Size == 0 {
 		return nil
 	}
-	info := infoOf(f.Vector)
+	info := vectorInfo(f.Vector)
 	for _, p := range f.Destinations {
-		d := datagram{dst: p.Addr(), protocol: protocolOf(f, &info, p.Addr().Is4())}
-		if least := d.least(); f.Size < least {
+		d := datagram{dst: p.Addr(), protocol: flowProtocol(f, &info, p.Addr().Is4())}
+		if least := d.minSize(); f.Size < least {
 			return fmt.Errorf("size %d: a packet of %s to %s has at least %d octets", f.Size, f.Vector, p, least)
 		}
 	}

@@ -64,12 +64,12 @@ func TestVectorsMeetTheirRules(t *testing.T) {
 		for _, target := range []string{"203.0.113.10", "2001:db8:a::10"} {
 			t.Run(fmt.Sprint(vector, " ", target), func(t *testing.T) {
 				signal := &pb.Signal{Vector: string(vector), Targets: []string{target}}
-				if len(infoOf(vector).Protocols) == 0 {
+				if len(vectorInfo(vector).Protocols) == 0 {
 					signal.Protocols = []uint32{protoUDP}
 				}
 				rules := matches(t, docs, signal)
 				sizes := []int{0}
-				if infoOf(vector).Fragments {
+				if vectorInfo(vector).Fragments {
 					sizes = append(sizes, 4000) // whatever is usual, long answers come in fragments
 				}
 				for _, size := range sizes {
@@ -77,7 +77,7 @@ func TestVectorsMeetTheirRules(t *testing.T) {
 						if !slices.ContainsFunc(rules, func(m flowspec.Match) bool { return m.Matches(&p.Packet) }) {
 							t.Fatalf("a packet of size %d gets through: %+v", size, p)
 						}
-						if p.Mark != markOf("attack") {
+						if p.Mark != classMark("attack") {
 							t.Fatalf("a packet without its mark: %+v", p)
 						}
 					}
@@ -105,7 +105,7 @@ func captured(t *testing.T, f Flow, target string, datagrams int) []Packet {
 		if len(b) > mtu {
 			t.Fatalf("a packet of %d octets", len(b))
 		}
-		p, ok := Parse(b[:min(len(b), kept)])
+		p, ok := Parse(b[:min(len(b), snapLength)])
 		if !ok || !to.Contains(p.Dst) || int(p.Length) != len(b) {
 			t.Fatalf("read as %+v, %t: % x", p, ok, b)
 		}
@@ -120,10 +120,10 @@ func TestCarpet(t *testing.T) {
 		Destinations: []Prefix{{netip.MustParsePrefix("203.0.113.0/30")}, {netip.MustParsePrefix("2001:db8:a::/48")}},
 		Sources:      []Prefix{{netip.MustParsePrefix("192.0.2.128/25")}, {netip.MustParsePrefix("2001:db8:b::7/128")}},
 	}
-	m := newMaker(&f, 1)
+	m := newPacketGenerator(&f, 1)
 	var got []string
 	for range 10 {
-		p, ok := Parse(m.next(nil)[0])
+		p, ok := Parse(m.appendNext(nil)[0])
 		if !ok || !slices.ContainsFunc(f.Sources, func(s Prefix) bool { return s.Contains(p.Src) }) {
 			t.Fatalf("%+v, %t", p, ok)
 		}

@@ -24,15 +24,15 @@ import (
 // downloadPacingRate is the rate in bytes per second at which the server sends to one client. The
 // lab's links have no delay, so an unpaced download would be one burst with hardly any
 // acknowledgements.
-const downloadPace = 3_000_000
+const downloadPacingRate = 3_000_000
 
 // httpsClient returns a function that makes one HTTPS request, and a function that closes the
 // persistent connection of a Bulk trip.
-func (t *Trip) httpsClient() (ask func(context.Context) error, hangUp func()) {
+func (t *Trip) httpsClient() (sendRequest func(context.Context) error, closeConn func()) {
 	transport := &http.Transport{
 		DialContext:         t.dialClient,
 		DisableKeepAlives:   t.Kind == HTTPS,
-		TLSHandshakeTimeout: t.patience(),
+		TLSHandshakeTimeout: t.timeout(),
 		// The post-quantum key share makes the ClientHello longer than one segment, as it is in
 		// current browsers.
 		TLSClientConfig: &tls.Config{
@@ -43,7 +43,7 @@ func (t *Trip) httpsClient() (ask func(context.Context) error, hangUp func()) {
 	}
 	url := fmt.Sprintf("https://%s/?bytes=%d", netip.AddrPortFrom(t.To, cmp.Or(t.Port, HTTPSPort)), t.Download)
 	upload := make([]byte, t.Upload)
-	ask = func(ctx context.Context) error {
+	sendRequest = func(ctx context.Context) error {
 		request, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(upload))
 		if err != nil {
 			return err
@@ -59,15 +59,15 @@ func (t *Trip) httpsClient() (ask func(context.Context) error, hangUp func()) {
 		return errors.Join(err, response.Body.Close())
 	}
 	if t.Kind == Bulk {
-		ask = t.inTurn(ask)
+		sendRequest = t.serialize(sendRequest)
 	}
-	return ask, transport.CloseIdleConnections
+	return sendRequest, transport.CloseIdleConnections
 }
 
 // serialize wraps request so that calls run one at a time. A call that has waited counts as lost
 // once its deadline passes, but its transfer is not aborted at that deadline. Aborting would close
 // the connection for every request in a backlog, and the transfer would never catch up.
-func (t *Trip) inTurn(ask func(context.Context) error) func(context.Context) error {
+func (t *Trip) serialize(request func(context.Context) error) func(context.Context) error {
 	turn := make(chan struct{}, 1)
 	return func(ctx context.Context) error {
 		select {
@@ -76,14 +76,14 @@ func (t *Trip) inTurn(ask func(context.Context) error) func(context.Context) err
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		transfer, cancel := context.WithTimeout(context.WithoutCancel(ctx), t.patience())
+		transfer, cancel := context.WithTimeout(context.WithoutCancel(ctx), t.timeout())
 		defer cancel()
-		return errors.Join(ask(transfer), ctx.Err())
+		return errors.Join(request(transfer), ctx.Err())
 	}
 }
 
 func (t *Trip) dialClient(ctx context.Context, network, address string) (net.Conn, error) {
-	dialer := net.Dialer{Timeout: t.patience(), Control: socketOptions(t.setClientOptions)}
+	dialer := net.Dialer{Timeout: t.timeout(), Control: socketOptions(t.setClientOptions)}
 	from := t.From
 	if len(t.Sources) > 0 {
 		from = randomSource(t.Sources)
@@ -109,7 +109,7 @@ func (t *Trip) setClientOptions(fd int) error {
 // options. Without this check, the requests would silently count as lost.
 func (t *Trip) checkClient() error {
 	for _, source := range t.Sources {
-		if err := (&Trip{From: source.Addr()}).own(); err != nil {
+		if err := (&Trip{From: source.Addr()}).checkSourceAddress(); err != nil {
 			return err
 		}
 	}
@@ -140,7 +140,7 @@ func (a Answer) serveHTTPS(ctx context.Context) error {
 		return err
 	}
 	cfg := net.ListenConfig{Control: socketOptions(func(fd int) error {
-		return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_MAX_PACING_RATE, downloadPace)
+		return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_MAX_PACING_RATE, downloadPacingRate)
 	})}
 	cfg.SetMultipathTCP(false) // MPTCP sockets have no pacing rate
 	listener, err := cfg.Listen(ctx, "tcp", a.At.String())
@@ -150,7 +150,7 @@ func (a Answer) serveHTTPS(ctx context.Context) error {
 	zeros := make([]byte, MaxTransfer)
 	server := &http.Server{
 		TLSConfig:   &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{certificate}, PrivateKey: private}}},
-		ReadTimeout: longestSession,
+		ReadTimeout: idleTimeout,
 		ErrorLog:    log.New(io.Discard, "", 0), // clients count the failures
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			size, sizeErr := strconv.ParseUint(r.URL.Query().Get("bytes"), 10, 32)
@@ -162,5 +162,5 @@ func (a Answer) serveHTTPS(ctx context.Context) error {
 		}),
 	}
 	defer context.AfterFunc(ctx, func() { _ = server.Close() })()
-	return ended(ctx, server.ServeTLS(listener, "", ""))
+	return ignoreShutdownError(ctx, server.ServeTLS(listener, "", ""))
 }

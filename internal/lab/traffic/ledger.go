@@ -14,58 +14,60 @@ import (
 )
 
 // flushInterval is how often the recorder writes Samples.
-const flushEvery = 50 * time.Millisecond
+const flushInterval = 50 * time.Millisecond
 
 // counterKey identifies the counter behind one Sample.
-type entry struct {
+type counterKey struct {
 	at    time.Time // start of the bucket
 	class string
 	event Event
 }
 
-type count struct{ packets, bytes uint64 }
+type packetCount struct{ packets, bytes uint64 }
 
 // recorder counts packets per time bucket, class and event, and writes the counts as Samples.
-type ledger struct {
-	begin  time.Time
-	totals bool // write only the final summary
+type recorder struct {
+	begin      time.Time
+	totalsOnly bool // write only the final summary
 
 	mu     sync.Mutex // guards the fields below
-	recent map[entry]count
-	total  map[entry]count
+	recent map[counterKey]packetCount
+	total  map[counterKey]packetCount
 }
 
-func newLedger(totals bool) *ledger {
-	return &ledger{begin: time.Now(), totals: totals, recent: map[entry]count{}, total: map[entry]count{}}
+func newRecorder(totals bool) *recorder {
+	return &recorder{begin: time.Now(), totalsOnly: totals, recent: map[counterKey]packetCount{}, total: map[counterKey]packetCount{}}
 }
 
 // add counts packets and bytes for a class and an event at the given time.
-func (l *ledger) add(at time.Time, class string, event Event, packets, bytes uint64) {
+func (l *recorder) add(at time.Time, class string, event Event, packets, bytes uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !l.totals {
-		l.recent[entry{at.Truncate(Bucket), class, event}] = l.recent[entry{at.Truncate(Bucket), class, event}].plus(packets, bytes)
+	if !l.totalsOnly {
+		l.recent[counterKey{at.Truncate(Bucket), class, event}] = l.recent[counterKey{at.Truncate(Bucket), class, event}].plus(packets, bytes)
 	}
-	l.total[entry{l.begin, class, event}] = l.total[entry{l.begin, class, event}].plus(packets, bytes)
+	l.total[counterKey{l.begin, class, event}] = l.total[counterKey{l.begin, class, event}].plus(packets, bytes)
 }
 
-func (c count) plus(packets, bytes uint64) count { return count{c.packets + packets, c.bytes + bytes} }
+func (c packetCount) plus(packets, bytes uint64) packetCount {
+	return packetCount{c.packets + packets, c.bytes + bytes}
+}
 
 // popCompleted removes and returns the Samples of the buckets that ended at or before the given
 // time.
-func (l *ledger) take(before time.Time) []Sample {
+func (l *recorder) popCompleted(before time.Time) []Sample {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	out := samples(l.recent, before.Add(-Bucket))
-	maps.DeleteFunc(l.recent, func(e entry, _ count) bool { return !e.at.After(before.Add(-Bucket)) })
+	out := sortedSamples(l.recent, before.Add(-Bucket))
+	maps.DeleteFunc(l.recent, func(e counterKey, _ packetCount) bool { return !e.at.After(before.Add(-Bucket)) })
 	return out
 }
 
 // sortedSamples returns the Samples of the buckets that started at or before latest, sorted by
 // time, class and event.
-func samples(of map[entry]count, latest time.Time) []Sample {
+func sortedSamples(counts map[counterKey]packetCount, latest time.Time) []Sample {
 	var out []Sample
-	for e, c := range of {
+	for e, c := range counts {
 		if !e.at.After(latest) {
 			out = append(out, Sample{At: e.at, Class: e.class, Event: e.event, Packets: c.packets, Bytes: c.bytes})
 		}
@@ -78,37 +80,37 @@ func samples(of map[entry]count, latest time.Time) []Sample {
 
 // writeWhileRunning runs f, periodically writes Samples to w, and writes the totals when f returns.
 // If a write fails, it cancels f. It returns the error of f or of the write.
-func (l *ledger) write(ctx context.Context, w io.Writer, f func(context.Context) error) error {
+func (l *recorder) writeWhileRunning(ctx context.Context, w io.Writer, f func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	done := make(chan error, 1)
 	go func() { done <- f(ctx) }()
-	tick := time.NewTicker(flushEvery)
+	tick := time.NewTicker(flushInterval)
 	defer tick.Stop()
 	for {
 		select {
 		case <-tick.C:
 			// Keep the newest buckets open, because Capture delivers packets a few milliseconds
 			// late.
-			if err := writeAll(w, l.take(time.Now().Add(-flushEvery/2))); err != nil {
+			if err := writeSamples(w, l.popCompleted(time.Now().Add(-flushInterval/2))); err != nil {
 				cancel(err)
 				return errors.Join(err, <-done)
 			}
 		case err := <-done:
 			end := time.Now().Add(2 * Bucket)
-			rest := l.take(end)
+			rest := l.popCompleted(end)
 			l.mu.Lock()
 			defer l.mu.Unlock()
-			for _, s := range samples(l.total, end) {
+			for _, s := range sortedSamples(l.total, end) {
 				s.Total = true
 				rest = append(rest, s)
 			}
-			return cmp.Or(err, writeAll(w, rest))
+			return cmp.Or(err, writeSamples(w, rest))
 		}
 	}
 }
 
-func writeAll(w io.Writer, all []Sample) error {
+func writeSamples(w io.Writer, all []Sample) error {
 	var text []byte
 	for _, s := range all {
 		line, err := json.Marshal(s)

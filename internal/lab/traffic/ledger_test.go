@@ -16,9 +16,9 @@ import (
 // became of a question comes later, under the time at which it was asked.
 func TestLedger(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		l := newLedger(false)
+		l := newRecorder(false)
 		var out bytes.Buffer
-		err := l.write(t.Context(), &out, func(context.Context) error {
+		err := l.writeWhileRunning(t.Context(), &out, func(context.Context) error {
 			begin := time.Now()
 			l.add(begin, "attack", Received, 1, 40)
 			l.add(begin.Add(9*time.Millisecond), "attack", Received, 2, 80)
@@ -52,8 +52,8 @@ func (closed) Write([]byte) (int, error) { return 0, errClosed }
 // TestLedgerEnds: without a reader nothing goes on.
 func TestLedgerEnds(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		l := newLedger(false)
-		err := l.write(t.Context(), closed{}, func(ctx context.Context) error {
+		l := newRecorder(false)
+		err := l.writeWhileRunning(t.Context(), closed{}, func(ctx context.Context) error {
 			l.add(time.Now(), "attack", Sent, 1, 40)
 			<-ctx.Done()
 			return nil

@@ -4,7 +4,7 @@ import "time"
 
 // maxSendLag is how far a flow may fall behind its schedule. Packets that a busy machine has not
 // sent by then are skipped, because a pause would otherwise be followed by an unintended burst.
-const forgiven = 200 * time.Millisecond
+const maxSendLag = 200 * time.Millisecond
 
 // schedule tracks how many packets of a flow are due. Its times are relative to the start of Send.
 type schedule struct {
@@ -14,16 +14,16 @@ type schedule struct {
 
 // packetsDue returns the number of packets to send at the time now. It skips packets that are more
 // than maxSendLag late.
-func (s *schedule) due(now time.Duration) int {
+func (s *schedule) packetsDue(now time.Duration) int {
 	f := s.flow
-	wanted := f.active(now-f.Start).Seconds() * float64(f.PPS)
-	s.sent = max(s.sent, wanted-forgiven.Seconds()*float64(f.PPS))
-	return int(wanted - s.sent)
+	expected := f.activeTime(now-f.Start).Seconds() * float64(f.PPS)
+	s.sent = max(s.sent, expected-maxSendLag.Seconds()*float64(f.PPS))
+	return int(expected - s.sent)
 }
 
 // activeTime returns how long the flow has been sending when passed has elapsed since its start. It
 // excludes the pauses of a Pulse.
-func (f *Flow) active(passed time.Duration) time.Duration {
+func (f *Flow) activeTime(passed time.Duration) time.Duration {
 	passed = min(max(passed, 0), f.Duration)
 	if f.Pulse == nil {
 		return passed
@@ -34,14 +34,14 @@ func (f *Flow) active(passed time.Duration) time.Duration {
 
 // rateLimiter enforces MaxPacketsPerSecond over a sliding window of one second, regardless of the
 // flows' schedules.
-type gate struct {
+type rateLimiter struct {
 	slots [100]int // packets per 10 ms of the last second
 	last  int64    // number of the newest slot
 	sum   int
 }
 
 // remaining advances the window to now and returns how many more packets may be sent.
-func (g *gate) room(now time.Duration) int {
+func (g *rateLimiter) remaining(now time.Duration) int {
 	slot := int64(now / Bucket)
 	for n := int64(len(g.slots)); g.last < slot && n > 0; n-- {
 		g.last++
@@ -53,7 +53,7 @@ func (g *gate) room(now time.Duration) int {
 }
 
 // consume records that n packets were sent.
-func (g *gate) pass(n int) {
+func (g *rateLimiter) consume(n int) {
 	g.slots[g.last%int64(len(g.slots))] += n
 	g.sum += n
 }

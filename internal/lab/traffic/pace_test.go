@@ -25,7 +25,7 @@ func TestSchedule(t *testing.T) {
 		t.Run(r.name, func(t *testing.T) {
 			s := schedule{flow: &r.flow}
 			for _, a := range r.ats {
-				got := s.due(a.now)
+				got := s.packetsDue(a.now)
 				if got != a.want {
 					t.Errorf("after %s: %d packets are due, want %d", a.now, got, a.want)
 				}
@@ -37,11 +37,11 @@ func TestSchedule(t *testing.T) {
 
 // TestGate: in no second more than the bound leaves, whatever is asked for.
 func TestGate(t *testing.T) {
-	var g gate
+	var g rateLimiter
 	left := map[time.Duration]int{}
 	for now := time.Duration(0); now < 5*time.Second; now += 3 * ms {
-		n := min(g.room(now), 700)
-		g.pass(n)
+		n := min(g.remaining(now), 700)
+		g.consume(n)
 		left[now] = n
 		sum := 0
 		for at, n := range left {
@@ -53,7 +53,7 @@ func TestGate(t *testing.T) {
 			t.Fatalf("%d packets in the second before %s", sum, now)
 		}
 	}
-	if g.room(time.Hour) != MaxPacketsPerSecond {
+	if g.remaining(time.Hour) != MaxPacketsPerSecond {
 		t.Error("after a pause there is no room")
 	}
 }

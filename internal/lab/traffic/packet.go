@@ -19,11 +19,11 @@ const (
 
 // markMagic is the first half of the mark that identifies a generated packet. The class's number
 // follows it.
-const magic = 0x74646774 // "tdgt"
+const markMagic = 0x74646774 // "tdgt"
 
 // snapLength is the number of octets that Capture keeps of each packet. It covers the longest
 // headers and the mark after them.
-const kept = 192
+const snapLength = 192
 
 // markLength is the length of a mark in octets: markMagic and the class's number.
 const markLength = 8
@@ -31,9 +31,9 @@ const markLength = 8
 // markOffset returns the offset of the mark in the payload of an IP packet. The mark normally
 // follows the transport header. TCP floods have no payload, so it occupies their sequence and
 // acknowledgement numbers. Fragments after the first start with the mark.
-func markAt(protocol uint8, later bool) int {
+func markOffset(protocol uint8, laterFragment bool) int {
 	switch {
-	case later:
+	case laterFragment:
 		return 0
 	case protocol == protoTCP:
 		return 4
@@ -68,7 +68,7 @@ type datagram struct {
 }
 
 // headerLength returns the length of the IP header, without an IPv6 fragment header.
-func (d *datagram) header() int {
+func (d *datagram) headerLength() int {
 	if d.dst.Is4() {
 		return ipv4Header
 	}
@@ -77,18 +77,18 @@ func (d *datagram) header() int {
 
 // minSize returns the smallest packet length that fits the IP header, the transport header and the
 // mark.
-func (d *datagram) least() int {
+func (d *datagram) minSize() int {
 	if d.protocol == protoTCP {
-		return d.header() + tcpHeader
+		return d.headerLength() + tcpHeader
 	}
-	return d.header() + markAt(d.protocol, false) + markLength
+	return d.headerLength() + markOffset(d.protocol, false) + markLength
 }
 
 // fragmentPayloadSize returns how many octets of the payload one packet carries: all of it if the
 // datagram fits the MTU, and otherwise the largest multiple of eight that fits.
-func (d *datagram) piece() int {
+func (d *datagram) fragmentPayloadSize() int {
 	if d.size <= mtu {
-		return d.size - d.header()
+		return d.size - d.headerLength()
 	}
 	if d.dst.Is4() {
 		return (mtu - ipv4Header) / 8 * 8
@@ -97,18 +97,18 @@ func (d *datagram) piece() int {
 }
 
 // appendPackets appends the IP packets that carry the datagram to out, with fragments in order.
-func (d *datagram) packets(out [][]byte) [][]byte {
-	body, piece := d.body(), d.piece()
+func (d *datagram) appendPackets(out [][]byte) [][]byte {
+	body, piece := d.encodePayload(), d.fragmentPayloadSize()
 	for at := 0; at < len(body); at += piece {
 		part := body[at:min(at+piece, len(body))]
-		out = append(out, d.packet(part, at, at+piece < len(body)))
+		out = append(out, d.encodePacket(part, at, at+piece < len(body)))
 	}
 	return out
 }
 
 // encodePacket returns an IP packet (RFC 791, RFC 8200) that carries part, which starts at offset
 // at in the datagram's payload. more sets the more-fragments flag.
-func (d *datagram) packet(part []byte, at int, more bool) []byte {
+func (d *datagram) encodePacket(part []byte, at int, more bool) []byte {
 	be := binary.BigEndian
 	const life = 64
 	if d.dst.Is4() {
@@ -150,10 +150,10 @@ func (d *datagram) packet(part []byte, at int, more bool) []byte {
 }
 
 // encodePayload returns the datagram's transport header and data, with a mark for each fragment.
-func (d *datagram) body() []byte {
+func (d *datagram) encodePayload() []byte {
 	be := binary.BigEndian
-	piece := d.piece()
-	length := d.size - d.header()
+	piece := d.fragmentPayloadSize()
+	length := d.size - d.headerLength()
 	if rest := length % piece; rest > 0 && rest < markLength {
 		length += markLength - rest // pad the last fragment to fit a mark
 	}
@@ -161,13 +161,13 @@ func (d *datagram) body() []byte {
 	for at := piece; at < length; at += piece {
 		d.writeMark(b[at:])
 	}
-	d.writeMark(b[markAt(d.protocol, false):])
+	d.writeMark(b[markOffset(d.protocol, false):])
 	switch d.protocol {
 	case protoUDP:
 		be.PutUint16(b, d.srcPort)
 		be.PutUint16(b[2:], d.dstPort)
 		be.PutUint16(b[4:], uint16(length))
-		sum := checksum(b, d.pseudo(length))
+		sum := checksum(b, d.pseudoHeaderSum(length))
 		if sum == 0 {
 			sum = 0xffff // zero means no checksum (RFC 768)
 		}
@@ -177,12 +177,12 @@ func (d *datagram) body() []byte {
 		be.PutUint16(b[2:], d.dstPort)
 		b[12], b[13] = tcpHeader/4<<4, d.flags
 		be.PutUint16(b[14:], 0xffff) // window
-		be.PutUint16(b[16:], checksum(b, d.pseudo(length)))
+		be.PutUint16(b[16:], checksum(b, d.pseudoHeaderSum(length)))
 	case protoICMP, protoICMPv6:
 		b[0] = 8 // echo request
 		sum := uint32(0)
 		if d.protocol == protoICMPv6 {
-			b[0], sum = 128, d.pseudo(length)
+			b[0], sum = 128, d.pseudoHeaderSum(length)
 		}
 		be.PutUint16(b[4:], d.srcPort) // identifier
 		be.PutUint16(b[6:], d.dstPort) // sequence number
@@ -193,7 +193,7 @@ func (d *datagram) body() []byte {
 			src: netip.AddrFrom4([4]byte{198, 18, 0, 1}), dst: netip.AddrFrom4([4]byte{198, 18, 0, 2}), protocol: protoUDP,
 			srcPort: d.srcPort, dstPort: d.dstPort, mark: d.mark, size: min(length-greHeader, mtu),
 		}
-		copy(b[greHeader:], inner.packet(inner.body(), 0, false))
+		copy(b[greHeader:], inner.encodePacket(inner.encodePayload(), 0, false))
 	case protoESP:
 		be.PutUint32(b, d.mark)   // security parameters index
 		be.PutUint32(b[4:], d.id) // sequence number
@@ -202,19 +202,19 @@ func (d *datagram) body() []byte {
 }
 
 func (d *datagram) writeMark(b []byte) {
-	binary.BigEndian.PutUint32(b, magic)
+	binary.BigEndian.PutUint32(b, markMagic)
 	binary.BigEndian.PutUint32(b[4:], d.mark)
 }
 
 // pseudoHeaderSum returns the sum of the pseudo-header for transport checksums (RFC 768, RFC 9293
 // and RFC 8200 section 8.1).
-func (d *datagram) pseudo(length int) uint32 {
-	return sum(d.src.AsSlice()) + sum(d.dst.AsSlice()) + uint32(d.protocol) + uint32(length)
+func (d *datagram) pseudoHeaderSum(length int) uint32 {
+	return sumWords(d.src.AsSlice()) + sumWords(d.dst.AsSlice()) + uint32(d.protocol) + uint32(length)
 }
 
 // checksum returns the Internet checksum (RFC 1071) of b, starting from the partial sum before.
 func checksum(b []byte, before uint32) uint16 {
-	s := before + sum(b)
+	s := before + sumWords(b)
 	for s > 0xffff {
 		s = s>>16 + s&0xffff
 	}
@@ -223,7 +223,7 @@ func checksum(b []byte, before uint32) uint16 {
 
 // sumWords returns the sum of the big-endian 16-bit words in b. A packet is too short to overflow
 // the result.
-func sum(b []byte) uint32 {
+func sumWords(b []byte) uint32 {
 	var s uint32
 	for ; len(b) >= 2; b = b[2:] {
 		s += uint32(b[0])<<8 | uint32(b[1])
@@ -240,7 +240,7 @@ type Packet struct {
 	// Mark is the number of the packet's class, or zero if the packet has no mark.
 	Mark uint32
 	// payloadLength is the number of captured octets after the IP headers.
-	body int
+	payloadLength int
 }
 
 // Parse parses an IP packet, which the capture may have truncated. It returns false if b is not an
@@ -261,13 +261,13 @@ func Parse(b []byte) (Packet, bool) {
 	if !ok {
 		return p, false
 	}
-	p.body = len(body)
+	p.payloadLength = len(body)
 	later := p.Fragment&flowspec.IsFragment != 0
-	if at := markAt(p.Protocol, later); len(body) >= at+markLength && binary.BigEndian.Uint32(body[at:]) == magic {
+	if at := markOffset(p.Protocol, later); len(body) >= at+markLength && binary.BigEndian.Uint32(body[at:]) == markMagic {
 		p.Mark = binary.BigEndian.Uint32(body[at+4:])
 	}
 	if !later {
-		p.transport(body)
+		p.parseTransport(body)
 	}
 	return p, true
 }
@@ -335,7 +335,7 @@ func (p *Packet) parse6(b []byte) ([]byte, bool) {
 
 // parseTransport sets the ports, TCP flags or ICMP type and code from the transport header in b, if
 // enough of it was captured.
-func (p *Packet) transport(b []byte) {
+func (p *Packet) parseTransport(b []byte) {
 	be := binary.BigEndian
 	switch {
 	case p.Protocol == protoTCP && len(b) >= 14:

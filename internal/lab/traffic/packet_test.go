@@ -63,7 +63,7 @@ func TestPackets(t *testing.T) {
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
-			got := r.d.packets(nil)
+			got := r.d.appendPackets(nil)
 			if len(got) != len(r.want) {
 				t.Fatalf("%d packets, want %d", len(got), len(r.want))
 			}
@@ -100,20 +100,20 @@ func TestReplacedDestination(t *testing.T) {
 			rec := Recording{To: to}
 			for _, protocol := range []uint8{protoGRE, protoUDP, protoTCP, ping, 253} {
 				d := sample(family, protocol, 3001, 2)
-				got := d.packets(nil)
+				got := d.appendPackets(nil)
 				d.dst = netip.MustParseAddr(r.want)
 				if protocol != protoGRE { // and with another source
 					rec.From = Prefix{netip.PrefixFrom(d.dst, d.dst.BitLen())}
 					d.src = d.dst
 				}
-				for i, want := range d.packets(nil) {
-					if !rec.redirect(got[i]) || !bytes.Equal(got[i], want) {
+				for i, want := range d.appendPackets(nil) {
+					if !rec.rewriteAddresses(got[i]) || !bytes.Equal(got[i], want) {
 						t.Errorf("protocol %d, packet %d:\n got % x\nwant % x", protocol, i+1, got[i][:64], want[:64])
 					}
 				}
 			}
 			d := sample(other, protoUDP, 100, 0)
-			if rec.redirect(d.packets(nil)[0]) {
+			if rec.rewriteAddresses(d.appendPackets(nil)[0]) {
 				t.Error("a packet of the other family was redirected")
 			}
 		})
@@ -125,8 +125,8 @@ func FuzzParse(f *testing.F) {
 	for _, family := range []uint8{4, 6} {
 		for _, protocol := range []uint8{protoUDP, protoTCP, protoICMP, protoICMPv6, protoGRE} {
 			d := sample(family, protocol, 1600, 0)
-			for _, p := range d.packets(nil) {
-				f.Add(p[:min(len(p), kept)])
+			for _, p := range d.appendPackets(nil) {
+				f.Add(p[:min(len(p), snapLength)])
 			}
 		}
 	}
@@ -142,7 +142,7 @@ func FuzzParse(f *testing.F) {
 		}
 		b = bytes.Clone(b)
 		r := Recording{To: to}
-		if again, ok := Parse(b); !r.redirect(b) || !ok || again.Protocol != p.Protocol {
+		if again, ok := Parse(b); !r.rewriteAddresses(b) || !ok || again.Protocol != p.Protocol {
 			t.Errorf("%+v became %+v", p, again)
 		}
 	})

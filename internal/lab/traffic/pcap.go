@@ -10,26 +10,26 @@ import (
 )
 
 // pcapReader reads the IP packets of a capture file.
-type pcap struct{ file *capture.Reader }
+type pcapReader struct{ file *capture.Reader }
 
 // maxRecordLength is the largest packet length accepted in a capture file. Capture tools write no
 // longer records.
-const longestRecord = 1 << 18
+const maxRecordLength = 1 << 18
 
-func newPcap(r io.Reader) (*pcap, error) {
+func newPcapReader(r io.Reader) (*pcapReader, error) {
 	file, err := capture.NewReader(r)
-	return &pcap{file}, err
+	return &pcapReader{file}, err
 }
 
 // next returns the timestamp and content of the next IP packet, or io.EOF at the end of the file. A
 // packet that the capture truncated is padded with zeros to its original length.
-func (p *pcap) next() (time.Time, []byte, error) {
+func (p *pcapReader) next() (time.Time, []byte, error) {
 	for {
 		r, err := p.file.Next()
 		switch {
 		case errors.Is(err, io.ErrUnexpectedEOF):
 			return time.Time{}, nil, errors.New("it breaks off in the middle of a packet")
-		case errors.Is(err, capture.ErrFormat), r.Length > longestRecord:
+		case errors.Is(err, capture.ErrFormat), r.Length > maxRecordLength:
 			return time.Time{}, nil, errors.New("the file is damaged")
 		case err != nil:
 			return time.Time{}, nil, err

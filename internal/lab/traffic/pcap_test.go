@@ -31,7 +31,7 @@ func recorded(order binary.AppendByteOrder, magic, link, half uint32, frames ...
 
 func TestPcap(t *testing.T) {
 	d := sample(4, protoUDP, 100, 0)
-	packet := d.packets(nil)[0]
+	packet := d.appendPackets(nil)[0]
 	mac := make([]byte, 12)
 	ethernet := slices.Concat(mac, []byte{8, 0}, packet, make([]byte, 6)) // with padding
 	tagged := slices.Concat(mac, []byte{0x81, 0, 0, 7, 8, 0}, packet)
@@ -49,7 +49,7 @@ func TestPcap(t *testing.T) {
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
-			p, err := newPcap(bytes.NewReader(r.file))
+			p, err := newPcapReader(bytes.NewReader(r.file))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -68,7 +68,7 @@ func TestPcap(t *testing.T) {
 
 func TestPcapRefuses(t *testing.T) {
 	d := sample(4, protoUDP, 100, 0)
-	whole := recorded(binary.LittleEndian, 0xa1b2c3d4, 101, 0, d.packets(nil)[0])
+	whole := recorded(binary.LittleEndian, 0xa1b2c3d4, 101, 0, d.appendPackets(nil)[0])
 	long := slices.Clone(whole)
 	long[24+11] = 0x7f
 	rows := []struct {
@@ -86,7 +86,7 @@ func TestPcapRefuses(t *testing.T) {
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
-			p, err := newPcap(bytes.NewReader(r.file))
+			p, err := newPcapReader(bytes.NewReader(r.file))
 			if err == nil {
 				_, _, err = p.next()
 			}
@@ -100,10 +100,10 @@ func TestPcapRefuses(t *testing.T) {
 func FuzzPcap(f *testing.F) {
 	d := sample(6, protoUDP, 100, 0)
 	for _, link := range []uint32{1, 101, 113, 276} {
-		f.Add(recorded(binary.LittleEndian, 0xa1b2c3d4, link, 0, d.packets(nil)[0]))
+		f.Add(recorded(binary.LittleEndian, 0xa1b2c3d4, link, 0, d.appendPackets(nil)[0]))
 	}
 	f.Fuzz(func(t *testing.T, file []byte) {
-		p, err := newPcap(bytes.NewReader(file))
+		p, err := newPcapReader(bytes.NewReader(file))
 		for err == nil {
 			var b []byte
 			if _, b, err = p.next(); err == nil && len(b) < ipv4Header {

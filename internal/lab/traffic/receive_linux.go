@@ -26,8 +26,8 @@ func Receive(ctx context.Context, s Spec, w io.Writer) error {
 	if err != nil {
 		return err
 	}
-	l := newLedger(s.Totals)
-	return l.write(ctx, w, func(ctx context.Context) error {
+	l := newRecorder(s.Totals)
+	return l.writeWhileRunning(ctx, w, func(ctx context.Context) error {
 		g, ctx := errgroup.WithContext(ctx)
 		for _, a := range s.Answers {
 			g.Go(func() error { return a.serve(ctx) })
@@ -35,7 +35,7 @@ func Receive(ctx context.Context, s Spec, w io.Writer) error {
 		g.Go(func() error {
 			return Capture(ctx, s.Interfaces, func(at time.Time, b []byte) {
 				if p, ok := Parse(b); ok {
-					l.add(at, classify.class(&p), Received, 1, uint64(p.Length))
+					l.add(at, classify.classify(&p), Received, 1, uint64(p.Length))
 				}
 			})
 		})

@@ -49,7 +49,7 @@ func (r *Recording) check() error {
 
 // sendOffset returns when to send a packet that was recorded at the time at, relative to the first
 // packet and scaled by r.Speed.
-func (r *Recording) due(first, at time.Time) time.Duration {
+func (r *Recording) sendOffset(first, at time.Time) time.Duration {
 	passed := max(at.Sub(first), 0)
 	if r.Speed == 0 {
 		return passed
@@ -60,7 +60,7 @@ func (r *Recording) due(first, at time.Time) time.Duration {
 // rewriteAddresses moves the packet's addresses into r.To and r.From, and updates its checksums
 // incrementally (RFC 1624). It returns false if b is not an IP packet of the same family as r.To.
 // MAC addresses need no rewriting, because the kernel builds a new frame.
-func (r *Recording) redirect(b []byte) bool {
+func (r *Recording) rewriteAddresses(b []byte) bool {
 	p, ok := Parse(b)
 	is4 := p.Dst.Is4()
 	if !ok || is4 != r.To.Addr().Is4() {
@@ -71,14 +71,14 @@ func (r *Recording) redirect(b []byte) bool {
 		from, until = 12, ipv4Header
 	}
 	addresses := b[from:until]
-	before, half := sum(addresses), len(addresses)/2
-	r.To.put(addresses[half:])
+	before, half := sumWords(addresses), len(addresses)/2
+	r.To.replaceNetworkBits(addresses[half:])
 	if r.From.IsValid() {
-		r.From.put(addresses[:half])
+		r.From.replaceNetworkBits(addresses[:half])
 	}
-	after := sum(addresses)
+	after := sumWords(addresses)
 	if is4 {
-		mend(b[10:], before, after)
+		updateChecksum(b[10:], before, after)
 	}
 	if p.Fragment&flowspec.IsFragment != 0 {
 		return true // only the first fragment has a checksum
@@ -94,16 +94,16 @@ func (r *Recording) redirect(b []byte) bool {
 	default:
 		return true
 	}
-	body := b[len(b)-p.body:]
+	body := b[len(b)-p.payloadLength:]
 	if len(body) >= at+2 && (p.Protocol != protoUDP || body[at]|body[at+1] != 0) {
-		mend(body[at:], before, after)
+		updateChecksum(body[at:], before, after)
 	}
 	return true
 }
 
 // replaceNetworkBits overwrites the network bits of address with those of p, and keeps the host
 // bits.
-func (p *Prefix) put(address []byte) {
+func (p *Prefix) replaceNetworkBits(address []byte) {
 	for i, n := range p.Addr().AsSlice() {
 		host := byte(0xff) >> min(max(p.Bits()-8*i, 0), 8) // mask of this octet's host bits
 		address[i] = address[i]&host | n&^host
@@ -112,7 +112,7 @@ func (p *Prefix) put(address []byte) {
 
 // updateChecksum adjusts the Internet checksum at the start of b, after the sum of some words that
 // it covers has changed from before to after (RFC 1624).
-func mend(b []byte, before, after uint32) {
+func updateChecksum(b []byte, before, after uint32) {
 	s := uint32(^binary.BigEndian.Uint16(b)) + after
 	for before > 0xffff {
 		before = before>>16 + before&0xffff

@@ -14,22 +14,22 @@ func Replay(ctx context.Context, r Recording, w io.Writer) error {
 	if err := r.check(); err != nil {
 		return err
 	}
-	file, err := newPcap(r.File)
+	file, err := newPcapReader(r.File)
 	if err != nil {
 		return fmt.Errorf("cannot read the recording: %w", err)
 	}
-	out := &wire{v4: -1, v6: -1}
+	out := &rawSender{v4: -1, v6: -1}
 	defer out.close()
 	if err := out.open(r.To.Addr()); err != nil {
 		return err
 	}
-	l := newLedger(r.Totals)
-	return l.write(ctx, w, func(ctx context.Context) error { return r.play(ctx, file, out, l) })
+	l := newRecorder(r.Totals)
+	return l.writeWhileRunning(ctx, w, func(ctx context.Context) error { return r.play(ctx, file, out, l) })
 }
 
-func (r *Recording) play(ctx context.Context, file *pcap, out *wire, l *ledger) error {
+func (r *Recording) play(ctx context.Context, file *pcapReader, out *rawSender, l *recorder) error {
 	var first time.Time
-	var g gate
+	var g rateLimiter
 	begun := false
 	wait := time.NewTimer(0)
 	defer wait.Stop()
@@ -42,18 +42,18 @@ func (r *Recording) play(ctx context.Context, file *pcap, out *wire, l *ledger) 
 			return nil
 		case err != nil:
 			return fmt.Errorf("cannot read the recording: %w", err)
-		case !r.redirect(packet):
+		case !r.rewriteAddresses(packet):
 			continue
 		}
 		if !begun {
 			begun = true
 			first = at
 		}
-		due := r.due(first, at)
+		due := r.sendOffset(first, at)
 		if due > MaxDuration {
 			return fmt.Errorf("the recording lasts longer than %s: play it faster, or cut it", MaxDuration)
 		}
-		for now := time.Since(l.begin); due > now || g.room(now) < 1; now = time.Since(l.begin) {
+		for now := time.Since(l.begin); due > now || g.remaining(now) < 1; now = time.Since(l.begin) {
 			wait.Reset(max(due-now, time.Millisecond))
 			select {
 			case <-ctx.Done():
@@ -61,7 +61,7 @@ func (r *Recording) play(ctx context.Context, file *pcap, out *wire, l *ledger) 
 			case <-wait.C:
 			}
 		}
-		g.pass(1)
+		g.consume(1)
 		event := Sent
 		if out.send(packet) != nil {
 			event = Lost

@@ -22,7 +22,7 @@ func Send(ctx context.Context, s Spec, w io.Writer) error {
 	if len(s.Flows)+len(s.Trips) == 0 {
 		return errors.New("there is nothing to send: write flows or trips")
 	}
-	out := &wire{v4: -1, v6: -1}
+	out := &rawSender{v4: -1, v6: -1}
 	defer out.close()
 	for _, f := range s.Flows {
 		for _, p := range f.Destinations {
@@ -31,15 +31,15 @@ func Send(ctx context.Context, s Spec, w io.Writer) error {
 			}
 		}
 	}
-	l := newLedger(s.Totals)
-	return l.write(ctx, w, func(ctx context.Context) error {
+	l := newRecorder(s.Totals)
+	return l.writeWhileRunning(ctx, w, func(ctx context.Context) error {
 		g, ctx := errgroup.WithContext(ctx)
 		for i := range s.Trips {
 			g.Go(func() error { return s.Trips[i].run(ctx, l) })
 		}
 		if len(s.Flows) > 0 {
 			g.Go(func() error {
-				flood(ctx, s.Flows, out, l)
+				sendFlows(ctx, s.Flows, out, l)
 				return nil
 			})
 		}
@@ -49,33 +49,33 @@ func Send(ctx context.Context, s Spec, w io.Writer) error {
 
 // sendFlows sends the packets of all flows on schedule. It uses a single goroutine, so that one
 // rateLimiter covers them all.
-func flood(ctx context.Context, flows []Flow, out *wire, l *ledger) {
+func sendFlows(ctx context.Context, flows []Flow, out *rawSender, l *recorder) {
 	type stream struct {
 		schedule
-		*maker
+		*packetGenerator
 	}
 	var streams []*stream
 	var end time.Duration
 	for i := range flows {
 		f := &flows[i]
-		streams = append(streams, &stream{schedule{flow: f}, newMaker(f, uint64(i))})
+		streams = append(streams, &stream{schedule{flow: f}, newPacketGenerator(f, uint64(i))})
 		end = max(end, f.Start+f.Duration)
 	}
-	var g gate
+	var g rateLimiter
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
 	var packets [][]byte
 	for {
 		now := time.Since(l.begin)
 		for _, s := range streams {
-			due := s.due(now)
-			var sent, lost count
+			due := s.packetsDue(now)
+			var sent, lost packetCount
 			for due > 0 {
-				packets = s.next(packets[:0])
-				if len(packets) > g.room(now) {
+				packets = s.appendNext(packets[:0])
+				if len(packets) > g.remaining(now) {
 					break
 				}
-				g.pass(len(packets))
+				g.consume(len(packets))
 				for _, p := range packets {
 					c := &sent
 					if out.send(p) != nil {
@@ -87,7 +87,7 @@ func flood(ctx context.Context, flows []Flow, out *wire, l *ledger) {
 				due -= len(packets)
 				s.sent += float64(len(packets))
 			}
-			l.note(s.schedule.flow.Class, sent, lost)
+			l.recordSendResult(s.schedule.flow.Class, sent, lost)
 		}
 		if now >= end {
 			return
@@ -102,7 +102,7 @@ func flood(ctx context.Context, flows []Flow, out *wire, l *ledger) {
 
 // recordSendResult counts the packets of a class that were just sent, and those that could not be
 // sent.
-func (l *ledger) note(class string, sent, lost count) {
+func (l *recorder) recordSendResult(class string, sent, lost packetCount) {
 	now := time.Now()
 	if sent.packets > 0 {
 		l.add(now, class, Sent, sent.packets, sent.bytes)
@@ -114,11 +114,11 @@ func (l *ledger) note(class string, sent, lost count) {
 
 // rawSender sends complete IP packets through raw sockets. The kernel chooses the route and the
 // next hop, but does not change the source address or the fragmentation.
-type wire struct{ v4, v6 int }
+type rawSender struct{ v4, v6 int }
 
 // open creates the raw socket for the address family of to, if necessary, and returns an error if
 // there is no route to that address.
-func (o *wire) open(to netip.Addr) error {
+func (o *rawSender) open(to netip.Addr) error {
 	fd, family := &o.v4, unix.AF_INET
 	if to.Is6() {
 		fd, family = &o.v6, unix.AF_INET6
@@ -127,7 +127,7 @@ func (o *wire) open(to netip.Addr) error {
 		var err error
 		if *fd, err = unix.Socket(family, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.IPPROTO_RAW); err != nil {
 			*fd = -1
-			return privileged("cannot send packets", err)
+			return wrapWithPrivilegeHint("cannot send packets", err)
 		}
 	}
 	probe, err := unix.Socket(family, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
@@ -141,7 +141,7 @@ func (o *wire) open(to netip.Addr) error {
 	return nil
 }
 
-func (o *wire) close() {
+func (o *rawSender) close() {
 	for _, fd := range []int{o.v4, o.v6} {
 		if fd >= 0 {
 			_ = unix.Close(fd) // there is nothing to flush
@@ -150,7 +150,7 @@ func (o *wire) close() {
 }
 
 // send sends one IP packet to the destination in its header.
-func (o *wire) send(p []byte) error {
+func (o *rawSender) send(p []byte) error {
 	if p[0]>>4 == 4 {
 		return unix.Sendto(o.v4, p, 0, &unix.SockaddrInet4{Addr: [4]byte(p[16:20])})
 	}

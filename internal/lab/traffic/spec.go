@@ -16,13 +16,13 @@ import (
 
 // These are the limits and defaults for the values in a Spec.
 const (
-	maxEntries = 256 // entries per list
-	maxClass   = 64  // octets
-	maxPacket  = 65_535
-	mtu        = 1500
-	leastEvery = 10 * time.Millisecond
-	usualEvery = 100 * time.Millisecond
-	farthest   = 64 // hops
+	maxEntries          = 256 // entries per list
+	maxClassLength      = 64  // octets
+	maxPacket           = 65_535
+	mtu                 = 1500
+	minTripInterval     = 10 * time.Millisecond
+	defaultTripInterval = 100 * time.Millisecond
+	maxHops             = 64 // hops
 )
 
 // Load parses and validates a Spec in YAML or JSON. Unknown keys are errors. An error names the
@@ -86,7 +86,7 @@ func (s *Spec) checkMarks() error {
 		if err := checkClass(class); err != nil {
 			return err
 		}
-		m := markOf(class)
+		m := classMark(class)
 		if other, ok := marks[m]; ok && other != class {
 			return fmt.Errorf("classes %q and %q have the same mark: rename one", other, class)
 		}
@@ -114,8 +114,8 @@ func (s *Spec) checkRate() error {
 }
 
 func checkClass(class string) error {
-	if class == "" || len(class) > maxClass || class == Other {
-		return fmt.Errorf("class %q: write a word such as attack or legitimate, of at most %d octets, and not %q", class, maxClass, Other)
+	if class == "" || len(class) > maxClassLength || class == Other {
+		return fmt.Errorf("class %q: write a word such as attack or legitimate, of at most %d octets, and not %q", class, maxClassLength, Other)
 	}
 	return nil
 }
@@ -193,7 +193,7 @@ func (t *Trip) check() error {
 func (t *Trip) checkTransfer() error {
 	hasSize := t.Upload != 0 || t.Download != 0
 	hasKeys := hasSize || t.Congestion != "" || len(t.Sources) > 0
-	seconds := min(cmp.Or(t.Every, usualEvery).Seconds(), 1)
+	seconds := min(cmp.Or(t.Every, defaultTripInterval).Seconds(), 1)
 	switch {
 	case hasKeys && !t.UsesTLS():
 		return errors.New("only https and bulk have upload, download, congestion and sources")
@@ -208,17 +208,17 @@ func (t *Trip) checkTransfer() error {
 }
 
 func (t *Trip) checkNumbers() error {
-	badInterval := t.Every != 0 && t.Every < leastEvery
+	badInterval := t.Every != 0 && t.Every < minTripInterval
 	badTimeout := t.Patience < 0 || t.Patience > time.Minute
 	if badInterval || badTimeout {
-		return fmt.Errorf("every %s, patience %s: write at least %s for the one, and at most 1m for the other", t.Every, t.Patience, leastEvery)
+		return fmt.Errorf("every %s, patience %s: write at least %s for the one, and at most 1m for the other", t.Every, t.Patience, minTripInterval)
 	}
 	sizeOutOfRange := t.Size < 576 || t.Size > mtu
 	if t.Size != 0 && (t.Kind != PMTUD || sizeOutOfRange) {
 		return fmt.Errorf("size %d: only pmtud has one, from 576 to %d octets", t.Size, mtu)
 	}
-	if (t.Kind == Traceroute) != (t.Hops != 0) || t.Hops < 0 || t.Hops > farthest {
-		return fmt.Errorf("hops %d: traceroute needs them, from 1 to %d, and nothing else has any", t.Hops, farthest)
+	if (t.Kind == Traceroute) != (t.Hops != 0) || t.Hops < 0 || t.Hops > maxHops {
+		return fmt.Errorf("hops %d: traceroute needs them, from 1 to %d, and nothing else has any", t.Hops, maxHops)
 	}
 	return nil
 }

@@ -10,19 +10,19 @@ import (
 )
 
 // Send returns an error, because it requires Linux.
-func Send(context.Context, Spec, io.Writer) error { return onlyLinux() }
+func Send(context.Context, Spec, io.Writer) error { return needsLinuxError() }
 
 // Receive returns an error, because it requires Linux.
-func Receive(context.Context, Spec, io.Writer) error { return onlyLinux() }
+func Receive(context.Context, Spec, io.Writer) error { return needsLinuxError() }
 
 // Replay returns an error, because it requires Linux.
-func Replay(context.Context, Recording, io.Writer) error { return onlyLinux() }
+func Replay(context.Context, Recording, io.Writer) error { return needsLinuxError() }
 
 // Capture returns an error, because it requires Linux.
-func Capture(context.Context, []string, func(time.Time, []byte)) error { return onlyLinux() }
+func Capture(context.Context, []string, func(time.Time, []byte)) error { return needsLinuxError() }
 
-func (Answer) serveHTTPS(context.Context) error { return onlyLinux() }
+func (Answer) serveHTTPS(context.Context) error { return needsLinuxError() }
 
-func onlyLinux() error {
+func needsLinuxError() error {
 	return errors.Join(errors.New("cannot send or see packets: only Linux has the sockets for it"), errors.ErrUnsupported)
 }

@@ -25,9 +25,9 @@ import (
 // run sends the trip's requests on schedule, and records the outcome of each under the time at
 // which it was sent. It returns an error if this node cannot use the trip's source addresses or
 // socket options.
-func (t *Trip) run(ctx context.Context, l *ledger) error {
+func (t *Trip) run(ctx context.Context, l *recorder) error {
 	if t.From.IsValid() {
-		if err := t.own(); err != nil {
+		if err := t.checkSourceAddress(); err != nil {
 			return err
 		}
 	}
@@ -38,15 +38,15 @@ func (t *Trip) run(ctx context.Context, l *ledger) error {
 	}
 	every := t.Every
 	if every == 0 {
-		every = usualEvery
+		every = defaultTripInterval
 		if t.Kind == Traceroute {
 			every = time.Second
 		}
 	}
-	ask, hangUp := t.question()
-	var asked sync.WaitGroup
-	defer hangUp()
-	defer asked.Wait()
+	sendRequest, closeConn := t.newRequester()
+	var inFlight sync.WaitGroup
+	defer closeConn()
+	defer inFlight.Wait()
 	next := time.NewTimer(t.Start - time.Since(l.begin))
 	defer next.Stop()
 	for n := time.Duration(0); t.Start+n*every < t.Start+t.Duration; n++ {
@@ -58,13 +58,13 @@ func (t *Trip) run(ctx context.Context, l *ledger) error {
 		}
 		at := time.Now()
 		l.add(at, t.Class, Sent, 1, 0)
-		asked.Go(func() {
+		inFlight.Go(func() {
 			// Wait for the response even if ctx is done, because the request's outcome is unknown
 			// until then.
-			ctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), at.Add(t.patience()))
+			ctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), at.Add(t.timeout()))
 			defer cancel()
 			event := Answered
-			if ask(ctx) != nil {
+			if sendRequest(ctx) != nil {
 				event = Lost
 			}
 			l.add(at, t.Class, event, 1, 0)
@@ -73,7 +73,7 @@ func (t *Trip) run(ctx context.Context, l *ledger) error {
 	return nil
 }
 
-func (t *Trip) patience() time.Duration { return cmp.Or(t.Patience, time.Second) }
+func (t *Trip) timeout() time.Duration { return cmp.Or(t.Patience, time.Second) }
 
 // randomSource returns a random address from one of the given IPv4 prefixes.
 func randomSource(sources []Prefix) netip.Addr {
@@ -84,7 +84,7 @@ func randomSource(sources []Prefix) netip.Addr {
 }
 
 // checkSourceAddress returns an error if t.From is not an address of this node.
-func (t *Trip) own() error {
+func (t *Trip) checkSourceAddress() error {
 	c, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(t.From, 0)))
 	if err != nil {
 		return fmt.Errorf("cannot ask from %s: %w: is it an address of this node?", t.From, err)
@@ -94,28 +94,28 @@ func (t *Trip) own() error {
 
 // newRequester returns a function that sends one request of the trip's kind and returns nil if it
 // is answered. It also returns a function that closes any persistent connection.
-func (t *Trip) question() (ask func(context.Context) error, hangUp func()) {
+func (t *Trip) newRequester() (sendRequest func(context.Context) error, closeConn func()) {
 	nothing := func() {}
 	switch t.Kind {
 	case TCP:
-		return t.askTCP, nothing
+		return t.probeTCP, nothing
 	case HTTPS, Bulk:
 		return t.httpsClient()
 	case BGP:
-		s := &session{trip: t}
-		return s.ask, s.close
+		s := &bgpSession{trip: t}
+		return s.exchangeKeepalive, s.close
 	case DNS:
-		return t.askDNS, nothing
+		return t.probeDNS, nothing
 	case Ping:
-		return t.askPing, nothing
+		return t.probePing, nothing
 	default: // PMTUD, Traceroute
-		return t.askRouter, nothing
+		return t.probeICMPError, nothing
 	}
 }
 
 // dial connects to the trip's destination, at defaultPort unless t.Port is set. The connection gets
 // the deadline of ctx.
-func (t *Trip) dial(ctx context.Context, network string, usual uint16) (net.Conn, error) {
+func (t *Trip) dial(ctx context.Context, network string, defaultPort uint16) (net.Conn, error) {
 	d := net.Dialer{}
 	if t.From.IsValid() {
 		d.LocalAddr = net.UDPAddrFromAddrPort(netip.AddrPortFrom(t.From, 0))
@@ -123,7 +123,7 @@ func (t *Trip) dial(ctx context.Context, network string, usual uint16) (net.Conn
 			d.LocalAddr = net.TCPAddrFromAddrPort(netip.AddrPortFrom(t.From, 0))
 		}
 	}
-	c, err := d.DialContext(ctx, network, netip.AddrPortFrom(t.To, cmp.Or(t.Port, usual)).String())
+	c, err := d.DialContext(ctx, network, netip.AddrPortFrom(t.To, cmp.Or(t.Port, defaultPort)).String())
 	if err != nil {
 		return nil, err
 	}
@@ -132,16 +132,16 @@ func (t *Trip) dial(ctx context.Context, network string, usual uint16) (net.Conn
 }
 
 // probeTCP opens a TCP connection, sends a request, waits for its echo and closes the connection.
-func (t *Trip) askTCP(ctx context.Context) error {
+func (t *Trip) probeTCP(ctx context.Context) error {
 	c, err := t.dial(ctx, "tcp", 80)
 	if err != nil {
 		return err
 	}
-	return errors.Join(echo(c, []byte("GET / HTTP/1.0\r\n\r\n")), c.Close())
+	return errors.Join(expectEcho(c, []byte("GET / HTTP/1.0\r\n\r\n")), c.Close())
 }
 
 // expectEcho sends a message and returns an error unless the same bytes come back.
-func echo(c net.Conn, message []byte) error {
+func expectEcho(c net.Conn, message []byte) error {
 	if _, err := c.Write(message); err != nil {
 		return err
 	}
@@ -156,7 +156,7 @@ func echo(c net.Conn, message []byte) error {
 }
 
 // bgpSession holds the persistent TCP connection of a BGP trip.
-type session struct {
+type bgpSession struct {
 	trip *Trip
 	mu   sync.Mutex // held during an exchange, to keep order
 	conn net.Conn
@@ -164,7 +164,7 @@ type session struct {
 
 // exchangeKeepalive sends a BGP KEEPALIVE and waits for its echo, connecting first if necessary.
 // After a failure, it closes the connection, so the next call reconnects.
-func (s *session) ask(ctx context.Context) error {
+func (s *bgpSession) exchangeKeepalive(ctx context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err := ctx.Err(); err != nil {
@@ -179,7 +179,7 @@ func (s *session) ask(ctx context.Context) error {
 	}
 	deadline, _ := ctx.Deadline()
 	keepalive := append(bytes.Repeat([]byte{0xff}, 16), 0, 19, 4)
-	if err := errors.Join(s.conn.SetDeadline(deadline), echo(s.conn, keepalive)); err != nil {
+	if err := errors.Join(s.conn.SetDeadline(deadline), expectEcho(s.conn, keepalive)); err != nil {
 		err = errors.Join(err, s.conn.Close())
 		s.conn = nil
 		return err
@@ -187,14 +187,14 @@ func (s *session) ask(ctx context.Context) error {
 	return nil
 }
 
-func (s *session) close() {
+func (s *bgpSession) close() {
 	if s.conn != nil {
 		_ = s.conn.Close() // no exchange is in progress
 	}
 }
 
 // probeDNS sends a DNS query for a reserved example name (RFC 2606) and waits for the response.
-func (t *Trip) askDNS(ctx context.Context) error {
+func (t *Trip) probeDNS(ctx context.Context) error {
 	c, err := t.dial(ctx, "udp", 53)
 	if err != nil {
 		return err
@@ -225,7 +225,7 @@ func (t *Trip) askDNS(ctx context.Context) error {
 }
 
 // probePing sends an ICMP echo request and waits for the matching reply.
-func (t *Trip) askPing(ctx context.Context) error {
+func (t *Trip) probePing(ctx context.Context) error {
 	network := "ip4:icmp"
 	any4or6 := "0.0.0.0"
 	request, reply := icmp.Type(ipv4.ICMPTypeEcho), icmp.Type(ipv4.ICMPTypeEchoReply)
@@ -274,7 +274,7 @@ func (t *Trip) askPing(ctx context.Context) error {
 // probeICMPError sends the UDP packet of a PMTUD or Traceroute trip and waits for the ICMP error
 // that it provokes. The kernel delivers that error to the sending socket's error queue (see
 // IP_RECVERR in ip(7)).
-func (t *Trip) askRouter(ctx context.Context) error {
+func (t *Trip) probeICMPError(ctx context.Context) error {
 	c, err := t.dial(ctx, "udp", 33434)
 	if err != nil {
 		return err
@@ -289,7 +289,7 @@ func (t *Trip) askRouter(ctx context.Context) error {
 		return err
 	}
 	var set error
-	if err := raw.Control(func(fd uintptr) { set = t.prepare(int(fd)) }); err != nil || set != nil {
+	if err := raw.Control(func(fd uintptr) { set = t.setProbeOptions(int(fd)) }); err != nil || set != nil {
 		return errors.Join(err, set)
 	}
 	length := 32
@@ -302,22 +302,22 @@ func (t *Trip) askRouter(ctx context.Context) error {
 	if _, err := c.Write(make([]byte, length)); err != nil && !errors.Is(err, unix.EMSGSIZE) {
 		return err
 	}
-	told := errors.New("nothing came back")
+	result := errors.New("nothing came back")
 	err = raw.Read(func(fd uintptr) bool {
-		told = t.readError(int(fd))
-		return !errors.Is(told, unix.EAGAIN)
+		result = t.readErrorQueue(int(fd))
+		return !errors.Is(result, unix.EAGAIN)
 	})
 	if err != nil {
 		// The reader is woken by a socket error, which the Go runtime may treat as a failed read.
 		// The error queue is authoritative, also after the deadline, so check it once more.
-		err = raw.Control(func(fd uintptr) { told = t.readError(int(fd)) })
+		err = raw.Control(func(fd uintptr) { result = t.readErrorQueue(int(fd)) })
 	}
-	return errors.Join(err, told)
+	return errors.Join(err, result)
 }
 
 // setProbeOptions enables the socket's error queue. It then forbids fragmentation for a PMTUD trip,
 // or sets the TTL for a Traceroute trip.
-func (t *Trip) prepare(fd int) error {
+func (t *Trip) setProbeOptions(fd int) error {
 	level := unix.IPPROTO_IP
 	report := unix.IP_RECVERR
 	discover, probe := unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_PROBE
@@ -339,7 +339,7 @@ func (t *Trip) prepare(fd int) error {
 
 // readErrorQueue reads one message from the socket's error queue. It returns nil if that is the
 // ICMP error that the trip expects: "packet too big" for PMTUD, and any other for Traceroute.
-func (t *Trip) readError(fd int) error {
+func (t *Trip) readErrorQueue(fd int) error {
 	control := make([]byte, 512)
 	_, n, _, _, err := unix.Recvmsg(fd, make([]byte, mtu), control, unix.MSG_ERRQUEUE)
 	if err != nil {

@@ -10,21 +10,21 @@ import "slices"
 
 const (
 	// maxUnpagedSeconds is how long a customer may be offline without a page.
-	pageWithin = 90
+	maxUnpagedSeconds = 90
 	// maxHeldSeconds is how long an attack may be shown as "held" while the customer is offline. It
 	// is the time allowed for revising the status.
-	heldWithin = 30
+	maxHeldSeconds = 30
 	// recoverySeconds is how long a customer must be online for an outage to end. Outages with
 	// shorter breaks between them are added up.
-	recoveredAfter = 30
+	recoverySeconds = 30
 	// maxCheckingSeconds is how long the status may remain "checking" while probes succeed and the
 	// normal traffic has returned.
-	checkingWithin = 60
+	maxCheckingSeconds = 60
 	// maxBriefOutageSeconds is the longest outage that does not justify a page.
-	backWithin = 30
+	maxBriefOutageSeconds = 30
 	// maxBlameSeconds is how long a rule may be blamed for harm while the customer is healthy: 20
 	// seconds to collect samples, and 20 to avoid flapping.
-	blameWithin = 40
+	maxBlameSeconds = 40
 )
 
 // These are the descriptions of misleading statuses that Timeline.Untruths returns.
@@ -65,13 +65,13 @@ func IsCalm(status string) bool {
 
 // Unpaged reports whether the customer was offline for too long without a page.
 func (t Timeline) Unpaged() bool {
-	return t.staysOffline(pageWithin, func(at Moment) bool { return !at.Paged })
+	return t.offlineLongerThan(maxUnpagedSeconds, func(at Moment) bool { return !at.Paged })
 }
 
 // HeldOffline reports whether the attack was shown as held for too long while the customer was
 // offline.
 func (t Timeline) HeldOffline() bool {
-	return t.staysOffline(heldWithin, func(at Moment) bool { return at.Held })
+	return t.offlineLongerThan(maxHeldSeconds, func(at Moment) bool { return at.Held })
 }
 
 // Untruths returns a description of each way in which the statuses or pages in the timeline misled
@@ -89,17 +89,17 @@ func (t Timeline) Untruths(c Case) (out []string) {
 		}
 	}
 	paged := slices.ContainsFunc(t, func(at Moment) bool { return at.Paged })
-	add(!c.OnlyBusy && t.staysOffline(heldWithin+c.Delay, func(at Moment) bool { return at.Calm }), CalmWhileOffline)
-	add(t.lasts(checkingWithin+c.Delay, func(at Moment) bool { return at.Well && at.Probed && at.Checking }), CheckingTooLong)
-	add(t.lasts(blameWithin+c.Delay, func(at Moment) bool { return at.Well && at.BlamesRule }), HelpfulBlamed)
+	add(!c.OnlyBusy && t.offlineLongerThan(maxHeldSeconds+c.Delay, func(at Moment) bool { return at.Calm }), CalmWhileOffline)
+	add(t.holdsLongerThan(maxCheckingSeconds+c.Delay, func(at Moment) bool { return at.Well && at.Probed && at.Checking }), CheckingTooLong)
+	add(t.holdsLongerThan(maxBlameSeconds+c.Delay, func(at Moment) bool { return at.Well && at.BlamesRule }), HelpfulBlamed)
 	pageExcused := c.Exhausts || c.OnlyBusy
-	add(paged && unwell <= backWithin && !pageExcused, PagedThoughBack)
+	add(paged && unwell <= maxBriefOutageSeconds && !pageExcused, PagedThoughBack)
 	return out
 }
 
 // holdsLongerThan reports whether a condition held without interruption for more than the given
 // number of seconds.
-func (t Timeline) lasts(seconds int, holds func(Moment) bool) bool {
+func (t Timeline) holdsLongerThan(seconds int, holds func(Moment) bool) bool {
 	run := 0
 	for _, at := range t {
 		run++
@@ -116,7 +116,7 @@ func (t Timeline) lasts(seconds int, holds func(Moment) bool) bool {
 // offlineLongerThan reports whether the customer was offline for more than the given number of
 // seconds while a condition held without interruption. Outages less than recoverySeconds apart are
 // added up.
-func (t Timeline) staysOffline(seconds int, while func(Moment) bool) bool {
+func (t Timeline) offlineLongerThan(seconds int, while func(Moment) bool) bool {
 	var offline, online int
 	for _, at := range t {
 		online++
@@ -124,7 +124,7 @@ func (t Timeline) staysOffline(seconds int, while func(Moment) bool) bool {
 			offline++
 			online = 0
 		}
-		if !while(at) || online >= recoveredAfter {
+		if !while(at) || online >= recoverySeconds {
 			offline = 0
 		}
 		if offline > seconds {
