@@ -278,7 +278,7 @@ func parseJSON(data []byte) ([]*yaml.Node, bool) {
 			line, column = line+bytes.Count(passed, []byte("\n")), 1
 			passed = passed[end+1:]
 		}
-		column = column + utf8.RuneCount(passed)
+		column += utf8.RuneCount(passed)
 		counted = at
 		n := &yaml.Node{Kind: yaml.ScalarNode, Line: line, Column: column}
 		token, err := d.Token()

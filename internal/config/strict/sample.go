@@ -17,7 +17,7 @@ func Sample(files []File, size int) (pieces []File, share float64) {
 		for _, p := range f.Parts() {
 			text := Decode(p.Data)
 			parts = append(parts, text)
-			total = total + len(text)
+			total += len(text)
 		}
 	}
 	const short = 64 << 10
