@@ -10,9 +10,9 @@ import (
 )
 
 const (
+	roundTrip = 0.03 // seconds
 	// videoChunkSeconds is the playing time of the video data that a player fetches at once.
-	roundTrip         = 0.03
-	videoChunkSeconds = 5 // seconds of a video that are fetched at once
+	videoChunkSeconds = 5
 )
 
 // flow models the connections of one activity, such as a download or a flood.

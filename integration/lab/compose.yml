@@ -1,15 +1,17 @@
-# A cluster of three nodes in containers, with the files of the lab's controllers.
+# Runs a cluster of three nodes in containers, with the configuration files of the lab's controllers.
 #
 #   make images
-#   tidegate lab prepare integration/lab/tidegate.clab.yml     certificates, in integration/lab/clab-tidegate
+#   tidegate lab prepare integration/lab/tidegate.clab.yml     (writes certificates to integration/lab/clab-tidegate)
 #   docker compose -f integration/lab/compose.yml up -d
 #
-# docs/contributing/lab.md goes on from there. TIDEGATE_LAB is where the certificates and data are.
+# docs/contributing/lab.md describes the next steps. TIDEGATE_LAB names the directory that holds
+# the certificates and data.
 x-node: &node
   image: tidegate:latest
   restart: unless-stopped
   read_only: true
-  # It binds no low port and changes no network. What is left lets it read files of whoever made them.
+  # A node binds no privileged port and does not configure the network. DAC_OVERRIDE lets it access
+  # the mounted files, whichever user owns them.
   cap_drop: [ALL]
   cap_add: [DAC_OVERRIDE]
   security_opt: ["no-new-privileges:true"]

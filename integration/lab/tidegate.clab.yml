@@ -1,16 +1,19 @@
-# The lab of tidegate's drills: a cluster, two edge routers, an upstream with an attacker and a visitor, two customers.
+# The topology for tidegate's drills: a cluster, two edge routers, two customers, and an upstream
+# with an attacker and a legitimate visitor.
 #
 #   sudo tidegate lab up integration/lab/tidegate.clab.yml      in network namespaces, with nothing else installed
 #   containerlab deploy -t integration/lab/tidegate.clab.yml    in containers, after make images and tidegate lab prepare
 #
-# docs/contributing/lab.md tells more. Every node has eth0 in the management network; links are what packets of customers take:
+# See docs/contributing/lab.md for details. Each node's eth0 is in the management network.
+# Customer traffic uses these links:
 #
 #   attacker ──┐          ┌── edge1 ── customer1 ── office   203.0.113.0/24, link 192.0.2.0/31 (NAT of the office)
 #              ├ upstream ┤     │
 #   visitor ───┘          └── edge2 ── customer2             198.51.100.0/24, link 192.0.2.2/31
 #
-# The upstream sends 198.51.100.128/25 to edge1, which passes it on to edge2: so both customers have traffic on that link.
-# Both edge routers copy what comes in from the upstream to the detector, before any rule acts on it.
+# The upstream routes 198.51.100.128/25 to edge1, which forwards it to edge2, so that the link from
+# the upstream to edge1 carries traffic for both customers.
+# Both edge routers mirror the traffic from the upstream to the detector, before any rule applies.
 name: tidegate
 
 mgmt:
@@ -22,7 +25,7 @@ topology:
   defaults:
     kind: linux
   kinds:
-    linux: # not defaults: a router of another kind in the place of edge1 must get none of this
+    linux: # Not under defaults, so that a router of another kind can replace edge1 without these settings.
       image: tidegate:latest
       image-pull-policy: Never
       restart-policy: "no"
@@ -37,7 +40,7 @@ topology:
         net.ipv6.conf.all.disable_ipv6: 0
         net.ipv6.conf.default.disable_ipv6: 0
         net.ipv6.conf.all.forwarding: 1
-        net.ipv6.conf.default.accept_dad: 0 # addresses serve at once
+        net.ipv6.conf.default.accept_dad: 0 # Skip duplicate address detection, so that addresses work immediately.
 
   nodes:
     n1:
@@ -59,7 +62,8 @@ topology:
       binds: ["nodes/n3.yaml:/lab/node.yaml:ro", "__clabNodeDir__/tls:/lab/tls:ro", "__clabNodeDir__/data:/lab/data"]
       ports: ["127.0.0.1:17403:7400"]
 
-    # Its second address, 10.250.0.14, is for the routes that it passes on to the upstream (scenario link-full).
+    # edge1 uses its second address, 10.250.0.14, for the routes that it propagates to the upstream
+    # (scenario link-full).
     edge1:
       mgmt-ipv4: 10.250.0.11
       cmd: lab edge --config /lab/edge.yaml
@@ -84,7 +88,8 @@ topology:
           --route 198.51.100.0/24=192.0.2.3 --route 2001:db8:100::/48=2001:db8:ffff::3
           --mirror eth1=eth3
 
-    # Hears what the edge routers hear, with a BGP implementation that is not ours.
+    # The witness runs BIRD, an independent BGP implementation, and receives the same routes as the
+    # edge routers.
     witness:
       mgmt-ipv4: 10.250.0.13
       image: tidegate-witness:latest
@@ -92,14 +97,14 @@ topology:
       cmd: -f -c /lab/witness.conf -s /lab/data/bird.ctl
       binds: ["nodes/witness.conf:/lab/witness.conf:ro", "__clabNodeDir__/data:/lab/data"]
 
-    # eth1 has the copies of edge1, eth2 those of edge2.
+    # The detector receives the mirrored traffic of edge1 on eth1, and that of edge2 on eth2.
     detector:
       mgmt-ipv4: 10.250.0.20
       labels: {tidegate-identity: detector/flowmon}
       binds: ["__clabNodeDir__/tls:/lab/tls:ro"]
 
-    # Stands in for a scrubber: the reverse path filter drops every source but the visitor's address. The rest returns to edge1 on
-    # eth5, where no rule acts.
+    # This node simulates a scrubber. Its reverse path filter drops the packets from every source
+    # except the visitor. The remaining traffic returns to eth5 of edge1, where no rules apply.
     scrubber:
       mgmt-ipv4: 10.250.0.50
       cmd: lab wait --health 10.250.0.50:8080
@@ -122,14 +127,14 @@ topology:
       mgmt-ipv4: 10.250.0.31
       exec:
         - /tidegate lab net eth1=198.18.0.2/24 eth1=2001:db8:bad::2/64 --route 0.0.0.0/0=198.18.0.1 --route ::/0=2001:db8:bad::1
-    # It also has all of 100.64.0.0/10, for crowds.
+    # The visitor also owns all of 100.64.0.0/10, to simulate flash crowds.
     visitor:
       mgmt-ipv4: 10.250.0.32
       exec:
         - /tidegate lab net eth1=198.19.0.2/24 eth1=2001:db8:900d::2/64 --route 0.0.0.0/0=198.19.0.1 --route ::/0=2001:db8:900d::1 --route 100.64.0.0/10=local
 
-    # Answers at every address of its official prefixes. The office behind it leaves with the address of the link: the case
-    # that a rule against a link address would cut off.
+    # customer1 answers at every address of its official prefixes. It translates the office's traffic
+    # to its link address (NAT), so a rule for that address would cut the office off.
     customer1:
       mgmt-ipv4: 10.250.0.41
       exec:
@@ -141,7 +146,7 @@ topology:
       mgmt-ipv4: 10.250.0.43
       exec:
         - /tidegate lab net eth1=172.16.0.2/24 --route 0.0.0.0/0=172.16.0.1
-    # Uses its link as a link only.
+    # customer2 has no NAT on its link address.
     customer2:
       mgmt-ipv4: 10.250.0.42
       exec:

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Appends what ExaBGP says, a JSON object a line, to the file that is named.
+"""Appends ExaBGP's messages, one JSON object per line, to the file that the first argument names.
 
-Standard input may be non-blocking, which is why `cat` does not do."""
+`cat` cannot be used for this, because standard input may be non-blocking."""
 import os
 import select
 import sys

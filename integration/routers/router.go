@@ -283,7 +283,7 @@ func (l *Lab) sessionConfig(f setup.Format, carries wanted.Kind, address netip.A
 	for i, n := range l.cfg.Neighbours {
 		c.Nodes = append(c.Nodes, setup.Node{Name: fmt.Sprintf("n%d", i+1), Address: n})
 	}
-	// Ignore the manual steps. The only one is to set the port, which the lab does itself.
+	// Ignore the manual steps. The lab sets FRR's port on the command line itself.
 	text, _ := setup.Print(f, c)
 	return text
 }

@@ -1,4 +1,7 @@
-// delay DEVICE MS: returns each packet of a TUN device after MS milliseconds, for kernels without netem.
+// Usage: delay DEVICE MS
+//
+// delay reads each packet from a TUN device and writes it back after MS milliseconds. It adds
+// latency on kernels that lack netem.
 #include <fcntl.h>
 #include <linux/if.h>
 #include <linux/if_tun.h>
@@ -12,12 +15,12 @@
 
 enum {
 	SLOTS = 4096,    // more than the device's queue of 4,000 packets
-	MAX_SIZE = 1600, // above the MTU
-	TICK_US = 3000,  // packets leave in batches, which saves CPU
+	MAX_SIZE = 1600, // bytes; larger than the MTU
+	TICK_US = 3000,  // interval between batches of packets; batching saves CPU time
 };
 
 static struct packet {
-	double due; // in milliseconds
+	double due; // time at which to write the packet back, in milliseconds
 	size_t length;
 	char data[MAX_SIZE];
 } ring[SLOTS];

@@ -1,5 +1,8 @@
 #!/usr/bin/env python3
-"""draw.py SEED: prints 20 scenarios for run.py, 15 attacks and 5 legitimate events, on networks that are drawn by lot too."""
+"""Usage: draw.py SEED
+
+Prints 20 random scenarios for run.py: 15 attacks and 5 legitimate events, each with random network settings.
+"""
 import json
 import math
 import random
@@ -81,7 +84,10 @@ def tcp_bots():
 
 
 def rented_servers():
-    """At least 1.5 times the line: less cannot be told from a throughput test."""
+    """Returns a UDP flood from a few unspoofed servers.
+
+    Its rate is at least 1.5 times the line's capacity, because a smaller flood looks like a throughput test.
+    """
     return spoofed_udp(
         times=times(1.5), destination_ports=[lot.choice([80, 9987, 27015])], **unspoofed(lot.randrange(2, 20))
     )
@@ -107,7 +113,7 @@ def changing_vector():
 
 
 def changing_length():
-    """Every 20 s the sender picks a length that the last rule does not match."""
+    """Returns a UDP flood that changes its packet length every 20 s, so that the previous rule no longer matches."""
     to = lot.choice(["web", "store"])
     rate = times(1.5)
     sizes = lot.sample(range(400, 1450, 50), 5)

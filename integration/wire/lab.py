@@ -1,4 +1,7 @@
-"""One scenario with one defence. run.py starts it in new namespaces, in a directory with job.json. It writes result.json."""
+"""Runs one scenario with one defence, and writes result.json.
+
+run.py starts this script in new namespaces, in a directory that contains job.json.
+"""
 import ctypes
 import http.server
 import json
@@ -15,7 +18,8 @@ import network
 from network import HOSTS, PEERS, TARGETS, start, thread, until
 
 s = json.loads(Path("job.json").read_text())
-ctypes.CDLL(s["curl"])  # before Python loads the system's OpenSSL, so that another libcurl can bring its own
+# Load libcurl before Python loads the system's OpenSSL, so that a custom libcurl can use its own OpenSSL.
+ctypes.CDLL(s["curl"])
 import users  # noqa: E402 (it loads OpenSSL)
 
 SCALE = s["capacity"] / s["line"]
@@ -68,7 +72,7 @@ def edge_status():
 
 
 class Pager(http.server.BaseHTTPRequestHandler):
-    """Stands in for Alertmanager, and notes when each alert first paged."""
+    """A fake Alertmanager that records when each alert with severity page first arrived."""
 
     first = {}
 
@@ -253,12 +257,13 @@ def by_hand():
 
 
 def watch(zero, rules, stalls):
-    """Notes each change of the rules in the kernel, and when this machine kept us waiting."""
+    """Records each change of the kernel's rules in rules, and this thread's scheduling delays in stalls."""
     while True:
         if s["defence"] != "none":
             heard = edge_status()["rules"] or []
             now = sorted(r["rule"] for r in heard if r["state"] in ("installed", "hitting"))
-            changing = any(r["state"] == "accepted" for r in heard)  # the kernel still has the rule that it replaces
+            # While a new rule is only accepted, the kernel still has the rule that it replaces.
+            changing = any(r["state"] == "accepted" for r in heard)
             if not changing and now != (rules[-1][1] if rules else []):
                 rules.append((round(time.time() - zero, 1), now))
         for _ in range(4):
@@ -277,7 +282,10 @@ def scores(since, end):
 
 
 def evidence(a, b):
-    """Rates in percent of the line; discards and lost pings in percent of the packets."""
+    """Returns the line's statistics between the counter readings a and b.
+
+    Rates are in percent of the line's capacity. Discards and lost pings are in percent of the packets.
+    """
     seconds = b["at"] - a["at"]
     out = {
         k: round((b[k] - a[k]) * 8 / seconds / s["line"] / 1e4, 3)
@@ -297,7 +305,7 @@ def evidence(a, b):
 
 def main():
     detects = s["defence"] == "tidegate"
-    os.setsid()  # the scheduler shares the CPU by session, and one run must not starve the next
+    os.setsid()  # The scheduler divides the CPU among sessions, so this keeps one run from starving another.
     network.build(s)
     daemons = control_plane() if s["defence"] != "none" else []
     daemons += detection() if s["defence"] in ("tidegate", "peer") else []

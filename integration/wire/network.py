@@ -1,4 +1,4 @@
-"""The namespaces of one run: internet - edge - access - customer. The process itself lives in the edge."""
+"""Builds the network namespaces of one run: internet - edge - access - customer. This process runs in edge."""
 import contextlib
 import ctypes
 import json
@@ -14,25 +14,27 @@ HOSTS = {
     "test": "203.0.113.40",
     "resolver": "203.0.113.53",
 }
-PEERS = [f"10.{n}.7.7" for n in range(1, 251)]  # the rest of 10/8 is silent
+PEERS = [f"10.{n}.7.7" for n in range(1, 251)]  # Other addresses in 10.0.0.0/8 do not respond.
 TARGETS = HOSTS | {"all": "203.0.113.0/24"}
 LINK = "192.0.2.1"
-ECHO = {  # what the customer's router does with echo requests, before and during the event
+# ECHO holds the nftables statements that the customer's router applies to echo requests, before and during the event.
+ECHO = {
     "answers": ("accept", "accept"),
     "silent": ("drop", "drop"),
     "policed": ("limit rate over 5/second burst 5 packets drop",) * 2,
     "lossy": ("numgen random mod 100 < 3 drop",) * 2,
+    # The router's CPU is overloaded, or other traffic exhausts its ICMP policer.
     "swamped": (
         "accept",
         "numgen random mod 100 < 40 drop",
-    ),  # its processor is busy, or somebody else uses up its policer
+    ),
 }
 libc = ctypes.CDLL(None, use_errno=True)
 
 
 @contextlib.contextmanager
 def inside(name):
-    """Moves the calling thread, and so its new sockets and children, into a namespace."""
+    """Moves the calling thread into a network namespace, where it then creates its sockets and child processes."""
 
     def enter(file):
         if libc.setns(file.fileno(), 0):
@@ -69,7 +71,10 @@ def until(what, test, seconds=60):
 
 
 def answer_echo(statement):
-    """The benchmark's own pings leave with a TTL of 20, and are always answered."""
+    """Applies an nftables statement to the echo requests that reach the customer's router.
+
+    The benchmark's own pings are exempt. They are sent with a TTL of 20, and arrive with 19.
+    """
     sh(
         "customer",
         "nft -f -",
@@ -130,7 +135,7 @@ def build(s):
         ip route add 203.0.113.0/24 via 192.0.2.67
         ip route add 192.0.2.0/31 via 192.0.2.67""",
     )
-    # The kernel counts 14 octets of Ethernet. Checksum, preamble and gap are 24 more.
+    # The kernel counts the 14 octets of the Ethernet header. The checksum, preamble and inter-frame gap add 24.
     framing = "overhead 24" if s["framing"] == "ethernet" else "overhead -14"
     packets = round(s["line"] * s["queue_ms"] / 12)
     queue = f"pfifo limit {packets}" if s["queue"] == "packets" else f"bfifo limit {packets * 1500}"
@@ -147,7 +152,8 @@ def build(s):
         tc qdisc add dev line parent 1:1 handle 10: {queue}""",
     )
     sh("access", "ip -batch -", "".join(f"route add {p} dev delay table 7\n" for p in PEERS))
-    if s["download_mb"]:  # unpaced downloads arrive in bursts, and get far fewer acknowledgements than on a real line
+    if s["download_mb"]:
+        # Without pacing, downloads would arrive in bursts and get far fewer acknowledgements than on a real line.
         sh("customer", f"tc qdisc add dev eth0 root tbf rate {3 * s['line']}mbit burst 5kb latency 100ms")
     start("access", "delay", "../delay", "delay", s["rtt_ms"])
     sh(
@@ -176,7 +182,7 @@ def build(s):
 
 
 def counters():
-    """What a controller could learn from flows, and from the counters of the customer's port."""
+    """Returns the counters that a controller could derive from flow data and from the customer's port."""
     script = "nft -j list counters table ip evidence; date +%s.%N; tc -n access -s -j qdisc show dev line"
     flows, at, port = sh("edge", script).splitlines()
     out = {"at": float(at)}

@@ -16,23 +16,23 @@ HERE = Path(__file__).resolve().parent
 PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
 TOOLS = "cc curl ethtool gtlsclient gtlsserver ip iperf3 nft nginx openssl ping pmacctd tc unbound unshare".split()
 DEFAULTS = {
-    "line": 10,
-    "capacity": 1000,
-    "sampling": 1000,  # Mbit/s really; Mbit/s and sampling rate as tidegate sees them
-    "framing": "ethernet",
-    "queue": "packets",
+    "line": 10,  # real rate of the line, in Mbit/s
+    "capacity": 1000,  # rate of the line as tidegate sees it, in Mbit/s
+    "sampling": 1000,  # sampling rate as tidegate sees it
+    "framing": "ethernet",  # "ethernet" or "ip"
+    "queue": "packets",  # unit of the queue's limit: "packets" or "bytes"
     "queue_ms": 60,
     "rtt_ms": 20,
-    "tcp": "cubic",  # or: ip; bytes; bbr
-    "export": "sflow",
-    "filtered": False,
+    "tcp": "cubic",  # congestion control: "cubic" or "bbr"
+    "export": "sflow",  # "sflow" or "ipfix"
+    "filtered": False,  # whether packets are sampled after the router's filter
     "profile": "linux-edge-pbr",
-    "customer": "",  # or: ipfix; samples from behind the filter
-    "stated": 1,
-    "node": "",  # the inventory's capacity as a multiple of the true one, or 0 for none; further lines of node.yaml
-    "probes": False,
-    "echo": "answers",  # whether tidegate may probe the link; how the customer's router replies (ECHO in network.py)
-    "enforces": True,  # False: the router accepts tidegate's rules, but filters on the wrong interface
+    "customer": "",  # additional lines for the Customer document
+    "stated": 1,  # capacity in the inventory as a multiple of the true one; 0 omits it
+    "node": "",  # additional lines for node.yaml
+    "probes": False,  # whether tidegate may probe the link
+    "echo": "answers",  # how the customer's router treats echo requests (a key of ECHO in network.py)
+    "enforces": True,  # If False, the router accepts tidegate's rules, but filters on the wrong interface.
     "page_kb": 100,
     "download_mb": 0,
     "cookie": 0,
@@ -41,7 +41,7 @@ DEFAULTS = {
     "calm": 100,
     "seconds": 50,
     "grace": 15,
-    "compared": 32,  # seconds of the runs without tidegate, in which nothing changes after the first 10
+    "compared": 32,  # duration in seconds of the runs without tidegate, which are steady after the first 10
     "legitimate": False,
     "flood": [],
     "iperf": [],
@@ -49,17 +49,18 @@ DEFAULTS = {
     "reference": [],
 }
 APPLICATIONS = ("web", "browse", "dns", "bulk", "call", "quic", "crowd")
-MARGIN = 20  # points; about three standard errors of 50 pages
+MARGIN = 20  # percentage points; about three standard errors for a score from 50 page loads
 
 
 def play(job, out):
     if job["defence"] in ("none", "reference"):
+        # These runs omit the build time, so that a new binary does not repeat them.
         job = job | {
             "seconds": job["compared"],
             "grace": 10,
             "built": 0,
             "probes": False,
-        }  # a new build need not repeat these
+        }
     folder = out / f"{job['name']}.{job['defence']}{'-probes' if job['probes'] else ''}"
     result = folder / "result.json"
     if (
@@ -98,7 +99,7 @@ def play(job, out):
 
 
 def returns(rules):
-    """Counts how often discards, or all rules, left the router and came back."""
+    """Counts how often the discard rules, or all rules, were withdrawn from the router and then announced again."""
 
     def gaps(word):
         present = "".join("1" if any(word in r for r in now) else "0" for _, now in rules)
@@ -108,7 +109,11 @@ def returns(rules):
 
 
 def verdict_of_surge(scenario, arms):
-    """Only a crowd may get a limit, since flows cannot tell it from bots. It must get what the others leave of the line."""
+    """Returns the verdict for a surge of legitimate traffic.
+
+    Only a flash crowd may be rate-limited, because flow data cannot distinguish it from bots. The limit must leave
+    the crowd the capacity that the other applications do not use.
+    """
     rules = [rule for _, now in arms["tidegate"]["rules"] for rule in now]
     if not rules:
         return "left alone"
@@ -142,7 +147,11 @@ def verdict(scenario, arms):
 
 
 def paging(scenario, arms, found):
-    """A customer that a flood keeps offline must page within 90 s. One whose applications all work need not, nor one with only transfers."""
+    """Returns "SILENT" for a missing page, "NEEDLESS" for an unnecessary one, and "" otherwise.
+
+    tidegate must page within 90 s if a flood keeps a customer offline. It should not page if all applications work,
+    or if the load consists only of legitimate transfers.
+    """
     ours = arms.get("tidegate", {})
     if "scores" not in ours:
         return ""

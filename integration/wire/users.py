@@ -1,4 +1,4 @@
-"""Real servers and clients. Each attempt is noted as (application, start, score from 0 to 1)."""
+"""Runs real servers and clients. Each attempt is recorded as (application, start time, score from 0 to 1)."""
 import ctypes
 import functools
 import http.client
@@ -14,9 +14,9 @@ from pathlib import Path
 
 from network import HOSTS, LINK, PEERS, inside, libc, sh, start, thread, until
 
-PATIENCE = 2  # seconds for a page or a name
+PATIENCE = 2  # seconds within which a page load or a DNS lookup must succeed
 GIVE_UP = 4
-BULK = 0.25  # of the line
+BULK = 0.25  # rate of the bulk transfer, as a share of the line's capacity
 CURLOPT = {
     "URL": 10002,
     "INTERFACE": 10062,
@@ -61,7 +61,7 @@ def serve(s):
         module-config: iterator
         access-control: 203.0.113.0/24 allow
     """
-    text = " ".join(['"' + "x" * 220 + '"'] * 5)  # as long as a signed answer
+    text = " ".join(['"' + "x" * 220 + '"'] * 5)  # the size of a DNSSEC-signed response
     Path("names.conf").write_text(
         common
         + f"""interface: {PEERS[52]}
@@ -109,14 +109,17 @@ def iperf_server(log, host, port):
 
 
 def iperf_client(source, host, port, seconds, *flags):
-    """Let it outlast the run: at its end a UDP client spins until the server answers. Never give it a real-time priority."""
+    """Starts an iperf3 client, which should run for longer than the scenario.
+
+    When its time is up, a UDP client busy-waits until the server answers, so it must not have a real-time priority.
+    """
     start(
         "internet", "iperf-clients", "iperf3", "-c", host, "-p", port, "-B", source, "-t", int(seconds), "-i", 0, *flags
     )
 
 
 def arrive(name, where, rate, end, attempt, wait=0):
-    """Users come at their own pace, however the others fare."""
+    """Calls attempt about rate times per second until end, without waiting for earlier calls, and records the results."""
 
     def one():
         began = time.time()
@@ -145,7 +148,10 @@ def libcurl(file):
 
 
 def page(s, source, server, path, patience=PATIENCE):
-    """One new HTTPS connection. The library costs a fraction of the CPU that the command does."""
+    """Loads a page over a new HTTPS connection, and reports whether it arrived within patience seconds.
+
+    It uses libcurl, which needs much less CPU time than the curl command.
+    """
     curl, nowhere = libcurl(s["curl"])
     handle = ctypes.c_void_p(curl.curl_easy_init())
     options = {
@@ -252,7 +258,9 @@ def begin(s, seconds):
         PEERS[11], HOSTS["office"], 5004, seconds + 15, "-u", "-l", 172, "-b", 50 * 172 * 8, "--pacing-timer", 20000
     )
     wait = 0
-    if s["download_mb"]:  # a file server that sends 80 % of the line; the scored visitors come too late to be learned
+    if s["download_mb"]:
+        # Simulate a file server whose downloads use 80 % of the line. The scored visitors start too late to become
+        # part of the baseline.
         wait = seconds - s["seconds"] - 9
         download = (
             (lambda: quic_page("file", GIVE_UP))
@@ -262,9 +270,10 @@ def begin(s, seconds):
         thread(arrive, None, "internet", size / s["download_mb"], end, download)
     thread(arrive, "web", "internet", 1.5, end, lambda: page(s, random.choice(PEERS), HOSTS["web"], "page"), wait)
     thread(arrive, "browse", "customer", 2 * size, end, lambda: page(s, HOSTS["office"], random.choice(PEERS), "small"))
+    # The control requests stay inside the customer's network, and do not cross the line.
     thread(
         arrive, "control", "customer", 0.5, end, lambda: page(s, HOSTS["office"], HOSTS["web"], "small?control", 0.5)
-    )  # crosses no line
+    )
     thread(arrive, "dns", "customer", 5, end, lookup)
     if s["quic"]:
         thread(arrive, "quic", "internet", 1, end, lambda: quic_page("page", PATIENCE), wait)
