@@ -152,7 +152,8 @@ func CheckName(s string) error {
 		return fmt.Errorf("the name has %d characters; at most %d", len(s), MaxName)
 	}
 	for i, c := range []byte(s) {
-		alnum := c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9'
+		letter := c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z'
+		alnum := letter || c >= '0' && c <= '9'
 		if !alnum && (i == 0 || !strings.ContainsRune(".-_", rune(c))) {
 			return fmt.Errorf("character %q at position %d of the name; letters, digits and, not at the start, . - _ are allowed", c, i+1)
 		}

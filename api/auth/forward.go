@@ -46,8 +46,11 @@ type Authenticator struct {
 // who is not a member speaks for another.
 func (a *Authenticator) Authorize(ctx context.Context, fullMethod string) (Caller, error) {
 	id, perSecond, err := a.peer(ctx)
-	// The speaker of a node that was removed learns there that it has to withdraw everything, and nothing else.
-	if err == nil && id.Role == Member && a.Belongs != nil && fullMethod != pb.MemberService_WantedRoutes_FullMethodName && !a.Belongs(id.Name) {
+	// A removed node may still call WantedRoutes, and nothing else. That is how its BGP speaker
+	// learns that it must withdraw all routes.
+	needsMembership := id.Role == Member && fullMethod != pb.MemberService_WantedRoutes_FullMethodName
+	checkMembership := needsMembership && a.Belongs != nil
+	if err == nil && checkMembership && !a.Belongs(id.Name) {
 		err = fmt.Errorf("cannot tell who is calling: %w: %s is no member of the cluster, or is none any more", ErrIdentity, id.Name)
 	}
 	if err != nil {

@@ -111,7 +111,8 @@ func (m *material) gateway() *tls.Config {
 
 func (m *material) raft() *tls.Config {
 	c := m.server()
-	c.ClientCAs, c.VerifyConnection = m.members, verifyMember(m.cluster, "")
+	c.ClientCAs = m.members
+	c.VerifyConnection = verifyMember(m.cluster, "")
 	return c
 }
 

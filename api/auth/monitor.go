@@ -59,7 +59,11 @@ func (a *Authenticator) revoked(ctx context.Context, c Caller) bool {
 		return false
 	}
 	serial := metadata.ValueFromIncomingContext(ctx, serialKey)
-	return a.Revoked(PeerCertificate(ctx)) || c.Via != "" && len(serial) > 0 && a.Revoked(Certificate{Identity: c.Principal(), Serial: serial[0]})
+	if a.Revoked(PeerCertificate(ctx)) {
+		return true
+	}
+	forwarded := c.Via != "" && len(serial) > 0
+	return forwarded && a.Revoked(Certificate{Identity: c.Principal(), Serial: serial[0]})
 }
 
 // Monitor supplies the revocation list, and is told of the certificates that clients present to Bound listeners.

@@ -103,7 +103,8 @@ func (b *bound) add(c *standing) (old *standing, ok bool) {
 
 // spare returns the place of the connection that gives way to a new one, or -1; mu is held.
 func (b *bound) spare() int {
-	held, callers := map[string]int{}, make([]string, len(b.all))
+	held := map[string]int{}
+	callers := make([]string, len(b.all))
 	for i, c := range b.all {
 		if c.who != nil {
 			callers[i] = c.who()

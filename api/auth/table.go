@@ -16,7 +16,8 @@ func Table() Rights {
 	see := []Role{Admin, Operator, Viewer, Approver}
 	act := []Role{Admin, Operator}
 	// What customers may call shows and does only what is their own: see api's scope.
-	own, ownToo := []Role{Admin, Operator, Customer}, []Role{Admin, Operator, Viewer, Approver, Customer}
+	own := []Role{Admin, Operator, Customer}
+	ownToo := []Role{Admin, Operator, Viewer, Approver, Customer}
 	approve := []Role{Admin, Approver} // that it is somebody else than who asked is for policy to see
 	return Rights{
 		// The source of a signal is the caller's name, and names are unique within a role only: an operator named

@@ -55,7 +55,8 @@ func TokenHash(token string) [32]byte { return sha256.Sum256([]byte(token)) }
 // ParseToken returns the cluster and the name that a token states. Its errors hold nothing of the token.
 func ParseToken(token string) (cluster, name string, err error) {
 	parts := strings.Split(token, tokenCut)
-	if len(token) > maxToken || len(parts) != 4 || parts[0] != tokenMark || CheckName(parts[1]) != nil || CheckName(parts[2]) != nil {
+	wellFormed := len(token) <= maxToken && len(parts) == 4 && parts[0] == tokenMark
+	if !wellFormed || CheckName(parts[1]) != nil || CheckName(parts[2]) != nil {
 		return "", "", fmt.Errorf("cannot read token: %w: want %s~CLUSTER~NAME~SECRET", ErrIdentity, tokenMark)
 	}
 	if secret, err := base64.RawURLEncoding.Strict().DecodeString(parts[3]); err != nil || len(secret) != secretBytes {
@@ -89,7 +90,8 @@ func (a *Authenticator) byToken(ctx context.Context) (Identity, int, error) {
 	if cluster != a.Cluster {
 		return Identity{}, 0, fmt.Errorf("cannot use token: %w: it belongs to cluster %q, this is %q", ErrIdentity, cluster, a.Cluster)
 	}
-	hash, known := TokenHash(text), ident.Token{}
+	hash := TokenHash(text)
+	known := ident.Token{}
 	if a.Tokens != nil {
 		known, _ = a.Tokens.Token(name)
 	}

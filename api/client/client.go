@@ -68,7 +68,8 @@ func New(cfg Config) (*Client, error) {
 	if len(cfg.Servers) == 0 {
 		return nil, errors.New("cannot make a client without a server")
 	}
-	tlsConfig, bearer := cfg.TLS, auth.Bearer("")
+	tlsConfig := cfg.TLS
+	bearer := auth.Bearer("")
 	if tlsConfig == nil {
 		var err error
 		if tlsConfig, bearer, _, err = auth.ClientFrom(cfg.TLSDir); err != nil {
@@ -138,7 +139,8 @@ func (c *Client) Report(ctx context.Context, signals ...*pb.Signal) ([]*pb.Verdi
 			if len(again) == 0 {
 				return out, nil
 			}
-			left, last = again, errors.New("signals are still to be sent again")
+			left = again
+			last = errors.New("signals are still to be sent again")
 		case status.Code(err) != codes.Unavailable && ctx.Err() == nil:
 			return nil, err
 		default:
@@ -262,7 +264,9 @@ func (a *Attack) send(ctx context.Context, s *pb.Signal, kind pb.SignalKind) (*p
 	defer a.mu.Unlock()
 	a.seq++
 	s = proto.CloneOf(s)
-	s.AttackId, s.Seq, s.Kind = a.id, a.seq, kind
+	s.AttackId = a.id
+	s.Seq = a.seq
+	s.Kind = kind
 	verdicts, err := a.client.Report(ctx, s)
 	if len(verdicts) == 0 {
 		return nil, err

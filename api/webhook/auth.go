@@ -56,7 +56,8 @@ func newSecret(p Proof, text string) (*secret, error) {
 	if len(text) < MinSecret {
 		return nil, fmt.Errorf("cannot use the secret: it has %d bytes; at least %d keep it from being guessed", len(text), MinSecret)
 	}
-	s.key, s.token = []byte(text), sha256.Sum256([]byte(text))
+	s.key = []byte(text)
+	s.token = sha256.Sum256([]byte(text))
 	return s, nil
 }
 
@@ -145,7 +146,8 @@ func (s *secret) claim(p *proof, now time.Time) error {
 	}
 	// A time may lie ahead by a window, and is good for another one; the order of arrival is that of forgetting.
 	r := &remembered{sum: p.sum, until: now.Add(2 * Window)}
-	s.seen[p.sum], s.order = r, append(s.order, r)
+	s.seen[p.sum] = r
+	s.order = append(s.order, r)
 	return nil
 }
 
@@ -179,7 +181,8 @@ func (b *bucket) take(now time.Time) (wait time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if d := now.Sub(b.at); d > 0 {
-		b.left, b.at = math.Min(b.burst, b.left+d.Seconds()*b.rate), now
+		b.left = math.Min(b.burst, b.left+d.Seconds()*b.rate)
+		b.at = now
 	}
 	if b.left < 1 {
 		return max(time.Duration((1-b.left)/b.rate*float64(time.Second)), time.Millisecond)

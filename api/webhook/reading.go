@@ -91,11 +91,15 @@ func (r *reading) describe(s *pb.Signal) {
 	}
 	s.Vector = r.vector()
 	s.Protocols = r.protocols()
-	s.SourcePorts, s.DestinationPorts, s.PacketLengths = r.ranges(fieldSourcePorts), r.ranges(fieldPorts), r.ranges(fieldLengths)
+	s.SourcePorts = r.ranges(fieldSourcePorts)
+	s.DestinationPorts = r.ranges(fieldPorts)
+	s.PacketLengths = r.ranges(fieldLengths)
 	s.SourcePrefixes = r.prefixes(fieldSources, decide.MaxSourcePrefixes)
 	r.narrow(s)
 	r.analysis(s)
-	s.BitsPerSecond, s.PacketsPerSecond, s.Confidence = r.rate(fieldBits), r.rate(fieldPackets), r.confidence()
+	s.BitsPerSecond = r.rate(fieldBits)
+	s.PacketsPerSecond = r.rate(fieldPackets)
+	s.Confidence = r.confidence()
 	if at, ok := r.detected(); ok {
 		s.DetectedAt = timestamppb.New(at)
 	}

@@ -182,7 +182,8 @@ func (h *Handler) say(ctx context.Context, one *hook, things []thing, verdicts [
 			problem = v.GetText()
 		}
 		if problem != "" {
-			first, count = cmp.Or(first, problem), count+1
+			first = cmp.Or(first, problem)
+			count++
 		}
 	}
 	if count > 0 {

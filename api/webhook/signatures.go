@@ -41,7 +41,8 @@ func (r *reading) analysis(s *pb.Signal) {
 	if doubt != "" {
 		r.skip(fieldSignatures, "it may be meant as one match", doubt)
 	}
-	s.BaselineBitsPerSecond, s.BaselinePacketsPerSecond = r.rate(fieldBaselineBits), r.rate(fieldBaselinePackets)
+	s.BaselineBitsPerSecond = r.rate(fieldBaselineBits)
+	s.BaselinePacketsPerSecond = r.rate(fieldBaselinePackets)
 	line := strings.Join(strings.FieldsFunc(r.text(fieldExplanation), unicode.IsControl), " ")
 	s.Explanation = strings.ToValidUTF8(line[:min(len(line), attack.MaxExplanation)], "")
 }

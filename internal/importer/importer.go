@@ -119,7 +119,10 @@ func (c *Collection) Refuse(place, format string, args ...any) {
 
 // Narrow reports whether a subnet is no wider than /v4, or /v6 if it is IPv6.
 func Narrow(p netip.Prefix, v4, v6 int) bool {
-	return p.Addr().Is4() && p.Bits() >= v4 || p.Addr().Is6() && p.Bits() >= v6
+	if p.Addr().Is4() {
+		return p.Bits() >= v4
+	}
+	return p.Addr().Is6() && p.Bits() >= v6
 }
 
 // LinkSized reports whether a subnet has room for two hosts only: a /30, /31, /126 or /127.
@@ -224,7 +227,8 @@ func (c *Collection) Documents(known []*pb.Document) *Result {
 		case c.LinksOnly && old != nil:
 			if more := extended(old, n); !proto.Equal(old, more) {
 				customers = append(customers, &pb.Document{Document: &pb.Document_Customer{Customer: more}})
-				out.Customers, out.Links = out.Customers+1, out.Links+len(n.GetLinks())
+				out.Customers = out.Customers + 1
+				out.Links = out.Links + len(n.GetLinks())
 			}
 			continue
 		case len(n.GetOfficial())+len(n.GetLinks()) == 0:
@@ -248,7 +252,9 @@ func (c *Collection) Documents(known []*pb.Document) *Result {
 		c.check(n)
 		written["Customer/"+id] = true
 		customers = append(customers, &pb.Document{Document: &pb.Document_Customer{Customer: n}})
-		out.Customers, out.Official, out.Links = out.Customers+1, out.Official+len(n.GetOfficial()), out.Links+len(n.GetLinks())
+		out.Customers = out.Customers + 1
+		out.Official = out.Official + len(n.GetOfficial())
+		out.Links = out.Links + len(n.GetLinks())
 	}
 	c.keepBlocks(known, customers)
 	for _, b := range c.protected(known) {
@@ -261,7 +267,8 @@ func (c *Collection) Documents(known []*pb.Document) *Result {
 		ref := &pb.DocumentRef{Kind: "Customer", Name: d.GetCustomer().GetId()}
 		ours := slices.Contains(d.GetCustomer().GetTags(), Mark(c.name))
 		if b := d.GetProtectedBlock(); b != nil {
-			ref, ours = &pb.DocumentRef{Kind: "ProtectedBlock", Name: b.GetName()}, c.wrote(b)
+			ref = &pb.DocumentRef{Kind: "ProtectedBlock", Name: b.GetName()}
+			ours = c.wrote(b)
 		}
 		if ours && !written[ref.GetKind()+"/"+ref.GetName()] {
 			out.Gone = append(out.Gone, ref)

@@ -18,7 +18,8 @@ func (c *Collection) place() {
 	}
 	all := slices.SortedFunc(maps.Keys(c.links), netip.Prefix.Compare)
 	for i := 0; i < len(all); {
-		p, l := all[i], c.links[all[i]]
+		p := all[i]
+		l := c.links[all[i]]
 		i++
 		end := i // of the links inside p
 		others := map[string]bool{}

@@ -83,7 +83,8 @@ func write(dir string, overwrite bool, files []file) error {
 		if err != nil {
 			return fmt.Errorf("cannot write %q: %w", path, err)
 		}
-		staged, paths = append(staged, tmp.Name()), append(paths, path)
+		staged = append(staged, tmp.Name())
+		paths = append(paths, path)
 		if err := errors.Join(f.stage(tmp, path), tmp.Close()); err != nil {
 			return fmt.Errorf("cannot write %q: %w", path, err)
 		}

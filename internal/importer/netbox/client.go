@@ -49,14 +49,16 @@ func New(address, token string) (*Client, error) {
 		address = "https://" + address
 	}
 	base, err := url.Parse(address)
-	if err != nil || base.Host == "" || base.Scheme != "https" && base.Scheme != "http" {
+	validScheme := err == nil && (base.Scheme == "https" || base.Scheme == "http")
+	if !validScheme || base.Host == "" {
 		return nil, fmt.Errorf("%q is not the address of a NetBox; write https://netbox.example.net", address)
 	}
 	if base.User != nil {
 		return nil, errors.New("the address has a password in it, which others can read in the list of processes; give a token by --token-file")
 	}
 	base.Path = strings.TrimSuffix(strings.TrimSuffix(base.Path, "/"), "/api")
-	base.RawQuery, base.Fragment = "", ""
+	base.RawQuery = ""
+	base.Fragment = ""
 	transport := &http.Transport{ForceAttemptHTTP2: true, TLSHandshakeTimeout: 10 * time.Second, ResponseHeaderTimeout: 2 * time.Minute} // without a proxy: no other host hears of the request
 	c := &Client{base: base, token: authorization(token), Pause: time.Second, http: &http.Client{Transport: transport, Timeout: 5 * time.Minute}}
 	c.http.CheckRedirect = func(r *http.Request, via []*http.Request) error {
@@ -106,7 +108,8 @@ func list[T object](ctx context.Context, c *Client, path string) ([]T, error) {
 		now, err := pass[T](ctx, c, path, digest)
 		switch {
 		case errors.Is(err, errIncomplete), errors.Is(err, errSurplus):
-			unlike, before = err, nil
+			unlike = err
+			before = nil
 		case err != nil:
 			return nil, err
 		case bytes.Equal(before, digest.Sum(nil)):
@@ -129,7 +132,10 @@ var (
 // pass reads a list once, and writes its objects to the digest.
 func pass[T object](ctx context.Context, c *Client, path string, digest hash.Hash) ([]T, error) {
 	query := url.Values{"limit": {strconv.Itoa(pageSize)}, "ordering": {"id"}}.Encode()
-	out, seen, asked, kept := []T{}, map[int64]bool{}, map[[sha256.Size]byte]bool{}, 0
+	out := []T{}
+	seen := map[int64]bool{}
+	asked := map[[sha256.Size]byte]bool{}
+	kept := 0
 	for {
 		asked[sha256.Sum256([]byte(query))] = true
 		var p page[T]
@@ -182,7 +188,8 @@ func (c *Client) get(ctx context.Context, path, query string, out any) error {
 	pause := c.Pause
 	for i := 1; ; i++ {
 		again, err := c.try(ctx, path, query, out)
-		if err == nil || !again || i == attempts || ctx.Err() != nil {
+		giveUp := !again || i == attempts
+		if err == nil || giveUp || ctx.Err() != nil {
 			return err
 		}
 		t := time.NewTimer(pause)
@@ -199,7 +206,8 @@ func (c *Client) get(ctx context.Context, path, query string, out any) error {
 // try sends one request, and says whether another one may help.
 func (c *Client) try(ctx context.Context, path, query string, out any) (again bool, err error) {
 	u := *c.base
-	u.Path, u.RawQuery = u.Path+"/api/"+path+"/", query
+	u.Path = u.Path + "/api/" + path + "/"
+	u.RawQuery = query
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
 	if err != nil {
 		return false, fmt.Errorf("cannot ask NetBox: %w", err)

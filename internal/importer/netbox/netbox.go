@@ -52,7 +52,8 @@ func ParseSelector(text string) (Selector, error) {
 	for part := range strings.SplitSeq(text, ",") {
 		key, value, ok := strings.Cut(strings.TrimSpace(part), "=")
 		known := []string{"role", "tag", "status", "vrf", "group", "tenant"}
-		if !ok || value == "" || !slices.Contains(known, key) && !strings.HasPrefix(key, "cf.") {
+		validKey := slices.Contains(known, key) || strings.HasPrefix(key, "cf.")
+		if !ok || value == "" || !validKey {
 			return nil, &spelling.Error{Problem: fmt.Sprintf("%q selects nothing", part), Fix: "write role=customer, or " + strings.Join(known[1:], ", ") + " or cf.NAME in place of role"}
 		}
 		out[key] = value
@@ -235,7 +236,8 @@ func Read(ctx context.Context, c *Client, source string, choice Choice) (*import
 			r.Refuse("tenant "+t.Name, "its slug %q cannot be the id of a customer; shorten it to 64 letters, digits, dashes and underscores, a letter or digit first", t.Slug)
 			continue
 		}
-		r.ids[t.Slug], byID[t.Slug] = t.Slug, t
+		r.ids[t.Slug] = t.Slug
+		byID[t.Slug] = t
 	}
 	ends := r.ends(addresses)
 	for _, p := range prefixes {
@@ -337,12 +339,13 @@ func (r *reader) prefix(o prefix) {
 	if o.Role != nil {
 		role = o.Role.Slug
 	}
+	privateInVRF := !r.global(o.common) && p.Addr().IsPrivate()
 	switch {
 	case selected(r.choice.Links, o.common, own) && (o.Status.Value == "container" || !importer.Narrow(p, 24, 48)):
 		r.Block(p) // links are taken from it
 	case selected(r.choice.Links, o.common, own):
 		r.Link(customer, p, &pb.Link{}, place)
-	case importer.LinkSized(p) && !selected(r.choice.Official, o.common, own) && (r.global(o.common) || !p.Addr().IsPrivate()):
+	case importer.LinkSized(p) && !selected(r.choice.Official, o.common, own) && !privateInVRF:
 		r.Link(customer, p, &pb.Link{}, place) // whatever its role: there is room for two routers only
 		r.narrow[role]++
 		if customer != "" {
@@ -399,8 +402,10 @@ func (r *reader) ends(all []address) []end {
 		o := &all[i]
 		if p, ok := r.parse(o.Address, "address "+o.Address); ok && !p.IsSingleIP() {
 			r.addresses[p.Masked()]++
-			// A virtual machine may be a router, too; its wider subnets are those of servers.
-			if o.Type == "dcim.interface" && importer.Narrow(p, 29, 64) || o.Type == "virtualization.vminterface" && importer.Narrow(p, 30, 126) {
+			onDevice := o.Type == "dcim.interface" && importer.Narrow(p, 29, 64)
+			// A virtual machine may also be a router, but its wider subnets are server networks.
+			onVirtualMachine := o.Type == "virtualization.vminterface" && importer.Narrow(p, 30, 126)
+			if onDevice || onVirtualMachine {
 				ends = append(ends, end{p, o})
 				r.devices[p.Masked()] = append(r.devices[p.Masked()], o.device())
 			}
@@ -414,9 +419,12 @@ func (r *reader) ends(all []address) []end {
 // with its router in it: inside official space it is a link only if it is no wider than links are and NetBox knows at most two addresses there.
 func (r *reader) interfaces(ends []end) {
 	for _, e := range ends {
-		subnet, l, place := e.Masked(), &pb.Link{}, "address "+e.Address
+		subnet := e.Masked()
+		l := &pb.Link{}
+		place := "address " + e.Address
 		if e.Assigned != nil {
-			l.Pe, l.Interface = e.device(), e.Assigned.Name
+			l.Pe = e.device()
+			l.Interface = e.Assigned.Name
 			place += fmt.Sprintf(" of %s %s", l.GetPe(), l.GetInterface())
 		}
 		around, owner, inside := r.official.LookupPrefixLPM(subnet)

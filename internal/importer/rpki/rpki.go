@@ -134,8 +134,9 @@ func decode(in *io.LimitedReader, f func(netip.Prefix, uint32) error) error {
 	for depth := 0; ; {
 		in.N = maxValue
 		token, err := d.Token()
+		atEnd := errors.Is(err, io.EOF) && depth == 0
 		switch {
-		case err != nil && n > 0 && errors.Is(err, io.EOF) && depth == 0:
+		case atEnd && n > 0:
 			return nil
 		case depth > maxDepth:
 			return fmt.Errorf("this is no list of VRPs: it is nested more than %d levels deep", maxDepth)

@@ -45,16 +45,21 @@ func (c *content) add(text string) {
 		c.lengths++
 		return
 	}
-	address, subnet, small := false, false, true
+	address := false
+	subnet := false
+	small := true
 	for word := range strings.FieldsFuncSeq(text, func(c rune) bool { return !strings.ContainsRune("0123456789abcdefABCDEF.:/", c) }) {
 		host, _, slash := strings.Cut(word, "/")
-		subnet = subnet || address && (host == "" || strings.HasPrefix(host, "255."))
+		maskFollowsAddress := address && (host == "" || strings.HasPrefix(host, "255."))
+		subnet = subnet || maskFollowsAddress
 		if !strings.ContainsAny(host, ".:") {
 			continue
 		}
 		if _, err := netip.ParseAddr(host); err == nil {
 			p, _ := netip.ParsePrefix(word) // an invalid one is not narrow
-			address, subnet, small = true, subnet || slash, small && importer.Narrow(p, 29, 64)
+			address = true
+			subnet = subnet || slash
+			small = small && importer.Narrow(p, 29, 64)
 		}
 	}
 	if address {
@@ -93,12 +98,18 @@ func (t table) has(f Field) bool {
 func (t *table) refine(mapped map[string]Field) {
 	t.content = t.survey()
 	anyAddress := slices.ContainsFunc(t.columns, func(c column) bool { return t.content[c.index].addresses > 0 })
-	t.columns = slices.DeleteFunc(t.columns, func(c column) bool { // postal addresses
+	// Drop columns of postal addresses, which are titled "Address" but hold no IP address.
+	t.columns = slices.DeleteFunc(t.columns, func(c column) bool {
 		title := flat(at(t.rows[t.row], c.index).text)
-		return anyAddress && !c.sure && t.content[c.index].addresses == 0 && slices.Contains([]string{"address", "addresses", "adressen"}, title)
+		addressTitle := slices.Contains([]string{"address", "addresses", "adressen"}, title)
+		looksPostal := addressTitle && t.content[c.index].addresses == 0
+		return anyAddress && !c.sure && looksPostal
 	})
 	for n, c := range t.columns {
-		if has := t.content[c.index]; c.field == Official && anyAddress && has.filled > 0 && has.lengths == has.filled { // such as "CIDR"
+		// A column with a title such as "CIDR" may hold only the prefix lengths.
+		has := t.content[c.index]
+		onlyLengths := has.filled > 0 && has.lengths == has.filled
+		if c.field == Official && anyAddress && onlyLengths {
 			t.columns[n].field = Mask
 		}
 	}
@@ -125,7 +136,8 @@ func (t table) lengthColumn(row []cell, address string) *column {
 			continue
 		}
 		p, err := spelling.Prefix(address + " " + at(row, i).text)
-		if t.fieldAt(i-1) == Official || err == nil && p == p.Masked() && !p.IsSingleIP() {
+		startsSubnet := err == nil && p == p.Masked() && !p.IsSingleIP()
+		if t.fieldAt(i-1) == Official || startsSubnet {
 			return &column{index: i, title: at(t.rows[t.row], i).text}
 		}
 	}

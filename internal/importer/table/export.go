@@ -72,18 +72,25 @@ func (t *table) detectExport() {
 		}
 		return -1
 	}
-	t.role, t.vrf, t.status = unread("role", "earole", "rolle"), -1, -1
+	t.role = unread("role", "earole", "rolle")
+	t.vrf = -1
+	t.status = -1
 	certain := t.ipam || t.has(Official) && titled("tenant", "utilization", "mastersubnet", "networkview") >= 0
 	owner := slices.IndexFunc(t.columns, func(c column) bool { return c.field == Name && (c.sure || flat(c.title) != "name") })
 	prefixFirst := slices.ContainsFunc(t.columns[:max(owner, 0)], func(c column) bool { return c.field == Official })
-	if id := titled("id"); !t.has(Name) && !t.has(Link) && (certain || min(t.role, unread("vrf"), unread("status")) >= 0) && t.numbersRows(id) {
-		t.columns = slices.DeleteFunc(t.columns, func(c column) bool { return c.index == id && !c.sure }) // exported without the tenant
+	id := titled("id")
+	lacksNameAndLink := !t.has(Name) && !t.has(Link)
+	looksLikeExport := certain || min(t.role, unread("vrf"), unread("status")) >= 0
+	if lacksNameAndLink && looksLikeExport && t.numbersRows(id) {
+		// The export lacks the tenant column, and its ID column identifies prefixes, not customers.
+		t.columns = slices.DeleteFunc(t.columns, func(c column) bool { return c.index == id && !c.sure })
 	}
 	if t.ipam = certain || prefixFirst && !t.has(Link); !t.ipam {
 		return
 	}
 	if certain {
-		t.vrf, t.status = unread("vrf"), unread("status")
+		t.vrf = unread("vrf")
+		t.status = unread("status")
 	}
 	if owner >= 0 {
 		t.dropPrefixColumns(t.columns[owner].index, certain, prefixFirst)
@@ -97,7 +104,8 @@ func (t *table) dropPrefixColumns(names int, certain, prefixFirst bool) {
 		case c.sure:
 			return false
 		case title == "id":
-			return t.numbersRows(c.index) && (certain && prefixFirst || t.repeats(names))
+			prefixExport := certain && prefixFirst
+			return t.numbersRows(c.index) && (prefixExport || t.repeats(names))
 		case title == "parent":
 			return t.content[c.index].addresses > 0
 		default:
@@ -129,7 +137,9 @@ func (t table) repeats(index int) bool {
 
 // classify adds a prefix from a column of official space. Such a column may hold links too, and in an export prefixes of no customer.
 func (r *reader) classify(t table, row []cell, c *column, id string, p netip.Prefix, l *pb.Link, place string) {
-	role, vrf, status := at(row, t.role).text, at(row, t.vrf).text, strings.ToLower(at(row, t.status).text)
+	role := at(row, t.role).text
+	vrf := at(row, t.vrf).text
+	status := strings.ToLower(at(row, t.status).text)
 	inVRF := !isNothing(vrf) && !strings.EqualFold(vrf, "global") && !strings.EqualFold(vrf, "default")
 	if inVRF {
 		id = ""
@@ -137,11 +147,13 @@ func (r *reader) classify(t table, row []cell, c *column, id string, p netip.Pre
 	_, beside := t.get(row, Link)
 	stated := strings.HasPrefix(flat(c.title), "official") || beside != nil
 	byRole := !stated && isLinkRole(role, p)
+	privateInVRF := inVRF && p.Addr().IsPrivate()
+	bySize := !stated && importer.LinkSized(p) && !privateInVRF
 	switch {
 	case byRole && (status == "container" || !importer.Narrow(p, 24, 48)):
 		r.Block(p)
 		r.Doubt(place, "%s has the role %q and is protected as a pool of links", p, role)
-	case byRole, !stated && importer.LinkSized(p) && (!inVRF || !p.Addr().IsPrivate()):
+	case byRole, bySize:
 		r.Link(id, p, l, place)
 		r.Doubt(place, "%s is taken for a link by its size or role; if it is an official prefix, put it in a column titled Official", p)
 	case inVRF:
@@ -151,7 +163,8 @@ func (r *reader) classify(t table, row []cell, c *column, id string, p netip.Pre
 	case slices.Contains([]string{"container", "reserved", "deprecated"}, status):
 		r.leave(p, "with the status "+status)
 	default:
-		if importer.LinkSized(p) || !stated && importer.Narrow(p, 29, 64) && !p.IsSingleIP() {
+		smallSubnet := importer.Narrow(p, 29, 64) && !p.IsSingleIP()
+		if importer.LinkSized(p) || !stated && smallSubnet {
 			r.Doubt(place, "%s is as small as a link and is taken for an official prefix; if it is a link, put it in a column titled Link", p)
 		}
 		r.Official(id, p, place)

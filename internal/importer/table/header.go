@@ -159,7 +159,8 @@ func readHeader(row, above []cell, mapped map[string]Field) []column {
 			group = over
 		}
 		if own == "" { // the name stands in a cell over both rows
-			own, group = over, ""
+			own = over
+			group = ""
 		}
 		title := strings.TrimSpace(group + " " + own)
 		f, ok := fieldOf(title, letters(i), mapped)
@@ -204,7 +205,8 @@ func fieldOf(title, letter string, mapped map[string]Field) (Field, bool) {
 	}
 	name, bare := flat(title), flat(decoration().ReplaceAllString(width.Fold.String(title), ""))
 	for _, f := range Fields() {
-		if slices.Contains(f.Names, name) || slices.Contains(f.Names, bare) && (f.Field == Name || f.Field == ID || f.Field == Capacity) {
+		allowsAffix := f.Field == Name || f.Field == ID || f.Field == Capacity
+		if slices.Contains(f.Names, name) || allowsAffix && slices.Contains(f.Names, bare) {
 			return f.Field, true
 		}
 	}

@@ -25,7 +25,8 @@ func overLimit(limit int, what string) error {
 type usage struct{ rows, cells, text, longest int }
 
 func (u *usage) count(c cell) {
-	u.text, u.longest = u.text+len(c.text), max(u.longest, len(c.text))
+	u.text = u.text + len(c.text)
+	u.longest = max(u.longest, len(c.text))
 }
 
 func (u *usage) err() error {
@@ -51,7 +52,8 @@ func (u *usage) put(rows [][]cell, index int, row []cell) ([][]cell, error) {
 		return nil, overLimit(maxColumns, "columns")
 	}
 	gap := max(index-len(rows), 0)
-	u.rows, u.cells = u.rows+1, u.cells+gap+len(row)
+	u.rows = u.rows + 1
+	u.cells = u.cells + gap + len(row)
 	for _, c := range row {
 		u.count(c)
 	}

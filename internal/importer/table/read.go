@@ -56,9 +56,12 @@ func read(data []byte, mapped map[string]Field) (sheets []sheet, legacy bool, er
 
 // readText splits a text into cells by the separator that finds a header.
 func readText(text string, mapped map[string]Field) ([][]cell, error) {
-	separators, skipped := []rune{';', '\t', ',', '|'}, 0
+	separators := []rune{';', '\t', ',', '|'}
+	skipped := 0
 	if first, rest, _ := strings.Cut(text, "\n"); strings.HasPrefix(strings.ToLower(first), "sep=") && len(first) > 4 { // for Excel
-		separators, text, skipped = []rune(first[4:])[:1], rest, 1
+		separators = []rune(first[4:])[:1]
+		text = rest
+		skipped = 1
 	}
 	best, most := separators[0], -1
 	for _, sep := range separators {
@@ -82,7 +85,9 @@ func readText(text string, mapped map[string]Field) ([][]cell, error) {
 func split(text string, sep rune, skipped, limit int) ([][]cell, error) {
 	in := &io.LimitedReader{R: strings.NewReader(text)}
 	r := csv.NewReader(in)
-	r.Comma, r.FieldsPerRecord, r.ReuseRecord = sep, -1, true
+	r.Comma = sep
+	r.FieldsPerRecord = -1
+	r.ReuseRecord = true
 	var rows [][]cell
 	var used usage
 	inside := 0 // line breaks in cells so far
@@ -100,7 +105,8 @@ func split(text string, sep rune, skipped, limit int) ([][]cell, error) {
 			break
 		}
 		line, _ := r.FieldPos(0)
-		index, width := line-inside+skipped-1, 0
+		index := line - inside + skipped - 1
+		width := 0
 		for i, f := range fields {
 			if f == "" {
 				continue

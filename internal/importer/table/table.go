@@ -44,7 +44,9 @@ func Read(source string, data []byte, mapped map[string]Field) (*importer.Collec
 	}
 	for _, t := range slices.Concat(r.tables, r.unread) {
 		for _, c := range t.columns {
-			found[flat(c.title)], found[flat(at(t.rows[t.row], c.index).text)], found[letters(c.index)] = true, true, true
+			found[flat(c.title)] = true
+			found[flat(at(t.rows[t.row], c.index).text)] = true
+			found[letters(c.index)] = true
 		}
 	}
 	for _, t := range r.tables {
@@ -88,7 +90,8 @@ func (r *reader) addSheet(s sheet, mapped map[string]Field) {
 	named := false // one table of an export may lack the customer, and still have links
 	for n := range all {
 		all[n].refine(mapped)
-		named = named || all[n].has(ID) || all[n].has(Name) || all[n].has(Link)
+		identifiesCustomer := all[n].has(ID) || all[n].has(Name)
+		named = named || identifiesCustomer || all[n].has(Link)
 	}
 	for _, t := range all {
 		if named && len(t.columns) > 1 {
@@ -284,7 +287,8 @@ func (r *reader) table(t table) {
 	unsure := slices.ContainsFunc(t.columns, func(c column) bool {
 		return c.field == Official && !c.sure && !strings.HasPrefix(flat(c.title), "official")
 	})
-	if unsure && !t.has(Link) && (t.has(PE) || t.has(Interface)) {
+	hasRouterColumn := t.has(PE) || t.has(Interface)
+	if unsure && !t.has(Link) && hasRouterColumn {
 		r.Refuse(t.cellPlace(t.row, nil), "there is a column for a router or an interface, and none for links; if the prefixes are links, name their column Link, else name it Official")
 		return
 	}
@@ -302,7 +306,8 @@ func (r *reader) table(t table) {
 		if id == "" && official == nil && link == nil {
 			return
 		}
-		if id == "" && last != "" && lastRow == i-1 && !t.ipam {
+		followsCustomerRow := last != "" && lastRow == i-1
+		if id == "" && followsCustomerRow && !t.ipam {
 			id = last
 			r.Doubt(t.cellPlace(i, nil), "names no customer, and is taken for one more row of %s", id)
 		}
@@ -317,13 +322,15 @@ func (r *reader) table(t table) {
 
 // skip reports whether a row is a repeated header, a note or a folder of phpIPAM.
 func (r *reader) skip(t table, i int, hasPrefix bool) bool {
-	row, filled := t.rows[i], 0
+	row := t.rows[i]
+	filled := 0
 	for _, c := range row {
 		if c.text != "" {
 			filled++
 		}
 	}
-	if filled == 1 && !hasPrefix && (t.has(Official) || t.has(Link)) {
+	hasPrefixColumn := t.has(Official) || t.has(Link)
+	if filled == 1 && !hasPrefix && hasPrefixColumn {
 		r.Doubt(t.cellPlace(i, nil), "taken for a note: %q", spelling.Short(row[len(row)-1].text))
 		return true
 	}
@@ -496,7 +503,8 @@ func (r *reader) prefixes(value cell, mask string, f Field, place string) []neti
 			}
 			bare := !strings.ContainsAny(s, "/ ")
 			if bare && mask != "" {
-				s, bare = s+" "+mask, false
+				s = s + " " + mask
+				bare = false
 			}
 			if r.Full() {
 				return nil
@@ -506,11 +514,13 @@ func (r *reader) prefixes(value cell, mask string, f Field, place string) []neti
 				r.Refuse(place, "%v%s", err, asNumber(s))
 				continue
 			}
+			looksLikeIPv4Network := p.Addr().Is4() && p.Addr().As4()[3] == 0
+			needsIPv6Length := p.Addr().Is6() && (f == Link || strings.HasSuffix(s, "::"))
 			switch {
 			case bare && f == Link && !p.Addr().Is6():
 				r.Refuse(place, "link %s has no length, so that its other end is not known; write the subnet, such as %s/30", s, netip.PrefixFrom(p.Addr(), 30).Masked().Addr())
 				continue
-			case bare && p.Addr().Is4() && p.Addr().As4()[3] == 0, bare && p.Addr().Is6() && (f == Link || strings.HasSuffix(s, "::")):
+			case bare && looksLikeIPv4Network, bare && needsIPv6Length:
 				r.Refuse(place, "%s has no length; write it behind a slash, such as %s", s, map[bool]string{true: s + "/24", false: s + "/64"}[p.Addr().Is4()])
 				continue
 			case p != p.Masked() && f == Official:
@@ -527,8 +537,9 @@ func apart(text string) []string {
 	var out []string
 	for _, word := range strings.Fields(text) {
 		n := len(out)
+		isMask := n > 0 && strings.HasPrefix(word, "255.") && !strings.ContainsAny(out[n-1], "/ ")
 		switch {
-		case n > 0 && (strings.HasPrefix(word, "/") || strings.HasPrefix(word, "255.") && !strings.ContainsAny(out[n-1], "/ ")):
+		case isMask, n > 0 && strings.HasPrefix(word, "/"):
 			out[n-1] += " " + word
 		case n > 0 && (word == "-" || strings.HasSuffix(out[n-1], "-")):
 			out[n-1] += word

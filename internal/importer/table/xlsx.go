@@ -98,7 +98,8 @@ type (
 
 // UnmarshalXML implements xml.Unmarshaler for one more cell of a row. Empty cells are not kept.
 func (row *cellsXML) UnmarshalXML(d *xml.Decoder, start xml.StartElement) error {
-	c, ok := cellXML{column: row.next}, true
+	c := cellXML{column: row.next}
+	ok := true
 	if err := d.DecodeElement(&c, &start); err != nil {
 		return err
 	}
@@ -269,7 +270,8 @@ var words = spelling.Pattern(`"[^"]*"|\\.|_.|\*.|\[[^\]]*\]`)
 // styleOf reads a number format. Those below 164 have no code in the file (section 18.8.30).
 func styleOf(id int, code string) style {
 	if code == "" {
-		return style{date: id >= 14 && id <= 22 || id >= 27 && id <= 36 || id >= 45 && id <= 47 || id >= 50 && id <= 58}
+		between := func(low, high int) bool { return id >= low && id <= high }
+		return style{date: between(14, 22) || between(27, 36) || between(45, 47) || between(50, 58)}
 	}
 	code = words().ReplaceAllString(code, "")
 	if code != "" && strings.Trim(code, "0") == "" {
@@ -311,7 +313,8 @@ func (b *book) sheet(name string) ([][]cell, error) {
 		from, to, _ := strings.Cut(m.Range, ":")
 		column, first, ok := place(from)
 		_, last, good := place(to)
-		if ok && good && first <= last && first < len(rows) && at(rows[first], column).text != "" {
+		validRange := ok && good && first <= last
+		if validRange && first < len(rows) && at(rows[first], column).text != "" {
 			b.spread(rows[first:min(last+1, len(rows))], column)
 		}
 	}

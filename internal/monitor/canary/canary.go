@@ -94,7 +94,9 @@ func (t *Monitor) ended(m *policy.Mitigation, session *wanted.SessionStatus, bef
 		return false
 	}
 	changed := session.Since.After(was.since.Add(slack))
-	if (was.up && (!up || changed) || !up && changed) && !session.EndedInOrder { // the last: it came up and ended between two looks
+	wentDown := was.up && (!up || changed)
+	flappedBetweenPolls := !up && changed
+	if (wentDown || flappedBetweenPolls) && !session.EndedInOrder {
 		return true
 	}
 	t.seen[m.ID] = trial{m.Canary.Router, up, session.Since}

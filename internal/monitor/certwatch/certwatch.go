@@ -163,7 +163,9 @@ func (w *Watcher) Accepted(c auth.Certificate) (closed func()) {
 			w.log.Warn("a certificate in use expires soon", "identity", c.Identity, "serial", c.Serial, "expires", c.Expires)
 		}
 	}
-	u.Certificate, u.Last, w.changed = c, now, true
+	u.Certificate = c
+	u.Last = now
+	w.changed = true
 	u.open++
 	return func() {
 		w.mu.Lock()
@@ -181,7 +183,8 @@ func (w *Watcher) Refused(c auth.Certificate, from string, why error) {
 	if !known && len(w.refused) >= maxTracked {
 		return
 	}
-	r.last, r.revoked = now, errors.Is(why, auth.ErrRevoked) || w.Revoked(c)
+	r.last = now
+	r.revoked = errors.Is(why, auth.ErrRevoked) || w.Revoked(c)
 	r.Warning = Warning{Identity: c.Identity, Refused: true, Revoked: r.revoked, Urgent: !r.revoked && (hasRole(c, auth.Detector) || hasRole(c, auth.Member))}
 	if host, _, err := net.SplitHostPort(from); err == nil {
 		from = host

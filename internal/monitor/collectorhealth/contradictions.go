@@ -103,7 +103,8 @@ func (l *customerLine) check(now time.Time, hasRules, hasNested bool) {
 	c := &l.comparison
 	l.sampling.note("", now, findingMemory)
 	carriesAll := l.load != nil && l.load.GetPortsDown() == 0 && !l.port.Congested()
-	canCompare := carriesAll && l.sampled && !hasRules && !hasNested
+	samplesMatchPort := !hasRules && !hasNested
+	canCompare := carriesAll && l.sampled && samplesMatchPort
 	if !canCompare || c.since.IsZero() {
 		*c = comparison{since: now}
 		return

@@ -17,7 +17,10 @@ func (r *Registry) defendedElsewhere(state *policy.State, own *pb.Collector, all
 	former := slices.DeleteFunc(slices.Clone(all), func(other *pb.Collector) bool {
 		otherShard := other.GetDetector() == own.GetDetector() && ShardText(other) != ShardText(own)
 		stale := lasts(other, other.GetInventoryConfirmed(), staleAfter)
-		return !otherShard || stale || r.collectorState(other, r.now()) != working || len(missingAt(other, own)) > 0
+		if !otherShard || stale {
+			return true
+		}
+		return r.collectorState(other, r.now()) != working || len(missingAt(other, own)) > 0
 	})
 	if len(former) == 0 || state == nil {
 		return nil
@@ -34,7 +37,8 @@ func (r *Registry) defendedElsewhere(state *policy.State, own *pb.Collector, all
 			seconds, listed := ownSeconds[c.GetCustomer()] // also those that are leaving it
 			longer := c.GetWatchedSeconds() > seconds+headStart
 			document, exists := state.Customer(inventory.CustomerID(c.GetCustomer()))
-			if !defends || !longer || !exists || partial[document.Circuit.Name] {
+			defendedLonger := defends && longer
+			if !defendedLonger || !exists || partial[document.Circuit.Name] {
 				continue
 			}
 			if listed || ShardOf(own).Has(c.GetCustomer(), document.Circuit.Name) {

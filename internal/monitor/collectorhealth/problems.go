@@ -209,9 +209,13 @@ func usable(e *pb.Exporter) bool { return e.GetState() == OK }
 
 // standsIn reports whether other would start the mitigations that c cannot.
 func (j *judgement) standsIn(other, c *judged) bool {
-	sound := other.GetState() == working && len(other.customers) > 0 && !other.overloaded() && other.GetKafkaProblem() == ""
+	running := other.GetState() == working && len(other.customers) > 0
+	keepsUp := !other.overloaded() && other.GetKafkaProblem() == ""
+	if other == c || !running || !keepsUp {
+		return false
+	}
 	acts := !other.GetObserve() || c.GetObserve()
-	return other != c && sound && acts && other.watchesAllOf(c) && !j.quarantined(other.GetDetector())
+	return acts && other.watchesAllOf(c) && !j.quarantined(other.GetDetector())
 }
 
 // coveredAt reports whether another collector stands in for c at an exporter.

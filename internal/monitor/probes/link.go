@@ -152,8 +152,9 @@ func (l *link) overdue(now time.Time) float64 {
 func (l *link) interval(now time.Time) time.Duration {
 	alert := len(l.pending) > 0 || (!l.lastBad.IsZero() && now.Sub(l.lastBad) < alertFor)
 	c := l.customer
+	needsFullRate := alert || c.limited || now.Sub(c.wantedSince) < eagerFor
 	switch {
-	case c.wanted(now) && (alert || c.limited || now.Sub(c.wantedSince) < eagerFor):
+	case c.wanted(now) && needsFullRate:
 		return fastInterval
 	case c.wanted(now) || alert:
 		return slowInterval

@@ -102,8 +102,9 @@ func (l *link) calibrationProto(now time.Time) *pb.LinkCalibration {
 // inherit takes a calibration of the previous leader, if that is one of this link.
 func (l *link) inherit(c *pb.LinkCalibration, now time.Time) {
 	far := slices.IndexFunc(l.ends, func(a netip.Addr) bool { return a.String() == c.GetFar() })
-	outdated := (l.named && (far > 0 || c.GetAmbiguous())) || (c.GetControlled() && len(l.ends) == 1)
-	if far < 0 || outdated {
+	conflictsWithNamedEnd := l.named && (far > 0 || c.GetAmbiguous())
+	controlRemoved := c.GetControlled() && len(l.ends) == 1
+	if far < 0 || conflictsWithNamedEnd || controlRemoved {
 		return
 	}
 	l.calibrated = &calibration{

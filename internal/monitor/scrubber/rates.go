@@ -46,7 +46,8 @@ func carriers(st *policy.State, a *incident.SignalRecord, of []*policy.Mitigatio
 	}
 	known, _ := st.Attack(a.Source, a.ID)
 	own, ok := st.Mitigation(known.Mitigation)
-	if ok && own.Announced() && own.Diversion.Scrubber == "" && own.Action.Kind == attack.Discard {
+	discarded := ok && own.Announced() && own.Action.Kind == attack.Discard
+	if discarded && own.Diversion.Scrubber == "" {
 		return nil // a discard wins over a scrubber
 	}
 	if slices.Contains(of, own) && own.Diversion.Standby.Code == "" {

@@ -91,7 +91,8 @@ func (w *Watcher) look(ctx context.Context, probes *sync.WaitGroup, now time.Tim
 			w.targets[d.Name] = t
 		}
 		if !t.running && now.Sub(t.started) > d.HealthCheck.Every()-tick/2 {
-			t.running, t.started = true, now
+			t.running = true
+			t.started = now
 			probes.Go(func() { w.probe(ctx, t, d.HealthCheck) })
 		}
 		checks = append(checks, t.check)
@@ -100,7 +101,9 @@ func (w *Watcher) look(ctx context.Context, probes *sync.WaitGroup, now time.Tim
 		return !slices.ContainsFunc(checks, func(c policy.ScrubberCheck) bool { return c.Name == name })
 	})
 	if now.Sub(w.ratedAt) >= time.Second {
-		w.ratedAt, w.rates = now, rates(st, w.deps.Traffic, now.Sub(w.ledFrom) > policy.EscalationFreshness, now)
+		complete := now.Sub(w.ledFrom) > policy.EscalationFreshness
+		w.rates = rates(st, w.deps.Traffic, complete, now)
+		w.ratedAt = now
 	}
 	w.deps.Cluster.ReportScrubbers(checks, w.rates)
 }
@@ -119,9 +122,11 @@ func (w *Watcher) probe(ctx context.Context, t *target, check inventory.HealthCh
 	}
 	c, now := &t.check, time.Now()
 	if c.Count == 0 || (c.Problem == "") != (problem == "") {
-		c.Count, c.Since = 0, now
+		c.Count = 0
+		c.Since = now
 	}
-	c.Problem, c.At = problem, now
+	c.Problem = problem
+	c.At = now
 	if c.Count++; problem != "" && c.Count == policy.FailedChecks {
 		w.deps.Logger.Warn("the health check of a scrubber fails", "scrubber", c.Name, "url", c.URL, "error", problem)
 	}

@@ -21,7 +21,8 @@ func (w *Watcher) askRouters(ctx context.Context, now time.Time) {
 		w.deps.Routers.Ask(ctx, nil)
 		return
 	}
-	st, problems := w.deps.Cluster.State(), make(map[string]string)
+	st := w.deps.Cluster.State()
+	problems := make(map[string]string)
 	addresses := make(map[string]netip.Addr)
 	for r := range st.Routers() {
 		addresses[r.Name] = r.Address

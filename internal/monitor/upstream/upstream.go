@@ -39,7 +39,9 @@ func LoadOf(u *inventory.Upstream, loads []policy.LinkLoad, now time.Time) (load
 		if l.Upstream != u.Name || now.Sub(l.At) > controller.LoadsRemembered {
 			continue
 		}
-		if !known || isFresh(l) && !isFresh(load) || isFresh(l) == isFresh(load) && l.Rate > load.Rate {
+		fresher := isFresh(l) && !isFresh(load)
+		equallyFreshAndHigher := isFresh(l) == isFresh(load) && l.Rate > load.Rate
+		if !known || fresher || equallyFreshAndHigher {
 			load, known = l, true
 		}
 	}

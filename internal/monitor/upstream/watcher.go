@@ -128,7 +128,8 @@ func (w *Watcher) look(ctx context.Context, now time.Time) {
 		return
 	}
 	st := w.deps.Cluster.State()
-	ask, problems := known(st), make(map[string]string)
+	ask := known(st)
+	problems := make(map[string]string)
 	defer func() { w.note(FromFlows, problems) }()
 	if len(ask) == 0 {
 		return
