@@ -1,12 +1,16 @@
-// Package auth says who a caller is and what it may do. It owns the identity (from the URI in a verified client
-// certificate), the role table of every RPC, the belief in forwarded calls, and the TLS configurations that make
-// certificates verified. It does not make certificates (api/auth/pki does) and knows nothing of what an RPC means.
+// Package auth authenticates callers and authorizes their RPCs. It defines identities, the table of
+// the roles that may call each RPC, the rules for trusting forwarded calls, and the TLS
+// configurations that verify certificates. Package api/auth/pki issues the certificates.
 //
-// An identity is the one URI of the form tidegate://CLUSTER/ROLE/NAME (of a customer tidegate://CLUSTER/customer/CUSTOMER/NAME) among the certificate's subject alternative
-// names. The common name, DNS names and addresses say nothing about who somebody is. What a role may call stands in
-// one table, by full method name; a method that is not in the table is denied to everybody.
+// A certificate states its Identity in a single subject alternative name URI of the form
+// tidegate://CLUSTER/ROLE/NAME, or tidegate://CLUSTER/customer/CUSTOMER/NAME for a customer. The
+// common name, DNS names and IP addresses do not affect the identity. A caller may present a bearer
+// token instead of a certificate.
 //
-// Callers are api (interceptors), cmd (TLS configurations) and the demo.
+// The interceptors in package api use an Authenticator to turn each call into a Caller and check it
+// against Table, which denies any method that it does not list. Package node uses Keys to reload
+// its TLS files, and clients use ClientFrom. The REST gateway, the web UI and the webhooks reach
+// the gRPC server in-process through Inside.
 package auth
 
 import (
@@ -22,25 +26,29 @@ import (
 	"github.com/tidegate/tidegate/policy/ident"
 )
 
-// Scheme is the scheme of the URI that names an identity.
+// Scheme is the URI scheme of an identity in a certificate.
 const Scheme = "tidegate"
 
-// MaxName bounds the length of a cluster's and of a principal's name, in octets.
+// MaxName is the maximum length in bytes of a cluster name or a principal name.
 const MaxName = 64
 
-// Role says what kind of caller somebody is.
+// Role is the kind of a caller. It determines which RPCs the caller may use.
 type Role string
 
-// The roles.
+// These are the roles that a caller can have.
 const (
-	Member   Role = "member"   // a node of the cluster
-	Admin    Role = "admin"    // keeps the inventory, and everything that an operator does
+	Member Role = "member" // a node of the cluster
+	// Admin manages the inventory and the cluster, and has all rights of an operator.
+	Admin    Role = "admin"
 	Operator Role = "operator" // starts and ends mitigations
-	Viewer   Role = "viewer"   // looks
+	Viewer   Role = "viewer"   // has read-only access
 	Detector Role = "detector" // reports signals
-	Approver Role = "approver" // looks, and approves or rejects what others asked for
-	Customer Role = "customer" // sees and drives what is its own, and nothing else
-	Router   Role = "router"   // says what it made of the rules that it heard
+	// Approver has read access, and approves or rejects the requests of other users.
+	Approver Role = "approver"
+	// Customer can view and control only its own resources.
+	Customer Role = "customer"
+	// Router reports how a router handled the rules that it received.
+	Router Role = "router"
 )
 
 // AllRoles returns the roles, in a fixed order.
@@ -51,32 +59,36 @@ func AllRoles() []Role {
 // Valid reports whether r is one of AllRoles.
 func (r Role) Valid() bool { return slices.Contains(AllRoles(), r) }
 
-// IsPerson reports whether r is a role of people, who look at pages.
+// IsPerson reports whether r is a role for human users, who can use the web UI.
 func (r Role) IsPerson() bool {
 	return slices.Contains([]Role{Admin, Operator, Viewer, Approver, Customer}, r)
 }
 
-// Identity is who somebody is, inside one cluster.
+// Identity identifies a principal within one cluster.
 type Identity struct {
 	Role Role
-	// Name is the name of the principal; of role customer it is CUSTOMER/NAME: whose it is, and who.
+	// Name is the principal's name. For the role Customer it has the form CUSTOMER/NAME.
 	Name string
-	// Token is the name of the bearer token by which somebody is known; empty for a certificate.
+	// Token is the name of the bearer token that authenticated the principal. It is empty if no
+	// token was used.
 	Token string
-	// Account is the account at the provider of OpenID Connect by which somebody is known. It stays when the name changes.
+	// Account is the OpenID Connect account that authenticated the principal, if any. It stays the
+	// same when Name changes.
 	Account string
 }
 
-// CustomerID returns the customer that somebody of role customer belongs to; empty for every other role.
+// CustomerID returns the customer to which the identity belongs. It is empty unless the role is
+// Customer.
 func (i Identity) CustomerID() ident.CustomerID {
 	id, _ := i.Principal().Scope()
 	return id
 }
 
-// Principal returns the identity as the domain knows it: role/name.
+// Principal returns the identity as an ident.Principal, which has the same format as String.
 func (i Identity) Principal() ident.Principal { return ident.Principal(i.String()) }
 
-// String returns role/name; of a bearer token role/name;token=TOKEN, of an account at the provider role/name;account=ACCOUNT.
+// String formats the identity as "role/name". It appends ";token=TOKEN" for a bearer token, or
+// ";account=ACCOUNT" for an OpenID Connect account.
 func (i Identity) String() string {
 	s := string(i.Role) + "/" + i.Name
 	switch {
@@ -88,21 +100,24 @@ func (i Identity) String() string {
 	return s
 }
 
-// What an identity is known by, where no certificate says it.
+// These parameter names appear in the string form of an identity that was not authenticated by a
+// certificate.
 const (
 	byToken   = "token"
 	byAccount = "account"
 )
 
-// URI returns the identity as it stands in a certificate of the cluster.
+// URI returns the URI that represents the identity in a certificate of the given cluster.
 func (i Identity) URI(cluster string) *url.URL {
 	return &url.URL{Scheme: Scheme, Host: cluster, Path: "/" + i.String()}
 }
 
-// ErrIdentity is wrapped by every error about a certificate or a text that names nobody.
+// ErrIdentity is wrapped by the errors that report a certificate, token or string without a valid
+// identity.
 var ErrIdentity = errors.New("no usable identity")
 
-// ParseIdentity reads role/name, or customer/CUSTOMER/name, as in the metadata of a forwarded call.
+// ParseIdentity parses the format of Identity.String, such as "role/name" or
+// "customer/CUSTOMER/name". Forwarded calls carry this format in their metadata.
 func ParseIdentity(s string) (Identity, error) {
 	who, proof, proven := strings.Cut(s, ";")
 	kind, by, _ := strings.Cut(proof, "=")
@@ -141,9 +156,9 @@ func ParseIdentity(s string) (Identity, error) {
 	return id, nil
 }
 
-// CheckName reports whether s can be the name of a cluster or of a principal: 1 to MaxName letters, digits, dots,
-// hyphens, underscores, of which the first is a letter or a digit. Nothing in it needs escaping in a URI, a log line,
-// a file name or a metric.
+// CheckName returns an error unless s is a valid cluster name or principal name. A valid name has 1
+// to MaxName letters, digits, dots, hyphens and underscores, and starts with a letter or a digit.
+// It therefore needs no escaping in a URI, a log line, a file name or a metric.
 func CheckName(s string) error {
 	if s == "" {
 		return errors.New("the name is empty")
@@ -161,8 +176,9 @@ func CheckName(s string) error {
 	return nil
 }
 
-// FromCertificate returns who a verified certificate of the cluster names. The certificate must hold exactly one URI
-// of the scheme tidegate, of this cluster. It does not verify the certificate: TLS has done that.
+// FromCertificate returns the identity in cert, which must contain exactly one tidegate URI and
+// belong to the given cluster. It does not verify the certificate, so the TLS handshake must
+// already have done that.
 func FromCertificate(cert *x509.Certificate, cluster string) (Identity, error) {
 	id, in, err := readCertificate(cert)
 	if err != nil {
@@ -174,7 +190,7 @@ func FromCertificate(cert *x509.Certificate, cluster string) (Identity, error) {
 	return id, nil
 }
 
-// readCertificate returns the identity in cert and its cluster.
+// certificateIdentity returns the identity and the cluster name from the tidegate URI in cert.
 func readCertificate(cert *x509.Certificate) (Identity, string, error) {
 	if cert == nil {
 		return Identity{}, "", fmt.Errorf("cannot use certificate: %w: there is none", ErrIdentity)
@@ -196,8 +212,9 @@ func readCertificate(cert *x509.Certificate) (Identity, string, error) {
 	if err != nil {
 		return Identity{}, "", fmt.Errorf("cannot use certificate: %w", err)
 	}
-	// Whatever else the URI holds (a port, a user, a query, an escape, another spelling of the scheme) would be a
-	// second way to write the same identity, or a part that nobody checks.
+	// Accept only the canonical URI. Any addition, such as a port, a user, a query, an escape or a
+	// different spelling of the scheme, would be a second way to write the same identity or would
+	// go unchecked.
 	if id.Token != "" || id.Account != "" {
 		return Identity{}, "", fmt.Errorf("cannot use certificate: %w: it names a token or an account", ErrIdentity)
 	}
@@ -207,12 +224,14 @@ func readCertificate(cert *x509.Certificate) (Identity, string, error) {
 	return id, found.Host, nil
 }
 
-// Caller is who made a call: the effective identity and, for a forwarded call, the node that forwarded it.
+// Caller describes the originator of a call: its effective identity and, for a forwarded call, the
+// node that forwarded it.
 type Caller struct {
 	Identity
-	// Via is the name of the member that forwarded the call; empty for a direct one.
+	// Via is the name of the member that forwarded the call. It is empty for a direct call.
 	Via string
-	// PerSecond bounds the calls of the token by which the caller is known; 0: what its role has.
+	// PerSecond is the rate limit of the caller's token, in calls per second. If it is 0, the
+	// role's limit applies.
 	PerSecond int
 }
 
@@ -223,7 +242,8 @@ func WithCaller(ctx context.Context, c Caller) context.Context {
 	return context.WithValue(ctx, callerKey{}, c)
 }
 
-// CallerFrom returns the caller that the interceptors have put into ctx, and whether there is one.
+// CallerFrom returns the Caller that the interceptors stored in ctx, and reports whether there is
+// one.
 func CallerFrom(ctx context.Context) (Caller, bool) {
 	c, ok := ctx.Value(callerKey{}).(Caller)
 	return c, ok

@@ -11,7 +11,8 @@ import (
 	"google.golang.org/grpc/credentials"
 )
 
-// Renewing returns client credentials for gRPC that ask for the configuration at each connection.
+// Renewing returns gRPC client credentials that call config for each new connection, so that
+// renewed certificates take effect.
 func Renewing(config func() *tls.Config) credentials.TransportCredentials {
 	return &renewing{TransportCredentials: credentials.NewTLS(config()), config: config}
 }
@@ -33,11 +34,12 @@ func (r *renewing) ClientHandshake(ctx context.Context, authority string, raw ne
 // Clone implements credentials.TransportCredentials.
 func (r *renewing) Clone() credentials.TransportCredentials { return Renewing(r.config) }
 
-// alertConn reports the server's TLS alert instead of the connection reset that follows it. In TLS 1.3 the client finishes its
-// handshake before the server verifies the client certificate, so the first write can fail before the refusal is read.
+// alertConn reports the server's TLS alert instead of the connection reset that follows it. In TLS
+// 1.3 the client finishes its handshake before the server verifies the client certificate, so the
+// first write can fail before the client has read the alert.
 type alertConn struct {
 	net.Conn
-	accepted atomic.Bool // the server has sent data
+	accepted atomic.Bool // true once the server has sent data
 }
 
 // Read implements net.Conn.
@@ -55,7 +57,8 @@ func (c *alertConn) Write(p []byte) (int, error) {
 	if reset := errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE); !reset || c.accepted.Load() {
 		return n, err
 	}
-	_, last := c.Conn.Read(make([]byte, 1)) // does not block after a reset
+	// This read cannot block, because the connection has been reset.
+	_, last := c.Conn.Read(make([]byte, 1))
 	if alert, ok := errors.AsType[*net.OpError](last); ok && alert.Op == "remote error" {
 		return n, alert
 	}

@@ -15,35 +15,40 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// The metadata of a forwarded call.
+// These are the gRPC metadata keys of a forwarded call.
 const (
-	// OnBehalfOf names whom a member calls for, as role/name. It is believed from members only.
+	// OnBehalfOf holds the identity of the original caller, as role/name. It is accepted only from
+	// members.
 	OnBehalfOf = "tidegate-on-behalf-of"
-	// Hop marks a call that was forwarded once; it is never forwarded again.
+	// Hop marks a call that has been forwarded once and must not be forwarded again.
 	Hop = "tidegate-hop"
-	// Consistency says what a read must have seen; it goes along with a forwarded call.
+	// Consistency holds the consistency level that a read requires. It is copied to a forwarded
+	// call.
 	Consistency = "tidegate-consistency"
 )
 
-// Authenticator turns the peer of a call into a Caller and asks the role table.
+// Authenticator identifies the Caller of a gRPC call and checks its role against the role table.
 type Authenticator struct {
-	// Cluster that certificates must name.
+	// Cluster is the cluster name that certificates and tokens must contain.
 	Cluster string
 	// Rights is the role table.
 	Rights Rights
-	// Tokens knows bearer tokens; nil: there are none.
+	// Tokens looks up bearer tokens. If it is nil, all tokens are rejected.
 	Tokens TokenBook
-	// Belongs reports whether a member's certificate of that name is one of a member still; nil: every one is.
+	// Belongs reports whether the named node is still a member of the cluster. If it is nil, the
+	// check is skipped.
 	Belongs func(name string) bool
-	// Now is the wall clock, by which tokens end; nil: time.Now.
+	// Now returns the time against which token expiry is checked. It defaults to time.Now.
 	Now func() time.Time
-	// Revoked reports whether a certificate is on the revocation list; nil: none is.
+	// Revoked reports whether a certificate is on the revocation list. If it is nil, the check is
+	// skipped.
 	Revoked func(Certificate) bool
 }
 
-// Authorize returns who makes the call to the method, if it may. Errors are gRPC statuses: Unauthenticated when
-// nobody can be told from the certificate, PermissionDenied when the role may not call the method, or when somebody
-// who is not a member speaks for another.
+// Authorize authenticates the caller in ctx and checks that it may call fullMethod. Errors are gRPC
+// statuses. The code is Unauthenticated if the credentials are missing, invalid or revoked. It is
+// PermissionDenied if the role may not call the method, or if the call is not validly forwarded by
+// a member.
 func (a *Authenticator) Authorize(ctx context.Context, fullMethod string) (Caller, error) {
 	id, perSecond, err := a.peer(ctx)
 	// A removed node may still call WantedRoutes, and nothing else. That is how its BGP speaker
@@ -74,8 +79,9 @@ func (a *Authenticator) Authorize(ctx context.Context, fullMethod string) (Calle
 	return caller, nil
 }
 
-// peer reads the identity from the verified certificate of the connection, or else from a bearer token, or takes that of a
-// Vouched. Of a token it returns its calls per second too.
+// authenticatePeer returns the identity of the direct peer of a call. The identity comes from a
+// Vouched value, from the connection's verified certificate, or from a bearer token. For a token it
+// also returns the rate limit in calls per second.
 func (a *Authenticator) peer(ctx context.Context) (Identity, int, error) {
 	p, ok := peer.FromContext(ctx)
 	if !ok {
@@ -96,7 +102,7 @@ func (a *Authenticator) peer(ctx context.Context) (Identity, int, error) {
 	if !ok {
 		return Identity{}, 0, fmt.Errorf("cannot tell who is calling: %w: the connection is not TLS", ErrIdentity)
 	}
-	// Only a chain that was verified counts: PeerCertificates alone are whatever the client sent.
+	// Trust only VerifiedChains, because PeerCertificates holds unverified data from the client.
 	if len(info.State.VerifiedChains) == 0 || len(info.State.VerifiedChains[0]) == 0 {
 		if !info.State.HandshakeComplete {
 			return Identity{}, 0, fmt.Errorf("cannot tell who is calling: %w: the connection is not TLS", ErrIdentity)
@@ -114,8 +120,10 @@ func (a *Authenticator) peer(ctx context.Context) (Identity, int, error) {
 	return id, 0, err
 }
 
-// CertificateEnds returns when the certificate ends by which the caller of ctx is known; zero: none is. It is false for a caller who
-// proved nothing on this connection: somebody whom a member or this process speaks for.
+// CertificateEnds returns the expiry time of the certificate that authenticated the caller in ctx,
+// or the zero time if the connection has no client certificate. It returns false if the caller did
+// not authenticate on this connection, because a member forwarded the call or this process vouched
+// for the caller.
 func CertificateEnds(ctx context.Context) (time.Time, bool) {
 	p, ok := peer.FromContext(ctx)
 	if c, caller := CallerFrom(ctx); !ok || !caller || c.Via != "" {
@@ -130,7 +138,8 @@ func CertificateEnds(ctx context.Context) (time.Time, bool) {
 	return time.Time{}, false
 }
 
-// effective replaces a member's identity by the one it calls for.
+// effectiveCaller returns the Caller for a call from the peer id. If a member forwarded the call,
+// the result holds the original caller's identity.
 func effective(ctx context.Context, id Identity) (Caller, error) {
 	behalf := metadata.ValueFromIncomingContext(ctx, OnBehalfOf)
 	hop := metadata.ValueFromIncomingContext(ctx, Hop)
@@ -153,7 +162,8 @@ func effective(ctx context.Context, id Identity) (Caller, error) {
 	return Caller{Identity: who, Via: id.Name}, nil
 }
 
-// Forward returns a context for the same call to another node, on behalf of c.
+// Forward returns an outgoing context for forwarding the current call to another node on behalf of
+// c.
 func Forward(ctx context.Context, c Caller) context.Context {
 	md := metadata.Pairs(OnBehalfOf, c.String(), Hop, "1")
 	if cert := PeerCertificate(ctx); cert.Serial != "" {

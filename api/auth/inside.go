@@ -13,10 +13,12 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 )
 
-// Inside is the way into a node's gRPC server from the same process, for what stands in front of it: the REST gateway
-// and the webhooks. Its connections lie in memory, and who calls is a Go value that Dial attaches to the connection,
-// not something that is sent over it. So nothing that comes from outside can claim an identity, and a call from inside
-// passes the same interceptors as every other one.
+// Inside is an in-process listener and dialer for a node's gRPC server. Front ends such as the REST
+// gateway and the webhooks use it.
+//
+// Its connections are in-memory pipes. The caller's identity is a Go value that Dial attaches to
+// the connection, not data that is sent over it, so external input cannot claim an identity.
+// In-process calls pass through the same interceptors as all other calls.
 type Inside struct {
 	conns  chan net.Conn
 	admits AdmitFunc
@@ -25,29 +27,32 @@ type Inside struct {
 	closed chan struct{}
 }
 
-// AdmitFunc says whether who may call a method now; authorization is the header of that name. Its errors are gRPC statuses.
+// AdmitFunc returns a gRPC status error unless the caller who may call method now. authorization
+// holds the values of the request's Authorization header.
 type AdmitFunc func(ctx context.Context, who credentials.AuthInfo, authorization []string, method string) error
 
-// NewInside returns an Inside to which nobody listens yet. Admits is for Admit.
+// NewInside returns an Inside whose Admit method calls admits. A gRPC server must serve it before
+// connections succeed.
 func NewInside(admits AdmitFunc) *Inside {
 	return &Inside{conns: make(chan net.Conn), admits: admits, closed: make(chan struct{})}
 }
 
-// Admit says whether who may call a method now, so that the body of somebody who may not is never read. The call itself is
-// judged again.
+// Admit returns an error unless the caller who may call method now. It lets a front end reject a
+// request before reading its body. The call itself is authorized again.
 func (i *Inside) Admit(ctx context.Context, who credentials.AuthInfo, authorization []string, method string) error {
 	return i.admits(ctx, who, authorization, method)
 }
 
-// Vouched is who calls where no client certificate says so: a webhook's source, which proved itself by its secret, or somebody
-// who is signed in to the desk. Only Vouch and VouchFor make one that means somebody.
+// Vouched holds the identity of a caller that this process has authenticated without a client
+// certificate, such as a webhook source with its secret or a user who is signed in to the web UI.
+// Only Vouch and VouchFor return valid values.
 type Vouched struct{ id Identity }
 
 // AuthType implements credentials.AuthInfo.
 func (Vouched) AuthType() string { return "tidegate-vouched" }
 
-// Vouch returns the proof that a detector of that name was authenticated in this process. It is an error if the name
-// cannot be one.
+// Vouch returns credentials for the named detector, which the calling code has authenticated. It
+// returns an error if the name is invalid.
 func Vouch(name string) (Vouched, error) {
 	if err := CheckName(name); err != nil {
 		return Vouched{}, fmt.Errorf("cannot vouch for detector %q: %w", spelling.Short(name), err)
@@ -55,8 +60,10 @@ func Vouch(name string) (Vouched, error) {
 	return Vouched{id: Identity{Role: Detector, Name: name}}, nil
 }
 
-// VouchFor returns the proof that a person was authenticated in this process. It is an error if the identity cannot be a person's.
-// Whoever vouches sees to it that the person is signed in still; a token by which it is known is judged at each call.
+// VouchFor returns credentials for a human user, whom the calling code has authenticated. It
+// returns an error if id is invalid or its role is not for human users. The calling code must
+// ensure that the user is still signed in. If id names a token, the token is revalidated on each
+// call.
 func VouchFor(id Identity) (Vouched, error) {
 	if read, err := ParseIdentity(id.String()); err != nil || read != id {
 		return Vouched{}, fmt.Errorf("cannot vouch for %q: %w", spelling.Short(id.String()), ErrIdentity)
@@ -67,24 +74,29 @@ func VouchFor(id Identity) (Vouched, error) {
 	return Vouched{id: id}, nil
 }
 
-// Connection is who calls over TLS, and on what: once a token has said who it is, the connection counts as a known caller's.
+// Connection is the credentials.AuthInfo of a TLS caller, together with its network connection.
+// Once a token has authenticated the caller, the connection is marked as belonging to that caller
+// (see Known).
 type Connection struct {
 	credentials.TLSInfo
 	Conn net.Conn
-	REST bool // the REST gateway calls on behalf of a client
+	// REST is true if the REST gateway makes the call on behalf of a client.
+	REST bool
 }
 
-// insideConn is the server's end of a connection.
+// insideConn is the server's end of an in-process connection, with the credentials of its caller.
 type insideConn struct {
 	net.Conn
 	who credentials.AuthInfo
 }
 
-// Dial returns a client of the server for one caller. Who is a Connection, a credentials.TLSInfo with the caller's verified
-// certificate, or a Vouched. It connects at the first call and waits for the server to listen. Whoever asked closes it.
+// Dial returns a gRPC client connection whose calls are made as the caller who, which must be a
+// Connection, a credentials.TLSInfo with a verified certificate, or a Vouched. The client connects
+// on the first call and waits for the server to accept. The caller of Dial must close it.
 func (i *Inside) Dial(who credentials.AuthInfo, opts ...grpc.DialOption) (*grpc.ClientConn, error) {
 	opts = append([]grpc.DialOption{
-		grpc.WithTransportCredentials(insecure.NewCredentials()), // both ends are in this process
+		// Both ends are in this process, so no encryption is needed.
+		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return i.connect(ctx, who) }),
 	}, opts...)
 	conn, err := grpc.NewClient("passthrough:///inside", opts...)
@@ -116,7 +128,7 @@ func (i *Inside) Accept() (net.Conn, error) {
 	}
 }
 
-// Close implements net.Listener. It leaves the connections that there are.
+// Close stops accepting connections, and leaves existing ones open. It implements net.Listener.
 func (i *Inside) Close() error {
 	i.once.Do(func() { close(i.closed) })
 	return nil
@@ -130,8 +142,8 @@ type insideAddr struct{}
 func (insideAddr) Network() string { return "inside" }
 func (insideAddr) String() string  { return "inside" }
 
-// Credentials returns outer for a server that also listens to an Inside: a connection from there bears the caller that
-// Dial was given, every other one is outer's business.
+// Credentials wraps outer for a gRPC server that also serves an Inside. In-process connections get
+// the caller that was passed to Dial, and all other connections use the handshake of outer.
 func Credentials(outer credentials.TransportCredentials) credentials.TransportCredentials {
 	return &insideCredentials{TransportCredentials: outer}
 }

@@ -16,20 +16,21 @@ import (
 	"time"
 )
 
-// LookEvery is how often Keys looks whether its files changed.
+// LookEvery is the interval at which Keys.Run checks the TLS files for changes.
 const LookEvery = 5 * time.Second
 
-// RenewalWarning is how long before a certificate expires the warnings begin.
+// RenewalWarning is how long before a certificate's expiry the warnings begin.
 const RenewalWarning = 30 * 24 * time.Hour
 
-// ExpiryWarning is the warning period up to log level 3.
+// ExpiryWarning is the warning period that was used up to cluster level 3.
 //
 // Deprecated: use RenewalWarning.
 const ExpiryWarning = 14 * 24 * time.Hour
 
-// Keys are a node's certificate, key and authorities, read again when the files change: whoever connects afterwards meets
-// the new ones, and connections that stand end if they would not be let in any more, see Bound. Files that do not fit together (a certificate that was replaced
-// before its key, say) leave the old ones in place.
+// Keys holds a node's certificate, private key and CAs, and reloads them when the files change. New
+// connections use the new files, and existing connections are closed if they would no longer be
+// accepted (see Bound). If the files are inconsistent, for example because a certificate was
+// replaced before its key, the old ones stay in use.
 type Keys struct {
 	files   Files
 	cluster string
@@ -40,18 +41,21 @@ type Keys struct {
 	problem atomic.Pointer[string]
 	monitor atomic.Pointer[Monitor]
 
-	// seen is the digest of what was read last. It belongs to whoever calls Look.
+	// lastDigest is the digest of the files when they were last read. It is unsynchronized, so Look
+	// must not be called concurrently.
 	seen   [32]byte
 	warned time.Time
 
-	mu       sync.Mutex // guards standing
+	mu       sync.Mutex // guards connChecks
 	standing map[*standing]func(*material) error
 }
 
-// LoadKeys reads the files of the member of that name.
+// LoadKeys reads the TLS files of the named cluster member. It fails if the certificate belongs to
+// a different member or cluster.
 func LoadKeys(f Files, cluster, name string, log *slog.Logger) (*Keys, error) {
 	k := &Keys{files: f, cluster: cluster, name: name, log: log, standing: map[*standing]func(*material) error{}}
-	seen, unread := k.digest() // before the load: what changes in between is looked at again
+	// Compute the digest before loading, so that a change in between triggers another reload.
+	seen, unread := k.digest()
 	m, err := k.load()
 	if err = cmp.Or(err, unread); err != nil {
 		return nil, err
@@ -69,7 +73,7 @@ func (k *Keys) load() (*material, error) {
 	return m, err
 }
 
-// digest is of all that the files hold.
+// digestFiles returns a SHA-256 digest of the contents of all configured TLS files.
 func (k *Keys) digest() ([32]byte, error) {
 	h := sha256.New()
 	for _, name := range []string{k.files.CA, k.files.Cert, k.files.Key, k.files.Trust.Members, k.files.Trust.Detectors, k.files.Trust.People} {
@@ -89,7 +93,8 @@ func (k *Keys) digest() ([32]byte, error) {
 	return [32]byte(h.Sum(nil)), nil
 }
 
-// Look reads the files again if they changed, and reports whether they are used now.
+// Look reloads the TLS files if they have changed, and reports whether it has put new files into
+// use.
 func (k *Keys) Look() bool {
 	seen, err := k.digest()
 	if err == nil && seen == k.seen {
@@ -115,8 +120,9 @@ func (k *Keys) Look() bool {
 	return true
 }
 
-// Run looks at the files every LookEvery, and at once for each value of reload, until ctx ends. It warns once a day of
-// a certificate that ends soon; now is the wall clock.
+// Run checks the TLS files for changes every LookEvery and on each signal from reload, until ctx is
+// done. It logs a daily warning while the certificate is close to expiry. now provides the wall
+// clock time.
 func (k *Keys) Run(ctx context.Context, reload <-chan os.Signal, now func() time.Time) error {
 	t := time.NewTicker(LookEvery)
 	defer t.Stop()
@@ -136,10 +142,11 @@ func (k *Keys) Run(ctx context.Context, reload <-chan os.Signal, now func() time
 	}
 }
 
-// Expires returns when the certificate that is used ends.
+// Expires returns the expiry time of the certificate in use.
 func (k *Keys) Expires() time.Time { return k.now.Load().cert.Leaf.NotAfter }
 
-// Problem says why the files as they are now are not used; empty: they are.
+// Problem returns the reason why the changed TLS files could not be loaded, or an empty string if
+// there is no such problem.
 func (k *Keys) Problem() string {
 	if p := k.problem.Load(); p != nil {
 		return *p
@@ -147,10 +154,12 @@ func (k *Keys) Problem() string {
 	return ""
 }
 
-// Server is ServerTLS with the keys of each moment.
+// Server returns a configuration like that of ServerTLS, which uses the current keys for each
+// handshake.
 func (k *Keys) Server() *tls.Config { return k.each((*material).server) }
 
-// ServerWith is Server that lets callers in without a certificate while there are tokens, by which they may be known.
+// ServerWith is like Server, but makes the client certificate optional while tokens returns true,
+// so that callers can authenticate with a bearer token.
 func (k *Keys) ServerWith(tokens func() bool) *tls.Config {
 	return k.each(func(m *material) *tls.Config {
 		if tokens() {
@@ -160,20 +169,25 @@ func (k *Keys) ServerWith(tokens func() bool) *tls.Config {
 	})
 }
 
-// Gateway is GatewayTLS with the keys of each moment.
+// Gateway returns a configuration like that of GatewayTLS, which uses the current keys for each
+// handshake.
 func (k *Keys) Gateway() *tls.Config { return k.each((*material).gateway) }
 
-// Raft is the server's part of MemberTLS with the keys of each moment.
+// Raft returns a configuration like the server configuration of MemberTLS, which uses the current
+// keys for each handshake.
 func (k *Keys) Raft() *tls.Config { return k.each((*material).raft) }
 
-// Client is the client's part of MemberTLS at this moment: ask again for each connection.
+// Client returns the client configuration of MemberTLS with the current keys and a revocation
+// check. It does not pick up reloaded keys, so call it for each connection.
 func (k *Keys) Client() *tls.Config {
 	c := k.now.Load().client()
 	c.VerifyPeerCertificate = func(_ [][]byte, chains [][]*x509.Certificate) error { return k.checkRevoked(chains) }
 	return c
 }
 
-// each returns a configuration that makes f's of each handshake.
+// reloadingConfig returns a server configuration that applies f to the current keys on each
+// handshake. It also tracks connections from a Bound listener, so that they can be closed when
+// their certificate becomes invalid.
 func (k *Keys) each(f func(*material) *tls.Config) *tls.Config {
 	c := f(k.now.Load())
 	c.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {

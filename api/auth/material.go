@@ -9,20 +9,22 @@ import (
 	"github.com/tidegate/tidegate/internal/config/strict"
 )
 
-// material is what a node's files hold, as it was when they were read.
+// tlsMaterial is a snapshot of a node's certificate, private key and CA pools.
 type material struct {
 	cluster                    string
 	cert                       tls.Certificate
 	id                         Identity
 	members, detectors, people *x509.CertPool
 	all                        *x509.CertPool
-	apart                      bool // the kinds have authorities of their own
+	// separateCAs is true if a dedicated CA is configured for members, detectors or people.
+	apart bool
 }
 
-// loadMember reads the files of a member of the cluster.
+// loadMaterial reads the TLS files of a member of the cluster, including the CAs for each kind of
+// caller.
 func loadMember(f Files, cluster string) (*material, error) {
 	if f.Trust.Members != "" {
-		f.CA = f.Trust.Members // what nodes verify one another against
+		f.CA = f.Trust.Members // Nodes verify each other against this CA.
 	}
 	cert, members, err := memberFiles(f, cluster)
 	if err != nil {
@@ -54,7 +56,7 @@ func loadMember(f Files, cluster string) (*material, error) {
 	return m, nil
 }
 
-// poolOf reads the authority in a file.
+// loadCAPool returns a pool with the CA certificates in the PEM file at path.
 func poolOf(path string) (*x509.CertPool, error) {
 	pool := x509.NewCertPool()
 	return pool, addAuthority(pool, path)
@@ -71,7 +73,7 @@ func addAuthority(pool *x509.CertPool, path string) error {
 	return nil
 }
 
-// trusted is the authorities that a role's certificate may come from.
+// caPoolFor returns the CAs that may issue certificates for role r.
 func (m *material) trusted(r Role) *x509.CertPool {
 	switch r {
 	case Member:
@@ -90,12 +92,14 @@ func (m *material) server() *tls.Config {
 		ClientAuth:       tls.RequireAndVerifyClientCert,
 		ClientCAs:        m.all,
 		VerifyConnection: m.verifyKind,
-		// A resumed session would live on with a certificate and an authority that are trusted no more.
+		// A resumed session would live on with a certificate and an authority that are trusted no
+		// more.
 		SessionTicketsDisabled: true,
 	}
 }
 
-// open is server for callers who may show a token in place of a certificate.
+// optionalCertConfig is like serverConfig, but also accepts clients without a certificate, which
+// may present a token instead.
 func (m *material) open() *tls.Config {
 	c := m.server()
 	c.ClientAuth = tls.VerifyClientCertIfGiven
@@ -118,8 +122,9 @@ func (m *material) raft() *tls.Config {
 
 func (m *material) client() *tls.Config { return clientConfig(m.cert, m.members, m.cluster) }
 
-// verifyKind refuses a client whose certificate names a role that its authority may not give. It comes after the
-// usual verification and replaces none of it; who cannot be told from the certificate, nobody takes for anybody later.
+// verifyRoleCA rejects a client certificate whose CA may not issue certificates for its role. It
+// runs in addition to the standard chain verification. A certificate without a valid identity
+// passes here, because it is rejected later when its calls are authenticated.
 func (m *material) verifyKind(cs tls.ConnectionState) error {
 	if !m.apart || len(cs.VerifiedChains) == 0 {
 		return nil

@@ -15,20 +15,23 @@ import (
 	"github.com/tidegate/tidegate/policy/ident"
 )
 
-// serialKey is the metadata in which a forwarded call names the serial number of the caller's certificate.
+// serialKey is the metadata key under which a forwarded call carries the serial number of the
+// original caller's certificate.
 const serialKey = "tidegate-certificate-serial"
 
-// ErrRevoked is why a certificate on the revocation list is refused.
+// ErrRevoked is the error for a certificate that is on the revocation list.
 var ErrRevoked = errors.New("the certificate is revoked")
 
-// Certificate describes a certificate of the cluster.
+// Certificate holds the identity, serial number and expiry time of a certificate of the cluster.
 type Certificate struct {
 	Identity ident.Principal `json:"identity"`
-	Serial   string          `json:"serial"`  // lowercase hexadecimal
-	Expires  time.Time       `json:"expires"` // of the certificate or its CA, whichever is earlier
+	Serial   string          `json:"serial"` // lowercase hexadecimal
+	// Expires is the expiry time of the certificate or of its CA, whichever is earlier.
+	Expires time.Time `json:"expires"`
 }
 
-// Describe returns the certificate at the start of verified chains. It is zero if there is none, or if it has no identity.
+// Describe returns a description of the leaf certificate of the verified chains. It returns the
+// zero value if there is no chain or if the certificate has no identity.
 func Describe(chains [][]*x509.Certificate) Certificate {
 	if len(chains) == 0 || len(chains[0]) == 0 {
 		return Certificate{}
@@ -40,7 +43,8 @@ func Describe(chains [][]*x509.Certificate) Certificate {
 	return Certificate{Identity: id.Principal(), Serial: chains[0][0].SerialNumber.Text(16), Expires: endOf(chains)}
 }
 
-// PeerCertificate returns the certificate of the connection on which a call arrived; zero: there is none.
+// PeerCertificate describes the client certificate of the connection on which the call in ctx
+// arrived. It returns the zero value if there is none.
 func PeerCertificate(ctx context.Context) Certificate {
 	if p, ok := peer.FromContext(ctx); ok {
 		switch info := p.AuthInfo.(type) {
@@ -53,7 +57,9 @@ func PeerCertificate(ctx context.Context) Certificate {
 	return Certificate{}
 }
 
-// revoked checks the connection's certificate, and the caller's if the call was forwarded: that node may lag behind.
+// isRevoked reports whether the connection's certificate is revoked. For a forwarded call it also
+// checks the original caller's certificate, because the forwarding node's revocation list may be
+// out of date.
 func (a *Authenticator) revoked(ctx context.Context, c Caller) bool {
 	if a.Revoked == nil {
 		return false
@@ -66,17 +72,20 @@ func (a *Authenticator) revoked(ctx context.Context, c Caller) bool {
 	return forwarded && a.Revoked(Certificate{Identity: c.Principal(), Serial: serial[0]})
 }
 
-// Monitor supplies the revocation list, and is told of the certificates that clients present to Bound listeners.
+// Monitor provides the revocation list, and is notified of the certificates that clients present to
+// listeners created by Bound.
 type Monitor interface {
 	// Revoked reports whether a certificate is on the revocation list.
 	Revoked(Certificate) bool
-	// Accepted records a connection, until closed is called.
+	// Accepted records a new connection. The returned function is called when the connection
+	// closes.
 	Accepted(Certificate) (closed func())
-	// Refused records a failed handshake. The certificate is zero unless a trusted CA issued it.
+	// Refused records a failed handshake. c is the zero value unless a trusted CA issued the
+	// certificate.
 	Refused(c Certificate, from string, why error)
 }
 
-// SetMonitor makes later handshakes use m.
+// SetMonitor sets the Monitor that subsequent handshakes use.
 func (k *Keys) SetMonitor(m Monitor) { k.monitor.Store(&m) }
 
 // Serial returns the serial number of the certificate in use, in hexadecimal.
@@ -89,8 +98,9 @@ func (k *Keys) checkRevoked(chains [][]*x509.Certificate) error {
 	return nil
 }
 
-// HandshakeFailed tells the Monitor of a connection from Bound, if err says that the client's certificate was refused.
-// crypto/tls has no callback for that.
+// HandshakeFailed notifies the Monitor if err means that the client certificate on conn was
+// rejected. It ignores connections that were not accepted through Bound. Servers must call it
+// because crypto/tls has no callback for failed handshakes.
 func HandshakeFailed(conn net.Conn, err error) {
 	if t, ok := conn.(*tls.Conn); ok {
 		conn = t.NetConn()
@@ -100,14 +110,16 @@ func HandshakeFailed(conn net.Conn, err error) {
 	if !bound || !refused || len(refusal.UnverifiedCertificates) == 0 {
 		return
 	}
-	k := c.keys.Swap(nil) // once for each connection
+	k := c.keys.Swap(nil) // The swap ensures that each connection is reported only once.
 	if k == nil || k.monitor.Load() == nil {
 		return
 	}
 	(*k.monitor.Load()).Refused(k.issued(refusal.UnverifiedCertificates), c.RemoteAddr().String(), refusal.Err)
 }
 
-// issued describes a certificate that a trusted CA issued, even outside its validity period. Any other could claim any identity.
+// describeIfTrusted describes the presented certificate if a trusted CA issued it, even if it is
+// expired or not yet valid. Otherwise it returns the zero value, because an untrusted certificate
+// could claim any identity.
 func (k *Keys) issued(presented []*x509.Certificate) Certificate {
 	opts := x509.VerifyOptions{Roots: k.now.Load().all, Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}}
 	for _, c := range presented[1:] {

@@ -14,18 +14,24 @@ import (
 	"time"
 )
 
-// Bound returns a listener whose connections end by themselves, if the configuration of their TLS is one of Keys: with the
-// certificate by which a caller was let in, and when its authority is trusted no more. There are at most so many; beyond that
-// the oldest of a stranger gives way to a new one, or else of a caller that holds more than a quarter: nobody keeps others out.
+// Bound returns a listener that keeps at most maxConns connections open. At the limit, a new
+// connection replaces the oldest unauthenticated one, or else the oldest one of a caller that holds
+// more than a quarter of the limit, so that no client can lock out the others. If there is neither,
+// the new connection is closed.
+//
+// If the server's TLS configuration comes from Keys, a connection is also closed when its client
+// certificate expires, is revoked or loses its trusted CA.
 func Bound(l net.Listener, most int) net.Listener { return &bound{Listener: l, most: most} }
 
-// Serve has s answer requests over TLS on Bound(l, most) until ctx ends. Then drain has to end its streams, and calls in flight have a
-// second. It closes l, and returns http.ErrServerClosed when ctx ended, else why the listener failed.
+// Serve serves HTTPS with s on Bound(l, maxConns) until ctx is done. It then calls drain, which
+// must end any open streams, and gives requests in flight one second to finish. Serve closes l. It
+// returns http.ErrServerClosed if ctx ended, and otherwise the listener's error.
 func Serve(ctx context.Context, s *http.Server, l net.Listener, most int, drain func()) error {
 	next := s.ConnState
 	s.ConnState = func(c net.Conn, state http.ConnState) {
 		if t, ok := c.(*tls.Conn); ok && state == http.StateClosed {
-			HandshakeFailed(c, t.HandshakeContext(ctx)) // returns the stored result
+			// HandshakeContext returns the stored result of the earlier handshake.
+			HandshakeFailed(c, t.HandshakeContext(ctx))
 		}
 		if next != nil {
 			next(c, state)
@@ -42,25 +48,30 @@ func Serve(ctx context.Context, s *http.Server, l net.Listener, most int, drain 
 	stop, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
 	if err := s.Shutdown(stop); err != nil {
-		_ = s.Close() // somebody reads slowly; the process ends anyway
+		_ = s.Close() // A client is reading slowly, and the process is about to exit anyway.
 	}
 	return <-failed
 }
 
+// limitedListener is the listener that Bound returns. It keeps its open connections ordered from
+// oldest to newest.
 type bound struct {
 	net.Listener
 	most int
 
-	mu  sync.Mutex // guards all, and the field who of each
+	// mu guards conns and the caller field of each connection.
+	mu  sync.Mutex
 	all []*standing
 }
 
-// standing is a connection that was accepted.
+// acceptedConn is a connection that a limitedListener has accepted.
 type standing struct {
 	net.Conn
-	of     *bound
-	keys   atomic.Pointer[Keys] // of its handshake
-	who    func() string        // the caller, empty once it is known no more; nil: a stranger
+	of   *bound
+	keys atomic.Pointer[Keys] // Keys that handled the handshake
+	// caller returns the authenticated caller's identity, or an empty string once that is no longer
+	// valid. It is nil for an unauthenticated connection.
+	who    func() string
 	closed context.Context
 	close  context.CancelFunc
 }
@@ -76,7 +87,7 @@ func (b *bound) Accept() (net.Conn, error) {
 		c.closed, c.close = context.WithCancel(context.Background())
 		old, ok := b.add(c)
 		if old != nil {
-			_ = old.Close() // it fails only when it is closed already
+			_ = old.Close() // Close fails only if the connection is already closed.
 		}
 		if ok {
 			return c, nil
@@ -85,7 +96,8 @@ func (b *bound) Accept() (net.Conn, error) {
 	}
 }
 
-// add takes c in, and returns the connection that has to give way; or says that none has to.
+// addConn registers c. At the limit it returns the evicted connection, which the caller must close.
+// ok is false if no connection can be evicted, and c is then not registered.
 func (b *bound) add(c *standing) (old *standing, ok bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -101,7 +113,8 @@ func (b *bound) add(c *standing) (old *standing, ok bool) {
 	return old, true
 }
 
-// spare returns the place of the connection that gives way to a new one, or -1; mu is held.
+// evictionCandidate returns the index of the connection to close in favour of a new one, or -1 if
+// there is none. The caller must hold mu.
 func (b *bound) spare() int {
 	held := map[string]int{}
 	callers := make([]string, len(b.all))
@@ -117,8 +130,9 @@ func (b *bound) spare() int {
 	return slices.IndexFunc(callers, func(who string) bool { return held[who] > b.most/4 })
 }
 
-// Known notes who calls on a connection that Bound accepted, where no certificate says it. Who returns an empty text once that
-// caller is known no more.
+// Known marks a connection from Bound as belonging to an authenticated caller, which protects it
+// from being evicted first. Servers call it for callers without a certificate. who returns the
+// caller's identity, or an empty string once its credentials are no longer valid.
 func Known(conn net.Conn, who func() string) {
 	if c, ok := conn.(*tls.Conn); ok {
 		conn = c.NetConn()
@@ -139,12 +153,16 @@ func (c *standing) Close() error {
 	return c.Conn.Close()
 }
 
-// let notes that a caller was let in by a certificate, with the configuration that f makes of m.
+// trackConnection registers a connection whose client certificate was verified with the
+// configuration f(m), so that it is closed when the certificate expires or becomes invalid. It
+// notifies the Monitor, and returns an error if the certificate is already revoked or no longer
+// trusted.
 func (k *Keys) let(c *standing, cs tls.ConnectionState, m *material, f func(*material) *tls.Config) error {
 	if len(cs.VerifiedChains) == 0 {
 		return nil
 	}
-	if id, err := FromCertificate(cs.VerifiedChains[0][0], m.cluster); err == nil { // else the interceptors say what is wrong
+	if id, err := FromCertificate(cs.VerifiedChains[0][0], m.cluster); err == nil {
+		// If the certificate has no valid identity, the interceptors report the error.
 		Known(c, id.String)
 	}
 	check := func(m *material) error { return errors.Join(k.checkRevoked(cs.VerifiedChains), verifyAgain(f(m), cs)) }
@@ -158,19 +176,21 @@ func (k *Keys) let(c *standing, cs tls.ConnectionState, m *material, f func(*mat
 		defer k.mu.Unlock()
 		delete(k.standing, c)
 	})
-	if err := k.checkRevoked(cs.VerifiedChains); err != nil { // after registering, so that Review cannot miss it
+	if err := k.checkRevoked(cs.VerifiedChains); err != nil {
+		// Check after registering, so that a concurrent Review cannot miss the connection.
 		return err
 	}
 	if monitor, cert := k.monitor.Load(), Describe(cs.VerifiedChains); monitor != nil && cert.Identity != "" {
 		context.AfterFunc(c.closed, (*monitor).Accepted(cert))
 	}
-	if now := k.now.Load(); now != m { // they changed during the handshake
+	if now := k.now.Load(); now != m { // The keys were reloaded during the handshake.
 		return check(now)
 	}
 	return nil
 }
 
-// Review closes the connections whose certificates would be refused now. Call it when the revocation list grows.
+// Review closes the connections whose certificates would now be rejected. Call it when the
+// revocation list grows.
 func (k *Keys) Review() {
 	m := k.now.Load()
 	var out []*standing
@@ -182,14 +202,15 @@ func (k *Keys) Review() {
 	}
 	k.mu.Unlock()
 	for _, c := range out {
-		_ = c.Close() // it fails only when it is closed already
+		_ = c.Close() // Close fails only if the connection is already closed.
 	}
 	if len(out) > 0 {
 		k.log.Info("closed connections whose certificates are revoked, or from a CA that is no longer trusted", "connections", len(out))
 	}
 }
 
-// endOf is when the first certificate of the chain that lasts longest ends.
+// chainsExpiry returns the time at which the last of the chains expires. A chain expires with its
+// earliest-expiring certificate.
 func endOf(chains [][]*x509.Certificate) time.Time {
 	var last time.Time
 	for _, chain := range chains {
@@ -206,7 +227,8 @@ func endOf(chains [][]*x509.Certificate) time.Time {
 	return last
 }
 
-// verifyAgain judges the client's certificate as the handshake did, by another configuration.
+// reverifyClient repeats the handshake's verification of the client certificate, using the
+// configuration cfg.
 func verifyAgain(cfg *tls.Config, cs tls.ConnectionState) error {
 	opts := x509.VerifyOptions{Roots: cfg.ClientCAs, Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}
 	for _, c := range cs.PeerCertificates[1:] {

@@ -6,22 +6,24 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Rights is the role table: for each full method name, the roles that may call it. A method that is absent is denied
-// to every role.
+// Rights maps each full gRPC method name to the roles that may call it. A method without an entry
+// is denied to every role.
 type Rights map[string][]Role
 
-// Table returns the one role table. It is judged twice for a forwarded call: by the node that was called, and by the
-// leader for the identity that the node states.
+// Table returns the role table for all RPCs. A forwarded call is checked against it twice: by the
+// node that received the call, and by the leader for the identity that this node forwards.
 func Table() Rights {
 	see := []Role{Admin, Operator, Viewer, Approver}
 	act := []Role{Admin, Operator}
-	// What customers may call shows and does only what is their own: see api's scope.
+	// Package api restricts a customer's calls to that customer's own resources.
 	own := []Role{Admin, Operator, Customer}
 	ownToo := []Role{Admin, Operator, Viewer, Approver, Customer}
-	approve := []Role{Admin, Approver} // that it is somebody else than who asked is for policy to see
+	// Package policy ensures that the approver is not the requester.
+	approve := []Role{Admin, Approver}
 	return Rights{
-		// The source of a signal is the caller's name, and names are unique within a role only: an operator named
-		// like a detector must not be able to end that detector's attacks. So detectors alone report.
+		// Only detectors may report. A signal's source is the caller's name, and names are unique
+		// only within a role, so an operator with a detector's name could otherwise end that
+		// detector's attacks.
 		pb.SignalService_Report_FullMethodName:        {Detector},
 		pb.SignalService_StreamSignals_FullMethodName: {Detector},
 		pb.SignalService_Preview_FullMethodName:       {Admin, Operator, Detector},
@@ -46,8 +48,8 @@ func Table() Rights {
 		pb.ApprovalService_Reject_FullMethodName:        approve,
 		pb.ApprovalService_BreakGlass_FullMethodName:    act,
 
-		// Documents decide what is protected and what a policy does without asking: fewer people than those who
-		// answer an attack.
+		// Documents define what is protected and what policies do without approval, so fewer people
+		// may change them than may respond to an attack.
 		pb.InventoryService_Apply_FullMethodName:         {Admin},
 		pb.InventoryService_ApplyParts_FullMethodName:    {Admin},
 		pb.InventoryService_Plan_FullMethodName:          see,
@@ -60,10 +62,11 @@ func Table() Rights {
 		pb.RuleService_ListPeers_FullMethodName:    see,
 		pb.RuleService_ReleaseRules_FullMethodName: act,
 
-		// What a router says is about the router that its certificate names.
+		// A router's evidence applies to the router that its certificate names.
 		pb.EvidenceService_ReportEvidence_FullMethodName: {Router},
 
-		// Full links are a reason to give up an address: who measures them is known by name.
+		// Full transit links can cause an address to be blackholed, so load reports are limited to
+		// these roles and attributed by name.
 		pb.UpstreamService_ReportLoad_FullMethodName:    {Admin, Operator, Detector, Router},
 		pb.UpstreamService_ListUpstreams_FullMethodName: see,
 		pb.ScrubberService_ListScrubbers_FullMethodName: see,
@@ -93,7 +96,8 @@ func Table() Rights {
 		pb.DetectionService_ForgetCollector_FullMethodName: act,
 		pb.ProbeService_PollProbes_FullMethodName:          {Detector},
 
-		// Who may withdraw everything by hand may also keep it from coming back by itself.
+		// A role that may withdraw all mitigations manually may also keep them from restarting
+		// automatically.
 		pb.ClusterService_Status_FullMethodName:             see,
 		pb.ClusterService_Freeze_FullMethodName:             act,
 		pb.ClusterService_Unfreeze_FullMethodName:           act,
@@ -101,18 +105,19 @@ func Table() Rights {
 		pb.ClusterService_ReleaseDetector_FullMethodName:    act,
 		pb.ClusterService_ListDetectors_FullMethodName:      see,
 
-		// Who decides who decides.
+		// These calls control the cluster itself, including which nodes make its decisions.
 		pb.ClusterService_Join_FullMethodName:           {Admin},
 		pb.ClusterService_Remove_FullMethodName:         {Admin},
 		pb.ClusterService_TransferLeader_FullMethodName: {Admin},
 		pb.ClusterService_FinalizeLevel_FullMethodName:  {Admin},
 		pb.ClusterService_Backup_FullMethodName:         {Admin},
 
-		// Who may look at mitigations sees there who did what and why; the chain shows no more than that.
+		// The audit chain reveals no more than the mitigations do, which also show who did what and
+		// why.
 		pb.AuditService_List_FullMethodName:   see,
 		pb.AuditService_Verify_FullMethodName: see,
 
-		// Who makes tokens makes callers.
+		// Creating a token creates a new caller, so only admins may manage tokens.
 		pb.TokenService_CreateToken_FullMethodName: {Admin},
 		pb.TokenService_ListTokens_FullMethodName:  {Admin},
 		pb.TokenService_RevokeToken_FullMethodName: {Admin},
@@ -127,7 +132,7 @@ func Table() Rights {
 		pb.CertificateService_ListCertificates_FullMethodName:   see,
 		pb.CertificateService_RevokeCertificates_FullMethodName: {Admin},
 
-		// A link signs in nobody but the caller.
+		// A sign-in link is valid only for the caller's own identity.
 		pb.DeskService_CreateLink_FullMethodName:    ownToo,
 		pb.DeskService_RevokeSignIns_FullMethodName: {Admin},
 
@@ -154,5 +159,5 @@ func (r Rights) Allows(fullMethod string, role Role) bool {
 	return slices.Contains(r[fullMethod], role)
 }
 
-// Holders returns the roles that may call the method, for a message.
+// Holders returns a copy of the list of roles that may call the method, for use in error messages.
 func (r Rights) Holders(fullMethod string) []Role { return slices.Clone(r[fullMethod]) }

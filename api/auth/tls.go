@@ -11,30 +11,31 @@ import (
 	"github.com/tidegate/tidegate/internal/config/strict"
 )
 
-// The names of the files in a TLS directory.
+// These are the file names in a TLS directory.
 const (
 	CAFile   = "ca.pem"
 	CertFile = "cert.pem"
 	KeyFile  = "key.pem"
 )
 
-// Files are the paths of the PEM files of one identity.
+// Files holds the paths of the PEM files of one identity.
 type Files struct {
 	CA, Cert, Key string
 	Trust         Trust
 }
 
-// Trust are the paths of the authorities of each kind of caller; an empty one is Files.CA. With an authority of their own
-// for detectors, say, whoever gets hold of that one makes detectors, and neither people nor members.
+// Trust holds the path of the CA file for each kind of caller. An empty path defaults to Files.CA.
+// Separate CAs limit the damage from a stolen CA key: a detector CA, for example, cannot issue
+// valid certificates for people or members.
 type Trust struct{ Members, Detectors, People string }
 
-// FilesIn returns the files with their usual names in dir: ca.pem, cert.pem, key.pem.
+// FilesIn returns the paths of ca.pem, cert.pem and key.pem in dir.
 func FilesIn(dir string) Files {
 	return Files{CA: filepath.Join(dir, CAFile), Cert: filepath.Join(dir, CertFile), Key: filepath.Join(dir, KeyFile)}
 }
 
-// Load reads the files. It returns the certificate with its leaf parsed, the pool of the authority, and whom the
-// certificate names, in which cluster.
+// Load reads the files. It returns the certificate with its parsed leaf, the CA pool, and the
+// identity and cluster name in the certificate.
 func (f Files) Load() (tls.Certificate, *x509.CertPool, Identity, string, error) {
 	fail := func(err error) (tls.Certificate, *x509.CertPool, Identity, string, error) {
 		return tls.Certificate{}, nil, Identity{}, "", err
@@ -63,18 +64,20 @@ func (f Files) Load() (tls.Certificate, *x509.CertPool, Identity, string, error)
 	return cert, pool, id, cluster, nil
 }
 
-// Identity reads the files and returns whom the certificate names, and in which cluster.
+// Identity reads the files and returns the identity and cluster name in the certificate.
 func (f Files) Identity() (Identity, string, error) {
 	_, _, id, cluster, err := f.Load()
 	return id, cluster, err
 }
 
-// errNotMember is the answer to a certificate that is good for something else.
+// errNotMember is the error for a certificate that has another role where a member's certificate is
+// required.
 var errNotMember = errors.New("the certificate is not a member's")
 
-// ServerTLS returns the configuration of a node's API listener: TLS 1.3, the node's certificate, and a client
-// certificate demanded and verified against the authority of its kind. The certificate must name a member of the
-// cluster. Who the client is, the interceptors read from its certificate, so that a wrong one gets an answer in words.
+// ServerTLS returns the TLS 1.3 configuration of a node's API listener. The node's certificate must
+// name a member of the cluster. Clients must present a certificate from the CA for their role. The
+// interceptors, not the handshake, validate the client's identity, so that a client with a wrong
+// identity receives a readable error.
 func ServerTLS(f Files, cluster string) (*tls.Config, error) {
 	m, err := loadMember(f, cluster)
 	if err != nil {
@@ -83,9 +86,9 @@ func ServerTLS(f Files, cluster string) (*tls.Config, error) {
 	return m.server(), nil
 }
 
-// ClientTLS returns the configuration of a client of the API, whoever it is: TLS 1.3, its certificate, and a server
-// that must show a member's certificate of the client's own cluster. It also returns whom the client's certificate
-// names, and in which cluster.
+// ClientTLS returns the TLS 1.3 configuration of an API client of any role. It requires the server
+// to present a member certificate of the client's own cluster. ClientTLS also returns the identity
+// and cluster name in the client's certificate.
 func ClientTLS(f Files) (*tls.Config, Identity, string, error) {
 	cert, pool, id, cluster, err := f.Load()
 	if err != nil {
@@ -94,9 +97,10 @@ func ClientTLS(f Files) (*tls.Config, Identity, string, error) {
 	return clientConfig(cert, pool, cluster), id, cluster, nil
 }
 
-// MemberTLS returns the configurations of the connections between nodes, for both ends: each end demands a member's
-// certificate of the cluster from the other, and closes the connection in the handshake otherwise. The client's
-// configuration has no server name: tls.Dial and gRPC fill it in from the address; see also ForMember.
+// MemberTLS returns the server and client configurations for connections between nodes. Each end
+// fails the handshake unless the other presents a member certificate of the cluster. The client
+// configuration has no server name, because tls.Dial and gRPC derive it from the address. See also
+// ForMember.
 func MemberTLS(f Files, cluster string) (server, client *tls.Config, err error) {
 	m, err := loadMember(f, cluster)
 	if err != nil {
@@ -105,8 +109,8 @@ func MemberTLS(f Files, cluster string) (server, client *tls.Config, err error) 
 	return m.raft(), m.client(), nil
 }
 
-// ForMember returns a copy of a client's configuration that only accepts the member of that name: a node that took
-// over the address of another is not taken for it.
+// ForMember returns a copy of a client configuration that accepts only the named member, so that a
+// node that has taken over another node's address is not mistaken for that node.
 func ForMember(client *tls.Config, cluster, name string) *tls.Config {
 	c := client.Clone()
 	c.VerifyConnection = verifyMember(cluster, name)
@@ -122,7 +126,8 @@ func clientConfig(cert tls.Certificate, pool *x509.CertPool, cluster string) *tl
 	}
 }
 
-// memberFiles loads the files of a member of the cluster.
+// loadMemberFiles loads the certificate and the CA pool, and verifies that the certificate names a
+// member of the given cluster.
 func memberFiles(f Files, cluster string) (tls.Certificate, *x509.CertPool, error) {
 	cert, pool, id, in, err := f.Load()
 	if err != nil {
@@ -142,8 +147,9 @@ func memberFiles(f Files, cluster string) (tls.Certificate, *x509.CertPool, erro
 	return cert, pool, nil
 }
 
-// verifyMember refuses a peer that is not a member of the cluster or, with a name, not that member. It comes after
-// the usual verification of chain and host name and replaces none of it.
+// verifyMember returns a VerifyConnection callback that rejects a peer unless it is a member of the
+// cluster. If name is not empty, the peer must be that member. The callback runs in addition to the
+// standard verification of the chain and host name.
 func verifyMember(cluster, name string) func(tls.ConnectionState) error {
 	return func(cs tls.ConnectionState) error {
 		if len(cs.VerifiedChains) == 0 {
@@ -163,9 +169,9 @@ func verifyMember(cluster, name string) func(tls.ConnectionState) error {
 	}
 }
 
-// GatewayTLS is ServerTLS for the listener of the REST gateway, where a client certificate may be missing: a webhook's
-// source may prove itself by a secret instead, and somebody without either gets an answer in words. A certificate that
-// is shown is verified all the same.
+// GatewayTLS is like ServerTLS, but for the REST gateway, where the client certificate is optional.
+// A webhook source may authenticate with a secret instead, and a client without credentials
+// receives a readable error. A certificate that is presented is still verified.
 func GatewayTLS(f Files, cluster string) (*tls.Config, error) {
 	m, err := loadMember(f, cluster)
 	if err != nil {

@@ -22,14 +22,17 @@ import (
 	"github.com/tidegate/tidegate/policy/ident"
 )
 
-// TokenFile is the name of the file in a TLS directory that holds a bearer token in place of a certificate and a key.
+// TokenFile is the name of the file in a TLS directory that holds a bearer token, as an alternative
+// to a certificate and key.
 const TokenFile = "token"
 
-// Authorization is the metadata that holds a bearer token, as "Bearer TOKEN" (RFC 6750 section 2.1).
+// Authorization is the gRPC metadata key that carries a bearer token, as "Bearer TOKEN" (RFC 6750
+// section 2.1).
 const Authorization = "authorization"
 
-// A token is tokenMark, the cluster, its name and the secret, with tokenCut in between: nothing of this can stand in a name,
-// and all of it in a header (b64token of RFC 6750).
+// A token consists of tokenPrefix, the cluster name, the token name and the secret, joined by
+// tokenSeparator. The separator cannot occur in a name, and the whole token is valid in a header
+// (b64token in RFC 6750).
 const (
 	tokenMark   = "tdg"
 	tokenCut    = "~"
@@ -37,7 +40,8 @@ const (
 	maxToken    = len(tokenMark) + 3 + 2*MaxName + 43
 )
 
-// NewToken draws a token for a cluster. Its secret has 256 random bits, so that its plain hash tells nothing of it.
+// NewToken generates a bearer token with the given name for a cluster. Its secret has 256 random
+// bits, so an unsalted hash of the token is safe to store.
 func NewToken(cluster, name string) (string, error) {
 	for _, n := range []string{cluster, name} {
 		if err := CheckName(n); err != nil {
@@ -45,14 +49,15 @@ func NewToken(cluster, name string) (string, error) {
 		}
 	}
 	secret := make([]byte, secretBytes)
-	_, _ = rand.Read(secret) // it never fails
+	_, _ = rand.Read(secret) // rand.Read never returns an error.
 	return strings.Join([]string{tokenMark, cluster, name, base64.RawURLEncoding.EncodeToString(secret)}, tokenCut), nil
 }
 
-// TokenHash is what a cluster knows of a token.
+// TokenHash returns the SHA-256 hash of token, which the cluster stores instead of the token.
 func TokenHash(token string) [32]byte { return sha256.Sum256([]byte(token)) }
 
-// ParseToken returns the cluster and the name that a token states. Its errors hold nothing of the token.
+// ParseToken returns the cluster name and the token name in token. It checks only the format. Its
+// errors do not contain any part of the token.
 func ParseToken(token string) (cluster, name string, err error) {
 	parts := strings.Split(token, tokenCut)
 	wellFormed := len(token) <= maxToken && len(parts) == 4 && parts[0] == tokenMark
@@ -65,15 +70,16 @@ func ParseToken(token string) (cluster, name string, err error) {
 	return parts[1], parts[2], nil
 }
 
-// TokenBook knows the tokens of the cluster by their hashes.
+// TokenBook looks up the cluster's token records, which hold the tokens' hashes, by token name.
 type TokenBook interface {
 	Token(name string) (ident.Token, bool)
 }
 
-// errToken is the one answer to every token that is not good, whatever it lacks.
+// errInvalidToken is returned alike for an unknown, wrong, expired or revoked token.
 var errToken = fmt.Errorf("cannot tell who is calling: %w: the token is not known here, or not valid any more", ErrIdentity)
 
-// byToken reads the identity from the bearer token of a call.
+// authenticateToken validates the bearer token in the call's metadata, and returns its identity and
+// its rate limit in calls per second.
 func (a *Authenticator) byToken(ctx context.Context) (Identity, int, error) {
 	list := metadata.ValueFromIncomingContext(ctx, Authorization)
 	if len(list) == 0 {
@@ -95,14 +101,15 @@ func (a *Authenticator) byToken(ctx context.Context) (Identity, int, error) {
 	if a.Tokens != nil {
 		known, _ = a.Tokens.Token(name)
 	}
-	// Of a name that is not known the hash is zero, which no token has.
+	// An unknown name leaves the hash zero, which matches no token.
 	if subtle.ConstantTimeCompare(hash[:], known.Hash[:]) != 1 {
 		return Identity{}, 0, errToken
 	}
 	return a.tokenIdentity(&known)
 }
 
-// tokenIdentity is who calls with a token, if it is good now.
+// tokenIdentity returns the identity and the rate limit of t, or errInvalidToken if t is no longer
+// valid.
 func (a *Authenticator) tokenIdentity(t *ident.Token) (Identity, int, error) {
 	if !t.Good(a.now()) {
 		return Identity{}, 0, errToken
@@ -111,7 +118,8 @@ func (a *Authenticator) tokenIdentity(t *ident.Token) (Identity, int, error) {
 	return id, t.PerSecond, err
 }
 
-// stillGood looks up the token by which a forwarded caller is known: it may have been revoked since the other node looked.
+// revalidateToken checks that the token named in id is still valid, and returns its rate limit. The
+// token may have been revoked since it was verified, for example by a forwarding node.
 func (a *Authenticator) stillGood(id Identity) (int, error) {
 	if a.Tokens == nil {
 		return 0, errToken
@@ -131,7 +139,9 @@ func (a *Authenticator) now() time.Time {
 	return a.Now()
 }
 
-// Ends returns when what a caller is known by ends, and whether it has ended: a certificate never does, as far as this knows.
+// Ends returns the expiry time of the token that authenticated id. If the token is no longer valid,
+// it returns the zero time and true. For an identity without a token it returns the zero time and
+// false, because it does not check certificates.
 func (a *Authenticator) Ends(id Identity) (at time.Time, ended bool) {
 	if id.Token == "" {
 		return time.Time{}, false
@@ -143,7 +153,7 @@ func (a *Authenticator) Ends(id Identity) (at time.Time, ended bool) {
 	return t.Expires, false
 }
 
-// stillKnown returns who is known by a token; empty once that has ended.
+// identityIfValid returns id as a string, or an empty string if its token is no longer valid.
 func (a *Authenticator) stillKnown(id Identity) string {
 	if _, ended := a.Ends(id); ended {
 		return ""
@@ -151,7 +161,7 @@ func (a *Authenticator) stillKnown(id Identity) string {
 	return id.String()
 }
 
-// Bearer is a token on its way to a cluster; it goes over TLS only.
+// Bearer is a bearer token that a gRPC client sends with each call. It is sent only over TLS.
 type Bearer string
 
 // GetRequestMetadata implements credentials.PerRPCCredentials.
@@ -162,16 +172,16 @@ func (b Bearer) GetRequestMetadata(context.Context, ...string) (map[string]strin
 // RequireTransportSecurity implements credentials.PerRPCCredentials.
 func (Bearer) RequireTransportSecurity() bool { return true }
 
-// String keeps the token out of logs.
+// String returns a placeholder, which keeps the token out of logs.
 func (Bearer) String() string { return "(a token)" }
 
-// GoString keeps the token out of logs.
+// GoString returns a placeholder, which keeps the token out of logs.
 func (Bearer) GoString() string { return "(a token)" }
 
 var _ credentials.PerRPCCredentials = Bearer("")
 
-// ClientFrom returns the configuration of a client of the API from a directory with ca.pem and either cert.pem and key.pem or
-// token. With a token the bearer is not empty.
+// ClientFrom loads the credentials of an API client from dir, which must contain ca.pem and either
+// a token file or cert.pem and key.pem. bearer is empty unless dir contains a token.
 func ClientFrom(dir string) (cfg *tls.Config, bearer Bearer, cluster string, err error) {
 	f := FilesIn(dir)
 	text, err := os.ReadFile(filepath.Join(dir, TokenFile))

@@ -1,7 +1,8 @@
-// Package client is for detection systems that are written in Go: it reports attacks to a cluster over gRPC with a client
-// certificate, to whichever node answers, and sends again what was not judged. It stands on the public .proto only, so
-// that another module can import it; what it returns are the messages of proto/tidegate/v1. The command line has a
-// client of its own (internal/cli/client), which knows of exit codes.
+// Package client lets detection systems written in Go report attacks to a tidegate cluster over
+// gRPC. It authenticates with a client certificate or a token, fails over between nodes, and
+// resends signals that have not been evaluated. Its API uses the public messages of
+// proto/tidegate/v1, so other modules can import it. The command line has a separate client,
+// internal/cli/client, which also handles exit codes.
 //
 // A detector keeps one Client, and one Attack for each attack that it sees:
 //
@@ -33,37 +34,40 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Config says how to reach a cluster.
+// Config specifies how to connect to a cluster.
 type Config struct {
-	// Servers are the API addresses of nodes, host:port. Any node takes signals; they are tried in this order, beginning with
-	// the one that answered last.
+	// Servers lists the API addresses of the nodes as host:port. Any node accepts signals. The
+	// servers are tried in order, starting with the one that last responded.
 	Servers []string
-	// TLSDir holds ca.pem, cert.pem and key.pem, as `tidegate pki issue detector/NAME` writes them, or ca.pem and token. NAME is the source of
-	// the signals.
+	// TLSDir is a directory with ca.pem and either a token file or cert.pem and key.pem, as written
+	// by `tidegate pki issue detector/NAME`. NAME becomes the source of the signals.
 	TLSDir string
-	// TLS is used instead of the files of TLSDir, by programs that keep their keys elsewhere.
+	// TLS, if not nil, is used instead of TLSDir. It is meant for programs that store their keys
+	// elsewhere.
 	TLS *tls.Config
 }
 
-// pause is how long to wait before asking again when no server answers, and at most after a verdict that asks for it.
+// minRetryDelay is the delay before a retry when no server responds. maxWait caps the delay that a
+// RETRY verdict can request, and is also the timeout of slow calls.
 const (
 	pause    = 100 * time.Millisecond
 	longest  = 5 * time.Second
-	maxReply = 64 << 20 // octets
+	maxReply = 64 << 20 // bytes
 )
 
-// silence is how long a server may say nothing before the next one is asked, at first; each round over all of them
-// doubles it. A process that hangs keeps its connections: without this it would keep its callers as well.
+// initialTimeout is how long the client waits for a server before it tries the next one. Report
+// doubles it after each round of attempts. The timeout is needed because a hung server keeps its
+// connections open and would otherwise block its callers.
 var silence = time.Second //nolint:gochecknoglobals // Only tests write to it, before they begin.
 
 // Client is a connection to a cluster. It is safe for concurrent use.
 type Client struct {
 	conns   []*grpc.ClientConn
 	servers []string
-	first   atomic.Int32 // of conns, to be asked
+	first   atomic.Int32 // index in conns of the first to try
 }
 
-// New returns a client. It connects at the first call.
+// New returns a Client for the given servers. It does not connect until the first call.
 func New(cfg Config) (*Client, error) {
 	if len(cfg.Servers) == 0 {
 		return nil, errors.New("cannot make a client without a server")
@@ -80,7 +84,8 @@ func New(cfg Config) (*Client, error) {
 	if bearer != "" {
 		known = append(known, grpc.WithPerRPCCredentials(bearer))
 	}
-	creds := auth.Renewing(tlsConfig.Clone().Clone) // later changes of cfg.TLS have no effect
+	// Cloning ensures that later changes to cfg.TLS have no effect.
+	creds := auth.Renewing(tlsConfig.Clone().Clone)
 	c := &Client{servers: cfg.Servers}
 	for _, s := range cfg.Servers {
 		conn, err := grpc.NewClient("passthrough:///"+s, append(known,
@@ -99,7 +104,7 @@ func New(cfg Config) (*Client, error) {
 	return c, nil
 }
 
-// Close ends the connections.
+// Close closes the connections to all servers.
 func (c *Client) Close() error {
 	var errs []error
 	for _, conn := range c.conns {
@@ -108,17 +113,20 @@ func (c *Client) Close() error {
 	return errors.Join(errs...)
 }
 
-// Report has signals judged, and returns a verdict on each, in their order. While no server answers, or a verdict asks to
-// come again, the same is sent again, until ctx ends: signals may be sent any number of times, since their numbers tell.
-// Then the error wraps that of ctx, and the verdicts are the last ones, if there were any.
+// Report submits signals for evaluation and returns one verdict per signal, in the same order. It
+// retries while no server responds or a verdict is RETRY. Resending is safe because sequence
+// numbers identify duplicates. If ctx ends first, the error wraps ctx.Err(), and the result holds
+// the latest verdicts, if any were received.
 //
-// A refusal is a verdict. An error is about the caller (the certificate's role, too many signals), or about ctx.
+// A rejected signal yields a verdict, not an error. An error means that ctx ended or that the call
+// itself failed, for example because of the certificate's role or too many signals.
 func (c *Client) Report(ctx context.Context, signals ...*pb.Signal) ([]*pb.Verdict, error) {
 	if len(signals) == 0 {
 		return nil, nil
 	}
 	out := make([]*pb.Verdict, len(signals))
-	left := make([]int, len(signals)) // places of what is not judged yet
+	// These are the indexes of the signals without a final verdict.
+	left := make([]int, len(signals))
 	for i := range left {
 		left[i] = i
 	}
@@ -155,9 +163,10 @@ func (c *Client) Report(ctx context.Context, signals ...*pb.Signal) ([]*pb.Verdi
 	}
 }
 
-// ReportOnce sends a batch to the first server that answers, and returns the verdicts as they are, in the order of the signals.
-// Unlike Report it repeats nothing, so a verdict RETRY delays no other: the caller sends that signal again after its retry_after.
-// If no server answers, the error has the code Unavailable.
+// ReportOnce sends a batch to the first server that responds, and returns its verdicts in the order
+// of the signals. Unlike Report it does not act on RETRY verdicts, so they do not delay the other
+// verdicts. The caller must resend such a signal after its retry_after. If no server responds, the
+// error has the code Unavailable.
 func (c *Client) ReportOnce(ctx context.Context, signals ...*pb.Signal) ([]*pb.Verdict, error) {
 	if len(signals) == 0 {
 		return nil, nil
@@ -165,7 +174,9 @@ func (c *Client) ReportOnce(ctx context.Context, signals ...*pb.Signal) ([]*pb.V
 	req := &pb.ReportRequest{Signals: signals}
 	resp, err := c.once(ctx, silence, req)
 	if status.Code(err) == codes.Unavailable && ctx.Err() == nil {
-		resp, err = c.once(ctx, longest, req) // all servers may be slow, as during an election
+		// Retry with a longer timeout, because all servers may be slow, for example during an
+		// election.
+		resp, err = c.once(ctx, longest, req)
 	}
 	if err != nil {
 		return nil, err
@@ -176,7 +187,8 @@ func (c *Client) ReportOnce(ctx context.Context, signals ...*pb.Signal) ([]*pb.V
 	return resp.GetVerdicts(), nil
 }
 
-// place puts verdicts in their places, and returns those that ask to come again, and when.
+// storeVerdicts copies each verdict to out at the corresponding position in indexes. It returns the
+// positions of the RETRY verdicts, and the delay before resending them.
 func place(verdicts []*pb.Verdict, at []int, out []*pb.Verdict) (again []int, wait time.Duration) {
 	wait = longest
 	for j, v := range verdicts {
@@ -189,7 +201,7 @@ func place(verdicts []*pb.Verdict, at []int, out []*pb.Verdict) (again []int, wa
 	return again, wait
 }
 
-// once has one server judge signals.
+// reportBatch sends req to the first server that responds within timeout.
 func (c *Client) once(ctx context.Context, patience time.Duration, req *pb.ReportRequest) (resp *pb.ReportResponse, err error) {
 	err = c.ask(ctx, patience, func(ctx context.Context, conn *grpc.ClientConn) error {
 		resp, err = pb.NewSignalServiceClient(conn).Report(ctx, req)
@@ -198,8 +210,9 @@ func (c *Client) once(ctx context.Context, patience time.Duration, req *pb.Repor
 	return resp, err
 }
 
-// ask calls one server after the other until one answers, in time and with something else than that it is unavailable. It
-// begins with the one that answered last.
+// callWithFailover runs call on one server after another, starting with the one that last
+// responded, until a server responds within timeout with a status other than Unavailable. If none
+// does, it returns an Unavailable error that lists the failures.
 func (c *Client) ask(ctx context.Context, patience time.Duration, call func(context.Context, *grpc.ClientConn) error) error {
 	var errs []error
 	begin := int(c.first.Load())
@@ -219,40 +232,45 @@ func (c *Client) ask(ctx context.Context, patience time.Duration, call func(cont
 	return status.Error(codes.Unavailable, errors.Join(errs...).Error())
 }
 
-// Attack is one attack that a detector sees. It numbers the signals about it. It is safe for concurrent use: signals go
-// out one after the other, so that an end does not overtake what came before it.
+// Attack reports the signals about one attack and assigns their sequence numbers. It is safe for
+// concurrent use. Signals are sent one at a time, so that an end signal cannot overtake an earlier
+// signal.
 type Attack struct {
 	client *Client
 	id     string
 
-	mu  sync.Mutex // guards seq, and is held while a signal is on its way
+	// mu guards seq, and is held while a signal is being sent.
+	mu  sync.Mutex
 	seq uint64
 }
 
-// Attack returns the attack of that id, which is the detector's own name of it, up to 128 octets, and must not be used
-// for another one. Seq is the number of the last signal about it that was sent before: 0 for a new one. A detector that is
-// started again goes on from a number that it has kept, or from its clock in ns.
+// Attack returns a handle for the attack with the given ID. The detector chooses the ID, which may
+// have up to 128 bytes and must not be reused for another attack. seq is the sequence number of the
+// last signal that was sent about the attack, or 0 for a new attack. After a restart, a detector
+// continues from a saved number or from the current time in nanoseconds.
 func (c *Client) Attack(id string, seq uint64) *Attack {
 	return &Attack{client: c, id: id, seq: seq}
 }
 
-// Start reports that the attack has begun. Targets and Vector of the signal are mandatory; AttackId, Seq and Kind are
-// filled in. See Report for errors; a start that failed may be sent again with Start.
+// Start reports that the attack has begun. s must have Targets and Vector set, and Start fills in
+// AttackId, Seq and Kind. See Client.Report for the errors. After a failure, Start may be called
+// again.
 func (a *Attack) Start(ctx context.Context, s *pb.Signal) (*pb.Verdict, error) {
 	return a.send(ctx, s, pb.SignalKind_SIGNAL_KIND_START)
 }
 
-// Update reports the attack as it is now, whole.
+// Update reports the current state of the attack. s must describe the whole attack, not only the
+// changes.
 func (a *Attack) Update(ctx context.Context, s *pb.Signal) (*pb.Verdict, error) {
 	return a.send(ctx, s, pb.SignalKind_SIGNAL_KIND_UPDATE)
 }
 
-// End reports that the attack is over.
+// End reports that the attack has ended.
 func (a *Attack) End(ctx context.Context) (*pb.Verdict, error) {
 	return a.send(ctx, &pb.Signal{}, pb.SignalKind_SIGNAL_KIND_END)
 }
 
-// Seq returns the number of the last signal that was sent.
+// Seq returns the sequence number of the last signal that was sent.
 func (a *Attack) Seq() uint64 {
 	a.mu.Lock()
 	defer a.mu.Unlock()

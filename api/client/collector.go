@@ -10,8 +10,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// ReportCollector tells all servers the state of a collector, and returns the answer of the first that takes it. It fails only if
-// none does: nodes pass it on to each other.
+// ReportCollector sends a collector's state to all servers concurrently, and returns the response
+// of the first server in Config.Servers that accepted it. It fails only if all servers fail,
+// because the nodes share the reports with each other.
 func (c *Client) ReportCollector(ctx context.Context, req *pb.ReportCollectorRequest) (*pb.ReportCollectorResponse, error) {
 	answers := make([]*pb.ReportCollectorResponse, len(c.conns))
 	errs := make([]error, len(c.conns))

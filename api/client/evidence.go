@@ -11,14 +11,15 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// ReportEvidence tells what a router made of the rules that it heard: all of them, each time. It takes a certificate of
-// role router, whose name is that of the Router document. The first server that answers takes it; the others ask that one.
-// It is not tried again: the next report says more.
+// ReportEvidence reports how a router handled the rules that it received. Each report must list all
+// of the rules. The client needs a certificate with the role router and the name of the Router
+// document. The report goes to the first server that responds, and the other nodes query that
+// server. A failed report is not retried, because the next one supersedes it.
 func (c *Client) ReportEvidence(ctx context.Context, rules []*pb.RuleEvidence) error {
 	return c.SendEvidence(ctx, &pb.ReportEvidenceRequest{Rules: rules})
 }
 
-// SendEvidence is ReportEvidence with all fields of the request.
+// SendEvidence is like ReportEvidence, but accepts a complete request.
 func (c *Client) SendEvidence(ctx context.Context, req *pb.ReportEvidenceRequest) error {
 	err := c.ask(ctx, silence, func(ctx context.Context, conn *grpc.ClientConn) error {
 		_, err := pb.NewEvidenceServiceClient(conn).ReportEvidence(ctx, req)

@@ -10,10 +10,13 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// ReportLoad tells the cluster how much arrives over all links to an upstream, such as "97Gbps". Over is the averaging time of the rate, at most
-// 5 minutes; 0 for a momentary value. State it: the average still has traffic that a provider has just been asked to discard, and without it a
-// second address may be given up for that. Report every few seconds while the links are busy: a report counts for 30 seconds, and is not sent
-// again, since the next one says more.
+// ReportLoad reports the total inbound rate on all links to an upstream, such as "97Gbps". over is
+// the period over which the rate was averaged, at most 5 minutes, or 0 for an instantaneous value.
+// Set it accurately: an average still includes traffic that the provider has just been asked to
+// discard, which could otherwise cause a second address to be blackholed.
+//
+// Call ReportLoad every few seconds while the links are busy, because a report is valid for 30
+// seconds. A failed report is not retried, because the next one supersedes it.
 func (c *Client) ReportLoad(ctx context.Context, upstream, rate string, over time.Duration) error {
 	req := &pb.ReportLoadRequest{Upstream: upstream, Rate: rate}
 	if over > 0 {

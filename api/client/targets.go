@@ -11,7 +11,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Targets returns the prefixes and capacities of all customers, with all pages in one response. It does not retry.
+// Targets returns the prefixes and capacities of all customers, with all pages merged into one
+// response. It does not retry.
 func (c *Client) Targets(ctx context.Context) (*pb.ListTargetsResponse, error) {
 	var all *pb.ListTargetsResponse
 	for all == nil || all.GetNextPageToken() != "" {
@@ -20,7 +21,7 @@ func (c *Client) Targets(ctx context.Context) (*pb.ListTargetsResponse, error) {
 			return nil, fmt.Errorf("cannot list targets: %w", err)
 		}
 		if all == nil {
-			all = page // only the first page has the routers and the protected space
+			all = page // Only the first page contains the routers and the protected prefixes.
 			continue
 		}
 		all.Targets = append(all.Targets, page.GetTargets()...)
@@ -31,7 +32,8 @@ func (c *Client) Targets(ctx context.Context) (*pb.ListTargetsResponse, error) {
 	return all, nil
 }
 
-// targetsPage returns the page of the first node that is up to date, or else the newest one.
+// targetsPage fetches one page of targets from the first node that is up to date. If all responding
+// nodes are stale, it returns the page with the highest log index.
 func (c *Client) targetsPage(ctx context.Context, token string) (best *pb.ListTargetsResponse, err error) {
 	err = c.ask(ctx, longest, func(ctx context.Context, conn *grpc.ClientConn) error {
 		page, err := pb.NewSignalServiceClient(conn).ListTargets(ctx, &pb.ListTargetsRequest{PageToken: token})
@@ -52,7 +54,8 @@ func (c *Client) targetsPage(ctx context.Context, token string) (best *pb.ListTa
 	return nil, err
 }
 
-// Transits returns the measured loads of the transit circuits. It does not retry. A cluster of an earlier version has none.
+// Transits returns the measured loads of the transit circuits. It does not retry. The result is
+// empty for a cluster whose version does not report them.
 func (c *Client) Transits(ctx context.Context) ([]*pb.TransitLoad, error) {
 	var loads []*pb.TransitLoad
 	err := c.ask(ctx, longest, func(ctx context.Context, conn *grpc.ClientConn) error {

@@ -17,12 +17,14 @@ import (
 const (
 	codeStale       = string(reason.Stale)
 	codeSeqConflict = string(reason.SeqConflict)
-	// ahead is how far an alert's times may lie in the future: clocks differ, and a number far ahead would make every
-	// later signal of the attack an old one.
+	// maxClockAhead is how far in the future an alert's timestamps may be. Clocks differ, but a
+	// sequence number derived from a time far ahead would make all later signals of the attack
+	// stale.
 	ahead = time.Hour
 )
 
-// alerts are those in a body of Alertmanager's webhook, version 4, or of Grafana's, version 1, which has all of its fields.
+// extractAlerts returns the alerts in a webhook body from Alertmanager (version 4) or from Grafana
+// (version 1), whose format includes all of Alertmanager's fields.
 func alerts(body any) ([]any, error) {
 	object, ok := body.(map[string]any)
 	if !ok {
@@ -42,39 +44,42 @@ func alerts(body any) ([]any, error) {
 	return list, nil
 }
 
-// truncated says how many alerts of the group were not sent; nobody will ever hear of them.
+// truncationWarning returns a warning with the number of alerts that the sender omitted from the
+// group, or an empty string if it omitted none. The omitted alerts are never delivered.
 func truncated(body any) string {
-	object, _ := body.(map[string]any) // alerts has seen that it is one
+	object, _ := body.(map[string]any) // extractAlerts has already checked the type.
 	if n, _ := object["truncatedAlerts"].(float64); n > 0 {
 		return fmt.Sprintf("; %v more alerts of the group were left out by the sender: remove max_alerts there", n)
 	}
 	return ""
 }
 
-// alert reads one alert of Alertmanager's webhook, version 4. The attack's id is the alert's fingerprint, which is that
-// of its labels; without one it is made of them here. A time that cannot be right is taken for now: an attack is not lost for a clock.
+// buildFromAlert converts one alert from Alertmanager's webhook (version 4) to a signal. The attack
+// ID is the alert's fingerprint, or a hash of its labels if it has none. An implausible timestamp
+// is replaced by the receive time, so that a wrong clock does not cause an attack to be missed.
 //
-// Alertmanager says the same again and again while an alert fires, from several instances, and keeps no count. So the
-// numbers come from the alert's own times, in ns:
+// Several Alertmanager instances may repeat a firing alert, and alerts have no sequence numbers.
+// The signal's sequence number is therefore derived from the alert's timestamps, in nanoseconds:
+//   - A firing alert becomes a start signal. Its number is the start time plus one for each
+//     millisecond since then, so that a repeat with a changed rate or changed targets counts as
+//     newer. The slow growth keeps the number below that of the end signal, even if the clocks of
+//     Prometheus and this node differ.
+//   - A resolved alert becomes an end signal. Its number is the end time, but at least one second
+//     after the start time. It is stale only if the alert has fired again since.
+//   - A firing alert whose number is rejected as stale is resent with the number 0, which counts as
+//     the newest signal. This is needed because Alertmanager resolves an alert when Prometheus
+//     stops sending it, and later fires it again with the old start time. A second Prometheus may
+//     also report an earlier start.
 //
-//   - Firing is a start with the time at which the alert began, and the milliseconds since then on top: what it says may have
-//     changed (a rate in an annotation, or the targets). They count as nanoseconds, so that it stays below the end even if the
-//     clocks of Prometheus and of this node differ.
-//
-//   - Resolved is an end with the time at which it ended, a second after the beginning at least. It is never an old one
-//     unless the alert has fired again since.
-//
-//   - Firing with an older number than that is the newest there is: Alertmanager resolves an alert by itself when it hears
-//     nothing of Prometheus, and fires it again with its old start; a second Prometheus may have seen it earlier.
-//
-// An end that is older than what fires now stays old, and the verdict says so.
+// An end signal that is older than the currently firing alert stays stale, and its verdict reports
+// that.
 func (r *reading) alert(item any, received time.Time) thing {
 	alert, ok := item.(map[string]any)
 	if !ok {
 		r.bad("alerts", "one of them is not an object", "post what Alertmanager posts")
 		return r.thing()
 	}
-	// Optional parts that an expression may look into.
+	// Add empty maps for these optional fields, so that expressions can access them.
 	for _, key := range []string{"labels", "annotations"} {
 		if _, ok := alert[key].(map[string]any); !ok && alert[key] == nil {
 			alert[key] = map[string]any{}
@@ -82,7 +87,8 @@ func (r *reading) alert(item any, received time.Time) thing {
 	}
 	id, _ := alert["fingerprint"].(string)
 	if labels, _ := alert["labels"].(map[string]any); id == "" && len(labels) > 0 {
-		sum := sha256.Sum256([]byte(fmt.Sprint(labels))) // printed in the order of their names
+		// fmt prints a map in key order, so the hash is stable.
+		sum := sha256.Sum256([]byte(fmt.Sprint(labels)))
 		id = hex.EncodeToString(sum[:8])
 	}
 	if id == "" {
@@ -105,11 +111,12 @@ func (r *reading) alert(item any, received time.Time) thing {
 	s.DetectedAt = timestamppb.New(starts)
 	r.describe(s)
 	latest := proto.CloneOf(s)
-	latest.Seq = 0 // it holds as it comes
+	latest.Seq = 0 // A signal without a sequence number is applied in the order of arrival.
 	return r.thing(s, latest)
 }
 
-// instant reads a time of an alert; now if it cannot be right.
+// alertTime returns the timestamp in alert[key]. If that is invalid or implausible, it records a
+// warning and returns now.
 func (r *reading) instant(alert map[string]any, key string, now time.Time) time.Time {
 	text, _ := alert[key].(string)
 	t, err := time.Parse(time.RFC3339Nano, text)

@@ -12,9 +12,9 @@ import (
 	"cel.dev/cel-go/interpreter"
 )
 
-// mixedNumbers lets an expression compute with a number of the body and a whole number, such as item.gbps * 8. CEL takes
-// every number of JSON for a double, and has no operator for a double and a whole number: the expression would pass the
-// check, and fail with each signal.
+// mixedArithmeticOverloads declares the arithmetic operators for a double and an integer, as in
+// item.gbps * 8. CEL treats every JSON number as a double and has no such operators, so the
+// expression would otherwise pass the type check and then fail for every signal.
 func mixedNumbers() []cel.EnvOption {
 	var out []cel.EnvOption
 	for _, operator := range []string{operators.Add, operators.Subtract, operators.Multiply, operators.Divide} {
@@ -25,7 +25,8 @@ func mixedNumbers() []cel.EnvOption {
 	return out
 }
 
-// computeMixed replaces the operators of an expression by compute.
+// decorateArithmetic is a CEL decorator that replaces each binary arithmetic operator with a call
+// to evalArithmetic.
 func computeMixed(i interpreter.Interpretable) (interpreter.Interpretable, error) {
 	call, ok := i.(interpreter.InterpretableCall)
 	if !ok || len(call.Args()) != 2 {
@@ -40,8 +41,9 @@ func computeMixed(i interpreter.Interpretable) (interpreter.Interpretable, error
 	return i, nil
 }
 
-// compute does what the operator of CEL does, with a whole number beside a double taken for a double. Some send numbers as
-// texts: those are numbers too, except to +, which joins texts.
+// evalArithmetic applies a CEL arithmetic operator to a and b, converting an integer to a double if
+// the other operand is a double. Some senders encode numbers as strings, so it also converts
+// numeric strings, except for +, which concatenates strings.
 func compute(operator string, a, b ref.Val) ref.Val {
 	if operator != operators.Add {
 		a, b = asNumber(a), asNumber(b)
@@ -73,7 +75,7 @@ func compute(operator string, a, b ref.Val) ref.Val {
 	return types.NoSuchOverloadErr()
 }
 
-// asNumber turns a text that is a number into one.
+// asNumber converts a numeric string to a double, and returns any other value unchanged.
 func asNumber(v ref.Val) ref.Val {
 	if text, ok := v.(types.String); ok {
 		if n, err := strconv.ParseFloat(strings.TrimSpace(string(text)), 64); err == nil {

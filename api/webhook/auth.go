@@ -23,24 +23,26 @@ import (
 	"github.com/tidegate/tidegate/internal/signing"
 )
 
-// maxSeen bounds the signatures that are remembered: those of MaxPerSecond in twice the window, and what comes at once.
+// maxSeenSignatures limits the number of signatures that are remembered to detect replays. It
+// allows for MaxPerSecond requests per second over twice the Window, plus one burst.
 const maxSeen = MaxPerSecond*int(2*Window/time.Second) + 2*MaxPerSecond
 
-// secret is what a source proves itself by.
+// verifier authenticates requests with a webhook's shared secret, and remembers request signatures
+// to detect replays.
 type secret struct {
-	key   []byte   // of HMAC
+	key   []byte   // HMAC key
 	token [32]byte // SHA-256 of the bearer token
 
-	mu    sync.Mutex // guards what is below
+	mu    sync.Mutex // guards the fields below
 	seen  map[[32]byte]*remembered
-	order []*remembered // all that passed, the oldest first
+	order []*remembered // accepted signatures, oldest first
 }
 
-// remembered is a signature, and until when.
+// seenSignature is an entry in the replay cache.
 type remembered struct {
 	sum    [32]byte
 	until  time.Time
-	judged bool // false while its request is being judged
+	judged bool // processed is false while the request is still being handled.
 }
 
 func newSecret(p Proof, text string) (*secret, error) {
@@ -61,7 +63,8 @@ func newSecret(p Proof, text string) (*secret, error) {
 	return s, nil
 }
 
-// bearer checks the token. What is compared has one length, whatever was sent.
+// checkBearerToken verifies the bearer token in the Authorization header. It compares hashes, so
+// the comparison time does not depend on the token's length.
 func (s *secret) bearer(h http.Header) error {
 	scheme, token, _ := strings.Cut(h.Get("Authorization"), " ")
 	sum := sha256.Sum256([]byte(token))
@@ -71,14 +74,15 @@ func (s *secret) bearer(h http.Header) error {
 	return nil
 }
 
-// proof is a signature as it was sent.
+// requestSignature holds the timestamp and the HMAC from the headers of a signed request.
 type proof struct {
 	stamp string
 	at    time.Time
 	sum   [32]byte
 }
 
-// read reads the headers of a signed request; a time outside the window ends it there.
+// parseSignatureHeaders parses the timestamp and signature headers into p. It rejects a timestamp
+// that differs from now by more than Window.
 func (s *secret) read(h http.Header, now time.Time, p *proof) error {
 	stamps, sums := h.Values(signing.TimestampHeader), h.Values(signing.SignatureHeader)
 	if len(stamps) != 1 || len(sums) != 1 {
@@ -100,7 +104,7 @@ func (s *secret) read(h http.Header, now time.Time, p *proof) error {
 	return nil
 }
 
-// parseStamp reads seconds since 1970 with up to nine decimals.
+// parseTimestamp parses a Unix time in seconds with up to nine decimals.
 func parseStamp(text string) (time.Time, bool) {
 	whole, part, dotted := strings.Cut(text, ".")
 	if dotted && (part == "" || len(part) > 9) {
@@ -117,7 +121,7 @@ func parseStamp(text string) (time.Time, bool) {
 	return time.Unix(int64(sec), int64(ns)), true
 }
 
-// verify checks the signature.
+// verifySignature checks the HMAC in p against the timestamp and the body.
 func (s *secret) verify(p *proof, body []byte) error {
 	if !hmac.Equal(signing.MAC(s.key, p.stamp, body), p.sum[:]) {
 		return status.Error(codes.Unauthenticated, "the signature is wrong")
@@ -125,8 +129,10 @@ func (s *secret) verify(p *proof, body []byte) error {
 	return nil
 }
 
-// claim lets a signature pass a single time; settle says later whether that time counts. Those that would be too old anyway
-// are forgotten; if there is no room, the request is turned away, since nobody could tell whether it is a replay.
+// claimSignature records a request's signature, and returns an error if it has been seen before.
+// The caller must then call finishClaim. Signatures that are too old to be accepted anyway are
+// dropped from the cache. If the cache is still full, the request is rejected, because a replay
+// could not be detected.
 func (s *secret) claim(p *proof, now time.Time) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -144,14 +150,16 @@ func (s *secret) claim(p *proof, now time.Time) error {
 	if len(s.order) >= maxSeen {
 		return unavailable("too many signatures are remembered", time.Second)
 	}
-	// A time may lie ahead by a window, and is good for another one; the order of arrival is that of forgetting.
+	// A timestamp may be one Window ahead and then stays valid for another Window. Using this fixed
+	// lifetime makes entries expire in the order of arrival.
 	r := &remembered{sum: p.sum, until: now.Add(2 * Window)}
 	s.seen[p.sum] = r
 	s.order = append(s.order, r)
 	return nil
 }
 
-// settle ends a claim. The signature of a request that was not judged may come again: its sender repeats what it sent.
+// finishClaim completes a claimSignature call. If the request was not processed, it forgets the
+// signature, so that the sender can retry the identical request.
 func (s *secret) settle(p *proof, judged bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -162,11 +170,11 @@ func (s *secret) settle(p *proof, judged bool) {
 	}
 }
 
-// bucket is a bound on the rate of requests.
+// tokenBucket limits the rate of requests.
 type bucket struct {
 	rate, burst float64
 
-	mu   sync.Mutex // guards what is below
+	mu   sync.Mutex // guards the fields below
 	left float64
 	at   time.Time
 }
@@ -176,7 +184,8 @@ func newBucket(perSecond float64, now time.Time) *bucket {
 	return &bucket{rate: perSecond, burst: burst, left: burst, at: now}
 }
 
-// take takes one request, or says how long to wait for the next one.
+// acquire consumes one token and returns 0. If no token is available, it returns the time until the
+// next one is.
 func (b *bucket) take(now time.Time) (wait time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -11,11 +11,13 @@ import (
 	"github.com/tidegate/tidegate/internal/config/strict"
 )
 
-// noJSON finds what some libraries write for a number that there is none for, in JSON that has no such word, and the texts
-// in which it may stand.
+// stringOrNonFinitePattern matches NaN and Infinity, which some libraries write although JSON does
+// not allow them. It also matches whole JSON strings, so that these words are left alone inside
+// strings.
 const noJSON = `"(?:[^"\\]|\\.)*"|-?\bInfinity\b|\bNaN\b`
 
-// parseBody reads JSON as it is really sent: with a byte-order mark, or with NaN for a rate.
+// parseBody parses a JSON request body leniently. It accepts a byte order mark, and converts bare
+// NaN and Infinity values to strings.
 func parseBody(data []byte) (any, error) {
 	data = strict.Decode(data)
 	body, err := decode(data)
@@ -46,8 +48,9 @@ func decode(data []byte) (any, error) {
 	return exact(body), nil
 }
 
-// exact turns numbers into doubles, as CEL expects them, except whole ones that a double cannot hold: a time in ns is used
-// as the number of a signal.
+// convertNumbers replaces each json.Number in v with a float64, as CEL expects. Positive integers
+// that a float64 cannot represent exactly become uint64, because senders use nanosecond timestamps
+// as sequence numbers.
 func exact(v any) any {
 	switch v := v.(type) {
 	case map[string]any:
@@ -62,7 +65,7 @@ func exact(v any) any {
 		if n, err := strconv.ParseUint(string(v), 10, 64); err == nil && n > 1<<53 {
 			return n
 		}
-		n, _ := v.Float64() // one that is too great is infinite
+		n, _ := v.Float64() // A number that is out of range becomes infinite.
 		return n
 	}
 	return v

@@ -20,17 +20,19 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Limits of a mapping, and of what it makes.
+// These limits apply to a mapping's expressions and to their results.
 const (
-	maxExpression = 2000      // characters
-	maxCost       = 100_000   // of one evaluation, in CEL's units
-	maxEachCost   = 2_000_000 // of that of each, which looks at every signal
-	maxDepth      = 32        // of an expression
-	maxItems      = 20_000    // signals in one request
+	maxExpression = 2000 // characters
+	// maxCost limits the cost of one evaluation, in CEL cost units.
+	maxCost = 100_000
+	// maxEachCost limits the cost of the "each" expression, which visits every signal.
+	maxEachCost = 2_000_000
+	maxDepth    = 32     // nesting depth of an expression
+	maxItems    = 20_000 // signals in one request
 )
 
-// The fields of a mapping. In an expression body is the whole request, and item what the signal is about: one of each, or
-// the body again.
+// These are the keys of a mapping. In an expression, body is the whole request body. item is the
+// element that the signal describes, or the body itself if there is no list of elements.
 const (
 	fieldAttackID    = "attack_id"
 	fieldSeq         = "seq"
@@ -56,7 +58,7 @@ const (
 	fieldExplanation     = "explanation"
 )
 
-// fields are those that a mapping may have.
+// mappingFields returns the signal fields that a mapping may define.
 func fields() []string {
 	return []string{
 		fieldAttackID, fieldSeq, fieldKind, fieldTargets, fieldVector, fieldProtocols, fieldSourcePorts, fieldPorts, fieldLengths,
@@ -65,23 +67,26 @@ func fields() []string {
 	}
 }
 
-// mapping turns a body into signals.
+// mapping holds the compiled CEL expressions that convert a request body into signals.
 type mapping struct {
 	kind    Kind
-	each    cel.Program // nil: the body is one thing
+	each    cel.Program // nil without an "each" expression
 	of      map[string]cel.Program
-	vectors map[attack.Vector]attack.VectorInfo // those that there are
+	vectors map[attack.Vector]attack.VectorInfo // known vectors by name
 }
 
-// thing is what becomes one signal.
+// mappedSignal is the result of mapping one item of a request body to a signal.
 type thing struct {
-	// forms are the signal, as it should be reported first, and otherwise; see judge.
-	forms     []*pb.Signal
-	malformed *pb.Verdict // nil: it could be read
-	caution   string      // what could not be read and was not needed; empty: nothing
+	// attempts holds the versions of the signal in the order in which reportSignals tries them.
+	forms []*pb.Signal
+	// malformed is the verdict for an item that could not be converted. It is nil otherwise.
+	malformed *pb.Verdict
+	// caution describes the optional values that could not be read. It is empty if there are none.
+	caution string
 }
 
-// expressions returns those of a webhook, with what its kind adds.
+// hookExpressions returns the "each" expression and the field expressions of a webhook, including
+// the defaults for Alertmanager.
 func expressions(c Hook) (each string, of map[string]string) {
 	if c.Kind != Alertmanager {
 		return c.Each, c.Map
@@ -96,7 +101,7 @@ func expressions(c Hook) (each string, of map[string]string) {
 	return "", of
 }
 
-// checkMapping says what is wrong with the expressions of a webhook.
+// checkMapping validates the keys and expressions of a webhook's mapping and returns the problems.
 func checkMapping(c Hook) []Problem {
 	var out []Problem
 	known := fields()
@@ -175,7 +180,8 @@ func program(env *cel.Env, text string, cost uint64) (cel.Program, error) {
 	return p, nil
 }
 
-// read turns a body, received or signed at a time, into things. The error is a status: then nothing of it is a signal.
+// mapBody converts a request body into signals. at is the time at which the request was received or
+// signed. An error is a gRPC status, and means that the whole body is rejected.
 func (m *mapping) read(ctx context.Context, data []byte, at time.Time) ([]thing, error) {
 	body, err := parseBody(data)
 	if err != nil {
@@ -203,7 +209,7 @@ func (m *mapping) read(ctx context.Context, data []byte, at time.Time) ([]thing,
 	return out, nil
 }
 
-// items are what becomes a signal each.
+// extractItems returns the elements of body that each become one signal.
 func (m *mapping) items(ctx context.Context, body any) ([]any, error) {
 	if m.kind == Alertmanager {
 		return alerts(body)
@@ -220,7 +226,7 @@ func (m *mapping) items(ctx context.Context, body any) ([]any, error) {
 	}
 	list, ok := v.(traits.Lister)
 	if !ok {
-		return []any{v}, nil // one thing is sent without its list by some
+		return []any{v}, nil // Some senders omit the list around a single item.
 	}
 	var out []any
 	for it := list.Iterator(); it.HasNext() == types.True && len(out) <= maxItems; {
@@ -231,13 +237,14 @@ func (m *mapping) items(ctx context.Context, body any) ([]any, error) {
 
 func malformed(field, problem, fix string) error { return api.Malformed(field, problem, fix).Err() }
 
-// outdated reports whether a verdict says that the number of a signal was below that of one before, or the same with
-// another body.
+// isOutdated reports whether v rejects a signal because its sequence number is lower than an
+// earlier one, or equal to that of a signal with different content.
 func outdated(v *pb.Verdict) bool {
 	return v.GetCode() == codeStale || v.GetCode() == codeSeqConflict
 }
 
-// noValue says why an expression has no value for what was posted.
+// describeEvalError returns a one-line explanation of why a CEL expression failed for the posted
+// body.
 func noValue(err error) string {
 	text := firstLine(err.Error())
 	if strings.HasPrefix(text, "no such overload") {
@@ -251,5 +258,5 @@ func firstLine(s string) string {
 	return s
 }
 
-// isWhole reports whether f is a number without decimals that a uint64 holds exactly.
+// isWhole reports whether f is a non-negative integer below 2^53, which converts to uint64 exactly.
 func isWhole(f float64) bool { return f >= 0 && f < 1<<53 && f == math.Trunc(f) }

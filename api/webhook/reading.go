@@ -19,29 +19,31 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// reading is the making of one signal. An attack is not lost for a value that it can be judged without: such a value is
-// left out, and the answer says so.
+// signalBuilder builds one signal from an item of a webhook body. An unreadable optional value is
+// omitted and reported in the response, so that it does not cause an attack to be missed.
 type reading struct {
-	ctx  context.Context // of the call of read that made it
+	ctx  context.Context // context of the mapBody call
 	m    *mapping
 	vars map[string]any
-	// list is what keeps the signal from being judged, left what could not be read.
+	// fatal lists the problems that prevent the signal from being evaluated. warnings lists the
+	// values that could not be read.
 	list, left []reason.Violation
-	// first is the first target: all other prefixes are of its family.
+	// firstTarget is the first target prefix. All other prefixes must have the same address family.
 	first netip.Prefix
 }
 
-// bad notes what keeps the signal from being judged.
+// reject records a problem that prevents the signal from being evaluated.
 func (r *reading) bad(field, problem, fix string) {
 	r.list = append(r.list, reason.Violation{Field: field, Problem: problem, Fix: fix})
 }
 
-// skip notes what could not be read.
+// warn records a value that could not be read.
 func (r *reading) skip(field, problem, fix string) {
 	r.left = append(r.left, reason.Violation{Field: field, Problem: problem, Fix: fix})
 }
 
-// need says that there is no signal without a value of the field, which could not be read, or is missing.
+// rejectMissing rejects the signal because a required field has no value. It uses the field's
+// warnings as the reason, or else reports the field as missing.
 func (r *reading) need(field string) {
 	before := len(r.list)
 	for _, v := range r.left {
@@ -54,6 +56,8 @@ func (r *reading) need(field string) {
 	}
 }
 
+// result returns the finished signal with its warnings, or a malformed verdict if a fatal problem
+// was recorded.
 func (r *reading) thing(forms ...*pb.Signal) thing {
 	if len(r.list) > 0 {
 		return thing{malformed: api.MalformedVerdict(r.list)}
@@ -61,7 +65,8 @@ func (r *reading) thing(forms ...*pb.Signal) thing {
 	return thing{forms: forms, caution: r.caution()}
 }
 
-// caution says what could not be read of a signal that is judged all the same.
+// warningText describes the values that were omitted from a signal that is still evaluated. It
+// returns an empty string if there are none.
 func (r *reading) caution() string {
 	if len(r.left) == 0 {
 		return ""
@@ -73,7 +78,8 @@ func (r *reading) caution() string {
 	return "judged by what can be read; " + strings.Join(parts, "; ")
 }
 
-// generic reads a signal of which the mapping says everything. Without a number of its own it has the time in ns.
+// buildFromJSON builds a signal whose fields all come from the mapping. Without a mapped sequence
+// number, it uses at in nanoseconds.
 func (r *reading) generic(at time.Time) thing {
 	s := &pb.Signal{AttackId: r.id(), Kind: r.kind(), Seq: r.seq(at)}
 	if s.GetKind() != pb.SignalKind_SIGNAL_KIND_END {
@@ -83,7 +89,8 @@ func (r *reading) generic(at time.Time) thing {
 	return r.thing(s)
 }
 
-// describe reads what an attack is; an end says nothing of that.
+// readAttackDetails sets the fields of s that describe the attack, such as its targets, vector and
+// rates. End signals do not have these fields.
 func (r *reading) describe(s *pb.Signal) {
 	s.Targets = r.prefixes(fieldTargets, inventory.MaxTargets)
 	if len(s.GetTargets()) == 0 {
@@ -105,8 +112,9 @@ func (r *reading) describe(s *pb.Signal) {
 	}
 }
 
-// narrow refuses a signal whose vector stands for all packets to the targets, when nothing could be read of what would have
-// narrowed them: the rule would be far wider than the detector meant.
+// rejectIfWidened rejects a signal whose vector matches all protocols if a field that would narrow
+// the match was posted but none of its values could be read. The resulting rule would be much wider
+// than the detector intended.
 func (r *reading) narrow(s *pb.Signal) {
 	if len(r.left) == 0 || len(r.m.vectors[attack.Vector(s.GetVector())].Protocols) > 0 {
 		return
@@ -127,7 +135,8 @@ func (r *reading) narrow(s *pb.Signal) {
 	}
 }
 
-// kind reads where in the attack the signal stands: a start unless the mapping says otherwise.
+// readKind returns the kind of the signal: start, update or end. It defaults to start if the
+// mapping has no expression for the kind.
 func (r *reading) kind() pb.SignalKind {
 	if _, ok := r.m.of[fieldKind]; !ok {
 		return pb.SignalKind_SIGNAL_KIND_START

@@ -22,9 +22,10 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// ServeHTTP takes one request. The answer is a ReportResponse, with the verdict on each signal, as soon as there is one; see
-// statusOf. Everything else is an error as everywhere in the API, except that whatever may be sent again is 503:
-// Alertmanager repeats nothing that was answered 4xx.
+// ServeHTTP handles one webhook request. Once the signals are evaluated, it responds with a
+// ReportResponse that holds one verdict per signal, with the status from httpStatusFor. Other
+// failures use the API's standard error format. All retryable failures use status 503, because
+// Alertmanager does not retry after a 4xx status.
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	rec := &recorder{ResponseWriter: w, code: http.StatusOK}
 	name := "unknown"
@@ -49,13 +50,13 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h.metrics.WithLabelValues(name, strconv.Itoa(rec.code)).Inc()
 }
 
-// recorder notes the status of an answer.
+// statusRecorder records the HTTP status code of a response.
 type recorder struct {
 	http.ResponseWriter
 	code int
 }
 
-// Unwrap is for http.ResponseController.
+// Unwrap returns the underlying ResponseWriter, for use by http.ResponseController.
 func (r *recorder) Unwrap() http.ResponseWriter { return r.ResponseWriter }
 
 // WriteHeader implements http.ResponseWriter.
@@ -64,8 +65,9 @@ func (r *recorder) WriteHeader(code int) {
 	r.ResponseWriter.WriteHeader(code)
 }
 
-// serve takes what one sends. Strangers are turned away before their body is read, or, where only the body proves who sends,
-// before it is decoded; and before they can use up what the source may send.
+// serve authenticates a request, applies the webhook's limits and reports the signals. It rejects
+// an unauthenticated request before reading the body or, with HMAC, before decoding it. Such
+// requests do not count against the source's rate limit.
 func (h *Handler) serve(w http.ResponseWriter, r *http.Request, one *hook) error {
 	received := h.deps.Now()
 	p := proof{}
@@ -106,11 +108,14 @@ func (h *Handler) serve(w http.ResponseWriter, r *http.Request, one *hook) error
 	}
 	judged := false
 	defer func() { one.secret.settle(&p, judged) }()
-	judged, err = h.report(r.Context(), w, one, state, body, p.at) // that time is the same on every node that a request is sent to
+	// Use the signed timestamp, which is the same on every node that receives the request.
+	judged, err = h.report(r.Context(), w, one, state, body, p.at)
 	return err
 }
 
-// before proves what can be proved without the body. The state is that of a request with a certificate.
+// authenticateBeforeBody performs the authentication steps that do not need the body. For HMAC it
+// only parses the headers into p. It returns the TLS state if the request was authenticated by a
+// certificate, and nil otherwise.
 func (h *Handler) before(r *http.Request, one *hook, p *proof, now time.Time) (*tls.ConnectionState, error) {
 	switch one.Proof {
 	case Bearer:
@@ -132,7 +137,8 @@ func (h *Handler) before(r *http.Request, one *hook, p *proof, now time.Time) (*
 	return r.TLS, nil
 }
 
-// spend counts a request whose sender is known.
+// checkRateLimit counts an authenticated request against the webhook's rate limit, and returns a
+// retryable error if the limit is exceeded.
 func (h *hook) spend(now time.Time) error {
 	if wait := h.limit.take(now); wait > 0 {
 		return unavailable(fmt.Sprintf("webhook %s takes %v requests a second", h.Name, h.PerSecond), wait)
@@ -140,7 +146,8 @@ func (h *hook) spend(now time.Time) error {
 	return nil
 }
 
-// report turns the body into signals and has them judged. Judged is false when something should come again.
+// report converts the body into signals, submits them and writes the response. processed is false
+// if the sender should retry the request.
 func (h *Handler) report(ctx context.Context, w http.ResponseWriter, one *hook, state *tls.ConnectionState, body []byte, at time.Time) (judged bool, err error) {
 	things, err := one.mapping.read(ctx, body, at)
 	if err != nil {
@@ -166,11 +173,12 @@ func (h *Handler) report(ctx context.Context, w http.ResponseWriter, one *hook, 
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(code)
-	_, _ = w.Write(out) // who went away does not read
+	_, _ = w.Write(out) // A write error means that the client has disconnected.
 	return wait == 0, nil
 }
 
-// say adds to the verdicts what could not be read, and logs the first of it.
+// attachWarnings adds each signal's mapping warnings to its verdict. It logs the first problem and
+// the number of affected signals.
 func (h *Handler) say(ctx context.Context, one *hook, things []thing, verdicts []*pb.Verdict) {
 	first, count := "", 0
 	for i, v := range verdicts {
@@ -191,11 +199,12 @@ func (h *Handler) say(ctx context.Context, one *hook, things []thing, verdicts [
 	}
 }
 
-// statusOf returns the HTTP status for verdicts, and how long to wait when one of the signals should come again: then it is
-// 503, and the others are judged once more, with the same result.
+// httpStatusFor returns the HTTP status for the verdicts. If any signal must be retried, it returns
+// 503 and the retry delay. The retry evaluates the other signals again, with the same result.
 //
-// A signal that cannot be read makes it 400, which tells who wrote the sender. Not so when Alertmanager has others in the same
-// group: it takes everything but 200 for a notification that nobody heard, and never tells when the others end.
+// A malformed signal yields 400, to alert the sender's author. The exception is an Alertmanager
+// group that also has valid alerts. Alertmanager treats any status but 200 as an undelivered
+// notification, and would then never report the end of the valid alerts.
 func statusOf(kind Kind, verdicts []*pb.Verdict) (code int, wait time.Duration) {
 	unread := 0
 	for _, v := range verdicts {
@@ -216,7 +225,8 @@ func statusOf(kind Kind, verdicts []*pb.Verdict) (code int, wait time.Duration) 
 	}
 }
 
-// repeatable makes an error one that is sent again, unless it is about who sends.
+// asRetryableError converts err to a retryable Unavailable error, unless it is an authentication,
+// permission or invalid-argument error.
 func repeatable(err error) error {
 	switch status.Code(err) {
 	case codes.PermissionDenied, codes.Unauthenticated, codes.InvalidArgument:
@@ -226,8 +236,8 @@ func repeatable(err error) error {
 	}
 }
 
-// judge reports things, each in the first of its forms that is neither older than what is known of its attack nor
-// contradicts it.
+// reportSignals submits the signals in batches and stores one verdict per signal in verdicts.
+// Malformed signals are not submitted.
 func judge(ctx context.Context, client pb.SignalServiceClient, things []thing, verdicts []*pb.Verdict) error {
 	var at []int
 	for i, t := range things {
@@ -243,7 +253,8 @@ func judge(ctx context.Context, client pb.SignalServiceClient, things []thing, v
 	return nil
 }
 
-// judgePart reports the things at the given places.
+// reportBatch submits the signals at the given indexes and stores their verdicts. If a signal is
+// rejected as outdated, it submits the signal's next attempt, if there is one.
 func judgePart(ctx context.Context, client pb.SignalServiceClient, things []thing, at []int, verdicts []*pb.Verdict) error {
 	for form := 0; len(at) > 0; form++ {
 		req := &pb.ReportRequest{}

@@ -16,8 +16,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// analysis reads signatures, baseline, classification and explanation. An unreadable signature or classification refuses the signal:
-// without it the rule would be wider than the detector meant.
+// readAnalysis sets the signatures, the inseparable flag, the baseline rates and the explanation of
+// s. An unreadable signature or flag rejects the signal, because without it the rule would be wider
+// than the detector intended.
 func (r *reading) analysis(s *pb.Signal) {
 	skipped := len(r.left)
 	var doubt string

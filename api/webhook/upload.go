@@ -12,22 +12,25 @@ import (
 )
 
 const (
-	maxUploads = 16              // bodies that are read at once, of one webhook
-	uploadTime = 5 * time.Second // for a body
+	maxUploads = 16              // concurrent body reads per webhook
+	uploadTime = 5 * time.Second // time limit for reading a body
 )
 
-// uploads are the bodies that a webhook reads. A signature proves its sender only when the body is whole, so strangers get this
-// far. Who sends slowly keeps nobody out: the oldest gives way to a new one.
+// uploadTracker limits the number of request bodies that a webhook reads concurrently. An HMAC can
+// be verified only after the whole body is read, so unauthenticated clients reach this stage. At
+// the limit the oldest upload is aborted, so that slow senders cannot lock out others.
 type uploads struct {
 	mu  sync.Mutex // guards all
 	all []*http.ResponseController
 }
 
-// begin notes an upload until end is called.
+// begin registers an upload and sets its read deadline, aborting the oldest upload if the limit is
+// reached. The caller must call end when the body has been read.
 func (u *uploads) begin(rc *http.ResponseController) (end func()) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	_ = rc.SetReadDeadline(time.Now().Add(uploadTime)) // what has no deadlines is no connection
+	// This fails only for a writer that is not backed by a connection.
+	_ = rc.SetReadDeadline(time.Now().Add(uploadTime))
 	if len(u.all) == maxUploads {
 		_ = u.all[0].SetReadDeadline(time.Now())
 		u.all = u.all[1:]
@@ -37,11 +40,13 @@ func (u *uploads) begin(rc *http.ResponseController) (end func()) {
 		u.mu.Lock()
 		defer u.mu.Unlock()
 		u.all = slices.DeleteFunc(u.all, func(one *http.ResponseController) bool { return one == rc })
-		_ = rc.SetReadDeadline(time.Time{}) // or it would end the request while it is judged
+		// Clear the deadline, or it would abort the request during evaluation.
+		_ = rc.SetReadDeadline(time.Time{})
 	}
 }
 
-// readBody reads a request's body, if it comes soon and is neither too long nor too heavy.
+// readBody reads the request body. It returns an error if the body is too large, arrives too
+// slowly, or has too many or too deeply nested JSON values.
 func (h *hook) readBody(w http.ResponseWriter, r *http.Request) ([]byte, error) {
 	most := int64(MaxBody)
 	if h.Proof == HMAC {

@@ -20,7 +20,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// eval returns the value of a field; nil when there is no expression for it, or it has none.
+// eval evaluates the expression for field. It returns nil if the field has no expression or its
+// value is absent or null. If the evaluation fails, it records a warning and returns nil.
 func (r *reading) eval(field string) ref.Val {
 	p, ok := r.m.of[field]
 	if !ok {
@@ -43,7 +44,8 @@ func (r *reading) eval(field string) ref.Val {
 	return v
 }
 
-// values are the elements of a list, or the one value that there is.
+// evalList evaluates the expression for field and returns the elements of the resulting list. A
+// single value is returned as a list of one.
 func (r *reading) values(field string) []ref.Val {
 	v := r.eval(field)
 	if v == nil {
@@ -60,8 +62,8 @@ func (r *reading) values(field string) []ref.Val {
 	return out
 }
 
-// texts reads a list of texts, or one text in which commas, semicolons or blanks stand between several. A number is a text
-// too.
+// readStrings returns the values of field as strings, and splits each at commas, semicolons and
+// white space. Numbers are converted to strings.
 func (r *reading) texts(field string) []string {
 	var out []string
 	for _, v := range r.values(field) {
@@ -75,7 +77,8 @@ func (r *reading) texts(field string) []string {
 	return out
 }
 
-// text reads one text, or the first one of a list. A number is a text too, so that ids need no quotes.
+// readString returns the value of field as a string, or its first element if it is a list. Numbers
+// are converted to strings, so that IDs need no quotes.
 func (r *reading) text(field string) string {
 	list := r.values(field)
 	if len(list) == 0 {
@@ -108,7 +111,8 @@ func asText(v ref.Val) (string, bool) {
 	return "", false
 }
 
-// id reads the name of an attack. One that is too long for a signal is cut, and told apart by its digest.
+// readAttackID returns the attack ID. An ID that is too long for a signal is truncated and suffixed
+// with its hash, so that it stays unique.
 func (r *reading) id() string {
 	id := r.text(fieldAttackID)
 	if id == "" {
@@ -122,7 +126,8 @@ func (r *reading) id() string {
 	return id
 }
 
-// seq reads the number of a signal; the time in ns when there is none.
+// readSeq returns the signal's sequence number. If that is missing or invalid, it returns at in
+// nanoseconds.
 func (r *reading) seq(at time.Time) uint64 {
 	now := uint64(max(at.UnixNano(), 0))
 	text := r.text(fieldSeq)
@@ -137,7 +142,8 @@ func (r *reading) seq(at time.Time) uint64 {
 	return n
 }
 
-// unread notes what a reader of values says, and reports whether there was something wrong.
+// warnOnError records err as a warning for field if it is a *spelling.Error, and reports whether
+// err is non-nil.
 func (r *reading) unread(field string, err error) bool {
 	if wrong, ok := errors.AsType[*spelling.Error](err); ok {
 		r.skip(field, wrong.Problem, wrong.Fix)
@@ -145,8 +151,9 @@ func (r *reading) unread(field string, err error) bool {
 	return err != nil
 }
 
-// vector reads the kind of an attack. "DNS Amplification" is dns_amplification; a kind that nobody knows is unknown, which
-// a policy may still act on when the signal names a protocol.
+// readVector returns the normalized attack vector, so that "DNS Amplification" becomes
+// dns_amplification. An unrecognized name yields the vector unknown, on which a policy may still
+// act if the signal names a protocol.
 func (r *reading) vector() string {
 	text := r.text(fieldVector)
 	name := attack.Vector(strings.NewReplacer(" ", "_", "-", "_").Replace(strings.ToLower(text)))
@@ -161,14 +168,17 @@ func (r *reading) vector() string {
 	return string(attack.VectorUnknown)
 }
 
-// prefixes reads at most so many addresses and prefixes, of the family of the first target.
+// readPrefixes returns up to limit addresses and prefixes from field. It skips, with a warning,
+// those whose address family differs from that of the first target.
 func (r *reading) prefixes(field string, most int) []string {
 	var out []string
 	for _, text := range r.texts(field) {
-		if host, err := netip.ParseAddrPort(text); err == nil { // 203.0.113.5:9100
+		if host, err := netip.ParseAddrPort(text); err == nil {
+			// Strip the port from a value such as 203.0.113.5:9100.
 			text = host.Addr().String()
 		}
-		host, _, _ := strings.Cut(text, "%") // a zone means nothing to others
+		// Strip an IPv6 zone, which is meaningful only on the sender's host.
+		host, _, _ := strings.Cut(text, "%")
 		p, err := spelling.Prefix(host)
 		if r.unread(field, err) {
 			continue
@@ -193,7 +203,8 @@ func (r *reading) prefixes(field string, most int) []string {
 	return out
 }
 
-// protocols reads protocols by number or name.
+// readProtocols returns the IP protocol numbers, which may be given as numbers or names. It returns
+// nil, with a warning, if there are too many.
 func (r *reading) protocols() []uint32 {
 	var out []uint32
 	for _, text := range r.texts(fieldProtocols) {
@@ -209,11 +220,12 @@ func (r *reading) protocols() []uint32 {
 	return out
 }
 
-// ranges reads numbers, and ranges such as "1024-65535". An attack on more ports than a signal can name is one on all.
+// readRanges returns the numbers and ranges, such as "1024-65535", in field. If there are more than
+// a signal can hold, it records a warning and returns nil, which matches all values.
 func (r *reading) ranges(field string) []*pb.Range {
 	var out []*pb.Range
 	for _, text := range r.texts(field) {
-		text, _, _ = strings.Cut(text, "/") // 80/tcp
+		text, _, _ = strings.Cut(text, "/") // Strip the protocol from a value such as 80/tcp.
 		low, high, err := spelling.Ports(text)
 		if !r.unread(field, err) {
 			out = append(out, &pb.Range{Low: uint32(low), High: uint32(high)})
@@ -226,7 +238,8 @@ func (r *reading) ranges(field string) []*pb.Range {
 	return out
 }
 
-// rate reads a rate per second, with a unit or without; 0 is not measured.
+// readRate returns the first valid bit rate or packet rate in field, which may have a unit. It
+// returns 0, meaning not measured, if there is none.
 func (r *reading) rate(field string) float64 {
 	unit := spelling.Bits
 	if field == fieldPackets || field == fieldBaselinePackets {
@@ -241,7 +254,8 @@ func (r *reading) rate(field string) float64 {
 	return 0
 }
 
-// confidence reads a share of 1, or a percentage with its sign; 0 is not stated.
+// readConfidence returns the confidence, which may be given as a fraction or as a percentage with a
+// % sign. It returns 0 if the value is missing or invalid.
 func (r *reading) confidence() float64 {
 	text := r.text(fieldConfidence)
 	if text == "" {
@@ -255,7 +269,8 @@ func (r *reading) confidence() float64 {
 	return n
 }
 
-// detected reads when the attack was detected.
+// readDetectedAt returns the time at which the attack was detected, and whether the field holds a
+// valid time.
 func (r *reading) detected() (at time.Time, ok bool) {
 	text := r.text(fieldDetected)
 	if text == "" {
@@ -265,8 +280,8 @@ func (r *reading) detected() (at time.Time, ok bool) {
 	return at, !r.unread(fieldDetected, err)
 }
 
-// truth reads yes or no. What says neither is refused: an exercise must not be taken for an attack, nor an attack for an
-// exercise.
+// readBool returns the boolean value of field, or false if it is absent. Any other value rejects
+// the signal, because a drill must not be mistaken for a real attack or the reverse.
 func (r *reading) truth(field string) bool {
 	v := r.eval(field)
 	if v == nil {

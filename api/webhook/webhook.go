@@ -1,10 +1,13 @@
-// Package webhook takes what other systems post about attacks, and reports it as signals: Prometheus' Alertmanager, and
-// any JSON for which the node's file says where to find what. It owns the proof of who posts (a client certificate, a
-// bearer token, a signature), the protection against replays, the limits of each source, and the mapping of JSON to
-// signals. It judges nothing: a signal goes through SignalService.Report, in the name detector/SOURCE, and the role
-// table is asked as for everybody else.
+// Package webhook receives attack notifications over HTTP and reports them as signals. It supports
+// Prometheus Alertmanager, and arbitrary JSON with a field mapping from the node's configuration
+// file. It authenticates senders by client certificate, bearer token or HMAC signature, rejects
+// replays, and limits the request rate of each source.
 //
-// Use: New(Config, Deps) is inert and returns an http.Handler, which api/gateway calls for /v1/webhooks/NAME.
+// The package does not evaluate signals. It submits them to SignalService.Report as
+// detector/SOURCE, where the role table applies as it does to any other caller.
+//
+// Package node creates a Handler with New from one Hook per webhook, and api/gateway routes
+// /v1/webhooks/NAME to it.
 package webhook
 
 import (
@@ -26,82 +29,93 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Limits.
+// These are the limits of a webhook.
 const (
-	// MaxBody is how many bytes a request may have: Alertmanager cannot divide a group, and 5,000 victims may be in one.
+	// MaxBody is the maximum size of a request body in bytes. It is large because Alertmanager
+	// cannot split a group, which may contain 5,000 victims.
 	MaxBody = 4 << 20
-	// MaxSigned is the same where only the body proves who sends it, so that a stranger's is read as well.
+	// MaxSigned replaces MaxBody for HMAC webhooks. It is smaller because their bodies must be read
+	// before the sender is authenticated.
 	MaxSigned = 1 << 20
-	// Window is how far a signature's time may be from this node's.
+	// Window is the maximum difference between a signed request's timestamp and this node's clock.
 	Window = 5 * time.Minute
-	// DefaultPerSecond is how many requests a webhook takes, if its configuration does not say; MaxPerSecond is the most
-	// that it may say. Twice as many may come at once.
+	// DefaultPerSecond is a webhook's default rate limit in requests per second, and MaxPerSecond
+	// is the highest limit that can be configured. Bursts of twice the limit are allowed.
 	DefaultPerSecond = 10
 	MaxPerSecond     = 100
-	// MinSecret is the least length of a secret, in octets.
+	// MinSecret is the minimum length of a secret in bytes.
 	MinSecret = 16
-	inFlight  = 8 // requests that are being judged, of one webhook
+	inFlight  = 8 // maxInFlight limits the requests that one webhook evaluates concurrently.
 )
 
-// Kind says what is posted.
+// Kind is the payload format of a webhook.
 type Kind string
 
-// The kinds.
+// These are the supported payload formats.
 const (
-	Alertmanager Kind = "alertmanager" // Prometheus' Alertmanager, webhook version 4
-	JSON         Kind = "json"         // anything, by a mapping
+	// Alertmanager is the webhook format of Prometheus Alertmanager, version 4.
+	Alertmanager Kind = "alertmanager"
+	JSON         Kind = "json" // any JSON, read through a mapping
 )
 
-// Proof says how a source proves itself.
+// Proof is the method by which a webhook authenticates its source.
 type Proof string
 
-// The proofs.
+// These are the supported authentication methods.
 const (
-	Certificate Proof = "certificate" // of detector/SOURCE
-	Bearer      Proof = "bearer"      // Authorization: Bearer TOKEN
-	HMAC        Proof = "hmac"        // Tidegate-Signature over Tidegate-Timestamp and the body
+	// Certificate requires a client certificate for detector/SOURCE.
+	Certificate Proof = "certificate"
+	Bearer      Proof = "bearer" // Authorization: Bearer TOKEN
+	// HMAC requires a Tidegate-Signature header, computed over the Tidegate-Timestamp header and
+	// the body.
+	HMAC Proof = "hmac"
 )
 
-// Hook is one webhook.
+// Hook is the configuration of one webhook.
 type Hook struct {
-	Name   string // in its path
-	Kind   Kind
-	Source string // the detector in whose name it reports
+	Name string // last element of the URL path
+	Kind Kind
+	// Source is the name of the detector on whose behalf the signals are reported.
+	Source string
 	Proof  Proof
-	// Secret is the key of HMAC, or the token of Bearer, or sha256: and the token's SHA-256 in hex; empty with Certificate.
+	// Secret is the HMAC key or the bearer token. A bearer token may also be given as "sha256:"
+	// followed by its SHA-256 hash in hexadecimal. Secret is empty if Proof is Certificate.
 	Secret string
-	// PerSecond bounds the requests; 0: DefaultPerSecond.
+	// PerSecond is the rate limit in requests per second. If it is 0, DefaultPerSecond applies.
 	PerSecond float64
-	// Each is a CEL expression for the list of things in the body that are a signal each; empty: the body is one.
+	// Each is a CEL expression for the list of items in the body, each of which becomes a signal.
+	// If it is empty, the items are the body's elements if the body is a list, or else the body
+	// itself.
 	Each string
-	// Map has a CEL expression for each field of a signal.
+	// Map holds the CEL expression for each mapped signal field, keyed by field name.
 	Map map[string]string
 }
 
-// Config is what the node's file says.
+// Config holds the webhook settings from the node's configuration file.
 type Config struct {
-	Cluster string // as it stands in certificates
+	Cluster string // cluster name used in certificates
 	Hooks   []Hook
 }
 
-// Dialer makes connections to the node's own gRPC server; *auth.Inside is one.
+// Dialer opens in-process connections to the node's gRPC server. It is implemented by *auth.Inside.
 type Dialer interface {
 	Dial(who credentials.AuthInfo, opts ...grpc.DialOption) (*grpc.ClientConn, error)
 }
 
-// Deps are the package's neighbours.
+// Deps holds the dependencies of a Handler.
 type Deps struct {
 	Inside Dialer
 	Logger *slog.Logger
-	// Registerer takes the metrics; nil: none are registered.
+	// Registerer registers the metrics. If it is nil, they are not registered.
 	Registerer prometheus.Registerer
-	// Refused counts a request without the proof of its webhook, by webhook/NAME and the code of the refusal; nil: nobody counts.
+	// Refused, if not nil, is called for each request that fails authentication or authorization,
+	// with "webhook/NAME" and the name of the gRPC status code.
 	Refused func(by, code string)
-	// Now is the wall clock; nil: time.Now.
+	// Now returns the current time. It defaults to time.Now.
 	Now func() time.Time
 }
 
-// Handler answers requests to the webhooks.
+// Handler serves the HTTP requests for all configured webhooks.
 type Handler struct {
 	cluster string
 	deps    Deps
@@ -109,11 +123,11 @@ type Handler struct {
 	metrics *prometheus.CounterVec
 }
 
-// hook is a webhook at work.
+// activeHook holds the configuration and the runtime state of one webhook.
 type hook struct {
 	Hook
 	mapping *mapping
-	secret  *secret // nil with Certificate
+	secret  *secret // nil if Proof is Certificate
 	limit   *bucket
 	uploads uploads
 	slots   chan struct{}
@@ -123,7 +137,8 @@ type hook struct {
 	conn *grpc.ClientConn
 }
 
-// New returns the handler of the webhooks. It fails when one of them cannot work; the error says which, and why.
+// New returns a Handler for the configured webhooks. If a webhook is invalid, the error names the
+// webhook and its problem.
 func New(cfg Config, deps Deps) (*Handler, error) {
 	if deps.Inside == nil || deps.Logger == nil {
 		return nil, errors.New("cannot make webhooks without a way to the API and a logger")
@@ -182,10 +197,11 @@ func newHook(c Hook, now time.Time) (*hook, error) {
 	return one, nil
 }
 
-// Problem is something in a Hook that cannot work.
+// Problem describes an invalid setting of a Hook. Key is the setting's name in the configuration
+// file.
 type Problem struct{ Key, Text string }
 
-// Check returns what is wrong with a webhook, except for its secret; Key is as in the node's file.
+// Check validates a webhook's configuration, except for its secret, and returns the problems.
 func Check(c Hook) []Problem {
 	var out []Problem
 	add := func(key, format string, args ...any) { out = append(out, Problem{key, fmt.Sprintf(format, args...)}) }
@@ -205,13 +221,14 @@ func Check(c Hook) []Problem {
 	default:
 		add("auth", "%q is not one of certificate, bearer, hmac", c.Proof)
 	}
-	if !(c.PerSecond >= 0 && c.PerSecond <= MaxPerSecond) { // NaN is refused too
+	if !(c.PerSecond >= 0 && c.PerSecond <= MaxPerSecond) { // The negated form also rejects NaN.
 		add("per_second", "must be a number up to %d", MaxPerSecond)
 	}
 	return out
 }
 
-// CheckSecret says why a webhook's secret cannot be used; nil if it can, or if there need be none.
+// CheckSecret returns an error if the webhook's secret is unusable. It returns nil for a webhook
+// that uses certificates and needs no secret.
 func CheckSecret(c Hook) error {
 	if c.Proof == Certificate {
 		return nil
@@ -220,27 +237,30 @@ func CheckSecret(c Hook) error {
 	return err
 }
 
-// Close closes the connections to the API. Nothing may be in flight.
+// Close closes the in-process connections to the API. It must not be called while requests are in
+// flight.
 func (h *Handler) Close() {
 	for _, one := range h.hooks {
 		one.mu.Lock()
 		if one.conn != nil {
-			_ = one.conn.Close() // it fails only when it is closed already
+			_ = one.conn.Close() // Close fails only if the connection is already closed.
 			one.conn = nil
 		}
 		one.mu.Unlock()
 	}
 }
 
-// client returns a way to report in the name of whoever posts, and a function that gives it back. State is that of a
-// request that proved itself by its certificate; nil: it proved itself by its secret.
+// signalClient returns a client that reports as the request's sender, and a function that releases
+// the client. state is the TLS state of a request that was authenticated by a certificate, or nil
+// if it was authenticated by a secret.
 func (h *Handler) client(one *hook, state *tls.ConnectionState) (pb.SignalServiceClient, func(), error) {
 	if state != nil {
 		conn, err := h.deps.Inside.Dial(credentials.TLSInfo{State: *state})
 		if err != nil {
 			return nil, nil, err
 		}
-		return pb.NewSignalServiceClient(conn), func() { _ = conn.Close() }, nil // it fails only when it is closed already
+		// Close fails only if the connection is already closed.
+		return pb.NewSignalServiceClient(conn), func() { _ = conn.Close() }, nil
 	}
 	one.mu.Lock()
 	defer one.mu.Unlock()
@@ -254,13 +274,14 @@ func (h *Handler) client(one *hook, state *tls.ConnectionState) (pb.SignalServic
 	return pb.NewSignalServiceClient(one.conn), func() {}, nil
 }
 
-// named is the webhook that the path ends with.
+// hookFor returns the webhook that the last element of the request path names.
 func (h *Handler) named(r *http.Request) (*hook, bool) {
 	one, ok := h.hooks[r.URL.Path[strings.LastIndexByte(r.URL.Path, '/')+1:]]
 	return one, ok
 }
 
-// slot waits for room among the requests that are being judged.
+// acquireSlot waits until fewer than maxInFlight requests are being evaluated, and returns a
+// function that releases the slot. It returns false if ctx ends first.
 func (h *hook) slot(ctx context.Context) (release func(), ok bool) {
 	select {
 	case h.slots <- struct{}{}:

@@ -8,10 +8,10 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// ASTag is the tag that says which AS a customer has, such as as65010.
+// ASTag returns the customer tag for an AS number, such as "as65010".
 func ASTag(asn uint32) string { return fmt.Sprintf("as%d", asn) }
 
-// ASNs are the AS numbers that the tags of a customer name.
+// ASNs returns the AS numbers from the tags of c. See ASTag for the format.
 func ASNs(c *pb.Customer) []uint32 {
 	var out []uint32
 	for _, tag := range c.GetTags() {

@@ -15,26 +15,32 @@ import (
 
 //nolint:gochecknoglobals // Compiled once, and never written to.
 var (
-	// titleUnit finds the unit in a title such as "Capacity (Mbit/s)" or "capacity_kbps".
+	// titleUnitPattern matches the unit in a column title such as "Capacity (Mbit/s)" or
+	// "capacity_kbps".
 	titleUnit = spelling.Pattern(`([kKmMgGtT]?)(?:bps|BPS|(?i:bits?)|b/s)(?:$|[^a-zA-Z])`)
-	// bundle is several links of one speed: 2x10G, 10G x 2.
+	// bundlePattern matches several links of the same speed, such as "2x10G" or "10G x 2".
 	bundle = spelling.Pattern(`^(?:([1-9][0-9]{0,2}) ?[xX×*] ?([0-9].*)|(.*[a-zA-Z]|.*(?i:base-[a-z]+)[0-9]+) ?[xX×*] ?([1-9][0-9]{0,2}))$`)
-	// ethernet is a port's speed: 10GE, 10 GbE, 10GigE, 10 Gigabit, 10G Ethernet, 10GBASE-LR.
+	// ethernetSpeedPattern matches an Ethernet port speed, such as "10GE", "10 GbE", "10GigE", "10
+	// Gigabit", "10G Ethernet" or "10GBASE-LR".
 	ethernet = spelling.Pattern(`^([0-9.,]+) ?(?i:ge|gbe|gige|(?:g|gig|gigabit)(?: ethernet)?|gbase-[a-z0-9]+)$`)
-	// medium is the name of a physical layer that ends like a bundle: 10GBASE-LX4 is one link.
+	// physicalLayerPattern matches the name of a physical layer that looks like a bundle. For
+	// example, 10GBASE-LX4 is a single link.
 	medium = spelling.Pattern(`(?i:base-[bcefklsz]x)[0-9]+$`)
-	// capitalB is an amount of bytes by its spelling, and mostly meant as bits a second: 10 GB.
+	// byteUnitPattern matches a value such as "10 GB", which is written as bytes but usually means
+	// bits per second.
 	capitalB = spelling.Pattern(`^(.*[0-9]\W*[kKmMgGtT])B$`)
-	// threeDigits is a number whose one separator may stand before thousands or before decimals.
+	// ambiguousSeparatorPattern matches a number such as "1,000", whose only separator may be a
+	// thousands separator or a decimal mark.
 	threeDigits = spelling.Pattern(`^\+?([1-9][0-9]{0,2})([.,])([0-9]{3})($|[^0-9.,eE].*)`)
-	// leadingNumber is the digits and separators that a capacity begins with.
+	// leadingNumberPattern matches a number with at least one separator at the start of a capacity.
 	leadingNumber = spelling.Pattern(`^\+?[0-9]*[.,][0-9.,]*[0-9]`)
 )
 
-// DecimalMark is what stands before the decimals of a file's numbers: "." or ","; empty if that is not known.
+// DecimalMark is the decimal separator that a file uses, either "." or ",". It is empty if unknown.
 type DecimalMark string
 
-// DecimalMarkOf returns the mark that some capacities show, as 2,5 or 1.000.000 do. It is empty if none does, or if they disagree.
+// DecimalMarkOf infers the decimal mark from unambiguous capacities such as "2,5" or "1.000.000".
+// It returns an empty mark if there are none, or if they disagree.
 func DecimalMarkOf(capacities []string) (mark DecimalMark) {
 	for _, text := range capacities {
 		_, text = splitBundle(text)
@@ -44,7 +50,9 @@ func DecimalMarkOf(capacities []string) (mark DecimalMark) {
 		}
 		last := string(number[strings.LastIndexAny(number, ".,")])
 		shown := DecimalMark(last)
-		if strings.Count(number, last) > 1 { // it separates thousands
+		if strings.Count(number, last) > 1 {
+			// A repeated separator is the thousands separator, so the decimal mark is the other
+			// character.
 			shown = DecimalMark(strings.Trim(".,", last))
 		}
 		if mark != "" && mark != shown {
@@ -55,19 +63,24 @@ func DecimalMarkOf(capacities []string) (mark DecimalMark) {
 	return mark
 }
 
-// splitBundle returns how many links a capacity names, and the speed of one.
+// splitBundle splits a capacity such as "2x10G" into the number of links and the speed of each. For
+// any other text it returns 1 and the text.
 func splitBundle(text string) (links int, speed string) {
-	text = strings.TrimSpace(width.Fold.String(text)) // East Asian keyboards type full-width digits
+	// East Asian keyboards produce full-width digits.
+	text = strings.TrimSpace(width.Fold.String(text))
 	m := bundle().FindStringSubmatch(text)
 	if m == nil || (m[4] != "" && medium().MatchString(text)) {
 		return 1, text
 	}
-	links, _ = strconv.Atoi(cmp.Or(m[1], m[4])) // the pattern takes only digits
+	// The pattern matches only digits, so Atoi cannot fail.
+	links, _ = strconv.Atoi(cmp.Or(m[1], m[4]))
 	return links, cmp.Or(m[2], m[3])
 }
 
-// Capacity reads the capacity of a customer's access. A bare number takes its unit from the title of its column or field, and is an error
-// without one: inventories use bit/s, kbit/s and Mbit/s alike. So is what may be read in two ways, unless the mark or the title settles it.
+// ParseCapacity parses the capacity of a customer's access line. A bare number uses the unit in
+// title, the name of its column or field. Without such a unit it is an error, because inventories
+// use bit/s, kbit/s and Mbit/s alike. An ambiguous value is also an error, unless mark or title
+// resolves the ambiguity.
 func Capacity(text, title string, mark DecimalMark) (flowspec.BytesPerSecond, error) {
 	written := spelling.Short(text)
 	links, text := splitBundle(text)

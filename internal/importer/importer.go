@@ -1,8 +1,12 @@
-// Package importer turns what operators keep elsewhere about their customers into documents: `tidegate import` prints them, a person
-// reviews and applies them. It owns what all sources have in common: whose a link is when several say so, which documents an import may
-// replace, and what happens to those that a source has no more. How a source is read is in a package for each, such as table and netbox.
+// Package importer converts customer data from an operator's other systems into inventory
+// documents. "tidegate import" prints the documents, and an operator reviews and applies them.
 //
-// No link is lost: what cannot be given to a customer becomes part of a protected block.
+// A source package (table, netbox or routers) reads one kind of source into a Collection, and
+// Collection.Documents turns that into a Result. This package holds the logic that all sources
+// share: which customer owns a link that several claim, which documents an import may replace, and
+// what happens to documents that have disappeared from the source.
+//
+// No link is dropped. A link that cannot be assigned to a customer is added to a protected block.
 package importer
 
 import (
@@ -21,16 +25,19 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Finding is something to tell about a place in a source.
+// Finding is an error or a warning about a location in a source.
 type Finding struct {
-	Place string // e.g. `sheet "Customers", row 17, column "Prefix"`; empty: the source as a whole
+	// Place is the location, such as `sheet "Customers", row 17, column "Prefix"`. It is empty if
+	// the finding concerns the whole source.
+	Place string
 	Text  string
 }
 
-// String is "PLACE: TEXT".
+// String formats f as "PLACE: TEXT", or as "TEXT" if it has no place.
 func (f Finding) String() string { return strings.TrimPrefix(f.Place+": "+f.Text, ": ") }
 
-// Collection is what one source says. A source fills it, then Documents puts the documents together.
+// Collection accumulates the customers, prefixes and findings from one source. A source package
+// fills it, and Documents then builds the inventory documents.
 type Collection struct {
 	name      string
 	says      map[string]bool
@@ -39,32 +46,39 @@ type Collection struct {
 	links     map[netip.Prefix]*link
 	blocks    map[netip.Prefix]inventory.BlockKind
 
-	// LinksOnly has the source add links to customers that exist, whoever wrote them, and change nothing else of them.
+	// LinksOnly makes the import add links to existing customers, regardless of who wrote their
+	// documents, and leave their other fields unchanged.
 	LinksOnly bool
 
-	// Wrong is what cannot be read or has two meanings. With any of it there are no documents, since they would lack something.
+	// Errors lists the input that is unreadable or ambiguous. If there are errors, the documents
+	// must not be used, because they would be incomplete.
 	Wrong []Finding
-	// Doubts are what was taken in a way that a person should check.
+	// Doubts lists the warnings, which describe interpretations of the input that an operator
+	// should check.
 	Doubts []Finding
-	// MoreDoubts counts those beyond MaxDoubts.
+	// DroppedWarnings counts the warnings that exceeded MaxWarnings.
 	MoreDoubts int
-	// Incomplete says that a part of the source was not understood. The documents are valid, but links may be missing.
+	// Incomplete is true if part of the source was not understood. The documents are then valid,
+	// but may lack links.
 	Incomplete bool
 
-	prefixes int // added so far, duplicates too
+	// prefixes counts the prefixes added so far, including duplicates.
+	prefixes int
 }
 
-// The limits of a Collection.
+// These constants limit the number of errors, warnings and prefixes in a Collection.
 const (
 	MaxWrong    = 100
 	MaxDoubts   = 1000
 	MaxPrefixes = 500_000
 )
 
-// Full reports whether further errors are dropped, so that a source should stop reading.
+// Full reports whether c has reached its limit of errors or prefixes. Further errors are then
+// dropped, and the source should stop reading.
 func (c *Collection) Full() bool { return len(c.Wrong) >= MaxWrong || c.prefixes > MaxPrefixes }
 
-// admit counts a prefix and reports whether it is within the limit.
+// countPrefix counts one more prefix and reports whether the total is within MaxPrefixes. It
+// records an error when the limit is first exceeded.
 func (c *Collection) admit(place string) bool {
 	if c.prefixes == MaxPrefixes {
 		c.Refuse(place, "the source has more than %d prefixes; import it in parts, each with its own --source", MaxPrefixes)
@@ -75,13 +89,16 @@ func (c *Collection) admit(place string) bool {
 
 type owned struct{ customer, place string }
 
+// claimedLink is a link together with the customers that claim it.
 type link struct {
 	*pb.Link
-	places map[string]string // by customer
+	// places maps each claiming customer to the location of its first claim.
+	places map[string]string
 }
 
-// New returns an empty collection for the source of that name. The fields of a customer that the source says something about are named
-// as in documents; the others keep what a document of an earlier import says. Every source says id and name.
+// New returns an empty Collection for the named source. fields lists the customer fields that the
+// source provides, by their names in documents. The fields id and name are always included. All
+// other fields keep their values from the existing document.
 func New(name string, fields ...string) *Collection {
 	c := &Collection{
 		name: name, says: map[string]bool{"id": true, "name": true}, customers: map[string]*pb.Customer{},
@@ -93,15 +110,17 @@ func New(name string, fields ...string) *Collection {
 	return c
 }
 
-// Mark is the tag of the customers that the source wrote, and what the notes of its protected blocks begin with.
+// SourceTag returns the tag that marks the customers that were imported from source. The notes of
+// the source's protected blocks start with the same string.
 func Mark(source string) string { return "import-" + source }
 
-// IsName reports whether a source can have that name, of which tags and names of blocks are made.
+// IsName reports whether source is a valid source name. It must also yield valid tags and block
+// names.
 func IsName(source string) bool {
 	return inventory.IsName(source) && inventory.IsName(Mark(source)+"-links")
 }
 
-// Doubt adds a doubt about a place.
+// Warnf records a warning about a location in the source.
 func (c *Collection) Doubt(place, format string, args ...any) {
 	if len(c.Doubts) >= MaxDoubts {
 		c.MoreDoubts++
@@ -110,14 +129,15 @@ func (c *Collection) Doubt(place, format string, args ...any) {
 	c.Doubts = append(c.Doubts, Finding{place, fmt.Sprintf(format, args...)})
 }
 
-// Refuse adds what is wrong at a place.
+// Errorf records an error at a location in the source. It does nothing if c is full.
 func (c *Collection) Refuse(place, format string, args ...any) {
 	if !c.Full() {
 		c.Wrong = append(c.Wrong, Finding{place, fmt.Sprintf(format, args...)})
 	}
 }
 
-// Narrow reports whether a subnet is no wider than /v4, or /v6 if it is IPv6.
+// IsNoWiderThan reports whether the prefix length of p is at least v4 for IPv4, or at least v6 for
+// IPv6.
 func Narrow(p netip.Prefix, v4, v6 int) bool {
 	if p.Addr().Is4() {
 		return p.Bits() >= v4
@@ -125,15 +145,16 @@ func Narrow(p netip.Prefix, v4, v6 int) bool {
 	return p.Addr().Is6() && p.Bits() >= v6
 }
 
-// LinkSized reports whether a subnet has room for two hosts only: a /30, /31, /126 or /127.
+// LinkSized reports whether p has the size of a point-to-point subnet: /30, /31, /126 or /127.
 func LinkSized(p netip.Prefix) bool { return Narrow(p, 30, 126) && !p.IsSingleIP() }
 
-// LinkRoles are the roles that links usually have in an IPAM.
+// LinkRoles returns the role names that IPAM systems commonly use for links.
 func LinkRoles() []string {
 	return []string{"p2p", "ptp", "point-to-point", "link", "links", "linknet", "linknets", "transfer", "interconnect"}
 }
 
-// Customer returns the customer of that id, a new one at first. The source fills in what it knows beside official space and links.
+// Customer returns the customer with the given ID, creating it if necessary. The source sets its
+// fields directly, except for official prefixes and links.
 func (c *Collection) Customer(id string) *pb.Customer {
 	if c.customers[id] == nil {
 		c.customers[id] = &pb.Customer{Id: id}
@@ -141,10 +162,11 @@ func (c *Collection) Customer(id string) *pb.Customer {
 	return c.customers[id]
 }
 
-// Has reports whether there is a customer of that id.
+// Has reports whether c contains a customer with the given ID.
 func (c *Collection) Has(id string) bool { return c.customers[id] != nil }
 
-// Official adds official space of a customer.
+// AddOfficial adds p as an official prefix of customer. It records an error if another customer
+// already has the same prefix.
 func (c *Collection) Official(customer string, p netip.Prefix, place string) {
 	if !c.admit(place) {
 		return
@@ -157,7 +179,8 @@ func (c *Collection) Official(customer string, p netip.Prefix, place string) {
 	}
 }
 
-// Link adds a link. The customer may be unknown, and then is empty. What is known of the link beside its prefix is in l.
+// Link adds the link with prefix p. customer is empty if the owner is unknown, and l holds the
+// link's other attributes.
 func (c *Collection) Link(customer string, p netip.Prefix, l *pb.Link, place string) {
 	if !c.admit(place) {
 		return
@@ -165,7 +188,7 @@ func (c *Collection) Link(customer string, p netip.Prefix, l *pb.Link, place str
 	if customer != "" {
 		c.Customer(customer)
 	}
-	c.says["links"] = true // a table without a column for links may have some, too
+	c.says["links"] = true // Even a table without a link column can contain links.
 	p = p.Masked()
 	known := c.links[p]
 	if known == nil {
@@ -178,13 +201,13 @@ func (c *Collection) Link(customer string, p netip.Prefix, l *pb.Link, place str
 	fillIn(known.Link, l)
 }
 
-// Block adds space that is protected, with or without links in it.
+// Block protects p as link address space, whether or not it contains known links.
 func (c *Collection) Block(p netip.Prefix) { c.Protect(inventory.BlockLinks, p) }
 
-// Protect adds space that is protected for another reason.
+// Protect adds p to the protected block of the given kind.
 func (c *Collection) Protect(kind inventory.BlockKind, p netip.Prefix) { c.blocks[p.Masked()] = kind }
 
-// fillIn copies the fields that are not set yet.
+// copyUnsetFields sets each unset field of to to its value in from.
 func fillIn(to, from proto.Message) {
 	have := to.ProtoReflect()
 	from.ProtoReflect().Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
@@ -195,16 +218,19 @@ func fillIn(to, from proto.Message) {
 	})
 }
 
-// Result is what an import proposes.
+// Result holds the documents that an import proposes.
 type Result struct {
 	Documents []*pb.Document
-	// Gone are documents of an earlier import of this source that it would not write any more. An apply leaves them alone.
+	// Gone lists the documents from an earlier import of this source that the source no longer
+	// produces. Applying the result does not delete them.
 	Gone []*pb.DocumentRef
-	// What the documents have.
+	// These fields count the customers, official prefixes, links and protected prefixes in
+	// Documents.
 	Customers, Official, Links, Protected int
 }
 
-// Documents puts the documents together. Known are those that exist: of them only those are replaced that this source wrote.
+// Documents builds the inventory documents from c. known holds the existing documents. Of these, it
+// replaces only the ones that an earlier import of this source wrote, unless LinksOnly is set.
 func (c *Collection) Documents(known []*pb.Document) *Result {
 	c.place()
 	c.nest()
@@ -277,7 +303,8 @@ func (c *Collection) Documents(known []*pb.Document) *Result {
 	return out
 }
 
-// extended is a customer with the links of another document besides its own.
+// withAddedLinks returns a copy of old with the links of n added. For a link that both have, it
+// fills in the attributes that old lacks.
 func extended(old, n *pb.Customer) *pb.Customer {
 	out := &pb.Customer{}
 	proto.Merge(out, old)
@@ -291,7 +318,9 @@ func extended(old, n *pb.Customer) *pb.Customer {
 	return out
 }
 
-// keepBlocks keeps what earlier imports protected, unless it is the link of a customer now: a source that lacks something may be incomplete.
+// retainProtectedPrefixes keeps protecting the prefixes in the blocks from earlier imports, unless
+// they are now covered by customers' links. A prefix may be missing from the source only because
+// the source is incomplete.
 func (c *Collection) keepBlocks(known, customers []*pb.Document) {
 	links := Protected(slices.Concat(known, customers), func(*pb.ProtectedBlock) bool { return false })
 	for _, d := range known {
@@ -312,7 +341,8 @@ func (c *Collection) keepBlocks(known, customers []*pb.Document) {
 	}
 }
 
-// warnOfLostOfficial names official prefixes that the import turns into links. The warnings come first, so that no limit hides them.
+// warnOfLostOfficial warns about each official prefix of old that the import turns into a link. It
+// inserts these warnings at the front, so that no limit hides them.
 func (c *Collection) warnOfLostOfficial(n, old *pb.Customer) {
 	for _, l := range n.GetLinks() {
 		if !slices.Contains(old.GetOfficial(), l.GetPrefix()) {
@@ -324,7 +354,9 @@ func (c *Collection) warnOfLostOfficial(n, old *pb.Customer) {
 	}
 }
 
-// keep takes over what the source says nothing about. Said are all links that it has: others stay, since another source may have added them.
+// mergeExisting copies the values that the source does not provide from the existing customer old
+// into n. sourceLinks holds all links in the source. Existing links that overlap none of them are
+// kept, because another source may have added them.
 func (c *Collection) keep(n, old *pb.Customer, said *bart.Lite) {
 	before := map[string]*pb.Link{}
 	for _, l := range old.GetLinks() {
@@ -349,17 +381,21 @@ func (c *Collection) keep(n, old *pb.Customer, said *bart.Lite) {
 	}
 	was, now := old.ProtoReflect(), n.ProtoReflect()
 	was.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
-		if f.Name() == "within" && c.Has(old.GetWithin()) { // nest knows better where the space of both is now
+		if f.Name() == "within" && c.Has(old.GetWithin()) {
+			// inferNesting has already derived this field from the current prefixes of both
+			// customers.
 			return true
 		}
-		if f.Name() == "capacity" && !now.Has(f) || !c.says[string(f.Name())] { // an empty cell does not remove a capacity
+		if f.Name() == "capacity" && !now.Has(f) || !c.says[string(f.Name())] {
+			// An empty cell does not remove an existing capacity.
 			now.Set(f, v)
 		}
 		return true
 	})
 }
 
-// check says what an apply would refuse in a customer by itself.
+// validateCustomer records the errors that an apply would report for n on its own, without checks
+// against other documents.
 func (c *Collection) check(n *pb.Customer) {
 	d := &inventory.Customer{ID: inventory.CustomerID(n.GetId()), Name: n.GetName(), Contacts: n.GetContacts(), Tags: n.GetTags()}
 	for _, p := range n.GetOfficial() {
@@ -373,15 +409,16 @@ func (c *Collection) check(n *pb.Customer) {
 	}
 }
 
-// wrote reports whether a block is of an earlier import of the source.
+// ownsBlock reports whether b was written by an earlier import of this source.
 func (c *Collection) wrote(b *pb.ProtectedBlock) bool {
 	return strings.HasPrefix(b.GetNote(), Mark(c.name)+":")
 }
 
-// maxBlock is how many prefixes a protected block may have.
+// maxBlockPrefixes is the maximum number of prefixes in a protected block.
 const maxBlock = 4096
 
-// protected are the blocks with the space that no customer has as its link. One that others wrote is not replaced.
+// buildProtectedBlocks groups the protected prefixes of c into blocks, by kind. It records an error
+// if a block would replace a known block that this source did not write.
 func (c *Collection) protected(known []*pb.Document) []*pb.ProtectedBlock {
 	byKind := map[inventory.BlockKind][]netip.Prefix{}
 	for _, p := range slices.SortedFunc(maps.Keys(c.blocks), netip.Prefix.Compare) {

@@ -9,8 +9,9 @@ import (
 	"github.com/gaissmai/bart"
 )
 
-// place gives official space and links to their customers. A link that several claim, or that contains links of others, is protected by a
-// block, since a document may not have it.
+// assignPrefixes adds the official prefixes and links to their customers. A link with no owner or
+// several owners, or one that contains other customers' links, cannot be part of a customer
+// document and is protected by a block instead.
 func (c *Collection) place() {
 	for _, p := range slices.SortedFunc(maps.Keys(c.official), netip.Prefix.Compare) {
 		n := c.Customer(c.official[p].customer)
@@ -21,7 +22,7 @@ func (c *Collection) place() {
 		p := all[i]
 		l := c.links[all[i]]
 		i++
-		end := i // of the links inside p
+		end := i // After the loop, all[i:end] holds the links inside p.
 		others := map[string]bool{}
 		for ; end < len(all) && p.Contains(all[end].Addr()); end++ {
 			for id := range c.links[all[end]].places {
@@ -43,7 +44,8 @@ func (c *Collection) place() {
 				strings.Join(slices.Sorted(maps.Keys(others)), ", "))
 			c.Block(p)
 		default:
-			for ; i < end; i++ { // the same subnet with a longer mask
+			for ; i < end; i++ {
+				// The links inside p are the same subnet written with a longer mask, so merge them.
 				fillIn(l.Link, c.links[all[i]].Link)
 			}
 			n := c.Customer(owners[0])
@@ -52,16 +54,19 @@ func (c *Collection) place() {
 	}
 }
 
-// nest declares that a customer lies within another one, where all of its official space does and the source says nothing else.
+// inferNesting sets a customer's Within field if all of its official prefixes lie directly inside
+// those of one other customer, unless the source has already set the field.
 func (c *Collection) nest() {
 	var space bart.Table[string]
 	for p, o := range c.official {
 		space.Insert(p, o.customer)
 	}
-	around := map[string]map[string]bool{} // by customer: whose space is directly around its own; empty for nobody's
+	// This maps each customer to the owners of the prefixes that directly enclose its own. An empty
+	// ID means that a prefix is not enclosed.
+	around := map[string]map[string]bool{}
 	for p, o := range c.official {
 		outer := ""
-		for _, id := range space.Supernets(p) { // the longest first
+		for _, id := range space.Supernets(p) { // Supernets yields the longest prefix first.
 			if id != o.customer {
 				outer = id
 				break

@@ -12,7 +12,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Protected is the space that the links of documents protect, and those blocks that count.
+// Protected returns the addresses in the links of docs, and in those protected blocks of docs for
+// which includeBlock returns true.
 func Protected(docs []*pb.Document, counts func(*pb.ProtectedBlock) bool) *netipx.IPSet {
 	var b netipx.IPSetBuilder
 	for _, d := range docs {
@@ -23,13 +24,13 @@ func Protected(docs []*pb.Document, counts func(*pb.ProtectedBlock) bool) *netip
 		}
 	}
 	set, err := b.IPSet()
-	if err != nil { // only for malformed prefixes, which are not added
+	if err != nil { // IPSet fails only for malformed prefixes, which were not added.
 		return &netipx.IPSet{}
 	}
 	return set
 }
 
-// protects are the prefixes that a document protects.
+// protectedPrefixes returns the prefixes of a protected block, or the link prefixes of a customer.
 func protects(d *pb.Document) []netip.Prefix {
 	texts := d.GetProtectedBlock().GetPrefixes()
 	for _, l := range d.GetCustomer().GetLinks() {
@@ -44,8 +45,11 @@ func protects(d *pb.Document) []netip.Prefix {
 	return out
 }
 
-// Protection is what an import may apply by itself: the blocks of the source, with what they have and all that the result protects besides. Left are
-// prefixes wider than a /30 or /126 around official space, where a person has to say that no rule may act. Without anything new there are no blocks.
+// Protection returns the documents that an import may apply without review: the source's protected
+// blocks, extended by every prefix that r newly protects. blocks is nil if there is nothing to add.
+//
+// A prefix that contains an official prefix and is wider than a /30 or /126 is returned in
+// needReview instead, because an operator must confirm that no rule may apply there.
 func (c *Collection) Protection(r *Result, known []*pb.Document) (blocks []*pb.Document, left []netip.Prefix, err error) {
 	var official bart.Lite
 	for _, d := range slices.Concat(r.Documents, known) {

@@ -12,21 +12,24 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 )
 
-// CAKeyFile is the name of the authority's key in its own directory; the certificate beside it is auth.CAFile.
+// CAKeyFile is the name of the CA's private key file in the CA directory. The CA's certificate is
+// stored next to it as auth.CAFile.
 const CAKeyFile = "ca-key.pem"
 
-// ErrExists is returned instead of overwriting.
+// ErrExists is wrapped by the error that Write returns when it would have to overwrite a file.
 var ErrExists = errors.New("file exists already")
 
-// Write puts the bundle into dir as ca.pem, cert.pem and key.pem, making dir (0700) if it is missing. Keys are
-// readable by their owner only. Unless overwrite is set nothing is written when one of the files exists, and the
-// error wraps ErrExists. Each file appears whole or not at all; the certificate comes last. A replaced file keeps its owner,
-// group and mode.
+// Write writes the bundle to dir as ca.pem, cert.pem and key.pem, and creates dir with mode 0700 if
+// necessary. A new key file is readable only by its owner, and a replaced file keeps its owner,
+// group and mode. Each file is written atomically, the certificate last.
+//
+// If overwrite is false and any of the files exists, Write writes nothing and returns an error that
+// wraps ErrExists.
 func (b *Bundle) Write(dir string, overwrite bool) error {
 	return write(dir, overwrite, []file{{auth.CAFile, b.CA, 0o644}, {auth.KeyFile, b.Key, 0o600}, {auth.CertFile, b.Cert, 0o644}})
 }
 
-// Write puts the authority into dir as ca.pem and ca-key.pem, in the manner of (*Bundle).Write.
+// Write writes the CA to dir as ca.pem and ca-key.pem, with the same guarantees as (*Bundle).Write.
 func (ca *CA) Write(dir string, overwrite bool) error {
 	cert, key, err := ca.PEM()
 	if err != nil {
@@ -35,7 +38,7 @@ func (ca *CA) Write(dir string, overwrite bool) error {
 	return write(dir, overwrite, []file{{CAKeyFile, key, 0o600}, {auth.CAFile, cert, 0o644}})
 }
 
-// ReadCA reads the authority that (*CA).Write has put into dir.
+// ReadCA reads the CA that (*CA).Write has written to dir.
 func ReadCA(dir string) (*CA, error) {
 	cert, err := os.ReadFile(filepath.Join(dir, auth.CAFile))
 	if err != nil {
@@ -67,11 +70,12 @@ func write(dir string, overwrite bool, files []file) error {
 			}
 		}
 	}
-	// All files are staged first, so that a full disk or a refused chown leaves no new key beside an old certificate.
+	// Stage all files first, so that a full disk or a failed chown cannot leave a new key next to
+	// an old certificate.
 	var staged, paths []string
 	defer func() {
 		for _, name := range staged {
-			_ = os.Remove(name) // gone already after a rename
+			_ = os.Remove(name) // The file no longer exists if it was renamed.
 		}
 	}()
 	for _, f := range files {
@@ -79,7 +83,8 @@ func write(dir string, overwrite bool, files []file) error {
 		if old, err := os.ReadFile(path); err == nil && bytes.Equal(old, f.data) {
 			continue
 		}
-		tmp, err := os.CreateTemp(filepath.Dir(path), "."+f.name+"-*") // 0600
+		// CreateTemp creates the file with mode 0600.
+		tmp, err := os.CreateTemp(filepath.Dir(path), "."+f.name+"-*")
 		if err != nil {
 			return fmt.Errorf("cannot write %q: %w", path, err)
 		}
@@ -89,7 +94,7 @@ func write(dir string, overwrite bool, files []file) error {
 			return fmt.Errorf("cannot write %q: %w", path, err)
 		}
 	}
-	place := os.Link // fails if somebody else was quicker
+	place := os.Link // Link fails if another process has created the file in the meantime.
 	if overwrite {
 		place = os.Rename
 	}
@@ -103,7 +108,8 @@ func write(dir string, overwrite bool, files []file) error {
 	return nil
 }
 
-// stage writes f to tmp, with the owner and mode of the file at path if there is one.
+// stage writes the contents of f to tmp. If a file exists at path, it gives tmp the owner and mode
+// of that file.
 func (f file) stage(tmp *os.File, path string) error {
 	if old, err := os.Stat(path); err == nil {
 		f.mode = old.Mode().Perm()

@@ -21,22 +21,23 @@ import (
 	"github.com/tidegate/tidegate/internal/config/strict"
 )
 
-// IssuedFile is the name of the list of certificates that an authority has issued, in its own directory: one JSON object a
-// line. It holds no secret.
+// IssuedFile is the name of the file in the CA directory that lists the issued certificates, one
+// JSON object per line. It contains no secrets.
 const IssuedFile = "issued.jsonl"
 
-// Issued is one certificate that an authority has issued.
+// Issued is the record of one certificate that a CA has issued.
 type Issued struct {
 	Who       string    `json:"who"` // ROLE/NAME
 	Hosts     []string  `json:"hosts,omitempty"`
 	Serial    string    `json:"serial"` // hexadecimal
 	At        time.Time `json:"at"`
 	Until     time.Time `json:"until"`
-	Authority string    `json:"authority"` // see Fingerprint
-	Directory string    `json:"directory"` // where it was written
+	Authority string    `json:"authority"` // see CA.Fingerprint
+	Directory string    `json:"directory"` // where the certificate was written
 }
 
-// Fingerprint is the beginning of the SHA-256 of the authority's certificate: two authorities of one cluster differ in it.
+// Fingerprint returns the first 8 bytes of the SHA-256 hash of the CA's certificate, in
+// hexadecimal. It distinguishes different CAs of the same cluster.
 func (ca *CA) Fingerprint() string { return fingerprint(ca.Cert) }
 
 func fingerprint(c *x509.Certificate) string {
@@ -44,7 +45,8 @@ func fingerprint(c *x509.Certificate) string {
 	return hex.EncodeToString(sum[:8])
 }
 
-// Note adds the certificate of b, which was written to out, to the list in dir.
+// Note appends a record of the certificate in b to the IssuedFile in the CA directory dir. out is
+// the directory to which the bundle was written.
 func (ca *CA) Note(dir, out string, b *Bundle) error {
 	c, err := parseCert(b.Cert)
 	if err != nil {
@@ -68,8 +70,9 @@ func (ca *CA) Note(dir, out string, b *Bundle) error {
 	return errors.Join(err, f.Close())
 }
 
-// ReadIssued returns what the authority in dir has issued, by who it is for and then by time. An authority that is older than
-// the list has none for what it issued before.
+// ReadIssued returns the records of the certificates that the CA in dir has issued, sorted by
+// identity and then by time. Certificates that were issued before the IssuedFile existed are not
+// included.
 func ReadIssued(dir string) ([]Issued, error) {
 	data, err := os.ReadFile(filepath.Join(dir, IssuedFile))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -112,8 +115,10 @@ func ReadCertificate(path string) (*x509.Certificate, error) {
 	return c, nil
 }
 
-// Renew makes a new key and certificate for the identity and hosts of the one in dir, which it does not change. A lifetime of 0
-// keeps the old one. A certificate of another CA is refused: whoever trusts that one would not trust the new one.
+// Renew issues a new key and certificate with the identity and hosts of the certificate in dir. It
+// does not modify dir. If lifetime is 0, it reuses the old certificate's lifetime. It rejects a
+// certificate from another CA, because peers that trust that CA would not trust the new
+// certificate.
 func (ca *CA) Renew(dir string, lifetime time.Duration) (*Bundle, error) {
 	old, err := ReadCertificate(filepath.Join(dir, auth.CertFile))
 	if err != nil {
@@ -128,7 +133,8 @@ func (ca *CA) Renew(dir string, lifetime time.Duration) (*Bundle, error) {
 	}
 	if lifetime == 0 {
 		lifetime = LeafLifetime
-		if own := old.NotAfter.Sub(old.NotBefore) - clockSkew; own > 0 && old.Subject.CommonName == id.String() { // made by IssueFor
+		if own := old.NotAfter.Sub(old.NotBefore) - clockSkew; own > 0 && old.Subject.CommonName == id.String() {
+			// The common name shows that IssueFor created the old certificate.
 			lifetime = own
 		}
 	}
@@ -136,7 +142,8 @@ func (ca *CA) Renew(dir string, lifetime time.Duration) (*Bundle, error) {
 	if err != nil {
 		return nil, err
 	}
-	if trusted, err := os.ReadFile(filepath.Join(dir, auth.CAFile)); err == nil { // it may hold other CAs
+	if trusted, err := os.ReadFile(filepath.Join(dir, auth.CAFile)); err == nil {
+		// Keep the existing CA file, which may contain further CAs.
 		b.CA = trusted
 	}
 	return b, nil

@@ -1,9 +1,11 @@
-// Package pki makes the certificates that tidegate's identities live in: an authority per cluster, and certificates
-// of its members, people and detectors. It owns the form of a certificate and of the directory it is kept in, and no
-// more: revocations are in the cluster's log. An operator who has an authority of their own issues
-// certificates with the same URI and does not need this package.
+// Package pki issues the certificates that carry tidegate identities. A CA belongs to one cluster
+// and issues a Bundle for each member, user or detector. The package defines the certificate format
+// and the layout of the directories that store certificates. Revocations are stored in the
+// cluster's raft log instead.
 //
-// Callers are `tidegate pki`, a single node at its first start, the demo, and tests.
+// Operators who have their own CA can issue certificates with the same identity URI, and do not
+// need this package. Its callers are the tidegate command, the setup of new nodes, a single node at
+// its first start, and the lab.
 package pki
 
 import (
@@ -24,28 +26,30 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 )
 
-// How long certificates are good for.
+// These are the lifetime of a CA and the default lifetime of the certificates that it issues.
 const (
 	CALifetime   = 10 * 365 * 24 * time.Hour
 	LeafLifetime = 2 * 365 * 24 * time.Hour
 )
 
-// clockSkew is how far back certificates begin, so that a machine whose clock is behind accepts them.
+// clockSkew is how far certificates are backdated, so that a machine whose clock is behind accepts
+// them.
 const clockSkew = time.Hour
 
-// CA is the authority of one cluster, with its key.
+// CA is the certificate authority of one cluster, including its private key.
 type CA struct {
 	Cluster string
 	Cert    *x509.Certificate
 	key     *ecdsa.PrivateKey
 }
 
-// Bundle is one identity's certificate with its key and the authority, in PEM form.
+// Bundle holds the certificate and private key of one identity, and the CA's certificate, in PEM
+// format.
 type Bundle struct {
 	CA, Cert, Key []byte
 }
 
-// NewCA makes an authority for the cluster: ECDSA P-256, for no other authority below it.
+// NewCA creates a self-signed ECDSA P-256 CA for the cluster. The CA cannot issue intermediate CAs.
 func NewCA(cluster string) (*CA, error) {
 	if err := auth.CheckName(cluster); err != nil {
 		return nil, fmt.Errorf("cannot make a CA for cluster %q: %w", cluster, err)
@@ -76,13 +80,15 @@ func NewCA(cluster string) (*CA, error) {
 	return &CA{Cluster: cluster, Cert: cert, key: key}, nil
 }
 
-// Issue makes a certificate for role/name. Hosts are the addresses and DNS names that a member is called at; a
-// member needs at least one, others have none.
+// Issue creates a key and a certificate for role/name that is valid for LeafLifetime. hosts lists
+// the IP addresses and DNS names at which a member is reached. A member needs at least one host,
+// and other roles must have none.
 func (ca *CA) Issue(role auth.Role, name string, hosts ...string) (*Bundle, error) {
 	return ca.IssueFor(LeafLifetime, role, name, hosts...)
 }
 
-// IssueFor is Issue with a lifetime. No certificate outlasts its CA.
+// IssueFor is like Issue, but with the given lifetime. The certificate expires no later than the
+// CA.
 func (ca *CA) IssueFor(lifetime time.Duration, role auth.Role, name string, hosts ...string) (*Bundle, error) {
 	if lifetime < time.Second {
 		return nil, fmt.Errorf("cannot issue a certificate with lifetime %s: write a positive one, e.g. 90d", lifetime)
@@ -128,7 +134,7 @@ func (ca *CA) IssueFor(lifetime time.Duration, role auth.Role, name string, host
 	return &Bundle{CA: encodeCert(ca.Cert.Raw), Cert: encodeCert(der), Key: keyPEM}, nil
 }
 
-// addHost adds an address or a DNS name.
+// addHost adds h to the subject alternative names of tmpl, as an IP address or a DNS name.
 func addHost(tmpl *x509.Certificate, h string) error {
 	if a, err := netip.ParseAddr(h); err == nil {
 		if a.Zone() != "" || a.IsUnspecified() {
@@ -144,14 +150,14 @@ func addHost(tmpl *x509.Certificate, h string) error {
 	return nil
 }
 
-// PEM returns the authority's certificate and key in PEM form.
+// PEM returns the CA's certificate and private key in PEM format.
 func (ca *CA) PEM() (cert, key []byte, err error) {
 	key, err = encodeKey(ca.key)
 	return encodeCert(ca.Cert.Raw), key, err
 }
 
-// ParseCA reads an authority from the PEM forms of its certificate and key. The cluster is read from the subject that
-// NewCA writes.
+// ParseCA parses a CA from its PEM-encoded certificate and private key. It takes the cluster name
+// from the subject, which must have the format that NewCA writes.
 func ParseCA(certPEM, keyPEM []byte) (*CA, error) {
 	block, _ := pem.Decode(certPEM)
 	if block == nil || block.Type != "CERTIFICATE" {
@@ -185,7 +191,8 @@ func newKeyAndSerial() (*ecdsa.PrivateKey, *big.Int, error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("cannot make a key: %w", err)
 	}
-	// 127 bits: positive and within the 20 octets of RFC 5280 section 4.1.2.2.
+	// A 127-bit serial number is positive and fits in the 20 octets that RFC 5280 section 4.1.2.2
+	// allows.
 	n, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127))
 	if err != nil {
 		return nil, nil, fmt.Errorf("cannot draw a serial number: %w", err)

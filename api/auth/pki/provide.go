@@ -11,7 +11,7 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 )
 
-// Holder is who shall have a certificate, and where.
+// Holder describes an identity that needs a certificate, and the directory in which to store it.
 type Holder struct {
 	Dir   string // see (*Bundle).Write
 	Role  auth.Role
@@ -19,9 +19,10 @@ type Holder struct {
 	Hosts []string // see (*CA).Issue
 }
 
-// Provide makes what is missing of an authority for the cluster, in dir, and of the holders' certificates. A certificate that exists
-// stays, unless it lacks one of its hosts, as after a change of a node's address, or ends soon: then a new one takes its place. One of
-// somebody else always stays.
+// Provide creates the cluster's CA in dir if it is missing, and issues a certificate to each holder
+// that has none. It replaces an existing certificate only if that expires soon or lacks one of the
+// holder's hosts, for example after a node's address has changed. It never replaces a certificate
+// of a different identity.
 func Provide(dir, cluster string, holders ...Holder) error {
 	ca, err := ReadCA(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -41,7 +42,8 @@ func Provide(dir, cluster string, holders ...Holder) error {
 		}
 		b, err := ca.Issue(h.Role, h.Name, h.Hosts...)
 		if err == nil {
-			err = b.Write(h.Dir, true) // perhaps over what an interrupted start has left
+			// Overwrite the old certificate, or any files left by an interrupted start.
+			err = b.Write(h.Dir, true)
 		}
 		if err == nil {
 			err = ca.Note(dir, h.Dir, b)
@@ -53,7 +55,8 @@ func Provide(dir, cluster string, holders ...Holder) error {
 	return nil
 }
 
-// served reports whether there is a certificate in the holder's directory that is not to be replaced.
+// shouldKeepCertificate reports whether the holder's directory has a certificate that Provide must
+// not replace. That includes a certificate that is unreadable or belongs to a different identity.
 func (ca *CA) served(h Holder) bool {
 	data, err := os.ReadFile(filepath.Join(h.Dir, auth.CertFile))
 	if err != nil {

@@ -19,31 +19,38 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Client reads lists of a NetBox. Its errors are a status, as those of our own API: Unavailable means that another try may help. It sends requests to the host of its URL only: NetBox names the next page by a URL of its own, which
-// behind a proxy may be another one, so that only its query is taken.
+// Client reads object lists from the NetBox REST API. Its request errors are gRPC status errors,
+// like those of tidegate's own API, and codes.Unavailable means that a retry may succeed.
+//
+// It sends requests only to the configured host. Behind a proxy, NetBox may return next-page URLs
+// with a different host, so the client uses only their query strings.
 type Client struct {
 	base  *url.URL
 	token string
 	http  *http.Client
-	// Pause is how long a failed request waits before it is sent again; twice as long each time.
+	// Pause is the delay before the first retry of a failed request. The delay doubles with each
+	// retry.
 	Pause time.Duration
 }
 
 const (
-	pageSize  = 500
-	maxPage   = 64 << 20 // octets
-	attempts  = 4        // for one page
-	maxPasses = 6        // over one list, until two agree
+	pageSize = 500
+	maxPage  = 64 << 20 // maxPageBytes limits the size of one response body.
+	attempts = 4        // maxAttempts limits the requests for one page.
+	// maxPasses limits how often a list is read in search of two identical passes.
+	maxPasses = 6
 
-	// The limits of one list.
+	// These limits apply to each list.
 	maxObjects = 500_000
 	maxPages   = 10_000
-	maxKept    = 160 << 20 // bytes of the fields that are used
-	maxValues  = 500_000   // JSON values on one page
+	// maxKeptBytes limits the total JSON size of the fields that are decoded.
+	maxKept = 160 << 20
+	// maxValues limits the number of JSON values on one page.
+	maxValues = 500_000
 )
 
-// New returns a client for the NetBox at an address such as https://netbox.example.net. The token is of either kind; empty: none is
-// sent, for a NetBox that lets everybody read.
+// New returns a client for the NetBox at an address such as https://netbox.example.net. token may
+// be a version 1 or version 2 API token. It may be empty if the NetBox allows anonymous reads.
 func New(address, token string) (*Client, error) {
 	if !strings.Contains(address, "://") {
 		address = "https://" + address
@@ -59,7 +66,8 @@ func New(address, token string) (*Client, error) {
 	base.Path = strings.TrimSuffix(strings.TrimSuffix(base.Path, "/"), "/api")
 	base.RawQuery = ""
 	base.Fragment = ""
-	transport := &http.Transport{ForceAttemptHTTP2: true, TLSHandshakeTimeout: 10 * time.Second, ResponseHeaderTimeout: 2 * time.Minute} // without a proxy: no other host hears of the request
+	// The transport uses no proxy, so that no other host sees the request.
+	transport := &http.Transport{ForceAttemptHTTP2: true, TLSHandshakeTimeout: 10 * time.Second, ResponseHeaderTimeout: 2 * time.Minute}
 	c := &Client{base: base, token: authorization(token), Pause: time.Second, http: &http.Client{Transport: transport, Timeout: 5 * time.Minute}}
 	c.http.CheckRedirect = func(r *http.Request, via []*http.Request) error {
 		switch {
@@ -73,7 +81,9 @@ func New(address, token string) (*Client, error) {
 	return c, nil
 }
 
-// authorization is the header for a token. One of version 2 begins with nbt_. People copy the word in front as well.
+// authorizationHeader returns the Authorization header value for token. Version 2 tokens start with
+// "nbt_" and use the Bearer scheme. A header name or scheme that was pasted along with the token is
+// removed first.
 func authorization(token string) string {
 	token = strings.TrimSpace(token)
 	for _, word := range []string{"Authorization:", "Token ", "Bearer "} {
@@ -88,18 +98,19 @@ func authorization(token string) string {
 	return "Token " + token
 }
 
-// page is the answer to a request for a list.
+// page is one page of a NetBox list response.
 type page[T any] struct {
 	Count   *int    `json:"count"`
 	Next    *string `json:"next"`
 	Results *[]T    `json:"results"`
 }
 
-// object has the key by which a list is put together.
+// object is a NetBox object with a unique key, which is used to drop duplicates across pages.
 type object interface{ key() int64 }
 
-// list reads all objects of a kind. NetBox pages by position, so that an object may be passed over when others change meanwhile: the list is
-// read until two passes agree, and has as many objects as NetBox counts.
+// listAll returns all objects at the given API path. NetBox paginates by offset, so concurrent
+// changes can make a pass skip an object. listAll therefore rereads the list until two consecutive
+// passes are identical and match NetBox's object count.
 func list[T object](ctx context.Context, c *Client, path string) ([]T, error) {
 	var before []byte
 	var unlike error
@@ -129,7 +140,8 @@ var (
 	errSurplus    = errors.New("pages have more objects than NetBox counts")
 )
 
-// pass reads a list once, and writes its objects to the digest.
+// readAllPages reads a list once, page by page, and writes the JSON encoding of its objects to
+// digest.
 func pass[T object](ctx context.Context, c *Client, path string, digest hash.Hash) ([]T, error) {
 	query := url.Values{"limit": {strconv.Itoa(pageSize)}, "ordering": {"id"}}.Encode()
 	out := []T{}
@@ -183,7 +195,8 @@ func pass[T object](ctx context.Context, c *Client, path string, digest hash.Has
 	}
 }
 
-// get reads one page, several times if the server fails.
+// getWithRetries fetches one page into out, and retries temporary failures with exponential
+// backoff.
 func (c *Client) get(ctx context.Context, path, query string, out any) error {
 	pause := c.Pause
 	for i := 1; ; i++ {
@@ -203,7 +216,8 @@ func (c *Client) get(ctx context.Context, path, query string, out any) error {
 	}
 }
 
-// try sends one request, and says whether another one may help.
+// getOnce sends one request and decodes the response into out. On failure, retry reports whether
+// another attempt may succeed.
 func (c *Client) try(ctx context.Context, path, query string, out any) (again bool, err error) {
 	u := *c.base
 	u.Path = u.Path + "/api/" + path + "/"
@@ -217,7 +231,8 @@ func (c *Client) try(ctx context.Context, path, query string, out any) (again bo
 		r.Header.Set("Authorization", c.token)
 	}
 	resp, err := c.http.Do(r)
-	if err != nil && resp != nil { // by CheckRedirect
+	if err != nil && resp != nil {
+		// Do returns both a response and an error only if CheckRedirect rejected a redirect.
 		return false, status.Errorf(codes.InvalidArgument, "cannot ask NetBox: %v", err)
 	}
 	if err != nil {
@@ -245,7 +260,8 @@ func (c *Client) try(ctx context.Context, path, query string, out any) (again bo
 	return false, nil
 }
 
-// detail is what NetBox says of an error.
+// errorDetail returns the message in a NetBox error response together with the HTTP status. It
+// returns the status alone if the body has no usable message.
 func detail(body []byte, status string) string {
 	var said struct{ Detail string }
 	if json.Unmarshal(body, &said) != nil || said.Detail == "" || len(said.Detail) > 300 {

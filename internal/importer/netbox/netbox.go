@@ -1,5 +1,9 @@
-// Package netbox reads customers from a NetBox 4: tenants are customers, their prefixes official space or links, by role. The subnets of
-// router interfaces are links too, whether or not NetBox has a prefix for them.
+// Package netbox imports customers from NetBox 4. Tenants become customers, and their prefixes
+// become official prefixes or links, depending on their role. The subnets of router interfaces also
+// become links, even if NetBox has no prefix for them.
+//
+// The "tidegate import" command calls Read with a Client and a Choice of selectors, and receives an
+// importer.Collection.
 package netbox
 
 import (
@@ -24,16 +28,23 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Choice says which objects of the NetBox are what. An empty list takes what the comment says.
+// Choice specifies which NetBox objects become customers, official prefixes and links. An empty
+// field selects the default.
 type Choice struct {
-	Customers []Selector // tenants: all
-	Official  []Selector // prefixes of tenants: all that are no links and in no VRF
-	Links     []Selector // prefixes: DefaultLinks
-	// Capacity is the tenants' custom field with their capacity, as NAME or NAME:UNIT. Empty: "capacity", with or without a suffix such as "_mbps".
+	// Customers selects tenants. The default is all tenants.
+	Customers []Selector
+	// Official selects tenants' official prefixes. The default is all prefixes that are neither
+	// links nor in a VRF.
+	Official []Selector
+	// Links selects the prefixes that are links. The default is DefaultLinks.
+	Links []Selector
+	// Capacity names the tenant custom field that holds the capacity, as NAME or NAME:UNIT. The
+	// default is "capacity", with or without a unit suffix such as "_mbps".
 	Capacity string
 }
 
-// DefaultLinks are the roles that links usually have.
+// DefaultLinks returns the default link selectors, one for each role that is commonly used for
+// links.
 func DefaultLinks() []string {
 	var out []string
 	for _, role := range importer.LinkRoles() {
@@ -42,11 +53,11 @@ func DefaultLinks() []string {
 	return out
 }
 
-// Selector takes objects that have all of the properties: role, tag, status, vrf, group, tenant by their slugs or names, and cf.NAME for
-// custom fields.
+// Selector matches the objects that have all of its properties. The keys are role, tag, status,
+// vrf, group and tenant, whose values are slugs or names, and cf.NAME for a custom field.
 type Selector map[string]string
 
-// ParseSelector reads KEY=VALUE,KEY=VALUE.
+// ParseSelector parses a selector of the form KEY=VALUE,KEY=VALUE.
 func ParseSelector(text string) (Selector, error) {
 	out := Selector{}
 	for part := range strings.SplitSeq(text, ",") {
@@ -61,7 +72,7 @@ func ParseSelector(text string) (Selector, error) {
 	return out, nil
 }
 
-// String is the form that ParseSelector reads.
+// String returns s in the format that ParseSelector accepts.
 func (s Selector) String() string {
 	var parts []string
 	for _, key := range slices.Sorted(maps.Keys(s)) {
@@ -70,7 +81,7 @@ func (s Selector) String() string {
 	return strings.Join(parts, ",")
 }
 
-// ref is a nested object.
+// ref is a nested reference to another NetBox object.
 type ref struct {
 	Name string `json:"name"`
 	Slug string `json:"slug"`
@@ -83,13 +94,14 @@ func (r *ref) slug() string {
 	return r.Slug
 }
 
-// common is what all kinds of objects have.
+// commonFields holds the fields that are decoded for every kind of NetBox object.
 type common struct {
-	ID     int64           `json:"id"`
-	Tenant *ref            `json:"tenant"`
-	VRF    *ref            `json:"vrf"`
-	Tags   []ref           `json:"tags"`
-	Custom json.RawMessage `json:"custom_fields"` // decoded, it would take many times the memory
+	ID     int64 `json:"id"`
+	Tenant *ref  `json:"tenant"`
+	VRF    *ref  `json:"vrf"`
+	Tags   []ref `json:"tags"`
+	// Custom is kept as raw JSON, because the decoded form would need many times the memory.
+	Custom json.RawMessage `json:"custom_fields"`
 	Status struct {
 		Value string `json:"value"`
 	} `json:"status"`
@@ -97,7 +109,8 @@ type common struct {
 
 func (o common) key() int64 { return o.ID }
 
-// custom returns the custom fields by name.
+// customFields decodes the object's custom fields and returns them by name. It returns nil if they
+// cannot be decoded.
 func (o common) custom() map[string]any {
 	var out map[string]any
 	d := json.NewDecoder(bytes.NewReader(o.Custom))
@@ -136,7 +149,8 @@ type system struct {
 	ASN uint32 `json:"asn"`
 }
 
-// selected reports whether a selector takes an object.
+// matchesAny reports whether any selector in list matches the object o. own holds the references
+// that are specific to the object's kind, such as its role or group.
 func selected(list []Selector, o common, own map[string]*ref) bool {
 	is := func(r *ref, value string) bool {
 		return r != nil && (strings.EqualFold(r.Slug, value) || strings.EqualFold(r.Name, value))
@@ -167,8 +181,9 @@ func selected(list []Selector, o common, own map[string]*ref) bool {
 	})
 }
 
-// customField reports whether a custom field has a value: it is a text, a number, a truth value, a list, an object with a name, or a
-// selection, which has a value and a label since NetBox 4.7.
+// customFieldMatches reports whether the custom field v equals or contains value, ignoring case. v
+// may be a string, a number, a boolean, a list, a named object, or a selection, which has a value
+// and a label since NetBox 4.7.
 func customField(v any, value string) bool {
 	switch v := v.(type) {
 	case nil:
@@ -181,21 +196,27 @@ func customField(v any, value string) bool {
 	return strings.EqualFold(fmt.Sprint(v), value)
 }
 
-// reader puts a collection together.
+// reader converts NetBox objects into an importer.Collection, and keeps counts for the summary
+// warnings.
 type reader struct {
 	*importer.Collection
-	choice    Choice
-	ids       map[string]string // of customers, by the slugs of their tenants
-	official  bart.Table[string]
-	roles     map[string]int // official prefixes
-	narrow    map[string]int // links whose role does not say so
-	left      map[string]int // prefixes that are not taken, by the reason
+	choice   Choice
+	ids      map[string]string // customer IDs by tenant slug
+	official bart.Table[string]
+	roles    map[string]int // number of official prefixes by role
+	// linksBySize counts, by role, the prefixes that were classified as links because of their
+	// size.
+	narrow    map[string]int
+	left      map[string]int // number of skipped prefixes by reason
 	addresses map[netip.Prefix]int
-	devices   map[netip.Prefix][]string // with an interface in the subnet
-	small     []netip.Prefix            // official prefixes that could be links by their size
+	// devices lists the devices that have an interface in each subnet.
+	devices map[netip.Prefix][]string
+	// small lists the official prefixes that are small enough to be links.
+	small []netip.Prefix
 }
 
-// Read reads the NetBox into a collection for the source of that name.
+// Read fetches the tenants, prefixes, IP addresses and AS numbers from NetBox, and returns them as
+// a Collection for the named source.
 func Read(ctx context.Context, c *Client, source string, choice Choice) (*importer.Collection, error) {
 	tenants, err := list[tenant](ctx, c, "tenancy/tenants")
 	if err != nil {
@@ -223,7 +244,7 @@ func Read(ctx context.Context, c *Client, source string, choice Choice) (*import
 	r.checkLinks(prefixes)
 	if len(r.choice.Links) == 0 {
 		for _, s := range DefaultLinks() {
-			one, _ := ParseSelector(s) // these are right
+			one, _ := ParseSelector(s) // The default selectors are valid.
 			r.choice.Links = append(r.choice.Links, one)
 		}
 	}
@@ -266,7 +287,8 @@ func Read(ctx context.Context, c *Client, source string, choice Choice) (*import
 	return r.Collection, nil
 }
 
-// checkLinks refuses a given selector of links that matches nothing: the links that it was meant for would become official prefixes.
+// validateLinkSelectors records an error for each user-supplied link selector that matches no
+// prefix. The links that it was meant to match would otherwise become official prefixes.
 func (r *reader) checkLinks(all []prefix) {
 	for _, s := range r.choice.Links {
 		if !slices.ContainsFunc(all, func(p prefix) bool { return selected([]Selector{s}, p.common, map[string]*ref{"role": p.Role}) }) {
@@ -275,7 +297,8 @@ func (r *reader) checkLinks(all []prefix) {
 	}
 }
 
-// capacities reads the capacity of the tenants that are customers.
+// readCapacities sets each customer's capacity from its tenant's custom field. An invalid value is
+// an error if the user named the field, and a warning otherwise.
 func (r *reader) capacities(all []tenant) {
 	titles, complain := []string{"capacity", "capacity_bps", "capacity_kbps", "capacity_mbps", "capacity_gbps"}, r.Doubt
 	if r.choice.Capacity != "" {
@@ -295,7 +318,7 @@ func (r *reader) capacities(all []tenant) {
 			}
 			var mark importer.DecimalMark
 			if _, typed := value.(string); !typed {
-				mark = "." // a number of JSON
+				mark = "." // JSON numbers always use a decimal point.
 			}
 			if rate, err := importer.Capacity(fmt.Sprint(value), title, mark); err != nil {
 				complain("tenant "+t.Name, "%v, or set --capacity cf.%s:UNIT", err, name)
@@ -309,7 +332,8 @@ func (r *reader) capacities(all []tenant) {
 	}
 }
 
-// parse reads a prefix of NetBox, which has always a length.
+// parsePrefix parses a NetBox prefix or address, which always includes a prefix length. It records
+// an error if text is invalid.
 func (r *reader) parse(text, place string) (netip.Prefix, bool) {
 	p, err := spelling.Prefix(text)
 	if err != nil {
@@ -318,13 +342,16 @@ func (r *reader) parse(text, place string) (netip.Prefix, bool) {
 	return p, err == nil
 }
 
-// global reports whether an object is in the routing table that customers are reached by.
+// inCustomerRoutingTable reports whether o is in the global routing table, or in a VRF that a
+// selector for official prefixes names.
 func (r *reader) global(o common) bool {
 	return o.VRF == nil || slices.ContainsFunc(r.choice.Official, func(s Selector) bool {
 		return strings.EqualFold(s["vrf"], o.VRF.Name) && s["vrf"] != ""
 	})
 }
 
+// classifyPrefix adds a NetBox prefix as a protected block, a link or an official prefix, or counts
+// it as skipped.
 func (r *reader) prefix(o prefix) {
 	place := "prefix " + o.Prefix
 	p, ok := r.parse(o.Prefix, place)
@@ -342,11 +369,12 @@ func (r *reader) prefix(o prefix) {
 	privateInVRF := !r.global(o.common) && p.Addr().IsPrivate()
 	switch {
 	case selected(r.choice.Links, o.common, own) && (o.Status.Value == "container" || !importer.Narrow(p, 24, 48)):
-		r.Block(p) // links are taken from it
+		r.Block(p) // The prefix is a pool from which links are allocated.
 	case selected(r.choice.Links, o.common, own):
 		r.Link(customer, p, &pb.Link{}, place)
 	case importer.LinkSized(p) && !selected(r.choice.Official, o.common, own) && !privateInVRF:
-		r.Link(customer, p, &pb.Link{}, place) // whatever its role: there is room for two routers only
+		// The subnet fits only two routers, so it is a link regardless of its role.
+		r.Link(customer, p, &pb.Link{}, place)
 		r.narrow[role]++
 		if customer != "" {
 			r.Doubt(place, "of %s is taken for a link by its size, so no rule acts there; if it is an official prefix, select it by --official", customer)
@@ -374,19 +402,21 @@ func (r *reader) prefix(o prefix) {
 	}
 }
 
-// joinsTwo reports whether a subnet has two addresses only, on interfaces of different devices.
+// connectsTwoDevices reports whether subnet p has exactly two addresses, on interfaces of different
+// devices.
 func (r *reader) joinsTwo(p netip.Prefix) bool {
 	d := r.devices[p]
 	return r.addresses[p] == 2 && len(d) == 2 && d[0] != d[1]
 }
 
-// end is an interface address in a subnet that is small enough for a link.
+// interfaceAddress is the address of an interface in a subnet that is small enough to be a link.
 type end struct {
 	netip.Prefix
 	*address
 }
 
-// device names the device or virtual machine that has the address.
+// device returns the name of the device or virtual machine to which the address is assigned, or an
+// empty string.
 func (a *address) device() string {
 	if a.Assigned == nil {
 		return ""
@@ -394,7 +424,8 @@ func (a *address) device() string {
 	return cmp.Or(a.Assigned.Device, a.Assigned.Machine, &ref{}).Name
 }
 
-// ends counts the addresses of each subnet, and returns those that may be the end of a link.
+// collectInterfaceAddresses counts the addresses in each subnet, and returns the sorted interface
+// addresses that may be one end of a link.
 func (r *reader) ends(all []address) []end {
 	r.devices = map[netip.Prefix][]string{}
 	var ends []end
@@ -411,12 +442,15 @@ func (r *reader) ends(all []address) []end {
 			}
 		}
 	}
-	slices.SortFunc(ends, func(a, b end) int { return a.Addr().Compare(b.Addr()) }) // the same router is named each time
+	// Sorting makes every import name the same router for a link.
+	slices.SortFunc(ends, func(a, b end) int { return a.Addr().Compare(b.Addr()) })
 	return ends
 }
 
-// interfaces takes the subnets of interfaces for links. A subnet with room for two addresses is one. A wider one may be the network of a customer
-// with its router in it: inside official space it is a link only if it is no wider than links are and NetBox knows at most two addresses there.
+// addInterfaceLinks adds the subnets of the given interface addresses as links. A subnet with room
+// for only two addresses is always a link. A wider subnet may be a customer network that contains
+// the router. Inside official space it is therefore a link only if it is not itself an official
+// prefix and NetBox lists at most two addresses in it.
 func (r *reader) interfaces(ends []end) {
 	for _, e := range ends {
 		subnet := e.Masked()
@@ -448,7 +482,8 @@ func (r *reader) interfaces(ends []end) {
 	}
 }
 
-// summary says what was taken, for a person to check.
+// addSummaryWarnings adds warnings that summarize how the prefixes were classified, for the
+// operator to check.
 func (r *reader) summary() {
 	counts := func(m map[string]int) string {
 		var out []string

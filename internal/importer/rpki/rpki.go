@@ -1,5 +1,6 @@
-// Package rpki compares official space with the validated ROA payloads (VRPs) that rpki-client and Routinator write as JSON (RFC 6811). What
-// it finds are warnings: a mitigation never waits for the RPKI.
+// Package rpki checks official prefixes against the validated ROA payloads (VRPs, RFC 6811) that
+// rpki-client and Routinator write as JSON. The tidegate command calls Check. Its findings are only
+// warnings, and no mitigation depends on the RPKI.
 package rpki
 
 import (
@@ -21,23 +22,25 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// The limits of a file.
+// These limits apply to a VRP file.
 const (
-	maxSize    = 512 << 20 // bytes
-	maxValue   = 1 << 20   // bytes of one VRP or other value
+	maxSize = 512 << 20 // bytes
+	// maxValue limits the size in bytes of one VRP or any other JSON value.
+	maxValue   = 1 << 20
 	maxDepth   = 32
-	maxOrigins = 1000 // AS numbers for one official prefix
+	maxOrigins = 1000 // AS numbers per official prefix
 )
 
 var errTooLarge = fmt.Errorf("the file is larger than %d MiB; write it with rpki-client -j, or with routinator vrps --format json", maxSize>>20)
 
-// vrp is a validated ROA payload, but for its maximum length. Routinator writes AS65010 where rpki-client writes 65010.
+// vrp is a validated ROA payload without its maximum length. ASN is untyped because Routinator
+// writes "AS65010" where rpki-client writes 65010.
 type vrp struct {
 	ASN    any    `json:"asn"`
 	Prefix string `json:"prefix"`
 }
 
-// Operators are the AS numbers of the operator: those of its routers.
+// OperatorASNs returns the distinct AS numbers of the Router documents in docs.
 func Operators(docs []*pb.Document) []uint32 {
 	var out []uint32
 	for _, d := range docs {
@@ -48,10 +51,13 @@ func Operators(docs []*pb.Document) []uint32 {
 	return out
 }
 
-// Check warns of official prefixes that neither the customer's AS, which its tags name, nor one of the operator's may originate, and of those
-// that no ROA covers. A ROA for a larger prefix counts, whatever its maximum length: the space may be announced as part of that prefix.
+// Check reads VRPs from file and returns a warning for each official prefix that no ROA covers, or
+// that neither the customer's AS (from its tags) nor an AS in operator may originate. A ROA for a
+// covering prefix counts regardless of its maximum length, because the addresses may be announced
+// as part of that prefix.
 func Check(file io.Reader, docs []*pb.Document, operator []uint32) ([]importer.Finding, error) {
-	space := map[netip.Prefix][]uint32{} // who may originate what
+	// This maps each official prefix to the AS numbers that may originate it.
+	space := map[netip.Prefix][]uint32{}
 	var official bart.Lite
 	for _, d := range docs {
 		for _, text := range d.GetCustomer().GetOfficial() {
@@ -82,7 +88,7 @@ func Check(file io.Reader, docs []*pb.Document, operator []uint32) ([]importer.F
 		for _, text := range c.GetOfficial() {
 			p, err := spelling.Prefix(text)
 			if err != nil {
-				continue // the server says what is wrong with it
+				continue // The server reports invalid prefixes.
 			}
 			may := space[p.Masked()]
 			slices.Sort(may)
@@ -91,7 +97,8 @@ func Check(file io.Reader, docs []*pb.Document, operator []uint32) ([]importer.F
 				out = append(out, importer.Finding{Place: "customer " + c.GetId(), Text: fmt.Sprintf("%s is unknown to the RPKI: no ROA covers it", text)})
 			case len(ours) == 0:
 				out = append(out, importer.Finding{Place: "customer " + c.GetId(), Text: fmt.Sprintf("the ROAs of %s are for %s; no tag such as as65010 says the customer's AS, and no Router yours", text, systems(may))})
-			case !slices.ContainsFunc(may, func(asn uint32) bool { return asn != 0 && slices.Contains(ours, asn) }): // AS 0: nobody may (RFC 6483 section 4)
+			case !slices.ContainsFunc(may, func(asn uint32) bool { return asn != 0 && slices.Contains(ours, asn) }):
+				// A ROA for AS 0 authorizes no origin (RFC 6483 section 4).
 				out = append(out, importer.Finding{Place: "customer " + c.GetId(), Text: fmt.Sprintf("%s is invalid in the RPKI for %s: its ROAs are for %s", text, systems(ours), systems(may))})
 			}
 		}
@@ -107,7 +114,7 @@ func systems(list []uint32) string {
 	return strings.Join(out, ", ")
 }
 
-// read calls f for each VRP of the file, which may be long.
+// readVRPs calls f for each VRP in file. It streams the input, which may be large.
 func read(file io.Reader, f func(netip.Prefix, uint32) error) error {
 	if file, ok := file.(fs.File); ok {
 		if info, err := file.Stat(); err == nil && info.Size() > maxSize {
@@ -115,7 +122,8 @@ func read(file io.Reader, f func(netip.Prefix, uint32) error) error {
 		}
 	}
 	whole := &io.LimitedReader{R: file, N: maxSize + 1}
-	value := &io.LimitedReader{R: transform.NewReader(whole, unicode.BOMOverride(transform.Nop))} // Windows may have written it anew
+	// The file may have been saved on Windows, with a byte order mark.
+	value := &io.LimitedReader{R: transform.NewReader(whole, unicode.BOMOverride(transform.Nop))}
 	err := decode(value, f)
 	switch {
 	case whole.N <= 0:
@@ -126,7 +134,8 @@ func read(file io.Reader, f func(netip.Prefix, uint32) error) error {
 	return err
 }
 
-// decode reads the JSON. It renews the reader's limit for each value, which the decoder buffers as a whole.
+// decodeVRPs parses the JSON in in and calls f for each element of the "roas" array. It resets the
+// read limit before each value, because the decoder buffers a whole value in memory.
 func decode(in *io.LimitedReader, f func(netip.Prefix, uint32) error) error {
 	d := json.NewDecoder(in)
 	d.UseNumber()
@@ -147,7 +156,7 @@ func decode(in *io.LimitedReader, f func(netip.Prefix, uint32) error) error {
 		case token == json.Delim('}') || token == json.Delim(']'):
 			depth--
 		case depth == 1 && token == "roas":
-			if _, err := d.Token(); err != nil { // [
+			if _, err := d.Token(); err != nil { // Consume the array's opening bracket.
 				continue
 			}
 			for d.More() {
@@ -166,7 +175,7 @@ func decode(in *io.LimitedReader, f func(netip.Prefix, uint32) error) error {
 				}
 				n++
 			}
-			depth++ // its end comes next
+			depth++ // The next token is the array's closing bracket, which decrements depth again.
 		}
 	}
 }

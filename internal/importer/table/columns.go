@@ -11,16 +11,21 @@ import (
 	"github.com/tidegate/tidegate/internal/importer"
 )
 
-// content is what the cells of a column hold, as numbers of cells.
+// columnStats counts the cells of a column by the kind of value that they contain.
 type content struct {
-	filled    int
-	addresses int // with or without a prefix length
-	subnets   int // with a prefix length or mask
-	small     int // only subnets up to a /29 or /64
-	lengths   int // a prefix length or mask, and nothing else
+	filled int
+	// addresses counts the cells with an IP address, with or without a prefix length.
+	addresses int
+	// subnets counts the cells with an address and a prefix length or mask.
+	subnets int
+	// small counts the cells whose subnets are all no wider than a /29 or /64.
+	small int
+	// lengths counts the cells that hold only a prefix length or mask.
+	lengths int
 }
 
-// survey returns the content of each column.
+// surveyColumns returns the statistics of each column. It ignores blank cells and cells that repeat
+// the column title.
 func (t table) survey() []content {
 	width := len(t.rows[t.row])
 	for _, c := range t.columns {
@@ -56,7 +61,7 @@ func (c *content) add(text string) {
 			continue
 		}
 		if _, err := netip.ParseAddr(host); err == nil {
-			p, _ := netip.ParsePrefix(word) // an invalid one is not narrow
+			p, _ := netip.ParsePrefix(word) // IsNoWiderThan returns false for an invalid prefix.
 			address = true
 			subnet = subnet || slash
 			small = small && importer.Narrow(p, 29, 64)
@@ -73,7 +78,8 @@ func (c *content) add(text string) {
 	}
 }
 
-// isLength reports whether a text could be the length or the mask of a customer's prefix.
+// isLengthOrMask reports whether text could be the prefix length or the netmask of a customer's
+// prefix.
 func isLength(text string) bool {
 	if len(text) > 4 {
 		return strings.HasPrefix(text, "255.") && strings.Count(text, ".") == 3
@@ -82,7 +88,7 @@ func isLength(text string) bool {
 	return err == nil && n >= 8 && n <= 128
 }
 
-// fieldAt returns the field of a column, or "" if it is not read.
+// fieldAt returns the field of the column with the given index, or "" if the column is not read.
 func (t table) fieldAt(index int) Field {
 	if n := slices.IndexFunc(t.columns, func(c column) bool { return c.index == index }); n >= 0 {
 		return t.columns[n].field
@@ -94,7 +100,8 @@ func (t table) has(f Field) bool {
 	return slices.ContainsFunc(t.columns, func(c column) bool { return c.field == f })
 }
 
-// refine corrects by their content what the titles say about columns.
+// refineColumns uses the cell contents to correct the fields that were derived from the column
+// titles. It also joins range columns and detects IPAM exports.
 func (t *table) refine(mapped map[string]Field) {
 	t.content = t.survey()
 	anyAddress := slices.ContainsFunc(t.columns, func(c column) bool { return t.content[c.index].addresses > 0 })
@@ -119,7 +126,8 @@ func (t *table) refine(mapped map[string]Field) {
 		}
 		if f, ok := mapped[letters(i)]; ok {
 			t.columns = append(t.columns, column{index: i, field: f, sure: true})
-		} else if t.fieldAt(i-1) == Link && has.filled > 0 && has.small == has.filled { // under a merged title
+		} else if t.fieldAt(i-1) == Link && has.filled > 0 && has.small == has.filled {
+			// The column shares a merged title cell with the link column to its left.
 			t.columns = append(t.columns, column{index: i, field: Link})
 		}
 	}
@@ -128,8 +136,9 @@ func (t *table) refine(mapped map[string]Field) {
 	t.detectExport()
 }
 
-// lengthColumn returns an unread column that seems to have the length of an address in a row: one right after official prefixes, or one by
-// which the address begins a subnet. Nil: there is none.
+// lengthColumn returns an unread column that appears to hold the prefix length for address, or nil
+// if there is none. The column must contain only lengths. It must also directly follow a column of
+// official prefixes, or its value in row must make address the start of a subnet.
 func (t table) lengthColumn(row []cell, address string) *column {
 	for i, has := range t.content {
 		if has.filled == 0 || has.lengths != has.filled || t.fieldAt(i) != "" {
@@ -144,9 +153,11 @@ func (t table) lengthColumn(row []cell, address string) *column {
 	return nil
 }
 
-// rowsLeft names the prefixes in the header row and above it, which are not read.
+// reportUnreadRows reports prefixes in rows that are not imported. A prefix in the header row is an
+// error, and one above it is a warning.
 func (r *reader) rowsLeft(t table) {
-	if _, infoblox := infobloxType(t.rows[t.row]); infoblox { // other types of networks precede it
+	if _, infoblox := infobloxType(t.rows[t.row]); infoblox {
+		// In an Infoblox export, the preceding rows belong to tables of other network types.
 		return
 	}
 	for i, row := range t.rows[:t.row+1] {
@@ -164,7 +175,8 @@ func (r *reader) rowsLeft(t table) {
 	}
 }
 
-// columnsLeft names the columns that are not read. Subnets without a title are an error: they may be links that slipped out of their column.
+// reportUnreadColumns warns about the columns that are not imported. An untitled column with
+// subnets is an error, because they may be links that were entered in the wrong column.
 func (r *reader) columnsLeft(t table) {
 	var left []string
 	for i, has := range t.content {
@@ -186,7 +198,8 @@ func (r *reader) columnsLeft(t table) {
 	}
 }
 
-// mask returns the length or mask for a column of official prefixes: the next one to its right, or else the first.
+// maskFor returns the prefix length or mask in row that belongs to t.columns[position]. It uses the
+// nearest non-blank mask column to the right, or else the first one in the row.
 func (t table) mask(row []cell, of int) string {
 	for _, c := range t.columns[of:] {
 		if text := at(row, c.index).text; c.field == Mask && !isNothing(text) {

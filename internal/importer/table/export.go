@@ -9,13 +9,16 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// export is what sets an IPAM's list of prefixes apart from a list of customers.
+// ipamExport holds the properties that distinguish an IPAM's prefix export from a list of
+// customers.
 type export struct {
-	ipam              bool // each row stands alone, and one without a customer is nobody's
-	role, vrf, status int  // columns, or -1
+	// ipam is true if the table is an IPAM export. Its rows are independent, so a row without a
+	// customer does not continue the previous row.
+	ipam              bool
+	role, vrf, status int // column indexes, or -1 if absent
 }
 
-// tablesOf returns the tables of a sheet: one at most, unless Infoblox wrote it.
+// tablesOf returns the tables in s. A sheet has at most one table, unless it is an Infoblox export.
 func tablesOf(s sheet, mapped map[string]Field) []table {
 	if slices.ContainsFunc(s.rows, func(row []cell) bool { kind, header := infobloxType(row); return header && isNetwork(kind) }) {
 		return infoblox(s, mapped)
@@ -32,6 +35,8 @@ func tablesOf(s sheet, mapped map[string]Field) []table {
 	return []table{t}
 }
 
+// infobloxType returns the object type in the first cell of an Infoblox row, and whether the row is
+// the header for that type.
 func infobloxType(row []cell) (kind string, header bool) {
 	return strings.CutPrefix(strings.ToLower(at(row, 0).text), "header-")
 }
@@ -40,7 +45,8 @@ func isNetwork(kind string) bool {
 	return strings.TrimSuffix(strings.TrimPrefix(kind, "ipv6"), "container") == "network"
 }
 
-// infoblox returns the networks of an Infoblox export. The first cell of a row is its type, and the last row "header-TYPE" has its titles.
+// infobloxTables returns the tables of networks in an Infoblox export. The first cell of each row
+// holds the row's type, and the latest preceding "header-TYPE" row holds its column titles.
 func infoblox(s sheet, mapped map[string]Field) []table {
 	var out []table
 	latest := map[string]int{}
@@ -48,7 +54,9 @@ func infoblox(s sheet, mapped map[string]Field) []table {
 		kind, isHeader := infobloxType(row)
 		switch n, known := latest[kind]; {
 		case !isNetwork(kind), known && isHeader && slices.Equal(row, s.rows[out[n].row]):
-		case !isHeader && !known: // a table without columns, which is refused
+		case !isHeader && !known:
+			// A row without a header yields a table without columns, which is reported as an error
+			// later.
 			latest[kind] = len(out)
 			out = append(out, table{sheet: s, header: header{row: i}, export: export{ipam: true}})
 		case isHeader:
@@ -61,7 +69,9 @@ func infoblox(s sheet, mapped map[string]Field) []table {
 	return out
 }
 
-// detectExport recognises an IPAM's export by its titles, or by a prefix column before the customer.
+// detectExport recognises an IPAM export by its column titles, or by a prefix column that precedes
+// the customer column. It then locates the role, VRF and status columns, and drops columns that do
+// not describe the customer.
 func (t *table) detectExport() {
 	titled := func(names ...string) int {
 		return slices.IndexFunc(t.rows[t.row], func(c cell) bool { return slices.Contains(names, flat(c.text)) })
@@ -97,7 +107,8 @@ func (t *table) detectExport() {
 	}
 }
 
-// dropPrefixColumns drops the columns of an export that describe the prefix, and not the customer, whose names are in the given column.
+// dropPrefixColumns drops the ID, parent and name columns of an IPAM export if they describe the
+// prefix instead of the customer. names is the index of the column with the customer names.
 func (t *table) dropPrefixColumns(names int, certain, prefixFirst bool) {
 	t.columns = slices.DeleteFunc(t.columns, func(c column) bool {
 		switch title := flat(at(t.rows[t.row], c.index).text); {
@@ -114,7 +125,8 @@ func (t *table) dropPrefixColumns(names int, certain, prefixFirst bool) {
 	})
 }
 
-// numbersRows reports whether a column has another number in each row.
+// isRowNumberColumn reports whether the column has no duplicates and holds no non-numeric value in
+// a row with a prefix.
 func (t table) numbersRows(index int) bool {
 	return !t.repeats(index) && !slices.ContainsFunc(t.body, func(i int) bool {
 		prefix, _ := t.get(t.rows[i], Official)
@@ -122,7 +134,7 @@ func (t table) numbersRows(index int) bool {
 	})
 }
 
-// repeats reports whether two rows have the same value in a column.
+// hasDuplicates reports whether two rows have the same non-blank value in the column.
 func (t table) repeats(index int) bool {
 	seen := map[string]bool{}
 	for _, i := range t.body {
@@ -135,7 +147,9 @@ func (t table) repeats(index int) bool {
 	return false
 }
 
-// classify adds a prefix from a column of official space. Such a column may hold links too, and in an export prefixes of no customer.
+// classifyPrefix handles a prefix from a column of official prefixes. Such a column may also hold
+// links and, in an IPAM export, prefixes without a customer. The prefix therefore becomes a
+// protected block, a link or an official prefix, or is skipped.
 func (r *reader) classify(t table, row []cell, c *column, id string, p netip.Prefix, l *pb.Link, place string) {
 	role := at(row, t.role).text
 	vrf := at(row, t.vrf).text
@@ -171,12 +185,13 @@ func (r *reader) classify(t table, row []cell, c *column, id string, p netip.Pre
 	}
 }
 
-// isLinkRole reports whether a role is one of the usual ones for links. For a small subnet a hint such as "Customer WAN" is enough.
+// isLinkRole reports whether role is a common role name for links. For a subnet no wider than a /29
+// or /64, a role that only hints at a link, such as "Customer WAN", is enough.
 func isLinkRole(role string, p netip.Prefix) bool {
 	return slices.Contains(importer.LinkRoles(), strings.ReplaceAll(strings.ToLower(role), " ", "-")) || importer.Narrow(p, 29, 64) && linkWord().MatchString(role)
 }
 
-// leave notes a prefix that is not imported.
+// recordSkipped records that p is not imported, grouped by cause.
 func (r *reader) leave(p netip.Prefix, why string) {
 	if len(r.left[why]) < importer.MaxPrefixes {
 		r.left[why] = append(r.left[why], p)

@@ -13,37 +13,39 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 )
 
-// Field is what a column says of a customer.
+// Field identifies the customer attribute that a column holds.
 type Field string
 
-// The fields. Several columns may say official, link, contacts or tags.
+// These are the fields that a column can hold. Official, Link, Contacts and Tags may each appear in
+// several columns.
 const (
 	ID        Field = "id"
 	Name      Field = "name"
 	Official  Field = "official"
-	Mask      Field = "mask"  // of official, if the prefix is an address there
-	First     Field = "first" // address of a range
+	Mask      Field = "mask"  // length or netmask of an Official address
+	First     Field = "first" // first address of a range
 	Last      Field = "last"
 	Link      Field = "link"
 	PE        Field = "pe"
 	Interface Field = "interface"
-	State     Field = "state" // of the link
+	State     Field = "state" // state of the link
 	Contacts  Field = "contacts"
 	Tags      Field = "tags"
 	Within    Field = "within"
 	ASN       Field = "asn"
-	Capacity  Field = "capacity" // of the customer's access
-	Ignore    Field = "ignore"   // only by the user's choice
+	Capacity  Field = "capacity" // capacity of the access line
+	// Ignore marks a column that is not read. No title selects it by default.
+	Ignore Field = "ignore"
 )
 
-// Names are the names that the column of a field may have.
+// Names lists the column titles that identify a field.
 type Names struct {
 	Field Field
 	Names []string
 }
 
-// Fields are all fields with the names that their columns usually have, in English and in German. What is compared has no accents,
-// capitals, blanks or signs.
+// Fields returns all fields with their common column titles in English and German. The titles are
+// normalized: they are in lower case, without accents, spaces or punctuation.
 func Fields() []Names {
 	return []Names{
 		{ID, []string{"id", "customerid", "customerno", "customernr", "customernumber", "accountid", "accountnumber", "slug", "shortname", "code", "kundenid", "kundennr", "kundennummer", "kdnr", "kurzname", "kurzel"}},
@@ -71,7 +73,8 @@ func Fields() []Names {
 	}
 }
 
-// rangeTitles returns titles such as "Start IP" and "ip_from" for the words that name one end of a range.
+// rangeTitles returns normalized titles such as "startip" and "ipfrom" for the given words, which
+// name one end of an address range.
 func rangeTitles(words ...string) (titles []string) {
 	for _, w := range words {
 		titles = append(titles, w)
@@ -82,7 +85,8 @@ func rangeTitles(words ...string) (titles []string) {
 	return titles
 }
 
-// flat is a name without what people write in different ways.
+// normalizeName converts s to lower case and removes accents and all characters except letters and
+// digits, so that different spellings compare equal.
 func flat(s string) string {
 	return strings.Map(func(r rune) rune {
 		if unicode.IsLetter(r) && !unicode.Is(unicode.Mn, r) || unicode.IsDigit(r) {
@@ -92,20 +96,21 @@ func flat(s string) string {
 	}, norm.NFD.String(s))
 }
 
-// column is one that is read.
+// column describes a column that is imported.
 type column struct {
 	index int
 	field Field
 	title string
-	sure  bool // the user said what it is
+	sure  bool // true if the user chose the field
 }
 
-// place names the column as the spreadsheet does, with its title.
+// location returns the column's spreadsheet letters and its title, for use in messages.
 func (c column) place() string {
 	return fmt.Sprintf("column %s (%s)", letters(c.index), cmp.Or(spelling.Short(c.title), "no title"))
 }
 
-// letters is the name of a column: A, B, … AA.
+// columnLetters returns the spreadsheet name of the column with zero-based index i: A, B, …, Z, AA
+// and so on.
 func letters(i int) string {
 	if i < 26 {
 		return string(rune('A' + i))
@@ -113,20 +118,21 @@ func letters(i int) string {
 	return letters(i/26-1) + letters(i%26)
 }
 
-// header is where the names of the columns stand.
+// header holds the position of a table's title row and the columns that were recognised in it.
 type header struct {
-	row     int // the last row of it
+	row     int // index of the header's last row
 	columns []column
 }
 
-// maxTitle is how many rows may stand above a table.
+// maxHeaderSearchRows is the number of rows at the top of a sheet that are searched for the header.
 const maxTitle = 50
 
-// maxTitleText is the length in bytes beyond which a text is no title.
+// maxTitleText is the maximum length of a column title in bytes.
 const maxTitleText = 512
 
-// findHeader finds the row whose cells are best known as names of columns. Groups of columns may have a title of their own in the row above,
-// in a merged cell. Mapped are names that the user gave, by field.
+// findHeader returns the row with the most recognised column titles, or a header with row -1 if
+// there is none. A group of columns may have a shared title in a merged cell in the row above.
+// mapped holds the user's mapping from titles or column letters to fields.
 func findHeader(rows [][]cell, mapped map[string]Field) header {
 	best := header{row: -1}
 	for i, row := range rows[:min(len(rows), maxTitle)] {
@@ -141,12 +147,14 @@ func findHeader(rows [][]cell, mapped map[string]Field) header {
 	return best
 }
 
-// readHeader reads a row as names of columns, below one with names of groups. A prefix in a group that is not known may be anything, and is
-// taken for official space only if no other column has that.
+// readHeader interprets row as column titles and above as the titles of column groups, and returns
+// the recognised columns. A prefix column in an unrecognised group could mean anything, so it is
+// used for official prefixes only if no other column holds them.
 func readHeader(row, above []cell, mapped map[string]Field) []column {
 	first := slices.IndexFunc(above, func(c cell) bool { return c.text != "" })
 	if first == 0 && !slices.ContainsFunc(above[1:], func(c cell) bool { return c.text != "" }) {
-		above = nil // a title of the table
+		// A single cell in the first column is the title of the whole table, not of a group.
+		above = nil
 	}
 	var out, grouped []column
 	group := ""
@@ -158,7 +166,7 @@ func readHeader(row, above []cell, mapped map[string]Field) []column {
 		if over != "" {
 			group = over
 		}
-		if own == "" { // the name stands in a cell over both rows
+		if own == "" { // The title is in a cell that spans both rows.
 			own = over
 			group = ""
 		}
@@ -192,13 +200,15 @@ func readHeader(row, above []cell, mapped map[string]Field) []column {
 
 //nolint:gochecknoglobals // Compiled once, and never written to.
 var (
-	// linkWord finds a hint at links in a title or role.
+	// linkHintPattern matches words in a title or role that suggest a link.
 	linkWord = spelling.Pattern(`(?i)link|\bwan\b|p2p|\bptp\b|point.to.point|transfer|interco`)
-	// decoration finds what Infoblox and phpIPAM put before a custom field, and a unit after a capacity.
+	// titleAffixPattern matches the prefix that Infoblox and phpIPAM add to the name of a custom
+	// field, and the unit after a capacity title.
 	decoration = spelling.Pattern(`(?i)^(?:EA-|custom_)|[ _(\[]+(?:in )?[kmgt]?(?:bps|bits?|bits?/s|b/s)[)\]]?$`)
 )
 
-// fieldOf is what a column is about. What the user gave counts before the usual names, and takes a column from them.
+// fieldOf returns the field of the column with the given title and letter. The user's mapping takes
+// precedence over the common titles.
 func fieldOf(title, letter string, mapped map[string]Field) (Field, bool) {
 	if f, ok := mappedTo(title, letter, mapped); ok {
 		return f, true
@@ -222,7 +232,7 @@ func mappedTo(title, letter string, mapped map[string]Field) (Field, bool) {
 	return "", false
 }
 
-// plainLetters writes letters with accents without them.
+// removeAccents strips the accents from the letters in s, and replaces "ß" with "ss".
 func plainLetters(s string) string {
 	return strings.Map(func(r rune) rune {
 		if unicode.Is(unicode.Mn, r) {

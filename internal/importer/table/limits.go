@@ -2,26 +2,29 @@ package table
 
 import "fmt"
 
-// MaxSize is the largest file in bytes. It also limits an unpacked workbook, and the text of all cells together.
+// MaxSize is the maximum file size in bytes. It also limits the unpacked size of a workbook and the
+// total text in all cells.
 const MaxSize = 32 << 20
 
-// The other limits of a file: a small workbook may stand for more than any memory holds.
+// These limits bound memory use, because a small workbook can expand to an arbitrary size.
 const (
-	maxSheets   = 256
-	maxColumns  = 1024
-	maxRows     = 100_000   // that are not empty
-	maxCells    = 4_000_000 // with the empty cells and rows before a value
+	maxSheets  = 256
+	maxColumns = 1024
+	maxRows    = 100_000 // non-empty rows
+	// maxCells includes the empty cells and rows that precede a value.
+	maxCells    = 4_000_000
 	maxValues   = 1_000_000 // names, tags and contacts
 	maxCell     = 64 << 10  // bytes
 	maxRecord   = 1 << 20   // bytes of a CSV row or an XML tag
-	maxElements = 2_000_000 // in the XML of a workbook
+	maxElements = 2_000_000 // XML elements per workbook
 )
 
 func overLimit(limit int, what string) error {
 	return fmt.Errorf("the file has more than %d %s; save the table with the customers alone", limit, what)
 }
 
-// usage is how much of the limits a file has used.
+// limitUsage counts the rows, cells and text that were read from a file, in order to enforce the
+// limits.
 type usage struct{ rows, cells, text, longest int }
 
 func (u *usage) count(c cell) {
@@ -43,7 +46,8 @@ func (u *usage) err() error {
 	return nil
 }
 
-// put appends a row so that it has that index. An empty row takes no memory until another one follows.
+// appendRow appends row to rows at the given index, padding with empty rows, and returns an error
+// if that exceeds a limit. An empty row uses no memory until a non-empty row follows it.
 func (u *usage) put(rows [][]cell, index int, row []cell) ([][]cell, error) {
 	if len(row) == 0 {
 		return rows, nil

@@ -5,8 +5,9 @@ import (
 	"strings"
 )
 
-// joinRanges makes one column of ranges from each pair of columns with a first and a last address. A table that has prefixes too
-// lists their hosts there, so the pair is not read unless the user asks for it.
+// joinRanges merges each pair of first-address and last-address columns into one column of ranges.
+// In a table that also has prefixes, such a pair lists the host range of each prefix, so it is
+// ignored unless the user has mapped it.
 func (t *table) joinRanges() {
 	hasPrefixes := t.has(Mask) || slices.ContainsFunc(t.columns, func(c column) bool { return c.field == Official && t.content[c.index].subnets > 0 })
 	hasAddresses := func(c *column) bool { return t.content[c.index].addresses > 0 && t.content[c.index].subnets == 0 }
@@ -14,8 +15,10 @@ func (t *table) joinRanges() {
 	for n := range t.columns {
 		c := &t.columns[n]
 		switch {
-		case !hasAddresses(c): // such as the start and end of a contract
-		case c.field == First && !c.sure && t.fieldAt(c.index-1) == Link: // the two ends of that link
+		case !hasAddresses(c):
+			// The column holds other data, such as the start or end date of a contract.
+		case c.field == First && !c.sure && t.fieldAt(c.index-1) == Link:
+			// The pair lists the two ends of the link in the preceding column.
 		case c.field == First, c.field == Official, c.field == Link:
 			first = c
 		case c.field == Last && (c.sure || !hasPrefixes):
@@ -30,6 +33,8 @@ func (t *table) joinRanges() {
 	t.columns = slices.DeleteFunc(t.columns, func(c column) bool { return c.field == First || c.field == Last })
 }
 
+// joinRange rewrites the cells of the column first as "FIRST-LAST" ranges, and marks the column
+// last as ignored.
 func (t *table) joinRange(first, last *column) {
 	if linkWord().MatchString(first.title) {
 		first.field = Link

@@ -12,22 +12,27 @@ import (
 	"github.com/tidegate/tidegate/internal/config/strict"
 )
 
-// sheet is one table as it was saved. Empty rows are there, so that an index is that of the program that shows them.
+// sheet holds the cells of one worksheet or text file. It includes empty rows, so that row indexes
+// match those in the spreadsheet program.
 type sheet struct {
-	name string // empty: the file has no sheets
+	name string // empty for a text file
 	rows [][]cell
 
-	hidden bool // not read
+	hidden bool // hidden sheets are not read
 }
 
-// cell is a text, and what the spreadsheet program took it for.
+// cell holds the text of a cell, and the type that the spreadsheet program gave it.
 type cell struct {
-	text     string
-	date     bool // text is a date in words, whatever was typed
-	fraction bool // text is a number as the workbook stores it, with a decimal point
+	text string
+	// date is true if the spreadsheet stored the value as a date. The text is then that date, not
+	// the original input.
+	date bool
+	// fraction is true if text is a number in the workbook's storage format, which uses a decimal
+	// point.
+	fraction bool
 }
 
-// at is a cell of a row, which may be shorter.
+// cellAt returns row[i], or an empty cell if i is out of range.
 func at(row []cell, i int) cell {
 	if i < 0 || i >= len(row) {
 		return cell{}
@@ -35,7 +40,8 @@ func at(row []cell, i int) cell {
 	return row[i]
 }
 
-// read reads a file by what is in it, whatever its name. Legacy is true for a text whose encoding had to be assumed.
+// readSheets parses data as an .xlsx workbook or as delimited text, depending on its content.
+// legacy is true if the encoding of the text had to be assumed.
 func read(data []byte, mapped map[string]Field) (sheets []sheet, legacy bool, err error) {
 	switch {
 	case bytes.HasPrefix(data, []byte("PK\x03\x04")):
@@ -49,16 +55,18 @@ func read(data []byte, mapped map[string]Field) (sheets []sheet, legacy bool, er
 		return nil, false, errors.New("this is no text; save the table as .xlsx, or as CSV UTF-8")
 	}
 	text := strings.ReplaceAll(string(data), "\r\n", "\n")
-	text = strings.ReplaceAll(text, "\r", "\n") // as Excel for Mac ends lines
+	text = strings.ReplaceAll(text, "\r", "\n") // Excel for Mac ends lines with a carriage return.
 	rows, err := readText(text, mapped)
 	return []sheet{{rows: rows}}, legacy, err
 }
 
-// readText splits a text into cells by the separator that finds a header.
+// readDelimited splits text into cells. It picks the separator that yields the most recognised
+// column titles.
 func readText(text string, mapped map[string]Field) ([][]cell, error) {
 	separators := []rune{';', '\t', ',', '|'}
 	skipped := 0
-	if first, rest, _ := strings.Cut(text, "\n"); strings.HasPrefix(strings.ToLower(first), "sep=") && len(first) > 4 { // for Excel
+	if first, rest, _ := strings.Cut(text, "\n"); strings.HasPrefix(strings.ToLower(first), "sep=") && len(first) > 4 {
+		// Excel's "sep=" line specifies the separator.
 		separators = []rune(first[4:])[:1]
 		text = rest
 		skipped = 1
@@ -66,7 +74,8 @@ func readText(text string, mapped map[string]Field) ([][]cell, error) {
 	best, most := separators[0], -1
 	for _, sep := range separators {
 		rows, err := split(text, sep, skipped, maxTitle)
-		score := 4 * len(findHeader(rows, mapped).columns) // one title outweighs both of the following
+		// One recognised title outweighs both of the following criteria together.
+		score := 4 * len(findHeader(rows, mapped).columns)
 		if err == nil {
 			score++
 		}
@@ -80,8 +89,9 @@ func readText(text string, mapped map[string]Field) ([][]cell, error) {
 	return split(text, best, skipped, math.MaxInt)
 }
 
-// split reads separated values. The rows are numbered as a spreadsheet shows them: one with a line break in it counts once.
-// It stops after limit rows. With an error it returns the rows before it.
+// parseCSV parses up to limit records from text, separated by sep. skipped is the number of lines
+// that were removed before text. Rows are numbered as in a spreadsheet, where a record with
+// embedded line breaks is one row. On error it also returns the rows read so far.
 func split(text string, sep rune, skipped, limit int) ([][]cell, error) {
 	in := &io.LimitedReader{R: strings.NewReader(text)}
 	r := csv.NewReader(in)
@@ -90,10 +100,11 @@ func split(text string, sep rune, skipped, limit int) ([][]cell, error) {
 	r.ReuseRecord = true
 	var rows [][]cell
 	var used usage
-	inside := 0 // line breaks in cells so far
+	inside := 0 // This counts the line breaks inside cells so far.
 	for range limit {
 		rest := text[r.InputOffset():]
-		in.N = int64(maxRecord + len(rest) - len(strings.TrimLeft(rest, "\n"))) // the reader skips empty lines
+		// The CSV reader skips empty lines, so they do not count against the limit.
+		in.N = int64(maxRecord + len(rest) - len(strings.TrimLeft(rest, "\n")))
 		fields, err := r.Read()
 		if e, ok := errors.AsType[*csv.ParseError](err); ok {
 			return rows, fmt.Errorf("line %d: a quotation mark opens a cell and does not close it, or stands inside of one; write it twice (\"\") and put the cell in quotation marks", e.StartLine+skipped)
@@ -101,7 +112,7 @@ func split(text string, sep rune, skipped, limit int) ([][]cell, error) {
 		if in.N <= 0 {
 			return rows, overLimit(maxRecord>>20, "MiB in one row")
 		}
-		if err != nil { // the end
+		if err != nil { // The input has ended.
 			break
 		}
 		line, _ := r.FieldPos(0)
@@ -129,7 +140,9 @@ func split(text string, sep rune, skipped, limit int) ([][]cell, error) {
 	return rows, nil
 }
 
-// clean takes what a spreadsheet adds to a text: blanks around it, no-break spaces, the apostrophe or ="…" that keeps it a text.
+// cleanCellText removes spreadsheet artefacts from s: surrounding white space, zero-width
+// characters, and the leading apostrophe or ="…" wrapper that forces a value to be text. It also
+// converts no-break spaces to plain spaces.
 func clean(s string) string {
 	s = strings.TrimSpace(strings.Map(func(c rune) rune {
 		switch c {

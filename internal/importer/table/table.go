@@ -1,5 +1,9 @@
-// Package table reads customers from tables as spreadsheets save them: workbooks (.xlsx) and separated values in any usual encoding. What
-// has one meaning is taken; what has none is named with its sheet, row and column, and with what to write there.
+// Package table imports customers from spreadsheets, saved as .xlsx workbooks or as delimited text
+// in any common encoding. The "tidegate import" command calls Read, which finds the header of each
+// table, maps its columns to Fields and fills an importer.Collection.
+//
+// Unambiguous values are imported. Other values are reported with their sheet, row and column, and
+// with advice on how to correct them.
 package table
 
 import (
@@ -21,8 +25,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Read reads a file into a collection for the source of that name. Columns are found by their usual names; mapped adds names, or letters of
-// columns, with what they say.
+// Read parses a spreadsheet file and returns a Collection for the named source. It recognises
+// columns by their common titles. mapped assigns fields to further titles or to column letters, and
+// takes precedence.
 func Read(source string, data []byte, mapped map[string]Field) (*importer.Collection, error) {
 	sheets, legacy, err := read(data, mapped)
 	if err != nil {
@@ -81,13 +86,16 @@ func Read(source string, data []byte, mapped map[string]Field) (*importer.Collec
 	return r.Collection, nil
 }
 
-// addSheet sorts the tables of a sheet into those that can be read and the others.
+// addSheet finds the tables in s, and appends each to r.tables if it can be imported, or else to
+// r.unread.
 func (r *reader) addSheet(s sheet, mapped map[string]Field) {
 	all := tablesOf(s, mapped)
 	if len(all) == 0 {
 		r.unread = append(r.unread, table{sheet: s})
 	}
-	named := false // one table of an export may lack the customer, and still have links
+	// One table of an export may lack a customer column and still contain links, so it is enough
+	// that any table qualifies.
+	named := false
 	for n := range all {
 		all[n].refine(mapped)
 		identifiesCustomer := all[n].has(ID) || all[n].has(Name)
@@ -102,7 +110,9 @@ func (r *reader) addSheet(s sheet, mapped map[string]Field) {
 	}
 }
 
-// explain says why a table is not read. That is an error if no other table is.
+// reportUnreadTable reports why t is not imported. The finding is an error if the file has no
+// importable table, or if t is part of an Infoblox export and lacks its header. Otherwise it is a
+// warning.
 func (r *reader) explain(t table) {
 	switch {
 	case len(r.tables) == 0 && t.has(Official):
@@ -123,16 +133,16 @@ func (s sheet) place() string {
 	return fmt.Sprintf("sheet %q", s.name)
 }
 
-// table is a sheet with its header.
+// table is a sheet, or part of one, with its recognised header and its data rows.
 type table struct {
 	sheet
 	header
 	export
-	body    []int     // the rows with data
-	content []content // by column
+	body    []int     // indexes of the data rows
+	content []content // statistics by column index
 }
 
-// each calls f for the rows of a table, until there are too many errors.
+// forEachRow calls f for each data row of t. It stops early if the collection is full.
 func (r *reader) each(t table, f func(i int, row []cell)) {
 	for _, i := range t.body {
 		if r.Full() {
@@ -142,7 +152,8 @@ func (r *reader) each(t table, f func(i int, row []cell)) {
 	}
 }
 
-// place names a row, and a column of it if there is one.
+// cellLocation returns the sheet and row for use in messages, followed by the column if c is not
+// nil.
 func (t table) cellPlace(row int, c *column) string {
 	out := strings.TrimPrefix(fmt.Sprintf("%s, row %d", t.sheet.place(), row+1), ", ")
 	if c != nil {
@@ -151,7 +162,8 @@ func (t table) cellPlace(row int, c *column) string {
 	return out
 }
 
-// get returns the text of the first column of a field that has one.
+// firstValue returns the first non-blank value of field f in row, and its column. The column is nil
+// if there is no such value.
 func (t table) get(row []cell, f Field) (string, *column) {
 	for i, c := range t.columns {
 		if text := at(row, c.index).text; c.field == f && !isNothing(text) {
@@ -161,33 +173,36 @@ func (t table) get(row []cell, f Field) (string, *column) {
 	return "", nil
 }
 
-// isNothing reports whether a text says that there is nothing.
+// isBlank reports whether s is empty or a placeholder such as "-" or "n/a".
 func isNothing(s string) bool {
 	return slices.Contains([]string{"", "-", "–", "—", "n/a", "N/A", "none", "null", "#N/A", "#NV"}, s)
 }
 
+// reader converts the tables of one file into an importer.Collection.
 type reader struct {
 	*importer.Collection
 	tables []table
 	unread []table
-	names  map[string][]string // ids of customers by their flat names
-	ids    map[string]string   // what the id was made of
-	stated map[string]bool     // ids that stand in a column for them
+	names  map[string][]string // customer IDs by normalized name
+	ids    map[string]string   // original text of each customer ID
+	stated map[string]bool     // IDs that appear in an ID column
 
-	seen        map[fact]bool
-	left        map[string][]netip.Prefix // not imported, by the reason
-	capacities  map[string]flowspec.BytesPerSecond
-	decimalMark importer.DecimalMark // of the table at hand
+	seen       map[fact]bool
+	left       map[string][]netip.Prefix // skipped prefixes by reason
+	capacities map[string]flowspec.BytesPerSecond
+	// decimalMark is the decimal mark of the table that is being imported.
+	decimalMark importer.DecimalMark
 }
 
-// fact is one value of a customer's field.
+// fieldValue identifies one value of one field of a customer.
 type fact struct {
 	id    string
 	field Field
 	value string
 }
 
-// first reports whether a customer gets that value for the first time.
+// markSeen records a value of a customer's field and reports whether it is new. If the file exceeds
+// maxValues, it records an error and returns false.
 func (r *reader) first(id string, f Field, value string) bool {
 	switch {
 	case r.seen[fact{id, f, value}]:
@@ -200,7 +215,8 @@ func (r *reader) first(id string, f Field, value string) bool {
 	return true
 }
 
-// register notes the customers that have an id, so that other rows may name them by it or by their name.
+// registerIDs records the customers in t that have an explicit ID, so that other rows can refer to
+// them by ID or by name.
 func (r *reader) register(t table) {
 	r.each(t, func(i int, row []cell) {
 		id, column := t.get(row, ID)
@@ -219,18 +235,20 @@ func (r *reader) register(t table) {
 	})
 }
 
-// rounded finds numbers that a spreadsheet shortened, and whole finds those that it gave decimals.
+// scientificNotationPattern matches numbers that a spreadsheet has shortened to scientific
+// notation. zeroDecimalsPattern matches integers to which it has appended zero decimals.
 //
 //nolint:gochecknoglobals // Compiled once, and never written to.
 var (
 	rounded = spelling.Pattern(`^[0-9][.,]?[0-9]*[eE]\+?[0-9]+$`)
 	whole   = spelling.Pattern(`^([0-9]+)[.,]0+$`)
-	// thousands finds a comma that may separate thousands.
+	// thousandsCommaPattern matches a comma that may be a thousands separator.
 	thousands = spelling.Pattern(`(?:^|[^0-9])[0-9]{1,3},[0-9]{3}(?:$|[^0-9])`)
 	foreign   = spelling.Pattern(`[^A-Za-z0-9._-]+`)
 )
 
-// id makes an id of what stands for one.
+// makeID converts text to a customer ID. It records an error if the result is invalid, or if a
+// different text has produced the same ID.
 func (r *reader) id(text, place string) string {
 	if m := whole().FindStringSubmatch(text); m != nil {
 		text = m[1]
@@ -246,12 +264,14 @@ func (r *reader) id(text, place string) string {
 		r.ids[out] = text
 	case before != text:
 		r.Refuse(place, "%q and %q would both be the customer %s; write an id for each", spelling.Short(text), spelling.Short(before), out)
-		r.ids[out] = text // said once
+		// Remember the new text, so that the collision is not reported again for each row.
+		r.ids[out] = text
 	}
 	return out
 }
 
-// customer is whose row it is. Empty: it names none.
+// resolveCustomer returns the ID of the customer that row refers to by ID or by name, and sets the
+// customer's name if it has none. It returns an empty string if the row identifies no customer.
 func (r *reader) customer(t table, i int, row []cell) string {
 	id, idColumn := t.get(row, ID)
 	name, nameColumn := t.get(row, Name)
@@ -266,7 +286,7 @@ func (r *reader) customer(t table, i int, row []cell) string {
 	case nameColumn != nil:
 		switch same := r.names[flat(name)]; {
 		case r.stated[name]:
-			return name // a table of links may name them by id
+			return name // A table of links may hold customer IDs in its name column.
 		case len(same) > 1:
 			r.Refuse(t.cellPlace(i, nameColumn), "%s have the name %q; write the id of one", strings.Join(same[:2], " and "), spelling.Short(name))
 			return ""
@@ -283,6 +303,8 @@ func (r *reader) customer(t table, i int, row []cell) string {
 	return id
 }
 
+// importTable imports the data rows of t. Outside IPAM exports, a row without a customer continues
+// the customer of the row directly above it.
 func (r *reader) table(t table) {
 	unsure := slices.ContainsFunc(t.columns, func(c column) bool {
 		return c.field == Official && !c.sure && !strings.HasPrefix(flat(c.title), "official")
@@ -320,7 +342,8 @@ func (r *reader) table(t table) {
 	})
 }
 
-// skip reports whether a row is a repeated header, a note or a folder of phpIPAM.
+// shouldSkipRow reports whether row i is a repeated header, a note or a phpIPAM folder. It records
+// a warning for a note.
 func (r *reader) skip(t table, i int, hasPrefix bool) bool {
 	row := t.rows[i]
 	filled := 0
@@ -339,7 +362,8 @@ func (r *reader) skip(t table, i int, hasPrefix bool) bool {
 		filled > 1 && !slices.ContainsFunc(t.columns, func(c column) bool { return !strings.HasSuffix(c.title, at(row, c.index).text) })
 }
 
-// row adds what a row says of a customer.
+// importRow adds the prefixes, links and other attributes in row to the customer id, which may be
+// empty.
 func (r *reader) row(t table, i int, row []cell, id string) {
 	l := &pb.Link{}
 	l.Pe, _ = t.get(row, PE)
@@ -366,7 +390,7 @@ func (r *reader) row(t table, i int, row []cell, id string) {
 			}
 		case strings.HasPrefix(value.text, "#"):
 			r.Refuse(place, "the spreadsheet shows the error %s here; correct the formula", spelling.Short(value.text))
-		case c.field == Link: // a mask is that of the official prefix
+		case c.field == Link: // A mask column applies only to official prefixes, not to links.
 			for _, p := range r.prefixes(value, "", Link, place) {
 				r.Link(id, p, l, place)
 			}
@@ -381,11 +405,14 @@ func (r *reader) row(t table, i int, row []cell, id string) {
 	}
 }
 
-// property adds what a cell says of a customer, other than a prefix.
+// addProperty adds the contacts, tags, AS numbers or enclosing customer in a cell to the customer
+// id. It ignores other fields.
 func (r *reader) property(id string, c *column, text, place string) {
 	switch c.field {
 	case Contacts:
-		whole := strings.Join(userinput.Contacts([]string{text}), ",") // a quoted name may have a comma
+		// Parse the whole cell before splitting it, because a quoted display name may contain a
+		// comma.
+		whole := strings.Join(userinput.Contacts([]string{text}), ",")
 		for _, s := range userinput.Contacts(pieces(whole)) {
 			if !r.first(id, Contacts, s) {
 				continue
@@ -421,7 +448,8 @@ func (r *reader) property(id string, c *column, text, place string) {
 	}
 }
 
-// withoutDecimals removes the zeros that a spreadsheet appends to an AS number. Three may be part of it: 65.000.
+// withoutDecimals removes the zero decimals that a spreadsheet appends to an AS number. It leaves a
+// value such as "65.000" unchanged, because the dot may be a thousands separator.
 func withoutDecimals(text string) string {
 	if strings.HasSuffix(text, ".000") && len(text) <= len("999.000") {
 		return text
@@ -429,7 +457,8 @@ func withoutDecimals(text string) string {
 	return whole().ReplaceAllString(text, "$1")
 }
 
-// typedCapacities returns the capacities that stand in the table as somebody wrote them.
+// capacityTexts returns the values of the capacity columns, for inferring the decimal mark. It
+// omits fractions that the workbook stores as numbers, because they always use a decimal point.
 func (t table) typedCapacities() (texts []string) {
 	for _, c := range t.columns {
 		if c.field != Capacity {
@@ -444,7 +473,8 @@ func (t table) typedCapacities() (texts []string) {
 	return texts
 }
 
-// capacity sets the capacity of a customer. Several values may be a primary and a backup link, so they are not added up.
+// setCapacity parses a cell and sets the customer's capacity. If a customer has several values it
+// keeps the largest instead of their sum, because they may describe a primary and a backup link.
 func (r *reader) capacity(id string, c *column, value cell, place string) {
 	mark := r.decimalMark
 	if value.fraction {
@@ -471,7 +501,8 @@ func (r *reader) tag(id, tag string) {
 	}
 }
 
-// pieces splits a cell with several values.
+// splitValues splits a cell at commas, semicolons, vertical bars, tabs and line breaks, and returns
+// the non-empty trimmed values.
 func pieces(text string) []string {
 	var out []string
 	for s := range strings.FieldsFuncSeq(text, func(c rune) bool { return strings.ContainsRune(",;|\n\t", c) }) {
@@ -482,7 +513,8 @@ func pieces(text string) []string {
 	return out
 }
 
-// prefixes reads a cell with prefixes. A mask from a column of its own is for those that have no length.
+// parsePrefixes parses the prefixes and address ranges in a cell, and records errors for invalid
+// ones. mask comes from a separate column and applies to addresses without a prefix length.
 func (r *reader) prefixes(value cell, mask string, f Field, place string) []netip.Prefix {
 	if value.date {
 		r.Refuse(place, "the spreadsheet took this for a date (%s); format the column as text, and type the prefix again", value.text)
@@ -532,7 +564,8 @@ func (r *reader) prefixes(value cell, mask string, f Field, place string) []neti
 	return out
 }
 
-// apart splits prefixes that only blanks separate. A mask or a length belongs to what stands before it.
+// splitAtSpaces splits a list of prefixes that are separated by spaces. It keeps a mask, a prefix
+// length or the end of a range with the preceding address, and drops conjunctions such as "and".
 func apart(text string) []string {
 	var out []string
 	for _, word := range strings.Fields(text) {
@@ -550,7 +583,9 @@ func apart(text string) []string {
 	return out
 }
 
-// asNumber tells an address that a spreadsheet took for a number with separators of thousands: 192168100200.
+// numericAddressHint returns a hint for an error message if s looks like an IPv4 address whose dots
+// a spreadsheet treated as thousands separators, such as 192168100200. Otherwise it returns an
+// empty string.
 func asNumber(s string) string {
 	if len(s) < 10 || len(s) > 12 || strings.Trim(s, "0123456789") != "" {
 		return ""

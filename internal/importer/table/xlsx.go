@@ -16,25 +16,25 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 )
 
-// book is a workbook that is read (ECMA-376 part 1, section 18).
+// workbookReader holds the state of reading an .xlsx file (ECMA-376 part 1, section 18).
 type book struct {
 	files    map[string]*zip.File
-	left     uint64 // octets that may still be unpacked
+	left     uint64 // bytes that may still be unpacked
 	elements int
 
 	shared []string
-	styles []style // by the number that cells have
+	styles []style // indexed by a cell's style attribute
 	days   time.Time
 	usage
 }
 
-// style is what of a number format changes the meaning of a number.
+// style holds the properties of a number format that affect how a number is interpreted.
 type style struct {
 	date   bool
-	digits int // at least so many, with leading zeros
+	digits int // minimum width, padded with zeros
 }
 
-// The XML of the parts, as far as it matters.
+// These types decode the elements of the workbook's XML parts that the import needs.
 type (
 	workbookXML struct {
 		Properties struct {
@@ -42,7 +42,7 @@ type (
 		} `xml:"workbookPr"`
 		Sheets []struct {
 			Name  string `xml:"name,attr"`
-			ID    string `xml:"id,attr"` // of the relationship
+			ID    string `xml:"id,attr"` // ID of the sheet's relationship
 			State string `xml:"state,attr"`
 		} `xml:"sheets>sheet"`
 	}
@@ -75,14 +75,16 @@ type (
 		Style  int     `xml:"s,attr"`
 		Value  string  `xml:"v"`
 		Inline textXML `xml:"is"`
-		// Formula is there for a result. A program that wrote the file without calculating leaves that out.
+		// Formula is non-nil if the cell has a formula. Its result is missing from Value if the
+		// file was written by a program that does not calculate formulas.
 		Formula *struct{} `xml:"f"`
 
 		column int
 	}
 	cellsXML struct {
 		filled []cellXML
-		next   int // the column of a cell that does not name its place
+		// next is the column to use for a cell without an explicit reference.
+		next int
 	}
 	rowXML struct {
 		Number int      `xml:"r,attr"`
@@ -96,7 +98,8 @@ type (
 	}
 )
 
-// UnmarshalXML implements xml.Unmarshaler for one more cell of a row. Empty cells are not kept.
+// UnmarshalXML decodes one cell and appends it to the row, unless the cell is empty. It implements
+// xml.Unmarshaler.
 func (row *cellsXML) UnmarshalXML(d *xml.Decoder, start xml.StartElement) error {
 	c := cellXML{column: row.next}
 	ok := true
@@ -118,12 +121,13 @@ func (row *cellsXML) UnmarshalXML(d *xml.Decoder, start xml.StartElement) error 
 	return nil
 }
 
-// cellError is about the content of a cell whose XML is intact.
+// cellError reports invalid content in a cell whose XML is well-formed.
 type cellError string
 
 func (e cellError) Error() string { return string(e) }
 
-// readXLSX reads the visible sheets of a workbook.
+// readXLSX returns the worksheets of an .xlsx workbook. Hidden sheets are returned without their
+// rows.
 func readXLSX(data []byte) ([]sheet, error) {
 	z, err := zip.NewReader(bytes.NewReader(data), int64(len(data)))
 	if err != nil {
@@ -163,7 +167,7 @@ func readXLSX(data []byte) ([]sheet, error) {
 				at = resolve(path.Dir(name), r.Target)
 			}
 		}
-		if !strings.Contains(at, "worksheets/") { // a chart
+		if !strings.Contains(at, "worksheets/") { // Skip other kinds of sheet, such as charts.
 			continue
 		}
 		if s.State != "" && s.State != "visible" {
@@ -179,7 +183,8 @@ func readXLSX(data []byte) ([]sheet, error) {
 	return out, nil
 }
 
-// target is the part of a kind; dir is that of the part that names it.
+// partPath returns the path of the first related part of the given kind, or an empty string. A
+// relative target is resolved against dir.
 func (r relationshipsXML) target(kind, dir string) string {
 	for _, one := range r.List {
 		if strings.HasSuffix(one.Type, "/"+kind) {
@@ -196,13 +201,15 @@ func resolve(dir, target string) string {
 	return path.Join(dir, target)
 }
 
-// part reads a part of the workbook; one that is not there leaves out empty.
+// readPart unpacks the named part of the workbook within the size limits, and decodes its XML into
+// out. If the part does not exist, it leaves out unchanged and returns nil.
 func (b *book) part(name string, out any) error {
 	f := b.files[name]
 	if f == nil {
 		return nil
 	}
-	if f.UncompressedSize64 > b.left { // the zip reader holds a file to its stated size
+	if f.UncompressedSize64 > b.left {
+		// The stated size is reliable, because the zip reader fails if a file exceeds it.
 		return fmt.Errorf("the workbook unpacks to more than %d MiB; save the table with the customers alone", MaxSize>>20)
 	}
 	b.left -= f.UncompressedSize64
@@ -233,7 +240,7 @@ func (b *book) part(name string, out any) error {
 	return nil
 }
 
-// common reads the texts and the number formats of all sheets.
+// readStringsAndStyles reads the shared strings and the number formats, which apply to all sheets.
 func (b *book) common(parts relationshipsXML, dir string) error {
 	var texts stringsXML
 	var styles stylesXML
@@ -257,17 +264,19 @@ func (b *book) common(parts relationshipsXML, dir string) error {
 	return nil
 }
 
-// String is the whole text. Excel writes a carriage return in words.
+// String returns the concatenated text, without the "_x000D_" escapes that Excel writes for
+// carriage returns.
 func (t textXML) String() string {
 	return strings.ReplaceAll(t.Text+strings.Join(t.Runs, ""), "_x000D_", "")
 }
 
-// words are the parts of a number format that are printed as they are, and colours and conditions.
+// formatLiteralsPattern matches the literal text, colours and conditions in a number format.
 //
 //nolint:gochecknoglobals // Compiled once, and never written to.
 var words = spelling.Pattern(`"[^"]*"|\\.|_.|\*.|\[[^\]]*\]`)
 
-// styleOf reads a number format. Those below 164 have no code in the file (section 18.8.30).
+// parseNumberFormat returns the style of a number format. Built-in formats, whose IDs are below
+// 164, have no code in the file (ECMA-376 part 1, section 18.8.30).
 func styleOf(id int, code string) style {
 	if code == "" {
 		between := func(low, high int) bool { return id >= low && id <= high }
@@ -291,7 +300,7 @@ func (b *book) sheet(name string) ([][]cell, error) {
 	var rows [][]cell
 	for _, r := range s.Rows {
 		number := r.Number - 1
-		if r.Number == 0 { // some programs number nothing
+		if r.Number == 0 { // Some programs omit row numbers.
 			number = len(rows)
 		}
 		if number < len(rows) || number >= 1<<20 {
@@ -321,7 +330,8 @@ func (b *book) sheet(name string) ([][]cell, error) {
 	return rows, b.err()
 }
 
-// spread writes the value of a merged cell into the rows that it covers.
+// fillMergedCell copies the value of a vertically merged cell from rows[0] into the following rows.
+// It stops at the first cell that already has a value.
 func (b *book) spread(rows [][]cell, column int) {
 	for i := 1; i < len(rows) && at(rows[i], column).text == "" && b.err() == nil; i++ {
 		if b.count(rows[0][column]); len(rows[i]) == 0 {
@@ -335,7 +345,7 @@ func (b *book) spread(rows [][]cell, column int) {
 	}
 }
 
-// place reads the name of a cell, such as AB17.
+// parseCellReference converts a reference such as "AB17" to zero-based column and row indexes.
 func place(name string) (column, row int, ok bool) {
 	digits := strings.TrimLeft(name, "ABCDEFGHIJKLMNOPQRSTUVWXYZ")
 	for _, c := range name[:min(len(name)-len(digits), 4)] {
@@ -345,7 +355,8 @@ func place(name string) (column, row int, ok bool) {
 	return column - 1, row - 1, err == nil && column > 0 && row > 0
 }
 
-// value is what a cell shows, or what was typed where that is known.
+// decodeCell converts c to text. It resolves shared strings, and applies date formats and leading
+// zeros to numbers.
 func (b *book) value(c cellXML) cell {
 	switch c.Type {
 	case "s":
@@ -358,7 +369,7 @@ func (b *book) value(c cellXML) cell {
 	case "d":
 		return cell{text: c.Value, date: c.Value != ""}
 	case "", "n":
-	default: // results of formulas, truth values, errors
+	default: // The remaining types are formula results, booleans and errors.
 		return cell{text: clean(c.Value)}
 	}
 	n, err := strconv.ParseFloat(c.Value, 64)
@@ -370,7 +381,7 @@ func (b *book) value(c cellXML) cell {
 		s = b.styles[c.Style]
 	}
 	switch {
-	case s.date && math.Abs(n) < 3e6: // up to the year 9999
+	case s.date && math.Abs(n) < 3e6: // The bound restricts dates to about the year 9999.
 		return cell{text: b.days.AddDate(0, 0, int(n)).Format(time.DateOnly), date: true}
 	case n == math.Trunc(n) && math.Abs(n) < 1e15:
 		return cell{text: fmt.Sprintf("%0*d", s.digits, int64(n))}

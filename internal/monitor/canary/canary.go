@@ -1,4 +1,6 @@
-// Package canary decides from the state of BGP sessions whether a canary router accepted new rules. Its caller reports that to the leader.
+// Package canary determines from the state of BGP sessions whether a canary router, which receives
+// new rules before the other routers do, has accepted those rules. Package api polls a Monitor and
+// reports its results to the leader.
 package canary
 
 import (
@@ -11,34 +13,38 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 )
 
-// Node provides the replicated state and the sessions of the local speaker.
+// Node provides the replicated state and the session status of the local BGP speaker.
 type Node interface {
 	State() *policy.State
 	SpeakerStatus(wanted.Part) wanted.Status
 }
 
-// Monitor tracks the sessions with canary routers. The zero value is ready to use, by one goroutine.
+// Monitor tracks the BGP sessions with canary routers. The zero value is ready to use. A Monitor is
+// not safe for concurrent use.
 type Monitor struct {
-	looked time.Time // the last poll; zero: never
+	looked time.Time // zero before the first poll
 	seen   map[policy.MitigationID]trial
 }
 
-// trial is the session with a canary's router as it was last seen.
+// sessionSnapshot holds the last observed state of the BGP session with a canary router.
 type trial struct {
 	router string
 	up     bool
-	since  time.Time // when it came up, or went down
+	since  time.Time // when the session came up or went down
 }
 
-// slack is how far two readings of the same moment may lie apart: times are counted back from when the status is taken.
+// timestampTolerance is the maximum difference between two readings of the same event's time. The
+// readings vary because times are computed backwards from the moment at which the status is read.
 const slack = time.Second
 
-// Poll returns the results of the trials that have ended. A session that breaks meanwhile counts
-// against the rules, whatever broke it: a router that crashes says nothing. One that was closed by us does not, and the trial begins
-// again with the next session.
+// Poll returns the results of the canary trials that have ended. A session failure during a trial
+// counts as a rejection of the rules whatever its cause, because a router that crashes reports no
+// error. An orderly shutdown (Cease) does not count, and the trial restarts with the next session.
 func (t *Monitor) Poll(node Node, now time.Time) (results []decide.CanaryRequest) {
 	before := t.looked
-	t.looked = now // first: a canary that is not in the State yet is sent after this
+	// Set lastPoll before reading the state, so that any canary missing from that state is sent
+	// after lastPoll.
+	t.looked = now
 	st := node.State()
 	if st.CanaryCount() == 0 {
 		clear(t.seen)
@@ -77,8 +83,9 @@ func (t *Monitor) Poll(node Node, now time.Time) (results []decide.CanaryRequest
 	return results
 }
 
-// ended reports whether the session with a canary's router broke since the canary began. A router may answer a rule with its end
-// before anybody looks, so at the first look every end since the one before counts.
+// sessionFailed reports whether the session with the canary router of m has failed since the trial
+// began. A router may drop the session in response to a rule before the monitor first sees the
+// canary, so on that first poll any failure since previousPoll counts.
 func (t *Monitor) ended(m *policy.Mitigation, session *wanted.SessionStatus, before time.Time) bool {
 	up := session.State.Up()
 	was, known := t.seen[m.ID]
@@ -88,7 +95,9 @@ func (t *Monitor) ended(m *policy.Mitigation, session *wanted.SessionStatus, bef
 			return false
 		}
 		if !up || !session.LastErrorAt.Before(before) {
-			t.seen[m.ID] = trial{router: m.Canary.Router, up: true} // so that it is told again if the leader does not get it now
+			// Record the session as up, so that the next poll reports the failure again if the
+			// leader misses this report.
+			t.seen[m.ID] = trial{router: m.Canary.Router, up: true}
 			return true
 		}
 		return false
@@ -112,7 +121,8 @@ func sessionWith(st *wanted.Status, router string) *wanted.SessionStatus {
 	return nil
 }
 
-// sentSince is when the last of the routes was written to the session, if all were.
+// lastSentTime returns the time at which the last of the routes with the given keys was sent in the
+// session, and whether all of them have been sent.
 func sentSince(session *wanted.SessionStatus, keys []flowspec.Key) (last time.Time, all bool) {
 	left := make(map[flowspec.Key]bool, len(keys))
 	for _, k := range keys {

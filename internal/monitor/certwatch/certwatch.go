@@ -1,5 +1,9 @@
-// Package certwatch tracks the certificates that clients present to one node, and warns of those that expire soon or are
-// refused. Package auth feeds it; the status, alerts and metrics read it. Nothing here is replicated.
+// Package certwatch tracks the certificates that clients present to one node, and warns about
+// certificates that expire soon or were refused.
+//
+// Package node creates the Watcher, and package auth notifies it of each certificate through the
+// auth.Monitor interface. The status API, alerts and metrics read the results. The data is local to
+// the node and is not replicated.
 package certwatch
 
 import (
@@ -25,40 +29,46 @@ import (
 )
 
 const (
-	// maxTracked limits the certificates in use, and separately the refused ones.
+	// maxTracked limits the number of tracked certificates. It applies separately to accepted and
+	// refused ones.
 	maxTracked = 10_000
-	// maxWarnings limits the warnings that are listed singly.
+	// maxWarnings is the number of warnings that are listed individually before the rest are
+	// summarized.
 	maxWarnings = 20
-	// refusalKept is how long a refusal is reported after the last attempt.
+	// refusalRetention is how long a refusal is reported after the client's last attempt.
 	refusalKept = time.Hour
-	// expiredKept is how long a detector's expired certificate is reported: it may connect only during attacks.
+	// expiredRetention is how long a detector's expired certificate is still reported. It is long
+	// because a detector may connect only during attacks.
 	expiredKept = 7 * 24 * time.Hour
-	// saveEvery limits how often the file is written.
+	// saveInterval is the interval at which changes are written to the file.
 	saveEvery = time.Minute
 )
 
-// Cluster has the revocation list; *controller.Controller is one.
+// Cluster provides the replicated state, which holds the certificate revocation list. It is
+// implemented by *controller.Controller.
 type Cluster interface {
 	State() *policy.State
 	Updated() <-chan struct{}
 }
 
-// Use is a certificate that this node has accepted.
+// Use describes a certificate that this node has accepted, with the times of its first and last
+// use.
 type Use struct {
 	auth.Certificate
 	First time.Time `json:"first"`
 	Last  time.Time `json:"last"`
 
-	open int // connections
+	open int // number of open connections
 }
 
-// Warning is a certificate that needs attention.
+// Warning describes a certificate that expires soon, has expired or was refused.
 type Warning struct {
-	Identity policy.Principal // empty: unknown, or several
-	Refused  bool             // false: it expires
+	Identity policy.Principal // empty if unknown, or for a summary
+	Refused  bool             // false for an expiry warning
 	Revoked  bool
-	Urgent   bool // a detector or a node is locked out
-	Text     string
+	// Urgent is true if a detector or a node is locked out.
+	Urgent bool
+	Text   string
 }
 
 type key struct {
@@ -66,13 +76,15 @@ type key struct {
 	serial   string
 }
 
+// refusal records the latest rejection of a certificate, and when a rejection was last logged.
 type refusal struct {
 	Warning
 	revoked      bool
 	last, logged time.Time
 }
 
-// Watcher implements auth.Monitor. It is safe for concurrent use.
+// Watcher records the client certificates that a node accepts and refuses. It implements
+// auth.Monitor and is safe for concurrent use.
 type Watcher struct {
 	path    string
 	cluster Cluster
@@ -81,10 +93,11 @@ type Watcher struct {
 	mu      sync.Mutex // guards the fields below
 	used    map[key]*Use
 	refused map[key]refusal
-	changed bool // since the file was written
+	changed bool // true if used has unsaved changes
 }
 
-// New returns a Watcher that keeps the certificates in use in the file at path, so that a restart does not silence warnings.
+// New returns a Watcher that persists the accepted certificates in the file at path, so that expiry
+// warnings survive a restart.
 func New(path string, cluster Cluster, log *slog.Logger) *Watcher {
 	w := &Watcher{path: path, cluster: cluster, log: log, used: map[key]*Use{}, refused: map[key]refusal{}}
 	var saved []Use
@@ -102,7 +115,8 @@ func New(path string, cluster Cluster, log *slog.Logger) *Watcher {
 	return w
 }
 
-// Run calls review whenever the revocation list grows, and saves the file, until ctx ends.
+// Run calls review whenever the number of revoked certificates changes, and saves the file
+// periodically and on exit. It returns when ctx is done.
 func (w *Watcher) Run(ctx context.Context, review func()) error {
 	defer w.save()
 	tick := time.NewTicker(saveEvery)
@@ -123,6 +137,8 @@ func (w *Watcher) Run(ctx context.Context, review func()) error {
 	}
 }
 
+// save drops outdated entries, and writes the accepted certificates to the file if they have
+// changed.
 func (w *Watcher) save() {
 	w.mu.Lock()
 	changed := w.changed
@@ -141,12 +157,13 @@ func (w *Watcher) save() {
 	}
 }
 
-// Revoked implements auth.Monitor.
+// Revoked reports whether c is on the cluster's revocation list. It implements auth.Monitor.
 func (w *Watcher) Revoked(c auth.Certificate) bool {
 	return w.cluster.State().CertificateRevoked(c.Identity, c.Serial)
 }
 
-// Accepted implements auth.Monitor.
+// Accepted records a new connection that uses c, and returns a function to call when the connection
+// closes. It implements auth.Monitor.
 func (w *Watcher) Accepted(c auth.Certificate) (closed func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -157,7 +174,8 @@ func (w *Watcher) Accepted(c auth.Certificate) (closed func()) {
 		if len(w.used) < maxTracked {
 			w.used[k] = u
 		}
-		// The client has its new certificate.
+		// The client has a new certificate, so its earlier refusals are resolved, except those for
+		// revocation.
 		maps.DeleteFunc(w.refused, func(old key, r refusal) bool { return old.identity == c.Identity && !r.revoked })
 		if c.Expires.Sub(now) < auth.RenewalWarning {
 			w.log.Warn("a certificate in use expires soon", "identity", c.Identity, "serial", c.Serial, "expires", c.Expires)
@@ -174,7 +192,8 @@ func (w *Watcher) Accepted(c auth.Certificate) (closed func()) {
 	}
 }
 
-// Refused implements auth.Monitor. Each certificate is logged at most once a minute; all untrusted ones count as one.
+// Refused records that c was rejected. It implements auth.Monitor. Each certificate is logged at
+// most once a minute, and all untrusted certificates share one entry.
 func (w *Watcher) Refused(c auth.Certificate, from string, why error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -207,7 +226,8 @@ func (w *Watcher) Refused(c auth.Certificate, from string, why error) {
 	w.refused[k] = r
 }
 
-// InUse returns the accepted certificates that are not revoked, by identity and then by expiry.
+// InUse returns the accepted certificates that are not revoked, sorted by identity and then by
+// expiry time.
 func (w *Watcher) InUse() []Use {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -223,7 +243,7 @@ func (w *Watcher) InUse() []Use {
 	return out
 }
 
-// Warnings returns what needs attention, the most urgent first.
+// Warnings returns the warnings about refused and expiring certificates, the most urgent first.
 func (w *Watcher) Warnings() []Warning {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -244,8 +264,10 @@ func (w *Watcher) Warnings() []Warning {
 		left, n := u.Expires.Sub(now), newest[u.Identity]
 		switch {
 		case left >= auth.RenewalWarning, left < -expiredKept, w.Revoked(u.Certificate):
-		case hasRole(u.Certificate, auth.Member) && w.isNode(u.Identity): // it reports its own
-		case u.open == 0 && n.First.After(u.Last) && !n.Expires.Before(u.Expires): // renewed
+		case hasRole(u.Certificate, auth.Member) && w.isNode(u.Identity):
+			// Each node reports the expiry of its own certificate.
+		case u.open == 0 && n.First.After(u.Last) && !n.Expires.Before(u.Expires):
+			// The client has switched to a renewed certificate.
 		case left < 0 && (!hasRole(u.Certificate, auth.Detector) || now.Sub(w.refused[k].last) <= refusalKept):
 		default:
 			out = append(out, Warning{Identity: u.Identity, Text: fmt.Sprintf("the certificate of %s %s", u.Identity, expiry(u.Certificate, now))})
@@ -263,6 +285,8 @@ func (w *Watcher) isNode(p policy.Principal) bool {
 	return ok
 }
 
+// sortRank returns the sort key of w. Urgent warnings come first, then those about detectors, then
+// refusals, then the rest.
 func (w Warning) rank() int {
 	return slices.Index([]bool{w.Urgent, strings.HasPrefix(string(w.Identity), "detector/"), w.Refused, true}, true)
 }

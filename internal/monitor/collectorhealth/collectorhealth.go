@@ -1,7 +1,14 @@
-// Package collectorhealth knows whether the collectors would see an attack. Each collector reports to all nodes that it knows, and the nodes
-// exchange what they heard (package api does both), outside the log. So every node can answer, and a new leader alerts at once.
+// Package collectorhealth tracks whether the flow collectors are able to detect an attack.
 //
-// No two clocks are compared: a message carries its sender's time, and all times in it are converted on arrival.
+// Each collector reports to all nodes that it knows, and the nodes exchange these reports outside
+// the raft log. Package api handles both. Every node can therefore answer status queries, and a new
+// leader can alert immediately.
+//
+// A Registry holds the latest reports, and evaluates them into a summary and a list of problems for
+// packages api, notify and rollout. File persists a Registry, and Metrics exports it to Prometheus.
+//
+// Clocks of different machines are never compared. Each message carries its sender's current time,
+// and the receiver converts all timestamps in the message to its own clock.
 package collectorhealth
 
 import (
@@ -19,40 +26,50 @@ import (
 )
 
 const (
-	// ReportEvery is how often collectors report, and nodes ask each other.
+	// ReportEvery is the interval at which collectors send reports and nodes exchange them.
 	ReportEvery = 5 * time.Second
-	// SyncTimeout bounds an exchange between nodes, and so the error of a converted time.
+	// SyncTimeout limits the duration of an exchange between nodes, and thereby the error of a
+	// converted timestamp.
 	SyncTimeout = 2 * time.Second
-	// newerBy is how much later a time from another node must be to count as news. It exceeds SyncTimeout, or two nodes would keep a dead
-	// collector alive by handing its last report back and forth.
+	// minTimeAdvance is the margin by which a timestamp from another node must exceed the local one
+	// to count as newer. It must be greater than SyncTimeout, or two nodes would keep a dead
+	// collector alive by passing its last report back and forth.
 	newerBy = 3 * time.Second
 
-	// MaxCollectors bounds the collectors of one detector. A cluster usually has three.
+	// MaxCollectors is the maximum number of collectors per detector. A cluster usually has three.
 	MaxCollectors = 64
-	// MaxExporters is as many as a collector keeps.
+	// MaxExporters is the maximum number of exporters per collector. It matches the collector's own
+	// limit.
 	MaxExporters = 4096
-	// maxForgotten bounds the names that stay forgotten; the oldest gives way.
+	// maxForgotten is the maximum number of forgotten names that are remembered. The oldest is
+	// dropped first.
 	maxForgotten = 4096
 )
 
-// ErrTooMany is returned for a collector beyond MaxCollectors that all report.
+// ErrTooMany is returned for a new collector if its detector already has MaxCollectors collectors
+// and none of them is down.
 var ErrTooMany = errors.New("the detector has too many collectors; forget retired ones with: tidegate detector forget NAME")
 
-// key names a collector. A detector cannot speak for the collectors of another.
+// collectorKey identifies a collector. It includes the detector, so that one detector cannot
+// overwrite the reports of another detector's collectors.
 type key struct{ detector, name string }
 
 func keyOf(c *pb.Collector) key { return key{c.GetDetector(), c.GetName()} }
 
-// Registry is what a node knows of collectors. It is safe for concurrent use.
+// Registry holds the latest report of each collector that a node knows, and the port readings of
+// customers' lines. It is safe for concurrent use.
 type Registry struct {
 	now     func() time.Time
 	started time.Time
 
-	mu         sync.Mutex              // guards the fields below
-	collectors map[key]*pb.Collector   // replaced, never modified
-	forgotten  map[string]time.Time    // by the name of a collector, or the address of an exporter
-	lines      map[string]customerLine // by customer; replaced, never modified
-	savedAt    time.Time               // of the file that was loaded
+	mu sync.Mutex // guards the fields below
+	// The values of collectors are replaced, never modified in place.
+	collectors map[key]*pb.Collector
+	// forgotten maps a collector name or an exporter address to the time at which it was forgotten.
+	forgotten map[string]time.Time
+	// lines maps customer IDs to their lines. The map is replaced, never modified in place.
+	lines   map[string]customerLine
+	savedAt time.Time // when the loaded file was written
 }
 
 // New returns an empty Registry.
@@ -67,7 +84,8 @@ func (r *Registry) Empty() bool {
 	return len(r.collectors) == 0
 }
 
-// Report takes a collector's own report, and keeps c. SentAt is the collector's clock.
+// Report stores a report that was received directly from a collector, and takes ownership of c.
+// sentAt is the send time on the collector's clock.
 func (r *Registry) Report(detector string, c *pb.Collector, sentAt time.Time) error {
 	c.Detector = detector
 	c.LastContact = timestamppb.New(sentAt)
@@ -85,7 +103,8 @@ func (r *Registry) Report(detector string, c *pb.Collector, sentAt time.Time) er
 	return nil
 }
 
-// evict forgets the collector of a detector that has been down for longest, and reports whether there is one. mu is held.
+// evictLongestDown forgets the detector's collector that has been down the longest. It returns
+// false if none is down. The caller must hold mu.
 func (r *Registry) evict(detector string) bool {
 	var oldest *pb.Collector
 	contact := r.now().Add(-downAfter)
@@ -98,11 +117,13 @@ func (r *Registry) evict(detector string) bool {
 	if oldest == nil {
 		return false
 	}
-	r.forget(oldest.GetName(), contact.Add(newerBy)) // other nodes may know a slightly later time
+	// The margin is needed because other nodes may know a slightly later contact time.
+	r.forget(oldest.GetName(), contact.Add(newerBy))
 	return true
 }
 
-// HasDetector reports whether some collector has reported with a detector's certificate.
+// HasDetector reports whether any known collector has reported with the certificate of the named
+// detector.
 func (r *Registry) HasDetector(detector string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -119,8 +140,9 @@ func (r *Registry) countOf(detector string) int {
 	return n
 }
 
-// put stores a copy of c, with the exporters that only other has: a restarted collector does not know that a router has fallen
-// silent. It leaves out what was forgotten. Other may be nil. mu is held.
+// storeMerged stores a copy of c, adding the exporters that appear only in other, which may be nil.
+// The merge is needed because a restarted collector does not know about routers that have stopped
+// exporting. Forgotten collectors and exporters are dropped. The caller must hold mu.
 func (r *Registry) put(c, other *pb.Collector) {
 	if r.isForgotten(c.GetName(), c.GetLastContact()) {
 		delete(r.collectors, keyOf(c))
@@ -144,7 +166,7 @@ func (r *Registry) isForgotten(name string, lastHeard *timestamppb.Timestamp) bo
 	return ok && !lastHeard.AsTime().After(at)
 }
 
-// Knows reports whether there is a collector of a name, or an exporter with that address.
+// HasName reports whether name is the name of a known collector or the address of a known exporter.
 func (r *Registry) Knows(name string) bool {
 	named := func(e *pb.Exporter) bool { return e.GetAddress() == name }
 	return slices.ContainsFunc(r.all(), func(c *pb.Collector) bool {
@@ -152,14 +174,16 @@ func (r *Registry) Knows(name string) bool {
 	})
 }
 
-// Forget drops a collector or an exporter until it is heard again.
+// Forget removes the collector with the given name, or the exporter with the given address, until
+// it sends data again.
 func (r *Registry) Forget(name string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.forget(name, r.now())
 }
 
-// forget is called with mu held.
+// forget marks name as forgotten at the given time, and removes matching collectors and exporters
+// that have sent nothing since. The caller must hold mu.
 func (r *Registry) forget(name string, at time.Time) {
 	r.forgotten[name] = at
 	if len(r.forgotten) > maxForgotten {
@@ -171,7 +195,7 @@ func (r *Registry) forget(name string, at time.Time) {
 	}
 }
 
-// all returns the collectors by detector and name.
+// sortedCollectors returns all collectors, sorted by detector and name.
 func (r *Registry) all() []*pb.Collector {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -180,7 +204,7 @@ func (r *Registry) all() []*pb.Collector {
 	})
 }
 
-// shallow returns a copy of c that shares its lists and times.
+// shallowCopy returns a copy of c that shares its slices and timestamps.
 func shallow(c *pb.Collector) *pb.Collector {
 	return &pb.Collector{
 		Name: c.GetName(), Detector: c.GetDetector(), LastContact: c.GetLastContact(), Version: c.GetVersion(), LocalMode: c.GetLocalMode(),
@@ -191,7 +215,8 @@ func shallow(c *pb.Collector) *pb.Collector {
 	}
 }
 
-// withoutCustomers returns a deep copy of c without its long lists, the customers and their services.
+// cloneWithoutCustomers returns a deep copy of c without the potentially long lists of customers
+// and services.
 func withoutCustomers(c *pb.Collector) *pb.Collector {
 	out := shallow(c)
 	out.Customers = nil
@@ -199,7 +224,8 @@ func withoutCustomers(c *pb.Collector) *pb.Collector {
 	return proto.CloneOf(out)
 }
 
-// shift converts the times of c to another clock.
+// shiftTimes adds by to each timestamp in c, which converts the timestamps to another machine's
+// clock.
 func shift(c *pb.Collector, by time.Duration) {
 	times := []**timestamppb.Timestamp{&c.LastContact, &c.Started, &c.LastTick, &c.LossySince, &c.InventoryConfirmed}
 	for _, e := range c.GetExporters() {

@@ -14,7 +14,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// The kinds of problem that port counters have or reveal. None pages: detection goes on.
+// These kinds of problem concern port counters, or are revealed by them. None of them pages,
+// because detection continues.
 const (
 	PortCounters = "port_counters"
 	Capacity     = "capacity"
@@ -22,38 +23,48 @@ const (
 )
 
 const (
-	// confirmAfter is how long a finding must last. It spans two readings at the longest interval, so that one straddled burst is none.
+	// confirmAfter is how long a finding must persist before it is reported. It spans two readings
+	// at the longest counter interval, so that a single burst that straddles two readings is not
+	// reported.
 	confirmAfter = 3 * time.Minute
-	// findingMemory is how long a contradiction is reported: the evidence returns only with the next busy hour.
+	// findingRetention is how long a capacity or sampling mismatch stays reported. It exceeds a day
+	// because the evidence may not reappear until the next busy hour.
 	findingMemory = 25 * time.Hour
 
-	// samplingWindow is over how long samples and counters are compared: five active timeouts of a flow cache.
+	// samplingWindow is the period over which flow samples are compared with port counters. It
+	// equals five active timeouts of a flow cache.
 	samplingWindow = 5 * time.Minute
-	// minComparedBits gives 125 samples of full packets in that window at 1:10,000, which is exact to 20 %.
+	// minComparedBits is the lowest rate, in bits per second, at which the comparison is made. At a
+	// sampling rate of 1:10,000 it yields 125 samples of full-size packets per window, which is
+	// accurate to 20 %.
 	minComparedBits = 50e6
-	// minSampledRatio allows for traffic from other customers and from caches, which passes no sampled interface.
+	// minSampledRatio is the lowest acceptable ratio of sampled to counted traffic. It allows for
+	// traffic from other customers and from caches, which crosses no sampled interface.
 	minSampledRatio = 0.3
 )
 
-// customerLine is the ports of one customer, and what their counters have contradicted.
+// customerLine holds the latest reading of one customer's ports, and the problems that the port
+// counters have revealed.
 type customerLine struct {
 	reading
 	customer *inventory.Customer
-	agents   []string // of sFlow, as exporters are named
+	// agents lists the addresses of the ports' sFlow agents, formatted like exporter addresses.
+	agents []string
 
 	port               congestion.Port
 	counters, capacity finding
 	comparison         comparison
-	sampling           finding // what the last comparison found
+	sampling           finding // result of the last comparison
 }
 
-// finding is a problem that is reported once it has lasted.
+// finding tracks a problem that is reported only after it has persisted for confirmAfter.
 type finding struct {
 	since, confirmed time.Time
 	text             string
 }
 
-// note takes the present evidence, which is empty if there is none. A confirmed finding stays for memory.
+// update records the current evidence for the problem, which is empty if there is none. A confirmed
+// finding is cleared when it has not been confirmed again for the retention period.
 func (f *finding) note(evidence string, now time.Time, memory time.Duration) {
 	switch {
 	case evidence == "":
@@ -69,13 +80,15 @@ func (f *finding) note(evidence string, now time.Time, memory time.Duration) {
 	}
 }
 
-// comparison is the sums of the readings since a time.
+// samplingComparison accumulates the counted and the sampled bit rates of a line over one sampling
+// window.
 type comparison struct {
 	since                                     time.Time
 	readings, counted, sampledMax, sampledSum float64
 }
 
-// nextLine returns a line without its reading. It also forgets the findings if the document has been corrected.
+// resetLineForPoll returns l with its reading cleared and its customer set to c. It also discards
+// the findings if the customer's bottleneck capacity or ports have changed.
 func nextLine(l customerLine, c *inventory.Customer) customerLine {
 	if l.customer == nil || l.customer.Bottleneck() != c.Bottleneck() || !slices.Equal(l.customer.Ports, c.Ports) {
 		l = customerLine{}
@@ -90,12 +103,15 @@ func nextLine(l customerLine, c *inventory.Customer) customerLine {
 	return l
 }
 
-// check compares the reading with the document and with the samples. Rules drop traffic between the two, and the port of a customer
-// with nested customers may carry their traffic too.
+// updateFindings compares the port reading with the customer's configured capacity and with the
+// flow samples. It skips the comparison with samples while rules are active, because they drop
+// traffic between the sampling point and the port. It also skips it for a customer with nested
+// customers, whose traffic may cross the same port.
 func (l *customerLine) check(now time.Time, hasRules, hasNested bool) {
 	if l.load != nil {
 		l.missing = ""
-		l.port.Add(ports.Reading(l.load), congestion.Surging) // steady discards are a finding here
+		// Pass Surging so that steady discards also count as congestion.
+		l.port.Add(ports.Reading(l.load), congestion.Surging)
 	}
 	l.counters.note(l.missing, now, 0)
 	l.capacity.note(l.capacityEvidence(hasRules), now, findingMemory)
@@ -119,16 +135,20 @@ func (l *customerLine) check(now time.Time, hasRules, hasNested bool) {
 	}
 }
 
+// capacityMismatchText describes how the port counters contradict the customer's configured
+// capacity. It returns an empty string if they do not.
 func (l *customerLine) capacityEvidence(hasRules bool) string {
 	stated := 8 * float64(l.customer.Bottleneck())
 	other := l.port.Contradicts(stated)
-	ownLine := l.customer.Circuit.Name == "" // a shared circuit also fills with the traffic of others
+	// A shared circuit can also be filled by other customers' traffic.
+	ownLine := l.customer.Circuit.Name == ""
 	claim := "its capacity is " + format.Rate(stated)
 	switch {
 	case l.load == nil || other.Bits == 0 || l.load.GetPortsDown() > 0:
 	case other.Source == congestion.ByPortSpeed:
 		return claim + ", but its ports have a speed of " + format.Rate(other.Bits)
-	case other.Bits*congestion.NearlyFull > congestion.CrowdMargin*stated && !hasRules: // shapers may leave out framing
+	case other.Bits*congestion.NearlyFull > congestion.CrowdMargin*stated && !hasRules:
+		// The margin allows for shapers that do not count framing overhead.
 		return claim + ", but its ports carried " + format.Rate(other.Bits)
 	case other.Bits < stated && ownLine && l.port.Congested():
 		return fmt.Sprintf("%s, but its ports discarded %s of the packets at %s", claim, format.Percent(l.port.Discards), format.Rate(other.Bits))
@@ -136,6 +156,8 @@ func (l *customerLine) capacityEvidence(hasRules bool) string {
 	return ""
 }
 
+// mismatchText describes the difference between the sampled and the counted traffic. It returns an
+// empty string if they agree, or if there is too little traffic to compare.
 func (c *comparison) evidence() string {
 	enough := max(c.counted, c.sampledMax) >= minComparedBits*c.readings
 	agree := c.sampledMax <= c.counted*congestion.SamplingTolerance && c.sampledSum >= c.counted*minSampledRatio
@@ -145,12 +167,14 @@ func (c *comparison) evidence() string {
 	return fmt.Sprintf("flow samples show %s, but its ports counted %s", format.Rate(c.sampledMax/c.readings), format.Rate(c.counted/c.readings))
 }
 
-// problems returns all that is wrong with a line, and why it has no reading even if that has not lasted yet.
+// problems returns the line's capacity and sampling findings. It also includes the reason for a
+// missing reading, even before that is confirmed.
 func (l *customerLine) problems() []string {
 	return slices.DeleteFunc([]string{l.missing, l.capacity.text, l.sampling.text}, func(text string) bool { return text == "" })
 }
 
-// checkPorts adds one warning for each kind of problem, since one router's fault affects all of its customers.
+// checkPorts adds at most one warning per kind of port problem, because a fault on one router
+// affects all of that router's customers.
 func (j *judgement) checkPorts() {
 	j.warnOfLines(PortCounters, func(l customerLine) string { return l.counters.text },
 		"Check the customer's ports, and that the router exports their counters at least every 60 s. Until then, detection uses flows alone.")
@@ -160,6 +184,8 @@ func (j *judgement) checkPorts() {
 		"Check the exporters' sampling rates and --sampling, that all ingress is sampled once, and that the ports are those of this customer alone.")
 }
 
+// addLineWarning adds one warning for all lines for which textOf returns a problem. The warning
+// describes the first affected customer and counts the others.
 func (j *judgement) warnOfLines(kind string, textOf func(customerLine) string, advice string) {
 	affected := slices.DeleteFunc(slices.Collect(maps.Keys(j.lines)), func(id string) bool { return textOf(j.lines[id]) == "" })
 	if len(affected) == 0 {

@@ -16,18 +16,21 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// saveEvery is how often the file is written while only times and rates change. It shares a disk with the raft log.
+// saveInterval is the interval between writes while only timestamps and rates change. It is long
+// because the file shares a disk with the raft log.
 const saveEvery = time.Minute
 
-// File keeps a Registry on disk, so that a restarted node still misses a dead collector. Its failures are only logged.
+// File persists a Registry, so that a restarted node still notices that a collector is down. Read
+// and write errors are logged, not returned.
 type File struct {
 	registry *Registry
 	path     string
 	log      *slog.Logger
-	outline  string // of what was saved last
+	outline  string // state fingerprint at the last save
 }
 
-// OpenFile loads what there is at path into a new Registry.
+// OpenFile loads the file at path, if it exists, into the newly created Registry r. It returns a
+// File that saves r to the same path.
 func OpenFile(r *Registry, path string, log *slog.Logger) *File {
 	if err := r.load(path); err != nil {
 		log.Warn("cannot read the list of collectors: one that is down now is not missed, unless another node knows it", "error", err)
@@ -35,7 +38,8 @@ func OpenFile(r *Registry, path string, log *slog.Logger) *File {
 	return &File{registry: r, path: path, log: log, outline: r.outline()}
 }
 
-// Saved returns the state when a node last wrote its file, and that time. It knows nothing of quarantines.
+// ReadSavedSummary returns the detection summary as of the time at which a node last wrote the file
+// at path, and that time. The summary does not include quarantines.
 func Saved(path string) (*pb.DetectionSummary, time.Time, error) {
 	r := New(time.Now)
 	if err := r.load(path); err != nil {
@@ -68,7 +72,8 @@ func (r *Registry) load(path string) error {
 	return nil
 }
 
-// outline changes when a collector or an exporter comes, goes, or changes its state.
+// stateFingerprint returns a string that changes whenever a collector or an exporter is added, is
+// removed or changes its state.
 func (r *Registry) outline() string {
 	var b strings.Builder
 	for _, c := range r.judge(r.now(), nil).collectors {
@@ -80,7 +85,8 @@ func (r *Registry) outline() string {
 	return b.String()
 }
 
-// Run saves the Registry when it changes, and when ctx ends.
+// Run saves the Registry when the state of a collector or an exporter changes, every saveInterval,
+// and when ctx is done.
 func (f *File) Run(ctx context.Context) error {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
@@ -107,7 +113,8 @@ func (f *File) Run(ctx context.Context) error {
 	return nil
 }
 
-// save keeps one customer of each collector, which shows that it has some: the others come with its next report.
+// save writes the Registry to the file. It stores at most one customer per collector, which is
+// enough to show that the collector has customers. The next report restores the full list.
 func (f *File) save() error {
 	m := f.registry.memory()
 	for _, c := range f.registry.all() {

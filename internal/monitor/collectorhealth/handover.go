@@ -8,11 +8,13 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// headStart is by how many seconds longer a collector must have watched a customer to count as its former shard. It exceeds the time
-// between two reports, so that two collectors never wait for each other.
+// handoverMarginSeconds is how much longer one collector must have watched a customer than another
+// to count as the customer's former shard. It exceeds the report interval, so that two collectors
+// never wait for each other.
 const headStart = 15
 
-// defendedElsewhere returns the customers of a collector that another shard has watched for longer, and still does.
+// defendedElsewhere returns the customers of the collector own that a collector of another shard
+// has watched for longer and still defends.
 func (r *Registry) defendedElsewhere(state *policy.State, own *pb.Collector, all []*pb.Collector) (customers []string) {
 	former := slices.DeleteFunc(slices.Clone(all), func(other *pb.Collector) bool {
 		otherShard := other.GetDetector() == own.GetDetector() && ShardText(other) != ShardText(own)
@@ -34,7 +36,8 @@ func (r *Registry) defendedElsewhere(state *policy.State, own *pb.Collector, all
 		restarting := sinceOrStart(other, nil) < startGrace
 		for _, c := range other.GetCustomers() {
 			defends := !c.GetObserve() && (c.GetState() != unseen || restarting)
-			seconds, listed := ownSeconds[c.GetCustomer()] // also those that are leaving it
+			// The list also contains the customers that are moving away from this collector.
+			seconds, listed := ownSeconds[c.GetCustomer()]
 			longer := c.GetWatchedSeconds() > seconds+headStart
 			document, exists := state.Customer(inventory.CustomerID(c.GetCustomer()))
 			defendedLonger := defends && longer
@@ -50,7 +53,8 @@ func (r *Registry) defendedElsewhere(state *policy.State, own *pb.Collector, all
 	return slices.Compact(customers)
 }
 
-// partialCircuits returns the circuits of which a collector lacks some customer, so that it would miss their overload.
+// partialCircuits returns the shared circuits with at least one customer that c does not watch. The
+// collector would miss an overload of these circuits.
 func partialCircuits(state *policy.State, c *pb.Collector) map[string]bool {
 	watched := map[string]bool{}
 	for _, one := range c.GetCustomers() {
@@ -65,7 +69,8 @@ func partialCircuits(state *policy.State, c *pb.Collector) map[string]bool {
 	return partial
 }
 
-// baselinesLostWith counts the customers of a stopped collector that have moved to other shards, and have only shorter baselines there.
+// countLostBaselines returns the number of customers that have moved from a stopped collector to
+// other shards, where their baselines cover a shorter time.
 func (j *judgement) baselinesLostWith(stopped *judged) (n int) {
 	longest := map[string]uint32{}
 	moved := map[string]bool{}
@@ -76,7 +81,9 @@ func (j *judgement) baselinesLostWith(stopped *judged) (n int) {
 		otherShard := ShardText(other.Collector) != ShardText(stopped.Collector)
 		for _, c := range other.customers {
 			id := c.GetCustomer()
-			if c.GetState() != learning { // nothing is learned during an attack
+			if c.GetState() != learning {
+				// A collector that is still learning does not count, because it learns nothing
+				// during an attack.
 				longest[id] = max(longest[id], c.GetWatchedSeconds())
 			}
 			moved[id] = moved[id] || otherShard

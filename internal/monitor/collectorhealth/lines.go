@@ -11,8 +11,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Witnesses returns what port counters and collectors know of lines, by customer. Of several measured capacities it takes the
-// highest, since a collector may see only a part of the traffic.
+// LineEvidence returns the measurements of each customer's line from port counters and collectors,
+// keyed by customer ID. If collectors have measured different capacities it uses the highest,
+// because a collector may see only part of the traffic.
 func (r *Registry) Witnesses(s *policy.State) map[string]congestion.Evidence {
 	out := map[string]congestion.Evidence{}
 	for id, l := range r.allLines() {
@@ -20,7 +21,9 @@ func (r *Registry) Witnesses(s *policy.State) map[string]congestion.Evidence {
 			continue
 		}
 		w := congestion.Evidence{Port: congestion.Port{Reading: l.port.Reading}}
-		if s.ActiveCountOf(l.customer.ID) == 0 { // samples include what rules drop
+		if s.ActiveCountOf(l.customer.ID) == 0 {
+			// With active rules the samples would overstate the load, because they include dropped
+			// traffic.
 			w.Load = l.sampledMax
 			w.UsualLoad = l.sampledMax
 		}
@@ -42,16 +45,18 @@ func (r *Registry) Witnesses(s *policy.State) map[string]congestion.Evidence {
 	return out
 }
 
-// LineWords is the account of a line for people. What is not known is empty.
+// LineDescription is the human-readable assessment of a line. Unknown values are empty.
 type LineWords struct {
-	State    string // such as "congested (measured by probes)"
-	Probes   string // such as "25 % lost, 48.0 ms of added delay"
-	Capacity string // unless it is the stated one
-	// Adoptable says that the capacity is a measurement, which tidegate customer adopt-capacity accepts.
+	State  string // such as "congested (measured by probes)"
+	Probes string // such as "25 % lost, 48.0 ms of added delay"
+	// Capacity is empty if it is the configured capacity.
+	Capacity string
+	// Adoptable is true if the capacity was measured, so that "tidegate customer adopt-capacity"
+	// accepts it.
 	Adoptable bool
 }
 
-// DescribeLine words the account of a line, which may be nil.
+// DescribeLine formats the assessment of a line for display. l may be nil.
 func DescribeLine(l *pb.Line) LineWords {
 	var out LineWords
 	if l.GetSource() != "" {
@@ -88,7 +93,8 @@ func sourceWords(s congestion.Source) string {
 	return "estimated"
 }
 
-// MeasuredText says for how many customers the line is measured. It is empty without customers, or if the node is too old to say.
+// MeasuredText returns a phrase with the number of customers whose line is measured. It returns an
+// empty string if there are no customers, or if the node's version does not report the number.
 func MeasuredText(r *pb.GetDetectionResponse) string {
 	total := r.GetLinesMeasured()
 	for _, group := range r.GetUnmeasured() {
@@ -100,7 +106,8 @@ func MeasuredText(r *pb.GetDetectionResponse) string {
 	return fmt.Sprintf("measured for %d of %s", r.GetLinesMeasured(), format.Plural(int(total), "customer"))
 }
 
-// UnmeasuredText names customers whose lines are not measured, and says why.
+// UnmeasuredText returns a message that lists a group of customers whose lines are not measured,
+// with the reason.
 func UnmeasuredText(group *pb.UnmeasuredLines) string {
 	names := strings.Join(group.GetCustomers(), ", ")
 	if more := int(group.GetCount()) - len(group.GetCustomers()); more > 0 {

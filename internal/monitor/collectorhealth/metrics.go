@@ -6,7 +6,8 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// Metrics are those of a Registry. There are none while no collector is known, so that no rule fires.
+// Metrics exports the state of a Registry to Prometheus. It exports nothing while no collector is
+// known, so that no alerting rule fires.
 type Metrics struct {
 	registry *Registry
 	current  func() *policy.State
@@ -14,7 +15,8 @@ type Metrics struct {
 	problems, customers, up, load, lost, flows *prometheus.Desc
 }
 
-// NewMetrics returns the metrics of a Registry under the current State.
+// NewMetrics returns a Prometheus collector for r. It calls current on each scrape to get the
+// replicated state.
 func NewMetrics(r *Registry, current func() *policy.State) *Metrics {
 	desc := func(name, help string, labels ...string) *prometheus.Desc {
 		return prometheus.NewDesc("tidegate_detection_"+name, help, labels, nil)
@@ -31,14 +33,14 @@ func NewMetrics(r *Registry, current func() *policy.State) *Metrics {
 	}
 }
 
-// Describe is part of prometheus.Collector.
+// Describe implements prometheus.Collector.
 func (m *Metrics) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{m.problems, m.customers, m.up, m.load, m.lost, m.flows} {
 		ch <- d
 	}
 }
 
-// Collect is part of prometheus.Collector.
+// Collect implements prometheus.Collector.
 func (m *Metrics) Collect(ch chan<- prometheus.Metric) {
 	if m.registry.Empty() {
 		return

@@ -10,7 +10,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// The values of Collector.local_mode.
+// These are the values of the field local_mode of pb.Collector, which reports the collector's own
+// mode setting.
 const (
 	AlwaysObserves    = "observe"
 	ObservesUntilLive = "until-live"
@@ -18,13 +19,16 @@ const (
 )
 
 const (
-	// namesInText fit one line of a terminal.
+	// maxNamesInText is the number of names that are listed in a message, chosen to fit on one
+	// terminal line.
 	namesInText = 5
-	// maxNames keeps a status small in a network with many customers.
+	// maxNames limits the names attached to one piece of advice, which keeps the status small in a
+	// network with many customers.
 	maxNames = 1000
 )
 
-// NewAdvice returns advice about some names, or nothing if there are none. The first verb of the text is replaced by a short list of them.
+// NewAdvice returns a slice with one piece of advice about names, or nil if names is empty. text is
+// a format string whose first argument is an abbreviated list of the names, followed by args.
 func NewAdvice(kind string, names []string, text string, args ...any) []*pb.Advice {
 	if len(names) == 0 {
 		return nil
@@ -33,7 +37,8 @@ func NewAdvice(kind string, names []string, text string, args ...any) []*pb.Advi
 	return []*pb.Advice{{Kind: kind, Text: fmt.Sprintf(text, args...), Names: names[:min(len(names), maxNames)]}}
 }
 
-// LiveText says how many customers are live, such as "5 of 41 live"; empty if that is not known.
+// LiveText returns the number of live customers as text, such as "5 of 41 live". It returns an
+// empty string if the summary counts no customers.
 func LiveText(s *pb.DetectionSummary) string {
 	if s.GetCustomers() == 0 {
 		return ""
@@ -41,13 +46,15 @@ func LiveText(s *pb.DetectionSummary) string {
 	return fmt.Sprintf("%d of %d live", s.GetCustomersLive(), s.GetCustomers())
 }
 
-// modes is the result of the cluster's modes and the collectors' own settings together.
+// effectiveModes holds the result of combining the cluster's detection modes with each collector's
+// local settings: the customers that are live, and warnings about conflicting settings.
 type modes struct {
 	live     map[inventory.CustomerID]bool
 	warnings []*pb.Advice
 }
 
-// modes reads the cluster's part from the state, so a change shows before the collectors have fetched it.
+// computeModes determines which customers are live. It reads the cluster's modes from the
+// replicated state, so a change is visible before the collectors have fetched it.
 func (j *judgement) modes() modes {
 	m := modes{live: map[inventory.CustomerID]bool{}}
 	if j.state == nil || len(j.collectors) == 0 {
@@ -70,7 +77,8 @@ func (j *judgement) modes() modes {
 	return m
 }
 
-// modesAt returns the customers for which a collector asks for rules, and those that only its own settings keep in observe mode.
+// customerModesAt returns the customers for which c requests mitigations, and the customers that
+// are set to mitigate but that c's local settings keep in observe mode.
 func (j *judgement) modesAt(c *judged) (live []inventory.CustomerID, overridden []string) {
 	network := j.state.DetectorMode(c.GetDetector())
 	shard := ShardOf(c.Collector)
@@ -93,15 +101,17 @@ func alwaysObserves(c *pb.Collector) bool {
 	return c.GetLocalMode() == AlwaysObserves || (c.GetLocalMode() == "" && c.GetObserve())
 }
 
-// replaced reports whether a collector is down, and one that is not watches all of its customers. Otherwise its last settings still count.
+// isReplaced reports whether c is down and a collector that is not down watches all of c's
+// customers. The last settings of a collector count until it is replaced.
 func (j *judgement) replaced(c *judged) bool {
 	return c.GetState() == down && slices.ContainsFunc(j.collectors, func(other *judged) bool {
 		return other.GetState() != down && other.watchesAllOf(c)
 	})
 }
 
-// forcedBy returns a test of whether a collector's own settings keep a customer in observe mode. An older collector does not say
-// why it observes, so it counts as forcing that until it reports otherwise.
+// forcedObserveFunc returns a function that reports whether the local settings of c keep a customer
+// in observe mode. Older collectors do not report why they observe, so any customer that they
+// observe counts as forced.
 func forcedBy(c *pb.Collector, views []*pb.CustomerDetection) func(customer string) bool {
 	older := c.GetLocalMode() == ""
 	byDefault := alwaysObserves(c)
@@ -115,7 +125,8 @@ func forcedBy(c *pb.Collector, views []*pb.CustomerDetection) func(customer stri
 	return func(customer string) bool { return byDefault != exceptions[customer] }
 }
 
-// Overrides warns of the collectors whose own settings would keep some customers in observe mode.
+// OverrideWarnings returns a warning for each collector whose local settings would keep any of the
+// given customers in observe mode.
 func (r *Registry) Overrides(customers []string) (out []*pb.Advice) {
 	for _, c := range r.all() {
 		forces := forcedBy(c, c.GetCustomers())
@@ -134,7 +145,8 @@ func overrideAdvice(c *pb.Collector, customers []string) []*pb.Advice {
 		"Add --until-live to its --observe flag, or remove observe from its --detect-config file, and restart it.", c.GetName())
 }
 
-// differingModes warns of collectors that mitigate while the others of their detector wait for customers to go live.
+// modeMismatchAdvice returns a warning about collectors that mitigate for all customers while other
+// collectors of the same detector observe until a customer goes live.
 func (j *judgement) differingModes(collectors []*judged) []*pb.Advice {
 	var names []string
 	for _, c := range collectors {
@@ -150,7 +162,7 @@ func (j *judgement) differingModes(collectors []*judged) []*pb.Advice {
 		"Set one mode for all with tidegate detector observe --all, or tidegate detector live --all.")
 }
 
-// Detectors returns the names in the certificates of the known collectors.
+// Detectors returns the sorted detector names from the certificates of the known collectors.
 func (r *Registry) Detectors() (names []string) {
 	for _, c := range r.all() {
 		names = append(names, c.GetDetector())
@@ -158,7 +170,8 @@ func (r *Registry) Detectors() (names []string) {
 	return slices.Compact(names)
 }
 
-// UnusedSettings warns of the documents whose detection settings reach none of the detectors that have collectors.
+// UnusedSettings returns a warning about the documents whose detection settings apply to none of
+// the given detectors, which are the detectors that have collectors.
 func UnusedSettings(documents []inventory.Document, detectors []string) []*pb.Advice {
 	var unused []string
 	for _, d := range documents {

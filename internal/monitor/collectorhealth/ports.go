@@ -18,27 +18,32 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// pollEvery is how often a node reads customers' ports. SNMP rates are means over twenty such periods or more.
+// portPollInterval is the interval at which a node updates the readings of customers' ports. SNMP
+// rates are averaged over at least twenty such intervals.
 const pollEvery = 2 * time.Second
 
-// Poller reads outbound interface counters. It is an *snmp.Meter.
+// Poller reads outbound interface counters. It is implemented by *snmp.Meter.
 type Poller interface {
 	Ask(ctx context.Context, ports []snmp.Port)
 	Load(p snmp.Port, now time.Time) (snmp.Load, string)
 	Close()
 }
 
-// reading is what is known of a customer's line at one time.
+// lineReading holds the port counters and the sampled traffic of a customer's line at one point in
+// time.
 type reading struct {
-	load    *pb.PortLoad // nil: see missing
+	load    *pb.PortLoad // nil if missingReason is set
 	missing string
-	// The traffic that samples show. Collectors may get the same samples or different ones, so it lies between these.
+	// sampledMax and sampledSum are the maximum and the sum of the bit rates that the collectors
+	// derive from flow samples. The true rate lies between them, because collectors may receive the
+	// same samples or different ones.
 	sampledMax, sampledSum float64
 	sampled                bool
 }
 
-// WatchPorts reads the ports that customers name until ctx ends. Poller is nil if the node has no SNMP credentials.
-// Every node does so by itself, so that the readings need no leader.
+// WatchPorts periodically reads the ports listed in the customer documents until ctx is done.
+// poller is nil if the node has no SNMP credentials. Every node runs WatchPorts, so the readings do
+// not depend on a leader.
 func (r *Registry) WatchPorts(ctx context.Context, current func() *policy.State, poller Poller) error {
 	if poller != nil {
 		defer poller.Close()
@@ -49,6 +54,8 @@ func (r *Registry) WatchPorts(ctx context.Context, current func() *policy.State,
 	return nil
 }
 
+// readPorts updates the reading and the findings of each line that has ports, and starts the next
+// SNMP poll.
 func (r *Registry) readPorts(ctx context.Context, s *policy.State, poller Poller) {
 	now := r.now()
 	before := r.allLines()
@@ -78,7 +85,8 @@ func (r *Registry) readPorts(ctx context.Context, s *policy.State, poller Poller
 	r.lines = lines
 }
 
-// takeReports gives each line the newest reading of a working collector, and the traffic that the collectors' samples show.
+// applyCollectorReadings stores in each line the newest port reading from a working collector, and
+// the traffic rates from the collectors' flow samples. It ignores quarantined detectors.
 func (r *Registry) takeReports(lines map[string]customerLine, s *policy.State, now time.Time) {
 	for _, c := range r.all() {
 		if _, quarantined := s.Quarantined(c.GetDetector(), now); quarantined || r.collectorState(c, now) != working {
@@ -113,13 +121,14 @@ func snmpPorts(c *inventory.Customer) (out []snmp.Port) {
 	return out
 }
 
-// poll adds up the last answers about some ports, or says why it cannot.
+// sumPolledLoads returns the sum of the latest SNMP readings of the given ports. If a reading is
+// unavailable, it returns nil and the reason.
 func poll(poller Poller, all []snmp.Port, now time.Time) (sum *pb.PortLoad, missing string) {
 	if poller == nil {
 		return nil, "this node's config file has no snmp section"
 	}
 	var loads []*pb.PortLoad
-	var counted []snmp.Port // as the routers name them
+	var counted []snmp.Port // Ports are deduplicated by the interface name that the router reports.
 	for _, p := range all {
 		one, why := poller.Load(p, now)
 		if why != "" {
@@ -151,10 +160,12 @@ func (r *Registry) allLines() map[string]customerLine {
 	return r.lines
 }
 
-// Port returns what the counters of a customer's ports show, or nil without a fresh reading. The caller must not modify it.
+// Port returns the load that the counters of a customer's ports show, or nil if there is no fresh
+// reading. The caller must not modify the result.
 func (r *Registry) Port(customer string) *pb.PortLoad { return r.allLines()[customer].load }
 
-// PolledPorts returns the readings by SNMP, which collectors need for detection.
+// PolledPorts returns the port loads that were read by SNMP, keyed by customer ID. Collectors need
+// them for detection.
 func (r *Registry) PolledPorts() map[string]*pb.PortLoad {
 	out := map[string]*pb.PortLoad{}
 	for id, l := range r.allLines() {
@@ -165,7 +176,8 @@ func (r *Registry) PolledPorts() map[string]*pb.PortLoad {
 	return out
 }
 
-// sendsOnlyCounters reports whether an exporter is an access switch that samples no packets, so that detection does not depend on it.
+// sendsOnlyCounters reports whether e is an access switch that sends port counters but no packet
+// samples. Detection does not depend on such an exporter.
 func (j *judgement) sendsOnlyCounters(c *judged, e *pb.Exporter) bool {
 	if e.GetLastFlow() != nil || !slices.ContainsFunc(c.GetExporters(), delivers) {
 		return false

@@ -12,7 +12,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// The states of detection as a whole.
+// These are the overall states of detection.
 const (
 	None     = "none"
 	OK       = "ok"
@@ -21,13 +21,13 @@ const (
 	Lost     = "lost"
 )
 
-// The severities of a problem.
+// These are the severities of a detection problem.
 const (
 	Page    = "page"
 	Warning = "warning"
 )
 
-// The kinds of problem.
+// These are the kinds of detection problem.
 const (
 	CollectorDown  = "collector_down"
 	CollectorHung  = "collector_hung"
@@ -42,25 +42,29 @@ const (
 	Quarantine     = "quarantine"
 )
 
-// bearableLoss is the loss up to which corrected rates still show an attack in time.
+// tolerableLoss is the fraction of lost exports below which loss-corrected rates still reveal an
+// attack in time.
 const bearableLoss = 0.2
 
-// judgement is the state of all collectors at one time.
+// evaluation holds the state of all collectors at one point in time, and the problems found in it.
 type judgement struct {
 	now        time.Time
-	state      *policy.State // nil: not known
+	state      *policy.State // nil if unknown
 	collectors []*judged
 	lines      map[string]customerLine
 	problems   []*pb.DetectionProblem
 }
 
-// judged is a copy of a collector with its states set.
+// evaluatedCollector is a copy of a collector's report in which the states of the collector and its
+// exporters are set.
 type judged struct {
 	*pb.Collector
 	customers []*pb.CustomerDetection
 	exporters map[string]*pb.Exporter
 }
 
+// evaluate computes the state of each collector and exporter at now, and lists their problems with
+// those that page first. s may be nil.
 func (r *Registry) judge(now time.Time, s *policy.State) *judgement {
 	j := &judgement{now: now, state: s, lines: r.allLines()}
 	for _, c := range r.all() {
@@ -93,7 +97,8 @@ func (r *Registry) judge(now time.Time, s *policy.State) *judgement {
 	return j
 }
 
-// add notes a problem, which pages unless it is covered. E may be nil.
+// addProblem records a problem with severity Page, or with severity Warning if covered is true. e
+// may be nil.
 func (j *judgement) add(kind string, covered bool, c *judged, e *pb.Exporter, text, advice string) {
 	p := &pb.DetectionProblem{
 		Kind: kind, Severity: Page, Detector: c.GetDetector(), Collector: c.GetName(), Exporter: e.GetAddress(), Text: text, Advice: advice,
@@ -104,6 +109,7 @@ func (j *judgement) add(kind string, covered bool, c *judged, e *pb.Exporter, te
 	j.problems = append(j.problems, p)
 }
 
+// checkCollector records the most fundamental problem of c, if it has any.
 func (j *judgement) checkCollector(c *judged) {
 	name := "collector " + c.GetName()
 	switch {
@@ -127,7 +133,8 @@ func (j *judgement) checkCollector(c *judged) {
 	case c.overloaded():
 		j.add(Loss, j.covered(c), c, nil, name+" drops "+format.Percent(c.GetLostShare())+" of the datagrams",
 			"Give it more CPU, raise net.core.rmem_max, or sample fewer packets.")
-	case lasts(c.Collector, c.GetInventoryConfirmed(), staleAfter): // it still defends the prefixes that it knows, so this does not page
+	case lasts(c.Collector, c.GetInventoryConfirmed(), staleAfter):
+		// This does not page, because the collector still defends the prefixes that it knows.
 		j.add(StaleInventory, true, c, nil,
 			name+" has had no current inventory for "+seconds(sinceOrStart(c.Collector, c.GetInventoryConfirmed()))+", and misses changes",
 			"List all nodes in its --server, and check them with tidegate cluster status.")
@@ -147,7 +154,8 @@ func (j *judgement) addDown(c *judged) {
 func (j *judgement) checkExporter(c *judged, e *pb.Exporter) {
 	name := "exporter " + e.GetAddress()
 	at := "collector " + c.GetName()
-	if c.GetKafkaProblem() != "" { // that is the problem
+	if c.GetKafkaProblem() != "" {
+		// The Kafka problem is the root cause, and checkCollector reports it.
 		return
 	}
 	if j.sendsOnlyCounters(c, e) {
@@ -159,18 +167,19 @@ func (j *judgement) checkExporter(c *judged, e *pb.Exporter) {
 		j.add(ExporterSilent, covered, c, e,
 			fmt.Sprintf("%s has sent nothing to %s for %s", name, at, seconds(sinceOrStart(c.Collector, e.GetLastDatagram()))),
 			"Check the router's export and the path to the collector. If it is retired: tidegate detector forget "+e.GetAddress())
-	case idle: // a standby router has nothing to sample
+	case idle: // This may be harmless, because a standby router has no traffic to sample.
 		others := slices.ContainsFunc(c.GetExporters(), usable)
 		j.add(ExporterSilent, covered || others, c, e,
 			fmt.Sprintf("%s sends datagrams to %s, but no flows", name, at),
 			"If the router carries traffic, check that its interfaces are sampled and that it sends templates.")
 	case unused:
-		if len(c.customers) > 0 { // else that is the problem
+		if len(c.customers) > 0 { // Without customers, checkCollector reports the root cause.
 			j.add(ExporterUnused, covered, c, e, fmt.Sprintf("few or no samples that %s sends to %s reach a customer", name, at),
 				strings.Join(e.GetAdvice(), " "))
 		}
 	case lossy:
-		if !c.overloaded() { // else that is the problem
+		if !c.overloaded() {
+			// If the collector is overloaded, checkCollector reports the root cause.
 			bearable := e.GetLossCorrected() && e.GetLostShare() < bearableLoss
 			j.add(Loss, covered || bearable, c, e,
 				fmt.Sprintf("%s of what %s sends to %s is lost", format.Percent(e.GetLostShare()), name, at),
@@ -180,7 +189,8 @@ func (j *judgement) checkExporter(c *judged, e *pb.Exporter) {
 }
 
 func (j *judgement) checkQuarantines() {
-	if j.state == nil || len(j.collectors) == 0 { // an installation without collectors gets no alarm from here
+	if j.state == nil || len(j.collectors) == 0 {
+		// This package raises no alerts in an installation without collectors.
 		return
 	}
 	for q := range j.state.Quarantines() {
@@ -207,7 +217,7 @@ func (c *judged) overloaded() bool { return lasts(c.Collector, c.GetLossySince()
 
 func usable(e *pb.Exporter) bool { return e.GetState() == OK }
 
-// standsIn reports whether other would start the mitigations that c cannot.
+// canSubstitute reports whether other would start the mitigations that c can no longer start.
 func (j *judgement) standsIn(other, c *judged) bool {
 	running := other.GetState() == working && len(other.customers) > 0
 	keepsUp := !other.overloaded() && other.GetKafkaProblem() == ""
@@ -218,14 +228,16 @@ func (j *judgement) standsIn(other, c *judged) bool {
 	return acts && other.watchesAllOf(c) && !j.quarantined(other.GetDetector())
 }
 
-// coveredAt reports whether another collector stands in for c at an exporter.
+// isExporterCovered reports whether a collector that can substitute for c receives usable flows
+// from the exporter.
 func (j *judgement) coveredAt(c *judged, exporter string) bool {
 	return slices.ContainsFunc(j.collectors, func(other *judged) bool {
 		return j.standsIn(other, c) && usable(other.exporters[exporter])
 	})
 }
 
-// covered reports whether other collectors see all traffic that c saw.
+// isCollectorCovered reports whether collectors that can substitute for c see all the traffic that
+// c saw.
 func (j *judgement) covered(c *judged) bool {
 	for _, e := range c.GetExporters() {
 		state := exporterState(c.Collector, e)

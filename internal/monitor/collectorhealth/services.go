@@ -12,12 +12,17 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// maxAnswer is the size in bytes from which an answer takes no further collector's services. gRPC clients accept 4 MiB.
+// maxResponseBytes is the size at which Registry.Answer stops adding the services of further
+// collectors. gRPC clients accept up to 4 MiB.
 const maxAnswer = 2 << 20
 
-// Answer returns the answer to a collector's report: the latest services of the collectors that get flows which it does not get, and
-// whether one needs its own. Collectors with the same exporters exchange nothing. A service weakens the rules that spare it,
-// so the answer also names those whose services no longer count.
+// Answer builds the response to a collector's report. The response contains the latest services of
+// the collectors that receive flows which this collector lacks, and states whether another
+// collector needs this collector's services. Collectors with the same exporters exchange no
+// services.
+//
+// Exempting a service weakens a rule, so the response also lists the untrusted detectors and the
+// forgotten collectors, whose services must no longer be used.
 func (r *Registry) Answer(state *policy.State, detector, name string) *pb.ReportCollectorResponse {
 	out := &pb.ReportCollectorResponse{}
 	all := r.all()
@@ -30,7 +35,8 @@ func (r *Registry) Answer(state *policy.State, detector, name string) *pb.Report
 	out.ForgottenCollectors = r.forgottenCollectors(all)
 	out.DefendedElsewhere = r.defendedElsewhere(state, own, all)
 	size := 0
-	for _, n := range rand.Perm(len(all)) { // so that each gets its turn when the answer is full
+	for _, n := range rand.Perm(len(all)) {
+		// The random order gives every collector a turn when the services do not all fit.
 		other := all[n]
 		if other == own || r.collectorState(other, r.now()) != working || !shareCustomers(own, other) {
 			continue
@@ -50,7 +56,8 @@ func (r *Registry) Answer(state *policy.State, detector, name string) *pb.Report
 	return out
 }
 
-// untrustedDetectors returns those of the collectors' detectors that are quarantined or have a trust of 0.
+// untrustedDetectors returns the detectors of the given collectors that are quarantined or have a
+// trust of 0.
 func untrustedDetectors(state *policy.State, collectors []*pb.Collector, now time.Time) []string {
 	var out []string
 	for _, c := range collectors {
@@ -63,7 +70,8 @@ func untrustedDetectors(state *policy.State, collectors []*pb.Collector, now tim
 	return slices.Compact(out)
 }
 
-// forgottenCollectors returns the forgotten names, except those of the collectors that have reported again.
+// forgottenCollectors returns the sorted forgotten names, except those of collectors that have
+// reported again.
 func (r *Registry) forgottenCollectors(known []*pb.Collector) []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -72,12 +80,13 @@ func (r *Registry) forgottenCollectors(known []*pb.Collector) []string {
 	})
 }
 
-// shareCustomers reports whether some customer may be watched by both collectors.
+// mayShareCustomers reports whether the shards of a and b can have a customer in common.
 func shareCustomers(a, b *pb.Collector) bool {
 	return a.GetShards() != b.GetShards() || a.GetShard() == b.GetShard()
 }
 
-// missingAt returns the addresses of the exporters whose flows other gets, and c does not.
+// exportersMissingAt returns the addresses of the exporters that deliver flows to other but not to
+// c.
 func missingAt(c, other *pb.Collector) []string {
 	delivers := func(to *pb.Collector, e *pb.Exporter) bool {
 		state := exporterState(to, e)
@@ -96,7 +105,9 @@ func missingAt(c, other *pb.Collector) []string {
 	return out
 }
 
-// adviseFullExport says at each exporter of c if a working collector lacks it. That one sees only a part of each customer's load.
+// adviseFullExport attaches advice to each exporter of c that does not also deliver flows to every
+// other working collector. A collector that lacks an exporter sees only part of each customer's
+// load.
 func (j *judgement) adviseFullExport(c *judged) {
 	advised := map[string]bool{}
 	for _, other := range j.collectors {

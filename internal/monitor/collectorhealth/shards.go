@@ -10,15 +10,16 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// namedCustomers is how many fit into an alert. The status lists all.
+// maxCustomersInAlert is the number of customers that an alert lists by name. The status lists all
+// of them.
 const namedCustomers = 10
 
-// ShardOf returns the part of the customers that a collector watches.
+// ShardOf returns the shard of c, which determines the customers that the collector watches.
 func ShardOf(c *pb.Collector) shard.Shard {
 	return shard.Shard{Index: c.GetShard(), Count: c.GetShards()}
 }
 
-// ShardText returns that part for a table.
+// ShardText formats the shard of c for a table. It returns "all" for an unsharded collector.
 func ShardText(c *pb.Collector) string {
 	if ShardOf(c).Whole() {
 		return "all"
@@ -26,13 +27,15 @@ func ShardText(c *pb.Collector) string {
 	return ShardOf(c).String()
 }
 
-// watchesAllOf reports whether c has all customers of other.
+// watchesAllOf reports whether the shard of c includes all customers in the shard of other.
 func (c *judged) watchesAllOf(other *judged) bool {
 	own := ShardOf(c.Collector)
 	return own.Whole() || own == ShardOf(other.Collector)
 }
 
-// newestSharded returns the collector whose number of shards is the intended one; nil if there is none, or if all have just started.
+// newestSharded returns the most recently started sharded collector, whose shard count is assumed
+// to be the intended one. It returns nil if no collector is sharded, or if all sharded collectors
+// have just started.
 func (j *judgement) newestSharded() *judged {
 	var newest *judged
 	settled := false
@@ -51,7 +54,8 @@ func (j *judgement) newestSharded() *judged {
 	return newest
 }
 
-// checkShards finds the customers that no collector watches, also where a shard's collector has never reported.
+// checkShards records a problem if a shard has no collector, including a shard whose collector has
+// never reported.
 func (j *judgement) checkShards() {
 	newest := j.newestSharded()
 	if newest == nil {
@@ -91,14 +95,14 @@ func (j *judgement) checkShards() {
 		"Start a collector with --shard "+missing[0]+". tidegate detector status lists its customers as unseen.")
 }
 
-// unserved returns the customers that are in none of the shards, sorted.
+// unservedCustomers returns the sorted IDs of the customers that are in none of the served shards.
 func (j *judgement) unserved(served []shard.Shard) []string {
 	if j.state == nil {
 		return nil
 	}
 	var out []string
 	for c := range j.state.Customers() {
-		own := map[uint32]shard.Shard{} // by the number of shards
+		own := map[uint32]shard.Shard{} // This caches the customer's shard for each shard count.
 		has := func(s shard.Shard) bool {
 			if _, known := own[s.Count]; !known {
 				own[s.Count] = shard.Of(string(c.ID), c.Circuit.Name, s.Count)
@@ -113,7 +117,7 @@ func (j *judgement) unserved(served []shard.Shard) []string {
 	return out
 }
 
-// hasCustomers reports whether the inventory has any in a shard.
+// hasCustomers reports whether the inventory has at least one customer in shard s.
 func (j *judgement) hasCustomers(s shard.Shard) bool {
 	for c := range j.state.Customers() {
 		if s.Has(string(c.ID), c.Circuit.Name) {

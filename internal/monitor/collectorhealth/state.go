@@ -9,33 +9,42 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// These periods leave room for a report, an exchange between nodes, and a look of the notifier or of Prometheus, within 90 s.
+// These periods are chosen so that a failure is alerted within 90 s, including the time for a
+// report, an exchange between nodes, and a poll by the notifier or by Prometheus.
 const (
-	// downAfter is six missed reports: a restart takes less.
+	// downAfter is the time without reports after which a collector counts as down. It equals six
+	// report intervals, which is longer than a restart takes.
 	downAfter = 30 * time.Second
-	// hungAfter is thirty missed passes of the detector.
+	// hungAfter is the time without a detection pass after which a collector counts as hung. It
+	// equals thirty passes.
 	hungAfter = 30 * time.Second
-	// silentAfter is a little more than the usual active timeout of a flow cache. sFlow has no cache, and sends counters every 30 s.
+	// silentAfter is the time without datagrams after which an exporter counts as silent. It
+	// slightly exceeds the usual active timeout of a flow cache. sFlow has a shorter limit, because
+	// it has no cache and sends counters every 30 s.
 	silentAfter      = 65 * time.Second
 	sflowSilentAfter = 45 * time.Second
-	// sustained is longer than the 30 s for which one burst of loss stays in the figure.
+	// sustainedLossAfter is how long loss must persist before it is reported. It exceeds the 30 s
+	// for which a single burst affects the loss statistic.
 	sustained = 40 * time.Second
-	// UnusedAfter is how long none of an exporter's flows may reach a customer. A new collector has the customers well before.
+	// UnusedAfter is how long an exporter's flows may fail to match any customer before the
+	// exporter counts as unused. A new collector fetches the customers well within this time.
 	UnusedAfter = 20 * time.Second
-	// staleAfter is four missed polls of the inventory.
+	// staleAfter is the age at which a collector's inventory counts as stale. It equals four
+	// inventory polls.
 	staleAfter = time.Minute
-	// startGrace is how long a restarted node waits for the collectors that worked when it stopped.
+	// startGrace is how long a restarted node waits for reports from the collectors that were
+	// working when it stopped.
 	startGrace = 20 * time.Second
 )
 
-// The states of a collector.
+// These are the states of a collector, in addition to Unknown.
 const (
 	working = "working"
 	hung    = "hung"
 	down    = "down"
 )
 
-// The states of an exporter, beside OK and Unknown.
+// These are the states of an exporter, in addition to OK and Unknown.
 const (
 	silent = "silent"
 	idle   = "idle"
@@ -43,7 +52,8 @@ const (
 	lossy  = "lossy"
 )
 
-// collectorState is the state of c at a time.
+// collectorState returns the state of c at now. Shortly after a restart of this node, it returns
+// Unknown for a collector that was up when the file was saved and has not reported since.
 func (r *Registry) collectorState(c *pb.Collector, now time.Time) string {
 	contact := c.GetLastContact().AsTime()
 	restored := contact.Before(r.started) && r.savedAt.Sub(contact) < downAfter
@@ -60,7 +70,7 @@ func (r *Registry) collectorState(c *pb.Collector, now time.Time) string {
 	}
 }
 
-// exporterState is the state of e at the last report of c.
+// exporterState returns the state of e at the time of c's last report.
 func exporterState(c *pb.Collector, e *pb.Exporter) string {
 	limit := silentAfter
 	if strings.HasPrefix(e.GetProtocol(), "sFlow") {
@@ -69,7 +79,8 @@ func exporterState(c *pb.Collector, e *pb.Exporter) string {
 	switch {
 	case sinceOrStart(c, e.GetLastDatagram()) >= limit:
 		return silent
-	case lasts(c, e.GetUnusedSince(), UnusedAfter): // also without flows, if their template is missing
+	case lasts(c, e.GetUnusedSince(), UnusedAfter):
+		// This case also applies if no flows are decoded because their template is missing.
 		return unused
 	case sinceOrStart(c, e.GetLastFlow()) >= silentAfter:
 		return idle
@@ -80,7 +91,8 @@ func exporterState(c *pb.Collector, e *pb.Exporter) string {
 	}
 }
 
-// sinceOrStart is how long before c's last report something happened, or c started if it never did.
+// ageAtLastReport returns the time from t to the last report of c. If t is nil, it measures from
+// the start of the collector.
 func sinceOrStart(c *pb.Collector, t *timestamppb.Timestamp) time.Duration {
 	if t == nil {
 		t = c.GetStarted()
@@ -88,7 +100,8 @@ func sinceOrStart(c *pb.Collector, t *timestamppb.Timestamp) time.Duration {
 	return c.GetLastContact().AsTime().Sub(t.AsTime())
 }
 
-// lasts reports whether a condition had held for a period at c's last report.
+// hasLasted reports whether a condition that began at since had lasted for period at the time of
+// c's last report. It returns false if since is nil.
 func lasts(c *pb.Collector, since *timestamppb.Timestamp, period time.Duration) bool {
 	return since != nil && sinceOrStart(c, since) >= period
 }

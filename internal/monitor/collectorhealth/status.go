@@ -9,20 +9,22 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// The states of a customer.
+// These are the detection states of a customer.
 const (
 	unseen   = "unseen"
 	learning = "learning"
 	watched  = "watched"
 )
 
-// Summary says whether attacks are detected now.
+// Summary returns the overall state of detection, with its problems and the number of live
+// customers.
 func (r *Registry) Summary(s *policy.State) *pb.DetectionSummary {
 	j := r.judge(r.now(), s)
 	return j.summary(j.modes())
 }
 
-// Problems returns the problems of Summary, without the cost of counting the live customers.
+// Problems returns the same problems as Summary, but avoids the cost of counting the live
+// customers.
 func (r *Registry) Problems(s *policy.State) []*pb.DetectionProblem {
 	return r.judge(r.now(), s).problems
 }
@@ -63,7 +65,8 @@ func (j *judgement) summary(m modes) *pb.DetectionSummary {
 	return out
 }
 
-// Status returns all collectors, and all customers or the named one.
+// Status returns the state of all collectors and of the named customer, or of all customers if
+// customer is empty.
 func (r *Registry) Status(s *policy.State, customer string) *pb.GetDetectionResponse {
 	j := r.judge(r.now(), s)
 	m := j.modes()
@@ -103,7 +106,8 @@ func (r *Registry) Status(s *policy.State, customer string) *pb.GetDetectionResp
 	return out
 }
 
-// bestViews returns each customer as the collector sees it that is furthest with it. One without flows sees nobody.
+// bestViews returns, for each customer, the report of the collector with the most advanced state
+// for that customer. Ties go to the higher baseline. Collectors that receive no flows are ignored.
 func (j *judgement) bestViews() map[string]*pb.CustomerDetection {
 	best := map[string]*pb.CustomerDetection{}
 	for _, c := range j.collectors {
@@ -121,7 +125,8 @@ func (j *judgement) bestViews() map[string]*pb.CustomerDetection {
 	return best
 }
 
-// InventoryText returns the log index of a collector's inventory for a table.
+// InventoryText formats the raft log index of a collector's inventory for a table, and marks a
+// stale inventory.
 func InventoryText(c *pb.Collector) string {
 	switch {
 	case c.GetInventoryIndex() == 0:
@@ -132,7 +137,8 @@ func InventoryText(c *pb.Collector) string {
 	return fmt.Sprint(c.GetInventoryIndex())
 }
 
-// LagText returns a collector's lag behind Kafka for a table. It is a dash unless the collector is reading.
+// LagText formats a collector's Kafka consumer lag for a table. It returns a dash unless the
+// collector is reading from Kafka.
 func LagText(c *pb.Collector) string {
 	reading := c.GetKafkaProblem() != "" || slices.ContainsFunc(c.GetExporters(), delivers)
 	if c.GetKafkaLag().AsDuration() == 0 || c.GetState() != working || !reading {

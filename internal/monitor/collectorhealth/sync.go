@@ -6,7 +6,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Digest returns what another node needs for Newer.
+// Digest returns the name, last contact time and exporter addresses of each known collector.
+// Another node passes the digest to NewerThan.
 func (r *Registry) Digest() *pb.CollectorMemory {
 	out := &pb.CollectorMemory{SentAt: timestamppb.New(r.now())}
 	for _, c := range r.all() {
@@ -19,7 +20,8 @@ func (r *Registry) Digest() *pb.CollectorMemory {
 	return out
 }
 
-// Newer returns what the node with this digest lacks. The caller must not modify it.
+// NewerThan returns the forgotten names, and the collector reports that are newer or more complete
+// than those in another node's digest. The caller must not modify the result.
 func (r *Registry) Newer(digest *pb.CollectorMemory) *pb.CollectorMemory {
 	out := r.memory()
 	skew := out.GetSentAt().AsTime().Sub(digest.GetSentAt().AsTime())
@@ -50,7 +52,8 @@ func hasMoreExporters(c, other *pb.Collector) bool {
 	return false
 }
 
-// memory returns the time and the forgotten names.
+// newMemoryMessage returns a CollectorMemory with the current time and the forgotten names, but
+// without collectors.
 func (r *Registry) memory() *pb.CollectorMemory {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -61,7 +64,8 @@ func (r *Registry) memory() *pb.CollectorMemory {
 	return out
 }
 
-// Merge takes what Newer returned on another node, and keeps parts of it.
+// Merge merges the result of another node's NewerThan into r. It modifies m and retains parts of
+// it.
 func (r *Registry) Merge(m *pb.CollectorMemory) {
 	skew := r.now().Sub(m.GetSentAt().AsTime())
 	r.mu.Lock()

@@ -6,29 +6,41 @@ import (
 )
 
 const (
-	// largeSize is dropped by a full queue like the customer's own packets. Small requests slip into a queue that counts bytes.
+	// largeSize is the default request size in bytes. A full queue drops such requests as it drops
+	// the customer's own packets, whereas small requests can still fit into a queue that is limited
+	// in bytes.
 	largeSize = 1400
-	// smallSize fits tunnels, and passes firewalls that drop ICMP above 1,024 octets.
+	// smallSize is the fallback request size in bytes. It fits into tunnels, and passes firewalls
+	// that drop ICMP packets above 1,024 bytes.
 	smallSize = 1000
 
-	// trialRounds take eight seconds at full rate, which empties the bucket of a usual policer.
+	// trialRounds is the number of rounds in a calibration. They take eight seconds at full rate,
+	// which empties the token bucket of a typical policer.
 	trialRounds = 32
-	// tolerableLoss is how many of them an end may lose. More would hide congestion.
+	// tolerableLoss is the number of requests that one end may lose during a calibration. A higher
+	// baseline loss would hide congestion.
 	tolerableLoss = 4
-	// leastJitter is above the noise of routers that answer in software.
+	// minJitter is the lower bound of the calibrated jitter. It exceeds the timing noise of routers
+	// that answer in software.
 	leastJitter = 2 * time.Millisecond
-	// jitterDeviations is the delay, in median absolute deviations, from which a reply is late: about three standard deviations.
+	// jitterDeviations is the extra delay, in median absolute deviations, above which a reply
+	// counts as late. It corresponds to about three standard deviations.
 	jitterDeviations = 4
 
-	// renewAfter follows changes of equipment and filters, for a fifth of the budget with 2,000 links.
+	// recalibrateAfter is the interval between calibrations of a link, which pick up changes of
+	// equipment and filters. With 2,000 links they use a fifth of the budget.
 	renewAfter = time.Hour
-	// A failed calibration is repeated after firstRetry, which doubles up to lastRetry. LastRetry also applies to a calibration that
-	// congestion may have spoilt, and to trouble without unusual traffic, which is then the link's normal state.
+	// firstRetry is the delay before a failed calibration is repeated. The delay doubles with each
+	// failure, up to maxRetry.
+	//
+	// A link is also recalibrated after maxRetry if congestion may have distorted its calibration,
+	// or if it has had bad echoes for that long without anomalous traffic. The bad echoes are then
+	// assumed to be its normal state.
 	firstRetry = 30 * time.Second
 	lastRetry  = 15 * time.Minute
 )
 
-// pace is the concessions that a link needs.
+// probePace specifies whether a link needs smaller or less frequent requests than the default.
 type pace struct{ small, slow bool }
 
 func (p pace) size() int {
@@ -45,24 +57,30 @@ func (p pace) interval() time.Duration {
 	return fastInterval
 }
 
-// calibration is how a link answers without congestion.
+// calibration describes how a link responds to echo requests when it is not congested.
 type calibration struct {
 	pace
-	far        int  // the customer's end, in target.ends
-	controlled bool // our end answers reliably
-	ambiguous  bool // the ends cannot be told apart
-	// provisional says that it was made beside unusual traffic, and may have learned a queue or loss. It proves no clear line.
+	far int // customerEnd is the index of the customer's end in target.ends.
+	// hasControl is true if our own end replies reliably, so that it can serve as a control
+	// measurement.
+	controlled bool
+	// ambiguous is true if it is unknown which end is the customer's.
+	ambiguous bool
+	// provisional is true if the calibration was made during anomalous traffic and may include
+	// queueing delay or loss. It then cannot prove that the line is uncongested.
 	provisional bool
-	// roundTrip leaves out that of the control, if there is one. It then holds for every node.
+	// roundTrip and jitter are the baseline timing. If the link has a control, roundTrip excludes
+	// the round-trip time to our end and is therefore valid for every node.
 	roundTrip, jitter time.Duration
 	steadyLoss        float64
 }
 
-// trial is a calibration in progress.
+// calibrationRun holds the rounds and counters of a calibration in progress.
 type trial struct {
 	pace
-	rounds  []*round
-	replies [2]int // by end, as hops
+	rounds []*round
+	// replies and hops are indexed like target.ends.
+	replies [2]int
 	hops    [2]int
 }
 
@@ -80,7 +98,8 @@ func (l *link) needsCalibration(now time.Time) bool {
 	return !now.Before(l.calibrateAt)
 }
 
-// calibrate adds a round to the trial, and ends that when its result is known.
+// addCalibrationRound adds r to the calibration in progress. Once the outcome is known, it finishes
+// the calibration, fails it, or restarts it with smaller requests.
 func (l *link) calibrate(r *round, now time.Time) {
 	t := l.trial
 	t.rounds = append(t.rounds, r)
@@ -108,10 +127,13 @@ func (l *link) calibrate(r *round, now time.Time) {
 	}
 }
 
+// finishCalibration computes the link's calibration from a completed run. If too many requests were
+// lost, it restarts the run at the slow rate, or fails if the run was already slow.
 func (l *link) conclude(now time.Time) {
 	t := l.trial
 	c := &calibration{pace: t.pace}
-	// The customer's end is one hop further. Any other difference means that the replies take different paths.
+	// The customer's end is one hop further away. Any other difference means that the replies take
+	// different paths.
 	switch further := t.hops[1] - t.hops[0]; {
 	case l.named || further == -1:
 	case further == 1:
@@ -152,7 +174,8 @@ func (l *link) conclude(now time.Time) {
 	}
 }
 
-// timing uses medians, which the bursts of ordinary traffic do not move.
+// roundTripAndJitter returns the baseline round-trip time and jitter of the run. It uses medians,
+// so that bursts of normal traffic do not affect the result.
 func (t *trial) timing(c *calibration) (roundTrip, jitter time.Duration) {
 	var samples []time.Duration
 	for _, r := range t.rounds {
@@ -178,9 +201,10 @@ func median(samples []time.Duration) time.Duration {
 	return samples[len(samples)/2]
 }
 
-// fail ends a trial. An earlier calibration survives one failure, whose cause may be the start of a flood.
+// failCalibration aborts the calibration in progress and schedules a retry. The previous
+// calibration survives a single failure, because the start of a flood may have caused the failure.
 func (l *link) fail(problem string, now time.Time) {
-	const doublings = 5 // from firstRetry to lastRetry
+	const doublings = 5 // This many doublings lead from firstRetry to maxRetry.
 	l.calibrateAt = now.Add(min(firstRetry<<min(l.failures, doublings), lastRetry))
 	l.problem = problem
 	l.trial = nil
@@ -190,6 +214,8 @@ func (l *link) fail(problem string, now time.Time) {
 	}
 }
 
+// setCalibration replaces the link's calibration with c, which may be nil, and discards the echoes
+// that were measured against the old one.
 func (l *link) reset(c *calibration) {
 	l.calibrated = c
 	l.trial = nil

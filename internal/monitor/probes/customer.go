@@ -10,15 +10,17 @@ import (
 )
 
 const (
-	// wantedFor outlasts the ten seconds between two harm checks.
+	// priorityDuration is how long a customer keeps probing priority after a call to Prober.Want.
+	// It exceeds the ten seconds between two harm checks.
 	wantedFor = 15 * time.Second
-	// eagerFor is how long a customer is probed at full rate after its traffic has become unusual.
+	// fullRateDuration is how long a customer is probed at full rate after it gains priority
+	// because of anomalous traffic.
 	eagerFor = 10 * time.Second
-	// recentPeriod is the echoes that compare links, and that a summary shows.
+	// recentPeriod is the period of echoes that is used to compare links and to build summaries.
 	recentPeriod = 5 * time.Second
 )
 
-// Why probes do not measure a line.
+// These messages explain why probes do not measure a line.
 const (
 	reasonOff         = "probes are off; set probes: {enabled: true} in every node.yaml"
 	reasonLeaderOff   = "probes are off on the leader; set probes: {enabled: true} in every node.yaml"
@@ -34,16 +36,20 @@ const (
 	reasonFiltered    = "a mitigation applies to the probe address"
 )
 
-// customer is the links of one customer.
+// customer holds the probing state of one customer and its links.
 type customer struct {
 	document                 *inventory.Customer
 	links                    []*link
 	wantedSince, wantedUntil time.Time
-	limited                  bool // it has a rate limit, which is sized by probes
+	// rateLimited is true if the customer has an active rate limit, whose rate is adjusted from the
+	// probe results.
+	limited bool
 }
 
 func (c *customer) wanted(now time.Time) bool { return now.Before(c.wantedUntil) }
 
+// prioritize gives the customer probing priority for priorityDuration, and cancels any
+// recalibration of its links.
 func (c *customer) want(now time.Time) {
 	if !c.wanted(now) {
 		c.wantedSince = now
@@ -52,12 +58,13 @@ func (c *customer) want(now time.Time) {
 	for _, l := range c.links {
 		l.wake()
 		if l.calibrated != nil {
-			l.trial = nil // a renewal would learn the congestion
+			l.trial = nil // A recalibration now would include the congestion in the baseline.
 		}
 	}
 }
 
-// probes returns the echoes of the worst link. A silent link counts only if all are silent: it may be an unused backup.
+// worstLinkProbes returns the echoes of the customer's most congested link. A silent link may be an
+// unused backup, so it is considered only if all links are silent.
 func (c *customer) probes(now time.Time) congestion.Probes {
 	links := slices.DeleteFunc(slices.Clone(c.links), func(l *link) bool { return l.calibrated == nil || l.paused != "" })
 	if slices.ContainsFunc(links, func(l *link) bool { return !l.silent() }) {
@@ -76,7 +83,8 @@ func (c *customer) probes(now time.Time) congestion.Probes {
 	return worst
 }
 
-// recent evaluates the echoes of recentPeriod, or of as much longer as a verdict needs.
+// recentStats returns the statistics of the echoes of the last recentPeriod. It extends the period
+// if necessary to cover silentEchoes echoes, the number needed for a conclusion.
 func recent(p congestion.Probes) congestion.ProbeStats {
 	if len(p.Echoes) == 0 {
 		return congestion.ProbeStats{}
@@ -84,7 +92,8 @@ func recent(p congestion.Probes) congestion.ProbeStats {
 	return p.Last(max(recentPeriod, p.Echoes[max(len(p.Echoes)-silentEchoes, 0)].Age))
 }
 
-// severity orders links. A queue outranks loss, which may be that of a policer.
+// severity returns a score that is higher for a worse link. Queueing delay ranks above loss,
+// because loss may be caused by a policer.
 func severity(s congestion.ProbeStats) float64 {
 	const clean, unknown, lossy, queue = 0, 1, 2, 3
 	switch {
@@ -98,10 +107,12 @@ func severity(s congestion.ProbeStats) float64 {
 	return clean
 }
 
-// coveredBy reports whether these links measure all of the customer's lines. A line has at most one link of each family.
+// allLinesMeasuredBy reports whether the given links measure all of the customer's lines. It
+// assumes that a line has at most one link per address family.
 func (c *customer) coveredBy(links []*link) bool {
 	if _, onLink := c.document.LinkOf(links[0].ends[0]); !onLink {
-		return true // an address of its prefixes is routed like its traffic
+		// A probe address in the customer's prefixes is routed like the customer's traffic.
+		return true
 	}
 	stated := map[bool]int{}
 	for _, l := range c.document.Links {
@@ -114,7 +125,8 @@ func (c *customer) coveredBy(links []*link) bool {
 	return max(measured[false], measured[true]) >= max(stated[false], stated[true])
 }
 
-// summary returns what the latest probes show, or why there are none.
+// summary returns the statistics of the customer's recent probes, or the reason why its line is not
+// measured.
 func (c *customer) summary(now time.Time) (signs congestion.ProbeStats, unprobed string) {
 	probes := c.probes(now)
 	signs = recent(probes)

@@ -6,10 +6,11 @@ import (
 	"golang.org/x/net/ipv6"
 )
 
-// echoHeader is the octets of an echo message before its data.
+// echoHeaderLen is the length of an ICMP echo header in bytes.
 const echoHeader = 8
 
-// icmpNumbers are those of RFC 792 or RFC 4443.
+// icmpNumbers holds the IP protocol number and the echo message types of ICMP (RFC 792) or ICMPv6
+// (RFC 4443).
 type icmpNumbers struct{ protocol, request, reply uint8 }
 
 func icmpOf(v6 bool) icmpNumbers {
@@ -19,7 +20,8 @@ func icmpOf(v6 bool) icmpNumbers {
 	return icmpNumbers{protocol: 1, request: 8, reply: 0}
 }
 
-// echoRequest returns the ICMP message of an IP packet of size octets. The kernel fills in the checksum for IPv6.
+// echoRequest returns an ICMP echo request that carries token and is padded so that the IP packet
+// is size bytes long. For IPv6 the kernel fills in the checksum.
 func echoRequest(v6 bool, size, id, sequence int, token Token) ([]byte, error) {
 	message := icmp.Message{Type: ipv4.ICMPTypeEcho}
 	header := ipv4.HeaderLen
@@ -33,7 +35,8 @@ func echoRequest(v6 bool, size, id, sequence int, token Token) ([]byte, error) {
 	return message.Marshal(nil)
 }
 
-// replyToken returns the token of an echo reply, which may be truncated. A raw IPv4 socket includes the IP header.
+// replyToken extracts the token from an echo reply, which may be truncated. Packets from a raw IPv4
+// socket start with the IP header, which it skips.
 func replyToken(packet []byte, v6, raw bool) (token Token, ok bool) {
 	if raw && !v6 && len(packet) > 0 {
 		header := 4 * int(packet[0]&0x0f)
@@ -45,7 +48,8 @@ func replyToken(packet []byte, v6, raw bool) (token Token, ok bool) {
 	return Token(packet[echoHeader:]), true
 }
 
-// hopsOf returns how many links a packet has crossed, given the initial TTLs that systems use.
+// hopsFromTTL returns the number of links that a packet has crossed, assuming an initial TTL of 64,
+// 128 or 255.
 func hopsOf(ttl int) int {
 	initial := 255
 	switch {

@@ -10,20 +10,25 @@ import (
 )
 
 const (
-	// fastInterval keeps five requests to an address more than a second apart, with a margin for jitter on the way.
+	// fastInterval is the time between rounds at full rate. Any five consecutive requests to an
+	// address then span more than a second, with a margin for jitter on the path.
 	fastInterval = 254 * time.Millisecond
 	slowInterval = time.Second
-	// alertFor is how long a link is probed more often after a bad echo. It spans the pauses of a pulsing flood.
+	// alertDuration is how long a link is probed more often after a lost or late echo. It spans the
+	// pauses of a pulsing flood.
 	alertFor = 30 * time.Second
-	// keptEchoes are ten seconds at full rate.
+	// maxEchoes is the number of echoes that are kept per link. It covers ten seconds at full rate.
 	keptEchoes = 40
-	// Trouble begins with the second bad echo, and ends with three good ones in a row.
+	// A run of bad echoes counts from its second bad echo, and ends after three consecutive good
+	// ones.
 	badToBegin = 2
 	goodToEnd  = 3
-	// silentEchoes in a row are lost on a link that has stopped answering. Package line needs as many to call a line down or clear.
+	// silentEchoes is the number of consecutive lost echoes after which a link counts as silent.
+	// Package congestion needs the same number of echoes to classify a line as down or clear.
 	silentEchoes = 8
 )
 
+// request is one echo request and, once it is answered, the data of its reply.
 type request struct {
 	to    netip.Addr
 	token Token
@@ -35,12 +40,13 @@ type request struct {
 	hops      int
 }
 
-// round is one request to each probed end of a link.
+// round is a set of echo requests that are sent together, one to each probed end of a link.
 type round struct {
-	sent     time.Time
-	requests []*request // in the order of link.destinations
-	trial    *trial     // nil unless it calibrates
-	err      error      // of sending
+	sent time.Time
+	// requests has the same order as the result of link.destinations.
+	requests []*request
+	trial    *trial // nil outside a calibration
+	err      error  // error from sending, if any
 }
 
 func (r *round) complete() bool {
@@ -52,31 +58,34 @@ type echo struct {
 	sent time.Time
 }
 
-// link is the state of one target.
+// link holds the probing state of one target.
 type link struct {
 	target
 	customer *customer
 	router   *router
-	paused   string // why nothing is sent
-	awake    bool   // it is in router.awake
+	paused   string // empty unless probing is paused
+	awake    bool   // true if listed in router.awake
 
 	notBefore, lastSent time.Time
 	urgency             float64
 	pending             []*round
 
-	calibrated  *calibration // nil: see problem
+	// calibration is nil if the link is not calibrated. The field problem then holds the reason.
+	calibrated  *calibration
 	problem     string
-	trial       *trial // the calibration in progress
+	trial       *trial // nil unless calibrating
 	calibrateAt time.Time
-	failures    int // calibrations in a row
+	failures    int // consecutive failed calibrations
 
-	echoes           []echo
-	controlRoundTrip time.Duration // the latest; 0: none yet
+	echoes []echo
+	// controlRoundTrip is the latest round-trip time to our end of the link, or zero if there is
+	// none yet.
+	controlRoundTrip time.Duration
 	lastLost         time.Time
 	trouble
 }
 
-// trouble is a run of lost or late echoes.
+// badEchoRun tracks a run of lost or late echoes.
 type trouble struct {
 	firstBad, lastBad time.Time
 	bad, goodInRow    int
@@ -105,6 +114,7 @@ func (t *trouble) troubledFor(now time.Time) time.Duration {
 	return now.Sub(t.firstBad)
 }
 
+// wake adds the link to the links that the scheduler examines on each tick.
 func (l *link) wake() {
 	if !l.awake {
 		l.awake = true
@@ -122,7 +132,8 @@ func (l *link) pace() pace {
 	return pace{}
 }
 
-// destinations returns the addresses of the next round. After the calibration, the customer's end comes first.
+// destinations returns the addresses to probe in the next round. Outside a calibration, the
+// customer's end comes first.
 func (l *link) destinations() []netip.Addr {
 	if l.trial != nil {
 		return l.ends
@@ -134,8 +145,10 @@ func (l *link) destinations() []netip.Addr {
 	return l.ends[far : far+1]
 }
 
-// overdue returns the time since the last round, in the link's intervals. Serving the highest first slows all links alike when a
-// budget is short. A calibration has to keep its rate.
+// overdueRatio returns the time since the last round as a multiple of the link's probing interval,
+// or 0 if the link must not be probed yet. The scheduler serves the highest ratio first, which
+// slows all links equally when a budget is exhausted. A link that is calibrating gets a very high
+// value, because a calibration must keep its rate.
 func (l *link) overdue(now time.Time) float64 {
 	waited := now.Sub(l.lastSent)
 	switch {
@@ -149,6 +162,8 @@ func (l *link) overdue(now time.Time) float64 {
 	return float64(waited) / float64(l.interval(now))
 }
 
+// interval returns the desired time between rounds. It is shorter while the customer has priority,
+// while replies are pending and after a bad echo.
 func (l *link) interval(now time.Time) time.Duration {
 	alert := len(l.pending) > 0 || (!l.lastBad.IsZero() && now.Sub(l.lastBad) < alertFor)
 	c := l.customer
@@ -162,7 +177,9 @@ func (l *link) interval(now time.Time) time.Duration {
 	return l.router.restInterval
 }
 
-// record turns a round into an echo. Unheard says that no other machine has answered since, which stands in for a missing control.
+// recordRound converts a finished round into an echo and stores it. noRepliesSince is true if no
+// other machine has answered this or any later round. For a link without a control, that counts as
+// a lost control request.
 func (l *link) record(r *round, now time.Time, unheard bool) {
 	e := l.measure(r)
 	if e.Lost {
@@ -183,7 +200,7 @@ func (l *link) remember(e echo) {
 	l.echoes = append(l.echoes, e)
 }
 
-// measure compares a round with the calibration.
+// measureRound compares a round with the link's calibration and returns the resulting echo.
 func (l *link) measure(r *round) congestion.Echo {
 	c := l.calibrated
 	far := r.to(l.ends[c.far])
@@ -197,14 +214,15 @@ func (l *link) measure(r *round) congestion.Echo {
 		delay -= l.controlRoundTrip
 		e.ControlLost = !near.answered
 		switch {
-		case c.ambiguous: // the worse end counts as the customer's
+		case c.ambiguous: // Treat the worse end as the customer's end.
 			e.Lost = !r.complete()
 			e.ControlLost = !near.answered && !far.answered
 			delay = (far.roundTrip - l.controlRoundTrip).Abs() - c.roundTrip
 		case l.controlRoundTrip == 0:
 			delay = 0
 		}
-	} else if far.answered && delay < -c.jitter { // the path is shorter than it was
+	} else if far.answered && delay < -c.jitter {
+		// The path has become shorter, so lower the baseline.
 		c.roundTrip = far.roundTrip
 	}
 	if !e.Lost {
@@ -218,7 +236,7 @@ func (r *round) to(address netip.Addr) *request {
 	return r.requests[slices.IndexFunc(r.requests, func(q *request) bool { return q.to == address })]
 }
 
-// silent reports whether the link has stopped answering.
+// isSilent reports whether the link's last silentEchoes echoes were all lost.
 func (l *link) silent() bool {
 	answered := func(e echo) bool { return !e.Lost }
 	return len(l.echoes) >= silentEchoes && !slices.ContainsFunc(l.echoes[len(l.echoes)-silentEchoes:], answered)

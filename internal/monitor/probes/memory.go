@@ -11,10 +11,12 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// copyLasts is how long a follower shows the leader's summaries: three exchanges.
+// leaderSummaryTTL is how long a follower uses the summaries that it received from the leader. It
+// equals three exchanges between nodes.
 const copyLasts = 15 * time.Second
 
-// Summary returns what the latest probes of a customer show, or why they do not measure its line. Every node can answer.
+// Summary returns the statistics of a customer's recent probes, or the reason why its line is not
+// measured. A follower answers from its copy of the leader's summaries.
 func (p *Prober) Summary(id string) (signs congestion.ProbeStats, unprobed string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -39,7 +41,9 @@ func (p *Prober) Summary(id string) (signs congestion.ProbeStats, unprobed strin
 	}, s.GetUnprobed()
 }
 
-// Memory returns what the leader tells its followers. It is nil while the prober has not taken over.
+// Memory returns the summaries and calibrations that the leader sends to its followers. The message
+// is empty if probes are disabled on this node, and nil if the prober has not yet taken over as
+// leader.
 func (p *Prober) Memory() *pb.ProbeMemory {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -52,7 +56,7 @@ func (p *Prober) Memory() *pb.ProbeMemory {
 	return p.scheduler.summaries()
 }
 
-// Copy takes the leader's Memory, which may be nil.
+// Copy stores the result of the leader's Memory on a follower. It does nothing if m is nil.
 func (p *Prober) Copy(m *pb.ProbeMemory) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -61,7 +65,8 @@ func (p *Prober) Copy(m *pb.ProbeMemory) {
 	}
 }
 
-// keep is called with mu held.
+// storeSummaries replaces the copy of the leader's summaries with those in m. The caller must hold
+// mu.
 func (p *Prober) keep(m *pb.ProbeMemory) {
 	p.copiedAt = p.deps.Now()
 	p.leaderOff = !m.GetEnabled()
@@ -71,6 +76,8 @@ func (p *Prober) keep(m *pb.ProbeMemory) {
 	}
 }
 
+// summaries returns the probe summary of each customer, with the link calibrations that are not
+// provisional.
 func (s *scheduler) summaries() *pb.ProbeMemory {
 	now := s.Now()
 	out := &pb.ProbeMemory{Enabled: true}
@@ -99,7 +106,8 @@ func (l *link) calibrationProto(now time.Time) *pb.LinkCalibration {
 	}
 }
 
-// inherit takes a calibration of the previous leader, if that is one of this link.
+// inheritCalibration adopts a calibration from the previous leader. It does nothing if c belongs to
+// another link or no longer fits the link's configuration.
 func (l *link) inherit(c *pb.LinkCalibration, now time.Time) {
 	far := slices.IndexFunc(l.ends, func(a netip.Addr) bool { return a.String() == c.GetFar() })
 	conflictsWithNamedEnd := l.named && (far > 0 || c.GetAmbiguous())
@@ -112,7 +120,9 @@ func (l *link) inherit(c *pb.LinkCalibration, now time.Time) {
 		roundTrip: c.GetRoundTrip().AsDuration(), jitter: c.GetJitter().AsDuration(), steadyLoss: c.GetSteadyLossShare(),
 	}
 	l.calibrateAt = now.Add(c.GetRenewIn().AsDuration())
-	if !c.GetControlled() { // the round trip was that from the other node; the first reply replaces it
+	if !c.GetControlled() {
+		// The round-trip time was measured from the other node. Start with a high value, which the
+		// first reply replaces.
 		l.calibrated.roundTrip = replyTimeout
 	}
 	if troubled := c.GetTroubled().AsDuration(); troubled > 0 {

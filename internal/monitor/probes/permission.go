@@ -5,12 +5,14 @@ import (
 	"os"
 )
 
-// groupRangeFile has the lowest and the highest group that may open ICMP sockets, of both families.
+// groupRangeFile holds the lowest and the highest group ID that may open ICMP sockets. It applies
+// to both IPv4 and IPv6.
 const groupRangeFile = "/proc/sys/net/ipv4/ping_group_range"
 
-// groupRange returns the narrowest range with a group and all that are permitted now, and whether the group is among those.
+// groupRangeIncluding returns the narrowest value for ping_group_range that includes group and all
+// currently permitted groups. It also reports whether group is already permitted.
 func groupRange(group int) (text string, permitted bool) {
-	data, _ := os.ReadFile(groupRangeFile) // then nobody is permitted
+	data, _ := os.ReadFile(groupRangeFile) // An unreadable file is treated as permitting no group.
 	var low, high int
 	if _, err := fmt.Sscan(string(data), &low, &high); err != nil || low > high {
 		return fmt.Sprint(group, group), false
@@ -18,13 +20,13 @@ func groupRange(group int) (text string, permitted bool) {
 	return fmt.Sprint(min(low, group), max(high, group)), low <= group && group <= high
 }
 
-// permitCommand returns the command that lets a group open ICMP sockets.
+// permitCommand returns the sysctl command that allows group to open ICMP sockets.
 func permitCommand(group int) string {
 	text, _ := groupRange(group)
 	return fmt.Sprintf("sysctl -w net.ipv4.ping_group_range=%q", text)
 }
 
-// Permit lets a group open ICMP sockets until the next boot. It needs root.
+// Permit allows group to open ICMP sockets until the next reboot. It requires root privileges.
 func Permit(group int) error {
 	text, permitted := groupRange(group)
 	if permitted {

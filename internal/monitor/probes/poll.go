@@ -14,15 +14,19 @@ import (
 )
 
 const (
-	// MaxPolled is the customers of one poll. The budget gives each of them more than a round a second.
+	// MaxPolled is the maximum number of customers in one poll. The probing budget allows more than
+	// one round per second for each of them.
 	MaxPolled = 256
-	// pollEvery is just below the time between two echoes.
+	// pollInterval is the time between a collector's polls. It is slightly shorter than the time
+	// between two echoes at full rate.
 	pollEvery = 200 * time.Millisecond
-	// pollWhileOff applies while the cluster has no probes.
+	// pollIntervalWhileOff replaces pollInterval while the cluster has probes disabled or does not
+	// support them.
 	pollWhileOff = 5 * time.Second
 )
 
-// Answer returns the leader's answer to a poll.
+// Answer builds the leader's response to a collector's poll, and gives the listed customers probing
+// priority. It omits customers without a usable calibrated link.
 func (p *Prober) Answer(customers []string) *pb.PollProbesResponse {
 	out := &pb.PollProbesResponse{Enabled: p.Enabled(), Probes: map[string]*pb.LinkProbes{}}
 	for _, id := range customers {
@@ -41,14 +45,16 @@ func (p *Prober) Answer(customers []string) *pb.PollProbesResponse {
 	return out
 }
 
-// Detector is the user of probes in a collector.
+// Detector is the part of a collector that requests and consumes probe results.
 type Detector interface {
-	// WantsProbes returns customers, the most urgent first.
+	// WantsProbes returns the IDs of the customers to probe, the most urgent first.
 	WantsProbes() []string
 	SetProbes(map[string]congestion.Probes)
 }
 
-// Poll gives a detector the probes that it wants, until ctx ends. After a failed call it has none, and judges by other evidence.
+// Poll periodically calls query for the customers that d requests and passes the results to d,
+// until ctx is done. A failed call clears d's probes, so that the detector relies on other
+// evidence.
 func Poll(ctx context.Context, d Detector, ask func(context.Context, []string) (*pb.PollProbesResponse, error)) error {
 	for wait := pollEvery; sleep.For(ctx, wait) == nil; {
 		wait = pollEvery

@@ -1,7 +1,12 @@
-// Package probes measures customers' lines with ICMP echo requests. The customer's end of a point-to-point link lies behind the line's
-// queue, and our end in front of it, so loss and delay between the two are those of the line. Package line judges them.
+// Package probes measures customers' lines with ICMP echo requests. The customer's end of a
+// point-to-point link is behind the line's queue and our end is in front of it, so the difference
+// in loss and delay between the two ends is caused by the line. Package congestion interprets the
+// results.
 //
-// Only the leader sends requests. Followers copy its calibrations and summaries (memory.go), and collectors poll its echoes (poll.go).
+// Package node runs a Prober on each node, but only the leader sends requests. Its scheduler
+// calibrates each link and then probes it within a rate budget. Through package api, followers copy
+// the leader's calibrations and summaries (replication.go), and collectors poll its echoes
+// (poll.go).
 package probes
 
 import (
@@ -17,15 +22,19 @@ import (
 )
 
 const (
-	// tick is how often replies are read and requests sent. Five ticks are just above fastInterval.
+	// tick is the interval at which replies are read and requests are sent. Five ticks are slightly
+	// longer than fastInterval.
 	tick = 52 * time.Millisecond
-	// takeoverWait lets a deposed leader notice that and stop, so that no address is probed by two nodes.
+	// takeoverWait delays the first request to a link. It gives a deposed leader time to stop, so
+	// that two nodes do not probe the same address.
 	takeoverWait = time.Second
-	// refreshEvery is how often the leader reads the inventory, and retries a denied socket.
+	// refreshInterval is the interval at which the leader rereads the inventory and retries a
+	// socket that it could not open.
 	refreshEvery = time.Second
 )
 
-// Token identifies a request. It is random, so that only the receiver of a request can answer it.
+// Token identifies an echo request. It is random, so that a host that did not see the request
+// cannot forge a reply.
 type Token [16]byte
 
 // Reply is a received echo reply.
@@ -33,49 +42,53 @@ type Reply struct {
 	From  netip.Addr
 	Token Token
 	At    time.Time
-	Hops  int // links that it has crossed; 0: From is an address of this machine
+	// Hops is the number of links that the reply has crossed. It is 0 if From is an address of this
+	// machine.
+	Hops int
 }
 
-// Network sends echo requests. No method blocks.
+// Network sends echo requests and receives the replies. Its methods do not block.
 type Network interface {
-	// Open prepares an address family, unless that is done. Its error tells an operator what to do.
+	// Open opens the socket for an address family, unless it is already open. The error message is
+	// meant for the operator.
 	Open(ipv6 bool) error
-	// Send sends an IP packet of size octets.
+	// Send sends an echo request in an IP packet of size bytes.
 	Send(to netip.Addr, size int, token Token) error
-	// Receive returns the replies since the last call.
+	// Receive returns the replies that have arrived since the last call.
 	Receive() []Reply
-	// Close undoes Open.
+	// Close closes all sockets. Open may be called again afterwards.
 	Close()
 }
 
-// Deps is what a Prober needs.
+// Deps holds the dependencies of a Prober.
 type Deps struct {
-	Network Network // nil: probes are not enabled on this node
+	// Network is nil if probes are disabled on this node.
+	Network Network
 	State   func() *policy.State
 	Leads   func() bool
 	Now     func() time.Time
 	Logger  *slog.Logger
 }
 
-// Prober probes the links while its node leads. It is safe for concurrent use.
+// Prober probes customers' links while its node is the leader. It is safe for concurrent use.
 type Prober struct {
 	deps Deps
 
 	mu        sync.Mutex // guards the fields below
-	scheduler *scheduler // nil unless this node leads
-	// What the leader last said, by customer.
+	scheduler *scheduler // nil unless this node is the leader
+	// leaderSummaries holds the latest summaries from the leader, keyed by customer ID.
 	copied    map[string]*pb.ProbeSummary
 	copiedAt  time.Time
 	leaderOff bool
 }
 
-// New returns a Prober that sends nothing until Run.
+// New returns a Prober. It sends no requests until Run is called.
 func New(deps Deps) *Prober { return &Prober{deps: deps} }
 
-// Enabled reports whether this node probes while it leads.
+// Enabled reports whether this node is configured to send probes while it is the leader.
 func (p *Prober) Enabled() bool { return p.deps.Network != nil }
 
-// Run probes until ctx ends.
+// Run probes the links whenever this node is the leader, until ctx is done.
 func (p *Prober) Run(ctx context.Context) error {
 	if !p.Enabled() {
 		<-ctx.Done()
@@ -94,6 +107,8 @@ func (p *Prober) Run(ctx context.Context) error {
 	}
 }
 
+// step runs one tick. It creates the scheduler when the node becomes the leader, and discards it
+// when the node loses leadership.
 func (p *Prober) step() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -110,7 +125,8 @@ func (p *Prober) step() {
 	}
 }
 
-// Want returns the latest echoes of a customer, and has it probed more often for a while. It returns the zero value on a follower.
+// Want returns the latest echoes of a customer, and gives the customer probing priority for
+// priorityDuration. It returns the zero value on a follower or for an unknown customer.
 func (p *Prober) Want(id string) congestion.Probes {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -10,34 +10,43 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Budgets, in rounds a second. A round is one request to each end of a link: 46 kbit on the wire, with the replies.
-// Links at rest and wanted links have separate budgets. Links that name no router share the budgets of one.
+// These budgets are in rounds per second. A round is one request to each end of a link, or 46 kbit
+// on the wire including the replies. Background probing and probing of customers with priority have
+// separate budgets. All links that name no router share one router's budgets.
 const (
 	restRounds   = 100 // 4.6 Mbit/s
 	wantedRounds = 400 // 100 links at full rate
-	routerRounds = 50  // both budgets together ask 100 replies a second of a router's processor
+	// routerRounds is the size of each of a router's two budgets. Together they make the router's
+	// CPU send up to 100 replies per second.
+	routerRounds = 50
 
-	// roundsPerCalibration is the budget for each calibration in progress. It takes four, and leaves one to calibrated links.
+	// roundsPerCalibration is the budget that is reserved for each calibration in progress. The
+	// calibration uses four rounds per second, which leaves one for calibrated links.
 	roundsPerCalibration = 5
-	// restShare of the budget is planned for links at rest. The remainder is for renewals, and to follow up on a bad echo.
+	// backgroundShare is the fraction of the background budget that is planned for routine probing.
+	// The remainder is for recalibrations and for following up on bad echoes.
 	restShare = 0.7
 )
 
 const (
-	// replyTimeout exceeds the queue of an access line.
+	// replyTimeout is the time after which a request counts as lost. It exceeds the queueing delay
+	// of an access line.
 	replyTimeout = time.Second
-	// Loss is not that of a line if, within commonPeriod, it hits most probed customers of a router, and at least commonCustomers.
+	// Loss is not attributed to a line if, within commonLossPeriod, it affects most of a router's
+	// probed customers and at least commonLossMinCustomers of them.
 	commonPeriod    = 3 * time.Second
 	commonCustomers = 3
 )
 
-// budget is the token buckets of a router, or of the whole node.
+// budget holds the token buckets of one router or of the whole node, and counts its calibrations in
+// progress.
 type budget struct {
 	rest, wanted float64
 	calibrating  int
 }
 
-// refill starts a tick. Little is saved up, so that requests do not leave in bursts.
+// refill adds the tokens for the elapsed time at the start of a tick, and resets the calibration
+// count. The buckets are small, so that requests are not sent in bursts.
 func (b *budget) refill(elapsed time.Duration, rest, wanted float64) {
 	b.rest = min(b.rest+rest*elapsed.Seconds(), rest*tick.Seconds()+1)
 	b.wanted = min(b.wanted+wanted*elapsed.Seconds(), wanted*tick.Seconds()+1)
@@ -51,15 +60,18 @@ func (b *budget) bucket(wanted bool) *float64 {
 	return &b.rest
 }
 
-// router is one of our routers.
+// router holds the probing budget and the links of one provider edge router.
 type router struct {
 	budget
-	links        []*link
-	awake        []*link // those that may need work before the next refresh; a tick skips the others
+	links []*link
+	// awake lists the links that may need work before the next refresh. A tick skips all other
+	// links.
+	awake        []*link
 	restInterval time.Duration
 }
 
-// losesEverywhere reports whether requests are lost on many of the router's links at once.
+// hasCommonLoss reports whether most of the router's recently probed customers lose requests at the
+// same time, which suggests a cause other than their lines.
 func (r *router) losesEverywhere(now time.Time) bool {
 	since := now.Add(-commonPeriod)
 	probed := map[*customer]bool{}
@@ -75,20 +87,25 @@ func (r *router) losesEverywhere(now time.Time) bool {
 	return len(losing) >= commonCustomers && 2*len(losing) > len(probed)
 }
 
-// scheduler decides which link is probed when. It lives for one term of leadership.
+// scheduler decides when each link is probed. A new scheduler is created each time the node becomes
+// the leader.
 type scheduler struct {
 	Deps
 	total     budget
 	routers   map[string]*router
 	customers map[string]*customer
-	inherited map[string]*pb.ProbeSummary // from the previous leader
-	denied    map[bool]error              // of the socket; true is IPv6
-	awaited   map[Token]*request
-	due       []*link // reused by each step
+	// inherited holds the previous leader's summaries until the links have been built.
+	inherited map[string]*pb.ProbeSummary
+	// openErrors holds the result of Network.Open for each address family. The key is true for
+	// IPv6.
+	denied  map[bool]error
+	awaited map[Token]*request
+	due     []*link // reused by each step
 
 	state              *policy.State
 	stepped, refreshed time.Time
-	lastAnswered       time.Time // when the latest round with a reply was sent
+	// lastAnswered is the send time of the latest round that another machine has answered.
+	lastAnswered time.Time
 }
 
 func newScheduler(deps Deps, inherited map[string]*pb.ProbeSummary) *scheduler {
@@ -97,8 +114,12 @@ func newScheduler(deps Deps, inherited map[string]*pb.ProbeSummary) *scheduler {
 	return s
 }
 
+// step processes the received replies, and sends a round to each link that is due, as far as the
+// budgets allow.
 func (s *scheduler) step() {
-	now := s.Now() // before reading, so that a stalled process takes no waiting reply for lost
+	// Read the clock before the replies, so that a stalled process does not count an unread reply
+	// as lost.
+	now := s.Now()
 	s.receive()
 	if now.Sub(s.refreshed) >= refreshEvery {
 		s.refresh(now)
@@ -133,8 +154,9 @@ func (s *scheduler) step() {
 	}
 }
 
-// plan lists the links of a router that are due. If there is room, it starts the calibrations of wanted links, and the one that has
-// waited longest, so that retries of silent links hold up no other.
+// queueDueLinks appends the router's links that are due for a round to s.due. If the budget allows,
+// it starts the pending calibrations of customers with priority, and the one other calibration that
+// has waited longest. This order keeps retries of silent links from delaying other links.
 func (s *scheduler) plan(r *router, now time.Time) {
 	var next *link
 	for _, l := range r.awake {
@@ -158,7 +180,8 @@ func (s *scheduler) plan(r *router, now time.Time) {
 	}
 }
 
-// startTrial begins a link's calibration, unless that would starve the calibrated links.
+// startCalibration starts calibrating l, unless that would leave no budget for the calibrated
+// links.
 func (s *scheduler) startTrial(l *link) {
 	if s.total.calibrating < restRounds/roundsPerCalibration && l.router.calibrating < routerRounds/roundsPerCalibration {
 		l.trial = &trial{}
@@ -198,7 +221,8 @@ func (s *scheduler) receive() {
 	}
 }
 
-// resolve ends the rounds that are complete or have timed out, and those before them: a queue keeps the order.
+// finishRounds processes the pending rounds of l that are fully answered or have timed out. It also
+// finishes all earlier rounds: a queue preserves packet order, so their missing replies are lost.
 func (s *scheduler) resolve(l *link, now time.Time) {
 	ended := 0
 	for i, r := range l.pending {

@@ -12,27 +12,32 @@ import (
 )
 
 const (
-	// socketBuffer holds the replies of several ticks. The kernel may grant less.
+	// socketBuffer is the requested socket buffer size in bytes, enough for the replies of several
+	// ticks. The kernel may grant less.
 	socketBuffer = 1 << 20
-	// maxReads bounds the work of one tick under a flood of forged replies.
+	// maxReads limits the packets that are read per socket and tick, which bounds the work during a
+	// flood of forged replies.
 	maxReads = 4096
 )
 
-// sockets has one socket for each family; true is IPv6. The kernel stamps replies on arrival, so they can be read later.
+// sockets implements Network with one socket per address family. The key is true for IPv6. The
+// kernel timestamps replies on arrival, so reading them later does not distort round-trip times.
 type sockets map[bool]*socket
 
 type socket struct {
 	fd        int
 	ipv6, raw bool
 	sequence  uint16
-	// A reply is read only as far as its token.
+	// packet and control are receive buffers. They are small because a reply is needed only up to
+	// its token.
 	packet, control [128]byte
 }
 
-// NewNetwork returns this machine's network. It is not safe for concurrent use.
+// NewNetwork returns a Network that uses ICMP sockets. It is not safe for concurrent use.
 func NewNetwork() Network { return sockets{} }
 
-// Open prefers an unprivileged ICMP socket (icmp(7)). A raw one needs CAP_NET_RAW.
+// Open implements Network. It tries an unprivileged ICMP socket first (see icmp(7)), and falls back
+// to a raw socket, which requires CAP_NET_RAW.
 func (all sockets) Open(ipv6 bool) error {
 	if all[ipv6] != nil {
 		return nil
@@ -62,7 +67,8 @@ func (all sockets) Open(ipv6 bool) error {
 	return nil
 }
 
-// configure asks for the arrival time, TTL and destination of replies. Requests are never fragmented, whatever ICMP errors claim.
+// configure makes the kernel report the arrival time, TTL and destination address of replies. It
+// also disables fragmentation of requests, regardless of any path MTU that ICMP errors report.
 func (s *socket) configure() error {
 	set := func(level, option, value int) error { return unix.SetsockoptInt(s.fd, level, option, value) }
 	err := errors.Join(
@@ -84,7 +90,7 @@ func (s *socket) configure() error {
 	)
 }
 
-// Send is part of Network.
+// Send implements Network.
 func (all sockets) Send(to netip.Addr, size int, token Token) error {
 	s := all[to.Is6()]
 	if s == nil {
@@ -101,14 +107,14 @@ func (all sockets) Send(to netip.Addr, size int, token Token) error {
 	return unix.Sendto(s.fd, message, 0, &unix.SockaddrInet4{Addr: to.As4()})
 }
 
-// Receive is part of Network.
+// Receive implements Network.
 func (all sockets) Receive() []Reply {
 	var out []Reply
 	for _, s := range all {
 		for range maxReads {
 			n, controlLength, _, from, err := unix.Recvmsg(s.fd, s.packet[:], s.control[:], 0)
 			if err != nil {
-				break // nothing waits
+				break // No more packets are queued.
 			}
 			if token, ok := replyToken(s.packet[:n], s.ipv6, s.raw); ok {
 				out = append(out, newReply(token, from, s.control[:controlLength]))
@@ -127,14 +133,16 @@ func newReply(token Token, from unix.Sockaddr, control []byte) Reply {
 		r.From = netip.AddrFrom16(from.Addr)
 	}
 	var to netip.Addr
-	messages, _ := unix.ParseSocketControlMessage(control) // the kernel wrote them
+	// The kernel wrote these messages, so they are well-formed.
+	messages, _ := unix.ParseSocketControlMessage(control)
 	for _, m := range messages {
 		type kind struct{ level, name int32 }
 		switch (kind{m.Header.Level, m.Header.Type}) {
 		case kind{unix.SOL_SOCKET, unix.SCM_TIMESTAMPNS}:
 			stamp := decode[unix.Timespec](m.Data)
 			waited := r.At.Sub(time.Unix(stamp.Unix()))
-			r.At = r.At.Add(-max(waited, 0)) // keeps the monotonic clock
+			// Adjusting r.At instead of replacing it preserves its monotonic clock reading.
+			r.At = r.At.Add(-max(waited, 0))
 		case kind{unix.SOL_IP, unix.IP_TTL}, kind{unix.SOL_IPV6, unix.IPV6_HOPLIMIT}:
 			r.Hops = hopsOf(int(decode[int32](m.Data)))
 		case kind{unix.SOL_IP, unix.IP_PKTINFO}:
@@ -143,21 +151,24 @@ func newReply(token Token, from unix.Sockaddr, control []byte) Reply {
 			to = netip.AddrFrom16(decode[unix.Inet6Pktinfo](m.Data).Addr)
 		}
 	}
-	if to == r.From { // the kernel sends to a local address from that address
+	if to == r.From {
+		// The kernel uses a local destination address as the source too, so this reply came from
+		// this machine.
 		r.Hops = 0
 	}
 	return r
 }
 
 func decode[T any](data []byte) (value T) {
-	_, _ = binary.Decode(data, binary.NativeEndian, &value) // a truncated message leaves the zero value
+	// A truncated message leaves the zero value.
+	_, _ = binary.Decode(data, binary.NativeEndian, &value)
 	return value
 }
 
-// Close is part of Network.
+// Close implements Network.
 func (all sockets) Close() {
 	for _, s := range all {
-		_ = unix.Close(s.fd) // nothing is buffered
+		_ = unix.Close(s.fd) // There is no buffered data that could be lost.
 	}
 	clear(all)
 }

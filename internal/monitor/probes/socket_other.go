@@ -9,7 +9,7 @@ import (
 
 type unsupported struct{}
 
-// NewNetwork returns a network that cannot be opened.
+// NewNetwork returns a Network whose Open method always fails, because probes require Linux.
 func NewNetwork() Network { return unsupported{} }
 
 func (unsupported) Open(bool) error                   { return errors.New("cannot probe: that needs Linux") }

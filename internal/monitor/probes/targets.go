@@ -11,14 +11,16 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// target is the addresses that measure one line.
+// target holds the addresses that are probed to measure one line.
 type target struct {
-	ends  []netip.Addr // one or two
-	named bool         // the customer has named the first as its own
+	ends []netip.Addr // one or two addresses
+	// named is true if the customer document specifies ends[0] as its probe address.
+	named bool
 	pe    string
 }
 
-// targetsOf returns all that may be probed for a customer.
+// targetsOf returns the targets to probe for a customer: its configured probe address if it has
+// one, and otherwise its point-to-point links. It returns nil if the customer has opted out.
 func targetsOf(c *inventory.Customer) []target {
 	if address, named := c.ProbeAddress(); named {
 		own, onLink := c.LinkOf(address)
@@ -40,7 +42,8 @@ func targetsOf(c *inventory.Customer) []target {
 	return out
 }
 
-// refresh follows the inventory and the mitigations, and opens the sockets that the links need.
+// refresh applies changes of the inventory and the mitigations, opens the sockets that the links
+// need, and recomputes which links are awake.
 func (s *scheduler) refresh(now time.Time) {
 	s.refreshed = now
 	if state := s.State(); state != s.state {
@@ -77,7 +80,8 @@ func (s *scheduler) refresh(now time.Time) {
 	}
 }
 
-// obstacle says why a link cannot be probed now; it is empty if it can.
+// pauseReasonFor returns the reason why l cannot be probed now, or an empty string if it can. It
+// opens the socket for the link's address family if necessary.
 func (s *scheduler) obstacle(l *link) string {
 	ipv6 := l.ends[0].Is6()
 	if _, tried := s.denied[ipv6]; !tried {
@@ -92,7 +96,8 @@ func (s *scheduler) obstacle(l *link) string {
 	return ""
 }
 
-// filtered reports whether one of our own mitigations may drop or divert the requests to a named address.
+// isFilteredByMitigation reports whether an active mitigation may drop or divert the requests to
+// the link's configured probe address.
 func filtered(s *policy.State, l *link) bool {
 	to := l.ends[0]
 	if s.Lookup(to).Protected {
@@ -100,7 +105,9 @@ func filtered(s *policy.State, l *link) bool {
 	}
 	icmp := icmpOf(to.Is6())
 	packet := flowspec.Packet{
-		Src: to, // the node's address is not known, and is no attacker's either
+		// The node's address is unknown. Like it, the probe address is not an attacker's, so it
+		// serves as a substitute.
+		Src: to,
 		Dst: to, Protocol: icmp.protocol, HasPorts: true, ICMPType: icmp.request,
 		Length: uint32(l.pace().size()), Fragment: flowspec.FragmentBits(to.Is4(), false, 0),
 	}
@@ -122,7 +129,8 @@ func (s *scheduler) inventoryChanged() bool {
 	return len(s.customers) != s.state.CustomerCount()
 }
 
-// rebuild reads the inventory. A link whose addresses are unchanged keeps its calibration and echoes.
+// rebuildLinks rebuilds the customers, routers and links from the inventory. A link whose addresses
+// are unchanged keeps its calibration and echoes.
 func (s *scheduler) rebuild(now time.Time) {
 	before := s.customers
 	s.customers = map[string]*customer{}
@@ -156,6 +164,9 @@ func (s *scheduler) rebuild(now time.Time) {
 	}
 }
 
+// findOrCreateLink returns the customer's existing link for t, and registers its pending requests
+// again. If there is none, it creates a link that inherits the previous leader's calibration where
+// possible.
 func (s *scheduler) linkFor(c *customer, t target, now time.Time) *link {
 	for _, l := range c.links {
 		if l.named != t.named || !slices.Equal(l.ends, t.ends) {

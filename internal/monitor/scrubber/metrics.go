@@ -8,13 +8,14 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// Collector has the metrics of each scrubber. Make one with NewCollector.
+// Collector exports the state, load and capacity of each scrubber to Prometheus. Create it with
+// NewCollector.
 type Collector struct {
 	current                            func() *policy.State
 	state, load, capacity, mitigations *prometheus.Desc
 }
 
-// NewCollector makes a Collector for the current State.
+// NewCollector returns a Collector that calls current on each scrape to get the replicated state.
 func NewCollector(current func() *policy.State) *Collector {
 	desc := func(name, help string, labels ...string) *prometheus.Desc {
 		return prometheus.NewDesc("tidegate_scrubber_"+name, help, append([]string{"scrubber"}, labels...), nil)
@@ -28,14 +29,14 @@ func NewCollector(current func() *policy.State) *Collector {
 	}
 }
 
-// Describe is part of prometheus.Collector.
+// Describe implements prometheus.Collector.
 func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{c.state, c.load, c.capacity, c.mitigations} {
 		ch <- d
 	}
 }
 
-// Collect is part of prometheus.Collector.
+// Collect implements prometheus.Collector.
 func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 	st := c.current()
 	for d := range st.Scrubbers() {

@@ -13,7 +13,8 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// Probe runs one health check on a new connection. It uses no proxy, follows no redirect and reads no body.
+// Probe runs one health check on a new connection. It uses no proxy, follows no redirect and reads
+// no body.
 func Probe(ctx context.Context, check inventory.HealthCheck) error {
 	scheme, at, err := check.Endpoint()
 	if err != nil {
@@ -24,7 +25,7 @@ func Probe(ctx context.Context, check inventory.HealthCheck) error {
 		if err != nil {
 			return brief(err)
 		}
-		_ = conn.Close() // the handshake was the check
+		_ = conn.Close() // The completed TCP handshake is the whole check.
 		return nil
 	}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, check.URL, http.NoBody)
@@ -32,20 +33,21 @@ func Probe(ctx context.Context, check inventory.HealthCheck) error {
 		return brief(err)
 	}
 	transport := &http.Transport{DisableKeepAlives: true, MaxResponseHeaderBytes: 64 << 10}
-	defer transport.CloseIdleConnections() // ends a stalled TLS handshake, which outlives ctx
+	// This ends a stalled TLS handshake, which would outlive ctx.
+	defer transport.CloseIdleConnections()
 	resp, err := transport.RoundTrip(req)
 	if err != nil {
 		return brief(err)
 	}
-	_ = resp.Body.Close() // unread
+	_ = resp.Body.Close() // The body is not needed.
 	if resp.StatusCode/100 != 2 {
 		return fmt.Errorf("HTTP status %d", resp.StatusCode)
 	}
 	return nil
 }
 
-// brief reduces an error to its cause. The text is replicated and shown in mitigations, so it has no address and nothing that the
-// server wrote.
+// sanitizeError reduces err to a short description of its cause. The text is replicated and shown
+// in mitigations, so it must contain neither addresses nor data from the server.
 func brief(err error) error {
 	var errno syscall.Errno
 	var netErr net.Error

@@ -12,8 +12,10 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// rates returns the reported attack rate behind each diversion. An attack counts once, however many report it.
-// Without a report a rate is 0 if the book is complete, and else left out.
+// diversionRates returns the reported attack rate of each diversion. An attack counts once, even if
+// several detectors report it. An active diversion without reports has the rate 0 if complete is
+// true, meaning that the store has had time to receive all current attacks. Otherwise it is
+// omitted.
 func rates(st *policy.State, book *incident.Store, complete bool, now time.Time) []policy.DiversionRate {
 	all := slices.Collect(st.Diversions())
 	if len(all) == 0 {
@@ -39,7 +41,8 @@ func rates(st *policy.State, book *incident.Store, complete bool, now time.Time)
 	return out
 }
 
-// carriers returns the one diverted mitigation that takes an attack to a scrubber, or else all in standby that would.
+// divertingMitigations returns the one mitigation among candidates that diverts attack a to a
+// scrubber. If there is none, it returns all standby mitigations that would divert the attack.
 func carriers(st *policy.State, a *incident.SignalRecord, of []*policy.Mitigation) []*policy.Mitigation {
 	if len(of) == 0 {
 		return nil
@@ -48,7 +51,7 @@ func carriers(st *policy.State, a *incident.SignalRecord, of []*policy.Mitigatio
 	own, ok := st.Mitigation(known.Mitigation)
 	discarded := ok && own.Announced() && own.Action.Kind == attack.Discard
 	if discarded && own.Diversion.Scrubber == "" {
-		return nil // a discard wins over a scrubber
+		return nil // A discard rule takes precedence over a diversion.
 	}
 	if slices.Contains(of, own) && own.Diversion.Standby.Code == "" {
 		return []*policy.Mitigation{own}

@@ -1,5 +1,8 @@
-// Package scrubber probes the health of scrubbers and sums up the attacks that are diverted to them, while this node leads. It reports
-// both to the controller; package policy decides what follows.
+// Package scrubber runs the health checks of scrubbers and sums the rates of the attacks that are
+// diverted to them.
+//
+// Package node runs a Watcher, which reports both to the controller while the node is the leader.
+// Package policy decides how to react. Collector exports the resulting state as metrics.
 package scrubber
 
 import (
@@ -16,28 +19,31 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// tick is how often due checks are started and results reported.
+// tick is the interval at which due checks are started and results are reported.
 const tick = 250 * time.Millisecond
 
-// Cluster is what a Watcher reads and reports to; *controller.Controller is one.
+// Cluster provides the replicated state to a Watcher and receives its reports. It is implemented by
+// *controller.Controller.
 type Cluster interface {
 	State() *policy.State
 	Leader() (m controller.Member, self, known bool)
 	ReportScrubbers([]policy.ScrubberCheck, []policy.DiversionRate)
 }
 
-// Deps is what a Watcher works with.
+// Deps holds the dependencies of a Watcher.
 type Deps struct {
 	Cluster Cluster
 	Traffic *incident.Store
-	Probe   func(context.Context, inventory.HealthCheck) error // Probe, except in tests
-	Logger  *slog.Logger
+	// Probe runs one health check. Outside tests it is this package's Probe function.
+	Probe  func(context.Context, inventory.HealthCheck) error
+	Logger *slog.Logger
 }
 
-// Watcher runs the health checks. Make one with NewWatcher.
+// Watcher runs the scrubbers' health checks and reports the results to the cluster. Create it with
+// NewWatcher.
 type Watcher struct {
 	deps    Deps
-	ledFrom time.Time // zero while this node does not lead
+	ledFrom time.Time // zero unless this node is the leader
 	ratedAt time.Time
 	rates   []policy.DiversionRate
 
@@ -45,17 +51,18 @@ type Watcher struct {
 	targets map[string]*target
 }
 
-// target is the state of one health check.
+// checkState holds the state of one scrubber's health check.
 type target struct {
 	check   policy.ScrubberCheck
 	started time.Time
 	running bool
 }
 
-// NewWatcher makes an inert Watcher.
+// NewWatcher returns a Watcher. It does nothing until Run is called.
 func NewWatcher(deps Deps) *Watcher { return &Watcher{deps: deps, targets: map[string]*target{}} }
 
-// Run probes until ctx is done. A check that hangs delays no other.
+// Run runs the health checks until ctx is done. Each check has its own goroutine, so a hanging
+// check does not delay the others.
 func (w *Watcher) Run(ctx context.Context) error {
 	var probes sync.WaitGroup
 	defer probes.Wait()
@@ -71,6 +78,8 @@ func (w *Watcher) Run(ctx context.Context) error {
 	}
 }
 
+// poll starts the health checks that are due, and reports the latest results and diversion rates.
+// On a follower it only resets the state.
 func (w *Watcher) look(ctx context.Context, probes *sync.WaitGroup, now time.Time) {
 	st := w.deps.Cluster.State()
 	w.mu.Lock()
@@ -108,6 +117,8 @@ func (w *Watcher) look(ctx context.Context, probes *sync.WaitGroup, now time.Tim
 	w.deps.Cluster.ReportScrubbers(checks, w.rates)
 }
 
+// runCheck runs one health check and records the result in t, which counts consecutive successes or
+// failures.
 func (w *Watcher) probe(ctx context.Context, t *target, check inventory.HealthCheck) {
 	limited, cancel := context.WithTimeout(ctx, check.Every())
 	defer cancel()

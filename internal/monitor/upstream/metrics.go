@@ -7,13 +7,14 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Collector has the metrics of each upstream. Make one with NewCollector.
+// Collector exports the load, capacity and route count of each upstream to Prometheus. Create it
+// with NewCollector.
 type Collector struct {
 	cluster                Cluster
 	load, capacity, routes *prometheus.Desc
 }
 
-// NewCollector makes a Collector.
+// NewCollector returns a Collector that reads its values from c.
 func NewCollector(c Cluster) *Collector {
 	desc := func(name, help string) *prometheus.Desc {
 		return prometheus.NewDesc("tidegate_upstream_"+name, help, []string{"upstream"}, nil)
@@ -26,14 +27,14 @@ func NewCollector(c Cluster) *Collector {
 	}
 }
 
-// Describe is part of prometheus.Collector.
+// Describe implements prometheus.Collector.
 func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{c.load, c.capacity, c.routes} {
 		ch <- d
 	}
 }
 
-// Collect is part of prometheus.Collector.
+// Collect implements prometheus.Collector.
 func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 	st := c.cluster.State()
 	all := slices.Collect(st.Upstreams())
@@ -46,7 +47,7 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 		tell := func(d *prometheus.Desc, v float64) {
 			ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, u.Name)
 		}
-		if u.Capacity > 0 { // else whatever arrives would be more than 90 % of it
+		if u.Capacity > 0 { // Omit an unknown capacity, because any load would exceed 90 % of zero.
 			tell(c.capacity, 8*float64(u.Capacity))
 		}
 		tell(c.routes, float64(len(asked[u.Name])))

@@ -12,10 +12,11 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// askEvery is the time between two questions to a router.
+// routerPollInterval is the time between two polls of the routers' interface counters.
 const askEvery = time.Second
 
-// askRouters reports what the last answers of the routers say, and asks for the next.
+// pollRouters reports each upstream's load from the latest SNMP readings, and starts the next poll.
+// On a follower it stops the polling.
 func (w *Watcher) askRouters(ctx context.Context, now time.Time) {
 	if _, leads, _ := w.deps.Cluster.Leader(); !leads {
 		w.deps.Routers.Ask(ctx, nil)
@@ -34,7 +35,8 @@ func (w *Watcher) askRouters(ctx context.Context, now time.Time) {
 		switch {
 		case Absurd(u, load.Rate):
 			problems[u.Name] = fmt.Sprintf("by the counters of its routers %s arrive, more than twice the capacity of %s; correct the capacity, or the interfaces", load.Rate, u.Capacity)
-		case why == "" || st.Fills(load): // what is not known is only more
+		case why == "" || st.Fills(load):
+			// An incomplete sum is a lower bound, so it is still usable if it fills the links.
 			w.deps.Cluster.ReportLoad(load)
 		default:
 			problems[u.Name] = why
@@ -44,7 +46,8 @@ func (w *Watcher) askRouters(ctx context.Context, now time.Time) {
 	w.deps.Routers.Ask(ctx, all)
 }
 
-// arrives adds up what arrives from an upstream by its ports. Why says what of it is not known; empty: nothing.
+// sumInterfaceLoads returns the total inbound rate on the interfaces that connect to u, and the
+// ports to poll. If the sum lacks an interface, incomplete holds the reason.
 func (w *Watcher) arrives(u *inventory.Upstream, addresses map[string]netip.Addr, now time.Time) (sum policy.LinkLoad, ports []snmp.Port, why string) {
 	sum = policy.LinkLoad{Upstream: u.Name, At: now, Source: FromRouters}
 	agents := make(map[string]netip.AddrPort)
@@ -54,7 +57,7 @@ func (w *Watcher) arrives(u *inventory.Upstream, addresses map[string]netip.Addr
 		}
 	}
 	begin := now
-	var counted []snmp.Port // as the routers name them
+	var counted []snmp.Port // Ports are deduplicated by the interface name that the router reports.
 	for _, r := range u.Routers {
 		if r.Interface == "" {
 			why = "the document names no interface of " + r.Router
@@ -68,7 +71,7 @@ func (w *Watcher) arrives(u *inventory.Upstream, addresses map[string]netip.Addr
 			continue
 		}
 		link := snmp.Port{Agent: p.Agent, Interface: one.Name}
-		if slices.Contains(counted, link) { // two sessions with the provider over one link
+		if slices.Contains(counted, link) { // Two BGP sessions with the provider share this link.
 			continue
 		}
 		counted = append(counted, link)

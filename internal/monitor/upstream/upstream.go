@@ -1,5 +1,10 @@
-// Package upstream knows how full the links to providers are, and what the providers are asked to discard. The leader hears how much arrives
-// from detectors and scripts (package api), and from the routers and the store of flows, which the Watcher here asks. Nothing of it is in the log.
+// Package upstream measures the load on the transit links to upstream providers, and lists the
+// prefixes whose traffic the providers are asked to discard.
+//
+// The leader receives load reports from detectors and scripts through package api, and from a
+// Watcher, which package node runs to poll the routers and the flow store. The reports are not
+// stored in the raft log. Packages api and notify, and the metrics Collector, read the results
+// through LoadOf and RequestedRoutes.
 package upstream
 
 import (
@@ -15,10 +20,12 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// absurd is how many times the capacity nobody is believed: the unit is wrong, or the document is old.
+// maxPlausibleLoadFactor is the multiple of an upstream's capacity above which a reported load is
+// rejected. Such a load means that the unit is wrong or that the configured capacity is outdated.
 const absurd = 2
 
-// Cluster is what the leader knows; *controller.Controller is one.
+// Cluster provides the replicated state and stores load reports on the leader. It is implemented by
+// *controller.Controller.
 type Cluster interface {
 	State() *policy.State
 	Leader() (m controller.Member, self, known bool)
@@ -26,13 +33,15 @@ type Cluster interface {
 	Loads() []policy.LinkLoad
 }
 
-// Absurd reports whether more is said to arrive than the links can carry.
+// IsImplausible reports whether rate exceeds twice the configured capacity of u. It returns false
+// if no capacity is configured.
 func Absurd(u *inventory.Upstream, rate flowspec.BytesPerSecond) bool {
 	return u.Capacity > 0 && rate > absurd*u.Capacity
 }
 
-// LoadOf returns what arrives from an upstream, as somebody said it lately; false: it is not known. Of several who measure the greatest load
-// counts: each may miss a part.
+// LoadOf returns the inbound load of u from the recent reports in loads, and false if there is
+// none. Fresh reports take precedence over older ones. Among equally fresh reports it picks the
+// highest, because each source may miss part of the traffic.
 func LoadOf(u *inventory.Upstream, loads []policy.LinkLoad, now time.Time) (load policy.LinkLoad, known bool) {
 	isFresh := func(l policy.LinkLoad) bool { return now.Sub(l.At) <= policy.LoadFreshness }
 	for _, l := range loads {
@@ -48,21 +57,23 @@ func LoadOf(u *inventory.Upstream, loads []policy.LinkLoad, now time.Time) (load
 	return load, known
 }
 
-// Route is an address whose traffic an upstream is asked to discard.
+// Route describes a prefix whose traffic an upstream is asked to discard.
 type Route struct {
-	Prefix  netip.Prefix
-	Classes []string             // of packets, sorted; empty: everything
-	For     []*policy.Mitigation // that ask for it
+	Prefix netip.Prefix
+	// Classes lists the packet classes to discard, sorted. It is empty if all traffic is discarded.
+	Classes []string
+	// For lists the mitigations that request the route.
+	For []*policy.Mitigation
 }
 
-// Asked returns what the upstreams are asked to discard, by their names.
+// RequestedRoutes returns the routes that ask upstreams to discard traffic, keyed by upstream name.
 func Asked(st *policy.State) map[string][]Route {
 	out := make(map[string][]Route)
 	for _, first := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
 		for k, r := range st.RoutesAfter(wanted.UpstreamKey(netip.PrefixFrom(first, 0))) {
 			p, kind := wanted.UnicastPrefix(k)
 			if kind != wanted.Upstream || p.Addr().Is4() != first.Is4() {
-				break // those routes follow each other
+				break // The upstream routes of one address family are contiguous in key order.
 			}
 			for name, one := range askedBy(st, r) {
 				one.Prefix = p
@@ -73,7 +84,8 @@ func Asked(st *policy.State) map[string][]Route {
 	return out
 }
 
-// askedBy returns what the owners of a route ask for, by upstream.
+// routesByUpstream returns the discard requests of the mitigations that own r, keyed by upstream
+// name. It leaves Route.Prefix unset.
 func askedBy(st *policy.State, r *policy.RouteState) map[string]*Route {
 	out := make(map[string]*Route)
 	for _, id := range r.Owners {
@@ -82,7 +94,7 @@ func askedBy(st *policy.State, r *policy.RouteState) map[string]*Route {
 			continue
 		}
 		for _, service := range m.Action.Upstream() {
-			name, class, _ := strings.Cut(service, "/") // no class: everything
+			name, class, _ := strings.Cut(service, "/") // An empty class means all traffic.
 			one := out[name]
 			if one == nil {
 				one = &Route{}
@@ -104,7 +116,8 @@ func askedBy(st *policy.State, r *policy.RouteState) map[string]*Route {
 	return out
 }
 
-// Until is when the route is lifted or ends, if nothing else happens: once the last of the mitigations does not ask for it any more.
+// Until returns the time at which the last of the route's mitigations is scheduled to stop
+// requesting it, because the mitigation expires or its hold period ends.
 func (r *Route) Until() time.Time {
 	var last time.Time
 	for _, m := range r.For {

@@ -18,54 +18,60 @@ import (
 )
 
 const (
-	// lookEvery is the time between two looks at whether a minute is over. The store is asked once about each.
+	// flowPollInterval is the interval at which the Watcher checks whether another minute has
+	// ended. The flow store is queried once per minute.
 	lookEvery = 5 * time.Second
-	// settled is how long after its end a minute is asked about: flows are on their way for some seconds.
+	// flowSettleDelay is how long the Watcher waits after the end of a minute before it queries
+	// that minute, because flow records arrive some seconds late.
 	settled = 10 * time.Second
-	// answerTime bounds a question: later the answer says nothing of now.
+	// flowQueryTimeout limits a query to the flow store. A later result would no longer describe
+	// the current load.
 	answerTime = 20 * time.Second
-	// onWire is what Ethernet adds to each packet: header, checksum, preamble and gap. Flows count the packet alone, and a flood of small
-	// ones fills a link at little more than half of its capacity.
+	// ethernetOverhead is the number of bytes that Ethernet adds to each packet for the header,
+	// checksum, preamble and interframe gap. Flow records do not count them, so a flood of small
+	// packets would otherwise fill a link at little more than half of its capacity.
 	onWire = 38
 )
 
-// The sources of the loads that a Watcher reports.
+// These are the sources of the loads that a Watcher reports.
 const (
 	FromRouters = "router"
 	FromFlows   = "flows"
 )
 
-// Routers are asked for the counters of their interfaces; *snmp.Meter asks them.
+// Routers polls the interface counters of routers. It is implemented by *snmp.Meter.
 type Routers interface {
 	Ask(ctx context.Context, ports []snmp.Port)
 	Load(p snmp.Port, now time.Time) (l snmp.Load, why string)
 	Close()
 }
 
-// Deps is what a Watcher works with.
+// Deps holds the dependencies of a Watcher.
 type Deps struct {
 	Cluster Cluster
-	Routers Routers    // nil: they are not asked
-	Store   flow.Store // nil: none
+	Routers Routers    // nil if routers are not polled
+	Store   flow.Store // nil if there is no flow store
 	Logger  *slog.Logger
 }
 
-// Watcher asks the routers and the store of flows how much arrives from the upstreams, while this node leads. Make one with NewWatcher.
+// Watcher polls the routers and the flow store for the inbound load of each upstream while this
+// node is the leader. Create it with NewWatcher.
 type Watcher struct {
 	deps  Deps
-	asked time.Time // the end of the minute that the store was asked about last
-	fails bool      // the store did not answer then
+	asked time.Time // lastQueriedMinute is the end of the minute that the last flow query covered.
+	fails bool      // true if the last flow query failed
 
 	mu       sync.Mutex                   // guards problems
-	problems map[string]map[string]string // by source and upstream
+	problems map[string]map[string]string // keyed by source, then by upstream
 }
 
-// NewWatcher makes an inert Watcher.
+// NewWatcher returns a Watcher. It does nothing until Run is called.
 func NewWatcher(deps Deps) *Watcher {
 	return &Watcher{deps: deps, problems: make(map[string]map[string]string)}
 }
 
-// Problem says why neither the routers nor the store of flows tell how full the links to an upstream are. Empty: one does, or none is asked.
+// Problem returns the reasons why the routers or the flow store could not provide the load of the
+// named upstream. It returns an empty string if neither source has a problem.
 func (w *Watcher) Problem(name string) string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -84,7 +90,7 @@ func (w *Watcher) note(source string, problems map[string]string) {
 	w.problems[source] = problems
 }
 
-// Run asks until ctx is done.
+// Run polls the routers and the flow store until ctx is done.
 func (w *Watcher) Run(ctx context.Context) error {
 	var asking sync.WaitGroup
 	if w.deps.Routers != nil {
@@ -114,14 +120,17 @@ func repeat(ctx context.Context, every time.Duration, do func(context.Context, t
 	}
 }
 
-// known returns the upstreams of which it is known where all traffic enters.
+// upstreamsWithInterfaces returns the upstreams that list at least one router and name an ingress
+// interface for each of their routers.
 func known(st *policy.State) []*inventory.Upstream {
 	return slices.DeleteFunc(slices.Collect(st.Upstreams()), func(u *inventory.Upstream) bool {
 		return len(u.Routers) == 0 || slices.ContainsFunc(u.Routers, func(r inventory.UpstreamRouter) bool { return r.Interface == "" })
 	})
 }
 
-// look asks about the last whole minute, which stores of each kind can answer: our collector counts by the minute, and nfcapd writes files.
+// pollFlowStore reports each upstream's load during the last complete minute. Every kind of store
+// can answer for a whole minute: the built-in collector aggregates by minute, and nfcapd writes
+// files.
 func (w *Watcher) look(ctx context.Context, now time.Time) {
 	to := now.Add(-settled).Truncate(time.Minute)
 	if _, leads, _ := w.deps.Cluster.Leader(); !leads || !to.After(w.asked) {
@@ -158,20 +167,24 @@ func (w *Watcher) look(ctx context.Context, now time.Time) {
 	}
 }
 
-// entered is what the store says of a minute.
+// ingressTraffic holds the traffic that entered through each interface during one minute, according
+// to the flow store.
 type entered struct {
-	by    map[flow.Place]volume
-	over  time.Duration // of which it is the average
-	least string        // why more may have arrived than it says; empty: it knows all
+	by   map[flow.Place]volume
+	over time.Duration // period over which the data is averaged
+	// incompleteReason explains why the real traffic may be higher. It is empty if the data is
+	// complete.
+	least string
 }
 
-// volume is what entered at an interface, in bytes on the wire.
+// volume holds the traffic that entered through one interface, in bytes on the wire.
 type volume struct {
 	bytes   uint64
-	unrated bool // the router does not tell its sampling rate
+	unrated bool // samplingRateUnknown is true if the router does not export its sampling rate.
 }
 
-// arrived asks what entered in the minute that ended then.
+// queryIngress queries the flow store for the traffic per ingress interface in the minute that ends
+// at to.
 func (w *Watcher) arrived(ctx context.Context, st *policy.State, to time.Time) (*entered, error) {
 	ctx, cancel := context.WithTimeout(ctx, answerTime)
 	defer cancel()
@@ -185,7 +198,7 @@ func (w *Watcher) arrived(ctx context.Context, st *policy.State, to time.Time) (
 	if len(a.Unknown) > 0 {
 		return nil, errors.New("the flow store does not know by which interface of which router each packet came")
 	}
-	names := make(map[string]string) // of routers, by address
+	names := make(map[string]string) // This maps router addresses to router names.
 	for r := range st.Routers() {
 		names[r.Address.String()] = r.Name
 	}
@@ -207,11 +220,13 @@ func (w *Watcher) arrived(ctx context.Context, st *policy.State, to time.Time) (
 	return out, nil
 }
 
-// from returns what arrived from an upstream. What may have been more is told only if it fills the links all the same; else why says what is
-// not known.
+// upstreamRate returns the inbound rate from u, and a non-empty problem if the rate is incomplete
+// or implausible. An incomplete rate is a lower bound, so it is returned without a problem if it
+// already fills the links.
 func (e *entered) from(st *policy.State, u *inventory.Upstream) (rate flowspec.BytesPerSecond, why string) {
 	why = e.least
-	counted := make(map[flow.Place]bool) // a router may have two sessions with the provider over one link
+	// A router may have two BGP sessions with the provider over one link, which must count once.
+	counted := make(map[flow.Place]bool)
 	for _, r := range u.Routers {
 		places := placesOf(r)
 		i := slices.IndexFunc(places, func(at flow.Place) bool { return e.by[at] != volume{} })
@@ -238,8 +253,10 @@ func (e *entered) from(st *policy.State, u *inventory.Upstream) (rate flowspec.B
 	return rate, why
 }
 
-// placesOf are where the traffic of an upstream enters, as the store of flows may name it. The router has a document for each kind of session,
-// such as edge1 and edge1-transit. If the store has another name for it, that stands before the interface: "core7 ae20".
+// candidateInterfaces returns the names under which the flow store may record the ingress interface
+// of r. A router has one document per kind of session, such as edge1 and edge1-transit, so the name
+// without its suffix is tried too. If the store uses a different router name, the document puts
+// that name before the interface, as in "core7 ae20".
 func placesOf(r inventory.UpstreamRouter) []flow.Place {
 	if router, iface, named := strings.Cut(r.Interface, " "); named {
 		return []flow.Place{flow.PlaceOf(router, iface)}
