@@ -93,9 +93,9 @@ func (i Identity) String() string {
 	s := string(i.Role) + "/" + i.Name
 	switch {
 	case i.Token != "":
-		s += ";" + byToken + "=" + i.Token
+		s += ";" + tokenParam + "=" + i.Token
 	case i.Account != "":
-		s += ";" + byAccount + "=" + i.Account
+		s += ";" + accountParam + "=" + i.Account
 	}
 	return s
 }
@@ -103,8 +103,8 @@ func (i Identity) String() string {
 // These parameter names appear in the string form of an identity that was not authenticated by a
 // certificate.
 const (
-	byToken   = "token"
-	byAccount = "account"
+	tokenParam   = "token"
+	accountParam = "account"
 )
 
 // URI returns the URI that represents the identity in a certificate of the given cluster.
@@ -119,21 +119,21 @@ var ErrIdentity = errors.New("no usable identity")
 // ParseIdentity parses the format of Identity.String, such as "role/name" or
 // "customer/CUSTOMER/name". Forwarded calls carry this format in their metadata.
 func ParseIdentity(s string) (Identity, error) {
-	who, proof, proven := strings.Cut(s, ";")
+	principal, proof, proven := strings.Cut(s, ";")
 	kind, by, _ := strings.Cut(proof, "=")
-	role, name, ok := strings.Cut(who, "/")
+	role, name, ok := strings.Cut(principal, "/")
 	if !ok {
 		return Identity{}, fmt.Errorf("cannot read identity %q: %w: want role/name", spelling.Short(s), ErrIdentity)
 	}
 	id := Identity{Role: Role(role), Name: name}
 	switch {
 	case !proven:
-	case kind == byToken:
+	case kind == tokenParam:
 		id.Token = by
-	case kind == byAccount:
+	case kind == accountParam:
 		id.Account = by
 	default:
-		return Identity{}, fmt.Errorf("cannot read identity %q: %w: %q is neither %s nor %s", spelling.Short(s), ErrIdentity, spelling.Short(kind), byToken, byAccount)
+		return Identity{}, fmt.Errorf("cannot read identity %q: %w: %q is neither %s nor %s", spelling.Short(s), ErrIdentity, spelling.Short(kind), tokenParam, accountParam)
 	}
 	if err := CheckName(by); proven && err != nil {
 		return Identity{}, fmt.Errorf("cannot read identity %q: %w: %s: %w", spelling.Short(s), ErrIdentity, kind, err)
@@ -180,7 +180,7 @@ func CheckName(s string) error {
 // belong to the given cluster. It does not verify the certificate, so the TLS handshake must
 // already have done that.
 func FromCertificate(cert *x509.Certificate, cluster string) (Identity, error) {
-	id, in, err := readCertificate(cert)
+	id, in, err := certificateIdentity(cert)
 	if err != nil {
 		return Identity{}, err
 	}
@@ -191,7 +191,7 @@ func FromCertificate(cert *x509.Certificate, cluster string) (Identity, error) {
 }
 
 // certificateIdentity returns the identity and the cluster name from the tidegate URI in cert.
-func readCertificate(cert *x509.Certificate) (Identity, string, error) {
+func certificateIdentity(cert *x509.Certificate) (Identity, string, error) {
 	if cert == nil {
 		return Identity{}, "", fmt.Errorf("cannot use certificate: %w: there is none", ErrIdentity)
 	}

@@ -14,16 +14,16 @@ import (
 // Renewing returns gRPC client credentials that call config for each new connection, so that
 // renewed certificates take effect.
 func Renewing(config func() *tls.Config) credentials.TransportCredentials {
-	return &renewing{TransportCredentials: credentials.NewTLS(config()), config: config}
+	return &renewingCredentials{TransportCredentials: credentials.NewTLS(config()), config: config}
 }
 
-type renewing struct {
+type renewingCredentials struct {
 	credentials.TransportCredentials
 	config func() *tls.Config
 }
 
 // ClientHandshake implements credentials.TransportCredentials.
-func (r *renewing) ClientHandshake(ctx context.Context, authority string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+func (r *renewingCredentials) ClientHandshake(ctx context.Context, authority string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	conn, info, err := credentials.NewTLS(r.config()).ClientHandshake(ctx, authority, raw)
 	if err != nil {
 		return nil, nil, err
@@ -32,7 +32,7 @@ func (r *renewing) ClientHandshake(ctx context.Context, authority string, raw ne
 }
 
 // Clone implements credentials.TransportCredentials.
-func (r *renewing) Clone() credentials.TransportCredentials { return Renewing(r.config) }
+func (r *renewingCredentials) Clone() credentials.TransportCredentials { return Renewing(r.config) }
 
 // alertConn reports the server's TLS alert instead of the connection reset that follows it. In TLS
 // 1.3 the client finishes its handshake before the server verifies the client certificate, so the

@@ -50,7 +50,7 @@ type Authenticator struct {
 // PermissionDenied if the role may not call the method, or if the call is not validly forwarded by
 // a member.
 func (a *Authenticator) Authorize(ctx context.Context, fullMethod string) (Caller, error) {
-	id, perSecond, err := a.peer(ctx)
+	id, perSecond, err := a.authenticatePeer(ctx)
 	// A removed node may still call WantedRoutes, and nothing else. That is how its BGP speaker
 	// learns that it must withdraw all routes.
 	needsMembership := id.Role == Member && fullMethod != pb.MemberService_WantedRoutes_FullMethodName
@@ -61,20 +61,20 @@ func (a *Authenticator) Authorize(ctx context.Context, fullMethod string) (Calle
 	if err != nil {
 		return Caller{}, status.Error(codes.Unauthenticated, err.Error())
 	}
-	caller, err := effective(ctx, id)
+	caller, err := effectiveCaller(ctx, id)
 	if err != nil {
 		return Caller{Identity: id}, err
 	}
-	if a.revoked(ctx, caller) {
+	if a.isRevoked(ctx, caller) {
 		return caller, status.Errorf(codes.Unauthenticated, "%s: %s; ask an admin for a new one", caller.Identity, ErrRevoked)
 	}
 	if caller.PerSecond = perSecond; caller.Via != "" && caller.Token != "" {
-		if caller.PerSecond, err = a.stillGood(caller.Identity); err != nil {
+		if caller.PerSecond, err = a.revalidateToken(caller.Identity); err != nil {
 			return Caller{Identity: id}, status.Error(codes.Unauthenticated, err.Error())
 		}
 	}
 	if !a.Rights.Allows(fullMethod, caller.Role) {
-		return caller, status.Error(codes.PermissionDenied, denied(caller, fullMethod, a.Rights.Holders(fullMethod)))
+		return caller, status.Error(codes.PermissionDenied, deniedMessage(caller, fullMethod, a.Rights.Holders(fullMethod)))
 	}
 	return caller, nil
 }
@@ -82,7 +82,7 @@ func (a *Authenticator) Authorize(ctx context.Context, fullMethod string) (Calle
 // authenticatePeer returns the identity of the direct peer of a call. The identity comes from a
 // Vouched value, from the connection's verified certificate, or from a bearer token. For a token it
 // also returns the rate limit in calls per second.
-func (a *Authenticator) peer(ctx context.Context) (Identity, int, error) {
+func (a *Authenticator) authenticatePeer(ctx context.Context) (Identity, int, error) {
 	p, ok := peer.FromContext(ctx)
 	if !ok {
 		return Identity{}, 0, fmt.Errorf("cannot tell who is calling: %w: no connection", ErrIdentity)
@@ -91,7 +91,7 @@ func (a *Authenticator) peer(ctx context.Context) (Identity, int, error) {
 		if v.id.Token == "" {
 			return v.id, 0, nil
 		}
-		perSecond, err := a.stillGood(v.id)
+		perSecond, err := a.revalidateToken(v.id)
 		return v.id, perSecond, err
 	}
 	on, ok := p.AuthInfo.(Connection)
@@ -107,9 +107,9 @@ func (a *Authenticator) peer(ctx context.Context) (Identity, int, error) {
 		if !info.State.HandshakeComplete {
 			return Identity{}, 0, fmt.Errorf("cannot tell who is calling: %w: the connection is not TLS", ErrIdentity)
 		}
-		id, perSecond, err := a.byToken(ctx)
+		id, perSecond, err := a.authenticateToken(ctx)
 		if err == nil {
-			Known(on.Conn, func() string { return a.stillKnown(id) })
+			Known(on.Conn, func() string { return a.identityIfValid(id) })
 		}
 		return id, perSecond, err
 	}
@@ -131,16 +131,16 @@ func CertificateEnds(ctx context.Context) (time.Time, bool) {
 	}
 	switch info := p.AuthInfo.(type) {
 	case Connection:
-		return endOf(info.State.VerifiedChains), true
+		return chainsExpiry(info.State.VerifiedChains), true
 	case credentials.TLSInfo:
-		return endOf(info.State.VerifiedChains), true
+		return chainsExpiry(info.State.VerifiedChains), true
 	}
 	return time.Time{}, false
 }
 
 // effectiveCaller returns the Caller for a call from the peer id. If a member forwarded the call,
 // the result holds the original caller's identity.
-func effective(ctx context.Context, id Identity) (Caller, error) {
+func effectiveCaller(ctx context.Context, id Identity) (Caller, error) {
 	behalf := metadata.ValueFromIncomingContext(ctx, OnBehalfOf)
 	hop := metadata.ValueFromIncomingContext(ctx, Hop)
 	if len(behalf) == 0 && len(hop) == 0 {
@@ -175,7 +175,7 @@ func Forward(ctx context.Context, c Caller) context.Context {
 	return metadata.NewOutgoingContext(ctx, md)
 }
 
-func denied(c Caller, method string, holders []Role) string {
+func deniedMessage(c Caller, method string, holders []Role) string {
 	if len(holders) == 0 {
 		return fmt.Sprintf("%s may not call %s: no role may", c.Identity, method)
 	}

@@ -20,8 +20,8 @@ import (
 // the connection, not data that is sent over it, so external input cannot claim an identity.
 // In-process calls pass through the same interceptors as all other calls.
 type Inside struct {
-	conns  chan net.Conn
-	admits AdmitFunc
+	conns     chan net.Conn
+	admitFunc AdmitFunc
 
 	once   sync.Once
 	closed chan struct{}
@@ -34,13 +34,13 @@ type AdmitFunc func(ctx context.Context, who credentials.AuthInfo, authorization
 // NewInside returns an Inside whose Admit method calls admits. A gRPC server must serve it before
 // connections succeed.
 func NewInside(admits AdmitFunc) *Inside {
-	return &Inside{conns: make(chan net.Conn), admits: admits, closed: make(chan struct{})}
+	return &Inside{conns: make(chan net.Conn), admitFunc: admits, closed: make(chan struct{})}
 }
 
 // Admit returns an error unless the caller who may call method now. It lets a front end reject a
 // request before reading its body. The call itself is authorized again.
 func (i *Inside) Admit(ctx context.Context, who credentials.AuthInfo, authorization []string, method string) error {
-	return i.admits(ctx, who, authorization, method)
+	return i.admitFunc(ctx, who, authorization, method)
 }
 
 // Vouched holds the identity of a caller that this process has authenticated without a client
@@ -87,7 +87,7 @@ type Connection struct {
 // insideConn is the server's end of an in-process connection, with the credentials of its caller.
 type insideConn struct {
 	net.Conn
-	who credentials.AuthInfo
+	authInfo credentials.AuthInfo
 }
 
 // Dial returns a gRPC client connection whose calls are made as the caller who, which must be a
@@ -109,7 +109,7 @@ func (i *Inside) Dial(who credentials.AuthInfo, opts ...grpc.DialOption) (*grpc.
 func (i *Inside) connect(ctx context.Context, who credentials.AuthInfo) (net.Conn, error) {
 	client, server := net.Pipe()
 	select {
-	case i.conns <- &insideConn{Conn: server, who: who}:
+	case i.conns <- &insideConn{Conn: server, authInfo: who}:
 		return client, nil
 	case <-i.closed:
 		return nil, net.ErrClosed
@@ -155,7 +155,7 @@ type insideCredentials struct {
 // ServerHandshake implements credentials.TransportCredentials.
 func (c *insideCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	if in, ok := raw.(*insideConn); ok {
-		return in, in.who, nil
+		return in, in.authInfo, nil
 	}
 	conn, who, err := c.TransportCredentials.ServerHandshake(raw)
 	HandshakeFailed(raw, err)

@@ -37,36 +37,36 @@ type Keys struct {
 	name    string
 	log     *slog.Logger
 
-	now     atomic.Pointer[material]
+	current atomic.Pointer[tlsMaterial]
 	problem atomic.Pointer[string]
 	monitor atomic.Pointer[Monitor]
 
 	// lastDigest is the digest of the files when they were last read. It is unsynchronized, so Look
 	// must not be called concurrently.
-	seen   [32]byte
-	warned time.Time
+	lastDigest        [32]byte
+	lastExpiryWarning time.Time
 
-	mu       sync.Mutex // guards connChecks
-	standing map[*standing]func(*material) error
+	mu         sync.Mutex // guards connChecks
+	connChecks map[*acceptedConn]func(*tlsMaterial) error
 }
 
 // LoadKeys reads the TLS files of the named cluster member. It fails if the certificate belongs to
 // a different member or cluster.
 func LoadKeys(f Files, cluster, name string, log *slog.Logger) (*Keys, error) {
-	k := &Keys{files: f, cluster: cluster, name: name, log: log, standing: map[*standing]func(*material) error{}}
+	k := &Keys{files: f, cluster: cluster, name: name, log: log, connChecks: map[*acceptedConn]func(*tlsMaterial) error{}}
 	// Compute the digest before loading, so that a change in between triggers another reload.
-	seen, unread := k.digest()
+	seen, digestErr := k.digestFiles()
 	m, err := k.load()
-	if err = cmp.Or(err, unread); err != nil {
+	if err = cmp.Or(err, digestErr); err != nil {
 		return nil, err
 	}
-	k.seen = seen
-	k.now.Store(m)
+	k.lastDigest = seen
+	k.current.Store(m)
 	return k, nil
 }
 
-func (k *Keys) load() (*material, error) {
-	m, err := loadMember(k.files, k.cluster)
+func (k *Keys) load() (*tlsMaterial, error) {
+	m, err := loadMaterial(k.files, k.cluster)
 	if err == nil && m.id.Name != k.name {
 		err = fmt.Errorf("certificate %q names %s, and this node is %q", k.files.Cert, m.id, k.name)
 	}
@@ -74,7 +74,7 @@ func (k *Keys) load() (*material, error) {
 }
 
 // digestFiles returns a SHA-256 digest of the contents of all configured TLS files.
-func (k *Keys) digest() ([32]byte, error) {
+func (k *Keys) digestFiles() ([32]byte, error) {
 	h := sha256.New()
 	for _, name := range []string{k.files.CA, k.files.Cert, k.files.Key, k.files.Trust.Members, k.files.Trust.Detectors, k.files.Trust.People} {
 		if name == "" {
@@ -96,13 +96,13 @@ func (k *Keys) digest() ([32]byte, error) {
 // Look reloads the TLS files if they have changed, and reports whether it has put new files into
 // use.
 func (k *Keys) Look() bool {
-	seen, err := k.digest()
-	if err == nil && seen == k.seen {
+	seen, err := k.digestFiles()
+	if err == nil && seen == k.lastDigest {
 		return false
 	}
-	var m *material
+	var m *tlsMaterial
 	if err == nil {
-		k.seen = seen
+		k.lastDigest = seen
 		m, err = k.load()
 	}
 	if err != nil {
@@ -113,7 +113,7 @@ func (k *Keys) Look() bool {
 		}
 		return false
 	}
-	k.now.Store(m)
+	k.current.Store(m)
 	k.problem.Store(nil)
 	k.Review()
 	k.log.Info("new certificate files are used from now on", "identity", m.id.String(), "good_until", m.cert.Leaf.NotAfter.UTC().Format(time.RFC3339))
@@ -128,8 +128,8 @@ func (k *Keys) Run(ctx context.Context, reload <-chan os.Signal, now func() time
 	defer t.Stop()
 	for {
 		k.Look()
-		if left := k.Expires().Sub(now()); left < RenewalWarning && now().Sub(k.warned) >= 24*time.Hour {
-			k.warned = now()
+		if left := k.Expires().Sub(now()); left < RenewalWarning && now().Sub(k.lastExpiryWarning) >= 24*time.Hour {
+			k.lastExpiryWarning = now()
 			k.log.Warn("the node's certificate expires soon; put a new one into its files; the node loads it without a restart",
 				"file", k.files.Cert, "good_until", k.Expires().UTC().Format(time.RFC3339), "left", left.Round(time.Minute).String())
 		}
@@ -143,7 +143,7 @@ func (k *Keys) Run(ctx context.Context, reload <-chan os.Signal, now func() time
 }
 
 // Expires returns the expiry time of the certificate in use.
-func (k *Keys) Expires() time.Time { return k.now.Load().cert.Leaf.NotAfter }
+func (k *Keys) Expires() time.Time { return k.current.Load().cert.Leaf.NotAfter }
 
 // Problem returns the reason why the changed TLS files could not be loaded, or an empty string if
 // there is no such problem.
@@ -156,31 +156,31 @@ func (k *Keys) Problem() string {
 
 // Server returns a configuration like that of ServerTLS, which uses the current keys for each
 // handshake.
-func (k *Keys) Server() *tls.Config { return k.each((*material).server) }
+func (k *Keys) Server() *tls.Config { return k.reloadingConfig((*tlsMaterial).serverConfig) }
 
 // ServerWith is like Server, but makes the client certificate optional while tokens returns true,
 // so that callers can authenticate with a bearer token.
 func (k *Keys) ServerWith(tokens func() bool) *tls.Config {
-	return k.each(func(m *material) *tls.Config {
+	return k.reloadingConfig(func(m *tlsMaterial) *tls.Config {
 		if tokens() {
-			return m.open()
+			return m.optionalCertConfig()
 		}
-		return m.server()
+		return m.serverConfig()
 	})
 }
 
 // Gateway returns a configuration like that of GatewayTLS, which uses the current keys for each
 // handshake.
-func (k *Keys) Gateway() *tls.Config { return k.each((*material).gateway) }
+func (k *Keys) Gateway() *tls.Config { return k.reloadingConfig((*tlsMaterial).gatewayConfig) }
 
 // Raft returns a configuration like the server configuration of MemberTLS, which uses the current
 // keys for each handshake.
-func (k *Keys) Raft() *tls.Config { return k.each((*material).raft) }
+func (k *Keys) Raft() *tls.Config { return k.reloadingConfig((*tlsMaterial).raftServerConfig) }
 
 // Client returns the client configuration of MemberTLS with the current keys and a revocation
 // check. It does not pick up reloaded keys, so call it for each connection.
 func (k *Keys) Client() *tls.Config {
-	c := k.now.Load().client()
+	c := k.current.Load().memberClientConfig()
 	c.VerifyPeerCertificate = func(_ [][]byte, chains [][]*x509.Certificate) error { return k.checkRevoked(chains) }
 	return c
 }
@@ -188,18 +188,18 @@ func (k *Keys) Client() *tls.Config {
 // reloadingConfig returns a server configuration that applies f to the current keys on each
 // handshake. It also tracks connections from a Bound listener, so that they can be closed when
 // their certificate becomes invalid.
-func (k *Keys) each(f func(*material) *tls.Config) *tls.Config {
-	c := f(k.now.Load())
+func (k *Keys) reloadingConfig(f func(*tlsMaterial) *tls.Config) *tls.Config {
+	c := f(k.current.Load())
 	c.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		m := k.now.Load()
+		m := k.current.Load()
 		c := f(m)
-		if conn, ok := hello.Conn.(*standing); ok {
+		if conn, ok := hello.Conn.(*acceptedConn); ok {
 			conn.keys.Store(k)
 			verify := c.VerifyConnection
 			c.VerifyConnection = func(cs tls.ConnectionState) error {
 				err := verify(cs)
 				if err == nil {
-					err = k.let(conn, cs, m, f)
+					err = k.trackConnection(conn, cs, m, f)
 				}
 				if err != nil {
 					return &tls.CertificateVerificationError{UnverifiedCertificates: cs.PeerCertificates, Err: err}

@@ -10,32 +10,32 @@ import (
 )
 
 // tlsMaterial is a snapshot of a node's certificate, private key and CA pools.
-type material struct {
+type tlsMaterial struct {
 	cluster                    string
 	cert                       tls.Certificate
 	id                         Identity
 	members, detectors, people *x509.CertPool
 	all                        *x509.CertPool
 	// separateCAs is true if a dedicated CA is configured for members, detectors or people.
-	apart bool
+	separateCAs bool
 }
 
 // loadMaterial reads the TLS files of a member of the cluster, including the CAs for each kind of
 // caller.
-func loadMember(f Files, cluster string) (*material, error) {
+func loadMaterial(f Files, cluster string) (*tlsMaterial, error) {
 	if f.Trust.Members != "" {
 		f.CA = f.Trust.Members // Nodes verify each other against this CA.
 	}
-	cert, members, err := memberFiles(f, cluster)
+	cert, members, err := loadMemberFiles(f, cluster)
 	if err != nil {
 		return nil, err
 	}
-	id, _, err := readCertificate(cert.Leaf)
+	id, _, err := certificateIdentity(cert.Leaf)
 	if err != nil {
 		return nil, err
 	}
-	m := &material{cluster: cluster, cert: cert, id: id, members: members, apart: f.Trust != Trust{}, all: x509.NewCertPool()}
-	if err := addAuthority(m.all, f.CA); err != nil {
+	m := &tlsMaterial{cluster: cluster, cert: cert, id: id, members: members, separateCAs: f.Trust != Trust{}, all: x509.NewCertPool()}
+	if err := addCAFile(m.all, f.CA); err != nil {
 		return nil, err
 	}
 	for _, k := range []struct {
@@ -46,10 +46,10 @@ func loadMember(f Files, cluster string) (*material, error) {
 			k.path = f.CA
 		}
 		*k.pool = x509.NewCertPool()
-		if err := addAuthority(*k.pool, k.path); err != nil {
+		if err := addCAFile(*k.pool, k.path); err != nil {
 			return nil, err
 		}
-		if err := addAuthority(m.all, k.path); err != nil {
+		if err := addCAFile(m.all, k.path); err != nil {
 			return nil, err
 		}
 	}
@@ -57,12 +57,12 @@ func loadMember(f Files, cluster string) (*material, error) {
 }
 
 // loadCAPool returns a pool with the CA certificates in the PEM file at path.
-func poolOf(path string) (*x509.CertPool, error) {
+func loadCAPool(path string) (*x509.CertPool, error) {
 	pool := x509.NewCertPool()
-	return pool, addAuthority(pool, path)
+	return pool, addCAFile(pool, path)
 }
 
-func addAuthority(pool *x509.CertPool, path string) error {
+func addCAFile(pool *x509.CertPool, path string) error {
 	pem, err := os.ReadFile(path)
 	if err != nil {
 		return fmt.Errorf("cannot read CA: %w", err)
@@ -74,7 +74,7 @@ func addAuthority(pool *x509.CertPool, path string) error {
 }
 
 // caPoolFor returns the CAs that may issue certificates for role r.
-func (m *material) trusted(r Role) *x509.CertPool {
+func (m *tlsMaterial) caPoolFor(r Role) *x509.CertPool {
 	switch r {
 	case Member:
 		return m.members
@@ -85,13 +85,13 @@ func (m *material) trusted(r Role) *x509.CertPool {
 	}
 }
 
-func (m *material) server() *tls.Config {
+func (m *tlsMaterial) serverConfig() *tls.Config {
 	return &tls.Config{
 		MinVersion:       tls.VersionTLS13,
 		Certificates:     []tls.Certificate{m.cert},
 		ClientAuth:       tls.RequireAndVerifyClientCert,
 		ClientCAs:        m.all,
-		VerifyConnection: m.verifyKind,
+		VerifyConnection: m.verifyRoleCA,
 		// A resumed session would live on with a certificate and an authority that are trusted no
 		// more.
 		SessionTicketsDisabled: true,
@@ -100,40 +100,42 @@ func (m *material) server() *tls.Config {
 
 // optionalCertConfig is like serverConfig, but also accepts clients without a certificate, which
 // may present a token instead.
-func (m *material) open() *tls.Config {
-	c := m.server()
+func (m *tlsMaterial) optionalCertConfig() *tls.Config {
+	c := m.serverConfig()
 	c.ClientAuth = tls.VerifyClientCertIfGiven
 	return c
 }
 
-func (m *material) gateway() *tls.Config {
-	c := m.server()
+func (m *tlsMaterial) gatewayConfig() *tls.Config {
+	c := m.serverConfig()
 	c.ClientAuth = tls.VerifyClientCertIfGiven
 	c.NextProtos = []string{"h2", "http/1.1"}
 	return c
 }
 
-func (m *material) raft() *tls.Config {
-	c := m.server()
+func (m *tlsMaterial) raftServerConfig() *tls.Config {
+	c := m.serverConfig()
 	c.ClientCAs = m.members
 	c.VerifyConnection = verifyMember(m.cluster, "")
 	return c
 }
 
-func (m *material) client() *tls.Config { return clientConfig(m.cert, m.members, m.cluster) }
+func (m *tlsMaterial) memberClientConfig() *tls.Config {
+	return clientConfig(m.cert, m.members, m.cluster)
+}
 
 // verifyRoleCA rejects a client certificate whose CA may not issue certificates for its role. It
 // runs in addition to the standard chain verification. A certificate without a valid identity
 // passes here, because it is rejected later when its calls are authenticated.
-func (m *material) verifyKind(cs tls.ConnectionState) error {
-	if !m.apart || len(cs.VerifiedChains) == 0 {
+func (m *tlsMaterial) verifyRoleCA(cs tls.ConnectionState) error {
+	if !m.separateCAs || len(cs.VerifiedChains) == 0 {
 		return nil
 	}
 	id, err := FromCertificate(cs.VerifiedChains[0][0], m.cluster)
 	if err != nil {
 		return nil
 	}
-	opts := x509.VerifyOptions{Roots: m.trusted(id.Role), Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}
+	opts := x509.VerifyOptions{Roots: m.caPoolFor(id.Role), Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}
 	for _, c := range cs.PeerCertificates[1:] {
 		opts.Intermediates.AddCert(c)
 	}

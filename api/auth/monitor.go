@@ -36,11 +36,11 @@ func Describe(chains [][]*x509.Certificate) Certificate {
 	if len(chains) == 0 || len(chains[0]) == 0 {
 		return Certificate{}
 	}
-	id, _, err := readCertificate(chains[0][0])
+	id, _, err := certificateIdentity(chains[0][0])
 	if err != nil {
 		return Certificate{}
 	}
-	return Certificate{Identity: id.Principal(), Serial: chains[0][0].SerialNumber.Text(16), Expires: endOf(chains)}
+	return Certificate{Identity: id.Principal(), Serial: chains[0][0].SerialNumber.Text(16), Expires: chainsExpiry(chains)}
 }
 
 // PeerCertificate describes the client certificate of the connection on which the call in ctx
@@ -60,7 +60,7 @@ func PeerCertificate(ctx context.Context) Certificate {
 // isRevoked reports whether the connection's certificate is revoked. For a forwarded call it also
 // checks the original caller's certificate, because the forwarding node's revocation list may be
 // out of date.
-func (a *Authenticator) revoked(ctx context.Context, c Caller) bool {
+func (a *Authenticator) isRevoked(ctx context.Context, c Caller) bool {
 	if a.Revoked == nil {
 		return false
 	}
@@ -89,7 +89,7 @@ type Monitor interface {
 func (k *Keys) SetMonitor(m Monitor) { k.monitor.Store(&m) }
 
 // Serial returns the serial number of the certificate in use, in hexadecimal.
-func (k *Keys) Serial() string { return k.now.Load().cert.Leaf.SerialNumber.Text(16) }
+func (k *Keys) Serial() string { return k.current.Load().cert.Leaf.SerialNumber.Text(16) }
 
 func (k *Keys) checkRevoked(chains [][]*x509.Certificate) error {
 	if m := k.monitor.Load(); m != nil && (*m).Revoked(Describe(chains)) {
@@ -105,7 +105,7 @@ func HandshakeFailed(conn net.Conn, err error) {
 	if t, ok := conn.(*tls.Conn); ok {
 		conn = t.NetConn()
 	}
-	c, bound := conn.(*standing)
+	c, bound := conn.(*acceptedConn)
 	refusal, refused := errors.AsType[*tls.CertificateVerificationError](err)
 	if !bound || !refused || len(refusal.UnverifiedCertificates) == 0 {
 		return
@@ -114,14 +114,14 @@ func HandshakeFailed(conn net.Conn, err error) {
 	if k == nil || k.monitor.Load() == nil {
 		return
 	}
-	(*k.monitor.Load()).Refused(k.issued(refusal.UnverifiedCertificates), c.RemoteAddr().String(), refusal.Err)
+	(*k.monitor.Load()).Refused(k.describeIfTrusted(refusal.UnverifiedCertificates), c.RemoteAddr().String(), refusal.Err)
 }
 
 // describeIfTrusted describes the presented certificate if a trusted CA issued it, even if it is
 // expired or not yet valid. Otherwise it returns the zero value, because an untrusted certificate
 // could claim any identity.
-func (k *Keys) issued(presented []*x509.Certificate) Certificate {
-	opts := x509.VerifyOptions{Roots: k.now.Load().all, Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}}
+func (k *Keys) describeIfTrusted(presented []*x509.Certificate) Certificate {
+	opts := x509.VerifyOptions{Roots: k.current.Load().all, Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}}
 	for _, c := range presented[1:] {
 		opts.Intermediates.AddCert(c)
 	}

@@ -21,12 +21,14 @@ import (
 //
 // If the server's TLS configuration comes from Keys, a connection is also closed when its client
 // certificate expires, is revoked or loses its trusted CA.
-func Bound(l net.Listener, most int) net.Listener { return &bound{Listener: l, most: most} }
+func Bound(l net.Listener, maxConns int) net.Listener {
+	return &limitedListener{Listener: l, maxConns: maxConns}
+}
 
 // Serve serves HTTPS with s on Bound(l, maxConns) until ctx is done. It then calls drain, which
 // must end any open streams, and gives requests in flight one second to finish. Serve closes l. It
 // returns http.ErrServerClosed if ctx ended, and otherwise the listener's error.
-func Serve(ctx context.Context, s *http.Server, l net.Listener, most int, drain func()) error {
+func Serve(ctx context.Context, s *http.Server, l net.Listener, maxConns int, drain func()) error {
 	next := s.ConnState
 	s.ConnState = func(c net.Conn, state http.ConnState) {
 		if t, ok := c.(*tls.Conn); ok && state == http.StateClosed {
@@ -38,7 +40,7 @@ func Serve(ctx context.Context, s *http.Server, l net.Listener, most int, drain 
 		}
 	}
 	failed := make(chan error, 1)
-	go func() { failed <- s.ServeTLS(Bound(l, most), "", "") }()
+	go func() { failed <- s.ServeTLS(Bound(l, maxConns), "", "") }()
 	select {
 	case err := <-failed:
 		return err
@@ -55,37 +57,37 @@ func Serve(ctx context.Context, s *http.Server, l net.Listener, most int, drain 
 
 // limitedListener is the listener that Bound returns. It keeps its open connections ordered from
 // oldest to newest.
-type bound struct {
+type limitedListener struct {
 	net.Listener
-	most int
+	maxConns int
 
 	// mu guards conns and the caller field of each connection.
-	mu  sync.Mutex
-	all []*standing
+	mu    sync.Mutex
+	conns []*acceptedConn
 }
 
 // acceptedConn is a connection that a limitedListener has accepted.
-type standing struct {
+type acceptedConn struct {
 	net.Conn
-	of   *bound
-	keys atomic.Pointer[Keys] // Keys that handled the handshake
+	listener *limitedListener
+	keys     atomic.Pointer[Keys] // Keys that handled the handshake
 	// caller returns the authenticated caller's identity, or an empty string once that is no longer
 	// valid. It is nil for an unauthenticated connection.
-	who    func() string
-	closed context.Context
-	close  context.CancelFunc
+	caller     func() string
+	closed     context.Context
+	markClosed context.CancelFunc
 }
 
 // Accept implements net.Listener.
-func (b *bound) Accept() (net.Conn, error) {
+func (b *limitedListener) Accept() (net.Conn, error) {
 	for {
 		raw, err := b.Listener.Accept()
 		if err != nil {
 			return nil, err
 		}
-		c := &standing{Conn: raw, of: b}
-		c.closed, c.close = context.WithCancel(context.Background())
-		old, ok := b.add(c)
+		c := &acceptedConn{Conn: raw, listener: b}
+		c.closed, c.markClosed = context.WithCancel(context.Background())
+		old, ok := b.addConn(c)
 		if old != nil {
 			_ = old.Close() // Close fails only if the connection is already closed.
 		}
@@ -98,36 +100,36 @@ func (b *bound) Accept() (net.Conn, error) {
 
 // addConn registers c. At the limit it returns the evicted connection, which the caller must close.
 // ok is false if no connection can be evicted, and c is then not registered.
-func (b *bound) add(c *standing) (old *standing, ok bool) {
+func (b *limitedListener) addConn(c *acceptedConn) (old *acceptedConn, ok bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if len(b.all) >= b.most {
-		i := b.spare()
+	if len(b.conns) >= b.maxConns {
+		i := b.evictionCandidate()
 		if i < 0 {
 			return nil, false
 		}
-		old = b.all[i]
-		b.all = slices.Delete(b.all, i, i+1)
+		old = b.conns[i]
+		b.conns = slices.Delete(b.conns, i, i+1)
 	}
-	b.all = append(b.all, c)
+	b.conns = append(b.conns, c)
 	return old, true
 }
 
 // evictionCandidate returns the index of the connection to close in favour of a new one, or -1 if
 // there is none. The caller must hold mu.
-func (b *bound) spare() int {
+func (b *limitedListener) evictionCandidate() int {
 	held := map[string]int{}
-	callers := make([]string, len(b.all))
-	for i, c := range b.all {
-		if c.who != nil {
-			callers[i] = c.who()
+	callers := make([]string, len(b.conns))
+	for i, c := range b.conns {
+		if c.caller != nil {
+			callers[i] = c.caller()
 		}
 		if callers[i] == "" {
 			return i
 		}
 		held[callers[i]]++
 	}
-	return slices.IndexFunc(callers, func(who string) bool { return held[who] > b.most/4 })
+	return slices.IndexFunc(callers, func(who string) bool { return held[who] > b.maxConns/4 })
 }
 
 // Known marks a connection from Bound as belonging to an authenticated caller, which protects it
@@ -137,19 +139,19 @@ func Known(conn net.Conn, who func() string) {
 	if c, ok := conn.(*tls.Conn); ok {
 		conn = c.NetConn()
 	}
-	if c, ok := conn.(*standing); ok {
-		c.of.mu.Lock()
-		defer c.of.mu.Unlock()
-		c.who = who
+	if c, ok := conn.(*acceptedConn); ok {
+		c.listener.mu.Lock()
+		defer c.listener.mu.Unlock()
+		c.caller = who
 	}
 }
 
 // Close implements net.Conn.
-func (c *standing) Close() error {
-	c.close()
-	c.of.mu.Lock()
-	c.of.all = slices.DeleteFunc(c.of.all, func(one *standing) bool { return one == c })
-	c.of.mu.Unlock()
+func (c *acceptedConn) Close() error {
+	c.markClosed()
+	c.listener.mu.Lock()
+	c.listener.conns = slices.DeleteFunc(c.listener.conns, func(one *acceptedConn) bool { return one == c })
+	c.listener.mu.Unlock()
 	return c.Conn.Close()
 }
 
@@ -157,7 +159,7 @@ func (c *standing) Close() error {
 // configuration f(m), so that it is closed when the certificate expires or becomes invalid. It
 // notifies the Monitor, and returns an error if the certificate is already revoked or no longer
 // trusted.
-func (k *Keys) let(c *standing, cs tls.ConnectionState, m *material, f func(*material) *tls.Config) error {
+func (k *Keys) trackConnection(c *acceptedConn, cs tls.ConnectionState, m *tlsMaterial, f func(*tlsMaterial) *tls.Config) error {
 	if len(cs.VerifiedChains) == 0 {
 		return nil
 	}
@@ -165,16 +167,18 @@ func (k *Keys) let(c *standing, cs tls.ConnectionState, m *material, f func(*mat
 		// If the certificate has no valid identity, the interceptors report the error.
 		Known(c, id.String)
 	}
-	check := func(m *material) error { return errors.Join(k.checkRevoked(cs.VerifiedChains), verifyAgain(f(m), cs)) }
+	check := func(m *tlsMaterial) error {
+		return errors.Join(k.checkRevoked(cs.VerifiedChains), reverifyClient(f(m), cs))
+	}
 	k.mu.Lock()
-	k.standing[c] = check
+	k.connChecks[c] = check
 	k.mu.Unlock()
-	end := time.AfterFunc(time.Until(endOf(cs.VerifiedChains)), func() { _ = c.Close() })
+	end := time.AfterFunc(time.Until(chainsExpiry(cs.VerifiedChains)), func() { _ = c.Close() })
 	context.AfterFunc(c.closed, func() {
 		end.Stop()
 		k.mu.Lock()
 		defer k.mu.Unlock()
-		delete(k.standing, c)
+		delete(k.connChecks, c)
 	})
 	if err := k.checkRevoked(cs.VerifiedChains); err != nil {
 		// Check after registering, so that a concurrent Review cannot miss the connection.
@@ -183,7 +187,7 @@ func (k *Keys) let(c *standing, cs tls.ConnectionState, m *material, f func(*mat
 	if monitor, cert := k.monitor.Load(), Describe(cs.VerifiedChains); monitor != nil && cert.Identity != "" {
 		context.AfterFunc(c.closed, (*monitor).Accepted(cert))
 	}
-	if now := k.now.Load(); now != m { // The keys were reloaded during the handshake.
+	if now := k.current.Load(); now != m { // The keys were reloaded during the handshake.
 		return check(now)
 	}
 	return nil
@@ -192,10 +196,10 @@ func (k *Keys) let(c *standing, cs tls.ConnectionState, m *material, f func(*mat
 // Review closes the connections whose certificates would now be rejected. Call it when the
 // revocation list grows.
 func (k *Keys) Review() {
-	m := k.now.Load()
-	var out []*standing
+	m := k.current.Load()
+	var out []*acceptedConn
 	k.mu.Lock()
-	for c, check := range k.standing {
+	for c, check := range k.connChecks {
 		if check(m) != nil {
 			out = append(out, c)
 		}
@@ -211,7 +215,7 @@ func (k *Keys) Review() {
 
 // chainsExpiry returns the time at which the last of the chains expires. A chain expires with its
 // earliest-expiring certificate.
-func endOf(chains [][]*x509.Certificate) time.Time {
+func chainsExpiry(chains [][]*x509.Certificate) time.Time {
 	var last time.Time
 	for _, chain := range chains {
 		end := chain[0].NotAfter
@@ -229,7 +233,7 @@ func endOf(chains [][]*x509.Certificate) time.Time {
 
 // reverifyClient repeats the handshake's verification of the client certificate, using the
 // configuration cfg.
-func verifyAgain(cfg *tls.Config, cs tls.ConnectionState) error {
+func reverifyClient(cfg *tls.Config, cs tls.ConnectionState) error {
 	opts := x509.VerifyOptions{Roots: cfg.ClientCAs, Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}
 	for _, c := range cs.PeerCertificates[1:] {
 		opts.Intermediates.AddCert(c)

@@ -13,13 +13,13 @@ type Rights map[string][]Role
 // Table returns the role table for all RPCs. A forwarded call is checked against it twice: by the
 // node that received the call, and by the leader for the identity that this node forwards.
 func Table() Rights {
-	see := []Role{Admin, Operator, Viewer, Approver}
-	act := []Role{Admin, Operator}
+	readers := []Role{Admin, Operator, Viewer, Approver}
+	operators := []Role{Admin, Operator}
 	// Package api restricts a customer's calls to that customer's own resources.
-	own := []Role{Admin, Operator, Customer}
-	ownToo := []Role{Admin, Operator, Viewer, Approver, Customer}
+	operatorsAndCustomers := []Role{Admin, Operator, Customer}
+	readersAndCustomers := []Role{Admin, Operator, Viewer, Approver, Customer}
 	// Package policy ensures that the approver is not the requester.
-	approve := []Role{Admin, Approver}
+	approvers := []Role{Admin, Approver}
 	return Rights{
 		// Only detectors may report. A signal's source is the caller's name, and names are unique
 		// only within a role, so an operator with a detector's name could otherwise end that
@@ -29,38 +29,38 @@ func Table() Rights {
 		pb.SignalService_Preview_FullMethodName:       {Admin, Operator, Detector},
 		pb.SignalService_ListTargets_FullMethodName:   {Admin, Operator, Detector},
 
-		pb.MitigationService_Start_FullMethodName:           own,
-		pb.MitigationService_Extend_FullMethodName:          own,
-		pb.MitigationService_Withdraw_FullMethodName:        own,
-		pb.MitigationService_ListExceptions_FullMethodName:  see,
-		pb.MitigationService_RemoveException_FullMethodName: act,
-		pb.MitigationService_Change_FullMethodName:          act,
-		pb.MitigationService_WithdrawAll_FullMethodName:     act,
-		pb.MitigationService_Preview_FullMethodName:         ownToo,
-		pb.MitigationService_Suggest_FullMethodName:         see,
-		pb.MitigationService_Get_FullMethodName:             ownToo,
-		pb.MitigationService_List_FullMethodName:            ownToo,
-		pb.MitigationService_Watch_FullMethodName:           ownToo,
+		pb.MitigationService_Start_FullMethodName:           operatorsAndCustomers,
+		pb.MitigationService_Extend_FullMethodName:          operatorsAndCustomers,
+		pb.MitigationService_Withdraw_FullMethodName:        operatorsAndCustomers,
+		pb.MitigationService_ListExceptions_FullMethodName:  readers,
+		pb.MitigationService_RemoveException_FullMethodName: operators,
+		pb.MitigationService_Change_FullMethodName:          operators,
+		pb.MitigationService_WithdrawAll_FullMethodName:     operators,
+		pb.MitigationService_Preview_FullMethodName:         readersAndCustomers,
+		pb.MitigationService_Suggest_FullMethodName:         readers,
+		pb.MitigationService_Get_FullMethodName:             readersAndCustomers,
+		pb.MitigationService_List_FullMethodName:            readersAndCustomers,
+		pb.MitigationService_Watch_FullMethodName:           readersAndCustomers,
 
-		pb.ApprovalService_ListApprovals_FullMethodName: see,
-		pb.ApprovalService_GetApproval_FullMethodName:   see,
-		pb.ApprovalService_Approve_FullMethodName:       approve,
-		pb.ApprovalService_Reject_FullMethodName:        approve,
-		pb.ApprovalService_BreakGlass_FullMethodName:    act,
+		pb.ApprovalService_ListApprovals_FullMethodName: readers,
+		pb.ApprovalService_GetApproval_FullMethodName:   readers,
+		pb.ApprovalService_Approve_FullMethodName:       approvers,
+		pb.ApprovalService_Reject_FullMethodName:        approvers,
+		pb.ApprovalService_BreakGlass_FullMethodName:    operators,
 
 		// Documents define what is protected and what policies do without approval, so fewer people
 		// may change them than may respond to an attack.
 		pb.InventoryService_Apply_FullMethodName:         {Admin},
 		pb.InventoryService_ApplyParts_FullMethodName:    {Admin},
-		pb.InventoryService_Plan_FullMethodName:          see,
-		pb.InventoryService_PlanParts_FullMethodName:     see,
-		pb.InventoryService_GetDocument_FullMethodName:   ownToo,
-		pb.InventoryService_ListDocuments_FullMethodName: ownToo,
-		pb.InventoryService_Lookup_FullMethodName:        ownToo,
+		pb.InventoryService_Plan_FullMethodName:          readers,
+		pb.InventoryService_PlanParts_FullMethodName:     readers,
+		pb.InventoryService_GetDocument_FullMethodName:   readersAndCustomers,
+		pb.InventoryService_ListDocuments_FullMethodName: readersAndCustomers,
+		pb.InventoryService_Lookup_FullMethodName:        readersAndCustomers,
 
-		pb.RuleService_ListRules_FullMethodName:    see,
-		pb.RuleService_ListPeers_FullMethodName:    see,
-		pb.RuleService_ReleaseRules_FullMethodName: act,
+		pb.RuleService_ListRules_FullMethodName:    readers,
+		pb.RuleService_ListPeers_FullMethodName:    readers,
+		pb.RuleService_ReleaseRules_FullMethodName: operators,
 
 		// A router's evidence applies to the router that its certificate names.
 		pb.EvidenceService_ReportEvidence_FullMethodName: {Router},
@@ -68,42 +68,42 @@ func Table() Rights {
 		// Full transit links can cause an address to be blackholed, so load reports are limited to
 		// these roles and attributed by name.
 		pb.UpstreamService_ReportLoad_FullMethodName:    {Admin, Operator, Detector, Router},
-		pb.UpstreamService_ListUpstreams_FullMethodName: see,
-		pb.ScrubberService_ListScrubbers_FullMethodName: see,
+		pb.UpstreamService_ListUpstreams_FullMethodName: readers,
+		pb.ScrubberService_ListScrubbers_FullMethodName: readers,
 
-		pb.ExceptionService_AddException_FullMethodName: act,
+		pb.ExceptionService_AddException_FullMethodName: operators,
 
-		pb.RolloutService_GetTrial_FullMethodName: see,
-		pb.RolloutService_SetMode_FullMethodName:  act,
+		pb.RolloutService_GetTrial_FullMethodName: readers,
+		pb.RolloutService_SetMode_FullMethodName:  operators,
 
-		pb.QualificationService_SetTestRules_FullMethodName:        act,
-		pb.QualificationService_FinishQualification_FullMethodName: act,
-		pb.QualificationService_GetQualification_FullMethodName:    see,
-		pb.AlertService_TestAlert_FullMethodName:                   act,
-		pb.LoadService_GetLoad_FullMethodName:                      ownToo,
-		pb.LoadService_ListLines_FullMethodName:                    see,
+		pb.QualificationService_SetTestRules_FullMethodName:        operators,
+		pb.QualificationService_FinishQualification_FullMethodName: operators,
+		pb.QualificationService_GetQualification_FullMethodName:    readers,
+		pb.AlertService_TestAlert_FullMethodName:                   operators,
+		pb.LoadService_GetLoad_FullMethodName:                      readersAndCustomers,
+		pb.LoadService_ListLines_FullMethodName:                    readers,
 
-		pb.TrafficService_ListAttacks_FullMethodName: ownToo,
-		pb.TrafficService_GetAttack_FullMethodName:   ownToo,
-		pb.TrafficService_GetTraffic_FullMethodName:  ownToo,
+		pb.TrafficService_ListAttacks_FullMethodName: readersAndCustomers,
+		pb.TrafficService_GetAttack_FullMethodName:   readersAndCustomers,
+		pb.TrafficService_GetTraffic_FullMethodName:  readersAndCustomers,
 
-		pb.IncidentService_ListIncidents_FullMethodName: ownToo,
-		pb.IncidentService_GetIncident_FullMethodName:   ownToo,
-		pb.IncidentService_MarkIncident_FullMethodName:  act,
+		pb.IncidentService_ListIncidents_FullMethodName: readersAndCustomers,
+		pb.IncidentService_GetIncident_FullMethodName:   readersAndCustomers,
+		pb.IncidentService_MarkIncident_FullMethodName:  operators,
 
-		pb.DetectionService_GetDetection_FullMethodName:    see,
+		pb.DetectionService_GetDetection_FullMethodName:    readers,
 		pb.DetectionService_ReportCollector_FullMethodName: {Detector},
-		pb.DetectionService_ForgetCollector_FullMethodName: act,
+		pb.DetectionService_ForgetCollector_FullMethodName: operators,
 		pb.ProbeService_PollProbes_FullMethodName:          {Detector},
 
 		// A role that may withdraw all mitigations manually may also keep them from restarting
 		// automatically.
-		pb.ClusterService_Status_FullMethodName:             see,
-		pb.ClusterService_Freeze_FullMethodName:             act,
-		pb.ClusterService_Unfreeze_FullMethodName:           act,
-		pb.ClusterService_QuarantineDetector_FullMethodName: act,
-		pb.ClusterService_ReleaseDetector_FullMethodName:    act,
-		pb.ClusterService_ListDetectors_FullMethodName:      see,
+		pb.ClusterService_Status_FullMethodName:             readers,
+		pb.ClusterService_Freeze_FullMethodName:             operators,
+		pb.ClusterService_Unfreeze_FullMethodName:           operators,
+		pb.ClusterService_QuarantineDetector_FullMethodName: operators,
+		pb.ClusterService_ReleaseDetector_FullMethodName:    operators,
+		pb.ClusterService_ListDetectors_FullMethodName:      readers,
 
 		// These calls control the cluster itself, including which nodes make its decisions.
 		pb.ClusterService_Join_FullMethodName:           {Admin},
@@ -114,26 +114,26 @@ func Table() Rights {
 
 		// The audit chain reveals no more than the mitigations do, which also show who did what and
 		// why.
-		pb.AuditService_List_FullMethodName:   see,
-		pb.AuditService_Verify_FullMethodName: see,
+		pb.AuditService_List_FullMethodName:   readers,
+		pb.AuditService_Verify_FullMethodName: readers,
 
 		// Creating a token creates a new caller, so only admins may manage tokens.
 		pb.TokenService_CreateToken_FullMethodName: {Admin},
 		pb.TokenService_ListTokens_FullMethodName:  {Admin},
 		pb.TokenService_RevokeToken_FullMethodName: {Admin},
 
-		pb.LinkService_GetLinkSummary_FullMethodName: see,
-		pb.LinkService_ListLinks_FullMethodName:      ownToo,
-		pb.LinkService_GetLink_FullMethodName:        ownToo,
-		pb.LinkService_PlanLinks_FullMethodName:      act,
-		pb.LinkService_FilterLinks_FullMethodName:    act,
-		pb.LinkService_NotifyLinks_FullMethodName:    act,
+		pb.LinkService_GetLinkSummary_FullMethodName: readers,
+		pb.LinkService_ListLinks_FullMethodName:      readersAndCustomers,
+		pb.LinkService_GetLink_FullMethodName:        readersAndCustomers,
+		pb.LinkService_PlanLinks_FullMethodName:      operators,
+		pb.LinkService_FilterLinks_FullMethodName:    operators,
+		pb.LinkService_NotifyLinks_FullMethodName:    operators,
 
-		pb.CertificateService_ListCertificates_FullMethodName:   see,
+		pb.CertificateService_ListCertificates_FullMethodName:   readers,
 		pb.CertificateService_RevokeCertificates_FullMethodName: {Admin},
 
 		// A sign-in link is valid only for the caller's own identity.
-		pb.DeskService_CreateLink_FullMethodName:    ownToo,
+		pb.DeskService_CreateLink_FullMethodName:    readersAndCustomers,
 		pb.DeskService_RevokeSignIns_FullMethodName: {Admin},
 
 		pb.MemberService_Checkpoints_FullMethodName:    {Member},
@@ -149,8 +149,8 @@ func Table() Rights {
 		"/grpc.health.v1.Health/List":  AllRoles(),
 		"/grpc.health.v1.Health/Watch": AllRoles(),
 
-		"/grpc.reflection.v1.ServerReflection/ServerReflectionInfo":      see,
-		"/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo": see,
+		"/grpc.reflection.v1.ServerReflection/ServerReflectionInfo":      readers,
+		"/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo": readers,
 	}
 }
 

@@ -57,7 +57,7 @@ func (f Files) Load() (tls.Certificate, *x509.CertPool, Identity, string, error)
 	if !pool.AppendCertsFromPEM(strict.Decode(pem)) {
 		return fail(fmt.Errorf("cannot read CA %q: no certificate in PEM form", f.CA))
 	}
-	id, cluster, err := readCertificate(cert.Leaf)
+	id, cluster, err := certificateIdentity(cert.Leaf)
 	if err != nil {
 		return fail(fmt.Errorf("%q: %w", f.Cert, err))
 	}
@@ -79,11 +79,11 @@ var errNotMember = errors.New("the certificate is not a member's")
 // interceptors, not the handshake, validate the client's identity, so that a client with a wrong
 // identity receives a readable error.
 func ServerTLS(f Files, cluster string) (*tls.Config, error) {
-	m, err := loadMember(f, cluster)
+	m, err := loadMaterial(f, cluster)
 	if err != nil {
 		return nil, err
 	}
-	return m.server(), nil
+	return m.serverConfig(), nil
 }
 
 // ClientTLS returns the TLS 1.3 configuration of an API client of any role. It requires the server
@@ -102,11 +102,11 @@ func ClientTLS(f Files) (*tls.Config, Identity, string, error) {
 // configuration has no server name, because tls.Dial and gRPC derive it from the address. See also
 // ForMember.
 func MemberTLS(f Files, cluster string) (server, client *tls.Config, err error) {
-	m, err := loadMember(f, cluster)
+	m, err := loadMaterial(f, cluster)
 	if err != nil {
 		return nil, nil, err
 	}
-	return m.raft(), m.client(), nil
+	return m.raftServerConfig(), m.memberClientConfig(), nil
 }
 
 // ForMember returns a copy of a client configuration that accepts only the named member, so that a
@@ -128,7 +128,7 @@ func clientConfig(cert tls.Certificate, pool *x509.CertPool, cluster string) *tl
 
 // loadMemberFiles loads the certificate and the CA pool, and verifies that the certificate names a
 // member of the given cluster.
-func memberFiles(f Files, cluster string) (tls.Certificate, *x509.CertPool, error) {
+func loadMemberFiles(f Files, cluster string) (tls.Certificate, *x509.CertPool, error) {
 	cert, pool, id, in, err := f.Load()
 	if err != nil {
 		return tls.Certificate{}, nil, err
@@ -173,9 +173,9 @@ func verifyMember(cluster, name string) func(tls.ConnectionState) error {
 // A webhook source may authenticate with a secret instead, and a client without credentials
 // receives a readable error. A certificate that is presented is still verified.
 func GatewayTLS(f Files, cluster string) (*tls.Config, error) {
-	m, err := loadMember(f, cluster)
+	m, err := loadMaterial(f, cluster)
 	if err != nil {
 		return nil, err
 	}
-	return m.gateway(), nil
+	return m.gatewayConfig(), nil
 }

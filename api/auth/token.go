@@ -34,10 +34,10 @@ const Authorization = "authorization"
 // tokenSeparator. The separator cannot occur in a name, and the whole token is valid in a header
 // (b64token in RFC 6750).
 const (
-	tokenMark   = "tdg"
-	tokenCut    = "~"
-	secretBytes = 32
-	maxToken    = len(tokenMark) + 3 + 2*MaxName + 43
+	tokenPrefix    = "tdg"
+	tokenSeparator = "~"
+	secretBytes    = 32
+	maxTokenLen    = len(tokenPrefix) + 3 + 2*MaxName + 43
 )
 
 // NewToken generates a bearer token with the given name for a cluster. Its secret has 256 random
@@ -50,7 +50,7 @@ func NewToken(cluster, name string) (string, error) {
 	}
 	secret := make([]byte, secretBytes)
 	_, _ = rand.Read(secret) // rand.Read never returns an error.
-	return strings.Join([]string{tokenMark, cluster, name, base64.RawURLEncoding.EncodeToString(secret)}, tokenCut), nil
+	return strings.Join([]string{tokenPrefix, cluster, name, base64.RawURLEncoding.EncodeToString(secret)}, tokenSeparator), nil
 }
 
 // TokenHash returns the SHA-256 hash of token, which the cluster stores instead of the token.
@@ -59,10 +59,10 @@ func TokenHash(token string) [32]byte { return sha256.Sum256([]byte(token)) }
 // ParseToken returns the cluster name and the token name in token. It checks only the format. Its
 // errors do not contain any part of the token.
 func ParseToken(token string) (cluster, name string, err error) {
-	parts := strings.Split(token, tokenCut)
-	wellFormed := len(token) <= maxToken && len(parts) == 4 && parts[0] == tokenMark
+	parts := strings.Split(token, tokenSeparator)
+	wellFormed := len(token) <= maxTokenLen && len(parts) == 4 && parts[0] == tokenPrefix
 	if !wellFormed || CheckName(parts[1]) != nil || CheckName(parts[2]) != nil {
-		return "", "", fmt.Errorf("cannot read token: %w: want %s~CLUSTER~NAME~SECRET", ErrIdentity, tokenMark)
+		return "", "", fmt.Errorf("cannot read token: %w: want %s~CLUSTER~NAME~SECRET", ErrIdentity, tokenPrefix)
 	}
 	if secret, err := base64.RawURLEncoding.Strict().DecodeString(parts[3]); err != nil || len(secret) != secretBytes {
 		return "", "", fmt.Errorf("cannot read token: %w: its secret is not %d bytes in base64url", ErrIdentity, secretBytes)
@@ -76,11 +76,11 @@ type TokenBook interface {
 }
 
 // errInvalidToken is returned alike for an unknown, wrong, expired or revoked token.
-var errToken = fmt.Errorf("cannot tell who is calling: %w: the token is not known here, or not valid any more", ErrIdentity)
+var errInvalidToken = fmt.Errorf("cannot tell who is calling: %w: the token is not known here, or not valid any more", ErrIdentity)
 
 // authenticateToken validates the bearer token in the call's metadata, and returns its identity and
 // its rate limit in calls per second.
-func (a *Authenticator) byToken(ctx context.Context) (Identity, int, error) {
+func (a *Authenticator) authenticateToken(ctx context.Context) (Identity, int, error) {
 	list := metadata.ValueFromIncomingContext(ctx, Authorization)
 	if len(list) == 0 {
 		return Identity{}, 0, fmt.Errorf("cannot tell who is calling: %w: no verified client certificate, and no token", ErrIdentity)
@@ -103,7 +103,7 @@ func (a *Authenticator) byToken(ctx context.Context) (Identity, int, error) {
 	}
 	// An unknown name leaves the hash zero, which matches no token.
 	if subtle.ConstantTimeCompare(hash[:], known.Hash[:]) != 1 {
-		return Identity{}, 0, errToken
+		return Identity{}, 0, errInvalidToken
 	}
 	return a.tokenIdentity(&known)
 }
@@ -112,7 +112,7 @@ func (a *Authenticator) byToken(ctx context.Context) (Identity, int, error) {
 // valid.
 func (a *Authenticator) tokenIdentity(t *ident.Token) (Identity, int, error) {
 	if !t.Good(a.now()) {
-		return Identity{}, 0, errToken
+		return Identity{}, 0, errInvalidToken
 	}
 	id, err := ParseIdentity(string(t.Principal()))
 	return id, t.PerSecond, err
@@ -120,13 +120,13 @@ func (a *Authenticator) tokenIdentity(t *ident.Token) (Identity, int, error) {
 
 // revalidateToken checks that the token named in id is still valid, and returns its rate limit. The
 // token may have been revoked since it was verified, for example by a forwarding node.
-func (a *Authenticator) stillGood(id Identity) (int, error) {
+func (a *Authenticator) revalidateToken(id Identity) (int, error) {
 	if a.Tokens == nil {
-		return 0, errToken
+		return 0, errInvalidToken
 	}
 	t, ok := a.Tokens.Token(id.Token)
 	if !ok || t.Principal() != id.Principal() {
-		return 0, errToken
+		return 0, errInvalidToken
 	}
 	_, perSecond, err := a.tokenIdentity(&t)
 	return perSecond, err
@@ -146,7 +146,7 @@ func (a *Authenticator) Ends(id Identity) (at time.Time, ended bool) {
 	if id.Token == "" {
 		return time.Time{}, false
 	}
-	if _, err := a.stillGood(id); err != nil {
+	if _, err := a.revalidateToken(id); err != nil {
 		return time.Time{}, true
 	}
 	t, _ := a.Tokens.Token(id.Token)
@@ -154,7 +154,7 @@ func (a *Authenticator) Ends(id Identity) (at time.Time, ended bool) {
 }
 
 // identityIfValid returns id as a string, or an empty string if its token is no longer valid.
-func (a *Authenticator) stillKnown(id Identity) string {
+func (a *Authenticator) identityIfValid(id Identity) string {
 	if _, ended := a.Ends(id); ended {
 		return ""
 	}
@@ -200,7 +200,7 @@ func ClientFrom(dir string) (cfg *tls.Config, bearer Bearer, cluster string, err
 	if err != nil {
 		return nil, "", "", fmt.Errorf("%q: %w", filepath.Join(dir, TokenFile), err)
 	}
-	pool, err := poolOf(f.CA)
+	pool, err := loadCAPool(f.CA)
 	if err != nil {
 		return nil, "", "", err
 	}

@@ -50,21 +50,21 @@ type Config struct {
 // minRetryDelay is the delay before a retry when no server responds. maxWait caps the delay that a
 // RETRY verdict can request, and is also the timeout of slow calls.
 const (
-	pause    = 100 * time.Millisecond
-	longest  = 5 * time.Second
-	maxReply = 64 << 20 // bytes
+	minRetryDelay    = 100 * time.Millisecond
+	maxWait          = 5 * time.Second
+	maxResponseBytes = 64 << 20 // bytes
 )
 
 // initialTimeout is how long the client waits for a server before it tries the next one. Report
 // doubles it after each round of attempts. The timeout is needed because a hung server keeps its
 // connections open and would otherwise block its callers.
-var silence = time.Second //nolint:gochecknoglobals // Only tests write to it, before they begin.
+var initialTimeout = time.Second //nolint:gochecknoglobals // Only tests write to it, before they begin.
 
 // Client is a connection to a cluster. It is safe for concurrent use.
 type Client struct {
-	conns   []*grpc.ClientConn
-	servers []string
-	first   atomic.Int32 // index in conns of the first to try
+	conns     []*grpc.ClientConn
+	servers   []string
+	preferred atomic.Int32 // index in conns of the first to try
 }
 
 // New returns a Client for the given servers. It does not connect until the first call.
@@ -80,20 +80,20 @@ func New(cfg Config) (*Client, error) {
 			return nil, err
 		}
 	}
-	var known []grpc.DialOption
+	var authOptions []grpc.DialOption
 	if bearer != "" {
-		known = append(known, grpc.WithPerRPCCredentials(bearer))
+		authOptions = append(authOptions, grpc.WithPerRPCCredentials(bearer))
 	}
 	// Cloning ensures that later changes to cfg.TLS have no effect.
 	creds := auth.Renewing(tlsConfig.Clone().Clone)
 	c := &Client{servers: cfg.Servers}
 	for _, s := range cfg.Servers {
-		conn, err := grpc.NewClient("passthrough:///"+s, append(known,
+		conn, err := grpc.NewClient("passthrough:///"+s, append(authOptions,
 			grpc.WithTransportCredentials(creds),
-			grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxReply)),
+			grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponseBytes)),
 			grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 15 * time.Second, Timeout: 5 * time.Second}),
 			grpc.WithConnectParams(grpc.ConnectParams{
-				Backoff:           backoff.Config{BaseDelay: pause, Multiplier: 1.6, Jitter: 0.2, MaxDelay: 2 * time.Second},
+				Backoff:           backoff.Config{BaseDelay: minRetryDelay, Multiplier: 1.6, Jitter: 0.2, MaxDelay: 2 * time.Second},
 				MinConnectTimeout: 3 * time.Second,
 			}))...)
 		if err != nil {
@@ -126,28 +126,28 @@ func (c *Client) Report(ctx context.Context, signals ...*pb.Signal) ([]*pb.Verdi
 	}
 	out := make([]*pb.Verdict, len(signals))
 	// These are the indexes of the signals without a final verdict.
-	left := make([]int, len(signals))
-	for i := range left {
-		left[i] = i
+	pending := make([]int, len(signals))
+	for i := range pending {
+		pending[i] = i
 	}
 	var last error
-	for patience := silence; ; patience *= 2 {
+	for timeout := initialTimeout; ; timeout *= 2 {
 		req := &pb.ReportRequest{}
-		for _, i := range left {
+		for _, i := range pending {
 			req.Signals = append(req.Signals, signals[i])
 		}
-		resp, err := c.once(ctx, patience, req)
-		wait := pause
+		resp, err := c.reportBatch(ctx, timeout, req)
+		wait := minRetryDelay
 		switch {
-		case err == nil && len(resp.GetVerdicts()) != len(left):
-			return nil, fmt.Errorf("cannot use %d verdicts on %d signals", len(resp.GetVerdicts()), len(left))
+		case err == nil && len(resp.GetVerdicts()) != len(pending):
+			return nil, fmt.Errorf("cannot use %d verdicts on %d signals", len(resp.GetVerdicts()), len(pending))
 		case err == nil:
 			var again []int
-			again, wait = place(resp.GetVerdicts(), left, out)
+			again, wait = storeVerdicts(resp.GetVerdicts(), pending, out)
 			if len(again) == 0 {
 				return out, nil
 			}
-			left = again
+			pending = again
 			last = errors.New("signals are still to be sent again")
 		case status.Code(err) != codes.Unavailable && ctx.Err() == nil:
 			return nil, err
@@ -155,7 +155,7 @@ func (c *Client) Report(ctx context.Context, signals ...*pb.Signal) ([]*pb.Verdi
 			last = err
 		}
 		if sleep.For(ctx, wait) != nil {
-			if out[left[0]] == nil {
+			if out[pending[0]] == nil {
 				out = nil
 			}
 			return out, fmt.Errorf("%w: %w", ctx.Err(), last)
@@ -172,11 +172,11 @@ func (c *Client) ReportOnce(ctx context.Context, signals ...*pb.Signal) ([]*pb.V
 		return nil, nil
 	}
 	req := &pb.ReportRequest{Signals: signals}
-	resp, err := c.once(ctx, silence, req)
+	resp, err := c.reportBatch(ctx, initialTimeout, req)
 	if status.Code(err) == codes.Unavailable && ctx.Err() == nil {
 		// Retry with a longer timeout, because all servers may be slow, for example during an
 		// election.
-		resp, err = c.once(ctx, longest, req)
+		resp, err = c.reportBatch(ctx, maxWait, req)
 	}
 	if err != nil {
 		return nil, err
@@ -189,21 +189,21 @@ func (c *Client) ReportOnce(ctx context.Context, signals ...*pb.Signal) ([]*pb.V
 
 // storeVerdicts copies each verdict to out at the corresponding position in indexes. It returns the
 // positions of the RETRY verdicts, and the delay before resending them.
-func place(verdicts []*pb.Verdict, at []int, out []*pb.Verdict) (again []int, wait time.Duration) {
-	wait = longest
+func storeVerdicts(verdicts []*pb.Verdict, indexes []int, out []*pb.Verdict) (again []int, wait time.Duration) {
+	wait = maxWait
 	for j, v := range verdicts {
-		out[at[j]] = v
+		out[indexes[j]] = v
 		if v.GetKind() == pb.VerdictKind_VERDICT_KIND_RETRY {
-			again = append(again, at[j])
-			wait = min(wait, max(v.GetRetryAfter().AsDuration(), pause))
+			again = append(again, indexes[j])
+			wait = min(wait, max(v.GetRetryAfter().AsDuration(), minRetryDelay))
 		}
 	}
 	return again, wait
 }
 
 // reportBatch sends req to the first server that responds within timeout.
-func (c *Client) once(ctx context.Context, patience time.Duration, req *pb.ReportRequest) (resp *pb.ReportResponse, err error) {
-	err = c.ask(ctx, patience, func(ctx context.Context, conn *grpc.ClientConn) error {
+func (c *Client) reportBatch(ctx context.Context, timeout time.Duration, req *pb.ReportRequest) (resp *pb.ReportResponse, err error) {
+	err = c.callWithFailover(ctx, timeout, func(ctx context.Context, conn *grpc.ClientConn) error {
 		resp, err = pb.NewSignalServiceClient(conn).Report(ctx, req)
 		return err
 	})
@@ -213,22 +213,22 @@ func (c *Client) once(ctx context.Context, patience time.Duration, req *pb.Repor
 // callWithFailover runs call on one server after another, starting with the one that last
 // responded, until a server responds within timeout with a status other than Unavailable. If none
 // does, it returns an Unavailable error that lists the failures.
-func (c *Client) ask(ctx context.Context, patience time.Duration, call func(context.Context, *grpc.ClientConn) error) error {
+func (c *Client) callWithFailover(ctx context.Context, timeout time.Duration, call func(context.Context, *grpc.ClientConn) error) error {
 	var errs []error
-	begin := int(c.first.Load())
+	begin := int(c.preferred.Load())
 	for n := range c.conns {
 		i := (begin + n) % len(c.conns)
-		waiting, cancel := context.WithTimeout(ctx, patience)
-		err := call(waiting, c.conns[i])
+		callCtx, cancel := context.WithTimeout(ctx, timeout)
+		err := call(callCtx, c.conns[i])
 		cancel()
 		code := status.Code(err)
 		if code != codes.Unavailable && (code != codes.DeadlineExceeded || ctx.Err() != nil) {
-			c.first.Store(int32(i))
+			c.preferred.Store(int32(i))
 			return err
 		}
 		errs = append(errs, fmt.Errorf("%s: %s", c.servers[i], status.Convert(err).Message()))
 	}
-	c.first.Store(int32((begin + 1) % len(c.conns)))
+	c.preferred.Store(int32((begin + 1) % len(c.conns)))
 	return status.Error(codes.Unavailable, errors.Join(errs...).Error())
 }
 

@@ -21,7 +21,7 @@ func (c *Client) ReportEvidence(ctx context.Context, rules []*pb.RuleEvidence) e
 
 // SendEvidence is like ReportEvidence, but accepts a complete request.
 func (c *Client) SendEvidence(ctx context.Context, req *pb.ReportEvidenceRequest) error {
-	err := c.ask(ctx, silence, func(ctx context.Context, conn *grpc.ClientConn) error {
+	err := c.callWithFailover(ctx, initialTimeout, func(ctx context.Context, conn *grpc.ClientConn) error {
 		_, err := pb.NewEvidenceServiceClient(conn).ReportEvidence(ctx, req)
 		return err
 	})

@@ -7,6 +7,6 @@ import (
 
 // TestMain gives servers more time: on a busy machine a good one may say nothing for seconds.
 func TestMain(m *testing.M) {
-	silence = 5 * time.Second
+	initialTimeout = 5 * time.Second
 	m.Run()
 }

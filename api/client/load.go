@@ -22,7 +22,7 @@ func (c *Client) ReportLoad(ctx context.Context, upstream, rate string, over tim
 	if over > 0 {
 		req.Over = durationpb.New(over)
 	}
-	return c.ask(ctx, silence, func(ctx context.Context, conn *grpc.ClientConn) error {
+	return c.callWithFailover(ctx, initialTimeout, func(ctx context.Context, conn *grpc.ClientConn) error {
 		_, err := pb.NewUpstreamServiceClient(conn).ReportLoad(ctx, req)
 		return err
 	})

@@ -11,7 +11,7 @@ import (
 // PollProbes returns the latest echo results for the links of up to 256 customers, and makes the
 // leader probe those links more often for 15 seconds.
 func (c *Client) PollProbes(ctx context.Context, customers []string) (answer *pb.PollProbesResponse, err error) {
-	err = c.ask(ctx, silence, func(ctx context.Context, conn *grpc.ClientConn) error {
+	err = c.callWithFailover(ctx, initialTimeout, func(ctx context.Context, conn *grpc.ClientConn) error {
 		answer, err = pb.NewProbeServiceClient(conn).PollProbes(ctx, &pb.PollProbesRequest{Customers: customers})
 		return err
 	})

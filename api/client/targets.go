@@ -35,7 +35,7 @@ func (c *Client) Targets(ctx context.Context) (*pb.ListTargetsResponse, error) {
 // targetsPage fetches one page of targets from the first node that is up to date. If all responding
 // nodes are stale, it returns the page with the highest log index.
 func (c *Client) targetsPage(ctx context.Context, token string) (best *pb.ListTargetsResponse, err error) {
-	err = c.ask(ctx, longest, func(ctx context.Context, conn *grpc.ClientConn) error {
+	err = c.callWithFailover(ctx, maxWait, func(ctx context.Context, conn *grpc.ClientConn) error {
 		page, err := pb.NewSignalServiceClient(conn).ListTargets(ctx, &pb.ListTargetsRequest{PageToken: token})
 		if err != nil {
 			return err
@@ -58,7 +58,7 @@ func (c *Client) targetsPage(ctx context.Context, token string) (best *pb.ListTa
 // empty for a cluster whose version does not report them.
 func (c *Client) Transits(ctx context.Context) ([]*pb.TransitLoad, error) {
 	var loads []*pb.TransitLoad
-	err := c.ask(ctx, longest, func(ctx context.Context, conn *grpc.ClientConn) error {
+	err := c.callWithFailover(ctx, maxWait, func(ctx context.Context, conn *grpc.ClientConn) error {
 		answer, err := pb.NewSignalServiceClient(conn).ListTargets(ctx, &pb.ListTargetsRequest{TransitsOnly: true})
 		loads = answer.GetTransits()
 		return err

@@ -20,33 +20,33 @@ const (
 	// maxClockAhead is how far in the future an alert's timestamps may be. Clocks differ, but a
 	// sequence number derived from a time far ahead would make all later signals of the attack
 	// stale.
-	ahead = time.Hour
+	maxClockAhead = time.Hour
 )
 
 // extractAlerts returns the alerts in a webhook body from Alertmanager (version 4) or from Grafana
 // (version 1), whose format includes all of Alertmanager's fields.
-func alerts(body any) ([]any, error) {
+func extractAlerts(body any) ([]any, error) {
 	object, ok := body.(map[string]any)
 	if !ok {
-		return nil, malformed("body", "it is not an object", "post what Alertmanager posts")
+		return nil, malformedError("body", "it is not an object", "post what Alertmanager posts")
 	}
 	switch version := object["version"]; version {
 	case "4", "1":
 	case nil:
-		return nil, malformed("version", "it is missing: neither Alertmanager nor Grafana made this", "post what Alertmanager posts, version 4")
+		return nil, malformedError("version", "it is missing: neither Alertmanager nor Grafana made this", "post what Alertmanager posts, version 4")
 	default:
-		return nil, malformed("version", fmt.Sprintf("version %q of Alertmanager's webhook is not known", spelling.Short(fmt.Sprint(version))), "post version 4")
+		return nil, malformedError("version", fmt.Sprintf("version %q of Alertmanager's webhook is not known", spelling.Short(fmt.Sprint(version))), "post version 4")
 	}
 	list, ok := object["alerts"].([]any)
 	if !ok {
-		return nil, malformed("alerts", "it is not a list", "post what Alertmanager posts")
+		return nil, malformedError("alerts", "it is not a list", "post what Alertmanager posts")
 	}
 	return list, nil
 }
 
 // truncationWarning returns a warning with the number of alerts that the sender omitted from the
 // group, or an empty string if it omitted none. The omitted alerts are never delivered.
-func truncated(body any) string {
+func truncationWarning(body any) string {
 	object, _ := body.(map[string]any) // extractAlerts has already checked the type.
 	if n, _ := object["truncatedAlerts"].(float64); n > 0 {
 		return fmt.Sprintf("; %v more alerts of the group were left out by the sender: remove max_alerts there", n)
@@ -73,11 +73,11 @@ func truncated(body any) string {
 //
 // An end signal that is older than the currently firing alert stays stale, and its verdict reports
 // that.
-func (r *reading) alert(item any, received time.Time) thing {
+func (r *signalBuilder) buildFromAlert(item any, received time.Time) mappedSignal {
 	alert, ok := item.(map[string]any)
 	if !ok {
-		r.bad("alerts", "one of them is not an object", "post what Alertmanager posts")
-		return r.thing()
+		r.reject("alerts", "one of them is not an object", "post what Alertmanager posts")
+		return r.result()
 	}
 	// Add empty maps for these optional fields, so that expressions can access them.
 	for _, key := range []string{"labels", "annotations"} {
@@ -92,39 +92,39 @@ func (r *reading) alert(item any, received time.Time) thing {
 		id = hex.EncodeToString(sum[:8])
 	}
 	if id == "" {
-		r.bad("fingerprint", "it is missing", "post what Alertmanager posts")
+		r.reject("fingerprint", "it is missing", "post what Alertmanager posts")
 	}
-	starts := r.instant(alert, "startsAt", received)
-	s := &pb.Signal{AttackId: id, Kind: pb.SignalKind_SIGNAL_KIND_START, Drill: r.truth(fieldDrill)}
+	starts := r.alertTime(alert, "startsAt", received)
+	s := &pb.Signal{AttackId: id, Kind: pb.SignalKind_SIGNAL_KIND_START, Drill: r.readBool(fieldDrill)}
 	s.Seq = uint64(max(starts.UnixNano(), 0) + max(received.Sub(starts).Milliseconds(), 0))
 	switch status, _ := alert["status"].(string); status {
 	case "firing":
 	case "resolved":
-		ends := r.instant(alert, "endsAt", received)
+		ends := r.alertTime(alert, "endsAt", received)
 		s.Kind = pb.SignalKind_SIGNAL_KIND_END
 		s.Seq = uint64(max(ends.UnixNano(), starts.Add(time.Second).UnixNano(), 0))
-		return r.thing(s)
+		return r.result(s)
 	default:
-		r.bad("status", fmt.Sprintf("%q is not firing or resolved", spelling.Short(status)), "post what Alertmanager posts")
-		return r.thing()
+		r.reject("status", fmt.Sprintf("%q is not firing or resolved", spelling.Short(status)), "post what Alertmanager posts")
+		return r.result()
 	}
 	s.DetectedAt = timestamppb.New(starts)
-	r.describe(s)
+	r.readAttackDetails(s)
 	latest := proto.CloneOf(s)
 	latest.Seq = 0 // A signal without a sequence number is applied in the order of arrival.
-	return r.thing(s, latest)
+	return r.result(s, latest)
 }
 
 // alertTime returns the timestamp in alert[key]. If that is invalid or implausible, it records a
 // warning and returns now.
-func (r *reading) instant(alert map[string]any, key string, now time.Time) time.Time {
+func (r *signalBuilder) alertTime(alert map[string]any, key string, now time.Time) time.Time {
 	text, _ := alert[key].(string)
 	t, err := time.Parse(time.RFC3339Nano, text)
 	switch {
 	case err != nil:
-		r.skip(key, fmt.Sprintf("%q is not a time", spelling.Short(text)), "post what Alertmanager posts")
-	case t.Before(time.Unix(0, 0)), t.After(now.Add(ahead)):
-		r.skip(key, fmt.Sprintf("%s is no time of an attack", t.Format(time.RFC3339)), "set the clocks")
+		r.warn(key, fmt.Sprintf("%q is not a time", spelling.Short(text)), "post what Alertmanager posts")
+	case t.Before(time.Unix(0, 0)), t.After(now.Add(maxClockAhead)):
+		r.warn(key, fmt.Sprintf("%s is no time of an attack", t.Format(time.RFC3339)), "set the clocks")
 	default:
 		return t
 	}

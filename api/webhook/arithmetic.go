@@ -15,7 +15,7 @@ import (
 // mixedArithmeticOverloads declares the arithmetic operators for a double and an integer, as in
 // item.gbps * 8. CEL treats every JSON number as a double and has no such operators, so the
 // expression would otherwise pass the type check and then fail for every signal.
-func mixedNumbers() []cel.EnvOption {
+func mixedArithmeticOverloads() []cel.EnvOption {
 	var out []cel.EnvOption
 	for _, operator := range []string{operators.Add, operators.Subtract, operators.Multiply, operators.Divide} {
 		out = append(out, cel.Function(operator,
@@ -27,7 +27,7 @@ func mixedNumbers() []cel.EnvOption {
 
 // decorateArithmetic is a CEL decorator that replaces each binary arithmetic operator with a call
 // to evalArithmetic.
-func computeMixed(i interpreter.Interpretable) (interpreter.Interpretable, error) {
+func decorateArithmetic(i interpreter.Interpretable) (interpreter.Interpretable, error) {
 	call, ok := i.(interpreter.InterpretableCall)
 	if !ok || len(call.Args()) != 2 {
 		return i, nil
@@ -35,7 +35,7 @@ func computeMixed(i interpreter.Interpretable) (interpreter.Interpretable, error
 	switch operator := call.Function(); operator {
 	case operators.Add, operators.Subtract, operators.Multiply, operators.Divide:
 		return interpreter.NewCall(call.ID(), operator, call.OverloadID(), call.Args(), func(args ...ref.Val) ref.Val {
-			return compute(operator, args[0], args[1])
+			return evalArithmetic(operator, args[0], args[1])
 		}), nil
 	}
 	return i, nil
@@ -44,7 +44,7 @@ func computeMixed(i interpreter.Interpretable) (interpreter.Interpretable, error
 // evalArithmetic applies a CEL arithmetic operator to a and b, converting an integer to a double if
 // the other operand is a double. Some senders encode numbers as strings, so it also converts
 // numeric strings, except for +, which concatenates strings.
-func compute(operator string, a, b ref.Val) ref.Val {
+func evalArithmetic(operator string, a, b ref.Val) ref.Val {
 	if operator != operators.Add {
 		a, b = asNumber(a), asNumber(b)
 	}

@@ -25,57 +25,57 @@ import (
 
 // maxSeenSignatures limits the number of signatures that are remembered to detect replays. It
 // allows for MaxPerSecond requests per second over twice the Window, plus one burst.
-const maxSeen = MaxPerSecond*int(2*Window/time.Second) + 2*MaxPerSecond
+const maxSeenSignatures = MaxPerSecond*int(2*Window/time.Second) + 2*MaxPerSecond
 
 // verifier authenticates requests with a webhook's shared secret, and remembers request signatures
 // to detect replays.
-type secret struct {
-	key   []byte   // HMAC key
-	token [32]byte // SHA-256 of the bearer token
+type verifier struct {
+	key       []byte   // HMAC key
+	tokenHash [32]byte // SHA-256 of the bearer token
 
 	mu    sync.Mutex // guards the fields below
-	seen  map[[32]byte]*remembered
-	order []*remembered // accepted signatures, oldest first
+	seen  map[[32]byte]*seenSignature
+	order []*seenSignature // accepted signatures, oldest first
 }
 
 // seenSignature is an entry in the replay cache.
-type remembered struct {
-	sum    [32]byte
-	until  time.Time
-	judged bool // processed is false while the request is still being handled.
+type seenSignature struct {
+	sum       [32]byte
+	expires   time.Time
+	processed bool // processed is false while the request is still being handled.
 }
 
-func newSecret(p Proof, text string) (*secret, error) {
-	s := &secret{seen: map[[32]byte]*remembered{}}
+func newVerifier(p Proof, text string) (*verifier, error) {
+	s := &verifier{seen: map[[32]byte]*seenSignature{}}
 	if digest, hashed := strings.CutPrefix(text, "sha256:"); hashed && p == Bearer {
 		b, err := hex.DecodeString(digest)
-		if err != nil || len(b) != len(s.token) {
+		if err != nil || len(b) != len(s.tokenHash) {
 			return nil, errors.New("cannot use the secret: after sha256: there must be 64 hexadecimal digits")
 		}
-		copy(s.token[:], b)
+		copy(s.tokenHash[:], b)
 		return s, nil
 	}
 	if len(text) < MinSecret {
 		return nil, fmt.Errorf("cannot use the secret: it has %d bytes; at least %d keep it from being guessed", len(text), MinSecret)
 	}
 	s.key = []byte(text)
-	s.token = sha256.Sum256([]byte(text))
+	s.tokenHash = sha256.Sum256([]byte(text))
 	return s, nil
 }
 
 // checkBearerToken verifies the bearer token in the Authorization header. It compares hashes, so
 // the comparison time does not depend on the token's length.
-func (s *secret) bearer(h http.Header) error {
+func (s *verifier) checkBearerToken(h http.Header) error {
 	scheme, token, _ := strings.Cut(h.Get("Authorization"), " ")
 	sum := sha256.Sum256([]byte(token))
-	if !strings.EqualFold(scheme, "Bearer") || subtle.ConstantTimeCompare(sum[:], s.token[:]) != 1 {
+	if !strings.EqualFold(scheme, "Bearer") || subtle.ConstantTimeCompare(sum[:], s.tokenHash[:]) != 1 {
 		return status.Error(codes.Unauthenticated, "the bearer token is missing or wrong")
 	}
 	return nil
 }
 
 // requestSignature holds the timestamp and the HMAC from the headers of a signed request.
-type proof struct {
+type requestSignature struct {
 	stamp string
 	at    time.Time
 	sum   [32]byte
@@ -83,7 +83,7 @@ type proof struct {
 
 // parseSignatureHeaders parses the timestamp and signature headers into p. It rejects a timestamp
 // that differs from now by more than Window.
-func (s *secret) read(h http.Header, now time.Time, p *proof) error {
+func (s *verifier) parseSignatureHeaders(h http.Header, now time.Time, p *requestSignature) error {
 	stamps, sums := h.Values(signing.TimestampHeader), h.Values(signing.SignatureHeader)
 	if len(stamps) != 1 || len(sums) != 1 {
 		return status.Errorf(codes.Unauthenticated, "a request to this webhook needs one %s and one %s", signing.TimestampHeader, signing.SignatureHeader)
@@ -95,7 +95,7 @@ func (s *secret) read(h http.Header, now time.Time, p *proof) error {
 	}
 	copy(p.sum[:], b)
 	p.stamp = stamps[0]
-	if p.at, ok = parseStamp(p.stamp); !ok {
+	if p.at, ok = parseTimestamp(p.stamp); !ok {
 		return status.Errorf(codes.Unauthenticated, "%s must be seconds since 1970, with at most nine decimals", signing.TimestampHeader)
 	}
 	if d := now.Sub(p.at); d > Window || d < -Window {
@@ -105,7 +105,7 @@ func (s *secret) read(h http.Header, now time.Time, p *proof) error {
 }
 
 // parseTimestamp parses a Unix time in seconds with up to nine decimals.
-func parseStamp(text string) (time.Time, bool) {
+func parseTimestamp(text string) (time.Time, bool) {
 	whole, part, dotted := strings.Cut(text, ".")
 	if dotted && (part == "" || len(part) > 9) {
 		return time.Time{}, false
@@ -122,7 +122,7 @@ func parseStamp(text string) (time.Time, bool) {
 }
 
 // verifySignature checks the HMAC in p against the timestamp and the body.
-func (s *secret) verify(p *proof, body []byte) error {
+func (s *verifier) verifySignature(p *requestSignature, body []byte) error {
 	if !hmac.Equal(signing.MAC(s.key, p.stamp, body), p.sum[:]) {
 		return status.Error(codes.Unauthenticated, "the signature is wrong")
 	}
@@ -133,26 +133,26 @@ func (s *secret) verify(p *proof, body []byte) error {
 // The caller must then call finishClaim. Signatures that are too old to be accepted anyway are
 // dropped from the cache. If the cache is still full, the request is rejected, because a replay
 // could not be detected.
-func (s *secret) claim(p *proof, now time.Time) error {
+func (s *verifier) claimSignature(p *requestSignature, now time.Time) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for len(s.order) > 0 && !now.Before(s.order[0].until) {
+	for len(s.order) > 0 && !now.Before(s.order[0].expires) {
 		if old := s.order[0]; s.seen[old.sum] == old {
 			delete(s.seen, old.sum)
 		}
 		s.order = s.order[1:]
 	}
-	if r := s.seen[p.sum]; r != nil && r.judged {
+	if r := s.seen[p.sum]; r != nil && r.processed {
 		return status.Error(codes.Unauthenticated, "this request was sent before: sign it again with a new time")
 	} else if r != nil {
-		return unavailable("the same request is being judged", time.Second)
+		return unavailableError("the same request is being judged", time.Second)
 	}
-	if len(s.order) >= maxSeen {
-		return unavailable("too many signatures are remembered", time.Second)
+	if len(s.order) >= maxSeenSignatures {
+		return unavailableError("too many signatures are remembered", time.Second)
 	}
 	// A timestamp may be one Window ahead and then stays valid for another Window. Using this fixed
 	// lifetime makes entries expire in the order of arrival.
-	r := &remembered{sum: p.sum, until: now.Add(2 * Window)}
+	r := &seenSignature{sum: p.sum, expires: now.Add(2 * Window)}
 	s.seen[p.sum] = r
 	s.order = append(s.order, r)
 	return nil
@@ -160,46 +160,46 @@ func (s *secret) claim(p *proof, now time.Time) error {
 
 // finishClaim completes a claimSignature call. If the request was not processed, it forgets the
 // signature, so that the sender can retry the identical request.
-func (s *secret) settle(p *proof, judged bool) {
+func (s *verifier) finishClaim(p *requestSignature, processed bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if judged && s.seen[p.sum] != nil {
-		s.seen[p.sum].judged = true
+	if processed && s.seen[p.sum] != nil {
+		s.seen[p.sum].processed = true
 	} else {
 		delete(s.seen, p.sum)
 	}
 }
 
 // tokenBucket limits the rate of requests.
-type bucket struct {
+type tokenBucket struct {
 	rate, burst float64
 
-	mu   sync.Mutex // guards the fields below
-	left float64
-	at   time.Time
+	mu         sync.Mutex // guards the fields below
+	tokens     float64
+	lastRefill time.Time
 }
 
-func newBucket(perSecond float64, now time.Time) *bucket {
+func newTokenBucket(perSecond float64, now time.Time) *tokenBucket {
 	burst := math.Max(1, 2*perSecond)
-	return &bucket{rate: perSecond, burst: burst, left: burst, at: now}
+	return &tokenBucket{rate: perSecond, burst: burst, tokens: burst, lastRefill: now}
 }
 
 // acquire consumes one token and returns 0. If no token is available, it returns the time until the
 // next one is.
-func (b *bucket) take(now time.Time) (wait time.Duration) {
+func (b *tokenBucket) acquire(now time.Time) (wait time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if d := now.Sub(b.at); d > 0 {
-		b.left = math.Min(b.burst, b.left+d.Seconds()*b.rate)
-		b.at = now
+	if d := now.Sub(b.lastRefill); d > 0 {
+		b.tokens = math.Min(b.burst, b.tokens+d.Seconds()*b.rate)
+		b.lastRefill = now
 	}
-	if b.left < 1 {
-		return max(time.Duration((1-b.left)/b.rate*float64(time.Second)), time.Millisecond)
+	if b.tokens < 1 {
+		return max(time.Duration((1-b.tokens)/b.rate*float64(time.Second)), time.Millisecond)
 	}
-	b.left--
+	b.tokens--
 	return 0
 }
 
-func unavailable(text string, wait time.Duration) error {
+func unavailableError(text string, wait time.Duration) error {
 	return api.WithDetails(status.New(codes.Unavailable, text+"; try again"), &errdetails.RetryInfo{RetryDelay: durationpb.New(wait)}).Err()
 }

@@ -14,28 +14,28 @@ import (
 // stringOrNonFinitePattern matches NaN and Infinity, which some libraries write although JSON does
 // not allow them. It also matches whole JSON strings, so that these words are left alone inside
 // strings.
-const noJSON = `"(?:[^"\\]|\\.)*"|-?\bInfinity\b|\bNaN\b`
+const stringOrNonFinitePattern = `"(?:[^"\\]|\\.)*"|-?\bInfinity\b|\bNaN\b`
 
 // parseBody parses a JSON request body leniently. It accepts a byte order mark, and converts bare
 // NaN and Infinity values to strings.
 func parseBody(data []byte) (any, error) {
 	data = strict.Decode(data)
-	body, err := decode(data)
+	body, err := decodeJSON(data)
 	if _, syntax := errors.AsType[*json.SyntaxError](err); syntax {
-		quoted := regexp.MustCompile(noJSON).ReplaceAllFunc(data, func(word []byte) []byte {
+		quoted := regexp.MustCompile(stringOrNonFinitePattern).ReplaceAllFunc(data, func(word []byte) []byte {
 			if word[0] == '"' {
 				return word
 			}
 			return []byte(`"` + string(word) + `"`)
 		})
-		if mended, err := decode(quoted); err == nil {
+		if mended, err := decodeJSON(quoted); err == nil {
 			return mended, nil
 		}
 	}
 	return body, err
 }
 
-func decode(data []byte) (any, error) {
+func decodeJSON(data []byte) (any, error) {
 	var body any
 	d := json.NewDecoder(bytes.NewReader(data))
 	d.UseNumber()
@@ -45,21 +45,21 @@ func decode(data []byte) (any, error) {
 	if _, err := d.Token(); !errors.Is(err, io.EOF) {
 		return nil, errors.New("something follows it")
 	}
-	return exact(body), nil
+	return convertNumbers(body), nil
 }
 
 // convertNumbers replaces each json.Number in v with a float64, as CEL expects. Positive integers
 // that a float64 cannot represent exactly become uint64, because senders use nanosecond timestamps
 // as sequence numbers.
-func exact(v any) any {
+func convertNumbers(v any) any {
 	switch v := v.(type) {
 	case map[string]any:
 		for key, item := range v {
-			v[key] = exact(item)
+			v[key] = convertNumbers(item)
 		}
 	case []any:
 		for i, item := range v {
-			v[i] = exact(item)
+			v[i] = convertNumbers(item)
 		}
 	case json.Number:
 		if n, err := strconv.ParseUint(string(v), 10, 64); err == nil && n > 1<<53 {

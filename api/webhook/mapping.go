@@ -59,7 +59,7 @@ const (
 )
 
 // mappingFields returns the signal fields that a mapping may define.
-func fields() []string {
+func mappingFields() []string {
 	return []string{
 		fieldAttackID, fieldSeq, fieldKind, fieldTargets, fieldVector, fieldProtocols, fieldSourcePorts, fieldPorts, fieldLengths,
 		fieldSources, fieldBits, fieldPackets, fieldConfidence, fieldDetected, fieldDrill,
@@ -69,16 +69,16 @@ func fields() []string {
 
 // mapping holds the compiled CEL expressions that convert a request body into signals.
 type mapping struct {
-	kind    Kind
-	each    cel.Program // nil without an "each" expression
-	of      map[string]cel.Program
-	vectors map[attack.Vector]attack.VectorInfo // known vectors by name
+	kind     Kind
+	each     cel.Program // nil without an "each" expression
+	programs map[string]cel.Program
+	vectors  map[attack.Vector]attack.VectorInfo // known vectors by name
 }
 
 // mappedSignal is the result of mapping one item of a request body to a signal.
-type thing struct {
+type mappedSignal struct {
 	// attempts holds the versions of the signal in the order in which reportSignals tries them.
-	forms []*pb.Signal
+	attempts []*pb.Signal
 	// malformed is the verdict for an item that could not be converted. It is nil otherwise.
 	malformed *pb.Verdict
 	// caution describes the optional values that could not be read. It is empty if there are none.
@@ -87,7 +87,7 @@ type thing struct {
 
 // hookExpressions returns the "each" expression and the field expressions of a webhook, including
 // the defaults for Alertmanager.
-func expressions(c Hook) (each string, of map[string]string) {
+func hookExpressions(c Hook) (each string, of map[string]string) {
 	if c.Kind != Alertmanager {
 		return c.Each, c.Map
 	}
@@ -104,7 +104,7 @@ func expressions(c Hook) (each string, of map[string]string) {
 // checkMapping validates the keys and expressions of a webhook's mapping and returns the problems.
 func checkMapping(c Hook) []Problem {
 	var out []Problem
-	known := fields()
+	known := mappingFields()
 	for _, key := range slices.Sorted(maps.Keys(c.Map)) {
 		switch {
 		case !slices.Contains(known, key):
@@ -126,54 +126,54 @@ func checkMapping(c Hook) []Problem {
 	if len(out) > 0 {
 		return out
 	}
-	_, out = compile(c)
+	_, out = compileMapping(c)
 	return out
 }
 
 func newMapping(c Hook) (*mapping, error) {
-	m, problems := compile(c)
+	m, problems := compileMapping(c)
 	if len(problems) > 0 {
 		return nil, errors.New(problems[0].Key + ": " + problems[0].Text)
 	}
 	return m, nil
 }
 
-func compile(c Hook) (*mapping, []Problem) {
-	env, err := cel.NewEnv(append(mixedNumbers(),
+func compileMapping(c Hook) (*mapping, []Problem) {
+	env, err := cel.NewEnv(append(mixedArithmeticOverloads(),
 		cel.Variable("body", cel.DynType), cel.Variable("item", cel.DynType), cel.OptionalTypes(),
 		cel.ParserExpressionSizeLimit(maxExpression), cel.ParserRecursionLimit(maxDepth),
 	)...)
 	if err != nil {
 		return nil, []Problem{{"map", err.Error()}}
 	}
-	m := &mapping{kind: c.Kind, of: map[string]cel.Program{}, vectors: map[attack.Vector]attack.VectorInfo{}}
+	m := &mapping{kind: c.Kind, programs: map[string]cel.Program{}, vectors: map[attack.Vector]attack.VectorInfo{}}
 	for _, v := range attack.Vectors() {
 		m.vectors[v.Name] = v
 	}
 	var problems []Problem
 	add := func(key, text string, cost uint64) cel.Program {
-		p, err := program(env, text, cost)
+		p, err := compileExpression(env, text, cost)
 		if err != nil {
 			problems = append(problems, Problem{key, err.Error()})
 		}
 		return p
 	}
-	each, of := expressions(c)
+	each, of := hookExpressions(c)
 	if each != "" {
 		m.each = add(keyEach, each, maxEachCost)
 	}
 	for _, key := range slices.Sorted(maps.Keys(of)) {
-		m.of[key] = add("map."+key, of[key], maxCost)
+		m.programs[key] = add("map."+key, of[key], maxCost)
 	}
 	return m, problems
 }
 
-func program(env *cel.Env, text string, cost uint64) (cel.Program, error) {
+func compileExpression(env *cel.Env, text string, cost uint64) (cel.Program, error) {
 	ast, issues := env.Compile(text)
 	if err := issues.Err(); err != nil {
 		return nil, fmt.Errorf("%q is not a CEL expression: %s", spelling.Short(text), firstLine(err.Error()))
 	}
-	p, err := env.Program(ast, cel.CostLimit(cost), cel.InterruptCheckFrequency(1000), cel.CustomDecorator(computeMixed))
+	p, err := env.Program(ast, cel.CostLimit(cost), cel.InterruptCheckFrequency(1000), cel.CustomDecorator(decorateArithmetic))
 	if err != nil {
 		return nil, fmt.Errorf("%q cannot be used: %s", spelling.Short(text), firstLine(err.Error()))
 	}
@@ -182,37 +182,37 @@ func program(env *cel.Env, text string, cost uint64) (cel.Program, error) {
 
 // mapBody converts a request body into signals. at is the time at which the request was received or
 // signed. An error is a gRPC status, and means that the whole body is rejected.
-func (m *mapping) read(ctx context.Context, data []byte, at time.Time) ([]thing, error) {
+func (m *mapping) mapBody(ctx context.Context, data []byte, at time.Time) ([]mappedSignal, error) {
 	body, err := parseBody(data)
 	if err != nil {
-		return nil, malformed("body", "it is not JSON: "+err.Error(), "post one JSON object")
+		return nil, malformedError("body", "it is not JSON: "+err.Error(), "post one JSON object")
 	}
-	items, err := m.items(ctx, body)
+	items, err := m.extractItems(ctx, body)
 	if err != nil {
 		return nil, err
 	}
 	if len(items) > maxItems {
-		return nil, malformed(keyEach, fmt.Sprintf("there are more than %d signals in it", maxItems), "post them in several parts")
+		return nil, malformedError(keyEach, fmt.Sprintf("there are more than %d signals in it", maxItems), "post them in several parts")
 	}
-	out := make([]thing, len(items))
+	out := make([]mappedSignal, len(items))
 	for i, item := range items {
-		r := &reading{ctx: ctx, m: m, vars: map[string]any{"body": body, "item": item}}
+		r := &signalBuilder{ctx: ctx, m: m, vars: map[string]any{"body": body, "item": item}}
 		if m.kind == Alertmanager {
-			out[i] = r.alert(item, at)
+			out[i] = r.buildFromAlert(item, at)
 		} else {
-			out[i] = r.generic(at)
+			out[i] = r.buildFromJSON(at)
 		}
 	}
 	if m.kind == Alertmanager && len(out) > 0 {
-		out[0].caution = strings.TrimPrefix(out[0].caution+truncated(body), "; ")
+		out[0].caution = strings.TrimPrefix(out[0].caution+truncationWarning(body), "; ")
 	}
 	return out, nil
 }
 
 // extractItems returns the elements of body that each become one signal.
-func (m *mapping) items(ctx context.Context, body any) ([]any, error) {
+func (m *mapping) extractItems(ctx context.Context, body any) ([]any, error) {
 	if m.kind == Alertmanager {
-		return alerts(body)
+		return extractAlerts(body)
 	}
 	if m.each == nil {
 		if list, ok := body.([]any); ok {
@@ -222,7 +222,7 @@ func (m *mapping) items(ctx context.Context, body any) ([]any, error) {
 	}
 	v, _, err := m.each.ContextEval(ctx, map[string]any{"body": body, "item": body})
 	if err != nil {
-		return nil, malformed(keyEach, noValue(err), "post what the mapping expects")
+		return nil, malformedError(keyEach, describeEvalError(err), "post what the mapping expects")
 	}
 	list, ok := v.(traits.Lister)
 	if !ok {
@@ -235,17 +235,19 @@ func (m *mapping) items(ctx context.Context, body any) ([]any, error) {
 	return out, nil
 }
 
-func malformed(field, problem, fix string) error { return api.Malformed(field, problem, fix).Err() }
+func malformedError(field, problem, fix string) error {
+	return api.Malformed(field, problem, fix).Err()
+}
 
 // isOutdated reports whether v rejects a signal because its sequence number is lower than an
 // earlier one, or equal to that of a signal with different content.
-func outdated(v *pb.Verdict) bool {
+func isOutdated(v *pb.Verdict) bool {
 	return v.GetCode() == codeStale || v.GetCode() == codeSeqConflict
 }
 
 // describeEvalError returns a one-line explanation of why a CEL expression failed for the posted
 // body.
-func noValue(err error) string {
+func describeEvalError(err error) string {
 	text := firstLine(err.Error())
 	if strings.HasPrefix(text, "no such overload") {
 		return "the mapping computes with a value of another type, such as a text for a number"

@@ -93,7 +93,7 @@ func TestReadsWhatIsThere(t *testing.T) {
 		{"a long id", fieldAttackID, `"` + strings.Repeat("x", 200) + `"`, func(s *signal) { s.AttackId = strings.Repeat("x", 95) + "-aa20c23e3201834050679e1d88941b9a" }, ""},
 	}
 	of := map[string]string{}
-	for _, field := range fields() {
+	for _, field := range mappingFields() {
 		of[field] = "body.?" + field
 	}
 	delete(of, fieldKind)
@@ -108,13 +108,13 @@ func TestReadsWhatIsThere(t *testing.T) {
 			for key, value := range body {
 				parts = append(parts, fmt.Sprintf("%q:%s", key, value))
 			}
-			things, err := m.read(t.Context(), []byte("\xef\xbb\xbf{"+strings.Join(parts, ",")+"}"), now)
+			things, err := m.mapBody(t.Context(), []byte("\xef\xbb\xbf{"+strings.Join(parts, ",")+"}"), now)
 			if err != nil || len(things) != 1 || things[0].malformed != nil {
 				t.Fatalf("got %v, %v", things, err)
 			}
 			want := &signal{AttackId: "a", Seq: uint64(now.UnixNano()), Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.9/32"}, Vector: "udp_flood"}
 			r.change(want)
-			if diff := cmp.Diff(want, things[0].forms[0], protocmp.Transform()); diff != "" {
+			if diff := cmp.Diff(want, things[0].attempts[0], protocmp.Transform()); diff != "" {
 				t.Errorf("signal (-want +got):\n%s", diff)
 			}
 			if got := things[0].caution; (got == "") != (r.caution == "") || !strings.Contains(got, r.caution) {
@@ -151,8 +151,8 @@ func TestComputes(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			things, err := m.read(t.Context(), []byte(`{"gbps":4,"octets":10,"list":[1,2],"text":"10.5"}`), time.Unix(1, 0))
-			if err != nil || things[0].caution != "" || things[0].forms[0].GetBitsPerSecond() != r.want {
+			things, err := m.mapBody(t.Context(), []byte(`{"gbps":4,"octets":10,"list":[1,2],"text":"10.5"}`), time.Unix(1, 0))
+			if err != nil || things[0].caution != "" || things[0].attempts[0].GetBitsPerSecond() != r.want {
 				t.Errorf("got %v, %v; want %v", things, err, r.want)
 			}
 		})
@@ -179,7 +179,7 @@ func FuzzMapping(f *testing.F) {
 	now := time.Date(2026, 3, 1, 3, 0, 0, 0, time.UTC)
 	f.Fuzz(func(t *testing.T, data []byte) {
 		for _, m := range []*mapping{am, generic} {
-			things, err := m.read(t.Context(), data, now)
+			things, err := m.mapBody(t.Context(), data, now)
 			if err != nil {
 				if status.Code(err) != codes.InvalidArgument || len(things) > 0 {
 					t.Fatalf("%v with %d things", err, len(things))
@@ -187,15 +187,15 @@ func FuzzMapping(f *testing.F) {
 				continue
 			}
 			for _, one := range things {
-				if (one.malformed == nil) == (len(one.forms) == 0) {
+				if (one.malformed == nil) == (len(one.attempts) == 0) {
 					t.Fatalf("%v", one)
 				}
 				if one.malformed != nil && (len(one.malformed.GetViolations()) == 0 || one.malformed.GetText() == "") {
 					t.Fatalf("%v", one.malformed)
 				}
-				for i, s := range one.forms {
-					if s.GetKind() == 0 || i > 0 && s.GetSeq() != 0 && s.GetSeq() <= one.forms[i-1].GetSeq() {
-						t.Fatalf("form %d of %v", i, one.forms)
+				for i, s := range one.attempts {
+					if s.GetKind() == 0 || i > 0 && s.GetSeq() != 0 && s.GetSeq() <= one.attempts[i-1].GetSeq() {
+						t.Fatalf("form %d of %v", i, one.attempts)
 					}
 				}
 			}

@@ -27,9 +27,9 @@ import (
 // failures use the API's standard error format. All retryable failures use status 503, because
 // Alertmanager does not retry after a 4xx status.
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	rec := &recorder{ResponseWriter: w, code: http.StatusOK}
+	rec := &statusRecorder{ResponseWriter: w, code: http.StatusOK}
 	name := "unknown"
-	one, ok := h.named(r)
+	one, ok := h.hookFor(r)
 	switch {
 	case !ok:
 		gateway.WriteError(rec, status.New(codes.NotFound, "there is no such webhook"))
@@ -51,16 +51,16 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // statusRecorder records the HTTP status code of a response.
-type recorder struct {
+type statusRecorder struct {
 	http.ResponseWriter
 	code int
 }
 
 // Unwrap returns the underlying ResponseWriter, for use by http.ResponseController.
-func (r *recorder) Unwrap() http.ResponseWriter { return r.ResponseWriter }
+func (r *statusRecorder) Unwrap() http.ResponseWriter { return r.ResponseWriter }
 
 // WriteHeader implements http.ResponseWriter.
-func (r *recorder) WriteHeader(code int) {
+func (r *statusRecorder) WriteHeader(code int) {
 	r.code = code
 	r.ResponseWriter.WriteHeader(code)
 }
@@ -68,15 +68,15 @@ func (r *recorder) WriteHeader(code int) {
 // serve authenticates a request, applies the webhook's limits and reports the signals. It rejects
 // an unauthenticated request before reading the body or, with HMAC, before decoding it. Such
 // requests do not count against the source's rate limit.
-func (h *Handler) serve(w http.ResponseWriter, r *http.Request, one *hook) error {
+func (h *Handler) serve(w http.ResponseWriter, r *http.Request, one *activeHook) error {
 	received := h.deps.Now()
-	p := proof{}
-	state, err := h.before(r, one, &p, received)
+	p := requestSignature{}
+	state, err := h.authenticateBeforeBody(r, one, &p, received)
 	if err != nil {
 		return err
 	}
 	if one.Proof != HMAC {
-		err = one.spend(received)
+		err = one.checkRateLimit(received)
 	}
 	if err != nil {
 		return err
@@ -86,42 +86,42 @@ func (h *Handler) serve(w http.ResponseWriter, r *http.Request, one *hook) error
 		return err
 	}
 	if one.Proof == HMAC {
-		if err := one.secret.verify(&p, body); err != nil {
+		if err := one.secret.verifySignature(&p, body); err != nil {
 			return err
 		}
-		if err := one.spend(received); err != nil {
+		if err := one.checkRateLimit(received); err != nil {
 			return err
 		}
 	}
 	gateway.Known(r, auth.Identity{Role: auth.Detector, Name: one.Source})
-	release, ok := one.slot(r.Context())
+	release, ok := one.acquireSlot(r.Context())
 	if !ok {
-		return unavailable("too many requests to webhook "+one.Name+" are being judged", time.Second)
+		return unavailableError("too many requests to webhook "+one.Name+" are being judged", time.Second)
 	}
 	defer release()
 	if one.Proof != HMAC {
 		_, err := h.report(r.Context(), w, one, state, body, received)
 		return err
 	}
-	if err := one.secret.claim(&p, received); err != nil {
+	if err := one.secret.claimSignature(&p, received); err != nil {
 		return err
 	}
-	judged := false
-	defer func() { one.secret.settle(&p, judged) }()
+	processed := false
+	defer func() { one.secret.finishClaim(&p, processed) }()
 	// Use the signed timestamp, which is the same on every node that receives the request.
-	judged, err = h.report(r.Context(), w, one, state, body, p.at)
+	processed, err = h.report(r.Context(), w, one, state, body, p.at)
 	return err
 }
 
 // authenticateBeforeBody performs the authentication steps that do not need the body. For HMAC it
 // only parses the headers into p. It returns the TLS state if the request was authenticated by a
 // certificate, and nil otherwise.
-func (h *Handler) before(r *http.Request, one *hook, p *proof, now time.Time) (*tls.ConnectionState, error) {
+func (h *Handler) authenticateBeforeBody(r *http.Request, one *activeHook, p *requestSignature, now time.Time) (*tls.ConnectionState, error) {
 	switch one.Proof {
 	case Bearer:
-		return nil, one.secret.bearer(r.Header)
+		return nil, one.secret.checkBearerToken(r.Header)
 	case HMAC:
-		return nil, one.secret.read(r.Header, now, p)
+		return nil, one.secret.parseSignatureHeaders(r.Header, now, p)
 	case Certificate:
 	}
 	if r.TLS == nil || len(r.TLS.VerifiedChains) == 0 {
@@ -139,35 +139,35 @@ func (h *Handler) before(r *http.Request, one *hook, p *proof, now time.Time) (*
 
 // checkRateLimit counts an authenticated request against the webhook's rate limit, and returns a
 // retryable error if the limit is exceeded.
-func (h *hook) spend(now time.Time) error {
-	if wait := h.limit.take(now); wait > 0 {
-		return unavailable(fmt.Sprintf("webhook %s takes %v requests a second", h.Name, h.PerSecond), wait)
+func (h *activeHook) checkRateLimit(now time.Time) error {
+	if wait := h.limit.acquire(now); wait > 0 {
+		return unavailableError(fmt.Sprintf("webhook %s takes %v requests a second", h.Name, h.PerSecond), wait)
 	}
 	return nil
 }
 
 // report converts the body into signals, submits them and writes the response. processed is false
 // if the sender should retry the request.
-func (h *Handler) report(ctx context.Context, w http.ResponseWriter, one *hook, state *tls.ConnectionState, body []byte, at time.Time) (judged bool, err error) {
-	things, err := one.mapping.read(ctx, body, at)
+func (h *Handler) report(ctx context.Context, w http.ResponseWriter, one *activeHook, state *tls.ConnectionState, body []byte, at time.Time) (processed bool, err error) {
+	signals, err := one.mapping.mapBody(ctx, body, at)
 	if err != nil {
 		return true, err
 	}
-	client, done, err := h.client(one, state)
+	client, done, err := h.signalClient(one, state)
 	if err != nil {
 		return false, err
 	}
 	defer done()
-	verdicts := make([]*pb.Verdict, len(things))
-	if err := judge(ctx, client, things, verdicts); err != nil {
-		return false, repeatable(err)
+	verdicts := make([]*pb.Verdict, len(signals))
+	if err := reportSignals(ctx, client, signals, verdicts); err != nil {
+		return false, asRetryableError(err)
 	}
-	h.say(ctx, one, things, verdicts)
+	h.attachWarnings(ctx, one, signals, verdicts)
 	out, err := protojson.MarshalOptions{UseProtoNames: true, EmitUnpopulated: true}.Marshal(&pb.ReportResponse{Verdicts: verdicts})
 	if err != nil {
 		return true, err
 	}
-	code, wait := statusOf(one.Kind, verdicts)
+	code, wait := httpStatusFor(one.Kind, verdicts)
 	if wait > 0 {
 		w.Header().Set("Retry-After", strconv.Itoa(int((wait+time.Second-1)/time.Second)))
 	}
@@ -179,10 +179,10 @@ func (h *Handler) report(ctx context.Context, w http.ResponseWriter, one *hook, 
 
 // attachWarnings adds each signal's mapping warnings to its verdict. It logs the first problem and
 // the number of affected signals.
-func (h *Handler) say(ctx context.Context, one *hook, things []thing, verdicts []*pb.Verdict) {
+func (h *Handler) attachWarnings(ctx context.Context, one *activeHook, signals []mappedSignal, verdicts []*pb.Verdict) {
 	first, count := "", 0
 	for i, v := range verdicts {
-		problem := things[i].caution
+		problem := signals[i].caution
 		if problem != "" {
 			v.Caution = strings.TrimPrefix(v.GetCaution()+"; "+problem, "; ")
 		}
@@ -205,11 +205,11 @@ func (h *Handler) say(ctx context.Context, one *hook, things []thing, verdicts [
 // A malformed signal yields 400, to alert the sender's author. The exception is an Alertmanager
 // group that also has valid alerts. Alertmanager treats any status but 200 as an undelivered
 // notification, and would then never report the end of the valid alerts.
-func statusOf(kind Kind, verdicts []*pb.Verdict) (code int, wait time.Duration) {
-	unread := 0
+func httpStatusFor(kind Kind, verdicts []*pb.Verdict) (code int, wait time.Duration) {
+	invalid := 0
 	for _, v := range verdicts {
 		if len(v.GetViolations()) > 0 {
-			unread++
+			invalid++
 		}
 		if v.GetKind() == pb.VerdictKind_VERDICT_KIND_RETRY {
 			wait = max(wait, v.GetRetryAfter().AsDuration(), time.Second)
@@ -218,7 +218,7 @@ func statusOf(kind Kind, verdicts []*pb.Verdict) (code int, wait time.Duration) 
 	switch {
 	case wait > 0:
 		return http.StatusServiceUnavailable, wait
-	case unread == 0, kind == Alertmanager && unread < len(verdicts):
+	case invalid == 0, kind == Alertmanager && invalid < len(verdicts):
 		return http.StatusOK, 0
 	default:
 		return http.StatusBadRequest, 0
@@ -227,26 +227,26 @@ func statusOf(kind Kind, verdicts []*pb.Verdict) (code int, wait time.Duration) 
 
 // asRetryableError converts err to a retryable Unavailable error, unless it is an authentication,
 // permission or invalid-argument error.
-func repeatable(err error) error {
+func asRetryableError(err error) error {
 	switch status.Code(err) {
 	case codes.PermissionDenied, codes.Unauthenticated, codes.InvalidArgument:
 		return err
 	default:
-		return unavailable(status.Convert(err).Message(), time.Second)
+		return unavailableError(status.Convert(err).Message(), time.Second)
 	}
 }
 
 // reportSignals submits the signals in batches and stores one verdict per signal in verdicts.
 // Malformed signals are not submitted.
-func judge(ctx context.Context, client pb.SignalServiceClient, things []thing, verdicts []*pb.Verdict) error {
+func reportSignals(ctx context.Context, client pb.SignalServiceClient, signals []mappedSignal, verdicts []*pb.Verdict) error {
 	var at []int
-	for i, t := range things {
+	for i, t := range signals {
 		if verdicts[i] = t.malformed; t.malformed == nil {
 			at = append(at, i)
 		}
 	}
 	for part := range slices.Chunk(at, api.MaxBatch) {
-		if err := judgePart(ctx, client, things, part, verdicts); err != nil {
+		if err := reportBatch(ctx, client, signals, part, verdicts); err != nil {
 			return err
 		}
 	}
@@ -255,27 +255,27 @@ func judge(ctx context.Context, client pb.SignalServiceClient, things []thing, v
 
 // reportBatch submits the signals at the given indexes and stores their verdicts. If a signal is
 // rejected as outdated, it submits the signal's next attempt, if there is one.
-func judgePart(ctx context.Context, client pb.SignalServiceClient, things []thing, at []int, verdicts []*pb.Verdict) error {
-	for form := 0; len(at) > 0; form++ {
+func reportBatch(ctx context.Context, client pb.SignalServiceClient, signals []mappedSignal, indexes []int, verdicts []*pb.Verdict) error {
+	for form := 0; len(indexes) > 0; form++ {
 		req := &pb.ReportRequest{}
-		for _, i := range at {
-			req.Signals = append(req.Signals, things[i].forms[form])
+		for _, i := range indexes {
+			req.Signals = append(req.Signals, signals[i].attempts[form])
 		}
 		resp, err := client.Report(ctx, req)
 		if err != nil {
 			return err
 		}
-		if len(resp.GetVerdicts()) != len(at) {
+		if len(resp.GetVerdicts()) != len(indexes) {
 			return status.Error(codes.Internal, "not every signal was answered")
 		}
 		var again []int
 		for j, v := range resp.GetVerdicts() {
-			verdicts[at[j]] = v
-			if outdated(v) && form+1 < len(things[at[j]].forms) {
-				again = append(again, at[j])
+			verdicts[indexes[j]] = v
+			if isOutdated(v) && form+1 < len(signals[indexes[j]].attempts) {
+				again = append(again, indexes[j])
 			}
 		}
-		at = again
+		indexes = again
 	}
 	return nil
 }

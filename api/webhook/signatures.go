@@ -19,36 +19,36 @@ import (
 // readAnalysis sets the signatures, the inseparable flag, the baseline rates and the explanation of
 // s. An unreadable signature or flag rejects the signal, because without it the rule would be wider
 // than the detector intended.
-func (r *reading) analysis(s *pb.Signal) {
-	skipped := len(r.left)
-	var doubt string
-	for _, v := range r.values(fieldSignatures) {
+func (r *signalBuilder) readAnalysis(s *pb.Signal) {
+	skipped := len(r.warnings)
+	var ambiguity string
+	for _, v := range r.evalList(fieldSignatures) {
 		switch v := v.(type) {
 		case traits.Mapper:
-			s.Signatures = append(s.Signatures, r.signature(v))
+			s.Signatures = append(s.Signatures, r.readSignature(v))
 		case types.String:
-			doubt = cmp.Or(doubt, userinput.MatchDoubt(string(v)))
+			ambiguity = cmp.Or(ambiguity, userinput.MatchDoubt(string(v)))
 			for _, match := range userinput.Matches(string(v)) {
 				if strings.TrimSpace(match) != "" {
 					s.Signatures = append(s.Signatures, &pb.Signature{Match: match})
 				}
 			}
 		default:
-			r.skip(fieldSignatures, "it contains a "+v.Type().TypeName(), "send matches as strings or objects")
+			r.warn(fieldSignatures, "it contains a "+v.Type().TypeName(), "send matches as strings or objects")
 		}
 	}
-	s.Inseparable = r.truth(fieldInseparable)
-	r.list = append(r.list, r.left[skipped:]...)
-	if doubt != "" {
-		r.skip(fieldSignatures, "it may be meant as one match", doubt)
+	s.Inseparable = r.readBool(fieldInseparable)
+	r.fatal = append(r.fatal, r.warnings[skipped:]...)
+	if ambiguity != "" {
+		r.warn(fieldSignatures, "it may be meant as one match", ambiguity)
 	}
-	s.BaselineBitsPerSecond = r.rate(fieldBaselineBits)
-	s.BaselinePacketsPerSecond = r.rate(fieldBaselinePackets)
-	line := strings.Join(strings.FieldsFunc(r.text(fieldExplanation), unicode.IsControl), " ")
+	s.BaselineBitsPerSecond = r.readRate(fieldBaselineBits)
+	s.BaselinePacketsPerSecond = r.readRate(fieldBaselinePackets)
+	line := strings.Join(strings.FieldsFunc(r.readString(fieldExplanation), unicode.IsControl), " ")
 	s.Explanation = strings.ToValidUTF8(line[:min(len(line), attack.MaxExplanation)], "")
 }
 
-func (r *reading) signature(object traits.Mapper) *pb.Signature {
+func (r *signalBuilder) readSignature(object traits.Mapper) *pb.Signature {
 	out := &pb.Signature{}
 	for it := object.Iterator(); it.HasNext() == types.True; {
 		key := it.Next()
@@ -68,9 +68,9 @@ func (r *reading) signature(object traits.Mapper) *pb.Signature {
 		case "legitimate_bits_per_second":
 			out.LegitimateBitsPerSecond, err = spelling.Measured(text, spelling.Bits)
 		default:
-			r.skip(fieldSignatures, fmt.Sprintf("unknown key %q", spelling.Short(fmt.Sprint(key.Value()))), "use match, attack_share, legitimate_share and legitimate_bits_per_second")
+			r.warn(fieldSignatures, fmt.Sprintf("unknown key %q", spelling.Short(fmt.Sprint(key.Value()))), "use match, attack_share, legitimate_share and legitimate_bits_per_second")
 		}
-		r.unread(fieldSignatures, err)
+		r.warnOnError(fieldSignatures, err)
 	}
 	return out
 }

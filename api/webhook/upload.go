@@ -12,25 +12,25 @@ import (
 )
 
 const (
-	maxUploads = 16              // concurrent body reads per webhook
-	uploadTime = 5 * time.Second // time limit for reading a body
+	maxUploads    = 16              // concurrent body reads per webhook
+	uploadTimeout = 5 * time.Second // time limit for reading a body
 )
 
 // uploadTracker limits the number of request bodies that a webhook reads concurrently. An HMAC can
 // be verified only after the whole body is read, so unauthenticated clients reach this stage. At
 // the limit the oldest upload is aborted, so that slow senders cannot lock out others.
-type uploads struct {
+type uploadTracker struct {
 	mu  sync.Mutex // guards all
 	all []*http.ResponseController
 }
 
 // begin registers an upload and sets its read deadline, aborting the oldest upload if the limit is
 // reached. The caller must call end when the body has been read.
-func (u *uploads) begin(rc *http.ResponseController) (end func()) {
+func (u *uploadTracker) begin(rc *http.ResponseController) (end func()) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	// This fails only for a writer that is not backed by a connection.
-	_ = rc.SetReadDeadline(time.Now().Add(uploadTime))
+	_ = rc.SetReadDeadline(time.Now().Add(uploadTimeout))
 	if len(u.all) == maxUploads {
 		_ = u.all[0].SetReadDeadline(time.Now())
 		u.all = u.all[1:]
@@ -47,24 +47,24 @@ func (u *uploads) begin(rc *http.ResponseController) (end func()) {
 
 // readBody reads the request body. It returns an error if the body is too large, arrives too
 // slowly, or has too many or too deeply nested JSON values.
-func (h *hook) readBody(w http.ResponseWriter, r *http.Request) ([]byte, error) {
-	most := int64(MaxBody)
+func (h *activeHook) readBody(w http.ResponseWriter, r *http.Request) ([]byte, error) {
+	limit := int64(MaxBody)
 	if h.Proof == HMAC {
-		most = MaxSigned
+		limit = MaxSigned
 	}
-	if r.ContentLength > most {
-		return nil, api.BodyTooLong(most).Err()
+	if r.ContentLength > limit {
+		return nil, api.BodyTooLong(limit).Err()
 	}
 	defer h.uploads.begin(http.NewResponseController(w))()
-	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, most))
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, limit))
 	if _, long := errors.AsType[*http.MaxBytesError](err); long {
-		return nil, api.BodyTooLong(most).Err()
+		return nil, api.BodyTooLong(limit).Err()
 	}
 	if err != nil {
-		return nil, unavailable("the body did not come whole in time", time.Second)
+		return nil, unavailableError("the body did not come whole in time", time.Second)
 	}
 	if api.HeavyJSON(body) {
-		return nil, malformed("body", "it is not JSON about attacks: it has too many parts, or too deep ones", "post fewer signals at once")
+		return nil, malformedError("body", "it is not JSON about attacks: it has too many parts, or too deep ones", "post fewer signals at once")
 	}
 	return body, nil
 }

@@ -22,14 +22,14 @@ import (
 
 // eval evaluates the expression for field. It returns nil if the field has no expression or its
 // value is absent or null. If the evaluation fails, it records a warning and returns nil.
-func (r *reading) eval(field string) ref.Val {
-	p, ok := r.m.of[field]
+func (r *signalBuilder) eval(field string) ref.Val {
+	p, ok := r.m.programs[field]
 	if !ok {
 		return nil
 	}
 	v, _, err := p.ContextEval(r.ctx, r.vars)
 	if err != nil {
-		r.skip(field, noValue(err), "post what the mapping expects")
+		r.warn(field, describeEvalError(err), "post what the mapping expects")
 		return nil
 	}
 	if o, ok := v.(*types.Optional); ok {
@@ -46,7 +46,7 @@ func (r *reading) eval(field string) ref.Val {
 
 // evalList evaluates the expression for field and returns the elements of the resulting list. A
 // single value is returned as a list of one.
-func (r *reading) values(field string) []ref.Val {
+func (r *signalBuilder) evalList(field string) []ref.Val {
 	v := r.eval(field)
 	if v == nil {
 		return nil
@@ -64,12 +64,12 @@ func (r *reading) values(field string) []ref.Val {
 
 // readStrings returns the values of field as strings, and splits each at commas, semicolons and
 // white space. Numbers are converted to strings.
-func (r *reading) texts(field string) []string {
+func (r *signalBuilder) readStrings(field string) []string {
 	var out []string
-	for _, v := range r.values(field) {
+	for _, v := range r.evalList(field) {
 		s, ok := asText(v)
 		if !ok {
-			r.skip(field, "there is a "+v.Type().TypeName()+" in it", "let the mapping give a text or a list of texts")
+			r.warn(field, "there is a "+v.Type().TypeName()+" in it", "let the mapping give a text or a list of texts")
 			continue
 		}
 		out = append(out, strings.FieldsFunc(s, func(c rune) bool { return strings.ContainsRune(",; \t\r\n", c) })...)
@@ -79,17 +79,17 @@ func (r *reading) texts(field string) []string {
 
 // readString returns the value of field as a string, or its first element if it is a list. Numbers
 // are converted to strings, so that IDs need no quotes.
-func (r *reading) text(field string) string {
-	list := r.values(field)
+func (r *signalBuilder) readString(field string) string {
+	list := r.evalList(field)
 	if len(list) == 0 {
 		return ""
 	}
 	s, ok := asText(list[0])
 	if !ok {
-		r.skip(field, "it is a "+list[0].Type().TypeName()+", not a text", "let the mapping give a text")
+		r.warn(field, "it is a "+list[0].Type().TypeName()+", not a text", "let the mapping give a text")
 	}
 	if len(list) > 1 {
-		r.skip(field, fmt.Sprintf("there are %d values, and only the first counts", len(list)), "report each in a signal of its own")
+		r.warn(field, fmt.Sprintf("there are %d values, and only the first counts", len(list)), "report each in a signal of its own")
 	}
 	return strings.TrimSpace(s)
 }
@@ -113,10 +113,10 @@ func asText(v ref.Val) (string, bool) {
 
 // readAttackID returns the attack ID. An ID that is too long for a signal is truncated and suffixed
 // with its hash, so that it stays unique.
-func (r *reading) id() string {
-	id := r.text(fieldAttackID)
+func (r *signalBuilder) readAttackID() string {
+	id := r.readString(fieldAttackID)
 	if id == "" {
-		r.need(fieldAttackID)
+		r.rejectMissing(fieldAttackID)
 	}
 	if len(id) > decide.MaxAttackID {
 		sum := sha256.Sum256([]byte(id))
@@ -128,15 +128,15 @@ func (r *reading) id() string {
 
 // readSeq returns the signal's sequence number. If that is missing or invalid, it returns at in
 // nanoseconds.
-func (r *reading) seq(at time.Time) uint64 {
+func (r *signalBuilder) readSeq(at time.Time) uint64 {
 	now := uint64(max(at.UnixNano(), 0))
-	text := r.text(fieldSeq)
+	text := r.readString(fieldSeq)
 	if text == "" {
 		return now
 	}
 	n, err := strconv.ParseUint(text, 10, 64)
 	if err != nil {
-		r.skip(fieldSeq, fmt.Sprintf("%q is not a whole number", spelling.Short(text)), "let the mapping give a whole number")
+		r.warn(fieldSeq, fmt.Sprintf("%q is not a whole number", spelling.Short(text)), "let the mapping give a whole number")
 		return now
 	}
 	return n
@@ -144,9 +144,9 @@ func (r *reading) seq(at time.Time) uint64 {
 
 // warnOnError records err as a warning for field if it is a *spelling.Error, and reports whether
 // err is non-nil.
-func (r *reading) unread(field string, err error) bool {
+func (r *signalBuilder) warnOnError(field string, err error) bool {
 	if wrong, ok := errors.AsType[*spelling.Error](err); ok {
-		r.skip(field, wrong.Problem, wrong.Fix)
+		r.warn(field, wrong.Problem, wrong.Fix)
 	}
 	return err != nil
 }
@@ -154,25 +154,25 @@ func (r *reading) unread(field string, err error) bool {
 // readVector returns the normalized attack vector, so that "DNS Amplification" becomes
 // dns_amplification. An unrecognized name yields the vector unknown, on which a policy may still
 // act if the signal names a protocol.
-func (r *reading) vector() string {
-	text := r.text(fieldVector)
+func (r *signalBuilder) readVector() string {
+	text := r.readString(fieldVector)
 	name := attack.Vector(strings.NewReplacer(" ", "_", "-", "_").Replace(strings.ToLower(text)))
 	if name == "" {
-		r.need(fieldVector)
+		r.rejectMissing(fieldVector)
 		return ""
 	}
 	if _, known := r.m.vectors[name]; known {
 		return string(name)
 	}
-	r.skip(fieldVector, fmt.Sprintf("%q is not a known vector, and taken as unknown", spelling.Short(text)), attack.VectorFix("write", name))
+	r.warn(fieldVector, fmt.Sprintf("%q is not a known vector, and taken as unknown", spelling.Short(text)), attack.VectorFix("write", name))
 	return string(attack.VectorUnknown)
 }
 
 // readPrefixes returns up to limit addresses and prefixes from field. It skips, with a warning,
 // those whose address family differs from that of the first target.
-func (r *reading) prefixes(field string, most int) []string {
+func (r *signalBuilder) readPrefixes(field string, limit int) []string {
 	var out []string
-	for _, text := range r.texts(field) {
+	for _, text := range r.readStrings(field) {
 		if host, err := netip.ParseAddrPort(text); err == nil {
 			// Strip the port from a value such as 203.0.113.5:9100.
 			text = host.Addr().String()
@@ -180,22 +180,22 @@ func (r *reading) prefixes(field string, most int) []string {
 		// Strip an IPv6 zone, which is meaningful only on the sender's host.
 		host, _, _ := strings.Cut(text, "%")
 		p, err := spelling.Prefix(host)
-		if r.unread(field, err) {
+		if r.warnOnError(field, err) {
 			continue
 		}
-		if !r.first.IsValid() {
-			r.first = p
+		if !r.firstTarget.IsValid() {
+			r.firstTarget = p
 		}
-		if p.Addr().Is4() != r.first.Addr().Is4() {
-			r.skip(field, fmt.Sprintf("%s is of another address family than %s", p, r.first), "send one signal per address family")
+		if p.Addr().Is4() != r.firstTarget.Addr().Is4() {
+			r.warn(field, fmt.Sprintf("%s is of another address family than %s", p, r.firstTarget), "send one signal per address family")
 			continue
 		}
-		if len(out) == most {
-			r.skip(field, fmt.Sprintf("there are more than %d, and only so many count", most), "send several signals")
+		if len(out) == limit {
+			r.warn(field, fmt.Sprintf("there are more than %d, and only so many count", limit), "send several signals")
 			break
 		}
 		if p.Masked() != p {
-			r.skip(field, fmt.Sprintf("%q has host bits, and is taken as %s", spelling.Short(text), p.Addr()), "write "+p.Masked().String()+" if the whole prefix is meant")
+			r.warn(field, fmt.Sprintf("%q has host bits, and is taken as %s", spelling.Short(text), p.Addr()), "write "+p.Masked().String()+" if the whole prefix is meant")
 			p = netip.PrefixFrom(p.Addr(), p.Addr().BitLen())
 		}
 		out = append(out, p.String())
@@ -205,16 +205,16 @@ func (r *reading) prefixes(field string, most int) []string {
 
 // readProtocols returns the IP protocol numbers, which may be given as numbers or names. It returns
 // nil, with a warning, if there are too many.
-func (r *reading) protocols() []uint32 {
+func (r *signalBuilder) readProtocols() []uint32 {
 	var out []uint32
-	for _, text := range r.texts(fieldProtocols) {
+	for _, text := range r.readStrings(fieldProtocols) {
 		n, err := spelling.Protocol(text)
-		if !r.unread(fieldProtocols, err) {
+		if !r.warnOnError(fieldProtocols, err) {
 			out = append(out, uint32(n))
 		}
 	}
 	if len(out) > attack.MaxProtocols {
-		r.skip(fieldProtocols, fmt.Sprintf("there are %d", len(out)), fmt.Sprintf("name at most %d", attack.MaxProtocols))
+		r.warn(fieldProtocols, fmt.Sprintf("there are %d", len(out)), fmt.Sprintf("name at most %d", attack.MaxProtocols))
 		return nil
 	}
 	return out
@@ -222,17 +222,17 @@ func (r *reading) protocols() []uint32 {
 
 // readRanges returns the numbers and ranges, such as "1024-65535", in field. If there are more than
 // a signal can hold, it records a warning and returns nil, which matches all values.
-func (r *reading) ranges(field string) []*pb.Range {
+func (r *signalBuilder) readRanges(field string) []*pb.Range {
 	var out []*pb.Range
-	for _, text := range r.texts(field) {
+	for _, text := range r.readStrings(field) {
 		text, _, _ = strings.Cut(text, "/") // Strip the protocol from a value such as 80/tcp.
 		low, high, err := spelling.Ports(text)
-		if !r.unread(field, err) {
+		if !r.warnOnError(field, err) {
 			out = append(out, &pb.Range{Low: uint32(low), High: uint32(high)})
 		}
 	}
 	if len(out) > decide.MaxRanges {
-		r.skip(field, fmt.Sprintf("there are %d", len(out)), fmt.Sprintf("name at most %d", decide.MaxRanges))
+		r.warn(field, fmt.Sprintf("there are %d", len(out)), fmt.Sprintf("name at most %d", decide.MaxRanges))
 		return nil
 	}
 	return out
@@ -240,14 +240,14 @@ func (r *reading) ranges(field string) []*pb.Range {
 
 // readRate returns the first valid bit rate or packet rate in field, which may have a unit. It
 // returns 0, meaning not measured, if there is none.
-func (r *reading) rate(field string) float64 {
+func (r *signalBuilder) readRate(field string) float64 {
 	unit := spelling.Bits
 	if field == fieldPackets || field == fieldBaselinePackets {
 		unit = spelling.Packets
 	}
-	for _, v := range r.values(field) {
+	for _, v := range r.evalList(field) {
 		n, err := spelling.Measured(fmt.Sprint(v.Value()), unit)
-		if !r.unread(field, err) {
+		if !r.warnOnError(field, err) {
 			return n
 		}
 	}
@@ -256,14 +256,14 @@ func (r *reading) rate(field string) float64 {
 
 // readConfidence returns the confidence, which may be given as a fraction or as a percentage with a
 // % sign. It returns 0 if the value is missing or invalid.
-func (r *reading) confidence() float64 {
-	text := r.text(fieldConfidence)
+func (r *signalBuilder) readConfidence() float64 {
+	text := r.readString(fieldConfidence)
 	if text == "" {
 		return 0
 	}
 	n, err := spelling.Share(text)
 	if err != nil {
-		r.skip(fieldConfidence, fmt.Sprintf("%q is not between 0 and 1", spelling.Short(text)), "write a number from 0 to 1")
+		r.warn(fieldConfidence, fmt.Sprintf("%q is not between 0 and 1", spelling.Short(text)), "write a number from 0 to 1")
 		return 0
 	}
 	return n
@@ -271,18 +271,18 @@ func (r *reading) confidence() float64 {
 
 // readDetectedAt returns the time at which the attack was detected, and whether the field holds a
 // valid time.
-func (r *reading) detected() (at time.Time, ok bool) {
-	text := r.text(fieldDetected)
+func (r *signalBuilder) readDetectedAt() (at time.Time, ok bool) {
+	text := r.readString(fieldDetected)
 	if text == "" {
 		return at, false
 	}
 	at, err := spelling.Time(text, nil)
-	return at, !r.unread(fieldDetected, err)
+	return at, !r.warnOnError(fieldDetected, err)
 }
 
 // readBool returns the boolean value of field, or false if it is absent. Any other value rejects
 // the signal, because a drill must not be mistaken for a real attack or the reverse.
-func (r *reading) truth(field string) bool {
+func (r *signalBuilder) readBool(field string) bool {
 	v := r.eval(field)
 	if v == nil {
 		return false
@@ -291,6 +291,6 @@ func (r *reading) truth(field string) bool {
 	if yes, err := spelling.Truth(text); err == nil || text == "" {
 		return yes
 	}
-	r.bad(field, fmt.Sprintf("%q is neither true nor false", spelling.Short(fmt.Sprint(v.Value()))), "let the mapping give true or false")
+	r.reject(field, fmt.Sprintf("%q is neither true nor false", spelling.Short(fmt.Sprint(v.Value()))), "let the mapping give true or false")
 	return false
 }

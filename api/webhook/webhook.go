@@ -44,8 +44,8 @@ const (
 	DefaultPerSecond = 10
 	MaxPerSecond     = 100
 	// MinSecret is the minimum length of a secret in bytes.
-	MinSecret = 16
-	inFlight  = 8 // maxInFlight limits the requests that one webhook evaluates concurrently.
+	MinSecret   = 16
+	maxInFlight = 8 // maxInFlight limits the requests that one webhook evaluates concurrently.
 )
 
 // Kind is the payload format of a webhook.
@@ -119,17 +119,17 @@ type Deps struct {
 type Handler struct {
 	cluster string
 	deps    Deps
-	hooks   map[string]*hook
+	hooks   map[string]*activeHook
 	metrics *prometheus.CounterVec
 }
 
 // activeHook holds the configuration and the runtime state of one webhook.
-type hook struct {
+type activeHook struct {
 	Hook
 	mapping *mapping
-	secret  *secret // nil if Proof is Certificate
-	limit   *bucket
-	uploads uploads
+	secret  *verifier // nil if Proof is Certificate
+	limit   *tokenBucket
+	uploads uploadTracker
 	slots   chan struct{}
 	vouched auth.Vouched
 
@@ -147,7 +147,7 @@ func New(cfg Config, deps Deps) (*Handler, error) {
 		deps.Now = time.Now
 	}
 	h := &Handler{
-		cluster: cfg.Cluster, deps: deps, hooks: map[string]*hook{},
+		cluster: cfg.Cluster, deps: deps, hooks: map[string]*activeHook{},
 		metrics: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Namespace: "tidegate", Subsystem: "webhook", Name: "requests_total", Help: "Requests to webhooks, by name and HTTP status of the answer.",
 		}, []string{"webhook", "status"}),
@@ -170,14 +170,14 @@ func New(cfg Config, deps Deps) (*Handler, error) {
 	return h, nil
 }
 
-func newHook(c Hook, now time.Time) (*hook, error) {
+func newHook(c Hook, now time.Time) (*activeHook, error) {
 	if err := auth.CheckName(c.Name); err != nil {
 		return nil, err
 	}
 	if problems := Check(c); len(problems) > 0 {
 		return nil, errors.New(problems[0].Key + ": " + problems[0].Text)
 	}
-	one := &hook{Hook: c, slots: make(chan struct{}, inFlight)}
+	one := &activeHook{Hook: c, slots: make(chan struct{}, maxInFlight)}
 	var err error
 	if one.vouched, err = auth.Vouch(c.Source); err != nil {
 		return nil, err
@@ -186,14 +186,14 @@ func newHook(c Hook, now time.Time) (*hook, error) {
 		return nil, err
 	}
 	if c.Proof != Certificate {
-		if one.secret, err = newSecret(c.Proof, c.Secret); err != nil {
+		if one.secret, err = newVerifier(c.Proof, c.Secret); err != nil {
 			return nil, err
 		}
 	}
 	if c.PerSecond == 0 {
 		one.PerSecond = DefaultPerSecond
 	}
-	one.limit = newBucket(one.PerSecond, now)
+	one.limit = newTokenBucket(one.PerSecond, now)
 	return one, nil
 }
 
@@ -233,7 +233,7 @@ func CheckSecret(c Hook) error {
 	if c.Proof == Certificate {
 		return nil
 	}
-	_, err := newSecret(c.Proof, c.Secret)
+	_, err := newVerifier(c.Proof, c.Secret)
 	return err
 }
 
@@ -253,7 +253,7 @@ func (h *Handler) Close() {
 // signalClient returns a client that reports as the request's sender, and a function that releases
 // the client. state is the TLS state of a request that was authenticated by a certificate, or nil
 // if it was authenticated by a secret.
-func (h *Handler) client(one *hook, state *tls.ConnectionState) (pb.SignalServiceClient, func(), error) {
+func (h *Handler) signalClient(one *activeHook, state *tls.ConnectionState) (pb.SignalServiceClient, func(), error) {
 	if state != nil {
 		conn, err := h.deps.Inside.Dial(credentials.TLSInfo{State: *state})
 		if err != nil {
@@ -275,14 +275,14 @@ func (h *Handler) client(one *hook, state *tls.ConnectionState) (pb.SignalServic
 }
 
 // hookFor returns the webhook that the last element of the request path names.
-func (h *Handler) named(r *http.Request) (*hook, bool) {
+func (h *Handler) hookFor(r *http.Request) (*activeHook, bool) {
 	one, ok := h.hooks[r.URL.Path[strings.LastIndexByte(r.URL.Path, '/')+1:]]
 	return one, ok
 }
 
 // acquireSlot waits until fewer than maxInFlight requests are being evaluated, and returns a
 // function that releases the slot. It returns false if ctx ends first.
-func (h *hook) slot(ctx context.Context) (release func(), ok bool) {
+func (h *activeHook) acquireSlot(ctx context.Context) (release func(), ok bool) {
 	select {
 	case h.slots <- struct{}{}:
 		return func() { <-h.slots }, true

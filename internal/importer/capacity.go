@@ -17,23 +17,23 @@ import (
 var (
 	// titleUnitPattern matches the unit in a column title such as "Capacity (Mbit/s)" or
 	// "capacity_kbps".
-	titleUnit = spelling.Pattern(`([kKmMgGtT]?)(?:bps|BPS|(?i:bits?)|b/s)(?:$|[^a-zA-Z])`)
+	titleUnitPattern = spelling.Pattern(`([kKmMgGtT]?)(?:bps|BPS|(?i:bits?)|b/s)(?:$|[^a-zA-Z])`)
 	// bundlePattern matches several links of the same speed, such as "2x10G" or "10G x 2".
-	bundle = spelling.Pattern(`^(?:([1-9][0-9]{0,2}) ?[xX×*] ?([0-9].*)|(.*[a-zA-Z]|.*(?i:base-[a-z]+)[0-9]+) ?[xX×*] ?([1-9][0-9]{0,2}))$`)
+	bundlePattern = spelling.Pattern(`^(?:([1-9][0-9]{0,2}) ?[xX×*] ?([0-9].*)|(.*[a-zA-Z]|.*(?i:base-[a-z]+)[0-9]+) ?[xX×*] ?([1-9][0-9]{0,2}))$`)
 	// ethernetSpeedPattern matches an Ethernet port speed, such as "10GE", "10 GbE", "10GigE", "10
 	// Gigabit", "10G Ethernet" or "10GBASE-LR".
-	ethernet = spelling.Pattern(`^([0-9.,]+) ?(?i:ge|gbe|gige|(?:g|gig|gigabit)(?: ethernet)?|gbase-[a-z0-9]+)$`)
+	ethernetSpeedPattern = spelling.Pattern(`^([0-9.,]+) ?(?i:ge|gbe|gige|(?:g|gig|gigabit)(?: ethernet)?|gbase-[a-z0-9]+)$`)
 	// physicalLayerPattern matches the name of a physical layer that looks like a bundle. For
 	// example, 10GBASE-LX4 is a single link.
-	medium = spelling.Pattern(`(?i:base-[bcefklsz]x)[0-9]+$`)
+	physicalLayerPattern = spelling.Pattern(`(?i:base-[bcefklsz]x)[0-9]+$`)
 	// byteUnitPattern matches a value such as "10 GB", which is written as bytes but usually means
 	// bits per second.
-	capitalB = spelling.Pattern(`^(.*[0-9]\W*[kKmMgGtT])B$`)
+	byteUnitPattern = spelling.Pattern(`^(.*[0-9]\W*[kKmMgGtT])B$`)
 	// ambiguousSeparatorPattern matches a number such as "1,000", whose only separator may be a
 	// thousands separator or a decimal mark.
-	threeDigits = spelling.Pattern(`^\+?([1-9][0-9]{0,2})([.,])([0-9]{3})($|[^0-9.,eE].*)`)
+	ambiguousSeparatorPattern = spelling.Pattern(`^\+?([1-9][0-9]{0,2})([.,])([0-9]{3})($|[^0-9.,eE].*)`)
 	// leadingNumberPattern matches a number with at least one separator at the start of a capacity.
-	leadingNumber = spelling.Pattern(`^\+?[0-9]*[.,][0-9.,]*[0-9]`)
+	leadingNumberPattern = spelling.Pattern(`^\+?[0-9]*[.,][0-9.,]*[0-9]`)
 )
 
 // DecimalMark is the decimal separator that a file uses, either "." or ",". It is empty if unknown.
@@ -44,8 +44,8 @@ type DecimalMark string
 func DecimalMarkOf(capacities []string) (mark DecimalMark) {
 	for _, text := range capacities {
 		_, text = splitBundle(text)
-		number := leadingNumber().FindString(text)
-		if number == "" || threeDigits().MatchString(text) {
+		number := leadingNumberPattern().FindString(text)
+		if number == "" || ambiguousSeparatorPattern().MatchString(text) {
 			continue
 		}
 		last := string(number[strings.LastIndexAny(number, ".,")])
@@ -68,8 +68,8 @@ func DecimalMarkOf(capacities []string) (mark DecimalMark) {
 func splitBundle(text string) (links int, speed string) {
 	// East Asian keyboards produce full-width digits.
 	text = strings.TrimSpace(width.Fold.String(text))
-	m := bundle().FindStringSubmatch(text)
-	if m == nil || (m[4] != "" && medium().MatchString(text)) {
+	m := bundlePattern().FindStringSubmatch(text)
+	if m == nil || (m[4] != "" && physicalLayerPattern().MatchString(text)) {
 		return 1, text
 	}
 	// The pattern matches only digits, so Atoi cannot fail.
@@ -84,7 +84,7 @@ func splitBundle(text string) (links int, speed string) {
 func Capacity(text, title string, mark DecimalMark) (flowspec.BytesPerSecond, error) {
 	written := spelling.Short(text)
 	links, text := splitBundle(text)
-	if m := threeDigits().FindStringSubmatch(text); m != nil {
+	if m := ambiguousSeparatorPattern().FindStringSubmatch(text); m != nil {
 		thousands := m[1] + m[3] + m[4]
 		decimals := m[1] + "." + m[3] + "0" + m[4]
 		switch mark {
@@ -97,9 +97,9 @@ func Capacity(text, title string, mark DecimalMark) (flowspec.BytesPerSecond, er
 			text = thousands
 		}
 	}
-	text = ethernet().ReplaceAllString(text, "${1}Gbps")
-	unit := titleUnit().FindStringSubmatch(width.Fold.String(title))
-	if m := capitalB().FindStringSubmatch(text); m != nil {
+	text = ethernetSpeedPattern().ReplaceAllString(text, "${1}Gbps")
+	unit := titleUnitPattern().FindStringSubmatch(width.Fold.String(title))
+	if m := byteUnitPattern().FindStringSubmatch(text); m != nil {
 		if unit == nil {
 			speed := spelling.Short(m[1])
 			return 0, fmt.Errorf("capacity %q is ambiguous: it may be bits or bytes; write %sbit/s or %sB/s", written, speed, speed)

@@ -39,12 +39,12 @@ func (f Finding) String() string { return strings.TrimPrefix(f.Place+": "+f.Text
 // Collection accumulates the customers, prefixes and findings from one source. A source package
 // fills it, and Documents then builds the inventory documents.
 type Collection struct {
-	name      string
-	says      map[string]bool
-	customers map[string]*pb.Customer
-	official  map[netip.Prefix]owned
-	links     map[netip.Prefix]*link
-	blocks    map[netip.Prefix]inventory.BlockKind
+	name           string
+	providedFields map[string]bool
+	customers      map[string]*pb.Customer
+	official       map[netip.Prefix]prefixOwner
+	links          map[netip.Prefix]*claimedLink
+	blocks         map[netip.Prefix]inventory.BlockKind
 
 	// LinksOnly makes the import add links to existing customers, regardless of who wrote their
 	// documents, and leave their other fields unchanged.
@@ -79,7 +79,7 @@ func (c *Collection) Full() bool { return len(c.Wrong) >= MaxWrong || c.prefixes
 
 // countPrefix counts one more prefix and reports whether the total is within MaxPrefixes. It
 // records an error when the limit is first exceeded.
-func (c *Collection) admit(place string) bool {
+func (c *Collection) countPrefix(place string) bool {
 	if c.prefixes == MaxPrefixes {
 		c.Refuse(place, "the source has more than %d prefixes; import it in parts, each with its own --source", MaxPrefixes)
 	}
@@ -87,10 +87,10 @@ func (c *Collection) admit(place string) bool {
 	return c.prefixes <= MaxPrefixes
 }
 
-type owned struct{ customer, place string }
+type prefixOwner struct{ customer, place string }
 
 // claimedLink is a link together with the customers that claim it.
-type link struct {
+type claimedLink struct {
 	*pb.Link
 	// places maps each claiming customer to the location of its first claim.
 	places map[string]string
@@ -101,11 +101,11 @@ type link struct {
 // other fields keep their values from the existing document.
 func New(name string, fields ...string) *Collection {
 	c := &Collection{
-		name: name, says: map[string]bool{"id": true, "name": true}, customers: map[string]*pb.Customer{},
-		official: map[netip.Prefix]owned{}, links: map[netip.Prefix]*link{}, blocks: map[netip.Prefix]inventory.BlockKind{},
+		name: name, providedFields: map[string]bool{"id": true, "name": true}, customers: map[string]*pb.Customer{},
+		official: map[netip.Prefix]prefixOwner{}, links: map[netip.Prefix]*claimedLink{}, blocks: map[netip.Prefix]inventory.BlockKind{},
 	}
 	for _, f := range fields {
-		c.says[f] = true
+		c.providedFields[f] = true
 	}
 	return c
 }
@@ -168,12 +168,12 @@ func (c *Collection) Has(id string) bool { return c.customers[id] != nil }
 // AddOfficial adds p as an official prefix of customer. It records an error if another customer
 // already has the same prefix.
 func (c *Collection) Official(customer string, p netip.Prefix, place string) {
-	if !c.admit(place) {
+	if !c.countPrefix(place) {
 		return
 	}
 	c.Customer(customer)
 	if first, taken := c.official[p.Masked()]; !taken {
-		c.official[p.Masked()] = owned{customer, place}
+		c.official[p.Masked()] = prefixOwner{customer, place}
 	} else if first.customer != customer {
 		c.Refuse(place, "%s is an official prefix of %s, and of %s too (%s); space has one owner: remove it from one of the two", p.Masked(), customer, first.customer, first.place)
 	}
@@ -182,23 +182,23 @@ func (c *Collection) Official(customer string, p netip.Prefix, place string) {
 // Link adds the link with prefix p. customer is empty if the owner is unknown, and l holds the
 // link's other attributes.
 func (c *Collection) Link(customer string, p netip.Prefix, l *pb.Link, place string) {
-	if !c.admit(place) {
+	if !c.countPrefix(place) {
 		return
 	}
 	if customer != "" {
 		c.Customer(customer)
 	}
-	c.says["links"] = true // Even a table without a link column can contain links.
+	c.providedFields["links"] = true // Even a table without a link column can contain links.
 	p = p.Masked()
 	known := c.links[p]
 	if known == nil {
-		known = &link{&pb.Link{Prefix: p.String()}, map[string]string{}}
+		known = &claimedLink{&pb.Link{Prefix: p.String()}, map[string]string{}}
 		c.links[p] = known
 	}
 	if customer != "" && known.places[customer] == "" {
 		known.places[customer] = place
 	}
-	fillIn(known.Link, l)
+	copyUnsetFields(known.Link, l)
 }
 
 // Block protects p as link address space, whether or not it contains known links.
@@ -208,7 +208,7 @@ func (c *Collection) Block(p netip.Prefix) { c.Protect(inventory.BlockLinks, p) 
 func (c *Collection) Protect(kind inventory.BlockKind, p netip.Prefix) { c.blocks[p.Masked()] = kind }
 
 // copyUnsetFields sets each unset field of to to its value in from.
-func fillIn(to, from proto.Message) {
+func copyUnsetFields(to, from proto.Message) {
 	have := to.ProtoReflect()
 	from.ProtoReflect().Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		if !have.Has(f) {
@@ -232,11 +232,11 @@ type Result struct {
 // Documents builds the inventory documents from c. known holds the existing documents. Of these, it
 // replaces only the ones that an earlier import of this source wrote, unless LinksOnly is set.
 func (c *Collection) Documents(known []*pb.Document) *Result {
-	c.place()
-	c.nest()
-	var said bart.Lite
+	c.assignPrefixes()
+	c.inferNesting()
+	var sourceLinks bart.Lite
 	for p := range c.links {
-		said.Insert(p)
+		sourceLinks.Insert(p)
 	}
 	existing := map[string]*pb.Customer{}
 	for _, d := range known {
@@ -251,7 +251,7 @@ func (c *Collection) Documents(known []*pb.Document) *Result {
 		n := c.customers[id]
 		switch old := existing[id]; {
 		case c.LinksOnly && old != nil:
-			if more := extended(old, n); !proto.Equal(old, more) {
+			if more := withAddedLinks(old, n); !proto.Equal(old, more) {
 				customers = append(customers, &pb.Document{Document: &pb.Document_Customer{Customer: more}})
 				out.Customers = out.Customers + 1
 				out.Links = out.Links + len(n.GetLinks())
@@ -270,20 +270,20 @@ func (c *Collection) Documents(known []*pb.Document) *Result {
 			continue
 		case old != nil:
 			c.warnOfLostOfficial(n, old)
-			c.keep(n, old, &said)
+			c.mergeExisting(n, old, &sourceLinks)
 		}
 		if !slices.Contains(n.GetTags(), Mark(c.name)) {
 			n.Tags = append(n.GetTags(), Mark(c.name))
 		}
-		c.check(n)
+		c.validateCustomer(n)
 		written["Customer/"+id] = true
 		customers = append(customers, &pb.Document{Document: &pb.Document_Customer{Customer: n}})
 		out.Customers = out.Customers + 1
 		out.Official = out.Official + len(n.GetOfficial())
 		out.Links = out.Links + len(n.GetLinks())
 	}
-	c.keepBlocks(known, customers)
-	for _, b := range c.protected(known) {
+	c.retainProtectedPrefixes(known, customers)
+	for _, b := range c.buildProtectedBlocks(known) {
 		written["ProtectedBlock/"+b.GetName()] = true
 		out.Documents = append(out.Documents, &pb.Document{Document: &pb.Document_ProtectedBlock{ProtectedBlock: b}})
 		out.Protected += len(b.GetPrefixes())
@@ -294,7 +294,7 @@ func (c *Collection) Documents(known []*pb.Document) *Result {
 		ours := slices.Contains(d.GetCustomer().GetTags(), Mark(c.name))
 		if b := d.GetProtectedBlock(); b != nil {
 			ref = &pb.DocumentRef{Kind: "ProtectedBlock", Name: b.GetName()}
-			ours = c.wrote(b)
+			ours = c.ownsBlock(b)
 		}
 		if ours && !written[ref.GetKind()+"/"+ref.GetName()] {
 			out.Gone = append(out.Gone, ref)
@@ -305,12 +305,12 @@ func (c *Collection) Documents(known []*pb.Document) *Result {
 
 // withAddedLinks returns a copy of old with the links of n added. For a link that both have, it
 // fills in the attributes that old lacks.
-func extended(old, n *pb.Customer) *pb.Customer {
+func withAddedLinks(old, n *pb.Customer) *pb.Customer {
 	out := &pb.Customer{}
 	proto.Merge(out, old)
 	for _, l := range n.GetLinks() {
 		if at := slices.IndexFunc(out.GetLinks(), func(o *pb.Link) bool { return o.GetPrefix() == l.GetPrefix() }); at >= 0 {
-			fillIn(out.GetLinks()[at], l)
+			copyUnsetFields(out.GetLinks()[at], l)
 		} else {
 			out.Links = append(out.Links, l)
 		}
@@ -321,15 +321,15 @@ func extended(old, n *pb.Customer) *pb.Customer {
 // retainProtectedPrefixes keeps protecting the prefixes in the blocks from earlier imports, unless
 // they are now covered by customers' links. A prefix may be missing from the source only because
 // the source is incomplete.
-func (c *Collection) keepBlocks(known, customers []*pb.Document) {
+func (c *Collection) retainProtectedPrefixes(known, customers []*pb.Document) {
 	links := Protected(slices.Concat(known, customers), func(*pb.ProtectedBlock) bool { return false })
 	for _, d := range known {
 		b := d.GetProtectedBlock()
-		if b == nil || !c.wrote(b) {
+		if b == nil || !c.ownsBlock(b) {
 			continue
 		}
 		var stay []netip.Prefix
-		for _, p := range protects(d) {
+		for _, p := range protectedPrefixes(d) {
 			if _, again := c.blocks[p]; !again && !links.ContainsPrefix(p) {
 				c.Protect(inventory.BlockKind(b.GetPurpose()), p)
 				stay = append(stay, p)
@@ -357,20 +357,20 @@ func (c *Collection) warnOfLostOfficial(n, old *pb.Customer) {
 // mergeExisting copies the values that the source does not provide from the existing customer old
 // into n. sourceLinks holds all links in the source. Existing links that overlap none of them are
 // kept, because another source may have added them.
-func (c *Collection) keep(n, old *pb.Customer, said *bart.Lite) {
+func (c *Collection) mergeExisting(n, old *pb.Customer, sourceLinks *bart.Lite) {
 	before := map[string]*pb.Link{}
 	for _, l := range old.GetLinks() {
 		before[l.GetPrefix()] = l
 	}
 	for _, l := range n.GetLinks() {
 		if o := before[l.GetPrefix()]; o != nil {
-			fillIn(l, o)
+			copyUnsetFields(l, o)
 		}
 	}
-	if c.says["links"] {
+	if c.providedFields["links"] {
 		var stay []string
 		for _, l := range old.GetLinks() {
-			if p, err := netip.ParsePrefix(l.GetPrefix()); err == nil && !said.OverlapsPrefix(p) {
+			if p, err := netip.ParsePrefix(l.GetPrefix()); err == nil && !sourceLinks.OverlapsPrefix(p) {
 				n.Links = append(n.Links, l)
 				stay = append(stay, l.GetPrefix())
 			}
@@ -386,7 +386,7 @@ func (c *Collection) keep(n, old *pb.Customer, said *bart.Lite) {
 			// customers.
 			return true
 		}
-		if f.Name() == "capacity" && !now.Has(f) || !c.says[string(f.Name())] {
+		if f.Name() == "capacity" && !now.Has(f) || !c.providedFields[string(f.Name())] {
 			// An empty cell does not remove an existing capacity.
 			now.Set(f, v)
 		}
@@ -396,7 +396,7 @@ func (c *Collection) keep(n, old *pb.Customer, said *bart.Lite) {
 
 // validateCustomer records the errors that an apply would report for n on its own, without checks
 // against other documents.
-func (c *Collection) check(n *pb.Customer) {
+func (c *Collection) validateCustomer(n *pb.Customer) {
 	d := &inventory.Customer{ID: inventory.CustomerID(n.GetId()), Name: n.GetName(), Contacts: n.GetContacts(), Tags: n.GetTags()}
 	for _, p := range n.GetOfficial() {
 		d.Official = append(d.Official, netip.MustParsePrefix(p))
@@ -410,16 +410,16 @@ func (c *Collection) check(n *pb.Customer) {
 }
 
 // ownsBlock reports whether b was written by an earlier import of this source.
-func (c *Collection) wrote(b *pb.ProtectedBlock) bool {
+func (c *Collection) ownsBlock(b *pb.ProtectedBlock) bool {
 	return strings.HasPrefix(b.GetNote(), Mark(c.name)+":")
 }
 
 // maxBlockPrefixes is the maximum number of prefixes in a protected block.
-const maxBlock = 4096
+const maxBlockPrefixes = 4096
 
 // buildProtectedBlocks groups the protected prefixes of c into blocks, by kind. It records an error
 // if a block would replace a known block that this source did not write.
-func (c *Collection) protected(known []*pb.Document) []*pb.ProtectedBlock {
+func (c *Collection) buildProtectedBlocks(known []*pb.Document) []*pb.ProtectedBlock {
 	byKind := map[inventory.BlockKind][]netip.Prefix{}
 	for _, p := range slices.SortedFunc(maps.Keys(c.blocks), netip.Prefix.Compare) {
 		byKind[c.blocks[p]] = append(byKind[c.blocks[p]], p)
@@ -431,7 +431,7 @@ func (c *Collection) protected(known []*pb.Document) []*pb.ProtectedBlock {
 			name, note = "links", "links without a customer of their own"
 		}
 		number := 0
-		for part := range slices.Chunk(byKind[kind], maxBlock) {
+		for part := range slices.Chunk(byKind[kind], maxBlockPrefixes) {
 			b := &pb.ProtectedBlock{Name: c.name + "-" + name, Purpose: string(kind), Note: Mark(c.name) + ": " + note}
 			if number++; number > 1 {
 				b.Name += fmt.Sprintf("-%d", number)
@@ -441,7 +441,7 @@ func (c *Collection) protected(known []*pb.Document) []*pb.ProtectedBlock {
 			}
 			if slices.ContainsFunc(known, func(d *pb.Document) bool {
 				old := d.GetProtectedBlock()
-				return old.GetName() == b.GetName() && !c.wrote(old)
+				return old.GetName() == b.GetName() && !c.ownsBlock(old)
 			}) {
 				c.Refuse("block "+b.GetName(), "it was not written by an import of %q, and would be replaced; rename it, or choose another --source", c.name)
 			}

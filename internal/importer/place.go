@@ -12,7 +12,7 @@ import (
 // assignPrefixes adds the official prefixes and links to their customers. A link with no owner or
 // several owners, or one that contains other customers' links, cannot be part of a customer
 // document and is protected by a block instead.
-func (c *Collection) place() {
+func (c *Collection) assignPrefixes() {
 	for _, p := range slices.SortedFunc(maps.Keys(c.official), netip.Prefix.Compare) {
 		n := c.Customer(c.official[p].customer)
 		n.Official = append(n.Official, p.String())
@@ -46,7 +46,7 @@ func (c *Collection) place() {
 		default:
 			for ; i < end; i++ {
 				// The links inside p are the same subnet written with a longer mask, so merge them.
-				fillIn(l.Link, c.links[all[i]].Link)
+				copyUnsetFields(l.Link, c.links[all[i]].Link)
 			}
 			n := c.Customer(owners[0])
 			n.Links = append(n.Links, l.Link)
@@ -56,7 +56,7 @@ func (c *Collection) place() {
 
 // inferNesting sets a customer's Within field if all of its official prefixes lie directly inside
 // those of one other customer, unless the source has already set the field.
-func (c *Collection) nest() {
+func (c *Collection) inferNesting() {
 	var space bart.Table[string]
 	for p, o := range c.official {
 		space.Insert(p, o.customer)

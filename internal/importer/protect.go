@@ -14,11 +14,11 @@ import (
 
 // Protected returns the addresses in the links of docs, and in those protected blocks of docs for
 // which includeBlock returns true.
-func Protected(docs []*pb.Document, counts func(*pb.ProtectedBlock) bool) *netipx.IPSet {
+func Protected(docs []*pb.Document, includeBlock func(*pb.ProtectedBlock) bool) *netipx.IPSet {
 	var b netipx.IPSetBuilder
 	for _, d := range docs {
-		if block := d.GetProtectedBlock(); block == nil || counts(block) {
-			for _, p := range protects(d) {
+		if block := d.GetProtectedBlock(); block == nil || includeBlock(block) {
+			for _, p := range protectedPrefixes(d) {
 				b.AddPrefix(p)
 			}
 		}
@@ -31,7 +31,7 @@ func Protected(docs []*pb.Document, counts func(*pb.ProtectedBlock) bool) *netip
 }
 
 // protectedPrefixes returns the prefixes of a protected block, or the link prefixes of a customer.
-func protects(d *pb.Document) []netip.Prefix {
+func protectedPrefixes(d *pb.Document) []netip.Prefix {
 	texts := d.GetProtectedBlock().GetPrefixes()
 	for _, l := range d.GetCustomer().GetLinks() {
 		texts = append(texts, l.GetPrefix())
@@ -50,7 +50,7 @@ func protects(d *pb.Document) []netip.Prefix {
 //
 // A prefix that contains an official prefix and is wider than a /30 or /126 is returned in
 // needReview instead, because an operator must confirm that no rule may apply there.
-func (c *Collection) Protection(r *Result, known []*pb.Document) (blocks []*pb.Document, left []netip.Prefix, err error) {
+func (c *Collection) Protection(r *Result, known []*pb.Document) (blocks []*pb.Document, needReview []netip.Prefix, err error) {
 	var official bart.Lite
 	for _, d := range slices.Concat(r.Documents, known) {
 		for _, text := range d.GetCustomer().GetOfficial() {
@@ -61,8 +61,8 @@ func (c *Collection) Protection(r *Result, known []*pb.Document) (blocks []*pb.D
 	}
 	more := New(c.name)
 	for _, d := range known {
-		if b := d.GetProtectedBlock(); b != nil && c.wrote(b) {
-			for _, p := range protects(d) {
+		if b := d.GetProtectedBlock(); b != nil && c.ownsBlock(b) {
+			for _, p := range protectedPrefixes(d) {
 				more.Protect(inventory.BlockKind(b.GetPurpose()), p)
 			}
 		}
@@ -74,16 +74,16 @@ func (c *Collection) Protection(r *Result, known []*pb.Document) (blocks []*pb.D
 		if b := d.GetProtectedBlock(); b != nil {
 			kind = inventory.BlockKind(b.GetPurpose())
 		}
-		for _, p := range protects(d) {
-			around := false
+		for _, p := range protectedPrefixes(d) {
+			containsOfficial := false
 			for range official.Subnets(p) {
-				around = true
+				containsOfficial = true
 				break
 			}
 			switch {
 			case before.ContainsPrefix(p):
-			case around && !Narrow(p, 30, 126):
-				left = append(left, p)
+			case containsOfficial && !Narrow(p, 30, 126):
+				needReview = append(needReview, p)
 			default:
 				more.Protect(kind, p)
 				added = true
@@ -91,13 +91,13 @@ func (c *Collection) Protection(r *Result, known []*pb.Document) (blocks []*pb.D
 		}
 	}
 	if !added {
-		return nil, left, nil
+		return nil, needReview, nil
 	}
-	for _, b := range more.protected(known) {
+	for _, b := range more.buildProtectedBlocks(known) {
 		blocks = append(blocks, &pb.Document{Document: &pb.Document_ProtectedBlock{ProtectedBlock: b}})
 	}
 	if len(more.Wrong) > 0 {
-		return nil, left, fmt.Errorf("cannot add to the protected blocks: %s", more.Wrong[0])
+		return nil, needReview, fmt.Errorf("cannot add to the protected blocks: %s", more.Wrong[0])
 	}
-	return blocks, left, nil
+	return blocks, needReview, nil
 }

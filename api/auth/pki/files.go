@@ -26,7 +26,7 @@ var ErrExists = errors.New("file exists already")
 // If overwrite is false and any of the files exists, Write writes nothing and returns an error that
 // wraps ErrExists.
 func (b *Bundle) Write(dir string, overwrite bool) error {
-	return write(dir, overwrite, []file{{auth.CAFile, b.CA, 0o644}, {auth.KeyFile, b.Key, 0o600}, {auth.CertFile, b.Cert, 0o644}})
+	return writeFiles(dir, overwrite, []pendingFile{{auth.CAFile, b.CA, 0o644}, {auth.KeyFile, b.Key, 0o600}, {auth.CertFile, b.Cert, 0o644}})
 }
 
 // Write writes the CA to dir as ca.pem and ca-key.pem, with the same guarantees as (*Bundle).Write.
@@ -35,7 +35,7 @@ func (ca *CA) Write(dir string, overwrite bool) error {
 	if err != nil {
 		return err
 	}
-	return write(dir, overwrite, []file{{CAKeyFile, key, 0o600}, {auth.CAFile, cert, 0o644}})
+	return writeFiles(dir, overwrite, []pendingFile{{CAKeyFile, key, 0o600}, {auth.CAFile, cert, 0o644}})
 }
 
 // ReadCA reads the CA that (*CA).Write has written to dir.
@@ -51,13 +51,13 @@ func ReadCA(dir string) (*CA, error) {
 	return ParseCA(cert, key)
 }
 
-type file struct {
+type pendingFile struct {
 	name string
 	data []byte
 	mode fs.FileMode
 }
 
-func write(dir string, overwrite bool, files []file) error {
+func writeFiles(dir string, overwrite bool, files []pendingFile) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return fmt.Errorf("cannot make directory %q: %w", dir, err)
 	}
@@ -110,7 +110,7 @@ func write(dir string, overwrite bool, files []file) error {
 
 // stage writes the contents of f to tmp. If a file exists at path, it gives tmp the owner and mode
 // of that file.
-func (f file) stage(tmp *os.File, path string) error {
+func (f pendingFile) stage(tmp *os.File, path string) error {
 	if old, err := os.Stat(path); err == nil {
 		f.mode = old.Mode().Perm()
 		if owner, ok := old.Sys().(*syscall.Stat_t); ok {

@@ -37,7 +37,7 @@ func Provide(dir, cluster string, holders ...Holder) error {
 		return fmt.Errorf("cannot issue certificates for cluster %q: the CA in %q is that of cluster %q", cluster, dir, ca.Cluster)
 	}
 	for _, h := range holders {
-		if ca.served(h) {
+		if ca.shouldKeepCertificate(h) {
 			continue
 		}
 		b, err := ca.Issue(h.Role, h.Name, h.Hosts...)
@@ -57,7 +57,7 @@ func Provide(dir, cluster string, holders ...Holder) error {
 
 // shouldKeepCertificate reports whether the holder's directory has a certificate that Provide must
 // not replace. That includes a certificate that is unreadable or belongs to a different identity.
-func (ca *CA) served(h Holder) bool {
+func (ca *CA) shouldKeepCertificate(h Holder) bool {
 	data, err := os.ReadFile(filepath.Join(h.Dir, auth.CertFile))
 	if err != nil {
 		return !errors.Is(err, fs.ErrNotExist)

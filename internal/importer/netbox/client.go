@@ -34,9 +34,9 @@ type Client struct {
 }
 
 const (
-	pageSize = 500
-	maxPage  = 64 << 20 // maxPageBytes limits the size of one response body.
-	attempts = 4        // maxAttempts limits the requests for one page.
+	pageSize     = 500
+	maxPageBytes = 64 << 20 // maxPageBytes limits the size of one response body.
+	maxAttempts  = 4        // maxAttempts limits the requests for one page.
 	// maxPasses limits how often a list is read in search of two identical passes.
 	maxPasses = 6
 
@@ -44,7 +44,7 @@ const (
 	maxObjects = 500_000
 	maxPages   = 10_000
 	// maxKeptBytes limits the total JSON size of the fields that are decoded.
-	maxKept = 160 << 20
+	maxKeptBytes = 160 << 20
 	// maxValues limits the number of JSON values on one page.
 	maxValues = 500_000
 )
@@ -68,7 +68,7 @@ func New(address, token string) (*Client, error) {
 	base.Fragment = ""
 	// The transport uses no proxy, so that no other host sees the request.
 	transport := &http.Transport{ForceAttemptHTTP2: true, TLSHandshakeTimeout: 10 * time.Second, ResponseHeaderTimeout: 2 * time.Minute}
-	c := &Client{base: base, token: authorization(token), Pause: time.Second, http: &http.Client{Transport: transport, Timeout: 5 * time.Minute}}
+	c := &Client{base: base, token: authorizationHeader(token), Pause: time.Second, http: &http.Client{Transport: transport, Timeout: 5 * time.Minute}}
 	c.http.CheckRedirect = func(r *http.Request, via []*http.Request) error {
 		switch {
 		case r.URL.Host != base.Host || r.URL.Scheme != base.Scheme:
@@ -84,7 +84,7 @@ func New(address, token string) (*Client, error) {
 // authorizationHeader returns the Authorization header value for token. Version 2 tokens start with
 // "nbt_" and use the Bearer scheme. A header name or scheme that was pasted along with the token is
 // removed first.
-func authorization(token string) string {
+func authorizationHeader(token string) string {
 	token = strings.TrimSpace(token)
 	for _, word := range []string{"Authorization:", "Token ", "Bearer "} {
 		token = strings.TrimSpace(strings.TrimPrefix(token, word))
@@ -111,15 +111,15 @@ type object interface{ key() int64 }
 // listAll returns all objects at the given API path. NetBox paginates by offset, so concurrent
 // changes can make a pass skip an object. listAll therefore rereads the list until two consecutive
 // passes are identical and match NetBox's object count.
-func list[T object](ctx context.Context, c *Client, path string) ([]T, error) {
+func listAll[T object](ctx context.Context, c *Client, path string) ([]T, error) {
 	var before []byte
-	var unlike error
+	var mismatch error
 	for i := range maxPasses {
 		digest := sha256.New()
-		now, err := pass[T](ctx, c, path, digest)
+		now, err := readAllPages[T](ctx, c, path, digest)
 		switch {
 		case errors.Is(err, errIncomplete), errors.Is(err, errSurplus):
-			unlike = err
+			mismatch = err
 			before = nil
 		case err != nil:
 			return nil, err
@@ -128,11 +128,11 @@ func list[T object](ctx context.Context, c *Client, path string) ([]T, error) {
 		default:
 			before = digest.Sum(nil)
 			if i > 0 {
-				unlike = errors.New("it changes while it is read")
+				mismatch = errors.New("it changes while it is read")
 			}
 		}
 	}
-	return nil, status.Errorf(codes.Unavailable, "cannot read %s in one piece: %v; try again", path, unlike)
+	return nil, status.Errorf(codes.Unavailable, "cannot read %s in one piece: %v; try again", path, mismatch)
 }
 
 var (
@@ -142,16 +142,16 @@ var (
 
 // readAllPages reads a list once, page by page, and writes the JSON encoding of its objects to
 // digest.
-func pass[T object](ctx context.Context, c *Client, path string, digest hash.Hash) ([]T, error) {
+func readAllPages[T object](ctx context.Context, c *Client, path string, digest hash.Hash) ([]T, error) {
 	query := url.Values{"limit": {strconv.Itoa(pageSize)}, "ordering": {"id"}}.Encode()
 	out := []T{}
 	seen := map[int64]bool{}
-	asked := map[[sha256.Size]byte]bool{}
+	visited := map[[sha256.Size]byte]bool{}
 	kept := 0
 	for {
-		asked[sha256.Sum256([]byte(query))] = true
+		visited[sha256.Sum256([]byte(query))] = true
 		var p page[T]
-		if err := c.get(ctx, path, query, &p); err != nil {
+		if err := c.getWithRetries(ctx, path, query, &p); err != nil {
 			return nil, err
 		}
 		if p.Results == nil {
@@ -172,9 +172,9 @@ func pass[T object](ctx context.Context, c *Client, path string, digest hash.Has
 		switch kept += len(added); {
 		case p.Count != nil && len(out) > *p.Count:
 			return nil, fmt.Errorf("%w: %d, not %d", errSurplus, len(out), *p.Count)
-		case p.Count != nil && *p.Count > maxObjects, len(out) > maxObjects, len(asked) > maxPages, kept > maxKept:
+		case p.Count != nil && *p.Count > maxObjects, len(out) > maxObjects, len(visited) > maxPages, kept > maxKeptBytes:
 			return nil, status.Errorf(codes.InvalidArgument, "cannot read %s: it has more than %d objects, %d pages or %d MiB; use a token that may view only the objects of customers",
-				path, maxObjects, maxPages, maxKept>>20)
+				path, maxObjects, maxPages, maxKeptBytes>>20)
 		}
 		if p.Next == nil || *p.Next == "" {
 			if p.Count != nil && *p.Count != len(out) {
@@ -187,21 +187,21 @@ func pass[T object](ctx context.Context, c *Client, path string, digest hash.Has
 			return nil, status.Errorf(codes.Unavailable, "cannot read %s: the next page has no valid address: %v", path, err)
 		}
 		switch query = next.RawQuery; {
-		case asked[sha256.Sum256([]byte(query))]:
+		case visited[sha256.Sum256([]byte(query))]:
 			return nil, status.Errorf(codes.Unavailable, "cannot read %s: its pages lead back to one that was read", path)
 		case len(out) == before:
-			return nil, fmt.Errorf("%w: page %d has no new object, but names a next page", errIncomplete, len(asked))
+			return nil, fmt.Errorf("%w: page %d has no new object, but names a next page", errIncomplete, len(visited))
 		}
 	}
 }
 
 // getWithRetries fetches one page into out, and retries temporary failures with exponential
 // backoff.
-func (c *Client) get(ctx context.Context, path, query string, out any) error {
+func (c *Client) getWithRetries(ctx context.Context, path, query string, out any) error {
 	pause := c.Pause
 	for i := 1; ; i++ {
-		again, err := c.try(ctx, path, query, out)
-		giveUp := !again || i == attempts
+		again, err := c.getOnce(ctx, path, query, out)
+		giveUp := !again || i == maxAttempts
 		if err == nil || giveUp || ctx.Err() != nil {
 			return err
 		}
@@ -218,7 +218,7 @@ func (c *Client) get(ctx context.Context, path, query string, out any) error {
 
 // getOnce sends one request and decodes the response into out. On failure, retry reports whether
 // another attempt may succeed.
-func (c *Client) try(ctx context.Context, path, query string, out any) (again bool, err error) {
+func (c *Client) getOnce(ctx context.Context, path, query string, out any) (retry bool, err error) {
 	u := *c.base
 	u.Path = u.Path + "/api/" + path + "/"
 	u.RawQuery = query
@@ -239,19 +239,19 @@ func (c *Client) try(ctx context.Context, path, query string, out any) (again bo
 		return true, status.Errorf(codes.Unavailable, "cannot ask NetBox: %v", err)
 	}
 	defer resp.Body.Close() //nolint:errcheck // only read
-	body, err := io.ReadAll(io.LimitReader(resp.Body, maxPage+1))
+	body, err := io.ReadAll(io.LimitReader(resp.Body, maxPageBytes+1))
 	if err != nil {
 		return true, status.Errorf(codes.Unavailable, "cannot read the answer of NetBox: %v", err)
 	}
 	switch {
 	case resp.StatusCode == http.StatusUnauthorized || resp.StatusCode == http.StatusForbidden:
-		return false, status.Errorf(codes.PermissionDenied, "NetBox refuses %s: %s; the token must be valid and may view tenants, prefixes and IP addresses", path, detail(body, resp.Status))
+		return false, status.Errorf(codes.PermissionDenied, "NetBox refuses %s: %s; the token must be valid and may view tenants, prefixes and IP addresses", path, errorDetail(body, resp.Status))
 	case resp.StatusCode == http.StatusTooManyRequests || resp.StatusCode >= 500:
-		return true, status.Errorf(codes.Unavailable, "NetBox fails at %s: %s", path, detail(body, resp.Status))
+		return true, status.Errorf(codes.Unavailable, "NetBox fails at %s: %s", path, errorDetail(body, resp.Status))
 	case resp.StatusCode != http.StatusOK:
-		return false, status.Errorf(codes.InvalidArgument, "NetBox refuses %s: %s; is %s its address?", path, detail(body, resp.Status), c.base)
-	case len(body) > maxPage || bytes.Count(body, []byte(",")) > maxValues:
-		return false, status.Errorf(codes.InvalidArgument, "a page of %s has more than %d MiB or %d values", path, maxPage>>20, maxValues)
+		return false, status.Errorf(codes.InvalidArgument, "NetBox refuses %s: %s; is %s its address?", path, errorDetail(body, resp.Status), c.base)
+	case len(body) > maxPageBytes || bytes.Count(body, []byte(",")) > maxValues:
+		return false, status.Errorf(codes.InvalidArgument, "a page of %s has more than %d MiB or %d values", path, maxPageBytes>>20, maxValues)
 	}
 	if err := json.Unmarshal(body, out); err != nil {
 		cut := errors.Is(err, io.ErrUnexpectedEOF) || strings.Contains(err.Error(), "unexpected end")
@@ -262,10 +262,10 @@ func (c *Client) try(ctx context.Context, path, query string, out any) (again bo
 
 // errorDetail returns the message in a NetBox error response together with the HTTP status. It
 // returns the status alone if the body has no usable message.
-func detail(body []byte, status string) string {
-	var said struct{ Detail string }
-	if json.Unmarshal(body, &said) != nil || said.Detail == "" || len(said.Detail) > 300 {
+func errorDetail(body []byte, status string) string {
+	var response struct{ Detail string }
+	if json.Unmarshal(body, &response) != nil || response.Detail == "" || len(response.Detail) > 300 {
 		return status
 	}
-	return fmt.Sprintf("%s (%s)", said.Detail, status)
+	return fmt.Sprintf("%s (%s)", response.Detail, status)
 }

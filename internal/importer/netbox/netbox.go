@@ -95,7 +95,7 @@ func (r *ref) slug() string {
 }
 
 // commonFields holds the fields that are decoded for every kind of NetBox object.
-type common struct {
+type commonFields struct {
 	ID     int64 `json:"id"`
 	Tenant *ref  `json:"tenant"`
 	VRF    *ref  `json:"vrf"`
@@ -107,11 +107,11 @@ type common struct {
 	} `json:"status"`
 }
 
-func (o common) key() int64 { return o.ID }
+func (o commonFields) key() int64 { return o.ID }
 
 // customFields decodes the object's custom fields and returns them by name. It returns nil if they
 // cannot be decoded.
-func (o common) custom() map[string]any {
+func (o commonFields) customFields() map[string]any {
 	var out map[string]any
 	d := json.NewDecoder(bytes.NewReader(o.Custom))
 	d.UseNumber()
@@ -122,19 +122,19 @@ func (o common) custom() map[string]any {
 }
 
 type tenant struct {
-	common
+	commonFields
 	ref
 	Group *ref `json:"group"`
 }
 
 type prefix struct {
-	common
+	commonFields
 	Prefix string `json:"prefix"`
 	Role   *ref   `json:"role"`
 }
 
 type address struct {
-	common
+	commonFields
 	Address  string `json:"address"`
 	Type     string `json:"assigned_object_type"`
 	Assigned *struct {
@@ -144,14 +144,14 @@ type address struct {
 	} `json:"assigned_object"`
 }
 
-type system struct {
-	common
+type autonomousSystem struct {
+	commonFields
 	ASN uint32 `json:"asn"`
 }
 
 // matchesAny reports whether any selector in list matches the object o. own holds the references
 // that are specific to the object's kind, such as its role or group.
-func selected(list []Selector, o common, own map[string]*ref) bool {
+func matchesAny(list []Selector, o commonFields, own map[string]*ref) bool {
 	is := func(r *ref, value string) bool {
 		return r != nil && (strings.EqualFold(r.Slug, value) || strings.EqualFold(r.Name, value))
 	}
@@ -161,7 +161,7 @@ func selected(list []Selector, o common, own map[string]*ref) bool {
 			var ok bool
 			switch {
 			case custom:
-				ok = customField(o.custom()[field], value)
+				ok = customFieldMatches(o.customFields()[field], value)
 			case key == "tag":
 				ok = slices.ContainsFunc(o.Tags, func(t ref) bool { return is(&t, value) })
 			case key == "status":
@@ -184,14 +184,14 @@ func selected(list []Selector, o common, own map[string]*ref) bool {
 // customFieldMatches reports whether the custom field v equals or contains value, ignoring case. v
 // may be a string, a number, a boolean, a list, a named object, or a selection, which has a value
 // and a label since NetBox 4.7.
-func customField(v any, value string) bool {
+func customFieldMatches(v any, value string) bool {
 	switch v := v.(type) {
 	case nil:
 		return false
 	case []any:
-		return slices.ContainsFunc(v, func(one any) bool { return customField(one, value) })
+		return slices.ContainsFunc(v, func(one any) bool { return customFieldMatches(one, value) })
 	case map[string]any:
-		return customField([]any{v["value"], v["label"], v["name"], v["slug"]}, value)
+		return customFieldMatches([]any{v["value"], v["label"], v["name"], v["slug"]}, value)
 	}
 	return strings.EqualFold(fmt.Sprint(v), value)
 }
@@ -206,9 +206,9 @@ type reader struct {
 	roles    map[string]int // number of official prefixes by role
 	// linksBySize counts, by role, the prefixes that were classified as links because of their
 	// size.
-	narrow    map[string]int
-	left      map[string]int // number of skipped prefixes by reason
-	addresses map[netip.Prefix]int
+	linksBySize map[string]int
+	skipped     map[string]int // number of skipped prefixes by reason
+	addresses   map[netip.Prefix]int
 	// devices lists the devices that have an interface in each subnet.
 	devices map[netip.Prefix][]string
 	// small lists the official prefixes that are small enough to be links.
@@ -218,30 +218,30 @@ type reader struct {
 // Read fetches the tenants, prefixes, IP addresses and AS numbers from NetBox, and returns them as
 // a Collection for the named source.
 func Read(ctx context.Context, c *Client, source string, choice Choice) (*importer.Collection, error) {
-	tenants, err := list[tenant](ctx, c, "tenancy/tenants")
+	tenants, err := listAll[tenant](ctx, c, "tenancy/tenants")
 	if err != nil {
 		return nil, err
 	}
-	prefixes, err := list[prefix](ctx, c, "ipam/prefixes")
+	prefixes, err := listAll[prefix](ctx, c, "ipam/prefixes")
 	if err != nil {
 		return nil, err
 	}
-	addresses, err := list[address](ctx, c, "ipam/ip-addresses")
+	addresses, err := listAll[address](ctx, c, "ipam/ip-addresses")
 	if err != nil {
 		return nil, err
 	}
-	r := &reader{Collection: importer.New(source, "official", "links", "tags", "capacity"), choice: choice, ids: map[string]string{}, roles: map[string]int{}, narrow: map[string]int{}, left: map[string]int{}, addresses: map[netip.Prefix]int{}}
+	r := &reader{Collection: importer.New(source, "official", "links", "tags", "capacity"), choice: choice, ids: map[string]string{}, roles: map[string]int{}, linksBySize: map[string]int{}, skipped: map[string]int{}, addresses: map[netip.Prefix]int{}}
 	if c.base.Scheme == "http" {
 		r.Doubt("", "%s is not encrypted: others on the way can read the token; use https", c.base)
 	}
-	systems, err := list[system](ctx, c, "ipam/asns")
+	systems, err := listAll[autonomousSystem](ctx, c, "ipam/asns")
 	if status.Code(err) == codes.Unavailable {
 		return nil, err
 	}
 	if err != nil {
 		r.Doubt("", "AS numbers of customers are not known: %v", err)
 	}
-	r.checkLinks(prefixes)
+	r.validateLinkSelectors(prefixes)
 	if len(r.choice.Links) == 0 {
 		for _, s := range DefaultLinks() {
 			one, _ := ParseSelector(s) // The default selectors are valid.
@@ -250,7 +250,7 @@ func Read(ctx context.Context, c *Client, source string, choice Choice) (*import
 	}
 	byID := map[string]tenant{}
 	for _, t := range tenants {
-		if len(choice.Customers) > 0 && !selected(choice.Customers, t.common, map[string]*ref{"group": t.Group, "tenant": &t.ref}) {
+		if len(choice.Customers) > 0 && !matchesAny(choice.Customers, t.commonFields, map[string]*ref{"group": t.Group, "tenant": &t.ref}) {
 			continue
 		}
 		if !inventory.IsName(t.Slug) {
@@ -260,12 +260,12 @@ func Read(ctx context.Context, c *Client, source string, choice Choice) (*import
 		r.ids[t.Slug] = t.Slug
 		byID[t.Slug] = t
 	}
-	ends := r.ends(addresses)
+	ends := r.collectInterfaceAddresses(addresses)
 	for _, p := range prefixes {
-		r.prefix(p)
+		r.classifyPrefix(p)
 	}
-	r.interfaces(ends)
-	r.capacities(tenants)
+	r.addInterfaceLinks(ends)
+	r.readCapacities(tenants)
 	for id, t := range byID {
 		if !r.Has(id) {
 			continue
@@ -283,15 +283,15 @@ func Read(ctx context.Context, c *Client, source string, choice Choice) (*import
 			r.Customer(id).Tags = append(r.Customer(id).GetTags(), importer.ASTag(s.ASN))
 		}
 	}
-	r.summary()
+	r.addSummaryWarnings()
 	return r.Collection, nil
 }
 
 // validateLinkSelectors records an error for each user-supplied link selector that matches no
 // prefix. The links that it was meant to match would otherwise become official prefixes.
-func (r *reader) checkLinks(all []prefix) {
+func (r *reader) validateLinkSelectors(all []prefix) {
 	for _, s := range r.choice.Links {
-		if !slices.ContainsFunc(all, func(p prefix) bool { return selected([]Selector{s}, p.common, map[string]*ref{"role": p.Role}) }) {
+		if !slices.ContainsFunc(all, func(p prefix) bool { return matchesAny([]Selector{s}, p.commonFields, map[string]*ref{"role": p.Role}) }) {
 			r.Refuse("--links "+s.String(), "selects no prefix, so links could become official prefixes; correct the selector, or leave it out")
 		}
 	}
@@ -299,14 +299,14 @@ func (r *reader) checkLinks(all []prefix) {
 
 // readCapacities sets each customer's capacity from its tenant's custom field. An invalid value is
 // an error if the user named the field, and a warning otherwise.
-func (r *reader) capacities(all []tenant) {
+func (r *reader) readCapacities(all []tenant) {
 	titles, complain := []string{"capacity", "capacity_bps", "capacity_kbps", "capacity_mbps", "capacity_gbps"}, r.Doubt
 	if r.choice.Capacity != "" {
 		titles, complain = []string{r.choice.Capacity}, r.Refuse
 	}
 	exists := false
 	for _, t := range all {
-		fields := t.custom()
+		fields := t.customFields()
 		for _, title := range titles {
 			name, _, _ := strings.Cut(strings.TrimPrefix(title, "cf."), ":")
 			value, has := fields[name]
@@ -334,7 +334,7 @@ func (r *reader) capacities(all []tenant) {
 
 // parsePrefix parses a NetBox prefix or address, which always includes a prefix length. It records
 // an error if text is invalid.
-func (r *reader) parse(text, place string) (netip.Prefix, bool) {
+func (r *reader) parsePrefix(text, place string) (netip.Prefix, bool) {
 	p, err := spelling.Prefix(text)
 	if err != nil {
 		r.Refuse(place, "%v", err)
@@ -344,7 +344,7 @@ func (r *reader) parse(text, place string) (netip.Prefix, bool) {
 
 // inCustomerRoutingTable reports whether o is in the global routing table, or in a VRF that a
 // selector for official prefixes names.
-func (r *reader) global(o common) bool {
+func (r *reader) inCustomerRoutingTable(o commonFields) bool {
 	return o.VRF == nil || slices.ContainsFunc(r.choice.Official, func(s Selector) bool {
 		return strings.EqualFold(s["vrf"], o.VRF.Name) && s["vrf"] != ""
 	})
@@ -352,42 +352,42 @@ func (r *reader) global(o common) bool {
 
 // classifyPrefix adds a NetBox prefix as a protected block, a link or an official prefix, or counts
 // it as skipped.
-func (r *reader) prefix(o prefix) {
+func (r *reader) classifyPrefix(o prefix) {
 	place := "prefix " + o.Prefix
-	p, ok := r.parse(o.Prefix, place)
+	p, ok := r.parsePrefix(o.Prefix, place)
 	if !ok {
 		return
 	}
 	customer, own := "", map[string]*ref{"role": o.Role}
-	if r.global(o.common) {
+	if r.inCustomerRoutingTable(o.commonFields) {
 		customer = r.ids[o.Tenant.slug()]
 	}
 	role := "(none)"
 	if o.Role != nil {
 		role = o.Role.Slug
 	}
-	privateInVRF := !r.global(o.common) && p.Addr().IsPrivate()
+	privateInVRF := !r.inCustomerRoutingTable(o.commonFields) && p.Addr().IsPrivate()
 	switch {
-	case selected(r.choice.Links, o.common, own) && (o.Status.Value == "container" || !importer.Narrow(p, 24, 48)):
+	case matchesAny(r.choice.Links, o.commonFields, own) && (o.Status.Value == "container" || !importer.Narrow(p, 24, 48)):
 		r.Block(p) // The prefix is a pool from which links are allocated.
-	case selected(r.choice.Links, o.common, own):
+	case matchesAny(r.choice.Links, o.commonFields, own):
 		r.Link(customer, p, &pb.Link{}, place)
-	case importer.LinkSized(p) && !selected(r.choice.Official, o.common, own) && !privateInVRF:
+	case importer.LinkSized(p) && !matchesAny(r.choice.Official, o.commonFields, own) && !privateInVRF:
 		// The subnet fits only two routers, so it is a link regardless of its role.
 		r.Link(customer, p, &pb.Link{}, place)
-		r.narrow[role]++
+		r.linksBySize[role]++
 		if customer != "" {
 			r.Doubt(place, "of %s is taken for a link by its size, so no rule acts there; if it is an official prefix, select it by --official", customer)
 		}
-	case len(r.choice.Official) > 0 && !selected(r.choice.Official, o.common, own):
-		r.left["not selected as official prefixes"]++
-	case !r.global(o.common):
-		r.left["in a VRF"]++
+	case len(r.choice.Official) > 0 && !matchesAny(r.choice.Official, o.commonFields, own):
+		r.skipped["not selected as official prefixes"]++
+	case !r.inCustomerRoutingTable(o.commonFields):
+		r.skipped["in a VRF"]++
 	case customer == "":
-		r.left["of no customer"]++
+		r.skipped["of no customer"]++
 	case o.Status.Value != "active":
-		r.left["with the status "+o.Status.Value]++
-	case r.joinsTwo(p) && !selected(r.choice.Official, o.common, own):
+		r.skipped["with the status "+o.Status.Value]++
+	case r.connectsTwoDevices(p) && !matchesAny(r.choice.Official, o.commonFields, own):
 		r.Link(customer, p, &pb.Link{}, place)
 		r.Doubt(place, "joins %s and is taken for a link, where no rule acts; if it is an official prefix, select it by --official", strings.Join(r.devices[p], " and "))
 	default:
@@ -404,13 +404,13 @@ func (r *reader) prefix(o prefix) {
 
 // connectsTwoDevices reports whether subnet p has exactly two addresses, on interfaces of different
 // devices.
-func (r *reader) joinsTwo(p netip.Prefix) bool {
+func (r *reader) connectsTwoDevices(p netip.Prefix) bool {
 	d := r.devices[p]
 	return r.addresses[p] == 2 && len(d) == 2 && d[0] != d[1]
 }
 
 // interfaceAddress is the address of an interface in a subnet that is small enough to be a link.
-type end struct {
+type interfaceAddress struct {
 	netip.Prefix
 	*address
 }
@@ -426,24 +426,24 @@ func (a *address) device() string {
 
 // collectInterfaceAddresses counts the addresses in each subnet, and returns the sorted interface
 // addresses that may be one end of a link.
-func (r *reader) ends(all []address) []end {
+func (r *reader) collectInterfaceAddresses(all []address) []interfaceAddress {
 	r.devices = map[netip.Prefix][]string{}
-	var ends []end
+	var ends []interfaceAddress
 	for i := range all {
 		o := &all[i]
-		if p, ok := r.parse(o.Address, "address "+o.Address); ok && !p.IsSingleIP() {
+		if p, ok := r.parsePrefix(o.Address, "address "+o.Address); ok && !p.IsSingleIP() {
 			r.addresses[p.Masked()]++
 			onDevice := o.Type == "dcim.interface" && importer.Narrow(p, 29, 64)
 			// A virtual machine may also be a router, but its wider subnets are server networks.
 			onVirtualMachine := o.Type == "virtualization.vminterface" && importer.Narrow(p, 30, 126)
 			if onDevice || onVirtualMachine {
-				ends = append(ends, end{p, o})
+				ends = append(ends, interfaceAddress{p, o})
 				r.devices[p.Masked()] = append(r.devices[p.Masked()], o.device())
 			}
 		}
 	}
 	// Sorting makes every import name the same router for a link.
-	slices.SortFunc(ends, func(a, b end) int { return a.Addr().Compare(b.Addr()) })
+	slices.SortFunc(ends, func(a, b interfaceAddress) int { return a.Addr().Compare(b.Addr()) })
 	return ends
 }
 
@@ -451,7 +451,7 @@ func (r *reader) ends(all []address) []end {
 // for only two addresses is always a link. A wider subnet may be a customer network that contains
 // the router. Inside official space it is therefore a link only if it is not itself an official
 // prefix and NetBox lists at most two addresses in it.
-func (r *reader) interfaces(ends []end) {
+func (r *reader) addInterfaceLinks(ends []interfaceAddress) {
 	for _, e := range ends {
 		subnet := e.Masked()
 		l := &pb.Link{}
@@ -473,7 +473,7 @@ func (r *reader) interfaces(ends []end) {
 			r.Doubt(place, "%s lies in an official prefix of %s and is taken for a link, where no rule acts; if it is not, add a prefix for it with its role and tenant", subnet, owner)
 		}
 		customer := ""
-		if r.global(e.common) {
+		if r.inCustomerRoutingTable(e.commonFields) {
 			if customer = r.ids[e.Tenant.slug()]; customer == "" {
 				customer = owner
 			}
@@ -484,7 +484,7 @@ func (r *reader) interfaces(ends []end) {
 
 // addSummaryWarnings adds warnings that summarize how the prefixes were classified, for the
 // operator to check.
-func (r *reader) summary() {
+func (r *reader) addSummaryWarnings() {
 	counts := func(m map[string]int) string {
 		var out []string
 		for _, k := range slices.Sorted(maps.Keys(m)) {
@@ -495,13 +495,13 @@ func (r *reader) summary() {
 	if len(r.roles) > 0 {
 		r.Doubt("", "prefixes taken for official prefixes, by role: %s; select others by --official", counts(r.roles))
 	}
-	if len(r.narrow) > 0 {
-		r.Doubt("", "prefixes taken for links, since they have room for two addresses only, by role: %s; if one is an official prefix, select it by --official", counts(r.narrow))
+	if len(r.linksBySize) > 0 {
+		r.Doubt("", "prefixes taken for links, since they have room for two addresses only, by role: %s; if one is an official prefix, select it by --official", counts(r.linksBySize))
 	}
 	if len(r.small) > 0 {
 		r.Doubt("", "official prefixes that are as small as a link: %s; select those that are links by --links", reason.List(r.small, netip.Prefix.String))
 	}
-	if len(r.left) > 0 {
-		r.Doubt("", "prefixes not taken: %s", counts(r.left))
+	if len(r.skipped) > 0 {
+		r.Doubt("", "prefixes not taken: %s", counts(r.skipped))
 	}
 }

@@ -57,22 +57,22 @@ func Operators(docs []*pb.Document) []uint32 {
 // as part of that prefix.
 func Check(file io.Reader, docs []*pb.Document, operator []uint32) ([]importer.Finding, error) {
 	// This maps each official prefix to the AS numbers that may originate it.
-	space := map[netip.Prefix][]uint32{}
+	origins := map[netip.Prefix][]uint32{}
 	var official bart.Lite
 	for _, d := range docs {
 		for _, text := range d.GetCustomer().GetOfficial() {
 			if p, err := spelling.Prefix(text); err == nil {
-				space[p.Masked()] = nil
+				origins[p.Masked()] = nil
 				official.Insert(p.Masked())
 			}
 		}
 	}
-	err := read(file, func(p netip.Prefix, asn uint32) error {
+	err := readVRPs(file, func(p netip.Prefix, asn uint32) error {
 		for q := range official.Subnets(p) {
-			if !slices.Contains(space[q], asn) {
-				space[q] = append(space[q], asn)
+			if !slices.Contains(origins[q], asn) {
+				origins[q] = append(origins[q], asn)
 			}
-			if len(space[q]) > maxOrigins {
+			if len(origins[q]) > maxOrigins {
 				return fmt.Errorf("the ROAs of %s name more than %d AS numbers; check the validator's output", q, maxOrigins)
 			}
 		}
@@ -90,23 +90,23 @@ func Check(file io.Reader, docs []*pb.Document, operator []uint32) ([]importer.F
 			if err != nil {
 				continue // The server reports invalid prefixes.
 			}
-			may := space[p.Masked()]
-			slices.Sort(may)
+			authorized := origins[p.Masked()]
+			slices.Sort(authorized)
 			switch {
-			case len(may) == 0:
+			case len(authorized) == 0:
 				out = append(out, importer.Finding{Place: "customer " + c.GetId(), Text: fmt.Sprintf("%s is unknown to the RPKI: no ROA covers it", text)})
 			case len(ours) == 0:
-				out = append(out, importer.Finding{Place: "customer " + c.GetId(), Text: fmt.Sprintf("the ROAs of %s are for %s; no tag such as as65010 says the customer's AS, and no Router yours", text, systems(may))})
-			case !slices.ContainsFunc(may, func(asn uint32) bool { return asn != 0 && slices.Contains(ours, asn) }):
+				out = append(out, importer.Finding{Place: "customer " + c.GetId(), Text: fmt.Sprintf("the ROAs of %s are for %s; no tag such as as65010 says the customer's AS, and no Router yours", text, formatASNs(authorized))})
+			case !slices.ContainsFunc(authorized, func(asn uint32) bool { return asn != 0 && slices.Contains(ours, asn) }):
 				// A ROA for AS 0 authorizes no origin (RFC 6483 section 4).
-				out = append(out, importer.Finding{Place: "customer " + c.GetId(), Text: fmt.Sprintf("%s is invalid in the RPKI for %s: its ROAs are for %s", text, systems(ours), systems(may))})
+				out = append(out, importer.Finding{Place: "customer " + c.GetId(), Text: fmt.Sprintf("%s is invalid in the RPKI for %s: its ROAs are for %s", text, formatASNs(ours), formatASNs(authorized))})
 			}
 		}
 	}
 	return out, nil
 }
 
-func systems(list []uint32) string {
+func formatASNs(list []uint32) string {
 	var out []string
 	for _, asn := range list {
 		out = append(out, fmt.Sprintf("AS%d", asn))
@@ -115,7 +115,7 @@ func systems(list []uint32) string {
 }
 
 // readVRPs calls f for each VRP in file. It streams the input, which may be large.
-func read(file io.Reader, f func(netip.Prefix, uint32) error) error {
+func readVRPs(file io.Reader, f func(netip.Prefix, uint32) error) error {
 	if file, ok := file.(fs.File); ok {
 		if info, err := file.Stat(); err == nil && info.Size() > maxSize {
 			return errTooLarge
@@ -124,7 +124,7 @@ func read(file io.Reader, f func(netip.Prefix, uint32) error) error {
 	whole := &io.LimitedReader{R: file, N: maxSize + 1}
 	// The file may have been saved on Windows, with a byte order mark.
 	value := &io.LimitedReader{R: transform.NewReader(whole, unicode.BOMOverride(transform.Nop))}
-	err := decode(value, f)
+	err := decodeVRPs(value, f)
 	switch {
 	case whole.N <= 0:
 		return errTooLarge
@@ -136,7 +136,7 @@ func read(file io.Reader, f func(netip.Prefix, uint32) error) error {
 
 // decodeVRPs parses the JSON in in and calls f for each element of the "roas" array. It resets the
 // read limit before each value, because the decoder buffers a whole value in memory.
-func decode(in *io.LimitedReader, f func(netip.Prefix, uint32) error) error {
+func decodeVRPs(in *io.LimitedReader, f func(netip.Prefix, uint32) error) error {
 	d := json.NewDecoder(in)
 	d.UseNumber()
 	n := 0

@@ -12,7 +12,7 @@ import (
 )
 
 // columnStats counts the cells of a column by the kind of value that they contain.
-type content struct {
+type columnStats struct {
 	filled int
 	// addresses counts the cells with an IP address, with or without a prefix length.
 	addresses int
@@ -26,7 +26,7 @@ type content struct {
 
 // surveyColumns returns the statistics of each column. It ignores blank cells and cells that repeat
 // the column title.
-func (t table) survey() []content {
+func (t table) surveyColumns() []columnStats {
 	width := len(t.rows[t.row])
 	for _, c := range t.columns {
 		width = max(width, c.index+1)
@@ -34,10 +34,10 @@ func (t table) survey() []content {
 	for _, i := range t.body {
 		width = max(width, len(t.rows[i]))
 	}
-	out := make([]content, width)
+	out := make([]columnStats, width)
 	for _, i := range t.body {
 		for n, c := range t.rows[i] {
-			if !isNothing(c.text) && c.text != at(t.rows[t.row], n).text {
+			if !isBlank(c.text) && c.text != cellAt(t.rows[t.row], n).text {
 				out[n].add(c.text)
 			}
 		}
@@ -45,8 +45,8 @@ func (t table) survey() []content {
 	return out
 }
 
-func (c *content) add(text string) {
-	if c.filled++; isLength(text) {
+func (c *columnStats) add(text string) {
+	if c.filled++; isLengthOrMask(text) {
 		c.lengths++
 		return
 	}
@@ -80,7 +80,7 @@ func (c *content) add(text string) {
 
 // isLengthOrMask reports whether text could be the prefix length or the netmask of a customer's
 // prefix.
-func isLength(text string) bool {
+func isLengthOrMask(text string) bool {
 	if len(text) > 4 {
 		return strings.HasPrefix(text, "255.") && strings.Count(text, ".") == 3
 	}
@@ -96,36 +96,36 @@ func (t table) fieldAt(index int) Field {
 	return ""
 }
 
-func (t table) has(f Field) bool {
+func (t table) hasField(f Field) bool {
 	return slices.ContainsFunc(t.columns, func(c column) bool { return c.field == f })
 }
 
 // refineColumns uses the cell contents to correct the fields that were derived from the column
 // titles. It also joins range columns and detects IPAM exports.
-func (t *table) refine(mapped map[string]Field) {
-	t.content = t.survey()
-	anyAddress := slices.ContainsFunc(t.columns, func(c column) bool { return t.content[c.index].addresses > 0 })
+func (t *table) refineColumns(mapped map[string]Field) {
+	t.stats = t.surveyColumns()
+	anyAddress := slices.ContainsFunc(t.columns, func(c column) bool { return t.stats[c.index].addresses > 0 })
 	// Drop columns of postal addresses, which are titled "Address" but hold no IP address.
 	t.columns = slices.DeleteFunc(t.columns, func(c column) bool {
-		title := flat(at(t.rows[t.row], c.index).text)
+		title := normalizeName(cellAt(t.rows[t.row], c.index).text)
 		addressTitle := slices.Contains([]string{"address", "addresses", "adressen"}, title)
-		looksPostal := addressTitle && t.content[c.index].addresses == 0
-		return anyAddress && !c.sure && looksPostal
+		looksPostal := addressTitle && t.stats[c.index].addresses == 0
+		return anyAddress && !c.userMapped && looksPostal
 	})
 	for n, c := range t.columns {
 		// A column with a title such as "CIDR" may hold only the prefix lengths.
-		has := t.content[c.index]
+		has := t.stats[c.index]
 		onlyLengths := has.filled > 0 && has.lengths == has.filled
 		if c.field == Official && anyAddress && onlyLengths {
 			t.columns[n].field = Mask
 		}
 	}
-	for i, has := range t.content {
-		if at(t.rows[t.row], i).text != "" || t.fieldAt(i) != "" {
+	for i, has := range t.stats {
+		if cellAt(t.rows[t.row], i).text != "" || t.fieldAt(i) != "" {
 			continue
 		}
-		if f, ok := mapped[letters(i)]; ok {
-			t.columns = append(t.columns, column{index: i, field: f, sure: true})
+		if f, ok := mapped[columnLetters(i)]; ok {
+			t.columns = append(t.columns, column{index: i, field: f, userMapped: true})
 		} else if t.fieldAt(i-1) == Link && has.filled > 0 && has.small == has.filled {
 			// The column shares a merged title cell with the link column to its left.
 			t.columns = append(t.columns, column{index: i, field: Link})
@@ -140,14 +140,14 @@ func (t *table) refine(mapped map[string]Field) {
 // if there is none. The column must contain only lengths. It must also directly follow a column of
 // official prefixes, or its value in row must make address the start of a subnet.
 func (t table) lengthColumn(row []cell, address string) *column {
-	for i, has := range t.content {
+	for i, has := range t.stats {
 		if has.filled == 0 || has.lengths != has.filled || t.fieldAt(i) != "" {
 			continue
 		}
-		p, err := spelling.Prefix(address + " " + at(row, i).text)
+		p, err := spelling.Prefix(address + " " + cellAt(row, i).text)
 		startsSubnet := err == nil && p == p.Masked() && !p.IsSingleIP()
 		if t.fieldAt(i-1) == Official || startsSubnet {
-			return &column{index: i, title: at(t.rows[t.row], i).text}
+			return &column{index: i, title: cellAt(t.rows[t.row], i).text}
 		}
 	}
 	return nil
@@ -155,7 +155,7 @@ func (t table) lengthColumn(row []cell, address string) *column {
 
 // reportUnreadRows reports prefixes in rows that are not imported. A prefix in the header row is an
 // error, and one above it is a warning.
-func (r *reader) rowsLeft(t table) {
+func (r *reader) reportUnreadRows(t table) {
 	if _, infoblox := infobloxType(t.rows[t.row]); infoblox {
 		// In an Infoblox export, the preceding rows belong to tables of other network types.
 		return
@@ -168,44 +168,44 @@ func (r *reader) rowsLeft(t table) {
 		switch {
 		case n < 0:
 		case i == t.row:
-			r.Refuse(t.cellPlace(i, nil), "is taken for the titles of the columns, but has the prefix %s; insert a row with titles above it", row[n].text)
+			r.Refuse(t.cellLocation(i, nil), "is taken for the titles of the columns, but has the prefix %s; insert a row with titles above it", row[n].text)
 		default:
-			r.Doubt(t.cellPlace(i, nil), "has the prefix %s and is not read, since the titles are in row %d; give each table its own sheet", row[n].text, t.row+1)
+			r.Doubt(t.cellLocation(i, nil), "has the prefix %s and is not read, since the titles are in row %d; give each table its own sheet", row[n].text, t.row+1)
 		}
 	}
 }
 
 // reportUnreadColumns warns about the columns that are not imported. An untitled column with
 // subnets is an error, because they may be links that were entered in the wrong column.
-func (r *reader) columnsLeft(t table) {
-	var left []string
-	for i, has := range t.content {
-		c := column{index: i, title: at(t.rows[t.row], i).text}
+func (r *reader) reportUnreadColumns(t table) {
+	var unread []string
+	for i, has := range t.stats {
+		c := column{index: i, title: cellAt(t.rows[t.row], i).text}
 		switch f := t.fieldAt(i); {
 		case f == Link && slices.Contains(t.columns, column{index: i, field: Link}):
-			r.Doubt(t.cellPlace(t.row, &c), "is read as links, like the column before it")
+			r.Doubt(t.cellLocation(t.row, &c), "is read as links, like the column before it")
 		case f != "", i == t.role, i == t.vrf, i == t.status:
 		case c.title == "" && has.subnets > 0:
-			r.Refuse(t.cellPlace(t.row, &c), "has subnets; give it a title, or add --column %s=link, =official or =ignore", letters(i))
+			r.Refuse(t.cellLocation(t.row, &c), "has subnets; give it a title, or add --column %s=link, =official or =ignore", columnLetters(i))
 		case has.addresses > 0:
-			r.Doubt(t.cellPlace(t.row, &c), "has addresses and is not read; if they are official prefixes or links, add --column %s=official or =link", letters(i))
+			r.Doubt(t.cellLocation(t.row, &c), "has addresses and is not read; if they are official prefixes or links, add --column %s=official or =link", columnLetters(i))
 		case c.title != "":
-			left = append(left, c.place())
+			unread = append(unread, c.location())
 		}
 	}
-	if len(left) > 0 {
-		r.Doubt(t.sheet.place(), "not read: %s", strings.Join(left, ", "))
+	if len(unread) > 0 {
+		r.Doubt(t.sheet.location(), "not read: %s", strings.Join(unread, ", "))
 	}
 }
 
 // maskFor returns the prefix length or mask in row that belongs to t.columns[position]. It uses the
 // nearest non-blank mask column to the right, or else the first one in the row.
-func (t table) mask(row []cell, of int) string {
-	for _, c := range t.columns[of:] {
-		if text := at(row, c.index).text; c.field == Mask && !isNothing(text) {
+func (t table) maskFor(row []cell, position int) string {
+	for _, c := range t.columns[position:] {
+		if text := cellAt(row, c.index).text; c.field == Mask && !isBlank(text) {
 			return text
 		}
 	}
-	text, _ := t.get(row, Mask)
+	text, _ := t.firstValue(row, Mask)
 	return text
 }

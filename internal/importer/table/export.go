@@ -11,7 +11,7 @@ import (
 
 // ipamExport holds the properties that distinguish an IPAM's prefix export from a list of
 // customers.
-type export struct {
+type ipamExport struct {
 	// ipam is true if the table is an IPAM export. Its rows are independent, so a row without a
 	// customer does not continue the previous row.
 	ipam              bool
@@ -20,8 +20,8 @@ type export struct {
 
 // tablesOf returns the tables in s. A sheet has at most one table, unless it is an Infoblox export.
 func tablesOf(s sheet, mapped map[string]Field) []table {
-	if slices.ContainsFunc(s.rows, func(row []cell) bool { kind, header := infobloxType(row); return header && isNetwork(kind) }) {
-		return infoblox(s, mapped)
+	if slices.ContainsFunc(s.rows, func(row []cell) bool { kind, header := infobloxType(row); return header && isInfobloxNetwork(kind) }) {
+		return infobloxTables(s, mapped)
 	}
 	t := table{sheet: s, header: findHeader(s.rows, mapped)}
 	if t.row < 0 {
@@ -38,30 +38,30 @@ func tablesOf(s sheet, mapped map[string]Field) []table {
 // infobloxType returns the object type in the first cell of an Infoblox row, and whether the row is
 // the header for that type.
 func infobloxType(row []cell) (kind string, header bool) {
-	return strings.CutPrefix(strings.ToLower(at(row, 0).text), "header-")
+	return strings.CutPrefix(strings.ToLower(cellAt(row, 0).text), "header-")
 }
 
-func isNetwork(kind string) bool {
+func isInfobloxNetwork(kind string) bool {
 	return strings.TrimSuffix(strings.TrimPrefix(kind, "ipv6"), "container") == "network"
 }
 
 // infobloxTables returns the tables of networks in an Infoblox export. The first cell of each row
 // holds the row's type, and the latest preceding "header-TYPE" row holds its column titles.
-func infoblox(s sheet, mapped map[string]Field) []table {
+func infobloxTables(s sheet, mapped map[string]Field) []table {
 	var out []table
 	latest := map[string]int{}
 	for i, row := range s.rows {
 		kind, isHeader := infobloxType(row)
 		switch n, known := latest[kind]; {
-		case !isNetwork(kind), known && isHeader && slices.Equal(row, s.rows[out[n].row]):
+		case !isInfobloxNetwork(kind), known && isHeader && slices.Equal(row, s.rows[out[n].row]):
 		case !isHeader && !known:
 			// A row without a header yields a table without columns, which is reported as an error
 			// later.
 			latest[kind] = len(out)
-			out = append(out, table{sheet: s, header: header{row: i}, export: export{ipam: true}})
+			out = append(out, table{sheet: s, header: header{row: i}, ipamExport: ipamExport{ipam: true}})
 		case isHeader:
 			latest[kind] = len(out)
-			out = append(out, table{sheet: s, header: header{i, readHeader(row, nil, mapped)}, export: export{ipam: true}})
+			out = append(out, table{sheet: s, header: header{i, readHeader(row, nil, mapped)}, ipamExport: ipamExport{ipam: true}})
 		default:
 			out[n].body = append(out[n].body, i)
 		}
@@ -74,7 +74,7 @@ func infoblox(s sheet, mapped map[string]Field) []table {
 // not describe the customer.
 func (t *table) detectExport() {
 	titled := func(names ...string) int {
-		return slices.IndexFunc(t.rows[t.row], func(c cell) bool { return slices.Contains(names, flat(c.text)) })
+		return slices.IndexFunc(t.rows[t.row], func(c cell) bool { return slices.Contains(names, normalizeName(c.text)) })
 	}
 	unread := func(names ...string) int {
 		if i := titled(names...); t.fieldAt(i) == "" {
@@ -85,17 +85,17 @@ func (t *table) detectExport() {
 	t.role = unread("role", "earole", "rolle")
 	t.vrf = -1
 	t.status = -1
-	certain := t.ipam || t.has(Official) && titled("tenant", "utilization", "mastersubnet", "networkview") >= 0
-	owner := slices.IndexFunc(t.columns, func(c column) bool { return c.field == Name && (c.sure || flat(c.title) != "name") })
+	certain := t.ipam || t.hasField(Official) && titled("tenant", "utilization", "mastersubnet", "networkview") >= 0
+	owner := slices.IndexFunc(t.columns, func(c column) bool { return c.field == Name && (c.userMapped || normalizeName(c.title) != "name") })
 	prefixFirst := slices.ContainsFunc(t.columns[:max(owner, 0)], func(c column) bool { return c.field == Official })
 	id := titled("id")
-	lacksNameAndLink := !t.has(Name) && !t.has(Link)
+	lacksNameAndLink := !t.hasField(Name) && !t.hasField(Link)
 	looksLikeExport := certain || min(t.role, unread("vrf"), unread("status")) >= 0
-	if lacksNameAndLink && looksLikeExport && t.numbersRows(id) {
+	if lacksNameAndLink && looksLikeExport && t.isRowNumberColumn(id) {
 		// The export lacks the tenant column, and its ID column identifies prefixes, not customers.
-		t.columns = slices.DeleteFunc(t.columns, func(c column) bool { return c.index == id && !c.sure })
+		t.columns = slices.DeleteFunc(t.columns, func(c column) bool { return c.index == id && !c.userMapped })
 	}
-	if t.ipam = certain || prefixFirst && !t.has(Link); !t.ipam {
+	if t.ipam = certain || prefixFirst && !t.hasField(Link); !t.ipam {
 		return
 	}
 	if certain {
@@ -111,14 +111,14 @@ func (t *table) detectExport() {
 // prefix instead of the customer. names is the index of the column with the customer names.
 func (t *table) dropPrefixColumns(names int, certain, prefixFirst bool) {
 	t.columns = slices.DeleteFunc(t.columns, func(c column) bool {
-		switch title := flat(at(t.rows[t.row], c.index).text); {
-		case c.sure:
+		switch title := normalizeName(cellAt(t.rows[t.row], c.index).text); {
+		case c.userMapped:
 			return false
 		case title == "id":
 			prefixExport := certain && prefixFirst
-			return t.numbersRows(c.index) && (prefixExport || t.repeats(names))
+			return t.isRowNumberColumn(c.index) && (prefixExport || t.hasDuplicates(names))
 		case title == "parent":
-			return t.content[c.index].addresses > 0
+			return t.stats[c.index].addresses > 0
 		default:
 			return certain && title == "name"
 		}
@@ -127,22 +127,22 @@ func (t *table) dropPrefixColumns(names int, certain, prefixFirst bool) {
 
 // isRowNumberColumn reports whether the column has no duplicates and holds no non-numeric value in
 // a row with a prefix.
-func (t table) numbersRows(index int) bool {
-	return !t.repeats(index) && !slices.ContainsFunc(t.body, func(i int) bool {
-		prefix, _ := t.get(t.rows[i], Official)
-		return strings.ContainsAny(prefix, ".:") && strings.Trim(at(t.rows[i], index).text, "0123456789.") != ""
+func (t table) isRowNumberColumn(index int) bool {
+	return !t.hasDuplicates(index) && !slices.ContainsFunc(t.body, func(i int) bool {
+		prefix, _ := t.firstValue(t.rows[i], Official)
+		return strings.ContainsAny(prefix, ".:") && strings.Trim(cellAt(t.rows[i], index).text, "0123456789.") != ""
 	})
 }
 
 // hasDuplicates reports whether two rows have the same non-blank value in the column.
-func (t table) repeats(index int) bool {
+func (t table) hasDuplicates(index int) bool {
 	seen := map[string]bool{}
 	for _, i := range t.body {
-		text := at(t.rows[i], index).text
+		text := cellAt(t.rows[i], index).text
 		if seen[text] {
 			return true
 		}
-		seen[text] = !isNothing(text)
+		seen[text] = !isBlank(text)
 	}
 	return false
 }
@@ -150,16 +150,16 @@ func (t table) repeats(index int) bool {
 // classifyPrefix handles a prefix from a column of official prefixes. Such a column may also hold
 // links and, in an IPAM export, prefixes without a customer. The prefix therefore becomes a
 // protected block, a link or an official prefix, or is skipped.
-func (r *reader) classify(t table, row []cell, c *column, id string, p netip.Prefix, l *pb.Link, place string) {
-	role := at(row, t.role).text
-	vrf := at(row, t.vrf).text
-	status := strings.ToLower(at(row, t.status).text)
-	inVRF := !isNothing(vrf) && !strings.EqualFold(vrf, "global") && !strings.EqualFold(vrf, "default")
+func (r *reader) classifyPrefix(t table, row []cell, c *column, id string, p netip.Prefix, l *pb.Link, place string) {
+	role := cellAt(row, t.role).text
+	vrf := cellAt(row, t.vrf).text
+	status := strings.ToLower(cellAt(row, t.status).text)
+	inVRF := !isBlank(vrf) && !strings.EqualFold(vrf, "global") && !strings.EqualFold(vrf, "default")
 	if inVRF {
 		id = ""
 	}
-	_, beside := t.get(row, Link)
-	stated := strings.HasPrefix(flat(c.title), "official") || beside != nil
+	_, beside := t.firstValue(row, Link)
+	stated := strings.HasPrefix(normalizeName(c.title), "official") || beside != nil
 	byRole := !stated && isLinkRole(role, p)
 	privateInVRF := inVRF && p.Addr().IsPrivate()
 	bySize := !stated && importer.LinkSized(p) && !privateInVRF
@@ -171,11 +171,11 @@ func (r *reader) classify(t table, row []cell, c *column, id string, p netip.Pre
 		r.Link(id, p, l, place)
 		r.Doubt(place, "%s is taken for a link by its size or role; if it is an official prefix, put it in a column titled Official", p)
 	case inVRF:
-		r.leave(p, "in a VRF (to import them, add --column VRF=ignore)")
+		r.recordSkipped(p, "in a VRF (to import them, add --column VRF=ignore)")
 	case id == "":
-		r.leave(p, "without a customer")
+		r.recordSkipped(p, "without a customer")
 	case slices.Contains([]string{"container", "reserved", "deprecated"}, status):
-		r.leave(p, "with the status "+status)
+		r.recordSkipped(p, "with the status "+status)
 	default:
 		smallSubnet := importer.Narrow(p, 29, 64) && !p.IsSingleIP()
 		if importer.LinkSized(p) || !stated && smallSubnet {
@@ -188,12 +188,12 @@ func (r *reader) classify(t table, row []cell, c *column, id string, p netip.Pre
 // isLinkRole reports whether role is a common role name for links. For a subnet no wider than a /29
 // or /64, a role that only hints at a link, such as "Customer WAN", is enough.
 func isLinkRole(role string, p netip.Prefix) bool {
-	return slices.Contains(importer.LinkRoles(), strings.ReplaceAll(strings.ToLower(role), " ", "-")) || importer.Narrow(p, 29, 64) && linkWord().MatchString(role)
+	return slices.Contains(importer.LinkRoles(), strings.ReplaceAll(strings.ToLower(role), " ", "-")) || importer.Narrow(p, 29, 64) && linkHintPattern().MatchString(role)
 }
 
 // recordSkipped records that p is not imported, grouped by cause.
-func (r *reader) leave(p netip.Prefix, why string) {
-	if len(r.left[why]) < importer.MaxPrefixes {
-		r.left[why] = append(r.left[why], p)
+func (r *reader) recordSkipped(p netip.Prefix, cause string) {
+	if len(r.skipped[cause]) < importer.MaxPrefixes {
+		r.skipped[cause] = append(r.skipped[cause], p)
 	}
 }

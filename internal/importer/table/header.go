@@ -87,7 +87,7 @@ func rangeTitles(words ...string) (titles []string) {
 
 // normalizeName converts s to lower case and removes accents and all characters except letters and
 // digits, so that different spellings compare equal.
-func flat(s string) string {
+func normalizeName(s string) string {
 	return strings.Map(func(r rune) rune {
 		if unicode.IsLetter(r) && !unicode.Is(unicode.Mn, r) || unicode.IsDigit(r) {
 			return unicode.ToLower(r)
@@ -98,24 +98,24 @@ func flat(s string) string {
 
 // column describes a column that is imported.
 type column struct {
-	index int
-	field Field
-	title string
-	sure  bool // true if the user chose the field
+	index      int
+	field      Field
+	title      string
+	userMapped bool // true if the user chose the field
 }
 
 // location returns the column's spreadsheet letters and its title, for use in messages.
-func (c column) place() string {
-	return fmt.Sprintf("column %s (%s)", letters(c.index), cmp.Or(spelling.Short(c.title), "no title"))
+func (c column) location() string {
+	return fmt.Sprintf("column %s (%s)", columnLetters(c.index), cmp.Or(spelling.Short(c.title), "no title"))
 }
 
 // columnLetters returns the spreadsheet name of the column with zero-based index i: A, B, …, Z, AA
 // and so on.
-func letters(i int) string {
+func columnLetters(i int) string {
 	if i < 26 {
 		return string(rune('A' + i))
 	}
-	return letters(i/26-1) + letters(i%26)
+	return columnLetters(i/26-1) + columnLetters(i%26)
 }
 
 // header holds the position of a table's title row and the columns that were recognised in it.
@@ -125,7 +125,7 @@ type header struct {
 }
 
 // maxHeaderSearchRows is the number of rows at the top of a sheet that are searched for the header.
-const maxTitle = 50
+const maxHeaderSearchRows = 50
 
 // maxTitleText is the maximum length of a column title in bytes.
 const maxTitleText = 512
@@ -135,7 +135,7 @@ const maxTitleText = 512
 // mapped holds the user's mapping from titles or column letters to fields.
 func findHeader(rows [][]cell, mapped map[string]Field) header {
 	best := header{row: -1}
-	for i, row := range rows[:min(len(rows), maxTitle)] {
+	for i, row := range rows[:min(len(rows), maxHeaderSearchRows)] {
 		var above []cell
 		if i > 0 {
 			above = rows[i-1]
@@ -159,7 +159,7 @@ func readHeader(row, above []cell, mapped map[string]Field) []column {
 	var out, grouped []column
 	group := ""
 	for i := range max(len(row), len(above)) {
-		own, over := at(row, i).text, at(above, i).text
+		own, over := cellAt(row, i).text, cellAt(above, i).text
 		if len(own)+len(over) > maxTitleText {
 			continue
 		}
@@ -171,25 +171,25 @@ func readHeader(row, above []cell, mapped map[string]Field) []column {
 			group = ""
 		}
 		title := strings.TrimSpace(group + " " + own)
-		f, ok := fieldOf(title, letters(i), mapped)
-		_, sure := mappedTo(title, letters(i), mapped)
+		f, ok := fieldOf(title, columnLetters(i), mapped)
+		_, userMapped := userMappedField(title, columnLetters(i), mapped)
 		if !ok && group != "" {
-			_, sure = mappedTo(own, "", mapped)
+			_, userMapped = userMappedField(own, "", mapped)
 			f, ok = fieldOf(own, "", mapped)
 			switch around, known := fieldOf(group, "", nil); {
 			case f == First && around == Link:
 				f = Link
-			case f != Official, sure && around != Link:
+			case f != Official, userMapped && around != Link:
 			case around == Link:
 				f = Link
 			case !known:
-				if ok = false; !linkWord().MatchString(group) {
+				if ok = false; !linkHintPattern().MatchString(group) {
 					grouped = append(grouped, column{i, f, title, false})
 				}
 			}
 		}
 		if ok && own != "" {
-			out = append(out, column{i, f, title, sure})
+			out = append(out, column{i, f, title, userMapped})
 		}
 	}
 	if !slices.ContainsFunc(out, func(c column) bool { return c.field == Official }) {
@@ -201,19 +201,19 @@ func readHeader(row, above []cell, mapped map[string]Field) []column {
 //nolint:gochecknoglobals // Compiled once, and never written to.
 var (
 	// linkHintPattern matches words in a title or role that suggest a link.
-	linkWord = spelling.Pattern(`(?i)link|\bwan\b|p2p|\bptp\b|point.to.point|transfer|interco`)
+	linkHintPattern = spelling.Pattern(`(?i)link|\bwan\b|p2p|\bptp\b|point.to.point|transfer|interco`)
 	// titleAffixPattern matches the prefix that Infoblox and phpIPAM add to the name of a custom
 	// field, and the unit after a capacity title.
-	decoration = spelling.Pattern(`(?i)^(?:EA-|custom_)|[ _(\[]+(?:in )?[kmgt]?(?:bps|bits?|bits?/s|b/s)[)\]]?$`)
+	titleAffixPattern = spelling.Pattern(`(?i)^(?:EA-|custom_)|[ _(\[]+(?:in )?[kmgt]?(?:bps|bits?|bits?/s|b/s)[)\]]?$`)
 )
 
 // fieldOf returns the field of the column with the given title and letter. The user's mapping takes
 // precedence over the common titles.
 func fieldOf(title, letter string, mapped map[string]Field) (Field, bool) {
-	if f, ok := mappedTo(title, letter, mapped); ok {
+	if f, ok := userMappedField(title, letter, mapped); ok {
 		return f, true
 	}
-	name, bare := flat(title), flat(decoration().ReplaceAllString(width.Fold.String(title), ""))
+	name, bare := normalizeName(title), normalizeName(titleAffixPattern().ReplaceAllString(width.Fold.String(title), ""))
 	for _, f := range Fields() {
 		allowsAffix := f.Field == Name || f.Field == ID || f.Field == Capacity
 		if slices.Contains(f.Names, name) || allowsAffix && slices.Contains(f.Names, bare) {
@@ -223,9 +223,9 @@ func fieldOf(title, letter string, mapped map[string]Field) (Field, bool) {
 	return "", false
 }
 
-func mappedTo(title, letter string, mapped map[string]Field) (Field, bool) {
+func userMappedField(title, letter string, mapped map[string]Field) (Field, bool) {
 	for name, f := range mapped {
-		if flat(name) == flat(title) || name == letter {
+		if normalizeName(name) == normalizeName(title) || name == letter {
 			return f, true
 		}
 	}
@@ -233,7 +233,7 @@ func mappedTo(title, letter string, mapped map[string]Field) (Field, bool) {
 }
 
 // removeAccents strips the accents from the letters in s, and replaces "ß" with "ss".
-func plainLetters(s string) string {
+func removeAccents(s string) string {
 	return strings.Map(func(r rune) rune {
 		if unicode.Is(unicode.Mn, r) {
 			return -1

@@ -19,47 +19,47 @@ const (
 	maxElements = 2_000_000 // XML elements per workbook
 )
 
-func overLimit(limit int, what string) error {
-	return fmt.Errorf("the file has more than %d %s; save the table with the customers alone", limit, what)
+func limitError(limit int, unit string) error {
+	return fmt.Errorf("the file has more than %d %s; save the table with the customers alone", limit, unit)
 }
 
 // limitUsage counts the rows, cells and text that were read from a file, in order to enforce the
 // limits.
-type usage struct{ rows, cells, text, longest int }
+type limitUsage struct{ rows, cells, text, longest int }
 
-func (u *usage) count(c cell) {
+func (u *limitUsage) countCell(c cell) {
 	u.text = u.text + len(c.text)
 	u.longest = max(u.longest, len(c.text))
 }
 
-func (u *usage) err() error {
+func (u *limitUsage) err() error {
 	switch {
 	case u.rows > maxRows:
-		return overLimit(maxRows, "rows")
+		return limitError(maxRows, "rows")
 	case u.cells > maxCells:
-		return overLimit(maxCells, "cells")
+		return limitError(maxCells, "cells")
 	case u.text > MaxSize:
-		return overLimit(MaxSize>>20, "MiB of text in its cells")
+		return limitError(MaxSize>>20, "MiB of text in its cells")
 	case u.longest > maxCell:
-		return overLimit(maxCell>>10, "KiB of text in one cell")
+		return limitError(maxCell>>10, "KiB of text in one cell")
 	}
 	return nil
 }
 
 // appendRow appends row to rows at the given index, padding with empty rows, and returns an error
 // if that exceeds a limit. An empty row uses no memory until a non-empty row follows it.
-func (u *usage) put(rows [][]cell, index int, row []cell) ([][]cell, error) {
+func (u *limitUsage) appendRow(rows [][]cell, index int, row []cell) ([][]cell, error) {
 	if len(row) == 0 {
 		return rows, nil
 	}
 	if len(row) > maxColumns {
-		return nil, overLimit(maxColumns, "columns")
+		return nil, limitError(maxColumns, "columns")
 	}
 	gap := max(index-len(rows), 0)
 	u.rows = u.rows + 1
 	u.cells = u.cells + gap + len(row)
 	for _, c := range row {
-		u.count(c)
+		u.countCell(c)
 	}
 	if err := u.err(); err != nil {
 		return nil, err

@@ -9,19 +9,19 @@ import (
 // In a table that also has prefixes, such a pair lists the host range of each prefix, so it is
 // ignored unless the user has mapped it.
 func (t *table) joinRanges() {
-	hasPrefixes := t.has(Mask) || slices.ContainsFunc(t.columns, func(c column) bool { return c.field == Official && t.content[c.index].subnets > 0 })
-	hasAddresses := func(c *column) bool { return t.content[c.index].addresses > 0 && t.content[c.index].subnets == 0 }
+	hasPrefixes := t.hasField(Mask) || slices.ContainsFunc(t.columns, func(c column) bool { return c.field == Official && t.stats[c.index].subnets > 0 })
+	hasAddresses := func(c *column) bool { return t.stats[c.index].addresses > 0 && t.stats[c.index].subnets == 0 }
 	var first, last *column
 	for n := range t.columns {
 		c := &t.columns[n]
 		switch {
 		case !hasAddresses(c):
 			// The column holds other data, such as the start or end date of a contract.
-		case c.field == First && !c.sure && t.fieldAt(c.index-1) == Link:
+		case c.field == First && !c.userMapped && t.fieldAt(c.index-1) == Link:
 			// The pair lists the two ends of the link in the preceding column.
 		case c.field == First, c.field == Official, c.field == Link:
 			first = c
-		case c.field == Last && (c.sure || !hasPrefixes):
+		case c.field == Last && (c.userMapped || !hasPrefixes):
 			last = c
 		}
 		if first != nil && last != nil {
@@ -36,17 +36,17 @@ func (t *table) joinRanges() {
 // joinRange rewrites the cells of the column first as "FIRST-LAST" ranges, and marks the column
 // last as ignored.
 func (t *table) joinRange(first, last *column) {
-	if linkWord().MatchString(first.title) {
+	if linkHintPattern().MatchString(first.title) {
 		first.field = Link
 	} else if first.field == First {
 		first.field = Official
 	}
 	last.field = Ignore
 	for _, i := range t.body {
-		from := at(t.rows[i], first.index).text
-		to := at(t.rows[i], last.index).text
+		from := cellAt(t.rows[i], first.index).text
+		to := cellAt(t.rows[i], last.index).text
 		repeatedTitle := from != "" && strings.HasSuffix(first.title, from)
-		if !repeatedTitle && (!isNothing(from) || !isNothing(to)) {
+		if !repeatedTitle && (!isBlank(from) || !isBlank(to)) {
 			missing := max(first.index+1-len(t.rows[i]), 0)
 			t.rows[i] = append(t.rows[i], make([]cell, missing)...)
 			t.rows[i][first.index].text = from + "-" + to

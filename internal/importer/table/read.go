@@ -33,7 +33,7 @@ type cell struct {
 }
 
 // cellAt returns row[i], or an empty cell if i is out of range.
-func at(row []cell, i int) cell {
+func cellAt(row []cell, i int) cell {
 	if i < 0 || i >= len(row) {
 		return cell{}
 	}
@@ -42,7 +42,7 @@ func at(row []cell, i int) cell {
 
 // readSheets parses data as an .xlsx workbook or as delimited text, depending on its content.
 // legacy is true if the encoding of the text had to be assumed.
-func read(data []byte, mapped map[string]Field) (sheets []sheet, legacy bool, err error) {
+func readSheets(data []byte, mapped map[string]Field) (sheets []sheet, legacy bool, err error) {
 	switch {
 	case bytes.HasPrefix(data, []byte("PK\x03\x04")):
 		sheets, err = readXLSX(data)
@@ -56,13 +56,13 @@ func read(data []byte, mapped map[string]Field) (sheets []sheet, legacy bool, er
 	}
 	text := strings.ReplaceAll(string(data), "\r\n", "\n")
 	text = strings.ReplaceAll(text, "\r", "\n") // Excel for Mac ends lines with a carriage return.
-	rows, err := readText(text, mapped)
+	rows, err := readDelimited(text, mapped)
 	return []sheet{{rows: rows}}, legacy, err
 }
 
 // readDelimited splits text into cells. It picks the separator that yields the most recognised
 // column titles.
-func readText(text string, mapped map[string]Field) ([][]cell, error) {
+func readDelimited(text string, mapped map[string]Field) ([][]cell, error) {
 	separators := []rune{';', '\t', ',', '|'}
 	skipped := 0
 	if first, rest, _ := strings.Cut(text, "\n"); strings.HasPrefix(strings.ToLower(first), "sep=") && len(first) > 4 {
@@ -73,7 +73,7 @@ func readText(text string, mapped map[string]Field) ([][]cell, error) {
 	}
 	best, most := separators[0], -1
 	for _, sep := range separators {
-		rows, err := split(text, sep, skipped, maxTitle)
+		rows, err := parseCSV(text, sep, skipped, maxHeaderSearchRows)
 		// One recognised title outweighs both of the following criteria together.
 		score := 4 * len(findHeader(rows, mapped).columns)
 		if err == nil {
@@ -86,20 +86,20 @@ func readText(text string, mapped map[string]Field) ([][]cell, error) {
 			best, most = sep, score
 		}
 	}
-	return split(text, best, skipped, math.MaxInt)
+	return parseCSV(text, best, skipped, math.MaxInt)
 }
 
 // parseCSV parses up to limit records from text, separated by sep. skipped is the number of lines
 // that were removed before text. Rows are numbered as in a spreadsheet, where a record with
 // embedded line breaks is one row. On error it also returns the rows read so far.
-func split(text string, sep rune, skipped, limit int) ([][]cell, error) {
+func parseCSV(text string, sep rune, skipped, limit int) ([][]cell, error) {
 	in := &io.LimitedReader{R: strings.NewReader(text)}
 	r := csv.NewReader(in)
 	r.Comma = sep
 	r.FieldsPerRecord = -1
 	r.ReuseRecord = true
 	var rows [][]cell
-	var used usage
+	var used limitUsage
 	inside := 0 // This counts the line breaks inside cells so far.
 	for range limit {
 		rest := text[r.InputOffset():]
@@ -110,7 +110,7 @@ func split(text string, sep rune, skipped, limit int) ([][]cell, error) {
 			return rows, fmt.Errorf("line %d: a quotation mark opens a cell and does not close it, or stands inside of one; write it twice (\"\") and put the cell in quotation marks", e.StartLine+skipped)
 		}
 		if in.N <= 0 {
-			return rows, overLimit(maxRecord>>20, "MiB in one row")
+			return rows, limitError(maxRecord>>20, "MiB in one row")
 		}
 		if err != nil { // The input has ended.
 			break
@@ -123,7 +123,7 @@ func split(text string, sep rune, skipped, limit int) ([][]cell, error) {
 				continue
 			}
 			inside += strings.Count(f, "\n")
-			if fields[i] = clean(f); fields[i] != "" {
+			if fields[i] = cleanCellText(f); fields[i] != "" {
 				width = i + 1
 			}
 		}
@@ -131,7 +131,7 @@ func split(text string, sep rune, skipped, limit int) ([][]cell, error) {
 		for i := range row {
 			row[i].text = fields[i]
 		}
-		more, err := used.put(rows, index, row)
+		more, err := used.appendRow(rows, index, row)
 		if err != nil {
 			return rows, err
 		}
@@ -143,7 +143,7 @@ func split(text string, sep rune, skipped, limit int) ([][]cell, error) {
 // cleanCellText removes spreadsheet artefacts from s: surrounding white space, zero-width
 // characters, and the leading apostrophe or ="…" wrapper that forces a value to be text. It also
 // converts no-break spaces to plain spaces.
-func clean(s string) string {
+func cleanCellText(s string) string {
 	s = strings.TrimSpace(strings.Map(func(c rune) rune {
 		switch c {
 		case '\u00a0', '\u202f':

@@ -29,13 +29,13 @@ import (
 // columns by their common titles. mapped assigns fields to further titles or to column letters, and
 // takes precedence.
 func Read(source string, data []byte, mapped map[string]Field) (*importer.Collection, error) {
-	sheets, legacy, err := read(data, mapped)
+	sheets, legacy, err := readSheets(data, mapped)
 	if err != nil {
 		return nil, err
 	}
 	r := reader{
-		names: map[string][]string{}, ids: map[string]string{}, stated: map[string]bool{}, seen: map[fact]bool{},
-		left: map[string][]netip.Prefix{}, capacities: map[string]flowspec.BytesPerSecond{},
+		names: map[string][]string{}, ids: map[string]string{}, explicitIDs: map[string]bool{}, seen: map[fieldValue]bool{},
+		skipped: map[string][]netip.Prefix{}, capacities: map[string]flowspec.BytesPerSecond{},
 	}
 	var fields []string
 	found := map[string]bool{}
@@ -49,9 +49,9 @@ func Read(source string, data []byte, mapped map[string]Field) (*importer.Collec
 	}
 	for _, t := range slices.Concat(r.tables, r.unread) {
 		for _, c := range t.columns {
-			found[flat(c.title)] = true
-			found[flat(at(t.rows[t.row], c.index).text)] = true
-			found[letters(c.index)] = true
+			found[normalizeName(c.title)] = true
+			found[normalizeName(cellAt(t.rows[t.row], c.index).text)] = true
+			found[columnLetters(c.index)] = true
 		}
 	}
 	for _, t := range r.tables {
@@ -61,7 +61,7 @@ func Read(source string, data []byte, mapped map[string]Field) (*importer.Collec
 	}
 	r.Collection = importer.New(source, fields...)
 	for name, f := range mapped {
-		if !found[flat(name)] && !found[name] {
+		if !found[normalizeName(name)] && !found[name] {
 			r.Refuse("", "there is no column %q for %s; write its title as it stands in the table, or its letter", name, f)
 		}
 	}
@@ -69,19 +69,19 @@ func Read(source string, data []byte, mapped map[string]Field) (*importer.Collec
 		r.Doubt("", "the file is not UTF-8 and was read as Windows-1252: check letters with accents")
 	}
 	for _, s := range hidden {
-		r.Doubt(s.place(), "is hidden, and not read; if links or customers are there, show it and save the file again")
+		r.Doubt(s.location(), "is hidden, and not read; if links or customers are there, show it and save the file again")
 	}
 	for _, t := range r.unread {
-		r.explain(t)
+		r.reportUnreadTable(t)
 	}
 	for _, t := range r.tables {
-		r.register(t)
+		r.registerIDs(t)
 	}
 	for _, t := range r.tables {
-		r.table(t)
+		r.importTable(t)
 	}
-	for _, why := range slices.Sorted(maps.Keys(r.left)) {
-		r.Doubt("", "not imported, %s: %s", why, reason.List(r.left[why], netip.Prefix.String))
+	for _, why := range slices.Sorted(maps.Keys(r.skipped)) {
+		r.Doubt("", "not imported, %s: %s", why, reason.List(r.skipped[why], netip.Prefix.String))
 	}
 	return r.Collection, nil
 }
@@ -97,9 +97,9 @@ func (r *reader) addSheet(s sheet, mapped map[string]Field) {
 	// that any table qualifies.
 	named := false
 	for n := range all {
-		all[n].refine(mapped)
-		identifiesCustomer := all[n].has(ID) || all[n].has(Name)
-		named = named || identifiesCustomer || all[n].has(Link)
+		all[n].refineColumns(mapped)
+		identifiesCustomer := all[n].hasField(ID) || all[n].hasField(Name)
+		named = named || identifiesCustomer || all[n].hasField(Link)
 	}
 	for _, t := range all {
 		if named && len(t.columns) > 1 {
@@ -113,20 +113,20 @@ func (r *reader) addSheet(s sheet, mapped map[string]Field) {
 // reportUnreadTable reports why t is not imported. The finding is an error if the file has no
 // importable table, or if t is part of an Infoblox export and lacks its header. Otherwise it is a
 // warning.
-func (r *reader) explain(t table) {
+func (r *reader) reportUnreadTable(t table) {
 	switch {
-	case len(r.tables) == 0 && t.has(Official):
-		r.Refuse(t.cellPlace(t.row, nil), "no column names the customer; export one, or choose one by --column TITLE=name")
+	case len(r.tables) == 0 && t.hasField(Official):
+		r.Refuse(t.cellLocation(t.row, nil), "no column names the customer; export one, or choose one by --column TITLE=name")
 	case t.ipam && len(t.columns) == 0:
-		r.Refuse(t.cellPlace(t.row, nil), "no header row names the columns of this type of network; export the file again")
+		r.Refuse(t.cellLocation(t.row, nil), "no header row names the columns of this type of network; export the file again")
 	case len(r.tables) == 0:
-		r.Refuse(t.place(), "no row has the names of the columns; the first row needs at least a customer and a prefix, such as id;name;prefix;link or name;first;last")
+		r.Refuse(t.location(), "no row has the names of the columns; the first row needs at least a customer and a prefix, such as id;name;prefix;link or name;first;last")
 	case len(t.rows) > 0:
-		r.Doubt(t.place(), "not read, since no row has the names of its columns")
+		r.Doubt(t.location(), "not read, since no row has the names of its columns")
 	}
 }
 
-func (s sheet) place() string {
+func (s sheet) location() string {
 	if s.name == "" {
 		return ""
 	}
@@ -137,13 +137,13 @@ func (s sheet) place() string {
 type table struct {
 	sheet
 	header
-	export
-	body    []int     // indexes of the data rows
-	content []content // statistics by column index
+	ipamExport
+	body  []int         // indexes of the data rows
+	stats []columnStats // statistics by column index
 }
 
 // forEachRow calls f for each data row of t. It stops early if the collection is full.
-func (r *reader) each(t table, f func(i int, row []cell)) {
+func (r *reader) forEachRow(t table, f func(i int, row []cell)) {
 	for _, i := range t.body {
 		if r.Full() {
 			return
@@ -154,19 +154,19 @@ func (r *reader) each(t table, f func(i int, row []cell)) {
 
 // cellLocation returns the sheet and row for use in messages, followed by the column if c is not
 // nil.
-func (t table) cellPlace(row int, c *column) string {
-	out := strings.TrimPrefix(fmt.Sprintf("%s, row %d", t.sheet.place(), row+1), ", ")
+func (t table) cellLocation(row int, c *column) string {
+	out := strings.TrimPrefix(fmt.Sprintf("%s, row %d", t.sheet.location(), row+1), ", ")
 	if c != nil {
-		out += ", " + c.place()
+		out += ", " + c.location()
 	}
 	return out
 }
 
 // firstValue returns the first non-blank value of field f in row, and its column. The column is nil
 // if there is no such value.
-func (t table) get(row []cell, f Field) (string, *column) {
+func (t table) firstValue(row []cell, f Field) (string, *column) {
 	for i, c := range t.columns {
-		if text := at(row, c.index).text; c.field == f && !isNothing(text) {
+		if text := cellAt(row, c.index).text; c.field == f && !isBlank(text) {
 			return text, &t.columns[i]
 		}
 	}
@@ -174,28 +174,28 @@ func (t table) get(row []cell, f Field) (string, *column) {
 }
 
 // isBlank reports whether s is empty or a placeholder such as "-" or "n/a".
-func isNothing(s string) bool {
+func isBlank(s string) bool {
 	return slices.Contains([]string{"", "-", "–", "—", "n/a", "N/A", "none", "null", "#N/A", "#NV"}, s)
 }
 
 // reader converts the tables of one file into an importer.Collection.
 type reader struct {
 	*importer.Collection
-	tables []table
-	unread []table
-	names  map[string][]string // customer IDs by normalized name
-	ids    map[string]string   // original text of each customer ID
-	stated map[string]bool     // IDs that appear in an ID column
+	tables      []table
+	unread      []table
+	names       map[string][]string // customer IDs by normalized name
+	ids         map[string]string   // original text of each customer ID
+	explicitIDs map[string]bool     // IDs that appear in an ID column
 
-	seen       map[fact]bool
-	left       map[string][]netip.Prefix // skipped prefixes by reason
+	seen       map[fieldValue]bool
+	skipped    map[string][]netip.Prefix // skipped prefixes by reason
 	capacities map[string]flowspec.BytesPerSecond
 	// decimalMark is the decimal mark of the table that is being imported.
 	decimalMark importer.DecimalMark
 }
 
 // fieldValue identifies one value of one field of a customer.
-type fact struct {
+type fieldValue struct {
 	id    string
 	field Field
 	value string
@@ -203,34 +203,34 @@ type fact struct {
 
 // markSeen records a value of a customer's field and reports whether it is new. If the file exceeds
 // maxValues, it records an error and returns false.
-func (r *reader) first(id string, f Field, value string) bool {
+func (r *reader) markSeen(id string, f Field, value string) bool {
 	switch {
-	case r.seen[fact{id, f, value}]:
+	case r.seen[fieldValue{id, f, value}]:
 		return false
 	case len(r.seen) >= maxValues:
-		r.Refuse("customer "+id, "%v", overLimit(maxValues, "names, tags and contacts"))
+		r.Refuse("customer "+id, "%v", limitError(maxValues, "names, tags and contacts"))
 		return false
 	}
-	r.seen[fact{id, f, value}] = true
+	r.seen[fieldValue{id, f, value}] = true
 	return true
 }
 
 // registerIDs records the customers in t that have an explicit ID, so that other rows can refer to
 // them by ID or by name.
-func (r *reader) register(t table) {
-	r.each(t, func(i int, row []cell) {
-		id, column := t.get(row, ID)
+func (r *reader) registerIDs(t table) {
+	r.forEachRow(t, func(i int, row []cell) {
+		id, column := t.firstValue(row, ID)
 		if column == nil {
 			return
 		}
-		id = r.id(id, t.cellPlace(i, column))
-		r.stated[id] = true
-		if name, _ := t.get(row, Name); name != "" && r.first(id, Name, flat(name)) {
-			if same := r.names[flat(name)]; len(same) == 1 {
-				r.Doubt(t.cellPlace(i, column), "%q has several ids (%s, %s), and each becomes a customer; if the ids number the rows, add --column %s=ignore",
-					spelling.Short(name), same[0], id, letters(column.index))
+		id = r.makeID(id, t.cellLocation(i, column))
+		r.explicitIDs[id] = true
+		if name, _ := t.firstValue(row, Name); name != "" && r.markSeen(id, Name, normalizeName(name)) {
+			if same := r.names[normalizeName(name)]; len(same) == 1 {
+				r.Doubt(t.cellLocation(i, column), "%q has several ids (%s, %s), and each becomes a customer; if the ids number the rows, add --column %s=ignore",
+					spelling.Short(name), same[0], id, columnLetters(column.index))
 			}
-			r.names[flat(name)] = append(r.names[flat(name)], id)
+			r.names[normalizeName(name)] = append(r.names[normalizeName(name)], id)
 		}
 	})
 }
@@ -240,22 +240,22 @@ func (r *reader) register(t table) {
 //
 //nolint:gochecknoglobals // Compiled once, and never written to.
 var (
-	rounded = spelling.Pattern(`^[0-9][.,]?[0-9]*[eE]\+?[0-9]+$`)
-	whole   = spelling.Pattern(`^([0-9]+)[.,]0+$`)
+	scientificNotationPattern = spelling.Pattern(`^[0-9][.,]?[0-9]*[eE]\+?[0-9]+$`)
+	zeroDecimalsPattern       = spelling.Pattern(`^([0-9]+)[.,]0+$`)
 	// thousandsCommaPattern matches a comma that may be a thousands separator.
-	thousands = spelling.Pattern(`(?:^|[^0-9])[0-9]{1,3},[0-9]{3}(?:$|[^0-9])`)
-	foreign   = spelling.Pattern(`[^A-Za-z0-9._-]+`)
+	thousandsCommaPattern   = spelling.Pattern(`(?:^|[^0-9])[0-9]{1,3},[0-9]{3}(?:$|[^0-9])`)
+	invalidNameCharsPattern = spelling.Pattern(`[^A-Za-z0-9._-]+`)
 )
 
 // makeID converts text to a customer ID. It records an error if the result is invalid, or if a
 // different text has produced the same ID.
-func (r *reader) id(text, place string) string {
-	if m := whole().FindStringSubmatch(text); m != nil {
+func (r *reader) makeID(text, place string) string {
+	if m := zeroDecimalsPattern().FindStringSubmatch(text); m != nil {
 		text = m[1]
 	}
 	out := text
 	if !inventory.IsName(out) {
-		out = strings.Trim(foreign().ReplaceAllString(plainLetters(text), "-"), "-._")
+		out = strings.Trim(invalidNameCharsPattern().ReplaceAllString(removeAccents(text), "-"), "-._")
 	}
 	switch before := r.ids[out]; {
 	case !inventory.IsName(out):
@@ -272,28 +272,28 @@ func (r *reader) id(text, place string) string {
 
 // resolveCustomer returns the ID of the customer that row refers to by ID or by name, and sets the
 // customer's name if it has none. It returns an empty string if the row identifies no customer.
-func (r *reader) customer(t table, i int, row []cell) string {
-	id, idColumn := t.get(row, ID)
-	name, nameColumn := t.get(row, Name)
+func (r *reader) resolveCustomer(t table, i int, row []cell) string {
+	id, idColumn := t.firstValue(row, ID)
+	name, nameColumn := t.firstValue(row, Name)
 	switch {
 	case idColumn != nil:
-		place := t.cellPlace(i, idColumn)
-		if at(row, idColumn.index).date || rounded().MatchString(id) {
+		place := t.cellLocation(i, idColumn)
+		if cellAt(row, idColumn.index).date || scientificNotationPattern().MatchString(id) {
 			r.Refuse(place, "the spreadsheet made %q of what was typed; format the column as text, and type the id again", id)
 			return ""
 		}
-		id = r.id(id, place)
+		id = r.makeID(id, place)
 	case nameColumn != nil:
-		switch same := r.names[flat(name)]; {
-		case r.stated[name]:
+		switch same := r.names[normalizeName(name)]; {
+		case r.explicitIDs[name]:
 			return name // A table of links may hold customer IDs in its name column.
 		case len(same) > 1:
-			r.Refuse(t.cellPlace(i, nameColumn), "%s have the name %q; write the id of one", strings.Join(same[:2], " and "), spelling.Short(name))
+			r.Refuse(t.cellLocation(i, nameColumn), "%s have the name %q; write the id of one", strings.Join(same[:2], " and "), spelling.Short(name))
 			return ""
 		case len(same) == 1:
 			return same[0]
 		}
-		id = r.id(strings.ToLower(plainLetters(name)), t.cellPlace(i, nameColumn))
+		id = r.makeID(strings.ToLower(removeAccents(name)), t.cellLocation(i, nameColumn))
 	default:
 		return ""
 	}
@@ -305,46 +305,46 @@ func (r *reader) customer(t table, i int, row []cell) string {
 
 // importTable imports the data rows of t. Outside IPAM exports, a row without a customer continues
 // the customer of the row directly above it.
-func (r *reader) table(t table) {
+func (r *reader) importTable(t table) {
 	unsure := slices.ContainsFunc(t.columns, func(c column) bool {
-		return c.field == Official && !c.sure && !strings.HasPrefix(flat(c.title), "official")
+		return c.field == Official && !c.userMapped && !strings.HasPrefix(normalizeName(c.title), "official")
 	})
-	hasRouterColumn := t.has(PE) || t.has(Interface)
-	if unsure && !t.has(Link) && hasRouterColumn {
-		r.Refuse(t.cellPlace(t.row, nil), "there is a column for a router or an interface, and none for links; if the prefixes are links, name their column Link, else name it Official")
+	hasRouterColumn := t.hasField(PE) || t.hasField(Interface)
+	if unsure && !t.hasField(Link) && hasRouterColumn {
+		r.Refuse(t.cellLocation(t.row, nil), "there is a column for a router or an interface, and none for links; if the prefixes are links, name their column Link, else name it Official")
 		return
 	}
-	r.rowsLeft(t)
-	r.columnsLeft(t)
-	r.decimalMark = importer.DecimalMarkOf(t.typedCapacities())
+	r.reportUnreadRows(t)
+	r.reportUnreadColumns(t)
+	r.decimalMark = importer.DecimalMarkOf(t.capacityTexts())
 	last, lastRow := "", -2
-	r.each(t, func(i int, row []cell) {
-		_, official := t.get(row, Official)
-		_, link := t.get(row, Link)
-		if r.skip(t, i, official != nil || link != nil) {
+	r.forEachRow(t, func(i int, row []cell) {
+		_, official := t.firstValue(row, Official)
+		_, link := t.firstValue(row, Link)
+		if r.shouldSkipRow(t, i, official != nil || link != nil) {
 			return
 		}
-		id := r.customer(t, i, row)
+		id := r.resolveCustomer(t, i, row)
 		if id == "" && official == nil && link == nil {
 			return
 		}
 		followsCustomerRow := last != "" && lastRow == i-1
 		if id == "" && followsCustomerRow && !t.ipam {
 			id = last
-			r.Doubt(t.cellPlace(i, nil), "names no customer, and is taken for one more row of %s", id)
+			r.Doubt(t.cellLocation(i, nil), "names no customer, and is taken for one more row of %s", id)
 		}
 		if id == "" && official != nil && !t.ipam {
-			r.Refuse(t.cellPlace(i, official), "it is not said whose prefix this is; write the customer into the row")
+			r.Refuse(t.cellLocation(i, official), "it is not said whose prefix this is; write the customer into the row")
 			return
 		}
 		last, lastRow = id, i
-		r.row(t, i, row, id)
+		r.importRow(t, i, row, id)
 	})
 }
 
 // shouldSkipRow reports whether row i is a repeated header, a note or a phpIPAM folder. It records
 // a warning for a note.
-func (r *reader) skip(t table, i int, hasPrefix bool) bool {
+func (r *reader) shouldSkipRow(t table, i int, hasPrefix bool) bool {
 	row := t.rows[i]
 	filled := 0
 	for _, c := range row {
@@ -352,54 +352,54 @@ func (r *reader) skip(t table, i int, hasPrefix bool) bool {
 			filled++
 		}
 	}
-	hasPrefixColumn := t.has(Official) || t.has(Link)
+	hasPrefixColumn := t.hasField(Official) || t.hasField(Link)
 	if filled == 1 && !hasPrefix && hasPrefixColumn {
-		r.Doubt(t.cellPlace(i, nil), "taken for a note: %q", spelling.Short(row[len(row)-1].text))
+		r.Doubt(t.cellLocation(i, nil), "taken for a note: %q", spelling.Short(row[len(row)-1].text))
 		return true
 	}
-	prefix, _ := t.get(row, Official)
+	prefix, _ := t.firstValue(row, Official)
 	return strings.HasSuffix(prefix, " (folder)") ||
-		filled > 1 && !slices.ContainsFunc(t.columns, func(c column) bool { return !strings.HasSuffix(c.title, at(row, c.index).text) })
+		filled > 1 && !slices.ContainsFunc(t.columns, func(c column) bool { return !strings.HasSuffix(c.title, cellAt(row, c.index).text) })
 }
 
 // importRow adds the prefixes, links and other attributes in row to the customer id, which may be
 // empty.
-func (r *reader) row(t table, i int, row []cell, id string) {
+func (r *reader) importRow(t table, i int, row []cell, id string) {
 	l := &pb.Link{}
-	l.Pe, _ = t.get(row, PE)
-	l.State, _ = t.get(row, State)
-	if port, c := t.get(row, Interface); c != nil {
-		if at(row, c.index).date {
-			r.Doubt(t.cellPlace(i, c), "the spreadsheet took the interface for a date (%s), and it is left out; format the column as text, and type it again", port)
+	l.Pe, _ = t.firstValue(row, PE)
+	l.State, _ = t.firstValue(row, State)
+	if port, c := t.firstValue(row, Interface); c != nil {
+		if cellAt(row, c.index).date {
+			r.Doubt(t.cellLocation(i, c), "the spreadsheet took the interface for a date (%s), and it is left out; format the column as text, and type it again", port)
 		} else {
 			l.Interface = port
 		}
 	}
 	for j := range t.columns {
 		c := &t.columns[j]
-		value := at(row, c.index)
-		if isNothing(value.text) && !strings.HasPrefix(value.text, "#") {
+		value := cellAt(row, c.index)
+		if isBlank(value.text) && !strings.HasPrefix(value.text, "#") {
 			continue
 		}
-		switch place := t.cellPlace(i, c); {
+		switch place := t.cellLocation(i, c); {
 		case c.field == Capacity && id != "":
-			r.capacity(id, c, value, place)
+			r.setCapacity(id, c, value, place)
 		case c.field != Official && c.field != Link:
 			if id != "" {
-				r.property(id, c, value.text, place)
+				r.addProperty(id, c, value.text, place)
 			}
 		case strings.HasPrefix(value.text, "#"):
 			r.Refuse(place, "the spreadsheet shows the error %s here; correct the formula", spelling.Short(value.text))
 		case c.field == Link: // A mask column applies only to official prefixes, not to links.
-			for _, p := range r.prefixes(value, "", Link, place) {
+			for _, p := range r.parsePrefixes(value, "", Link, place) {
 				r.Link(id, p, l, place)
 			}
-		case t.mask(row, j) == "" && !strings.ContainsAny(value.text, "/ -") && t.lengthColumn(row, value.text) != nil:
+		case t.maskFor(row, j) == "" && !strings.ContainsAny(value.text, "/ -") && t.lengthColumn(row, value.text) != nil:
 			lengths := t.lengthColumn(row, value.text)
-			r.Refuse(place, "%s has no length; if %s has it, add --column %s=mask, or else =ignore", spelling.Short(value.text), lengths.place(), letters(lengths.index))
+			r.Refuse(place, "%s has no length; if %s has it, add --column %s=mask, or else =ignore", spelling.Short(value.text), lengths.location(), columnLetters(lengths.index))
 		default:
-			for _, p := range r.prefixes(value, t.mask(row, j), Official, place) {
-				r.classify(t, row, c, id, p, l, place)
+			for _, p := range r.parsePrefixes(value, t.maskFor(row, j), Official, place) {
+				r.classifyPrefix(t, row, c, id, p, l, place)
 			}
 		}
 	}
@@ -407,14 +407,14 @@ func (r *reader) row(t table, i int, row []cell, id string) {
 
 // addProperty adds the contacts, tags, AS numbers or enclosing customer in a cell to the customer
 // id. It ignores other fields.
-func (r *reader) property(id string, c *column, text, place string) {
+func (r *reader) addProperty(id string, c *column, text, place string) {
 	switch c.field {
 	case Contacts:
 		// Parse the whole cell before splitting it, because a quoted display name may contain a
 		// comma.
 		whole := strings.Join(userinput.Contacts([]string{text}), ",")
-		for _, s := range userinput.Contacts(pieces(whole)) {
-			if !r.first(id, Contacts, s) {
+		for _, s := range userinput.Contacts(splitValues(whole)) {
+			if !r.markSeen(id, Contacts, s) {
 				continue
 			}
 			if d := (&inventory.Customer{ID: "x", Contacts: []string{s}}); len(d.Validate()) > 0 {
@@ -424,23 +424,23 @@ func (r *reader) property(id string, c *column, text, place string) {
 			}
 		}
 	case Tags:
-		for _, s := range pieces(text) {
-			r.tag(id, strings.Trim(foreign().ReplaceAllString(plainLetters(s), "-"), "-._"))
+		for _, s := range splitValues(text) {
+			r.addTag(id, strings.Trim(invalidNameCharsPattern().ReplaceAllString(removeAccents(s), "-"), "-._"))
 		}
 	case ASN:
-		if thousands().MatchString(text) {
+		if thousandsCommaPattern().MatchString(text) {
 			r.Refuse(place, "%q may be one AS number or several; leave out the comma, or write a space after it", spelling.Short(text))
 			return
 		}
-		for _, s := range pieces(withoutDecimals(text)) {
+		for _, s := range splitValues(withoutDecimals(text)) {
 			if asn, err := spelling.ASN(withoutDecimals(s)); err != nil {
 				r.Refuse(place, "%v", err)
 			} else {
-				r.tag(id, importer.ASTag(asn))
+				r.addTag(id, importer.ASTag(asn))
 			}
 		}
 	case Within:
-		if same := r.names[flat(text)]; len(same) == 1 && !r.stated[text] {
+		if same := r.names[normalizeName(text)]; len(same) == 1 && !r.explicitIDs[text] {
 			text = same[0]
 		}
 		r.Customer(id).Within = text
@@ -454,18 +454,18 @@ func withoutDecimals(text string) string {
 	if strings.HasSuffix(text, ".000") && len(text) <= len("999.000") {
 		return text
 	}
-	return whole().ReplaceAllString(text, "$1")
+	return zeroDecimalsPattern().ReplaceAllString(text, "$1")
 }
 
 // capacityTexts returns the values of the capacity columns, for inferring the decimal mark. It
 // omits fractions that the workbook stores as numbers, because they always use a decimal point.
-func (t table) typedCapacities() (texts []string) {
+func (t table) capacityTexts() (texts []string) {
 	for _, c := range t.columns {
 		if c.field != Capacity {
 			continue
 		}
 		for _, i := range t.body {
-			if value := at(t.rows[i], c.index); !value.fraction {
+			if value := cellAt(t.rows[i], c.index); !value.fraction {
 				texts = append(texts, value.text)
 			}
 		}
@@ -475,14 +475,14 @@ func (t table) typedCapacities() (texts []string) {
 
 // setCapacity parses a cell and sets the customer's capacity. If a customer has several values it
 // keeps the largest instead of their sum, because they may describe a primary and a backup link.
-func (r *reader) capacity(id string, c *column, value cell, place string) {
+func (r *reader) setCapacity(id string, c *column, value cell, place string) {
 	mark := r.decimalMark
 	if value.fraction {
 		mark = "."
 	}
 	rate, err := importer.Capacity(value.text, c.title, mark)
 	switch before := r.capacities[id]; {
-	case err != nil && c.sure:
+	case err != nil && c.userMapped:
 		r.Refuse(place, "%v", err)
 	case err != nil:
 		r.Doubt(place, "left out: %v", err)
@@ -495,15 +495,15 @@ func (r *reader) capacity(id string, c *column, value cell, place string) {
 	}
 }
 
-func (r *reader) tag(id, tag string) {
-	if n := r.Customer(id); tag != "" && r.first(id, Tags, tag) {
+func (r *reader) addTag(id, tag string) {
+	if n := r.Customer(id); tag != "" && r.markSeen(id, Tags, tag) {
 		n.Tags = append(n.Tags, tag)
 	}
 }
 
 // splitValues splits a cell at commas, semicolons, vertical bars, tabs and line breaks, and returns
 // the non-empty trimmed values.
-func pieces(text string) []string {
+func splitValues(text string) []string {
 	var out []string
 	for s := range strings.FieldsFuncSeq(text, func(c rune) bool { return strings.ContainsRune(",;|\n\t", c) }) {
 		if s = strings.TrimSpace(s); s != "" {
@@ -515,14 +515,14 @@ func pieces(text string) []string {
 
 // parsePrefixes parses the prefixes and address ranges in a cell, and records errors for invalid
 // ones. mask comes from a separate column and applies to addresses without a prefix length.
-func (r *reader) prefixes(value cell, mask string, f Field, place string) []netip.Prefix {
+func (r *reader) parsePrefixes(value cell, mask string, f Field, place string) []netip.Prefix {
 	if value.date {
 		r.Refuse(place, "the spreadsheet took this for a date (%s); format the column as text, and type the prefix again", value.text)
 		return nil
 	}
 	var out []netip.Prefix
-	for _, s := range pieces(value.text) {
-		for _, s := range apart(s) {
+	for _, s := range splitValues(value.text) {
+		for _, s := range splitAtSpaces(s) {
 			if from, to, found := strings.Cut(s, "-"); found {
 				if span, err := netipx.ParseIPRange(strings.TrimSpace(from) + "-" + strings.TrimSpace(to)); err == nil {
 					out = append(out, span.Prefixes()...)
@@ -543,7 +543,7 @@ func (r *reader) prefixes(value cell, mask string, f Field, place string) []neti
 			}
 			p, err := spelling.Prefix(s)
 			if err != nil {
-				r.Refuse(place, "%v%s", err, asNumber(s))
+				r.Refuse(place, "%v%s", err, numericAddressHint(s))
 				continue
 			}
 			looksLikeIPv4Network := p.Addr().Is4() && p.Addr().As4()[3] == 0
@@ -566,7 +566,7 @@ func (r *reader) prefixes(value cell, mask string, f Field, place string) []neti
 
 // splitAtSpaces splits a list of prefixes that are separated by spaces. It keeps a mask, a prefix
 // length or the end of a range with the preceding address, and drops conjunctions such as "and".
-func apart(text string) []string {
+func splitAtSpaces(text string) []string {
 	var out []string
 	for _, word := range strings.Fields(text) {
 		n := len(out)
@@ -586,7 +586,7 @@ func apart(text string) []string {
 // numericAddressHint returns a hint for an error message if s looks like an IPv4 address whose dots
 // a spreadsheet treated as thousands separators, such as 192168100200. Otherwise it returns an
 // empty string.
-func asNumber(s string) string {
+func numericAddressHint(s string) string {
 	if len(s) < 10 || len(s) > 12 || strings.Trim(s, "0123456789") != "" {
 		return ""
 	}

@@ -215,9 +215,9 @@ func workbook(t testing.TB, merged string, tables ...string) []byte {
 			fmt.Fprintf(&rows, `<row r="%d">`, r+1)
 			for c, value := range strings.Split(line, ";") {
 				if days, ok := strings.CutPrefix(value, "#"); ok {
-					fmt.Fprintf(&rows, `<c r="%s%d" s="1"><v>%s</v></c>`, letters(c), r+1, days)
+					fmt.Fprintf(&rows, `<c r="%s%d" s="1"><v>%s</v></c>`, columnLetters(c), r+1, days)
 				} else if value != "" {
-					fmt.Fprintf(&rows, `<c r="%s%d" t="s"><v>%d</v></c>`, letters(c), r+1, n)
+					fmt.Fprintf(&rows, `<c r="%s%d" t="s"><v>%d</v></c>`, columnLetters(c), r+1, n)
 					fmt.Fprintf(&texts, "<si><t>%s</t></si>", value)
 					n++
 				}
@@ -283,7 +283,7 @@ func TestBounds(t *testing.T) {
 			if err := z.Close(); err != nil {
 				t.Fatal(err)
 			}
-			if _, _, err := read(b.Bytes(), nil); err == nil || !strings.Contains(err.Error(), row.want) {
+			if _, _, err := readSheets(b.Bytes(), nil); err == nil || !strings.Contains(err.Error(), row.want) {
 				t.Errorf("read: %v, want %q", err, row.want)
 			}
 		})

@@ -17,15 +17,15 @@ import (
 )
 
 // workbookReader holds the state of reading an .xlsx file (ECMA-376 part 1, section 18).
-type book struct {
-	files    map[string]*zip.File
-	left     uint64 // bytes that may still be unpacked
-	elements int
+type workbookReader struct {
+	files          map[string]*zip.File
+	remainingBytes uint64 // bytes that may still be unpacked
+	elements       int
 
-	shared []string
-	styles []style // indexed by a cell's style attribute
-	days   time.Time
-	usage
+	sharedStrings []string
+	styles        []style // indexed by a cell's style attribute
+	epoch         time.Time
+	limitUsage
 }
 
 // style holds the properties of a number format that affect how a number is interpreted.
@@ -107,14 +107,14 @@ func (row *cellsXML) UnmarshalXML(d *xml.Decoder, start xml.StartElement) error 
 		return err
 	}
 	if c.Place != "" {
-		c.column, _, ok = place(c.Place)
+		c.column, _, ok = parseCellReference(c.Place)
 	}
 	switch row.next = c.column + 1; {
 	case c.Formula != nil && c.Type == "" && c.Value == "":
 		return cellError(fmt.Sprintf("cell %s has a formula without its result; open the file in a spreadsheet, and save it again", spelling.Short(c.Place)))
 	case c.Value == "" && c.Inline.String() == "":
 	case !ok || c.column >= maxColumns || len(row.filled) >= maxColumns:
-		return cellError(fmt.Sprintf("cell %q is beyond column %s; move the table to the left", spelling.Short(c.Place), letters(maxColumns-1)))
+		return cellError(fmt.Sprintf("cell %q is beyond column %s; move the table to the left", spelling.Short(c.Place), columnLetters(maxColumns-1)))
 	default:
 		row.filled = append(row.filled, c)
 	}
@@ -133,30 +133,30 @@ func readXLSX(data []byte) ([]sheet, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot open the workbook; is the file complete? %w", err)
 	}
-	b := &book{files: map[string]*zip.File{}, left: MaxSize, days: time.Date(1899, 12, 30, 0, 0, 0, 0, time.UTC)}
+	b := &workbookReader{files: map[string]*zip.File{}, remainingBytes: MaxSize, epoch: time.Date(1899, 12, 30, 0, 0, 0, 0, time.UTC)}
 	for _, f := range z.File {
 		b.files[strings.TrimPrefix(f.Name, "/")] = f
 	}
 	var top relationshipsXML
-	if err := b.part("_rels/.rels", &top); err != nil {
+	if err := b.readPart("_rels/.rels", &top); err != nil {
 		return nil, err
 	}
-	name := top.target("officeDocument", "")
+	name := top.partPath("officeDocument", "")
 	if b.files[name] == nil || !strings.HasSuffix(name, ".xml") {
 		return nil, errors.New("this is no workbook in .xlsx; save it as .xlsx, or as CSV UTF-8")
 	}
 	var w workbookXML
 	var parts relationshipsXML
-	if err := errors.Join(b.part(name, &w), b.part(path.Join(path.Dir(name), "_rels", path.Base(name)+".rels"), &parts)); err != nil {
+	if err := errors.Join(b.readPart(name, &w), b.readPart(path.Join(path.Dir(name), "_rels", path.Base(name)+".rels"), &parts)); err != nil {
 		return nil, err
 	}
 	if len(w.Sheets) > maxSheets {
-		return nil, overLimit(maxSheets, "sheets")
+		return nil, limitError(maxSheets, "sheets")
 	}
 	if w.Properties.From1904 == "1" || w.Properties.From1904 == "true" {
-		b.days = time.Date(1904, 1, 1, 0, 0, 0, 0, time.UTC)
+		b.epoch = time.Date(1904, 1, 1, 0, 0, 0, 0, time.UTC)
 	}
-	if err := b.common(parts, path.Dir(name)); err != nil {
+	if err := b.readStringsAndStyles(parts, path.Dir(name)); err != nil {
 		return nil, err
 	}
 	var out []sheet
@@ -164,7 +164,7 @@ func readXLSX(data []byte) ([]sheet, error) {
 		at := ""
 		for _, r := range parts.List {
 			if r.ID == s.ID {
-				at = resolve(path.Dir(name), r.Target)
+				at = resolvePartPath(path.Dir(name), r.Target)
 			}
 		}
 		if !strings.Contains(at, "worksheets/") { // Skip other kinds of sheet, such as charts.
@@ -174,7 +174,7 @@ func readXLSX(data []byte) ([]sheet, error) {
 			out = append(out, sheet{name: s.Name, hidden: true})
 			continue
 		}
-		rows, err := b.sheet(at)
+		rows, err := b.readSheet(at)
 		if err != nil {
 			return nil, fmt.Errorf("sheet %q: %w", s.Name, err)
 		}
@@ -185,16 +185,16 @@ func readXLSX(data []byte) ([]sheet, error) {
 
 // partPath returns the path of the first related part of the given kind, or an empty string. A
 // relative target is resolved against dir.
-func (r relationshipsXML) target(kind, dir string) string {
+func (r relationshipsXML) partPath(kind, dir string) string {
 	for _, one := range r.List {
 		if strings.HasSuffix(one.Type, "/"+kind) {
-			return resolve(dir, one.Target)
+			return resolvePartPath(dir, one.Target)
 		}
 	}
 	return ""
 }
 
-func resolve(dir, target string) string {
+func resolvePartPath(dir, target string) string {
 	if whole, ok := strings.CutPrefix(target, "/"); ok {
 		return whole
 	}
@@ -203,16 +203,16 @@ func resolve(dir, target string) string {
 
 // readPart unpacks the named part of the workbook within the size limits, and decodes its XML into
 // out. If the part does not exist, it leaves out unchanged and returns nil.
-func (b *book) part(name string, out any) error {
+func (b *workbookReader) readPart(name string, out any) error {
 	f := b.files[name]
 	if f == nil {
 		return nil
 	}
-	if f.UncompressedSize64 > b.left {
+	if f.UncompressedSize64 > b.remainingBytes {
 		// The stated size is reliable, because the zip reader fails if a file exceeds it.
 		return fmt.Errorf("the workbook unpacks to more than %d MiB; save the table with the customers alone", MaxSize>>20)
 	}
-	b.left -= f.UncompressedSize64
+	b.remainingBytes -= f.UncompressedSize64
 	r, err := f.Open()
 	if err != nil {
 		return fmt.Errorf("cannot unpack %q: %w", name, err)
@@ -223,11 +223,11 @@ func (b *book) part(name string, out any) error {
 		return fmt.Errorf("cannot unpack %q; is the file complete? %w", name, err)
 	}
 	if b.elements += bytes.Count(data, []byte("<")) - bytes.Count(data, []byte("</")); b.elements > maxElements {
-		return overLimit(maxElements, "cells and other XML elements")
+		return limitError(maxElements, "cells and other XML elements")
 	}
 	for tag := range bytes.SplitSeq(data, []byte("<")) {
 		if len(tag) > maxRecord {
-			return overLimit(maxRecord>>20, "MiB in one XML element")
+			return limitError(maxRecord>>20, "MiB in one XML element")
 		}
 	}
 	err = xml.Unmarshal(data, out)
@@ -241,23 +241,23 @@ func (b *book) part(name string, out any) error {
 }
 
 // readStringsAndStyles reads the shared strings and the number formats, which apply to all sheets.
-func (b *book) common(parts relationshipsXML, dir string) error {
+func (b *workbookReader) readStringsAndStyles(parts relationshipsXML, dir string) error {
 	var texts stringsXML
 	var styles stylesXML
-	if err := errors.Join(b.part(parts.target("sharedStrings", dir), &texts), b.part(parts.target("styles", dir), &styles)); err != nil {
+	if err := errors.Join(b.readPart(parts.partPath("sharedStrings", dir), &texts), b.readPart(parts.partPath("styles", dir), &styles)); err != nil {
 		return err
 	}
 	for _, t := range texts.Items {
-		b.shared = append(b.shared, clean(t.String()))
+		b.sharedStrings = append(b.sharedStrings, cleanCellText(t.String()))
 	}
 	custom := map[int]style{}
 	for _, f := range styles.Formats {
-		custom[f.ID] = styleOf(f.ID, f.Code)
+		custom[f.ID] = parseNumberFormat(f.ID, f.Code)
 	}
 	for _, c := range styles.Cells {
 		s, ok := custom[c.Format]
 		if !ok {
-			s = styleOf(c.Format, "")
+			s = parseNumberFormat(c.Format, "")
 		}
 		b.styles = append(b.styles, s)
 	}
@@ -273,28 +273,28 @@ func (t textXML) String() string {
 // formatLiteralsPattern matches the literal text, colours and conditions in a number format.
 //
 //nolint:gochecknoglobals // Compiled once, and never written to.
-var words = spelling.Pattern(`"[^"]*"|\\.|_.|\*.|\[[^\]]*\]`)
+var formatLiteralsPattern = spelling.Pattern(`"[^"]*"|\\.|_.|\*.|\[[^\]]*\]`)
 
 // parseNumberFormat returns the style of a number format. Built-in formats, whose IDs are below
 // 164, have no code in the file (ECMA-376 part 1, section 18.8.30).
-func styleOf(id int, code string) style {
+func parseNumberFormat(id int, code string) style {
 	if code == "" {
 		between := func(low, high int) bool { return id >= low && id <= high }
 		return style{date: between(14, 22) || between(27, 36) || between(45, 47) || between(50, 58)}
 	}
-	code = words().ReplaceAllString(code, "")
+	code = formatLiteralsPattern().ReplaceAllString(code, "")
 	if code != "" && strings.Trim(code, "0") == "" {
 		return style{digits: min(len(code), 255)}
 	}
 	return style{date: strings.ContainsAny(strings.ToLower(code), "dmyhs") && !strings.EqualFold(code, "general")}
 }
 
-func (b *book) sheet(name string) ([][]cell, error) {
+func (b *workbookReader) readSheet(name string) ([][]cell, error) {
 	var s sheetXML
 	if b.files[name] == nil {
 		return nil, errors.New("it is missing in the workbook; is the file complete?")
 	}
-	if err := b.part(name, &s); err != nil {
+	if err := b.readPart(name, &s); err != nil {
 		return nil, err
 	}
 	var rows [][]cell
@@ -308,23 +308,23 @@ func (b *book) sheet(name string) ([][]cell, error) {
 		}
 		var row []cell
 		for _, c := range r.Cells.filled {
-			if value := b.value(c); value.text != "" {
+			if value := b.decodeCell(c); value.text != "" {
 				row = append(row, make([]cell, max(c.column+1-len(row), 0))...)
 				row[c.column] = value
 			}
 		}
 		var err error
-		if rows, err = b.put(rows, number, row); err != nil {
+		if rows, err = b.appendRow(rows, number, row); err != nil {
 			return nil, err
 		}
 	}
 	for _, m := range s.Merged {
 		from, to, _ := strings.Cut(m.Range, ":")
-		column, first, ok := place(from)
-		_, last, good := place(to)
+		column, first, ok := parseCellReference(from)
+		_, last, good := parseCellReference(to)
 		validRange := ok && good && first <= last
-		if validRange && first < len(rows) && at(rows[first], column).text != "" {
-			b.spread(rows[first:min(last+1, len(rows))], column)
+		if validRange && first < len(rows) && cellAt(rows[first], column).text != "" {
+			b.fillMergedCell(rows[first:min(last+1, len(rows))], column)
 		}
 	}
 	return rows, b.err()
@@ -332,9 +332,9 @@ func (b *book) sheet(name string) ([][]cell, error) {
 
 // fillMergedCell copies the value of a vertically merged cell from rows[0] into the following rows.
 // It stops at the first cell that already has a value.
-func (b *book) spread(rows [][]cell, column int) {
-	for i := 1; i < len(rows) && at(rows[i], column).text == "" && b.err() == nil; i++ {
-		if b.count(rows[0][column]); len(rows[i]) == 0 {
+func (b *workbookReader) fillMergedCell(rows [][]cell, column int) {
+	for i := 1; i < len(rows) && cellAt(rows[i], column).text == "" && b.err() == nil; i++ {
+		if b.countCell(rows[0][column]); len(rows[i]) == 0 {
 			b.rows++
 		}
 		for len(rows[i]) <= column {
@@ -346,7 +346,7 @@ func (b *book) spread(rows [][]cell, column int) {
 }
 
 // parseCellReference converts a reference such as "AB17" to zero-based column and row indexes.
-func place(name string) (column, row int, ok bool) {
+func parseCellReference(name string) (column, row int, ok bool) {
 	digits := strings.TrimLeft(name, "ABCDEFGHIJKLMNOPQRSTUVWXYZ")
 	for _, c := range name[:min(len(name)-len(digits), 4)] {
 		column = column*26 + int(c-'A') + 1
@@ -357,24 +357,24 @@ func place(name string) (column, row int, ok bool) {
 
 // decodeCell converts c to text. It resolves shared strings, and applies date formats and leading
 // zeros to numbers.
-func (b *book) value(c cellXML) cell {
+func (b *workbookReader) decodeCell(c cellXML) cell {
 	switch c.Type {
 	case "s":
-		if i, err := strconv.Atoi(c.Value); err == nil && i >= 0 && i < len(b.shared) {
-			return cell{text: b.shared[i]}
+		if i, err := strconv.Atoi(c.Value); err == nil && i >= 0 && i < len(b.sharedStrings) {
+			return cell{text: b.sharedStrings[i]}
 		}
 		return cell{}
 	case "inlineStr":
-		return cell{text: clean(c.Inline.String())}
+		return cell{text: cleanCellText(c.Inline.String())}
 	case "d":
 		return cell{text: c.Value, date: c.Value != ""}
 	case "", "n":
 	default: // The remaining types are formula results, booleans and errors.
-		return cell{text: clean(c.Value)}
+		return cell{text: cleanCellText(c.Value)}
 	}
 	n, err := strconv.ParseFloat(c.Value, 64)
 	if err != nil {
-		return cell{text: clean(c.Value)}
+		return cell{text: cleanCellText(c.Value)}
 	}
 	var s style
 	if c.Style >= 0 && c.Style < len(b.styles) {
@@ -382,7 +382,7 @@ func (b *book) value(c cellXML) cell {
 	}
 	switch {
 	case s.date && math.Abs(n) < 3e6: // The bound restricts dates to about the year 9999.
-		return cell{text: b.days.AddDate(0, 0, int(n)).Format(time.DateOnly), date: true}
+		return cell{text: b.epoch.AddDate(0, 0, int(n)).Format(time.DateOnly), date: true}
 	case n == math.Trunc(n) && math.Abs(n) < 1e15:
 		return cell{text: fmt.Sprintf("%0*d", s.digits, int64(n))}
 	}

@@ -22,12 +22,12 @@ type Node interface {
 // Monitor tracks the BGP sessions with canary routers. The zero value is ready to use. A Monitor is
 // not safe for concurrent use.
 type Monitor struct {
-	looked time.Time // zero before the first poll
-	seen   map[policy.MitigationID]trial
+	lastPoll time.Time // zero before the first poll
+	sessions map[policy.MitigationID]sessionSnapshot
 }
 
 // sessionSnapshot holds the last observed state of the BGP session with a canary router.
-type trial struct {
+type sessionSnapshot struct {
 	router string
 	up     bool
 	since  time.Time // when the session came up or went down
@@ -35,23 +35,23 @@ type trial struct {
 
 // timestampTolerance is the maximum difference between two readings of the same event's time. The
 // readings vary because times are computed backwards from the moment at which the status is read.
-const slack = time.Second
+const timestampTolerance = time.Second
 
 // Poll returns the results of the canary trials that have ended. A session failure during a trial
 // counts as a rejection of the rules whatever its cause, because a router that crashes reports no
 // error. An orderly shutdown (Cease) does not count, and the trial restarts with the next session.
 func (t *Monitor) Poll(node Node, now time.Time) (results []decide.CanaryRequest) {
-	before := t.looked
+	previousPoll := t.lastPoll
 	// Set lastPoll before reading the state, so that any canary missing from that state is sent
 	// after lastPoll.
-	t.looked = now
+	t.lastPoll = now
 	st := node.State()
 	if st.CanaryCount() == 0 {
-		clear(t.seen)
+		clear(t.sessions)
 		return nil
 	}
-	if t.seen == nil {
-		t.seen = map[policy.MitigationID]trial{}
+	if t.sessions == nil {
+		t.sessions = map[policy.MitigationID]sessionSnapshot{}
 	}
 	part := wanted.AllRoutes()
 	for _, keys := range st.Canaries() {
@@ -60,24 +60,24 @@ func (t *Monitor) Poll(node Node, now time.Time) (results []decide.CanaryRequest
 	slices.Sort(part.Keys)
 	status := node.SpeakerStatus(part)
 	for m, keys := range st.Canaries() {
-		session := sessionWith(&status, m.Canary.Router)
+		session := findSession(&status, m.Canary.Router)
 		if session == nil {
 			continue
 		}
 		req := decide.CanaryRequest{ID: m.ID, Router: m.Canary.Router}
-		if t.ended(m, session, before) {
+		if t.sessionFailed(m, session, previousPoll) {
 			req.Said = session.LastError
 			results = append(results, req)
 			continue
 		}
-		if sent, all := sentSince(session, keys); all && now.Sub(sent) >= m.Canary.Trial() {
+		if sent, all := lastSentTime(session, keys); all && now.Sub(sent) >= m.Canary.Trial() {
 			req.Accepted = true
 			results = append(results, req)
 		}
 	}
-	for id := range t.seen {
+	for id := range t.sessions {
 		if m, ok := st.Mitigation(id); !ok || !m.Announced() || m.Canary.Router == "" {
-			delete(t.seen, id)
+			delete(t.sessions, id)
 		}
 	}
 	return results
@@ -86,33 +86,33 @@ func (t *Monitor) Poll(node Node, now time.Time) (results []decide.CanaryRequest
 // sessionFailed reports whether the session with the canary router of m has failed since the trial
 // began. A router may drop the session in response to a rule before the monitor first sees the
 // canary, so on that first poll any failure since previousPoll counts.
-func (t *Monitor) ended(m *policy.Mitigation, session *wanted.SessionStatus, before time.Time) bool {
+func (t *Monitor) sessionFailed(m *policy.Mitigation, session *wanted.SessionStatus, previousPoll time.Time) bool {
 	up := session.State.Up()
-	was, known := t.seen[m.ID]
+	was, known := t.sessions[m.ID]
 	if !known || was.router != m.Canary.Router {
-		t.seen[m.ID] = trial{m.Canary.Router, up, session.Since}
-		if before.IsZero() || session.Since.Before(before) || session.EndedInOrder {
+		t.sessions[m.ID] = sessionSnapshot{m.Canary.Router, up, session.Since}
+		if previousPoll.IsZero() || session.Since.Before(previousPoll) || session.EndedInOrder {
 			return false
 		}
-		if !up || !session.LastErrorAt.Before(before) {
+		if !up || !session.LastErrorAt.Before(previousPoll) {
 			// Record the session as up, so that the next poll reports the failure again if the
 			// leader misses this report.
-			t.seen[m.ID] = trial{router: m.Canary.Router, up: true}
+			t.sessions[m.ID] = sessionSnapshot{router: m.Canary.Router, up: true}
 			return true
 		}
 		return false
 	}
-	changed := session.Since.After(was.since.Add(slack))
+	changed := session.Since.After(was.since.Add(timestampTolerance))
 	wentDown := was.up && (!up || changed)
 	flappedBetweenPolls := !up && changed
 	if (wentDown || flappedBetweenPolls) && !session.EndedInOrder {
 		return true
 	}
-	t.seen[m.ID] = trial{m.Canary.Router, up, session.Since}
+	t.sessions[m.ID] = sessionSnapshot{m.Canary.Router, up, session.Since}
 	return false
 }
 
-func sessionWith(st *wanted.Status, router string) *wanted.SessionStatus {
+func findSession(st *wanted.Status, router string) *wanted.SessionStatus {
 	for i := range st.Sessions {
 		if st.Sessions[i].Router.Name == router {
 			return &st.Sessions[i]
@@ -123,7 +123,7 @@ func sessionWith(st *wanted.Status, router string) *wanted.SessionStatus {
 
 // lastSentTime returns the time at which the last of the routes with the given keys was sent in the
 // session, and whether all of them have been sent.
-func sentSince(session *wanted.SessionStatus, keys []flowspec.Key) (last time.Time, all bool) {
+func lastSentTime(session *wanted.SessionStatus, keys []flowspec.Key) (last time.Time, all bool) {
 	left := make(map[flowspec.Key]bool, len(keys))
 	for _, k := range keys {
 		left[k] = true

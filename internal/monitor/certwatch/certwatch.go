@@ -36,12 +36,12 @@ const (
 	// summarized.
 	maxWarnings = 20
 	// refusalRetention is how long a refusal is reported after the client's last attempt.
-	refusalKept = time.Hour
+	refusalRetention = time.Hour
 	// expiredRetention is how long a detector's expired certificate is still reported. It is long
 	// because a detector may connect only during attacks.
-	expiredKept = 7 * 24 * time.Hour
+	expiredRetention = 7 * 24 * time.Hour
 	// saveInterval is the interval at which changes are written to the file.
-	saveEvery = time.Minute
+	saveInterval = time.Minute
 )
 
 // Cluster provides the replicated state, which holds the certificate revocation list. It is
@@ -58,7 +58,7 @@ type Use struct {
 	First time.Time `json:"first"`
 	Last  time.Time `json:"last"`
 
-	open int // number of open connections
+	openConns int // number of open connections
 }
 
 // Warning describes a certificate that expires soon, has expired or was refused.
@@ -71,7 +71,7 @@ type Warning struct {
 	Text   string
 }
 
-type key struct {
+type certKey struct {
 	identity policy.Principal
 	serial   string
 }
@@ -91,15 +91,15 @@ type Watcher struct {
 	log     *slog.Logger
 
 	mu      sync.Mutex // guards the fields below
-	used    map[key]*Use
-	refused map[key]refusal
+	used    map[certKey]*Use
+	refused map[certKey]refusal
 	changed bool // true if used has unsaved changes
 }
 
 // New returns a Watcher that persists the accepted certificates in the file at path, so that expiry
 // warnings survive a restart.
 func New(path string, cluster Cluster, log *slog.Logger) *Watcher {
-	w := &Watcher{path: path, cluster: cluster, log: log, used: map[key]*Use{}, refused: map[key]refusal{}}
+	w := &Watcher{path: path, cluster: cluster, log: log, used: map[certKey]*Use{}, refused: map[certKey]refusal{}}
 	var saved []Use
 	data, err := os.ReadFile(path)
 	if err == nil {
@@ -110,7 +110,7 @@ func New(path string, cluster Cluster, log *slog.Logger) *Watcher {
 		return w
 	}
 	for _, u := range saved {
-		w.used[key{u.Identity, u.Serial}] = &u
+		w.used[certKey{u.Identity, u.Serial}] = &u
 	}
 	return w
 }
@@ -119,7 +119,7 @@ func New(path string, cluster Cluster, log *slog.Logger) *Watcher {
 // periodically and on exit. It returns when ctx is done.
 func (w *Watcher) Run(ctx context.Context, review func()) error {
 	defer w.save()
-	tick := time.NewTicker(saveEvery)
+	tick := time.NewTicker(saveInterval)
 	defer tick.Stop()
 	for known := 0; ; {
 		updated := w.cluster.Updated()
@@ -143,8 +143,8 @@ func (w *Watcher) save() {
 	w.mu.Lock()
 	changed := w.changed
 	w.changed = false
-	maps.DeleteFunc(w.used, func(_ key, u *Use) bool { return time.Since(u.Expires) > expiredKept })
-	maps.DeleteFunc(w.refused, func(_ key, r refusal) bool { return time.Since(r.last) > refusalKept })
+	maps.DeleteFunc(w.used, func(_ certKey, u *Use) bool { return time.Since(u.Expires) > expiredRetention })
+	maps.DeleteFunc(w.refused, func(_ certKey, r refusal) bool { return time.Since(r.last) > refusalRetention })
 	w.mu.Unlock()
 	if !changed {
 		return
@@ -167,7 +167,7 @@ func (w *Watcher) Revoked(c auth.Certificate) bool {
 func (w *Watcher) Accepted(c auth.Certificate) (closed func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	k, now := key{c.Identity, c.Serial}, time.Now()
+	k, now := certKey{c.Identity, c.Serial}, time.Now()
 	u := w.used[k]
 	if u == nil {
 		u = &Use{First: now}
@@ -176,7 +176,7 @@ func (w *Watcher) Accepted(c auth.Certificate) (closed func()) {
 		}
 		// The client has a new certificate, so its earlier refusals are resolved, except those for
 		// revocation.
-		maps.DeleteFunc(w.refused, func(old key, r refusal) bool { return old.identity == c.Identity && !r.revoked })
+		maps.DeleteFunc(w.refused, func(old certKey, r refusal) bool { return old.identity == c.Identity && !r.revoked })
 		if c.Expires.Sub(now) < auth.RenewalWarning {
 			w.log.Warn("a certificate in use expires soon", "identity", c.Identity, "serial", c.Serial, "expires", c.Expires)
 		}
@@ -184,26 +184,26 @@ func (w *Watcher) Accepted(c auth.Certificate) (closed func()) {
 	u.Certificate = c
 	u.Last = now
 	w.changed = true
-	u.open++
+	u.openConns++
 	return func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		u.open--
+		u.openConns--
 	}
 }
 
 // Refused records that c was rejected. It implements auth.Monitor. Each certificate is logged at
 // most once a minute, and all untrusted certificates share one entry.
-func (w *Watcher) Refused(c auth.Certificate, from string, why error) {
+func (w *Watcher) Refused(c auth.Certificate, from string, cause error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	k, now := key{c.Identity, c.Serial}, time.Now()
+	k, now := certKey{c.Identity, c.Serial}, time.Now()
 	r, known := w.refused[k]
 	if !known && len(w.refused) >= maxTracked {
 		return
 	}
 	r.last = now
-	r.revoked = errors.Is(why, auth.ErrRevoked) || w.Revoked(c)
+	r.revoked = errors.Is(cause, auth.ErrRevoked) || w.Revoked(c)
 	r.Warning = Warning{Identity: c.Identity, Refused: true, Revoked: r.revoked, Urgent: !r.revoked && (hasRole(c, auth.Detector) || hasRole(c, auth.Member))}
 	if host, _, err := net.SplitHostPort(from); err == nil {
 		from = host
@@ -215,13 +215,13 @@ func (w *Watcher) Refused(c auth.Certificate, from string, why error) {
 	case r.revoked:
 		r.Text += "it is revoked"
 	case now.After(c.Expires):
-		r.Text += "it " + expiry(c, now)
+		r.Text += "it " + expiryText(c, now)
 	default:
-		r.Text += why.Error()
+		r.Text += cause.Error()
 	}
 	if now.Sub(r.logged) >= time.Minute {
 		r.logged = now
-		w.log.Warn("refused a client certificate", "identity", c.Identity, "serial", c.Serial, "from", from, "error", why)
+		w.log.Warn("refused a client certificate", "identity", c.Identity, "serial", c.Serial, "from", from, "error", cause)
 	}
 	w.refused[k] = r
 }
@@ -250,7 +250,7 @@ func (w *Watcher) Warnings() []Warning {
 	now := time.Now()
 	var out []Warning
 	for _, r := range w.refused {
-		if now.Sub(r.last) <= refusalKept {
+		if now.Sub(r.last) <= refusalRetention {
 			out = append(out, r.Warning)
 		}
 	}
@@ -263,31 +263,33 @@ func (w *Watcher) Warnings() []Warning {
 	for k, u := range w.used {
 		left, n := u.Expires.Sub(now), newest[u.Identity]
 		switch {
-		case left >= auth.RenewalWarning, left < -expiredKept, w.Revoked(u.Certificate):
-		case hasRole(u.Certificate, auth.Member) && w.isNode(u.Identity):
+		case left >= auth.RenewalWarning, left < -expiredRetention, w.Revoked(u.Certificate):
+		case hasRole(u.Certificate, auth.Member) && w.isClusterNode(u.Identity):
 			// Each node reports the expiry of its own certificate.
-		case u.open == 0 && n.First.After(u.Last) && !n.Expires.Before(u.Expires):
+		case u.openConns == 0 && n.First.After(u.Last) && !n.Expires.Before(u.Expires):
 			// The client has switched to a renewed certificate.
-		case left < 0 && (!hasRole(u.Certificate, auth.Detector) || now.Sub(w.refused[k].last) <= refusalKept):
+		case left < 0 && (!hasRole(u.Certificate, auth.Detector) || now.Sub(w.refused[k].last) <= refusalRetention):
 		default:
-			out = append(out, Warning{Identity: u.Identity, Text: fmt.Sprintf("the certificate of %s %s", u.Identity, expiry(u.Certificate, now))})
+			out = append(out, Warning{Identity: u.Identity, Text: fmt.Sprintf("the certificate of %s %s", u.Identity, expiryText(u.Certificate, now))})
 		}
 	}
-	slices.SortFunc(out, func(a, b Warning) int { return cmp.Or(cmp.Compare(a.rank(), b.rank()), cmp.Compare(a.Text, b.Text)) })
+	slices.SortFunc(out, func(a, b Warning) int {
+		return cmp.Or(cmp.Compare(a.sortRank(), b.sortRank()), cmp.Compare(a.Text, b.Text))
+	})
 	if more := len(out) - maxWarnings; more > 1 {
 		out = append(out[:maxWarnings], Warning{Text: fmt.Sprintf("%d more certificates expire or were refused; see tidegate pki status and the log", more)})
 	}
 	return out
 }
 
-func (w *Watcher) isNode(p policy.Principal) bool {
+func (w *Watcher) isClusterNode(p policy.Principal) bool {
 	_, ok := w.cluster.State().Member(strings.TrimPrefix(string(p), "member/"))
 	return ok
 }
 
 // sortRank returns the sort key of w. Urgent warnings come first, then those about detectors, then
 // refusals, then the rest.
-func (w Warning) rank() int {
+func (w Warning) sortRank() int {
 	return slices.Index([]bool{w.Urgent, strings.HasPrefix(string(w.Identity), "detector/"), w.Refused, true}, true)
 }
 
@@ -295,7 +297,7 @@ func hasRole(c auth.Certificate, r auth.Role) bool {
 	return strings.HasPrefix(string(c.Identity), string(r)+"/")
 }
 
-func expiry(c auth.Certificate, now time.Time) string {
+func expiryText(c auth.Certificate, now time.Time) string {
 	verb := "expires"
 	if now.After(c.Expires) {
 		verb = "expired"

@@ -34,7 +34,7 @@ const (
 	// minTimeAdvance is the margin by which a timestamp from another node must exceed the local one
 	// to count as newer. It must be greater than SyncTimeout, or two nodes would keep a dead
 	// collector alive by passing its last report back and forth.
-	newerBy = 3 * time.Second
+	minTimeAdvance = 3 * time.Second
 
 	// MaxCollectors is the maximum number of collectors per detector. A cluster usually has three.
 	MaxCollectors = 64
@@ -52,9 +52,9 @@ var ErrTooMany = errors.New("the detector has too many collectors; forget retire
 
 // collectorKey identifies a collector. It includes the detector, so that one detector cannot
 // overwrite the reports of another detector's collectors.
-type key struct{ detector, name string }
+type collectorKey struct{ detector, name string }
 
-func keyOf(c *pb.Collector) key { return key{c.GetDetector(), c.GetName()} }
+func keyOf(c *pb.Collector) collectorKey { return collectorKey{c.GetDetector(), c.GetName()} }
 
 // Registry holds the latest report of each collector that a node knows, and the port readings of
 // customers' lines. It is safe for concurrent use.
@@ -64,7 +64,7 @@ type Registry struct {
 
 	mu sync.Mutex // guards the fields below
 	// The values of collectors are replaced, never modified in place.
-	collectors map[key]*pb.Collector
+	collectors map[collectorKey]*pb.Collector
 	// forgotten maps a collector name or an exporter address to the time at which it was forgotten.
 	forgotten map[string]time.Time
 	// lines maps customer IDs to their lines. The map is replaced, never modified in place.
@@ -74,7 +74,7 @@ type Registry struct {
 
 // New returns an empty Registry.
 func New(now func() time.Time) *Registry {
-	return &Registry{now: now, started: now(), collectors: map[key]*pb.Collector{}, forgotten: map[string]time.Time{}}
+	return &Registry{now: now, started: now(), collectors: map[collectorKey]*pb.Collector{}, forgotten: map[string]time.Time{}}
 }
 
 // Empty reports whether no collector is known.
@@ -89,23 +89,23 @@ func (r *Registry) Empty() bool {
 func (r *Registry) Report(detector string, c *pb.Collector, sentAt time.Time) error {
 	c.Detector = detector
 	c.LastContact = timestamppb.New(sentAt)
-	shift(c, r.now().Sub(sentAt))
+	shiftTimes(c, r.now().Sub(sentAt))
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	old := r.collectors[keyOf(c)]
-	for old == nil && r.countOf(detector) >= MaxCollectors {
-		if !r.evict(detector) {
+	for old == nil && r.collectorCount(detector) >= MaxCollectors {
+		if !r.evictLongestDown(detector) {
 			return ErrTooMany
 		}
 	}
-	r.put(c, old)
+	r.storeMerged(c, old)
 	return nil
 }
 
 // evictLongestDown forgets the detector's collector that has been down the longest. It returns
 // false if none is down. The caller must hold mu.
-func (r *Registry) evict(detector string) bool {
+func (r *Registry) evictLongestDown(detector string) bool {
 	var oldest *pb.Collector
 	contact := r.now().Add(-downAfter)
 	for k, c := range r.collectors {
@@ -118,7 +118,7 @@ func (r *Registry) evict(detector string) bool {
 		return false
 	}
 	// The margin is needed because other nodes may know a slightly later contact time.
-	r.forget(oldest.GetName(), contact.Add(newerBy))
+	r.forget(oldest.GetName(), contact.Add(minTimeAdvance))
 	return true
 }
 
@@ -127,10 +127,10 @@ func (r *Registry) evict(detector string) bool {
 func (r *Registry) HasDetector(detector string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.countOf(detector) > 0
+	return r.collectorCount(detector) > 0
 }
 
-func (r *Registry) countOf(detector string) int {
+func (r *Registry) collectorCount(detector string) int {
 	n := 0
 	for k := range r.collectors {
 		if k.detector == detector {
@@ -143,12 +143,12 @@ func (r *Registry) countOf(detector string) int {
 // storeMerged stores a copy of c, adding the exporters that appear only in other, which may be nil.
 // The merge is needed because a restarted collector does not know about routers that have stopped
 // exporting. Forgotten collectors and exporters are dropped. The caller must hold mu.
-func (r *Registry) put(c, other *pb.Collector) {
+func (r *Registry) storeMerged(c, other *pb.Collector) {
 	if r.isForgotten(c.GetName(), c.GetLastContact()) {
 		delete(r.collectors, keyOf(c))
 		return
 	}
-	merged := shallow(c)
+	merged := shallowCopy(c)
 	merged.Exporters = nil
 	seen := map[string]bool{}
 	for _, e := range slices.Concat(c.GetExporters(), other.GetExporters()) {
@@ -169,7 +169,7 @@ func (r *Registry) isForgotten(name string, lastHeard *timestamppb.Timestamp) bo
 // HasName reports whether name is the name of a known collector or the address of a known exporter.
 func (r *Registry) Knows(name string) bool {
 	named := func(e *pb.Exporter) bool { return e.GetAddress() == name }
-	return slices.ContainsFunc(r.all(), func(c *pb.Collector) bool {
+	return slices.ContainsFunc(r.sortedCollectors(), func(c *pb.Collector) bool {
 		return c.GetName() == name || slices.ContainsFunc(c.GetExporters(), named)
 	})
 }
@@ -191,12 +191,12 @@ func (r *Registry) forget(name string, at time.Time) {
 		delete(r.forgotten, slices.MinFunc(slices.Collect(maps.Keys(r.forgotten)), byAge))
 	}
 	for _, c := range r.collectors {
-		r.put(c, nil)
+		r.storeMerged(c, nil)
 	}
 }
 
 // sortedCollectors returns all collectors, sorted by detector and name.
-func (r *Registry) all() []*pb.Collector {
+func (r *Registry) sortedCollectors() []*pb.Collector {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.SortedFunc(maps.Values(r.collectors), func(a, b *pb.Collector) int {
@@ -205,7 +205,7 @@ func (r *Registry) all() []*pb.Collector {
 }
 
 // shallowCopy returns a copy of c that shares its slices and timestamps.
-func shallow(c *pb.Collector) *pb.Collector {
+func shallowCopy(c *pb.Collector) *pb.Collector {
 	return &pb.Collector{
 		Name: c.GetName(), Detector: c.GetDetector(), LastContact: c.GetLastContact(), Version: c.GetVersion(), LocalMode: c.GetLocalMode(),
 		Started: c.GetStarted(), LastTick: c.GetLastTick(), Observe: c.GetObserve(), Load: c.GetLoad(),
@@ -217,8 +217,8 @@ func shallow(c *pb.Collector) *pb.Collector {
 
 // cloneWithoutCustomers returns a deep copy of c without the potentially long lists of customers
 // and services.
-func withoutCustomers(c *pb.Collector) *pb.Collector {
-	out := shallow(c)
+func cloneWithoutCustomers(c *pb.Collector) *pb.Collector {
+	out := shallowCopy(c)
 	out.Customers = nil
 	out.Services = nil
 	return proto.CloneOf(out)
@@ -226,7 +226,7 @@ func withoutCustomers(c *pb.Collector) *pb.Collector {
 
 // shiftTimes adds by to each timestamp in c, which converts the timestamps to another machine's
 // clock.
-func shift(c *pb.Collector, by time.Duration) {
+func shiftTimes(c *pb.Collector, by time.Duration) {
 	times := []**timestamppb.Timestamp{&c.LastContact, &c.Started, &c.LastTick, &c.LossySince, &c.InventoryConfirmed}
 	for _, e := range c.GetExporters() {
 		times = append(times, &e.LastDatagram, &e.LastFlow, &e.UnusedSince, &e.LossySince)

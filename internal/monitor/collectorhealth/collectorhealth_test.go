@@ -257,7 +257,7 @@ func TestLongestDeadCollectorGivesWay(t *testing.T) {
 	exchange(other, r)
 	exchange(r, other)
 	for _, node := range []*Registry{r, other} {
-		if all := node.all(); len(all) != MaxCollectors || all[0].GetName() != "1" || all[len(all)-1].GetName() != "live" {
+		if all := node.sortedCollectors(); len(all) != MaxCollectors || all[0].GetName() != "1" || all[len(all)-1].GetName() != "live" {
 			t.Errorf("%d collectors, from %s to %s", len(all), all[0].GetName(), all[len(all)-1].GetName())
 		}
 	}

@@ -29,7 +29,7 @@ const (
 	confirmAfter = 3 * time.Minute
 	// findingRetention is how long a capacity or sampling mismatch stays reported. It exceeds a day
 	// because the evidence may not reappear until the next busy hour.
-	findingMemory = 25 * time.Hour
+	findingRetention = 25 * time.Hour
 
 	// samplingWindow is the period over which flow samples are compared with port counters. It
 	// equals five active timeouts of a flow cache.
@@ -46,14 +46,14 @@ const (
 // customerLine holds the latest reading of one customer's ports, and the problems that the port
 // counters have revealed.
 type customerLine struct {
-	reading
+	lineReading
 	customer *inventory.Customer
 	// agents lists the addresses of the ports' sFlow agents, formatted like exporter addresses.
 	agents []string
 
 	port               congestion.Port
 	counters, capacity finding
-	comparison         comparison
+	comparison         samplingComparison
 	sampling           finding // result of the last comparison
 }
 
@@ -65,7 +65,7 @@ type finding struct {
 
 // update records the current evidence for the problem, which is empty if there is none. A confirmed
 // finding is cleared when it has not been confirmed again for the retention period.
-func (f *finding) note(evidence string, now time.Time, memory time.Duration) {
+func (f *finding) update(evidence string, now time.Time, retention time.Duration) {
 	switch {
 	case evidence == "":
 		f.since = time.Time{}
@@ -75,21 +75,21 @@ func (f *finding) note(evidence string, now time.Time, memory time.Duration) {
 		f.text = evidence
 		f.confirmed = now
 	}
-	if now.Sub(f.confirmed) > memory {
+	if now.Sub(f.confirmed) > retention {
 		f.text = ""
 	}
 }
 
 // samplingComparison accumulates the counted and the sampled bit rates of a line over one sampling
 // window.
-type comparison struct {
+type samplingComparison struct {
 	since                                     time.Time
 	readings, counted, sampledMax, sampledSum float64
 }
 
 // resetLineForPoll returns l with its reading cleared and its customer set to c. It also discards
 // the findings if the customer's bottleneck capacity or ports have changed.
-func nextLine(l customerLine, c *inventory.Customer) customerLine {
+func resetLineForPoll(l customerLine, c *inventory.Customer) customerLine {
 	if l.customer == nil || l.customer.Bottleneck() != c.Bottleneck() || !slices.Equal(l.customer.Ports, c.Ports) {
 		l = customerLine{}
 		for _, p := range c.Ports {
@@ -99,7 +99,7 @@ func nextLine(l customerLine, c *inventory.Customer) customerLine {
 		}
 	}
 	l.customer = c
-	l.reading = reading{missing: "no working collector reports its counter samples"}
+	l.lineReading = lineReading{missingReason: "no working collector reports its counter samples"}
 	return l
 }
 
@@ -107,22 +107,22 @@ func nextLine(l customerLine, c *inventory.Customer) customerLine {
 // flow samples. It skips the comparison with samples while rules are active, because they drop
 // traffic between the sampling point and the port. It also skips it for a customer with nested
 // customers, whose traffic may cross the same port.
-func (l *customerLine) check(now time.Time, hasRules, hasNested bool) {
+func (l *customerLine) updateFindings(now time.Time, hasRules, hasNested bool) {
 	if l.load != nil {
-		l.missing = ""
+		l.missingReason = ""
 		// Pass Surging so that steady discards also count as congestion.
 		l.port.Add(ports.Reading(l.load), congestion.Surging)
 	}
-	l.counters.note(l.missing, now, 0)
-	l.capacity.note(l.capacityEvidence(hasRules), now, findingMemory)
+	l.counters.update(l.missingReason, now, 0)
+	l.capacity.update(l.capacityMismatchText(hasRules), now, findingRetention)
 
 	c := &l.comparison
-	l.sampling.note("", now, findingMemory)
+	l.sampling.update("", now, findingRetention)
 	carriesAll := l.load != nil && l.load.GetPortsDown() == 0 && !l.port.Congested()
 	samplesMatchPort := !hasRules && !hasNested
 	canCompare := carriesAll && l.sampled && samplesMatchPort
 	if !canCompare || c.since.IsZero() {
-		*c = comparison{since: now}
+		*c = samplingComparison{since: now}
 		return
 	}
 	c.readings++
@@ -130,14 +130,14 @@ func (l *customerLine) check(now time.Time, hasRules, hasNested bool) {
 	c.sampledMax += l.sampledMax
 	c.sampledSum += l.sampledSum
 	if now.Sub(c.since) >= samplingWindow {
-		l.sampling = finding{text: c.evidence(), confirmed: now}
-		*c = comparison{since: now}
+		l.sampling = finding{text: c.mismatchText(), confirmed: now}
+		*c = samplingComparison{since: now}
 	}
 }
 
 // capacityMismatchText describes how the port counters contradict the customer's configured
 // capacity. It returns an empty string if they do not.
-func (l *customerLine) capacityEvidence(hasRules bool) string {
+func (l *customerLine) capacityMismatchText(hasRules bool) string {
 	stated := 8 * float64(l.customer.Bottleneck())
 	other := l.port.Contradicts(stated)
 	// A shared circuit can also be filled by other customers' traffic.
@@ -158,7 +158,7 @@ func (l *customerLine) capacityEvidence(hasRules bool) string {
 
 // mismatchText describes the difference between the sampled and the counted traffic. It returns an
 // empty string if they agree, or if there is too little traffic to compare.
-func (c *comparison) evidence() string {
+func (c *samplingComparison) mismatchText() string {
 	enough := max(c.counted, c.sampledMax) >= minComparedBits*c.readings
 	agree := c.sampledMax <= c.counted*congestion.SamplingTolerance && c.sampledSum >= c.counted*minSampledRatio
 	if !enough || agree {
@@ -170,23 +170,23 @@ func (c *comparison) evidence() string {
 // problems returns the line's capacity and sampling findings. It also includes the reason for a
 // missing reading, even before that is confirmed.
 func (l *customerLine) problems() []string {
-	return slices.DeleteFunc([]string{l.missing, l.capacity.text, l.sampling.text}, func(text string) bool { return text == "" })
+	return slices.DeleteFunc([]string{l.missingReason, l.capacity.text, l.sampling.text}, func(text string) bool { return text == "" })
 }
 
 // checkPorts adds at most one warning per kind of port problem, because a fault on one router
 // affects all of that router's customers.
-func (j *judgement) checkPorts() {
-	j.warnOfLines(PortCounters, func(l customerLine) string { return l.counters.text },
+func (j *evaluation) checkPorts() {
+	j.addLineWarning(PortCounters, func(l customerLine) string { return l.counters.text },
 		"Check the customer's ports, and that the router exports their counters at least every 60 s. Until then, detection uses flows alone.")
-	j.warnOfLines(Capacity, func(l customerLine) string { return l.capacity.text },
+	j.addLineWarning(Capacity, func(l customerLine) string { return l.capacity.text },
 		"Correct capacity or ports in the customer's document: detection and rate limits follow them.")
-	j.warnOfLines(SamplingRate, func(l customerLine) string { return l.sampling.text },
+	j.addLineWarning(SamplingRate, func(l customerLine) string { return l.sampling.text },
 		"Check the exporters' sampling rates and --sampling, that all ingress is sampled once, and that the ports are those of this customer alone.")
 }
 
 // addLineWarning adds one warning for all lines for which textOf returns a problem. The warning
 // describes the first affected customer and counts the others.
-func (j *judgement) warnOfLines(kind string, textOf func(customerLine) string, advice string) {
+func (j *evaluation) addLineWarning(kind string, textOf func(customerLine) string, advice string) {
 	affected := slices.DeleteFunc(slices.Collect(maps.Keys(j.lines)), func(id string) bool { return textOf(j.lines[id]) == "" })
 	if len(affected) == 0 {
 		return

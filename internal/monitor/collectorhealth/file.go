@@ -18,15 +18,15 @@ import (
 
 // saveInterval is the interval between writes while only timestamps and rates change. It is long
 // because the file shares a disk with the raft log.
-const saveEvery = time.Minute
+const saveInterval = time.Minute
 
 // File persists a Registry, so that a restarted node still notices that a collector is down. Read
 // and write errors are logged, not returned.
 type File struct {
-	registry *Registry
-	path     string
-	log      *slog.Logger
-	outline  string // state fingerprint at the last save
+	registry         *Registry
+	path             string
+	log              *slog.Logger
+	savedFingerprint string // state fingerprint at the last save
 }
 
 // OpenFile loads the file at path, if it exists, into the newly created Registry r. It returns a
@@ -35,7 +35,7 @@ func OpenFile(r *Registry, path string, log *slog.Logger) *File {
 	if err := r.load(path); err != nil {
 		log.Warn("cannot read the list of collectors: one that is down now is not missed, unless another node knows it", "error", err)
 	}
-	return &File{registry: r, path: path, log: log, outline: r.outline()}
+	return &File{registry: r, path: path, log: log, savedFingerprint: r.stateFingerprint()}
 }
 
 // ReadSavedSummary returns the detection summary as of the time at which a node last wrote the file
@@ -45,7 +45,7 @@ func Saved(path string) (*pb.DetectionSummary, time.Time, error) {
 	if err := r.load(path); err != nil {
 		return nil, time.Time{}, err
 	}
-	return r.judge(r.savedAt, nil).summary(modes{}), r.savedAt, nil
+	return r.evaluate(r.savedAt, nil).summary(effectiveModes{}), r.savedAt, nil
 }
 
 func (r *Registry) load(path string) error {
@@ -67,16 +67,16 @@ func (r *Registry) load(path string) error {
 		r.forgotten[name] = at.AsTime()
 	}
 	for _, c := range m.GetCollectors() {
-		r.put(c, nil)
+		r.storeMerged(c, nil)
 	}
 	return nil
 }
 
 // stateFingerprint returns a string that changes whenever a collector or an exporter is added, is
 // removed or changes its state.
-func (r *Registry) outline() string {
+func (r *Registry) stateFingerprint() string {
 	var b strings.Builder
-	for _, c := range r.judge(r.now(), nil).collectors {
+	for _, c := range r.evaluate(r.now(), nil).collectors {
 		fmt.Fprintln(&b, c.GetDetector(), c.GetName(), c.GetState())
 		for _, e := range c.GetExporters() {
 			fmt.Fprintln(&b, e.GetAddress(), e.GetState())
@@ -97,12 +97,12 @@ func (f *File) Run(ctx context.Context) error {
 		case <-ctx.Done():
 		case <-tick.C:
 		}
-		outline := f.registry.outline()
-		due := ctx.Err() != nil || time.Since(saved) >= saveEvery
-		if outline == f.outline && (outline == "" || !due) {
+		fingerprint := f.registry.stateFingerprint()
+		due := ctx.Err() != nil || time.Since(saved) >= saveInterval
+		if fingerprint == f.savedFingerprint && (fingerprint == "" || !due) {
 			continue
 		}
-		f.outline = outline
+		f.savedFingerprint = fingerprint
 		saved = time.Now()
 		err := f.save()
 		if err != nil && !failed {
@@ -116,9 +116,9 @@ func (f *File) Run(ctx context.Context) error {
 // save writes the Registry to the file. It stores at most one customer per collector, which is
 // enough to show that the collector has customers. The next report restores the full list.
 func (f *File) save() error {
-	m := f.registry.memory()
-	for _, c := range f.registry.all() {
-		c = shallow(c)
+	m := f.registry.newMemoryMessage()
+	for _, c := range f.registry.sortedCollectors() {
+		c = shallowCopy(c)
 		c.Customers = c.GetCustomers()[:min(1, len(c.GetCustomers()))]
 		c.Services = nil
 		m.Collectors = append(m.Collectors, c)

@@ -11,18 +11,18 @@ import (
 // handoverMarginSeconds is how much longer one collector must have watched a customer than another
 // to count as the customer's former shard. It exceeds the report interval, so that two collectors
 // never wait for each other.
-const headStart = 15
+const handoverMarginSeconds = 15
 
 // defendedElsewhere returns the customers of the collector own that a collector of another shard
 // has watched for longer and still defends.
 func (r *Registry) defendedElsewhere(state *policy.State, own *pb.Collector, all []*pb.Collector) (customers []string) {
 	former := slices.DeleteFunc(slices.Clone(all), func(other *pb.Collector) bool {
 		otherShard := other.GetDetector() == own.GetDetector() && ShardText(other) != ShardText(own)
-		stale := lasts(other, other.GetInventoryConfirmed(), staleAfter)
+		stale := hasLasted(other, other.GetInventoryConfirmed(), staleAfter)
 		if !otherShard || stale {
 			return true
 		}
-		return r.collectorState(other, r.now()) != working || len(missingAt(other, own)) > 0
+		return r.collectorState(other, r.now()) != working || len(exportersMissingAt(other, own)) > 0
 	})
 	if len(former) == 0 || state == nil {
 		return nil
@@ -33,12 +33,12 @@ func (r *Registry) defendedElsewhere(state *policy.State, own *pb.Collector, all
 	}
 	for _, other := range former {
 		partial := partialCircuits(state, other)
-		restarting := sinceOrStart(other, nil) < startGrace
+		restarting := ageAtLastReport(other, nil) < startGrace
 		for _, c := range other.GetCustomers() {
 			defends := !c.GetObserve() && (c.GetState() != unseen || restarting)
 			// The list also contains the customers that are moving away from this collector.
 			seconds, listed := ownSeconds[c.GetCustomer()]
-			longer := c.GetWatchedSeconds() > seconds+headStart
+			longer := c.GetWatchedSeconds() > seconds+handoverMarginSeconds
 			document, exists := state.Customer(inventory.CustomerID(c.GetCustomer()))
 			defendedLonger := defends && longer
 			if !defendedLonger || !exists || partial[document.Circuit.Name] {
@@ -71,7 +71,7 @@ func partialCircuits(state *policy.State, c *pb.Collector) map[string]bool {
 
 // countLostBaselines returns the number of customers that have moved from a stopped collector to
 // other shards, where their baselines cover a shorter time.
-func (j *judgement) baselinesLostWith(stopped *judged) (n int) {
+func (j *evaluation) countLostBaselines(stopped *evaluatedCollector) (n int) {
 	longest := map[string]uint32{}
 	moved := map[string]bool{}
 	for _, other := range j.collectors {
@@ -90,7 +90,7 @@ func (j *judgement) baselinesLostWith(stopped *judged) (n int) {
 		}
 	}
 	for _, c := range stopped.customers {
-		longer := c.GetWatchedSeconds() > longest[c.GetCustomer()]+headStart
+		longer := c.GetWatchedSeconds() > longest[c.GetCustomer()]+handoverMarginSeconds
 		if moved[c.GetCustomer()] && c.GetState() == watched && longer {
 			n++
 		}

@@ -30,7 +30,7 @@ func (r *Registry) Witnesses(s *policy.State) map[string]congestion.Evidence {
 		out[id] = w
 	}
 	now := r.now()
-	for _, c := range r.all() {
+	for _, c := range r.sortedCollectors() {
 		if _, quarantined := s.Quarantined(c.GetDetector(), now); quarantined || r.collectorState(c, now) != working {
 			continue
 		}
@@ -60,7 +60,7 @@ type LineWords struct {
 func DescribeLine(l *pb.Line) LineWords {
 	var out LineWords
 	if l.GetSource() != "" {
-		out.State = fmt.Sprintf("%s (%s)", l.GetState(), sourceWords(congestion.Source(l.GetSource())))
+		out.State = fmt.Sprintf("%s (%s)", l.GetState(), describeSource(congestion.Source(l.GetSource())))
 	}
 	if l != nil && l.ProbeLossShare != nil {
 		out.Probes = format.Percent(l.GetProbeLossShare()) + " lost"
@@ -69,13 +69,13 @@ func DescribeLine(l *pb.Line) LineWords {
 		out.Probes += fmt.Sprintf(", %.1f ms of added delay", float64(delay.AsDuration())/float64(time.Millisecond))
 	}
 	if source := congestion.Source(l.GetCapacitySource()); l.GetCapacityBitsPerSecond() > 0 && source != congestion.ByInventory {
-		out.Capacity = fmt.Sprintf("~%s (%s)", format.Rate(l.GetCapacityBitsPerSecond()), sourceWords(source))
+		out.Capacity = fmt.Sprintf("~%s (%s)", format.Rate(l.GetCapacityBitsPerSecond()), describeSource(source))
 		out.Adoptable = source.Measured()
 	}
 	return out
 }
 
-func sourceWords(s congestion.Source) string {
+func describeSource(s congestion.Source) string {
 	switch s {
 	case congestion.ByProbes:
 		return "measured by probes"

@@ -21,7 +21,7 @@ const (
 const (
 	// maxNamesInText is the number of names that are listed in a message, chosen to fit on one
 	// terminal line.
-	namesInText = 5
+	maxNamesInText = 5
 	// maxNames limits the names attached to one piece of advice, which keeps the status small in a
 	// network with many customers.
 	maxNames = 1000
@@ -33,7 +33,7 @@ func NewAdvice(kind string, names []string, text string, args ...any) []*pb.Advi
 	if len(names) == 0 {
 		return nil
 	}
-	args = append([]any{format.Some(names, namesInText)}, args...)
+	args = append([]any{format.Some(names, maxNamesInText)}, args...)
 	return []*pb.Advice{{Kind: kind, Text: fmt.Sprintf(text, args...), Names: names[:min(len(names), maxNames)]}}
 }
 
@@ -48,21 +48,21 @@ func LiveText(s *pb.DetectionSummary) string {
 
 // effectiveModes holds the result of combining the cluster's detection modes with each collector's
 // local settings: the customers that are live, and warnings about conflicting settings.
-type modes struct {
+type effectiveModes struct {
 	live     map[inventory.CustomerID]bool
 	warnings []*pb.Advice
 }
 
 // computeModes determines which customers are live. It reads the cluster's modes from the
 // replicated state, so a change is visible before the collectors have fetched it.
-func (j *judgement) modes() modes {
-	m := modes{live: map[inventory.CustomerID]bool{}}
+func (j *evaluation) computeModes() effectiveModes {
+	m := effectiveModes{live: map[inventory.CustomerID]bool{}}
 	if j.state == nil || len(j.collectors) == 0 {
 		return m
 	}
-	collectors := slices.DeleteFunc(slices.Clone(j.collectors), j.replaced)
+	collectors := slices.DeleteFunc(slices.Clone(j.collectors), j.isReplaced)
 	for _, c := range collectors {
-		live, overridden := j.modesAt(c)
+		live, overridden := j.customerModesAt(c)
 		for _, id := range live {
 			m.live[id] = true
 		}
@@ -73,16 +73,16 @@ func (j *judgement) modes() modes {
 		detectors = append(detectors, c.GetDetector())
 	}
 	documents := slices.Collect(j.state.Documents(inventory.KindDetector))
-	m.warnings = slices.Concat(m.warnings, j.differingModes(collectors), UnusedSettings(documents, slices.Compact(detectors)))
+	m.warnings = slices.Concat(m.warnings, j.modeMismatchAdvice(collectors), UnusedSettings(documents, slices.Compact(detectors)))
 	return m
 }
 
 // customerModesAt returns the customers for which c requests mitigations, and the customers that
 // are set to mitigate but that c's local settings keep in observe mode.
-func (j *judgement) modesAt(c *judged) (live []inventory.CustomerID, overridden []string) {
+func (j *evaluation) customerModesAt(c *evaluatedCollector) (live []inventory.CustomerID, overridden []string) {
 	network := j.state.DetectorMode(c.GetDetector())
 	shard := ShardOf(c.Collector)
-	forces := forcedBy(c.Collector, c.customers)
+	forces := forcedObserveFunc(c.Collector, c.customers)
 	for customer := range j.state.Customers() {
 		mode := cmp.Or(j.state.CustomerMode(customer), network)
 		waits := mode == "" && c.GetLocalMode() == ObservesUntilLive
@@ -103,8 +103,8 @@ func alwaysObserves(c *pb.Collector) bool {
 
 // isReplaced reports whether c is down and a collector that is not down watches all of c's
 // customers. The last settings of a collector count until it is replaced.
-func (j *judgement) replaced(c *judged) bool {
-	return c.GetState() == down && slices.ContainsFunc(j.collectors, func(other *judged) bool {
+func (j *evaluation) isReplaced(c *evaluatedCollector) bool {
+	return c.GetState() == down && slices.ContainsFunc(j.collectors, func(other *evaluatedCollector) bool {
 		return other.GetState() != down && other.watchesAllOf(c)
 	})
 }
@@ -112,7 +112,7 @@ func (j *judgement) replaced(c *judged) bool {
 // forcedObserveFunc returns a function that reports whether the local settings of c keep a customer
 // in observe mode. Older collectors do not report why they observe, so any customer that they
 // observe counts as forced.
-func forcedBy(c *pb.Collector, views []*pb.CustomerDetection) func(customer string) bool {
+func forcedObserveFunc(c *pb.Collector, views []*pb.CustomerDetection) func(customer string) bool {
 	older := c.GetLocalMode() == ""
 	byDefault := alwaysObserves(c)
 	exceptions := map[string]bool{}
@@ -128,8 +128,8 @@ func forcedBy(c *pb.Collector, views []*pb.CustomerDetection) func(customer stri
 // OverrideWarnings returns a warning for each collector whose local settings would keep any of the
 // given customers in observe mode.
 func (r *Registry) Overrides(customers []string) (out []*pb.Advice) {
-	for _, c := range r.all() {
-		forces := forcedBy(c, c.GetCustomers())
+	for _, c := range r.sortedCollectors() {
+		forces := forcedObserveFunc(c, c.GetCustomers())
 		forced := slices.DeleteFunc(slices.Clone(customers), func(id string) bool { return !forces(id) })
 		out = append(out, overrideAdvice(c, forced)...)
 	}
@@ -147,10 +147,10 @@ func overrideAdvice(c *pb.Collector, customers []string) []*pb.Advice {
 
 // modeMismatchAdvice returns a warning about collectors that mitigate for all customers while other
 // collectors of the same detector observe until a customer goes live.
-func (j *judgement) differingModes(collectors []*judged) []*pb.Advice {
+func (j *evaluation) modeMismatchAdvice(collectors []*evaluatedCollector) []*pb.Advice {
 	var names []string
 	for _, c := range collectors {
-		waits := func(other *judged) bool {
+		waits := func(other *evaluatedCollector) bool {
 			return other.GetDetector() == c.GetDetector() && other.GetLocalMode() == ObservesUntilLive
 		}
 		mitigatesAll := c.GetLocalMode() == FollowsCluster && j.state.DetectorMode(c.GetDetector()) == ""
@@ -164,7 +164,7 @@ func (j *judgement) differingModes(collectors []*judged) []*pb.Advice {
 
 // Detectors returns the sorted detector names from the certificates of the known collectors.
 func (r *Registry) Detectors() (names []string) {
-	for _, c := range r.all() {
+	for _, c := range r.sortedCollectors() {
 		names = append(names, c.GetDetector())
 	}
 	return slices.Compact(names)
@@ -184,7 +184,7 @@ func UnusedSettings(documents []inventory.Document, detectors []string) []*pb.Ad
 			unused = append(unused, d.Ref().String())
 		}
 	}
-	fix := "A Detector document needs the name in the collectors' certificate: " + format.Some(detectors, namesInText) + "."
+	fix := "A Detector document needs the name in the collectors' certificate: " + format.Some(detectors, maxNamesInText) + "."
 	if len(detectors) == 0 {
 		fix = "None has reported yet; those that tidegate init sets up use the Detector document named flows."
 	}

@@ -20,7 +20,7 @@ import (
 
 // portPollInterval is the interval at which a node updates the readings of customers' ports. SNMP
 // rates are averaged over at least twenty such intervals.
-const pollEvery = 2 * time.Second
+const portPollInterval = 2 * time.Second
 
 // Poller reads outbound interface counters. It is implemented by *snmp.Meter.
 type Poller interface {
@@ -31,9 +31,9 @@ type Poller interface {
 
 // lineReading holds the port counters and the sampled traffic of a customer's line at one point in
 // time.
-type reading struct {
-	load    *pb.PortLoad // nil if missingReason is set
-	missing string
+type lineReading struct {
+	load          *pb.PortLoad // nil if missingReason is set
+	missingReason string
 	// sampledMax and sampledSum are the maximum and the sum of the bit rates that the collectors
 	// derive from flow samples. The true rate lies between them, because collectors may receive the
 	// same samples or different ones.
@@ -48,7 +48,7 @@ func (r *Registry) WatchPorts(ctx context.Context, current func() *policy.State,
 	if poller != nil {
 		defer poller.Close()
 	}
-	for sleep.For(ctx, pollEvery) == nil {
+	for sleep.For(ctx, portPollInterval) == nil {
 		r.readPorts(ctx, current(), poller)
 	}
 	return nil
@@ -64,17 +64,17 @@ func (r *Registry) readPorts(ctx context.Context, s *policy.State, poller Poller
 	for c := range s.Customers() {
 		hosts[c.Within] = true
 		if len(c.Ports) > 0 {
-			lines[string(c.ID)] = nextLine(before[string(c.ID)], c)
+			lines[string(c.ID)] = resetLineForPoll(before[string(c.ID)], c)
 		}
 	}
-	r.takeReports(lines, s, now)
+	r.applyCollectorReadings(lines, s, now)
 	var polled []snmp.Port
 	for id, l := range lines {
 		if own := snmpPorts(l.customer); len(own) > 0 {
 			polled = append(polled, own...)
-			l.load, l.missing = poll(poller, own, now)
+			l.load, l.missingReason = sumPolledLoads(poller, own, now)
 		}
-		l.check(now, s.ActiveCountOf(l.customer.ID) > 0, hosts[l.customer.ID])
+		l.updateFindings(now, s.ActiveCountOf(l.customer.ID) > 0, hosts[l.customer.ID])
 		lines[id] = l
 	}
 	if poller != nil {
@@ -87,8 +87,8 @@ func (r *Registry) readPorts(ctx context.Context, s *policy.State, poller Poller
 
 // applyCollectorReadings stores in each line the newest port reading from a working collector, and
 // the traffic rates from the collectors' flow samples. It ignores quarantined detectors.
-func (r *Registry) takeReports(lines map[string]customerLine, s *policy.State, now time.Time) {
-	for _, c := range r.all() {
+func (r *Registry) applyCollectorReadings(lines map[string]customerLine, s *policy.State, now time.Time) {
+	for _, c := range r.sortedCollectors() {
 		if _, quarantined := s.Quarantined(c.GetDetector(), now); quarantined || r.collectorState(c, now) != working {
 			continue
 		}
@@ -97,7 +97,7 @@ func (r *Registry) takeReports(lines map[string]customerLine, s *policy.State, n
 			if !wanted {
 				continue
 			}
-			l.missing = cmp.Or(strings.Join(view.GetPortProblems(), "; "), l.missing)
+			l.missingReason = cmp.Or(strings.Join(view.GetPortProblems(), "; "), l.missingReason)
 			l.sampled = l.sampled || view.SampledBitsPerSecond != nil
 			l.sampledMax = max(l.sampledMax, view.GetSampledBitsPerSecond())
 			l.sampledSum += view.GetSampledBitsPerSecond()
@@ -123,16 +123,16 @@ func snmpPorts(c *inventory.Customer) (out []snmp.Port) {
 
 // sumPolledLoads returns the sum of the latest SNMP readings of the given ports. If a reading is
 // unavailable, it returns nil and the reason.
-func poll(poller Poller, all []snmp.Port, now time.Time) (sum *pb.PortLoad, missing string) {
+func sumPolledLoads(poller Poller, all []snmp.Port, now time.Time) (sum *pb.PortLoad, missing string) {
 	if poller == nil {
 		return nil, "this node's config file has no snmp section"
 	}
 	var loads []*pb.PortLoad
 	var counted []snmp.Port // Ports are deduplicated by the interface name that the router reports.
 	for _, p := range all {
-		one, why := poller.Load(p, now)
-		if why != "" {
-			return nil, p.Agent.Addr().String() + " " + why
+		one, problem := poller.Load(p, now)
+		if problem != "" {
+			return nil, p.Agent.Addr().String() + " " + problem
 		}
 		p.Interface = one.Name
 		if slices.Contains(counted, p) {
@@ -178,8 +178,8 @@ func (r *Registry) PolledPorts() map[string]*pb.PortLoad {
 
 // sendsOnlyCounters reports whether e is an access switch that sends port counters but no packet
 // samples. Detection does not depend on such an exporter.
-func (j *judgement) sendsOnlyCounters(c *judged, e *pb.Exporter) bool {
-	if e.GetLastFlow() != nil || !slices.ContainsFunc(c.GetExporters(), delivers) {
+func (j *evaluation) sendsOnlyCounters(c *evaluatedCollector, e *pb.Exporter) bool {
+	if e.GetLastFlow() != nil || !slices.ContainsFunc(c.GetExporters(), deliversFlows) {
 		return false
 	}
 	for _, l := range j.lines {

@@ -44,20 +44,20 @@ const (
 
 // tolerableLoss is the fraction of lost exports below which loss-corrected rates still reveal an
 // attack in time.
-const bearableLoss = 0.2
+const tolerableLoss = 0.2
 
 // evaluation holds the state of all collectors at one point in time, and the problems found in it.
-type judgement struct {
+type evaluation struct {
 	now        time.Time
 	state      *policy.State // nil if unknown
-	collectors []*judged
+	collectors []*evaluatedCollector
 	lines      map[string]customerLine
 	problems   []*pb.DetectionProblem
 }
 
 // evaluatedCollector is a copy of a collector's report in which the states of the collector and its
 // exporters are set.
-type judged struct {
+type evaluatedCollector struct {
 	*pb.Collector
 	customers []*pb.CustomerDetection
 	exporters map[string]*pb.Exporter
@@ -65,10 +65,10 @@ type judged struct {
 
 // evaluate computes the state of each collector and exporter at now, and lists their problems with
 // those that page first. s may be nil.
-func (r *Registry) judge(now time.Time, s *policy.State) *judgement {
-	j := &judgement{now: now, state: s, lines: r.allLines()}
-	for _, c := range r.all() {
-		one := &judged{Collector: withoutCustomers(c), customers: c.GetCustomers(), exporters: map[string]*pb.Exporter{}}
+func (r *Registry) evaluate(now time.Time, s *policy.State) *evaluation {
+	j := &evaluation{now: now, state: s, lines: r.allLines()}
+	for _, c := range r.sortedCollectors() {
+		one := &evaluatedCollector{Collector: cloneWithoutCustomers(c), customers: c.GetCustomers(), exporters: map[string]*pb.Exporter{}}
 		one.State = r.collectorState(c, now)
 		for _, e := range one.GetExporters() {
 			e.State = Unknown
@@ -99,7 +99,7 @@ func (r *Registry) judge(now time.Time, s *policy.State) *judgement {
 
 // addProblem records a problem with severity Page, or with severity Warning if covered is true. e
 // may be nil.
-func (j *judgement) add(kind string, covered bool, c *judged, e *pb.Exporter, text, advice string) {
+func (j *evaluation) addProblem(kind string, covered bool, c *evaluatedCollector, e *pb.Exporter, text, advice string) {
 	p := &pb.DetectionProblem{
 		Kind: kind, Severity: Page, Detector: c.GetDetector(), Collector: c.GetName(), Exporter: e.GetAddress(), Text: text, Advice: advice,
 	}
@@ -110,48 +110,48 @@ func (j *judgement) add(kind string, covered bool, c *judged, e *pb.Exporter, te
 }
 
 // checkCollector records the most fundamental problem of c, if it has any.
-func (j *judgement) checkCollector(c *judged) {
+func (j *evaluation) checkCollector(c *evaluatedCollector) {
 	name := "collector " + c.GetName()
 	switch {
 	case c.GetState() == Unknown:
 	case c.GetState() == down:
-		j.addDown(c)
+		j.addCollectorDown(c)
 	case c.GetState() == hung:
-		j.add(CollectorHung, j.covered(c), c, nil,
-			name+" runs, but has not examined flows for "+seconds(sinceOrStart(c.Collector, c.GetLastTick())),
+		j.addProblem(CollectorHung, j.isCollectorCovered(c), c, nil,
+			name+" runs, but has not examined flows for "+formatSeconds(ageAtLastReport(c.Collector, c.GetLastTick())),
 			"Restart it. SIGQUIT first writes its stack traces to the log.")
 	case c.GetKafkaProblem() != "":
-		j.add(Kafka, j.covered(c), c, nil, name+" misses flows from Kafka: "+c.GetKafkaProblem(),
+		j.addProblem(Kafka, j.isCollectorCovered(c), c, nil, name+" misses flows from Kafka: "+c.GetKafkaProblem(),
 			"Reading resumes by itself. Check the brokers and the --kafka flags; for old messages, the clocks and the collector's load.")
-	case len(c.GetExporters()) == 0 && sinceOrStart(c.Collector, nil) >= silentAfter:
-		j.add(NoFlows, j.covered(c), c, nil, name+" receives no flows",
+	case len(c.GetExporters()) == 0 && ageAtLastReport(c.Collector, nil) >= silentAfter:
+		j.addProblem(NoFlows, j.isCollectorCovered(c), c, nil, name+" receives no flows",
 			"Check that the routers export to its --listen address or to akvorado, and that --from lists them.")
-	case len(c.customers) == 0 && sinceOrStart(c.Collector, nil) >= silentAfter:
+	case len(c.customers) == 0 && ageAtLastReport(c.Collector, nil) >= silentAfter:
 		nothingToDefend := j.state != nil && !j.hasCustomers(ShardOf(c.Collector))
-		j.add(NoCustomers, nothingToDefend || j.covered(c), c, nil, name+" knows no customers",
+		j.addProblem(NoCustomers, nothingToDefend || j.isCollectorCovered(c), c, nil, name+" knows no customers",
 			"Import the customers. If there are some, its log says why it cannot fetch them.")
-	case c.overloaded():
-		j.add(Loss, j.covered(c), c, nil, name+" drops "+format.Percent(c.GetLostShare())+" of the datagrams",
+	case c.isOverloaded():
+		j.addProblem(Loss, j.isCollectorCovered(c), c, nil, name+" drops "+format.Percent(c.GetLostShare())+" of the datagrams",
 			"Give it more CPU, raise net.core.rmem_max, or sample fewer packets.")
-	case lasts(c.Collector, c.GetInventoryConfirmed(), staleAfter):
+	case hasLasted(c.Collector, c.GetInventoryConfirmed(), staleAfter):
 		// This does not page, because the collector still defends the prefixes that it knows.
-		j.add(StaleInventory, true, c, nil,
-			name+" has had no current inventory for "+seconds(sinceOrStart(c.Collector, c.GetInventoryConfirmed()))+", and misses changes",
+		j.addProblem(StaleInventory, true, c, nil,
+			name+" has had no current inventory for "+formatSeconds(ageAtLastReport(c.Collector, c.GetInventoryConfirmed()))+", and misses changes",
 			"List all nodes in its --server, and check them with tidegate cluster status.")
 	}
 }
 
-func (j *judgement) addDown(c *judged) {
-	text := "collector " + c.GetName() + " has not reported for " + seconds(j.now.Sub(c.GetLastContact().AsTime()))
+func (j *evaluation) addCollectorDown(c *evaluatedCollector) {
+	text := "collector " + c.GetName() + " has not reported for " + formatSeconds(j.now.Sub(c.GetLastContact().AsTime()))
 	retire := "tidegate detector forget " + c.GetName()
-	if n := j.baselinesLostWith(c); n > 0 {
+	if n := j.countLostBaselines(c); n > 0 {
 		text += ", and other shards have taken over " + format.Plural(n, "customer") + " without its baselines and running attacks"
 		retire = "restart the others with --merge-baselines and its baselines file, then " + retire
 	}
-	j.add(CollectorDown, j.covered(c), c, nil, text, "Start it, or check its certificate and its connection to the nodes. If it is retired: "+retire)
+	j.addProblem(CollectorDown, j.isCollectorCovered(c), c, nil, text, "Start it, or check its certificate and its connection to the nodes. If it is retired: "+retire)
 }
 
-func (j *judgement) checkExporter(c *judged, e *pb.Exporter) {
+func (j *evaluation) checkExporter(c *evaluatedCollector, e *pb.Exporter) {
 	name := "exporter " + e.GetAddress()
 	at := "collector " + c.GetName()
 	if c.GetKafkaProblem() != "" {
@@ -161,51 +161,51 @@ func (j *judgement) checkExporter(c *judged, e *pb.Exporter) {
 	if j.sendsOnlyCounters(c, e) {
 		return
 	}
-	covered := j.coveredAt(c, e.GetAddress())
+	covered := j.isExporterCovered(c, e.GetAddress())
 	switch e.GetState() {
 	case silent:
-		j.add(ExporterSilent, covered, c, e,
-			fmt.Sprintf("%s has sent nothing to %s for %s", name, at, seconds(sinceOrStart(c.Collector, e.GetLastDatagram()))),
+		j.addProblem(ExporterSilent, covered, c, e,
+			fmt.Sprintf("%s has sent nothing to %s for %s", name, at, formatSeconds(ageAtLastReport(c.Collector, e.GetLastDatagram()))),
 			"Check the router's export and the path to the collector. If it is retired: tidegate detector forget "+e.GetAddress())
 	case idle: // This may be harmless, because a standby router has no traffic to sample.
-		others := slices.ContainsFunc(c.GetExporters(), usable)
-		j.add(ExporterSilent, covered || others, c, e,
+		others := slices.ContainsFunc(c.GetExporters(), isHealthyExporter)
+		j.addProblem(ExporterSilent, covered || others, c, e,
 			fmt.Sprintf("%s sends datagrams to %s, but no flows", name, at),
 			"If the router carries traffic, check that its interfaces are sampled and that it sends templates.")
 	case unused:
 		if len(c.customers) > 0 { // Without customers, checkCollector reports the root cause.
-			j.add(ExporterUnused, covered, c, e, fmt.Sprintf("few or no samples that %s sends to %s reach a customer", name, at),
+			j.addProblem(ExporterUnused, covered, c, e, fmt.Sprintf("few or no samples that %s sends to %s reach a customer", name, at),
 				strings.Join(e.GetAdvice(), " "))
 		}
 	case lossy:
-		if !c.overloaded() {
+		if !c.isOverloaded() {
 			// If the collector is overloaded, checkCollector reports the root cause.
-			bearable := e.GetLossCorrected() && e.GetLostShare() < bearableLoss
-			j.add(Loss, covered || bearable, c, e,
+			bearable := e.GetLossCorrected() && e.GetLostShare() < tolerableLoss
+			j.addProblem(Loss, covered || bearable, c, e,
 				fmt.Sprintf("%s of what %s sends to %s is lost", format.Percent(e.GetLostShare()), name, at),
 				"Check the path to the collector, and the router's export rate limit.")
 		}
 	}
 }
 
-func (j *judgement) checkQuarantines() {
+func (j *evaluation) checkQuarantines() {
 	if j.state == nil || len(j.collectors) == 0 {
 		// This package raises no alerts in an installation without collectors.
 		return
 	}
 	for q := range j.state.Quarantines() {
-		if !j.quarantined(q.Source) {
+		if !j.isQuarantined(q.Source) {
 			continue
 		}
-		own := slices.DeleteFunc(slices.Clone(j.collectors), func(c *judged) bool { return c.GetDetector() != q.Source })
-		covered := len(own) > 0 && !slices.ContainsFunc(own, func(c *judged) bool { return !j.covered(c) })
-		j.add(Quarantine, covered, &judged{Collector: &pb.Collector{Detector: q.Source}}, nil,
+		own := slices.DeleteFunc(slices.Clone(j.collectors), func(c *evaluatedCollector) bool { return c.GetDetector() != q.Source })
+		covered := len(own) > 0 && !slices.ContainsFunc(own, func(c *evaluatedCollector) bool { return !j.isCollectorCovered(c) })
+		j.addProblem(Quarantine, covered, &evaluatedCollector{Collector: &pb.Collector{Detector: q.Source}}, nil,
 			"detector "+q.Source+" is quarantined",
 			fmt.Sprintf("Its signals start nothing (%s). When it is fixed: tidegate detector release %s --reason TEXT", q.Reason, q.Source))
 	}
 }
 
-func (j *judgement) quarantined(detector string) bool {
+func (j *evaluation) isQuarantined(detector string) bool {
 	if j.state == nil {
 		return false
 	}
@@ -213,42 +213,44 @@ func (j *judgement) quarantined(detector string) bool {
 	return is
 }
 
-func (c *judged) overloaded() bool { return lasts(c.Collector, c.GetLossySince(), sustained) }
+func (c *evaluatedCollector) isOverloaded() bool {
+	return hasLasted(c.Collector, c.GetLossySince(), sustainedLossAfter)
+}
 
-func usable(e *pb.Exporter) bool { return e.GetState() == OK }
+func isHealthyExporter(e *pb.Exporter) bool { return e.GetState() == OK }
 
 // canSubstitute reports whether other would start the mitigations that c can no longer start.
-func (j *judgement) standsIn(other, c *judged) bool {
+func (j *evaluation) canSubstitute(other, c *evaluatedCollector) bool {
 	running := other.GetState() == working && len(other.customers) > 0
-	keepsUp := !other.overloaded() && other.GetKafkaProblem() == ""
+	keepsUp := !other.isOverloaded() && other.GetKafkaProblem() == ""
 	if other == c || !running || !keepsUp {
 		return false
 	}
 	acts := !other.GetObserve() || c.GetObserve()
-	return acts && other.watchesAllOf(c) && !j.quarantined(other.GetDetector())
+	return acts && other.watchesAllOf(c) && !j.isQuarantined(other.GetDetector())
 }
 
 // isExporterCovered reports whether a collector that can substitute for c receives usable flows
 // from the exporter.
-func (j *judgement) coveredAt(c *judged, exporter string) bool {
-	return slices.ContainsFunc(j.collectors, func(other *judged) bool {
-		return j.standsIn(other, c) && usable(other.exporters[exporter])
+func (j *evaluation) isExporterCovered(c *evaluatedCollector, exporter string) bool {
+	return slices.ContainsFunc(j.collectors, func(other *evaluatedCollector) bool {
+		return j.canSubstitute(other, c) && isHealthyExporter(other.exporters[exporter])
 	})
 }
 
 // isCollectorCovered reports whether collectors that can substitute for c see all the traffic that
 // c saw.
-func (j *judgement) covered(c *judged) bool {
+func (j *evaluation) isCollectorCovered(c *evaluatedCollector) bool {
 	for _, e := range c.GetExporters() {
 		state := exporterState(c.Collector, e)
 		delivered := state == OK || state == lossy
-		if delivered && !j.coveredAt(c, e.GetAddress()) {
+		if delivered && !j.isExporterCovered(c, e.GetAddress()) {
 			return false
 		}
 	}
-	return slices.ContainsFunc(j.collectors, func(other *judged) bool {
-		return j.standsIn(other, c) && slices.ContainsFunc(other.GetExporters(), usable)
+	return slices.ContainsFunc(j.collectors, func(other *evaluatedCollector) bool {
+		return j.canSubstitute(other, c) && slices.ContainsFunc(other.GetExporters(), isHealthyExporter)
 	})
 }
 
-func seconds(d time.Duration) string { return d.Round(time.Second).String() }
+func formatSeconds(d time.Duration) string { return d.Round(time.Second).String() }

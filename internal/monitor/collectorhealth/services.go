@@ -14,7 +14,7 @@ import (
 
 // maxResponseBytes is the size at which Registry.Answer stops adding the services of further
 // collectors. gRPC clients accept up to 4 MiB.
-const maxAnswer = 2 << 20
+const maxResponseBytes = 2 << 20
 
 // Answer builds the response to a collector's report. The response contains the latest services of
 // the collectors that receive flows which this collector lacks, and states whether another
@@ -25,8 +25,8 @@ const maxAnswer = 2 << 20
 // forgotten collectors, whose services must no longer be used.
 func (r *Registry) Answer(state *policy.State, detector, name string) *pb.ReportCollectorResponse {
 	out := &pb.ReportCollectorResponse{}
-	all := r.all()
-	i := slices.IndexFunc(all, func(c *pb.Collector) bool { return keyOf(c) == key{detector, name} })
+	all := r.sortedCollectors()
+	i := slices.IndexFunc(all, func(c *pb.Collector) bool { return keyOf(c) == collectorKey{detector, name} })
 	if i < 0 {
 		return out
 	}
@@ -38,12 +38,12 @@ func (r *Registry) Answer(state *policy.State, detector, name string) *pb.Report
 	for _, n := range rand.Perm(len(all)) {
 		// The random order gives every collector a turn when the services do not all fit.
 		other := all[n]
-		if other == own || r.collectorState(other, r.now()) != working || !shareCustomers(own, other) {
+		if other == own || r.collectorState(other, r.now()) != working || !mayShareCustomers(own, other) {
 			continue
 		}
-		out.ServicesWanted = out.GetServicesWanted() || len(missingAt(other, own)) > 0
+		out.ServicesWanted = out.GetServicesWanted() || len(exportersMissingAt(other, own)) > 0
 		untrusted := slices.Contains(out.GetUntrustedDetectors(), other.GetDetector())
-		if untrusted || len(missingAt(own, other)) == 0 || size >= maxAnswer {
+		if untrusted || len(exportersMissingAt(own, other)) == 0 || size >= maxResponseBytes {
 			continue
 		}
 		from := other.GetDetector() + "/" + other.GetName()
@@ -81,13 +81,13 @@ func (r *Registry) forgottenCollectors(known []*pb.Collector) []string {
 }
 
 // mayShareCustomers reports whether the shards of a and b can have a customer in common.
-func shareCustomers(a, b *pb.Collector) bool {
+func mayShareCustomers(a, b *pb.Collector) bool {
 	return a.GetShards() != b.GetShards() || a.GetShard() == b.GetShard()
 }
 
 // exportersMissingAt returns the addresses of the exporters that deliver flows to other but not to
 // c.
-func missingAt(c, other *pb.Collector) []string {
+func exportersMissingAt(c, other *pb.Collector) []string {
 	delivers := func(to *pb.Collector, e *pb.Exporter) bool {
 		state := exporterState(to, e)
 		return e.GetLastFlow() != nil && (state == OK || state == lossy)
@@ -108,13 +108,13 @@ func missingAt(c, other *pb.Collector) []string {
 // adviseFullExport attaches advice to each exporter of c that does not also deliver flows to every
 // other working collector. A collector that lacks an exporter sees only part of each customer's
 // load.
-func (j *judgement) adviseFullExport(c *judged) {
+func (j *evaluation) adviseFullExport(c *evaluatedCollector) {
 	advised := map[string]bool{}
 	for _, other := range j.collectors {
 		if other == c || c.GetState() != working || other.GetState() != working {
 			continue
 		}
-		for _, address := range missingAt(other.Collector, c.Collector) {
+		for _, address := range exportersMissingAt(other.Collector, c.Collector) {
 			if !advised[address] {
 				advised[address] = true
 				e := c.exporters[address]

@@ -49,7 +49,7 @@ func TestServicesGoToCollectorsThatLackAnExporter(t *testing.T) {
 			if tc.passed == 0 && (toFull.GetServicesWanted() != tc.shared || len(toFull.GetServices()) > 0) {
 				t.Errorf("the collector with all exporters gets %v", toFull)
 			}
-			shown := r.judge(clock.now(), nil).collectors[0]
+			shown := r.evaluate(clock.now(), nil).collectors[0]
 			if advised := len(shown.GetExporters()[1].GetAdvice()) > 0; len(shown.GetServices()) > 0 || (tc.shared && !advised) {
 				t.Errorf("the status shows %v", shown.Collector)
 			}

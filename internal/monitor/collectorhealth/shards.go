@@ -12,7 +12,7 @@ import (
 
 // maxCustomersInAlert is the number of customers that an alert lists by name. The status lists all
 // of them.
-const namedCustomers = 10
+const maxCustomersInAlert = 10
 
 // ShardOf returns the shard of c, which determines the customers that the collector watches.
 func ShardOf(c *pb.Collector) shard.Shard {
@@ -28,7 +28,7 @@ func ShardText(c *pb.Collector) string {
 }
 
 // watchesAllOf reports whether the shard of c includes all customers in the shard of other.
-func (c *judged) watchesAllOf(other *judged) bool {
+func (c *evaluatedCollector) watchesAllOf(other *evaluatedCollector) bool {
 	own := ShardOf(c.Collector)
 	return own.Whole() || own == ShardOf(other.Collector)
 }
@@ -36,8 +36,8 @@ func (c *judged) watchesAllOf(other *judged) bool {
 // newestSharded returns the most recently started sharded collector, whose shard count is assumed
 // to be the intended one. It returns nil if no collector is sharded, or if all sharded collectors
 // have just started.
-func (j *judgement) newestSharded() *judged {
-	var newest *judged
+func (j *evaluation) newestSharded() *evaluatedCollector {
+	var newest *evaluatedCollector
 	settled := false
 	for _, c := range j.collectors {
 		if ShardOf(c.Collector).Whole() {
@@ -56,7 +56,7 @@ func (j *judgement) newestSharded() *judged {
 
 // checkShards records a problem if a shard has no collector, including a shard whose collector has
 // never reported.
-func (j *judgement) checkShards() {
+func (j *evaluation) checkShards() {
 	newest := j.newestSharded()
 	if newest == nil {
 		return
@@ -82,21 +82,21 @@ func (j *judgement) checkShards() {
 		return
 	}
 	text := "no collector serves shard " + strings.Join(missing, ", ")
-	customers := j.unserved(served)
+	customers := j.unservedCustomers(served)
 	if len(customers) > 0 {
-		named := customers[:min(len(customers), namedCustomers)]
+		named := customers[:min(len(customers), maxCustomersInAlert)]
 		text += fmt.Sprintf(", with %s: %s", format.Plural(len(customers), "customer"), strings.Join(named, ", "))
 	}
-	if more := len(customers) - namedCustomers; more > 0 {
+	if more := len(customers) - maxCustomersInAlert; more > 0 {
 		text += fmt.Sprintf(" and %d more", more)
 	}
 	harmless := j.state != nil && len(customers) == 0 && slices.ContainsFunc(served, shard.Shard.HasInfrastructure)
-	j.add(ShardUnserved, harmless, &judged{}, nil, text,
+	j.addProblem(ShardUnserved, harmless, &evaluatedCollector{}, nil, text,
 		"Start a collector with --shard "+missing[0]+". tidegate detector status lists its customers as unseen.")
 }
 
 // unservedCustomers returns the sorted IDs of the customers that are in none of the served shards.
-func (j *judgement) unserved(served []shard.Shard) []string {
+func (j *evaluation) unservedCustomers(served []shard.Shard) []string {
 	if j.state == nil {
 		return nil
 	}
@@ -118,7 +118,7 @@ func (j *judgement) unserved(served []shard.Shard) []string {
 }
 
 // hasCustomers reports whether the inventory has at least one customer in shard s.
-func (j *judgement) hasCustomers(s shard.Shard) bool {
+func (j *evaluation) hasCustomers(s shard.Shard) bool {
 	for c := range j.state.Customers() {
 		if s.Has(string(c.ID), c.Circuit.Name) {
 			return true

@@ -25,7 +25,7 @@ const (
 	sflowSilentAfter = 45 * time.Second
 	// sustainedLossAfter is how long loss must persist before it is reported. It exceeds the 30 s
 	// for which a single burst affects the loss statistic.
-	sustained = 40 * time.Second
+	sustainedLossAfter = 40 * time.Second
 	// UnusedAfter is how long an exporter's flows may fail to match any customer before the
 	// exporter counts as unused. A new collector fetches the customers well within this time.
 	UnusedAfter = 20 * time.Second
@@ -63,7 +63,7 @@ func (r *Registry) collectorState(c *pb.Collector, now time.Time) string {
 		return Unknown
 	case now.Sub(contact) >= downAfter:
 		return down
-	case sinceOrStart(c, c.GetLastTick()) >= hungAfter:
+	case ageAtLastReport(c, c.GetLastTick()) >= hungAfter:
 		return hung
 	default:
 		return working
@@ -77,14 +77,14 @@ func exporterState(c *pb.Collector, e *pb.Exporter) string {
 		limit = sflowSilentAfter
 	}
 	switch {
-	case sinceOrStart(c, e.GetLastDatagram()) >= limit:
+	case ageAtLastReport(c, e.GetLastDatagram()) >= limit:
 		return silent
-	case lasts(c, e.GetUnusedSince(), UnusedAfter):
+	case hasLasted(c, e.GetUnusedSince(), UnusedAfter):
 		// This case also applies if no flows are decoded because their template is missing.
 		return unused
-	case sinceOrStart(c, e.GetLastFlow()) >= silentAfter:
+	case ageAtLastReport(c, e.GetLastFlow()) >= silentAfter:
 		return idle
-	case lasts(c, e.GetLossySince(), sustained):
+	case hasLasted(c, e.GetLossySince(), sustainedLossAfter):
 		return lossy
 	default:
 		return OK
@@ -93,7 +93,7 @@ func exporterState(c *pb.Collector, e *pb.Exporter) string {
 
 // ageAtLastReport returns the time from t to the last report of c. If t is nil, it measures from
 // the start of the collector.
-func sinceOrStart(c *pb.Collector, t *timestamppb.Timestamp) time.Duration {
+func ageAtLastReport(c *pb.Collector, t *timestamppb.Timestamp) time.Duration {
 	if t == nil {
 		t = c.GetStarted()
 	}
@@ -102,6 +102,6 @@ func sinceOrStart(c *pb.Collector, t *timestamppb.Timestamp) time.Duration {
 
 // hasLasted reports whether a condition that began at since had lasted for period at the time of
 // c's last report. It returns false if since is nil.
-func lasts(c *pb.Collector, since *timestamppb.Timestamp, period time.Duration) bool {
-	return since != nil && sinceOrStart(c, since) >= period
+func hasLasted(c *pb.Collector, since *timestamppb.Timestamp, period time.Duration) bool {
+	return since != nil && ageAtLastReport(c, since) >= period
 }

@@ -19,17 +19,17 @@ const (
 // Summary returns the overall state of detection, with its problems and the number of live
 // customers.
 func (r *Registry) Summary(s *policy.State) *pb.DetectionSummary {
-	j := r.judge(r.now(), s)
-	return j.summary(j.modes())
+	j := r.evaluate(r.now(), s)
+	return j.summary(j.computeModes())
 }
 
 // Problems returns the same problems as Summary, but avoids the cost of counting the live
 // customers.
 func (r *Registry) Problems(s *policy.State) []*pb.DetectionProblem {
-	return r.judge(r.now(), s).problems
+	return r.evaluate(r.now(), s).problems
 }
 
-func (j *judgement) summary(m modes) *pb.DetectionSummary {
+func (j *evaluation) summary(m effectiveModes) *pb.DetectionSummary {
 	out := &pb.DetectionSummary{Problems: j.problems, Collectors: uint32(len(j.collectors))}
 	var observing uint32
 	waiting := false
@@ -68,8 +68,8 @@ func (j *judgement) summary(m modes) *pb.DetectionSummary {
 // Status returns the state of all collectors and of the named customer, or of all customers if
 // customer is empty.
 func (r *Registry) Status(s *policy.State, customer string) *pb.GetDetectionResponse {
-	j := r.judge(r.now(), s)
-	m := j.modes()
+	j := r.evaluate(r.now(), s)
+	m := j.computeModes()
 	out := &pb.GetDetectionResponse{Summary: j.summary(m)}
 	for _, c := range j.collectors {
 		out.Collectors = append(out.Collectors, c.Collector)
@@ -101,22 +101,22 @@ func (r *Registry) Status(s *policy.State, customer string) *pb.GetDetectionResp
 		out.Customers = append(out.Customers, one)
 	}
 	slices.SortStableFunc(out.Customers, func(a, b *pb.CustomerDetection) int {
-		return cmp.Or(cmp.Compare(readiness(a), readiness(b)), cmp.Compare(fullness(b), fullness(a)))
+		return cmp.Or(cmp.Compare(readinessRank(a), readinessRank(b)), cmp.Compare(baselineUtilization(b), baselineUtilization(a)))
 	})
 	return out
 }
 
 // bestViews returns, for each customer, the report of the collector with the most advanced state
 // for that customer. Ties go to the higher baseline. Collectors that receive no flows are ignored.
-func (j *judgement) bestViews() map[string]*pb.CustomerDetection {
+func (j *evaluation) bestViews() map[string]*pb.CustomerDetection {
 	best := map[string]*pb.CustomerDetection{}
 	for _, c := range j.collectors {
-		if !slices.ContainsFunc(c.GetExporters(), delivers) {
+		if !slices.ContainsFunc(c.GetExporters(), deliversFlows) {
 			continue
 		}
 		for _, view := range c.customers {
 			old := best[view.GetCustomer()]
-			order := cmp.Or(cmp.Compare(readiness(view), readiness(old)), cmp.Compare(view.GetUsualBitsPerSecond(), old.GetUsualBitsPerSecond()))
+			order := cmp.Or(cmp.Compare(readinessRank(view), readinessRank(old)), cmp.Compare(view.GetUsualBitsPerSecond(), old.GetUsualBitsPerSecond()))
 			if old == nil || order > 0 {
 				best[view.GetCustomer()] = view
 			}
@@ -131,7 +131,7 @@ func InventoryText(c *pb.Collector) string {
 	switch {
 	case c.GetInventoryIndex() == 0:
 		return "-"
-	case lasts(c, c.GetInventoryConfirmed(), staleAfter):
+	case hasLasted(c, c.GetInventoryConfirmed(), staleAfter):
 		return fmt.Sprint(c.GetInventoryIndex(), " (stale)")
 	}
 	return fmt.Sprint(c.GetInventoryIndex())
@@ -140,20 +140,20 @@ func InventoryText(c *pb.Collector) string {
 // LagText formats a collector's Kafka consumer lag for a table. It returns a dash unless the
 // collector is reading from Kafka.
 func LagText(c *pb.Collector) string {
-	reading := c.GetKafkaProblem() != "" || slices.ContainsFunc(c.GetExporters(), delivers)
+	reading := c.GetKafkaProblem() != "" || slices.ContainsFunc(c.GetExporters(), deliversFlows)
 	if c.GetKafkaLag().AsDuration() == 0 || c.GetState() != working || !reading {
 		return "-"
 	}
 	return fmt.Sprintf("%.1fs", c.GetKafkaLag().AsDuration().Seconds())
 }
 
-func delivers(e *pb.Exporter) bool { return usable(e) || e.GetState() == lossy }
+func deliversFlows(e *pb.Exporter) bool { return isHealthyExporter(e) || e.GetState() == lossy }
 
-func readiness(c *pb.CustomerDetection) int {
+func readinessRank(c *pb.CustomerDetection) int {
 	return slices.Index([]string{unseen, learning, watched}, c.GetState())
 }
 
-func fullness(c *pb.CustomerDetection) float64 {
+func baselineUtilization(c *pb.CustomerDetection) float64 {
 	if c.GetCapacityBitsPerSecond() <= 0 {
 		return 0
 	}

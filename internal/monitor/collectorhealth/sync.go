@@ -10,7 +10,7 @@ import (
 // Another node passes the digest to NewerThan.
 func (r *Registry) Digest() *pb.CollectorMemory {
 	out := &pb.CollectorMemory{SentAt: timestamppb.New(r.now())}
-	for _, c := range r.all() {
+	for _, c := range r.sortedCollectors() {
 		short := &pb.Collector{Name: c.GetName(), Detector: c.GetDetector(), LastContact: c.GetLastContact()}
 		for _, e := range c.GetExporters() {
 			short.Exporters = append(short.Exporters, &pb.Exporter{Address: e.GetAddress()})
@@ -23,16 +23,16 @@ func (r *Registry) Digest() *pb.CollectorMemory {
 // NewerThan returns the forgotten names, and the collector reports that are newer or more complete
 // than those in another node's digest. The caller must not modify the result.
 func (r *Registry) Newer(digest *pb.CollectorMemory) *pb.CollectorMemory {
-	out := r.memory()
+	out := r.newMemoryMessage()
 	skew := out.GetSentAt().AsTime().Sub(digest.GetSentAt().AsTime())
-	theirs := map[key]*pb.Collector{}
+	theirs := map[collectorKey]*pb.Collector{}
 	for _, c := range digest.GetCollectors() {
 		theirs[keyOf(c)] = c
 	}
-	for _, c := range r.all() {
+	for _, c := range r.sortedCollectors() {
 		known := theirs[keyOf(c)]
 		ahead := c.GetLastContact().AsTime().Sub(known.GetLastContact().AsTime().Add(skew))
-		if known == nil || ahead > newerBy || hasMoreExporters(c, known) {
+		if known == nil || ahead > minTimeAdvance || hasMoreExporters(c, known) {
 			out.Collectors = append(out.Collectors, c)
 		}
 	}
@@ -54,7 +54,7 @@ func hasMoreExporters(c, other *pb.Collector) bool {
 
 // newMemoryMessage returns a CollectorMemory with the current time and the forgotten names, but
 // without collectors.
-func (r *Registry) memory() *pb.CollectorMemory {
+func (r *Registry) newMemoryMessage() *pb.CollectorMemory {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	out := &pb.CollectorMemory{SentAt: timestamppb.New(r.now()), Forgotten: map[string]*timestamppb.Timestamp{}}
@@ -72,17 +72,17 @@ func (r *Registry) Merge(m *pb.CollectorMemory) {
 	defer r.mu.Unlock()
 	for name, theirs := range m.GetForgotten() {
 		at := theirs.AsTime().Add(skew)
-		if at.Sub(r.forgotten[name]) > newerBy {
+		if at.Sub(r.forgotten[name]) > minTimeAdvance {
 			r.forget(name, at)
 		}
 	}
 	for _, c := range m.GetCollectors() {
-		shift(c, skew)
+		shiftTimes(c, skew)
 		own := r.collectors[keyOf(c)]
-		if own == nil || c.GetLastContact().AsTime().Sub(own.GetLastContact().AsTime()) > newerBy {
-			r.put(c, own)
+		if own == nil || c.GetLastContact().AsTime().Sub(own.GetLastContact().AsTime()) > minTimeAdvance {
+			r.storeMerged(c, own)
 		} else {
-			r.put(own, c)
+			r.storeMerged(own, c)
 		}
 	}
 }

@@ -22,14 +22,14 @@ const (
 	tolerableLoss = 4
 	// minJitter is the lower bound of the calibrated jitter. It exceeds the timing noise of routers
 	// that answer in software.
-	leastJitter = 2 * time.Millisecond
+	minJitter = 2 * time.Millisecond
 	// jitterDeviations is the extra delay, in median absolute deviations, above which a reply
 	// counts as late. It corresponds to about three standard deviations.
 	jitterDeviations = 4
 
 	// recalibrateAfter is the interval between calibrations of a link, which pick up changes of
 	// equipment and filters. With 2,000 links they use a fifth of the budget.
-	renewAfter = time.Hour
+	recalibrateAfter = time.Hour
 	// firstRetry is the delay before a failed calibration is repeated. The delay doubles with each
 	// failure, up to maxRetry.
 	//
@@ -37,20 +37,20 @@ const (
 	// or if it has had bad echoes for that long without anomalous traffic. The bad echoes are then
 	// assumed to be its normal state.
 	firstRetry = 30 * time.Second
-	lastRetry  = 15 * time.Minute
+	maxRetry   = 15 * time.Minute
 )
 
 // probePace specifies whether a link needs smaller or less frequent requests than the default.
-type pace struct{ small, slow bool }
+type probePace struct{ small, slow bool }
 
-func (p pace) size() int {
+func (p probePace) size() int {
 	if p.small {
 		return smallSize
 	}
 	return largeSize
 }
 
-func (p pace) interval() time.Duration {
+func (p probePace) interval() time.Duration {
 	if p.slow {
 		return slowInterval
 	}
@@ -59,11 +59,11 @@ func (p pace) interval() time.Duration {
 
 // calibration describes how a link responds to echo requests when it is not congested.
 type calibration struct {
-	pace
-	far int // customerEnd is the index of the customer's end in target.ends.
+	probePace
+	customerEnd int // customerEnd is the index of the customer's end in target.ends.
 	// hasControl is true if our own end replies reliably, so that it can serve as a control
 	// measurement.
-	controlled bool
+	hasControl bool
 	// ambiguous is true if it is unknown which end is the customer's.
 	ambiguous bool
 	// provisional is true if the calibration was made during anomalous traffic and may include
@@ -76,8 +76,8 @@ type calibration struct {
 }
 
 // calibrationRun holds the rounds and counters of a calibration in progress.
-type trial struct {
-	pace
+type calibrationRun struct {
+	probePace
 	rounds []*round
 	// replies and hops are indexed like target.ends.
 	replies [2]int
@@ -86,22 +86,22 @@ type trial struct {
 
 func (l *link) needsCalibration(now time.Time) bool {
 	switch {
-	case l.trial != nil:
+	case l.calibrationRun != nil:
 		return false
-	case l.calibrated == nil:
+	case l.calibration == nil:
 		return !now.Before(l.calibrateAt)
-	case l.customer.wanted(now):
+	case l.customer.hasPriority(now):
 		return false
 	case l.bad >= badToBegin && l.failures == 0:
-		return l.troubledFor(now) > lastRetry
+		return l.badRunDuration(now) > maxRetry
 	}
 	return !now.Before(l.calibrateAt)
 }
 
 // addCalibrationRound adds r to the calibration in progress. Once the outcome is known, it finishes
 // the calibration, fails it, or restarts it with smaller requests.
-func (l *link) calibrate(r *round, now time.Time) {
-	t := l.trial
+func (l *link) addCalibrationRound(r *round, now time.Time) {
+	t := l.calibrationRun
 	t.rounds = append(t.rounds, r)
 	for end, q := range r.requests {
 		if q.answered {
@@ -113,76 +113,76 @@ func (l *link) calibrate(r *round, now time.Time) {
 	switch {
 	case len(t.rounds) < silentEchoes:
 	case !identified && !t.small:
-		l.trial = &trial{pace: pace{small: true, slow: t.slow}}
+		l.calibrationRun = &calibrationRun{probePace: probePace{small: true, slow: t.slow}}
 	case !identified && r.err != nil:
-		l.fail("the leader cannot send to the link: "+r.err.Error(), now)
+		l.failCalibration("the leader cannot send to the link: "+r.err.Error(), now)
 	case !identified && l.named:
-		l.fail(reasonNamedSilent, now)
+		l.failCalibration(reasonNamedSilent, now)
 	case !identified && t.replies == [2]int{}:
-		l.fail(reasonSilent, now)
+		l.failCalibration(reasonSilent, now)
 	case !identified:
-		l.fail(reasonOneEnd, now)
+		l.failCalibration(reasonOneEnd, now)
 	case len(t.rounds) == trialRounds:
-		l.conclude(now)
+		l.finishCalibration(now)
 	}
 }
 
 // finishCalibration computes the link's calibration from a completed run. If too many requests were
 // lost, it restarts the run at the slow rate, or fails if the run was already slow.
-func (l *link) conclude(now time.Time) {
-	t := l.trial
-	c := &calibration{pace: t.pace}
+func (l *link) finishCalibration(now time.Time) {
+	t := l.calibrationRun
+	c := &calibration{probePace: t.probePace}
 	// The customer's end is one hop further away. Any other difference means that the replies take
 	// different paths.
 	switch further := t.hops[1] - t.hops[0]; {
 	case l.named || further == -1:
 	case further == 1:
-		c.far = 1
+		c.customerEnd = 1
 	default:
 		c.ambiguous = true
 	}
-	lost := trialRounds - t.replies[c.far]
-	lostControls := trialRounds - t.replies[1-c.far]
+	lost := trialRounds - t.replies[c.customerEnd]
+	lostControls := trialRounds - t.replies[1-c.customerEnd]
 	if c.ambiguous {
 		lost += lostControls
 	}
 	switch {
 	case lost > tolerableLoss && !t.slow:
-		l.trial = &trial{pace: pace{small: t.small, slow: true}}
+		l.calibrationRun = &calibrationRun{probePace: probePace{small: t.small, slow: true}}
 		return
 	case lost > tolerableLoss:
-		l.fail(reasonLossy, now)
+		l.failCalibration(reasonLossy, now)
 		return
 	}
-	c.controlled = lostControls <= tolerableLoss
+	c.hasControl = lostControls <= tolerableLoss
 	c.steadyLoss = float64(lost+1) / (trialRounds + 1)
-	c.roundTrip, c.jitter = t.timing(c)
+	c.roundTrip, c.jitter = t.roundTripAndJitter(c)
 
-	l.reset(c)
+	l.setCalibration(c)
 	l.failures = 0
-	l.calibrateAt = now.Add(renewAfter)
-	mayBeCongested := c.slow || lost > 1 || c.roundTrip > leastJitter
-	c.provisional = mayBeCongested && l.customer.wanted(now)
+	l.calibrateAt = now.Add(recalibrateAfter)
+	mayBeCongested := c.slow || lost > 1 || c.roundTrip > minJitter
+	c.provisional = mayBeCongested && l.customer.hasPriority(now)
 	switch {
 	case c.provisional:
 		l.calibrateAt = now
 	case c.slow:
-		l.calibrateAt = now.Add(lastRetry)
+		l.calibrateAt = now.Add(maxRetry)
 	}
 	for _, r := range t.rounds {
-		l.remember(echo{l.measure(r), r.sent})
+		l.appendEcho(echo{l.measureRound(r), r.sent})
 	}
 }
 
 // roundTripAndJitter returns the baseline round-trip time and jitter of the run. It uses medians,
 // so that bursts of normal traffic do not affect the result.
-func (t *trial) timing(c *calibration) (roundTrip, jitter time.Duration) {
+func (t *calibrationRun) roundTripAndJitter(c *calibration) (roundTrip, jitter time.Duration) {
 	var samples []time.Duration
 	for _, r := range t.rounds {
-		switch far := r.requests[c.far]; {
-		case c.controlled && r.complete():
-			samples = append(samples, far.roundTrip-r.requests[1-c.far].roundTrip)
-		case !c.controlled && far.answered:
+		switch far := r.requests[c.customerEnd]; {
+		case c.hasControl && r.allAnswered():
+			samples = append(samples, far.roundTrip-r.requests[1-c.customerEnd].roundTrip)
+		case !c.hasControl && far.answered:
 			samples = append(samples, far.roundTrip)
 		}
 	}
@@ -193,7 +193,7 @@ func (t *trial) timing(c *calibration) (roundTrip, jitter time.Duration) {
 	if c.ambiguous {
 		roundTrip = roundTrip.Abs()
 	}
-	return roundTrip, max(leastJitter, jitterDeviations*median(samples))
+	return roundTrip, max(minJitter, jitterDeviations*median(samples))
 }
 
 func median(samples []time.Duration) time.Duration {
@@ -203,22 +203,22 @@ func median(samples []time.Duration) time.Duration {
 
 // failCalibration aborts the calibration in progress and schedules a retry. The previous
 // calibration survives a single failure, because the start of a flood may have caused the failure.
-func (l *link) fail(problem string, now time.Time) {
+func (l *link) failCalibration(problem string, now time.Time) {
 	const doublings = 5 // This many doublings lead from firstRetry to maxRetry.
-	l.calibrateAt = now.Add(min(firstRetry<<min(l.failures, doublings), lastRetry))
+	l.calibrateAt = now.Add(min(firstRetry<<min(l.failures, doublings), maxRetry))
 	l.problem = problem
-	l.trial = nil
+	l.calibrationRun = nil
 	l.failures++
 	if l.failures > 1 {
-		l.reset(nil)
+		l.setCalibration(nil)
 	}
 }
 
 // setCalibration replaces the link's calibration with c, which may be nil, and discards the echoes
 // that were measured against the old one.
-func (l *link) reset(c *calibration) {
-	l.calibrated = c
-	l.trial = nil
+func (l *link) setCalibration(c *calibration) {
+	l.calibration = c
+	l.calibrationRun = nil
 	l.echoes = nil
-	l.trouble = trouble{}
+	l.badEchoRun = badEchoRun{}
 }

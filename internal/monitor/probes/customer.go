@@ -12,80 +12,82 @@ import (
 const (
 	// priorityDuration is how long a customer keeps probing priority after a call to Prober.Want.
 	// It exceeds the ten seconds between two harm checks.
-	wantedFor = 15 * time.Second
+	priorityDuration = 15 * time.Second
 	// fullRateDuration is how long a customer is probed at full rate after it gains priority
 	// because of anomalous traffic.
-	eagerFor = 10 * time.Second
+	fullRateDuration = 10 * time.Second
 	// recentPeriod is the period of echoes that is used to compare links and to build summaries.
 	recentPeriod = 5 * time.Second
 )
 
 // These messages explain why probes do not measure a line.
 const (
-	reasonOff         = "probes are off; set probes: {enabled: true} in every node.yaml"
-	reasonLeaderOff   = "probes are off on the leader; set probes: {enabled: true} in every node.yaml"
-	reasonNoLeader    = "no probe results have come from a leader"
-	reasonOptedOut    = "the customer has opted out (probe: off)"
-	reasonNoLink      = "no link is a routable /30, /31, /126 or /127; add one, or set probe: ADDRESS"
-	reasonCalibrating = "the link is not calibrated yet"
-	reasonSilent      = "neither end of the link answers; check the nodes' routes and the ICMP filters"
-	reasonNamedSilent = "the probe address does not answer; check the nodes' routes and the ICMP filters"
-	reasonOneEnd      = "only one end of the link answers; allow echo requests on the other, or name the customer's end with probe: ADDRESS"
-	reasonLossy       = "the link lost too many echo requests during calibration; check it for errors and ICMP rate limits"
-	reasonOnTheWay    = "echo requests may be lost before they reach the line; check the path to our router, and its ICMP rate limit"
-	reasonFiltered    = "a mitigation applies to the probe address"
+	reasonOff            = "probes are off; set probes: {enabled: true} in every node.yaml"
+	reasonLeaderOff      = "probes are off on the leader; set probes: {enabled: true} in every node.yaml"
+	reasonNoLeader       = "no probe results have come from a leader"
+	reasonOptedOut       = "the customer has opted out (probe: off)"
+	reasonNoLink         = "no link is a routable /30, /31, /126 or /127; add one, or set probe: ADDRESS"
+	reasonCalibrating    = "the link is not calibrated yet"
+	reasonSilent         = "neither end of the link answers; check the nodes' routes and the ICMP filters"
+	reasonNamedSilent    = "the probe address does not answer; check the nodes' routes and the ICMP filters"
+	reasonOneEnd         = "only one end of the link answers; allow echo requests on the other, or name the customer's end with probe: ADDRESS"
+	reasonLossy          = "the link lost too many echo requests during calibration; check it for errors and ICMP rate limits"
+	reasonLostBeforeLine = "echo requests may be lost before they reach the line; check the path to our router, and its ICMP rate limit"
+	reasonFiltered       = "a mitigation applies to the probe address"
 )
 
 // customer holds the probing state of one customer and its links.
 type customer struct {
-	document                 *inventory.Customer
-	links                    []*link
-	wantedSince, wantedUntil time.Time
+	document                     *inventory.Customer
+	links                        []*link
+	prioritySince, priorityUntil time.Time
 	// rateLimited is true if the customer has an active rate limit, whose rate is adjusted from the
 	// probe results.
-	limited bool
+	rateLimited bool
 }
 
-func (c *customer) wanted(now time.Time) bool { return now.Before(c.wantedUntil) }
+func (c *customer) hasPriority(now time.Time) bool { return now.Before(c.priorityUntil) }
 
 // prioritize gives the customer probing priority for priorityDuration, and cancels any
 // recalibration of its links.
-func (c *customer) want(now time.Time) {
-	if !c.wanted(now) {
-		c.wantedSince = now
+func (c *customer) prioritize(now time.Time) {
+	if !c.hasPriority(now) {
+		c.prioritySince = now
 	}
-	c.wantedUntil = now.Add(wantedFor)
+	c.priorityUntil = now.Add(priorityDuration)
 	for _, l := range c.links {
 		l.wake()
-		if l.calibrated != nil {
-			l.trial = nil // A recalibration now would include the congestion in the baseline.
+		if l.calibration != nil {
+			l.calibrationRun = nil // A recalibration now would include the congestion in the baseline.
 		}
 	}
 }
 
 // worstLinkProbes returns the echoes of the customer's most congested link. A silent link may be an
 // unused backup, so it is considered only if all links are silent.
-func (c *customer) probes(now time.Time) congestion.Probes {
-	links := slices.DeleteFunc(slices.Clone(c.links), func(l *link) bool { return l.calibrated == nil || l.paused != "" })
-	if slices.ContainsFunc(links, func(l *link) bool { return !l.silent() }) {
-		links = slices.DeleteFunc(links, (*link).silent)
+func (c *customer) worstLinkProbes(now time.Time) congestion.Probes {
+	links := slices.DeleteFunc(slices.Clone(c.links), func(l *link) bool { return l.calibration == nil || l.pauseReason != "" })
+	if slices.ContainsFunc(links, func(l *link) bool { return !l.isSilent() }) {
+		links = slices.DeleteFunc(links, (*link).isSilent)
 	}
 	if len(links) == 0 {
 		return congestion.Probes{}
 	}
 	var all []congestion.Probes
 	for _, l := range links {
-		all = append(all, l.probes(now))
+		all = append(all, l.snapshot(now))
 	}
-	worst := slices.MaxFunc(all, func(a, b congestion.Probes) int { return cmp.Compare(severity(recent(a)), severity(recent(b))) })
-	provisional := slices.ContainsFunc(links, func(l *link) bool { return l.calibrated.provisional })
-	worst.Partial = provisional || !c.coveredBy(links)
+	worst := slices.MaxFunc(all, func(a, b congestion.Probes) int {
+		return cmp.Compare(severity(recentStats(a)), severity(recentStats(b)))
+	})
+	provisional := slices.ContainsFunc(links, func(l *link) bool { return l.calibration.provisional })
+	worst.Partial = provisional || !c.allLinesMeasuredBy(links)
 	return worst
 }
 
 // recentStats returns the statistics of the echoes of the last recentPeriod. It extends the period
 // if necessary to cover silentEchoes echoes, the number needed for a conclusion.
-func recent(p congestion.Probes) congestion.ProbeStats {
+func recentStats(p congestion.Probes) congestion.ProbeStats {
 	if len(p.Echoes) == 0 {
 		return congestion.ProbeStats{}
 	}
@@ -109,7 +111,7 @@ func severity(s congestion.ProbeStats) float64 {
 
 // allLinesMeasuredBy reports whether the given links measure all of the customer's lines. It
 // assumes that a line has at most one link per address family.
-func (c *customer) coveredBy(links []*link) bool {
+func (c *customer) allLinesMeasuredBy(links []*link) bool {
 	if _, onLink := c.document.LinkOf(links[0].ends[0]); !onLink {
 		// A probe address in the customer's prefixes is routed like the customer's traffic.
 		return true
@@ -127,19 +129,19 @@ func (c *customer) coveredBy(links []*link) bool {
 
 // summary returns the statistics of the customer's recent probes, or the reason why its line is not
 // measured.
-func (c *customer) summary(now time.Time) (signs congestion.ProbeStats, unprobed string) {
-	probes := c.probes(now)
-	signs = recent(probes)
+func (c *customer) summary(now time.Time) (stats congestion.ProbeStats, unprobed string) {
+	probes := c.worstLinkProbes(now)
+	stats = recentStats(probes)
 	allUnheard := !slices.ContainsFunc(probes.Echoes, func(e congestion.Echo) bool { return !e.Lost || !e.ControlLost })
 	switch {
 	case c.document.Probe == inventory.ProbeOff:
-		return signs, reasonOptedOut
+		return stats, reasonOptedOut
 	case len(c.links) == 0:
-		return signs, reasonNoLink
+		return stats, reasonNoLink
 	case len(probes.Echoes) == 0:
-		return signs, cmp.Or(c.links[0].paused, c.links[0].problem)
-	case signs.Sent == 0 || allUnheard:
-		return congestion.ProbeStats{}, reasonOnTheWay
+		return stats, cmp.Or(c.links[0].pauseReason, c.links[0].problem)
+	case stats.Sent == 0 || allUnheard:
+		return congestion.ProbeStats{}, reasonLostBeforeLine
 	}
-	return signs, ""
+	return stats, ""
 }

@@ -7,13 +7,13 @@ import (
 )
 
 // echoHeaderLen is the length of an ICMP echo header in bytes.
-const echoHeader = 8
+const echoHeaderLen = 8
 
 // icmpNumbers holds the IP protocol number and the echo message types of ICMP (RFC 792) or ICMPv6
 // (RFC 4443).
 type icmpNumbers struct{ protocol, request, reply uint8 }
 
-func icmpOf(v6 bool) icmpNumbers {
+func icmpNumbersFor(v6 bool) icmpNumbers {
 	if v6 {
 		return icmpNumbers{protocol: 58, request: 128, reply: 129}
 	}
@@ -29,7 +29,7 @@ func echoRequest(v6 bool, size, id, sequence int, token Token) ([]byte, error) {
 		message.Type = ipv6.ICMPTypeEchoRequest
 		header = ipv6.HeaderLen
 	}
-	data := make([]byte, size-header-echoHeader)
+	data := make([]byte, size-header-echoHeaderLen)
 	copy(data, token[:])
 	message.Body = &icmp.Echo{ID: id, Seq: sequence, Data: data}
 	return message.Marshal(nil)
@@ -42,15 +42,15 @@ func replyToken(packet []byte, v6, raw bool) (token Token, ok bool) {
 		header := 4 * int(packet[0]&0x0f)
 		packet = packet[min(header, len(packet)):]
 	}
-	if len(packet) < echoHeader+len(token) || packet[0] != icmpOf(v6).reply {
+	if len(packet) < echoHeaderLen+len(token) || packet[0] != icmpNumbersFor(v6).reply {
 		return token, false
 	}
-	return Token(packet[echoHeader:]), true
+	return Token(packet[echoHeaderLen:]), true
 }
 
 // hopsFromTTL returns the number of links that a packet has crossed, assuming an initial TTL of 64,
 // 128 or 255.
-func hopsOf(ttl int) int {
+func hopsFromTTL(ttl int) int {
 	initial := 255
 	switch {
 	case ttl <= 64:

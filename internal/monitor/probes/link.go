@@ -16,9 +16,9 @@ const (
 	slowInterval = time.Second
 	// alertDuration is how long a link is probed more often after a lost or late echo. It spans the
 	// pauses of a pulsing flood.
-	alertFor = 30 * time.Second
+	alertDuration = 30 * time.Second
 	// maxEchoes is the number of echoes that are kept per link. It covers ten seconds at full rate.
-	keptEchoes = 40
+	maxEchoes = 40
 	// A run of bad echoes counts from its second bad echo, and ends after three consecutive good
 	// ones.
 	badToBegin = 2
@@ -44,12 +44,12 @@ type request struct {
 type round struct {
 	sent time.Time
 	// requests has the same order as the result of link.destinations.
-	requests []*request
-	trial    *trial // nil outside a calibration
-	err      error  // error from sending, if any
+	requests       []*request
+	calibrationRun *calibrationRun // nil outside a calibration
+	err            error           // error from sending, if any
 }
 
-func (r *round) complete() bool {
+func (r *round) allAnswered() bool {
 	return !slices.ContainsFunc(r.requests, func(q *request) bool { return !q.answered })
 }
 
@@ -61,37 +61,37 @@ type echo struct {
 // link holds the probing state of one target.
 type link struct {
 	target
-	customer *customer
-	router   *router
-	paused   string // empty unless probing is paused
-	awake    bool   // true if listed in router.awake
+	customer    *customer
+	router      *router
+	pauseReason string // empty unless probing is paused
+	awake       bool   // true if listed in router.awake
 
 	notBefore, lastSent time.Time
 	urgency             float64
 	pending             []*round
 
 	// calibration is nil if the link is not calibrated. The field problem then holds the reason.
-	calibrated  *calibration
-	problem     string
-	trial       *trial // nil unless calibrating
-	calibrateAt time.Time
-	failures    int // consecutive failed calibrations
+	calibration    *calibration
+	problem        string
+	calibrationRun *calibrationRun // nil unless calibrating
+	calibrateAt    time.Time
+	failures       int // consecutive failed calibrations
 
 	echoes []echo
 	// controlRoundTrip is the latest round-trip time to our end of the link, or zero if there is
 	// none yet.
 	controlRoundTrip time.Duration
 	lastLost         time.Time
-	trouble
+	badEchoRun
 }
 
 // badEchoRun tracks a run of lost or late echoes.
-type trouble struct {
+type badEchoRun struct {
 	firstBad, lastBad time.Time
 	bad, goodInRow    int
 }
 
-func (t *trouble) add(bad bool, at time.Time) {
+func (t *badEchoRun) recordEcho(bad bool, at time.Time) {
 	if !bad {
 		t.goodInRow++
 		if t.goodInRow >= goodToEnd {
@@ -107,7 +107,7 @@ func (t *trouble) add(bad bool, at time.Time) {
 	t.lastBad = at
 }
 
-func (t *trouble) troubledFor(now time.Time) time.Duration {
+func (t *badEchoRun) badRunDuration(now time.Time) time.Duration {
 	if t.bad < badToBegin {
 		return 0
 	}
@@ -122,24 +122,24 @@ func (l *link) wake() {
 	}
 }
 
-func (l *link) pace() pace {
+func (l *link) pace() probePace {
 	switch {
-	case l.trial != nil:
-		return l.trial.pace
-	case l.calibrated != nil:
-		return l.calibrated.pace
+	case l.calibrationRun != nil:
+		return l.calibrationRun.probePace
+	case l.calibration != nil:
+		return l.calibration.probePace
 	}
-	return pace{}
+	return probePace{}
 }
 
 // destinations returns the addresses to probe in the next round. Outside a calibration, the
 // customer's end comes first.
 func (l *link) destinations() []netip.Addr {
-	if l.trial != nil {
+	if l.calibrationRun != nil {
 		return l.ends
 	}
-	far := l.calibrated.far
-	if l.calibrated.controlled {
+	far := l.calibration.customerEnd
+	if l.calibration.hasControl {
 		return []netip.Addr{l.ends[far], l.ends[1-far]}
 	}
 	return l.ends[far : far+1]
@@ -149,14 +149,14 @@ func (l *link) destinations() []netip.Addr {
 // or 0 if the link must not be probed yet. The scheduler serves the highest ratio first, which
 // slows all links equally when a budget is exhausted. A link that is calibrating gets a very high
 // value, because a calibration must keep its rate.
-func (l *link) overdue(now time.Time) float64 {
+func (l *link) overdueRatio(now time.Time) float64 {
 	waited := now.Sub(l.lastSent)
 	switch {
 	case waited < l.pace().interval():
 		return 0
-	case l.trial != nil:
+	case l.calibrationRun != nil:
 		return math.MaxInt32 + waited.Seconds()
-	case l.calibrated == nil:
+	case l.calibration == nil:
 		return 0
 	}
 	return float64(waited) / float64(l.interval(now))
@@ -165,49 +165,49 @@ func (l *link) overdue(now time.Time) float64 {
 // interval returns the desired time between rounds. It is shorter while the customer has priority,
 // while replies are pending and after a bad echo.
 func (l *link) interval(now time.Time) time.Duration {
-	alert := len(l.pending) > 0 || (!l.lastBad.IsZero() && now.Sub(l.lastBad) < alertFor)
+	alert := len(l.pending) > 0 || (!l.lastBad.IsZero() && now.Sub(l.lastBad) < alertDuration)
 	c := l.customer
-	needsFullRate := alert || c.limited || now.Sub(c.wantedSince) < eagerFor
+	needsFullRate := alert || c.rateLimited || now.Sub(c.prioritySince) < fullRateDuration
 	switch {
-	case c.wanted(now) && needsFullRate:
+	case c.hasPriority(now) && needsFullRate:
 		return fastInterval
-	case c.wanted(now) || alert:
+	case c.hasPriority(now) || alert:
 		return slowInterval
 	}
-	return l.router.restInterval
+	return l.router.backgroundInterval
 }
 
 // recordRound converts a finished round into an echo and stores it. noRepliesSince is true if no
 // other machine has answered this or any later round. For a link without a control, that counts as
 // a lost control request.
-func (l *link) record(r *round, now time.Time, unheard bool) {
-	e := l.measure(r)
+func (l *link) recordRound(r *round, now time.Time, noRepliesSince bool) {
+	e := l.measureRound(r)
 	if e.Lost {
 		l.lastLost = r.sent
-		cutOff := r.err != nil || (unheard && !l.calibrated.controlled)
-		e.ControlLost = e.ControlLost || cutOff || l.router.losesEverywhere(now)
+		cutOff := r.err != nil || (noRepliesSince && !l.calibration.hasControl)
+		e.ControlLost = e.ControlLost || cutOff || l.router.hasCommonLoss(now)
 	}
 	if !e.Lost || !e.ControlLost {
-		l.add(e.Lost || e.Late, r.sent)
+		l.recordEcho(e.Lost || e.Late, r.sent)
 	}
-	l.remember(echo{e, r.sent})
+	l.appendEcho(echo{e, r.sent})
 }
 
-func (l *link) remember(e echo) {
-	if len(l.echoes) == keptEchoes {
+func (l *link) appendEcho(e echo) {
+	if len(l.echoes) == maxEchoes {
 		l.echoes = slices.Delete(l.echoes, 0, 1)
 	}
 	l.echoes = append(l.echoes, e)
 }
 
 // measureRound compares a round with the link's calibration and returns the resulting echo.
-func (l *link) measure(r *round) congestion.Echo {
-	c := l.calibrated
-	far := r.to(l.ends[c.far])
+func (l *link) measureRound(r *round) congestion.Echo {
+	c := l.calibration
+	far := r.requestTo(l.ends[c.customerEnd])
 	e := congestion.Echo{Lost: !far.answered}
 	delay := far.roundTrip - c.roundTrip
-	if c.controlled {
-		near := r.to(l.ends[1-c.far])
+	if c.hasControl {
+		near := r.requestTo(l.ends[1-c.customerEnd])
 		if near.answered {
 			l.controlRoundTrip = near.roundTrip
 		}
@@ -215,7 +215,7 @@ func (l *link) measure(r *round) congestion.Echo {
 		e.ControlLost = !near.answered
 		switch {
 		case c.ambiguous: // Treat the worse end as the customer's end.
-			e.Lost = !r.complete()
+			e.Lost = !r.allAnswered()
 			e.ControlLost = !near.answered && !far.answered
 			delay = (far.roundTrip - l.controlRoundTrip).Abs() - c.roundTrip
 		case l.controlRoundTrip == 0:
@@ -232,18 +232,18 @@ func (l *link) measure(r *round) congestion.Echo {
 	return e
 }
 
-func (r *round) to(address netip.Addr) *request {
+func (r *round) requestTo(address netip.Addr) *request {
 	return r.requests[slices.IndexFunc(r.requests, func(q *request) bool { return q.to == address })]
 }
 
 // isSilent reports whether the link's last silentEchoes echoes were all lost.
-func (l *link) silent() bool {
+func (l *link) isSilent() bool {
 	answered := func(e echo) bool { return !e.Lost }
 	return len(l.echoes) >= silentEchoes && !slices.ContainsFunc(l.echoes[len(l.echoes)-silentEchoes:], answered)
 }
 
-func (l *link) probes(now time.Time) congestion.Probes {
-	out := congestion.Probes{Echoes: make([]congestion.Echo, len(l.echoes)), SteadyLoss: l.calibrated.steadyLoss, Troubled: l.troubledFor(now)}
+func (l *link) snapshot(now time.Time) congestion.Probes {
+	out := congestion.Probes{Echoes: make([]congestion.Echo, len(l.echoes)), SteadyLoss: l.calibration.steadyLoss, Troubled: l.badRunDuration(now)}
 	for i, e := range l.echoes {
 		out.Echoes[i] = e.Echo
 		out.Echoes[i].Age = now.Sub(e.sent)

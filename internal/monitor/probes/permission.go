@@ -11,7 +11,7 @@ const groupRangeFile = "/proc/sys/net/ipv4/ping_group_range"
 
 // groupRangeIncluding returns the narrowest value for ping_group_range that includes group and all
 // currently permitted groups. It also reports whether group is already permitted.
-func groupRange(group int) (text string, permitted bool) {
+func groupRangeIncluding(group int) (text string, permitted bool) {
 	data, _ := os.ReadFile(groupRangeFile) // An unreadable file is treated as permitting no group.
 	var low, high int
 	if _, err := fmt.Sscan(string(data), &low, &high); err != nil || low > high {
@@ -22,13 +22,13 @@ func groupRange(group int) (text string, permitted bool) {
 
 // permitCommand returns the sysctl command that allows group to open ICMP sockets.
 func permitCommand(group int) string {
-	text, _ := groupRange(group)
+	text, _ := groupRangeIncluding(group)
 	return fmt.Sprintf("sysctl -w net.ipv4.ping_group_range=%q", text)
 }
 
 // Permit allows group to open ICMP sockets until the next reboot. It requires root privileges.
 func Permit(group int) error {
-	text, permitted := groupRange(group)
+	text, permitted := groupRangeIncluding(group)
 	if permitted {
 		return nil
 	}

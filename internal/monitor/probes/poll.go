@@ -19,10 +19,10 @@ const (
 	MaxPolled = 256
 	// pollInterval is the time between a collector's polls. It is slightly shorter than the time
 	// between two echoes at full rate.
-	pollEvery = 200 * time.Millisecond
+	pollInterval = 200 * time.Millisecond
 	// pollIntervalWhileOff replaces pollInterval while the cluster has probes disabled or does not
 	// support them.
-	pollWhileOff = 5 * time.Second
+	pollIntervalWhileOff = 5 * time.Second
 )
 
 // Answer builds the leader's response to a collector's poll, and gives the listed customers probing
@@ -55,23 +55,23 @@ type Detector interface {
 // Poll periodically calls query for the customers that d requests and passes the results to d,
 // until ctx is done. A failed call clears d's probes, so that the detector relies on other
 // evidence.
-func Poll(ctx context.Context, d Detector, ask func(context.Context, []string) (*pb.PollProbesResponse, error)) error {
-	for wait := pollEvery; sleep.For(ctx, wait) == nil; {
-		wait = pollEvery
+func Poll(ctx context.Context, d Detector, query func(context.Context, []string) (*pb.PollProbesResponse, error)) error {
+	for wait := pollInterval; sleep.For(ctx, wait) == nil; {
+		wait = pollInterval
 		wanted := d.WantsProbes()
 		if len(wanted) == 0 {
 			continue
 		}
-		answer, err := ask(ctx, wanted[:min(len(wanted), MaxPolled)])
+		answer, err := query(ctx, wanted[:min(len(wanted), MaxPolled)])
 		if status.Code(err) == codes.Unimplemented || (err == nil && !answer.GetEnabled()) {
-			wait = pollWhileOff
+			wait = pollIntervalWhileOff
 		}
-		d.SetProbes(probesFrom(answer))
+		d.SetProbes(probesFromResponse(answer))
 	}
 	return nil
 }
 
-func probesFrom(answer *pb.PollProbesResponse) map[string]congestion.Probes {
+func probesFromResponse(answer *pb.PollProbesResponse) map[string]congestion.Probes {
 	out := map[string]congestion.Probes{}
 	for id, in := range answer.GetProbes() {
 		probes := congestion.Probes{SteadyLoss: in.GetSteadyLossShare(), Troubled: in.GetTroubled().AsDuration(), Partial: in.GetPartial()}

@@ -30,7 +30,7 @@ const (
 	takeoverWait = time.Second
 	// refreshInterval is the interval at which the leader rereads the inventory and retries a
 	// socket that it could not open.
-	refreshEvery = time.Second
+	refreshInterval = time.Second
 )
 
 // Token identifies an echo request. It is random, so that a host that did not see the request
@@ -77,9 +77,9 @@ type Prober struct {
 	mu        sync.Mutex // guards the fields below
 	scheduler *scheduler // nil unless this node is the leader
 	// leaderSummaries holds the latest summaries from the leader, keyed by customer ID.
-	copied    map[string]*pb.ProbeSummary
-	copiedAt  time.Time
-	leaderOff bool
+	leaderSummaries   map[string]*pb.ProbeSummary
+	leaderSummariesAt time.Time
+	leaderOff         bool
 }
 
 // New returns a Prober. It sends no requests until Run is called.
@@ -115,11 +115,11 @@ func (p *Prober) step() {
 	leads := p.deps.Leads()
 	switch {
 	case leads && p.scheduler == nil:
-		p.scheduler = newScheduler(p.deps, p.copied)
+		p.scheduler = newScheduler(p.deps, p.leaderSummaries)
 	case leads:
 		p.scheduler.step()
 	case p.scheduler != nil:
-		p.keep(p.scheduler.summaries())
+		p.storeSummaries(p.scheduler.summaries())
 		p.scheduler = nil
 		p.deps.Network.Close()
 	}
@@ -135,6 +135,6 @@ func (p *Prober) Want(id string) congestion.Probes {
 	}
 	now := p.deps.Now()
 	c := p.scheduler.customers[id]
-	c.want(now)
-	return c.probes(now)
+	c.prioritize(now)
+	return c.worstLinkProbes(now)
 }

@@ -14,8 +14,8 @@ import (
 // on the wire including the replies. Background probing and probing of customers with priority have
 // separate budgets. All links that name no router share one router's budgets.
 const (
-	restRounds   = 100 // 4.6 Mbit/s
-	wantedRounds = 400 // 100 links at full rate
+	backgroundRounds = 100 // 4.6 Mbit/s
+	priorityRounds   = 400 // 100 links at full rate
 	// routerRounds is the size of each of a router's two budgets. Together they make the router's
 	// CPU send up to 100 replies per second.
 	routerRounds = 50
@@ -25,7 +25,7 @@ const (
 	roundsPerCalibration = 5
 	// backgroundShare is the fraction of the background budget that is planned for routine probing.
 	// The remainder is for recalibrations and for following up on bad echoes.
-	restShare = 0.7
+	backgroundShare = 0.7
 )
 
 const (
@@ -34,30 +34,30 @@ const (
 	replyTimeout = time.Second
 	// Loss is not attributed to a line if, within commonLossPeriod, it affects most of a router's
 	// probed customers and at least commonLossMinCustomers of them.
-	commonPeriod    = 3 * time.Second
-	commonCustomers = 3
+	commonLossPeriod       = 3 * time.Second
+	commonLossMinCustomers = 3
 )
 
 // budget holds the token buckets of one router or of the whole node, and counts its calibrations in
 // progress.
 type budget struct {
-	rest, wanted float64
-	calibrating  int
+	background, priority float64
+	calibrating          int
 }
 
 // refill adds the tokens for the elapsed time at the start of a tick, and resets the calibration
 // count. The buckets are small, so that requests are not sent in bursts.
-func (b *budget) refill(elapsed time.Duration, rest, wanted float64) {
-	b.rest = min(b.rest+rest*elapsed.Seconds(), rest*tick.Seconds()+1)
-	b.wanted = min(b.wanted+wanted*elapsed.Seconds(), wanted*tick.Seconds()+1)
+func (b *budget) refill(elapsed time.Duration, backgroundRate, priorityRate float64) {
+	b.background = min(b.background+backgroundRate*elapsed.Seconds(), backgroundRate*tick.Seconds()+1)
+	b.priority = min(b.priority+priorityRate*elapsed.Seconds(), priorityRate*tick.Seconds()+1)
 	b.calibrating = 0
 }
 
-func (b *budget) bucket(wanted bool) *float64 {
-	if wanted {
-		return &b.wanted
+func (b *budget) bucket(priority bool) *float64 {
+	if priority {
+		return &b.priority
 	}
-	return &b.rest
+	return &b.background
 }
 
 // router holds the probing budget and the links of one provider edge router.
@@ -66,25 +66,25 @@ type router struct {
 	links []*link
 	// awake lists the links that may need work before the next refresh. A tick skips all other
 	// links.
-	awake        []*link
-	restInterval time.Duration
+	awake              []*link
+	backgroundInterval time.Duration
 }
 
 // hasCommonLoss reports whether most of the router's recently probed customers lose requests at the
 // same time, which suggests a cause other than their lines.
-func (r *router) losesEverywhere(now time.Time) bool {
-	since := now.Add(-commonPeriod)
+func (r *router) hasCommonLoss(now time.Time) bool {
+	since := now.Add(-commonLossPeriod)
 	probed := map[*customer]bool{}
 	losing := map[*customer]bool{}
 	for _, l := range r.links {
-		if l.calibrated != nil && l.lastSent.After(since) {
+		if l.calibration != nil && l.lastSent.After(since) {
 			probed[l.customer] = true
 			if l.lastLost.After(since) {
 				losing[l.customer] = true
 			}
 		}
 	}
-	return len(losing) >= commonCustomers && 2*len(losing) > len(probed)
+	return len(losing) >= commonLossMinCustomers && 2*len(losing) > len(probed)
 }
 
 // scheduler decides when each link is probed. A new scheduler is created each time the node becomes
@@ -98,19 +98,19 @@ type scheduler struct {
 	inherited map[string]*pb.ProbeSummary
 	// openErrors holds the result of Network.Open for each address family. The key is true for
 	// IPv6.
-	denied  map[bool]error
-	awaited map[Token]*request
-	due     []*link // reused by each step
+	openErrors  map[bool]error
+	outstanding map[Token]*request
+	due         []*link // reused by each step
 
-	state              *policy.State
-	stepped, refreshed time.Time
+	state                 *policy.State
+	lastStep, lastRefresh time.Time
 	// lastAnswered is the send time of the latest round that another machine has answered.
 	lastAnswered time.Time
 }
 
 func newScheduler(deps Deps, inherited map[string]*pb.ProbeSummary) *scheduler {
-	s := &scheduler{Deps: deps, inherited: inherited, awaited: map[Token]*request{}, stepped: deps.Now()}
-	s.refresh(s.stepped)
+	s := &scheduler{Deps: deps, inherited: inherited, outstanding: map[Token]*request{}, lastStep: deps.Now()}
+	s.refresh(s.lastStep)
 	return s
 }
 
@@ -120,36 +120,36 @@ func (s *scheduler) step() {
 	// Read the clock before the replies, so that a stalled process does not count an unread reply
 	// as lost.
 	now := s.Now()
-	s.receive()
-	if now.Sub(s.refreshed) >= refreshEvery {
+	s.receiveReplies()
+	if now.Sub(s.lastRefresh) >= refreshInterval {
 		s.refresh(now)
 	}
-	elapsed := now.Sub(s.stepped)
-	s.stepped = now
-	s.total.refill(elapsed, restRounds, wantedRounds)
+	elapsed := now.Sub(s.lastStep)
+	s.lastStep = now
+	s.total.refill(elapsed, backgroundRounds, priorityRounds)
 	s.due = s.due[:0]
 	for _, r := range s.routers {
 		r.refill(elapsed, routerRounds, routerRounds)
 		for _, l := range r.awake {
-			s.resolve(l, now)
-			if l.trial != nil {
+			s.finishRounds(l, now)
+			if l.calibrationRun != nil {
 				r.calibrating++
 				s.total.calibrating++
 			}
 		}
 	}
 	for _, r := range s.routers {
-		s.plan(r, now)
+		s.queueDueLinks(r, now)
 	}
 	slices.SortFunc(s.due, func(a, b *link) int { return cmp.Compare(b.urgency, a.urgency) })
 	for _, l := range s.due {
-		wanted := l.customer.wanted(now)
-		total := s.total.bucket(wanted)
-		ofRouter := l.router.bucket(wanted)
+		priority := l.customer.hasPriority(now)
+		total := s.total.bucket(priority)
+		ofRouter := l.router.bucket(priority)
 		if *total >= 1 && *ofRouter >= 1 {
 			*total--
 			*ofRouter--
-			s.send(l)
+			s.sendRound(l)
 		}
 	}
 }
@@ -157,41 +157,41 @@ func (s *scheduler) step() {
 // queueDueLinks appends the router's links that are due for a round to s.due. If the budget allows,
 // it starts the pending calibrations of customers with priority, and the one other calibration that
 // has waited longest. This order keeps retries of silent links from delaying other links.
-func (s *scheduler) plan(r *router, now time.Time) {
+func (s *scheduler) queueDueLinks(r *router, now time.Time) {
 	var next *link
 	for _, l := range r.awake {
-		if l.paused != "" || now.Before(l.notBefore) {
+		if l.pauseReason != "" || now.Before(l.notBefore) {
 			continue
 		}
 		switch {
 		case !l.needsCalibration(now):
-		case l.customer.wanted(now):
-			s.startTrial(l)
+		case l.customer.hasPriority(now):
+			s.startCalibration(l)
 		case next == nil || l.calibrateAt.Before(next.calibrateAt):
 			next = l
 		}
-		l.urgency = l.overdue(now)
+		l.urgency = l.overdueRatio(now)
 		if l.urgency >= 1 {
 			s.due = append(s.due, l)
 		}
 	}
 	if next != nil {
-		s.startTrial(next)
+		s.startCalibration(next)
 	}
 }
 
 // startCalibration starts calibrating l, unless that would leave no budget for the calibrated
 // links.
-func (s *scheduler) startTrial(l *link) {
-	if s.total.calibrating < restRounds/roundsPerCalibration && l.router.calibrating < routerRounds/roundsPerCalibration {
-		l.trial = &trial{}
+func (s *scheduler) startCalibration(l *link) {
+	if s.total.calibrating < backgroundRounds/roundsPerCalibration && l.router.calibrating < routerRounds/roundsPerCalibration {
+		l.calibrationRun = &calibrationRun{}
 		s.total.calibrating++
 		l.router.calibrating++
 	}
 }
 
-func (s *scheduler) send(l *link) {
-	r := &round{trial: l.trial, sent: s.Now()}
+func (s *scheduler) sendRound(l *link) {
+	r := &round{calibrationRun: l.calibrationRun, sent: s.Now()}
 	for _, to := range l.destinations() {
 		q := &request{to: to, round: r}
 		rand.Read(q.token[:])
@@ -199,16 +199,16 @@ func (s *scheduler) send(l *link) {
 		if err := s.Network.Send(to, l.pace().size(), q.token); err != nil {
 			r.err = err
 		}
-		s.awaited[q.token] = q
+		s.outstanding[q.token] = q
 		r.requests = append(r.requests, q)
 	}
 	l.pending = append(l.pending, r)
 	l.lastSent = s.Now()
 }
 
-func (s *scheduler) receive() {
+func (s *scheduler) receiveReplies() {
 	for _, reply := range s.Network.Receive() {
-		q := s.awaited[reply.Token]
+		q := s.outstanding[reply.Token]
 		if q == nil || q.to != reply.From || q.answered {
 			continue
 		}
@@ -223,10 +223,10 @@ func (s *scheduler) receive() {
 
 // finishRounds processes the pending rounds of l that are fully answered or have timed out. It also
 // finishes all earlier rounds: a queue preserves packet order, so their missing replies are lost.
-func (s *scheduler) resolve(l *link, now time.Time) {
+func (s *scheduler) finishRounds(l *link, now time.Time) {
 	ended := 0
 	for i, r := range l.pending {
-		if r.complete() || now.Sub(r.sent) >= replyTimeout {
+		if r.allAnswered() || now.Sub(r.sent) >= replyTimeout {
 			ended = i + 1
 		}
 	}
@@ -234,19 +234,19 @@ func (s *scheduler) resolve(l *link, now time.Time) {
 		return
 	}
 	for _, r := range l.pending[:ended] {
-		s.forget(r)
+		s.dropOutstanding(r)
 		switch {
-		case r.trial != nil && r.trial == l.trial:
-			l.calibrate(r, now)
-		case r.trial == nil && l.calibrated != nil:
-			l.record(r, now, s.lastAnswered.Before(r.sent))
+		case r.calibrationRun != nil && r.calibrationRun == l.calibrationRun:
+			l.addCalibrationRound(r, now)
+		case r.calibrationRun == nil && l.calibration != nil:
+			l.recordRound(r, now, s.lastAnswered.Before(r.sent))
 		}
 	}
 	l.pending = slices.Delete(l.pending, 0, ended)
 }
 
-func (s *scheduler) forget(r *round) {
+func (s *scheduler) dropOutstanding(r *round) {
 	for _, q := range r.requests {
-		delete(s.awaited, q.token)
+		delete(s.outstanding, q.token)
 	}
 }

@@ -47,7 +47,7 @@ func (all sockets) Open(ipv6 bool) error {
 		domain = unix.AF_INET6
 	}
 	const flags = unix.SOCK_NONBLOCK | unix.SOCK_CLOEXEC
-	protocol := int(icmpOf(ipv6).protocol)
+	protocol := int(icmpNumbersFor(ipv6).protocol)
 	fd, err := unix.Socket(domain, unix.SOCK_DGRAM|flags, protocol)
 	raw := err != nil
 	if raw {
@@ -144,7 +144,7 @@ func newReply(token Token, from unix.Sockaddr, control []byte) Reply {
 			// Adjusting r.At instead of replacing it preserves its monotonic clock reading.
 			r.At = r.At.Add(-max(waited, 0))
 		case kind{unix.SOL_IP, unix.IP_TTL}, kind{unix.SOL_IPV6, unix.IPV6_HOPLIMIT}:
-			r.Hops = hopsOf(int(decode[int32](m.Data)))
+			r.Hops = hopsFromTTL(int(decode[int32](m.Data)))
 		case kind{unix.SOL_IP, unix.IP_PKTINFO}:
 			to = netip.AddrFrom4(decode[unix.Inet4Pktinfo](m.Data).Addr)
 		case kind{unix.SOL_IPV6, unix.IPV6_PKTINFO}:

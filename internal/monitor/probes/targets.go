@@ -45,36 +45,36 @@ func targetsOf(c *inventory.Customer) []target {
 // refresh applies changes of the inventory and the mitigations, opens the sockets that the links
 // need, and recomputes which links are awake.
 func (s *scheduler) refresh(now time.Time) {
-	s.refreshed = now
+	s.lastRefresh = now
 	if state := s.State(); state != s.state {
 		s.state = state
 		if s.inventoryChanged() {
-			s.rebuild(now)
+			s.rebuildLinks(now)
 		}
 	}
 	for _, c := range s.customers {
-		c.limited = false
+		c.rateLimited = false
 	}
 	for m := range s.state.Active() {
 		if c := s.customers[string(m.Customer)]; c != nil && m.Action.Kind == attack.RateLimit {
-			c.limited = true
+			c.rateLimited = true
 		}
 	}
-	deniedBefore := s.denied
-	s.denied = map[bool]error{}
+	previousErrors := s.openErrors
+	s.openErrors = map[bool]error{}
 	for _, r := range s.routers {
 		r.awake = r.awake[:0]
 		for _, l := range r.links {
-			l.paused = s.obstacle(l)
+			l.pauseReason = s.pauseReasonFor(l)
 			l.awake = false
-			busy := len(l.pending) > 0 || l.trial != nil || l.customer.wanted(now)
-			if soon := now.Add(2 * refreshEvery); busy || l.needsCalibration(soon) || l.overdue(soon) >= 1 {
+			busy := len(l.pending) > 0 || l.calibrationRun != nil || l.customer.hasPriority(now)
+			if soon := now.Add(2 * refreshInterval); busy || l.needsCalibration(soon) || l.overdueRatio(soon) >= 1 {
 				l.wake()
 			}
 		}
 	}
-	for ipv6, err := range s.denied {
-		if err != nil && deniedBefore[ipv6] == nil {
+	for ipv6, err := range s.openErrors {
+		if err != nil && previousErrors[ipv6] == nil {
 			s.Logger.Warn("cannot probe customers' links", "ipv6", ipv6, "error", err)
 		}
 	}
@@ -82,15 +82,15 @@ func (s *scheduler) refresh(now time.Time) {
 
 // pauseReasonFor returns the reason why l cannot be probed now, or an empty string if it can. It
 // opens the socket for the link's address family if necessary.
-func (s *scheduler) obstacle(l *link) string {
+func (s *scheduler) pauseReasonFor(l *link) string {
 	ipv6 := l.ends[0].Is6()
-	if _, tried := s.denied[ipv6]; !tried {
-		s.denied[ipv6] = s.Network.Open(ipv6)
+	if _, tried := s.openErrors[ipv6]; !tried {
+		s.openErrors[ipv6] = s.Network.Open(ipv6)
 	}
-	if err := s.denied[ipv6]; err != nil {
+	if err := s.openErrors[ipv6]; err != nil {
 		return "the leader " + err.Error()
 	}
-	if l.named && filtered(s.state, l) {
+	if l.named && isFilteredByMitigation(s.state, l) {
 		return reasonFiltered
 	}
 	return ""
@@ -98,12 +98,12 @@ func (s *scheduler) obstacle(l *link) string {
 
 // isFilteredByMitigation reports whether an active mitigation may drop or divert the requests to
 // the link's configured probe address.
-func filtered(s *policy.State, l *link) bool {
+func isFilteredByMitigation(s *policy.State, l *link) bool {
 	to := l.ends[0]
 	if s.Lookup(to).Protected {
 		return false
 	}
-	icmp := icmpOf(to.Is6())
+	icmp := icmpNumbersFor(to.Is6())
 	packet := flowspec.Packet{
 		// The node's address is unknown. Like it, the probe address is not an attacker's, so it
 		// serves as a substitute.
@@ -131,11 +131,11 @@ func (s *scheduler) inventoryChanged() bool {
 
 // rebuildLinks rebuilds the customers, routers and links from the inventory. A link whose addresses
 // are unchanged keeps its calibration and echoes.
-func (s *scheduler) rebuild(now time.Time) {
+func (s *scheduler) rebuildLinks(now time.Time) {
 	before := s.customers
 	s.customers = map[string]*customer{}
 	s.routers = map[string]*router{}
-	s.awaited = map[Token]*request{}
+	s.outstanding = map[Token]*request{}
 	count := 0
 	for document := range s.state.Customers() {
 		c := before[string(document.ID)]
@@ -146,7 +146,7 @@ func (s *scheduler) rebuild(now time.Time) {
 		s.customers[string(document.ID)] = c
 		var links []*link
 		for _, t := range targetsOf(document) {
-			l := s.linkFor(c, t, now)
+			l := s.findOrCreateLink(c, t, now)
 			if s.routers[t.pe] == nil {
 				s.routers[t.pe] = &router{}
 			}
@@ -159,29 +159,29 @@ func (s *scheduler) rebuild(now time.Time) {
 	}
 	s.inherited = nil
 	for _, r := range s.routers {
-		seconds := max(float64(count)/restRounds, float64(len(r.links))/routerRounds) / restShare
-		r.restInterval = max(slowInterval, time.Duration(seconds*float64(time.Second)))
+		seconds := max(float64(count)/backgroundRounds, float64(len(r.links))/routerRounds) / backgroundShare
+		r.backgroundInterval = max(slowInterval, time.Duration(seconds*float64(time.Second)))
 	}
 }
 
 // findOrCreateLink returns the customer's existing link for t, and registers its pending requests
 // again. If there is none, it creates a link that inherits the previous leader's calibration where
 // possible.
-func (s *scheduler) linkFor(c *customer, t target, now time.Time) *link {
+func (s *scheduler) findOrCreateLink(c *customer, t target, now time.Time) *link {
 	for _, l := range c.links {
 		if l.named != t.named || !slices.Equal(l.ends, t.ends) {
 			continue
 		}
 		for _, r := range l.pending {
 			for _, q := range r.requests {
-				s.awaited[q.token] = q
+				s.outstanding[q.token] = q
 			}
 		}
 		return l
 	}
 	l := &link{target: t, customer: c, problem: reasonCalibrating, lastSent: now, notBefore: now.Add(takeoverWait)}
 	for _, calibration := range s.inherited[string(c.document.ID)].GetLinks() {
-		l.inherit(calibration, now)
+		l.inheritCalibration(calibration, now)
 	}
 	return l
 }

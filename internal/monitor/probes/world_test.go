@@ -150,7 +150,7 @@ func (w *world) requests(period time.Duration) (n int) {
 
 // verdict words what a collector learns of a customer's last period.
 func (w *world) verdict(id string, period time.Duration) string {
-	probes := probesFrom(w.Answer([]string{id}))[id]
+	probes := probesFromResponse(w.Answer([]string{id}))[id]
 	return verdictOf(probes.Last(period))
 }
 

@@ -23,21 +23,21 @@ func Probe(ctx context.Context, check inventory.HealthCheck) error {
 	if scheme == "tcp" {
 		conn, err := new(net.Dialer).DialContext(ctx, "tcp", at.String())
 		if err != nil {
-			return brief(err)
+			return sanitizeError(err)
 		}
 		_ = conn.Close() // The completed TCP handshake is the whole check.
 		return nil
 	}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, check.URL, http.NoBody)
 	if err != nil {
-		return brief(err)
+		return sanitizeError(err)
 	}
 	transport := &http.Transport{DisableKeepAlives: true, MaxResponseHeaderBytes: 64 << 10}
 	// This ends a stalled TLS handshake, which would outlive ctx.
 	defer transport.CloseIdleConnections()
 	resp, err := transport.RoundTrip(req)
 	if err != nil {
-		return brief(err)
+		return sanitizeError(err)
 	}
 	_ = resp.Body.Close() // The body is not needed.
 	if resp.StatusCode/100 != 2 {
@@ -48,7 +48,7 @@ func Probe(ctx context.Context, check inventory.HealthCheck) error {
 
 // sanitizeError reduces err to a short description of its cause. The text is replicated and shown
 // in mitigations, so it must contain neither addresses nor data from the server.
-func brief(err error) error {
+func sanitizeError(err error) error {
 	var errno syscall.Errno
 	var netErr net.Error
 	var urlErr *url.Error

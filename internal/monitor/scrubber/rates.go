@@ -16,7 +16,7 @@ import (
 // several detectors report it. An active diversion without reports has the rate 0 if complete is
 // true, meaning that the store has had time to receive all current attacks. Otherwise it is
 // omitted.
-func rates(st *policy.State, book *incident.Store, complete bool, now time.Time) []policy.DiversionRate {
+func diversionRates(st *policy.State, incidents *incident.Store, complete bool, now time.Time) []policy.DiversionRate {
 	all := slices.Collect(st.Diversions())
 	if len(all) == 0 {
 		return nil
@@ -26,8 +26,8 @@ func rates(st *policy.State, book *incident.Store, complete bool, now time.Time)
 	for _, m := range all {
 		byCustomer[m.Customer] = append(byCustomer[m.Customer], m)
 	}
-	for _, a := range book.Attacks(st, now) {
-		for _, m := range carriers(st, a, byCustomer[a.Customer]) {
+	for _, a := range incidents.Attacks(st, now) {
+		for _, m := range divertingMitigations(st, a, byCustomer[a.Customer]) {
 			carried[m.ID] = append(carried[m.ID], a)
 		}
 	}
@@ -43,8 +43,8 @@ func rates(st *policy.State, book *incident.Store, complete bool, now time.Time)
 
 // divertingMitigations returns the one mitigation among candidates that diverts attack a to a
 // scrubber. If there is none, it returns all standby mitigations that would divert the attack.
-func carriers(st *policy.State, a *incident.SignalRecord, of []*policy.Mitigation) []*policy.Mitigation {
-	if len(of) == 0 {
+func divertingMitigations(st *policy.State, a *incident.SignalRecord, candidates []*policy.Mitigation) []*policy.Mitigation {
+	if len(candidates) == 0 {
 		return nil
 	}
 	known, _ := st.Attack(a.Source, a.ID)
@@ -53,11 +53,11 @@ func carriers(st *policy.State, a *incident.SignalRecord, of []*policy.Mitigatio
 	if discarded && own.Diversion.Scrubber == "" {
 		return nil // A discard rule takes precedence over a diversion.
 	}
-	if slices.Contains(of, own) && own.Diversion.Standby.Code == "" {
+	if slices.Contains(candidates, own) && own.Diversion.Standby.Code == "" {
 		return []*policy.Mitigation{own}
 	}
 	var standby []*policy.Mitigation
-	for _, m := range of {
+	for _, m := range candidates {
 		switch {
 		case m != own && !slices.ContainsFunc(a.Targets, func(t netip.Prefix) bool { return slices.ContainsFunc(m.Cut.Pieces, t.Overlaps) }):
 		case m.Diversion.Standby.Code == "":

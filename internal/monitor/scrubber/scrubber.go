@@ -42,24 +42,24 @@ type Deps struct {
 // Watcher runs the scrubbers' health checks and reports the results to the cluster. Create it with
 // NewWatcher.
 type Watcher struct {
-	deps    Deps
-	ledFrom time.Time // zero unless this node is the leader
-	ratedAt time.Time
-	rates   []policy.DiversionRate
+	deps           Deps
+	leaderSince    time.Time // zero unless this node is the leader
+	ratesUpdatedAt time.Time
+	rates          []policy.DiversionRate
 
 	mu      sync.Mutex // guards targets and their fields
-	targets map[string]*target
+	targets map[string]*checkState
 }
 
 // checkState holds the state of one scrubber's health check.
-type target struct {
+type checkState struct {
 	check   policy.ScrubberCheck
 	started time.Time
 	running bool
 }
 
 // NewWatcher returns a Watcher. It does nothing until Run is called.
-func NewWatcher(deps Deps) *Watcher { return &Watcher{deps: deps, targets: map[string]*target{}} }
+func NewWatcher(deps Deps) *Watcher { return &Watcher{deps: deps, targets: map[string]*checkState{}} }
 
 // Run runs the health checks until ctx is done. Each check has its own goroutine, so a hanging
 // check does not delay the others.
@@ -73,53 +73,53 @@ func (w *Watcher) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case now := <-t.C:
-			w.look(ctx, &probes, now)
+			w.poll(ctx, &probes, now)
 		}
 	}
 }
 
 // poll starts the health checks that are due, and reports the latest results and diversion rates.
 // On a follower it only resets the state.
-func (w *Watcher) look(ctx context.Context, probes *sync.WaitGroup, now time.Time) {
+func (w *Watcher) poll(ctx context.Context, probes *sync.WaitGroup, now time.Time) {
 	st := w.deps.Cluster.State()
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if _, leads, _ := w.deps.Cluster.Leader(); !leads {
-		w.ledFrom = time.Time{}
+		w.leaderSince = time.Time{}
 		clear(w.targets)
 		return
 	}
-	if w.ledFrom.IsZero() {
-		w.ledFrom = now
+	if w.leaderSince.IsZero() {
+		w.leaderSince = now
 	}
 	var checks []policy.ScrubberCheck
 	for d := range st.Scrubbers() {
 		t := w.targets[d.Name]
 		if t == nil || t.check.URL != d.HealthCheck.URL {
-			t = &target{check: policy.ScrubberCheck{Name: d.Name, URL: d.HealthCheck.URL, Since: now, At: now}}
+			t = &checkState{check: policy.ScrubberCheck{Name: d.Name, URL: d.HealthCheck.URL, Since: now, At: now}}
 			w.targets[d.Name] = t
 		}
 		if !t.running && now.Sub(t.started) > d.HealthCheck.Every()-tick/2 {
 			t.running = true
 			t.started = now
-			probes.Go(func() { w.probe(ctx, t, d.HealthCheck) })
+			probes.Go(func() { w.runCheck(ctx, t, d.HealthCheck) })
 		}
 		checks = append(checks, t.check)
 	}
-	maps.DeleteFunc(w.targets, func(name string, _ *target) bool {
+	maps.DeleteFunc(w.targets, func(name string, _ *checkState) bool {
 		return !slices.ContainsFunc(checks, func(c policy.ScrubberCheck) bool { return c.Name == name })
 	})
-	if now.Sub(w.ratedAt) >= time.Second {
-		complete := now.Sub(w.ledFrom) > policy.EscalationFreshness
-		w.rates = rates(st, w.deps.Traffic, complete, now)
-		w.ratedAt = now
+	if now.Sub(w.ratesUpdatedAt) >= time.Second {
+		complete := now.Sub(w.leaderSince) > policy.EscalationFreshness
+		w.rates = diversionRates(st, w.deps.Traffic, complete, now)
+		w.ratesUpdatedAt = now
 	}
 	w.deps.Cluster.ReportScrubbers(checks, w.rates)
 }
 
 // runCheck runs one health check and records the result in t, which counts consecutive successes or
 // failures.
-func (w *Watcher) probe(ctx context.Context, t *target, check inventory.HealthCheck) {
+func (w *Watcher) runCheck(ctx context.Context, t *checkState, check inventory.HealthCheck) {
 	limited, cancel := context.WithTimeout(ctx, check.Every())
 	defer cancel()
 	problem := ""

@@ -206,11 +206,11 @@ func TestRates(t *testing.T) {
 		book.Add(st, sig, policy.Verdict{}, time.Now(), incident.Facts{})
 	}
 	want := []policy.DiversionRate{{ID: 1, Rate: 30}, {ID: 3, Rate: 100}}
-	if diff := cmp.Diff(want, rates(st, book, false, time.Now())); diff != "" {
+	if diff := cmp.Diff(want, diversionRates(st, book, false, time.Now())); diff != "" {
 		t.Errorf("soon after an election (-want +got):\n%s", diff)
 	}
 	want = []policy.DiversionRate{want[0], {ID: 2}, want[1], {ID: 4}}
-	if diff := cmp.Diff(want, rates(st, book, true, time.Now())); diff != "" {
+	if diff := cmp.Diff(want, diversionRates(st, book, true, time.Now())); diff != "" {
 		t.Errorf("later (-want +got):\n%s", diff)
 	}
 }

@@ -44,15 +44,15 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 	asked, loads := Asked(st), c.cluster.Loads()
 	_, leads, _ := c.cluster.Leader()
 	for _, u := range all {
-		tell := func(d *prometheus.Desc, v float64) {
+		gauge := func(d *prometheus.Desc, v float64) {
 			ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, u.Name)
 		}
 		if u.Capacity > 0 { // Omit an unknown capacity, because any load would exceed 90 % of zero.
-			tell(c.capacity, 8*float64(u.Capacity))
+			gauge(c.capacity, 8*float64(u.Capacity))
 		}
-		tell(c.routes, float64(len(asked[u.Name])))
+		gauge(c.routes, float64(len(asked[u.Name])))
 		if load, known := LoadOf(u, loads, time.Now()); known && leads {
-			tell(c.load, 8*float64(load.Rate))
+			gauge(c.load, 8*float64(load.Rate))
 		}
 	}
 }

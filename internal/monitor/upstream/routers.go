@@ -13,11 +13,11 @@ import (
 )
 
 // routerPollInterval is the time between two polls of the routers' interface counters.
-const askEvery = time.Second
+const routerPollInterval = time.Second
 
 // pollRouters reports each upstream's load from the latest SNMP readings, and starts the next poll.
 // On a follower it stops the polling.
-func (w *Watcher) askRouters(ctx context.Context, now time.Time) {
+func (w *Watcher) pollRouters(ctx context.Context, now time.Time) {
 	if _, leads, _ := w.deps.Cluster.Leader(); !leads {
 		w.deps.Routers.Ask(ctx, nil)
 		return
@@ -30,25 +30,25 @@ func (w *Watcher) askRouters(ctx context.Context, now time.Time) {
 	}
 	var all []snmp.Port
 	for u := range st.Upstreams() {
-		load, ports, why := w.arrives(u, addresses, now)
+		load, ports, problem := w.sumInterfaceLoads(u, addresses, now)
 		all = append(all, ports...)
 		switch {
 		case Absurd(u, load.Rate):
 			problems[u.Name] = fmt.Sprintf("by the counters of its routers %s arrive, more than twice the capacity of %s; correct the capacity, or the interfaces", load.Rate, u.Capacity)
-		case why == "" || st.Fills(load):
+		case problem == "" || st.Fills(load):
 			// An incomplete sum is a lower bound, so it is still usable if it fills the links.
 			w.deps.Cluster.ReportLoad(load)
 		default:
-			problems[u.Name] = why
+			problems[u.Name] = problem
 		}
 	}
-	w.note(FromRouters, problems)
+	w.setProblems(FromRouters, problems)
 	w.deps.Routers.Ask(ctx, all)
 }
 
 // sumInterfaceLoads returns the total inbound rate on the interfaces that connect to u, and the
 // ports to poll. If the sum lacks an interface, incomplete holds the reason.
-func (w *Watcher) arrives(u *inventory.Upstream, addresses map[string]netip.Addr, now time.Time) (sum policy.LinkLoad, ports []snmp.Port, why string) {
+func (w *Watcher) sumInterfaceLoads(u *inventory.Upstream, addresses map[string]netip.Addr, now time.Time) (sum policy.LinkLoad, ports []snmp.Port, incomplete string) {
 	sum = policy.LinkLoad{Upstream: u.Name, At: now, Source: FromRouters}
 	agents := make(map[string]netip.AddrPort)
 	for _, r := range u.Routers {
@@ -60,14 +60,14 @@ func (w *Watcher) arrives(u *inventory.Upstream, addresses map[string]netip.Addr
 	var counted []snmp.Port // Ports are deduplicated by the interface name that the router reports.
 	for _, r := range u.Routers {
 		if r.Interface == "" {
-			why = "the document names no interface of " + r.Router
+			incomplete = "the document names no interface of " + r.Router
 			continue
 		}
 		p := snmp.Port{Agent: agents[r.Router], Interface: r.Interface}
 		ports = append(ports, p)
 		one, problem := w.deps.Routers.Load(p, now)
 		if problem != "" {
-			why = r.Router + " " + problem
+			incomplete = r.Router + " " + problem
 			continue
 		}
 		link := snmp.Port{Agent: p.Agent, Interface: one.Name}
@@ -84,5 +84,5 @@ func (w *Watcher) arrives(u *inventory.Upstream, addresses map[string]netip.Addr
 		}
 	}
 	sum.Over = sum.At.Sub(begin)
-	return sum, ports, why
+	return sum, ports, incomplete
 }

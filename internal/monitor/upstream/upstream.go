@@ -22,7 +22,7 @@ import (
 
 // maxPlausibleLoadFactor is the multiple of an upstream's capacity above which a reported load is
 // rejected. Such a load means that the unit is wrong or that the configured capacity is outdated.
-const absurd = 2
+const maxPlausibleLoadFactor = 2
 
 // Cluster provides the replicated state and stores load reports on the leader. It is implemented by
 // *controller.Controller.
@@ -36,7 +36,7 @@ type Cluster interface {
 // IsImplausible reports whether rate exceeds twice the configured capacity of u. It returns false
 // if no capacity is configured.
 func Absurd(u *inventory.Upstream, rate flowspec.BytesPerSecond) bool {
-	return u.Capacity > 0 && rate > absurd*u.Capacity
+	return u.Capacity > 0 && rate > maxPlausibleLoadFactor*u.Capacity
 }
 
 // LoadOf returns the inbound load of u from the recent reports in loads, and false if there is
@@ -75,7 +75,7 @@ func Asked(st *policy.State) map[string][]Route {
 			if kind != wanted.Upstream || p.Addr().Is4() != first.Is4() {
 				break // The upstream routes of one address family are contiguous in key order.
 			}
-			for name, one := range askedBy(st, r) {
+			for name, one := range routesByUpstream(st, r) {
 				one.Prefix = p
 				out[name] = append(out[name], *one)
 			}
@@ -86,7 +86,7 @@ func Asked(st *policy.State) map[string][]Route {
 
 // routesByUpstream returns the discard requests of the mitigations that own r, keyed by upstream
 // name. It leaves Route.Prefix unset.
-func askedBy(st *policy.State, r *policy.RouteState) map[string]*Route {
+func routesByUpstream(st *policy.State, r *policy.RouteState) map[string]*Route {
 	out := make(map[string]*Route)
 	for _, id := range r.Owners {
 		m, ok := st.Mitigation(id)

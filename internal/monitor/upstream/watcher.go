@@ -20,17 +20,17 @@ import (
 const (
 	// flowPollInterval is the interval at which the Watcher checks whether another minute has
 	// ended. The flow store is queried once per minute.
-	lookEvery = 5 * time.Second
+	flowPollInterval = 5 * time.Second
 	// flowSettleDelay is how long the Watcher waits after the end of a minute before it queries
 	// that minute, because flow records arrive some seconds late.
-	settled = 10 * time.Second
+	flowSettleDelay = 10 * time.Second
 	// flowQueryTimeout limits a query to the flow store. A later result would no longer describe
 	// the current load.
-	answerTime = 20 * time.Second
+	flowQueryTimeout = 20 * time.Second
 	// ethernetOverhead is the number of bytes that Ethernet adds to each packet for the header,
 	// checksum, preamble and interframe gap. Flow records do not count them, so a flood of small
 	// packets would otherwise fill a link at little more than half of its capacity.
-	onWire = 38
+	ethernetOverhead = 38
 )
 
 // These are the sources of the loads that a Watcher reports.
@@ -57,9 +57,9 @@ type Deps struct {
 // Watcher polls the routers and the flow store for the inbound load of each upstream while this
 // node is the leader. Create it with NewWatcher.
 type Watcher struct {
-	deps  Deps
-	asked time.Time // lastQueriedMinute is the end of the minute that the last flow query covered.
-	fails bool      // true if the last flow query failed
+	deps              Deps
+	lastQueriedMinute time.Time // lastQueriedMinute is the end of the minute that the last flow query covered.
+	storeFailing      bool      // true if the last flow query failed
 
 	mu       sync.Mutex                   // guards problems
 	problems map[string]map[string]string // keyed by source, then by upstream
@@ -77,14 +77,14 @@ func (w *Watcher) Problem(name string) string {
 	defer w.mu.Unlock()
 	var all []string
 	for _, source := range [...]string{FromRouters, FromFlows} {
-		if why := w.problems[source][name]; why != "" {
-			all = append(all, why)
+		if problem := w.problems[source][name]; problem != "" {
+			all = append(all, problem)
 		}
 	}
 	return strings.Join(all, "; ")
 }
 
-func (w *Watcher) note(source string, problems map[string]string) {
+func (w *Watcher) setProblems(source string, problems map[string]string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.problems[source] = problems
@@ -92,22 +92,22 @@ func (w *Watcher) note(source string, problems map[string]string) {
 
 // Run polls the routers and the flow store until ctx is done.
 func (w *Watcher) Run(ctx context.Context) error {
-	var asking sync.WaitGroup
+	var pollers sync.WaitGroup
 	if w.deps.Routers != nil {
-		asking.Go(func() {
+		pollers.Go(func() {
 			defer w.deps.Routers.Close()
-			repeat(ctx, askEvery, w.askRouters)
+			runPeriodically(ctx, routerPollInterval, w.pollRouters)
 		})
 	}
 	if w.deps.Store != nil {
-		asking.Go(func() { repeat(ctx, lookEvery, w.look) })
+		pollers.Go(func() { runPeriodically(ctx, flowPollInterval, w.pollFlowStore) })
 	}
 	<-ctx.Done()
-	asking.Wait()
+	pollers.Wait()
 	return nil
 }
 
-func repeat(ctx context.Context, every time.Duration, do func(context.Context, time.Time)) {
+func runPeriodically(ctx context.Context, every time.Duration, do func(context.Context, time.Time)) {
 	t := time.NewTicker(every)
 	defer t.Stop()
 	for {
@@ -122,7 +122,7 @@ func repeat(ctx context.Context, every time.Duration, do func(context.Context, t
 
 // upstreamsWithInterfaces returns the upstreams that list at least one router and name an ingress
 // interface for each of their routers.
-func known(st *policy.State) []*inventory.Upstream {
+func upstreamsWithInterfaces(st *policy.State) []*inventory.Upstream {
 	return slices.DeleteFunc(slices.Collect(st.Upstreams()), func(u *inventory.Upstream) bool {
 		return len(u.Routers) == 0 || slices.ContainsFunc(u.Routers, func(r inventory.UpstreamRouter) bool { return r.Interface == "" })
 	})
@@ -131,62 +131,62 @@ func known(st *policy.State) []*inventory.Upstream {
 // pollFlowStore reports each upstream's load during the last complete minute. Every kind of store
 // can answer for a whole minute: the built-in collector aggregates by minute, and nfcapd writes
 // files.
-func (w *Watcher) look(ctx context.Context, now time.Time) {
-	to := now.Add(-settled).Truncate(time.Minute)
-	if _, leads, _ := w.deps.Cluster.Leader(); !leads || !to.After(w.asked) {
+func (w *Watcher) pollFlowStore(ctx context.Context, now time.Time) {
+	to := now.Add(-flowSettleDelay).Truncate(time.Minute)
+	if _, leads, _ := w.deps.Cluster.Leader(); !leads || !to.After(w.lastQueriedMinute) {
 		return
 	}
 	st := w.deps.Cluster.State()
-	ask := known(st)
+	upstreams := upstreamsWithInterfaces(st)
 	problems := make(map[string]string)
-	defer func() { w.note(FromFlows, problems) }()
-	if len(ask) == 0 {
+	defer func() { w.setProblems(FromFlows, problems) }()
+	if len(upstreams) == 0 {
 		return
 	}
-	w.asked = to
-	in, err := w.arrived(ctx, st, to)
+	w.lastQueriedMinute = to
+	in, err := w.queryIngress(ctx, st, to)
 	if ctx.Err() != nil {
 		return
 	}
-	if err != nil && !w.fails {
+	if err != nil && !w.storeFailing {
 		w.deps.Logger.Warn("the flow store does not tell how full the transit circuits to upstreams are", "error", err)
 	}
-	w.fails = err != nil
-	for _, u := range ask {
-		rate, why := flowspec.BytesPerSecond(0), ""
+	w.storeFailing = err != nil
+	for _, u := range upstreams {
+		rate, problem := flowspec.BytesPerSecond(0), ""
 		if err != nil {
-			why = err.Error()
+			problem = err.Error()
 		} else {
-			rate, why = in.from(st, u)
+			rate, problem = in.upstreamRate(st, u)
 		}
-		if why != "" {
-			problems[u.Name] = why
+		if problem != "" {
+			problems[u.Name] = problem
 			continue
 		}
-		w.deps.Cluster.ReportLoad(policy.LinkLoad{Upstream: u.Name, Rate: rate, At: to, Over: in.over, Source: FromFlows})
+		w.deps.Cluster.ReportLoad(policy.LinkLoad{Upstream: u.Name, Rate: rate, At: to, Over: in.period, Source: FromFlows})
 	}
 }
 
 // ingressTraffic holds the traffic that entered through each interface during one minute, according
 // to the flow store.
-type entered struct {
-	by   map[flow.Place]volume
-	over time.Duration // period over which the data is averaged
+type ingressTraffic struct {
+	byInterface map[flow.Place]volume
+	period      time.Duration // period over which the data is averaged
 	// incompleteReason explains why the real traffic may be higher. It is empty if the data is
 	// complete.
-	least string
+	incompleteReason string
 }
 
 // volume holds the traffic that entered through one interface, in bytes on the wire.
 type volume struct {
-	bytes   uint64
-	unrated bool // samplingRateUnknown is true if the router does not export its sampling rate.
+	bytes               uint64
+	samplingRateUnknown bool // samplingRateUnknown is true if the router does not export its sampling rate.
 }
 
 // queryIngress queries the flow store for the traffic per ingress interface in the minute that ends
 // at to.
-func (w *Watcher) arrived(ctx context.Context, st *policy.State, to time.Time) (*entered, error) {
-	ctx, cancel := context.WithTimeout(ctx, answerTime)
+func (w *Watcher) queryIngress(ctx context.Context, st *policy.State, to time.Time) (*ingressTraffic, error) {
+	ctx, cancel := context.WithTimeout(ctx, flowQueryTimeout)
 	defer cancel()
 	a, err := w.deps.Store.Sum(ctx, flow.SumQuery{From: to.Add(-time.Minute), To: to, By: []flow.Column{flow.Exporter, flow.Input}})
 	if err != nil {
@@ -202,20 +202,20 @@ func (w *Watcher) arrived(ctx context.Context, st *policy.State, to time.Time) (
 	for r := range st.Routers() {
 		names[r.Address.String()] = r.Name
 	}
-	out := &entered{by: make(map[flow.Place]volume), over: max(time.Minute, a.Spread)}
+	out := &ingressTraffic{byInterface: make(map[flow.Place]volume), period: max(time.Minute, a.Spread)}
 	if a.Missing > 0 {
-		out.least = fmt.Sprintf("the flow store lacks %s of the last minute", a.Missing)
+		out.incompleteReason = fmt.Sprintf("the flow store lacks %s of the last minute", a.Missing)
 	}
 	if a.Spread > time.Minute {
-		out.least = "the flow store does not have the last minute by itself: start nfcapd with -t 60; after a start, wait for its second file"
+		out.incompleteReason = "the flow store does not have the last minute by itself: start nfcapd with -t 60; after a start, wait for its second file"
 	}
 	for _, row := range a.Rows {
 		if name, known := names[row.Exporter]; known {
 			row.Exporter = name
 		}
 		at := flow.PlaceOf(row.Exporter, row.Input)
-		v := out.by[at]
-		out.by[at] = volume{v.bytes + row.Bytes + onWire*row.Packets, v.unrated || row.Rate == 0}
+		v := out.byInterface[at]
+		out.byInterface[at] = volume{v.bytes + row.Bytes + ethernetOverhead*row.Packets, v.samplingRateUnknown || row.Rate == 0}
 	}
 	return out, nil
 }
@@ -223,21 +223,21 @@ func (w *Watcher) arrived(ctx context.Context, st *policy.State, to time.Time) (
 // upstreamRate returns the inbound rate from u, and a non-empty problem if the rate is incomplete
 // or implausible. An incomplete rate is a lower bound, so it is returned without a problem if it
 // already fills the links.
-func (e *entered) from(st *policy.State, u *inventory.Upstream) (rate flowspec.BytesPerSecond, why string) {
-	why = e.least
+func (e *ingressTraffic) upstreamRate(st *policy.State, u *inventory.Upstream) (rate flowspec.BytesPerSecond, problem string) {
+	problem = e.incompleteReason
 	// A router may have two BGP sessions with the provider over one link, which must count once.
 	counted := make(map[flow.Place]bool)
 	for _, r := range u.Routers {
-		places := placesOf(r)
-		i := slices.IndexFunc(places, func(at flow.Place) bool { return e.by[at] != volume{} })
+		places := candidateInterfaces(r)
+		i := slices.IndexFunc(places, func(at flow.Place) bool { return e.byInterface[at] != volume{} })
 		if i < 0 {
-			why = fmt.Sprintf("the flow store has nothing that came in by %s of %s: write the interface as the store names it, and the store's name of the router before it if that is another one",
+			problem = fmt.Sprintf("the flow store has nothing that came in by %s of %s: write the interface as the store names it, and the store's name of the router before it if that is another one",
 				r.Interface, r.Router)
 			continue
 		}
-		v := e.by[places[i]]
-		if v.unrated {
-			why = r.Router + " does not tell the flow store its sampling rate"
+		v := e.byInterface[places[i]]
+		if v.samplingRateUnknown {
+			problem = r.Router + " does not tell the flow store its sampling rate"
 		}
 		if !counted[places[i]] {
 			rate += flowspec.BytesPerSecond(v.bytes) / 60
@@ -250,14 +250,14 @@ func (e *entered) from(st *policy.State, u *inventory.Upstream) (rate flowspec.B
 	case st.Fills(policy.LinkLoad{Upstream: u.Name, Rate: rate}):
 		return rate, ""
 	}
-	return rate, why
+	return rate, problem
 }
 
 // candidateInterfaces returns the names under which the flow store may record the ingress interface
 // of r. A router has one document per kind of session, such as edge1 and edge1-transit, so the name
 // without its suffix is tried too. If the store uses a different router name, the document puts
 // that name before the interface, as in "core7 ae20".
-func placesOf(r inventory.UpstreamRouter) []flow.Place {
+func candidateInterfaces(r inventory.UpstreamRouter) []flow.Place {
 	if router, iface, named := strings.Cut(r.Interface, " "); named {
 		return []flow.Place{flow.PlaceOf(router, iface)}
 	}
