@@ -253,8 +253,8 @@ func (c *Collection) Documents(known []*pb.Document) *Result {
 		case c.LinksOnly && old != nil:
 			if more := withAddedLinks(old, n); !proto.Equal(old, more) {
 				customers = append(customers, &pb.Document{Document: &pb.Document_Customer{Customer: more}})
-				out.Customers = out.Customers + 1
-				out.Links = out.Links + len(n.GetLinks())
+				out.Customers++
+				out.Links += len(n.GetLinks())
 			}
 			continue
 		case len(n.GetOfficial())+len(n.GetLinks()) == 0:
@@ -278,9 +278,9 @@ func (c *Collection) Documents(known []*pb.Document) *Result {
 		c.validateCustomer(n)
 		written["Customer/"+id] = true
 		customers = append(customers, &pb.Document{Document: &pb.Document_Customer{Customer: n}})
-		out.Customers = out.Customers + 1
-		out.Official = out.Official + len(n.GetOfficial())
-		out.Links = out.Links + len(n.GetLinks())
+		out.Customers++
+		out.Official += len(n.GetOfficial())
+		out.Links += len(n.GetLinks())
 	}
 	c.retainProtectedPrefixes(known, customers)
 	for _, b := range c.buildProtectedBlocks(known) {

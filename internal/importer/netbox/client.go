@@ -220,7 +220,7 @@ func (c *Client) getWithRetries(ctx context.Context, path, query string, out any
 // another attempt may succeed.
 func (c *Client) getOnce(ctx context.Context, path, query string, out any) (retry bool, err error) {
 	u := *c.base
-	u.Path = u.Path + "/api/" + path + "/"
+	u.Path += "/api/" + path + "/"
 	u.RawQuery = query
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
 	if err != nil {

@@ -28,7 +28,7 @@ func limitError(limit int, unit string) error {
 type limitUsage struct{ rows, cells, text, longest int }
 
 func (u *limitUsage) countCell(c cell) {
-	u.text = u.text + len(c.text)
+	u.text += len(c.text)
 	u.longest = max(u.longest, len(c.text))
 }
 
@@ -56,8 +56,8 @@ func (u *limitUsage) appendRow(rows [][]cell, index int, row []cell) ([][]cell, 
 		return nil, limitError(maxColumns, "columns")
 	}
 	gap := max(index-len(rows), 0)
-	u.rows = u.rows + 1
-	u.cells = u.cells + gap + len(row)
+	u.rows++
+	u.cells += gap + len(row)
 	for _, c := range row {
 		u.countCell(c)
 	}
