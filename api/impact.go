@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/incident/analyzer"
 	"github.com/tidegate/tidegate/policy"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -60,7 +61,7 @@ func (s *Server) impact(ctx context.Context, st *policy.State, m *policy.Mitigat
 	defer cancel()
 	q := queryOf(st, m, first)
 	q.Before, q.Beside = inForce(st, m, q.Space)
-	out, unknown := analyzer.Ask(ctx, s.impacts.limiter, func() (*pb.Impact, error) {
+	out, cause, unknown := analyzer.AskWithCause(ctx, s.impacts.limiter, func() (*pb.Impact, error) {
 		return s.scheduler.Session(m.Targets, first).Preview(ctx, q, now)
 	})
 	if unknown != "" {
@@ -70,7 +71,7 @@ func (s *Server) impact(ctx context.Context, st *policy.State, m *policy.Mitigat
 			out.CustomerName = c.Name
 		}
 	}
-	if unknown != analyzer.NoAnswer { // a refusal is kept, too: "too many flows" is the most expensive answer
+	if cause != incident.StoreSilent { // a refusal is kept, too: "too many flows" is the most expensive answer
 		s.impacts.keep(key, out, now)
 	}
 	return out

@@ -115,7 +115,7 @@ func showNow(ctx context.Context, api *API, r *request) (any, error) {
 	v.System.add(v.Alarm)
 	if why := list.GetUnchecked(); why != "" {
 		v.System.Problems = append(v.System.Problems, "harm to customers may go unnoticed: "+why)
-	} else if slices.ContainsFunc(list.GetAttacks(), func(a *pb.Attack) bool { return a.GetEffect().GetUnknown() == incident.NoAnswer }) {
+	} else if slices.ContainsFunc(list.GetAttacks(), flowStoreSilent) {
 		v.System.Problems = append(v.System.Problems, incident.NoAnswer)
 	}
 	v.Lines = fullestLines(ctx, api)
@@ -430,4 +430,9 @@ func showAttacks(ctx context.Context, api *API, r *request) (any, error) {
 		Attacks: onPage(r, l.GetAttacks(), pageSize), All: l.GetTotal(), Stale: stale(l, r.Now),
 		Past: onPage(r, past, pageSize), PastAll: len(past), Pager: r.pager(end < max(int(l.GetTotal()), len(past))),
 	}, err
+}
+
+// flowStoreSilent reports whether an attack has no estimate because the flow store did not answer.
+func flowStoreSilent(a *pb.Attack) bool {
+	return incident.ParseMissingCause(a.GetEffect().GetUnknown()) == incident.StoreSilent
 }

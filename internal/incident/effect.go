@@ -44,7 +44,19 @@ type Effect struct {
 	LineBits   float64   // all that the rules pass toward the customer's line; 0: unknown
 
 	IngressUnknown bool // it may enter at routers that lack the rules
+
+	Cause MissingCause // classifies NoAttack
 }
+
+// MissingCause classifies why an Effect lacks the figures of the attack.
+type MissingCause uint8
+
+// The causes on which decisions depend.
+const (
+	OtherCause     MissingCause = iota // the figures are present, or missing for another reason
+	SamplesPending                     // the first samples have not arrived yet
+	StoreSilent                        // the flow store did not answer in time
+)
 
 // UnmatchedExporter is why figures are missing with IngressUnknown.
 const UnmatchedExporter = "a router lacks the rules, and the address of the flow exporter is not that of a Router"
@@ -58,6 +70,7 @@ func (e *Effect) DoubtIngress() {
 	}
 	e.IngressUnknown = true
 	e.NoAttack = UnmatchedExporter
+	e.Cause = OtherCause
 	e.Passed = Unknown
 	e.PassedBits = Unknown
 	e.Stopped = false
@@ -76,16 +89,10 @@ func NoEffect(why string) *Effect {
 	}
 }
 
-// NotYet is why a new attack has no estimate.
-const NotYet = "the first samples are awaited"
-
-// NoAnswer is why figures are missing while the flow store fails.
-const NoAnswer = "the flow store did not answer"
-
-// Awaited is NoEffect on a node that watches the flows: NotYet then means that evidence is on its way.
-func Awaited(why string) *Effect {
-	e := NoEffect(why)
-	e.Settling = why == NotYet
+// PendingEffect returns the Effect of an attack whose first samples have not arrived yet.
+func PendingEffect() *Effect {
+	e := NoEffect(NotYet)
+	e.Cause = SamplesPending
 	return e
 }
 
@@ -143,7 +150,7 @@ func (e Effects) OfMitigation(id policy.MitigationID) *Effect { return e.orOther
 func (e Effects) orOthers(one *Effect) *Effect {
 	one = cmp.Or(one, e.Others)
 	if one == nil {
-		return NoEffect(NotYet)
+		return PendingEffect()
 	}
 	return one
 }

@@ -3,7 +3,6 @@ package incident
 import (
 	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -65,7 +64,7 @@ func keepMarkedDuplicate(in *pb.Incident) {
 // EndsFalseAlarm reports whether a mark says that a new attack followed legitimate traffic. Earlier versions also ended a mark when
 // the marked traffic itself turned out to be an attack.
 func EndsFalseAlarm(mark *pb.IncidentMark) bool {
-	return mark.GetBy() == Automatic && strings.HasPrefix(mark.GetReason(), NewAttack)
+	return mark.GetBy() == Automatic && citesNewAttack(mark)
 }
 
 // FalseAlarmCount returns how many false alarms an incident has beside its real attacks.

@@ -19,8 +19,6 @@ const (
 	HarmedCode reason.Code = "harmed"
 	// UnverifiedCode is the reason code for a customer that cannot be shown to be online.
 	UnverifiedCode reason.Code = "unverified"
-	// harmCheck stands for the detector in the record of a harm that no detector reports. No certificate can have this name.
-	harmCheck = "harm check"
 )
 
 // Unverified reports whether a finding says only that the harm check cannot tell.

@@ -24,8 +24,6 @@ const (
 	outgrown = 4
 	// Automatic is the author of the mark that ends a person's mark, which then applies only to the attacks before it.
 	Automatic = "tidegate"
-	// NewAttack begins the reason of that mark. Stored incidents depend on the text.
-	NewAttack = "a new attack began"
 )
 
 func (k subject) judgedAs(id string) subject {

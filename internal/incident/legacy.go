@@ -5,17 +5,14 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Older collectors and leaders state facts only in IDs and sentences. This is the one file that reads them from there.
-
-// RefinedPrefix begins the explanation of a refined signal. Older leaders recognise refined attacks by it.
-const RefinedPrefix = "Flow analysis: "
+// Older collectors and leaders state facts only in IDs and sentences. This file reads them from the
+// IDs, and legacy_text.go from the sentences.
 
 // collectorsID is the ID that a collector gives an attack: its address, its start in seconds, four random digits, and the part.
 var collectorsID = regexp.MustCompile(`^flows-([0-9a-f]*[.:][0-9a-f.:]+)-([0-9]{1,18})-[0-9a-f]{4}(-[a-z]+)?$`)
@@ -33,11 +30,9 @@ func (a *SignalRecord) AddLegacyFacts() {
 	a.AllVectors = collectorsID.MatchString(a.ID)
 	a.ObserveMode = a.Verdict.Reason.Code == ObserveModeCode
 	a.Doubtful = a.Verdict.Reason.Code == reason.Doubtful
-	a.Refined = strings.HasPrefix(a.Explanation, RefinedPrefix)
+	_, a.Refined = CutRefinedPrefix(a.Explanation)
 	a.Measured = a.Last
-	own := a.Verdict
-	own.Reason.Text = strings.ReplaceAll(own.Reason.Text, "["+a.Explanation+"]", "")
-	a.Verdict.Omitted = own.OmittedSignatures()
+	a.Verdict.Omitted = a.omittedInText()
 }
 
 // HasID reports whether an ID names a listed attack. Each collector has its own ID for it, and an older node lists only one of them.

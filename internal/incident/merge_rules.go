@@ -6,13 +6,11 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/tidegate/tidegate/policy/attack"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -111,10 +109,8 @@ func mergeIncidents(a, b *pb.Incident) *pb.Incident {
 
 // firstAppearance returns when an incident first had a target, vector or detector.
 func firstAppearance(in *pb.Incident, name string) time.Time {
-	asVector := attack.Vector(name).Words() + " on "
-	asTarget := " on " + name
 	for _, e := range in.GetTimeline() {
-		if strings.HasPrefix(e.GetText(), asVector) || strings.Contains(e.GetText(), asTarget) {
+		if namesVectorOrTarget(e, name) {
 			return e.GetAt().AsTime()
 		}
 	}
@@ -168,7 +164,7 @@ func uniteEvents(a, b []*pb.IncidentEvent) []*pb.IncidentEvent {
 		return cmp.Or(
 			compareTimes(x.GetAt(), y.GetAt()),
 			cmp.Compare(slices.Index(causeFirst, x.GetWhat()), slices.Index(causeFirst, y.GetWhat())),
-			compareBools(strings.HasSuffix(y.GetText(), " created"), strings.HasSuffix(x.GetText(), " created")),
+			compareBools(isCreation(y), isCreation(x)),
 			cmp.Compare(x.GetText(), y.GetText()),
 		)
 	}

@@ -11,20 +11,41 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// The outcomes of an incident, as lists and reports word them.
+// OutcomeKind classifies what has become of an incident.
+type OutcomeKind uint8
+
+// The outcomes of an incident.
 const (
-	OutcomeProtected   = "protected"
-	OutcomeAnnounced   = "rules announced" // nothing shows what they achieved
-	OutcomeFailed      = "rules fell short"
-	OutcomeUndelivered = "rules not delivered"
-	OutcomeNoRule      = "no rule"
-	OutcomeObserved    = "observe mode"
-	OutcomeLink        = "link address"
-	OutcomeFalseAlarm  = "not an attack"
-	OutcomeManual      = "manual rule"
-	OutcomeExcepted    = "exception"
-	OutcomeHarmless    = "harmless"
+	OutcomeNoRule OutcomeKind = iota
+	OutcomeProtected
+	OutcomeAnnounced // nothing shows what the rules achieved
+	OutcomeFailed
+	OutcomeUndelivered
+	OutcomeObserved
+	OutcomeLink
+	OutcomeFalseAlarm
+	OutcomeManual
+	OutcomeExcepted
+	OutcomeHarmless
 )
+
+// String returns the label of the outcome. JSON and CSV reports contain these labels as values, so
+// they must not be reworded.
+func (k OutcomeKind) String() string {
+	return [...]string{
+		OutcomeNoRule:      "no rule",
+		OutcomeProtected:   "protected",
+		OutcomeAnnounced:   "rules announced",
+		OutcomeFailed:      "rules fell short",
+		OutcomeUndelivered: "rules not delivered",
+		OutcomeObserved:    "observe mode",
+		OutcomeLink:        "link address",
+		OutcomeFalseAlarm:  "not an attack",
+		OutcomeManual:      "manual rule",
+		OutcomeExcepted:    "exception",
+		OutcomeHarmless:    "harmless",
+	}[k]
+}
 
 // LongestPause exceeds the pauses of most pulse waves. An incident is quiet for so long before its closing message.
 const LongestPause = 90 * time.Second
@@ -33,7 +54,10 @@ const LongestPause = 90 * time.Second
 const rulesShow = 40 * time.Second
 
 // Outcome says in a few words what has become of an incident.
-func Outcome(in *pb.Incident) string {
+func Outcome(in *pb.Incident) string { return OutcomeOf(in).String() }
+
+// OutcomeOf classifies what has become of an incident.
+func OutcomeOf(in *pb.Incident) OutcomeKind {
 	switch {
 	case in.GetKind() == kindManual:
 		return OutcomeManual

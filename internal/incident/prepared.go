@@ -71,7 +71,7 @@ func (a *SignalRecord) prepare(sig *attack.Signal) {
 	if !a.ObserveMode {
 		return
 	}
-	a.Verdict.Reason = ObserveModeCode.Textf("observe mode: it %s", strings.TrimPrefix(a.Verdict.Reason.Text, "drill: "))
+	a.Verdict.Reason = ObserveModeCode.Textf("observe mode: it %s", format.WithoutDrillPrefix(a.Verdict.Reason.Text))
 	for _, one := range sig.Signatures {
 		a.Signatures = append(a.Signatures, matchText(one.Match))
 	}

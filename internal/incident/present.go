@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"math"
 	"slices"
-	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -74,7 +73,7 @@ func foldEvents(all []*pb.IncidentEvent) []*pb.IncidentEvent {
 		topic := e.GetText() + e.GetDetail()
 		switch e.GetWhat() {
 		case "attack":
-			topic, _, _ = strings.Cut(e.GetText(), ", ") // without the rate
+			topic = textWithoutRate(e)
 		case "need", "relief":
 			topic = "need"
 		case "ended", "resumed":
@@ -82,7 +81,7 @@ func foldEvents(all []*pb.IncidentEvent) []*pb.IncidentEvent {
 		}
 		previous := latest[topic]
 		same := previous != nil && (e.GetWhat() == "attack" || e.GetText() == previous.GetText())
-		lasting := topic == "need" || strings.HasSuffix(e.GetText(), " created") // a node that joins late logs these again
+		lasting := topic == "need" || isCreation(e) // a node that joins late logs these again
 		if same && (lasting || e.GetAt().AsTime().Sub(previous.GetAt().AsTime()) < Step) {
 			continue
 		}

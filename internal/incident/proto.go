@@ -67,7 +67,7 @@ func LineProto(a congestion.Assessment) *pb.Line {
 // EffectFrom is the inverse of Effect.Proto; in is not nil.
 func EffectFrom(in *pb.Effect) *Effect {
 	e := &Effect{
-		NoAttack: in.GetUnknown(), NoLegitimate: in.GetLegitimateUnknown(),
+		NoAttack: in.GetUnknown(), NoLegitimate: in.GetLegitimateUnknown(), Cause: ParseMissingCause(in.GetUnknown()),
 		Bits: FigureFrom(in.AttackBitsPerSecond), Packets: FigureFrom(in.AttackPacketsPerSecond),
 		Matched: FigureFrom(in.MatchedShare), Passed: FigureFrom(in.PassedShare), PassedVector: attack.Vector(in.GetPassedVector()),
 		PassedBits: FigureFrom(in.PassedBitsPerSecond), DroppedBits: FigureFrom(in.DroppedBitsPerSecond),

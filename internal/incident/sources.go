@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"maps"
 	"net/netip"
-	"regexp"
 	"slices"
 	"time"
 
@@ -119,9 +118,6 @@ func largerFirst(a, b *pb.SampledSource) int {
 func (all *sources) proto() *pb.SampledSources {
 	return proto.CloneOf(&pb.SampledSources{Sources: all.largestFirst(), Truncated: all.truncated})
 }
-
-// addressLike finds what may be an IPv4 or IPv6 address, with or without a prefix length.
-var addressLike = regexp.MustCompile(`([0-9]+(\.[0-9]+){3}|[0-9a-fA-F]*(:[0-9a-fA-F]*)+(:[0-9a-fA-F]+|::)|[0-9a-fA-F]+::)(/[0-9]+)?`)
 
 // DeleteSources removes all source addresses from an incident, also those that rules and explanations name.
 func DeleteSources(in *pb.Incident) {

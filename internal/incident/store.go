@@ -122,7 +122,7 @@ func New(cfg Config) *Store {
 	store.curves.of = map[curveKey]*curve{}
 	store.histories.of = map[policy.MitigationID]*history{}
 	store.incidents.open = map[subject]*record{}
-	store.effects.Store(&Effects{Others: NoEffect(NotYet)})
+	store.effects.Store(&Effects{Others: PendingEffect()})
 	store.lacking.Store(&lackingAt{})
 	return store
 }

@@ -52,13 +52,13 @@ func trimEvents(all []*pb.IncidentEvent, first, limit int) []*pb.IncidentEvent {
 func attackEvent(a *pb.Attack, at time.Time) *pb.IncidentEvent {
 	text := cmp.Or(attack.Vector(a.GetVector()).Words(), "unusual traffic")
 	if targets := a.GetTargets(); len(targets) > 0 {
-		text += " on " + targets[0]
+		text += targetSeparator + targets[0]
 	}
 	if a.GetTargetCount() > 1 {
 		text += fmt.Sprintf(" and %d more", a.GetTargetCount()-1)
 	}
 	if a.GetBitsPerSecond() > 0 {
-		text += ", " + format.Rate(a.GetBitsPerSecond())
+		text += rateSeparator + format.Rate(a.GetBitsPerSecond())
 	}
 	return &pb.IncidentEvent{At: timestamppb.New(at), What: "attack", Text: text, Detail: a.GetExplanation()}
 }
@@ -99,7 +99,7 @@ func (r *record) logMitigation(m *policy.Mitigation) {
 		when := later(timestamppb.New(at), began)
 		r.log(&pb.IncidentEvent{At: when, What: "mitigation", Text: id + " " + what, Mitigation: id, Detail: format.RoundRates(detail)})
 	}
-	log(m.Created, "created", m.Action.String()+": "+m.Reason.Text)
+	log(m.Created, createdEvent, m.Action.String()+": "+m.Reason.Text)
 	for _, e := range m.History {
 		routine := e.What == policy.EventMerged || e.What == policy.EventCauseOver || e.What == policy.EventHeld || e.What == policy.EventTold
 		if !routine && !e.At.Before(began.AsTime()) {

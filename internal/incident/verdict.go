@@ -136,7 +136,7 @@ func (row *MergedAttack) tolerates(trouble reason.Code) bool {
 	case trouble == HarmsCode:
 		return mayWait && row.HarmedByLimit && !e.Overblocks && e.ServiceLost >= 0 && e.ServiceLost < cutShare
 	case row.Vector == attack.VectorSYNFlood && (trouble == NoRuleCode || trouble == UnreachedCode): // it exhausts a server on a clear line
-		young := e.NoAttack == NotYet || (!e.At.IsZero() && e.At.Sub(row.First) < settled)
+		young := e.Cause == SamplesPending || (!e.At.IsZero() && e.At.Sub(row.First) < settled)
 		return row.quiet() || (e.Settling && young) // its rule may be seconds away
 	case row.Link.IsValid(): // only probes show that the attacked router copes
 		return row.probesLostToAnother() || (mayWait && (e.Health == "" || e.Line.GetSource() == string(congestion.ByProbes)))

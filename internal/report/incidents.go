@@ -27,16 +27,6 @@ const (
 	namedPerCell = 3
 )
 
-// The outcomes of an incident.
-const (
-	mitigated  = "mitigated"
-	falseAlarm = "false alarm"
-	observed   = incident.OutcomeObserved
-	onLink     = incident.OutcomeLink
-	manualRule = incident.OutcomeManual
-	excepted   = incident.OutcomeExcepted
-)
-
 // Incident is one row of the incident history.
 type Incident struct {
 	ID          string     `json:"id"`
@@ -61,11 +51,13 @@ type Incident struct {
 	// SecondsToBack is from the beginning until evidence showed the customer online for good; nil if none did.
 	SecondsToBack *float64 `json:"seconds_to_back"`
 
+	kind        incident.OutcomeKind
 	hadRules    bool
 	falseAlarms int // beside its real attacks
 }
 
 func incidentOf(in *pb.Incident) Incident {
+	kind := incident.OutcomeOf(in)
 	out := Incident{
 		ID:          in.GetId(),
 		CustomerID:  in.GetCustomer(),
@@ -76,8 +68,9 @@ func incidentOf(in *pb.Incident) Incident {
 		Peak:        ifStated(in.GetPeakBitsPerSecond()),
 		PeakPackets: ifStated(in.GetPeakPacketsPerSecond()),
 		falseAlarms: incident.FalseAlarmCount(in),
-		Outcome:     countedAs(incident.Outcome(in)),
-		Result:      incident.Outcome(in),
+		Outcome:     countedAs(kind),
+		Result:      kind.String(),
+		kind:        kind,
 		Status:      in.GetStatus(),
 		hadRules:    incident.HadRules(in),
 		Mitigations: in.GetMitigations(),
@@ -117,15 +110,20 @@ func orZero(rate *float64) float64 {
 }
 
 // countedAs returns the value of the field outcome, which is coarser than the result.
-func countedAs(result string) string {
-	switch result {
-	case incident.OutcomeProtected, incident.OutcomeAnnounced:
-		return mitigated
-	case incident.OutcomeFalseAlarm:
-		return falseAlarm
+func countedAs(kind incident.OutcomeKind) string {
+	switch {
+	case isMitigated(kind):
+		return "mitigated"
+	case kind == incident.OutcomeFalseAlarm:
+		return "false alarm"
 	default:
-		return result
+		return kind.String()
 	}
+}
+
+// isMitigated reports whether an outcome counts as a successful mitigation.
+func isMitigated(kind incident.OutcomeKind) bool {
+	return kind == incident.OutcomeProtected || kind == incident.OutcomeAnnounced
 }
 
 // Harm words the minutes of harm and without evidence, and when the customer was back.

@@ -74,7 +74,7 @@ func (all groupsByKey) add(key, name string, in *Incident) {
 	g := all[key]
 	g.Name = name // the latest, if a customer was renamed
 	g.Incidents++
-	if in.Outcome == mitigated {
+	if isMitigated(in.kind) {
 		g.Mitigated++
 	}
 	if orZero(in.Peak) > orZero(g.Peak) {
@@ -100,30 +100,31 @@ func overviewOf(all []Incident, from, to time.Time) *Overview {
 	for _, in := range all {
 		o.FalseAlarms += in.falseAlarms
 		o.FalseAlarmsWithRules += in.falseAlarms
-		switch in.Outcome {
-		case manualRule:
+		switch in.kind {
+		case incident.OutcomeManual:
 			o.ManualRules++
 			continue
-		case excepted:
+		case incident.OutcomeExcepted:
 			o.Excepted++
 			continue
-		case falseAlarm:
+		case incident.OutcomeFalseAlarm:
 			o.FalseAlarms++
 			if in.hadRules {
 				o.FalseAlarmsWithRules++
 			}
 			continue
-		case mitigated:
+		case incident.OutcomeProtected, incident.OutcomeAnnounced:
 			o.Mitigated++
 			if in.SecondsToMitigate != nil {
 				delays = append(delays, *in.SecondsToMitigate)
 			}
 		case incident.OutcomeFailed, incident.OutcomeUndelivered:
 			o.Failed++
-		case onLink:
+		case incident.OutcomeLink:
 			o.OnLinks++
-		case observed:
+		case incident.OutcomeObserved:
 			o.Observed++
+		case incident.OutcomeNoRule, incident.OutcomeHarmless: // these have no counter of their own
 		}
 		if in.Began.Before(from) {
 			o.BeganEarlier++

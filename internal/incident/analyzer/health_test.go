@@ -44,8 +44,8 @@ func TestStatusFromPageToEnd(t *testing.T) {
 		if late := in.GetEnded().AsTime().Sub(stopped); late.Abs() > 10*time.Second {
 			t.Errorf("the end is wrong by %s", late)
 		}
-		if harm := in.GetHarmedFor().AsDuration(); (harm-time.Minute).Abs() > 20*time.Second || incident.Outcome(in) != incident.OutcomeProtected {
-			t.Errorf("%s after %s of harm, want protected after about a minute", incident.Outcome(in), harm)
+		if harm := in.GetHarmedFor().AsDuration(); (harm-time.Minute).Abs() > 20*time.Second || incident.OutcomeOf(in) != incident.OutcomeProtected {
+			t.Errorf("%s after %s of harm, want protected after about a minute", incident.OutcomeOf(in), harm)
 		}
 	})
 }
@@ -132,7 +132,7 @@ func TestOutageThatEndsWithItsAttackIsNotProtected(t *testing.T) {
 		w.wait(20 * time.Second)
 		w.flood()
 		in := w.wantStatus(2*time.Minute, incident.Over)
-		if got := incident.Outcome(in); got != incident.OutcomeAnnounced || in.GetBack() == nil {
+		if got := incident.OutcomeOf(in); got != incident.OutcomeAnnounced || in.GetBack() == nil {
 			t.Errorf("%s, back at %v", got, in.GetBack())
 		}
 	})
@@ -144,9 +144,9 @@ func TestRuleCountsOnlyWhereItIs(t *testing.T) {
 			w := withoutRuleOnEdge1(t, netip.MustParseAddr(ingress), 0)
 			in := w.wantStatus(70*time.Second, want)
 			why := in.GetAssessment()
-			failed := incident.Outcome(in) == incident.OutcomeFailed && why.GetAction() == "check_routers"
+			failed := incident.OutcomeOf(in) == incident.OutcomeFailed && why.GetAction() == "check_routers"
 			if failed != (want == incident.NeedsYou) || !strings.Contains(why.GetSentence(), "edge1") {
-				t.Errorf("entering at %s: %s, %v", ingress, incident.Outcome(in), why)
+				t.Errorf("entering at %s: %s, %v", ingress, incident.OutcomeOf(in), why)
 			}
 		})
 	}

@@ -48,6 +48,14 @@ func explain(err error) (why string, broken bool) {
 	}
 }
 
+// causeOf classifies the error of a failed query.
+func causeOf(err error) incident.MissingCause {
+	if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
+		return incident.StoreSilent
+	}
+	return incident.OtherCause
+}
+
 // failureLog warns of a broken store at most once a minute.
 type failureLog struct {
 	log    *slog.Logger
@@ -82,13 +90,19 @@ func NewLimiter(now func() time.Time, log *slog.Logger) *Limiter {
 // Ask runs a query, and says why there is no answer. It returns when ctx ends. Its turn lasts until the query returns, which a store on
 // a hung disk may never let it do, so no more goroutines than turns are ever lost.
 func Ask[T any](ctx context.Context, l *Limiter, query func() (*T, error)) (value *T, unknown string) {
+	value, _, unknown = AskWithCause(ctx, l, query)
+	return value, unknown
+}
+
+// AskWithCause is like Ask, but also classifies why there is no answer.
+func AskWithCause[T any](ctx context.Context, l *Limiter, query func() (*T, error)) (value *T, cause incident.MissingCause, unknown string) {
 	if l.resting() {
-		return nil, NoAnswer
+		return nil, incident.StoreSilent, NoAnswer
 	}
 	select {
 	case l.turns <- struct{}{}:
 	case <-ctx.Done():
-		return nil, NoAnswer
+		return nil, incident.StoreSilent, NoAnswer
 	}
 	type answer struct {
 		value *T
@@ -107,14 +121,14 @@ func Ask[T any](ctx context.Context, l *Limiter, query func() (*T, error)) (valu
 		got.err = ctx.Err()
 	}
 	if got.err == nil {
-		return got.value, ""
+		return got.value, incident.OtherCause, ""
 	}
 	why, broken := explain(got.err)
 	if broken {
 		l.rest()
 		l.log.Warn("a query of the flow store failed", "error", got.err)
 	}
-	return nil, why
+	return nil, causeOf(got.err), why
 }
 
 func (l *Limiter) resting() bool {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/tidegate/tidegate/internal/detect/signature"
@@ -103,7 +102,7 @@ func (r *Refiner) adopt() {
 	r.leading = true
 	s := r.deps.State()
 	for _, a := range r.deps.Incidents.Attacks(s, r.deps.Scheduler.now()) {
-		explanation := strings.TrimPrefix(a.Explanation, incident.RefinedPrefix)
+		explanation, _ := incident.CutRefinedPrefix(a.Explanation)
 		stored, known := s.Attack(a.Source, a.ID)
 		if !a.Refined || !known || stored.Ended {
 			continue

@@ -80,8 +80,9 @@ func (v *victim) withoutFigures(why string, now time.Time) *incident.Effect {
 }
 
 // loseFigures also keeps the doubt about a rate limit or unmitigated traffic: silence is not health.
-func (v *victim) loseFigures(why string, now time.Time) {
+func (v *victim) loseFigures(cause incident.MissingCause, why string, now time.Time) {
 	none := v.withoutFigures(why, now)
+	none.Cause = cause
 	if !v.limited.IsZero() || len(v.Mitigations) == 0 {
 		none.Unconfirmed = v.effect.Unconfirmed
 	}
@@ -149,7 +150,7 @@ func (v *victim) inherit(effects incident.Effects, now time.Time) {
 	}
 	unconfirmed := known != nil && known.At.IsZero() && (known.Leaks || known.Harms) // see loseFigures
 	if known == nil || (now.Sub(known.At) >= staleAfter && !unconfirmed) {
-		known = incident.NoEffect(incident.NotYet)
+		known = incident.PendingEffect()
 		known.Settling = now.Sub(v.since) < settleTime
 	}
 	v.quietSince = known.QuietSince

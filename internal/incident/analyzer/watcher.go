@@ -133,16 +133,19 @@ func (w *watcher) tick(now time.Time) {
 // publish hands the estimates to the store, if they have changed.
 func (w *watcher) publish(now time.Time) {
 	next := incident.Effects{Attacks: map[incident.Key]*incident.Effect{}, Mitigations: map[policy.MitigationID]*incident.Effect{}}
-	why := incident.NotYet
-	if w.deps.Scheduler.store == nil {
-		why = "the leader has no flow store"
-	} else if w.overflow {
-		why = fmt.Sprintf("only the %d largest attacks are estimated", incident.MaxVictims)
+	switch {
+	case w.deps.Scheduler.store == nil:
+		next.Others = incident.NoEffect("the leader has no flow store")
+	case w.overflow:
+		next.Others = incident.NoEffect(fmt.Sprintf("only the %d largest attacks are estimated", incident.MaxVictims))
+	default:
+		next.Others = incident.PendingEffect()
+		next.Others.Settling = true
 	}
 	for _, v := range w.victims {
 		outdated := !v.outdated.IsZero() && now.Sub(v.outdated) > outdatedAfter
-		if (outdated || now.Sub(v.due) > staleAfter) && v.effect.NoAttack != NoAnswer {
-			v.loseFigures(NoAnswer, now)
+		if (outdated || now.Sub(v.due) > staleAfter) && v.effect.Cause != incident.StoreSilent {
+			v.loseFigures(incident.StoreSilent, NoAnswer, now)
 		}
 		for _, row := range v.Rows {
 			for _, report := range row.Reports {
@@ -153,9 +156,8 @@ func (w *watcher) publish(now time.Time) {
 			next.Mitigations[id] = v.effect
 		}
 	}
-	same := w.published.Others != nil && w.published.Others.NoAttack == why
+	same := w.published.Others != nil && w.published.Others.NoAttack == next.Others.NoAttack
 	if !same || !maps.Equal(next.Attacks, w.published.Attacks) || !maps.Equal(next.Mitigations, w.published.Mitigations) {
-		next.Others = incident.Awaited(why)
 		w.published = next
 		w.deps.Incidents.Publish(next)
 	}
@@ -254,7 +256,7 @@ func (w *watcher) record(v *victim, m *measurement, err error, now time.Time) {
 	case !m.official:
 		v.effect = incident.NoEffect("the targets are not official addresses of one customer")
 	case err != nil:
-		v.loseFigures(failure, now)
+		v.loseFigures(causeOf(err), failure, now)
 	default:
 		v.line.Capacity = m.about.Line().Capacity
 		v.effect = v.judge(w.cfg, m.Measurement, m.rules, now)

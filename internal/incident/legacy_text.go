@@ -1,0 +1,100 @@
+// This file recognises texts that have no typed equivalent where they are stored or sent, and that
+// must therefore keep their wording.
+//
+// Nodes of other versions send and expect NotYet, NoAnswer and RefinedPrefix. The incident history
+// stores the other texts. In addition, the whole texts of stored events are compared to drop
+// duplicates, so a reworded event is not recognised as a duplicate of an older one.
+
+package incident
+
+import (
+	"regexp"
+	"strings"
+
+	"github.com/tidegate/tidegate/policy/attack"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// These texts are exchanged between nodes.
+const (
+	// NotYet is the text of SamplesPending.
+	NotYet = "the first samples are awaited"
+	// NoAnswer is the text of StoreSilent.
+	NoAnswer = "the flow store did not answer"
+	// RefinedPrefix begins the explanation of a refined signal.
+	RefinedPrefix = "Flow analysis: "
+)
+
+// These texts are stored in the incident history.
+const (
+	// NewAttack begins the reason of the Automatic mark that ends a person's mark.
+	NewAttack = "a new attack began"
+	// harmCheck is the detector name of a harm that no detector reports. No certificate can have
+	// this name.
+	harmCheck = "harm check"
+	// targetSeparator and rateSeparator divide an attack event: "VECTOR on TARGET, RATE".
+	targetSeparator = " on "
+	rateSeparator   = ", "
+	// createdEvent is the last word of the first event of a mitigation, as in "M7 created".
+	createdEvent = "created"
+)
+
+// addressLike finds what may be an IPv4 or IPv6 address, with or without a prefix length.
+var addressLike = regexp.MustCompile(`([0-9]+(\.[0-9]+){3}|[0-9a-fA-F]*(:[0-9a-fA-F]*)+(:[0-9a-fA-F]+|::)|[0-9a-fA-F]+::)(/[0-9]+)?`)
+
+// ParseMissingCause classifies the text with which a message explains missing figures.
+func ParseMissingCause(text string) MissingCause {
+	switch text {
+	case NotYet:
+		return SamplesPending
+	case NoAnswer:
+		return StoreSilent
+	default:
+		return OtherCause
+	}
+}
+
+// Awaited returns the Effect of the attacks for which the leader has sent no estimate, given the
+// leader's explanation. The Effect is settling if the leader is still waiting for samples.
+func Awaited(why string) *Effect {
+	e := NoEffect(why)
+	e.Cause = ParseMissingCause(why)
+	e.Settling = e.Cause == SamplesPending
+	return e
+}
+
+// CutRefinedPrefix returns an explanation without RefinedPrefix, and reports whether it had one.
+func CutRefinedPrefix(explanation string) (rest string, refined bool) {
+	return strings.CutPrefix(explanation, RefinedPrefix)
+}
+
+// omittedInText returns the warnings about omitted signatures in an older leader's verdict. It
+// ignores the detector's explanation, which the verdict quotes.
+func (a *SignalRecord) omittedInText() string {
+	own := a.Verdict
+	own.Reason.Text = strings.ReplaceAll(own.Reason.Text, "["+a.Explanation+"]", "")
+	return own.OmittedSignatures()
+}
+
+// namesVectorOrTarget reports whether an event has name as its vector or its target.
+func namesVectorOrTarget(e *pb.IncidentEvent, name string) bool {
+	asVector := attack.Vector(name).Words() + targetSeparator
+	asTarget := targetSeparator + name
+	return strings.HasPrefix(e.GetText(), asVector) || strings.Contains(e.GetText(), asTarget)
+}
+
+// textWithoutRate returns the text of an attack event without the rate.
+func textWithoutRate(e *pb.IncidentEvent) string {
+	text, _, _ := strings.Cut(e.GetText(), rateSeparator)
+	return text
+}
+
+// isCreation reports whether an event records the creation of a mitigation.
+func isCreation(e *pb.IncidentEvent) bool {
+	return strings.HasSuffix(e.GetText(), " "+createdEvent)
+}
+
+// citesNewAttack reports whether the reason of a mark says that a new attack began.
+func citesNewAttack(mark *pb.IncidentMark) bool {
+	return strings.HasPrefix(mark.GetReason(), NewAttack)
+}
