@@ -67,7 +67,7 @@ func percent(share *float64) string {
 }
 
 func estimate(text string, estimated bool) string {
-	if estimated && text != unknown {
+	if estimated {
 		return text + " (estimate)"
 	}
 	return text
@@ -82,21 +82,26 @@ func (o Outcome) PeakText() string {
 }
 
 // MatchedText is the share of the attack that the rules match.
-func (o Outcome) MatchedText() string { return estimate(percent(o.Matched), true) }
+func (o Outcome) MatchedText() string { return estimate(percent(o.Matched), o.Matched != nil) }
 
 // PassedText is the share of the attack that reached the customer.
-func (o Outcome) PassedText() string { return estimate(percent(o.Passed), o.Estimated) }
+func (o Outcome) PassedText() string {
+	return estimate(percent(o.Passed), o.Estimated && o.Passed != nil)
+}
 
 // LostText is the loss of legitimate traffic, in all and of the service that lost the most.
 func (o Outcome) LostText() string {
 	text := percent(o.LegitimateLost)
+	hasFigure := o.LegitimateLost != nil
 	if o.Service != "" && o.ServiceLost != nil {
 		text += fmt.Sprintf("; %s of %s", percent(o.ServiceLost), o.Service)
+		hasFigure = true
 	}
 	if o.Doubtful > 0 {
 		text += fmt.Sprintf("; up to %s of new traffic that may have been legitimate", format.Rate(o.Doubtful))
+		hasFigure = true
 	}
-	return estimate(text, true)
+	return estimate(text, hasFigure)
 }
 
 // worstLoss is the highest known share of legitimate traffic that was lost; 0 if none is known.

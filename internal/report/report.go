@@ -229,11 +229,12 @@ func ForCustomer(cluster string, c Customer, made time.Time, sources []Source) *
 func forCustomer(history []*pb.Event, manual bool) []Event {
 	out := []Event{}
 	for _, e := range history {
-		text := eventWords(e.GetWhat())
-		if e.GetWhat() == "approved" && len(out) == 0 {
-			text = eventWords("started")
+		what := e.GetWhat()
+		if what == "approved" && len(out) == 0 {
+			what = "started"
 		}
-		if manual && text == eventWords("started") {
+		text := eventWords(what)
+		if manual && what == "started" {
 			text = "The rules were activated on request"
 		}
 		if text != "" {
@@ -287,7 +288,17 @@ func CutsOff(m *pb.Mitigation) bool {
 		_, all := matches(m.GetRules())
 		return all
 	}
-	return m.GetAction().GetRtbh() || m.GetAction().GetUpstream() != "" && strings.HasPrefix(done(m), unreachable)
+	return m.GetAction().GetRtbh() || blackholesUpstream(m.GetAction())
+}
+
+// blackholesUpstream reports whether an action asks a provider to discard all packets to the
+// targets, and not only a class of packets such as "transit-a/ntp".
+func blackholesUpstream(a *pb.Action) bool {
+	if a.GetUpstream() == "" {
+		return false
+	}
+	isProvider := func(name string) bool { return !strings.Contains(name, "/") }
+	return slices.ContainsFunc(strings.Split(a.GetUpstream(), ","), isProvider)
 }
 
 // maxMatches bounds the matches that are listed.
@@ -311,8 +322,6 @@ func matches(rules []string) (out []string, all bool) {
 	return out, false
 }
 
-const unreachable = "nothing reaches the targets"
-
 // done names the actions of rules, each once, or the providers that discard in place of them. A rate is that of the mitigation: its rules have
 // only their shares.
 func done(m *pb.Mitigation) string {
@@ -321,8 +330,8 @@ func done(m *pb.Mitigation) string {
 	}
 	if by := m.GetAction().GetUpstream(); by != "" {
 		names, text := strings.Split(by, ","), "discard by "
-		if slices.ContainsFunc(names, func(name string) bool { return !strings.Contains(name, "/") }) { // else only a class of packets
-			text = unreachable + ": blackhole by "
+		if blackholesUpstream(m.GetAction()) {
+			text = "nothing reaches the targets: blackhole by "
 		}
 		return text + strings.Join(names, " and ")
 	}
