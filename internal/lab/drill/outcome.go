@@ -42,7 +42,11 @@ func (j *judgement) outcome(o Objective) Outcome {
 		out.Text = fmt.Sprintf(phrase(o.Measure), o.Within)
 		out.Got, out.Met, near = j.time(o)
 	case Loss:
-		out.Text = strings.Replace(fmt.Sprintf("of %s at most %s is lost", o.Of, percent(o.Most)), "at most 0 %", "nothing", 1)
+		share := "at most " + percent(o.Most)
+		if o.Most == 0 {
+			share = "nothing"
+		}
+		out.Text = fmt.Sprintf("of %s %s is lost", o.Of, share)
 		if j.Transit != nil {
 			out.Text += ", but by the full link"
 		}

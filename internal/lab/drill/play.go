@@ -419,15 +419,16 @@ func (p *play) finish() {
 // together makes one event of signals that came in the same moment with the same verdict: a carpet has hundreds.
 func together(events []Event) []Event {
 	var out []Event
+	var first string // the original text of the last event in out
 	more := 0
 	for _, e := range events {
 		if last := len(out) - 1; last >= 0 && e.Kind == Signalled && out[last].Kind == Signalled && e.Name == "" && e.Code == out[last].Code && e.At-out[last].At < Bucket {
-			text, _, _ := strings.Cut(out[last].Text, "; and ")
 			more++
-			out[last].Text = fmt.Sprintf("%s; and %d more in the same moment", text, more)
+			out[last].Text = fmt.Sprintf("%s; and %d more in the same moment", first, more)
 			out[last].Targets = append(out[last].Targets, e.Targets...)
 			continue
 		}
+		first = e.Text
 		more = 0
 		out = append(out, e)
 	}

@@ -1,10 +1,11 @@
 package drill
 
 import (
+	"cmp"
 	_ "embed"
+	"errors"
 	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
@@ -117,7 +118,8 @@ func (r *reader) flowing(s *strict.Section, lasts time.Duration) (Flowing, bool)
 		Upload: whole(s, "upload", traffic.MaxTransfer), Download: whole(s, "download", traffic.MaxTransfer),
 	}
 	if err := (&traffic.Spec{Trips: []traffic.Trip{t}}).Check(); err != nil && t.To.IsValid() {
-		s.Bad("kind", "%s", strings.TrimPrefix(err.Error(), "trip 1: "))
+		// Check wraps the error with the number of the trip, which means nothing in a scenario.
+		s.Bad("kind", "%s", cmp.Or(errors.Unwrap(err), err))
 	}
 	f.Trip = &t
 	return f, class != ""
