@@ -97,9 +97,9 @@ func TestCESNET(t *testing.T) {
 	if err != nil {
 		t.Error(err)
 	}
-	want := map[string]string{traffic.Control: judge.Defended, "host-1-slot-2": judge.LeftAlone, "host-2-slot-1": judge.LeftAlone}
+	want := map[string]judge.Verdict{traffic.Control: judge.Defended, "host-1-slot-2": judge.LeftAlone, "host-2-slot-1": judge.LeftAlone}
 	for _, r := range runs {
-		got := map[string]string{}
+		got := map[string]judge.Verdict{}
 		for _, score := range r.Scores {
 			got[score.Scenario] = score.Verdict
 		}

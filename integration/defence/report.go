@@ -23,9 +23,9 @@ func printScores(out io.Writer, r *run, details bool) error {
 	table := newTable(out)
 	fmt.Fprintln(table, "SCENARIO\tDELIVERED\tUNDEFENDED\tACHIEVABLE\tOUTCOME\tVERDICT\tSECONDS\tSTOPPED\tRULES\tCHANGES\tOFFLINE S\tPAGED AT\tINCIDENTS\tWORST KEPT")
 	for _, s := range r.Scores {
-		verdict := s.Verdict
-		if s.FalseAlarm && verdict != judge.FalseAlarm {
-			verdict += ", " + judge.FalseAlarm
+		verdict := string(s.Verdict)
+		if s.FalseAlarm && s.Verdict != judge.FalseAlarm {
+			verdict += ", " + string(judge.FalseAlarm)
 		}
 		switch {
 		case s.Discarded:

@@ -78,10 +78,11 @@ func TestRules(t *testing.T) {
 	host := customer.Streams[0].Target
 	ntp := announced(t, host, "proto udp sport 123", 0)
 	for _, row := range []struct {
-		name             string
-		table            judge.Table
-		outcome, verdict string
-		delivered        float64
+		name      string
+		table     judge.Table
+		outcome   string
+		verdict   judge.Verdict
+		delivered float64
 	}{
 		{"none", nil, judge.Offline, judge.Missed, 25},
 		{"the signature", judge.Table{ntp}, judge.Online, judge.Defended, 100},

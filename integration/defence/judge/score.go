@@ -15,17 +15,20 @@ const (
 	Worse   = "WORSE"
 )
 
+// Verdict rates the rules of a scenario. Its values appear in the JSON output and must not change.
+type Verdict string
+
 // The verdicts, which look at the rules alone.
 const (
-	Defended    = "defended"
-	Harms       = "harms"
-	Leaks       = "leaks"
-	LeaksHarms  = "leaks, harms"
-	Missed      = "missed"
-	LeftAlone   = "left alone"
-	Limited     = "limited" // a legitimate crowd that overfills its line gets the free capacity
-	FalseAlarm  = "false alarm"
-	LinkTouched = "LINK TOUCHED"
+	Defended    Verdict = "defended"
+	Harms       Verdict = "harms"
+	Leaks       Verdict = "leaks"
+	LeaksHarms  Verdict = "leaks, harms"
+	Missed      Verdict = "missed"
+	LeftAlone   Verdict = "left alone"
+	Limited     Verdict = "limited" // a legitimate crowd that overfills its line gets the free capacity
+	FalseAlarm  Verdict = "false alarm"
+	LinkTouched Verdict = "LINK TOUCHED"
 )
 
 const (
@@ -45,7 +48,7 @@ type Score struct {
 	Scenario    string       `json:"scenario"`
 	Goal        traffic.Goal `json:"goal"`
 	Outcome     string       `json:"outcome"`
-	Verdict     string       `json:"verdict"`
+	Verdict     Verdict      `json:"verdict"`
 	FalseAlarm  bool         `json:"false_alarm"`
 	Discarded   bool         `json:"discarded"`    // the false alarm is a discard during a legitimate event
 	Reported    bool         `json:"reported"`     // by the detector, with or without a rule

@@ -122,9 +122,10 @@ func TestEachIngressRouterHasItsOwnPolicer(t *testing.T) {
 
 func TestRulesOnLegitimateEvents(t *testing.T) {
 	for _, row := range []struct {
-		name, event      string
-		limit            float64
-		verdict, outcome string
+		name, event string
+		limit       float64
+		verdict     judge.Verdict
+		outcome     string
 	}{
 		{"a crowd gets the free capacity", uploads(1700, 250), 600, judge.Limited, judge.Online},
 		{"a crowd gets half of it", uploads(1700, 250), 300, judge.FalseAlarm, judge.Worse},
