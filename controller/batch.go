@@ -146,7 +146,9 @@ func (b *batch) add(e policy.Entry, changes []policy.Change, some *codec.PackedD
 		b.undone = true
 		return err
 	}
-	b.items, b.size, b.data = append(b.items, packed), b.size+len(packed), data
+	b.items = append(b.items, packed)
+	b.size = b.size + len(packed)
+	b.data = data
 	return nil
 }
 
@@ -179,7 +181,8 @@ func (b *batch) outcome(w *write) (Outcome, error) {
 	}
 	cmd.Request = b.informed(cmd.Request)
 	d, err := b.decide(cmd, w.digest)
-	if err == nil && w.cmd.RequestID != "" && len(d.Changes) == 0 && d.Verdict.Kind != policy.Refused {
+	acceptedWithoutChanges := len(d.Changes) == 0 && d.Verdict.Kind != policy.Refused
+	if err == nil && w.cmd.RequestID != "" && acceptedWithoutChanges {
 		// The answer that nothing needed to be done is one that a retry must get too, whatever was done since.
 		w.noted = true
 		d, err = b.carryOut(w.cmd, w.digest, d)
@@ -258,7 +261,8 @@ func (b *batch) report(r *report) bool {
 }
 
 func (b *batch) timeIsOver() bool {
-	return b.late != nil && b.judged > 0 && b.judged%clockEvery == 0 && b.late()
+	checkDue := b.judged > 0 && b.judged%clockEvery == 0
+	return b.late != nil && checkDue && b.late()
 }
 
 func (b *batch) signal(by policy.Principal, sig *attack.Signal) (policy.Verdict, bool) {
@@ -302,7 +306,9 @@ func (b *batch) signal(by policy.Principal, sig *attack.Signal) (policy.Verdict,
 	if d.Verdict.Kind == policy.Ended {
 		now.last.Ended = true
 	} else {
-		now.last.Mitigation, now.last.Vector, now.last.Targets = d.Verdict.Mitigation, sig.Vector, sig.Targets
+		now.last.Mitigation = d.Verdict.Mitigation
+		now.last.Vector = sig.Vector
+		now.last.Targets = sig.Targets
 	}
 	if m, ok := b.state.Mitigation(now.last.Mitigation); ok && m.Diversion.Scrubber != "" {
 		now.diverted = &divertedSignal{by, *sig}
@@ -327,7 +333,9 @@ func (b *batch) stillReported(sig *attack.Signal, v policy.Verdict) {
 	last.renews = b.at
 	m, active := b.state.Mitigation(v.Mitigation)
 	if v.Kind != policy.Observed && !sig.RenewOnly {
-		last.at, last.confidence, last.source = b.at, sig.Confidence, sig.Source
+		last.at = b.at
+		last.confidence = sig.Confidence
+		last.source = sig.Source
 		last.observeMode = active && b.state.InObserveMode(m)
 		of, rate := attackKey{sig.Source, sig.AttackID}, flowspec.BytesPerSecond(sig.BitsPerSecond/8)
 		if sig.Proposal != nil && sig.Proposal.MayBeLegitimate {
@@ -339,7 +347,9 @@ func (b *batch) stillReported(sig *attack.Signal, v policy.Verdict) {
 		if rate == 0 {
 			last.unstated = b.at
 		} else if rate >= last.rate || of == last.rateOf || b.at.Sub(last.rateAt) > policy.EscalationFreshness {
-			last.rate, last.rateOf, last.rateAt = rate, of, b.at
+			last.rate = rate
+			last.rateOf = of
+			last.rateAt = b.at
 		}
 	}
 	if active {

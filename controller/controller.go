@@ -313,7 +313,9 @@ func (c *Controller) raftConfig() *raft.Config {
 	conf.LeaderLeaseTimeout = c.cfg.Timing.LeaderLease
 	conf.CommitTimeout = c.cfg.Timing.CommitTimeout
 	if c.deps.Transport == nil && c.deps.Streams == nil { // nobody else could lead: it need not listen for them first
-		conf.HeartbeatTimeout, conf.ElectionTimeout, conf.LeaderLeaseTimeout = aloneTimeout, aloneTimeout, aloneTimeout
+		conf.HeartbeatTimeout = aloneTimeout
+		conf.ElectionTimeout = aloneTimeout
+		conf.LeaderLeaseTimeout = aloneTimeout
 	}
 	conf.SnapshotThreshold = math.MaxUint64 // see snapshotter
 	conf.Logger = newRaftLog(c.log, c.deps.Elapsed)

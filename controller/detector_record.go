@@ -39,9 +39,13 @@ func (t tally) plus(o tally) tally {
 func (c *detectorRecord) turn(now time.Time) {
 	switch age := now.Sub(c.began); {
 	case age >= conductWindow:
-		c.before, c.now, c.began = tally{}, tally{}, now
+		c.before = tally{}
+		c.now = tally{}
+		c.began = now
 	case age >= conductWindow/2:
-		c.before, c.now, c.began = c.now, tally{}, now
+		c.before = c.now
+		c.now = tally{}
+		c.began = now
 	}
 }
 

@@ -97,7 +97,9 @@ func (c *Controller) Current(index uint64) bool {
 	if r == nil {
 		return false
 	}
-	voters, now, f := c.voters(), c.deps.Elapsed(), &r.transport.fresh
+	voters := c.voters()
+	now := c.deps.Elapsed()
+	f := &r.transport.fresh
 	p, fresh := f.leaderCommit(now)
 	switch {
 	case r.raft.State() == raft.Leader:

@@ -88,9 +88,14 @@ type step struct {
 	next  *policy.State
 }
 
+// matches reports whether a was computed for the entry l and the preceding State s.
+func (a *step) matches(s *policy.State, l *logEntry) bool {
+	return a.from == s && a.index == l.Index && bytes.Equal(a.data, l.Data)
+}
+
 // follow returns the state after a committed entry, or that the entry was decided on another state than s.
 func (f *fsm) follow(s *policy.State, l *logEntry) (next *policy.State, conflict bool, err error) {
-	if a := f.ahead.Swap(nil); a != nil && a.from == s && a.index == l.Index && bytes.Equal(a.data, l.Data) {
+	if a := f.ahead.Swap(nil); a != nil && a.matches(s, l) {
 		f.octets.Add(uint64(a.size))
 		return a.next, false, nil
 	}

@@ -76,7 +76,9 @@ func (s *loggedWarnings) again(msg string, args []any) (keep bool, kept int) {
 		l.kept++
 		return true, 0
 	}
-	kept, l.at, l.kept = l.kept, now, 0
+	kept = l.kept
+	l.at = now
+	l.kept = 0
 	return false, kept
 }
 

@@ -220,11 +220,16 @@ func (m *memory) escalations(s *policy.State, now time.Time, loads []policy.Link
 			continue
 		}
 		due, ok := mit.StepDue()
-		if !ok || now.Before(due) || now.Sub(last.at) > policy.EscalationFreshness || last.predatesObserveMode(s, mit) {
+		if !ok || now.Before(due) {
+			continue
+		}
+		if now.Sub(last.at) > policy.EscalationFreshness || last.predatesObserveMode(s, mit) {
 			continue
 		}
 		asks := mit.NextAsks()
-		if now.Before(last.tried.Add(escalateEvery)) && (len(asks) == 0 || mit.Blocked.Code != "" && mit.Blocked.Code != reason.LinkNotFull && mit.Blocked.Code != reason.NoRelief) {
+		requestedRecently := now.Before(last.tried.Add(escalateEvery))
+		blockedForOtherReason := mit.Blocked.Code != "" && mit.Blocked.Code != reason.LinkNotFull && mit.Blocked.Code != reason.NoRelief
+		if requestedRecently && (len(asks) == 0 || blockedForOtherReason) {
 			continue
 		}
 		report := policy.AttackReport{ID: id, At: last.at, Confidence: last.confidence, Source: last.source, Rate: last.rate}
@@ -282,8 +287,11 @@ func (m *memory) attacks(s *policy.State, now time.Time) (all flowspec.BytesPerS
 	}
 	for id, last := range m.reported {
 		mit, ok := s.Mitigation(id)
+		if !ok || mit.Phase != policy.Active || now.Sub(last.at) > policy.EscalationFreshness {
+			continue
+		}
 		switch {
-		case !ok || mit.Phase != policy.Active || now.Sub(last.at) > policy.EscalationFreshness || mit.Action.Upstreams != "" && len(mit.NextAsks()) == 0:
+		case mit.Action.Upstreams != "" && len(mit.NextAsks()) == 0: // Upstreams already discard this attack.
 		case last.mayBeLegitimate(now): // small attacks beside a crowd are not what fills the circuit
 		case last.rate == 0 || now.Sub(last.unstated) <= policy.EscalationFreshness:
 			return 0

@@ -119,7 +119,8 @@ func (s *snapshotter) due(now logged) bool {
 	busy := now.octets-s.last.octets > busyLeader && s.leads()
 	s.last = now
 	times := max((now.entries-s.kept.entries)/s.every.entries, (now.octets-s.kept.octets)/s.every.octets)
-	return (times >= 2 || times == 1 && !busy) && s.turn()
+	thresholdReached := times >= 2 || times == 1 && !busy
+	return thresholdReached && s.turn()
 }
 
 // snapshotTurn reports whether it is this node's turn to take a snapshot. The members take turns by the clock of the log, which all of

@@ -54,7 +54,9 @@ func (s sighting) with(term uint64, zero time.Time, e wanted.Instant) sighting {
 	case term > s.term || passed >= 2*hearFor:
 		return sighting{term: term, zero: zero, since: e, present: zero}
 	case passed >= hearFor:
-		s.since, s.present, s.earlier = e, zero, s.present
+		s.since = e
+		s.earlier = s.present
+		s.present = zero
 	default:
 		s.present = maxTime(s.present, zero)
 	}
@@ -90,7 +92,9 @@ func (t *tracker) applied(term uint64, s *policy.State) {
 	t.hear(term, s.At(), now)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.at.index, t.at.at, t.at.elapsed = s.Index(), maxTime(s.At(), t.heard.zero.Add(time.Duration(now))), now
+	t.at.index = s.Index()
+	t.at.at = maxTime(s.At(), t.heard.zero.Add(time.Duration(now)))
+	t.at.elapsed = now
 	if !s.LeaseAt().IsZero() {
 		// The lease counts from its own entry, which may be a little older than this one.
 		left := t.lease - t.at.at.Sub(s.LeaseAt())

@@ -118,7 +118,9 @@ func (s *State) changeMember(c Change, e Entry) error {
 			return nil
 		}
 		m := *old
-		m.Removed, m.RemovedBy, m.Why = s.at, e.By, e.Reason
+		m.Removed = s.at
+		m.RemovedBy = e.By
+		m.Why = e.Reason
 		s.members.Set([]byte(m.Name), &m)
 		s.forgetRemoved()
 		return nil
@@ -148,5 +150,9 @@ func (s *State) forgetRemoved() {
 // Moved reports whether m is the only member and has other addresses now than the State has. Nobody else has to learn of them.
 func (s *State) Moved(m Member) bool {
 	old, ok := s.Member(m.Name)
-	return ok && old.Removed.IsZero() && s.MemberCount() == 1 && (old.RaftAddress != m.RaftAddress || old.APIAddress != m.APIAddress)
+	if !ok || !old.Removed.IsZero() {
+		return false
+	}
+	addressChanged := old.RaftAddress != m.RaftAddress || old.APIAddress != m.APIAddress
+	return addressChanged && s.MemberCount() == 1
 }

@@ -199,7 +199,10 @@ func (m *Mitigation) Announced() bool { return m.Phase == Active || m.Phase == E
 // Finish ends the mitigation, a copy that nobody else has seen yet.
 func (m *Mitigation) Finish(end EndCause, note string, e Entry) {
 	m.Phase = Over
-	m.End, m.EndedAt, m.EndedBy, m.EndNote = end, e.At, e.By, note
+	m.End = end
+	m.EndedAt = e.At
+	m.EndedBy = e.By
+	m.EndNote = note
 }
 
 // CustomerSourcePrefix is how the source of what a customer started by itself begins; no detector's name has a slash.

@@ -84,5 +84,7 @@ func (o Claim) AtRouter(to *inventory.Router) bool {
 
 // CanaryUndecided reports whether m is with one router for so long that nobody will find out any more how that bears it.
 func (m *Mitigation) CanaryUndecided(at time.Time) bool {
-	return m.Announced() && m.Canary.Router != "" && !m.Canary.Until.IsZero() && !m.Canary.Until.After(at)
+	inTrial := m.Announced() && m.Canary.Router != ""
+	deadlinePassed := !m.Canary.Until.IsZero() && !m.Canary.Until.After(at)
+	return inTrial && deadlinePassed
 }

@@ -37,7 +37,9 @@ func (m *Mitigation) Next() int { return m.NextStepIndex() + 1 }
 // operator's order never takes one. A step that asks upstreams is taken only while their links are full besides: see NextAsks.
 func (m *Mitigation) StepDue() (time.Time, bool) {
 	to := m.NextStepIndex()
-	if m.Phase != Active || m.Origin != FromPolicy || to >= len(m.Ladder) || m.Awaits.Kind == AskStep || m.Blocked.Code == reason.NotApproved {
+	canEscalate := m.Phase == Active && m.Origin == FromPolicy && to < len(m.Ladder)
+	lacksApproval := m.Awaits.Kind == AskStep || m.Blocked.Code == reason.NotApproved
+	if !canEscalate || lacksApproval {
 		return time.Time{}, false
 	}
 	if m.Lifted() {
@@ -73,7 +75,8 @@ func (m *Mitigation) Held() bool { return m.Hold.For > 0 && m.Action.Upstreams !
 
 // HeldUntil returns when the step that asks upstreams is lifted for a probe, or when a probe in which m does nothing is over; false: neither will be.
 func (m *Mitigation) HeldUntil() (time.Time, bool) {
-	return m.Hold.Until, m.Announced() && (m.Idle() || m.Held() && m.Hold.Until.Before(m.Expires))
+	liftedBeforeExpiry := m.Held() && m.Hold.Until.Before(m.Expires)
+	return m.Hold.Until, m.Announced() && (m.Idle() || liftedBeforeExpiry)
 }
 
 // Idle reports whether m does nothing for a probe, as there is no step before the one that was lifted.
@@ -124,7 +127,12 @@ func (m *Mitigation) InForce(yield func(*Mitigation) bool) {
 // AtKeptStep returns a read-only view of m at one of its kept steps.
 func (m *Mitigation) AtKeptStep(k KeptStep) *Mitigation {
 	view := *m
-	view.Action, view.Cut.Pieces, view.Rules, view.Services, view.Edges, view.Kept = k.Action, k.Pieces, k.Rules, k.Services, nil, nil
+	view.Action = k.Action
+	view.Cut.Pieces = k.Pieces
+	view.Rules = k.Rules
+	view.Services = k.Services
+	view.Edges = nil
+	view.Kept = nil
 	if k.Action.Scrubber != "" {
 		view.Variants = MatchAll(m.Family())
 	} else if k.Action.RouteKind() == wanted.FlowSpec {

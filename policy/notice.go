@@ -93,8 +93,9 @@ func (s *State) Untold() iter.Seq[*Mitigation] {
 // noticeOf says what is to be told when m takes the place of old, which is nil for a new mitigation; empty: nothing.
 func noticeOf(old, m *Mitigation) NoticeKind {
 	was := old != nil && old.Announced()
+	wasCutOff := was && old.TakesAll()
 	switch {
-	case m.Announced() && m.TakesAll() && !(was && old.TakesAll()):
+	case m.Announced() && m.TakesAll() && !wasCutOff:
 		return NoticeCutOff
 	case m.Announced() && !was:
 		return NoticeBegun
@@ -128,7 +129,9 @@ func (s *State) queueNotice(old, m *Mitigation) {
 	if !ok || len(c.MailTo()) == 0 {
 		return
 	}
-	if slices.ContainsFunc(m.Notices, func(n Notice) bool { return n.Kind == kind && n.Due.After(s.at) }) || kind != NoticeOver && len(m.Notices) >= maxNotices {
+	alreadyQueued := slices.ContainsFunc(m.Notices, func(n Notice) bool { return n.Kind == kind && n.Due.After(s.at) })
+	queueFull := kind != NoticeOver && len(m.Notices) >= maxNotices
+	if alreadyQueued || queueFull {
 		return
 	}
 	m.Notices = append(slices.Clip(m.Notices), Notice{Kind: kind, Due: s.noticeDue(m.Customer, kind)})

@@ -220,7 +220,9 @@ func (s *State) apply(e Entry, cs []Change, owner *table.Stamp) (next *State, er
 	}
 	tried := e.Precomputed.first(s, cs)
 	if tried > 0 {
-		n.inv, n.choices, n.border = e.Precomputed.after.inv, e.Precomputed.after.choices, e.Precomputed.after.border
+		n.inv = e.Precomputed.after.inv
+		n.choices = e.Precomputed.after.choices
+		n.border = e.Precomputed.after.border
 	}
 	if weigh(cs[tried:]) >= space.BulkPrefixes {
 		n.inv.Own()

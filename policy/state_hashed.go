@@ -289,7 +289,8 @@ func PlacesOf(of any, fields string) []FieldPlace {
 			name = f.Name
 		}
 		level, err := strconv.ParseUint(digits, 10, 32)
-		if err != nil || Level(level) < LevelRelease || Level(level) > LevelMax || name == "" {
+		validLevel := err == nil && Level(level) >= LevelRelease && Level(level) <= LevelMax
+		if !validLevel || name == "" {
 			panic(fmt.Sprintf("%s.%s has no valid level: write `level:\"%d\"` behind it; a newer level has a line in policy/level.go first", t, f.Name, LevelMax))
 		}
 		places = append(places, FieldPlace{Number: len(places) + 1, Index: i, Name: name, Level: Level(level)})

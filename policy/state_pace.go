@@ -29,7 +29,11 @@ func (p *pace) commit() {
 
 // change counts m, d being 1, or counts it no more, d being -1. A nil m is none.
 func (p *pace) change(m *keyedMitigation, d int, now time.Time) {
-	if m == nil || m.Origin != FromPolicy && !IsCustomerSource(m.Source) || m.NeverAnnounced() {
+	if m == nil {
+		return
+	}
+	startedByOperator := m.Origin != FromPolicy && !IsCustomerSource(m.Source)
+	if startedByOperator || m.NeverAnnounced() {
 		return
 	}
 	for at, did := range m.policyStarts() {
@@ -63,8 +67,13 @@ func (s *State) BeyondPace(span time.Duration, scope PaceScope, adds, limit int,
 
 // samePace reports whether next, in the place of old, is counted the same: nothing was started, and no step taken.
 func samePace(old, next *keyedMitigation) bool {
-	return old != nil && old.NeverAnnounced() == next.NeverAnnounced() && old.Origin == next.Origin && old.Created.Equal(next.Created) && old.Source == next.Source && old.Policy == next.Policy &&
-		len(old.Rules) == len(next.Rules) && old.Step == next.Step && old.StepSince.Equal(next.StepSince)
+	if old == nil {
+		return false
+	}
+	sameStart := old.NeverAnnounced() == next.NeverAnnounced() && old.Created.Equal(next.Created)
+	sameStarter := old.Origin == next.Origin && old.Source == next.Source && old.Policy == next.Policy
+	sameStep := len(old.Rules) == len(next.Rules) && old.Step == next.Step && old.StepSince.Equal(next.StepSince)
+	return sameStart && sameStarter && sameStep
 }
 
 // policyStart is what a policy did at one moment.

@@ -20,7 +20,10 @@ func (t *Precomputed) State() *State { return t.after }
 
 // first returns how many of cs, which are to change s, t has precomputed: all that it has, or none.
 func (t *Precomputed) first(s *State, cs []Change) int {
-	if t == nil || t.documents != s.border || len(t.changes) > len(cs) || !slices.Equal(t.changes, cs[:len(t.changes)]) {
+	if t == nil || t.documents != s.border {
+		return 0
+	}
+	if len(t.changes) > len(cs) || !slices.Equal(t.changes, cs[:len(t.changes)]) {
 		return 0
 	}
 	return len(t.changes)

@@ -76,10 +76,17 @@ func (s *State) leastNeededOver(n int) []*keyedMitigation {
 
 // outlivedByAttack reports whether a person ended m and one of its attacks goes on.
 func (s *State) outlivedByAttack(m *Mitigation) bool {
-	return m.EndedByPerson() && (slices.ContainsFunc(m.Causes, func(c Cause) bool {
+	if !m.EndedByPerson() {
+		return false
+	}
+	isOngoing := func(c Cause) bool {
 		a, known := s.Attack(c.Source, c.AttackID)
 		return known && !a.Ended && a.Mitigation == m.ID
-	}) || m.MoreCauses > 0 && len(m.UnlistedAttacks(s)) > 0)
+	}
+	if slices.ContainsFunc(m.Causes, isOngoing) {
+		return true
+	}
+	return m.MoreCauses > 0 && len(m.UnlistedAttacks(s)) > 0
 }
 
 // leastNeededAttack is the attack to forget for want of room: the end of one whose mitigation runs is still to come.

@@ -193,7 +193,10 @@ func (b *restorer) add(r Record) error {
 			return fmt.Errorf("the meta record must come first, and once: %w", ErrOrder)
 		}
 		b.meta = m
-		b.s.index, b.s.at, b.s.leaseAt, b.s.level = m.Index, m.At, m.LeaseAt, m.Level
+		b.s.index = m.Index
+		b.s.at = m.At
+		b.s.leaseAt = m.LeaseAt
+		b.s.level = m.Level
 		return nil
 	}
 	if b.meta == nil {

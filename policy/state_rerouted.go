@@ -51,7 +51,8 @@ func (r rerouted) next(further bool) rerouted {
 
 // note adds a key, and now and then forgets those that are too many.
 func (r *rerouted) note(k flowspec.Key) {
-	r.last, r.noted = &changedKey{k, r.last}, r.noted+1
+	r.last = &changedKey{k, r.last}
+	r.noted = r.noted + 1
 	if r.noted%maxRerouted != 0 {
 		return
 	}

@@ -147,7 +147,12 @@ func (s *State) UnsupportedComponents(f flowspec.Family) []flowspec.ComponentTyp
 	var out []flowspec.ComponentType
 	for t := flowspec.SourcePrefix; t <= flowspec.FlowLabel; t++ {
 		for r := range s.RuleTables() {
-			if prof := s.Profile(r); t.In(f) && prof != nil && r.Clients == 0 && r.Hears(wanted.FlowSpec, nil, f) && !prof.Component(f, t).OK {
+			prof := s.Profile(r)
+			enforcesFlowSpec := r.Clients == 0 && r.Hears(wanted.FlowSpec, nil, f)
+			if prof == nil || !enforcesFlowSpec {
+				continue
+			}
+			if t.In(f) && !prof.Component(f, t).OK {
 				out = append(out, t)
 				break
 			}

@@ -49,7 +49,10 @@ func (s *State) router(ref inventory.DocumentRef) *inventory.Router {
 // hearsOthers reports whether a router may hear other actions than before for a key that groups hear different actions for, after its
 // document changed from before to now, of which either may be nil.
 func hearsOthers(before, now *inventory.Router) bool {
-	return before != now && (before == nil || now == nil || before.Group != now.Group || before.Address != now.Address || before.Port != now.Port)
+	if before == nil || now == nil {
+		return before != now
+	}
+	return before.Group != now.Group || before.Address != now.Address || before.Port != now.Port
 }
 
 // renewFence renews the fence of what a router may now hear differently. A router that moves to another group hears that group's

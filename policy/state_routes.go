@@ -339,7 +339,7 @@ func (s *State) wantedByOwnRouters(in WantedInput) *Wanted {
 		Withheld:     s.withheld(),
 		Upstreams:    b.upstreams,
 	}}
-	if last := in.Last; last != nil && last.border == b && s.qualifying == nil && (last.Next == 0 || in.Now < last.Next) {
+	if last := in.Last; last != nil && last.isReusable(b, in.Now) && s.qualifying == nil {
 		if keys, known := s.rerouted.since(last.state); known {
 			s.amend(w, &in, keys)
 			return w
@@ -354,6 +354,12 @@ func (s *State) wantedByOwnRouters(in WantedInput) *Wanted {
 		w.border = nil // so that no later Set is amended from this one, and keeps its test rules
 	}
 	return w
+}
+
+// isReusable reports whether w was computed for the same documents as b, and no owner's deadline
+// has changed its routes by now.
+func (w *Wanted) isReusable(b *border, now wanted.Instant) bool {
+	return w.border == b && (w.Next == 0 || now < w.Next)
 }
 
 // amend fills in the routes of w by the keys that changed since in.Last.

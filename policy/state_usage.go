@@ -82,7 +82,9 @@ func (u *usage) count(m *keyedMitigation, d int) {
 	if !IsCustomerSource(m.Source) {
 		u.add(usageOfDetectors, d)
 	}
-	k, f, reach := m.Action.RouteKind(), space.FamilyOfFirst(m.Targets), m.Reach()
+	k := m.Action.RouteKind()
+	f := space.FamilyOfFirst(m.Targets)
+	reach := m.Reach()
 	if len(reach) == 0 {
 		u.add(usageOnGroup(m.Source, k, f, "", true), rules)
 	}
@@ -123,7 +125,11 @@ func (s *State) StartedFor(c inventory.CustomerID, source string) (mitigations, 
 
 // countSourceEntries counts the table entries of what a detector started, now in place of before; either may be nil.
 func (s *State) countSourceEntries(before, now *keyedMitigation) {
-	if len(s.priced) == 0 || sameUsage(before, now) && (before == nil || slices.Equal(before.keys, now.keys)) {
+	if len(s.priced) == 0 {
+		return
+	}
+	unchanged := sameUsage(before, now) && (before == nil || slices.Equal(before.keys, now.keys))
+	if unchanged {
 		return
 	}
 	s.addSourceEntries(before, -1)
