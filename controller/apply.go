@@ -9,8 +9,9 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// Preview decides a command on this node's state and changes nothing. The index is that of the state. A new cluster has no level yet, and
-// previews nothing.
+// Preview evaluates a command against this node's State without changing anything, and returns the
+// decision and the index of that State. It fails on a new cluster that has no entries, because the
+// cluster level is not known yet.
 func (c *Controller) Preview(_ context.Context, cmd Command) (decide.Decision, policy.Index, error) {
 	s := c.State()
 	if s.Index() == 0 {
@@ -34,7 +35,8 @@ func (c *Controller) Preview(_ context.Context, cmd Command) (decide.Decision, p
 		return refusal(reason.TooLarge, err), s.Index(), nil
 	}
 	d := decide.Decide(s, cmd.Request, e)
-	if _, isApply := cmd.Request.(*decide.ApplyRequest); isApply && len(d.Changes) > 0 { // with what becomes of mitigations it may be more than one entry takes
+	if _, isApply := cmd.Request.(*decide.ApplyRequest); isApply && len(d.Changes) > 0 {
+		// With the resulting mitigation changes, an apply may exceed the entry size limit.
 		digest, err := decide.RequestDigest(cmd.Request)
 		if err != nil {
 			return decide.Decision{}, 0, err
@@ -49,13 +51,15 @@ func (c *Controller) Preview(_ context.Context, cmd Command) (decide.Decision, p
 }
 
 const (
-	// manyDocuments is how many an apply has that takes long to judge.
+	// largeApplyThreshold is the number of documents above which an apply is slow to validate.
 	manyDocuments = 5000
-	// maxJudged is how often the documents of one write are judged when others change meanwhile.
+	// maxValidationAttempts limits how often the documents of one write are validated outside the
+	// decider while other documents keep changing.
 	maxJudged = 3
 )
 
-// fits fails with ErrTooLarge if r has many documents that do not fit into one entry. It takes less time than all else that is done with them.
+// checkApplySize returns ErrTooLarge if r is a large apply whose documents do not fit into one log
+// entry. It is cheaper than validating or hashing the documents.
 func (c *Controller) fits(r decide.Request, s *policy.State) error {
 	apply, ok := r.(*decide.ApplyRequest)
 	if !ok {
@@ -68,10 +72,11 @@ func (c *Controller) fits(r decide.Request, s *policy.State) error {
 	return codec.Fits(s.Level(), changes)
 }
 
-// judged returns cmd with its documents, if it has any, judged on s and packed, so that the decider, for which signals wait, need not do it.
-// It fails with ErrTooLarge if they do not fit into one entry.
+// prevalidateCommand returns cmd with its documents, if any, validated against s and encoded. This
+// takes the work off the decider, where it would delay signals. It returns ErrTooLarge if the
+// documents do not fit into one log entry.
 func (c *Controller) judged(cmd Command, s *policy.State) (Command, error) {
-	n := 0 // how many documents it has, and removes
+	n := 0 // documents applied or removed
 	switch r := cmd.Request.(type) {
 	case *decide.ApplyRequest:
 		n, cmd.Request = len(r.Documents), r.Validated(s)

@@ -18,45 +18,50 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// A backup is a line that says what it is, a line of JSON that says of what, a snapshot, and the SHA-256 of all that.
+// A backup consists of the line backupMagic, a line with the BackupHead as JSON, a snapshot, and
+// the SHA-256 hash of all preceding bytes.
 const (
 	backupMagic = "tidegate backup 1\n"
 	maxBackup   = 1 << 30
 )
 
-// ErrForeign is a backup of another cluster.
+// ErrForeign means that a backup belongs to another cluster.
 var ErrForeign = errors.New("backup of another cluster")
 
-// ErrNotEmpty is a data directory that holds something already.
+// ErrNotEmpty means that the data directory already contains data.
 var ErrNotEmpty = errors.New("the data directory is not empty")
 
-// BackupHead says what a backup is of.
+// BackupHead is the metadata of a backup.
 type BackupHead struct {
 	Cluster string       `json:"cluster"`
 	Level   policy.Level `json:"level"`
 	Index   policy.Index `json:"index"`
-	At      time.Time    `json:"at"` // of the last entry in it
+	At      time.Time    `json:"at"` // time of the backup's last entry
 	Node    string       `json:"node"`
 	Version string       `json:"version"`
 }
 
-// Backup is what was read from one.
+// Backup holds the contents of a backup file, as returned by ReadBackup.
 type Backup struct {
 	BackupHead
 
-	Digest [32]byte // of the whole file but itself
+	// Digest is the SHA-256 hash of the file, excluding the trailing hash itself.
+	Digest [32]byte
 	State  *policy.State
-	// History is what BackupWithHistory was given; empty in other backups.
+	// History is the extra data that was passed to BackupWithHistory. It is empty in other backups.
 	History string
 }
 
-// Backup writes this node's State. Secrets are not in it: of tokens there are hashes, of routers' passwords names.
+// Backup writes this node's State to w. The backup contains no secrets, only the hashes of tokens
+// and the names of router passwords.
 func (c *Controller) Backup(w io.Writer) (BackupHead, error) { return c.BackupWithHistory(w, nil) }
 
-// MaxBackupHistory is about how many bytes of history fit into a backup beside the largest State.
+// MaxBackupHistory is the approximate number of history bytes that fit into a backup beside the
+// largest State.
 const MaxBackupHistory = maxBackup / 2
 
-// writeHead writes the first two lines. The history is one more field of the JSON, so that older versions read the rest of the backup.
+// writeBackupHeader writes the first two lines of a backup. The history is added as an extra JSON
+// field, so that older versions can still read the rest of the backup.
 func writeHead(w io.Writer, head []byte, history func(io.Writer) error) error {
 	if history == nil {
 		_, err := fmt.Fprintf(w, "%s%s\n", backupMagic, head)
@@ -73,7 +78,8 @@ func writeHead(w io.Writer, head []byte, history func(io.Writer) error) error {
 	return err
 }
 
-// BackupWithHistory is Backup with data from outside the State, which history writes. It may be nil.
+// BackupWithHistory is like Backup, but also includes data from outside the State, which the
+// function history writes. That function may be nil.
 func (c *Controller) BackupWithHistory(w io.Writer, history func(io.Writer) error) (BackupHead, error) {
 	s := c.State()
 	head := BackupHead{Cluster: c.cfg.Cluster, Level: s.Level(), Index: s.Index(), At: s.At(), Node: c.cfg.NodeID, Version: c.cfg.Version}
@@ -99,7 +105,8 @@ func (c *Controller) BackupWithHistory(w io.Writer, history func(io.Writer) erro
 	return head, nil
 }
 
-// ReadBackup reads a backup, and refuses one that was changed or cut short.
+// ReadBackup reads a backup and verifies its checksum. It rejects a backup that was modified or
+// truncated.
 func ReadBackup(r io.Reader) (*Backup, error) {
 	data, err := io.ReadAll(io.LimitReader(r, maxBackup+1))
 	if err != nil {
@@ -131,18 +138,20 @@ func ReadBackup(r io.Reader) (*Backup, error) {
 	return b, nil
 }
 
-// indexLeap is how far a restored log goes on behind the backup: further than anything that a speaker has heard since, which
-// would take what it is told for old otherwise. Of the 2^32 entries that a route's MED can tell apart it costs 0.4 %.
+// restoreIndexGap is the number of log indexes that a restore skips. The restored log must continue
+// above any index that a speaker has seen since the backup, or the speaker would treat new updates
+// as stale. The gap uses 0.4 % of the 2^32 indexes that a route's MED can distinguish.
 const indexLeap = 1 << 24
 
-// Empty reports whether the data directory holds no data yet.
+// Empty reports whether the data directory contains no raft state yet.
 func (c *Controller) Empty() (bool, error) {
 	has, err := raft.HasExistingState(c.stores.Log, c.stores.Stable, c.stores.Snapshots)
 	return !has, err
 }
 
-// Restore fills the data directory of this node, which never ran, with a backup. Each node of the cluster that begins with it does the
-// same, with the same backup and the same list of members, before any is started: they come to the same, to the octet.
+// Restore initialises the empty data directory of this node from a backup. Each initial node of the
+// cluster must be restored with the same backup and the same member list before any is started.
+// They then have byte-identical states.
 func (c *Controller) Restore(b *Backup) error {
 	if b.Cluster != c.cfg.Cluster {
 		return fmt.Errorf("cannot restore the backup of cluster %q into %q: %w", b.Cluster, c.cfg.Cluster, ErrForeign)
@@ -154,8 +163,10 @@ func (c *Controller) Restore(b *Backup) error {
 	if err != nil {
 		return err
 	}
-	_, t := raft.NewInmemTransport(raft.ServerAddress(c.self.RaftAddress)) // the store asks it how addresses are written
-	defer func() { _ = t.Close() }()                                       // nothing was opened
+	// The snapshot store needs a transport to encode addresses.
+	_, t := raft.NewInmemTransport(raft.ServerAddress(c.self.RaftAddress))
+	// An in-memory transport holds no resources.
+	defer func() { _ = t.Close() }()
 	sink, err := c.stores.Snapshots.Create(raft.SnapshotVersionMax, uint64(s.Index()), 1, c.configuration(), uint64(s.Index()), t)
 	if err != nil {
 		return fmt.Errorf("cannot make snapshot: %w", err)
@@ -169,11 +180,13 @@ func (c *Controller) Restore(b *Backup) error {
 	return nil
 }
 
-// restored is the State of the backup with the members that begin with it. That it was restored stands in the audit.
+// stateFromBackup returns the State of the backup with its members replaced by the configured ones.
+// The restore is recorded in the audit chain.
 func (c *Controller) restored(b *Backup) (*policy.State, error) {
 	var changes []policy.Change
 	begin := map[string]bool{}
-	// Each node reads the list from its own file, in whatever order it stands there, and the audit chain tells orders apart.
+	// Each node's config file may list the members in a different order, which would change the
+	// audit chain.
 	members := slices.SortedFunc(slices.Values(c.cfg.Members), func(a, b Member) int { return strings.Compare(a.ID, b.ID) })
 	for _, m := range members {
 		begin[m.ID] = true
@@ -185,7 +198,8 @@ func (c *Controller) restored(b *Backup) (*policy.State, error) {
 		}
 	}
 	if b.State.Level() < policy.LevelMembers {
-		changes = []policy.Change{&policy.PutLease{}} // the members are written down when the cluster is finalized
+		// The members are recorded when the cluster is finalized.
+		changes = []policy.Change{&policy.PutLease{}}
 	}
 	e := policy.Entry{
 		Index: b.State.Index() + indexLeap, At: b.State.At(), By: "member/restore", Digest: b.Digest,
@@ -198,8 +212,8 @@ func (c *Controller) restored(b *Backup) (*policy.State, error) {
 	return s, nil
 }
 
-// recovering is the log as raft sees it when it recovers: it deletes all entries, also when there is none, which a store may take
-// for something else.
+// recoveryLogStore wraps the log store for raft.RecoverCluster. That function deletes all entries
+// even if there are none, and a store may misinterpret the resulting empty range.
 type recovering struct{ raftStore }
 
 // DeleteRange implements raft.LogStore.
@@ -210,22 +224,25 @@ func (r recovering) DeleteRange(first, last uint64) error {
 	return r.raftStore.DeleteRange(first, last)
 }
 
-// Recovered is what a recovery did.
+// Recovered describes the result of Controller.Recover.
 type Recovered struct {
 	Index   policy.Index
 	At      time.Time
-	Removed []string // the members that are lost
+	Removed []string // names of the removed members
 	State   *policy.State
 }
 
-// Recover makes this node, which does not run, the only member of its cluster. All that is in its log counts from then on, also
-// what was never committed; what only the others had is lost.
+// Recover makes this node the only member of its cluster. The node must not be running. All entries
+// in its log take effect, including uncommitted ones, and entries that only other nodes had are
+// lost.
 func (c *Controller) Recover(reason string) (Recovered, error) {
 	var out Recovered
 	if empty, err := c.Empty(); err != nil || empty {
 		return out, errors.Join(errors.New("cannot recover: the data directory has no data"), err)
 	}
-	if why := c.diverged(); why != "" { // it would stop again at once, and what it holds is nobody's decision
+	if why := c.diverged(); why != "" {
+		// A diverged node would stop again at once, and its State is not the one that the cluster
+		// decided.
 		return out, fmt.Errorf("cannot recover: %w%s; take another survivor, or restore a backup", ErrDiverged, divergenceDetail(why))
 	}
 	last, err := c.replayAll()
@@ -240,7 +257,7 @@ func (c *Controller) Recover(reason string) (Recovered, error) {
 	}
 	f := newFSM(c.log, c.packer, func(uint64, *policy.State) {})
 	_, t := raft.NewInmemTransport(raft.ServerAddress(c.self.RaftAddress))
-	defer func() { _ = t.Close() }() // nothing was opened
+	defer func() { _ = t.Close() }() // An in-memory transport holds no resources.
 	alone := raft.Configuration{Servers: []raft.Server{{
 		Suffrage: raft.Voter, ID: raft.ServerID(c.self.ID), Address: raft.ServerAddress(c.self.RaftAddress),
 	}}}
@@ -253,7 +270,8 @@ func (c *Controller) Recover(reason string) (Recovered, error) {
 	return out, f.stoppedBy()
 }
 
-// replayAll brings the FSM to the end of the log, committed or not, and returns its last entry.
+// replayAll applies the whole log to the FSM, including uncommitted entries, and returns the last
+// entry.
 func (c *Controller) replayAll() (last raft.Log, err error) {
 	metas, err := c.stores.Snapshots.List()
 	if err != nil {
@@ -282,7 +300,8 @@ func (c *Controller) replayAll() (last raft.Log, err error) {
 	return last, c.fsm.stoppedBy()
 }
 
-// removeOthers appends an entry that removes all other members: the leader would have raft call them back otherwise.
+// removeOtherMembers appends a log entry that removes all other members, and returns their names.
+// Without it, the leader would add them to the raft configuration again.
 func (c *Controller) removeOthers(s *policy.State, last raft.Log, reason string) (names []string, err error) {
 	it := codec.Item{By: policy.Principal("member/" + c.self.ID), Reason: "recovered as the only survivor: " + reason}
 	for m := range s.Members() {

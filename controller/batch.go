@@ -15,45 +15,55 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// batchBody is the size at which an entry with several items is closed. A single larger item gets its own.
+// maxBatchBytes is the size limit of a log entry with several items. A larger item gets an entry of
+// its own.
 const batchBody = 256 << 10
 
-// clockEvery is the number of signals between two checks of a batch's time limit. Reading the clock is a system call.
+// signalsPerClockCheck is the number of signals between two checks of a batch's time limit. Reading
+// the clock is a system call.
 const clockEvery = 16
 
 var (
-	// errFull says that an item belongs into the next batch.
+	// errBatchFull means that an item must wait for the next batch.
 	errFull = errors.New("batch is full")
-	// errOutdated says that documents changed since those of a write were judged, which takes long: signals wait while the decider does it.
+	// errDocumentsChanged means that the documents changed after a large write was validated. The
+	// caller validates it again, because doing so in the decider would delay signals.
 	errOutdated = errors.New("documents changed")
 )
 
-// batch is what goes into one entry: decided on a State that evolves provisionally with each item.
+// batch collects the items of one log entry. Each request is decided against a provisional State
+// that includes the earlier items.
 type batch struct {
 	log    *slog.Logger
 	packer *codec.Packer
-	base   *policy.State // as committed
-	state  *policy.State // as it will be; invalid after the next item
+	base   *policy.State // the committed State
+	// state is the provisional State. It becomes invalid when the next item is added.
+	state  *policy.State
 	draft  *policy.Batch // applies the items
 	undone bool          // an item failed and was rolled back
-	index  policy.Index  // the lowest that the entry can get
+	index  policy.Index  // lowest index that the entry can get
 	at     time.Time
 	items  [][]byte
 	size   int
-	data   []byte  // the entry, if it was packed already, with a single item
-	term   *memory // of the term
-	memory *memory // of this batch, merged into term when it is committed
+	// data is the encoded entry if it consists of one large item and was already packed.
+	data []byte
+	term *memory // signals seen earlier in this term
+	// batchCache holds the signals of this batch. It is merged into termCache after the commit.
+	memory *memory
 	loads  *linkLoads
-	late   func() bool // whether the time limit for signals has passed; nil: no limit
-	judged int         // how many signals have their verdict
+	// deadlinePassed reports whether the time limit for signals has passed. It is nil if there is
+	// no limit.
+	late   func() bool
+	judged int // number of signals with a verdict
 
-	movesDiversions bool // an item may have moved mitigations off a scrubber
+	// movesDiversions is true if an item may have moved mitigations off a scrubber.
+	movesDiversions bool
 
 	writes  []*write
 	reports []reported
 }
 
-// reported is how far a report got in this batch.
+// chunkProgress records the range of a chunk's signals that one batch has decided.
 type reported struct {
 	*report
 	from, upTo int
@@ -66,7 +76,7 @@ func newBatch(log *slog.Logger, p *codec.Packer, base *policy.State, at time.Tim
 	}
 }
 
-// decide judges a request on the state as it will be, and adds what it changes.
+// decide evaluates cmd against the provisional State and adds the resulting changes to the batch.
 func (b *batch) decide(cmd Command, digest [32]byte) (decide.Decision, error) {
 	e := cmd.entry(b.index, b.at)
 	d := decide.Decide(b.state, cmd.Request, e)
@@ -76,8 +86,9 @@ func (b *batch) decide(cmd Command, digest [32]byte) (decide.Decision, error) {
 	return b.carryOut(cmd, digest, d)
 }
 
-// own carries out what the leader does by itself. The changes of such a decision do not depend on one another: when
-// all together are too large for one entry, some are made now, and the rest is still due afterwards.
+// addLeaderCommand decides a command that the leader issues itself, and adds its changes to the
+// batch. These changes are independent of each other, so if they are too large for one entry, it
+// adds only some. The rest remains due for a later batch.
 func (b *batch) own(cmd Command) error {
 	d := decide.Decide(b.state, cmd.Request, cmd.entry(b.index, b.at))
 	for n := len(d.Changes); n > 0; n /= 2 {
@@ -91,7 +102,9 @@ func (b *batch) own(cmd Command) error {
 	return nil
 }
 
-// carryOut adds what a decision changes.
+// addDecision adds the changes of d to the batch as one item, with a stored result if cmd has a
+// request ID. It returns a refusal if the changes are too large or cannot be applied, and
+// errBatchFull if they must wait for the next batch.
 func (b *batch) carryOut(cmd Command, digest [32]byte, d decide.Decision) (decide.Decision, error) {
 	e := cmd.entry(b.index, b.at)
 	changes := d.Changes
@@ -123,7 +136,9 @@ func refusal(code reason.Code, err error) decide.Decision {
 	}}
 }
 
-// add appends an item, or leaves the batch as it was. Some of the changes may be packed already.
+// addItem encodes the changes, applies them to the provisional State and appends them to the batch.
+// On error, the batch keeps its previous items. The argument prepacked optionally holds document
+// changes that are already encoded.
 func (b *batch) add(e policy.Entry, changes []policy.Change, some *codec.PackedDocuments) error {
 	packed, read, err := some.Pack(b.state.Level(), codec.Item{By: e.By, Reason: e.Reason, RequestID: e.RequestID, Changes: changes})
 	if err != nil {
@@ -133,12 +148,13 @@ func (b *batch) add(e policy.Entry, changes []policy.Change, some *codec.PackedD
 	switch {
 	case len(b.items) > 0 && b.size+len(packed) > batchBody:
 		return errFull
-	case len(packed) > batchBody: // an entry of its own, if it fits into one
+	case len(packed) > batchBody:
+		// A large item needs its own entry. Check now that it fits into one.
 		if data, err = b.packer.Pack(b.base.Index(), b.at, [][]byte{packed}); err != nil {
 			return err
 		}
 	}
-	it, err := read() // as every node will
+	it, err := read() // Apply the decoded item, exactly as the other nodes will.
 	if err != nil {
 		return err
 	}
@@ -152,7 +168,7 @@ func (b *batch) add(e policy.Entry, changes []policy.Change, some *codec.PackedD
 	return nil
 }
 
-// write decides a write; false: it belongs into the next batch.
+// addWrite decides w and adds it to the batch. It returns false if w must wait for the next batch.
 func (b *batch) write(w *write) bool {
 	out, err := b.outcome(w)
 	if errors.Is(err, errFull) {
@@ -163,6 +179,8 @@ func (b *batch) write(w *write) bool {
 	return true
 }
 
+// decideWrite returns the stored outcome if w repeats an earlier request. Otherwise it decides w
+// and adds its changes to the batch.
 func (b *batch) outcome(w *write) (Outcome, error) {
 	if w.cmd.RequestID != "" {
 		if r, ok := b.state.Result(w.otherID()); ok && r.Digest == w.digest && r.By == w.cmd.By {
@@ -177,13 +195,13 @@ func (b *batch) outcome(w *write) (Outcome, error) {
 	case cmd.judgedOn != nil && !cmd.judgedOn.SameDocuments(b.state):
 		return Outcome{}, errOutdated
 	case len(b.items) > 0 && cmd.packed.Size() > batchBody:
-		return Outcome{}, errFull // before it is decided in vain
+		return Outcome{}, errFull // Return before deciding, because the item cannot fit.
 	}
 	cmd.Request = b.informed(cmd.Request)
 	d, err := b.decide(cmd, w.digest)
 	acceptedWithoutChanges := len(d.Changes) == 0 && d.Verdict.Kind != policy.Refused
 	if err == nil && w.cmd.RequestID != "" && acceptedWithoutChanges {
-		// The answer that nothing needed to be done is one that a retry must get too, whatever was done since.
+		// Store the result, so that a retry also gets "nothing to do" regardless of later changes.
 		w.noted = true
 		d, err = b.carryOut(w.cmd, w.digest, d)
 	}
@@ -193,8 +211,9 @@ func (b *batch) outcome(w *write) (Outcome, error) {
 	return Outcome{Decision: d, Index: b.base.Index()}, nil
 }
 
-// otherID is the request id under which the same write may have come before. A command line about M1 and M2 with the request id X sends
-// X-M1 and X-M2, one about M1 alone X.
+// alternateRequestID returns the other request ID under which the same write may have been sent
+// before. A command line with request ID X sends X-M1 and X-M2 if it names M1 and M2, but X if it
+// names only M1.
 func (w *write) otherID() policy.RequestID {
 	about := ""
 	switch r := w.cmd.Request.(type) {
@@ -213,8 +232,9 @@ func (w *write) otherID() policy.RequestID {
 	return w.cmd.RequestID + policy.RequestID(about)
 }
 
-// informed adds to an approval what was reported of the attack in this term, and of the links to upstreams: a step is taken only for an attack that
-// goes on, and one that asks upstreams not once their links are free.
+// withLeaderObservations returns r with the attack report of this term and the upstream link loads
+// added, if r approves an operation on a mitigation. A step is applied only if the attack
+// continues, and an upstream blackhole is not applied once the links are no longer full.
 func (b *batch) informed(r decide.Request) decide.Request {
 	a, ok := r.(*decide.ApproveRequest)
 	if !ok || a.Mitigation == 0 {
@@ -230,7 +250,8 @@ func (b *batch) informed(r decide.Request) decide.Request {
 	return &cp
 }
 
-// repeated answers a write whose request id is known.
+// repeatedOutcome returns the outcome for a write whose request ID has the stored result r. It
+// refuses the write if the ID was used for a different request or by another principal.
 func repeated(s *policy.State, r policy.Result, w *write) Outcome {
 	if r.Digest != w.digest || r.By != w.cmd.By {
 		return Outcome{Index: s.Index(), Decision: refusal(reason.RequestIDReused,
@@ -245,7 +266,8 @@ func repeated(s *policy.State, r policy.Result, w *write) Outcome {
 	return out
 }
 
-// report judges the signals of r from where it stands; false: the rest belongs into the next batch.
+// addSignals decides the remaining signals of r. It returns false if some of them must wait for the
+// next batch.
 func (b *batch) report(r *report) bool {
 	done := r.next
 	for ; done < len(r.signals) && !b.timeIsOver(); done++ {
@@ -265,6 +287,8 @@ func (b *batch) timeIsOver() bool {
 	return b.late != nil && checkDue && b.late()
 }
 
+// decideSignal returns the verdict for one signal, from the signal cache if possible, and adds any
+// changes to the batch. It returns false if the batch is full.
 func (b *batch) signal(by policy.Principal, sig *attack.Signal) (policy.Verdict, bool) {
 	k := attackKey{sig.Source, sig.AttackID}
 	s, ok := b.memory.get(k)
@@ -292,15 +316,15 @@ func (b *batch) signal(by policy.Principal, sig *attack.Signal) (policy.Verdict,
 		return policy.Verdict{}, false
 	}
 	if len(d.Violations) > 0 || sig.Drill {
-		return d.Verdict, true // without a trace: the sequence number is not used up
+		return d.Verdict, true // The signal is not cached, so its sequence number stays unused.
 	}
 	code := d.Verdict.Reason.Code
 	if code == reason.SeqConflict || code == reason.Stale {
-		b.noteRepeated(sig, d.Verdict) // what the State knows of the attack is newer
+		b.noteRepeated(sig, d.Verdict) // The State already has a newer signal for this attack.
 		return d.Verdict, true
 	}
 	if !ok || code != s.verdict.Reason.Code {
-		b.incident(sig, code) // an attack counts once for one answer
+		b.incident(sig, code) // Count each attack once per change of verdict.
 	}
 	now := seen{verdict: d.Verdict, index: index, last: policy.Attack{Source: k.source, AttackID: k.attackID, At: b.at, Seq: sig.Seq, Digest: digest}}
 	if d.Verdict.Kind == policy.Ended {
@@ -312,7 +336,8 @@ func (b *batch) signal(by policy.Principal, sig *attack.Signal) (policy.Verdict,
 	}
 	if m, ok := b.state.Mitigation(now.last.Mitigation); ok && m.Diversion.Scrubber != "" {
 		now.diverted = &divertedSignal{by, *sig}
-		if sig.RenewOnly { // it could not start a fallback
+		if sig.RenewOnly {
+			// A renew-only signal could not start a fallback, so keep the earlier signal.
 			now.diverted = s.diverted
 		}
 	}
@@ -321,7 +346,8 @@ func (b *batch) signal(by policy.Principal, sig *attack.Signal) (policy.Verdict,
 	return d.Verdict, true
 }
 
-// stillReported notes that the attack of a mitigation goes on, if the signal says so.
+// recordOngoingAttack updates the last report of the mitigation in v if the signal shows that its
+// attack continues.
 func (b *batch) stillReported(sig *attack.Signal, v policy.Verdict) {
 	if !decide.Renews(&v, sig) {
 		return
@@ -359,7 +385,7 @@ func (b *batch) stillReported(sig *attack.Signal, v policy.Verdict) {
 	b.memory.reported[v.Mitigation] = last
 }
 
-// noteRepeated notes a signal that was answered from what was seen before.
+// recordRepeatedSignal records a signal that repeats, predates or conflicts with an earlier one.
 func (b *batch) noteRepeated(sig *attack.Signal, v policy.Verdict) {
 	if v.Reason.Code == reason.SeqConflict {
 		b.incident(sig, v.Reason.Code)
@@ -367,13 +393,14 @@ func (b *batch) noteRepeated(sig *attack.Signal, v policy.Verdict) {
 	b.stillReported(sig, v)
 }
 
-// incident counts an answer for or against the detector that it was given to.
+// recordDetectorEvent records a verdict's reason code for the automatic quarantine of the signal's
+// detector.
 func (b *batch) incident(sig *attack.Signal, code reason.Code) {
 	b.memory.incidents = append(b.memory.incidents, incident{sig.Source, code})
 }
 
-// stillHolds reports whether what was answered before holds for a detector that may be in quarantine by now: then a
-// repetition is none.
+// isCachedVerdictValid reports whether the cached verdict v may be reused. A signal from a detector
+// that is now quarantined must not be answered as a repetition.
 func (b *batch) stillHolds(sig *attack.Signal, v policy.Verdict) bool {
 	if v.Reason.Code != reason.Repetition {
 		return true
@@ -382,7 +409,8 @@ func (b *batch) stillHolds(sig *attack.Signal, v policy.Verdict) bool {
 	return !quarantined
 }
 
-// answer tells everybody what was decided, now that it is committed in s.
+// sendResponses completes the writes and signal chunks of the batch after it has been committed,
+// resulting in State s. It also merges the batch's signal cache into that of the term.
 func (b *batch) answer(s *policy.State) {
 	b.term.merge(b.memory, b.at)
 	for _, w := range b.writes {
@@ -396,7 +424,7 @@ func (b *batch) answer(s *policy.State) {
 				return m
 			})
 		} else if out.Repeated && out.Index > b.base.Index() {
-			out.Index = s.Index() // the first of them is in this very batch
+			out.Index = s.Index() // The original request is in this same batch.
 		}
 		w.finish(out, w.err)
 	}
@@ -408,7 +436,7 @@ func (b *batch) answer(s *policy.State) {
 	}
 }
 
-// list maps a slice.
+// mapSlice returns the results of applying f to each element of in, or nil if in is empty.
 func list[A, B any](in []A, f func(A) B) []B {
 	if len(in) == 0 {
 		return nil

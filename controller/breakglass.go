@@ -6,8 +6,9 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// logBreakGlass says aloud, on every node, what went past an approval. Called only by raft's FSM goroutine, also when a
-// node reads its log again: the entry says when it was.
+// logBreakGlass logs and counts the mitigations and requests that bypassed an approval between two
+// States. It runs on every node, in raft's FSM goroutine. It also runs when a node replays its log,
+// so the message includes the time of the entry.
 func (c *Controller) logBreakGlass(before, now *policy.State) {
 	ms, orders := now.PassedSince(before)
 	for _, m := range ms {

@@ -13,49 +13,56 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// checkpointsKept is how many checkpoints a node remembers: the others may be some entries ahead or behind.
+// checkpointsKept is the number of checkpoints that a node keeps. It needs several because other
+// nodes may be ahead or behind.
 const checkpointsKept = 8
 
-// Under load, the digests of a large State would keep a processor busy. So after a digest a node skips checkpoints for checkpointPause times
-// as long as it took. No node skips every checkpointsAlways-th one, so that all have some in common.
+// Under load, computing the digests of a large State would keep a CPU busy. After each digest, a
+// node therefore skips checkpoints for checkpointPauseFactor times as long as the digest took. One
+// in every mandatoryCheckpointEvery checkpoints is not skipped, so that all nodes have some in
+// common.
 const (
 	checkpointPause   = 20
 	checkpointsAlways = 8
 )
 
-// divergedKey is where a node notes for its next start that its state is not the cluster's.
+// divergedKey is the stable-store key under which a node records that its State has diverged from
+// the cluster's, so that the next start finds it.
 const divergedKey = "diverged"
 
-// ErrDiverged is why a node stops whose state is another one than that of the majority.
+// ErrDiverged means that this node stopped because its State differs from that of the majority.
 var ErrDiverged = errors.New(divergedText)
 
-// Checkpoint is the digest of the State after the first entry from a multiple of 1,024 on.
+// Checkpoint is the digest of the State after the first entry whose index reaches a multiple of
+// Config.CheckEvery (1,024 by default).
 type Checkpoint struct {
 	Index  policy.Index
 	Digest [32]byte
 }
 
-// checker finds out whether this node holds the same State as the others. All that they know comes from the same log, so a
-// difference is a fault of a disk, of memory or of the program, and what such a node announces is nobody's decision.
+// divergenceChecker compares this node's State with those of the other nodes by their digests. All
+// nodes apply the same log, so a difference indicates a fault of a disk, of memory or of the
+// program. A diverged node would announce routes that the cluster never decided.
 type checker struct {
 	log   *slog.Logger
 	self  string
 	every uint64
 	halt  func(error)
 
-	wake chan struct{} // there is a State to digest
+	wake chan struct{} // signalled when next is set
 
 	mu      sync.Mutex // guards the fields below
 	next    *policy.State
-	always  bool      // next waits, and is at a multiple of checkpointsAlways
-	pause   time.Time // until when checkpoints are left out
+	always  bool      // next is a mandatory checkpoint
+	pause   time.Time // end of the pause after a digest
 	own     []Checkpoint
-	others  map[string][]Checkpoint // what each other node said last
-	differ  []string                // the nodes whose State differs from this one's
+	others  map[string][]Checkpoint // latest checkpoints of each other node
+	differ  []string                // nodes with a different State
 	members func() []Member
 }
 
-// applied is called by raft's FSM goroutine after each entry. A State never changes, so it can be digested later.
+// onApplied schedules a digest of now if it is a checkpoint. Raft's FSM goroutine calls it after
+// each entry. A State is immutable, so the digest can be computed later.
 func (c *checker) applied(before, now *policy.State) {
 	passes := func(every uint64) bool { return uint64(before.Index())/every != uint64(now.Index())/every }
 	if !passes(c.every) || before.Index() == 0 {
@@ -73,6 +80,8 @@ func (c *checker) applied(before, now *policy.State) {
 	}
 }
 
+// run computes the digests of scheduled checkpoints and compares them with those of the other
+// nodes, until ctx ends.
 func (c *checker) run(ctx context.Context) {
 	for {
 		select {
@@ -82,9 +91,9 @@ func (c *checker) run(ctx context.Context) {
 		}
 		c.mu.Lock()
 		s := c.next
-		c.next, c.always = nil, false // so that the State can be freed after its digest
+		c.next, c.always = nil, false // This lets the State be freed after its digest.
 		c.mu.Unlock()
-		if s == nil { // the last round took it already
+		if s == nil { // The previous iteration already processed it.
 			continue
 		}
 		began := time.Now()
@@ -101,7 +110,8 @@ func (c *checker) run(ctx context.Context) {
 	}
 }
 
-// digest stops resting when the node is behind.
+// digest computes the digest of s, pausing regularly to leave CPU time for decisions. It skips the
+// pauses while a mandatory checkpoint is waiting.
 func (c *checker) digest(ctx context.Context, s *policy.State) [32]byte {
 	var p pace
 	return s.DigestPaced(func() {
@@ -114,14 +124,15 @@ func (c *checker) digest(ctx context.Context, s *policy.State) [32]byte {
 	})
 }
 
-// behind reports whether a checkpoint that no node skips is waiting.
+// hasMandatoryPending reports whether a mandatory checkpoint is waiting for its digest.
 func (c *checker) behind() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.always
 }
 
-// heard notes the checkpoints of another node.
+// recordPeerCheckpoints stores the checkpoints of another node, and halts this node if it differs
+// from a majority.
 func (c *checker) heard(node string, theirs []Checkpoint) {
 	c.mu.Lock()
 	c.others[node] = theirs
@@ -132,8 +143,10 @@ func (c *checker) heard(node string, theirs []Checkpoint) {
 	}
 }
 
-// judge compares the checkpoints that another node has too. A node gives way to a majority that agrees on something else;
-// without one nobody knows who is right, and all say so. The caller holds mu.
+// compareCheckpoints compares this node's checkpoints with those of other nodes at the same
+// indexes. It returns ErrDiverged if a majority agrees on a different digest. Without such a
+// majority, the correct State is unknown, and it only logs and records the differing nodes. The
+// caller must hold c.mu.
 func (c *checker) judge() error {
 	members := c.members()
 	differ := map[string]bool{}
@@ -167,7 +180,7 @@ func (c *checker) judge() error {
 	return nil
 }
 
-// differing returns the nodes whose State differs from this one's.
+// differingNodeNames returns the names of the nodes whose State differs from this node's.
 func (c *checker) differing() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -181,12 +194,14 @@ func (c *Controller) Checkpoints() []Checkpoint {
 	return slices.Clone(c.checker.own)
 }
 
-// HeardCheckpoints takes those of another node. A node that differs from a majority stops for good: see ErrDiverged.
+// HeardCheckpoints records the checkpoints received from another node. If this node's State differs
+// from that of a majority, the node stops permanently; see ErrDiverged.
 func (c *Controller) HeardCheckpoints(node string, theirs []Checkpoint) {
 	c.checker.heard(node, theirs)
 }
 
-// freeze stops this node, and its next process too: what is on its disk is no better.
+// haltDiverged halts the FSM and stores the cause, so that the node also stops after a restart. The
+// data on its disk is no more trustworthy than its State.
 func (c *Controller) freeze(why error) {
 	if err := c.stores.Stable.Set([]byte(divergedKey), []byte(why.Error())); err != nil {
 		c.log.Error("cannot record for the next start that this node stopped", "error", err)
@@ -194,16 +209,18 @@ func (c *Controller) freeze(why error) {
 	c.fsm.halt(why)
 }
 
-// diverged says why an earlier process stopped whose State differed; empty if none did.
+// storedDivergence returns the error text that an earlier process stored when its State diverged,
+// or "" if there is none.
 func (c *Controller) diverged() string {
 	why, err := c.stores.Stable.Get([]byte(divergedKey))
 	if err != nil {
-		return "" // stores answer with an error for what they do not have
+		return "" // Stores return an error for a missing key.
 	}
 	return string(why)
 }
 
-// stillDiverged halts the FSM of a node that stopped in an earlier process because its State differed.
+// haltIfDivergedBefore halts the FSM if an earlier process of this node stopped because its State
+// diverged.
 func (c *Controller) stillDiverged() {
 	if why := c.diverged(); why != "" {
 		c.fsm.halt(fmt.Errorf("%s: remove this node, empty its data directory and have it join again", why))

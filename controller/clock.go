@@ -12,32 +12,39 @@ import (
 	raftv1 "github.com/tidegate/tidegate/proto/tidegate/raft/v1"
 )
 
-// reading is what three clocks showed at one moment at which this node was level with a live leader: that of the log, and
-// the two of the machine. Each node keeps its own with each lease, so that the log's clock goes on when all of them start
-// anew. Lifetimes are durations: were the wall clock to begin them again, they would end by as much too early as the log's
-// clock was behind it, or as somebody has moved it.
+// clockReading holds simultaneous readings of the log time and the machine's elapsed and wall
+// clocks, taken while this node was in sync with a live leader.
+//
+// Each node saves one with each lease, so that the log time continues after all nodes have
+// restarted. If the log time restarted from the wall clock instead, mitigations would expire early
+// by the amount that the log time was behind the wall clock, or that the wall clock was moved
+// forward.
 type reading struct {
-	Log     time.Time      `json:"log"`
-	Boot    string         `json:"boot"` // in which Elapsed counts; empty: in one process only
+	Log time.Time `json:"log"`
+	// Boot identifies the machine boot to which Elapsed refers. If it is empty, Elapsed is valid
+	// only within one process.
+	Boot    string         `json:"boot"`
 	Elapsed wanted.Instant `json:"elapsed"`
 	Wall    time.Time      `json:"wall"`
 }
 
-// clockKey is where the reading is among what raft keeps.
+// clockKey returns the key of the clockReading in raft's stable store.
 func clockKey() []byte { return []byte("clock") }
 
-// storedReading returns the reading that was kept last; the zero one if there is none, as in a directory of an earlier version.
+// loadClockReading returns the last saved clockReading. It returns the zero value if there is none,
+// as in a data directory of an earlier version.
 func storedReading(s raft.StableStore) reading {
 	var r reading
 	b, err := s.Get(clockKey())
 	if err != nil || json.Unmarshal(b, &r) != nil {
-		return reading{} // a disk that cannot be read is raft's to report
+		return reading{} // Raft reports an unreadable disk itself.
 	}
 	return r
 }
 
-// continued is what the log's clock shows now, given the machine's clocks. Within one boot the elapsed clock tells; over
-// boots only the wall clock does, which may be wrong: time never counts as less than none.
+// logTimeAt extrapolates the log time from r and the machine's current clocks. Within the same boot
+// it uses the elapsed clock. Across boots it must use the wall clock, which may be wrong, so it
+// treats a negative interval as zero.
 func (r reading) continued(boot string, e wanted.Instant, wall time.Time) time.Time {
 	if boot != "" && r.Boot == boot {
 		return r.Log.Add(time.Duration(e - r.Elapsed))
@@ -45,9 +52,12 @@ func (r reading) continued(boot string, e wanted.Instant, wall time.Time) time.T
 	return r.Log.Add(max(0, wall.Sub(r.Wall)))
 }
 
-// keepReading is called after each entry that was applied. It writes only with a lease, of which there is one at the beginning
-// of each term and one for each node that comes back. Nobody waits for the disk, which may hang: what was kept before
-// then remains, and is as good but for the hair by which a new leader's clock is behind the last one's.
+// saveClockReading is called after each applied entry, and saves a clockReading if the entry is a
+// current lease. The leader commits a lease regularly, at the start of each term, and when a node
+// returns.
+//
+// The write is asynchronous because the disk may hang. The previous reading then remains, and is
+// equally good except for the small amount by which a new leader's clock lags its predecessor's.
 func (c *Controller) keepReading(s *policy.State) {
 	last := c.tracker.last()
 	if last.index != s.Index() || !s.LeaseAt().Equal(s.At()) {
@@ -56,15 +66,16 @@ func (c *Controller) keepReading(s *policy.State) {
 	r := reading{Log: last.at, Boot: c.tracker.boot, Elapsed: last.elapsed, Wall: c.tracker.wall().UTC().Round(0)}
 	b, err := json.Marshal(r)
 	if err != nil {
-		return // a wall clock beyond the year 9999
+		return // The wall clock is beyond the year 9999.
 	}
 	go func() { _ = c.stores.Stable.Set(clockKey(), b) }()
 }
 
-// resume is the time in the log at the instant e, at which a term or a preview begins. A process that has been level with
-// a live leader continues that leader's time by its own elapsed clock. One that never was goes on from what was kept: when
-// nothing is active, no lifetime can suffer, and the log takes the wall clock's time. It is not credible when one of the
-// clocks cannot be right.
+// resumeLogTime returns the log time at the instant e, at which a term or a preview begins. If this
+// process has been in sync with a live leader, it continues that leader's time with the elapsed
+// clock. Otherwise it continues from the saved clockReading, or uses the wall clock if there is no
+// reading or no active mitigation whose lifetime could be affected. The result credible is false if
+// one of the clocks must be wrong.
 func (t *tracker) resume(s *policy.State, e wanted.Instant) (at time.Time, credible bool) {
 	if last := t.last(); last.caughtUp() {
 		return last.now(s, e), true
@@ -76,12 +87,14 @@ func (t *tracker) resume(s *policy.State, e wanted.Instant) (at time.Time, credi
 	return firstAnchor(s.At(), now)
 }
 
-// maxAhead is how much later than the last entry a wall clock is believed to be. Entry times never go back, so one
-// clock at a year far away would spoil them for good.
+// maxWallClockLead is the largest plausible difference between the wall clock and the time of the
+// last entry. Entry times never decrease, so a single clock that is years ahead would spoil them
+// permanently.
 const maxAhead = 366 * 24 * time.Hour
 
-// firstAnchor is the entry time with which a process goes on that knows only the time of the last entry and the wall
-// clock. An entry from before this program existed was itself made under a wrong clock, and bounds nothing.
+// initialLogTime returns the log time for a process that knows only the time of the last entry and
+// the wall clock, and reports whether the two are consistent. An entry dated before this program
+// existed was written with a wrong clock, so it does not limit the result.
 func firstAnchor(last, wall time.Time) (at time.Time, credible bool) {
 	switch dawn := time.Date(2025, 1, 1, 0, 0, 0, 0, time.UTC); {
 	case wall.Before(last):
@@ -92,7 +105,8 @@ func firstAnchor(last, wall time.Time) (at time.Time, credible bool) {
 	return wall, true
 }
 
-// madeAt is when a leader made the newest command among these entries, in terms of the log.
+// newestCommandTime returns the log time at which the leader created the newest command among
+// entries. It returns false if there is no command or it cannot be decoded.
 func madeAt(entries []*raft.Log) (at time.Time, ok bool) {
 	for i := len(entries) - 1; i >= 0; i-- {
 		if entries[i].Type != raft.LogCommand {
@@ -100,7 +114,7 @@ func madeAt(entries []*raft.Log) (at time.Time, ok bool) {
 		}
 		var e raftv1.Envelope
 		if proto.Unmarshal(entries[i].Data, &e) != nil || e.GetAt() == nil {
-			return time.Time{}, false // the FSM will say so
+			return time.Time{}, false // The FSM will report the error.
 		}
 		return e.GetAt().AsTime(), true
 	}

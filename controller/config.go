@@ -16,11 +16,12 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// Speaker announces rules. It is package bgp's in the binary.
+// Speaker announces routes to routers. In production, package bgp provides it.
 type Speaker interface {
-	// Set makes w all that is announced, and keeps it. It may take long; it is never called twice at a time.
+	// Set replaces the complete desired state of the speaker with w, which the speaker retains. It
+	// may block for a long time, and is never called concurrently.
 	Set(ctx context.Context, w wanted.Set) error
-	// Report says what is announced, to whom, with the routes of p.
+	// Report returns the status of the speaker's sessions, with the routes that p selects.
 	Report(p wanted.Part) wanted.Status
 }
 
@@ -31,12 +32,19 @@ type Member struct {
 	APIAddress  string
 }
 
-// Timing sets raft's clocks; zero values are those of the profile default.
+// Timing holds raft's timeouts. Zero fields get their values from the default profile.
 type Timing struct {
-	Heartbeat     time.Duration // a follower that hears nothing for this long starts an election
-	Election      time.Duration // not below Heartbeat: an election that nobody won is repeated after once to twice so long
-	LeaderLease   time.Duration // not above Heartbeat: a leader without a quorum for so long gives way
-	CommitTimeout time.Duration // followers hear of commits at least so often
+	// Heartbeat is how long a follower waits without contact from the leader before it starts an
+	// election.
+	Heartbeat time.Duration
+	// Election is the election timeout, and must not be below Heartbeat. An election without a
+	// winner is repeated after one to two times this duration.
+	Election time.Duration
+	// LeaderLease is how long a leader continues without a quorum before it steps down. It must not
+	// exceed Heartbeat.
+	LeaderLease time.Duration
+	// CommitTimeout is the interval at which an idle leader informs followers of commits.
+	CommitTimeout time.Duration
 }
 
 // The names of the timing profiles.
@@ -45,17 +53,21 @@ const (
 	TimingLAN     = "lan"
 )
 
-// TimingProfile returns the clocks of a profile, and whether there is one of that name; empty: default.
+// TimingProfile returns the timeouts of the named profile, and whether the profile exists. An empty
+// name selects the default profile.
 //
-// The profile default leaves room for round trips of 100 ms and for machines that stand still for half a second: after
-// the loss of a leader writes are usually back within 1.5 s plus the round trips of one election. With lan it is 0.8 s.
+// The default profile allows for round trips of 100 ms and for machines that pause for half a
+// second. After the loss of a leader, writes usually resume within 1.5 s plus the round trips of
+// one election. With the lan profile, they resume within 0.8 s.
 //
-// Both give a leader's lease the whole heartbeat. A lost segment costs TCP some 200 ms, one that is lost twice 600 ms and
-// three times 1.4 s, and at 10 % loss one exchange in five loses one. A leader gives way only when a majority of the
-// followers is silent for the lease on both of the connections on which it talks to each, heartbeats and entries. With
-// three nodes these are four connections, each of which stands still for longer than 500 ms about 3 % of the time at 10 %
-// loss, so that all of them do for one millionth of it. A follower that misses the leader alone deposes nobody: the
-// others hear the leader, and do not give it their pre-vote.
+// Both profiles set the leader lease to the full heartbeat timeout. A lost segment delays TCP by
+// about 200 ms, or by 600 ms if it is lost twice and 1.4 s if it is lost three times. At 10 % loss,
+// one exchange in five loses a segment. A leader steps down only if a majority of the followers is
+// silent for the whole lease on both connections, the one for heartbeats and the one for entries.
+// With three nodes these are four connections. At 10 % loss, each stalls for more than 500 ms about
+// 3 % of the time, so all four stall together about one millionth of the time. A single follower
+// that loses contact cannot depose the leader, because the others still have contact and deny their
+// pre-votes.
 func TimingProfile(name string) (Timing, bool) {
 	switch name {
 	case "", TimingDefault:
@@ -69,85 +81,101 @@ func TimingProfile(name string) (Timing, bool) {
 	return Timing{}, false
 }
 
-// Config is what a node is told about itself and its cluster.
+// Config holds the settings of a node and its cluster.
 type Config struct {
 	Cluster string
 	NodeID  string
 	DataDir string // unused when Deps.Stores is given
 	Version string
-	Members []Member // with which the cluster begins, this node among them; one: a single node
-	// Join has a node without any data wait until it is made a member of a cluster that exists, instead of beginning one.
+	// Members lists the initial members of the cluster, including this node. A list of one
+	// configures a single node.
+	Members []Member
+	// Join makes a node without data wait until it is added to an existing cluster, instead of
+	// bootstrapping a new one.
 	Join   bool
 	Timing Timing
-	// QueueLength is how many signals, and how many writes, may wait of one source; 0: 4096. What is beyond is
-	// answered with Retry.
+	// QueueLength limits the number of queued signals, and separately of queued writes, per source.
+	// Further signals get the verdict Retry, and further writes fail with ErrOverloaded. The
+	// default is 4096.
 	QueueLength int
-	// LeaseEvery is how often the leader renews the lease; 0: 30 s.
+	// LeaseEvery is the interval at which the leader renews the lease. The default is 30 s.
 	LeaseEvery time.Duration
-	// Lease is how long a node goes on announcing without having heard of a live leader; 0: 60 min.
+	// Lease is how long a node keeps announcing routes without contact with a live leader. The
+	// default is 60 min.
 	Lease time.Duration
-	// Restart is how long routers may keep rules after a speaker ended without a word; 0: not at all. Bounds that are
-	// promised grow by it.
+	// Restart is how long routers may retain rules after a speaker terminates without closing its
+	// sessions. It is added to the times that GoneAtLatest and SilentAtLatest return. Zero means
+	// that routers retain nothing.
 	Restart time.Duration
-	// SnapshotEvery is the number of entries after which a snapshot is taken; 0: 8192.
+	// SnapshotEvery is the number of entries after which a snapshot is taken. The default is 8192.
 	SnapshotEvery uint64
-	// SnapshotSize is the size of their decisions, in octets, after which one is taken; 0: 4 MiB. A busy leader waits for twice as much.
+	// SnapshotSize is the uncompressed size of applied entries, in bytes, after which a snapshot is
+	// taken. A busy leader waits for twice as much. The default is 4 MiB.
 	SnapshotSize uint64
-	// TrailingSize is how many octets of the log are kept behind a snapshot, for followers that lack them; 0: 32 MiB.
+	// TrailingSize is the number of log bytes that are kept after a snapshot, for followers that
+	// lag behind. The default is 32 MiB.
 	TrailingSize uint64
-	// CheckEvery is the number of entries after which nodes compare their states, unless digests take long; 0: 1024.
+	// CheckEvery is the number of entries between two comparisons of the nodes' States. Comparisons
+	// are skipped if digests are slow. The default is 1024.
 	CheckEvery uint64
 }
 
-// Stores replaces the files of the data directory; for tests.
+// Stores holds raft's storage. Tests set Deps.Stores to replace the files in the data directory.
 type Stores struct {
 	Log       LogStore
 	Stable    raft.StableStore
 	Snapshots raft.SnapshotStore
 }
 
-// LogStore is the log that a node needs: one that remembers how much of it is committed.
+// LogStore is a raft log store that also persists the commit index.
 type LogStore = raft.CommitTrackingLogStore
 
-// Transport is what nodes talk over.
+// Transport carries raft RPCs between nodes.
 type Transport interface {
 	raft.Transport
 	raft.WithPreVote
 	raft.WithClose
 }
 
-// Streams carries raft between nodes: a listener for what the others send, and a way to reach them.
+// Streams provides the connections for raft: it accepts incoming connections and dials other
+// members.
 type Streams interface {
 	net.Listener
 	// Dial connects to the member at its raft address, within timeout.
 	Dial(to Member, timeout time.Duration) (net.Conn, error)
 }
 
-// Deps is what a Controller works with. Speaker, Elapsed and Now are mandatory; Streams or Transport is, unless the
-// node is the only member: it then talks to nobody.
+// Deps holds the dependencies of a Controller. Speaker, Elapsed and Now are required. Either
+// Streams or Transport is also required, unless the node is the only member and does not join a
+// cluster.
 type Deps struct {
-	Logger *slog.Logger // nil: nothing is logged
-	// Elapsed reads the clock that never steps and runs on while the machine sleeps.
+	Logger *slog.Logger // nil disables logging
+	// Elapsed reads a monotonic clock that keeps running while the machine is suspended.
 	Elapsed func() wanted.Instant
-	// Boot names the boot of the machine in which Elapsed counts; empty: it counts in this process only.
+	// Boot identifies the machine boot to which Elapsed refers. If it is empty, Elapsed is valid
+	// only within this process.
 	Boot string
-	// Now reads the wall clock. It anchors entry times when a process begins to lead that has never been level with a
-	// live leader, and then only over boots, or while nothing is active; nothing else depends on it.
+	// Now reads the wall clock. It affects entry times only when a process becomes leader without
+	// ever having been in sync with a live leader, and then only after a reboot, without a saved
+	// clock reading, or while no mitigation is active. It is also used to convert the times of
+	// measurements to log time.
 	Now        func() time.Time
 	Speaker    Speaker
 	Streams    Streams
 	Transport  Transport // overrides Streams
 	Stores     *Stores
-	Secret     func(name string) (string, bool) // nil: there are no secrets
-	Registerer prometheus.Registerer            // nil: no metrics
-	// Restored is called when Run has read the State from disk, or failed to. It may be nil.
+	Secret     func(name string) (string, bool) // nil if there are no secrets
+	Registerer prometheus.Registerer            // nil disables metrics
+	// Restored, if not nil, is called after Run has read the State from disk or has failed to do
+	// so.
 	Restored func()
 }
 
 // MaxEntry is the size limit of a compressed log entry, in bytes.
 const MaxEntry = codec.MaxEntry
 
-// LevelMax is the newest level of log entries that this version writes and understands. A higher one stops the node.
+// LevelMax is the highest cluster level that this version can read and write. An entry of a higher
+// level stops the node.
 const LevelMax = uint32(policy.LevelMax)
 
 const (
@@ -184,7 +212,7 @@ func or[T comparable](v, def T) T {
 	return v
 }
 
-// self returns the member that this node is.
+// selfMember validates the member list and returns the entry for this node.
 func (c Config) self() (Member, error) {
 	seen := make(map[string]bool, len(c.Members))
 	var self Member

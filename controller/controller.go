@@ -1,7 +1,14 @@
-// Package controller owns raft: the decider on the leader, the FSM that applies the log, the reconciler that keeps
-// this node's speaker at the replicated state, membership and reads. Storage and encoding are in its internal
-// packages. It makes no decision itself (package policy does) and talks to no router (package bgp does). Package api
-// calls it.
+// Package controller runs one node of the raft cluster that replicates the policy.State.
+//
+// A Controller queues operator writes (Write) and detector signals (Report). On the leader, the
+// decider evaluates them with package decide and commits the resulting changes in batches. On every
+// node, the FSM applies the committed entries and publishes the new State, and the reconciler
+// passes the desired routes to the node's Speaker. The package also manages membership, snapshots,
+// backups and linearizable reads. Storage and encoding are in its internal packages.
+//
+// The package makes no mitigation decisions and does not talk to routers; packages decide and bgp
+// do that. Package internal/node runs the Controller, and package api, the monitors and the
+// notifiers call it.
 package controller
 
 import (
@@ -25,7 +32,8 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// Controller is one node. All its methods may be called from any goroutine, before, during and after Run.
+// Controller is one node of the cluster. Its methods are safe for concurrent use before, during and
+// after Run.
 type Controller struct {
 	cfg     Config
 	deps    Deps
@@ -40,29 +48,29 @@ type Controller struct {
 	packer  *codec.Packer
 	checker *checker
 	loads   *linkLoads
-	closers []io.Closer // in order of opening
+	closers []io.Closer // in the order in which they were opened
 	stores  Stores
 
-	transport atomic.Pointer[trackingTransport] // there before raft runs
+	transport atomic.Pointer[trackingTransport] // set before raft starts
 	running   atomic.Pointer[running]
-	detail    atomic.Pointer[string] // see Status.Detail; nil: empty
+	detail    atomic.Pointer[string] // see Status.Detail; nil if empty
 	close     sync.Once
 }
 
-// running is what exists from the moment raft runs.
+// raftRuntime holds the components that exist once raft has started.
 type running struct {
 	raft      *raft.Raft
 	transport *trackingTransport
 	decider   *decider
 	watchdog  *watchdog
 	disk      *disk
-	resumed   chan raft.Observation // a follower came back
+	resumed   chan raft.Observation // signalled when a follower returns
 	once      sync.Once
 	ended     raft.Future
-	reloads   sync.Mutex // held by reload
+	reloads   sync.Mutex // held by reloadConfig
 }
 
-// reload changes raft's settings.
+// reloadConfig applies change to raft's reloadable configuration.
 func (r *running) reload(change func(*raft.ReloadableConfig)) error {
 	r.reloads.Lock()
 	defer r.reloads.Unlock()
@@ -71,14 +79,16 @@ func (r *running) reload(change func(*raft.ReloadableConfig)) error {
 	return r.raft.ReloadConfig(conf)
 }
 
-// stop shuts raft down. Only the first future that raft hands out for that really waits.
+// stop shuts raft down. It returns the same future on each call, because only the first future from
+// raft.Shutdown waits for completion.
 func (r *running) stop() raft.Future {
 	r.once.Do(func() { r.ended = r.raft.Shutdown() })
 	return r.ended
 }
 
-// New opens what the node needs on disk, and takes the lock of its data directory: ErrLocked says that another process
-// has it. Nothing runs before Run. Whoever does not call Run calls Close.
+// New locks the data directory and opens the node's stores. It returns ErrLocked if another process
+// holds the lock. Nothing runs until Run is called, and a caller that does not call Run must call
+// Close.
 func New(cfg Config, deps Deps) (*Controller, error) {
 	cfg = cfg.withDefaults()
 	if err := errors.Join(cfg.validate(), deps.validate(len(cfg.Members) > 1 || cfg.Join)); err != nil {
@@ -98,7 +108,7 @@ func New(cfg Config, deps Deps) (*Controller, error) {
 		cfg: cfg, deps: deps, log: deps.Logger, started: deps.Now(), packer: p,
 		queue: newQueue(cfg.QueueLength), metrics: newMetrics(), loads: newLinkLoads(),
 	}
-	c.self, _ = cfg.self() // validated above
+	c.self, _ = cfg.self() // The member list was validated above.
 	c.tracker = &tracker{elapsed: deps.Elapsed, lease: cfg.Lease, live: c.live, wall: deps.Now, boot: deps.Boot}
 	c.fsm = newFSM(c.log, p, func(term uint64, s *policy.State) {
 		c.logBreakGlass(c.fsm.state.Load(), s)
@@ -140,7 +150,8 @@ func (c *Controller) open() error {
 	if err != nil {
 		return fmt.Errorf("cannot open snapshots in %q: %w", c.cfg.DataDir, err)
 	}
-	// They hold the whole state, and raft lets everybody read them where the data directory is open to all.
+	// Snapshots contain the whole state, and raft makes them world-readable if the data directory
+	// is.
 	if err := os.Chmod(filepath.Join(c.cfg.DataDir, "snapshots"), 0o700); err != nil {
 		return fmt.Errorf("cannot close the snapshots to other users: %w", err)
 	}
@@ -148,7 +159,8 @@ func (c *Controller) open() error {
 	return nil
 }
 
-// Close gives back what New opened. Run does it at its end.
+// Close releases the resources that New opened. Run calls it before returning, except after
+// ErrStalled.
 func (c *Controller) Close() error {
 	var err error
 	c.close.Do(func() {
@@ -161,7 +173,7 @@ func (c *Controller) Close() error {
 	return err
 }
 
-// restore reads the State from this node's disk.
+// loadState restores the State from this node's snapshot and log.
 func (c *Controller) restore() error {
 	if c.deps.Restored != nil {
 		defer c.deps.Restored()
@@ -176,11 +188,14 @@ func (c *Controller) restore() error {
 	return nil
 }
 
-// Run takes part in the cluster until ctx ends, or until this node cannot go on. When the log holds something that
-// this node does not understand, Run does not end: the node leaves the cluster and goes on announcing to the lifetime
-// of each rule or to the end of the lease, and Status tells why.
+// Run participates in the cluster until ctx ends or a fatal error occurs.
 //
-// With ErrStalled the disk of a leader hangs, and whatever still waits for it is left behind: the process must end.
+// If the log contains an entry that this node cannot apply, Run does not return. The node stops
+// participating in raft and keeps announcing each rule until its lifetime or the lease ends. Status
+// reports the reason.
+//
+// If Run returns ErrStalled, the disk hangs and goroutines that wait for it are abandoned. The
+// caller must then exit the process.
 func (c *Controller) Run(ctx context.Context) (err error) {
 	defer func() {
 		if !errors.Is(err, ErrStalled) {
@@ -216,7 +231,7 @@ func (c *Controller) Run(ctx context.Context) (err error) {
 	})
 	g.Go(func() error {
 		select {
-		case <-c.fsm.stopped: // raft must not run past what the FSM could not apply
+		case <-c.fsm.stopped: // Raft must not continue past an entry that the FSM could not apply.
 			time.Sleep(lastAnswers)
 			r.stop()
 			<-gctx.Done()
@@ -225,9 +240,10 @@ func (c *Controller) Run(ctx context.Context) (err error) {
 		return nil
 	})
 	<-gctx.Done()
-	<-decided // what is in flight is answered first
+	<-decided // Let the decider answer the requests in flight first.
 	limit := stallTimeout
-	if errors.Is(context.Cause(gctx), ErrStalled) { // raft would not answer
+	if errors.Is(context.Cause(gctx), ErrStalled) {
+		// Raft is blocked and could not transfer leadership.
 		r.transport.cut()
 		limit = stalledShutdown
 	} else {
@@ -238,15 +254,16 @@ func (c *Controller) Run(ctx context.Context) (err error) {
 	return errors.Join(err, c.shutdown(r, limit))
 }
 
-// start starts raft.
+// startRaft starts raft, bootstrapping a new cluster if necessary, and creates the decider and the
+// watchdog.
 func (c *Controller) start() (*running, error) {
 	t := electionTransport{Transport: c.newTransport(), awaitTurn: c.awaitElectionTurn, timeout: c.cfg.Timing.Election}
 	w := newTrackingTransport(t, c.deps.Elapsed, func(term uint64, made time.Time) { c.tracker.hear(term, made, c.deps.Elapsed()) })
-	c.transport.Store(w) // raft may apply entries before NewRaft returns
+	c.transport.Store(w) // Raft may apply entries before NewRaft returns.
 	conf := c.raftConfig()
 	has, err := raft.HasExistingState(c.stores.Log, c.stores.Stable, c.stores.Snapshots)
 	if err == nil && !has && !c.cfg.Join {
-		// Every member bootstraps with the same list: they cannot differ about the first entry.
+		// Every member bootstraps with the same list, so all agree on the first entry.
 		err = raft.BootstrapCluster(conf, c.stores.Log, c.stores.Stable, c.stores.Snapshots, w, c.configuration())
 	}
 	if err != nil {
@@ -292,7 +309,7 @@ func (c *Controller) newTransport() Transport {
 	if c.deps.Transport != nil {
 		return c.deps.Transport
 	}
-	if c.deps.Streams == nil { // a single node
+	if c.deps.Streams == nil { // A single node needs no network transport.
 		_, t := raft.NewInmemTransport(raft.ServerAddress(c.self.RaftAddress))
 		return t
 	}
@@ -302,7 +319,8 @@ func (c *Controller) newTransport() Transport {
 	})
 }
 
-// aloneTimeout is how long a single node waits for a leader before it leads, or up to twice as long.
+// singleNodeTimeout replaces raft's timeouts on a node without a network transport. The node
+// becomes leader after one to two times this duration.
 const aloneTimeout = 100 * time.Millisecond
 
 func (c *Controller) raftConfig() *raft.Config {
@@ -312,16 +330,18 @@ func (c *Controller) raftConfig() *raft.Config {
 	conf.ElectionTimeout = c.cfg.Timing.Election
 	conf.LeaderLeaseTimeout = c.cfg.Timing.LeaderLease
 	conf.CommitTimeout = c.cfg.Timing.CommitTimeout
-	if c.deps.Transport == nil && c.deps.Streams == nil { // nobody else could lead: it need not listen for them first
+	if c.deps.Transport == nil && c.deps.Streams == nil {
+		// No other node can lead, so there is no need to wait for one.
 		conf.HeartbeatTimeout = aloneTimeout
 		conf.ElectionTimeout = aloneTimeout
 		conf.LeaderLeaseTimeout = aloneTimeout
 	}
 	conf.SnapshotThreshold = math.MaxUint64 // see snapshotter
 	conf.Logger = newRaftLog(c.log, c.deps.Elapsed)
-	conf.RestoreCommittedLogs = true     // so that the commit index is stored; see warmUp
-	conf.NoSnapshotRestoreOnStart = true // warmUp has done it
-	conf.PreVoteDisabled = false         // a node that was cut off must not depose the leader when it is back
+	conf.RestoreCommittedLogs = true     // This makes raft store the commit index; see warmUp.
+	conf.NoSnapshotRestoreOnStart = true // warmUp has already restored the snapshot.
+	// A partitioned node must not depose the leader when it returns.
+	conf.PreVoteDisabled = false
 	conf.NoLegacyTelemetry = true
 	conf.ShutdownOnRemove = false
 	return conf
@@ -337,17 +357,18 @@ func (c *Controller) configuration() raft.Configuration {
 	return conf
 }
 
-// transferTimeout bounds how long a leader that stops tries to hand over first.
+// transferTimeout limits how long a stopping leader tries to transfer its leadership.
 const transferTimeout = time.Second
 
-// leave hands leadership over, so that the others need not miss this node first.
+// handOverLeadership transfers leadership to another voter before shutdown, so that the others need
+// not wait for a heartbeat timeout. It does nothing on a follower or a single node.
 func (c *Controller) leave(r *running) {
 	if r.raft.State() != raft.Leader || len(c.voters()) < 2 {
 		return
 	}
 	done := make(chan error, 1)
 	f := r.raft.LeadershipTransfer()
-	go func() { done <- f.Error() }() // ends when raft is shut down, at the latest
+	go func() { done <- f.Error() }() // This returns at the latest when raft shuts down.
 	t := time.NewTimer(transferTimeout)
 	defer t.Stop()
 	select {
@@ -360,7 +381,8 @@ func (c *Controller) leave(r *running) {
 	}
 }
 
-// shutdown ends raft. With a hung disk that never ends, and the process must.
+// shutdownRaft stops raft and closes the transport. If raft does not stop within limit, as with a
+// hung disk, it returns ErrStalled and the process must exit.
 func (c *Controller) shutdown(r *running, limit time.Duration) error {
 	done := make(chan error, 1)
 	go func() { done <- r.stop().Error() }()
@@ -375,7 +397,8 @@ func (c *Controller) shutdown(r *running, limit time.Duration) error {
 	return errors.Join(err, r.transport.Close())
 }
 
-// live reports whether the entry is the newest one that a live leader has committed.
+// isLatestCommit reports whether the entry with the given term and index is the newest one that a
+// live leader has committed.
 func (c *Controller) live(term uint64, index policy.Index) bool {
 	if r := c.running.Load(); r != nil && r.raft.State() == raft.Leader {
 		return r.raft.CurrentTerm() == term
@@ -384,7 +407,7 @@ func (c *Controller) live(term uint64, index policy.Index) bool {
 	return w != nil && w.newest(term, index)
 }
 
-// leading returns the term in which this node decides; 0: it does not.
+// leaderTerm returns the term in which this node is deciding as the leader, or 0 if it is not.
 func (c *Controller) leading() uint64 {
 	if r := c.running.Load(); r != nil {
 		return r.decider.term.Load()
@@ -392,13 +415,14 @@ func (c *Controller) leading() uint64 {
 	return 0
 }
 
-// State returns the latest state that this node has applied. It never changes.
+// State returns the latest State that this node has applied. The result is immutable.
 func (c *Controller) State() *policy.State { return c.fsm.state.Load() }
 
-// Updated returns a channel that is closed when a newer State than the one at the time of the call is there.
+// Updated returns a channel that is closed when the next State is published.
 func (c *Controller) Updated() <-chan struct{} { return c.fsm.watch() }
 
-// Leader returns the member that leads, as far as this node knows.
+// Leader returns the current leader as known to this node, whether that is this node, and whether a
+// leader is known.
 func (c *Controller) Leader() (m Member, self, known bool) {
 	r := c.running.Load()
 	if r == nil {
@@ -409,6 +433,8 @@ func (c *Controller) Leader() (m Member, self, known bool) {
 	return m, ok && m.ID == c.cfg.NodeID, ok
 }
 
+// notLeaderError returns the error for a request that needs the leader: ErrStopped if the FSM has
+// halted, and otherwise a NotLeaderError.
 func (c *Controller) notLeader() error {
 	if err := c.fsm.stoppedBy(); err != nil {
 		return fmt.Errorf("%w: %w", ErrStopped, err)

@@ -8,7 +8,8 @@ import (
 	"syscall"
 )
 
-// lockDir makes dir and takes its lock for as long as the returned file is open, in this process or any other.
+// lockDir creates dir and locks it exclusively until the returned file is closed. It returns
+// ErrLocked if this or another process already holds the lock.
 func lockDir(dir string) (*os.File, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("cannot make data directory %q: %w", dir, err)
@@ -26,7 +27,8 @@ func lockDir(dir string) (*os.File, error) {
 	return f, nil
 }
 
-// withRemedy adds to an error about damaged data what to do.
+// withRemedy adds recovery instructions to an error that wraps ErrCorrupt. It returns other errors
+// unchanged.
 func (c *Controller) withRemedy(err error) error {
 	switch {
 	case !errors.Is(err, ErrCorrupt):

@@ -18,26 +18,33 @@ import (
 )
 
 const (
-	// enqueueTimeout bounds how long raft may take to accept an entry; beyond it the entry was certainly not taken.
+	// enqueueTimeout limits how long raft may take to accept an entry. After this timeout, the
+	// entry is certain not to have been accepted.
 	enqueueTimeout = 5 * time.Second
-	// stallTimeout is when a leader that neither commits nor steps down is taken to hang, though its disk does not.
+	// stallTimeout is how long a leader may neither commit nor step down before it is considered
+	// stalled, even if its disk responds.
 	stallTimeout = 9 * time.Second
-	// renewEvery is the least time between two renewals.
+	// renewEvery is the interval between the leader's periodic checks for renewals and escalations.
 	renewEvery = time.Second
-	// expireEvery is the least time between two looks at what is past its lifetime: what is found in between waits.
+	// expireEvery is the minimum interval between two expiry requests. Anything that expires in
+	// between waits for the next one.
 	expireEvery = 10 * time.Millisecond
-	// A batch takes signals for as long as the last commit took, within these limits. No signal is answered before the commit, so a long
-	// batch delays all of them. With short batches between distant nodes, commits would take most of the time.
+	// A batch accepts signals for as long as the previous commit took, within the limits
+	// minBatchTime and maxBatchTime. No signal is answered before the commit, so a long batch
+	// delays all of them. With short batches between distant nodes, commits would take most of the
+	// time.
 	leastJudging, mostJudging = 20 * time.Millisecond, 100 * time.Millisecond
-	// afterError is how long a leader waits that could not begin its term.
+	// sessionRetryDelay is how long a leader waits before it starts a new session after a failure.
 	afterError = 100 * time.Millisecond
-	// lastAnswers is how long raft goes on after the FSM has stopped. It answers the barrier behind the entry that stopped it, which it
-	// would forget when it is shut down.
+	// haltGracePeriod is how long raft keeps running after the FSM has halted. It lets raft answer
+	// a barrier queued behind the failing entry, which raft would drop on shutdown.
 	lastAnswers = 10 * time.Millisecond
 )
 
-// decider is the one goroutine that builds commands, and it does so on the leader only. One entry is in flight at a
-// time, and it names the entry it was decided on; any error ends the session, and a new one begins with a barrier.
+// decider is the single goroutine that turns requests into log entries. It is active only on the
+// leader. One entry is in flight at a time, and each entry names the index of the State on which it
+// was decided. Any error ends the current leaderSession, and the next one starts with a raft
+// barrier.
 type decider struct {
 	log        *slog.Logger
 	raft       *raft.Raft
@@ -48,34 +55,42 @@ type decider struct {
 	metrics    *metrics
 	elapsed    func() wanted.Instant
 	leaseEvery time.Duration
-	member     policy.Principal        // in whose name the leader acts by itself
-	members    func() []policy.Member  // to be written down; nil, also what it returns: nobody is
-	notLeader  func() error            // what to tell those who wait when this node does not lead
-	resumed    <-chan raft.Observation // a follower came back
-	stalled    <-chan struct{}         // closed when the disk hangs
-	spare      func() bool             // whether the others could decide without this node
-	loads      *linkLoads              // what arrives from upstreams
+	member     policy.Principal // principal of the leader's own actions
+	// membersToRecord returns the members that must be written to the State, or nil if there are
+	// none. The function itself may be nil.
+	members func() []policy.Member
+	// notLeader returns the error for waiting callers when this node is not the leader.
+	notLeader func() error
+	resumed   <-chan raft.Observation // signalled when a follower returns
+	stalled   <-chan struct{}         // closed when the disk hangs
+	// othersHaveQuorum reports whether the other voters could commit without this node.
+	spare func() bool
+	loads *linkLoads // inbound load from upstreams
 
-	term  atomic.Uint64 // of the session that is under way; 0: none
-	heard lastReports   // of that session, for previews
+	term atomic.Uint64 // term of the running session; 0 if none
+	// reportTimes holds the report times of the running session, for use by Preview.
+	heard lastReports
 }
 
-// session is the decider's work in one term.
+// leaderSession holds the decider's state during one period of leadership.
 type session struct {
 	*decider
 	anchor     time.Time      // entry time at start
 	start      wanted.Instant // elapsed clock at start
 	memory     *memory
 	leaseAt    time.Time     // when the next lease is due, in entry time
-	renewAt    time.Time     // when renewals may be looked at again
-	expireAt   time.Time     // when mitigations may be ended again
-	commitTook time.Duration // how long the last commit took
-	writes     []*write      // taken from the queue and not answered
+	renewAt    time.Time     // earliest time of the next periodic check
+	expireAt   time.Time     // earliest time of the next expiry request
+	commitTook time.Duration // duration of the last commit
+	writes     []*write      // dequeued but not yet answered
 	reports    []*report
-	yields     bool // the next batch begins with what is left over, not with what the leader does by itself
+	// backlogFirst makes the next batch skip the leader's own commands and start with leftover
+	// work.
+	yields bool
 }
 
-// run begins a session whenever this node leads, until ctx ends. Its error is fatal to the node.
+// run starts a leaderSession whenever this node becomes leader, until ctx ends or the FSM halts. An
+// error from run is fatal to the node.
 func (d *decider) run(ctx context.Context) error {
 	leads := d.raft.LeaderCh()
 	for {
@@ -105,8 +120,10 @@ func (d *decider) run(ctx context.Context) error {
 	}
 }
 
-// hangs reports whether it is this node's fault that nothing is committed. If followers do not take what they are sent, it leads and
-// announces on: its end would help nobody, and take its rules off the routers.
+// isLocalStall reports whether this node is to blame for a stalled commit: its disk hangs, or the
+// other voters could commit without it. If the followers are the ones that do not accept entries,
+// the node keeps leading and announcing, because stopping would not help and would remove its rules
+// from the routers.
 func (d *decider) hangs() bool {
 	select {
 	case <-d.stalled:
@@ -116,9 +133,12 @@ func (d *decider) hangs() bool {
 	}
 }
 
-// await waits for a future of raft, until stop or stalled, and not for ever: a hung disk would hold it, and with it the
-// cluster. A raft that runs answers every future, if only because it loses its leadership. One that is shut down forgets
-// some, so whoever waits here is waited for before raft is shut down.
+// awaitFuture waits for a raft future. It returns ErrStopped when stop is closed, and ErrStalled
+// when stalled is closed or after stallTimeout, because a hung disk would otherwise block the
+// caller and the cluster forever.
+//
+// A running raft resolves every future, if only by losing leadership. A raft that is shut down
+// drops some, so callers of awaitFuture must have returned before raft is shut down.
 func await(f raft.Future, stop, stalled <-chan struct{}) error {
 	done := make(chan error, 1)
 	go func() { done <- f.Error() }()
@@ -136,16 +156,18 @@ func await(f raft.Future, stop, stalled <-chan struct{}) error {
 	}
 }
 
+// runSession waits until the entries of earlier terms are applied, and then decides requests until
+// leadership is lost, an error occurs or ctx ends.
 func (d *decider) session(ctx context.Context, leads <-chan bool) error {
 	if err := d.fsm.stoppedBy(); err != nil {
 		return err
 	}
 	select {
-	case <-leads: // that this node leads is known already
+	case <-leads: // Drop a pending notification, because this node is already known to lead.
 	default:
 	}
 	term := d.raft.CurrentTerm()
-	// Everything of earlier terms is applied, or never will be, when the barrier returns.
+	// When the barrier returns, each entry of an earlier term has been applied or never will be.
 	if err := await(d.raft.Barrier(enqueueTimeout), d.fsm.stopped, d.stalled); err != nil {
 		return fmt.Errorf("cannot begin term %d: %w", term, err)
 	}
@@ -156,7 +178,8 @@ func (d *decider) session(ctx context.Context, leads <-chan bool) error {
 	d.log.Info("leading", "term", term, "index", d.fsm.state.Load().Index())
 	d.metrics.elections.Inc()
 	defer s.abandon()
-	if d.fsm.state.Load().Index() == 0 { // a new cluster knows its level before it answers anybody
+	if d.fsm.state.Load().Index() == 0 {
+		// A new cluster must set its level before it answers any request.
 		if err := s.round(); err != nil {
 			return err
 		}
@@ -169,21 +192,23 @@ func (d *decider) session(ctx context.Context, leads <-chan bool) error {
 
 func (d *decider) begin(term uint64) *session {
 	st := d.fsm.state.Load()
-	// The memory is empty: an election ends nothing, and lengthens nothing either. What is active stays to the end of
-	// the lifetime that it has, and only a signal received in this term renews it. Lifetimes outlast elections by far;
-	// if each election counted as a report, elections alone could keep a mitigation for ever.
+	// The signal cache starts empty, so an election neither ends nor prolongs a mitigation. Active
+	// mitigations keep their remaining lifetime, which is far longer than an election, and only a
+	// signal received in this term renews them. If each election counted as a report, elections
+	// alone could keep a mitigation active forever.
 	s := &session{decider: d, start: d.elapsed(), memory: newMemory()}
 	s.memory.told = d.heard.begin()
 	var credible bool
 	if s.anchor, credible = d.tracker.resume(st, s.start); !credible {
 		d.log.Error("the wall clock is not credible: set it right and restart the nodes", "last_entry", st.At(), "taken", s.anchor)
 	}
-	d.tracker.lead(term, s.anchor, s.start) // of all nodes only this one knows it exactly
+	d.tracker.lead(term, s.anchor, s.start) // Only the leader knows the log time exactly.
 	s.leaseAt = s.anchor
 	return s
 }
 
-// entryTime is the leader's now: the anchor when the term began, and from there the elapsed clock.
+// entryTime returns the current log time on the leader: the time at the start of the session plus
+// the time elapsed since.
 func (s *session) entryTime() time.Time {
 	return s.anchor.Add(time.Duration(s.elapsed() - s.start))
 }
@@ -201,9 +226,9 @@ func (s *session) loop(ctx context.Context, leads <-chan bool) error {
 		case <-s.queue.wake:
 		case <-t.C:
 		case <-s.resumed:
-			// A lease is what tells the node that came back that it is level with us. One every second will do.
+			// A lease entry shows the returning node that it is in sync. One per second is enough.
 			s.leaseAt = minTime(s.leaseAt, maxTime(s.fsm.state.Load().LeaseAt().Add(time.Second), s.entryTime()))
-		case <-s.loads.full: // a step may have waited for it
+		case <-s.loads.full: // An escalation step may have been waiting for the links to fill.
 			s.renewAt = s.entryTime()
 		case <-leads:
 			t.Stop()
@@ -233,7 +258,8 @@ func maxTime(a, b time.Time) time.Time {
 	return a
 }
 
-// untilDue is how long the leader has nothing to do by itself.
+// timeUntilDue returns the time until the leader's next scheduled work, such as a lease, an expiry
+// or a periodic check.
 func (s *session) untilDue() time.Duration {
 	now := s.entryTime()
 	due := s.leaseAt
@@ -249,10 +275,12 @@ func (s *session) untilDue() time.Duration {
 	return max(due.Sub(now), 0)
 }
 
-// own returns what the leader has to do by itself now.
+// leaderCommands returns the commands that the leader itself must issue at now, such as leases,
+// renewals, expiries, escalations and quarantines. It advances the timers for the periodic ones.
 func (s *session) own(st *policy.State, now time.Time) []Command {
 	var cmds []Command
-	fresh := st.Index() == 0 // nobody has written anything: whoever reads this log knows what this version knows
+	// The log is empty, so there is no older format to stay compatible with.
+	fresh := st.Index() == 0
 	if fresh {
 		cmds = append(cmds, Command{By: s.member, Reason: "a new cluster", Request: &decide.FinalizeRequest{Level: policy.LevelMax}})
 	}
@@ -265,7 +293,8 @@ func (s *session) own(st *policy.State, now time.Time) []Command {
 		cmds = append(cmds, Command{By: s.member, Reason: "a leader with a quorum is alive", Request: &decide.LeaseRequest{}})
 	}
 	look := !now.Before(s.renewAt)
-	if look || s.memory.renewSoon { // first: what is still reported does not end
+	if look || s.memory.renewSoon {
+		// Renew first, so that mitigations that are still reported do not expire.
 		cmds = append(cmds, s.renewals(st, now)...)
 	}
 	if t, ok := st.NextDue(); ok && !t.After(now) && !now.Before(s.expireAt) {
@@ -292,7 +321,8 @@ func (s *session) own(st *policy.State, now time.Time) []Command {
 	return cmds
 }
 
-// renewals returns the renewal of what is still reported; none if nothing needs it.
+// renewalCommands returns a command that renews the mitigations whose attacks are still reported,
+// or nil if none needs renewal.
 func (s *session) renewals(st *policy.State, now time.Time) []Command {
 	s.memory.renewSoon = false
 	r := s.memory.renewals(st, now)
@@ -302,9 +332,9 @@ func (s *session) renewals(st *policy.State, now time.Time) []Command {
 	return []Command{{By: s.member, Reason: format.AuditRenewed, Request: r}}
 }
 
-// round decides what waits, commits it and answers.
+// processBatch decides one batch of due and queued work, commits it and responds to the callers.
 func (s *session) round() error {
-	for range 2 { // a second time only after a conflict
+	for range 2 { // The second attempt happens only after a conflict.
 		now := s.entryTime()
 		st := s.fsm.state.Load()
 		b := newBatch(s.log, s.packer, st, now, s.memory)
@@ -312,7 +342,7 @@ func (s *session) round() error {
 		if !s.yields {
 			for _, cmd := range s.own(st, now) {
 				if err := b.own(cmd); err != nil {
-					break // full: it is still due in the next round
+					break // The batch is full. The command is still due for the next one.
 				}
 			}
 		}
@@ -327,20 +357,23 @@ func (s *session) round() error {
 			s.metrics.conflicts.Inc()
 			continue
 		}
-		s.metrics.decided(b) // first: who has an answer finds it counted
+		// Count first, so that a caller with a response finds it in the metrics.
+		s.metrics.decided(b)
 		b.answer(res.state)
 		if res.state.LeaseAt().Equal(now) {
 			s.leaseAt = now.Add(s.leaseEvery)
 		}
 		s.writes, s.reports = s.writes[nw:], s.reports[nr:]
-		s.yields = !s.yields && len(s.writes)+len(s.reports) > 0 // a large item fits into an empty batch only
+		// A large item fits only into an empty batch.
+		s.yields = !s.yields && len(s.writes)+len(s.reports) > 0
 		return nil
 	}
 	return fmt.Errorf("other entries came first twice: %w", ErrNotApplied)
 }
 
-// fill puts work into the batch until it is full or its time is over, and returns how many writes and reports went in whole. Signals do
-// not wait for a write that has no room.
+// fillBatch adds queued work to b until the batch is full or its time limit has passed. It returns
+// the numbers of writes and signal chunks that were added completely. A write that does not fit
+// does not hold up signals.
 func (s *session) fill(b *batch) (writes, reports int) {
 	b.loads = s.loads
 	for w := range inTurn(s.queue, &s.queue.writes, &s.writes) {
@@ -349,7 +382,8 @@ func (s *session) fill(b *batch) (writes, reports int) {
 		}
 		writes++
 	}
-	// The rest of a report that had its turn goes behind the other sources. Only after a conflict are several left over; they keep their order.
+	// The rest of a chunk that has had its turn is queued behind the other sources. Several chunks
+	// are left over only after a conflict, and they keep their order.
 	if len(s.reports) == 1 && s.reports[0].hadTurn {
 		s.queue.putBack(s.reports[0])
 		s.reports = nil
@@ -365,9 +399,10 @@ func (s *session) fill(b *batch) (writes, reports int) {
 	return writes, reports
 }
 
-// commit brings the batch through raft. A batch that changes nothing costs nothing, unless somebody's order was refused in it: a
-// leader that stood still for a while does not know that it was replaced, and would refuse by a state that is past. Signals
-// need no such care, as they are repeated.
+// commit replicates the batch through raft and waits until it is applied. A batch without changes
+// needs no log entry. If it contains writes, commit still verifies leadership, because a leader
+// that was paused may have been replaced and would refuse them based on a stale State. Signals need
+// no such check, because detectors repeat them.
 func (s *session) commit(b *batch) (applyResult, error) {
 	if len(b.items) == 0 {
 		if len(b.writes) > 0 {
@@ -394,7 +429,8 @@ func (s *session) commit(b *batch) (applyResult, error) {
 	return res, res.err
 }
 
-// apply hands the batch to raft.
+// submitToRaft encodes the batch and passes it to raft. It also offers the resulting State to the
+// FSM, which then need not apply the entry again.
 func (s *session) apply(b *batch) (raft.ApplyFuture, error) {
 	data := b.data
 	if data == nil {
@@ -403,19 +439,21 @@ func (s *session) apply(b *batch) (raft.ApplyFuture, error) {
 			return nil, err
 		}
 	}
-	if !b.undone { // after a rollback, the leader applies the entry as the followers do
+	if !b.undone {
+		// After a rollback, the leader applies the entry in the same way as the followers.
 		s.fsm.ahead.Store(&step{from: b.base, index: uint64(b.index), data: data, size: b.size, next: b.state})
 	}
 	return s.raft.Apply(data, enqueueTimeout), nil
 }
 
-// notDone reports whether raft certainly did not take the entry.
+// isCertainlyNotApplied reports whether err guarantees that raft did not accept the entry.
 func notDone(err error) bool {
 	return errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrEnqueueTimeout) ||
 		errors.Is(err, raft.ErrLeadershipTransferInProgress) || errors.Is(err, ErrNotApplied)
 }
 
-// fail answers those whose work was in a batch that may or may not have been committed.
+// failBatch responds to the writes and signal chunks of a batch whose commit failed. Writes with
+// changes get ErrOutcomeUnknown if the batch may still have been committed.
 func (s *session) fail(writes, reports int, err error) {
 	unknown := !notDone(err)
 	for _, w := range s.writes[:writes] {
@@ -432,7 +470,8 @@ func (s *session) fail(writes, reports int, err error) {
 	s.writes, s.reports = s.writes[writes:], s.reports[reports:]
 }
 
-// abandon answers what is left of the session's work.
+// failRemainingWork responds to the dequeued work that is left when the session ends. Writes fail
+// with a not-leader error, and signals get the verdict Retry.
 func (s *session) abandon() {
 	for _, w := range s.writes {
 		w.finish(Outcome{}, s.notLeader())

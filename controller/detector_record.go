@@ -13,29 +13,35 @@ import (
 )
 
 const (
-	// conductWindow is how long what a detector does is held against it; QuarantineThresholds speak of it.
+	// detectorWindow is the period over which a detector's errors are counted against its
+	// QuarantineThresholds.
 	conductWindow = 10 * time.Minute
-	// maxWatched bounds the detectors that are watched at a time. Their names come from certificates, so there are few.
+	// maxTrackedDetectors limits the number of detectors that are tracked at a time. Their names
+	// come from certificates, so there are normally few.
 	maxWatched = 1024
 )
 
-// detectorRecord is how a detector has behaved lately, in this term. It is counted in two halves of a window, so that what is
-// older than a window is forgotten.
+// detectorRecord tracks the recent behaviour of one detector in this term. It counts in two
+// half-windows, so that old events drop out of the counts.
 type detectorRecord struct {
-	began       time.Time // of the current half
+	began       time.Time // start of the current half-window
 	now, before tally
-	fastMinute  int64 // the last minute in which it was too fast, counted from 1970
-	fastRow     int   // such minutes in a row
+	// lastTooFastMinute is the last minute, counted from the Unix epoch, in which the detector
+	// exceeded its start rate.
+	fastMinute int64
+	fastRow    int // consecutive minutes over the start rate
 }
 
-// tally counts what a detector reported for the first time.
+// detectorCounts counts a detector's newly reported attacks, those among them with invalid targets,
+// and its sequence number conflicts.
 type tally struct{ attacks, wrong, conflicts int }
 
 func (t tally) plus(o tally) tally {
 	return tally{t.attacks + o.attacks, t.wrong + o.wrong, t.conflicts + o.conflicts}
 }
 
-// turn begins the half of the window that now is in.
+// rotateWindow starts a new half-window if the current one has ended, and discards the counts that
+// are too old.
 func (c *detectorRecord) turn(now time.Time) {
 	switch age := now.Sub(c.began); {
 	case age >= conductWindow:
@@ -49,14 +55,15 @@ func (c *detectorRecord) turn(now time.Time) {
 	}
 }
 
-// note counts an answer.
+// recordVerdict counts a verdict with the given reason code.
 func (c *detectorRecord) note(code reason.Code, now time.Time) {
 	c.turn(now)
 	switch code {
 	case reason.SeqConflict:
 		c.now.conflicts++
 		return
-	case reason.TargetNotOfficial, reason.TargetBuiltIn, reason.TargetEverything: // links and infrastructure are really attacked
+	case reason.TargetNotOfficial, reason.TargetBuiltIn, reason.TargetEverything:
+		// Links and infrastructure are really attacked, so they do not count as wrong targets.
 		c.now.wrong++
 	case reason.StartRate:
 		switch minute := now.Unix() / 60; minute {
@@ -71,7 +78,8 @@ func (c *detectorRecord) note(code reason.Code, now time.Time) {
 	c.now.attacks++
 }
 
-// beyond says which threshold the detector crossed; nothing if none.
+// exceededThreshold describes the quarantine threshold that the detector has reached, or returns ""
+// if there is none.
 func (c *detectorRecord) beyond(q *inventory.QuarantineThresholds, now time.Time) string {
 	c.turn(now)
 	sum := c.now.plus(c.before)
@@ -87,15 +95,17 @@ func (c *detectorRecord) beyond(q *inventory.QuarantineThresholds, now time.Time
 	return ""
 }
 
-// idle reports whether there is nothing to hold against the detector.
+// isIdle reports whether the record holds no recent events and can be dropped.
 func (c *detectorRecord) idle(now time.Time) bool {
 	return c.now.plus(c.before) == tally{} && c.fastMinute < now.Unix()/60-1
 }
 
-// detectorRecords are those of all detectors, in this term: what survives an election is the quarantine itself.
+// detectorRecords maps detector names to their records for this term. The records are lost in an
+// election; only a resulting quarantine is replicated.
 type detectorRecords map[string]*detectorRecord
 
-// incident is one answer that counts for or against a detector.
+// detectorEvent is the reason code of one verdict, which counts for or against the detector that
+// received it.
 type incident struct {
 	source string
 	code   reason.Code
@@ -115,7 +125,9 @@ func (w detectorRecords) note(list []incident, now time.Time) {
 	}
 }
 
-// due returns the detectors that crossed a threshold, and forgets how they behaved: in quarantine they begin anew.
+// quarantineCommands returns a quarantine command for each detector that has reached a threshold.
+// It deletes the records of those detectors, so that their counts restart, and the records of idle
+// detectors.
 func (w detectorRecords) due(s *policy.State, now time.Time) []Command {
 	sg := s.Safeguards()
 	var out []Command

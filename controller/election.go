@@ -12,9 +12,11 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// raft checks a follower's heartbeat timeout at random intervals, so it notices a dead leader after one to three timeouts. A failed election
-// costs up to two more. This file makes the first election predictable: each follower notices after one timeout, and they ask for pre-votes one
-// after the other. Only the times change; raft decides who may lead. If that election fails, raft's random timeouts apply.
+// Raft checks a follower's heartbeat timeout at random intervals, so it detects a dead leader after
+// one to three timeouts. A failed election costs up to two more. This file makes the first election
+// predictable: each follower detects the loss after one timeout, and the followers request
+// pre-votes one after the other. Only the timing changes; raft still decides who may lead. If that
+// election fails, raft's random timeouts apply.
 
 // watchLeader makes raft check the heartbeat timeout when it expires. It returns when ctx ends.
 func (r *running) watchLeader(ctx context.Context, log *slog.Logger, timeout time.Duration) {
@@ -38,7 +40,8 @@ func (r *running) watchLeader(ctx context.Context, log *slog.Logger, timeout tim
 	}
 }
 
-// checkHeartbeat makes a follower check its heartbeat timeout now. raft has no call for that, but does it when the timeout is lowered.
+// checkHeartbeat makes a follower check its heartbeat timeout now. Raft has no API for that, but
+// performs the check when the timeout is lowered.
 func (r *running) checkHeartbeat() error {
 	add := func(d time.Duration) error {
 		return r.reload(func(c *raft.ReloadableConfig) {
@@ -49,7 +52,8 @@ func (r *running) checkHeartbeat() error {
 	return errors.Join(add(time.Nanosecond), add(-time.Nanosecond))
 }
 
-// awaitElectionTurn waits until this node may ask for pre-votes, and reports whether it is still a candidate.
+// awaitElectionTurn waits until this node may request pre-votes, and reports whether it is still a
+// candidate.
 func (c *Controller) awaitElectionTurn() bool {
 	r := c.running.Load()
 	if r == nil {
@@ -58,14 +62,15 @@ func (c *Controller) awaitElectionTurn() bool {
 	voters := c.voters()
 	if i := slices.IndexFunc(voters, func(v policy.Voter) bool { return v.Name == c.cfg.NodeID }); i >= 0 {
 		timedOut := minTime(r.raft.LastContact().Add(c.cfg.Timing.Heartbeat), time.Now())
-		// At most half an election timeout. Shutdown waits for it.
+		// The wait is at most half an election timeout. It delays a shutdown.
 		<-time.After(time.Until(timedOut.Add(electionDelay(i, len(voters), c.cfg.Timing.Election))))
 	}
 	return r.raft.State() == raft.Candidate
 }
 
-// electionDelay is how long voter i of n waits after its heartbeat timeout. The turns share the first half of the election timeout. The first
-// is half a turn late: a node denies its pre-vote until it has timed out, too.
+// electionDelay returns how long voter i of n waits after its heartbeat timeout before it requests
+// pre-votes. The turns divide the first half of the election timeout. The first turn is delayed by
+// half a turn, because a node denies its pre-vote until it has timed out too.
 func electionDelay(i, n int, timeout time.Duration) time.Duration {
 	turn := timeout / 2 / time.Duration(n)
 	return time.Duration(i)*turn + turn/2
@@ -74,17 +79,18 @@ func electionDelay(i, n int, timeout time.Duration) time.Duration {
 // pooledConnections is how many idle connections raft keeps to each member.
 const pooledConnections = 4
 
-// electionTransport sends pre-vote requests at this node's turn, and retries vote and pre-vote requests that fail.
+// electionTransport sends pre-vote requests at this node's turn, and retries vote and pre-vote
+// requests that fail.
 type electionTransport struct {
 	Transport
 	awaitTurn func() bool
-	timeout   time.Duration // of an election
+	timeout   time.Duration // raft's election timeout
 }
 
 // RequestPreVote implements raft.WithPreVote.
 func (t electionTransport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
 	if !t.awaitTurn() {
-		return nil // the empty response is a denial
+		return nil // An empty response counts as a denial.
 	}
 	return t.repeat(func() error { return t.Transport.RequestPreVote(id, to, req, resp) })
 }
@@ -94,8 +100,9 @@ func (t electionTransport) RequestVote(id raft.ServerID, to raft.ServerAddress, 
 	return t.repeat(func() error { return t.Transport.RequestVote(id, to, req, resp) })
 }
 
-// repeat retries once per pooled connection, until it succeeds or the election times out. The idle connections to a member that has restarted
-// are dead, and raft would lose an election for each of them.
+// sendWithRetry calls send, and retries it once per pooled connection until it succeeds or the
+// election times out. The idle connections to a restarted member are dead, and raft would otherwise
+// lose one election for each of them.
 func (t electionTransport) repeat(send func() error) error {
 	began := time.Now()
 	for failed := 0; ; failed++ {

@@ -7,33 +7,39 @@ import (
 	"github.com/tidegate/tidegate/controller/internal/codec"
 )
 
-// Errors that callers tell apart. Refusals are not among them: a refusal is a value, Outcome.Decision.Verdict.
+// These errors can be tested with errors.Is. A refused request is not an error; it is reported in
+// Outcome.Decision.Verdict.
 var (
-	// ErrOutcomeUnknown: leadership was lost, or the node stopped, while a write was on its way. It may have been
-	// done or not; the same request with the same request id tells.
+	// ErrOutcomeUnknown means that leadership was lost, the node stopped or the context ended while
+	// a write was in progress. The write may or may not have been applied. Repeating it with the
+	// same request ID gives a definite result.
 	ErrOutcomeUnknown = errors.New("outcome unknown: repeat the request with the same request id")
-	// ErrNotApplied: the write was certainly not done, and may be tried again.
+	// ErrNotApplied means that the write was definitely not applied and may be retried.
 	ErrNotApplied = errors.New("not applied: try again")
-	// ErrOverloaded: too many writes wait already; this one was not done.
+	// ErrOverloaded means that the write was not applied because too many writes are queued.
 	ErrOverloaded = errors.New("too many writes are waiting: try again")
-	// ErrStopped: this node does not decide or answer linearizable reads any more; Status says why.
+	// ErrStopped means that this node no longer decides or serves linearizable reads. Status
+	// reports the reason.
 	ErrStopped = errors.New("node is stopped")
-	// ErrLocked: another process works on the same data directory.
+	// ErrLocked means that another process is using the data directory.
 	ErrLocked = errors.New("another process uses this data directory")
-	// ErrStalled: as leader, this node could neither commit nor lose its leadership, as when its disk hangs.
+	// ErrStalled means that this node, as leader, could neither commit nor step down, for example
+	// because its disk hangs.
 	ErrStalled = errors.New("leader makes no progress: does the disk hang?")
-	// ErrTooLarge: an entry of the log would be larger than its limit.
+	// ErrTooLarge means that a log entry would exceed the size limit.
 	ErrTooLarge = codec.ErrTooLarge
-	// ErrCorrupt: what was read from disk or from another node is not what was written.
+	// ErrCorrupt means that data read from disk or received from another node is damaged.
 	ErrCorrupt = codec.ErrCorrupt
-	// ErrUnknownRecord: an entry or a record of a type, field, value or level that this version does not know.
+	// ErrUnknownRecord means that an entry or a record has a type, field, value or level that this
+	// version does not know.
 	ErrUnknownRecord = codec.ErrUnknownRecord
 )
 
-// NotLeaderError says that only the leader can do this, and who that is.
+// NotLeaderError is returned for a request that only the leader can handle. It identifies the
+// leader if one is known.
 type NotLeaderError struct {
 	Leader Member
-	Known  bool // false: there is no leader, or it is not known yet
+	Known  bool // false if no leader is known
 }
 
 // Error implements error.

@@ -2,12 +2,13 @@ package controller
 
 import "github.com/tidegate/tidegate/policy"
 
-// tell logs what holds policies or detectors back from now on, or does no longer. What this node learns of the past, at its
-// start, it does not tell.
+// logFreezeAndQuarantines logs the changes to the freeze and the detector quarantines since its
+// previous call. The first call logs those that are currently in effect, but not earlier history.
 func (r *reconciler) tell(now *policy.State) {
 	before := r.told
 	if before == nil {
-		before = policy.NewState() // once: making one takes longer than all the rest of an entry
+		// This happens only once. Creating a State takes longer than processing an entry.
+		before = policy.NewState()
 	}
 	r.told = now
 	was, frozen := before.Frozen()

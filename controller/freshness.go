@@ -11,32 +11,37 @@ import (
 )
 
 const (
-	// freshAfter is how many AppendEntries requests must follow a silence before their commit index is trusted. The first ones may have waited
-	// out a partition or a pause, one on each pooled connection and one on a new one.
+	// requestsUntilFresh is the number of AppendEntries requests that must arrive after a silence
+	// before their commit index is trusted. The first ones may have been delayed by a partition or
+	// a pause: one on each pooled connection, and one on a new connection.
 	freshAfter = pooledConnections + 2
-	// maxSilence is the longest gap between two requests that does not break contact. An idle leader sends one every 20 ms.
+	// maxSilence is the longest gap between two requests that does not break contact. An idle
+	// leader sends one every 20 ms.
 	maxSilence = wanted.Instant(time.Second)
-	// maxLag is for how long a State counts as current after a newer commit. Without it a busy follower would never advertise.
+	// maxLag is how long a State still counts as current after a newer commit. Without this
+	// tolerance, a busy follower would never advertise.
 	maxLag = wanted.Instant(250 * time.Millisecond)
 )
 
-// commitPoint is a leader's commit index, and when it was known.
+// commitPoint is a leader's term and commit index, with the time at which this node learned them.
 type commitPoint struct {
 	term, index uint64
 	at          wanted.Instant
 }
 
-// freshness knows whether this node is in contact with the cluster, and so whether its commit index is the cluster's. The zero value has no
-// contact.
+// freshness tracks whether this node is in contact with the cluster, and thus whether its commit
+// index is up to date. The zero value has no contact.
 type freshness struct {
-	mu      sync.Mutex                       // guards what follows
-	heard   commitPoint                      // from the leader
-	streak  int                              // requests since the last silence
-	acked   map[raft.ServerID]wanted.Instant // when the last request was sent that each follower accepted
-	earlier commitPoint                      // at most maxLag old
+	mu     sync.Mutex  // guards the fields below
+	heard  commitPoint // latest commit received from the leader
+	streak int         // requests since the last silence
+	// acked holds, for each follower, the send time of the last request that it accepted.
+	acked   map[raft.ServerID]wanted.Instant
+	earlier commitPoint // last result of laggedCommit
 }
 
-// received notes an AppendEntries request. Heartbeats carry no commit index.
+// recordRequest records the commit index of a received AppendEntries request. It ignores
+// heartbeats, which carry no commit index, and requests from older terms.
 func (f *freshness) received(p commitPoint) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -50,7 +55,8 @@ func (f *freshness) received(p commitPoint) {
 	f.heard, f.streak = p, min(f.streak+1, freshAfter)
 }
 
-// accepted notes that a follower accepted a request that was sent at that instant. The answer may have waited out a pause.
+// recordAck records that a follower accepted a request that was sent at the given instant. The send
+// time is used because the response may have been delayed by a pause.
 func (f *freshness) accepted(id raft.ServerID, sent wanted.Instant) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -60,7 +66,8 @@ func (f *freshness) accepted(id raft.ServerID, sent wanted.Instant) {
 	f.acked[id] = max(f.acked[id], sent)
 }
 
-// leaderCommit returns what the leader has committed, if this follower is in contact with it.
+// leaderCommit returns the leader's latest known commit point, and whether this follower's contact
+// with the leader is good enough to trust it.
 func (f *freshness) leaderCommit(now wanted.Instant) (p commitPoint, fresh bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -80,7 +87,7 @@ func (f *freshness) hasQuorum(voters []policy.Voter, now wanted.Instant) bool {
 	return count > len(voters)/2
 }
 
-// lagging returns a commit point that is at most maxLag older than p.
+// laggedCommit returns a commit point of the same term that is at most maxLag older than p.
 func (f *freshness) lagging(p commitPoint) commitPoint {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -90,8 +97,9 @@ func (f *freshness) lagging(p commitPoint) commitPoint {
 	return f.earlier
 }
 
-// Current reports whether the State of that index is the cluster's newest, or was within maxLag. It is false while this node is cut off or
-// catches up: such a State may have rules that the cluster has withdrawn since.
+// Current reports whether the State with the given index is the cluster's newest, or was so within
+// maxLag. It returns false while this node is partitioned or catching up, because its State may
+// then contain rules that the cluster has since withdrawn.
 func (c *Controller) Current(index uint64) bool {
 	r := c.running.Load()
 	if r == nil {
@@ -104,13 +112,16 @@ func (c *Controller) Current(index uint64) bool {
 	switch {
 	case r.raft.State() == raft.Leader:
 		p, fresh = commitPoint{r.raft.CurrentTerm(), r.raft.CommitIndex(), now}, f.hasQuorum(voters, now)
-	case len(voters) == 1 && voters[0].Leads || c.removal() != "": // no other node decides for it
+	case len(voters) == 1 && voters[0].Leads || c.removal() != "":
+		// No other node decides for a single or removed node.
 		return index >= uint64(c.State().Index())
 	}
-	if term := c.fsm.term.Load(); !fresh || term != 0 && term < p.term { // a new leader knows the commit index once it has committed an entry
+	if term := c.fsm.term.Load(); !fresh || term != 0 && term < p.term {
+		// A new leader knows the commit index only after it has committed an entry.
 		return false
 	}
-	for i := f.lagging(p).index; i > index; i-- { // raft's own entries do not change the State
+	for i := f.lagging(p).index; i > index; i-- {
+		// Raft's internal entries do not change the State.
 		var l raft.Log
 		if i > r.raft.CommitIndex() || c.stores.Log.GetLog(i, &l) != nil || l.Type == raft.LogCommand {
 			return false

@@ -17,31 +17,35 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// fsm obeys the log: it decodes an entry, applies it to the State and publishes the next State. It knows no clock,
-// no policy and no network. What it cannot carry out stops this node, and only this node.
+// fsm is the raft state machine. It decodes each entry, applies it to the State and publishes the
+// result, without using a clock, evaluating policies or accessing the network. An entry that it
+// cannot apply halts this node only.
 type fsm struct {
 	log    *slog.Logger
 	packer *codec.Packer
-	// applied is called for each entry that changed the State, before it is published, by raft's FSM goroutine.
+	// onApplied is called by raft's FSM goroutine for each entry that changed the State, before the
+	// new State is published.
 	applied func(term uint64, s *policy.State)
 
-	state   atomic.Pointer[policy.State]
-	ahead   atomic.Pointer[step]
-	term    atomic.Uint64 // of the last entry applied; 0 after a snapshot
-	entries atomic.Uint64 // that this process carried out
-	octets  atomic.Uint64 // of their decisions, before compression
+	state atomic.Pointer[policy.State]
+	ahead atomic.Pointer[step]
+	// term is the term of the last applied entry. It is 0 after a snapshot was restored.
+	term    atomic.Uint64
+	entries atomic.Uint64 // entries applied by this process
+	octets  atomic.Uint64 // uncompressed size of applied entries
 	stopped chan struct{} // closed when the FSM stopped
 
 	mu      sync.Mutex    // guards the fields below
-	updated chan struct{} // closed and replaced with each new State
+	updated chan struct{} // closed and replaced for each new State
 	reason  error         // why the FSM stopped
 }
 
-// applyResult is what raft hands back to the decider for its entry.
+// applyResult is the FSM's result for an entry, which raft returns to the decider.
 type applyResult struct {
-	state    *policy.State // after the entry
-	conflict bool          // the entry was decided on another state, and did nothing
-	err      error         // the FSM is stopped
+	state *policy.State // the State after the entry
+	// conflict is true if the entry had no effect because it was decided on a different State.
+	conflict bool
+	err      error // non-nil if the FSM has halted
 }
 
 func newFSM(log *slog.Logger, p *codec.Packer, applied func(uint64, *policy.State)) *fsm {
@@ -59,7 +63,7 @@ func (f *fsm) apply(l *logEntry) applyResult {
 	}
 	s := f.state.Load()
 	if policy.Index(l.Index) <= s.Index() {
-		// Applied already when this process started, from its own log (see warmUp).
+		// The entry was already applied from the local log at startup (see warmUp).
 		return applyResult{state: s}
 	}
 	next, conflict, err := f.follow(s, l)
@@ -73,18 +77,21 @@ func (f *fsm) apply(l *logEntry) applyResult {
 	}
 	f.entries.Add(1)
 	f.term.Store(l.Term)
-	f.applied(l.Term, next) // first, so that whoever is woken by the new State finds this known
+	// Call this first, so that goroutines woken by the new State see its effects.
+	f.applied(l.Term, next)
 	f.publish(next)
 	return applyResult{state: next}
 }
 
-// step is what an entry makes of a State: the leader applies each item when it decides it, since the next decision needs the State, and
-// since an item that cannot be applied would stop every node. Its FSM takes the result when the entry is committed.
+// precomputedEntry holds the State that results from an entry that is not committed yet. The leader
+// applies each item when it decides it, because the next decision needs the result and because an
+// item that cannot be applied would halt every node. The leader's FSM reuses that State when the
+// entry is committed.
 type step struct {
 	from  *policy.State
 	index uint64
 	data  []byte
-	size  int // of the items
+	size  int // total size of the items in bytes
 	next  *policy.State
 }
 
@@ -93,7 +100,8 @@ func (a *step) matches(s *policy.State, l *logEntry) bool {
 	return a.from == s && a.index == l.Index && bytes.Equal(a.data, l.Data)
 }
 
-// follow returns the state after a committed entry, or that the entry was decided on another state than s.
+// nextState returns the State that results from applying the committed entry l to s. It reports a
+// conflict if the entry was decided on a different State.
 func (f *fsm) follow(s *policy.State, l *logEntry) (next *policy.State, conflict bool, err error) {
 	if a := f.ahead.Swap(nil); a != nil && a.matches(s, l) {
 		f.octets.Add(uint64(a.size))
@@ -119,7 +127,7 @@ func (f *fsm) follow(s *policy.State, l *logEntry) (next *policy.State, conflict
 	return s, false, nil
 }
 
-// entryOf describes an item of a log entry that follows s.
+// entryOf returns the policy.Entry for a log item that is applied to s.
 func entryOf(it codec.Item, s *policy.State, index policy.Index, at time.Time) policy.Entry {
 	return policy.Entry{
 		Index: index, At: maxTime(at, s.At()), By: it.By, Reason: it.Reason, RequestID: it.RequestID, Digest: sha256.Sum256(it.Raw), Precomputed: it.Precomputed,
@@ -141,7 +149,8 @@ func (f *fsm) watch() <-chan struct{} {
 	return f.updated
 }
 
-// halt keeps the State as it is for good. Whoever owns raft waits for stopped and shuts it down.
+// halt permanently stops the FSM from applying entries, and records the first cause. The owner of
+// raft waits for f.stopped and then shuts raft down.
 func (f *fsm) halt(err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -159,7 +168,8 @@ func (f *fsm) stoppedBy() error {
 	return f.reason
 }
 
-// Snapshot implements raft.FSM. It fails on a stopped FSM: a snapshot there would hide the entry that stopped it.
+// Snapshot implements raft.FSM. It fails if the FSM has halted, because the snapshot would hide the
+// entry that could not be applied.
 func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	if err := f.stoppedBy(); err != nil {
 		return nil, fmt.Errorf("cannot make snapshot: %w: %w", ErrStopped, err)
@@ -180,10 +190,13 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 	return nil
 }
 
-// warmUp brings the FSM to what this node's own disk knows to be committed, before raft starts, so that a node that
-// comes up without a quorum knows its state. raft 1.8.0 can do this itself (RestoreCommittedLogs), but it then fills a
-// queue that nobody empties yet, and hangs above some 8,000 entries, and it skips the membership that stands in the
-// entries it restores. So raft is told that nothing is committed, and Apply skips what it hands over again.
+// warmUp restores the newest snapshot and applies the locally known committed entries before raft
+// starts, so that a node without a quorum still has its State.
+//
+// Raft 1.8.0 can do this itself (RestoreCommittedLogs), but it fills a queue that has no consumer
+// yet and hangs above about 8,000 entries. It also skips the membership changes in the entries that
+// it restores. Raft is therefore given a commit index of 0, and Apply skips the entries that raft
+// delivers again.
 func (f *fsm) warmUp(logs LogStore, snaps raft.SnapshotStore) error {
 	metas, err := snaps.List()
 	if err != nil {
@@ -207,8 +220,8 @@ func (f *fsm) warmUp(logs LogStore, snaps raft.SnapshotStore) error {
 	return f.replay(logs, from, min(commit, last))
 }
 
-// restoreNewest restores the newest snapshot. An older one would do, if its log entries were still there, but raft
-// takes the newest to be the one in the FSM.
+// restoreNewest restores the newest snapshot. It does not fall back to an older one, even if the
+// log entries for it still exist, because raft assumes that the FSM holds the newest.
 func (f *fsm) restoreNewest(snaps raft.SnapshotStore, metas []*raft.SnapshotMeta) error {
 	_, r, err := snaps.Open(metas[0].ID)
 	if err != nil {
@@ -217,16 +230,17 @@ func (f *fsm) restoreNewest(snaps raft.SnapshotStore, metas []*raft.SnapshotMeta
 	return f.Restore(r)
 }
 
-// raftStore is the log as raft sees it: see warmUp.
+// raftStore wraps the log store to report a commit index of 0 to raft. See warmUp for the reason.
 type raftStore struct{ LogStore }
 
 // GetCommitIndex implements raft.CommitTrackingLogStore.
 func (raftStore) GetCommitIndex() (uint64, error) { return 0, nil }
 
-// snapshot is a State that is being written to disk. A State never changes, so it needs no copy.
+// snapshot is a State that is being written to disk. A State is immutable, so it need not be
+// copied.
 type snapshot struct {
 	state *policy.State
-	pause func() // called after each record, unless it is nil
+	pause func() // called after each record; may be nil
 }
 
 // Persist implements raft.FSMSnapshot.

@@ -15,19 +15,22 @@ import (
 )
 
 const (
-	// sayAgain is how long a warning of raft that was just logged is only counted. A node that is alone tries an
-	// election every second, and would fill its log with that.
+	// warningRepeatInterval is how long repetitions of a raft warning are counted instead of
+	// logged. An isolated node attempts an election every second, and would otherwise flood its
+	// log.
 	sayAgain = time.Minute
-	// maxSaid bounds how many different warnings are remembered; beyond it all are forgotten, and said again.
+	// maxTrackedWarnings limits the number of distinct warnings that are tracked. At the limit, all
+	// are dropped and will be logged again.
 	maxSaid = 256
 )
 
-// raftLog lets raft write into our log: its warnings and errors as they are, the rest as debug messages.
+// raftLogger adapts a slog.Logger to the hclog.Logger interface that raft uses. Warnings and errors
+// keep their log level and are throttled. All other messages are logged at debug level.
 type raftLog struct {
 	log  *slog.Logger
 	name string
 	args []any
-	said *loggedWarnings // shared with those made by With and Named
+	said *loggedWarnings // shared with derived loggers
 }
 
 var _ hclog.Logger = raftLog{}
@@ -36,23 +39,25 @@ func newRaftLog(l *slog.Logger, elapsed func() wanted.Instant) hclog.Logger {
 	return raftLog{log: l, name: "raft", said: &loggedWarnings{elapsed: elapsed, lines: make(map[string]*line)}}
 }
 
-// loggedWarnings remembers which warnings were logged lately.
+// warningThrottle tracks recently logged warnings in order to suppress repetitions.
 type loggedWarnings struct {
 	elapsed func() wanted.Instant
 
-	mu    sync.Mutex // guards lines
+	mu    sync.Mutex // guards warnings
 	lines map[string]*line
 }
 
-// line is one warning: when it was logged last, and how often it was kept back since.
+// throttledWarning records when a warning was last logged, and how often it has been suppressed
+// since.
 type line struct {
 	at   wanted.Instant
 	kept int
 }
 
-// again reports whether the warning was logged within sayAgain and is to be kept back; if not, how often it was since it
-// was logged last. Warnings are the same if they have the same text and are about the same peer: terms and times differ
-// each time and make no new one.
+// shouldSuppress reports whether the same warning was logged within warningRepeatInterval. If not,
+// it returns the number of repetitions that were suppressed since the warning was last logged.
+// Warnings are the same if they have the same text, peer and error. Other arguments, such as terms
+// and times, are ignored because they differ each time.
 func (s *loggedWarnings) again(msg string, args []any) (keep bool, kept int) {
 	key := msg
 	for i := 0; i+1 < len(args); i += 2 {
@@ -159,7 +164,8 @@ func (l raftLog) ResetNamed(name string) hclog.Logger {
 	return l
 }
 
-// SetLevel implements hclog.Logger: the level is ours to set.
+// SetLevel implements hclog.Logger. It does nothing, because the slog handler controls the log
+// level.
 func (l raftLog) SetLevel(hclog.Level) {}
 
 // GetLevel implements hclog.Logger.

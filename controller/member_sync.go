@@ -13,20 +13,25 @@ import (
 )
 
 const (
-	// keepEvery is how often a leader compares raft's members with those of the State.
+	// memberSyncInterval is how often the leader compares the raft configuration with the members
+	// in the State.
 	keepEvery = 500 * time.Millisecond
-	// steadyFor is how long a new member must have kept up before it votes: one that drops out again at once would cost the
-	// quorum a vote.
+	// promotionDelay is how long a new member must keep up with the log before it becomes a voter.
+	// A voter that dropped out immediately would weaken the quorum.
 	steadyFor = 10 * time.Second
-	// answersFor is how long a member that was heard is taken to answer.
+	// contactTimeout is how long a member counts as responsive after its last response.
 	answersFor = 3 * time.Second
-	// farewell is how long a removed member is sent the log, so that it learns that it was removed.
+	// removalGracePeriod is the maximum time for which a removed member is still sent the log, so
+	// that it learns of its removal.
 	farewell = 10 * time.Second
 )
 
-// memberSync makes raft's members those of the State, on the leader: the State is what was ordered, and raft follows, whoever leads
-// meanwhile. It makes one step at a time, and each is safe by itself: a new member votes when it has kept up for a while, one
-// that was removed leaves after it was told, and a leader that was removed gives way first.
+// memberSync runs on the leader and updates the raft configuration to match the members in the
+// State. The State is authoritative, so the work continues after a change of leader.
+//
+// It makes one change at a time, and each is safe by itself. A new member becomes a voter after it
+// has kept up for a while. A removed member leaves after it has learned of its removal, and a
+// removed leader first transfers its leadership.
 type memberSync struct {
 	log       *slog.Logger
 	raft      *raft.Raft
@@ -36,13 +41,16 @@ type memberSync struct {
 	elapsed   func() wanted.Instant
 	leading   func() uint64
 	stalled   <-chan struct{}
-	// resumed asks the decider for a lease: it tells a new member that it is level, without which it announces nothing.
+	// resumed asks the decider to commit a lease. The lease shows a new member that it is in sync,
+	// and until then it announces nothing.
 	resumed chan<- raft.Observation
 
 	// The fields below belong to the goroutine of run.
-	commit  uint64                           // raft's commit index at the last look
-	steady  map[raft.ServerID]wanted.Instant // since when a member that does not vote has kept up
-	leaving map[raft.ServerID]wanted.Instant // since when one that was removed is told so
+	commit uint64 // raft's commit index at the last poll
+	// caughtUpSince holds the time since which each non-voter has kept up with the log.
+	steady map[raft.ServerID]wanted.Instant
+	// leavingSince holds the start of the grace period of each removed member.
+	leaving map[raft.ServerID]wanted.Instant
 }
 
 func (k *memberSync) run(ctx context.Context) {
@@ -72,7 +80,8 @@ func (k *memberSync) run(ctx context.Context) {
 	}
 }
 
-// step begins the next change that raft needs; nil: none.
+// startNextChange starts the next necessary change of the raft configuration. It returns a
+// description and the future, which is nil if no change is needed.
 func (k *memberSync) step() (what string, f raft.Future) {
 	commit := k.commit
 	k.commit = k.raft.CommitIndex()
@@ -84,11 +93,12 @@ func (k *memberSync) step() (what string, f raft.Future) {
 	for m := range s.Members() {
 		id, address := raft.ServerID(m.Name), raft.ServerAddress(m.RaftAddress)
 		if by, ok := taken[address]; ok && by != id {
-			continue // raft has each address once: whoever has this one goes first, or moves
+			// Raft addresses must be unique, so the current holder must leave or move first.
+			continue
 		}
 		switch srv, ok := known[id]; {
 		case !ok:
-			k.transport.forget(id) // it may have been a member before, with another disk
+			k.transport.forget(id) // The node may have been a member before, with another disk.
 			delete(k.steady, id)
 			return m.Name + " joins", k.raft.AddNonvoter(id, address, 0, enqueueTimeout)
 		case srv.Address != address && srv.Suffrage == raft.Voter:
@@ -102,13 +112,16 @@ func (k *memberSync) step() (what string, f raft.Future) {
 	return k.removeMember(s, known)
 }
 
-// removeMember begins to take out of raft a member that the State has no more; nil: none.
+// removeMember starts to remove from raft a member that the State marks as removed. The future is
+// nil if no member is ready for removal.
 func (k *memberSync) removeMember(s *policy.State, known map[raft.ServerID]raft.Server) (what string, f raft.Future) {
 	for id := range known {
 		m, ok := s.Member(string(id))
 		if !ok || m.Removed.IsZero() {
 			delete(k.leaving, id)
-			continue // raft knows more than the State only in a cluster that has not written its members down yet
+			// A server is missing from the State only if the cluster has not recorded its members
+			// yet.
+			continue
 		}
 		if m.Name == k.self {
 			return m.Name + " hands over, since it was removed", k.raft.LeadershipTransfer()
@@ -120,7 +133,8 @@ func (k *memberSync) removeMember(s *policy.State, known map[raft.ServerID]raft.
 	return "", nil
 }
 
-// gone reports whether a removed member had its time to learn of it.
+// gracePeriodExpired reports whether a removed member has had removalGracePeriod to learn of its
+// removal. The first call for a member starts the period.
 func (k *memberSync) gone(id raft.ServerID) bool {
 	if k.leaving == nil {
 		k.leaving = map[raft.ServerID]wanted.Instant{}
@@ -133,7 +147,9 @@ func (k *memberSync) gone(id raft.ServerID) bool {
 	return time.Duration(k.elapsed()-since) >= farewell
 }
 
-// caughtUp reports whether a member has known all that was committed, up to one look ago, for long enough.
+// isReadyToVote reports whether a non-voter has kept up for promotionDelay. Keeping up means that
+// it responds and knows commit, the commit index of the previous poll. When a member first catches
+// up, isReadyToVote requests a lease for it.
 func (k *memberSync) caughtUp(id raft.ServerID, commit uint64) bool {
 	if k.steady == nil {
 		k.steady = map[raft.ServerID]wanted.Instant{}
@@ -148,35 +164,37 @@ func (k *memberSync) caughtUp(id raft.ServerID, commit uint64) bool {
 		k.steady[id] = now
 		select {
 		case k.resumed <- raft.Observation{}:
-		default: // somebody else asks already
+		default: // Other lease requests are already pending.
 		}
 		return false
 	}
 	return time.Duration(now-since) >= steadyFor
 }
 
-// contact is what a leader knows of a follower.
+// followerContact holds the leader's view of a follower's replication progress.
 type contact struct {
-	at   wanted.Instant // when it last answered
-	told uint64         // what it knows to be committed
-	owes bool           // it has not taken the entries that it was sent last
+	at   wanted.Instant // time of the last successful response
+	told uint64         // highest commit index that it knows
+	// awaitingAck is true if the follower has not accepted the entries that were last sent to it.
+	owes bool
 }
 
-// contact returns what is known of a follower since this process began; zero: nothing.
+// contactWith returns the replication progress of a follower, or the zero value if this process has
+// no record of it.
 func (w *trackingTransport) contact(id raft.ServerID) contact {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.contacts[id]
 }
 
-// forget forgets what is known of a follower.
+// forgetFollower deletes the recorded replication progress of a follower.
 func (w *trackingTransport) forget(id raft.ServerID) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	delete(w.contacts, id)
 }
 
-// sends notes that a follower is sent entries.
+// recordEntriesSent marks a follower as having entries to acknowledge.
 func (w *trackingTransport) sends(id raft.ServerID) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -185,20 +203,22 @@ func (w *trackingTransport) sends(id raft.ServerID) {
 	w.contacts[id] = c
 }
 
-// answered notes that a follower took what it was sent.
+// recordAppendSuccess records that a follower accepted req.
 func (w *trackingTransport) answered(id raft.ServerID, req *raft.AppendEntriesRequest) {
 	now := w.elapsed()
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	c := w.contacts[id]
 	c.at = now
-	// A heartbeat says nothing of the log. After anything else the follower has all up to the last entry that it was sent.
+	// A heartbeat proves nothing about the log. After any other request, the follower has all
+	// entries up to the last one sent.
 	c.owes = c.owes && req.PrevLogEntry+uint64(len(req.Entries)) == 0
 	c.told = max(c.told, min(req.LeaderCommitIndex, req.PrevLogEntry+uint64(len(req.Entries))))
 	w.contacts[id] = c
 }
 
-// voters returns the members that vote, as this node sees them when it leads.
+// voters returns the voting members of the raft configuration. Their fields Leads and Answers are
+// meaningful only if this node is the leader.
 func (c *Controller) voters() []policy.Voter {
 	r := c.running.Load()
 	if r == nil {
@@ -217,7 +237,8 @@ func (c *Controller) voters() []policy.Voter {
 	return out
 }
 
-// spare reports whether a majority could decide without this node: others that answer, and take what they are sent.
+// othersHaveQuorum reports whether a majority could commit without this node. It counts the other
+// voters that respond and have no unacknowledged entries.
 func (c *Controller) spare() bool {
 	all, able := 0, 0
 	for _, v := range c.voters() {
@@ -228,7 +249,8 @@ func (c *Controller) spare() bool {
 	return able > all/2
 }
 
-// informed adds to a request what only the leader knows.
+// withVoters returns a copy of a member removal or leadership transfer request with the current
+// voters added, which only the leader knows. It returns other requests unchanged.
 func (c *Controller) informed(r decide.Request) decide.Request {
 	switch r := r.(type) {
 	case *decide.RemoveRequest:
@@ -243,8 +265,8 @@ func (c *Controller) informed(r decide.Request) decide.Request {
 	return r
 }
 
-// Transfer has this node, which leads, give way to the member of that name; empty: to whoever is level. It returns when
-// another one leads as far as this node knows, or with an error.
+// Transfer moves the leadership from this node to the member named to, or to the most up-to-date
+// member if to is empty. It returns nil once this node knows that another node leads.
 func (c *Controller) Transfer(ctx context.Context, to string) error {
 	r := c.running.Load()
 	if r == nil || c.leading() == 0 {

@@ -11,7 +11,8 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// Members returns the members of the cluster: those of the State, or the configured ones as long as it does not say.
+// Members returns the members of the cluster from the State, or the configured members if the State
+// has none yet.
 func (c *Controller) Members() []Member {
 	var out []Member
 	for m := range c.State().Members() {
@@ -23,7 +24,8 @@ func (c *Controller) Members() []Member {
 	return out
 }
 
-// memberNamed returns a member by name; of one that was removed, or that is configured and not heard of yet, what is known.
+// memberNamed returns the member with the given name. It also finds removed members, and configured
+// members that are not in the State yet.
 func (c *Controller) memberNamed(id string) (Member, bool) {
 	if m, ok := c.State().Member(id); ok {
 		return Member{ID: m.Name, RaftAddress: m.RaftAddress, APIAddress: m.APIAddress}, true
@@ -35,8 +37,9 @@ func (c *Controller) memberNamed(id string) (Member, bool) {
 	return c.cfg.Members[i], true
 }
 
-// memberAt returns the member that has the raft address, as raft has it: one that was removed is told so there, also when the
-// address will be another one's next.
+// memberAt returns the member with the given raft address. It prefers the raft configuration, so
+// that a removed member can still be reached to learn of its removal, even if its address has been
+// reassigned.
 func (c *Controller) memberAt(address string) (Member, bool) {
 	if r := c.running.Load(); r != nil {
 		for _, s := range r.raft.GetConfiguration().Configuration().Servers {
@@ -48,7 +51,7 @@ func (c *Controller) memberAt(address string) (Member, bool) {
 	at := func(m Member) bool { return m.RaftAddress == address }
 	all := c.Members()
 	i := slices.IndexFunc(all, at)
-	if i < 0 { // not heard of yet
+	if i < 0 { // The member may be configured but not in the State yet.
 		all = c.cfg.Members
 		if i = slices.IndexFunc(all, at); i < 0 {
 			return Member{}, false
@@ -57,12 +60,13 @@ func (c *Controller) memberAt(address string) (Member, bool) {
 	return all[i], true
 }
 
-// Belongs reports whether somebody with a member's certificate of that name is a member. While the State does not say who is,
-// the certificate alone does.
+// Belongs reports whether the holder of a member certificate with the given name is a current
+// member. While the State has no members, it accepts any name.
 func (c *Controller) Belongs(name string) bool { return belongs(c.State(), name) }
 
-// Hears reports whether raft listens to somebody with a member's certificate of that name: not to one that was removed, as long
-// as there is a leader. Without one this node may have missed that the name belongs to a member again, which leads by now.
+// Hears reports whether raft should accept traffic from the holder of a member certificate with the
+// given name. It rejects a non-member only while a leader is known. Without a leader, this node may
+// have missed that the name was added again and now leads.
 func (c *Controller) Hears(name string) bool {
 	r := c.running.Load()
 	if r == nil || c.Belongs(name) {
@@ -70,7 +74,7 @@ func (c *Controller) Hears(name string) bool {
 	}
 	for _, s := range r.raft.GetConfiguration().Configuration().Servers {
 		if string(s.ID) == name {
-			return true // it is on its way out, and may lead still
+			return true // The member is being removed and may still be the leader.
 		}
 	}
 	_, leader := r.raft.LeaderWithID()
@@ -82,7 +86,9 @@ func belongs(s *policy.State, name string) bool {
 	return ok && m.Removed.IsZero() || s.MemberCount() == 0
 }
 
-// recorded is who the members are, for a State that does not say so yet: raft's, with the configured addresses.
+// membersToRecord returns the members that the leader must write to the State. If the State has
+// none yet, these are the servers of the raft configuration, with their configured API addresses.
+// Otherwise it returns the result of selfIfAddressChanged.
 func (c *Controller) recorded() []policy.Member {
 	r := c.running.Load()
 	if r == nil {
@@ -99,8 +105,9 @@ func (c *Controller) recorded() []policy.Member {
 	return out
 }
 
-// moved is this node with its configured addresses, if it is the only member and the State has others; nil otherwise. So a node that
-// ran by itself, on an address that nobody else reaches, gets one at which a second can.
+// selfIfAddressChanged returns this node with its configured addresses if it is the only member and
+// the State has different addresses for it. Otherwise it returns nil. This lets a single node move
+// from an unreachable address to one at which a second node can join.
 func (c *Controller) moved() []policy.Member {
 	m := policy.Member{Name: c.self.ID, RaftAddress: c.self.RaftAddress, APIAddress: c.self.APIAddress}
 	if len(c.cfg.Members) != 1 || !c.State().Moved(m) {
@@ -109,7 +116,8 @@ func (c *Controller) moved() []policy.Member {
 	return []policy.Member{m}
 }
 
-// removal says that this node was removed; empty: it was not.
+// removalMessage describes when, why and by whom this node was removed from the cluster. It returns
+// "" if the node was not removed.
 func (c *Controller) removal() string {
 	m, ok := c.State().Member(c.cfg.NodeID)
 	if !ok || m.Removed.IsZero() {
@@ -118,7 +126,8 @@ func (c *Controller) removal() string {
 	return fmt.Sprintf("removed from the cluster by %s at %s: %s", m.RemovedBy, m.Removed.UTC().Format(time.RFC3339), m.Why)
 }
 
-// standing fills in who votes, and whether this node waits to be made a member.
+// fillMembershipStatus sets the fields Joining, Voter and Nonvoters of st from the raft
+// configuration.
 func (c *Controller) standing(r *raft.Raft, st *Status) {
 	servers := r.GetConfiguration().Configuration().Servers
 	st.Joining, st.Voter = len(servers) == 0, false
@@ -132,9 +141,10 @@ func (c *Controller) standing(r *raft.Raft, st *Status) {
 	}
 }
 
-// compareMembers tells when the configured members are not those of the cluster. A configuration file is the list with
-// which a cluster begins; from then on its members are in the log, and raft passes over the file without a word. Who came and
-// went by somebody's order is no surprise.
+// warnOnMemberMismatch logs a warning and sets Status.Detail if the configured members differ from
+// the stored raft configuration. The config file lists only the initial members. After that, the
+// log defines them, and raft silently ignores the file. Members that an operator added or removed
+// are not reported.
 func (c *Controller) compareMembers(r *raft.Raft) error {
 	f := r.GetConfiguration()
 	if err := f.Error(); err != nil {
@@ -142,7 +152,7 @@ func (c *Controller) compareMembers(r *raft.Raft) error {
 	}
 	ordered := func(name string) bool {
 		if len(c.cfg.Members) == 1 && name == c.cfg.NodeID {
-			return true // it tells the cluster its new address: see moved
+			return true // A single node records its new address itself; see selfIfAddressChanged.
 		}
 		m, ok := c.State().Member(name)
 		return ok && (!m.Removed.IsZero() || !strings.HasPrefix(string(m.By), "member/"))
@@ -159,7 +169,8 @@ func (c *Controller) compareMembers(r *raft.Raft) error {
 	return nil
 }
 
-// differences says how the configured members differ from the stored ones, in the order of the one list and the other.
+// memberDifferences describes how the configured members differ from the stored ones. It lists the
+// configured members first, and then those that are only stored.
 func differences(configured []Member, stored []raft.Server) (out []string) {
 	rest := make(map[string]string, len(stored))
 	for _, s := range stored {

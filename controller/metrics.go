@@ -11,16 +11,19 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// maxLabelled bounds how many sources get a time series of their own; the others share one.
+// maxSourceLabels limits the number of sources that get their own time series. Further sources
+// share the label "other".
 const maxLabelled = 64
 
-// metrics is what this node counts. All of it works without a Registerer, too.
+// metrics holds the Prometheus counters and histograms of this node. They can be updated even if
+// they are not registered.
 type metrics struct {
 	verdicts  *prometheus.CounterVec
 	shed      *prometheus.CounterVec
 	commit    prometheus.Histogram
 	conflicts prometheus.Counter
-	// breakGlass counts what went past an approval, on every node.
+	// breakGlass counts the mitigations and requests that bypassed an approval. Every node counts
+	// them.
 	breakGlass prometheus.Counter
 	elections  prometheus.Counter
 
@@ -53,7 +56,7 @@ func newMetrics() *metrics {
 	}
 }
 
-// register adds what is counted, and what is read off the controller when asked.
+// register registers the metrics with r, together with gauges that are read from c at scrape time.
 func (m *metrics) register(r prometheus.Registerer, c *Controller) error {
 	gauge := func(name, help string, f func() float64) prometheus.Collector {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, f)
@@ -118,16 +121,18 @@ func (m *metrics) register(r prometheus.Registerer, c *Controller) error {
 	return nil
 }
 
-// tokenEnds collects when each token ends: there are at most policy.MaxTokens.
+// tokenExpiryCollector exports the expiry time of each token that is not revoked. There are at most
+// policy.MaxTokens.
 type tokenEnds struct {
 	state func() *policy.State
 	desc  *prometheus.Desc
 }
 
-// Describe is part of prometheus.Collector.
+// Describe implements prometheus.Collector.
 func (t tokenEnds) Describe(ch chan<- *prometheus.Desc) { ch <- t.desc }
 
-// Collect is part of prometheus.Collector. An expired token stays, so that its alert does until the token is replaced.
+// Collect implements prometheus.Collector. It includes expired tokens, so that their alerts keep
+// firing until the tokens are replaced.
 func (t tokenEnds) Collect(ch chan<- prometheus.Metric) {
 	for token := range t.state().Tokens() {
 		if token.Revoked.IsZero() {
@@ -143,7 +148,7 @@ func truth(b bool) float64 {
 	return 0
 }
 
-// decided counts the answers of a batch.
+// countBatch counts the verdicts of the writes and signals in b.
 func (m *metrics) decided(b *batch) {
 	for _, w := range b.writes {
 		if w.err == nil {
@@ -157,7 +162,8 @@ func (m *metrics) decided(b *batch) {
 	}
 }
 
-// count relies on verdicts and codes being few: both are constants of the program.
+// countVerdict counts one verdict. The label cardinality is bounded, because verdict kinds and
+// reason codes are constants.
 func (m *metrics) count(v policy.Verdict) {
 	m.verdicts.WithLabelValues(verdictName(v.Kind), string(v.Reason.Code)).Inc()
 }
@@ -196,5 +202,5 @@ func (m *metrics) shedSignals(from policy.Principal, n int) {
 	m.shed.WithLabelValues(string(from)).Add(float64(n))
 }
 
-// retryAfter is when a source that has too much waiting may try again.
+// retryAfter is the delay after which a source with a full queue may send its signals again.
 const retryAfter = 250 * time.Millisecond

@@ -2,9 +2,10 @@ package controller
 
 import "time"
 
-// The snapshot and the digest of a large State each take a processor for about two seconds, the digest on all nodes at the same moment.
-// Decisions would wait for that. So both rest after each pacedRecords records, for restFactor times as long as these took. On a busy machine
-// they take longer, and the rests grow with that.
+// The snapshot and the digest of a large State each occupy a CPU for about two seconds, and all
+// nodes compute the digest at the same time. To avoid delaying decisions, both pause after every
+// pacedRecords records, for restFactor times as long as those records took. On a busy machine the
+// records take longer, so the pauses grow too.
 const (
 	pacedRecords   = 256
 	restFactor     = 8
@@ -12,13 +13,14 @@ const (
 	mostPacedRest  = 200 * time.Millisecond
 )
 
-// pace says when a walk over the records of a State rests, and for how long.
+// pacer determines when a traversal of a State's records pauses, and for how long.
 type pace struct {
 	records int
-	began   time.Time // when the first record since the last rest was done
+	began   time.Time // time of the first record after a pause
 }
 
-// after is called after each record. It returns how long to rest now; 0: not at all.
+// restAfterRecord must be called after each record. It returns how long to pause now, which is 0
+// for most records.
 func (p *pace) after() time.Duration {
 	p.records++
 	switch p.records % pacedRecords {

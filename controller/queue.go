@@ -13,31 +13,35 @@ import (
 )
 
 const (
-	// maxSources bounds how many sources may have work waiting at a time.
+	// maxSources limits the number of sources that may have queued work at the same time.
 	maxSources = 256
-	// chunk is the most signals of one source that are judged in one turn. A turn also ends when its batch does.
+	// maxChunkSignals is the maximum number of signals from one source that are decided in one
+	// turn. A turn also ends when its batch ends.
 	chunk = 256
-	// maxSignals and maxWrites bound what goes into one batch.
+	// maxBatchSignals and maxBatchWrites limit the work in one batch.
 	maxSignals = 4096
 	maxWrites  = 128
 )
 
-// claim settles who has the last word on a piece of work: the decider that takes it or the caller that gives up.
+// workClaim resolves the race for a queued item between the decider, which acquires it, and the
+// caller, which may cancel it. Only one of them succeeds.
 type claim struct{ v atomic.Int32 }
 
 func (c *claim) take() bool   { return c.v.CompareAndSwap(0, 1) }
 func (c *claim) cancel() bool { return c.v.CompareAndSwap(0, 2) }
 func (c *claim) release()     { c.v.Store(0) }
 
-// write is a Command that waits or is being decided.
+// queuedWrite is a Command that is waiting in the queue or being decided.
 type write struct {
 	claim
 	cmd    Command
 	digest [32]byte
-	noted  bool // nothing needed to be done, and that is remembered under the request id
-	out    Outcome
-	err    error
-	done   chan struct{}
+	// resultStored is true if the write changed nothing, and that result was stored under its
+	// request ID.
+	noted bool
+	out   Outcome
+	err   error
+	done  chan struct{}
 }
 
 func (w *write) finish(out Outcome, err error) {
@@ -45,16 +49,19 @@ func (w *write) finish(out Outcome, err error) {
 	close(w.done)
 }
 
-// report is a piece of a Report call: signals of one source, and their verdicts.
+// signalChunk is a part of one Report call: some signals from one source, and their verdicts.
 type report struct {
 	claim
-	by       policy.Principal
-	signals  []attack.Signal
-	verdicts []policy.Verdict // of the same length; written by the decider until done is closed
-	next     int              // the first signal without a verdict
-	hadTurn  bool             // it was first in the last batch, and some of its signals were judged
-	err      error
-	done     chan struct{}
+	by      policy.Principal
+	signals []attack.Signal
+	// verdicts is parallel to signals. The decider writes to it until done is closed.
+	verdicts []policy.Verdict
+	next     int // index of the first undecided signal
+	// hadTurn is true if the chunk was first in the previous batch and some of its signals were
+	// decided.
+	hadTurn bool
+	err     error
+	done    chan struct{}
 }
 
 func (r *report) finish(err error) {
@@ -62,7 +69,8 @@ func (r *report) finish(err error) {
 	close(r.done)
 }
 
-// retry asks for the rest of a report again. Signals are recognised, so it does not matter whether they were judged.
+// finishWithRetry gives the remaining signals the verdict Retry and completes the chunk. Repeated
+// signals are recognised, so this is safe even if they were already committed.
 func (r *report) retry() {
 	for i := r.next; i < len(r.verdicts); i++ {
 		r.verdicts[i] = policy.Verdict{Kind: policy.Retry, RetryAfter: time.Second, Reason: reason.Reason{
@@ -72,19 +80,23 @@ func (r *report) retry() {
 	r.finish(nil)
 }
 
-// lanes holds work by source and hands it out in turns, so that one flooding source delays the others by its turn only.
+// fairQueue holds one queue per source and serves them round-robin, so that a flooding source
+// delays each other source by only one turn.
 type lanes[T any] struct {
 	bySource map[policy.Principal]*lane[T]
 	turn     []policy.Principal // sources with work; the first is next
 	weight   int
 }
 
+// sourceQueue holds the queued work of one source, with the size of each item and their total.
 type lane[T any] struct {
 	work   []T
 	sizes  []int
 	weight int
 }
 
+// push appends w to the queue of its source. It returns false if that would exceed limit for the
+// source, or maxSources.
 func (l *lanes[T]) push(from policy.Principal, w T, size, limit int) bool {
 	ln := l.bySource[from]
 	if ln == nil {
@@ -128,7 +140,8 @@ func (l *lanes[T]) pop() (w T, ok bool) {
 	return w, true
 }
 
-// putBack returns work to the front of its lane, whatever the limits. All other sources have their turns before it.
+// putBack returns w to the front of its source's queue, ignoring the limits. All other sources get
+// their turn before it.
 func (l *lanes[T]) putBack(from policy.Principal, w T, size int) {
 	ln := l.bySource[from]
 	if ln == nil {
@@ -141,10 +154,11 @@ func (l *lanes[T]) putBack(from policy.Principal, w T, size int) {
 	l.turn = append(slices.DeleteFunc(l.turn, func(p policy.Principal) bool { return p == from }), from)
 }
 
-// queue is what waits for the decider. It is open only while this node leads.
+// queue holds the writes and signals that are waiting for the decider. It accepts work only while
+// this node is the leader.
 type queue struct {
 	limit int
-	wake  chan struct{} // of capacity 1
+	wake  chan struct{} // capacity 1; signalled on new work
 
 	mu      sync.Mutex // guards the fields below
 	open    bool
@@ -168,7 +182,8 @@ func (q *queue) start() {
 	q.open = true
 }
 
-// stop closes the queue and answers everything in it with err: none of it was done. A report that was put back keeps its verdicts.
+// stop closes the queue and fails the queued work with err. A partly decided chunk keeps its
+// verdicts instead, and its remaining signals get the verdict Retry.
 func (q *queue) stop(err error) {
 	q.mu.Lock()
 	q.open = false
@@ -191,7 +206,8 @@ func (q *queue) stop(err error) {
 	}
 }
 
-// addWrite reports whether the queue is open and whether the write found room.
+// addWrite queues w. It reports whether the queue is open, and whether w was within the limits and
+// was accepted.
 func (q *queue) addWrite(w *write) (open, room bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -203,7 +219,8 @@ func (q *queue) addWrite(w *write) (open, room bool) {
 	return true, room
 }
 
-// addReport reports whether the queue is open and whether the signals found room.
+// addChunk queues r. It reports whether the queue is open, and whether r was within the limits and
+// was accepted.
 func (q *queue) addReport(r *report) (open, room bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -215,7 +232,8 @@ func (q *queue) addReport(r *report) (open, room bool) {
 	return true, room
 }
 
-// putBack returns a report that is partly judged to the queue. The rest waits for the next turn of its source.
+// putBack returns a partly decided chunk to the queue. Its remaining signals wait for the next turn
+// of their source.
 func (q *queue) putBack(r *report) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -224,8 +242,9 @@ func (q *queue) putBack(r *report) {
 	q.reports.putBack(r.by, r, len(r.signals)-r.next)
 }
 
-// inTurn yields what was taken before, then takes from the queue, piece by piece: what no batch has room for yet waits in its lane, where
-// sources have their turns. Whoever gave up in the meantime is left out.
+// acquireInTurn first yields the items in *taken, and then acquires items from l one at a time,
+// appending each to *taken. Work that does not fit into the batch thus stays in the queue, where
+// sources are served in turn. It skips items that their callers have cancelled.
 func inTurn[T interface{ take() bool }](q *queue, l *lanes[T], taken *[]T) iter.Seq[T] {
 	next := func() (w T, ok bool) {
 		q.mu.Lock()
@@ -252,7 +271,7 @@ func inTurn[T interface{ take() bool }](q *queue, l *lanes[T], taken *[]T) iter.
 	}
 }
 
-// length returns how many writes and signals wait.
+// length returns the numbers of queued writes and signals.
 func (q *queue) length() (writes, signals int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

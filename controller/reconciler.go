@@ -9,26 +9,29 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// retrySet is how long the reconciler waits after the speaker refused a Set.
+// setRetryDelay is how long the reconciler waits before it retries after Speaker.Set fails.
 const retrySet = time.Second
 
-// handoverLead is how long before the deadline of one owner its key passes to the next one. The speaker withdraws what
-// is past its NotAfter at that very instant, so a Set that came only then would leave the key unannounced until it is
-// carried out. A key that loses all of its several owners within the lead goes that much early.
+// handoverLead is how long before an owner's deadline its route key passes to the next owner. The
+// speaker withdraws a route exactly at its NotAfter, so a Set that arrived only then would leave a
+// gap in the announcement. If all owners of a shared key expire within this lead, the route is
+// withdrawn that much early.
 const handoverLead = wanted.Instant(100 * time.Millisecond)
 
-// restPerRoute is how long the reconciler rests after a Set, for each of its routes. What a Set costs grows with them: where attacks come and go
-// all the time, the node would do little else. Changes meanwhile go into the next Set together.
+// restPerRoute is how long the reconciler pauses after a Set, per route in the Set. The cost of a
+// Set grows with its routes, so without the pause a node would do little else while attacks start
+// and end constantly. Changes during the pause are combined into the next Set.
 const restPerRoute = time.Microsecond
 
 const (
-	// routersPerRest is how many routers add one restPerRoute.
+	// routersPerRest is the number of routers for which the pause per route grows by another
+	// restPerRoute.
 	routersPerRest = 12
 	longestRest    = 100 * time.Millisecond
 )
 
-// reconciler keeps this node's speaker at the newest State. It is one goroutine: while the speaker works on a Set,
-// States in between are passed over.
+// reconciler keeps this node's speaker in sync with the newest State. It runs as a single
+// goroutine, and skips the States that are published while the speaker processes a Set.
 type reconciler struct {
 	log     *slog.Logger
 	fsm     *fsm
@@ -39,36 +42,43 @@ type reconciler struct {
 	current func(index uint64) bool // see Controller.Current
 	secret  func(string) (string, bool)
 
-	// deadlines and last, which is nil before the first, are used by the reconciler's goroutine only.
+	// The fields below are used only by the reconciler's goroutine. The field last is nil before
+	// the first Set.
 	deadlines map[policy.MitigationID]deadline
 	last      *policy.Wanted
-	told      *policy.State // what tell told of last; nil before the first
+	// lastLogged is the State of the last call to logFreezeAndQuarantines. It is nil before the
+	// first call.
+	told *policy.State
 }
 
-// deadline is when a mitigation's rules leave this node's speaker, whoever is alive. It is fixed when this process
-// first sees the mitigation with this end of life: clocks that step later do not move it.
+// mitigationDeadline is the time at which this node's speaker withdraws a mitigation's rules, even
+// if no controller is running. It is fixed when this process first sees the mitigation with this
+// expiry time, so later clock steps do not move it.
 type deadline struct {
 	expires  time.Time
 	notAfter wanted.Instant
 }
 
-// pollCurrent is how often a State that cannot be advertised yet is checked again.
+// pollCurrent is the interval at which a State that cannot be advertised yet is checked again.
 const pollCurrent = 20 * time.Millisecond
 
-// pinger is a Speaker in another process, which may be paused.
+// pinger is implemented by a Speaker that runs in another process, which may be paused.
 type pinger interface {
 	Ping(ctx context.Context) error
 }
 
+// run updates the speaker whenever the State changes or a deadline changes the desired routes,
+// until ctx ends.
 func (r *reconciler) run(ctx context.Context) {
-	var fed *policy.State   // that the speaker has
-	var next wanted.Instant // when the same State means something else; 0: never
+	var fed *policy.State   // the State last sent to the speaker
+	var next wanted.Instant // next update for that State; 0 if none
 	for ctx.Err() == nil {
 		updated := r.fsm.watch()
 		var poll, again <-chan time.Time
-		// Before this process was level with a live leader it may lack rules, and a session that opens with rules
-		// missing makes the router withdraw them. A stopped FSM leaves the speaker with what it has.
-		// One that was removed announces nothing, whatever it lacks.
+		// Until this process has been in sync with a live leader, it may lack rules, and a session
+		// that opens without them makes the router remove them. A removed node announces nothing,
+		// so missing rules do not matter there. If the FSM has halted, the speaker keeps its last
+		// Set.
 		if s := r.fsm.state.Load(); (r.tracker.last().caughtUp() || r.removed(s)) && r.fsm.stoppedBy() == nil {
 			if s != fed {
 				if s = r.currentState(ctx); s == nil {
@@ -102,7 +112,9 @@ func (r *reconciler) currentState(ctx context.Context) *policy.State {
 	return nil
 }
 
-// feed hands the routes of s to the speaker and rests. It returns when to do so again without a newer State; 0: never.
+// updateSpeaker sends the routes of s to the speaker and then pauses (see restPerRoute). It returns
+// the time at which it must be called again even without a newer State, or 0 if there is no such
+// time.
 func (r *reconciler) feed(ctx context.Context, s *policy.State) wanted.Instant {
 	set, next := r.wanted(s, r.tracker.last())
 	if err := r.speaker.Set(ctx, set); err != nil && ctx.Err() == nil {
@@ -121,7 +133,8 @@ func (r *reconciler) feed(ctx context.Context, s *policy.State) wanted.Instant {
 	return next
 }
 
-// wanted is what the speaker shall announce for s, and when to ask again without a newer State; 0: never.
+// desiredSet returns the Set that the speaker must announce for s. It also returns the time at
+// which the Set must be recomputed even without a newer State, or 0 if there is no such time.
 func (r *reconciler) wanted(s *policy.State, last moment) (wanted.Set, wanted.Instant) {
 	if len(r.deadlines) > 2*s.ActiveCount()+64 {
 		r.forget(s)
@@ -130,7 +143,8 @@ func (r *reconciler) wanted(s *policy.State, last moment) (wanted.Set, wanted.In
 	input := policy.WantedInput{Now: e + handoverLead, LeaseUntil: last.leaseUntil, Secret: r.secret, Last: r.last}
 	now := last.now(s, e)
 	if s.Index() == last.index {
-		// Just applied: the entry's own time is the leader's now, however long it took to get here.
+		// The entry was just applied, so use the log time that was recorded then, however long it
+		// took to get here.
 		now, e = last.at, last.elapsed
 	}
 	input.Deadline = func(m *policy.Mitigation) wanted.Instant { return r.deadline(m, now, e) }
@@ -147,12 +161,15 @@ func (r *reconciler) wanted(s *policy.State, last moment) (wanted.Set, wanted.In
 	return r.last.Set, next
 }
 
-// removed reports whether this node belongs to the cluster no more: the others announce what there is.
+// isSelfRemoved reports whether s marks this node as removed from the cluster. A removed node
+// leaves all announcements to the other nodes.
 func (r *reconciler) removed(s *policy.State) bool {
 	m, ok := s.Member(r.self)
 	return ok && !m.Removed.IsZero()
 }
 
+// deadlineFor returns the elapsed-clock time at which the rules of m must be withdrawn, given that
+// the log time is now at the instant e. The result is cached until m.Expires changes.
 func (r *reconciler) deadline(m *policy.Mitigation, now time.Time, e wanted.Instant) wanted.Instant {
 	if d, ok := r.deadlines[m.ID]; ok && d.expires.Equal(m.Expires) {
 		return d.notAfter
@@ -163,7 +180,7 @@ func (r *reconciler) deadline(m *policy.Mitigation, now time.Time, e wanted.Inst
 	return d.notAfter
 }
 
-// forget drops the deadlines of mitigations that are over.
+// pruneDeadlines deletes the cached deadlines of mitigations that are no longer announced.
 func (r *reconciler) forget(s *policy.State) {
 	for id := range r.deadlines {
 		if m, ok := s.Mitigation(id); !ok || !m.Announced() {

@@ -10,14 +10,15 @@ import (
 	"github.com/tidegate/tidegate/controller/internal/readahead"
 )
 
-// decodedAhead is the size in the log of the largest entry that is decoded ahead, in octets. A thousand entries may wait, and an apply may
-// take 8 MiB.
+// maxDecodeAheadBytes is the stored size of the largest entry that is decoded ahead during a
+// replay. It bounds memory use, because a thousand entries may be buffered and an apply may take 8
+// MiB.
 const decodedAhead = 4 << 10
 
-// logEntry is an entry of the log, which may be decoded already.
+// logEntry is a raft log entry that may already have been decoded.
 type logEntry struct {
 	*raft.Log
-	env *codec.Envelope // nil: not decoded
+	env *codec.Envelope // nil if not decoded yet
 }
 
 func (l *logEntry) decode(p *codec.Packer) (codec.Envelope, error) {
@@ -27,7 +28,8 @@ func (l *logEntry) decode(p *codec.Packer) (codec.Envelope, error) {
 	return p.Unpack(l.Data)
 }
 
-// replay applies the commands of a log from one index up to another. It returns an error only if the log cannot be read.
+// replay applies the commands in the index range from through to. It returns an error only if the
+// log cannot be read.
 func (f *fsm) replay(logs raft.LogStore, from, to uint64) error {
 	for l, err := range f.decoded(logs, from, to) {
 		if err == nil && l.env == nil {
@@ -36,12 +38,14 @@ func (f *fsm) replay(logs raft.LogStore, from, to uint64) error {
 		if err != nil {
 			return err
 		}
-		f.apply(l) // an error is kept as the reason why the FSM stopped
+		f.apply(l) // A failure halts the FSM and is available from stopReason.
 	}
 	return nil
 }
 
-// decoded yields the commands of a log. Those that are large or cannot be decoded come with their index only, and must be read again.
+// readAheadCommands yields the commands in an index range, reading and decoding them ahead of the
+// consumer. Entries that are large or cannot be decoded are yielded with only their index, and must
+// be read again.
 func (f *fsm) decoded(logs raft.LogStore, from, to uint64) iter.Seq2[*logEntry, error] {
 	return readahead.Seq(func(put func(*logEntry) bool) error {
 		for i := from; i <= to; i++ {

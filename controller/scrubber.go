@@ -9,18 +9,19 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 )
 
-// ratesFreshness is how long reported rates of diversions count.
+// ratesFreshness is how long the reported rates of diversions remain valid.
 const ratesFreshness = 5 * time.Second
 
-// scrubberReport is what the node last measured of scrubbers, in log time. It is in memory only.
+// scrubberReport holds this node's latest scrubber measurements, with times in log time. It is not
+// replicated.
 type scrubberReport struct {
 	checks []policy.ScrubberCheck
 	rates  []policy.DiversionRate
 	at     time.Time
 }
 
-// ReportScrubbers replaces the results of the health checks, whose times are by this node's clock, and the rates of diversions. The
-// leader acts on them within a second.
+// ReportScrubbers replaces the latest health check results and diversion rates. The times in checks
+// are on this node's wall clock. The leader acts on the data within a second.
 func (c *Controller) ReportScrubbers(checks []policy.ScrubberCheck, rates []policy.DiversionRate) {
 	wall, now := c.deps.Now(), c.logTime()
 	r := &scrubberReport{checks: slices.Clone(checks), rates: rates, at: now}
@@ -30,7 +31,8 @@ func (c *Controller) ReportScrubbers(checks []policy.ScrubberCheck, rates []poli
 	c.loads.scrubbers.Store(r)
 }
 
-// scrubberRequest uses only what was measured in this term: another leader may have seen more since an earlier one.
+// scrubberRequest builds a request from the latest scrubber measurements. It ignores measurements
+// from before this session, because another leader may have had newer ones since.
 func (s *session) scrubberRequest(now time.Time) *decide.ScrubberRequest {
 	req := &decide.ScrubberRequest{Leading: now.Sub(s.anchor)}
 	if r := s.loads.scrubbers.Load(); r != nil && !r.at.Before(s.anchor) {
@@ -47,8 +49,9 @@ type divertedSignal struct {
 	sig attack.Signal
 }
 
-// answerAgain repeats the last signals of mitigations that this batch ended for lack of a scrubber. So the next policy takes over in
-// the same entry, without a gap, even if the detector reports only once.
+// replayDivertedSignals decides the last signals again for mitigations that this batch ended
+// because their scrubber is unavailable. The next policy thus takes over in the same entry, without
+// a gap, even if the detector reports only once.
 func (b *batch) answerAgain() {
 	if !b.movesDiversions {
 		return

@@ -14,49 +14,56 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// maxMemory bounds the attacks remembered in one term. Two generations of half the size each make forgetting cheap:
-// what was not heard of for a whole generation goes first.
+// maxCachedAttacks limits the number of attacks in a signalCache. The cache has two generations of
+// half this size, which makes eviction cheap: attacks without a signal for a whole generation are
+// dropped together.
 const maxMemory = 200_000
 
 type attackKey struct{ source, attackID string }
 
-// seen is the last signal of an attack in this term, and what it was answered.
+// cachedSignal holds the last signal of an attack in this term, and its verdict.
 type seen struct {
-	last     policy.Attack
-	verdict  policy.Verdict
-	index    policy.Index    // of the State that it was judged on; 0: of one within a batch, which is nobody's any more
-	diverted *divertedSignal // nil unless its mitigation uses a scrubber
+	last    policy.Attack
+	verdict policy.Verdict
+	// index is the index of the State on which the signal was decided. It is 0 if that was a
+	// provisional State within a batch.
+	index    policy.Index
+	diverted *divertedSignal // nil unless a scrubber is involved
 }
 
-// memory is what the leader has seen in this term: gone with the term, and logged only with a renewal. With it sequence
-// numbers bind for signals that left no trace in the log, and repetitions are answered without judging again: they are most of what
-// detectors send during an attack (benchmark signals).
+// signalCache holds the signals that the leader has seen in this term. It is discarded when the
+// term ends, and its data reaches the log only with renewals. It enforces the sequence numbers of
+// signals that caused no log entry, and answers repeated signals without evaluating them again.
+// Repetitions are most of what detectors send during an attack.
 //
-// After an election the numbers count that the log knows: those of the signals that changed something, or that were the
-// last before a renewal. An end that was overtaken by a later signal, and by an election, is taken then; the attack's
-// next signal starts a mitigation again.
+// After an election, only the sequence numbers in the log are known: those of signals that changed
+// the State or were the latest at a renewal. A delayed end signal that was overtaken by a later
+// signal and by an election is therefore accepted. The attack's next signal then starts a
+// mitigation again.
 type memory struct {
 	young, old map[attackKey]seen
-	// reported is what was last reported of an attack of the mitigation.
+	// reported holds the latest report about the attacks of each mitigation.
 	reported map[policy.MitigationID]lastReport
-	looks    uint64 // how often renewals has run
-	// renewSoon: a mitigation was reported that ends before the next look at renewals.
+	looks    uint64 // number of calls to renewalRequest
+	// renewSoon is true if a reported mitigation may expire before the next periodic renewal check.
 	renewSoon bool
-	// incidents are what a batch adds to the conduct of detectors, watched in the term.
+	// detectorEvents collects the events of one batch. The term's cache merges them into detectors.
 	incidents []incident
 	watched   detectorRecords
-	// told is what is reported, for whoever asks what an approval would do; nil within a batch.
+	// reportTimes shares the report times with previews of approvals. It is nil in the cache of a
+	// batch.
 	told *lastReports
 }
 
-// lastReports is when the attacks of mitigations were last reported to this node as the leader.
+// sharedReportTimes records when this node, as leader, last received a report for each mitigation.
+// It is safe for concurrent use.
 type lastReports struct {
 	mu   sync.Mutex // guards the fields below
 	at   map[policy.MitigationID]time.Time
-	most int // when there are more, those that are not reported any more are forgotten
+	most int // size above which stale times are pruned
 }
 
-// begin forgets what was heard in an earlier term.
+// reset discards the report times of an earlier term, and returns h.
 func (h *lastReports) begin() *lastReports {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -64,7 +71,8 @@ func (h *lastReports) begin() *lastReports {
 	return h
 }
 
-// note remembers, and forgets what is too old to let a step be taken.
+// record stores the times of the given reports. When the map grows too large, it deletes the times
+// that are too old to justify an escalation step. The receiver may be nil.
 func (h *lastReports) note(reported map[policy.MitigationID]lastReport, now time.Time) {
 	if h == nil || len(reported) == 0 {
 		return
@@ -80,40 +88,52 @@ func (h *lastReports) note(reported map[policy.MitigationID]lastReport, now time
 	}
 }
 
-// last is when the attack of a mitigation was last reported; zero if it was not.
+// lastReportTime returns the time at which an attack of the mitigation was last reported, or the
+// zero time if none was.
 func (h *lastReports) last(id policy.MitigationID) time.Time {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.at[id]
 }
 
-// fewHearsay is how many mitigations may always be remembered.
+// minPruneThreshold is the number of mitigations that sharedReportTimes holds without pruning.
 const fewHearsay = 20_000
 
-// lastReport is when an attack of a mitigation was last reported, and how sure its detector was.
+// lastReport summarises the latest signals for the attacks of one mitigation.
 type lastReport struct {
-	renews     time.Time // the last report of any kind; the others are of the last one that counts for a step
+	// renewalAt is the time of the last signal that renews the mitigation. The fields at,
+	// confidence and source describe the last signal that also counts for escalation.
+	renews     time.Time
 	at         time.Time
 	confidence float64
-	source     string                  // that detector
-	tried      time.Time               // when the next step of the mitigation was last asked for
-	rate       flowspec.BytesPerSecond // of the largest attack that was reported lately; 0: none states it
-	rateOf     attackKey               // that attack
-	rateAt     time.Time               // when it stated that
-	due        time.Time               // nextDue, as of the last report or look
-	unstated   time.Time               // when an attack was last reported without a rate
+	source     string    // name of the detector
+	tried      time.Time // last request for the next step
+	// rate is the rate of the largest recently reported attack. It is 0 if no attack has reported a
+	// rate.
+	rate     flowspec.BytesPerSecond
+	rateOf   attackKey // the attack that reported rate
+	rateAt   time.Time // when rate was reported
+	due      time.Time // cached result of nextRenewalOrStep
+	unstated time.Time // time of the last signal without a rate
 
-	observeMode  bool      // it came although observe mode was set, so its detector is not bound by that
-	legitimateOf attackKey // the attack that last said that its traffic may be legitimate
-	legitimateAt time.Time // when it did; zero once it says otherwise
+	// observeMode is true if the signal arrived while observe mode was set, which shows that its
+	// detector is not bound by that mode.
+	observeMode bool
+	// legitimateOf is the attack that last reported that its traffic may be legitimate.
+	legitimateOf attackKey
+	// legitimateAt is the time of that report. It is reset to zero when the same attack reports
+	// otherwise.
+	legitimateAt time.Time
 }
 
-// mayBeLegitimate reports whether an attack has said so lately. The reports of other attacks do not contradict it.
+// mayBeLegitimate reports whether an attack has recently reported that its traffic may be
+// legitimate. Reports of other attacks do not override this.
 func (r *lastReport) mayBeLegitimate(now time.Time) bool {
 	return now.Sub(r.legitimateAt) <= policy.EscalationFreshness
 }
 
-// predatesObserveMode reports whether an operator has set observe mode since the report, which then justifies no further action.
+// predatesObserveMode reports whether an operator has set observe mode since the report. Such a
+// report justifies no further action.
 func (r *lastReport) predatesObserveMode(s *policy.State, m *policy.Mitigation) bool {
 	return !r.observeMode && s.InObserveMode(m)
 }
@@ -137,12 +157,14 @@ func (m *memory) put(k attackKey, s seen) {
 	}
 }
 
-// merge takes over what a batch of the time at has seen, once the batch is committed.
+// merge adds the contents of a committed batch's cache to m. The argument at is the time of the
+// batch.
 func (m *memory) merge(batch *memory, at time.Time) {
 	m.watched.note(batch.incidents, at)
 	m.told.note(batch.reported, at)
 	for k, s := range batch.young {
-		if s.verdict.Reason.Code == reason.AttackOver { // the end is in the State: past attacks need not take memory twice
+		if s.verdict.Reason.Code == reason.AttackOver {
+			// The State records the end, so the cache need not hold the attack too.
 			delete(m.young, k)
 			delete(m.old, k)
 			continue
@@ -156,7 +178,8 @@ func (m *memory) merge(batch *memory, at time.Time) {
 	m.renewSoon = m.renewSoon || batch.renewSoon
 }
 
-// nextDue is when a renewal or a step of a mitigation is due at the earliest.
+// nextRenewalOrStep returns the earliest time at which a renewal or an escalation step of mit can
+// be due.
 func nextDue(mit *policy.Mitigation) time.Time {
 	due := mit.Expires.Add(-mit.Lifetime / 2)
 	if step, ok := mit.StepDue(); ok {
@@ -165,12 +188,14 @@ func nextDue(mit *policy.Mitigation) time.Time {
 	return due
 }
 
-// lookedAtOnce is about how many mitigations that are not due are looked up each second, since an order may have made them due. They take
-// turns: looking up 20,000 would keep signals waiting for 50 ms.
+// lookupsPerScan is the approximate number of mitigations that each renewal scan looks up although
+// their cached due time has not come, because an operator may have changed them. They are checked
+// in rotation, since looking up 20,000 would delay signals by 50 ms.
 const lookedAtOnce = 2000
 
-// renewals returns the mitigations to be renewed: under half of their lifetime, and reported since that began. With them
-// go the newest sequence numbers of their attacks, of which the log knows nothing yet.
+// renewalRequest returns a request to renew the mitigations that have less than half of their
+// lifetime left and were reported since that lifetime began. The request includes the latest
+// sequence numbers of their attacks, which are not in the log yet.
 func (m *memory) renewals(s *policy.State, now time.Time) *decide.RenewRequest {
 	m.looks++
 	parts := uint64(1 + len(m.reported)/lookedAtOnce)
@@ -189,7 +214,8 @@ func (m *memory) renewals(s *policy.State, now time.Time) *decide.RenewRequest {
 			due = append(due, mit)
 		}
 	}
-	slices.SortFunc(due, func(a, b *policy.Mitigation) int { return cmp.Compare(a.ID, b.ID) }) // so that the same leader writes the same entry
+	// Sort so that the entry does not depend on map order.
+	slices.SortFunc(due, func(a, b *policy.Mitigation) int { return cmp.Compare(a.ID, b.ID) })
 	r := &decide.RenewRequest{}
 	for _, mit := range due {
 		r.IDs, r.Reported = append(r.IDs, mit.ID), append(r.Reported, m.reported[mit.ID].renews)
@@ -198,15 +224,18 @@ func (m *memory) renewals(s *policy.State, now time.Time) *decide.RenewRequest {
 	return r
 }
 
-// escalateEvery is the least time between two requests for the next step of one mitigation: one that is refused is asked
-// for again, as what stood in its way may be gone.
+// escalateEvery is the minimum interval between two requests for the next step of one mitigation. A
+// refused step is requested again, because the obstacle may have disappeared.
 const escalateEvery = 10 * time.Second
 
-// maxEscalations bounds how many mitigations one request asks a step for: the others are still due a second later.
+// maxEscalations limits the mitigations in one escalation request, separately for local and
+// upstream steps. The others are still due a second later.
 const maxEscalations = 64
 
-// escalations returns the mitigations whose next step is due and whose attack was reported in this term, not long ago. A step that asks
-// upstreams is due only while their links are full, by the loads; then the largest attacks come first, and it is not waited for a next try.
+// escalationRequest returns a request for the mitigations whose next step is due and whose attack
+// was recently reported in this term. An upstream blackhole step is included only if loads show
+// that the upstream's links are full. Such steps are ordered by attack rate, largest first, and
+// skip the escalateEvery delay unless they were refused for a reason other than the link load.
 func (m *memory) escalations(s *policy.State, now time.Time, loads []policy.LinkLoad) *decide.EscalateRequest {
 	r := &decide.EscalateRequest{Loads: loads}
 	full := decide.FullUpstreams(s, loads, now)
@@ -255,7 +284,8 @@ func (m *memory) escalations(s *policy.State, now time.Time, loads []policy.Link
 	return r
 }
 
-// offloads returns the request that keeps the providers' filters up to date; nil if there are none and no such circuit is full.
+// offloadRequest returns the request that updates the rules offloaded to providers. It returns nil
+// if nothing is offloaded and no circuit to a provider that accepts FlowSpec is full.
 func (m *memory) offloads(s *policy.State, now time.Time, loads []policy.LinkLoad) *decide.OffloadRequest {
 	full := slices.ContainsFunc(loads, func(l policy.LinkLoad) bool { return decide.FillsFilteringUpstream(s, l, now) })
 	if !full && s.OffloadedCount() == 0 {
@@ -275,12 +305,13 @@ func (m *memory) offloads(s *policy.State, now time.Time, loads []policy.LinkLoa
 	return r
 }
 
-// attacks is what all attacks that were reported lately bring at most, without those that upstreams discard; 0: that is not known.
+// totalAttackRate returns an upper bound on the total rate of the recently reported attacks,
+// excluding those that upstreams already discard. It returns 0 if the total is unknown.
 func (m *memory) attacks(s *policy.State, now time.Time) (all flowspec.BytesPerSecond) {
-	for range s.Pending() { // the size of its attack is not remembered
+	for range s.Pending() { // The attack rate of a pending mitigation is not tracked.
 		return 0
 	}
-	for mit := range s.Active() { // nor is it for an order
+	for mit := range s.Active() { // The attack rate of a manual mitigation is not tracked either.
 		if mit.Origin != policy.FromPolicy && mit.Action.Upstreams == "" {
 			return 0
 		}
@@ -292,7 +323,9 @@ func (m *memory) attacks(s *policy.State, now time.Time) (all flowspec.BytesPerS
 		}
 		switch {
 		case mit.Action.Upstreams != "" && len(mit.NextAsks()) == 0: // Upstreams already discard this attack.
-		case last.mayBeLegitimate(now): // small attacks beside a crowd are not what fills the circuit
+		case last.mayBeLegitimate(now):
+			// A flash crowd is not counted, so that small attacks beside it are not blamed for the
+			// full circuit.
 		case last.rate == 0 || now.Sub(last.unstated) <= policy.EscalationFreshness:
 			return 0
 		default:
@@ -302,7 +335,8 @@ func (m *memory) attacks(s *policy.State, now time.Time) (all flowspec.BytesPerS
 	return all
 }
 
-// heard returns the last signals of the mitigation's attacks that it answered.
+// latestMergedSignals returns the sequence number and digest of the last cached signal of each
+// attack that was merged into mit.
 func (m *memory) heard(mit *policy.Mitigation) []policy.Attack {
 	var out []policy.Attack
 	for _, c := range mit.Causes {
@@ -313,8 +347,10 @@ func (m *memory) heard(mit *policy.Mitigation) []policy.Attack {
 	return out
 }
 
-// judge answers a signal from what was seen in this term, if that is enough: it is outdated, or says again what the last one of its attack
-// said, and the answer to that still holds. fresh reports whether nothing has changed since the State with the index that seen.index names.
+// cachedVerdict returns the verdict for sig from the cached signal, and reports whether that is
+// sufficient. It is sufficient if sig is outdated, or repeats the cached signal and the earlier
+// verdict is still valid. The argument batchEmpty must be true only if st is a committed State
+// without provisional changes.
 func (s *seen) judge(sig *attack.Signal, digest [32]byte, st *policy.State, fresh bool, now time.Time) (policy.Verdict, bool) {
 	if d, outdated := decide.Outdates(&s.last, st, sig, digest, now); outdated {
 		return d.Verdict, true

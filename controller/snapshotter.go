@@ -9,32 +9,36 @@ import (
 )
 
 const (
-	// snapshotLook is how often the snapshotter looks whether a snapshot is due.
+	// snapshotPollInterval is how often the snapshotter checks whether a snapshot is due.
 	snapshotLook = 500 * time.Millisecond
-	// snapshotRetry is how long it waits after raft could not take one.
+	// snapshotRetry is how long the snapshotter waits after a failed snapshot.
 	snapshotRetry = time.Minute
-	// snapshotTurn is how long one member may begin a snapshot before it is the next one's turn.
+	// snapshotTurn is the length of the time slot in which one member may start a snapshot.
 	snapshotTurn = 2 * time.Second
-	// busyLeader is how many octets of decisions between two looks make a leader put off its snapshot, until twice as much is due.
+	// busyLeaderBytes is the number of bytes applied between two polls above which a leader counts
+	// as busy. A busy leader postpones its snapshot until it reaches twice the usual threshold.
 	busyLeader = 32 << 10
 )
 
-// logged is how much this process has carried out of the log.
+// logProgress counts the log entries and bytes that this process has applied.
 type logged struct {
 	entries uint64
-	octets  uint64 // of their decisions, before compression
+	octets  uint64 // uncompressed size of the entries
 }
 
-// snapshotter has raft take this node's snapshots, so that a start need not repeat much of the log. raft itself would go by the number of
-// entries alone, and an entry holds a lease or a thousand decisions.
+// snapshotter triggers raft snapshots, so that a restart need not replay much of the log. Raft's
+// own trigger counts only entries, but an entry may hold a single lease or a thousand decisions.
 type snapshotter struct {
-	every       logged // either of which makes a snapshot due
+	// every holds the thresholds. Reaching either one makes a snapshot due.
+	every       logged
 	now         func() logged
 	take        func() raft.Future
 	leads, turn func() bool
 
-	kept logged // at the last snapshot; what was repeated at the start counts, since the next start would repeat it again
-	last logged // at the last look
+	// atLastSnapshot is the progress at the last snapshot. It starts at zero, so entries replayed
+	// at startup count, since the next start would replay them again.
+	kept logged
+	last logged // progress at the previous poll
 }
 
 func (c *Controller) snapshotter(r *running) *snapshotter {
@@ -51,8 +55,9 @@ func (c *Controller) snapshotter(r *running) *snapshotter {
 	}
 }
 
-// boundTrailing has the next snapshot leave no more of the log behind it than TrailingSize. raft itself would go by the number of entries
-// alone, of which each may take megabytes, and a follower that lacks so much gets a snapshot sooner.
+// limitTrailingLogs configures raft to keep at most Config.TrailingSize bytes of log after the next
+// snapshot. Raft's own limit counts only entries, each of which may take megabytes. A follower that
+// lags further catches up faster from a snapshot.
 func (c *Controller) boundTrailing(r *running) error {
 	n, err := trailing(c.stores.Log, raft.DefaultConfig().TrailingLogs, c.cfg.TrailingSize)
 	if err != nil {
@@ -61,7 +66,8 @@ func (c *Controller) boundTrailing(r *running) error {
 	return r.reload(func(conf *raft.ReloadableConfig) { conf.TrailingLogs = n })
 }
 
-// trailing returns how many of the last entries of a log, up to most, take so many octets together.
+// trailingEntryCount returns how many of the newest log entries fit into maxBytes. It returns
+// maxEntries if the size limit is not reached.
 func trailing(log raft.LogStore, most, octets uint64) (uint64, error) {
 	first, err := log.FirstIndex()
 	if err != nil {
@@ -100,12 +106,12 @@ func (s *snapshotter) run(ctx context.Context) {
 			continue
 		}
 		done := make(chan error, 1)
-		go func() { done <- s.take().Error() }() // raft forgets it when it is shut down
+		go func() { done <- s.take().Error() }() // Raft may drop the future when it shuts down.
 		select {
 		case <-ctx.Done():
 			return
 		case err := <-done:
-			if err != nil { // raft has logged it
+			if err != nil { // Raft has already logged the error.
 				wait = snapshotRetry
 				continue
 			}
@@ -114,7 +120,8 @@ func (s *snapshotter) run(ctx context.Context) {
 	}
 }
 
-// due reports whether to take a snapshot now.
+// isDue reports whether a snapshot should start now. It also records now as the progress of the
+// latest poll.
 func (s *snapshotter) due(now logged) bool {
 	busy := now.octets-s.last.octets > busyLeader && s.leads()
 	s.last = now
@@ -123,8 +130,8 @@ func (s *snapshotter) due(now logged) bool {
 	return thresholdReached && s.turn()
 }
 
-// snapshotTurn reports whether it is this node's turn to take a snapshot. The members take turns by the clock of the log, which all of
-// them know, so that they never begin at once.
+// isSnapshotTurn reports whether it is this node's turn to start a snapshot. The members take turns
+// based on the log time, which they share, so that they do not start at the same moment.
 func (c *Controller) snapshotTurn() bool {
 	members := c.Members()
 	i := slices.IndexFunc(members, func(m Member) bool { return m.ID == c.cfg.NodeID })
@@ -132,15 +139,18 @@ func (c *Controller) snapshotTurn() bool {
 	return int(now.Unix()/int64(snapshotTurn/time.Second))%len(members) == i
 }
 
-// A snapshot rests on a busy node only; see pace.
+// A snapshot pauses only on a busy node; see pacer.
 const (
 	// snapshotQuiet is how long after its last entry a node counts as busy.
 	snapshotQuiet = 100 * time.Millisecond
-	// snapshotBehind ends the rests once so many octets were decided since the snapshot began: a start would have to repeat them all.
+	// maxSnapshotBacklog is the number of bytes applied since the start of a snapshot at which the
+	// snapshot stops pausing, because a restart would have to replay them all.
 	snapshotBehind = defaultSnapshotSize
 )
 
-// yieldTo returns what a snapshot calls after each record. decided counts the octets of the decisions that this node carried out.
+// newSnapshotPause returns the function that a snapshot calls after each record, which pauses while
+// the node is busy. The function decided must return the number of log bytes that this node has
+// applied.
 func yieldTo(decided func() uint64) func() {
 	first := decided()
 	seen := first

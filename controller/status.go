@@ -11,34 +11,49 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// Status is where a node stands.
+// Status describes the raft role and the health of a node.
 type Status struct {
-	NodeID             string
-	Term               uint64
-	Leader             bool // this node leads, and has caught up with what was decided before its term
-	Voter              bool
-	Nonvoters          []string // the members that do not vote yet
-	AppliedIndex       policy.Index
-	CommitIndex        policy.Index
-	SinceLeaderContact time.Duration // 0 on the leader; negative: never
-	LeaseRemaining     time.Duration // 0: the speaker announces nothing
-	Serving            bool
-	StoppedBecause     string // when not serving: why
-	Detail             string // what an operator should mend although the node serves; empty: nothing
-	CaughtUp           bool   // this process has been level with a live leader; the speaker is fed from then on
-	Started            time.Time
-	Joining            bool   // it waits to be made a member
-	Removed            string // by whom, when and why it was removed; empty: it was not
-	Behind             string // why it lacks what is committed; empty: it lacks nothing
-	Differs            bool   // its state is not that of another node, and no majority says who is right
+	NodeID string
+	Term   uint64
+	// Leader is true if this node is the leader and has applied all entries of earlier terms.
+	Leader       bool
+	Voter        bool
+	Nonvoters    []string // members that do not vote yet
+	AppliedIndex policy.Index
+	CommitIndex  policy.Index
+	// SinceLeaderContact is the time since the last contact with a leader. It is 0 on the leader,
+	// and negative if there has been no contact.
+	SinceLeaderContact time.Duration
+	// LeaseRemaining is how long the node may keep announcing without a new lease. At 0, the
+	// speaker announces nothing.
+	LeaseRemaining time.Duration
+	Serving        bool
+	StoppedBecause string // the reason if Serving is false
+	// Detail describes a problem that an operator should fix although the node is serving. It is
+	// empty if there is none.
+	Detail string
+	// CaughtUp is true once this process has been in sync with a live leader. The speaker receives
+	// routes from then on.
+	CaughtUp bool
+	Started  time.Time
+	Joining  bool // waiting to be added as a member
+	// Removed states by whom, when and why the node was removed. It is empty if the node was not
+	// removed.
+	Removed string
+	// Behind explains why the node has not applied committed entries. It is empty if the node is up
+	// to date.
+	Behind string
+	// Differs is true if the node's State differs from another node's, and no majority contradicts
+	// this node.
+	Differs bool
 }
 
-// SpeakerStatus returns what this node's speaker knows of itself, with the routes of part.
+// SpeakerStatus returns the status of this node's speaker, with the routes that part selects.
 func (c *Controller) SpeakerStatus(part wanted.Part) wanted.Status {
 	return c.deps.Speaker.Report(part)
 }
 
-// Status returns where this node stands.
+// Status returns the current status of this node.
 func (c *Controller) Status() Status {
 	st := Status{
 		NodeID: c.cfg.NodeID, Started: c.started, LeaseRemaining: c.leaseRemaining(), SinceLeaderContact: -1,
@@ -73,10 +88,12 @@ func (c *Controller) Status() Status {
 	return st
 }
 
-// overdueAfter is how long a node may lack a committed entry before it says so.
+// overdueAfter is how long a committed entry may remain unapplied, or a disk write unfinished,
+// before the status reports it.
 const overdueAfter = 3 * time.Second
 
-// behind says why this node lacks what a leader has committed; empty: it does not.
+// lagReason explains why this follower has not applied entries that were committed at least
+// overdueAfter ago. It returns "" if the node is the leader or is not lagging.
 func (r *running) behind() string {
 	late := r.transport.overdue(r.raft.AppliedIndex())
 	if late < overdueAfter || r.raft.State() == raft.Leader {
@@ -93,14 +110,16 @@ func (c *Controller) leaseRemaining() time.Duration {
 	return max(time.Duration(c.tracker.last().leaseUntil-c.deps.Elapsed()), 0)
 }
 
-// GoneAtLatest returns the time, in terms of the log, at which the rules of m have left every node, whether or not it
-// can be reached: the end of its lifetime, or of the lease of a node that was cut off right after the last one; and what
-// routers keep of a speaker that ended without a word.
+// GoneAtLatest returns the log time by which the rules of m have left every node, including
+// unreachable ones. This is the earlier of the expiry of m and the end of the lease of a node that
+// is partitioned now, plus the time for which routers retain the rules of a terminated speaker
+// (Config.Restart).
 func (c *Controller) GoneAtLatest(m *policy.Mitigation) time.Time {
 	return minTime(m.Expires.Add(c.cfg.Restart), c.SilentAtLatest())
 }
 
-// SilentAtLatest returns the time, in terms of the log, at which a node that is cut off now has withdrawn everything.
+// SilentAtLatest returns the log time by which a node that is partitioned now has withdrawn all its
+// routes.
 func (c *Controller) SilentAtLatest() time.Time {
 	s := c.State()
 	return maxTime(s.LeaseAt(), s.At()).Add(c.cfg.Lease + c.cfg.Restart)

@@ -8,45 +8,58 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// tracker knows when this process was last level with a live leader. Everything on this node that needs to know the
-// time in terms of the log, or how long it may still announce, goes back to such a moment.
+// syncTracker records when this process was last in sync with a live leader. The node derives its
+// estimate of the log time and its remaining lease from that point.
 type tracker struct {
 	elapsed func() wanted.Instant
 	lease   time.Duration
 	live    func(term uint64, index policy.Index) bool
-	wall    func() time.Time // for resume only, as are the next two
-	boot    string           // see Deps.Boot
-	kept    reading          // by an earlier process, at its last lease; the zero one if there is none
+	// wall reads the wall clock. With boot and savedReading, it lets the log time resume after a
+	// restart.
+	wall func() time.Time
+	boot string // see Deps.Boot
+	// savedReading is the reading that an earlier process saved at its last lease. It is zero if
+	// there is none.
+	kept reading
 
 	mu    sync.Mutex // guards the fields below
 	at    moment
 	heard sighting
 }
 
-// moment is when the last entry was applied that was the newest one of a live leader.
+// syncPoint describes the most recent time at which this node applied the newest entry of a live
+// leader.
 type moment struct {
-	index      policy.Index // 0: there was none yet
-	at         time.Time    // the time in the log
+	index      policy.Index // 0 if never in sync
+	at         time.Time    // log time at that point
 	elapsed    wanted.Instant
 	leaseUntil wanted.Instant
 }
 
-// sighting is what this node knows of the clock of a leader, which stamps the entries of its term.
+// leaderClockEstimate is this node's estimate of the clock with which a leader stamps the entries
+// of its term.
 type sighting struct {
 	term uint64
-	zero time.Time // what that clock showed, at the latest, when the elapsed clock of this node was at zero
-	own  bool      // it is the clock of this node, and known exactly
+	// zero is a lower bound on the leader's clock at the instant when this node's elapsed clock was
+	// zero.
+	zero time.Time
+	// own is true if this node is the leader, so the estimate is exact.
+	own bool
 
-	// Zero is the later of what was heard in two windows: the one that began at since, and the one before it.
+	// The field zero is the maximum of the samples in two windows: the current one, which began at
+	// since, and the previous one.
 	since            wanted.Instant
 	present, earlier time.Time
 }
 
-// hearFor is how long a window is. Two clocks drift apart by seconds a day, and a leader may lead for months: what was heard long
-// ago says nothing. A window holds ten leases at least, and one of them is fast.
+// clockSampleWindow is the length of a sampling window for the leader's clock. Clocks drift apart
+// by seconds per day and a leader may lead for months, so old samples must expire. A window
+// contains at least ten leases at the default interval, so one of them is likely to arrive with
+// little delay.
 const hearFor = wanted.Instant(5 * time.Minute)
 
-// with returns what is known after the leader of that term was heard at the instant e.
+// withSample returns the estimate updated with a sample of the given term's leader, taken at the
+// instant e. It ignores samples from older terms, and samples of this node's own term as leader.
 func (s sighting) with(term uint64, zero time.Time, e wanted.Instant) sighting {
 	switch passed := e - s.since; {
 	case term < s.term || term == s.term && s.own:
@@ -64,17 +77,19 @@ func (s sighting) with(term uint64, zero time.Time, e wanted.Instant) sighting {
 	return s
 }
 
-// hear is told that the leader of a term had made an entry at that time, in terms of the log, when this node's clock was at
-// e. The leader's clock is past the entry by the time that the entry took to get here, which differs from one to the next:
-// the one that took least tells most. What an earlier leader said does not count: this one's clock is behind it by just
-// such a time, and the log would run ahead of its lifetimes if it caught up.
+// observeLeaderTime records that an entry with the log time at, created by the leader of term, was
+// seen at the instant e. The leader's clock is ahead of the entry by the transit delay, which
+// varies, so the entry with the least delay gives the best estimate. Samples from earlier leaders
+// are discarded: a new leader's clock lags its predecessor's by such a delay, and keeping the old
+// estimate would make mitigations expire early.
 func (t *tracker) hear(term uint64, at time.Time, e wanted.Instant) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.heard = t.heard.with(term, at.Add(-time.Duration(e)), e)
 }
 
-// lead is told that this node leads from now on, and what its entries say when its clock is at e.
+// setOwnClock records that this node leads the given term, and that its log time is at when the
+// elapsed clock reads e.
 func (t *tracker) lead(term uint64, at time.Time, e wanted.Instant) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -83,7 +98,8 @@ func (t *tracker) lead(term uint64, at time.Time, e wanted.Instant) {
 	}
 }
 
-// applied is called by raft's FSM goroutine after each entry, before the State is published.
+// onApplied updates the sync point and the lease deadline if s results from the newest entry of a
+// live leader. Raft's FSM goroutine calls it after each entry, before the State is published.
 func (t *tracker) applied(term uint64, s *policy.State) {
 	if !t.live(term, s.Index()) {
 		return
@@ -96,7 +112,7 @@ func (t *tracker) applied(term uint64, s *policy.State) {
 	t.at.at = maxTime(s.At(), t.heard.zero.Add(time.Duration(now)))
 	t.at.elapsed = now
 	if !s.LeaseAt().IsZero() {
-		// The lease counts from its own entry, which may be a little older than this one.
+		// The lease starts at its own entry, which may be slightly older than this one.
 		left := t.lease - t.at.at.Sub(s.LeaseAt())
 		t.at.leaseUntil = max(t.at.leaseUntil, now+wanted.Instant(left))
 	}
@@ -110,7 +126,8 @@ func (t *tracker) last() moment {
 
 func (m moment) caughtUp() bool { return m.index != 0 }
 
-// now estimates the time in terms of the log, for the State s at the instant e. It never uses the wall clock.
+// logTimeAt estimates the log time at the instant e. The result is not earlier than the time of s,
+// and does not depend on the wall clock.
 func (m moment) now(s *policy.State, e wanted.Instant) time.Time {
 	est := s.At()
 	if m.caughtUp() {

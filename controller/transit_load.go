@@ -11,15 +11,18 @@ import (
 )
 
 const (
-	// maxLoads bounds how many loads are remembered: the last one of each upstream and source.
+	// maxLoads limits the number of stored loads. One load is kept per upstream and source.
 	maxLoads = 4096
-	// LoadsRemembered is how long a load is shown, and counts for approvals. The leader takes steps by newer ones only: see policy.LoadFreshness.
+	// LoadsRemembered is how long a load is displayed and is considered for approvals. Automatic
+	// escalation requires more recent loads; see policy.LoadFreshness.
 	LoadsRemembered = 2 * time.Minute
 )
 
-// linkLoads is how much arrives from upstreams, as each source said last. It is in memory only: after an election the next reports are enough.
+// linkLoads holds the latest inbound load of each upstream, as reported by each source, and the
+// latest scrubber measurements. It is not replicated, because a new leader only needs the next
+// reports.
 type linkLoads struct {
-	full chan struct{} // of capacity 1: somebody said that links are full
+	full chan struct{} // capacity 1; signalled on a full link
 
 	scrubbers atomic.Pointer[scrubberReport]
 
@@ -33,7 +36,8 @@ func newLinkLoads() *linkLoads {
 	return &linkLoads{full: make(chan struct{}, 1), last: make(map[loadKey]policy.LinkLoad)}
 }
 
-// note remembers a load, whose time is that of the log. When there are too many, the oldest goes.
+// record stores a load whose time is in log time. If maxLoads are already stored, it evicts the
+// oldest.
 func (x *linkLoads) note(l policy.LinkLoad) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -53,7 +57,8 @@ func (x *linkLoads) note(l policy.LinkLoad) {
 	x.last[k] = l
 }
 
-// since returns the loads that are no older than that, by upstream and source; none if x is nil.
+// since returns the loads measured at or after t, sorted by upstream and source. It returns nil if
+// x is nil.
 func (x *linkLoads) since(t time.Time) []policy.LinkLoad {
 	if x == nil {
 		return nil
@@ -72,10 +77,12 @@ func (x *linkLoads) since(t time.Time) []policy.LinkLoad {
 	return out
 }
 
-// ReportLoad remembers how much arrives from an upstream, in place of what l.Source said of it before. If the links are full, the leader takes
-// steps that have waited for that at once. Only the leader acts on loads, so tell it and no other node.
+// ReportLoad stores the inbound load of an upstream, replacing the previous report from l.Source.
+// If the links are full, the leader immediately checks the escalation steps that were waiting for
+// that. Only the leader acts on loads, so report them to the leader.
 //
-// Here, and in what Loads returns, l.At is by the clock of this node: the end of the time over which l.Rate was measured, zero for now.
+// Here and in the result of Loads, l.At is on this node's wall clock. It is the end of the interval
+// over which l.Rate was measured, and the zero value means now.
 func (c *Controller) ReportLoad(l policy.LinkLoad) {
 	wall, now := c.deps.Now(), c.logTime()
 	if l.At.IsZero() || l.At.After(wall) {
@@ -95,8 +102,8 @@ func (c *Controller) ReportLoad(l policy.LinkLoad) {
 	}
 }
 
-// Loads returns what this node was told of the links to upstreams within the last two minutes: the last load of each upstream and source, in
-// this order.
+// Loads returns the latest load of each upstream and source that was reported to this node within
+// LoadsRemembered, sorted by upstream and source.
 func (c *Controller) Loads() []policy.LinkLoad {
 	wall, now := c.deps.Now(), c.logTime()
 	out := c.loads.since(now.Add(-LoadsRemembered))
@@ -106,5 +113,5 @@ func (c *Controller) Loads() []policy.LinkLoad {
 	return out
 }
 
-// logTime estimates the time in terms of the log; on the leader it is exact.
+// logTime returns an estimate of the current log time. On the leader it is exact.
 func (c *Controller) logTime() time.Time { return c.tracker.last().now(c.State(), c.deps.Elapsed()) }

@@ -15,7 +15,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// streamLayer is Streams in raft's words.
+// streamLayer adapts Streams to the raft.StreamLayer interface.
 type streamLayer struct {
 	Streams
 	member func(raftAddress string) (Member, bool)
@@ -34,12 +34,14 @@ func (s streamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (ne
 	return &idleTimeoutConn{Conn: conn, timeout: timeout}, nil
 }
 
-// idleTimeoutConn times out when the line stands still. raft sets one deadline for a whole request, which a large entry on a slow line would
-// miss again and again, and with it every decision that comes after.
+// idleTimeoutConn is a connection that extends its deadline as long as writes make progress. Raft
+// sets one deadline for a whole request. A large entry on a slow connection would miss that
+// deadline on every attempt, and block all later decisions.
 type idleTimeoutConn struct {
 	net.Conn
 	timeout time.Duration
-	until   time.Time // what raft set last: it gives a large snapshot longer
+	// until is the last deadline that raft set. Raft allows more time for a large snapshot.
+	until time.Time
 }
 
 // SetDeadline implements net.Conn.
@@ -63,36 +65,40 @@ func (c *idleTimeoutConn) Write(b []byte) (sent int, err error) {
 	return sent, nil
 }
 
-// trackingTransport records the leader's commit index and the followers' replies. raft tells a follower's FSM what is
-// committed, but not whether that is all that is committed: an entry that a restarted node applies may be hours old.
-// The leader's own commit index, which every AppendEntries request but a heartbeat carries, settles that.
+// trackingTransport records the leader's commit index and the followers' replies. Raft delivers
+// committed entries to a follower's FSM, but does not indicate whether newer ones exist, so an
+// entry that a restarted node applies may be hours old. The leader's commit index, which every
+// AppendEntries request except a heartbeat carries, shows whether the entry is the newest.
 type trackingTransport struct {
 	Transport
-	heard func(term uint64, made time.Time) // told when the leader of that term made what it sends
+	// onLeaderTime is called with the leader's term and the log time of the newest command in each
+	// received request.
+	heard func(term uint64, made time.Time)
 	rpcs  chan raft.RPC
 	stop  chan struct{}
 	once  sync.Once
 	done  sync.WaitGroup
-	mute  atomic.Bool // nothing is said any more
+	mute  atomic.Bool // if set, AppendEntries fails
 
 	elapsed func() wanted.Instant
 	fresh   freshness
 
 	mu     sync.Mutex // guards the fields below
-	term   uint64     // newest term of which a leader spoke
-	commit uint64     // that leader's commit index, the highest heard
-	due    due        // what this node is to apply next
-	// contacts are the followers that this node as leader has heard.
+	term   uint64     // highest term received from a leader
+	commit uint64     // highest commit index of that term
+	due    due        // used to measure the apply lag
+	// contacts holds the replication progress of the followers, as recorded while this node leads.
 	contacts map[raft.ServerID]contact
 }
 
-// due is an entry that a leader has committed, and when this node heard of that without having applied it.
+// unappliedCommit is an index that a leader has committed, with the time at which this node first
+// noticed that it had not applied it.
 type due struct {
 	index uint64
 	since wanted.Instant
 }
 
-// newTrackingTransport starts a goroutine that ends with Close.
+// newTrackingTransport wraps t. It starts a goroutine that runs until Close is called.
 func newTrackingTransport(t Transport, elapsed func() wanted.Instant, heard func(term uint64, made time.Time)) *trackingTransport {
 	w := &trackingTransport{
 		Transport: t, heard: heard, rpcs: make(chan raft.RPC), stop: make(chan struct{}), elapsed: elapsed, contacts: make(map[raft.ServerID]contact),
@@ -105,10 +111,12 @@ func newTrackingTransport(t Transport, elapsed func() wanted.Instant, heard func
 // Consumer implements raft.Transport.
 func (w *trackingTransport) Consumer() <-chan raft.RPC { return w.rpcs }
 
-// maxAppendSize bounds what is sent to a follower at a time, in octets, but for a single entry: raft counts entries alone.
+// maxAppendSize limits the entry data in one AppendEntries request, in bytes, because raft limits
+// only the number of entries. A single entry may exceed it.
 const maxAppendSize = 1 << 20
 
-// fitting returns the first of the entries, as many as may be sent at a time.
+// entriesWithinSizeLimit returns the longest prefix of entries that fits into maxAppendSize. It
+// always includes the first entry.
 func fitting(entries []*raft.Log) []*raft.Log {
 	size := 0
 	for i, l := range entries {
@@ -119,13 +127,14 @@ func fitting(entries []*raft.Log) []*raft.Log {
 	return entries
 }
 
-// AppendEntries implements raft.Transport. It sends fewer entries than it is given when they are large: raft looks at what is left in
-// the request, and sends the others next.
+// AppendEntries implements raft.Transport. If the entries are too large, it truncates req.Entries.
+// Raft checks which entries the request holds afterwards, and sends the rest next.
 func (w *trackingTransport) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	if w.mute.Load() {
 		return raft.ErrTransportShutdown
 	}
-	if f := fitting(req.Entries); len(f) < len(req.Entries) { // a heartbeat's request, which has none, is used again and again
+	if f := fitting(req.Entries); len(f) < len(req.Entries) {
+		// Assign only if needed, because raft reuses the request of a heartbeat.
 		req.Entries = f
 	}
 	if len(req.Entries) > 0 {
@@ -140,14 +149,16 @@ func (w *trackingTransport) AppendEntries(id raft.ServerID, to raft.ServerAddres
 	return err
 }
 
-// AppendEntriesPipeline implements raft.Transport. There is no pipelining: one follower that drops out of a pipeline at the
-// wrong moment can stay without entries, silently, for as long as the leader leads. It costs a tenth of the throughput of
-// 64 writers, and nothing here: the decider has one entry in flight, with all that waits in it.
+// AppendEntriesPipeline implements raft.Transport. Pipelining is disabled, because a follower that
+// drops out of a pipeline at the wrong moment can silently stop receiving entries for the rest of
+// the term. Disabling it would cost a tenth of the throughput with 64 concurrent writers, but costs
+// nothing here, because the decider has only one entry in flight.
 func (w *trackingTransport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
 	return nil, raft.ErrPipelineReplicationNotSupported
 }
 
-// cut ends what this node tells the others as a leader: they will elect another one.
+// stopSending makes all further AppendEntries calls fail, including heartbeats, so that the other
+// nodes elect a new leader.
 func (w *trackingTransport) cut() { w.mute.Store(true) }
 
 // Close implements raft.WithClose.
@@ -157,6 +168,8 @@ func (w *trackingTransport) Close() error {
 	return w.Transport.Close()
 }
 
+// relayRPCs forwards incoming RPCs to raft until the transport is closed. It records the commit
+// index and the log time of each AppendEntries request.
 func (w *trackingTransport) relay() {
 	defer w.done.Done()
 	for {
@@ -194,7 +207,8 @@ func (w *trackingTransport) note(term, commit uint64) {
 	}
 }
 
-// overdue returns for how long an entry is committed that a node lacks which has applied up to there; 0: it lacks none.
+// applyLag returns how long this node has known of a committed entry beyond the index applied. It
+// returns 0 if the node is up to date.
 func (w *trackingTransport) overdue(applied uint64) time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -208,7 +222,8 @@ func (w *trackingTransport) overdue(applied uint64) time.Duration {
 	return time.Duration(now - w.due.since)
 }
 
-// newest reports whether the entry is the last one that the newest known leader has committed, and of its own term.
+// isLatestCommit reports whether the entry belongs to the term of the newest known leader and has
+// reached that leader's commit index.
 func (w *trackingTransport) newest(term uint64, index policy.Index) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()

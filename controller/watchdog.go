@@ -14,19 +14,21 @@ import (
 )
 
 const (
-	// hangLimit is how long one write to the disk may take before a leader gives way. With the time to notice it, and that of
-	// an election, writes are back within 15 s after a leader's disk has begun to hang.
+	// diskHangLimit is how long one disk write may take before a leader gives up its leadership.
+	// Including detection and the election, writes resume within 15 s after a leader's disk starts
+	// to hang.
 	hangLimit = 8 * time.Second
-	// probeAfter is how long a leader writes nothing before the watchdog writes something, to see whether it can.
+	// probeAfter is how long a leader's disk may be idle before the watchdog tests it with a write.
 	probeAfter = 2 * time.Second
-	// watchEvery is how often the watchdog looks.
+	// watchdogInterval is how often the watchdog checks the disk.
 	watchEvery = time.Second
-	// stalledShutdown is how long a node whose disk hangs waits for raft to end.
+	// stalledShutdownTimeout is how long a node whose disk hangs waits for raft to shut down.
 	stalledShutdown = time.Second
 )
 
-// disk is raft's log and stable store, with an eye on how long a write takes: raft waits for its disk without a limit, and
-// its heartbeats go on meanwhile, so that a leader whose disk hangs leads for ever.
+// monitoredStore wraps raft's log and stable stores, and tracks how long their writes take. Raft
+// waits for the disk without a timeout while its heartbeats continue, so a leader whose disk hangs
+// would otherwise lead forever.
 type disk struct {
 	raftStore
 	stable  raft.StableStore
@@ -34,16 +36,16 @@ type disk struct {
 
 	mu   sync.Mutex // guards the fields below
 	n    uint64
-	busy map[uint64]wanted.Instant // when each write that is under way began
-	last wanted.Instant            // when the last one was done
-	err  error                     // of the last one
+	busy map[uint64]wanted.Instant // start time of each unfinished write
+	last wanted.Instant            // end time of the last write
+	err  error                     // error of the last write
 }
 
 func newDisk(s Stores, elapsed func() wanted.Instant) *disk {
 	return &disk{raftStore: raftStore{s.Log}, stable: s.Stable, elapsed: elapsed, busy: make(map[uint64]wanted.Instant), last: elapsed()}
 }
 
-// write notes when f begins and ends.
+// trackWrite calls f, and records its start, its end and its error.
 func (d *disk) write(f func() error) (err error) {
 	d.mu.Lock()
 	d.n++
@@ -59,7 +61,8 @@ func (d *disk) write(f func() error) (err error) {
 	return f()
 }
 
-// waits returns how long the oldest write under way has taken; 0: there is none, and idle is how long there was none.
+// writeDelay returns how long the oldest unfinished write has been running. If there is none, waits
+// is 0 and idle is the time since the last write.
 func (d *disk) waits() (waits, idle time.Duration) {
 	now := d.elapsed()
 	d.mu.Lock()
@@ -73,7 +76,7 @@ func (d *disk) waits() (waits, idle time.Duration) {
 	return waits, 0
 }
 
-// trouble says what keeps the log from being written; empty: nothing.
+// describeProblem describes a hanging or failed disk write. It returns "" if there is none.
 func (d *disk) trouble() string {
 	if waits, _ := d.waits(); waits >= overdueAfter {
 		return fmt.Sprintf("its disk has not answered for %s", waits.Round(time.Second))
@@ -110,18 +113,20 @@ func (d *disk) Get(key []byte) ([]byte, error) { return d.stable.Get(key) }
 // GetUint64 implements raft.StableStore.
 func (d *disk) GetUint64(key []byte) (uint64, error) { return d.stable.GetUint64(key) }
 
-// watchdog makes a leader give way whose disk hangs.
+// watchdog monitors the disk of a leader, and gives up the leadership if the disk hangs.
 type watchdog struct {
-	log     *slog.Logger
-	disk    *disk
-	leads   func() bool
-	spare   func() bool   // whether the others could decide without this node
-	cut     func()        // ends what this node tells the others
+	log   *slog.Logger
+	disk  *disk
+	leads func() bool
+	// othersHaveQuorum reports whether the other voters could commit without this node.
+	spare   func() bool
+	cut     func()        // stops heartbeats and replication
 	stalled chan struct{} // closed when the disk hangs
 }
 
-// run looks until ctx ends. It returns ErrStalled when the disk hangs, this node leads, and another one could. If none could, the end
-// of this one would help nobody, and take its rules off the routers.
+// run checks the disk until ctx ends. It returns ErrStalled if the disk hangs while this node leads
+// and another node could take over. If none could, it only logs an error, because stopping would
+// not help and would remove this node's rules from the routers.
 func (w *watchdog) run(ctx context.Context) error {
 	t := time.NewTicker(watchEvery)
 	defer t.Stop()
@@ -145,17 +150,18 @@ func (w *watchdog) run(ctx context.Context) error {
 			told = true
 		case waits >= hangLimit:
 			w.log.Error("the disk hangs: this leader hands over", "write_takes", waits)
-			// The heartbeats would go on: raft's own goroutine waits for the disk, and cannot end them.
+			// Raft's main goroutine is blocked on the disk and cannot stop the heartbeats.
 			w.cut()
 			close(w.stalled)
 			return ErrStalled
 		case waits == 0 && idle >= probeAfter:
-			go w.probe() // never waited for: it may be the one that hangs
+			go w.probe() // Do not wait for the probe, because it may be the write that hangs.
 		}
 	}
 }
 
-// probe writes something. Its error is raft's to meet, at the next entry.
+// probe writes a value to test the disk. It ignores errors, which raft will encounter with its next
+// entry.
 func (w *watchdog) probe() {
 	_ = w.disk.Set([]byte("watchdog"), binary.BigEndian.AppendUint64(nil, uint64(w.disk.elapsed())))
 }

@@ -13,38 +13,46 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// Command is one write.
+// Command is one write request, with its author and reason.
 type Command struct {
-	By        policy.Principal
-	Reason    string
-	RequestID policy.RequestID // empty: a repetition is not recognised
+	By     policy.Principal
+	Reason string
+	// RequestID is the idempotency key. If it is empty, a repeated command is not recognised.
+	RequestID policy.RequestID
 	Request   decide.Request
 
-	packed   *codec.PackedDocuments // nil: nothing is
-	judgedOn *policy.State          // set if judging its documents takes long
+	packed *codec.PackedDocuments // pre-encoded documents, or nil
+	// validatedOn is the State against which the documents were validated. It is set only if
+	// validating them is slow.
+	judgedOn *policy.State
 }
 
-// entry is the entry that the command is decided for.
+// entry returns the policy.Entry with which cmd is decided at the given index and time.
 func (cmd *Command) entry(index policy.Index, at time.Time) policy.Entry {
 	return policy.Entry{Index: index, At: at, By: cmd.By, Reason: cmd.Reason, RequestID: cmd.RequestID}
 }
 
-// Outcome is the answer to a write that was decided.
+// Outcome is the result of a write that was decided.
 type Outcome struct {
 	Decision decide.Decision
-	Index    policy.Index // of the entry that carries the decision; of the state it was judged on if there is none
-	Repeated bool         // done earlier under the same request id; Decision holds the verdict and the mitigations
+	// Index is the index of the entry that records the decision. If there is no such entry, it is
+	// the index of the State on which the write was decided.
+	Index policy.Index
+	// Repeated is true if the write was already executed under the same request ID. Decision then
+	// holds only the verdict and the mitigations.
+	Repeated bool
 }
 
-// Write decides a command and returns when the decision is committed and applied here. It fails with a NotLeaderError
-// on a follower, with ErrOverloaded when too many writes wait, and with ErrOutcomeUnknown when leadership was lost on
-// the way; a refusal is not an error.
+// Write decides a command, and returns once the decision is committed and applied on this node. It
+// fails with a NotLeaderError on a follower, with ErrOverloaded if too many writes are queued, and
+// with ErrOutcomeUnknown if leadership was lost during the commit. A refusal is not an error.
 func (c *Controller) Write(ctx context.Context, cmd Command) (Outcome, error) {
-	if c.leading() == 0 { // the documents of a large network are not looked at in vain
+	if c.leading() == 0 { // Fail early, to avoid validating a large set of documents in vain.
 		return Outcome{}, c.notLeader()
 	}
 	s := c.State()
-	if _, repeated := s.Result(cmd.RequestID); !repeated { // the digest of many documents takes a second
+	if _, repeated := s.Result(cmd.RequestID); !repeated {
+		// Check the size first, because hashing many documents takes a second.
 		if err := c.fits(cmd.Request, s); err != nil {
 			return Outcome{Decision: refusal(reason.TooLarge, err), Index: s.Index()}, nil
 		}
@@ -61,7 +69,9 @@ func (c *Controller) Write(ctx context.Context, cmd Command) (Outcome, error) {
 				return Outcome{Decision: refusal(reason.TooLarge, err), Index: s.Index()}, nil
 			}
 		}
-		if i == maxJudged { // other documents keep changing: the decider judges these, and signals wait once
+		if i == maxJudged {
+			// The documents keep changing, so let the decider validate them, which delays signals
+			// once.
 			judged.judgedOn = nil
 		}
 		judged.Request = c.informed(judged.Request)
@@ -92,9 +102,9 @@ func (c *Controller) enqueue(ctx context.Context, w *write) (Outcome, error) {
 	}
 }
 
-// Report judges signals and returns a verdict for each, in their order. It fails with a NotLeaderError on a follower.
-// Signals of a source that has too many waiting get the verdict Retry, and so do those whose verdict was lost with
-// the leader.
+// Report decides signals and returns their verdicts in the same order. It fails with a
+// NotLeaderError on a follower. A signal gets the verdict Retry if its source has too many signals
+// queued, or if leadership was lost while it was being decided.
 func (c *Controller) Report(ctx context.Context, by policy.Principal, signals []attack.Signal) ([]policy.Verdict, error) {
 	verdicts := make([]policy.Verdict, len(signals))
 	var waiting []*report
@@ -122,7 +132,8 @@ func (c *Controller) Report(ctx context.Context, by policy.Principal, signals []
 	return verdicts, nil
 }
 
-// settle waits for all reports.
+// awaitChunks waits for all chunks and returns the first error. If ctx ends first, it cancels the
+// chunks that are still queued.
 func (c *Controller) settle(ctx context.Context, waiting []*report) error {
 	var first error
 	for _, r := range waiting {
@@ -141,12 +152,13 @@ func (c *Controller) settle(ctx context.Context, waiting []*report) error {
 	return first
 }
 
-// Barrier returns once State is at least as new as every write that was acknowledged before the call: what is read
-// from it then is linearizable. It fails with a NotLeaderError on a follower.
+// Barrier returns once State is at least as new as every write that was acknowledged before the
+// call, so that a subsequent read is linearizable. It fails with a NotLeaderError on a follower.
 //
-// That needs no wait for an index. All commands are decided by the leader of their term, and acknowledged after they
-// were applied there. The barrier with which a term begins has applied those of earlier terms, and VerifyLeader shows
-// that no later term had begun when the call was made.
+// It need not wait for an index. Each command is decided by the leader of its term, and is
+// acknowledged only after that leader has applied it. The raft barrier at the start of a term has
+// applied the commands of earlier terms, and VerifyLeader proves that no later term had begun when
+// the call was made.
 func (c *Controller) Barrier(ctx context.Context) error {
 	term := c.leading()
 	if term == 0 {

@@ -12,29 +12,34 @@ import (
 	"github.com/tidegate/tidegate/policy/table"
 )
 
-// AskKind says what of a mitigation awaits a second person.
+// AskKind identifies the operation on a mitigation that awaits approval.
 type AskKind string
 
 // The kinds of PendingApproval.
 const (
 	AskStart  AskKind = "start"  // the mitigation is Pending
-	AskStep   AskKind = "step"   // the next step of its ladder
-	AskRelax  AskKind = "relax"  // the step before, while it is Ending
-	AskExtend AskKind = "extend" // a longer lifetime, if that needs approval
+	AskStep   AskKind = "step"   // the next escalation step
+	AskRelax  AskKind = "relax"  // the previous step, while Ending
+	AskExtend AskKind = "extend" // a longer lifetime
 )
 
-// PendingApproval is one thing about a mitigation that awaits a second person. Nothing of it is done before.
+// PendingApproval describes one operation on a mitigation that awaits approval. No part of the
+// operation is applied until it is approved.
 type PendingApproval struct {
-	Kind     AskKind       // empty: nothing is asked
-	Step     int           // AskStep and AskRelax only: the place in the ladder
-	Lifetime time.Duration // counted from the approval; of AskExtend, and of a change that names one
+	Kind AskKind // empty if nothing awaits approval
+	// Step is the index of the requested step in Mitigation.Ladder. It applies to AskStep and
+	// AskRelax.
+	Step int
+	// Lifetime is the requested lifetime, counted from the approval. It is set for AskExtend, and
+	// for a change that specifies a lifetime.
+	Lifetime time.Duration
 	Why      reason.Reason
-	By       Principal // who asked
+	By       Principal // the requester
 	At       time.Time
-	Until    time.Time // when it lapses
+	Until    time.Time // expiry time of the request
 }
 
-// DescribeApproval says what is asked for.
+// DescribeApproval returns a short description of the operation that a requests for m.
 func (m *Mitigation) DescribeApproval(a PendingApproval) string {
 	switch a.Kind {
 	case AskStart:
@@ -49,10 +54,10 @@ func (m *Mitigation) DescribeApproval(a PendingApproval) string {
 	return "nothing"
 }
 
-// Asked says what of m awaits a second person, in a few words.
+// Asked returns a short description of the operation on m that awaits approval.
 func (m *Mitigation) Asked() string { return m.DescribeApproval(m.Awaits) }
 
-// CapByBreakGlass bounds a time by that until which m may live without an approval.
+// CapByBreakGlass returns t, or m.BreakGlassUntil if that is set and earlier than t.
 func (m *Mitigation) CapByBreakGlass(t time.Time) time.Time {
 	if !m.BreakGlassUntil.IsZero() && t.After(m.BreakGlassUntil) {
 		return m.BreakGlassUntil
@@ -60,13 +65,13 @@ func (m *Mitigation) CapByBreakGlass(t time.Time) time.Time {
 	return t
 }
 
-// BreakGlass reports whether nobody waited for a second person for m.
+// BreakGlass reports whether a required approval was bypassed for m.
 func (m *Mitigation) BreakGlass() bool { return !m.BreakGlassUntil.IsZero() }
 
-// Pending yields the mitigations that await approval, by id.
+// Pending yields the mitigations whose start awaits approval, in ID order.
 func (s *State) Pending() iter.Seq[*Mitigation] { return unwrap(s.pending.Values()) }
 
-// PendingOf yields the mitigations of a customer that await approval, by id.
+// PendingOf yields the mitigations of a customer whose start awaits approval, in ID order.
 func (s *State) PendingOf(c inventory.CustomerID) iter.Seq[*Mitigation] {
 	return func(yield func(*Mitigation) bool) {
 		for m := range s.Pending() {
@@ -77,22 +82,27 @@ func (s *State) PendingOf(c inventory.CustomerID) iter.Seq[*Mitigation] {
 	}
 }
 
-// PendingCount returns the number of mitigations that await approval.
+// PendingCount returns the number of mitigations whose start awaits approval.
 func (s *State) PendingCount() int { return s.pending.N }
 
-// AwaitingCount returns how many things await a second person: mitigations, steps, relaxations, extensions and orders.
+// AwaitingCount returns the number of operations that await approval: starts, escalations,
+// relaxations and extensions of mitigations, and open PendingRequests.
 func (s *State) AwaitingCount() int { return s.awaiting.N + s.openOrders.N }
 
-// Awaiting yields the mitigations of which something awaits a second person, by id.
+// Awaiting yields the mitigations that have an operation awaiting approval, in ID order.
 func (s *State) Awaiting() iter.Seq[*Mitigation] { return unwrap(s.awaiting.Values()) }
 
-// Unapproved yields the mitigations, not over, for which nobody waited for a second person, by id.
+// Unapproved yields the mitigations that bypassed a required approval and have not ended, in ID
+// order.
 func (s *State) Unapproved() iter.Seq[*Mitigation] { return unwrap(s.unapproved.Values()) }
 
-// UnapprovedCount returns their number.
+// UnapprovedCount returns the number of mitigations that bypassed a required approval and have not
+// ended.
 func (s *State) UnapprovedCount() int { return s.unapproved.N }
 
-// indexAsks keeps or forgets what a mitigation, not over, has to do with approvals, with one router and with stronger ones.
+// updateSecondaryIndexes adds a mitigation that has not ended to the indexes that apply to it, or
+// removes it from them. The indexes cover pending and bypassed approvals, partial enforcement,
+// diversions, offloads and canaries.
 func (s *State) indexAsks(h *keyedMitigation, there bool) {
 	id := table.NumberKey(uint64(h.ID))
 	mark := func(t *table.Table[*keyedMitigation], yes bool) {
@@ -111,8 +121,8 @@ func (s *State) indexAsks(h *keyedMitigation, there bool) {
 	mark(&s.canaries, h.Canary.Router != "" && h.Announced())
 }
 
-// PassedSince returns what went past an approval since an earlier State: mitigations and orders. It costs nothing as long
-// as there is nothing.
+// PassedSince returns the mitigations and requests that have bypassed an approval since the earlier
+// State before. It skips the search if the relevant tables have not changed.
 func (s *State) PassedSince(before *State) (ms []*Mitigation, orders []*PendingRequest) {
 	if s.unapproved.Root != before.unapproved.Root {
 		for m := range s.Unapproved() {
@@ -131,7 +141,8 @@ func (s *State) PassedSince(before *State) (ms []*Mitigation, orders []*PendingR
 	return ms, orders
 }
 
-// NeverAnnounced reports whether no router ever was told of m: it awaits approval, or ended doing so.
+// NeverAnnounced reports whether m has never been announced, because its start awaits approval or
+// because it ended without that approval.
 func (m *Mitigation) NeverAnnounced() bool {
 	return m.Phase == Pending || m.Phase == Over && m.Awaits.Kind == AskStart
 }

@@ -13,10 +13,10 @@ import (
 	"github.com/tidegate/tidegate/policy/table"
 )
 
-// ApprovalID numbers the orders that await a second person, from 1. Its text form is "A1".
+// ApprovalID identifies a PendingRequest. IDs start at 1, and their text form is "A1".
 type ApprovalID uint64
 
-// OrderKind says what a PendingRequest is.
+// OrderKind is the type of operation that a PendingRequest performs.
 type OrderKind string
 
 // The kinds of PendingRequest.
@@ -25,7 +25,7 @@ const (
 	OrderApply       OrderKind = "apply"
 )
 
-// OrderStatus says what became of a PendingRequest.
+// OrderStatus is the approval status of a PendingRequest.
 type OrderStatus string
 
 // The states of a PendingRequest.
@@ -33,43 +33,52 @@ const (
 	OrderPending    OrderStatus = "pending"
 	OrderApproved   OrderStatus = "approved"
 	OrderRejected   OrderStatus = "rejected"
-	OrderLapsed     OrderStatus = "lapsed"      // nobody answered in time, or nothing is left to do
-	OrderBreakGlass OrderStatus = "break-glass" // done without waiting for a second person
+	OrderLapsed     OrderStatus = "lapsed"      // timed out, or nothing left to do
+	OrderBreakGlass OrderStatus = "break-glass" // executed without approval
 )
 
-// PendingRequest is a withdrawal of many mitigations, or an apply, that awaits approval or did. It is judged when it is
-// made and again when it is approved; it never does more than was asked.
+// PendingRequest is a bulk withdrawal or an apply that requires approval. It is evaluated when it
+// is submitted and again when it is approved, and it never does more than was originally requested.
+// Decided requests are kept for a while.
 type PendingRequest struct {
 	ID   ApprovalID
 	Kind OrderKind
-	// Customer is whose mitigations are withdrawn, empty for all; UpTo is the last one that there was when it was asked.
+	// Customer restricts a withdrawal to the mitigations of one customer, and is empty for all
+	// customers. UpTo is the highest mitigation ID at the time of the request.
 	Customer inventory.CustomerID
 	UpTo     MitigationID
-	// Documents and Prune are those of an apply, kept until it is decided.
+	// Documents and Prune are the arguments of an apply. They are kept until the request is
+	// decided.
 	Documents []inventory.Document
 	Prune     bool
 	Effect    RequestScope
 	By        Principal
 	Reason    string
-	At, Until time.Time // Until: when it lapses
+	At, Until time.Time // submission and expiry times
 	Why       reason.Reason
 	Status    OrderStatus
-	DecidedBy Principal // empty while it is pending
+	DecidedBy Principal // empty while the request is pending
 	DecidedAt time.Time
 	Note      string
-	Changed   Index // of the last entry that changed it; State.Apply sets it
-	// Deletes are those of an apply, as Documents.
+	// Changed is the index of the last entry that changed the request. State.Apply sets it.
+	Changed Index
+	// Deletes lists the documents that an apply deletes. Like Documents, it is kept until the
+	// request is decided.
 	Deletes []inventory.DocumentRef `level:"3"`
 }
 
-// RequestScope is what a PendingRequest would change, in numbers. Approved, it may do less and not more.
+// RequestScope counts the changes that a PendingRequest would make. On approval, the request may
+// change less than this, but not more.
 type RequestScope struct {
-	Ended                   int // mitigations
-	Added, Changed, Removed int // documents
-	Removals                int // links, and prefixes of blocks: what the brake asks for
+	Ended                   int // number of mitigations
+	Added, Changed, Removed int // numbers of documents
+	// Removals is the number of links and protected-block prefixes that are removed, as counted by
+	// the safeguard against mass removals.
+	Removals int
 }
 
-// The bounds of orders that are kept. Those that are decided go, the longest decided first.
+// These constants limit the number of stored requests. Decided requests are removed in the order in
+// which they were decided.
 const (
 	MaxOpenOrders   = 16
 	MaxClosedOrders = 256
@@ -83,7 +92,7 @@ func (*PutOrder) isRecord() {}
 
 func (c *PutOrder) auditObject() string { return fmt.Sprintf("Approval/A%d", c.Order.ID) }
 
-// What says what the order would do, in a few words.
+// What returns a short description of the changes that the request would make.
 func (o *PendingRequest) What() string {
 	if o.Kind == OrderWithdrawAll {
 		whose := ""
@@ -96,7 +105,7 @@ func (o *PendingRequest) What() string {
 		o.Effect.Changed, o.Effect.Removed, format.Plural(o.Effect.Removals, "removal"), format.Plural(o.Effect.Ended, "mitigation"))
 }
 
-// NothingToWithdraw reports whether every mitigation that a withdrawal was about is over.
+// NothingToWithdraw reports whether all mitigations that the withdrawal request covers have ended.
 func (o *PendingRequest) NothingToWithdraw(s *State) bool {
 	active, pending := s.Active(), s.Pending()
 	if o.Customer != "" {
@@ -107,14 +116,14 @@ func (o *PendingRequest) NothingToWithdraw(s *State) bool {
 			if m.ID <= o.UpTo {
 				return false
 			}
-			break // they come by id
+			break // The list is in ID order, so the remaining IDs are higher still.
 		}
 	}
 	return true
 }
 
-// mootWithdrawal reports whether a withdrawal awaits a second person that has nothing left to end. Of an apply that is found
-// out when documents change.
+// hasObsoleteWithdrawal reports whether a withdrawal awaits approval although all its mitigations
+// have ended. Obsolete apply requests are detected when documents change.
 func (s *State) mootWithdrawal() bool {
 	for o := range s.OpenOrders() {
 		if o.Kind == OrderWithdrawAll && o.NothingToWithdraw(s) {
@@ -124,7 +133,7 @@ func (s *State) mootWithdrawal() bool {
 	return false
 }
 
-// putOrder adds or replaces an order.
+// putRequest adds or replaces a PendingRequest and updates its indexes.
 func (s *State) putOrder(o *PendingRequest) error {
 	if o.ID == 0 || o.ID == math.MaxUint64 || o.Status == "" {
 		return fmt.Errorf("cannot put order %d with status %q: %w", o.ID, o.Status, ErrBadChange)
@@ -143,6 +152,7 @@ func (s *State) putOrder(o *PendingRequest) error {
 	return nil
 }
 
+// closedKey returns the key of o in State.closedRequests.
 func (o *PendingRequest) closedKey() []byte {
 	return binary.BigEndian.AppendUint64(table.NumberKey(uint64(o.Changed)), uint64(o.ID))
 }
@@ -154,7 +164,7 @@ func (s *State) removeOrder(o *PendingRequest) {
 	s.closedOrders.Remove(o.closedKey())
 }
 
-// pruneOrders forgets the longest decided orders beyond the bound.
+// pruneRequests removes the earliest decided requests until at most MaxClosedOrders remain.
 func (s *State) pruneOrders() {
 	for s.closedOrders.N > MaxClosedOrders {
 		_, o, _ := s.closedOrders.Min()
@@ -162,19 +172,19 @@ func (s *State) pruneOrders() {
 	}
 }
 
-// Order returns an order by id.
+// Order returns the PendingRequest with the given ID.
 func (s *State) Order(id ApprovalID) (*PendingRequest, bool) {
 	return s.orders.Get(table.NumberKey(uint64(id)))
 }
 
-// Orders yields the orders that are remembered, by id.
+// Orders yields the stored PendingRequests, both open and decided, in ID order.
 func (s *State) Orders() iter.Seq[*PendingRequest] { return s.orders.Values() }
 
-// OpenOrders yields the orders that await a second person, the first to lapse first.
+// OpenOrders yields the requests that await approval, in order of expiry.
 func (s *State) OpenOrders() iter.Seq[*PendingRequest] { return s.openOrders.Values() }
 
-// OpenOrderCount returns their number.
+// OpenOrderCount returns the number of PendingRequests that await approval.
 func (s *State) OpenOrderCount() int { return s.openOrders.N }
 
-// NextApprovalID returns the id that the next request gets that awaits approval. Ids are never used again.
+// NextApprovalID returns the ID for the next PendingRequest. IDs are never reused.
 func (s *State) NextApprovalID() ApprovalID { return s.nextOrder }

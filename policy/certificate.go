@@ -11,8 +11,8 @@ import (
 // maxSerialDigits is the length of the longest serial number: 20 octets, RFC 5280 section 4.1.2.2.
 const maxSerialDigits = 40
 
-// RevokeCertificate adds a certificate to the revocation list, permanently. The identity is part of the key, because two
-// certificate authorities may use the same serial number.
+// RevokeCertificate adds a certificate to the revocation list, permanently. The identity is part of
+// the key, because two certificate authorities may use the same serial number.
 type RevokeCertificate struct {
 	Identity Principal `level:"4"`
 	Serial   string    `level:"4"` // see ParseSerial

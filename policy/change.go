@@ -9,12 +9,17 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// Change is one replicated step: one of *PutDocument, *DeleteDocument, *PutMitigation, *EndMitigation, *PutAttack,
-// *PutResult, *PutOrder, *PutLease, *PutFreeze, *EndFreeze, *PutQuarantine, *EndQuarantine,
-// *BeginAudit, *PutToken, *RevokeToken, *PutLevel, *PutMember, *RemoveMember, *MoveLeader, *PutQuarantinedRule, *EndQuarantinedRule,
-// *NoteDifferences, *RevokeSignIns, *RevokeCertificate, *PutScrubberStatus, *PutException, *PutMailedAlert, *PutQualification, *PutQualificationRun,
-// *PutDetectionMode, *PutLegacyConfidence,
-// *NoteMailed, *NoteLinkDay, *PutLinks, *PutLinkPlan, *PutLinkBlock and *PutLetter. Changes record results, never inputs, so that an old log replays the same under newer code.
+// Change is one modification of the State that is recorded in the raft log. Changes record the
+// results of decisions, never their inputs, so that newer code replays an old log to the same
+// State.
+//
+// The implementations are *PutDocument, *DeleteDocument, *PutMitigation, *EndMitigation,
+// *PutAttack, *PutResult, *PutOrder, *PutLease, *PutFreeze, *EndFreeze, *PutQuarantine,
+// *EndQuarantine, *BeginAudit, *PutToken, *RevokeToken, *PutLevel, *PutMember, *RemoveMember,
+// *MoveLeader, *PutQuarantinedRule, *EndQuarantinedRule, *NoteDifferences, *RevokeSignIns,
+// *RevokeCertificate, *PutScrubberStatus, *PutException, *PutMailedAlert, *PutQualification,
+// *PutQualificationRun, *PutDetectionMode, *PutLegacyConfidence, *NoteMailed, *NoteLinkDay,
+// *PutLinks, *PutLinkPlan, *PutLinkBlock and *PutLetter.
 type Change interface{ isChange() }
 
 // PutDocument adds or replaces a document.
@@ -23,56 +28,63 @@ type PutDocument struct{ Document inventory.Document }
 // DeleteDocument removes a document.
 type DeleteDocument struct{ Ref inventory.DocumentRef }
 
-// PutMitigation adds or replaces a mitigation record, whole.
+// PutMitigation adds a mitigation, or replaces its whole record.
 type PutMitigation struct{ Mitigation *Mitigation }
 
-// EndMitigation ends a mitigation that is not over. It says nothing that the State knows already, so that ten thousand of them
-// fit into one entry: State.Apply makes the record of the end from that of the active mitigation. EndedAt becomes the
-// entry's time.
+// EndMitigation ends a mitigation that has not ended yet. It omits all data that the State already
+// has, so that ten thousand of these changes fit into one entry. State.Apply derives the final
+// record from the stored one, and sets EndedAt to the entry's time.
 type EndMitigation struct {
 	ID    MitigationID
 	Cause EndCause
-	By    Principal // empty: the entry's
-	Note  string    // empty: the entry's Reason
+	By    Principal // defaults to Entry.By
+	Note  string    // defaults to Entry.Reason
 }
 
-// Attack is what is remembered of a detector's attack, for idempotency and for its end. What every signal on the same target asks of it
-// stands first, side by side in memory.
+// Attack is the stored state of an attack that a detector reported. It is used to recognise
+// repeated signals and to process the end of the attack. The fields that are read for every signal
+// on the same target come first, so that they are adjacent in memory.
 type Attack struct {
 	Source   string
 	AttackID string
 	At       time.Time // entry time of the last change
 	Ended    bool
-	// Unanswered: nothing was done about it, for lack of detectors or confidence. It is forgotten after AttackWindow.
+	// Unanswered is true if no action was taken because too few detectors reported the attack or
+	// the confidence was too low. Such a record is removed after AttackWindow.
 	Unanswered bool
-	// Targets, Vector and Confidence are what the last of its signals said that was noted; empty in old logs, which confirm
-	// nothing.
-	Targets    []netip.Prefix // as the fewest CIDRs
+	// Targets, Vector and Confidence come from the last recorded signal. They are empty in old
+	// logs, whose attacks therefore cannot confirm another detector's signal.
+	Targets    []netip.Prefix // minimal list of CIDRs
 	Vector     attack.Vector
 	Confidence float64
-	Mitigation MitigationID // what it caused; zero after the end
-	Seq        uint64       // of the last signal that changed something, or that was known when it was last renewed
-	Digest     [32]byte     // of that signal's body (SHA-256)
+	// Mitigation is the mitigation that the attack caused. It is zero after the attack has ended.
+	Mitigation MitigationID
+	// Seq is the sequence number of the last signal that changed the State, or of the latest signal
+	// known at the last renewal.
+	Seq    uint64
+	Digest [32]byte // SHA-256 of the signal numbered Seq
 
 	Signatures AttackSignatures `level:"5"`
 }
 
-// PutAttack adds or replaces what is remembered of an attack.
+// PutAttack adds or replaces the record of an attack.
 type PutAttack struct{ Attack Attack }
 
-// Result is the remembered answer to a write, kept for 24 hours of entry time, bounded in number.
+// Result is the stored response to a write, which is returned again if the request is repeated.
+// Results are kept for 24 hours of entry time, up to MaxResults.
 type Result struct {
 	RequestID RequestID
 	By        Principal
-	Digest    [32]byte // of the request: the same id with another request is refused
-	Index     Index    // of the entry that did it
-	At        time.Time
-	Verdict   Verdict
-	// Mitigations are those that the write started, changed or ended.
+	// Digest is the hash of the request. A different request with the same ID is refused.
+	Digest  [32]byte
+	Index   Index // index of the write's log entry
+	At      time.Time
+	Verdict Verdict
+	// Mitigations lists the mitigations that the write started, changed or ended.
 	Mitigations []MitigationID
 }
 
-// PutResult remembers the answer to a write. State.Apply sets Index and At.
+// PutResult stores the response to a write. State.Apply sets Index and At.
 type PutResult struct{ Result Result }
 
 // PutLease records that a leader with a quorum was alive at the entry's time.
@@ -86,14 +98,18 @@ func (*PutAttack) isChange()      {}
 func (*PutResult) isChange()      {}
 func (*PutLease) isChange()       {}
 
-// AttackSignatures is what later signals are held against: what the attack's detector would discard, and what people withdrew.
+// AttackSignatures holds the data with which later signals are compared: the traffic that the
+// attack's detector would discard, and the filters that operators withdrew.
 type AttackSignatures struct {
-	PartOf    string           `level:"5"` // see attack.Signal
-	Discards  []flowspec.Match `level:"5"` // its clean signatures or its proposed discard, as reported
+	PartOf string `level:"5"` // see attack.Signal
+	// Discards holds the attack's clean signatures or its proposed discard, as the detector
+	// reported them.
+	Discards  []flowspec.Match `level:"5"`
 	Withdrawn []Withdrawal     `level:"5"`
 }
 
-// Withdrawal is what a person does not want filtered for an attack.
+// Withdrawal describes the traffic of a withdrawn mitigation, which the operator does not want
+// filtered.
 type Withdrawal struct {
 	Mitigation MitigationID     `level:"5"`
 	Vector     attack.Vector    `level:"5"`

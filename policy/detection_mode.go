@@ -8,10 +8,12 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// PutDetectionMode stores a mode that an operator has set by command. It is kept outside the documents, because an import or an
-// apply replaces whole documents and would undo it. For the same reason it survives the deletion of its document.
+// PutDetectionMode stores a mode that an operator has set by command. It is kept outside the
+// documents, because an import or an apply replaces whole documents and would undo it. For the same
+// reason it survives the deletion of its document.
 type PutDetectionMode struct {
-	// For is the Customer or Detector document whose mode it overrides. The zero value sets the default for all of them.
+	// For names the Customer or Detector document whose mode is overridden. The zero value sets the
+	// default for all of them.
 	For  inventory.DocumentRef   `level:"6"`
 	Mode inventory.DetectionMode `level:"6"` // empty removes the stored mode
 }
@@ -43,7 +45,8 @@ func (s *State) putDetectionMode(c *PutDetectionMode) error {
 // StoredModes returns all modes that were set by command.
 func (s *State) StoredModes() iter.Seq[*PutDetectionMode] { return s.modes.Values() }
 
-// StoredMode returns the mode that was set by command for a document, or the default for the zero reference; empty if there is none.
+// StoredMode returns the mode that was set by command for a document. For the zero reference, it
+// returns the stored default. The result is empty if no mode is stored.
 func (s *State) StoredMode(ref inventory.DocumentRef) inventory.DetectionMode {
 	if stored, ok := s.modes.Get(documentKey(ref)); ok {
 		return stored.Mode
@@ -51,20 +54,22 @@ func (s *State) StoredMode(ref inventory.DocumentRef) inventory.DetectionMode {
 	return ""
 }
 
-// CustomerMode returns a customer's own mode; empty if it follows DetectorMode.
+// CustomerMode returns the customer's own detection mode, preferring a stored mode to the
+// document's. The result is empty if the customer follows DetectorMode.
 func (s *State) CustomerMode(c *inventory.Customer) inventory.DetectionMode {
 	return cmp.Or(s.StoredMode(c.Ref()), c.Detection.Mode)
 }
 
-// DetectorMode returns a detector's mode for customers without their own; empty if that is left to its collectors.
+// DetectorMode returns a detector's mode for customers that have no mode of their own. The result
+// is empty if the mode is left to the detector's collectors.
 func (s *State) DetectorMode(name string) inventory.DetectionMode {
 	ref := inventory.DocumentRef{Kind: inventory.KindDetector, Name: name}
 	document, _ := s.Document(ref)
 	return cmp.Or(s.StoredMode(ref), inventory.DetectionOf(document).Mode, s.StoredMode(inventory.DocumentRef{}))
 }
 
-// InObserveMode reports whether observe mode is set for a mitigation's customer, or else for its detector. Only the built-in detector
-// is bound by it.
+// InObserveMode reports whether observe mode is set for the customer of m or, if the customer has
+// no mode, for the detector of m. Only the built-in detector is bound by observe mode.
 func (s *State) InObserveMode(m *Mitigation) bool {
 	var mode inventory.DetectionMode
 	if c, ok := s.Customer(m.Customer); ok {
@@ -73,7 +78,8 @@ func (s *State) InObserveMode(m *Mitigation) bool {
 	return cmp.Or(mode, s.DetectorMode(m.Source)) == inventory.DetectionObserve
 }
 
-// StatesNewMode reports whether applying a document would give its detection.mode a new value. That value then replaces a stored mode.
+// StatesNewMode reports whether applying a document would give its detection.mode a new value. That
+// value then replaces a stored mode.
 func (s *State) StatesNewMode(d inventory.Document) bool {
 	mode := inventory.DetectionOf(d).Mode
 	if mode == "" {
@@ -83,7 +89,8 @@ func (s *State) StatesNewMode(d inventory.Document) bool {
 	return mode != inventory.DetectionOf(old).Mode
 }
 
-// pruneDetectionRecords removes the records that a change of documents supersedes. It reads only the inventory of before.
+// pruneDetectionRecords removes the stored modes and legacy confidence marks that the document
+// change c supersedes. It reads only the inventory of before.
 func (s *State) pruneDetectionRecords(before *State, c Change) {
 	switch c := c.(type) {
 	case *PutDocument:
@@ -96,6 +103,8 @@ func (s *State) pruneDetectionRecords(before *State, c Change) {
 	}
 }
 
+// pruneCustomerModeOverrides removes the stored customer modes that the new mode of the Detector
+// document d ends (see EndsOverride). It ignores other kinds of document.
 func (s *State) pruneOverrides(before *State, d inventory.Document) {
 	if d.Ref().Kind != inventory.KindDetector {
 		return
@@ -107,8 +116,11 @@ func (s *State) pruneOverrides(before *State, d inventory.Document) {
 	}
 }
 
-// EndsOverride reports whether a new mode in a Detector document returns a customer to the mode in its own document, which a command
-// for all customers has overridden. Otherwise that customer alone would keep a mode that neither document states. It never takes one live.
+// EndsOverride reports whether setting a Detector document to the mode network removes the stored
+// mode of customer c. This is the case if a command for all customers overrode the mode in the
+// customer's document, and both documents now specify observe mode. Otherwise that customer alone
+// would keep a mode that neither document specifies. Ending an override never switches a customer
+// to live mode.
 func (s *State) EndsOverride(c *inventory.Customer, network inventory.DetectionMode) bool {
 	forAll := s.StoredMode(inventory.DocumentRef{})
 	overridden := forAll != "" && s.StoredMode(c.Ref()) == forAll

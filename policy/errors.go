@@ -2,14 +2,15 @@ package policy
 
 import "errors"
 
-// Errors of Apply and Restore. None of them is about what a user wrote: that is a Violation or a Reason.
+// These errors are returned by Apply and Restore. They do not describe invalid user input, which is
+// reported as a Violation or a Reason.
 var (
-	// ErrOrder: an entry or a record came in an order in which it cannot be used.
+	// ErrOrder means that an entry or a record arrived out of order.
 	ErrOrder = errors.New("out of order")
-	// ErrUnknownChange: a change or a record of a kind that this version does not know.
+	// ErrUnknownChange means that this version does not know the type of a change or record.
 	ErrUnknownChange = errors.New("unknown kind of change")
-	// ErrBadChange: a change that cannot be what any version of Decide made.
+	// ErrBadChange means that a change is invalid: no version of Decide could have produced it.
 	ErrBadChange = errors.New("change makes no sense")
-	// ErrIncomplete: the records do not add up to a State.
+	// ErrIncomplete means that the records do not form a complete State.
 	ErrIncomplete = errors.New("records are incomplete")
 )

@@ -9,29 +9,34 @@ import (
 	"github.com/tidegate/tidegate/policy/table"
 )
 
-// DefaultExceptionLifetime is long enough for a weekly event to recur, and for baselines to learn it.
+// DefaultExceptionLifetime is long enough for a weekly event to recur, and for baselines to learn
+// it.
 const DefaultExceptionLifetime = 7 * 24 * time.Hour
 
-// Exception is traffic that an operator declared legitimate in advance, or by withdrawing its mitigation. It holds for every
-// attack ID and detector, within its bounds, until it expires.
+// Exception describes traffic that an operator declared legitimate, either in advance or by
+// withdrawing its mitigation. Within its bounds, it applies to every attack ID and detector until
+// it expires.
 type Exception struct {
 	Withdrawal Withdrawal           `level:"5"`
 	Customer   inventory.CustomerID `level:"5"`
-	Until      time.Time            `level:"5"` // zero: the exception is removed
+	Until      time.Time            `level:"5"` // zero removes the exception
 	By         Principal            `level:"5"`
 	Reason     string               `level:"5"`
 
-	// Number identifies an exception that was added without a mitigation. Withdrawal.Mitigation is then 0.
+	// Number identifies an exception that was added without a mitigation. Withdrawal.Mitigation is
+	// then 0.
 	Number uint64          `level:"6"`
-	From   time.Time       `level:"6"` // zero: since it was stored
+	From   time.Time       `level:"6"` // start time; zero means immediately
 	Bounds ExceptionBounds `level:"6"`
 }
 
-// ExceptionBounds limit an exception to the traffic that the operator saw or expects. A zero field is no bound.
+// ExceptionBounds limits an exception to the traffic that the operator saw or expects. A zero field
+// sets no limit.
 type ExceptionBounds struct {
 	BitsPerSecond    float64 `level:"6"`
 	PacketsPerSecond float64 `level:"6"`
-	// Sources is how many source addresses it may take to make up 90 % of the packets. Only collectors can check it.
+	// Sources is the maximum number of source addresses that together account for 90 % of the
+	// packets. Only collectors can check it.
 	Sources uint32 `level:"6"`
 }
 
@@ -43,7 +48,8 @@ func (x *Exception) ID() string {
 	return fmt.Sprintf("M%d", x.Withdrawal.Mitigation)
 }
 
-// key sorts the exceptions of withdrawals before those that were added.
+// key returns the table key of x. Exceptions that stem from withdrawals sort before those that were
+// added directly.
 func (x *Exception) key() []byte {
 	if x.Number != 0 {
 		return append([]byte{0xff}, table.NumberKey(x.Number)...)
@@ -63,7 +69,8 @@ func (c *PutException) auditObject() string {
 	return "Exception/" + c.Exception.ID()
 }
 
-// Exceptions yields the exceptions that have not expired at a time, including those that start later.
+// Exceptions yields the exceptions that have not expired at a time, including those that start
+// later.
 func (s *State) Exceptions(at time.Time) iter.Seq[*Exception] {
 	return func(yield func(*Exception) bool) {
 		for c := range s.exceptions.Values() {
@@ -74,7 +81,8 @@ func (s *State) Exceptions(at time.Time) iter.Seq[*Exception] {
 	}
 }
 
-// HasException reports whether the exception that the withdrawal of a mitigation stored still holds.
+// HasException reports whether the withdrawal of mitigation id stored an exception that has not
+// expired yet.
 func (s *State) HasException(id MitigationID) bool {
 	c, ok := s.exceptions.Get(table.NumberKey(uint64(id)))
 	return ok && c.Exception.Until.After(s.at)

@@ -2,31 +2,31 @@ package policy
 
 import "time"
 
-// Freeze says that nothing starts by itself: while it holds policies start, escalate and revive nothing. What is active
-// stays, is renewed, ends, expires, is withdrawn and is narrowed as ever, and operators start what they want: a freeze is
-// for the time in which people, and not policies, decide.
+// Freeze suspends automatic mitigation so that operators make the decisions. During a freeze,
+// policies do not start, escalate or revive mitigations. Active mitigations are renewed, ended,
+// expired, withdrawn and narrowed as usual, and operators can still start new ones.
 type Freeze struct {
 	By     Principal
 	Reason string
 	Since  time.Time
-	Until  time.Time // zero: until it is ended
+	Until  time.Time // zero if there is no time limit
 }
 
-// HoldsAt reports whether the freeze holds at t.
+// HoldsAt reports whether the freeze is still in effect at t.
 func (f Freeze) HoldsAt(t time.Time) bool { return f.Until.IsZero() || t.Before(f.Until) }
 
-// PutFreeze freezes the cluster, or replaces the freeze that there is. State.Apply sets Since.
+// PutFreeze freezes the cluster, or replaces the current freeze. State.Apply sets Since.
 type PutFreeze struct{ Freeze Freeze }
 
-// EndFreeze ends the freeze; without one it does nothing.
+// EndFreeze ends the freeze. It has no effect if the cluster is not frozen.
 type EndFreeze struct{}
 
 func (*PutFreeze) isChange() {}
 func (*EndFreeze) isChange() {}
 func (*PutFreeze) isRecord() {}
 
-// Frozen returns the freeze, if there is one. A freeze that is limited in time stays until an entry ends it, which the
-// leader writes when it is due.
+// Frozen returns the current freeze, if there is one. An expired freeze is still returned until the
+// leader commits an entry that ends it.
 func (s *State) Frozen() (Freeze, bool) {
 	if s.freeze == nil {
 		return Freeze{}, false

@@ -10,33 +10,49 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// Level is how much of the log all members of a cluster understand. A node that meets a change that it does not know stops, so
-// a kind of change that is newer than the rest has a level, and is decided only in a cluster that an operator has raised to it,
-// when every member ran a version that knows it. That is the one way in which the log learns new words; see LevelOf.
+// Level is the cluster level: the version of the raft log format that all members understand.
+//
+// A node stops when it reads a change that it does not know. Each addition to the format therefore
+// has a level, and the leader commits it only after an operator has raised the cluster to that
+// level, which requires every member to run a version that supports it. This is the only way to
+// extend the log format; see LevelOf.
 type Level uint32
 
-// The levels.
+// The cluster levels, each with the features that it adds.
 const (
-	LevelFirst   Level = 1 // of every log that says nothing else
-	LevelMembers Level = 2 // the audit chain from the first entry on, bearer tokens, quarantined rules, canaries, and members that come and go
-	LevelRelease Level = 3 // the link ledger, customer mail, upstream blackholing, web sign-ins
-	LevelDefence Level = 4 // attack signatures, composed mitigations, customer capacity, certificate revocation, scrubbers
-	LevelOutcome Level = 5 // proposals and remembered signatures, packet capacity, shared circuits, extra matches of routers
-	// LevelIncident adds what measured harm and incidents need; docs/upgrade-notes.md lists it.
+	// LevelFirst is the level of a log in which the level was never raised.
+	LevelFirst Level = 1
+	// LevelMembers adds the audit chain, bearer tokens, quarantined rules, canaries and membership
+	// changes.
+	LevelMembers Level = 2
+	// LevelRelease adds the link ledger, customer mail, upstream blackholing and web sign-ins.
+	LevelRelease Level = 3
+	// LevelDefence adds attack signatures, composed mitigations, customer capacity, certificate
+	// revocation and scrubbers.
+	LevelDefence Level = 4
+	// LevelOutcome adds proposals, stored signatures, packet capacity, shared circuits and extra
+	// match components of routers.
+	LevelOutcome Level = 5
+	// LevelIncident adds the records and fields for measured harm and incidents. They are listed in
+	// docs/upgrade-notes.md.
 	LevelIncident Level = 6
 	// LevelLine adds the probe setting of customers.
 	LevelLine Level = 7
-	// LevelMax is the newest level that this version knows. A new cluster has it at once.
+	// LevelMax is the highest level that this version supports. A new cluster starts at this level.
 	LevelMax = LevelLine
 )
 
-// LevelOf returns the level from which on a change may be decided. What stands in a log is carried out at any level: some of it
-// is older than the levels. A field counts like a kind of change, and so does a new word or number in a field, such as a kind of block: an
-// older node stops at what it does not know. Fields say their level in their tag (see hashedFields), kinds of change and new words say it
-// here. What ends or revokes something needs no level of its own, since it takes what had one.
+// LevelOf returns the lowest cluster level at which the leader may commit c. Nodes apply existing
+// log entries at any level, because some entries were written before levels existed.
+//
+// An older node stops when it reads an unknown change type, field or field value (such as a new
+// router profile), so each addition needs a level. Fields declare it in their struct tag (see
+// hashedFields). Change types and values declare it here. A change such as RevokeToken needs no
+// level of its own, because the record that it ends already required one.
 func LevelOf(c Change) Level {
 	switch c.(type) {
-	case *PutLinks, *PutLinkPlan, *PutLinkBlock: // all of it is new, and there may be much
+	case *PutLinks, *PutLinkPlan, *PutLinkBlock:
+		// These changes can be large, and all their fields have the same level.
 		return LevelRelease
 	}
 	need := levelOfFields(reflect.ValueOf(c))
@@ -58,7 +74,7 @@ func LevelOf(c Change) Level {
 		}
 	case *PutDocument:
 		return max(need, levelOfWords(c.Document))
-	case *PutOrder: // it brings the documents along that it is about
+	case *PutOrder: // An apply request contains the documents to be applied.
 		for _, d := range c.Order.Documents {
 			need = max(need, levelOfWords(d))
 		}
@@ -66,7 +82,8 @@ func LevelOf(c Change) Level {
 	return need
 }
 
-// levelOfWords is the level of what a document says in fields without one.
+// levelOfFieldValues returns the cluster level that d requires because it uses a newer value in a
+// field that has no level tag.
 func levelOfWords(d inventory.Document) Level {
 	switch d := d.(type) {
 	case *inventory.Safeguards:
@@ -74,7 +91,8 @@ func levelOfWords(d inventory.Document) Level {
 			return LevelMembers
 		}
 	case *inventory.Router:
-		if d.Profile == profile.FreeRtr || d.ClientProfile == profile.FreeRtr { // an older leader would send it every rule
+		if d.Profile == profile.FreeRtr || d.ClientProfile == profile.FreeRtr {
+			// An older leader would send such a router every rule.
 			return LevelIncident
 		}
 		if d.Carries == wanted.Upstream {
@@ -84,14 +102,15 @@ func levelOfWords(d inventory.Document) Level {
 		if d.Require == inventory.RequireProposal || d.TakesDoubtful() {
 			return LevelOutcome
 		}
-		if strings.Contains(d.When, "inseparable") { // older nodes cannot compile that variable
+		if strings.Contains(d.When, "inseparable") { // Older nodes cannot compile this variable.
 			return LevelDefence
 		}
 	}
 	return LevelFirst
 }
 
-// levelOfFields returns the level of the newest field that v has a value in.
+// levelOfFields returns the highest cluster level among the non-empty fields of v, including nested
+// fields.
 func levelOfFields(v reflect.Value) Level {
 	need := LevelFirst
 	switch v.Kind() {
@@ -125,7 +144,8 @@ func (c *PutLevel) auditObject() string { return fmt.Sprintf("Level/%d", c.Level
 // Level returns the level of the cluster.
 func (s *State) Level() Level { return max(s.level, LevelFirst) }
 
-// Composes reports whether all nodes understand composed mitigations. Until then a rule that would weaken another is refused.
+// Composes reports whether the cluster level supports composing overlapping mitigations. Below that
+// level, a rule that would weaken another rule is refused.
 func (s *State) Composes() bool { return s.Level() >= LevelDefence }
 
 func (s *State) putLevel(c *PutLevel) error {

@@ -7,14 +7,16 @@ import (
 	"github.com/tidegate/tidegate/policy/links"
 )
 
-// LetterAttack is the kind of letter that says that a link is attacked. One without an address is not sent: it is the record of the attacks on
-// one link on one day, which no mitigation would otherwise remember.
+// LetterAttack is the kind of customer email that reports an attack on a link. A letter of this
+// kind without an address is not sent. It records the attacks on one link on one day, for which no
+// mitigation exists to store them.
 const LetterAttack = "attack"
 
 const (
-	// maxAttackLetters bounds the records and letters of kind LetterAttack for one customer.
+	// maxAttackLetters limits the number of records and emails of kind LetterAttack per customer.
 	maxAttackLetters = 200
-	// attackGrowth is by how much an attack must exceed its record to be recorded again.
+	// attackGrowth is the factor by which an attack's rate must exceed the recorded rate for the
+	// record to be updated.
 	attackGrowth = 1.1
 )
 
@@ -23,11 +25,13 @@ func (s *State) LinkAttacks(id inventory.CustomerID) iter.Seq[*links.Letter] {
 	return s.lettersWhere(id, func(l *links.Letter) bool { return l.Kind == LetterAttack && l.Address == "" })
 }
 
-// LinkAttackChanges returns what recording an attack on a link on a day would change: nothing, the peak of the day's record, or a new
-// record and a letter to each contact.
+// LinkAttackChanges returns the changes that record an attack on a link on the given day. The first
+// attack of the day creates a record and an email to each contact. A later attack updates the
+// recorded peak if it is sufficiently larger. The result is nil if there is nothing to record.
 func (s *State) LinkAttackChanges(a links.Attack, day links.Day) []Change {
 	link, ok := s.Link(a.Link)
-	if !ok || link.Customer.ID == "" || s.Level() < LevelDefence { // without a customer it has left the inventory
+	if !ok || link.Customer.ID == "" || s.Level() < LevelDefence {
+		// A link without a customer has left the inventory.
 		return nil
 	}
 	record := links.Letter{Customer: string(link.Customer.ID), Kind: LetterAttack, Day: day, Attack: a}
@@ -45,7 +49,8 @@ func (s *State) LinkAttackChanges(a links.Attack, day links.Day) []Change {
 		}
 	}
 	to := link.Customer.MailTo()
-	if today+1+len(to) > maxAttackLetters/2 { // more would displace records of the same day, which would then be mailed again
+	if today+1+len(to) > maxAttackLetters/2 {
+		// More would evict records of the same day, which would then be mailed again.
 		return nil
 	}
 	out := []Change{&PutLetter{record}}

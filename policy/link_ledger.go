@@ -9,7 +9,7 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// NoteLinkDay changes the ledger as a report asked for.
+// NoteLinkDay applies the result of one day's link usage report to the link ledger.
 type NoteLinkDay struct {
 	Change links.Change `level:"3"`
 }
@@ -17,7 +17,7 @@ type NoteLinkDay struct {
 func (*NoteLinkDay) isChange()             {}
 func (c *NoteLinkDay) auditObject() string { return "LinkDay/" + c.Change.Day.String() }
 
-// PutLinks restores a part of the ledger.
+// PutLinks restores a part of the link ledger.
 type PutLinks struct {
 	Judged  []links.Span   `level:"3"`
 	Records []links.Record `level:"3"`
@@ -28,10 +28,11 @@ type PutLinks struct {
 func (*PutLinks) isChange() {}
 func (*PutLinks) isRecord() {}
 
-// linksPerRecord bounds the links of one record of a snapshot.
+// linksPerRecord is the maximum number of links in one snapshot record.
 const linksPerRecord = 500
 
-// changeLinks carries out a change of the ledger or of what people recorded beside it.
+// applyLinkChange applies a change to the link ledger, or to the renumbering plans, link blocks and
+// customer emails that are stored with it.
 func (s *State) changeLinks(c Change) error {
 	switch c := c.(type) {
 	case *NoteLinkDay:
@@ -71,7 +72,8 @@ func (s *State) changeLinks(c Change) error {
 	return fmt.Errorf("change of type %T: %w", c, ErrUnknownChange)
 }
 
-// linkRecords yields the ledger, and what people recorded beside it.
+// yieldLinkRecords yields the snapshot records of the link ledger, renumbering plans, link blocks
+// and customer emails. It returns false if yield stopped the iteration.
 func (s *State) linkRecords(yield func(Record) bool) bool {
 	next := &PutLinks{Judged: s.ledger.Judged(), Note: s.ledger.Note(), Strays: s.ledger.Strays()}
 	for r := range s.ledger.Records() {
@@ -104,7 +106,7 @@ func (s *State) linkRecords(yield func(Record) bool) bool {
 	return true
 }
 
-// linkRecordCount is how many linkRecords yields.
+// linkRecordCount returns the number of records that yieldLinkRecords yields.
 func (s *State) linkRecordCount() int {
 	n := (s.ledger.Len() + linksPerRecord - 1) / linksPerRecord
 	if n == 0 && len(s.ledger.Judged()) > 0 {
@@ -113,12 +115,12 @@ func (s *State) linkRecordCount() int {
 	return n + s.linkPlans.N + s.linkBlocks.N + s.letters.N
 }
 
-// PutLinkPlan records the plan of a customer.
+// PutLinkPlan stores the renumbering plan of a customer. An empty plan removes the stored one.
 type PutLinkPlan struct {
 	Plan links.Plan `level:"3"`
 }
 
-// PutLinkBlock records the date and the filter of a block.
+// PutLinkBlock stores the date and the filter status of a block of link addresses.
 type PutLinkBlock struct {
 	Block links.Block `level:"3"`
 }
@@ -138,7 +140,8 @@ func (s *State) putLinkPlan(p links.Plan) {
 	s.linkPlans.Set([]byte(p.Customer), &p)
 }
 
-// MovedPrefixes returns the part of some prefixes of a customer, as the fewest, that it sends from since it left the addresses of its links, or will.
+// MovedPrefixes returns the parts of ps to which a customer has moved, or plans to move, from its
+// link addresses. The result is a minimal list of CIDRs.
 func (s *State) MovedPrefixes(id inventory.CustomerID, ps []netip.Prefix) []netip.Prefix {
 	return space.Intersect(space.Fewest(ps), space.Fewest(s.LinkPlan(id).MovesTo))
 }

@@ -9,21 +9,27 @@ import (
 	"github.com/tidegate/tidegate/policy/table"
 )
 
-// The kinds of letter to a customer about its links.
+// The kinds of email to a customer about its use of link addresses.
 const (
-	LetterFirst    = "first"    // it sends from the address of a link
-	LetterReminder = "reminder" // it still does
-	LetterClean    = "clean"    // it was written to, and does not any more
+	// LetterFirst informs the customer that it sends traffic from a link address.
+	LetterFirst = "first"
+	// LetterReminder reminds the customer that it still sends traffic from a link address.
+	LetterReminder = "reminder"
+	// LetterClean confirms that a previously notified customer has stopped sending from link
+	// addresses.
+	LetterClean = "clean"
 )
 
 const (
-	// LetterPause is for how many days a customer that had a letter gets no other one, unless somebody wants that.
+	// LetterPause is the minimum number of days between two emails to a customer about its link
+	// usage. An operator can override it.
 	LetterPause = 14
-	// maxLetters bounds the letters to a customer that are remembered.
+	// maxLetters limits the number of stored emails per customer, excluding those of kind
+	// LetterAttack.
 	maxLetters = 50
 )
 
-// PutLetter records a letter: that it waits, that it was sent, or that it could not be.
+// PutLetter stores a customer email with its status: queued, sent or failed.
 type PutLetter struct {
 	Letter links.Letter `level:"3"`
 }
@@ -32,7 +38,7 @@ func (*PutLetter) isChange()             {}
 func (*PutLetter) isRecord()             {}
 func (c *PutLetter) auditObject() string { return "Letter/" + c.Letter.Customer }
 
-// Letters yields the letters to a customer about its use of its links, the oldest first.
+// Letters yields the emails to a customer about its use of link addresses, oldest first.
 func (s *State) Letters(id inventory.CustomerID) iter.Seq[*links.Letter] {
 	return s.lettersWhere(id, func(l *links.Letter) bool { return l.Kind != LetterAttack })
 }
@@ -47,10 +53,10 @@ func (s *State) lettersWhere(id inventory.CustomerID, keep func(*links.Letter) b
 	}
 }
 
-// QueuedLetters yields the letters that wait to be sent.
+// QueuedLetters yields the customer emails that are waiting to be sent.
 func (s *State) QueuedLetters() iter.Seq[*links.Letter] { return s.queuedLetters.Values() }
 
-// LetterQueued reports whether a letter still waits to be sent.
+// LetterQueued reports whether the customer email l is still waiting to be sent.
 func (s *State) LetterQueued(l *links.Letter) bool {
 	old, ok := s.letters.Get(letterKey(l))
 	return ok && !old.Queued.IsZero()
@@ -64,6 +70,8 @@ func letterKey(l *links.Letter) []byte {
 	return append(k, l.Address...)
 }
 
+// putLetter stores a customer email, and evicts the customer's oldest email of the same category if
+// the limit is exceeded.
 func (s *State) putLetter(l *links.Letter) {
 	k := letterKey(l)
 	s.letters.Set(k, l)
@@ -73,7 +81,7 @@ func (s *State) putLetter(l *links.Letter) {
 		s.queuedLetters.Set(k, l)
 	}
 	attack, room := l.Kind == LetterAttack, maxLetters
-	if attack { // attacks must not displace the other letters
+	if attack { // Attack records have their own limit so that they do not evict other emails.
 		room = maxAttackLetters
 	}
 	var oldest []byte

@@ -10,21 +10,28 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// Link is a link of the inventory, and how far it is on its way to be free.
+// Link combines a link from the inventory with the customer's progress in moving off the link's
+// addresses.
 type Link struct {
 	Customer *inventory.Customer
 	Document *inventory.Link
-	Prefix   netip.Prefix  // canonical
-	Block    string        // the protected block that it lies in; empty: none
-	Record   *links.Record // nil: the ledger has none yet
-	Finding  links.Finding // from the record alone: unknown, sending or clean
-	Plan     *links.Plan   // of the customer, never nil
-	// Stage is that of the finding, unless a date was agreed on that has not passed, or a filter stands. Since is its first day.
+	Prefix   netip.Prefix // in canonical form
+	// Block is the name of the protected block that contains the link. It is empty if there is
+	// none.
+	Block  string
+	Record *links.Record // nil if not in the ledger yet
+	// Finding is derived from Record alone. Its stage is unknown, sending or clean.
+	Finding links.Finding
+	Plan    *links.Plan // the customer's plan; never nil
+	// Stage is the stage of Finding, unless the link is filtered at the edge, or is still sending
+	// under an agreed deadline that has not passed. Since is the first day of the finding, or of
+	// the filter.
 	Stage links.Stage
 	Since links.Day
 }
 
-// Links yields the links of a customer, or of all of them, in the order of the inventory.
+// Links yields the links of a customer in inventory order. If customer is empty, it yields the
+// links of all customers.
 func (s *State) Links(of inventory.CustomerID) iter.Seq[*Link] {
 	return func(yield func(*Link) bool) {
 		if of != "" {
@@ -41,7 +48,8 @@ func (s *State) Links(of inventory.CustomerID) iter.Seq[*Link] {
 	}
 }
 
-// Link returns the link that an address or a prefix lies in. One that left the inventory has a customer and a document without a name.
+// Link returns the link that contains p. For a link that is in the ledger but no longer in the
+// inventory, Customer and Document point to empty values.
 func (s *State) Link(p netip.Prefix) (*Link, bool) {
 	p, ok := space.Canonical(p)
 	if !ok {
@@ -65,6 +73,8 @@ func (s *State) Link(p netip.Prefix) (*Link, bool) {
 	return &Link{Customer: &inventory.Customer{}, Document: &inventory.Link{}, Prefix: r.Prefix, Record: r, Finding: f, Plan: &links.Plan{}, Stage: f.Stage, Since: f.Since}, true
 }
 
+// yieldCustomerLinks yields the links of c with their current stages. It returns false if yield
+// stopped the iteration.
 func (s *State) linksOf(c *inventory.Customer, yield func(*Link) bool) bool {
 	plan, today := s.LinkPlan(c.ID), links.DayOf(s.at)
 	for i := range c.Links {
@@ -91,10 +101,12 @@ func (s *State) linksOf(c *inventory.Customer, yield func(*Link) bool) bool {
 	return true
 }
 
-// linkBlockOf names the most specific block of links that holds a prefix. What the document of a link states does not count: a filter
-// for the block has the prefixes of the block.
+// linkBlockOf returns the name of the most specific link block that contains p, or "" if there is
+// none. It ignores the block named in the link's document, because a block's filter is built from
+// the block's prefixes.
 func (s *State) linkBlockOf(p netip.Prefix) string {
-	for _, ex := range slices.Backward(s.ProtectedOverlapping(p)) { // the most specific first
+	for _, ex := range slices.Backward(s.ProtectedOverlapping(p)) {
+		// Visit the most specific prefix first.
 		if ex.Kind != space.ExemptBlock || !space.Inside(p, ex.Prefix) {
 			continue
 		}
@@ -105,7 +117,7 @@ func (s *State) linkBlockOf(p netip.Prefix) string {
 	return ""
 }
 
-// LinkPlan returns what was agreed with a customer about its links; an empty plan if there is none.
+// LinkPlan returns the renumbering plan agreed with a customer, or an empty plan if there is none.
 func (s *State) LinkPlan(id inventory.CustomerID) *links.Plan {
 	if p, ok := s.linkPlans.Get([]byte(id)); ok {
 		return p
@@ -113,7 +125,8 @@ func (s *State) LinkPlan(id inventory.CustomerID) *links.Plan {
 	return &links.Plan{Customer: string(id)}
 }
 
-// LinkBlock returns what people recorded of a block of links: nothing but its name if there is nothing.
+// LinkBlock returns the data that operators have recorded for a block of link addresses. If there
+// is none, only the Name of the result is set.
 func (s *State) LinkBlock(name string) *links.Block {
 	if b, ok := s.linkBlocks.Get([]byte(name)); ok {
 		return b
@@ -121,10 +134,11 @@ func (s *State) LinkBlock(name string) *links.Block {
 	return &links.Block{Name: name}
 }
 
-// Ledger returns the ledger of links, for reading.
+// Ledger returns the link ledger. The caller must not modify it.
 func (s *State) Ledger() *links.Ledger { return &s.ledger }
 
-// FilteredUpstream returns a block of links whose filter at the edge discards everything that is sent to a prefix; false: there is none.
+// FilteredUpstream returns a link block whose edge filter discards all traffic to p. It returns
+// false if there is no such block.
 func (s *State) FilteredUpstream(p netip.Prefix) (*links.Block, bool) {
 	for b := range s.linkBlocks.Values() {
 		if b.Filter == links.Denying && slices.ContainsFunc(b.Prefixes, func(at netip.Prefix) bool { return space.Inside(p, at) }) {

@@ -5,16 +5,18 @@ import (
 	"iter"
 )
 
-// MailedAlert is an alert that was mailed to a staff address, and whose end has not been mailed yet. A new leader continues from these
-// records, so it neither repeats the alert nor forgets to report its end.
+// MailedAlert is an alert that was mailed to a staff address, and whose end has not been mailed
+// yet. A new leader continues from these records, so it neither repeats the alert nor forgets to
+// report its end.
 type MailedAlert struct {
 	To          string `level:"6"` // mail address
-	Fingerprint string `level:"6"` // of the alert's labels
+	Fingerprint string `level:"6"` // fingerprint of the alert's labels
 	Thread      string `level:"6"` // shared by alerts that are mailed together
-	Subject     string `level:"6"` // of the thread
-	References  string `level:"6"` // the header that puts a mail into the thread
-	Incident    string `level:"6"` // set if the alert announced this incident
-	Summary     string `level:"6"` // empty: the record is removed
+	Subject     string `level:"6"` // subject line of the thread
+	// References is the mail header that places a message in the thread.
+	References string `level:"6"`
+	Incident   string `level:"6"` // set if the alert announced this incident
+	Summary    string `level:"6"` // empty removes the record
 }
 
 // PutMailedAlert adds, replaces or removes a MailedAlert.
@@ -25,7 +27,7 @@ type PutMailedAlert struct {
 func (*PutMailedAlert) isChange() {}
 func (*PutMailedAlert) isRecord() {}
 
-// MailedAlerts yields the alerts that staff know to be firing.
+// MailedAlerts yields the alerts that were mailed to staff and whose end has not been mailed yet.
 func (s *State) MailedAlerts() iter.Seq[MailedAlert] {
 	return func(yield func(MailedAlert) bool) {
 		for c := range s.mailedAlerts.Values() {

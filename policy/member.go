@@ -6,34 +6,37 @@ import (
 	"time"
 )
 
-// Bounds of membership.
+// Limits of cluster membership.
 const (
-	// MaxMembers bounds the members: each more makes a decision slower, and beyond five none makes the cluster safer.
+	// MaxMembers is the maximum number of cluster members. Each additional member slows down
+	// decisions, and members beyond the fifth do not make the cluster safer.
 	MaxMembers = 9
-	// removedKept is how many removed members are remembered; those removed first are forgotten first.
+	// maxRemovedMembers is the number of removed members that the State keeps. The earliest removed
+	// member is dropped first.
 	removedKept = 64
 )
 
-// Member is a node of the cluster, or one that was. The State says who belongs to the cluster; the leader makes raft follow.
+// Member is a current or former node of the cluster. The State defines the membership, and the
+// leader updates the raft configuration to match it.
 type Member struct {
-	Name        string // as in its certificate
-	RaftAddress string // host:port, as the others reach it
-	APIAddress  string // the same, for gRPC
+	Name        string // name in the node's certificate
+	RaftAddress string // host:port that other nodes dial
+	APIAddress  string // host:port of the gRPC API
 	Since       time.Time
-	By          Principal // who had it join
-	Removed     time.Time // zero: it is a member
+	By          Principal // principal that added the member
+	Removed     time.Time // zero for a current member
 	RemovedBy   Principal
-	Why         string // it was removed
+	Why         string // reason for the removal
 }
 
 // PutMember adds a member, or changes its addresses. State.Apply sets Since and By.
 type PutMember struct{ Member Member }
 
-// RemoveMember ends a membership; one that is not known is no error.
+// RemoveMember marks a member as removed. It has no effect if the member is unknown.
 type RemoveMember struct{ Name string }
 
-// MoveLeader records that somebody had the leader give way. It changes nothing else.
-type MoveLeader struct{ To string } // empty: to whom did not matter
+// MoveLeader records that a leadership transfer was requested. It affects only the audit chain.
+type MoveLeader struct{ To string } // To is empty if any member may take over.
 
 func (*PutMember) isChange()    {}
 func (*PutMember) isRecord()    {}
@@ -49,14 +52,15 @@ func (c *MoveLeader) auditObject() string {
 	return "Member/" + c.To
 }
 
-// Voter is a member that votes, as the leader sees it.
+// Voter is a voting member as seen by the leader. Answers is true if the member has responded
+// recently, and Leads is true for the leader itself.
 type Voter struct {
 	Name    string
 	Answers bool
 	Leads   bool
 }
 
-// Member returns a member by name, also one that was removed and is remembered.
+// Member returns the member with the given name, including a removed member that is still stored.
 func (s *State) Member(name string) (Member, bool) {
 	m, ok := s.members.Get([]byte(name))
 	if !ok {
@@ -65,7 +69,8 @@ func (s *State) Member(name string) (Member, bool) {
 	return *m, true
 }
 
-// Members yields the members, by name. There are none in a State that does not say who they are.
+// Members yields the current members in name order. It yields nothing if the membership has not
+// been recorded in the State yet.
 func (s *State) Members() iter.Seq[Member] {
 	return func(yield func(Member) bool) {
 		for m := range s.members.Values() {
@@ -76,7 +81,7 @@ func (s *State) Members() iter.Seq[Member] {
 	}
 }
 
-// Removed yields those that were members and are remembered, by name.
+// Removed yields the removed members that are still stored, in name order.
 func (s *State) Removed() iter.Seq[Member] {
 	return func(yield func(Member) bool) {
 		for m := range s.members.Values() {
@@ -87,7 +92,8 @@ func (s *State) Removed() iter.Seq[Member] {
 	}
 }
 
-// MemberCount returns how many members there are; 0: the State does not say.
+// MemberCount returns the number of current members, or 0 if the membership has not been recorded
+// in the State yet.
 func (s *State) MemberCount() int {
 	n := 0
 	for range s.Members() {
@@ -96,7 +102,8 @@ func (s *State) MemberCount() int {
 	return n
 }
 
-// changeMember carries out a change of who belongs to the cluster, or of what it understands.
+// applyMembershipChange applies a change to the membership or the cluster level. It passes other
+// changes to applyTokenChange.
 func (s *State) changeMember(c Change, e Entry) error {
 	switch c := c.(type) {
 	case *PutLevel:
@@ -130,7 +137,7 @@ func (s *State) changeMember(c Change, e Entry) error {
 	return s.changeToken(c, e)
 }
 
-// forgetRemoved forgets the member that was removed first when there are too many.
+// pruneRemovedMembers drops the earliest removed member if more than maxRemovedMembers are stored.
 func (s *State) forgetRemoved() {
 	var first *Member
 	n := 0
@@ -147,7 +154,8 @@ func (s *State) forgetRemoved() {
 	}
 }
 
-// Moved reports whether m is the only member and has other addresses now than the State has. Nobody else has to learn of them.
+// Moved reports whether m is the only member and its addresses differ from the stored ones. In that
+// case no other node needs to learn the new addresses.
 func (s *State) Moved(m Member) bool {
 	old, ok := s.Member(m.Name)
 	if !ok || !old.Removed.IsZero() {

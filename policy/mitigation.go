@@ -15,10 +15,12 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// MitigationID numbers mitigations from 1 in the order of the log. Its text form is "M1".
+// MitigationID identifies a mitigation. IDs are assigned in log order starting at 1, and their text
+// form is "M1".
 type MitigationID uint64
 
-// Origin says who a mitigation belongs to; the numeric order is the order of precedence.
+// Origin indicates whether a policy or an operator started a mitigation. The higher value takes
+// precedence.
 type Origin uint8
 
 // The origins of a mitigation.
@@ -27,123 +29,150 @@ const (
 	FromOperator Origin = 2
 )
 
-// Phase is where a mitigation stands in its life.
+// Phase is the lifecycle state of a mitigation.
 type Phase uint8
 
 // The phases of a mitigation.
 const (
-	Active  Phase = 1
-	Over    Phase = 2
-	Pending Phase = 3 // it awaits approval: never announced, and counted as active by nobody
-	Ending  Phase = 4 // its attack is over; it is still announced for the quiet time
+	Active Phase = 1
+	Over   Phase = 2
+	// Pending means that the start awaits approval. The mitigation is not announced and does not
+	// count as active.
+	Pending Phase = 3
+	// Ending means that the attack has ended, but the mitigation stays announced for the quiet
+	// time.
+	Ending Phase = 4
 )
 
-// EndCause says why a mitigation is over.
+// EndCause is the reason why a mitigation ended.
 type EndCause string
 
-// The ends of a mitigation.
+// The reasons why a mitigation ends.
 const (
-	EndExpired     EndCause = "expired"
-	EndWithdrawn   EndCause = "withdrawn"
-	EndAttackOver  EndCause = "attack-over"
-	EndSuperseded  EndCause = "superseded"
-	EndNothingLeft EndCause = "nothing-left" // protection, or a change of official space, left nothing to act on
-	EndNotApproved EndCause = "not-approved" // nobody approved it in time
-	EndRejected    EndCause = "rejected"     // a second person said no
+	EndExpired    EndCause = "expired"
+	EndWithdrawn  EndCause = "withdrawn"
+	EndAttackOver EndCause = "attack-over"
+	EndSuperseded EndCause = "superseded"
+	// EndNothingLeft means that nothing was left to act on, for example because the targets became
+	// protected or left the official prefixes.
+	EndNothingLeft EndCause = "nothing-left"
+	EndNotApproved EndCause = "not-approved" // the approval timed out
+	EndRejected    EndCause = "rejected"     // rejected by an approver
 )
 
-// Cut is how a target was turned into destinations: (target ∩ official) − nested customers − protected.
+// Cut holds the destinations that remain of a target after exclusions: (target ∩ official prefixes)
+// − nested customers − protected prefixes.
 type Cut struct {
-	Pieces  []netip.Prefix    // what is acted on, sorted, the fewest CIDRs
-	Exempt  []space.Exemption // what was taken out, sorted by prefix
-	Rounded bool              // holes were rounded outward to their link block to stay within MaxPieces
-	// Unprotected is official, unprotected space of the target that is not acted on: holes were rounded, protection was
-	// removed later, or an operator withdrew it.
+	// Pieces are the destination prefixes of the mitigation, as a sorted, minimal list of CIDRs.
+	Pieces []netip.Prefix
+	Exempt []space.Exemption // excluded prefixes, sorted
+	// Rounded is true if excluded prefixes were widened to their link block to stay within
+	// MaxPieces.
+	Rounded bool
+	// Unprotected is the part of the target that is official and not protected, but is not
+	// mitigated. This happens if exclusions were widened, protection was removed later, or an
+	// operator withdrew that part.
 	Unprotected []netip.Prefix
 }
 
-// Cause is one attack that keeps a mitigation alive.
+// Cause identifies an attack that keeps a mitigation active.
 type Cause struct {
 	Source   string
 	AttackID string
 	Since    time.Time
 }
 
-// MaxCauses bounds the causes kept per mitigation.
+// MaxCauses is the maximum number of causes listed in a mitigation.
 const MaxCauses = 16
 
-// Mitigation is an accepted decision: what is announced, why, by whom, until when.
+// Mitigation is the record of an accepted decision: the rules to announce, the reason, the
+// requester and the expiry time.
 type Mitigation struct {
 	ID       MitigationID
 	Origin   Origin
 	Phase    Phase
 	Customer inventory.CustomerID
-	// Source is the detector whose signal started it, or customer/ID for what a customer started by itself; empty from an
-	// operator, and of what began before this was noted.
+	// Source is the detector whose signal started the mitigation, or customer/ID if a customer
+	// started it. It is empty if an operator started it, and in records that predate this field.
 	Source  string
 	Targets []netip.Prefix
-	// Variants are the matches without a destination: each is combined with each piece of the cut into a rule.
+	// Variants are the matches without a destination. Each variant is combined with each prefix in
+	// Cut.Pieces to form a rule.
 	Variants []flowspec.Match
 	Cut      Cut
 	Rules    []flowspec.Rule
-	Notes    []string // what the decision wants an engineer to know, e.g. that a rule leaks fragments
-	// Lifetime is how long it lives from its start, or from when that was last renewed, until Expires.
+	// Notes are remarks for operators, for example that a rule lets fragments through.
+	Notes []string
+	// Lifetime is the duration from the start, or from the last renewal, to Expires.
 	Lifetime time.Duration
 	Created  time.Time
 	Expires  time.Time
 	By       Principal
-	Reason   reason.Reason // why it was started; for an operator the text is the reason given
-	// NearMisses are policies that lacked one thing to take the first signal, or would have taken it later.
+	// Reason explains why the mitigation was started. For a manual mitigation, its text is the
+	// reason that the operator gave.
+	Reason reason.Reason
+	// NearMisses lists the policies that failed to match the first signal by one condition, or that
+	// matched but came later in the policy order.
 	NearMisses []NearMiss
 	Causes     []Cause
-	// MoreCauses is the number of causes beyond MaxCauses: they are counted here and remembered as attacks, not listed.
+	// MoreCauses is the number of causes beyond MaxCauses. They are stored as Attack records but
+	// are not listed in Causes.
 	MoreCauses int
-	Step       int       // the place in the ladder of what is done now
-	StepSince  time.Time // when the step was taken
-	History    []Event   // what happened since the start, the oldest first
-	// Confidence is that of all detectors together when it began, or when one joined that made it greater.
+	Step       int       // index of the current step in Ladder
+	StepSince  time.Time // start time of the current step
+	History    []Event   // events since the start, oldest first
+	// Confidence is the combined confidence of all detectors at the start. It is updated when
+	// another detector joins and raises it.
 	Confidence float64
 
-	// What is done about the attack. It is that of the policy when the mitigation began or took its last step: a policy that is changed
-	// later changes nothing about it.
+	// The following fields describe the response. They are copied from the policy when the
+	// mitigation starts or changes its step, so later edits of the policy do not affect them.
 
-	Policy string        // name of the policy; empty from an operator
-	Vector attack.Vector // empty from an operator who named none
-	Groups []string      // router groups; empty: all
+	Policy string        // policy name; empty if manual
+	Vector attack.Vector // empty if an operator specified none
+	Groups []string      // router groups; empty means all
 	Action attack.Action
-	// Ladder are the steps of the policy as they were when the mitigation began: a policy that is changed later changes
-	// nothing about them. Empty: there is one step only.
+	// Ladder holds the policy's escalation steps as they were when the mitigation started. Later
+	// edits of the policy do not affect them. It is empty if there is only one step.
 	Ladder []inventory.Step
-	// Quiet and Relax are those of the policy when the mitigation began.
+	// Quiet and Relax are copied from the policy when the mitigation starts.
 	Quiet time.Duration
 	Relax inventory.Relax
 
-	// What few mitigations have anything of.
+	// The following fields are empty for most mitigations.
 
-	// Matches are the Variants of the steps before a blackhole or a scrubber, which have their own; empty at all other steps.
+	// Matches preserves the Variants of the earlier steps while the current step is a blackhole or
+	// a scrubber, which has its own Variants. It is empty at other steps.
 	Matches []flowspec.Match
-	Blocked reason.Reason // why the next step was refused when it was due; zero if it was not
-	// Pulses counts how often an attack came back within the quiet time, EndsAt is when that is over (Ending only), never
-	// after Expires.
+	// Blocked is the reason why the next step was refused when it was due. It is zero if the step
+	// was not refused.
+	Blocked reason.Reason
+	// Pulses counts how often an attack resumed during the quiet time. EndsAt is the end of the
+	// quiet time in phase Ending, and is never after Expires.
 	Pulses int
 	EndsAt time.Time
-	// Services are the allowed services that the rules leave alone: those of the customer when it began, and those that were
-	// added since. One that is removed from the customer stays.
+	// Services are the allowed services that the rules exempt: the customer's services at the
+	// start, and those added since. A service stays in this list when it is removed from the
+	// customer.
 	Services []attack.Service
-	// Reported is what was reported, as the fewest CIDRs and at most MaxTargets of them, where Targets stand for more than that;
-	// else empty.
+	// Reported holds the reported targets if Targets covers more addresses than were reported, and
+	// is empty otherwise. It is a minimal list of at most MaxTargets CIDRs.
 	Reported []netip.Prefix
-	// Awaits is what of it awaits a second person: the start of a Pending one, whose Expires is when that lapses, or something
-	// about one that is announced. ApprovedBy and ApprovedAt are of the last approval.
+	// Awaits is the operation that awaits approval: either the start of a Pending mitigation, in
+	// which case Expires is the approval deadline, or a change to an announced mitigation.
+	// ApprovedBy and ApprovedAt describe the last approval.
 	Awaits     PendingApproval
 	ApprovedBy Principal
 	ApprovedAt time.Time
-	// BreakGlassUntil is until when it lives at most although nobody approved what needed approval; zero: it is not so.
+	// BreakGlassUntil is the latest expiry time of a mitigation for which a required approval was
+	// bypassed. It is zero if no approval was bypassed, or if an approver has lifted the limit.
 	BreakGlassUntil time.Time
-	// Capped is why no more than it does is asked for its attacks: a second person rejected that.
-	Capped  reason.Reason
-	Canary  Canary   // while one router alone has the rules
-	End     EndCause // Over only, as what follows
+	// Capped is set if an approver rejected a stronger response to the attacks of this mitigation.
+	// It holds the reason, and prevents that approval from being requested again.
+	Capped reason.Reason
+	Canary Canary // set during a canary trial
+	// End, EndedAt, EndedBy and EndNote are set only in phase Over.
+	End     EndCause
 	EndedAt time.Time
 	EndedBy Principal
 	EndNote string
@@ -151,36 +180,45 @@ type Mitigation struct {
 	// Changed is the index of the last entry that changed the mitigation; State.Apply sets it.
 	Changed Index
 
-	// Replaces is the mitigation whose place it takes as soon as it is approved and all its routers may have its rules; 0: none.
+	// Replaces is the mitigation that this one replaces as soon as it is approved and its rules may
+	// go to all its routers. It is 0 if there is none.
 	Replaces MitigationID `level:"3"`
-	// Notices are what its customer is still to be told by mail.
+	// Notices are the notifications that have yet to be mailed to the customer.
 	Notices []Notice `level:"3"`
-	// Edges are the edge routers of the upstreams that it asks, by name; empty if it asks none.
+	// Edges names the edge routers of the upstreams that are asked to discard traffic. It is empty
+	// if the mitigation uses no upstream.
 	Edges []string `level:"3"`
-	// Hold is how long a step holds that asks upstreams to discard.
+	// Hold controls how long an upstream blackhole step stays in force before it is lifted for a
+	// probe.
 	Hold Hold `level:"3"`
 
-	// Overlaps say how its rules are composed with those of other mitigations, sorted by destination.
+	// Overlaps records how the rules are composed with those of other mitigations. It is sorted by
+	// destination.
 	Overlaps []Overlap `level:"4"`
 	// Kept are the earlier escalation steps that stay in force beside a blackhole.
 	Kept []KeptStep `level:"4"`
-	// NarrowAt is when it narrows to the attacks that remain; zero unless one has left.
+	// NarrowAt is the time at which the mitigation is narrowed to its remaining attacks. It is zero
+	// unless one of its attacks has left it.
 	NarrowAt time.Time `level:"4"`
-	// Diversion is zero unless it redirects to a scrubber, or waits to.
+	// Diversion is zero unless the mitigation redirects traffic to a scrubber or is waiting for
+	// one.
 	Diversion Diversion `level:"4"`
 
-	// Uncomposed says that it overlapped another mitigation when the cluster began to compose them. Two such mitigations keep the order
-	// that they had, so that finalizing an upgrade changes no rule.
+	// Uncomposed is true if the mitigation overlapped another one when the cluster enabled
+	// composition. Two such mitigations keep their previous order, so that finalizing an upgrade
+	// changes no rule.
 	Uncomposed bool `level:"5"`
-	// FalseAlarm says that it was withdrawn because its traffic was legitimate. It outlasts the exception.
+	// FalseAlarm is true if the mitigation was withdrawn because its traffic was legitimate. It
+	// remains set after the exception expires.
 	FalseAlarm bool `level:"5"`
 
-	// Offloads are the providers that are asked to enforce its rules too.
+	// Offloads lists the providers that are asked to enforce the rules as well.
 	Offloads []Offload `level:"6"`
 }
 
-// Reach names those that the routes of m are for: router groups, none for all of them; or the edge routers of upstreams, each of which is a
-// group by itself.
+// Reach returns the router groups that receive the routes of m, where an empty list means all
+// groups. For an upstream blackhole, it returns the edge routers, each of which forms its own
+// group.
 func (m *Mitigation) Reach() []string {
 	if m.Action.RouteKind() == wanted.Upstream {
 		return m.Edges
@@ -188,15 +226,16 @@ func (m *Mitigation) Reach() []string {
 	return m.Groups
 }
 
-// Reaches reports whether the routes of m are for a router.
+// Reaches reports whether the routes of m are meant for router r.
 func (m *Mitigation) Reaches(r *inventory.Router) bool {
 	return r.Hears(m.Action.RouteKind(), m.Reach(), space.FamilyOfFirst(m.Targets))
 }
 
-// Announced reports whether routers are told of m: it is Active or Ending.
+// Announced reports whether the routes of m are announced, that is, whether m is Active or Ending.
 func (m *Mitigation) Announced() bool { return m.Phase == Active || m.Phase == Ending }
 
-// Finish ends the mitigation, a copy that nobody else has seen yet.
+// Finish moves m to phase Over and records the cause. It modifies m, which must be an unshared
+// copy.
 func (m *Mitigation) Finish(end EndCause, note string, e Entry) {
 	m.Phase = Over
 	m.End = end
@@ -205,13 +244,15 @@ func (m *Mitigation) Finish(end EndCause, note string, e Entry) {
 	m.EndNote = note
 }
 
-// CustomerSourcePrefix is how the source of what a customer started by itself begins; no detector's name has a slash.
+// CustomerSourcePrefix is the prefix of Mitigation.Source for mitigations that a customer started.
+// It cannot clash with a detector name, because those contain no slash.
 const CustomerSourcePrefix = ident.CustomerPrefix
 
-// IsCustomerSource reports whether a source is a customer.
+// IsCustomerSource reports whether source names a customer rather than a detector.
 func IsCustomerSource(source string) bool { return strings.HasPrefix(source, CustomerSourcePrefix) }
 
-// Precedence is the origin whose rank the mitigation has: what a customer started does not go before what policies do.
+// Precedence returns the origin by which m is ranked. A mitigation that a customer started ranks
+// like one that a policy started, not like an operator's.
 func (m *Mitigation) Precedence() Origin {
 	if IsCustomerSource(m.Source) {
 		return FromPolicy
@@ -219,8 +260,9 @@ func (m *Mitigation) Precedence() Origin {
 	return m.Origin
 }
 
-// Collateral returns how many addresses are acted on that were not reported, because many targets were answered by a
-// prefix, and which share of all that are acted on.
+// Collateral returns the number of mitigated addresses that were not reported as targets, and their
+// share of all mitigated addresses. Such addresses arise when many targets are aggregated into one
+// prefix.
 func (m *Mitigation) Collateral() (addresses, share float64) {
 	if len(m.Reported) == 0 {
 		return 0, 0
@@ -230,19 +272,20 @@ func (m *Mitigation) Collateral() (addresses, share float64) {
 	return addresses, addresses / max(all, 1)
 }
 
-// MatchAll is the match of an action that is about destinations alone.
+// MatchAll returns a list with one match that covers all packets of family f. It is used for
+// actions that depend only on the destination.
 func MatchAll(f flowspec.Family) []flowspec.Match { return []flowspec.Match{{Family: f}} }
 
-// EndedByPerson reports whether a person does not want the mitigation for its attacks.
+// EndedByPerson reports whether m was withdrawn or rejected.
 func (m *Mitigation) EndedByPerson() bool { return m.End == EndWithdrawn || m.End == EndRejected }
 
-// NearMiss is a policy that would have taken a signal but for one thing.
+// NearMiss describes a policy that would have handled a signal except for one condition.
 type NearMiss struct {
 	Policy string
-	Why    string // what stood in the way, with the numbers
+	Why    string // the unmet condition, with its values
 }
 
-// AddressCount is how many addresses the prefixes have, each counted once.
+// AddressCount returns the number of distinct addresses in prefixes.
 func AddressCount(prefixes []netip.Prefix) float64 {
 	if len(prefixes) == 1 && prefixes[0].IsSingleIP() {
 		return 1

@@ -12,23 +12,31 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// Canary says that the rules of a mitigation are with one router only, to see whether it bears them. In 2013 a rule for a packet
-// length that no packet has took down every edge router of a network at once.
+// Canary describes a trial in which only one router receives the rules of a mitigation, to check
+// that it survives them. In 2013, a rule for an impossible packet length took down every edge
+// router of a network at once.
 type Canary struct {
-	Router string        // its name; empty: the rules are with all routers that they are meant for
-	For    time.Duration // how long that router must live with them; see Trial
-	Until  time.Time     // when the next router tries them if nobody knows by then whether this one bears them
+	// Router is the name of the canary router. It is empty if the rules go to all routers for which
+	// they are meant.
+	Router string
+	// For is the time for which the router must survive with the rules. See Trial.
+	For time.Duration
+	// Until is the time at which the next router becomes the canary if the trial still has no
+	// result.
+	Until time.Time
 }
 
-// missedAfter is the hold time that speakers propose, and a router can only shorten it (RFC 4271 section 4.2): a router that
-// died silently is missed no later.
+// proposedHoldTime is the BGP hold time that speakers propose. A router can only shorten it (RFC
+// 4271 section 4.2), so a router that fails silently is detected within this time.
 const missedAfter = 30 * time.Second
 
-// Trial is how long the first router must have had the rules, in a session that did not end, to have accepted them: one that dies of
-// them at the end of For is still taken to live for the hold time.
+// Trial returns how long the canary router must keep the rules in an uninterrupted session for them
+// to count as accepted. It adds the hold time to For, because a router that crashes at the end of
+// For still appears alive for that long.
 func (c Canary) Trial() time.Duration { return c.For + missedAfter }
 
-// Canaries yields the mitigations whose rules are with one router only, by id, with the keys of the rules.
+// Canaries yields the mitigations that are in a canary trial, in ID order, each with the keys of
+// its rules.
 func (s *State) Canaries() iter.Seq2[*Mitigation, []flowspec.Key] {
 	return func(yield func(*Mitigation, []flowspec.Key) bool) {
 		for h := range s.canaries.Values() {
@@ -39,10 +47,11 @@ func (s *State) Canaries() iter.Seq2[*Mitigation, []flowspec.Key] {
 	}
 }
 
-// CanaryCount returns their number.
+// CanaryCount returns the number of mitigations that are in a canary trial.
 func (s *State) CanaryCount() int { return s.canaries.N }
 
-// heldForCanary appends what the other routers must not hear yet. Of several mitigations with one rule the first on trial tells it.
+// appendCanaryWithheld appends the rules that must be withheld from routers other than the canary.
+// If several mitigations share a rule, the first one in a trial provides the explanation.
 func (s *State) heldForCanary(out []wanted.Withheld) []wanted.Withheld {
 	for h := range s.canaries.Values() {
 		why := fmt.Sprintf("not yet: M%d goes to the canary %s first, and here when that has accepted it for %s", h.ID, h.Canary.Router, reason.Span(h.Canary.Trial()))
@@ -61,7 +70,8 @@ func (s *State) heldForCanary(out []wanted.Withheld) []wanted.Withheld {
 	return out
 }
 
-// trial is the first mitigation that has the rule on trial; 0 for none.
+// canaryMitigationID returns the ID of the first owner of r that is in a canary trial, or 0 if
+// there is none.
 func (r *route) trial() MitigationID {
 	for _, o := range r.owners {
 		if o.OnTrial() {
@@ -71,10 +81,12 @@ func (r *route) trial() MitigationID {
 	return 0
 }
 
-// OnTrial reports whether only a canary has the rule so far.
+// OnTrial reports whether the claiming mitigation is in a canary trial.
 func (o Claim) OnTrial() bool { return o.Mitigation.Canary.Router != "" }
 
-// AtRouter reports whether the owner has its rule at a router already: at its first one, or wherever it is meant for if it is not on trial.
+// AtRouter reports whether the claim's rule may be sent to the given router now. During a canary
+// trial, this is true only for the canary. Otherwise it is true for each router for which the
+// mitigation is meant.
 func (o Claim) AtRouter(to *inventory.Router) bool {
 	if o.OnTrial() {
 		return o.Mitigation.Canary.Router == to.Name
@@ -82,7 +94,8 @@ func (o Claim) AtRouter(to *inventory.Router) bool {
 	return o.Mitigation.Reaches(to)
 }
 
-// CanaryUndecided reports whether m is with one router for so long that nobody will find out any more how that bears it.
+// CanaryUndecided reports whether the canary trial of m has reached its deadline without a result
+// at the given time.
 func (m *Mitigation) CanaryUndecided(at time.Time) bool {
 	inTrial := m.Announced() && m.Canary.Router != ""
 	deadlinePassed := !m.Canary.Until.IsZero() && !m.Canary.Until.After(at)

@@ -10,8 +10,9 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// CutsOff says that a mitigation discards the first packet of every TCP connection to a port, whoever sends it: then the attack has
-// reached its goal. Empty if it does not, or if it discards every packet, which nobody orders without knowing.
+// CutsOff returns a warning if m discards the SYN of every new TCP connection to a port, regardless
+// of the sender, which achieves the attacker's goal. It returns "" otherwise, and also for a rule
+// that discards all packets, because that effect is obvious to the requester.
 func (m *Mitigation) CutsOff() string {
 	if m.Action.Kind != attack.Discard {
 		return ""
@@ -24,7 +25,9 @@ func (m *Mitigation) CutsOff() string {
 	return ""
 }
 
-// cutsOff reports whether a match takes a SYN as any client sends it, and to which ports.
+// matchesNewConnections reports whether m matches an ordinary TCP SYN from any client, and
+// describes the affected destination ports. It returns false for a match that has only a
+// destination.
 func cutsOff(m *flowspec.Match) (ports string, yes bool) {
 	dst, _ := m.Destination()
 	if _, from := m.Component(flowspec.SourcePrefix); from || len(m.Components) < 2 {
@@ -47,12 +50,15 @@ func cutsOff(m *flowspec.Match) (ports string, yes bool) {
 	return text, m.Matches(&syn)
 }
 
-// CutsOffMovedText warns that discarding at these prefixes cuts off a customer that moved there from its link addresses.
+// CutsOffMovedText warns that discarding at these prefixes cuts off a customer that moved there
+// from its link addresses.
 func CutsOffMovedText(at []netip.Prefix, customer string) string {
 	return fmt.Sprintf("customer %s moves from the addresses of its links to %s, and discarding everything there cuts off all who are behind it", customer, space.List(at))
 }
 
-// CutsOff says whom a mitigation cuts off that its target alone does not tell of: see Mitigation.CutsOff, and customers that send from there.
+// CutsOff returns a warning if m blocks legitimate traffic in a way that its targets do not reveal,
+// or "" if it does not. It covers the case of Mitigation.CutsOff, and discarding everything at
+// prefixes to which the customer moves from its link addresses.
 func (s *State) CutsOff(m *Mitigation) string {
 	if text := m.CutsOff(); text != "" || !m.TakesAll() {
 		return text

@@ -2,14 +2,16 @@ package policy
 
 import "time"
 
-// maxDamping is how often pulses double the quiet time: up to eight times as long.
+// maxDoublings limits how often a mitigation's quiet time or a scrubber's hold-down time is
+// doubled. Each grows to at most eight times its base value.
 const maxDamping = 3
 
-// QuietTime is how long m stays announced after its attack is over: what its policy says, doubled with every pulse, up to
-// eight times as long.
+// QuietTime returns how long m stays announced after its attack has ended. The policy's quiet time
+// doubles each time the attack resumes, up to eight times the original value.
 func (m *Mitigation) QuietTime() time.Duration { return m.Quiet << min(m.Pulses, maxDamping) }
 
-// Due is when something is to be done about m at the latest, if nothing else happens.
+// Due returns the earliest time at which a timer of m fires: its expiry, the end of its quiet time,
+// hold or probe, an approval or canary deadline, or a scheduled narrowing.
 func (m *Mitigation) Due() time.Time {
 	due := m.Expires
 	if m.Phase == Ending && m.EndsAt.Before(due) {
@@ -30,7 +32,7 @@ func (m *Mitigation) Due() time.Time {
 	return due
 }
 
-// NarrowingDue reports whether m is due to narrow to the attacks that remain.
+// NarrowingDue reports whether m is due to be narrowed to its remaining attacks at the given time.
 func (m *Mitigation) NarrowingDue(at time.Time) bool {
 	return m.Phase == Active && !m.NarrowAt.IsZero() && !m.NarrowAt.After(at)
 }

@@ -7,75 +7,107 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// EventKind says what happened to a mitigation between its start and its end.
+// EventKind is the type of an event in the history of a mitigation.
 type EventKind string
 
-// The kinds of event. The start and the end of a mitigation are part of its record and are no events.
+// The kinds of event. The start and the end of a mitigation are stored in its fields, not as
+// events.
 const (
-	EventMerged      EventKind = "merged"       // an attack became a further cause
-	EventCauseOver   EventKind = "cause-over"   // an attack ended or moved, others remain
-	EventEscalated   EventKind = "escalated"    // the next step was taken
-	EventStepRefused EventKind = "step-refused" // the next step was due and refused; told once
-	EventNarrowed    EventKind = "narrowed"     // protection was added, space lost, or less reported
-	EventHeld        EventKind = "held"         // less is reported, or nothing follows from the reports, and it stays as it is: told once
-	EventTookOver    EventKind = "took-over"    // it took the place of others, with their attacks
-	EventQuiet       EventKind = "quiet"        // the last cause ended: the quiet time began
-	EventRevived     EventKind = "revived"      // an attack came back within the quiet time
-	EventRelaxed     EventKind = "relaxed"      // after a quiet time the step before was taken
-	EventExtended    EventKind = "extended"     // the remaining lifetime was set
-	EventAsked       EventKind = "asked"        // something of it awaits approval
-	EventApproved    EventKind = "approved"     // a second person approved it
-	EventRejected    EventKind = "rejected"     // a second person rejected it
-	EventLapsed      EventKind = "lapsed"       // nobody answered in time
-	EventBreakGlass  EventKind = "break-glass"  // it was done without approval
-	EventKeptOff     EventKind = "kept-off"     // a rule of it is quarantined at a router
-	EventLetIn       EventKind = "let-in"       // that router receives the rule again
-	EventAccepted    EventKind = "borne"        // the canary accepted its rules: all routers receive them
-	EventNextTries   EventKind = "next-tries"   // the canary gave no result: the next router has its rules
-	EventTold        EventKind = "told"         // mail about it went to somebody at the customer
-	EventNotTold     EventKind = "not-told"     // somebody at the customer could not be told
-	EventReached     EventKind = "reached"      // the first router received its rules; only of those of which the customer is told
-	EventUnreached   EventKind = "not-reached"  // no router receives its rules yet, so mail to the customer waits; level 4
-	EventMailDelayed EventKind = "mail-delayed" // the mail server did not accept a mail, which is retried; level 4
-	EventFellBack    EventKind = "fell-back"    // its scrubber is down or full; level 4
-	EventDiverted    EventKind = "diverted"     // it returned to its scrubber, or follows a new target; level 4
-	EventRevised     EventKind = "revised"      // its detector corrected the rules; level 6
-	EventOffloaded   EventKind = "offloaded"    // a provider gets its rules, or no longer does; level 6
+	EventMerged EventKind = "merged" // another attack became a cause
+	// EventCauseOver means that one attack ended or moved while others remain.
+	EventCauseOver EventKind = "cause-over"
+	EventEscalated EventKind = "escalated" // moved to the next escalation step
+	// EventStepRefused means that the next step was due but was refused. It is recorded once.
+	EventStepRefused EventKind = "step-refused"
+	// EventNarrowed means that the mitigation shrank because protection was added, official
+	// prefixes were removed, or less was reported.
+	EventNarrowed EventKind = "narrowed"
+	// EventHeld means that the mitigation stays unchanged although less is reported, or although
+	// the reports lead to no action. It is recorded once.
+	EventHeld EventKind = "held"
+	// EventTookOver means that the mitigation replaced others and inherited their attacks.
+	EventTookOver EventKind = "took-over"
+	// EventQuiet means that the last attack ended and the quiet time began.
+	EventQuiet   EventKind = "quiet"
+	EventRevived EventKind = "revived" // attack resumed during the quiet time
+	// EventRelaxed means that the mitigation returned to the previous step after a quiet time.
+	EventRelaxed    EventKind = "relaxed"
+	EventExtended   EventKind = "extended"    // the remaining lifetime was set
+	EventAsked      EventKind = "asked"       // an approval was requested
+	EventApproved   EventKind = "approved"    // the request was approved
+	EventRejected   EventKind = "rejected"    // the request was rejected
+	EventLapsed     EventKind = "lapsed"      // the approval request timed out
+	EventBreakGlass EventKind = "break-glass" // a required approval was bypassed
+	EventKeptOff    EventKind = "kept-off"    // a rule was quarantined at a router
+	EventLetIn      EventKind = "let-in"      // a quarantined rule was released
+	// EventAccepted means that the canary router accepted the rules, so all routers now receive
+	// them.
+	EventAccepted EventKind = "borne"
+	// EventNextTries means that the canary trial gave no result, so the next router became the
+	// canary.
+	EventNextTries EventKind = "next-tries"
+	EventTold      EventKind = "told"     // a customer contact was mailed
+	EventNotTold   EventKind = "not-told" // mail to a customer contact failed
+	// EventReached means that the first router received the rules. It is recorded only if the
+	// customer is notified of the mitigation.
+	EventReached EventKind = "reached"
+	// EventUnreached means that no router has received the rules yet, so the mail to the customer
+	// is held back. It requires cluster level 4.
+	EventUnreached EventKind = "not-reached"
+	// EventMailDelayed means that the mail server did not accept a mail, which will be retried. It
+	// requires cluster level 4.
+	EventMailDelayed EventKind = "mail-delayed"
+	// EventFellBack means that the scrubber is down or full, so the fallback applies. It requires
+	// cluster level 4.
+	EventFellBack EventKind = "fell-back"
+	// EventDiverted means that the mitigation returned to its scrubber or follows a new redirect
+	// target. It requires cluster level 4.
+	EventDiverted EventKind = "diverted"
+	// EventRevised means that the detector corrected the rules. It requires cluster level 6.
+	EventRevised EventKind = "revised"
+	// EventOffloaded means that a provider started or stopped receiving the rules. It requires
+	// cluster level 6.
+	EventOffloaded EventKind = "offloaded"
 )
 
-// Event is one thing that happened to a mitigation.
+// Event is one item in the history of a mitigation.
 type Event struct {
 	At    time.Time
-	Index Index // of the entry; State.Apply sets it
+	Index Index // log index, set by State.Apply
 	What  EventKind
 	By    Principal
 	Code  reason.Code
 	Text  string
 }
 
-// MaxEvents bounds the events that are remembered of one mitigation. Beyond it the oldest goes, of those first that tell of
-// further causes and their ends, or of mail: they are many and say little.
+// MaxEvents is the maximum length of a mitigation's history. When the history is full, the oldest
+// EventMerged, EventCauseOver or EventTold is dropped first, because these are frequent and carry
+// little information. Otherwise the oldest event other than EventReached is dropped.
 const MaxEvents = 32
 
-// AddEvent adds an event to m, a copy that nobody else has seen yet.
+// AddEvent appends ev to the history of m, dropping an older event if necessary (see MaxEvents). It
+// modifies m, which must be an unshared copy.
 func (m *Mitigation) AddEvent(ev Event) {
 	list := m.History
 	if len(list) >= MaxEvents {
 		i := slices.IndexFunc(list, func(o Event) bool { return o.What == EventMerged || o.What == EventCauseOver || o.What == EventTold })
 		if i < 0 {
-			i = max(slices.IndexFunc(list, func(o Event) bool { return o.What != EventReached }), 0) // the mail about the end needs it
+			// The mail about the end needs EventReached.
+			i = max(slices.IndexFunc(list, func(o Event) bool { return o.What != EventReached }), 0)
 		}
 		list = slices.Delete(slices.Clone(list), i, i+1)
 	}
-	m.History = append(append(make([]Event, 0, len(list)+1), list...), ev) // without room for more, as it is kept
+	// The slice is stored, so it gets no spare capacity.
+	m.History = append(append(make([]Event, 0, len(list)+1), list...), ev)
 }
 
-// Has reports whether that happened to the mitigation, as far as is remembered.
+// Has reports whether the retained history of m contains an event of the given kind.
 func (m *Mitigation) Has(what EventKind) bool {
 	return slices.ContainsFunc(m.History, func(ev Event) bool { return ev.What == what })
 }
 
-// stamped returns the events with the index of the entry that tells of them first.
+// withEntryIndex sets Index on the trailing events that have none yet, and returns the resulting
+// list. It does not modify its argument.
 func stamped(list []Event, index Index) []Event {
 	if n := len(list); n == 0 || list[n-1].Index != 0 {
 		return list

@@ -10,11 +10,13 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// EscalationFreshness is how long ago an attack may have been reported for the last time and still be taken to go on,
-// when a step is to be taken. A detector that repeats itself once a minute has half of that to spare.
+// EscalationFreshness is the maximum age of the last report of an attack for the attack to count as
+// ongoing when an escalation step is due. It leaves a margin of 30 seconds for a detector that
+// repeats its signal once a minute.
 const EscalationFreshness = 90 * time.Second
 
-// AttackMatches are the matches that the attack called for; a blackhole has another one.
+// AttackMatches returns the matches that describe the attack traffic. They differ from Variants
+// while the current step is a blackhole or a scrubber.
 func (m *Mitigation) AttackMatches() []flowspec.Match {
 	if len(m.Matches) > 0 {
 		return m.Matches
@@ -22,7 +24,8 @@ func (m *Mitigation) AttackMatches() []flowspec.Match {
 	return m.Variants
 }
 
-// NextStepIndex is the place in the ladder of the step that comes next, if there is one.
+// NextStepIndex returns the index in Ladder of the next escalation step. The index is out of range
+// if there is no further step.
 func (m *Mitigation) NextStepIndex() int {
 	if m.Lifted() {
 		return m.Hold.Step
@@ -30,11 +33,13 @@ func (m *Mitigation) NextStepIndex() int {
 	return m.Step + 1
 }
 
-// Next is which step comes next, counted from 1, if StepDue says when.
+// Next returns the 1-based number of the next escalation step. It is meaningful only if StepDue
+// returns true.
 func (m *Mitigation) Next() int { return m.NextStepIndex() + 1 }
 
-// StepDue returns when the next step may be taken at the earliest; false if there is none to be taken by itself. An
-// operator's order never takes one. A step that asks upstreams is taken only while their links are full besides: see NextAsks.
+// StepDue returns the earliest time of the next automatic escalation step, or false if there is
+// none. Manual mitigations never escalate automatically. An upstream blackhole step additionally
+// requires the upstream's links to be full; see NextAsks.
 func (m *Mitigation) StepDue() (time.Time, bool) {
 	to := m.NextStepIndex()
 	canEscalate := m.Phase == Active && m.Origin == FromPolicy && to < len(m.Ladder)
@@ -48,50 +53,66 @@ func (m *Mitigation) StepDue() (time.Time, bool) {
 	return m.StepSince.Add(m.Ladder[to].After - m.Ladder[m.Step].After), true
 }
 
-// AttackReport is what a leader heard last of the attacks of a mitigation.
+// AttackReport summarises the latest signals that the leader received for the attacks of a
+// mitigation.
 type AttackReport struct {
 	ID         MitigationID
-	At         time.Time               // entry time
-	Confidence float64                 // 0: not stated
-	Source     string                  // the detector; empty: it is not known, and its confidence stands alone
-	Rate       flowspec.BytesPerSecond `level:"3"` // 0: not stated
-	// MayBeLegitimate is that of the last proposal.
+	At         time.Time // entry time
+	Confidence float64   // 0 if not reported
+	// Source is the name of the detector. If it is empty, the detector is unknown and Confidence is
+	// not combined with that of other detectors.
+	Source string
+	Rate   flowspec.BytesPerSecond `level:"3"` // 0 if not reported
+	// MayBeLegitimate is true if a recent proposal indicated that the traffic may be legitimate.
 	MayBeLegitimate bool `level:"6"`
 }
 
-// ProbeTime is how long a step that asks upstreams is lifted after its hold: enough for a flood to be seen and reported.
+// ProbeTime is how long an upstream blackhole step is lifted after its hold time. It is long enough
+// for a continuing flood to be detected and reported.
 const ProbeTime = 5 * time.Minute
 
-// Hold is for a step that asks upstreams to discard. Nothing of the attack arrives then, so neither silence nor an end that a detector reports
-// says that it is over. The step holds for a time, and is lifted then as a probe: if the links fill again, it is taken again.
+// Hold is the timer of a step that asks upstreams to discard traffic. No attack traffic arrives
+// during such a step, so neither silence nor a reported end proves that the attack has ended. The
+// step therefore stays in force for a fixed time and is then lifted as a probe. If the links fill
+// again, the step is applied again.
 type Hold struct {
-	Step  int           `level:"3"` // in the ladder
-	For   time.Duration `level:"3"` // 0: there was no such step yet; it doubles each time that the links fill again within the probe
-	Until time.Time     `level:"3"` // when the step is lifted; once it is, when the probe is over
+	Step int `level:"3"` // index of the held step in Ladder
+	// For is the hold time. It doubles each time the links fill again during the probe, and is 0 if
+	// no step has been held yet.
+	For time.Duration `level:"3"`
+	// Until is the time at which the step is lifted. Once the step is lifted, it is the end of the
+	// probe.
+	Until time.Time `level:"3"`
 }
 
-// Held reports whether m is at a step that is to be lifted as a probe. An operator's order just lives until its end.
+// Held reports whether m is at an upstream blackhole step that will be lifted for a probe. Manual
+// mitigations are not probed; they stay in force until they end.
 func (m *Mitigation) Held() bool { return m.Hold.For > 0 && m.Action.Upstreams != "" && !m.Idle() }
 
-// HeldUntil returns when the step that asks upstreams is lifted for a probe, or when a probe in which m does nothing is over; false: neither will be.
+// HeldUntil returns the time at which the upstream blackhole step of m is lifted or, if m is idle,
+// at which the probe ends. The second result is false if neither is scheduled.
 func (m *Mitigation) HeldUntil() (time.Time, bool) {
 	liftedBeforeExpiry := m.Held() && m.Hold.Until.Before(m.Expires)
 	return m.Hold.Until, m.Announced() && (m.Idle() || liftedBeforeExpiry)
 }
 
-// Idle reports whether m does nothing for a probe, as there is no step before the one that was lifted.
+// Idle reports whether m takes no action during a probe, because the lifted step has no preceding
+// step.
 func (m *Mitigation) Idle() bool { return m.Step < 0 }
 
-// Lifted reports whether m is still where a probe has put it: then the step that was lifted is the next one, and due at once.
+// Lifted reports whether m is still at the step to which a probe moved it. In that case the lifted
+// step is the next one, and it is due immediately.
 func (m *Mitigation) Lifted() bool {
 	return m.Idle() || m.Step < m.Hold.Step && m.StepSince.Before(m.Hold.Until)
 }
 
-// LifetimeAfterHold is how long m lives once its step is lifted, unless reports renew it.
+// LifetimeAfterHold returns how long m stays active after its held step is lifted, unless reports
+// renew it.
 func (m *Mitigation) LifetimeAfterHold() time.Duration { return max(m.Lifetime, ProbeTime) }
 
-// Left is how long m may still be announced at a time: until it expires, and never longer than a mitigation like it lives. So a clock that is
-// wrong lengthens nothing.
+// Left returns how much longer m may be announced at now. The result is the time until Expires,
+// capped at the longest lifetime that m can have, so that a wrong clock cannot prolong the
+// mitigation.
 func (m *Mitigation) Left(now time.Time) time.Duration {
 	longest := m.Lifetime
 	if m.Hold.For > 0 {
@@ -103,8 +124,9 @@ func (m *Mitigation) Left(now time.Time) time.Duration {
 	return min(m.Expires.Sub(now), longest)
 }
 
-// KeptStep is an earlier escalation step that stays in force. A blackhole reaches other sessions than FlowSpec rules do, and an upstream
-// blackhole only one provider's edge, so withdrawing the earlier step would let the attack in everywhere else.
+// KeptStep is an earlier escalation step that stays in force. A blackhole is sent over different
+// sessions than FlowSpec rules, and an upstream blackhole covers only one provider's edge, so
+// withdrawing the earlier step would let the attack in everywhere else.
 type KeptStep struct {
 	Action   attack.Action    `level:"4"`
 	Pieces   []netip.Prefix   `level:"4"`
@@ -112,7 +134,8 @@ type KeptStep struct {
 	Services []attack.Service `level:"4"`
 }
 
-// InForce yields m, and then a read-only view of m at each kept step. No two have the same kind of route.
+// InForce yields m, followed by a read-only view of m at each kept step. Each yielded step has a
+// different kind of route.
 func (m *Mitigation) InForce(yield func(*Mitigation) bool) {
 	if !yield(m) {
 		return
@@ -141,7 +164,7 @@ func (m *Mitigation) AtKeptStep(k KeptStep) *Mitigation {
 	return &view
 }
 
-// StepOfKind returns the step in force that has routes of a kind; nil if there is none.
+// StepOfKind returns the step in force that has routes of the given kind, or nil if there is none.
 func (m *Mitigation) StepOfKind(kind wanted.Kind) *Mitigation {
 	for step := range m.InForce {
 		if step.Action.RouteKind() == kind {
@@ -151,5 +174,5 @@ func (m *Mitigation) StepOfKind(kind wanted.Kind) *Mitigation {
 	return nil
 }
 
-// FlowSpecStep returns the step in force that has FlowSpec rules; nil if there is none.
+// FlowSpecStep returns the step in force that has FlowSpec rules, or nil if there is none.
 func (m *Mitigation) FlowSpecStep() *Mitigation { return m.StepOfKind(wanted.FlowSpec) }

@@ -11,25 +11,36 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// OverlapKind says how an overlap between two mitigations is resolved. The numbers are those of the log.
+// OverlapKind specifies how an overlap between two mitigations is resolved. Its numeric values are
+// stored in the raft log.
 type OverlapKind uint8
 
 // The kinds of overlap. The last two are shortfalls: some packets do not get the strongest action.
 const (
-	OverlapAdded    OverlapKind = 1 // Rule is an extra rule that sorts before a weaker one
-	OverlapCovered  OverlapKind = 2 // Rule is not advertised: a stricter rate limit matches all its packets
-	OverlapWithheld OverlapKind = 3 // Rule is not advertised: it would weaken the other mitigation
-	OverlapShadowed OverlapKind = 4 // Rule loses packets to a weaker rule that sorts before it
+	// OverlapAdded means that Rule is an extra rule that sorts before a weaker rule.
+	OverlapAdded OverlapKind = 1
+	// OverlapCovered means that Rule is not advertised because a stricter rate limit matches all
+	// its packets.
+	OverlapCovered OverlapKind = 2
+	// OverlapWithheld means that Rule is not advertised because it would weaken the other
+	// mitigation.
+	OverlapWithheld OverlapKind = 3
+	// OverlapShadowed means that a weaker rule sorts before Rule and matches some of its packets.
+	OverlapShadowed OverlapKind = 4
 )
 
-// Overlap records how a rule of a mitigation is composed with another mitigation at one destination.
+// Overlap records how a rule of a mitigation is composed with another mitigation at one
+// destination.
 type Overlap struct {
-	Kind OverlapKind    `level:"4"`
-	At   netip.Prefix   `level:"4"` // destination of the weaker rule
-	With MitigationID   `level:"4"` // the other mitigation; 0 if a rule only waits for room
-	Rule flowspec.Rule  `level:"4"`
-	Via  flowspec.Match `level:"4"` // the other mitigation's rule, if Covered or Shadowed
-	Why  string         `level:"4"` // the cause of a shortfall
+	Kind OverlapKind  `level:"4"`
+	At   netip.Prefix `level:"4"` // destination of the weaker rule
+	// With is the other mitigation. It is 0 if the rule is only waiting for free capacity.
+	With MitigationID  `level:"4"`
+	Rule flowspec.Rule `level:"4"`
+	// Via is the match of the other mitigation's rule. It is set for OverlapCovered and
+	// OverlapShadowed.
+	Via flowspec.Match `level:"4"`
+	Why string         `level:"4"` // the cause of a shortfall
 }
 
 // IsShortfall reports whether some packets do not get the strongest action.
@@ -52,11 +63,14 @@ func (o Overlap) Describe() string {
 	return fmt.Sprintf("%q is not advertised, because it would weaken M%d (%s)", o.Rule, o.With, o.Why)
 }
 
-// Shortfall says which packets do not get the action of m because of an overlap; empty if there are none.
+// Shortfall describes the packets that do not get the action of m because of an overlap. It returns
+// "" if there are none.
 func (m *Mitigation) Shortfall() string { return m.overlapText(true) }
 
+// overlapText describes either the overlaps of m that are shortfalls, or the other ones. It returns
+// "" if there are none or m is not announced.
 func (m *Mitigation) overlapText(short bool) string {
-	covering := map[MitigationID]bool{} // each is named once
+	covering := map[MitigationID]bool{} // Each covering mitigation is named only once.
 	list := slices.DeleteFunc(slices.Clone(m.Overlaps), func(o Overlap) bool {
 		again := o.Kind == OverlapCovered && covering[o.With]
 		covering[o.With] = covering[o.With] || o.Kind == OverlapCovered
@@ -68,7 +82,7 @@ func (m *Mitigation) overlapText(short bool) string {
 	return reason.List(list, Overlap.Describe)
 }
 
-// RouteNotes says how the routes advertised for m differ from its Rules.
+// RouteNotes returns notes for operators on how the routes advertised for m differ from its Rules.
 func (m *Mitigation) RouteNotes() []string {
 	if !m.Announced() {
 		return nil
@@ -93,18 +107,19 @@ func (m *Mitigation) RouteNotes() []string {
 	return notes
 }
 
-// PartlyEnforced yields the active mitigations that have a Shortfall, by id.
+// PartlyEnforced yields the active mitigations that have a Shortfall, in ID order.
 func (s *State) PartlyEnforced() iter.Seq[*Mitigation] { return unwrap(s.partial.Values()) }
 
-// PartlyEnforcedCount returns their number.
+// PartlyEnforcedCount returns the number of active mitigations that have a Shortfall.
 func (s *State) PartlyEnforcedCount() int { return s.partial.N }
 
-// Suppresses reports whether one of m's own rules is not advertised.
+// Suppresses reports whether an overlap prevents r, a rule of m, from being advertised.
 func (m *Mitigation) Suppresses(r *flowspec.Rule) bool {
 	return len(r.Actions) > 0 && slices.ContainsFunc(m.Overlaps, func(o Overlap) bool { return o.suppresses() && o.Rule.Match.Equal(r.Match) })
 }
 
-// claims yields every route that is advertised on behalf of m.
+// claims yields a Claim for each route that is advertised on behalf of m, including the routes of
+// kept steps and the extra rules for overlaps.
 func (m *Mitigation) claims(yield func(Claim) bool) {
 	for step := range m.InForce {
 		for i := range step.Rules {
@@ -121,7 +136,8 @@ func (m *Mitigation) claims(yield func(Claim) bool) {
 	}
 }
 
-// Keys returns the keys of the routes that enforce the current step of m: its own, and those of stricter limits that cover its rules.
+// Keys returns the keys of the routes that enforce the current step of m: its own, and those of
+// stricter limits that cover its rules.
 func (m *Mitigation) Keys() []flowspec.Key {
 	step := *m
 	step.Kept = nil
@@ -134,7 +150,7 @@ func (m *Mitigation) Keys() []flowspec.Key {
 	return keys
 }
 
-// ownKeys returns the keys of m.claims, in the same order.
+// claimKeys returns the route keys of m.claims, in the same order.
 func (m *Mitigation) ownKeys() []flowspec.Key {
 	keys := make([]flowspec.Key, 0, len(m.Rules))
 	for o := range m.claims {

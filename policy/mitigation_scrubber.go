@@ -9,13 +9,18 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// Diversion ties a mitigation to a scrubber. While that is down or full the mitigation keeps its place in the ladder, so later steps
-// stay due, and its rules have the fallback action.
+// Diversion links a mitigation to a scrubber. While the scrubber is down or full, the rules use the
+// fallback action, but the mitigation stays at its escalation step so that later steps remain due.
 type Diversion struct {
-	Scrubber string                  `level:"4"`
-	Rate     flowspec.BytesPerSecond `level:"4"` // of its attacks, as last logged; 0: unknown
-	Standby  reason.Reason           `level:"4"` // why it has fallen back; zero while it is diverted
-	// Manual mitigations only: the action that it replaced, on Mitigation.Matches, and in standby the matches to divert.
+	Scrubber string `level:"4"`
+	// Rate is the rate of the attacks, as last recorded in the raft log. It is 0 if unknown.
+	Rate flowspec.BytesPerSecond `level:"4"`
+	// Standby is the reason why the mitigation has fallen back. It is zero while traffic is
+	// diverted.
+	Standby reason.Reason `level:"4"`
+	// Fallback and Matches are used only by manual mitigations. Fallback is the action that the
+	// diversion replaced, and applies to Mitigation.Matches. Matches holds the matches to divert
+	// while the mitigation is in standby.
 	Fallback attack.Action    `level:"4"`
 	Matches  []flowspec.Match `level:"4"`
 }
@@ -25,12 +30,14 @@ func (m *Mitigation) DivertedTo(name string) bool {
 	return m.Diversion.Scrubber == name && m.Diversion.Standby.Code == ""
 }
 
-// Suspended reports whether m has no rules, because its scrubber is unavailable and it has no fallback.
+// Suspended reports whether m has no rules, because its scrubber is unavailable and it has no
+// fallback.
 func (m *Mitigation) Suspended() bool {
 	return m.Origin == FromOperator && m.Diversion.Standby.Code != "" && len(m.Rules) == 0
 }
 
-// FallbackText says why m is not diverted to its scrubber and what applies instead; empty if it is.
+// FallbackText explains why m is not diverted to its scrubber and which action applies instead. It
+// returns "" if m has not fallen back or is not announced.
 func (m *Mitigation) FallbackText() string {
 	why := m.Diversion.Standby
 	switch {
@@ -46,7 +53,8 @@ func (m *Mitigation) FallbackText() string {
 	return fmt.Sprintf("falls back to %s: %s", step.Action, why.Text)
 }
 
-// ScrubMatches returns what m diverts. Policies divert every packet: a stateful scrubber must see whole connections.
+// ScrubMatches returns the matches that m diverts to its scrubber. Policies divert every packet,
+// because a stateful scrubber must see whole connections.
 func (m *Mitigation) ScrubMatches() []flowspec.Match {
 	switch {
 	case m.Origin == FromPolicy || m.Diversion.Scrubber == "":
@@ -57,7 +65,8 @@ func (m *Mitigation) ScrubMatches() []flowspec.Match {
 	return m.Variants
 }
 
-// ScrubsAll reports whether m diverts every packet to its targets, or would if its scrubber were usable.
+// ScrubsAll reports whether m diverts every packet to its targets, or would if its scrubber were
+// usable.
 func (m *Mitigation) ScrubsAll() bool {
 	return m.Diversion.Scrubber != "" && slices.ContainsFunc(m.ScrubMatches(), func(v flowspec.Match) bool { return len(v.Components) == 0 })
 }

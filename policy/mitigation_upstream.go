@@ -11,37 +11,45 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// A step that asks upstreams to discard gives up addresses for all others behind the link. By itself it is taken only while the links to one of
-// them are full, whatever detectors report: they sample before the edge discards.
+// An upstream blackhole sacrifices some addresses to protect all others behind the same link.
+// Policies therefore escalate to it only while the links to one of the upstreams are full. The
+// rates that detectors report are not sufficient, because detectors sample traffic before the edge
+// routers discard it.
 
 const (
-	// LoadFreshness is how long a load counts for steps.
+	// LoadFreshness is the maximum age of a LinkLoad that may trigger an escalation step.
 	LoadFreshness = 30 * time.Second
-	// FullShare is the part of the capacity from which on links are full.
+	// FullShare is the fraction of the capacity at which links count as full.
 	FullShare = 0.9
-	// maxUnrelieved is after how many blackholes policies stop if the circuit stays full. One proves nothing: a second flood may fill it alone.
+	// maxIneffectiveBlackholes is the number of blackholes after which policies stop adding more if
+	// the circuit stays full. One ineffective blackhole proves nothing, because a second flood may
+	// fill the circuit by itself.
 	maxUnrelieved = 2
 )
 
-// LinkLoad is how much arrives over all links to an upstream, as somebody measured it.
+// LinkLoad is one source's measurement of the total inbound traffic on the links to an upstream.
 type LinkLoad struct {
 	Upstream string                  `level:"3"`
 	Rate     flowspec.BytesPerSecond `level:"3"`
 	At       time.Time               `level:"3"` // entry time
-	Source   string                  `level:"3"` // the detector or router that says so; "flows": the store of flows
-	// Over is the time before At of which Rate is the average; 0: it is of that moment.
+	// Source is the detector or router that measured the load, or "flows" for the flow store.
+	Source string `level:"3"`
+	// Over is the length of the interval, ending at At, over which Rate is averaged. It is 0 for an
+	// instantaneous value.
 	Over time.Duration `level:"3"`
-	// Relieved is the entry time at which Source last reported the circuit as not full; zero if this leader has not seen that.
+	// Relieved is the entry time at which Source last reported the circuit as not full. It is zero
+	// if this leader has received no such report.
 	Relieved time.Time `level:"4"`
 }
 
-// Fills reports whether the links to the upstream are full with the load.
+// Fills reports whether the load l reaches FullShare of its upstream's capacity.
 func (s *State) Fills(l LinkLoad) bool {
 	u, ok := s.Upstream(l.Upstream)
 	return ok && u.Capacity > 0 && l.Rate >= FullShare*u.Capacity
 }
 
-// Unrelieved says why policies blackhole no further address at the upstream of a full circuit; zero if they may.
+// Unrelieved returns the reason why policies must not blackhole more addresses at the upstream of a
+// full circuit: earlier blackholes have not relieved it. It returns the zero Reason if they may.
 func (s *State) Unrelieved(l LinkLoad) reason.Reason {
 	var ids []MitigationID
 	for claims := range s.UpstreamClaims(l.Upstream) {
@@ -59,7 +67,8 @@ func (s *State) Unrelieved(l LinkLoad) reason.Reason {
 		"check the BGP session with the provider and call them, or blackhole manually", MitigationList(ids), l.Upstream)
 }
 
-// LastAsked returns when an upstream was last asked for something new that it still discards; zero if it discards nothing.
+// LastAsked returns the time of the latest active blackhole request to an upstream, ignoring
+// requests that an earlier one already covers. It returns the zero time if there is none.
 func (s *State) LastAsked(upstream string) time.Time {
 	var last time.Time
 	for claims := range s.UpstreamClaims(upstream) {
@@ -75,14 +84,17 @@ func (s *State) LastAsked(upstream string) time.Time {
 	return last
 }
 
-// AsksAllOf reports whether m has an upstream discard all that another one asks it for.
+// AsksAllOf reports whether m asks the upstream to discard everything that other asks it to
+// discard.
 func (m *Mitigation) AsksAllOf(other *Mitigation, upstream string) bool {
 	mine := m.Action.Upstream()
 	return slices.Contains(mine, upstream) || !slices.ContainsFunc(OfProvider(other.Action.Upstream(), upstream), func(name string) bool { return !slices.Contains(mine, name) })
 }
 
-// askedSince returns when m began to ask its upstreams. An attack that comes back during the hold asks for nothing new, and neither does a
-// longer life of an order, which has no hold: its first approval is that of its start.
+// upstreamRequestedAt returns the time at which m began to ask its upstreams to discard traffic. An
+// attack that resumes during the hold is not a new request, and neither is the extension of a
+// manual mitigation. A manual mitigation has no hold, and its first approval is the approval of its
+// start.
 func (m *Mitigation) askedSince() time.Time {
 	if m.Hold.For > 0 {
 		return m.Hold.Until.Add(-m.Hold.For)
@@ -95,8 +107,9 @@ func (m *Mitigation) askedSince() time.Time {
 	return m.Created
 }
 
-// NextAsks returns the upstreams that the next step of m asks: it is due only while the links to one of them are full. None: there is no next
-// step, or it asks nobody.
+// NextAsks returns the upstreams that the next escalation step of m would ask to discard traffic.
+// That step is due only while the links to one of them are full. The result is empty if there is no
+// next step or the step uses no upstream.
 func (m *Mitigation) NextAsks() []string {
 	to := m.NextStepIndex()
 	if m.Origin != FromPolicy || to >= len(m.Ladder) {
@@ -105,7 +118,7 @@ func (m *Mitigation) NextAsks() []string {
 	return ProvidersOf(m.Ladder[to].Action)
 }
 
-// ProvidersOf returns the upstreams that an action asks, each once.
+// ProvidersOf returns the names of the upstreams that an action uses, without duplicates.
 func ProvidersOf(a attack.Action) []string {
 	var out []string
 	for _, service := range a.Upstream() {

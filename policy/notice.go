@@ -15,71 +15,81 @@ import (
 	"github.com/tidegate/tidegate/policy/table"
 )
 
-// NoticeKind says what a customer is to be told of a mitigation.
+// NoticeKind is the type of a customer notification about a mitigation.
 type NoticeKind string
 
 // The kinds of notice.
 const (
-	NoticeBegun   NoticeKind = "begun"   // we act on an attack
-	NoticeCutOff  NoticeKind = "cut-off" // the same, and addresses of the customer receive nothing any more
-	NoticeChanged NoticeKind = "changed" // we act otherwise than before
-	NoticeOver    NoticeKind = "over"    // we do not act any more
+	NoticeBegun NoticeKind = "begun" // a mitigation has started
+	// NoticeCutOff means that a mitigation now blocks all traffic to some of the customer's
+	// addresses.
+	NoticeCutOff  NoticeKind = "cut-off"
+	NoticeChanged NoticeKind = "changed" // the action has changed
+	NoticeOver    NoticeKind = "over"    // the mitigation has ended
 )
 
-// Notice is word to a customer that waits to be sent by mail. The text is made when it is sent. State.Apply queues it with the change of
-// the mitigation, so that neither is without the other.
+// Notice is a customer notification that is waiting to be mailed. Its text is generated when it is
+// sent. State.Apply queues it atomically with the change to the mitigation.
 type Notice struct {
 	Kind NoticeKind `level:"3"`
-	Due  time.Time  `level:"3"` // it waits until then, for others to go into the same mail
-	Told []string   `level:"3"` // addresses that it needs no more
+	// Due is the time at which the notice is sent. The delay lets other notices join the same mail.
+	Due time.Time `level:"3"`
+	// Told lists the mail addresses to which the notice no longer needs to be sent.
+	Told []string `level:"3"`
 }
 
-// Notices wait for others, so that many attacks make one mail: a customer hears of the first one soon, as of addresses that are cut off, and
-// of what follows less often.
+// Notices are delayed so that many attacks result in one mail. A customer's first notice, and any
+// NoticeCutOff, waits for at most NoticeFirst. Subsequent notices wait for at most NoticeNext.
 const (
 	NoticeFirst = 2 * time.Minute
 	NoticeNext  = 15 * time.Minute
-	// maxNotices bounds those that wait of one mitigation, but for its end. What is done by then stands in the mails that wait.
+	// maxNotices limits the queued notices per mitigation, except that a NoticeOver is accepted
+	// beyond the limit. The mails that are already queued report any later changes, because their
+	// text is generated when they are sent.
 	maxNotices = 8
 )
 
-// NoticeKey names a notice.
+// NoticeKey identifies a notice.
 type NoticeKey struct {
 	Mitigation MitigationID `level:"3"`
 	Kind       NoticeKind   `level:"3"`
 	Due        time.Time    `level:"3"`
 }
 
-// Waiting is a notice that waits, and its mitigation as it is now.
+// Waiting is a queued notice together with the current state of its mitigation.
 type Waiting struct {
 	Notice
 	Mitigation *Mitigation
 }
 
-// Key names the notice.
+// Key returns the key that identifies the notice.
 func (w *Waiting) Key() NoticeKey { return NoticeKey{w.Mitigation.ID, w.Kind, w.Due} }
 
-// Mailed is what became of one mail.
+// Mailed is the outcome of an attempt to send one mail.
 type Mailed struct {
-	Notices []NoticeKey `level:"3"` // what it told
-	Address string      `level:"3"` // empty: of all who are left
-	What    EventKind   `level:"3"` // EventTold or EventNotTold; empty: that is not worth a word. With any other kind the notices stay queued
-	Text    string      `level:"3"`
+	Notices []NoticeKey `level:"3"` // the notices that the mail covers
+	// Address is the recipient. If it is empty, the outcome applies to all remaining recipients.
+	Address string `level:"3"`
+	// What is EventTold or EventNotTold, or empty if no event is to be recorded. With EventReached,
+	// EventUnreached or EventMailDelayed, the notices stay queued.
+	What EventKind `level:"3"`
+	Text string    `level:"3"`
 }
 
-// NoteMailed adds what became of a mail to the history of its mitigations. A notice is over when each address of the customer is through
-// with it.
+// NoteMailed records the outcome of a mail in the history of its mitigations. A notice leaves the
+// queue once it has been handled for each of the customer's mail addresses.
 type NoteMailed struct{ Mailed Mailed }
 
 func (*NoteMailed) isChange() {}
 
-// auditObject names the first mitigation only: a mail may tell of thousands.
+// auditObject returns the name of the first mitigation only, because one mail may cover thousands.
 func (c *NoteMailed) auditObject() string { return mitigationObject(c.Mailed.Notices[0].Mitigation) }
 
-// Notices yields what waits to be told, by customer and then in the order in which it is due.
+// Notices yields the queued notices, ordered by customer and then by due time.
 func (s *State) Notices() iter.Seq[*Waiting] { return s.notices.Values() }
 
-// Untold yields the mitigations that are not over, and of which somebody at the customer could not be told.
+// Untold yields the mitigations that have not ended and for which a mail to a customer contact
+// failed.
 func (s *State) Untold() iter.Seq[*Mitigation] {
 	return func(yield func(*Mitigation) bool) {
 		for h := range s.untold.Values() {
@@ -90,7 +100,8 @@ func (s *State) Untold() iter.Seq[*Mitigation] {
 	}
 }
 
-// noticeOf says what is to be told when m takes the place of old, which is nil for a new mitigation; empty: nothing.
+// noticeKindForChange returns the kind of notice to send when m replaces the record old, or "" if
+// none is needed. For a new mitigation, old is nil.
 func noticeOf(old, m *Mitigation) NoticeKind {
 	was := old != nil && old.Announced()
 	wasCutOff := was && old.TakesAll()
@@ -101,13 +112,14 @@ func noticeOf(old, m *Mitigation) NoticeKind {
 		return NoticeBegun
 	case m.Announced() && m.Action != old.Action:
 		return NoticeChanged
-	case was && m.Phase == Over && m.End != EndSuperseded: // its place is taken by another one, of which there is a notice
+	case was && m.Phase == Over && m.End != EndSuperseded:
+		// The superseding mitigation has its own notice.
 		return NoticeOver
 	}
 	return ""
 }
 
-// TakesAll reports whether addresses of the customer receive nothing at all while the mitigation is announced.
+// TakesAll reports whether the action of m blocks all traffic to its destinations.
 func (m *Mitigation) TakesAll() bool {
 	if m.Action.Kind == attack.Discard {
 		for i := range m.Variants {
@@ -119,7 +131,8 @@ func (m *Mitigation) TakesAll() bool {
 	return m.Action.GivesUp()
 }
 
-// queueNotice queues what the customer of m, a copy that nobody else has seen yet, is to be told when m takes the place of old.
+// queueNotice adds a notice to m if the change from old to m requires one. It modifies m, which
+// must be an unshared copy.
 func (s *State) queueNotice(old, m *Mitigation) {
 	kind := noticeOf(old, m)
 	if kind == "" || s.Level() < LevelRelease {
@@ -137,7 +150,8 @@ func (s *State) queueNotice(old, m *Mitigation) {
 	m.Notices = append(slices.Clip(m.Notices), Notice{Kind: kind, Due: s.noticeDue(m.Customer, kind)})
 }
 
-// noticeDue is when a new notice to a customer is due: with the next that has not gone out yet, if that is soon enough.
+// noticeDue returns the due time for a new notice to a customer. If another notice to that customer
+// is due sooner but still in the future, the new notice shares its time.
 func (s *State) noticeDue(id inventory.CustomerID, kind NoticeKind) time.Time {
 	customer := table.AppendText(nil, string(id))
 	wait, knows := NoticeFirst, s.ActiveCountOf(id) > 0
@@ -158,7 +172,8 @@ func (s *State) noticeDue(id inventory.CustomerID, kind NoticeKind) time.Time {
 	return due
 }
 
-// indexNotices puts the notices of h among those that wait, or takes them out.
+// indexNotices adds the notices of h to the queue if put is true, and removes them otherwise. It
+// also updates the index of mitigations with failed mail.
 func (s *State) indexNotices(h *keyedMitigation, put bool) {
 	for _, n := range h.Notices {
 		k := table.AppendTime(table.AppendText(nil, string(h.Customer)), n.Due)
@@ -178,10 +193,10 @@ func (s *State) indexNotices(h *keyedMitigation, put bool) {
 	}
 }
 
-// HasKey reports whether the key names the notice.
+// HasKey reports whether n has the kind and the due time of k.
 func (n *Notice) HasKey(k NoticeKey) bool { return n.Kind == k.Kind && n.Due.Equal(k.Due) }
 
-// noteMailed carries out NoteMailed. What is forgotten already is passed over.
+// applyMailResult applies a NoteMailed change. It skips mitigations that are no longer stored.
 func (s *State) noteMailed(c *NoteMailed, e Entry) error {
 	if c == nil || len(c.Mailed.Notices) == 0 {
 		return ErrBadChange
@@ -213,7 +228,8 @@ func (s *State) noteMailed(c *NoteMailed, e Entry) error {
 	return nil
 }
 
-// without returns the notices of m as they are when an address is through with some.
+// remainingNotices returns the notices of m that stay queued after those in keys have been handled
+// for address. An empty address stands for all recipients.
 func (s *State) without(m *Mitigation, keys []NoticeKey, address string) []Notice {
 	var to []string
 	if c, ok := s.Customer(m.Customer); ok && address != "" {
@@ -232,7 +248,8 @@ func (s *State) without(m *Mitigation, keys []NoticeKey, address string) []Notic
 	return left
 }
 
-// NotTold are the sentences about those at the customer who could not be told.
+// NotTold returns the distinct messages about failed mail to the customer's contacts, joined by
+// semicolons.
 func (m *Mitigation) NotTold() string {
 	var out []string
 	for _, ev := range m.History {

@@ -8,21 +8,27 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// Offload says that a provider is asked to enforce the FlowSpec rules of a mitigation, because its transit circuit was full. That hides
-// the flood, so it holds for a time and is then lifted for a probe, like an upstream blackhole. The rules are not stored: they follow
-// from those of the mitigation (see ProviderRules), so whatever is cut out of these never reaches a provider either.
+// Offload records that a provider is asked to enforce the FlowSpec rules of a mitigation because
+// its transit circuit was full. This hides the flood, so an offload is held for a time and then
+// lifted for a probe, like an upstream blackhole.
+//
+// The offloaded rules are not stored. They are derived from the mitigation's rules (see
+// ProviderRules), so a prefix that is excluded from those rules is also excluded at the provider.
 type Offload struct {
-	Upstream string                  `level:"6"`
-	Relief   flowspec.BytesPerSecond `level:"6"` // what the rules were expected to take off the circuit; 0 if unknown
-	Since    time.Time               `level:"6"`
-	Hold     Hold                    `level:"6"` // without a Step
-	Lifted   bool                    `level:"6"` // the probe is running
+	Upstream string `level:"6"`
+	// Relief is the rate that the rules were expected to remove from the circuit. It is 0 if
+	// unknown.
+	Relief flowspec.BytesPerSecond `level:"6"`
+	Since  time.Time               `level:"6"`
+	Hold   Hold                    `level:"6"` // Hold.Step is unused
+	Lifted bool                    `level:"6"` // true during the probe
 }
 
-// OffloadSettles is how long a provider gets to distribute and install rules before a full circuit counts against them.
+// OffloadSettles is the time that a provider is given to distribute and install rules before a full
+// circuit counts as evidence that they are ineffective.
 const OffloadSettles = 30 * time.Second
 
-// OffloadTo returns the offload of m to an upstream, also during its probe.
+// OffloadTo returns the offload of m to an upstream, including one that is lifted for a probe.
 func (m *Mitigation) OffloadTo(upstream string) (Offload, bool) {
 	i := slices.IndexFunc(m.Offloads, func(o Offload) bool { return o.Upstream == upstream })
 	if i < 0 {
@@ -31,7 +37,8 @@ func (m *Mitigation) OffloadTo(upstream string) (Offload, bool) {
 	return m.Offloads[i], true
 }
 
-// OffloadedTo returns the upstreams that are asked to enforce the rules of m now.
+// OffloadedTo returns the upstreams that are currently asked to enforce the rules of m. It omits
+// offloads that are lifted for a probe.
 func (m *Mitigation) OffloadedTo() []string {
 	var names []string
 	for _, o := range m.Offloads {
@@ -42,7 +49,8 @@ func (m *Mitigation) OffloadedTo() []string {
 	return names
 }
 
-// OffloadsEnd returns when the last probe of its offloads will be over; zero if it has none.
+// OffloadsEnd returns the time at which the last probe of the offloads of m ends, or the zero time
+// if m has no offloads.
 func (m *Mitigation) OffloadsEnd() time.Time {
 	var last time.Time
 	for _, o := range m.Offloads {
@@ -60,5 +68,5 @@ func (m *Mitigation) OffloadsEnd() time.Time {
 // Offloaded yields the announced mitigations that have offloads, by ID.
 func (s *State) Offloaded() iter.Seq[*Mitigation] { return unwrap(s.offloaded.Values()) }
 
-// OffloadedCount returns their number.
+// OffloadedCount returns the number of announced mitigations that have offloads.
 func (s *State) OffloadedCount() int { return s.offloaded.N }

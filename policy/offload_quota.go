@@ -9,7 +9,8 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// providerQuota fills the table of a provider's router. Rules with the same match take one place.
+// providerQuota allocates the rule and table-entry quota of a provider's router. Rules with the
+// same match share one slot.
 type providerQuota struct {
 	state                *State
 	router               string
@@ -17,13 +18,14 @@ type providerQuota struct {
 	maxRules, maxEntries int
 
 	rules   []ProviderRule
-	visited []bool // by index of rules
+	visited []bool // parallel to rules
 	ordered []ProviderRule
 	placed  map[flowspec.Key]bool
 	entries int
 }
 
-// applyQuota marks the rules that the router has no room for. It keeps their order, except that a rate limit follows the rules it needs.
+// applyQuota sets Omitted on the rules that do not fit into the quota of router r. The result keeps
+// the order of rules, except that a rate limit follows the stricter rules that it needs.
 func (s *State) applyQuota(r *inventory.Router, prof *profile.Profile, rules []ProviderRule) []ProviderRule {
 	room := s.Room(r)
 	q := providerQuota{
@@ -36,7 +38,8 @@ func (s *State) applyQuota(r *inventory.Router, prof *profile.Profile, rules []P
 	return q.ordered
 }
 
-// place decides on a rule, after the rules that it needs.
+// place admits or omits the rule at index and appends it to q.ordered. It first places any stricter
+// rules that the rule needs.
 func (q *providerQuota) place(index int) {
 	if q.visited[index] {
 		return
@@ -52,8 +55,9 @@ func (q *providerQuota) place(index int) {
 	q.ordered = append(q.ordered, *rule)
 }
 
-// LimitNeeds reports whether a stricter rule takes a flood out of a rate limit's traffic. Without that rule, the flood would use up the
-// limit and displace the legitimate traffic.
+// LimitNeeds reports whether the rate limit depends on other: a stricter rule that sorts before it
+// and matches some of the same packets. Without that rule, the flood would use up the limit and
+// displace the legitimate traffic.
 func LimitNeeds(limit, other *flowspec.Rule) bool {
 	destination, _ := limit.Match.Destination()
 	to, _ := other.Match.Destination()
@@ -61,8 +65,9 @@ func LimitNeeds(limit, other *flowspec.Rule) bool {
 	return stricter && flowspec.Compare(other.Match, limit.Match) < 0 && !other.Match.Disjoint(limit.Match)
 }
 
-// placeStricter places the rules that a rate limit needs, and returns why the limit must be left out, or nothing. It does not wait for
-// a rule that the provider can never enforce: a full circuit harms more customers than a used-up limit.
+// placeStricterRules places the rules that a rate limit needs. It returns the reason why the limit
+// must be omitted, or "" if it can be sent. It ignores rules that the provider can never enforce,
+// because a full circuit harms more customers than an exhausted limit.
 func (q *providerQuota) placeStricter(limit *flowspec.Rule) string {
 	for i := range q.rules {
 		other := &q.rules[i]
@@ -77,7 +82,8 @@ func (q *providerQuota) placeStricter(limit *flowspec.Rule) string {
 	return ""
 }
 
-// take gives a rule its place, or returns why it gets none.
+// reserve allocates quota for rule. It returns "" on success, or the reason why the rule must be
+// omitted.
 func (q *providerQuota) take(rule flowspec.Rule) string {
 	key := rule.Match.Key()
 	price := q.profile.Price(rule).Entries

@@ -13,18 +13,21 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// ProviderRule is a rule of an offloaded mitigation, in the form that one router of a provider accepts.
+// ProviderRule is a rule of an offloaded mitigation, in the form that one router of a provider
+// accepts.
 type ProviderRule struct {
 	Mitigation *Mitigation
 	Rule       flowspec.Rule
-	// Relief is the rule's part of the mitigation's relief, assuming that the flood is spread evenly over addresses and matches.
+	// Relief is the rule's share of Offload.Relief, assuming that the flood is spread evenly over
+	// addresses and matches.
 	Relief flowspec.BytesPerSecond
-	// Omitted says why the router does not get the rule; empty if it does.
+	// Omitted is the reason why the rule is not sent to the router. It is empty if the rule is
+	// sent.
 	Omitted string
 }
 
-// OffloadableStep returns the step of m whose rules a provider could enforce: a discard or a rate limit that has passed its canary
-// trial. It returns nil if there is none.
+// OffloadableStep returns the step of m whose rules a provider could enforce: a discard or a rate
+// limit that has passed its canary trial. It returns nil if there is none.
 func (m *Mitigation) OffloadableStep() *Mitigation {
 	step := m.FlowSpecStep()
 	if step == nil || !m.Announced() || m.Canary.Router != "" {
@@ -36,7 +39,8 @@ func (m *Mitigation) OffloadableStep() *Mitigation {
 	return step
 }
 
-// OffloadableRules returns the rules of that step as our routers get them, that is, composed with overlapping mitigations.
+// OffloadableRules returns the rules of OffloadableStep as our own routers receive them, that is,
+// composed with overlapping mitigations.
 func (m *Mitigation) OffloadableRules() []flowspec.Rule {
 	if m.OffloadableStep() == nil {
 		return nil
@@ -61,8 +65,9 @@ func (s *State) ProviderRouters(u *inventory.Upstream) []*inventory.Router {
 	return routers
 }
 
-// ProviderRules returns the rules for a provider's router, largest relief first, including those that its profile or its quota leaves
-// out. Trials are mitigations with offloads that are not decided yet; they replace the stored ones with their IDs.
+// ProviderRules returns the rules for a provider's router, largest relief first. The result
+// includes the rules that are omitted because of the router's profile or quota. The trials are
+// mitigations with tentative offloads, and they replace the stored mitigations with the same IDs.
 func (s *State) ProviderRules(r *inventory.Router, trials ...*Mitigation) []ProviderRule {
 	prof := s.Profile(r)
 	if prof == nil {
@@ -88,7 +93,8 @@ func (s *State) ProviderRules(r *inventory.Router, trials ...*Mitigation) []Prov
 	return s.applyQuota(r, prof, rules)
 }
 
-// suppressedByOthers returns the rules of m that our routers do not get because of a mitigation that the provider does not enforce.
+// suppressedByOthers returns the rules of m that are withheld from our own routers because of a
+// mitigation that the provider does not enforce.
 func (m *Mitigation) suppressedByOthers(atProvider map[MitigationID]*Mitigation) []flowspec.Rule {
 	step := m.OffloadableStep()
 	if step == nil {
@@ -106,7 +112,8 @@ func (m *Mitigation) suppressedByOthers(atProvider map[MitigationID]*Mitigation)
 	return rules
 }
 
-// reliefAt returns the relief for which m is offloaded to a router, and whether it is.
+// offloadReliefAt reports whether m is currently offloaded to router r, and returns the expected
+// relief.
 func (s *State) reliefAt(r *inventory.Router, m *Mitigation) (relief flowspec.BytesPerSecond, asked bool) {
 	forGroup := len(m.Groups) == 0 || slices.Contains(m.Groups, r.Group)
 	if !forGroup || !r.Speaks(m.Family()) {
@@ -122,8 +129,9 @@ func (s *State) reliefAt(r *inventory.Router, m *Mitigation) (relief flowspec.By
 	return relief, asked
 }
 
-// providerRulesOf fits the rules of m to a profile. A rule is split or left out, and never widened. Each piece of a rate limit
-// gets the whole rate, since one may carry all the legitimate traffic. Our own routers enforce the total.
+// fitRulesToProfile adapts the rules of m to a provider's profile. A rule may be split or omitted,
+// but is never widened. Each part of a split rate limit gets the whole rate, since one part may
+// carry all the legitimate traffic. Our own routers enforce the total.
 func providerRulesOf(m *Mitigation, rules []flowspec.Rule, relief flowspec.BytesPerSecond, prof *profile.Profile) []ProviderRule {
 	addresses := 0.0
 	for i := range rules {
@@ -155,14 +163,15 @@ func destinationSize(r *flowspec.Rule) float64 {
 	return AddressCount([]netip.Prefix{destination})
 }
 
-// providerActions keeps only the traffic rate.
+// trafficRateActions returns a copy of actions that contains only the traffic-rate actions.
 func providerActions(actions []flowspec.Action) []flowspec.Action {
 	return slices.DeleteFunc(slices.Clone(actions), func(a flowspec.Action) bool {
 		return a.Type != flowspec.TrafficRateBytes && a.Type != flowspec.TrafficRatePackets
 	})
 }
 
-// withProviderRoutes returns the routes for our own routers together with those for providers, in the order of their keys.
+// withProviderRoutes returns the routes for our own routers together with those for providers, in
+// the order of their keys.
 func (s *State) withProviderRoutes(own []*wanted.Route, in *WantedInput) []*wanted.Route {
 	if s.offloaded.N == 0 {
 		return own
@@ -185,7 +194,8 @@ func (s *State) withProviderRoutes(own []*wanted.Route, in *WantedInput) []*want
 	return append(all, own...)
 }
 
-// providerRoutes returns what a provider's router is sent. Of several rules with one match it gets the strictest.
+// providerRoutes returns the routes to send to a provider's router. If several rules have the same
+// match, the strictest one is sent.
 func (s *State) providerRoutes(r *inventory.Router, in *WantedInput) []*wanted.Route {
 	rules := slices.DeleteFunc(s.ProviderRules(r), func(rule ProviderRule) bool { return rule.Omitted != "" })
 	groups := []string{r.Session().Group}

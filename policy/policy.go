@@ -1,9 +1,16 @@
-// Package policy is the replicated state: the records (Mitigation, Attack, Verdict), the Changes that the log holds, and the
-// immutable State that every node gets by applying the same Changes with State.Apply. Documents and signals are in its
-// sub-packages. The leader alone decides which Changes there are, in package decide, which this package must not import.
+// Package policy defines the replicated state of the cluster and the changes that modify it.
 //
-// Everything in it is a function of its arguments: no clock, no I/O, no goroutine, no randomness. Nothing that comes out of a
-// State is ever changed.
+// A State is an immutable view of all replicated data: the documents, Mitigations, Attacks and
+// other records. The raft log holds Changes, and every node reaches the same State by applying them
+// with State.Apply. State.Wanted derives the routes that a BGP speaker must announce. State.Records
+// and Restore convert a State to and from the records of a snapshot.
+//
+// Package controller applies the log, and package api and the monitors read the State. Documents
+// and signals are defined in the sub-packages inventory and attack. Only the leader creates
+// Changes, using package decide, which this package must not import.
+//
+// The package is deterministic: it uses no clock, I/O, goroutines or randomness. Values obtained
+// from a State must not be modified.
 package policy
 
 import (
@@ -15,26 +22,29 @@ import (
 // Index is the position of an entry in the replicated log.
 type Index uint64
 
-// Principal is who asks: the name from the certificate, in the form role/name, e.g. "operator/alice", or of a customer
-// customer/CUSTOMER/NAME.
+// Principal identifies the caller by the name in its certificate. It has the form role/name, such
+// as "operator/alice", or customer/CUSTOMER/NAME for a customer's user.
 type Principal = ident.Principal
 
-// RequestID is chosen by the caller of a write, so that a repetition is answered and not done twice.
+// RequestID is an idempotency key chosen by the caller of a write. A repeated request gets the
+// stored response and is not executed again.
 type RequestID string
 
-// Entry is the head of a log entry: what State.Apply knows besides the changes.
+// Entry holds the metadata of a log item, which State.Apply needs in addition to the changes.
 type Entry struct {
-	Index     Index
-	At        time.Time // leader's time, UTC, never before the entry before
+	Index Index
+	// At is the leader's time in UTC. It is never earlier than that of the previous entry.
+	At        time.Time
 	By        Principal
 	Reason    string
-	RequestID RequestID // empty for what the leader does by itself
-	// Digest is the SHA-256 of the item's octets in the log; zero while a decision is only tried. It is what the audit
-	// chain holds on to.
+	RequestID RequestID // empty for the leader's own actions
+	// Digest is the SHA-256 hash of the item's bytes in the log, and is included in the audit
+	// chain. It is zero when changes are applied only as a trial.
 	Digest [32]byte
-	// Precomputed is what the first changes come to, if that is at hand; nil if not. It makes State.Apply quicker and changes nothing.
+	// Precomputed optionally holds the result of the leading changes. It speeds up State.Apply
+	// without affecting the result.
 	Precomputed *Precomputed
-	// Tried is ignored, which changes no result.
+	// Tried is ignored. This does not affect the result of State.Apply.
 	//
 	// Deprecated: Set Precomputed.
 	Tried *Precomputed

@@ -7,10 +7,13 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
-// highestLimit is above any circuit, in bits per second. It keeps a proposed limit within what a rule can carry.
+// maxProposedLimit caps a proposed rate limit, in bits per second, so that a rule can encode it. It
+// is higher than the capacity of any circuit.
 const highestLimit = 1e14
 
-// ProposedActionFor is the proposed discard, or the proposed limit for one router: each polices on its own.
+// ProposedActionFor returns the action that sig proposes for the given router groups: a discard or
+// a rate limit. A limit is divided among the enforcing routers, because each router polices
+// independently.
 func ProposedActionFor(s *State, sig *attack.Signal, groups []string) attack.Action {
 	p := sig.Proposal
 	if p.LimitBitsPerSecond == 0 {
@@ -24,12 +27,13 @@ func ProposedActionFor(s *State, sig *attack.Signal, groups []string) attack.Act
 	return attack.Action{Kind: attack.RateLimit, Rate: RoundLimit(min(p.LimitBitsPerSecond, highestLimit) / float64(policers))}
 }
 
-// ProposedAction returns what a policy for all routers would do with the proposal of a signal.
+// ProposedAction returns the action that sig proposes when it is applied to all router groups.
 func (s *State) ProposedAction(sig *attack.Signal) attack.Action {
 	return ProposedActionFor(s, sig, nil)
 }
 
-// RoundLimit rounds bits per second down to three significant digits.
+// RoundLimit rounds a rate in bits per second down to three significant digits, with a minimum of 8
+// kbit/s, and returns it in bytes per second.
 func RoundLimit(bits float64) flowspec.BytesPerSecond {
 	bits = max(math.Round(bits), 8000)
 	unit := math.Pow10(int(math.Log10(bits)) - 2)

@@ -11,7 +11,7 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// CheckOutcome is what a router did with one form of rule.
+// CheckOutcome describes how a router handled one form of rule during qualification.
 type CheckOutcome string
 
 // The outcomes of a check.
@@ -32,16 +32,18 @@ func CheckOutcomes() []CheckOutcome {
 // Differs reports whether the router was seen to deviate from RFC 8955 or RFC 8956.
 func (o CheckOutcome) Differs() bool { return o != CheckExact && o != CheckNotMeasured }
 
-// CheckResult is the measurement of one form of rule in one family.
+// CheckResult is the result of testing one form of rule in one address family.
 type CheckResult struct {
 	Name    string          `level:"6"`
 	Family  flowspec.Family `level:"6"`
 	Rules   []flowspec.Rule `level:"6"` // announced together
 	Outcome CheckOutcome    `level:"6"`
 	Detail  string          `level:"6"`
-	// Caveat marks a difference that costs less than giving up the match would. It is shown, and does not fail the router.
+	// Caveat marks a deviation that does less harm than not using the match at all. It is
+	// displayed, but does not fail the router.
 	Caveat bool `level:"6"`
-	// TooLong says that the length of the rule is the cause: any rule of that length would fail, whatever it matches.
+	// TooLong is true if the length of the rule caused the failure, so that any rule of that length
+	// would fail.
 	TooLong bool `level:"6"`
 }
 
@@ -61,13 +63,18 @@ func (c *CheckResult) PermittedBy(p *profile.Profile) bool {
 	return p.Permits(c.Rules)
 }
 
-// Qualification is the last measurement of a router. It holds facts only: State.QualificationStatus compares them with the profile.
+// Qualification holds the latest test results of a router. It contains only measurements;
+// State.QualificationStatus compares them with the router's profile.
 type Qualification struct {
-	Router      string        `level:"6"`
-	Address     netip.Addr    `level:"6"` // at another address the name stands for another router
-	At          time.Time     `level:"6"`
-	By          Principal     `level:"6"`
-	InstallTime time.Duration `level:"6"` // median, from the request to the first dropped probe; 0: not measured
+	Router string `level:"6"`
+	// Address is the router's address during the test. The results do not apply to a router with
+	// the same name at another address.
+	Address netip.Addr `level:"6"`
+	At      time.Time  `level:"6"`
+	By      Principal  `level:"6"`
+	// InstallTime is the median time from requesting a rule to the first dropped probe. It is 0 if
+	// it was not measured.
+	InstallTime time.Duration `level:"6"`
 	Checks      []CheckResult `level:"6"`
 }
 
@@ -89,26 +96,34 @@ func (s *State) putQualification(c *PutQualification) error {
 	return nil
 }
 
-// QualificationState says whether a router is known to enforce what its profile permits.
+// QualificationState indicates whether a router is known to enforce correctly the rules that its
+// profile permits.
 type QualificationState string
 
 // The states of a router's qualification.
 const (
-	NotQualified            QualificationState = "not-qualified" // never measured
-	QualificationFailed     QualificationState = "failed"        // the profile permits rules that the router gets wrong
-	QualificationIncomplete QualificationState = "incomplete"    // the profile permits rules that were not measured
+	NotQualified QualificationState = "not-qualified" // never measured
+	// QualificationFailed means that the profile permits rules that the router enforces
+	// incorrectly.
+	QualificationFailed QualificationState = "failed"
+	// QualificationIncomplete means that the profile permits rules that were not tested.
+	QualificationIncomplete QualificationState = "incomplete"
 	Qualified               QualificationState = "qualified"
 )
 
-// QualificationStatus is a router's last measurement, held against its current profile.
+// QualificationStatus is the result of comparing a router's latest Qualification with its current
+// profile.
 type QualificationStatus struct {
 	State QualificationState
 	Last  *Qualification // nil if NotQualified
-	// The numbers of checks whose rules the profile permits and that were not exact. A family without any check is one unmeasured.
+	// Differences, Unmeasured and Caveats count the checks whose rules the profile permits and
+	// whose outcome was not exact. An address family without any check counts as one unmeasured
+	// check.
 	Differences, Unmeasured, Caveats int
 }
 
-// QualificationStatus judges a router. It follows the documents: applying the measured profile turns failed into qualified.
+// QualificationStatus compares the latest test results of r with its current profile. The status
+// follows the documents: applying the measured profile changes it from failed to qualified.
 func (s *State) QualificationStatus(r *inventory.Router) QualificationStatus {
 	stored, ok := s.qualifications.Get([]byte(r.Name))
 	if !ok || stored.Qualification.Address != r.Address || r.Clients > 0 {

@@ -10,18 +10,23 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// TestRuleLifetime is how long test rules stay after the last request, and so how long they outlive a killed qualification.
+// TestRuleLifetime is how long test rules stay announced after the last request. It bounds how long
+// they outlive a qualification that was killed.
 const TestRuleLifetime = time.Minute
 
-// QualificationRun is the qualification in progress. There is at most one, since probes may cross several routers.
-// Its rules are not mitigations: they bypass the router's profile and composition, and cause no incident or mail.
+// QualificationRun is the qualification in progress. There is at most one, since probes may cross
+// several routers. Its rules are not mitigations: they bypass the router's profile and composition,
+// and cause no incident or mail.
 type QualificationRun struct {
-	ID      string          `level:"6"` // chosen by the client; empty: the run ends
+	// ID is chosen by the client. An empty ID ends the run.
+	ID      string          `level:"6"`
 	Router  string          `level:"6"`
 	By      Principal       `level:"6"`
 	Rules   []flowspec.Rule `level:"6"`
 	Expires time.Time       `level:"6"`
-	Changed Index           `level:"6"` // the log index that it was decided at, for the MED
+	// Changed is the log index of the last change to the run. It determines the MED of the test
+	// rules.
+	Changed Index `level:"6"`
 }
 
 // PutQualificationRun starts, changes or ends the run.
@@ -53,7 +58,8 @@ func (s *State) QualificationRun(now time.Time) (*QualificationRun, bool) {
 	return s.qualifying, true
 }
 
-// pruneQualificationRun ends the run in the entry that gives its router a mitigation, or that protects one of its destinations.
+// pruneQualificationRun ends the run if it has expired, its router is gone or receives mitigation
+// routes, or one of its destinations has become protected.
 func (s *State) pruneQualificationRun() {
 	run, running := s.QualificationRun(s.at)
 	if !running {
@@ -70,7 +76,8 @@ func (s *State) pruneQualificationRun() {
 	}
 }
 
-// routerChanged ends the run of a router whose document has changed, and forgets the qualification of one that was removed.
+// invalidateQualification is called when a router's document changes. It ends that router's
+// qualification run, and deletes its results if the router was removed.
 func (s *State) routerChanged(name string) {
 	if s.qualifying != nil && s.qualifying.Router == name {
 		s.qualifying = nil
@@ -80,7 +87,8 @@ func (s *State) routerChanged(name string) {
 	}
 }
 
-// addTestRules adds the rules of the run to a Set whose Routes are not shared yet.
+// addTestRules adds the rules of the run to set and moves the tested router into the test group. It
+// modifies set.Routes, which must not be shared yet.
 func (run *QualificationRun) addTestRules(set *wanted.Set, in *WantedInput) {
 	set.Routers = slices.Clone(set.Routers)
 	for i := range set.Routers {
@@ -89,7 +97,7 @@ func (run *QualificationRun) addTestRules(set *wanted.Set, in *WantedInput) {
 		}
 	}
 	var notAfter wanted.Instant
-	if in.Deadline != nil { // no real mitigation has the ID 0
+	if in.Deadline != nil { // No real mitigation has the ID 0.
 		notAfter = in.Deadline(&Mitigation{Expires: run.Expires, Lifetime: TestRuleLifetime})
 	}
 	for _, rule := range run.Rules {
@@ -105,7 +113,8 @@ func (run *QualificationRun) addTestRules(set *wanted.Set, in *WantedInput) {
 	slices.SortStableFunc(set.Routes, func(a, b *wanted.Route) int { return cmp.Compare(a.Key, b.Key) })
 }
 
-// qualificationRecords yields the qualifications and the run; false: whoever reads has enough.
+// yieldQualificationRecords yields the snapshot records of the qualifications and the current run.
+// It returns false if yield stopped the iteration.
 func (s *State) qualificationRecords(yield func(Record) bool) bool {
 	for q := range s.qualifications.Values() {
 		if !yield(q) {

@@ -6,21 +6,23 @@ import (
 	"time"
 )
 
-// Quarantine says that a detector is not believed: its signals start nothing and escalate nothing. What they started
-// before stays while it is reported, and for its lifetime after that; the ends that the detector reports count.
+// Quarantine marks a detector as untrusted, so that its signals neither start nor escalate
+// mitigations. Its existing mitigations stay active while their attacks are reported, and for their
+// lifetime after that. The attack ends that it reports are still honoured.
 type Quarantine struct {
 	Source    string // the detector's name
 	By        Principal
 	Reason    string
 	Since     time.Time
-	Until     time.Time // zero: until it is released
-	Automatic bool      // the leader did it by itself
+	Until     time.Time // zero if there is no time limit
+	Automatic bool      // imposed by the leader itself
 }
 
-// PutQuarantine puts a detector into quarantine, or replaces the quarantine that it is in. State.Apply sets Since.
+// PutQuarantine quarantines a detector, or replaces its current quarantine. State.Apply sets Since.
 type PutQuarantine struct{ Quarantine Quarantine }
 
-// EndQuarantine releases a detector; one that is in no quarantine is no error.
+// EndQuarantine releases a detector from quarantine. It has no effect if the detector is not
+// quarantined.
 type EndQuarantine struct{ Source string }
 
 func (*PutQuarantine) isChange() {}
@@ -35,7 +37,7 @@ func (s *State) putQuarantine(q Quarantine) error {
 	return nil
 }
 
-// Quarantines yields the quarantines, by the name of the detector.
+// Quarantines yields the detector quarantines, ordered by detector name.
 func (s *State) Quarantines() iter.Seq[Quarantine] {
 	return func(yield func(Quarantine) bool) {
 		for q := range s.quarantines.Values() {
@@ -49,12 +51,13 @@ func (s *State) Quarantines() iter.Seq[Quarantine] {
 // QuarantineCount returns how many detectors are in quarantine.
 func (s *State) QuarantineCount() int { return s.quarantines.N }
 
-// Quarantine returns the quarantine of a detector, also one whose time is over and that no entry has ended yet.
+// Quarantine returns the stored quarantine of a detector, even if it has expired and no entry has
+// ended it yet.
 func (s *State) Quarantine(source string) (*Quarantine, bool) {
 	return s.quarantines.Get([]byte(source))
 }
 
-// Quarantined returns the quarantine that a detector is in at t.
+// Quarantined returns the quarantine of a detector if it is still in effect at t.
 func (s *State) Quarantined(source string, t time.Time) (Quarantine, bool) {
 	q, ok := s.quarantines.Get([]byte(source))
 	if !ok || !q.Until.IsZero() && !t.Before(q.Until) {
@@ -63,8 +66,8 @@ func (s *State) Quarantined(source string, t time.Time) (Quarantine, bool) {
 	return *q, true
 }
 
-// Sources yields the names of the detectors that started active mitigations, or are in quarantine, in no useful order but
-// always the same.
+// Sources yields the names of the quarantined detectors and of the sources that started active
+// mitigations. The order is deterministic but otherwise unspecified.
 func (s *State) Sources() iter.Seq[string] {
 	return func(yield func(string) bool) {
 		seen := map[string]bool{}
@@ -82,7 +85,8 @@ func (s *State) Sources() iter.Seq[string] {
 	}
 }
 
-// limitDue is when the first freeze or quarantine that is limited in time is over; false if there is none.
+// nextFreezeOrQuarantineEnd returns the earliest expiry time of the freeze and the detector
+// quarantines, or false if none has a time limit.
 func (s *State) limitDue() (due time.Time, ok bool) {
 	if f := s.freeze; f != nil && !f.Until.IsZero() {
 		due, ok = f.Until, true

@@ -11,24 +11,27 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// The leader probes scrubbers and passes the results in a ScrubberRequest. Only changes of health are logged, so a new leader
-// starts from what the previous one knew, and signals are decided without I/O.
+// The leader probes the scrubbers and passes the results in a decide.ScrubberRequest. Only changes
+// of health are written to the raft log. A new leader therefore starts from the health that its
+// predecessor knew, and signals are decided without I/O.
 
 const (
 	// FailedChecks is how many consecutive health checks must fail before a scrubber is down.
 	FailedChecks = 3
-	// CheckFreshness is how long the result of a health check counts. After that the health is unknown.
+	// CheckFreshness is how long the result of a health check remains valid. After that, the health
+	// is unknown.
 	CheckFreshness = 3 * inventory.MaxCheckInterval
-	// admitShare is the share of the capacity up to which attacks are diverted. They fall back only above all of it.
+	// scrubberAdmissionShare is the fraction of a scrubber's capacity up to which new attacks are
+	// diverted to it. Diverted attacks fall back only when the load exceeds the full capacity.
 	admitShare = 0.9
 	// ScrubberTurnedAwayFor is how long a scrubber counts as full after an attack did not fit.
 	ScrubberTurnedAwayFor = 2 * time.Minute
 )
 
-// ScrubberState says whether a scrubber can be used.
+// ScrubberState indicates whether a scrubber can be used.
 type ScrubberState string
 
-// The states of a scrubber. ScrubberStatus.Health has only the first three.
+// The states of a scrubber. ScrubberStatus.Health is always up, down or unknown.
 const (
 	ScrubberUp       ScrubberState = "up"
 	ScrubberDown     ScrubberState = "down"
@@ -39,15 +42,19 @@ const (
 
 // ScrubberStatus is the replicated status of a scrubber.
 type ScrubberStatus struct {
-	Name    string        `level:"4"`
-	Health  ScrubberState `level:"4"`
-	Since   time.Time     `level:"4"` // of Health; zero before the first result
-	Problem string        `level:"4"` // why it is not up
-	// Outages counts the failures and overloads that followed each other within an hour, the last one at OutageAt.
-	Outages    int       `level:"4"`
-	OutageAt   time.Time `level:"4"`
-	FullUntil  time.Time `level:"4"` // after an overload nothing more is diverted until then
-	TurnedAway time.Time `level:"4"` // when a new attack last did not fit, roughly
+	Name   string        `level:"4"`
+	Health ScrubberState `level:"4"`
+	// Since is the time at which Health last changed. It is zero before the first result.
+	Since   time.Time `level:"4"`
+	Problem string    `level:"4"` // why the scrubber is not up
+	// Outages counts consecutive failures and overloads that each followed the previous one within
+	// an hour. OutageAt is the time of the last one.
+	Outages  int       `level:"4"`
+	OutageAt time.Time `level:"4"`
+	// FullUntil is the time until which no further attacks are diverted after an overload.
+	FullUntil time.Time `level:"4"`
+	// TurnedAway is the approximate time at which a new attack last did not fit.
+	TurnedAway time.Time `level:"4"`
 }
 
 // PutScrubberStatus replaces the status of a scrubber. It is removed with the document.
@@ -60,14 +67,15 @@ func (*PutScrubberStatus) isRecord() {}
 
 func (c *PutScrubberStatus) auditObject() string { return "Scrubber/" + c.Status.Name }
 
-// ScrubberCheck is the latest run of equal results of a health check. Times are entry times.
+// ScrubberCheck describes the latest streak of identical health check results for a scrubber. Its
+// times are entry times.
 type ScrubberCheck struct {
 	Name    string    `level:"4"`
-	URL     string    `level:"4"` // that was probed
-	Problem string    `level:"4"` // empty: healthy
+	URL     string    `level:"4"` // the probed URL
+	Problem string    `level:"4"` // empty if healthy
 	Count   int       `level:"4"`
-	Since   time.Time `level:"4"` // of the first result of the run
-	At      time.Time `level:"4"` // of the last one
+	Since   time.Time `level:"4"` // time of the streak's first result
+	At      time.Time `level:"4"` // time of the latest result
 }
 
 func (s *State) putScrubberStatus(c *PutScrubberStatus) error {
@@ -85,13 +93,16 @@ func (s *State) Scrubbers() iter.Seq[*inventory.Scrubber] { return s.inv.Scrubbe
 // Scrubber returns a Scrubber document by name.
 func (s *State) Scrubber(name string) (*inventory.Scrubber, bool) { return s.inv.Scrubber(name) }
 
-// Diversions yields the announced mitigations that are diverted to a scrubber or wait for one, by id.
+// Diversions yields the announced mitigations that are diverted to a scrubber or wait for one, by
+// id.
 func (s *State) Diversions() iter.Seq[*Mitigation] { return unwrap(s.diversions.Values()) }
 
-// DiversionCount returns their number.
+// DiversionCount returns the number of announced mitigations that are diverted to a scrubber or are
+// waiting for one.
 func (s *State) DiversionCount() int { return s.diversions.N }
 
-// UsesScrubbers reports whether a ScrubberRequest has anything to look at.
+// UsesScrubbers reports whether there is any Scrubber document or diversion, and thus any work for
+// a decide.ScrubberRequest.
 func (s *State) UsesScrubbers() bool { return s.inv.ScrubberCount()+s.diversions.N > 0 }
 
 // ScrubberStatus returns the status of a scrubber, whose health is unknown before the first check.
@@ -102,7 +113,9 @@ func (s *State) ScrubberStatus(name string) ScrubberStatus {
 	return ScrubberStatus{Name: name, Health: ScrubberUnknown, Problem: "no health check result yet"}
 }
 
-// HoldDown doubles with each recent outage, up to eight times.
+// HoldDown returns how long the scrubber d is held down after an outage before it is used again.
+// The time doubles with each further recent outage, up to eight times the configured value, and is
+// 0 if there was no outage.
 func (st ScrubberStatus) HoldDown(d *inventory.Scrubber) time.Duration {
 	if st.Outages == 0 {
 		return 0
@@ -110,7 +123,8 @@ func (st ScrubberStatus) HoldDown(d *inventory.Scrubber) time.Duration {
 	return d.HealthCheck.Hold() << min(st.Outages-1, maxDamping)
 }
 
-// ScrubberFault says why nothing may be diverted to a scrubber, whatever its load.
+// ScrubberFault returns the reason why a scrubber is unusable regardless of its load, or the zero
+// Reason if it is usable.
 func (s *State) ScrubberFault(name string) reason.Reason {
 	d, ok := s.Scrubber(name)
 	switch st := s.ScrubberStatus(name); {
@@ -126,7 +140,8 @@ func (s *State) ScrubberFault(name string) reason.Reason {
 	return reason.Reason{}
 }
 
-// ScrubberLoad is the sum of the reported rates of what is diverted to a scrubber.
+// ScrubberLoad returns the sum of the reported rates of the attacks that are diverted to a
+// scrubber.
 func (s *State) ScrubberLoad(name string) (sum flowspec.BytesPerSecond) {
 	for m := range s.Diversions() {
 		if m.DivertedTo(name) {
@@ -136,7 +151,9 @@ func (s *State) ScrubberLoad(name string) (sum flowspec.BytesPerSecond) {
 	return sum
 }
 
-// ScrubberAdmission says why a further attack is not diverted to a scrubber with this load. A rate of 0 is unknown.
+// ScrubberAdmission returns the reason why a further attack of the given rate cannot be diverted to
+// a scrubber that already carries load. It returns the zero Reason if the attack can be diverted. A
+// rate of 0 means unknown.
 func (s *State) ScrubberAdmission(name string, load, rate flowspec.BytesPerSecond, now time.Time) reason.Reason {
 	if why := s.ScrubberFault(name); why.Code != "" {
 		return why
@@ -152,18 +169,20 @@ func (s *State) ScrubberAdmission(name string, load, rate flowspec.BytesPerSecon
 	return reason.Reason{}
 }
 
-// ScrubberReport is what operators are shown of a scrubber.
+// ScrubberReport is the summary of a scrubber that is shown to operators.
 type ScrubberReport struct {
-	State   ScrubberState
-	Since   time.Time // of its health; zero before the first result
-	Problem string    // empty while it is up
+	State ScrubberState
+	// Since is the time at which the health last changed. It is zero before the first result.
+	Since   time.Time
+	Problem string // empty while the scrubber is up
 	Load    flowspec.BytesPerSecond
-	// Unmeasured counts the diverted mitigations without a reported rate, which Load lacks.
+	// Unmeasured counts the diverted mitigations that have no reported rate and are therefore
+	// missing from Load.
 	Unmeasured           int
 	Diverted, FallenBack []MitigationID
 }
 
-// ScrubberReport sums up a scrubber.
+// ScrubberReport returns the state, the load and the mitigations of scrubber d at now.
 func (s *State) ScrubberReport(d *inventory.Scrubber, now time.Time) ScrubberReport {
 	st := s.ScrubberStatus(d.Name)
 	r := ScrubberReport{State: st.Health, Since: st.Since, Problem: s.ScrubberFault(d.Name).Text, Load: s.ScrubberLoad(d.Name)}
@@ -194,10 +213,12 @@ func (s *State) ScrubberReport(d *inventory.Scrubber, now time.Time) ScrubberRep
 	return r
 }
 
-// LoadKnown reports whether Load says anything: with only unmeasured attacks it is not 0 but unknown.
+// LoadKnown reports whether Load is meaningful. If only unmeasured attacks are diverted, the load
+// is unknown rather than 0.
 func (r *ScrubberReport) LoadKnown() bool { return r.Load > 0 || r.Unmeasured == 0 }
 
-// DiversionRate is how much attack traffic a mitigation sends to its scrubber, or would.
+// DiversionRate is the rate of attack traffic that a mitigation sends to its scrubber, or would
+// send if it were diverted.
 type DiversionRate struct {
 	ID   MitigationID            `level:"4"`
 	Rate flowspec.BytesPerSecond `level:"4"`

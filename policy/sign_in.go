@@ -6,20 +6,24 @@ import (
 	"time"
 )
 
-// Sign-ins to the desk live in the memory of the node that made them. The log has only whose were revoked.
+// Web UI sign-ins are kept in the memory of the node that created them. The raft log records only
+// their revocations.
 
-// Bounds of sign-ins.
+// Limits of web UI sign-ins.
 const (
-	MaxSignIn = 12 * time.Hour // how long somebody is signed in at most
-	// SignInMemory is how long a revocation is remembered at least. It is longer than MaxSignIn, since clocks may be set.
+	MaxSignIn = 12 * time.Hour // maximum duration of a sign-in
+	// SignInMemory is the minimum time for which a revocation is kept. It is longer than MaxSignIn
+	// because clocks may be adjusted.
 	SignInMemory = 2 * MaxSignIn
-	// MaxRevocations bounds the revocations that are remembered.
+	// MaxRevocations limits the number of sign-in revocations within SignInMemory.
 	MaxRevocations = 1000
 )
 
-// RevokeSignIns ends every sign-in that is older, of whoever has the name, in any role. State.Apply sets Index and At.
+// RevokeSignIns ends all earlier sign-ins of the user with the given name, in any role. State.Apply
+// sets Index and At.
 type RevokeSignIns struct {
-	Name  string    `level:"3"` // in lower case; of somebody of a customer CUSTOMER/NAME
+	// Name is the user name in lower case. For a customer's user, it has the form CUSTOMER/NAME.
+	Name  string    `level:"3"`
 	Index Index     `level:"3"`
 	At    time.Time `level:"3"`
 }
@@ -28,13 +32,15 @@ func (*RevokeSignIns) isChange()             {}
 func (*RevokeSignIns) isRecord()             {}
 func (c *RevokeSignIns) auditObject() string { return "SignIns/" + c.Name }
 
-// SignInsRevoked returns the index at which the sign-ins of p were revoked last; 0: they were not, as far as it matters. A sign-in
-// that was made at an earlier index has ended. The index is compared and not the time, as clocks differ.
+// SignInsRevoked returns the log index at which the sign-ins of p were last revoked, or 0 if no
+// revocation is stored. A sign-in that was created at an earlier index is invalid. Indexes are
+// compared instead of times because clocks differ between nodes.
 func (s *State) SignInsRevoked(p Principal) Index {
 	_, name, _ := strings.Cut(p.Who(), "/")
 	_, withoutCustomer, _ := strings.Cut(name, "/")
 	var last Index
-	for _, revoked := range []string{name, withoutCustomer} { // a bare name stands for customers' people too
+	for _, revoked := range []string{name, withoutCustomer} {
+		// A bare name also matches the users of customers.
 		if r, ok := s.signIns.Get([]byte(strings.ToLower(revoked))); ok {
 			last = max(last, r.Index)
 		}
@@ -61,7 +67,8 @@ func (s *State) putRevokedSignIns(r *RevokeSignIns) error {
 	return nil
 }
 
-// revokeSignIns carries out a revocation, and forgets those that no sign-in is older than.
+// revokeSignIns stores a revocation, and removes those that are too old to affect any remaining
+// sign-in.
 func (s *State) revokeSignIns(c *RevokeSignIns) error {
 	if c == nil {
 		return fmt.Errorf("cannot revoke sign-ins: %w", ErrBadChange)

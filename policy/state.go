@@ -15,72 +15,96 @@ import (
 	"github.com/tidegate/tidegate/policy/table"
 )
 
-// What a State remembers of things past. The bounds are applied inside Apply, so every node forgets the same.
+// These constants limit the history that a State retains. Apply enforces them, so every node evicts
+// the same records.
 const (
-	MaxOver    = 10_000         // mitigations that are over; the longest over go first. As many more are kept while a notice of them waits.
-	MaxAttacks = 100_000        // attacks, ended or not; the longest unchanged go first, but for those whose mitigation runs
-	pruneWalk  = 1_000          // how many that are still needed are passed over at most
-	MaxResults = 10_000         // answers to writes; the oldest go first
-	Memory     = 24 * time.Hour // of entry time: for ended attacks and for answers to writes
+	// MaxOver is the number of ended mitigations that are kept. The earliest ended are evicted
+	// first. Up to the same number again is kept while they have queued notices.
+	MaxOver = 10_000
+	// MaxAttacks is the number of attack records that are kept, ended or not. The least recently
+	// changed are evicted first, except for those that a mitigation still needs.
+	MaxAttacks = 100_000
+	// maxPruneSkips is the maximum number of still needed records that an eviction skips.
+	pruneWalk = 1_000
+	// MaxResults is the number of write results that are kept. The oldest are evicted first.
+	MaxResults = 10_000
+	// Memory is how long ended attacks and write results are kept, in entry time.
+	Memory = 24 * time.Hour
 )
 
-// State is everything that is replicated, at one index of the log. It is immutable: Apply makes a new one that
-// shares almost all of its structure with the old one. All methods may be called from any goroutine; nothing that
-// they return may be changed. The States inside a Batch are the exception: each is valid until the next item.
+// State holds all replicated data as of one log index. It is immutable: Apply returns a new State
+// that shares almost all of its structure with the old one. Its methods are safe for concurrent
+// use, and their results must not be modified. As an exception, a State returned by Batch.Apply is
+// valid only until the next item is applied.
 type State struct {
 	index   Index
 	at      time.Time
 	leaseAt time.Time
-	level   Level // 0: the first
+	level   Level // 0 means LevelFirst
 	nextID  MitigationID
 
 	inv inventory.Inventory
 
-	// What is made of the documents, when first asked for; begun anew when one changes that it is made of.
-	choices *compiledPolicies  // of the policies
-	border  *border            // what Wanted tells the speaker of the inventory
-	priced  []*profile.Profile // the profiles whose entries are counted, by name
+	// These fields are derived from the documents. The two caches are filled on first use, and are
+	// reset when a document on which they depend changes.
+	choices *compiledPolicies // see CompilePolicies
+	border  *border           // inventory data for Wanted
+	// pricedProfiles lists the router profiles for which table entries are counted, sorted by name.
+	priced []*profile.Profile
 
-	mitigations table.Table[*keyedMitigation] // by id
-	active      table.Table[*keyedMitigation] // by id
-	over        table.Table[*keyedMitigation] // by index of the end, then id
-	overTold    table.Table[*keyedMitigation] // those of over of which no notice waits, by the same
-	byCustomer  table.Table[*keyedMitigation] // active ones, by customer, then id
-	byExpiry    table.Table[*keyedMitigation] // active and pending ones, by when they are due, then id
-	ofCustomer  table.Table[int]              // number of active ones, by customer
-	ofPolicy    table.Table[int]              // number of active ones that policies started, by policy
-	pieces      pieces                        // active ones, by what they act on
-	pending     table.Table[*keyedMitigation] // those that await approval, by id
-	awaiting    table.Table[*keyedMitigation] // those of which something awaits approval, by id
-	unapproved  table.Table[*keyedMitigation] // those, not over, that went past an approval, by id
-	notices     table.Table[*Waiting]         // by customer, then when they are due, then id and kind
-	partial     table.Table[*keyedMitigation] // active ones with a shortfall, by id
-	diversions  table.Table[*keyedMitigation] // active ones that use a scrubber, by id
-	untold      table.Table[*keyedMitigation] // those, not over, of which somebody could not be told, by id
+	mitigations table.Table[*keyedMitigation] // all mitigations, by ID
+	active      table.Table[*keyedMitigation] // Active and Ending ones, by ID
+	over        table.Table[*keyedMitigation] // by index of the end, then ID
+	// endedWithoutNotices holds the ended mitigations that have no queued notice, with the same
+	// keys as ended.
+	overTold   table.Table[*keyedMitigation]
+	byCustomer table.Table[*keyedMitigation] // active ones, by customer, then ID
+	// byExpiry holds the active and pending mitigations, keyed by Mitigation.Due and then by ID.
+	byExpiry   table.Table[*keyedMitigation]
+	ofCustomer table.Table[int]              // keyed by customer ID
+	ofPolicy   table.Table[int]              // keyed by policy name
+	pieces     pieces                        // active ones, by destination prefix
+	pending    table.Table[*keyedMitigation] // mitigations in phase Pending, by ID
+	// awaiting holds the mitigations that have an operation awaiting approval, by ID.
+	awaiting table.Table[*keyedMitigation]
+	// unapproved holds the mitigations that bypassed an approval and have not ended, by ID.
+	unapproved table.Table[*keyedMitigation]
+	notices    table.Table[*Waiting]         // by customer, due time, ID and kind
+	partial    table.Table[*keyedMitigation] // active ones with a shortfall, by ID
+	diversions table.Table[*keyedMitigation] // active ones with a scrubber, by ID
+	// mailFailed holds the mitigations that have not ended and for which a mail to the customer
+	// failed, by ID.
+	untold table.Table[*keyedMitigation]
 
-	routes      table.Table[*route]                         // by key
-	rerouted    rerouted                                    // the routes that are others than in the State before
-	groupRoutes table.Table[int]                            // number of routes by kind, family and router group, without those that all groups hear
-	allRoutes   [wanted.Upstream + 1][flowspec.IPv6 + 1]int // number of routes that all groups hear, by kind and family
-	entries     table.Table[int]                            // price of the rules by profile and router group, for the profiles that are counted
+	routes   table.Table[*route] // by route key
+	rerouted rerouted            // keys of recently changed routes
+	// groupRoutes counts routes by kind, family and router group. It excludes the routes that go to
+	// all groups.
+	groupRoutes table.Table[int]
+	// allRoutes counts the routes that go to all groups, by kind and family.
+	allRoutes [wanted.Upstream + 1][flowspec.IPv6 + 1]int
+	// entries counts the router table entries that the rules use, by profile, family and router
+	// group. It covers the profiles in pricedProfiles.
+	entries table.Table[int]
 
-	attacks          table.Table[*Attack] // by source and attack id
-	attacksByTime    table.Table[*Attack] // all, by time of the last change
-	endedByTime      table.Table[*Attack] // the ended ones, by time of the last change
-	unansweredByTime table.Table[*Attack] // those that nothing was done about, by time of the last change
-	unanswered       table.Table[int]     // number of those, by source
-	attackSpace      attackSpace          // those that are not over, by target
-	neededAttacks    neededAttacks        // a cache; not in snapshots
+	attacks       table.Table[*Attack] // by source and attack ID
+	attacksByTime table.Table[*Attack] // all attacks, by time of last change
+	endedByTime   table.Table[*Attack] // ended attacks, by time of last change
+	// unansweredByTime holds the attacks for which no action was taken, by time of last change.
+	unansweredByTime table.Table[*Attack]
+	unanswered       table.Table[int] // unanswered attacks per source
+	attackSpace      attackSpace      // ongoing attacks, by target prefix
+	neededAttacks    neededAttacks    // a cache; not in snapshots
 
-	pace             pace  // what policies did lately
-	usage            usage // of the budgets
+	pace             pace  // recent starts and escalations
+	usage            usage // budget usage of active mitigations
 	freeze           *Freeze
-	quarantines      table.Table[*Quarantine]      // by source
+	quarantines      table.Table[*Quarantine]      // by detector name
 	tokens           table.Table[*Token]           // by name
-	tokensByEnd      table.Table[*Token]           // by when they are forgotten, then name
-	members          table.Table[*Member]          // by name, those that were removed too
+	tokensByEnd      table.Table[*Token]           // by ForgottenAt, then name
+	members          table.Table[*Member]          // by name, including removed members
 	quarantinedRules table.Table[*QuarantinedRule] // by router, then key
-	signIns          table.Table[*RevokeSignIns]   // whose sign-ins were revoked, by name
+	signIns          table.Table[*RevokeSignIns]   // by user name
 
 	scrubbers   table.Table[*ScrubberStatus]    // by name
 	revocations table.Table[*RevokeCertificate] // by identity, then serial number
@@ -94,27 +118,28 @@ type State struct {
 	modes            table.Table[*PutDetectionMode]    // by document
 	legacyConfidence table.Table[*PutLegacyConfidence] // by document
 
-	canaries table.Table[*keyedMitigation] // mitigations whose rules are with one router only, by id
+	canaries table.Table[*keyedMitigation] // mitigations in a canary trial, by ID
 
-	offloaded table.Table[*keyedMitigation] // announced mitigations with Offloads, by id
+	offloaded table.Table[*keyedMitigation] // announced ones with Offloads, by ID
 	audit     auditTrail
 
-	ledger        links.Ledger               // of links
+	ledger        links.Ledger               // usage history of link addresses
 	linkPlans     table.Table[*links.Plan]   // by customer
 	linkBlocks    table.Table[*links.Block]  // by name
-	letters       table.Table[*links.Letter] // by customer, then day, kind and address
-	queuedLetters table.Table[*links.Letter] // those that wait to be sent, by the same
+	letters       table.Table[*links.Letter] // by customer, day, kind and address
+	queuedLetters table.Table[*links.Letter] // unsent letters, with the same keys
 
-	results       table.Table[*Result] // by request id
+	results       table.Table[*Result] // by request ID
 	resultsByTime table.Table[*Result]
 
 	nextOrder    ApprovalID
-	orders       table.Table[*PendingRequest] // by id
-	openOrders   table.Table[*PendingRequest] // those that await a second person, by when they lapse, then id
-	closedOrders table.Table[*PendingRequest] // the others, by index of the last change, then id
+	orders       table.Table[*PendingRequest] // by ID
+	openOrders   table.Table[*PendingRequest] // by expiry time, then ID
+	closedOrders table.Table[*PendingRequest] // by index of last change, then ID
 }
 
-// keyedMitigation is a mitigation with the keys of its rules, which are not cheap to make.
+// keyedMitigation is a mitigation together with the keys of its routes, which are cached because
+// they are expensive to compute.
 type keyedMitigation struct {
 	*Mitigation
 	keys []flowspec.Key
@@ -126,8 +151,9 @@ type compiledPolicies struct {
 	value any
 }
 
-// CompilePolicies returns what compile makes of the policies of s. States with the same policies share the result, so it must
-// never be changed. One result is cached: that of the first caller's type. Any other type is compiled at each call.
+// CompilePolicies returns the result of calling compile on the policies of s. States with the same
+// policies share the result, so it must not be modified. Only the result type of the first caller
+// is cached; any other type is compiled on each call.
 func CompilePolicies[T any](s *State, compile func(iter.Seq[*inventory.Policy]) T) T {
 	cache := s.choices
 	cache.once.Do(func() { cache.value = compile(s.Policies()) })
@@ -137,7 +163,7 @@ func CompilePolicies[T any](s *State, compile func(iter.Seq[*inventory.Policy]) 
 	return compile(s.Policies())
 }
 
-// NewState returns an empty State at index 0: what a cluster starts from.
+// NewState returns the empty State at index 0, from which a new cluster starts.
 func NewState() *State {
 	return &State{
 		nextID:           1,
@@ -193,16 +219,18 @@ func NewState() *State {
 	}
 }
 
-// Apply returns the State after the changes of the entry e; s stays as it is. Several calls with the same index are
-// the items of one batch; an index that goes back is an error. A time that goes back is taken as the time before.
+// Apply returns the State that results from applying the changes cs of entry e. It does not modify
+// s. Several calls with the same index apply the items of one batch. A lower index than that of s
+// is an error, and an earlier time is replaced by the time of s.
 //
-// An error means that the entry cannot be what any version of Decide made, or that it needs a later version of this
-// program; then s itself is returned and the caller must stop applying. Apply never panics.
+// An error means that the entry is invalid or requires a newer version of this program. In that
+// case Apply returns s itself, and the caller must stop applying entries. Apply never panics.
 func (s *State) Apply(e Entry, cs []Change) (*State, error) { return s.apply(e, cs, nil) }
 
-// apply is like Apply, but changes the table nodes of owner in place; see Batch. After the first change it may read only the inventory of s.
+// apply is like Apply, but modifies the table nodes that belong to owner in place (see Batch).
+// After the first change it may therefore read only the inventory of s.
 func (s *State) apply(e Entry, cs []Change, owner *table.Stamp) (next *State, err error) {
-	// A panic would be replicated to all nodes, so a mistake of ours becomes an error here too.
+	// A panic would crash every node that applies this entry, so it is converted to an error.
 	defer func() {
 		if r := recover(); r != nil {
 			next, err = s, fmt.Errorf("cannot apply entry %d: %w: %v", e.Index, ErrBadChange, r)
@@ -244,7 +272,7 @@ func (s *State) apply(e Entry, cs []Change, owner *table.Stamp) (next *State, er
 		moved = moved || hearsOthers(before, n.router(ref))
 	}
 	asks := n.border != s.border && !wanted.SameServices(s.services(), n.services())
-	if moved || asks { // once for all routers: each of the two looks at every rule
+	if moved || asks { // This scans every route, so it runs once for all changes.
 		n.renewFence(moved)
 	}
 	if routers {
@@ -256,7 +284,7 @@ func (s *State) apply(e Entry, cs []Change, owner *table.Stamp) (next *State, er
 	return &n, nil
 }
 
-// weigh estimates how many prefixes the changes touch.
+// countTouchedPrefixes estimates how many inventory prefixes the changes add or remove.
 func weigh(cs []Change) int {
 	sum := 0
 	for _, c := range cs {
@@ -286,6 +314,7 @@ func prefixes(doc inventory.Document) int {
 	return 0
 }
 
+// commit calls Commit on each table of s once all changes have been applied.
 func (s *State) commit() {
 	s.inv.Commit()
 	s.mitigations.Commit()

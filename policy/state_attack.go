@@ -10,19 +10,21 @@ import (
 	"github.com/tidegate/tidegate/policy/table"
 )
 
-// AttackWindow is how long, in entry time, a report counts that no further one renews.
+// AttackWindow is how long a report of an attack remains valid if no further report renews it, in
+// entry time.
 const AttackWindow = 10 * time.Minute
 
-// attackSpace finds attacks by their targets: it maps each to the attacks that have it, in order. The lists in it are never changed, only
-// replaced.
+// attackTargetIndex maps each target prefix to the sorted list of ongoing attacks on it. The lists
+// are replaced, never modified in place.
 type attackSpace struct{ table.Prefixes[[]*Attack] }
 
-// compare orders attacks by source, the shorter names first, then by attack id.
+// compare orders attacks by the length of the source name, then by source, then by attack ID.
 func (a *Attack) compare(o *Attack) int {
 	return cmp.Or(cmp.Compare(len(a.Source), len(o.Source)), cmp.Compare(a.Source, o.Source), cmp.Compare(a.AttackID, o.AttackID))
 }
 
-// put adds or removes the targets of an attack.
+// update adds a to the index under each of its targets, or removes it if add is false. It ignores
+// ended attacks.
 func (x *attackSpace) put(a *Attack, there bool) {
 	if a.Ended {
 		return
@@ -51,11 +53,11 @@ func (x *attackSpace) put(a *Attack, there bool) {
 	}
 }
 
-// AttacksNear returns the attacks that are not over and have a target around p, equal to it or inside it, by source and attack id. The
-// list is not to be changed.
+// AttacksNear returns the ongoing attacks that have a target overlapping p, ordered by source and
+// attack ID. The caller must not modify the result.
 func (s *State) AttacksNear(p netip.Prefix) []*Attack {
 	var near union[*Attack]
-	for as := range s.attackSpace.Supernets(p) { // with p itself
+	for as := range s.attackSpace.Supernets(p) { // Supernets includes p itself.
 		near.add(as)
 	}
 	if !p.IsSingleIP() {
@@ -66,19 +68,20 @@ func (s *State) AttacksNear(p netip.Prefix) []*Attack {
 	return near.sorted((*Attack).compare)
 }
 
-// AttacksOn returns the attacks that are not over and have exactly p among their targets, by source and attack id.
+// AttacksOn returns the ongoing attacks that have exactly p among their targets, ordered by source
+// and attack ID.
 func (s *State) AttacksOn(p netip.Prefix) []*Attack {
 	attacks, _ := s.attackSpace.Get(p)
 	return attacks
 }
 
-// UnansweredCount returns how many attacks of a detector are remembered that nothing was done about.
+// UnansweredCount returns the number of stored attacks of a detector for which no action was taken.
 func (s *State) UnansweredCount(source string) int {
 	n, _ := s.unanswered.Get([]byte(source))
 	return n
 }
 
-// HasAttacksOf reports whether any attack of a detector is remembered.
+// HasAttacksOf reports whether any attack of the detector source is stored.
 func (s *State) HasAttacksOf(source string) bool {
 	for range s.attacks.Under(table.AppendText(nil, source)) {
 		return true
@@ -86,7 +89,8 @@ func (s *State) HasAttacksOf(source string) bool {
 	return false
 }
 
-// AllCauses returns the causes of m, including those that are only counted.
+// AllCauses returns the causes of m, including those beyond MaxCauses that are not listed in
+// m.Causes.
 func (m *Mitigation) AllCauses(s *State) []Cause {
 	out := slices.Clip(m.Causes)
 	if m.MoreCauses > 0 {
@@ -97,7 +101,7 @@ func (m *Mitigation) AllCauses(s *State) []Cause {
 	return out
 }
 
-// UnlistedAttacks returns the attacks that keep m and are counted only.
+// UnlistedAttacks returns the ongoing attacks that keep m active but are not listed in m.Causes.
 func (m *Mitigation) UnlistedAttacks(s *State) []*Attack {
 	var out []*Attack
 	seen := make(map[*Attack]bool, m.MoreCauses)
@@ -112,7 +116,7 @@ func (m *Mitigation) UnlistedAttacks(s *State) []*Attack {
 	return out
 }
 
-// IsCause reports whether the attack is the cause.
+// IsCause reports whether c refers to the attack a.
 func (a *Attack) IsCause(c Cause) bool { return a.Source == c.Source && a.AttackID == c.AttackID }
 
 func (s *State) putAttack(a *Attack) {

@@ -15,46 +15,59 @@ import (
 	"github.com/tidegate/tidegate/policy/table"
 )
 
-// AuditKept is how many records of the audit chain a State holds at least, once there were so many.
+// AuditKept is the minimum number of audit records that a State retains once the chain has reached
+// that length.
 const AuditKept = 10_000
 
-// auditRun is how many records are forgotten at a time. Runs end at sequence numbers that it divides, on every node.
+// auditChunkSize is the number of audit records that are evicted at a time. On every node, chunks
+// end at sequence numbers that are multiples of it.
 const auditRun = 500
 
-// maxAuditObjects bounds what one record names; the rest is counted.
+// maxAuditObjects limits the number of objects that one audit record names. Further objects are
+// only counted.
 const maxAuditObjects = 8
 
-// auditVersion stands at the head of what is hashed. It changes when the way of hashing does, and never for records
-// that were made before.
+// auditVersion is the prefix of the hashed data of an audit record. It must change if the hashing
+// scheme changes, but existing records must keep the old value.
 const auditVersion = "tidegate audit 1\n"
 
-// AuditRecord is one link of the audit chain: an item of the log that changed the State, and who made it when and why.
-// Hash covers every other field and, through Prev, all records before, so that none can be changed, removed or moved
-// without a trace. All of it comes from the entry, so every node makes the same record, under any version.
+// AuditRecord is one element of the audit hash chain. It describes a log item that changed the
+// State, with its author, time and reason.
+//
+// Hash covers all other fields and, through Prev, all earlier records, so that no record can be
+// changed, removed or reordered undetected. All fields are derived from the log entry, so every
+// node and every version produces the same record.
 type AuditRecord struct {
-	Seq       uint64 // from 1, without a hole
-	Index     Index  // of the entry; several records are the items of one batch
-	At        time.Time
-	By        Principal
-	RequestID RequestID // empty for what the leader does by itself, and for signals
+	Seq uint64 // consecutive, starting at 1
+	// Index is the index of the log entry. The records of the items in one batch share it.
+	Index Index
+	At    time.Time
+	By    Principal
+	// RequestID is empty for signals and for the leader's own actions.
+	RequestID RequestID
 	Reason    string
-	Kinds     []AuditKind // what the changes are, in the order in which each kind came first
-	Objects   []string    // what they change, Kind/name, at most 8, each once
-	More      int         // objects beyond those
-	Digest    [32]byte    // SHA-256 of the item's octets as they stand in the log
-	Prev      [32]byte    // Hash of the record before; zero for the first
-	Hash      [32]byte
-	// Differences are what changed in documents, field by field, at most 100; none in a cluster below LevelRelease.
+	// Kinds lists the types of the changes, in order of first appearance.
+	Kinds []AuditKind
+	// Objects names up to 8 distinct changed objects, in the form Kind/name.
+	Objects []string
+	More    int      // number of objects beyond Objects
+	Digest  [32]byte // SHA-256 of the item's bytes in the log
+	// Prev is the Hash of the previous record. It is zero for the first record.
+	Prev [32]byte
+	Hash [32]byte
+	// Differences lists up to 100 field-level changes to documents. It is empty in a cluster below
+	// LevelRelease.
 	Differences []string `level:"3"`
 }
 
-// AuditKind is a kind of change, by its name in hashedNames ("PutDocument"), and how many of it an item has.
+// AuditKind counts the changes of one type in a log item. Kind is the type's name in hashedNames,
+// such as "PutDocument".
 type AuditKind struct {
 	Kind  string
 	Count int
 }
 
-// Sum returns the hash that r must have.
+// Sum computes the expected value of r.Hash from the other fields.
 func (r *AuditRecord) Sum() [32]byte {
 	b := make([]byte, 0, 256+len(r.Reason))
 	b = append(b, auditVersion...)
@@ -75,14 +88,15 @@ func (r *AuditRecord) Sum() [32]byte {
 	}
 	b = binary.AppendUvarint(b, uint64(r.More))
 	b = append(b, r.Digest[:]...)
-	for _, d := range r.Differences { // later than the rest: a record without them is hashed as before
+	for _, d := range r.Differences {
+		// Differences was added later. A record without any keeps its old hash.
 		b = table.AppendText(b, d)
 	}
 	return sha256.Sum256(b)
 }
 
-// Follows reports whether r is the record right after prev; a nil prev stands for the begin of the chain. It does not
-// check r's own hash: Sum does.
+// Follows reports whether r directly follows prev in the chain. If prev is nil, it reports whether
+// r is the first record. It does not verify r.Hash; use Sum for that.
 func (r *AuditRecord) Follows(prev *AuditRecord) bool {
 	if prev == nil {
 		return r.Seq == 1 && r.Prev == [32]byte{}
@@ -92,35 +106,36 @@ func (r *AuditRecord) Follows(prev *AuditRecord) bool {
 
 func (*AuditRecord) isRecord() {}
 
-// BeginAudit begins the audit chain: its own item is the first record. A new cluster has it in its first entry, one that is
-// older than the chain when it is raised to LevelMembers.
+// BeginAudit starts the audit chain, and the item that contains it becomes the first record. A new
+// cluster has it in its first entry. An older cluster gets it when it is raised to LevelMembers.
 type BeginAudit struct{}
 
 func (*BeginAudit) isChange() {}
 
-// NoteDifferences tells the audit record of its item what changes in documents. The leader writes the text, so that it is the same
-// on every node.
+// NoteDifferences adds a description of document changes to the audit record of its item. The
+// leader writes the text, so that it is the same on every node.
 type NoteDifferences struct{ Lines []string }
 
 func (*NoteDifferences) isChange() {}
 
-// auditTrail is the newest part of the chain. It is persistent: a longer one shares what it has with the shorter one,
-// and two may grow from the same one, as happens when an entry is tried before it is committed.
+// auditTrail holds the newest part of the audit chain. It is a persistent data structure: an
+// extended trail shares its records with the original, and two trails may grow from the same one,
+// as happens when an entry is applied tentatively before it is committed.
 type auditTrail struct {
 	on   bool
-	runs [][]*AuditRecord // full runs, the oldest first
-	open *auditLink       // the newest of the run that is not full
-	n    int              // records in all
+	runs [][]*AuditRecord // completed chunks, oldest first
+	open *auditLink       // newest node of the incomplete chunk
+	n    int              // total number of records
 }
 
-// auditLink is a record and those before it in the same run.
+// auditNode is an element of the linked list that holds the incomplete chunk of an auditTrail.
 type auditLink struct {
 	*AuditRecord
 	before *auditLink
-	n      int // links up to this one
+	n      int // list length up to this node
 }
 
-// last is the newest record; nil when there is none.
+// last returns the newest record, or nil if the trail is empty.
 func (t *auditTrail) last() *AuditRecord {
 	switch {
 	case t.open != nil:
@@ -132,7 +147,8 @@ func (t *auditTrail) last() *AuditRecord {
 	return nil
 }
 
-// add appends r, which must follow the last one.
+// add appends r, which must follow the last record. When r completes a chunk, add evicts the oldest
+// chunk if at least AuditKept records remain.
 func (t *auditTrail) add(r *AuditRecord) {
 	link := &auditLink{AuditRecord: r, before: t.open, n: 1}
 	if t.open != nil {
@@ -151,7 +167,7 @@ func (t *auditTrail) add(r *AuditRecord) {
 	t.runs, t.open = append(runs, link.list()), nil
 }
 
-// list is the links up to l, the oldest first.
+// records returns the records of the list that ends at l, oldest first.
 func (l *auditLink) list() []*AuditRecord {
 	if l == nil {
 		return nil
@@ -163,8 +179,8 @@ func (l *auditLink) list() []*AuditRecord {
 	return out
 }
 
-// noteAudit notes the item e if the chain has begun. An entry without a digest is none of the log: Decide tries changes
-// that way.
+// appendAuditRecord appends a record for the item e if the audit chain has started. It skips
+// entries without a digest, which are not part of the log: Decide uses them to try out changes.
 func (s *State) noteAudit(e Entry, cs []Change) {
 	if !s.audit.on || e.Digest == [32]byte{} {
 		return
@@ -183,7 +199,7 @@ func (s *State) noteAudit(e Entry, cs []Change) {
 	s.audit.add(r)
 }
 
-// note adds what a change is and what it changes.
+// addChange adds the type of c and the object that it changes to r.
 func (r *AuditRecord) note(c Change) {
 	kind := hashedNames[reflect.TypeOf(c)]
 	if i := slices.IndexFunc(r.Kinds, func(k AuditKind) bool { return k.Kind == kind }); i >= 0 {
@@ -204,8 +220,9 @@ func (r *AuditRecord) note(c Change) {
 	}
 }
 
-// auditObject names what a change is about. What a kind of change is called here stays as it is for ever, since it is
-// part of what is hashed. A later kind of change says so by itself, from its first day on.
+// auditObject returns the name of the object that c changes, or "" if there is none. The result is
+// hashed into the audit chain, so it must never change for an existing change type. A new change
+// type must implement its own auditObject method from its first release.
 func auditObject(c Change) string {
 	switch c := c.(type) {
 	case *PutDocument:
@@ -233,9 +250,10 @@ func mitigationObject(id MitigationID) string {
 	return "Mitigation/M" + strconv.FormatUint(uint64(id), 10)
 }
 
-// AuditOutcome says what the item of a record did, as far as the State remembers it: the reason code of the answer to the
-// write, for a day; else what happened to the mitigations and orders that the record names. Empty if that is not known. It
-// is for people to read, and no part of the chain.
+// AuditOutcome describes the outcome of the item that r records, as far as the State still has the
+// data. For a write, it returns the reason code of the result, which is kept for a day. Otherwise
+// it reports what happened to the mitigations and requests that r names, or "" if that is unknown.
+// The text is for display and is not part of the audit chain.
 func (s *State) AuditOutcome(r *AuditRecord) string {
 	if r.RequestID != "" {
 		if res, ok := s.Result(r.RequestID); ok && res.Index == r.Index {
@@ -271,7 +289,8 @@ func (s *State) AuditOutcome(r *AuditRecord) string {
 	return strings.Join(out, " ")
 }
 
-// outcomeAt is what last happened to m in an entry.
+// outcomeAt returns the end cause or the kind of the last event that the entry at index i recorded
+// for m, or "" if there is none.
 func (m *Mitigation) outcomeAt(i Index) string {
 	if m.Phase == Over && m.Changed == i {
 		return string(m.End)
@@ -287,7 +306,7 @@ func (m *Mitigation) outcomeAt(i Index) string {
 // AuditHead returns the newest record of the audit chain, and whether the chain has begun.
 func (s *State) AuditHead() (head *AuditRecord, begun bool) { return s.audit.last(), s.audit.on }
 
-// AuditFrom yields the records from a sequence number on that the State still holds, in order.
+// AuditFrom yields the retained audit records whose sequence number is at least seq, in order.
 func (s *State) AuditFrom(seq uint64) iter.Seq[*AuditRecord] {
 	return func(yield func(*AuditRecord) bool) {
 		for _, run := range s.audit.runs {
@@ -311,7 +330,8 @@ func (s *State) AuditFrom(seq uint64) iter.Seq[*AuditRecord] {
 	}
 }
 
-// auditRecords yields the records for Records, and reports whether more is wanted.
+// yieldAuditRecords yields the retained audit records for a snapshot. It returns false if yield
+// stopped the iteration.
 func (s *State) auditRecords(yield func(Record) bool) bool {
 	for r := range s.AuditFrom(0) {
 		if !yield(r) {
@@ -321,7 +341,8 @@ func (s *State) auditRecords(yield func(Record) bool) bool {
 	return true
 }
 
-// addAudit restores a record. A chain that does not hold is refused: whoever changed a snapshot changed history.
+// addAuditRecord restores an audit record. It rejects a record that breaks the hash chain, because
+// that means that the history in the snapshot was altered.
 func (b *restorer) addAudit(r *AuditRecord) error {
 	if r == nil || r.Seq == 0 || r.Hash != r.Sum() {
 		return fmt.Errorf("audit record does not have the hash that it states: %w", ErrBadChange)

@@ -6,12 +6,14 @@ import (
 	"github.com/tidegate/tidegate/policy/table"
 )
 
-// Batch applies the items of one log entry. The result is that of State.Apply for each of them, but a table node is copied once for the entry,
-// not once for each item. The deeper the tables, the more that saves.
+// Batch applies the items of one log entry. The result is the same as calling State.Apply for each
+// item, but a table node is copied once per entry instead of once per item. The saving grows with
+// the depth of the tables.
 type Batch struct {
 	base, state *State
-	owner       *table.Stamp // of the table nodes that this batch has copied
-	items       []batchItem
+	// owner marks the table nodes that this batch has copied and may modify in place.
+	owner *table.Stamp
+	items []batchItem
 }
 
 type batchItem struct {
@@ -19,11 +21,14 @@ type batchItem struct {
 	changes []Change
 }
 
-// NewBatch begins a batch on base, which stays as it is.
+// NewBatch returns a Batch that starts from base. The batch does not modify base.
 func NewBatch(base *State) *Batch { return &Batch{base: base, state: base, owner: new(table.Stamp)} }
 
-// Apply returns the State after one more item, or, with an error of State.Apply, the State without it. Either way, the States that earlier
-// calls returned become invalid, with their iterators and the States made from them: publish only the last one. Records, such as a
+// Apply applies one more item and returns the resulting State. If State.Apply would fail, it
+// returns that error and the State without the item.
+//
+// In both cases, the States returned by earlier calls become invalid, as do their iterators and the
+// States derived from them, so only the last State may be published. Individual records, such as a
 // Mitigation, stay valid.
 func (b *Batch) Apply(e Entry, cs []Change) (*State, error) {
 	next, err := b.state.apply(e, cs, b.owner)
@@ -35,7 +40,8 @@ func (b *Batch) Apply(e Entry, cs []Change) (*State, error) {
 	return next, nil
 }
 
-// rebuild applies the items to the base again, since an item that failed may have changed tables in place.
+// rebuild reapplies the successful items to the base State, because a failed item may have modified
+// tables in place.
 func (b *Batch) rebuild() (err error) {
 	b.state = b.base
 	for _, it := range b.items {
@@ -46,8 +52,9 @@ func (b *Batch) rebuild() (err error) {
 	return nil
 }
 
-// resume lets the tables that signals change reuse the nodes of owner. The other tables copy theirs. Never add those of the inventory:
-// apply and Precomputed read it from earlier States.
+// reuseTableNodes lets the tables that signals change modify the nodes of owner in place. The other
+// tables still copy their nodes. The inventory tables must never be added here, because apply and
+// Precomputed read them from earlier States.
 func (s *State) resume(owner *table.Stamp) {
 	for _, t := range []interface{ Resume(*table.Stamp) }{
 		&s.mitigations, &s.active, &s.over, &s.overTold, &s.byCustomer, &s.byExpiry, &s.ofCustomer, &s.pieces, &s.notices, &s.routes,

@@ -6,7 +6,7 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// change carries out one change on a State that nobody else sees yet.
+// applyChange applies one change in place. The State must not have been published yet.
 func (s *State) change(c Change, e Entry) error {
 	switch c := c.(type) {
 	case *PutDocument:
@@ -46,7 +46,7 @@ func (s *State) change(c Change, e Entry) error {
 	case *BeginAudit:
 		s.audit.on = true
 		return nil
-	case *NoteDifferences: // it is for the audit record alone
+	case *NoteDifferences: // This change affects only the audit record.
 		return nil
 	case *PutQualification:
 		return s.putQualification(c)
@@ -62,7 +62,9 @@ func (s *State) change(c Change, e Entry) error {
 	return s.changeHold(c, e)
 }
 
-// changeHold carries out a change of what holds policies or detectors back, or of what awaits a second person.
+// applyControlChange applies changes to approval requests, the freeze, detector quarantines,
+// scrubber statuses, exceptions, mailed alerts and revocations, and dispatches the remaining change
+// types. It continues the switch in applyChange.
 func (s *State) changeHold(c Change, e Entry) error {
 	switch c := c.(type) {
 	case *PutOrder:
@@ -127,7 +129,7 @@ func (s *State) putDocument(c *PutDocument) error {
 	return nil
 }
 
-// forgetDerived begins anew what is made of documents, after one of kind k changed.
+// resetDocumentCaches discards the caches that depend on documents of kind k.
 func (s *State) forgetDerived(k inventory.DocumentKind) {
 	s.border = &border{}
 	if k == inventory.KindPolicy {

@@ -10,23 +10,25 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
-// Claim is one mitigation's claim to a route. The claims to a route are its owners.
+// Claim represents one mitigation's use of a route. Several mitigations can claim the same route
+// key; their claims are called the owners of the route.
 type Claim struct {
 	Mitigation *Mitigation
 	Rule       *flowspec.Rule
 	Extra      bool // the rule was added for an overlap
 }
 
-// Rate is what the rule lets pass: see RateOf.
+// Rate returns the rate that the claim's rule lets through. See RateOf.
 func (o Claim) Rate() float64 { return RateOf(o.Rule) }
 
-// ForGroup reports whether the owner's mitigation is meant for group.
+// ForGroup reports whether the claiming mitigation is meant for the given router group.
 func (o Claim) ForGroup(group string) bool {
 	return len(o.Mitigation.Groups) == 0 && o.Mitigation.Action.RouteKind() != wanted.Upstream || slices.Contains(o.Mitigation.Reach(), group)
 }
 
-// urgency puts an operator's order before a policy's answer, and among those the more severe action first.
-// A rule for an overlap goes before all, so that a paced router has it before the weaker rule.
+// urgency returns the announcement priority of the claim. Operators' mitigations rank above those
+// of policies, and within each origin the more severe action ranks higher. An extra rule for an
+// overlap ranks highest, so that a paced router receives it before the weaker rule.
 func (o Claim) urgency() uint32 {
 	rank := uint32(o.Mitigation.Precedence())
 	if o.Extra {
@@ -35,7 +37,8 @@ func (o Claim) urgency() uint32 {
 	return rank<<8 | uint32(o.Mitigation.Action.Severity())
 }
 
-// Claims returns the claims to the route with a key, in order of precedence; none if it is not announced.
+// Claims returns the claims to the route with key k, in order of precedence. It returns nil if
+// there is no such route.
 func (s *State) Claims(k flowspec.Key) []Claim {
 	if r, ok := s.routes.Get([]byte(k)); ok {
 		return r.owners
@@ -43,7 +46,8 @@ func (s *State) Claims(k flowspec.Key) []Claim {
 	return nil
 }
 
-// sortOwners puts the owners of a key in order, the one whose rule is announced first.
+// sortClaims sorts the claims to one route key by precedence, so that the claim whose rule is
+// announced comes first. Uncomposed mitigations keep their old order relative to each other.
 func (s *State) sortOwners(owners []Claim) {
 	slices.SortFunc(owners, s.precedes)
 	var uncomposed []Claim
@@ -55,7 +59,7 @@ func (s *State) sortOwners(owners []Claim) {
 	if len(uncomposed) < 2 {
 		return
 	}
-	// No comparison could give both orders, so the two sorted lists are merged.
+	// No single comparison function can produce both orders, so two sorted lists are merged.
 	slices.SortFunc(uncomposed, precedesByOrigin)
 	later := slices.DeleteFunc(slices.Clone(owners), func(o Claim) bool { return o.Mitigation.Uncomposed })
 	for i := range owners {
@@ -68,8 +72,9 @@ func (s *State) sortOwners(owners []Claim) {
 	}
 }
 
-// precedesByOrigin is the order without composition: operator before policy, then the more severe action, then the lower id. Of two rate
-// limits the lower rate on the wire is more severe.
+// compareClaimsByOrigin orders claims as they are ordered without composition: operators before
+// policies, then the more severe action, then the lower advertised rate, then the lower mitigation
+// ID.
 func precedesByOrigin(a, b Claim) int {
 	return cmp.Or(
 		cmp.Compare(b.Mitigation.Precedence(), a.Mitigation.Precedence()),
@@ -79,16 +84,19 @@ func precedesByOrigin(a, b Claim) int {
 	)
 }
 
-// The packet sizes, in bytes, between which a packet rate is compared with a byte rate.
+// These packet sizes, in bytes, are the bounds used to compare a packet rate with a byte rate.
 const (
 	smallestPacket = 40
 	largestPacket  = 1500
 )
 
-// scrubbed ranks a scrubber between a discard, which spares it load, and the lowest rate limit of 1 byte/s.
+// scrubberPassRate is the nominal rate, in bytes per second, by which a diversion to a scrubber is
+// ranked. It is weaker than a discard, which saves the scrubber load, and stronger than the lowest
+// rate limit of 1 byte/s.
 const scrubbed = 0.5
 
-// PassRange returns how many bytes per second the rule lets through at least and at most.
+// PassRange returns the minimum and maximum rate, in bytes per second, that the claim's rule lets
+// through.
 func (o Claim) PassRange() (least, most float64) {
 	switch {
 	case o.Mitigation.Action.Scrubber != "":
@@ -103,8 +111,9 @@ func (o Claim) PassRange() (least, most float64) {
 	return o.Rate(), o.Rate()
 }
 
-// Weakness orders rules by what they let through; the lowest wins an overlap. A customer's packet rate counts with the largest
-// packets and all others with the smallest, so that a customer's limit wins only if it is stricter at every packet size.
+// Weakness returns the rate, in bytes per second, by which overlapping rules are ranked. The lowest
+// value wins. A customer's packet rate is converted with the largest packet size and all others
+// with the smallest, so that a customer's limit wins only if it is stricter at every packet size.
 func (o Claim) Weakness() float64 {
 	least, most := o.PassRange()
 	if IsCustomerSource(o.Mitigation.Source) {
@@ -113,7 +122,8 @@ func (o Claim) Weakness() float64 {
 	return least
 }
 
-// RateOf is what a rule lets pass, in bytes or packets per second; infinite if the rule does not limit it.
+// RateOf returns the rate that r lets through, in bytes or packets per second. It returns +Inf if r
+// has no traffic-rate action.
 func RateOf(r *flowspec.Rule) float64 {
 	for _, a := range r.Actions {
 		if a.Type == flowspec.TrafficRateBytes || a.Type == flowspec.TrafficRatePackets {
@@ -123,7 +133,8 @@ func RateOf(r *flowspec.Rule) float64 {
 	return math.Inf(1)
 }
 
-// precedes orders two owners of a key: the stronger action first, then by origin.
+// compareClaims orders two claims to the same key. If the cluster composes mitigations, the
+// stronger action comes first. Otherwise, and for ties, compareClaimsByOrigin decides.
 func (s *State) precedes(a, b Claim) int {
 	if c := cmp.Compare(a.Weakness(), b.Weakness()); c != 0 && s.Composes() {
 		return c

@@ -13,22 +13,25 @@ import (
 	"github.com/tidegate/tidegate/policy/table"
 )
 
-// digestVersion stands at the head of what is hashed; it changes when the way of hashing does.
+// digestVersion is the prefix of the hashed data of a State. It must change if the hashing scheme
+// changes.
 const digestVersion = "tidegate state 1\n"
 
-// Digest returns a SHA-256 hash over all records, by which nodes find out whether they hold the same State. Two
-// States have the same digest if they yield the same records, where an empty list is the same as none and a time is
-// the instant alone. A field that is zero everywhere does not count, so that a new one does not set old nodes apart.
-// The cost is that of a walk over the whole State.
+// Digest returns a SHA-256 hash over all records, which nodes compare to verify that they hold the
+// same State. It traverses the whole State.
+//
+// Two States have the same digest if they yield the same records. An empty list equals a nil list,
+// and only the instant of a time counts. Zero fields are skipped, so that adding a field does not
+// make old and new nodes disagree.
 func (s *State) Digest() [32]byte { return s.DigestPaced(func() {}) }
 
-// DigestPaced is Digest that calls pause after each record.
+// DigestPaced is like Digest, but calls pause after each hashed record.
 func (s *State) DigestPaced(pause func()) [32]byte {
 	h := sha256.New()
 	buf := []byte(digestVersion)
 	for r := range s.Records() {
 		if a, ok := r.(*AuditRecord); ok && a != s.audit.last() {
-			continue // the last one stands for those before
+			continue // The hash in the last audit record covers the earlier ones.
 		}
 		buf = append(buf, tagOf(r))
 		buf = appendValue(buf, reflect.ValueOf(r).Elem())
@@ -39,7 +42,8 @@ func (s *State) DigestPaced(pause func()) [32]byte {
 	return [sha256.Size]byte(h.Sum(nil))
 }
 
-// tagOf tells the records apart, documents by their kind. The numbers are part of the digest: never reused.
+// recordTag returns the byte that identifies the type of r, or the kind of its document, in the
+// digest. Tag values must never be reused.
 func tagOf(r Record) byte { //nolint:gocyclo // a flat table with one case for each record
 	switch r := r.(type) {
 	case *MetaRecord:
@@ -98,7 +102,7 @@ func tagOf(r Record) byte { //nolint:gocyclo // a flat table with one case for e
 	return 0
 }
 
-// tagOfDocument is tagOf for a document.
+// documentTag returns the byte that identifies the kind of d in the digest.
 func tagOfDocument(d inventory.Document) byte {
 	switch d.(type) {
 	case *inventory.Customer:
@@ -123,9 +127,9 @@ func tagOfDocument(d inventory.Document) byte {
 	return 0
 }
 
-// appendValue appends v so that different values have different octets. Of structs it takes the exported fields that
-// are not zero, by name, in the order in which they are declared: in what is part of a record that order never changes, as nodes of two
-// versions must agree while a cluster is upgraded.
+// appendValue appends an unambiguous encoding of v to b. For a struct, it encodes the name and
+// value of each non-empty field, in the order given by hashedFields. That order must never change,
+// because nodes of two versions must agree while a cluster is upgraded.
 func appendValue(b []byte, v reflect.Value) []byte {
 	switch v.Kind() {
 	case reflect.Bool:
@@ -155,7 +159,8 @@ func appendValue(b []byte, v reflect.Value) []byte {
 	case reflect.Struct:
 		return appendStruct(b, v)
 	default:
-		// A type that has no fixed order or meaning outside this process has no place in a record.
+		// Other kinds have no fixed order or no meaning outside this process, so records must not
+		// contain them.
 		panic("cannot digest a value of type " + v.Type().String())
 	}
 }
@@ -178,10 +183,11 @@ func appendStruct(b []byte, v reflect.Value) []byte {
 			b = appendValue(table.AppendText(b, f.Name), v)
 		}
 	}
-	return append(b, 0) // no field has an empty name: this is the end
+	return append(b, 0) // An empty field name marks the end of the struct.
 }
 
-// isValue reports whether the struct v stands for one value. Interface copies a struct, so it is only asked of these.
+// isScalarStruct reports whether v is a struct that is hashed as a single value: a time, an address
+// or a prefix. Callers check this before they call v.Interface, which copies the struct.
 func isValue(v reflect.Value) bool {
 	switch v.Type() {
 	case reflect.TypeFor[time.Time](), reflect.TypeFor[netip.Addr](), reflect.TypeFor[netip.Prefix]():
@@ -190,7 +196,8 @@ func isValue(v reflect.Value) bool {
 	return false
 }
 
-// IsEmpty reports whether v says nothing: it is zero, an empty list, or a struct of such fields.
+// IsEmpty reports whether v is a zero value, an empty slice, or a struct whose exported fields are
+// all empty.
 func IsEmpty(v reflect.Value) bool {
 	if v.Kind() == reflect.Slice {
 		return v.Len() == 0

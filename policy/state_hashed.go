@@ -15,19 +15,24 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// The audit chain, the digest of a State and the digest of a request hash the names of changes, requests and fields. All
-// versions must hash the same, or nodes that differ only in version would not agree. So it is stated here what is hashed,
-// whatever a type or field is called in Go and wherever it stands in its struct.
+// The audit chain, the State digest and the request digest hash the names of changes, requests and
+// fields. All versions must compute the same hashes, or nodes that differ only in version would
+// disagree. This file therefore fixes the hashed names and their order, independently of the Go
+// names and of the positions of the fields in their structs.
 //
-// A new change has a line in hashedNames; a new struct has an empty line in hashedFields. Requests have theirs in package decide.
+// A new change type needs a line in hashedNames, and a new struct needs a line with an empty field
+// list in hashedFields. Requests are listed in package decide.
 //
-// A new field has its level in its tag, at the end of its struct: `level:"4"`. That is the level of the log that it needs, one that no
-// release has yet, since nodes of a release stop at a field that they do not know. A document with a value in the field is refused in a
-// cluster below the level. The field is hashed only when it is not zero, so what was written before it keeps its digest. If it is renamed
-// later, the tag keeps the name that is hashed: `level:"4,OldName"`.
+// A new field goes at the end of its struct and declares its cluster level in a tag, such as
+// `level:"4"`. The level must be one that no release has yet, because released nodes stop at an
+// unknown field. A document that sets the field is refused in a cluster below that level. The field
+// is hashed only if it is not zero, so older data keeps its digest. If the field is renamed later,
+// the tag keeps the hashed name: `level:"4,OldName"`.
 //
-// The lines of hashedFields hold the fields of the first logs, which have no level. They never change, but for a field that is renamed in
-// Go: "OldName=NewName". No field is ever removed from its struct or moved: old logs have it, by its place, and older nodes hash it.
+// The field lists in hashedFields name the original fields, which predate level tags. The lists
+// never change, except that a field that is renamed in Go is written as "OldName=NewName". A field
+// must never be removed from its struct or moved, because old logs refer to it by position and
+// older nodes hash it.
 
 //nolint:gochecknoglobals // Tables, made once; nobody writes to them.
 var (
@@ -210,23 +215,28 @@ var (
 	})
 )
 
-// fieldOrder is a struct and the names of its fields in the first logs, in the order in which they are hashed.
+// fieldOrder pairs a struct type with the space-separated names of its original fields, in the
+// order in which they are hashed.
 type fieldOrder struct {
 	of     any
 	fields string
 }
 
-// FieldPlace is where a field is kept.
+// FieldPlace describes the position, hashed name and cluster level of a struct field.
 type FieldPlace struct {
-	Number int    // its place among the fields that are hashed, from 1; the same in all versions
-	Index  int    // in the struct
-	Name   string // that is hashed
-	Level  Level  // that it needs; 0: none
-	// levelled: the field, or one within its value, has a level. Each decision asks for its level, and a mitigation is large.
+	// Number is the 1-based position among the hashed fields. It is the same in all versions.
+	Number int
+	Index  int    // field index in the Go struct
+	Name   string // name used for hashing
+	Level  Level  // required cluster level; 0 if none
+	// containsLevel is true if the field, or a field nested in it, may have a level tag. It lets
+	// LevelOf skip the other fields, which matters because LevelOf runs for every decision and a
+	// mitigation is large.
 	levelled bool
 }
 
-// FieldPlaces returns the fields of a struct that is part of a record, in the order in which they are hashed; nil for another type.
+// FieldPlaces returns the fields of a struct type that is part of a record, in the order in which
+// they are hashed. It returns nil for other types.
 func FieldPlaces(t reflect.Type) []FieldPlace { return hashedFields[t] }
 
 func placesOfAll(orders []fieldOrder) map[reflect.Type][]FieldPlace {
@@ -242,7 +252,7 @@ func placesOfAll(orders []fieldOrder) map[reflect.Type][]FieldPlace {
 	return all
 }
 
-// hasLevel reports whether a value of a type may have a field with a level.
+// containsLevelTag reports whether a value of type t may contain a field with a level tag.
 func hasLevel(all map[reflect.Type][]FieldPlace, t reflect.Type) bool {
 	switch t.Kind() {
 	case reflect.Interface:
@@ -254,12 +264,14 @@ func hasLevel(all map[reflect.Type][]FieldPlace, t reflect.Type) bool {
 	}
 }
 
-// PlacesOf returns the hashed fields of a struct: those of the first logs, written as in hashedFields, and behind them those with a level,
-// as they stand in the struct. It panics at a line or a tag that is wrong, which no test and no program gets past.
+// PlacesOf returns the hashed fields of the struct of. The original fields come first, as listed in
+// fields in the format of hashedFields. The fields with a level tag follow in declaration order.
+// PlacesOf panics on an invalid list or tag, so that the mistake stops every test and program at
+// initialisation.
 func PlacesOf(of any, fields string) []FieldPlace {
 	t := reflect.TypeOf(of)
 	places := []FieldPlace{}
-	end := 0 // of the fields of the first logs in the struct
+	end := 0 // highest index of an original field
 	for word := range strings.FieldsSeq(fields) {
 		name, field, renamed := strings.Cut(word, "=")
 		if !renamed {

@@ -25,7 +25,8 @@ func (s *State) putMitigation(m *Mitigation) error {
 	return nil
 }
 
-// endMitigation makes the record of a mitigation that is over from the one of the active mitigation.
+// endMitigation replaces the stored mitigation with a copy in phase Over, and queues a notice to
+// the customer if one is needed.
 func (s *State) endMitigation(c *EndMitigation, e Entry) error {
 	if c == nil {
 		return fmt.Errorf("cannot end mitigation: %w", ErrBadChange)
@@ -45,10 +46,11 @@ func (s *State) endMitigation(c *EndMitigation, e Entry) error {
 	return nil
 }
 
-// replace puts next in the place of old, which is nil for a new mitigation.
+// replaceMitigation stores next in place of old, and updates the indexes, counters and routes. For
+// a new mitigation, old is nil.
 func (s *State) replace(old, next *keyedMitigation) {
 	id := table.NumberKey(uint64(next.ID))
-	var before, now *keyedMitigation // what is on the wire of it
+	var before, now *keyedMitigation // old and next, or nil if not announced
 	if old != nil {
 		s.unindex(old)
 		s.indexNotices(old, false)
@@ -88,7 +90,8 @@ func (s *State) replace(old, next *keyedMitigation) {
 	s.reroute(before, now)
 }
 
-// pieces returns what the mitigation acts on; nothing if h is nil.
+// destinations returns the destination prefixes of the current step and the kept steps. It returns
+// nil if h is nil.
 func (h *keyedMitigation) pieces() []netip.Prefix {
 	if h == nil {
 		return nil
@@ -100,7 +103,7 @@ func (h *keyedMitigation) pieces() []netip.Prefix {
 	return pieces
 }
 
-// count adds d to the number under a name; at zero it is forgotten.
+// addCount adds d to the counter with the given name, and removes the counter when it reaches zero.
 func count(t *table.Table[int], name string, d int) {
 	n, _ := t.Get([]byte(name))
 	if n += d; n == 0 {
@@ -110,6 +113,8 @@ func count(t *table.Table[int], name string, d int) {
 	t.Set([]byte(name), n)
 }
 
+// unindexMitigation removes h from the indexes and counters for its phase. It leaves s.mitigations,
+// the notices and the routes unchanged.
 func (s *State) unindex(h *keyedMitigation) {
 	if h.Phase == Over {
 		s.over.Remove(overKey(h.Mitigation))
@@ -141,7 +146,8 @@ func expiryKey(m *Mitigation) []byte {
 	return binary.BigEndian.AppendUint64(table.AppendTime(nil, m.Due()), uint64(m.ID))
 }
 
-// countOfPolicy counts an active mitigation that a policy started.
+// addPolicyCount adds d to the number of active mitigations of the policy that started m. It does
+// nothing if m has no policy.
 func (s *State) countOfPolicy(m *Mitigation, d int) {
 	if m.Policy != "" {
 		count(&s.ofPolicy, m.Policy, d)

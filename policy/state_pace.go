@@ -8,14 +8,15 @@ import (
 	"github.com/tidegate/tidegate/policy/table"
 )
 
-// The times over which it is counted what policies do.
+// These are the sliding windows over which starts and escalations are counted.
 const (
 	paceShort = time.Minute
 	paceLong  = time.Hour
 )
 
-// pace is what policies did lately: the mitigations that they started and the steps that these took. It follows from the
-// mitigations of the State and its time alone, so a snapshot has no record of it.
+// startRates counts the recent starts and escalation steps of mitigations that policies or
+// customers started. The hourly window counts only starts. The counts are derived from the State's
+// mitigations and time, so snapshots do not store them.
 type pace struct {
 	minute, hour startCounts
 }
@@ -27,7 +28,8 @@ func (p *pace) commit() {
 	p.hour.commit()
 }
 
-// change counts m, d being 1, or counts it no more, d being -1. A nil m is none.
+// update adds the start and the escalations of m to the counts if d is 1, and removes them if d is
+// -1. It ignores a nil m, operators' mitigations and mitigations that were never announced.
 func (p *pace) change(m *keyedMitigation, d int, now time.Time) {
 	if m == nil {
 		return
@@ -44,20 +46,22 @@ func (p *pace) change(m *keyedMitigation, d int, now time.Time) {
 	}
 }
 
-// prune forgets what is too long ago.
+// prune removes the starts and escalations that have left their windows.
 func (p *pace) prune(now time.Time) {
 	p.minute.prune(now)
 	p.hour.prune(now)
 }
 
-// Pace returns what is counted in a scope for the minute before the State's time.
+// Pace returns the count of a scope for the minute before the State's time.
 func (s *State) Pace(scope PaceScope) int {
 	n, _ := s.pace.minute.counts.Get([]byte(scope))
 	return n
 }
 
-// BeyondPace reports whether adds more in a scope would exceed a limit per span, which is time.Minute or time.Hour. A limit of 0 is
-// none. Used is what is counted at now without them, and until how long the oldest of that still counts.
+// BeyondPace reports whether increasing the count of a scope by adds would exceed limit within
+// span, which is time.Minute or time.Hour. A limit of 0 means unlimited. If the limit would be
+// exceeded, used is the count at now without adds, and until is the time until the oldest counted
+// item leaves the window.
 func (s *State) BeyondPace(span time.Duration, scope PaceScope, adds, limit int, now time.Time) (used int, until time.Duration, yes bool) {
 	if span == paceLong {
 		return s.pace.hour.beyond(scope, adds, limit, now)
@@ -65,7 +69,8 @@ func (s *State) BeyondPace(span time.Duration, scope PaceScope, adds, limit int,
 	return s.pace.minute.beyond(scope, adds, limit, now)
 }
 
-// samePace reports whether next, in the place of old, is counted the same: nothing was started, and no step taken.
+// sameStartCounts reports whether replacing old with next leaves the start and escalation counts
+// unchanged.
 func samePace(old, next *keyedMitigation) bool {
 	if old == nil {
 		return false
@@ -76,14 +81,14 @@ func samePace(old, next *keyedMitigation) bool {
 	return sameStart && sameStarter && sameStep
 }
 
-// policyStart is what a policy did at one moment.
+// policyStart describes one start or escalation step of a mitigation for rate limiting.
 type policyStart struct {
-	step           bool // a step of a ladder; else a start
+	step           bool // false for the initial start
 	source, policy string
-	rules          int // as the mitigation has now
+	rules          int // the mitigation's current rule count
 }
 
-// policyStarts yields when what was done for m: its start, and the steps up its ladder.
+// policyStarts yields the start of m and each escalation step in its history, with their times.
 func (m *Mitigation) policyStarts() iter.Seq2[time.Time, *policyStart] {
 	return func(yield func(time.Time, *policyStart) bool) {
 		if !yield(m.Created, &policyStart{source: m.Source, policy: m.Policy, rules: len(m.Rules)}) {
@@ -97,25 +102,28 @@ func (m *Mitigation) policyStarts() iter.Seq2[time.Time, *policyStart] {
 	}
 }
 
-// PaceScope says of what something is counted: the first octet tells the kinds apart.
+// PaceScope names a counter of recent starts and escalations. Its first byte identifies the kind of
+// scope.
 type PaceScope string
 
-// The scopes of all policies together: their starts and steps, and the rules of these.
+// These scopes cover all policies together. PaceAll counts their starts and escalation steps, and
+// PaceRules counts the rules involved.
 const (
 	PaceAll   PaceScope = "a"
 	PaceRules PaceScope = "r"
 )
 
-// PaceOfSource is the scope of what one detector or customer started.
+// PaceOfSource returns the scope that counts the starts and escalations of one detector or
+// customer.
 func PaceOfSource(name string) PaceScope { return PaceScope("s" + name) }
 
-// PaceOfPolicy is the scope of what one policy started.
+// PaceOfPolicy returns the scope that counts the starts and escalations of one policy.
 func PaceOfPolicy(name string) PaceScope { return PaceScope("p" + name) }
 
-// weight is what the deed counts in a scope.
+// weight returns the amount that x adds to the count of scope s.
 func (x *policyStart) weight(s PaceScope) int {
 	if s[0] != 's' && IsCustomerSource(x.source) {
-		return 0 // what customers do by themselves takes nothing from policies
+		return 0 // Mitigations that customers start do not use the budget of policies.
 	}
 	switch s[0] {
 	case PaceRules[0]:
@@ -134,10 +142,11 @@ func (x *policyStart) weight(s PaceScope) int {
 	return 0
 }
 
-// startCounts is what happened within a span before the State's time, and how much of it there is in each scope.
+// startCounts is a sliding window over the starts and escalations within span before the State's
+// time, with a total for each scope.
 type startCounts struct {
 	span   time.Duration
-	byTime table.Table[*policyStart] // by time, then mitigation
+	byTime table.Table[*policyStart] // keyed by time, then mitigation ID
 	counts table.Table[int]
 }
 
@@ -150,7 +159,8 @@ func (w *startCounts) commit() {
 	w.counts.Commit()
 }
 
-// change adds what was done for a mitigation, or takes it away again. What is as old as the span is in neither case there.
+// update adds a start or escalation to the window if d is positive, and removes it if d is
+// negative. It ignores items that are already too old for the window.
 func (w *startCounts) change(at time.Time, id MitigationID, did *policyStart, d int, now time.Time) {
 	if !at.After(now.Add(-w.span)) {
 		return
@@ -187,8 +197,10 @@ func (w *startCounts) prune(now time.Time) {
 	}
 }
 
-// beyond reports whether more than limit would be counted in a scope with adds more of it at the time now, which may be
-// later than the State's; used is what is counted without, and until how long the oldest of that counts. A limit of 0 is none.
+// exceedsLimit reports whether increasing the count of scope s by adds would exceed limit at now,
+// which may be later than the State's time. A limit of 0 means unlimited. If the limit would be
+// exceeded, used is the count at now without adds, and until is the time until the oldest counted
+// item leaves the window.
 func (w *startCounts) beyond(s PaceScope, adds, limit int, now time.Time) (used int, until time.Duration, yes bool) {
 	used, _ = w.counts.Get([]byte(s))
 	if limit == 0 || used+adds <= limit {

@@ -9,12 +9,12 @@ import (
 	"github.com/tidegate/tidegate/policy/table"
 )
 
-// pieces finds the active mitigations by what they act on: it maps each destination to the mitigations that have it
-// among the pieces of their cut, ids ascending. It holds ids, so that a renewal leaves it alone. The lists in it are
-// never changed, only replaced.
+// destinationIndex maps each destination prefix to the IDs of the active mitigations that act on
+// it, in ascending order. It stores IDs rather than records, so that a renewal does not change it.
+// The lists are replaced, never modified in place.
 type pieces struct{ table.Prefixes[[]MitigationID] }
 
-// move replaces what is known of the mitigation id.
+// replace changes the indexed destinations of mitigation id from before to now.
 func (x *pieces) move(id MitigationID, before, now []netip.Prefix) {
 	if slices.Equal(before, now) {
 		return
@@ -27,7 +27,8 @@ func (x *pieces) move(id MitigationID, before, now []netip.Prefix) {
 	}
 }
 
-// put adds or removes one piece of a mitigation. What is no prefix, or there twice, in an old log is no harm.
+// update adds one destination of a mitigation to the index, or removes it if add is false. It
+// tolerates invalid and duplicate prefixes, which old logs may contain.
 func (x *pieces) put(id MitigationID, p netip.Prefix, there bool) {
 	p, ok := space.Canonical(p)
 	if !ok {
@@ -50,8 +51,8 @@ func (x *pieces) put(id MitigationID, p netip.Prefix, there bool) {
 	}
 }
 
-// near returns the mitigations that have a piece which holds one of ps or is equal to it; with inner also those that
-// have a piece inside one of ps. Ids ascend.
+// find returns the IDs, in ascending order, of the mitigations with a destination that contains or
+// equals one of ps. If inner is true, it also includes those with a destination inside one of ps.
 func (x *pieces) near(ps []netip.Prefix, inner bool) []MitigationID {
 	var near union[MitigationID]
 	for _, p := range ps {
@@ -67,14 +68,15 @@ func (x *pieces) near(ps []netip.Prefix, inner bool) []MitigationID {
 	return near.sorted(cmp.Compare)
 }
 
-// union makes one list of several, each in order and without repetitions. It is not to be changed, as it may be one of them.
+// sortedUnion merges sorted, duplicate-free lists into one such list. The result must not be
+// modified, because it may be one of the inputs.
 type union[T comparable] struct {
 	all   []T
 	lists int
 }
 
 func (u *union[T]) add(list []T) {
-	if u.lists++; u.lists == 1 { // the only one as a rule
+	if u.lists++; u.lists == 1 { // There is usually only one list, so avoid copying it.
 		u.all = slices.Clip(list)
 		return
 	}

@@ -2,14 +2,16 @@ package policy
 
 import "slices"
 
-// Precomputed is what changes of documents make of a State. It holds for every State with the documents that this one had.
+// Precomputed caches the result of applying document changes to a State. It is valid for any State
+// that has the same documents as the original one.
 type Precomputed struct {
 	documents *border // see DocumentsVersion
 	changes   []Change
 	after     *State
 }
 
-// Precompute carries out changes of documents, and nothing else, for a trial.
+// Precompute tentatively applies changes, which must contain only document changes, and returns the
+// result for reuse in Entry.Precomputed.
 func (s *State) Precompute(changes []Change) (*Precomputed, error) {
 	after, err := s.Apply(Entry{Index: s.Index() + 1, At: s.At()}, changes)
 	return &Precomputed{s.border, changes, after}, err
@@ -18,7 +20,8 @@ func (s *State) Precompute(changes []Change) (*Precomputed, error) {
 // State returns the State after the changes.
 func (t *Precomputed) State() *State { return t.after }
 
-// first returns how many of cs, which are to change s, t has precomputed: all that it has, or none.
+// coveredChangeCount returns the number of leading changes in cs whose result t has precomputed for
+// s. This is either all of t.changes or 0. The receiver may be nil.
 func (t *Precomputed) first(s *State, cs []Change) int {
 	if t == nil || t.documents != s.border {
 		return 0
@@ -32,7 +35,8 @@ func (t *Precomputed) first(s *State, cs []Change) int {
 // SameDocuments reports whether no document changed between s and other.
 func (s *State) SameDocuments(other *State) bool { return s.border == other.border }
 
-// DocumentsVersion is equal for two States if no document changed between them. It does not keep a State alive.
+// DocumentsVersion is a comparable value that is equal for two States if no document changed
+// between them. Holding it does not prevent a State from being garbage collected.
 type DocumentsVersion struct{ border *border }
 
 // DocumentsVersion returns the version of the documents of s.

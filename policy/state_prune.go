@@ -7,7 +7,8 @@ import (
 	"github.com/tidegate/tidegate/policy/table"
 )
 
-// prune forgets what is beyond the bounds. What it does depends on the State alone.
+// prune removes the records that have expired or exceed their limits. The result depends only on
+// the State, so it is the same on every node.
 func (s *State) prune() {
 	s.pruneOrders()
 	s.pruneTokens()
@@ -56,15 +57,17 @@ func (s *State) forget(m *keyedMitigation) {
 	s.pace.change(m, -1, s.at)
 }
 
-// leastNeededOver are the n mitigations to forget for want of room, the longest over first. What a person withdrew or rejected stays while the
-// attack goes on, whose next report would start it again: up to pruneWalk of them are passed over.
+// endedMitigationsToEvict returns n ended mitigations to evict, earliest ended first. It skips up
+// to maxPruneSkips withdrawn or rejected mitigations whose attack continues, because the next
+// report would otherwise start them again.
 func (s *State) leastNeededOver(n int) []*keyedMitigation {
 	if n <= 0 {
 		return nil
 	}
 	var out []*keyedMitigation
 	passed := 0
-	for m := range s.overTold.Values() { // MaxOver more than n, so there are enough
+	for m := range s.overTold.Values() {
+		// The table has MaxOver+n items, so enough remain after skipping.
 		if s.Level() >= LevelRelease && passed < pruneWalk && s.outlivedByAttack(m.Mitigation) {
 			passed++
 		} else if out = append(out, m); len(out) == n {
@@ -74,7 +77,8 @@ func (s *State) leastNeededOver(n int) []*keyedMitigation {
 	return out
 }
 
-// outlivedByAttack reports whether a person ended m and one of its attacks goes on.
+// isWithdrawnDuringAttack reports whether m was withdrawn or rejected and one of its attacks is
+// still ongoing.
 func (s *State) outlivedByAttack(m *Mitigation) bool {
 	if !m.EndedByPerson() {
 		return false
@@ -89,7 +93,8 @@ func (s *State) outlivedByAttack(m *Mitigation) bool {
 	return m.MoreCauses > 0 && len(m.UnlistedAttacks(s)) > 0
 }
 
-// leastNeededAttack is the attack to forget for want of room: the end of one whose mitigation runs is still to come.
+// attackToEvict returns the attack to evict when there are too many. It avoids attacks whose
+// mitigation is still running, because their end has yet to be processed.
 func (s *State) leastNeededAttack() *Attack {
 	_, oldest, _ := s.attacksByTime.Min()
 	if s.Level() < LevelRelease {
@@ -104,8 +109,9 @@ func (s *State) leastNeededAttack() *Attack {
 	return oldest
 }
 
-// unneededAttack is the first of the pruneWalk oldest attacks that no mitigation needs, or nil. Whatever can change its answer must clear
-// neededAttacks, or nodes would differ.
+// findUnneededAttack returns the first of the maxPruneSkips oldest attacks that no mitigation
+// needs, or nil. Any change that can affect its result must invalidate s.neededAttacks, or nodes
+// would diverge.
 func (s *State) unneededAttack() *Attack {
 	if s.neededAttacks.valid {
 		return nil
@@ -124,16 +130,19 @@ func (s *State) unneededAttack() *Attack {
 	return nil
 }
 
-// neededAttacks caches that the pruneWalk oldest attacks are all needed. A full State then forgets a newer, ended attack without
-// checking them again. The cache never changes what is forgotten, so snapshots leave it out.
+// neededAttacksCache records that the maxPruneSkips oldest attacks are all still needed. A full
+// State can then evict a newer, ended attack without checking them again. The cache does not affect
+// which attack is evicted, so snapshots omit it.
 type neededAttacks struct {
 	valid  bool
-	until  time.Time    // when the newest of these attacks last changed
-	newest MitigationID // their highest mitigation ID
+	until  time.Time    // latest change time of those attacks
+	newest MitigationID // highest mitigation ID among them
 }
 
-// attackChanged is called for each attack that is added or removed.
+// attackChanged invalidates the cache if a may be among the cached attacks. It must be called for
+// each attack that is added or removed.
 func (n *neededAttacks) attackChanged(a *Attack) { n.valid = n.valid && a.At.After(n.until) }
 
-// mitigationChanged is called for each mitigation that ends or is forgotten.
+// mitigationChanged invalidates the cache if a cached attack may belong to mitigation id. It must
+// be called for each mitigation that ends or is evicted.
 func (n *neededAttacks) mitigationChanged(id MitigationID) { n.valid = n.valid && id > n.newest }

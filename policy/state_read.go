@@ -15,13 +15,13 @@ import (
 	"github.com/tidegate/tidegate/policy/table"
 )
 
-// Index returns the index of the last entry that was applied; 0 for none.
+// Index returns the index of the last applied entry, or 0 if there is none.
 func (s *State) Index() Index { return s.index }
 
 // At returns the time of the last entry.
 func (s *State) At() time.Time { return s.at }
 
-// LeaseAt returns the time of the last PutLease; zero for none.
+// LeaseAt returns the time of the last PutLease, or the zero time if there is none.
 func (s *State) LeaseAt() time.Time { return s.leaseAt }
 
 // Document returns a document by kind and name.
@@ -34,12 +34,12 @@ func (s *State) Documents(k inventory.DocumentKind) iter.Seq[inventory.Document]
 	return s.inv.Documents(k)
 }
 
-// CheckDocuments reports where changed documents contradict the others.
+// CheckDocuments returns the conflicts between the touched documents and the rest of the inventory.
 func (s *State) CheckDocuments(touched []inventory.DocumentRef) []reason.Violation {
 	return s.inv.Check(touched)
 }
 
-// Cautions returns the warnings about valid documents.
+// Cautions returns warnings about the given documents that do not make them invalid.
 func (s *State) Cautions(refs []inventory.DocumentRef) []string { return s.inv.Cautions(refs) }
 
 // Customer returns a customer by id.
@@ -50,7 +50,7 @@ func (s *State) Customer(id inventory.CustomerID) (*inventory.Customer, bool) {
 // Customers yields the customers, by id.
 func (s *State) Customers() iter.Seq[*inventory.Customer] { return s.inv.Customers() }
 
-// CustomerCount returns their number.
+// CustomerCount returns the number of customers.
 func (s *State) CustomerCount() int { return s.inv.CustomerCount() }
 
 // Block returns a protected block by name.
@@ -68,14 +68,17 @@ func (s *State) Upstreams() iter.Seq[*inventory.Upstream] { return s.inv.Upstrea
 // Upstream returns an upstream by name.
 func (s *State) Upstream(name string) (*inventory.Upstream, bool) { return s.inv.Upstream(name) }
 
-// CheckAsked says why a service of an upstream cannot be asked for, and how to fix that; empty if it can.
+// CheckAsked checks whether the named upstream service can be requested. If not, it returns the
+// problem and a suggested fix. Otherwise both results are empty.
 func (s *State) CheckAsked(name string) (problem, fix string) { return s.inv.CheckAsked(name) }
 
-// RuleTables yields all that hold rules: the routers, by name, and after each reflector a router that stands for its clients.
+// RuleTables yields the routers whose rule tables limit our rules, in name order. After each route
+// reflector, it yields a synthetic router that represents the reflector's clients. It omits the
+// routers of providers.
 func (s *State) RuleTables() iter.Seq[*inventory.Router] {
 	return func(yield func(*inventory.Router) bool) {
 		for r := range s.Routers() {
-			if r.Provider { // its profile and quota do not restrict our own rules
+			if r.Provider { // A provider's profile and quota do not restrict our own rules.
 				continue
 			}
 			if !yield(r) {
@@ -88,22 +91,23 @@ func (s *State) RuleTables() iter.Seq[*inventory.Router] {
 	}
 }
 
-// Policies yields the policies in the order in which they are asked: by priority descending, then by name.
+// Policies yields the policies in evaluation order: by descending priority, then by name.
 func (s *State) Policies() iter.Seq[*inventory.Policy] { return s.inv.Policies() }
 
 // Policy returns a policy by name.
 func (s *State) Policy(name string) (*inventory.Policy, bool) { return s.inv.Policy(name) }
 
-// Safeguards returns the bounds that hold: the document of that kind, or else DefaultSafeguards.
+// Safeguards returns the Safeguards document, or the default safeguards if there is none.
 func (s *State) Safeguards() *inventory.Safeguards { return s.inv.Safeguards() }
 
-// LinkCount returns how many links all customers have together.
+// LinkCount returns the total number of links of all customers.
 func (s *State) LinkCount() int { return s.inv.LinkCount() }
 
-// Lookup says whose address a is, and whether it is protected.
+// Lookup returns the owner and the protection status of address a.
 func (s *State) Lookup(a netip.Addr) inventory.Lookup { return s.inv.Lookup(a) }
 
-// Owner returns the most specific official prefix that contains all of p, and the customer that it belongs to.
+// Owner returns the most specific official prefix that contains all of p, and the customer that it
+// belongs to.
 func (s *State) Owner(p netip.Prefix) (netip.Prefix, *inventory.Customer, bool) {
 	return s.inv.Owner(p)
 }
@@ -114,7 +118,8 @@ func (s *State) Owns(c *inventory.Customer, p netip.Prefix) bool { return s.inv.
 // OwnersInside returns the customers that have an official prefix inside a prefix.
 func (s *State) OwnersInside(p netip.Prefix) []*inventory.Customer { return s.inv.OwnersInside(p) }
 
-// BeyondOfficial returns the part of some prefixes that is in nobody's official space.
+// BeyondOfficial returns the parts of targets that lie outside the official prefixes of all
+// customers.
 func (s *State) BeyondOfficial(targets []netip.Prefix) []netip.Prefix {
 	return s.inv.BeyondOfficial(targets)
 }
@@ -122,12 +127,14 @@ func (s *State) BeyondOfficial(targets []netip.Prefix) []netip.Prefix {
 // Covering returns a protected prefix that contains all of a prefix.
 func (s *State) Covering(t netip.Prefix) (space.Exemption, bool) { return s.inv.Covering(t) }
 
-// OfficialInside yields the official prefixes that are equal to p or inside it, in address order, each with its customer.
+// OfficialInside yields the official prefixes that are equal to p or inside it, in address order,
+// each with its customer.
 func (s *State) OfficialInside(p netip.Prefix) iter.Seq2[netip.Prefix, inventory.CustomerID] {
 	return s.inv.OfficialInside(p)
 }
 
-// ProtectedOverlapping returns every protected prefix that overlaps p, with all reasons for which it is protected.
+// ProtectedOverlapping returns every protected prefix that overlaps p, with all reasons for which
+// it is protected.
 func (s *State) ProtectedOverlapping(p netip.Prefix) []space.Exemption {
 	return s.inv.ProtectedOverlapping(p)
 }
@@ -138,7 +145,7 @@ func (s *State) Detector(name string) (*inventory.Detector, bool) { return s.inv
 // Detectors yields the detector documents, by name.
 func (s *State) Detectors() iter.Seq[*inventory.Detector] { return s.inv.Detectors() }
 
-// Mitigation returns a mitigation by id, active or over.
+// Mitigation returns the mitigation with the given ID, in any phase.
 func (s *State) Mitigation(id MitigationID) (*Mitigation, bool) {
 	var key [8]byte
 	binary.BigEndian.PutUint64(key[:], uint64(id))
@@ -149,13 +156,15 @@ func (s *State) Mitigation(id MitigationID) (*Mitigation, bool) {
 	return h.Mitigation, true
 }
 
-// Mitigations yields all mitigations that are remembered, active and over, by id.
+// Mitigations yields all stored mitigations, including pending and ended ones, in ID order.
 func (s *State) Mitigations() iter.Seq[*Mitigation] { return unwrap(s.mitigations.Values()) }
 
-// Active yields the mitigations that are announced, Active or Ending, by id. Its cost is that of the active ones.
+// Active yields the mitigations in phase Active or Ending, in ID order. Its cost does not depend on
+// the number of ended mitigations.
 func (s *State) Active() iter.Seq[*Mitigation] { return unwrap(s.active.Values()) }
 
-// OverSince yields the mitigations that are over since an entry after that one, in the order in which they ended.
+// OverSince yields the ended mitigations whose last change has an index greater than i, in the
+// order in which they ended.
 func (s *State) OverSince(i Index) iter.Seq[*Mitigation] {
 	return func(yield func(*Mitigation) bool) {
 		for _, h := range s.over.From(table.NumberKey(uint64(i) + 1)) {
@@ -166,8 +175,10 @@ func (s *State) OverSince(i Index) iter.Seq[*Mitigation] {
 	}
 }
 
-// Newest returns the most mitigations that began last before one, newest first, and how many there are in all; 0 comes after all. Those that are
-// over count if the caller says so.
+// Newest returns the newest mitigations whose ID is below before, newest first and limited to the
+// count most. If before is 0, it starts with the newest mitigation. Ended mitigations are included
+// only if over is true. The second result is the total number of mitigations in the selected
+// phases.
 func (s *State) Newest(before MitigationID, most int, over bool) (list []*Mitigation, all int) {
 	var end []byte
 	if before != 0 {
@@ -211,18 +222,21 @@ func (s *State) ActiveCountOfPolicy(name string) int {
 	return n
 }
 
-// ActiveAround yields the active mitigations of a customer that have a piece around or equal to one of ps, by id.
+// ActiveAround yields the active mitigations of a customer that have a destination containing or
+// equal to one of ps, in ID order.
 func (s *State) ActiveAround(c inventory.CustomerID, ps []netip.Prefix) iter.Seq[*Mitigation] {
 	return s.ActiveNear(c, ps, false)
 }
 
-// ActiveNear yields the active mitigations of a customer that have a piece around or equal to one of ps, by id; with
-// inner also those that have a piece inside one of ps.
+// ActiveNear yields the active mitigations of a customer that have a destination containing or
+// equal to one of ps, in ID order. If inner is true, it also yields those that have a destination
+// inside one of ps.
 func (s *State) ActiveNear(c inventory.CustomerID, ps []netip.Prefix, inner bool) iter.Seq[*Mitigation] {
 	return s.ofIDs(c, s.pieces.near(ps, inner))
 }
 
-// Overlapping returns the active mitigations of all customers that have a piece around, equal to or inside one of ps, by id.
+// Overlapping returns the sorted IDs of the active mitigations, of any customer, that have a
+// destination overlapping one of ps.
 func (s *State) Overlapping(ps []netip.Prefix) []MitigationID { return s.pieces.near(ps, true) }
 
 func (s *State) ofIDs(c inventory.CustomerID, ids []MitigationID) iter.Seq[*Mitigation] {
@@ -245,12 +259,13 @@ func unwrap(seq iter.Seq[*keyedMitigation]) iter.Seq[*Mitigation] {
 	}
 }
 
-// NextID returns the id that the next new mitigation gets. Ids are never used again.
+// NextID returns the ID for the next new mitigation. IDs are never reused.
 func (s *State) NextID() MitigationID { return s.nextID }
 
-// NextDue returns when an ExpireRequest finds something to do: the lifetime or the quiet time of an active mitigation is
-// over, or a freeze or a quarantine that is limited in time, or nobody approved something in time, or a withdrawal that awaits
-// approval has nothing left to end. False if there is none of them.
+// NextDue returns the earliest time at which a decide.ExpireRequest has work to do, or false if
+// there is no such time. It considers the timers of mitigations (see Mitigation.Due), the expiry of
+// the freeze, of quarantines and of approval requests, and pending withdrawals whose mitigations
+// have all ended.
 func (s *State) NextDue() (time.Time, bool) {
 	due, limited := s.limitDue()
 	_, h, ok := s.byExpiry.Min()
@@ -267,8 +282,7 @@ func (s *State) NextDue() (time.Time, bool) {
 	return due, limited
 }
 
-// DueBy yields the mitigations whose lifetime or quiet time is over at t, or of which something awaits approval until then,
-// t itself included, the earliest first.
+// DueBy yields the active and pending mitigations whose Due time is not after t, earliest first.
 func (s *State) DueBy(t time.Time) iter.Seq[*Mitigation] {
 	return func(yield func(*Mitigation) bool) {
 		for h := range s.byExpiry.Values() {
@@ -279,9 +293,9 @@ func (s *State) DueBy(t time.Time) iter.Seq[*Mitigation] {
 	}
 }
 
-// Attack returns what is remembered of a detector's attack.
+// Attack returns the stored record of a detector's attack.
 func (s *State) Attack(source, attackID string) (Attack, bool) {
-	var stack [96]byte // most keys are shorter
+	var stack [96]byte // Most keys fit, which avoids an allocation.
 	a, ok := s.attacks.Get(appendAttackKey(stack[:0], source, attackID))
 	if !ok {
 		return Attack{}, false
@@ -289,7 +303,7 @@ func (s *State) Attack(source, attackID string) (Attack, bool) {
 	return *a, true
 }
 
-// Result returns the remembered answer to a write.
+// Result returns the stored response to the write with the given request ID.
 func (s *State) Result(id RequestID) (Result, bool) {
 	r, ok := s.results.Get([]byte(id))
 	if !ok {
@@ -298,7 +312,8 @@ func (s *State) Result(id RequestID) (Result, bool) {
 	return *r, true
 }
 
-// ServicesOn returns the services of a customer at any of the targets, their prefixes cut to those that meet them.
+// ServicesOn returns the allowed services of a customer that apply to any of the targets. Each
+// returned service lists only those of its prefixes that overlap a target.
 func ServicesOn(c *inventory.Customer, targets []netip.Prefix) []attack.Service {
 	var out []attack.Service
 	for _, v := range c.Services {
@@ -320,7 +335,7 @@ func ServicesOn(c *inventory.Customer, targets []netip.Prefix) []attack.Service 
 	return attack.WithServices(nil, out)
 }
 
-// ServicesAt returns the services of a customer that packets to an address may be of.
+// ServicesAt returns the allowed services of a customer that apply to address a.
 func ServicesAt(c *inventory.Customer, a netip.Addr) []attack.Service {
 	return ServicesOn(c, []netip.Prefix{netip.PrefixFrom(a, a.BitLen())})
 }

@@ -10,7 +10,8 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// Family is that of the rules of m.
+// Family returns the address family of the rules of m. Without rules, it uses the first target, and
+// defaults to IPv4.
 func (m *Mitigation) Family() flowspec.Family {
 	if len(m.Rules) > 0 {
 		return m.Rules[0].Match.Family
@@ -18,19 +19,21 @@ func (m *Mitigation) Family() flowspec.Family {
 	return cmp.Or(space.FamilyOfFirst(m.Targets), flowspec.IPv4)
 }
 
-// Audience is the same for mitigations that have the same Receivers in every State. It can be the key of a map.
+// Audience is a comparable key for the recipients of a mitigation's routes. Mitigations with equal
+// Audiences have the same Receivers in every State.
 type Audience struct {
 	kind           wanted.Kind
 	family         flowspec.Family
 	groups, canary string
 }
 
-// Audience returns that of m.
+// Audience returns the key that identifies the recipients of the routes of m.
 func (m *Mitigation) Audience() Audience {
 	return Audience{m.Action.RouteKind(), m.Family(), strings.Join(m.Reach(), " "), m.Canary.Router}
 }
 
-// Receivers names the routers that hear the rules of m: one, as long as they are tried there.
+// Receivers returns the names of the routers that receive the rules of m. During a canary trial,
+// this is only the canary router.
 func (s *State) Receivers(m *Mitigation) []string {
 	var out []string
 	for r := range s.Routers() {
@@ -41,8 +44,9 @@ func (s *State) Receivers(m *Mitigation) []string {
 	return out
 }
 
-// Enforcing is how many of these routers act on what they hear, and how many do behind them: the clients of reflectors, which are the same
-// for all reflectors of a group.
+// Enforcing returns how many of the named routers enforce rules themselves, and how many route
+// reflector clients enforce them behind the others. The reflectors of one group have the same
+// clients, so those are counted once.
 func (s *State) Enforcing(names []string) (routers, clients int) {
 	behind := map[string]int{}
 	for r := range s.Routers() {

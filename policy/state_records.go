@@ -9,10 +9,13 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// Record is one piece of a State on its way to disk: one of *MetaRecord, *RouteRecord, *PutDocument, *PutMitigation,
-// *PutAttack, *PutResult, *PutOrder, *PutFreeze, *PutQuarantine, *PutToken, *PutMember, *PutQuarantinedRule,
-// *RevokeSignIns, *RevokeCertificate, *PutScrubberStatus, *PutException, *PutMailedAlert, *PutQualification, *PutQualificationRun,
-// *PutDetectionMode, *PutLegacyConfidence, *PutLinks, *PutLinkPlan, *PutLinkBlock and *PutLetter.
+// Record is one element of a State's snapshot.
+//
+// The implementations are *MetaRecord, *RouteRecord, *AuditRecord, *PutDocument, *PutMitigation,
+// *PutAttack, *PutResult, *PutOrder, *PutFreeze, *PutQuarantine, *PutToken, *PutMember,
+// *PutQuarantinedRule, *RevokeSignIns, *RevokeCertificate, *PutScrubberStatus, *PutException,
+// *PutMailedAlert, *PutQualification, *PutQualificationRun, *PutDetectionMode,
+// *PutLegacyConfidence, *PutLinks, *PutLinkPlan, *PutLinkBlock and *PutLetter.
 type Record interface{ isRecord() }
 
 // MetaRecord is the first record of a State.
@@ -21,14 +24,16 @@ type MetaRecord struct {
 	At      time.Time
 	LeaseAt time.Time
 	NextID  MitigationID
-	// NextOrder is 0 as long as there was none.
+	// NextOrder is the last ApprovalID that was assigned, or 0 if none has been.
 	NextOrder ApprovalID
-	// Level is 0 as long as nobody has raised it.
+	// Level is the cluster level, or 0 if it was never raised.
 	Level Level
-	Count uint64 // records that follow: a State that was cut short must not come back
+	// Count is the number of records that follow. It lets Restore reject a truncated snapshot.
+	Count uint64
 }
 
-// RouteRecord keeps of a route what does not follow from the mitigations.
+// RouteRecord stores the data of a route that cannot be derived from the mitigations: the index of
+// its last change.
 type RouteRecord struct {
 	Key     flowspec.Key
 	Changed Index
@@ -41,8 +46,8 @@ func (*PutMitigation) isRecord() {}
 func (*PutAttack) isRecord()     {}
 func (*PutResult) isRecord()     {}
 
-// Records yields everything that s holds: the MetaRecord, documents, mitigations, routes, attacks, results, orders, the
-// freeze and the quarantines, each in a fixed order. Equal States yield equal records.
+// Records yields the complete contents of s in a fixed order, starting with the MetaRecord, the
+// documents, the mitigations and the routes. Equal States yield equal records.
 func (s *State) Records() iter.Seq[Record] {
 	return func(yield func(Record) bool) {
 		count := s.orders.N + s.mitigations.N + s.routes.N + s.attacks.N + s.results.N + s.inv.Count() + s.quarantines.N + s.tokens.N + s.members.N +
@@ -85,7 +90,8 @@ func (s *State) Records() iter.Seq[Record] {
 	}
 }
 
-// orderRecords yields the answers to writes, and the orders that await a second person, or did; false: whoever reads has enough.
+// yieldRequestRecords yields the snapshot records of the write results and the PendingRequests. It
+// returns false if yield stopped the iteration.
 func (s *State) orderRecords(yield func(Record) bool) bool {
 	for r := range s.results.Values() {
 		if !yield(&PutResult{Result: *r}) {
@@ -100,7 +106,8 @@ func (s *State) orderRecords(yield func(Record) bool) bool {
 	return true
 }
 
-// holdRecords yields what holds policies and detectors back.
+// yieldControlRecords yields the snapshot records of the freeze, quarantines, tokens, members,
+// revocations, scrubber statuses, mailed alerts and exceptions.
 func (s *State) holdRecords(yield func(Record) bool) {
 	if s.freeze != nil && !yield(&PutFreeze{Freeze: *s.freeze}) {
 		return
@@ -152,10 +159,11 @@ func (s *State) holdRecords(yield func(Record) bool) {
 	}
 }
 
-// Restore makes a State from its records, in the order in which Records gives them: the result yields the same
-// records again. It refuses records that do not fit together, and passes on the error of rs.
+// Restore builds a State from records in the order in which Records yields them. The result yields
+// the same records again. Restore returns an error if the records are inconsistent or if rs yields
+// an error.
 func Restore(rs iter.Seq2[Record, error]) (s *State, err error) {
-	defer func() { // as in Apply: a snapshot that we cannot read must not end the process
+	defer func() { // As in Apply, an unreadable snapshot must not crash the process.
 		if r := recover(); r != nil {
 			s, err = nil, fmt.Errorf("cannot restore state: %w: %v", ErrBadChange, r)
 		}
@@ -179,12 +187,12 @@ func Restore(rs iter.Seq2[Record, error]) (s *State, err error) {
 	return b.s, nil
 }
 
-// restorer is a State that is being restored.
+// restorer builds a State from snapshot records.
 type restorer struct {
 	s      *State
 	meta   *MetaRecord
-	n      uint64 // records so far, the MetaRecord included
-	routes int    // route records so far
+	n      uint64 // records read, including the MetaRecord
+	routes int    // route records read
 }
 
 func (b *restorer) add(r Record) error {
@@ -238,7 +246,8 @@ func (b *restorer) add(r Record) error {
 	return b.addHold(r)
 }
 
-// addHold adds what holds policies and detectors back, and what awaits a second person.
+// addControlRecord restores the record types that add does not handle itself, such as the freeze,
+// quarantines, approval requests, tokens, members and link data.
 func (b *restorer) addHold(r Record) error {
 	switch r := r.(type) {
 	case *PutFreeze:
@@ -325,6 +334,8 @@ func (b *restorer) addRoute(r *RouteRecord) error {
 	return nil
 }
 
+// finish verifies that the restored records are complete, and sets the next IDs from the
+// MetaRecord.
 func (b *restorer) check() error {
 	switch {
 	case b.meta == nil:

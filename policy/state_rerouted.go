@@ -7,49 +7,58 @@ import (
 	"github.com/tidegate/tidegate/policy/table"
 )
 
-// rerouted names the routes in which a State may differ from those of the last entries, so that who has made something of
-// all routes of one of them need not look at all of them again. It is not part of what is replicated: a State that was
-// restored does not know it. It is not changed once the State is handed out.
+// routeChangeLog records the keys of the routes that recent entries may have changed, so that
+// Wanted can update its previous result instead of visiting all routes. It is not replicated, so it
+// is empty in a restored State. It is not modified after the State has been published.
 type rerouted struct {
-	state  *table.Stamp // of the State itself; nil for one that was not made by Apply
-	before []earlier    // the States of the last entries, the newest last; none: unknown
-	last   *changedKey  // nil: none is remembered
-	noted  int          // how many keys were noted, ever
+	// state identifies the State that holds this log. It is nil if that State was not created by
+	// Apply.
+	state *table.Stamp
+	// earlierStates describes the States after recent entries, oldest first. It is empty if they
+	// are unknown.
+	before []earlier
+	last   *changedKey // newest key; nil if there is none
+	noted  int         // number of keys ever recorded
 }
 
-// changedKey is a link of a list that the States share: a batch has hundreds of them, and none copies it.
+// changedKey is a node in the linked list of changed route keys. States share the list, so the
+// hundreds of States in a batch do not copy it.
 type changedKey struct {
 	key    flowspec.Key
 	before *changedKey
 }
 
-// earlier is the State of an earlier entry.
+// earlierState identifies the State after an earlier entry, and its position in the routeChangeLog.
 type earlier struct {
 	state *table.Stamp
-	noted int // by then
+	noted int // keys recorded up to that State
 }
 
 const (
-	// maxRerouted is how many changed routes a State remembers; when one entry changes more, all are to be looked at.
+	// maxRouteChanges is the number of changed route keys that a State can report. After more
+	// changes than that, Wanted recomputes all routes.
 	maxRerouted = 512
-	// maxEarlier is how many entries it remembers: those of a second in which attacks come and go. A speaker that took longer for a Set than this
-	// reaches would get all routes anew, take longer still, and never be done.
+	// maxEarlierStates is the number of earlier entries from which changes can be reported. It
+	// covers about one second in which attacks start and end constantly. A speaker that needed
+	// longer than that for a Set would be given all routes anew, take even longer, and never catch
+	// up.
 	maxEarlier = 128
 )
 
-// next is what the State after an Apply begins with; further is false if that is another item of the same entry.
+// successor returns the initial log for the State that Apply creates next. The argument newEntry is
+// false if Apply processes another item of the same entry.
 func (r rerouted) next(further bool) rerouted {
 	if further && r.state == nil {
 		return rerouted{state: new(table.Stamp)}
 	}
-	if further { // other States may follow the same one, so the list is a new one
+	if further { // Several States may succeed the same one, so the slice is copied.
 		r.before = slices.Concat(r.before[max(0, len(r.before)+1-maxEarlier):], []earlier{{r.state, r.noted}})
 	}
 	r.state = new(table.Stamp)
 	return r
 }
 
-// note adds a key, and now and then forgets those that are too many.
+// record adds k to the log. After every maxRouteChanges keys, it truncates the list to that length.
 func (r *rerouted) note(k flowspec.Key) {
 	r.last = &changedKey{k, r.last}
 	r.noted = r.noted + 1
@@ -63,7 +72,7 @@ func (r *rerouted) note(k flowspec.Key) {
 	}
 }
 
-// newest returns the last n keys, in the order in which they changed.
+// newestKeys returns the last n keys, in the order in which they changed.
 func (r *rerouted) newest(n int) []flowspec.Key {
 	keys := make([]flowspec.Key, n)
 	for c := r.last; n > 0; c = c.before {
@@ -73,7 +82,8 @@ func (r *rerouted) newest(n int) []flowspec.Key {
 	return keys
 }
 
-// since returns the keys of the routes that changed since the State with the stamp m; known is false if that is too long ago.
+// changedSince returns the keys of the routes that have changed since the State with the stamp m.
+// The result known is false if that State is unknown or too old.
 func (r *rerouted) since(m *table.Stamp) (keys []flowspec.Key, known bool) {
 	if m == nil || m == r.state {
 		return nil, m != nil

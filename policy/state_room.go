@@ -11,14 +11,17 @@ import (
 	"github.com/tidegate/tidegate/policy/table"
 )
 
-// A router that hears rules is not applied without a profile (Router.Validate). An old log may hold one: nothing is known
-// of it, it is told of every rule within the safe subset, and no price is counted. The same holds for a profile that this
-// version does not know, which a later one may have written.
+// Router.Validate requires a profile for a router that receives rules, but an old log may contain a
+// router without one. Such a router is sent every rule within the safe subset, and its table
+// entries are not counted. The same applies to a router whose profile was written by a later
+// version and is unknown to this one.
 
-// ProfileNamed returns a built-in profile, or that of a Profile document.
+// ProfileNamed returns the built-in profile with the given name, or the profile that a Profile
+// document of that name defines.
 func (s *State) ProfileNamed(name string) (*profile.Profile, bool) { return s.inv.Profile(name) }
 
-// Profile returns what is known of the router's model; nil if nothing is.
+// Profile returns the capability profile of router r, including its extra match components. It
+// returns nil if the profile is unknown.
 func (s *State) Profile(r *inventory.Router) *profile.Profile {
 	p, known := s.ProfileNamed(r.Profile)
 	if !known {
@@ -27,14 +30,18 @@ func (s *State) Profile(r *inventory.Router) *profile.Profile {
 	return p.With(r.ExtraComponents()...)
 }
 
-// Room is how much a router may hold and how much it holds. A stop of 0 means that there is no limit to hold to.
+// Room holds the current usage and the limits of a router. The fields ending in Stop are the
+// limits, where 0 means unlimited.
 type Room struct {
-	Routes, RoutesStop   int
-	Entries, EntriesStop int // of the router's table; counted only where there is a stop
+	Routes, RoutesStop int
+	// Entries and EntriesStop refer to the router's rule table. Entries is counted only if
+	// EntriesStop is set.
+	Entries, EntriesStop int
 }
 
-// Room says how full a router is. The stop for routes is 80 % of its max-prefix, and never above what its vendor has
-// validated; the stop for entries is 80 % of its table, as its document or else its profile states it.
+// Room returns the usage and the limits of router r. The route limit is 80 % of its max-prefix, and
+// never more than its vendor has validated. The entry limit is 80 % of its table size, taken from
+// its document or else from its profile.
 func (s *State) Room(r *inventory.Router) Room {
 	room := Room{RoutesStop: r.MaxRules(), Routes: perFamily(r, func(f flowspec.Family) int { return s.RouteCount(r.Kind(), f, r.Group) })}
 	p := s.Profile(r)
@@ -49,7 +56,7 @@ func (s *State) Room(r *inventory.Router) Room {
 	return room
 }
 
-// perFamily adds up what is counted of each family that the router takes.
+// sumOverFamilies returns the sum of count over the address families that router r supports.
 func perFamily(r *inventory.Router, count func(flowspec.Family) int) int {
 	n := 0
 	for _, f := range [...]flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
@@ -60,7 +67,8 @@ func perFamily(r *inventory.Router, count func(flowspec.Family) int) int {
 	return n
 }
 
-// routesStop returns how many routes the router may hear, and those behind it.
+// routeLimit returns the maximum number of routes that r may receive. For a route reflector, it
+// also respects the limit of the clients.
 func (s *State) routesStop(r *inventory.Router) int {
 	stop := r.MaxRules()
 	if p := s.Profile(r); p != nil && r.Kind() == wanted.FlowSpec {
@@ -72,7 +80,8 @@ func (s *State) routesStop(r *inventory.Router) int {
 	return stop
 }
 
-// entryKey is the place of a count of entries: those of a family's rules that a group hears, or, without one, that all groups hear.
+// entryKey returns the key of the table-entry counter for a profile, family and router group. If
+// all is true, it returns the key for the rules that go to all groups.
 func entryKey(profile string, f flowspec.Family, group string, all bool) string {
 	key := profile + "\x00" + string(rune(f))
 	if all {
@@ -87,7 +96,8 @@ func (s *State) entriesOf(profile string, f flowspec.Family, group string) int {
 	return own + all
 }
 
-// countEntries adds the price of a route, d times, to what is counted.
+// countEntries adds d times the table entries that route r needs to the counters of each priced
+// profile.
 func (s *State) countEntries(r *route, d int) {
 	if r.kind() != wanted.FlowSpec {
 		return
@@ -105,7 +115,8 @@ func (s *State) countEntries(r *route, d int) {
 	}
 }
 
-// reprice counts entries anew if other profiles are to be counted than before. Which they are follows from the routers.
+// recountTableEntries determines which profiles belong to routers with a table limit. If these
+// differ from s.pricedProfiles, it rebuilds the table-entry counters.
 func (s *State) reprice() {
 	names := map[string]bool{}
 	for r := range s.RuleTables() {
@@ -133,7 +144,8 @@ func (s *State) reprice() {
 	}
 }
 
-// EntriesOfRules returns what rules cost together.
+// EntriesOfRules returns the total number of table entries that rules need on a router with the
+// given profile.
 func EntriesOfRules(prof *profile.Profile, rules []flowspec.Rule) int {
 	n := 0
 	for i := range rules {
@@ -142,7 +154,8 @@ func EntriesOfRules(prof *profile.Profile, rules []flowspec.Rule) int {
 	return n
 }
 
-// UnsupportedComponents returns the components of a family that some router cannot match. Signatures should avoid them.
+// UnsupportedComponents returns the components of a family that some router cannot match.
+// Signatures should avoid them.
 func (s *State) UnsupportedComponents(f flowspec.Family) []flowspec.ComponentType {
 	var out []flowspec.ComponentType
 	for t := flowspec.SourcePrefix; t <= flowspec.FlowLabel; t++ {

@@ -8,7 +8,8 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// ChangedRouter returns the router whose document a change puts or deletes; zero for any other change.
+// ChangedRouter returns the reference of the Router document that c stores or deletes. It returns
+// the zero value for any other change.
 func ChangedRouter(c Change) (ref inventory.DocumentRef) {
 	ref = changedDocument(c)
 	if ref.Kind != inventory.KindRouter {
@@ -37,7 +38,8 @@ func changedDocument(c Change) (ref inventory.DocumentRef) {
 	return ref
 }
 
-// router returns the router document that ref names; nil if there is none, or ref is zero.
+// routerByRef returns the Router document that ref names, or nil if ref is zero or the router does
+// not exist.
 func (s *State) router(ref inventory.DocumentRef) *inventory.Router {
 	if ref.Name == "" {
 		return nil
@@ -46,8 +48,9 @@ func (s *State) router(ref inventory.DocumentRef) *inventory.Router {
 	return r
 }
 
-// hearsOthers reports whether a router may hear other actions than before for a key that groups hear different actions for, after its
-// document changed from before to now, of which either may be nil.
+// routerMoved reports whether a router was added or removed, or changed its group, address or port.
+// Such a router may receive a different action than before for a key whose action differs between
+// groups. Either argument may be nil.
 func hearsOthers(before, now *inventory.Router) bool {
 	if before == nil || now == nil {
 		return before != now
@@ -55,9 +58,13 @@ func hearsOthers(before, now *inventory.Router) bool {
 	return before.Group != now.Group || before.Address != now.Address || before.Port != now.Port
 }
 
-// renewFence renews the fence of what a router may now hear differently. A router that moves to another group hears that group's
-// action for a key. A node that is held back still announces the other group's, and with one MED for both it could win. The same holds for
-// what an edge router asks its upstreams, and for nothing else if no router moved.
+// refreshRouteMEDs marks routes as changed at the current index, which gives them a lower MED. It
+// does so for all upstream routes and, if moved is true, for the routes whose action differs
+// between groups.
+//
+// A router that moves to another group receives that group's action for a key. A stale node still
+// announces the old group's action, which could win if both had the same MED. The same applies to
+// the requests that an edge router passes to its upstreams.
 func (s *State) renewFence(moved bool) {
 	var keys []flowspec.Key
 	for r := range s.routes.Values() {
@@ -77,12 +84,13 @@ func (s *State) renewFence(moved bool) {
 	}
 }
 
-// heardApart reports whether groups hear different actions for the key that the owners claim.
+// actionsDifferByGroup reports whether different router groups receive different actions for the
+// route with the given owners.
 func heardApart(owners []Claim) bool {
 	if len(owners) < 2 {
 		return false
 	}
-	named := []string{""} // the empty name stands for a group that nobody names
+	named := []string{""} // The empty name represents the groups that no owner names.
 	for _, o := range owners {
 		named = append(named, o.Mitigation.Groups...)
 	}

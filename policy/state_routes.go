@@ -16,34 +16,37 @@ import (
 	"github.com/tidegate/tidegate/policy/table"
 )
 
-// RouteState is what is announced for one key on the wire, and on whose behalf.
+// RouteState describes the route that is announced for one key, and the mitigations that claim it.
 type RouteState struct {
 	Kind wanted.Kind
-	// Rule of a blackhole route has a destination and no actions.
+	// Rule is the announced rule. For a blackhole route, it has a destination and no actions.
 	Rule flowspec.Rule
-	// Owners in order of precedence: Rule is the rule of the first. A router group hears the first of those that
-	// name it, so that nobody's more severe action reaches a group that it was not meant for.
+	// Owners lists the claiming mitigations in order of precedence, and Rule belongs to the first.
+	// Each router group receives the rule of the first owner that is meant for it, so that a more
+	// severe action does not reach other groups.
 	Owners []MitigationID
-	// Changed is the index of the entry of the key's last change that a router can see: its appearance, other
-	// actions, other groups, or a router's move while groups hear different actions.
+	// Changed is the index of the last entry that changed the route in a way that routers can see:
+	// its creation, a change of actions or groups, or the move of a router while the actions differ
+	// between groups.
 	Changed Index
-	// Groups names the router groups that hear the rule: those of all owners together, sorted. Empty: all groups. Of a route for upstreams
-	// they are edge routers.
+	// Groups is the sorted union of the owners' router groups. It is empty if the route goes to all
+	// groups. For an upstream route, it lists the edge routers.
 	Groups []string
-	// Urgency orders pacing: higher is announced first.
+	// Urgency is the priority for paced announcements. Higher values are announced first.
 	Urgency uint32
-	Expires time.Time // when the last of the owners ends, if nothing else happens
+	Expires time.Time // latest expiry time among the owners
 }
 
-// route is an entry of the route table. It is not changed after it was made. There may be very many, so it has only what does
-// not follow from its owners.
+// route is an immutable entry of the route table. There may be very many routes, so it stores only
+// the data that cannot be derived from its owners.
 type route struct {
 	key     flowspec.Key
 	owners  []Claim // in order of precedence
 	changed Index
 }
 
-// reroute moves the routes from what a mitigation announced before to what it announces now. Either may be nil.
+// updateRoutes replaces the route claims of before with those of now, which are two versions of the
+// same mitigation. Either may be nil.
 func (s *State) reroute(before, now *keyedMitigation) {
 	var mine map[flowspec.Key]bool
 	if now != nil {
@@ -51,7 +54,7 @@ func (s *State) reroute(before, now *keyedMitigation) {
 		i := 0
 		for o := range now.claims {
 			k := now.keys[i]
-			if i++; !mine[k] { // of two rules with one key the first counts
+			if i++; !mine[k] { // If two rules have the same key, the first one wins.
 				mine[k] = true
 				s.claim(k, now.ID, &o)
 			}
@@ -67,7 +70,8 @@ func (s *State) reroute(before, now *keyedMitigation) {
 	}
 }
 
-// claim replaces the claim of mitigation id to the key k; nil ends it.
+// setClaim sets the claim of mitigation id to the route with key k, or removes it if claim is nil.
+// It creates or deletes the route as needed, and updates the counters.
 func (s *State) claim(k flowspec.Key, id MitigationID, claim *Claim) {
 	key := []byte(k)
 	s.rerouted.note(k)
@@ -92,7 +96,7 @@ func (s *State) claim(k flowspec.Key, id MitigationID, claim *Claim) {
 		next.changed = old.changed
 	}
 	s.routes.Set(key, next)
-	// One key has one kind and one match: for the same groups it counts as before.
+	// The key determines the kind and the match, so the counters change only if the groups do.
 	if !known {
 		s.countRoute(next, 1)
 	} else if !slices.Equal(old.groups(), next.groups()) {
@@ -101,7 +105,7 @@ func (s *State) claim(k flowspec.Key, id MitigationID, claim *Claim) {
 	}
 }
 
-// reorderOwners sorts the owners of every route again, after the order of precedence has changed.
+// resortAllClaims sorts the owners of every route again after the order of precedence has changed.
 func (s *State) reorderOwners() {
 	for _, r := range slices.Collect(s.routes.Values()) {
 		if first := r.owners[0]; len(r.owners) > 1 {
@@ -110,7 +114,8 @@ func (s *State) reorderOwners() {
 	}
 }
 
-// others returns the owners but for the mitigation id, with room for one more; nil if there is none and none follows.
+// claimsWithout returns a copy of the owners of r without mitigation id, with capacity for one
+// more. It returns nil if no owner remains and willAppend is false.
 func (r *route) others(id MitigationID, follows bool) []Claim {
 	if len(r.owners) == 1 && r.owners[0].Mitigation.ID == id && !follows {
 		return nil
@@ -145,13 +150,14 @@ func (r *route) state() *RouteState {
 	return out
 }
 
-// wire is what a speaker is told of the owner's claim, but for NotAfter and Groups.
+// speakerRoute returns the wanted.Route for the claim o. The caller must set NotAfter and Groups.
 func (r *route) wire(o Claim) *wanted.Route {
 	return &wanted.Route{Kind: r.kind(), Rule: *o.Rule, Key: r.key, MED: med(r.changed), Urgency: o.urgency()}
 }
 
-// sameWire reports whether routers see no difference between the claims of a and of b: every group hears the same
-// actions. Which groups there are, beyond those that are named, makes no difference to that. Upstreams see what all owners together ask for.
+// sameAdvertisement reports whether the claim lists a and b result in the same actions for every
+// router group. The result does not depend on which groups exist besides those that the claims
+// name. For upstream routes, it compares the services that all owners together request.
 func sameWire(a, b []Claim) bool {
 	if a[0].Mitigation.Action.RouteKind() == wanted.Upstream {
 		return slices.Equal(servicesAsked(a), servicesAsked(b))
@@ -159,7 +165,7 @@ func sameWire(a, b []Claim) bool {
 	if len(a) == 1 && len(b) == 1 {
 		return slices.Equal(a[0].Rule.Actions, b[0].Rule.Actions) && slices.Equal(groupsOf(a), groupsOf(b))
 	}
-	named := []string{""} // the empty name stands for a group that nobody names
+	named := []string{""} // The empty name represents the groups that no owner names.
 	for _, o := range slices.Concat(a, b) {
 		named = append(named, o.Mitigation.Groups...)
 	}
@@ -172,7 +178,8 @@ func sameWire(a, b []Claim) bool {
 	return true
 }
 
-// firstFor returns the first of the owners whose rule group hears, or nil.
+// firstClaimForGroup returns the first of the owners that is meant for group, or nil if there is
+// none.
 func firstFor(owners []Claim, group string) *Claim {
 	for i := range owners {
 		if owners[i].ForGroup(group) {
@@ -182,7 +189,8 @@ func firstFor(owners []Claim, group string) *Claim {
 	return nil
 }
 
-// groupsOf returns the groups of all owners together, sorted; nil means all groups.
+// groupsOfClaims returns the sorted union of the owners' router groups. A nil result means all
+// groups.
 func groupsOf(owners []Claim) []string {
 	if g := owners[0].Mitigation.Reach(); len(owners) == 1 && ascending(g) {
 		if len(g) == 0 {
@@ -192,7 +200,7 @@ func groupsOf(owners []Claim) []string {
 	}
 	var all []string
 	for _, o := range owners {
-		if o.ForGroup("") { // by all groups, then
+		if o.ForGroup("") { // This owner is meant for all groups.
 			return nil
 		}
 		all = append(all, o.Mitigation.Reach()...)
@@ -201,7 +209,7 @@ func groupsOf(owners []Claim) []string {
 	return slices.Compact(all)
 }
 
-// ascending reports whether a list is sorted and names nothing twice.
+// isStrictlyAscending reports whether list is sorted and has no duplicates.
 func ascending(list []string) bool {
 	for i := 1; i < len(list); i++ {
 		if list[i-1] >= list[i] {
@@ -211,8 +219,9 @@ func ascending(list []string) bool {
 	return true
 }
 
-// med is the MULTI_EXIT_DISC of a route (RFC 4271 section 5.1.4): the newest change has the lowest one and so wins
-// best path against what a stale node still announces.
+// medForIndex returns the MULTI_EXIT_DISC (RFC 4271 section 5.1.4) of a route that last changed at
+// the given log index. Newer changes get lower values, so they win best-path selection against the
+// announcements of a stale node.
 func med(changed Index) uint32 {
 	if changed >= math.MaxUint32 {
 		return 0
@@ -232,12 +241,13 @@ func (s *State) countRoute(r *route, d int) {
 	}
 }
 
-// groupKey is a router group as far as it hears routes of a kind and family.
+// groupKey returns the key of the route counter for a route kind, family and router group.
 func groupKey(k wanted.Kind, f flowspec.Family, group string) string {
 	return string(rune(k)) + string(rune(f)) + group
 }
 
-// RouteCount returns how many routes of a kind and family are for a router group.
+// RouteCount returns the number of routes of a kind and family that a router group receives,
+// including the routes for all groups.
 func (s *State) RouteCount(k wanted.Kind, f flowspec.Family, group string) int {
 	if int(k) >= len(s.allRoutes) {
 		return 0
@@ -246,10 +256,10 @@ func (s *State) RouteCount(k wanted.Kind, f flowspec.Family, group string) int {
 	return n + s.allRoutes[k][f]
 }
 
-// Routes yields what is announced, one route per key on the wire, in the order of the keys.
+// Routes yields the announced routes, one per key, in key order.
 func (s *State) Routes() iter.Seq2[flowspec.Key, *RouteState] { return s.RoutesAfter("") }
 
-// RoutesAfter is Routes without those up to k.
+// RoutesAfter is like Routes, but yields only the routes whose key is greater than k.
 func (s *State) RoutesAfter(k flowspec.Key) iter.Seq2[flowspec.Key, *RouteState] {
 	return func(yield func(flowspec.Key, *RouteState) bool) {
 		for _, r := range s.routes.From([]byte(k)) {
@@ -260,10 +270,10 @@ func (s *State) RoutesAfter(k flowspec.Key) iter.Seq2[flowspec.Key, *RouteState]
 	}
 }
 
-// RuleCount returns how many keys Routes yields.
+// RuleCount returns the number of routes that Routes yields.
 func (s *State) RuleCount() int { return s.routes.N }
 
-// Route returns what is announced for a key.
+// Route returns the announced route with key k.
 func (s *State) Route(k flowspec.Key) (*RouteState, bool) {
 	r, ok := s.routes.Get([]byte(k))
 	if !ok {
@@ -272,7 +282,8 @@ func (s *State) Route(k flowspec.Key) (*RouteState, bool) {
 	return r.state(), true
 }
 
-// Heard returns the rule that a router group hears for a key: that of the first owner that is meant for the group.
+// Heard returns the rule that a router group receives for key k, which is the rule of the first
+// owner that is meant for the group.
 func (s *State) Heard(k flowspec.Key, group string) (flowspec.Rule, bool) {
 	r, ok := s.routes.Get([]byte(k))
 	if !ok {
@@ -285,39 +296,47 @@ func (s *State) Heard(k flowspec.Key, group string) (flowspec.Rule, bool) {
 	return *o.Rule, true
 }
 
-// WantedInput is what a node adds to the State to tell its own speaker what to announce.
+// WantedInput holds the node-local data that State.Wanted needs to compute the desired state of the
+// node's speaker.
 type WantedInput struct {
-	// Deadline says when a mitigation ends by this node's elapsed clock; without it nothing may be announced for long.
+	// Deadline returns the time at which a mitigation ends, on this node's elapsed clock. If it is
+	// nil, the routes have a zero NotAfter.
 	Deadline   func(*Mitigation) wanted.Instant
-	Now        wanted.Instant // of the same clock
+	Now        wanted.Instant // current time on the elapsed clock
 	LeaseUntil wanted.Instant
-	// Secret returns a TCP-MD5 secret of this node's own file by its name, and whether there is one. A router whose secret
-	// is not there, or is empty, is Unusable: it must not be dialled without. Nil means that there are no secrets.
+	// Secret looks up a TCP-MD5 secret by name in this node's configuration. A router whose secret
+	// is missing or empty is marked Unusable, because it must not be dialled without it. A nil
+	// function means that there are no secrets.
 	Secret func(name string) (string, bool)
-	// Last is what Wanted said before, if that is at hand; nil if not. It makes Wanted quicker and changes nothing, as long as
-	// Deadline says of a mitigation that has not changed what it said then.
+	// Last optionally holds the previous result of State.Wanted. It speeds up the call without
+	// affecting the result, provided that Deadline still returns the same value for each unchanged
+	// mitigation.
 	Last *Wanted
 }
 
-// Wanted is what State.Wanted said of a State. It keeps nothing of that State.
+// Wanted is the result of State.Wanted: the desired state of a speaker. It holds no reference to
+// the State.
 type Wanted struct {
 	Set wanted.Set
-	// Next is when the same State means another Set, 0 for never: see State.Wanted.
+	// Next is the time at which the same State may produce a different Set, or 0 if it never will.
+	// See State.Wanted.
 	Next wanted.Instant
 
 	state  *table.Stamp
 	border *border
-	own    []*wanted.Route // Set.Routes without those for providers
+	own    []*wanted.Route // Set.Routes without provider routes
 }
 
-// Wanted says everything that a speaker must announce, in the order of the keys. A key stands more than once when
-// groups hear different owners of it; the groups are then disjoint. The slices Protected and Official are the same
-// ones until a document changes; Routers are also, unless a router has a secret.
+// Wanted returns the routes that a speaker must announce, in key order, together with its routers
+// and prefix lists. A key appears more than once if different groups receive the rules of different
+// owners; those groups are then disjoint. The slices Protected and Official are reused until a
+// document changes, and so is Routers unless a router has a secret.
 //
-// An owner whose deadline is not after in.Now has no say: the key passes to the next one, or is left out. Next is the
-// earliest deadline at which that may happen to a key of several owners or a route for upstreams, 0 for never: asked again then, Wanted gives
-// another Set although the State is the same. It lets a node that is cut off end one owner's action and go on with
-// the other's.
+// If a route has several owners or is for upstreams, owners whose deadline is not after in.Now are
+// ignored: the key passes to the next owner, or is omitted. The result's Next is the earliest
+// future deadline of such an owner, or 0 if there is none. Calling Wanted again at that time gives
+// a different Set for the same State. This lets a partitioned node end one owner's action and
+// continue with that of the next.
 func (s *State) Wanted(in WantedInput) *Wanted {
 	w := s.wantedByOwnRouters(in)
 	w.own = w.Set.Routes
@@ -351,7 +370,8 @@ func (s *State) wantedByOwnRouters(in WantedInput) *Wanted {
 	}
 	if s.qualifying != nil {
 		s.qualifying.addTestRules(&w.Set, &in)
-		w.border = nil // so that no later Set is amended from this one, and keeps its test rules
+		// This prevents a later Set from being derived from this one and inheriting its test rules.
+		w.border = nil
 	}
 	return w
 }
@@ -362,10 +382,12 @@ func (w *Wanted) isReusable(b *border, now wanted.Instant) bool {
 	return w.border == b && (w.Next == 0 || now < w.Next)
 }
 
-// amend fills in the routes of w by the keys that changed since in.Last.
+// updateWantedRoutes sets the routes of w to those of in.Last, recomputing only the given changed
+// keys.
 func (s *State) amend(w *Wanted, in *WantedInput, keys []flowspec.Key) {
 	last := in.Last
-	w.Next = last.Next // the key that it is about may be gone: then the Set made at that time is the same again
+	// If the route with that deadline is gone, the Set is merely recomputed without change.
+	w.Next = last.Next
 	keys = slices.Compact(slices.Sorted(slices.Values(keys)))
 	if len(keys) == 0 {
 		w.Set.Routes = last.own
@@ -386,7 +408,8 @@ func (s *State) amend(w *Wanted, in *WantedInput, keys []flowspec.Key) {
 	w.Set.Routes = append(routes, rest...)
 }
 
-// appendWanted appends what is to be announced for the key of r.
+// appendWanted appends the routes to announce for the key of r. It lowers *next to the earliest
+// future deadline that changes them.
 func (r *route) appendWanted(routes []*wanted.Route, b *border, in *WantedInput, next *wanted.Instant) []*wanted.Route {
 	switch {
 	case r.kind() == wanted.Upstream:
@@ -404,8 +427,8 @@ func (r *route) appendWanted(routes []*wanted.Route, b *border, in *WantedInput,
 	return append(routes, w)
 }
 
-// divide appends what each group hears of a key with several owners: the first owner that is meant for the group and
-// whose deadline has not come.
+// appendPerGroupRoutes appends the routes for a key with several owners. Each router group receives
+// the rule of the first owner that is meant for it and whose deadline has not passed.
 func (r *route) divide(routes []*wanted.Route, groups []string, in *WantedInput, next *wanted.Instant) []*wanted.Route {
 	deadlines := r.deadlines(in, next)
 	claimed := make(map[string]bool, len(groups))
@@ -424,7 +447,7 @@ func (r *route) divide(routes []*wanted.Route, groups []string, in *WantedInput,
 		if len(w.Groups) == 0 {
 			continue
 		}
-		// Another owner of the same action, meant for all of these groups, keeps it announced for longer.
+		// Another owner with the same action that covers all of these groups extends the deadline.
 		for j, other := range r.owners {
 			if slices.Equal(other.Rule.Actions, o.Rule.Actions) && !slices.ContainsFunc(w.Groups, func(g string) bool { return !other.ForGroup(g) }) {
 				w.NotAfter = max(w.NotAfter, deadlines[j])
@@ -435,7 +458,8 @@ func (r *route) divide(routes []*wanted.Route, groups []string, in *WantedInput,
 	return routes
 }
 
-// deadlines returns those of the owners, all 0 if none are known, and moves next to the earliest that is still to come.
+// deadlines returns the deadline of each owner, or zeros if in.Deadline is nil. It lowers *next to
+// the earliest deadline that is still in the future.
 func (r *route) deadlines(in *WantedInput, next *wanted.Instant) []wanted.Instant {
 	out := make([]wanted.Instant, len(r.owners))
 	if in.Deadline == nil {
@@ -450,29 +474,35 @@ func (r *route) deadlines(in *WantedInput, next *wanted.Instant) []wanted.Instan
 	return out
 }
 
-// border is the part of a wanted.Set that comes from documents.
+// speakerInventory holds the parts of a wanted.Set that are derived from documents. It is built on
+// first use and replaced whenever a document changes, so its address also serves as the version of
+// the documents.
 type border struct {
 	once      sync.Once
 	protected []netip.Prefix
 	official  []netip.Prefix
 	routers   []wanted.Router
-	shortest  wanted.Lengths // of a blackhole route
-	secrets   []string       // names, beside routers; nil if no router has one
-	groups    []string       // all groups, sorted
+	shortest  wanted.Lengths // minimum prefix lengths of blackholes
+	// secrets holds the secret name of each element of routers. It is nil if no router has a
+	// secret.
+	secrets   []string
+	groups    []string // all groups, sorted
 	upstreams []wanted.Service
 }
 
 func (b *border) fill(s *State) {
 	sg := s.Safeguards()
 	b.protected = s.inv.Protected()
-	b.official = space.Fewest(s.inv.Official()) // a destination may reach over several that lie side by side
+	// Merge adjacent prefixes, because a destination may span several.
+	b.official = space.Fewest(s.inv.Official())
 	b.shortest = wanted.Lengths{IPv4: sg.ShortestRTBH(flowspec.IPv4), IPv6: sg.ShortestRTBH(flowspec.IPv6)}
 	var secrets []string
 	for r := range s.Routers() {
 		session := r.Session()
 		session.MaxRoutes = s.routesStop(r)
 		b.routers = append(b.routers, session)
-		if r.Kind() != wanted.Upstream && !r.Provider { // what is for all groups is not for these
+		if r.Kind() != wanted.Upstream && !r.Provider {
+			// Routes for all groups do not go to upstream or provider sessions.
 			b.groups = append(b.groups, r.Group)
 		}
 		secrets = append(secrets, r.PasswordSecret)
@@ -485,7 +515,8 @@ func (b *border) fill(s *State) {
 	b.upstreams = s.services()
 }
 
-// withSecrets returns the routers with their passwords. Secrets belong to the node and are never kept in a State.
+// routersWithSecrets returns the routers with their passwords filled in, and marks a router as
+// Unusable if its secret is missing. Secrets are local to the node and are never stored in a State.
 func (b *border) withSecrets(secret func(string) (string, bool)) []wanted.Router {
 	if b.secrets == nil {
 		return b.routers

@@ -10,21 +10,26 @@ import (
 	"github.com/tidegate/tidegate/policy/table"
 )
 
-// QuarantinedRule is a route that one router does not accept: it ended its session after it, and did so again when the route was tried
-// alone. One node found that out; by this record all of them keep the route off that router, and announce it to the others.
+// QuarantinedRule records a route that one router does not accept: the router closed its session
+// after receiving the route, and did so again when the route was sent alone. One node detects this,
+// and the record makes all nodes withhold the route from that router. The other routers still
+// receive it.
 type QuarantinedRule struct {
-	Router string // its name
+	Router string // name of the router
 	Key    flowspec.Key
-	Said   string    // what the router said when it ended the session
-	By     Principal // the node that found out
-	Since  time.Time
-	Until  time.Time // then it is tried anew: routers are upgraded
+	// Said is the reason that the router gave for closing the session.
+	Said  string
+	By    Principal // the node that detected the problem
+	Since time.Time
+	// Until is the time at which the route is tried again, since the router may have been upgraded.
+	Until time.Time
 }
 
-// PutQuarantinedRule keeps a route off a router. State.Apply sets Since and By.
+// PutQuarantinedRule withholds a route from a router. State.Apply sets Since and By.
 type PutQuarantinedRule struct{ Rule QuarantinedRule }
 
-// EndQuarantinedRule lets a route in at a router again; one that is not kept off is no error.
+// EndQuarantinedRule lets a router receive a quarantined route again. It has no effect if the route
+// is not quarantined.
 type EndQuarantinedRule struct {
 	Router string
 	Key    flowspec.Key
@@ -41,7 +46,7 @@ func quarantinedRuleKey(router string, k flowspec.Key) []byte {
 	return append(table.AppendText(nil, router), k...)
 }
 
-// QuarantinedRules yields what is kept off routers that do not accept it, by router and key.
+// QuarantinedRules yields the rule quarantines that are in effect, ordered by router and key.
 func (s *State) QuarantinedRules() iter.Seq[QuarantinedRule] {
 	return func(yield func(QuarantinedRule) bool) {
 		for u := range s.quarantinedRules.Values() {
@@ -52,13 +57,15 @@ func (s *State) QuarantinedRules() iter.Seq[QuarantinedRule] {
 	}
 }
 
-// AllQuarantinedRules is QuarantinedRules with those that have no effect: see BlamesRule.
+// AllQuarantinedRules is like QuarantinedRules, but includes the records that have no effect (see
+// BlamesRule).
 func (s *State) AllQuarantinedRules() iter.Seq[*QuarantinedRule] { return s.quarantinedRules.Values() }
 
-// QuarantinedRuleCount returns how many there are.
+// QuarantinedRuleCount returns the number of stored rule quarantines, including those that have no
+// effect.
 func (s *State) QuarantinedRuleCount() int { return s.quarantinedRules.N }
 
-// IsQuarantined reports whether a route is quarantined at a router that does not accept it.
+// IsQuarantined reports whether the route with key k is quarantined at the named router.
 func (s *State) IsQuarantined(router string, k flowspec.Key) bool {
 	u, ok := s.quarantinedRules.Get(quarantinedRuleKey(router, k))
 	return ok && BlamesRule(u.Said)
@@ -72,7 +79,7 @@ func (s *State) putQuarantinedRule(u *QuarantinedRule) error {
 	return nil
 }
 
-// changeQuarantinedRule carries out a change of what routers do not accept.
+// applyRuleQuarantineChange applies a PutQuarantinedRule or an EndQuarantinedRule.
 func (s *State) changeQuarantinedRule(c Change, e Entry) error {
 	switch c := c.(type) {
 	case *PutQuarantinedRule:
@@ -92,7 +99,8 @@ func (s *State) changeQuarantinedRule(c Change, e Entry) error {
 	return fmt.Errorf("cannot carry out change of type %T: %w", c, ErrUnknownChange)
 }
 
-// pruneQuarantinedRules forgets what nobody wants any more, what has lasted its time, and routers that are gone.
+// pruneQuarantinedRules removes the rule quarantines that have expired, or whose route or router no
+// longer exists.
 func (s *State) pruneQuarantinedRules() {
 	if s.quarantinedRules.N == 0 {
 		return
@@ -110,7 +118,8 @@ func (s *State) pruneQuarantinedRules() {
 	}
 }
 
-// withheld is what a speaker is told of it.
+// withheldRoutes returns the routes that the speaker must withhold from individual routers because
+// of quarantines or canary trials.
 func (s *State) withheld() []wanted.Withheld {
 	if s.quarantinedRules.N+s.canaries.N == 0 {
 		return nil

@@ -14,27 +14,30 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// ProviderOf returns the upstream of a service: "transit-a" of "transit-a/ntp".
+// ProviderOf returns the name of the upstream that offers a service, such as "transit-a" for
+// "transit-a/ntp".
 func ProviderOf(service string) string {
 	provider, _, _ := strings.Cut(service, "/")
 	return provider
 }
 
-// OfProvider returns those of the services that an upstream offers.
+// OfProvider returns the elements of services that belong to the named upstream.
 func OfProvider(services []string, upstream string) []string {
 	return slices.DeleteFunc(slices.Clone(services), func(name string) bool { return ProviderOf(name) != upstream })
 }
 
-// AsksUpstream reports whether m asks an upstream, for everything or for a class of packets.
+// AsksUpstream reports whether m asks the named upstream to discard traffic, either entirely or for
+// a class of packets.
 func (m *Mitigation) AsksUpstream(upstream string) bool {
 	return slices.ContainsFunc(m.Action.Upstream(), func(name string) bool { return ProviderOf(name) == upstream })
 }
 
-// UpstreamClaims yields the claims to each route that asks an upstream.
+// UpstreamClaims yields the claims of each route that asks the named upstream to discard traffic.
 func (s *State) UpstreamClaims(upstream string) iter.Seq[[]Claim] {
 	return func(yield func([]Claim) bool) {
 		for _, all := range [...]netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0), netip.PrefixFrom(netip.IPv6Unspecified(), 0)} {
-			for r := range s.routes.ValuesUnder([]byte(wanted.UpstreamKey(all))[:2]) { // without the prefix length
+			for r := range s.routes.ValuesUnder([]byte(wanted.UpstreamKey(all))[:2]) {
+				// The first two bytes omit the prefix length.
 				if slices.ContainsFunc(r.owners, func(o Claim) bool { return o.Mitigation.AsksUpstream(upstream) }) && !yield(r.owners) {
 					return
 				}
@@ -43,7 +46,7 @@ func (s *State) UpstreamClaims(upstream string) iter.Seq[[]Claim] {
 	}
 }
 
-// services are what all upstreams do for us, by name.
+// upstreamServices returns the blackhole services of all upstreams, sorted by name.
 func (s *State) services() []wanted.Service {
 	var out []wanted.Service
 	for d := range s.inv.Upstreams() {
@@ -53,7 +56,9 @@ func (s *State) services() []wanted.Service {
 	return out
 }
 
-// servicesOf are what an upstream does for us: everything, and each of its classes. What has no tag, in an old log, cannot be asked for.
+// servicesOfUpstream returns the blackhole services of one upstream: one for all traffic, and one
+// for each packet class. It omits services without a valid community tag, which old logs may
+// contain.
 func servicesOf(d *inventory.Upstream) []wanted.Service {
 	var out []wanted.Service
 	add := func(name, tag string) {
@@ -68,7 +73,8 @@ func servicesOf(d *inventory.Upstream) []wanted.Service {
 	return out
 }
 
-// EdgeRouters returns the edge routers that reach an upstream, by name; one with two sessions to it is listed twice.
+// EdgeRouters returns the sorted names of the edge routers that connect to an upstream, without
+// duplicates.
 func EdgeRouters(d *inventory.Upstream) []string {
 	var out []string
 	for _, r := range d.Routers {
@@ -77,8 +83,9 @@ func EdgeRouters(d *inventory.Upstream) []string {
 	return space.SortedSet(out, strings.Compare)
 }
 
-// servicesAsked are what the owners of a route ask for together. Where one has a provider discard everything, classes that others ask it for
-// add nothing.
+// requestedServices returns the sorted union of the upstream services that the owners request. If
+// one owner asks a provider to discard everything, the packet classes of that provider are omitted
+// as redundant.
 func servicesAsked(owners []Claim) []string {
 	var all []string
 	for _, o := range owners {
@@ -88,12 +95,14 @@ func servicesAsked(owners []Claim) []string {
 	return slices.DeleteFunc(slices.Clone(all), func(name string) bool { return name != ProviderOf(name) && slices.Contains(all, ProviderOf(name)) })
 }
 
-// ask appends what edge routers are to pass on for the address of r. Each hears one route, for all services that it reaches and that an
-// owner asks for whose deadline has not come. It is not announced for longer than each of them is asked for.
+// appendUpstreamRoutes appends the blackhole routes that edge routers pass on to upstreams for the
+// prefix of r. Each edge router receives one route, which lists the services that the router
+// reaches and that an unexpired owner requests. The route's NotAfter is the earliest time at which
+// one of these services is no longer requested.
 func (r *route) ask(routes []*wanted.Route, upstreams []wanted.Service, in *WantedInput, next *wanted.Instant) []*wanted.Route {
 	deadlines := r.deadlines(in, next)
 	var live []Claim
-	until := map[string]wanted.Instant{} // by service
+	until := map[string]wanted.Instant{} // latest deadline of each service
 	for i, o := range r.owners {
 		if deadlines[i] <= in.Now && in.Deadline != nil {
 			continue
@@ -112,7 +121,7 @@ func (r *route) ask(routes []*wanted.Route, upstreams []wanted.Service, in *Want
 			}
 		}
 	}
-	alike := map[string]*wanted.Route{} // by services
+	alike := map[string]*wanted.Route{} // keyed by the joined service names
 	for _, router := range slices.Sorted(maps.Keys(byRouter)) {
 		names := byRouter[router]
 		w := alike[strings.Join(names, ",")]
@@ -130,7 +139,8 @@ func (r *route) ask(routes []*wanted.Route, upstreams []wanted.Service, in *Want
 	return routes
 }
 
-// Asked returns what a router passes on for a key, by name: upstreams and classes of them. An empty router stands for all together.
+// Asked returns the sorted names of the upstream services that an edge router requests for key k.
+// If router is empty, it returns the services of all edge routers together.
 func (s *State) Asked(k flowspec.Key, router string) []string {
 	r, ok := s.routes.Get([]byte(k))
 	if !ok {

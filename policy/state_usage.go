@@ -10,21 +10,23 @@ import (
 	"github.com/tidegate/tidegate/policy/table"
 )
 
-// usage is how much of the budgets is in use by the active mitigations, as far as it is not counted elsewhere: the rules
-// of all, of a customer and of what a detector started, and the mitigations that it started.
+// budgetUsage counts the mitigations, rules and table entries that active mitigations use, in
+// total, per customer and per source. It holds the budget counters that have no table of their own
+// in State.
 type usage struct{ counts table.Table[int] }
 
 func newUsage() usage { return usage{counts: table.New[int]()} }
 
 const (
 	usageRules       = "r"
-	usageOfDetectors = "d" // the mitigations of all detectors together
+	usageOfDetectors = "d" // key for all detectors' mitigations
 )
 
 func usageOfCustomer(id inventory.CustomerID) string { return "c" + string(id) }
 func usageOfSource(name string) string               { return "s" + name }
 
-// usageForCustomer is what a detector started for a customer: mitigations, or their rules.
+// customerSourceKey returns the key of the counter for the mitigations that a source started for a
+// customer. If rules is true, it returns the key of the counter for their rules.
 func usageForCustomer(id inventory.CustomerID, source string, rules bool) string {
 	kind := "C"
 	if rules {
@@ -33,14 +35,16 @@ func usageForCustomer(id inventory.CustomerID, source string, rules bool) string
 	return kind + string(table.AppendText(nil, string(id))) + source
 }
 
-// usageOfEntries is the table entries of what a detector started, as a profile prices them, that a router group hears of a family, or
-// without one all groups.
+// sourceEntriesKey returns the key of the counter for the table entries that a source's rules use
+// under a profile, for one family and router group. If all is true, it returns the key for the
+// rules that go to all groups.
 func usageOfEntries(source, profile string, f flowspec.Family, group string, all bool) string {
 	return "E" + string(table.AppendText(nil, entryKey(profile, f, group, all))) + source
 }
 
-// usageOnGroup is the rules of what a detector started that a router group hears of a family; those that all groups hear have a
-// place of their own.
+// sourceGroupRulesKey returns the key of the counter for a source's rules of one kind and family
+// that go to a router group. If all is true, it returns the key for the rules that go to all
+// groups.
 func usageOnGroup(source string, k wanted.Kind, f flowspec.Family, group string, all bool) string {
 	if all {
 		return "A" + string(rune(k)) + string(rune(f)) + source
@@ -48,7 +52,8 @@ func usageOnGroup(source string, k wanted.Kind, f flowspec.Family, group string,
 	return "G" + string(table.AppendText(nil, groupKey(k, f, group))) + source
 }
 
-// sameUsage reports whether two mitigations, either of which may be nil, count the same.
+// sameUsage reports whether a and b contribute equally to the mitigation and rule counters. Either
+// may be nil.
 func sameUsage(a, b *keyedMitigation) bool {
 	if a == nil || b == nil {
 		return a == b
@@ -59,7 +64,7 @@ func sameUsage(a, b *keyedMitigation) bool {
 	return space.FamilyOfFirst(a.Targets) == space.FamilyOfFirst(b.Targets) && slices.Equal(a.Reach(), b.Reach())
 }
 
-// move counts now in place of before; either may be nil.
+// replace subtracts the usage of before and adds that of now. Either may be nil.
 func (u *usage) move(before, now *keyedMitigation) {
 	if sameUsage(before, now) {
 		return
@@ -68,6 +73,7 @@ func (u *usage) move(before, now *keyedMitigation) {
 	u.count(now, 1)
 }
 
+// addMitigation adds d times the usage of m to the counters. It ignores a nil m.
 func (u *usage) count(m *keyedMitigation, d int) {
 	if m == nil {
 		return
@@ -107,23 +113,27 @@ func (u *usage) of(name string) int {
 	return n
 }
 
-// RulesActive returns the number of rules of all active mitigations together; a rule of two of them counts twice.
+// RulesActive returns the total number of rules of all active mitigations. A rule that two
+// mitigations share counts twice.
 func (s *State) RulesActive() int { return s.usage.of(usageRules) }
 
 // RulesOf returns the number of rules of the customer's active mitigations.
 func (s *State) RulesOf(c inventory.CustomerID) int { return s.usage.of(usageOfCustomer(c)) }
 
-// StartedBy returns how many active mitigations a detector's signals started, and how many rules they have.
+// StartedBy returns how many active mitigations a detector's signals started, and how many rules
+// they have.
 func (s *State) StartedBy(source string) (mitigations, rules int) {
 	return s.usage.of(usageOfSource(source)), s.usage.of("R" + source)
 }
 
-// StartedFor returns how many active mitigations of a customer a detector's signals started, and how many rules they have.
+// StartedFor returns how many active mitigations of a customer a detector's signals started, and
+// how many rules they have.
 func (s *State) StartedFor(c inventory.CustomerID, source string) (mitigations, rules int) {
 	return s.usage.of(usageForCustomer(c, source, false)), s.usage.of(usageForCustomer(c, source, true))
 }
 
-// countSourceEntries counts the table entries of what a detector started, now in place of before; either may be nil.
+// countSourceEntries updates the per-source table-entry counters when now replaces before. Either
+// may be nil.
 func (s *State) countSourceEntries(before, now *keyedMitigation) {
 	if len(s.priced) == 0 {
 		return
@@ -152,22 +162,24 @@ func (s *State) addSourceEntries(m *keyedMitigation, d int) {
 	}
 }
 
-// EntriesOfSource returns how many entries of a router's table what a detector started takes, a rule of two mitigations twice.
+// EntriesOfSource returns the number of table entries on router r that the mitigations of a source
+// use. A rule that two mitigations share counts twice.
 func (s *State) EntriesOfSource(source string, r *inventory.Router) int {
 	return perFamily(r, func(f flowspec.Family) int {
 		return s.usage.of(usageOfEntries(source, r.Profile, f, r.Group, false)) + s.usage.of(usageOfEntries(source, r.Profile, f, "", true))
 	})
 }
 
-// RoutesOfSource returns how many routes that a router hears what a detector started has, one of two mitigations twice.
+// RoutesOfSource returns the number of routes that router r receives for the mitigations of a
+// source. A route that two mitigations share counts twice.
 func (s *State) RoutesOfSource(source string, r *inventory.Router) int {
 	return perFamily(r, func(f flowspec.Family) int {
 		return s.usage.of(usageOnGroup(source, r.Kind(), f, r.Group, false)) + s.usage.of(usageOnGroup(source, r.Kind(), f, "", true))
 	})
 }
 
-// IsSoleDetector reports whether no other detector has a document or an active mitigation. Half of each table need not be kept
-// for detectors that do not exist.
+// IsSoleDetector reports whether no detector other than source has a document or an active
+// mitigation. In that case, half of each router table need not be reserved for other detectors.
 func (s *State) IsSoleDetector(source string) bool {
 	for d := range s.Detectors() {
 		if d.Name != source {

@@ -9,17 +9,18 @@ import (
 	"github.com/tidegate/tidegate/policy/table"
 )
 
-// Token is a bearer token, of which the State has the hash.
+// Token describes a bearer token. The State stores only the token's hash.
 type Token = ident.Token
 
-// Bounds of tokens.
+// Limits of bearer tokens.
 const (
-	MaxTokens        = 1000                 // remembered ones, good or not
-	MaxTokenLifetime = 366 * 24 * time.Hour // from when it is made
-	TokenMemory      = 30 * 24 * time.Hour  // how long a token is remembered that is not good any more
+	MaxTokens        = 1000                 // stored tokens, valid or not
+	MaxTokenLifetime = 366 * 24 * time.Hour // counted from creation
+	TokenMemory      = 30 * 24 * time.Hour  // retention after expiry or revocation
 )
 
-// ForgottenAt is when the token is forgotten.
+// ForgottenAt returns the time at which t is removed from the State: TokenMemory after its expiry
+// or revocation, whichever comes first.
 func ForgottenAt(t *Token) time.Time {
 	if !t.Revoked.IsZero() && t.Revoked.Before(t.Expires) {
 		return t.Revoked.Add(TokenMemory)
@@ -30,7 +31,7 @@ func ForgottenAt(t *Token) time.Time {
 // PutToken adds a token. State.Apply sets Created and By.
 type PutToken struct{ Token Token }
 
-// RevokeToken ends a token; one that is not known is no error.
+// RevokeToken revokes a token. It has no effect if the token is unknown.
 type RevokeToken struct{ Name string }
 
 func (*PutToken) isChange()             {}
@@ -40,7 +41,7 @@ func (c *PutToken) auditObject() string { return "Token/" + c.Token.Name }
 
 func (c *RevokeToken) auditObject() string { return "Token/" + c.Name }
 
-// Token returns a token by name, good or not.
+// Token returns the token with the given name, even if it has expired or was revoked.
 func (s *State) Token(name string) (Token, bool) {
 	t, ok := s.tokens.Get([]byte(name))
 	if !ok {
@@ -49,7 +50,7 @@ func (s *State) Token(name string) (Token, bool) {
 	return *t, true
 }
 
-// Tokens yields the tokens that are remembered, by name.
+// Tokens yields the stored tokens, including expired and revoked ones, in name order.
 func (s *State) Tokens() iter.Seq[Token] {
 	return func(yield func(Token) bool) {
 		for t := range s.tokens.Values() {
@@ -60,7 +61,7 @@ func (s *State) Tokens() iter.Seq[Token] {
 	}
 }
 
-// TokenCount returns how many tokens are remembered.
+// TokenCount returns the number of stored tokens, including expired and revoked ones.
 func (s *State) TokenCount() int { return s.tokens.N }
 
 func tokenEndKey(t *Token) []byte { return append(table.AppendTime(nil, ForgottenAt(t)), t.Name...) }
@@ -77,7 +78,8 @@ func (s *State) putToken(t *Token) error {
 	return nil
 }
 
-// changeToken carries out a change of tokens.
+// applyTokenChange applies a PutToken or a RevokeToken. It returns ErrUnknownChange for other
+// changes.
 func (s *State) changeToken(c Change, e Entry) error {
 	switch c := c.(type) {
 	case *PutToken:

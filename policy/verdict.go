@@ -12,22 +12,29 @@ type VerdictKind uint8
 // The verdicts.
 const (
 	Mitigated VerdictKind = 1 // a mitigation was started or changed
-	Merged    VerdictKind = 2 // an existing mitigation covers it; the signal is one more cause, or a repetition
-	Observed  VerdictKind = 3 // noted, nothing to do: no policy takes it, a drill, an end of an unknown attack
-	Ended     VerdictKind = 4 // the attack's end was noted
-	Refused   VerdictKind = 5
-	Retry     VerdictKind = 6 // overload, or no leader: the same signal may be sent again after RetryAfter
-	// AwaitsApproval: it is judged, and nothing of it is done before a second person approves it.
+	// Merged means that an existing mitigation covers the request. The signal is a further cause or
+	// a repetition.
+	Merged VerdictKind = 2
+	// Observed means that no action is needed, for example because no policy matches, the signal is
+	// a drill, or it ends an unknown attack.
+	Observed VerdictKind = 3
+	Ended    VerdictKind = 4 // the end of the attack was recorded
+	Refused  VerdictKind = 5
+	// Retry means that the node is overloaded or there is no leader. The signal may be sent again
+	// after RetryAfter.
+	Retry VerdictKind = 6
+	// AwaitsApproval means that the request was evaluated, but has no effect until it is approved.
 	AwaitsApproval VerdictKind = 7
 )
 
-// Verdict is the answer to one signal.
+// Verdict is the decision on one signal or request.
 type Verdict struct {
 	Kind       VerdictKind
 	Reason     reason.Reason
-	Mitigation MitigationID  // zero: none
-	RetryAfter time.Duration // Retry only
-	Approval   ApprovalID    // of an order that awaits a second person; zero: none
-	// Omitted is the warnings about signatures that got no rule; empty if all got one. The reason's text has them too.
+	Mitigation MitigationID  // zero if there is none
+	RetryAfter time.Duration // set only for Retry
+	Approval   ApprovalID    // the PendingRequest's ID; zero if none
+	// Omitted holds the warnings about signatures for which no rule was created. It is empty if
+	// each signature got a rule. The text of Reason also contains these warnings.
 	Omitted string `level:"6"`
 }

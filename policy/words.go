@@ -9,12 +9,12 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// MitigationList names mitigations for a sentence: "M3, M7".
+// MitigationList formats mitigation IDs for use in a message, such as "M3, M7".
 func MitigationList(ids []MitigationID) string { return reason.List(ids, mitigationText) }
 
 func mitigationText(id MitigationID) string { return fmt.Sprintf("M%d", id) }
 
-// RoundMeasured rounds what was measured, for a sentence.
+// RoundMeasured rounds a measured rate for display, to three significant digits in bits per second.
 func RoundMeasured(r flowspec.BytesPerSecond) flowspec.BytesPerSecond {
 	bits, err := strconv.ParseFloat(strconv.FormatFloat(8*float64(r), 'g', 3, 64), 64)
 	if err != nil {
@@ -23,7 +23,7 @@ func RoundMeasured(r flowspec.BytesPerSecond) flowspec.BytesPerSecond {
 	return flowspec.BytesPerSecond(bits / 8)
 }
 
-// RouteWord is what a route of a kind is called.
+// RouteWord returns the noun that messages use for a route of kind k.
 func RouteWord(k wanted.Kind) string {
 	if k == wanted.FlowSpec {
 		return "rule"
