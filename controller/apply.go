@@ -15,21 +15,21 @@ import (
 func (c *Controller) Preview(_ context.Context, cmd Command) (decide.Decision, policy.Index, error) {
 	s := c.State()
 	if s.Index() == 0 {
-		return decide.Decision{}, 0, c.notLeader()
+		return decide.Decision{}, 0, c.notLeaderError()
 	}
-	now, _ := c.tracker.resume(s, c.deps.Elapsed())
+	now, _ := c.tracker.resumeLogTime(s, c.deps.Elapsed())
 	e := cmd.entry(s.Index()+1, now)
 	if a, ok := cmd.Request.(*decide.ApproveRequest); ok && a.Mitigation != 0 {
 		cp := *a
-		if cp.Report = (&policy.AttackReport{ID: a.Mitigation}); c.running.Load() != nil {
-			cp.Report.At = c.running.Load().decider.heard.last(a.Mitigation)
+		if cp.Report = (&policy.AttackReport{ID: a.Mitigation}); c.runtime.Load() != nil {
+			cp.Report.At = c.runtime.Load().decider.reportTimes.lastReportTime(a.Mitigation)
 		}
 		cp.Loads = c.loads.since(now.Add(-LoadsRemembered))
 		cmd.Request = &cp
 	}
-	err := c.fits(cmd.Request, s)
+	err := c.checkApplySize(cmd.Request, s)
 	if err == nil {
-		cmd, err = c.judged(cmd, s)
+		cmd, err = c.prevalidateCommand(cmd, s)
 	}
 	if err != nil {
 		return refusal(reason.TooLarge, err), s.Index(), nil
@@ -42,7 +42,7 @@ func (c *Controller) Preview(_ context.Context, cmd Command) (decide.Decision, p
 			return decide.Decision{}, 0, err
 		}
 		plan := d.Plan
-		if d, err = newBatch(c.log, c.packer, s, now, newMemory()).carryOut(cmd, digest, d); err != nil {
+		if d, err = newBatch(c.log, c.packer, s, now, newSignalCache()).addDecision(cmd, digest, d); err != nil {
 			return decide.Decision{}, 0, err
 		}
 		d.Plan = plan
@@ -52,21 +52,21 @@ func (c *Controller) Preview(_ context.Context, cmd Command) (decide.Decision, p
 
 const (
 	// largeApplyThreshold is the number of documents above which an apply is slow to validate.
-	manyDocuments = 5000
+	largeApplyThreshold = 5000
 	// maxValidationAttempts limits how often the documents of one write are validated outside the
 	// decider while other documents keep changing.
-	maxJudged = 3
+	maxValidationAttempts = 3
 )
 
 // checkApplySize returns ErrTooLarge if r is a large apply whose documents do not fit into one log
 // entry. It is cheaper than validating or hashing the documents.
-func (c *Controller) fits(r decide.Request, s *policy.State) error {
+func (c *Controller) checkApplySize(r decide.Request, s *policy.State) error {
 	apply, ok := r.(*decide.ApplyRequest)
 	if !ok {
 		return nil
 	}
 	changes := apply.Changes(s)
-	if len(changes) <= manyDocuments {
+	if len(changes) <= largeApplyThreshold {
 		return nil
 	}
 	return codec.Fits(s.Level(), changes)
@@ -75,7 +75,7 @@ func (c *Controller) fits(r decide.Request, s *policy.State) error {
 // prevalidateCommand returns cmd with its documents, if any, validated against s and encoded. This
 // takes the work off the decider, where it would delay signals. It returns ErrTooLarge if the
 // documents do not fit into one log entry.
-func (c *Controller) judged(cmd Command, s *policy.State) (Command, error) {
+func (c *Controller) prevalidateCommand(cmd Command, s *policy.State) (Command, error) {
 	n := 0 // documents applied or removed
 	switch r := cmd.Request.(type) {
 	case *decide.ApplyRequest:
@@ -93,8 +93,8 @@ func (c *Controller) judged(cmd Command, s *policy.State) (Command, error) {
 	if d.Plan != nil {
 		n += len(d.Plan.Removed)
 	}
-	if n > manyDocuments {
-		cmd.judgedOn = s
+	if n > largeApplyThreshold {
+		cmd.validatedOn = s
 	}
 	if cmd.packed = codec.PackDocuments(s, d.Changes); cmd.packed == nil {
 		return cmd, nil

@@ -40,7 +40,7 @@ func TestDeciderSparesDocuments(t *testing.T) {
 	plain := finalized(t, policy.NewState())
 	f.publish(plain)
 	s := put(plain, asks(inventory.ModeApprove))
-	docs := network(manyDocuments)
+	docs := network(largeApplyThreshold)
 	apply := Command{By: operator, Reason: "test", RequestID: "a", Request: &decide.ApplyRequest{Documents: docs}}
 	loosens := Command{By: operator, Reason: "test", RequestID: "l", Request: &decide.ApplyRequest{Documents: append(docs, asks(inventory.ModeAuto))}}
 	deletes := Command{By: operator, Reason: "test", RequestID: "d", Request: &decide.ApplyRequest{Documents: []inventory.Document{asks(inventory.ModeAuto)}, Prune: true, AllowRemovals: 12_555}}
@@ -68,23 +68,23 @@ func TestDeciderSparesDocuments(t *testing.T) {
 		{"an apply that awaits approval", loosens, s, s, false, policy.AwaitsApproval, nil},
 		{"its approval", approve, ordered, ordered, false, policy.Mitigated, nil},
 		{"an apply behind another item", apply, plain, plain, true, 0, nil},
-		{"other documents change before the apply", apply, plain, s, false, 0, errOutdated},
-		{"other documents change before most are removed", deletes, full, put(full, asks(inventory.ModeObserve)), false, 0, errOutdated},
-		{"other documents change before the approval", approve, ordered, put(ordered, asks(inventory.ModeObserve)), false, 0, errOutdated},
+		{"other documents change before the apply", apply, plain, s, false, 0, errDocumentsChanged},
+		{"other documents change before most are removed", deletes, full, put(full, asks(inventory.ModeObserve)), false, 0, errDocumentsChanged},
+		{"other documents change before the approval", approve, ordered, put(ordered, asks(inventory.ModeObserve)), false, 0, errDocumentsChanged},
 	} {
-		cmd, err := c.judged(row.cmd, row.on)
+		cmd, err := c.prevalidateCommand(row.cmd, row.on)
 		if err != nil {
 			t.Fatal(err)
 		}
 		n := testing.AllocsPerRun(1, func() {
-			b := newBatch(f.log, f.packer, row.now, row.now.At(), newMemory())
+			b := newBatch(f.log, f.packer, row.now, row.now.At(), newSignalCache())
 			if row.full {
-				if err := b.own(Command{By: operator, Request: &decide.LeaseRequest{}}); err != nil {
+				if err := b.addLeaderCommand(Command{By: operator, Request: &decide.LeaseRequest{}}); err != nil {
 					t.Fatal(err)
 				}
 			}
-			w := &write{cmd: cmd}
-			if done := b.write(w); done == row.full || w.out.Decision.Verdict.Kind != row.kind || !errors.Is(w.err, row.err) {
+			w := &queuedWrite{cmd: cmd}
+			if done := b.addWrite(w); done == row.full || w.out.Decision.Verdict.Kind != row.kind || !errors.Is(w.err, row.err) {
 				t.Errorf("%s: decided: %v, %v: %+v", row.name, done, w.err, w.out.Decision.Verdict)
 			}
 		})
@@ -100,11 +100,11 @@ func TestAppliesAtOnce(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
 		defer cl.stop()
 		l := cl.leader()
-		docs := network(2*manyDocuments + 2)[:2*manyDocuments+2] // customers
+		docs := network(2*largeApplyThreshold + 2)[:2*largeApplyThreshold+2] // customers
 		cmd := func(id policy.RequestID, docs []inventory.Document) Command {
 			return Command{By: operator, Reason: "test", RequestID: id, Request: &decide.ApplyRequest{Documents: docs}}
 		}
-		first, second := cmd("a", docs[:manyDocuments+1]), cmd("b", docs[manyDocuments+1:])
+		first, second := cmd("a", docs[:largeApplyThreshold+1]), cmd("b", docs[largeApplyThreshold+1:])
 		done := make(chan Outcome)
 		go func() { done <- l.write(first) }()
 		want := l.write(second)
@@ -116,7 +116,7 @@ func TestAppliesAtOnce(t *testing.T) {
 		if again := l.write(second); !again.Repeated || again.Index != want.Index || again.Decision.Verdict != want.Decision.Verdict {
 			t.Errorf("the same request again: %+v", again)
 		}
-		if n := l.c.State().LinkCount(); n < 5*manyDocuments {
+		if n := l.c.State().LinkCount(); n < 5*largeApplyThreshold {
 			t.Errorf("%d links", n)
 		}
 	})

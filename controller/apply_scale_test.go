@@ -61,7 +61,7 @@ func TestApplyOfALargeNetwork(t *testing.T) {
 	s := f.state.Load()
 	c := &Controller{packer: f.packer, log: f.log}
 	began := time.Now()
-	cmd, err := c.judged(Command{By: operator, Reason: "test", RequestID: "r", Request: &decide.ApplyRequest{Documents: network(20_000)}}, s)
+	cmd, err := c.prevalidateCommand(Command{By: operator, Reason: "test", RequestID: "r", Request: &decide.ApplyRequest{Documents: network(20_000)}}, s)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -70,9 +70,9 @@ func TestApplyOfALargeNetwork(t *testing.T) {
 		t.Fatal(err)
 	}
 	began = time.Now()
-	b := newBatch(f.log, f.packer, s, s.At(), newMemory())
-	w := &write{cmd: cmd, done: make(chan struct{})}
-	if !b.write(w) || w.out.Decision.Verdict.Kind != policy.Mitigated {
+	b := newBatch(f.log, f.packer, s, s.At(), newSignalCache())
+	w := &queuedWrite{cmd: cmd, done: make(chan struct{})}
+	if !b.addWrite(w) || w.out.Decision.Verdict.Kind != policy.Mitigated {
 		t.Fatalf("%+v", w.out.Decision.Verdict)
 	}
 	t.Logf("decided in %s: %d octets, %d before compression", time.Since(began), len(b.data), b.size)

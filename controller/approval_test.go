@@ -72,21 +72,21 @@ func TestPendingOutlivesTheLeader(t *testing.T) {
 // asks the same.
 func TestApprovalIsInformed(t *testing.T) {
 	noon := time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
-	term := newMemory()
-	var heard lastReports
-	term.told = heard.begin()
+	term := newSignalCache()
+	var heard sharedReportTimes
+	term.reportTimes = heard.reset()
 	loads := newLinkLoads()
-	loads.note(policy.LinkLoad{Upstream: "transit", Rate: 1e9, At: noon.Add(-time.Minute)})
-	b := &batch{memory: newMemory(), term: term, at: noon, loads: loads}
+	loads.record(policy.LinkLoad{Upstream: "transit", Rate: 1e9, At: noon.Add(-time.Minute)})
+	b := &batch{batchCache: newSignalCache(), termCache: term, at: noon, loads: loads}
 	term.reported[1] = lastReport{at: noon}
 	term.reported[2] = lastReport{at: noon}
-	b.memory.reported[2] = lastReport{at: noon.Add(time.Minute), source: "flowmon", confidence: 0.5}
+	b.batchCache.reported[2] = lastReport{at: noon.Add(time.Minute), source: "flowmon", confidence: 0.5}
 	for id, want := range map[policy.MitigationID]policy.AttackReport{
 		1: {ID: 1, At: noon},
 		2: {ID: 2, At: noon.Add(time.Minute), Source: "flowmon", Confidence: 0.5},
 		3: {ID: 3},
 	} {
-		r, ok := b.informed(&decide.ApproveRequest{Mitigation: id}).(*decide.ApproveRequest)
+		r, ok := b.withLeaderObservations(&decide.ApproveRequest{Mitigation: id}).(*decide.ApproveRequest)
 		if !ok || r.Report == nil || len(r.Loads) != 1 {
 			t.Fatalf("M%d is approved without a report, or without what is known of links", id)
 		}
@@ -94,14 +94,14 @@ func TestApprovalIsInformed(t *testing.T) {
 			t.Errorf("M%d (-want +got):\n%s", id, diff)
 		}
 	}
-	if r, ok := b.informed(&decide.ApproveRequest{Order: 1}).(*decide.ApproveRequest); !ok || r.Report != nil {
+	if r, ok := b.withLeaderObservations(&decide.ApproveRequest{Order: 1}).(*decide.ApproveRequest); !ok || r.Report != nil {
 		t.Error("an order is informed")
 	}
-	term.merge(b.memory, noon.Add(time.Minute))
-	if got := heard.last(2); !got.Equal(noon.Add(time.Minute)) || !heard.last(3).IsZero() {
-		t.Errorf("told of M2 at %s, of M3 at %s", got, heard.last(3))
+	term.merge(b.batchCache, noon.Add(time.Minute))
+	if got := heard.lastReportTime(2); !got.Equal(noon.Add(time.Minute)) || !heard.lastReportTime(3).IsZero() {
+		t.Errorf("told of M2 at %s, of M3 at %s", got, heard.lastReportTime(3))
 	}
-	if heard.begin(); !heard.last(2).IsZero() {
+	if heard.reset(); !heard.lastReportTime(2).IsZero() {
 		t.Error("a new term knows what the one before heard")
 	}
 }

@@ -31,7 +31,7 @@ func TestAuditIsTheSameOnEveryNode(t *testing.T) {
 			l.write(start("203.0.113."+itoa(i+10)+"/32", policy.RequestID("r"+itoa(i))))
 			time.Sleep(time.Second)
 		}
-		r := cl.leader().c.running.Load().raft
+		r := cl.leader().c.runtime.Load().raft
 		if err := r.Snapshot().Error(); err != nil {
 			t.Fatal(err)
 		}

@@ -62,7 +62,7 @@ const MaxBackupHistory = maxBackup / 2
 
 // writeBackupHeader writes the first two lines of a backup. The history is added as an extra JSON
 // field, so that older versions can still read the rest of the backup.
-func writeHead(w io.Writer, head []byte, history func(io.Writer) error) error {
+func writeBackupHeader(w io.Writer, head []byte, history func(io.Writer) error) error {
 	if history == nil {
 		_, err := fmt.Fprintf(w, "%s%s\n", backupMagic, head)
 		return err
@@ -83,7 +83,7 @@ func writeHead(w io.Writer, head []byte, history func(io.Writer) error) error {
 func (c *Controller) BackupWithHistory(w io.Writer, history func(io.Writer) error) (BackupHead, error) {
 	s := c.State()
 	head := BackupHead{Cluster: c.cfg.Cluster, Level: s.Level(), Index: s.Index(), At: s.At(), Node: c.cfg.NodeID, Version: c.cfg.Version}
-	if err := c.fsm.stoppedBy(); err != nil {
+	if err := c.fsm.stopReason(); err != nil {
 		return head, fmt.Errorf("%w: %w", ErrStopped, err)
 	}
 	line, err := json.Marshal(head)
@@ -92,7 +92,7 @@ func (c *Controller) BackupWithHistory(w io.Writer, history func(io.Writer) erro
 	}
 	sum := sha256.New()
 	out := io.MultiWriter(w, sum)
-	err = writeHead(out, line, history)
+	err = writeBackupHeader(out, line, history)
 	if err == nil {
 		err = codec.WriteSnapshot(out, s, nil)
 	}
@@ -141,7 +141,7 @@ func ReadBackup(r io.Reader) (*Backup, error) {
 // restoreIndexGap is the number of log indexes that a restore skips. The restored log must continue
 // above any index that a speaker has seen since the backup, or the speaker would treat new updates
 // as stale. The gap uses 0.4 % of the 2^32 indexes that a route's MED can distinguish.
-const indexLeap = 1 << 24
+const restoreIndexGap = 1 << 24
 
 // Empty reports whether the data directory contains no raft state yet.
 func (c *Controller) Empty() (bool, error) {
@@ -159,7 +159,7 @@ func (c *Controller) Restore(b *Backup) error {
 	if empty, err := c.Empty(); err != nil || !empty {
 		return errors.Join(fmt.Errorf("cannot restore: %w", ErrNotEmpty), err)
 	}
-	s, err := c.restored(b)
+	s, err := c.stateFromBackup(b)
 	if err != nil {
 		return err
 	}
@@ -167,7 +167,7 @@ func (c *Controller) Restore(b *Backup) error {
 	_, t := raft.NewInmemTransport(raft.ServerAddress(c.self.RaftAddress))
 	// An in-memory transport holds no resources.
 	defer func() { _ = t.Close() }()
-	sink, err := c.stores.Snapshots.Create(raft.SnapshotVersionMax, uint64(s.Index()), 1, c.configuration(), uint64(s.Index()), t)
+	sink, err := c.stores.Snapshots.Create(raft.SnapshotVersionMax, uint64(s.Index()), 1, c.bootstrapConfiguration(), uint64(s.Index()), t)
 	if err != nil {
 		return fmt.Errorf("cannot make snapshot: %w", err)
 	}
@@ -182,18 +182,18 @@ func (c *Controller) Restore(b *Backup) error {
 
 // stateFromBackup returns the State of the backup with its members replaced by the configured ones.
 // The restore is recorded in the audit chain.
-func (c *Controller) restored(b *Backup) (*policy.State, error) {
+func (c *Controller) stateFromBackup(b *Backup) (*policy.State, error) {
 	var changes []policy.Change
-	begin := map[string]bool{}
+	initialMembers := map[string]bool{}
 	// Each node's config file may list the members in a different order, which would change the
 	// audit chain.
 	members := slices.SortedFunc(slices.Values(c.cfg.Members), func(a, b Member) int { return strings.Compare(a.ID, b.ID) })
 	for _, m := range members {
-		begin[m.ID] = true
+		initialMembers[m.ID] = true
 		changes = append(changes, &policy.PutMember{Member: policy.Member{Name: m.ID, RaftAddress: m.RaftAddress, APIAddress: m.APIAddress}})
 	}
 	for m := range b.State.Members() {
-		if !begin[m.Name] {
+		if !initialMembers[m.Name] {
 			changes = append(changes, &policy.RemoveMember{Name: m.Name})
 		}
 	}
@@ -202,7 +202,7 @@ func (c *Controller) restored(b *Backup) (*policy.State, error) {
 		changes = []policy.Change{&policy.PutLease{}}
 	}
 	e := policy.Entry{
-		Index: b.State.Index() + indexLeap, At: b.State.At(), By: "member/restore", Digest: b.Digest,
+		Index: b.State.Index() + restoreIndexGap, At: b.State.At(), By: "member/restore", Digest: b.Digest,
 		Reason: fmt.Sprintf("restored from the backup of entry %d, made by %s", b.Index, b.Node),
 	}
 	s, err := b.State.Apply(e, changes)
@@ -214,10 +214,10 @@ func (c *Controller) restored(b *Backup) (*policy.State, error) {
 
 // recoveryLogStore wraps the log store for raft.RecoverCluster. That function deletes all entries
 // even if there are none, and a store may misinterpret the resulting empty range.
-type recovering struct{ raftStore }
+type recoveryLogStore struct{ raftStore }
 
 // DeleteRange implements raft.LogStore.
-func (r recovering) DeleteRange(first, last uint64) error {
+func (r recoveryLogStore) DeleteRange(first, last uint64) error {
 	if last == 0 {
 		return nil
 	}
@@ -240,7 +240,7 @@ func (c *Controller) Recover(reason string) (Recovered, error) {
 	if empty, err := c.Empty(); err != nil || empty {
 		return out, errors.Join(errors.New("cannot recover: the data directory has no data"), err)
 	}
-	if why := c.diverged(); why != "" {
+	if why := c.storedDivergence(); why != "" {
 		// A diverged node would stop again at once, and its State is not the one that the cluster
 		// decided.
 		return out, fmt.Errorf("cannot recover: %w%s; take another survivor, or restore a backup", ErrDiverged, divergenceDetail(why))
@@ -251,7 +251,7 @@ func (c *Controller) Recover(reason string) (Recovered, error) {
 	}
 	s := c.State()
 	if s.Level() >= policy.LevelMembers {
-		if out.Removed, err = c.removeOthers(s, last, reason); err != nil {
+		if out.Removed, err = c.removeOtherMembers(s, last, reason); err != nil {
 			return out, err
 		}
 	}
@@ -261,13 +261,13 @@ func (c *Controller) Recover(reason string) (Recovered, error) {
 	alone := raft.Configuration{Servers: []raft.Server{{
 		Suffrage: raft.Voter, ID: raft.ServerID(c.self.ID), Address: raft.ServerAddress(c.self.RaftAddress),
 	}}}
-	store := recovering{raftStore{c.stores.Log}}
+	store := recoveryLogStore{raftStore{c.stores.Log}}
 	if err := raft.RecoverCluster(c.raftConfig(), f, store, c.stores.Stable, c.stores.Snapshots, t, alone); err != nil {
-		return out, fmt.Errorf("cannot recover: %w", errors.Join(err, f.stoppedBy()))
+		return out, fmt.Errorf("cannot recover: %w", errors.Join(err, f.stopReason()))
 	}
 	out.State = f.state.Load()
 	out.Index, out.At = out.State.Index(), out.State.At()
-	return out, f.stoppedBy()
+	return out, f.stopReason()
 }
 
 // replayAll applies the whole log to the FSM, including uncommitted entries, and returns the last
@@ -297,12 +297,12 @@ func (c *Controller) replayAll() (last raft.Log, err error) {
 		}
 		last = l
 	}
-	return last, c.fsm.stoppedBy()
+	return last, c.fsm.stopReason()
 }
 
 // removeOtherMembers appends a log entry that removes all other members, and returns their names.
 // Without it, the leader would add them to the raft configuration again.
-func (c *Controller) removeOthers(s *policy.State, last raft.Log, reason string) (names []string, err error) {
+func (c *Controller) removeOtherMembers(s *policy.State, last raft.Log, reason string) (names []string, err error) {
 	it := codec.Item{By: policy.Principal("member/" + c.self.ID), Reason: "recovered as the only survivor: " + reason}
 	for m := range s.Members() {
 		if m.Name != c.self.ID {

@@ -117,7 +117,7 @@ func TestRestoreInAnyOrder(t *testing.T) {
 		digests := map[[32]byte][]string{}
 		for i, n := range cl.nodes {
 			n.cfg.Members = append(slices.Clone(n.cfg.Members[i:]), n.cfg.Members[:i]...)
-			s, err := n.stopped().restored(b)
+			s, err := n.stopped().stateFromBackup(b)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -17,18 +17,18 @@ import (
 
 // maxBatchBytes is the size limit of a log entry with several items. A larger item gets an entry of
 // its own.
-const batchBody = 256 << 10
+const maxBatchBytes = 256 << 10
 
 // signalsPerClockCheck is the number of signals between two checks of a batch's time limit. Reading
 // the clock is a system call.
-const clockEvery = 16
+const signalsPerClockCheck = 16
 
 var (
 	// errBatchFull means that an item must wait for the next batch.
-	errFull = errors.New("batch is full")
+	errBatchFull = errors.New("batch is full")
 	// errDocumentsChanged means that the documents changed after a large write was validated. The
 	// caller validates it again, because doing so in the decider would delay signals.
-	errOutdated = errors.New("documents changed")
+	errDocumentsChanged = errors.New("documents changed")
 )
 
 // batch collects the items of one log entry. Each request is decided against a provisional State
@@ -38,41 +38,41 @@ type batch struct {
 	packer *codec.Packer
 	base   *policy.State // the committed State
 	// state is the provisional State. It becomes invalid when the next item is added.
-	state  *policy.State
-	draft  *policy.Batch // applies the items
-	undone bool          // an item failed and was rolled back
-	index  policy.Index  // lowest index that the entry can get
-	at     time.Time
-	items  [][]byte
-	size   int
+	state      *policy.State
+	draft      *policy.Batch // applies the items
+	rolledBack bool          // an item failed and was rolled back
+	index      policy.Index  // lowest index that the entry can get
+	at         time.Time
+	items      [][]byte
+	size       int
 	// data is the encoded entry if it consists of one large item and was already packed.
-	data []byte
-	term *memory // signals seen earlier in this term
+	data      []byte
+	termCache *signalCache // signals seen earlier in this term
 	// batchCache holds the signals of this batch. It is merged into termCache after the commit.
-	memory *memory
-	loads  *linkLoads
+	batchCache *signalCache
+	loads      *linkLoads
 	// deadlinePassed reports whether the time limit for signals has passed. It is nil if there is
 	// no limit.
-	late   func() bool
-	judged int // number of signals with a verdict
+	deadlinePassed func() bool
+	signalsDecided int // number of signals with a verdict
 
 	// movesDiversions is true if an item may have moved mitigations off a scrubber.
 	movesDiversions bool
 
-	writes  []*write
-	reports []reported
+	writes []*queuedWrite
+	chunks []chunkProgress
 }
 
 // chunkProgress records the range of a chunk's signals that one batch has decided.
-type reported struct {
-	*report
+type chunkProgress struct {
+	*signalChunk
 	from, upTo int
 }
 
-func newBatch(log *slog.Logger, p *codec.Packer, base *policy.State, at time.Time, term *memory) *batch {
+func newBatch(log *slog.Logger, p *codec.Packer, base *policy.State, at time.Time, term *signalCache) *batch {
 	return &batch{
 		log: log, packer: p, base: base, state: base, draft: policy.NewBatch(base), index: base.Index() + 1, at: at.Round(0).UTC(),
-		term: term, memory: newMemory(),
+		termCache: term, batchCache: newSignalCache(),
 	}
 }
 
@@ -83,18 +83,18 @@ func (b *batch) decide(cmd Command, digest [32]byte) (decide.Decision, error) {
 	if len(d.Changes) == 0 {
 		return d, nil
 	}
-	return b.carryOut(cmd, digest, d)
+	return b.addDecision(cmd, digest, d)
 }
 
 // addLeaderCommand decides a command that the leader issues itself, and adds its changes to the
 // batch. These changes are independent of each other, so if they are too large for one entry, it
 // adds only some. The rest remains due for a later batch.
-func (b *batch) own(cmd Command) error {
+func (b *batch) addLeaderCommand(cmd Command) error {
 	d := decide.Decide(b.state, cmd.Request, cmd.entry(b.index, b.at))
 	for n := len(d.Changes); n > 0; n /= 2 {
 		part := d
 		part.Changes = d.Changes[:n]
-		done, err := b.carryOut(cmd, [32]byte{}, part)
+		done, err := b.addDecision(cmd, [32]byte{}, part)
 		if err != nil || done.Verdict.Reason.Code != reason.TooLarge {
 			return err
 		}
@@ -105,21 +105,21 @@ func (b *batch) own(cmd Command) error {
 // addDecision adds the changes of d to the batch as one item, with a stored result if cmd has a
 // request ID. It returns a refusal if the changes are too large or cannot be applied, and
 // errBatchFull if they must wait for the next batch.
-func (b *batch) carryOut(cmd Command, digest [32]byte, d decide.Decision) (decide.Decision, error) {
+func (b *batch) addDecision(cmd Command, digest [32]byte, d decide.Decision) (decide.Decision, error) {
 	e := cmd.entry(b.index, b.at)
 	changes := d.Changes
 	if _, signal := cmd.Request.(*decide.SignalRequest); !signal && b.base.UsesScrubbers() {
 		b.movesDiversions = true
 	}
 	if cmd.RequestID != "" {
-		ids := list(d.Mitigations, func(m *policy.Mitigation) policy.MitigationID { return m.ID })
+		ids := mapSlice(d.Mitigations, func(m *policy.Mitigation) policy.MitigationID { return m.ID })
 		changes = append(changes[:len(changes):len(changes)], &policy.PutResult{Result: policy.Result{
 			RequestID: cmd.RequestID, By: cmd.By, Digest: digest, Verdict: d.Verdict, Mitigations: ids,
 		}})
 	}
-	err := b.add(e, changes, cmd.packed)
+	err := b.addItem(e, changes, cmd.packed)
 	switch {
-	case errors.Is(err, errFull):
+	case errors.Is(err, errBatchFull):
 		return decide.Decision{}, err
 	case errors.Is(err, ErrTooLarge):
 		return refusal(reason.TooLarge, err), nil
@@ -139,16 +139,16 @@ func refusal(code reason.Code, err error) decide.Decision {
 // addItem encodes the changes, applies them to the provisional State and appends them to the batch.
 // On error, the batch keeps its previous items. The argument prepacked optionally holds document
 // changes that are already encoded.
-func (b *batch) add(e policy.Entry, changes []policy.Change, some *codec.PackedDocuments) error {
-	packed, read, err := some.Pack(b.state.Level(), codec.Item{By: e.By, Reason: e.Reason, RequestID: e.RequestID, Changes: changes})
+func (b *batch) addItem(e policy.Entry, changes []policy.Change, prepacked *codec.PackedDocuments) error {
+	packed, read, err := prepacked.Pack(b.state.Level(), codec.Item{By: e.By, Reason: e.Reason, RequestID: e.RequestID, Changes: changes})
 	if err != nil {
 		return err
 	}
 	var data []byte
 	switch {
-	case len(b.items) > 0 && b.size+len(packed) > batchBody:
-		return errFull
-	case len(packed) > batchBody:
+	case len(b.items) > 0 && b.size+len(packed) > maxBatchBytes:
+		return errBatchFull
+	case len(packed) > maxBatchBytes:
 		// A large item needs its own entry. Check now that it fits into one.
 		if data, err = b.packer.Pack(b.base.Index(), b.at, [][]byte{packed}); err != nil {
 			return err
@@ -159,7 +159,7 @@ func (b *batch) add(e policy.Entry, changes []policy.Change, some *codec.PackedD
 		return err
 	}
 	if b.state, err = b.draft.Apply(entryOf(it, b.state, b.index, b.at), it.Changes); err != nil {
-		b.undone = true
+		b.rolledBack = true
 		return err
 	}
 	b.items = append(b.items, packed)
@@ -169,9 +169,9 @@ func (b *batch) add(e policy.Entry, changes []policy.Change, some *codec.PackedD
 }
 
 // addWrite decides w and adds it to the batch. It returns false if w must wait for the next batch.
-func (b *batch) write(w *write) bool {
-	out, err := b.outcome(w)
-	if errors.Is(err, errFull) {
+func (b *batch) addWrite(w *queuedWrite) bool {
+	out, err := b.decideWrite(w)
+	if errors.Is(err, errBatchFull) {
 		return false
 	}
 	w.out, w.err = out, err
@@ -181,29 +181,29 @@ func (b *batch) write(w *write) bool {
 
 // decideWrite returns the stored outcome if w repeats an earlier request. Otherwise it decides w
 // and adds its changes to the batch.
-func (b *batch) outcome(w *write) (Outcome, error) {
+func (b *batch) decideWrite(w *queuedWrite) (Outcome, error) {
 	if w.cmd.RequestID != "" {
-		if r, ok := b.state.Result(w.otherID()); ok && r.Digest == w.digest && r.By == w.cmd.By {
-			return repeated(b.state, r, w), nil
+		if r, ok := b.state.Result(w.alternateRequestID()); ok && r.Digest == w.digest && r.By == w.cmd.By {
+			return repeatedOutcome(b.state, r, w), nil
 		}
 		if r, ok := b.state.Result(w.cmd.RequestID); ok {
-			return repeated(b.state, r, w), nil
+			return repeatedOutcome(b.state, r, w), nil
 		}
 	}
 	cmd := w.cmd
 	switch {
-	case cmd.judgedOn != nil && !cmd.judgedOn.SameDocuments(b.state):
-		return Outcome{}, errOutdated
-	case len(b.items) > 0 && cmd.packed.Size() > batchBody:
-		return Outcome{}, errFull // Return before deciding, because the item cannot fit.
+	case cmd.validatedOn != nil && !cmd.validatedOn.SameDocuments(b.state):
+		return Outcome{}, errDocumentsChanged
+	case len(b.items) > 0 && cmd.packed.Size() > maxBatchBytes:
+		return Outcome{}, errBatchFull // Return before deciding, because the item cannot fit.
 	}
-	cmd.Request = b.informed(cmd.Request)
+	cmd.Request = b.withLeaderObservations(cmd.Request)
 	d, err := b.decide(cmd, w.digest)
 	acceptedWithoutChanges := len(d.Changes) == 0 && d.Verdict.Kind != policy.Refused
 	if err == nil && w.cmd.RequestID != "" && acceptedWithoutChanges {
 		// Store the result, so that a retry also gets "nothing to do" regardless of later changes.
-		w.noted = true
-		d, err = b.carryOut(w.cmd, w.digest, d)
+		w.resultStored = true
+		d, err = b.addDecision(w.cmd, w.digest, d)
 	}
 	if err != nil {
 		return Outcome{}, err
@@ -214,7 +214,7 @@ func (b *batch) outcome(w *write) (Outcome, error) {
 // alternateRequestID returns the other request ID under which the same write may have been sent
 // before. A command line with request ID X sends X-M1 and X-M2 if it names M1 and M2, but X if it
 // names only M1.
-func (w *write) otherID() policy.RequestID {
+func (w *queuedWrite) alternateRequestID() policy.RequestID {
 	about := ""
 	switch r := w.cmd.Request.(type) {
 	case *decide.ExtendRequest:
@@ -235,14 +235,14 @@ func (w *write) otherID() policy.RequestID {
 // withLeaderObservations returns r with the attack report of this term and the upstream link loads
 // added, if r approves an operation on a mitigation. A step is applied only if the attack
 // continues, and an upstream blackhole is not applied once the links are no longer full.
-func (b *batch) informed(r decide.Request) decide.Request {
+func (b *batch) withLeaderObservations(r decide.Request) decide.Request {
 	a, ok := r.(*decide.ApproveRequest)
 	if !ok || a.Mitigation == 0 {
 		return r
 	}
-	last, ok := b.memory.reported[a.Mitigation]
+	last, ok := b.batchCache.reported[a.Mitigation]
 	if !ok {
-		last = b.term.reported[a.Mitigation]
+		last = b.termCache.reported[a.Mitigation]
 	}
 	cp := *a
 	cp.Report = &policy.AttackReport{ID: a.Mitigation, At: last.at, Confidence: last.confidence, Source: last.source, Rate: last.rate}
@@ -252,7 +252,7 @@ func (b *batch) informed(r decide.Request) decide.Request {
 
 // repeatedOutcome returns the outcome for a write whose request ID has the stored result r. It
 // refuses the write if the ID was used for a different request or by another principal.
-func repeated(s *policy.State, r policy.Result, w *write) Outcome {
+func repeatedOutcome(s *policy.State, r policy.Result, w *queuedWrite) Outcome {
 	if r.Digest != w.digest || r.By != w.cmd.By {
 		return Outcome{Index: s.Index(), Decision: refusal(reason.RequestIDReused,
 			fmt.Errorf("request id %q was used for another request at index %d", string(r.RequestID), r.Index))}
@@ -268,32 +268,32 @@ func repeated(s *policy.State, r policy.Result, w *write) Outcome {
 
 // addSignals decides the remaining signals of r. It returns false if some of them must wait for the
 // next batch.
-func (b *batch) report(r *report) bool {
+func (b *batch) addSignals(r *signalChunk) bool {
 	done := r.next
-	for ; done < len(r.signals) && !b.timeIsOver(); done++ {
-		v, ok := b.signal(r.by, &r.signals[done])
+	for ; done < len(r.signals) && !b.timeLimitReached(); done++ {
+		v, ok := b.decideSignal(r.by, &r.signals[done])
 		if !ok {
 			break
 		}
 		r.verdicts[done] = v
-		b.judged++
+		b.signalsDecided++
 	}
-	b.reports = append(b.reports, reported{report: r, from: r.next, upTo: done})
+	b.chunks = append(b.chunks, chunkProgress{signalChunk: r, from: r.next, upTo: done})
 	return done == len(r.signals)
 }
 
-func (b *batch) timeIsOver() bool {
-	checkDue := b.judged > 0 && b.judged%clockEvery == 0
-	return b.late != nil && checkDue && b.late()
+func (b *batch) timeLimitReached() bool {
+	checkDue := b.signalsDecided > 0 && b.signalsDecided%signalsPerClockCheck == 0
+	return b.deadlinePassed != nil && checkDue && b.deadlinePassed()
 }
 
 // decideSignal returns the verdict for one signal, from the signal cache if possible, and adds any
 // changes to the batch. It returns false if the batch is full.
-func (b *batch) signal(by policy.Principal, sig *attack.Signal) (policy.Verdict, bool) {
+func (b *batch) decideSignal(by policy.Principal, sig *attack.Signal) (policy.Verdict, bool) {
 	k := attackKey{sig.Source, sig.AttackID}
-	s, ok := b.memory.get(k)
+	s, ok := b.batchCache.get(k)
 	if !ok {
-		s, ok = b.term.get(k)
+		s, ok = b.termCache.get(k)
 	}
 	last := s.last.Seq
 	if a, known := b.state.Attack(sig.Source, sig.AttackID); sig.Seq == 0 && known {
@@ -302,8 +302,8 @@ func (b *batch) signal(by policy.Principal, sig *attack.Signal) (policy.Verdict,
 	sig = sig.Numbered(last)
 	digest := attack.SignalDigest(*sig)
 	if ok && !sig.Drill {
-		if v, enough := s.judge(sig, digest, b.state, len(b.items) == 0, b.at); enough && b.stillHolds(sig, v) {
-			b.noteRepeated(sig, v)
+		if v, enough := s.cachedVerdict(sig, digest, b.state, len(b.items) == 0, b.at); enough && b.isCachedVerdictValid(sig, v) {
+			b.recordRepeatedSignal(sig, v)
 			return v, true
 		}
 	}
@@ -320,88 +320,88 @@ func (b *batch) signal(by policy.Principal, sig *attack.Signal) (policy.Verdict,
 	}
 	code := d.Verdict.Reason.Code
 	if code == reason.SeqConflict || code == reason.Stale {
-		b.noteRepeated(sig, d.Verdict) // The State already has a newer signal for this attack.
+		b.recordRepeatedSignal(sig, d.Verdict) // The State already has a newer signal for this attack.
 		return d.Verdict, true
 	}
 	if !ok || code != s.verdict.Reason.Code {
-		b.incident(sig, code) // Count each attack once per change of verdict.
+		b.recordDetectorEvent(sig, code) // Count each attack once per change of verdict.
 	}
-	now := seen{verdict: d.Verdict, index: index, last: policy.Attack{Source: k.source, AttackID: k.attackID, At: b.at, Seq: sig.Seq, Digest: digest}}
+	latest := cachedSignal{verdict: d.Verdict, index: index, last: policy.Attack{Source: k.source, AttackID: k.attackID, At: b.at, Seq: sig.Seq, Digest: digest}}
 	if d.Verdict.Kind == policy.Ended {
-		now.last.Ended = true
+		latest.last.Ended = true
 	} else {
-		now.last.Mitigation = d.Verdict.Mitigation
-		now.last.Vector = sig.Vector
-		now.last.Targets = sig.Targets
+		latest.last.Mitigation = d.Verdict.Mitigation
+		latest.last.Vector = sig.Vector
+		latest.last.Targets = sig.Targets
 	}
-	if m, ok := b.state.Mitigation(now.last.Mitigation); ok && m.Diversion.Scrubber != "" {
-		now.diverted = &divertedSignal{by, *sig}
+	if m, ok := b.state.Mitigation(latest.last.Mitigation); ok && m.Diversion.Scrubber != "" {
+		latest.diverted = &divertedSignal{by, *sig}
 		if sig.RenewOnly {
 			// A renew-only signal could not start a fallback, so keep the earlier signal.
-			now.diverted = s.diverted
+			latest.diverted = s.diverted
 		}
 	}
-	b.memory.put(k, now)
-	b.stillReported(sig, d.Verdict)
+	b.batchCache.put(k, latest)
+	b.recordOngoingAttack(sig, d.Verdict)
 	return d.Verdict, true
 }
 
 // recordOngoingAttack updates the last report of the mitigation in v if the signal shows that its
 // attack continues.
-func (b *batch) stillReported(sig *attack.Signal, v policy.Verdict) {
+func (b *batch) recordOngoingAttack(sig *attack.Signal, v policy.Verdict) {
 	if !decide.Renews(&v, sig) {
 		return
 	}
-	last, ok := b.memory.reported[v.Mitigation]
+	last, ok := b.batchCache.reported[v.Mitigation]
 	if !ok {
-		last = b.term.reported[v.Mitigation]
+		last = b.termCache.reported[v.Mitigation]
 	}
-	last.renews = b.at
+	last.renewalAt = b.at
 	m, active := b.state.Mitigation(v.Mitigation)
 	if v.Kind != policy.Observed && !sig.RenewOnly {
 		last.at = b.at
 		last.confidence = sig.Confidence
 		last.source = sig.Source
 		last.observeMode = active && b.state.InObserveMode(m)
-		of, rate := attackKey{sig.Source, sig.AttackID}, flowspec.BytesPerSecond(sig.BitsPerSecond/8)
+		key, rate := attackKey{sig.Source, sig.AttackID}, flowspec.BytesPerSecond(sig.BitsPerSecond/8)
 		if sig.Proposal != nil && sig.Proposal.MayBeLegitimate {
-			last.legitimateOf = of
+			last.legitimateOf = key
 			last.legitimateAt = b.at
-		} else if of == last.legitimateOf {
+		} else if key == last.legitimateOf {
 			last.legitimateAt = time.Time{}
 		}
 		if rate == 0 {
-			last.unstated = b.at
-		} else if rate >= last.rate || of == last.rateOf || b.at.Sub(last.rateAt) > policy.EscalationFreshness {
+			last.ratelessAt = b.at
+		} else if rate >= last.rate || key == last.rateOf || b.at.Sub(last.rateAt) > policy.EscalationFreshness {
 			last.rate = rate
-			last.rateOf = of
+			last.rateOf = key
 			last.rateAt = b.at
 		}
 	}
 	if active {
-		last.due = nextDue(m)
-		b.memory.renewSoon = b.memory.renewSoon || m.Expires.Sub(b.at) < 2*renewEvery
+		last.due = nextRenewalOrStep(m)
+		b.batchCache.renewSoon = b.batchCache.renewSoon || m.Expires.Sub(b.at) < 2*renewEvery
 	}
-	b.memory.reported[v.Mitigation] = last
+	b.batchCache.reported[v.Mitigation] = last
 }
 
 // recordRepeatedSignal records a signal that repeats, predates or conflicts with an earlier one.
-func (b *batch) noteRepeated(sig *attack.Signal, v policy.Verdict) {
+func (b *batch) recordRepeatedSignal(sig *attack.Signal, v policy.Verdict) {
 	if v.Reason.Code == reason.SeqConflict {
-		b.incident(sig, v.Reason.Code)
+		b.recordDetectorEvent(sig, v.Reason.Code)
 	}
-	b.stillReported(sig, v)
+	b.recordOngoingAttack(sig, v)
 }
 
 // recordDetectorEvent records a verdict's reason code for the automatic quarantine of the signal's
 // detector.
-func (b *batch) incident(sig *attack.Signal, code reason.Code) {
-	b.memory.incidents = append(b.memory.incidents, incident{sig.Source, code})
+func (b *batch) recordDetectorEvent(sig *attack.Signal, code reason.Code) {
+	b.batchCache.detectorEvents = append(b.batchCache.detectorEvents, detectorEvent{sig.Source, code})
 }
 
 // isCachedVerdictValid reports whether the cached verdict v may be reused. A signal from a detector
 // that is now quarantined must not be answered as a repetition.
-func (b *batch) stillHolds(sig *attack.Signal, v policy.Verdict) bool {
+func (b *batch) isCachedVerdictValid(sig *attack.Signal, v policy.Verdict) bool {
 	if v.Reason.Code != reason.Repetition {
 		return true
 	}
@@ -411,13 +411,13 @@ func (b *batch) stillHolds(sig *attack.Signal, v policy.Verdict) bool {
 
 // sendResponses completes the writes and signal chunks of the batch after it has been committed,
 // resulting in State s. It also merges the batch's signal cache into that of the term.
-func (b *batch) answer(s *policy.State) {
-	b.term.merge(b.memory, b.at)
+func (b *batch) sendResponses(s *policy.State) {
+	b.termCache.merge(b.batchCache, b.at)
 	for _, w := range b.writes {
 		out := w.out
-		if len(out.Decision.Changes) > 0 || w.noted {
+		if len(out.Decision.Changes) > 0 || w.resultStored {
 			out.Index = s.Index()
-			out.Decision.Mitigations = list(out.Decision.Mitigations, func(m *policy.Mitigation) *policy.Mitigation {
+			out.Decision.Mitigations = mapSlice(out.Decision.Mitigations, func(m *policy.Mitigation) *policy.Mitigation {
 				if now, ok := s.Mitigation(m.ID); ok {
 					return now
 				}
@@ -428,7 +428,7 @@ func (b *batch) answer(s *policy.State) {
 		}
 		w.finish(out, w.err)
 	}
-	for i, r := range b.reports {
+	for i, r := range b.chunks {
 		r.next, r.hadTurn = r.upTo, i == 0 && r.upTo > r.from
 		if r.next == len(r.signals) {
 			r.finish(nil)
@@ -437,7 +437,7 @@ func (b *batch) answer(s *policy.State) {
 }
 
 // mapSlice returns the results of applying f to each element of in, or nil if in is empty.
-func list[A, B any](in []A, f func(A) B) []B {
+func mapSlice[A, B any](in []A, f func(A) B) []B {
 	if len(in) == 0 {
 		return nil
 	}

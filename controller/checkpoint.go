@@ -22,8 +22,8 @@ const checkpointsKept = 8
 // in every mandatoryCheckpointEvery checkpoints is not skipped, so that all nodes have some in
 // common.
 const (
-	checkpointPause   = 20
-	checkpointsAlways = 8
+	checkpointPauseFactor    = 20
+	mandatoryCheckpointEvery = 8
 )
 
 // divergedKey is the stable-store key under which a node records that its State has diverged from
@@ -43,7 +43,7 @@ type Checkpoint struct {
 // divergenceChecker compares this node's State with those of the other nodes by their digests. All
 // nodes apply the same log, so a difference indicates a fault of a disk, of memory or of the
 // program. A diverged node would announce routes that the cluster never decided.
-type checker struct {
+type divergenceChecker struct {
 	log   *slog.Logger
 	self  string
 	every uint64
@@ -51,29 +51,29 @@ type checker struct {
 
 	wake chan struct{} // signalled when next is set
 
-	mu      sync.Mutex // guards the fields below
-	next    *policy.State
-	always  bool      // next is a mandatory checkpoint
-	pause   time.Time // end of the pause after a digest
-	own     []Checkpoint
-	others  map[string][]Checkpoint // latest checkpoints of each other node
-	differ  []string                // nodes with a different State
-	members func() []Member
+	mu               sync.Mutex // guards the fields below
+	next             *policy.State
+	mandatoryPending bool      // next is a mandatory checkpoint
+	skipUntil        time.Time // end of the pause after a digest
+	own              []Checkpoint
+	others           map[string][]Checkpoint // latest checkpoints of each other node
+	differingNodes   []string                // nodes with a different State
+	members          func() []Member
 }
 
 // onApplied schedules a digest of now if it is a checkpoint. Raft's FSM goroutine calls it after
 // each entry. A State is immutable, so the digest can be computed later.
-func (c *checker) applied(before, now *policy.State) {
-	passes := func(every uint64) bool { return uint64(before.Index())/every != uint64(now.Index())/every }
-	if !passes(c.every) || before.Index() == 0 {
+func (c *divergenceChecker) onApplied(before, now *policy.State) {
+	crossesMultipleOf := func(every uint64) bool { return uint64(before.Index())/every != uint64(now.Index())/every }
+	if !crossesMultipleOf(c.every) || before.Index() == 0 {
 		return
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !passes(checkpointsAlways*c.every) && (c.always || time.Now().Before(c.pause)) {
+	if !crossesMultipleOf(mandatoryCheckpointEvery*c.every) && (c.mandatoryPending || time.Now().Before(c.skipUntil)) {
 		return
 	}
-	c.next, c.always = now, passes(checkpointsAlways*c.every)
+	c.next, c.mandatoryPending = now, crossesMultipleOf(mandatoryCheckpointEvery*c.every)
 	select {
 	case c.wake <- struct{}{}:
 	default:
@@ -82,7 +82,7 @@ func (c *checker) applied(before, now *policy.State) {
 
 // run computes the digests of scheduled checkpoints and compares them with those of the other
 // nodes, until ctx ends.
-func (c *checker) run(ctx context.Context) {
+func (c *divergenceChecker) run(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
@@ -91,7 +91,7 @@ func (c *checker) run(ctx context.Context) {
 		}
 		c.mu.Lock()
 		s := c.next
-		c.next, c.always = nil, false // This lets the State be freed after its digest.
+		c.next, c.mandatoryPending = nil, false // This lets the State be freed after its digest.
 		c.mu.Unlock()
 		if s == nil { // The previous iteration already processed it.
 			continue
@@ -99,10 +99,10 @@ func (c *checker) run(ctx context.Context) {
 		began := time.Now()
 		digest := c.digest(ctx, s)
 		c.mu.Lock()
-		c.pause = time.Now().Add(checkpointPause * time.Since(began))
+		c.skipUntil = time.Now().Add(checkpointPauseFactor * time.Since(began))
 		c.own = append(c.own, Checkpoint{s.Index(), digest})
 		c.own = c.own[max(0, len(c.own)-checkpointsKept):]
-		err := c.judge()
+		err := c.compareCheckpoints()
 		c.mu.Unlock()
 		if err != nil {
 			c.halt(err)
@@ -112,10 +112,10 @@ func (c *checker) run(ctx context.Context) {
 
 // digest computes the digest of s, pausing regularly to leave CPU time for decisions. It skips the
 // pauses while a mandatory checkpoint is waiting.
-func (c *checker) digest(ctx context.Context, s *policy.State) [32]byte {
-	var p pace
+func (c *divergenceChecker) digest(ctx context.Context, s *policy.State) [32]byte {
+	var p pacer
 	return s.DigestPaced(func() {
-		if rest := p.after(); rest > 0 && !c.behind() {
+		if rest := p.restAfterRecord(); rest > 0 && !c.hasMandatoryPending() {
 			select {
 			case <-time.After(rest):
 			case <-ctx.Done():
@@ -125,18 +125,18 @@ func (c *checker) digest(ctx context.Context, s *policy.State) [32]byte {
 }
 
 // hasMandatoryPending reports whether a mandatory checkpoint is waiting for its digest.
-func (c *checker) behind() bool {
+func (c *divergenceChecker) hasMandatoryPending() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.always
+	return c.mandatoryPending
 }
 
 // recordPeerCheckpoints stores the checkpoints of another node, and halts this node if it differs
 // from a majority.
-func (c *checker) heard(node string, theirs []Checkpoint) {
+func (c *divergenceChecker) recordPeerCheckpoints(node string, theirs []Checkpoint) {
 	c.mu.Lock()
 	c.others[node] = theirs
-	err := c.judge()
+	err := c.compareCheckpoints()
 	c.mu.Unlock()
 	if err != nil {
 		c.halt(err)
@@ -147,24 +147,24 @@ func (c *checker) heard(node string, theirs []Checkpoint) {
 // indexes. It returns ErrDiverged if a majority agrees on a different digest. Without such a
 // majority, the correct State is unknown, and it only logs and records the differing nodes. The
 // caller must hold c.mu.
-func (c *checker) judge() error {
+func (c *divergenceChecker) compareCheckpoints() error {
 	members := c.members()
 	differ := map[string]bool{}
-	for _, mine := range slices.Backward(c.own) {
+	for _, own := range slices.Backward(c.own) {
 		votes := map[[32]byte][]string{}
 		for _, m := range members {
-			j := slices.IndexFunc(c.others[m.ID], func(o Checkpoint) bool { return o.Index == mine.Index })
+			j := slices.IndexFunc(c.others[m.ID], func(o Checkpoint) bool { return o.Index == own.Index })
 			if m.ID == c.self || j < 0 {
 				continue
 			}
-			if d := c.others[m.ID][j].Digest; d != mine.Digest {
+			if d := c.others[m.ID][j].Digest; d != own.Digest {
 				votes[d] = append(votes[d], m.ID)
 				differ[m.ID] = true
 			}
 		}
 		for _, names := range votes {
 			if len(names) > len(members)/2 {
-				return fmt.Errorf("%w: after entry %d it differs from that of %s, which agree", ErrDiverged, mine.Index, strings.Join(names, ", "))
+				return fmt.Errorf("%w: after entry %d it differs from that of %s, which agree", ErrDiverged, own.Index, strings.Join(names, ", "))
 			}
 		}
 	}
@@ -173,18 +173,18 @@ func (c *checker) judge() error {
 		names = append(names, name)
 	}
 	slices.Sort(names)
-	if len(names) > 0 && !slices.Equal(names, c.differ) {
+	if len(names) > 0 && !slices.Equal(names, c.differingNodes) {
 		c.log.Error("the state of another node is not that of this one, though both have the same log", "nodes", names)
 	}
-	c.differ = names
+	c.differingNodes = names
 	return nil
 }
 
 // differingNodeNames returns the names of the nodes whose State differs from this node's.
-func (c *checker) differing() []string {
+func (c *divergenceChecker) differingNodeNames() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.differ
+	return c.differingNodes
 }
 
 // Checkpoints returns the digests of this node's State at its last checkpoints.
@@ -197,21 +197,21 @@ func (c *Controller) Checkpoints() []Checkpoint {
 // HeardCheckpoints records the checkpoints received from another node. If this node's State differs
 // from that of a majority, the node stops permanently; see ErrDiverged.
 func (c *Controller) HeardCheckpoints(node string, theirs []Checkpoint) {
-	c.checker.heard(node, theirs)
+	c.checker.recordPeerCheckpoints(node, theirs)
 }
 
 // haltDiverged halts the FSM and stores the cause, so that the node also stops after a restart. The
 // data on its disk is no more trustworthy than its State.
-func (c *Controller) freeze(why error) {
-	if err := c.stores.Stable.Set([]byte(divergedKey), []byte(why.Error())); err != nil {
+func (c *Controller) haltDiverged(cause error) {
+	if err := c.stores.Stable.Set([]byte(divergedKey), []byte(cause.Error())); err != nil {
 		c.log.Error("cannot record for the next start that this node stopped", "error", err)
 	}
-	c.fsm.halt(why)
+	c.fsm.halt(cause)
 }
 
 // storedDivergence returns the error text that an earlier process stored when its State diverged,
 // or "" if there is none.
-func (c *Controller) diverged() string {
+func (c *Controller) storedDivergence() string {
 	why, err := c.stores.Stable.Get([]byte(divergedKey))
 	if err != nil {
 		return "" // Stores return an error for a missing key.
@@ -221,8 +221,8 @@ func (c *Controller) diverged() string {
 
 // haltIfDivergedBefore halts the FSM if an earlier process of this node stopped because its State
 // diverged.
-func (c *Controller) stillDiverged() {
-	if why := c.diverged(); why != "" {
+func (c *Controller) haltIfDivergedBefore() {
+	if why := c.storedDivergence(); why != "" {
 		c.fsm.halt(fmt.Errorf("%s: remove this node, empty its data directory and have it join again", why))
 	}
 }

@@ -68,7 +68,7 @@ func TestDivergentNodeFreezes(t *testing.T) {
 				cl.exchange()
 				time.Sleep(time.Second)
 				st := bad.c.Status()
-				if st.Serving || !strings.Contains(st.StoppedBecause, "it differs from that of ") || !errors.Is(bad.c.fsm.stoppedBy(), ErrDiverged) {
+				if st.Serving || !strings.Contains(st.StoppedBecause, "it differs from that of ") || !errors.Is(bad.c.fsm.stopReason(), ErrDiverged) {
 					t.Fatalf("%s goes on: %+v", bad.id, st)
 				}
 				if set, _ := bad.speaker.get(); len(set.Routes) != 1 {
@@ -119,7 +119,7 @@ func TestDigestRests(t *testing.T) {
 	s := manyMitigations(t, 2*pacedRecords).state.Load()
 	faketime.Test(t, func(t *testing.T) {
 		for _, waits := range []bool{false, true} {
-			c := &checker{wake: make(chan struct{}, 1), always: waits}
+			c := &divergenceChecker{wake: make(chan struct{}, 1), mandatoryPending: waits}
 			c.wake <- struct{}{}
 			began := time.Now()
 			if c.digest(t.Context(), s) != s.Digest() {
@@ -136,25 +136,25 @@ func TestDigestRests(t *testing.T) {
 func TestCheckpointsAreLeftOut(t *testing.T) {
 	s := manyMitigations(t, pacedRecords).state.Load()
 	faketime.Test(t, func(t *testing.T) {
-		c := &checker{every: 16, wake: make(chan struct{}, 1), members: func() []Member { return nil }}
+		c := &divergenceChecker{every: 16, wake: make(chan struct{}, 1), members: func() []Member { return nil }}
 		go c.run(t.Context())
 		pass := func(index policy.Index, then time.Duration) {
 			next, err := s.Apply(policy.Entry{Index: index, At: s.At()}, nil)
 			if err != nil {
 				t.Fatal(err)
 			}
-			c.applied(s, next)
+			c.onApplied(s, next)
 			s = next
 			time.Sleep(then) // of the fake clock
 		}
-		const soon = 5 * leastPacedRest
+		const soon = 5 * minPacedRest
 		pass(96, soon)
 		pass(112, soon)
-		pass(16*checkpointsAlways, time.Minute)
+		pass(16*mandatoryCheckpointEvery, time.Minute)
 		pass(144, soon)
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if got := list(c.own, func(p Checkpoint) policy.Index { return p.Index }); !slices.Equal(got, []policy.Index{96, 128, 144}) {
+		if got := mapSlice(c.own, func(p Checkpoint) policy.Index { return p.Index }); !slices.Equal(got, []policy.Index{96, 128, 144}) {
 			t.Errorf("checkpoints at %v", got)
 		}
 	})
@@ -164,11 +164,11 @@ func TestCheckpointsAreLeftOut(t *testing.T) {
 func TestMajorityAtAnOlderCheckpoint(t *testing.T) {
 	t.Parallel()
 	wrong, right := [32]byte{1}, [32]byte{2}
-	c := &checker{
+	c := &divergenceChecker{
 		self: "a", own: []Checkpoint{{8192, wrong}, {10240, wrong}}, members: func() []Member { return []Member{{ID: "a"}, {ID: "b"}, {ID: "c"}} },
 		others: map[string][]Checkpoint{"b": {{8192, right}, {10240, right}}, "c": {{8192, right}, {11264, right}}},
 	}
-	if err := c.judge(); !errors.Is(err, ErrDiverged) {
+	if err := c.compareCheckpoints(); !errors.Is(err, ErrDiverged) {
 		t.Errorf("got %v, want %v", err, ErrDiverged)
 	}
 }

@@ -19,7 +19,7 @@ import (
 // restarted. If the log time restarted from the wall clock instead, mitigations would expire early
 // by the amount that the log time was behind the wall clock, or that the wall clock was moved
 // forward.
-type reading struct {
+type clockReading struct {
 	Log time.Time `json:"log"`
 	// Boot identifies the machine boot to which Elapsed refers. If it is empty, Elapsed is valid
 	// only within one process.
@@ -33,11 +33,11 @@ func clockKey() []byte { return []byte("clock") }
 
 // loadClockReading returns the last saved clockReading. It returns the zero value if there is none,
 // as in a data directory of an earlier version.
-func storedReading(s raft.StableStore) reading {
-	var r reading
+func loadClockReading(s raft.StableStore) clockReading {
+	var r clockReading
 	b, err := s.Get(clockKey())
 	if err != nil || json.Unmarshal(b, &r) != nil {
-		return reading{} // Raft reports an unreadable disk itself.
+		return clockReading{} // Raft reports an unreadable disk itself.
 	}
 	return r
 }
@@ -45,7 +45,7 @@ func storedReading(s raft.StableStore) reading {
 // logTimeAt extrapolates the log time from r and the machine's current clocks. Within the same boot
 // it uses the elapsed clock. Across boots it must use the wall clock, which may be wrong, so it
 // treats a negative interval as zero.
-func (r reading) continued(boot string, e wanted.Instant, wall time.Time) time.Time {
+func (r clockReading) logTimeAt(boot string, e wanted.Instant, wall time.Time) time.Time {
 	if boot != "" && r.Boot == boot {
 		return r.Log.Add(time.Duration(e - r.Elapsed))
 	}
@@ -58,12 +58,12 @@ func (r reading) continued(boot string, e wanted.Instant, wall time.Time) time.T
 //
 // The write is asynchronous because the disk may hang. The previous reading then remains, and is
 // equally good except for the small amount by which a new leader's clock lags its predecessor's.
-func (c *Controller) keepReading(s *policy.State) {
-	last := c.tracker.last()
+func (c *Controller) saveClockReading(s *policy.State) {
+	last := c.tracker.lastSync()
 	if last.index != s.Index() || !s.LeaseAt().Equal(s.At()) {
 		return
 	}
-	r := reading{Log: last.at, Boot: c.tracker.boot, Elapsed: last.elapsed, Wall: c.tracker.wall().UTC().Round(0)}
+	r := clockReading{Log: last.at, Boot: c.tracker.boot, Elapsed: last.elapsed, Wall: c.tracker.wall().UTC().Round(0)}
 	b, err := json.Marshal(r)
 	if err != nil {
 		return // The wall clock is beyond the year 9999.
@@ -76,38 +76,38 @@ func (c *Controller) keepReading(s *policy.State) {
 // clock. Otherwise it continues from the saved clockReading, or uses the wall clock if there is no
 // reading or no active mitigation whose lifetime could be affected. The result credible is false if
 // one of the clocks must be wrong.
-func (t *tracker) resume(s *policy.State, e wanted.Instant) (at time.Time, credible bool) {
-	if last := t.last(); last.caughtUp() {
-		return last.now(s, e), true
+func (t *syncTracker) resumeLogTime(s *policy.State, e wanted.Instant) (at time.Time, credible bool) {
+	if last := t.lastSync(); last.caughtUp() {
+		return last.logTimeAt(s, e), true
 	}
 	now := t.wall().UTC().Round(0)
-	if s.ActiveCount() > 0 && !t.kept.Log.IsZero() {
-		now = t.kept.continued(t.boot, e, now)
+	if s.ActiveCount() > 0 && !t.savedReading.Log.IsZero() {
+		now = t.savedReading.logTimeAt(t.boot, e, now)
 	}
-	return firstAnchor(s.At(), now)
+	return initialLogTime(s.At(), now)
 }
 
 // maxWallClockLead is the largest plausible difference between the wall clock and the time of the
 // last entry. Entry times never decrease, so a single clock that is years ahead would spoil them
 // permanently.
-const maxAhead = 366 * 24 * time.Hour
+const maxWallClockLead = 366 * 24 * time.Hour
 
 // initialLogTime returns the log time for a process that knows only the time of the last entry and
 // the wall clock, and reports whether the two are consistent. An entry dated before this program
 // existed was written with a wrong clock, so it does not limit the result.
-func firstAnchor(last, wall time.Time) (at time.Time, credible bool) {
-	switch dawn := time.Date(2025, 1, 1, 0, 0, 0, 0, time.UTC); {
+func initialLogTime(last, wall time.Time) (at time.Time, credible bool) {
+	switch earliestPlausible := time.Date(2025, 1, 1, 0, 0, 0, 0, time.UTC); {
 	case wall.Before(last):
-		return last, !last.After(wall.Add(maxAhead))
-	case last.After(dawn) && wall.After(last.Add(maxAhead)):
-		return last.Add(maxAhead), false
+		return last, !last.After(wall.Add(maxWallClockLead))
+	case last.After(earliestPlausible) && wall.After(last.Add(maxWallClockLead)):
+		return last.Add(maxWallClockLead), false
 	}
 	return wall, true
 }
 
 // newestCommandTime returns the log time at which the leader created the newest command among
 // entries. It returns false if there is no command or it cannot be decoded.
-func madeAt(entries []*raft.Log) (at time.Time, ok bool) {
+func newestCommandTime(entries []*raft.Log) (at time.Time, ok bool) {
 	for i := len(entries) - 1; i >= 0; i-- {
 		if entries[i].Type != raft.LogCommand {
 			continue

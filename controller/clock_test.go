@@ -82,7 +82,7 @@ func TestIdleRestartTakesTheWallClock(t *testing.T) {
 
 func TestReadingContinued(t *testing.T) {
 	at := time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
-	r := reading{Log: at, Boot: "one", Elapsed: wanted.Instant(time.Hour), Wall: at.Add(5 * time.Second)}
+	r := clockReading{Log: at, Boot: "one", Elapsed: wanted.Instant(time.Hour), Wall: at.Add(5 * time.Second)}
 	for _, row := range []struct {
 		name, boot string
 		elapsed    time.Duration
@@ -95,7 +95,7 @@ func TestReadingContinued(t *testing.T) {
 		{"a machine that does not name its boots", "", 2 * time.Hour, at.Add(time.Minute + 5*time.Second), time.Minute},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			if got := r.continued(row.boot, wanted.Instant(row.elapsed), row.wall).Sub(at); got != row.want {
+			if got := r.logTimeAt(row.boot, wanted.Instant(row.elapsed), row.wall).Sub(at); got != row.want {
 				t.Errorf("%s have passed, want %s", got, row.want)
 			}
 		})
@@ -105,7 +105,7 @@ func TestReadingContinued(t *testing.T) {
 // TestHear: of one leader's entries, the one that was fastest tells its time; what an earlier leader said is no help.
 func TestHear(t *testing.T) {
 	zero := time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
-	tr := &tracker{}
+	tr := &syncTracker{}
 	for _, row := range []struct {
 		name string
 		term uint64
@@ -119,8 +119,8 @@ func TestHear(t *testing.T) {
 		{"one of the last leader, late", 1, 0, 9 * time.Millisecond},
 	} {
 		e := wanted.Instant(time.Hour)
-		tr.hear(row.term, zero.Add(time.Hour-row.late), e)
-		if got := zero.Sub(tr.heard.zero); got != row.want {
+		tr.observeLeaderTime(row.term, zero.Add(time.Hour-row.late), e)
+		if got := zero.Sub(tr.leaderClock.zero); got != row.want {
 			t.Errorf("%s: the clock is taken to be %s behind, want %s", row.name, got, row.want)
 		}
 	}
@@ -131,13 +131,13 @@ func TestHearAgesWithTheTerm(t *testing.T) {
 	zero := time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
 	for name, ppm := range map[string]time.Duration{"a slow leader": -50, "a fast leader": 50} {
 		t.Run(name, func(t *testing.T) {
-			tr := &tracker{}
+			tr := &syncTracker{}
 			shows := func(e time.Duration) time.Time { return zero.Add(e + e/1e6*ppm) }
 			for i := range time.Duration(30 * 24 * 120) { // a lease every 30 s
 				e := i * 30 * time.Second
 				late := 2*time.Millisecond + i%7*20*time.Millisecond
-				tr.hear(1, shows(e-late), wanted.Instant(e))
-				if off := tr.heard.zero.Add(e).Sub(shows(e)); i > 7 && off.Abs() > 40*time.Millisecond {
+				tr.observeLeaderTime(1, shows(e-late), wanted.Instant(e))
+				if off := tr.leaderClock.zero.Add(e).Sub(shows(e)); i > 7 && off.Abs() > 40*time.Millisecond {
 					t.Fatalf("after %s the leader's clock is taken to be %s ahead of what it is", e, off)
 				}
 			}
@@ -148,16 +148,16 @@ func TestHearAgesWithTheTerm(t *testing.T) {
 // TestLeadersOwnClock: a leader knows its own clock, and learns nothing of it from how late its entries are applied.
 func TestLeadersOwnClock(t *testing.T) {
 	zero := time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
-	tr := &tracker{}
-	tr.lead(3, zero, 0)
+	tr := &syncTracker{}
+	tr.setOwnClock(3, zero, 0)
 	for e := time.Duration(0); e < time.Hour; e += time.Minute {
-		tr.hear(3, zero.Add(e-time.Second), wanted.Instant(e))
+		tr.observeLeaderTime(3, zero.Add(e-time.Second), wanted.Instant(e))
 	}
-	if !tr.heard.zero.Equal(zero) {
-		t.Errorf("its clock is taken to be %s behind", zero.Sub(tr.heard.zero))
+	if !tr.leaderClock.zero.Equal(zero) {
+		t.Errorf("its clock is taken to be %s behind", zero.Sub(tr.leaderClock.zero))
 	}
-	tr.hear(4, zero.Add(-time.Second), 0)
-	if want := zero.Add(-time.Second); !tr.heard.zero.Equal(want) {
-		t.Errorf("the next leader's clock: %s, want %s", tr.heard.zero, want)
+	tr.observeLeaderTime(4, zero.Add(-time.Second), 0)
+	if want := zero.Add(-time.Second); !tr.leaderClock.zero.Equal(want) {
+		t.Errorf("the next leader's clock: %s, want %s", tr.leaderClock.zero, want)
 	}
 }

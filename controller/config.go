@@ -190,21 +190,21 @@ const (
 
 func (c Config) withDefaults() Config {
 	profile, _ := TimingProfile(TimingDefault)
-	c.Timing.Heartbeat = or(c.Timing.Heartbeat, profile.Heartbeat)
-	c.Timing.Election = or(c.Timing.Election, max(c.Timing.Heartbeat, profile.Election))
-	c.Timing.LeaderLease = or(c.Timing.LeaderLease, min(c.Timing.Heartbeat, profile.LeaderLease))
-	c.Timing.CommitTimeout = or(c.Timing.CommitTimeout, profile.CommitTimeout)
-	c.QueueLength = or(c.QueueLength, defaultQueueLength)
-	c.LeaseEvery = or(c.LeaseEvery, defaultLeaseEvery)
-	c.Lease = or(c.Lease, defaultLease)
-	c.SnapshotEvery = or(c.SnapshotEvery, defaultSnapshotEvery)
-	c.SnapshotSize = or(c.SnapshotSize, defaultSnapshotSize)
-	c.TrailingSize = or(c.TrailingSize, defaultTrailingSize)
-	c.CheckEvery = or(c.CheckEvery, defaultCheckEvery)
+	c.Timing.Heartbeat = orDefault(c.Timing.Heartbeat, profile.Heartbeat)
+	c.Timing.Election = orDefault(c.Timing.Election, max(c.Timing.Heartbeat, profile.Election))
+	c.Timing.LeaderLease = orDefault(c.Timing.LeaderLease, min(c.Timing.Heartbeat, profile.LeaderLease))
+	c.Timing.CommitTimeout = orDefault(c.Timing.CommitTimeout, profile.CommitTimeout)
+	c.QueueLength = orDefault(c.QueueLength, defaultQueueLength)
+	c.LeaseEvery = orDefault(c.LeaseEvery, defaultLeaseEvery)
+	c.Lease = orDefault(c.Lease, defaultLease)
+	c.SnapshotEvery = orDefault(c.SnapshotEvery, defaultSnapshotEvery)
+	c.SnapshotSize = orDefault(c.SnapshotSize, defaultSnapshotSize)
+	c.TrailingSize = orDefault(c.TrailingSize, defaultTrailingSize)
+	c.CheckEvery = orDefault(c.CheckEvery, defaultCheckEvery)
 	return c
 }
 
-func or[T comparable](v, def T) T {
+func orDefault[T comparable](v, def T) T {
 	var zero T
 	if v == zero {
 		return def
@@ -213,7 +213,7 @@ func or[T comparable](v, def T) T {
 }
 
 // selfMember validates the member list and returns the entry for this node.
-func (c Config) self() (Member, error) {
+func (c Config) selfMember() (Member, error) {
 	seen := make(map[string]bool, len(c.Members))
 	var self Member
 	for _, m := range c.Members {
@@ -235,7 +235,7 @@ func (c Config) self() (Member, error) {
 }
 
 func (c Config) validate() error {
-	if _, err := c.self(); err != nil {
+	if _, err := c.selfMember(); err != nil {
 		return err
 	}
 	if c.QueueLength < 0 || c.LeaseEvery < 0 || c.Lease < 0 {
@@ -250,11 +250,11 @@ func (c Config) validate() error {
 	return nil
 }
 
-func (d Deps) validate(talks bool) error {
+func (d Deps) validate(needsTransport bool) error {
 	if d.Speaker == nil || d.Elapsed == nil || d.Now == nil {
 		return fmt.Errorf("cannot work without a speaker, an elapsed clock and a wall clock")
 	}
-	if d.Streams == nil && d.Transport == nil && talks {
+	if d.Streams == nil && d.Transport == nil && needsTransport {
 		return fmt.Errorf("cannot work without a transport for raft")
 	}
 	return nil

@@ -42,38 +42,38 @@ type Controller struct {
 	started time.Time
 
 	fsm     *fsm
-	tracker *tracker
+	tracker *syncTracker
 	queue   *queue
 	metrics *metrics
 	packer  *codec.Packer
-	checker *checker
+	checker *divergenceChecker
 	loads   *linkLoads
 	closers []io.Closer // in the order in which they were opened
 	stores  Stores
 
 	transport atomic.Pointer[trackingTransport] // set before raft starts
-	running   atomic.Pointer[running]
+	runtime   atomic.Pointer[raftRuntime]
 	detail    atomic.Pointer[string] // see Status.Detail; nil if empty
-	close     sync.Once
+	closeOnce sync.Once
 }
 
 // raftRuntime holds the components that exist once raft has started.
-type running struct {
-	raft      *raft.Raft
-	transport *trackingTransport
-	decider   *decider
-	watchdog  *watchdog
-	disk      *disk
-	resumed   chan raft.Observation // signalled when a follower returns
-	once      sync.Once
-	ended     raft.Future
-	reloads   sync.Mutex // held by reloadConfig
+type raftRuntime struct {
+	raft           *raft.Raft
+	transport      *trackingTransport
+	decider        *decider
+	watchdog       *watchdog
+	disk           *monitoredStore
+	resumed        chan raft.Observation // signalled when a follower returns
+	once           sync.Once
+	shutdownFuture raft.Future
+	reloadMu       sync.Mutex // held by reloadConfig
 }
 
 // reloadConfig applies change to raft's reloadable configuration.
-func (r *running) reload(change func(*raft.ReloadableConfig)) error {
-	r.reloads.Lock()
-	defer r.reloads.Unlock()
+func (r *raftRuntime) reloadConfig(change func(*raft.ReloadableConfig)) error {
+	r.reloadMu.Lock()
+	defer r.reloadMu.Unlock()
 	conf := r.raft.ReloadableConfig()
 	change(&conf)
 	return r.raft.ReloadConfig(conf)
@@ -81,9 +81,9 @@ func (r *running) reload(change func(*raft.ReloadableConfig)) error {
 
 // stop shuts raft down. It returns the same future on each call, because only the first future from
 // raft.Shutdown waits for completion.
-func (r *running) stop() raft.Future {
-	r.once.Do(func() { r.ended = r.raft.Shutdown() })
-	return r.ended
+func (r *raftRuntime) stop() raft.Future {
+	r.once.Do(func() { r.shutdownFuture = r.raft.Shutdown() })
+	return r.shutdownFuture
 }
 
 // New locks the data directory and opens the node's stores. It returns ErrLocked if another process
@@ -108,21 +108,21 @@ func New(cfg Config, deps Deps) (*Controller, error) {
 		cfg: cfg, deps: deps, log: deps.Logger, started: deps.Now(), packer: p,
 		queue: newQueue(cfg.QueueLength), metrics: newMetrics(), loads: newLinkLoads(),
 	}
-	c.self, _ = cfg.self() // The member list was validated above.
-	c.tracker = &tracker{elapsed: deps.Elapsed, lease: cfg.Lease, live: c.live, wall: deps.Now, boot: deps.Boot}
+	c.self, _ = cfg.selfMember() // The member list was validated above.
+	c.tracker = &syncTracker{elapsed: deps.Elapsed, lease: cfg.Lease, isLatestCommit: c.isLatestCommit, wall: deps.Now, boot: deps.Boot}
 	c.fsm = newFSM(c.log, p, func(term uint64, s *policy.State) {
 		c.logBreakGlass(c.fsm.state.Load(), s)
-		c.checker.applied(c.fsm.state.Load(), s)
-		c.tracker.applied(term, s)
-		c.keepReading(s)
+		c.checker.onApplied(c.fsm.state.Load(), s)
+		c.tracker.onApplied(term, s)
+		c.saveClockReading(s)
 	})
-	c.checker = &checker{
-		log: c.log, self: cfg.NodeID, every: cfg.CheckEvery, halt: c.freeze, wake: make(chan struct{}, 1), others: map[string][]Checkpoint{}, members: c.Members,
+	c.checker = &divergenceChecker{
+		log: c.log, self: cfg.NodeID, every: cfg.CheckEvery, halt: c.haltDiverged, wake: make(chan struct{}, 1), others: map[string][]Checkpoint{}, members: c.Members,
 	}
-	if err := c.open(); err != nil {
+	if err := c.openStores(); err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
-	c.tracker.kept = storedReading(c.stores.Stable)
+	c.tracker.savedReading = loadClockReading(c.stores.Stable)
 	if deps.Registerer != nil {
 		if err := c.metrics.register(deps.Registerer, c); err != nil {
 			return nil, errors.Join(err, c.Close())
@@ -131,7 +131,7 @@ func New(cfg Config, deps Deps) (*Controller, error) {
 	return c, nil
 }
 
-func (c *Controller) open() error {
+func (c *Controller) openStores() error {
 	if c.deps.Stores != nil {
 		c.stores = *c.deps.Stores
 		return nil
@@ -146,7 +146,7 @@ func (c *Controller) open() error {
 		return c.withRemedy(err)
 	}
 	c.closers = append(c.closers, store)
-	snaps, err := raft.NewFileSnapshotStoreWithLogger(c.cfg.DataDir, 2, newRaftLog(c.log, c.deps.Elapsed))
+	snaps, err := raft.NewFileSnapshotStoreWithLogger(c.cfg.DataDir, 2, newRaftLogger(c.log, c.deps.Elapsed))
 	if err != nil {
 		return fmt.Errorf("cannot open snapshots in %q: %w", c.cfg.DataDir, err)
 	}
@@ -163,7 +163,7 @@ func (c *Controller) open() error {
 // ErrStalled.
 func (c *Controller) Close() error {
 	var err error
-	c.close.Do(func() {
+	c.closeOnce.Do(func() {
 		for i := len(c.closers) - 1; i >= 0; i-- {
 			if e := c.closers[i].Close(); e != nil && !errors.Is(e, os.ErrClosed) {
 				err = errors.Join(err, e)
@@ -174,7 +174,7 @@ func (c *Controller) Close() error {
 }
 
 // loadState restores the State from this node's snapshot and log.
-func (c *Controller) restore() error {
+func (c *Controller) loadState() error {
 	if c.deps.Restored != nil {
 		defer c.deps.Restored()
 	}
@@ -182,8 +182,8 @@ func (c *Controller) restore() error {
 	if err := c.fsm.warmUp(c.stores.Log, c.stores.Snapshots); err != nil {
 		return err
 	}
-	if index := c.State().Index(); index > 0 && c.fsm.stoppedBy() == nil {
-		c.log.Info("state is restored", "index", index, "log_entries", c.fsm.entries.Load(), "took", time.Since(began).Round(time.Millisecond))
+	if index := c.State().Index(); index > 0 && c.fsm.stopReason() == nil {
+		c.log.Info("state is restored", "index", index, "log_entries", c.fsm.appliedEntries.Load(), "took", time.Since(began).Round(time.Millisecond))
 	}
 	return nil
 }
@@ -202,11 +202,11 @@ func (c *Controller) Run(ctx context.Context) (err error) {
 			err = errors.Join(err, c.Close())
 		}
 	}()
-	if err := c.restore(); err != nil {
+	if err := c.loadState(); err != nil {
 		return c.withRemedy(err)
 	}
-	c.stillDiverged()
-	r, err := c.start()
+	c.haltIfDivergedBefore()
+	r, err := c.startRaft()
 	if err != nil {
 		return c.withRemedy(err)
 	}
@@ -218,13 +218,13 @@ func (c *Controller) Run(ctx context.Context) (err error) {
 	})
 	g.Go(func() error { return r.watchdog.run(gctx) })
 	g.Go(func() error { r.watchLeader(gctx, c.log, c.cfg.Timing.Heartbeat); return nil })
-	g.Go(func() error { c.memberSync(r).run(gctx); return nil })
+	g.Go(func() error { c.newMemberSync(r).run(gctx); return nil })
 	g.Go(func() error { c.checker.run(gctx); return nil })
-	g.Go(func() error { c.snapshotter(r).run(gctx); return nil })
+	g.Go(func() error { c.newSnapshotter(r).run(gctx); return nil })
 	g.Go(func() error {
 		rec := &reconciler{
 			log: c.log, fsm: c.fsm, tracker: c.tracker, speaker: c.deps.Speaker, elapsed: c.deps.Elapsed, self: c.cfg.NodeID,
-			current: c.Current, secret: c.deps.Secret, deadlines: make(map[policy.MitigationID]deadline),
+			isCurrent: c.Current, secret: c.deps.Secret, deadlines: make(map[policy.MitigationID]mitigationDeadline),
 		}
 		rec.run(gctx)
 		return nil
@@ -232,7 +232,7 @@ func (c *Controller) Run(ctx context.Context) (err error) {
 	g.Go(func() error {
 		select {
 		case <-c.fsm.stopped: // Raft must not continue past an entry that the FSM could not apply.
-			time.Sleep(lastAnswers)
+			time.Sleep(haltGracePeriod)
 			r.stop()
 			<-gctx.Done()
 		case <-gctx.Done():
@@ -244,39 +244,39 @@ func (c *Controller) Run(ctx context.Context) (err error) {
 	limit := stallTimeout
 	if errors.Is(context.Cause(gctx), ErrStalled) {
 		// Raft is blocked and could not transfer leadership.
-		r.transport.cut()
-		limit = stalledShutdown
+		r.transport.stopSending()
+		limit = stalledShutdownTimeout
 	} else {
-		c.leave(r)
+		c.handOverLeadership(r)
 	}
 	err = g.Wait()
 	c.queue.stop(ErrStopped)
-	return errors.Join(err, c.shutdown(r, limit))
+	return errors.Join(err, c.shutdownRaft(r, limit))
 }
 
 // startRaft starts raft, bootstrapping a new cluster if necessary, and creates the decider and the
 // watchdog.
-func (c *Controller) start() (*running, error) {
+func (c *Controller) startRaft() (*raftRuntime, error) {
 	t := electionTransport{Transport: c.newTransport(), awaitTurn: c.awaitElectionTurn, timeout: c.cfg.Timing.Election}
-	w := newTrackingTransport(t, c.deps.Elapsed, func(term uint64, made time.Time) { c.tracker.hear(term, made, c.deps.Elapsed()) })
+	w := newTrackingTransport(t, c.deps.Elapsed, func(term uint64, made time.Time) { c.tracker.observeLeaderTime(term, made, c.deps.Elapsed()) })
 	c.transport.Store(w) // Raft may apply entries before NewRaft returns.
 	conf := c.raftConfig()
 	has, err := raft.HasExistingState(c.stores.Log, c.stores.Stable, c.stores.Snapshots)
 	if err == nil && !has && !c.cfg.Join {
 		// Every member bootstraps with the same list, so all agree on the first entry.
-		err = raft.BootstrapCluster(conf, c.stores.Log, c.stores.Stable, c.stores.Snapshots, w, c.configuration())
+		err = raft.BootstrapCluster(conf, c.stores.Log, c.stores.Stable, c.stores.Snapshots, w, c.bootstrapConfiguration())
 	}
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("cannot begin as a member of the cluster: %w", err), w.Close())
 	}
-	d := newDisk(c.stores, c.deps.Elapsed)
-	r := &running{transport: w, disk: d}
+	d := newMonitoredStore(c.stores, c.deps.Elapsed)
+	r := &raftRuntime{transport: w, disk: d}
 	r.raft, err = raft.NewRaft(conf, c.fsm, d, d, c.stores.Snapshots, w)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("cannot start raft: %w", err), w.Close())
 	}
 	if has {
-		if err := c.compareMembers(r.raft); err != nil {
+		if err := c.warnOnMemberMismatch(r.raft); err != nil {
 			return nil, errors.Join(err, r.stop().Error(), w.Close())
 		}
 	}
@@ -286,21 +286,21 @@ func (c *Controller) start() (*running, error) {
 		return ok
 	}))
 	r.watchdog = &watchdog{
-		log: c.log, disk: d, leads: func() bool { return r.raft.State() == raft.Leader }, cut: w.cut, stalled: make(chan struct{}), spare: c.spare,
+		log: c.log, disk: d, isLeader: func() bool { return r.raft.State() == raft.Leader }, stopSending: w.stopSending, stalled: make(chan struct{}), othersHaveQuorum: c.othersHaveQuorum,
 	}
 	r.decider = &decider{
 		log: c.log, raft: r.raft, fsm: c.fsm, tracker: c.tracker, queue: c.queue, packer: c.packer, metrics: c.metrics,
 		elapsed: c.deps.Elapsed, leaseEvery: c.cfg.LeaseEvery,
-		member: policy.Principal("member/" + c.cfg.NodeID), members: c.recorded, notLeader: c.notLeader, resumed: r.resumed,
-		stalled: r.watchdog.stalled, spare: c.spare, loads: c.loads,
+		member: policy.Principal("member/" + c.cfg.NodeID), membersToRecord: c.membersToRecord, notLeader: c.notLeaderError, resumed: r.resumed,
+		stalled: r.watchdog.stalled, othersHaveQuorum: c.othersHaveQuorum, loads: c.loads,
 	}
-	c.running.Store(r)
+	c.runtime.Store(r)
 	return r, nil
 }
 
-func (c *Controller) memberSync(r *running) *memberSync {
+func (c *Controller) newMemberSync(r *raftRuntime) *memberSync {
 	return &memberSync{
-		log: c.log, raft: r.raft, fsm: c.fsm, transport: r.transport, self: c.cfg.NodeID, elapsed: c.deps.Elapsed, leading: c.leading,
+		log: c.log, raft: r.raft, fsm: c.fsm, transport: r.transport, self: c.cfg.NodeID, elapsed: c.deps.Elapsed, leaderTerm: c.leaderTerm,
 		stalled: r.watchdog.stalled, resumed: r.resumed,
 	}
 }
@@ -314,14 +314,14 @@ func (c *Controller) newTransport() Transport {
 		return t
 	}
 	return raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: streamLayer{c.deps.Streams, c.memberAt}, MaxPool: pooledConnections, Timeout: 10 * time.Second, Logger: newRaftLog(c.log, c.deps.Elapsed),
+		Stream: streamLayer{c.deps.Streams, c.memberAt}, MaxPool: pooledConnections, Timeout: 10 * time.Second, Logger: newRaftLogger(c.log, c.deps.Elapsed),
 		MaxRPCsInFlight: 1, // see trackingTransport.AppendEntriesPipeline
 	})
 }
 
 // singleNodeTimeout replaces raft's timeouts on a node without a network transport. The node
 // becomes leader after one to two times this duration.
-const aloneTimeout = 100 * time.Millisecond
+const singleNodeTimeout = 100 * time.Millisecond
 
 func (c *Controller) raftConfig() *raft.Config {
 	conf := raft.DefaultConfig()
@@ -332,12 +332,12 @@ func (c *Controller) raftConfig() *raft.Config {
 	conf.CommitTimeout = c.cfg.Timing.CommitTimeout
 	if c.deps.Transport == nil && c.deps.Streams == nil {
 		// No other node can lead, so there is no need to wait for one.
-		conf.HeartbeatTimeout = aloneTimeout
-		conf.ElectionTimeout = aloneTimeout
-		conf.LeaderLeaseTimeout = aloneTimeout
+		conf.HeartbeatTimeout = singleNodeTimeout
+		conf.ElectionTimeout = singleNodeTimeout
+		conf.LeaderLeaseTimeout = singleNodeTimeout
 	}
 	conf.SnapshotThreshold = math.MaxUint64 // see snapshotter
-	conf.Logger = newRaftLog(c.log, c.deps.Elapsed)
+	conf.Logger = newRaftLogger(c.log, c.deps.Elapsed)
 	conf.RestoreCommittedLogs = true     // This makes raft store the commit index; see warmUp.
 	conf.NoSnapshotRestoreOnStart = true // warmUp has already restored the snapshot.
 	// A partitioned node must not depose the leader when it returns.
@@ -347,7 +347,7 @@ func (c *Controller) raftConfig() *raft.Config {
 	return conf
 }
 
-func (c *Controller) configuration() raft.Configuration {
+func (c *Controller) bootstrapConfiguration() raft.Configuration {
 	var conf raft.Configuration
 	for _, m := range c.cfg.Members {
 		conf.Servers = append(conf.Servers, raft.Server{
@@ -362,7 +362,7 @@ const transferTimeout = time.Second
 
 // handOverLeadership transfers leadership to another voter before shutdown, so that the others need
 // not wait for a heartbeat timeout. It does nothing on a follower or a single node.
-func (c *Controller) leave(r *running) {
+func (c *Controller) handOverLeadership(r *raftRuntime) {
 	if r.raft.State() != raft.Leader || len(c.voters()) < 2 {
 		return
 	}
@@ -383,7 +383,7 @@ func (c *Controller) leave(r *running) {
 
 // shutdownRaft stops raft and closes the transport. If raft does not stop within limit, as with a
 // hung disk, it returns ErrStalled and the process must exit.
-func (c *Controller) shutdown(r *running, limit time.Duration) error {
+func (c *Controller) shutdownRaft(r *raftRuntime, limit time.Duration) error {
 	done := make(chan error, 1)
 	go func() { done <- r.stop().Error() }()
 	t := time.NewTimer(limit)
@@ -399,17 +399,17 @@ func (c *Controller) shutdown(r *running, limit time.Duration) error {
 
 // isLatestCommit reports whether the entry with the given term and index is the newest one that a
 // live leader has committed.
-func (c *Controller) live(term uint64, index policy.Index) bool {
-	if r := c.running.Load(); r != nil && r.raft.State() == raft.Leader {
+func (c *Controller) isLatestCommit(term uint64, index policy.Index) bool {
+	if r := c.runtime.Load(); r != nil && r.raft.State() == raft.Leader {
 		return r.raft.CurrentTerm() == term
 	}
 	w := c.transport.Load()
-	return w != nil && w.newest(term, index)
+	return w != nil && w.isLatestCommit(term, index)
 }
 
 // leaderTerm returns the term in which this node is deciding as the leader, or 0 if it is not.
-func (c *Controller) leading() uint64 {
-	if r := c.running.Load(); r != nil {
+func (c *Controller) leaderTerm() uint64 {
+	if r := c.runtime.Load(); r != nil {
 		return r.decider.term.Load()
 	}
 	return 0
@@ -419,12 +419,12 @@ func (c *Controller) leading() uint64 {
 func (c *Controller) State() *policy.State { return c.fsm.state.Load() }
 
 // Updated returns a channel that is closed when the next State is published.
-func (c *Controller) Updated() <-chan struct{} { return c.fsm.watch() }
+func (c *Controller) Updated() <-chan struct{} { return c.fsm.updateChannel() }
 
 // Leader returns the current leader as known to this node, whether that is this node, and whether a
 // leader is known.
 func (c *Controller) Leader() (m Member, self, known bool) {
-	r := c.running.Load()
+	r := c.runtime.Load()
 	if r == nil {
 		return Member{}, false, false
 	}
@@ -435,8 +435,8 @@ func (c *Controller) Leader() (m Member, self, known bool) {
 
 // notLeaderError returns the error for a request that needs the leader: ErrStopped if the FSM has
 // halted, and otherwise a NotLeaderError.
-func (c *Controller) notLeader() error {
-	if err := c.fsm.stoppedBy(); err != nil {
+func (c *Controller) notLeaderError() error {
+	if err := c.fsm.stopReason(); err != nil {
 		return fmt.Errorf("%w: %w", ErrStopped, err)
 	}
 	m, self, known := c.Leader()

@@ -33,12 +33,12 @@ const (
 	// minBatchTime and maxBatchTime. No signal is answered before the commit, so a long batch
 	// delays all of them. With short batches between distant nodes, commits would take most of the
 	// time.
-	leastJudging, mostJudging = 20 * time.Millisecond, 100 * time.Millisecond
+	minBatchTime, maxBatchTime = 20 * time.Millisecond, 100 * time.Millisecond
 	// sessionRetryDelay is how long a leader waits before it starts a new session after a failure.
-	afterError = 100 * time.Millisecond
+	sessionRetryDelay = 100 * time.Millisecond
 	// haltGracePeriod is how long raft keeps running after the FSM has halted. It lets raft answer
 	// a barrier queued behind the failing entry, which raft would drop on shutdown.
-	lastAnswers = 10 * time.Millisecond
+	haltGracePeriod = 10 * time.Millisecond
 )
 
 // decider is the single goroutine that turns requests into log entries. It is active only on the
@@ -49,7 +49,7 @@ type decider struct {
 	log        *slog.Logger
 	raft       *raft.Raft
 	fsm        *fsm
-	tracker    *tracker
+	tracker    *syncTracker
 	queue      *queue
 	packer     *codec.Packer
 	metrics    *metrics
@@ -58,35 +58,35 @@ type decider struct {
 	member     policy.Principal // principal of the leader's own actions
 	// membersToRecord returns the members that must be written to the State, or nil if there are
 	// none. The function itself may be nil.
-	members func() []policy.Member
+	membersToRecord func() []policy.Member
 	// notLeader returns the error for waiting callers when this node is not the leader.
 	notLeader func() error
 	resumed   <-chan raft.Observation // signalled when a follower returns
 	stalled   <-chan struct{}         // closed when the disk hangs
 	// othersHaveQuorum reports whether the other voters could commit without this node.
-	spare func() bool
-	loads *linkLoads // inbound load from upstreams
+	othersHaveQuorum func() bool
+	loads            *linkLoads // inbound load from upstreams
 
 	term atomic.Uint64 // term of the running session; 0 if none
 	// reportTimes holds the report times of the running session, for use by Preview.
-	heard lastReports
+	reportTimes sharedReportTimes
 }
 
 // leaderSession holds the decider's state during one period of leadership.
-type session struct {
+type leaderSession struct {
 	*decider
 	anchor     time.Time      // entry time at start
 	start      wanted.Instant // elapsed clock at start
-	memory     *memory
-	leaseAt    time.Time     // when the next lease is due, in entry time
-	renewAt    time.Time     // earliest time of the next periodic check
-	expireAt   time.Time     // earliest time of the next expiry request
-	commitTook time.Duration // duration of the last commit
-	writes     []*write      // dequeued but not yet answered
-	reports    []*report
+	cache      *signalCache
+	leaseAt    time.Time      // when the next lease is due, in entry time
+	renewAt    time.Time      // earliest time of the next periodic check
+	expireAt   time.Time      // earliest time of the next expiry request
+	commitTook time.Duration  // duration of the last commit
+	writes     []*queuedWrite // dequeued but not yet answered
+	chunks     []*signalChunk
 	// backlogFirst makes the next batch skip the leader's own commands and start with leftover
 	// work.
-	yields bool
+	backlogFirst bool
 }
 
 // run starts a leaderSession whenever this node becomes leader, until ctx ends or the FSM halts. An
@@ -95,16 +95,16 @@ func (d *decider) run(ctx context.Context) error {
 	leads := d.raft.LeaderCh()
 	for {
 		if d.raft.State() == raft.Leader {
-			err := d.session(ctx, leads)
+			err := d.runSession(ctx, leads)
 			d.queue.stop(d.notLeader())
-			if errors.Is(err, ErrStalled) && d.hangs() {
+			if errors.Is(err, ErrStalled) && d.isLocalStall() {
 				return err
 			}
 			if err != nil && ctx.Err() == nil {
 				d.log.Warn("stopped deciding", "error", err)
 			}
 		}
-		retry := time.NewTimer(afterError)
+		retry := time.NewTimer(sessionRetryDelay)
 		if d.raft.State() != raft.Leader {
 			retry.Stop()
 		}
@@ -124,12 +124,12 @@ func (d *decider) run(ctx context.Context) error {
 // other voters could commit without it. If the followers are the ones that do not accept entries,
 // the node keeps leading and announcing, because stopping would not help and would remove its rules
 // from the routers.
-func (d *decider) hangs() bool {
+func (d *decider) isLocalStall() bool {
 	select {
 	case <-d.stalled:
 		return true
 	default:
-		return d.spare()
+		return d.othersHaveQuorum()
 	}
 }
 
@@ -139,7 +139,7 @@ func (d *decider) hangs() bool {
 //
 // A running raft resolves every future, if only by losing leadership. A raft that is shut down
 // drops some, so callers of awaitFuture must have returned before raft is shut down.
-func await(f raft.Future, stop, stalled <-chan struct{}) error {
+func awaitFuture(f raft.Future, stop, stalled <-chan struct{}) error {
 	done := make(chan error, 1)
 	go func() { done <- f.Error() }()
 	t := time.NewTimer(stallTimeout)
@@ -158,8 +158,8 @@ func await(f raft.Future, stop, stalled <-chan struct{}) error {
 
 // runSession waits until the entries of earlier terms are applied, and then decides requests until
 // leadership is lost, an error occurs or ctx ends.
-func (d *decider) session(ctx context.Context, leads <-chan bool) error {
-	if err := d.fsm.stoppedBy(); err != nil {
+func (d *decider) runSession(ctx context.Context, leads <-chan bool) error {
+	if err := d.fsm.stopReason(); err != nil {
 		return err
 	}
 	select {
@@ -168,19 +168,19 @@ func (d *decider) session(ctx context.Context, leads <-chan bool) error {
 	}
 	term := d.raft.CurrentTerm()
 	// When the barrier returns, each entry of an earlier term has been applied or never will be.
-	if err := await(d.raft.Barrier(enqueueTimeout), d.fsm.stopped, d.stalled); err != nil {
+	if err := awaitFuture(d.raft.Barrier(enqueueTimeout), d.fsm.stopped, d.stalled); err != nil {
 		return fmt.Errorf("cannot begin term %d: %w", term, err)
 	}
 	if d.raft.State() != raft.Leader || d.raft.CurrentTerm() != term {
 		return fmt.Errorf("cannot begin term %d: it is over", term)
 	}
-	s := d.begin(term)
+	s := d.newSession(term)
 	d.log.Info("leading", "term", term, "index", d.fsm.state.Load().Index())
 	d.metrics.elections.Inc()
-	defer s.abandon()
+	defer s.failRemainingWork()
 	if d.fsm.state.Load().Index() == 0 {
 		// A new cluster must set its level before it answers any request.
-		if err := s.round(); err != nil {
+		if err := s.processBatch(); err != nil {
 			return err
 		}
 	}
@@ -190,38 +190,38 @@ func (d *decider) session(ctx context.Context, leads <-chan bool) error {
 	return s.loop(ctx, leads)
 }
 
-func (d *decider) begin(term uint64) *session {
+func (d *decider) newSession(term uint64) *leaderSession {
 	st := d.fsm.state.Load()
 	// The signal cache starts empty, so an election neither ends nor prolongs a mitigation. Active
 	// mitigations keep their remaining lifetime, which is far longer than an election, and only a
 	// signal received in this term renews them. If each election counted as a report, elections
 	// alone could keep a mitigation active forever.
-	s := &session{decider: d, start: d.elapsed(), memory: newMemory()}
-	s.memory.told = d.heard.begin()
+	s := &leaderSession{decider: d, start: d.elapsed(), cache: newSignalCache()}
+	s.cache.reportTimes = d.reportTimes.reset()
 	var credible bool
-	if s.anchor, credible = d.tracker.resume(st, s.start); !credible {
+	if s.anchor, credible = d.tracker.resumeLogTime(st, s.start); !credible {
 		d.log.Error("the wall clock is not credible: set it right and restart the nodes", "last_entry", st.At(), "taken", s.anchor)
 	}
-	d.tracker.lead(term, s.anchor, s.start) // Only the leader knows the log time exactly.
+	d.tracker.setOwnClock(term, s.anchor, s.start) // Only the leader knows the log time exactly.
 	s.leaseAt = s.anchor
 	return s
 }
 
 // entryTime returns the current log time on the leader: the time at the start of the session plus
 // the time elapsed since.
-func (s *session) entryTime() time.Time {
+func (s *leaderSession) entryTime() time.Time {
 	return s.anchor.Add(time.Duration(s.elapsed() - s.start))
 }
 
-func (s *session) loop(ctx context.Context, leads <-chan bool) error {
+func (s *leaderSession) loop(ctx context.Context, leads <-chan bool) error {
 	for {
-		if err := s.round(); err != nil {
+		if err := s.processBatch(); err != nil {
 			return err
 		}
-		if len(s.writes)+len(s.reports) > 0 || s.memory.renewSoon {
+		if len(s.writes)+len(s.chunks) > 0 || s.cache.renewSoon {
 			continue
 		}
-		t := time.NewTimer(s.untilDue())
+		t := time.NewTimer(s.timeUntilDue())
 		select {
 		case <-s.queue.wake:
 		case <-t.C:
@@ -260,13 +260,13 @@ func maxTime(a, b time.Time) time.Time {
 
 // timeUntilDue returns the time until the leader's next scheduled work, such as a lease, an expiry
 // or a periodic check.
-func (s *session) untilDue() time.Duration {
+func (s *leaderSession) timeUntilDue() time.Duration {
 	now := s.entryTime()
 	due := s.leaseAt
 	if t, ok := s.fsm.state.Load().NextDue(); ok {
 		due = minTime(due, maxTime(t, s.expireAt))
 	}
-	if len(s.memory.reported)+len(s.memory.watched) > 0 {
+	if len(s.cache.reported)+len(s.cache.detectors) > 0 {
 		due = minTime(due, maxTime(s.renewAt, now.Add(renewEvery)))
 	}
 	if s.fsm.state.Load().UsesScrubbers() {
@@ -277,43 +277,43 @@ func (s *session) untilDue() time.Duration {
 
 // leaderCommands returns the commands that the leader itself must issue at now, such as leases,
 // renewals, expiries, escalations and quarantines. It advances the timers for the periodic ones.
-func (s *session) own(st *policy.State, now time.Time) []Command {
+func (s *leaderSession) leaderCommands(st *policy.State, now time.Time) []Command {
 	var cmds []Command
 	// The log is empty, so there is no older format to stay compatible with.
-	fresh := st.Index() == 0
-	if fresh {
+	newCluster := st.Index() == 0
+	if newCluster {
 		cmds = append(cmds, Command{By: s.member, Reason: "a new cluster", Request: &decide.FinalizeRequest{Level: policy.LevelMax}})
 	}
-	if s.members != nil && (fresh || st.Level() >= policy.LevelMembers) {
-		if members := s.members(); members != nil {
+	if s.membersToRecord != nil && (newCluster || st.Level() >= policy.LevelMembers) {
+		if members := s.membersToRecord(); members != nil {
 			cmds = append(cmds, Command{By: s.member, Reason: "the members as they are configured", Request: &decide.RecordRequest{Members: members}})
 		}
 	}
 	if !now.Before(s.leaseAt) {
 		cmds = append(cmds, Command{By: s.member, Reason: "a leader with a quorum is alive", Request: &decide.LeaseRequest{}})
 	}
-	look := !now.Before(s.renewAt)
-	if look || s.memory.renewSoon {
+	periodicDue := !now.Before(s.renewAt)
+	if periodicDue || s.cache.renewSoon {
 		// Renew first, so that mitigations that are still reported do not expire.
-		cmds = append(cmds, s.renewals(st, now)...)
+		cmds = append(cmds, s.renewalCommands(st, now)...)
 	}
 	if t, ok := st.NextDue(); ok && !t.After(now) && !now.Before(s.expireAt) {
 		s.expireAt = now.Add(expireEvery)
 		cmds = append(cmds, Command{By: s.member, Reason: format.AuditExpired, Request: &decide.ExpireRequest{}})
 	}
-	if look {
+	if periodicDue {
 		s.renewAt = now.Add(renewEvery)
 		if st.UsesScrubbers() {
 			cmds = append(cmds, Command{By: s.member, Reason: "health and load of scrubbers", Request: s.scrubberRequest(now)})
 		}
 		loads := s.loads.since(now.Add(-policy.LoadFreshness))
-		if r := s.memory.offloads(st, now, loads); r != nil {
+		if r := s.cache.offloadRequest(st, now, loads); r != nil {
 			cmds = append(cmds, Command{By: s.member, Reason: "filtering by providers", Request: r})
 		}
-		if r := s.memory.escalations(st, now, loads); len(r.Reports) > 0 {
+		if r := s.cache.escalationRequest(st, now, loads); len(r.Reports) > 0 {
 			cmds = append(cmds, Command{By: s.member, Reason: format.AuditEscalated, Request: r})
 		}
-		for _, cmd := range s.memory.watched.due(st, now) {
+		for _, cmd := range s.cache.detectors.quarantineCommands(st, now) {
 			cmd.By = s.member
 			cmds = append(cmds, cmd)
 		}
@@ -323,9 +323,9 @@ func (s *session) own(st *policy.State, now time.Time) []Command {
 
 // renewalCommands returns a command that renews the mitigations whose attacks are still reported,
 // or nil if none needs renewal.
-func (s *session) renewals(st *policy.State, now time.Time) []Command {
-	s.memory.renewSoon = false
-	r := s.memory.renewals(st, now)
+func (s *leaderSession) renewalCommands(st *policy.State, now time.Time) []Command {
+	s.cache.renewSoon = false
+	r := s.cache.renewalRequest(st, now)
 	if len(r.IDs) == 0 {
 		return nil
 	}
@@ -333,24 +333,24 @@ func (s *session) renewals(st *policy.State, now time.Time) []Command {
 }
 
 // processBatch decides one batch of due and queued work, commits it and responds to the callers.
-func (s *session) round() error {
+func (s *leaderSession) processBatch() error {
 	for range 2 { // The second attempt happens only after a conflict.
 		now := s.entryTime()
 		st := s.fsm.state.Load()
-		b := newBatch(s.log, s.packer, st, now, s.memory)
+		b := newBatch(s.log, s.packer, st, now, s.cache)
 		b.index = max(b.index, policy.Index(s.raft.LastIndex()+1))
-		if !s.yields {
-			for _, cmd := range s.own(st, now) {
-				if err := b.own(cmd); err != nil {
+		if !s.backlogFirst {
+			for _, cmd := range s.leaderCommands(st, now) {
+				if err := b.addLeaderCommand(cmd); err != nil {
 					break // The batch is full. The command is still due for the next one.
 				}
 			}
 		}
-		nw, nr := s.fill(b)
-		b.answerAgain()
+		nw, nr := s.fillBatch(b)
+		b.replayDivertedSignals()
 		res, err := s.commit(b)
 		if err != nil {
-			s.fail(nw, nr, err)
+			s.failBatch(nw, nr, err)
 			return err
 		}
 		if res.conflict {
@@ -358,14 +358,14 @@ func (s *session) round() error {
 			continue
 		}
 		// Count first, so that a caller with a response finds it in the metrics.
-		s.metrics.decided(b)
-		b.answer(res.state)
+		s.metrics.countBatch(b)
+		b.sendResponses(res.state)
 		if res.state.LeaseAt().Equal(now) {
 			s.leaseAt = now.Add(s.leaseEvery)
 		}
-		s.writes, s.reports = s.writes[nw:], s.reports[nr:]
+		s.writes, s.chunks = s.writes[nw:], s.chunks[nr:]
 		// A large item fits only into an empty batch.
-		s.yields = !s.yields && len(s.writes)+len(s.reports) > 0
+		s.backlogFirst = !s.backlogFirst && len(s.writes)+len(s.chunks) > 0
 		return nil
 	}
 	return fmt.Errorf("other entries came first twice: %w", ErrNotApplied)
@@ -374,50 +374,50 @@ func (s *session) round() error {
 // fillBatch adds queued work to b until the batch is full or its time limit has passed. It returns
 // the numbers of writes and signal chunks that were added completely. A write that does not fit
 // does not hold up signals.
-func (s *session) fill(b *batch) (writes, reports int) {
+func (s *leaderSession) fillBatch(b *batch) (writes, chunks int) {
 	b.loads = s.loads
-	for w := range inTurn(s.queue, &s.queue.writes, &s.writes) {
-		if writes == maxWrites || !b.write(w) {
+	for w := range acquireInTurn(s.queue, &s.queue.writes, &s.writes) {
+		if writes == maxBatchWrites || !b.addWrite(w) {
 			break
 		}
 		writes++
 	}
 	// The rest of a chunk that has had its turn is queued behind the other sources. Several chunks
 	// are left over only after a conflict, and they keep their order.
-	if len(s.reports) == 1 && s.reports[0].hadTurn {
-		s.queue.putBack(s.reports[0])
-		s.reports = nil
+	if len(s.chunks) == 1 && s.chunks[0].hadTurn {
+		s.queue.putBack(s.chunks[0])
+		s.chunks = nil
 	}
-	until := s.elapsed() + wanted.Instant(min(max(s.commitTook, leastJudging), mostJudging))
-	b.late = func() bool { return s.elapsed() >= until }
-	for r := range inTurn(s.queue, &s.queue.reports, &s.reports) {
-		if b.judged >= maxSignals || !b.report(r) {
+	until := s.elapsed() + wanted.Instant(min(max(s.commitTook, minBatchTime), maxBatchTime))
+	b.deadlinePassed = func() bool { return s.elapsed() >= until }
+	for r := range acquireInTurn(s.queue, &s.queue.chunks, &s.chunks) {
+		if b.signalsDecided >= maxBatchSignals || !b.addSignals(r) {
 			break
 		}
-		reports++
+		chunks++
 	}
-	return writes, reports
+	return writes, chunks
 }
 
 // commit replicates the batch through raft and waits until it is applied. A batch without changes
 // needs no log entry. If it contains writes, commit still verifies leadership, because a leader
 // that was paused may have been replaced and would refuse them based on a stale State. Signals need
 // no such check, because detectors repeat them.
-func (s *session) commit(b *batch) (applyResult, error) {
+func (s *leaderSession) commit(b *batch) (applyResult, error) {
 	if len(b.items) == 0 {
 		if len(b.writes) > 0 {
-			if err := await(s.raft.VerifyLeader(), s.fsm.stopped, s.stalled); err != nil {
+			if err := awaitFuture(s.raft.VerifyLeader(), s.fsm.stopped, s.stalled); err != nil {
 				return applyResult{}, fmt.Errorf("cannot refuse: %w", err)
 			}
 		}
 		return applyResult{state: b.base}, nil
 	}
 	start := s.elapsed()
-	f, err := s.apply(b)
+	f, err := s.submitToRaft(b)
 	if err != nil {
 		return applyResult{}, fmt.Errorf("%w: %w", ErrNotApplied, err)
 	}
-	if err := await(f, s.fsm.stopped, s.stalled); err != nil {
+	if err := awaitFuture(f, s.fsm.stopped, s.stalled); err != nil {
 		return applyResult{}, fmt.Errorf("cannot commit: %w", err)
 	}
 	s.commitTook = time.Duration(s.elapsed() - start)
@@ -431,7 +431,7 @@ func (s *session) commit(b *batch) (applyResult, error) {
 
 // submitToRaft encodes the batch and passes it to raft. It also offers the resulting State to the
 // FSM, which then need not apply the entry again.
-func (s *session) apply(b *batch) (raft.ApplyFuture, error) {
+func (s *leaderSession) submitToRaft(b *batch) (raft.ApplyFuture, error) {
 	data := b.data
 	if data == nil {
 		var err error
@@ -439,23 +439,23 @@ func (s *session) apply(b *batch) (raft.ApplyFuture, error) {
 			return nil, err
 		}
 	}
-	if !b.undone {
+	if !b.rolledBack {
 		// After a rollback, the leader applies the entry in the same way as the followers.
-		s.fsm.ahead.Store(&step{from: b.base, index: uint64(b.index), data: data, size: b.size, next: b.state})
+		s.fsm.precomputed.Store(&precomputedEntry{from: b.base, index: uint64(b.index), data: data, size: b.size, next: b.state})
 	}
 	return s.raft.Apply(data, enqueueTimeout), nil
 }
 
 // isCertainlyNotApplied reports whether err guarantees that raft did not accept the entry.
-func notDone(err error) bool {
+func isCertainlyNotApplied(err error) bool {
 	return errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrEnqueueTimeout) ||
 		errors.Is(err, raft.ErrLeadershipTransferInProgress) || errors.Is(err, ErrNotApplied)
 }
 
 // failBatch responds to the writes and signal chunks of a batch whose commit failed. Writes with
 // changes get ErrOutcomeUnknown if the batch may still have been committed.
-func (s *session) fail(writes, reports int, err error) {
-	unknown := !notDone(err)
+func (s *leaderSession) failBatch(writes, chunks int, err error) {
+	unknown := !isCertainlyNotApplied(err)
 	for _, w := range s.writes[:writes] {
 		switch {
 		case unknown && len(w.out.Decision.Changes) > 0:
@@ -464,20 +464,20 @@ func (s *session) fail(writes, reports int, err error) {
 			w.finish(Outcome{}, s.notLeader())
 		}
 	}
-	for _, r := range s.reports[:reports] {
-		r.retry()
+	for _, r := range s.chunks[:chunks] {
+		r.finishWithRetry()
 	}
-	s.writes, s.reports = s.writes[writes:], s.reports[reports:]
+	s.writes, s.chunks = s.writes[writes:], s.chunks[chunks:]
 }
 
 // failRemainingWork responds to the dequeued work that is left when the session ends. Writes fail
 // with a not-leader error, and signals get the verdict Retry.
-func (s *session) abandon() {
+func (s *leaderSession) failRemainingWork() {
 	for _, w := range s.writes {
 		w.finish(Outcome{}, s.notLeader())
 	}
-	for _, r := range s.reports {
-		r.retry()
+	for _, r := range s.chunks {
+		r.finishWithRetry()
 	}
-	s.writes, s.reports = nil, nil
+	s.writes, s.chunks = nil, nil
 }

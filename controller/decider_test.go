@@ -29,7 +29,7 @@ import (
 func TestRenewalsAreInOrder(t *testing.T) {
 	f := manyMitigations(t, 40)
 	s := f.state.Load()
-	m := newMemory()
+	m := newSignalCache()
 	for id := policy.MitigationID(1); id <= 40; id++ {
 		old, _ := s.Mitigation(id)
 		cp := *old
@@ -39,9 +39,9 @@ func TestRenewalsAreInOrder(t *testing.T) {
 			t.Fatal(err)
 		}
 		s = next
-		m.reported[id] = lastReport{renews: s.At().Add(8 * time.Minute)}
+		m.reported[id] = lastReport{renewalAt: s.At().Add(8 * time.Minute)}
 	}
-	if ids := m.renewals(s, s.At().Add(9*time.Minute)).IDs; len(ids) != 40 || !slices.IsSorted(ids) {
+	if ids := m.renewalRequest(s, s.At().Add(9*time.Minute)).IDs; len(ids) != 40 || !slices.IsSorted(ids) {
 		t.Errorf("renewals of %v", ids)
 	}
 }
@@ -75,8 +75,8 @@ func TestManyRenewalsSplit(t *testing.T) {
 	}
 	for ; len(left()) > 0 && rounds < 10; rounds++ {
 		s := f.state.Load()
-		b := newBatch(slog.New(slog.DiscardHandler), f.packer, s, late, newMemory())
-		if err := b.own(Command{By: "member/n1", Request: &decide.RenewRequest{IDs: left()}}); err != nil {
+		b := newBatch(slog.New(slog.DiscardHandler), f.packer, s, late, newSignalCache())
+		if err := b.addLeaderCommand(Command{By: "member/n1", Request: &decide.RenewRequest{IDs: left()}}); err != nil {
 			t.Fatal(err)
 		}
 		data, err := f.packer.Pack(s.Index(), late, b.items)
@@ -128,15 +128,15 @@ func TestFailedItemIsRolledBack(t *testing.T) {
 		defer cl.stop()
 		l := cl.leader()
 		l.write(apply(""))
-		s := &session{decider: l.c.running.Load().decider}
-		b := newBatch(s.log, s.packer, l.c.State(), l.c.State().At(), newMemory())
+		s := &leaderSession{decider: l.c.runtime.Load().decider}
+		b := newBatch(s.log, s.packer, l.c.State(), l.c.State().At(), newSignalCache())
 		b.index = policy.Index(s.raft.LastIndex() + 1)
 		cmd := start("203.0.113.9/32", "")
 		if _, err := b.decide(cmd, [32]byte{}); err != nil {
 			t.Fatal(err)
 		}
 		end := &policy.EndMitigation{ID: 1, Cause: policy.EndExpired}
-		if err := b.add(cmd.entry(b.index, b.at), []policy.Change{end, end}, nil); !errors.Is(err, policy.ErrBadChange) {
+		if err := b.addItem(cmd.entry(b.index, b.at), []policy.Change{end, end}, nil); !errors.Is(err, policy.ErrBadChange) {
 			t.Fatalf("ending a mitigation twice: %v", err)
 		}
 		res, err := s.commit(b)
@@ -156,11 +156,11 @@ func TestFailedItemIsRolledBack(t *testing.T) {
 func TestEntryIsAppliedOnce(t *testing.T) {
 	f := manyMitigations(t, 5)
 	base := f.state.Load()
-	b := newBatch(slog.New(slog.DiscardHandler), f.packer, base, time.Now().Add(time.Hour), newMemory())
+	b := newBatch(slog.New(slog.DiscardHandler), f.packer, base, time.Now().Add(time.Hour), newSignalCache())
 	b.index = base.Index() + 3 // raft has put two entries of its own in between
 	for i, addr := range []string{"10.201.0.1/32", "10.202.0.1/32"} {
 		sig := signal("fnm", addr, 1, addr)
-		if v, ok := b.signal("detector/fnm", &sig); !ok || v.Kind != policy.Mitigated {
+		if v, ok := b.decideSignal("detector/fnm", &sig); !ok || v.Kind != policy.Mitigated {
 			t.Fatalf("%+v", v)
 		}
 		data, err := f.packer.Pack(base.Index(), b.at, b.items)
@@ -178,7 +178,7 @@ func TestEntryIsAppliedOnce(t *testing.T) {
 			t.Errorf("%d items: the time of the State is %s at others, and %s at the leader", i+1, got, want)
 		}
 		f.state.Store(base)
-		f.ahead.Store(&step{from: base, index: uint64(b.index), data: data, next: b.state})
+		f.precomputed.Store(&precomputedEntry{from: base, index: uint64(b.index), data: data, next: b.state})
 		if r, _ := f.Apply(entry).(applyResult); r.state != b.state {
 			t.Errorf("%d items: the leader's FSM applies them again", i+1)
 		}
@@ -189,51 +189,51 @@ func TestEntryIsAppliedOnce(t *testing.T) {
 func TestConflictAfterElection(t *testing.T) {
 	f := manyMitigations(t, 0)
 	base := f.state.Load()
-	b := newBatch(slog.New(slog.DiscardHandler), f.packer, base, base.At(), newMemory())
+	b := newBatch(slog.New(slog.DiscardHandler), f.packer, base, base.At(), newSignalCache())
 	sig := signal("fnm", "10.201.0.1/32", 5, "10.201.0.1/32")
-	if v, _ := b.signal("detector/fnm", &sig); v.Kind != policy.Mitigated {
+	if v, _ := b.decideSignal("detector/fnm", &sig); v.Kind != policy.Mitigated {
 		t.Fatalf("%+v", v)
 	}
 	end := sig
 	end.Kind = attack.SignalEnd
-	b = newBatch(slog.New(slog.DiscardHandler), f.packer, b.state, base.At(), newMemory())
-	if v, _ := b.signal("detector/fnm", &end); v.Reason.Code != reason.SeqConflict {
+	b = newBatch(slog.New(slog.DiscardHandler), f.packer, b.state, base.At(), newSignalCache())
+	if v, _ := b.decideSignal("detector/fnm", &end); v.Reason.Code != reason.SeqConflict {
 		t.Fatalf("an end with the number of the report: %+v", v)
 	}
-	if v, _ := b.signal("detector/fnm", &sig); v.Reason.Code != reason.Repetition || !decide.Renews(&v, &sig) {
+	if v, _ := b.decideSignal("detector/fnm", &sig); v.Reason.Code != reason.Repetition || !decide.Renews(&v, &sig) {
 		t.Errorf("the report again: %+v", v)
 	}
 }
 
 func TestBatchMemoryIsDroppedWithTheBatch(t *testing.T) {
 	f := manyMitigations(t, 0)
-	term := newMemory()
+	term := newSignalCache()
 	sig := signal("fnm", "x", 1, "198.51.100.1/32")
 	other := sig
 	other.Targets = []netip.Prefix{pfx("198.51.100.2/32")}
 	b := newBatch(slog.New(slog.DiscardHandler), f.packer, f.state.Load(), f.state.Load().At(), term)
-	if v, ok := b.signal("detector/fnm", &sig); !ok || v.Kind != policy.Refused {
+	if v, ok := b.decideSignal("detector/fnm", &sig); !ok || v.Kind != policy.Refused {
 		t.Fatalf("%+v", v)
 	}
-	if v, _ := b.signal("detector/fnm", &other); v.Reason.Code != reason.SeqConflict {
+	if v, _ := b.decideSignal("detector/fnm", &other); v.Reason.Code != reason.SeqConflict {
 		t.Errorf("within the batch: %+v", v)
 	}
 	// The batch is thrown away, as after a conflict; what it saw does not bind.
 	b = newBatch(slog.New(slog.DiscardHandler), f.packer, f.state.Load(), f.state.Load().At(), term)
-	if v, _ := b.signal("detector/fnm", &other); v.Reason.Code == reason.SeqConflict {
+	if v, _ := b.decideSignal("detector/fnm", &other); v.Reason.Code == reason.SeqConflict {
 		t.Error("a signal of a batch that was not committed binds")
 	}
 }
 
 // TestEndedAttackIsNotRemembered: the leader's memory does not grow with attacks that are over, and a late signal of one starts nothing.
 func TestEndedAttackIsNotRemembered(t *testing.T) {
-	f, term := manyMitigations(t, 0), newMemory()
+	f, term := manyMitigations(t, 0), newSignalCache()
 	state := f.state.Load()
 	judge := func(sig attack.Signal) policy.Verdict {
 		b := newBatch(slog.New(slog.DiscardHandler), f.packer, state, state.At(), term)
-		v, _ := b.signal("detector/fnm", &sig)
+		v, _ := b.decideSignal("detector/fnm", &sig)
 		state = b.state
-		term.merge(b.memory, b.at)
+		term.merge(b.batchCache, b.at)
 		return v
 	}
 	start := signal("fnm", "x", 1, "10.201.0.1/32")
@@ -251,14 +251,14 @@ func TestEndedAttackIsNotRemembered(t *testing.T) {
 }
 
 func TestPropertyMemoryIsBounded(t *testing.T) {
-	m := newMemory()
-	for i := range maxMemory * 2 {
-		m.put(attackKey{"fnm", itoa(i)}, seen{last: policy.Attack{Seq: uint64(i)}})
+	m := newSignalCache()
+	for i := range maxCachedAttacks * 2 {
+		m.put(attackKey{"fnm", itoa(i)}, cachedSignal{last: policy.Attack{Seq: uint64(i)}})
 	}
-	if n := len(m.young) + len(m.old); n > maxMemory {
-		t.Errorf("%d attacks remembered, the bound is %d", n, maxMemory)
+	if n := len(m.young) + len(m.old); n > maxCachedAttacks {
+		t.Errorf("%d attacks remembered, the bound is %d", n, maxCachedAttacks)
 	}
-	if s, ok := m.get(attackKey{"fnm", itoa(maxMemory*2 - 1)}); !ok || s.last.Seq != maxMemory*2-1 {
+	if s, ok := m.get(attackKey{"fnm", itoa(maxCachedAttacks*2 - 1)}); !ok || s.last.Seq != maxCachedAttacks*2-1 {
 		t.Error("the newest is forgotten")
 	}
 }
@@ -302,8 +302,8 @@ func TestMetrics(t *testing.T) {
 		l.write(apply("a"))
 		l.report(signal("fnm", "x", 1, "203.0.113.9/32"))
 		l.report(signal("fnm", "x", 1, "203.0.113.9/32"))
-		for i := range 2 * maxLabelled {
-			l.c.metrics.shedSignals(policy.Principal("detector/"+itoa(i)), 1)
+		for i := range 2 * maxSourceLabels {
+			l.c.metrics.countShedSignals(policy.Principal("detector/"+itoa(i)), 1)
 		}
 		want := `
 # HELP tidegate_active_mitigations Mitigations that are active.
@@ -321,8 +321,8 @@ tidegate_serving 1
 		if err := testutil.GatherAndCompare(reg, strings.NewReader(want), "tidegate_active_mitigations", "tidegate_decisions_total", "tidegate_serving"); err != nil {
 			t.Error(err)
 		}
-		if n, err := testutil.GatherAndCount(reg, "tidegate_shed_signals_total"); err != nil || n != maxLabelled+1 {
-			t.Errorf("%d time series for shed signals, want %d: %v", n, maxLabelled+1, err)
+		if n, err := testutil.GatherAndCount(reg, "tidegate_shed_signals_total"); err != nil || n != maxSourceLabels+1 {
+			t.Errorf("%d time series for shed signals, want %d: %v", n, maxSourceLabels+1, err)
 		}
 	})
 }

@@ -15,89 +15,89 @@ import (
 const (
 	// detectorWindow is the period over which a detector's errors are counted against its
 	// QuarantineThresholds.
-	conductWindow = 10 * time.Minute
+	detectorWindow = 10 * time.Minute
 	// maxTrackedDetectors limits the number of detectors that are tracked at a time. Their names
 	// come from certificates, so there are normally few.
-	maxWatched = 1024
+	maxTrackedDetectors = 1024
 )
 
 // detectorRecord tracks the recent behaviour of one detector in this term. It counts in two
 // half-windows, so that old events drop out of the counts.
 type detectorRecord struct {
-	began       time.Time // start of the current half-window
-	now, before tally
+	began             time.Time // start of the current half-window
+	current, previous detectorCounts
 	// lastTooFastMinute is the last minute, counted from the Unix epoch, in which the detector
 	// exceeded its start rate.
-	fastMinute int64
-	fastRow    int // consecutive minutes over the start rate
+	lastTooFastMinute int64
+	tooFastStreak     int // consecutive minutes over the start rate
 }
 
 // detectorCounts counts a detector's newly reported attacks, those among them with invalid targets,
 // and its sequence number conflicts.
-type tally struct{ attacks, wrong, conflicts int }
+type detectorCounts struct{ attacks, wrongTargets, conflicts int }
 
-func (t tally) plus(o tally) tally {
-	return tally{t.attacks + o.attacks, t.wrong + o.wrong, t.conflicts + o.conflicts}
+func (t detectorCounts) plus(o detectorCounts) detectorCounts {
+	return detectorCounts{t.attacks + o.attacks, t.wrongTargets + o.wrongTargets, t.conflicts + o.conflicts}
 }
 
 // rotateWindow starts a new half-window if the current one has ended, and discards the counts that
 // are too old.
-func (c *detectorRecord) turn(now time.Time) {
+func (c *detectorRecord) rotateWindow(now time.Time) {
 	switch age := now.Sub(c.began); {
-	case age >= conductWindow:
-		c.before = tally{}
-		c.now = tally{}
+	case age >= detectorWindow:
+		c.previous = detectorCounts{}
+		c.current = detectorCounts{}
 		c.began = now
-	case age >= conductWindow/2:
-		c.before = c.now
-		c.now = tally{}
+	case age >= detectorWindow/2:
+		c.previous = c.current
+		c.current = detectorCounts{}
 		c.began = now
 	}
 }
 
 // recordVerdict counts a verdict with the given reason code.
-func (c *detectorRecord) note(code reason.Code, now time.Time) {
-	c.turn(now)
+func (c *detectorRecord) recordVerdict(code reason.Code, now time.Time) {
+	c.rotateWindow(now)
 	switch code {
 	case reason.SeqConflict:
-		c.now.conflicts++
+		c.current.conflicts++
 		return
 	case reason.TargetNotOfficial, reason.TargetBuiltIn, reason.TargetEverything:
 		// Links and infrastructure are really attacked, so they do not count as wrong targets.
-		c.now.wrong++
+		c.current.wrongTargets++
 	case reason.StartRate:
 		switch minute := now.Unix() / 60; minute {
-		case c.fastMinute:
-		case c.fastMinute + 1:
-			c.fastMinute, c.fastRow = minute, c.fastRow+1
+		case c.lastTooFastMinute:
+		case c.lastTooFastMinute + 1:
+			c.lastTooFastMinute, c.tooFastStreak = minute, c.tooFastStreak+1
 		default:
-			c.fastMinute, c.fastRow = minute, 1
+			c.lastTooFastMinute, c.tooFastStreak = minute, 1
 		}
 	default:
 	}
-	c.now.attacks++
+	c.current.attacks++
 }
 
 // exceededThreshold describes the quarantine threshold that the detector has reached, or returns ""
 // if there is none.
-func (c *detectorRecord) beyond(q *inventory.QuarantineThresholds, now time.Time) string {
-	c.turn(now)
-	sum := c.now.plus(c.before)
+func (c *detectorRecord) exceededThreshold(q *inventory.QuarantineThresholds, now time.Time) string {
+	c.rotateWindow(now)
+	sum := c.current.plus(c.previous)
 	switch {
-	case q.WrongTargets > 0 && sum.wrong >= q.WrongTargets && 2*sum.wrong > sum.attacks:
+	case q.WrongTargets > 0 && sum.wrongTargets >= q.WrongTargets && 2*sum.wrongTargets > sum.attacks:
 		return fmt.Sprintf("%d of %d attacks that it reported within ten minutes are on addresses that nobody may act on (threshold %d)",
-			sum.wrong, sum.attacks, q.WrongTargets)
+			sum.wrongTargets, sum.attacks, q.WrongTargets)
 	case q.SeqConflicts > 0 && sum.conflicts >= q.SeqConflicts:
 		return fmt.Sprintf("%d signals within ten minutes had the sequence number of another one (threshold %d)", sum.conflicts, q.SeqConflicts)
-	case q.TooFastMinutes > 0 && c.fastRow >= q.TooFastMinutes && c.fastMinute >= now.Unix()/60-1:
-		return fmt.Sprintf("it started more than it may for %d minutes in a row (threshold %d)", c.fastRow, q.TooFastMinutes)
+	case q.TooFastMinutes > 0 && c.tooFastStreak >= q.TooFastMinutes && c.lastTooFastMinute >= now.Unix()/60-1:
+		return fmt.Sprintf("it started more than it may for %d minutes in a row (threshold %d)", c.tooFastStreak, q.TooFastMinutes)
 	}
 	return ""
 }
 
 // isIdle reports whether the record holds no recent events and can be dropped.
-func (c *detectorRecord) idle(now time.Time) bool {
-	return c.now.plus(c.before) == tally{} && c.fastMinute < now.Unix()/60-1
+func (c *detectorRecord) isIdle(now time.Time) bool {
+	return c.current.plus(c.previous) == detectorCounts{} && c.lastTooFastMinute < now.Unix()/60-1
 }
 
 // detectorRecords maps detector names to their records for this term. The records are lost in an
@@ -106,36 +106,36 @@ type detectorRecords map[string]*detectorRecord
 
 // detectorEvent is the reason code of one verdict, which counts for or against the detector that
 // received it.
-type incident struct {
+type detectorEvent struct {
 	source string
 	code   reason.Code
 }
 
-func (w detectorRecords) note(list []incident, now time.Time) {
+func (w detectorRecords) recordEvents(list []detectorEvent, now time.Time) {
 	for _, in := range list {
 		c := w[in.source]
 		if c == nil {
-			if len(w) >= maxWatched {
+			if len(w) >= maxTrackedDetectors {
 				continue
 			}
 			c = &detectorRecord{began: now}
 			w[in.source] = c
 		}
-		c.note(in.code, now)
+		c.recordVerdict(in.code, now)
 	}
 }
 
 // quarantineCommands returns a quarantine command for each detector that has reached a threshold.
 // It deletes the records of those detectors, so that their counts restart, and the records of idle
 // detectors.
-func (w detectorRecords) due(s *policy.State, now time.Time) []Command {
+func (w detectorRecords) quarantineCommands(s *policy.State, now time.Time) []Command {
 	sg := s.Safeguards()
 	var out []Command
 	for _, source := range slices.Sorted(maps.Keys(w)) {
 		c := w[source]
-		why := c.beyond(&sg.Quarantine, now)
+		why := c.exceededThreshold(&sg.Quarantine, now)
 		if why == "" {
-			if c.idle(now) {
+			if c.isIdle(now) {
 				delete(w, source)
 			}
 			continue

@@ -45,13 +45,13 @@ func TestDetectorRecord(t *testing.T) {
 			c := &detectorRecord{began: at(0)}
 			for _, n := range row.notes {
 				for _, code := range n.codes {
-					c.note(code, at(n.after))
+					c.recordVerdict(code, at(n.after))
 				}
 			}
-			if why := c.beyond(limits, at(row.asked)); (why != "") != row.beyond {
+			if why := c.exceededThreshold(limits, at(row.asked)); (why != "") != row.beyond {
 				t.Errorf("got %q", why)
 			}
-			if why := c.beyond(&inventory.QuarantineThresholds{}, at(row.asked)); why != "" {
+			if why := c.exceededThreshold(&inventory.QuarantineThresholds{}, at(row.asked)); why != "" {
 				t.Errorf("without thresholds: %q", why)
 			}
 		})
@@ -61,13 +61,13 @@ func TestDetectorRecord(t *testing.T) {
 // TestWatchIsBounded: detectors beyond the bound are not watched, and those that behave are forgotten.
 func TestWatchIsBounded(t *testing.T) {
 	w, now := make(detectorRecords), time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
-	for i := range maxWatched + 10 {
-		w.note([]incident{{"d" + itoa(i), reason.Mitigated}}, now)
+	for i := range maxTrackedDetectors + 10 {
+		w.recordEvents([]detectorEvent{{"d" + itoa(i), reason.Mitigated}}, now)
 	}
-	if len(w) != maxWatched {
+	if len(w) != maxTrackedDetectors {
 		t.Errorf("%d are watched", len(w))
 	}
-	if cmds := w.due(policy.NewState(), now.Add(time.Hour)); len(cmds) != 0 || len(w) != 0 {
+	if cmds := w.quarantineCommands(policy.NewState(), now.Add(time.Hour)); len(cmds) != 0 || len(w) != 0 {
 		t.Errorf("%d commands, and %d are still watched after an hour of silence", len(cmds), len(w))
 	}
 }

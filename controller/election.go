@@ -19,7 +19,7 @@ import (
 // election fails, raft's random timeouts apply.
 
 // watchLeader makes raft check the heartbeat timeout when it expires. It returns when ctx ends.
-func (r *running) watchLeader(ctx context.Context, log *slog.Logger, timeout time.Duration) {
+func (r *raftRuntime) watchLeader(ctx context.Context, log *slog.Logger, timeout time.Duration) {
 	for wait := timeout; ; {
 		select {
 		case <-ctx.Done():
@@ -42,9 +42,9 @@ func (r *running) watchLeader(ctx context.Context, log *slog.Logger, timeout tim
 
 // checkHeartbeat makes a follower check its heartbeat timeout now. Raft has no API for that, but
 // performs the check when the timeout is lowered.
-func (r *running) checkHeartbeat() error {
+func (r *raftRuntime) checkHeartbeat() error {
 	add := func(d time.Duration) error {
-		return r.reload(func(c *raft.ReloadableConfig) {
+		return r.reloadConfig(func(c *raft.ReloadableConfig) {
 			c.HeartbeatTimeout += d
 			c.ElectionTimeout += d
 		})
@@ -55,7 +55,7 @@ func (r *running) checkHeartbeat() error {
 // awaitElectionTurn waits until this node may request pre-votes, and reports whether it is still a
 // candidate.
 func (c *Controller) awaitElectionTurn() bool {
-	r := c.running.Load()
+	r := c.runtime.Load()
 	if r == nil {
 		return true
 	}
@@ -92,18 +92,18 @@ func (t electionTransport) RequestPreVote(id raft.ServerID, to raft.ServerAddres
 	if !t.awaitTurn() {
 		return nil // An empty response counts as a denial.
 	}
-	return t.repeat(func() error { return t.Transport.RequestPreVote(id, to, req, resp) })
+	return t.sendWithRetry(func() error { return t.Transport.RequestPreVote(id, to, req, resp) })
 }
 
 // RequestVote implements raft.Transport.
 func (t electionTransport) RequestVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
-	return t.repeat(func() error { return t.Transport.RequestVote(id, to, req, resp) })
+	return t.sendWithRetry(func() error { return t.Transport.RequestVote(id, to, req, resp) })
 }
 
 // sendWithRetry calls send, and retries it once per pooled connection until it succeeds or the
 // election times out. The idle connections to a restarted member are dead, and raft would otherwise
 // lose one election for each of them.
-func (t electionTransport) repeat(send func() error) error {
+func (t electionTransport) sendWithRetry(send func() error) error {
 	began := time.Now()
 	for failed := 0; ; failed++ {
 		if err := send(); err == nil || failed == pooledConnections || time.Since(began) >= t.timeout {

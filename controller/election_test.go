@@ -52,10 +52,10 @@ func TestElectionOrder(t *testing.T) {
 			l := cl.leader()
 			time.Sleep(2 * time.Second) // until the lease for the node that came back is in all logs
 			cl.level()
-			want, term := cl.others(l)[0], l.c.leading()+1
+			want, term := cl.others(l)[0], l.c.leaderTerm()+1
 			cl.kill(l)
-			if got := cl.leader(); got != want || got.c.leading() != term {
-				t.Errorf("%s leads term %d, want %s and %d", got.id, got.c.leading(), want.id, term)
+			if got := cl.leader(); got != want || got.c.leaderTerm() != term {
+				t.Errorf("%s leads term %d, want %s and %d", got.id, got.c.leaderTerm(), want.id, term)
 			}
 			cl.up(l)
 		}
@@ -68,7 +68,7 @@ func TestNoNeedlessElection(t *testing.T) {
 		cl := newCluster(t, 3, withLAN).start()
 		defer cl.stop()
 		l := cl.leader()
-		term := l.c.leading()
+		term := l.c.leaderTerm()
 		for i := range 2 {
 			cl.cut(l)
 			time.Sleep(250 * time.Millisecond) // half the heartbeat timeout
@@ -79,11 +79,11 @@ func TestNoNeedlessElection(t *testing.T) {
 			cl.heal(l)
 			time.Sleep(3 * time.Second) // the leader retries after its backoff
 		}
-		if now := l.c.leading(); now != term {
+		if now := l.c.leaderTerm(); now != term {
 			t.Errorf("%s led term %d, and now %d", l.id, term, now)
 		}
 		for _, n := range cl.nodes {
-			conf := n.c.running.Load().raft.ReloadableConfig()
+			conf := n.c.runtime.Load().raft.ReloadableConfig()
 			if conf.HeartbeatTimeout != n.cfg.Timing.Heartbeat || conf.ElectionTimeout != n.cfg.Timing.Election {
 				t.Errorf("the timeouts of %s have changed: %+v", n.id, conf)
 			}

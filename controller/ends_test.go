@@ -69,10 +69,10 @@ func TestPropertyEndsAreSmall(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			f.publish(base)
-			b := newBatch(slog.New(slog.DiscardHandler), f.packer, base, row.at, newMemory())
+			b := newBatch(slog.New(slog.DiscardHandler), f.packer, base, row.at, newSignalCache())
 			begin := time.Now()
-			w := &write{cmd: row.cmd, done: make(chan struct{})}
-			if !b.write(w) || w.out.Decision.Verdict.Kind != policy.Ended || len(w.out.Decision.Mitigations) != 10_000 {
+			w := &queuedWrite{cmd: row.cmd, done: make(chan struct{})}
+			if !b.addWrite(w) || w.out.Decision.Verdict.Kind != policy.Ended || len(w.out.Decision.Mitigations) != 10_000 {
 				t.Fatalf("%+v", w.out.Decision.Verdict)
 			}
 			data, err := f.packer.Pack(base.Index(), row.at, b.items)

@@ -118,43 +118,43 @@ func TestNewClusterKnowsItsLevel(t *testing.T) {
 
 // timedSession is a session without raft, on a clock that advances with each signal that is judged.
 type timedSession struct {
-	*session
+	*leaderSession
 	fsm  *fsm
 	each time.Duration
 }
 
 func newTimedSession(t *testing.T, each time.Duration) *timedSession {
 	t.Helper()
-	s := &session{decider: &decider{queue: newQueue(4 * chunk)}, memory: newMemory()}
+	s := &leaderSession{decider: &decider{queue: newQueue(4 * maxChunkSignals)}, cache: newSignalCache()}
 	s.queue.start()
-	return &timedSession{session: s, fsm: manyMitigations(t, 0), each: each}
+	return &timedSession{leaderSession: s, fsm: manyMitigations(t, 0), each: each}
 }
 
 // send queues a piece of n signals.
-func (x *timedSession) send(source string, n int) *report {
-	r := &report{by: policy.Principal("detector/" + source), verdicts: make([]policy.Verdict, n), done: make(chan struct{})}
+func (x *timedSession) send(source string, n int) *signalChunk {
+	r := &signalChunk{by: policy.Principal("detector/" + source), verdicts: make([]policy.Verdict, n), done: make(chan struct{})}
 	for i := range n {
 		r.signals = append(r.signals, signal(source, itoa(i), 1, "198.51.100.1/32"))
 	}
-	x.queue.addReport(r)
+	x.queue.addChunk(r)
 	return r
 }
 
 // filled returns the next batch, and how many reports are in it whole.
 func (x *timedSession) filled() (b *batch, whole int) {
 	st := x.fsm.state.Load()
-	b = newBatch(x.fsm.log, x.fsm.packer, st, st.At(), x.memory)
-	x.elapsed = func() wanted.Instant { return wanted.Instant(time.Hour + time.Duration(b.judged)*x.each) }
-	_, whole = x.fill(b)
+	b = newBatch(x.fsm.log, x.fsm.packer, st, st.At(), x.cache)
+	x.elapsed = func() wanted.Instant { return wanted.Instant(time.Hour + time.Duration(b.signalsDecided)*x.each) }
+	_, whole = x.fillBatch(b)
 	return b, whole
 }
 
 // round fills one batch and answers it. It returns how many signals were judged.
 func (x *timedSession) round() int {
 	b, whole := x.filled()
-	b.answer(b.state)
-	x.reports = x.reports[whole:]
-	return b.judged
+	b.sendResponses(b.state)
+	x.chunks = x.chunks[whole:]
+	return b.signalsDecided
 }
 
 // TestBatchEndsInTime: signals that take long to judge go into several batches, although one has room for all.
@@ -163,20 +163,20 @@ func TestBatchEndsInTime(t *testing.T) {
 		each, commitTook time.Duration
 		want             int
 	}{
-		"quick signals":      {10 * time.Microsecond, 0, chunk},
+		"quick signals":      {10 * time.Microsecond, 0, maxChunkSignals},
 		"slow signals":       {time.Millisecond, 0, 32},
 		"a slow commit":      {time.Millisecond, 60 * time.Millisecond, 64},
 		"a commit that hung": {time.Millisecond, time.Minute, 112},
-		"very slow signals":  {time.Second, 0, clockEvery},
+		"very slow signals":  {time.Second, 0, signalsPerClockCheck},
 	} {
 		t.Run(name, func(t *testing.T) {
 			x := newTimedSession(t, row.each)
 			x.commitTook = row.commitTook
-			x.send("fnm", chunk)
+			x.send("fnm", maxChunkSignals)
 			if got := x.round(); got != row.want {
 				t.Errorf("%d signals are in the batch, want %d", got, row.want)
 			}
-			if row.want < chunk && len(x.reports) == 0 {
+			if row.want < maxChunkSignals && len(x.chunks) == 0 {
 				t.Error("signals wait, and the session holds none of them: it would sleep")
 			}
 		})
@@ -186,20 +186,20 @@ func TestBatchEndsInTime(t *testing.T) {
 // TestTurnEndsWithBatch: another detector is in the next batch, and the signals of the busy one keep their order.
 func TestTurnEndsWithBatch(t *testing.T) {
 	x := newTimedSession(t, time.Millisecond)
-	first, second := x.send("busy", chunk), x.send("busy", chunk)
+	first, second := x.send("busy", maxChunkSignals), x.send("busy", maxChunkSignals)
 	judged := x.round()
 	quiet := x.send("quiet", 1)
 	if judged += x.round(); quiet.next != 1 {
 		t.Errorf("the other detector still waits after %d signals", judged)
 	}
-	for len(x.reports) > 0 {
-		if second.next > 0 && first.next < chunk {
+	for len(x.chunks) > 0 {
+		if second.next > 0 && first.next < maxChunkSignals {
 			t.Fatalf("the second piece was begun at signal %d of the first", first.next)
 		}
 		judged += x.round()
 	}
-	if judged != 2*chunk+1 || slices.ContainsFunc(slices.Concat(first.verdicts, second.verdicts), func(v policy.Verdict) bool { return v.Kind != policy.Refused }) {
-		t.Errorf("%d signals were judged, want %d, each with its verdict", judged, 2*chunk+1)
+	if judged != 2*maxChunkSignals+1 || slices.ContainsFunc(slices.Concat(first.verdicts, second.verdicts), func(v policy.Verdict) bool { return v.Kind != policy.Refused }) {
+		t.Errorf("%d signals were judged, want %d, each with its verdict", judged, 2*maxChunkSignals+1)
 	}
 	if _, waiting := x.queue.length(); waiting != 0 {
 		t.Errorf("the queue counts %d signals", waiting)
@@ -212,7 +212,7 @@ func TestEndOfBatchIsNoTurn(t *testing.T) {
 	x.send("a", 30)
 	left := x.send("b", 20)
 	x.round()
-	x.send("c", chunk)
+	x.send("c", maxChunkSignals)
 	if x.round(); left.next != 20 {
 		t.Errorf("%d of its signals were judged, want 20", left.next)
 	}
@@ -221,9 +221,9 @@ func TestEndOfBatchIsNoTurn(t *testing.T) {
 // TestPutBackKeepsVerdicts: when the leader changes, only the rest of a report that waits for its next turn is asked for again.
 func TestPutBackKeepsVerdicts(t *testing.T) {
 	x := newTimedSession(t, time.Millisecond)
-	r := x.send("a", chunk)
+	r := x.send("a", maxChunkSignals)
 	judged := x.round()
-	x.send("b", chunk)
+	x.send("b", maxChunkSignals)
 	x.round()
 	x.queue.stop(ErrStopped)
 	select {
@@ -239,35 +239,35 @@ func TestPutBackKeepsVerdicts(t *testing.T) {
 // TestCancelAfterPutBack: the rest of a report is not judged if its caller gives up between two turns.
 func TestCancelAfterPutBack(t *testing.T) {
 	x := newTimedSession(t, time.Millisecond)
-	r := x.send("a", chunk)
+	r := x.send("a", maxChunkSignals)
 	judged := x.round()
-	other := x.send("b", chunk)
+	other := x.send("b", maxChunkSignals)
 	x.round()
 	if !r.cancel() {
 		t.Fatal("a report that waits for its next turn cannot be cancelled")
 	}
-	for len(x.reports) > 0 {
+	for len(x.chunks) > 0 {
 		x.round()
 	}
-	if _, waiting := x.queue.length(); r.next != judged || other.next != chunk || waiting != 0 {
-		t.Errorf("judged %d and %d signals, want %d and %d; %d wait", r.next, other.next, judged, chunk, waiting)
+	if _, waiting := x.queue.length(); r.next != judged || other.next != maxChunkSignals || waiting != 0 {
+		t.Errorf("judged %d and %d signals, want %d and %d; %d wait", r.next, other.next, judged, maxChunkSignals, waiting)
 	}
 }
 
 // TestConflictAfterPutBack: a batch that is filled again after a conflict loses no report and judges no signal twice.
 func TestConflictAfterPutBack(t *testing.T) {
 	x := newTimedSession(t, time.Millisecond)
-	busy := x.send("busy", chunk)
+	busy := x.send("busy", maxChunkSignals)
 	judged := x.round()
 	quiet := x.send("quiet", 1)
 	x.filled() // not answered, as after a conflict
 	if judged += x.round(); quiet.next != 1 {
 		t.Error("the other detector lost its turn")
 	}
-	for len(x.reports) > 0 {
+	for len(x.chunks) > 0 {
 		judged += x.round()
 	}
-	if busy.next != chunk || judged != chunk+1 {
-		t.Errorf("judged %d signals, %d of the busy detector; want %d and %d", judged, busy.next, chunk+1, chunk)
+	if busy.next != maxChunkSignals || judged != maxChunkSignals+1 {
+		t.Errorf("judged %d signals, %d of the busy detector; want %d and %d", judged, busy.next, maxChunkSignals+1, maxChunkSignals)
 	}
 }

@@ -4,13 +4,13 @@ import "github.com/tidegate/tidegate/policy"
 
 // logFreezeAndQuarantines logs the changes to the freeze and the detector quarantines since its
 // previous call. The first call logs those that are currently in effect, but not earlier history.
-func (r *reconciler) tell(now *policy.State) {
-	before := r.told
+func (r *reconciler) logFreezeAndQuarantines(now *policy.State) {
+	before := r.lastLogged
 	if before == nil {
 		// This happens only once. Creating a State takes longer than processing an entry.
 		before = policy.NewState()
 	}
-	r.told = now
+	r.lastLogged = now
 	was, frozen := before.Frozen()
 	switch is, freezes := now.Frozen(); {
 	case freezes && (!frozen || is != was):
@@ -21,17 +21,17 @@ func (r *reconciler) tell(now *policy.State) {
 	if before.QuarantineCount() == 0 && now.QuarantineCount() == 0 {
 		return
 	}
-	then := map[string]policy.Quarantine{}
+	previous := map[string]policy.Quarantine{}
 	for q := range before.Quarantines() {
-		then[q.Source] = q
+		previous[q.Source] = q
 	}
 	for q := range now.Quarantines() {
-		if then[q.Source] != q {
+		if previous[q.Source] != q {
 			r.log.Warn("a detector is in quarantine: its signals are observed only", "detector", q.Source, "by", q.By, "reason", q.Reason, "until", q.Until)
 		}
-		delete(then, q.Source)
+		delete(previous, q.Source)
 	}
-	for source := range then {
+	for source := range previous {
 		r.log.Warn("a detector is out of quarantine", "detector", source)
 	}
 }

@@ -12,8 +12,8 @@ import (
 func TestTellIsCheap(t *testing.T) {
 	r := &reconciler{log: slog.New(slog.DiscardHandler)}
 	s := policy.NewState()
-	r.tell(s)
-	if n := testing.AllocsPerRun(100, func() { r.tell(s) }); n != 0 {
+	r.logFreezeAndQuarantines(s)
+	if n := testing.AllocsPerRun(100, func() { r.logFreezeAndQuarantines(s) }); n != 0 {
 		t.Errorf("telling of a State in which nothing is held back allocates %v times", n)
 	}
 }

@@ -14,7 +14,7 @@ const (
 	// requestsUntilFresh is the number of AppendEntries requests that must arrive after a silence
 	// before their commit index is trusted. The first ones may have been delayed by a partition or
 	// a pause: one on each pooled connection, and one on a new connection.
-	freshAfter = pooledConnections + 2
+	requestsUntilFresh = pooledConnections + 2
 	// maxSilence is the longest gap between two requests that does not break contact. An idle
 	// leader sends one every 20 ms.
 	maxSilence = wanted.Instant(time.Second)
@@ -32,9 +32,9 @@ type commitPoint struct {
 // freshness tracks whether this node is in contact with the cluster, and thus whether its commit
 // index is up to date. The zero value has no contact.
 type freshness struct {
-	mu     sync.Mutex  // guards the fields below
-	heard  commitPoint // latest commit received from the leader
-	streak int         // requests since the last silence
+	mu         sync.Mutex  // guards the fields below
+	fromLeader commitPoint // latest commit received from the leader
+	streak     int         // requests since the last silence
 	// acked holds, for each follower, the send time of the last request that it accepted.
 	acked   map[raft.ServerID]wanted.Instant
 	earlier commitPoint // last result of laggedCommit
@@ -42,22 +42,22 @@ type freshness struct {
 
 // recordRequest records the commit index of a received AppendEntries request. It ignores
 // heartbeats, which carry no commit index, and requests from older terms.
-func (f *freshness) received(p commitPoint) {
+func (f *freshness) recordRequest(p commitPoint) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if p.index == 0 || p.term < f.heard.term {
+	if p.index == 0 || p.term < f.fromLeader.term {
 		return
 	}
-	if p.at-f.heard.at > maxSilence {
+	if p.at-f.fromLeader.at > maxSilence {
 		f.streak = 0
 	}
-	p.index = max(p.index, f.heard.index)
-	f.heard, f.streak = p, min(f.streak+1, freshAfter)
+	p.index = max(p.index, f.fromLeader.index)
+	f.fromLeader, f.streak = p, min(f.streak+1, requestsUntilFresh)
 }
 
 // recordAck records that a follower accepted a request that was sent at the given instant. The send
 // time is used because the response may have been delayed by a pause.
-func (f *freshness) accepted(id raft.ServerID, sent wanted.Instant) {
+func (f *freshness) recordAck(id raft.ServerID, sent wanted.Instant) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.acked == nil {
@@ -71,7 +71,7 @@ func (f *freshness) accepted(id raft.ServerID, sent wanted.Instant) {
 func (f *freshness) leaderCommit(now wanted.Instant) (p commitPoint, fresh bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.heard, f.streak == freshAfter && now-f.heard.at <= maxSilence
+	return f.fromLeader, f.streak == requestsUntilFresh && now-f.fromLeader.at <= maxSilence
 }
 
 // hasQuorum reports whether this leader is in contact with a majority of the voters.
@@ -88,7 +88,7 @@ func (f *freshness) hasQuorum(voters []policy.Voter, now wanted.Instant) bool {
 }
 
 // laggedCommit returns a commit point of the same term that is at most maxLag older than p.
-func (f *freshness) lagging(p commitPoint) commitPoint {
+func (f *freshness) laggedCommit(p commitPoint) commitPoint {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if p.at-f.earlier.at > maxLag || p.term != f.earlier.term {
@@ -101,7 +101,7 @@ func (f *freshness) lagging(p commitPoint) commitPoint {
 // maxLag. It returns false while this node is partitioned or catching up, because its State may
 // then contain rules that the cluster has since withdrawn.
 func (c *Controller) Current(index uint64) bool {
-	r := c.running.Load()
+	r := c.runtime.Load()
 	if r == nil {
 		return false
 	}
@@ -112,7 +112,7 @@ func (c *Controller) Current(index uint64) bool {
 	switch {
 	case r.raft.State() == raft.Leader:
 		p, fresh = commitPoint{r.raft.CurrentTerm(), r.raft.CommitIndex(), now}, f.hasQuorum(voters, now)
-	case len(voters) == 1 && voters[0].Leads || c.removal() != "":
+	case len(voters) == 1 && voters[0].Leads || c.removalMessage() != "":
 		// No other node decides for a single or removed node.
 		return index >= uint64(c.State().Index())
 	}
@@ -120,7 +120,7 @@ func (c *Controller) Current(index uint64) bool {
 		// A new leader knows the commit index only after it has committed an entry.
 		return false
 	}
-	for i := f.lagging(p).index; i > index; i-- {
+	for i := f.laggedCommit(p).index; i > index; i-- {
 		// Raft's internal entries do not change the State.
 		var l raft.Log
 		if i > r.raft.CommitIndex() || c.stores.Log.GetLog(i, &l) != nil || l.Type == raft.LogCommand {

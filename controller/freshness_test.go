@@ -67,17 +67,17 @@ func TestDelayedMessagesAreNotFresh(t *testing.T) {
 	var f freshness
 	voters := []policy.Voter{{Name: "n1", Leads: true}, {Name: "n2"}, {Name: "n3"}}
 	for _, now := range []wanted.Instant{10 * maxSilence, 20 * maxSilence} {
-		for i := range freshAfter + 1 {
-			if _, fresh := f.leaderCommit(now); fresh != (i == freshAfter) {
+		for i := range requestsUntilFresh + 1 {
+			if _, fresh := f.leaderCommit(now); fresh != (i == requestsUntilFresh) {
 				t.Errorf("%d requests after a silence: fresh is %t", i, fresh)
 			}
-			f.received(commitPoint{term: 1, at: now}) // a heartbeat
-			f.received(commitPoint{1, 7, now})
+			f.recordRequest(commitPoint{term: 1, at: now}) // a heartbeat
+			f.recordRequest(commitPoint{1, 7, now})
 		}
-		if f.accepted("n2", now-2*maxSilence); f.hasQuorum(voters, now) {
+		if f.recordAck("n2", now-2*maxSilence); f.hasQuorum(voters, now) {
 			t.Error("the answer to an old request makes a quorum")
 		}
-		if f.accepted("n2", now); !f.hasQuorum(voters, now) {
+		if f.recordAck("n2", now); !f.hasQuorum(voters, now) {
 			t.Error("two of three are no quorum")
 		}
 	}

@@ -25,15 +25,15 @@ type fsm struct {
 	packer *codec.Packer
 	// onApplied is called by raft's FSM goroutine for each entry that changed the State, before the
 	// new State is published.
-	applied func(term uint64, s *policy.State)
+	onApplied func(term uint64, s *policy.State)
 
-	state atomic.Pointer[policy.State]
-	ahead atomic.Pointer[step]
+	state       atomic.Pointer[policy.State]
+	precomputed atomic.Pointer[precomputedEntry]
 	// term is the term of the last applied entry. It is 0 after a snapshot was restored.
-	term    atomic.Uint64
-	entries atomic.Uint64 // entries applied by this process
-	octets  atomic.Uint64 // uncompressed size of applied entries
-	stopped chan struct{} // closed when the FSM stopped
+	term           atomic.Uint64
+	appliedEntries atomic.Uint64 // entries applied by this process
+	appliedBytes   atomic.Uint64 // uncompressed size of applied entries
+	stopped        chan struct{} // closed when the FSM stopped
 
 	mu      sync.Mutex    // guards the fields below
 	updated chan struct{} // closed and replaced for each new State
@@ -49,7 +49,7 @@ type applyResult struct {
 }
 
 func newFSM(log *slog.Logger, p *codec.Packer, applied func(uint64, *policy.State)) *fsm {
-	f := &fsm{log: log, packer: p, applied: applied, stopped: make(chan struct{}), updated: make(chan struct{})}
+	f := &fsm{log: log, packer: p, onApplied: applied, stopped: make(chan struct{}), updated: make(chan struct{})}
 	f.state.Store(policy.NewState())
 	return f
 }
@@ -58,7 +58,7 @@ func newFSM(log *slog.Logger, p *codec.Packer, applied func(uint64, *policy.Stat
 func (f *fsm) Apply(l *raft.Log) any { return f.apply(&logEntry{Log: l}) }
 
 func (f *fsm) apply(l *logEntry) applyResult {
-	if err := f.stoppedBy(); err != nil {
+	if err := f.stopReason(); err != nil {
 		return applyResult{err: err}
 	}
 	s := f.state.Load()
@@ -66,19 +66,19 @@ func (f *fsm) apply(l *logEntry) applyResult {
 		// The entry was already applied from the local log at startup (see warmUp).
 		return applyResult{state: s}
 	}
-	next, conflict, err := f.follow(s, l)
+	next, conflict, err := f.nextState(s, l)
 	if err != nil {
 		f.halt(fmt.Errorf("cannot apply log entry %d: %w", l.Index, err))
-		return applyResult{err: f.stoppedBy()}
+		return applyResult{err: f.stopReason()}
 	}
 	if conflict {
 		f.log.Warn("log entry has no effect: it was decided on another state", "index", l.Index, "state", s.Index())
 		return applyResult{state: s, conflict: true}
 	}
-	f.entries.Add(1)
+	f.appliedEntries.Add(1)
 	f.term.Store(l.Term)
 	// Call this first, so that goroutines woken by the new State see its effects.
-	f.applied(l.Term, next)
+	f.onApplied(l.Term, next)
 	f.publish(next)
 	return applyResult{state: next}
 }
@@ -87,7 +87,7 @@ func (f *fsm) apply(l *logEntry) applyResult {
 // applies each item when it decides it, because the next decision needs the result and because an
 // item that cannot be applied would halt every node. The leader's FSM reuses that State when the
 // entry is committed.
-type step struct {
+type precomputedEntry struct {
 	from  *policy.State
 	index uint64
 	data  []byte
@@ -96,15 +96,15 @@ type step struct {
 }
 
 // matches reports whether a was computed for the entry l and the preceding State s.
-func (a *step) matches(s *policy.State, l *logEntry) bool {
+func (a *precomputedEntry) matches(s *policy.State, l *logEntry) bool {
 	return a.from == s && a.index == l.Index && bytes.Equal(a.data, l.Data)
 }
 
 // nextState returns the State that results from applying the committed entry l to s. It reports a
 // conflict if the entry was decided on a different State.
-func (f *fsm) follow(s *policy.State, l *logEntry) (next *policy.State, conflict bool, err error) {
-	if a := f.ahead.Swap(nil); a != nil && a.matches(s, l) {
-		f.octets.Add(uint64(a.size))
+func (f *fsm) nextState(s *policy.State, l *logEntry) (next *policy.State, conflict bool, err error) {
+	if a := f.precomputed.Swap(nil); a != nil && a.matches(s, l) {
+		f.appliedBytes.Add(uint64(a.size))
 		return a.next, false, nil
 	}
 	env, err := l.decode(f.packer)
@@ -122,7 +122,7 @@ func (f *fsm) follow(s *policy.State, l *logEntry) (next *policy.State, conflict
 		if s, err = b.Apply(entryOf(it, s, policy.Index(l.Index), env.At), it.Changes); err != nil {
 			return nil, false, fmt.Errorf("item %d of %d: %w", i+1, len(env.Items), err)
 		}
-		f.octets.Add(uint64(len(it.Raw)))
+		f.appliedBytes.Add(uint64(len(it.Raw)))
 	}
 	return s, false, nil
 }
@@ -143,7 +143,7 @@ func (f *fsm) publish(s *policy.State) {
 	f.updated = make(chan struct{})
 }
 
-func (f *fsm) watch() <-chan struct{} {
+func (f *fsm) updateChannel() <-chan struct{} {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.updated
@@ -162,7 +162,7 @@ func (f *fsm) halt(err error) {
 	close(f.stopped)
 }
 
-func (f *fsm) stoppedBy() error {
+func (f *fsm) stopReason() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.reason
@@ -171,10 +171,10 @@ func (f *fsm) stoppedBy() error {
 // Snapshot implements raft.FSM. It fails if the FSM has halted, because the snapshot would hide the
 // entry that could not be applied.
 func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
-	if err := f.stoppedBy(); err != nil {
+	if err := f.stopReason(); err != nil {
 		return nil, fmt.Errorf("cannot make snapshot: %w: %w", ErrStopped, err)
 	}
-	return &snapshot{state: f.state.Load(), pause: yieldTo(f.octets.Load)}, nil
+	return &snapshot{state: f.state.Load(), pause: newSnapshotPause(f.appliedBytes.Load)}, nil
 }
 
 // Restore implements raft.FSM: it replaces the State by that of a snapshot.

@@ -70,11 +70,11 @@ func TestBaseMismatchIsNoOp(t *testing.T) {
 // prepare computes what the entry makes of the State, as the decider does.
 func prepare(t *testing.T, f *fsm, from *policy.State, index uint64, data []byte) {
 	t.Helper()
-	next, _, err := f.follow(from, &logEntry{Log: &raft.Log{Index: index, Data: data}})
+	next, _, err := f.nextState(from, &logEntry{Log: &raft.Log{Index: index, Data: data}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	f.ahead.Store(&step{from: from, index: index, data: data, next: next})
+	f.precomputed.Store(&precomputedEntry{from: from, index: index, data: data, next: next})
 }
 
 // TestPreparedIsWhatIsCommitted holds that what was computed ahead is used for the very entry that is committed, on the
@@ -112,7 +112,7 @@ func TestPreparedIsWhatIsCommitted(t *testing.T) {
 			data := f.mustPack(t, 2, at, &policy.PutLease{})
 			c.prepare(f, s, data)
 			var ahead *policy.State
-			if a := f.ahead.Load(); a != nil {
+			if a := f.precomputed.Load(); a != nil {
 				ahead = a.next
 			}
 			r, _ := f.Apply(&raft.Log{Index: 3, Data: data}).(applyResult)
@@ -126,7 +126,7 @@ func TestPreparedIsWhatIsCommitted(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if r.state.Digest() != want.Digest() || f.ahead.Load() != nil {
+			if r.state.Digest() != want.Digest() || f.precomputed.Load() != nil {
 				t.Errorf("the State is not the one that the entry makes, or something is still kept")
 			}
 		})
@@ -146,7 +146,7 @@ func TestConflictIsDecidedAgain(t *testing.T) {
 			}
 			s := l.c.State()
 			foreign := l.c.fsm.mustPack(t, s.Index(), s.At(), &policy.PutLease{})
-			l.c.running.Load().raft.Apply(foreign, time.Second)
+			l.c.runtime.Load().raft.Apply(foreign, time.Second)
 			l.write(start("203.0.113."+itoa(i)+"/32", policy.RequestID("r"+itoa(i))))
 		}
 		cl.level()
@@ -214,8 +214,8 @@ func TestPoisonStopsTheFSM(t *testing.T) {
 				t.Fatal("the good entry was not applied")
 			}
 			r, _ := f.Apply(&raft.Log{Index: 4, Data: poison(3)}).(applyResult)
-			if r.err == nil || f.stoppedBy() == nil || f.state.Load() != before {
-				t.Fatalf("got %+v, stopped by %v", r, f.stoppedBy())
+			if r.err == nil || f.stopReason() == nil || f.state.Load() != before {
+				t.Fatalf("got %+v, stopped by %v", r, f.stopReason())
 			}
 			select {
 			case <-f.stopped:
@@ -242,7 +242,7 @@ func TestPoisonedClusterGoesOnAnnouncing(t *testing.T) {
 		l.write(start("203.0.113.9/32", "b"))
 		cl.level()
 		time.Sleep(time.Second)
-		l.c.running.Load().raft.Apply([]byte("poison"), time.Second)
+		l.c.runtime.Load().raft.Apply([]byte("poison"), time.Second)
 		time.Sleep(20 * time.Minute)
 		var stopped []*node
 		for _, n := range cl.nodes {
@@ -305,7 +305,7 @@ func TestSnapshotRestoreEqual(t *testing.T) {
 		s = f.state.Load()
 	}
 	if s.ActiveCount() != 20 {
-		t.Fatalf("%d mitigations: %v", s.ActiveCount(), f.stoppedBy())
+		t.Fatalf("%d mitigations: %v", s.ActiveCount(), f.stopReason())
 	}
 	var buf bytes.Buffer
 	if err := codec.WriteSnapshot(&buf, s, nil); err != nil {

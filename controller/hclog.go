@@ -18,47 +18,47 @@ const (
 	// warningRepeatInterval is how long repetitions of a raft warning are counted instead of
 	// logged. An isolated node attempts an election every second, and would otherwise flood its
 	// log.
-	sayAgain = time.Minute
+	warningRepeatInterval = time.Minute
 	// maxTrackedWarnings limits the number of distinct warnings that are tracked. At the limit, all
 	// are dropped and will be logged again.
-	maxSaid = 256
+	maxTrackedWarnings = 256
 )
 
 // raftLogger adapts a slog.Logger to the hclog.Logger interface that raft uses. Warnings and errors
 // keep their log level and are throttled. All other messages are logged at debug level.
-type raftLog struct {
-	log  *slog.Logger
-	name string
-	args []any
-	said *loggedWarnings // shared with derived loggers
+type raftLogger struct {
+	log      *slog.Logger
+	name     string
+	args     []any
+	throttle *warningThrottle // shared with derived loggers
 }
 
-var _ hclog.Logger = raftLog{}
+var _ hclog.Logger = raftLogger{}
 
-func newRaftLog(l *slog.Logger, elapsed func() wanted.Instant) hclog.Logger {
-	return raftLog{log: l, name: "raft", said: &loggedWarnings{elapsed: elapsed, lines: make(map[string]*line)}}
+func newRaftLogger(l *slog.Logger, elapsed func() wanted.Instant) hclog.Logger {
+	return raftLogger{log: l, name: "raft", throttle: &warningThrottle{elapsed: elapsed, warnings: make(map[string]*throttledWarning)}}
 }
 
 // warningThrottle tracks recently logged warnings in order to suppress repetitions.
-type loggedWarnings struct {
+type warningThrottle struct {
 	elapsed func() wanted.Instant
 
-	mu    sync.Mutex // guards warnings
-	lines map[string]*line
+	mu       sync.Mutex // guards warnings
+	warnings map[string]*throttledWarning
 }
 
 // throttledWarning records when a warning was last logged, and how often it has been suppressed
 // since.
-type line struct {
-	at   wanted.Instant
-	kept int
+type throttledWarning struct {
+	at         wanted.Instant
+	suppressed int
 }
 
 // shouldSuppress reports whether the same warning was logged within warningRepeatInterval. If not,
 // it returns the number of repetitions that were suppressed since the warning was last logged.
 // Warnings are the same if they have the same text, peer and error. Other arguments, such as terms
 // and times, are ignored because they differ each time.
-func (s *loggedWarnings) again(msg string, args []any) (keep bool, kept int) {
+func (s *warningThrottle) shouldSuppress(msg string, args []any) (suppress bool, suppressed int) {
 	key := msg
 	for i := 0; i+1 < len(args); i += 2 {
 		switch args[i] {
@@ -69,26 +69,26 @@ func (s *loggedWarnings) again(msg string, args []any) (keep bool, kept int) {
 	now := s.elapsed()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	l := s.lines[key]
+	l := s.warnings[key]
 	if l == nil {
-		if len(s.lines) >= maxSaid {
-			clear(s.lines)
+		if len(s.warnings) >= maxTrackedWarnings {
+			clear(s.warnings)
 		}
-		s.lines[key] = &line{at: now}
+		s.warnings[key] = &throttledWarning{at: now}
 		return false, 0
 	}
-	if now-l.at < wanted.Instant(sayAgain) {
-		l.kept++
+	if now-l.at < wanted.Instant(warningRepeatInterval) {
+		l.suppressed++
 		return true, 0
 	}
-	kept = l.kept
+	suppressed = l.suppressed
 	l.at = now
-	l.kept = 0
-	return false, kept
+	l.suppressed = 0
+	return false, suppressed
 }
 
 // Log implements hclog.Logger.
-func (l raftLog) Log(level hclog.Level, msg string, args ...any) {
+func (l raftLogger) Log(level hclog.Level, msg string, args ...any) {
 	to := slog.LevelDebug
 	switch level {
 	case hclog.Warn:
@@ -98,78 +98,78 @@ func (l raftLog) Log(level hclog.Level, msg string, args ...any) {
 	case hclog.NoLevel, hclog.Trace, hclog.Debug, hclog.Info, hclog.Off:
 	}
 	if to > slog.LevelDebug {
-		keep, kept := l.said.again(msg, args)
-		if keep {
+		suppress, suppressed := l.throttle.shouldSuppress(msg, args)
+		if suppress {
 			return
 		}
-		if kept > 0 {
-			args = append(args[:len(args):len(args)], "repeated", kept)
+		if suppressed > 0 {
+			args = append(args[:len(args):len(args)], "repeated", suppressed)
 		}
 	}
 	l.log.Log(context.Background(), to, "raft: "+msg, args...) //nolint:sloglint // the message is raft's own
 }
 
 // Trace implements hclog.Logger.
-func (l raftLog) Trace(msg string, args ...any) { l.Log(hclog.Trace, msg, args...) }
+func (l raftLogger) Trace(msg string, args ...any) { l.Log(hclog.Trace, msg, args...) }
 
 // Debug implements hclog.Logger.
-func (l raftLog) Debug(msg string, args ...any) { l.Log(hclog.Debug, msg, args...) }
+func (l raftLogger) Debug(msg string, args ...any) { l.Log(hclog.Debug, msg, args...) }
 
 // Info implements hclog.Logger.
-func (l raftLog) Info(msg string, args ...any) { l.Log(hclog.Info, msg, args...) }
+func (l raftLogger) Info(msg string, args ...any) { l.Log(hclog.Info, msg, args...) }
 
 // Warn implements hclog.Logger.
-func (l raftLog) Warn(msg string, args ...any) { l.Log(hclog.Warn, msg, args...) }
+func (l raftLogger) Warn(msg string, args ...any) { l.Log(hclog.Warn, msg, args...) }
 
 // Error implements hclog.Logger.
-func (l raftLog) Error(msg string, args ...any) { l.Log(hclog.Error, msg, args...) }
+func (l raftLogger) Error(msg string, args ...any) { l.Log(hclog.Error, msg, args...) }
 
 // IsTrace implements hclog.Logger.
-func (l raftLog) IsTrace() bool { return false }
+func (l raftLogger) IsTrace() bool { return false }
 
 // IsDebug implements hclog.Logger.
-func (l raftLog) IsDebug() bool { return l.log.Enabled(context.Background(), slog.LevelDebug) }
+func (l raftLogger) IsDebug() bool { return l.log.Enabled(context.Background(), slog.LevelDebug) }
 
 // IsInfo implements hclog.Logger.
-func (l raftLog) IsInfo() bool { return l.IsDebug() }
+func (l raftLogger) IsInfo() bool { return l.IsDebug() }
 
 // IsWarn implements hclog.Logger.
-func (l raftLog) IsWarn() bool { return true }
+func (l raftLogger) IsWarn() bool { return true }
 
 // IsError implements hclog.Logger.
-func (l raftLog) IsError() bool { return true }
+func (l raftLogger) IsError() bool { return true }
 
 // ImpliedArgs implements hclog.Logger.
-func (l raftLog) ImpliedArgs() []any { return l.args }
+func (l raftLogger) ImpliedArgs() []any { return l.args }
 
 // With implements hclog.Logger.
-func (l raftLog) With(args ...any) hclog.Logger {
-	return raftLog{
-		log: l.log.With(args...), name: l.name, args: append(l.args[:len(l.args):len(l.args)], args...), said: l.said,
+func (l raftLogger) With(args ...any) hclog.Logger {
+	return raftLogger{
+		log: l.log.With(args...), name: l.name, args: append(l.args[:len(l.args):len(l.args)], args...), throttle: l.throttle,
 	}
 }
 
 // Name implements hclog.Logger.
-func (l raftLog) Name() string { return l.name }
+func (l raftLogger) Name() string { return l.name }
 
 // Named implements hclog.Logger.
-func (l raftLog) Named(name string) hclog.Logger {
+func (l raftLogger) Named(name string) hclog.Logger {
 	l.name += "." + name
 	return l
 }
 
 // ResetNamed implements hclog.Logger.
-func (l raftLog) ResetNamed(name string) hclog.Logger {
+func (l raftLogger) ResetNamed(name string) hclog.Logger {
 	l.name = name
 	return l
 }
 
 // SetLevel implements hclog.Logger. It does nothing, because the slog handler controls the log
 // level.
-func (l raftLog) SetLevel(hclog.Level) {}
+func (l raftLogger) SetLevel(hclog.Level) {}
 
 // GetLevel implements hclog.Logger.
-func (l raftLog) GetLevel() hclog.Level {
+func (l raftLogger) GetLevel() hclog.Level {
 	if l.IsDebug() {
 		return hclog.Debug
 	}
@@ -177,14 +177,14 @@ func (l raftLog) GetLevel() hclog.Level {
 }
 
 // StandardLogger implements hclog.Logger.
-func (l raftLog) StandardLogger(opts *hclog.StandardLoggerOptions) *log.Logger {
+func (l raftLogger) StandardLogger(opts *hclog.StandardLoggerOptions) *log.Logger {
 	return log.New(l.StandardWriter(opts), "", 0)
 }
 
 // StandardWriter implements hclog.Logger.
-func (l raftLog) StandardWriter(*hclog.StandardLoggerOptions) io.Writer { return raftLogWriter{l} }
+func (l raftLogger) StandardWriter(*hclog.StandardLoggerOptions) io.Writer { return raftLogWriter{l} }
 
-type raftLogWriter struct{ log raftLog }
+type raftLogWriter struct{ log raftLogger }
 
 // Write implements io.Writer.
 func (w raftLogWriter) Write(b []byte) (int, error) {

@@ -22,7 +22,7 @@ func TestRaftRepeatsItselfOnceAMinute(t *testing.T) {
 		}
 		return a
 	}})
-	l := newRaftLog(slog.New(text), func() wanted.Instant { return now })
+	l := newRaftLogger(slog.New(text), func() wanted.Instant { return now })
 	for i := range 130 { // one a second
 		now = wanted.Instant(i) * wanted.Instant(time.Second)
 		l.Named("x").Warn("failed to contact", "peer", "n2", "term", i)
@@ -31,11 +31,11 @@ func TestRaftRepeatsItselfOnceAMinute(t *testing.T) {
 		}
 		l.Info("never mind", "term", i)
 	}
-	for i := range 2 * maxSaid { // does not grow without bound
+	for i := range 2 * maxTrackedWarnings { // does not grow without bound
 		l.Warn("something", "peer", i)
 	}
-	if n := len(l.(raftLog).said.lines); n > maxSaid {
-		t.Errorf("%d warnings are remembered, want at most %d", n, maxSaid)
+	if n := len(l.(raftLogger).throttle.warnings); n > maxTrackedWarnings {
+		t.Errorf("%d warnings are remembered, want at most %d", n, maxTrackedWarnings)
 	}
 	var got []string
 	for line := range strings.Lines(out.String()) {

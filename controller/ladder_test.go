@@ -126,15 +126,15 @@ func TestObserveModeStopsEscalation(t *testing.T) {
 }
 
 func TestOnlyItsOwnReportClearsACrowd(t *testing.T) {
-	b := &batch{state: policy.NewState(), memory: newMemory(), term: newMemory(), at: time.Now()}
+	b := &batch{state: policy.NewState(), batchCache: newSignalCache(), termCache: newSignalCache(), at: time.Now()}
 	for i, row := range []struct {
 		source      string
 		crowd, want bool
 	}{{"flows", true, true}, {"fnm", false, true}, {"flows", false, false}} {
 		sig := signal(row.source, "a", 1, "203.0.113.9/32")
 		sig.Proposal = &attack.Proposal{MayBeLegitimate: row.crowd}
-		b.stillReported(&sig, policy.Verdict{Kind: policy.Merged, Mitigation: 1})
-		if last := b.memory.reported[1]; last.mayBeLegitimate(b.at) != row.want {
+		b.recordOngoingAttack(&sig, policy.Verdict{Kind: policy.Merged, Mitigation: 1})
+		if last := b.batchCache.reported[1]; last.mayBeLegitimate(b.at) != row.want {
 			t.Errorf("after report %d, want %t: %+v", i+1, row.want, last)
 		}
 	}

@@ -15,15 +15,15 @@ import (
 const (
 	// memberSyncInterval is how often the leader compares the raft configuration with the members
 	// in the State.
-	keepEvery = 500 * time.Millisecond
+	memberSyncInterval = 500 * time.Millisecond
 	// promotionDelay is how long a new member must keep up with the log before it becomes a voter.
 	// A voter that dropped out immediately would weaken the quorum.
-	steadyFor = 10 * time.Second
+	promotionDelay = 10 * time.Second
 	// contactTimeout is how long a member counts as responsive after its last response.
-	answersFor = 3 * time.Second
+	contactTimeout = 3 * time.Second
 	// removalGracePeriod is the maximum time for which a removed member is still sent the log, so
 	// that it learns of its removal.
-	farewell = 10 * time.Second
+	removalGracePeriod = 10 * time.Second
 )
 
 // memberSync runs on the leader and updates the raft configuration to match the members in the
@@ -33,14 +33,14 @@ const (
 // has kept up for a while. A removed member leaves after it has learned of its removal, and a
 // removed leader first transfers its leadership.
 type memberSync struct {
-	log       *slog.Logger
-	raft      *raft.Raft
-	fsm       *fsm
-	transport *trackingTransport
-	self      string
-	elapsed   func() wanted.Instant
-	leading   func() uint64
-	stalled   <-chan struct{}
+	log        *slog.Logger
+	raft       *raft.Raft
+	fsm        *fsm
+	transport  *trackingTransport
+	self       string
+	elapsed    func() wanted.Instant
+	leaderTerm func() uint64
+	stalled    <-chan struct{}
 	// resumed asks the decider to commit a lease. The lease shows a new member that it is in sync,
 	// and until then it announces nothing.
 	resumed chan<- raft.Observation
@@ -48,13 +48,13 @@ type memberSync struct {
 	// The fields below belong to the goroutine of run.
 	commit uint64 // raft's commit index at the last poll
 	// caughtUpSince holds the time since which each non-voter has kept up with the log.
-	steady map[raft.ServerID]wanted.Instant
+	caughtUpSince map[raft.ServerID]wanted.Instant
 	// leavingSince holds the start of the grace period of each removed member.
-	leaving map[raft.ServerID]wanted.Instant
+	leavingSince map[raft.ServerID]wanted.Instant
 }
 
 func (k *memberSync) run(ctx context.Context) {
-	t := time.NewTicker(keepEvery)
+	t := time.NewTicker(memberSyncInterval)
 	defer t.Stop()
 	for {
 		select {
@@ -64,25 +64,25 @@ func (k *memberSync) run(ctx context.Context) {
 			return
 		case <-t.C:
 		}
-		if k.leading() == 0 {
-			k.steady, k.leaving = nil, nil
+		if k.leaderTerm() == 0 {
+			k.caughtUpSince, k.leavingSince = nil, nil
 			continue
 		}
-		what, f := k.step()
+		description, f := k.startNextChange()
 		if f == nil {
 			continue
 		}
-		if err := await(f, ctx.Done(), k.stalled); err != nil {
-			k.log.Warn("cannot change the members of raft yet", "what", what, "error", err)
+		if err := awaitFuture(f, ctx.Done(), k.stalled); err != nil {
+			k.log.Warn("cannot change the members of raft yet", "what", description, "error", err)
 			continue
 		}
-		k.log.Info("the members of raft changed", "what", what)
+		k.log.Info("the members of raft changed", "what", description)
 	}
 }
 
 // startNextChange starts the next necessary change of the raft configuration. It returns a
 // description and the future, which is nil if no change is needed.
-func (k *memberSync) step() (what string, f raft.Future) {
+func (k *memberSync) startNextChange() (description string, f raft.Future) {
 	commit := k.commit
 	k.commit = k.raft.CommitIndex()
 	s := k.fsm.state.Load()
@@ -98,14 +98,14 @@ func (k *memberSync) step() (what string, f raft.Future) {
 		}
 		switch srv, ok := known[id]; {
 		case !ok:
-			k.transport.forget(id) // The node may have been a member before, with another disk.
-			delete(k.steady, id)
+			k.transport.forgetFollower(id) // The node may have been a member before, with another disk.
+			delete(k.caughtUpSince, id)
 			return m.Name + " joins", k.raft.AddNonvoter(id, address, 0, enqueueTimeout)
 		case srv.Address != address && srv.Suffrage == raft.Voter:
 			return m.Name + " has another address", k.raft.AddVoter(id, address, 0, enqueueTimeout)
 		case srv.Address != address:
 			return m.Name + " has another address", k.raft.AddNonvoter(id, address, 0, enqueueTimeout)
-		case srv.Suffrage != raft.Voter && k.caughtUp(id, commit):
+		case srv.Suffrage != raft.Voter && k.isReadyToVote(id, commit):
 			return m.Name + " votes", k.raft.AddVoter(id, address, 0, enqueueTimeout)
 		}
 	}
@@ -114,11 +114,11 @@ func (k *memberSync) step() (what string, f raft.Future) {
 
 // removeMember starts to remove from raft a member that the State marks as removed. The future is
 // nil if no member is ready for removal.
-func (k *memberSync) removeMember(s *policy.State, known map[raft.ServerID]raft.Server) (what string, f raft.Future) {
+func (k *memberSync) removeMember(s *policy.State, known map[raft.ServerID]raft.Server) (description string, f raft.Future) {
 	for id := range known {
 		m, ok := s.Member(string(id))
 		if !ok || m.Removed.IsZero() {
-			delete(k.leaving, id)
+			delete(k.leavingSince, id)
 			// A server is missing from the State only if the cluster has not recorded its members
 			// yet.
 			continue
@@ -126,7 +126,7 @@ func (k *memberSync) removeMember(s *policy.State, known map[raft.ServerID]raft.
 		if m.Name == k.self {
 			return m.Name + " hands over, since it was removed", k.raft.LeadershipTransfer()
 		}
-		if k.transport.contact(id).told >= uint64(s.Index()) || k.gone(id) {
+		if k.transport.contactWith(id).knownCommit >= uint64(s.Index()) || k.gracePeriodExpired(id) {
 			return m.Name + " leaves", k.raft.RemoveServer(id, 0, enqueueTimeout)
 		}
 	}
@@ -135,76 +135,76 @@ func (k *memberSync) removeMember(s *policy.State, known map[raft.ServerID]raft.
 
 // gracePeriodExpired reports whether a removed member has had removalGracePeriod to learn of its
 // removal. The first call for a member starts the period.
-func (k *memberSync) gone(id raft.ServerID) bool {
-	if k.leaving == nil {
-		k.leaving = map[raft.ServerID]wanted.Instant{}
+func (k *memberSync) gracePeriodExpired(id raft.ServerID) bool {
+	if k.leavingSince == nil {
+		k.leavingSince = map[raft.ServerID]wanted.Instant{}
 	}
-	since, ok := k.leaving[id]
+	since, ok := k.leavingSince[id]
 	if !ok {
-		k.leaving[id] = k.elapsed()
+		k.leavingSince[id] = k.elapsed()
 		return false
 	}
-	return time.Duration(k.elapsed()-since) >= farewell
+	return time.Duration(k.elapsed()-since) >= removalGracePeriod
 }
 
 // isReadyToVote reports whether a non-voter has kept up for promotionDelay. Keeping up means that
 // it responds and knows commit, the commit index of the previous poll. When a member first catches
 // up, isReadyToVote requests a lease for it.
-func (k *memberSync) caughtUp(id raft.ServerID, commit uint64) bool {
-	if k.steady == nil {
-		k.steady = map[raft.ServerID]wanted.Instant{}
+func (k *memberSync) isReadyToVote(id raft.ServerID, commit uint64) bool {
+	if k.caughtUpSince == nil {
+		k.caughtUpSince = map[raft.ServerID]wanted.Instant{}
 	}
 	now := k.elapsed()
-	if c := k.transport.contact(id); commit == 0 || c.told < commit || time.Duration(now-c.at) > answersFor {
-		delete(k.steady, id)
+	if c := k.transport.contactWith(id); commit == 0 || c.knownCommit < commit || time.Duration(now-c.at) > contactTimeout {
+		delete(k.caughtUpSince, id)
 		return false
 	}
-	since, ok := k.steady[id]
+	since, ok := k.caughtUpSince[id]
 	if !ok {
-		k.steady[id] = now
+		k.caughtUpSince[id] = now
 		select {
 		case k.resumed <- raft.Observation{}:
 		default: // Other lease requests are already pending.
 		}
 		return false
 	}
-	return time.Duration(now-since) >= steadyFor
+	return time.Duration(now-since) >= promotionDelay
 }
 
 // followerContact holds the leader's view of a follower's replication progress.
-type contact struct {
-	at   wanted.Instant // time of the last successful response
-	told uint64         // highest commit index that it knows
+type followerContact struct {
+	at          wanted.Instant // time of the last successful response
+	knownCommit uint64         // highest commit index that it knows
 	// awaitingAck is true if the follower has not accepted the entries that were last sent to it.
-	owes bool
+	awaitingAck bool
 }
 
 // contactWith returns the replication progress of a follower, or the zero value if this process has
 // no record of it.
-func (w *trackingTransport) contact(id raft.ServerID) contact {
+func (w *trackingTransport) contactWith(id raft.ServerID) followerContact {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.contacts[id]
 }
 
 // forgetFollower deletes the recorded replication progress of a follower.
-func (w *trackingTransport) forget(id raft.ServerID) {
+func (w *trackingTransport) forgetFollower(id raft.ServerID) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	delete(w.contacts, id)
 }
 
 // recordEntriesSent marks a follower as having entries to acknowledge.
-func (w *trackingTransport) sends(id raft.ServerID) {
+func (w *trackingTransport) recordEntriesSent(id raft.ServerID) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	c := w.contacts[id]
-	c.owes = true
+	c.awaitingAck = true
 	w.contacts[id] = c
 }
 
 // recordAppendSuccess records that a follower accepted req.
-func (w *trackingTransport) answered(id raft.ServerID, req *raft.AppendEntriesRequest) {
+func (w *trackingTransport) recordAppendSuccess(id raft.ServerID, req *raft.AppendEntriesRequest) {
 	now := w.elapsed()
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -212,15 +212,15 @@ func (w *trackingTransport) answered(id raft.ServerID, req *raft.AppendEntriesRe
 	c.at = now
 	// A heartbeat proves nothing about the log. After any other request, the follower has all
 	// entries up to the last one sent.
-	c.owes = c.owes && req.PrevLogEntry+uint64(len(req.Entries)) == 0
-	c.told = max(c.told, min(req.LeaderCommitIndex, req.PrevLogEntry+uint64(len(req.Entries))))
+	c.awaitingAck = c.awaitingAck && req.PrevLogEntry+uint64(len(req.Entries)) == 0
+	c.knownCommit = max(c.knownCommit, min(req.LeaderCommitIndex, req.PrevLogEntry+uint64(len(req.Entries))))
 	w.contacts[id] = c
 }
 
 // voters returns the voting members of the raft configuration. Their fields Leads and Answers are
 // meaningful only if this node is the leader.
 func (c *Controller) voters() []policy.Voter {
-	r := c.running.Load()
+	r := c.runtime.Load()
 	if r == nil {
 		return nil
 	}
@@ -231,18 +231,18 @@ func (c *Controller) voters() []policy.Voter {
 			continue
 		}
 		self := string(s.ID) == c.cfg.NodeID
-		last := r.transport.contact(s.ID).at
-		out = append(out, policy.Voter{Name: string(s.ID), Leads: self, Answers: self || last != 0 && time.Duration(now-last) <= answersFor})
+		last := r.transport.contactWith(s.ID).at
+		out = append(out, policy.Voter{Name: string(s.ID), Leads: self, Answers: self || last != 0 && time.Duration(now-last) <= contactTimeout})
 	}
 	return out
 }
 
 // othersHaveQuorum reports whether a majority could commit without this node. It counts the other
 // voters that respond and have no unacknowledged entries.
-func (c *Controller) spare() bool {
+func (c *Controller) othersHaveQuorum() bool {
 	all, able := 0, 0
 	for _, v := range c.voters() {
-		if all++; !v.Leads && v.Answers && !c.running.Load().transport.contact(raft.ServerID(v.Name)).owes {
+		if all++; !v.Leads && v.Answers && !c.runtime.Load().transport.contactWith(raft.ServerID(v.Name)).awaitingAck {
 			able++
 		}
 	}
@@ -251,7 +251,7 @@ func (c *Controller) spare() bool {
 
 // withVoters returns a copy of a member removal or leadership transfer request with the current
 // voters added, which only the leader knows. It returns other requests unchanged.
-func (c *Controller) informed(r decide.Request) decide.Request {
+func (c *Controller) withVoters(r decide.Request) decide.Request {
 	switch r := r.(type) {
 	case *decide.RemoveRequest:
 		cp := *r
@@ -268,9 +268,9 @@ func (c *Controller) informed(r decide.Request) decide.Request {
 // Transfer moves the leadership from this node to the member named to, or to the most up-to-date
 // member if to is empty. It returns nil once this node knows that another node leads.
 func (c *Controller) Transfer(ctx context.Context, to string) error {
-	r := c.running.Load()
-	if r == nil || c.leading() == 0 {
-		return c.notLeader()
+	r := c.runtime.Load()
+	if r == nil || c.leaderTerm() == 0 {
+		return c.notLeaderError()
 	}
 	f := r.raft.LeadershipTransfer
 	if to != "" {
@@ -279,7 +279,7 @@ func (c *Controller) Transfer(ctx context.Context, to string) error {
 			return r.raft.LeadershipTransferToServer(raft.ServerID(to), raft.ServerAddress(m.RaftAddress))
 		}
 	}
-	if err := await(f(), ctx.Done(), nil); err != nil {
+	if err := awaitFuture(f(), ctx.Done(), nil); err != nil {
 		return err
 	}
 	t := time.NewTicker(20 * time.Millisecond)

@@ -18,7 +18,7 @@ func TestMemberReplaced(t *testing.T) {
 		l := cl.leader()
 		dead := cl.others(l)[0]
 		cl.kill(dead)
-		time.Sleep(2 * answersFor)
+		time.Sleep(2 * contactTimeout)
 		l.write(order("r", &decide.RemoveRequest{Name: dead.id}))
 		next := joins("n4")
 		next.Member.RaftAddress = "raft-" + dead.id
@@ -49,7 +49,7 @@ func TestFarewell(t *testing.T) {
 		cl.level()
 		cl.cut(n4)
 		l.write(order("r", &decide.RemoveRequest{Name: "n4"}))
-		time.Sleep(farewell / 3)
+		time.Sleep(removalGracePeriod / 3)
 		if _, known := l.c.memberAt("raft-n4"); !known {
 			t.Error("nobody can dial it any more")
 		}

@@ -41,7 +41,7 @@ func (c *Controller) memberNamed(id string) (Member, bool) {
 // that a removed member can still be reached to learn of its removal, even if its address has been
 // reassigned.
 func (c *Controller) memberAt(address string) (Member, bool) {
-	if r := c.running.Load(); r != nil {
+	if r := c.runtime.Load(); r != nil {
 		for _, s := range r.raft.GetConfiguration().Configuration().Servers {
 			if string(s.Address) == address {
 				return Member{ID: string(s.ID), RaftAddress: address}, true
@@ -62,13 +62,13 @@ func (c *Controller) memberAt(address string) (Member, bool) {
 
 // Belongs reports whether the holder of a member certificate with the given name is a current
 // member. While the State has no members, it accepts any name.
-func (c *Controller) Belongs(name string) bool { return belongs(c.State(), name) }
+func (c *Controller) Belongs(name string) bool { return isMember(c.State(), name) }
 
 // Hears reports whether raft should accept traffic from the holder of a member certificate with the
 // given name. It rejects a non-member only while a leader is known. Without a leader, this node may
 // have missed that the name was added again and now leads.
 func (c *Controller) Hears(name string) bool {
-	r := c.running.Load()
+	r := c.runtime.Load()
 	if r == nil || c.Belongs(name) {
 		return true
 	}
@@ -81,7 +81,7 @@ func (c *Controller) Hears(name string) bool {
 	return leader == ""
 }
 
-func belongs(s *policy.State, name string) bool {
+func isMember(s *policy.State, name string) bool {
 	m, ok := s.Member(name)
 	return ok && m.Removed.IsZero() || s.MemberCount() == 0
 }
@@ -89,13 +89,13 @@ func belongs(s *policy.State, name string) bool {
 // membersToRecord returns the members that the leader must write to the State. If the State has
 // none yet, these are the servers of the raft configuration, with their configured API addresses.
 // Otherwise it returns the result of selfIfAddressChanged.
-func (c *Controller) recorded() []policy.Member {
-	r := c.running.Load()
+func (c *Controller) membersToRecord() []policy.Member {
+	r := c.runtime.Load()
 	if r == nil {
 		return nil
 	}
 	if c.State().MemberCount() > 0 {
-		return c.moved()
+		return c.selfIfAddressChanged()
 	}
 	var out []policy.Member
 	for _, s := range r.raft.GetConfiguration().Configuration().Servers {
@@ -108,7 +108,7 @@ func (c *Controller) recorded() []policy.Member {
 // selfIfAddressChanged returns this node with its configured addresses if it is the only member and
 // the State has different addresses for it. Otherwise it returns nil. This lets a single node move
 // from an unreachable address to one at which a second node can join.
-func (c *Controller) moved() []policy.Member {
+func (c *Controller) selfIfAddressChanged() []policy.Member {
 	m := policy.Member{Name: c.self.ID, RaftAddress: c.self.RaftAddress, APIAddress: c.self.APIAddress}
 	if len(c.cfg.Members) != 1 || !c.State().Moved(m) {
 		return nil
@@ -118,7 +118,7 @@ func (c *Controller) moved() []policy.Member {
 
 // removalMessage describes when, why and by whom this node was removed from the cluster. It returns
 // "" if the node was not removed.
-func (c *Controller) removal() string {
+func (c *Controller) removalMessage() string {
 	m, ok := c.State().Member(c.cfg.NodeID)
 	if !ok || m.Removed.IsZero() {
 		return ""
@@ -128,7 +128,7 @@ func (c *Controller) removal() string {
 
 // fillMembershipStatus sets the fields Joining, Voter and Nonvoters of st from the raft
 // configuration.
-func (c *Controller) standing(r *raft.Raft, st *Status) {
+func (c *Controller) fillMembershipStatus(r *raft.Raft, st *Status) {
 	servers := r.GetConfiguration().Configuration().Servers
 	st.Joining, st.Voter = len(servers) == 0, false
 	for _, s := range servers {
@@ -145,22 +145,22 @@ func (c *Controller) standing(r *raft.Raft, st *Status) {
 // the stored raft configuration. The config file lists only the initial members. After that, the
 // log defines them, and raft silently ignores the file. Members that an operator added or removed
 // are not reported.
-func (c *Controller) compareMembers(r *raft.Raft) error {
+func (c *Controller) warnOnMemberMismatch(r *raft.Raft) error {
 	f := r.GetConfiguration()
 	if err := f.Error(); err != nil {
 		return fmt.Errorf("cannot read stored members: %w", err)
 	}
-	ordered := func(name string) bool {
+	changedOnPurpose := func(name string) bool {
 		if len(c.cfg.Members) == 1 && name == c.cfg.NodeID {
 			return true // A single node records its new address itself; see selfIfAddressChanged.
 		}
 		m, ok := c.State().Member(name)
 		return ok && (!m.Removed.IsZero() || !strings.HasPrefix(string(m.By), "member/"))
 	}
-	configured := slices.DeleteFunc(slices.Clone(c.cfg.Members), func(m Member) bool { return ordered(m.ID) })
-	stored := slices.DeleteFunc(slices.Clone(f.Configuration().Servers), func(s raft.Server) bool { return ordered(string(s.ID)) })
-	diff := differences(configured, stored)
-	if len(diff) == 0 || c.moved() != nil {
+	configured := slices.DeleteFunc(slices.Clone(c.cfg.Members), func(m Member) bool { return changedOnPurpose(m.ID) })
+	stored := slices.DeleteFunc(slices.Clone(f.Configuration().Servers), func(s raft.Server) bool { return changedOnPurpose(string(s.ID)) })
+	diff := memberDifferences(configured, stored)
+	if len(diff) == 0 || c.selfIfAddressChanged() != nil {
 		return nil
 	}
 	text := "the configured members differ from those stored in the data directory, which hold: " + strings.Join(diff, "; ")
@@ -171,7 +171,7 @@ func (c *Controller) compareMembers(r *raft.Raft) error {
 
 // memberDifferences describes how the configured members differ from the stored ones. It lists the
 // configured members first, and then those that are only stored.
-func differences(configured []Member, stored []raft.Server) (out []string) {
+func memberDifferences(configured []Member, stored []raft.Server) (out []string) {
 	rest := make(map[string]string, len(stored))
 	for _, s := range stored {
 		rest[string(s.ID)] = string(s.Address)

@@ -40,7 +40,7 @@ func joins(id string) *decide.JoinRequest {
 
 // suffrage is who votes and, in brackets, who does not, as n knows it; empty while n is starting.
 func (n *node) suffrage() string {
-	running := n.c.running.Load()
+	running := n.c.runtime.Load()
 	if running == nil {
 		return ""
 	}
@@ -76,7 +76,7 @@ func TestMemberJoins(t *testing.T) {
 			t.Errorf("right after joining: %s", got)
 		}
 		cl.wait("n4 votes", func() bool { return n4.c.Status().Voter })
-		if took := time.Since(began); took < steadyFor || took > 2*steadyFor {
+		if took := time.Since(began); took < promotionDelay || took > 2*promotionDelay {
 			t.Errorf("it votes after %s", took)
 		}
 		for _, n := range cl.nodes {
@@ -123,7 +123,7 @@ func loneNodeMoves(t *testing.T, writes bool) {
 	cl.leader()
 	cl.wait("n1 is at its new address", func() bool {
 		m, _ := n1.c.State().Member("n1")
-		servers := n1.c.running.Load().raft.GetConfiguration().Configuration().Servers
+		servers := n1.c.runtime.Load().raft.GetConfiguration().Configuration().Servers
 		return m.RaftAddress == "raft-n1" && m.APIAddress == "api-n1" && servers[0].Address == "raft-n1"
 	})
 	if d := n1.c.Status().Detail; d != "" {
@@ -164,9 +164,9 @@ func TestUnsteadyMemberDoesNotVote(t *testing.T) {
 		n4 := cl.newcomer("n4")
 		l.write(order("j", joins("n4")))
 		for range 10 { // it goes away again and again before its time
-			time.Sleep(steadyFor / 2)
+			time.Sleep(promotionDelay / 2)
 			cl.cut(n4)
-			time.Sleep(2 * answersFor)
+			time.Sleep(2 * contactTimeout)
 			cl.heal(n4)
 		}
 		if got := cl.leader().suffrage(); got != "(n4) n1 n2 n3" {
@@ -234,7 +234,7 @@ func TestRemovalKeepsTheQuorum(t *testing.T) {
 		l := cl.leader()
 		dead, alive := cl.others(l)[0], cl.others(l)[1]
 		cl.kill(dead)
-		time.Sleep(2 * answersFor)
+		time.Sleep(2 * contactTimeout)
 		for _, n := range []*node{l, alive} {
 			out, err := l.c.Write(t.Context(), order("", &decide.RemoveRequest{Name: n.id}))
 			if err != nil || out.Decision.Verdict.Reason.Code != reason.QuorumLost {
@@ -263,7 +263,7 @@ func TestRemovalsInARow(t *testing.T) {
 			return out.Decision.Verdict.Reason.Code
 		}
 		cl.kill(others[0])
-		time.Sleep(2 * answersFor)
+		time.Sleep(2 * contactTimeout)
 		if got := remove(others[0]); got != reason.MemberRemoved {
 			t.Fatalf("the dead one: %s", got)
 		}

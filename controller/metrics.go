@@ -13,7 +13,7 @@ import (
 
 // maxSourceLabels limits the number of sources that get their own time series. Further sources
 // share the label "other".
-const maxLabelled = 64
+const maxSourceLabels = 64
 
 // metrics holds the Prometheus counters and histograms of this node. They can be updated even if
 // they are not registered.
@@ -91,27 +91,27 @@ func (m *metrics) register(r prometheus.Registerer, c *Controller) error {
 			return c.leaseRemaining().Seconds()
 		}),
 		gauge("tidegate_serving", "1 while this node follows the log; 0 when it stopped for good.", func() float64 {
-			return truth(c.fsm.stoppedBy() == nil)
+			return boolToFloat(c.fsm.stopReason() == nil)
 		}),
 		gauge("tidegate_behind", "1 while this node lacks what the cluster has committed, as when its disk is full; else 0.", func() float64 {
-			r := c.running.Load()
-			return truth(r != nil && r.behind() != "")
+			r := c.runtime.Load()
+			return boolToFloat(r != nil && r.lagReason() != "")
 		}),
 		gauge("tidegate_diverged_nodes", "Nodes whose state differs from this one's, or -1 when this one differs from the majority and stopped.", func() float64 {
-			if errors.Is(c.fsm.stoppedBy(), ErrDiverged) {
+			if errors.Is(c.fsm.stopReason(), ErrDiverged) {
 				return -1
 			}
-			return float64(len(c.checker.differing()))
+			return float64(len(c.checker.differingNodeNames()))
 		}),
 		gauge("tidegate_frozen", "1 while the cluster is frozen: policies start nothing.", func() float64 {
 			_, frozen := c.State().Frozen()
-			return truth(frozen)
+			return boolToFloat(frozen)
 		}),
 		gauge("tidegate_quarantined_detectors", "Detectors in quarantine, whose signals are observed only.", func() float64 {
 			return float64(c.State().QuarantineCount())
 		}),
-		gauge("tidegate_leader", "1 while this node is the leader.", func() float64 { return truth(c.leading() != 0) }),
-		tokenEnds{c.State, prometheus.NewDesc("tidegate_token_end_seconds", "Unix time at which a token ends, or has ended; revoked ones are left out.", []string{"token"}, nil)},
+		gauge("tidegate_leader", "1 while this node is the leader.", func() float64 { return boolToFloat(c.leaderTerm() != 0) }),
+		tokenExpiryCollector{c.State, prometheus.NewDesc("tidegate_token_end_seconds", "Unix time at which a token ends, or has ended; revoked ones are left out.", []string{"token"}, nil)},
 	}
 	for _, col := range collectors {
 		if err := r.Register(col); err != nil && !errors.As(err, &prometheus.AlreadyRegisteredError{}) {
@@ -123,17 +123,17 @@ func (m *metrics) register(r prometheus.Registerer, c *Controller) error {
 
 // tokenExpiryCollector exports the expiry time of each token that is not revoked. There are at most
 // policy.MaxTokens.
-type tokenEnds struct {
+type tokenExpiryCollector struct {
 	state func() *policy.State
 	desc  *prometheus.Desc
 }
 
 // Describe implements prometheus.Collector.
-func (t tokenEnds) Describe(ch chan<- *prometheus.Desc) { ch <- t.desc }
+func (t tokenExpiryCollector) Describe(ch chan<- *prometheus.Desc) { ch <- t.desc }
 
 // Collect implements prometheus.Collector. It includes expired tokens, so that their alerts keep
 // firing until the tokens are replaced.
-func (t tokenEnds) Collect(ch chan<- prometheus.Metric) {
+func (t tokenExpiryCollector) Collect(ch chan<- prometheus.Metric) {
 	for token := range t.state().Tokens() {
 		if token.Revoked.IsZero() {
 			ch <- prometheus.MustNewConstMetric(t.desc, prometheus.GaugeValue, float64(token.Expires.Unix()), token.Name)
@@ -141,7 +141,7 @@ func (t tokenEnds) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-func truth(b bool) float64 {
+func boolToFloat(b bool) float64 {
 	if b {
 		return 1
 	}
@@ -149,22 +149,22 @@ func truth(b bool) float64 {
 }
 
 // countBatch counts the verdicts of the writes and signals in b.
-func (m *metrics) decided(b *batch) {
+func (m *metrics) countBatch(b *batch) {
 	for _, w := range b.writes {
 		if w.err == nil {
-			m.count(w.out.Decision.Verdict)
+			m.countVerdict(w.out.Decision.Verdict)
 		}
 	}
-	for _, r := range b.reports {
+	for _, r := range b.chunks {
 		for _, v := range r.verdicts[r.from:r.upTo] {
-			m.count(v)
+			m.countVerdict(v)
 		}
 	}
 }
 
 // countVerdict counts one verdict. The label cardinality is bounded, because verdict kinds and
 // reason codes are constants.
-func (m *metrics) count(v policy.Verdict) {
+func (m *metrics) countVerdict(v policy.Verdict) {
 	m.verdicts.WithLabelValues(verdictName(v.Kind), string(v.Reason.Code)).Inc()
 }
 
@@ -189,10 +189,10 @@ func verdictName(k policy.VerdictKind) string {
 	}
 }
 
-func (m *metrics) shedSignals(from policy.Principal, n int) {
+func (m *metrics) countShedSignals(from policy.Principal, n int) {
 	m.mu.Lock()
 	if !m.sources[from] {
-		if len(m.sources) < maxLabelled {
+		if len(m.sources) < maxSourceLabels {
 			m.sources[from] = true
 		} else {
 			from = "other"

@@ -7,27 +7,27 @@ import "time"
 // pacedRecords records, for restFactor times as long as those records took. On a busy machine the
 // records take longer, so the pauses grow too.
 const (
-	pacedRecords   = 256
-	restFactor     = 8
-	leastPacedRest = 10 * time.Millisecond
-	mostPacedRest  = 200 * time.Millisecond
+	pacedRecords = 256
+	restFactor   = 8
+	minPacedRest = 10 * time.Millisecond
+	maxPacedRest = 200 * time.Millisecond
 )
 
 // pacer determines when a traversal of a State's records pauses, and for how long.
-type pace struct {
+type pacer struct {
 	records int
 	began   time.Time // time of the first record after a pause
 }
 
 // restAfterRecord must be called after each record. It returns how long to pause now, which is 0
 // for most records.
-func (p *pace) after() time.Duration {
+func (p *pacer) restAfterRecord() time.Duration {
 	p.records++
 	switch p.records % pacedRecords {
 	case 1:
 		p.began = time.Now()
 	case 0:
-		return min(max(restFactor*time.Since(p.began), leastPacedRest), mostPacedRest)
+		return min(max(restFactor*time.Since(p.began), minPacedRest), maxPacedRest)
 	}
 	return 0
 }

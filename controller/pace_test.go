@@ -10,20 +10,20 @@ import (
 // TestPace: the slower the records, the longer the rest after them, within bounds. A rest does not count as work.
 func TestPace(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		var p pace
+		var p pacer
 		for _, c := range []struct{ work, want time.Duration }{
-			{0, leastPacedRest},
+			{0, minPacedRest},
 			{5 * time.Millisecond, 40 * time.Millisecond},
-			{time.Minute, mostPacedRest},
+			{time.Minute, maxPacedRest},
 			{2 * time.Millisecond, 16 * time.Millisecond},
 		} {
 			for i := range pacedRecords - 1 {
-				if rest := p.after(); rest != 0 {
+				if rest := p.restAfterRecord(); rest != 0 {
 					t.Fatalf("a rest of %v after %d records", rest, i+1)
 				}
 			}
 			time.Sleep(c.work) // of the fake clock
-			rest := p.after()
+			rest := p.restAfterRecord()
 			if rest != c.want {
 				t.Errorf("after %v of work it rests for %v, want %v", c.work, rest, c.want)
 			}

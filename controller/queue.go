@@ -17,41 +17,41 @@ const (
 	maxSources = 256
 	// maxChunkSignals is the maximum number of signals from one source that are decided in one
 	// turn. A turn also ends when its batch ends.
-	chunk = 256
+	maxChunkSignals = 256
 	// maxBatchSignals and maxBatchWrites limit the work in one batch.
-	maxSignals = 4096
-	maxWrites  = 128
+	maxBatchSignals = 4096
+	maxBatchWrites  = 128
 )
 
 // workClaim resolves the race for a queued item between the decider, which acquires it, and the
 // caller, which may cancel it. Only one of them succeeds.
-type claim struct{ v atomic.Int32 }
+type workClaim struct{ v atomic.Int32 }
 
-func (c *claim) take() bool   { return c.v.CompareAndSwap(0, 1) }
-func (c *claim) cancel() bool { return c.v.CompareAndSwap(0, 2) }
-func (c *claim) release()     { c.v.Store(0) }
+func (c *workClaim) acquire() bool { return c.v.CompareAndSwap(0, 1) }
+func (c *workClaim) cancel() bool  { return c.v.CompareAndSwap(0, 2) }
+func (c *workClaim) release()      { c.v.Store(0) }
 
 // queuedWrite is a Command that is waiting in the queue or being decided.
-type write struct {
-	claim
+type queuedWrite struct {
+	workClaim
 	cmd    Command
 	digest [32]byte
 	// resultStored is true if the write changed nothing, and that result was stored under its
 	// request ID.
-	noted bool
-	out   Outcome
-	err   error
-	done  chan struct{}
+	resultStored bool
+	out          Outcome
+	err          error
+	done         chan struct{}
 }
 
-func (w *write) finish(out Outcome, err error) {
+func (w *queuedWrite) finish(out Outcome, err error) {
 	w.out, w.err = out, err
 	close(w.done)
 }
 
 // signalChunk is a part of one Report call: some signals from one source, and their verdicts.
-type report struct {
-	claim
+type signalChunk struct {
+	workClaim
 	by      policy.Principal
 	signals []attack.Signal
 	// verdicts is parallel to signals. The decider writes to it until done is closed.
@@ -64,14 +64,14 @@ type report struct {
 	done    chan struct{}
 }
 
-func (r *report) finish(err error) {
+func (r *signalChunk) finish(err error) {
 	r.err = err
 	close(r.done)
 }
 
 // finishWithRetry gives the remaining signals the verdict Retry and completes the chunk. Repeated
 // signals are recognised, so this is safe even if they were already committed.
-func (r *report) retry() {
+func (r *signalChunk) finishWithRetry() {
 	for i := r.next; i < len(r.verdicts); i++ {
 		r.verdicts[i] = policy.Verdict{Kind: policy.Retry, RetryAfter: time.Second, Reason: reason.Reason{
 			Code: reason.LeaderLost, Text: "the leader changed while the signal was judged: send it again",
@@ -82,14 +82,14 @@ func (r *report) retry() {
 
 // fairQueue holds one queue per source and serves them round-robin, so that a flooding source
 // delays each other source by only one turn.
-type lanes[T any] struct {
-	bySource map[policy.Principal]*lane[T]
-	turn     []policy.Principal // sources with work; the first is next
+type fairQueue[T any] struct {
+	bySource map[policy.Principal]*sourceQueue[T]
+	order    []policy.Principal // sources with work; the first is next
 	weight   int
 }
 
 // sourceQueue holds the queued work of one source, with the size of each item and their total.
-type lane[T any] struct {
+type sourceQueue[T any] struct {
 	work   []T
 	sizes  []int
 	weight int
@@ -97,18 +97,18 @@ type lane[T any] struct {
 
 // push appends w to the queue of its source. It returns false if that would exceed limit for the
 // source, or maxSources.
-func (l *lanes[T]) push(from policy.Principal, w T, size, limit int) bool {
+func (l *fairQueue[T]) push(from policy.Principal, w T, size, limit int) bool {
 	ln := l.bySource[from]
 	if ln == nil {
 		if len(l.bySource) >= maxSources || size > limit {
 			return false
 		}
-		ln = &lane[T]{}
+		ln = &sourceQueue[T]{}
 		if l.bySource == nil {
-			l.bySource = make(map[policy.Principal]*lane[T])
+			l.bySource = make(map[policy.Principal]*sourceQueue[T])
 		}
 		l.bySource[from] = ln
-		l.turn = append(l.turn, from)
+		l.order = append(l.order, from)
 	} else if ln.weight+size > limit {
 		return false
 	}
@@ -118,12 +118,12 @@ func (l *lanes[T]) push(from policy.Principal, w T, size, limit int) bool {
 	return true
 }
 
-func (l *lanes[T]) pop() (w T, ok bool) {
-	if len(l.turn) == 0 {
+func (l *fairQueue[T]) pop() (w T, ok bool) {
+	if len(l.order) == 0 {
 		return w, false
 	}
-	from := l.turn[0]
-	l.turn = l.turn[1:]
+	from := l.order[0]
+	l.order = l.order[1:]
 	ln := l.bySource[from]
 	w = ln.work[0]
 	size := ln.sizes[0]
@@ -135,23 +135,23 @@ func (l *lanes[T]) pop() (w T, ok bool) {
 	if len(ln.work) == 0 {
 		delete(l.bySource, from)
 	} else {
-		l.turn = append(l.turn, from)
+		l.order = append(l.order, from)
 	}
 	return w, true
 }
 
 // putBack returns w to the front of its source's queue, ignoring the limits. All other sources get
 // their turn before it.
-func (l *lanes[T]) putBack(from policy.Principal, w T, size int) {
+func (l *fairQueue[T]) putBack(from policy.Principal, w T, size int) {
 	ln := l.bySource[from]
 	if ln == nil {
-		ln = &lane[T]{}
+		ln = &sourceQueue[T]{}
 		l.bySource[from] = ln
 	}
 	ln.work, ln.sizes = slices.Insert(ln.work, 0, w), slices.Insert(ln.sizes, 0, size)
 	ln.weight += size
 	l.weight += size
-	l.turn = append(slices.DeleteFunc(l.turn, func(p policy.Principal) bool { return p == from }), from)
+	l.order = append(slices.DeleteFunc(l.order, func(p policy.Principal) bool { return p == from }), from)
 }
 
 // queue holds the writes and signals that are waiting for the decider. It accepts work only while
@@ -160,15 +160,15 @@ type queue struct {
 	limit int
 	wake  chan struct{} // capacity 1; signalled on new work
 
-	mu      sync.Mutex // guards the fields below
-	open    bool
-	writes  lanes[*write]
-	reports lanes[*report]
+	mu     sync.Mutex // guards the fields below
+	open   bool
+	writes fairQueue[*queuedWrite]
+	chunks fairQueue[*signalChunk]
 }
 
 func newQueue(limit int) *queue { return &queue{limit: limit, wake: make(chan struct{}, 1)} }
 
-func (q *queue) signal() {
+func (q *queue) wakeDecider() {
 	select {
 	case q.wake <- struct{}{}:
 	default:
@@ -187,19 +187,19 @@ func (q *queue) start() {
 func (q *queue) stop(err error) {
 	q.mu.Lock()
 	q.open = false
-	writes, reports := q.writes, q.reports
-	q.writes, q.reports = lanes[*write]{}, lanes[*report]{}
+	writes, reports := q.writes, q.chunks
+	q.writes, q.chunks = fairQueue[*queuedWrite]{}, fairQueue[*signalChunk]{}
 	q.mu.Unlock()
 	for w, ok := writes.pop(); ok; w, ok = writes.pop() {
-		if w.take() {
+		if w.acquire() {
 			w.finish(Outcome{}, err)
 		}
 	}
 	for r, ok := reports.pop(); ok; r, ok = reports.pop() {
 		switch {
-		case !r.take():
+		case !r.acquire():
 		case r.next > 0:
-			r.retry()
+			r.finishWithRetry()
 		default:
 			r.finish(err)
 		}
@@ -208,49 +208,49 @@ func (q *queue) stop(err error) {
 
 // addWrite queues w. It reports whether the queue is open, and whether w was within the limits and
 // was accepted.
-func (q *queue) addWrite(w *write) (open, room bool) {
+func (q *queue) addWrite(w *queuedWrite) (open, accepted bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if !q.open {
 		return false, false
 	}
-	room = q.writes.push(w.cmd.By, w, 1, q.limit)
-	q.signal()
-	return true, room
+	accepted = q.writes.push(w.cmd.By, w, 1, q.limit)
+	q.wakeDecider()
+	return true, accepted
 }
 
 // addChunk queues r. It reports whether the queue is open, and whether r was within the limits and
 // was accepted.
-func (q *queue) addReport(r *report) (open, room bool) {
+func (q *queue) addChunk(r *signalChunk) (open, accepted bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if !q.open {
 		return false, false
 	}
-	room = q.reports.push(r.by, r, len(r.signals), q.limit)
-	q.signal()
-	return true, room
+	accepted = q.chunks.push(r.by, r, len(r.signals), q.limit)
+	q.wakeDecider()
+	return true, accepted
 }
 
 // putBack returns a partly decided chunk to the queue. Its remaining signals wait for the next turn
 // of their source.
-func (q *queue) putBack(r *report) {
+func (q *queue) putBack(r *signalChunk) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	r.hadTurn = false
 	r.release()
-	q.reports.putBack(r.by, r, len(r.signals)-r.next)
+	q.chunks.putBack(r.by, r, len(r.signals)-r.next)
 }
 
 // acquireInTurn first yields the items in *taken, and then acquires items from l one at a time,
 // appending each to *taken. Work that does not fit into the batch thus stays in the queue, where
 // sources are served in turn. It skips items that their callers have cancelled.
-func inTurn[T interface{ take() bool }](q *queue, l *lanes[T], taken *[]T) iter.Seq[T] {
+func acquireInTurn[T interface{ acquire() bool }](q *queue, l *fairQueue[T], taken *[]T) iter.Seq[T] {
 	next := func() (w T, ok bool) {
 		q.mu.Lock()
 		defer q.mu.Unlock()
 		for {
-			if w, ok = l.pop(); !ok || w.take() {
+			if w, ok = l.pop(); !ok || w.acquire() {
 				return w, ok
 			}
 		}
@@ -275,5 +275,5 @@ func inTurn[T interface{ take() bool }](q *queue, l *lanes[T], taken *[]T) iter.
 func (q *queue) length() (writes, signals int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.writes.weight, q.reports.weight
+	return q.writes.weight, q.chunks.weight
 }

@@ -11,7 +11,7 @@ import (
 )
 
 func TestLanesAreFair(t *testing.T) {
-	var l lanes[string]
+	var l fairQueue[string]
 	for i := range 100 {
 		l.push("detector/flood", "flood"+itoa(i), 1, 1000)
 	}

@@ -10,7 +10,7 @@ import (
 )
 
 // setRetryDelay is how long the reconciler waits before it retries after Speaker.Set fails.
-const retrySet = time.Second
+const setRetryDelay = time.Second
 
 // handoverLead is how long before an owner's deadline its route key passes to the next owner. The
 // speaker withdraws a route exactly at its NotAfter, so a Set that arrived only then would leave a
@@ -26,35 +26,35 @@ const restPerRoute = time.Microsecond
 const (
 	// routersPerRest is the number of routers for which the pause per route grows by another
 	// restPerRoute.
-	routersPerRest = 12
-	longestRest    = 100 * time.Millisecond
+	routersPerRest    = 12
+	maxReconcilerRest = 100 * time.Millisecond
 )
 
 // reconciler keeps this node's speaker in sync with the newest State. It runs as a single
 // goroutine, and skips the States that are published while the speaker processes a Set.
 type reconciler struct {
-	log     *slog.Logger
-	fsm     *fsm
-	tracker *tracker
-	speaker Speaker
-	self    string
-	elapsed func() wanted.Instant
-	current func(index uint64) bool // see Controller.Current
-	secret  func(string) (string, bool)
+	log       *slog.Logger
+	fsm       *fsm
+	tracker   *syncTracker
+	speaker   Speaker
+	self      string
+	elapsed   func() wanted.Instant
+	isCurrent func(index uint64) bool // see Controller.Current
+	secret    func(string) (string, bool)
 
 	// The fields below are used only by the reconciler's goroutine. The field last is nil before
 	// the first Set.
-	deadlines map[policy.MitigationID]deadline
+	deadlines map[policy.MitigationID]mitigationDeadline
 	last      *policy.Wanted
 	// lastLogged is the State of the last call to logFreezeAndQuarantines. It is nil before the
 	// first call.
-	told *policy.State
+	lastLogged *policy.State
 }
 
 // mitigationDeadline is the time at which this node's speaker withdraws a mitigation's rules, even
 // if no controller is running. It is fixed when this process first sees the mitigation with this
 // expiry time, so later clock steps do not move it.
-type deadline struct {
+type mitigationDeadline struct {
 	expires  time.Time
 	notAfter wanted.Instant
 }
@@ -70,23 +70,23 @@ type pinger interface {
 // run updates the speaker whenever the State changes or a deadline changes the desired routes,
 // until ctx ends.
 func (r *reconciler) run(ctx context.Context) {
-	var fed *policy.State   // the State last sent to the speaker
+	var sent *policy.State  // the State last sent to the speaker
 	var next wanted.Instant // next update for that State; 0 if none
 	for ctx.Err() == nil {
-		updated := r.fsm.watch()
+		updated := r.fsm.updateChannel()
 		var poll, again <-chan time.Time
 		// Until this process has been in sync with a live leader, it may lack rules, and a session
 		// that opens without them makes the router remove them. A removed node announces nothing,
 		// so missing rules do not matter there. If the FSM has halted, the speaker keeps its last
 		// Set.
-		if s := r.fsm.state.Load(); (r.tracker.last().caughtUp() || r.removed(s)) && r.fsm.stoppedBy() == nil {
-			if s != fed {
+		if s := r.fsm.state.Load(); (r.tracker.lastSync().caughtUp() || r.isSelfRemoved(s)) && r.fsm.stopReason() == nil {
+			if s != sent {
 				if s = r.currentState(ctx); s == nil {
-					s, poll = fed, time.After(pollCurrent)
+					s, poll = sent, time.After(pollCurrent)
 				}
 			}
-			if s != fed || next != 0 && r.elapsed() >= next {
-				fed, next = s, r.feed(ctx, s)
+			if s != sent || next != 0 && r.elapsed() >= next {
+				sent, next = s, r.updateSpeaker(ctx, s)
 			}
 			if next != 0 {
 				again = time.After(max(time.Duration(next-r.elapsed()), 0))
@@ -106,7 +106,7 @@ func (r *reconciler) currentState(ctx context.Context) *policy.State {
 	if p, remote := r.speaker.(pinger); remote && p.Ping(ctx) != nil {
 		return nil
 	}
-	if s := r.fsm.state.Load(); r.current(uint64(s.Index())) {
+	if s := r.fsm.state.Load(); r.isCurrent(uint64(s.Index())) {
 		return s
 	}
 	return nil
@@ -115,14 +115,14 @@ func (r *reconciler) currentState(ctx context.Context) *policy.State {
 // updateSpeaker sends the routes of s to the speaker and then pauses (see restPerRoute). It returns
 // the time at which it must be called again even without a newer State, or 0 if there is no such
 // time.
-func (r *reconciler) feed(ctx context.Context, s *policy.State) wanted.Instant {
-	set, next := r.wanted(s, r.tracker.last())
+func (r *reconciler) updateSpeaker(ctx context.Context, s *policy.State) wanted.Instant {
+	set, next := r.desiredSet(s, r.tracker.lastSync())
 	if err := r.speaker.Set(ctx, set); err != nil && ctx.Err() == nil {
 		r.log.Error("the speaker refused what is to be announced", "index", s.Index(), "error", err)
-		next = r.elapsed() + wanted.Instant(retrySet)
+		next = r.elapsed() + wanted.Instant(setRetryDelay)
 	}
-	r.tell(s)
-	rest := wanted.Instant(min(longestRest, time.Duration(len(set.Routes)*(1+len(set.Routers)/routersPerRest))*restPerRoute))
+	r.logFreezeAndQuarantines(s)
+	rest := wanted.Instant(min(maxReconcilerRest, time.Duration(len(set.Routes)*(1+len(set.Routers)/routersPerRest))*restPerRoute))
 	if next != 0 {
 		rest = min(rest, next-r.elapsed())
 	}
@@ -135,21 +135,21 @@ func (r *reconciler) feed(ctx context.Context, s *policy.State) wanted.Instant {
 
 // desiredSet returns the Set that the speaker must announce for s. It also returns the time at
 // which the Set must be recomputed even without a newer State, or 0 if there is no such time.
-func (r *reconciler) wanted(s *policy.State, last moment) (wanted.Set, wanted.Instant) {
+func (r *reconciler) desiredSet(s *policy.State, last syncPoint) (wanted.Set, wanted.Instant) {
 	if len(r.deadlines) > 2*s.ActiveCount()+64 {
-		r.forget(s)
+		r.pruneDeadlines(s)
 	}
 	e := r.elapsed()
 	input := policy.WantedInput{Now: e + handoverLead, LeaseUntil: last.leaseUntil, Secret: r.secret, Last: r.last}
-	now := last.now(s, e)
+	now := last.logTimeAt(s, e)
 	if s.Index() == last.index {
 		// The entry was just applied, so use the log time that was recorded then, however long it
 		// took to get here.
 		now, e = last.at, last.elapsed
 	}
-	input.Deadline = func(m *policy.Mitigation) wanted.Instant { return r.deadline(m, now, e) }
+	input.Deadline = func(m *policy.Mitigation) wanted.Instant { return r.deadlineFor(m, now, e) }
 	r.last = s.Wanted(input)
-	if r.removed(s) {
+	if r.isSelfRemoved(s) {
 		set := r.last.Set
 		set.Routes = nil
 		return set, 0
@@ -163,25 +163,25 @@ func (r *reconciler) wanted(s *policy.State, last moment) (wanted.Set, wanted.In
 
 // isSelfRemoved reports whether s marks this node as removed from the cluster. A removed node
 // leaves all announcements to the other nodes.
-func (r *reconciler) removed(s *policy.State) bool {
+func (r *reconciler) isSelfRemoved(s *policy.State) bool {
 	m, ok := s.Member(r.self)
 	return ok && !m.Removed.IsZero()
 }
 
 // deadlineFor returns the elapsed-clock time at which the rules of m must be withdrawn, given that
 // the log time is now at the instant e. The result is cached until m.Expires changes.
-func (r *reconciler) deadline(m *policy.Mitigation, now time.Time, e wanted.Instant) wanted.Instant {
+func (r *reconciler) deadlineFor(m *policy.Mitigation, now time.Time, e wanted.Instant) wanted.Instant {
 	if d, ok := r.deadlines[m.ID]; ok && d.expires.Equal(m.Expires) {
 		return d.notAfter
 	}
 	left := max(m.Left(now), 0)
-	d := deadline{expires: m.Expires, notAfter: e + wanted.Instant(left)}
+	d := mitigationDeadline{expires: m.Expires, notAfter: e + wanted.Instant(left)}
 	r.deadlines[m.ID] = d
 	return d.notAfter
 }
 
 // pruneDeadlines deletes the cached deadlines of mitigations that are no longer announced.
-func (r *reconciler) forget(s *policy.State) {
+func (r *reconciler) pruneDeadlines(s *policy.State) {
 	for id := range r.deadlines {
 		if m, ok := s.Mitigation(id); !ok || !m.Announced() {
 			delete(r.deadlines, id)

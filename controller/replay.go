@@ -13,7 +13,7 @@ import (
 // maxDecodeAheadBytes is the stored size of the largest entry that is decoded ahead during a
 // replay. It bounds memory use, because a thousand entries may be buffered and an apply may take 8
 // MiB.
-const decodedAhead = 4 << 10
+const maxDecodeAheadBytes = 4 << 10
 
 // logEntry is a raft log entry that may already have been decoded.
 type logEntry struct {
@@ -31,7 +31,7 @@ func (l *logEntry) decode(p *codec.Packer) (codec.Envelope, error) {
 // replay applies the commands in the index range from through to. It returns an error only if the
 // log cannot be read.
 func (f *fsm) replay(logs raft.LogStore, from, to uint64) error {
-	for l, err := range f.decoded(logs, from, to) {
+	for l, err := range f.readAheadCommands(logs, from, to) {
 		if err == nil && l.env == nil {
 			err = readLog(logs, l.Index, l.Log)
 		}
@@ -46,7 +46,7 @@ func (f *fsm) replay(logs raft.LogStore, from, to uint64) error {
 // readAheadCommands yields the commands in an index range, reading and decoding them ahead of the
 // consumer. Entries that are large or cannot be decoded are yielded with only their index, and must
 // be read again.
-func (f *fsm) decoded(logs raft.LogStore, from, to uint64) iter.Seq2[*logEntry, error] {
+func (f *fsm) readAheadCommands(logs raft.LogStore, from, to uint64) iter.Seq2[*logEntry, error] {
 	return readahead.Seq(func(put func(*logEntry) bool) error {
 		for i := from; i <= to; i++ {
 			l := new(raft.Log)
@@ -62,7 +62,7 @@ func (f *fsm) decoded(logs raft.LogStore, from, to uint64) iter.Seq2[*logEntry, 
 }
 
 func (f *fsm) decodeAhead(l *raft.Log) *logEntry {
-	if len(l.Data) <= decodedAhead {
+	if len(l.Data) <= maxDecodeAheadBytes {
 		if env, err := f.packer.Unpack(l.Data); err == nil {
 			return &logEntry{Log: l, env: &env}
 		}

@@ -19,7 +19,7 @@ func TestReplay(t *testing.T) {
 	t.Parallel()
 	source, logs := testFSM(t), raft.NewInmemStore()
 	var long strings.Builder // random, so that it stays large when compressed
-	for long.Len() < 4*decodedAhead {
+	for long.Len() < 4*maxDecodeAheadBytes {
 		long.WriteString(rand.Text())
 	}
 	for i, reason := range []string{"small", long.String(), "small"} {
@@ -29,7 +29,7 @@ func TestReplay(t *testing.T) {
 			t.Fatal(err)
 		}
 		data, err := source.packer.Pack(s.Index(), time.Unix(1e9, 0).UTC(), [][]byte{it})
-		if err != nil || (len(data) > decodedAhead) != (i == 1) {
+		if err != nil || (len(data) > maxDecodeAheadBytes) != (i == 1) {
 			t.Fatalf("entry %d has %d octets: %v", i+1, len(data), err)
 		}
 		l := &raft.Log{Index: uint64(i + 1), Data: data}
@@ -41,8 +41,8 @@ func TestReplay(t *testing.T) {
 	check := func(to uint64, want, stopped error) {
 		t.Helper()
 		f := testFSM(t)
-		if err := f.replay(logs, 1, to); !errors.Is(err, want) || !errors.Is(f.stoppedBy(), stopped) {
-			t.Errorf("up to %d: got %v and stopped by %v, want %v and %v", to, err, f.stoppedBy(), want, stopped)
+		if err := f.replay(logs, 1, to); !errors.Is(err, want) || !errors.Is(f.stopReason(), stopped) {
+			t.Errorf("up to %d: got %v and stopped by %v, want %v and %v", to, err, f.stopReason(), want, stopped)
 		}
 		if s := f.state.Load(); s.Index() != 3 || s.Digest() != source.state.Load().Digest() {
 			t.Errorf("up to %d: the State at %d differs from the source's at 3", to, s.Index())

@@ -33,7 +33,7 @@ func (c *Controller) ReportScrubbers(checks []policy.ScrubberCheck, rates []poli
 
 // scrubberRequest builds a request from the latest scrubber measurements. It ignores measurements
 // from before this session, because another leader may have had newer ones since.
-func (s *session) scrubberRequest(now time.Time) *decide.ScrubberRequest {
+func (s *leaderSession) scrubberRequest(now time.Time) *decide.ScrubberRequest {
 	req := &decide.ScrubberRequest{Leading: now.Sub(s.anchor)}
 	if r := s.loads.scrubbers.Load(); r != nil && !r.at.Before(s.anchor) {
 		if req.Checks = r.checks; now.Sub(r.at) <= ratesFreshness {
@@ -52,7 +52,7 @@ type divertedSignal struct {
 // replayDivertedSignals decides the last signals again for mitigations that this batch ended
 // because their scrubber is unavailable. The next policy thus takes over in the same entry, without
 // a gap, even if the detector reports only once.
-func (b *batch) answerAgain() {
+func (b *batch) replayDivertedSignals() {
 	if !b.movesDiversions {
 		return
 	}
@@ -62,11 +62,11 @@ func (b *batch) answerAgain() {
 		}
 		for _, c := range was.AllCauses(b.base) {
 			k := attackKey{c.Source, c.AttackID}
-			if _, judged := b.memory.get(k); judged {
+			if _, judged := b.batchCache.get(k); judged {
 				continue
 			}
-			if last, ok := b.term.get(k); ok && last.diverted != nil {
-				b.signal(last.diverted.by, &last.diverted.sig)
+			if last, ok := b.termCache.get(k); ok && last.diverted != nil {
+				b.decideSignal(last.diverted.by, &last.diverted.sig)
 			}
 		}
 	}

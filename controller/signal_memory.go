@@ -17,12 +17,12 @@ import (
 // maxCachedAttacks limits the number of attacks in a signalCache. The cache has two generations of
 // half this size, which makes eviction cheap: attacks without a signal for a whole generation are
 // dropped together.
-const maxMemory = 200_000
+const maxCachedAttacks = 200_000
 
 type attackKey struct{ source, attackID string }
 
 // cachedSignal holds the last signal of an attack in this term, and its verdict.
-type seen struct {
+type cachedSignal struct {
 	last    policy.Attack
 	verdict policy.Verdict
 	// index is the index of the State on which the signal was decided. It is 0 if that was a
@@ -40,40 +40,40 @@ type seen struct {
 // the State or were the latest at a renewal. A delayed end signal that was overtaken by a later
 // signal and by an election is therefore accepted. The attack's next signal then starts a
 // mitigation again.
-type memory struct {
-	young, old map[attackKey]seen
+type signalCache struct {
+	young, old map[attackKey]cachedSignal
 	// reported holds the latest report about the attacks of each mitigation.
-	reported map[policy.MitigationID]lastReport
-	looks    uint64 // number of calls to renewalRequest
+	reported     map[policy.MitigationID]lastReport
+	renewalScans uint64 // number of calls to renewalRequest
 	// renewSoon is true if a reported mitigation may expire before the next periodic renewal check.
 	renewSoon bool
 	// detectorEvents collects the events of one batch. The term's cache merges them into detectors.
-	incidents []incident
-	watched   detectorRecords
+	detectorEvents []detectorEvent
+	detectors      detectorRecords
 	// reportTimes shares the report times with previews of approvals. It is nil in the cache of a
 	// batch.
-	told *lastReports
+	reportTimes *sharedReportTimes
 }
 
 // sharedReportTimes records when this node, as leader, last received a report for each mitigation.
 // It is safe for concurrent use.
-type lastReports struct {
-	mu   sync.Mutex // guards the fields below
-	at   map[policy.MitigationID]time.Time
-	most int // size above which stale times are pruned
+type sharedReportTimes struct {
+	mu         sync.Mutex // guards the fields below
+	at         map[policy.MitigationID]time.Time
+	pruneAbove int // size above which stale times are pruned
 }
 
 // reset discards the report times of an earlier term, and returns h.
-func (h *lastReports) begin() *lastReports {
+func (h *sharedReportTimes) reset() *sharedReportTimes {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.at, h.most = map[policy.MitigationID]time.Time{}, fewHearsay
+	h.at, h.pruneAbove = map[policy.MitigationID]time.Time{}, minPruneThreshold
 	return h
 }
 
 // record stores the times of the given reports. When the map grows too large, it deletes the times
 // that are too old to justify an escalation step. The receiver may be nil.
-func (h *lastReports) note(reported map[policy.MitigationID]lastReport, now time.Time) {
+func (h *sharedReportTimes) record(reported map[policy.MitigationID]lastReport, now time.Time) {
 	if h == nil || len(reported) == 0 {
 		return
 	}
@@ -82,39 +82,39 @@ func (h *lastReports) note(reported map[policy.MitigationID]lastReport, now time
 	for id, r := range reported {
 		h.at[id] = r.at
 	}
-	if len(h.at) > h.most {
+	if len(h.at) > h.pruneAbove {
 		maps.DeleteFunc(h.at, func(_ policy.MitigationID, at time.Time) bool { return now.Sub(at) > policy.EscalationFreshness })
-		h.most = max(fewHearsay, 2*len(h.at))
+		h.pruneAbove = max(minPruneThreshold, 2*len(h.at))
 	}
 }
 
 // lastReportTime returns the time at which an attack of the mitigation was last reported, or the
 // zero time if none was.
-func (h *lastReports) last(id policy.MitigationID) time.Time {
+func (h *sharedReportTimes) lastReportTime(id policy.MitigationID) time.Time {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.at[id]
 }
 
 // minPruneThreshold is the number of mitigations that sharedReportTimes holds without pruning.
-const fewHearsay = 20_000
+const minPruneThreshold = 20_000
 
 // lastReport summarises the latest signals for the attacks of one mitigation.
 type lastReport struct {
 	// renewalAt is the time of the last signal that renews the mitigation. The fields at,
 	// confidence and source describe the last signal that also counts for escalation.
-	renews     time.Time
-	at         time.Time
-	confidence float64
-	source     string    // name of the detector
-	tried      time.Time // last request for the next step
+	renewalAt       time.Time
+	at              time.Time
+	confidence      float64
+	source          string    // name of the detector
+	stepRequestedAt time.Time // last request for the next step
 	// rate is the rate of the largest recently reported attack. It is 0 if no attack has reported a
 	// rate.
-	rate     flowspec.BytesPerSecond
-	rateOf   attackKey // the attack that reported rate
-	rateAt   time.Time // when rate was reported
-	due      time.Time // cached result of nextRenewalOrStep
-	unstated time.Time // time of the last signal without a rate
+	rate       flowspec.BytesPerSecond
+	rateOf     attackKey // the attack that reported rate
+	rateAt     time.Time // when rate was reported
+	due        time.Time // cached result of nextRenewalOrStep
+	ratelessAt time.Time // time of the last signal without a rate
 
 	// observeMode is true if the signal arrived while observe mode was set, which shows that its
 	// detector is not bound by that mode.
@@ -138,11 +138,11 @@ func (r *lastReport) predatesObserveMode(s *policy.State, m *policy.Mitigation) 
 	return !r.observeMode && s.InObserveMode(m)
 }
 
-func newMemory() *memory {
-	return &memory{young: make(map[attackKey]seen), reported: make(map[policy.MitigationID]lastReport), watched: make(detectorRecords)}
+func newSignalCache() *signalCache {
+	return &signalCache{young: make(map[attackKey]cachedSignal), reported: make(map[policy.MitigationID]lastReport), detectors: make(detectorRecords)}
 }
 
-func (m *memory) get(k attackKey) (seen, bool) {
+func (m *signalCache) get(k attackKey) (cachedSignal, bool) {
 	if s, ok := m.young[k]; ok {
 		return s, true
 	}
@@ -150,18 +150,18 @@ func (m *memory) get(k attackKey) (seen, bool) {
 	return s, ok
 }
 
-func (m *memory) put(k attackKey, s seen) {
+func (m *signalCache) put(k attackKey, s cachedSignal) {
 	m.young[k] = s
-	if len(m.young) >= maxMemory/2 {
-		m.old, m.young = m.young, make(map[attackKey]seen)
+	if len(m.young) >= maxCachedAttacks/2 {
+		m.old, m.young = m.young, make(map[attackKey]cachedSignal)
 	}
 }
 
 // merge adds the contents of a committed batch's cache to m. The argument at is the time of the
 // batch.
-func (m *memory) merge(batch *memory, at time.Time) {
-	m.watched.note(batch.incidents, at)
-	m.told.note(batch.reported, at)
+func (m *signalCache) merge(batch *signalCache, at time.Time) {
+	m.detectors.recordEvents(batch.detectorEvents, at)
+	m.reportTimes.record(batch.reported, at)
 	for k, s := range batch.young {
 		if s.verdict.Reason.Code == reason.AttackOver {
 			// The State records the end, so the cache need not hold the attack too.
@@ -172,7 +172,7 @@ func (m *memory) merge(batch *memory, at time.Time) {
 		m.put(k, s)
 	}
 	for id, r := range batch.reported {
-		r.tried = m.reported[id].tried
+		r.stepRequestedAt = m.reported[id].stepRequestedAt
 		m.reported[id] = r
 	}
 	m.renewSoon = m.renewSoon || batch.renewSoon
@@ -180,7 +180,7 @@ func (m *memory) merge(batch *memory, at time.Time) {
 
 // nextRenewalOrStep returns the earliest time at which a renewal or an escalation step of mit can
 // be due.
-func nextDue(mit *policy.Mitigation) time.Time {
+func nextRenewalOrStep(mit *policy.Mitigation) time.Time {
 	due := mit.Expires.Add(-mit.Lifetime / 2)
 	if step, ok := mit.StepDue(); ok {
 		return minTime(due, step)
@@ -191,17 +191,17 @@ func nextDue(mit *policy.Mitigation) time.Time {
 // lookupsPerScan is the approximate number of mitigations that each renewal scan looks up although
 // their cached due time has not come, because an operator may have changed them. They are checked
 // in rotation, since looking up 20,000 would delay signals by 50 ms.
-const lookedAtOnce = 2000
+const lookupsPerScan = 2000
 
 // renewalRequest returns a request to renew the mitigations that have less than half of their
 // lifetime left and were reported since that lifetime began. The request includes the latest
 // sequence numbers of their attacks, which are not in the log yet.
-func (m *memory) renewals(s *policy.State, now time.Time) *decide.RenewRequest {
-	m.looks++
-	parts := uint64(1 + len(m.reported)/lookedAtOnce)
+func (m *signalCache) renewalRequest(s *policy.State, now time.Time) *decide.RenewRequest {
+	m.renewalScans++
+	parts := uint64(1 + len(m.reported)/lookupsPerScan)
 	var due []*policy.Mitigation
 	for id, last := range m.reported {
-		if now.Before(last.due) && uint64(id)%parts != m.looks%parts {
+		if now.Before(last.due) && uint64(id)%parts != m.renewalScans%parts {
 			continue
 		}
 		mit, ok := s.Mitigation(id)
@@ -209,8 +209,8 @@ func (m *memory) renewals(s *policy.State, now time.Time) *decide.RenewRequest {
 			delete(m.reported, id)
 			continue
 		}
-		last.due = nextDue(mit)
-		if m.reported[id] = last; decide.RenewalDue(mit, last.renews, now) {
+		last.due = nextRenewalOrStep(mit)
+		if m.reported[id] = last; decide.RenewalDue(mit, last.renewalAt, now) {
 			due = append(due, mit)
 		}
 	}
@@ -218,8 +218,8 @@ func (m *memory) renewals(s *policy.State, now time.Time) *decide.RenewRequest {
 	slices.SortFunc(due, func(a, b *policy.Mitigation) int { return cmp.Compare(a.ID, b.ID) })
 	r := &decide.RenewRequest{}
 	for _, mit := range due {
-		r.IDs, r.Reported = append(r.IDs, mit.ID), append(r.Reported, m.reported[mit.ID].renews)
-		r.Attacks = append(r.Attacks, m.heard(mit)...)
+		r.IDs, r.Reported = append(r.IDs, mit.ID), append(r.Reported, m.reported[mit.ID].renewalAt)
+		r.Attacks = append(r.Attacks, m.latestMergedSignals(mit)...)
 	}
 	return r
 }
@@ -236,7 +236,7 @@ const maxEscalations = 64
 // was recently reported in this term. An upstream blackhole step is included only if loads show
 // that the upstream's links are full. Such steps are ordered by attack rate, largest first, and
 // skip the escalateEvery delay unless they were refused for a reason other than the link load.
-func (m *memory) escalations(s *policy.State, now time.Time, loads []policy.LinkLoad) *decide.EscalateRequest {
+func (m *signalCache) escalationRequest(s *policy.State, now time.Time, loads []policy.LinkLoad) *decide.EscalateRequest {
 	r := &decide.EscalateRequest{Loads: loads}
 	full := decide.FullUpstreams(s, loads, now)
 	var upstream []policy.AttackReport
@@ -256,7 +256,7 @@ func (m *memory) escalations(s *policy.State, now time.Time, loads []policy.Link
 			continue
 		}
 		asks := mit.NextAsks()
-		requestedRecently := now.Before(last.tried.Add(escalateEvery))
+		requestedRecently := now.Before(last.stepRequestedAt.Add(escalateEvery))
 		blockedForOtherReason := mit.Blocked.Code != "" && mit.Blocked.Code != reason.LinkNotFull && mit.Blocked.Code != reason.NoRelief
 		if requestedRecently && (len(asks) == 0 || blockedForOtherReason) {
 			continue
@@ -274,11 +274,11 @@ func (m *memory) escalations(s *policy.State, now time.Time, loads []policy.Link
 	slices.SortFunc(upstream, decide.LargestFirst)
 	r.Reports = append(r.Reports[:min(len(r.Reports), maxEscalations)], upstream[:min(len(upstream), maxEscalations)]...)
 	if len(upstream) > 0 {
-		r.Attacks = m.attacks(s, now)
+		r.Attacks = m.totalAttackRate(s, now)
 	}
 	for _, a := range r.Reports {
 		last := m.reported[a.ID]
-		last.tried = now
+		last.stepRequestedAt = now
 		m.reported[a.ID] = last
 	}
 	return r
@@ -286,7 +286,7 @@ func (m *memory) escalations(s *policy.State, now time.Time, loads []policy.Link
 
 // offloadRequest returns the request that updates the rules offloaded to providers. It returns nil
 // if nothing is offloaded and no circuit to a provider that accepts FlowSpec is full.
-func (m *memory) offloads(s *policy.State, now time.Time, loads []policy.LinkLoad) *decide.OffloadRequest {
+func (m *signalCache) offloadRequest(s *policy.State, now time.Time, loads []policy.LinkLoad) *decide.OffloadRequest {
 	full := slices.ContainsFunc(loads, func(l policy.LinkLoad) bool { return decide.FillsFilteringUpstream(s, l, now) })
 	if !full && s.OffloadedCount() == 0 {
 		return nil
@@ -307,7 +307,7 @@ func (m *memory) offloads(s *policy.State, now time.Time, loads []policy.LinkLoa
 
 // totalAttackRate returns an upper bound on the total rate of the recently reported attacks,
 // excluding those that upstreams already discard. It returns 0 if the total is unknown.
-func (m *memory) attacks(s *policy.State, now time.Time) (all flowspec.BytesPerSecond) {
+func (m *signalCache) totalAttackRate(s *policy.State, now time.Time) (all flowspec.BytesPerSecond) {
 	for range s.Pending() { // The attack rate of a pending mitigation is not tracked.
 		return 0
 	}
@@ -326,7 +326,7 @@ func (m *memory) attacks(s *policy.State, now time.Time) (all flowspec.BytesPerS
 		case last.mayBeLegitimate(now):
 			// A flash crowd is not counted, so that small attacks beside it are not blamed for the
 			// full circuit.
-		case last.rate == 0 || now.Sub(last.unstated) <= policy.EscalationFreshness:
+		case last.rate == 0 || now.Sub(last.ratelessAt) <= policy.EscalationFreshness:
 			return 0
 		default:
 			all += last.rate * flowspec.BytesPerSecond(len(mit.Causes)+mit.MoreCauses)
@@ -337,7 +337,7 @@ func (m *memory) attacks(s *policy.State, now time.Time) (all flowspec.BytesPerS
 
 // latestMergedSignals returns the sequence number and digest of the last cached signal of each
 // attack that was merged into mit.
-func (m *memory) heard(mit *policy.Mitigation) []policy.Attack {
+func (m *signalCache) latestMergedSignals(mit *policy.Mitigation) []policy.Attack {
 	var out []policy.Attack
 	for _, c := range mit.Causes {
 		if s, ok := m.get(attackKey{c.Source, c.AttackID}); ok && s.verdict.Kind == policy.Merged && s.verdict.Mitigation == mit.ID {
@@ -351,7 +351,7 @@ func (m *memory) heard(mit *policy.Mitigation) []policy.Attack {
 // sufficient. It is sufficient if sig is outdated, or repeats the cached signal and the earlier
 // verdict is still valid. The argument batchEmpty must be true only if st is a committed State
 // without provisional changes.
-func (s *seen) judge(sig *attack.Signal, digest [32]byte, st *policy.State, fresh bool, now time.Time) (policy.Verdict, bool) {
+func (s *cachedSignal) cachedVerdict(sig *attack.Signal, digest [32]byte, st *policy.State, batchEmpty bool, now time.Time) (policy.Verdict, bool) {
 	if d, outdated := decide.Outdates(&s.last, st, sig, digest, now); outdated {
 		return d.Verdict, true
 	}
@@ -365,7 +365,7 @@ func (s *seen) judge(sig *attack.Signal, digest [32]byte, st *policy.State, fres
 		m, ok := st.Mitigation(s.verdict.Mitigation)
 		return s.verdict, ok && m.Phase == phase
 	case s.verdict.Kind == policy.Refused || s.verdict.Kind == policy.Observed:
-		return s.verdict, fresh && s.index == st.Index()
+		return s.verdict, batchEmpty && s.index == st.Index()
 	}
 	return policy.Verdict{}, false
 }

@@ -29,12 +29,12 @@ func TestSizeOfMitigation(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
-			term, now := newMemory(), time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
+			term, now := newSignalCache(), time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
 			for _, r := range row.reports {
 				now = now.Add(r.after)
-				b := &batch{state: policy.NewState(), at: now, term: term, memory: newMemory()}
-				b.stillReported(&attack.Signal{Source: "fnm", AttackID: r.attack, BitsPerSecond: r.gigabits * 1e9}, policy.Verdict{Kind: policy.Merged, Mitigation: 1})
-				term.merge(b.memory, now)
+				b := &batch{state: policy.NewState(), at: now, termCache: term, batchCache: newSignalCache()}
+				b.recordOngoingAttack(&attack.Signal{Source: "fnm", AttackID: r.attack, BitsPerSecond: r.gigabits * 1e9}, policy.Verdict{Kind: policy.Merged, Mitigation: 1})
+				term.merge(b.batchCache, now)
 			}
 			if got := 8 * float64(term.reported[1].rate) / 1e9; got != row.want {
 				t.Errorf("%vGbps, want %vGbps", got, row.want)
@@ -47,8 +47,8 @@ func TestSizeOfMitigation(t *testing.T) {
 // looks as there are parts.
 func TestManyReportsTakeTurns(t *testing.T) {
 	t.Parallel()
-	const n, parts = 2 * lookedAtOnce, 3
-	s, m := manyMitigations(t, n).state.Load(), newMemory()
+	const n, parts = 2 * lookupsPerScan, 3
+	s, m := manyMitigations(t, n).state.Load(), newSignalCache()
 	began := s.At()
 	change := func(edit func(*policy.Mitigation)) {
 		t.Helper()
@@ -64,14 +64,14 @@ func TestManyReportsTakeTurns(t *testing.T) {
 		}
 	}
 	change(func(mit *policy.Mitigation) {
-		mit.Origin, m.reported[mit.ID] = policy.FromPolicy, lastReport{renews: began.Add(time.Minute)}
+		mit.Origin, m.reported[mit.ID] = policy.FromPolicy, lastReport{renewalAt: began.Add(time.Minute)}
 	})
-	renewed := func(after time.Duration) int { return len(m.renewals(s, began.Add(after)).IDs) }
+	renewed := func(after time.Duration) int { return len(m.renewalRequest(s, began.Add(after)).IDs) }
 	if early, due := renewed(2*time.Minute), renewed(9*time.Minute); early != 0 || due != n {
 		t.Errorf("%d renewals before half of the lifetime and %d after it, want 0 and %d", early, due, n)
 	}
 	change(func(mit *policy.Mitigation) { mit.Expires = began.Add(3 * time.Minute) })
-	if first := renewed(2 * time.Minute); first == 0 || first > lookedAtOnce {
+	if first := renewed(2 * time.Minute); first == 0 || first > lookupsPerScan {
 		t.Errorf("one look found %d of %d that were shortened", first, n)
 	}
 	for range parts - 2 {

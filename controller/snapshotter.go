@@ -10,18 +10,18 @@ import (
 
 const (
 	// snapshotPollInterval is how often the snapshotter checks whether a snapshot is due.
-	snapshotLook = 500 * time.Millisecond
+	snapshotPollInterval = 500 * time.Millisecond
 	// snapshotRetry is how long the snapshotter waits after a failed snapshot.
 	snapshotRetry = time.Minute
 	// snapshotTurn is the length of the time slot in which one member may start a snapshot.
 	snapshotTurn = 2 * time.Second
 	// busyLeaderBytes is the number of bytes applied between two polls above which a leader counts
 	// as busy. A busy leader postpones its snapshot until it reaches twice the usual threshold.
-	busyLeader = 32 << 10
+	busyLeaderBytes = 32 << 10
 )
 
 // logProgress counts the log entries and bytes that this process has applied.
-type logged struct {
+type logProgress struct {
 	entries uint64
 	octets  uint64 // uncompressed size of the entries
 }
@@ -30,69 +30,69 @@ type logged struct {
 // own trigger counts only entries, but an entry may hold a single lease or a thousand decisions.
 type snapshotter struct {
 	// every holds the thresholds. Reaching either one makes a snapshot due.
-	every       logged
-	now         func() logged
-	take        func() raft.Future
-	leads, turn func() bool
+	every               logProgress
+	progress            func() logProgress
+	takeSnapshot        func() raft.Future
+	isLeader, isOurTurn func() bool
 
 	// atLastSnapshot is the progress at the last snapshot. It starts at zero, so entries replayed
 	// at startup count, since the next start would replay them again.
-	kept logged
-	last logged // progress at the previous poll
+	atLastSnapshot logProgress
+	atLastPoll     logProgress // progress at the previous poll
 }
 
-func (c *Controller) snapshotter(r *running) *snapshotter {
+func (c *Controller) newSnapshotter(r *raftRuntime) *snapshotter {
 	return &snapshotter{
-		every: logged{c.cfg.SnapshotEvery, c.cfg.SnapshotSize},
-		now:   func() logged { return logged{c.fsm.entries.Load(), c.fsm.octets.Load()} },
-		take: func() raft.Future {
-			if err := c.boundTrailing(r); err != nil {
+		every:    logProgress{c.cfg.SnapshotEvery, c.cfg.SnapshotSize},
+		progress: func() logProgress { return logProgress{c.fsm.appliedEntries.Load(), c.fsm.appliedBytes.Load()} },
+		takeSnapshot: func() raft.Future {
+			if err := c.limitTrailingLogs(r); err != nil {
 				c.log.Warn("the log may take more room than it should", "error", err)
 			}
 			return r.raft.Snapshot()
 		},
-		leads: func() bool { return c.leading() != 0 }, turn: c.snapshotTurn,
+		isLeader: func() bool { return c.leaderTerm() != 0 }, isOurTurn: c.isSnapshotTurn,
 	}
 }
 
 // limitTrailingLogs configures raft to keep at most Config.TrailingSize bytes of log after the next
 // snapshot. Raft's own limit counts only entries, each of which may take megabytes. A follower that
 // lags further catches up faster from a snapshot.
-func (c *Controller) boundTrailing(r *running) error {
-	n, err := trailing(c.stores.Log, raft.DefaultConfig().TrailingLogs, c.cfg.TrailingSize)
+func (c *Controller) limitTrailingLogs(r *raftRuntime) error {
+	n, err := trailingEntryCount(c.stores.Log, raft.DefaultConfig().TrailingLogs, c.cfg.TrailingSize)
 	if err != nil {
 		return err
 	}
-	return r.reload(func(conf *raft.ReloadableConfig) { conf.TrailingLogs = n })
+	return r.reloadConfig(func(conf *raft.ReloadableConfig) { conf.TrailingLogs = n })
 }
 
 // trailingEntryCount returns how many of the newest log entries fit into maxBytes. It returns
 // maxEntries if the size limit is not reached.
-func trailing(log raft.LogStore, most, octets uint64) (uint64, error) {
+func trailingEntryCount(log raft.LogStore, maxEntries, maxBytes uint64) (uint64, error) {
 	first, err := log.FirstIndex()
 	if err != nil {
 		return 0, err
 	}
 	last, err := log.LastIndex()
 	if err != nil || last == 0 {
-		return most, err
+		return maxEntries, err
 	}
 	var l raft.Log
-	for n := range min(most, last+1-first) {
+	for n := range min(maxEntries, last+1-first) {
 		if err := log.GetLog(last-n, &l); err != nil {
 			return 0, err
 		}
-		if octets < uint64(len(l.Data)) {
+		if maxBytes < uint64(len(l.Data)) {
 			return n, nil
 		}
-		octets -= uint64(len(l.Data))
+		maxBytes -= uint64(len(l.Data))
 	}
-	return most, nil
+	return maxEntries, nil
 }
 
 // run takes snapshots until ctx ends.
 func (s *snapshotter) run(ctx context.Context) {
-	for wait := snapshotLook; ; {
+	for wait := snapshotPollInterval; ; {
 		t := time.NewTimer(wait)
 		select {
 		case <-ctx.Done():
@@ -100,13 +100,13 @@ func (s *snapshotter) run(ctx context.Context) {
 			return
 		case <-t.C:
 		}
-		wait = snapshotLook
-		now := s.now()
-		if !s.due(now) {
+		wait = snapshotPollInterval
+		now := s.progress()
+		if !s.isDue(now) {
 			continue
 		}
 		done := make(chan error, 1)
-		go func() { done <- s.take().Error() }() // Raft may drop the future when it shuts down.
+		go func() { done <- s.takeSnapshot().Error() }() // Raft may drop the future when it shuts down.
 		select {
 		case <-ctx.Done():
 			return
@@ -116,26 +116,26 @@ func (s *snapshotter) run(ctx context.Context) {
 				continue
 			}
 		}
-		s.kept = now
+		s.atLastSnapshot = now
 	}
 }
 
 // isDue reports whether a snapshot should start now. It also records now as the progress of the
 // latest poll.
-func (s *snapshotter) due(now logged) bool {
-	busy := now.octets-s.last.octets > busyLeader && s.leads()
-	s.last = now
-	times := max((now.entries-s.kept.entries)/s.every.entries, (now.octets-s.kept.octets)/s.every.octets)
+func (s *snapshotter) isDue(now logProgress) bool {
+	busy := now.octets-s.atLastPoll.octets > busyLeaderBytes && s.isLeader()
+	s.atLastPoll = now
+	times := max((now.entries-s.atLastSnapshot.entries)/s.every.entries, (now.octets-s.atLastSnapshot.octets)/s.every.octets)
 	thresholdReached := times >= 2 || times == 1 && !busy
-	return thresholdReached && s.turn()
+	return thresholdReached && s.isOurTurn()
 }
 
 // isSnapshotTurn reports whether it is this node's turn to start a snapshot. The members take turns
 // based on the log time, which they share, so that they do not start at the same moment.
-func (c *Controller) snapshotTurn() bool {
+func (c *Controller) isSnapshotTurn() bool {
 	members := c.Members()
 	i := slices.IndexFunc(members, func(m Member) bool { return m.ID == c.cfg.NodeID })
-	now := c.tracker.last().now(c.State(), c.deps.Elapsed())
+	now := c.tracker.lastSync().logTimeAt(c.State(), c.deps.Elapsed())
 	return int(now.Unix()/int64(snapshotTurn/time.Second))%len(members) == i
 }
 
@@ -145,26 +145,26 @@ const (
 	snapshotQuiet = 100 * time.Millisecond
 	// maxSnapshotBacklog is the number of bytes applied since the start of a snapshot at which the
 	// snapshot stops pausing, because a restart would have to replay them all.
-	snapshotBehind = defaultSnapshotSize
+	maxSnapshotBacklog = defaultSnapshotSize
 )
 
 // newSnapshotPause returns the function that a snapshot calls after each record, which pauses while
 // the node is busy. The function decided must return the number of log bytes that this node has
 // applied.
-func yieldTo(decided func() uint64) func() {
+func newSnapshotPause(decided func() uint64) func() {
 	first := decided()
 	seen := first
-	var p pace
+	var p pacer
 	var busyUntil time.Time
 	return func() {
-		rest := p.after()
+		rest := p.restAfterRecord()
 		if rest == 0 {
 			return
 		}
 		if n := decided(); n != seen {
 			seen, busyUntil = n, time.Now().Add(snapshotQuiet)
 		}
-		if seen-first < snapshotBehind && time.Now().Before(busyUntil) {
+		if seen-first < maxSnapshotBacklog && time.Now().Before(busyUntil) {
 			<-time.After(rest)
 		}
 	}

@@ -14,28 +14,28 @@ import (
 
 // TestSnapshotDue: a snapshot is due after so many entries or so many octets of decisions, in the node's turn; a leader at work puts it off.
 func TestSnapshotDue(t *testing.T) {
-	every := logged{entries: 100, octets: 10 * busyLeader}
+	every := logProgress{entries: 100, octets: 10 * busyLeaderBytes}
 	for _, c := range []struct {
 		name            string
-		now, kept, last logged
+		now, kept, last logProgress
 		leads, others   bool // whether it leads, and whether it is the turn of others
 		want            bool
 	}{
-		{name: "little was decided", now: logged{99, every.octets - 1}},
-		{name: "many entries", now: logged{100, 0}, want: true},
-		{name: "large entries", now: logged{1, every.octets}, last: logged{1, every.octets}, want: true},
-		{name: "a snapshot has it", now: logged{150, every.octets}, kept: logged{100, every.octets}},
-		{name: "another node's turn", now: logged{100, 0}, others: true},
-		{name: "follower at work", now: logged{1, every.octets}, want: true},
-		{name: "leader at work", now: logged{1, every.octets}, leads: true},
-		{name: "leader at rest", now: logged{1, every.octets}, last: logged{1, every.octets - 1}, leads: true, want: true},
-		{name: "leader at work for long", now: logged{1, 2 * every.octets}, leads: true, want: true},
+		{name: "little was decided", now: logProgress{99, every.octets - 1}},
+		{name: "many entries", now: logProgress{100, 0}, want: true},
+		{name: "large entries", now: logProgress{1, every.octets}, last: logProgress{1, every.octets}, want: true},
+		{name: "a snapshot has it", now: logProgress{150, every.octets}, kept: logProgress{100, every.octets}},
+		{name: "another node's turn", now: logProgress{100, 0}, others: true},
+		{name: "follower at work", now: logProgress{1, every.octets}, want: true},
+		{name: "leader at work", now: logProgress{1, every.octets}, leads: true},
+		{name: "leader at rest", now: logProgress{1, every.octets}, last: logProgress{1, every.octets - 1}, leads: true, want: true},
+		{name: "leader at work for long", now: logProgress{1, 2 * every.octets}, leads: true, want: true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := &snapshotter{
-				every: every, kept: c.kept, last: c.last, leads: func() bool { return c.leads }, turn: func() bool { return !c.others },
+				every: every, atLastSnapshot: c.kept, atLastPoll: c.last, isLeader: func() bool { return c.leads }, isOurTurn: func() bool { return !c.others },
 			}
-			if got := s.due(c.now); got != c.want {
+			if got := s.isDue(c.now); got != c.want {
 				t.Errorf("due: %v, want %v", got, c.want)
 			}
 		})
@@ -52,14 +52,14 @@ func TestSnapshotYields(t *testing.T) {
 	}{
 		{"idle", 0, 0},
 		{"after an entry", 1, snapshotQuiet},
-		{"far behind", snapshotBehind, 0},
+		{"far behind", maxSnapshotBacklog, 0},
 	} {
 		faketime.Test(t, func(t *testing.T) {
 			snap, err := f.Snapshot()
 			if err != nil {
 				t.Fatal(err)
 			}
-			f.octets.Add(c.decided)
+			f.appliedBytes.Add(c.decided)
 			began := time.Now()
 			if err := snap.Persist(&raft.DiscardSnapshotSink{}); err != nil {
 				t.Fatal(err)
@@ -71,20 +71,20 @@ func TestSnapshotYields(t *testing.T) {
 	}
 }
 
-// TestSnapshotYieldsUnderLoad: a snapshot keeps resting while entries come, until they add up to snapshotBehind.
+// TestSnapshotYieldsUnderLoad: a snapshot keeps resting while entries come, until they add up to maxSnapshotBacklog.
 func TestSnapshotYieldsUnderLoad(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		const entries = 64
 		decided := uint64(7)
-		pause := yieldTo(func() uint64 { return decided })
+		pause := newSnapshotPause(func() uint64 { return decided })
 		began := time.Now()
 		for range 2 * entries {
-			decided += snapshotBehind / entries
+			decided += maxSnapshotBacklog / entries
 			for range pacedRecords {
 				pause()
 			}
 		}
-		if got, want := time.Since(began), (entries-1)*leastPacedRest; got != want {
+		if got, want := time.Since(began), (entries-1)*minPacedRest; got != want {
 			t.Errorf("it rested for %v, want %v", got, want)
 		}
 	})
@@ -107,7 +107,7 @@ func TestTrailing(t *testing.T) {
 		{"all fit", 100, 55, 100},
 		{"fewer are kept", 2, 55, 2},
 	} {
-		if got, err := trailing(store, c.most, c.octets); got != c.want || err != nil {
+		if got, err := trailingEntryCount(store, c.most, c.octets); got != c.want || err != nil {
 			t.Errorf("%s: %d entries, %v; want %d", c.name, got, err, c.want)
 		}
 	}
@@ -129,7 +129,7 @@ func TestSnapshotsTakeTurns(t *testing.T) {
 		for range 30 {
 			var turns []string
 			for _, n := range cl.nodes {
-				if n.c.snapshotTurn() {
+				if n.c.isSnapshotTurn() {
 					turns = append(turns, n.id)
 					had[n.id]++
 				}
@@ -137,10 +137,10 @@ func TestSnapshotsTakeTurns(t *testing.T) {
 			if len(turns) > 1 {
 				t.Errorf("%v may all take a snapshot now", turns)
 			}
-			time.Sleep(snapshotLook)
+			time.Sleep(snapshotPollInterval)
 		}
 		n := cl.others(l)[0]
-		all := n.c.fsm.octets.Load()
+		all := n.c.fsm.appliedBytes.Load()
 		for _, n := range cl.nodes {
 			if metas, err := n.snaps.List(); err != nil || len(metas) == 0 || had[n.id] == 0 {
 				t.Errorf("%s had %d turns and has %d snapshots (%v)", n.id, had[n.id], len(metas), err)
@@ -152,7 +152,7 @@ func TestSnapshotsTakeTurns(t *testing.T) {
 		cl.kill(n)
 		cl.up(n)
 		cl.level()
-		if again := n.c.fsm.octets.Load(); again >= n.cfg.SnapshotSize || all < 2*n.cfg.SnapshotSize {
+		if again := n.c.fsm.appliedBytes.Load(); again >= n.cfg.SnapshotSize || all < 2*n.cfg.SnapshotSize {
 			t.Errorf("a start repeated %d octets of %d", again, all)
 		}
 	})
@@ -175,7 +175,7 @@ func TestSingleNodeLeadsAtOnce(t *testing.T) {
 		ended := make(chan error, 1)
 		go func() { ended <- c.Run(ctx) }()
 		for !c.Status().CaughtUp {
-			if time.Since(began) > 5*aloneTimeout {
+			if time.Since(began) > 5*singleNodeTimeout {
 				t.Error("it does not lead yet")
 				break
 			}

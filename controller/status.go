@@ -57,28 +57,28 @@ func (c *Controller) SpeakerStatus(part wanted.Part) wanted.Status {
 func (c *Controller) Status() Status {
 	st := Status{
 		NodeID: c.cfg.NodeID, Started: c.started, LeaseRemaining: c.leaseRemaining(), SinceLeaderContact: -1,
-		CaughtUp: c.tracker.last().caughtUp(), Serving: true, AppliedIndex: c.State().Index(), Voter: true,
-		Removed: c.removal(),
+		CaughtUp: c.tracker.lastSync().caughtUp(), Serving: true, AppliedIndex: c.State().Index(), Voter: true,
+		Removed: c.removalMessage(),
 	}
-	if err := c.fsm.stoppedBy(); err != nil {
+	if err := c.fsm.stopReason(); err != nil {
 		st.Serving, st.StoppedBecause = false, err.Error()
 	}
 	if d := c.detail.Load(); d != nil {
 		st.Detail = *d
 	}
-	if names := c.checker.differing(); names != nil {
+	if names := c.checker.differingNodeNames(); names != nil {
 		st.Differs = true
 		st.Detail = "its state is not that of " + strings.Join(names, ", ") + ", and no majority says who is right"
 	}
-	r := c.running.Load()
+	r := c.runtime.Load()
 	if r == nil {
 		return st
 	}
 	st.Term, st.CommitIndex = r.raft.CurrentTerm(), policy.Index(r.raft.CommitIndex())
 	st.AppliedIndex = max(st.AppliedIndex, policy.Index(r.raft.AppliedIndex()))
 	st.Leader = r.decider.term.Load() != 0
-	st.Behind = r.behind()
-	c.standing(r.raft, &st)
+	st.Behind = r.lagReason()
+	c.fillMembershipStatus(r.raft, &st)
 	switch contact := r.raft.LastContact(); {
 	case r.raft.State() == raft.Leader:
 		st.SinceLeaderContact = 0
@@ -94,20 +94,20 @@ const overdueAfter = 3 * time.Second
 
 // lagReason explains why this follower has not applied entries that were committed at least
 // overdueAfter ago. It returns "" if the node is the leader or is not lagging.
-func (r *running) behind() string {
-	late := r.transport.overdue(r.raft.AppliedIndex())
+func (r *raftRuntime) lagReason() string {
+	late := r.transport.applyLag(r.raft.AppliedIndex())
 	if late < overdueAfter || r.raft.State() == raft.Leader {
 		return ""
 	}
 	text := fmt.Sprintf("has not applied what was committed %s ago, and announces what it announced before", late.Round(time.Second))
-	if why := r.disk.trouble(); why != "" {
+	if why := r.disk.describeProblem(); why != "" {
 		text += ": " + why
 	}
 	return text
 }
 
 func (c *Controller) leaseRemaining() time.Duration {
-	return max(time.Duration(c.tracker.last().leaseUntil-c.deps.Elapsed()), 0)
+	return max(time.Duration(c.tracker.lastSync().leaseUntil-c.deps.Elapsed()), 0)
 }
 
 // GoneAtLatest returns the log time by which the rules of m have left every node, including

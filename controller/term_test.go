@@ -134,11 +134,11 @@ func TestFirstAnchor(t *testing.T) {
 		{"an outage", day(2026), day(2026).Add(9 * time.Hour), day(2026).Add(9 * time.Hour), true},
 		{"behind", day(2026), day(2026).Add(-time.Hour), day(2026), true},
 		{"a battery ran out", day(2026), day(1970), day(2026), false},
-		{"far ahead", day(2026), day(2099), day(2026).Add(maxAhead), false},
+		{"far ahead", day(2026), day(2099), day(2026).Add(maxWallClockLead), false},
 		{"the log began with a wrong clock", day(1970), day(2026), day(2026), true},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			if at, credible := firstAnchor(row.last, row.wall); !at.Equal(row.want) || credible != row.credible {
+			if at, credible := initialLogTime(row.last, row.wall); !at.Equal(row.want) || credible != row.credible {
 				t.Errorf("%s, %t; want %s, %t", at, credible, row.want, row.credible)
 			}
 		})
@@ -171,7 +171,7 @@ func TestDeadlineWithinLifetime(t *testing.T) {
 		m.Lifetime = time.Minute // and 10 to go
 		s := l.c.State()
 		m.Expires = m.Expires.Add(time.Second) // another deadline than the one already taken
-		if err := l.c.running.Load().raft.Apply(l.c.fsm.mustPack(t, s.Index(), s.At(), &policy.PutMitigation{Mitigation: &m}), 0).Error(); err != nil {
+		if err := l.c.runtime.Load().raft.Apply(l.c.fsm.mustPack(t, s.Index(), s.At(), &policy.PutMitigation{Mitigation: &m}), 0).Error(); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Millisecond)
@@ -263,9 +263,9 @@ func TestExpiryBeforeRenewal(t *testing.T) {
 	cp := *m
 	cp.ID, cp.Expires = 2, late.Add(time.Second)
 	f.Apply(&raft.Log{Index: uint64(s.Index()) + 1, Data: f.mustPack(t, s.Index(), s.At(), &policy.PutMitigation{Mitigation: &cp})})
-	b := newBatch(slog.New(slog.DiscardHandler), f.packer, f.state.Load(), late, newMemory())
+	b := newBatch(slog.New(slog.DiscardHandler), f.packer, f.state.Load(), late, newSignalCache())
 	for _, r := range []decide.Request{&decide.RenewRequest{IDs: []policy.MitigationID{1, 2}}, &decide.ExpireRequest{}} {
-		if err := b.own(Command{By: "member/n1", Request: r}); err != nil {
+		if err := b.addLeaderCommand(Command{By: "member/n1", Request: r}); err != nil {
 			t.Fatal(err)
 		}
 	}

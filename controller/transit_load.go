@@ -38,7 +38,7 @@ func newLinkLoads() *linkLoads {
 
 // record stores a load whose time is in log time. If maxLoads are already stored, it evicts the
 // oldest.
-func (x *linkLoads) note(l policy.LinkLoad) {
+func (x *linkLoads) record(l policy.LinkLoad) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	k := loadKey{l.Upstream, l.Source}
@@ -93,7 +93,7 @@ func (c *Controller) ReportLoad(l policy.LinkLoad) {
 	if !full {
 		l.Relieved = l.At
 	}
-	c.loads.note(l)
+	c.loads.record(l)
 	if full {
 		select {
 		case c.loads.full <- struct{}{}:
@@ -114,4 +114,6 @@ func (c *Controller) Loads() []policy.LinkLoad {
 }
 
 // logTime returns an estimate of the current log time. On the leader it is exact.
-func (c *Controller) logTime() time.Time { return c.tracker.last().now(c.State(), c.deps.Elapsed()) }
+func (c *Controller) logTime() time.Time {
+	return c.tracker.lastSync().logTimeAt(c.State(), c.deps.Elapsed())
+}

@@ -73,27 +73,27 @@ type trackingTransport struct {
 	Transport
 	// onLeaderTime is called with the leader's term and the log time of the newest command in each
 	// received request.
-	heard func(term uint64, made time.Time)
-	rpcs  chan raft.RPC
-	stop  chan struct{}
-	once  sync.Once
-	done  sync.WaitGroup
-	mute  atomic.Bool // if set, AppendEntries fails
+	onLeaderTime func(term uint64, made time.Time)
+	rpcs         chan raft.RPC
+	stop         chan struct{}
+	once         sync.Once
+	done         sync.WaitGroup
+	muted        atomic.Bool // if set, AppendEntries fails
 
 	elapsed func() wanted.Instant
 	fresh   freshness
 
-	mu     sync.Mutex // guards the fields below
-	term   uint64     // highest term received from a leader
-	commit uint64     // highest commit index of that term
-	due    due        // used to measure the apply lag
+	mu              sync.Mutex      // guards the fields below
+	term            uint64          // highest term received from a leader
+	commit          uint64          // highest commit index of that term
+	oldestUnapplied unappliedCommit // used to measure the apply lag
 	// contacts holds the replication progress of the followers, as recorded while this node leads.
-	contacts map[raft.ServerID]contact
+	contacts map[raft.ServerID]followerContact
 }
 
 // unappliedCommit is an index that a leader has committed, with the time at which this node first
 // noticed that it had not applied it.
-type due struct {
+type unappliedCommit struct {
 	index uint64
 	since wanted.Instant
 }
@@ -101,10 +101,10 @@ type due struct {
 // newTrackingTransport wraps t. It starts a goroutine that runs until Close is called.
 func newTrackingTransport(t Transport, elapsed func() wanted.Instant, heard func(term uint64, made time.Time)) *trackingTransport {
 	w := &trackingTransport{
-		Transport: t, heard: heard, rpcs: make(chan raft.RPC), stop: make(chan struct{}), elapsed: elapsed, contacts: make(map[raft.ServerID]contact),
+		Transport: t, onLeaderTime: heard, rpcs: make(chan raft.RPC), stop: make(chan struct{}), elapsed: elapsed, contacts: make(map[raft.ServerID]followerContact),
 	}
 	w.done.Add(1)
-	go w.relay()
+	go w.relayRPCs()
 	return w
 }
 
@@ -117,7 +117,7 @@ const maxAppendSize = 1 << 20
 
 // entriesWithinSizeLimit returns the longest prefix of entries that fits into maxAppendSize. It
 // always includes the first entry.
-func fitting(entries []*raft.Log) []*raft.Log {
+func entriesWithinSizeLimit(entries []*raft.Log) []*raft.Log {
 	size := 0
 	for i, l := range entries {
 		if size += len(l.Data); i > 0 && size > maxAppendSize {
@@ -130,21 +130,21 @@ func fitting(entries []*raft.Log) []*raft.Log {
 // AppendEntries implements raft.Transport. If the entries are too large, it truncates req.Entries.
 // Raft checks which entries the request holds afterwards, and sends the rest next.
 func (w *trackingTransport) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	if w.mute.Load() {
+	if w.muted.Load() {
 		return raft.ErrTransportShutdown
 	}
-	if f := fitting(req.Entries); len(f) < len(req.Entries) {
+	if f := entriesWithinSizeLimit(req.Entries); len(f) < len(req.Entries) {
 		// Assign only if needed, because raft reuses the request of a heartbeat.
 		req.Entries = f
 	}
 	if len(req.Entries) > 0 {
-		w.sends(id)
+		w.recordEntriesSent(id)
 	}
 	sent := w.elapsed()
 	err := w.Transport.AppendEntries(id, to, req, resp)
 	if err == nil && resp.Success {
-		w.fresh.accepted(id, sent)
-		w.answered(id, req)
+		w.fresh.recordAck(id, sent)
+		w.recordAppendSuccess(id, req)
 	}
 	return err
 }
@@ -159,7 +159,7 @@ func (w *trackingTransport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddr
 
 // stopSending makes all further AppendEntries calls fail, including heartbeats, so that the other
 // nodes elect a new leader.
-func (w *trackingTransport) cut() { w.mute.Store(true) }
+func (w *trackingTransport) stopSending() { w.muted.Store(true) }
 
 // Close implements raft.WithClose.
 func (w *trackingTransport) Close() error {
@@ -170,7 +170,7 @@ func (w *trackingTransport) Close() error {
 
 // relayRPCs forwards incoming RPCs to raft until the transport is closed. It records the commit
 // index and the log time of each AppendEntries request.
-func (w *trackingTransport) relay() {
+func (w *trackingTransport) relayRPCs() {
 	defer w.done.Done()
 	for {
 		select {
@@ -179,10 +179,10 @@ func (w *trackingTransport) relay() {
 				return
 			}
 			if req, ok := rpc.Command.(*raft.AppendEntriesRequest); ok {
-				w.note(req.Term, req.LeaderCommitIndex)
-				w.fresh.received(commitPoint{req.Term, req.LeaderCommitIndex, w.elapsed()})
-				if made, ok := madeAt(req.Entries); ok {
-					w.heard(req.Term, made)
+				w.recordLeaderCommit(req.Term, req.LeaderCommitIndex)
+				w.fresh.recordRequest(commitPoint{req.Term, req.LeaderCommitIndex, w.elapsed()})
+				if made, ok := newestCommandTime(req.Entries); ok {
+					w.onLeaderTime(req.Term, made)
 				}
 			}
 			select {
@@ -196,7 +196,7 @@ func (w *trackingTransport) relay() {
 	}
 }
 
-func (w *trackingTransport) note(term, commit uint64) {
+func (w *trackingTransport) recordLeaderCommit(term, commit uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if term > w.term {
@@ -209,22 +209,22 @@ func (w *trackingTransport) note(term, commit uint64) {
 
 // applyLag returns how long this node has known of a committed entry beyond the index applied. It
 // returns 0 if the node is up to date.
-func (w *trackingTransport) overdue(applied uint64) time.Duration {
+func (w *trackingTransport) applyLag(applied uint64) time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now := w.elapsed()
-	if applied >= w.due.index {
-		w.due = due{w.commit, now}
+	if applied >= w.oldestUnapplied.index {
+		w.oldestUnapplied = unappliedCommit{w.commit, now}
 	}
-	if applied >= w.due.index {
+	if applied >= w.oldestUnapplied.index {
 		return 0
 	}
-	return time.Duration(now - w.due.since)
+	return time.Duration(now - w.oldestUnapplied.since)
 }
 
 // isLatestCommit reports whether the entry belongs to the term of the newest known leader and has
 // reached that leader's commit index.
-func (w *trackingTransport) newest(term uint64, index policy.Index) bool {
+func (w *trackingTransport) isLatestCommit(term uint64, index policy.Index) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.term != 0 && term == w.term && uint64(index) >= w.commit

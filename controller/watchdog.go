@@ -17,45 +17,45 @@ const (
 	// diskHangLimit is how long one disk write may take before a leader gives up its leadership.
 	// Including detection and the election, writes resume within 15 s after a leader's disk starts
 	// to hang.
-	hangLimit = 8 * time.Second
+	diskHangLimit = 8 * time.Second
 	// probeAfter is how long a leader's disk may be idle before the watchdog tests it with a write.
 	probeAfter = 2 * time.Second
 	// watchdogInterval is how often the watchdog checks the disk.
-	watchEvery = time.Second
+	watchdogInterval = time.Second
 	// stalledShutdownTimeout is how long a node whose disk hangs waits for raft to shut down.
-	stalledShutdown = time.Second
+	stalledShutdownTimeout = time.Second
 )
 
 // monitoredStore wraps raft's log and stable stores, and tracks how long their writes take. Raft
 // waits for the disk without a timeout while its heartbeats continue, so a leader whose disk hangs
 // would otherwise lead forever.
-type disk struct {
+type monitoredStore struct {
 	raftStore
 	stable  raft.StableStore
 	elapsed func() wanted.Instant
 
-	mu   sync.Mutex // guards the fields below
-	n    uint64
-	busy map[uint64]wanted.Instant // start time of each unfinished write
-	last wanted.Instant            // end time of the last write
-	err  error                     // error of the last write
+	mu          sync.Mutex // guards the fields below
+	lastWriteID uint64
+	inFlight    map[uint64]wanted.Instant // start time of each unfinished write
+	last        wanted.Instant            // end time of the last write
+	err         error                     // error of the last write
 }
 
-func newDisk(s Stores, elapsed func() wanted.Instant) *disk {
-	return &disk{raftStore: raftStore{s.Log}, stable: s.Stable, elapsed: elapsed, busy: make(map[uint64]wanted.Instant), last: elapsed()}
+func newMonitoredStore(s Stores, elapsed func() wanted.Instant) *monitoredStore {
+	return &monitoredStore{raftStore: raftStore{s.Log}, stable: s.Stable, elapsed: elapsed, inFlight: make(map[uint64]wanted.Instant), last: elapsed()}
 }
 
 // trackWrite calls f, and records its start, its end and its error.
-func (d *disk) write(f func() error) (err error) {
+func (d *monitoredStore) trackWrite(f func() error) (err error) {
 	d.mu.Lock()
-	d.n++
-	id := d.n
-	d.busy[id] = d.elapsed()
+	d.lastWriteID++
+	id := d.lastWriteID
+	d.inFlight[id] = d.elapsed()
 	d.mu.Unlock()
 	defer func() {
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		delete(d.busy, id)
+		delete(d.inFlight, id)
 		d.last, d.err = d.elapsed(), err
 	}()
 	return f()
@@ -63,22 +63,22 @@ func (d *disk) write(f func() error) (err error) {
 
 // writeDelay returns how long the oldest unfinished write has been running. If there is none, waits
 // is 0 and idle is the time since the last write.
-func (d *disk) waits() (waits, idle time.Duration) {
+func (d *monitoredStore) writeDelay() (waits, idle time.Duration) {
 	now := d.elapsed()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if len(d.busy) == 0 {
+	if len(d.inFlight) == 0 {
 		return 0, time.Duration(now - d.last)
 	}
-	for _, at := range d.busy {
+	for _, at := range d.inFlight {
 		waits = max(waits, time.Duration(now-at))
 	}
 	return waits, 0
 }
 
 // describeProblem describes a hanging or failed disk write. It returns "" if there is none.
-func (d *disk) trouble() string {
-	if waits, _ := d.waits(); waits >= overdueAfter {
+func (d *monitoredStore) describeProblem() string {
+	if waits, _ := d.writeDelay(); waits >= overdueAfter {
 		return fmt.Sprintf("its disk has not answered for %s", waits.Round(time.Second))
 	}
 	d.mu.Lock()
@@ -90,68 +90,68 @@ func (d *disk) trouble() string {
 }
 
 // StoreLog implements raft.LogStore.
-func (d *disk) StoreLog(l *raft.Log) error { return d.StoreLogs([]*raft.Log{l}) }
+func (d *monitoredStore) StoreLog(l *raft.Log) error { return d.StoreLogs([]*raft.Log{l}) }
 
 // StoreLogs implements raft.LogStore.
-func (d *disk) StoreLogs(l []*raft.Log) error {
-	return d.write(func() error { return d.raftStore.StoreLogs(l) })
+func (d *monitoredStore) StoreLogs(l []*raft.Log) error {
+	return d.trackWrite(func() error { return d.raftStore.StoreLogs(l) })
 }
 
 // Set implements raft.StableStore.
-func (d *disk) Set(key, value []byte) error {
-	return d.write(func() error { return d.stable.Set(key, value) })
+func (d *monitoredStore) Set(key, value []byte) error {
+	return d.trackWrite(func() error { return d.stable.Set(key, value) })
 }
 
 // SetUint64 implements raft.StableStore.
-func (d *disk) SetUint64(key []byte, value uint64) error {
-	return d.write(func() error { return d.stable.SetUint64(key, value) })
+func (d *monitoredStore) SetUint64(key []byte, value uint64) error {
+	return d.trackWrite(func() error { return d.stable.SetUint64(key, value) })
 }
 
 // Get implements raft.StableStore.
-func (d *disk) Get(key []byte) ([]byte, error) { return d.stable.Get(key) }
+func (d *monitoredStore) Get(key []byte) ([]byte, error) { return d.stable.Get(key) }
 
 // GetUint64 implements raft.StableStore.
-func (d *disk) GetUint64(key []byte) (uint64, error) { return d.stable.GetUint64(key) }
+func (d *monitoredStore) GetUint64(key []byte) (uint64, error) { return d.stable.GetUint64(key) }
 
 // watchdog monitors the disk of a leader, and gives up the leadership if the disk hangs.
 type watchdog struct {
-	log   *slog.Logger
-	disk  *disk
-	leads func() bool
+	log      *slog.Logger
+	disk     *monitoredStore
+	isLeader func() bool
 	// othersHaveQuorum reports whether the other voters could commit without this node.
-	spare   func() bool
-	cut     func()        // stops heartbeats and replication
-	stalled chan struct{} // closed when the disk hangs
+	othersHaveQuorum func() bool
+	stopSending      func()        // stops heartbeats and replication
+	stalled          chan struct{} // closed when the disk hangs
 }
 
 // run checks the disk until ctx ends. It returns ErrStalled if the disk hangs while this node leads
 // and another node could take over. If none could, it only logs an error, because stopping would
 // not help and would remove this node's rules from the routers.
 func (w *watchdog) run(ctx context.Context) error {
-	t := time.NewTicker(watchEvery)
+	t := time.NewTicker(watchdogInterval)
 	defer t.Stop()
-	told := false
+	warned := false
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-t.C:
 		}
-		if !w.leads() {
+		if !w.isLeader() {
 			continue
 		}
-		waits, idle := w.disk.waits()
-		told = told && waits >= hangLimit
+		waits, idle := w.disk.writeDelay()
+		warned = warned && waits >= diskHangLimit
 		switch {
-		case waits >= hangLimit && !w.spare():
-			if !told {
+		case waits >= diskHangLimit && !w.othersHaveQuorum():
+			if !warned {
 				w.log.Error("the disk hangs and no follower can take over: this node keeps leading, but decides nothing until the disk answers", "write_takes", waits)
 			}
-			told = true
-		case waits >= hangLimit:
+			warned = true
+		case waits >= diskHangLimit:
 			w.log.Error("the disk hangs: this leader hands over", "write_takes", waits)
 			// Raft's main goroutine is blocked on the disk and cannot stop the heartbeats.
-			w.cut()
+			w.stopSending()
 			close(w.stalled)
 			return ErrStalled
 		case waits == 0 && idle >= probeAfter:

@@ -116,7 +116,7 @@ func (k *record) damped() time.Duration {
 }
 
 // done takes note of what was decided about a write.
-func (k *book) done(w *world, o *write) error {
+func (k *book) done(w *world, o *queuedWrite) error {
 	v := o.out.Decision.Verdict
 	if v.Kind == policy.Mitigated || v.Kind == policy.Ended || v.Kind == policy.AwaitsApproval {
 		k.held.done(o.cmd.Request, w.logTime())

@@ -703,7 +703,7 @@ func (c *checks) amended() error {
 		return nil
 	}
 	p := pick(c.w.r, c.w.replicas...)
-	last := p.tracker.last()
+	last := p.tracker.lastSync()
 	if p.holds || !last.caughtUp() || p.wire.Revision != uint64(p.state().Index()) || p.rec.last == nil {
 		return nil
 	}
@@ -743,11 +743,11 @@ func (c *checks) replicas() error {
 
 // sameAnswers: the leader and its shadow say the same to everybody.
 func (c *checks) sameAnswers(a, b *batch) error {
-	if len(a.reports) != len(b.reports) || len(a.writes) != len(b.writes) {
-		return broken("same input, same decision", "%d and %d reports, %d and %d writes", len(a.reports), len(b.reports), len(a.writes), len(b.writes))
+	if len(a.chunks) != len(b.chunks) || len(a.writes) != len(b.writes) {
+		return broken("same input, same decision", "%d and %d reports, %d and %d writes", len(a.chunks), len(b.chunks), len(a.writes), len(b.writes))
 	}
-	for i := range a.reports {
-		if x, y := a.reports[i].verdicts, b.reports[i].verdicts; !slices.Equal(x, y) {
+	for i := range a.chunks {
+		if x, y := a.chunks[i].verdicts, b.chunks[i].verdicts; !slices.Equal(x, y) {
 			return broken("same input, same decision", "%+v and %+v", x, y)
 		}
 	}

@@ -64,7 +64,7 @@ func (w *world) attend() {
 }
 
 // asked takes note of what awaits a second person by now.
-func (k *book) asked(w *world, o *write) {
+func (k *book) asked(w *world, o *queuedWrite) {
 	v := o.out.Decision.Verdict
 	switch r := o.cmd.Request.(type) {
 	case *decide.StartRequest:

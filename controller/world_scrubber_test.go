@@ -140,7 +140,7 @@ func (w *world) answeredAgain(b *batch) error {
 	for was := range b.base.Diversions() {
 		for _, c := range was.AllCauses(b.base) {
 			k := attackKey{c.Source, c.AttackID}
-			last, ok := b.memory.get(k)
+			last, ok := b.batchCache.get(k)
 			said := w.book.said[k]
 			if id := last.verdict.Mitigation; !ok || id == 0 || id == w.book.byAttack[k] || len(said) == 0 {
 				continue

@@ -45,7 +45,7 @@ type world struct {
 	drifted  time.Duration // how far the time of the log is behind the true time; below 0: ahead of it
 
 	mail     []letter // signals on their way to the leader
-	orders   []*write
+	orders   []*queuedWrite
 	requests int // ids given to writes
 	last     *decide.StartRequest
 
@@ -85,13 +85,13 @@ type replica struct {
 	w       *world
 	name    string
 	fsm     *fsm
-	tracker *tracker
+	tracker *syncTracker
 	rec     *reconciler
 	decider *decider
-	session *session      // nil unless it leads or shadows
-	skew    time.Duration // of its wall clock
-	behind  []raft.Log    // entries that it has not applied yet
-	holds   bool          // it is held back
+	session *leaderSession // nil unless it leads or shadows
+	skew    time.Duration  // of its wall clock
+	behind  []raft.Log     // entries that it has not applied yet
+	holds   bool           // it is held back
 	wire    wanted.Set
 	// restarted: its process knows deadlines from the log only, whose time was behind the true time by up to drifted since.
 	restarted bool
@@ -124,8 +124,8 @@ func (f *faults) heeds(err error) bool { return err != nil && (f.only == "" || b
 type letter struct {
 	from *detector
 	sig  attack.Signal
-	back *report
-	twin *report
+	back *signalChunk
+	twin *signalChunk
 }
 
 // worldEvent is something that happens at a time.
@@ -198,10 +198,10 @@ func (w *world) newReplica(name string) *replica {
 	log := slog.New(slog.DiscardHandler)
 	p := &replica{w: w, name: name, skew: time.Duration(w.r.IntN(240)-120) * time.Second}
 	elapsed := func() wanted.Instant { return wanted.Instant(w.now) }
-	p.tracker = &tracker{elapsed: elapsed, lease: worldLease, live: func(uint64, policy.Index) bool { return !p.holds }}
+	p.tracker = &syncTracker{elapsed: elapsed, lease: worldLease, isLatestCommit: func(uint64, policy.Index) bool { return !p.holds }}
 	p.tracker.wall = func() time.Time { return worldEpoch().Add(w.now + p.skew) }
-	p.fsm = newFSM(log, w.packer, p.tracker.applied)
-	p.rec = &reconciler{log: log, fsm: p.fsm, tracker: p.tracker, elapsed: elapsed, deadlines: map[policy.MitigationID]deadline{}}
+	p.fsm = newFSM(log, w.packer, p.tracker.onApplied)
+	p.rec = &reconciler{log: log, fsm: p.fsm, tracker: p.tracker, elapsed: elapsed, deadlines: map[policy.MitigationID]mitigationDeadline{}}
 	p.decider = &decider{
 		log: log, fsm: p.fsm, tracker: p.tracker, queue: newQueue(0), packer: w.packer, elapsed: elapsed, leaseEvery: 10 * time.Minute, member: "node/leader",
 	}
@@ -242,8 +242,8 @@ func (p *replica) apply(l raft.Log) error {
 
 // speak tells the speaker what is to be announced, as the reconciler does when it wakes.
 func (p *replica) speak() {
-	if last := p.tracker.last(); last.caughtUp() {
-		p.wire, _ = p.rec.wanted(p.state(), last)
+	if last := p.tracker.lastSync(); last.caughtUp() {
+		p.wire, _ = p.rec.desiredSet(p.state(), last)
 		if p.w.fault.wire != nil {
 			p.w.fault.wire(p)
 		}
@@ -316,14 +316,14 @@ func (w *world) elect(p *replica) {
 	for _, o := range w.replicas {
 		o.decider.loads = w.loads
 	}
-	p.session = p.decider.begin(w.term)
+	p.session = p.decider.newSession(w.term)
 	w.book.newTerm(w)
 	for _, o := range w.replicas {
 		if o == p || o.holds {
 			continue
 		}
 		w.shadow = o
-		o.session = &session{decider: o.decider, anchor: p.session.anchor, start: p.session.start, memory: newMemory(), leaseAt: p.session.leaseAt}
+		o.session = &leaderSession{decider: o.decider, anchor: p.session.anchor, start: p.session.start, cache: newSignalCache(), leaseAt: p.session.leaseAt}
 		break
 	}
 	w.wakeAt, w.drifted, w.ledFrom = w.now, w.wall().Sub(w.logTime()), w.logTime()
@@ -394,8 +394,8 @@ func (w *world) settle() error {
 		}
 	}
 	if w.leader != nil {
-		w.wakeAt = w.now + max(min(w.leader.session.untilDue(), time.Hour), time.Millisecond)
-		if mem := w.leader.session.memory; len(mem.reported)+len(mem.watched)+len(w.scrubbers) > 0 { // it would look every second
+		w.wakeAt = w.now + max(min(w.leader.session.timeUntilDue(), time.Hour), time.Millisecond)
+		if mem := w.leader.session.cache; len(mem.reported)+len(mem.detectors)+len(w.scrubbers) > 0 { // it would look every second
 			w.wakeAt = max(w.wakeAt, min(w.now+worldTick, w.dueAt()))
 		}
 	}
@@ -422,7 +422,7 @@ func (w *world) round() (again bool, err error) {
 	if twin != nil {
 		tb, _, _ = decideRound(twin.session)
 	}
-	w.count["decisions"] += len(b.reports) + len(b.writes)
+	w.count["decisions"] += len(b.chunks) + len(b.writes)
 	if len(b.items) > 0 {
 		if err := w.commit(b, tb); err != nil {
 			return false, err
@@ -431,10 +431,10 @@ func (w *world) round() (again bool, err error) {
 			return false, nil
 		}
 	}
-	b.answer(lead.fsm.state.Load())
+	b.sendResponses(lead.fsm.state.Load())
 	conclude(lead, nw, nr)
 	if twin != nil {
-		tb.answer(twin.state())
+		tb.sendResponses(twin.state())
 		conclude(twin.session, nw, nr)
 		if err := w.checks.sameAnswers(b, tb); w.fault.heeds(err) {
 			return false, err
@@ -443,28 +443,28 @@ func (w *world) round() (again bool, err error) {
 	if err := w.answered(b); err != nil {
 		return false, err
 	}
-	return len(lead.writes)+len(lead.reports) > 0, nil
+	return len(lead.writes)+len(lead.chunks) > 0, nil
 }
 
 // decideRound is the part of session.round that builds the batch.
-func decideRound(s *session) (b *batch, writes, reports int) {
+func decideRound(s *leaderSession) (b *batch, writes, reports int) {
 	now, st := s.entryTime(), s.fsm.state.Load()
-	b = newBatch(s.log, s.packer, st, now, s.memory)
-	for _, cmd := range s.own(st, now) {
-		if err := b.own(cmd); err != nil {
+	b = newBatch(s.log, s.packer, st, now, s.cache)
+	for _, cmd := range s.leaderCommands(st, now) {
+		if err := b.addLeaderCommand(cmd); err != nil {
 			break
 		}
 	}
-	writes, reports = s.fill(b)
+	writes, reports = s.fillBatch(b)
 	return b, writes, reports
 }
 
 // conclude is the part of session.round that follows the commit.
-func conclude(s *session, writes, reports int) {
+func conclude(s *leaderSession, writes, reports int) {
 	if s.fsm.state.Load().LeaseAt().Equal(s.entryTime()) {
 		s.leaseAt = s.entryTime().Add(s.leaseEvery)
 	}
-	s.writes, s.reports = s.writes[writes:], s.reports[reports:]
+	s.writes, s.chunks = s.writes[writes:], s.chunks[reports:]
 }
 
 // post hands what has arrived to the leader, and the same to its shadow.
@@ -475,24 +475,24 @@ func (w *world) post() {
 			continue
 		}
 		by := policy.Principal("detector/" + l.sig.Source)
-		one := func() *report {
+		one := func() *signalChunk {
 			sig := l.sig
 			if w.fault.signal != nil {
 				w.fault.signal(&sig)
 			}
-			return &report{by: by, signals: []attack.Signal{sig}, verdicts: make([]policy.Verdict, 1), done: make(chan struct{})}
+			return &signalChunk{by: by, signals: []attack.Signal{sig}, verdicts: make([]policy.Verdict, 1), done: make(chan struct{})}
 		}
 		l.back = one()
-		w.leader.session.reports = append(w.leader.session.reports, l.back)
+		w.leader.session.chunks = append(w.leader.session.chunks, l.back)
 		if w.shadow != nil {
 			l.twin = one()
-			w.shadow.session.reports = append(w.shadow.session.reports, l.twin)
+			w.shadow.session.chunks = append(w.shadow.session.chunks, l.twin)
 		}
 	}
 	for _, o := range w.orders {
 		w.leader.session.writes = append(w.leader.session.writes, o)
 		if w.shadow != nil {
-			w.shadow.session.writes = append(w.shadow.session.writes, &write{cmd: o.cmd, digest: o.digest, done: make(chan struct{})})
+			w.shadow.session.writes = append(w.shadow.session.writes, &queuedWrite{cmd: o.cmd, digest: o.digest, done: make(chan struct{})})
 		}
 	}
 	w.orders = nil
@@ -651,7 +651,7 @@ func (w *world) answered(b *batch) error {
 	}
 	rest := w.mail[:0]
 	for _, l := range w.mail {
-		if l.back == nil || l.back.next < len(l.back.signals) && !slices.ContainsFunc(b.reports, func(r reported) bool { return r.report == l.back && r.upTo == 1 }) {
+		if l.back == nil || l.back.next < len(l.back.signals) && !slices.ContainsFunc(b.chunks, func(r chunkProgress) bool { return r.signalChunk == l.back && r.upTo == 1 }) {
 			rest = append(rest, l)
 			continue
 		}
@@ -674,12 +674,12 @@ func signalWord(k attack.SignalKind) string {
 }
 
 // ask sends a write to whoever leads; without a leader the caller is told so, and gives up.
-func (w *world) ask(by policy.Principal, r decide.Request) *write {
+func (w *world) ask(by policy.Principal, r decide.Request) *queuedWrite {
 	if w.leader == nil {
 		return nil
 	}
 	w.requests++
-	o := &write{cmd: Command{By: by, Reason: "the world wants it", Request: r}, done: make(chan struct{})}
+	o := &queuedWrite{cmd: Command{By: by, Reason: "the world wants it", Request: r}, done: make(chan struct{})}
 	if w.r.IntN(3) == 0 {
 		o.cmd.RequestID = policy.RequestID(fmt.Sprint("r", w.requests))
 		o.digest, _ = decide.RequestDigest(r)

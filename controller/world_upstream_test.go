@@ -84,7 +84,7 @@ func (w *world) measured(name string, share float64) {
 	if share < 0.9 {
 		load.Relieved = load.At
 	}
-	w.loads.note(load)
+	w.loads.record(load)
 	if share >= 0.9 {
 		w.book.full[name] = w.logTime()
 	}

@@ -24,7 +24,7 @@ type Command struct {
 	packed *codec.PackedDocuments // pre-encoded documents, or nil
 	// validatedOn is the State against which the documents were validated. It is set only if
 	// validating them is slow.
-	judgedOn *policy.State
+	validatedOn *policy.State
 }
 
 // entry returns the policy.Entry with which cmd is decided at the given index and time.
@@ -47,13 +47,13 @@ type Outcome struct {
 // fails with a NotLeaderError on a follower, with ErrOverloaded if too many writes are queued, and
 // with ErrOutcomeUnknown if leadership was lost during the commit. A refusal is not an error.
 func (c *Controller) Write(ctx context.Context, cmd Command) (Outcome, error) {
-	if c.leading() == 0 { // Fail early, to avoid validating a large set of documents in vain.
-		return Outcome{}, c.notLeader()
+	if c.leaderTerm() == 0 { // Fail early, to avoid validating a large set of documents in vain.
+		return Outcome{}, c.notLeaderError()
 	}
 	s := c.State()
 	if _, repeated := s.Result(cmd.RequestID); !repeated {
 		// Check the size first, because hashing many documents takes a second.
-		if err := c.fits(cmd.Request, s); err != nil {
+		if err := c.checkApplySize(cmd.Request, s); err != nil {
 			return Outcome{Decision: refusal(reason.TooLarge, err), Index: s.Index()}, nil
 		}
 	}
@@ -63,30 +63,30 @@ func (c *Controller) Write(ctx context.Context, cmd Command) (Outcome, error) {
 	}
 	for i := 1; ; i++ {
 		s = c.State()
-		judged := cmd
+		validated := cmd
 		if _, repeated := s.Result(cmd.RequestID); !repeated {
-			if judged, err = c.judged(cmd, s); err != nil {
+			if validated, err = c.prevalidateCommand(cmd, s); err != nil {
 				return Outcome{Decision: refusal(reason.TooLarge, err), Index: s.Index()}, nil
 			}
 		}
-		if i == maxJudged {
+		if i == maxValidationAttempts {
 			// The documents keep changing, so let the decider validate them, which delays signals
 			// once.
-			judged.judgedOn = nil
+			validated.validatedOn = nil
 		}
-		judged.Request = c.informed(judged.Request)
-		out, err := c.enqueue(ctx, &write{cmd: judged, digest: digest, done: make(chan struct{})})
-		if !errors.Is(err, errOutdated) {
+		validated.Request = c.withVoters(validated.Request)
+		out, err := c.enqueue(ctx, &queuedWrite{cmd: validated, digest: digest, done: make(chan struct{})})
+		if !errors.Is(err, errDocumentsChanged) {
 			return out, err
 		}
 	}
 }
 
 // enqueue hands a write to the decider, and waits until it is decided.
-func (c *Controller) enqueue(ctx context.Context, w *write) (Outcome, error) {
+func (c *Controller) enqueue(ctx context.Context, w *queuedWrite) (Outcome, error) {
 	open, room := c.queue.addWrite(w)
 	if !open {
-		return Outcome{}, c.notLeader()
+		return Outcome{}, c.notLeaderError()
 	}
 	if !room {
 		return Outcome{}, ErrOverloaded
@@ -107,16 +107,16 @@ func (c *Controller) enqueue(ctx context.Context, w *write) (Outcome, error) {
 // queued, or if leadership was lost while it was being decided.
 func (c *Controller) Report(ctx context.Context, by policy.Principal, signals []attack.Signal) ([]policy.Verdict, error) {
 	verdicts := make([]policy.Verdict, len(signals))
-	var waiting []*report
-	for from := 0; from < len(signals); from += chunk {
-		to := min(from+chunk, len(signals))
-		r := &report{by: by, signals: signals[from:to], verdicts: verdicts[from:to], done: make(chan struct{})}
-		open, room := c.queue.addReport(r)
+	var waiting []*signalChunk
+	for from := 0; from < len(signals); from += maxChunkSignals {
+		to := min(from+maxChunkSignals, len(signals))
+		r := &signalChunk{by: by, signals: signals[from:to], verdicts: verdicts[from:to], done: make(chan struct{})}
+		open, room := c.queue.addChunk(r)
 		if !open {
-			return nil, errors.Join(c.notLeader(), c.settle(ctx, waiting))
+			return nil, errors.Join(c.notLeaderError(), c.awaitChunks(ctx, waiting))
 		}
 		if !room {
-			c.metrics.shedSignals(by, len(signals)-from)
+			c.metrics.countShedSignals(by, len(signals)-from)
 			for i := range verdicts[from:] {
 				verdicts[from+i] = policy.Verdict{Kind: policy.Retry, RetryAfter: retryAfter, Reason: reason.Reason{
 					Code: reason.Overload, Text: fmt.Sprintf("%d signals of %s wait already: send it again", c.cfg.QueueLength, by),
@@ -126,7 +126,7 @@ func (c *Controller) Report(ctx context.Context, by policy.Principal, signals []
 		}
 		waiting = append(waiting, r)
 	}
-	if err := c.settle(ctx, waiting); err != nil {
+	if err := c.awaitChunks(ctx, waiting); err != nil {
 		return nil, err
 	}
 	return verdicts, nil
@@ -134,7 +134,7 @@ func (c *Controller) Report(ctx context.Context, by policy.Principal, signals []
 
 // awaitChunks waits for all chunks and returns the first error. If ctx ends first, it cancels the
 // chunks that are still queued.
-func (c *Controller) settle(ctx context.Context, waiting []*report) error {
+func (c *Controller) awaitChunks(ctx context.Context, waiting []*signalChunk) error {
 	var first error
 	for _, r := range waiting {
 		select {
@@ -160,19 +160,19 @@ func (c *Controller) settle(ctx context.Context, waiting []*report) error {
 // applied the commands of earlier terms, and VerifyLeader proves that no later term had begun when
 // the call was made.
 func (c *Controller) Barrier(ctx context.Context) error {
-	term := c.leading()
+	term := c.leaderTerm()
 	if term == 0 {
-		return c.notLeader()
+		return c.notLeaderError()
 	}
-	r := c.running.Load()
-	if err := await(r.raft.VerifyLeader(), ctx.Done(), nil); err != nil {
+	r := c.runtime.Load()
+	if err := awaitFuture(r.raft.VerifyLeader(), ctx.Done(), nil); err != nil {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		return c.notLeader()
+		return c.notLeaderError()
 	}
-	if c.leading() != term {
-		return c.notLeader()
+	if c.leaderTerm() != term {
+		return c.notLeaderError()
 	}
 	return nil
 }

@@ -69,7 +69,7 @@ func (m *Mitigation) CapByBreakGlass(t time.Time) time.Time {
 func (m *Mitigation) BreakGlass() bool { return !m.BreakGlassUntil.IsZero() }
 
 // Pending yields the mitigations whose start awaits approval, in ID order.
-func (s *State) Pending() iter.Seq[*Mitigation] { return unwrap(s.pending.Values()) }
+func (s *State) Pending() iter.Seq[*Mitigation] { return unwrapMitigations(s.pending.Values()) }
 
 // PendingOf yields the mitigations of a customer whose start awaits approval, in ID order.
 func (s *State) PendingOf(c inventory.CustomerID) iter.Seq[*Mitigation] {
@@ -87,14 +87,14 @@ func (s *State) PendingCount() int { return s.pending.N }
 
 // AwaitingCount returns the number of operations that await approval: starts, escalations,
 // relaxations and extensions of mitigations, and open PendingRequests.
-func (s *State) AwaitingCount() int { return s.awaiting.N + s.openOrders.N }
+func (s *State) AwaitingCount() int { return s.awaiting.N + s.openRequests.N }
 
 // Awaiting yields the mitigations that have an operation awaiting approval, in ID order.
-func (s *State) Awaiting() iter.Seq[*Mitigation] { return unwrap(s.awaiting.Values()) }
+func (s *State) Awaiting() iter.Seq[*Mitigation] { return unwrapMitigations(s.awaiting.Values()) }
 
 // Unapproved yields the mitigations that bypassed a required approval and have not ended, in ID
 // order.
-func (s *State) Unapproved() iter.Seq[*Mitigation] { return unwrap(s.unapproved.Values()) }
+func (s *State) Unapproved() iter.Seq[*Mitigation] { return unwrapMitigations(s.unapproved.Values()) }
 
 // UnapprovedCount returns the number of mitigations that bypassed a required approval and have not
 // ended.
@@ -103,11 +103,11 @@ func (s *State) UnapprovedCount() int { return s.unapproved.N }
 // updateSecondaryIndexes adds a mitigation that has not ended to the indexes that apply to it, or
 // removes it from them. The indexes cover pending and bypassed approvals, partial enforcement,
 // diversions, offloads and canaries.
-func (s *State) indexAsks(h *keyedMitigation, there bool) {
+func (s *State) updateSecondaryIndexes(h *keyedMitigation, add bool) {
 	id := table.NumberKey(uint64(h.ID))
 	mark := func(t *table.Table[*keyedMitigation], yes bool) {
 		switch {
-		case yes && there:
+		case yes && add:
 			t.Set(id, h)
 		case yes:
 			t.Remove(id)
@@ -115,7 +115,7 @@ func (s *State) indexAsks(h *keyedMitigation, there bool) {
 	}
 	mark(&s.awaiting, h.Awaits.Kind != "")
 	mark(&s.unapproved, h.BreakGlass())
-	mark(&s.partial, h.Announced() && slices.ContainsFunc(h.Overlaps, Overlap.IsShortfall))
+	mark(&s.partlyEnforced, h.Announced() && slices.ContainsFunc(h.Overlaps, Overlap.IsShortfall))
 	mark(&s.diversions, h.Announced() && h.Diversion.Scrubber != "")
 	mark(&s.offloaded, h.Announced() && len(h.Offloads) > 0)
 	mark(&s.canaries, h.Canary.Router != "" && h.Announced())
@@ -131,7 +131,7 @@ func (s *State) PassedSince(before *State) (ms []*Mitigation, orders []*PendingR
 			}
 		}
 	}
-	if s.closedOrders.Root != before.closedOrders.Root {
+	if s.closedRequests.Root != before.closedRequests.Root {
 		for o := range s.Orders() {
 			if o.Status == OrderBreakGlass && o.Changed > before.index {
 				orders = append(orders, o)

@@ -124,7 +124,7 @@ func (o *PendingRequest) NothingToWithdraw(s *State) bool {
 
 // hasObsoleteWithdrawal reports whether a withdrawal awaits approval although all its mitigations
 // have ended. Obsolete apply requests are detected when documents change.
-func (s *State) mootWithdrawal() bool {
+func (s *State) hasObsoleteWithdrawal() bool {
 	for o := range s.OpenOrders() {
 		if o.Kind == OrderWithdrawAll && o.NothingToWithdraw(s) {
 			return true
@@ -134,21 +134,21 @@ func (s *State) mootWithdrawal() bool {
 }
 
 // putRequest adds or replaces a PendingRequest and updates its indexes.
-func (s *State) putOrder(o *PendingRequest) error {
+func (s *State) putRequest(o *PendingRequest) error {
 	if o.ID == 0 || o.ID == math.MaxUint64 || o.Status == "" {
 		return fmt.Errorf("cannot put order %d with status %q: %w", o.ID, o.Status, ErrBadChange)
 	}
 	k := table.NumberKey(uint64(o.ID))
-	if old, ok := s.orders.Get(k); ok {
-		s.removeOrder(old)
+	if old, ok := s.requests.Get(k); ok {
+		s.removeRequest(old)
 	}
-	s.orders.Set(k, o)
+	s.requests.Set(k, o)
 	if o.Status == OrderPending {
-		s.openOrders.Set(append(table.AppendTime(nil, o.Until), k...), o)
+		s.openRequests.Set(append(table.AppendTime(nil, o.Until), k...), o)
 	} else {
-		s.closedOrders.Set(o.closedKey(), o)
+		s.closedRequests.Set(o.closedKey(), o)
 	}
-	s.nextOrder = max(s.nextOrder, o.ID+1)
+	s.nextApprovalID = max(s.nextApprovalID, o.ID+1)
 	return nil
 }
 
@@ -157,34 +157,34 @@ func (o *PendingRequest) closedKey() []byte {
 	return binary.BigEndian.AppendUint64(table.NumberKey(uint64(o.Changed)), uint64(o.ID))
 }
 
-func (s *State) removeOrder(o *PendingRequest) {
+func (s *State) removeRequest(o *PendingRequest) {
 	k := table.NumberKey(uint64(o.ID))
-	s.orders.Remove(k)
-	s.openOrders.Remove(append(table.AppendTime(nil, o.Until), k...))
-	s.closedOrders.Remove(o.closedKey())
+	s.requests.Remove(k)
+	s.openRequests.Remove(append(table.AppendTime(nil, o.Until), k...))
+	s.closedRequests.Remove(o.closedKey())
 }
 
 // pruneRequests removes the earliest decided requests until at most MaxClosedOrders remain.
-func (s *State) pruneOrders() {
-	for s.closedOrders.N > MaxClosedOrders {
-		_, o, _ := s.closedOrders.Min()
-		s.removeOrder(o)
+func (s *State) pruneRequests() {
+	for s.closedRequests.N > MaxClosedOrders {
+		_, o, _ := s.closedRequests.Min()
+		s.removeRequest(o)
 	}
 }
 
 // Order returns the PendingRequest with the given ID.
 func (s *State) Order(id ApprovalID) (*PendingRequest, bool) {
-	return s.orders.Get(table.NumberKey(uint64(id)))
+	return s.requests.Get(table.NumberKey(uint64(id)))
 }
 
 // Orders yields the stored PendingRequests, both open and decided, in ID order.
-func (s *State) Orders() iter.Seq[*PendingRequest] { return s.orders.Values() }
+func (s *State) Orders() iter.Seq[*PendingRequest] { return s.requests.Values() }
 
 // OpenOrders yields the requests that await approval, in order of expiry.
-func (s *State) OpenOrders() iter.Seq[*PendingRequest] { return s.openOrders.Values() }
+func (s *State) OpenOrders() iter.Seq[*PendingRequest] { return s.openRequests.Values() }
 
 // OpenOrderCount returns the number of PendingRequests that await approval.
-func (s *State) OpenOrderCount() int { return s.openOrders.N }
+func (s *State) OpenOrderCount() int { return s.openRequests.N }
 
 // NextApprovalID returns the ID for the next PendingRequest. IDs are never reused.
-func (s *State) NextApprovalID() ApprovalID { return s.nextOrder }
+func (s *State) NextApprovalID() ApprovalID { return s.nextApprovalID }

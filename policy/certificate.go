@@ -41,20 +41,22 @@ func certificateKey(identity Principal, serial string) []byte {
 
 // CertificateRevoked reports whether a certificate is on the revocation list.
 func (s *State) CertificateRevoked(identity Principal, serial string) bool {
-	_, ok := s.revocations.Get(certificateKey(identity, serial))
+	_, ok := s.revokedCertificates.Get(certificateKey(identity, serial))
 	return ok
 }
 
 // RevokedCertificates yields the revocation list, by identity.
-func (s *State) RevokedCertificates() iter.Seq[*RevokeCertificate] { return s.revocations.Values() }
+func (s *State) RevokedCertificates() iter.Seq[*RevokeCertificate] {
+	return s.revokedCertificates.Values()
+}
 
 // RevokedCertificateCount returns the length of the revocation list, which only grows.
-func (s *State) RevokedCertificateCount() int { return s.revocations.N }
+func (s *State) RevokedCertificateCount() int { return s.revokedCertificates.N }
 
 func (s *State) revokeCertificate(c *RevokeCertificate) error {
 	if c == nil || c.Identity == "" || c.Serial == "" {
 		return fmt.Errorf("cannot revoke a certificate without identity and serial number: %w", ErrBadChange)
 	}
-	s.revocations.Set(certificateKey(c.Identity, c.Serial), c)
+	s.revokedCertificates.Set(certificateKey(c.Identity, c.Serial), c)
 	return nil
 }

@@ -96,7 +96,7 @@ func (s *State) pruneDetectionRecords(before *State, c Change) {
 	case *PutDocument:
 		if before.StatesNewMode(c.Document) {
 			s.modes.Remove(documentKey(c.Document.Ref()))
-			s.pruneOverrides(before, c.Document)
+			s.pruneCustomerModeOverrides(before, c.Document)
 		}
 	case *DeleteDocument:
 		s.legacyConfidence.Remove(documentKey(c.Ref))
@@ -105,7 +105,7 @@ func (s *State) pruneDetectionRecords(before *State, c Change) {
 
 // pruneCustomerModeOverrides removes the stored customer modes that the new mode of the Detector
 // document d ends (see EndsOverride). It ignores other kinds of document.
-func (s *State) pruneOverrides(before *State, d inventory.Document) {
+func (s *State) pruneCustomerModeOverrides(before *State, d inventory.Document) {
 	if d.Ref().Kind != inventory.KindDetector {
 		return
 	}
@@ -127,7 +127,7 @@ func (s *State) EndsOverride(c *inventory.Customer, network inventory.DetectionM
 	return overridden && network == inventory.DetectionObserve && c.Detection.Mode == network
 }
 
-func (s *State) detectionRecords(yield func(Record) bool) bool {
+func (s *State) yieldDetectionRecords(yield func(Record) bool) bool {
 	for mode := range s.modes.Values() {
 		if !yield(mode) {
 			return false

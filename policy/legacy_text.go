@@ -33,9 +33,9 @@ const (
 // received, as opposed to the hold timer, a limit or an operator's action (RFC 4271 section 4.5).
 // Speakers before release 0.1.0 also quarantined rules for those other reasons. Such records stay
 // in the State until they expire, but have no effect.
-func BlamesRule(said string) bool {
-	if !strings.HasPrefix(said, notificationPrefix) {
+func BlamesRule(closeReason string) bool {
+	if !strings.HasPrefix(closeReason, notificationPrefix) {
 		return true
 	}
-	return strings.HasPrefix(said, headerErrorPrefix) || strings.HasPrefix(said, updateErrorPrefix)
+	return strings.HasPrefix(closeReason, headerErrorPrefix) || strings.HasPrefix(closeReason, updateErrorPrefix)
 }

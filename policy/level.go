@@ -73,10 +73,10 @@ func LevelOf(c Change) Level {
 			return max(need, LevelMembers)
 		}
 	case *PutDocument:
-		return max(need, levelOfWords(c.Document))
+		return max(need, levelOfFieldValues(c.Document))
 	case *PutOrder: // An apply request contains the documents to be applied.
 		for _, d := range c.Order.Documents {
-			need = max(need, levelOfWords(d))
+			need = max(need, levelOfFieldValues(d))
 		}
 	}
 	return need
@@ -84,7 +84,7 @@ func LevelOf(c Change) Level {
 
 // levelOfFieldValues returns the cluster level that d requires because it uses a newer value in a
 // field that has no level tag.
-func levelOfWords(d inventory.Document) Level {
+func levelOfFieldValues(d inventory.Document) Level {
 	switch d := d.(type) {
 	case *inventory.Safeguards:
 		if d.CanaryTime != 0 || d.CanaryRouter != "" {
@@ -122,7 +122,7 @@ func levelOfFields(v reflect.Value) Level {
 		}
 	case reflect.Struct:
 		for _, f := range hashedFields[v.Type()] {
-			if !f.levelled {
+			if !f.containsLevel {
 				continue
 			}
 			if field := v.Field(f.Index); !IsEmpty(field) {
@@ -157,7 +157,7 @@ func (s *State) putLevel(c *PutLevel) error {
 	}
 	composed := s.Composes()
 	if s.level = c.Level; s.Composes() && !composed {
-		s.reorderOwners()
+		s.resortAllClaims()
 	}
 	return nil
 }

@@ -33,7 +33,7 @@ const linksPerRecord = 500
 
 // applyLinkChange applies a change to the link ledger, or to the renumbering plans, link blocks and
 // customer emails that are stored with it.
-func (s *State) changeLinks(c Change) error {
+func (s *State) applyLinkChange(c Change) error {
 	switch c := c.(type) {
 	case *NoteLinkDay:
 		if c == nil || c.Change.Day <= 0 {
@@ -74,7 +74,7 @@ func (s *State) changeLinks(c Change) error {
 
 // yieldLinkRecords yields the snapshot records of the link ledger, renumbering plans, link blocks
 // and customer emails. It returns false if yield stopped the iteration.
-func (s *State) linkRecords(yield func(Record) bool) bool {
+func (s *State) yieldLinkRecords(yield func(Record) bool) bool {
 	next := &PutLinks{Judged: s.ledger.Judged(), Note: s.ledger.Note(), Strays: s.ledger.Strays()}
 	for r := range s.ledger.Records() {
 		if len(next.Records) == linksPerRecord {

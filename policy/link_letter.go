@@ -80,17 +80,17 @@ func (s *State) putLetter(l *links.Letter) {
 	} else {
 		s.queuedLetters.Set(k, l)
 	}
-	attack, room := l.Kind == LetterAttack, maxLetters
+	attack, headroom := l.Kind == LetterAttack, maxLetters
 	if attack { // Attack records have their own limit so that they do not evict other emails.
-		room = maxAttackLetters
+		headroom = maxAttackLetters
 	}
 	var oldest []byte
 	for old := range s.lettersWhere(inventory.CustomerID(l.Customer), func(o *links.Letter) bool { return (o.Kind == LetterAttack) == attack }) {
-		if room--; oldest == nil {
+		if headroom--; oldest == nil {
 			oldest = letterKey(old)
 		}
 	}
-	if room < 0 {
+	if headroom < 0 {
 		s.letters.Remove(oldest)
 		s.queuedLetters.Remove(oldest)
 	}

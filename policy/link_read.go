@@ -32,16 +32,16 @@ type Link struct {
 
 // Links yields the links of a customer in inventory order. If customer is empty, it yields the
 // links of all customers.
-func (s *State) Links(of inventory.CustomerID) iter.Seq[*Link] {
+func (s *State) Links(customer inventory.CustomerID) iter.Seq[*Link] {
 	return func(yield func(*Link) bool) {
-		if of != "" {
-			if c, ok := s.Customer(of); ok {
-				s.linksOf(c, yield)
+		if customer != "" {
+			if c, ok := s.Customer(customer); ok {
+				s.yieldCustomerLinks(c, yield)
 			}
 			return
 		}
 		for c := range s.Customers() {
-			if !s.linksOf(c, yield) {
+			if !s.yieldCustomerLinks(c, yield) {
 				return
 			}
 		}
@@ -75,7 +75,7 @@ func (s *State) Link(p netip.Prefix) (*Link, bool) {
 
 // yieldCustomerLinks yields the links of c with their current stages. It returns false if yield
 // stopped the iteration.
-func (s *State) linksOf(c *inventory.Customer, yield func(*Link) bool) bool {
+func (s *State) yieldCustomerLinks(c *inventory.Customer, yield func(*Link) bool) bool {
 	plan, today := s.LinkPlan(c.ID), links.DayOf(s.at)
 	for i := range c.Links {
 		l := &Link{Customer: c, Document: &c.Links[i], Plan: plan}

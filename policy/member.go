@@ -13,7 +13,7 @@ const (
 	MaxMembers = 9
 	// maxRemovedMembers is the number of removed members that the State keeps. The earliest removed
 	// member is dropped first.
-	removedKept = 64
+	maxRemovedMembers = 64
 )
 
 // Member is a current or former node of the cluster. The State defines the membership, and the
@@ -104,7 +104,7 @@ func (s *State) MemberCount() int {
 
 // applyMembershipChange applies a change to the membership or the cluster level. It passes other
 // changes to applyTokenChange.
-func (s *State) changeMember(c Change, e Entry) error {
+func (s *State) applyMembershipChange(c Change, e Entry) error {
 	switch c := c.(type) {
 	case *PutLevel:
 		return s.putLevel(c)
@@ -129,16 +129,16 @@ func (s *State) changeMember(c Change, e Entry) error {
 		m.RemovedBy = e.By
 		m.Why = e.Reason
 		s.members.Set([]byte(m.Name), &m)
-		s.forgetRemoved()
+		s.pruneRemovedMembers()
 		return nil
 	case *MoveLeader:
 		return nil
 	}
-	return s.changeToken(c, e)
+	return s.applyTokenChange(c, e)
 }
 
 // pruneRemovedMembers drops the earliest removed member if more than maxRemovedMembers are stored.
-func (s *State) forgetRemoved() {
+func (s *State) pruneRemovedMembers() {
 	var first *Member
 	n := 0
 	for m := range s.members.Values() {
@@ -149,7 +149,7 @@ func (s *State) forgetRemoved() {
 			first = m
 		}
 	}
-	if n > removedKept {
+	if n > maxRemovedMembers {
 		s.members.Remove([]byte(first.Name))
 	}
 }

@@ -28,12 +28,12 @@ type Canary struct {
 
 // proposedHoldTime is the BGP hold time that speakers propose. A router can only shorten it (RFC
 // 4271 section 4.2), so a router that fails silently is detected within this time.
-const missedAfter = 30 * time.Second
+const proposedHoldTime = 30 * time.Second
 
 // Trial returns how long the canary router must keep the rules in an uninterrupted session for them
 // to count as accepted. It adds the hold time to For, because a router that crashes at the end of
 // For still appears alive for that long.
-func (c Canary) Trial() time.Duration { return c.For + missedAfter }
+func (c Canary) Trial() time.Duration { return c.For + proposedHoldTime }
 
 // Canaries yields the mitigations that are in a canary trial, in ID order, each with the keys of
 // its rules.
@@ -52,12 +52,12 @@ func (s *State) CanaryCount() int { return s.canaries.N }
 
 // appendCanaryWithheld appends the rules that must be withheld from routers other than the canary.
 // If several mitigations share a rule, the first one in a trial provides the explanation.
-func (s *State) heldForCanary(out []wanted.Withheld) []wanted.Withheld {
+func (s *State) appendCanaryWithheld(out []wanted.Withheld) []wanted.Withheld {
 	for h := range s.canaries.Values() {
 		why := fmt.Sprintf("not yet: M%d goes to the canary %s first, and here when that has accepted it for %s", h.ID, h.Canary.Router, reason.Span(h.Canary.Trial()))
 		for _, k := range h.keys {
 			r, ok := s.routes.Get([]byte(k))
-			if !ok || r.trial() != h.ID {
+			if !ok || r.canaryMitigationID() != h.ID {
 				continue
 			}
 			for to := range s.Routers() {
@@ -72,7 +72,7 @@ func (s *State) heldForCanary(out []wanted.Withheld) []wanted.Withheld {
 
 // canaryMitigationID returns the ID of the first owner of r that is in a canary trial, or 0 if
 // there is none.
-func (r *route) trial() MitigationID {
+func (r *route) canaryMitigationID() MitigationID {
 	for _, o := range r.owners {
 		if o.OnTrial() {
 			return o.Mitigation.ID

@@ -18,7 +18,7 @@ func (m *Mitigation) CutsOff() string {
 		return ""
 	}
 	for i := range m.Rules {
-		if ports, yes := cutsOff(&m.Rules[i].Match); yes {
+		if ports, yes := matchesNewConnections(&m.Rules[i].Match); yes {
 			return fmt.Sprintf("this discards every new TCP connection to %s of %s, also those of legitimate clients; a rate limit lets some through", ports, space.List(m.Cut.Pieces))
 		}
 	}
@@ -28,7 +28,7 @@ func (m *Mitigation) CutsOff() string {
 // matchesNewConnections reports whether m matches an ordinary TCP SYN from any client, and
 // describes the affected destination ports. It returns false for a match that has only a
 // destination.
-func cutsOff(m *flowspec.Match) (ports string, yes bool) {
+func matchesNewConnections(m *flowspec.Match) (ports string, yes bool) {
 	dst, _ := m.Destination()
 	if _, from := m.Component(flowspec.SourcePrefix); from || len(m.Components) < 2 {
 		return "", false

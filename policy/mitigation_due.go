@@ -4,11 +4,11 @@ import "time"
 
 // maxDoublings limits how often a mitigation's quiet time or a scrubber's hold-down time is
 // doubled. Each grows to at most eight times its base value.
-const maxDamping = 3
+const maxDoublings = 3
 
 // QuietTime returns how long m stays announced after its attack has ended. The policy's quiet time
 // doubles each time the attack resumes, up to eight times the original value.
-func (m *Mitigation) QuietTime() time.Duration { return m.Quiet << min(m.Pulses, maxDamping) }
+func (m *Mitigation) QuietTime() time.Duration { return m.Quiet << min(m.Pulses, maxDoublings) }
 
 // Due returns the earliest time at which a timer of m fires: its expiry, the end of its quiet time,
 // hold or probe, an approval or canary deadline, or a scheduled narrowing.

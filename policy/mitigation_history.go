@@ -102,13 +102,13 @@ func (m *Mitigation) AddEvent(ev Event) {
 }
 
 // Has reports whether the retained history of m contains an event of the given kind.
-func (m *Mitigation) Has(what EventKind) bool {
-	return slices.ContainsFunc(m.History, func(ev Event) bool { return ev.What == what })
+func (m *Mitigation) Has(kind EventKind) bool {
+	return slices.ContainsFunc(m.History, func(ev Event) bool { return ev.What == kind })
 }
 
 // withEntryIndex sets Index on the trailing events that have none yet, and returns the resulting
 // list. It does not modify its argument.
-func stamped(list []Event, index Index) []Event {
+func withEntryIndex(list []Event, index Index) []Event {
 	if n := len(list); n == 0 || list[n-1].Index != 0 {
 		return list
 	}

@@ -46,7 +46,7 @@ type Overlap struct {
 // IsShortfall reports whether some packets do not get the strongest action.
 func (o Overlap) IsShortfall() bool { return o.Kind == OverlapWithheld || o.Kind == OverlapShadowed }
 
-func (o Overlap) suppresses() bool { return o.Kind == OverlapCovered || o.Kind == OverlapWithheld }
+func (o Overlap) suppressesRule() bool { return o.Kind == OverlapCovered || o.Kind == OverlapWithheld }
 
 // Describe explains the overlap to an operator.
 func (o Overlap) Describe() string {
@@ -69,12 +69,12 @@ func (m *Mitigation) Shortfall() string { return m.overlapText(true) }
 
 // overlapText describes either the overlaps of m that are shortfalls, or the other ones. It returns
 // "" if there are none or m is not announced.
-func (m *Mitigation) overlapText(short bool) string {
+func (m *Mitigation) overlapText(shortfalls bool) string {
 	covering := map[MitigationID]bool{} // Each covering mitigation is named only once.
 	list := slices.DeleteFunc(slices.Clone(m.Overlaps), func(o Overlap) bool {
 		again := o.Kind == OverlapCovered && covering[o.With]
 		covering[o.With] = covering[o.With] || o.Kind == OverlapCovered
-		return again || o.IsShortfall() != short
+		return again || o.IsShortfall() != shortfalls
 	})
 	if len(list) == 0 || !m.Announced() {
 		return ""
@@ -108,14 +108,16 @@ func (m *Mitigation) RouteNotes() []string {
 }
 
 // PartlyEnforced yields the active mitigations that have a Shortfall, in ID order.
-func (s *State) PartlyEnforced() iter.Seq[*Mitigation] { return unwrap(s.partial.Values()) }
+func (s *State) PartlyEnforced() iter.Seq[*Mitigation] {
+	return unwrapMitigations(s.partlyEnforced.Values())
+}
 
 // PartlyEnforcedCount returns the number of active mitigations that have a Shortfall.
-func (s *State) PartlyEnforcedCount() int { return s.partial.N }
+func (s *State) PartlyEnforcedCount() int { return s.partlyEnforced.N }
 
 // Suppresses reports whether an overlap prevents r, a rule of m, from being advertised.
 func (m *Mitigation) Suppresses(r *flowspec.Rule) bool {
-	return len(r.Actions) > 0 && slices.ContainsFunc(m.Overlaps, func(o Overlap) bool { return o.suppresses() && o.Rule.Match.Equal(r.Match) })
+	return len(r.Actions) > 0 && slices.ContainsFunc(m.Overlaps, func(o Overlap) bool { return o.suppressesRule() && o.Rule.Match.Equal(r.Match) })
 }
 
 // claims yields a Claim for each route that is advertised on behalf of m, including the routes of
@@ -141,7 +143,7 @@ func (m *Mitigation) claims(yield func(Claim) bool) {
 func (m *Mitigation) Keys() []flowspec.Key {
 	step := *m
 	step.Kept = nil
-	keys := step.ownKeys()
+	keys := step.claimKeys()
 	for _, o := range m.Overlaps {
 		if o.Kind == OverlapCovered && m.Action.Kind != attack.RTBH {
 			keys = append(keys, o.Via.Key())
@@ -151,7 +153,7 @@ func (m *Mitigation) Keys() []flowspec.Key {
 }
 
 // claimKeys returns the route keys of m.claims, in the same order.
-func (m *Mitigation) ownKeys() []flowspec.Key {
+func (m *Mitigation) claimKeys() []flowspec.Key {
 	keys := make([]flowspec.Key, 0, len(m.Rules))
 	for o := range m.claims {
 		keys = append(keys, o.Mitigation.Action.Key(o.Rule))

@@ -24,7 +24,7 @@ const (
 	// maxIneffectiveBlackholes is the number of blackholes after which policies stop adding more if
 	// the circuit stays full. One ineffective blackhole proves nothing, because a second flood may
 	// fill the circuit by itself.
-	maxUnrelieved = 2
+	maxIneffectiveBlackholes = 2
 )
 
 // LinkLoad is one source's measurement of the total inbound traffic on the links to an upstream.
@@ -54,13 +54,13 @@ func (s *State) Unrelieved(l LinkLoad) reason.Reason {
 	var ids []MitigationID
 	for claims := range s.UpstreamClaims(l.Upstream) {
 		i := slices.IndexFunc(claims, func(o Claim) bool {
-			return slices.Contains(o.Mitigation.Action.Upstream(), l.Upstream) && o.Mitigation.askedSince().After(l.Relieved)
+			return slices.Contains(o.Mitigation.Action.Upstream(), l.Upstream) && o.Mitigation.upstreamRequestedAt().After(l.Relieved)
 		})
 		if i >= 0 {
 			ids = append(ids, claims[i].Mitigation.ID)
 		}
 	}
-	if ids = space.SortedSet(ids, cmp.Compare); len(ids) < maxUnrelieved {
+	if ids = space.SortedSet(ids, cmp.Compare); len(ids) < maxIneffectiveBlackholes {
 		return reason.Reason{}
 	}
 	return reason.NoRelief.Textf("the blackholes of %s did not relieve the circuit to %s, so policies add no more: "+
@@ -73,9 +73,9 @@ func (s *State) LastAsked(upstream string) time.Time {
 	var last time.Time
 	for claims := range s.UpstreamClaims(upstream) {
 		for _, o := range claims {
-			at := o.Mitigation.askedSince()
+			at := o.Mitigation.upstreamRequestedAt()
 			if o.Mitigation.AsksUpstream(upstream) && at.After(last) && !slices.ContainsFunc(claims, func(p Claim) bool {
-				return p.Mitigation.askedSince().Before(at) && p.Mitigation.AsksAllOf(o.Mitigation, upstream)
+				return p.Mitigation.upstreamRequestedAt().Before(at) && p.Mitigation.AsksAllOf(o.Mitigation, upstream)
 			}) {
 				last = at
 			}
@@ -87,15 +87,15 @@ func (s *State) LastAsked(upstream string) time.Time {
 // AsksAllOf reports whether m asks the upstream to discard everything that other asks it to
 // discard.
 func (m *Mitigation) AsksAllOf(other *Mitigation, upstream string) bool {
-	mine := m.Action.Upstream()
-	return slices.Contains(mine, upstream) || !slices.ContainsFunc(OfProvider(other.Action.Upstream(), upstream), func(name string) bool { return !slices.Contains(mine, name) })
+	requested := m.Action.Upstream()
+	return slices.Contains(requested, upstream) || !slices.ContainsFunc(OfProvider(other.Action.Upstream(), upstream), func(name string) bool { return !slices.Contains(requested, name) })
 }
 
 // upstreamRequestedAt returns the time at which m began to ask its upstreams to discard traffic. An
 // attack that resumes during the hold is not a new request, and neither is the extension of a
 // manual mitigation. A manual mitigation has no hold, and its first approval is the approval of its
 // start.
-func (m *Mitigation) askedSince() time.Time {
+func (m *Mitigation) upstreamRequestedAt() time.Time {
 	if m.Hold.For > 0 {
 		return m.Hold.Until.Add(-m.Hold.For)
 	}

@@ -92,7 +92,7 @@ func (s *State) Notices() iter.Seq[*Waiting] { return s.notices.Values() }
 // failed.
 func (s *State) Untold() iter.Seq[*Mitigation] {
 	return func(yield func(*Mitigation) bool) {
-		for h := range s.untold.Values() {
+		for h := range s.mailFailed.Values() {
 			if !yield(h.Mitigation) {
 				return
 			}
@@ -102,7 +102,7 @@ func (s *State) Untold() iter.Seq[*Mitigation] {
 
 // noticeKindForChange returns the kind of notice to send when m replaces the record old, or "" if
 // none is needed. For a new mitigation, old is nil.
-func noticeOf(old, m *Mitigation) NoticeKind {
+func noticeKindForChange(old, m *Mitigation) NoticeKind {
 	was := old != nil && old.Announced()
 	wasCutOff := was && old.TakesAll()
 	switch {
@@ -134,7 +134,7 @@ func (m *Mitigation) TakesAll() bool {
 // queueNotice adds a notice to m if the change from old to m requires one. It modifies m, which
 // must be an unshared copy.
 func (s *State) queueNotice(old, m *Mitigation) {
-	kind := noticeOf(old, m)
+	kind := noticeKindForChange(old, m)
 	if kind == "" || s.Level() < LevelRelease {
 		return
 	}
@@ -154,12 +154,12 @@ func (s *State) queueNotice(old, m *Mitigation) {
 // is due sooner but still in the future, the new notice shares its time.
 func (s *State) noticeDue(id inventory.CustomerID, kind NoticeKind) time.Time {
 	customer := table.AppendText(nil, string(id))
-	wait, knows := NoticeFirst, s.ActiveCountOf(id) > 0
+	wait, hasActivity := NoticeFirst, s.ActiveCountOf(id) > 0
 	for range s.notices.Under(customer) {
-		knows = true
+		hasActivity = true
 		break
 	}
-	if knows && kind != NoticeCutOff {
+	if hasActivity && kind != NoticeCutOff {
 		wait = NoticeNext
 	}
 	due := s.at.Add(wait)
@@ -186,9 +186,9 @@ func (s *State) indexNotices(h *keyedMitigation, put bool) {
 	}
 	if h.Phase != Over && slices.ContainsFunc(h.History, func(ev Event) bool { return ev.What == EventNotTold }) {
 		if id := table.NumberKey(uint64(h.ID)); put {
-			s.untold.Set(id, h)
+			s.mailFailed.Set(id, h)
 		} else {
-			s.untold.Remove(id)
+			s.mailFailed.Remove(id)
 		}
 	}
 }
@@ -197,7 +197,7 @@ func (s *State) indexNotices(h *keyedMitigation, put bool) {
 func (n *Notice) HasKey(k NoticeKey) bool { return n.Kind == k.Kind && n.Due.Equal(k.Due) }
 
 // applyMailResult applies a NoteMailed change. It skips mitigations that are no longer stored.
-func (s *State) noteMailed(c *NoteMailed, e Entry) error {
+func (s *State) applyMailResult(c *NoteMailed, e Entry) error {
 	if c == nil || len(c.Mailed.Notices) == 0 {
 		return ErrBadChange
 	}
@@ -207,7 +207,7 @@ func (s *State) noteMailed(c *NoteMailed, e Entry) error {
 		for n < len(keys) && keys[n].Mitigation == id {
 			n++
 		}
-		of := keys[:n]
+		ownKeys := keys[:n]
 		keys = keys[n:]
 		old, ok := s.mitigations.Get(table.NumberKey(uint64(id)))
 		if !ok {
@@ -216,21 +216,21 @@ func (s *State) noteMailed(c *NoteMailed, e Entry) error {
 		m := *old.Mitigation
 		if what := c.Mailed.What; what == EventReached || what == EventUnreached || what == EventMailDelayed {
 			m.AddEvent(Event{At: s.at, Index: s.index, What: what, By: e.By, Text: c.Mailed.Text})
-		} else if m.Notices = s.without(&m, of, c.Mailed.Address); c.Mailed.What != "" {
+		} else if m.Notices = s.remainingNotices(&m, ownKeys, c.Mailed.Address); c.Mailed.What != "" {
 			kinds := make([]string, n)
-			for i, k := range of {
+			for i, k := range ownKeys {
 				kinds[i] = string(k.Kind)
 			}
 			m.AddEvent(Event{At: s.at, Index: s.index, What: c.Mailed.What, By: e.By, Code: reason.Mailed, Text: strings.Join(kinds, ", ") + format.NoticeKindsSeparator + c.Mailed.Text})
 		}
-		s.replace(old, &keyedMitigation{Mitigation: &m, keys: old.keys})
+		s.replaceMitigation(old, &keyedMitigation{Mitigation: &m, keys: old.keys})
 	}
 	return nil
 }
 
 // remainingNotices returns the notices of m that stay queued after those in keys have been handled
 // for address. An empty address stands for all recipients.
-func (s *State) without(m *Mitigation, keys []NoticeKey, address string) []Notice {
+func (s *State) remainingNotices(m *Mitigation, keys []NoticeKey, address string) []Notice {
 	var to []string
 	if c, ok := s.Customer(m.Customer); ok && address != "" {
 		to = c.MailTo()

@@ -66,7 +66,7 @@ func (m *Mitigation) OffloadsEnd() time.Time {
 }
 
 // Offloaded yields the announced mitigations that have offloads, by ID.
-func (s *State) Offloaded() iter.Seq[*Mitigation] { return unwrap(s.offloaded.Values()) }
+func (s *State) Offloaded() iter.Seq[*Mitigation] { return unwrapMitigations(s.offloaded.Values()) }
 
 // OffloadedCount returns the number of announced mitigations that have offloads.
 func (s *State) OffloadedCount() int { return s.offloaded.N }

@@ -47,10 +47,10 @@ func (q *providerQuota) place(index int) {
 	q.visited[index] = true
 	rule := &q.rules[index]
 	if rule.Omitted == "" && RateOf(&rule.Rule) > 0 && len(q.placed) < q.maxRules {
-		rule.Omitted = q.placeStricter(&rule.Rule)
+		rule.Omitted = q.placeStricterRules(&rule.Rule)
 	}
 	if rule.Omitted == "" {
-		rule.Omitted = q.take(rule.Rule)
+		rule.Omitted = q.reserve(rule.Rule)
 	}
 	q.ordered = append(q.ordered, *rule)
 }
@@ -68,7 +68,7 @@ func LimitNeeds(limit, other *flowspec.Rule) bool {
 // placeStricterRules places the rules that a rate limit needs. It returns the reason why the limit
 // must be omitted, or "" if it can be sent. It ignores rules that the provider can never enforce,
 // because a full circuit harms more customers than an exhausted limit.
-func (q *providerQuota) placeStricter(limit *flowspec.Rule) string {
+func (q *providerQuota) placeStricterRules(limit *flowspec.Rule) string {
 	for i := range q.rules {
 		other := &q.rules[i]
 		if !LimitNeeds(limit, &other.Rule) || len(q.profile.Check(other.Rule)) > 0 {
@@ -84,7 +84,7 @@ func (q *providerQuota) placeStricter(limit *flowspec.Rule) string {
 
 // reserve allocates quota for rule. It returns "" on success, or the reason why the rule must be
 // omitted.
-func (q *providerQuota) take(rule flowspec.Rule) string {
+func (q *providerQuota) reserve(rule flowspec.Rule) string {
 	key := rule.Match.Key()
 	price := q.profile.Price(rule).Entries
 	conflicts := func(sent ProviderRule) bool { return sent.Omitted == "" && profile.NeedOrder(sent.Rule, rule) }

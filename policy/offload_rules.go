@@ -78,14 +78,14 @@ func (s *State) ProviderRules(r *inventory.Router, trials ...*Mitigation) []Prov
 		byID[m.ID] = m
 	}
 	maps.DeleteFunc(byID, func(_ MitigationID, m *Mitigation) bool {
-		_, asked := s.reliefAt(r, m)
+		_, asked := s.offloadReliefAt(r, m)
 		return !asked
 	})
 	var rules []ProviderRule
 	for _, m := range byID {
-		relief, _ := s.reliefAt(r, m)
+		relief, _ := s.offloadReliefAt(r, m)
 		own := append(m.OffloadableRules(), m.suppressedByOthers(byID)...)
-		rules = append(rules, providerRulesOf(m, own, relief, prof)...)
+		rules = append(rules, fitRulesToProfile(m, own, relief, prof)...)
 	}
 	slices.SortStableFunc(rules, func(a, b ProviderRule) int {
 		return cmp.Or(cmp.Compare(b.Relief, a.Relief), cmp.Compare(a.Mitigation.ID, b.Mitigation.ID))
@@ -103,7 +103,7 @@ func (m *Mitigation) suppressedByOthers(atProvider map[MitigationID]*Mitigation)
 	var rules []flowspec.Rule
 	for _, rule := range step.Rules {
 		alsoThere := func(o Overlap) bool {
-			return o.suppresses() && o.Rule.Match.Equal(rule.Match) && atProvider[o.With] != nil
+			return o.suppressesRule() && o.Rule.Match.Equal(rule.Match) && atProvider[o.With] != nil
 		}
 		if m.Suppresses(&rule) && !slices.ContainsFunc(m.Overlaps, alsoThere) {
 			rules = append(rules, rule)
@@ -114,7 +114,7 @@ func (m *Mitigation) suppressedByOthers(atProvider map[MitigationID]*Mitigation)
 
 // offloadReliefAt reports whether m is currently offloaded to router r, and returns the expected
 // relief.
-func (s *State) reliefAt(r *inventory.Router, m *Mitigation) (relief flowspec.BytesPerSecond, asked bool) {
+func (s *State) offloadReliefAt(r *inventory.Router, m *Mitigation) (relief flowspec.BytesPerSecond, asked bool) {
 	forGroup := len(m.Groups) == 0 || slices.Contains(m.Groups, r.Group)
 	if !forGroup || !r.Speaks(m.Family()) {
 		return 0, false
@@ -132,7 +132,7 @@ func (s *State) reliefAt(r *inventory.Router, m *Mitigation) (relief flowspec.By
 // fitRulesToProfile adapts the rules of m to a provider's profile. A rule may be split or omitted,
 // but is never widened. Each part of a split rate limit gets the whole rate, since one part may
 // carry all the legitimate traffic. Our own routers enforce the total.
-func providerRulesOf(m *Mitigation, rules []flowspec.Rule, relief flowspec.BytesPerSecond, prof *profile.Profile) []ProviderRule {
+func fitRulesToProfile(m *Mitigation, rules []flowspec.Rule, relief flowspec.BytesPerSecond, prof *profile.Profile) []ProviderRule {
 	addresses := 0.0
 	for i := range rules {
 		addresses += destinationSize(&rules[i])
@@ -140,7 +140,7 @@ func providerRulesOf(m *Mitigation, rules []flowspec.Rule, relief flowspec.Bytes
 	var out []ProviderRule
 	for _, rule := range rules {
 		share := relief * flowspec.BytesPerSecond(destinationSize(&rule)/addresses)
-		rule.Actions = providerActions(rule.Actions)
+		rule.Actions = trafficRateActions(rule.Actions)
 		pieces := []flowspec.Rule{rule}
 		var err error
 		if len(prof.Check(rule)) > 0 {
@@ -164,7 +164,7 @@ func destinationSize(r *flowspec.Rule) float64 {
 }
 
 // trafficRateActions returns a copy of actions that contains only the traffic-rate actions.
-func providerActions(actions []flowspec.Action) []flowspec.Action {
+func trafficRateActions(actions []flowspec.Action) []flowspec.Action {
 	return slices.DeleteFunc(slices.Clone(actions), func(a flowspec.Action) bool {
 		return a.Type != flowspec.TrafficRateBytes && a.Type != flowspec.TrafficRatePackets
 	})
@@ -204,7 +204,7 @@ func (s *State) providerRoutes(r *inventory.Router, in *WantedInput) []*wanted.R
 	for rank, rule := range rules {
 		route := &wanted.Route{
 			Kind: wanted.FlowSpec, Rule: rule.Rule, Key: rule.Rule.Match.Key(), Groups: groups,
-			MED: med(rule.Mitigation.Changed), Urgency: uint32(len(rules) - rank),
+			MED: medForIndex(rule.Mitigation.Changed), Urgency: uint32(len(rules) - rank),
 		}
 		if in.Deadline != nil {
 			route.NotAfter = in.Deadline(rule.Mitigation)

@@ -9,7 +9,7 @@ import (
 
 // maxProposedLimit caps a proposed rate limit, in bits per second, so that a rule can encode it. It
 // is higher than the capacity of any circuit.
-const highestLimit = 1e14
+const maxProposedLimit = 1e14
 
 // ProposedActionFor returns the action that sig proposes for the given router groups: a discard or
 // a rate limit. A limit is divided among the enforcing routers, because each router polices
@@ -24,7 +24,7 @@ func ProposedActionFor(s *State, sig *attack.Signal, groups []string) attack.Act
 	if p.IngressRouters > 0 {
 		policers = min(policers, p.IngressRouters)
 	}
-	return attack.Action{Kind: attack.RateLimit, Rate: RoundLimit(min(p.LimitBitsPerSecond, highestLimit) / float64(policers))}
+	return attack.Action{Kind: attack.RateLimit, Rate: RoundLimit(min(p.LimitBitsPerSecond, maxProposedLimit) / float64(policers))}
 }
 
 // ProposedAction returns the action that sig proposes when it is applied to all router groups.

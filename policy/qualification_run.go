@@ -43,19 +43,19 @@ func (s *State) putQualificationRun(c *PutQualificationRun) error {
 	if c == nil {
 		return fmt.Errorf("cannot store a qualification run: %w", ErrBadChange)
 	}
-	s.qualifying = nil
+	s.qualificationRun = nil
 	if c.Run.ID != "" {
-		s.qualifying = &c.Run
+		s.qualificationRun = &c.Run
 	}
 	return nil
 }
 
 // QualificationRun returns the run that is in progress at a time.
 func (s *State) QualificationRun(now time.Time) (*QualificationRun, bool) {
-	if s.qualifying == nil || !now.Before(s.qualifying.Expires) {
+	if s.qualificationRun == nil || !now.Before(s.qualificationRun.Expires) {
 		return nil, false
 	}
-	return s.qualifying, true
+	return s.qualificationRun, true
 }
 
 // pruneQualificationRun ends the run if it has expired, its router is gone or receives mitigation
@@ -63,7 +63,7 @@ func (s *State) QualificationRun(now time.Time) (*QualificationRun, bool) {
 func (s *State) pruneQualificationRun() {
 	run, running := s.QualificationRun(s.at)
 	if !running {
-		s.qualifying = nil
+		s.qualificationRun = nil
 		return
 	}
 	protected := func(rule flowspec.Rule) bool {
@@ -72,15 +72,15 @@ func (s *State) pruneQualificationRun() {
 	}
 	r, known := s.Router(run.Router)
 	if !known || s.Room(r).Routes > 0 || slices.ContainsFunc(run.Rules, protected) {
-		s.qualifying = nil
+		s.qualificationRun = nil
 	}
 }
 
 // invalidateQualification is called when a router's document changes. It ends that router's
 // qualification run, and deletes its results if the router was removed.
-func (s *State) routerChanged(name string) {
-	if s.qualifying != nil && s.qualifying.Router == name {
-		s.qualifying = nil
+func (s *State) invalidateQualification(name string) {
+	if s.qualificationRun != nil && s.qualificationRun.Router == name {
+		s.qualificationRun = nil
 	}
 	if _, exists := s.Router(name); !exists {
 		s.qualifications.Remove([]byte(name))
@@ -105,7 +105,7 @@ func (run *QualificationRun) addTestRules(set *wanted.Set, in *WantedInput) {
 			Kind:     wanted.FlowSpec,
 			Rule:     rule,
 			Key:      rule.Match.Key(),
-			MED:      med(run.Changed),
+			MED:      medForIndex(run.Changed),
 			NotAfter: notAfter,
 			Groups:   []string{wanted.TestGroup},
 		})
@@ -115,11 +115,11 @@ func (run *QualificationRun) addTestRules(set *wanted.Set, in *WantedInput) {
 
 // yieldQualificationRecords yields the snapshot records of the qualifications and the current run.
 // It returns false if yield stopped the iteration.
-func (s *State) qualificationRecords(yield func(Record) bool) bool {
+func (s *State) yieldQualificationRecords(yield func(Record) bool) bool {
 	for q := range s.qualifications.Values() {
 		if !yield(q) {
 			return false
 		}
 	}
-	return s.qualifying == nil || yield(&PutQualificationRun{Run: *s.qualifying})
+	return s.qualificationRun == nil || yield(&PutQualificationRun{Run: *s.qualificationRun})
 }

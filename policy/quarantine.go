@@ -76,7 +76,7 @@ func (s *State) Sources() iter.Seq[string] {
 				return
 			}
 		}
-		prefix := usageOfSource("")
+		prefix := sourceMitigationsKey("")
 		for k := range s.usage.counts.Under([]byte(prefix)) {
 			if name := string(k[len(prefix):]); !seen[name] && !yield(name) {
 				return
@@ -87,7 +87,7 @@ func (s *State) Sources() iter.Seq[string] {
 
 // nextFreezeOrQuarantineEnd returns the earliest expiry time of the freeze and the detector
 // quarantines, or false if none has a time limit.
-func (s *State) limitDue() (due time.Time, ok bool) {
+func (s *State) nextFreezeOrQuarantineEnd() (due time.Time, ok bool) {
 	if f := s.freeze; f != nil && !f.Until.IsZero() {
 		due, ok = f.Until, true
 	}

@@ -23,7 +23,7 @@ const (
 	CheckFreshness = 3 * inventory.MaxCheckInterval
 	// scrubberAdmissionShare is the fraction of a scrubber's capacity up to which new attacks are
 	// diverted to it. Diverted attacks fall back only when the load exceeds the full capacity.
-	admitShare = 0.9
+	scrubberAdmissionShare = 0.9
 	// ScrubberTurnedAwayFor is how long a scrubber counts as full after an attack did not fit.
 	ScrubberTurnedAwayFor = 2 * time.Minute
 )
@@ -95,7 +95,7 @@ func (s *State) Scrubber(name string) (*inventory.Scrubber, bool) { return s.inv
 
 // Diversions yields the announced mitigations that are diverted to a scrubber or wait for one, by
 // id.
-func (s *State) Diversions() iter.Seq[*Mitigation] { return unwrap(s.diversions.Values()) }
+func (s *State) Diversions() iter.Seq[*Mitigation] { return unwrapMitigations(s.diversions.Values()) }
 
 // DiversionCount returns the number of announced mitigations that are diverted to a scrubber or are
 // waiting for one.
@@ -120,7 +120,7 @@ func (st ScrubberStatus) HoldDown(d *inventory.Scrubber) time.Duration {
 	if st.Outages == 0 {
 		return 0
 	}
-	return d.HealthCheck.Hold() << min(st.Outages-1, maxDamping)
+	return d.HealthCheck.Hold() << min(st.Outages-1, maxDoublings)
 }
 
 // ScrubberFault returns the reason why a scrubber is unusable regardless of its load, or the zero
@@ -162,9 +162,9 @@ func (s *State) ScrubberAdmission(name string, load, rate flowspec.BytesPerSecon
 	if until := s.ScrubberStatus(name).FullUntil; now.Before(until) {
 		return reason.ScrubberFull.Textf("scrubber %s was overloaded and takes no more until %s", name, until.UTC().Format(time.RFC3339))
 	}
-	if load+rate > admitShare*d.Capacity {
+	if load+rate > scrubberAdmissionShare*d.Capacity {
 		return reason.ScrubberFull.Textf("scrubber %s has no room: its load would be %s, above %.0f %% of its capacity of %s",
-			name, RoundMeasured(load+rate), 100*admitShare, d.Capacity)
+			name, RoundMeasured(load+rate), 100*scrubberAdmissionShare, d.Capacity)
 	}
 	return reason.Reason{}
 }

@@ -41,7 +41,7 @@ func (s *State) SignInsRevoked(p Principal) Index {
 	var last Index
 	for _, revoked := range []string{name, withoutCustomer} {
 		// A bare name also matches the users of customers.
-		if r, ok := s.signIns.Get([]byte(strings.ToLower(revoked))); ok {
+		if r, ok := s.signInRevocations.Get([]byte(strings.ToLower(revoked))); ok {
 			last = max(last, r.Index)
 		}
 	}
@@ -51,7 +51,7 @@ func (s *State) SignInsRevoked(p Principal) Index {
 // RecentSignInRevocations returns how many names were revoked within SignInMemory before now.
 func (s *State) RecentSignInRevocations(now time.Time) int {
 	recent := 0
-	for old := range s.signIns.Values() {
+	for old := range s.signInRevocations.Values() {
 		if now.Sub(old.At) <= SignInMemory {
 			recent++
 		}
@@ -63,7 +63,7 @@ func (s *State) putRevokedSignIns(r *RevokeSignIns) error {
 	if r.Name == "" {
 		return fmt.Errorf("cannot revoke the sign-ins of nobody: %w", ErrBadChange)
 	}
-	s.signIns.Set([]byte(r.Name), r)
+	s.signInRevocations.Set([]byte(r.Name), r)
 	return nil
 }
 
@@ -74,13 +74,13 @@ func (s *State) revokeSignIns(c *RevokeSignIns) error {
 		return fmt.Errorf("cannot revoke sign-ins: %w", ErrBadChange)
 	}
 	var old []string
-	for r := range s.signIns.Values() {
+	for r := range s.signInRevocations.Values() {
 		if s.at.Sub(r.At) > SignInMemory {
 			old = append(old, r.Name)
 		}
 	}
 	for _, name := range old {
-		s.signIns.Remove([]byte(name))
+		s.signInRevocations.Remove([]byte(name))
 	}
 	return s.putRevokedSignIns(&RevokeSignIns{Name: c.Name, Index: s.index, At: s.at})
 }

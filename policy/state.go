@@ -25,7 +25,7 @@ const (
 	// changed are evicted first, except for those that a mitigation still needs.
 	MaxAttacks = 100_000
 	// maxPruneSkips is the maximum number of still needed records that an eviction skips.
-	pruneWalk = 1_000
+	maxPruneSkips = 1_000
 	// MaxResults is the number of write results that are kept. The oldest are evicted first.
 	MaxResults = 10_000
 	// Memory is how long ended attacks and write results are kept, in entry time.
@@ -47,37 +47,37 @@ type State struct {
 
 	// These fields are derived from the documents. The two caches are filled on first use, and are
 	// reset when a document on which they depend changes.
-	choices *compiledPolicies // see CompilePolicies
-	border  *border           // inventory data for Wanted
+	policyCache      *compiledPolicies // see CompilePolicies
+	speakerInventory *speakerInventory // inventory data for Wanted
 	// pricedProfiles lists the router profiles for which table entries are counted, sorted by name.
-	priced []*profile.Profile
+	pricedProfiles []*profile.Profile
 
 	mitigations table.Table[*keyedMitigation] // all mitigations, by ID
 	active      table.Table[*keyedMitigation] // Active and Ending ones, by ID
-	over        table.Table[*keyedMitigation] // by index of the end, then ID
+	ended       table.Table[*keyedMitigation] // by index of the end, then ID
 	// endedWithoutNotices holds the ended mitigations that have no queued notice, with the same
 	// keys as ended.
-	overTold   table.Table[*keyedMitigation]
-	byCustomer table.Table[*keyedMitigation] // active ones, by customer, then ID
+	endedWithoutNotices table.Table[*keyedMitigation]
+	byCustomer          table.Table[*keyedMitigation] // active ones, by customer, then ID
 	// byExpiry holds the active and pending mitigations, keyed by Mitigation.Due and then by ID.
-	byExpiry   table.Table[*keyedMitigation]
-	ofCustomer table.Table[int]              // keyed by customer ID
-	ofPolicy   table.Table[int]              // keyed by policy name
-	pieces     pieces                        // active ones, by destination prefix
-	pending    table.Table[*keyedMitigation] // mitigations in phase Pending, by ID
+	byExpiry              table.Table[*keyedMitigation]
+	activeCountByCustomer table.Table[int]              // keyed by customer ID
+	activeCountByPolicy   table.Table[int]              // keyed by policy name
+	byDestination         destinationIndex              // active ones, by destination prefix
+	pending               table.Table[*keyedMitigation] // mitigations in phase Pending, by ID
 	// awaiting holds the mitigations that have an operation awaiting approval, by ID.
 	awaiting table.Table[*keyedMitigation]
 	// unapproved holds the mitigations that bypassed an approval and have not ended, by ID.
-	unapproved table.Table[*keyedMitigation]
-	notices    table.Table[*Waiting]         // by customer, due time, ID and kind
-	partial    table.Table[*keyedMitigation] // active ones with a shortfall, by ID
-	diversions table.Table[*keyedMitigation] // active ones with a scrubber, by ID
+	unapproved     table.Table[*keyedMitigation]
+	notices        table.Table[*Waiting]         // by customer, due time, ID and kind
+	partlyEnforced table.Table[*keyedMitigation] // active ones with a shortfall, by ID
+	diversions     table.Table[*keyedMitigation] // active ones with a scrubber, by ID
 	// mailFailed holds the mitigations that have not ended and for which a mail to the customer
 	// failed, by ID.
-	untold table.Table[*keyedMitigation]
+	mailFailed table.Table[*keyedMitigation]
 
-	routes   table.Table[*route] // by route key
-	rerouted rerouted            // keys of recently changed routes
+	routes       table.Table[*route] // by route key
+	routeChanges routeChangeLog      // keys of recently changed routes
 	// groupRoutes counts routes by kind, family and router group. It excludes the routes that go to
 	// all groups.
 	groupRoutes table.Table[int]
@@ -92,28 +92,28 @@ type State struct {
 	endedByTime   table.Table[*Attack] // ended attacks, by time of last change
 	// unansweredByTime holds the attacks for which no action was taken, by time of last change.
 	unansweredByTime table.Table[*Attack]
-	unanswered       table.Table[int] // unanswered attacks per source
-	attackSpace      attackSpace      // ongoing attacks, by target prefix
-	neededAttacks    neededAttacks    // a cache; not in snapshots
+	unansweredCounts table.Table[int]   // unanswered attacks per source
+	attacksByTarget  attackTargetIndex  // ongoing attacks, by target prefix
+	neededAttacks    neededAttacksCache // a cache; not in snapshots
 
-	pace             pace  // recent starts and escalations
-	usage            usage // budget usage of active mitigations
-	freeze           *Freeze
-	quarantines      table.Table[*Quarantine]      // by detector name
-	tokens           table.Table[*Token]           // by name
-	tokensByEnd      table.Table[*Token]           // by ForgottenAt, then name
-	members          table.Table[*Member]          // by name, including removed members
-	quarantinedRules table.Table[*QuarantinedRule] // by router, then key
-	signIns          table.Table[*RevokeSignIns]   // by user name
+	startRates        startRates  // recent starts and escalations
+	usage             budgetUsage // budget usage of active mitigations
+	freeze            *Freeze
+	quarantines       table.Table[*Quarantine]      // by detector name
+	tokens            table.Table[*Token]           // by name
+	tokensByEnd       table.Table[*Token]           // by ForgottenAt, then name
+	members           table.Table[*Member]          // by name, including removed members
+	quarantinedRules  table.Table[*QuarantinedRule] // by router, then key
+	signInRevocations table.Table[*RevokeSignIns]   // by user name
 
-	scrubbers   table.Table[*ScrubberStatus]    // by name
-	revocations table.Table[*RevokeCertificate] // by identity, then serial number
-	exceptions  table.Table[*PutException]      // see Exception.key
+	scrubbers           table.Table[*ScrubberStatus]    // by name
+	revokedCertificates table.Table[*RevokeCertificate] // by identity, then serial number
+	exceptions          table.Table[*PutException]      // see Exception.key
 
 	mailedAlerts table.Table[*PutMailedAlert] // by fingerprint and address
 
-	qualifications table.Table[*PutQualification] // by router
-	qualifying     *QualificationRun
+	qualifications   table.Table[*PutQualification] // by router
+	qualificationRun *QualificationRun
 
 	modes            table.Table[*PutDetectionMode]    // by document
 	legacyConfidence table.Table[*PutLegacyConfidence] // by document
@@ -132,10 +132,10 @@ type State struct {
 	results       table.Table[*Result] // by request ID
 	resultsByTime table.Table[*Result]
 
-	nextOrder    ApprovalID
-	orders       table.Table[*PendingRequest] // by ID
-	openOrders   table.Table[*PendingRequest] // by expiry time, then ID
-	closedOrders table.Table[*PendingRequest] // by index of last change, then ID
+	nextApprovalID ApprovalID
+	requests       table.Table[*PendingRequest] // by ID
+	openRequests   table.Table[*PendingRequest] // by expiry time, then ID
+	closedRequests table.Table[*PendingRequest] // by index of last change, then ID
 }
 
 // keyedMitigation is a mitigation together with the keys of its routes, which are cached because
@@ -155,7 +155,7 @@ type compiledPolicies struct {
 // policies share the result, so it must not be modified. Only the result type of the first caller
 // is cached; any other type is compiled on each call.
 func CompilePolicies[T any](s *State, compile func(iter.Seq[*inventory.Policy]) T) T {
-	cache := s.choices
+	cache := s.policyCache
 	cache.once.Do(func() { cache.value = compile(s.Policies()) })
 	if value, ok := cache.value.(T); ok {
 		return value
@@ -166,56 +166,56 @@ func CompilePolicies[T any](s *State, compile func(iter.Seq[*inventory.Policy]) 
 // NewState returns the empty State at index 0, from which a new cluster starts.
 func NewState() *State {
 	return &State{
-		nextID:           1,
-		inv:              inventory.New(),
-		choices:          &compiledPolicies{},
-		border:           &border{},
-		mitigations:      table.New[*keyedMitigation](),
-		active:           table.New[*keyedMitigation](),
-		over:             table.New[*keyedMitigation](),
-		byCustomer:       table.New[*keyedMitigation](),
-		byExpiry:         table.New[*keyedMitigation](),
-		ofCustomer:       table.New[int](),
-		ofPolicy:         table.New[int](),
-		routes:           table.New[*route](),
-		groupRoutes:      table.New[int](),
-		entries:          table.New[int](),
-		attacks:          table.New[*Attack](),
-		attacksByTime:    table.New[*Attack](),
-		endedByTime:      table.New[*Attack](),
-		unansweredByTime: table.New[*Attack](),
-		unanswered:       table.New[int](),
-		pace:             newPace(),
-		usage:            newUsage(),
-		quarantines:      table.New[*Quarantine](),
-		tokens:           table.New[*Token](),
-		tokensByEnd:      table.New[*Token](),
-		members:          table.New[*Member](),
-		quarantinedRules: table.New[*QuarantinedRule](),
-		signIns:          table.New[*RevokeSignIns](),
-		revocations:      table.New[*RevokeCertificate](),
-		exceptions:       table.New[*PutException](),
-		offloaded:        table.New[*keyedMitigation](),
-		canaries:         table.New[*keyedMitigation](),
-		ledger:           links.New(),
-		linkPlans:        table.New[*links.Plan](),
-		linkBlocks:       table.New[*links.Block](),
-		letters:          table.New[*links.Letter](),
-		queuedLetters:    table.New[*links.Letter](),
-		results:          table.New[*Result](),
-		resultsByTime:    table.New[*Result](),
-		pending:          table.New[*keyedMitigation](),
-		awaiting:         table.New[*keyedMitigation](),
-		unapproved:       table.New[*keyedMitigation](),
-		notices:          table.New[*Waiting](),
-		partial:          table.New[*keyedMitigation](),
-		diversions:       table.New[*keyedMitigation](),
-		scrubbers:        table.New[*ScrubberStatus](),
-		untold:           table.New[*keyedMitigation](),
-		nextOrder:        1,
-		orders:           table.New[*PendingRequest](),
-		openOrders:       table.New[*PendingRequest](),
-		closedOrders:     table.New[*PendingRequest](),
+		nextID:                1,
+		inv:                   inventory.New(),
+		policyCache:           &compiledPolicies{},
+		speakerInventory:      &speakerInventory{},
+		mitigations:           table.New[*keyedMitigation](),
+		active:                table.New[*keyedMitigation](),
+		ended:                 table.New[*keyedMitigation](),
+		byCustomer:            table.New[*keyedMitigation](),
+		byExpiry:              table.New[*keyedMitigation](),
+		activeCountByCustomer: table.New[int](),
+		activeCountByPolicy:   table.New[int](),
+		routes:                table.New[*route](),
+		groupRoutes:           table.New[int](),
+		entries:               table.New[int](),
+		attacks:               table.New[*Attack](),
+		attacksByTime:         table.New[*Attack](),
+		endedByTime:           table.New[*Attack](),
+		unansweredByTime:      table.New[*Attack](),
+		unansweredCounts:      table.New[int](),
+		startRates:            newStartRates(),
+		usage:                 newBudgetUsage(),
+		quarantines:           table.New[*Quarantine](),
+		tokens:                table.New[*Token](),
+		tokensByEnd:           table.New[*Token](),
+		members:               table.New[*Member](),
+		quarantinedRules:      table.New[*QuarantinedRule](),
+		signInRevocations:     table.New[*RevokeSignIns](),
+		revokedCertificates:   table.New[*RevokeCertificate](),
+		exceptions:            table.New[*PutException](),
+		offloaded:             table.New[*keyedMitigation](),
+		canaries:              table.New[*keyedMitigation](),
+		ledger:                links.New(),
+		linkPlans:             table.New[*links.Plan](),
+		linkBlocks:            table.New[*links.Block](),
+		letters:               table.New[*links.Letter](),
+		queuedLetters:         table.New[*links.Letter](),
+		results:               table.New[*Result](),
+		resultsByTime:         table.New[*Result](),
+		pending:               table.New[*keyedMitigation](),
+		awaiting:              table.New[*keyedMitigation](),
+		unapproved:            table.New[*keyedMitigation](),
+		notices:               table.New[*Waiting](),
+		partlyEnforced:        table.New[*keyedMitigation](),
+		diversions:            table.New[*keyedMitigation](),
+		scrubbers:             table.New[*ScrubberStatus](),
+		mailFailed:            table.New[*keyedMitigation](),
+		nextApprovalID:        1,
+		requests:              table.New[*PendingRequest](),
+		openRequests:          table.New[*PendingRequest](),
+		closedRequests:        table.New[*PendingRequest](),
 	}
 }
 
@@ -240,58 +240,58 @@ func (s *State) apply(e Entry, cs []Change, owner *table.Stamp) (next *State, er
 		return s, fmt.Errorf("cannot apply entry %d after entry %d: %w", e.Index, s.index, ErrOrder)
 	}
 	n := *s
-	n.resume(owner)
-	n.rerouted = s.rerouted.next(e.Index > s.index)
+	n.reuseTableNodes(owner)
+	n.routeChanges = s.routeChanges.successor(e.Index > s.index)
 	n.index = e.Index
 	if e.At.After(n.at) {
 		n.at = e.At
 	}
-	tried := e.Precomputed.first(s, cs)
-	if tried > 0 {
+	precomputed := e.Precomputed.coveredChangeCount(s, cs)
+	if precomputed > 0 {
 		n.inv = e.Precomputed.after.inv
-		n.choices = e.Precomputed.after.choices
-		n.border = e.Precomputed.after.border
+		n.policyCache = e.Precomputed.after.policyCache
+		n.speakerInventory = e.Precomputed.after.speakerInventory
 	}
-	if weigh(cs[tried:]) >= space.BulkPrefixes {
+	if countTouchedPrefixes(cs[precomputed:]) >= space.BulkPrefixes {
 		n.inv.Own()
 	}
-	routers, moved := false, false
+	routersChanged, moved := false, false
 	for i, c := range cs {
 		ref := ChangedRouter(c)
-		before := n.router(ref)
-		if i < tried {
-			before = s.router(ref)
-		} else if err := n.change(c, e); err != nil {
+		before := n.routerByRef(ref)
+		if i < precomputed {
+			before = s.routerByRef(ref)
+		} else if err := n.applyChange(c, e); err != nil {
 			return s, fmt.Errorf("cannot apply change %d of entry %d: %w", i, e.Index, err)
 		}
 		if ref.Name != "" {
-			n.routerChanged(ref.Name)
+			n.invalidateQualification(ref.Name)
 		}
 		n.pruneDetectionRecords(s, c)
-		routers = routers || AffectsRouters(c)
-		moved = moved || hearsOthers(before, n.router(ref))
+		routersChanged = routersChanged || AffectsRouters(c)
+		moved = moved || routerMoved(before, n.routerByRef(ref))
 	}
-	asks := n.border != s.border && !wanted.SameServices(s.services(), n.services())
-	if moved || asks { // This scans every route, so it runs once for all changes.
-		n.renewFence(moved)
+	servicesChanged := n.speakerInventory != s.speakerInventory && !wanted.SameServices(s.upstreamServices(), n.upstreamServices())
+	if moved || servicesChanged { // This scans every route, so it runs once for all changes.
+		n.refreshRouteMEDs(moved)
 	}
-	if routers {
-		n.reprice()
+	if routersChanged {
+		n.recountTableEntries()
 	}
-	n.noteAudit(e, cs)
+	n.appendAuditRecord(e, cs)
 	n.prune()
 	n.commit()
 	return &n, nil
 }
 
 // countTouchedPrefixes estimates how many inventory prefixes the changes add or remove.
-func weigh(cs []Change) int {
+func countTouchedPrefixes(cs []Change) int {
 	sum := 0
 	for _, c := range cs {
 		switch c := c.(type) {
 		case *PutDocument:
 			if c != nil {
-				sum += prefixes(c.Document)
+				sum += documentPrefixCount(c.Document)
 			}
 		case *DeleteDocument:
 			sum++
@@ -300,7 +300,7 @@ func weigh(cs []Change) int {
 	return sum
 }
 
-func prefixes(doc inventory.Document) int {
+func documentPrefixCount(doc inventory.Document) int {
 	switch d := doc.(type) {
 	case *inventory.Customer:
 		if d != nil {
@@ -319,13 +319,13 @@ func (s *State) commit() {
 	s.inv.Commit()
 	s.mitigations.Commit()
 	s.active.Commit()
-	s.over.Commit()
-	s.overTold.Commit()
+	s.ended.Commit()
+	s.endedWithoutNotices.Commit()
 	s.byCustomer.Commit()
 	s.byExpiry.Commit()
-	s.ofCustomer.Commit()
-	s.ofPolicy.Commit()
-	s.pieces.Commit()
+	s.activeCountByCustomer.Commit()
+	s.activeCountByPolicy.Commit()
+	s.byDestination.Commit()
 	s.routes.Commit()
 	s.groupRoutes.Commit()
 	s.entries.Commit()
@@ -334,8 +334,8 @@ func (s *State) commit() {
 	s.tokensByEnd.Commit()
 	s.members.Commit()
 	s.quarantinedRules.Commit()
-	s.signIns.Commit()
-	s.revocations.Commit()
+	s.signInRevocations.Commit()
+	s.revokedCertificates.Commit()
 	s.ledger.Commit()
 	s.linkPlans.Commit()
 	s.linkBlocks.Commit()
@@ -345,20 +345,20 @@ func (s *State) commit() {
 	s.offloaded.Commit()
 	s.attacksByTime.Commit()
 	s.endedByTime.Commit()
-	s.pace.commit()
+	s.startRates.commit()
 	s.usage.counts.Commit()
 	s.quarantines.Commit()
 	s.unansweredByTime.Commit()
-	s.unanswered.Commit()
-	s.attackSpace.Commit()
+	s.unansweredCounts.Commit()
+	s.attacksByTarget.Commit()
 	s.results.Commit()
 	s.resultsByTime.Commit()
 	s.pending.Commit()
 	s.awaiting.Commit()
 	s.unapproved.Commit()
 	s.notices.Commit()
-	s.untold.Commit()
-	s.partial.Commit()
+	s.mailFailed.Commit()
+	s.partlyEnforced.Commit()
 	s.diversions.Commit()
 	s.scrubbers.Commit()
 	s.exceptions.Commit()
@@ -366,9 +366,9 @@ func (s *State) commit() {
 	s.qualifications.Commit()
 	s.modes.Commit()
 	s.legacyConfidence.Commit()
-	s.orders.Commit()
-	s.openOrders.Commit()
-	s.closedOrders.Commit()
+	s.requests.Commit()
+	s.openRequests.Commit()
+	s.closedRequests.Commit()
 }
 
 func (s *State) putResult(r *Result) {

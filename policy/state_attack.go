@@ -16,7 +16,7 @@ const AttackWindow = 10 * time.Minute
 
 // attackTargetIndex maps each target prefix to the sorted list of ongoing attacks on it. The lists
 // are replaced, never modified in place.
-type attackSpace struct{ table.Prefixes[[]*Attack] }
+type attackTargetIndex struct{ table.Prefixes[[]*Attack] }
 
 // compare orders attacks by the length of the source name, then by source, then by attack ID.
 func (a *Attack) compare(o *Attack) int {
@@ -25,7 +25,7 @@ func (a *Attack) compare(o *Attack) int {
 
 // update adds a to the index under each of its targets, or removes it if add is false. It ignores
 // ended attacks.
-func (x *attackSpace) put(a *Attack, there bool) {
+func (x *attackTargetIndex) update(a *Attack, add bool) {
 	if a.Ended {
 		return
 	}
@@ -36,11 +36,11 @@ func (x *attackSpace) put(a *Attack, there bool) {
 		}
 		as, _ := x.Get(p)
 		at, found := slices.BinarySearchFunc(as, a, (*Attack).compare)
-		if found == there {
+		if found == add {
 			continue
 		}
 		next := make([]*Attack, 0, len(as)+1)
-		if next = append(next, as[:at]...); there {
+		if next = append(next, as[:at]...); add {
 			next = append(next, a)
 		} else {
 			at++
@@ -56,12 +56,12 @@ func (x *attackSpace) put(a *Attack, there bool) {
 // AttacksNear returns the ongoing attacks that have a target overlapping p, ordered by source and
 // attack ID. The caller must not modify the result.
 func (s *State) AttacksNear(p netip.Prefix) []*Attack {
-	var near union[*Attack]
-	for as := range s.attackSpace.Supernets(p) { // Supernets includes p itself.
+	var near sortedUnion[*Attack]
+	for as := range s.attacksByTarget.Supernets(p) { // Supernets includes p itself.
 		near.add(as)
 	}
 	if !p.IsSingleIP() {
-		for as := range s.attackSpace.Subnets(p) {
+		for as := range s.attacksByTarget.Subnets(p) {
 			near.add(as)
 		}
 	}
@@ -71,13 +71,13 @@ func (s *State) AttacksNear(p netip.Prefix) []*Attack {
 // AttacksOn returns the ongoing attacks that have exactly p among their targets, ordered by source
 // and attack ID.
 func (s *State) AttacksOn(p netip.Prefix) []*Attack {
-	attacks, _ := s.attackSpace.Get(p)
+	attacks, _ := s.attacksByTarget.Get(p)
 	return attacks
 }
 
 // UnansweredCount returns the number of stored attacks of a detector for which no action was taken.
 func (s *State) UnansweredCount(source string) int {
-	n, _ := s.unanswered.Get([]byte(source))
+	n, _ := s.unansweredCounts.Get([]byte(source))
 	return n
 }
 
@@ -133,9 +133,9 @@ func (s *State) putAttack(a *Attack) {
 	}
 	if a.Unanswered {
 		s.unansweredByTime.Set(t, a)
-		count(&s.unanswered, a.Source, 1)
+		addCount(&s.unansweredCounts, a.Source, 1)
 	}
-	s.attackSpace.put(a, true)
+	s.attacksByTarget.update(a, true)
 }
 
 func (s *State) removeAttack(a *Attack) {
@@ -149,9 +149,9 @@ func (s *State) removeAttack(a *Attack) {
 	}
 	if a.Unanswered {
 		s.unansweredByTime.Remove(t)
-		count(&s.unanswered, a.Source, -1)
+		addCount(&s.unansweredCounts, a.Source, -1)
 	}
-	s.attackSpace.put(a, false)
+	s.attacksByTarget.update(a, false)
 }
 
 func attackKey(source, attackID string) []byte { return appendAttackKey(nil, source, attackID) }

@@ -21,7 +21,7 @@ const AuditKept = 10_000
 
 // auditChunkSize is the number of audit records that are evicted at a time. On every node, chunks
 // end at sequence numbers that are multiples of it.
-const auditRun = 500
+const auditChunkSize = 500
 
 // maxAuditObjects limits the number of objects that one audit record names. Further objects are
 // only counted.
@@ -122,26 +122,26 @@ func (*NoteDifferences) isChange() {}
 // extended trail shares its records with the original, and two trails may grow from the same one,
 // as happens when an entry is applied tentatively before it is committed.
 type auditTrail struct {
-	on   bool
-	runs [][]*AuditRecord // completed chunks, oldest first
-	open *auditLink       // newest node of the incomplete chunk
-	n    int              // total number of records
+	enabled   bool
+	chunks    [][]*AuditRecord // completed chunks, oldest first
+	openChunk *auditNode       // newest node of the incomplete chunk
+	n         int              // total number of records
 }
 
 // auditNode is an element of the linked list that holds the incomplete chunk of an auditTrail.
-type auditLink struct {
+type auditNode struct {
 	*AuditRecord
-	before *auditLink
-	n      int // list length up to this node
+	prev *auditNode
+	n    int // list length up to this node
 }
 
 // last returns the newest record, or nil if the trail is empty.
 func (t *auditTrail) last() *AuditRecord {
 	switch {
-	case t.open != nil:
-		return t.open.AuditRecord
-	case len(t.runs) > 0:
-		run := t.runs[len(t.runs)-1]
+	case t.openChunk != nil:
+		return t.openChunk.AuditRecord
+	case len(t.chunks) > 0:
+		run := t.chunks[len(t.chunks)-1]
 		return run[len(run)-1]
 	}
 	return nil
@@ -150,30 +150,30 @@ func (t *auditTrail) last() *AuditRecord {
 // add appends r, which must follow the last record. When r completes a chunk, add evicts the oldest
 // chunk if at least AuditKept records remain.
 func (t *auditTrail) add(r *AuditRecord) {
-	link := &auditLink{AuditRecord: r, before: t.open, n: 1}
-	if t.open != nil {
-		link.n += t.open.n
+	link := &auditNode{AuditRecord: r, prev: t.openChunk, n: 1}
+	if t.openChunk != nil {
+		link.n += t.openChunk.n
 	}
-	t.open = link
+	t.openChunk = link
 	t.n++
-	if r.Seq%auditRun != 0 {
+	if r.Seq%auditChunkSize != 0 {
 		return
 	}
-	runs := slices.Clone(t.runs)
-	if t.n-auditRun >= AuditKept && len(runs) > 0 {
+	runs := slices.Clone(t.chunks)
+	if t.n-auditChunkSize >= AuditKept && len(runs) > 0 {
 		t.n -= len(runs[0])
 		runs = runs[1:]
 	}
-	t.runs, t.open = append(runs, link.list()), nil
+	t.chunks, t.openChunk = append(runs, link.records()), nil
 }
 
 // records returns the records of the list that ends at l, oldest first.
-func (l *auditLink) list() []*AuditRecord {
+func (l *auditNode) records() []*AuditRecord {
 	if l == nil {
 		return nil
 	}
 	out := make([]*AuditRecord, l.n)
-	for ; l != nil; l = l.before {
+	for ; l != nil; l = l.prev {
 		out[l.n-1] = l.AuditRecord
 	}
 	return out
@@ -181,8 +181,8 @@ func (l *auditLink) list() []*AuditRecord {
 
 // appendAuditRecord appends a record for the item e if the audit chain has started. It skips
 // entries without a digest, which are not part of the log: Decide uses them to try out changes.
-func (s *State) noteAudit(e Entry, cs []Change) {
-	if !s.audit.on || e.Digest == [32]byte{} {
+func (s *State) appendAuditRecord(e Entry, cs []Change) {
+	if !s.audit.enabled || e.Digest == [32]byte{} {
 		return
 	}
 	r := &AuditRecord{
@@ -193,14 +193,14 @@ func (s *State) noteAudit(e Entry, cs []Change) {
 		r.Seq, r.Prev = last.Seq+1, last.Hash
 	}
 	for _, c := range cs {
-		r.note(c)
+		r.addChange(c)
 	}
 	r.Hash = r.Sum()
 	s.audit.add(r)
 }
 
 // addChange adds the type of c and the object that it changes to r.
-func (r *AuditRecord) note(c Change) {
+func (r *AuditRecord) addChange(c Change) {
 	kind := hashedNames[reflect.TypeOf(c)]
 	if i := slices.IndexFunc(r.Kinds, func(k AuditKind) bool { return k.Kind == kind }); i >= 0 {
 		r.Kinds[i].Count++
@@ -304,12 +304,12 @@ func (m *Mitigation) outcomeAt(i Index) string {
 }
 
 // AuditHead returns the newest record of the audit chain, and whether the chain has begun.
-func (s *State) AuditHead() (head *AuditRecord, begun bool) { return s.audit.last(), s.audit.on }
+func (s *State) AuditHead() (head *AuditRecord, begun bool) { return s.audit.last(), s.audit.enabled }
 
 // AuditFrom yields the retained audit records whose sequence number is at least seq, in order.
 func (s *State) AuditFrom(seq uint64) iter.Seq[*AuditRecord] {
 	return func(yield func(*AuditRecord) bool) {
-		for _, run := range s.audit.runs {
+		for _, run := range s.audit.chunks {
 			if run[len(run)-1].Seq < seq {
 				continue
 			}
@@ -319,10 +319,10 @@ func (s *State) AuditFrom(seq uint64) iter.Seq[*AuditRecord] {
 				}
 			}
 		}
-		if s.audit.open == nil || s.audit.open.Seq < seq {
+		if s.audit.openChunk == nil || s.audit.openChunk.Seq < seq {
 			return
 		}
-		for _, r := range s.audit.open.list() {
+		for _, r := range s.audit.openChunk.records() {
 			if r.Seq >= seq && !yield(r) {
 				return
 			}
@@ -332,7 +332,7 @@ func (s *State) AuditFrom(seq uint64) iter.Seq[*AuditRecord] {
 
 // yieldAuditRecords yields the retained audit records for a snapshot. It returns false if yield
 // stopped the iteration.
-func (s *State) auditRecords(yield func(Record) bool) bool {
+func (s *State) yieldAuditRecords(yield func(Record) bool) bool {
 	for r := range s.AuditFrom(0) {
 		if !yield(r) {
 			return false
@@ -343,7 +343,7 @@ func (s *State) auditRecords(yield func(Record) bool) bool {
 
 // addAuditRecord restores an audit record. It rejects a record that breaks the hash chain, because
 // that means that the history in the snapshot was altered.
-func (b *restorer) addAudit(r *AuditRecord) error {
+func (b *restorer) addAuditRecord(r *AuditRecord) error {
 	if r == nil || r.Seq == 0 || r.Hash != r.Sum() {
 		return fmt.Errorf("audit record does not have the hash that it states: %w", ErrBadChange)
 	}
@@ -351,7 +351,7 @@ func (b *restorer) addAudit(r *AuditRecord) error {
 	if last != nil && !r.Follows(last) {
 		return fmt.Errorf("audit record %d does not follow record %d: %w", r.Seq, last.Seq, ErrBadChange)
 	}
-	b.s.audit.on = true
+	b.s.audit.enabled = true
 	b.s.audit.add(r)
 	return nil
 }

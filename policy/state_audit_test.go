@@ -42,12 +42,12 @@ func audited(t testing.TB, s *State, n int) []*State {
 // TestAuditChain compares the chain with the list of all records, on the way to far beyond what is kept, with a second
 // chain growing from every State in between, as when an entry is tried and another one committed.
 func TestAuditChain(t *testing.T) {
-	const n = AuditKept + 3*auditRun + 7
+	const n = AuditKept + 3*auditChunkSize + 7
 	s := NewState()
 	var all []*AuditRecord // the twin
 	for i := range n {
 		if i%701 == 1 { // a branch that leads nowhere
-			audited(t, s, auditRun+3)
+			audited(t, s, auditChunkSize+3)
 		}
 		s = audited(t, s, 1)[0]
 		head, on := s.AuditHead()
@@ -60,13 +60,13 @@ func TestAuditChain(t *testing.T) {
 		}
 	}
 	kept := slices.Collect(s.AuditFrom(0))
-	if len(kept) < AuditKept || len(kept) >= AuditKept+2*auditRun {
+	if len(kept) < AuditKept || len(kept) >= AuditKept+2*auditChunkSize {
 		t.Errorf("%d records are kept", len(kept))
 	}
 	if diff := cmp.Diff(all[n-len(kept):], kept); diff != "" {
 		t.Errorf("what is kept (-want +got):\n%s", diff)
 	}
-	for _, from := range []int{n, n - 1, n - 6, n - 7, n - 8, n - auditRun, n - auditRun - 7, n - len(kept) + 1, n + 1, n + 100} {
+	for _, from := range []int{n, n - 1, n - 6, n - 7, n - 8, n - auditChunkSize, n - auditChunkSize - 7, n - len(kept) + 1, n + 1, n + 100} {
 		want := all[min(from, n+1)-1:]
 		if diff := cmp.Diff(want, append([]*AuditRecord{}, slices.Collect(s.AuditFrom(uint64(from)))...)); diff != "" {
 			t.Errorf("from %d (-want +got):\n%s", from, diff)
@@ -82,7 +82,7 @@ func TestAuditChain(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	a, b := audited(t, s, auditRun), audited(t, restored, auditRun)
+	a, b := audited(t, s, auditChunkSize), audited(t, restored, auditChunkSize)
 	for i := range a {
 		if a[i].Digest() != b[i].Digest() || a[i].audit.n != b[i].audit.n {
 			t.Fatalf("a restored State differs %d records later: it keeps %d records, not %d", i+1, b[i].audit.n, a[i].audit.n)

@@ -55,11 +55,11 @@ func (b *Batch) rebuild() (err error) {
 // reuseTableNodes lets the tables that signals change modify the nodes of owner in place. The other
 // tables still copy their nodes. The inventory tables must never be added here, because apply and
 // Precomputed read them from earlier States.
-func (s *State) resume(owner *table.Stamp) {
+func (s *State) reuseTableNodes(owner *table.Stamp) {
 	for _, t := range []interface{ Resume(*table.Stamp) }{
-		&s.mitigations, &s.active, &s.over, &s.overTold, &s.byCustomer, &s.byExpiry, &s.ofCustomer, &s.pieces, &s.notices, &s.routes,
-		&s.attacks, &s.attacksByTime, &s.endedByTime, &s.unansweredByTime, &s.attackSpace,
-		&s.pace.minute.byTime, &s.pace.hour.byTime, &s.usage.counts,
+		&s.mitigations, &s.active, &s.ended, &s.endedWithoutNotices, &s.byCustomer, &s.byExpiry, &s.activeCountByCustomer, &s.byDestination, &s.notices, &s.routes,
+		&s.attacks, &s.attacksByTime, &s.endedByTime, &s.unansweredByTime, &s.attacksByTarget,
+		&s.startRates.minute.byTime, &s.startRates.hour.byTime, &s.usage.counts,
 	} {
 		t.Resume(owner)
 	}

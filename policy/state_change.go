@@ -7,7 +7,7 @@ import (
 )
 
 // applyChange applies one change in place. The State must not have been published yet.
-func (s *State) change(c Change, e Entry) error {
+func (s *State) applyChange(c Change, e Entry) error {
 	switch c := c.(type) {
 	case *PutDocument:
 		return s.putDocument(c)
@@ -18,7 +18,7 @@ func (s *State) change(c Change, e Entry) error {
 			return fmt.Errorf("cannot put mitigation: %w", ErrBadChange)
 		}
 		m := *c.Mitigation
-		m.Changed, m.History = s.index, stamped(m.History, s.index)
+		m.Changed, m.History = s.index, withEntryIndex(m.History, s.index)
 		old, _ := s.Mitigation(m.ID)
 		s.queueNotice(old, &m)
 		return s.putMitigation(&m)
@@ -44,7 +44,7 @@ func (s *State) change(c Change, e Entry) error {
 		s.leaseAt = s.at
 		return nil
 	case *BeginAudit:
-		s.audit.on = true
+		s.audit.enabled = true
 		return nil
 	case *NoteDifferences: // This change affects only the audit record.
 		return nil
@@ -57,15 +57,15 @@ func (s *State) change(c Change, e Entry) error {
 	case *PutLegacyConfidence:
 		return s.putLegacyConfidence(c)
 	case *NoteMailed:
-		return s.noteMailed(c, e)
+		return s.applyMailResult(c, e)
 	}
-	return s.changeHold(c, e)
+	return s.applyControlChange(c, e)
 }
 
 // applyControlChange applies changes to approval requests, the freeze, detector quarantines,
 // scrubber statuses, exceptions, mailed alerts and revocations, and dispatches the remaining change
 // types. It continues the switch in applyChange.
-func (s *State) changeHold(c Change, e Entry) error {
+func (s *State) applyControlChange(c Change, e Entry) error {
 	switch c := c.(type) {
 	case *PutOrder:
 		if c == nil {
@@ -73,7 +73,7 @@ func (s *State) changeHold(c Change, e Entry) error {
 		}
 		o := c.Order
 		o.Changed = s.index
-		return s.putOrder(&o)
+		return s.putRequest(&o)
 	case *PutFreeze:
 		if c == nil {
 			return fmt.Errorf("cannot put freeze: %w", ErrBadChange)
@@ -111,11 +111,11 @@ func (s *State) changeHold(c Change, e Entry) error {
 	}
 	switch c.(type) {
 	case *PutQuarantinedRule, *EndQuarantinedRule:
-		return s.changeQuarantinedRule(c, e)
+		return s.applyRuleQuarantineChange(c, e)
 	case *NoteLinkDay, *PutLinks, *PutLinkPlan, *PutLinkBlock, *PutLetter:
-		return s.changeLinks(c)
+		return s.applyLinkChange(c)
 	}
-	return s.changeMember(c, e)
+	return s.applyMembershipChange(c, e)
 }
 
 func (s *State) putDocument(c *PutDocument) error {
@@ -125,15 +125,15 @@ func (s *State) putDocument(c *PutDocument) error {
 	if err := s.inv.Put(c.Document); err != nil {
 		return err
 	}
-	s.forgetDerived(inventory.RefOf(c.Document).Kind)
+	s.resetDocumentCaches(inventory.RefOf(c.Document).Kind)
 	return nil
 }
 
 // resetDocumentCaches discards the caches that depend on documents of kind k.
-func (s *State) forgetDerived(k inventory.DocumentKind) {
-	s.border = &border{}
+func (s *State) resetDocumentCaches(k inventory.DocumentKind) {
+	s.speakerInventory = &speakerInventory{}
 	if k == inventory.KindPolicy {
-		s.choices = &compiledPolicies{}
+		s.policyCache = &compiledPolicies{}
 	}
 }
 
@@ -147,6 +147,6 @@ func (s *State) deleteDocument(c *DeleteDocument) error {
 	if c.Ref.Kind == inventory.KindScrubber {
 		s.scrubbers.Remove([]byte(c.Ref.Name))
 	}
-	s.forgetDerived(c.Ref.Kind)
+	s.resetDocumentCaches(c.Ref.Kind)
 	return nil
 }

@@ -48,8 +48,8 @@ func (s *State) Claims(k flowspec.Key) []Claim {
 
 // sortClaims sorts the claims to one route key by precedence, so that the claim whose rule is
 // announced comes first. Uncomposed mitigations keep their old order relative to each other.
-func (s *State) sortOwners(owners []Claim) {
-	slices.SortFunc(owners, s.precedes)
+func (s *State) sortClaims(owners []Claim) {
+	slices.SortFunc(owners, s.compareClaims)
 	var uncomposed []Claim
 	for _, o := range owners {
 		if o.Mitigation.Uncomposed {
@@ -60,11 +60,11 @@ func (s *State) sortOwners(owners []Claim) {
 		return
 	}
 	// No single comparison function can produce both orders, so two sorted lists are merged.
-	slices.SortFunc(uncomposed, precedesByOrigin)
+	slices.SortFunc(uncomposed, compareClaimsByOrigin)
 	later := slices.DeleteFunc(slices.Clone(owners), func(o Claim) bool { return o.Mitigation.Uncomposed })
 	for i := range owners {
 		next := &uncomposed
-		if len(uncomposed) == 0 || (len(later) > 0 && s.precedes(later[0], uncomposed[0]) < 0) {
+		if len(uncomposed) == 0 || (len(later) > 0 && s.compareClaims(later[0], uncomposed[0]) < 0) {
 			next = &later
 		}
 		owners[i] = (*next)[0]
@@ -75,7 +75,7 @@ func (s *State) sortOwners(owners []Claim) {
 // compareClaimsByOrigin orders claims as they are ordered without composition: operators before
 // policies, then the more severe action, then the lower advertised rate, then the lower mitigation
 // ID.
-func precedesByOrigin(a, b Claim) int {
+func compareClaimsByOrigin(a, b Claim) int {
 	return cmp.Or(
 		cmp.Compare(b.Mitigation.Precedence(), a.Mitigation.Precedence()),
 		cmp.Compare(b.Mitigation.Action.Severity(), a.Mitigation.Action.Severity()),
@@ -93,14 +93,14 @@ const (
 // scrubberPassRate is the nominal rate, in bytes per second, by which a diversion to a scrubber is
 // ranked. It is weaker than a discard, which saves the scrubber load, and stronger than the lowest
 // rate limit of 1 byte/s.
-const scrubbed = 0.5
+const scrubberPassRate = 0.5
 
 // PassRange returns the minimum and maximum rate, in bytes per second, that the claim's rule lets
 // through.
 func (o Claim) PassRange() (least, most float64) {
 	switch {
 	case o.Mitigation.Action.Scrubber != "":
-		return scrubbed, scrubbed
+		return scrubberPassRate, scrubberPassRate
 	case o.Mitigation.Action.Holds() == attack.HoldAll:
 		return 0, 0
 	case o.Mitigation.Action.Holds() == attack.HoldNothing:
@@ -135,9 +135,9 @@ func RateOf(r *flowspec.Rule) float64 {
 
 // compareClaims orders two claims to the same key. If the cluster composes mitigations, the
 // stronger action comes first. Otherwise, and for ties, compareClaimsByOrigin decides.
-func (s *State) precedes(a, b Claim) int {
+func (s *State) compareClaims(a, b Claim) int {
 	if c := cmp.Compare(a.Weakness(), b.Weakness()); c != 0 && s.Composes() {
 		return c
 	}
-	return precedesByOrigin(a, b)
+	return compareClaimsByOrigin(a, b)
 }

@@ -33,7 +33,7 @@ func (s *State) DigestPaced(pause func()) [32]byte {
 		if a, ok := r.(*AuditRecord); ok && a != s.audit.last() {
 			continue // The hash in the last audit record covers the earlier ones.
 		}
-		buf = append(buf, tagOf(r))
+		buf = append(buf, recordTag(r))
 		buf = appendValue(buf, reflect.ValueOf(r).Elem())
 		h.Write(buf)
 		buf = buf[:0]
@@ -44,7 +44,7 @@ func (s *State) DigestPaced(pause func()) [32]byte {
 
 // recordTag returns the byte that identifies the type of r, or the kind of its document, in the
 // digest. Tag values must never be reused.
-func tagOf(r Record) byte { //nolint:gocyclo // a flat table with one case for each record
+func recordTag(r Record) byte { //nolint:gocyclo // a flat table with one case for each record
 	switch r := r.(type) {
 	case *MetaRecord:
 		return 1
@@ -97,13 +97,13 @@ func tagOf(r Record) byte { //nolint:gocyclo // a flat table with one case for e
 	case *PutLetter:
 		return 163
 	case *PutDocument:
-		return tagOfDocument(r.Document)
+		return documentTag(r.Document)
 	}
 	return 0
 }
 
 // documentTag returns the byte that identifies the kind of d in the digest.
-func tagOfDocument(d inventory.Document) byte {
+func documentTag(d inventory.Document) byte {
 	switch d.(type) {
 	case *inventory.Customer:
 		return 16
@@ -166,7 +166,7 @@ func appendValue(b []byte, v reflect.Value) []byte {
 }
 
 func appendStruct(b []byte, v reflect.Value) []byte {
-	if isValue(v) {
+	if isScalarStruct(v) {
 		switch x := v.Interface().(type) {
 		case time.Time:
 			return table.AppendTime(b, x)
@@ -188,7 +188,7 @@ func appendStruct(b []byte, v reflect.Value) []byte {
 
 // isScalarStruct reports whether v is a struct that is hashed as a single value: a time, an address
 // or a prefix. Callers check this before they call v.Interface, which copies the struct.
-func isValue(v reflect.Value) bool {
+func isScalarStruct(v reflect.Value) bool {
 	switch v.Type() {
 	case reflect.TypeFor[time.Time](), reflect.TypeFor[netip.Addr](), reflect.TypeFor[netip.Prefix]():
 		return true
@@ -205,7 +205,7 @@ func IsEmpty(v reflect.Value) bool {
 	if v.Kind() != reflect.Struct {
 		return v.IsZero()
 	}
-	if isValue(v) {
+	if isScalarStruct(v) {
 		t, isTime := v.Interface().(time.Time)
 		return isTime && t.IsZero() || v.IsZero()
 	}

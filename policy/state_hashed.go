@@ -77,7 +77,7 @@ var (
 		reflect.TypeFor[*PutLegacyConfidence](): "PutLegacyConfidence",
 	}
 
-	hashedFields = placesOfAll([]fieldOrder{
+	hashedFields = buildFieldPlaces([]fieldOrder{
 		{MetaRecord{}, "Index At LeaseAt NextID NextOrder Level Count"},
 		{RouteRecord{}, "Key Changed"},
 		{PutDocument{}, "Document"},
@@ -218,8 +218,8 @@ var (
 // fieldOrder pairs a struct type with the space-separated names of its original fields, in the
 // order in which they are hashed.
 type fieldOrder struct {
-	of     any
-	fields string
+	zeroValue any
+	fields    string
 }
 
 // FieldPlace describes the position, hashed name and cluster level of a struct field.
@@ -232,35 +232,35 @@ type FieldPlace struct {
 	// containsLevel is true if the field, or a field nested in it, may have a level tag. It lets
 	// LevelOf skip the other fields, which matters because LevelOf runs for every decision and a
 	// mitigation is large.
-	levelled bool
+	containsLevel bool
 }
 
 // FieldPlaces returns the fields of a struct type that is part of a record, in the order in which
 // they are hashed. It returns nil for other types.
 func FieldPlaces(t reflect.Type) []FieldPlace { return hashedFields[t] }
 
-func placesOfAll(orders []fieldOrder) map[reflect.Type][]FieldPlace {
+func buildFieldPlaces(orders []fieldOrder) map[reflect.Type][]FieldPlace {
 	all := make(map[reflect.Type][]FieldPlace, len(orders))
 	for _, o := range orders {
-		all[reflect.TypeOf(o.of)] = PlacesOf(o.of, o.fields)
+		all[reflect.TypeOf(o.zeroValue)] = PlacesOf(o.zeroValue, o.fields)
 	}
 	for t, places := range all {
 		for i, p := range places {
-			places[i].levelled = p.Level > 0 || hasLevel(all, t.Field(p.Index).Type)
+			places[i].containsLevel = p.Level > 0 || containsLevelTag(all, t.Field(p.Index).Type)
 		}
 	}
 	return all
 }
 
 // containsLevelTag reports whether a value of type t may contain a field with a level tag.
-func hasLevel(all map[reflect.Type][]FieldPlace, t reflect.Type) bool {
+func containsLevelTag(all map[reflect.Type][]FieldPlace, t reflect.Type) bool {
 	switch t.Kind() {
 	case reflect.Interface:
 		return true
 	case reflect.Pointer, reflect.Slice:
-		return hasLevel(all, t.Elem())
+		return containsLevelTag(all, t.Elem())
 	default:
-		return slices.ContainsFunc(all[t], func(p FieldPlace) bool { return p.Level > 0 || hasLevel(all, t.Field(p.Index).Type) })
+		return slices.ContainsFunc(all[t], func(p FieldPlace) bool { return p.Level > 0 || containsLevelTag(all, t.Field(p.Index).Type) })
 	}
 }
 

@@ -56,7 +56,7 @@ func TestPlacesOfFields(t *testing.T) {
 					t.Errorf("said %q, want %q", said, row.want)
 				}
 			}()
-			PlacesOf(row.order.of, row.order.fields)
+			PlacesOf(row.order.zeroValue, row.order.fields)
 		})
 	}
 }

@@ -18,10 +18,10 @@ func (s *State) putMitigation(m *Mitigation) error {
 	if !m.Announced() && m.Phase != Over && m.Phase != Pending {
 		return fmt.Errorf("cannot put mitigation %d in phase %d: %w", m.ID, m.Phase, ErrBadChange)
 	}
-	next := &keyedMitigation{Mitigation: m, keys: m.ownKeys()}
+	next := &keyedMitigation{Mitigation: m, keys: m.claimKeys()}
 	old, _ := s.mitigations.Get(table.NumberKey(uint64(m.ID)))
 	s.nextID = max(s.nextID, m.ID+1)
-	s.replace(old, next)
+	s.replaceMitigation(old, next)
 	return nil
 }
 
@@ -42,17 +42,17 @@ func (s *State) endMitigation(c *EndMitigation, e Entry) error {
 	m.Finish(c.Cause, cmp.Or(c.Note, e.Reason), Entry{At: s.at, By: cmp.Or(c.By, e.By)})
 	m.Changed = s.index
 	s.queueNotice(old.Mitigation, &m)
-	s.replace(old, &keyedMitigation{Mitigation: &m, keys: old.keys})
+	s.replaceMitigation(old, &keyedMitigation{Mitigation: &m, keys: old.keys})
 	return nil
 }
 
 // replaceMitigation stores next in place of old, and updates the indexes, counters and routes. For
 // a new mitigation, old is nil.
-func (s *State) replace(old, next *keyedMitigation) {
+func (s *State) replaceMitigation(old, next *keyedMitigation) {
 	id := table.NumberKey(uint64(next.ID))
 	var before, now *keyedMitigation // old and next, or nil if not announced
 	if old != nil {
-		s.unindex(old)
+		s.unindexMitigation(old)
 		s.indexNotices(old, false)
 		if old.Announced() {
 			before = old
@@ -63,36 +63,36 @@ func (s *State) replace(old, next *keyedMitigation) {
 	switch {
 	case next.Phase == Over:
 		s.neededAttacks.mitigationChanged(next.ID)
-		s.over.Set(overKey(next.Mitigation), next)
+		s.ended.Set(endedKey(next.Mitigation), next)
 		if len(next.Notices) == 0 {
-			s.overTold.Set(overKey(next.Mitigation), next)
+			s.endedWithoutNotices.Set(endedKey(next.Mitigation), next)
 		}
 	case next.Phase == Pending:
 		s.pending.Set(id, next)
 		s.byExpiry.Set(expiryKey(next.Mitigation), next)
-		s.indexAsks(next, true)
+		s.updateSecondaryIndexes(next, true)
 	default:
 		now = next
-		s.indexAsks(next, true)
+		s.updateSecondaryIndexes(next, true)
 		s.active.Set(id, next)
 		s.byCustomer.Set(customerKey(next.Mitigation), next)
 		s.byExpiry.Set(expiryKey(next.Mitigation), next)
-		count(&s.ofCustomer, string(next.Customer), 1)
-		s.countOfPolicy(next.Mitigation, 1)
+		addCount(&s.activeCountByCustomer, string(next.Customer), 1)
+		s.addPolicyCount(next.Mitigation, 1)
 	}
-	if !samePace(old, next) {
-		s.pace.change(old, -1, s.at)
-		s.pace.change(next, 1, s.at)
+	if !sameStartCounts(old, next) {
+		s.startRates.update(old, -1, s.at)
+		s.startRates.update(next, 1, s.at)
 	}
-	s.usage.move(before, now)
+	s.usage.replace(before, now)
 	s.countSourceEntries(before, now)
-	s.pieces.move(next.ID, before.pieces(), now.pieces())
-	s.reroute(before, now)
+	s.byDestination.replace(next.ID, before.destinations(), now.destinations())
+	s.updateRoutes(before, now)
 }
 
 // destinations returns the destination prefixes of the current step and the kept steps. It returns
 // nil if h is nil.
-func (h *keyedMitigation) pieces() []netip.Prefix {
+func (h *keyedMitigation) destinations() []netip.Prefix {
 	if h == nil {
 		return nil
 	}
@@ -104,7 +104,7 @@ func (h *keyedMitigation) pieces() []netip.Prefix {
 }
 
 // addCount adds d to the counter with the given name, and removes the counter when it reaches zero.
-func count(t *table.Table[int], name string, d int) {
+func addCount(t *table.Table[int], name string, d int) {
 	n, _ := t.Get([]byte(name))
 	if n += d; n == 0 {
 		t.Remove([]byte(name))
@@ -115,13 +115,13 @@ func count(t *table.Table[int], name string, d int) {
 
 // unindexMitigation removes h from the indexes and counters for its phase. It leaves s.mitigations,
 // the notices and the routes unchanged.
-func (s *State) unindex(h *keyedMitigation) {
+func (s *State) unindexMitigation(h *keyedMitigation) {
 	if h.Phase == Over {
-		s.over.Remove(overKey(h.Mitigation))
-		s.overTold.Remove(overKey(h.Mitigation))
+		s.ended.Remove(endedKey(h.Mitigation))
+		s.endedWithoutNotices.Remove(endedKey(h.Mitigation))
 		return
 	}
-	s.indexAsks(h, false)
+	s.updateSecondaryIndexes(h, false)
 	if h.Phase == Pending {
 		s.pending.Remove(table.NumberKey(uint64(h.ID)))
 		s.byExpiry.Remove(expiryKey(h.Mitigation))
@@ -130,11 +130,11 @@ func (s *State) unindex(h *keyedMitigation) {
 	s.active.Remove(table.NumberKey(uint64(h.ID)))
 	s.byCustomer.Remove(customerKey(h.Mitigation))
 	s.byExpiry.Remove(expiryKey(h.Mitigation))
-	count(&s.ofCustomer, string(h.Customer), -1)
-	s.countOfPolicy(h.Mitigation, -1)
+	addCount(&s.activeCountByCustomer, string(h.Customer), -1)
+	s.addPolicyCount(h.Mitigation, -1)
 }
 
-func overKey(m *Mitigation) []byte {
+func endedKey(m *Mitigation) []byte {
 	return binary.BigEndian.AppendUint64(table.NumberKey(uint64(m.Changed)), uint64(m.ID))
 }
 
@@ -148,8 +148,8 @@ func expiryKey(m *Mitigation) []byte {
 
 // addPolicyCount adds d to the number of active mitigations of the policy that started m. It does
 // nothing if m has no policy.
-func (s *State) countOfPolicy(m *Mitigation, d int) {
+func (s *State) addPolicyCount(m *Mitigation, d int) {
 	if m.Policy != "" {
-		count(&s.ofPolicy, m.Policy, d)
+		addCount(&s.activeCountByPolicy, m.Policy, d)
 	}
 }

@@ -10,27 +10,29 @@ import (
 
 // These are the sliding windows over which starts and escalations are counted.
 const (
-	paceShort = time.Minute
-	paceLong  = time.Hour
+	shortRateWindow = time.Minute
+	longRateWindow  = time.Hour
 )
 
 // startRates counts the recent starts and escalation steps of mitigations that policies or
 // customers started. The hourly window counts only starts. The counts are derived from the State's
 // mitigations and time, so snapshots do not store them.
-type pace struct {
+type startRates struct {
 	minute, hour startCounts
 }
 
-func newPace() pace { return pace{minute: newStartCounts(paceShort), hour: newStartCounts(paceLong)} }
+func newStartRates() startRates {
+	return startRates{minute: newStartCounts(shortRateWindow), hour: newStartCounts(longRateWindow)}
+}
 
-func (p *pace) commit() {
+func (p *startRates) commit() {
 	p.minute.commit()
 	p.hour.commit()
 }
 
 // update adds the start and the escalations of m to the counts if d is 1, and removes them if d is
 // -1. It ignores a nil m, operators' mitigations and mitigations that were never announced.
-func (p *pace) change(m *keyedMitigation, d int, now time.Time) {
+func (p *startRates) update(m *keyedMitigation, d int, now time.Time) {
 	if m == nil {
 		return
 	}
@@ -38,23 +40,23 @@ func (p *pace) change(m *keyedMitigation, d int, now time.Time) {
 	if startedByOperator || m.NeverAnnounced() {
 		return
 	}
-	for at, did := range m.policyStarts() {
-		p.minute.change(at, m.ID, did, d, now)
-		if !did.step {
-			p.hour.change(at, m.ID, did, d, now)
+	for at, start := range m.policyStarts() {
+		p.minute.update(at, m.ID, start, d, now)
+		if !start.isEscalation {
+			p.hour.update(at, m.ID, start, d, now)
 		}
 	}
 }
 
 // prune removes the starts and escalations that have left their windows.
-func (p *pace) prune(now time.Time) {
+func (p *startRates) prune(now time.Time) {
 	p.minute.prune(now)
 	p.hour.prune(now)
 }
 
 // Pace returns the count of a scope for the minute before the State's time.
 func (s *State) Pace(scope PaceScope) int {
-	n, _ := s.pace.minute.counts.Get([]byte(scope))
+	n, _ := s.startRates.minute.counts.Get([]byte(scope))
 	return n
 }
 
@@ -63,15 +65,15 @@ func (s *State) Pace(scope PaceScope) int {
 // exceeded, used is the count at now without adds, and until is the time until the oldest counted
 // item leaves the window.
 func (s *State) BeyondPace(span time.Duration, scope PaceScope, adds, limit int, now time.Time) (used int, until time.Duration, yes bool) {
-	if span == paceLong {
-		return s.pace.hour.beyond(scope, adds, limit, now)
+	if span == longRateWindow {
+		return s.startRates.hour.exceedsLimit(scope, adds, limit, now)
 	}
-	return s.pace.minute.beyond(scope, adds, limit, now)
+	return s.startRates.minute.exceedsLimit(scope, adds, limit, now)
 }
 
 // sameStartCounts reports whether replacing old with next leaves the start and escalation counts
 // unchanged.
-func samePace(old, next *keyedMitigation) bool {
+func sameStartCounts(old, next *keyedMitigation) bool {
 	if old == nil {
 		return false
 	}
@@ -83,7 +85,7 @@ func samePace(old, next *keyedMitigation) bool {
 
 // policyStart describes one start or escalation step of a mitigation for rate limiting.
 type policyStart struct {
-	step           bool // false for the initial start
+	isEscalation   bool // false for the initial start
 	source, policy string
 	rules          int // the mitigation's current rule count
 }
@@ -95,7 +97,7 @@ func (m *Mitigation) policyStarts() iter.Seq2[time.Time, *policyStart] {
 			return
 		}
 		for _, ev := range m.History {
-			if ev.What == EventEscalated && !yield(ev.At, &policyStart{step: true, source: m.Source, policy: m.Policy, rules: len(m.Rules)}) {
+			if ev.What == EventEscalated && !yield(ev.At, &policyStart{isEscalation: true, source: m.Source, policy: m.Policy, rules: len(m.Rules)}) {
 				return
 			}
 		}
@@ -161,7 +163,7 @@ func (w *startCounts) commit() {
 
 // update adds a start or escalation to the window if d is positive, and removes it if d is
 // negative. It ignores items that are already too old for the window.
-func (w *startCounts) change(at time.Time, id MitigationID, did *policyStart, d int, now time.Time) {
+func (w *startCounts) update(at time.Time, id MitigationID, start *policyStart, d int, now time.Time) {
 	if !at.After(now.Add(-w.span)) {
 		return
 	}
@@ -169,18 +171,18 @@ func (w *startCounts) change(at time.Time, id MitigationID, did *policyStart, d 
 	old, there := w.byTime.Get(k)
 	switch {
 	case d > 0 && !there:
-		w.byTime.Set(k, did)
-		w.count(did, 1)
+		w.byTime.Set(k, start)
+		w.addToScopes(start, 1)
 	case d < 0 && there:
 		w.byTime.Remove(k)
-		w.count(old, -1)
+		w.addToScopes(old, -1)
 	}
 }
 
-func (w *startCounts) count(x *policyStart, d int) {
+func (w *startCounts) addToScopes(x *policyStart, d int) {
 	for _, s := range [...]PaceScope{PaceAll, PaceRules, PaceOfSource(x.source), PaceOfPolicy(x.policy)} {
 		if n := x.weight(s); n != 0 {
-			count(&w.counts, string(s), d*n)
+			addCount(&w.counts, string(s), d*n)
 		}
 	}
 }
@@ -188,12 +190,12 @@ func (w *startCounts) count(x *policyStart, d int) {
 func (w *startCounts) prune(now time.Time) {
 	limit := now.Add(-w.span)
 	for w.byTime.N > 0 {
-		k, did, _ := w.byTime.Min()
+		k, start, _ := w.byTime.Min()
 		if table.KeyTime(k).After(limit) {
 			return
 		}
 		w.byTime.Remove(k)
-		w.count(did, -1)
+		w.addToScopes(start, -1)
 	}
 }
 
@@ -201,7 +203,7 @@ func (w *startCounts) prune(now time.Time) {
 // which may be later than the State's time. A limit of 0 means unlimited. If the limit would be
 // exceeded, used is the count at now without adds, and until is the time until the oldest counted
 // item leaves the window.
-func (w *startCounts) beyond(s PaceScope, adds, limit int, now time.Time) (used int, until time.Duration, yes bool) {
+func (w *startCounts) exceedsLimit(s PaceScope, adds, limit int, now time.Time) (used int, until time.Duration, yes bool) {
 	used, _ = w.counts.Get([]byte(s))
 	if limit == 0 || used+adds <= limit {
 		return used, 0, false

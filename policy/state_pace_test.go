@@ -76,11 +76,11 @@ func TestPropertyPace(t *testing.T) {
 			later := now.Add(time.Duration(r.Int64N(int64(90 * time.Second))))
 			for _, sc := range scopes {
 				// A limit of 1 and much to add: then the exact count is asked for.
-				if got, _, _ := s.pace.minute.beyond(sc, 1_000_000, 1, later); got != slowPace(s, paceShort, true, sc, later) {
-					t.Fatalf("seed %d, change %d: %q within a minute: %d, want %d", seed, i, sc, got, slowPace(s, paceShort, true, sc, later))
+				if got, _, _ := s.startRates.minute.exceedsLimit(sc, 1_000_000, 1, later); got != slowPace(s, shortRateWindow, true, sc, later) {
+					t.Fatalf("seed %d, change %d: %q within a minute: %d, want %d", seed, i, sc, got, slowPace(s, shortRateWindow, true, sc, later))
 				}
-				if got, _, _ := s.pace.hour.beyond(sc, 1_000_000, 1, later); got != slowPace(s, paceLong, false, sc, later) {
-					t.Fatalf("seed %d, change %d: %q within an hour: %d, want %d", seed, i, sc, got, slowPace(s, paceLong, false, sc, later))
+				if got, _, _ := s.startRates.hour.exceedsLimit(sc, 1_000_000, 1, later); got != slowPace(s, longRateWindow, false, sc, later) {
+					t.Fatalf("seed %d, change %d: %q within an hour: %d, want %d", seed, i, sc, got, slowPace(s, longRateWindow, false, sc, later))
 				}
 			}
 			for _, src := range sources[:2] {
@@ -144,7 +144,7 @@ func TestPaceAhead(t *testing.T) {
 		{60 * time.Second, 2, 0, false},
 		{80 * time.Second, 0, 0, false},
 	} {
-		used, until, yes := s.pace.minute.beyond(PaceOfSource("a"), 1, 3, start().Add(row.after))
+		used, until, yes := s.startRates.minute.exceedsLimit(PaceOfSource("a"), 1, 3, start().Add(row.after))
 		if yes != row.yes || yes && (used != row.used || until != row.until) {
 			t.Errorf("after %s: %d, %s, %v; want %+v", row.after, used, until, yes, row)
 		}

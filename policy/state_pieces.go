@@ -12,34 +12,34 @@ import (
 // destinationIndex maps each destination prefix to the IDs of the active mitigations that act on
 // it, in ascending order. It stores IDs rather than records, so that a renewal does not change it.
 // The lists are replaced, never modified in place.
-type pieces struct{ table.Prefixes[[]MitigationID] }
+type destinationIndex struct{ table.Prefixes[[]MitigationID] }
 
 // replace changes the indexed destinations of mitigation id from before to now.
-func (x *pieces) move(id MitigationID, before, now []netip.Prefix) {
+func (x *destinationIndex) replace(id MitigationID, before, now []netip.Prefix) {
 	if slices.Equal(before, now) {
 		return
 	}
 	for _, p := range before {
-		x.put(id, p, false)
+		x.update(id, p, false)
 	}
 	for _, p := range now {
-		x.put(id, p, true)
+		x.update(id, p, true)
 	}
 }
 
 // update adds one destination of a mitigation to the index, or removes it if add is false. It
 // tolerates invalid and duplicate prefixes, which old logs may contain.
-func (x *pieces) put(id MitigationID, p netip.Prefix, there bool) {
+func (x *destinationIndex) update(id MitigationID, p netip.Prefix, add bool) {
 	p, ok := space.Canonical(p)
 	if !ok {
 		return
 	}
 	ids, _ := x.Get(p)
 	at, found := slices.BinarySearch(ids, id)
-	if found == there {
+	if found == add {
 		return
 	}
-	if there {
+	if add {
 		ids = slices.Insert(slices.Clone(ids), at, id)
 	} else {
 		ids = slices.Delete(slices.Clone(ids), at, at+1)
@@ -53,8 +53,8 @@ func (x *pieces) put(id MitigationID, p netip.Prefix, there bool) {
 
 // find returns the IDs, in ascending order, of the mitigations with a destination that contains or
 // equals one of ps. If inner is true, it also includes those with a destination inside one of ps.
-func (x *pieces) near(ps []netip.Prefix, inner bool) []MitigationID {
-	var near union[MitigationID]
+func (x *destinationIndex) find(ps []netip.Prefix, inner bool) []MitigationID {
+	var near sortedUnion[MitigationID]
 	for _, p := range ps {
 		for ids := range x.Supernets(p) {
 			near.add(ids)
@@ -70,12 +70,12 @@ func (x *pieces) near(ps []netip.Prefix, inner bool) []MitigationID {
 
 // sortedUnion merges sorted, duplicate-free lists into one such list. The result must not be
 // modified, because it may be one of the inputs.
-type union[T comparable] struct {
+type sortedUnion[T comparable] struct {
 	all   []T
 	lists int
 }
 
-func (u *union[T]) add(list []T) {
+func (u *sortedUnion[T]) add(list []T) {
 	if u.lists++; u.lists == 1 { // There is usually only one list, so avoid copying it.
 		u.all = slices.Clip(list)
 		return
@@ -83,7 +83,7 @@ func (u *union[T]) add(list []T) {
 	u.all = append(u.all, list...)
 }
 
-func (u *union[T]) sorted(compare func(a, b T) int) []T {
+func (u *sortedUnion[T]) sorted(compare func(a, b T) int) []T {
 	if u.lists < 2 {
 		return u.all
 	}

@@ -5,7 +5,7 @@ import "slices"
 // Precomputed caches the result of applying document changes to a State. It is valid for any State
 // that has the same documents as the original one.
 type Precomputed struct {
-	documents *border // see DocumentsVersion
+	documents *speakerInventory // see DocumentsVersion
 	changes   []Change
 	after     *State
 }
@@ -14,7 +14,7 @@ type Precomputed struct {
 // result for reuse in Entry.Precomputed.
 func (s *State) Precompute(changes []Change) (*Precomputed, error) {
 	after, err := s.Apply(Entry{Index: s.Index() + 1, At: s.At()}, changes)
-	return &Precomputed{s.border, changes, after}, err
+	return &Precomputed{s.speakerInventory, changes, after}, err
 }
 
 // State returns the State after the changes.
@@ -22,8 +22,8 @@ func (t *Precomputed) State() *State { return t.after }
 
 // coveredChangeCount returns the number of leading changes in cs whose result t has precomputed for
 // s. This is either all of t.changes or 0. The receiver may be nil.
-func (t *Precomputed) first(s *State, cs []Change) int {
-	if t == nil || t.documents != s.border {
+func (t *Precomputed) coveredChangeCount(s *State, cs []Change) int {
+	if t == nil || t.documents != s.speakerInventory {
 		return 0
 	}
 	if len(t.changes) > len(cs) || !slices.Equal(t.changes, cs[:len(t.changes)]) {
@@ -33,11 +33,11 @@ func (t *Precomputed) first(s *State, cs []Change) int {
 }
 
 // SameDocuments reports whether no document changed between s and other.
-func (s *State) SameDocuments(other *State) bool { return s.border == other.border }
+func (s *State) SameDocuments(other *State) bool { return s.speakerInventory == other.speakerInventory }
 
 // DocumentsVersion is a comparable value that is equal for two States if no document changed
 // between them. Holding it does not prevent a State from being garbage collected.
-type DocumentsVersion struct{ border *border }
+type DocumentsVersion struct{ speakerInventory *speakerInventory }
 
 // DocumentsVersion returns the version of the documents of s.
-func (s *State) DocumentsVersion() DocumentsVersion { return DocumentsVersion{s.border} }
+func (s *State) DocumentsVersion() DocumentsVersion { return DocumentsVersion{s.speakerInventory} }

@@ -10,20 +10,20 @@ import (
 // prune removes the records that have expired or exceed their limits. The result depends only on
 // the State, so it is the same on every node.
 func (s *State) prune() {
-	s.pruneOrders()
+	s.pruneRequests()
 	s.pruneTokens()
 	s.pruneQuarantinedRules()
 	s.pruneQualificationRun()
-	for _, m := range s.leastNeededOver(s.overTold.N - MaxOver) {
-		s.forget(m)
+	for _, m := range s.endedMitigationsToEvict(s.endedWithoutNotices.N - MaxOver) {
+		s.removeMitigation(m)
 	}
-	for s.over.N > 2*MaxOver {
-		_, m, _ := s.over.Min()
-		s.forget(m)
+	for s.ended.N > 2*MaxOver {
+		_, m, _ := s.ended.Min()
+		s.removeMitigation(m)
 	}
-	s.pace.prune(s.at)
+	s.startRates.prune(s.at)
 	for s.attacks.N > MaxAttacks {
-		s.removeAttack(s.leastNeededAttack())
+		s.removeAttack(s.attackToEvict())
 	}
 	limit := s.at.Add(-Memory)
 	for s.endedByTime.N > 0 {
@@ -49,26 +49,26 @@ func (s *State) prune() {
 	}
 }
 
-func (s *State) forget(m *keyedMitigation) {
-	s.unindex(m)
+func (s *State) removeMitigation(m *keyedMitigation) {
+	s.unindexMitigation(m)
 	s.mitigations.Remove(table.NumberKey(uint64(m.ID)))
 	s.neededAttacks.mitigationChanged(m.ID)
 	s.indexNotices(m, false)
-	s.pace.change(m, -1, s.at)
+	s.startRates.update(m, -1, s.at)
 }
 
 // endedMitigationsToEvict returns n ended mitigations to evict, earliest ended first. It skips up
 // to maxPruneSkips withdrawn or rejected mitigations whose attack continues, because the next
 // report would otherwise start them again.
-func (s *State) leastNeededOver(n int) []*keyedMitigation {
+func (s *State) endedMitigationsToEvict(n int) []*keyedMitigation {
 	if n <= 0 {
 		return nil
 	}
 	var out []*keyedMitigation
 	passed := 0
-	for m := range s.overTold.Values() {
+	for m := range s.endedWithoutNotices.Values() {
 		// The table has MaxOver+n items, so enough remain after skipping.
-		if s.Level() >= LevelRelease && passed < pruneWalk && s.outlivedByAttack(m.Mitigation) {
+		if s.Level() >= LevelRelease && passed < maxPruneSkips && s.isWithdrawnDuringAttack(m.Mitigation) {
 			passed++
 		} else if out = append(out, m); len(out) == n {
 			break
@@ -79,7 +79,7 @@ func (s *State) leastNeededOver(n int) []*keyedMitigation {
 
 // isWithdrawnDuringAttack reports whether m was withdrawn or rejected and one of its attacks is
 // still ongoing.
-func (s *State) outlivedByAttack(m *Mitigation) bool {
+func (s *State) isWithdrawnDuringAttack(m *Mitigation) bool {
 	if !m.EndedByPerson() {
 		return false
 	}
@@ -95,12 +95,12 @@ func (s *State) outlivedByAttack(m *Mitigation) bool {
 
 // attackToEvict returns the attack to evict when there are too many. It avoids attacks whose
 // mitigation is still running, because their end has yet to be processed.
-func (s *State) leastNeededAttack() *Attack {
+func (s *State) attackToEvict() *Attack {
 	_, oldest, _ := s.attacksByTime.Min()
 	if s.Level() < LevelRelease {
 		return oldest
 	}
-	if a := s.unneededAttack(); a != nil {
+	if a := s.findUnneededAttack(); a != nil {
 		return a
 	}
 	if _, ended, ok := s.endedByTime.Min(); ok {
@@ -112,7 +112,7 @@ func (s *State) leastNeededAttack() *Attack {
 // findUnneededAttack returns the first of the maxPruneSkips oldest attacks that no mitigation
 // needs, or nil. Any change that can affect its result must invalidate s.neededAttacks, or nodes
 // would diverge.
-func (s *State) unneededAttack() *Attack {
+func (s *State) findUnneededAttack() *Attack {
 	if s.neededAttacks.valid {
 		return nil
 	}
@@ -122,8 +122,8 @@ func (s *State) unneededAttack() *Attack {
 			return a
 		}
 		newest = max(newest, a.Mitigation)
-		if passed++; passed == pruneWalk {
-			s.neededAttacks = neededAttacks{valid: true, until: a.At, newest: newest}
+		if passed++; passed == maxPruneSkips {
+			s.neededAttacks = neededAttacksCache{valid: true, until: a.At, newest: newest}
 			break
 		}
 	}
@@ -133,7 +133,7 @@ func (s *State) unneededAttack() *Attack {
 // neededAttacksCache records that the maxPruneSkips oldest attacks are all still needed. A full
 // State can then evict a newer, ended attack without checking them again. The cache does not affect
 // which attack is evicted, so snapshots omit it.
-type neededAttacks struct {
+type neededAttacksCache struct {
 	valid  bool
 	until  time.Time    // latest change time of those attacks
 	newest MitigationID // highest mitigation ID among them
@@ -141,8 +141,8 @@ type neededAttacks struct {
 
 // attackChanged invalidates the cache if a may be among the cached attacks. It must be called for
 // each attack that is added or removed.
-func (n *neededAttacks) attackChanged(a *Attack) { n.valid = n.valid && a.At.After(n.until) }
+func (n *neededAttacksCache) attackChanged(a *Attack) { n.valid = n.valid && a.At.After(n.until) }
 
 // mitigationChanged invalidates the cache if a cached attack may belong to mitigation id. It must
 // be called for each mitigation that ends or is evicted.
-func (n *neededAttacks) mitigationChanged(id MitigationID) { n.valid = n.valid && id > n.newest }
+func (n *neededAttacksCache) mitigationChanged(id MitigationID) { n.valid = n.valid && id > n.newest }

@@ -157,17 +157,17 @@ func (s *State) Mitigation(id MitigationID) (*Mitigation, bool) {
 }
 
 // Mitigations yields all stored mitigations, including pending and ended ones, in ID order.
-func (s *State) Mitigations() iter.Seq[*Mitigation] { return unwrap(s.mitigations.Values()) }
+func (s *State) Mitigations() iter.Seq[*Mitigation] { return unwrapMitigations(s.mitigations.Values()) }
 
 // Active yields the mitigations in phase Active or Ending, in ID order. Its cost does not depend on
 // the number of ended mitigations.
-func (s *State) Active() iter.Seq[*Mitigation] { return unwrap(s.active.Values()) }
+func (s *State) Active() iter.Seq[*Mitigation] { return unwrapMitigations(s.active.Values()) }
 
 // OverSince yields the ended mitigations whose last change has an index greater than i, in the
 // order in which they ended.
 func (s *State) OverSince(i Index) iter.Seq[*Mitigation] {
 	return func(yield func(*Mitigation) bool) {
-		for _, h := range s.over.From(table.NumberKey(uint64(i) + 1)) {
+		for _, h := range s.ended.From(table.NumberKey(uint64(i) + 1)) {
 			if !yield(h.Mitigation) {
 				return
 			}
@@ -207,18 +207,18 @@ func (s *State) ActiveCount() int { return s.active.N }
 
 // ActiveOf yields the active mitigations of a customer, by id.
 func (s *State) ActiveOf(c inventory.CustomerID) iter.Seq[*Mitigation] {
-	return unwrap(s.byCustomer.ValuesUnder(table.AppendText(nil, string(c))))
+	return unwrapMitigations(s.byCustomer.ValuesUnder(table.AppendText(nil, string(c))))
 }
 
 // ActiveCountOf returns the number of active mitigations of a customer.
 func (s *State) ActiveCountOf(c inventory.CustomerID) int {
-	n, _ := s.ofCustomer.Get([]byte(c))
+	n, _ := s.activeCountByCustomer.Get([]byte(c))
 	return n
 }
 
 // ActiveCountOfPolicy returns the number of active mitigations that a policy started.
 func (s *State) ActiveCountOfPolicy(name string) int {
-	n, _ := s.ofPolicy.Get([]byte(name))
+	n, _ := s.activeCountByPolicy.Get([]byte(name))
 	return n
 }
 
@@ -232,14 +232,14 @@ func (s *State) ActiveAround(c inventory.CustomerID, ps []netip.Prefix) iter.Seq
 // equal to one of ps, in ID order. If inner is true, it also yields those that have a destination
 // inside one of ps.
 func (s *State) ActiveNear(c inventory.CustomerID, ps []netip.Prefix, inner bool) iter.Seq[*Mitigation] {
-	return s.ofIDs(c, s.pieces.near(ps, inner))
+	return s.customerMitigationsByID(c, s.byDestination.find(ps, inner))
 }
 
 // Overlapping returns the sorted IDs of the active mitigations, of any customer, that have a
 // destination overlapping one of ps.
-func (s *State) Overlapping(ps []netip.Prefix) []MitigationID { return s.pieces.near(ps, true) }
+func (s *State) Overlapping(ps []netip.Prefix) []MitigationID { return s.byDestination.find(ps, true) }
 
-func (s *State) ofIDs(c inventory.CustomerID, ids []MitigationID) iter.Seq[*Mitigation] {
+func (s *State) customerMitigationsByID(c inventory.CustomerID, ids []MitigationID) iter.Seq[*Mitigation] {
 	return func(yield func(*Mitigation) bool) {
 		for _, id := range ids {
 			if m, ok := s.Mitigation(id); ok && m.Customer == c && !yield(m) {
@@ -249,7 +249,7 @@ func (s *State) ofIDs(c inventory.CustomerID, ids []MitigationID) iter.Seq[*Miti
 	}
 }
 
-func unwrap(seq iter.Seq[*keyedMitigation]) iter.Seq[*Mitigation] {
+func unwrapMitigations(seq iter.Seq[*keyedMitigation]) iter.Seq[*Mitigation] {
 	return func(yield func(*Mitigation) bool) {
 		for h := range seq {
 			if !yield(h.Mitigation) {
@@ -267,16 +267,16 @@ func (s *State) NextID() MitigationID { return s.nextID }
 // the freeze, of quarantines and of approval requests, and pending withdrawals whose mitigations
 // have all ended.
 func (s *State) NextDue() (time.Time, bool) {
-	due, limited := s.limitDue()
+	due, limited := s.nextFreezeOrQuarantineEnd()
 	_, h, ok := s.byExpiry.Min()
 	if ok && (!limited || h.Due().Before(due)) {
 		due, limited = h.Due(), true
 	}
-	_, o, waits := s.openOrders.Min()
+	_, o, waits := s.openRequests.Min()
 	if waits && (!limited || o.Until.Before(due)) {
 		due, limited = o.Until, true
 	}
-	if waits && s.at.Before(due) && s.mootWithdrawal() {
+	if waits && s.at.Before(due) && s.hasObsoleteWithdrawal() {
 		due = s.at
 	}
 	return due, limited

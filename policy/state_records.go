@@ -50,16 +50,16 @@ func (*PutResult) isRecord()     {}
 // documents, the mitigations and the routes. Equal States yield equal records.
 func (s *State) Records() iter.Seq[Record] {
 	return func(yield func(Record) bool) {
-		count := s.orders.N + s.mitigations.N + s.routes.N + s.attacks.N + s.results.N + s.inv.Count() + s.quarantines.N + s.tokens.N + s.members.N +
-			s.quarantinedRules.N + s.signIns.N + s.revocations.N + s.scrubbers.N + s.exceptions.N + s.mailedAlerts.N + s.linkRecordCount()
+		count := s.requests.N + s.mitigations.N + s.routes.N + s.attacks.N + s.results.N + s.inv.Count() + s.quarantines.N + s.tokens.N + s.members.N +
+			s.quarantinedRules.N + s.signInRevocations.N + s.revokedCertificates.N + s.scrubbers.N + s.exceptions.N + s.mailedAlerts.N + s.linkRecordCount()
 		if s.freeze != nil {
 			count++
 		}
-		if s.qualifying != nil {
+		if s.qualificationRun != nil {
 			count++
 		}
 		count += s.audit.n + s.qualifications.N + s.modes.N + s.legacyConfidence.N
-		if !yield(&MetaRecord{Index: s.index, At: s.at, LeaseAt: s.leaseAt, NextID: s.nextID, NextOrder: s.nextOrder - 1, Level: s.level, Count: uint64(count)}) {
+		if !yield(&MetaRecord{Index: s.index, At: s.at, LeaseAt: s.leaseAt, NextID: s.nextID, NextOrder: s.nextApprovalID - 1, Level: s.level, Count: uint64(count)}) {
 			return
 		}
 		for _, k := range inventory.AllDocumentKinds() {
@@ -84,15 +84,15 @@ func (s *State) Records() iter.Seq[Record] {
 				return
 			}
 		}
-		if s.orderRecords(yield) && s.auditRecords(yield) && s.linkRecords(yield) && s.qualificationRecords(yield) && s.detectionRecords(yield) {
-			s.holdRecords(yield)
+		if s.yieldRequestRecords(yield) && s.yieldAuditRecords(yield) && s.yieldLinkRecords(yield) && s.yieldQualificationRecords(yield) && s.yieldDetectionRecords(yield) {
+			s.yieldControlRecords(yield)
 		}
 	}
 }
 
 // yieldRequestRecords yields the snapshot records of the write results and the PendingRequests. It
 // returns false if yield stopped the iteration.
-func (s *State) orderRecords(yield func(Record) bool) bool {
+func (s *State) yieldRequestRecords(yield func(Record) bool) bool {
 	for r := range s.results.Values() {
 		if !yield(&PutResult{Result: *r}) {
 			return false
@@ -108,7 +108,7 @@ func (s *State) orderRecords(yield func(Record) bool) bool {
 
 // yieldControlRecords yields the snapshot records of the freeze, quarantines, tokens, members,
 // revocations, scrubber statuses, mailed alerts and exceptions.
-func (s *State) holdRecords(yield func(Record) bool) {
+func (s *State) yieldControlRecords(yield func(Record) bool) {
 	if s.freeze != nil && !yield(&PutFreeze{Freeze: *s.freeze}) {
 		return
 	}
@@ -132,7 +132,7 @@ func (s *State) holdRecords(yield func(Record) bool) {
 			return
 		}
 	}
-	for r := range s.signIns.Values() {
+	for r := range s.signInRevocations.Values() {
 		if !yield(r) {
 			return
 		}
@@ -142,7 +142,7 @@ func (s *State) holdRecords(yield func(Record) bool) {
 			return
 		}
 	}
-	for r := range s.revocations.Values() {
+	for r := range s.revokedCertificates.Values() {
 		if !yield(r) {
 			return
 		}
@@ -179,10 +179,10 @@ func Restore(rs iter.Seq2[Record, error]) (s *State, err error) {
 		}
 		b.n++
 	}
-	if err := b.check(); err != nil {
+	if err := b.finish(); err != nil {
 		return nil, fmt.Errorf("cannot restore state: %w", err)
 	}
-	b.s.reprice()
+	b.s.recountTableEntries()
 	b.s.commit()
 	return b.s, nil
 }
@@ -211,7 +211,7 @@ func (b *restorer) add(r Record) error {
 		return fmt.Errorf("the meta record must come first: %w", ErrOrder)
 	}
 	if a, ok := r.(*AuditRecord); ok {
-		return b.addAudit(a)
+		return b.addAuditRecord(a)
 	}
 	switch r := r.(type) {
 	case *PutDocument:
@@ -243,12 +243,12 @@ func (b *restorer) add(r Record) error {
 		b.s.putResult(&res)
 		return nil
 	}
-	return b.addHold(r)
+	return b.addControlRecord(r)
 }
 
 // addControlRecord restores the record types that add does not handle itself, such as the freeze,
 // quarantines, approval requests, tokens, members and link data.
-func (b *restorer) addHold(r Record) error {
+func (b *restorer) addControlRecord(r Record) error {
 	switch r := r.(type) {
 	case *PutFreeze:
 		if r == nil {
@@ -267,7 +267,7 @@ func (b *restorer) addHold(r Record) error {
 			return fmt.Errorf("no order: %w", ErrBadChange)
 		}
 		o := r.Order
-		return b.s.putOrder(&o)
+		return b.s.putRequest(&o)
 	case *PutToken:
 		if r == nil {
 			return fmt.Errorf("no token: %w", ErrBadChange)
@@ -302,7 +302,7 @@ func (b *restorer) addHold(r Record) error {
 		return b.s.putRevokedSignIns(r)
 	case *PutLinks, *PutLinkPlan, *PutLinkBlock, *PutLetter:
 		if c, ok := r.(Change); ok {
-			return b.s.changeLinks(c)
+			return b.s.applyLinkChange(c)
 		}
 	}
 	return fmt.Errorf("record of type %T: %w", r, ErrUnknownChange)
@@ -336,7 +336,7 @@ func (b *restorer) addRoute(r *RouteRecord) error {
 
 // finish verifies that the restored records are complete, and sets the next IDs from the
 // MetaRecord.
-func (b *restorer) check() error {
+func (b *restorer) finish() error {
 	switch {
 	case b.meta == nil:
 		return fmt.Errorf("no records: %w", ErrIncomplete)
@@ -348,6 +348,6 @@ func (b *restorer) check() error {
 		return fmt.Errorf("next mitigation %d, but there is %d: %w", b.meta.NextID, b.s.nextID-1, ErrIncomplete)
 	}
 	b.s.nextID = b.meta.NextID
-	b.s.nextOrder = max(b.s.nextOrder, b.meta.NextOrder+1)
+	b.s.nextApprovalID = max(b.s.nextApprovalID, b.meta.NextOrder+1)
 	return nil
 }

@@ -48,7 +48,7 @@ func TestPropertyLastChangesNothing(t *testing.T) {
 			in.LeaseUntil = in.Now + 100
 			whole := in
 			whole.Last = nil
-			if in.Last != nil && in.Last.border == s.border && known(s, in.Last) {
+			if in.Last != nil && in.Last.speakerInventory == s.speakerInventory && known(s, in.Last) {
 				amended++
 			}
 			got, want := s.Wanted(in), s.Wanted(whole)
@@ -68,7 +68,7 @@ func TestPropertyLastChangesNothing(t *testing.T) {
 }
 
 func known(s *State, last *Wanted) bool {
-	_, ok := s.rerouted.since(last.state)
+	_, ok := s.routeChanges.changedSince(last.state)
 	return ok
 }
 
@@ -85,7 +85,7 @@ func TestManyReroutedAreUnknown(t *testing.T) {
 	if !known(s, before) {
 		t.Error("one changed route is not known")
 	}
-	for id := range MitigationID(maxRerouted) {
+	for id := range MitigationID(maxRouteChanges) {
 		s = apply(t, s, 2, &PutMitigation{ruled(3 + id)})
 	}
 	if known(s, before) {
@@ -99,12 +99,12 @@ func TestReroutedOfSeveralEntries(t *testing.T) {
 	t.Parallel()
 	s := apply(t, NewState(), 1, append(routersOf("edge"), &PutMitigation{ruled(1)})...)
 	var before []*Wanted
-	for i := range 3 * maxEarlier {
+	for i := range 3 * maxEarlierStates {
 		before = append(before, s.Wanted(WantedInput{}))
 		s = apply(t, s, Index(2+i), &PutMitigation{ruled(MitigationID(2 + i))})
 		for ago := 1; ago <= len(before); ago++ {
-			keys, ok := s.rerouted.since(before[len(before)-ago].state)
-			if want := ago <= maxEarlier; ok != want || ok && len(keys) != ago {
+			keys, ok := s.routeChanges.changedSince(before[len(before)-ago].state)
+			if want := ago <= maxEarlierStates; ok != want || ok && len(keys) != ago {
 				t.Fatalf("entry %d, %d entries ago: %d keys, known: %t, want %t", i, ago, len(keys), ok, want)
 			}
 		}
@@ -114,20 +114,20 @@ func TestReroutedOfSeveralEntries(t *testing.T) {
 // TestReroutedForgets: the newest keys are known whenever older ones are forgotten, and no more than twice as many are kept.
 func TestReroutedForgets(t *testing.T) {
 	t.Parallel()
-	r := rerouted{}.next(true)
+	r := routeChangeLog{}.successor(true)
 	for entry := range 10 {
 		before := r.state
-		r = r.next(true)
+		r = r.successor(true)
 		var want []flowspec.Key
-		for i := range maxRerouted - entry {
+		for i := range maxRouteChanges - entry {
 			want = append(want, flowspec.Key(fmt.Sprint(entry, "/", i)))
-			r.note(want[i])
+			r.record(want[i])
 		}
 		kept := 0
-		for c := r.last; c != nil; c = c.before {
+		for c := r.last; c != nil; c = c.prev {
 			kept++
 		}
-		if got, ok := r.since(before); !ok || !slices.Equal(got, want) || kept > 2*maxRerouted {
+		if got, ok := r.changedSince(before); !ok || !slices.Equal(got, want) || kept > 2*maxRouteChanges {
 			t.Fatalf("entry %d: %d of %d keys, known: %t; %d are kept", entry, len(got), len(want), ok, kept)
 		}
 	}

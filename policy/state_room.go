@@ -43,7 +43,7 @@ type Room struct {
 // never more than its vendor has validated. The entry limit is 80 % of its table size, taken from
 // its document or else from its profile.
 func (s *State) Room(r *inventory.Router) Room {
-	room := Room{RoutesStop: r.MaxRules(), Routes: perFamily(r, func(f flowspec.Family) int { return s.RouteCount(r.Kind(), f, r.Group) })}
+	room := Room{RoutesStop: r.MaxRules(), Routes: sumOverFamilies(r, func(f flowspec.Family) int { return s.RouteCount(r.Kind(), f, r.Group) })}
 	p := s.Profile(r)
 	if p == nil || r.Kind() != wanted.FlowSpec {
 		return room
@@ -51,13 +51,13 @@ func (s *State) Room(r *inventory.Router) Room {
 	empty := p.Empty(r.MaxPrefix, r.TableSize())
 	room.RoutesStop, room.EntriesStop = empty.RulesStop, empty.EntriesStop
 	if room.EntriesStop > 0 {
-		room.Entries = perFamily(r, func(f flowspec.Family) int { return s.entriesOf(p.Name, f, r.Group) })
+		room.Entries = sumOverFamilies(r, func(f flowspec.Family) int { return s.tableEntryCount(p.Name, f, r.Group) })
 	}
 	return room
 }
 
 // sumOverFamilies returns the sum of count over the address families that router r supports.
-func perFamily(r *inventory.Router, count func(flowspec.Family) int) int {
+func sumOverFamilies(r *inventory.Router, count func(flowspec.Family) int) int {
 	n := 0
 	for _, f := range [...]flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
 		if r.Speaks(f) {
@@ -69,13 +69,13 @@ func perFamily(r *inventory.Router, count func(flowspec.Family) int) int {
 
 // routeLimit returns the maximum number of routes that r may receive. For a route reflector, it
 // also respects the limit of the clients.
-func (s *State) routesStop(r *inventory.Router) int {
+func (s *State) routeLimit(r *inventory.Router) int {
 	stop := r.MaxRules()
 	if p := s.Profile(r); p != nil && r.Kind() == wanted.FlowSpec {
 		stop = p.Empty(r.MaxPrefix, r.TableSize()).RulesStop
 	}
 	if behind := r.Weakest(); behind != nil {
-		stop = min(stop, s.routesStop(behind))
+		stop = min(stop, s.routeLimit(behind))
 	}
 	return stop
 }
@@ -90,7 +90,7 @@ func entryKey(profile string, f flowspec.Family, group string, all bool) string 
 	return key + "\x00" + group
 }
 
-func (s *State) entriesOf(profile string, f flowspec.Family, group string) int {
+func (s *State) tableEntryCount(profile string, f flowspec.Family, group string) int {
 	own, _ := s.entries.Get([]byte(entryKey(profile, f, group, false)))
 	all, _ := s.entries.Get([]byte(entryKey(profile, f, "", true)))
 	return own + all
@@ -103,21 +103,21 @@ func (s *State) countEntries(r *route, d int) {
 		return
 	}
 	f := r.rule().Match.Family
-	for _, p := range s.priced {
+	for _, p := range s.pricedProfiles {
 		n := d * p.Price(*r.rule()).Entries
 		groups := r.groups()
 		if len(groups) == 0 {
-			count(&s.entries, entryKey(p.Name, f, "", true), n)
+			addCount(&s.entries, entryKey(p.Name, f, "", true), n)
 		}
 		for _, g := range groups {
-			count(&s.entries, entryKey(p.Name, f, g, false), n)
+			addCount(&s.entries, entryKey(p.Name, f, g, false), n)
 		}
 	}
 }
 
 // recountTableEntries determines which profiles belong to routers with a table limit. If these
 // differ from s.pricedProfiles, it rebuilds the table-entry counters.
-func (s *State) reprice() {
+func (s *State) recountTableEntries() {
 	names := map[string]bool{}
 	for r := range s.RuleTables() {
 		if p := s.Profile(r); p != nil && r.Kind() == wanted.FlowSpec && p.Empty(r.MaxPrefix, r.TableSize()).EntriesStop > 0 {
@@ -129,13 +129,13 @@ func (s *State) reprice() {
 		p, _ := s.ProfileNamed(name)
 		priced = append(priced, p)
 	}
-	if slices.Equal(priced, s.priced) {
+	if slices.Equal(priced, s.pricedProfiles) {
 		return
 	}
 	for m := range s.active.Values() {
 		s.addSourceEntries(m, -1)
 	}
-	s.priced, s.entries = priced, table.New[int]()
+	s.pricedProfiles, s.entries = priced, table.New[int]()
 	for r := range s.routes.Values() {
 		s.countEntries(r, 1)
 	}

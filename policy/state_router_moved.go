@@ -40,7 +40,7 @@ func changedDocument(c Change) (ref inventory.DocumentRef) {
 
 // routerByRef returns the Router document that ref names, or nil if ref is zero or the router does
 // not exist.
-func (s *State) router(ref inventory.DocumentRef) *inventory.Router {
+func (s *State) routerByRef(ref inventory.DocumentRef) *inventory.Router {
 	if ref.Name == "" {
 		return nil
 	}
@@ -51,7 +51,7 @@ func (s *State) router(ref inventory.DocumentRef) *inventory.Router {
 // routerMoved reports whether a router was added or removed, or changed its group, address or port.
 // Such a router may receive a different action than before for a key whose action differs between
 // groups. Either argument may be nil.
-func hearsOthers(before, now *inventory.Router) bool {
+func routerMoved(before, now *inventory.Router) bool {
 	if before == nil || now == nil {
 		return before != now
 	}
@@ -65,10 +65,10 @@ func hearsOthers(before, now *inventory.Router) bool {
 // A router that moves to another group receives that group's action for a key. A stale node still
 // announces the old group's action, which could win if both had the same MED. The same applies to
 // the requests that an edge router passes to its upstreams.
-func (s *State) renewFence(moved bool) {
+func (s *State) refreshRouteMEDs(moved bool) {
 	var keys []flowspec.Key
 	for r := range s.routes.Values() {
-		if r.kind() == wanted.Upstream || moved && heardApart(r.owners) {
+		if r.kind() == wanted.Upstream || moved && actionsDifferByGroup(r.owners) {
 			keys = append(keys, r.key)
 		}
 	}
@@ -80,13 +80,13 @@ func (s *State) renewFence(moved bool) {
 		next := *old
 		next.changed = s.index
 		s.routes.Set([]byte(k), &next)
-		s.rerouted.note(k)
+		s.routeChanges.record(k)
 	}
 }
 
 // actionsDifferByGroup reports whether different router groups receive different actions for the
 // route with the given owners.
-func heardApart(owners []Claim) bool {
+func actionsDifferByGroup(owners []Claim) bool {
 	if len(owners) < 2 {
 		return false
 	}
@@ -94,14 +94,14 @@ func heardApart(owners []Claim) bool {
 	for _, o := range owners {
 		named = append(named, o.Mitigation.Groups...)
 	}
-	var heard *Claim
+	var previous *Claim
 	for _, g := range named {
-		o := firstFor(owners, g)
-		if o != nil && heard != nil && !slices.Equal(o.Rule.Actions, heard.Rule.Actions) {
+		o := firstClaimForGroup(owners, g)
+		if o != nil && previous != nil && !slices.Equal(o.Rule.Actions, previous.Rule.Actions) {
 			return true
 		}
 		if o != nil {
-			heard = o
+			previous = o
 		}
 	}
 	return false

@@ -58,7 +58,7 @@ func TestMovedRouterIsFenced(t *testing.T) {
 			}
 			last := before.Wanted(WantedInput{})
 			for _, r := range s.Wanted(WantedInput{Last: last}).Set.Routes {
-				same(t, "MED", r.MED, med(row.want))
+				same(t, "MED", r.MED, medForIndex(row.want))
 			}
 		})
 	}

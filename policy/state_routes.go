@@ -47,16 +47,16 @@ type route struct {
 
 // updateRoutes replaces the route claims of before with those of now, which are two versions of the
 // same mitigation. Either may be nil.
-func (s *State) reroute(before, now *keyedMitigation) {
-	var mine map[flowspec.Key]bool
+func (s *State) updateRoutes(before, now *keyedMitigation) {
+	var claimed map[flowspec.Key]bool
 	if now != nil {
-		mine = make(map[flowspec.Key]bool, len(now.keys))
+		claimed = make(map[flowspec.Key]bool, len(now.keys))
 		i := 0
 		for o := range now.claims {
 			k := now.keys[i]
-			if i++; !mine[k] { // If two rules have the same key, the first one wins.
-				mine[k] = true
-				s.claim(k, now.ID, &o)
+			if i++; !claimed[k] { // If two rules have the same key, the first one wins.
+				claimed[k] = true
+				s.setClaim(k, now.ID, &o)
 			}
 		}
 	}
@@ -64,21 +64,21 @@ func (s *State) reroute(before, now *keyedMitigation) {
 		return
 	}
 	for _, k := range before.keys {
-		if !mine[k] {
-			s.claim(k, before.ID, nil)
+		if !claimed[k] {
+			s.setClaim(k, before.ID, nil)
 		}
 	}
 }
 
 // setClaim sets the claim of mitigation id to the route with key k, or removes it if claim is nil.
 // It creates or deletes the route as needed, and updates the counters.
-func (s *State) claim(k flowspec.Key, id MitigationID, claim *Claim) {
+func (s *State) setClaim(k flowspec.Key, id MitigationID, claim *Claim) {
 	key := []byte(k)
-	s.rerouted.note(k)
+	s.routeChanges.record(k)
 	old, known := s.routes.Get(key)
 	var owners []Claim
 	if known {
-		owners = old.others(id, claim != nil)
+		owners = old.claimsWithout(id, claim != nil)
 	}
 	if claim != nil {
 		owners = append(owners, *claim)
@@ -90,9 +90,9 @@ func (s *State) claim(k flowspec.Key, id MitigationID, claim *Claim) {
 		}
 		return
 	}
-	s.sortOwners(owners)
+	s.sortClaims(owners)
 	next := &route{key: k, owners: owners, changed: s.index}
-	if known && sameWire(old.owners, next.owners) {
+	if known && sameAdvertisement(old.owners, next.owners) {
 		next.changed = old.changed
 	}
 	s.routes.Set(key, next)
@@ -106,18 +106,18 @@ func (s *State) claim(k flowspec.Key, id MitigationID, claim *Claim) {
 }
 
 // resortAllClaims sorts the owners of every route again after the order of precedence has changed.
-func (s *State) reorderOwners() {
+func (s *State) resortAllClaims() {
 	for _, r := range slices.Collect(s.routes.Values()) {
 		if first := r.owners[0]; len(r.owners) > 1 {
-			s.claim(r.key, first.Mitigation.ID, &first)
+			s.setClaim(r.key, first.Mitigation.ID, &first)
 		}
 	}
 }
 
 // claimsWithout returns a copy of the owners of r without mitigation id, with capacity for one
 // more. It returns nil if no owner remains and willAppend is false.
-func (r *route) others(id MitigationID, follows bool) []Claim {
-	if len(r.owners) == 1 && r.owners[0].Mitigation.ID == id && !follows {
+func (r *route) claimsWithout(id MitigationID, willAppend bool) []Claim {
+	if len(r.owners) == 1 && r.owners[0].Mitigation.ID == id && !willAppend {
 		return nil
 	}
 	owners := make([]Claim, 0, len(r.owners)+1)
@@ -133,7 +133,7 @@ func (r *route) kind() wanted.Kind { return r.owners[0].Mitigation.Action.RouteK
 
 func (r *route) rule() *flowspec.Rule { return r.owners[0].Rule }
 
-func (r *route) groups() []string { return groupsOf(r.owners) }
+func (r *route) groups() []string { return groupsOfClaims(r.owners) }
 
 func (r *route) state() *RouteState {
 	first := r.owners[0].Mitigation
@@ -151,26 +151,26 @@ func (r *route) state() *RouteState {
 }
 
 // speakerRoute returns the wanted.Route for the claim o. The caller must set NotAfter and Groups.
-func (r *route) wire(o Claim) *wanted.Route {
-	return &wanted.Route{Kind: r.kind(), Rule: *o.Rule, Key: r.key, MED: med(r.changed), Urgency: o.urgency()}
+func (r *route) speakerRoute(o Claim) *wanted.Route {
+	return &wanted.Route{Kind: r.kind(), Rule: *o.Rule, Key: r.key, MED: medForIndex(r.changed), Urgency: o.urgency()}
 }
 
 // sameAdvertisement reports whether the claim lists a and b result in the same actions for every
 // router group. The result does not depend on which groups exist besides those that the claims
 // name. For upstream routes, it compares the services that all owners together request.
-func sameWire(a, b []Claim) bool {
+func sameAdvertisement(a, b []Claim) bool {
 	if a[0].Mitigation.Action.RouteKind() == wanted.Upstream {
-		return slices.Equal(servicesAsked(a), servicesAsked(b))
+		return slices.Equal(requestedServices(a), requestedServices(b))
 	}
 	if len(a) == 1 && len(b) == 1 {
-		return slices.Equal(a[0].Rule.Actions, b[0].Rule.Actions) && slices.Equal(groupsOf(a), groupsOf(b))
+		return slices.Equal(a[0].Rule.Actions, b[0].Rule.Actions) && slices.Equal(groupsOfClaims(a), groupsOfClaims(b))
 	}
 	named := []string{""} // The empty name represents the groups that no owner names.
 	for _, o := range slices.Concat(a, b) {
 		named = append(named, o.Mitigation.Groups...)
 	}
 	for _, g := range named {
-		x, y := firstFor(a, g), firstFor(b, g)
+		x, y := firstClaimForGroup(a, g), firstClaimForGroup(b, g)
 		if (x == nil) != (y == nil) || x != nil && !slices.Equal(x.Rule.Actions, y.Rule.Actions) {
 			return false
 		}
@@ -180,7 +180,7 @@ func sameWire(a, b []Claim) bool {
 
 // firstClaimForGroup returns the first of the owners that is meant for group, or nil if there is
 // none.
-func firstFor(owners []Claim, group string) *Claim {
+func firstClaimForGroup(owners []Claim, group string) *Claim {
 	for i := range owners {
 		if owners[i].ForGroup(group) {
 			return &owners[i]
@@ -191,8 +191,8 @@ func firstFor(owners []Claim, group string) *Claim {
 
 // groupsOfClaims returns the sorted union of the owners' router groups. A nil result means all
 // groups.
-func groupsOf(owners []Claim) []string {
-	if g := owners[0].Mitigation.Reach(); len(owners) == 1 && ascending(g) {
+func groupsOfClaims(owners []Claim) []string {
+	if g := owners[0].Mitigation.Reach(); len(owners) == 1 && isStrictlyAscending(g) {
 		if len(g) == 0 {
 			return nil
 		}
@@ -210,7 +210,7 @@ func groupsOf(owners []Claim) []string {
 }
 
 // isStrictlyAscending reports whether list is sorted and has no duplicates.
-func ascending(list []string) bool {
+func isStrictlyAscending(list []string) bool {
 	for i := 1; i < len(list); i++ {
 		if list[i-1] >= list[i] {
 			return false
@@ -222,7 +222,7 @@ func ascending(list []string) bool {
 // medForIndex returns the MULTI_EXIT_DISC (RFC 4271 section 5.1.4) of a route that last changed at
 // the given log index. Newer changes get lower values, so they win best-path selection against the
 // announcements of a stale node.
-func med(changed Index) uint32 {
+func medForIndex(changed Index) uint32 {
 	if changed >= math.MaxUint32 {
 		return 0
 	}
@@ -237,7 +237,7 @@ func (s *State) countRoute(r *route, d int) {
 		return
 	}
 	for _, g := range groups {
-		count(&s.groupRoutes, groupKey(r.kind(), f, g), d)
+		addCount(&s.groupRoutes, groupKey(r.kind(), f, g), d)
 	}
 }
 
@@ -289,7 +289,7 @@ func (s *State) Heard(k flowspec.Key, group string) (flowspec.Rule, bool) {
 	if !ok {
 		return flowspec.Rule{}, false
 	}
-	o := firstFor(r.owners, group)
+	o := firstClaimForGroup(r.owners, group)
 	if o == nil {
 		return flowspec.Rule{}, false
 	}
@@ -322,9 +322,9 @@ type Wanted struct {
 	// See State.Wanted.
 	Next wanted.Instant
 
-	state  *table.Stamp
-	border *border
-	own    []*wanted.Route // Set.Routes without provider routes
+	state            *table.Stamp
+	speakerInventory *speakerInventory
+	ownRoutes        []*wanted.Route // Set.Routes without provider routes
 }
 
 // Wanted returns the routes that a speaker must announce, in key order, together with its routers
@@ -339,28 +339,28 @@ type Wanted struct {
 // continue with that of the next.
 func (s *State) Wanted(in WantedInput) *Wanted {
 	w := s.wantedByOwnRouters(in)
-	w.own = w.Set.Routes
-	w.Set.Routes = s.withProviderRoutes(w.own, &in)
+	w.ownRoutes = w.Set.Routes
+	w.Set.Routes = s.withProviderRoutes(w.ownRoutes, &in)
 	return w
 }
 
 // wantedByOwnRouters is Wanted without the routes for providers.
 func (s *State) wantedByOwnRouters(in WantedInput) *Wanted {
-	b := s.border
-	b.once.Do(func() { b.fill(s) })
-	w := &Wanted{state: s.rerouted.state, border: b, Set: wanted.Set{
+	b := s.speakerInventory
+	b.once.Do(func() { b.build(s) })
+	w := &Wanted{state: s.routeChanges.state, speakerInventory: b, Set: wanted.Set{
 		Revision:     uint64(s.index),
 		Protected:    b.protected,
 		Official:     b.official,
-		Routers:      b.withSecrets(in.Secret),
-		ShortestRTBH: b.shortest,
+		Routers:      b.routersWithSecrets(in.Secret),
+		ShortestRTBH: b.shortestRTBH,
 		LeaseUntil:   in.LeaseUntil,
-		Withheld:     s.withheld(),
+		Withheld:     s.withheldRoutes(),
 		Upstreams:    b.upstreams,
 	}}
-	if last := in.Last; last != nil && last.isReusable(b, in.Now) && s.qualifying == nil {
-		if keys, known := s.rerouted.since(last.state); known {
-			s.amend(w, &in, keys)
+	if last := in.Last; last != nil && last.isReusable(b, in.Now) && s.qualificationRun == nil {
+		if keys, known := s.routeChanges.changedSince(last.state); known {
+			s.updateWantedRoutes(w, &in, keys)
 			return w
 		}
 	}
@@ -368,32 +368,32 @@ func (s *State) wantedByOwnRouters(in WantedInput) *Wanted {
 	for r := range s.routes.Values() {
 		w.Set.Routes = r.appendWanted(w.Set.Routes, b, &in, &w.Next)
 	}
-	if s.qualifying != nil {
-		s.qualifying.addTestRules(&w.Set, &in)
+	if s.qualificationRun != nil {
+		s.qualificationRun.addTestRules(&w.Set, &in)
 		// This prevents a later Set from being derived from this one and inheriting its test rules.
-		w.border = nil
+		w.speakerInventory = nil
 	}
 	return w
 }
 
 // isReusable reports whether w was computed for the same documents as b, and no owner's deadline
 // has changed its routes by now.
-func (w *Wanted) isReusable(b *border, now wanted.Instant) bool {
-	return w.border == b && (w.Next == 0 || now < w.Next)
+func (w *Wanted) isReusable(b *speakerInventory, now wanted.Instant) bool {
+	return w.speakerInventory == b && (w.Next == 0 || now < w.Next)
 }
 
 // updateWantedRoutes sets the routes of w to those of in.Last, recomputing only the given changed
 // keys.
-func (s *State) amend(w *Wanted, in *WantedInput, keys []flowspec.Key) {
+func (s *State) updateWantedRoutes(w *Wanted, in *WantedInput, keys []flowspec.Key) {
 	last := in.Last
 	// If the route with that deadline is gone, the Set is merely recomputed without change.
 	w.Next = last.Next
 	keys = slices.Compact(slices.Sorted(slices.Values(keys)))
 	if len(keys) == 0 {
-		w.Set.Routes = last.own
+		w.Set.Routes = last.ownRoutes
 		return
 	}
-	rest := last.own
+	rest := last.ownRoutes
 	routes := make([]*wanted.Route, 0, max(len(rest), s.routes.N)+len(keys))
 	for _, k := range keys {
 		i, _ := slices.BinarySearchFunc(rest, k, func(r *wanted.Route, k flowspec.Key) int { return cmp.Compare(r.Key, k) })
@@ -402,7 +402,7 @@ func (s *State) amend(w *Wanted, in *WantedInput, keys []flowspec.Key) {
 			rest = rest[1:]
 		}
 		if r, ok := s.routes.Get([]byte(k)); ok {
-			routes = r.appendWanted(routes, w.border, in, &w.Next)
+			routes = r.appendWanted(routes, w.speakerInventory, in, &w.Next)
 		}
 	}
 	w.Set.Routes = append(routes, rest...)
@@ -410,14 +410,14 @@ func (s *State) amend(w *Wanted, in *WantedInput, keys []flowspec.Key) {
 
 // appendWanted appends the routes to announce for the key of r. It lowers *next to the earliest
 // future deadline that changes them.
-func (r *route) appendWanted(routes []*wanted.Route, b *border, in *WantedInput, next *wanted.Instant) []*wanted.Route {
+func (r *route) appendWanted(routes []*wanted.Route, b *speakerInventory, in *WantedInput, next *wanted.Instant) []*wanted.Route {
 	switch {
 	case r.kind() == wanted.Upstream:
-		return r.ask(routes, b.upstreams, in, next)
+		return r.appendUpstreamRoutes(routes, b.upstreams, in, next)
 	case len(r.owners) > 1:
-		return r.divide(routes, b.groups, in, next)
+		return r.appendPerGroupRoutes(routes, b.groups, in, next)
 	}
-	w := r.wire(r.owners[0])
+	w := r.speakerRoute(r.owners[0])
 	if w.Groups = r.groups(); len(w.Groups) == 0 {
 		w.Groups = b.groups
 	}
@@ -429,14 +429,14 @@ func (r *route) appendWanted(routes []*wanted.Route, b *border, in *WantedInput,
 
 // appendPerGroupRoutes appends the routes for a key with several owners. Each router group receives
 // the rule of the first owner that is meant for it and whose deadline has not passed.
-func (r *route) divide(routes []*wanted.Route, groups []string, in *WantedInput, next *wanted.Instant) []*wanted.Route {
+func (r *route) appendPerGroupRoutes(routes []*wanted.Route, groups []string, in *WantedInput, next *wanted.Instant) []*wanted.Route {
 	deadlines := r.deadlines(in, next)
 	claimed := make(map[string]bool, len(groups))
 	for i, o := range r.owners {
 		if deadlines[i] <= in.Now && in.Deadline != nil {
 			continue
 		}
-		w := r.wire(o)
+		w := r.speakerRoute(o)
 		w.NotAfter = deadlines[i]
 		for _, g := range groups {
 			if !claimed[g] && o.ForGroup(g) {
@@ -477,12 +477,12 @@ func (r *route) deadlines(in *WantedInput, next *wanted.Instant) []wanted.Instan
 // speakerInventory holds the parts of a wanted.Set that are derived from documents. It is built on
 // first use and replaced whenever a document changes, so its address also serves as the version of
 // the documents.
-type border struct {
-	once      sync.Once
-	protected []netip.Prefix
-	official  []netip.Prefix
-	routers   []wanted.Router
-	shortest  wanted.Lengths // minimum prefix lengths of blackholes
+type speakerInventory struct {
+	once         sync.Once
+	protected    []netip.Prefix
+	official     []netip.Prefix
+	routers      []wanted.Router
+	shortestRTBH wanted.Lengths // minimum prefix lengths of blackholes
 	// secrets holds the secret name of each element of routers. It is nil if no router has a
 	// secret.
 	secrets   []string
@@ -490,16 +490,16 @@ type border struct {
 	upstreams []wanted.Service
 }
 
-func (b *border) fill(s *State) {
+func (b *speakerInventory) build(s *State) {
 	sg := s.Safeguards()
 	b.protected = s.inv.Protected()
 	// Merge adjacent prefixes, because a destination may span several.
 	b.official = space.Fewest(s.inv.Official())
-	b.shortest = wanted.Lengths{IPv4: sg.ShortestRTBH(flowspec.IPv4), IPv6: sg.ShortestRTBH(flowspec.IPv6)}
+	b.shortestRTBH = wanted.Lengths{IPv4: sg.ShortestRTBH(flowspec.IPv4), IPv6: sg.ShortestRTBH(flowspec.IPv6)}
 	var secrets []string
 	for r := range s.Routers() {
 		session := r.Session()
-		session.MaxRoutes = s.routesStop(r)
+		session.MaxRoutes = s.routeLimit(r)
 		b.routers = append(b.routers, session)
 		if r.Kind() != wanted.Upstream && !r.Provider {
 			// Routes for all groups do not go to upstream or provider sessions.
@@ -512,12 +512,12 @@ func (b *border) fill(s *State) {
 	}
 	slices.Sort(b.groups)
 	b.groups = slices.Compact(b.groups)
-	b.upstreams = s.services()
+	b.upstreams = s.upstreamServices()
 }
 
 // routersWithSecrets returns the routers with their passwords filled in, and marks a router as
 // Unusable if its secret is missing. Secrets are local to the node and are never stored in a State.
-func (b *border) withSecrets(secret func(string) (string, bool)) []wanted.Router {
+func (b *speakerInventory) routersWithSecrets(secret func(string) (string, bool)) []wanted.Router {
 	if b.secrets == nil {
 		return b.routers
 	}

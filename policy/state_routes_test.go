@@ -169,7 +169,7 @@ func TestMEDOfLargeIndices(t *testing.T) {
 		changed Index
 		want    uint32
 	}{{1, math.MaxUint32 - 1}, {math.MaxUint32 - 1, 1}, {math.MaxUint32, 0}, {math.MaxUint32 + 5, 0}} {
-		same(t, "MED", med(row.changed), row.want)
+		same(t, "MED", medForIndex(row.changed), row.want)
 	}
 }
 

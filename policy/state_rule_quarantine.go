@@ -80,7 +80,7 @@ func (s *State) putQuarantinedRule(u *QuarantinedRule) error {
 }
 
 // applyRuleQuarantineChange applies a PutQuarantinedRule or an EndQuarantinedRule.
-func (s *State) changeQuarantinedRule(c Change, e Entry) error {
+func (s *State) applyRuleQuarantineChange(c Change, e Entry) error {
 	switch c := c.(type) {
 	case *PutQuarantinedRule:
 		if c == nil {
@@ -105,22 +105,22 @@ func (s *State) pruneQuarantinedRules() {
 	if s.quarantinedRules.N == 0 {
 		return
 	}
-	var over []*QuarantinedRule
+	var obsolete []*QuarantinedRule
 	for u := range s.quarantinedRules.Values() {
 		_, wanted := s.routes.Get([]byte(u.Key))
-		_, there := s.Router(u.Router)
-		if !wanted || !there || !s.at.Before(u.Until) {
-			over = append(over, u)
+		_, routerExists := s.Router(u.Router)
+		if !wanted || !routerExists || !s.at.Before(u.Until) {
+			obsolete = append(obsolete, u)
 		}
 	}
-	for _, u := range over {
+	for _, u := range obsolete {
 		s.quarantinedRules.Remove(quarantinedRuleKey(u.Router, u.Key))
 	}
 }
 
 // withheldRoutes returns the routes that the speaker must withhold from individual routers because
 // of quarantines or canary trials.
-func (s *State) withheld() []wanted.Withheld {
+func (s *State) withheldRoutes() []wanted.Withheld {
 	if s.quarantinedRules.N+s.canaries.N == 0 {
 		return nil
 	}
@@ -128,5 +128,5 @@ func (s *State) withheld() []wanted.Withheld {
 	for u := range s.QuarantinedRules() {
 		out = append(out, wanted.Withheld{Router: u.Router, Key: u.Key, Code: wanted.RefusedQuarantined, Why: u.Said})
 	}
-	return s.heldForCanary(out)
+	return s.appendCanaryWithheld(out)
 }

@@ -159,7 +159,7 @@ func TestApplyRefuses(t *testing.T) {
 func TestApplyPanicIsAnError(t *testing.T) {
 	t.Parallel()
 	s := *NewState()
-	s.over.N = 2*MaxOver + 1 // of an empty table: forgetting one ends in a nil pointer
+	s.ended.N = 2*MaxOver + 1 // of an empty table: forgetting one ends in a nil pointer
 	got, err := s.Apply(Entry{Index: 1}, []Change{&PutLease{}})
 	if !errors.Is(err, ErrBadChange) || got != &s {
 		t.Fatalf("got %p, %v; want the old State and %v", got, err, ErrBadChange)
@@ -258,7 +258,7 @@ func TestPruneKeepsWithdrawn(t *testing.T) {
 		}
 		s := apply(t, NewState(), 1, cs...)
 		cs = nil
-		for i := range MaxOver + 2*pruneWalk { // many end at once
+		for i := range MaxOver + 2*maxPruneSkips { // many end at once
 			cs = append(cs, &PutMitigation{&Mitigation{ID: MitigationID(i + 3), Phase: Over}})
 		}
 		s = apply(t, s, 2, cs...)
@@ -311,7 +311,7 @@ func TestPruneKeepsWhatRuns(t *testing.T) {
 	}{
 		{LevelMembers, 1, "0000"},
 		{LevelRelease, 1, "over"},
-		{LevelRelease, pruneWalk, "ended"},
+		{LevelRelease, maxPruneSkips, "ended"},
 	} {
 		cs := []Change{
 			&PutLevel{c.level}, &PutMitigation{&Mitigation{ID: 1, Phase: Active, Customer: "a"}}, &PutMitigation{&Mitigation{ID: 2, Phase: Over, Customer: "a"}},
@@ -352,7 +352,7 @@ func TestPruneAfterAChange(t *testing.T) {
 	}
 	full := apply(t, NewState(), 1, &PutLevel{LevelRelease}, mitigation(1, Active), mitigation(2, Active), mitigation(4, Over), mitigation(5, Active),
 		&PutMitigation{&Mitigation{ID: 3, Phase: Over, End: EndWithdrawn}}, put("first", 2), put("withdrawn", 3))
-	full = apply(t, full, 2, many("running", pruneWalk-2, 1)...)
+	full = apply(t, full, 2, many("running", maxPruneSkips-2, 1)...)
 	full = apply(t, full, 3, put("behind", 4), put("ended 1", 0), put("ended 2", 0))
 	full = apply(t, full, 4, many("later", MaxAttacks-full.attacks.N+1, 0)...)
 	var over []Change
@@ -374,7 +374,7 @@ func TestPruneAfterAChange(t *testing.T) {
 		s := apply(t, full, 5, c.changes...)
 		same(t, c.name+": cached", s.neededAttacks.valid, c.cached)
 		uncached := *s // as after a snapshot
-		uncached.neededAttacks = neededAttacks{}
+		uncached.neededAttacks = neededAttacksCache{}
 		for _, s := range []*State{s, &uncached} {
 			s = apply(t, s, 6, put("new", 0))
 			_, remembered := s.Attack("d", c.forgotten)

@@ -47,10 +47,10 @@ func (s *State) UpstreamClaims(upstream string) iter.Seq[[]Claim] {
 }
 
 // upstreamServices returns the blackhole services of all upstreams, sorted by name.
-func (s *State) services() []wanted.Service {
+func (s *State) upstreamServices() []wanted.Service {
 	var out []wanted.Service
 	for d := range s.inv.Upstreams() {
-		out = append(out, servicesOf(d)...)
+		out = append(out, servicesOfUpstream(d)...)
 	}
 	slices.SortFunc(out, func(a, b wanted.Service) int { return strings.Compare(a.Name, b.Name) })
 	return out
@@ -59,7 +59,7 @@ func (s *State) services() []wanted.Service {
 // servicesOfUpstream returns the blackhole services of one upstream: one for all traffic, and one
 // for each packet class. It omits services without a valid community tag, which old logs may
 // contain.
-func servicesOf(d *inventory.Upstream) []wanted.Service {
+func servicesOfUpstream(d *inventory.Upstream) []wanted.Service {
 	var out []wanted.Service
 	add := func(name, tag string) {
 		if c, err := community.Parse(tag); err == nil {
@@ -86,7 +86,7 @@ func EdgeRouters(d *inventory.Upstream) []string {
 // requestedServices returns the sorted union of the upstream services that the owners request. If
 // one owner asks a provider to discard everything, the packet classes of that provider are omitted
 // as redundant.
-func servicesAsked(owners []Claim) []string {
+func requestedServices(owners []Claim) []string {
 	var all []string
 	for _, o := range owners {
 		all = append(all, o.Mitigation.Action.Upstream()...)
@@ -99,7 +99,7 @@ func servicesAsked(owners []Claim) []string {
 // prefix of r. Each edge router receives one route, which lists the services that the router
 // reaches and that an unexpired owner requests. The route's NotAfter is the earliest time at which
 // one of these services is no longer requested.
-func (r *route) ask(routes []*wanted.Route, upstreams []wanted.Service, in *WantedInput, next *wanted.Instant) []*wanted.Route {
+func (r *route) appendUpstreamRoutes(routes []*wanted.Route, upstreams []wanted.Service, in *WantedInput, next *wanted.Instant) []*wanted.Route {
 	deadlines := r.deadlines(in, next)
 	var live []Claim
 	until := map[string]wanted.Instant{} // latest deadline of each service
@@ -112,7 +112,7 @@ func (r *route) ask(routes []*wanted.Route, upstreams []wanted.Service, in *Want
 			until[name] = max(until[name], deadlines[i])
 		}
 	}
-	asked := servicesAsked(live)
+	asked := requestedServices(live)
 	byRouter := map[string][]string{}
 	for _, v := range upstreams {
 		if slices.Contains(asked, v.Name) {
@@ -121,17 +121,17 @@ func (r *route) ask(routes []*wanted.Route, upstreams []wanted.Service, in *Want
 			}
 		}
 	}
-	alike := map[string]*wanted.Route{} // keyed by the joined service names
+	byServices := map[string]*wanted.Route{} // keyed by the joined service names
 	for _, router := range slices.Sorted(maps.Keys(byRouter)) {
 		names := byRouter[router]
-		w := alike[strings.Join(names, ",")]
+		w := byServices[strings.Join(names, ",")]
 		if w == nil {
-			w = r.wire(live[0])
+			w = r.speakerRoute(live[0])
 			w.Upstreams, w.NotAfter = names, until[names[0]]
 			for _, name := range names {
 				w.NotAfter = min(w.NotAfter, until[name])
 			}
-			alike[strings.Join(names, ",")] = w
+			byServices[strings.Join(names, ",")] = w
 			routes = append(routes, w)
 		}
 		w.Groups = append(w.Groups, router)
@@ -146,7 +146,7 @@ func (s *State) Asked(k flowspec.Key, router string) []string {
 	if !ok {
 		return nil
 	}
-	return slices.DeleteFunc(servicesAsked(r.owners), func(service string) bool {
+	return slices.DeleteFunc(requestedServices(r.owners), func(service string) bool {
 		d, known := s.Upstream(ProviderOf(service))
 		return router != "" && !(known && slices.Contains(EdgeRouters(d), router))
 	})

@@ -13,21 +13,21 @@ import (
 // budgetUsage counts the mitigations, rules and table entries that active mitigations use, in
 // total, per customer and per source. It holds the budget counters that have no table of their own
 // in State.
-type usage struct{ counts table.Table[int] }
+type budgetUsage struct{ counts table.Table[int] }
 
-func newUsage() usage { return usage{counts: table.New[int]()} }
+func newBudgetUsage() budgetUsage { return budgetUsage{counts: table.New[int]()} }
 
 const (
-	usageRules       = "r"
-	usageOfDetectors = "d" // key for all detectors' mitigations
+	allRulesKey            = "r"
+	detectorMitigationsKey = "d" // key for all detectors' mitigations
 )
 
-func usageOfCustomer(id inventory.CustomerID) string { return "c" + string(id) }
-func usageOfSource(name string) string               { return "s" + name }
+func customerRulesKey(id inventory.CustomerID) string { return "c" + string(id) }
+func sourceMitigationsKey(name string) string         { return "s" + name }
 
 // customerSourceKey returns the key of the counter for the mitigations that a source started for a
 // customer. If rules is true, it returns the key of the counter for their rules.
-func usageForCustomer(id inventory.CustomerID, source string, rules bool) string {
+func customerSourceKey(id inventory.CustomerID, source string, rules bool) string {
 	kind := "C"
 	if rules {
 		kind = "D"
@@ -38,14 +38,14 @@ func usageForCustomer(id inventory.CustomerID, source string, rules bool) string
 // sourceEntriesKey returns the key of the counter for the table entries that a source's rules use
 // under a profile, for one family and router group. If all is true, it returns the key for the
 // rules that go to all groups.
-func usageOfEntries(source, profile string, f flowspec.Family, group string, all bool) string {
+func sourceEntriesKey(source, profile string, f flowspec.Family, group string, all bool) string {
 	return "E" + string(table.AppendText(nil, entryKey(profile, f, group, all))) + source
 }
 
 // sourceGroupRulesKey returns the key of the counter for a source's rules of one kind and family
 // that go to a router group. If all is true, it returns the key for the rules that go to all
 // groups.
-func usageOnGroup(source string, k wanted.Kind, f flowspec.Family, group string, all bool) string {
+func sourceGroupRulesKey(source string, k wanted.Kind, f flowspec.Family, group string, all bool) string {
 	if all {
 		return "A" + string(rune(k)) + string(rune(f)) + source
 	}
@@ -65,77 +65,77 @@ func sameUsage(a, b *keyedMitigation) bool {
 }
 
 // replace subtracts the usage of before and adds that of now. Either may be nil.
-func (u *usage) move(before, now *keyedMitigation) {
+func (u *budgetUsage) replace(before, now *keyedMitigation) {
 	if sameUsage(before, now) {
 		return
 	}
-	u.count(before, -1)
-	u.count(now, 1)
+	u.addMitigation(before, -1)
+	u.addMitigation(now, 1)
 }
 
 // addMitigation adds d times the usage of m to the counters. It ignores a nil m.
-func (u *usage) count(m *keyedMitigation, d int) {
+func (u *budgetUsage) addMitigation(m *keyedMitigation, d int) {
 	if m == nil {
 		return
 	}
 	rules := d * len(m.Rules)
-	u.add(usageRules, rules)
-	u.add(usageOfCustomer(m.Customer), rules)
+	u.add(allRulesKey, rules)
+	u.add(customerRulesKey(m.Customer), rules)
 	if m.Source == "" {
 		return
 	}
-	u.add(usageOfSource(m.Source), d)
+	u.add(sourceMitigationsKey(m.Source), d)
 	if !IsCustomerSource(m.Source) {
-		u.add(usageOfDetectors, d)
+		u.add(detectorMitigationsKey, d)
 	}
 	k := m.Action.RouteKind()
 	f := space.FamilyOfFirst(m.Targets)
 	reach := m.Reach()
 	if len(reach) == 0 {
-		u.add(usageOnGroup(m.Source, k, f, "", true), rules)
+		u.add(sourceGroupRulesKey(m.Source, k, f, "", true), rules)
 	}
 	for _, g := range reach {
-		u.add(usageOnGroup(m.Source, k, f, g, false), rules)
+		u.add(sourceGroupRulesKey(m.Source, k, f, g, false), rules)
 	}
 	u.add("R"+m.Source, rules)
-	u.add(usageForCustomer(m.Customer, m.Source, false), d)
-	u.add(usageForCustomer(m.Customer, m.Source, true), rules)
+	u.add(customerSourceKey(m.Customer, m.Source, false), d)
+	u.add(customerSourceKey(m.Customer, m.Source, true), rules)
 }
 
-func (u *usage) add(name string, d int) {
+func (u *budgetUsage) add(name string, d int) {
 	if d != 0 {
-		count(&u.counts, name, d)
+		addCount(&u.counts, name, d)
 	}
 }
 
-func (u *usage) of(name string) int {
+func (u *budgetUsage) get(name string) int {
 	n, _ := u.counts.Get([]byte(name))
 	return n
 }
 
 // RulesActive returns the total number of rules of all active mitigations. A rule that two
 // mitigations share counts twice.
-func (s *State) RulesActive() int { return s.usage.of(usageRules) }
+func (s *State) RulesActive() int { return s.usage.get(allRulesKey) }
 
 // RulesOf returns the number of rules of the customer's active mitigations.
-func (s *State) RulesOf(c inventory.CustomerID) int { return s.usage.of(usageOfCustomer(c)) }
+func (s *State) RulesOf(c inventory.CustomerID) int { return s.usage.get(customerRulesKey(c)) }
 
 // StartedBy returns how many active mitigations a detector's signals started, and how many rules
 // they have.
 func (s *State) StartedBy(source string) (mitigations, rules int) {
-	return s.usage.of(usageOfSource(source)), s.usage.of("R" + source)
+	return s.usage.get(sourceMitigationsKey(source)), s.usage.get("R" + source)
 }
 
 // StartedFor returns how many active mitigations of a customer a detector's signals started, and
 // how many rules they have.
 func (s *State) StartedFor(c inventory.CustomerID, source string) (mitigations, rules int) {
-	return s.usage.of(usageForCustomer(c, source, false)), s.usage.of(usageForCustomer(c, source, true))
+	return s.usage.get(customerSourceKey(c, source, false)), s.usage.get(customerSourceKey(c, source, true))
 }
 
 // countSourceEntries updates the per-source table-entry counters when now replaces before. Either
 // may be nil.
 func (s *State) countSourceEntries(before, now *keyedMitigation) {
-	if len(s.priced) == 0 {
+	if len(s.pricedProfiles) == 0 {
 		return
 	}
 	unchanged := sameUsage(before, now) && (before == nil || slices.Equal(before.keys, now.keys))
@@ -151,13 +151,13 @@ func (s *State) addSourceEntries(m *keyedMitigation, d int) {
 		return
 	}
 	f := space.FamilyOfFirst(m.Targets)
-	for _, p := range s.priced {
+	for _, p := range s.pricedProfiles {
 		n := d * EntriesOfRules(p, m.Rules)
 		if len(m.Groups) == 0 {
-			s.usage.add(usageOfEntries(m.Source, p.Name, f, "", true), n)
+			s.usage.add(sourceEntriesKey(m.Source, p.Name, f, "", true), n)
 		}
 		for _, g := range m.Groups {
-			s.usage.add(usageOfEntries(m.Source, p.Name, f, g, false), n)
+			s.usage.add(sourceEntriesKey(m.Source, p.Name, f, g, false), n)
 		}
 	}
 }
@@ -165,16 +165,16 @@ func (s *State) addSourceEntries(m *keyedMitigation, d int) {
 // EntriesOfSource returns the number of table entries on router r that the mitigations of a source
 // use. A rule that two mitigations share counts twice.
 func (s *State) EntriesOfSource(source string, r *inventory.Router) int {
-	return perFamily(r, func(f flowspec.Family) int {
-		return s.usage.of(usageOfEntries(source, r.Profile, f, r.Group, false)) + s.usage.of(usageOfEntries(source, r.Profile, f, "", true))
+	return sumOverFamilies(r, func(f flowspec.Family) int {
+		return s.usage.get(sourceEntriesKey(source, r.Profile, f, r.Group, false)) + s.usage.get(sourceEntriesKey(source, r.Profile, f, "", true))
 	})
 }
 
 // RoutesOfSource returns the number of routes that router r receives for the mitigations of a
 // source. A route that two mitigations share counts twice.
 func (s *State) RoutesOfSource(source string, r *inventory.Router) int {
-	return perFamily(r, func(f flowspec.Family) int {
-		return s.usage.of(usageOnGroup(source, r.Kind(), f, r.Group, false)) + s.usage.of(usageOnGroup(source, r.Kind(), f, "", true))
+	return sumOverFamilies(r, func(f flowspec.Family) int {
+		return s.usage.get(sourceGroupRulesKey(source, r.Kind(), f, r.Group, false)) + s.usage.get(sourceGroupRulesKey(source, r.Kind(), f, "", true))
 	})
 }
 
@@ -187,5 +187,5 @@ func (s *State) IsSoleDetector(source string) bool {
 		}
 	}
 	started, _ := s.StartedBy(source)
-	return started == s.usage.of(usageOfDetectors)
+	return started == s.usage.get(detectorMitigationsKey)
 }

@@ -80,7 +80,7 @@ func (s *State) putToken(t *Token) error {
 
 // applyTokenChange applies a PutToken or a RevokeToken. It returns ErrUnknownChange for other
 // changes.
-func (s *State) changeToken(c Change, e Entry) error {
+func (s *State) applyTokenChange(c Change, e Entry) error {
 	switch c := c.(type) {
 	case *PutToken:
 		if c == nil {

@@ -363,7 +363,7 @@ func agreeOnReports(t *testing.T, s *State, w *twin, r *rand.Rand) {
 		slices.Sort(want)
 		same(t, fmt.Sprint("reported near ", p), got, want)
 		for _, source := range []string{"detector/a", "detector/ab"} {
-			n, _ := s.unanswered.Get([]byte(source))
+			n, _ := s.unansweredCounts.Get([]byte(source))
 			same(t, "unanswered of "+source, n, unanswered[source])
 		}
 	}
@@ -490,7 +490,7 @@ func agreeOnPieces(t *testing.T, s *State, active []*Mitigation, r *rand.Rand) {
 			distinct[p] = true
 		}
 	}
-	same(t, "number of pieces", s.pieces.Len(), len(distinct))
+	same(t, "number of pieces", s.byDestination.Len(), len(distinct))
 }
 
 func agreeOnRoutes(t *testing.T, s *State, w *twin) {
