@@ -163,7 +163,7 @@ func (b *batch) addItem(e policy.Entry, changes []policy.Change, prepacked *code
 		return err
 	}
 	b.items = append(b.items, packed)
-	b.size = b.size + len(packed)
+	b.size += len(packed)
 	b.data = data
 	return nil
 }

@@ -36,7 +36,8 @@ type PutMember struct{ Member Member }
 type RemoveMember struct{ Name string }
 
 // MoveLeader records that a leadership transfer was requested. It affects only the audit chain.
-type MoveLeader struct{ To string } // To is empty if any member may take over.
+// To is empty if any member may take over.
+type MoveLeader struct{ To string }
 
 func (*PutMember) isChange()    {}
 func (*PutMember) isRecord()    {}

@@ -34,7 +34,7 @@ import (
 // must never be removed from its struct or moved, because old logs refer to it by position and
 // older nodes hash it.
 
-//nolint:gochecknoglobals // Tables, made once; nobody writes to them.
+//nolint:gochecknoglobals // These tables are built once and are read-only.
 var (
 	hashedNames = map[reflect.Type]string{
 		reflect.TypeFor[*PutDocument]():        "PutDocument",

@@ -61,7 +61,7 @@ func (r routeChangeLog) successor(newEntry bool) routeChangeLog {
 // record adds k to the log. After every maxRouteChanges keys, it truncates the list to that length.
 func (r *routeChangeLog) record(k flowspec.Key) {
 	r.last = &changedKey{k, r.last}
-	r.total = r.total + 1
+	r.total++
 	if r.total%maxRouteChanges != 0 {
 		return
 	}
