@@ -12,12 +12,12 @@ import (
 func TestEncodedFields(t *testing.T) {
 	encodingtest.CheckFields(t, "testdata/encoded-fields.txt",
 		encodingtest.Gob[block]("block"),
-		encodingtest.JSON[[]counted]("questions"),
+		encodingtest.JSON[[]hourlyQuery]("questions"),
 		encodingtest.JSON[flow.SumQuery]("flows-query"),
 		encodingtest.JSON[flow.SumResult]("flows-result"),
 		encodingtest.JSON[flow.SampleQuery]("samples-query"),
 		encodingtest.JSON[flow.Samples]("samples-result"),
 		encodingtest.JSON[flow.Coverage]("coverage-result"),
-		encodingtest.JSON[problem]("error"),
+		encodingtest.JSON[errorResponse]("error"),
 	)
 }
