@@ -153,7 +153,7 @@ func (n *neighbour) takeAssignment(now time.Time) {
 	}
 	if n.assigned != nil && !sameSession(&n.assigned.router, &a.router) {
 		if n.peer.established {
-			n.down("the router's configuration changed", now)
+			n.down(failure{text: "the router's configuration changed"}, now)
 		}
 		n.peer.disconnect()
 		n.peer.connectAt, n.peer.failures, n.peer.attempts = now, 0, 0 // it is not the router's failure
@@ -224,10 +224,10 @@ func (n *neighbour) ended(ev session.Ended, now time.Time) {
 	}
 	why := whyDown(ev, &n.assigned.router, &n.cfg)
 	if ev.Closed() && n.peer.failures > 1 {
-		why += "; since it does so again and again, it may not accept one of the rules, or another session may have our address (" + sourceKey(&n.assigned.router) + ")" // some keep the newest connection
+		why.text += "; since it does so again and again, it may not accept one of the rules, or another session may have our address (" + sourceKey(&n.assigned.router) + ")" // some keep the newest connection
 	}
 	if n.peer.silentFromTheStart(ev, now) {
-		why = whySilent(&n.assigned.router)
+		why = silence(&n.assigned.router, whySilent(&n.assigned.router))
 	}
 	n.markDown(why, ev.Failed != nil || ev.Received.Cease(), now)
 	n.peer.end = &sessionEnd{Ended: ev, at: at, suspicious: n.suspicion.countEnd(ev.Closed(), lasted, n.cfg.provenAfter)}
@@ -258,10 +258,10 @@ func (n *neighbour) followEnd(now time.Time) bool {
 	n.mu.Lock()
 	n.rib.stale = changes
 	if blamed && end.suspicious {
-		n.peer.fail("the router " + closedSilently + " after new rules, which are tried part by part")
+		n.peer.fail(failure{text: "the router " + closedSilently + " after new rules, which are tried part by part"})
 	}
 	if limited != "" {
-		n.peer.fail(limited)
+		n.peer.fail(failure{text: limited})
 	}
 	n.mu.Unlock()
 	n.rib.resetTable(now)
@@ -276,7 +276,7 @@ func (n *neighbour) confirmed(ev session.Established, now time.Time) {
 	s := n.peer
 	s.awaited, s.attempts, s.upSince, s.awaitsTurn = awaited{}, 0, now, &ev
 	if ev.HoldTime == 0 {
-		n.down(weEnded+"the router proposes hold time 0, so it would keep our rules for ever if the line broke: set a hold time for us on the router, for instance 30 s", now)
+		n.down(endedByUs("the router proposes hold time 0, so it would keep our rules for ever if the line broke: set a hold time for us on the router, for instance 30 s"), now)
 	}
 }
 
@@ -322,14 +322,14 @@ func (n *neighbour) markUp(ev session.Established, now time.Time) (first []chang
 }
 
 // down ends a session and dials anew.
-func (n *neighbour) down(why string, now time.Time) {
+func (n *neighbour) down(why failure, now time.Time) {
 	n.peer.disconnect()
 	n.markDown(why, true, now)
 	n.rib.resetTable(now)
 }
 
 // markDown notes that the session is over, and whether it ended with a Cease. resetTable has to follow.
-func (n *neighbour) markDown(why string, ceased bool, now time.Time) {
+func (n *neighbour) markDown(why failure, ceased bool, now time.Time) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if rib := n.rib; n.peer.established {
@@ -351,7 +351,7 @@ func (n *neighbour) reset(now time.Time) {
 	n.counts.resets++
 	n.mu.Unlock()
 	n.peer.disconnect()
-	n.markDown(why, false, now) // it does not read the Cease
+	n.markDown(failure{text: why}, false, now) // it does not read the Cease
 	n.rib.resetTable(now)
 }
 
@@ -379,7 +379,7 @@ func (n *neighbour) watch(now time.Time) {
 		n.mu.Lock()
 		s.stuck = true
 		n.counts.stuck++
-		n.peer.fail("the router has stopped reading")
+		n.peer.fail(failure{text: "the router has stopped reading"})
 		n.peer.enter(wanted.SessionStuck)
 		n.mu.Unlock()
 		n.log.Error("router has stopped reading", "octets_waiting", s.receipt.last.Pending, "updates_waiting", n.rib.progress.queued.Load(), "reset_in", n.cfg.ResetAfter)

@@ -3,7 +3,6 @@ package bgp
 import (
 	"context"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -37,6 +36,7 @@ type peer struct {
 	lastSent     uint64
 	lastProgress time.Time
 	lastError    string
+	lastCause    failureCause // the kind of failure that lastError describes
 	lastErrorAt  wanted.Instant
 	ceased       bool // the last one ended with a Cease
 	oldRecords   bool // sentAt, sendState and the sendProgress are still those of an earlier session: see clearRecords
@@ -116,7 +116,7 @@ func (s *peer) notUp(ev session.Ended, now time.Time) {
 }
 
 // enterDown ends the session state and schedules the next attempt. It runs under mu.
-func (s *peer) enterDown(why string, ceased bool, now time.Time) {
+func (s *peer) enterDown(why failure, ceased bool, now time.Time) {
 	if now.Sub(s.upSince) < shortSession {
 		s.connectAt = now.Add(min(maxBackoff, time.Second<<min(s.failures, 10)>>1))
 		s.failures++
@@ -127,7 +127,7 @@ func (s *peer) enterDown(why string, ceased bool, now time.Time) {
 	s.families = nil
 	s.fail(why)
 	s.enter(wanted.SessionConnecting)
-	s.log.Warn("session is down", "why", why)
+	s.log.Warn("session is down", "why", why.text)
 }
 
 func (s *peer) enter(state wanted.SessionState) {
@@ -136,8 +136,10 @@ func (s *peer) enter(state wanted.SessionState) {
 	}
 }
 
-func (s *peer) fail(why string) {
-	s.lastError, s.lastErrorAt = why, s.elapsed()
+func (s *peer) fail(why failure) {
+	s.lastError = why.text
+	s.lastCause = why.cause
+	s.lastErrorAt = s.elapsed()
 }
 
 // carries reports whether the session is for routes like j.
@@ -191,7 +193,7 @@ func (s *peer) leaveAlone(why string) {
 	if s.state == wanted.SessionInvalid && s.lastError == why {
 		return
 	}
-	s.fail(why)
+	s.fail(failure{text: why})
 	s.enter(wanted.SessionInvalid)
 	s.counts.unusable++
 	s.log.Error("router is not dialled", "why", why)
@@ -222,7 +224,7 @@ func (s *peer) explain(now time.Time) {
 	}
 	known := s.lastError == a.why
 	s.mu.Lock()
-	s.fail(a.why)
+	s.fail(silence(&s.assigned.router, a.why))
 	s.mu.Unlock()
 	if !known {
 		s.log.Warn("the router leaves us without an answer", "why", a.why)
@@ -239,9 +241,9 @@ const silenceEchoes = wanted.Instant(time.Minute)
 // followsSilence reports whether ev only follows from a silence or a refusal that was explained already: routers turn
 // connections away for a while after one that was given up, and that reason says less.
 func (s *peer) followsSilence(ev session.Ended) bool {
-	r, last := &s.assigned.router, s.lastError
-	refused := strings.HasPrefix(last, routerEnded) || strings.HasPrefix(last, weEnded)
-	return ev.Closed() && (refused || last == whyNoOpen(r) || last == whyUnconfirmed(r) || last == whySilent(r)) && s.elapsed() < s.lastErrorAt+silenceEchoes
+	explained := s.lastCause == causeNotification || s.lastCause == silenceCause(&s.assigned.router)
+	recent := s.elapsed() < s.lastErrorAt+silenceEchoes
+	return ev.Closed() && explained && recent
 }
 
 // silentFromTheStart reports whether ev ends a session in which nothing came after the messages that opened it.

@@ -8,22 +8,57 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
+// failure describes why a session ended or did not come up. Decisions depend only on its cause.
+type failure struct {
+	cause failureCause
+	text  string
+}
+
+// failureCause classifies a failure.
+type failureCause int
+
+const (
+	causeOther          failureCause = iota
+	causeNotification                // one side ended the session with a NOTIFICATION
+	causeSilence                     // the router did not answer, and TTL security is off
+	causeSilenceWithTTL              // the router did not answer, and TTL security is on
+)
+
+// silenceCause returns the cause of a silence of r. The advice for a silence depends on TTL
+// security, so an earlier silence explains nothing once that setting has changed.
+func silenceCause(r *wanted.Router) failureCause {
+	if r.TTLSecurity {
+		return causeSilenceWithTTL
+	}
+	return causeSilence
+}
+
+// silence returns the failure for a router that did not answer.
+func silence(r *wanted.Router, text string) failure {
+	return failure{cause: silenceCause(r), text: text}
+}
+
+// endedByUs returns the failure for a session that this node ended with a NOTIFICATION.
+func endedByUs(text string) failure {
+	return failure{cause: causeNotification, text: weEnded + text}
+}
+
 // whyNotUp says to a network engineer why a session did not come up.
-func whyNotUp(ev session.Ended, r *wanted.Router, own *Config) string {
+func whyNotUp(ev session.Ended, r *wanted.Router, own *Config) failure {
 	switch {
 	case ev.DialError != nil:
-		return whyNoConnection(ev.DialError.Error(), r)
+		return failure{text: whyNoConnection(ev.DialError.Error(), r)}
 	case ev.Failed != nil || ev.Received != nil:
 		return whyDown(ev, r, own)
 	case ev.Sent.HoldTimerExpired():
-		return whySilent(r)
+		return silence(r, whySilent(r))
 	case ev.Sent != nil:
-		return weEnded + refusedText(ev.Sent.Codes(), r)
+		return endedByUs(refusedText(ev.Sent.Codes(), r))
 	case !ev.Closed():
-		return "the router sent another message than a KEEPALIVE after its OPEN"
+		return failure{text: "the router sent another message than a KEEPALIVE after its OPEN"}
 	default:
-		return "the router closed the connection before the session was up; " +
-			"it may not have us as a neighbour or have that shut down, may expect another source address, AS or TTL, or may have a session with our address already"
+		return failure{text: "the router closed the connection before the session was up; " +
+			"it may not have us as a neighbour or have that shut down, may expect another source address, AS or TTL, or may have a session with our address already"}
 	}
 }
 
@@ -135,23 +170,23 @@ func asked(r *wanted.Router) string {
 }
 
 // whyDown says to a network engineer why a session ended.
-func whyDown(ev session.Ended, r *wanted.Router, own *Config) string {
+func whyDown(ev session.Ended, r *wanted.Router, own *Config) failure {
 	switch {
 	case ev.Failed != nil:
-		return "GoBGP failed: " + ev.Failed.Error()
+		return failure{text: "GoBGP failed: " + ev.Failed.Error()}
 	case ev.Received != nil:
 		text := routerEnded + notificationText(ev.Received.Codes(), r, own)
 		if said := ev.Received.Communication(); said != "" {
 			text += fmt.Sprintf("; its operator says %q", said)
 		}
-		return text
+		return failure{cause: causeNotification, text: text}
 	case ev.Sent.HoldTimerExpired():
-		return "nothing was received from the router for the hold time"
+		return failure{text: "nothing was received from the router for the hold time"}
 	case ev.Sent != nil:
-		return weEnded + ev.Sent.String()
+		return endedByUs(ev.Sent.String())
 	case ev.Closed():
-		return "the connection broke: the router closed it or restarted"
+		return failure{text: "the connection broke: the router closed it or restarted"}
 	default:
-		return "the router sent a message that is not BGP"
+		return failure{text: "the router sent a message that is not BGP"}
 	}
 }

@@ -33,12 +33,18 @@ const trialEvery = 250 * time.Millisecond
 // mostFailures is how many trials in a row a rule may fail together with new rules.
 const mostFailures = 3
 
+// suspectReason is how a router ended a session after it received suspect rules.
+type suspectReason struct {
+	silent bool   // it closed the connection without a NOTIFICATION
+	text   string // for logs and reports
+}
+
 // suspicion is what one router is suspected not to accept. The zero value is none.
 type suspicion struct {
 	trial       map[flowspec.Key]bool   // announced like any other, to see whether the router bears them; nil: none
 	queue       [][]flowspec.Key        // kept back until their trial; each part is in order of key
 	quarantined map[flowspec.Key]string // kept off the router, and what it said
-	why         string                  // what the router said last
+	why         suspectReason           // what the router said last
 	since       time.Time               // when the first of trial and queue came under suspicion
 	failed      flowspec.Key            // it was alone on trial at each of the last complaints
 	failures    int                     // how many those were
@@ -58,7 +64,7 @@ func (s *suspicion) withhold(out map[flowspec.Key]*refusal) {
 	for k, why := range s.quarantined {
 		out[k] = quarantined(why)
 	}
-	waits := refuse(wanted.RefusedSuspected, "held back: the router ended the session after this rule or others (%s), which are tried part by part", s.why)
+	waits := refuse(wanted.RefusedSuspected, "held back: the router ended the session after this rule or others (%s), which are tried part by part", s.why.text)
 	for _, part := range s.queue {
 		for _, k := range part {
 			out[k] = waits
@@ -100,7 +106,7 @@ func (s *suspicion) keys() []flowspec.Key {
 
 // suspect takes keys, the most urgent first, to be what the router did not accept. It returns the one that is kept off from
 // now on, if there is one.
-func (s *suspicion) suspect(keys []flowspec.Key, why string, now time.Time) (banned flowspec.Key, is bool) {
+func (s *suspicion) suspect(keys []flowspec.Key, why suspectReason, now time.Time) (banned flowspec.Key, is bool) {
 	if len(s.trial)+len(s.queue) == 0 {
 		s.since = now
 	}
@@ -120,13 +126,13 @@ func (s *suspicion) suspect(keys []flowspec.Key, why string, now time.Time) (ban
 	if alone {
 		s.failed, s.failures = tried[0], s.failures+1
 	}
-	confirmed := why != closedSilently || s.failures >= closesToQuarantine
+	confirmed := !why.silent || s.failures >= closesToQuarantine
 	switch {
 	case alone && confirmed && (len(others) == 0 || s.failures == mostFailures):
 		if s.quarantined == nil {
 			s.quarantined = make(map[flowspec.Key]string)
 		}
-		s.quarantined[tried[0]], s.failures = why, 0
+		s.quarantined[tried[0]], s.failures = why.text, 0
 		s.holdBack(others)
 		return tried[0], true
 	case len(tried) == 0:
@@ -255,18 +261,18 @@ func (s *suspicion) blame(rib *ribOut, end *sessionEnd, now time.Time) bool {
 	}) {
 		s.failures = 0 // another node has found one of them meanwhile
 	}
-	why := closedSilently
+	why := suspectReason{silent: true, text: closedSilently}
 	if rejected {
-		why = strings.TrimPrefix(end.Message, "notification-received ")
+		why = suspectReason{text: strings.TrimPrefix(end.Message, "notification-received ")}
 	}
 	banned, is := s.suspect(keys, why, now)
 	if is && len(keys) > 1 {
 		s.forgetProofs(rib) // the cause may be a rule that it once accepted; with the proofs, good rules would be quarantined one by one
 	}
 	if is {
-		rib.log.Error("the router ended the session after a rule, which is quarantined at this router", "rule", banned.String(), "why", why)
+		rib.log.Error("the router ended the session after a rule, which is quarantined at this router", "rule", banned.String(), "why", why.text)
 	} else if len(keys) > 0 {
-		rib.log.Warn("the router ended the session after some rules, which are held back and tried part by part", "rules", len(keys), "why", why)
+		rib.log.Warn("the router ended the session after some rules, which are held back and tried part by part", "rules", len(keys), "why", why.text)
 	}
 	return len(keys) > 0
 }

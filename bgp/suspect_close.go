@@ -50,7 +50,7 @@ func (c *silentCloses) control(provenAfter time.Duration) time.Duration {
 
 // searchesAfterClose reports whether rules are suspected because of such closes.
 func (s *suspicion) searchesAfterClose() bool {
-	return s.why == closedSilently && len(s.trial)+len(s.queue) > 0
+	return s.why.silent && len(s.trial)+len(s.queue) > 0
 }
 
 // countEnd notes the end of a session that lasted so long, and reports whether it is a close that rules may have caused.

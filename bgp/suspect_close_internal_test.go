@@ -16,7 +16,7 @@ func TestPeriodicClosesConvictNoRule(t *testing.T) {
 				t.Fatalf("every %s: close %d is suspicious: %t", period, i, suspicious)
 			}
 		}
-		s.suspect([]flowspec.Key{"new"}, closedSilently, time.Time{})
+		s.suspect([]flowspec.Key{"new"}, suspectReason{silent: true}, time.Time{})
 		for range failedControls {
 			s.countEnd(true, period, defaultProvenAfter)
 		}
@@ -39,7 +39,7 @@ func TestControlOutlastsRecentSessions(t *testing.T) {
 		for _, n := range tt.seconds {
 			s.countEnd(true, time.Duration(n)*time.Second, defaultProvenAfter)
 		}
-		s.suspect([]flowspec.Key{"new"}, closedSilently, time.Time{})
+		s.suspect([]flowspec.Key{"new"}, suspectReason{silent: true}, time.Time{})
 		s.next()
 		s.countEnd(true, tt.want+time.Second, defaultProvenAfter) // a failed trial
 		if got := s.closes.control(defaultProvenAfter); got != tt.want {

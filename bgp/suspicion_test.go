@@ -16,12 +16,12 @@ import (
 func TestSuspect(t *testing.T) {
 	var s suspicion
 	for i, want := range []bool{false, true} {
-		if _, is := s.suspect([]flowspec.Key{"a"}, "code 3", time.Time{}); is != want {
+		if _, is := s.suspect([]flowspec.Key{"a"}, suspectReason{text: "code 3"}, time.Time{}); is != want {
 			t.Fatalf("after end %d of the session it is kept off: %t, want %t", i+1, is, want)
 		}
 		s.next()
 	}
-	if s.suspect([]flowspec.Key{"b", "c", "d"}, "code 3", time.Time{}); len(s.queue) != 2 || len(s.queue[0]) != 2 {
+	if s.suspect([]flowspec.Key{"b", "c", "d"}, suspectReason{text: "code 3"}, time.Time{}); len(s.queue) != 2 || len(s.queue[0]) != 2 {
 		t.Errorf("three suspects are tried in parts %v", s.queue)
 	}
 }
@@ -115,11 +115,11 @@ func TestSearchAmongNewRules(t *testing.T) {
 	}
 	first := fresh(256)
 	bad, ends := first[99], 1
-	s.suspect(first, "code 3", time.Time{})
+	s.suspect(first, suspectReason{text: "code 3"}, time.Time{})
 	for ends < 100 && s.next() {
 		if s.trial[bad] {
 			ends++
-			s.suspect(append(fresh(250), slices.Collect(maps.Keys(s.trial))...), "code 3", time.Time{})
+			s.suspect(append(fresh(250), slices.Collect(maps.Keys(s.trial))...), suspectReason{text: "code 3"}, time.Time{})
 		}
 	}
 	if want := 8 + mostFailures; ends != want || len(s.quarantined) != 1 || s.quarantined[bad] == "" {
@@ -130,13 +130,13 @@ func TestSearchAmongNewRules(t *testing.T) {
 // TestBadNewRulesBlameNoOther: a rule is not quarantined for bad ones that come during its trials, since those fail their own trials.
 func TestBadNewRulesBlameNoOther(t *testing.T) {
 	var s suspicion
-	s.suspect([]flowspec.Key{"good"}, "code 3", time.Time{})
+	s.suspect([]flowspec.Key{"good"}, suspectReason{text: "code 3"}, time.Time{})
 	for i := 0; i < 10*mostFailures && s.next(); i++ {
 		keys := slices.Collect(maps.Keys(s.trial))
 		if s.trial["good"] {
 			keys = append(keys, flowspec.Key(fmt.Sprint("bad", i)))
 		}
-		s.suspect(keys, "code 3", time.Time{})
+		s.suspect(keys, suspectReason{text: "code 3"}, time.Time{})
 	}
 	if s.quarantined["good"] != "" || len(s.quarantined) < mostFailures {
 		t.Errorf("these are quarantined: %q", s.quarantined)
