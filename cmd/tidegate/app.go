@@ -94,7 +94,7 @@ func (a *app) complain(err error) {
 	e := client.Explain(err)
 	if a.requestID == "" {
 		// What only reads, or judges without doing, leaves nothing in doubt.
-		e.Text = strings.Replace(e.Text, client.InDoubt, "no answer in time: ", 1)
+		e = client.ExplainRead(err)
 	}
 	_, width := a.terminal(a.stderr)
 	for i, line := range strings.Split(e.Text, "\n") {
@@ -241,7 +241,7 @@ func exactly(names ...string) cobra.PositionalArgs {
 type writeFlags struct{ reason, requestID string }
 
 func (w *writeFlags) add(c *cobra.Command) {
-	c.Flags().StringVar(&w.reason, "reason", "", "why, in your words; it is recorded with the change (mandatory)")
+	c.Flags().StringVar(&w.reason, "reason", "", "why, in your words; it is recorded with the change"+mandatorySuffix)
 	c.Flags().StringVar(&w.requestID, "request-id", "", "id of this write: to repeat one whose outcome is unknown, give its id (default: random)")
 }
 

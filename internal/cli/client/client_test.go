@@ -115,6 +115,13 @@ func TestExplain(t *testing.T) {
 	}
 }
 
+func TestExplainReadLeavesNothingInDoubt(t *testing.T) {
+	err := status.Error(codes.DeadlineExceeded, "too slow")
+	if got, want := ExplainRead(err).Text, "no answer in time: too slow"; got != want {
+		t.Errorf("ExplainRead(%v) = %q, want %q", err, got, want)
+	}
+}
+
 func TestLocate(t *testing.T) {
 	docs, err := manifest.Parse("a.yaml", []byte("kind: Customer\nid: x\nofficial: [203.0.113.1/24]\n"))
 	if err != nil {

@@ -110,12 +110,11 @@ func certificateTrouble(err error) string {
 	case strings.Contains(text, "x509: certificate is valid for"), strings.Contains(text, "doesn't contain any IP SANs"),
 		strings.Contains(text, "is not valid for any names"):
 		return otherName(text)
-	case strings.Contains(text, "cannot accept peer"):
-		_, why, _ := strings.Cut(text, "cannot accept peer")
-		return "its certificate is not that of a member of this cluster (" + strings.Trim(why, `: "`) + ")"
-	default:
-		return ""
 	}
+	if why, ok := peerRejection(text); ok {
+		return "its certificate is not that of a member of this cluster (" + why + ")"
+	}
+	return ""
 }
 
 // otherName says for which names a server's certificate is valid, from the error of crypto/x509.

@@ -143,7 +143,14 @@ type Explanation struct {
 }
 
 // Explain puts an error into words: what, where, and how to mend it.
-func Explain(err error) Explanation {
+func Explain(err error) Explanation { return explain(err, lead) }
+
+// ExplainRead is like Explain for a command that writes nothing, so that a timeout leaves no
+// outcome in doubt.
+func ExplainRead(err error) Explanation { return explain(err, leadOfRead) }
+
+// explain puts err into words. If err is a gRPC status, the text begins with opening of its code.
+func explain(err error, opening func(codes.Code) string) Explanation {
 	if e, ok := errors.AsType[*RefusedError](err); ok {
 		return Explanation{Text: e.Error(), Fields: e.Verdict.GetViolations()}
 	}
@@ -152,12 +159,12 @@ func Explain(err error) Explanation {
 		return Explanation{Text: err.Error()}
 	}
 	err = st.Err()
-	out := Explanation{Text: lead(st.Code()) + st.Message(), Fields: api.FieldViolations(err)}
+	out := Explanation{Text: opening(st.Code()) + st.Message(), Fields: api.FieldViolations(err)}
 	switch why := api.ErrorReason(err); {
 	case len(out.Fields) == 1: // the message says it all
 		out.Fields = nil
 	case len(out.Fields) > 1:
-		out.Text = fmt.Sprintf("%s%d things are wrong:", lead(st.Code()), len(out.Fields))
+		out.Text = fmt.Sprintf("%s%d things are wrong:", opening(st.Code()), len(out.Fields))
 	case why != "":
 		out.Text += fmt.Sprintf(" (%s)", why)
 		if reason.Code(why) == reason.RemovalsNeedNumber {
@@ -196,8 +203,13 @@ func LocateAll(fields []*pb.FieldViolation, docs []*manifest.Document) error {
 	return &UsageError{Text: strings.Join(lines, "\n")}
 }
 
-// InDoubt begins the text of an error that leaves open whether a write was done.
-const InDoubt = "no answer in time (a write may have been done or not): "
+// leadOfRead is like lead for a command that writes nothing.
+func leadOfRead(c codes.Code) string {
+	if c == codes.DeadlineExceeded {
+		return "no answer in time: "
+	}
+	return lead(c)
+}
 
 // lead is how the paragraph begins, so that the first word tells what kind of trouble it is.
 func lead(c codes.Code) string {
@@ -213,7 +225,7 @@ func lead(c codes.Code) string {
 	case codes.ResourceExhausted:
 		return "overloaded: "
 	case codes.DeadlineExceeded:
-		return InDoubt
+		return "no answer in time (a write may have been done or not): "
 	case codes.Aborted:
 		return "the outcome is not known; repeat the command with the same --request-id: "
 	case codes.PermissionDenied:
