@@ -25,7 +25,7 @@ func (a *app) attackMark() *cobra.Command {
 			}
 			return p.MarkedIncident(r)
 		})
-	c.Flags().StringVar(&reason, "reason", "", "what the traffic was (mandatory)")
+	c.Flags().StringVar(&reason, "reason", "", "what the traffic was"+mandatorySuffix)
 	c.Flags().BoolVar(&undo, "undo", false, "take the mark back")
 	return c
 }

@@ -178,7 +178,7 @@ survive, take the one with the highest APPLIED in tidegate cluster status, and l
 			return nil
 		})
 	configFlag(c, &file)
-	c.Flags().StringVar(&reason, "reason", "", "why, in your words (mandatory)")
+	c.Flags().StringVar(&reason, "reason", "", "why, in your words"+mandatorySuffix)
 	c.Flags().StringVar(&confirm, "confirm", "", "the name of the node, to do it")
 	return c
 }

@@ -76,7 +76,7 @@ func (a *app) readRouters(args, ignore []string) (backups, error) {
 	}
 	found := len(damaged) + len(out.problems)
 	out.problems = slices.DeleteFunc(append(damaged, out.problems...), func(f importer.Finding) bool {
-		return slices.ContainsFunc(ignore, func(text string) bool { return strings.Contains(f.String(), text) })
+		return isIgnored(f, ignore)
 	})
 	a.list(twice)
 	a.listSome(out.problems, importer.MaxWrong, 0)

@@ -34,7 +34,7 @@ func (a *app) labEdge() *cobra.Command {
 			}
 			return a.runEdge(ctx, cfg)
 		})
-	c.PersistentFlags().StringVarP(&file, "config", "c", "", "the router's file (mandatory)")
+	c.PersistentFlags().StringVarP(&file, "config", "c", "", "the router's file"+mandatorySuffix)
 	c.MarkPersistentFlagRequired("config") //nolint:errcheck // fails only for a flag that does not exist
 	c.AddCommand(a.labEdgeStatus(&file))
 	return c

@@ -99,7 +99,7 @@ recorded one. A recorded attack becomes a drill that way.
 			r.File = file
 			return traffic.Replay(ctx, r, p.W)
 		})
-	c.Flags().StringVar(&to, "to", "", "destination that takes the place of the recorded ones (mandatory)")
+	c.Flags().StringVar(&to, "to", "", "destination that takes the place of the recorded ones"+mandatorySuffix)
 	c.Flags().StringVar(&from, "from", "", "source that takes the place of the recorded ones; default: they stay")
 	c.Flags().StringVar(&r.Class, "class", "attack", "class under which it is counted")
 	c.Flags().Float64Var(&r.Speed, "speed", 1, "how many times faster than recorded")

@@ -60,7 +60,7 @@ func (a *app) mitigationExtend() *cobra.Command {
 	durationVar(cmd.Flags(), &lifetime, "lifetime", 0, "remaining lifetime, counted from now, e.g. 30m")
 	cmd.Flags().BoolVar(&shorten, "shorten", false, "with --lifetime: do not warn about an earlier end")
 	w.add(cmd)
-	cmd.Flags().Lookup("reason").Usage = "why, in your words; it is recorded in the audit, and not shown with the mitigation (mandatory)"
+	cmd.Flags().Lookup("reason").Usage = "why, in your words; it is recorded in the audit, and not shown with the mitigation" + mandatorySuffix
 	return cmd
 }
 

@@ -31,10 +31,7 @@ func (a *app) forewarn(ctx context.Context, p *output.Printer, f *startFlags, or
 	}); err != nil {
 		return err
 	}
-	caution := v.GetCaution()
-	if !strings.Contains(caution, doubt) { // a node of an earlier version
-		caution = strings.TrimSuffix(doubt+"; "+caution, "; ")
-	}
+	caution := withMatchDoubt(v.GetCaution(), doubt)
 	ambiguous := doubt != "" && v.GetKind() != pb.VerdictKind_VERDICT_KIND_REFUSED
 	harmful := caution != "" && v.GetKind() == pb.VerdictKind_VERDICT_KIND_MITIGATED
 	if !ambiguous && !harmful {

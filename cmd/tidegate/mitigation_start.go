@@ -71,7 +71,7 @@ func (f *startFlags) add(c *cobra.Command) {
 
 // addPackets adds the flags that say what is done to which packets.
 func (f *startFlags) addPackets(c *cobra.Command) {
-	c.Flags().StringSliceVar(&f.targets, "target", nil, "attacked prefix or address; repeat it or separate by commas (mandatory)")
+	c.Flags().StringSliceVar(&f.targets, "target", nil, "attacked prefix or address; repeat it or separate by commas"+mandatorySuffix)
 	c.Flags().StringVar(&f.vector, "vector", "", "kind of attack: do what the policy for it does, see tidegate signal vectors")
 	c.Flags().StringVar(&f.match, "match", "", `which packets, e.g. "proto udp sport 53|123", see tidegate help match`)
 	a := &f.action

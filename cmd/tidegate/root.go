@@ -80,11 +80,14 @@ func (a *app) root() *cobra.Command {
 	return root
 }
 
+// mandatorySuffix ends the usage text of a mandatory flag. missingFlag omits it from its error.
+const mandatorySuffix = " (mandatory)"
+
 // missingFlag names the first mandatory flag that was left out, and what it is for.
 func missingFlag(cmd *cobra.Command) (err error) {
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
 		if err == nil && !f.Changed && slices.Contains(f.Annotations[cobra.BashCompOneRequiredFlag], "true") {
-			err = &client.UsageError{Text: fmt.Sprintf("--%s is missing: %s; see %s --help", f.Name, strings.TrimSuffix(f.Usage, " (mandatory)"), cmd.CommandPath())}
+			err = &client.UsageError{Text: fmt.Sprintf("--%s is missing: %s; see %s --help", f.Name, strings.TrimSuffix(f.Usage, mandatorySuffix), cmd.CommandPath())}
 		}
 	})
 	return err

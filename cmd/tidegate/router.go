@@ -97,7 +97,7 @@ func (a *app) routerSetup() *cobra.Command {
 			}
 			return err
 		})
-	c.Flags().StringVar(&f.format, "format", "", setupFormats()+" (mandatory)")
+	c.Flags().StringVar(&f.format, "format", "", setupFormats()+mandatorySuffix)
 	c.Flags().StringSliceVar(&f.outside, "outside", nil, "interfaces to transit and peers, on which rules act (junos, eos, sros, enforce)")
 	c.Flags().StringSliceVar(&f.inside, "inside", nil, "interfaces to customers and to the core, on which rules do not act (junos, iosxr)")
 	c.Flags().StringSliceVar(&f.nodes, "node", nil, "NAME=ADDRESS: where the node's sessions come from (default: as the nodes say)")

@@ -80,8 +80,8 @@ func (a *app) routerQualify() *cobra.Command {
 				return a.finishQualification(ctx, p, f.out, cluster, target, result)
 			})
 		})
-	cmd.Flags().StringVar(&f.receiver, "receiver", "", "HOST or HOST:PORT of tidegate router receiver (mandatory)")
-	cmd.Flags().StringVar(&f.write.reason, "reason", "", "why, for the audit log (mandatory)")
+	cmd.Flags().StringVar(&f.receiver, "receiver", "", "HOST or HOST:PORT of tidegate router receiver"+mandatorySuffix)
+	cmd.Flags().StringVar(&f.write.reason, "reason", "", "why, for the audit log"+mandatorySuffix)
 	cmd.Flags().StringVar(&f.out, "out", "", "also write the documents to apply to this file")
 	cmd.Flags().BoolVar(&f.all, "all", false, "also try forms of rule that the router is known to get wrong; for lab routers only")
 	cmd.Flags().BoolVar(&f.yes, "yes", false, "do not ask on a terminal before the first test rule")
@@ -190,8 +190,8 @@ func (a *app) routerReceiver() *cobra.Command {
 			a.notice(fmt.Sprintf("listening on %s for probes to %s; stop with Ctrl-C", withProbePort(listen), space.List(prefixes)))
 			return receiver.Serve(ctx, a.notice)
 		})
-	cmd.Flags().StringVar(&listen, "listen", "", fmt.Sprintf("ADDRESS or ADDRESS:PORT for the sender's connection; port %d by default (mandatory)", probe.DefaultPort))
-	cmd.Flags().StringSliceVar(&texts, "prefix", nil, "the router's test prefixes (mandatory)")
+	cmd.Flags().StringVar(&listen, "listen", "", fmt.Sprintf("ADDRESS or ADDRESS:PORT for the sender's connection; port %d by default"+mandatorySuffix, probe.DefaultPort))
+	cmd.Flags().StringSliceVar(&texts, "prefix", nil, "the router's test prefixes"+mandatorySuffix)
 	return cmd
 }
 

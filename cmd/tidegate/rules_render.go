@@ -69,7 +69,7 @@ func (a *app) rulesRender() *cobra.Command {
 			text, problems := write(f, items, options)
 			return a.renderPrint(p, f, text, problems)
 		})
-	c.Flags().StringVar(&format, "format", "", "junos, iosxr, bird, exabgp or gobgp (mandatory)")
+	c.Flags().StringVar(&format, "format", "", "junos, iosxr, bird, exabgp or gobgp"+mandatorySuffix)
 	c.Flags().StringSliceVar(&routers, "router", nil, "only the rules for these routers (default: for all)")
 	c.Flags().BoolVar(&undo, "undo", false, "print the configuration that removes the same rules")
 	return c

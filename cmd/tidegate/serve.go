@@ -104,7 +104,7 @@ Other certificates: %s (operator), %s (detector)
 }
 
 func configFlag(c *cobra.Command, file *string) {
-	c.Flags().StringVarP(file, "config", "c", "", "the config file (mandatory)")
+	c.Flags().StringVarP(file, "config", "c", "", "the config file"+mandatorySuffix)
 	c.MarkFlagRequired("config") //nolint:errcheck // fails only for a flag that does not exist
 }
 

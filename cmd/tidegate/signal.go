@@ -33,7 +33,7 @@ type signalFlags struct {
 
 func (f *signalFlags) add(c *cobra.Command) {
 	s := &f.signal
-	c.Flags().StringVar(&s.AttackId, "attack", "", "your id of the attack (mandatory)")
+	c.Flags().StringVar(&s.AttackId, "attack", "", "your id of the attack"+mandatorySuffix)
 	c.Flags().Uint64Var(&s.Seq, "seq", 1, "number of this report about the attack, higher than that of the last one (mandatory for the end)")
 	c.Flags().StringSliceVar(&s.Targets, "target", nil, "attacked prefix or address; repeat it or separate by commas")
 	c.Flags().StringVar(&s.Vector, "vector", "", "kind of attack, see tidegate signal vectors")

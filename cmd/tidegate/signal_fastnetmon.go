@@ -58,7 +58,7 @@ Attacks that FastNetMon calls outgoing come from the victim: a rule toward it wo
 			n := &fastnetmon.Notifier{Store: store, Reporter: c.SignalServiceClient, Now: a.now, Renamed: renamed, Drill: drill}
 			return a.notified(p)(n.Notify(ctx, call, report))
 		})
-	c.Flags().StringVar(&dir, "state-dir", "", "directory for the current attack of each victim (mandatory)")
+	c.Flags().StringVar(&dir, "state-dir", "", "directory for the current attack of each victim"+mandatorySuffix)
 	c.Flags().BoolVar(&outgoing, "outgoing", false, "also report attacks that FastNetMon calls outgoing")
 	c.Flags().BoolVar(&drill, "drill", false, "a drill: judged, never announced")
 	c.Flags().StringToStringVar(&renamed, "vector", nil, "vector for an attack type of FastNetMon, e.g. ip_fragmentation=udp_flood")

@@ -79,7 +79,7 @@ other nodes go on announcing them, and the output says what to run there.`,
 			}
 			return nil
 		})
-	c.Flags().StringVar(&w.reason, "reason", "", "why, in your words; it is kept and shown until the node resumes (mandatory)")
+	c.Flags().StringVar(&w.reason, "reason", "", "why, in your words; it is kept and shown until the node resumes"+mandatorySuffix)
 	c.Flags().BoolVar(&wait, "wait", false, "wait until nothing is announced any more, at most for --timeout; exit code 1 if something is")
 	return c
 }

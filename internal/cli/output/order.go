@@ -7,7 +7,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/internal/impact"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -61,11 +60,6 @@ func (p *Printer) previewed(v *pb.Verdict, m *pb.Mitigation, estimate *pb.Impact
 	}
 }
 
-// startSummary is the part of a verdict's text that the outcome line replaces.
-//
-//nolint:gochecknoglobals // Compiled once, and never written to.
-var startSummary = spelling.Pattern(`^M\d+: [^;]* for customer [^;\s]+(; |$)`)
-
 // outcome prints the first line of an answer, the cautions, and what else the verdict says. It returns the notes that are left to print.
 func (p *Printer) outcome(v *pb.Verdict, m *pb.Mitigation, preview bool) []string {
 	text, id := v.GetText(), m.GetId()+" "
@@ -108,15 +102,6 @@ func (p *Printer) decision(v *pb.Verdict) {
 	}
 }
 
-// sentence capitalises a clause of the server, unless it may begin with a name.
-func sentence(text string) string {
-	first, _, _ := strings.Cut(text, " ")
-	if slices.Contains([]string{"the", "it", "this", "where", "nobody", "approved", "rejected"}, first) {
-		return strings.ToUpper(text[:1]) + text[1:]
-	}
-	return text
-}
-
 // gist is the action of a mitigation, its target and its routers.
 func gist(m *pb.Mitigation) string {
 	text := fmt.Sprintf("%s for %s (%s), %s", Action(m.GetAction()), first(m.GetTargets()), m.GetCustomer(), format.Plural(len(m.GetRules()), "rule"))
@@ -151,11 +136,11 @@ func (p *Printer) cautions(v *pb.Verdict, m *pb.Mitigation) []string {
 		cautions = append(cautions, v.GetCaution())
 	}
 	for _, n := range m.GetNotes() {
-		text, urgent := strings.CutPrefix(n, "caution: ")
+		text, urgent := strings.CutPrefix(n, noteCaution)
 		switch {
 		case slices.Contains(cautions, text), strings.Contains(v.GetText(), n):
-		case all && (strings.HasPrefix(n, "every packet to the destinations") || strings.HasPrefix(n, "a blackhole route discards everything")):
-		case urgent, strings.HasPrefix(n, "this discards every"):
+		case all && warnsOfAllTraffic(n):
+		case urgent, strings.HasPrefix(n, noteDiscardsEvery):
 			cautions = append(cautions, text)
 		default:
 			notes = append(notes, n)

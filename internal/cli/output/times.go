@@ -9,12 +9,7 @@ import (
 	"google.golang.org/protobuf/reflect/protopath"
 	"google.golang.org/protobuf/reflect/protorange"
 	"google.golang.org/protobuf/reflect/protoreflect"
-
-	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 )
-
-//nolint:gochecknoglobals // Compiled once, and never written to.
-var utcTime = spelling.Pattern(`\b\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?Z\b`)
 
 // LocalTimes converts the UTC times in a message of the cluster to the form of all other times that are shown: two zones in one history
 // would be misread.

@@ -34,7 +34,7 @@ func (p *Printer) Why(r *pb.GetResponse) error {
 	p.lines("exempt", exemptions(m), shownRules)
 	p.lines("keeps", m.GetSpared(), shownRules)
 	p.omitted(m)
-	p.notes(slices.DeleteFunc(notes, func(n string) bool { return strings.HasPrefix(n, "extended by ") })) // the history has these
+	p.notes(slices.DeleteFunc(notes, isExtensionNote)) // the history has these
 	p.history(m)
 	p.stale(r.GetRead())
 	return nil

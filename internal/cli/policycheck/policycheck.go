@@ -236,7 +236,7 @@ func (c *Case) run(r *api.Rehearsal) Result {
 	if e.Code != "" && e.Code != out.Code {
 		differ("code", e.Code, out.Code)
 	}
-	if !strings.Contains(out.Text, e.Text) {
+	if !matchesVerdictText(out.Text, e.Text) {
 		differ("text", e.Text, out.Text)
 	}
 	if e.Policy != "" && e.Policy != out.Policy {

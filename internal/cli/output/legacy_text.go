@@ -1,0 +1,54 @@
+// This file holds the parsing of texts that the cluster writes. It must keep recognising:
+//
+//   - the openings of the notes below, and RFC 3339 times in any text, because the raft log stores
+//     notes and events as text;
+//   - the summary "M17: ... for customer NAME" in a verdict, and the first words of a verdict that
+//     is not about a name, because a node of any version may send them.
+//
+// The writers are package policy and its subpackages decide and attack, which this package may not
+// import.
+
+package output
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
+)
+
+// These are the openings of notes that are printed differently from other notes.
+const (
+	noteCaution       = "caution: "
+	noteExtended      = "extended by "
+	noteEveryPacket   = "every packet to the destinations"
+	noteBlackhole     = "a blackhole route discards everything"
+	noteDiscardsEvery = "this discards every"
+)
+
+// isExtensionNote reports whether note records an extension of a mitigation.
+func isExtensionNote(note string) bool { return strings.HasPrefix(note, noteExtended) }
+
+// warnsOfAllTraffic reports whether note says that a mitigation affects all traffic to its targets.
+func warnsOfAllTraffic(note string) bool {
+	return strings.HasPrefix(note, noteEveryPacket) || strings.HasPrefix(note, noteBlackhole)
+}
+
+// startSummary is the part of a verdict's text that the outcome line replaces.
+//
+//nolint:gochecknoglobals // Compiled once, and never written to.
+var startSummary = spelling.Pattern(`^M\d+: [^;]* for customer [^;\s]+(; |$)`)
+
+// utcTime matches a time as the cluster writes it in a text.
+//
+//nolint:gochecknoglobals // Compiled once, and never written to.
+var utcTime = spelling.Pattern(`\b\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?Z\b`)
+
+// sentence capitalises a clause of the server, unless it may begin with a name.
+func sentence(text string) string {
+	first, _, _ := strings.Cut(text, " ")
+	if slices.Contains([]string{"the", "it", "this", "where", "nobody", "approved", "rejected"}, first) {
+		return strings.ToUpper(text[:1]) + text[1:]
+	}
+	return text
+}
