@@ -62,7 +62,7 @@ func (c *Remote) Sessions(ctx context.Context) (Sessions, error) {
 		case p.GetRouter() != c.Router || p.GetOut():
 		case p.GetState() == "established":
 			sessions[p.GetNode()] = Session{Since: p.GetSince().AsTime()}
-		case p.GetState() == "unknown" || p.GetState() == "waiting for a leader":
+		case sessionUnknown(p):
 			sessions[p.GetNode()] = Session{Unknown: true}
 		default:
 			sessions[p.GetNode()] = Session{}
