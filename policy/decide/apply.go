@@ -90,7 +90,10 @@ func (d *Decision) withdrawn(s *policy.State) int {
 			ref := inventory.DocumentRef{Kind: inventory.KindUpstream, Name: policy.ProviderOf(name)}
 			return slices.Contains(d.Plan.Removed, ref) || slices.Contains(d.Plan.Changed, ref)
 		})
-		if m.Phase != policy.Pending && (removed || unasked || customer != nil && (customer.Mitigation == inventory.ConsentNone || !space.Covered(space.Fewest(m.Cut.Pieces), space.Fewest(customer.Official)))) {
+		optedOut := customer != nil && customer.Mitigation == inventory.ConsentNone
+		lostPrefixes := customer != nil && !space.Covered(space.Fewest(m.Cut.Pieces), space.Fewest(customer.Official))
+		customerChanged := removed || optedOut || lostPrefixes
+		if m.Phase != policy.Pending && (customerChanged || unasked) {
 			n++
 		}
 	}

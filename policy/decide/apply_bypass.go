@@ -40,13 +40,19 @@ func bypassed(s *policy.State, changes []policy.Change) []string {
 		guardedNow, guardedBefore := asks.Guards(now), asks.Guards(was)
 		for i, p := range now {
 			// What becomes of the policy itself is said by its LoosenedBy.
-			if p.Name == asks.Name || !changed && !gained[p.Name] || !asks.OpenTo(p) {
+			mayDiffer := changed || gained[p.Name]
+			if p.Name == asks.Name || !mayDiffer || !asks.OpenTo(p) {
 				continue
 			}
 			old := before[p.Name]
-			same := old != nil && !gained[p.Name] && old.SelectsAll(p) && asks.OpenTo(old)
+			noWider := old != nil && !gained[p.Name] && old.SelectsAll(p)
+			same := noWider && asks.OpenTo(old)
 			for _, v := range asks.SelectedVectors() {
-				if !inventory.Selects(p.Vectors, v) || i > guardedNow(v) || same && inventory.Selects(old.Vectors, v) && slices.Index(was, old) <= guardedBefore(v) {
+				if !inventory.Selects(p.Vectors, v) || i > guardedNow(v) {
+					continue
+				}
+				bypassedBefore := same && inventory.Selects(old.Vectors, v) && slices.Index(was, old) <= guardedBefore(v)
+				if bypassedBefore {
 					continue
 				}
 				why = append(why, fmt.Sprintf("policy %s would answer %s without approval, for which policy %s asks", p.Name, v, asks.Name))
@@ -91,7 +97,12 @@ func inOrder(all map[string]*inventory.Policy) []*inventory.Policy {
 func loses(d *inventory.Policy, s *policy.State, next *inventory.Policy, customers []*inventory.Customer) []inventory.CustomerID {
 	var lost []inventory.CustomerID
 	for _, c := range customers {
-		if old, ok := s.Customer(c.ID); ok && next != nil && inventory.Selects(d.Customers, c.ID) && d.SelectsTags(old) && !next.SelectsTags(c) {
+		old, ok := s.Customer(c.ID)
+		if !ok || next == nil {
+			continue
+		}
+		selectedBefore := inventory.Selects(d.Customers, c.ID) && d.SelectsTags(old)
+		if selectedBefore && !next.SelectsTags(c) {
 			lost = append(lost, c.ID)
 		}
 	}

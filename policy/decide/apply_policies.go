@@ -110,8 +110,10 @@ func sameConditions(a, b *inventory.Policy) bool {
 
 // sameAnswer reports whether both policies start the same rules for a signal.
 func sameAnswer(a, b *inventory.Policy) bool {
-	return a.First().Action == b.First().Action && (a.Mode == inventory.ModeObserve) == (b.Mode == inventory.ModeObserve) &&
-		slices.Equal(a.Groups, b.Groups) && slices.Equal(a.MatchOn, b.MatchOn) && a.TrustHints == b.TrustHints && a.CapacityShare == b.CapacityShare
+	sameAction := a.First().Action == b.First().Action && a.CapacityShare == b.CapacityShare
+	sameMode := (a.Mode == inventory.ModeObserve) == (b.Mode == inventory.ModeObserve)
+	sameScope := slices.Equal(a.Groups, b.Groups) && slices.Equal(a.MatchOn, b.MatchOn) && a.TrustHints == b.TrustHints
+	return sameAction && sameMode && sameScope
 }
 
 // comparedTo is a clause on how an action compares with the one that it replaces; empty if neither is stronger.

@@ -45,7 +45,8 @@ func (r *recutting) keepOrder() {
 // mend cuts strong finer where weak would come before it from now on and did not before, or has weak give way there if that cannot be
 // done. It reports whether it changed anything.
 func (r *recutting) mend(weak, strong *policy.Mitigation, finer map[policy.MitigationID]int) bool {
-	now, its, was, had := actingOf(r.current(weak)), actingOf(r.current(strong)), actingOf(weak), actingOf(strong)
+	now, its := actingOf(r.current(weak)), actingOf(r.current(strong))
+	was, had := actingOf(weak), actingOf(strong)
 	var at []netip.Prefix
 	for _, p := range now.pieces {
 		if now.first(its, p) && !was.first(had, p) {

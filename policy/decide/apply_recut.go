@@ -61,7 +61,8 @@ type recutOne struct {
 // goesOn reports whether routers go on to ask rules of m.
 func (r *recutting) goesOn(m *policy.Mitigation) bool {
 	o := r.of[m.ID]
-	return (o == nil || o.end == "") && m.Announced() && r.current(m).Action.RouteKind() == wanted.FlowSpec
+	ended := o != nil && o.end != ""
+	return !ended && m.Announced() && r.current(m).Action.RouteKind() == wanted.FlowSpec
 }
 
 // current is m as far as it was changed.
@@ -166,7 +167,9 @@ func (r *recutting) recutMitigation(m *policy.Mitigation, b *budget) {
 		rules = nil
 	}
 	o := r.one(m)
-	o.now.Variants, o.now.Cut, o.now.Rules = variants, next.cut, rules
+	o.now.Variants = variants
+	o.now.Cut = next.cut
+	o.now.Rules = rules
 	o.now.Services = next.services
 	if !recut {
 		return
@@ -269,7 +272,10 @@ func (r *recutting) rateAt(m *policy.Mitigation, gone []netip.Prefix) string {
 	mine := actingOf(m)
 	mine.pieces, mine.at = gone, func(netip.Prefix) []flowspec.Match { return m.AttackMatches() }
 	for other := range r.after.ActiveNear(m.Customer, gone, false) {
-		if now := r.current(other); other.ID != m.ID && r.goesOn(other) && now.Action.Holds() == attack.HoldSome && mine.inside(actingOf(now)) {
+		if other.ID == m.ID || !r.goesOn(other) {
+			continue
+		}
+		if now := r.current(other); now.Action.Holds() == attack.HoldSome && mine.inside(actingOf(now)) {
 			return fmt.Sprintf("at up to %s, which M%d permits", now.Action.RateText(now.Action.Limit()), now.ID)
 		}
 	}
@@ -278,8 +284,10 @@ func (r *recutting) rateAt(m *policy.Mitigation, gone []netip.Prefix) string {
 
 // unchanged reports whether the mitigation came out as it was: what was joined for the cut may have been cut finer again.
 func (o *recutOne) unchanged() bool {
-	return !o.keptChanged && o.now.Action == o.was.Action && slices.Equal(o.now.Edges, o.was.Edges) && equalCuts(&o.now.Cut, &o.was.Cut) && slices.EqualFunc(o.now.Rules, o.was.Rules, flowspec.Rule.Equal) &&
-		slices.EqualFunc(o.now.Services, o.was.Services, attack.Service.Equal)
+	sameAction := o.now.Action == o.was.Action && slices.Equal(o.now.Edges, o.was.Edges)
+	sameScope := equalCuts(&o.now.Cut, &o.was.Cut) && slices.EqualFunc(o.now.Services, o.was.Services, attack.Service.Equal)
+	sameRules := !o.keptChanged && slices.EqualFunc(o.now.Rules, o.was.Rules, flowspec.Rule.Equal)
+	return sameAction && sameScope && sameRules
 }
 
 // decide adds to the decision what becomes of the mitigations, and to the plan what of it is to be told.

@@ -49,7 +49,9 @@ func (a *applying) removals(s, after *policy.State) []loss {
 	losses := a.losses(links)
 	removed, had := len(a.plan.LinksRemoved), a.plan.LinksBefore
 	tooMany := removed > 0 && float64(removed)*100 > s.Safeguards().MaxRemovedLinksPercent*float64(had)
-	if groups := len(a.plan.GroupsGone); tooMany || len(losses) > 0 || shrunk > 0 || groups > 0 {
+	groups := len(a.plan.GroupsGone)
+	losesLinks := tooMany || len(losses) > 0
+	if losesLinks || shrunk > 0 || groups > 0 {
 		a.plan.RemovalsToAllow = removed + shrunk + groups
 	}
 	return losses

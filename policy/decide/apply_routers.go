@@ -46,7 +46,8 @@ func (a *applying) sessions(after *policy.State) {
 		if next := byAddress[old.Address]; next != nil {
 			a.plan.Resets = append(a.plan.Resets, Reset{old.Name, "renamed to " + next.Name})
 		}
-		if old.Kind() != wanted.Upstream && !old.Provider && !groups[old.Group] && !slices.Contains(a.plan.GroupsGone, old.Group) {
+		servesGroup := old.Kind() != wanted.Upstream && !old.Provider
+		if servesGroup && !groups[old.Group] && !slices.Contains(a.plan.GroupsGone, old.Group) {
 			a.plan.GroupsGone = append(a.plan.GroupsGone, old.Group)
 		}
 	}

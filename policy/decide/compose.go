@@ -76,7 +76,9 @@ func usesReserve(r Request, e policy.Entry) bool {
 // touchedBy returns the destinations whose overlaps the changes may affect. For most decisions there are none.
 func touchedBy(s *policy.State, changes []policy.Change) []netip.Prefix {
 	var region []netip.Prefix
-	composes, all, overlapping, puts := s.Composes(), false, false, 0
+	composes := s.Composes()
+	all, overlapping := false, false
+	puts := 0
 	touch := func(m *policy.Mitigation) {
 		if step := announcedRules(m); step != nil {
 			region = append(region, step.Cut.Pieces...)

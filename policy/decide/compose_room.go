@@ -54,7 +54,8 @@ func (b *overlapRoom) take(o policy.Claim, matches []flowspec.Match, admitted bo
 
 func (b *overlapRoom) takeOne(m *policy.Mitigation, rule flowspec.Rule, admitted bool) (why string) {
 	over := func(used, stop int) bool {
-		return used > stop || !admitted && !b.operator && used > stop-b.s.Safeguards().Kept(stop)
+		mayUseOperatorShare := admitted || b.operator
+		return used > stop || !mayUseOperatorShare && used > stop-b.s.Safeguards().Kept(stop)
 	}
 	key := rule.Match.Key()
 	claims := b.s.Claims(key)
@@ -62,7 +63,8 @@ func (b *overlapRoom) takeOne(m *policy.Mitigation, rule flowspec.Rule, admitted
 		if !m.Reaches(r) {
 			continue
 		}
-		room, prof, k := &b.rooms[i], b.s.Profile(r), booking{router: i, key: key}
+		room, prof := &b.rooms[i], b.s.Profile(r)
+		k := booking{router: i, key: key}
 		if prof != nil && r.Clients == 0 && len(prof.Check(rule)) > 0 {
 			return fmt.Sprintf("router %s, profile %s, cannot enforce a rule for the overlap", r.Name, r.Profile)
 		}

@@ -23,7 +23,10 @@ func unorderedRouters(s *policy.State) []*inventory.Router {
 	var out []*inventory.Router
 	for r := range s.RuleTables() {
 		p, known := s.ProfileNamed(r.Profile)
-		if known && r.Clients == 0 && (p.Excludes(flowspec.IPv4, profile.Overlaps) || p.Excludes(flowspec.IPv6, profile.Overlaps)) {
+		if !known || r.Clients != 0 {
+			continue
+		}
+		if p.Excludes(flowspec.IPv4, profile.Overlaps) || p.Excludes(flowspec.IPv6, profile.Overlaps) {
 			out = append(out, r)
 		}
 	}

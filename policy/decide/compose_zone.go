@@ -64,7 +64,9 @@ func (z *zone) note(of policy.Claim, o policy.Overlap) {
 // attempt puts every rule ahead of the weaker ones that it overlaps. It goes from weak to strong, since an added rule can itself shadow
 // a still stronger one.
 func (z *zone) attempt() bool {
-	z.own, z.placed, z.found = nil, nil, nil
+	z.own = nil
+	z.placed = nil
+	z.found = nil
 	for _, o := range z.rules[z.at] {
 		z.admit(o)
 	}
@@ -115,7 +117,8 @@ func (z *zone) admit(o policy.Claim) {
 
 // shadows reports whether o would keep packets from a stronger rule. Rules with the same match are one route: see precedes.
 func shadows(o policy.Claim, strong policy.Claim) bool {
-	return o.Weakness() > strong.Weakness() && !o.Mitigation.Action.Continue && flowspec.Compare(o.Rule.Match, strong.Rule.Match) < 0 && claimsMeet(o, strong)
+	weakerAndTerminal := o.Weakness() > strong.Weakness() && !o.Mitigation.Action.Continue
+	return weakerAndTerminal && flowspec.Compare(o.Rule.Match, strong.Rule.Match) < 0 && claimsMeet(o, strong)
 }
 
 func claimsMeet(o policy.Claim, other policy.Claim) bool {
@@ -128,8 +131,14 @@ func claimsMeet(o policy.Claim, other policy.Claim) bool {
 // claimCovers reports whether o is a stricter limit on all packets of weak, at all its routers. Then weak is left out: a copy of o in its
 // place would be a second policer, and let more through than o alone.
 func claimCovers(o policy.Claim, weak policy.Claim) bool {
-	return o.Mitigation.Action.Holds() == attack.HoldSome && !o.OnTrial() && !weak.OnTrial() && shadows(weak, o) && surelyStricter(o, weak) &&
-		groupsInside(weak.Mitigation.Groups, o.Mitigation.Groups) && weak.Rule.Match.Inside(o.Rule.Match)
+	onTrial := o.OnTrial() || weak.OnTrial()
+	if o.Mitigation.Action.Holds() != attack.HoldSome || onTrial {
+		return false
+	}
+	if !shadows(weak, o) || !surelyStricter(o, weak) {
+		return false
+	}
+	return groupsInside(weak.Mitigation.Groups, o.Mitigation.Groups) && weak.Rule.Match.Inside(o.Rule.Match)
 }
 
 // separate gives the packets of both rules to strong, or records why it cannot. False means that the attempt must start over.

@@ -172,7 +172,8 @@ func (c *signalCase) sparesExceptions() (Decision, bool) {
 		overlaps := slices.ContainsFunc(p.variants, func(m flowspec.Match) bool { return len(meeting(m, exceptedMatches(x, c.sig))) > 0 })
 		precise := len(c.chosen.signatures) > 0 || c.chosen.proposed
 		mayBePlanned := isPlanned(x) && resemblesTransfer(p.vector)
-		sameTraffic := precise || mayBePlanned || p.vector == w.Vector || attack.NearlyCovers(w.Matches, p.variants)
+		sameVector := mayBePlanned || p.vector == w.Vector
+		sameTraffic := precise || sameVector || attack.NearlyCovers(w.Matches, p.variants)
 		if !overlaps || !sameTraffic {
 			continue
 		}

@@ -41,7 +41,10 @@ func (*PlanLinksRequest) isRequest()   {}
 func (*FilterLinksRequest) isRequest() {}
 
 func decidePlanLinks(s *policy.State, r *PlanLinksRequest, e policy.Entry) Decision {
-	if r.Block != "" && (r.Plan.Customer != "" || !r.Plan.Empty()) || r.Block == "" && (r.Plan.Customer == "" || r.Due != 0) {
+	hasPlan := r.Plan.Customer != "" || !r.Plan.Empty()
+	validForBlock := r.Block != "" && !hasPlan
+	validForCustomer := r.Block == "" && r.Plan.Customer != "" && r.Due == 0
+	if !validForBlock && !validForCustomer {
 		var vs violations
 		vs.add("plan.customer", "name a customer and write its date in plan.deadline, or name a block and write its date in due", "a plan is for one of the two")
 		return malformed(vs)
@@ -154,7 +157,9 @@ func decideFilterLinks(s *policy.State, r *FilterLinksRequest, e policy.Entry) D
 		if b.Filter == r.Filter && slices.Equal(b.Prefixes, prefixes) {
 			return ""
 		}
-		b.Filter, b.Prefixes, b.Filtered = r.Filter, prefixes, links.Stamp{At: e.At, By: string(e.By), Why: e.Reason}
+		b.Filter = r.Filter
+		b.Prefixes = prefixes
+		b.Filtered = links.Stamp{At: e.At, By: string(e.By), Why: e.Reason}
 		if r.Filter == links.NoFilter {
 			return "has no filter any more"
 		}

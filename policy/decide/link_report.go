@@ -22,7 +22,8 @@ func (*ReportLinksRequest) isRequest() {}
 
 func decideReportLinks(s *policy.State, r *ReportLinksRequest, e policy.Entry) Decision {
 	report, today := r.Report, links.DayOf(e.At)
-	if report.Day <= 0 || report.Day > today || report.Over && report.Day == today {
+	endsEarly := report.Over && report.Day == today
+	if report.Day <= 0 || report.Day > today || endsEarly {
 		var vs violations
 		vs.add("report.day", "report a day that is over, or what was sent today so far", "%q is not over: it is %s", report.Day, today)
 		return malformed(vs)

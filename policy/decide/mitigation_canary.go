@@ -151,7 +151,8 @@ func (*CanaryRequest) isRequest() {}
 
 func decideCanary(s *policy.State, r *CanaryRequest, e policy.Entry) Decision {
 	m, ok := s.Mitigation(r.ID)
-	if !ok || !m.Announced() || m.Canary.Router == "" || m.Canary.Router != r.Router {
+	onTrial := ok && m.Announced() && m.Canary.Router != ""
+	if !onTrial || m.Canary.Router != r.Router {
 		return observe(reason.NothingToDo, r.ID, "M%d is not tried at %q", r.ID, inventory.Clip(r.Router))
 	}
 	if !r.Accepted {
@@ -247,9 +248,11 @@ func (d *Decision) tryNext(s *policy.State, m *policy.Mitigation, e policy.Entry
 // nextCanary is the router whose turn it is after the present one, and how many others hear m: canary_router is the first, and
 // the rest follow by name, so that each has one turn. Empty if all had theirs.
 func nextCanary(m *policy.Mitigation, s *policy.State) (next string, rest int) {
-	was, named, hear := m.Canary.Router, s.Safeguards().CanaryRouter, willingRouters(s, m)
+	was, named := m.Canary.Router, s.Safeguards().CanaryRouter
+	hear := willingRouters(s, m)
 	for _, name := range possibleCanaries(s, hear) {
-		if name != was && name != named && (was == named || name > was) {
+		comesLater := was == named || name > was
+		if name != was && name != named && comesLater {
 			return name, len(hear) - 1
 		}
 	}

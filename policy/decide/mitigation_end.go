@@ -37,7 +37,8 @@ func (d *Decision) removeCause(m *policy.Mitigation, attack *policy.PutAttack, e
 		cp.MoreCauses--
 	}
 	if len(cp.Causes) == 0 && cp.MoreCauses == 0 {
-		if m.Phase == policy.Active && (end == policy.EndAttackOver || m.Hold.Until.After(e.At)) && d.windDown(m, end, note, e) {
+		mayHoldDown := m.Phase == policy.Active && (end == policy.EndAttackOver || m.Hold.Until.After(e.At))
+		if mayHoldDown && d.windDown(m, end, note, e) {
 			return
 		}
 		d.end(m, end, note, e) // the record goes on to tell what caused it

@@ -11,7 +11,8 @@ import (
 // decideExpire ends what is past its lifetime, and what has been quiet for long enough or goes a step down then.
 func decideExpire(s *policy.State, e policy.Entry) Decision {
 	var d Decision
-	trial, expired, lapsed, undecided, probes, waits, narrowed := s, 0, 0, 0, 0, 0, 0
+	trial := s
+	var expired, lapsed, undecided, probes, waits, narrowed int
 	for m := range s.DueBy(e.At) {
 		if m.Phase == policy.Pending {
 			d.end(m, policy.EndNotApproved, fmt.Sprintf("nobody approved it within %s", reason.Span(m.Awaits.Until.Sub(m.Awaits.At))), e)
@@ -83,7 +84,9 @@ func (d *Decision) dueChange(s *policy.State, m *policy.Mitigation, e policy.Ent
 		d.Mitigations, d.Changes = append(d.Mitigations, change.Mitigation), append(d.Changes, change)
 		return change
 	}
-	if m.Awaits.Kind == "" || m.Awaits.Until.After(e.At) || m.Phase == policy.Ending && !m.EndsAt.After(e.At) || holdOver(m, e.At) {
+	approvalLapsed := m.Awaits.Kind != "" && !m.Awaits.Until.After(e.At)
+	holdDownOver := m.Phase == policy.Ending && !m.EndsAt.After(e.At)
+	if !approvalLapsed || holdDownOver || holdOver(m, e.At) {
 		return d.quietOver(s, m, e)
 	}
 	change := &policy.PutMitigation{Mitigation: lapseApproval(m, e)}

@@ -133,7 +133,10 @@ func forProbe(m *policy.Mitigation, s *policy.State, e policy.Entry) *policy.Mit
 		}
 	}
 	if next.Held() {
-		next.Step, next.StepSince, next.Rules, next.Blocked = -1, e.At, nil, reason.Reason{}
+		next.Step = -1
+		next.StepSince = e.At
+		next.Rules = nil
+		next.Blocked = reason.Reason{}
 		if len(m.Ladder) == 0 {
 			next.Ladder = []inventory.Step{{Action: m.Action}}
 		}

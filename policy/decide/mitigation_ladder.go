@@ -57,7 +57,8 @@ func decideEscalate(s *policy.State, r *EscalateRequest, e policy.Entry) Decisio
 	var d Decision
 	var waits reason.Reason
 	var gains []string
-	trial, taken, asked, stay := s, 0, 0, 0
+	trial := s
+	var taken, asked, stay int
 	links := fullLinks(s, r.Loads, r.Attacks, e.At)
 	for _, report := range reportsInTurn(s, r.Reports) {
 		m, ok := trial.Mitigation(report.ID)
@@ -137,8 +138,10 @@ func reportsInTurn(s *policy.State, reports []policy.AttackReport) []policy.Atta
 // since the step began. The report with which the step began says nothing of what came after, unless that brought m back within a probe.
 func outlastsStep(m *policy.Mitigation, r policy.AttackReport, e policy.Entry) bool {
 	due, ok := m.StepDue()
-	return ok && !e.At.Before(due) && m.Expires.After(e.At) && e.At.Sub(r.At) <= policy.EscalationFreshness &&
-		(r.At.After(m.StepSince) || m.Lifted() && r.At.Equal(m.StepSince))
+	isDue := ok && !e.At.Before(due) && m.Expires.After(e.At)
+	fresh := e.At.Sub(r.At) <= policy.EscalationFreshness
+	reportedDuringStep := r.At.After(m.StepSince) || m.Lifted() && r.At.Equal(m.StepSince)
+	return isDue && fresh && reportedDuringStep
 }
 
 // escalate returns m at its next step, or why it stays at the one that it is at. Full are the links for whose sake it asks upstreams.
@@ -269,7 +272,9 @@ func withAction(m *policy.Mitigation, s *policy.State, old *policy.Mitigation, a
 		return nil, why
 	}
 	cp := *m
-	cp.Variants, cp.Cut, cp.Rules = p.variants, p.cut, rules
+	cp.Variants = p.variants
+	cp.Cut = p.cut
+	cp.Rules = rules
 	cp.Action = p.action
 	var before []flowspec.Match
 	if p.action.Kind == attack.RTBH || p.action.Scrubber != "" && len(fallbacksOf(m)) > 0 {
@@ -278,7 +283,9 @@ func withAction(m *policy.Mitigation, s *policy.State, old *policy.Mitigation, a
 	if p.action.RouteKind() == wanted.RTBH {
 		found.notes = append(found.notes, blackholeNote)
 	}
-	cp.Matches, cp.Services, cp.Edges = before, p.services, p.edges
+	cp.Matches = before
+	cp.Services = p.services
+	cp.Edges = p.edges
 	if cp.Kept = keptUnder(m, s, p.action); len(cp.Kept) > 0 && !slices.Equal(m.Targets, old.Targets) {
 		_, lost := recutKept(&cp, s, s, newBudget(s, deepest))
 		addNotes(&cp, lost...)

@@ -69,7 +69,9 @@ func (p *draft) narrow(s *policy.State, m *policy.Mitigation, attack *policy.Put
 	causes := len(m.Causes) + m.MoreCauses
 	hidden := m.Hold.Until.After(e.At) || len(m.OffloadedTo()) > 0
 	tooSoon := e.At.Sub(narrowedAt(m)) < narrowEvery
-	if causes < 2 || causes > maxRemaining || hidden || tooSoon || halfOrMore(p.cut.Pieces, m) {
+	eligible := causes >= 2 && causes <= maxRemaining
+	mustWait := hidden || tooSoon
+	if !eligible || mustWait || halfOrMore(p.cut.Pieces, m) {
 		return Decision{}, false
 	}
 	next, text := p.narrowTo(s, m, &attack.Attack, e)
@@ -113,8 +115,12 @@ func (d *Decision) scheduleNarrowing(s *policy.State, e policy.Entry) {
 		}
 		m := put.Mitigation
 		old, known := s.Mitigation(m.ID)
-		if !known || old.Phase != policy.Active || m.Phase != policy.Active || !m.NarrowAt.IsZero() || len(m.Causes)+m.MoreCauses >= len(old.Causes)+old.MoreCauses ||
-			len(m.Targets) == 1 && m.Targets[0].IsSingleIP() {
+		if !known || old.Phase != policy.Active || m.Phase != policy.Active {
+			continue
+		}
+		lostCause := len(m.Causes)+m.MoreCauses < len(old.Causes)+old.MoreCauses
+		singleAddress := len(m.Targets) == 1 && m.Targets[0].IsSingleIP()
+		if !m.NarrowAt.IsZero() || !lostCause || singleAddress {
 			continue
 		}
 		narrowLater(m, e)
@@ -129,13 +135,19 @@ func narrowLater(m *policy.Mitigation, e policy.Entry) {
 // shrinks reports whether the attack releases targets, and now has less than half of m. It may never be reported again.
 func (p *draft) shrinks(s *policy.State, m *policy.Mitigation, now *policy.Attack) bool {
 	was, known := s.Attack(now.Source, now.AttackID)
-	return s.Composes() && known && !halfOrMore(p.cut.Pieces, m) && !space.Covered(was.Targets, now.Targets)
+	if !s.Composes() || !known {
+		return false
+	}
+	return !halfOrMore(p.cut.Pieces, m) && !space.Covered(was.Targets, now.Targets)
 }
 
 // narrowsBy reports whether the log needs an attack's new targets at once: m narrows to the logged ones without waiting for a report.
 func narrowsBy(m *policy.Mitigation, s *policy.State, was, now *policy.Attack) bool {
-	return s.Composes() && !slices.Equal(was.Targets, now.Targets) &&
-		(!m.NarrowAt.IsZero() || len(m.Causes)+m.MoreCauses > 1 && !space.Covered(now.Targets, was.Targets))
+	if !s.Composes() || slices.Equal(was.Targets, now.Targets) {
+		return false
+	}
+	shared := len(m.Causes)+m.MoreCauses > 1
+	return !m.NarrowAt.IsZero() || shared && !space.Covered(now.Targets, was.Targets)
 }
 
 // narrowToRemaining returns m after NarrowAt: narrowed, unchanged, or with a later NarrowAt while an upstream step holds.
@@ -176,7 +188,11 @@ func (p *draft) narrowed(s *policy.State, m *policy.Mitigation, left []netip.Pre
 		return nil
 	}
 	next, reason := withAction(&cp, s, m, m.Action)
-	if reason.Code != "" || next.Cut.Rounded && !m.Cut.Rounded || len(next.Cut.Pieces) > max(s.Safeguards().MaxPieces, len(m.Cut.Pieces)) {
+	if reason.Code != "" {
+		return nil
+	}
+	newlyRounded := next.Cut.Rounded && !m.Cut.Rounded
+	if newlyRounded || len(next.Cut.Pieces) > max(s.Safeguards().MaxPieces, len(m.Cut.Pieces)) {
 		return nil
 	}
 	return next

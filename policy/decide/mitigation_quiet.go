@@ -30,7 +30,8 @@ func quieten(m *policy.Mitigation, e policy.Entry) {
 
 // askToRelax asks a second person for the step before, if m, a copy that nobody else has seen yet, is to be asked that.
 func askToRelax(m *policy.Mitigation, e policy.Entry) {
-	if m.Relax != inventory.RelaxApprove || m.Step <= 0 || m.Held() || m.Awaits.Kind != "" {
+	canRelax := m.Relax == inventory.RelaxApprove && m.Step > 0
+	if !canRelax || m.Held() || m.Awaits.Kind != "" {
 		return
 	}
 	askApproval(m, policy.PendingApproval{
@@ -97,7 +98,9 @@ func damping(pulses int) string {
 
 // revive makes m, a copy that nobody else has seen yet, active again for one attack, at the step that it is at.
 func revive(m *policy.Mitigation, cause policy.Cause, e policy.Entry) {
-	m.Phase, m.Causes, m.MoreCauses = policy.Active, []policy.Cause{cause}, 0
+	m.Phase = policy.Active
+	m.Causes = []policy.Cause{cause}
+	m.MoreCauses = 0
 	m.EndsAt, m.NarrowAt = time.Time{}, time.Time{}
 	m.Pulses++
 	if m.Awaits.Kind == policy.AskRelax {

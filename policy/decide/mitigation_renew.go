@@ -39,7 +39,9 @@ func Renews(v *policy.Verdict, sig *attack.Signal) bool {
 // waits until half of the lifetime is over, so that renewals are logged about twice in a lifetime and not with every report.
 func RenewalDue(m *policy.Mitigation, reported, now time.Time) bool {
 	until := m.CapByBreakGlass(reported.Add(m.Lifetime))
-	return m.Phase == policy.Active && m.Expires.Sub(now) < m.Lifetime/2 && reported.Before(m.Expires) && until.After(m.Expires) && until.After(now)
+	halfElapsed := m.Phase == policy.Active && m.Expires.Sub(now) < m.Lifetime/2
+	extends := until.After(m.Expires) && until.After(now)
+	return halfElapsed && reported.Before(m.Expires) && extends
 }
 
 // decideRenew gives mitigations their full lifetime, counted from the last report of their attack.
@@ -66,10 +68,13 @@ func decideRenew(s *policy.State, r *RenewRequest, e policy.Entry) Decision {
 	}
 	for _, a := range r.Attacks {
 		known, ok := s.Attack(a.Source, a.AttackID)
-		if !ok || known.Ended || a.Seq <= known.Seq || !seen[known.Mitigation] {
+		advances := ok && !known.Ended && a.Seq > known.Seq
+		if !advances || !seen[known.Mitigation] {
 			continue
 		}
-		known.Seq, known.Digest, known.At = a.Seq, a.Digest, e.At
+		known.Seq = a.Seq
+		known.Digest = a.Digest
+		known.At = e.At
 		d.Changes = append(d.Changes, &policy.PutAttack{Attack: known})
 	}
 	d.Verdict = policy.Verdict{Kind: policy.Mitigated, Reason: reason.Renewed.Textf("%s %s full lifetime again",

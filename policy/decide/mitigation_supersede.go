@@ -29,7 +29,10 @@ func (a acting) looser(o acting) bool {
 // ends when that begins.
 func yieldsTo(m *policy.Mitigation, to acting) bool {
 	mine := actingOf(m)
-	return m.Origin == policy.FromPolicy && !m.Action.Continue && !to.action.Continue && mine.looser(to) && mine.inside(to)
+	if m.Origin != policy.FromPolicy || m.Action.Continue || to.action.Continue {
+		return false
+	}
+	return mine.looser(to) && mine.inside(to)
 }
 
 // inside reports whether every router that hears a hears o too, and each packet that a takes is one that o takes.
@@ -120,13 +123,17 @@ func supersededBy(m *policy.Mitigation, s *policy.State) []*policy.Mitigation {
 // stays answers a report of an attack whose mitigation so far, of another policy, is stronger than what the attack's own policy
 // asks for: it was given to that when its own was superseded. False if it is not so, or the attack is another one by now.
 func (p *draft) stays(s *policy.State, current *policy.Mitigation, shield *policy.Mitigation, attack *policy.Attack) (Decision, bool) {
-	if current == nil || current.Origin != policy.FromPolicy || current.Policy == p.policy || p.fits(current) {
+	ofOtherPolicy := current != nil && current.Origin == policy.FromPolicy && current.Policy != p.policy
+	if !ofOtherPolicy || p.fits(current) {
 		return Decision{}, false
 	}
 	if current != shield {
 		att, ok := s.Attack(attack.Source, attack.AttackID)
-		if !ok || att.Vector != attack.Vector || att.Confidence != attack.Confidence || !slices.Equal(att.Targets, attack.Targets) ||
-			current.Phase != policy.Active || !p.acting().looser(actingOf(current)) || !p.acting().inside(actingOf(current)) {
+		sameReport := att.Vector == attack.Vector && att.Confidence == attack.Confidence && slices.Equal(att.Targets, attack.Targets)
+		if !ok || !sameReport || current.Phase != policy.Active {
+			return Decision{}, false
+		}
+		if !p.acting().looser(actingOf(current)) || !p.acting().inside(actingOf(current)) {
 			return Decision{}, false
 		}
 	}
@@ -138,7 +145,8 @@ func (p *draft) stays(s *policy.State, current *policy.Mitigation, shield *polic
 
 // weakens reports whether an action surely lets more through than the one that it replaces.
 func weakens(now, was attack.Action) bool {
-	return now.Holds() < was.Holds() || now.Kind == was.Kind && now.Limit() > was.Limit() || now.RouteKind() < was.RouteKind()
+	higherLimit := now.Kind == was.Kind && now.Limit() > was.Limit()
+	return now.Holds() < was.Holds() || higherLimit || now.RouteKind() < was.RouteKind()
 }
 
 // tellWeakened says in the verdict when its mitigation replaces a stronger one.

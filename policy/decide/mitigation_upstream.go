@@ -42,7 +42,11 @@ func fullLinks(s *policy.State, loads []policy.LinkLoad, attacks flowspec.BytesP
 	for _, l := range loads {
 		was := full[l.Upstream]
 		u, _ := s.Upstream(l.Upstream)
-		if now.Sub(l.At) > policy.LoadFreshness || !s.Fills(l) || u.RPKI == inventory.RPKIOrigin || was != nil && was.Rate >= l.Rate || doubtsLoad(s, l, now) {
+		if now.Sub(l.At) > policy.LoadFreshness || !s.Fills(l) {
+			continue
+		}
+		hasHigherLoad := was != nil && was.Rate >= l.Rate
+		if u.RPKI == inventory.RPKIOrigin || hasHigherLoad || doubtsLoad(s, l, now) {
 			continue
 		}
 		if l.At.Add(-l.Over).Before(s.LastAsked(l.Upstream).Add(loadSettles)) {

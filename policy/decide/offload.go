@@ -38,7 +38,12 @@ func (*OffloadRequest) isRequest() {}
 // FillsFilteringUpstream reports whether a load fills the circuit of a provider that accepts FlowSpec.
 func FillsFilteringUpstream(s *policy.State, l policy.LinkLoad, now time.Time) bool {
 	u, known := s.Upstream(l.Upstream)
-	return known && len(u.FlowSpec) > 0 && s.Fills(l) && now.Sub(l.At) <= policy.LoadFreshness && !doubtsLoad(s, l, now)
+	acceptsFlowSpec := known && len(u.FlowSpec) > 0
+	fresh := now.Sub(l.At) <= policy.LoadFreshness
+	if !acceptsFlowSpec || !fresh {
+		return false
+	}
+	return s.Fills(l) && !doubtsLoad(s, l, now)
 }
 
 func decideOffload(s *policy.State, r *OffloadRequest, e policy.Entry) Decision {
@@ -139,12 +144,14 @@ func (d *Decision) offloadNeededBy(s *policy.State, limit *policy.Mitigation, ra
 
 // mayOffload reports whether an upstream may newly be asked to enforce m. A customer's own mitigation never uses the quota.
 func mayOffload(s *policy.State, m *policy.Mitigation, upstream string, rates attackRates, e policy.Entry) bool {
-	if m.OffloadableStep() == nil || m.Phase != policy.Active || !m.Expires.After(e.At) || slices.Contains(m.OffloadedTo(), upstream) {
+	running := m.Phase == policy.Active && m.Expires.After(e.At)
+	if m.OffloadableStep() == nil || !running || slices.Contains(m.OffloadedTo(), upstream) {
 		return false
 	}
 	_, reported := rates[m.ID]
 	live := reported || !s.InObserveMode(m)
-	automatic := m.Origin == policy.FromPolicy && live && believed(m, s, e.At) && byHandOnly(m, s).Code == ""
+	liveFromPolicy := m.Origin == policy.FromPolicy && live
+	automatic := liveFromPolicy && believed(m, s, e.At) && byHandOnly(m, s).Code == ""
 	return automatic || m.Precedence() == policy.FromOperator
 }
 

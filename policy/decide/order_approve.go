@@ -152,12 +152,13 @@ func samePerson(p, q policy.Principal) bool {
 	}
 	mine, ok := personOf(p)
 	other, also := personOf(q)
-	if a, b := p.Account(), q.Account(); ok && also && a != "" && b != "" {
+	bothStaff := ok && also
+	if a, b := p.Account(), q.Account(); bothStaff && a != "" && b != "" {
 		subjectA, clientA, _ := strings.Cut(strings.ToLower(a), ".")
 		subjectB, clientB, _ := strings.Cut(strings.ToLower(b), ".")
 		return subjectA == subjectB || clientA != clientB && mine == other
 	}
-	return ok && also && mine == other
+	return bothStaff && mine == other
 }
 
 // personOf returns the name of an operator, an approver or an admin; false for everybody else.
@@ -234,8 +235,12 @@ func approveStart(s *policy.State, m *policy.Mitigation, breakGlass bool, e poli
 		return refuse(why)
 	}
 	cp := *m
-	cp.Phase, cp.Cut, cp.Rules = policy.Active, p.cut, rules
-	cp.Action, cp.Services, cp.Edges = p.action, p.services, p.edges
+	cp.Phase = policy.Active
+	cp.Cut = p.cut
+	cp.Rules = rules
+	cp.Action = p.action
+	cp.Services = p.services
+	cp.Edges = p.edges
 	if old := replacedBy(m, s); old != nil && m.Awaits.Lifetime == 0 { // the change left its end as it is
 		cp.Lifetime = lifetimeLeft(old, e)
 	}
@@ -277,13 +282,15 @@ func runningBefore(s *policy.State, m *policy.Mitigation, e policy.Entry) (curre
 			continue
 		}
 		now, ok := s.Mitigation(att.Mitigation)
-		if !ok || now.Phase != policy.Active || current != nil && now.ID != current.ID {
+		active := ok && now.Phase == policy.Active
+		if !active || current != nil && now.ID != current.ID {
 			continue
 		}
 		current = now
 		leaving++
 	}
-	return current, current != nil && current.MoreCauses == 0 && leaving == len(current.Causes) && !current.Hold.Until.After(e.At)
+	allLeave := current != nil && current.MoreCauses == 0 && leaving == len(current.Causes)
+	return current, allLeave && !current.Hold.Until.After(e.At)
 }
 
 // takeOver makes m, which is about to be active, the mitigation of its causes: each leaves the one that it kept alive.

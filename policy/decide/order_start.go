@@ -230,7 +230,9 @@ func validateStart(r *StartRequest) (flowspec.Match, []reason.Violation) {
 		vs.add("match", fmt.Sprintf("write an %s match", f), "the match is %s, but %s is %s", m.Family, r.Targets[0], f)
 		return m, vs
 	}
-	if protocols, _ := protocolsOf(&m); r.Vector == "" && f == flowspec.IPv6 && slices.Contains(protocols, 1) && !slices.Contains(protocols, 58) {
+	protocols, _ := protocolsOf(&m)
+	onlyICMPv4 := slices.Contains(protocols, 1) && !slices.Contains(protocols, 58)
+	if r.Vector == "" && f == flowspec.IPv6 && onlyICMPv4 {
 		vs.add("match", "write proto icmpv6", "proto icmp is ICMP for IPv4, but %s is IPv6", r.Targets[0])
 		return m, vs
 	}
@@ -249,9 +251,16 @@ func validateStart(r *StartRequest) (flowspec.Match, []reason.Violation) {
 // same reports whether an active mitigation of an operator is p to the letter. A customer's never stands in for an operator's: the
 // customer could withdraw it.
 func (p *draft) same(m *policy.Mitigation) bool {
-	return m.Origin == policy.FromOperator && m.Precedence() >= p.precedence() &&
-		m.Diversion.Scrubber == p.action.Scrubber && !m.Suspended() && m.Action == p.action && slices.Equal(space.Fewest(m.Targets), space.Fewest(p.targets)) && slices.Equal(m.Groups, p.groups) &&
-		slices.EqualFunc(m.Variants, p.variants, flowspec.Match.Equal) && slices.Equal(space.Fewest(m.Cut.Pieces), space.Fewest(p.cut.Pieces)) &&
+	if m.Origin != policy.FromOperator || m.Precedence() < p.precedence() || m.Suspended() {
+		return false
+	}
+	sameAction := m.Diversion.Scrubber == p.action.Scrubber && m.Action == p.action
+	if !sameAction || !slices.Equal(m.Groups, p.groups) {
+		return false
+	}
+	sameAddresses := slices.Equal(space.Fewest(m.Targets), space.Fewest(p.targets)) &&
+		slices.Equal(space.Fewest(m.Cut.Pieces), space.Fewest(p.cut.Pieces))
+	return sameAddresses && slices.EqualFunc(m.Variants, p.variants, flowspec.Match.Equal) &&
 		slices.EqualFunc(m.Services, p.services, attack.Service.Equal)
 }
 

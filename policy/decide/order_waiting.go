@@ -22,7 +22,12 @@ func awaitRequest(o policy.PendingRequest, s *policy.State, why reason.Reason, h
 		return refusef(reason.PendingLimit, "%s await approval, at most %d may: approve or reject some (tidegate approval list), or let them lapse",
 			format.Plural(n, "request"), policy.MaxOpenOrders)
 	}
-	o.ID, o.Why, o.Status, o.By, o.Reason, o.At = s.NextApprovalID(), why, policy.OrderPending, e.By, e.Reason, e.At
+	o.ID = s.NextApprovalID()
+	o.Why = why
+	o.Status = policy.OrderPending
+	o.By = e.By
+	o.Reason = e.Reason
+	o.At = e.At
 	o.Until = e.At.Add(s.Safeguards().ApproveTimeout())
 	return Decision{
 		Verdict: policy.Verdict{Kind: policy.AwaitsApproval, Approval: o.ID, Reason: reason.AwaitsApproval.Textf("A%d (%s) awaits approval by somebody else than %s until %s, and nothing was changed: %s; approve it with tidegate approval approve A%d%s",
@@ -41,8 +46,13 @@ func atOnceHint(o *policy.PendingRequest) string {
 
 // sameRequest reports whether both orders ask for the same, whoever asks.
 func sameRequest(o *policy.PendingRequest, other *policy.PendingRequest) bool {
-	return o.Kind == other.Kind && o.Customer == other.Customer && o.UpTo == other.UpTo && o.Prune == other.Prune && o.Effect == other.Effect && slices.Equal(o.Deletes, other.Deletes) &&
-		slices.EqualFunc(o.Documents, other.Documents, sameObject)
+	sameOperation := o.Kind == other.Kind && o.Effect == other.Effect
+	sameWithdrawal := o.Customer == other.Customer && o.UpTo == other.UpTo
+	sameRemovals := o.Prune == other.Prune && slices.Equal(o.Deletes, other.Deletes)
+	if !sameOperation || !sameWithdrawal || !sameRemovals {
+		return false
+	}
+	return slices.EqualFunc(o.Documents, other.Documents, sameObject)
 }
 
 func sameObject(a, b inventory.Document) bool {
@@ -51,7 +61,12 @@ func sameObject(a, b inventory.Document) bool {
 
 // closeRequest returns the order as it is from now on.
 func closeRequest(o policy.PendingRequest, st policy.OrderStatus, note string, e policy.Entry) *policy.PutOrder {
-	o.Documents, o.Deletes, o.Status, o.DecidedBy, o.DecidedAt, o.Note = nil, nil, st, e.By, e.At, note
+	o.Documents = nil
+	o.Deletes = nil
+	o.Status = st
+	o.DecidedBy = e.By
+	o.DecidedAt = e.At
+	o.Note = note
 	return &policy.PutOrder{Order: o}
 }
 
@@ -91,6 +106,11 @@ func (d Decision) closeMoot(s *policy.State, tried *policy.Precomputed, but poli
 
 // recordBreakGlass notes that an order was carried out without waiting for a second person.
 func recordBreakGlass(o policy.PendingRequest, s *policy.State, why reason.Reason, e policy.Entry) *policy.PutOrder {
-	o.ID, o.Why, o.By, o.Reason, o.At, o.Until = s.NextApprovalID(), why, e.By, e.Reason, e.At, e.At
+	o.ID = s.NextApprovalID()
+	o.Why = why
+	o.By = e.By
+	o.Reason = e.Reason
+	o.At = e.At
+	o.Until = e.At
 	return closeRequest(o, policy.OrderBreakGlass, e.Reason, e)
 }

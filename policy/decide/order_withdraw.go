@@ -99,12 +99,14 @@ func (r *WithdrawAllRequest) validate(e policy.Entry) []reason.Violation {
 
 // withdrawAll ends the mitigations up to an id, all or those of one customer.
 func withdrawAll(s *policy.State, customer inventory.CustomerID, upTo policy.MitigationID, note string, e policy.Entry) Decision {
-	active, pending, whose := s.Active(), s.Pending(), ""
+	active, pending := s.Active(), s.Pending()
+	whose := ""
 	if customer != "" {
 		if _, ok := s.Customer(customer); !ok {
 			return refusef(reason.UnknownCustomer, "there is no customer %q", string(customer))
 		}
-		active, pending, whose = s.ActiveOf(customer), s.PendingOf(customer), fmt.Sprintf(" of customer %s", customer)
+		active, pending = s.ActiveOf(customer), s.PendingOf(customer)
+		whose = fmt.Sprintf(" of customer %s", customer)
 	}
 	var d Decision
 	for _, list := range [...]iter.Seq[*policy.Mitigation]{active, pending} {

@@ -118,7 +118,8 @@ func chosenFor(s *policy.State, sig *reportedAttack) (chosen, Decision, bool) {
 
 // draft says what the signal is turned into, or, if that is nil, why it is refused.
 func (c *chosen) draft(s *policy.State, sig *reportedAttack) (*draft, Decision) {
-	pol, sg, first := c.policy, s.Safeguards(), c.policy.First()
+	pol, first := c.policy, c.policy.First()
+	sg := s.Safeguards()
 	p := &draft{
 		observes: pol.Mode == inventory.ModeObserve, asks: pol.AsksAtStart(), seen: sig, taken: pol,
 		origin: policy.FromPolicy, policy: pol.Name, source: sig.Source, perHour: pol.MaxPerHour, vector: sig.Vector, customer: c.customer, targets: c.targets,
@@ -180,7 +181,8 @@ func matchesOf(sig *attack.Signal, a attack.Action, f flowspec.Family) ([]flowsp
 
 // fits reports whether an active mitigation does for p's targets what p asks for, or did so at its first step.
 func (p *draft) fits(m *policy.Mitigation) bool {
-	if m.Origin != policy.FromPolicy || m.Policy != p.policy || !actsLike(m, p.action, p.groups, p.matches()) || !targetsWithin(p.targets, m.Targets) {
+	samePolicy := m.Origin == policy.FromPolicy && m.Policy == p.policy
+	if !samePolicy || !actsLike(m, p.action, p.groups, p.matches()) || !targetsWithin(p.targets, m.Targets) {
 		return false
 	}
 	later := p.action.Holds() == attack.HoldSome && m.Action.Holds() == attack.HoldAll // a step that must leave services alone

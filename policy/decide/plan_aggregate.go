@@ -121,7 +121,8 @@ func (p *draft) aggregate(s *policy.State) reason.Reason {
 	}
 	var r reason.Reason
 	p.cut, r = CutTarget(s, p.customer.ID, p.targets, sg)
-	if joins && (r.Code == reason.TooManyPieces || p.cut.Rounded) && len(p.targets) > 1 {
+	tooMany := r.Code == reason.TooManyPieces || p.cut.Rounded
+	if joins && tooMany && len(p.targets) > 1 {
 		r = p.squeeze(s, sg.MaxPieces, r)
 	}
 	if !slices.Equal(p.targets, reported) {

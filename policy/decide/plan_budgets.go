@@ -71,7 +71,8 @@ func (b *demand) beyondSource(sg *inventory.Safeguards, p *draft, used int) reas
 		why, raise = fmt.Sprintf("the rest of %d is for others", b.limit), b.field
 	}
 	source := p.source
-	if !bounded || source == "" || !b.grows() || used+b.adds <= most {
+	limited := bounded && source != ""
+	if !limited || !b.grows() || used+b.adds <= most {
 		return reason.Reason{}
 	}
 	if policy.IsCustomerSource(source) {
@@ -114,7 +115,8 @@ func (f *surveyed) ending(p *draft) (out ending) {
 
 // budgets holds a draft against what may be active in all, of its customer and of its detector.
 func (f *surveyed) budgets(s *policy.State, p *draft) reason.Reason {
-	sg, rules, ends := s.Safeguards(), p.ruleCount(), f.ending(p)
+	sg := s.Safeguards()
+	rules, ends := p.ruleCount(), f.ending(p)
 	id := p.customer.ID
 	customer := "customer " + string(id)
 	const mitigations, rule = "active mitigation", "rule"

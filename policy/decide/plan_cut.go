@@ -52,7 +52,9 @@ func CutTarget(s *policy.State, c inventory.CustomerID, targets []netip.Prefix, 
 			"name narrower targets", space.List(targets), c, format.Plural(len(all), "piece"), format.Plural(len(cut.Exempt), "exempt part"), sg.MaxPieces, reason.Choose(sg.MaxPieces, "is", "are"), len(kept),
 			share*100, maxRoundedShare*100)
 	}
-	cut.Pieces, cut.Unprotected, cut.Rounded = kept, given, true
+	cut.Pieces = kept
+	cut.Unprotected = given
+	cut.Rounded = true
 	return cut, reason.Reason{}
 }
 
@@ -133,6 +135,6 @@ func recut(s *policy.State, m *policy.Mitigation, limit int) policy.Cut {
 }
 
 func equalCuts(a, b *policy.Cut) bool {
-	return a.Rounded == b.Rounded && slices.Equal(a.Pieces, b.Pieces) && slices.Equal(a.Exempt, b.Exempt) &&
-		slices.Equal(a.Unprotected, b.Unprotected)
+	samePrefixes := slices.Equal(a.Pieces, b.Pieces) && slices.Equal(a.Unprotected, b.Unprotected)
+	return a.Rounded == b.Rounded && samePrefixes && slices.Equal(a.Exempt, b.Exempt)
 }

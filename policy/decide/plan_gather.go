@@ -29,7 +29,9 @@ func (p *draft) gather(s *policy.State, j *joiner, current *policy.Mitigation) *
 		return nil
 	}
 	next := *p
-	next.targets, next.reported, next.gathered = []netip.Prefix{at}, nil, nil
+	next.targets = []netip.Prefix{at}
+	next.reported = nil
+	next.gathered = nil
 	for _, m := range kin {
 		if space.Covered(m.Targets, next.targets) {
 			next.gathered = append(next.gathered, m)
@@ -62,8 +64,13 @@ func (p *draft) family(s *policy.State, current *policy.Mitigation, around netip
 // treatsAlike reports whether m does to its targets what the draft would do to its own, at its first step. A mitigation in
 // its probe is left out: an aggregate in its place would not ask the provider again.
 func (p *draft) treatsAlike(m *policy.Mitigation) bool {
-	return m.Origin == policy.FromPolicy && m.Policy == p.policy && m.Vector == p.vector && m.Phase == policy.Active && m.Step == 0 && m.Hold.For == 0 &&
-		m.Action.Stated() == p.action.Stated() && slices.Equal(m.Groups, p.groups) && slices.EqualFunc(m.AttackMatches(), p.base, flowspec.Match.Equal)
+	samePolicy := m.Origin == policy.FromPolicy && m.Policy == p.policy && m.Vector == p.vector
+	atFirstStep := m.Phase == policy.Active && m.Step == 0 && m.Hold.For == 0
+	if !samePolicy || !atFirstStep {
+		return false
+	}
+	return m.Action.Stated() == p.action.Stated() && slices.Equal(m.Groups, p.groups) &&
+		slices.EqualFunc(m.AttackMatches(), p.base, flowspec.Match.Equal)
 }
 
 // gathers ends what the draft takes the place of, in the same decision, and gives its attacks to m.

@@ -74,13 +74,16 @@ func findOverlaps(s *policy.State, p *draft, current *policy.Mitigation, leaving
 			f.active--
 		}
 	}
-	f.active, f.leaving, f.gathered = f.active-len(p.gathered), f.leaving+len(p.gathered), len(p.gathered)
+	f.active = f.active - len(p.gathered)
+	f.leaving = f.leaving + len(p.gathered)
+	f.gathered = len(p.gathered)
 	inner := p.action.Holds() > attack.HoldNothing && p.action.RouteKind() == wanted.FlowSpec
 	for m := range s.ActiveNear(p.customer.ID, p.cut.Pieces, inner) {
 		if m == f.ends || slices.Contains(p.gathered, m) || p.ignores(m) {
 			continue
 		}
-		if p.origin == policy.FromPolicy && (f.cover == nil || f.cover.Phase == policy.Ending && m.Phase == policy.Active) && p.fits(m) {
+		preferred := f.cover == nil || f.cover.Phase == policy.Ending && m.Phase == policy.Active
+		if p.origin == policy.FromPolicy && preferred && p.fits(m) {
 			f.cover = m
 		}
 		if text := p.tellJoined(m); text != "" && len(f.notes) < reason.MaxListed {
@@ -136,7 +139,8 @@ func (f *surveyed) shields(p *draft, m *policy.Mitigation) {
 	mine, its := p.acting(), actingOf(m)
 	if f.shield == nil {
 		if at, how := shielded(mine, its); how == sameKey || how == before && !p.action.Continue {
-			f.shield, f.at, f.how = m, at, how
+			f.shield = m
+			f.at, f.how = at, how
 			return
 		}
 	}
@@ -179,7 +183,8 @@ func (f *surveyed) shieldText(p *draft) string {
 }
 
 func (f *surveyed) whyShielded(p *draft) string {
-	m, mine, its := f.shield, p.action.Words(), f.shield.Action.Words()
+	m := f.shield
+	mine, its := p.action.Words(), f.shield.Action.Words()
 	rates, instead := ratesText(p, m, f.at), its.To+" as well"
 	if rates != "" {
 		instead = "ask for no more than that"
@@ -227,7 +232,8 @@ func (f *surveyed) admit(s *policy.State, p *draft) reason.Reason {
 // replacing returns the draft with credit for the rules of the mitigation that its detector gives up for it, which may be nil.
 // Without that, no rule on a full router could be corrected, or exchanged for a cheaper one.
 func (p *draft) replacing(s *policy.State, old *policy.Mitigation) *draft {
-	if old == nil || p.seen == nil || !p.seen.MeasuresOutcome() || len(p.gathered) > 0 {
+	measuresOutcome := p.seen != nil && p.seen.MeasuresOutcome()
+	if old == nil || !measuresOutcome || len(p.gathered) > 0 {
 		return p
 	}
 	if old.Source != p.source || !slices.Equal(old.Groups, p.groups) {
@@ -363,8 +369,10 @@ func newlyProtected(before, after *policy.State, v flowspec.Match) bool {
 
 // first reports whether the rules of a, which keeps back less than o or may do so, are asked before those of o for packets to p.
 func (a acting) first(o acting, p netip.Prefix) bool {
-	if a.action.Continue || a.action.Holds() > o.action.Holds() || a.action.Holds() == o.action.Holds() && a.action.Holds() != attack.HoldSome ||
-		!groupsMeet(a.groups, o.groups) {
+	stronger := a.action.Holds() > o.action.Holds()
+	equallyStrong := a.action.Holds() == o.action.Holds() && a.action.Holds() != attack.HoldSome
+	mayBeWeaker := !stronger && !equallyStrong
+	if a.action.Continue || !mayBeWeaker || !groupsMeet(a.groups, o.groups) {
 		return false
 	}
 	at, found := space.Holding(a.pieces, p)

@@ -60,7 +60,8 @@ func statedShare(shares []attack.LimitShare, p netip.Prefix) (sum float64) {
 // limitSharesOf returns the shares that the rules of m were made with, so that they outlast an approval or a new link. It returns nil
 // if they share the limit by size.
 func limitSharesOf(m *policy.Mitigation) []attack.LimitShare {
-	if m.Origin != policy.FromPolicy || m.Action.Kind != attack.RateLimit || len(m.Cut.Pieces) < 2 || len(m.Rules) == 0 {
+	policyRateLimit := m.Origin == policy.FromPolicy && m.Action.Kind == attack.RateLimit
+	if !policyRateLimit || len(m.Cut.Pieces) < 2 || len(m.Rules) == 0 {
 		return nil
 	}
 	const roundingError = 1e-6 // rates are float32 on the wire
@@ -158,8 +159,10 @@ func (p *draft) sums(s *policy.State, ends *policy.Mitigation) []string {
 		if m == ends || m.Action.Kind != p.action.Kind || slices.Contains(p.gathered, m) {
 			continue
 		}
-		if its := actingOf(m); s.Composes() && (plan.looser(its) && plan.inside(its) || its.looser(plan) && its.inside(plan)) {
-			continue // only the stricter one is advertised
+		its := actingOf(m)
+		weakerWithin := func(a, b acting) bool { return a.looser(b) && a.inside(b) }
+		if s.Composes() && (weakerWithin(plan, its) || weakerWithin(its, plan)) {
+			continue // Only the stricter limit is advertised.
 		}
 		if _, how := overlapOf(plan, actingOf(m), anyRate); how == before {
 			around = append(around, m)
@@ -171,7 +174,8 @@ func (p *draft) sums(s *policy.State, ends *policy.Mitigation) []string {
 	for _, m := range around {
 		others := []acting{plan}
 		for o := range s.ActiveNear(p.customer.ID, m.Cut.Pieces, true) {
-			if o == ends || o.ID == m.ID || o.Action.Kind != p.action.Kind || o.Action.Continue {
+			otherMitigation := o != ends && o.ID != m.ID
+			if !otherMitigation || o.Action.Kind != p.action.Kind || o.Action.Continue {
 				continue
 			}
 			if _, how := overlapOf(actingOf(o), actingOf(m), anyRate); how == before {

@@ -88,7 +88,8 @@ func (p *draft) fitEachRouter(s *policy.State) reason.Reason {
 	var seen []*inventory.Router
 	for r := range s.RuleTables() {
 		prof := s.Profile(r)
-		if prof == nil || r.Clients > 0 || slices.ContainsFunc(seen, r.MatchesLike) || !r.Hears(wanted.FlowSpec, p.groups, space.FamilyOf(p.targets[0])) {
+		enforces := prof != nil && r.Clients <= 0
+		if !enforces || slices.ContainsFunc(seen, r.MatchesLike) || !r.Hears(wanted.FlowSpec, p.groups, space.FamilyOf(p.targets[0])) {
 			continue
 		}
 		seen = append(seen, r)
@@ -223,7 +224,8 @@ func (p *draft) suggestions(s *policy.State) []string {
 	var seen []*inventory.Router
 	for r := range s.RuleTables() {
 		prof := s.Profile(r)
-		if prof == nil || r.Clients > 0 || slices.ContainsFunc(seen, r.MatchesLike) || !r.Hears(p.action.RouteKind(), p.groups, space.FamilyOf(p.targets[0])) {
+		enforces := prof != nil && r.Clients <= 0
+		if !enforces || slices.ContainsFunc(seen, r.MatchesLike) || !r.Hears(p.action.RouteKind(), p.groups, space.FamilyOf(p.targets[0])) {
 			continue
 		}
 		seen = append(seen, r)
@@ -263,7 +265,11 @@ func entriesPerPiece(prof *profile.Profile, variants []flowspec.Match) int {
 func unfitFor(s *policy.State, changed map[string]bool) reason.Reason {
 	var routers []*inventory.Router // one of those that hear the same and have one profile
 	for r := range s.RuleTables() {
-		if !changed[r.Name] || s.Profile(r) == nil || r.Clients > 0 || r.Kind() != wanted.FlowSpec || slices.ContainsFunc(routers, func(o *inventory.Router) bool {
+		if !changed[r.Name] {
+			continue
+		}
+		enforcesFlowSpec := s.Profile(r) != nil && r.Clients <= 0 && r.Kind() == wanted.FlowSpec
+		if !enforcesFlowSpec || slices.ContainsFunc(routers, func(o *inventory.Router) bool {
 			return o.MatchesLike(r) && o.Group == r.Group && slices.Equal(o.Families, r.Families)
 		}) {
 			continue

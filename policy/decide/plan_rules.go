@@ -62,7 +62,8 @@ func makeRules(parts []attack.Part, a attack.Action, shares []attack.LimitShare)
 // max-prefix that is ours, because a router beyond it closes the session, and every mitigation on it is gone; and within
 // their table, because rules beyond it fail in hardware.
 func (p *draft) checkRouters(s *policy.State) reason.Reason {
-	k, f, n := p.action.RouteKind(), space.FamilyOf(p.targets[0]), max(p.ruleCount()-len(p.has), 0)
+	k, f := p.action.RouteKind(), space.FamilyOf(p.targets[0])
+	n := max(p.ruleCount()-len(p.has), 0)
 	reach := p.groups
 	if k == wanted.Upstream {
 		reach = p.edges

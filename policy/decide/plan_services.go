@@ -62,7 +62,9 @@ func (p *draft) spareByMatch(s *policy.State) reason.Reason {
 		return reason.AllAllowed.Textf("nothing is left of what was asked for on %s: customer %s keeps %s; limit the rate, which a service permits, or name other packets",
 			space.List(p.targets), p.customer.ID, reason.List(p.services, attack.Service.Text))
 	}
-	p.services, p.parts, p.cut.Pieces = x.AtPieces(p.services), x.Parts, x.Pieces()
+	p.services = x.AtPieces(p.services)
+	p.parts = x.Parts
+	p.cut.Pieces = x.Pieces()
 	p.cut.Unprotected = space.Fewest(slices.Concat(p.cut.Unprotected, x.Spared))
 	notes := x.Notes(string(p.customer.ID), p.services, p.variants)
 	p.spares = len(notes) > 0

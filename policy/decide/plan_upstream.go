@@ -233,7 +233,8 @@ func nameList(names []string) string { return reason.List(names, strings.Clone) 
 
 // tellJoined says that m gives up addresses of the draft as well, so that they do not come back with the end of one of the two.
 func (p *draft) tellJoined(m *policy.Mitigation) string {
-	if p.action.RouteKind() != wanted.Upstream && m.Action.RouteKind() != wanted.Upstream || !p.action.GivesUp() || !m.Action.GivesUp() {
+	eitherUpstream := p.action.RouteKind() == wanted.Upstream || m.Action.RouteKind() == wanted.Upstream
+	if !eitherUpstream || !p.action.GivesUp() || !m.Action.GivesUp() {
 		return ""
 	}
 	both := space.Intersect(space.Fewest(p.cut.Pieces), space.Fewest(m.Cut.Pieces))
@@ -250,7 +251,9 @@ func (p *draft) lastAddress(s *policy.State, ends *policy.Mitigation) string {
 	official := slices.DeleteFunc(slices.Clone(p.customer.Official), func(at netip.Prefix) bool { return space.FamilyOf(at) != f })
 	given := slices.Clone(p.cut.Pieces)
 	for m := range s.ActiveOf(p.customer.ID) {
-		if m.TakesAll() && len(m.Rules) > 0 && m != ends && !slices.Contains(p.gathered, m) { // without rules nothing is announced for a while
+		// A mitigation without rules currently announces nothing.
+		blocksAll := m.TakesAll() && len(m.Rules) > 0
+		if blocksAll && m != ends && !slices.Contains(p.gathered, m) {
 			given = append(given, m.Cut.Pieces...)
 		}
 	}

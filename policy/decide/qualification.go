@@ -111,7 +111,8 @@ func routerUnderTest(s *policy.State, name, id string, start bool, e policy.Entr
 		return nil, malformed(vs)
 	}
 	run, running := s.QualificationRun(e.At)
-	own := running && run.ID == id && run.Router == name && run.By == e.By
+	sameRun := run.ID == id && run.Router == name && run.By == e.By
+	own := running && sameRun
 	switch routes := s.Room(router).Routes; {
 	case len(router.TestPrefixes) == 0:
 		return nil, refusef(reason.CannotQualify, "router %s has no test prefix: add test_prefixes to its document", name)
@@ -153,7 +154,8 @@ func checkTestRule(s *policy.State, router *inventory.Router, rule flowspec.Rule
 	}
 	dst, hasDestination := rule.Match.Destination()
 	addresses, declared := router.TestAddresses(rule.Match.Family)
-	if !hasDestination || !declared || !router.Speaks(rule.Match.Family) || !space.Inside(dst, addresses) {
+	inTestPrefix := hasDestination && declared && space.Inside(dst, addresses)
+	if !inTestPrefix || !router.Speaks(rule.Match.Family) {
 		return reason.CannotQualify.Textf("%q is not for the first 16 addresses of a test prefix of router %s", rule, router.Name)
 	}
 	action, ok := testAction(rule.Actions)
@@ -252,10 +254,12 @@ func withKnownDifferences(checks []policy.CheckResult, last *policy.Qualificatio
 	for _, old := range last.Checks {
 		sameCheck := func(c policy.CheckResult) bool { return c.Name == old.Name && c.Family == old.Family }
 		supersedes := func(c policy.CheckResult) bool {
-			lengthWorks := old.TooLong && c.Family == old.Family && c.Outcome == policy.CheckExact && c.Octets() >= old.Octets()
+			exactInFamily := c.Family == old.Family && c.Outcome == policy.CheckExact
+			lengthWorks := old.TooLong && exactInFamily && c.Octets() >= old.Octets()
 			return lengthWorks || sameCheck(c) && c.Outcome != policy.CheckNotMeasured
 		}
-		if !old.Outcome.Differs() || old.Caveat || len(old.Rules) > room || slices.ContainsFunc(checks, supersedes) {
+		deviates := old.Outcome.Differs() && !old.Caveat
+		if !deviates || len(old.Rules) > room || slices.ContainsFunc(checks, supersedes) {
 			continue
 		}
 		room -= len(old.Rules)

@@ -128,7 +128,11 @@ func (x *scrubbing) settle(rates []policy.DiversionRate) {
 	for _, m := range slices.Collect(x.s.Diversions()) {
 		d, ok := x.s.Scrubber(m.Diversion.Scrubber)
 		off := flowspec.BytesPerSecond(math.Abs(float64(x.rates[m.ID] - m.Diversion.Rate)))
-		if ok && m.DivertedTo(d.Name) && off > rateDrift*m.Diversion.Rate && (off > capacityDrift*d.Capacity || m.Diversion.Rate == 0) {
+		if !ok || !m.DivertedTo(d.Name) {
+			continue
+		}
+		significant := off > capacityDrift*d.Capacity || m.Diversion.Rate == 0
+		if off > rateDrift*m.Diversion.Rate && significant {
 			cp := *m
 			x.put(&cp)
 		}
@@ -244,6 +248,8 @@ func afterCheck(st policy.ScrubberStatus, d *inventory.Scrubber, c policy.Scrubb
 	if st.Health == policy.ScrubberUp && !d.Disabled {
 		st = withOutage(st, now)
 	}
-	st.Health, st.Since, st.Problem = health, now, problem
+	st.Health = health
+	st.Since = now
+	st.Problem = problem
 	return st
 }

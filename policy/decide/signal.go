@@ -68,7 +68,9 @@ func (c *signalCase) decide() Decision {
 // answer drafts and settles the signal, with less precision if that is the only way. The verdict then says so.
 func (c *signalCase) answer() Decision {
 	c.seen = gatherReports(c.s, c.sig, c.e.At)
-	c.seen.imitates, c.seen.skipped, c.seen.warnings = c.imitates, c.skipped, slices.Concat(c.remarks, c.skipNotes)
+	c.seen.imitates = c.imitates
+	c.seen.skipped = c.skipped
+	c.seen.warnings = slices.Concat(c.remarks, c.skipNotes)
 	if c.seen.fallback = c.fallback; c.fallbackNote != "" {
 		c.seen.warnings = append(c.seen.warnings, c.fallbackNote)
 	}
@@ -88,7 +90,8 @@ func (c *signalCase) answer() Decision {
 	}
 	if next, ok := c.nextFallback(&d); ok {
 		again := *c
-		again.fallback, again.chosen, again.draft = next, chosen{}, nil
+		again.fallback = next
+		again.chosen, again.draft = chosen{}, nil
 		again.fallbackNote = fmt.Sprintf("fallback to a wider match or milder action, because policy %s could not act: %s", c.chosen.policy.Name, d.Verdict.Reason.Text)
 		wider := again.answer()
 		if slices.Contains([]policy.VerdictKind{policy.Mitigated, policy.Merged, policy.AwaitsApproval, policy.Retry}, wider.Verdict.Kind) && !again.widensMeasured() {
@@ -161,8 +164,9 @@ func Outdates(a *policy.Attack, s *policy.State, sig *attack.Signal, digest [32]
 	if sig.Kind == attack.SignalEnd {
 		nothing = nothingEnded(s, *a)
 	}
+	notNewer := sig.Seq < a.Seq || sig.Seq == a.Seq && a.Ended
 	switch {
-	case (sig.Seq < a.Seq || sig.Seq == a.Seq && a.Ended) && sig.CountsAnew(a.At, now):
+	case notNewer && sig.CountsAnew(a.At, now):
 		return Decision{}, false
 	case sig.Seq < a.Seq:
 		return observe(reason.Stale, a.Mitigation, "attack %q of %s is at sequence number %d, %d is older%s", sig.AttackID, sig.Source, a.Seq, sig.Seq, nothing), true
@@ -187,9 +191,10 @@ func (c *signalCase) quarantined() (Decision, bool) { return inQuarantine(c.s, c
 // reason is judged again.
 func (c *signalCase) repeated() (Decision, bool) {
 	m, ok := c.s.Mitigation(c.att.Mitigation)
+	identical := c.sig.Seq == c.att.Seq && c.attack.Attack.Digest == c.att.Digest
 	switch {
 	case !c.known || c.att.Ended || !ok:
-	case (m.Phase == policy.Active || m.Phase == policy.Pending) && c.sig.Seq == c.att.Seq && c.attack.Attack.Digest == c.att.Digest:
+	case (m.Phase == policy.Active || m.Phase == policy.Pending) && identical:
 		return repetition(m), true
 	case m.Phase == policy.Active:
 		c.current, c.alone = m, len(m.Causes) == 1 && m.MoreCauses == 0 && !m.Hold.Until.After(c.e.At)
@@ -255,7 +260,8 @@ func (c *signalCase) unfit() (Decision, bool) {
 
 // keepCurrent keeps the attack's current mitigation where that does what the draft would.
 func (c *signalCase) keepCurrent() (Decision, bool) {
-	if c.current == nil || !c.draft.fits(c.current) || c.alone && !holdsStill(c.current, c.draft, c.e) {
+	satisfied := c.current != nil && c.draft.fits(c.current)
+	if !satisfied || c.alone && !holdsStill(c.current, c.draft, c.e) {
 		return Decision{}, false
 	}
 	if d, changed := c.rebalance(); changed {
@@ -298,7 +304,9 @@ func (c *signalCase) checkBudgets() (Decision, bool) {
 	if c.draft, c.found, r = c.draft.findRoom(c.s, &c.before, c.found, c.current, c.alone); r.Code != "" {
 		return refuse(r), true
 	}
-	if c.current != nil && len(c.draft.gathered) == 0 && c.draft.fits(c.current) && halfOrMore(c.draft.cut.Pieces, c.current) { // joined again to what there is
+	// Aggregation may have led back to the attack's current mitigation.
+	sameAsCurrent := c.current != nil && len(c.draft.gathered) == 0 && c.draft.fits(c.current)
+	if sameAsCurrent && halfOrMore(c.draft.cut.Pieces, c.current) {
 		return repetition(c.current), true
 	}
 	return Decision{}, false
@@ -328,7 +336,9 @@ func (c *signalCase) remember(d Decision) Decision {
 		d.stays(c.current)
 	}
 	code := d.Verdict.Reason.Code
-	if d.Verdict.Kind == policy.Observed && (code == reason.Quorum || code == reason.LowConfidence) || code == reason.Repetition && len(d.Changes) == 0 {
+	unconfirmed := d.Verdict.Kind == policy.Observed && (code == reason.Quorum || code == reason.LowConfidence)
+	plainRepetition := code == reason.Repetition && len(d.Changes) == 0
+	if unconfirmed || plainRepetition {
 		return noteChanged(c.s, d, c.attack, c.e)
 	}
 	return d

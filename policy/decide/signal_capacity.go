@@ -88,20 +88,24 @@ func (c *signalCase) described() bool {
 func (c *signalCase) scaled() (Decision, bool) {
 	p := c.draft
 	described := c.described()
-	if !p.taken.Scales() || !described && !c.sig.Inseparable && p.customer.Bottleneck() == 0 && c.sig.BaselineBitsPerSecond == 0 {
+	noReferenceRate := p.customer.Bottleneck() == 0 && c.sig.BaselineBitsPerSecond == 0
+	nothingKnown := !described && !c.sig.Inseparable && noReferenceRate
+	if !p.taken.Scales() || nothingKnown {
 		return Decision{}, false
 	}
 	l := newCircuitLoad(c.s, p.customer, c.sig, p.groups, c.chosen.collateral())
 	if c.sig.Inseparable {
 		l.collateral = 1
 	}
-	if described && l.collateral >= imitationShare && c.scrubsImitation() {
-		return Decision{}, true // see detour
+	imitation := described && l.collateral >= imitationShare
+	if imitation && c.scrubsImitation() {
+		return Decision{}, true // retryForScrubber evaluates the signal again.
 	}
 	// Up to twice the capacity most legitimate packets survive congestion, and a limit would only drop more of them.
 	tolerable := l.capacity == 0 || l.attack <= 2*8*float64(p.customer.Bottleneck())
 	limited := c.current != nil && c.current.Policy == p.policy && l.capacity > 0 // it stays, or it would flap with the rate
-	if described && l.collateral >= imitationShare && tolerable && !limited && !p.taken.Diverts() {
+	betterUnlimited := tolerable && !limited
+	if imitation && betterUnlimited && !p.taken.Diverts() {
 		return c.noSafeRule(p.customer, "it looks like a legitimate service"), true
 	}
 	floor := max(8*float64(p.action.Rate), baselineFactor*l.baseline*l.collateral)
@@ -125,7 +129,8 @@ func (c *signalCase) otherLimits(floor flowspec.BytesPerSecond) (n int) {
 			break
 		}
 		same := m == c.current || m.Vector == p.vector && targetsWithin(p.targets, m.Targets)
-		if !same && m.Origin == policy.FromPolicy && m.Phase == policy.Active && retuneBelow*m.Action.Rate > floor {
+		activeFromPolicy := m.Origin == policy.FromPolicy && m.Phase == policy.Active
+		if !same && activeFromPolicy && retuneBelow*m.Action.Rate > floor {
 			n++
 		}
 	}

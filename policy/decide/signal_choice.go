@@ -88,9 +88,12 @@ func (c *candidate) takes(s *policy.State, sig *reportedAttack, of *inventory.Cu
 	if sig.Doubtful && !c.TakesDoubtful() {
 		return false
 	}
-	if !inventory.Selects(c.Sources, sig.Source) || !c.SelectsTags(of) ||
-		sig.BitsPerSecond < float64(c.MinRate)*8 || sig.PacketsPerSecond < float64(c.MinPackets) || sig.confidence < c.MinConfidence || !sig.meets(c.Require) ||
-		slices.Contains(sig.skipped, c.Name) {
+	if !inventory.Selects(c.Sources, sig.Source) || !c.SelectsTags(of) {
+		return false
+	}
+	belowThreshold := sig.BitsPerSecond < float64(c.MinRate)*8 || sig.PacketsPerSecond < float64(c.MinPackets) ||
+		sig.confidence < c.MinConfidence
+	if belowThreshold || !sig.meets(c.Require) || slices.Contains(sig.skipped, c.Name) {
 		return false
 	}
 	if c.when == nil {

@@ -239,7 +239,9 @@ func (p *draft) joinOthers(d *Decision, m *policy.Mitigation, e policy.Entry) {
 			m.MoreCauses++
 		}
 		cp := *a
-		cp.Mitigation, cp.Unanswered, cp.At = m.ID, false, e.At
+		cp.Mitigation = m.ID
+		cp.Unanswered = false
+		cp.At = e.At
 		d.Changes = append(d.Changes, &policy.PutAttack{Attack: cp})
 	}
 }
@@ -290,7 +292,8 @@ func noteChanged(s *policy.State, d Decision, attack *policy.PutAttack, e policy
 	if running && !needed && !worthNoting(&att, &next, ok && len(m.Causes)+m.MoreCauses > 1, e.At) {
 		return d
 	}
-	if n := s.UnansweredCount(next.Source); next.Unanswered && !(known && att.Unanswered) && n >= MaxUnanswered {
+	newlyUnanswered := next.Unanswered && !(known && att.Unanswered)
+	if n := s.UnansweredCount(next.Source); newlyUnanswered && n >= MaxUnanswered {
 		return refusef(reason.TooManyUnanswered, "%s reports %s that nothing was done about in the last %s, the most that is remembered: %s; "+
 			"its further attacks are judged when some of these are older", next.Source, format.Plural(n, "attack"), policy.AttackWindow, d.Verdict.Reason.Text)
 	}

@@ -110,7 +110,10 @@ func (c *signalCase) replaceWider() {
 	p := c.draft
 	for _, a := range c.peers {
 		m, ok := c.s.Mitigation(a.Mitigation)
-		if !ok || m == c.current || m.Phase != policy.Active || m.Policy != p.policy || m.Action != p.action || slices.Contains(p.gathered, m) {
+		if !ok || m == c.current || m.Phase != policy.Active {
+			continue
+		}
+		if m.Policy != p.policy || m.Action != p.action || slices.Contains(p.gathered, m) {
 			continue
 		}
 		var spared []flowspec.Match

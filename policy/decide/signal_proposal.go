@@ -26,7 +26,10 @@ const (
 // usesProposal reports whether a policy that takes the signal announces the matches of its proposal. A separable limit keeps them
 // in spite of match_on: its rate would starve the usual traffic of a wider match.
 func (seen *reportedAttack) usesProposal(pol *inventory.Policy) bool {
-	return seen.Proposal != nil && (pol.Require == inventory.RequireProposal || seen.Doubtful || seen.HasSeparableLimit())
+	if seen.Proposal == nil {
+		return false
+	}
+	return pol.Require == inventory.RequireProposal || seen.Doubtful || seen.HasSeparableLimit()
 }
 
 // usesProposedAction reports whether a policy that takes the signal announces the proposal's action in place of its own first one.
@@ -160,7 +163,8 @@ func (c *signalCase) doubtful() (Decision, bool) {
 	customer, r := customerOf(c.s, space.Outermost(c.seen.Targets), c.s.Safeguards())
 	if r.Code == "" && customer.OptedOut(c.sig.Vector).Code == "" {
 		pol := policyFor(c.s, c.seen, customer)
-		if pol != nil && !c.sig.Surge && (pol.Diverts() || c.seen.usesProposal(pol)) {
+		canAct := pol != nil && (pol.Diverts() || c.seen.usesProposal(pol))
+		if canAct && !c.sig.Surge {
 			return Decision{}, false
 		}
 	}
@@ -174,7 +178,8 @@ func (c *signalCase) renewsOnly() (Decision, bool) {
 		return Decision{}, false
 	}
 	m, ok := c.s.Mitigation(c.att.Mitigation)
-	running := ok && !c.att.Ended && (m.Phase == policy.Active || m.Phase == policy.Pending)
+	ongoing := ok && !c.att.Ended
+	running := ongoing && (m.Phase == policy.Active || m.Phase == policy.Pending)
 	if !running {
 		return observe(reason.NothingToRenew, 0, "attack %q of %s has no mitigation to renew, and starts one only with fresh samples",
 			c.sig.AttackID, c.sig.Source), true

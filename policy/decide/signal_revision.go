@@ -42,7 +42,8 @@ func (c *signalCase) rebalance() (Decision, bool) {
 	}
 	leads := len(m.Causes) > 0 && c.attack.Attack.IsCause(m.Causes[0])
 	due := c.e.At.Sub(lastRevised(m)) >= rebalanceEvery
-	if !leads || !due || !slices.Equal(m.Targets, c.draft.targets) || c.draft.mayStart(c.s, c.e).Code != "" {
+	mayRebalance := leads && due && slices.Equal(m.Targets, c.draft.targets)
+	if !mayRebalance || c.draft.mayStart(c.s, c.e).Code != "" {
 		return Decision{}, false
 	}
 	rules, refusal := makeRules(partsOf(m), m.Action, c.draft.limitShares)

@@ -112,7 +112,9 @@ func (c *chosen) permitted(s *policy.State, sig *attack.Signal, g attack.Signatu
 	// A signature must not carry a vector that the customer opted out of under another vector's name.
 	for _, v := range c.customer.ManualVectors {
 		for _, m := range matches {
-			if v.Overlaps(m) && !sig.Vector.Contains(m) || v.Contains(m) && !sig.Vector.Within(v, m.Family) && !onlyLaterFragments(&m) {
+			overlapsOptOut := v.Overlaps(m) && !sig.Vector.Contains(m)
+			withinOptOut := v.Contains(m) && !sig.Vector.Within(v, m.Family) && !onlyLaterFragments(&m)
+			if overlapsOptOut || withinOptOut {
 				return nil, c.customer.OptedOut(v)
 			}
 		}
@@ -127,7 +129,10 @@ func (c *chosen) permitted(s *policy.State, sig *attack.Signal, g attack.Signatu
 // nextFallback returns the less precise attempt that may succeed where d did not; false if d is final.
 func (c *signalCase) nextFallback(d *Decision) (fallback, bool) {
 	pol := c.chosen.policy
-	if pol == nil || pol.Mode == inventory.ModeObserve || pol.Require != "" && pol.AsksSomewhere() {
+	if pol == nil {
+		return 0, false
+	}
+	if pol.Mode == inventory.ModeObserve || pol.Require != "" && pol.AsksSomewhere() {
 		return 0, false
 	}
 	hints := len(c.sig.Signatures) == 0 && c.sig.Proposal == nil
@@ -175,7 +180,8 @@ func (c *signalCase) reuseSignatures() {
 		follows := m.Phase == policy.Active && len(m.Causes) > 0 && !c.attack.Attack.IsCause(m.Causes[0])
 		alike := attack.NearlyCovers(p.variants, m.AttackMatches())
 		mayBeWider := follows && len(c.attack.Attack.Signatures.Discards) == 0 // a wider rule may cut what only this detector sees
-		if mayBeWider || (alike && (follows || c.e.At.Sub(m.Created) < narrowEvery)) {
+		reusable := alike && (follows || c.e.At.Sub(m.Created) < narrowEvery)
+		if mayBeWider || reusable {
 			trial := *p
 			if trial.variants = m.AttackMatches(); trial.fit(c.s).Code == "" && trial.fits(m) {
 				p.variants = m.AttackMatches()

@@ -21,7 +21,8 @@ func (p *draft) keepCurrent(s *policy.State, attack *policy.PutAttack, current *
 		d.Verdict.Reason.Text += "; " + why
 	}
 	tells, schedules := !notedUnchanged(current), current.NarrowAt.IsZero() && p.shrinks(s, current, &attack.Attack)
-	if why != "" && (tells || schedules) && current.Phase == policy.Active {
+	needsUpdate := tells || schedules
+	if why != "" && needsUpdate && current.Phase == policy.Active {
 		cp := *current
 		if tells {
 			cp.AddEvent(policy.Event{At: e.At, What: policy.EventHeld, By: e.By, Code: reason.Repetition, Text: why})

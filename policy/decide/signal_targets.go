@@ -57,7 +57,8 @@ func (seen *reportedAttack) onInfrastructure(s *policy.State, r reason.Reason) r
 		cover, _ := s.Covering(t)
 		block, ok := s.Block(cover.Name)
 		customersLink := s.Lookup(t.Addr()).Protection.Kind == space.ExemptLink // has an alert of its own
-		if !ok || cover.Kind != space.ExemptBlock || !block.IsInfrastructure() || customersLink {
+		infrastructure := ok && cover.Kind == space.ExemptBlock && block.IsInfrastructure()
+		if !infrastructure || customersLink {
 			return r
 		}
 	}

@@ -92,7 +92,12 @@ func decideCreateToken(s *policy.State, r *CreateTokenRequest, e policy.Entry) D
 		return refusef(reason.TokenLimit, "%d tokens are remembered, at most %d are: one that expired or was revoked is forgotten after %s",
 			s.TokenCount(), policy.MaxTokens, reason.Span(policy.TokenMemory))
 	}
-	t.By, t.Reason, t.Created, t.Expires, t.Revoked, t.RevokedBy = e.By, e.Reason, e.At, e.At.Add(r.Lifetime), time.Time{}, ""
+	t.By = e.By
+	t.Reason = e.Reason
+	t.Created = e.At
+	t.Expires = e.At.Add(r.Lifetime)
+	t.Revoked = time.Time{}
+	t.RevokedBy = ""
 	return Decision{
 		Verdict: policy.Verdict{Kind: policy.Mitigated, Reason: reason.TokenMade.Textf("token %s is valid until %s, for %s",
 			t.Name, t.Expires.UTC().Format(time.RFC3339), t.Principal())},
