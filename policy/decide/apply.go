@@ -18,8 +18,10 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// decideApply judges a change of documents: each by itself, then all against each other in the state as it would be,
-// then the brake on removals. Active mitigations whose space is touched are cut again in the same list of changes.
+// decideApply evaluates a request to change documents. It validates each document, validates the
+// documents against each other in the resulting state, and checks that large removals are confirmed
+// by AllowRemovals. The same decision recomputes the active mitigations that the change affects. A
+// change that needs approval becomes a pending request, unless BreakGlass is set.
 func decideApply(s *policy.State, r *ApplyRequest, e policy.Entry) Decision {
 	if vs := unreasoned(r.BreakGlass, e); len(vs) > 0 {
 		return malformed(vs)
@@ -62,7 +64,7 @@ func decideApply(s *policy.State, r *ApplyRequest, e policy.Entry) Decision {
 	return d
 }
 
-// notAlone refuses to take approvals away without a second person.
+// refuseWeakenedApprovals refuses a break-glass apply that would weaken approval requirements.
 func notAlone(plan *ApplyPlan, why []string) Decision {
 	d := refusef(reason.BreakGlassRefused, "this weakens approvals, which needs approval, also with --break-glass: %s; apply it without --break-glass, and have it approved",
 		strings.Join(why, "; "))
@@ -70,8 +72,9 @@ func notAlone(plan *ApplyPlan, why []string) Decision {
 	return d
 }
 
-// withdrawn is how many active mitigations an apply ends although nothing of their targets became protected: because their customer
-// opted out, was removed or lost its official space, or because their upstreams changed.
+// countWithdrawals returns the number of announced mitigations that an apply ends for a reason
+// other than newly protected space: the customer opted out, was removed or lost official prefixes,
+// or one of the mitigation's upstreams changed.
 func (d *Decision) withdrawn(s *policy.State) int {
 	after := map[inventory.CustomerID]*inventory.Customer{}
 	for _, c := range d.Changes {
@@ -107,7 +110,7 @@ func unchangedText(n int) string {
 	return fmt.Sprintf("all %d documents are as stated: nothing to change", n)
 }
 
-// text says what the apply does.
+// summary returns the verdict text that describes the effects of the apply.
 func (a *applying) text() string {
 	p := &a.plan
 	text := fmt.Sprintf("%s added, %d changed, %d removed, %d unchanged; %s before, %d after; %s cut again, %d ended",
@@ -127,7 +130,7 @@ func (a *applying) text() string {
 	return text
 }
 
-// validateDocuments checks each document by itself, and that none is there twice.
+// validateDocuments validates each document in isolation, and reports duplicates.
 func validateDocuments(docs []inventory.Document) []reason.Violation {
 	var vs []reason.Violation
 	seen := make(map[inventory.DocumentRef]bool, len(docs))
@@ -149,23 +152,30 @@ func validateDocuments(docs []inventory.Document) []reason.Violation {
 	return vs
 }
 
-// applying is an ApplyRequest under way.
+// applyOperation holds the state of an ApplyRequest while it is evaluated.
 type applying struct {
 	base    *policy.State
 	plan    ApplyPlan
 	changes []policy.Change
 	touched []inventory.DocumentRef
 
-	before, after []inventory.Document // those replaced or removed; those added or in place of them
-	routers       map[string]bool
-	// space is where ownership or protection changes; protection is where there may be more protected space.
+	// oldDocuments holds the documents that are replaced or removed. newDocuments holds the added
+	// documents and the replacements.
+	before, after []inventory.Document
+	// changedRouters holds the names of the routers whose document or profile changes.
+	routers map[string]bool
+	// changedSpace holds the prefixes whose owner or protection may change. newProtection holds the
+	// link and block prefixes of the new documents, which may be newly protected.
 	space, protection *bart.Lite
-	customers         map[inventory.CustomerID]bool // removed
-	optedOut          map[inventory.CustomerID]bool // changed, and nobody may mitigate for them
-	upstreams         map[string]bool               // added, changed or removed
+	customers         map[inventory.CustomerID]bool
+	// optedOut is true for each changed customer whose new document forbids all mitigation.
+	optedOut map[inventory.CustomerID]bool
+	// changedUpstreams holds the names of the upstreams that are added, changed or removed.
+	upstreams map[string]bool
 }
 
-// compare finds out what the request changes.
+// newApplyOperation compares the request with the documents in s, and returns an operation that
+// holds the resulting changes and differences.
 func compare(s *policy.State, r *ApplyRequest) *applying {
 	a := &applying{base: s, routers: map[string]bool{}, space: new(bart.Lite), protection: new(bart.Lite), customers: map[inventory.CustomerID]bool{}, optedOut: map[inventory.CustomerID]bool{}, upstreams: map[string]bool{}}
 	stated := make(map[inventory.DocumentRef]bool, len(r.Documents))
@@ -200,7 +210,8 @@ func compare(s *policy.State, r *ApplyRequest) *applying {
 	return a
 }
 
-// undeletable reports what the request cannot delete.
+// validateDeletes returns a violation for each deletion that names an unknown document or one that
+// the request also applies, and for combining Deletes with Prune.
 func undeletable(s *policy.State, r *ApplyRequest) []reason.Violation {
 	var vs violations
 	if r.Prune && len(r.Deletes) > 0 {
@@ -218,7 +229,7 @@ func undeletable(s *policy.State, r *ApplyRequest) []reason.Violation {
 	return vs
 }
 
-// remove removes the documents that are to go.
+// removeDocuments adds a deletion for each document in s for which shouldRemove returns true.
 func (a *applying) remove(s *policy.State, goes func(inventory.DocumentRef) bool) {
 	for _, k := range inventory.AllDocumentKinds() {
 		for doc := range s.Documents(k) {
@@ -234,7 +245,8 @@ func (a *applying) remove(s *policy.State, goes func(inventory.DocumentRef) bool
 	}
 }
 
-// note remembers which space and which routers the changed documents are about.
+// indexChanges records the prefixes, routers, customers and upstreams that the changed documents
+// affect.
 func (a *applying) note() {
 	for i, docs := range [...][]inventory.Document{a.before, a.after} {
 		for _, doc := range docs {
@@ -270,7 +282,8 @@ func (a *applying) note() {
 				}
 			case *inventory.Upstream:
 				a.upstreams[doc.Name] = true
-			case *inventory.Policy, *inventory.Safeguards, *inventory.Detector, *inventory.Scrubber: // recorded decisions stay as they were decided
+			case *inventory.Policy, *inventory.Safeguards, *inventory.Detector, *inventory.Scrubber:
+				// These documents do not alter decisions that are already recorded.
 			}
 		}
 	}
@@ -281,7 +294,8 @@ func (a *applying) note() {
 	}
 }
 
-// touches reports whether the change may take something from m, or tell something new about its targets.
+// affects reports whether the document changes may reduce m or change the status of its targets, so
+// that m must be recomputed.
 func (a *applying) touches(m *policy.Mitigation) bool {
 	if a.customers[m.Customer] || a.optedOut[m.Customer] || slices.ContainsFunc(m.Targets, a.space.OverlapsPrefix) {
 		return true

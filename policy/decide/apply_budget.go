@@ -11,14 +11,17 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// budget counts what each router holds while mitigations are cut again.
+// routerBudget tracks the routes and table entries that each router holds while a decision changes
+// the rules of mitigations.
 type budget struct {
 	s       *policy.State
 	routers []*inventory.Router
-	rooms   []policy.Room // of each router
-	// depth is how much smaller than its largest destination the smallest of a mitigation may be, in bits of the prefix length.
+	rooms   []policy.Room // parallel to routers
+	// maxDepth is the number of bits by which the prefix length of a mitigation's smallest
+	// destination may exceed that of its largest.
 	depth int
-	short bool // some router had no room for all of that
+	// overflowed is set if some router lacked the capacity for all destinations within maxDepth.
+	short bool
 }
 
 func newBudget(s *policy.State, depth int) *budget {
@@ -29,7 +32,9 @@ func newBudget(s *policy.State, depth int) *budget {
 	return b
 }
 
-// keeps returns how many of its pieces, the largest first, m may keep with these matches.
+// piecesToKeep returns how many of the destinations in pieces m may keep with the given matches,
+// within both the depth limit and the routers' capacity. It sets b.overflowed if capacity is the
+// tighter limit.
 func (b *budget) keeps(m *policy.Mitigation, variants []flowspec.Match, pieces []netip.Prefix) int {
 	n, most := b.deep(m, pieces), b.pieces(m, variants)
 	if most < n {
@@ -38,7 +43,8 @@ func (b *budget) keeps(m *policy.Mitigation, variants []flowspec.Match, pieces [
 	return min(n, most)
 }
 
-// deep returns how many of its pieces m may keep as far as their size goes: never fewer than it has.
+// piecesWithinDepth returns how many of the destinations in pieces are large enough for b.maxDepth.
+// The depth limit never reduces the result below the number of destinations that m has now.
 func (b *budget) deep(m *policy.Mitigation, pieces []netip.Prefix) int {
 	if b == nil || len(pieces) <= len(m.Cut.Pieces) {
 		return len(pieces)
@@ -53,8 +59,8 @@ func (b *budget) deep(m *policy.Mitigation, pieces []netip.Prefix) int {
 	return max(n, len(m.Cut.Pieces))
 }
 
-// pieces returns how many destinations m may have with these matches: as many as it has, and beyond them what is free on
-// the fullest router. Without a budget nothing is counted.
+// maxPieces returns how many destinations m may have with the given matches, counting the capacity
+// that m already uses plus the free capacity of the fullest router. A nil budget imposes no limit.
 func (b *budget) pieces(m *policy.Mitigation, variants []flowspec.Match) int {
 	most := int(^uint(0) >> 1)
 	if b == nil {
@@ -75,9 +81,10 @@ func (b *budget) pieces(m *policy.Mitigation, variants []flowspec.Match) int {
 	return most
 }
 
-// move counts m as it is now in place of m as it was; one without rules is over.
+// replaceUsage replaces the router usage of m with that of now, its updated version. To release the
+// usage of m, pass a mitigation without rules.
 func (b *budget) move(m *policy.Mitigation, now *policy.Mitigation) {
-	if b == nil { // m awaits approval: no router holds anything of it
+	if b == nil { // m is pending, so no router holds its rules.
 		return
 	}
 	for i, r := range b.routers {
@@ -86,6 +93,8 @@ func (b *budget) move(m *policy.Mitigation, now *policy.Mitigation) {
 	}
 }
 
+// addUsage adds the usage of m at router r, which has index i, if sign is 1, and subtracts it if
+// sign is -1.
 func (b *budget) count(i int, r *inventory.Router, m *policy.Mitigation, d int) {
 	if len(m.Rules) == 0 || !m.Reaches(r) {
 		return
@@ -97,7 +106,8 @@ func (b *budget) count(i int, r *inventory.Router, m *policy.Mitigation, d int) 
 	}
 }
 
-// overfull refuses a router document under whose limits the active rules do not fit.
+// checkChangedRouters returns a refusal if the active rules exceed the route limit or the table
+// size of a changed router.
 func (b *budget) overfull(changed map[string]bool) reason.Reason {
 	for i, r := range b.routers {
 		room := &b.rooms[i]

@@ -11,9 +11,10 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// bypassed says which policies would, after a change of documents, do by themselves what another one asks a second person for:
-// a new policy that is asked first, one that selects more than before, one that asks and selects less or is removed, and customers
-// whose tags change which policy answers for them.
+// approvalBypasses describes the ways in which the document changes would let a policy act without
+// approval on signals for which another policy now requires it. This can happen if a new policy is
+// evaluated first, if a policy selects more than before, if a policy that requires approval selects
+// less or is removed, or if a customer's new tags make another policy apply.
 func bypassed(s *policy.State, changes []policy.Change) []string {
 	before := map[string]*inventory.Policy{}
 	for p := range s.Policies() {
@@ -21,7 +22,9 @@ func bypassed(s *policy.State, changes []policy.Change) []string {
 	}
 	after, customers, changed := changedBy(changes, before)
 	was, now := inOrder(before), inOrder(after)
-	gained := map[string]bool{} // policies that answer for a customer by a tag that it did not have
+	// gained is true for each policy that newly selects a customer because the customer's tags
+	// change.
+	gained := map[string]bool{}
 	for _, p := range now {
 		gained[p.Name] = slices.ContainsFunc(customers, func(c *inventory.Customer) bool {
 			old, ok := s.Customer(c.ID)
@@ -39,7 +42,7 @@ func bypassed(s *policy.State, changes []policy.Change) []string {
 		}
 		guardedNow, guardedBefore := asks.Guards(now), asks.Guards(was)
 		for i, p := range now {
-			// What becomes of the policy itself is said by its LoosenedBy.
+			// Changes to the gated policy itself are reported by Policy.LoosenedBy.
 			mayDiffer := changed || gained[p.Name]
 			if p.Name == asks.Name || !mayDiffer || !asks.OpenTo(p) {
 				continue
@@ -63,7 +66,8 @@ func bypassed(s *policy.State, changes []policy.Change) []string {
 	return why
 }
 
-// changedBy returns the policies as they are after the changes, whether they are others than before, and the customers that change.
+// policiesAfter returns the policies as they are after the changes, the customer documents that the
+// changes write, and whether any policy is written or deleted.
 func changedBy(changes []policy.Change, before map[string]*inventory.Policy) (after map[string]*inventory.Policy, customers []*inventory.Customer, changed bool) {
 	after = maps.Clone(before)
 	for _, c := range changes {
@@ -85,15 +89,16 @@ func changedBy(changes []policy.Change, before map[string]*inventory.Policy) (af
 	return after, customers, changed
 }
 
-// inOrder lists policies in the order in which they are asked.
+// sortedByPriority returns the policies in evaluation order: by descending priority, then by name.
 func inOrder(all map[string]*inventory.Policy) []*inventory.Policy {
 	return slices.SortedFunc(maps.Values(all), func(a, b *inventory.Policy) int {
 		return cmp.Or(cmp.Compare(b.Priority, a.Priority), cmp.Compare(a.Name, b.Name))
 	})
 }
 
-// loses returns the changed customers for which d answers and next, the same policy after the change, does not. What another policy
-// does instead of one that is removed is found among those.
+// lostCustomers returns the changed customers that policy d selects before the change and that
+// next, the new version of d, does not select. It returns nil if the policy is removed;
+// approvalBypasses then examines the policies that apply instead.
 func loses(d *inventory.Policy, s *policy.State, next *inventory.Policy, customers []*inventory.Customer) []inventory.CustomerID {
 	var lost []inventory.CustomerID
 	for _, c := range customers {

@@ -16,11 +16,14 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// Difference is a field of a document that a change gives another value.
+// Difference describes a document field whose value is changed by an apply.
 type Difference struct {
 	Document inventory.DocumentRef
-	Field    string // as documents write it, such as "approval_addresses" or "quarantine.for"
-	// Was and Now are the values before and after; empty: there is none. Of a list they are the entries that only one side has.
+	// Field is the field's name in document syntax, such as "approval_addresses" or
+	// "quarantine.for".
+	Field string
+	// Was and Now are the values before and after the change, and are empty for an unset value. For
+	// a list, each holds the entries that the other side lacks.
 	Was, Now string
 }
 
@@ -35,17 +38,20 @@ func orNone(s string) string {
 	return s
 }
 
-// maxDifferences bounds what a plan lists, and maxDifferenceText each of its values.
+// maxDifferences limits the number of differences in a plan, and maxDifferenceText the length of
+// each value in bytes.
 const (
 	maxDifferences    = 1000
 	maxDifferenceText = 300
 )
 
-// differences lists field by field what changes of documents do to those that s has.
+// differences returns the field-level differences that the changes make to the documents in s, up
+// to maxDifferences.
 func differences(s *policy.State, changes []policy.Change) []Difference {
 	var out []Difference
 	changes = slices.Clone(changes)
-	// Customers are many: what concerns everybody is not to be cut off behind them.
+	// Customers are numerous, so they sort last. Otherwise truncation could hide changes to
+	// documents that affect all customers.
 	slices.SortStableFunc(changes, func(a, b policy.Change) int { return cmp.Compare(rank(a), rank(b)) })
 	for _, c := range changes {
 		var ref inventory.DocumentRef
@@ -67,7 +73,7 @@ func differences(s *policy.State, changes []policy.Change) []Difference {
 	return out
 }
 
-// rank puts changes of customers behind all others.
+// differenceRank returns a sort key that orders changes to customers after all other changes.
 func rank(c policy.Change) int {
 	kind := inventory.DocumentKind("")
 	switch c := c.(type) {
@@ -82,9 +88,11 @@ func rank(c policy.Change) int {
 	return 0
 }
 
-// compareDocuments compares two versions of a document; one of them may be nil.
+// compareDocuments returns the differences between two versions of a document. Either version may
+// be nil.
 func compareDocuments(ref inventory.DocumentRef, was, now inventory.Document) []Difference {
-	if sg, ok := was.(*inventory.Safeguards); ok { // what is left out stands for its default
+	if sg, ok := was.(*inventory.Safeguards); ok {
+		// Compare effective values, because an omitted field means its default.
 		stated := sg.Stated()
 		was = &stated
 	}
@@ -119,7 +127,8 @@ func shorten(s string) string {
 	return strings.ToValidUTF8(s[:maxDifferenceText], "") + "…"
 }
 
-// compareFields calls differ for each field of two structs of one type that is not the same.
+// compareFields calls report for each field that differs between two structs of the same type. It
+// descends into nested structs that have no String method.
 func compareFields(before, after reflect.Value, prefix string, differ func(field, was, now string)) {
 	for i := range before.NumField() {
 		field := before.Type().Field(i)
@@ -135,7 +144,8 @@ func compareFields(before, after reflect.Value, prefix string, differ func(field
 			had, has := setOf(was), setOf(now)
 			gone := slices.DeleteFunc(slices.Clone(was), func(t string) bool { return has[t] })
 			added := slices.DeleteFunc(slices.Clone(now), func(t string) bool { return had[t] })
-			if len(gone)+len(added) == 0 { // the same entries in another order
+			if len(gone)+len(added) == 0 {
+				// Only the order of the entries differs, so report both lists in full.
 				gone, added = was, now
 			}
 			if len(gone)+len(added) > 0 {
@@ -163,7 +173,7 @@ func entriesOf(list reflect.Value) []string {
 	return out
 }
 
-// valueText prints a value as documents write it; a zero is empty.
+// valueText formats v in document syntax. It returns "" for a zero value.
 func valueText(v reflect.Value) string {
 	if v.IsZero() {
 		return ""
@@ -201,7 +211,8 @@ func valueText(v reflect.Value) string {
 	return strings.Join(parts, " ")
 }
 
-// fieldName writes a Go name as documents do: MaxRTBHRoutes is max_rtbh_routes.
+// documentFieldName converts a Go field name to the name used in documents, for example
+// MaxRTBHRoutes to max_rtbh_routes.
 func fieldName(name string) string {
 	var b strings.Builder
 	runes := []rune(strings.NewReplacer("IPv4", "Ipv4", "IPv6", "Ipv6", "RTBH", "Rtbh", "ASN", "Asn", "TTL", "Ttl", "ID", "Id", "RPKI", "Rpki", "SNMP", "Snmp", "SFlow", "Sflow", "PE", "Pe", "URL", "Url", "FlowSpec", "Flowspec").Replace(name))
@@ -214,13 +225,15 @@ func fieldName(name string) string {
 	return b.String()
 }
 
-// maxAuditDifferences bounds the lines of a NoteDifferences, and maxAuditText their octets: a record is one line of the audit files.
+// maxAuditDifferences limits the number of lines in a NoteDifferences change, and maxAuditText
+// their total size in bytes, because each record is a single line in the audit files.
 const (
 	maxAuditDifferences = 100
 	maxAuditText        = 24 << 10
 )
 
-// noteDifferences is the change that tells the audit what a plan does to documents.
+// auditDifferences returns the change that records the plan's document differences in the audit
+// log.
 func noteDifferences(p *ApplyPlan) *policy.NoteDifferences {
 	n := &policy.NoteDifferences{}
 	size := 0

@@ -9,19 +9,24 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// validatedApply is what an ApplyRequest comes to as far as documents alone decide it: most of the work. It holds as long as no
-// document changes, whatever becomes of mitigations meanwhile.
+// validatedApply holds the part of an ApplyRequest's evaluation that depends only on documents,
+// which is most of the work. It remains valid until a document changes, regardless of changes to
+// mitigations.
 type validatedApply struct {
-	documents policy.DocumentsVersion // of those that it was validated against
-	applying                          // without anything about mitigations
-	refused   *Decision
-	losses    []loss
-	loosened  func() []string // see loosened
-	tried     *policy.Precomputed
+	// documentsVersion identifies the documents against which the request was validated.
+	documents policy.DocumentsVersion
+	applying  // without effects on mitigations
+	// earlyDecision is the final decision if the request is invalid or changes nothing. Otherwise
+	// it is nil.
+	refused *Decision
+	losses  []loss
+	// weakenedApprovals returns the cached result of the function of the same name.
+	loosened func() []string
+	tried    *policy.Precomputed
 }
 
-// Validated returns r with the judgement of its documents in s, so that a Decide on a later State need not repeat it unless documents
-// changed in between.
+// Validated returns a copy of r that caches the validation of its documents against s. Decide
+// reuses the result for a later State, unless the documents have changed in between.
 func (r *ApplyRequest) Validated(s *policy.State) *ApplyRequest {
 	cp := *r
 	cp.validated = validateApply(s, r)
@@ -31,7 +36,8 @@ func (r *ApplyRequest) Validated(s *policy.State) *ApplyRequest {
 	return &cp
 }
 
-// Changes returns the changes that put the documents of r into s, without a look at what they say.
+// Changes returns the changes that store the new and modified documents of r in s. It does not
+// validate the documents.
 func (r *ApplyRequest) Changes(s *policy.State) []policy.Change {
 	var out []policy.Change
 	for _, doc := range r.Documents {
@@ -43,6 +49,8 @@ func (r *ApplyRequest) Changes(s *policy.State) []policy.Change {
 	return out
 }
 
+// validateApply validates the documents of r against s, and computes the parts of the plan that do
+// not depend on mitigations.
 func validateApply(s *policy.State, r *ApplyRequest) *validatedApply {
 	j := &validatedApply{documents: s.DocumentsVersion()}
 	refuse := func(d Decision) *validatedApply {
@@ -59,7 +67,8 @@ func validateApply(s *policy.State, r *ApplyRequest) *validatedApply {
 		j.plan.Cautions = s.Cautions(about)
 		return refuse(Decision{Plan: &j.plan, Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.Unchanged.Textf("%s", unchangedText(len(j.plan.Unchanged)))}})
 	}
-	j.changes = slices.Clip(j.changes) // each decision has its own behind them
+	// Each decision appends its own changes, so it must not share the array.
+	j.changes = slices.Clip(j.changes)
 	var err error
 	if j.tried, err = s.Precompute(j.changes); err != nil {
 		return refuse(refusef(reason.Internal, "the documents could not be tried: %v", err))
@@ -78,12 +87,13 @@ func validateApply(s *policy.State, r *ApplyRequest) *validatedApply {
 	return j
 }
 
-// decide adds what becomes of the mitigations of s, which has the documents that were judged.
+// decide completes the evaluation with the effects on the mitigations in s. The documents in s must
+// be those against which j was validated.
 func (j *validatedApply) decide(s *policy.State, r *ApplyRequest, e policy.Entry) Decision {
 	if j.refused != nil {
 		return *j.refused
 	}
-	a := j.applying // the plan grows
+	a := j.applying // Work on a copy, because the plan is extended below.
 	a.base = s
 	if need := a.plan.RemovalsToAllow; need > 0 && r.AllowRemovals != need {
 		d := refuse(reason.Reason{Code: reason.RemovalsNeedNumber, Text: a.brakeText(s, j.losses, r.AllowRemovals)})

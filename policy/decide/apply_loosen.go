@@ -5,8 +5,8 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// loosened says what changes of documents take from approvals that were asked for until now: then one person alone must not
-// make them.
+// weakenedApprovals describes each way in which the document changes weaken existing approval
+// requirements. One person alone must not make such changes.
 func loosened(s *policy.State, changes []policy.Change) []string {
 	why := bypassed(s, changes)
 	for _, c := range changes {

@@ -10,11 +10,12 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// maxForecasts bounds how many mitigations a plan names one by one.
+// maxForecasts limits the number of mitigations that a plan's forecast lists individually.
 const maxForecasts = 20
 
-// forecast says which running mitigations the changed policies will replace. An apply leaves them as they are, but the next report of
-// each attack is judged by the new policies.
+// forecastReplacements describes the running mitigations that the changed documents will replace or
+// stop renewing. The apply itself does not alter them, but the next report of each attack is
+// evaluated against the new policies.
 func (a *applying) forecast(after *policy.State, e policy.Entry) []string {
 	if !slices.ContainsFunc(a.touched, func(r inventory.DocumentRef) bool {
 		return r.Kind == inventory.KindPolicy || r.Kind == inventory.KindCustomer || r.Kind == inventory.KindDetector
@@ -26,7 +27,9 @@ func (a *applying) forecast(after *policy.State, e policy.Entry) []string {
 	})
 	var out []string
 	for m := range a.base.Active() {
-		if onlyCustomers && !a.touches(m) { // holding every mitigation against every policy takes seconds at full size
+		if onlyCustomers && !a.touches(m) {
+			// Checking every mitigation against every policy takes seconds in the largest
+			// deployments.
 			continue
 		}
 		if m.Origin != policy.FromPolicy || m.Phase != policy.Active || slices.Contains(a.plan.Ended, m.ID) {
@@ -45,7 +48,8 @@ func (a *applying) forecast(after *policy.State, e policy.Entry) []string {
 	return out
 }
 
-// forecastReport says what the next report of one attack does to m; empty if the apply changes nothing about that.
+// forecastNextReport describes how the next report of the attack in cause will affect m after the
+// apply. It returns "" if the apply makes no difference.
 func forecastReport(m *policy.Mitigation, before, after *policy.State, cause policy.Cause, e policy.Entry) string {
 	att, known := before.Attack(cause.Source, cause.AttackID)
 	if !known || len(att.Targets) == 0 {
@@ -59,7 +63,8 @@ func forecastReport(m *policy.Mitigation, before, after *policy.State, cause pol
 	verb := "will"
 	for _, p := range now {
 		switch i := slices.Index(was, p); {
-		case i >= 0 && i < own: // it did not take the attack before
+		case i >= 0 && i < own:
+			// This policy was evaluated before the mitigation's own and did not select the attack.
 			continue
 		case own >= 0 && p.Name == m.Policy && sameAnswer(was[own], p):
 			if sameConditions(was[own], p) || sameConditions(p, &inventory.Policy{}) {
@@ -74,7 +79,9 @@ func forecastReport(m *policy.Mitigation, before, after *policy.State, cause pol
 			return fmt.Sprintf("%s no longer be renewed or escalated: policy %s only observes", verb, p.Name)
 		}
 		if p.Require == inventory.RequireProposal {
-			continue // the signal has to carry one, and then it says what is done
+			// Such a policy applies only to signals with a proposal, which then determines the
+			// action.
+			continue
 		}
 		first := p.First().Action
 		return fmt.Sprintf("%s be replaced at the next report of its attack: policy %s starts with %s%s", verb, p.Name, first, comparedTo(first, m.Action))
@@ -82,8 +89,8 @@ func forecastReport(m *policy.Mitigation, before, after *policy.State, cause pol
 	return verb + " no longer be renewed or escalated: no policy selects its attack"
 }
 
-// possiblePolicies returns the policies that may take the attack, in order. The log has no rates or hints of an attack, so conditions
-// on these count as possible.
+// possiblePolicies returns the policies that may select the attack, in evaluation order. The log
+// does not record an attack's rates or hints, so conditions on them are assumed to be met.
 func possiblePolicies(m *policy.Mitigation, s *policy.State, att *policy.Attack, e policy.Entry) []*inventory.Policy {
 	customer, known := s.Customer(m.Customer)
 	index := candidatesOf(s).byVector[att.Vector]
@@ -103,12 +110,13 @@ func possiblePolicies(m *policy.Mitigation, s *policy.State, att *policy.Attack,
 	return out
 }
 
-// sameConditions reports whether both policies ask the same of a signal's rates and hints.
+// sameConditions reports whether both policies have the same conditions on a signal's rates and
+// hints.
 func sameConditions(a, b *inventory.Policy) bool {
 	return a.MinRate == b.MinRate && a.MinPackets == b.MinPackets && a.When == b.When && a.Require == b.Require
 }
 
-// sameAnswer reports whether both policies start the same rules for a signal.
+// sameFirstResponse reports whether both policies start the same rules for a signal.
 func sameAnswer(a, b *inventory.Policy) bool {
 	sameAction := a.First().Action == b.First().Action && a.CapacityShare == b.CapacityShare
 	sameMode := (a.Mode == inventory.ModeObserve) == (b.Mode == inventory.ModeObserve)
@@ -116,7 +124,8 @@ func sameAnswer(a, b *inventory.Policy) bool {
 	return sameAction && sameMode && sameScope
 }
 
-// comparedTo is a clause on how an action compares with the one that it replaces; empty if neither is stronger.
+// strengthClause returns a clause that states whether the action now is weaker or stronger than
+// was, the action that it replaces. It returns "" if it is neither.
 func comparedTo(now, was attack.Action) string {
 	switch {
 	case weakens(now, was):

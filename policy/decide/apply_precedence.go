@@ -10,14 +10,17 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// Routers stop at the first rule that takes a packet, and that is the most specific one. A mitigation that is cut around something has
-// more specific rules than before, and some of them may come before the rules of a stronger mitigation that were asked first until
-// then. An apply does not let that happen.
+// A router applies the first FlowSpec rule that matches a packet, and more specific destinations
+// sort first. When an apply excludes a prefix from a mitigation, the remaining destinations are
+// more specific than before, so their rules may move ahead of those of a stronger mitigation. The
+// code in this file restores the previous order. It runs only below policy.LevelDefence; from that
+// cluster level on, composeOverlaps resolves overlaps.
 
-// maxFiner bounds how often one mitigation is cut finer in one apply.
+// maxSplits limits how often one apply splits the destinations of one mitigation.
 const maxFiner = 8
 
-// keepOrder mends every place where a milder mitigation would come before a stronger one and did not before.
+// preserveRuleOrder corrects each case in which the recomputed rules of a weaker mitigation would
+// newly sort before those of a stronger one.
 func (r *recutting) keepOrder() {
 	finer := map[policy.MitigationID]int{}
 	queue := slices.Clone(r.all)
@@ -32,7 +35,7 @@ func (r *recutting) keepOrder() {
 				continue
 			}
 			if r.mend(m, other, finer) || r.mend(other, m, finer) {
-				queue = append(queue, r.of[m.ID]) // one change may make another one necessary
+				queue = append(queue, r.of[m.ID]) // One correction may make another necessary.
 				if changed := r.of[other.ID]; changed != nil {
 					queue = append(queue, changed)
 				}
@@ -42,8 +45,9 @@ func (r *recutting) keepOrder() {
 	}
 }
 
-// mend cuts strong finer where weak would come before it from now on and did not before, or has weak give way there if that cannot be
-// done. It reports whether it changed anything.
+// fixRuleOrder finds the destinations at which weak would newly sort before strong, and splits the
+// destinations of strong there. If that is impossible, weak yields those destinations. It reports
+// whether it changed any destinations.
 func (r *recutting) mend(weak, strong *policy.Mitigation, finer map[policy.MitigationID]int) bool {
 	now, its := actingOf(r.current(weak)), actingOf(r.current(strong))
 	was, had := actingOf(weak), actingOf(strong)
@@ -62,8 +66,9 @@ func (r *recutting) mend(weak, strong *policy.Mitigation, finer map[policy.Mitig
 	return r.giveWay(weak, strong, at)
 }
 
-// cutFiner halves the destinations of m at these prefixes, so that routers ask its rules there before those of another mitigation.
-// False if that cannot be done: a single address has no halves, and routers may have no room.
+// splitDestinations splits the destinations of m into halves at the prefixes in at, so that its
+// rules sort before those of the weaker mitigation there. It returns false if a prefix is a single
+// address or the routers lack capacity.
 func (r *recutting) cutFiner(m *policy.Mitigation, than policy.MitigationID, at []netip.Prefix) bool {
 	if slices.ContainsFunc(at, netip.Prefix.IsSingleIP) {
 		return false
@@ -89,8 +94,10 @@ func (r *recutting) cutFiner(m *policy.Mitigation, than policy.MitigationID, at 
 	return true
 }
 
-// giveWay takes weak away from where it would come before strong, for good: what comes back would need a judgement of its own. A
-// limit stays where strong does not take all that it takes, or the rest would pass at any rate; then it is said what passes.
+// yieldDestinations removes the destinations in at, where weak would sort before strong, from weak.
+// The removal is permanent, because restoring them would need a new evaluation. A rate limit stays
+// wherever strong does not cover all of its packets, since the rest would otherwise pass unlimited;
+// a note then states the rate that passes. It reports whether it removed any destination.
 func (r *recutting) giveWay(weak, strong *policy.Mitigation, at []netip.Prefix) bool {
 	mine, its := actingOf(r.current(weak)), actingOf(r.current(strong))
 	var gives, all, stays []netip.Prefix
@@ -129,8 +136,8 @@ func (r *recutting) giveWay(weak, strong *policy.Mitigation, at []netip.Prefix) 
 	return true
 }
 
-// setPrecedenceNote records that the mitigation precedes a stronger one. The note replaces an
-// earlier note about the same stronger mitigation.
+// setPrecedenceNote records that the mitigation's rules sort before those of a stronger one. The
+// note replaces an earlier note about the same stronger mitigation.
 func (o *recutOne) setPrecedenceNote(stronger policy.MitigationID, note string) {
 	if earlier, ok := o.precedenceNotes[stronger]; ok {
 		o.more = slices.DeleteFunc(o.more, func(text string) bool { return text == earlier })
@@ -142,7 +149,8 @@ func (o *recutOne) setPrecedenceNote(stronger policy.MitigationID, note string) 
 	o.more = append(o.more, note)
 }
 
-// reshape gives m other destinations. False if none are left, or they cannot be told in rules for which routers have room.
+// setDestinations replaces the destinations and rules of m with those of parts. It returns false
+// and changes nothing if parts is empty, the rules cannot be built, or the routers lack capacity.
 func (r *recutting) reshape(m *policy.Mitigation, parts []attack.Part) bool {
 	now := r.current(m)
 	rules, why := makeRules(parts, now.Action, limitSharesOf(now))

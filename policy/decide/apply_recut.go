@@ -16,14 +16,15 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// unenforced finds the active mitigations for which there was a router before and is none now.
+// findUnenforced adds to the plan the active mitigations that reach a router before the apply and
+// none after it.
 func (a *applying) unenforced(s, after *policy.State) {
 	if len(a.routers) == 0 {
 		return
 	}
 	before, now := slices.Collect(s.Routers()), slices.Collect(after.Routers())
 	for m := range s.Active() {
-		if a.touchesUpstream(m) { // it goes on with others, or ends
+		if a.touchesUpstream(m) { // Such a mitigation continues with other upstreams, or ends.
 			continue
 		}
 		if slices.ContainsFunc(before, m.Reaches) && !slices.ContainsFunc(now, m.Reaches) && !slices.Contains(a.plan.Ended, m.ID) {
@@ -32,40 +33,48 @@ func (a *applying) unenforced(s, after *policy.State) {
 	}
 }
 
-// recutting is what an apply makes of the mitigations that run or await approval.
+// recomputation recomputes the active and pending mitigations that an apply affects.
 type recutting struct {
 	*applying
-	after  *policy.State // with the documents as they will be, and the mitigations as they are
+	// after is the state with the new documents and the unchanged mitigations.
+	after  *policy.State
 	budget *budget
 	e      policy.Entry
 	all    []*recutOne
 	of     map[policy.MitigationID]*recutOne
 }
 
-// recutOne is what becomes of one mitigation.
+// recomputedMitigation holds the result of recomputing one mitigation.
 type recutOne struct {
-	was, now *policy.Mitigation // now is a copy that nobody else has seen yet
-	end      policy.EndCause    // empty: it goes on
-	why      string             // of the end
-	said     []string
-	more     []string       // of said: what lets more through than before
-	wider    []string       // of said: what gives up more than before
-	left     []netip.Prefix // to a stronger one, which takes all that this took there
+	// original is the stored mitigation. updated is an unshared copy that may be modified.
+	was, now *policy.Mitigation
+	end      policy.EndCause // empty if the mitigation continues
+	why      string          // explanation of endCause
+	// eventTexts holds the descriptions of the changes, for the mitigation's history.
+	said []string
+	// weakenings describes the changes that let more traffic through than before.
+	more []string
+	// widenings describes the changes that extend the mitigation to more edge routers.
+	wider []string
+	// yielded holds the destinations left to a stronger mitigation that covers the same packets.
+	left []netip.Prefix
 
-	// precedenceNotes holds the entry of more for each stronger mitigation that this one precedes.
+	// precedenceNotes holds the entry in weakenings for each stronger mitigation that this one
+	// sorts before.
 	precedenceNotes map[policy.MitigationID]string
 
 	keptChanged bool
 }
 
-// goesOn reports whether routers go on to ask rules of m.
+// keepsFlowSpecRules reports whether m is announced, is not ended by the apply, and still has a
+// FlowSpec action.
 func (r *recutting) goesOn(m *policy.Mitigation) bool {
 	o := r.of[m.ID]
 	ended := o != nil && o.end != ""
 	return !ended && m.Announced() && r.current(m).Action.RouteKind() == wanted.FlowSpec
 }
 
-// current is m as far as it was changed.
+// current returns m with the changes that the recomputation has made so far.
 func (r *recutting) current(m *policy.Mitigation) *policy.Mitigation {
 	if o := r.of[m.ID]; o != nil {
 		return o.now
@@ -73,11 +82,12 @@ func (r *recutting) current(m *policy.Mitigation) *policy.Mitigation {
 	return m
 }
 
-// deepest is the budget depth at which no destination is too small.
+// unlimitedDepth is the routerBudget.maxDepth that permits destinations of any size.
 const deepest = 128
 
-// recut judges every mitigation that the change touches. If the routers have no room for all of them, each gives up its smallest
-// destinations, down to the same depth, so that none loses much.
+// recomputeMitigations recomputes every mitigation that the document changes affect. If the routers
+// lack capacity for the result, all of these mitigations drop their smallest destinations beyond a
+// common depth, so that none loses much.
 func (a *applying) recut(after *policy.State, e policy.Entry) *recutting {
 	r := a.recutTo(after, deepest, e)
 	if r.budget.short {
@@ -90,6 +100,7 @@ func (a *applying) recut(after *policy.State, e policy.Entry) *recutting {
 	return r
 }
 
+// recomputeToDepth recomputes the affected mitigations with depth as the routerBudget.maxDepth.
 func (a *applying) recutTo(after *policy.State, depth int, e policy.Entry) *recutting {
 	r := &recutting{applying: a, after: after, budget: newBudget(after, depth), e: e, of: map[policy.MitigationID]*recutOne{}}
 	for m := range a.base.Active() {
@@ -100,13 +111,13 @@ func (a *applying) recutTo(after *policy.State, depth int, e policy.Entry) *recu
 	}
 	for m := range a.base.Pending() {
 		if a.touches(m) {
-			r.recutMitigation(m, nil) // no router holds anything of it
+			r.recutMitigation(m, nil) // A pending mitigation uses no router capacity.
 		}
 	}
 	return r
 }
 
-// one returns what becomes of m, which goes on as it is if nothing was said of it yet.
+// resultFor returns the result for m. On first use it creates one that leaves m unchanged.
 func (r *recutting) one(m *policy.Mitigation) *recutOne {
 	o := r.of[m.ID]
 	if o == nil {
@@ -117,17 +128,19 @@ func (r *recutting) one(m *policy.Mitigation) *recutOne {
 	return o
 }
 
-// recutMitigation cuts m again under the state as it will be.
+// recomputeMitigation recomputes the destinations, matches and rules of m under the new documents.
+// If m cannot continue, it reverts m to an earlier escalation step where possible, or ends it.
 func (r *recutting) recutMitigation(m *policy.Mitigation, b *budget) {
 	switch {
 	case r.customers[m.Customer]:
 		r.over(m, b, policy.EndNothingLeft, fmt.Sprintf("customer %s was removed", m.Customer))
 		return
-	case r.optedOut[m.Customer]: // its attacks stay known, as after any withdrawal
+	case r.optedOut[m.Customer]: // The attacks remain recorded, as after any withdrawal.
 		r.over(m, b, policy.EndWithdrawn, fmt.Sprintf("customer %s has opted out (mitigation: none)", m.Customer))
 		return
 	}
-	if reason := checkRedirectTarget(r.after, m.Action, m.Targets); reason.Code != "" && m.Action.Scrubber == "" { // see settleScrubbers
+	if reason := checkRedirectTarget(r.after, m.Action, m.Targets); reason.Code != "" && m.Action.Scrubber == "" {
+		// reconcileScrubbers handles redirects to a named scrubber.
 		if !r.stepBack(m, b, reason.Text) {
 			r.over(m, b, policy.EndNothingLeft, reason.Text)
 		}
@@ -163,7 +176,7 @@ func (r *recutting) recutMitigation(m *policy.Mitigation, b *budget) {
 			return
 		}
 	}
-	if len(m.Rules) == 0 { // it announces nothing for a while
+	if len(m.Rules) == 0 { // m currently announces no rules, and must not start to.
 		rules = nil
 	}
 	o := r.one(m)
@@ -186,7 +199,8 @@ func (r *recutting) recutMitigation(m *policy.Mitigation, b *budget) {
 	b.move(&was, o.now)
 }
 
-// recutKept cuts the kept steps of m again.
+// recomputeKeptSteps recomputes the earlier escalation steps that m keeps in force, unless the
+// apply ends m.
 func (r *recutting) recutKept(m *policy.Mitigation) {
 	if o := r.of[m.ID]; len(r.current(m).Kept) == 0 || o != nil && o.end != "" {
 		return
@@ -198,8 +212,9 @@ func (r *recutting) recutKept(m *policy.Mitigation) {
 	}
 }
 
-// stepBack has m do again what its policy did before it sent packets to where they must not go any more: the attack stays mitigated.
-// False if there was no such step, or it would be refused.
+// revertToEarlierStep returns m to the latest permitted earlier escalation step when its current
+// step is no longer possible, so that the attack stays mitigated. It returns false if no earlier
+// step that filters traffic is permitted and fits on the routers.
 func (r *recutting) stepBack(m *policy.Mitigation, b *budget, why string) bool {
 	for to := min(m.Step, len(m.Ladder)) - 1; to >= 0 && m.Ladder[to].Action.Holds() > attack.HoldNothing; to-- {
 		next, reason := atStep(m, r.after, to, r.e)
@@ -207,16 +222,18 @@ func (r *recutting) stepBack(m *policy.Mitigation, b *budget, why string) bool {
 			continue
 		}
 		had := m.StepOfKind(next.Action.RouteKind())
-		if had == nil { // these routers hold nothing of it yet
+		if had == nil { // The routers for this kind of route hold no rules of m yet.
 			had = &policy.Mitigation{Action: next.Action, Targets: next.Targets, Groups: next.Groups, Edges: next.Edges}
 		}
 		if !b.room(had, partsOf(next)) {
 			continue
 		}
-		if next.Awaits.Kind == policy.AskStep || next.Awaits.Kind == policy.AskRelax { // of what was before
+		if next.Awaits.Kind == policy.AskStep || next.Awaits.Kind == policy.AskRelax {
+			// The approval request concerned the previous step.
 			next.Awaits = policy.PendingApproval{}
 		}
-		if m.Action.Upstreams != "" && next.Action.Upstreams == "" { // else a probe goes on
+		if m.Action.Upstreams != "" && next.Action.Upstreams == "" {
+			// Otherwise a probe that is in progress continues.
 			forgetHold(next, r.e)
 		}
 		o := r.one(m)
@@ -235,15 +252,16 @@ func (r *recutting) stepBack(m *policy.Mitigation, b *budget, why string) bool {
 	return false
 }
 
-// over ends m.
+// endMitigation marks m as ended by the apply, and releases its router capacity.
 func (r *recutting) over(m *policy.Mitigation, b *budget, cause policy.EndCause, why string) {
 	o := r.one(m)
 	b.move(o.now, &policy.Mitigation{})
 	o.end, o.why = cause, why
 }
 
-// lost says how much that may be acted on is without this mitigation from now on, and at what rate it passes; empty if it is nothing,
-// or was never acted on.
+// lostProtectionText describes the addresses that the mitigation no longer covers although they may
+// still be acted on, and the rate at which their traffic passes. It returns "" if there are none,
+// or if the mitigation was not announced or is withdrawn.
 func (r *recutting) lost(o *recutOne) string {
 	if !o.was.Announced() || o.end == policy.EndWithdrawn {
 		return ""
@@ -267,7 +285,8 @@ func (r *recutting) lost(o *recutOne) string {
 	return fmt.Sprintf("%s (%.3g %%) without protection, %s: %s", counted(gone), 100*space.SizeOf(gone)/space.SizeOf(had), space.List(gone), did)
 }
 
-// rateAt says at what rate the packets of m pass where it does not act any more: that of another one's limit, or any.
+// passingRateText describes the rate at which the traffic matched by m passes to the destinations
+// in gone, which m no longer covers: at the limit of another mitigation, or unlimited.
 func (r *recutting) rateAt(m *policy.Mitigation, gone []netip.Prefix) string {
 	mine := actingOf(m)
 	mine.pieces, mine.at = gone, func(netip.Prefix) []flowspec.Match { return m.AttackMatches() }
@@ -282,7 +301,8 @@ func (r *recutting) rateAt(m *policy.Mitigation, gone []netip.Prefix) string {
 	return "at any rate"
 }
 
-// unchanged reports whether the mitigation came out as it was: what was joined for the cut may have been cut finer again.
+// unchanged reports whether the recomputed mitigation equals the original. That can happen after a
+// recomputation too, because destinations that were merged for it may have been split again.
 func (o *recutOne) unchanged() bool {
 	sameAction := o.now.Action == o.was.Action && slices.Equal(o.now.Edges, o.was.Edges)
 	sameScope := equalCuts(&o.now.Cut, &o.was.Cut) && slices.EqualFunc(o.now.Services, o.was.Services, attack.Service.Equal)
@@ -290,7 +310,7 @@ func (o *recutOne) unchanged() bool {
 	return sameAction && sameScope && sameRules
 }
 
-// decide adds to the decision what becomes of the mitigations, and to the plan what of it is to be told.
+// addToDecision adds the changed and ended mitigations to d, and describes the effects in the plan.
 func (r *recutting) decide(d *Decision) {
 	for _, o := range r.all {
 		lost := r.lost(o)

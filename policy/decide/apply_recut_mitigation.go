@@ -13,18 +13,22 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// recutResult is what an active mitigation becomes when documents change. It lies inside what the mitigation is.
+// recomputedCut holds the destinations and matches that remain of a mitigation after a document
+// change. It never covers more than the mitigation did.
 type recutResult struct {
 	cut      policy.Cut
-	parts    []attack.Part // none: nothing is left
+	parts    []attack.Part // empty if nothing remains
 	services []attack.Service
-	notes    []string // of the services that are left out
-	wide     bool     // they are left out where there are none, too
-	missing  []string // which packets pass because a router cannot express their rule
+	notes    []string // notes about the exempt services
+	// widelyExempt is true if services are also exempted at addresses that do not run them.
+	wide bool
+	// missingRules describes the packets that pass because a router cannot express their rule.
+	missing []string
 }
 
-// recutMitigation cuts m anew under s, with these of its matches and, if it takes packets away, without all services that are allowed now,
-// besides those that were allowed before. What a router has no room for is given up, the smallest destinations first.
+// recomputeParts recomputes the destinations of m under s, using the matches in variants. If the
+// action exempts services, the customer's current services are exempted in addition to those
+// exempted before. If the routers lack capacity, the smallest destinations are dropped first.
 func recutMitigation(m *policy.Mitigation, s *policy.State, variants []flowspec.Match, b *budget) recutResult {
 	limit := max(s.Safeguards().MaxPieces, len(m.Cut.Pieces))
 	services := m.Services
@@ -48,13 +52,16 @@ func recutMitigation(m *policy.Mitigation, s *policy.State, variants []flowspec.
 	case m.Action.Kind == attack.RTBH:
 		return recutAsBlackhole(m, s, services, limit)
 	}
-	whole := *m // what was divided for the services is divided again
+	// Merge the destinations that were split around services, so that they can be split afresh.
+	whole := *m
 	whole.Cut.Pieces = space.Fewest(m.Cut.Pieces)
 	next := recutResult{cut: recut(s, &whole, limit)}
 	all := next.cut.Pieces
 	x, r := attack.LeaveServices(all, variants, services, limit)
 	if r.Code != "" {
-		x = attack.Shaped{} // it cannot be told apart any more: nothing is worse than too much
+		// The services can no longer be separated, and matching nothing is safer than matching too
+		// much.
+		x = attack.Shaped{}
 	}
 	next.services = x.AtPieces(services)
 	x.Parts, next.missing = fittingParts(m, s, x.Parts)
@@ -76,7 +83,8 @@ func recutMitigation(m *policy.Mitigation, s *policy.State, variants []flowspec.
 	return next
 }
 
-// recutAsBlackhole leaves out the routes to addresses of services.
+// recomputeBlackhole recomputes the routes of a blackhole, omitting those that cover an address of
+// a service.
 func recutAsBlackhole(m *policy.Mitigation, s *policy.State, services []attack.Service, limit int) recutResult {
 	next := recutResult{cut: recut(s, m, limit), services: services}
 	all := next.cut.Pieces
@@ -91,8 +99,9 @@ func recutAsBlackhole(m *policy.Mitigation, s *policy.State, services []attack.S
 	return next
 }
 
-// fittingParts returns the parts as every router that hears m takes them, without those that one does not take.
-// It also returns a note for each rule that is missing from a remaining part.
+// enforceableParts adapts the matches of each part to the routers that receive m, and omits the
+// parts that some router cannot enforce. It also returns a note for each rule that is missing from
+// a remaining part.
 func fittingParts(m *policy.Mitigation, s *policy.State, parts []attack.Part) (out []attack.Part, missing []string) {
 	for _, x := range parts {
 		p := draft{origin: m.Origin, vector: m.Vector, action: m.Action, groups: m.Groups, targets: m.Targets, variants: x.Matches, cut: policy.Cut{Pieces: x.Pieces}}
@@ -104,7 +113,7 @@ func fittingParts(m *policy.Mitigation, s *policy.State, parts []attack.Part) (o
 	return out, missing
 }
 
-// lostRules describes the missing rules that the notes of m do not name yet.
+// lostRuleNotes describes the missing rules that the notes of m do not mention yet.
 func (next *recutResult) lostRules(m *policy.Mitigation) (texts []string) {
 	for _, note := range next.missing {
 		text := "loses a rule, so " + note
@@ -115,7 +124,7 @@ func (next *recutResult) lostRules(m *policy.Mitigation) (texts []string) {
 	return texts
 }
 
-// nothing says why nothing is left of m.
+// nothingLeftText explains why no destination of m remains.
 func (next *recutResult) nothing(m *policy.Mitigation) string {
 	text := "nothing is left to act on: exempt are " + space.ExemptList(next.cut.Exempt)
 	if n := len(next.services); n > 0 && (n > len(m.Services) || len(next.cut.Exempt) == 0) {
@@ -124,7 +133,7 @@ func (next *recutResult) nothing(m *policy.Mitigation) string {
 	return text
 }
 
-// text says what becomes of m.
+// changeText describes how the destinations and exemptions of m change.
 func (next *recutResult) text(m *policy.Mitigation) string {
 	text := fmt.Sprintf("cut again to %s of %d before; exempt are %s", format.Plural(len(next.cut.Pieces), "destination"), len(m.Cut.Pieces), space.ExemptList(next.cut.Exempt))
 	if !slices.EqualFunc(next.services, m.Services, attack.Service.Equal) {
@@ -133,7 +142,8 @@ func (next *recutResult) text(m *policy.Mitigation) string {
 	return text
 }
 
-// room reports whether the routers have room for m with these parts; as much as it takes now is always there.
+// hasRoomFor reports whether the routers have capacity for m with the given parts. The capacity
+// that m uses now always counts as available. A nil budget imposes no limit.
 func (b *budget) room(m *policy.Mitigation, parts []attack.Part) bool {
 	if b == nil {
 		return true

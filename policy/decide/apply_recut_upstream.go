@@ -14,12 +14,15 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// touchesUpstream reports whether the document of an upstream changes that m asks.
+// affectsUpstream reports whether the apply changes the document of an upstream to which m sends
+// blackhole routes.
 func (a *applying) touchesUpstream(m *policy.Mitigation) bool {
 	return slices.ContainsFunc(m.Action.Upstream(), func(name string) bool { return a.upstreams[policy.ProviderOf(name)] })
 }
 
-// reask has m ask what its upstreams offer from now on. If that is nothing m goes back to an earlier step or ends, and the answer is false.
+// revalidateUpstreams updates the upstreams and edge routers of m to match the new documents. If no
+// usable upstream remains, it reverts m to an earlier escalation step or ends it, and returns
+// false.
 func (r *recutting) reask(m *policy.Mitigation, b *budget) bool {
 	asked := m.Action.Upstream()
 	var left, edges, gone, because []string
@@ -65,7 +68,8 @@ func (r *recutting) reask(m *policy.Mitigation, b *budget) bool {
 	return true
 }
 
-// overasked refuses the document of an upstream by which the provider takes fewer routes than it is asked for.
+// checkUpstreamLimits returns a refusal if the active blackhole routes exceed the max_routes of a
+// changed upstream.
 func (r *recutting) overasked() reason.Reason {
 	for _, name := range slices.Sorted(maps.Keys(r.upstreams)) {
 		d, ok := r.after.Upstream(name)

@@ -14,7 +14,7 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// loss is how many of its links a customer would lose.
+// linkLoss records how many of its links a customer would lose.
 type loss struct {
 	customer     inventory.CustomerID
 	removed, had int
@@ -22,10 +22,13 @@ type loss struct {
 
 func (l loss) text() string { return fmt.Sprintf("%s (%d of %d)", l.customer, l.removed, l.had) }
 
-// removals finds the links and the protected space that would be gone, and whether the brake asks for their number:
-// because it is too many of all links, because a customer loses half of its own or more, or because a block protects
-// less. It returns these customers. One link of a customer is little among the links of all, and all that the customer
-// has.
+// countRemovals records in the plan the links and protected space that the apply removes. It sets
+// RemovalsToAllow if the caller must confirm the number of removals: when too large a share of all
+// links is removed, a customer loses at least half of its links, protected blocks shrink, or a
+// router group loses its last router.
+//
+// It returns the customers that lose at least half of their links. They are checked separately
+// because a link that is a tiny share of all links may be a customer's only one.
 func (a *applying) removals(s, after *policy.State) []loss {
 	links, blocks := a.taken()
 	var now []netip.Prefix
@@ -35,7 +38,8 @@ func (a *applying) removals(s, after *policy.State) []loss {
 				now = append(now, b.Prefixes...)
 			}
 		}
-		for doc := range after.Documents(inventory.KindCustomer) { // a link that found its customer is as protected as it was
+		for doc := range after.Documents(inventory.KindCustomer) {
+			// A prefix that moves from a block to a customer's link remains protected.
 			if c, ok := doc.(*inventory.Customer); ok {
 				for i := range c.Links {
 					now = append(now, c.Links[i].Prefix)
@@ -57,8 +61,8 @@ func (a *applying) removals(s, after *policy.State) []loss {
 	return losses
 }
 
-// taken returns the links that no changed document has any more, and the prefixes of blocks that are replaced or
-// removed.
+// removedProtection returns the link prefixes that appear in the old documents but in none of the
+// new ones, and the prefixes of the protected blocks that are replaced or removed.
 func (a *applying) taken() (links map[netip.Prefix]bool, blocks []netip.Prefix) {
 	links = map[netip.Prefix]bool{}
 	for _, doc := range a.before {
@@ -82,7 +86,8 @@ func (a *applying) taken() (links map[netip.Prefix]bool, blocks []netip.Prefix) 
 	return links, blocks
 }
 
-// losses returns the customers that lose half of their links or more, at least one.
+// majorLinkLosses returns the customers that lose at least one link and at least half of their
+// links, sorted by ID.
 func (a *applying) losses(gone map[netip.Prefix]bool) []loss {
 	var out []loss
 	for _, doc := range a.before {
@@ -104,15 +109,15 @@ func (a *applying) losses(gone map[netip.Prefix]bool) []loss {
 	return out
 }
 
-// uncovered returns how many of before do not lie wholly in the space of now, and the space of them that does not, as
-// the fewest CIDRs.
+// uncoveredSpace returns the number of prefixes in before that now does not fully cover, and the
+// uncovered addresses as a minimal list of CIDRs.
 func uncovered(before, now []netip.Prefix) (shrunk int, gone []netip.Prefix) {
 	now = space.Outermost(now)
 	for _, p := range space.SortedSet(before, space.Compare) {
 		if _, ok := space.Holding(now, p); ok {
 			continue
 		}
-		// Several prefixes may hold p together.
+		// Several smaller prefixes may together cover p.
 		lo, _ := slices.BinarySearchFunc(now, p, space.Compare)
 		hi := lo
 		for hi < len(now) && space.Inside(now[hi], p) {
@@ -126,7 +131,8 @@ func uncovered(before, now []netip.Prefix) (shrunk int, gone []netip.Prefix) {
 	return shrunk, space.Fewest(gone)
 }
 
-// brakeText is the sentence of the brake, with the number that lets the apply through.
+// removalRefusalText returns the refusal of an apply whose removals are not confirmed. The text
+// includes the value of AllowRemovals that permits the apply.
 func (a *applying) brakeText(s *policy.State, losses []loss, stated int) string {
 	text := fmt.Sprintf("this removes %d of %s", len(a.plan.LinksRemoved), format.Plural(a.plan.LinksBefore, "link"))
 	if n := len(a.plan.LinksRemoved); n > 0 {

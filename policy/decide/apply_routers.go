@@ -11,15 +11,18 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// Reset is a router whose BGP sessions an apply closes, on every node at once: it holds none of our rules until they are up again.
+// Reset identifies a router whose BGP sessions an apply closes, on all nodes at once. The router
+// holds none of the cluster's rules until the sessions are re-established.
 type Reset struct {
 	Router string
-	Why    string // what of it changes, in the words of its document
+	// Why describes the change to the router's document that causes the reset.
+	Why string
 }
 
 func (r Reset) text() string { return fmt.Sprintf("%s (%s)", r.Router, r.Why) }
 
-// sessions finds which sessions the apply resets, and which router groups lose their last router because its document goes.
+// findSessionResets records in the plan the BGP sessions that the apply resets, and the router
+// groups whose last router it removes.
 func (a *applying) sessions(after *policy.State) {
 	now := map[inventory.DocumentRef]*inventory.Router{}
 	byAddress := map[netip.Addr]*inventory.Router{}

@@ -11,10 +11,11 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// maxSerials bounds the certificates that one request revokes.
+// maxSerials limits the number of certificates that one request may revoke.
 const maxSerials = 1000
 
-// RevokeCertificatesRequest revokes certificates of one identity, which the caller has validated.
+// RevokeCertificatesRequest revokes certificates of one identity. The caller must validate the
+// identity.
 type RevokeCertificatesRequest struct {
 	Identity policy.Principal `level:"4"`
 	Serials  []string         `level:"4"`

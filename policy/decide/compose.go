@@ -13,29 +13,37 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// A router applies the first rule that matches, in an order that ignores actions (RFC 8955 section 5.1). Mitigation.Rules say what each
-// mitigation asks for alone. After every decision the leader works out, for the destinations that it touched, which rules must be added
-// or left out so that each packet gets the strongest action, and logs that in Mitigation.Overlaps. Followers only read the result.
+// A router applies the first matching rule, in an order that ignores actions (RFC 8955 section
+// 5.1). Mitigation.Rules holds the rules that each mitigation needs in isolation. After every
+// decision the leader composes the mitigations at the affected destinations: it computes which
+// rules must be added or suppressed so that each packet gets the strongest action, and logs the
+// result in Mitigation.Overlaps. Followers only read the result.
 
-// composer resolves the overlaps of one decision.
+// composer resolves the overlaps between mitigations that result from one decision.
 type composer struct {
 	before, after *policy.State
 	room          *overlapRoom
-	replaces      bool                                     // the decision ends a mitigation, so a new one may be all that holds its attack
-	rules         map[netip.Prefix][]policy.Claim          // by destination, without the suppressed ones once it is resolved
-	overlaps      map[policy.MitigationID][]policy.Overlap // the result
+	// endsMitigation is true if the decision ends a mitigation. A new mitigation may then be the
+	// only defence against the attack.
+	replaces bool
+	// rules holds the rules by destination. Resolving a destination removes its suppressed rules.
+	rules    map[netip.Prefix][]policy.Claim
+	overlaps map[policy.MitigationID][]policy.Overlap // the result, by mitigation
 
-	unordered []*inventory.Router               // see unorderedRouters
-	excluded  map[*flowspec.Rule]policy.Overlap // the rules that are left out for them
+	// unorderedRouters holds the routers whose profile excludes overlapping rules.
+	unordered []*inventory.Router
+	// excluded holds the rules that are suppressed because of unorderedRouters.
+	excluded map[*flowspec.Rule]policy.Overlap
 }
 
-// compose adds to d what its changes mean for overlapping mitigations.
+// composeOverlaps resolves the overlaps between mitigations at the destinations that d affects, and
+// returns d with the resulting changes added.
 func compose(s *policy.State, r Request, d Decision, e policy.Entry) Decision {
 	region := touchedBy(s, d.Changes)
 	if len(region) == 0 {
 		return d
 	}
-	for range 2 { // the second pass can use the room that the first one freed
+	for range 2 { // The second pass can use the router capacity that the first one freed.
 		var changes []policy.Change
 		c := composer{before: s}
 		for _, change := range d.Changes {
@@ -63,7 +71,8 @@ func compose(s *policy.State, r Request, d Decision, e policy.Entry) Decision {
 	return d.tellShortfalls(s, e)
 }
 
-// usesReserve reports whether the request may use the part of a router's budget that is reserved for operators.
+// mayUseOperatorShare reports whether the request may use the part of a router's budget that is
+// reserved for operators.
 func usesReserve(r Request, e policy.Entry) bool {
 	switch r.(type) {
 	case *SignalRequest, *EscalateRequest, *ExpireRequest, *ScrubberRequest:
@@ -73,7 +82,8 @@ func usesReserve(r Request, e policy.Entry) bool {
 	return !customer
 }
 
-// touchedBy returns the destinations whose overlaps the changes may affect. For most decisions there are none.
+// affectedDestinations returns the destinations whose overlaps the changes may affect. For most
+// decisions it returns nil.
 func touchedBy(s *policy.State, changes []policy.Change) []netip.Prefix {
 	var region []netip.Prefix
 	composes := s.Composes()
@@ -111,7 +121,8 @@ func touchedBy(s *policy.State, changes []policy.Change) []netip.Prefix {
 			touch(m)
 		}
 	}
-	if len(region) > 0 && s.PartlyEnforcedCount() > 0 && !onlyStarts(s, changes) { // there may be room now
+	if len(region) > 0 && s.PartlyEnforcedCount() > 0 && !onlyStarts(s, changes) {
+		// The changes may have freed router capacity for partly enforced mitigations.
 		for m := range s.PartlyEnforced() {
 			touch(m)
 		}
@@ -122,7 +133,7 @@ func touchedBy(s *policy.State, changes []policy.Change) []netip.Prefix {
 	return space.Outermost(region)
 }
 
-// onlyStarts reports whether the changes leave all running mitigations and routers as they are.
+// onlyStartsMitigations reports whether the changes neither modify nor end an existing mitigation.
 func onlyStarts(s *policy.State, changes []policy.Change) bool {
 	return !slices.ContainsFunc(changes, func(c policy.Change) bool {
 		put, puts := c.(*policy.PutMitigation)
@@ -131,7 +142,8 @@ func onlyStarts(s *policy.State, changes []policy.Change) bool {
 	})
 }
 
-// announcedRules returns the FlowSpec step of m; nil if m is nil, is not announced or has none.
+// announcedFlowSpecStep returns the FlowSpec step of m. It returns nil if m is nil, is not
+// announced or has no such step.
 func announcedRules(m *policy.Mitigation) *policy.Mitigation {
 	if m == nil || !m.Announced() {
 		return nil
@@ -146,7 +158,8 @@ func sameRules(a, b *policy.Mitigation) bool {
 	return a.Canary.Router == b.Canary.Router && slices.Equal(a.Groups, b.Groups) && slices.EqualFunc(a.Rules, b.Rules, flowspec.Rule.Equal)
 }
 
-// resolve recomputes the overlaps at every destination inside region, the outer destinations first.
+// resolve recomputes the overlaps at every destination inside region, visiting enclosing
+// destinations before those inside them.
 func (c *composer) resolve(region []netip.Prefix) {
 	c.unordered = unorderedRouters(c.after)
 	if len(c.unordered) > 0 {
@@ -185,7 +198,7 @@ func (c *composer) resolve(region []netip.Prefix) {
 	}
 }
 
-// record writes the overlaps into the decision and reports whether any changed.
+// recordOverlaps writes the computed overlaps into d, and reports whether any of them changed.
 func (c *composer) record(d *Decision) (changed bool) {
 	puts := lastPuts(d.Changes)
 	for _, id := range slices.Sorted(maps.Keys(c.overlaps)) {
@@ -205,7 +218,8 @@ func (c *composer) record(d *Decision) (changed bool) {
 	return changed
 }
 
-// lastPuts returns the final record of each mitigation that the changes write and do not end. The records are still private.
+// lastPuts returns the final record of each mitigation that the changes write and do not end. The
+// records are not yet shared, so the caller may modify them.
 func lastPuts(changes []policy.Change) map[policy.MitigationID]*policy.Mitigation {
 	puts := map[policy.MitigationID]*policy.Mitigation{}
 	for _, change := range changes {
@@ -219,7 +233,9 @@ func lastPuts(changes []policy.Change) map[policy.MitigationID]*policy.Mitigatio
 	return puts
 }
 
-// tellShortfalls names new shortfalls in the verdict, the plan and the history. A start of which no rule can be advertised is refused.
+// reportShortfalls describes mitigations that have become only partly enforced in the verdict, the
+// plan and their history. It also warns if added rules let traffic exceed a rate limit. It refuses
+// the start of a mitigation if none of its rules can be advertised.
 func (d Decision) tellShortfalls(s *policy.State, e policy.Entry) Decision {
 	puts := lastPuts(d.Changes)
 	var told []string
@@ -243,7 +259,8 @@ func (d Decision) tellShortfalls(s *policy.State, e policy.Entry) Decision {
 		told = append(told, fmt.Sprintf("M%d is only partly enforced: %s", id, text))
 	}
 	if len(told) > 0 {
-		if _, customer := e.By.Scope(); customer { // the details name routers
+		if _, customer := e.By.Scope(); customer {
+			// The details name routers, which customers must not see.
 			told = []string{"overlapping mitigations are only partly enforced; ask the operator"}
 		}
 		d.Verdict.Reason.Text += "; caution: " + reason.List(told, func(s string) string { return s })

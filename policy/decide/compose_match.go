@@ -10,14 +10,17 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// overlapMatches returns the ways to give strong the packets that it shares with weak, the cheapest first. The matches of each way lie
-// inside strong, together hold all shared packets, and do not sort after weak.
+// overlapMatches returns alternative sets of matches that apply the action of strong to the packets
+// that it shares with weak, cheapest first. The matches of each alternative lie inside strong,
+// together cover all shared packets, and do not sort after weak.
 func overlapMatches(weak, strong policy.Claim) [][]flowspec.Match {
 	w, s := weak.Rule.Match, strong.Rule.Match
 	dst, _ := w.Destination()
 	wide := narrowedTo(s, flowspec.Destination(dst))
 	usable := w.Components
-	if weak.OnTrial() { // its unusual components must not reach other routers by this way
+	if weak.OnTrial() {
+		// The unusual components of a rule on canary trial must not reach other routers through an
+		// added rule.
 		usable = slices.DeleteFunc(slices.Clone(usable), func(c flowspec.Component) bool { return unusual(matchOf(w.Family, c)) != "" })
 	}
 	tight := narrowedTo(s, usable...)
@@ -28,14 +31,17 @@ func overlapMatches(weak, strong policy.Claim) [][]flowspec.Match {
 	}
 	ways = append(ways, []flowspec.Match{wide}, []flowspec.Match{tight})
 
-	// Values sort by their encoding, so port 53 comes after ports 1-1000. A longer prefix or an earlier component always sorts first.
+	// Values sort by their encoding, so port 53 sorts after ports 1-1000. A longer prefix or a
+	// component of a lower type always sorts first.
 	halves := func(p netip.Prefix, component func(netip.Prefix) flowspec.Component) {
 		if !p.IsSingleIP() {
 			low, high := space.Halves(p)
 			ways = append(ways, []flowspec.Match{narrowedTo(wide, component(low)), narrowedTo(wide, component(high))})
 		}
 	}
-	if strong.Mitigation.Action.SparesServices() { // anything weaker could shadow the rules of those halves
+	if strong.Mitigation.Action.SparesServices() {
+		// Split the destination only for discard-like actions, since a weaker action could shadow
+		// other rules for the halves.
 		halves(dst, flowspec.Destination)
 	}
 	src, ok := tight.Source()
@@ -53,7 +59,8 @@ func overlapMatches(weak, strong policy.Claim) [][]flowspec.Match {
 	})
 }
 
-// narrowedTo returns m with those of the components that it lacks, or that lie inside its own. The result never matches more than m.
+// narrowedTo returns m with each of the given components that m lacks or that is narrower than its
+// own. The result never matches more than m.
 func narrowedTo(m flowspec.Match, components ...flowspec.Component) flowspec.Match {
 	out := slices.Clone(m.Components)
 	for _, c := range components {

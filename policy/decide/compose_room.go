@@ -8,16 +8,20 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// overlapRoom books the routes that composition adds against the routers' budgets. Routes that it removes are not credited, so a new
-// overlap cannot take the place of a running one.
+// overlapBudget reserves router capacity for the routes that composition adds. Routes that
+// composition removes are not credited, so a new overlap cannot displace an existing one.
 type overlapRoom struct {
 	*budget
-	operator  bool // the operators' share may be used
-	exhausted bool // a router had no room for something
+	operator bool // useOperatorShare permits using the capacity that is reserved for operators.
+	// exhausted is set once a reservation has failed for lack of capacity.
+	exhausted bool
 	booked    map[booking]bool
-	journal   []booking
+	// journal lists the reservations in order, for rollback.
+	journal []booking
 }
 
+// routeReservation is the capacity reserved for one route at one router, which is identified by its
+// index in routerBudget.routers.
 type booking struct {
 	router, entries int
 	key             flowspec.Key
@@ -29,7 +33,7 @@ func newOverlapRoom(s *policy.State, operator bool) *overlapRoom {
 
 func (b *overlapRoom) mark() int { return len(b.journal) }
 
-// rollback cancels the bookings since mark.
+// rollback cancels the reservations made since the checkpoint.
 func (b *overlapRoom) rollback(mark int) {
 	for _, k := range b.journal[mark:] {
 		b.rooms[k.router].Routes--
@@ -39,8 +43,9 @@ func (b *overlapRoom) rollback(mark int) {
 	b.journal = b.journal[:mark]
 }
 
-// take books all matches, with the action of o, on every router of o; or none, and says why. An admitted rule has passed the check of
-// the operators' share before.
+// reserve reserves capacity for all matches, with the action of o, on every router that receives o.
+// On failure it reserves nothing and returns a description of the problem. If admitted is true, the
+// rules have already passed the check of the operators' share, which is then skipped.
 func (b *overlapRoom) take(o policy.Claim, matches []flowspec.Match, admitted bool) (why string) {
 	mark := b.mark()
 	for _, m := range matches {
@@ -52,6 +57,9 @@ func (b *overlapRoom) take(o policy.Claim, matches []flowspec.Match, admitted bo
 	return why
 }
 
+// reserveRule reserves capacity for one rule on every router that receives m and does not have the
+// route yet. It returns a description of the problem if a router lacks capacity or cannot enforce
+// the rule.
 func (b *overlapRoom) takeOne(m *policy.Mitigation, rule flowspec.Rule, admitted bool) (why string) {
 	over := func(used, stop int) bool {
 		mayUseOperatorShare := admitted || b.operator

@@ -15,10 +15,12 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// A router whose profile excludes overlaps tries rules in an order of its own, so no added rule can put the stronger action first.
-// Of two overlapping rules with different actions, it receives only one.
+// A router whose profile excludes overlaps evaluates rules in its own order, so adding rules cannot
+// put the stronger action first. Such a router receives only one of two overlapping rules with
+// different actions.
 
-// unorderedRouters returns the routers whose profile excludes overlaps in some family.
+// unorderedRouters returns the routers whose profile excludes overlapping rules for at least one
+// address family.
 func unorderedRouters(s *policy.State) []*inventory.Router {
 	var out []*inventory.Router
 	for r := range s.RuleTables() {
@@ -33,7 +35,8 @@ func unorderedRouters(s *policy.State) []*inventory.Router {
 	return out
 }
 
-// withOuterDestinations widens a region to the destinations around it, whose rules may have to give way or may come back.
+// withOuterDestinations extends region by the destinations that enclose it, because their rules may
+// have to be suppressed or restored.
 func (c *composer) withOuterDestinations(region []netip.Prefix) []netip.Prefix {
 	wider := slices.Clone(region)
 	for _, id := range c.after.Overlapping(region) {
@@ -51,7 +54,8 @@ func (c *composer) withOuterDestinations(region []netip.Prefix) []netip.Prefix {
 	return space.Outermost(wider)
 }
 
-// excludeOverlaps chooses the rules of the region that unordered routers must not receive.
+// excludeOverlaps selects the rules in region that unordered routers must not receive, and stores
+// them in c.excluded.
 func (c *composer) excludeOverlaps(region []netip.Prefix) {
 	c.excluded = map[*flowspec.Rule]policy.Overlap{}
 	var claims []policy.Claim
@@ -70,9 +74,12 @@ func (c *composer) excludeOverlaps(region []netip.Prefix) {
 	c.chooseAmong(claims)
 }
 
-// chooseAmong keeps the rule that is already announced, and then the older one, unless another displaces it.
+// excludeConflicts excludes one rule of each conflicting pair in claims. It prefers the rule with
+// the lower yieldRank, then one that is already announced, then the older one, unless the other
+// rule displaces it.
 func (c *composer) chooseAmong(claims []policy.Claim) {
-	newcomer := map[*flowspec.Rule]int{} // 1 sorts after 0
+	// newcomer is 1 for rules that were not announced before, so that they sort last.
+	newcomer := map[*flowspec.Rule]int{}
 	for _, o := range claims {
 		if !c.wasAnnounced(o) {
 			newcomer[o.Rule] = 1
@@ -82,8 +89,8 @@ func (c *composer) chooseAmong(claims []policy.Claim) {
 		return cmp.Or(cmp.Compare(yieldRank(a), yieldRank(b)), cmp.Compare(newcomer[a.Rule], newcomer[b.Rule]), cmp.Compare(a.Mitigation.ID, b.Mitigation.ID))
 	})
 	var kept []policy.Claim
-	// A rule that is replaced may have excluded others, so they get another pass. This ends, since each replacement is
-	// stronger, or as strong and wider.
+	// A displaced rule may have excluded others, so those get another pass. The loop terminates
+	// because each replacement is stronger, or equally strong and wider.
 	for replaced := true; replaced; {
 		replaced = false
 		for _, next := range claims {
@@ -107,7 +114,8 @@ func (c *composer) chooseAmong(claims []policy.Claim) {
 	}
 }
 
-// wasAnnounced reports whether the mitigation announced this match, with this kind of action, before the decision.
+// wasAnnounced reports whether the claim's mitigation announced the same match, with the same kind
+// of action, before the decision.
 func (c *composer) wasAnnounced(o policy.Claim) bool {
 	old, _ := c.before.Mitigation(o.Mitigation.ID)
 	step := announcedRules(old)
@@ -118,8 +126,10 @@ func (c *composer) wasAnnounced(o policy.Claim) bool {
 	return i >= 0 && !old.Suppresses(&step.Rules[i])
 }
 
-// displaces reports whether next takes the place of a kept rule. A wider destination wins, so that a rule for one address does not
-// leave a whole prefix unprotected, but only with an action that is at least as strong: a rate limit never ends a discard.
+// displaces reports whether next replaces the kept rule. A wider destination wins, so that a rule
+// for one address does not leave a whole prefix unprotected, but only if its action is at least as
+// strong: a rate limit never displaces a discard. A rule also displaces one that it makes
+// redundant.
 func displaces(next, kept policy.Claim) bool {
 	outer, _ := next.Rule.Match.Destination()
 	inner, _ := kept.Rule.Match.Destination()
@@ -127,7 +137,8 @@ func displaces(next, kept policy.Claim) bool {
 	return wider && next.Weakness() <= kept.Weakness() || makesRedundant(next, kept)
 }
 
-// yieldRank is higher for a rule that gives way sooner, however old it is.
+// yieldRank ranks a rule for conflicts on unordered routers. The rule with the higher rank is
+// excluded first, regardless of its age.
 func yieldRank(o policy.Claim) int {
 	switch {
 	case o.OnTrial():
@@ -140,7 +151,8 @@ func yieldRank(o policy.Claim) int {
 	return 0
 }
 
-// conflictAt returns a router that would receive both rules and cannot order them; nil if there is none.
+// conflictingRouter returns a router that would receive both rules and cannot order them, or nil if
+// there is none.
 func (c *composer) conflictAt(a, b policy.Claim) *inventory.Router {
 	first, _ := a.Rule.Match.Destination()
 	second, _ := b.Rule.Match.Destination()
@@ -155,12 +167,14 @@ func (c *composer) conflictAt(a, b policy.Claim) *inventory.Router {
 	return nil
 }
 
-// makesRedundant reports whether strong has a stronger action for all packets of weak, at all its routers.
+// makesRedundant reports whether strong applies a stronger action to all packets of weak, at all
+// routers that receive weak.
 func makesRedundant(strong, weak policy.Claim) bool {
 	everywhere := !strong.OnTrial() && groupsInside(weak.Mitigation.Groups, strong.Mitigation.Groups)
 	return everywhere && strong.Weakness() < weak.Weakness() && weak.Rule.Match.Inside(strong.Rule.Match)
 }
 
+// exclude records that the rule of loser is suppressed in favour of winner.
 func (c *composer) exclude(loser, winner policy.Claim) {
 	if makesRedundant(winner, loser) {
 		c.excluded[loser.Rule] = policy.Overlap{Kind: policy.OverlapCovered, With: winner.Mitigation.ID, Via: winner.Rule.Match}

@@ -6,13 +6,16 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// Below LevelDefence an operator's rule wins over a policy's with the same match, and otherwise the rule that sorts first. Composition
-// gives each packet the strongest action instead, which could turn a rate limit that keeps a service up into a discard. So mitigations
-// that overlap when the cluster is finalized keep their order with each other for as long as they run.
+// Below policy.LevelDefence an operator's rule wins over a policy's rule with the same match, and
+// otherwise the rule that sorts first wins. Composition instead gives each packet the strongest
+// action, which could turn a rate limit that keeps a service up into a discard. Mitigations that
+// overlap when the cluster level is raised therefore keep their relative order for as long as they
+// run.
 
-// keepOverlaps marks the mitigations that overlap now, if raising the cluster to level starts composition.
+// markUncomposed returns the changes that set Uncomposed on the mitigations that currently overlap,
+// and their IDs. It returns nil unless raising the cluster to level enables composition.
 func keepOverlaps(s *policy.State, level policy.Level) (changes []policy.Change, ids []policy.MitigationID) {
-	if s.Composes() || level < policy.LevelOutcome { // the mark needs LevelOutcome
+	if s.Composes() || level < policy.LevelOutcome { // The Uncomposed field requires LevelOutcome.
 		return nil, nil
 	}
 	for m := range s.Active() {
@@ -32,7 +35,8 @@ func keepOverlaps(s *policy.State, level policy.Level) (changes []policy.Change,
 	return changes, ids
 }
 
-// keepOrder reports whether both mitigations overlapped before the cluster composed them.
+// bothUncomposed reports whether the mitigations of both claims predate composition and therefore
+// keep their original rule order.
 func keepOrder(o policy.Claim, other policy.Claim) bool {
 	return o.Mitigation.Uncomposed && other.Mitigation.Uncomposed
 }

@@ -11,30 +11,38 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
-// maxAdded bounds the extra rules at one destination: n rate limits that all overlap can need 2^n.
+// maxAddedRules limits the rules that composition adds at one destination, because n mutually
+// overlapping rate limits can need 2^n.
 const maxAdded = 256
 
-// zone resolves the overlaps at one destination. Its rules sort before those of the destinations around it, so only they can shadow.
+// destinationResolver resolves the overlaps at one destination. The rules for that destination sort
+// before those for enclosing destinations, so they can shadow the enclosing rules but cannot be
+// shadowed by them.
 type zone struct {
 	*composer
-	at    netip.Prefix
-	outer []policy.Claim // the advertised rules of the destinations around it
+	at netip.Prefix
+	// outer holds the advertised rules of the enclosing destinations.
+	outer []policy.Claim
 
 	withheld map[*flowspec.Rule]policy.Overlap
-	failed   map[rulePair]string // pairs for which no rule can be added, and why
+	// failed maps each pair for which no rule can be added to the reason.
+	failed map[rulePair]string
 
-	// The current attempt.
-	own    []policy.Claim
-	placed []placedRule // own and the added rules
+	// The following fields hold the state of the current attempt.
+	own []policy.Claim
+	// placed holds the rules in own and the added rules.
+	placed []placedRule
 	found  []foundOverlap
 }
 
-// rulePair is a weaker rule and a stronger one that it would shadow.
+// rulePair holds a weaker rule and a stronger rule that it would shadow.
 type rulePair struct{ weak, strong *flowspec.Rule }
 
+// placedRule is a rule that the current attempt advertises at the destination.
 type placedRule struct {
 	policy.Claim
-	cause rulePair // of an added rule
+	// cause is the overlap that an added rule resolves. It is zero for other rules.
+	cause rulePair
 	with  policy.MitigationID
 }
 
@@ -43,7 +51,8 @@ type foundOverlap struct {
 	policy.Overlap
 }
 
-// resolve repeats attempts until one succeeds. Each failed attempt withholds a rule or gives up a pair, so it ends.
+// resolve calls tryPlaceRules until it succeeds, and stores the resulting overlaps. The loop
+// terminates because each failed attempt withholds a rule or marks a pair as failed.
 func (z *zone) resolve() {
 	z.withheld, z.failed = map[*flowspec.Rule]policy.Overlap{}, map[rulePair]string{}
 	slices.SortStableFunc(z.rules[z.at], func(a, b policy.Claim) int { return cmp.Compare(a.Weakness(), b.Weakness()) })
@@ -61,8 +70,9 @@ func (z *zone) note(of policy.Claim, o policy.Overlap) {
 	z.found = append(z.found, foundOverlap{of.Mitigation.ID, o})
 }
 
-// attempt puts every rule ahead of the weaker ones that it overlaps. It goes from weak to strong, since an added rule can itself shadow
-// a still stronger one.
+// tryPlaceRules places every rule ahead of the weaker rules that it overlaps, and returns false if
+// the attempt must be repeated. It proceeds from weak to strong, because an added rule can itself
+// shadow a still stronger one.
 func (z *zone) attempt() bool {
 	z.own = nil
 	z.placed = nil
@@ -90,7 +100,8 @@ func (z *zone) attempt() bool {
 	return true
 }
 
-// admit places one of the destination's own rules, unless it is suppressed. Stronger rules are admitted first.
+// placeOwnRule places one of the destination's own rules, or records why it is suppressed. The
+// caller must pass stronger rules first.
 func (z *zone) admit(o policy.Claim) {
 	if held, ok := z.excluded[o.Rule]; ok {
 		z.note(o, held)
@@ -115,12 +126,16 @@ func (z *zone) admit(o policy.Claim) {
 	z.own, z.placed = append(z.own, o), append(z.placed, placedRule{Claim: o})
 }
 
-// shadows reports whether o would keep packets from a stronger rule. Rules with the same match are one route: see precedes.
+// shadows reports whether o is weaker than strong, sorts before it, and would stop some packets
+// from reaching it. Rules with the same match do not shadow each other: they are one route, whose
+// owner package policy selects.
 func shadows(o policy.Claim, strong policy.Claim) bool {
 	weakerAndTerminal := o.Weakness() > strong.Weakness() && !o.Mitigation.Action.Continue
 	return weakerAndTerminal && flowspec.Compare(o.Rule.Match, strong.Rule.Match) < 0 && claimsMeet(o, strong)
 }
 
+// claimsOverlap reports whether the rules of two different mitigations match a common packet in a
+// common router group. It returns false for mitigations that keep their original order.
 func claimsMeet(o policy.Claim, other policy.Claim) bool {
 	if keepOrder(o, other) {
 		return false
@@ -128,8 +143,9 @@ func claimsMeet(o policy.Claim, other policy.Claim) bool {
 	return o.Mitigation.ID != other.Mitigation.ID && groupsMeet(o.Mitigation.Groups, other.Mitigation.Groups) && !o.Rule.Match.Disjoint(other.Rule.Match)
 }
 
-// claimCovers reports whether o is a stricter limit on all packets of weak, at all its routers. Then weak is left out: a copy of o in its
-// place would be a second policer, and let more through than o alone.
+// claimCovers reports whether o is a stricter rate limit on all packets of weak, at all routers
+// that receive weak. In that case weak is suppressed, because a copy of o in its place would be a
+// second policer and would let more through than o alone.
 func claimCovers(o policy.Claim, weak policy.Claim) bool {
 	onTrial := o.OnTrial() || weak.OnTrial()
 	if o.Mitigation.Action.Holds() != attack.HoldSome || onTrial {
@@ -141,7 +157,8 @@ func claimCovers(o policy.Claim, weak policy.Claim) bool {
 	return groupsInside(weak.Mitigation.Groups, o.Mitigation.Groups) && weak.Rule.Match.Inside(o.Rule.Match)
 }
 
-// separate gives the packets of both rules to strong, or records why it cannot. False means that the attempt must start over.
+// resolveShadowing applies the action of strong to the packets that match both rules, or records
+// why that is impossible. It returns false if the attempt must be restarted.
 func (z *zone) separate(weak placedRule, strong policy.Claim) bool {
 	pair, with := rulePair{weak.Rule, strong.Rule}, weak.Mitigation.ID
 	if weak.Extra {
@@ -165,8 +182,9 @@ func (z *zone) separate(weak placedRule, strong policy.Claim) bool {
 	return false
 }
 
-// yields reports whether weak is left out when both rules cannot be served. A limit that already holds an attack back stays, unless it
-// is a customer's and in the operator's way.
+// shouldWithhold reports whether weak is withheld when it shadows strong and no rule can be added
+// for the overlap. A rate limit that is already in force stays, unless it belongs to a customer and
+// shadows a rule that does not.
 func (z *zone) yields(weak, strong policy.Claim) bool {
 	old, _ := z.before.Mitigation(weak.Mitigation.ID)
 	switch running := announcedRules(old) != nil; {
@@ -184,7 +202,8 @@ func (z *zone) yields(weak, strong policy.Claim) bool {
 	return !z.replaces
 }
 
-// add places rules with the action of strong ahead of weak, or says why it cannot.
+// addOverlapRules places rules with the action of strong ahead of weak. It returns "" on success,
+// and otherwise a description of the problem.
 func (z *zone) add(weak, strong policy.Claim, cause rulePair, with policy.MitigationID) (why string) {
 	served := func(m flowspec.Match) bool {
 		return slices.ContainsFunc(z.placed, func(p placedRule) bool {
@@ -214,7 +233,8 @@ func (z *zone) add(weak, strong policy.Claim, cause rulePair, with policy.Mitiga
 	return why
 }
 
-// noteMixedUnits records where a limit loses to one that is not stricter at every packet size.
+// recordMixedUnits records an overlap wherever a rate limit loses to one that is not stricter at
+// every packet size, which can happen if one limits bytes and the other packets.
 func (z *zone) noteMixedUnits() {
 	for i, a := range z.own {
 		if a.Mitigation.Action.Holds() != attack.HoldSome {
@@ -238,7 +258,8 @@ func sameOverlap(o, p policy.Overlap) bool {
 	return o.Kind == p.Kind && o.At == p.At && o.With == p.With && o.Why == p.Why && o.Rule.Equal(p.Rule) && o.Via.Equal(p.Via)
 }
 
-// extraRate is what the rules added for a rate limit let through together. FlowSpec cannot share a policer between rules.
+// addedRulesRate returns the total rate that the rules added for the rate limit of m let through.
+// It comes on top of the limit, because FlowSpec cannot share a policer between rules.
 func extraRate(m *policy.Mitigation) (sum float64) {
 	for i := range m.Overlaps {
 		if o := &m.Overlaps[i]; o.Kind == policy.OverlapAdded && !math.IsInf(policy.RateOf(&o.Rule), 1) {
@@ -248,7 +269,7 @@ func extraRate(m *policy.Mitigation) (sum float64) {
 	return sum
 }
 
-// advertisedRules returns m.Rules without the suppressed ones.
+// advertisedRules returns m.Rules without the rules that composition suppresses.
 func advertisedRules(m *policy.Mitigation) []flowspec.Rule {
 	if len(m.Overlaps) == 0 {
 		return m.Rules
@@ -256,7 +277,7 @@ func advertisedRules(m *policy.Mitigation) []flowspec.Rule {
 	return slices.DeleteFunc(slices.Clone(m.Rules), func(r flowspec.Rule) bool { return m.Suppresses(&r) })
 }
 
-// surelyStricter reports whether o lets no more through than other, whatever the packet size.
+// alwaysAsStrict reports whether o lets no more traffic through than other, at any packet size.
 func surelyStricter(o policy.Claim, other policy.Claim) bool {
 	if o.Mitigation.Action.Kind == other.Mitigation.Action.Kind {
 		return o.Rate() <= other.Rate()

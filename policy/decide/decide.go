@@ -1,10 +1,26 @@
-// Package decide is what only the leader does: Decide turns a Request (a signal, an operator's command, a change of documents, a
-// timer) into a Decision, with the policy.Change values that every node then applies. Followers never decide again, so a
-// change here needs no new log level and cannot alter how an old log replays.
+// Package decide contains the decision logic that the raft leader runs. Decide evaluates a Request
+// (a detector's signal, an operator's command, a change of documents or a timer) against a
+// policy.State. It returns a Decision, which holds a verdict and the policy.Change values that
+// every node then applies. Followers do not repeat the evaluation, so a change to this logic needs
+// no new cluster level and cannot alter how an old log replays.
 //
-// It reads a policy.State through its methods and is as pure as that package. The files are named after the request:
-// signal_* for a detector's signal, order_* for an operator's, apply_* for documents, mitigation_* for what becomes of a running
-// mitigation. plan_* turns a draft into rules within the budgets, and compose_* resolves overlaps between mitigations.
+// Package controller calls Decide for writes and dry runs, and api/offline calls it without a
+// cluster. Package api and the leader's background tasks build most requests. Like package policy,
+// this package is pure: it reads the State through its methods and performs no I/O.
+//
+// A signal or a manual request first becomes a draft, the description of a proposed mitigation.
+// Protected prefixes are excluded from the draft's targets, which leaves its destinations
+// (policy.Cut.Pieces). Each destination is combined with each match (Mitigation.Variants) into a
+// rule. The rules must suit the routers and fit the budgets before the draft becomes a
+// policy.Mitigation.
+//
+// File names begin with their subject:
+//   - signal_*: a detector's signal
+//   - order_*: manual requests and approvals
+//   - apply_*: changes of documents
+//   - mitigation_*: the life cycle of a running mitigation
+//   - draft_*: turning a draft into rules within the budgets
+//   - compose_*: resolving overlaps between mitigations
 package decide
 
 import (
@@ -18,74 +34,87 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// Request is what Decide judges: a pointer to one of the types of this package whose names end in Request.
+// Request is the input of Decide. It is implemented by pointers to the types in this package whose
+// names end in Request.
 type Request interface{ isRequest() }
 
-// SignalRequest asks for a verdict on a detector's signal.
+// SignalRequest submits a detector's signal for evaluation.
 type SignalRequest struct{ Signal attack.Signal }
 
-// StartRequest is an operator's order: act on packets to Targets that Match takes.
+// StartRequest starts a manual mitigation, which applies Action to the packets that are sent to
+// Targets and satisfy Match.
 type StartRequest struct {
-	Targets  []netip.Prefix // mandatory
-	Match    flowspec.Match // no destination; no components at all means every packet to the targets
-	Action   attack.Action
-	Lifetime time.Duration // 0: the safeguards' default
+	Targets []netip.Prefix // required
+	// Match must not contain a destination. A match without components selects every packet to the
+	// targets.
+	Match  flowspec.Match
+	Action attack.Action
+	// Lifetime is how long the mitigation runs. Zero selects the default from the safeguards.
+	Lifetime time.Duration
 	Groups   []string
-	// BreakGlass does not wait for a second person, should one be needed. It passes no protection, budget or guard.
+	// BreakGlass bypasses a required approval. It does not bypass protected space, budgets or the
+	// speaker's guard.
 	BreakGlass bool
-	// AtOnce says why an unusual match goes to all routers at once; empty: one router has it first.
+	// AtOnce is the reason for skipping the canary trial of an unusual match. If it is empty, one
+	// router receives the rules first.
 	AtOnce string
-	// Vector has the policy for it say what the order leaves open: match, action, groups and lifetime. Conditions of Match stand in
-	// the place of those of the vector. Empty: the order says all by itself.
+	// Vector, if set, selects the policy for that attack vector, which supplies the defaults for
+	// the match, action, groups and lifetime. Components of Match override those of the vector.
 	Vector attack.Vector `level:"3"`
-	// Others are further matches beside Match, for an order without a vector.
+	// Others holds matches in addition to Match. It cannot be combined with Vector.
 	Others []flowspec.Match `level:"5"`
 }
 
-// ExtendRequest sets the remaining lifetime of an active mitigation: one of the two.
+// ExtendRequest changes the remaining lifetime of an active mitigation. Exactly one of Lifetime and
+// By must be set.
 type ExtendRequest struct {
 	ID       policy.MitigationID
-	Lifetime time.Duration // counted from now
-	By       time.Duration `level:"3"` // counted from its end as it is
+	Lifetime time.Duration // new lifetime, counted from now
+	By       time.Duration `level:"3"` // time added to the current expiry
 }
 
 // WithdrawRequest ends one mitigation.
 type WithdrawRequest struct {
 	ID policy.MitigationID
-	// LegitimateFor is how long an exception holds for its traffic; 0: none is stored.
+	// LegitimateFor is the duration of an exception that declares the mitigation's traffic
+	// legitimate. If it is zero, no exception is stored.
 	LegitimateFor time.Duration `level:"5"`
-	// Bounds limit that exception. The leader measures them, so they are not part of the request's digest.
+	// Bounds limits the traffic rates that the exception covers. The leader measures the bounds, so
+	// they are not part of the request's digest.
 	Bounds policy.ExceptionBounds `level:"6"`
 }
 
-// WithdrawAllRequest ends every active mitigation, or those of one customer.
+// WithdrawAllRequest ends all active and pending mitigations, or those of Customer if it is set.
 type WithdrawAllRequest struct {
 	Customer inventory.CustomerID
-	// Freeze freezes the cluster in the same entry, for FreezeFor or until it is unfrozen, so that nothing starts again by
-	// itself. It goes with every mitigation only, not with those of one customer.
+	// Freeze also freezes the cluster in the same log entry, so that no mitigation restarts
+	// automatically. The freeze lasts for FreezeFor, or until it is lifted if FreezeFor is zero.
+	// Freeze cannot be combined with Customer.
 	Freeze    bool
 	FreezeFor time.Duration
-	// BreakGlass does not wait for a second person, should one be needed.
+	// BreakGlass bypasses a required approval.
 	BreakGlass bool
 }
 
-// ApplyRequest changes documents, all or none, and re-cuts active mitigations in the same entry.
+// ApplyRequest changes documents atomically, and recomputes the affected mitigations in the same
+// log entry.
 type ApplyRequest struct {
 	Documents []inventory.Document
-	// Prune removes documents that are not in Documents: they are then the whole inventory.
+	// Prune removes every stored document that is not in Documents.
 	Prune bool
-	// AllowRemovals is the number of links and blocks that the caller states it means to remove; it must be exact
-	// when the brake asks for it.
+	// AllowRemovals confirms the number of links, protected prefixes and router groups that the
+	// request removes. It must equal ApplyPlan.RemovalsToAllow whenever that is not zero.
 	AllowRemovals int
-	// BreakGlass does not wait for a second person, should one be needed.
+	// BreakGlass bypasses a required approval, unless the change weakens approval requirements.
 	BreakGlass bool
-	// Deletes names documents to remove; not with Prune, which removes all that are not stated.
+	// Deletes lists documents to remove. It cannot be combined with Prune.
 	Deletes []inventory.DocumentRef `level:"3"`
 
-	validated *validatedApply // see Validated
+	validated *validatedApply // cache set by Validated
 }
 
-// ExpireRequest ends every mitigation whose lifetime is over. Asked by the leader itself.
+// ExpireRequest processes the timers that are due: it ends expired mitigations, hold-down times,
+// approval requests, freezes and quarantines. The leader submits it.
 type ExpireRequest struct{}
 
 // LeaseRequest records that a leader with a quorum is alive.
@@ -100,42 +129,61 @@ func (*ApplyRequest) isRequest()       {}
 func (*ExpireRequest) isRequest()      {}
 func (*LeaseRequest) isRequest()       {}
 
-// Decision is the judgement of a request, before anything is logged. Verdict.Kind Refused means that Changes is empty.
+// Decision is the result of evaluating a request, before anything is logged. If Verdict.Kind is
+// Refused, Changes is empty.
 type Decision struct {
 	Verdict policy.Verdict
-	// Violations says what is malformed, field by field; then Verdict is Refused with code reason.Malformed.
+	// Violations lists the invalid fields of a malformed request. If it is not empty, Verdict is
+	// Refused with the code reason.Malformed.
 	Violations []reason.Violation
-	// Mitigations are the records as they will be after the changes: started, changed or ended by this decision.
+	// Mitigations holds the mitigations that the decision starts, changes or ends, as they will be
+	// after the changes. If the request merely repeats an existing mitigation, it holds that one.
 	Mitigations []*policy.Mitigation
-	// Plan tells what an ApplyRequest does to documents and mitigations.
+	// Plan describes the effect of an ApplyRequest on documents and mitigations.
 	Plan *ApplyPlan
-	// Changes is what State.Apply must be given for the decision to hold.
+	// Changes holds the changes that must be passed to State.Apply for the decision to take effect.
 	Changes []policy.Change
 }
 
-// ApplyPlan is the effect of an ApplyRequest.
+// ApplyPlan describes the effect of an ApplyRequest.
 type ApplyPlan struct {
 	Added, Changed, Removed, Unchanged []inventory.DocumentRef
-	Differences                        []Difference // of Added, Changed and Removed, field by field; at most 1,000
-	LinksBefore, LinksAfter            int
-	LinksRemoved                       []netip.Prefix
-	ProtectedRemoved                   []netip.Prefix // the space of blocks that goes, as the fewest CIDRs
-	// RemovalsToAllow is the number AllowRemovals must state: links, prefixes of blocks that are not wholly kept, and router
-	// groups that lose their last router. It is 0 when the brake does not ask.
+	// Differences lists the changed fields of the added, changed and removed documents, up to
+	// 1,000.
+	Differences             []Difference
+	LinksBefore, LinksAfter int
+	LinksRemoved            []netip.Prefix
+	// ProtectedRemoved holds the addresses of protected blocks that lose their protection, as a
+	// minimal list of CIDRs.
+	ProtectedRemoved []netip.Prefix
+	// RemovalsToAllow is the value that ApplyRequest.AllowRemovals must have: the number of removed
+	// links, of block prefixes that are no longer fully protected, and of router groups that lose
+	// their last router. It is 0 if no confirmation is required.
 	RemovalsToAllow int
-	Narrowed        []policy.MitigationID // re-cut because protection was added
-	Ended           []policy.MitigationID // nothing left to act on
-	GivesUp         []string              // what lets more through than before: a sentence for each mitigation, with the number of addresses
-	Unenforced      []policy.MitigationID // active, and left without any router by this change
-	Resets          []Reset               // routers whose BGP sessions are closed and opened again
-	GroupsGone      []string              // router groups whose last router is removed; the brake counts each
-	Cautions        []string              // about the documents of the request: what is sound and will still disappoint
+	// Narrowed lists the mitigations that the apply recomputes and changes, for example because
+	// protection was added.
+	Narrowed []policy.MitigationID
+	// Ended lists the mitigations that the apply ends, for example because no destination remains.
+	Ended []policy.MitigationID
+	// GivesUp describes each way in which a mitigation lets more traffic through than before.
+	GivesUp []string
+	// Unenforced lists the active mitigations that no router receives after the change.
+	Unenforced []policy.MitigationID
+	// Resets lists the routers whose BGP sessions are closed and reopened.
+	Resets []Reset
+	// GroupsGone lists the router groups whose last router is removed. Each counts toward
+	// RemovalsToAllow.
+	GroupsGone []string
+	// Cautions holds warnings about changes that are valid but may not have the intended effect.
+	Cautions []string
 }
 
-// Decide judges a request against a state. It is pure: the same state, request and entry give the same decision. Of e
-// it uses At, which is now, By and Reason; Index is ignored. It does not change what r holds, and keeps of it only the
-// documents, which are values that nobody changes afterwards. A Decision holds for the state it was made of: its
-// changes must be applied to that very state.
+// Decide evaluates a request against a state. It is pure: the same state, request and entry give
+// the same decision. It uses e.At as the current time, as well as e.By and e.Reason, and ignores
+// e.Index.
+//
+// Decide does not modify r. It retains the documents in r, so the caller must not modify them
+// afterwards. The changes in the Decision must be applied to exactly the state s.
 func Decide(s *policy.State, r Request, e policy.Entry) Decision {
 	d := dispatch(s, r, e)
 	d.tellWeakened()
@@ -144,6 +192,8 @@ func Decide(s *policy.State, r Request, e policy.Entry) Decision {
 	return checkLevel(s, compose(s, r, d, e))
 }
 
+// dispatch checks that a customer's principal may make the request, and calls the function that
+// evaluates the request's type.
 func dispatch(s *policy.State, r Request, e policy.Entry) Decision {
 	if id, scoped := e.By.Scope(); scoped {
 		if d, beyond := beyondCustomer(s, id, r); beyond {
@@ -187,7 +237,8 @@ func dispatch(s *policy.State, r Request, e policy.Entry) Decision {
 	return decideAdmin(s, r, e)
 }
 
-// decideAdmin judges a request about what the others may do: holds on policies and detectors, approvals, the audit.
+// decideAdmin evaluates the request types that dispatch does not handle, such as freezes,
+// quarantines, credentials, link records, exceptions, approvals and cluster membership.
 func decideAdmin(s *policy.State, r Request, e policy.Entry) Decision {
 	switch r := r.(type) {
 	case *FreezeRequest:

@@ -9,11 +9,13 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// SetModeRequest takes some customers, or all, live or back to observe mode.
+// SetModeRequest sets the detection mode (observe or mitigate) for the listed customers or for all
+// customers.
 type SetModeRequest struct {
 	Mode      inventory.DetectionMode `level:"6"`
 	Customers []string                `level:"6"`
-	All       bool                    `level:"6"` // includes customers that are added later
+	// All selects every customer, including those that are added later.
+	All bool `level:"6"`
 }
 
 func (*SetModeRequest) isRequest() {}
@@ -44,11 +46,13 @@ func decideSetMode(s *policy.State, r *SetModeRequest) Decision {
 		changes = modeForAll(s, r.Mode)
 	}
 	why := reason.ModeSet.Textf("the detection mode is now %s for %s", r.Mode, whom)
-	changes = append(changes, &policy.NoteDifferences{Lines: []string{why.Text}}) // tells the audit log which mode it was
+	// This records the new mode in the audit log.
+	changes = append(changes, &policy.NoteDifferences{Lines: []string{why.Text}})
 	return Decision{Verdict: policy.Verdict{Kind: policy.Merged, Reason: why}, Changes: changes}
 }
 
-// modeForAll sets the default, removes the other stored modes, and overrides each document that disagrees.
+// setModeForAll returns the changes that make mode the default, remove the other stored modes, and
+// override each document that specifies a different mode.
 func modeForAll(s *policy.State, mode inventory.DetectionMode) []policy.Change {
 	changes := []policy.Change{&policy.PutDetectionMode{Mode: mode}}
 	for stored := range s.StoredModes() {

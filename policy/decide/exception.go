@@ -14,13 +14,15 @@ import (
 )
 
 const (
-	// maxExceptionLifetime bounds how long a forgotten exception leaves a signature undefended.
+	// maxExceptionLifetime limits how long a forgotten exception can leave its traffic unfiltered.
 	maxExceptionLifetime = 90 * 24 * time.Hour
-	// MaxExceptions bounds the exceptions that each signal is held against.
+	// MaxExceptions limits the number of stored exceptions, because every signal is checked against
+	// each of them.
 	MaxExceptions = 1000
 )
 
-// RemoveExceptionRequest removes the exception of a withdrawn mitigation, or the added one with a number.
+// RemoveExceptionRequest removes an exception. ID identifies one that was created by withdrawing a
+// mitigation, and Number one that was created by an AddExceptionRequest.
 type RemoveExceptionRequest struct {
 	ID     policy.MitigationID `level:"5"`
 	Number uint64              `level:"6"`
@@ -32,7 +34,8 @@ func removalOfException(id policy.MitigationID, number uint64) *policy.PutExcept
 	return &policy.PutException{Exception: policy.Exception{Withdrawal: policy.Withdrawal{Mitigation: id}, Number: number}}
 }
 
-// withException adds an exception for the traffic of m to its withdrawal.
+// withException returns d, the withdrawal of m, extended by an exception that declares the traffic
+// of m legitimate. It returns a refusal if the duration is invalid or m matches every packet.
 func (d Decision) withException(s *policy.State, m *policy.Mitigation, r *WithdrawRequest, e policy.Entry) Decision {
 	lifetime := r.LegitimateFor
 	if lifetime < 0 || lifetime > maxExceptionLifetime {
@@ -52,10 +55,12 @@ func (d Decision) withException(s *policy.State, m *policy.Mitigation, r *Withdr
 	return d.storingException(s, x, e)
 }
 
-// storingException adds an exception to the decision, and clears away those that have expired.
+// withStoredException returns d extended by changes that store x and delete the expired exceptions.
+// It returns a refusal if MaxExceptions is reached.
 func (d Decision) storingException(s *policy.State, x policy.Exception, e policy.Entry) Decision {
 	held := 0
-	for old := range s.Exceptions(time.Time{}) { // with those that have expired
+	for old := range s.Exceptions(time.Time{}) {
+		// The zero time also yields the expired exceptions.
 		if old.Until.After(e.At) {
 			held++
 		} else {
@@ -81,7 +86,8 @@ func decideRemoveException(s *policy.State, r *RemoveExceptionRequest, e policy.
 	return refusef(reason.UnknownException, "there is no exception %s: tidegate mitigation exception list shows all", id)
 }
 
-// exceptionHolds reports whether the exception has started, and the signal is within its bounds.
+// exceptionInEffect reports whether the exception has started and the signal's traffic is within
+// the exception's rate bounds.
 func (c *signalCase) exceptionHolds(x *policy.Exception) bool {
 	if c.e.At.Before(x.From) || slices.Contains(c.sig.ExceededExceptions, x.ID()) {
 		return false
@@ -93,15 +99,16 @@ func (c *signalCase) exceptionHolds(x *policy.Exception) bool {
 	return !tooManyBits && !tooManyPackets
 }
 
-// exceptedShare is how much of a signal's rate is traffic of the exception. A flood on other ports says nothing about that traffic, and
-// one on several addresses counts as evenly spread.
+// exceptedShare estimates the fraction of a signal's rate that belongs to the exception's traffic.
+// A flood on other ports does not count, and a flood on several addresses is assumed to be spread
+// evenly.
 func exceptedShare(x *policy.Exception, sig *attack.Signal) float64 {
 	targets := space.Outermost(sig.Targets)
 	ofTargets := space.SizeOf(space.Intersect(targets, x.Withdrawal.Targets)) / space.SizeOf(targets)
 	if ofTargets == 0 || (len(sig.Signatures) == 0 && sig.Proposal == nil) {
 		return ofTargets
 	}
-	// A flood on the excepted ports counts, even if it also has other senders and lengths.
+	// A flood on the excepted ports counts even if it also has other sources and packet lengths.
 	inside := func(m flowspec.Match) bool {
 		return slices.ContainsFunc(x.Withdrawal.Matches, func(excepted flowspec.Match) bool {
 			onPorts := withoutComponent(withoutComponent(excepted, flowspec.SourcePrefix), flowspec.PacketLength)
@@ -120,7 +127,8 @@ func exceptedShare(x *policy.Exception, sig *attack.Signal) float64 {
 	return ofTargets * min(ofMatches, 1)
 }
 
-// exceptionApplies reports whether the exception is about some of the signal's targets, and these still belong to its customer.
+// exceptionApplies reports whether the exception is in effect, overlaps the signal's targets, and
+// still concerns an official prefix of its customer.
 func exceptionApplies(x *policy.Exception, c *signalCase) bool {
 	if !withdrawalConcerns(&x.Withdrawal, c.sig.Targets) || !c.exceptionHolds(x) {
 		return false
@@ -129,7 +137,9 @@ func exceptionApplies(x *policy.Exception, c *signalCase) bool {
 	return ok && slices.ContainsFunc(customer.Official, x.Withdrawal.Targets[0].Overlaps)
 }
 
-// exceptedMatches returns the matches of the exception that hold against a signal. An exception for all UDP must not let NTP amplification in.
+// exceptedMatches returns the matches of the exception that apply to the signal. Unspecific matches
+// do not apply to the signatures of another vector: an exception for all UDP must not admit NTP
+// amplification.
 func exceptedMatches(x *policy.Exception, sig *attack.Signal) []flowspec.Match {
 	if isPlanned(x) {
 		return plannedMatches(x, sig.Vector)
@@ -140,8 +150,8 @@ func exceptedMatches(x *policy.Exception, sig *attack.Signal) []flowspec.Match {
 	return slices.DeleteFunc(slices.Clone(x.Withdrawal.Matches), attack.Unspecific)
 }
 
-// excepted takes legitimate traffic out of the matches of a signal whose targets lie in an exception. It has an answer if nothing
-// is left.
+// removeExceptedMatches removes legitimate traffic from the matches of a signal whose targets lie
+// within an exception. It returns a decision and true if no match remains.
 func (c *signalCase) excepted() (Decision, bool) {
 	if !c.remembersSignatures() || c.sig.RenewOnly || c.sig.Doubtful {
 		return Decision{}, false
@@ -152,7 +162,9 @@ func (c *signalCase) excepted() (Decision, bool) {
 		}
 		w := x.Withdrawal
 		w.Matches = exceptedMatches(x, c.sig)
-		w.Vector = "" // days later, an overlapping match of the same vector is another attack
+		// Days later, an overlapping match of the same vector may be a new attack, so it must not
+		// be dropped whole.
+		w.Vector = ""
 		if !c.leaveOutWithdrawn(&w) {
 			return c.standDown(exceptionReason(x)), true
 		}
@@ -160,8 +172,10 @@ func (c *signalCase) excepted() (Decision, bool) {
 	return Decision{}, false
 }
 
-// sparesExceptions leaves out the targets at which the draft would still take legitimate traffic. A coarse rule against another
-// vector goes ahead: its signal cannot be narrowed, and the target is under attack.
+// removeExceptedTargets removes from the draft the destinations at which it would still match
+// excepted traffic. It returns a decision and true if no destination remains. A coarse rule against
+// another vector is left as it is, because its signal cannot be narrowed and the target is under
+// attack.
 func (c *signalCase) sparesExceptions() (Decision, bool) {
 	p := c.draft
 	for x := range c.s.Exceptions(c.e.At) {
@@ -191,7 +205,9 @@ func (c *signalCase) sparesExceptions() (Decision, bool) {
 	return Decision{}, false
 }
 
-// leaveOutExcepted takes the excepted targets out of a draft whose targets were joined, and reports whether all the rest still fits.
+// excludeExceptedTargets removes the excepted addresses from a draft whose targets were aggregated.
+// If it removes any, it reports whether destinations remain and none had to be dropped to stay
+// within the limit. Otherwise it returns true.
 func (p *draft) leaveOutExcepted(s *policy.State) bool {
 	out := space.Intersect(p.cut.Pieces, space.Fewest(p.excepted))
 	if len(out) == 0 {

@@ -16,20 +16,27 @@ import (
 )
 
 const (
-	// MaxExceptionMatches bounds the matches of an added exception, since collectors hold each sample against them.
+	// MaxExceptionMatches limits the number of matches in an added exception, because collectors
+	// check each flow sample against them.
 	MaxExceptionMatches = 16
-	// maxExceptionLead is how far ahead an exception may start. A later start is probably a mistyped year.
+	// maxExceptionLead is how far in the future an exception may start. A later start is probably a
+	// mistyped year.
 	maxExceptionLead = 365 * 24 * time.Hour
 )
 
-// AddExceptionRequest declares traffic legitimate that has no mitigation, such as a planned transfer.
+// AddExceptionRequest declares traffic legitimate without reference to a mitigation, for example a
+// planned transfer.
 type AddExceptionRequest struct {
-	Targets  []netip.Prefix         `level:"6"`
-	Matches  []flowspec.Match       `level:"6"` // without a destination
-	Vector   attack.Vector          `level:"6"` // that a detector took the traffic for; empty for planned traffic
-	From     time.Time              `level:"6"` // zero: at once
-	Until    time.Time              `level:"6"`
-	Lifetime time.Duration          `level:"6"` // from the start, instead of Until
+	Targets []netip.Prefix   `level:"6"`
+	Matches []flowspec.Match `level:"6"` // matches without a destination
+	// Vector is the vector that a detector mistook the traffic for. It is empty for planned
+	// traffic.
+	Vector attack.Vector `level:"6"`
+	// From is the start time. The zero value means now.
+	From  time.Time `level:"6"`
+	Until time.Time `level:"6"`
+	// Lifetime is the duration counted from the start. It is an alternative to Until.
+	Lifetime time.Duration          `level:"6"`
 	Bounds   policy.ExceptionBounds `level:"6"`
 }
 
@@ -67,7 +74,8 @@ func decideAddException(s *policy.State, r *AddExceptionRequest, e policy.Entry)
 	return Decision{Verdict: policy.Verdict{Kind: policy.Merged, Reason: why}}.storingException(s, x, e)
 }
 
-// nextExceptionNumber follows the log index, so that the number of a removed exception is not used again.
+// nextExceptionNumber returns a number above the log index and all stored exception numbers, so
+// that the number of a removed exception is not reused.
 func nextExceptionNumber(s *policy.State) uint64 {
 	highest := uint64(s.Index())
 	for x := range s.Exceptions(time.Time{}) {
@@ -76,7 +84,8 @@ func nextExceptionNumber(s *policy.State) uint64 {
 	return highest + 1
 }
 
-// soleOwner returns the customer that owns all targets.
+// checkSoleOwner returns the customer that owns all targets. It adds a violation for each target
+// that has no owner or a different one.
 func (vs *violations) soleOwner(s *policy.State, targets []netip.Prefix) inventory.CustomerID {
 	const fix = "name official addresses of one customer"
 	var owner inventory.CustomerID
@@ -94,7 +103,7 @@ func (vs *violations) soleOwner(s *policy.State, targets []netip.Prefix) invento
 	return owner
 }
 
-// exceptionMatches returns the request's matches in their canonical form.
+// checkExceptionMatches validates the request's matches and returns them in canonical form.
 func (vs *violations) exceptionMatches(r *AddExceptionRequest) []flowspec.Match {
 	if len(r.Matches) == 0 || len(r.Matches) > MaxExceptionMatches {
 		vs.add("match", fmt.Sprintf("write 1 to %d", MaxExceptionMatches), "there are %d matches", len(r.Matches))
@@ -116,7 +125,7 @@ func (vs *violations) exceptionMatches(r *AddExceptionRequest) []flowspec.Match 
 	return out
 }
 
-// exceptionPeriod returns when the exception starts and ends.
+// checkExceptionPeriod validates the requested period and returns its start and end in UTC.
 func (vs *violations) exceptionPeriod(r *AddExceptionRequest, now time.Time) (from, until time.Time) {
 	from = cmp.Or(r.From, now).UTC()
 	until = cmp.Or(r.Until, from.Add(r.Lifetime)).UTC()
@@ -135,12 +144,14 @@ func (vs *violations) exceptionPeriod(r *AddExceptionRequest, now time.Time) (fr
 	return from, until
 }
 
-// isPlanned reports whether the exception was added before any detector reported its traffic.
+// isPlannedException reports whether the exception was added for planned traffic, before any
+// detector reported it.
 func isPlanned(x *policy.Exception) bool {
 	return x.Number != 0 && x.Withdrawal.Vector == ""
 }
 
-// resemblesTransfer reports whether detectors give this name to legitimate bulk traffic.
+// resemblesTransfer reports whether v is a vector that detectors may report for legitimate bulk
+// traffic.
 func resemblesTransfer(v attack.Vector) bool {
 	return slices.Contains([]attack.Vector{
 		attack.VectorUDPFlood, attack.VectorTCPFlood, attack.VectorACKFlood, attack.VectorFragmentFlood,
@@ -148,8 +159,9 @@ func resemblesTransfer(v attack.Vector) bool {
 	}, v)
 }
 
-// plannedMatches returns the matches of a planned exception that hold against a vector. An exception for a transfer must not let
-// amplification or a SYN flood in, so against these only a match holds that names their source port, TCP flags or protocol.
+// plannedMatches returns the matches of a planned exception that apply to vector v. An exception
+// for a transfer must not admit amplification or a SYN flood. For such vectors, a match therefore
+// applies only if it specifies a source port, TCP flags, or a protocol other than TCP and UDP.
 func plannedMatches(x *policy.Exception, v attack.Vector) []flowspec.Match {
 	if resemblesTransfer(v) {
 		return x.Withdrawal.Matches

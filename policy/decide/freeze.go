@@ -9,8 +9,9 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// FreezeRequest freezes the cluster, for a time or until an UnfreezeRequest.
-type FreezeRequest struct{ Duration time.Duration } // 0: without a limit
+// FreezeRequest freezes the cluster, which stops policies from starting, escalating or reviving
+// mitigations. The freeze lasts for Duration, or until an UnfreezeRequest.
+type FreezeRequest struct{ Duration time.Duration } // 0 means no time limit
 
 // UnfreezeRequest ends the freeze.
 type UnfreezeRequest struct{}
@@ -46,7 +47,8 @@ func freezeSpan(f policy.Freeze) string {
 	return "until " + f.Until.UTC().Format(time.RFC3339)
 }
 
-// limit checks a duration that may be left out.
+// checkOptionalDuration adds a violation unless d is zero or between inventory.ShortestLife and
+// inventory.LongestLifetime.
 func (vs *violations) limit(field string, d time.Duration) {
 	switch {
 	case d < 0:
@@ -70,7 +72,7 @@ func decideUnfreeze(s *policy.State) Decision {
 	}
 }
 
-// frozen says that nothing starts by itself at the entry's time; no code if it does.
+// checkFreeze returns a refusal if the cluster is frozen at e.At, and the zero Reason otherwise.
 func frozen(s *policy.State, e policy.Entry) reason.Reason {
 	f, ok := s.Frozen()
 	if !ok || !f.HoldsAt(e.At) {

@@ -11,17 +11,20 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// The confidence that the built-in detector states for a harmful flood with a clean signature, before and since level 5.
+// The built-in detector reports these confidences for a harmful flood with a clean signature:
+// legacyFloodConfidence below cluster level 5, and floodConfidence from level 5 on.
 const (
 	legacyFloodConfidence = 0.9
 	floodConfidence       = 0.85
 )
 
-// decimalInCondition finds the numbers of a CEL condition, and whether a number must be exceeded.
+// decimalInCondition matches a decimal number in a CEL condition. The first group captures a
+// preceding ">" operator, and the second the number.
 var decimalInCondition = regexp.MustCompile(`(>\s*)?(\d*\.\d+)`)
 
-// AboveFloodConfidence returns the policies and safeguards that ask for a confidence which a detector's harmful floods
-// reached before level 5, and no longer reach. The empty name stands for any fully trusted detector.
+// AboveFloodConfidence returns the policies and safeguards with a confidence threshold that the
+// detector's harmful floods reached below cluster level 5 and no longer reach. An empty detector
+// name means any fully trusted detector.
 func AboveFloodConfidence(s *policy.State, detector string) (refs []inventory.DocumentRef) {
 	trust := trustIn(s, detector)
 	between := func(threshold float64) bool {
@@ -41,6 +44,8 @@ func AboveFloodConfidence(s *policy.State, detector string) (refs []inventory.Do
 	return refs
 }
 
+// confidenceThresholds returns the confidence thresholds of p. If its condition mentions a
+// confidence, every decimal number in the condition counts as a threshold.
 func confidenceThresholds(p *inventory.Policy) []float64 {
 	thresholds := []float64{p.MinConfidence, p.TrustHints}
 	for _, step := range p.Ladder {
@@ -50,7 +55,7 @@ func confidenceThresholds(p *inventory.Policy) []float64 {
 		return thresholds
 	}
 	for _, match := range decimalInCondition.FindAllStringSubmatch(p.When, -1) {
-		threshold, _ := strconv.ParseFloat(match[2], 64) // the pattern admits only numbers
+		threshold, _ := strconv.ParseFloat(match[2], 64) // The pattern matches only valid numbers.
 		if match[1] != "" {
 			threshold = math.Nextafter(threshold, math.Inf(1))
 		}
@@ -59,8 +64,9 @@ func confidenceThresholds(p *inventory.Policy) []float64 {
 	return thresholds
 }
 
-// markLegacyConfidence returns the changes by which documents of level 4, the first with a built-in detector, keep their effect
-// at a new level.
+// markLegacyConfidence returns the changes that preserve the effect of existing confidence
+// thresholds when the cluster is raised from level 4, the first with a built-in detector, to
+// policy.LevelIncident or higher.
 func markLegacyConfidence(s *policy.State, level policy.Level) (marks []policy.Change) {
 	if s.Level() != policy.LevelDefence || level < policy.LevelIncident {
 		return nil

@@ -1,9 +1,9 @@
-// This file recognises texts that have no typed equivalent.
+// This file recognises stored texts that have no typed equivalent.
 //
 // The raft log stores the prefixes below in notes and check results, without a field that gives
-// their kind, so the prefixes must keep their wording. In addition, addNotes, lostRules and
-// sameOverlap compare whole texts with stored ones: a reworded note or overlap reason counts as
-// new for a mitigation that an older version started.
+// their kind, so the prefixes must keep their wording. In addition, addNotes, lostRuleNotes and
+// sameOverlap compare whole texts with stored ones: a reworded note or overlap reason counts as new
+// for a mitigation that an older version started.
 //
 // The exported functions of package attack return notes as plain strings, so those notes are
 // recognised by the constants from which that package builds them.
@@ -17,11 +17,12 @@ import (
 )
 
 const (
-	// canaryNote begins the note that a mitigation has while it is on trial at one router.
+	// canaryNotePrefix begins the note that a mitigation has during its canary trial.
 	canaryNote = "first at "
-	// extendedBy begins the note about an extension, and no other note.
+	// extensionNotePrefix begins the note about a lifetime extension, and no other note.
 	extendedBy = "extended by "
-	// changedNote begins the end note of a mitigation that an operator's change replaced.
+	// changedNotePrefix begins the end note of a mitigation that an operator's ChangeRequest
+	// replaced.
 	changedNote = "changed: "
 	// earlierRunPrefix begins the detail of a check result that was kept from an earlier run.
 	earlierRunPrefix = "from the run of "
@@ -45,12 +46,12 @@ func isFromEarlierRun(detail string) bool {
 	return strings.HasPrefix(detail, earlierRunPrefix)
 }
 
-// isIgnoredHintNote reports whether a note says that ports or protocols of a signal were ignored.
+// isIgnoredHintNote reports whether a note states that ports or protocols of a signal were ignored.
 func isIgnoredHintNote(note string) bool {
 	return strings.HasPrefix(note, attack.IgnoredPorts) || strings.HasSuffix(note, attack.IgnoredProtocols)
 }
 
-// isFragmentsTakenNote reports whether a note says that a rule matches non-initial fragments.
+// isFragmentsTakenNote reports whether a note states that a rule matches non-initial fragments.
 func isFragmentsTakenNote(note string) bool {
 	return note == attack.FragmentsTaken
 }

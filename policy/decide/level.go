@@ -7,7 +7,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// FinalizeRequest raises the cluster to a level. Whoever asks has seen that every member knows it.
+// FinalizeRequest raises the cluster level, which is the version of the raft log format. The caller
+// must have verified that every member supports Level.
 type FinalizeRequest struct{ Level policy.Level }
 
 func (*FinalizeRequest) isRequest() {}
@@ -34,7 +35,8 @@ func decideFinalize(s *policy.State, r *FinalizeRequest) Decision {
 	return d
 }
 
-// checkLevel refuses a decision with a change that not every member may understand yet.
+// checkLevel returns d, or a refusal if one of its changes requires a higher cluster level than the
+// current one, since some members might not understand that change.
 func checkLevel(s *policy.State, d Decision) Decision {
 	level := s.Level()
 	for _, c := range d.Changes {

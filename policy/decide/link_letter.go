@@ -13,25 +13,34 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// QueueLettersRequest queues letters to customers, which the leader sends.
+// QueueLettersRequest queues emails to customers about traffic from their link addresses. The
+// leader sends them.
 type QueueLettersRequest struct {
-	Customers []inventory.CustomerID `level:"3"` // empty: all
-	Block     string                 `level:"3"` // those with links in it; empty: in any
-	Again     bool                   `level:"3"` // also those that had a letter within LetterPause, or that agreed on a date
-	Most      uint32                 `level:"3"` // at most to so many, those that send the most first; 0: to all
+	// Customers selects the recipients. If it is empty, all customers are considered.
+	Customers []inventory.CustomerID `level:"3"`
+	// Block, if set, selects only customers with links in this protected block.
+	Block string `level:"3"`
+	// Again also selects customers that were emailed within policy.LetterPause or have agreed on a
+	// deadline.
+	Again bool `level:"3"`
+	// Most limits the number of customers, preferring those whose links send the most. Zero means
+	// no limit.
+	Most uint32 `level:"3"`
 }
 
 func (*QueueLettersRequest) isRequest() {}
 
-// LetterDue is a letter to a customer that may be sent.
+// LetterDue describes an email that is ready to be queued for a customer.
 type LetterDue struct {
 	Customer *inventory.Customer
 	Kind     string
 	To       []string
-	bytes    uint64 // that its links sent on their last days
+	// bytes is the traffic that the customer's links sent, each on its last day with traffic.
+	bytes uint64
 }
 
-// LettersDue returns the letters that a request queues on a day, and says of other customers why they get none.
+// LettersDue returns the emails that r would queue on the given day, and an explanation for each
+// customer that was named or needs an email but is skipped.
 func LettersDue(s *policy.State, r *QueueLettersRequest, today links.Day) (due []LetterDue, without []string) {
 	consider := func(customer *inventory.Customer) {
 		l, why := letterDue(s, customer, r, today)
@@ -60,11 +69,13 @@ func LettersDue(s *policy.State, r *QueueLettersRequest, today links.Day) (due [
 	return due, without
 }
 
-// letterDue is the letter to one customer. It has no kind if there is nothing to say; then why says so if the customer was named, or if it
-// would get one but for that.
+// letterFor returns the email for one customer. Its Kind is empty if no email is needed. skipReason
+// is set if an email is needed but must not be sent now, or if none is needed and r names customers
+// explicitly.
 func letterDue(s *policy.State, customer *inventory.Customer, r *QueueLettersRequest, today links.Day) (l LetterDue, why string) {
 	l = LetterDue{Customer: customer, To: customer.MailTo()}
-	inBlock, open := false, false // open: a link sends, in any block, or may
+	// unresolved is true if any link, in any block, is not known to be clean.
+	inBlock, open := false, false
 	for link := range s.Links(customer.ID) {
 		here := r.Block == "" || link.Block == r.Block
 		inBlock, open = inBlock || here, open || link.Finding.Stage != links.StageClean
@@ -72,7 +83,7 @@ func letterDue(s *policy.State, customer *inventory.Customer, r *QueueLettersReq
 			l.Kind, l.bytes = policy.LetterFirst, l.bytes+link.Finding.Last.Bytes
 		}
 	}
-	var last *links.Letter // that went out, or waits to
+	var last *links.Letter // last is the latest email that was sent or is queued.
 	for old := range s.Letters(customer.ID) {
 		if old.Failed == "" {
 			last = old
@@ -94,7 +105,8 @@ func letterDue(s *policy.State, customer *inventory.Customer, r *QueueLettersReq
 	return l, whyNoLetter(s, &l, last, r.Again, today)
 }
 
-// whyNoLetter says why a customer does not get a letter now, of which last was the one before; empty: it gets it.
+// letterSkipReason returns the reason for not sending l now, or "" if it may be sent. last is the
+// customer's previous email, or nil.
 func whyNoLetter(s *policy.State, l *LetterDue, last *links.Letter, again bool, today links.Day) string {
 	deadline := s.LinkPlan(l.Customer.ID).Deadline
 	switch {
@@ -126,7 +138,8 @@ func decideQueueLetters(s *policy.State, r *QueueLettersRequest, e policy.Entry)
 	return d
 }
 
-// lettersMailed are the changes that record what became of letters that still wait.
+// letterDeliveryChanges returns the changes that record the delivery results in done, for the
+// emails that are still queued.
 func lettersMailed(s *policy.State, done []links.Letter) []policy.Change {
 	var out []policy.Change
 	for _, l := range done {

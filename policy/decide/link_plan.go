@@ -16,22 +16,24 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// Bounds of what people record about links.
+// Size limits for the fields of a link plan.
 const (
-	maxOwner   = 200 // octets
+	maxOwner   = 200 // bytes
 	maxNotes   = 4000
 	maxMovesTo = 64
 )
 
-// PlanLinksRequest records what was agreed with a customer about its links, or when a block has to be free: one of the two. A plan takes the
-// place of the one before; an empty one takes it back.
+// PlanLinksRequest records either a renumbering plan agreed with a customer (Plan) or the date by
+// which a block of link addresses must be free (Block and Due). A plan replaces the customer's
+// previous plan, and an empty plan deletes it.
 type PlanLinksRequest struct {
-	Plan  links.Plan `level:"3"` // Set is not read
+	Plan  links.Plan `level:"3"` // Plan.Set is ignored
 	Block string     `level:"3"`
-	Due   links.Day  `level:"3"` // 0: no date
+	Due   links.Day  `level:"3"` // 0 removes the date
 }
 
-// FilterLinksRequest records what filter stands at the edge for a block of links.
+// FilterLinksRequest records which kind of filter is installed at the network edge for a block of
+// link addresses.
 type FilterLinksRequest struct {
 	Block  string       `level:"3"`
 	Filter links.Filter `level:"3"`
@@ -62,7 +64,8 @@ func decidePlanLinks(s *policy.State, r *PlanLinksRequest, e policy.Entry) Decis
 	}
 	c, ok := s.Customer(inventory.CustomerID(r.Plan.Customer))
 	p, old := r.Plan, s.LinkPlan(inventory.CustomerID(r.Plan.Customer))
-	if !ok && (old.Empty() || !p.Empty()) { // the plan of a customer that is gone can be taken back
+	if !ok && (old.Empty() || !p.Empty()) {
+		// The plan of a customer that no longer exists can still be deleted.
 		return refusef(reason.UnknownCustomer, "there is no customer %q", inventory.Clip(p.Customer))
 	}
 	p.MovesTo, p.Set = space.Outermost(p.MovesTo), links.Stamp{At: e.At, By: string(e.By), Why: e.Reason}
@@ -77,7 +80,8 @@ func decidePlanLinks(s *policy.State, r *PlanLinksRequest, e policy.Entry) Decis
 		Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.LinksPlanned.Textf("customer %s: %s", p.Customer, text)},
 		Changes: []policy.Change{&policy.PutLinkPlan{Plan: p}, &policy.NoteDifferences{Lines: []string{"LinkPlan/" + p.Customer + ": " + text}}},
 	}
-	for m := range s.ActiveOf(inventory.CustomerID(p.Customer)) { // what stands is for a person to judge
+	for m := range s.ActiveOf(inventory.CustomerID(p.Customer)) {
+		// Warn about running mitigations, but leave their withdrawal to an operator.
 		if at := space.Intersect(space.Fewest(m.Cut.Pieces), space.Fewest(p.MovesTo)); m.TakesAll() && len(at) > 0 {
 			d.Verdict.Reason.Text += fmt.Sprintf("; M%d discards everything to %s now: withdraw it if the customer sends from there already", m.ID, space.List(at))
 		}
@@ -85,7 +89,7 @@ func decidePlanLinks(s *policy.State, r *PlanLinksRequest, e policy.Entry) Decis
 	return d
 }
 
-// planText says what a plan is.
+// linkPlanText summarises a renumbering plan for the verdict and the audit log.
 func planText(p *links.Plan) string {
 	var parts []string
 	if p.Deadline != 0 {
@@ -106,7 +110,7 @@ func planText(p *links.Plan) string {
 	return strings.Join(parts, ", ")
 }
 
-// checkLinkPlan says what cannot be meant in a plan that takes the place of old.
+// checkLinkPlan validates the renumbering plan p, which replaces old.
 func checkLinkPlan(s *policy.State, c *inventory.Customer, p, old *links.Plan, today links.Day) (vs violations) {
 	vs.text("plan.owner", p.Owner, maxOwner, false)
 	vs.text("plan.notes", p.Notes, maxNotes, true)
@@ -130,7 +134,8 @@ func checkLinkPlan(s *policy.State, c *inventory.Customer, p, old *links.Plan, t
 	return vs
 }
 
-// text checks what people wrote.
+// checkText adds a violation if text is longer than maxBytes, is not valid UTF-8, or contains
+// control characters. Newlines are permitted if allowNewlines is true.
 func (vs *violations) text(field, text string, most int, lines bool) {
 	switch {
 	case len(text) > most:
@@ -147,7 +152,7 @@ func decideFilterLinks(s *policy.State, r *FilterLinksRequest, e policy.Entry) D
 		return malformed(vs)
 	}
 	d := decideLinkBlock(s, r.Block, e, func(b *links.Block) string {
-		prefixes := b.Prefixes // a filter may stand longer than the document of its block
+		prefixes := b.Prefixes // A filter may outlive the document of its block.
 		if doc, ok := s.Block(r.Block); ok {
 			prefixes = space.Outermost(doc.Prefixes)
 		}
@@ -189,7 +194,8 @@ func decideFilterLinks(s *policy.State, r *FilterLinksRequest, e policy.Entry) D
 	return d
 }
 
-// decideLinkBlock changes what is recorded of a block. Change says what it changed; empty: nothing.
+// decideLinkBlock updates the record of the named block of link addresses by calling change on a
+// copy. change returns a description of its modification, or "" if it made none.
 func decideLinkBlock(s *policy.State, name string, e policy.Entry, change func(*links.Block) string) Decision {
 	doc, ok := s.Block(name)
 	switch {

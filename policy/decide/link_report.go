@@ -12,8 +12,9 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// ReportLinksRequest records in the ledger which links sent on a day. Asked by the leader, from what flows say. It makes one entry, which
-// names only links of which something else is said than before; if there is nothing new, there is no entry.
+// ReportLinksRequest records in the link ledger which links sent traffic on one day. The leader
+// submits it, based on flow data. The resulting log entry lists only the links whose findings
+// changed, and no entry is written if nothing changed.
 type ReportLinksRequest struct {
 	Report links.Report `level:"3"`
 }
@@ -45,7 +46,7 @@ func decideReportLinks(s *policy.State, r *ReportLinksRequest, e policy.Entry) D
 	}
 }
 
-// linkPrefixes yields the links of the inventory.
+// linkPrefixes yields the canonical prefix of every customer link in the inventory.
 func linkPrefixes(s *policy.State) iter.Seq[netip.Prefix] {
 	return func(yield func(netip.Prefix) bool) {
 		for c := range s.Customers() {

@@ -11,22 +11,26 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// JoinRequest makes a node a member. Whoever asks has spoken with the node.
-type JoinRequest struct{ Member policy.Member } // Name and addresses
+// JoinRequest adds a node to the cluster. The caller must already have contacted the node.
+type JoinRequest struct{ Member policy.Member } // only the name and addresses are used
 
-// RecordRequest writes down who the members are, in a cluster whose State does not say so yet, or where the only one is.
+// RecordRequest stores the configured members in a State that does not list any yet, or updates the
+// addresses of a cluster's only member.
 type RecordRequest struct{ Members []policy.Member }
 
-// RemoveRequest ends a membership.
+// RemoveRequest removes a member from the cluster.
 type RemoveRequest struct {
-	Name   string
-	Voters []policy.Voter `json:"-"` // all that there are; the leader fills them in
+	Name string
+	// Voters lists all current raft voters. The leader fills it in.
+	Voters []policy.Voter `json:"-"`
 }
 
-// MoveLeaderRequest has the leader give way.
+// MoveLeaderRequest transfers raft leadership to another member.
 type MoveLeaderRequest struct {
-	To     string         // empty: to whom does not matter
-	Voters []policy.Voter `json:"-"` // all that there are; the leader fills them in
+	// To names the new leader. If it is empty, any eligible member may take over.
+	To string
+	// Voters lists all current raft voters. The leader fills it in.
+	Voters []policy.Voter `json:"-"`
 }
 
 func (*JoinRequest) isRequest()       {}
@@ -34,7 +38,8 @@ func (*RecordRequest) isRequest()     {}
 func (*RemoveRequest) isRequest()     {}
 func (*MoveLeaderRequest) isRequest() {}
 
-// decideMember judges a request about who belongs to the cluster, who leads it, and what it understands.
+// decideMembership evaluates requests about cluster membership, leadership and the cluster level.
+// It returns false for any other type of request.
 func decideMember(s *policy.State, r Request) (Decision, bool) {
 	switch r := r.(type) {
 	case *FinalizeRequest:
@@ -90,7 +95,8 @@ func decideJoin(s *policy.State, m *policy.Member) Decision {
 	}
 }
 
-// decideRemove refuses to leave a cluster that could not decide any more.
+// decideRemoveMember evaluates the removal of a member. It refuses if the remaining voters would
+// lack a quorum.
 func decideRemove(s *policy.State, r *RemoveRequest) Decision {
 	m, ok := s.Member(r.Name)
 	switch {
@@ -99,8 +105,9 @@ func decideRemove(s *policy.State, r *RemoveRequest) Decision {
 	case !m.Removed.IsZero():
 		return observe(reason.NothingToDo, 0, "%s was removed by %s at %s", m.Name, m.RemovedBy, m.Removed.UTC().Format(time.RFC3339))
 	}
-	// Raft follows the State a moment later. Whoever was removed votes until then, and may be switched off already: it counts
-	// among those that vote, and not among those that answer.
+	// The raft configuration follows the State with a short delay. Until then a removed member is
+	// still a voter but may already be shut down, so it counts toward the quorum size and not as
+	// responding.
 	var left, leaving, answer []string
 	for _, v := range r.Voters {
 		switch {
@@ -135,12 +142,13 @@ func decideRemove(s *policy.State, r *RemoveRequest) Decision {
 	}
 }
 
-// wasRemoved reports whether a member was removed, and is none again.
+// wasRemoved reports whether the named member was removed and has not rejoined.
 func wasRemoved(s *policy.State, name string) bool {
 	m, ok := s.Member(name)
 	return ok && !m.Removed.IsZero()
 }
 
+// countWithVerb returns n followed by "is" or "are".
 func isOrAre(n int) string {
 	if n == 1 {
 		return "1 is"

@@ -14,12 +14,14 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// canarySlack is how much longer than the trial there is for a verdict: the rules have to get to the router first.
+// canarySlack is added to the trial duration to form the deadline for a canary's result, because
+// the rules must first reach the router.
 const canarySlack = 30 * time.Second
 
-// unusual names what a match by hand has that no rule of a known vector has, so that no router is known to accept it; empty if
-// there is nothing. Destinations, sources, protocols, ports, ICMP types, TCP flags and fragments are in the rules of the default
-// policies. What a policy makes was applied by somebody who may.
+// unusualComponents names the components of a manual match that no rule for a known vector uses, so
+// that routers are not known to accept them. It returns "" if there are none. The default policies
+// use destinations, sources, protocols, ports, ICMP types, TCP flags and fragments. Rules from
+// policies are not checked, because an authorised user applied the policy.
 func unusual(m *flowspec.Match) string {
 	var out []string
 	for _, c := range m.Components {
@@ -39,12 +41,15 @@ func unusual(m *flowspec.Match) string {
 	return strings.Join(out, " and ")
 }
 
-// Unusual reports whether an order with the match goes to one router first.
+// Unusual reports whether a manual mitigation with this match and action calls for a canary trial,
+// in which one router receives the rules first.
 func Unusual(match *flowspec.Match, a attack.Action) bool {
 	return unusual(match) != "" && a.RouteKind() == wanted.FlowSpec
 }
 
-// startCanary has m begin at one router if its match is unusual. AtOnce says why it does not all the same.
+// startCanary starts a canary trial for m at one router if match has unusual components. It skips
+// the trial if at most one router would receive m. If atOnce gives a reason to skip it, or only
+// route reflectors receive m, it adds a note to m instead.
 func startCanary(m *policy.Mitigation, s *policy.State, match *flowspec.Match, atOnce string, e policy.Entry) {
 	what := unusual(match)
 	if what == "" || m.Action.RouteKind() != wanted.FlowSpec {
@@ -71,8 +76,9 @@ func startCanary(m *policy.Mitigation, s *policy.State, match *flowspec.Match, a
 	tryAtRouter(m, s, first, len(hear)-1, e)
 }
 
-// routersHaveMatches reports whether all routers have what m matches on already, of other mitigations that are not on trial. Another action is no trial: where two want
-// one rule, all routers receive the stronger action.
+// routersHaveMatches reports whether every recipient of m already has each of its matches, from
+// mitigations that are not on canary trial. A different action needs no trial, because all routers
+// receive the stronger action when two mitigations share a rule.
 func routersHaveMatches(s *policy.State, m *policy.Mitigation) bool {
 	routers := willingRouters(s, m)
 	for i := range m.Rules {
@@ -90,8 +96,8 @@ func routersHaveMatches(s *policy.State, m *policy.Mitigation) bool {
 	return true
 }
 
-// possibleCanaries are those of the routers that can be a canary: behind a reflector many would try a rule at once, and its session does not show what
-// becomes of them.
+// possibleCanaries returns the routers that can act as a canary. Route reflectors cannot: many
+// clients would try the rule at once, and the reflector's session does not show how they react.
 func possibleCanaries(s *policy.State, routers []string) []string {
 	return slices.DeleteFunc(slices.Clone(routers), func(name string) bool {
 		r, ok := s.Router(name)
@@ -99,7 +105,8 @@ func possibleCanaries(s *policy.State, routers []string) []string {
 	})
 }
 
-// tryAtRouter has m, a copy that nobody else has seen yet, begin at a router, and says so in its notes.
+// startTrialAt makes router the canary of m, and adds a note about the trial. It modifies m, which
+// must be an unshared copy.
 func tryAtRouter(m *policy.Mitigation, s *policy.State, first string, rest int, e policy.Entry) {
 	c := policy.Canary{Router: first, For: s.Safeguards().CanaryFor()}
 	c.Until = e.At.Add(c.Trial() + canarySlack)
@@ -112,12 +119,13 @@ func tryAtRouter(m *policy.Mitigation, s *policy.State, first string, rest int, 
 	m.Notes = append(notesButCanary(m), note)
 }
 
-// notesButCanary is a copy of the notes without the one that tells of the canary.
+// notesWithoutCanary returns a copy of the notes of m without the note about the canary trial.
 func notesButCanary(m *policy.Mitigation) []string {
 	return slices.DeleteFunc(slices.Clone(m.Notes), isCanaryNote)
 }
 
-// willingRouters are the routers that m is meant for, by name, but for those that are known not to accept one of its rules.
+// recipientRouters returns the names of the routers that m is meant for, except those at which one
+// of its rules is quarantined.
 func willingRouters(s *policy.State, m *policy.Mitigation) []string {
 	var out []string
 	for r := range s.Routers() {
@@ -139,12 +147,14 @@ func others(n int) string {
 	return fmt.Sprintf("the other %d routers receive it", n)
 }
 
-// CanaryRequest says what the first router made of a mitigation's rules. Nodes ask it, nobody else.
+// CanaryRequest reports the result of a mitigation's canary trial. Only cluster nodes submit it.
 type CanaryRequest struct {
-	ID       policy.MitigationID
-	Router   string // the one that had them: by now it may be another one's turn
+	ID policy.MitigationID
+	// Router is the router that tried the rules. The trial may have moved to another router since.
+	Router   string
 	Accepted bool
-	Said     string // why the session ended, if they were not borne
+	// Said is the reason why the BGP session ended, if the router did not accept the rules.
+	Said string
 }
 
 func (*CanaryRequest) isRequest() {}
@@ -166,7 +176,8 @@ func decideCanary(s *policy.State, r *CanaryRequest, e policy.Entry) Decision {
 		return d
 	}
 	_, found, refused := rejudge(m, s, m, true, m.Action)
-	if refused.Code != "" { // what began meanwhile was judged as if this were not there
+	if refused.Code != "" {
+		// Mitigations that started during the trial were evaluated without regard to m.
 		var d Decision
 		d.endTrial(m, refused.Code, fmt.Sprintf("withdrawn: the canary %s has accepted it, but it would not be started now: %s", r.Router, refused.Text), e)
 		return d
@@ -182,9 +193,11 @@ func decideCanary(s *policy.State, r *CanaryRequest, e policy.Entry) Decision {
 	return d.superseding(s, &cp, supersededBy(&cp, s), e)
 }
 
-// sendToAll has all routers hear m, which one alone has so far, since it is ordered again for all at once; atOnceHint says by whom.
+// promoteToAllRouters ends the canary trial of m and sends its rules to all routers, because the
+// request was repeated with AtOnce. atOnce is the reason given.
 func sendToAll(m *policy.Mitigation, s *policy.State, atOnce string, e policy.Entry) Decision {
-	if _, _, r := rejudge(m, s, m, true, m.Action); r.Code != "" { // what began meanwhile was judged as if this were not there
+	if _, _, r := rejudge(m, s, m, true, m.Action); r.Code != "" {
+		// Mitigations that started during the trial were evaluated without regard to m.
 		return refuse(r)
 	}
 	cp := *m
@@ -196,8 +209,9 @@ func sendToAll(m *policy.Mitigation, s *policy.State, atOnce string, e policy.En
 	return d.superseding(s, &cp, supersededBy(&cp, s), e)
 }
 
-// keepUntilCanaryEnds has what m is to take the place of stay as long as one router alone has the rules of m, since the others have nothing else
-// against the attack. The budgets and the routers must have room for both until then.
+// keepReplacedDuringTrial keeps the mitigations that m replaces active while m is on canary trial,
+// because the other routers have no other defence against the attack. It returns a refusal if the
+// budgets or the routers lack capacity for both.
 func (f *surveyed) keepUntilCanaryEnds(s *policy.State, p *draft, m *policy.Mitigation) reason.Reason {
 	weaker := slices.Concat(p.gathered, f.weaker)
 	if m.Canary.Router == "" || len(weaker) == 0 {
@@ -205,7 +219,8 @@ func (f *surveyed) keepUntilCanaryEnds(s *policy.State, p *draft, m *policy.Miti
 	}
 	f.active += len(p.gathered)
 	f.weaker, p.gathered = nil, nil
-	p.has = slices.DeleteFunc(p.has, func(had flowspec.Rule) bool { // a rule of both is one route
+	// A rule that both mitigations have needs only one route.
+	p.has = slices.DeleteFunc(p.has, func(had flowspec.Rule) bool {
 		return !slices.ContainsFunc(m.Rules, func(r flowspec.Rule) bool { return r.Match.Equal(had.Match) })
 	})
 	reason := f.budgets(s, p)
@@ -218,7 +233,7 @@ func (f *surveyed) keepUntilCanaryEnds(s *policy.State, p *draft, m *policy.Miti
 	return reason
 }
 
-// endFailedCanary ends a mitigation whose first router ended its session while it had the rules.
+// endFailedCanary ends m because the BGP session with its canary router ended during the trial.
 func (d *Decision) endFailedCanary(m *policy.Mitigation, said string, e policy.Entry) {
 	d.endTrial(m, reason.CanaryFailed, fmt.Sprintf("withdrawn: the session with the canary %s ended during the trial (%s)", m.Canary.Router, inventory.Clip(said)), e)
 }
@@ -228,8 +243,9 @@ func (d *Decision) endTrial(m *policy.Mitigation, code reason.Code, note string,
 	d.end(m, policy.EndWithdrawn, note, e)
 }
 
-// tryNext has the next router try the rules of m, or ends m if there is none. That the first one was down or had no room proves
-// nothing about the rules, so the others never hear them untried.
+// moveToNextCanary moves the trial of m to the next router, or ends m if every router has had its
+// turn. A canary that was down or full proves nothing about the rules, so they are not sent
+// untested to the other routers.
 func (d *Decision) tryNext(s *policy.State, m *policy.Mitigation, e policy.Entry) {
 	was := m.Canary.Router
 	next, rest := nextCanary(m, s)
@@ -245,8 +261,9 @@ func (d *Decision) tryNext(s *policy.State, m *policy.Mitigation, e policy.Entry
 	d.Mitigations, d.Changes = append(d.Mitigations, &cp), append(d.Changes, &policy.PutMitigation{Mitigation: &cp})
 }
 
-// nextCanary is the router whose turn it is after the present one, and how many others hear m: canary_router is the first, and
-// the rest follow by name, so that each has one turn. Empty if all had theirs.
+// nextCanary returns the next canary router for m, and the number of other routers that m is meant
+// for. The configured canary_router goes first and the rest follow in name order, so that each has
+// one turn. It returns "" if all have had their turn.
 func nextCanary(m *policy.Mitigation, s *policy.State) (next string, rest int) {
 	was, named := m.Canary.Router, s.Safeguards().CanaryRouter
 	hear := willingRouters(s, m)

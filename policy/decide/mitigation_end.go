@@ -10,7 +10,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// nothingEnded says what an end that does not count leaves as it is.
+// ignoredEndText returns a verdict suffix that explains why a stale or conflicting end signal ends
+// nothing.
 func nothingEnded(s *policy.State, att policy.Attack) string {
 	switch m, ok := s.Mitigation(att.Mitigation); {
 	case att.Ended:
@@ -21,10 +22,11 @@ func nothingEnded(s *policy.State, att policy.Attack) string {
 	return fmt.Sprintf("; nothing ended: send the end with a number above %d", att.Seq)
 }
 
-// removeCause takes an attack's cause away from m; the last one gone ends it, unless it holds. A nil m has no cause to lose.
+// removeCause removes an attack from the causes of m, which may be nil. When the last cause is
+// removed, m ends, unless it enters its hold-down time.
 //
-// Causes beyond MaxCauses are not listed: an attack that is remembered as a cause of m and not listed is one of
-// those counted in MoreCauses, so a mitigation never ends before the last of them.
+// Causes beyond policy.MaxCauses are counted in MoreCauses and not listed. An attack that belongs
+// to m but is not listed is one of those, so m does not end before the last of them.
 func (d *Decision) removeCause(m *policy.Mitigation, attack *policy.PutAttack, end policy.EndCause, note string, e policy.Entry) {
 	if m == nil || m.Phase != policy.Active && m.Phase != policy.Pending {
 		return
@@ -41,7 +43,8 @@ func (d *Decision) removeCause(m *policy.Mitigation, attack *policy.PutAttack, e
 		if mayHoldDown && d.windDown(m, end, note, e) {
 			return
 		}
-		d.end(m, end, note, e) // the record goes on to tell what caused it
+		// End m rather than cp, so that the final record still lists its last cause.
+		d.end(m, end, note, e)
 		return
 	}
 	cp.AddEvent(policy.Event{
@@ -52,7 +55,8 @@ func (d *Decision) removeCause(m *policy.Mitigation, attack *policy.PutAttack, e
 	d.Changes = append(d.Changes, &policy.PutMitigation{Mitigation: &cp})
 }
 
-// decideEnd notes the end of an attack.
+// decideAttackEnd evaluates a signal that reports the end of an attack. It records the end, and
+// removes the attack from the causes of its active and pending mitigations.
 func decideEnd(s *policy.State, sig *attack.Signal, att policy.Attack, known bool, digest [32]byte, e policy.Entry) Decision {
 	if !known {
 		return observe(reason.UnknownAttack, 0, "attack %q of %s is not known: nothing was done for it", sig.AttackID, sig.Source)
@@ -82,7 +86,7 @@ func decideEnd(s *policy.State, sig *attack.Signal, att policy.Attack, known boo
 		return d
 	}
 	end := policy.EndAttackOver
-	if sig.Revision != "" { // a hold-down time would keep a harmful rule
+	if sig.Revision != "" { // A hold-down time would keep a harmful rule in force.
 		end = policy.EndSuperseded
 		note = fmt.Sprintf("%s revised its rules: %s", sig.Source, sig.Revision)
 	}

@@ -8,7 +8,9 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// decideExpire ends what is past its lifetime, and what has been quiet for long enough or goes a step down then.
+// decideExpire processes everything that is due at e.At. It ends expired mitigations and lapsed
+// approval requests, moves on canary trials without a result, advances holds, hold-down times and
+// scheduled narrowing, and ends expired freezes and quarantines.
 func decideExpire(s *policy.State, e policy.Entry) Decision {
 	var d Decision
 	trial := s
@@ -76,8 +78,9 @@ func decideExpire(s *policy.State, e policy.Entry) Decision {
 	return d
 }
 
-// dueChange is what is to be done about a mitigation that is announced and due: what it asks a second person for lapses, or
-// its quiet time or the hold of its step is over.
+// advanceDueMitigation handles the timer that is due for the announced mitigation m: a scheduled
+// narrowing, a lapsed approval request, or the end of a hold, a probe or the hold-down time. It
+// adds the resulting change to d and returns it.
 func (d *Decision) dueChange(s *policy.State, m *policy.Mitigation, e policy.Entry) policy.Change {
 	if m.NarrowingDue(e.At) && !holdOver(m, e.At) {
 		change := &policy.PutMitigation{Mitigation: narrowToRemaining(m, s, e)}
@@ -94,8 +97,8 @@ func (d *Decision) dueChange(s *policy.State, m *policy.Mitigation, e policy.Ent
 	return change
 }
 
-// lapseOrders ends the waiting of orders that nobody answered in time, and of withdrawals that have nothing left to end. It
-// returns how many there are.
+// expirePendingRequests closes the pending requests that were not approved in time, and the pending
+// withdrawals that have nothing left to end. It returns the number of closed requests.
 func (d *Decision) lapseOrders(s *policy.State, e policy.Entry) int {
 	n := 0
 	for o := range s.OpenOrders() {

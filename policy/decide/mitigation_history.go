@@ -12,7 +12,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// addNotes adds what is to be known of m, a copy that nobody else has seen yet, each thing once.
+// addNotes appends each text that m does not have yet to its notes. It modifies m, which must be an
+// unshared copy.
 func addNotes(m *policy.Mitigation, texts ...string) {
 	for _, text := range texts {
 		if !slices.Contains(m.Notes, text) {
@@ -21,7 +22,8 @@ func addNotes(m *policy.Mitigation, texts ...string) {
 	}
 }
 
-// measured is what a signal states of the size of its attack and of how sure it is, in parentheses; empty for nothing.
+// measurementText formats the rates and the confidence of a signal in parentheses. It returns "" if
+// the signal has none.
 func measured(sig *attack.Signal) string {
 	var parts []string
 	if sig.BitsPerSecond > 0 {
@@ -39,12 +41,13 @@ func measured(sig *attack.Signal) string {
 	return " (" + strings.Join(parts, ", ") + ")"
 }
 
-// causeList names the causes of m that are listed, for a sentence.
+// causeList formats the listed causes of m for use in a message.
 func causeList(m *policy.Mitigation) string {
 	return reason.List(m.Causes, func(c policy.Cause) string { return fmt.Sprintf("%q of %s", c.AttackID, c.Source) })
 }
 
-// noteTakeOver tells of the mitigations whose place m takes, a copy that nobody else has seen yet, and what they were for.
+// recordReplacement adds an event to the history of m that names the mitigations it replaces and
+// their causes. It modifies m, which must be an unshared copy.
 func noteTakeOver(m *policy.Mitigation, gone []*policy.Mitigation, why string, e policy.Entry) {
 	text := reason.List(gone, func(g *policy.Mitigation) string {
 		switch {

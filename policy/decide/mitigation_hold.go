@@ -10,21 +10,27 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// firstHold is how long a step that asks upstreams holds for the first time.
+// firstHold is the length of the first hold. A hold is the period for which an upstream blackhole
+// or offload stays in place before it is lifted for a probe, which tests whether the circuit fills
+// again.
 const firstHold = 30 * time.Minute
 
-// inHold reports whether m is at such a step, and its time is not over: then no report and no end of an attack changes what it does.
+// inHold reports whether m is at an upstream step whose hold has not expired. During the hold,
+// neither reports nor the end of the attack change the mitigation's routes.
 func inHold(m *policy.Mitigation, at time.Time) bool { return m.Held() && at.Before(m.Hold.Until) }
 
-// inProbe reports whether the probe goes on.
+// inProbe reports whether the upstream step of m is lifted for a probe that has not ended at the
+// given time.
 func inProbe(m *policy.Mitigation, at time.Time) bool { return m.Lifted() && at.Before(m.Hold.Until) }
 
-// holdOver reports whether it is time to lift the step of m, or to end m after a probe in which it did nothing.
+// holdOrProbeExpired reports whether the hold of m has expired, so that its step must be lifted, or
+// a probe during which m had no rules has expired, so that m must end.
 func holdOver(m *policy.Mitigation, at time.Time) bool {
 	return (m.Held() || m.Idle()) && !m.Hold.Until.After(at)
 }
 
-// startHold has m, a copy that nobody else has seen yet, stay at the step that it takes now, if that asks upstreams. Was is m before.
+// startHold starts a hold if m belongs to a policy and its current step is an upstream blackhole.
+// was is the mitigation before that step. It modifies m, which must be an unshared copy.
 func startHold(m *policy.Mitigation, was *policy.Mitigation, sg *inventory.Safeguards, e policy.Entry) {
 	if m.Origin != policy.FromPolicy || m.Action.Upstreams == "" {
 		return
@@ -38,13 +44,16 @@ func startHold(m *policy.Mitigation, was *policy.Mitigation, sg *inventory.Safeg
 	outliveHold(m, sg)
 }
 
-// holdLength returns how long a provider is asked. Probed is the hold whose probe has just failed; 0 for none.
+// holdLength returns the length of the next hold: twice probed, which is the length of the hold
+// whose probe has just failed, or firstHold if probed is 0. The maximum lifetime limits the result.
 func holdLength(probed time.Duration, sg *inventory.Safeguards) time.Duration {
 	length := cmp.Or(2*probed, firstHold)
-	return max(min(length, sg.MaxLifetime-policy.ProbeTime), policy.ProbeTime) // the lifetime has room for the probe, too
+	// The lifetime must also cover the probe.
+	return max(min(length, sg.MaxLifetime-policy.ProbeTime), policy.ProbeTime)
 }
 
-// outliveHold lengthens the life of m, a copy that nobody else has seen yet, beyond its hold, as far as the safeguards permit.
+// extendPastHold postpones the expiry of m beyond the end of its hold, as far as the safeguards and
+// a break-glass limit permit. It modifies m, which must be an unshared copy.
 func outliveHold(m *policy.Mitigation, sg *inventory.Safeguards) {
 	end := m.Hold.Until.Add(m.LifetimeAfterHold())
 	if most := m.StepSince.Add(sg.MaxLifetime); end.After(most) {
@@ -55,8 +64,9 @@ func outliveHold(m *policy.Mitigation, sg *inventory.Safeguards) {
 	}
 }
 
-// forgetHold is for m, a copy that nobody else has seen yet, that asks no upstream any more since a document changed. That is no probe, so
-// the next steps are due as in any ladder, and it lives no longer than a lifetime, unless reports renew it.
+// clearHold removes the hold of m after a document change has ended its upstream step. This is not
+// a probe: further escalation steps become due as usual, and m expires within one lifetime unless
+// reports renew it. It modifies m, which must be an unshared copy.
 func forgetHold(m *policy.Mitigation, e policy.Entry) {
 	if m.Hold.For == 0 {
 		return
@@ -65,7 +75,8 @@ func forgetHold(m *policy.Mitigation, e policy.Entry) {
 	if end := e.At.Add(m.Lifetime); end.Before(m.Expires) {
 		m.Expires = end
 	}
-	if m.Phase == policy.Ending { // that its attack ended proved nothing: whatever is left of it is seen from now on
+	if m.Phase == policy.Ending {
+		// The provider's blackhole may have hidden the attack, so allow time for it to show again.
 		m.EndsAt = e.At.Add(max(m.QuietTime(), policy.ProbeTime))
 	}
 	if m.EndsAt.After(m.Expires) {
@@ -73,16 +84,17 @@ func forgetHold(m *policy.Mitigation, e policy.Entry) {
 	}
 }
 
-// holdText says how long the step of m holds.
+// holdText describes when the hold of m ends, and the probe that follows.
 func holdText(m *policy.Mitigation) string {
 	return fmt.Sprintf("it holds until %s, and is lifted then for %s to see whether the circuit fills again", m.Hold.Until.UTC().Format(time.RFC3339), reason.Span(policy.ProbeTime))
 }
 
-// lift is what becomes of m at the end of its hold, or of a probe in which it did nothing.
+// endHoldOrProbe lifts the upstream step of m at the end of its hold, or ends m at the end of a
+// probe during which it had no rules. It adds the resulting change to d and returns it.
 func (d *Decision) lift(s *policy.State, m *policy.Mitigation, e policy.Entry) policy.Change {
 	if m.Idle() && frozen(s, e).Code == "" {
 		cause := policy.EndAttackOver
-		if m.Phase == policy.Active { // the attack is back, and does not fill the link
+		if m.Phase == policy.Active { // The attack is reported again but does not fill the circuit.
 			cause = policy.EndExpired
 		}
 		note := notTakenAgain(m)
@@ -98,7 +110,8 @@ func (d *Decision) lift(s *policy.State, m *policy.Mitigation, e policy.Entry) p
 	return change
 }
 
-// notTakenAgain says why the step that was lifted for a probe was refused when the link was full again; empty if it was not.
+// resumeRefusedText explains why the step that was lifted for a probe was refused when it became
+// due again. It returns "" if no step was refused.
 func notTakenAgain(m *policy.Mitigation) string {
 	if m.Blocked.Code == "" {
 		return ""
@@ -106,8 +119,10 @@ func notTakenAgain(m *policy.Mitigation) string {
 	return fmt.Sprintf("%s was lifted for a probe and not taken again: %s", m.Ladder[m.Hold.Step].Action, m.Blocked.Text)
 }
 
-// forProbe returns m at the last step before that asks no upstream. If there is none, or it is refused, m has no rules during the probe. While
-// the cluster is frozen the step is not lifted, and a probe without rules is not over, since nobody would take the step again.
+// liftForProbe returns a copy of m at the latest earlier escalation step that involves no upstream.
+// If there is none, or that step is refused, the copy has no rules during the probe. While the
+// cluster is frozen, the current hold or probe is extended instead, because the step could not be
+// restored.
 func forProbe(m *policy.Mitigation, s *policy.State, e policy.Entry) *policy.Mitigation {
 	next, did := *m, "nothing"
 	if why := frozen(s, e); why.Code != "" {
@@ -116,7 +131,8 @@ func forProbe(m *policy.Mitigation, s *policy.State, e policy.Entry) *policy.Mit
 		if next.Phase == policy.Ending {
 			quieten(&next, e)
 		}
-		if n := len(m.History); n == 0 || m.History[n-1].Code != why.Code { // once, not every five minutes
+		if n := len(m.History); n == 0 || m.History[n-1].Code != why.Code {
+			// Record the freeze once, not at every extension.
 			next.AddEvent(policy.Event{At: e.At, What: policy.EventHeld, By: e.By, Code: why.Code, Text: "it stays as it is, though its time is over: " + why.Text})
 		}
 		return &next
@@ -152,7 +168,8 @@ func forProbe(m *policy.Mitigation, s *policy.State, e policy.Entry) *policy.Mit
 	if next.Phase == policy.Ending {
 		quieten(&next, e)
 		askToRelax(&next, e)
-	} else if next.Awaits.Kind == policy.AskStep { // of what was before
+	} else if next.Awaits.Kind == policy.AskStep {
+		// The approval request concerned the previous step.
 		next.Awaits = policy.PendingApproval{}
 	}
 	return &next

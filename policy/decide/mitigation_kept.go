@@ -11,7 +11,7 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// keptUnder returns the steps that stay in force when m moves to an action.
+// stepsKeptUnder returns the escalation steps of m that stay in force when m moves to action.
 func keptUnder(m *policy.Mitigation, s *policy.State, action attack.Action) []policy.KeptStep {
 	var kept []policy.KeptStep
 	for step := range m.InForce {
@@ -22,8 +22,9 @@ func keptUnder(m *policy.Mitigation, s *policy.State, action attack.Action) []po
 	return kept
 }
 
-// recutKept cuts the kept steps of m, a private copy, to its targets and to what is protected in after. It reports whether a rule
-// changed, and what is given up beyond protected space.
+// recomputeKeptSteps recomputes the kept escalation steps of m for its targets and the protected
+// space in after. It reports whether any rule changed, and describes the coverage that the steps
+// lose. It modifies m, which must be an unshared copy.
 func recutKept(m *policy.Mitigation, before, after *policy.State, b *budget) (changed bool, lost []string) {
 	var kept []policy.KeptStep
 	var sources []flowspec.Match
@@ -56,7 +57,7 @@ func recutKept(m *policy.Mitigation, before, after *policy.State, b *budget) (ch
 	return changed, lost
 }
 
-// stepsInForce yields every step in force of every active mitigation.
+// stepsInForce yields the current step and the kept steps of every active mitigation.
 func stepsInForce(s *policy.State) iter.Seq[*policy.Mitigation] {
 	return func(yield func(*policy.Mitigation) bool) {
 		for m := range s.Active() {

@@ -16,7 +16,7 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// firstAction is what the mitigation did at its first step.
+// firstAction returns the action of the first escalation step of m.
 func firstAction(m *policy.Mitigation) attack.Action {
 	if len(m.Ladder) > 0 {
 		return m.Ladder[0].Action
@@ -24,8 +24,9 @@ func firstAction(m *policy.Mitigation) attack.Action {
 	return m.Action
 }
 
-// NextStep returns when the next step may be taken at the earliest, and why it was refused when it was due, or what it waits for; zero for
-// what is not so. Once the customer has opted out there is no such time, and the reason says that, before the step would be due as well.
+// NextStep returns the earliest time of the next escalation step of m, and the reason why that step
+// was refused or is waiting. Each result is zero if it does not apply. If the customer has opted
+// out, the time is zero and the reason reports the opt-out, even before the step is due.
 func NextStep(m *policy.Mitigation, s *policy.State) (at time.Time, waits reason.Reason) {
 	at, ok := m.StepDue()
 	if !ok {
@@ -40,19 +41,23 @@ func NextStep(m *policy.Mitigation, s *policy.State) (at time.Time, waits reason
 	return at, waitsForLink(m, s)
 }
 
-// EscalateRequest asks for the next step of mitigations that outlast their step. Asked by the leader itself, from what
-// it has seen in this term.
+// EscalateRequest moves mitigations whose attack outlasts their current escalation step to the next
+// step. The leader submits it, based on the reports that it has received in its current term.
 type EscalateRequest struct {
 	Reports []policy.AttackReport
-	Loads   []policy.LinkLoad       `level:"3"` // of the links to upstreams
-	Attacks flowspec.BytesPerSecond `level:"3"` // what all attacks that no upstream discards bring at most; 0: not known
+	// Loads holds the measured loads of the circuits to upstreams.
+	Loads []policy.LinkLoad `level:"3"`
+	// Attacks is an upper bound on the total rate of the attacks that no upstream discards. It is 0
+	// if unknown.
+	Attacks flowspec.BytesPerSecond `level:"3"`
 }
 
 func (*EscalateRequest) isRequest() {}
 
-// decideEscalate takes the next step of mitigations whose attack outlasts the one they are at. Each is judged anew, on
-// the state as the steps before leave it; one that is refused stays at its step, and that is noted once. Of those that ask upstreams no more
-// take their step than it takes until the links are not full any more.
+// decideEscalate escalates the mitigations whose attack outlasts their current step. Each step is
+// evaluated against the state that the previous steps produce. A mitigation whose step is refused
+// stays at its current step, and the refusal is recorded once. Upstream steps are taken only until
+// the circuits are expected to be no longer full.
 func decideEscalate(s *policy.State, r *EscalateRequest, e policy.Entry) Decision {
 	var d Decision
 	var waits reason.Reason
@@ -120,7 +125,8 @@ func decideEscalate(s *policy.State, r *EscalateRequest, e policy.Entry) Decisio
 	return d
 }
 
-// reportsInTurn returns the reports in the order in which steps are taken: those that ask upstreams come last, for the largest attack first.
+// sortForEscalation returns the reports in the order in which their mitigations are escalated.
+// Those whose next step involves an upstream come last, with the largest attack first.
 func reportsInTurn(s *policy.State, reports []policy.AttackReport) []policy.AttackReport {
 	var out, asking []policy.AttackReport
 	for _, r := range reports {
@@ -134,8 +140,9 @@ func reportsInTurn(s *policy.State, reports []policy.AttackReport) []policy.Atta
 	return append(out, asking...)
 }
 
-// outlastsStep reports whether the attack has lasted for longer than the step, and goes on: it was reported lately, and again
-// since the step began. The report with which the step began says nothing of what came after, unless that brought m back within a probe.
+// outlastsStep reports whether the next escalation step of m is due and the attack continues, which
+// requires a recent report from after the start of the current step. The report that started the
+// step does not count, unless it revived m during a probe.
 func outlastsStep(m *policy.Mitigation, r policy.AttackReport, e policy.Entry) bool {
 	due, ok := m.StepDue()
 	isDue := ok && !e.At.Before(due) && m.Expires.After(e.At)
@@ -144,7 +151,9 @@ func outlastsStep(m *policy.Mitigation, r policy.AttackReport, e policy.Entry) b
 	return isDue && fresh && reportedDuringStep
 }
 
-// escalate returns m at its next step, or why it stays at the one that it is at. Full are the links for whose sake it asks upstreams.
+// escalate returns a copy of m at its next escalation step, or nil and the refusal. If the step
+// needs approval, the copy stays at its step and holds the approval request. full lists the full
+// circuits that justify an upstream step.
 func escalate(m *policy.Mitigation, s *policy.State, r policy.AttackReport, full []*fullLink, e policy.Entry) (*policy.Mitigation, reason.Reason) {
 	to := m.NextStepIndex()
 	sure := confidenceOf(m, s, r)
@@ -161,8 +170,9 @@ func escalate(m *policy.Mitigation, s *policy.State, r policy.AttackReport, full
 		why.Text = fmt.Sprintf("step %d (%s): %s", to+1, m.Ladder[to].Action, why.Text)
 		return nil, why
 	}
-	if need := stepApproval(m.Ladder[to], s, m, next); need.Code != "" && !inProbe(m, e.At) { // else it was approved before
-		if m.Awaits.Kind != "" { // one question at a time
+	if need := stepApproval(m.Ladder[to], s, m, next); need.Code != "" && !inProbe(m, e.At) {
+		// A step that is restored during a probe was already approved.
+		if m.Awaits.Kind != "" { // A mitigation can have only one approval request at a time.
 			return nil, reason.AwaitsApproval.Textf("step %d (%s): %s awaits approval first", to+1, m.Ladder[to].Action, m.Asked())
 		}
 		if len(full) > 0 {
@@ -188,7 +198,8 @@ func escalate(m *policy.Mitigation, s *policy.State, r policy.AttackReport, full
 	return next, reason.Reason{}
 }
 
-// relationTo says whether the step of m replaces that of was or adds to it.
+// stepRelationText returns "in addition to" if m keeps the step of was in force, and "instead of"
+// otherwise.
 func relationTo(m *policy.Mitigation, was *policy.Mitigation) string {
 	if len(m.Kept) > len(was.Kept) {
 		return "in addition to"
@@ -196,14 +207,17 @@ func relationTo(m *policy.Mitigation, was *policy.Mitigation) string {
 	return "instead of"
 }
 
-// stepApproval says why the step, at which m would be what next says, awaits a second person; zero if it does not.
+// stepApprovalReason returns the reason why escalating m to next by the given step needs approval,
+// or the zero Reason if it does not.
 func stepApproval(d inventory.Step, s *policy.State, m, next *policy.Mitigation) reason.Reason {
 	var why []string
 	if d.Mode == inventory.ModeApprove {
 		why = append(why, fmt.Sprintf("policy %s asks for approval of this step", m.Policy))
 	}
 	action := next.Action
-	if d.Action.Scrubber != "" { // also in standby: it is diverted later without asking again
+	if d.Action.Scrubber != "" {
+		// Check the redirect even in standby, because the traffic is diverted later without another
+		// approval.
 		action = d.Action
 	}
 	if text := tooFar(s.Safeguards(), next.Cut.Pieces, action); text != "" {
@@ -212,7 +226,8 @@ func stepApproval(d inventory.Step, s *policy.State, m, next *policy.Mitigation)
 	return inventory.Needed(why)
 }
 
-// jointConfidenceText says what the confidence of all detectors is, weighed with the trust in them, where it differs from what one states.
+// jointConfidenceText returns a clause that gives the trust-weighted joint confidence of all
+// detectors, or "" if it equals the confidence stated by the last signal.
 func jointConfidenceText(sure, stated float64) string {
 	if sure == stated {
 		return ""
@@ -220,7 +235,8 @@ func jointConfidenceText(sure, stated float64) string {
 	return fmt.Sprintf(", with the other detectors and the trust in each it is %v", sure)
 }
 
-// confidenceText is the confidence with which a step was taken, in brackets; empty if nobody states one.
+// confidenceText formats, in parentheses, the confidence with which an escalation step was taken.
+// It returns "" if no detector reported a confidence.
 func confidenceText(sure, stated float64) string {
 	if sure == stated {
 		return measured(&attack.Signal{Confidence: stated})
@@ -228,7 +244,7 @@ func confidenceText(sure, stated float64) string {
 	return fmt.Sprintf(" (the last signal %s%s)", inventory.StatedConfidence(stated), jointConfidenceText(sure, stated))
 }
 
-// withStepRefused returns m with the note that its next step was refused.
+// withStepRefused returns a copy of m that records the refusal of its next escalation step.
 func withStepRefused(m *policy.Mitigation, reason reason.Reason, e policy.Entry) *policy.Mitigation {
 	cp := *m
 	cp.Blocked = reason
@@ -236,13 +252,14 @@ func withStepRefused(m *policy.Mitigation, reason reason.Reason, e policy.Entry)
 	return &cp
 }
 
-// atStep returns m at another step of its ladder, judged like a new mitigation on the state as it is. What it acts on
-// becomes no wider by that.
+// withStep returns a copy of m at the escalation step with index to. The step is evaluated like a
+// new mitigation against s, and never widens the destinations of m.
 func atStep(m *policy.Mitigation, s *policy.State, to int, e policy.Entry) (*policy.Mitigation, reason.Reason) {
 	return atStepFor(m, s, to, m.Diversion.Rate, e)
 }
 
-// atStepFor is atStep for an attack of a rate, which a scrubber must have room for.
+// withStepForRate is like withStep, but a scrubber must have free capacity for the given attack
+// rate.
 func atStepFor(m *policy.Mitigation, s *policy.State, to int, rate flowspec.BytesPerSecond, e policy.Entry) (next *policy.Mitigation, why reason.Reason) {
 	if action := stillPossible(m, s, m.Ladder[to].Action); action.Scrubber != "" {
 		next, why = atScrubber(m, s, action, rate, e)
@@ -257,8 +274,9 @@ func atStepFor(m *policy.Mitigation, s *policy.State, to int, rate flowspec.Byte
 	return next, why
 }
 
-// withAction returns m with another action, judged like a new mitigation that takes the place of old, of which it is a copy, on the
-// state as it is. What it acts on becomes no wider by that.
+// withAction returns a copy of m with another action, evaluated against s like a new mitigation
+// that replaces old. m is either old or a modified copy of it. The result never has wider
+// destinations than m.
 func withAction(m *policy.Mitigation, s *policy.State, old *policy.Mitigation, action attack.Action) (*policy.Mitigation, reason.Reason) {
 	p, found, why := rejudge(m, s, old, true, action)
 	if why.Code != "" {
@@ -294,9 +312,12 @@ func withAction(m *policy.Mitigation, s *policy.State, old *policy.Mitigation, a
 	return &cp, reason.Reason{}
 }
 
-// draftFor is what m would be turned into with another action, on no more than it was meant for.
+// draftFromMitigation returns a draft that applies action to the destinations of m, recomputed
+// under s and never widened. It returns a refusal if the targets have changed owner, the action
+// does not suit their family, or no destination remains.
 func draftFor(m *policy.Mitigation, s *policy.State, action attack.Action) (*draft, reason.Reason) {
-	if step := m.StepOfKind(action.RouteKind()); step != nil { // a kept step may act on addresses that the blackhole spares
+	if step := m.StepOfKind(action.RouteKind()); step != nil {
+		// Start from the kept step, which may cover addresses that the blackhole exempts.
 		m = step
 	}
 	sg := s.Safeguards()
@@ -324,7 +345,9 @@ func draftFor(m *policy.Mitigation, s *policy.State, action attack.Action) (*dra
 		p.variants = policy.MatchAll(family)
 	}
 	whole := *m
-	if m.Action.Kind == attack.RTBH || len(m.Services) > 0 { // its pieces may be parts of what can be told as one
+	if m.Action.Kind == attack.RTBH || len(m.Services) > 0 {
+		// Merge the destinations, which may have been split into blackhole routes or around
+		// services.
 		whole.Cut.Pieces = space.Fewest(m.Cut.Pieces)
 	}
 	if action.Scrubber != "" {
@@ -337,7 +360,8 @@ func draftFor(m *policy.Mitigation, s *policy.State, action attack.Action) (*dra
 	return p, reason.Reason{}
 }
 
-// unsure says why the signal is not sure enough for the first step, or confirmed by too few.
+// checkConfidence returns a refusal if the joint confidence is too low for the first escalation
+// step, or if too few detectors report the attack.
 func (p *draft) unsure(s *policy.State) reason.Reason {
 	if p.confidence >= p.floor {
 		return p.lacksQuorum(s)

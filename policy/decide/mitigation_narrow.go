@@ -14,16 +14,19 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// narrowEvery is the least time between two narrowings of a mitigation, so that it does not flap with each update; and it
-// narrows only to less than half of its addresses.
+// minNarrowInterval is the minimum time between two narrowings of a mitigation, so that its rules
+// do not flap with each update. In addition, a mitigation narrows only to less than half of its
+// addresses.
 const narrowEvery = time.Minute
 
-// maxRemaining is how many attacks a mitigation may have and narrow: each report of one looks at all of them. It is as many targets
-// as one signal may name.
+// maxAttacksToNarrow is the largest number of attacks with which a mitigation can still narrow,
+// because each report of one attack examines all of them. It equals the maximum number of targets
+// in a signal.
 const maxRemaining = inventory.MaxTargets
 
-// holdsStill reports whether a report that m answers leaves it as it is: it is for the same targets; m asks a provider, or did until a probe
-// that goes on; or m is aggregated, and has been so for too short a time, or would still be more than half.
+// mustNotNarrow reports whether m stays unchanged although it covers the draft p. That is so if the
+// targets are the same, if m is in an upstream hold or probe, or if m is aggregated and either
+// changed too recently or would keep at least half of its addresses.
 func holdsStill(m *policy.Mitigation, p *draft, e policy.Entry) bool {
 	if slices.Equal(m.Targets, p.targets) || m.Hold.Until.After(e.At) {
 		return true
@@ -34,7 +37,8 @@ func holdsStill(m *policy.Mitigation, p *draft, e policy.Entry) bool {
 	return e.At.Sub(narrowedAt(m)) < narrowEvery || halfOrMore(p.cut.Pieces, m)
 }
 
-// whyUnchanged says why m stays as it is although what is reported is not what it acts on, and until when; empty if it is.
+// notNarrowedText explains why, and until when, m stays unchanged although the reported targets
+// differ from its own. It returns "" if they do not differ.
 func (p *draft) whyUnchanged(m *policy.Mitigation, alone bool, e policy.Entry) string {
 	if slices.Equal(m.Targets, p.targets) || slices.Equal(reportedExtent(m), space.Fewest(p.extent())) {
 		return ""
@@ -58,13 +62,15 @@ func (p *draft) whyUnchanged(m *policy.Mitigation, alone bool, e policy.Entry) s
 	return text + ": it stays as it is"
 }
 
+// isAtLeastHalfOf reports whether pieces contain at least half as many addresses as the
+// destinations of m.
 func halfOrMore(pieces []netip.Prefix, m *policy.Mitigation) bool {
 	return space.SizeOf(pieces)*2 >= space.SizeOf(m.Cut.Pieces)
 }
 
-// narrow is the decision on a report that m, which other attacks keep as well, answers for more than what is reported by
-// now: it goes on for what all of its attacks report together, aggregated anew. The other way round it never goes: what is
-// reported beyond m is another mitigation. False if m stays as it is.
+// decideNarrowing narrows m, which has several attacks, to the targets that these now report
+// together, and aggregates the targets again. It never widens m: targets outside m get a mitigation
+// of their own. It returns false if m stays unchanged.
 func (p *draft) narrow(s *policy.State, m *policy.Mitigation, attack *policy.PutAttack, e policy.Entry) (Decision, bool) {
 	causes := len(m.Causes) + m.MoreCauses
 	hidden := m.Hold.Until.After(e.At) || len(m.OffloadedTo()) > 0
@@ -86,7 +92,9 @@ func (p *draft) narrow(s *policy.State, m *policy.Mitigation, attack *policy.Put
 	}, true
 }
 
-// narrowTo returns m narrowed to what its attacks report, latest among them, and a sentence about it; nil if it stays as it is.
+// narrowToReported returns a copy of m narrowed to the targets that its attacks report, and a
+// description of the change. It uses latest instead of the stored record of that attack. It returns
+// nil if m stays unchanged.
 func (p *draft) narrowTo(s *policy.State, m *policy.Mitigation, latest *policy.Attack, e policy.Entry) (*policy.Mitigation, string) {
 	left, known := remainingTargets(m, s, latest)
 	if left = space.Outermost(space.Intersect(space.Outermost(left), m.Targets)); !known || len(left) == 0 {
@@ -105,8 +113,9 @@ func (p *draft) narrowTo(s *policy.State, m *policy.Mitigation, latest *policy.A
 	return next, text
 }
 
-// scheduleNarrowing sets NarrowAt on the mitigations that lose an attack by the decision. The remaining attacks may never be reported
-// again, so narrowing cannot wait for a report. It waits for the hold-down time, as the end of a mitigation does.
+// scheduleNarrowing sets NarrowAt on the mitigations that lose an attack in this decision. The
+// remaining attacks may never be reported again, so narrowing cannot wait for a report. Like the
+// end of a mitigation, it waits for the hold-down time.
 func (d *Decision) scheduleNarrowing(s *policy.State, e policy.Entry) {
 	for _, c := range d.Changes {
 		put, ok := c.(*policy.PutMitigation)
@@ -127,12 +136,14 @@ func (d *Decision) scheduleNarrowing(s *policy.State, e policy.Entry) {
 	}
 }
 
-// narrowLater sets NarrowAt of m, a private copy, to the end of a hold-down time.
+// setNarrowTime sets m.NarrowAt to the end of a hold-down time that starts now, or to the end of
+// minNarrowInterval if that is later. m must be an unshared copy.
 func narrowLater(m *policy.Mitigation, e policy.Entry) {
 	m.NarrowAt = slices.MaxFunc([]time.Time{e.At.Add(max(m.QuietTime(), time.Second)), narrowedAt(m).Add(narrowEvery)}, time.Time.Compare)
 }
 
-// shrinks reports whether the attack releases targets, and now has less than half of m. It may never be reported again.
+// attackHasShrunk reports whether the attack has dropped some of its targets and now covers less
+// than half of m. The attack may never be reported again, so the caller schedules the narrowing.
 func (p *draft) shrinks(s *policy.State, m *policy.Mitigation, now *policy.Attack) bool {
 	was, known := s.Attack(now.Source, now.AttackID)
 	if !s.Composes() || !known {
@@ -141,7 +152,8 @@ func (p *draft) shrinks(s *policy.State, m *policy.Mitigation, now *policy.Attac
 	return !halfOrMore(p.cut.Pieces, m) && !space.Covered(was.Targets, now.Targets)
 }
 
-// narrowsBy reports whether the log needs an attack's new targets at once: m narrows to the logged ones without waiting for a report.
+// mustLogTargets reports whether an attack's new targets must be logged immediately, because a
+// scheduled narrowing of m uses the logged targets without waiting for a report.
 func narrowsBy(m *policy.Mitigation, s *policy.State, was, now *policy.Attack) bool {
 	if !s.Composes() || slices.Equal(was.Targets, now.Targets) {
 		return false
@@ -150,7 +162,9 @@ func narrowsBy(m *policy.Mitigation, s *policy.State, was, now *policy.Attack) b
 	return !m.NarrowAt.IsZero() || shared && !space.Covered(now.Targets, was.Targets)
 }
 
-// narrowToRemaining returns m after NarrowAt: narrowed, unchanged, or with a later NarrowAt while an upstream step holds.
+// narrowOnSchedule returns a copy of m as it is once NarrowAt is reached: narrowed if possible, and
+// otherwise unchanged. It postpones NarrowAt while an upstream hold, an offload or
+// minNarrowInterval lasts.
 func narrowToRemaining(m *policy.Mitigation, s *policy.State, e policy.Entry) *policy.Mitigation {
 	cp := *m
 	cp.NarrowAt = slices.MaxFunc([]time.Time{m.Hold.Until, m.OffloadsEnd(), narrowedAt(m).Add(narrowEvery)}, time.Time.Compare)
@@ -172,8 +186,9 @@ func narrowToRemaining(m *policy.Mitigation, s *policy.State, e policy.Entry) *p
 	return &cp
 }
 
-// narrowed returns m for less than half of its addresses, those that are left and what they are aggregated to; nil if they
-// are more than that, or if m cannot be told for them alone.
+// narrowedMitigation returns a copy of m restricted to the remaining targets, aggregated as its
+// policy specifies. It returns nil if these cover at least half of the addresses of m, or if the
+// narrower mitigation is refused, newly rounded or has too many destinations.
 func (p *draft) narrowed(s *policy.State, m *policy.Mitigation, left []netip.Prefix) *policy.Mitigation {
 	cp := *m
 	cp.Targets = left
@@ -198,7 +213,8 @@ func (p *draft) narrowed(s *policy.State, m *policy.Mitigation, left []netip.Pre
 	return next
 }
 
-// narrowedAt is when m was narrowed last, or began to act: what awaited a second person acts from the approval on.
+// lastNarrowedAt returns the time at which m was last narrowed or took effect. A mitigation that
+// needed approval takes effect when it is approved.
 func narrowedAt(m *policy.Mitigation) time.Time {
 	for _, ev := range slices.Backward(m.History) {
 		switch ev.What {
@@ -210,8 +226,9 @@ func narrowedAt(m *policy.Mitigation) time.Time {
 	return m.Created
 }
 
-// notedUnchanged reports whether the history tells already that m stays as it is although less is reported: it is said once, so that
-// reports cost no log.
+// hasNotNarrowedEvent reports whether the history of m records, since its last narrowing, that m
+// stays unchanged although fewer targets are reported. The event is added once, so that further
+// reports cause no log entries.
 func notedUnchanged(m *policy.Mitigation) bool {
 	for _, ev := range slices.Backward(m.History) {
 		switch {
@@ -224,7 +241,9 @@ func notedUnchanged(m *policy.Mitigation) bool {
 	return false
 }
 
-// remainingTargets is what the attacks that keep m report by now, latest among them; false if that is not known of all of them.
+// remainingTargets returns the targets that the attacks of m currently report, using latest in
+// place of the stored record of that attack. It returns false if the targets of some attack are
+// unknown.
 func remainingTargets(m *policy.Mitigation, s *policy.State, latest *policy.Attack) ([]netip.Prefix, bool) {
 	out := slices.Clone(latest.Targets)
 	for _, c := range m.Causes {

@@ -10,8 +10,9 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// quieten begins the quiet time of m, a copy that nobody else has seen yet. The lifetime still bounds it. A step that asks upstreams is quiet until it
-// is lifted, and after that at least until the probe is over.
+// startHoldDown puts m into its hold-down time, during which it stays announced after its attack
+// has ended. For an upstream step the hold-down time lasts until the step is lifted, and after that
+// at least until the probe ends. It never extends past m.Expires. m must be an unshared copy.
 func quieten(m *policy.Mitigation, e policy.Entry) {
 	m.Phase = policy.Ending
 	if m.EndsAt = e.At.Add(m.QuietTime()); m.Held() || m.Idle() || m.EndsAt.Before(m.Hold.Until) {
@@ -23,12 +24,15 @@ func quieten(m *policy.Mitigation, e policy.Entry) {
 	if m.EndsAt.After(m.Expires) {
 		m.EndsAt = m.Expires
 	}
-	if m.Awaits.Kind == policy.AskStep || m.Awaits.Kind == policy.AskRelax { // of what was before
+	if m.Awaits.Kind == policy.AskStep || m.Awaits.Kind == policy.AskRelax {
+		// The approval request concerned the previous phase or step.
 		m.Awaits = policy.PendingApproval{}
 	}
 }
 
-// askToRelax asks a second person for the step before, if m, a copy that nobody else has seen yet, is to be asked that.
+// requestRelaxApproval requests approval to move m down one escalation step, if its policy relaxes
+// only with approval and no other request is pending. It modifies m, which must be an unshared
+// copy.
 func askToRelax(m *policy.Mitigation, e policy.Entry) {
 	canRelax := m.Relax == inventory.RelaxApprove && m.Step > 0
 	if !canRelax || m.Held() || m.Awaits.Kind != "" {
@@ -40,9 +44,10 @@ func askToRelax(m *policy.Mitigation, e policy.Entry) {
 	}, nil, e)
 }
 
-// quietOn fits the quiet time of m, a copy that nobody else has seen yet, into a lifetime that was changed from one that
-// ended at before: a shorter one bounds it, and what the one before had cut off begins anew. It returns words for the
-// verdict, none if m is not quiet.
+// adjustHoldDown adapts the hold-down time of m after its expiry has changed from oldExpiry. An
+// earlier expiry shortens the hold-down time, and a hold-down time that oldExpiry had truncated
+// starts again. It returns a suffix for the verdict, or "" if m is in neither a hold nor a
+// hold-down time. m must be an unshared copy.
 func quietOn(m *policy.Mitigation, before time.Time, e policy.Entry) string {
 	if m.Held() && m.Hold.Until.Before(m.Expires) {
 		if m.Phase == policy.Ending {
@@ -61,15 +66,19 @@ func quietOn(m *policy.Mitigation, before time.Time, e policy.Entry) string {
 	return fmt.Sprintf(" at the latest; its attack is over, and it stays announced for a hold-down time until %s", m.EndsAt.UTC().Format(time.RFC3339))
 }
 
-// windDown begins the quiet time of m instead of ending it, if it has one that would not be over already.
+// tryHoldDown starts the hold-down time of m instead of ending it, and reports whether it did so.
+// It returns false if m has expired, or if m has neither a hold-down time nor a running hold or
+// offload.
 func (d *Decision) windDown(m *policy.Mitigation, end policy.EndCause, note string, e policy.Entry) bool {
 	hidden := m.Hold.Until.After(e.At) || m.OffloadsEnd().After(e.At)
 	if m.Quiet <= 0 && !hidden || !m.Expires.After(e.At) {
 		return false
 	}
-	cp := *m // the causes go on to tell what caused it
+	cp := *m // Keep the causes, so that the record still shows why m was started.
 	quieten(&cp, e)
-	if end != policy.EndAttackOver && cp.EndsAt.After(cp.Hold.Until) { // the attack moved: only the probe is left to wait for
+	if end != policy.EndAttackOver && cp.EndsAt.After(cp.Hold.Until) {
+		// The attack moved to another mitigation, so only the hold or probe remains to be waited
+		// for.
 		cp.EndsAt = cp.Hold.Until
 	}
 	text := fmt.Sprintf("it stays announced for a hold-down time of %s%s", reason.Span(cp.EndsAt.Sub(e.At)), damping(m.Pulses))
@@ -89,6 +98,8 @@ func (d *Decision) windDown(m *policy.Mitigation, end policy.EndCause, note stri
 	return true
 }
 
+// pulseDampingText returns a clause stating that the hold-down time is longer because the attack
+// has returned the given number of times, or "" if it has not returned.
 func damping(pulses int) string {
 	if pulses == 0 {
 		return ""
@@ -96,7 +107,8 @@ func damping(pulses int) string {
 	return fmt.Sprintf(", longer after %s", format.Plural(pulses, "pulse"))
 }
 
-// revive makes m, a copy that nobody else has seen yet, active again for one attack, at the step that it is at.
+// revive makes m active again at its current escalation step, with cause as its only attack. It
+// modifies m, which must be an unshared copy.
 func revive(m *policy.Mitigation, cause policy.Cause, e policy.Entry) {
 	m.Phase = policy.Active
 	m.Causes = []policy.Cause{cause}
@@ -119,8 +131,10 @@ func revive(m *policy.Mitigation, cause policy.Cause, e policy.Entry) {
 	m.AddEvent(policy.Event{At: e.At, What: policy.EventRevived, By: e.By, Code: reason.Revived, Text: text})
 }
 
-// quietOver is what becomes of m at the end of its quiet time: with RelaxAuto it goes a step down for another one; else, or
-// if that is refused, it ends.
+// endHoldDown handles the end of the hold-down time of m, adds the resulting change to d and
+// returns it. With RelaxAuto, m moves down one escalation step for another hold-down time.
+// Otherwise, or if that step is refused, m ends. An expired hold or probe is passed to
+// endHoldOrProbe.
 func (d *Decision) quietOver(s *policy.State, m *policy.Mitigation, e policy.Entry) (change policy.Change) {
 	if holdOver(m, e.At) {
 		return d.lift(s, m, e)
@@ -147,7 +161,8 @@ func (d *Decision) quietOver(s *policy.State, m *policy.Mitigation, e policy.Ent
 	return d.Changes[len(d.Changes)-1]
 }
 
-// relaxStep returns m at an earlier step of its ladder, for another quiet time, or why it stays at the one that it is at.
+// relaxStep returns a copy of m at the earlier escalation step with index to, in a new hold-down
+// time, or nil and the refusal.
 func relaxStep(m *policy.Mitigation, s *policy.State, to int, e policy.Entry) (*policy.Mitigation, reason.Reason) {
 	next, why := atStep(m, s, to, e)
 	if why.Code != "" {

@@ -9,22 +9,24 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// RenewRequest lengthens mitigations whose attack is still reported, to their full lifetime after the last report. Asked by
-// the leader itself from what it has seen in this term, at most once a second.
+// RenewRequest extends mitigations whose attack is still reported, to a full lifetime after the
+// last report. The leader submits it at most once a second, based on the reports that it has
+// received in its current term.
 type RenewRequest struct {
 	IDs []policy.MitigationID
-	// Attacks are the last signals of their attacks: Source, AttackID, Seq and Digest. What is newer than in the State is
-	// remembered, so that sequence numbers survive the leader.
+	// Attacks holds the Source, AttackID, Seq and Digest of the last signal of each attack. Those
+	// newer than the State's records are stored, so that sequence numbers survive a change of
+	// leader.
 	Attacks []policy.Attack
-	// Reported is when each of the IDs was last reported; nil: now.
+	// Reported holds the time of the last report for each entry of IDs. A missing time means now.
 	Reported []time.Time `level:"3"`
 }
 
 func (*RenewRequest) isRequest() {}
 
-// Renews reports whether a signal that got this verdict says that the attack of the verdict's mitigation goes on: then the
-// mitigation stays for its full lifetime from now on. A detector in quarantine and a number that is too low start nothing
-// and change nothing, and still say that.
+// Renews reports whether a signal with this verdict shows that the attack of the verdict's
+// mitigation continues, so that the mitigation is renewed for its full lifetime. This includes
+// stale signals and those of a quarantined detector, although they start and change nothing.
 func Renews(v *policy.Verdict, sig *attack.Signal) bool {
 	switch {
 	case v.Mitigation == 0 || sig.Drill || sig.Kind == attack.SignalEnd:
@@ -35,8 +37,9 @@ func Renews(v *policy.Verdict, sig *attack.Signal) bool {
 	return v.Reason.Code == reason.SourceQuarantined || v.Reason.Code == reason.Stale
 }
 
-// RenewalDue reports whether an active mitigation whose attack was last reported at that time gets a later end now. That
-// waits until half of the lifetime is over, so that renewals are logged about twice in a lifetime and not with every report.
+// RenewalDue reports whether the expiry of an active mitigation should be extended now, given the
+// time at which its attack was last reported. Renewal waits until half of the lifetime has passed,
+// so that it is logged about twice per lifetime and not for every report.
 func RenewalDue(m *policy.Mitigation, reported, now time.Time) bool {
 	until := m.CapByBreakGlass(reported.Add(m.Lifetime))
 	halfElapsed := m.Phase == policy.Active && m.Expires.Sub(now) < m.Lifetime/2
@@ -44,7 +47,8 @@ func RenewalDue(m *policy.Mitigation, reported, now time.Time) bool {
 	return halfElapsed && reported.Before(m.Expires) && extends
 }
 
-// decideRenew gives mitigations their full lifetime, counted from the last report of their attack.
+// decideRenew extends mitigations to their full lifetime, counted from the last report of their
+// attack.
 func decideRenew(s *policy.State, r *RenewRequest, e policy.Entry) Decision {
 	var d Decision
 	seen := make(map[policy.MitigationID]bool, len(r.IDs))

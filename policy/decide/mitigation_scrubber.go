@@ -15,12 +15,14 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// scrubStep is the place of the scrubber in the ladder; -1: it has none.
+// scrubberStepIndex returns the index of the first escalation step of m that diverts to a scrubber,
+// or -1 if there is none.
 func scrubStep(m *policy.Mitigation) int {
 	return slices.IndexFunc(m.Ladder, func(step inventory.Step) bool { return step.Action.Scrubber != "" })
 }
 
-// fallbacksOf returns what may take the place of the redirect, the best first.
+// fallbacksOf returns the actions that may replace the scrubber redirect of m, in order of
+// preference.
 func fallbacksOf(m *policy.Mitigation) []attack.Action {
 	var out []attack.Action
 	if m.Diversion.Fallback.Kind != 0 {
@@ -32,10 +34,11 @@ func fallbacksOf(m *policy.Mitigation) []attack.Action {
 	return out
 }
 
-// scrubAction is the redirect that m has, or waits for.
+// scrubberAction returns the redirect to the scrubber that m uses or is waiting for.
 func scrubAction(m *policy.Mitigation) attack.Action { return attack.Scrub(m.Diversion.Scrubber) }
 
-// withServices returns the pieces of m, and the addresses that it left out because all it matches there is a declared service.
+// piecesIncludingServices returns the destinations of m, plus the addresses that m omits because
+// all of the traffic that it matches there belongs to a declared service.
 func withServices(m *policy.Mitigation, c *inventory.Customer) []netip.Prefix {
 	if !m.Action.SparesServices() || len(m.Cut.Unprotected) == 0 {
 		return space.Fewest(m.Cut.Pieces)
@@ -44,7 +47,8 @@ func withServices(m *policy.Mitigation, c *inventory.Customer) []netip.Prefix {
 	return space.Fewest(slices.Concat(m.Cut.Pieces, x.Spared))
 }
 
-// atScrubber is withAction for the step that diverts. If the scrubber is unavailable, the step is taken with its fallback.
+// withScrubberStep is like withAction for an escalation step that diverts to a scrubber. If the
+// scrubber is unavailable or lacks capacity, the step uses the first permitted fallback action.
 func atScrubber(m *policy.Mitigation, s *policy.State, action attack.Action, rate flowspec.BytesPerSecond, e policy.Entry) (next *policy.Mitigation, why reason.Reason) {
 	name := action.Scrubber
 	_, standby := resolveScrubber(s, action, m.Family())
@@ -64,7 +68,8 @@ func atScrubber(m *policy.Mitigation, s *policy.State, action attack.Action, rat
 	return next, why
 }
 
-// withRules returns m with another FlowSpec action. Beside a blackhole that is its kept step.
+// withFlowSpecAction returns a copy of m with another FlowSpec action. If the current step of m is
+// a blackhole, the action replaces that of its kept FlowSpec step.
 func withRules(m *policy.Mitigation, s *policy.State, action attack.Action) (*policy.Mitigation, reason.Reason) {
 	next, why := withAction(m, s, m, action)
 	if why.Code != "" || m.Action.RouteKind() == wanted.FlowSpec {
@@ -84,7 +89,8 @@ func withoutFlowSpec(m *policy.Mitigation) *policy.Mitigation {
 	return &cp
 }
 
-// divert returns m with its redirect to the current target of its scrubber.
+// divertToScrubber returns a copy of m that redirects to the current target of its scrubber, or nil
+// and the refusal.
 func divert(m *policy.Mitigation, s *policy.State, e policy.Entry) (*policy.Mitigation, reason.Reason) {
 	if why := checkSources(s, m.Diversion.Matches); why.Code != "" {
 		return nil, why
@@ -102,8 +108,10 @@ func divert(m *policy.Mitigation, s *policy.State, e policy.Entry) (*policy.Miti
 	return next, reason.Reason{}
 }
 
-// fallBack returns m without its redirect, and why: with the refusal of its fallback, if it has one that cannot be used. That of a policy
-// ends (nil) when it has no earlier step, so that other policies can answer its attacks. A manual one is suspended.
+// fallBackFromScrubber returns a copy of m that uses a fallback action instead of its scrubber. It
+// also returns cause, extended by the refusal of the fallback if none can be used. Without a usable
+// fallback, a manual mitigation is suspended. The result is nil, which means that m must end, if m
+// is on canary trial or belongs to a policy; other policies can then respond to its attacks.
 func fallBack(m *policy.Mitigation, s *policy.State, why reason.Reason, e policy.Entry) (*policy.Mitigation, reason.Reason) {
 	var next *policy.Mitigation
 	refusal := ""

@@ -13,8 +13,8 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// looser reports whether a surely keeps back less than o, inside of which it acts. Of a rate of bytes and one of packets neither
-// surely does.
+// isWeakerThan reports whether a certainly blocks less traffic than o, assuming that a acts within
+// the destinations of o. A byte rate and a packet rate are not comparable, so neither is weaker.
 func (a acting) looser(o acting) bool {
 	if a.action.Holds() != attack.HoldSome || o.action.Holds() != attack.HoldSome {
 		return a.action.Holds() < o.action.Holds()
@@ -25,8 +25,8 @@ func (a acting) looser(o acting) bool {
 	})
 }
 
-// yieldsTo reports whether m, of a policy, surely keeps back less than to, and takes no packet that to does not take as well: then it
-// ends when that begins.
+// isSupersededBy reports whether m belongs to a policy, certainly blocks less than other, and
+// matches only packets that other matches too. Such a mitigation can end when other starts.
 func yieldsTo(m *policy.Mitigation, to acting) bool {
 	mine := actingOf(m)
 	if m.Origin != policy.FromPolicy || m.Action.Continue || to.action.Continue {
@@ -35,7 +35,8 @@ func yieldsTo(m *policy.Mitigation, to acting) bool {
 	return mine.looser(to) && mine.inside(to)
 }
 
-// inside reports whether every router that hears a hears o too, and each packet that a takes is one that o takes.
+// isCoveredBy reports whether every router group that receives a also receives o, and o matches
+// every packet that a matches.
 func (a acting) inside(o acting) bool {
 	if !groupsInside(a.groups, o.groups) {
 		return false
@@ -50,13 +51,15 @@ func (a acting) inside(o acting) bool {
 	})
 }
 
-// groupsInside reports whether every router group of a is one of b. No groups means all.
+// groupsSubset reports whether every router group in a is also in b. An empty list means all
+// groups.
 func groupsInside(a, b []string) bool {
 	return len(b) == 0 || len(a) > 0 && !slices.ContainsFunc(a, func(g string) bool { return !slices.Contains(b, g) })
 }
 
-// superseding ends what m, which the decision makes active or changes, supersedes. What a policy's took the place of gives m
-// its attacks as causes, so that m ends when the last of them is over; an operator's order lives without causes.
+// withSuperseded returns d extended by ending the weaker mitigations, which m supersedes. If m
+// belongs to a policy, it inherits their attacks as causes, so that it ends when the last of them
+// ends. A manual mitigation has no causes.
 func (d Decision) superseding(s *policy.State, m *policy.Mitigation, weaker []*policy.Mitigation, e policy.Entry) Decision {
 	if len(weaker) == 0 {
 		return d
@@ -88,7 +91,7 @@ func (d Decision) superseding(s *policy.State, m *policy.Mitigation, weaker []*p
 	return d
 }
 
-// amend puts records of mitigations into the decision: of several of one mitigation the last one holds.
+// updateMitigations adds ms to d.Mitigations, replacing earlier records with the same ID.
 func (d *Decision) amend(ms []*policy.Mitigation) {
 	for _, now := range ms {
 		d.Mitigations = append(slices.DeleteFunc(d.Mitigations, func(was *policy.Mitigation) bool { return was.ID == now.ID }), now)
@@ -103,7 +106,8 @@ func idsOf(ms []*policy.Mitigation) []policy.MitigationID {
 	return ids
 }
 
-// supersededBy returns what m, which is about to act as it says, supersedes.
+// supersededBy returns the weaker mitigations that m supersedes when its rules take effect. It
+// returns nil if the cluster composes overlapping mitigations.
 func supersededBy(m *policy.Mitigation, s *policy.State) []*policy.Mitigation {
 	if s.Composes() || m.Action.RouteKind() != wanted.FlowSpec || m.Action.Holds() == attack.HoldNothing {
 		return nil
@@ -120,8 +124,10 @@ func supersededBy(m *policy.Mitigation, s *policy.State) []*policy.Mitigation {
 	return out
 }
 
-// stays answers a report of an attack whose mitigation so far, of another policy, is stronger than what the attack's own policy
-// asks for: it was given to that when its own was superseded. False if it is not so, or the attack is another one by now.
+// keepStrongerMitigation keeps the attack on its current mitigation if that belongs to another
+// policy and is stronger than the draft. This happens after the attack's own mitigation was
+// superseded. It returns false if that is not the case, or if the attack has changed since.
+// shadowed is the mitigation that the draft would shadow, or nil.
 func (p *draft) stays(s *policy.State, current *policy.Mitigation, shield *policy.Mitigation, attack *policy.Attack) (Decision, bool) {
 	ofOtherPolicy := current != nil && current.Origin == policy.FromPolicy && current.Policy != p.policy
 	if !ofOtherPolicy || p.fits(current) {
@@ -143,13 +149,14 @@ func (p *draft) stays(s *policy.State, current *policy.Mitigation, shield *polic
 	return d, true
 }
 
-// weakens reports whether an action surely lets more through than the one that it replaces.
+// weakens reports whether the action now certainly lets more traffic through than was, the action
+// that it replaces.
 func weakens(now, was attack.Action) bool {
 	higherLimit := now.Kind == was.Kind && now.Limit() > was.Limit()
 	return now.Holds() < was.Holds() || higherLimit || now.RouteKind() < was.RouteKind()
 }
 
-// tellWeakened says in the verdict when its mitigation replaces a stronger one.
+// reportWeakening adds a remark to the verdict if its mitigation replaces a stronger one.
 func (d *Decision) tellWeakened() {
 	i := slices.IndexFunc(d.Mitigations, func(m *policy.Mitigation) bool { return m.ID == d.Verdict.Mitigation && m.Announced() })
 	if i < 0 {

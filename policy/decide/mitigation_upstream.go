@@ -18,25 +18,32 @@ import (
 )
 
 const (
-	// helpsFrom is the part of what arrives that all attacks together make up at least for an address to be given up, if the link stays full
-	// without them.
+	// minAttackShare is the fraction of a circuit's traffic that all attacks together must reach to
+	// justify asking the provider for help, if the circuit would stay full without them.
 	helpsFrom = 0.05
-	// loadSettles is how long a blackhole takes to reach the provider and to show in what arrives. What was measured before does not say
-	// whether one more address has to go.
+	// loadSettleTime is how long a blackhole route needs to reach the provider and show in the
+	// measured load. An earlier measurement cannot show whether another address must be blackholed.
 	loadSettles = 5 * time.Second
 )
 
-// fullLink is the links to an upstream while they are full.
+// fullCircuit describes the transit circuits to one upstream while they are saturated.
 type fullLink struct {
 	policy.LinkLoad
-	to       *inventory.Upstream
-	left     flowspec.BytesPerSecond // of Rate, without the attacks for which a step was just taken
-	ordinary reason.Reason           // why no address is given up for them: they are full of ordinary traffic
-	futile   reason.Reason           // why no further address is: those so far did not relieve them
+	to *inventory.Upstream
+	// remainingRate is Rate minus the attacks that a recent escalation or offload is expected to
+	// remove.
+	left flowspec.BytesPerSecond
+	// ordinaryTraffic is set if no address may be blackholed because the load is mostly not attack
+	// traffic.
+	ordinary reason.Reason
+	// unrelieved is set if no further address may be blackholed because earlier blackholes did not
+	// help.
+	futile reason.Reason
 }
 
-// fullLinks returns the full links by upstream. Of several who measure, the greatest load counts: each may miss a part. All attacks together
-// bring at most so much; 0: that is not known.
+// fullCircuits returns the saturated circuits, keyed by upstream name. If several sources measure
+// an upstream, the highest load counts, because each may miss some traffic. attackRate is an upper
+// bound on the total rate of all attacks, or 0 if unknown.
 func fullLinks(s *policy.State, loads []policy.LinkLoad, attacks flowspec.BytesPerSecond, now time.Time) map[string]*fullLink {
 	full := map[string]*fullLink{}
 	for _, l := range loads {
@@ -62,13 +69,15 @@ func fullLinks(s *policy.State, loads []policy.LinkLoad, attacks flowspec.BytesP
 	return full
 }
 
-// doubtsLoad reports whether a load does not count, since who measured it is in quarantine.
+// loadSourceQuarantined reports whether the detector that measured the load is quarantined, in
+// which case the load is ignored.
 func doubtsLoad(s *policy.State, l policy.LinkLoad, now time.Time) bool {
 	_, quarantined := s.Quarantined(strings.TrimPrefix(l.Source, "detector/"), now)
 	return quarantined
 }
 
-// notAsked returns those of the links whose upstream does not discard yet what m asks for.
+// circuitsNotYetAsked returns the circuits whose upstream has not yet been asked to discard all of
+// the traffic that m blackholes.
 func notAsked(s *policy.State, links []*fullLink, m *policy.Mitigation) []*fullLink {
 	return slices.DeleteFunc(slices.Clone(links), func(l *fullLink) bool {
 		return !slices.ContainsFunc(m.Rules, func(rule flowspec.Rule) bool {
@@ -78,12 +87,14 @@ func notAsked(s *policy.State, links []*fullLink, m *policy.Mitigation) []*fullL
 	})
 }
 
-// FullUpstreams returns the upstreams whose links are full by the loads, so that steps may ask them by themselves now.
+// FullUpstreams returns the sorted names of the upstreams whose circuits are full according to
+// loads, so that escalation steps may request blackholing from them automatically.
 func FullUpstreams(s *policy.State, loads []policy.LinkLoad, now time.Time) []string {
 	return slices.Sorted(maps.Keys(fullLinks(s, loads, 0, now)))
 }
 
-// nextAsked returns those of NextAsks that can still be asked: a full link to another one is no reason to ask these.
+// nextStepUpstreams returns the providers in the next escalation step of m that can still be used.
+// A full circuit to an unusable provider does not justify blackholing at the others.
 func nextAsked(m *policy.Mitigation, s *policy.State) []string {
 	if len(m.NextAsks()) == 0 {
 		return nil
@@ -91,13 +102,14 @@ func nextAsked(m *policy.Mitigation, s *policy.State) []string {
 	return policy.ProvidersOf(stillPossible(m, s, m.Ladder[m.NextStepIndex()].Action))
 }
 
-// LargestFirst orders reports by the size of the attack.
+// LargestFirst compares attack reports by descending rate, and then by mitigation ID.
 func LargestFirst(a, b policy.AttackReport) int {
 	return cmp.Or(cmp.Compare(b.Rate, a.Rate), cmp.Compare(a.ID, b.ID))
 }
 
-// stillFull returns those of the links to the upstreams that are full even without the attacks for which a step was just taken, and why
-// others do not count. Adds says that the step would blackhole a further address.
+// circuitsStillFull returns the circuits to the given upstreams that remain full after the relief
+// expected from recent steps, and the reason if a full circuit does not qualify. addsAddress
+// specifies whether the step would blackhole an additional address.
 func stillFull(links map[string]*fullLink, upstreams []string, adds bool) (out []*fullLink, ordinary reason.Reason) {
 	for _, name := range upstreams {
 		switch l := links[name]; {
@@ -113,8 +125,9 @@ func stillFull(links map[string]*fullLink, upstreams []string, adds bool) (out [
 	return out, ordinary
 }
 
-// linksToBlackhole returns the full links for whose sake m may ask upstreams now, or why it may not. A provider's filter gets its chance
-// first. Traffic that may be legitimate is blackholed only by a step that a person approves.
+// circuitsToRelieve returns the full circuits that justify the next upstream step of m, or a
+// refusal. It omits circuits whose provider has only just received the FlowSpec rules of m. Traffic
+// that may be legitimate is blackholed only by a step that requires approval.
 func linksToBlackhole(links map[string]*fullLink, upstreams []string, m *policy.Mitigation, r policy.AttackReport, now time.Time) ([]*fullLink, reason.Reason) {
 	full, why := stillFull(links, upstreams, m.Ladder[m.NextStepIndex()].Action.GivesUp() && !inProbe(m, now))
 	full = slices.DeleteFunc(full, func(l *fullLink) bool { return awaitsFilter(m, l.LinkLoad) })
@@ -126,7 +139,8 @@ func linksToBlackhole(links map[string]*fullLink, upstreams []string, m *policy.
 	return full, why
 }
 
-// relieve takes an attack off the links. If nobody says how large it is, the next look will tell what is left.
+// subtractAttack subtracts an attack's rate from the remaining load of each circuit. If the rate is
+// unknown (0), the circuits count as relieved until the next measurement.
 func relieve(links []*fullLink, attack flowspec.BytesPerSecond) {
 	for _, l := range links {
 		if l.left -= attack; attack == 0 {
@@ -135,12 +149,13 @@ func relieve(links []*fullLink, attack flowspec.BytesPerSecond) {
 	}
 }
 
-// String says how full the links are, and who says so.
+// String describes the circuit's load and the source of the measurement.
 func (l *fullLink) String() string {
 	return fmt.Sprintf("%s of %s (%.0f %%) arrive from %s, as %s says", policy.RoundMeasured(l.Rate), l.to.Capacity, 100*l.Rate/l.to.Capacity, l.Upstream, l.Source)
 }
 
-// whyAsked says why m asks upstreams from now on, what is given up by that, and whom it saves.
+// upstreamRequestText explains why m requests blackholing from upstreams, which traffic is
+// discarded, and who benefits.
 func whyAsked(m *policy.Mitigation, s *policy.State, full []*fullLink) string {
 	saved := fmt.Sprintf("the other addresses of customer %s", m.Customer)
 	if n := s.CustomerCount() - 1; n > 0 {
@@ -156,7 +171,8 @@ func whyAsked(m *policy.Mitigation, s *policy.State, full []*fullLink) string {
 		reason.List(full, (*fullLink).String), what, space.List(m.Cut.Pieces), m.Customer, saved)
 }
 
-// waitsForLink says that the next step of m waits until links are full; zero if it asks no upstream.
+// circuitWaitReason returns a reason stating that the next escalation step of m waits for a full
+// circuit. It returns the zero Reason if that step involves no upstream.
 func waitsForLink(m *policy.Mitigation, s *policy.State) reason.Reason {
 	var full []string
 	for _, name := range nextAsked(m, s) {

@@ -5,14 +5,15 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// NoteRequest gives an audit record to a change that is kept outside the log.
+// NoteRequest writes an audit record for a change that is stored outside the raft log.
 type NoteRequest struct {
 	Line string `level:"5"`
 }
 
 func (*NoteRequest) isRequest() {}
 
-// decideNote refuses nothing: a cluster whose audit cannot hold the line goes without the record.
+// decideNote never refuses. If the cluster level is too low for the audit record, the record is
+// omitted.
 func decideNote(s *policy.State, r *NoteRequest) Decision {
 	d := Decision{Verdict: policy.Verdict{Kind: policy.Observed, Reason: reason.Unchanged.Textf("%s", r.Line)}}
 	if s.Level() >= policy.LevelRelease {

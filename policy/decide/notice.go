@@ -9,18 +9,22 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// MailedRequest records what became of mails. Asked by the leader, of many at once.
+// MailedRequest records the delivery results of emails. The leader submits it, usually for many
+// emails at once.
 type MailedRequest struct {
-	Mails   []policy.Mailed `level:"3"`
-	Letters []links.Letter  `level:"3"` // about links; Queued is not read
-	Attack  links.Attack    `level:"4"` // on a link: it is recorded, and the customer is told
+	Mails []policy.Mailed `level:"3"`
+	// Letters holds emails about link addresses. Their Queued field is ignored.
+	Letters []links.Letter `level:"3"`
+	// Attack, if set, is an attack on a link address, to be recorded and reported to the customer.
+	Attack links.Attack `level:"4"`
 
-	Alerts []policy.MailedAlert `level:"6"` // mailed to staff
+	Alerts []policy.MailedAlert `level:"6"` // alerts emailed to staff
 }
 
 func (*MailedRequest) isRequest() {}
 
-// recordDelivery records what became of mails, as far as their notices still wait.
+// recordDelivery records the delivery results in r. It ignores results for notices and link emails
+// that are no longer queued.
 func recordDelivery(s *policy.State, r *MailedRequest) Decision {
 	var d Decision
 	for _, m := range r.Mails {
@@ -42,7 +46,7 @@ func recordDelivery(s *policy.State, r *MailedRequest) Decision {
 	return d
 }
 
-// noticeWaits reports whether a notice waits to be told to an address.
+// noticeWaits reports whether the notice with key k exists and has not yet been sent to address.
 func noticeWaits(s *policy.State, k policy.NoticeKey, address string) bool {
 	m, ok := s.Mitigation(k.Mitigation)
 	return ok && slices.ContainsFunc(m.Notices, func(n policy.Notice) bool { return n.HasKey(k) && !slices.Contains(n.Told, address) })

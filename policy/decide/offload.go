@@ -15,19 +15,24 @@ import (
 )
 
 const (
-	// leastRelief is the share of a circuit below which an attack is not worth a place in the provider's quota. It is low enough for
-	// a carpet on a /22 that a detector reports address by address.
+	// minReliefShare is the fraction of a circuit's capacity below which an attack is not worth a
+	// rule in the provider's quota. It is low enough for carpet bombing of a /22 that a detector
+	// reports address by address.
 	leastRelief = 0.0005
-	// reliefGrowth is the factor by which an attack must grow to be ranked again, so that noise moves no rules.
+	// rerankFactor is the factor by which an attack must grow to be ranked again, so that
+	// measurement noise does not move rules.
 	reliefGrowth = 2
-	// maxOffloads is how many mitigations one decision offloads to an upstream. The others follow a second later.
+	// maxOffloads limits the mitigations that one decision offloads to an upstream. The rest follow
+	// a second later.
 	maxOffloads = 64
-	// maxOffloadTrials is how many it tries for that, which bounds its time when a large carpet meets a small quota.
+	// maxOffloadTrials limits the candidates that one decision evaluates per upstream, which bounds
+	// its run time when a large carpet-bombing attack meets a small quota.
 	maxOffloadTrials = 512
 )
 
-// OffloadRequest asks providers whose circuits are full to enforce the running rules, and advances the holds and probes of earlier
-// offloads. The leader makes it once a second, before it escalates.
+// OffloadRequest offloads running FlowSpec rules to the providers whose circuits are full, and
+// advances the holds and probes of earlier offloads. The leader submits it once a second, before it
+// escalates.
 type OffloadRequest struct {
 	Reports []policy.AttackReport `level:"6"`
 	Loads   []policy.LinkLoad     `level:"6"`
@@ -35,7 +40,8 @@ type OffloadRequest struct {
 
 func (*OffloadRequest) isRequest() {}
 
-// FillsFilteringUpstream reports whether a load fills the circuit of a provider that accepts FlowSpec.
+// FillsFilteringUpstream reports whether l is a recent load, from a source that is not quarantined,
+// that saturates the circuit of a provider that accepts FlowSpec.
 func FillsFilteringUpstream(s *policy.State, l policy.LinkLoad, now time.Time) bool {
 	u, known := s.Upstream(l.Upstream)
 	acceptsFlowSpec := known && len(u.FlowSpec) > 0
@@ -79,8 +85,9 @@ func decideOffload(s *policy.State, r *OffloadRequest, e policy.Entry) Decision 
 	return d
 }
 
-// offloadTo returns the mitigations that the provider of a full circuit is newly asked to enforce. Changed are those that the
-// decision has changed so far.
+// offloadToProvider returns updated copies of the mitigations whose rules are newly offloaded to
+// the provider of a full circuit. changed holds the mitigations that the decision has already
+// changed.
 func offloadTo(s *policy.State, load policy.LinkLoad, rates attackRates, changed []*policy.Mitigation, e policy.Entry) []*policy.Mitigation {
 	u, _ := s.Upstream(load.Upstream)
 	var trials []*policy.Mitigation
@@ -109,7 +116,7 @@ func offloadTo(s *policy.State, load policy.LinkLoad, rates attackRates, changed
 	return trials
 }
 
-// latestOf returns the changed version of m, or else m.
+// latestVersion returns the record in changed that has the ID of m, or m if there is none.
 func latestOf(changed []*policy.Mitigation, m *policy.Mitigation) *policy.Mitigation {
 	if i := slices.IndexFunc(changed, func(o *policy.Mitigation) bool { return o.ID == m.ID }); i >= 0 {
 		return changed[i]
@@ -117,8 +124,9 @@ func latestOf(changed []*policy.Mitigation, m *policy.Mitigation) *policy.Mitiga
 	return m
 }
 
-// offloadNeededBy gives the holds of an offloaded rate limit to the stricter mitigations that it needs. Their floods pass through the
-// provider's limit, so they never fill the circuit.
+// offloadStricterMitigations copies the offloads of a rate limit to the stricter mitigations whose
+// floods would otherwise use up that limit. Those floods pass through the provider's limit, so they
+// never fill the circuit and would not be offloaded by themselves.
 func (d *Decision) offloadNeededBy(s *policy.State, limit *policy.Mitigation, rates attackRates, e policy.Entry) {
 	step := limit.OffloadableStep()
 	if step == nil || step.Action.Holds() != attack.HoldSome {
@@ -142,7 +150,8 @@ func (d *Decision) offloadNeededBy(s *policy.State, limit *policy.Mitigation, ra
 	}
 }
 
-// mayOffload reports whether an upstream may newly be asked to enforce m. A customer's own mitigation never uses the quota.
+// mayOffload reports whether the rules of m may be newly offloaded to the upstream. A mitigation
+// that a customer started never uses the provider's quota.
 func mayOffload(s *policy.State, m *policy.Mitigation, upstream string, rates attackRates, e policy.Entry) bool {
 	running := m.Phase == policy.Active && m.Expires.After(e.At)
 	if m.OffloadableStep() == nil || !running || slices.Contains(m.OffloadedTo(), upstream) {
@@ -155,11 +164,13 @@ func mayOffload(s *policy.State, m *policy.Mitigation, upstream string, rates at
 	return automatic || m.Precedence() == policy.FromOperator
 }
 
-// attackRates is what the attacks of each mitigation bring at most; 0 if that is not stated.
+// attackRates maps each mitigation to an upper bound on the total rate of its attacks. The rate is
+// 0 if unknown.
 type attackRates map[policy.MitigationID]flowspec.BytesPerSecond
 
-// ratesOf counts the reported rate, which is that of the largest attack, for each attack that one detector reports. Other detectors
-// see the same traffic.
+// attackRatesOf estimates the total attack rate of each reported mitigation. A report carries the
+// rate of the largest attack, which is multiplied by the number of attacks from the detector with
+// the most. Other detectors see the same traffic, so they are not added.
 func ratesOf(s *policy.State, reports []policy.AttackReport) attackRates {
 	rates := attackRates{}
 	for _, r := range reports {
@@ -178,7 +189,7 @@ func ratesOf(s *policy.State, reports []policy.AttackReport) attackRates {
 	return rates
 }
 
-// reliefOf returns how much of an attack the offloadable rules of m drop.
+// reliefOf returns the rate that the offloadable rules of m drop from an attack of the given rate.
 func reliefOf(m *policy.Mitigation, rate flowspec.BytesPerSecond) flowspec.BytesPerSecond {
 	return max(rate-m.OffloadableStep().Action.Rate, 0)
 }
@@ -188,8 +199,8 @@ type offloadCandidate struct {
 	relief     flowspec.BytesPerSecond
 }
 
-// offloadCandidates returns the mitigations whose rules may relieve a circuit, largest relief first. Those whose attack has no
-// known rate come last, such as an operator's.
+// offloadCandidates returns the mitigations whose rules may relieve the circuit to u, ordered by
+// descending relief. Those with an unknown attack rate, such as manual mitigations, come last.
 func offloadCandidates(s *policy.State, u *inventory.Upstream, rates attackRates, e policy.Entry) []offloadCandidate {
 	var total flowspec.BytesPerSecond
 	var out []offloadCandidate
@@ -203,20 +214,22 @@ func offloadCandidates(s *policy.State, u *inventory.Upstream, rates attackRates
 			total += relief
 		}
 	}
-	if total < helpsFrom*u.Capacity { // the circuit is full of other traffic
+	if total < helpsFrom*u.Capacity { // The circuit is full of other traffic.
 		out = slices.DeleteFunc(out, func(c offloadCandidate) bool { return c.relief > 0 })
 	}
 	slices.SortStableFunc(out, func(a, b offloadCandidate) int { return cmp.Compare(b.relief, a.relief) })
 	return out[:min(len(out), maxOffloadTrials)]
 }
 
-// awaitsFilter reports whether the provider of a full circuit had too little time for the rules of m when the load was measured.
+// offloadStillSettling reports whether the load was measured too soon after m was offloaded to its
+// upstream to show the effect.
 func awaitsFilter(m *policy.Mitigation, l policy.LinkLoad) bool {
 	o, ok := m.OffloadTo(l.Upstream)
 	return ok && !o.Lifted && l.At.Add(-l.Over).Before(o.Since.Add(policy.OffloadSettles))
 }
 
-// awaitedRelief returns what the provider's newest filters are still expected to take off a load.
+// expectedRelief returns the rate that recently offloaded rules are still expected to remove from
+// the load.
 func awaitedRelief(s *policy.State, l policy.LinkLoad) (relief flowspec.BytesPerSecond) {
 	for m := range s.Offloaded() {
 		if awaitsFilter(m, l) {

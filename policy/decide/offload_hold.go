@@ -12,7 +12,8 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// withOffload returns a copy of m that begins a hold at an upstream. It is twice as long as the last if that one's probe failed.
+// withOffload returns a copy of m with a new offload to the upstream. If the previous offload's
+// probe has just failed, the new hold is twice as long.
 func withOffload(s *policy.State, m *policy.Mitigation, upstream string, relief flowspec.BytesPerSecond, e policy.Entry) *policy.Mitigation {
 	probed, _ := m.OffloadTo(upstream)
 	length := holdLength(probed.Hold.For, s.Safeguards())
@@ -21,8 +22,9 @@ func withOffload(s *policy.State, m *policy.Mitigation, upstream string, relief 
 	return &next
 }
 
-// putOffload stores an offload in m, a private copy. A policy's mitigation then lives until the probe is over, since no report may
-// renew it before. Without a known relief it may have nothing to do with the circuit, and keeps its lifetime.
+// putOffload stores o in m, which must be an unshared copy. A policy's mitigation then lives until
+// the probe ends, because the provider's filter may prevent reports from renewing it. If the relief
+// is unknown, the mitigation may be unrelated to the circuit's load and keeps its lifetime.
 func putOffload(s *policy.State, m *policy.Mitigation, o policy.Offload, e policy.Entry) {
 	removeOffload(m, o.Upstream)
 	m.Offloads = append(m.Offloads, o)
@@ -49,8 +51,9 @@ func removeOffload(m *policy.Mitigation, upstream string) {
 	m.Offloads = others
 }
 
-// advanceOffloads returns m after the holds and probes that are over, or with the relief of an attack that has grown;
-// nil if nothing changes. A freeze prolongs a hold, since nobody could ask the provider again.
+// advanceOffloads returns a copy of m with its expired offload holds and probes advanced, and with
+// the relief updated if the attack has grown. It returns nil if nothing changes. A freeze extends a
+// hold, because the offload could not be restored after a probe.
 func advanceOffloads(s *policy.State, m *policy.Mitigation, rate flowspec.BytesPerSecond, e policy.Entry) *policy.Mitigation {
 	next := *m
 	note := func(text string) {
@@ -64,7 +67,8 @@ func advanceOffloads(s *policy.State, m *policy.Mitigation, rate flowspec.BytesP
 			note(o.Upstream + " no longer gets its rules: the Upstream document or the action has changed")
 		case e.At.Before(o.Hold.Until):
 			relief := reliefOf(m, rate)
-			burdens := o.Relief > 0 || relief >= helpsFrom*u.Capacity // one without a rate has not been checked for its size
+			// An offload that began without a known rate has not been checked for its size yet.
+			burdens := o.Relief > 0 || relief >= helpsFrom*u.Capacity
 			if burdens && relief > reliefGrowth*o.Relief {
 				o.Relief = relief
 				putOffload(s, &next, o, e)
@@ -88,8 +92,8 @@ func advanceOffloads(s *policy.State, m *policy.Mitigation, rate flowspec.BytesP
 	return &next
 }
 
-// hidesAttack reports whether a report may lack the vector or some targets of m only because a provider filters them. A revision is
-// deliberate, so it is followed.
+// offloadMayHideAttack reports whether a report may lack the vector or some targets of m merely
+// because a provider filters that traffic. It returns false for a revision, which is deliberate.
 func hidesAttack(m *policy.Mitigation, targets []netip.Prefix, vector attack.Vector, revised bool) bool {
 	if len(m.OffloadedTo()) == 0 || revised {
 		return false
@@ -97,7 +101,8 @@ func hidesAttack(m *policy.Mitigation, targets []netip.Prefix, vector attack.Vec
 	return vector != m.Vector || !targetsWithin(m.Targets, space.Outermost(targets))
 }
 
-// forgetOffload ends an offload of m, a private copy, without a probe. M then lives no longer than it would have without it.
+// cancelOffload ends an offload of m without a probe, and shortens the lifetime of m to what it
+// would be without offloads. m must be an unshared copy.
 func forgetOffload(m *policy.Mitigation, upstream string, e policy.Entry) {
 	removeOffload(m, upstream)
 	if m.Origin != policy.FromPolicy || len(m.Offloads) > 0 || m.Hold.Until.After(e.At) {
@@ -111,8 +116,9 @@ func forgetOffload(m *policy.Mitigation, upstream string, e policy.Entry) {
 	}
 }
 
-// handOverOffloads passes the offloads of superseded mitigations to those that now act on their addresses. So a revised rule replaces
-// the old one at the provider at once, and the circuit need not fill again first.
+// handOverOffloads passes the offloads of superseded or replaced mitigations to their successors. A
+// revised rule thus replaces the old one at the provider immediately, without the circuit having to
+// fill again.
 func (d *Decision) handOverOffloads(s *policy.State, e policy.Entry) {
 	if s.OffloadedCount() == 0 {
 		return
@@ -136,8 +142,10 @@ func (d *Decision) handOverOffloads(s *policy.State, e policy.Entry) {
 	}
 }
 
-// heirsOf returns the mitigations that take the place of old: those on its addresses that the decision writes, or else the running ones
-// of its detector, which announces new rules before it ends the old ones.
+// successorsOf returns modifiable records of the mitigations that replace old. These are the
+// mitigations on its addresses that the decision writes. If there are none, they are the running
+// mitigations of the same detector there, since a detector announces new rules before it ends the
+// old ones; a change for each of them is then added to d.
 func (d *Decision) heirsOf(s *policy.State, old *policy.Mitigation) []*policy.Mitigation {
 	succeeds := func(m *policy.Mitigation) bool {
 		usable := m.Phase == policy.Active && m.OffloadableStep() != nil && !policy.IsCustomerSource(m.Source)
@@ -162,14 +170,16 @@ func (d *Decision) heirsOf(s *policy.State, old *policy.Mitigation) []*policy.Mi
 	return heirs
 }
 
-// inheritOffloads gives heir, a private copy, those offloads of old that it lacks.
+// inheritOffloads copies to successor the offloads of old that it lacks. successor must be an
+// unshared copy.
 func inheritOffloads(s *policy.State, heir, old *policy.Mitigation, e policy.Entry) {
 	for _, o := range old.Offloads {
 		if _, has := heir.OffloadTo(o.Upstream); has {
 			continue
 		}
 		sameTraffic := sameMatches(old.AttackMatches(), heir.AttackMatches()) && targetsWithin(heir.Targets, old.Targets)
-		if !sameTraffic { // the new rules get their own time before a blackhole
+		if !sameTraffic {
+			// The new rules get their own time to take effect before a blackhole follows.
 			o.Since = e.At
 		}
 		putOffload(s, heir, o, e)

@@ -17,14 +17,15 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// What awaits a second person is bounded, so that a flood of it does not grow the State.
+// The number of mitigations that await approval is limited, so that a flood of requests cannot grow
+// the State. Policies and customers may use only part of the limit.
 const (
-	MaxPending         = 256 // mitigations
+	MaxPending         = 256 // all pending mitigations
 	maxPendingPolicies = MaxPending * 4 / 5
 )
 
-// BlastRadius is the number of addresses acted on times the weight of the action. IPv6 is counted in /64s, the least that a
-// host is given; a part of one counts as one.
+// BlastRadius returns the number of addresses in pieces multiplied by the weight of the action.
+// IPv6 is counted in /64s, the smallest assignment to a host, and a part of a /64 counts as one.
 func BlastRadius(pieces []netip.Prefix, a attack.Action) float64 {
 	sum := 0.0
 	for _, p := range pieces {
@@ -37,7 +38,8 @@ func BlastRadius(pieces []netip.Prefix, a attack.Action) float64 {
 	return sum * float64(a.Weight())
 }
 
-// tooFar says that an action on pieces reaches further than one person may decide; empty if it does not.
+// excessBlastRadiusText explains that the blast radius of the action on pieces exceeds the limit
+// that one person may decide alone. It returns "" if it does not.
 func tooFar(sg *inventory.Safeguards, pieces []netip.Prefix, a attack.Action) string {
 	most := sg.ApprovalAddresses
 	r := BlastRadius(pieces, a)
@@ -51,7 +53,8 @@ func tooFar(sg *inventory.Safeguards, pieces []netip.Prefix, a attack.Action) st
 	return fmt.Sprintf("%.0f %s × %d for %s are %.0f, above %d (approval_addresses)", r/float64(a.Weight()), unit, a.Weight(), a.Words().Noun, r, most)
 }
 
-// approval says why the draft awaits a second person; zero if it does not.
+// approvalReason returns the reason why the draft needs approval, or the zero Reason if it does
+// not.
 func (p *draft) approval(s *policy.State) reason.Reason {
 	var why []string
 	if p.asks {
@@ -71,7 +74,8 @@ func (p *draft) approval(s *policy.State) reason.Reason {
 	return inventory.Needed(why)
 }
 
-// room refuses what would be one pending mitigation too many. A fifth of the room is kept for operators.
+// checkPendingLimit returns a refusal if no further mitigation may await approval. A fifth of the
+// limit is reserved for operators.
 func (p *draft) room(s *policy.State) reason.Reason {
 	most, whose := MaxPending, ""
 	if p.shares() {
@@ -84,14 +88,16 @@ func (p *draft) room(s *policy.State) reason.Reason {
 	return reason.Reason{}
 }
 
-// makePending makes m, a copy that nobody else has seen yet, pending.
+// makePending puts m into the Pending phase and requests approval for its start. m must be an
+// unshared copy.
 func makePending(m *policy.Mitigation, why reason.Reason, sg *inventory.Safeguards, e policy.Entry) {
 	m.Phase = policy.Pending
 	askApproval(m, policy.PendingApproval{Kind: policy.AskStart, Why: why}, sg, e)
 	m.Expires = m.Awaits.Until
 }
 
-// askApproval notes what of m, a copy that nobody else has seen yet, awaits a second person.
+// requestApproval records the approval request a in m and in its history. m must be an unshared
+// copy. sg may be nil if a.Until is set.
 func askApproval(m *policy.Mitigation, a policy.PendingApproval, sg *inventory.Safeguards, e policy.Entry) {
 	a.By, a.At = e.By, e.At
 	if a.Until.IsZero() {
@@ -104,7 +110,7 @@ func askApproval(m *policy.Mitigation, a policy.PendingApproval, sg *inventory.S
 	})
 }
 
-// awaitDecision is the decision on something that awaits a second person.
+// pendingDecision returns a decision, without changes, which reports that m awaits approval.
 func awaitDecision(m *policy.Mitigation, text string) Decision {
 	return Decision{
 		Verdict: policy.Verdict{Kind: policy.AwaitsApproval, Mitigation: m.ID, Reason: reason.AwaitsApproval.Textf("%s; nothing of it is done before that: "+
@@ -113,8 +119,9 @@ func awaitDecision(m *policy.Mitigation, text string) Decision {
 	}
 }
 
-// awaitSignal is the decision on a signal whose mitigation needs a second person: it joins one that is pending already, or
-// becomes one. What the attack keeps alive so far stays until that is approved.
+// makeSignalPending handles a signal whose mitigation needs approval. The attack joins a matching
+// pending mitigation, or a new one is created. The attack's current mitigation stays until the
+// approval.
 func (p *draft) awaitSignal(s *policy.State, f *surveyed, need reason.Reason, attack *policy.PutAttack, current *policy.Mitigation, e policy.Entry) Decision {
 	if current != nil && current.Capped.Code != "" {
 		return Decision{Verdict: policy.Verdict{Kind: policy.Merged, Mitigation: current.ID, Reason: current.Capped}, Mitigations: []*policy.Mitigation{current}}
@@ -148,7 +155,8 @@ func (p *draft) awaitSignal(s *policy.State, f *surveyed, need reason.Reason, at
 	return d
 }
 
-// tellKeeper says whose cause the attack is until m, which awaits approval, is approved.
+// linkPendingAttack sets the mitigation to which the attack belongs while m awaits approval:
+// current if there is one, and m otherwise.
 func (d *Decision) tellKeeper(current *policy.Mitigation, attack *policy.PutAttack, m *policy.Mitigation) {
 	attack.Attack.Mitigation = m.ID
 	if current != nil {
@@ -157,7 +165,7 @@ func (d *Decision) tellKeeper(current *policy.Mitigation, attack *policy.PutAtta
 	}
 }
 
-// joinPending makes the attack a further cause of m, which awaits approval.
+// joinPending adds the attack as a cause of the pending mitigation m.
 func (p *draft) joinPending(s *policy.State, m *policy.Mitigation, cause policy.Cause, attack *policy.PutAttack, current *policy.Mitigation, e policy.Entry) Decision {
 	if causedBy(m, cause.Source, cause.AttackID) {
 		return repetition(m)
@@ -166,7 +174,8 @@ func (p *draft) joinPending(s *policy.State, m *policy.Mitigation, cause policy.
 		return awaitDecision(m, text)
 	}
 	cp := *m
-	// An attack that is not listed is told by what it keeps alive; with current that is another one.
+	// An unlisted cause can be found only through the attack's record, which here points to
+	// current.
 	if len(m.Causes) >= policy.MaxCauses && current != nil {
 		return repetition(m)
 	}
@@ -186,8 +195,8 @@ func causedBy(m *policy.Mitigation, source, attackID string) bool {
 	return slices.ContainsFunc(m.Causes, func(c policy.Cause) bool { return c.Source == source && c.AttackID == attackID })
 }
 
-// leavePending takes the attack away from the pending mitigations that it causes, but for one; those that it alone asked
-// for end. It returns the ids of those that end.
+// detachFromPending removes the attack from the causes of all pending mitigations other than
+// except. Those that lose their last cause end, and their IDs are returned.
 func (d *Decision) leavePending(s *policy.State, attack *policy.PutAttack, except policy.MitigationID, end policy.EndCause, note string, e policy.Entry) (ended []policy.MitigationID) {
 	for m := range s.Pending() {
 		if m.ID == except || !causedBy(m, attack.Attack.Source, attack.Attack.AttackID) {
@@ -201,14 +210,16 @@ func (d *Decision) leavePending(s *policy.State, attack *policy.PutAttack, excep
 	return ended
 }
 
-// leavePendingFor is leavePending of an attack that another mitigation is for now.
+// detachMovedAttack removes an attack that has moved to the mitigation to from all other pending
+// mitigations.
 func (d *Decision) leavePendingFor(s *policy.State, attack *policy.PutAttack, to policy.MitigationID, e policy.Entry) {
 	if s.PendingCount() > 0 {
 		d.leavePending(s, attack, to, policy.EndSuperseded, fmt.Sprintf("the attack moved to M%d", to), e)
 	}
 }
 
-// awaitStart is the decision on an operator's order that needs a second person.
+// makeStartPending returns the decision that stores the manual mitigation m as awaiting approval,
+// or a refusal if too many are pending.
 func (p *draft) awaitStart(s *policy.State, m *policy.Mitigation, need reason.Reason, e policy.Entry) Decision {
 	if r := p.room(s); r.Code != "" {
 		return refuse(r)
@@ -223,7 +234,8 @@ func (p *draft) awaitStart(s *policy.State, m *policy.Mitigation, need reason.Re
 	return d
 }
 
-// samePending returns the pending mitigation that is p to the letter, or nil.
+// findIdenticalPending returns the pending mitigation that is identical to p and replaces the same
+// mitigation, or nil.
 func (p *draft) samePending(s *policy.State) *policy.Mitigation {
 	for m := range s.PendingOf(p.customer.ID) {
 		if p.same(m) && m.Replaces == p.replaces() {
@@ -233,11 +245,13 @@ func (p *draft) samePending(s *policy.State) *policy.Mitigation {
 	return nil
 }
 
-// markBreakGlass makes m, a copy that nobody else has seen yet, one that nobody waited for a second person for.
+// markBreakGlass records that the required approval of m was bypassed, and limits its lifetime
+// accordingly. m must be an unshared copy.
 func markBreakGlass(m *policy.Mitigation, sg *inventory.Safeguards, why reason.Reason, e policy.Entry) {
 	m.BreakGlassUntil = e.At.Add(sg.UnapprovedLifetime())
 	m.Lifetime = min(m.Lifetime, sg.UnapprovedLifetime())
-	if until := e.At.Add(m.Lifetime); until.Before(m.Expires) { // it lengthens the life of nothing
+	if until := e.At.Add(m.Lifetime); until.Before(m.Expires) {
+		// Bypassing an approval must not postpone the expiry.
 		m.Expires = until
 	}
 	m.Expires = m.CapByBreakGlass(m.Expires)
@@ -247,7 +261,7 @@ func markBreakGlass(m *policy.Mitigation, sg *inventory.Safeguards, why reason.R
 	})
 }
 
-// unreasoned is what is malformed in going past an approval without saying why.
+// validateBreakGlassReason returns a violation if breakGlass is set and the entry gives no reason.
 func unreasoned(breakGlass bool, e policy.Entry) []reason.Violation {
 	var vs violations
 	if breakGlass && strings.TrimSpace(e.Reason) == "" {
@@ -256,7 +270,8 @@ func unreasoned(breakGlass bool, e policy.Entry) []reason.Violation {
 	return vs
 }
 
-// lapseApproval takes back what of m awaits a second person, because nobody answered in time.
+// withLapsedApproval returns a copy of m without its approval request, which was not answered in
+// time.
 func lapseApproval(m *policy.Mitigation, e policy.Entry) *policy.Mitigation {
 	cp := *m
 	text := fmt.Sprintf("%s: nobody approved it by %s", m.Asked(), m.Awaits.Until.UTC().Format(time.RFC3339))
@@ -264,8 +279,8 @@ func lapseApproval(m *policy.Mitigation, e policy.Entry) *policy.Mitigation {
 	return &cp
 }
 
-// declineApproval takes back what of m, a copy that nobody else has seen yet, awaits a second person. A step is not asked for
-// again before the attack comes back.
+// clearApprovalRequest removes the approval request of m and adds ev to its history. Approval for
+// an escalation step is not requested again until the attack returns. m must be an unshared copy.
 func declineApproval(m *policy.Mitigation, ev policy.Event) {
 	if m.Awaits.Kind == policy.AskStep {
 		m.Blocked = reason.Reason{Code: reason.NotApproved, Text: ev.Text}

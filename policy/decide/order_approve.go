@@ -14,22 +14,27 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// ApproveRequest lets something happen that awaits a second person. Exactly one of Mitigation and Order is set.
+// ApproveRequest approves something that awaits approval. Exactly one of Mitigation and Order must
+// be set; Order identifies a pending apply or bulk withdrawal.
 type ApproveRequest struct {
 	Mitigation policy.MitigationID
 	Order      policy.ApprovalID
-	// BreakGlass does not ask for a second person. What it starts is time-boxed.
+	// BreakGlass proceeds without a second person. A mitigation that is started this way has a
+	// limited lifetime.
 	BreakGlass bool
-	// Report is what the leader heard last, in its own term, of the attack that a step is for: an empty one if nothing. The
-	// leader fills it in; nil does not ask for it.
+	// Report is the last report that the leader has received, in its current term, of the attack
+	// for which an escalation step is approved. The leader fills it in, with an empty report if
+	// there was none. If Report is nil, the check that the attack continues is skipped.
 	Report *policy.AttackReport
-	// Loads are the last ones of the links to upstreams, filled in together with Report: a step that asks upstreams is not taken once they are free.
+	// Loads holds the latest loads of the circuits to upstreams, and is filled in together with
+	// Report. An upstream step is refused if its circuits are no longer full.
 	Loads []policy.LinkLoad `level:"3"`
 
-	validated *validatedApply // see Validated
+	validated *validatedApply // cache set by Validated
 }
 
-// Validated returns r with the judgement of the documents that it approves, if any: see ApplyRequest.Validated.
+// Validated returns a copy of r that caches the validation of the documents that it approves, like
+// ApplyRequest.Validated. It returns r itself if r does not approve a pending apply.
 func (r *ApproveRequest) Validated(s *policy.State) *ApproveRequest {
 	o, ok := s.Order(r.Order)
 	if !ok || o.Kind != policy.OrderApply || o.Status != policy.OrderPending {
@@ -40,7 +45,7 @@ func (r *ApproveRequest) Validated(s *policy.State) *ApproveRequest {
 	return &cp
 }
 
-// RejectRequest ends the waiting of something that awaits a second person, with a no.
+// RejectRequest rejects something that awaits approval, identified as in ApproveRequest.
 type RejectRequest struct {
 	Mitigation policy.MitigationID
 	Order      policy.ApprovalID
@@ -49,8 +54,8 @@ type RejectRequest struct {
 func (*ApproveRequest) isRequest() {}
 func (*RejectRequest) isRequest()  {}
 
-// decideApprove judges what awaits a second person anew, on the state as it is, and lets it happen. Nothing of it becomes
-// more by that than what was asked.
+// decideApprove evaluates the pending item again against the current state, and applies it. The
+// effect never exceeds the original request.
 func decideApprove(s *policy.State, r *ApproveRequest, e policy.Entry) Decision {
 	if vs := unreasoned(r.BreakGlass, e); len(vs) > 0 {
 		return malformed(vs)
@@ -78,7 +83,8 @@ func decideApprove(s *policy.State, r *ApproveRequest, e policy.Entry) Decision 
 	return refusef(reason.Internal, "M%d awaits %q, which this version does not know", m.ID, m.Awaits.Kind)
 }
 
-// awaitingMitigation returns a mitigation of which something awaits a second person, or nil and why there is none.
+// mitigationAwaitingApproval returns the mitigation with the given ID if it has an open approval
+// request, and otherwise nil and the refusal.
 func awaitingMitigation(s *policy.State, id policy.MitigationID, e policy.Entry) (*policy.Mitigation, Decision) {
 	m, ok := s.Mitigation(id)
 	var d Decision
@@ -103,7 +109,8 @@ func awaitingMitigation(s *policy.State, id policy.MitigationID, e policy.Entry)
 	return nil, d
 }
 
-// lastAnswer returns the last answer to what m asked a second person for; an empty event if there was none.
+// lastApprovalOutcome returns the last event that approved, rejected, bypassed or expired an
+// approval request of m, or the zero Event if there is none.
 func lastAnswer(m *policy.Mitigation) policy.Event {
 	for _, ev := range slices.Backward(m.History) {
 		if slices.Contains([]policy.EventKind{policy.EventApproved, policy.EventRejected, policy.EventLapsed, policy.EventBreakGlass}, ev.What) {
@@ -113,7 +120,8 @@ func lastAnswer(m *policy.Mitigation) policy.Event {
 	return policy.Event{}
 }
 
-// refuseSamePerson refuses an approval by somebody who may be who asked, and says why that is so.
+// refuseSamePerson refuses an approval because the approver may be the same person as the
+// requester, and explains why.
 func refuseSamePerson(s *policy.State, what string, asked policy.Principal, e policy.Entry) Decision {
 	var why []string
 	switch {
@@ -141,11 +149,14 @@ func refuseSamePerson(s *policy.State, what string, asked policy.Principal, e po
 	return refusef(reason.SecondPerson, "%s cannot approve %s, for which %s asked%s; it takes somebody of another name, of role approver or admin", e.By, what, asked, because)
 }
 
-// samePerson reports whether both are one human: the same principal, or the same name in two of the roles that people of
-// the operator have. Upper and lower case do not tell people apart, and neither does the token that one of them uses.
-// A detector, a node or somebody of a customer is nobody of these. Of two accounts at the provider the names do not count: one
-// account may be renamed, and two may have one name. But an account is SUBJECT.CLIENT, and a provider may give one person another
-// subject for each OIDC client, so across clients the names count too.
+// samePerson reports whether p and q are the same human: the same principal, or the same name in
+// two staff roles (operator, approver or admin). Letter case and the token in use are ignored.
+// Detectors, nodes and customers' users match only themselves.
+//
+// If both have an account at the identity provider, the subjects are compared instead of the names,
+// because an account can be renamed and two accounts can share a name. An account has the form
+// SUBJECT.CLIENT, and a provider may give one person a different subject for each OIDC client, so
+// across clients the names are compared too.
 func samePerson(p, q policy.Principal) bool {
 	if strings.EqualFold(string(p), string(q)) {
 		return true
@@ -161,13 +172,15 @@ func samePerson(p, q policy.Principal) bool {
 	return bothStaff && mine == other
 }
 
-// personOf returns the name of an operator, an approver or an admin; false for everybody else.
+// staffName returns the lower-case name of an operator, approver or admin. It returns false for any
+// other principal.
 func personOf(p policy.Principal) (name string, ok bool) {
 	role, name, _ := strings.Cut(strings.ToLower(p.Who()), "/")
 	return name, name != "" && slices.Contains([]string{"operator", "approver", "admin"}, role)
 }
 
-// markApproved notes on m, a copy that nobody else has seen yet, that what it awaits may happen.
+// markApproved clears the approval request of m, and records the approval or its break-glass
+// bypass. changed describes the result of the re-evaluation. m must be an unshared copy.
 func markApproved(m *policy.Mitigation, breakGlass bool, sg *inventory.Safeguards, changed string, e policy.Entry) {
 	asked, what := m.Awaits, m.Asked()
 	m.Awaits = policy.PendingApproval{}
@@ -183,7 +196,8 @@ func markApproved(m *policy.Mitigation, breakGlass bool, sg *inventory.Safeguard
 	m.AddEvent(policy.Event{At: e.At, What: policy.EventApproved, By: e.By, Code: reason.Approved, Text: text})
 }
 
-// since says what became of a mitigation between the question and the approval.
+// changesSinceRequest describes how a mitigation changed between the approval request and the
+// approval.
 func since(was, now *policy.Mitigation) string {
 	for _, ev := range was.History {
 		if ev.What == policy.EventNarrowed && !ev.At.Before(was.Awaits.At) {
@@ -197,7 +211,7 @@ func since(was, now *policy.Mitigation) string {
 		len(was.Cut.Pieces), space.ExemptList(now.Cut.Exempt))
 }
 
-// changedOne is a decision that changes one mitigation.
+// updateDecision returns a decision that stores m, with the verdict Mitigated and the given reason.
 func changedOne(code reason.Code, m *policy.Mitigation, text string) Decision {
 	return Decision{
 		Verdict:     policy.Verdict{Kind: policy.Mitigated, Mitigation: m.ID, Reason: reason.Reason{Code: code, Text: text}},
@@ -213,7 +227,8 @@ func approvedCode(breakGlass bool) reason.Code {
 	return reason.Approved
 }
 
-// approveStart starts a pending mitigation. Its causes leave what they keep alive so far.
+// approveStart activates a pending mitigation, and moves its attacks away from the mitigations that
+// they currently keep active.
 func approveStart(s *policy.State, m *policy.Mitigation, breakGlass bool, e policy.Entry) Decision {
 	sg := s.Safeguards()
 	if lostPlace(m, s) {
@@ -241,7 +256,8 @@ func approveStart(s *policy.State, m *policy.Mitigation, breakGlass bool, e poli
 	cp.Action = p.action
 	cp.Services = p.services
 	cp.Edges = p.edges
-	if old := replacedBy(m, s); old != nil && m.Awaits.Lifetime == 0 { // the change left its end as it is
+	if old := replacedBy(m, s); old != nil && m.Awaits.Lifetime == 0 {
+		// The change specified no lifetime, so the replacement inherits that of the old mitigation.
 		cp.Lifetime = lifetimeLeft(old, e)
 	}
 	cp.Lifetime = min(cp.Lifetime, maxLifetime(sg, byOperator(m)))
@@ -251,7 +267,7 @@ func approveStart(s *policy.State, m *policy.Mitigation, breakGlass bool, e poli
 	}
 	startHold(&cp, m, sg, e)
 	addNotes(&cp, found.notes...)
-	if m.Canary.Router != "" { // the trial begins now, with the routers that there are now
+	if m.Canary.Router != "" { // The canary trial starts now, with the current set of routers.
 		cp.Canary = policy.Canary{}
 		cp.Notes = notesButCanary(&cp)
 		if !routersHaveMatches(s, &cp) {
@@ -272,8 +288,9 @@ func approveStart(s *policy.State, m *policy.Mitigation, breakGlass bool, e poli
 	return d.superseding(s, &cp, found.weaker, e)
 }
 
-// runningBefore returns what the causes of a pending mitigation keep alive so far, if that is one mitigation, and whether it ends
-// when they leave it.
+// currentMitigationOfCauses returns the first active mitigation to which a cause of the pending
+// mitigation m currently belongs, or nil. onlyCause reports whether that mitigation has no other
+// causes and ends when those of m leave it.
 func runningBefore(s *policy.State, m *policy.Mitigation, e policy.Entry) (current *policy.Mitigation, alone bool) {
 	leaving := 0
 	for _, c := range m.Causes {
@@ -293,7 +310,8 @@ func runningBefore(s *policy.State, m *policy.Mitigation, e policy.Entry) (curre
 	return current, allLeave && !current.Hold.Until.After(e.At)
 }
 
-// takeOver makes m, which is about to be active, the mitigation of its causes: each leaves the one that it kept alive.
+// withCausesMoved returns d extended by changes that move each cause of m, which is becoming
+// active, from its previous mitigation to m.
 func (d Decision) takeOver(s *policy.State, m *policy.Mitigation, e policy.Entry) Decision {
 	trial := s
 	for _, c := range m.Causes {
@@ -319,8 +337,9 @@ func (d Decision) takeOver(s *policy.State, m *policy.Mitigation, e policy.Entry
 	return d
 }
 
-// attackGoesOn says when the attack of m was last reported, or why that is too long ago for a step: the bound is that of a step which
-// the leader takes by itself.
+// checkAttackOngoing returns a verdict suffix with the age of the attack's last report, or a
+// refusal if that report is too old for an escalation. The age limit is the same as for automatic
+// escalation. If r is nil, nothing is checked.
 func attackGoesOn(m *policy.Mitigation, r *policy.AttackReport, e policy.Entry) (text string, why reason.Reason) {
 	const fix = "wait for its next report, reject the step, or let it lapse"
 	switch {
@@ -337,7 +356,7 @@ func attackGoesOn(m *policy.Mitigation, r *policy.AttackReport, e policy.Entry) 
 	return fmt.Sprintf("; the attack was last reported %s ago", age), reason.Reason{}
 }
 
-// approveStep takes the next step of a ladder.
+// approveStep moves m to the escalation step that awaits approval.
 func approveStep(s *policy.State, m *policy.Mitigation, r *ApproveRequest, e policy.Entry) Decision {
 	heard, why := attackGoesOn(m, r.Report, e)
 	if why.Code != "" {
@@ -364,8 +383,9 @@ func approveStep(s *policy.State, m *policy.Mitigation, r *ApproveRequest, e pol
 	return d.superseding(s, next, supersededBy(next, s), e)
 }
 
-// linkFree says why a second person cannot have m take its step, which asks upstreams: their links are not full any more, so that an address would
-// be given up for nobody.
+// checkCircuitStillFull refuses the approved upstream step of m if the circuits to its providers
+// were measured and none is full, because the blackhole would then cut off an address to no
+// benefit.
 func linkFree(m *policy.Mitigation, s *policy.State, r *ApproveRequest, e policy.Entry) reason.Reason {
 	asks := policy.ProvidersOf(m.Action)
 	measured := slices.DeleteFunc(slices.Clone(r.Loads), func(l policy.LinkLoad) bool { return !slices.Contains(asks, l.Upstream) || doubtsLoad(s, l, e.At) })
@@ -375,7 +395,7 @@ func linkFree(m *policy.Mitigation, s *policy.State, r *ApproveRequest, e policy
 	return reason.LinkNotFull.Textf("the circuit to %s is not full any more: approve the step if it fills again, or start a manual mitigation", nameList(asks))
 }
 
-// approveRelax takes the step before, for another quiet time.
+// approveRelax moves m down to the previous escalation step, for another hold-down time.
 func approveRelax(s *policy.State, m *policy.Mitigation, breakGlass bool, e policy.Entry) Decision {
 	if breakGlass {
 		return refusef(reason.BreakGlassRefused, "relaxing M%d needs approval, also with --break-glass; without approval it ends at %s",
@@ -393,8 +413,8 @@ func approveRelax(s *policy.State, m *policy.Mitigation, breakGlass bool, e poli
 		next.Action, m.Action, next.EndsAt.UTC().Format(time.RFC3339)))
 }
 
-// approveExtend gives a mitigation that nobody waited for a second person for the lifetime that was asked, and the
-// approval that it lacked.
+// approveExtend grants the requested lifetime to m. If m was started with break-glass, the approval
+// also lifts that time limit.
 func approveExtend(s *policy.State, m *policy.Mitigation, breakGlass bool, e policy.Entry) Decision {
 	if breakGlass {
 		return refusef(reason.BreakGlassRefused, "M%d ends at %s, and a longer lifetime needs approval: have it approved, or start it again then with --break-glass", m.ID,
@@ -410,7 +430,8 @@ func approveExtend(s *policy.State, m *policy.Mitigation, breakGlass bool, e pol
 	}
 	cp := *m
 	cp.Lifetime, cp.Expires = lifetime, e.At.Add(lifetime)
-	if cp.Expires.Before(m.Expires) { // it was asked for as a longer life
+	if cp.Expires.Before(m.Expires) {
+		// The request was for a longer life, so the approval must not shorten it.
 		cp.Expires = m.Expires
 	}
 	cp.BreakGlassUntil = time.Time{}
@@ -419,7 +440,7 @@ func approveExtend(s *policy.State, m *policy.Mitigation, breakGlass bool, e pol
 	return changedOne(reason.Approved, &cp, fmt.Sprintf("M%d now ends in %s, at %s", m.ID, reason.Span(lifetime), cp.Expires.UTC().Format(time.RFC3339)))
 }
 
-// approveOrder carries out an order that awaits a second person.
+// approvePendingRequest executes a pending apply or bulk withdrawal.
 func approveOrder(s *policy.State, r *ApproveRequest, e policy.Entry) Decision {
 	o, refusal := openOrder(s, r.Order, e)
 	if o == nil {
@@ -447,7 +468,8 @@ func approveOrder(s *policy.State, r *ApproveRequest, e policy.Entry) Decision {
 	return d
 }
 
-// openOrder returns an order that awaits a second person, or nil and why there is none.
+// findPendingRequest returns the request with the given ID if it still awaits approval, and
+// otherwise nil and the refusal.
 func openOrder(s *policy.State, id policy.ApprovalID, e policy.Entry) (*policy.PendingRequest, Decision) {
 	o, ok := s.Order(id)
 	var d Decision
@@ -464,7 +486,8 @@ func openOrder(s *policy.State, id policy.ApprovalID, e policy.Entry) (*policy.P
 	return nil, d
 }
 
-// withdrawApproved ends what there was when the order was asked for, and no other mitigation.
+// withdrawApproved executes an approved bulk withdrawal. It ends only mitigations that existed when
+// the withdrawal was requested.
 func withdrawApproved(o *policy.PendingRequest, s *policy.State, e policy.Entry) Decision {
 	d := withdrawAll(s, o.Customer, o.UpTo, fmt.Sprintf("A%d of %s: %s", o.ID, o.By, o.Reason), e)
 	if d.Verdict.Kind == policy.Observed {
@@ -473,12 +496,13 @@ func withdrawApproved(o *policy.PendingRequest, s *policy.State, e policy.Entry)
 	return d
 }
 
-// applyRequestOf is what the order asks for.
+// applyRequestOf reconstructs the ApplyRequest that the pending request o holds.
 func applyRequestOf(o *policy.PendingRequest) *ApplyRequest {
 	return &ApplyRequest{Documents: o.Documents, Prune: o.Prune, Deletes: o.Deletes, AllowRemovals: o.Effect.Removals}
 }
 
-// applyApproved changes the documents as the order states, unless that would do more than what was asked. They may have been judged before.
+// applyApproved executes an approved apply, unless its effect would now exceed the requested one.
+// It reuses the validation cached in approval if that is still current.
 func applyApproved(o *policy.PendingRequest, s *policy.State, approval *ApproveRequest, e policy.Entry) Decision {
 	r, j := applyRequestOf(o), approval.validated
 	if j == nil || j.documents != s.DocumentsVersion() {
@@ -503,17 +527,19 @@ func applyApproved(o *policy.PendingRequest, s *policy.State, approval *ApproveR
 	return d.closeMoot(s, j.tried, o.ID, e)
 }
 
-// scope sums up a plan.
+// scope summarises the plan as the counts that an approval covers.
 func (p *ApplyPlan) scope() policy.RequestScope {
 	return policy.RequestScope{
 		Ended: len(p.Ended), Added: len(p.Added), Changed: len(p.Changed), Removed: len(p.Removed), Removals: len(p.LinksRemoved) + p.shrunk(),
 	}
 }
 
-// shrunk is how many prefixes of blocks are not wholly kept, as far as the brake counts them.
+// removalsBeyondLinks returns the part of RemovalsToAllow that is not links: protected prefixes
+// that shrink, and router groups that lose their last router.
 func (p *ApplyPlan) shrunk() int { return max(p.RemovalsToAllow-len(p.LinksRemoved), 0) }
 
-// beyondScope says in what an effect is more than the one that was asked for; empty if in nothing.
+// excessScopeText describes each count in which the effect x exceeds the requested one. It returns
+// "" if there is none.
 func beyondScope(x policy.RequestScope, asked policy.RequestScope) string {
 	var more []string
 	for _, n := range [...]struct {
@@ -532,7 +558,8 @@ func beyondScope(x policy.RequestScope, asked policy.RequestScope) string {
 	return strings.Join(more, "; ")
 }
 
-// decideReject ends the waiting of something with a no.
+// decideReject rejects a pending request, a pending mitigation, or the approval request of a
+// running mitigation.
 func decideReject(s *policy.State, r *RejectRequest, e policy.Entry) Decision {
 	if strings.TrimSpace(e.Reason) == "" {
 		var vs violations
@@ -566,7 +593,9 @@ func decideReject(s *policy.State, r *RejectRequest, e policy.Entry) Decision {
 	return d
 }
 
-// cap notes on what the causes of m, which is rejected, keep alive that no more is asked for them.
+// withCappedMitigations returns d extended by setting Capped on the running mitigations of the
+// attacks of m, which was rejected. Approval for a stronger response to those attacks is then not
+// requested again.
 func (d Decision) cap(s *policy.State, m *policy.Mitigation, e policy.Entry) Decision {
 	seen := map[policy.MitigationID]bool{m.ID: true}
 	for _, c := range m.Causes {
@@ -588,8 +617,9 @@ func (d Decision) cap(s *policy.State, m *policy.Mitigation, e policy.Entry) Dec
 	return d
 }
 
-// mayBeSamePerson reports whether who approves may be who asked: the same person in any role, who made the token that asked or
-// approves, or who uses it. What is not known any more counts against it.
+// mayBeSamePerson reports whether the approver may be the same person as the requester: the same
+// person in any role, or the creator or holder of a token that either of them uses. It returns true
+// if such a token is no longer known.
 func mayBeSamePerson(s *policy.State, asked, approves policy.Principal) bool {
 	if samePerson(asked, approves) || usesToken(s, asked.Token(), approves) || usesToken(s, approves.Token(), asked) {
 		return true

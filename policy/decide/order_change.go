@@ -15,22 +15,27 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// ChangeRequest has a new mitigation take the place of a running one. Both are in one entry, so routers have the new rules before the
-// others are withdrawn. What it leaves out stays as it is.
+// ChangeRequest replaces a running mitigation with a new one. Both changes are in one log entry, so
+// routers receive the new rules before the old ones are withdrawn. Fields that are not set keep
+// their current values.
 type ChangeRequest struct {
-	ID         policy.MitigationID
-	Targets    []netip.Prefix
-	Vector     attack.Vector   // as in StartRequest
-	Match      *flowspec.Match // without components: every packet to the targets
-	Action     attack.Action
-	Lifetime   time.Duration // counted from now
-	BreakGlass bool          // as in StartRequest, as what follows
+	ID      policy.MitigationID
+	Targets []netip.Prefix
+	Vector  attack.Vector // as in StartRequest
+	// Match, if not nil, is the new match. A match without components selects every packet to the
+	// targets.
+	Match    *flowspec.Match
+	Action   attack.Action
+	Lifetime time.Duration // counted from now
+	// BreakGlass and AtOnce have the same meaning as in StartRequest.
+	BreakGlass bool
 	AtOnce     string
 }
 
 func (*ChangeRequest) isRequest() {}
 
-// decideChange judges what the mitigation is to become as if it were started now, and it not there.
+// decideChange evaluates the changed mitigation as if it were started now and the old one did not
+// exist.
 func decideChange(s *policy.State, r *ChangeRequest, e policy.Entry) Decision {
 	m, refusal := activeMitigation(s, r.ID)
 	switch {
@@ -100,16 +105,18 @@ func decideChange(s *policy.State, r *ChangeRequest, e policy.Entry) Decision {
 	return d
 }
 
-// lifetimeLeft is the lifetime of what takes the place of m, unless somebody names another one: it ends when m would.
+// remainingLifetime returns the default lifetime of a mitigation that replaces m: the time until m
+// expires, and at least the full lifetime of m if it belongs to a policy.
 func lifetimeLeft(m *policy.Mitigation, e policy.Entry) time.Duration {
 	left := m.Expires.Sub(e.At)
-	if m.Origin == policy.FromPolicy { // reports have renewed it, and do not renew what takes its place
+	if m.Origin == policy.FromPolicy {
+		// Reports renew a policy's mitigation, but will not renew its manual replacement.
 		left = max(left, m.Lifetime)
 	}
 	return left
 }
 
-// trialFor is what a canary alone has so far, and what is to take the place of m; nil if there is nothing.
+// replacementOnTrial returns the mitigation that is on canary trial to replace m, or nil.
 func trialFor(s *policy.State, m *policy.Mitigation) *policy.Mitigation {
 	for trial := range s.Canaries() {
 		if trial.Replaces == m.ID {
@@ -130,7 +137,8 @@ func (r *ChangeRequest) targets(m *policy.Mitigation) []netip.Prefix {
 	return m.Targets
 }
 
-// order is the order for what m is to become, and whether it says by itself which packets it is about.
+// startRequest returns the StartRequest that describes m after the change. ownMatch is true if that
+// request determines the matches, and false if those of m are kept.
 func (r *ChangeRequest) order(m *policy.Mitigation) (out StartRequest, own bool) {
 	out = StartRequest{Targets: r.targets(m), Vector: r.Vector, Action: r.Action, Lifetime: r.Lifetime, Groups: m.Groups, BreakGlass: r.BreakGlass, AtOnce: r.AtOnce}
 	if r.Match != nil {
@@ -147,8 +155,8 @@ func (r *ChangeRequest) order(m *policy.Mitigation) (out StartRequest, own bool)
 	return out, r.Match != nil || r.Vector != "" || out.Action.Kind == attack.RTBH
 }
 
-// takePlace ends the mitigation whose place m takes, unless a canary alone has the rules of m so far. M is a copy that nobody else has
-// seen yet.
+// endReplaced ends the mitigation that m replaces, unless m is still on canary trial. It modifies
+// m, which must be an unshared copy.
 func (d *Decision) takePlace(s *policy.State, m *policy.Mitigation, e policy.Entry) {
 	old := replacedBy(m, s)
 	if m.Canary.Router != "" {
@@ -159,7 +167,8 @@ func (d *Decision) takePlace(s *policy.State, m *policy.Mitigation, e policy.Ent
 	}
 	cause := policy.EndSuperseded
 	if old.Origin == policy.FromPolicy {
-		cause = policy.EndWithdrawn // or the next report of its attacks would start it again
+		// Otherwise the next report of its attacks would start it again.
+		cause = policy.EndWithdrawn
 	}
 	d.end(old, cause, fmt.Sprintf("%sM%d takes its place", changedNote, m.ID), e)
 	noteTakeOver(m, []*policy.Mitigation{old}, "", e)
@@ -169,12 +178,14 @@ func (d *Decision) takePlace(s *policy.State, m *policy.Mitigation, e policy.Ent
 	}
 }
 
-// lostPlace reports whether the mitigation whose place m was to take is over: nobody asked for m beside it.
+// replacedHasEnded reports whether m was meant to replace a mitigation that has ended since. m must
+// then not start, because it was requested only as a replacement.
 func lostPlace(m *policy.Mitigation, s *policy.State) bool {
 	return m.Replaces != 0 && replacedBy(m, s) == nil
 }
 
-// replacedBy is the mitigation whose place m is to take; nil if there is none, or if it is over.
+// mitigationReplacedBy returns the announced mitigation that m is to replace, or nil if there is
+// none or it has ended.
 func replacedBy(m *policy.Mitigation, s *policy.State) *policy.Mitigation {
 	if old, ok := s.Mitigation(m.Replaces); ok && old.Announced() {
 		return old
@@ -182,7 +193,8 @@ func replacedBy(m *policy.Mitigation, s *policy.State) *policy.Mitigation {
 	return nil
 }
 
-// routersLosingRules names the routers that have the rules of a mitigation, and do not take those of what takes its place.
+// lostRouterNotes returns a warning that names the routers which receive the rules of old but not
+// those of its replacement m. It returns nil if there are none.
 func routersLosingRules(s *policy.State, old, m *policy.Mitigation) []string {
 	hear := willingRouters(s, m)
 	var had []string

@@ -11,15 +11,16 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// MaxCustomerStarts bounds how many mitigations one customer may start by itself within a minute, where the safeguards
-// have no bound for one source.
+// MaxCustomerStarts limits the mitigations that one customer may start per minute, if the
+// safeguards set no limit per source.
 const MaxCustomerStarts = 10
 
-// sourceOf is the source of what a customer started by itself.
+// customerSource returns the Source of the mitigations that the customer starts itself.
 func sourceOf(id inventory.CustomerID) string { return policy.CustomerSourcePrefix + string(id) }
 
-// beyondCustomer refuses what a principal of a customer may not ask for. What it learns by that concerns its own space
-// only: that of others, and space of nobody, look alike.
+// authorizeCustomer returns a refusal and true if a principal of customer id may not make the
+// request. The refusal reveals only the customer's own address space: prefixes of other customers
+// and unassigned prefixes get the same response.
 func beyondCustomer(s *policy.State, id inventory.CustomerID, r Request) (refused Decision, yes bool) {
 	c, known := s.Customer(id)
 	if !known {
@@ -45,8 +46,9 @@ func beyondCustomer(s *policy.State, id inventory.CustomerID, r Request) (refuse
 	return refuse(why), true
 }
 
-// mayOrder says why the customer may not order r. An order of a customer has one of three actions: what leads packets
-// elsewhere, or marks them for others, is the operator's business, and so is the choice of routers.
+// checkCustomerStart returns a refusal if the customer may not start the mitigation in r. Customers
+// may discard, rate-limit or blackhole. Redirecting, marking and the choice of routers are reserved
+// for the operator.
 func mayOrder(d *inventory.Customer, s *policy.State, r *StartRequest) reason.Reason {
 	for _, t := range r.Targets {
 		if !s.Owns(d, t) {
@@ -65,13 +67,15 @@ func mayOrder(d *inventory.Customer, s *policy.State, r *StartRequest) reason.Re
 		return reason.SelfService.Textf("a customer does not choose routers: leave groups out")
 	case r.Action.Sample || r.Action.Continue:
 		return reason.SelfService.Textf("a customer's request has no sample and no continue: leave them out")
-	case r.Vector != "" && r.Action.Kind == 0: // see asPolicy
+	case r.Vector != "" && r.Action.Kind == 0:
+		// applyPolicyDefaults checks the action that the policy supplies.
 		return reason.Reason{}
 	}
 	return mayRequest(r.Action)
 }
 
-// mayRequest says why a customer may not ask for the action.
+// checkCustomerAction returns a refusal unless the action is a discard, a rate limit or a blackhole
+// in the operator's own network.
 func mayRequest(a attack.Action) reason.Reason {
 	switch a.Kind {
 	case attack.Discard, attack.RateLimit, attack.RateLimitPackets:
@@ -85,8 +89,9 @@ func mayRequest(a attack.Action) reason.Reason {
 	return reason.SelfService.Textf("a customer may request discard, rate and rtbh, not %s: ask the operator", a.Words().Noun)
 }
 
-// mayEnd says why the customer may not withdraw, or with extend extend, a mitigation. One of somebody else's is as
-// unknown to it as one that does not exist.
+// checkCustomerWithdrawOrExtend returns a refusal if the customer may not withdraw the mitigation
+// or, if extend is true, may not extend it. Another customer's mitigation is reported as
+// nonexistent.
 func mayEnd(d *inventory.Customer, s *policy.State, id policy.MitigationID, extend bool) reason.Reason {
 	m, ok := s.Mitigation(id)
 	switch {
@@ -95,14 +100,15 @@ func mayEnd(d *inventory.Customer, s *policy.State, id policy.MitigationID, exte
 	case m.Source == sourceOf(d.ID) && extend:
 		return d.May(inventory.SelfStart, "extend mitigations")
 	case m.Source == sourceOf(d.ID):
-		return reason.Reason{} // who started it may always end it
+		return reason.Reason{} // A customer may always withdraw its own mitigation.
 	case m.Origin == policy.FromPolicy && !extend:
 		return d.May(inventory.SelfWithdraw, "withdraw what policies started")
 	}
 	return reason.SelfService.Textf("M%d was not started by customer %s: ask the operator to extend or withdraw it", id, d.ID)
 }
 
-// tooOften answers a customer that starts too much by itself within a minute.
+// checkCustomerStartRate returns a refusal if the draft comes from a customer that has started too
+// many mitigations in the last minute.
 func (p *draft) tooOften(s *policy.State, e policy.Entry) reason.Reason {
 	if !policy.IsCustomerSource(p.source) {
 		return reason.Reason{}
@@ -119,7 +125,7 @@ func (p *draft) tooOften(s *policy.State, e policy.Entry) reason.Reason {
 		p.customer.ID, format.Plural(used, "mitigation"), limit, max(until, time.Second).Round(time.Second))
 }
 
-// precedence is that of the mitigation that the draft becomes.
+// precedence returns the value that Mitigation.Precedence will have for the draft.
 func (p *draft) precedence() policy.Origin {
 	if policy.IsCustomerSource(p.source) {
 		return policy.FromPolicy
@@ -127,7 +133,8 @@ func (p *draft) precedence() policy.Origin {
 	return p.origin
 }
 
-// shares reports whether the draft may fill only a part of each budget, as policies and customers may, and operators may not.
+// limitedToShare reports whether the draft may use only part of each budget. That applies to
+// policies and customers, but not to operators.
 func (p *draft) shares() bool {
 	return p.origin == policy.FromPolicy || policy.IsCustomerSource(p.source)
 }

@@ -11,8 +11,9 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// decideExtend sets the remaining lifetime of a mitigation. Its full lifetime, to which renewals lead back, becomes
-// the same.
+// decideExtend sets the remaining lifetime of a mitigation. That duration also becomes its
+// Lifetime, which renewals restore; with r.By, Lifetime never decreases. A later expiry is
+// evaluated like a new start, and may need approval.
 func decideExtend(s *policy.State, r *ExtendRequest, e policy.Entry) Decision {
 	var vs violations
 	switch {
@@ -52,7 +53,7 @@ func decideExtend(s *policy.State, r *ExtendRequest, e policy.Entry) Decision {
 	}
 	cp := *m
 	cp.Lifetime, cp.Expires = lifetime, e.At.Add(lifetime)
-	if r.By > 0 { // to which reports of the attack renew it: that becomes no shorter
+	if r.By > 0 { // Reports renew the mitigation to Lifetime, which adding time must not shorten.
 		cp.Lifetime = max(m.Lifetime, lifetime)
 	}
 	cp.Notes = extendedNotes(m.Notes, lifetime, e)
@@ -70,8 +71,9 @@ func decideExtend(s *policy.State, r *ExtendRequest, e policy.Entry) Decision {
 	}
 }
 
-// mayGoOn judges m for a life until a later time as if it were started now: what is to be known, why it may not go on, and why that
-// takes a second person.
+// evaluateExtension evaluates m as if it were started now, to run until the given time. It returns
+// notes for the mitigation, a refusal if m would not be permitted, and the reason why approval is
+// needed, if it is.
 func mayGoOn(m *policy.Mitigation, s *policy.State, until time.Time) (notes []string, refused, need reason.Reason) {
 	p, found, refused := rejudge(m, s, m, true, m.Action)
 	if refused.Code != "" {
@@ -87,10 +89,12 @@ func mayGoOn(m *policy.Mitigation, s *policy.State, until time.Time) (notes []st
 	return slices.Concat(p.notes, found.notes), reason.Reason{}, inventory.Needed(asks)
 }
 
-// MaxExtensions bounds how many extensions the notes of a mitigation tell of: the last ones.
+// MaxExtensions limits the number of extension notes in a mitigation. The most recent ones are
+// kept.
 const MaxExtensions = 16
 
-// extendedNotes returns the notes with one more of an extension: who, when, to what and why.
+// withExtensionNote returns a copy of notes with a note that records who extended the mitigation,
+// when, to which lifetime and why.
 func extendedNotes(notes []string, d time.Duration, e policy.Entry) []string {
 	out := slices.Clone(notes)
 	count := 0
@@ -110,7 +114,7 @@ func extendedNotes(notes []string, d time.Duration, e policy.Entry) []string {
 	return append(out, note)
 }
 
-// notYet is the refusal of what can be done to a mitigation only once it is approved.
+// refusePending refuses an operation that is possible only after m has been approved.
 func notYet(m *policy.Mitigation) Decision {
 	d := refusef(reason.MitigationPending, "M%d is not active yet: it awaits approval until %s; withdraw it, or have it approved first", m.ID,
 		m.Awaits.Until.UTC().Format(time.RFC3339))
@@ -118,7 +122,8 @@ func notYet(m *policy.Mitigation) Decision {
 	return d
 }
 
-// awaitExtension is the decision on a longer life that takes a second person.
+// requestExtensionApproval returns the decision that requests approval for a longer lifetime of m.
+// It refuses if m already has an approval request of another kind.
 func awaitExtension(m *policy.Mitigation, lifetime time.Duration, why reason.Reason, sg *inventory.Safeguards, e policy.Entry) Decision {
 	if m.Awaits.Kind != "" && m.Awaits.Kind != policy.AskExtend {
 		return refusef(reason.MitigationPending, "%s of M%d awaits approval: have that decided first", m.Asked(), m.ID)
@@ -133,7 +138,8 @@ func awaitExtension(m *policy.Mitigation, lifetime time.Duration, why reason.Rea
 	return d
 }
 
-// activeMitigation returns a mitigation that is not over, or nil and why there is none.
+// unendedMitigation returns the mitigation with the given ID if it exists and has not ended, and
+// otherwise nil and the refusal. The mitigation may be pending.
 func activeMitigation(s *policy.State, id policy.MitigationID) (*policy.Mitigation, Decision) {
 	m, ok := s.Mitigation(id)
 	switch {
@@ -147,7 +153,8 @@ func activeMitigation(s *policy.State, id policy.MitigationID) (*policy.Mitigati
 	return m, Decision{}
 }
 
-// byOperator reports whether m is a manual mitigation, and not a customer's own.
+// startedByOperator reports whether m is a manual mitigation that an operator, not a customer,
+// started.
 func byOperator(m *policy.Mitigation) bool { return m.Precedence() == policy.FromOperator }
 
 func maxLifetime(sg *inventory.Safeguards, operator bool) time.Duration {

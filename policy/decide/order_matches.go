@@ -9,10 +9,11 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// MaxOrderedMatches is how many matches an order may have: those of a proposal, each split in two.
+// MaxOrderedMatches limits the matches in a StartRequest. It allows for all matches of a detector's
+// proposal, each split in two.
 const MaxOrderedMatches = 2 * attack.MaxProposed
 
-// validateMatches reports what is malformed in an order, and returns its matches, sorted and each once.
+// validateMatches validates a StartRequest, and returns its matches sorted and without duplicates.
 func validateMatches(r *StartRequest) ([]flowspec.Match, []reason.Violation) {
 	first, found := validateStart(r)
 	matches := []flowspec.Match{first}
@@ -45,15 +46,16 @@ func validateMatches(r *StartRequest) ([]flowspec.Match, []reason.Violation) {
 	return slices.CompactFunc(matches, flowspec.Match.Equal), nil
 }
 
-// Matches returns all matches of the order.
+// Matches returns Match followed by Others.
 func (r *StartRequest) Matches() []flowspec.Match {
 	return append([]flowspec.Match{r.Match}, r.Others...)
 }
 
-// CanaryMatch returns the match that decides whether the order goes to one router first.
+// CanaryMatch returns the match that determines whether the mitigation starts with a canary trial
+// at one router.
 func (r *StartRequest) CanaryMatch() *flowspec.Match { return firstUnusual(r.Matches()) }
 
-// firstUnusual returns the first match that needs a canary, or else the first of all.
+// canaryMatch returns the first match that needs a canary trial, or the first match if none does.
 func firstUnusual(matches []flowspec.Match) *flowspec.Match {
 	i := slices.IndexFunc(matches, func(m flowspec.Match) bool { return unusual(&m) != "" })
 	return &matches[max(i, 0)]

@@ -16,8 +16,9 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// decideStart judges an operator's order. An order that an active one already carries out to the letter (same
-// targets, match, action and groups) is merged into it: its lifetime stays, which is what Extend is for.
+// decideStart evaluates a request for a manual mitigation. If an identical one (same targets,
+// matches, action and groups) is already active, the request is merged into it and its lifetime
+// does not change; ExtendRequest exists for that.
 func decideStart(s *policy.State, r *StartRequest, e policy.Entry) Decision {
 	matches, vs := validateMatches(r)
 	vs = append(vs, unreasoned(r.BreakGlass, e)...)
@@ -28,7 +29,8 @@ func decideStart(s *policy.State, r *StartRequest, e policy.Entry) Decision {
 	if why.Code != "" {
 		return refuse(why)
 	}
-	for m := range s.ActiveNear(p.customer.ID, p.cut.Pieces[:1], true) { // never empty: CutTarget refuses that
+	for m := range s.ActiveNear(p.customer.ID, p.cut.Pieces[:1], true) {
+		// Pieces is never empty, because CutTarget refuses that.
 		if p.same(m) {
 			if r.AtOnce != "" && m.Canary.Router != "" {
 				return sendToAll(m, s, r.AtOnce, e)
@@ -43,7 +45,8 @@ func decideStart(s *policy.State, r *StartRequest, e policy.Entry) Decision {
 	return p.orderOnce(s, r.BreakGlass, e)
 }
 
-// orderOnce is order, unless exactly this awaits approval already.
+// startUnlessPending calls startManual, unless the draft needs approval, breakGlass is false, and
+// an identical mitigation is already pending.
 func (p *draft) orderOnce(s *policy.State, breakGlass bool, e policy.Entry) Decision {
 	need, pending := p.approval(s), p.samePending(s)
 	if need.Code != "" && pending != nil && !breakGlass {
@@ -52,7 +55,7 @@ func (p *draft) orderOnce(s *policy.State, breakGlass bool, e policy.Entry) Deci
 	return p.order(s, breakGlass, need, pending, e)
 }
 
-// replaces is the mitigation whose place an order is to take; 0 for none.
+// replacedID returns the ID of the mitigation that a manual draft replaces, or 0 if there is none.
 func (p *draft) replaces() policy.MitigationID {
 	if len(p.gathered) == 0 {
 		return 0
@@ -60,7 +63,8 @@ func (p *draft) replaces() policy.MitigationID {
 	return p.gathered[0].ID
 }
 
-// ordered is what an order would be turned into, whatever there is already but old, whose place it takes; nil if it is a new one.
+// draftFromRequest builds the draft for a manual request, without checking budgets or other active
+// mitigations. old is the mitigation that it replaces, or nil.
 func ordered(s *policy.State, r *StartRequest, variants []flowspec.Match, old *policy.Mitigation, e policy.Entry) (*draft, reason.Reason) {
 	sg := s.Safeguards()
 	p := &draft{
@@ -106,10 +110,12 @@ func ordered(s *policy.State, r *StartRequest, variants []flowspec.Match, old *p
 	case p.action.Scrubber != "" && len(variants[0].Components) == 0:
 	case p.action.RouteKind() == wanted.RTBH:
 		p.notes = []string{blackholeNote}
-	case p.action.RouteKind() == wanted.FlowSpec && len(variants) == 1: // else they are of a vector, and the one for fragments is among them
+	case p.action.RouteKind() == wanted.FlowSpec && len(variants) == 1:
+		// Several matches usually come from a vector, and then include one for fragments.
 		p.notes = matchNotes(&variants[0])
 	}
-	p.has = p.soleRules(s, p.gathered) // asPolicy may have chosen the action
+	// This must follow applyPolicyDefaults, which may choose the action.
+	p.has = p.soleRules(s, p.gathered)
 	p.notes = append(p.notes, beyondNotes(s, p.targets)...)
 	if why = p.fit(s); why.Code != "" {
 		return nil, why
@@ -120,8 +126,9 @@ func ordered(s *policy.State, r *StartRequest, variants []flowspec.Match, old *p
 	return p, reason.Reason{}
 }
 
-// order starts what an operator ordered, or lets it await a second person if need says why. Pending is the same order as it
-// awaits that already; nil if it does not.
+// startManual starts the manual mitigation that the draft describes. If need gives a reason for
+// approval and breakGlass is false, the mitigation becomes pending instead. pending is an identical
+// mitigation that already awaits approval, or nil.
 func (p *draft) order(s *policy.State, breakGlass bool, need reason.Reason, pending *policy.Mitigation, e policy.Entry) Decision {
 	if bad := checkSources(s, p.variants); breakGlass && bad.Code != "" {
 		return refuse(reason.Reason{Code: bad.Code, Text: bad.Text + ": that needs approval, also with --break-glass"})
@@ -142,7 +149,8 @@ func (p *draft) order(s *policy.State, breakGlass bool, need reason.Reason, pend
 		m.Notes = append(m.Notes, routersLosingRules(s, p.gathered[0], m)...)
 	}
 	proven := routersHaveMatches(s, m)
-	if awaits := need.Code != "" && !breakGlass; awaits || !proven { // by the time of an approval the routers may lack them
+	if awaits := need.Code != "" && !breakGlass; awaits || !proven {
+		// By the time of an approval, the routers may no longer have these matches.
 		startCanary(m, s, firstUnusual(p.variants), p.atOnce, e)
 	}
 	if !proven {
@@ -157,7 +165,8 @@ func (p *draft) order(s *policy.State, breakGlass bool, need reason.Reason, pend
 		return p.awaitStart(s, m, need, e)
 	}
 	d := p.started(m)
-	if policy.IsCustomerSource(p.source) && len(found.notes) > 0 && s.Composes() { // customers are not shown notes
+	if policy.IsCustomerSource(p.source) && len(found.notes) > 0 && s.Composes() {
+		// Customers do not see notes, so mention the overlap in the verdict.
 		d.Verdict.Reason.Text += "; where it overlaps another mitigation, the stronger action applies"
 	}
 	if old := replacedBy(m, s); old != nil && old.BreakGlass() {
@@ -177,7 +186,7 @@ func (p *draft) order(s *policy.State, breakGlass bool, need reason.Reason, pend
 	return d.superseding(s, m, found.weaker, e)
 }
 
-// started is the decision that starts m.
+// startedDecision returns the decision that starts the manual mitigation m.
 func (p *draft) started(m *policy.Mitigation) Decision {
 	return Decision{
 		Verdict: policy.Verdict{Kind: policy.Mitigated, Mitigation: m.ID, Reason: reason.Started.Textf("M%d: %s (%s × %s) for customer %s", m.ID,
@@ -187,7 +196,8 @@ func (p *draft) started(m *policy.Mitigation) Decision {
 	}
 }
 
-// validateStart reports what is malformed in an order, and returns its match with the family filled in.
+// validateStart validates a StartRequest, ignoring Others, and returns its Match in canonical form
+// with the address family set.
 func validateStart(r *StartRequest) (flowspec.Match, []reason.Violation) {
 	var vs violations
 	vs.targets(r.Targets)
@@ -198,7 +208,8 @@ func validateStart(r *StartRequest) (flowspec.Match, []reason.Violation) {
 	if r.Vector != "" && !r.Vector.Known() {
 		vs.add("vector", attack.VectorFix("write", r.Vector), "%q is not a known vector", inventory.Clip(string(r.Vector)))
 	}
-	if r.Vector == "" || r.Action != (attack.Action{}) { // else that of the policy for the vector
+	if r.Vector == "" || r.Action != (attack.Action{}) {
+		// With a vector and no action, the policy for the vector supplies the action.
 		vs.action(r.Action, family)
 	}
 	vs.lifetime(r.Lifetime, true)
@@ -236,9 +247,10 @@ func validateStart(r *StartRequest) (flowspec.Match, []reason.Violation) {
 		vs.add("match", "write proto icmpv6", "proto icmp is ICMP for IPv4, but %s is IPv6", r.Targets[0])
 		return m, vs
 	}
-	m = m.Canonical() // so that the same packets in other words are the same rules; a copy: the request stays the caller's
+	// Equivalent matches must yield equal rules. Canonical copies, so the request is not modified.
+	m = m.Canonical()
 	if err := flowspec.CheckSafe(m); err != nil {
-		vs.add("match", "", "%v", err) // it says what to write instead
+		vs.add("match", "", "%v", err) // The error already includes the remedy.
 		return m, vs
 	}
 	own, err := flowspec.NewMatch(f, m.Components...)
@@ -248,8 +260,9 @@ func validateStart(r *StartRequest) (flowspec.Match, []reason.Violation) {
 	return own, vs
 }
 
-// same reports whether an active mitigation of an operator is p to the letter. A customer's never stands in for an operator's: the
-// customer could withdraw it.
+// identicalTo reports whether m is a manual mitigation with exactly the effect of p. A customer's
+// mitigation never counts as identical to an operator's draft, because the customer could withdraw
+// it.
 func (p *draft) same(m *policy.Mitigation) bool {
 	if m.Origin != policy.FromOperator || m.Precedence() < p.precedence() || m.Suspended() {
 		return false
@@ -264,7 +277,8 @@ func (p *draft) same(m *policy.Mitigation) bool {
 		slices.EqualFunc(m.Services, p.services, attack.Service.Equal)
 }
 
-// matchNotes says what an engineer should know of a match written by hand.
+// matchNotes returns a warning about a likely surprise in a manually written match, or nil if there
+// is none.
 func matchNotes(m *flowspec.Match) []string {
 	if len(m.Components) == 0 {
 		return []string{"every packet to the destinations is taken, whatever its protocol: also path MTU discovery, " +

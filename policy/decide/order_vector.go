@@ -13,8 +13,9 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// asPolicy has the draft of an order that names a vector do what the policy for it would do for this customer, as far as the order
-// does not say otherwise.
+// applyPolicyDefaults completes the draft of a manual request that names a vector. The vector
+// supplies the matches, and the policy for that vector and customer supplies the action, groups and
+// lifetime that the request leaves unset.
 func (p *draft) asPolicy(s *policy.State, r *StartRequest, match *flowspec.Match, scoped bool) reason.Reason {
 	f := space.FamilyOf(p.targets[0])
 	protocols, all := protocolsOf(match)
@@ -60,7 +61,8 @@ func (p *draft) asPolicy(s *policy.State, r *StartRequest, match *flowspec.Match
 	return why
 }
 
-// takenFrom says whose answer an order takes over, and which steps it does not take by itself.
+// policyActionNote returns a note that names the policy whose action a manual mitigation adopts,
+// and points out that its escalation steps do not apply.
 func takenFrom(pol *inventory.Policy, v attack.Vector) string {
 	text := fmt.Sprintf("action of policy %s for %s: %s", pol.Name, v, pol.First().Action)
 	if len(pol.Ladder) > 1 {
@@ -69,8 +71,9 @@ func takenFrom(pol *inventory.Policy, v attack.Vector) string {
 	return text
 }
 
-// policyForOrder returns the policy that answers the vector of an order. Nobody has measured the attack: the first policy that asks for no
-// rate is taken, and if there is none the first that asks for one. Which detectors a policy listens to does not matter.
+// policyForManualStart returns the policy for the vector of a manual request, or nil. The attack
+// has not been measured, so it prefers the first policy without a minimum rate, and otherwise
+// returns the first with one. It ignores which detectors a policy selects.
 func policyForOrder(s *policy.State, sig *attack.Signal, c *inventory.Customer) *inventory.Policy {
 	index := candidatesOf(s).byVector[sig.Vector]
 	if index == nil {
@@ -91,7 +94,8 @@ func policyForOrder(s *policy.State, sig *attack.Signal, c *inventory.Customer) 
 	return nil
 }
 
-// protocolsOf returns the protocols that a match names, none if it says nothing of them; false if it names more than a signal may.
+// protocolsOf returns the IP protocols that m specifies, or nil if m has no protocol component. It
+// returns false if there are more than attack.MaxProtocols.
 func protocolsOf(m *flowspec.Match) (out []uint8, all bool) {
 	if _, has := m.Component(flowspec.IPProtocol); !has {
 		return nil, true
@@ -106,7 +110,8 @@ func protocolsOf(m *flowspec.Match) (out []uint8, all bool) {
 	return out, true
 }
 
-// orderedMatches returns the matches of a vector, with the conditions of the order's own match in the place of the vector's.
+// vectorMatchesWith returns the matches for the vector of sig, with the components of own
+// overriding those of the vector, and notes about the result.
 func orderedMatches(sig *attack.Signal, own *flowspec.Match, a attack.Action, f flowspec.Family) ([]flowspec.Match, []string, reason.Reason) {
 	if a.Kind == attack.RTBH && len(own.Components) > 0 {
 		return nil, nil, reason.Contradiction.Textf("a blackhole route takes every packet to its destination, whatever the match says: %q; leave the match out, or name another action", own.String())
@@ -145,13 +150,14 @@ func orderedMatches(sig *attack.Signal, own *flowspec.Match, a attack.Action, f 
 	return slices.CompactFunc(out, flowspec.Match.Equal), notes, reason.Reason{}
 }
 
-// withConditions returns m with the conditions of own in the place of its own. Fragments after the first have no transport header: what
-// own asks of that says nothing of them.
+// overrideComponents returns m with its components replaced or extended by those of own, except for
+// the protocol. If fragments is true, it also skips components that need a transport header, which
+// non-initial fragments lack.
 func withConditions(m, own *flowspec.Match, fragments bool) (flowspec.Match, error) {
 	comps := slices.Clone(m.Components)
 	for _, c := range own.Components {
 		if c.Type == flowspec.IPProtocol || fragments && needsHeader(&flowspec.Match{Components: []flowspec.Component{c}}) {
-			continue // the vector's matches have the protocols already
+			continue // The vector's matches already have the protocols.
 		}
 		comps = append(slices.DeleteFunc(comps, func(o flowspec.Component) bool { return o.Type == c.Type }), c)
 	}

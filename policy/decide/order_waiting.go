@@ -10,8 +10,9 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// awaitRequest is the decision on an order that needs a second person. If the order is new, hint is
-// appended to the verdict.
+// makeRequestPending returns the decision that stores an apply or bulk withdrawal as awaiting
+// approval, unless an identical request is already pending or too many are. If the request is new,
+// hint is appended to the verdict.
 func awaitRequest(o policy.PendingRequest, s *policy.State, why reason.Reason, hint string, e policy.Entry) Decision {
 	for other := range s.OpenOrders() {
 		if sameRequest(other, &o) {
@@ -36,7 +37,8 @@ func awaitRequest(o policy.PendingRequest, s *policy.State, why reason.Reason, h
 	}
 }
 
-// atOnceHint says what does not wait.
+// breakGlassHint returns a verdict suffix that describes how to proceed without waiting for
+// approval.
 func atOnceHint(o *policy.PendingRequest) string {
 	if o.Kind != policy.OrderWithdrawAll {
 		return ", or ask again with --break-glass"
@@ -44,7 +46,8 @@ func atOnceHint(o *policy.PendingRequest) string {
 	return ", or ask again with --break-glass; tidegate speaker withdraw-all on each node takes everything off the routers without either"
 }
 
-// sameRequest reports whether both orders ask for the same, whoever asks.
+// sameRequest reports whether both pending requests are for the same operation, regardless of who
+// made them.
 func sameRequest(o *policy.PendingRequest, other *policy.PendingRequest) bool {
 	sameOperation := o.Kind == other.Kind && o.Effect == other.Effect
 	sameWithdrawal := o.Customer == other.Customer && o.UpTo == other.UpTo
@@ -59,7 +62,7 @@ func sameObject(a, b inventory.Document) bool {
 	return inventory.RefOf(a) == inventory.RefOf(b) && inventory.SameDocument(a, b)
 }
 
-// closeRequest returns the order as it is from now on.
+// closeRequest returns the change that closes o with the given status and drops its documents.
 func closeRequest(o policy.PendingRequest, st policy.OrderStatus, note string, e policy.Entry) *policy.PutOrder {
 	o.Documents = nil
 	o.Deletes = nil
@@ -70,7 +73,8 @@ func closeRequest(o policy.PendingRequest, st policy.OrderStatus, note string, e
 	return &policy.PutOrder{Order: o}
 }
 
-// whyMoot says why nothing is left to do for an order that awaits a second person; empty if something is.
+// obsoleteReason explains why the pending request o would no longer change anything. It returns ""
+// if it still would.
 func whyMoot(o *policy.PendingRequest, s *policy.State) string {
 	if o.Kind == policy.OrderApply {
 		if a := compare(s, &ApplyRequest{Documents: o.Documents, Prune: o.Prune, Deletes: o.Deletes}); len(a.changes) > 0 {
@@ -84,7 +88,8 @@ func whyMoot(o *policy.PendingRequest, s *policy.State) string {
 	return ""
 }
 
-// closeMoot ends the waiting of applies, but for one, for which a change of documents leaves nothing to do.
+// withObsoleteAppliesClosed returns d extended by closing the pending applies, other than except,
+// that would change nothing after the document changes in d.
 func (d Decision) closeMoot(s *policy.State, tried *policy.Precomputed, but policy.ApprovalID, e policy.Entry) Decision {
 	if s.OpenOrderCount() == 0 || d.Verdict.Kind != policy.Mitigated || len(d.Changes) == 0 {
 		return d
@@ -104,7 +109,8 @@ func (d Decision) closeMoot(s *policy.State, tried *policy.Precomputed, but poli
 	return d
 }
 
-// recordBreakGlass notes that an order was carried out without waiting for a second person.
+// recordBreakGlass returns the change that records that the request o was executed without its
+// required approval.
 func recordBreakGlass(o policy.PendingRequest, s *policy.State, why reason.Reason, e policy.Entry) *policy.PutOrder {
 	o.ID = s.NextApprovalID()
 	o.Why = why

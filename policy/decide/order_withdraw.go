@@ -11,8 +11,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// decideWithdraw ends one mitigation. The attacks that caused it stay known, so that their further signals do not
-// start it again against the operator's will.
+// decideWithdraw ends one mitigation. Its attacks remain recorded, so that their further signals do
+// not restart it against the operator's will.
 func decideWithdraw(s *policy.State, r *WithdrawRequest, e policy.Entry) Decision {
 	m, refusal := activeMitigation(s, r.ID)
 	if m == nil {
@@ -40,7 +40,8 @@ func decideWithdraw(s *policy.State, r *WithdrawRequest, e policy.Entry) Decisio
 	return d
 }
 
-// end adds the end of m to the decision. The change leaves to the entry what is the entry's own.
+// endMitigation adds the end of m to the decision. The change omits a note that equals the entry's
+// reason, since the entry already holds it.
 func (d *Decision) end(m *policy.Mitigation, cause policy.EndCause, note string, e policy.Entry) {
 	cp := *m
 	cp.Finish(cause, note, e)
@@ -51,8 +52,8 @@ func (d *Decision) end(m *policy.Mitigation, cause policy.EndCause, note string,
 	d.Changes = append(d.Changes, &policy.EndMitigation{ID: m.ID, Cause: cause, Note: note})
 }
 
-// decideWithdrawAll ends every active mitigation, or those of one customer, and with them those that await approval. Above
-// a bound it awaits a second person itself.
+// decideWithdrawAll ends all active and pending mitigations, or those of one customer. If the
+// number of active ones exceeds the limit in the safeguards, the withdrawal needs approval.
 func decideWithdrawAll(s *policy.State, r *WithdrawAllRequest, e policy.Entry) Decision {
 	if vs := r.validate(e); len(vs) > 0 {
 		return malformed(vs)
@@ -71,7 +72,8 @@ func decideWithdrawAll(s *policy.State, r *WithdrawAllRequest, e policy.Entry) D
 	switch {
 	case need.Code != "" && !r.BreakGlass:
 		d = awaitRequest(o, s, need, atOnceHint(&o), e)
-		if r.Freeze && d.Verdict.Kind == policy.AwaitsApproval { // that ends nothing, and waits for nobody
+		if r.Freeze && d.Verdict.Kind == policy.AwaitsApproval {
+			// A freeze ends no mitigation, so it needs no approval.
 			d.Changes = append(d.Changes, &policy.PutFreeze{Freeze: newFreeze(r.FreezeFor, e)})
 			d.Verdict.Reason.Text += "; the cluster is frozen at once"
 		}
@@ -87,7 +89,7 @@ func decideWithdrawAll(s *policy.State, r *WithdrawAllRequest, e policy.Entry) D
 	return d
 }
 
-// validate reports what is malformed in a withdrawal of all.
+// validate returns the violations in the request's fields.
 func (r *WithdrawAllRequest) validate(e policy.Entry) []reason.Violation {
 	vs := violations(unreasoned(r.BreakGlass, e))
 	if r.Freeze && r.Customer != "" {
@@ -97,7 +99,8 @@ func (r *WithdrawAllRequest) validate(e policy.Entry) []reason.Violation {
 	return vs
 }
 
-// withdrawAll ends the mitigations up to an id, all or those of one customer.
+// withdrawAll ends the active and pending mitigations with IDs up to upTo. If customer is set, it
+// ends only those of that customer.
 func withdrawAll(s *policy.State, customer inventory.CustomerID, upTo policy.MitigationID, note string, e policy.Entry) Decision {
 	active, pending := s.Active(), s.Pending()
 	whose := ""
@@ -123,7 +126,8 @@ func withdrawAll(s *policy.State, customer inventory.CustomerID, upTo policy.Mit
 	return d
 }
 
-// frozen adds a freeze to the end of every mitigation.
+// withFreeze adds a freeze of the given duration to d, which withdraws all mitigations, and returns
+// the result.
 func (d *Decision) frozen(limit time.Duration, e policy.Entry) Decision {
 	n, f := len(d.Changes), newFreeze(limit, e)
 	d.Changes = append(d.Changes, &policy.PutFreeze{Freeze: f})
@@ -132,7 +136,7 @@ func (d *Decision) frozen(limit time.Duration, e policy.Entry) Decision {
 	return *d
 }
 
-// expiryText says that the lifetime of m is over, and why nothing has renewed it.
+// expiryText returns the end note of an expired mitigation, including why it was not renewed.
 func expiryText(m *policy.Mitigation, s *policy.State) string {
 	text := fmt.Sprintf("the lifetime of %s is over", reason.Span(m.Lifetime))
 	if m.Origin != policy.FromPolicy || m.Phase != policy.Active || !m.BreakGlassUntil.IsZero() {

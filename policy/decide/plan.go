@@ -16,72 +16,107 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// draft is what a signal or an order would be turned into.
+// draft describes a proposed mitigation while it is built from a signal, a manual request or an
+// existing mitigation, and checked against the routers and budgets.
 type draft struct {
-	observes bool            // the policy only observes
-	seen     *reportedAttack // the signal; nil for an operator's order
-	asks     bool            // the policy asks for approval
+	observes bool            // the policy is in observe mode
+	seen     *reportedAttack // nil unless built from a signal
+	asks     bool            // the policy requires approval
 	taken    *inventory.Policy
 	origin   policy.Origin
 	policy   string
-	source   string // the detector
-	perHour  int    // how many the policy may start; 0: no limit of its own
+	source   string // detector name or customer source
+	// maxPerHour limits the mitigations that the policy may start per hour. Zero means no limit.
+	perHour  int
 	vector   attack.Vector
 	customer *inventory.Customer
-	targets  []netip.Prefix // sorted, none inside another
+	targets  []netip.Prefix // sorted and non-overlapping
 	variants []flowspec.Match
 	action   attack.Action
-	ladder   []inventory.Step // nil: there is one step only
+	// ladder holds the escalation steps. It is nil if there is only one step.
+	ladder   []inventory.Step
 	groups   []string
 	lifetime time.Duration
-	asLong   bool // that is what is left of the one whose place it takes
-	notes    []string
-	cut      policy.Cut
-	reason   reason.Reason
-	has      []flowspec.Rule      // rules that are there already and whose place these take
-	narrows  bool                 // it takes the place of itself, for fewer addresses
-	services []attack.Service     // allowed services that are left out
-	spares   bool                 // some of what would be taken is of them
-	moved    []netip.Prefix       // what is left out as customers moved there from the addresses of their links
-	excepted []netip.Prefix       // where the variants take legitimate traffic, also outside the targets
-	parts    []attack.Part        // what is taken without them; nil: cut.Pieces × variants
-	reported []netip.Prefix       // what the targets stand for, if they are wider; nil if not
-	base     []flowspec.Match     // the variants as the routers take them
-	gathered []*policy.Mitigation // what ends because the draft takes its place
-	extra    bool                 // it may go beyond the share of its detector
-	proposed bool                 // its rules cost legitimate traffic, so it is never joined with neighbours
-	sole     bool                 // its detector is the only one and measured the outcome: it may fill the routers' tables
-	quiet    time.Duration
-	relax    inventory.Relax
-	// confidence is that of all detectors together, floor what the first step asks for.
+	// inheritsLifetime is true if lifetime is the remaining lifetime of the replaced mitigation.
+	asLong bool
+	notes  []string
+	cut    policy.Cut
+	reason reason.Reason
+	// replacedRules holds the announced rules that the draft's rules replace, which frees capacity.
+	has []flowspec.Rule
+	// isNarrowing is true if the draft replaces its own mitigation with one for fewer addresses.
+	narrows bool
+	// services holds the customer's declared services that the rules exempt.
+	services []attack.Service
+	// exemptsServices is true if the exemptions remove traffic that would otherwise be matched.
+	spares bool
+	// renumbered holds the addresses that are excluded because the customer moved its traffic there
+	// from its link addresses.
+	moved []netip.Prefix
+	// excepted holds the prefixes, possibly outside the targets, at which the matches would hit
+	// traffic that was declared legitimate.
+	excepted []netip.Prefix
+	// parts holds the destinations and their matches after services are exempted. If it is nil,
+	// every destination in cut.Pieces has all variants.
+	parts []attack.Part
+	// reported holds the reported targets if aggregation has widened them, and is nil otherwise.
+	reported []netip.Prefix
+	// fittedVariants holds the matches after adaptation to the routers. It is set on an unfitted
+	// draft, for comparison with active mitigations.
+	base []flowspec.Match
+	// replaced holds the mitigations that end because the draft replaces them.
+	gathered []*policy.Mitigation
+	// mayExceedSourceShare permits the draft to exceed its detector's share of a budget.
+	extra bool
+	// proposed is true if the rules come from a detector's proposal. They drop some legitimate
+	// traffic, so their targets are never aggregated.
+	proposed bool
+	// soleDetector is true if the draft's detector is the only one and has measured the effect of
+	// the rules. The draft may then fill the routers' tables.
+	sole  bool
+	quiet time.Duration
+	relax inventory.Relax
+	// confidence is the joint confidence of all detectors. minConfidence is the minimum that the
+	// first escalation step requires.
 	confidence, floor float64
-	atOnce            string // why an order goes to all routers at once; empty: an unusual one does not
-	// attacked are the matches of the attack, for classes of providers to discard or for a fallback; nil if there is none, or if it is not known.
+	// atOnce is the reason for skipping the canary trial. If it is empty, an unusual match gets a
+	// trial.
+	atOnce string
+	// originalMatches holds the matches of the attack when the action has other ones. They are
+	// needed to check a provider's traffic classes, and for a scrubber's fallback. It is nil if
+	// they are unneeded or unknown.
 	attacked []flowspec.Match
-	edges    []string      // the edge routers of the providers that are asked
-	fallback attack.Action // see Diversion
-	// limitShares divide a rate limit among the pieces; empty: by their size.
+	// edges holds the edge routers that forward blackhole routes to the providers.
+	edges []string
+	// fallback is the action to use while the scrubber is unavailable; see policy.Diversion.
+	fallback attack.Action
+	// limitShares divides a rate limit among the destinations. If it is empty, the limit is divided
+	// by destination size.
 	limitShares []attack.LimitShare
-	// missing are the notes about rules that some router cannot express.
+	// missingRules holds the notes about rules that some router cannot express.
 	missing []string
 }
 
-// chosen is who answers a signal, and what is matched of it.
+// policySelection holds the customer, policy, action and matches that were selected for a signal.
 type chosen struct {
-	targets  []netip.Prefix // outermost
+	targets  []netip.Prefix // sorted and non-overlapping
 	customer *inventory.Customer
 	policy   *inventory.Policy
-	action   attack.Action // of the first step
-	proposed bool          // the variants are those of the signal's proposal
+	action   attack.Action // action of the first escalation step
+	// proposed is true if variants come from the signal's proposal.
+	proposed bool
 	variants []flowspec.Match
-	attacked []flowspec.Match // see draft
+	attacked []flowspec.Match // as in draft
 	notes    []string
-	// signatures are those that the variants come from.
+	// signatures holds the signatures from which variants were built.
 	signatures []attack.Signature
-	trusted    bool // the variants go beyond match_on
+	// trusted is true if variants use signatures or hints beyond the policy's match_on.
+	trusted bool
 }
 
-// chosenFor finds whose the targets are and the policy that takes the signal; false if there is no answer, with the reason.
+// newPolicySelection finds the customer that owns the signal's targets, the policy that selects the
+// signal, and the matches. If the signal cannot be acted on, it returns the resulting decision and
+// false.
 func chosenFor(s *policy.State, sig *reportedAttack) (chosen, Decision, bool) {
 	c := chosen{targets: space.Outermost(sig.Targets)}
 	var r reason.Reason
@@ -116,7 +151,8 @@ func chosenFor(s *policy.State, sig *reportedAttack) (chosen, Decision, bool) {
 	return c, Decision{}, true
 }
 
-// draft says what the signal is turned into, or, if that is nil, why it is refused.
+// newDraft builds the draft for the signal from the selection, and computes its destinations. On
+// failure it returns nil and the refusal.
 func (c *chosen) draft(s *policy.State, sig *reportedAttack) (*draft, Decision) {
 	pol, first := c.policy, c.policy.First()
 	sg := s.Safeguards()
@@ -152,7 +188,8 @@ func (c *chosen) draft(s *policy.State, sig *reportedAttack) (*draft, Decision) 
 	return p, Decision{}
 }
 
-// why says what the mitigation is for. Most signals need none, so the text is made when one does.
+// startReason returns the reason why the mitigation is started. Most signals start no mitigation,
+// so the text is built only on demand.
 func (p *draft) why() reason.Reason {
 	if p.seen == nil {
 		return p.reason
@@ -161,12 +198,13 @@ func (p *draft) why() reason.Reason {
 		space.List(space.Outermost(p.seen.Targets)), p.customer.ID, measured(p.seen.Signal)+explained(p.seen.Signal), p.seen.agreement(p.taken))
 }
 
-// matchesOf returns the matches that answer a signal, without their destination, and what is to be known of them.
+// matchesForSignal returns the matches, without a destination, for applying action a to the
+// signal's vector, and notes about them.
 func matchesOf(sig *attack.Signal, a attack.Action, f flowspec.Family) ([]flowspec.Match, []string, reason.Reason) {
 	switch a.RouteKind() {
 	case wanted.RTBH:
 		return policy.MatchAll(f), []string{blackholeNote}, reason.Reason{}
-	case wanted.Upstream: // what is to be known of it depends on the upstreams: see upstreamNotes
+	case wanted.Upstream: // The notes depend on the upstreams; see upstreamNotes.
 		return policy.MatchAll(f), nil, reason.Reason{}
 	case wanted.FlowSpec:
 	}
@@ -179,20 +217,23 @@ func matchesOf(sig *attack.Signal, a attack.Action, f flowspec.Family) ([]flowsp
 	return variants, sh.Notes, r
 }
 
-// fits reports whether an active mitigation does for p's targets what p asks for, or did so at its first step.
+// isSatisfiedBy reports whether the mitigation m already does what p requires on all of p's
+// targets, or did so at its first escalation step.
 func (p *draft) fits(m *policy.Mitigation) bool {
 	samePolicy := m.Origin == policy.FromPolicy && m.Policy == p.policy
 	if !samePolicy || !actsLike(m, p.action, p.groups, p.matches()) || !targetsWithin(p.targets, m.Targets) {
 		return false
 	}
-	later := p.action.Holds() == attack.HoldSome && m.Action.Holds() == attack.HoldAll // a step that must leave services alone
+	// m has escalated from a rate limit to a step that must exempt services.
+	later := p.action.Holds() == attack.HoldSome && m.Action.Holds() == attack.HoldAll
 	if !later && !attack.SparesNoMore(m.Services, p.services, p.targets) {
 		return false
 	}
-	return space.Covered(p.cut.Pieces, m.Cut.Pieces) || space.Covered(p.cut.Pieces, space.Fewest(m.Cut.Pieces)) // its pieces may be parts
+	// The destinations of m may have been split.
+	return space.Covered(p.cut.Pieces, m.Cut.Pieces) || space.Covered(p.cut.Pieces, space.Fewest(m.Cut.Pieces))
 }
 
-// matches are the matches that the attack called for, as Mitigation.AttackMatches.
+// attackMatches returns the matches that describe the attack, like Mitigation.AttackMatches.
 func (p *draft) matches() []flowspec.Match {
 	if len(p.attacked) > 0 {
 		return p.attacked
@@ -200,18 +241,20 @@ func (p *draft) matches() []flowspec.Match {
 	return p.variants
 }
 
-// targetsWithin reports whether all of targets lie in those of a mitigation, which are a set: two halves hold the whole.
+// targetsWithin reports whether every prefix in targets lies within outer. It treats outer as a set
+// of addresses, so two adjacent halves cover their parent prefix.
 func targetsWithin(targets, recorded []netip.Prefix) bool {
 	return space.Covered(targets, recorded) || len(recorded) > 1 && space.Covered(space.Fewest(targets), space.Fewest(recorded))
 }
 
-// actsLike reports whether m acts at its first step as is said, on the same packets but for their destination.
+// hasSameFirstStep reports whether the first escalation step of m has the given action, router
+// groups and matches. Destinations are not compared.
 func actsLike(m *policy.Mitigation, a attack.Action, groups []string, variants []flowspec.Match) bool {
 	return firstAction(m).Stated() == a.Stated() && slices.Equal(m.Groups, groups) && sameMatches(m.AttackMatches(), variants)
 }
 
-// sameMatches reports whether both lists have the same matches. One of a mitigation that an earlier version began may be written
-// in other words, and in another place of its list for it.
+// sameMatches reports whether both lists contain equivalent matches. The matches of a mitigation
+// that an older version started may not be canonical, and may therefore be in a different order.
 func sameMatches(had, now []flowspec.Match) bool {
 	if slices.EqualFunc(had, now, flowspec.Match.Equal) {
 		return true
@@ -225,7 +268,7 @@ func sameMatches(had, now []flowspec.Match) bool {
 	})
 }
 
-// mitigation makes the record of a draft.
+// newMitigation builds the rules of the draft, and returns the record of a new active mitigation.
 func (p *draft) mitigation(s *policy.State, e policy.Entry) (*policy.Mitigation, reason.Reason) {
 	rules, r := makeRules(p.shaped(), p.action, p.limitShares)
 	if r.Code != "" {

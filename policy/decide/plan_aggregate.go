@@ -14,7 +14,8 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// joiner joins targets into prefixes that may be acted on: official space of the customer, no wider than permitted.
+// aggregator aggregates targets into covering prefixes that lie within the customer's official
+// prefixes and are no shorter than minPrefixLen.
 type joiner struct {
 	s        *policy.State
 	customer inventory.CustomerID
@@ -27,7 +28,8 @@ func (p *draft) joiner(s *policy.State) joiner {
 	return p.joinerFor(s, how)
 }
 
-// joinerFor is the joiner of a policy that aggregates like this, within the bounds of the safeguards.
+// newAggregatorWith returns an aggregator with the given settings, limited by the widest prefixes
+// that the safeguards permit.
 func (p *draft) joinerFor(s *policy.State, how inventory.Aggregate) joiner {
 	f, sg := space.FamilyOf(p.targets[0]), s.Safeguards()
 	j := joiner{s: s, customer: p.customer.ID, how: how, widest: max(int(how.WidestIPv4), int(sg.WidestIPv4))}
@@ -38,7 +40,8 @@ func (p *draft) joinerFor(s *policy.State, how inventory.Aggregate) joiner {
 	return j
 }
 
-// may reports whether the prefix may stand for targets inside of it.
+// permits reports whether p may be used as an aggregate: it is not too short, and the customer owns
+// it.
 func (j *joiner) may(p netip.Prefix) bool {
 	if p.Bits() < j.widest {
 		return false
@@ -47,7 +50,8 @@ func (j *joiner) may(p netip.Prefix) bool {
 	return ok && j.s.Owns(c, p)
 }
 
-// dense joins targets, sorted and none inside another, wherever they are enough of a prefix: into the widest ones.
+// aggregateDense replaces each sufficiently dense group of targets with a covering prefix,
+// preferring the widest groups. targets must be sorted and non-overlapping.
 func (j *joiner) dense(targets []netip.Prefix) []netip.Prefix {
 	if len(targets) < j.how.MinTargets {
 		return targets
@@ -61,7 +65,8 @@ func (j *joiner) dense(targets []netip.Prefix) []netip.Prefix {
 	return slices.Concat(j.dense(targets[:i]), j.dense(targets[i:]))
 }
 
-// fewer joins targets, those first that are nearest to one another, until there are at most n, or none that may be joined.
+// aggregateToAtMost aggregates targets, closest neighbours first, until at most n remain or no
+// further aggregate is permitted.
 func (j *joiner) fewer(targets []netip.Prefix, n int) []netip.Prefix {
 	targets = slices.Clone(targets)
 	for len(targets) > n {
@@ -87,14 +92,16 @@ func (j *joiner) fewer(targets []netip.Prefix, n int) []netip.Prefix {
 	return targets
 }
 
-// prefixAround returns the longest prefix that holds all of ps, which are sorted.
+// commonPrefix returns the longest prefix that contains all of ps, which must be sorted.
 func prefixAround(ps []netip.Prefix) netip.Prefix {
 	first, last := ps[0], ps[len(ps)-1]
-	p, _ := first.Addr().Prefix(min(first.Bits(), last.Bits(), space.CommonBits(first.Addr(), last.Addr()))) // never beyond the address
+	// The length never exceeds that of the address, so this cannot fail.
+	p, _ := first.Addr().Prefix(min(first.Bits(), last.Bits(), space.CommonBits(first.Addr(), last.Addr())))
 	return p
 }
 
-// shareOfPrefix returns how much of p the targets inside of it are: of its addresses, in IPv6 of its /64s.
+// shareOfPrefix returns the fraction of p that the targets inside it cover, counted in addresses
+// for IPv4 and in /64s for IPv6.
 func shareOfPrefix(targets []netip.Prefix, p netip.Prefix) float64 {
 	if space.FamilyOf(p) == flowspec.IPv4 {
 		return space.SizeOf(targets) / math.Ldexp(1, -p.Bits())
@@ -110,12 +117,15 @@ func shareOfPrefix(targets []netip.Prefix, p netip.Prefix) float64 {
 	return space.SizeOf(space.Outermost(subnets)) / math.Ldexp(1, -p.Bits())
 }
 
-// aggregate answers many targets by prefixes: where they are dense, if the policy says so for the vector, and where there
-// would be more destinations than permitted. It cuts the draft. Targets of a blackhole are never joined.
+// aggregateAndCut aggregates the draft's targets, and computes its destinations with CutTarget. It
+// aggregates dense targets if the policy specifies that for the vector, and further ones if there
+// would otherwise be too many destinations. The targets of a blackhole or a proposal are never
+// aggregated.
 func (p *draft) aggregate(s *policy.State) reason.Reason {
 	sg, j := s.Safeguards(), p.joiner(s)
 	reported := p.targets
-	joins := p.action.Kind != attack.RTBH && !p.proposed // nobody is blackholed for the neighbours' sake
+	// An address must not be blackholed for its neighbours' sake.
+	joins := p.action.Kind != attack.RTBH && !p.proposed
 	if _, always := p.taken.Aggregates(p.vector); always && joins {
 		p.targets = space.Outermost(j.dense(reported))
 	}
@@ -131,8 +141,9 @@ func (p *draft) aggregate(s *policy.State) reason.Reason {
 	return r
 }
 
-// squeeze joins the draft's targets until they fall into few enough destinations; otherwise stays what there was, with the
-// reason before.
+// aggregateToFit aggregates the draft's targets into maxTargets prefixes or fewer, until CutTarget
+// accepts them without rounding. If that is impossible, it leaves the draft unchanged and returns
+// failure.
 func (p *draft) squeeze(s *policy.State, most int, before reason.Reason) reason.Reason {
 	j := p.joiner(s)
 	for n := min(most, len(p.targets)-1); n >= 1; n /= 2 {
@@ -148,7 +159,7 @@ func (p *draft) squeeze(s *policy.State, most int, before reason.Reason) reason.
 	return before
 }
 
-// extent is what was reported of the draft's targets.
+// reportedTargets returns the draft's targets as they were reported, before aggregation.
 func (p *draft) extent() []netip.Prefix {
 	if p.reported != nil {
 		return p.reported
@@ -156,7 +167,7 @@ func (p *draft) extent() []netip.Prefix {
 	return p.targets
 }
 
-// reportedExtent is what was reported of the targets of m.
+// reportedTargetsOf returns the targets of m as they were reported, before aggregation.
 func reportedExtent(m *policy.Mitigation) []netip.Prefix {
 	if len(m.Reported) > 0 {
 		return m.Reported
@@ -164,8 +175,9 @@ func reportedExtent(m *policy.Mitigation) []netip.Prefix {
 	return m.Targets
 }
 
-// withReported adds what an attack reports to what was reported of a mitigation's targets. Beyond as much as one signal may name
-// the rest is not kept: a prefix of IPv6 has room for any number of hosts, and the record is written anew with each of them.
+// mergeReported returns the union of two lists of reported targets, truncated to the number that
+// one signal may contain. The limit is needed because an IPv6 prefix can hold any number of
+// attacked hosts, and the mitigation is logged again for each of them.
 func withReported(had, more []netip.Prefix) []netip.Prefix {
 	if len(had) >= inventory.MaxTargets {
 		return had
@@ -174,7 +186,8 @@ func withReported(had, more []netip.Prefix) []netip.Prefix {
 	return slices.Clip(all[:min(len(all), inventory.MaxTargets)])
 }
 
-// collateralText tells of aggregation and its collateral.
+// collateralText describes the aggregation of the targets of m, and how many unreported addresses
+// it affects.
 func collateralText(m *policy.Mitigation) string {
 	addresses, share := m.Collateral()
 	reported := policy.AddressCount(m.Reported)
@@ -183,7 +196,9 @@ func collateralText(m *policy.Mitigation) string {
 		reason.Choose(int(addresses), "was", "were"), reason.Choose(int(addresses), "is", "are"), share*100)
 }
 
-// tellCollateral tells of aggregation in the verdict, and in the reason of m, which begins with it: it is no note, since m may narrow.
+// reportCollateral appends collateralText to the verdict and to the start reason of m, if
+// aggregation affects unreported addresses. The text is not stored as a note, because m may narrow
+// later.
 func (p *draft) tellCollateral(d *Decision, m *policy.Mitigation) {
 	if n, _ := m.Collateral(); n == 0 {
 		return

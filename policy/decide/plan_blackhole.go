@@ -11,19 +11,21 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// blackholeNote says what a blackhole does that a rule does not.
+// blackholeNote is the note that explains how a blackhole route differs from a FlowSpec rule.
 const blackholeNote = "a blackhole route discards everything to these addresses, on every router that receives it, whatever the protocol: " +
 	"as far as these addresses go, the attack has reached its aim"
 
-// blackholes cuts the draft's pieces into routes that may be announced: a piece that is too short falls into its parts.
-// There is no blackhole by source: it would act on packets to every destination, links included.
+// splitIntoBlackholeRoutes splits the draft's destinations into prefixes that are long enough for
+// blackhole routes. It refuses aggregated targets, and more routes than the safeguards permit.
+// Source-based blackholing is not supported, because it would affect packets to every destination,
+// including links.
 func (p *draft) blackholes(sg *inventory.Safeguards) reason.Reason {
 	if len(p.reported) > 0 {
 		return reason.RTBHTooWide.Textf("%s under attack are answered by %s: a blackhole would cut off addresses that nobody attacks, and one of those "+
 			"under attack alone would let the rest of the prefix go without what holds the attack back now; name those to blackhole manually", counted(p.reported), space.List(p.targets))
 	}
 	shortest := int(sg.ShortestRTBH(space.FamilyOf(p.targets[0])))
-	if p.action.RouteKind() == wanted.Upstream { // nobody else takes anything but single addresses
+	if p.action.RouteKind() == wanted.Upstream { // Providers accept only host routes.
 		shortest = p.targets[0].Addr().BitLen()
 	}
 	if n, most := routesOf(p.cut.Pieces, shortest), sg.RTBHRoutes(); n > most {
@@ -42,10 +44,11 @@ func (p *draft) blackholes(sg *inventory.Safeguards) reason.Reason {
 	return reason.Reason{}
 }
 
-// manyRoutes is where routesOf ends counting.
+// routeCountCap is the value at which countRoutes stops counting.
 const manyRoutes = 1 << 20
 
-// routesOf returns how many prefixes of that length or longer the pieces fall into, at most manyRoutes.
+// countRoutes returns the number of prefixes that result from splitting pieces to at least the
+// given length, up to routeCountCap.
 func routesOf(pieces []netip.Prefix, length int) int {
 	n := 0
 	for _, p := range pieces {
@@ -60,7 +63,8 @@ func routesOf(pieces []netip.Prefix, length int) int {
 	return min(n, manyRoutes)
 }
 
-// appendParts appends the parts of p that have that length, in order, or p if it is not shorter.
+// appendSubnets appends the subnets of p with the given length to out, in order. It appends p
+// itself if p is at least that long.
 func appendParts(out []netip.Prefix, p netip.Prefix, length int) []netip.Prefix {
 	if p.Bits() >= length {
 		return append(out, p)
@@ -69,8 +73,8 @@ func appendParts(out []netip.Prefix, p netip.Prefix, length int) []netip.Prefix 
 	return appendParts(appendParts(out, low, length), high, length)
 }
 
-// tooShort names a blackhole route that the safeguards of s would not permit any more: the guard of every node would keep
-// it off the wire, and nobody would know.
+// findTooWideBlackhole returns an active blackhole route, and its mitigation, that is shorter than
+// the safeguards of s permit. The guard on every node would silently stop announcing such a route.
 func tooShort(s *policy.State) (*policy.Mitigation, netip.Prefix, bool) {
 	sg := s.Safeguards()
 	for m := range stepsInForce(s) {

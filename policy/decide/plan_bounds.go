@@ -9,7 +9,8 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// tooWideForAction holds the draft's targets against the bound for its action.
+// checkWidthForAction returns a refusal if a target is wider than the safeguards permit for the
+// draft's action.
 func (p *draft) tooWideForAction(sg *inventory.Safeguards) reason.Reason {
 	for _, t := range p.targets {
 		if widest := sg.Widest.Of(p.action).Bits(space.FamilyOf(t)); t.Bits() < widest {
@@ -20,7 +21,7 @@ func (p *draft) tooWideForAction(sg *inventory.Safeguards) reason.Reason {
 	return reason.Reason{}
 }
 
-// tooWide holds a target against the safeguards.
+// checkTargetWidth returns a refusal if t is wider than the safeguards permit for any target.
 func tooWide(t netip.Prefix, sg *inventory.Safeguards) reason.Reason {
 	widest := sg.WidestIPv4
 	if !t.Addr().Is4() {

@@ -12,23 +12,26 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// demand is what a draft asks of one budget.
+// budgetDemand describes how much of one budget a draft needs.
 type demand struct {
-	code     reason.Code
-	whose    string // customer solo-c
-	what     string // active mitigation
-	used     int    // without what ends by the decision
+	code  reason.Code
+	whose string // for messages, e.g. "customer acme"
+	what  string // for messages, e.g. "rule"
+	// used is the current usage, excluding the mitigations that the decision ends.
+	used     int
 	adds     int
-	replaces int // what ends by it
+	replaces int // usage that the decision releases
 	limit    int
-	field    string // that raises the limit
-	reserve  int    // what other detectors need at least, if one may fill the rest
+	field    string // setting names the configuration field that raises the limit.
+	// reserve is the minimum that is kept for other detectors when one detector may fill the rest.
+	reserve int
 }
 
-// grows reports whether more is asked for than is given back.
+// grows reports whether the draft adds more than the decision releases.
 func (b *demand) grows() bool { return b.adds > b.replaces }
 
-// exceeded says that the budget is used up, for policies but for what is kept for operators.
+// checkLimit returns a refusal if the demand exceeds the limit. If limitedToShare is true, it also
+// refuses growth into the part that is reserved for operators.
 func (b *demand) exceeded(sg *inventory.Safeguards, shares bool) reason.Reason {
 	if b.used+b.adds > b.limit {
 		return b.code.Textf("%s has %s of at most %d, %s: withdraw some, or raise %s",
@@ -45,10 +48,12 @@ func (b *demand) exceeded(sg *inventory.Safeguards, shares bool) reason.Reason {
 
 func (b *demand) more() string { return fmt.Sprintf("and this is %d more", b.adds) }
 
-// shareOf is the part of a budget that what the draft's source started may fill; false: there is no bound.
+// sourceShareOf returns how much of a budget the mitigations from the draft's source may use.
+// bounded is false if there is no such limit.
 //
-// Only detectors of the same customer can use what one leaves of that customer's own quota. So it may fill all of that but room for
-// an attack that another one reports.
+// quota is true for a budget that other customers' detectors cannot use, such as a customer's own
+// quota. A detector may fill all of that, except for a reserve for an attack that another detector
+// reports.
 func (p *draft) shareOf(sg *inventory.Safeguards, limit, reserve int, quota bool) (most int, bounded bool) {
 	most, bounded = sg.ForSource(limit)
 	if p.fills(quota) {
@@ -57,11 +62,12 @@ func (p *draft) shareOf(sg *inventory.Safeguards, limit, reserve int, quota bool
 	return most, bounded
 }
 
-// fills reports whether the draft may take what others leave of a budget.
+// mayFillBudget reports whether the draft may exceed its source's share of a budget, up to the
+// reserve for other detectors.
 func (p *draft) fills(quota bool) bool { return p.extra || quota && !policy.IsCustomerSource(p.source) }
 
-// beyondSource says that a detector fills more of the budget than one may. Used is what it fills, without what ends by
-// the decision.
+// checkSourceShare returns a refusal if the draft's source would exceed its share of the budget.
+// used is the source's current usage, excluding the mitigations that the decision ends.
 func (b *demand) beyondSource(sg *inventory.Safeguards, p *draft, used int) reason.Reason {
 	table := b.code == reason.RouterBudget || b.code == reason.RouterEntries
 	quota := b.code == reason.CustomerQuota || (table && p.sole)
@@ -85,10 +91,11 @@ func (b *demand) beyondSource(sg *inventory.Safeguards, p *draft, used int) reas
 
 func number(f float64) string { return strconv.FormatFloat(f, 'g', -1, 64) }
 
-// ending sums up mitigations that end by a decision, as budgets count them.
+// freedUsage counts the mitigations that a decision ends and their rules: in total, of the draft's
+// customer, of its source, and of both.
 type ending struct{ n, rules, ofCustomer, customerRules, ofSource, sourceRules, customerOfSource, customerRulesOfSource int }
 
-// ending sums up what ends so that the draft may begin.
+// freedBy returns the usage of the mitigations that end when the draft starts.
 func (f *surveyed) ending(p *draft) (out ending) {
 	add := func(m *policy.Mitigation) {
 		n := len(m.Rules)
@@ -113,7 +120,8 @@ func (f *surveyed) ending(p *draft) (out ending) {
 	return out
 }
 
-// budgets holds a draft against what may be active in all, of its customer and of its detector.
+// checkBudgets returns a refusal if the draft exceeds the limits on mitigations or rules for the
+// cluster, its customer or its source.
 func (f *surveyed) budgets(s *policy.State, p *draft) reason.Reason {
 	sg := s.Safeguards()
 	rules, ends := p.ruleCount(), f.ending(p)
@@ -144,7 +152,8 @@ func (f *surveyed) budgets(s *policy.State, p *draft) reason.Reason {
 			return r
 		}
 	}
-	if r := all.exceeded(sg, p.shares()); r.Code != "" { // here 0 is a limit
+	if r := all.exceeded(sg, p.shares()); r.Code != "" {
+		// Unlike the limits above, a max_mitigations of 0 does not mean unlimited.
 		return r
 	}
 	if !p.shares() || p.source == "" {
@@ -154,7 +163,9 @@ func (f *surveyed) budgets(s *policy.State, p *draft) reason.Reason {
 	here, hereRules := s.StartedFor(id, p.source)
 	for _, b := range []struct {
 		demand
-		his, ends int // of the detector: what it has, and what of it ends
+		// usedBySource is the source's usage, and ends is the part of it that the decision
+		// releases.
+		his, ends int
 	}{
 		{all, started, ends.ofSource},
 		{allRules, startedRules, ends.sourceRules},
@@ -169,8 +180,9 @@ func (f *surveyed) budgets(s *policy.State, p *draft) reason.Reason {
 	return reason.Reason{}
 }
 
-// leavesRoom holds n more routes of a policy on a router against what is kept for operators there, and against what one
-// detector may fill.
+// checkRouteShares returns a refusal if n more routes on router r would use the share that is
+// reserved for operators, or exceed the share of the draft's source. It does not apply to an
+// operator's draft.
 func (p *draft) leavesRoom(s *policy.State, r *inventory.Router, room *policy.Room, n int) reason.Reason {
 	if !p.shares() {
 		return reason.Reason{}
@@ -189,7 +201,8 @@ func (p *draft) leavesRoom(s *policy.State, r *inventory.Router, room *policy.Ro
 	return b.beyondSource(sg, p, s.RoutesOfSource(p.source, r))
 }
 
-// ownRules are the rules whose place the draft's take, as far as its detector's signals began them.
+// replacedRulesOfSource returns the rules that the draft replaces and that count toward the usage
+// of its own source.
 func (p *draft) ownRules(s *policy.State) []flowspec.Rule {
 	if len(p.gathered) == 0 {
 		return p.has
@@ -197,7 +210,8 @@ func (p *draft) ownRules(s *policy.State) []flowspec.Rule {
 	return p.soleRules(s, slices.DeleteFunc(slices.Clone(p.gathered), func(m *policy.Mitigation) bool { return m.Source != p.source }))
 }
 
-// leavesEntries is leavesRoom for the entries of the router's table, of which there are cost more.
+// checkEntryShares is like checkRouteShares for the router's table entries, of which the draft adds
+// cost.
 func (p *draft) leavesEntries(s *policy.State, r *inventory.Router, room *policy.Room, cost int) reason.Reason {
 	if !p.shares() {
 		return reason.Reason{}

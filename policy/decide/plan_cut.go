@@ -13,24 +13,27 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// Bounds of rounding: what a decision may leave unprotected, so that it is still the protection that was asked for,
-// and how long the list of it may get, because it is recorded with the mitigation.
+// Limits on rounding. maxRoundedShare is the largest fraction of the addresses that a decision may
+// leave unprotected, so that the result is still the requested protection. maxUnprotected limits
+// the number of unprotected prefixes, because they are stored with the mitigation.
 const (
 	maxRoundedShare = 0.25
 	maxUnprotected  = 1024
 )
 
-// CutTarget returns what a mitigation for customer c may act on: the targets inside c's official space, without
-// nested customers and without protected space, as the fewest CIDRs. The result is never wider than that.
+// CutTarget returns the destinations that a mitigation for customer c may act on: the parts of
+// targets within c's official prefixes, minus nested customers and protected space, as a minimal
+// list of CIDRs. The result is never wider than that.
 //
-// Beyond sg.MaxPieces holes are rounded outward. A link that names its block needs no rounding: the block is
-// protected itself, so the hole is the block from the start. Other holes grow until the pieces are few enough: the
-// smallest pieces are given up, which are those next to the holes. Every CIDR that fits into the space lies in one
-// of the fewest CIDRs, so keeping the largest of them keeps as much as any choice of that many could. What is given
-// up is listed in Unprotected.
+// If there are more than sg.MaxPieces destinations, the excluded holes are rounded outward: the
+// smallest destinations, which lie next to the holes, are dropped and listed in Unprotected. Any
+// CIDR that fits into the permitted space lies within one CIDR of the minimal list, so keeping the
+// largest ones covers as much as any choice of that many could. A link that names its block needs
+// no rounding, because the whole block is protected.
 //
-// The reason is zero if the cut is fine, else reason.NothingLeft (the Cut still lists what was exempt) or
-// reason.TooManyPieces (more than a quarter would be given up). A nil sg stands for those of s.
+// The Reason is zero on success. Otherwise its code is reason.NothingLeft, in which case the Cut
+// still lists the exemptions, or reason.TooManyPieces if more than a quarter of the addresses or
+// too many prefixes would be dropped. If sg is nil, the safeguards of s apply.
 func CutTarget(s *policy.State, c inventory.CustomerID, targets []netip.Prefix, sg *inventory.Safeguards) (policy.Cut, reason.Reason) {
 	if sg == nil {
 		sg = s.Safeguards()
@@ -58,7 +61,8 @@ func CutTarget(s *policy.State, c inventory.CustomerID, targets []netip.Prefix, 
 	return cut, reason.Reason{}
 }
 
-// cutOutProtected cuts without a budget. Targets are sorted, none inside another, of one family.
+// cutOutProtected is like CutTarget without a limit on the number of destinations. targets must be
+// sorted, non-overlapping and of one address family.
 func cutOutProtected(s *policy.State, c inventory.CustomerID, targets []netip.Prefix) policy.Cut {
 	var stack [8]space.Mark
 	marks := stack[:0]
@@ -67,7 +71,9 @@ func cutOutProtected(s *policy.State, c inventory.CustomerID, targets []netip.Pr
 		marks = append(marks, space.Mark{At: t, Kind: space.Wanted, Mine: ok && owner.ID == c})
 		var last netip.Prefix
 		for p := range s.OfficialInside(t) {
-			if p == last { // of several customers with one prefix Owner knows whose it is
+			if p == last {
+				// Several customers may list the same prefix, and Owner determines which one owns
+				// it.
 				continue
 			}
 			last = p
@@ -91,8 +97,9 @@ func cutOutProtected(s *policy.State, c inventory.CustomerID, targets []netip.Pr
 	return policy.Cut{Pieces: w.Pieces, Exempt: w.Exempt}
 }
 
-// largest splits pieces, sorted, into the n largest and the others, both sorted. Of equal ones the lower address
-// is kept. Pieces that hold one of first go before larger ones.
+// keepLargest splits the sorted pieces into the n largest and the rest, both sorted. Pieces that
+// overlap a prefix in preferred rank above all others. Among pieces of equal size, the lower
+// address is kept.
 func largest(pieces []netip.Prefix, n int, first []netip.Prefix) (kept, given []netip.Prefix) {
 	if n < 0 {
 		n = 0
@@ -114,10 +121,12 @@ func largest(pieces []netip.Prefix, n int, first []netip.Prefix) (kept, given []
 	return kept, given
 }
 
-// recut cuts an active mitigation again under s. The result lies inside the old pieces, whatever was removed from
-// protection since: protection removed never widens a mitigation. What could be acted on but is not, be it rounded
-// away or never part of the mitigation, is Unprotected. At most limit pieces are kept, the largest, unless more than a
-// quarter would be given up, for which a start is refused: then as many more as that takes.
+// recomputeCut recomputes the destinations of the mitigation m under s. The result lies within the
+// old destinations, so removing protection never widens a mitigation. Permitted addresses that are
+// not covered, whether dropped by rounding or never included, are listed in Unprotected.
+//
+// The largest destinations are kept, up to limit. If that would drop more than a quarter of the
+// addresses, for which a start would be refused, the limit is raised as far as necessary.
 func recut(s *policy.State, m *policy.Mitigation, limit int) policy.Cut {
 	cut := cutOutProtected(s, m.Customer, m.Targets)
 	all := space.Intersect(cut.Pieces, m.Cut.Pieces)

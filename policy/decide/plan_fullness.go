@@ -6,8 +6,8 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// fullness says how much is in use of what the draft needs room in: 0 is nothing, 1 all that policies, or signals of its detector,
-// may have. It is that of the fullest budget.
+// budgetUtilization returns the utilization of the fullest budget that the draft needs, from 0
+// (empty) to 1 (all that policies or the draft's detector may use).
 func (p *draft) fullness(s *policy.State) float64 {
 	sg := s.Safeguards()
 	full := 0.0

@@ -12,8 +12,9 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// gather makes of the draft, not yet fitted, one for the prefix around its target that active mitigations of the same kind
-// are in too, once all that was reported there is dense enough for j. It returns nil if there is nothing to gather.
+// aggregateWithNeighbours returns a copy of the unfitted draft for an enclosing prefix that also
+// contains similar active mitigations, which the copy replaces. It returns nil unless the targets
+// reported within that prefix are dense enough for j.
 func (p *draft) gather(s *policy.State, j *joiner, current *policy.Mitigation) *draft {
 	around, err := p.targets[0].Addr().Prefix(min(j.widest, p.targets[0].Bits()))
 	if err != nil {
@@ -49,7 +50,9 @@ func (p *draft) gather(s *policy.State, j *joiner, current *policy.Mitigation) *
 	return &next
 }
 
-// family returns the active mitigations of the draft's kind inside of a prefix, and what was reported of them and of the draft.
+// similarMitigations returns the active mitigations inside the prefix around that are similar to
+// the draft, other than current. It also returns their reported targets together with those of the
+// draft.
 func (p *draft) family(s *policy.State, current *policy.Mitigation, around netip.Prefix) (kin []*policy.Mitigation, reported []netip.Prefix) {
 	reported = slices.Clone(p.extent())
 	for m := range s.ActiveNear(p.customer.ID, []netip.Prefix{around}, true) {
@@ -61,8 +64,9 @@ func (p *draft) family(s *policy.State, current *policy.Mitigation, around netip
 	return kin, reported
 }
 
-// treatsAlike reports whether m does to its targets what the draft would do to its own, at its first step. A mitigation in
-// its probe is left out: an aggregate in its place would not ask the provider again.
+// isSimilarTo reports whether m is active at its first escalation step, and treats its targets as
+// the draft would treat its own. A mitigation that has had an upstream hold is excluded, because an
+// aggregate that replaced it would not restore the upstream step.
 func (p *draft) treatsAlike(m *policy.Mitigation) bool {
 	samePolicy := m.Origin == policy.FromPolicy && m.Policy == p.policy && m.Vector == p.vector
 	atFirstStep := m.Phase == policy.Active && m.Step == 0 && m.Hold.For == 0
@@ -73,7 +77,8 @@ func (p *draft) treatsAlike(m *policy.Mitigation) bool {
 		slices.EqualFunc(m.AttackMatches(), p.base, flowspec.Match.Equal)
 }
 
-// gathers ends what the draft takes the place of, in the same decision, and gives its attacks to m.
+// absorbReplaced ends the mitigations that the draft replaces, in the same decision, and moves
+// their attacks to m.
 func (p *draft) gathers(s *policy.State, d *Decision, m *policy.Mitigation, e policy.Entry) {
 	if len(p.gathered) == 0 {
 		return
@@ -82,7 +87,8 @@ func (p *draft) gathers(s *policy.State, d *Decision, m *policy.Mitigation, e po
 	ids := make([]policy.MitigationID, 0, len(p.gathered))
 	for _, g := range p.gathered {
 		ids = append(ids, g.ID)
-		if g.Blocked.Code == reason.NotApproved { // what a second person did not want is not asked for again
+		if g.Blocked.Code == reason.NotApproved {
+			// An escalation that was not approved must not be requested again.
 			m.Blocked = g.Blocked
 		}
 		if g.Capped.Code != "" {
@@ -96,7 +102,8 @@ func (p *draft) gathers(s *policy.State, d *Decision, m *policy.Mitigation, e po
 	d.Verdict.Reason.Text += "; it " + text
 }
 
-// inherit makes the attacks of mitigations, whose place m takes, causes of m, a copy that nobody else has seen yet.
+// inheritCauses makes the ongoing attacks of the mitigations in from causes of m, which replaces
+// them. It modifies m, which must be an unshared copy.
 func (d *Decision) inherit(s *policy.State, m *policy.Mitigation, from []*policy.Mitigation, e policy.Entry) {
 	moved := map[policy.Cause]bool{}
 	give := func(a *policy.Attack) {
@@ -121,7 +128,7 @@ func (d *Decision) inherit(s *policy.State, m *policy.Mitigation, from []*policy
 			}
 		}
 	}
-	for _, t := range m.Targets { // those that are counted and not listed
+	for _, t := range m.Targets { // Find the attacks that are only counted in MoreCauses.
 		for _, a := range s.AttacksNear(t) {
 			give(a)
 		}

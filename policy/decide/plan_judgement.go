@@ -14,12 +14,15 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// Rules change by a signal, an order, an approval, a step, an extension or the end of a canary. All of them are judged here: the new rules
-// act on nothing that is protected now. Overlaps are resolved afterwards, by compose. Below LevelDefence a rule that would shadow a stronger
-// one is refused here instead, and after a change of documents the weaker rule gives way (see keepOrder).
+// This file holds the admission checks for new rules, whether they result from a signal, a manual
+// request, an approval, an escalation step, an extension or the end of a canary trial. The new
+// rules must not act on currently protected space, and must fit the budgets. composeOverlaps
+// resolves overlaps afterwards. Below policy.LevelDefence, a rule that would shadow a stronger one
+// is refused here instead, and preserveRuleOrder corrects the order after a change of documents.
 
-// rejudge judges what m is to do from now on as if it were started now, on no more than it was meant for. It takes the place of old: of
-// itself, or of what its attacks keep alive so far, which ends by that if ends says so.
+// reevaluate evaluates m with the given action as if it were started now, without widening its
+// destinations. old is the mitigation that the result replaces: either m itself, or the current
+// mitigation of its attacks. oldEnds specifies whether old ends as a result.
 func rejudge(m *policy.Mitigation, s *policy.State, old *policy.Mitigation, ends bool, action attack.Action) (*draft, surveyed, reason.Reason) {
 	p, reason := draftFor(m, s, action)
 	if reason.Code == "" {
@@ -34,7 +37,8 @@ func rejudge(m *policy.Mitigation, s *policy.State, old *policy.Mitigation, ends
 	itself := old != nil && old.ID == m.ID
 	if step := m.StepOfKind(action.RouteKind()); itself && step != nil && action.Upstreams == step.Action.Upstreams {
 		if p.has = step.Rules; !slices.Equal(m.Targets, old.Targets) {
-			p.has, p.narrows = p.soleRules(s, []*policy.Mitigation{old}), true // a rule that another one has as well makes no room
+			// A rule that another mitigation also has frees no capacity.
+			p.has, p.narrows = p.soleRules(s, []*policy.Mitigation{old}), true
 		}
 	}
 	if reason = p.fit(s); reason.Code != "" {
@@ -42,30 +46,39 @@ func rejudge(m *policy.Mitigation, s *policy.State, old *policy.Mitigation, ends
 	}
 	found := findOverlaps(s, p, old, ends)
 	if itself {
-		found.weaker = nil // what it supersedes makes no room for it
+		// Mitigations that a running one supersedes do not count as freed capacity.
+		found.weaker = nil
 	}
 	return p, found, found.admit(s, p)
 }
 
-// surveyed is what was found among the customer's active mitigations.
+// relatedMitigations describes the customer's active mitigations that affect a draft.
 type surveyed struct {
-	active   int                // the customer's that stay
-	leaving  int                // how many end by this decision
-	ends     *policy.Mitigation // that one; nil if none
-	gathered int                // of the policy, which the draft takes the place of
-	cover    *policy.Mitigation // does what is asked for
-	shield   *policy.Mitigation // holds back more, and the draft would shield packets from it
-	at       netip.Prefix
-	how      overlap // of the draft with shield
-	notes    []string
-	weaker   []*policy.Mitigation // what the draft supersedes
+	// remainingActive is the number of the customer's mitigations that stay active.
+	active int
+	// leaving is the number of the customer's mitigations that the decision ends.
+	leaving int
+	// ending is the current mitigation if the decision ends it, and nil otherwise.
+	ends *policy.Mitigation
+	// replacedCount is the number of mitigations that the draft replaces.
+	gathered int
+	// covering is a mitigation that already does what the draft requires, or nil.
+	cover *policy.Mitigation
+	// shadowed is a stronger mitigation whose rules the draft would shadow, or nil.
+	shield *policy.Mitigation
+	at     netip.Prefix
+	how    overlap // shadowOrder is the order of the draft's rules relative to those of shadowed.
+	notes  []string
+	// weaker holds the mitigations that the draft supersedes.
+	weaker []*policy.Mitigation
 }
 
-// findOverlaps looks at the customer's active mitigations: it counts them all, and asks those that overlap the draft. Leaving
-// says that current ends by this decision.
+// findRelated counts the customer's active mitigations, and examines those that overlap the draft.
+// currentEnds specifies whether the decision ends current.
 //
-// What covers the draft, or would be shielded by it, has a piece around each or some of its pieces; only what comes
-// before something that holds back more has pieces inside of its own.
+// A mitigation that covers the draft, or that the draft would shadow, has a destination that
+// contains one of the draft's. Mitigations with destinations inside the draft's matter only if the
+// draft filters traffic by FlowSpec, because they could shadow it.
 func findOverlaps(s *policy.State, p *draft, current *policy.Mitigation, leaving bool) surveyed {
 	f := surveyed{active: s.ActiveCountOf(p.customer.ID)}
 	if leaving {
@@ -89,7 +102,7 @@ func findOverlaps(s *policy.State, p *draft, current *policy.Mitigation, leaving
 		if text := p.tellJoined(m); text != "" && len(f.notes) < reason.MaxListed {
 			f.notes = append(f.notes, text)
 		}
-		// A blackhole is a route, and no rule comes before it or after it.
+		// A blackhole is a unicast route, so FlowSpec rule order does not apply to it.
 		if p.action.RouteKind() == wanted.FlowSpec && m.Action.RouteKind() == wanted.FlowSpec {
 			if s.Composes() {
 				f.overlaps(p, m)
@@ -99,7 +112,9 @@ func findOverlaps(s *policy.State, p *draft, current *policy.Mitigation, leaving
 		}
 	}
 	f.notes = append(f.notes, p.sums(s, f.ends)...)
-	if s.Composes() && len(f.weaker) > 0 { // they stay for when the draft ends, unless it needs their quota
+	if s.Composes() && len(f.weaker) > 0 {
+		// Weaker mitigations stay, to apply again when the draft ends, unless the draft needs their
+		// quota.
 		beside := f
 		if beside.weaker = nil; beside.budgets(s, p).Code == "" && policyLimit(s, p.policy, beside.leavingOf(p.policy)).Code == "" {
 			return beside
@@ -108,7 +123,8 @@ func findOverlaps(s *policy.State, p *draft, current *policy.Mitigation, leaving
 	return f
 }
 
-// overlaps notes that the draft and m will be composed.
+// recordComposedOverlap adds a note if the rules of the draft and m will be composed, and adds m to
+// f.weaker if the draft supersedes it.
 func (f *surveyed) overlaps(p *draft, m *policy.Mitigation) {
 	mine, its := p.acting(), actingOf(m)
 	at, how := shielded(mine, its)
@@ -127,14 +143,16 @@ func (f *surveyed) overlaps(p *draft, m *policy.Mitigation) {
 	}
 }
 
-// ignores reports whether the draft is made as if m were not there: most routers do not hear yet what is on trial at one, so it
-// is no answer to an attack. What is suspended has no rules.
+// ignores reports whether the draft is evaluated as if m did not exist. A suspended mitigation has
+// no rules. For a policy's draft, a mitigation on canary trial does not count either, because most
+// routers have not received it.
 func (p *draft) ignores(m *policy.Mitigation) bool {
 	return p.origin == policy.FromPolicy && m.Canary.Router != "" || m.Suspended()
 }
 
-// shields finds out which of the draft and m would come before the other and let through what that holds back. A rule
-// that has later rules evaluated as well shields nothing from them.
+// recordShadowing records whether the draft would shadow the stronger rules of m, supersedes m, or
+// is shadowed by m. A rule whose action continues with later rules shadows nothing. It is used when
+// the cluster does not compose mitigations.
 func (f *surveyed) shields(p *draft, m *policy.Mitigation) {
 	mine, its := p.acting(), actingOf(m)
 	if f.shield == nil {
@@ -154,7 +172,8 @@ func (f *surveyed) shields(p *draft, m *policy.Mitigation) {
 	}
 }
 
-// tellOverlap says what becomes of the draft where m, which holds back less, meets it; nothing if that is no matter.
+// overlapNote describes the effect of the weaker mitigation m on the draft where they overlap. It
+// returns "" if there is none.
 func (p *draft) tellOverlap(m *policy.Mitigation, at netip.Prefix, how overlap) string {
 	mine, its := p.action.Words(), m.Action.Words()
 	all := mine.To + " all"
@@ -174,7 +193,7 @@ func (p *draft) tellOverlap(m *policy.Mitigation, at netip.Prefix, how overlap) 
 	return ""
 }
 
-// shieldText says how the draft would shield packets from f.shield, and what to do instead.
+// shadowRefusalText explains how the draft would shadow f.shadowed, and suggests alternatives.
 func (f *surveyed) shieldText(p *draft) string {
 	if p.origin != policy.FromOperator || policy.IsCustomerSource(p.source) {
 		return f.whyShielded(p)
@@ -196,7 +215,7 @@ func (f *surveyed) whyShielded(p *draft) string {
 	case f.how == sameKey && (p.action.Holds() < m.Action.Holds() || p.action.Kind == m.Action.Kind):
 		return fmt.Sprintf("M%d %s by the same rule on %s; a %s there would have no effect while M%d is active%s: withdraw M%d first",
 			m.ID, its.It, space.Text(f.at), mine.Noun, m.ID, rates, m.ID)
-	case f.how == sameKey: // a rate of bytes and one of packets
+	case f.how == sameKey: // One limit is a byte rate and the other a packet rate.
 		return fmt.Sprintf("M%d %s by the same rule on %s, and a router has one of the two only%s: withdraw M%d first",
 			m.ID, its.It, space.Text(f.at), rates, m.ID)
 	}
@@ -204,7 +223,8 @@ func (f *surveyed) whyShielded(p *draft) string {
 		"withdraw M%d, or %s", m.ID, its.It, space.Text(f.at), mine.Noun, m.ID, rates, m.ID, instead)
 }
 
-// admit holds a new mitigation against the limits, with the numbers.
+// checkAdmission returns a refusal if the draft would shadow a stronger mitigation, exceed a budget
+// or a router's capacity, or use a forbidden redirect target or source prefix.
 func (f *surveyed) admit(s *policy.State, p *draft) reason.Reason {
 	if f.shield != nil {
 		return reason.Reason{Code: reason.ShieldsStronger, Text: f.shieldText(p)}
@@ -223,14 +243,16 @@ func (f *surveyed) admit(s *policy.State, p *draft) reason.Reason {
 	if r := checkRedirectTarget(s, p.action, p.targets); r.Code != "" {
 		return r
 	}
-	if r := checkSources(s, p.variants); r.Code != "" && p.origin == policy.FromPolicy { // an operator's awaits a second person
+	if r := checkSources(s, p.variants); r.Code != "" && p.origin == policy.FromPolicy {
+		// A manual mitigation needs approval for this instead of being refused.
 		return r
 	}
 	return p.replacing(s, f.ends).checkRouters(s)
 }
 
-// replacing returns the draft with credit for the rules of the mitigation that its detector gives up for it, which may be nil.
-// Without that, no rule on a full router could be corrected, or exchanged for a cheaper one.
+// withCreditFor returns the draft with credit for the rules of old, the mitigation that its
+// detector replaces with it. It returns p itself if old is nil or does not qualify. Without the
+// credit, a rule on a full router could not be corrected or exchanged for a cheaper one.
 func (p *draft) replacing(s *policy.State, old *policy.Mitigation) *draft {
 	measuresOutcome := p.seen != nil && p.seen.MeasuresOutcome()
 	if old == nil || !measuresOutcome || len(p.gathered) > 0 {
@@ -244,12 +266,14 @@ func (p *draft) replacing(s *policy.State, old *policy.Mitigation) *draft {
 	return &credited
 }
 
-// addsNothing reports whether the draft narrows a mitigation and takes no more rules for that. Then it is no matter that a limit is exceeded, as
-// one that was lowered may be: else what is wide would stay wide.
+// narrowsWithoutMoreRules reports whether the draft narrows a mitigation without needing more
+// rules. Such a draft is admitted even if a limit is exceeded, for example after it was lowered,
+// because the mitigation would otherwise stay wide.
 func (p *draft) addsNothing() bool { return p.narrows && p.ruleCount() <= len(p.has) }
 
-// checkRedirectTarget refuses to forward the packets of an attack to where they do harm: to a link or other protected
-// space, or back to what is attacked. A scrubber may stand in the operator's own infrastructure.
+// checkRedirectTarget refuses a redirect to an IP address at which the attack would do harm: inside
+// the attacked targets, or in a link or other protected space. Infrastructure blocks are permitted,
+// because a scrubber may be located there.
 func checkRedirectTarget(s *policy.State, action attack.Action, targets []netip.Prefix) reason.Reason {
 	if action.Kind != attack.RedirectIP {
 		return reason.Reason{}
@@ -269,8 +293,8 @@ func checkRedirectTarget(s *policy.State, action attack.Action, targets []netip.
 	return reason.Reason{}
 }
 
-// checkSources refuses source prefixes that overlap protected space: sources are spoofed, and a rule on them hits
-// what the links and the infrastructure really send.
+// checkSources refuses matches whose source prefix overlaps protected space. Attack sources are
+// spoofed, and such a rule would hit the real traffic from links and infrastructure.
 func checkSources(s *policy.State, variants []flowspec.Match) reason.Reason {
 	for _, v := range variants {
 		src, ok := v.Component(flowspec.SourcePrefix)
@@ -285,17 +309,23 @@ func checkSources(s *policy.State, variants []flowspec.Match) reason.Reason {
 	return reason.Reason{}
 }
 
-// overlap says how the rules of one mitigation meet those of a discard on a router.
+// ruleOrder describes how a router orders the rules of one mitigation relative to those of another
+// that matches some of the same packets.
 type overlap uint8
 
 const (
-	apart   overlap = iota // the discard comes first, or no packet is in both
-	sameKey                // they are one rule on the wire: the route has one owner (see precedes)
-	before                 // they come before the discard and take packets that it takes
+	// noShadowing means that the other mitigation's rules sort first, or no packet matches both.
+	apart overlap = iota
+	// sameKey means that both have the same NLRI, so one route carries only one of the actions.
+	sameKey
+	// sortsBefore means that the rules sort first and match packets of the other mitigation.
+	before
 )
 
-// shielded finds out where rules of mine come before those of d and keep back less, or may do so: what a rate of bytes lets pass in
-// small packets may be above a rate of packets, and the reverse. Of several meetings the worst counts: before, then sameKey.
+// findShadowing returns a destination at which the rules of weak precede or coincide with those of
+// strong although they may block less, and the order there. A byte rate and a packet rate each
+// count as possibly blocking less, since that depends on the packet size. sortsBefore takes
+// priority over sameKey.
 func shielded(mine, d acting) (at netip.Prefix, how overlap) {
 	a, b := mine.action, d.action
 	switch {
@@ -311,7 +341,8 @@ func shielded(mine, d acting) (at netip.Prefix, how overlap) {
 
 func anyRate(_, _ netip.Prefix) bool { return true }
 
-// overlapOf finds out how rules of mine meet those of d, at those of the destinations that count.
+// compareRuleOrder returns the order of the rules of a relative to those of b, and a destination at
+// which it applies. It considers only the pairs of destinations for which relevant returns true.
 func overlapOf(mine, d acting, counts func(p, over netip.Prefix) bool) (at netip.Prefix, how overlap) {
 	if !groupsMeet(mine.groups, d.groups) {
 		return netip.Prefix{}, apart
@@ -334,7 +365,8 @@ func overlapOf(mine, d acting, counts func(p, over netip.Prefix) bool) (at netip
 	return at, how
 }
 
-// overlapAt is overlapOf for one destination of mine, which lies in the destination over of d.
+// compareRuleOrderAt is like compareRuleOrder for the destination p of a, which lies within the
+// destination over of b.
 func overlapAt(mine, d acting, p, over netip.Prefix) overlap {
 	how := apart
 	variants, others := mine.at(p), d.at(over)
@@ -352,12 +384,14 @@ func overlapAt(mine, d acting, p, over netip.Prefix) overlap {
 	return how
 }
 
+// groupsOverlap reports whether two lists of router groups have a group in common. An empty list
+// means all groups.
 func groupsMeet(a, b []string) bool {
 	return len(a) == 0 || len(b) == 0 || slices.ContainsFunc(a, func(g string) bool { return slices.Contains(b, g) })
 }
 
-// newlyProtected reports whether the source of v overlaps protected space that it did not overlap before: what it did, a second
-// person approved.
+// sourceNewlyProtected reports whether the source prefix of v overlaps protected space in after
+// that it did not overlap in before. An overlap that existed before has been approved.
 func newlyProtected(before, after *policy.State, v flowspec.Match) bool {
 	src, ok := v.Component(flowspec.SourcePrefix)
 	if !ok {
@@ -367,7 +401,8 @@ func newlyProtected(before, after *policy.State, v flowspec.Match) bool {
 	return slices.ContainsFunc(after.ProtectedOverlapping(src.Prefix), func(e space.Exemption) bool { return !slices.Contains(known, e) })
 }
 
-// first reports whether the rules of a, which keeps back less than o or may do so, are asked before those of o for packets to p.
+// precedesAt reports whether a is, or may be, weaker than o and routers apply its rules first to
+// packets for p.
 func (a acting) first(o acting, p netip.Prefix) bool {
 	stronger := a.action.Holds() > o.action.Holds()
 	equallyStrong := a.action.Holds() == o.action.Holds() && a.action.Holds() != attack.HoldSome
@@ -384,12 +419,15 @@ func (a acting) first(o acting, p netip.Prefix) bool {
 	return how == before || how == sameKey && a.rank > o.rank
 }
 
-// acting is what a mitigation, or a draft of one, does, and to which packets.
+// scopedAction is the action of a mitigation or a draft, together with the packets and routers that
+// it applies to.
 type acting struct {
 	action attack.Action
-	pieces []netip.Prefix // sorted, none inside another
+	pieces []netip.Prefix // sorted, non-overlapping destinations
 	at     func(piece netip.Prefix) []flowspec.Match
-	rate   func(piece netip.Prefix) float64 // what each rule of a piece lets pass
+	// rateAt returns the rate that each rule for a destination lets through.
+	rate   func(piece netip.Prefix) float64
 	groups []string
-	rank   policy.Origin // of two rules that are the same on the wire the higher one counts
+	// precedence decides between rules with the same NLRI. The higher value wins.
+	rank policy.Origin
 }

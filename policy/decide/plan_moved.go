@@ -10,10 +10,12 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// Customers that left the addresses of their links send from others, such as the pool of their NAT, which the plan for their links names. All
-// of their users are behind these.
+// A customer that has renumbered away from its link addresses sends from other ones, such as a NAT
+// pool, which its link plan lists. All of the customer's users are behind these addresses.
 
-// leaveMoved leaves such addresses out of what a policy would discard everything to.
+// excludeRenumbered removes the addresses in the customer's link plan from a policy's draft that
+// would discard all traffic to them. It returns a refusal if no destination or too many would
+// remain.
 func (p *draft) leaveMoved(s *policy.State) reason.Reason {
 	all := p.action.GivesUp() ||
 		p.action.Kind == attack.Discard && slices.ContainsFunc(p.variants, func(m flowspec.Match) bool { return len(m.Components) == 0 })

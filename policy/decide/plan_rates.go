@@ -13,22 +13,31 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// A rate belongs to a mitigation. Its rules share it, because each of them is a policer of its own on every router. They share it by
-// their traffic if the detector states that, and otherwise by the size of their destinations.
+// A rate limit applies to a whole mitigation. Each rule is a separate policer on every router, so
+// the rate is divided among the rules: by traffic if the detector reports the shares, and otherwise
+// by the size of their destinations.
 
-// sharing says how the rules of a mitigation share its rate.
+// rateSplit describes how a mitigation's rate limit is divided among its rules, by giving each
+// destination a weight.
 type sharing struct {
-	least, sum float64 // of the destinations' weights
+	// minWeight is the lower bound on a destination's weight by size. totalWeight is the sum of all
+	// weights.
+	least, sum float64
 	shares     []attack.LimitShare
-	scale      float64 // turns a stated share into a weight; 0: no shares are used
+	// scale converts a reported share into a weight. It is 0 if the split is by size.
+	scale float64
 }
 
-// idleShare is the part of its share by size that a destination keeps without any stated traffic, since sampling misses small flows.
+// idleShare is the fraction of its weight by size that a destination keeps when no traffic is
+// reported for it, because sampling misses small flows.
 const idleShare = 0.1
 
-// smallestShare bounds what a small destination gets less than the largest: a single address beside a /48 needs some rate, too.
+// smallestShare is the minimum weight of a destination relative to the largest one, because a
+// single address next to a /48 also needs a usable rate.
 const smallestShare = 1.0 / 128
 
+// newRateSplit divides the rate limit of a among the destinations by the reported traffic shares,
+// or by size if the shares are unusable.
 func sharingOf(parts []attack.Part, a attack.Action, shares []attack.LimitShare) sharing {
 	bySize := sharingBySize(parts, a)
 	stated := 0.0
@@ -37,17 +46,18 @@ func sharingOf(parts []attack.Part, a attack.Action, shares []attack.LimitShare)
 			stated += statedShare(shares, p)
 		}
 	}
-	if stated < smallestShare { // there are none, or they are about other addresses
+	if stated < smallestShare { // No shares were reported, or they concern other addresses.
 		return bySize
 	}
 	byTraffic := sharing{least: bySize.least, shares: shares, scale: bySize.sum / stated}
-	if byTraffic.add(parts) > a.Limit() { // some rule would get less than a byte per second
+	if byTraffic.add(parts) > a.Limit() { // Some rule would get less than one byte per second.
 		return bySize
 	}
 	return byTraffic
 }
 
-// statedShare returns the share of a destination. That of a wider prefix counts as spread evenly over its addresses.
+// statedShare returns the reported share of the traffic for destination p. The share of a wider
+// prefix is assumed to be spread evenly over its addresses.
 func statedShare(shares []attack.LimitShare, p netip.Prefix) (sum float64) {
 	for _, s := range shares {
 		if s.Prefix.Overlaps(p) {
@@ -57,14 +67,15 @@ func statedShare(shares []attack.LimitShare, p netip.Prefix) (sum float64) {
 	return sum
 }
 
-// limitSharesOf returns the shares that the rules of m were made with, so that they outlast an approval or a new link. It returns nil
-// if they share the limit by size.
+// limitSharesOf reconstructs the traffic shares from which the rules of m were built, so that they
+// survive a recomputation after an approval or a new link. It returns nil if the limit is divided
+// by size.
 func limitSharesOf(m *policy.Mitigation) []attack.LimitShare {
 	policyRateLimit := m.Origin == policy.FromPolicy && m.Action.Kind == attack.RateLimit
 	if !policyRateLimit || len(m.Cut.Pieces) < 2 || len(m.Rules) == 0 {
 		return nil
 	}
-	const roundingError = 1e-6 // rates are float32 on the wire
+	const roundingError = 1e-6 // Rates are float32 on the wire.
 	bySize := sharingBySize(partsOf(m), m.Action)
 	rates := ratesByDestination(m.Rules)
 	var shares []attack.LimitShare
@@ -80,7 +91,7 @@ func limitSharesOf(m *policy.Mitigation) []attack.LimitShare {
 	return shares
 }
 
-// ratesByDestination adds up what the rules of a limit pass to each destination.
+// ratesByDestination returns the total rate that the rules let through to each destination.
 func ratesByDestination(rules []flowspec.Rule) map[netip.Prefix]float64 {
 	rates := map[netip.Prefix]float64{}
 	for i := range rules {
@@ -98,14 +109,16 @@ func sharingBySize(parts []attack.Part, a attack.Action) sharing {
 		}
 	}
 	s := sharing{least: most * smallestShare}
-	if s.add(parts) > a.Limit() { // too little for the smallest ones: all get the same
+	if s.add(parts) > a.Limit() {
+		// The smallest destinations would get too little, so divide the rate equally.
 		s = sharing{least: most}
 		s.add(parts)
 	}
 	return s
 }
 
-// add counts all destinations, and returns in how many parts the rate is cut for the one that gets least.
+// sumWeights adds the weights of all destinations to s.totalWeight, and returns the largest divisor
+// of any rule.
 func (s *sharing) add(parts []attack.Part) float64 {
 	for i := range parts {
 		for _, p := range parts[i].Pieces {
@@ -129,13 +142,14 @@ func (s sharing) weight(p netip.Prefix) float64 {
 	return max(s.scale*statedShare(s.shares, p), idleShare*size)
 }
 
-// parts returns in how many parts the rate is cut for one of the rules of a destination, which has so many of them.
+// divisor returns the number by which the rate limit is divided for each rule of destination p,
+// which has the given number of rules.
 func (s sharing) parts(p netip.Prefix, rules int) float64 {
 	return s.sum / s.weight(p) * float64(rules)
 }
 
-// ratesText compares what the rules of the draft and of m let pass at a destination of one of them, for a sentence; empty unless both
-// are rates.
+// rateComparisonText returns a parenthesised comparison of the per-rule rates of the draft and m at
+// a destination. It returns "" unless both are rate limits.
 func ratesText(p *draft, m *policy.Mitigation, at netip.Prefix) string {
 	mine, its := p.acting(), actingOf(m)
 	if mine.action.Holds() != attack.HoldSome || its.action.Holds() != attack.HoldSome {
@@ -146,15 +160,16 @@ func ratesText(p *draft, m *policy.Mitigation, at netip.Prefix) string {
 	return fmt.Sprintf(" (there each rule of this lets pass %s, and each of M%d's %s)", mine.action.RateText(mine.rate(here)), m.ID, its.action.RateText(its.rate(there)))
 }
 
-// sums says what passes in all where the draft, a rate limit, stands before others or behind them: routers count each by itself. What
-// ends by the draft does not count; nil for nothing.
+// combinedRateNotes returns notes on the total rate that can pass where the draft's rate limit
+// overlaps other rate limits, since routers police each one separately. The mitigation ending and
+// those that the draft replaces are not counted.
 func (p *draft) sums(s *policy.State, ends *policy.Mitigation) []string {
 	if p.action.Holds() != attack.HoldSome || p.action.Continue {
 		return nil
 	}
 	plan := p.acting()
-	var around []*policy.Mitigation // limits that the draft takes packets from
-	var inner []acting              // limits that take packets from the draft
+	var around []*policy.Mitigation // limits that the draft sorts before
+	var inner []acting              // limits that sort before the draft
 	for m := range s.ActiveNear(p.customer.ID, p.cut.Pieces, true) {
 		if m == ends || m.Action.Kind != p.action.Kind || slices.Contains(p.gathered, m) {
 			continue
@@ -192,10 +207,12 @@ func (p *draft) sums(s *policy.State, ends *policy.Mitigation) []string {
 	return notes[:min(len(notes), reason.MaxListed)]
 }
 
-// inSum is the rate that may pass to what a acts on, where others take packets from it.
+// combinedRate returns the total rate that can pass to the destinations of a, given that the rate
+// limits in others match some of its packets first.
 func (a acting) inSum(others []acting) float64 {
 	total := 0.0
-	var gone []netip.Prefix // where nothing is left for a
+	// gone holds the destinations at which the others match all packets of a.
+	var gone []netip.Prefix
 	for _, o := range others {
 		total += o.action.Limit()
 		if !slices.ContainsFunc(a.at(a.pieces[0]), func(m flowspec.Match) bool { return !slices.ContainsFunc(o.at(o.pieces[0]), m.Inside) }) {

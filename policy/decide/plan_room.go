@@ -14,7 +14,8 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// lacksRoom reports whether something is refused for want of room, so that fewer mitigations or rules may find it.
+// isCapacityRefusal reports whether the code denotes an exhausted budget or quota, so that fewer
+// mitigations or rules might be admitted.
 func lacksRoom(c reason.Code) bool {
 	return slices.Contains([]reason.Code{
 		reason.RouterBudget, reason.RouterEntries, reason.CustomerQuota, reason.PolicyLimit, reason.MitigationLimit, reason.OperatorShare, reason.SourceShare,
@@ -22,11 +23,16 @@ func lacksRoom(c reason.Code) bool {
 	}, c)
 }
 
-// findRoom finds out whether p may begin, or in its place one that gathers what is around it, or, where there is no room,
-// one with fewer destinations, or one together with its neighbours. Plain is p before it was fitted, found what stands around
-// p. What would await a second person gathers nothing: the addresses around would wait with it.
+// admitOrAggregate returns the draft to start and its related mitigations, or a refusal. The draft
+// is either p or an aggregate of p with neighbouring mitigations. If capacity is lacking, it also
+// tries fewer destinations and merging with similar mitigations.
+//
+// unfitted is p before makeEnforceable, and found holds the mitigations related to p. An aggregate
+// that would need approval is not used, because the neighbouring addresses would have to wait with
+// it.
 func (p *draft) findRoom(s *policy.State, plain *draft, found surveyed, current *policy.Mitigation, alone bool) (*draft, surveyed, reason.Reason) {
-	if p.taken == nil || p.action.Kind == attack.RTBH || p.proposed { // nobody is blackholed for the neighbours' sake
+	if p.taken == nil || p.action.Kind == attack.RTBH || p.proposed {
+		// An address must not be blackholed for its neighbours' sake.
 		return p, found, found.admit(s, p)
 	}
 	j, full := plain.joiner(s), p.fullness(s)
@@ -54,7 +60,7 @@ func (p *draft) findRoom(s *policy.State, plain *draft, found surveyed, current 
 			return joined, around, reason.Reason{}
 		}
 	}
-	if j.widest < p.targets[0].Addr().BitLen() { // the policy joins hosts
+	if j.widest < p.targets[0].Addr().BitLen() { // The policy permits aggregating host addresses.
 		if joined, around := plain.joinMitigations(s, &j, current, alone, 0, r); joined != nil {
 			return joined, around, reason.Reason{}
 		}
@@ -68,9 +74,10 @@ func (p *draft) findRoom(s *policy.State, plain *draft, found surveyed, current 
 	return p, found, r
 }
 
-// doesLittleHarm reports whether it costs a customer little if the detector is wrong: at each step a rate limit, or a discard, to single
-// addresses, of what the vector says are answers and of fragments. A detector that misbehaves gets no more than that beyond its share;
-// a flood of attacks on many customers, of which nothing can be joined, looks like this.
+// isLowRisk reports whether the draft does little harm if its detector is wrong. No escalation step
+// may be stronger than a rate limit, except for a discard of reflected responses and fragments to
+// single addresses. Only such drafts may exceed their detector's share of a budget. They are
+// typical of a wave of attacks on many customers, which cannot be aggregated.
 func (p *draft) doesLittleHarm() bool {
 	actions := []attack.Action{p.action}
 	for _, step := range p.ladder {
@@ -88,7 +95,8 @@ func (p *draft) doesLittleHarm() bool {
 	})
 }
 
-// gathering is what the draft, not yet fitted, gathers if that may begin at once, and what stands around it then; else nil.
+// tryAggregateWithNeighbours returns the result of aggregateWithNeighbours for the unfitted draft,
+// and its related mitigations, if it can start immediately. Otherwise it returns nil.
 func (p *draft) gathering(s *policy.State, j *joiner, current *policy.Mitigation, alone bool) (*draft, surveyed) {
 	wider := p.gather(s, j, current)
 	if wider == nil {
@@ -101,15 +109,16 @@ func (p *draft) gathering(s *policy.State, j *joiner, current *policy.Mitigation
 	return wider, found
 }
 
-// withOneRule is the draft with one rule: what is refused even then is not helped by fewer destinations.
+// withOneRule returns a copy of the draft with a single rule. If even that is refused, fewer
+// destinations cannot help.
 func (p *draft) withOneRule() *draft {
 	cp := *p
 	cp.parts = []attack.Part{{Pieces: p.cut.Pieces[:1], Matches: p.variants[:1]}}
 	return &cp
 }
 
-// joinTargets is the draft, not yet fitted, with its targets joined further until there is room for it; nil if that does not help.
-// Found is what stands around it then.
+// tryAggregateTargets aggregates the targets of the unfitted draft until it can start, and returns
+// the resulting draft and its related mitigations. It returns nil if aggregation does not help.
 func (p *draft) joinTargets(s *policy.State, current *policy.Mitigation, alone bool) (*draft, surveyed) {
 	for n := len(p.targets) / 2; n >= 1; n /= 2 {
 		trial := *p
@@ -126,7 +135,8 @@ func (p *draft) joinTargets(s *policy.State, current *policy.Mitigation, alone b
 	return nil, surveyed{}
 }
 
-// fitAndSurvey fits the draft and reports whether it may begin at once, and what stands around it then.
+// fitAndAdmit makes the draft enforceable, and returns its related mitigations and whether it can
+// start immediately, without approval.
 func (p *draft) fitAndSurvey(s *policy.State, current *policy.Mitigation, alone bool) (surveyed, bool) {
 	if !p.leaveOutExcepted(s) || p.fit(s).Code != "" || p.approval(s).Code != "" {
 		return surveyed{}, false
@@ -135,16 +145,17 @@ func (p *draft) fitAndSurvey(s *policy.State, current *policy.Mitigation, alone 
 	return found, found.admit(s, p).Code == ""
 }
 
-// joinMitigations is the draft, not yet fitted, together with active mitigations of its kind within a prefix of so many bits, whose place it
-// takes, so that there are fewer, and if need be fewer rules: with the nearest one, or with all, but no more than one mitigation may
-// have destinations. It returns nil if that does not help.
+// tryMergeWithSimilar merges the unfitted draft with similar active mitigations within the
+// enclosing prefix of length bits. The result replaces them, which saves mitigations and, if
+// necessary, rules. It first tries the nearest one, and then all of them, up to the number of
+// destinations that a mitigation may have. It returns nil if merging does not help.
 func (p *draft) joinMitigations(s *policy.State, j *joiner, current *policy.Mitigation, alone bool, bits int, why reason.Reason) (*draft, surveyed) {
 	around, err := p.targets[0].Addr().Prefix(min(bits, p.targets[0].Bits()))
 	if err != nil {
 		return nil, surveyed{}
 	}
 	var kin []*policy.Mitigation
-	if bits == 0 { // all of the customer's
+	if bits == 0 { // Consider all mitigations of the customer.
 		for m := range s.ActiveOf(p.customer.ID) {
 			if m != current && p.treatsAlike(m) && space.FamilyOf(m.Targets[0]) == space.FamilyOf(around) {
 				kin = append(kin, m)
@@ -153,7 +164,8 @@ func (p *draft) joinMitigations(s *policy.State, j *joiner, current *policy.Miti
 	} else {
 		kin, _ = p.family(s, current, around)
 	}
-	kin = slices.DeleteFunc(kin, func(m *policy.Mitigation) bool { return len(m.Cut.Unprotected) > 0 }) // what it leaves alone stays alone
+	// Merging must not cover addresses that a mitigation leaves unprotected.
+	kin = slices.DeleteFunc(kin, func(m *policy.Mitigation) bool { return len(m.Cut.Unprotected) > 0 })
 	if len(kin) == 0 {
 		return nil, surveyed{}
 	}
@@ -170,7 +182,9 @@ func (p *draft) joinMitigations(s *policy.State, j *joiner, current *policy.Miti
 	return nil, surveyed{}
 }
 
-// joinWith is the draft for its targets and those of kin, joined as far as it takes.
+// tryMergeWith returns a draft for the targets of p and of the similar mitigations, aggregated as
+// far as is necessary for it to start. It returns nil if that is impossible. refusal is the reason
+// why p could not start alone.
 func (p *draft) joinWith(s *policy.State, j *joiner, kin []*policy.Mitigation, current *policy.Mitigation, alone bool, why reason.Reason) (*draft, surveyed) {
 	next := *p
 	next.gathered, next.has = kin, next.soleRules(s, kin)
@@ -204,8 +218,9 @@ func (p *draft) joinWith(s *policy.State, j *joiner, kin []*policy.Mitigation, c
 	return nil, surveyed{}
 }
 
-// soleRules are the rules of mitigations that no other mitigation has as well: what routers hear no more without them. Those of another
-// family, or that go to other sessions than the draft's, make no room for the draft.
+// exclusiveRules returns the rules of ms that no other mitigation shares, and that are therefore
+// withdrawn when ms end. It omits rules of another address family or for other BGP sessions than
+// the draft's, because they free no capacity for the draft.
 func (p *draft) soleRules(s *policy.State, ms []*policy.Mitigation) []flowspec.Rule {
 	var out []flowspec.Rule
 	for _, m := range ms {
@@ -222,7 +237,7 @@ func (p *draft) soleRules(s *policy.State, ms []*policy.Mitigation) []flowspec.R
 	return out
 }
 
-// counted says how many addresses there are in words.
+// addressCountText formats the number of addresses in ps, for example "4 addresses".
 func counted(ps []netip.Prefix) string {
 	n := policy.AddressCount(ps)
 	return fmt.Sprintf("%.10g %s", n, reason.Choose(int(n), "address", "addresses"))

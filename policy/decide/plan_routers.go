@@ -17,9 +17,13 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// fit makes the draft one that every router that hears it carries out exactly: destinations of blackholes become single
-// routes, and matches that a router would ignore or approximate are split, for all routers that hear the draft. What
-// cannot be split is refused, or left out with a note if it is one of several rules of a vector. A split match takes exactly the packets of the one that it replaces.
+// makeEnforceable adapts the draft so that every router that receives it enforces it exactly. It
+// resolves the scrubber or upstreams, exempts services, splits blackhole destinations into
+// permitted routes, and splits matches that some router would ignore or approximate.
+//
+// A split applies to all receiving routers, and its parts match exactly the packets of the
+// original. A match that cannot be split is refused, or omitted with a note if it is one of several
+// matches of a vector.
 func (p *draft) fit(s *policy.State) reason.Reason {
 	var why reason.Reason
 	if p.action, why = resolveScrubber(s, p.action, space.FamilyOf(p.targets[0])); why.Code != "" {
@@ -46,7 +50,8 @@ func (p *draft) fit(s *policy.State) reason.Reason {
 	if r := p.spare(s); r.Code != "" {
 		return r
 	}
-	for i := range p.parts { // leaving a service out may have made what a router does not take
+	for i := range p.parts {
+		// Exempting a service may have produced a match that some router does not support.
 		trial := *p
 		trial.notes = nil
 		trial.missing = nil
@@ -62,9 +67,11 @@ func (p *draft) fit(s *policy.State) reason.Reason {
 	return reason.Reason{}
 }
 
-// fitRouters is fit for the draft's matches.
+// fitMatchesToRouters splits the draft's matches until every receiving router supports them, or
+// returns a refusal.
 func (p *draft) fitRouters(s *policy.State) reason.Reason {
-	// What is split for one router may not suit one that was asked before. Pieces only get simpler, so few rounds settle it.
+	// A match that is split for one router may no longer suit a router that was checked earlier.
+	// Splitting only simplifies matches, so a few rounds are enough.
 	const rounds = 4
 	for range rounds {
 		before := p.variants
@@ -76,7 +83,8 @@ func (p *draft) fitRouters(s *policy.State) reason.Reason {
 	return reason.RouterProfile.Textf("no form of the rule suits the profiles of all its routers: name a router group")
 }
 
-// noteMissing tells once which packets pass because a router cannot express their rule.
+// noteMissingRule adds a note, once, about packets that pass because a router cannot express their
+// rule.
 func (p *draft) noteMissing(note string) {
 	if !slices.Contains(p.missing, note) {
 		p.missing = append(slices.Clip(p.missing), note)
@@ -84,6 +92,7 @@ func (p *draft) noteMissing(note string) {
 	}
 }
 
+// fitMatchesOnce calls fitMatchesToRouter for one router of each kind that receives the draft.
 func (p *draft) fitEachRouter(s *policy.State) reason.Reason {
 	var seen []*inventory.Router
 	for r := range s.RuleTables() {
@@ -100,14 +109,16 @@ func (p *draft) fitEachRouter(s *policy.State) reason.Reason {
 	return reason.Reason{}
 }
 
-// fitRouter is fit for the first router of a profile.
+// fitMatchesToRouter splits or omits the draft's matches that router r, which has the profile prof,
+// does not support, or returns a refusal.
 func (p *draft) fitRouter(r *inventory.Router, prof *profile.Profile) reason.Reason {
-	actions, _ := p.action.Wire(1) // what a rule may not pass is judged when the rate is shared
+	actions, _ := p.action.Wire(1) // makeRules validates the rate when it divides it.
 	var out []flowspec.Match
 	changed := false
-	// Whoever names a vector has not chosen its rules, so those that the router can express are still wanted.
+	// A request for a vector does not choose individual rules, so the supported ones are still
+	// useful.
 	ofVector := p.origin == policy.FromPolicy || p.vector != ""
-	var refusal reason.Reason // holds if no useful rule remains
+	var refusal reason.Reason // returned if no useful rule remains
 	for _, v := range p.variants {
 		rule := flowspec.Rule{Actions: actions}
 		var err error
@@ -143,7 +154,8 @@ func (p *draft) fitRouter(r *inventory.Router, prof *profile.Profile) reason.Rea
 	if !changed {
 		return reason.Reason{}
 	}
-	// The rule for non-initial fragments only complements the others. Alone it would pass for a mitigation, and stop nothing.
+	// The rule for non-initial fragments only complements the others. Alone it would look like a
+	// mitigation but stop nothing.
 	if refusal.Code != "" && !slices.ContainsFunc(out, func(m flowspec.Match) bool { return !onlyLaterFragments(&m) }) {
 		return refusal
 	}
@@ -161,15 +173,15 @@ func (p *draft) fitRouter(r *inventory.Router, prof *profile.Profile) reason.Rea
 	return reason.Reason{}
 }
 
-// onlyLaterFragments reports whether m takes only fragments after the first, in which there is no transport header: what
-// a vector has besides its ports.
+// onlyNonInitialFragments reports whether m matches only non-initial fragments. These have no
+// transport header, so a vector matches them in addition to its ports.
 func onlyLaterFragments(m *flowspec.Match) bool {
 	c, ok := m.Component(flowspec.Fragment)
 	return ok && len(c.Ops) == 1 && c.Ops[0].Flags&flowspec.Not == 0 && c.Ops[0].Value == flowspec.IsFragment
 }
 
-// onlyLaterLeft reports whether m takes all fragments of something, and the router could do the
-// same to those after the first.
+// canLimitToNonInitialFragments reports whether m matches all fragments, and the profile supports
+// the same rule for non-initial fragments only.
 func onlyLaterLeft(m *flowspec.Match, actions []flowspec.Action, prof *profile.Profile) bool {
 	c, ok := m.Component(flowspec.Fragment)
 	if all := attack.AnyFragment(); !ok || len(c.Ops) != 1 || c.Ops[0] != all.Ops[0] {
@@ -178,7 +190,8 @@ func onlyLaterLeft(m *flowspec.Match, actions []flowspec.Action, prof *profile.P
 	return len(prof.Check(flowspec.Rule{Match: laterFragments(*m), Actions: actions})) == 0
 }
 
-// laterFragments is m with the fragments after the first in place of all.
+// withNonInitialFragments returns a copy of m whose fragment component matches only non-initial
+// fragments.
 func laterFragments(m flowspec.Match) flowspec.Match {
 	out := flowspec.Match{Family: m.Family, Components: slices.Clone(m.Components)}
 	for i := range out.Components {
@@ -189,12 +202,14 @@ func laterFragments(m flowspec.Match) flowspec.Match {
 	return out
 }
 
-// unfit says why a router cannot carry out a rule, and how to mend it, which the finding says that err is.
+// unsupportedRuleText explains that router r cannot enforce the rule. err is the profile's finding,
+// which may include a remedy.
 func unfit(r *inventory.Router, rule *flowspec.Rule, err error) string {
 	return fmt.Sprintf("router %s (group %s, profile %s) cannot carry out %q: %v", r.Name, r.Group, r.Profile, rule.String(), err)
 }
 
-// withoutFix drops the advice of a finding. "Leave the condition out" would turn a vector's rule for fragments into one for all UDP.
+// withoutFix removes the remedy from a profile finding. The advice to omit the condition would turn
+// a vector's rule for fragments into one for all UDP.
 func withoutFix(err error) error {
 	var finding profile.Finding
 	if !errors.As(err, &finding) {
@@ -204,7 +219,8 @@ func withoutFix(err error) error {
 	return finding
 }
 
-// withoutDestination is the match but for its destination, which need not be one by itself.
+// withoutDestination returns m without its destination prefix. The result need not be a valid match
+// by itself.
 func withoutDestination(m flowspec.Match) flowspec.Match {
 	out := flowspec.Match{Family: m.Family}
 	for _, c := range m.Components {
@@ -215,10 +231,11 @@ func withoutDestination(m flowspec.Match) flowspec.Match {
 	return out
 }
 
-// maxSuggestions bounds the cheaper cuts that a decision names.
+// maxSuggestions limits the number of notes from cheaperMatchNotes.
 const maxSuggestions = 3
 
-// suggestions names cheaper cuts of the draft's matches, for an engineer who may choose another one.
+// cheaperMatchNotes returns notes that suggest alternatives to the draft's matches which need fewer
+// table entries, for the operator to consider.
 func (p *draft) suggestions(s *policy.State) []string {
 	var out []string
 	var seen []*inventory.Router
@@ -244,7 +261,7 @@ func (p *draft) suggestions(s *policy.State) []string {
 	return out
 }
 
-// entriesPerPiece returns what the matches cost for one destination.
+// entriesPerPiece returns the number of table entries that the matches need for one destination.
 func entriesPerPiece(prof *profile.Profile, variants []flowspec.Match) int {
 	n := 0
 	for _, m := range variants {
@@ -252,7 +269,8 @@ func entriesPerPiece(prof *profile.Profile, variants []flowspec.Match) int {
 		if m.Family == flowspec.IPv6 {
 			host = netip.PrefixFrom(netip.IPv6Unspecified(), 128)
 		}
-		if to, err := m.WithDestination(host); err == nil { // the longest that a destination gets
+		if to, err := m.WithDestination(host); err == nil {
+			// Price the rule with the longest possible destination prefix.
 			m = to
 		}
 		n += prof.Price(flowspec.Rule{Match: m}).Entries
@@ -260,10 +278,13 @@ func entriesPerPiece(prof *profile.Profile, variants []flowspec.Match) int {
 	return n
 }
 
-// unfitFor names an active mitigation that a changed router, as it is in s, would hear and not carry out exactly. A rule is looked at
-// once for each profile, however many routers have it.
+// checkActiveRulesSupported returns a refusal if a changed router, as described in s, would receive
+// an active rule that it cannot enforce exactly. Each rule is checked once per profile, regardless
+// of the number of routers.
 func unfitFor(s *policy.State, changed map[string]bool) reason.Reason {
-	var routers []*inventory.Router // one of those that hear the same and have one profile
+	// routers holds one representative of each set of routers that receive and support the same
+	// rules.
+	var routers []*inventory.Router
 	for r := range s.RuleTables() {
 		if !changed[r.Name] {
 			continue

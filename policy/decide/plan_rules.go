@@ -16,12 +16,14 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// makeRules combines every piece of a part with every match of it into the rules that carry out the action, which share
-// its rate (see sharing). The rule of a blackhole route has a destination and no action: it is no FlowSpec rule
-// (wanted.Route).
+// makeRules combines each destination of a part with each of its matches into a rule that applies
+// the action. The rules share the action's rate; see rateSplit. For a blackhole, each rule has a
+// destination and no action, because it represents a unicast route rather than a FlowSpec rule (see
+// wanted.Route).
 func makeRules(parts []attack.Part, a attack.Action, shares []attack.LimitShare) ([]flowspec.Rule, reason.Reason) {
 	sharing := sharingOf(parts, a, shares)
-	byDivisor := map[float64][]flowspec.Action{} // shared: nothing that is in a State is changed
+	// Rules can share action slices, because values in a State are never modified.
+	byDivisor := map[float64][]flowspec.Action{}
 	var rules []flowspec.Rule
 	for _, part := range parts {
 		rules = slices.Grow(rules, len(part.Pieces)*len(part.Matches))
@@ -58,9 +60,10 @@ func makeRules(parts []attack.Part, a attack.Action, shares []attack.LimitShare)
 	return rules, reason.Reason{}
 }
 
-// checkRouters reports whether the routers can hear the draft's routes besides what they hear: within the share of their
-// max-prefix that is ours, because a router beyond it closes the session, and every mitigation on it is gone; and within
-// their table, because rules beyond it fail in hardware.
+// checkRouterCapacity returns a refusal if no router would receive the draft's routes, or if a
+// router lacks capacity for them. The routes must fit the permitted share of the router's
+// max-prefix limit, because a router beyond that limit closes the session and loses all
+// mitigations. They must also fit its table, because excess rules fail in hardware.
 func (p *draft) checkRouters(s *policy.State) reason.Reason {
 	k, f := p.action.RouteKind(), space.FamilyOf(p.targets[0])
 	n := max(p.ruleCount()-len(p.has), 0)
@@ -70,7 +73,8 @@ func (p *draft) checkRouters(s *policy.State) reason.Reason {
 	}
 	found := false
 	var known []string
-	costs := map[string]int{} // of the draft, by profile
+	// costs caches the table entries that the draft adds, by profile.
+	costs := map[string]int{}
 	for r := range s.RuleTables() {
 		if r.Kind() != k {
 			continue
@@ -99,7 +103,7 @@ func (p *draft) checkRouters(s *policy.State) reason.Reason {
 	return reason.NoRouter.Textf("no router of group %s takes %s: %s", reason.List(p.groups, same), what, reason.List(known, same))
 }
 
-// checkRouter is checkRouters for one of them, that is to hear n more routes.
+// checkCapacityOf returns a refusal if router r lacks capacity for the draft, which adds n routes.
 func (p *draft) checkRouter(s *policy.State, r *inventory.Router, n int, costs map[string]int) reason.Reason {
 	room := s.Room(r)
 	if room.Routes+n > room.RoutesStop && !p.addsNothing() {
@@ -127,7 +131,7 @@ func (p *draft) checkRouter(s *policy.State, r *inventory.Router, n int, costs m
 	return p.leavesEntries(s, r, &room, cost)
 }
 
-// stopText says where a stop for routes comes from.
+// routeLimitText names the origin of the route limit room.RoutesStop.
 func stopText(r *inventory.Router, room policy.Room) string {
 	if room.RoutesStop < r.MaxRules() {
 		if _, builtIn := profile.Lookup(r.Profile); !builtIn {
@@ -138,7 +142,7 @@ func stopText(r *inventory.Router, room policy.Room) string {
 	return fmt.Sprintf("80 %% of its max-prefix %d", r.MaxPrefix)
 }
 
-// needsHeader reports whether m looks at the transport header.
+// needsTransportHeader reports whether m matches on ports, ICMP fields or TCP flags.
 func needsHeader(m *flowspec.Match) bool {
 	for i := range m.Components {
 		switch m.Components[i].Type {

@@ -12,7 +12,8 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// resolveScrubber fills in the target of a redirect to a scrubber; other actions stay as they are.
+// resolveScrubber returns the redirect to the named scrubber's target for family f. It returns
+// other actions unchanged.
 func resolveScrubber(s *policy.State, a attack.Action, f flowspec.Family) (attack.Action, reason.Reason) {
 	if a.Scrubber == "" {
 		return a, reason.Reason{}
@@ -28,7 +29,8 @@ func resolveScrubber(s *policy.State, a attack.Action, f flowspec.Family) (attac
 	return out, reason.Reason{}
 }
 
-// diversion is the Diversion of the mitigation that the draft starts.
+// diversion returns the Diversion of the mitigation that the draft starts. It is zero unless the
+// action redirects to a scrubber.
 func (p *draft) diversion() policy.Diversion {
 	if p.action.Scrubber == "" {
 		return policy.Diversion{}
@@ -43,7 +45,9 @@ func (p *draft) diversion() policy.Diversion {
 	return v
 }
 
-// admitted says why the scrubber of a draft takes nothing new. Old is the mitigation that the draft replaces, or nil.
+// checkScrubberAdmission returns a refusal if the draft's scrubber accepts no new traffic. old is
+// the mitigation that the draft replaces, or nil; if it is already diverted to that scrubber,
+// nothing is checked.
 func (p *draft) admitted(s *policy.State, old *policy.Mitigation, e policy.Entry) reason.Reason {
 	name := p.action.Scrubber
 	if name == "" || old != nil && old.DivertedTo(name) {
@@ -52,7 +56,9 @@ func (p *draft) admitted(s *policy.State, old *policy.Mitigation, e policy.Entry
 	return s.ScrubberAdmission(name, s.ScrubberLoad(name), p.diversion().Rate, e.At)
 }
 
-// orderScrubbing checks a manual redirect to a scrubber and chooses its fallback: what it replaces, if that acted on all its targets.
+// prepareManualScrubbing validates a manual redirect to a scrubber and chooses its fallback. The
+// fallback is the action of old, the mitigation being replaced, provided that old covers all of the
+// draft's targets.
 func (p *draft) orderScrubbing(s *policy.State, old *policy.Mitigation, e policy.Entry) reason.Reason {
 	if p.action.Scrubber == "" {
 		return reason.Reason{}
@@ -64,7 +70,8 @@ func (p *draft) orderScrubbing(s *policy.State, old *policy.Mitigation, e policy
 			p.fallback = earlier[0]
 		}
 	}
-	if p.fallback.Kind == 0 && old != nil && old.Origin == policy.FromPolicy { // its policy would not answer the attack again
+	if p.fallback.Kind == 0 && old != nil && old.Origin == policy.FromPolicy {
+		// The policy would not respond to the attack again if the scrubber failed.
 		return reason.ScrubberUnavailable.Textf("M%d would have no fallback if scrubber %s failed: keep it, and add a mitigation with --scrubber", old.ID, p.action.Scrubber)
 	}
 	note := fmt.Sprintf("no fallback: while scrubber %s is down or full, its rules are withdrawn and only other mitigations apply", p.action.Scrubber)
@@ -76,13 +83,15 @@ func (p *draft) orderScrubbing(s *policy.State, old *policy.Mitigation, e policy
 	return p.admitted(s, old, e)
 }
 
-// scrubberBusy refuses a signal whose policy starts with a scrubber that is down or full.
+// checkScrubber refuses a signal whose policy starts with a scrubber that is down or full.
 func (c *signalCase) scrubberBusy() (Decision, bool) {
 	r := c.draft.admitted(c.s, c.current, c.e)
 	return refuse(r), r.Code != ""
 }
 
-// detour answers the signal by another policy: without one that cannot use its scrubber, or with one for inseparable floods.
+// retryForScrubber evaluates the signal again so that another policy can respond: as inseparable if
+// the flood turned out to imitate a service, or without the selected policy if its redirect to a
+// scrubber was refused in d. It returns false if neither applies.
 func (c *signalCase) detour(d *Decision) (Decision, bool) {
 	if c.draft == nil {
 		return Decision{}, false
@@ -104,13 +113,15 @@ func (c *signalCase) detour(d *Decision) (Decision, bool) {
 		st.TurnedAway = c.e.At
 		out.Changes = slices.Concat([]policy.Change{&policy.PutScrubberStatus{Status: st}}, out.Changes)
 	}
-	if out.Verdict.Reason.Code == reason.NoPolicy { // not a choice of the operator, so it must alert
+	if out.Verdict.Reason.Code == reason.NoPolicy {
+		// The operator did not choose to leave this attack unmitigated, so it must raise an alert.
 		out.Verdict.Reason = reason.Reason{Code: why.Code, Text: why.Text + ", and no other policy matches"}
 	}
 	return out, true
 }
 
-// scrubsImitation reports whether another policy diverts the flood now that it turned out to be inseparable.
+// markImitationIfDiverted reports whether another policy would divert the flood if it counted as
+// inseparable. If so, it marks the flood as imitating a service, for retryForScrubber.
 func (c *signalCase) scrubsImitation() bool {
 	if c.seen.inseparable() {
 		return false
@@ -122,12 +133,14 @@ func (c *signalCase) scrubsImitation() bool {
 	return c.seen.imitates
 }
 
-// inseparable reports whether no rule can tell the attack from legitimate traffic, by its detector or by its match.
+// isInseparable reports whether no rule can separate the attack from legitimate traffic, either
+// according to its detector or because its match imitates a service.
 func (seen *reportedAttack) inseparable() bool {
 	return (seen.Inseparable && !seen.HasSeparableLimit()) || seen.imitates
 }
 
-// scrubberOption is the part of an operator's options that is about scrubbers.
+// scrubberFlagText returns the command-line flag to suggest for scrubbing: --scrubber with the name
+// of a healthy scrubber, or --redirect if there is none.
 func scrubberOption(s *policy.State) string {
 	for d := range s.Scrubbers() {
 		if s.ScrubberFault(d.Name).Code == "" {

@@ -12,8 +12,10 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// spare leaves the allowed services out of a draft that takes packets away; they may be limited. Blackholes cannot tell packets apart:
-// they leave out the addresses. What a running mitigation leaves alone it goes on to leave alone, a limit of an earlier version too.
+// exemptServices excludes the customer's declared services from a draft that drops or redirects
+// packets. Rate limits may apply to services, but keep the exemptions that a running mitigation
+// already has, including those made by an older version. A blackhole cannot distinguish packets, so
+// the services' addresses are excluded instead.
 func (p *draft) spare(s *policy.State) reason.Reason {
 	switch {
 	case p.action.SparesServices():
@@ -52,7 +54,8 @@ func (p *draft) spare(s *policy.State) reason.Reason {
 	return reason.Reason{}
 }
 
-// spareByMatch leaves the services out of the matches.
+// exemptServicesFromMatches narrows the draft's matches so that they exclude its services. It
+// returns a refusal if nothing remains.
 func (p *draft) spareByMatch(s *policy.State) reason.Reason {
 	x, r := attack.LeaveServices(p.cut.Pieces, p.variants, p.services, max(s.Safeguards().MaxPieces, len(p.cut.Pieces)))
 	if r.Code != "" {
@@ -72,10 +75,12 @@ func (p *draft) spareByMatch(s *policy.State) reason.Reason {
 	return reason.Reason{}
 }
 
-// unlimits refuses to take packets away where m limits them and the draft, which takes its place, would leave some of them alone for
-// services of the customer, or for the addresses that it moved to: those would pass at any rate.
+// checkLimitNotLifted refuses a draft that replaces m but exempts traffic that m filters or limits,
+// because that traffic would then pass at any rate. The exemptions concern the customer's services
+// and the addresses in its link plan.
 func (p *draft) unlimits(m *policy.Mitigation) reason.Reason {
-	if len(p.moved) > 0 && m.Action.Holds() != attack.HoldNothing { // the step before holds something back there
+	if len(p.moved) > 0 && m.Action.Holds() != attack.HoldNothing {
+		// The previous step filters traffic to these addresses.
 		return p.sparesMoved()
 	}
 	if !p.spares || m.Action.Holds() != attack.HoldSome || attack.SparesNoMore(p.services, m.Services, p.targets) {
@@ -85,7 +90,8 @@ func (p *draft) unlimits(m *policy.Mitigation) reason.Reason {
 		p.action.Words().Noun, reason.List(p.services, attack.Service.Text), p.customer.ID, m.Action.RateText(m.Action.Limit()))
 }
 
-// tellLeftOut says in the verdict on a signal which packets of its attack pass, since they are of a service of the customer.
+// reportExemptServices returns d with a remark in the verdict if the signal reports an attack on a
+// service that the mitigation exempts.
 func (d Decision) tellLeftOut(s *policy.State, sig *attack.Signal) Decision {
 	if d.Verdict.Kind != policy.Mitigated && d.Verdict.Kind != policy.Merged || len(sig.DestinationPorts) == 0 {
 		return d
@@ -104,7 +110,7 @@ func (d Decision) tellLeftOut(s *policy.State, sig *attack.Signal) Decision {
 	return d
 }
 
-// shaped returns what the draft takes.
+// ruleParts returns the draft's destinations, grouped with the matches that apply to them.
 func (p *draft) shaped() []attack.Part {
 	if p.parts == nil {
 		return []attack.Part{{Pieces: p.cut.Pieces, Matches: p.variants}}
@@ -112,7 +118,7 @@ func (p *draft) shaped() []attack.Part {
 	return p.parts
 }
 
-// ruleCount returns how many rules the draft comes to.
+// ruleCount returns the number of rules that the draft produces.
 func (p *draft) ruleCount() int {
 	x := attack.Shaped{Parts: p.shaped()}
 	return x.Rules()
@@ -138,7 +144,7 @@ func actingOf(m *policy.Mitigation) acting {
 	return acting{m.Action, m.Cut.Pieces, matches, rate, m.Groups, m.Precedence()}
 }
 
-// partsOf are the destinations of m, each with what is taken there.
+// partsOf returns one part for each destination of m, with the matches that apply there.
 func partsOf(m *policy.Mitigation) []attack.Part {
 	parts := make([]attack.Part, 0, len(m.Cut.Pieces))
 	for _, p := range m.Cut.Pieces {
@@ -147,7 +153,7 @@ func partsOf(m *policy.Mitigation) []attack.Part {
 	return parts
 }
 
-// rateAt is what each rule of one of the pieces lets pass.
+// rateAt returns the rate that each rule of m for the given destination lets through.
 func rateAt(m *policy.Mitigation, piece netip.Prefix) float64 {
 	for i := range m.Rules {
 		if dst, ok := m.Rules[i].Match.Destination(); ok && dst == piece {
@@ -157,7 +163,7 @@ func rateAt(m *policy.Mitigation, piece netip.Prefix) float64 {
 	return m.Action.Limit()
 }
 
-// matchesAt returns what is taken of the packets to one of the pieces.
+// matchesAt returns the matches that m applies at the given destination.
 func matchesAt(m *policy.Mitigation, piece netip.Prefix) []flowspec.Match {
 	if len(m.Services) == 0 {
 		return m.Variants

@@ -14,12 +14,13 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// customerOf returns the customer whose official space the targets name, or why they cannot be acted on. Targets are sorted,
-// none inside another. The cut leaves out what of them is protected, and what is official space of nobody; if nothing else is
-// left they are refused.
+// customerOf returns the single customer whose official prefixes the targets belong to, or a
+// refusal. targets must be sorted and non-overlapping. Protected and unowned targets are tolerated,
+// because CutTarget excludes them, but are refused if there are no others.
 func customerOf(s *policy.State, targets []netip.Prefix, sg *inventory.Safeguards) (*inventory.Customer, reason.Reason) {
 	var customer *inventory.Customer
-	var nobodys, protected reason.Reason // of the first target that is official space of nobody, or protected, whole
+	// These hold the refusals for the first unowned target and the first fully protected target.
+	var nobodys, protected reason.Reason
 	unprotected := false
 	for _, t := range targets {
 		owner, isProtected, r := ownerOf(s, t, sg)
@@ -48,8 +49,8 @@ func customerOf(s *policy.State, targets []netip.Prefix, sg *inventory.Safeguard
 	return customer, reason.Reason{}
 }
 
-// ownerOf returns whose target t is; a nil customer comes with the reason for which t is refused. If all of t is
-// protected, the reason says by what.
+// ownerOf returns the customer that owns target t, or nil and the refusal. If all of t is
+// protected, isProtected is true and the reason names the protection.
 func ownerOf(s *policy.State, t netip.Prefix, sg *inventory.Safeguards) (owner *inventory.Customer, isProtected bool, r reason.Reason) {
 	if t.Bits() == 0 {
 		return nil, false, reason.TargetEverything.Textf("%s is every %s address: network-wide rules are not supported; name the prefix under attack", t, space.FamilyOf(t))
@@ -79,7 +80,8 @@ func ownerOf(s *policy.State, t netip.Prefix, sg *inventory.Safeguards) (owner *
 	}
 }
 
-// protectedText says why nothing is done for a target inside protected space, and what could be protected instead.
+// protectedText explains why a target inside protected space is not mitigated, and suggests
+// alternatives.
 func protectedText(s *policy.State, t netip.Prefix, ex space.Exemption, owner *inventory.Customer) string {
 	if ex.Kind != space.ExemptLink {
 		text := fmt.Sprintf("%s lies in protected block %s (%s): protected space is never acted on", space.Text(t), ex.Name, ex.Prefix)
@@ -114,7 +116,8 @@ func protectedText(s *policy.State, t netip.Prefix, ex space.Exemption, owner *i
 	return fmt.Sprintf("%s %s of customer %s (%s): links are never acted on%s%s", space.Text(t), what, c.ID, where, officialHint(c), attackedLink(s, t, c))
 }
 
-// attackedLink says what holds an attack on a link of c: a filter at the edge, or else people.
+// attackedLinkAdvice returns advice for an attack on a link of c: it describes the edge filter that
+// covers the link, or else recommends an ACL and names the people to call.
 func attackedLink(s *policy.State, t netip.Prefix, c *inventory.Customer) string {
 	if b, ok := s.FilteredUpstream(t); ok {
 		return filteredLink(b)
@@ -129,13 +132,15 @@ func attackedLink(s *policy.State, t netip.Prefix, c *inventory.Customer) string
 	return fmt.Sprintf("; use an infrastructure ACL and call %s: docs/guide/on-call.md#a-link-is-attacked", call)
 }
 
-// filteredLink says what still arrives at links behind a filter at the edge.
+// filteredLinkAdvice describes the traffic that still reaches the links behind the edge filter of
+// block b.
 func filteredLink(b *links.Block) string {
 	return fmt.Sprintf("; filtered upstream: your edge ACL covers block %s (recorded on %s), except ICMP, traceroute and BGP. "+
 		"If transit is full, call your upstream provider: docs/guide/on-call.md#a-link-is-attacked", b.Name, links.DayOf(b.Filtered.At))
 }
 
-// officialHint tells the prefixes that could be named instead.
+// officialPrefixesHint returns a message suffix that lists the official prefixes of c, which are
+// valid targets. It returns "" if c is nil or has none.
 func officialHint(c *inventory.Customer) string {
 	if c == nil || len(c.Official) == 0 {
 		return ""
@@ -143,7 +148,7 @@ func officialHint(c *inventory.Customer) string {
 	return fmt.Sprintf("; official prefixes of %s: %s", c.ID, reason.List(c.Official, netip.Prefix.String))
 }
 
-// notOfficialText says that nobody owns t, and what is nearest to it.
+// notOfficialText explains that no customer owns t, and names any protected space that overlaps it.
 func notOfficialText(s *policy.State, t netip.Prefix) string {
 	text := fmt.Sprintf("%s is not inside the official prefixes of any customer", space.Text(t))
 	if over := s.ProtectedOverlapping(t); len(over) > 0 {
@@ -152,7 +157,8 @@ func notOfficialText(s *policy.State, t netip.Prefix) string {
 	return text + ": only inbound attacks on customers are mitigated; outbound rules are not supported"
 }
 
-// beyondNotes names the part of targets that nothing is done for, because it is official space of nobody.
+// unownedSpaceNotes returns a note that lists the parts of targets outside all official prefixes,
+// which are not mitigated. It returns nil if there are none.
 func beyondNotes(s *policy.State, targets []netip.Prefix) []string {
 	beyond := s.BeyondOfficial(targets)
 	if len(beyond) == 0 {

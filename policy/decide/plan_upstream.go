@@ -16,10 +16,11 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// A provider discards for us what would fill the link to it. It is asked by a blackhole for single addresses, and what holds for a blackhole
-// holds for that, too. This is what is judged besides.
+// An upstream blackhole asks a provider to discard traffic that would otherwise fill the transit
+// circuit. It consists of host routes, and all checks for blackholes apply to it. This file holds
+// the additional checks.
 
-// upstreamRefusal explains why an upstream cannot be asked to discard traffic.
+// upstreamRefusal explains why an upstream cannot be used to discard traffic.
 type upstreamRefusal struct {
 	code    reason.Code
 	problem string
@@ -31,7 +32,8 @@ func (r *upstreamRefusal) asReason() reason.Reason {
 	return r.code.Textf("%s: %s", r.problem, r.remedy)
 }
 
-// askUpstreams holds a draft against the documents of the upstreams that it asks, and finds the edge routers that pass it on.
+// resolveUpstreams validates the draft against the documents of its upstreams, and stores the edge
+// routers that forward its routes in p.edges.
 func (p *draft) askUpstreams(s *policy.State) reason.Reason {
 	f, names := space.FamilyOf(p.targets[0]), p.action.Upstream()
 	var edges []string
@@ -55,8 +57,9 @@ func (p *draft) askUpstreams(s *policy.State) reason.Reason {
 	return reason.Reason{}
 }
 
-// mayAsk returns the edge routers that pass on to a provider what it is to discard, or why it does not do that for single addresses of a
-// family. A service is "transit-a", or "transit-a/ntp" for a class of packets.
+// edgeRoutersFor returns the edge routers that forward blackhole routes to an upstream, or the
+// reason why it cannot blackhole single addresses of family f. upstream is a provider, such as
+// "transit-a", or one of its traffic classes, such as "transit-a/ntp".
 func mayAsk(s *policy.State, service string, f flowspec.Family) ([]string, *upstreamRefusal) {
 	if problem, fix := s.CheckAsked(service); problem != "" {
 		return nil, &upstreamRefusal{code: reason.UnknownUpstream, problem: problem, remedy: fix}
@@ -85,7 +88,8 @@ func mayAsk(s *policy.State, service string, f flowspec.Family) ([]string, *upst
 	return edges, nil
 }
 
-// asksStill returns the edge routers for one of the services that m asks, or is to ask, or why that cannot be asked any more.
+// revalidateUpstream returns the edge routers for one of the requested upstreams of m, or the
+// reason why that upstream can no longer be used for m.
 func asksStill(m *policy.Mitigation, s *policy.State, service string, asked []string) ([]string, *upstreamRefusal) {
 	f := space.FamilyOf(m.Targets[0])
 	edges, why := mayAsk(s, service, f)
@@ -95,8 +99,9 @@ func asksStill(m *policy.Mitigation, s *policy.State, service string, asked []st
 	return edges, why
 }
 
-// stillPossible returns the action of a step of m without the services that cannot be asked any more, or drop such routes. If that leaves none
-// the action stays as it is, so that its refusal says why.
+// withUsableUpstreams returns the action a of a step of m without the upstreams that can no longer
+// be used or that drop RPKI-invalid routes. If none would remain, it returns a unchanged, so that
+// the later refusal gives the reason.
 func stillPossible(m *policy.Mitigation, s *policy.State, a attack.Action) attack.Action {
 	asked := a.Upstream()
 	left := slices.DeleteFunc(slices.Clone(asked), func(service string) bool {
@@ -110,10 +115,12 @@ func stillPossible(m *policy.Mitigation, s *policy.State, a attack.Action) attac
 	return attack.AskUpstream(left...)
 }
 
-// asksClass reports whether a provider is asked for a class of packets: then that has to cover the attack.
+// requestsTrafficClass reports whether the action asks a provider to discard a class of traffic
+// rather than everything. The class must then cover the attack.
 func asksClass(a attack.Action) bool { return strings.Contains(a.Upstreams, "/") }
 
-// attackedMatches are the matches of the attacks that m answers; nil if they are not known.
+// knownAttackMatches returns the matches of the attacks that m mitigates, or nil if m is a
+// blackhole for which they are unknown.
 func attackedMatches(m *policy.Mitigation) []flowspec.Match {
 	if all := m.AttackMatches(); m.Action.Kind != attack.RTBH || len(all) > 0 && len(all[0].Components) > 0 {
 		return all
@@ -121,7 +128,8 @@ func attackedMatches(m *policy.Mitigation) []flowspec.Match {
 	return nil
 }
 
-// takenBy returns what is discarded of packets to the targets when these services are asked for, or none, as for a blackhole of our own.
+// discardedByUpstreams returns the matches for the traffic that the given upstreams or traffic
+// classes discard. An empty list denotes a local blackhole, which discards everything.
 func takenBy(s *policy.State, services []string, f flowspec.Family) []flowspec.Match {
 	var out []flowspec.Match
 	for _, name := range services {
@@ -138,8 +146,9 @@ func takenBy(s *policy.State, services []string, f flowspec.Family) []flowspec.M
 	return out
 }
 
-// beyondClasses refuses classes of packets that leave a part of the attack alone, whichever provider they are of. Fragments after the first
-// carry no ports, so that few classes take them: that they get through is said.
+// checkClassesCoverAttack refuses the upstreams if the traffic classes requested from any one
+// provider do not cover the attack. Non-initial fragments carry no ports, so few classes match
+// them; if only they pass, it returns a note instead.
 func beyondClasses(s *policy.State, services []string, attacked []flowspec.Match, f flowspec.Family) (leaks string, r *upstreamRefusal) {
 	for _, name := range services {
 		provider := policy.ProviderOf(name)
@@ -169,7 +178,8 @@ func matchText(m flowspec.Match) string {
 	return fmt.Sprintf("%q", m.String())
 }
 
-// servicesTaken returns those of the customer's services of which a blackhole takes packets: all, unless providers discard classes only.
+// servicesHitByBlackhole returns the customer's services whose traffic the blackhole action a
+// discards. That is all of them, unless the providers discard only traffic classes.
 func servicesTaken(s *policy.State, a attack.Action, services []attack.Service, f flowspec.Family) []attack.Service {
 	if a.GivesUp() || len(services) == 0 {
 		return services
@@ -181,7 +191,8 @@ func servicesTaken(s *policy.State, a attack.Action, services []attack.Service, 
 	})
 }
 
-// upstreamNotes says what is given up when upstreams are asked, whom that saves, and what comes back when. Other actions have none of it.
+// upstreamNotes returns notes on the traffic that an upstream blackhole discards, who benefits, and
+// what happens when it ends. It returns nil for other actions.
 func (p *draft) upstreamNotes(s *policy.State) []string {
 	var notes, whole, full, partial, drop []string
 	for _, name := range p.action.Upstream() {
@@ -231,7 +242,9 @@ func (p *draft) upstreamNotes(s *policy.State) []string {
 
 func nameList(names []string) string { return reason.List(names, strings.Clone) }
 
-// tellJoined says that m gives up addresses of the draft as well, so that they do not come back with the end of one of the two.
+// sharedBlackholeNote returns a note stating that m blackholes some of the draft's addresses too,
+// so that they stay unreachable until both end. It returns "" unless both discard all traffic and
+// at least one is an upstream blackhole.
 func (p *draft) tellJoined(m *policy.Mitigation) string {
 	eitherUpstream := p.action.RouteKind() == wanted.Upstream || m.Action.RouteKind() == wanted.Upstream
 	if !eitherUpstream || !p.action.GivesUp() || !m.Action.GivesUp() {
@@ -241,8 +254,9 @@ func (p *draft) tellJoined(m *policy.Mitigation) string {
 	return fmt.Sprintf("M%d (%s) blackholes %s as well: it comes back when both are over", m.ID, m.Action, space.List(both))
 }
 
-// lastAddress says that with the draft all addresses of a family are given up that its customer has outside of protected space; empty if one
-// is left. What ends by the decision counts no more.
+// lastAddressText returns a warning if the draft is an upstream blackhole that would cut off the
+// customer's last reachable address of its family outside protected space. Otherwise it returns "".
+// The mitigation ending and those that the draft replaces are not counted.
 func (p *draft) lastAddress(s *policy.State, ends *policy.Mitigation) string {
 	if p.action.RouteKind() != wanted.Upstream || !p.action.GivesUp() {
 		return ""
@@ -263,7 +277,8 @@ func (p *draft) lastAddress(s *policy.State, ends *policy.Mitigation) string {
 	return fmt.Sprintf("%s is the last %s address that customer %s has: without it, nothing reaches the customer over %[2]s any more", space.List(p.cut.Pieces), f, p.customer.ID)
 }
 
-// upstreams holds a draft against what its providers take at once, and against what no policy gives up.
+// checkUpstreams returns a refusal if the draft exceeds a provider's route limit, or if a policy
+// would blackhole the customer's last address.
 func (f *surveyed) upstreams(s *policy.State, p *draft) reason.Reason {
 	if text := p.lastAddress(s, f.ends); text != "" && p.origin == policy.FromPolicy {
 		return reason.LastAddress.Textf("%s; no policy does that: start it manually, which takes a second person", text)
@@ -279,7 +294,7 @@ func (f *surveyed) upstreams(s *policy.State, p *draft) reason.Reason {
 			code: reason.UpstreamRoutes, whose: "upstream " + d.Name, what: "route", adds: len(p.cut.Pieces), limit: d.MaxRoutes,
 			field: "max_routes of the upstream, if the provider takes more",
 		}
-		started := 0 // of the draft's detector
+		started := 0 // routes from the draft's source
 		for claims := range s.UpstreamClaims(d.Name) {
 			stays := slices.DeleteFunc(slices.Clone(claims), func(o policy.Claim) bool {
 				return !o.Mitigation.AsksUpstream(d.Name) || o.Mitigation == f.ends || slices.Contains(p.gathered, o.Mitigation)
@@ -311,7 +326,8 @@ func (f *surveyed) upstreams(s *policy.State, p *draft) reason.Reason {
 	return reason.Reason{}
 }
 
-// classOf returns what a provider discards by the name of a class, "transit-a/ntp", of the packets of a family; false if there is no such class.
+// classMatchByName returns the match of family f for a provider's traffic class, such as
+// "transit-a/ntp". It returns false if there is no such class or it has no valid match.
 func classOf(s *policy.State, name string, f flowspec.Family) (flowspec.Match, bool) {
 	provider, class, _ := strings.Cut(name, "/")
 	if d, ok := s.Upstream(provider); ok {
@@ -324,7 +340,8 @@ func classOf(s *policy.State, name string, f flowspec.Family) (flowspec.Match, b
 	return flowspec.Match{}, false
 }
 
-// classMatch is what a class takes of the packets of a family. What makes no match takes nothing: then ok is false.
+// classMatch returns the match of family f for a traffic class. ok is false if the class does not
+// form a valid match.
 func classMatch(c *inventory.UpstreamClass, f flowspec.Family) (m flowspec.Match, ok bool) {
 	var comps []flowspec.Component
 	if c.Protocol != 0 {

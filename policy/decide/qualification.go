@@ -16,21 +16,27 @@ import (
 )
 
 const (
-	// MaxTestRules bounds the rules that a qualification announces at once. It does not try to fill a router's table.
+	// MaxTestRules limits the rules that a router qualification announces at once. A qualification
+	// does not try to fill the router's table.
 	MaxTestRules = 128
-	// MaxCheckedRules bounds the rules of all checks of a run, and those kept from earlier runs. Every snapshot carries them.
+	// MaxCheckedRules limits the total number of rules in the checks of a run, and separately the
+	// number kept from earlier runs, because every snapshot contains them.
 	MaxCheckedRules = 1024
 )
 
-// TestRulesRequest replaces the test rules of a qualification, and renews their lifetime.
+// TestRulesRequest replaces the test rules of a router qualification run, and renews their
+// lifetime.
 type TestRulesRequest struct {
-	Router string          `level:"6"`
-	Run    string          `level:"6"`
-	Start  bool            `level:"6"` // without it the run must be in progress, so that a client notices an interruption
-	Rules  []flowspec.Rule `level:"6"`
+	Router string `level:"6"`
+	Run    string `level:"6"`
+	// Start permits starting a new run. Otherwise the run must be in progress, so that a client
+	// notices an interruption.
+	Start bool            `level:"6"`
+	Rules []flowspec.Rule `level:"6"`
 }
 
-// FinishQualificationRequest withdraws the test rules, and stores the results if there are any.
+// FinishQualificationRequest withdraws the test rules, and stores the results if any check was
+// measured.
 type FinishQualificationRequest struct {
 	Router      string               `level:"6"`
 	Run         string               `level:"6"`
@@ -76,12 +82,13 @@ func decideTestRules(s *policy.State, r *TestRulesRequest, e policy.Entry) Decis
 		Changed: s.Index(),
 	}
 	if running, ok := s.QualificationRun(e.At); ok && !changesAnAction(running.Rules, run.Rules) {
-		run.Changed = running.Changed // a new MED would make the router install every rule again
+		run.Changed = running.Changed // A new MED would make the router install every rule again.
 	}
 	why := reason.Started.Textf("router %s has %s until %s", router.Name, format.Plural(len(run.Rules), "test rule"), run.Expires.UTC().Format(time.RFC3339))
 	return Decision{Verdict: policy.Verdict{Kind: policy.Merged, Reason: why}, Changes: []policy.Change{&policy.PutQualificationRun{Run: run}}}
 }
 
+// changesAnAction reports whether a match occurs in both lists with different actions.
 func changesAnAction(before, after []flowspec.Rule) bool {
 	return slices.ContainsFunc(after, func(a flowspec.Rule) bool {
 		return slices.ContainsFunc(before, func(b flowspec.Rule) bool { return a.Match.Equal(b.Match) && !a.Equal(b) })
@@ -97,7 +104,8 @@ func TestRuleRoom(s *policy.State, r *inventory.Router) int {
 	return room
 }
 
-// routerUnderTest returns the router if the run may start or continue, and otherwise nil and the refusal.
+// routerUnderTest returns the router if the run may start or continue, and otherwise nil and the
+// refusal.
 func routerUnderTest(s *policy.State, name, id string, start bool, e policy.Entry) (*inventory.Router, Decision) {
 	var vs violations
 	router, known := s.Router(name)
@@ -129,7 +137,8 @@ func routerUnderTest(s *policy.State, name, id string, start bool, e policy.Entr
 	return router, Decision{}
 }
 
-// checkTestPrefixes checks all test addresses at the start of a run, because probes are sent before the first rule.
+// checkTestPrefixes validates all of the router's test addresses. It runs at the start of a run,
+// because probes are sent before the first rule is announced.
 func checkTestPrefixes(s *policy.State, router *inventory.Router) reason.Reason {
 	for _, f := range [...]flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
 		addresses, declared := router.TestAddresses(f)
@@ -143,7 +152,8 @@ func checkTestPrefixes(s *policy.State, router *inventory.Router) reason.Reason 
 	return reason.Reason{}
 }
 
-// checkTestRule applies the safeguards of a manual mitigation. It refuses where those would cut the rule or ask for approval.
+// checkTestRule applies the safeguards for manual mitigations to a test rule. It refuses a rule
+// that those would narrow or make subject to approval.
 func checkTestRule(s *policy.State, router *inventory.Router, rule flowspec.Rule) reason.Reason {
 	err := rule.Validate()
 	if err == nil {
@@ -177,7 +187,8 @@ func checkTestRule(s *policy.State, router *inventory.Router, rule flowspec.Rule
 	return reason.Reason{}
 }
 
-// testCustomer returns the owner of the test addresses, or why they must not be acted on.
+// testAddressOwner returns the customer that owns the test addresses, or a refusal if test rules
+// must not act on them.
 func testCustomer(s *policy.State, addresses netip.Prefix) (*inventory.Customer, reason.Reason) {
 	unusable := func(text string) (*inventory.Customer, reason.Reason) {
 		return nil, reason.CannotQualify.Textf("cannot use the test prefix %s: %s", addresses, text)
@@ -196,13 +207,15 @@ func testCustomer(s *policy.State, addresses netip.Prefix) (*inventory.Customer,
 	if len(policy.ServicesOn(customer, targets)) > 0 {
 		return unusable(fmt.Sprintf("customer %s has declared services there; choose unused addresses", customer.ID))
 	}
-	if ids := s.Overlapping(targets); len(ids) > 0 { // on other routers, which the probes may cross
+	if ids := s.Overlapping(targets); len(ids) > 0 {
+		// Such mitigations are on other routers, which the probes may cross.
 		return unusable("it overlaps " + policy.MitigationList(ids) + "; wait until that has ended")
 	}
 	return customer, reason.Reason{}
 }
 
-// testAction returns the action of a test rule. Redirects would send probes elsewhere than to the test prefix.
+// testAction converts the single action of a test rule, and returns false unless it is a discard,
+// rate limit or marking. A redirect would send the probes outside the test prefix.
 func testAction(actions []flowspec.Action) (attack.Action, bool) {
 	if len(actions) != 1 {
 		return attack.Action{}, false
@@ -230,7 +243,8 @@ func decideFinishQualification(s *policy.State, r *FinishQualificationRequest, e
 	}
 	d := Decision{Verdict: policy.Verdict{Kind: policy.Ended, Reason: reason.Withdrawn.Textf("the test rules of router %s are withdrawn", router.Name)}}
 	d.Changes = []policy.Change{endOfRun(router.Name)}
-	// A run that measured nothing says nothing about the router, so an earlier result stays.
+	// A run that measured nothing gives no information about the router, so the earlier result
+	// stays.
 	if slices.ContainsFunc(r.Checks, func(c policy.CheckResult) bool { return c.Outcome != policy.CheckNotMeasured }) {
 		d.Changes = append(d.Changes, &policy.PutQualification{Qualification: policy.Qualification{
 			Router:      router.Name,
@@ -244,7 +258,8 @@ func decideFinishQualification(s *policy.State, r *FinishQualificationRequest, e
 	return d
 }
 
-// withKnownDifferences returns the new results, and the differences of the last run that were not measured again.
+// withKnownDifferences returns the new check results, plus the deviations that the last run found
+// and this run did not measure again.
 func withKnownDifferences(checks []policy.CheckResult, last *policy.Qualification) []policy.CheckResult {
 	out := slices.Clone(checks)
 	if last == nil {
@@ -301,7 +316,8 @@ func endOfRun(router string) policy.Change {
 	return &policy.PutQualificationRun{Run: policy.QualificationRun{Router: router}}
 }
 
-// endingQualification makes a withdrawal of everything withdraw the test rules too. That needs no approval.
+// withQualificationCancelled returns d extended by ending the running router qualification, if r
+// withdraws the mitigations of all customers. Withdrawing test rules needs no approval.
 func (d Decision) endingQualification(s *policy.State, r *WithdrawAllRequest, e policy.Entry) Decision {
 	run, running := s.QualificationRun(e.At)
 	if running && r.Customer == "" && d.Verdict.Kind != policy.Refused {

@@ -12,13 +12,14 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// MaxQuarantines bounds how many detectors are in quarantine at a time.
+// MaxQuarantines limits the number of detectors that are quarantined at the same time.
 const MaxQuarantines = 256
 
-// QuarantineRequest puts a detector into quarantine. Asked by an operator, or with Automatic by the leader itself.
+// QuarantineRequest quarantines a detector, so that its signals start no new mitigations. An
+// operator submits it, or the leader with Automatic set.
 type QuarantineRequest struct {
 	Source    string
-	Duration  time.Duration // 0: until it is released
+	Duration  time.Duration // 0 means until it is released
 	Automatic bool
 }
 
@@ -60,7 +61,7 @@ func decideQuarantine(s *policy.State, r *QuarantineRequest, e policy.Entry) Dec
 	return Decision{Verdict: policy.Verdict{Kind: policy.Mitigated, Reason: reason.Reason{Code: reason.SourceQuarantined, Text: text}}, Changes: []policy.Change{&policy.PutQuarantine{Quarantine: q}}}
 }
 
-// heardOf reports whether a document names the detector, or a signal of it has left a trace.
+// isKnownDetector reports whether the detector has a document or a recorded attack.
 func heardOf(s *policy.State, source string) bool {
 	_, documented := s.Detector(source)
 	return documented || s.HasAttacksOf(source)
@@ -85,7 +86,8 @@ func decideRelease(s *policy.State, r *ReleaseRequest) Decision {
 	}
 }
 
-// inQuarantine observes a signal of a detector that is in quarantine. Ends come before it and count.
+// observeIfQuarantined returns an Observed decision and true if the signal's detector is
+// quarantined. End signals are handled before this check, so they still take effect.
 func inQuarantine(s *policy.State, sig *attack.Signal, att policy.Attack, e policy.Entry) (d Decision, yes bool) {
 	q, yes := s.Quarantined(sig.Source, e.At)
 	if !yes {
@@ -100,7 +102,8 @@ func inQuarantine(s *policy.State, sig *attack.Signal, att policy.Attack, e poli
 		sig.Source, q.By, quarantineSpan(&q), cmp.Or(q.Reason, "no reason is given"), stays), true
 }
 
-// believed reports whether a detector that is in no quarantine reports an attack of m.
+// hasUnquarantinedSource reports whether an attack of m comes from a detector that is not
+// quarantined at time t. It also returns true if m has no causes or has unlisted ones.
 func believed(m *policy.Mitigation, s *policy.State, t time.Time) bool {
 	if s.QuarantineCount() == 0 || m.MoreCauses > 0 || len(m.Causes) == 0 {
 		return true
@@ -113,7 +116,8 @@ func believed(m *policy.Mitigation, s *policy.State, t time.Time) bool {
 	return false
 }
 
-// release adds the end of what is limited in time and due to the decision.
+// expireFreezeAndQuarantines adds changes that end an expired freeze and the expired detector
+// quarantines, and returns their number.
 func (d *Decision) release(s *policy.State, e policy.Entry) (ended int) {
 	before := len(d.Changes)
 	if f, ok := s.Frozen(); ok && !f.HoldsAt(e.At) {

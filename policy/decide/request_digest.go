@@ -10,23 +10,26 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// RequestDigest returns the SHA-256 of what a request says, by which a write that is sent again is known, also by a node of
-// another version. See requestFields.
+// RequestDigest returns the SHA-256 digest of a request's content. The digest identifies a retried
+// write, even on a node that runs another version. requestFields defines the hashed fields.
 func RequestDigest(r Request) (d [32]byte, err error) {
-	if j, ok := r.(*JoinRequest); ok { // the newcomer says where its raft is, and is not asked again when the order is repeated
+	if j, ok := r.(*JoinRequest); ok {
+		// The joining node supplies its raft address, and is not contacted again on a retry.
 		cp := *j
 		cp.Member.RaftAddress = ""
 		r = &cp
 	}
-	if w, ok := r.(*WithdrawRequest); ok { // the bounds are measured again when the request is repeated
+	if w, ok := r.(*WithdrawRequest); ok { // The bounds are measured again on a retry.
 		cp := *w
 		cp.Bounds = policy.ExceptionBounds{}
 		r = &cp
 	}
 	h := sha256.New()
-	fmt.Fprintf(h, "*policy.%s\n", requestNames[reflect.TypeOf(r)]) // "policy" is part of what is hashed, whatever the package
+	// The prefix "policy" is part of the digest, regardless of the type's package.
+	fmt.Fprintf(h, "*policy.%s\n", requestNames[reflect.TypeOf(r)])
 	if a, ok := r.(*ApplyRequest); ok {
-		for _, doc := range a.Documents { // interfaces: JSON would not tell a Customer from a Router
+		for _, doc := range a.Documents {
+			// Hash the kinds too, because JSON does not distinguish a Customer from a Router.
 			if doc == nil {
 				return d, errors.New("cannot use a nil document")
 			}
@@ -41,7 +44,8 @@ func RequestDigest(r Request) (d [32]byte, err error) {
 	return [32]byte(h.Sum(nil)), nil
 }
 
-// appendJSON appends v as encoding/json writes it, with the fields of structs as fieldPlaces has them.
+// appendJSON appends v in the format of encoding/json, except that struct fields are selected and
+// named by hashedFieldsOf.
 func appendJSON(b []byte, v reflect.Value) ([]byte, error) {
 	var err error
 	switch v.Kind() {
@@ -73,6 +77,8 @@ func appendJSON(b []byte, v reflect.Value) ([]byte, error) {
 	return append(b, text...), err
 }
 
+// appendJSONObject appends the given fields of the struct v as a JSON object. It omits empty fields
+// that have a cluster level, so that adding a field does not change existing digests.
 func appendObject(b []byte, fields []policy.FieldPlace, v reflect.Value) ([]byte, error) {
 	begin := byte('{')
 	for _, f := range fields {

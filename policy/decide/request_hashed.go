@@ -6,9 +6,10 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// The digest of a request hashes its name and those of its fields, and all versions must hash the same. The rules are those of
-// hashedNames and hashedFields in package policy: a new request has a line in requestNames and an empty line in requestFields,
-// a new field has its level in its tag, and no string here ever changes.
+// A request's digest includes its name and the names of its fields, and must be the same in all
+// versions. The rules for hashedNames and hashedFields in package policy apply: a new request gets
+// an entry in requestNames and an entry with an empty field list in requestFields, and a new field
+// declares its cluster level in its tag. The strings in this file must never change.
 
 //nolint:gochecknoglobals // Tables, made once; nobody writes to them.
 var (
@@ -104,7 +105,8 @@ var (
 	})
 )
 
-// requestLine is a request and the names of its fields in the first version, in the order in which they are hashed.
+// requestLayout pairs a request type with the names of the fields that it had in the first version,
+// in the order in which they are hashed.
 type requestLine struct {
 	of     any
 	fields string
@@ -118,7 +120,8 @@ func placesOfRequests(lines []requestLine) map[reflect.Type][]policy.FieldPlace 
 	return all
 }
 
-// fieldPlaces returns the hashed fields of a request or of a struct within one; nil for another type.
+// hashedFieldsOf returns the hashed fields of a request type or of a struct within a request. It
+// returns nil for other types.
 func fieldPlaces(t reflect.Type) []policy.FieldPlace {
 	if places, ok := requestFields[t]; ok {
 		return places

@@ -18,23 +18,23 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// Bounds of a request: enough for any real attack, small enough that judging one is quick.
+// Size limits for requests. They suffice for any real attack and keep the evaluation fast.
 const (
 	MaxSourcePrefixes = 64
-	MaxRanges         = 64 // port or length ranges in one list
+	MaxRanges         = 64 // port or length ranges per list
 
-	MaxAttackID = 128 // octets
+	MaxAttackID = 128 // bytes
 )
 
-// violations collects what is wrong with a request.
+// violations collects the validation errors of a request. Its check methods append to it.
 type violations []reason.Violation
 
 func (vs *violations) add(field, fix, format string, args ...any) {
 	*vs = append(*vs, reason.Violation{Field: field, Problem: fmt.Sprintf(format, args...), Fix: fix})
 }
 
-// CheckSignal reports what is malformed in a signal by itself. Decide does so for every signal; a node that is not the leader asks before
-// it forwards one. The end of an attack needs no target and no vector.
+// CheckSignal validates a signal without reference to the State. Decide calls it for every signal,
+// and a follower calls it before forwarding one. An end signal needs no target and no vector.
 func CheckSignal(sig *attack.Signal) []reason.Violation {
 	var vs violations
 	if sig.Source == "" {
@@ -72,13 +72,13 @@ func CheckSignal(sig *attack.Signal) []reason.Violation {
 	vs.rate("packets_per_second", sig.PacketsPerSecond)
 	vs.analysis(sig)
 	vs.proposal(sig)
-	if c := sig.Confidence; !(c >= 0 && c <= 1) { // NaN is refused too
+	if c := sig.Confidence; !(c >= 0 && c <= 1) { // This form also rejects NaN.
 		vs.add("confidence", "write a number from 0 to 1, or 0 for not stated", "%v is not between 0 and 1", c)
 	}
 	return vs
 }
 
-// analysis checks a signal's signatures, baseline and explanation.
+// checkAnalysis validates a signal's signatures, baseline, explanation and revision.
 func (vs *violations) analysis(sig *attack.Signal) {
 	vs.rate("baseline_bits_per_second", sig.BaselineBitsPerSecond)
 	vs.rate("baseline_packets_per_second", sig.BaselinePacketsPerSecond)
@@ -100,7 +100,7 @@ func (vs *violations) analysis(sig *attack.Signal) {
 	}
 }
 
-// proposal checks a signal's proposal, and the marks that go with one.
+// checkProposal validates a signal's proposal and the related flags Doubtful and Inseparable.
 func (vs *violations) proposal(sig *attack.Signal) {
 	if sig.Doubtful && !sig.Inseparable {
 		vs.add("doubtful", "set inseparable too, so that older nodes announce nothing", "the signal is not inseparable")
@@ -146,7 +146,8 @@ func (vs *violations) limitShares(shares []attack.LimitShare) {
 	}
 }
 
-// line checks a detector's text for the operator.
+// checkSingleLine adds a violation unless text is one line of valid UTF-8, without control
+// characters and of at most attack.MaxExplanation bytes.
 func (vs *violations) line(field, text string) {
 	if len(text) > attack.MaxExplanation || !utf8.ValidString(text) || strings.ContainsFunc(text, unicode.IsControl) {
 		vs.add(field, fmt.Sprintf("write one line of at most %d bytes", attack.MaxExplanation), "it is too long or has control characters")
@@ -154,7 +155,7 @@ func (vs *violations) line(field, text string) {
 }
 
 func (vs *violations) share(field string, v float64) {
-	if !(v >= 0 && v <= 1) { // NaN is refused too
+	if !(v >= 0 && v <= 1) { // This form also rejects NaN.
 		vs.add(field, "write a number from 0 to 1", "%v is not a share", v)
 	}
 }
@@ -178,7 +179,7 @@ func (vs *violations) signatureMatch(field string, m flowspec.Match, f flowspec.
 	}
 }
 
-// CheckStart reports what is malformed in an order by itself, as Decide does.
+// CheckStart validates a StartRequest without reference to the State, as Decide does.
 func CheckStart(r *StartRequest) []reason.Violation {
 	_, vs := validateMatches(r)
 	return vs
@@ -195,14 +196,15 @@ func (vs *violations) attackID(field, id string) {
 	}
 }
 
-// rate checks a measured rate.
+// checkRate adds a violation unless the measured rate r is finite and not negative.
 func (vs *violations) rate(field string, r float64) {
-	if !(r >= 0) || math.IsInf(r, 0) { // NaN is refused too
+	if !(r >= 0) || math.IsInf(r, 0) { // This form also rejects NaN.
 		vs.add(field, "write a number from 0, or 0 for not measured", "%v is not a rate", r)
 	}
 }
 
-// sources checks the source prefixes of a signal, which are of the family of its targets.
+// checkSourcePrefixes validates a signal's source prefixes, which must have the address family of
+// its targets.
 func (vs *violations) sources(sig *attack.Signal) {
 	if n := len(sig.SourcePrefixes); n > MaxSourcePrefixes {
 		vs.add("source_prefixes", fmt.Sprintf("send at most %d", MaxSourcePrefixes), "there are %d", n)
@@ -214,7 +216,8 @@ func (vs *violations) sources(sig *attack.Signal) {
 	}
 }
 
-// ranges checks ports or lengths: both have 16 bits. A router crashed on a length above 65535.
+// checkRanges validates ranges of ports or packet lengths, both of which are 16-bit values. A
+// length above 65535 has crashed a router.
 func (vs *violations) ranges(field, what string, rs []flowspec.Range) {
 	if len(rs) > MaxRanges {
 		vs.add(field, fmt.Sprintf("send at most %d", MaxRanges), "there are %d ranges", len(rs))
@@ -233,7 +236,7 @@ func (vs *violations) ranges(field, what string, rs []flowspec.Range) {
 	}
 }
 
-// targets checks the targets of a signal or an order.
+// checkTargets validates the number and the prefixes of a request's targets.
 func (vs *violations) targets(ts []netip.Prefix) {
 	switch n := len(ts); {
 	case n == 0:
@@ -245,7 +248,7 @@ func (vs *violations) targets(ts []netip.Prefix) {
 	}
 }
 
-// prefixes checks prefixes, which are of one family.
+// checkPrefixes validates a list of prefixes, which must all have the same address family.
 func (vs *violations) prefixes(field string, list []netip.Prefix) {
 	for i, p := range list {
 		if problem, fix := inventory.CheckPrefix(p); problem != "" {
@@ -256,14 +259,15 @@ func (vs *violations) prefixes(field string, list []netip.Prefix) {
 	}
 }
 
-// action checks what an order asks for, for targets of family f.
+// checkAction validates the action of a manual request whose targets have family f.
 func (vs *violations) action(a attack.Action, f flowspec.Family) {
 	for _, w := range a.Check(f) {
 		vs.add(inventory.Below("action", w.Field), w.Fix, "%s", w.Problem)
 	}
 }
 
-// lifetime checks the lifetime of an order against zero; the maximum is a matter of refusal, not of form.
+// checkLifetime adds a violation if a requested lifetime is negative or too short. The maximum
+// depends on the safeguards, so checkMaxLifetime checks it.
 func (vs *violations) lifetime(d time.Duration, zeroIsDefault bool) {
 	switch {
 	case d < 0:
@@ -275,17 +279,17 @@ func (vs *violations) lifetime(d time.Duration, zeroIsDefault bool) {
 	}
 }
 
-// malformed is the decision on a request that cannot be meant.
+// refuseMalformed returns the refusal of a request with the given violations.
 func malformed(vs []reason.Violation) Decision {
 	return Decision{Verdict: policy.Verdict{Kind: policy.Refused, Reason: reason.Reason{Code: reason.Malformed, Text: reason.Sentence(vs)}}, Violations: vs}
 }
 
-// refuse is a decision that changes nothing.
+// refuse returns a decision with the verdict Refused and no changes.
 func refuse(r reason.Reason) Decision {
 	return Decision{Verdict: policy.Verdict{Kind: policy.Refused, Reason: r}}
 }
 
-// refusef is refuse with a sentence made on the spot.
+// refusef is like refuse, but formats the text of the reason.
 func refusef(code reason.Code, format string, args ...any) Decision {
 	return refuse(reason.Reason{Code: code, Text: fmt.Sprintf(format, args...)})
 }

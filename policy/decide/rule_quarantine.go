@@ -15,23 +15,26 @@ import (
 )
 
 const (
-	// MaxQuarantinedRules bounds how many of them there are at a time; the nodes keep what is beyond off the router each by itself.
+	// MaxQuarantinedRules limits the number of rules that the cluster quarantines at the same time.
+	// Beyond it, each node withholds a rejected rule from the router on its own.
 	MaxQuarantinedRules = 256
-	// ruleQuarantineTime is how long a route stays off a router that does not accept it, unless it is released or nobody wants it before.
+	// ruleQuarantineTime is how long a route is withheld from a router that rejected it, unless it
+	// is released or no mitigation needs it before then.
 	ruleQuarantineTime = 24 * time.Hour
 )
 
-// QuarantineRuleRequest says that a router does not accept a route. Nodes ask it, nobody else.
+// QuarantineRuleRequest reports that a router ends its BGP session when it receives the route with
+// Key. Said is the reason why the session ended. Only cluster nodes submit it.
 type QuarantineRuleRequest struct {
 	Router string
 	Key    flowspec.Key
 	Said   string
 }
 
-// ReleaseRulesRequest has a router hear again what was kept off it.
+// ReleaseRulesRequest ends the quarantine of rules at a router, so that it receives them again.
 type ReleaseRulesRequest struct {
 	Router string
-	Key    flowspec.Key // empty: everything
+	Key    flowspec.Key // empty means all rules
 }
 
 func (*QuarantineRuleRequest) isRequest() {}
@@ -52,7 +55,7 @@ func decideQuarantineRule(s *policy.State, r *QuarantineRuleRequest, e policy.En
 	ok := len(claims) > 0
 	var d Decision
 	if ok && d.failTrials(claims, r, e) == len(claims) {
-		return d // nobody wants the rule any more
+		return d // No mitigation needs the rule any more.
 	}
 	switch {
 	case !ok:
@@ -72,7 +75,8 @@ func decideQuarantineRule(s *policy.State, r *QuarantineRuleRequest, e policy.En
 	return d
 }
 
-// failTrials ends the mitigations that have a route on trial at the router that does not accept it, and returns how many there are.
+// endFailedTrials ends the mitigations in claims whose canary is the router that rejected the
+// route, and returns their number.
 func (d *Decision) failTrials(claims []policy.Claim, req *QuarantineRuleRequest, e policy.Entry) int {
 	n := 0
 	for _, o := range claims {
@@ -84,13 +88,15 @@ func (d *Decision) failTrials(claims []policy.Claim, req *QuarantineRuleRequest,
 	return n
 }
 
-// tellOwners adds an event to the mitigations that a route is announced for, but for those that the decision ends.
+// addEventToOwners adds ev to the history of each mitigation in claims that the decision has not
+// already changed or ended.
 func (d *Decision) tellOwners(s *policy.State, claims []policy.Claim, ev policy.Event) {
 	for _, o := range claims {
 		if slices.ContainsFunc(d.Mitigations, func(m *policy.Mitigation) bool { return m.ID == o.Mitigation.ID }) {
 			continue
 		}
-		whole, _ := s.Mitigation(o.Mitigation.ID) // the claim may be that of a kept step
+		// The claim may refer to a kept step rather than the full record.
+		whole, _ := s.Mitigation(o.Mitigation.ID)
 		cp := *whole
 		cp.AddEvent(ev)
 		d.Mitigations = append(d.Mitigations, &cp)
@@ -98,7 +104,7 @@ func (d *Decision) tellOwners(s *policy.State, claims []policy.Claim, ev policy.
 	}
 }
 
-// routeText is the rule of a claim, for a sentence.
+// routeText formats the route of a claim for use in a message.
 func routeText(c policy.Claim) string {
 	switch c.Mitigation.Action.RouteKind() {
 	case wanted.RTBH:
@@ -126,8 +132,10 @@ func decideReleaseRules(s *policy.State, r *ReleaseRulesRequest, e policy.Entry)
 		n++
 		d.Changes = append(d.Changes, &policy.EndQuarantinedRule{Router: u.Router, Key: u.Key})
 		for _, o := range s.Claims(u.Key) {
-			if told[o.Mitigation.ID] == nil { // once for each mitigation, however many of its rules there are
-				whole, _ := s.Mitigation(o.Mitigation.ID) // the claim may be that of a kept step
+			if told[o.Mitigation.ID] == nil {
+				// Add one event per mitigation, however many of its rules are released.
+				// The claim may refer to a kept step rather than the full record.
+				whole, _ := s.Mitigation(o.Mitigation.ID)
 				cp := *whole
 				cp.AddEvent(policy.Event{At: e.At, What: policy.EventLetIn, By: e.By, Code: reason.RuleReleased, Text: fmt.Sprintf("%s receives its quarantined rules again: %s", u.Router, e.Reason)})
 				told[o.Mitigation.ID] = &cp

@@ -14,31 +14,37 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// ScrubberRequest records the health of scrubbers, and moves mitigations off them and back. Asked by the leader itself every second.
+// ScrubberRequest records the health of scrubbers, and moves mitigations between scrubbers and
+// their fallback actions. The leader submits it every second.
 type ScrubberRequest struct {
-	Checks  []policy.ScrubberCheck `level:"4"`
-	Rates   []policy.DiversionRate `level:"4"` // a mitigation without one keeps the logged rate
-	Leading time.Duration          `level:"4"` // how long the leader has been able to probe
+	Checks []policy.ScrubberCheck `level:"4"`
+	// Rates holds the current attack rates. A mitigation without an entry keeps its logged rate.
+	Rates []policy.DiversionRate `level:"4"`
+	// Leading is how long the leader has been able to run health checks.
+	Leading time.Duration `level:"4"`
 }
 
 func (*ScrubberRequest) isRequest() {}
 
-// A rate is logged when it is off by these shares of both itself and the capacity.
+// A diversion's new rate is logged when it differs from the logged rate by more than rateDrift of
+// that rate and more than capacityDrift of the scrubber's capacity.
 const (
 	rateDrift     = 0.1
 	capacityDrift = 0.001
 )
 
-// scrubbing is one pass over the scrubbers. Each change is applied to s before the next one is decided.
+// scrubberPass holds the state of one pass over the scrubbers and their mitigations. Each change is
+// applied to s before the next one is decided.
 type scrubbing struct {
 	s     *policy.State
 	e     policy.Entry
 	d     Decision
 	rates map[policy.MitigationID]flowspec.BytesPerSecond
-	loads map[string]flowspec.BytesPerSecond // by scrubber
+	loads map[string]flowspec.BytesPerSecond // total diverted rate, by scrubber
 	said  []string
-	lost  []string // of said: what lets more through
-	err   error
+	// weakenings holds the entries of messages that describe more traffic being let through.
+	lost []string
+	err  error
 }
 
 func decideScrubbers(s *policy.State, r *ScrubberRequest, e policy.Entry) Decision {
@@ -65,7 +71,8 @@ func decideScrubbers(s *policy.State, r *ScrubberRequest, e policy.Entry) Decisi
 	return x.d
 }
 
-// settleScrubbers adds to an apply what its documents mean for diverted mitigations.
+// reconcileScrubbers adds to an apply's decision and plan the effects of its documents on diverted
+// mitigations.
 func (a *applying) settleScrubbers(d *Decision, tried *policy.Precomputed, e policy.Entry) error {
 	if a.base.DiversionCount() == 0 {
 		return nil
@@ -101,7 +108,8 @@ func (x *scrubbing) put(m *policy.Mitigation) {
 	x.change(&policy.PutMitigation{Mitigation: m})
 }
 
-// settle first moves mitigations off scrubbers, and then back to those that have room.
+// reconcile first moves mitigations off scrubbers that are unavailable or overloaded, and then back
+// to scrubbers with free capacity. Finally it logs the rates that have drifted.
 func (x *scrubbing) settle(rates []policy.DiversionRate) {
 	x.rates, x.loads = map[policy.MitigationID]flowspec.BytesPerSecond{}, map[string]flowspec.BytesPerSecond{}
 	all := slices.Collect(x.s.Diversions())
@@ -139,7 +147,8 @@ func (x *scrubbing) settle(rates []policy.DiversionRate) {
 	}
 }
 
-// verify moves a diverted mitigation off a scrubber that is unavailable, or to its new target.
+// verifyDiversion moves a diverted mitigation to its fallback if its scrubber is unavailable, and
+// updates its redirect if the scrubber's target has changed.
 func (x *scrubbing) verify(m *policy.Mitigation) {
 	why := x.s.ScrubberFault(m.Diversion.Scrubber)
 	action, missing := resolveScrubber(x.s, scrubAction(m), m.Family())
@@ -161,6 +170,7 @@ func (x *scrubbing) divert(m *policy.Mitigation) reason.Reason {
 	return why
 }
 
+// fallBack moves m from its scrubber to its fallback action, or ends m if it cannot continue.
 func (x *scrubbing) fallBack(m *policy.Mitigation, why reason.Reason) {
 	x.loads[m.Diversion.Scrubber] -= x.rates[m.ID]
 	next, why := fallBack(m, x.s, why, x.e)
@@ -177,7 +187,8 @@ func (x *scrubbing) fallBack(m *policy.Mitigation, why reason.Reason) {
 	x.said, x.lost = append(x.said, text), append(x.lost, text)
 }
 
-// shed relieves an overloaded scrubber: of the smallest mitigation that is enough, or else of the largest ones.
+// shedOverload moves mitigations off an overloaded scrubber until the load fits its capacity. Each
+// time it picks the smallest mitigation that suffices, or else the largest.
 func (x *scrubbing) shed(d *inventory.Scrubber) {
 	if x.loads[d.Name] <= d.Capacity {
 		return
@@ -198,7 +209,8 @@ func (x *scrubbing) shed(d *inventory.Scrubber) {
 	}
 }
 
-// resume diverts a mitigation in standby again, or records a new reason why not.
+// resumeDiversion diverts a mitigation in standby to its scrubber again. If that is impossible for
+// a new reason, it records the reason.
 func (x *scrubbing) resume(m *policy.Mitigation) {
 	name := m.Diversion.Scrubber
 	why := x.s.ScrubberAdmission(name, x.loads[name], x.rates[m.ID], x.e.At)
@@ -219,7 +231,8 @@ func (x *scrubbing) resume(m *policy.Mitigation) {
 	}
 }
 
-// outageMemory is how long a failure doubles the hold-down time of the next one.
+// outageWindow is the time after a scrubber outage during which a further outage doubles the
+// hold-down time.
 const outageMemory = time.Hour
 
 func withOutage(st policy.ScrubberStatus, now time.Time) policy.ScrubberStatus {
@@ -230,7 +243,9 @@ func withOutage(st policy.ScrubberStatus, now time.Time) policy.ScrubberStatus {
 	return st
 }
 
-// afterCheck returns the status after a check, which is zero if there is none. A new leader has CheckFreshness to get one.
+// statusAfterCheck returns a scrubber's status after the health check c, which is zero if there is
+// no result. A new leader has policy.CheckFreshness to obtain a result before the health becomes
+// unknown.
 func afterCheck(st policy.ScrubberStatus, d *inventory.Scrubber, c policy.ScrubberCheck, leading time.Duration, now time.Time) policy.ScrubberStatus {
 	health, problem := st.Health, ""
 	switch fresh := now.Sub(c.At) <= policy.CheckFreshness; {

@@ -8,7 +8,7 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// RevokeSignInsRequest ends all sign-ins of a name.
+// RevokeSignInsRequest ends all web UI sessions of the user Name.
 type RevokeSignInsRequest struct {
 	Name string `level:"3"`
 }

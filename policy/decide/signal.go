@@ -13,59 +13,75 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// signalCase is a signal on its way through the steps of decideSignal, with what they found so far.
+// signalEvaluation holds the state of one signal's evaluation. Its methods that return (Decision,
+// bool) are the steps of the evaluation: each returns true if its decision is final, and false to
+// continue with the next step.
 type signalCase struct {
 	s   *policy.State
 	sig *attack.Signal
 	e   policy.Entry
 
-	known     bool // the attack is remembered, as att
-	att       policy.Attack
-	attack    *policy.PutAttack  // what is to be remembered of it
-	current   *policy.Mitigation // what the attack keeps active so far; nil if nothing
-	peers     []*policy.Attack   // other detectors' discards on its targets
-	withdrawn *policy.Mitigation // what an operator withdrew of it
-	alone     bool               // current has no other attack, and ends without this one
+	// known is true if the attack is already recorded. stored then holds its record.
+	known bool
+	att   policy.Attack
+	// update is the change that records the attack as this signal describes it.
+	attack *policy.PutAttack
+	// current is the mitigation that the attack currently keeps active, or nil.
+	current *policy.Mitigation
+	// peers holds other detectors' attacks with discards on the same targets.
+	peers []*policy.Attack
+	// withdrawn is the attack's mitigation that an operator withdrew or rejected, or nil.
+	withdrawn *policy.Mitigation
+	// onlyCause is true if current has no other attack and would end without this one.
+	alone bool
 
-	seen   *reportedAttack // the signal with what other detectors report
-	chosen chosen          // who answers, and what is matched
-	draft  *draft          // what would be done
-	before draft           // the same before it was fitted to the routers
-	found  surveyed        // the active mitigations around it
+	seen   *reportedAttack // reports combines the signal with the reports of other detectors.
+	chosen chosen          // customer, policy, action and matches
+	draft  *draft          // the proposed mitigation
+	before draft           // unfitted is a copy of draft from before it was adapted to the routers.
+	found  surveyed        // related describes the active mitigations that affect draft.
 
-	fallback     fallback
-	fallbackNote string   // why the more precise attempt failed
-	remarks      []string // what was taken out of the signal's matches, and why
+	fallback fallback
+	// fallbackNote explains why the more precise attempt failed.
+	fallbackNote string
+	// remarks explains which traffic was removed from the signal's matches.
+	remarks []string
 
-	// See detour.
+	// retryForScrubber sets the following fields when it repeats the evaluation.
 	imitates  bool
 	skipped   []string
 	skipNotes []string
 }
 
-// decideSignal judges a signal by the steps that docs/reference/policies.md lists. The first step that has an answer ends the judgement.
+// decideSignal evaluates a detector's signal in three stages: signalEvaluation.decide checks the
+// signal against its recorded attack, decideResponse selects a policy and builds a draft, and
+// placeDraft finds or starts a mitigation. The first step that yields a decision ends the
+// evaluation. docs/reference/policies.md summarises the steps.
 func decideSignal(s *policy.State, sig *attack.Signal, e policy.Entry) Decision {
 	c := &signalCase{s: s, sig: sig, e: e}
 	return c.decide().tellLeftOut(s, sig)
 }
 
+// decide runs the steps that concern the signal and its recorded attack, and then calls
+// decideResponse.
 func (c *signalCase) decide() Decision {
 	if d, done := firstAnswer(
-		c.malformed,   // 1. Can it be meant?
-		c.drill,       // 2. Is it an exercise?
-		c.outdated,    // 3. Is it news of its attack?
-		c.ends,        // 4. Is the attack over?
-		c.quarantined, // 5. Is its detector in quarantine?
-		c.repeated,    // 6. Is the attack mitigated already, or did an operator withdraw that?
-		c.reviewed,    // What of its matches was withdrawn, or cuts what another collector spares?
-		c.excepted,    // What of them was declared legitimate?
+		c.malformed,   // Is the signal well-formed?
+		c.drill,       // Is it a drill?
+		c.outdated,    // Is its sequence number stale or reused?
+		c.ends,        // Does it end the attack?
+		c.quarantined, // Is its detector quarantined?
+		c.repeated,    // Is it a repetition, or withdrawn?
+		c.reviewed,    // Do withdrawals or peers narrow it?
+		c.excepted,    // Is its traffic declared legitimate?
 	); done {
 		return d
 	}
 	return c.answer()
 }
 
-// answer drafts and settles the signal, with less precision if that is the only way. The verdict then says so.
+// decideResponse selects a policy for the signal, builds a draft and places it. If that fails, it
+// retries with another policy, a wider match or a milder action, and reports this in the verdict.
 func (c *signalCase) answer() Decision {
 	c.seen = gatherReports(c.s, c.sig, c.e.At)
 	c.seen.imitates = c.imitates
@@ -76,11 +92,11 @@ func (c *signalCase) answer() Decision {
 	}
 	d, done := firstAnswer(
 		c.renewsOnly,   // May the signal only renew?
-		c.doubtful,     // Is it harmless, and perhaps legitimate?
-		c.inseparable,  // Does the signal itself rule out a filter?
-		c.selectPolicy, // 7. Whose are the targets, and which policy answers?
-		c.nothingLeft,  // 8. What of the targets may be acted on?
-		c.observes,     // 9. Does the policy only observe?
+		c.doubtful,     // May the traffic be legitimate?
+		c.inseparable,  // Does the signal rule out a filter?
+		c.selectPolicy, // Which customer and policy apply?
+		c.nothingLeft,  // Which targets may be acted on?
+		c.observes,     // Does the policy only observe?
 	)
 	if !done {
 		d = c.remember(c.settle())
@@ -105,25 +121,27 @@ func (c *signalCase) answer() Decision {
 	return d
 }
 
-// settle finds a place for the draft: an active mitigation that does it already, else a new one.
+// placeDraft assigns the attack to an active mitigation that already satisfies the draft, or else
+// starts a new one if that is permitted.
 func (c *signalCase) settle() Decision {
 	if d, done := firstAnswer(
-		c.scaled,        // Which rate limit suits the customer, if any?
-		c.unfit,         // 10. Can every router carry it out?
-		c.keepCurrent,   // 11. Does the attack's own mitigation do it?
-		c.joins,         // 12. Does another active mitigation do it?
-		c.onHold,        // 13. Are starts held back?
-		c.unsure,        // 14. Are the detectors sure enough, and enough of them?
-		c.scrubberBusy,  // Is its scrubber up, with room?
-		c.checkBudgets,  // 15. Is there room in the limits, if need be by joining targets?
-		c.checkApproval, // 16. Must a second person approve it?
+		c.scaled,        // Which rate limit suits the customer?
+		c.unfit,         // Can every router enforce the rules?
+		c.keepCurrent,   // Does the current mitigation suffice?
+		c.joins,         // Does another active one suffice?
+		c.onHold,        // Are starts blocked? Can one revive?
+		c.unsure,        // Are confidence and quorum met?
+		c.scrubberBusy,  // Is the scrubber up, with capacity?
+		c.checkBudgets,  // Do the rules fit the budgets?
+		c.checkApproval, // Is approval required?
 	); done {
 		return d
 	}
-	return c.draft.begin(c.s, &c.found, c.attack, c.current, c.e) // 17. It starts.
+	return c.draft.begin(c.s, &c.found, c.attack, c.current, c.e)
 }
 
-// firstAnswer takes the steps until one has an answer.
+// firstDecision runs the steps in order, and returns the decision of the first one that returns
+// true.
 func firstAnswer(steps ...func() (Decision, bool)) (Decision, bool) {
 	for _, step := range steps {
 		if d, done := step(); done {
@@ -140,7 +158,8 @@ func (c *signalCase) malformed() (Decision, bool) {
 	return Decision{}, false
 }
 
-// outdated finds what is known of the signal's attack, and whether the signal is news of it.
+// checkSequence loads the stored record of the signal's attack and prepares its update. It returns
+// a decision and true if the signal's sequence number is stale or conflicts with the record.
 func (c *signalCase) outdated() (Decision, bool) {
 	c.att, c.known = c.s.Attack(c.sig.Source, c.sig.AttackID)
 	if c.known {
@@ -157,8 +176,10 @@ func (c *signalCase) outdated() (Decision, bool) {
 	return Outdates(&c.att, c.s, c.sig, c.attack.Attack.Digest, c.e.At)
 }
 
-// Outdates answers a signal of the attack by its number and digest, if they are enough: what is older than the last signal is stale, and
-// one number is for one vector and its targets. Rates and the like may change under it, as they do all the time.
+// Outdates compares the sequence number and digest of sig with a, the stored record of its attack.
+// It returns a decision and true if the signal is older than the record, or reuses its sequence
+// number for another vector or other targets. Rates and similar fields change constantly, and may
+// do so under the same number.
 func Outdates(a *policy.Attack, s *policy.State, sig *attack.Signal, digest [32]byte, now time.Time) (Decision, bool) {
 	nothing := ""
 	if sig.Kind == attack.SignalEnd {
@@ -186,9 +207,10 @@ func (c *signalCase) ends() (Decision, bool) {
 
 func (c *signalCase) quarantined() (Decision, bool) { return inQuarantine(c.s, c.sig, c.att, c.e) }
 
-// repeated finds what a running attack keeps active. It has an answer if there is nothing to judge anew: the signal is a repetition,
-// or an operator withdrew what it asks for. If it asks for more than was withdrawn, the rest is judged. What ended for another
-// reason is judged again.
+// checkKnownAttack finds the current mitigation of an ongoing attack. It returns a decision and
+// true if the signal is an exact repetition, or if an operator withdrew everything that it reports.
+// If it reports more than was withdrawn, the rest is evaluated. If the mitigation ended for another
+// reason, the signal is evaluated again.
 func (c *signalCase) repeated() (Decision, bool) {
 	m, ok := c.s.Mitigation(c.att.Mitigation)
 	identical := c.sig.Seq == c.att.Seq && c.attack.Attack.Digest == c.att.Digest
@@ -212,7 +234,8 @@ func (c *signalCase) repeated() (Decision, bool) {
 	return Decision{}, false
 }
 
-// selectPolicy finds the customer and the policy that answer, and what is to be matched.
+// selectPolicy selects the customer, policy, action and matches for the signal. It returns a
+// decision and true if the signal cannot be acted on.
 func (c *signalCase) selectPolicy() (Decision, bool) {
 	var d Decision
 	var ok bool
@@ -222,13 +245,16 @@ func (c *signalCase) selectPolicy() (Decision, bool) {
 	return Decision{}, false
 }
 
-// nothingLeft makes the draft: the official part of the targets without what is protected, and without what the attack may not have.
+// buildDraft builds the draft for the official, unprotected part of the targets, without the
+// addresses that are withdrawn, excepted or would widen the current mitigation. It returns a
+// decision and true if nothing remains.
 func (c *signalCase) nothingLeft() (Decision, bool) {
 	var d Decision
 	if c.draft, d = c.chosen.draft(c.s, c.seen); c.draft == nil {
 		return c.unplanned(d), true
 	}
-	if w := c.withdrawalHitBy(c.draft.variants); w != nil { // its policy does not follow the signatures
+	if w := c.withdrawalHitBy(c.draft.variants); w != nil {
+		// The policy does not use the narrowed signatures, so it would match withdrawn traffic.
 		return c.staysWithdrawn(w), true
 	}
 	if d, done := c.sparesExceptions(); done {
@@ -237,6 +263,8 @@ func (c *signalCase) nothingLeft() (Decision, bool) {
 	return c.draft.neverWiden(c.s, c.sig, c.current, c.withdrawn)
 }
 
+// handleObserveMode returns a preview of the decision, without changes, if the selected policy only
+// observes.
 func (c *signalCase) observes() (Decision, bool) {
 	if !c.draft.observes {
 		return Decision{}, false
@@ -245,20 +273,25 @@ func (c *signalCase) observes() (Decision, bool) {
 	return observeOnly(reason.PolicyObserves, fmt.Sprintf("policy %s only observes: ", c.draft.policy), c.settle()), true
 }
 
+// fitDraft aligns the draft with running mitigations to avoid rule churn, and makes it enforceable
+// by the routers. It returns a refusal and true if that is impossible.
 func (c *signalCase) unfit() (Decision, bool) {
 	c.reuseSignatures()
 	c.reuseProposedLimit()
 	c.replaceWider()
 	c.before = *c.draft
-	c.before.notes = slices.Clip(c.before.notes) // both are added to
+	// Both drafts append to their notes, so they must not share spare capacity.
+	c.before.notes = slices.Clip(c.before.notes)
 	if c.current != nil && c.current.Customer == c.draft.customer.ID && c.draft.action.SparesServices() {
-		c.draft.services = c.current.Services // a signal never widens what acts on its attack's targets
+		// A signal never widens the rules on its attack's targets, so keep the exemptions.
+		c.draft.services = c.current.Services
 	}
 	r := c.draft.fit(c.s)
 	return refuse(r), r.Code != ""
 }
 
-// keepCurrent keeps the attack's current mitigation where that does what the draft would.
+// keepCurrentMitigation keeps the attack on its current mitigation if that satisfies the draft, and
+// rebalances or narrows the mitigation where needed.
 func (c *signalCase) keepCurrent() (Decision, bool) {
 	satisfied := c.current != nil && c.draft.fits(c.current)
 	if !satisfied || c.alone && !holdsStill(c.current, c.draft, c.e) {
@@ -270,6 +303,8 @@ func (c *signalCase) keepCurrent() (Decision, bool) {
 	return c.draft.keepCurrent(c.s, c.attack, c.current, c.alone, c.e), true
 }
 
+// joinActiveMitigation finds the mitigations related to the draft. It returns a decision and true
+// if the attack stays with a stronger mitigation, or joins an active one that satisfies the draft.
 func (c *signalCase) joins() (Decision, bool) {
 	c.found = findOverlaps(c.s, c.draft, c.current, c.alone)
 	if d, yes := c.draft.stays(c.s, c.current, c.found.shield, &c.attack.Attack); yes && !c.lostEvidence() && c.sig.Revision == "" {
@@ -281,7 +316,9 @@ func (c *signalCase) joins() (Decision, bool) {
 	return c.draft.merge(c.s, c.found.cover, c.attack, c.current, c.e), true
 }
 
-// onHold answers while the cluster is frozen or policies start too much. Otherwise a mitigation that is about to end comes back.
+// checkStartOrRevive only observes the signal if the cluster is frozen or the confidence is below
+// the safeguards' minimum. Otherwise it revives a mitigation in its hold-down time that satisfies
+// the draft, if there is one.
 func (c *signalCase) onHold() (Decision, bool) {
 	if r := c.draft.mayStart(c.s, c.e); r.Code != "" {
 		return observed(r), true
@@ -297,7 +334,8 @@ func (c *signalCase) unsure() (Decision, bool) {
 	return observed(r), r.Code != ""
 }
 
-// checkBudgets finds room for the draft within the budgets, or refuses it.
+// checkBudgets fits the draft into the budgets, aggregating targets if necessary, and refuses the
+// signal if that is impossible.
 func (c *signalCase) checkBudgets() (Decision, bool) {
 	c.before.base = c.draft.variants
 	var r reason.Reason
@@ -312,7 +350,7 @@ func (c *signalCase) checkBudgets() (Decision, bool) {
 	return Decision{}, false
 }
 
-// checkApproval leaves the draft pending if it needs a second person.
+// checkApproval makes the draft a pending mitigation if it needs approval.
 func (c *signalCase) checkApproval() (Decision, bool) {
 	need := c.draft.approval(c.s)
 	if text := c.draft.exceedsCollateral(); text != "" {
@@ -327,7 +365,8 @@ func (c *signalCase) checkApproval() (Decision, bool) {
 	return c.draft.awaitSignal(c.s, &c.found, need, c.attack, c.current, c.e), true
 }
 
-// remember adds what is worth remembering of an attack for which nothing was done, or nothing new.
+// withAttackRecorded completes a decision that started nothing. If the signal lacked quorum or
+// confidence, or was a repetition, it records the attack where that is worth a log entry.
 func (c *signalCase) remember(d Decision) Decision {
 	if d.Verdict.Reason.Code == reason.NoSafeRule {
 		return d
@@ -344,7 +383,9 @@ func (c *signalCase) remember(d Decision) Decision {
 	return d
 }
 
-// unplanned is what becomes of an attack for which d says why there is no draft.
+// finishWithoutDraft completes the decision d for a signal that yields no draft. If the signal is
+// only observed, the current mitigation stays, and the attack is recorded if further reports could
+// make a policy select it.
 func (c *signalCase) unplanned(d Decision) Decision {
 	if d.Verdict.Kind != policy.Observed {
 		return d
@@ -360,14 +401,15 @@ func (c *signalCase) unplanned(d Decision) Decision {
 	return d
 }
 
-// stays says of an attack that is only observed what it keeps all the same.
+// reportCurrentRemains adds to the verdict on an observed signal that the attack's current
+// mitigation stays.
 func (d *Decision) stays(current *policy.Mitigation) {
 	d.Verdict.Mitigation = current.ID
 	d.Verdict.Reason.Text += fmt.Sprintf("; M%d stays until the attack ends or its lifetime is over", current.ID)
 }
 
-// noteIgnored notes in the history of current, once for each reason, that its attack is reported and that nothing follows from it any
-// more: no renewal, and no further step.
+// recordIgnoredReport adds an event to the history of current, once for each reason code, stating
+// that reports of its attack no longer renew or escalate it.
 func (d *Decision) noteIgnored(current *policy.Mitigation, why reason.Reason, e policy.Entry) {
 	if slices.ContainsFunc(current.History, func(ev policy.Event) bool { return ev.What == policy.EventHeld && ev.Code == why.Code }) {
 		return
@@ -377,7 +419,7 @@ func (d *Decision) noteIgnored(current *policy.Mitigation, why reason.Reason, e 
 	d.Mitigations, d.Changes = append(d.Mitigations, &cp), append(d.Changes, &policy.PutMitigation{Mitigation: &cp})
 }
 
-// howEndedByPerson is what that person did.
+// endedByPersonVerb returns "rejected" or "withdrew", according to how a person ended m.
 func howEndedByPerson(m *policy.Mitigation) string {
 	if m.End == policy.EndRejected {
 		return "rejected"
@@ -397,7 +439,8 @@ func staysWithdrawn(sig *attack.Signal, m *policy.Mitigation) Decision {
 		m.ID, sig.AttackID, m.EndedBy)
 }
 
-// repetition answers a signal that changes nothing.
+// repetitionDecision returns the decision, without changes, for a signal that the mitigation m
+// already handles.
 func repetition(m *policy.Mitigation) Decision {
 	if m.Phase == policy.Pending {
 		d := awaitDecision(m, fmt.Sprintf("M%d for this attack still awaits approval", m.ID))
@@ -410,7 +453,7 @@ func repetition(m *policy.Mitigation) Decision {
 	}
 }
 
-// observe is a decision that notes something and changes nothing.
+// observef returns a decision with the verdict Observed, a formatted reason and no changes.
 func observe(code reason.Code, id policy.MitigationID, format string, args ...any) Decision {
 	return Decision{Verdict: policy.Verdict{Kind: policy.Observed, Reason: reason.Reason{Code: code, Text: fmt.Sprintf(format, args...)}, Mitigation: id}}
 }

@@ -13,25 +13,33 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// A full policer drops legitimate packets and attack packets alike. A limit on a match that includes a service is therefore as high as
-// the customer's circuit allows: it only has to keep room for the other services.
+// A saturated policer drops legitimate and attack packets alike. A rate limit on a match that
+// includes a service is therefore set as high as the customer's circuit allows, and only has to
+// leave capacity for the other services.
 const (
-	// headroom is the share of the capacity that a limit always leaves free. It also leaves this share of the attack's rate, which costs
-	// the matched service at most that much more than congestion would.
+	// headroomShare is the fraction of the capacity that a rate limit always leaves free. A limit
+	// also leaves free this fraction of the attack's rate, which costs the matched service at most
+	// that much more than congestion would.
 	headroom = 0.05
-	// baselineFactor is the margin of a limit above the legitimate traffic that it matches.
+	// baselineFactor is the minimum ratio of a rate limit to the legitimate traffic that it
+	// matches.
 	baselineFactor = 2
-	// imitationShare is the matched share of a service from which a flood counts as an imitation of it.
+	// imitationShare is the fraction of a service's traffic that a flood's match must cover for the
+	// flood to count as an imitation of that service.
 	imitationShare = 0.9
-	// retuneBelow is the ratio by which a running limit must be off before it is replaced.
+	// retuneBelow is the ratio between a running rate limit and the computed one below which the
+	// running limit is replaced.
 	retuneBelow = 0.75
 )
 
-// circuitLoad is what a rate limit is computed from. Rates are in bits per second; 0 is unknown.
+// circuitLoad holds the inputs for computing a rate limit. Rates are in bits per second, and 0
+// means unknown.
 type circuitLoad struct {
 	capacity, attack, baseline float64
-	collateral                 float64 // matched share of the worst-hit service
-	routers                    float64 // each polices on its own
+	// collateral is the matched fraction of the most affected legitimate service.
+	collateral float64
+	// routers is the number of enforcing routers, each of which polices separately.
+	routers float64
 }
 
 func newCircuitLoad(s *policy.State, customer *inventory.Customer, sig *attack.Signal, groups []string, collateral float64) circuitLoad {
@@ -42,13 +50,15 @@ func newCircuitLoad(s *policy.State, customer *inventory.Customer, sig *attack.S
 		l.attack = 8 * length * sig.PacketsPerSecond
 	}
 	if length > 0 {
-		const minPayload, framing = 46, 38 // Ethernet: header, checksum, preamble and gap
+		// Ethernet sizes in bytes. The framing is the header, checksum, preamble and gap.
+		const minPayload, framing = 46, 38
 		l.capacity *= length / (max(length, minPayload) + framing)
 	}
 	return l
 }
 
-// limit returns the rate limit for each router, and its lower bound. minShare is the policy's capacity_share.
+// rateLimit returns the rate limit for each router and its lower bound, in bits per second.
+// minShare is the policy's capacity_share, in percent.
 func (l circuitLoad) limit(minShare float64) (rate, floor float64) {
 	ceiling := (1 - headroom) * l.capacity
 	floor = min(max(minShare/100*l.capacity/l.routers, baselineFactor*l.baseline*l.collateral), ceiling)
@@ -56,16 +66,19 @@ func (l circuitLoad) limit(minShare float64) (rate, floor float64) {
 	case l.collateral <= attack.AuxiliaryShare:
 	case l.attack == 0:
 		rate = l.capacity / 2 / l.routers
-	case offered <= l.capacity: // possibly one legitimate transfer through one router
+	case offered <= l.capacity:
+		// The traffic may be one legitimate transfer through a single router.
 		rate = ceiling
-	case l.collateral < min(0.5, 1-l.capacity/offered): // congestion costs the service more than losing the whole match
+	case l.collateral < min(0.5, 1-l.capacity/offered):
+		// Congestion costs the service more than losing all of the matched traffic.
 	default:
 		rate = min(ceiling, l.capacity-max(headroom*l.attack, l.baseline)) / l.routers
 	}
 	return max(rate, floor), floor
 }
 
-// collateral is the share of the worst-hit legitimate service that the matches take.
+// collateralShare returns the fraction of the most affected legitimate service that the selected
+// matches cover.
 func (c *chosen) collateral() (share float64) {
 	if len(c.signatures) == 0 {
 		return attack.CommonShare(c.variants)
@@ -76,7 +89,8 @@ func (c *chosen) collateral() (share float64) {
 	return min(share, 1)
 }
 
-// described reports whether the detector has looked beyond protocol and ports. Only then does a likeness to a service mean imitation.
+// hasDetailedMatch reports whether the detector has analysed more than the protocol and ports. Only
+// then does a resemblance to a service indicate imitation.
 func (c *signalCase) described() bool {
 	return c.chosen.trusted && len(c.sig.PacketLengths) > 0 || slices.ContainsFunc(c.chosen.signatures, func(g attack.Signature) bool {
 		_, lengths := g.Match.Component(flowspec.PacketLength)
@@ -84,7 +98,9 @@ func (c *signalCase) described() bool {
 	})
 }
 
-// scaled fits the rate limit of a policy with capacity_share to the customer. It answers if no limit is better than none.
+// scaleRateLimit adapts the draft's rate limit to the customer's capacity and baseline, if the
+// policy has capacity_share. It ends the evaluation if the flood imitates a service and is better
+// diverted or left unlimited.
 func (c *signalCase) scaled() (Decision, bool) {
 	p := c.draft
 	described := c.described()
@@ -101,9 +117,11 @@ func (c *signalCase) scaled() (Decision, bool) {
 	if imitation && c.scrubsImitation() {
 		return Decision{}, true // retryForScrubber evaluates the signal again.
 	}
-	// Up to twice the capacity most legitimate packets survive congestion, and a limit would only drop more of them.
+	// Up to twice the capacity, most legitimate packets survive congestion, and a limit would only
+	// drop more of them.
 	tolerable := l.capacity == 0 || l.attack <= 2*8*float64(p.customer.Bottleneck())
-	limited := c.current != nil && c.current.Policy == p.policy && l.capacity > 0 // it stays, or it would flap with the rate
+	// An existing limit stays, because it would otherwise flap with the attack's rate.
+	limited := c.current != nil && c.current.Policy == p.policy && l.capacity > 0
 	betterUnlimited := tolerable && !limited
 	if imitation && betterUnlimited && !p.taken.Diverts() {
 		return c.noSafeRule(p.customer, "it looks like a legitimate service"), true
@@ -120,9 +138,10 @@ func (c *signalCase) scaled() (Decision, bool) {
 	return Decision{}, false
 }
 
-// otherLimits counts the customer's rate limits above floor for other targets or vectors: they share the circuit with the draft's.
+// countOtherLimits counts the customer's policy rate limits, for other targets or vectors, that are
+// well above floor. They share the circuit with the draft's limit.
 func (c *signalCase) otherLimits(floor flowspec.BytesPerSecond) (n int) {
-	const maxChecked = 64 // bounds the cost of a signal during a carpet attack
+	const maxChecked = 64 // This bounds the cost of a signal during carpet bombing.
 	p, checked := c.draft, 0
 	for m := range c.s.ActiveOf(p.customer.ID) {
 		if checked++; checked > maxChecked {
@@ -137,7 +156,9 @@ func (c *signalCase) otherLimits(floor flowspec.BytesPerSecond) (n int) {
 	return n
 }
 
-// setRate replaces the draft's first rate limit. Later automatic limits and discards are dropped: they would only cost legitimate traffic.
+// setRate replaces the rate of the draft's first step, and scales the later steps in proportion.
+// Later automatic limits and discards are removed, because they would only drop more legitimate
+// traffic.
 func (p *draft) setRate(rate flowspec.BytesPerSecond) {
 	steps := slices.Clone(p.ladder)
 	p.ladder = nil
@@ -152,8 +173,9 @@ func (p *draft) setRate(rate flowspec.BytesPerSecond) {
 	}
 }
 
-// reuseRate keeps the limit of a running mitigation unless it is far too high, or far below the floor. A lower reported rate never
-// raises it: the limit itself may be the cause.
+// reuseRate adopts the rate limit of a matching running mitigation, unless that is far above the
+// draft's limit or far below floor. A lower reported attack rate never raises the limit, because
+// the limit itself may be the cause.
 func (c *signalCase) reuseRate(floor flowspec.BytesPerSecond) {
 	p := c.draft
 	for m := range c.s.ActiveNear(p.customer.ID, p.cut.Pieces, false) {
@@ -169,14 +191,16 @@ func (c *signalCase) reuseRate(floor flowspec.BytesPerSecond) {
 	}
 }
 
-// inseparable answers a signal that no filter should follow: a legitimate surge, or an attack that looks like legitimate traffic.
+// handleInseparable ends the evaluation, without a rule, for a legitimate surge or for an attack
+// that is inseparable from legitimate traffic. An inseparable attack proceeds if its policy diverts
+// it or uses its proposal.
 func (c *signalCase) inseparable() (Decision, bool) {
 	if !c.sig.Inseparable && !c.sig.Surge {
 		return Decision{}, false
 	}
 	customer, r := customerOf(c.s, space.Outermost(c.seen.Targets), c.s.Safeguards())
 	if r.Code != "" || customer.OptedOut(c.sig.Vector).Code != "" {
-		return Decision{}, false // the next step says so
+		return Decision{}, false // selectPolicy reports this refusal.
 	}
 	if c.sig.Surge {
 		return c.standDown(reason.LegitimateSurge.Textf("no rule: the traffic to %s looks like a legitimate surge%s", space.List(c.sig.Targets), explained(c.sig))), true
@@ -188,7 +212,8 @@ func (c *signalCase) inseparable() (Decision, bool) {
 	return c.noSafeRule(customer, "it is inseparable from legitimate traffic"+c.whyNotProposed(pol, customer)), true
 }
 
-// noSafeRule announces nothing, and lists the operator's options. The attack counts as not mitigated, which raises an alert.
+// noSafeRuleDecision returns a decision that announces nothing and lists the operator's options.
+// The attack counts as unmitigated, which raises an alert.
 func (c *signalCase) noSafeRule(customer *inventory.Customer, why string) Decision {
 	rate := "RATE"
 	if l := newCircuitLoad(c.s, customer, c.sig, nil, 1); l.capacity > 0 {
@@ -203,7 +228,8 @@ func (c *signalCase) noSafeRule(customer *inventory.Customer, why string) Decisi
 		c.sig.Vector.Words(), space.List(c.sig.Targets), why, explained(c.sig), c.sig.Targets[0], rate, scrubberOption(c.s)))
 }
 
-// standDown observes the attack, and detaches it from its running and pending mitigations.
+// observeAndDetach returns an Observed decision that removes the attack from its running and
+// pending mitigations.
 func (c *signalCase) standDown(why reason.Reason) Decision {
 	d := observed(why)
 	note := fmt.Sprintf("attack %q of %s gets no rule any more (%s)", c.sig.AttackID, c.sig.Source, why.Code)
@@ -217,7 +243,8 @@ func (c *signalCase) standDown(why reason.Reason) Decision {
 	return d
 }
 
-// explained is the detector's explanation, to be appended to a sentence.
+// explanationText returns the detector's explanation in brackets, for appending to a message. It
+// returns "" if there is none.
 func explained(sig *attack.Signal) string {
 	if sig.Explanation == "" {
 		return ""

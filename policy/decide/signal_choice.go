@@ -13,29 +13,32 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// maxNearMisses bounds how many near misses are told and kept.
+// maxNearMisses limits the number of near misses that are reported and stored.
 const maxNearMisses = 5
 
-// candidate is a policy with what is made of it once.
+// compiledPolicy is a policy together with its compiled condition and its position in the
+// evaluation order.
 type candidate struct {
 	*inventory.Policy
-	rank int                  // the place in the order in which policies are asked
-	when *inventory.Condition // nil: no condition
-	// broken is why the condition does not compile here, empty if it does: the document was accepted by another version
-	// of this program. Such a policy takes nothing.
+	rank int                  // position in the evaluation order
+	when *inventory.Condition // nil if there is no condition
+	// compileError is the error from compiling the condition, or "" if there was none. It can occur
+	// if another version of this program accepted the document. Such a policy selects no signal.
 	broken string
 }
 
-// choices finds the policies that may take a signal. It is made once from the policies of an inventory, when first asked
-// for, and never changed.
+// compiledPolicies indexes the policies of an inventory for matching against signals. It is built
+// once, on first use, and never modified.
 type choices struct {
 	byVector map[attack.Vector]*policyIndex
-	all      []*candidate // by rank
-	// collateral: some policy looks at how much wanted traffic its rules take.
+	all      []*candidate // in evaluation order
+	// limitsCollateral is true if some policy limits the legitimate traffic that its rules may
+	// match.
 	collateral bool
 }
 
-// LimitsCollateral reports whether some policy asks how much wanted traffic its rules take.
+// LimitsCollateral reports whether any policy limits the legitimate traffic that its rules may
+// match (max_collateral).
 func LimitsCollateral(s *policy.State) bool { return candidatesOf(s).collateral }
 
 func newChoices(policies iter.Seq[*inventory.Policy]) *choices {
@@ -64,12 +67,13 @@ func newChoices(policies iter.Seq[*inventory.Policy]) *choices {
 	return c
 }
 
-// candidatesOf returns the choices that the State's policies give.
+// compiledPoliciesOf returns the compiled policies of s, building them on first use.
 func candidatesOf(s *policy.State) *choices {
 	return policy.CompilePolicies(s, newChoices)
 }
 
-// policyFor returns the policy that takes a signal: the first by priority, then by name. Nil if none does.
+// policyFor returns the first policy that selects the signal, by priority and then by name, or nil
+// if none does.
 func policyFor(s *policy.State, sig *reportedAttack, c *inventory.Customer) *inventory.Policy {
 	r := candidatesOf(s).byVector[sig.Vector]
 	if r == nil {
@@ -83,7 +87,8 @@ func policyFor(s *policy.State, sig *reportedAttack, c *inventory.Customer) *inv
 	return nil
 }
 
-// takes reports whether the policy takes a signal, whose vector and customer it is known to select.
+// selects reports whether the policy applies to the signal. The caller must have checked the
+// policy's vectors and customers.
 func (c *candidate) takes(s *policy.State, sig *reportedAttack, of *inventory.Customer) bool {
 	if sig.Doubtful && !c.TakesDoubtful() {
 		return false
@@ -103,8 +108,8 @@ func (c *candidate) takes(s *policy.State, sig *reportedAttack, of *inventory.Cu
 	return yes && err == nil
 }
 
-// nearMisses returns the policies that lack one thing only to take the signal, in the order in which they are asked, but
-// for taken, which did; nil for none. A policy for other vectors is never near.
+// nearMisses returns, in evaluation order, the policies other than selected that miss the signal
+// for a single reason. Policies for other vectors are never included.
 func nearMisses(s *policy.State, sig *reportedAttack, c *inventory.Customer, taken *inventory.Policy) []policy.NearMiss {
 	r := candidatesOf(s).byVector[sig.Vector]
 	if r == nil {
@@ -125,7 +130,7 @@ func nearMisses(s *policy.State, sig *reportedAttack, c *inventory.Customer, tak
 	return out
 }
 
-// noPolicy is the answer to a signal that no policy takes.
+// noPolicyDecision returns the decision for a signal that no policy selects.
 func noPolicy(s *policy.State, sig *reportedAttack, c *inventory.Customer) Decision {
 	if len(candidatesOf(s).all) == 0 {
 		return observe(reason.NoPolicy, 0, "there is no policy yet (tidegate policy defaults prints a set to start with)")
@@ -133,7 +138,8 @@ func noPolicy(s *policy.State, sig *reportedAttack, c *inventory.Customer) Decis
 	return observe(reason.NoPolicy, 0, "no policy takes vector %s for customer %s from %s%s", sig.Vector, c.ID, sig.Source, nearest(nearMisses(s, sig, c, nil)))
 }
 
-// nearest says in a sentence what the first of the near misses lacked.
+// nearestMissText returns a message suffix that describes the first near miss, or "" if there is
+// none.
 func nearest(misses []policy.NearMiss) string {
 	if len(misses) == 0 {
 		return ""
@@ -141,7 +147,9 @@ func nearest(misses []policy.NearMiss) string {
 	return fmt.Sprintf("; nearest is policy %s: %s", misses[0].Policy, misses[0].Why)
 }
 
-// lacks says what stands in the way of the policy's taking the signal, whose vector it is known to select, and whether it is one thing only.
+// nearMissReason returns the reason why the policy, which is known to cover the signal's vector,
+// does not apply to the signal. isNearMiss is false if several of its selectors and thresholds
+// fail.
 func (c *candidate) lacks(s *policy.State, sig *reportedAttack, of *inventory.Customer) (why string, one bool) {
 	met := [...]bool{
 		inventory.Selects(c.Customers, of.ID), inventory.Selects(c.Sources, sig.Source), c.SelectsTags(of),
@@ -172,7 +180,7 @@ func (c *candidate) lacks(s *policy.State, sig *reportedAttack, of *inventory.Cu
 	return "it also matches, but comes later in the order of policies", true
 }
 
-// lackText is the sentence for what is missing, by its place in lacks.
+// unmetConditionText describes the failed check with the index unmet in the list in nearMissReason.
 func (c *candidate) lackText(lack int, sig *reportedAttack, of *inventory.Customer) string {
 	same := func(s string) string { return s }
 	switch lack {
@@ -194,7 +202,7 @@ func (c *candidate) lackText(lack int, sig *reportedAttack, of *inventory.Custom
 
 func bitRate(bps float64) string { return flowspec.BytesPerSecond(bps / 8).String() }
 
-// leavingOf is how many mitigations of the policy end by the decision.
+// endingCountOf returns the number of the policy's mitigations that the decision ends.
 func (f *surveyed) leavingOf(policy string) int {
 	if f.ends != nil && f.ends.Policy == policy {
 		return 1 + f.gathered
@@ -202,7 +210,8 @@ func (f *surveyed) leavingOf(policy string) int {
 	return f.gathered
 }
 
-// policyLimit refuses a new mitigation of a policy that has as many active ones as it may have.
+// checkPolicyLimit returns a refusal if the named policy has reached its max_mitigations. ending is
+// the number of its mitigations that the decision ends.
 func policyLimit(s *policy.State, name string, leaving int) reason.Reason {
 	pol, ok := s.Policy(name)
 	if !ok || pol.MaxMitigations == 0 {

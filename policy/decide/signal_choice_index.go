@@ -8,20 +8,21 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// policyIndex finds the candidates of one vector that may take a signal. Each stands under one of its selectors, the narrowest: the
-// customers that it is for, or their tags, or the detectors that it listens to; and there by the rate that it asks for.
+// policyIndex indexes the policies for one vector. Each policy is filed under its narrowest
+// selector (customers, else tags, else detectors), and within that by its minimum rate.
 type policyIndex struct {
 	byCustomer map[inventory.CustomerID]rateBands
 	byTag      map[string]rateBands
 	bySource   map[string]rateBands
 	anyone     rateBands
-	all        []*candidate // by rank
+	all        []*candidate // in evaluation order
 }
 
-// rateBands are candidates by the rate that they ask for, the lowest first.
+// rateBands groups policies by their minimum rate, in ascending order.
 type rateBands []rateBand
 
-// rateBand holds, by rank, the candidates that ask for at least 2^band bits per second and less than twice that.
+// rateBand holds, in evaluation order, the policies whose minimum rate is at least 2^band bits per
+// second and less than twice that. Band 0 also holds those without a minimum.
 type rateBand struct {
 	band int
 	list []*candidate
@@ -31,7 +32,7 @@ func newPolicyIndex() *policyIndex {
 	return &policyIndex{byCustomer: map[inventory.CustomerID]rateBands{}, byTag: map[string]rateBands{}, bySource: map[string]rateBands{}}
 }
 
-// add takes candidates in the order of their rank.
+// add adds a policy to the index. Policies must be added in evaluation order.
 func (r *policyIndex) add(c *candidate) {
 	r.all = append(r.all, c)
 	switch {
@@ -54,7 +55,8 @@ func under[K comparable](m map[K]rateBands, keys []K, c *candidate) {
 	}
 }
 
-// bandOf is the greatest power of two that is no more than a number of bits per second.
+// rateBandOf returns the base-2 logarithm of a rate in bits per second, rounded down. It returns 0
+// for rates below 1.
 func bandOf(bps float64) int {
 	if !(bps >= 1) {
 		return 0
@@ -72,8 +74,8 @@ func (l rateBands) with(c *candidate) rateBands {
 	return l
 }
 
-// of yields by rank the candidates that may take the signal: those whose selector under which they stand takes it, and that ask
-// for no rate of twice its own or more.
+// candidatesFor yields, in evaluation order, the policies that may select the signal: those whose
+// indexed selector matches, and whose minimum rate is in the signal's rate band or a lower one.
 func (r *policyIndex) of(sig *reportedAttack, c *inventory.Customer) iter.Seq[*candidate] {
 	return func(yield func(*candidate) bool) {
 		var stack [8][]*candidate
@@ -106,7 +108,7 @@ func (r *policyIndex) of(sig *reportedAttack, c *inventory.Customer) iter.Seq[*c
 			}
 			cand := heads[next][0]
 			heads[next] = heads[next][1:]
-			if cand.rank == last { // it stands under several tags of the customer
+			if cand.rank == last { // The policy is indexed under several of the customer's tags.
 				continue
 			}
 			if last = cand.rank; !yield(cand) {

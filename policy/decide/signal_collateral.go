@@ -11,7 +11,8 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// LimitsCollateralOf reports whether the policy that takes a signal asks how much wanted traffic its rules take.
+// LimitsCollateralOf reports whether the policy that selects the signal limits the legitimate
+// traffic that its rules may match (max_collateral).
 func LimitsCollateralOf(s *policy.State, sig *attack.Signal, now time.Time) bool {
 	if !LimitsCollateral(s) || sig.Kind == attack.SignalEnd || len(CheckSignal(sig)) > 0 {
 		return false
@@ -25,8 +26,9 @@ func LimitsCollateralOf(s *policy.State, sig *attack.Signal, now time.Time) bool
 	return p != nil && p.LimitsCollateral()
 }
 
-// exceedsCollateral says why a second person must look at how much wanted traffic the draft takes; empty if nobody must. The leader has asked the
-// flow store before: what it does not know is no reason to start.
+// collateralApprovalText explains why the draft needs approval under its policy's max_collateral,
+// or returns "" if it does not. The leader queries the flow store for an estimate beforehand. A
+// missing or outdated estimate also requires approval.
 func (p *draft) exceedsCollateral() string {
 	if !p.taken.LimitsCollateral() {
 		return ""
@@ -46,7 +48,8 @@ func (p *draft) exceedsCollateral() string {
 	return ""
 }
 
-// estimatedBy reports whether the estimate is about the rules of the draft.
+// matchesEstimate reports whether the estimate was made for the draft's rules. An estimate that
+// lists no matches is accepted.
 func (p *draft) estimatedBy(e *attack.Estimate) bool {
 	if len(e.Matches) == 0 {
 		return true

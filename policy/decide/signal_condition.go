@@ -8,7 +8,8 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// conditionValues returns what a condition may ask of a signal and its customer, by the names in ConditionVariables.
+// conditionValues returns a function that resolves the variables of a policy's condition for a
+// signal and its customer. The names are those in inventory.ConditionVariables.
 func conditionValues(s *policy.State, sig *reportedAttack, customer *inventory.Customer) func(name string) any {
 	return func(name string) any {
 		switch name {
@@ -58,7 +59,7 @@ func conditionValues(s *policy.State, sig *reportedAttack, customer *inventory.C
 	}
 }
 
-// texts returns what of makes of each item.
+// mapSlice returns the results of applying convert to each item.
 func texts[From, To any](items []From, of func(From) To) []To {
 	out := make([]To, len(items))
 	for i, v := range items {
@@ -67,7 +68,7 @@ func texts[From, To any](items []From, of func(From) To) []To {
 	return out
 }
 
-// kindWord is the word for a kind of signal, as in documents and commands.
+// signalKindName returns the name of a signal kind as used in documents and commands.
 func kindWord(k attack.SignalKind) string {
 	switch k {
 	case attack.SignalStart:

@@ -16,40 +16,50 @@ import (
 )
 
 const (
-	// MaxUnanswered is how many attacks of one detector are remembered that nothing was done about.
+	// MaxUnanswered limits the number of unmitigated attacks that are recorded for one detector.
 	MaxUnanswered = 256
-	// maxAlike is how many attacks of one detector on one target keep a mitigation, and are remembered for it.
+	// maxDuplicateAttacks limits the number of attacks from one detector on one target that are
+	// recorded as causes of a mitigation.
 	maxAlike = 256
-	// noteEvery is the least time between two entries about what an attack has become.
+	// minAttackLogInterval is the minimum time between two log entries for routine changes of an
+	// attack.
 	noteEvery = 10 * time.Second
-	// noteConfidence is a change of confidence that is worth an entry.
+	// minConfidenceChange is the smallest change of confidence that is logged.
 	noteConfidence = 0.1
-	// maxAgainst bounds how many contradicting reports are told.
+	// maxContradictions limits the number of contradicting reports that are mentioned.
 	maxAgainst = 4
 )
 
-// reportedAttack is a signal and what else is reported of its targets.
+// reportedAttack combines a signal with other reports about its targets, and collects warnings
+// during the evaluation.
 type reportedAttack struct {
 	*attack.Signal
-	// confidence is that of all detectors together, the signal's own included.
+	// confidence is the joint confidence of all detectors, including the signal's own.
 	confidence float64
-	others     []*policy.Attack // of other detectors: the same vector, on all of the targets
-	against    []*policy.Attack // of other detectors: other vectors, on some of the targets
-	fallback   fallback
-	imitates   bool     // its match turned out to be that of a legitimate service
-	skipped    []string // policies that cannot use their scrubber
-	warnings   []string // where the answer differs from what the signal asks for
-	omitted    []string // the warnings about signatures that got no rule
+	// confirming holds other detectors' attacks with the same vector on all of the targets.
+	others []*policy.Attack
+	// contradicting holds other detectors' attacks with another vector on some of the targets.
+	against  []*policy.Attack
+	fallback fallback
+	// imitatesService is true if the attack's match is that of a legitimate service.
+	imitates bool
+	skipped  []string // skippedPolicies names the policies that cannot use their scrubber.
+	// warnings describes where the response differs from the one that the signal calls for.
+	warnings []string
+	// omitted holds the warnings about signatures that got no rule.
+	omitted []string
 }
 
-// gatherReports finds what else is reported of the signal's targets at the time now.
+// collectReports combines the signal with the other attacks that are reported on its targets at the
+// time now, and computes their joint confidence.
 func gatherReports(s *policy.State, sig *attack.Signal, now time.Time) *reportedAttack {
 	sig = splitWideTargets(s, sig)
 	seen := &reportedAttack{Signal: sig}
 	var stack [4]weighedReport
 	best := weighedReports(append(stack[:0], weighedReport{sig.Source, trustIn(s, sig.Source) * sig.Confidence}))
 	targets := space.Outermost(sig.Targets)
-	single := len(targets) == 1 && targets[0].IsSingleIP() // then what is near it has a target that holds it
+	// Any attack that overlaps a single address also covers it.
+	single := len(targets) == 1 && targets[0].IsSingleIP()
 	for _, a := range s.AttacksNear(targets[0]) {
 		switch {
 		case a.Source == sig.Source && a.AttackID == sig.AttackID || !stillReported(a, s, now):
@@ -66,16 +76,17 @@ func gatherReports(s *policy.State, sig *attack.Signal, now time.Time) *reported
 	return seen
 }
 
-// weighedReport is how sure a detector is, weighed with the trust in it.
+// weightedReport holds a detector's confidence, multiplied by the trust in that detector.
 type weighedReport struct {
 	source     string
 	confidence float64
 }
 
-// weighedReports are what several detectors say, each of them once.
+// weightedReports holds at most one weightedReport for each detector.
 type weighedReports []weighedReport
 
-// with notes what a detector says; of several things the surest counts.
+// add returns the list with the detector's confidence added. Of several values from one detector,
+// the highest is kept.
 func (b weighedReports) with(source string, confidence float64) weighedReports {
 	for i := range b {
 		if b[i].source == source {
@@ -86,8 +97,8 @@ func (b weighedReports) with(source string, confidence float64) weighedReports {
 	return append(b, weighedReport{source, confidence})
 }
 
-// combined is the confidence of several detectors: that not all of them are wrong, 1 − Π(1 − c), as if they were wrong
-// independently.
+// jointConfidence returns the probability that not all detectors are wrong, 1 − Π(1 − c), assuming
+// that their errors are independent.
 func (b weighedReports) combined() float64 {
 	if len(b) == 1 {
 		return b[0].confidence
@@ -97,7 +108,7 @@ func (b weighedReports) combined() float64 {
 	for i := range b {
 		weights = append(weights, b[i].confidence)
 	}
-	slices.Sort(weights) // a product depends on its order
+	slices.Sort(weights) // A floating-point product depends on the order of its factors.
 	wrong := 1.0
 	for _, c := range weights {
 		wrong *= 1 - c
@@ -105,7 +116,8 @@ func (b weighedReports) combined() float64 {
 	return math.Round((1-wrong)*1e9) / 1e9
 }
 
-// trustIn is how far the detector is believed, from 0 to 1. One without a document is believed fully.
+// detectorTrust returns the configured trust in a detector, from 0 to 1. A detector without a
+// document is fully trusted.
 func trustIn(s *policy.State, source string) float64 {
 	if d, ok := s.Detector(source); ok {
 		return d.Trust
@@ -113,8 +125,8 @@ func trustIn(s *policy.State, source string) float64 {
 	return 1
 }
 
-// stillReported reports whether the attack is still reported: lately, or it keeps a mitigation active. What a detector in
-// quarantine says confirms nothing.
+// stillReported reports whether the attack has not ended and either was reported recently or keeps
+// a mitigation active. It returns false if the attack's detector is quarantined.
 func stillReported(a *policy.Attack, s *policy.State, now time.Time) bool {
 	if _, mistrusted := s.Quarantined(a.Source, now); a.Ended || mistrusted {
 		return false
@@ -126,7 +138,8 @@ func stillReported(a *policy.Attack, s *policy.State, now time.Time) bool {
 	return ok && m.Phase == policy.Active
 }
 
-// sources returns the detectors that report the attack, those of them that the policy listens to and that are trusted.
+// quorumSources returns the sorted names of the detectors that report the attack, are selected by
+// the policy, and have a trust above 0.
 func (seen *reportedAttack) sources(s *policy.State, pol *inventory.Policy) []string {
 	var out []string
 	add := func(source string) {
@@ -142,7 +155,8 @@ func (seen *reportedAttack) sources(s *policy.State, pol *inventory.Policy) []st
 	return out
 }
 
-// whose says in a sentence whose the confidence is.
+// confidenceOwnerText returns the phrase that attributes the confidence in a message, either to the
+// signal or to several detectors jointly.
 func (seen *reportedAttack) whose() string {
 	if n := seen.sourceCount(); n > 1 {
 		return fmt.Sprintf("the %d detectors' joint", n)
@@ -150,7 +164,7 @@ func (seen *reportedAttack) whose() string {
 	return "the signal's"
 }
 
-// sourceCount is how many detectors report the attack, whatever is thought of them.
+// sourceCount returns the number of detectors that report the attack, regardless of their trust.
 func (seen *reportedAttack) sourceCount() int {
 	named := []string{seen.Source}
 	for _, a := range seen.others {
@@ -161,7 +175,7 @@ func (seen *reportedAttack) sourceCount() int {
 	return len(named)
 }
 
-// lacksQuorum says that the policy wants more detectors to report the attack.
+// checkQuorum returns a refusal if fewer detectors report the attack than the policy requires.
 func (p *draft) lacksQuorum(s *policy.State) reason.Reason {
 	if p.taken == nil || p.taken.Quorum <= 1 {
 		return reason.Reason{}
@@ -183,7 +197,8 @@ func orNobody(sources []string) string {
 	return strings.Join(sources, ", ")
 }
 
-// agreement says which other detectors report the same as the signal, and what follows from that for the policy that takes it.
+// agreementText returns a message suffix that names the other detectors that confirm the signal,
+// their joint confidence and the policy's quorum. It returns "" if there are none.
 func (seen *reportedAttack) agreement(pol *inventory.Policy) string {
 	if len(seen.others) == 0 {
 		return ""
@@ -204,7 +219,8 @@ func (seen *reportedAttack) agreement(pol *inventory.Policy) string {
 	return text
 }
 
-// disagreement says which detectors report something else of the targets.
+// disagreementText returns a message suffix that names the detectors that report another vector on
+// the targets.
 func (seen *reportedAttack) disagreement() string {
 	var b strings.Builder
 	for _, text := range seen.contradictions() {
@@ -213,7 +229,7 @@ func (seen *reportedAttack) disagreement() string {
 	return b.String()
 }
 
-// contradictions are the reports of other vectors, in words.
+// contradictionNotes returns one note for each report of another vector on the targets.
 func (seen *reportedAttack) contradictions() []string {
 	var out []string
 	for _, a := range seen.against {
@@ -222,7 +238,8 @@ func (seen *reportedAttack) contradictions() []string {
 	return out
 }
 
-// joinOthers makes the attacks of other detectors that were waiting for this one causes of m, which begins with it.
+// addConfirmingCauses adds other detectors' unmitigated attacks that confirm the signal as causes
+// of the new mitigation m. It also records the joint confidence and any contradicting reports in m.
 func (p *draft) joinOthers(d *Decision, m *policy.Mitigation, e policy.Entry) {
 	if p.seen == nil {
 		return
@@ -246,7 +263,8 @@ func (p *draft) joinOthers(d *Decision, m *policy.Mitigation, e policy.Entry) {
 	}
 }
 
-// mayMatter reports whether a policy would take the signal if more detectors reported it, or surer ones.
+// mayMatchWithMoreReports reports whether a policy would act on the signal if more detectors
+// reported the attack, or with higher confidence.
 func (seen *reportedAttack) mayMatter(s *policy.State) bool {
 	customer, r := customerOf(s, space.Outermost(seen.Targets), s.Safeguards())
 	if r.Code != "" {
@@ -261,7 +279,8 @@ func (seen *reportedAttack) mayMatter(s *policy.State) bool {
 	return pol != nil && pol.Mode != inventory.ModeObserve
 }
 
-// raiseConfidence raises the confidence that m, a copy that nobody else has seen yet, is known with.
+// raiseConfidence raises the recorded confidence of m to that of seen, if that is higher. It
+// modifies m, which must be an unshared copy.
 func raiseConfidence(m *policy.Mitigation, seen *reportedAttack) {
 	if seen == nil || seen.confidence <= m.Confidence {
 		return
@@ -272,8 +291,10 @@ func raiseConfidence(m *policy.Mitigation, seen *reportedAttack) {
 	}
 }
 
-// noteChanged remembers what a signal says that is answered with nothing, or with nothing new, if that is news: only the first
-// of an attack, what changes, and now and then that it goes on. So a flood of signals costs no log.
+// recordAttackIfChanged returns d extended by a record of the attack, for a signal that starts
+// nothing new. It records only the first signal of an attack, significant changes and an occasional
+// refresh, so that a flood of signals does not flood the log. It refuses the signal if its detector
+// already has MaxUnanswered unmitigated attacks.
 func noteChanged(s *policy.State, d Decision, attack *policy.PutAttack, e policy.Entry) Decision {
 	next := attack.Attack
 	att, known := s.Attack(next.Source, next.AttackID)
@@ -283,7 +304,7 @@ func noteChanged(s *policy.State, d Decision, attack *policy.PutAttack, e policy
 	}
 	m, ok := s.Mitigation(next.Mitigation)
 	if ok && m.EndedByPerson() {
-		return d // that it was withdrawn is remembered instead
+		return d // Keep the stored record, which links the attack to its withdrawn mitigation.
 	}
 	if !ok || m.Phase != policy.Active && m.Phase != policy.Pending {
 		next.Mitigation, next.Unanswered = 0, true
@@ -301,26 +322,30 @@ func noteChanged(s *policy.State, d Decision, attack *policy.PutAttack, e policy
 	return d
 }
 
-// worthNoting reports whether next says something of the attack, which may share a mitigation with others, that is worth an
-// entry of the log.
+// worthLogging reports whether next differs enough from the stored attack a, or a is old enough, to
+// justify a log entry. sharesMitigation specifies whether the attack's mitigation has other causes.
 func worthNoting(a *policy.Attack, next *policy.Attack, shares bool, now time.Time) bool {
 	since := now.Sub(a.At)
 	switch {
-	case next.Seq < a.Seq: // the detector counts anew
+	case next.Seq < a.Seq: // The detector has restarted its sequence numbers.
 		return true
 	case discardsDiffer(&a.Signatures, &next.Signatures), len(next.Signatures.Discards) > 0 && since >= policy.AttackWindow/2:
-		return true // they bound other collectors' rules, for an AttackWindow
+		// Recorded discards narrow other collectors' rules, but only for an AttackWindow.
+		return true
 	case a.Unanswered != next.Unanswered, next.Unanswered && since >= policy.AttackWindow/2:
 		return true
 	case since < noteEvery:
 		return false
-	case !next.Unanswered: // how sure its detector is counts for the steps to come, its targets for narrowing what it shares
+	case !next.Unanswered:
+		// The confidence matters for later escalation steps, and the targets for narrowing a shared
+		// mitigation.
 		return math.Abs(a.Confidence-next.Confidence) >= noteConfidence || shares && !slices.Equal(a.Targets, next.Targets)
 	}
 	return a.Vector != next.Vector || !slices.Equal(a.Targets, next.Targets) || math.Abs(a.Confidence-next.Confidence) >= noteConfidence
 }
 
-// confidenceOf is how sure the detectors are together of the attacks that keep m alive, with what was heard last.
+// jointConfidenceOf returns the joint confidence of the detectors whose attacks keep m active,
+// using the latest report r for its detector.
 func confidenceOf(m *policy.Mitigation, s *policy.State, r policy.AttackReport) float64 {
 	if r.Source == "" {
 		return r.Confidence
@@ -334,9 +359,10 @@ func confidenceOf(m *policy.Mitigation, s *policy.State, r policy.AttackReport) 
 	return best.combined()
 }
 
-// tooManyAlike answers an attack that its detector reports as a further one on a target where so many of its attacks keep m already that
-// another would say nothing new. A detector that gives each report an id of its own would else have every report looked at with all
-// those before.
+// tooManyDuplicateAttacks reports whether m already has maxDuplicateAttacks attacks from the
+// detector of a on the same target, and returns an explanation if so. Without this limit, a
+// detector that gives each report a new ID would make every report be compared with all earlier
+// ones.
 func tooManyAlike(s *policy.State, m *policy.Mitigation, a *policy.Attack) (text string, yes bool) {
 	if len(m.Causes)+m.MoreCauses < maxAlike || len(a.Targets) == 0 || causedBy(m, a.Source, a.AttackID) {
 		return "", false

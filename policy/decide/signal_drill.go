@@ -9,7 +9,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// drill judges an exercise as a preview: the answer tells what would have happened, and nothing is changed.
+// handleDrill evaluates a drill signal as a preview: the verdict describes what would have
+// happened, and nothing changes.
 func (c *signalCase) drill() (Decision, bool) {
 	if !c.sig.Drill {
 		return Decision{}, false
@@ -25,7 +26,8 @@ func (c *signalCase) drill() (Decision, bool) {
 	return observeOnly(reason.Drill, format.DrillPrefix, d), true
 }
 
-// observeOnly turns a decision into one that only says what it would have been, and changes nothing.
+// asPreview converts d into an Observed decision, without changes, whose text describes what d
+// would have done.
 func observeOnly(code reason.Code, prefix string, d Decision) Decision {
 	would := "would not have been mitigated"
 	switch d.Verdict.Kind {

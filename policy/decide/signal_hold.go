@@ -8,7 +8,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// mayStart says why a policy's draft that would start something, or take what is about to end up again, does not.
+// checkStartAllowed returns a refusal if a policy's draft may not start or revive a mitigation,
+// because the cluster is frozen or the confidence is below the safeguards' minimum for the action.
 func (p *draft) mayStart(s *policy.State, e policy.Entry) reason.Reason {
 	if r := frozen(s, e); r.Code != "" {
 		return r
@@ -16,8 +17,9 @@ func (p *draft) mayStart(s *policy.State, e policy.Entry) reason.Reason {
 	return s.Safeguards().FloorFor(p.action, p.confidence)
 }
 
-// tooFast answers that policies do too much within too little time, with the numbers; the same signal may be sent again
-// when the oldest of what counts is a minute ago. The draft has n rules.
+// checkStartRate returns a refusal if the draft, which has n rules, would exceed a limit on starts
+// or rules per minute or per hour. It also returns the time, from one second to one minute, after
+// which the signal may be sent again.
 func (p *draft) tooFast(s *policy.State, n int, e policy.Entry) (reason.Reason, time.Duration) {
 	sg := s.Safeguards()
 	text := "%s started %s within the last %s, at most %d are permitted, and this is %d more: send the signal again in %s, start it manually, or raise %s"
@@ -43,7 +45,9 @@ func (p *draft) tooFast(s *policy.State, n int, e policy.Entry) (reason.Reason, 
 	return reason.Reason{}, 0
 }
 
-// holdStep says why a mitigation does not take the next step of its ladder, whatever its attack does.
+// checkStepAllowed returns a refusal if m may not escalate to the step with index to: the cluster
+// is frozen, its detectors are quarantined, the customer has opted out, or the confidence is below
+// the safeguards' minimum.
 func holdStep(m *policy.Mitigation, s *policy.State, to int, confidence float64, e policy.Entry) reason.Reason {
 	if r := frozen(s, e); r.Code != "" {
 		return r
@@ -57,8 +61,8 @@ func holdStep(m *policy.Mitigation, s *policy.State, to int, confidence float64,
 	return s.Safeguards().FloorFor(m.Ladder[to].Action, confidence)
 }
 
-// byHandOnly says why no policy does more for the attack of m than it does already: its customer has opted out since. Zero if
-// the customer has not.
+// checkOptOut returns a refusal if the customer of m has opted out of automatic mitigation for its
+// vector, so that policies may do nothing further for the attack.
 func byHandOnly(m *policy.Mitigation, s *policy.State) reason.Reason {
 	if c, ok := s.Customer(m.Customer); ok {
 		return c.OptedOut(m.Vector)
@@ -66,14 +70,14 @@ func byHandOnly(m *policy.Mitigation, s *policy.State) reason.Reason {
 	return reason.Reason{}
 }
 
-// tooFastFor is tooFast for the next step of a mitigation that would have n rules.
+// checkStepRate is like checkStartRate for an escalation step of m that has n rules.
 func tooFastFor(m *policy.Mitigation, s *policy.State, n int, e policy.Entry) reason.Reason {
 	p := draft{source: m.Source, policy: m.Policy}
 	r, _ := p.tooFast(s, n, e)
 	return r
 }
 
-// observed answers a signal whose plan is held back.
+// observeDecision returns a decision with the verdict Observed, the reason r and no changes.
 func observed(r reason.Reason) Decision {
 	return Decision{Verdict: policy.Verdict{Kind: policy.Observed, Reason: r}}
 }

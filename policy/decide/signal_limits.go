@@ -10,19 +10,23 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// NoLimit stands for a limit that is not known.
+// NoLimit is the value of a RouterLimits field for which no limit is known.
 const NoLimit = math.MaxInt
 
-// RouterLimits is how much a detector may hold on all routers that match alike, including what it holds now.
+// RouterLimits holds the number of rules and table entries that one detector may use, including its
+// current usage, on each router of a set with the same matching capabilities.
 type RouterLimits struct {
-	Router         *inventory.Router // the first of them
+	Router         *inventory.Router // first router of the set
 	Rules, Entries int
 }
 
-// RouterLimitsOf returns the limits for the measured signatures and the proposals of a detector, one for each kind of router.
+// RouterLimitsOf returns the limits for a detector's measured signatures and proposals, with one
+// entry for each kind of FlowSpec router.
 func RouterLimitsOf(s *policy.State, source string) []RouterLimits {
 	var out []RouterLimits
-	reflected := NoLimit // a reflector enforces nothing, but its table bounds the clients, which RuleTables yields next
+	// A route reflector enforces nothing, but its limit also applies to its clients, which
+	// RuleTables yields next.
+	reflected := NoLimit
 	for r := range s.RuleTables() {
 		if r.Kind() != wanted.FlowSpec {
 			continue
@@ -51,7 +55,8 @@ func sameKindOfRouter(a, b *inventory.Router) bool {
 	return a.MatchesLike(b) && a.Speaks(flowspec.IPv4) == b.Speaks(flowspec.IPv4) && a.Speaks(flowspec.IPv6) == b.Speaks(flowspec.IPv6)
 }
 
-// tableShare is what a detector may hold of a router's table, of which others hold some already.
+// tableShare returns how many routes or table entries a detector may use on a router, given the
+// router's limit stop and the usage of all other sources. It returns NoLimit if stop is 0.
 func tableShare(s *policy.State, source string, stop, others int) int {
 	if stop == 0 {
 		return NoLimit

@@ -8,7 +8,7 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// merge makes the attack a further cause of m, which begins its lifetime anew.
+// mergeInto adds the attack as a cause of m, and renews the lifetime of m.
 func (p *draft) merge(s *policy.State, m *policy.Mitigation, attack *policy.PutAttack, current *policy.Mitigation, e policy.Entry) Decision {
 	if current == nil && m.Phase == policy.Active {
 		if text, yes := tooManyAlike(s, m, &attack.Attack); yes {
@@ -23,7 +23,8 @@ func (p *draft) merge(s *policy.State, m *policy.Mitigation, attack *policy.PutA
 		next.Reported = withReported(next.Reported, p.extent())
 	}
 	if until := next.CapByBreakGlass(e.At.Add(p.lifetime)); until.After(next.Expires) {
-		// The lifetime bounds what each node announces by its own clock, so the two go together.
+		// Each node also limits announcements to Lifetime by its own clock, so both fields must
+		// grow.
 		next.Expires, next.Lifetime = until, max(next.Lifetime, p.lifetime)
 	}
 	attack.Attack.Mitigation = m.ID
@@ -38,7 +39,8 @@ func (p *draft) merge(s *policy.State, m *policy.Mitigation, attack *policy.PutA
 	return d.moveCauseFrom(s, current, attack, &next, e)
 }
 
-// moveCauseFrom takes the attack, whose change is the last one, away from what kept it or waited for it before.
+// withCauseMoved returns d extended by removing the attack from its current mitigation and from
+// pending ones. The attack's change must be the last one in d, and stays last.
 func (d Decision) moveCauseFrom(s *policy.State, current *policy.Mitigation, attack *policy.PutAttack, to *policy.Mitigation, e policy.Entry) Decision {
 	d.Changes = slices.Clone(d.Changes[:len(d.Changes)-1])
 	d.moveCause(current, attack, to, e)
@@ -47,7 +49,8 @@ func (d Decision) moveCauseFrom(s *policy.State, current *policy.Mitigation, att
 	return d
 }
 
-// addCause makes an attack a further cause of m, a copy that nobody else has seen yet, or its only one if all were over.
+// addCause adds an attack to the causes of m, and returns the reason for the verdict. If m is in
+// its hold-down time, it is revived with that attack as its only cause. m must be an unshared copy.
 func addCause(m *policy.Mitigation, cause policy.Cause, p *draft, e policy.Entry) reason.Reason {
 	if m.Phase == policy.Ending {
 		revive(m, cause, e)

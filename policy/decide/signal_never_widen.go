@@ -12,11 +12,13 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// neverWiden takes out of a signal's draft what its attack may not have: what an operator withdrew, and what its current
-// mitigation does not act on. With nothing left the decision says so.
+// preventWidening removes from a signal's draft the addresses that an operator withdrew for the
+// attack, or else those within the current mitigation's targets that it does not act on. If no
+// destination remains, it returns the resulting decision and true.
 //
-// The targets stay those of the signal: what is taken out is listed as unprotected. So the attack's further signals
-// find it in the current mitigation, however their targets grow, for as long as the attack has one.
+// The draft keeps the signal's targets, and lists the removed addresses as unprotected. Later
+// signals of the attack therefore find the exclusion in the current mitigation, however their
+// targets grow, for as long as the attack has a mitigation.
 func (p *draft) neverWiden(s *policy.State, sig *attack.Signal, current, withdrawn *policy.Mitigation) (d Decision, nothing bool) {
 	switch {
 	case withdrawn != nil:
@@ -41,9 +43,10 @@ func (p *draft) neverWiden(s *policy.State, sig *attack.Signal, current, withdra
 	return Decision{}, false
 }
 
-// beyond returns what the draft would act on inside the targets of its attack's current mitigation, and that does not:
-// protection was removed meanwhile, or an operator withdrew it earlier. What was given up by rounding is not meant: an
-// attack that narrows to it gets it.
+// addedWithinTargets returns the draft's destinations that lie within the targets of current but
+// outside its destinations, because protection was removed since or an operator withdrew them.
+// Addresses dropped by rounding do not count if the targets have changed, so an attack that narrows
+// to them is mitigated.
 func (p *draft) beyond(current *policy.Mitigation) []netip.Prefix {
 	if space.Covered(p.cut.Pieces, current.Cut.Pieces) || current.Cut.Rounded && !slices.Equal(p.targets, current.Targets) {
 		return nil
@@ -55,7 +58,8 @@ func (p *draft) beyond(current *policy.Mitigation) []netip.Prefix {
 	return space.Subtract(known, current.Cut.Pieces)
 }
 
-// leaveOut takes space, which is some of the draft's pieces, out of them.
+// excludeDestinations removes the excluded addresses from the draft's destinations and lists them
+// as unprotected. If the result has too many destinations, the smallest are dropped too.
 func (p *draft) leaveOut(rest []netip.Prefix, sg *inventory.Safeguards) {
 	pieces, given := largest(space.Subtract(p.cut.Pieces, rest), sg.MaxPieces, nil)
 	p.cut.Unprotected = space.Fewest(slices.Concat(p.cut.Unprotected, rest, given))

@@ -8,17 +8,21 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
-// The signatures of several detectors are united: each may be about another flood. But detectors that see different routers know
-// different services. If one reports "udp len 200-1400" and another "udp dport !=51820 len 200-1400", the second knows a service on that
-// port, and neither rule takes it.
+// The signatures of several detectors are normally combined, because each may describe a different
+// flood. However, detectors that see different routers know different services. If one reports "udp
+// len 200-1400" and another "udp dport !=51820 len 200-1400", the second knows of a service on that
+// port, so both rules must exempt it.
 
 const (
 	allPorts = 1 << 16
-	// maxSparedPorts is more than the services of a host, and less than the system ports, from which reflected floods come.
+	// maxExemptPorts is the largest number of excluded ports that is treated as an exemption of
+	// services. It is more than the services of a host, and less than the system ports, from which
+	// reflected floods come.
 	maxSparedPorts = 256
 )
 
-// sparePeerServices takes the services that other detectors spare out of the signal's discards.
+// exemptPeerServices removes from the signal's matches the ports that other detectors' discards
+// exempt.
 func (c *signalCase) sparePeerServices(peers []*policy.Attack) {
 	c.peers = peers
 	var theirs []flowspec.Match
@@ -33,8 +37,9 @@ func (c *signalCase) sparePeerServices(peers []*policy.Attack) {
 	}
 }
 
-// withoutServicesOf returns m without the few ports that each of the other matches spares, where that one takes all the rest of m.
-// A match on particular ports stays whole: its flood may be on the very port that the other spares.
+// withoutServicesOf returns m without the few ports that each of the other matches exempts,
+// provided that the other match covers the rest of m. A match on specific ports is returned
+// unchanged, because its flood may be on exactly the port that the other exempts.
 func withoutServicesOf(m flowspec.Match, others []flowspec.Match) flowspec.Match {
 	if portCount(m, flowspec.SourcePort) < allPorts/2 || portCount(m, flowspec.DestinationPort) < allPorts/2 {
 		return m
@@ -52,9 +57,10 @@ func withoutServicesOf(m flowspec.Match, others []flowspec.Match) flowspec.Match
 	return out
 }
 
-// sharesMostLengths reports whether the other match takes more than half of the packet lengths of m, so that both describe one flood.
+// sharesMostLengths reports whether other matches more than half of the packet lengths of m, so
+// that both probably describe the same flood.
 func sharesMostLengths(m, other flowspec.Match) bool {
-	const ethernetMTU = 1500 // longer packets rarely cross the Internet
+	const ethernetMTU = 1500 // Longer packets rarely cross the Internet.
 	own := flowspec.CommonRanges(m.Takes(flowspec.PacketLength), []flowspec.Range{{Hi: ethernetMTU}})
 	return 2*valueCount(flowspec.CommonRanges(own, other.Takes(flowspec.PacketLength))) > valueCount(own)
 }
@@ -64,7 +70,8 @@ func withoutComponent(m flowspec.Match, t flowspec.ComponentType) flowspec.Match
 	return m
 }
 
-// fillSparedPorts returns m without the small gaps in its ranges of ports, and the components that have such gaps.
+// fillPortGaps returns m with the small gaps in its port ranges filled, and a match that consists
+// of the original port components that have such gaps.
 func fillSparedPorts(m flowspec.Match) (whole, withGaps flowspec.Match) {
 	whole.Family = m.Family
 	withGaps.Family = m.Family
@@ -89,7 +96,7 @@ func fillSparedPorts(m flowspec.Match) (whole, withGaps flowspec.Match) {
 	return whole, withGaps
 }
 
-// portCount returns how many source or destination ports m takes.
+// portCount returns the number of source or destination ports, according to side, that m matches.
 func portCount(m flowspec.Match, side flowspec.ComponentType) uint64 {
 	if _, named := m.Component(side); !named {
 		return allPorts
@@ -104,8 +111,9 @@ func valueCount(ranges []flowspec.Range) (n uint64) {
 	return n
 }
 
-// replaceWider has the draft take the place of the peers' mitigations that add nothing to it but the services that it spares. Otherwise
-// these would go on cutting a service until their own detectors report again.
+// replaceWiderPeerMitigations makes the draft replace other detectors' mitigations that differ from
+// it only by matching services that it exempts. Otherwise those would keep blocking the services
+// until their own detectors report again.
 func (c *signalCase) replaceWider() {
 	p := c.draft
 	for _, a := range c.peers {

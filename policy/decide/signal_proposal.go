@@ -15,16 +15,19 @@ import (
 )
 
 const (
-	// proposedDiscardQuiet is the longest hold-down time of a proposed discard, which costs legitimate traffic while it stays.
+	// proposedDiscardHoldDown is the longest hold-down time for a proposed discard, which drops
+	// legitimate traffic for as long as it stays.
 	proposedDiscardQuiet = 15 * time.Second
-	// limitTolerance is how far a running limit may be from the proposed one, so that sampling noise replaces no rules.
+	// limitTolerance is the fraction by which a running rate limit may differ from the proposed
+	// one, so that sampling noise does not replace rules.
 	limitTolerance = 0.05
-	// maxOmissions bounds the matches of a proposal that a verdict names as left out.
+	// maxOmissions limits the omitted matches of a proposal that a verdict lists.
 	maxOmissions = 3
 )
 
-// usesProposal reports whether a policy that takes the signal announces the matches of its proposal. A separable limit keeps them
-// in spite of match_on: its rate would starve the usual traffic of a wider match.
+// usesProposal reports whether pol, which selects the signal, announces the matches of the signal's
+// proposal. A separable limit uses them regardless of match_on, because its rate would starve the
+// normal traffic of a wider match.
 func (seen *reportedAttack) usesProposal(pol *inventory.Policy) bool {
 	if seen.Proposal == nil {
 		return false
@@ -32,13 +35,15 @@ func (seen *reportedAttack) usesProposal(pol *inventory.Policy) bool {
 	return pol.Require == inventory.RequireProposal || seen.Doubtful || seen.HasSeparableLimit()
 }
 
-// usesProposedAction reports whether a policy that takes the signal announces the proposal's action in place of its own first one.
+// usesProposedAction reports whether pol, which selects the signal, uses the proposal's action
+// instead of its own first action.
 func (seen *reportedAttack) usesProposedAction(pol *inventory.Policy) bool {
 	return pol.Require == inventory.RequireProposal || (seen.HasSeparableLimit() && pol.First().Action.Kind == attack.Discard)
 }
 
-// ladderOf returns the escalation steps of a policy for the signal, beginning with an action; nil if there is only that one. Senders
-// that may be legitimate are discarded only with an approval.
+// escalationSteps returns the policy's escalation steps for the signal, or nil if there is only
+// one. For a separable limit, first replaces the first action and automatic discards are removed,
+// because senders that may be legitimate are discarded only with approval.
 func (seen *reportedAttack) ladderOf(pol *inventory.Policy, first attack.Action) []inventory.Step {
 	steps := pol.Ladder
 	if len(steps) > 1 && seen.HasSeparableLimit() {
@@ -54,7 +59,8 @@ func (seen *reportedAttack) ladderOf(pol *inventory.Policy, first attack.Action)
 	return steps
 }
 
-// matchProposal uses the matches of the signal's proposal. One that may not be announced is left out with a warning.
+// useProposalMatches selects the matches of the signal's proposal. A match that may not be
+// announced is omitted with a warning.
 func (c *chosen) matchProposal(s *policy.State, sig *reportedAttack) reason.Reason {
 	var last reason.Reason
 	omitted := 0
@@ -89,8 +95,8 @@ func (c *chosen) matchProposal(s *policy.State, sig *reportedAttack) reason.Reas
 	return reason.Reason{}
 }
 
-// withoutICMPParts leaves out the ICMP parts of a match that also takes other protocols. The rules of a limit share its rate equally,
-// so these parts would take most of it from TCP and UDP.
+// withoutICMPParts removes the ICMP parts of a match that also covers other protocols. The rules of
+// a limit share its rate equally, so these parts would take most of the rate away from TCP and UDP.
 func withoutICMPParts(parts []flowspec.Match) []flowspec.Match {
 	const icmp, icmpv6 = 1, 58
 	others := slices.DeleteFunc(slices.Clone(parts), func(m flowspec.Match) bool {
@@ -108,7 +114,8 @@ func proposedOutcome(p *attack.Proposal) string {
 		100*p.DeliveredWith, 100*p.DeliveredWithout)
 }
 
-// reuseProposedLimit keeps the limit of a running mitigation with the same matches if the proposed one is close to it.
+// reuseProposedLimit adopts the rate limit of a running mitigation with the same matches if the
+// proposed limit is within limitTolerance of it.
 func (c *signalCase) reuseProposedLimit() {
 	p := c.draft
 	if !c.seen.usesProposedAction(p.taken) || p.action.Kind != attack.RateLimit {
@@ -128,8 +135,8 @@ func (c *signalCase) reuseProposedLimit() {
 	}
 }
 
-// whyNotProposed is a clause on why the signal's proposal is not announced; empty if it has none. Taken is the policy that takes
-// the signal, or nil.
+// unusedProposalText returns a clause that explains why the signal's proposal is not announced, or
+// "" if it has no proposal. selected is the policy that selects the signal, or nil.
 func (c *signalCase) whyNotProposed(taken *inventory.Policy, customer *inventory.Customer) string {
 	const notUsed = "; the detector's proposal is not used, because "
 	p := c.sig.Proposal
@@ -155,7 +162,8 @@ func (c *signalCase) whyNotProposed(taken *inventory.Policy, customer *inventory
 	return notUsed + "no policy with require: proposal takes it (apply default-proposal from tidegate policy defaults)"
 }
 
-// doubtful answers a signal about traffic that may be legitimate, unless a policy has opted in and can act.
+// handleDoubtful ends the evaluation, without a rule, for traffic that may be legitimate, unless a
+// policy has opted in and either diverts it or uses its proposal.
 func (c *signalCase) doubtful() (Decision, bool) {
 	if !c.sig.Doubtful {
 		return Decision{}, false
@@ -172,7 +180,8 @@ func (c *signalCase) doubtful() (Decision, bool) {
 		space.List(c.sig.Targets), explained(c.sig))), true
 }
 
-// renewsOnly answers a signal whose detector has no fresh samples. It changes nothing: the leader renews by the verdict.
+// handleRenewOnly decides on a signal whose detector has no fresh samples. The decision has no
+// changes; the leader renews the mitigation based on the verdict.
 func (c *signalCase) renewsOnly() (Decision, bool) {
 	if !c.sig.RenewOnly {
 		return Decision{}, false

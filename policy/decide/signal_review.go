@@ -12,29 +12,32 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// maxWithdrawals bounds the withdrawals that are remembered of one attack. Beyond it, the attack gets no further rule.
+// maxWithdrawals limits the withdrawals that are tracked for one attack. Beyond it, the attack gets
+// no further rules on the withdrawn targets.
 const maxWithdrawals = 16
 
 func withdrawalOf(m *policy.Mitigation) policy.Withdrawal {
 	return policy.Withdrawal{Mitigation: m.ID, Vector: m.Vector, Targets: space.Fewest(m.Targets), Matches: m.AttackMatches()}
 }
 
-// discardsDiffer reports whether the discards differ by more than sampling noise.
+// discardsDiffer reports whether the discard matches of a and b differ by more than sampling noise.
 func discardsDiffer(a *policy.AttackSignatures, b *policy.AttackSignatures) bool {
 	return !attack.NearlyCovers(a.Discards, b.Discards) || !attack.NearlyCovers(b.Discards, a.Discards)
 }
 
-// sameReporter reports whether both are signals of one detector about one attack.
+// sameReporter reports whether both records are parts of the same attack from the same detector.
 func sameReporter(a *policy.Attack, other *policy.Attack) bool {
 	return a.Source == other.Source && cmp.Or(a.Signatures.PartOf, a.AttackID) == cmp.Or(other.Signatures.PartOf, other.AttackID)
 }
 
-// remembersSignatures reports whether the signal has matches of its own, and the log can hold them.
+// tracksSignatures reports whether the signal has signatures or a proposal, and the cluster level
+// permits logging them.
 func (c *signalCase) remembersSignatures() bool {
 	return c.s.Level() >= policy.LevelOutcome && (len(c.sig.Signatures) > 0 || c.sig.Proposal != nil)
 }
 
-// rememberSignatures fills in what the attack's next record says of signatures.
+// recordSignatures fills in the Signatures of the attack's next record: its earlier withdrawals,
+// and the matches that the signal wants discarded.
 func (c *signalCase) rememberSignatures() {
 	out := &c.attack.Attack.Signatures
 	out.Withdrawn = c.att.Signatures.Withdrawn
@@ -52,14 +55,16 @@ func (c *signalCase) rememberSignatures() {
 	}
 }
 
-// reviewed takes out of the signal's matches what a person withdrew, and what another collector spares. It has an answer if all of
-// them were withdrawn.
+// narrowSignalMatches removes from the signal's matches the traffic that a person withdrew, and the
+// services that another collector exempts. It returns a decision and true if all matches were
+// withdrawn.
 func (c *signalCase) reviewed() (Decision, bool) {
 	if !c.remembersSignatures() || c.sig.RenewOnly {
 		return Decision{}, false
 	}
 	siblings, peers := c.neighbours()
-	if c.current == nil { // a new part must not bring back what was withdrawn of another part
+	if c.current == nil {
+		// A new part of an attack must not restore matches that were withdrawn from another part.
 		for _, a := range siblings {
 			c.inheritWithdrawals(a)
 		}
@@ -77,8 +82,8 @@ func (c *signalCase) reviewed() (Decision, bool) {
 	return Decision{}, false
 }
 
-// neighbours returns the other attacks on the signal's targets: the parts of the same attack, and the recent discards of
-// other detectors or collectors.
+// relatedAttacks returns the other attacks on the signal's targets. siblings are the other parts of
+// the same attack, and peers are recent attacks with discards from other detectors or collectors.
 func (c *signalCase) neighbours() (siblings, peers []*policy.Attack) {
 	mine := &c.attack.Attack
 	for _, t := range mine.Targets {
@@ -117,8 +122,9 @@ func withdrawalConcerns(w *policy.Withdrawal, targets []netip.Prefix) bool {
 	return len(space.Intersect(space.Outermost(targets), w.Targets)) > 0
 }
 
-// leaveOutWithdrawn narrows the signal's matches so that they take nothing of w, and reports whether any are left. A match that
-// overlaps w under the same vector is the same traffic in other words, and goes whole.
+// excludeWithdrawnMatches narrows the signal's matches so that they exclude the traffic of w, and
+// reports whether any remain. A match that overlaps w and has the same vector describes the same
+// traffic, so it is removed entirely.
 func (c *signalCase) leaveOutWithdrawn(w *policy.Withdrawal) bool {
 	if !withdrawalConcerns(w, c.sig.Targets) {
 		return true
@@ -145,7 +151,8 @@ func (c *signalCase) leaveOutWithdrawn(w *policy.Withdrawal) bool {
 	return left
 }
 
-// withdrawalHitBy returns a withdrawal of the attack whose packets the matches would take; nil if there is none.
+// withdrawalHitBy returns a withdrawal of the attack whose traffic overlaps the matches, or nil if
+// there is none.
 func (c *signalCase) withdrawalHitBy(matches []flowspec.Match) *policy.Withdrawal {
 	for _, w := range c.attack.Attack.Signatures.Withdrawn {
 		hit := slices.ContainsFunc(matches, func(m flowspec.Match) bool { return len(meeting(m, w.Matches)) > 0 })
@@ -156,7 +163,9 @@ func (c *signalCase) withdrawalHitBy(matches []flowspec.Match) *policy.Withdrawa
 	return nil
 }
 
-// staysWithdrawn answers a signal that asks only for what was withdrawn. A rule for a later vector has lost its evidence by that.
+// observeWithdrawn returns the decision for a signal that reports only the withdrawn traffic of w.
+// It also detaches the attack from its current mitigation, because the signal no longer supports a
+// rule for a later vector.
 func (c *signalCase) staysWithdrawn(w *policy.Withdrawal) Decision {
 	why := reason.StaysWithdrawn.Textf("M%d for attack %q was withdrawn: start one manually, or send the attack under another id",
 		w.Mitigation, c.sig.AttackID)
@@ -168,8 +177,9 @@ func (c *signalCase) staysWithdrawn(w *policy.Withdrawal) Decision {
 	return d
 }
 
-// keepWithdrawn ties an attack that loses its rules to its last withdrawn mitigation, if it has one. An unanswered attack would be
-// forgotten within minutes, and its withdrawals with it.
+// linkToWithdrawnMitigation links an attack that loses its rules to its most recently withdrawn
+// mitigation, and reports whether there is one. An unmitigated attack would be forgotten within
+// minutes, together with its withdrawals.
 func (c *signalCase) keepWithdrawn() bool {
 	for _, w := range slices.Backward(c.attack.Attack.Signatures.Withdrawn) {
 		if _, ok := c.s.Mitigation(w.Mitigation); ok {
@@ -180,13 +190,13 @@ func (c *signalCase) keepWithdrawn() bool {
 	return false
 }
 
-// hasOtherVector reports whether the signal has a signature that takes no packet of m.
+// hasOtherVector reports whether the signal has a signature that matches no packet of m.
 func (c *signalCase) hasOtherVector(m *policy.Mitigation) bool {
 	return c.remembersSignatures() &&
 		slices.ContainsFunc(c.sig.Signatures, func(g attack.Signature) bool { return len(meeting(g.Match, m.AttackMatches())) == 0 })
 }
 
-// meeting returns the matches that take some packet of m.
+// overlappingMatches returns the elements of matches that have some packet in common with m.
 func meeting(m flowspec.Match, matches []flowspec.Match) []flowspec.Match {
 	var out []flowspec.Match
 	for _, other := range matches {
@@ -197,8 +207,9 @@ func meeting(m flowspec.Match, matches []flowspec.Match) []flowspec.Match {
 	return out
 }
 
-// rewriteMatches replaces each signature and each proposed match of the signal, in a copy. It reports whether that changed any,
-// and whether any is left.
+// rewriteMatches applies rewrite to each signature and each proposed match of the signal, and
+// reports whether any changed and whether any remain. If some remain, it replaces c.sig with the
+// rewritten copy.
 func (c *signalCase) rewriteMatches(rewrite func(flowspec.Match) []flowspec.Match) (changed, left bool) {
 	noting := func(m flowspec.Match) []flowspec.Match {
 		out := rewrite(m)

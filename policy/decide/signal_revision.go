@@ -13,17 +13,20 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// The shares of a running limit change only if a destination needs clearly more than it has, so that sampling noise changes no rule.
+// The shares of a running rate limit change only if a destination needs clearly more than it has,
+// so that sampling noise does not change rules.
 const (
-	// rebalanceFactor is how many times its rate a destination must need.
+	// rebalanceFactor is the factor by which a destination's need must exceed its current rate.
 	rebalanceFactor = 1.5
-	// rebalanceShare is the part of the whole limit that it must lack.
+	// rebalanceShare is the fraction of the whole limit that the destination must also lack.
 	rebalanceShare = 0.05
-	// rebalanceEvery keeps a flood that moves between destinations from causing a stream of BGP updates.
+	// minRebalanceInterval prevents a flood that moves between destinations from causing a stream
+	// of BGP updates.
 	rebalanceEvery = 20 * time.Second
 )
 
-// noteRevision records why the detector changed the rules of m, a copy that nobody else has seen yet.
+// recordRevision records in m the detector's reason for revising the rules, if revision is not
+// empty. m must be an unshared copy.
 func noteRevision(s *policy.State, m *policy.Mitigation, why string, e policy.Entry) {
 	switch {
 	case why == "":
@@ -34,7 +37,9 @@ func noteRevision(s *policy.State, m *policy.Mitigation, why string, e policy.En
 	}
 }
 
-// rebalance divides the limit of the attack's mitigation again if its traffic has moved. Of several detectors, it follows the first.
+// rebalance redistributes the rate limit of the attack's current mitigation if the traffic has
+// moved between its destinations. Only the mitigation's first cause triggers this. It returns false
+// if nothing changes.
 func (c *signalCase) rebalance() (Decision, bool) {
 	m := c.current
 	if len(c.draft.limitShares) == 0 || m.Action.Kind != attack.RateLimit || c.s.Level() < policy.LevelIncident {
@@ -59,7 +64,8 @@ func (c *signalCase) rebalance() (Decision, bool) {
 	return d, true
 }
 
-// starvedDestinations returns those to which the rules of m pass far less than the wanted rules.
+// starvedDestinations returns the destinations to which the rules of m pass far less traffic than
+// the desired rules would.
 func starvedDestinations(m *policy.Mitigation, wanted []flowspec.Rule) []netip.Prefix {
 	has := ratesByDestination(m.Rules)
 	needs := ratesByDestination(wanted)

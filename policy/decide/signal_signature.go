@@ -13,23 +13,27 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// fallback says how much precision a decision has given up because a more precise one was not possible.
+// fallbackLevel specifies how much precision the evaluation of a signal has given up because a more
+// precise response was impossible.
 type fallback uint8
 
 const (
-	noFallback         fallback = iota
-	withoutRequirement          // policies with a requirement are skipped
-	withoutTrust                // trust_hints is ignored too
+	noFallback fallback = iota
+	// withoutRequirement skips the policies that have a requirement.
+	withoutRequirement
+	// withoutTrust additionally ignores trust_hints.
+	withoutTrust
 )
 
-// meets reports whether the signal meets a policy's requirement.
+// meetsRequirement reports whether the signal meets a policy's requirement on its evidence.
 func (seen *reportedAttack) meets(r inventory.Requirement) bool {
 	switch {
 	case r == "":
 		return true
 	case seen.fallback != noFallback:
 		return false
-	case r == inventory.RequireProposal: // doubtful traffic harms nothing, so no rule against it delivers more
+	case r == inventory.RequireProposal:
+		// Doubtful traffic causes no harm, so no rule against it could improve delivery.
 		return seen.Proposal != nil && (seen.Proposal.Helps() || seen.Doubtful)
 	case seen.Inseparable:
 		return seen.HasSeparableLimit()
@@ -41,7 +45,8 @@ func (seen *reportedAttack) meets(r inventory.Requirement) bool {
 	return seen.HasDistinctHints()
 }
 
-// match sets the matches with which the chosen policy answers the signal.
+// chooseMatches sets the matches that the selected policy uses for the signal, from its proposal,
+// signatures, hints or vector.
 func (c *chosen) match(s *policy.State, sig *reportedAttack) (r reason.Reason) {
 	pol, family := c.policy, space.FamilyOf(c.targets[0])
 	action, trusts := pol.First().Action, pol.TrustHints > 0 && sig.fallback < withoutTrust
@@ -72,7 +77,8 @@ func (c *chosen) match(s *policy.State, sig *reportedAttack) (r reason.Reason) {
 	return r
 }
 
-// matchSignatures uses the signal's signatures. One that cannot be used is left out with a warning, never widened.
+// useSignatureMatches selects the matches of the signal's signatures. An unusable signature is
+// omitted with a warning, and never widened.
 func (c *chosen) matchSignatures(s *policy.State, sig *reportedAttack) reason.Reason {
 	var last reason.Reason
 	for _, g := range sig.Signatures {
@@ -95,7 +101,8 @@ func (c *chosen) matchSignatures(s *policy.State, sig *reportedAttack) reason.Re
 	return reason.Reason{}
 }
 
-// usable returns the matches of a signature, or why it may not be announced.
+// usableMatches is like permittedMatches, but also refuses a signature that matches too much
+// legitimate traffic if the policy has a requirement.
 func (c *chosen) usable(s *policy.State, sig *attack.Signal, g attack.Signature) ([]flowspec.Match, reason.Reason) {
 	if c.policy.Require != "" && g.Collateral() > attack.CleanShare {
 		return nil, reason.NoSafeRule.Textf("it matches too much legitimate traffic")
@@ -103,13 +110,15 @@ func (c *chosen) usable(s *policy.State, sig *attack.Signal, g attack.Signature)
 	return c.permitted(s, sig, g)
 }
 
-// permitted returns the matches of a signature unless an opt-out, protected space or a router rules it out.
+// permittedMatches returns the matches of a signature, or a refusal if a customer's opt-out,
+// protected space or a router's profile rules them out.
 func (c *chosen) permitted(s *policy.State, sig *attack.Signal, g attack.Signature) ([]flowspec.Match, reason.Reason) {
 	matches, r := g.Matches()
 	if r.Code != "" {
 		return nil, r
 	}
-	// A signature must not carry a vector that the customer opted out of under another vector's name.
+	// A signature must not filter a vector that the customer has opted out of under the name of
+	// another vector.
 	for _, v := range c.customer.ManualVectors {
 		for _, m := range matches {
 			overlapsOptOut := v.Overlaps(m) && !sig.Vector.Contains(m)
@@ -126,7 +135,8 @@ func (c *chosen) permitted(s *policy.State, sig *attack.Signal, g attack.Signatu
 	return matches, trial.fitRouters(s)
 }
 
-// nextFallback returns the less precise attempt that may succeed where d did not; false if d is final.
+// nextFallback returns the less precise fallback level that may succeed where the decision d did
+// not. It returns false if d is final.
 func (c *signalCase) nextFallback(d *Decision) (fallback, bool) {
 	pol := c.chosen.policy
 	if pol == nil {
@@ -138,12 +148,14 @@ func (c *signalCase) nextFallback(d *Decision) (fallback, bool) {
 	hints := len(c.sig.Signatures) == 0 && c.sig.Proposal == nil
 	var widen bool
 	switch d.Verdict.Reason.Code {
-	case reason.TooWide, reason.LowConfidence: // the safeguards may permit a milder action on the same match
+	case reason.TooWide, reason.LowConfidence:
+		// The safeguards may permit a milder action on the same match.
 		return withoutRequirement, pol.Require != ""
 	case reason.SourceProtected, reason.Contradiction:
 		widen = hints
 	case reason.RouterProfile, reason.TooManyVariants:
-		widen = hints || c.chosen.customer.Bottleneck() > 0 // a fixed coarse limit may be worse than none
+		// Without a known capacity, a fixed coarse limit may be worse than none.
+		widen = hints || c.chosen.customer.Bottleneck() > 0
 	case reason.RouterEntries, reason.RouterBudget:
 		widen = hints && c.current == nil
 	default:
@@ -151,35 +163,40 @@ func (c *signalCase) nextFallback(d *Decision) (fallback, bool) {
 	return withoutTrust, widen && (pol.Require != "" || c.chosen.trusted)
 }
 
-// widensMeasured reports whether a fallback would filter by a match that the detector has not measured, in place of a clean one.
+// widensMeasuredMatch reports whether a fallback would filter by a match that the detector has not
+// measured, instead of the signal's clean signatures.
 func (c *signalCase) widensMeasured() bool {
 	diverts := c.chosen.policy != nil && c.chosen.policy.First().Action.Diverts()
 	return c.sig.HasCleanSignatures() && len(c.chosen.signatures) == 0 && !diverts
 }
 
-// reuseSignatures gives the draft the matches of a running mitigation that differ only by sampling noise, so that rules do not churn. If
-// another attack leads that mitigation, two collectors share it, and it follows the first.
+// reuseSignatures gives the draft the matches of a running mitigation if they differ only by
+// sampling noise, so that rules do not churn. If two collectors share the mitigation, the matches
+// follow the one whose attack is its first cause.
 func (c *signalCase) reuseSignatures() {
 	p := c.draft
 	proposedDiscard := p.proposed && p.action.Kind == attack.Discard
 	if len(c.chosen.signatures) == 0 && !proposedDiscard {
 		return
 	}
-	if c.sig.Revision != "" { // however small the change is, it is no noise
+	if c.sig.Revision != "" { // A revision is deliberate, however small the change is.
 		return
 	}
 	for m := range c.s.ActiveNear(p.customer.ID, p.cut.Pieces, false) {
 		if m.Policy != p.policy || !targetsWithin(p.targets, m.Targets) || !attack.NearlyCovers(m.AttackMatches(), p.variants) {
 			continue
 		}
-		// The detector may have left m because it does harm. Older log levels do not record revisions.
+		// The detector may have abandoned m because it does harm. Lower cluster levels do not
+		// record revisions.
 		older := c.current != nil && m.ID < c.current.ID
 		if older && (wasRevised(c.current) || c.s.Level() < policy.LevelIncident) {
 			continue
 		}
 		follows := m.Phase == policy.Active && len(m.Causes) > 0 && !c.attack.Attack.IsCause(m.Causes[0])
 		alike := attack.NearlyCovers(p.variants, m.AttackMatches())
-		mayBeWider := follows && len(c.attack.Attack.Signatures.Discards) == 0 // a wider rule may cut what only this detector sees
+		// Discards must not be widened, because that could block a service that only this detector
+		// sees.
+		mayBeWider := follows && len(c.attack.Attack.Signatures.Discards) == 0
 		reusable := alike && (follows || c.e.At.Sub(m.Created) < narrowEvery)
 		if mayBeWider || reusable {
 			trial := *p
@@ -191,7 +208,8 @@ func (c *signalCase) reuseSignatures() {
 	}
 }
 
-// lostEvidence reports whether the attack's mitigation rests on a requirement that its latest signal no longer meets.
+// lostEvidence reports whether the policy of the attack's current mitigation has a requirement that
+// the latest signal no longer meets.
 func (c *signalCase) lostEvidence() bool {
 	if c.current == nil {
 		return false
@@ -200,7 +218,7 @@ func (c *signalCase) lostEvidence() bool {
 	return ok && !c.seen.meets(pol.Require)
 }
 
-// omit warns that a signature gets no rule.
+// warnOmitted records a warning that a signature or proposed match gets no rule.
 func (seen *reportedAttack) omit(why string) {
 	seen.warnings = append(seen.warnings, policy.OmittedSignature+why)
 	seen.omitted = append(seen.omitted, policy.OmittedSignature+why)

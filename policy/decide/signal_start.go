@@ -10,7 +10,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// keepCurrent leaves the attack with what covers it already, which narrows if less is reported.
+// keepOrNarrow keeps the attack on current, which already covers it, and narrows current if fewer
+// targets are reported. If it cannot narrow yet, it records why and may schedule the narrowing.
 func (p *draft) keepCurrent(s *policy.State, attack *policy.PutAttack, current *policy.Mitigation, alone bool, e policy.Entry) Decision {
 	if d, yes := p.narrow(s, current, attack, e); yes {
 		return d
@@ -36,7 +37,8 @@ func (p *draft) keepCurrent(s *policy.State, attack *policy.PutAttack, current *
 	return d
 }
 
-// begin starts a mitigation for the attack, which leaves what it keeps alive or awaits so far.
+// startForSignal starts a mitigation from the draft, and moves the attack to it from its current
+// and pending mitigations. If a limit on the start rate is reached, the verdict is Retry.
 func (p *draft) begin(s *policy.State, found *surveyed, attack *policy.PutAttack, current *policy.Mitigation, e policy.Entry) Decision {
 	m, r := p.mitigation(s, e)
 	if r.Code != "" {
@@ -53,7 +55,8 @@ func (p *draft) begin(s *policy.State, found *surveyed, attack *policy.PutAttack
 	p.joinOthers(&d, m, e)
 	p.gathers(s, &d, m, e)
 	p.tellCollateral(&d, m)
-	if !slices.Contains(found.weaker, current) { // else all of it goes
+	if !slices.Contains(found.weaker, current) {
+		// Otherwise withSuperseded ends current and moves all of its attacks.
 		d.moveCause(current, attack, m, e)
 	}
 	d.leavePendingFor(s, attack, m.ID, e)
@@ -61,8 +64,8 @@ func (p *draft) begin(s *policy.State, found *surveyed, attack *policy.PutAttack
 	return d.superseding(s, m, found.weaker, e)
 }
 
-// moveCause takes the attack away from current, which kept it before, and says in the verdict what becomes of that. To, a copy that
-// nobody else has seen yet, keeps it from now on.
+// moveCause removes the attack from current, its previous mitigation, and describes the effect on
+// current in the verdict. to is the attack's new mitigation, and must be an unshared copy.
 func (d *Decision) moveCause(current *policy.Mitigation, attack *policy.PutAttack, to *policy.Mitigation, e policy.Entry) {
 	if current == nil {
 		return
@@ -70,7 +73,7 @@ func (d *Decision) moveCause(current *policy.Mitigation, attack *policy.PutAttac
 	end := policy.EndSuperseded
 	revisedNow := wasRevised(to) && lastRevised(to).Equal(e.At)
 	if hidesAttack(current, to.Targets, to.Vector, revisedNow) {
-		end = policy.EndAttackOver // so it stays for its hold
+		end = policy.EndAttackOver // This keeps current in place until its offload hold ends.
 	}
 	d.removeCause(current, attack, end, fmt.Sprintf("the attack moved to M%d", to.ID), e)
 	text := fmt.Sprintf("M%d is superseded and ends", current.ID)

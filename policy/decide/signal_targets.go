@@ -11,9 +11,11 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// splitWideTargets returns the signal with a carpet over a customer's whole prefix listed as targets of the widest permitted
-// length, as the detector could have sent it. The bound guards against a slip in a target, and a detector that measured its rules
-// there has made none. Where the operator has tightened the bound, the signal stays as it is, and is refused.
+// splitWideTargets returns a copy of the signal in which targets that are too wide, such as carpet
+// bombing of a customer's whole prefix, are split into prefixes of the widest permitted length. The
+// width limit guards against mistaken targets, so only signals with measured rules or marked as
+// inseparable are split. If the operator has tightened the limit, the signal is returned unchanged
+// and is later refused.
 func splitWideTargets(s *policy.State, sig *attack.Signal) *attack.Signal {
 	if !sig.MeasuresOutcome() && !sig.Inseparable {
 		return sig
@@ -46,8 +48,9 @@ func splitWideTargets(s *policy.State, sig *attack.Signal) *attack.Signal {
 	return &out
 }
 
-// onInfrastructure returns the refusal r, with a code of its own if it is about an analysed attack on the network's own space.
-// Other signals keep target_protected, which their senders may rely on.
+// refineInfrastructureRefusal returns the refusal r with the code reason.Infrastructure if it
+// concerns an analysed attack on the network's own infrastructure. Other signals keep the code
+// target_protected, which their senders may rely on.
 func (seen *reportedAttack) onInfrastructure(s *policy.State, r reason.Reason) reason.Reason {
 	analysed := len(seen.Signatures) > 0 || seen.Inseparable
 	if r.Code != reason.TargetProtected || !analysed {
@@ -56,7 +59,8 @@ func (seen *reportedAttack) onInfrastructure(s *policy.State, r reason.Reason) r
 	for _, t := range seen.Targets {
 		cover, _ := s.Covering(t)
 		block, ok := s.Block(cover.Name)
-		customersLink := s.Lookup(t.Addr()).Protection.Kind == space.ExemptLink // has an alert of its own
+		// An attack on a customer's link has its own alert.
+		customersLink := s.Lookup(t.Addr()).Protection.Kind == space.ExemptLink
 		infrastructure := ok && cover.Kind == space.ExemptBlock && block.IsInfrastructure()
 		if !infrastructure || customersLink {
 			return r

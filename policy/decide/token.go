@@ -11,26 +11,28 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TokenRoles are the roles that a token may have. A member shows a certificate, since it speaks for everybody; so do an
-// admin, who makes tokens, and an approver, who must be somebody else than who asked.
+// TokenRoles returns the roles that a token may have. The other roles require a certificate: a
+// member acts on behalf of all users, an admin creates tokens, and an approver must be
+// distinguishable from the requester.
 func TokenRoles() []string { return []string{"viewer", "operator", "detector", "customer"} }
 
-// maxCalls bounds what may be written as calls per second.
+// maxCallsPerSecond is the highest rate limit that a token may specify.
 const maxCalls = 100_000
 
-// CreateTokenRequest makes a token that is good for Lifetime.
+// CreateTokenRequest creates an API token that is valid for Lifetime.
 type CreateTokenRequest struct {
-	Token    policy.Token // Name, Role, Customer, Source, PerSecond and Hash
+	// Token supplies the fields Name, Role, Customer, Source, Person, PerSecond and Hash.
+	Token    policy.Token
 	Lifetime time.Duration
 }
 
-// RevokeTokenRequest ends a token at once.
+// RevokeTokenRequest revokes the named token immediately.
 type RevokeTokenRequest struct{ Name string }
 
 func (*CreateTokenRequest) isRequest() {}
 func (*RevokeTokenRequest) isRequest() {}
 
-// tokenOf checks whom a token stands for: a customer, or a detector.
+// checkTokenScope validates that the token's customer and detector fields suit its role.
 func (vs *violations) tokenOf(s *policy.State, t *policy.Token) {
 	switch _, known := s.Customer(t.Customer); {
 	case t.Role != "customer" && t.Customer != "":
@@ -119,15 +121,15 @@ func decideRevokeToken(s *policy.State, r *RevokeTokenRequest) Decision {
 	}
 }
 
-// usesToken reports whether a token was made for the person p.
+// isTokenHolder reports whether the named token was issued for the staff member p.
 func usesToken(s *policy.State, token string, p policy.Principal) bool {
 	t, ok := s.Token(token)
 	name, isPerson := personOf(p)
 	return ok && isPerson && strings.EqualFold(t.Person, name)
 }
 
-// tokenMaker returns who answers for p: who made the token by which it is known, else itself. It is false if the token is not
-// known any more.
+// tokenCreator returns the principal that created the token with which p authenticated, or p itself
+// if it uses no token. It returns false if the token is no longer known.
 func tokenMaker(s *policy.State, p policy.Principal) (policy.Principal, bool) {
 	name := p.Token()
 	if name == "" {
