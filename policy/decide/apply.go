@@ -23,41 +23,41 @@ import (
 // by AllowRemovals. The same decision recomputes the active mitigations that the change affects. A
 // change that needs approval becomes a pending request, unless BreakGlass is set.
 func decideApply(s *policy.State, r *ApplyRequest, e policy.Entry) Decision {
-	if vs := unreasoned(r.BreakGlass, e); len(vs) > 0 {
-		return malformed(vs)
+	if vs := validateBreakGlassReason(r.BreakGlass, e); len(vs) > 0 {
+		return refuseMalformed(vs)
 	}
-	j := r.validated
-	if j == nil || j.documents != s.DocumentsVersion() {
-		j = validateApply(s, r)
+	validated := r.validated
+	if validated == nil || validated.documentsVersion != s.DocumentsVersion() {
+		validated = validateApply(s, r)
 	}
-	d := j.decide(s, r, e)
+	d := validated.decide(s, r, e)
 	if d.Verdict.Kind != policy.Mitigated {
 		return d
 	}
-	loose := j.loosened()
-	why := slices.Clone(loose)
-	if r.BreakGlass && len(why) > 0 {
-		return notAlone(d.Plan, why)
+	weakenings := validated.weakenedApprovals()
+	approvalReasons := slices.Clone(weakenings)
+	if r.BreakGlass && len(approvalReasons) > 0 {
+		return refuseWeakenedApprovals(d.Plan, approvalReasons)
 	}
-	if need := s.Safeguards().Bulk(d.withdrawn(s)); need.Code != "" {
-		why = append(why, need.Text)
+	if need := s.Safeguards().Bulk(d.countWithdrawals(s)); need.Code != "" {
+		approvalReasons = append(approvalReasons, need.Text)
 	}
 	if need := s.Safeguards().Sweeping(d.Plan.RemovalsToAllow); need.Code != "" {
-		why = append(why, need.Text)
+		approvalReasons = append(approvalReasons, need.Text)
 	}
-	need := inventory.Needed(why)
+	need := inventory.Needed(approvalReasons)
 	if need.Code == "" {
-		return d.closeMoot(s, j.tried, 0, e)
+		return d.withObsoleteAppliesClosed(s, validated.precomputed, 0, e)
 	}
 	o := policy.PendingRequest{Kind: policy.OrderApply, Documents: r.Documents, Prune: r.Prune, Deletes: r.Deletes, Effect: d.Plan.scope()}
 	if !r.BreakGlass {
-		hint := atOnceHint(&o)
-		if len(loose) > 0 {
+		hint := breakGlassHint(&o)
+		if len(weakenings) > 0 {
 			hint = "" // --break-glass cannot weaken approvals
 		}
-		asks := awaitRequest(o, s, need, hint, e)
-		asks.Plan = d.Plan
-		return asks
+		pending := makeRequestPending(o, s, need, hint, e)
+		pending.Plan = d.Plan
+		return pending
 	}
 	d.Changes = append(d.Changes, recordBreakGlass(o, s, need, e))
 	d.Verdict.Reason = reason.BreakGlass.Textf("%s; nobody approved it: %s", d.Verdict.Reason.Text, need.Text)
@@ -65,9 +65,9 @@ func decideApply(s *policy.State, r *ApplyRequest, e policy.Entry) Decision {
 }
 
 // refuseWeakenedApprovals refuses a break-glass apply that would weaken approval requirements.
-func notAlone(plan *ApplyPlan, why []string) Decision {
+func refuseWeakenedApprovals(plan *ApplyPlan, weakenings []string) Decision {
 	d := refusef(reason.BreakGlassRefused, "this weakens approvals, which needs approval, also with --break-glass: %s; apply it without --break-glass, and have it approved",
-		strings.Join(why, "; "))
+		strings.Join(weakenings, "; "))
 	d.Plan = plan
 	return d
 }
@@ -75,7 +75,7 @@ func notAlone(plan *ApplyPlan, why []string) Decision {
 // countWithdrawals returns the number of announced mitigations that an apply ends for a reason
 // other than newly protected space: the customer opted out, was removed or lost official prefixes,
 // or one of the mitigation's upstreams changed.
-func (d *Decision) withdrawn(s *policy.State) int {
+func (d *Decision) countWithdrawals(s *policy.State) int {
 	after := map[inventory.CustomerID]*inventory.Customer{}
 	for _, c := range d.Changes {
 		if put, ok := c.(*policy.PutDocument); ok {
@@ -89,14 +89,14 @@ func (d *Decision) withdrawn(s *policy.State) int {
 		m, _ := s.Mitigation(id)
 		customer := after[m.Customer]
 		removed := slices.Contains(d.Plan.Removed, inventory.DocumentRef{Kind: inventory.KindCustomer, Name: string(m.Customer)})
-		unasked := slices.ContainsFunc(m.Action.Upstream(), func(name string) bool {
+		upstreamChanged := slices.ContainsFunc(m.Action.Upstream(), func(name string) bool {
 			ref := inventory.DocumentRef{Kind: inventory.KindUpstream, Name: policy.ProviderOf(name)}
 			return slices.Contains(d.Plan.Removed, ref) || slices.Contains(d.Plan.Changed, ref)
 		})
 		optedOut := customer != nil && customer.Mitigation == inventory.ConsentNone
 		lostPrefixes := customer != nil && !space.Covered(space.Fewest(m.Cut.Pieces), space.Fewest(customer.Official))
 		customerChanged := removed || optedOut || lostPrefixes
-		if m.Phase != policy.Pending && (customerChanged || unasked) {
+		if m.Phase != policy.Pending && (customerChanged || upstreamChanged) {
 			n++
 		}
 	}
@@ -111,7 +111,7 @@ func unchangedText(n int) string {
 }
 
 // summary returns the verdict text that describes the effects of the apply.
-func (a *applying) text() string {
+func (a *applyOperation) summary() string {
 	p := &a.plan
 	text := fmt.Sprintf("%s added, %d changed, %d removed, %d unchanged; %s before, %d after; %s cut again, %d ended",
 		format.Plural(len(p.Added), "document"), len(p.Changed), len(p.Removed), len(p.Unchanged), format.Plural(p.LinksBefore, "link"), p.LinksAfter,
@@ -153,7 +153,7 @@ func validateDocuments(docs []inventory.Document) []reason.Violation {
 }
 
 // applyOperation holds the state of an ApplyRequest while it is evaluated.
-type applying struct {
+type applyOperation struct {
 	base    *policy.State
 	plan    ApplyPlan
 	changes []policy.Change
@@ -161,23 +161,23 @@ type applying struct {
 
 	// oldDocuments holds the documents that are replaced or removed. newDocuments holds the added
 	// documents and the replacements.
-	before, after []inventory.Document
+	oldDocuments, newDocuments []inventory.Document
 	// changedRouters holds the names of the routers whose document or profile changes.
-	routers map[string]bool
+	changedRouters map[string]bool
 	// changedSpace holds the prefixes whose owner or protection may change. newProtection holds the
 	// link and block prefixes of the new documents, which may be newly protected.
-	space, protection *bart.Lite
-	customers         map[inventory.CustomerID]bool
+	changedSpace, newProtection *bart.Lite
+	removedCustomers            map[inventory.CustomerID]bool
 	// optedOut is true for each changed customer whose new document forbids all mitigation.
 	optedOut map[inventory.CustomerID]bool
 	// changedUpstreams holds the names of the upstreams that are added, changed or removed.
-	upstreams map[string]bool
+	changedUpstreams map[string]bool
 }
 
 // newApplyOperation compares the request with the documents in s, and returns an operation that
 // holds the resulting changes and differences.
-func compare(s *policy.State, r *ApplyRequest) *applying {
-	a := &applying{base: s, routers: map[string]bool{}, space: new(bart.Lite), protection: new(bart.Lite), customers: map[inventory.CustomerID]bool{}, optedOut: map[inventory.CustomerID]bool{}, upstreams: map[string]bool{}}
+func newApplyOperation(s *policy.State, r *ApplyRequest) *applyOperation {
+	a := &applyOperation{base: s, changedRouters: map[string]bool{}, changedSpace: new(bart.Lite), newProtection: new(bart.Lite), removedCustomers: map[inventory.CustomerID]bool{}, optedOut: map[inventory.CustomerID]bool{}, changedUpstreams: map[string]bool{}}
 	stated := make(map[inventory.DocumentRef]bool, len(r.Documents))
 	for _, doc := range r.Documents {
 		ref := doc.Ref()
@@ -191,35 +191,35 @@ func compare(s *policy.State, r *ApplyRequest) *applying {
 			continue
 		default:
 			a.plan.Changed = append(a.plan.Changed, ref)
-			a.before = append(a.before, old)
+			a.oldDocuments = append(a.oldDocuments, old)
 		}
-		a.after = append(a.after, doc)
+		a.newDocuments = append(a.newDocuments, doc)
 		a.touched = append(a.touched, ref)
 		a.changes = append(a.changes, &policy.PutDocument{Document: doc})
 	}
 	if r.Prune || len(r.Deletes) > 0 {
-		a.remove(s, func(ref inventory.DocumentRef) bool {
+		a.removeDocuments(s, func(ref inventory.DocumentRef) bool {
 			return r.Prune && !stated[ref] || slices.Contains(r.Deletes, ref)
 		})
 	}
 	for _, refs := range [...]*[]inventory.DocumentRef{&a.plan.Added, &a.plan.Changed, &a.plan.Removed, &a.plan.Unchanged} {
 		slices.SortFunc(*refs, inventory.CompareRefs)
 	}
-	a.note()
+	a.indexChanges()
 	a.plan.Differences = differences(s, a.changes)
 	return a
 }
 
 // validateDeletes returns a violation for each deletion that names an unknown document or one that
 // the request also applies, and for combining Deletes with Prune.
-func undeletable(s *policy.State, r *ApplyRequest) []reason.Violation {
+func validateDeletes(s *policy.State, r *ApplyRequest) []reason.Violation {
 	var vs violations
 	if r.Prune && len(r.Deletes) > 0 {
 		vs.add("deletes", "leave one of the two out", "prune removes all documents that are not stated")
 	}
 	for i, ref := range r.Deletes {
 		at := fmt.Sprintf("deletes[%d]", i)
-		if _, there := s.Document(ref); !there {
+		if _, exists := s.Document(ref); !exists {
 			vs.add(at, "tidegate document list has all", "there is no document %s", inventory.Clip(ref.String()))
 		}
 		if slices.ContainsFunc(r.Documents, func(d inventory.Document) bool { return d != nil && inventory.RefOf(d) == ref }) {
@@ -230,15 +230,15 @@ func undeletable(s *policy.State, r *ApplyRequest) []reason.Violation {
 }
 
 // removeDocuments adds a deletion for each document in s for which shouldRemove returns true.
-func (a *applying) remove(s *policy.State, goes func(inventory.DocumentRef) bool) {
+func (a *applyOperation) removeDocuments(s *policy.State, shouldRemove func(inventory.DocumentRef) bool) {
 	for _, k := range inventory.AllDocumentKinds() {
 		for doc := range s.Documents(k) {
 			ref := doc.Ref()
-			if !goes(ref) {
+			if !shouldRemove(ref) {
 				continue
 			}
 			a.plan.Removed = append(a.plan.Removed, ref)
-			a.before = append(a.before, doc)
+			a.oldDocuments = append(a.oldDocuments, doc)
 			a.touched = append(a.touched, ref)
 			a.changes = append(a.changes, &policy.DeleteDocument{Ref: ref})
 		}
@@ -247,41 +247,41 @@ func (a *applying) remove(s *policy.State, goes func(inventory.DocumentRef) bool
 
 // indexChanges records the prefixes, routers, customers and upstreams that the changed documents
 // affect.
-func (a *applying) note() {
-	for i, docs := range [...][]inventory.Document{a.before, a.after} {
+func (a *applyOperation) indexChanges() {
+	for i, docs := range [...][]inventory.Document{a.oldDocuments, a.newDocuments} {
 		for _, doc := range docs {
 			switch doc := doc.(type) {
 			case *inventory.Customer:
 				a.optedOut[doc.ID] = i == 1 && doc.Mitigation == inventory.ConsentNone
 				for _, p := range doc.Official {
-					a.space.Insert(p)
+					a.changedSpace.Insert(p)
 				}
 				for j := range doc.Links {
-					a.space.Insert(doc.Links[j].Prefix)
+					a.changedSpace.Insert(doc.Links[j].Prefix)
 					if i == 1 {
-						a.protection.Insert(doc.Links[j].Prefix)
+						a.newProtection.Insert(doc.Links[j].Prefix)
 					}
 				}
 			case *inventory.ProtectedBlock:
 				for _, p := range doc.Prefixes {
-					a.space.Insert(p)
+					a.changedSpace.Insert(p)
 					if i == 1 {
-						a.protection.Insert(p)
+						a.newProtection.Insert(p)
 					}
 				}
 			case *inventory.Router:
-				a.routers[doc.Name] = true
+				a.changedRouters[doc.Name] = true
 				if behind := doc.Weakest(); behind != nil {
-					a.routers[behind.Name] = true
+					a.changedRouters[behind.Name] = true
 				}
 			case *inventory.Profile:
 				for r := range a.base.RuleTables() {
 					if r.Profile == doc.Name {
-						a.routers[r.Name] = true
+						a.changedRouters[r.Name] = true
 					}
 				}
 			case *inventory.Upstream:
-				a.upstreams[doc.Name] = true
+				a.changedUpstreams[doc.Name] = true
 			case *inventory.Policy, *inventory.Safeguards, *inventory.Detector, *inventory.Scrubber:
 				// These documents do not alter decisions that are already recorded.
 			}
@@ -289,24 +289,24 @@ func (a *applying) note() {
 	}
 	for _, ref := range a.plan.Removed {
 		if ref.Kind == inventory.KindCustomer {
-			a.customers[inventory.CustomerID(ref.Name)] = true
+			a.removedCustomers[inventory.CustomerID(ref.Name)] = true
 		}
 	}
 }
 
 // affects reports whether the document changes may reduce m or change the status of its targets, so
 // that m must be recomputed.
-func (a *applying) touches(m *policy.Mitigation) bool {
-	if a.customers[m.Customer] || a.optedOut[m.Customer] || slices.ContainsFunc(m.Targets, a.space.OverlapsPrefix) {
+func (a *applyOperation) affects(m *policy.Mitigation) bool {
+	if a.removedCustomers[m.Customer] || a.optedOut[m.Customer] || slices.ContainsFunc(m.Targets, a.changedSpace.OverlapsPrefix) {
 		return true
 	}
-	if to := m.Action; to.Kind == attack.RedirectIP && a.protection.OverlapsPrefix(netip.PrefixFrom(to.Address, to.Address.BitLen())) {
+	if to := m.Action; to.Kind == attack.RedirectIP && a.newProtection.OverlapsPrefix(netip.PrefixFrom(to.Address, to.Address.BitLen())) {
 		return true
 	}
-	return slices.ContainsFunc(m.Variants, a.sourceTouched) || a.touchesUpstream(m)
+	return slices.ContainsFunc(m.Variants, a.affectsSource) || a.affectsUpstream(m)
 }
 
-func (a *applying) sourceTouched(v flowspec.Match) bool {
+func (a *applyOperation) affectsSource(v flowspec.Match) bool {
 	src, ok := v.Component(flowspec.SourcePrefix)
-	return ok && a.protection.OverlapsPrefix(src.Prefix)
+	return ok && a.newProtection.OverlapsPrefix(src.Prefix)
 }

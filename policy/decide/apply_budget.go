@@ -13,19 +13,19 @@ import (
 
 // routerBudget tracks the routes and table entries that each router holds while a decision changes
 // the rules of mitigations.
-type budget struct {
+type routerBudget struct {
 	s       *policy.State
 	routers []*inventory.Router
 	rooms   []policy.Room // parallel to routers
 	// maxDepth is the number of bits by which the prefix length of a mitigation's smallest
 	// destination may exceed that of its largest.
-	depth int
+	maxDepth int
 	// overflowed is set if some router lacked the capacity for all destinations within maxDepth.
-	short bool
+	overflowed bool
 }
 
-func newBudget(s *policy.State, depth int) *budget {
-	b := &budget{s: s, routers: slices.Collect(s.RuleTables()), depth: depth}
+func newRouterBudget(s *policy.State, depth int) *routerBudget {
+	b := &routerBudget{s: s, routers: slices.Collect(s.RuleTables()), maxDepth: depth}
 	for _, r := range b.routers {
 		b.rooms = append(b.rooms, s.Room(r))
 	}
@@ -35,24 +35,24 @@ func newBudget(s *policy.State, depth int) *budget {
 // piecesToKeep returns how many of the destinations in pieces m may keep with the given matches,
 // within both the depth limit and the routers' capacity. It sets b.overflowed if capacity is the
 // tighter limit.
-func (b *budget) keeps(m *policy.Mitigation, variants []flowspec.Match, pieces []netip.Prefix) int {
-	n, most := b.deep(m, pieces), b.pieces(m, variants)
+func (b *routerBudget) piecesToKeep(m *policy.Mitigation, variants []flowspec.Match, pieces []netip.Prefix) int {
+	n, most := b.piecesWithinDepth(m, pieces), b.maxPieces(m, variants)
 	if most < n {
-		b.short = true
+		b.overflowed = true
 	}
 	return min(n, most)
 }
 
 // piecesWithinDepth returns how many of the destinations in pieces are large enough for b.maxDepth.
 // The depth limit never reduces the result below the number of destinations that m has now.
-func (b *budget) deep(m *policy.Mitigation, pieces []netip.Prefix) int {
+func (b *routerBudget) piecesWithinDepth(m *policy.Mitigation, pieces []netip.Prefix) int {
 	if b == nil || len(pieces) <= len(m.Cut.Pieces) {
 		return len(pieces)
 	}
 	largest := slices.MinFunc(pieces, func(p, q netip.Prefix) int { return p.Bits() - q.Bits() }).Bits()
 	n := 0
 	for _, p := range pieces {
-		if p.Bits()-largest <= b.depth {
+		if p.Bits()-largest <= b.maxDepth {
 			n++
 		}
 	}
@@ -61,7 +61,7 @@ func (b *budget) deep(m *policy.Mitigation, pieces []netip.Prefix) int {
 
 // maxPieces returns how many destinations m may have with the given matches, counting the capacity
 // that m already uses plus the free capacity of the fullest router. A nil budget imposes no limit.
-func (b *budget) pieces(m *policy.Mitigation, variants []flowspec.Match) int {
+func (b *routerBudget) maxPieces(m *policy.Mitigation, variants []flowspec.Match) int {
 	most := int(^uint(0) >> 1)
 	if b == nil {
 		return most
@@ -83,39 +83,39 @@ func (b *budget) pieces(m *policy.Mitigation, variants []flowspec.Match) int {
 
 // replaceUsage replaces the router usage of m with that of now, its updated version. To release the
 // usage of m, pass a mitigation without rules.
-func (b *budget) move(m *policy.Mitigation, now *policy.Mitigation) {
+func (b *routerBudget) replaceUsage(m *policy.Mitigation, now *policy.Mitigation) {
 	if b == nil { // m is pending, so no router holds its rules.
 		return
 	}
 	for i, r := range b.routers {
-		b.count(i, r, m, -1)
-		b.count(i, r, now, 1)
+		b.addUsage(i, r, m, -1)
+		b.addUsage(i, r, now, 1)
 	}
 }
 
 // addUsage adds the usage of m at router r, which has index i, if sign is 1, and subtracts it if
 // sign is -1.
-func (b *budget) count(i int, r *inventory.Router, m *policy.Mitigation, d int) {
+func (b *routerBudget) addUsage(i int, r *inventory.Router, m *policy.Mitigation, sign int) {
 	if len(m.Rules) == 0 || !m.Reaches(r) {
 		return
 	}
 	room := &b.rooms[i]
-	room.Routes += d * len(advertisedRules(m))
+	room.Routes += sign * len(advertisedRules(m))
 	if room.EntriesStop > 0 {
-		room.Entries += d * policy.EntriesOfRules(b.s.Profile(r), advertisedRules(m))
+		room.Entries += sign * policy.EntriesOfRules(b.s.Profile(r), advertisedRules(m))
 	}
 }
 
 // checkChangedRouters returns a refusal if the active rules exceed the route limit or the table
 // size of a changed router.
-func (b *budget) overfull(changed map[string]bool) reason.Reason {
+func (b *routerBudget) checkChangedRouters(changed map[string]bool) reason.Reason {
 	for i, r := range b.routers {
 		room := &b.rooms[i]
 		switch {
 		case !changed[r.Name]:
 		case room.Routes > room.RoutesStop:
 			return reason.RouterBudget.Textf("router %s (group %s) would have %s and may have %d (%s): "+
-				"withdraw mitigations first, or raise the limit", r.Name, r.Group, format.Plural(room.Routes, "active "+policy.RouteWord(r.Kind())), room.RoutesStop, stopText(r, *room))
+				"withdraw mitigations first, or raise the limit", r.Name, r.Group, format.Plural(room.Routes, "active "+policy.RouteWord(r.Kind())), room.RoutesStop, routeLimitText(r, *room))
 		case room.EntriesStop > 0 && room.Entries > room.EntriesStop:
 			return reason.RouterEntries.Textf("router %s (group %s, profile %s) would hold %d table entries and may hold %d (80 %% of its table): "+
 				"withdraw mitigations first, or raise max_entries", r.Name, r.Group, r.Profile, room.Entries, room.EntriesStop)

@@ -15,13 +15,13 @@ import (
 // approval on signals for which another policy now requires it. This can happen if a new policy is
 // evaluated first, if a policy selects more than before, if a policy that requires approval selects
 // less or is removed, or if a customer's new tags make another policy apply.
-func bypassed(s *policy.State, changes []policy.Change) []string {
+func approvalBypasses(s *policy.State, changes []policy.Change) []string {
 	before := map[string]*inventory.Policy{}
 	for p := range s.Policies() {
 		before[p.Name] = p
 	}
-	after, customers, changed := changedBy(changes, before)
-	was, now := inOrder(before), inOrder(after)
+	after, customers, changed := policiesAfter(changes, before)
+	was, now := sortedByPriority(before), sortedByPriority(after)
 	// gained is true for each policy that newly selects a customer because the customer's tags
 	// change.
 	gained := map[string]bool{}
@@ -31,26 +31,26 @@ func bypassed(s *policy.State, changes []policy.Change) []string {
 			return ok && p.SelectsTags(c) && !p.SelectsTags(old)
 		})
 	}
-	var why []string
-	for _, asks := range was {
-		if !asks.AsksSomewhere() {
+	var bypasses []string
+	for _, gated := range was {
+		if !gated.AsksSomewhere() {
 			continue
 		}
-		if lost := loses(asks, s, after[asks.Name], customers); len(lost) > 0 {
-			why = append(why, fmt.Sprintf("policy %s, which asks for approval, would no longer answer for %s",
-				asks.Name, reason.List(lost, func(id inventory.CustomerID) string { return "customer " + string(id) })))
+		if lost := lostCustomers(gated, s, after[gated.Name], customers); len(lost) > 0 {
+			bypasses = append(bypasses, fmt.Sprintf("policy %s, which asks for approval, would no longer answer for %s",
+				gated.Name, reason.List(lost, func(id inventory.CustomerID) string { return "customer " + string(id) })))
 		}
-		guardedNow, guardedBefore := asks.Guards(now), asks.Guards(was)
+		guardedNow, guardedBefore := gated.Guards(now), gated.Guards(was)
 		for i, p := range now {
 			// Changes to the gated policy itself are reported by Policy.LoosenedBy.
 			mayDiffer := changed || gained[p.Name]
-			if p.Name == asks.Name || !mayDiffer || !asks.OpenTo(p) {
+			if p.Name == gated.Name || !mayDiffer || !gated.OpenTo(p) {
 				continue
 			}
 			old := before[p.Name]
 			noWider := old != nil && !gained[p.Name] && old.SelectsAll(p)
-			same := noWider && asks.OpenTo(old)
-			for _, v := range asks.SelectedVectors() {
+			same := noWider && gated.OpenTo(old)
+			for _, v := range gated.SelectedVectors() {
 				if !inventory.Selects(p.Vectors, v) || i > guardedNow(v) {
 					continue
 				}
@@ -58,17 +58,17 @@ func bypassed(s *policy.State, changes []policy.Change) []string {
 				if bypassedBefore {
 					continue
 				}
-				why = append(why, fmt.Sprintf("policy %s would answer %s without approval, for which policy %s asks", p.Name, v, asks.Name))
+				bypasses = append(bypasses, fmt.Sprintf("policy %s would answer %s without approval, for which policy %s asks", p.Name, v, gated.Name))
 				break
 			}
 		}
 	}
-	return why
+	return bypasses
 }
 
 // policiesAfter returns the policies as they are after the changes, the customer documents that the
 // changes write, and whether any policy is written or deleted.
-func changedBy(changes []policy.Change, before map[string]*inventory.Policy) (after map[string]*inventory.Policy, customers []*inventory.Customer, changed bool) {
+func policiesAfter(changes []policy.Change, before map[string]*inventory.Policy) (after map[string]*inventory.Policy, customers []*inventory.Customer, changed bool) {
 	after = maps.Clone(before)
 	for _, c := range changes {
 		switch c := c.(type) {
@@ -90,7 +90,7 @@ func changedBy(changes []policy.Change, before map[string]*inventory.Policy) (af
 }
 
 // sortedByPriority returns the policies in evaluation order: by descending priority, then by name.
-func inOrder(all map[string]*inventory.Policy) []*inventory.Policy {
+func sortedByPriority(all map[string]*inventory.Policy) []*inventory.Policy {
 	return slices.SortedFunc(maps.Values(all), func(a, b *inventory.Policy) int {
 		return cmp.Or(cmp.Compare(b.Priority, a.Priority), cmp.Compare(a.Name, b.Name))
 	})
@@ -99,7 +99,7 @@ func inOrder(all map[string]*inventory.Policy) []*inventory.Policy {
 // lostCustomers returns the changed customers that policy d selects before the change and that
 // next, the new version of d, does not select. It returns nil if the policy is removed;
 // approvalBypasses then examines the policies that apply instead.
-func loses(d *inventory.Policy, s *policy.State, next *inventory.Policy, customers []*inventory.Customer) []inventory.CustomerID {
+func lostCustomers(d *inventory.Policy, s *policy.State, next *inventory.Policy, customers []*inventory.Customer) []inventory.CustomerID {
 	var lost []inventory.CustomerID
 	for _, c := range customers {
 		old, ok := s.Customer(c.ID)

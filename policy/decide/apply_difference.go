@@ -52,7 +52,7 @@ func differences(s *policy.State, changes []policy.Change) []Difference {
 	changes = slices.Clone(changes)
 	// Customers are numerous, so they sort last. Otherwise truncation could hide changes to
 	// documents that affect all customers.
-	slices.SortStableFunc(changes, func(a, b policy.Change) int { return cmp.Compare(rank(a), rank(b)) })
+	slices.SortStableFunc(changes, func(a, b policy.Change) int { return cmp.Compare(differenceRank(a), differenceRank(b)) })
 	for _, c := range changes {
 		var ref inventory.DocumentRef
 		var now inventory.Document
@@ -74,7 +74,7 @@ func differences(s *policy.State, changes []policy.Change) []Difference {
 }
 
 // differenceRank returns a sort key that orders changes to customers after all other changes.
-func rank(c policy.Change) int {
+func differenceRank(c policy.Change) int {
 	kind := inventory.DocumentKind("")
 	switch c := c.(type) {
 	case *policy.PutDocument:
@@ -115,12 +115,12 @@ func compareDocuments(ref inventory.DocumentRef, was, now inventory.Document) []
 	}
 	var out []Difference
 	compareFields(before, after, "", func(field, was, now string) {
-		out = append(out, Difference{ref, field, shorten(was), shorten(now)})
+		out = append(out, Difference{ref, field, truncateValue(was), truncateValue(now)})
 	})
 	return out
 }
 
-func shorten(s string) string {
+func truncateValue(s string) string {
 	if len(s) <= maxDifferenceText {
 		return s
 	}
@@ -129,18 +129,18 @@ func shorten(s string) string {
 
 // compareFields calls report for each field that differs between two structs of the same type. It
 // descends into nested structs that have no String method.
-func compareFields(before, after reflect.Value, prefix string, differ func(field, was, now string)) {
+func compareFields(before, after reflect.Value, prefix string, report func(field, was, now string)) {
 	for i := range before.NumField() {
 		field := before.Type().Field(i)
 		b, a := before.Field(i), after.Field(i)
-		name := prefix + fieldName(field.Name)
+		name := prefix + documentFieldName(field.Name)
 		_, hasText := b.Interface().(fmt.Stringer)
 		switch {
 		case reflect.DeepEqual(b.Interface(), a.Interface()):
 		case b.Kind() == reflect.Struct && !hasText:
-			compareFields(b, a, name+".", differ)
+			compareFields(b, a, name+".", report)
 		case b.Kind() == reflect.Slice:
-			was, now := entriesOf(b), entriesOf(a)
+			was, now := entryTexts(b), entryTexts(a)
 			had, has := setOf(was), setOf(now)
 			gone := slices.DeleteFunc(slices.Clone(was), func(t string) bool { return has[t] })
 			added := slices.DeleteFunc(slices.Clone(now), func(t string) bool { return had[t] })
@@ -149,10 +149,10 @@ func compareFields(before, after reflect.Value, prefix string, differ func(field
 				gone, added = was, now
 			}
 			if len(gone)+len(added) > 0 {
-				differ(name, strings.Join(gone, ", "), strings.Join(added, ", "))
+				report(name, strings.Join(gone, ", "), strings.Join(added, ", "))
 			}
 		default:
-			differ(name, valueText(b), valueText(a))
+			report(name, valueText(b), valueText(a))
 		}
 	}
 }
@@ -165,7 +165,7 @@ func setOf(texts []string) map[string]bool {
 	return set
 }
 
-func entriesOf(list reflect.Value) []string {
+func entryTexts(list reflect.Value) []string {
 	var out []string
 	for i := range list.Len() {
 		out = append(out, valueText(list.Index(i)))
@@ -197,7 +197,7 @@ func valueText(v reflect.Value) string {
 	}
 	switch v.Kind() {
 	case reflect.Slice:
-		return strings.Join(entriesOf(v), ",")
+		return strings.Join(entryTexts(v), ",")
 	case reflect.Struct:
 	default:
 		return fmt.Sprint(v.Interface())
@@ -205,7 +205,7 @@ func valueText(v reflect.Value) string {
 	var parts []string
 	for i := range v.NumField() {
 		if text := valueText(v.Field(i)); text != "" {
-			parts = append(parts, fieldName(v.Type().Field(i).Name)+" "+text)
+			parts = append(parts, documentFieldName(v.Type().Field(i).Name)+" "+text)
 		}
 	}
 	return strings.Join(parts, " ")
@@ -213,7 +213,7 @@ func valueText(v reflect.Value) string {
 
 // documentFieldName converts a Go field name to the name used in documents, for example
 // MaxRTBHRoutes to max_rtbh_routes.
-func fieldName(name string) string {
+func documentFieldName(name string) string {
 	var b strings.Builder
 	runes := []rune(strings.NewReplacer("IPv4", "Ipv4", "IPv6", "Ipv6", "RTBH", "Rtbh", "ASN", "Asn", "TTL", "Ttl", "ID", "Id", "RPKI", "Rpki", "SNMP", "Snmp", "SFlow", "Sflow", "PE", "Pe", "URL", "Url", "FlowSpec", "Flowspec").Replace(name))
 	for i, r := range runes {
@@ -234,7 +234,7 @@ const (
 
 // auditDifferences returns the change that records the plan's document differences in the audit
 // log.
-func noteDifferences(p *ApplyPlan) *policy.NoteDifferences {
+func auditDifferences(p *ApplyPlan) *policy.NoteDifferences {
 	n := &policy.NoteDifferences{}
 	size := 0
 	for i, d := range p.Differences {

@@ -85,7 +85,7 @@ func TestFieldNames(t *testing.T) {
 	var odd []string
 	for _, d := range []any{inventory.Customer{}, inventory.ProtectedBlock{}, inventory.Router{}, inventory.Policy{}, inventory.Safeguards{}, inventory.Detector{}, inventory.Upstream{}, inventory.UpstreamRouter{}, inventory.UpstreamClass{}, inventory.Link{}, attack.Service{}, inventory.Step{}, inventory.Aggregate{}, inventory.QuarantineThresholds{}} {
 		for i := range reflect.TypeOf(d).NumField() {
-			name := fieldName(reflect.TypeOf(d).Field(i).Name)
+			name := documentFieldName(reflect.TypeOf(d).Field(i).Name)
 			if slices.ContainsFunc(strings.Split(name, "_"), func(part string) bool { return len(part) < 2 && part != "v" }) {
 				odd = append(odd, name)
 			}

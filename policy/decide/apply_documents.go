@@ -14,15 +14,15 @@ import (
 // mitigations.
 type validatedApply struct {
 	// documentsVersion identifies the documents against which the request was validated.
-	documents policy.DocumentsVersion
-	applying  // without effects on mitigations
+	documentsVersion policy.DocumentsVersion
+	applyOperation   // without effects on mitigations
 	// earlyDecision is the final decision if the request is invalid or changes nothing. Otherwise
 	// it is nil.
-	refused *Decision
-	losses  []loss
+	earlyDecision *Decision
+	linkLosses    []linkLoss
 	// weakenedApprovals returns the cached result of the function of the same name.
-	loosened func() []string
-	tried    *policy.Precomputed
+	weakenedApprovals func() []string
+	precomputed       *policy.Precomputed
 }
 
 // Validated returns a copy of r that caches the validation of its documents against s. Decide
@@ -30,8 +30,8 @@ type validatedApply struct {
 func (r *ApplyRequest) Validated(s *policy.State) *ApplyRequest {
 	cp := *r
 	cp.validated = validateApply(s, r)
-	if cp.validated.refused == nil {
-		cp.validated.loosened()
+	if cp.validated.earlyDecision == nil {
+		cp.validated.weakenedApprovals()
 	}
 	return &cp
 }
@@ -52,15 +52,15 @@ func (r *ApplyRequest) Changes(s *policy.State) []policy.Change {
 // validateApply validates the documents of r against s, and computes the parts of the plan that do
 // not depend on mitigations.
 func validateApply(s *policy.State, r *ApplyRequest) *validatedApply {
-	j := &validatedApply{documents: s.DocumentsVersion()}
+	j := &validatedApply{documentsVersion: s.DocumentsVersion()}
 	refuse := func(d Decision) *validatedApply {
-		j.refused = &d
+		j.earlyDecision = &d
 		return j
 	}
-	if vs := append(validateDocuments(r.Documents), undeletable(s, r)...); len(vs) > 0 {
-		return refuse(malformed(vs))
+	if vs := append(validateDocuments(r.Documents), validateDeletes(s, r)...); len(vs) > 0 {
+		return refuse(refuseMalformed(vs))
 	}
-	j.applying = *compare(s, r)
+	j.applyOperation = *newApplyOperation(s, r)
 	j.plan.LinksBefore, j.plan.LinksAfter = s.LinkCount(), s.LinkCount()
 	about := slices.Concat(j.plan.Added, j.plan.Changed, j.plan.Unchanged, j.plan.Removed)
 	if len(j.changes) == 0 {
@@ -70,66 +70,66 @@ func validateApply(s *policy.State, r *ApplyRequest) *validatedApply {
 	// Each decision appends its own changes, so it must not share the array.
 	j.changes = slices.Clip(j.changes)
 	var err error
-	if j.tried, err = s.Precompute(j.changes); err != nil {
+	if j.precomputed, err = s.Precompute(j.changes); err != nil {
 		return refuse(refusef(reason.Internal, "the documents could not be tried: %v", err))
 	}
-	after := j.tried.State()
+	after := j.precomputed.State()
 	j.plan.LinksAfter = after.LinkCount()
 	if vs := after.CheckDocuments(j.touched); len(vs) > 0 {
-		d := malformed(vs)
+		d := refuseMalformed(vs)
 		d.Plan = &j.plan
 		return refuse(d)
 	}
 	j.plan.Cautions = after.Cautions(about)
-	j.sessions(after)
-	j.losses = j.removals(s, after)
-	j.loosened = sync.OnceValue(func() []string { return loosened(s, j.changes) })
+	j.findSessionResets(after)
+	j.linkLosses = j.countRemovals(s, after)
+	j.weakenedApprovals = sync.OnceValue(func() []string { return weakenedApprovals(s, j.changes) })
 	return j
 }
 
 // decide completes the evaluation with the effects on the mitigations in s. The documents in s must
 // be those against which j was validated.
 func (j *validatedApply) decide(s *policy.State, r *ApplyRequest, e policy.Entry) Decision {
-	if j.refused != nil {
-		return *j.refused
+	if j.earlyDecision != nil {
+		return *j.earlyDecision
 	}
-	a := j.applying // Work on a copy, because the plan is extended below.
+	a := j.applyOperation // Work on a copy, because the plan is extended below.
 	a.base = s
 	if need := a.plan.RemovalsToAllow; need > 0 && r.AllowRemovals != need {
-		d := refuse(reason.Reason{Code: reason.RemovalsNeedNumber, Text: a.brakeText(s, j.losses, r.AllowRemovals)})
+		d := refuse(reason.Reason{Code: reason.RemovalsNeedNumber, Text: a.removalRefusalText(s, j.linkLosses, r.AllowRemovals)})
 		d.Plan = &a.plan
 		return d
 	}
-	after, err := s.Apply(policy.Entry{Index: s.Index() + 1, At: s.At(), Precomputed: j.tried}, a.changes)
+	after, err := s.Apply(policy.Entry{Index: s.Index() + 1, At: s.At(), Precomputed: j.precomputed}, a.changes)
 	if err != nil {
 		return refusef(reason.Internal, "the documents could not be tried: %v", err)
 	}
-	running := a.recut(after, e)
-	budget := running.budget
+	recomputed := a.recomputeMitigations(after, e)
+	budget := recomputed.budget
 	d := Decision{Plan: &a.plan, Changes: a.changes}
-	running.decide(&d)
-	if err := a.settleScrubbers(&d, j.tried, e); err != nil {
+	recomputed.addToDecision(&d)
+	if err := a.reconcileScrubbers(&d, j.precomputed, e); err != nil {
 		return refusef(reason.Internal, "cannot move mitigations off scrubbers: %v", err)
 	}
-	if m, p, short := tooShort(after); short && s.Safeguards() != after.Safeguards() {
+	if m, p, short := findTooWideBlackhole(after); short && s.Safeguards() != after.Safeguards() {
 		return Decision{Plan: &a.plan, Verdict: policy.Verdict{Kind: policy.Refused, Reason: reason.RTBHTooWide.Textf("M%d blackholes %s, for which the safeguards would permit no route any more: withdraw it first, or leave shortest_rtbh as it is", m.ID, p)}}
 	}
-	why := budget.overfull(a.routers)
-	if why.Code == "" {
-		why = unfitFor(after, a.routers)
+	refusal := budget.checkChangedRouters(a.changedRouters)
+	if refusal.Code == "" {
+		refusal = checkActiveRulesSupported(after, a.changedRouters)
 	}
-	if why.Code == "" {
-		why = running.overasked()
+	if refusal.Code == "" {
+		refusal = recomputed.checkUpstreamLimits()
 	}
-	if why.Code != "" {
-		return Decision{Plan: &a.plan, Verdict: policy.Verdict{Kind: policy.Refused, Reason: why}}
+	if refusal.Code != "" {
+		return Decision{Plan: &a.plan, Verdict: policy.Verdict{Kind: policy.Refused, Reason: refusal}}
 	}
-	a.unenforced(s, after)
+	a.findUnenforced(s, after)
 	if s.Level() >= policy.LevelRelease {
-		d.Changes = append(d.Changes, noteDifferences(&a.plan))
+		d.Changes = append(d.Changes, auditDifferences(&a.plan))
 	}
-	d.Verdict = policy.Verdict{Kind: policy.Mitigated, Reason: reason.Applied.Textf("%s", a.text())}
-	if replaced := a.forecast(after, e); len(replaced) > 0 {
+	d.Verdict = policy.Verdict{Kind: policy.Mitigated, Reason: reason.Applied.Textf("%s", a.summary())}
+	if replaced := a.forecastReplacements(after, e); len(replaced) > 0 {
 		a.plan.Cautions = slices.Concat(a.plan.Cautions, replaced)
 		d.Verdict.Reason.Text += "; " + reason.List(replaced, func(s string) string { return s })
 	}

@@ -7,24 +7,24 @@ import (
 
 // weakenedApprovals describes each way in which the document changes weaken existing approval
 // requirements. One person alone must not make such changes.
-func loosened(s *policy.State, changes []policy.Change) []string {
-	why := bypassed(s, changes)
+func weakenedApprovals(s *policy.State, changes []policy.Change) []string {
+	weakenings := approvalBypasses(s, changes)
 	for _, c := range changes {
 		switch c := c.(type) {
 		case *policy.PutDocument:
 			switch d := c.Document.(type) {
 			case *inventory.Safeguards:
-				why = append(why, s.Safeguards().LoosenedBy(d)...)
+				weakenings = append(weakenings, s.Safeguards().LoosenedBy(d)...)
 			case *inventory.Policy:
 				if old, ok := s.Policy(d.Name); ok {
-					why = append(why, old.LoosenedBy(d)...)
+					weakenings = append(weakenings, old.LoosenedBy(d)...)
 				}
 			}
 		case *policy.DeleteDocument:
 			if c.Ref.Kind == inventory.KindSafeguards {
-				why = append(why, s.Safeguards().LoosenedBy(inventory.DefaultSafeguards())...)
+				weakenings = append(weakenings, s.Safeguards().LoosenedBy(inventory.DefaultSafeguards())...)
 			}
 		}
 	}
-	return why
+	return weakenings
 }

@@ -16,7 +16,7 @@ const maxForecasts = 20
 // forecastReplacements describes the running mitigations that the changed documents will replace or
 // stop renewing. The apply itself does not alter them, but the next report of each attack is
 // evaluated against the new policies.
-func (a *applying) forecast(after *policy.State, e policy.Entry) []string {
+func (a *applyOperation) forecastReplacements(after *policy.State, e policy.Entry) []string {
 	if !slices.ContainsFunc(a.touched, func(r inventory.DocumentRef) bool {
 		return r.Kind == inventory.KindPolicy || r.Kind == inventory.KindCustomer || r.Kind == inventory.KindDetector
 	}) {
@@ -27,7 +27,7 @@ func (a *applying) forecast(after *policy.State, e policy.Entry) []string {
 	})
 	var out []string
 	for m := range a.base.Active() {
-		if onlyCustomers && !a.touches(m) {
+		if onlyCustomers && !a.affects(m) {
 			// Checking every mitigation against every policy takes seconds in the largest
 			// deployments.
 			continue
@@ -36,7 +36,7 @@ func (a *applying) forecast(after *policy.State, e policy.Entry) []string {
 			continue
 		}
 		for _, cause := range m.Causes {
-			if text := forecastReport(m, a.base, after, cause, e); text != "" {
+			if text := forecastNextReport(m, a.base, after, cause, e); text != "" {
 				out = append(out, fmt.Sprintf("M%d (%s, policy %s) %s", m.ID, m.Action, m.Policy, text))
 				break
 			}
@@ -50,7 +50,7 @@ func (a *applying) forecast(after *policy.State, e policy.Entry) []string {
 
 // forecastNextReport describes how the next report of the attack in cause will affect m after the
 // apply. It returns "" if the apply makes no difference.
-func forecastReport(m *policy.Mitigation, before, after *policy.State, cause policy.Cause, e policy.Entry) string {
+func forecastNextReport(m *policy.Mitigation, before, after *policy.State, cause policy.Cause, e policy.Entry) string {
 	att, known := before.Attack(cause.Source, cause.AttackID)
 	if !known || len(att.Targets) == 0 {
 		return ""
@@ -66,7 +66,7 @@ func forecastReport(m *policy.Mitigation, before, after *policy.State, cause pol
 		case i >= 0 && i < own:
 			// This policy was evaluated before the mitigation's own and did not select the attack.
 			continue
-		case own >= 0 && p.Name == m.Policy && sameAnswer(was[own], p):
+		case own >= 0 && p.Name == m.Policy && sameFirstResponse(was[own], p):
 			if sameConditions(was[own], p) || sameConditions(p, &inventory.Policy{}) {
 				return ""
 			}
@@ -84,7 +84,7 @@ func forecastReport(m *policy.Mitigation, before, after *policy.State, cause pol
 			continue
 		}
 		first := p.First().Action
-		return fmt.Sprintf("%s be replaced at the next report of its attack: policy %s starts with %s%s", verb, p.Name, first, comparedTo(first, m.Action))
+		return fmt.Sprintf("%s be replaced at the next report of its attack: policy %s starts with %s%s", verb, p.Name, first, strengthClause(first, m.Action))
 	}
 	return verb + " no longer be renewed or escalated: no policy selects its attack"
 }
@@ -93,16 +93,16 @@ func forecastReport(m *policy.Mitigation, before, after *policy.State, cause pol
 // does not record an attack's rates or hints, so conditions on them are assumed to be met.
 func possiblePolicies(m *policy.Mitigation, s *policy.State, att *policy.Attack, e policy.Entry) []*inventory.Policy {
 	customer, known := s.Customer(m.Customer)
-	index := candidatesOf(s).byVector[att.Vector]
+	index := compiledPoliciesOf(s).byVector[att.Vector]
 	if !known || index == nil {
 		return nil
 	}
-	seen := gatherReports(s, &attack.Signal{
+	seen := collectReports(s, &attack.Signal{
 		Source: att.Source, AttackID: att.AttackID, Vector: att.Vector, Targets: att.Targets, Confidence: att.Confidence,
 		BitsPerSecond: math.MaxFloat64, PacketsPerSecond: math.MaxFloat64,
 	}, e.At)
 	var out []*inventory.Policy
-	for c := range index.of(seen, customer) {
+	for c := range index.candidatesFor(seen, customer) {
 		if inventory.Selects(c.Sources, att.Source) && c.SelectsTags(customer) && seen.confidence >= c.MinConfidence {
 			out = append(out, c.Policy)
 		}
@@ -117,7 +117,7 @@ func sameConditions(a, b *inventory.Policy) bool {
 }
 
 // sameFirstResponse reports whether both policies start the same rules for a signal.
-func sameAnswer(a, b *inventory.Policy) bool {
+func sameFirstResponse(a, b *inventory.Policy) bool {
 	sameAction := a.First().Action == b.First().Action && a.CapacityShare == b.CapacityShare
 	sameMode := (a.Mode == inventory.ModeObserve) == (b.Mode == inventory.ModeObserve)
 	sameScope := slices.Equal(a.Groups, b.Groups) && slices.Equal(a.MatchOn, b.MatchOn) && a.TrustHints == b.TrustHints
@@ -126,7 +126,7 @@ func sameAnswer(a, b *inventory.Policy) bool {
 
 // strengthClause returns a clause that states whether the action now is weaker or stronger than
 // was, the action that it replaces. It returns "" if it is neither.
-func comparedTo(now, was attack.Action) string {
+func strengthClause(now, was attack.Action) string {
 	switch {
 	case weakens(now, was):
 		return ", which is weaker"

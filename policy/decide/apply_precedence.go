@@ -17,26 +17,26 @@ import (
 // cluster level on, composeOverlaps resolves overlaps.
 
 // maxSplits limits how often one apply splits the destinations of one mitigation.
-const maxFiner = 8
+const maxSplits = 8
 
 // preserveRuleOrder corrects each case in which the recomputed rules of a weaker mitigation would
 // newly sort before those of a stronger one.
-func (r *recutting) keepOrder() {
-	finer := map[policy.MitigationID]int{}
-	queue := slices.Clone(r.all)
+func (r *recomputation) preserveRuleOrder() {
+	splits := map[policy.MitigationID]int{}
+	queue := slices.Clone(r.results)
 	for len(queue) > 0 {
-		m := queue[0].was
+		m := queue[0].original
 		queue = queue[1:]
-		if !r.goesOn(m) {
+		if !r.keepsFlowSpecRules(m) {
 			continue
 		}
 		for other := range r.after.ActiveNear(m.Customer, m.Cut.Pieces, true) {
-			if other.ID == m.ID || !r.goesOn(other) {
+			if other.ID == m.ID || !r.keepsFlowSpecRules(other) {
 				continue
 			}
-			if r.mend(m, other, finer) || r.mend(other, m, finer) {
-				queue = append(queue, r.of[m.ID]) // One correction may make another necessary.
-				if changed := r.of[other.ID]; changed != nil {
+			if r.fixRuleOrder(m, other, splits) || r.fixRuleOrder(other, m, splits) {
+				queue = append(queue, r.byID[m.ID]) // One correction may make another necessary.
+				if changed := r.byID[other.ID]; changed != nil {
 					queue = append(queue, changed)
 				}
 				break
@@ -48,28 +48,28 @@ func (r *recutting) keepOrder() {
 // fixRuleOrder finds the destinations at which weak would newly sort before strong, and splits the
 // destinations of strong there. If that is impossible, weak yields those destinations. It reports
 // whether it changed any destinations.
-func (r *recutting) mend(weak, strong *policy.Mitigation, finer map[policy.MitigationID]int) bool {
-	now, its := actingOf(r.current(weak)), actingOf(r.current(strong))
-	was, had := actingOf(weak), actingOf(strong)
+func (r *recomputation) fixRuleOrder(weak, strong *policy.Mitigation, splits map[policy.MitigationID]int) bool {
+	weakNow, strongNow := scopedActionOf(r.current(weak)), scopedActionOf(r.current(strong))
+	weakBefore, strongBefore := scopedActionOf(weak), scopedActionOf(strong)
 	var at []netip.Prefix
-	for _, p := range now.pieces {
-		if now.first(its, p) && !was.first(had, p) {
+	for _, p := range weakNow.pieces {
+		if weakNow.precedesAt(strongNow, p) && !weakBefore.precedesAt(strongBefore, p) {
 			at = append(at, p)
 		}
 	}
 	if len(at) == 0 {
 		return false
 	}
-	if finer[strong.ID]++; finer[strong.ID] <= maxFiner && r.cutFiner(strong, weak.ID, at) {
+	if splits[strong.ID]++; splits[strong.ID] <= maxSplits && r.splitDestinations(strong, weak.ID, at) {
 		return true
 	}
-	return r.giveWay(weak, strong, at)
+	return r.yieldDestinations(weak, strong, at)
 }
 
 // splitDestinations splits the destinations of m into halves at the prefixes in at, so that its
 // rules sort before those of the weaker mitigation there. It returns false if a prefix is a single
 // address or the routers lack capacity.
-func (r *recutting) cutFiner(m *policy.Mitigation, than policy.MitigationID, at []netip.Prefix) bool {
+func (r *recomputation) splitDestinations(m *policy.Mitigation, weaker policy.MitigationID, at []netip.Prefix) bool {
 	if slices.ContainsFunc(at, netip.Prefix.IsSingleIP) {
 		return false
 	}
@@ -86,11 +86,11 @@ func (r *recutting) cutFiner(m *policy.Mitigation, than policy.MitigationID, at 
 		}
 		slices.SortFunc(parts[i].Pieces, space.Compare)
 	}
-	if !r.reshape(m, parts) {
+	if !r.setDestinations(m, parts) {
 		return false
 	}
-	o := r.one(m)
-	o.said = append(o.said, fmt.Sprintf("cut finer at %s, so that routers go on to ask it before M%d", space.List(at), than))
+	o := r.resultFor(m)
+	o.eventTexts = append(o.eventTexts, fmt.Sprintf("cut finer at %s, so that routers go on to ask it before M%d", space.List(at), weaker))
 	return true
 }
 
@@ -98,68 +98,68 @@ func (r *recutting) cutFiner(m *policy.Mitigation, than policy.MitigationID, at 
 // The removal is permanent, because restoring them would need a new evaluation. A rate limit stays
 // wherever strong does not cover all of its packets, since the rest would otherwise pass unlimited;
 // a note then states the rate that passes. It reports whether it removed any destination.
-func (r *recutting) giveWay(weak, strong *policy.Mitigation, at []netip.Prefix) bool {
-	mine, its := actingOf(r.current(weak)), actingOf(r.current(strong))
-	var gives, all, stays []netip.Prefix
+func (r *recomputation) yieldDestinations(weak, strong *policy.Mitigation, at []netip.Prefix) bool {
+	weakScope, strongScope := scopedActionOf(r.current(weak)), scopedActionOf(r.current(strong))
+	var yielded, covered, stays []netip.Prefix
 	rate := 0.0
 	for _, p := range at {
-		mine.pieces = []netip.Prefix{p}
+		weakScope.pieces = []netip.Prefix{p}
 		switch {
-		case mine.inside(its) && strong.Canary.Router == "":
-			gives, all = append(gives, p), append(all, p)
-		case mine.action.Holds() == attack.HoldNothing:
-			gives = append(gives, p)
+		case weakScope.isCoveredBy(strongScope) && strong.Canary.Router == "":
+			yielded, covered = append(yielded, p), append(covered, p)
+		case weakScope.action.Holds() == attack.HoldNothing:
+			yielded = append(yielded, p)
 		default:
 			stays = append(stays, p)
-			rate += mine.rate(p) * float64(len(mine.at(p)))
+			rate += weakScope.rateAt(p) * float64(len(weakScope.matchesAt(p)))
 		}
 	}
-	o := r.one(weak)
+	o := r.resultFor(weak)
 	if len(stays) > 0 {
 		note := fmt.Sprintf("comes before M%d at %s (%s): up to %s of what both take passes there",
-			strong.ID, space.List(stays), counted(stays), mine.action.RateText(rate))
+			strong.ID, space.List(stays), addressCountText(stays), weakScope.action.RateText(rate))
 		o.setPrecedenceNote(strong.ID, note)
 	}
-	if len(gives) == 0 {
+	if len(yielded) == 0 {
 		return false
 	}
-	o.left = append(o.left, all...)
-	text := fmt.Sprintf("leaves %s to M%d (%s), which holds back more there; it does not come back when that ends", space.List(gives), strong.ID, strong.Action)
-	parts := slices.DeleteFunc(partsOf(o.now), func(p attack.Part) bool { return slices.Contains(gives, p.Pieces[0]) })
-	if !r.reshape(weak, parts) {
-		r.over(weak, r.budget, policy.EndNothingLeft, text)
+	o.yielded = append(o.yielded, covered...)
+	text := fmt.Sprintf("leaves %s to M%d (%s), which holds back more there; it does not come back when that ends", space.List(yielded), strong.ID, strong.Action)
+	parts := slices.DeleteFunc(partsOf(o.updated), func(p attack.Part) bool { return slices.Contains(yielded, p.Pieces[0]) })
+	if !r.setDestinations(weak, parts) {
+		r.endMitigation(weak, r.budget, policy.EndNothingLeft, text)
 		return true
 	}
-	o.now.Cut.Unprotected = space.Fewest(slices.Concat(o.now.Cut.Unprotected, gives))
-	o.said = append(o.said, text)
-	addNotes(o.now, text)
+	o.updated.Cut.Unprotected = space.Fewest(slices.Concat(o.updated.Cut.Unprotected, yielded))
+	o.eventTexts = append(o.eventTexts, text)
+	addNotes(o.updated, text)
 	return true
 }
 
 // setPrecedenceNote records that the mitigation's rules sort before those of a stronger one. The
 // note replaces an earlier note about the same stronger mitigation.
-func (o *recutOne) setPrecedenceNote(stronger policy.MitigationID, note string) {
+func (o *recomputedMitigation) setPrecedenceNote(stronger policy.MitigationID, note string) {
 	if earlier, ok := o.precedenceNotes[stronger]; ok {
-		o.more = slices.DeleteFunc(o.more, func(text string) bool { return text == earlier })
+		o.weakenings = slices.DeleteFunc(o.weakenings, func(text string) bool { return text == earlier })
 	}
 	if o.precedenceNotes == nil {
 		o.precedenceNotes = map[policy.MitigationID]string{}
 	}
 	o.precedenceNotes[stronger] = note
-	o.more = append(o.more, note)
+	o.weakenings = append(o.weakenings, note)
 }
 
 // setDestinations replaces the destinations and rules of m with those of parts. It returns false
 // and changes nothing if parts is empty, the rules cannot be built, or the routers lack capacity.
-func (r *recutting) reshape(m *policy.Mitigation, parts []attack.Part) bool {
+func (r *recomputation) setDestinations(m *policy.Mitigation, parts []attack.Part) bool {
 	now := r.current(m)
-	rules, why := makeRules(parts, now.Action, limitSharesOf(now))
-	if len(parts) == 0 || why.Code != "" || !r.budget.room(now, parts) {
+	rules, refusal := makeRules(parts, now.Action, limitSharesOf(now))
+	if len(parts) == 0 || refusal.Code != "" || !r.budget.hasRoomFor(now, parts) {
 		return false
 	}
 	before, x := *now, attack.Shaped{Parts: parts}
-	o := r.one(m)
-	o.now.Cut.Pieces, o.now.Rules = x.Pieces(), rules
-	r.budget.move(&before, o.now)
+	o := r.resultFor(m)
+	o.updated.Cut.Pieces, o.updated.Rules = x.Pieces(), rules
+	r.budget.replaceUsage(&before, o.updated)
 	return true
 }

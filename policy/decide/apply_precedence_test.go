@@ -156,7 +156,7 @@ func TestRedirectTargetBecomesProtected(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			w := newWorld(t, edge(1000)...)
-			w.must(policy.Mitigated, reason.Started, divert("192.0.2.1", "203.0.113.7/32"))
+			w.must(policy.Mitigated, reason.Started, divertToScrubber("192.0.2.1", "203.0.113.7/32"))
 			d := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{row.add}})
 			if ended := w.mitigation(1).Phase == policy.Over; ended != row.ends || len(d.Plan.GivesUp) > 0 != row.ends {
 				t.Errorf("ended %v, want %v; it gives up %q", ended, row.ends, d.Plan.GivesUp)

@@ -15,47 +15,47 @@ import (
 
 // recomputedCut holds the destinations and matches that remain of a mitigation after a document
 // change. It never covers more than the mitigation did.
-type recutResult struct {
+type recomputedCut struct {
 	cut      policy.Cut
 	parts    []attack.Part // empty if nothing remains
 	services []attack.Service
 	notes    []string // notes about the exempt services
 	// widelyExempt is true if services are also exempted at addresses that do not run them.
-	wide bool
+	widelyExempt bool
 	// missingRules describes the packets that pass because a router cannot express their rule.
-	missing []string
+	missingRules []string
 }
 
 // recomputeParts recomputes the destinations of m under s, using the matches in variants. If the
 // action exempts services, the customer's current services are exempted in addition to those
 // exempted before. If the routers lack capacity, the smallest destinations are dropped first.
-func recutMitigation(m *policy.Mitigation, s *policy.State, variants []flowspec.Match, b *budget) recutResult {
+func recomputeParts(m *policy.Mitigation, s *policy.State, variants []flowspec.Match, b *routerBudget) recomputedCut {
 	limit := max(s.Safeguards().MaxPieces, len(m.Cut.Pieces))
 	services := m.Services
 	if c, ok := s.Customer(m.Customer); ok && m.Action.SparesServices() {
 		services = attack.WithServices(services, policy.ServicesOn(c, m.Targets))
 	}
 	if m.Action.Kind == attack.RTBH {
-		services = servicesTaken(s, m.Action, services, space.FamilyOf(m.Targets[0]))
+		services = servicesHitByBlackhole(s, m.Action, services, space.FamilyOf(m.Targets[0]))
 	}
 	switch {
 	case len(services) == 0:
-		cut := recut(s, m, limit)
+		cut := recomputeCut(s, m, limit)
 		var given []netip.Prefix
-		if cut.Pieces, given = largest(cut.Pieces, b.keeps(m, variants, cut.Pieces), m.Reported); len(given) > 0 {
+		if cut.Pieces, given = keepLargest(cut.Pieces, b.piecesToKeep(m, variants, cut.Pieces), m.Reported); len(given) > 0 {
 			cut.Unprotected, cut.Rounded = space.Fewest(slices.Concat(cut.Unprotected, given)), true
 		}
 		if len(cut.Pieces) == 0 {
-			return recutResult{cut: cut}
+			return recomputedCut{cut: cut}
 		}
-		return recutResult{cut: cut, parts: []attack.Part{{Pieces: cut.Pieces, Matches: variants}}}
+		return recomputedCut{cut: cut, parts: []attack.Part{{Pieces: cut.Pieces, Matches: variants}}}
 	case m.Action.Kind == attack.RTBH:
-		return recutAsBlackhole(m, s, services, limit)
+		return recomputeBlackhole(m, s, services, limit)
 	}
 	// Merge the destinations that were split around services, so that they can be split afresh.
 	whole := *m
 	whole.Cut.Pieces = space.Fewest(m.Cut.Pieces)
-	next := recutResult{cut: recut(s, &whole, limit)}
+	next := recomputedCut{cut: recomputeCut(s, &whole, limit)}
 	all := next.cut.Pieces
 	x, r := attack.LeaveServices(all, variants, services, limit)
 	if r.Code != "" {
@@ -64,20 +64,20 @@ func recutMitigation(m *policy.Mitigation, s *policy.State, variants []flowspec.
 		x = attack.Shaped{}
 	}
 	next.services = x.AtPieces(services)
-	x.Parts, next.missing = fittingParts(m, s, x.Parts)
+	x.Parts, next.missingRules = enforceableParts(m, s, x.Parts)
 	if len(x.Parts) > 0 {
 		pieces := x.Pieces()
-		if _, smallest := largest(pieces, b.deep(m, pieces), m.Reported); len(smallest) > 0 {
+		if _, smallest := keepLargest(pieces, b.piecesWithinDepth(m, pieces), m.Reported); len(smallest) > 0 {
 			x, next.cut.Rounded = x.Without(smallest), true
 		}
 	}
-	for len(x.Parts) > 0 && !b.room(m, x.Parts) {
-		b.short = true
+	for len(x.Parts) > 0 && !b.hasRoomFor(m, x.Parts) {
+		b.overflowed = true
 		pieces := x.Pieces()
-		_, smallest := largest(pieces, len(pieces)-1, m.Reported)
+		_, smallest := keepLargest(pieces, len(pieces)-1, m.Reported)
 		x, next.cut.Rounded = x.Without(smallest), true
 	}
-	next.notes, next.wide = x.Notes(string(m.Customer), next.services, variants), x.Wide
+	next.notes, next.widelyExempt = x.Notes(string(m.Customer), next.services, variants), x.Wide
 	next.parts, next.cut.Pieces = x.Parts, x.Pieces()
 	next.cut.Unprotected = space.Fewest(slices.Concat(next.cut.Unprotected, space.Subtract(all, next.cut.Pieces)))
 	return next
@@ -85,12 +85,12 @@ func recutMitigation(m *policy.Mitigation, s *policy.State, variants []flowspec.
 
 // recomputeBlackhole recomputes the routes of a blackhole, omitting those that cover an address of
 // a service.
-func recutAsBlackhole(m *policy.Mitigation, s *policy.State, services []attack.Service, limit int) recutResult {
-	next := recutResult{cut: recut(s, m, limit), services: services}
+func recomputeBlackhole(m *policy.Mitigation, s *policy.State, services []attack.Service, limit int) recomputedCut {
+	next := recomputedCut{cut: recomputeCut(s, m, limit), services: services}
 	all := next.cut.Pieces
 	next.cut.Pieces = slices.DeleteFunc(slices.Clone(all), func(p netip.Prefix) bool {
-		mine, _ := attack.ServicesOf(services, p)
-		return len(mine) > 0
+		servicesHere, _ := attack.ServicesOf(services, p)
+		return len(servicesHere) > 0
 	})
 	next.cut.Unprotected = space.Fewest(slices.Concat(next.cut.Unprotected, space.Subtract(all, next.cut.Pieces)))
 	if len(next.cut.Pieces) > 0 {
@@ -102,20 +102,20 @@ func recutAsBlackhole(m *policy.Mitigation, s *policy.State, services []attack.S
 // enforceableParts adapts the matches of each part to the routers that receive m, and omits the
 // parts that some router cannot enforce. It also returns a note for each rule that is missing from
 // a remaining part.
-func fittingParts(m *policy.Mitigation, s *policy.State, parts []attack.Part) (out []attack.Part, missing []string) {
+func enforceableParts(m *policy.Mitigation, s *policy.State, parts []attack.Part) (out []attack.Part, missing []string) {
 	for _, x := range parts {
 		p := draft{origin: m.Origin, vector: m.Vector, action: m.Action, groups: m.Groups, targets: m.Targets, variants: x.Matches, cut: policy.Cut{Pieces: x.Pieces}}
-		if p.fitRouters(s).Code == "" {
+		if p.fitMatchesToRouters(s).Code == "" {
 			out = append(out, attack.Part{Pieces: x.Pieces, Matches: p.variants})
-			missing = append(missing, p.missing...)
+			missing = append(missing, p.missingRules...)
 		}
 	}
 	return out, missing
 }
 
 // lostRuleNotes describes the missing rules that the notes of m do not mention yet.
-func (next *recutResult) lostRules(m *policy.Mitigation) (texts []string) {
-	for _, note := range next.missing {
+func (next *recomputedCut) lostRuleNotes(m *policy.Mitigation) (texts []string) {
+	for _, note := range next.missingRules {
 		text := "loses a rule, so " + note
 		if !slices.Contains(m.Notes, note) && !slices.Contains(m.Notes, text) {
 			texts = append(texts, text)
@@ -125,7 +125,7 @@ func (next *recutResult) lostRules(m *policy.Mitigation) (texts []string) {
 }
 
 // nothingLeftText explains why no destination of m remains.
-func (next *recutResult) nothing(m *policy.Mitigation) string {
+func (next *recomputedCut) nothingLeftText(m *policy.Mitigation) string {
 	text := "nothing is left to act on: exempt are " + space.ExemptList(next.cut.Exempt)
 	if n := len(next.services); n > 0 && (n > len(m.Services) || len(next.cut.Exempt) == 0) {
 		text = fmt.Sprintf("nothing is left to act on: customer %s keeps %s", m.Customer, reason.List(next.services, attack.Service.Text))
@@ -134,7 +134,7 @@ func (next *recutResult) nothing(m *policy.Mitigation) string {
 }
 
 // changeText describes how the destinations and exemptions of m change.
-func (next *recutResult) text(m *policy.Mitigation) string {
+func (next *recomputedCut) changeText(m *policy.Mitigation) string {
 	text := fmt.Sprintf("cut again to %s of %d before; exempt are %s", format.Plural(len(next.cut.Pieces), "destination"), len(m.Cut.Pieces), space.ExemptList(next.cut.Exempt))
 	if !slices.EqualFunc(next.services, m.Services, attack.Service.Equal) {
 		text += fmt.Sprintf("; customer %s keeps %s", m.Customer, reason.List(next.services, attack.Service.Text))
@@ -144,7 +144,7 @@ func (next *recutResult) text(m *policy.Mitigation) string {
 
 // hasRoomFor reports whether the routers have capacity for m with the given parts. The capacity
 // that m uses now always counts as available. A nil budget imposes no limit.
-func (b *budget) room(m *policy.Mitigation, parts []attack.Part) bool {
+func (b *routerBudget) hasRoomFor(m *policy.Mitigation, parts []attack.Part) bool {
 	if b == nil {
 		return true
 	}

@@ -16,28 +16,28 @@ import (
 
 // affectsUpstream reports whether the apply changes the document of an upstream to which m sends
 // blackhole routes.
-func (a *applying) touchesUpstream(m *policy.Mitigation) bool {
-	return slices.ContainsFunc(m.Action.Upstream(), func(name string) bool { return a.upstreams[policy.ProviderOf(name)] })
+func (a *applyOperation) affectsUpstream(m *policy.Mitigation) bool {
+	return slices.ContainsFunc(m.Action.Upstream(), func(name string) bool { return a.changedUpstreams[policy.ProviderOf(name)] })
 }
 
 // revalidateUpstreams updates the upstreams and edge routers of m to match the new documents. If no
 // usable upstream remains, it reverts m to an earlier escalation step or ends it, and returns
 // false.
-func (r *recutting) reask(m *policy.Mitigation, b *budget) bool {
+func (r *recomputation) revalidateUpstreams(m *policy.Mitigation, b *routerBudget) bool {
 	asked := m.Action.Upstream()
-	var left, edges, gone, because []string
+	var left, edges, gone, problems []string
 	for _, name := range asked {
-		reach, why := asksStill(m, r.after, name, asked)
+		reach, why := revalidateUpstream(m, r.after, name, asked)
 		if why != nil {
 			gone = append(gone, name)
-			because = append(because, why.problem)
+			problems = append(problems, why.problem)
 			continue
 		}
 		left, edges = append(left, name), append(edges, reach...)
 	}
 	if len(left) == 0 {
-		if why := strings.Join(because, "; "); !r.stepBack(m, b, why) {
-			r.over(m, b, policy.EndNothingLeft, why)
+		if why := strings.Join(problems, "; "); !r.revertToEarlierStep(m, b, why) {
+			r.endMitigation(m, b, policy.EndNothingLeft, why)
 		}
 		return false
 	}
@@ -45,11 +45,11 @@ func (r *recutting) reask(m *policy.Mitigation, b *budget) bool {
 	if len(gone) == 0 && slices.Equal(edges, m.Edges) {
 		return true
 	}
-	o := r.one(m)
-	o.now.Edges = edges
+	o := r.resultFor(m)
+	o.updated.Edges = edges
 	if len(gone) > 0 {
-		o.now.Action = attack.AskUpstream(left...)
-		o.more = append(o.more, fmt.Sprintf("does not ask %s any more, and what comes from there arrives again: %s", nameList(gone), strings.Join(because, "; ")))
+		o.updated.Action = attack.AskUpstream(left...)
+		o.weakenings = append(o.weakenings, fmt.Sprintf("does not ask %s any more, and what comes from there arrives again: %s", nameList(gone), strings.Join(problems, "; ")))
 	}
 	without := func(a, b []string) []string {
 		return slices.DeleteFunc(slices.Clone(a), func(name string) bool { return slices.Contains(b, name) })
@@ -59,26 +59,26 @@ func (r *recutting) reask(m *policy.Mitigation, b *budget) bool {
 		does, did = "passes it on, and discards everything to these addresses as well", "discards nothing to these addresses any more"
 	}
 	if names := without(edges, m.Edges); len(names) > 0 {
-		o.wider = append(o.wider, fmt.Sprintf("goes to %s, too: each %s", nameList(names), does))
+		o.widenings = append(o.widenings, fmt.Sprintf("goes to %s, too: each %s", nameList(names), does))
 	}
 	if names := without(m.Edges, edges); len(names) > 0 {
-		o.more = append(o.more, fmt.Sprintf("does not go to %s any more: each %s", nameList(names), did))
+		o.weakenings = append(o.weakenings, fmt.Sprintf("does not go to %s any more: each %s", nameList(names), did))
 	}
-	b.move(m, o.now)
+	b.replaceUsage(m, o.updated)
 	return true
 }
 
 // checkUpstreamLimits returns a refusal if the active blackhole routes exceed the max_routes of a
 // changed upstream.
-func (r *recutting) overasked() reason.Reason {
-	for _, name := range slices.Sorted(maps.Keys(r.upstreams)) {
+func (r *recomputation) checkUpstreamLimits() reason.Reason {
+	for _, name := range slices.Sorted(maps.Keys(r.changedUpstreams)) {
 		d, ok := r.after.Upstream(name)
 		if !ok || d.MaxRoutes == 0 {
 			continue
 		}
 		routes := map[netip.Prefix]bool{}
 		for m := range r.base.Active() {
-			if now := r.current(m); now.AsksUpstream(name) && (r.of[m.ID] == nil || r.of[m.ID].end == "") {
+			if now := r.current(m); now.AsksUpstream(name) && (r.byID[m.ID] == nil || r.byID[m.ID].endCause == "") {
 				for i := range now.Rules {
 					at, _ := now.Rules[i].Match.Destination()
 					routes[at] = true

@@ -15,12 +15,12 @@ import (
 )
 
 // linkLoss records how many of its links a customer would lose.
-type loss struct {
+type linkLoss struct {
 	customer     inventory.CustomerID
 	removed, had int
 }
 
-func (l loss) text() string { return fmt.Sprintf("%s (%d of %d)", l.customer, l.removed, l.had) }
+func (l linkLoss) text() string { return fmt.Sprintf("%s (%d of %d)", l.customer, l.removed, l.had) }
 
 // countRemovals records in the plan the links and protected space that the apply removes. It sets
 // RemovalsToAllow if the caller must confirm the number of removals: when too large a share of all
@@ -29,8 +29,8 @@ func (l loss) text() string { return fmt.Sprintf("%s (%d of %d)", l.customer, l.
 //
 // It returns the customers that lose at least half of their links. They are checked separately
 // because a link that is a tiny share of all links may be a customer's only one.
-func (a *applying) removals(s, after *policy.State) []loss {
-	links, blocks := a.taken()
+func (a *applyOperation) countRemovals(s, after *policy.State) []linkLoss {
+	links, blocks := a.removedProtection()
 	var now []netip.Prefix
 	if len(blocks) > 0 {
 		for doc := range after.Documents(inventory.KindProtectedBlock) {
@@ -48,9 +48,9 @@ func (a *applying) removals(s, after *policy.State) []loss {
 		}
 	}
 	a.plan.LinksRemoved = slices.SortedFunc(maps.Keys(links), space.Compare)
-	shrunk, gone := uncovered(blocks, now)
+	shrunk, gone := uncoveredSpace(blocks, now)
 	a.plan.ProtectedRemoved = gone
-	losses := a.losses(links)
+	losses := a.majorLinkLosses(links)
 	removed, had := len(a.plan.LinksRemoved), a.plan.LinksBefore
 	tooMany := removed > 0 && float64(removed)*100 > s.Safeguards().MaxRemovedLinksPercent*float64(had)
 	groups := len(a.plan.GroupsGone)
@@ -63,9 +63,9 @@ func (a *applying) removals(s, after *policy.State) []loss {
 
 // removedProtection returns the link prefixes that appear in the old documents but in none of the
 // new ones, and the prefixes of the protected blocks that are replaced or removed.
-func (a *applying) taken() (links map[netip.Prefix]bool, blocks []netip.Prefix) {
+func (a *applyOperation) removedProtection() (links map[netip.Prefix]bool, blocks []netip.Prefix) {
 	links = map[netip.Prefix]bool{}
-	for _, doc := range a.before {
+	for _, doc := range a.oldDocuments {
 		switch doc := doc.(type) {
 		case *inventory.Customer:
 			for i := range doc.Links {
@@ -76,7 +76,7 @@ func (a *applying) taken() (links map[netip.Prefix]bool, blocks []netip.Prefix) 
 		case *inventory.Router, *inventory.Policy, *inventory.Safeguards, *inventory.Detector, *inventory.Upstream, *inventory.Scrubber:
 		}
 	}
-	for _, doc := range a.after {
+	for _, doc := range a.newDocuments {
 		if c, ok := doc.(*inventory.Customer); ok {
 			for i := range c.Links {
 				delete(links, c.Links[i].Prefix)
@@ -88,14 +88,14 @@ func (a *applying) taken() (links map[netip.Prefix]bool, blocks []netip.Prefix) 
 
 // majorLinkLosses returns the customers that lose at least one link and at least half of their
 // links, sorted by ID.
-func (a *applying) losses(gone map[netip.Prefix]bool) []loss {
-	var out []loss
-	for _, doc := range a.before {
+func (a *applyOperation) majorLinkLosses(gone map[netip.Prefix]bool) []linkLoss {
+	var out []linkLoss
+	for _, doc := range a.oldDocuments {
 		c, ok := doc.(*inventory.Customer)
 		if !ok {
 			continue
 		}
-		l := loss{customer: c.ID, had: len(c.Links)}
+		l := linkLoss{customer: c.ID, had: len(c.Links)}
 		for i := range c.Links {
 			if gone[c.Links[i].Prefix] {
 				l.removed++
@@ -105,13 +105,13 @@ func (a *applying) losses(gone map[netip.Prefix]bool) []loss {
 			out = append(out, l)
 		}
 	}
-	slices.SortFunc(out, func(x, y loss) int { return strings.Compare(string(x.customer), string(y.customer)) })
+	slices.SortFunc(out, func(x, y linkLoss) int { return strings.Compare(string(x.customer), string(y.customer)) })
 	return out
 }
 
 // uncoveredSpace returns the number of prefixes in before that now does not fully cover, and the
 // uncovered addresses as a minimal list of CIDRs.
-func uncovered(before, now []netip.Prefix) (shrunk int, gone []netip.Prefix) {
+func uncoveredSpace(before, now []netip.Prefix) (shrunk int, gone []netip.Prefix) {
 	now = space.Outermost(now)
 	for _, p := range space.SortedSet(before, space.Compare) {
 		if _, ok := space.Holding(now, p); ok {
@@ -133,14 +133,14 @@ func uncovered(before, now []netip.Prefix) (shrunk int, gone []netip.Prefix) {
 
 // removalRefusalText returns the refusal of an apply whose removals are not confirmed. The text
 // includes the value of AllowRemovals that permits the apply.
-func (a *applying) brakeText(s *policy.State, losses []loss, stated int) string {
+func (a *applyOperation) removalRefusalText(s *policy.State, losses []linkLoss, stated int) string {
 	text := fmt.Sprintf("this removes %d of %s", len(a.plan.LinksRemoved), format.Plural(a.plan.LinksBefore, "link"))
 	if n := len(a.plan.LinksRemoved); n > 0 {
 		text += fmt.Sprintf(" (%.1f %%, without a number at most %v %%): %s", float64(n)*100/float64(a.plan.LinksBefore),
 			s.Safeguards().MaxRemovedLinksPercent, reason.List(a.plan.LinksRemoved, netip.Prefix.String))
 	}
 	if len(losses) > 0 {
-		text += "; these customers would lose at least half of their links: " + reason.List(losses, loss.text)
+		text += "; these customers would lose at least half of their links: " + reason.List(losses, linkLoss.text)
 	}
 	if groups := a.plan.GroupsGone; len(groups) > 0 {
 		text += fmt.Sprintf("; the last router of %s %s: mitigations for it alone reach no router", reason.Choose(len(groups), "group", "groups"), reason.List(groups, strings.Clone))

@@ -23,10 +23,10 @@ func (r Reset) text() string { return fmt.Sprintf("%s (%s)", r.Router, r.Why) }
 
 // findSessionResets records in the plan the BGP sessions that the apply resets, and the router
 // groups whose last router it removes.
-func (a *applying) sessions(after *policy.State) {
+func (a *applyOperation) findSessionResets(after *policy.State) {
 	now := map[inventory.DocumentRef]*inventory.Router{}
 	byAddress := map[netip.Addr]*inventory.Router{}
-	for _, doc := range a.after {
+	for _, doc := range a.newDocuments {
 		if r, ok := doc.(*inventory.Router); ok {
 			now[r.Ref()], byAddress[r.Address] = r, r
 		}
@@ -35,14 +35,14 @@ func (a *applying) sessions(after *policy.State) {
 	for r := range after.Routers() {
 		groups[r.Group] = groups[r.Group] || !r.Provider
 	}
-	for _, doc := range a.before {
+	for _, doc := range a.oldDocuments {
 		old, ok := doc.(*inventory.Router)
 		if !ok {
 			continue
 		}
 		if next := now[old.Ref()]; next != nil {
-			if why := old.NewSession(next); why != "" {
-				a.plan.Resets = append(a.plan.Resets, Reset{old.Name, why})
+			if change := old.NewSession(next); change != "" {
+				a.plan.Resets = append(a.plan.Resets, Reset{old.Name, change})
 			}
 			continue
 		}

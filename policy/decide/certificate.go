@@ -27,7 +27,7 @@ func decideRevokeCertificates(s *policy.State, r *RevokeCertificatesRequest, e p
 	var vs violations
 	if n := len(r.Serials); n == 0 || n > maxSerials {
 		vs.add("serials", fmt.Sprintf("name 1 to %d", maxSerials), "there are %d serial numbers", n)
-		return malformed(vs)
+		return refuseMalformed(vs)
 	}
 	var d Decision
 	var added []string
@@ -35,7 +35,7 @@ func decideRevokeCertificates(s *policy.State, r *RevokeCertificatesRequest, e p
 		serial, ok := policy.ParseSerial(text)
 		if !ok {
 			vs.add("serials", "write it in hexadecimal, as tidegate pki list shows it", "%q is not a serial number", inventory.Clip(text))
-			return malformed(vs)
+			return refuseMalformed(vs)
 		}
 		if !s.CertificateRevoked(r.Identity, serial) && !slices.Contains(added, serial) {
 			added = append(added, serial)

@@ -22,24 +22,24 @@ import (
 // composer resolves the overlaps between mitigations that result from one decision.
 type composer struct {
 	before, after *policy.State
-	room          *overlapRoom
+	room          *overlapBudget
 	// endsMitigation is true if the decision ends a mitigation. A new mitigation may then be the
 	// only defence against the attack.
-	replaces bool
+	endsMitigation bool
 	// rules holds the rules by destination. Resolving a destination removes its suppressed rules.
 	rules    map[netip.Prefix][]policy.Claim
 	overlaps map[policy.MitigationID][]policy.Overlap // the result, by mitigation
 
 	// unorderedRouters holds the routers whose profile excludes overlapping rules.
-	unordered []*inventory.Router
+	unorderedRouters []*inventory.Router
 	// excluded holds the rules that are suppressed because of unorderedRouters.
 	excluded map[*flowspec.Rule]policy.Overlap
 }
 
 // composeOverlaps resolves the overlaps between mitigations at the destinations that d affects, and
 // returns d with the resulting changes added.
-func compose(s *policy.State, r Request, d Decision, e policy.Entry) Decision {
-	region := touchedBy(s, d.Changes)
+func composeOverlaps(s *policy.State, r Request, d Decision, e policy.Entry) Decision {
+	region := affectedDestinations(s, d.Changes)
 	if len(region) == 0 {
 		return d
 	}
@@ -49,7 +49,7 @@ func compose(s *policy.State, r Request, d Decision, e policy.Entry) Decision {
 		for _, change := range d.Changes {
 			switch change.(type) {
 			case *policy.EndMitigation:
-				changes, c.replaces = append(changes, change), true
+				changes, c.endsMitigation = append(changes, change), true
 			case *policy.PutMitigation, *policy.PutLevel:
 				changes = append(changes, change)
 			default:
@@ -62,18 +62,18 @@ func compose(s *policy.State, r Request, d Decision, e policy.Entry) Decision {
 		if c.after, err = s.Apply(policy.Entry{Index: s.Index() + 1, At: e.At, By: e.By}, changes); err != nil {
 			return refusef(reason.Internal, "cannot resolve overlapping mitigations: %v", err)
 		}
-		c.room = newOverlapRoom(c.after, usesReserve(r, e))
+		c.room = newOverlapBudget(c.after, mayUseOperatorShare(r, e))
 		c.resolve(region)
-		if !c.record(&d) || !c.room.exhausted {
+		if !c.recordOverlaps(&d) || !c.room.exhausted {
 			break
 		}
 	}
-	return d.tellShortfalls(s, e)
+	return d.reportShortfalls(s, e)
 }
 
 // mayUseOperatorShare reports whether the request may use the part of a router's budget that is
 // reserved for operators.
-func usesReserve(r Request, e policy.Entry) bool {
+func mayUseOperatorShare(r Request, e policy.Entry) bool {
 	switch r.(type) {
 	case *SignalRequest, *EscalateRequest, *ExpireRequest, *ScrubberRequest:
 		return false
@@ -84,13 +84,13 @@ func usesReserve(r Request, e policy.Entry) bool {
 
 // affectedDestinations returns the destinations whose overlaps the changes may affect. For most
 // decisions it returns nil.
-func touchedBy(s *policy.State, changes []policy.Change) []netip.Prefix {
+func affectedDestinations(s *policy.State, changes []policy.Change) []netip.Prefix {
 	var region []netip.Prefix
 	composes := s.Composes()
 	all, overlapping := false, false
 	puts := 0
 	touch := func(m *policy.Mitigation) {
-		if step := announcedRules(m); step != nil {
+		if step := announcedFlowSpecStep(m); step != nil {
 			region = append(region, step.Cut.Pieces...)
 			overlapping = overlapping || len(m.Overlaps) > 0 ||
 				slices.ContainsFunc(s.Overlapping(step.Cut.Pieces), func(id policy.MitigationID) bool { return id != m.ID })
@@ -99,7 +99,7 @@ func touchedBy(s *policy.State, changes []policy.Change) []netip.Prefix {
 	for _, change := range changes {
 		switch c := change.(type) {
 		case *policy.PutMitigation:
-			if old, _ := s.Mitigation(c.Mitigation.ID); !sameRules(announcedRules(old), announcedRules(c.Mitigation)) {
+			if old, _ := s.Mitigation(c.Mitigation.ID); !sameRules(announcedFlowSpecStep(old), announcedFlowSpecStep(c.Mitigation)) {
 				touch(old)
 				touch(c.Mitigation)
 				puts++
@@ -121,7 +121,7 @@ func touchedBy(s *policy.State, changes []policy.Change) []netip.Prefix {
 			touch(m)
 		}
 	}
-	if len(region) > 0 && s.PartlyEnforcedCount() > 0 && !onlyStarts(s, changes) {
+	if len(region) > 0 && s.PartlyEnforcedCount() > 0 && !onlyStartsMitigations(s, changes) {
 		// The changes may have freed router capacity for partly enforced mitigations.
 		for m := range s.PartlyEnforced() {
 			touch(m)
@@ -134,7 +134,7 @@ func touchedBy(s *policy.State, changes []policy.Change) []netip.Prefix {
 }
 
 // onlyStartsMitigations reports whether the changes neither modify nor end an existing mitigation.
-func onlyStarts(s *policy.State, changes []policy.Change) bool {
+func onlyStartsMitigations(s *policy.State, changes []policy.Change) bool {
 	return !slices.ContainsFunc(changes, func(c policy.Change) bool {
 		put, puts := c.(*policy.PutMitigation)
 		_, ends := c.(*policy.EndMitigation)
@@ -144,7 +144,7 @@ func onlyStarts(s *policy.State, changes []policy.Change) bool {
 
 // announcedFlowSpecStep returns the FlowSpec step of m. It returns nil if m is nil, is not
 // announced or has no such step.
-func announcedRules(m *policy.Mitigation) *policy.Mitigation {
+func announcedFlowSpecStep(m *policy.Mitigation) *policy.Mitigation {
 	if m == nil || !m.Announced() {
 		return nil
 	}
@@ -161,8 +161,8 @@ func sameRules(a, b *policy.Mitigation) bool {
 // resolve recomputes the overlaps at every destination inside region, visiting enclosing
 // destinations before those inside them.
 func (c *composer) resolve(region []netip.Prefix) {
-	c.unordered = unorderedRouters(c.after)
-	if len(c.unordered) > 0 {
+	c.unorderedRouters = unorderedRouters(c.after)
+	if len(c.unorderedRouters) > 0 {
 		region = c.withOuterDestinations(region)
 	}
 	inside := func(p netip.Prefix) bool { _, ok := space.Holding(region, p); return ok }
@@ -181,14 +181,14 @@ func (c *composer) resolve(region []netip.Prefix) {
 			}
 		}
 	}
-	if len(c.unordered) > 0 {
+	if len(c.unorderedRouters) > 0 {
 		c.excludeOverlaps(region)
 	}
 	var around []netip.Prefix
 	for _, at := range slices.SortedFunc(maps.Keys(c.rules), space.Compare) {
 		around = slices.DeleteFunc(around, func(p netip.Prefix) bool { return !space.Inside(at, p) })
 		if inside(at) {
-			z := zone{composer: c, at: at}
+			z := destinationResolver{composer: c, destination: at}
 			for _, p := range around {
 				z.outer = append(z.outer, c.rules[p]...)
 			}
@@ -199,7 +199,7 @@ func (c *composer) resolve(region []netip.Prefix) {
 }
 
 // recordOverlaps writes the computed overlaps into d, and reports whether any of them changed.
-func (c *composer) record(d *Decision) (changed bool) {
+func (c *composer) recordOverlaps(d *Decision) (changed bool) {
 	puts := lastPuts(d.Changes)
 	for _, id := range slices.Sorted(maps.Keys(c.overlaps)) {
 		list := c.overlaps[id]
@@ -236,14 +236,14 @@ func lastPuts(changes []policy.Change) map[policy.MitigationID]*policy.Mitigatio
 // reportShortfalls describes mitigations that have become only partly enforced in the verdict, the
 // plan and their history. It also warns if added rules let traffic exceed a rate limit. It refuses
 // the start of a mitigation if none of its rules can be advertised.
-func (d Decision) tellShortfalls(s *policy.State, e policy.Entry) Decision {
+func (d Decision) reportShortfalls(s *policy.State, e policy.Entry) Decision {
 	puts := lastPuts(d.Changes)
-	var told []string
+	var cautions []string
 	for _, id := range slices.Sorted(maps.Keys(puts)) {
 		m := puts[id]
 		old, known := s.Mitigation(id)
-		if extra := extraRate(m); extra > 0 && (!known || extra > extraRate(old)) {
-			told = append(told, fmt.Sprintf("M%d needs separate policers where it overlaps weaker rules: up to %s may pass beyond its limit", id, m.FlowSpecStep().Action.RateText(extra)))
+		if extra := addedRulesRate(m); extra > 0 && (!known || extra > addedRulesRate(old)) {
+			cautions = append(cautions, fmt.Sprintf("M%d needs separate policers where it overlaps weaker rules: up to %s may pass beyond its limit", id, m.FlowSpecStep().Action.RateText(extra)))
 		}
 		fresh := slices.DeleteFunc(slices.Clone(m.Overlaps), func(o policy.Overlap) bool {
 			return !o.IsShortfall() || known && slices.ContainsFunc(old.Overlaps, func(old policy.Overlap) bool { return sameOverlap(o, old) })
@@ -252,20 +252,20 @@ func (d Decision) tellShortfalls(s *policy.State, e policy.Entry) Decision {
 			continue
 		}
 		text := reason.List(fresh, policy.Overlap.Describe)
-		if announcedRules(old) == nil && id == d.Verdict.Mitigation && len(m.Keys()) == 0 {
+		if announcedFlowSpecStep(old) == nil && id == d.Verdict.Mitigation && len(m.Keys()) == 0 {
 			return refusef(reason.ShieldsStronger, "%s; withdraw or change the other mitigation, or make room on the router", text)
 		}
 		m.AddEvent(policy.Event{At: e.At, What: policy.EventHeld, By: e.By, Code: reason.PartlyEnforced, Text: text})
-		told = append(told, fmt.Sprintf("M%d is only partly enforced: %s", id, text))
+		cautions = append(cautions, fmt.Sprintf("M%d is only partly enforced: %s", id, text))
 	}
-	if len(told) > 0 {
+	if len(cautions) > 0 {
 		if _, customer := e.By.Scope(); customer {
 			// The details name routers, which customers must not see.
-			told = []string{"overlapping mitigations are only partly enforced; ask the operator"}
+			cautions = []string{"overlapping mitigations are only partly enforced; ask the operator"}
 		}
-		d.Verdict.Reason.Text += "; caution: " + reason.List(told, func(s string) string { return s })
+		d.Verdict.Reason.Text += "; caution: " + reason.List(cautions, func(s string) string { return s })
 		if d.Plan != nil {
-			d.Plan.GivesUp = slices.Concat(d.Plan.GivesUp, told)
+			d.Plan.GivesUp = slices.Concat(d.Plan.GivesUp, cautions)
 		}
 	}
 	return d

@@ -21,22 +21,22 @@ func overlapMatches(weak, strong policy.Claim) [][]flowspec.Match {
 	if weak.OnTrial() {
 		// The unusual components of a rule on canary trial must not reach other routers through an
 		// added rule.
-		usable = slices.DeleteFunc(slices.Clone(usable), func(c flowspec.Component) bool { return unusual(matchOf(w.Family, c)) != "" })
+		usable = slices.DeleteFunc(slices.Clone(usable), func(c flowspec.Component) bool { return unusualComponents(singleComponentMatch(w.Family, c)) != "" })
 	}
 	tight := narrowedTo(s, usable...)
 
-	var ways [][]flowspec.Match
+	var alternatives [][]flowspec.Match
 	if !weak.OnTrial() && w.Inside(s) {
-		ways = append(ways, []flowspec.Match{w})
+		alternatives = append(alternatives, []flowspec.Match{w})
 	}
-	ways = append(ways, []flowspec.Match{wide}, []flowspec.Match{tight})
+	alternatives = append(alternatives, []flowspec.Match{wide}, []flowspec.Match{tight})
 
 	// Values sort by their encoding, so port 53 sorts after ports 1-1000. A longer prefix or a
 	// component of a lower type always sorts first.
 	halves := func(p netip.Prefix, component func(netip.Prefix) flowspec.Component) {
 		if !p.IsSingleIP() {
 			low, high := space.Halves(p)
-			ways = append(ways, []flowspec.Match{narrowedTo(wide, component(low)), narrowedTo(wide, component(high))})
+			alternatives = append(alternatives, []flowspec.Match{narrowedTo(wide, component(low)), narrowedTo(wide, component(high))})
 		}
 	}
 	if strong.Mitigation.Action.SparesServices() {
@@ -51,10 +51,10 @@ func overlapMatches(weak, strong policy.Claim) [][]flowspec.Match {
 	halves(src, flowspec.Source)
 	for _, t := range [...]flowspec.ComponentType{flowspec.DestinationPort, flowspec.SourcePort} {
 		if ports, ok := tight.Component(t); ok {
-			ways = append(ways, []flowspec.Match{narrowedTo(tight, flowspec.Component{Type: flowspec.Port, Ops: ports.Ops})})
+			alternatives = append(alternatives, []flowspec.Match{narrowedTo(tight, flowspec.Component{Type: flowspec.Port, Ops: ports.Ops})})
 		}
 	}
-	return slices.DeleteFunc(ways, func(way []flowspec.Match) bool {
+	return slices.DeleteFunc(alternatives, func(way []flowspec.Match) bool {
 		return slices.ContainsFunc(way, func(m flowspec.Match) bool { return flowspec.Compare(m, w) > 0 || flowspec.CheckSafe(m) != nil })
 	})
 }
@@ -67,13 +67,13 @@ func narrowedTo(m flowspec.Match, components ...flowspec.Component) flowspec.Mat
 		i, has := slices.BinarySearchFunc(out, c, func(a, b flowspec.Component) int { return cmp.Compare(a.Type, b.Type) })
 		if !has {
 			out = slices.Insert(out, i, c)
-		} else if matchOf(m.Family, c).Inside(*matchOf(m.Family, out[i])) {
+		} else if singleComponentMatch(m.Family, c).Inside(*singleComponentMatch(m.Family, out[i])) {
 			out[i] = c
 		}
 	}
 	return flowspec.Match{Family: m.Family, Components: out}
 }
 
-func matchOf(f flowspec.Family, c flowspec.Component) *flowspec.Match {
+func singleComponentMatch(f flowspec.Family, c flowspec.Component) *flowspec.Match {
 	return &flowspec.Match{Family: f, Components: []flowspec.Component{c}}
 }

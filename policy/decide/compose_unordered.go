@@ -65,19 +65,19 @@ func (c *composer) excludeOverlaps(region []netip.Prefix) {
 			continue
 		}
 		if !current.Overlaps(at) {
-			c.chooseAmong(claims)
+			c.excludeConflicts(claims)
 			claims = nil
 			current = at
 		}
 		claims = append(claims, c.rules[at]...)
 	}
-	c.chooseAmong(claims)
+	c.excludeConflicts(claims)
 }
 
 // excludeConflicts excludes one rule of each conflicting pair in claims. It prefers the rule with
 // the lower yieldRank, then one that is already announced, then the older one, unless the other
 // rule displaces it.
-func (c *composer) chooseAmong(claims []policy.Claim) {
+func (c *composer) excludeConflicts(claims []policy.Claim) {
 	// newcomer is 1 for rules that were not announced before, so that they sort last.
 	newcomer := map[*flowspec.Rule]int{}
 	for _, o := range claims {
@@ -97,7 +97,7 @@ func (c *composer) chooseAmong(claims []policy.Claim) {
 			if slices.Contains(kept, next) {
 				continue
 			}
-			conflicts := func(o policy.Claim) bool { return c.conflictAt(o, next) != nil }
+			conflicts := func(o policy.Claim) bool { return c.conflictingRouter(o, next) != nil }
 			i := slices.IndexFunc(kept, func(o policy.Claim) bool { return conflicts(o) && makesRedundant(o, next) })
 			if i < 0 {
 				i = slices.IndexFunc(kept, func(o policy.Claim) bool { return conflicts(o) && !displaces(next, o) })
@@ -118,7 +118,7 @@ func (c *composer) chooseAmong(claims []policy.Claim) {
 // of action, before the decision.
 func (c *composer) wasAnnounced(o policy.Claim) bool {
 	old, _ := c.before.Mitigation(o.Mitigation.ID)
-	step := announcedRules(old)
+	step := announcedFlowSpecStep(old)
 	if step == nil || step.Action.Kind != o.Mitigation.Action.Kind {
 		return false
 	}
@@ -153,13 +153,13 @@ func yieldRank(o policy.Claim) int {
 
 // conflictingRouter returns a router that would receive both rules and cannot order them, or nil if
 // there is none.
-func (c *composer) conflictAt(a, b policy.Claim) *inventory.Router {
+func (c *composer) conflictingRouter(a, b policy.Claim) *inventory.Router {
 	first, _ := a.Rule.Match.Destination()
 	second, _ := b.Rule.Match.Destination()
 	if a.Mitigation.ID == b.Mitigation.ID || !first.Overlaps(second) || !profile.NeedOrder(*a.Rule, *b.Rule) {
 		return nil
 	}
-	for _, r := range c.unordered {
+	for _, r := range c.unorderedRouters {
 		if a.Mitigation.Reaches(r) && b.Mitigation.Reaches(r) && c.after.Profile(r).Excludes(a.Rule.Match.Family, profile.Overlaps) {
 			return r
 		}
@@ -170,7 +170,7 @@ func (c *composer) conflictAt(a, b policy.Claim) *inventory.Router {
 // makesRedundant reports whether strong applies a stronger action to all packets of weak, at all
 // routers that receive weak.
 func makesRedundant(strong, weak policy.Claim) bool {
-	everywhere := !strong.OnTrial() && groupsInside(weak.Mitigation.Groups, strong.Mitigation.Groups)
+	everywhere := !strong.OnTrial() && groupsSubset(weak.Mitigation.Groups, strong.Mitigation.Groups)
 	return everywhere && strong.Weakness() < weak.Weakness() && weak.Rule.Match.Inside(strong.Rule.Match)
 }
 
@@ -180,7 +180,7 @@ func (c *composer) exclude(loser, winner policy.Claim) {
 		c.excluded[loser.Rule] = policy.Overlap{Kind: policy.OverlapCovered, With: winner.Mitigation.ID, Via: winner.Rule.Match}
 		return
 	}
-	r := c.conflictAt(loser, winner)
-	why := fmt.Sprintf("it overlaps M%d, which has another action, and profile %s of router %s excludes overlaps", winner.Mitigation.ID, r.Profile, r.Name)
-	c.excluded[loser.Rule] = policy.Overlap{Kind: policy.OverlapWithheld, Why: why}
+	r := c.conflictingRouter(loser, winner)
+	explanation := fmt.Sprintf("it overlaps M%d, which has another action, and profile %s of router %s excludes overlaps", winner.Mitigation.ID, r.Profile, r.Name)
+	c.excluded[loser.Rule] = policy.Overlap{Kind: policy.OverlapWithheld, Why: explanation}
 }

@@ -14,12 +14,12 @@ import (
 
 // markUncomposed returns the changes that set Uncomposed on the mitigations that currently overlap,
 // and their IDs. It returns nil unless raising the cluster to level enables composition.
-func keepOverlaps(s *policy.State, level policy.Level) (changes []policy.Change, ids []policy.MitigationID) {
+func markUncomposed(s *policy.State, level policy.Level) (changes []policy.Change, ids []policy.MitigationID) {
 	if s.Composes() || level < policy.LevelOutcome { // The Uncomposed field requires LevelOutcome.
 		return nil, nil
 	}
 	for m := range s.Active() {
-		step := announcedRules(m)
+		step := announcedFlowSpecStep(m)
 		if step == nil {
 			continue
 		}
@@ -37,6 +37,6 @@ func keepOverlaps(s *policy.State, level policy.Level) (changes []policy.Change,
 
 // bothUncomposed reports whether the mitigations of both claims predate composition and therefore
 // keep their original rule order.
-func keepOrder(o policy.Claim, other policy.Claim) bool {
+func bothUncomposed(o policy.Claim, other policy.Claim) bool {
 	return o.Mitigation.Uncomposed && other.Mitigation.Uncomposed
 }

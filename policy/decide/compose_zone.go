@@ -13,14 +13,14 @@ import (
 
 // maxAddedRules limits the rules that composition adds at one destination, because n mutually
 // overlapping rate limits can need 2^n.
-const maxAdded = 256
+const maxAddedRules = 256
 
 // destinationResolver resolves the overlaps at one destination. The rules for that destination sort
 // before those for enclosing destinations, so they can shadow the enclosing rules but cannot be
 // shadowed by them.
-type zone struct {
+type destinationResolver struct {
 	*composer
-	at netip.Prefix
+	destination netip.Prefix
 	// outer holds the advertised rules of the enclosing destinations.
 	outer []policy.Claim
 
@@ -47,38 +47,38 @@ type placedRule struct {
 }
 
 type foundOverlap struct {
-	of policy.MitigationID
+	owner policy.MitigationID
 	policy.Overlap
 }
 
 // resolve calls tryPlaceRules until it succeeds, and stores the resulting overlaps. The loop
 // terminates because each failed attempt withholds a rule or marks a pair as failed.
-func (z *zone) resolve() {
+func (z *destinationResolver) resolve() {
 	z.withheld, z.failed = map[*flowspec.Rule]policy.Overlap{}, map[rulePair]string{}
-	slices.SortStableFunc(z.rules[z.at], func(a, b policy.Claim) int { return cmp.Compare(a.Weakness(), b.Weakness()) })
-	for mark := z.room.mark(); !z.attempt(); {
+	slices.SortStableFunc(z.rules[z.destination], func(a, b policy.Claim) int { return cmp.Compare(a.Weakness(), b.Weakness()) })
+	for mark := z.room.checkpoint(); !z.tryPlaceRules(); {
 		z.room.rollback(mark)
 	}
-	z.rules[z.at] = z.own
+	z.rules[z.destination] = z.own
 	for _, f := range z.found {
-		z.overlaps[f.of] = append(z.overlaps[f.of], f.Overlap)
+		z.overlaps[f.owner] = append(z.overlaps[f.owner], f.Overlap)
 	}
 }
 
-func (z *zone) note(of policy.Claim, o policy.Overlap) {
-	o.At, o.Rule = z.at, *of.Rule
-	z.found = append(z.found, foundOverlap{of.Mitigation.ID, o})
+func (z *destinationResolver) recordOverlap(claim policy.Claim, o policy.Overlap) {
+	o.At, o.Rule = z.destination, *claim.Rule
+	z.found = append(z.found, foundOverlap{claim.Mitigation.ID, o})
 }
 
 // tryPlaceRules places every rule ahead of the weaker rules that it overlaps, and returns false if
 // the attempt must be repeated. It proceeds from weak to strong, because an added rule can itself
 // shadow a still stronger one.
-func (z *zone) attempt() bool {
+func (z *destinationResolver) tryPlaceRules() bool {
 	z.own = nil
 	z.placed = nil
 	z.found = nil
-	for _, o := range z.rules[z.at] {
-		z.admit(o)
+	for _, o := range z.rules[z.destination] {
+		z.placeOwnRule(o)
 	}
 	all := slices.Concat(z.outer, z.own)
 	slices.SortStableFunc(all, func(a, b policy.Claim) int { return cmp.Compare(b.Weakness(), a.Weakness()) })
@@ -91,35 +91,35 @@ func (z *zone) attempt() bool {
 		}
 		slices.SortStableFunc(weaker, func(a, b placedRule) int { return flowspec.Compare(a.Rule.Match, b.Rule.Match) })
 		for _, weak := range weaker {
-			if !z.separate(weak, strong) {
+			if !z.resolveShadowing(weak, strong) {
 				return false
 			}
 		}
 	}
-	z.noteMixedUnits()
+	z.recordMixedUnits()
 	return true
 }
 
 // placeOwnRule places one of the destination's own rules, or records why it is suppressed. The
 // caller must pass stronger rules first.
-func (z *zone) admit(o policy.Claim) {
+func (z *destinationResolver) placeOwnRule(o policy.Claim) {
 	if held, ok := z.excluded[o.Rule]; ok {
-		z.note(o, held)
+		z.recordOverlap(o, held)
 		return
 	}
 	if held, ok := z.withheld[o.Rule]; ok {
-		z.note(o, held)
+		z.recordOverlap(o, held)
 		return
 	}
 	for _, strong := range slices.Concat(z.outer, z.own) {
 		if claimCovers(strong, o) {
-			z.note(o, policy.Overlap{Kind: policy.OverlapCovered, With: strong.Mitigation.ID, Via: strong.Rule.Match})
+			z.recordOverlap(o, policy.Overlap{Kind: policy.OverlapCovered, With: strong.Mitigation.ID, Via: strong.Rule.Match})
 			return
 		}
 	}
 	if o.Mitigation.Suppresses(o.Rule) {
-		if why := z.room.take(o, []flowspec.Match{o.Rule.Match}, true); why != "" {
-			z.note(o, policy.Overlap{Kind: policy.OverlapWithheld, Why: why})
+		if problem := z.room.reserve(o, []flowspec.Match{o.Rule.Match}, true); problem != "" {
+			z.recordOverlap(o, policy.Overlap{Kind: policy.OverlapWithheld, Why: problem})
 			return
 		}
 	}
@@ -131,16 +131,16 @@ func (z *zone) admit(o policy.Claim) {
 // owner package policy selects.
 func shadows(o policy.Claim, strong policy.Claim) bool {
 	weakerAndTerminal := o.Weakness() > strong.Weakness() && !o.Mitigation.Action.Continue
-	return weakerAndTerminal && flowspec.Compare(o.Rule.Match, strong.Rule.Match) < 0 && claimsMeet(o, strong)
+	return weakerAndTerminal && flowspec.Compare(o.Rule.Match, strong.Rule.Match) < 0 && claimsOverlap(o, strong)
 }
 
 // claimsOverlap reports whether the rules of two different mitigations match a common packet in a
 // common router group. It returns false for mitigations that keep their original order.
-func claimsMeet(o policy.Claim, other policy.Claim) bool {
-	if keepOrder(o, other) {
+func claimsOverlap(o policy.Claim, other policy.Claim) bool {
+	if bothUncomposed(o, other) {
 		return false
 	}
-	return o.Mitigation.ID != other.Mitigation.ID && groupsMeet(o.Mitigation.Groups, other.Mitigation.Groups) && !o.Rule.Match.Disjoint(other.Rule.Match)
+	return o.Mitigation.ID != other.Mitigation.ID && groupsOverlap(o.Mitigation.Groups, other.Mitigation.Groups) && !o.Rule.Match.Disjoint(other.Rule.Match)
 }
 
 // claimCovers reports whether o is a stricter rate limit on all packets of weak, at all routers
@@ -151,32 +151,32 @@ func claimCovers(o policy.Claim, weak policy.Claim) bool {
 	if o.Mitigation.Action.Holds() != attack.HoldSome || onTrial {
 		return false
 	}
-	if !shadows(weak, o) || !surelyStricter(o, weak) {
+	if !shadows(weak, o) || !alwaysAsStrict(o, weak) {
 		return false
 	}
-	return groupsInside(weak.Mitigation.Groups, o.Mitigation.Groups) && weak.Rule.Match.Inside(o.Rule.Match)
+	return groupsSubset(weak.Mitigation.Groups, o.Mitigation.Groups) && weak.Rule.Match.Inside(o.Rule.Match)
 }
 
 // resolveShadowing applies the action of strong to the packets that match both rules, or records
 // why that is impossible. It returns false if the attempt must be restarted.
-func (z *zone) separate(weak placedRule, strong policy.Claim) bool {
+func (z *destinationResolver) resolveShadowing(weak placedRule, strong policy.Claim) bool {
 	pair, with := rulePair{weak.Rule, strong.Rule}, weak.Mitigation.ID
 	if weak.Extra {
 		pair, with = weak.cause, weak.with
 	}
-	why := z.failed[pair]
-	if why == "" {
-		if why = z.add(weak.Claim, strong, pair, with); why == "" {
+	problem := z.failed[pair]
+	if problem == "" {
+		if problem = z.addOverlapRules(weak.Claim, strong, pair, with); problem == "" {
 			return true
 		}
 	}
 	switch {
 	case weak.Extra:
-		z.failed[pair] = why
-	case z.yields(weak.Claim, strong):
-		z.withheld[weak.Rule] = policy.Overlap{Kind: policy.OverlapWithheld, With: strong.Mitigation.ID, Why: why}
+		z.failed[pair] = problem
+	case z.shouldWithhold(weak.Claim, strong):
+		z.withheld[weak.Rule] = policy.Overlap{Kind: policy.OverlapWithheld, With: strong.Mitigation.ID, Why: problem}
 	default:
-		z.note(strong, policy.Overlap{Kind: policy.OverlapShadowed, With: weak.Mitigation.ID, Via: weak.Rule.Match, Why: why})
+		z.recordOverlap(strong, policy.Overlap{Kind: policy.OverlapShadowed, With: weak.Mitigation.ID, Via: weak.Rule.Match, Why: problem})
 		return true
 	}
 	return false
@@ -185,9 +185,9 @@ func (z *zone) separate(weak placedRule, strong policy.Claim) bool {
 // shouldWithhold reports whether weak is withheld when it shadows strong and no rule can be added
 // for the overlap. A rate limit that is already in force stays, unless it belongs to a customer and
 // shadows a rule that does not.
-func (z *zone) yields(weak, strong policy.Claim) bool {
+func (z *destinationResolver) shouldWithhold(weak, strong policy.Claim) bool {
 	old, _ := z.before.Mitigation(weak.Mitigation.ID)
-	switch running := announcedRules(old) != nil; {
+	switch running := announcedFlowSpecStep(old) != nil; {
 	case strong.OnTrial():
 		return false
 	case weak.Mitigation.Action.Holds() == attack.HoldNothing, policy.IsCustomerSource(weak.Mitigation.Source) && !policy.IsCustomerSource(strong.Mitigation.Source):
@@ -199,12 +199,12 @@ func (z *zone) yields(weak, strong policy.Claim) bool {
 			return o.Kind == policy.OverlapWithheld && o.Rule.Match.Equal(weak.Rule.Match)
 		})
 	}
-	return !z.replaces
+	return !z.endsMitigation
 }
 
 // addOverlapRules places rules with the action of strong ahead of weak. It returns "" on success,
 // and otherwise a description of the problem.
-func (z *zone) add(weak, strong policy.Claim, cause rulePair, with policy.MitigationID) (why string) {
+func (z *destinationResolver) addOverlapRules(weak, strong policy.Claim, cause rulePair, with policy.MitigationID) (problem string) {
 	served := func(m flowspec.Match) bool {
 		return slices.ContainsFunc(z.placed, func(p placedRule) bool {
 			return p.Mitigation.ID == strong.Mitigation.ID && flowspec.Compare(p.Rule.Match, weak.Rule.Match) <= 0 && m.Inside(p.Rule.Match)
@@ -213,29 +213,29 @@ func (z *zone) add(weak, strong policy.Claim, cause rulePair, with policy.Mitiga
 	if served(narrowedTo(strong.Rule.Match, weak.Rule.Match.Components...)) {
 		return ""
 	}
-	why = "FlowSpec has no rule for the overlap that sorts first"
+	problem = "FlowSpec has no rule for the overlap that sorts first"
 	for _, matches := range overlapMatches(weak, strong) {
 		matches = slices.DeleteFunc(matches, served)
-		if len(z.placed)-len(z.own)+len(matches) > maxAdded {
-			why = "too many rules overlap at this destination"
+		if len(z.placed)-len(z.own)+len(matches) > maxAddedRules {
+			problem = "too many rules overlap at this destination"
 			continue
 		}
-		if why = z.room.take(strong, matches, false); why != "" {
+		if problem = z.room.reserve(strong, matches, false); problem != "" {
 			continue
 		}
 		for _, m := range matches {
 			added := policy.Claim{Mitigation: strong.Mitigation, Rule: &flowspec.Rule{Match: m, Actions: strong.Rule.Actions}, Extra: true}
 			z.placed = append(z.placed, placedRule{added, cause, with})
-			z.note(added, policy.Overlap{Kind: policy.OverlapAdded, With: with})
+			z.recordOverlap(added, policy.Overlap{Kind: policy.OverlapAdded, With: with})
 		}
 		return ""
 	}
-	return why
+	return problem
 }
 
 // recordMixedUnits records an overlap wherever a rate limit loses to one that is not stricter at
 // every packet size, which can happen if one limits bytes and the other packets.
-func (z *zone) noteMixedUnits() {
+func (z *destinationResolver) recordMixedUnits() {
 	for i, a := range z.own {
 		if a.Mitigation.Action.Holds() != attack.HoldSome {
 			continue
@@ -243,8 +243,8 @@ func (z *zone) noteMixedUnits() {
 		for _, b := range slices.Concat(z.outer, z.own[:i]) {
 			for _, pair := range [...][2]policy.Claim{{a, b}, {b, a}} {
 				winner, loser := pair[0], pair[1]
-				if winner.Weakness() <= loser.Weakness() && !surelyStricter(winner, loser) && claimsMeet(winner, loser) {
-					z.note(loser, policy.Overlap{
+				if winner.Weakness() <= loser.Weakness() && !alwaysAsStrict(winner, loser) && claimsOverlap(winner, loser) {
+					z.recordOverlap(loser, policy.Overlap{
 						Kind: policy.OverlapShadowed, With: winner.Mitigation.ID, Via: winner.Rule.Match,
 						Why: "a packet rate is involved, and a router applies only one limit; state both in bits per second",
 					})
@@ -260,7 +260,7 @@ func sameOverlap(o, p policy.Overlap) bool {
 
 // addedRulesRate returns the total rate that the rules added for the rate limit of m let through.
 // It comes on top of the limit, because FlowSpec cannot share a policer between rules.
-func extraRate(m *policy.Mitigation) (sum float64) {
+func addedRulesRate(m *policy.Mitigation) (sum float64) {
 	for i := range m.Overlaps {
 		if o := &m.Overlaps[i]; o.Kind == policy.OverlapAdded && !math.IsInf(policy.RateOf(&o.Rule), 1) {
 			sum += policy.RateOf(&o.Rule)
@@ -278,7 +278,7 @@ func advertisedRules(m *policy.Mitigation) []flowspec.Rule {
 }
 
 // alwaysAsStrict reports whether o lets no more traffic through than other, at any packet size.
-func surelyStricter(o policy.Claim, other policy.Claim) bool {
+func alwaysAsStrict(o policy.Claim, other policy.Claim) bool {
 	if o.Mitigation.Action.Kind == other.Mitigation.Action.Kind {
 		return o.Rate() <= other.Rate()
 	}

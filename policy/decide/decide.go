@@ -186,17 +186,17 @@ type ApplyPlan struct {
 // afterwards. The changes in the Decision must be applied to exactly the state s.
 func Decide(s *policy.State, r Request, e policy.Entry) Decision {
 	d := dispatch(s, r, e)
-	d.tellWeakened()
+	d.reportWeakening()
 	d.scheduleNarrowing(s, e)
 	d.handOverOffloads(s, e)
-	return checkLevel(s, compose(s, r, d, e))
+	return checkLevel(s, composeOverlaps(s, r, d, e))
 }
 
 // dispatch checks that a customer's principal may make the request, and calls the function that
 // evaluates the request's type.
 func dispatch(s *policy.State, r Request, e policy.Entry) Decision {
 	if id, scoped := e.By.Scope(); scoped {
-		if d, beyond := beyondCustomer(s, id, r); beyond {
+		if d, denied := authorizeCustomer(s, id, r); denied {
 			return d
 		}
 	}
@@ -212,7 +212,7 @@ func dispatch(s *policy.State, r Request, e policy.Entry) Decision {
 	case *WithdrawRequest:
 		return decideWithdraw(s, r, e)
 	case *WithdrawAllRequest:
-		return decideWithdrawAll(s, r, e).endingQualification(s, r, e)
+		return decideWithdrawAll(s, r, e).withQualificationCancelled(s, r, e)
 	case *ApplyRequest:
 		return decideApply(s, r, e)
 	case *ExpireRequest:
@@ -250,7 +250,7 @@ func decideAdmin(s *policy.State, r Request, e policy.Entry) Decision {
 	case *NoteRequest:
 		return decideNote(s, r)
 	case *ReleaseRequest:
-		return decideRelease(s, r)
+		return decideReleaseDetector(s, r)
 	case *CreateTokenRequest:
 		return decideCreateToken(s, r, e)
 	case *RevokeTokenRequest:
@@ -284,7 +284,7 @@ func decideAdmin(s *policy.State, r Request, e policy.Entry) Decision {
 	case *RejectRequest:
 		return decideReject(s, r, e)
 	}
-	if d, ok := decideMember(s, r); ok {
+	if d, ok := decideMembership(s, r); ok {
 		return d
 	}
 	return refusef(reason.UnknownRequest, "a request of type %T is not known to this version", r)

@@ -29,7 +29,7 @@ func decideSetMode(s *policy.State, r *SetModeRequest) Decision {
 		vs.add("customers", "choose some customers, or all", "the selection is empty or ambiguous")
 	}
 	if len(vs) > 0 {
-		return malformed(vs)
+		return refuseMalformed(vs)
 	}
 	var changes []policy.Change
 	ids := slices.Compact(slices.Sorted(slices.Values(r.Customers)))
@@ -40,12 +40,12 @@ func decideSetMode(s *policy.State, r *SetModeRequest) Decision {
 		}
 		changes = append(changes, &policy.PutDetectionMode{For: customer.Ref(), Mode: r.Mode})
 	}
-	whom := reason.List(ids, strings.Clone)
+	selection := reason.List(ids, strings.Clone)
 	if r.All {
-		whom = "all customers, including new ones"
-		changes = modeForAll(s, r.Mode)
+		selection = "all customers, including new ones"
+		changes = setModeForAll(s, r.Mode)
 	}
-	why := reason.ModeSet.Textf("the detection mode is now %s for %s", r.Mode, whom)
+	why := reason.ModeSet.Textf("the detection mode is now %s for %s", r.Mode, selection)
 	// This records the new mode in the audit log.
 	changes = append(changes, &policy.NoteDifferences{Lines: []string{why.Text}})
 	return Decision{Verdict: policy.Verdict{Kind: policy.Merged, Reason: why}, Changes: changes}
@@ -53,7 +53,7 @@ func decideSetMode(s *policy.State, r *SetModeRequest) Decision {
 
 // setModeForAll returns the changes that make mode the default, remove the other stored modes, and
 // override each document that specifies a different mode.
-func modeForAll(s *policy.State, mode inventory.DetectionMode) []policy.Change {
+func setModeForAll(s *policy.State, mode inventory.DetectionMode) []policy.Change {
 	changes := []policy.Change{&policy.PutDetectionMode{Mode: mode}}
 	for stored := range s.StoredModes() {
 		if stored.For != (inventory.DocumentRef{}) {

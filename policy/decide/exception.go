@@ -30,7 +30,7 @@ type RemoveExceptionRequest struct {
 
 func (*RemoveExceptionRequest) isRequest() {}
 
-func removalOfException(id policy.MitigationID, number uint64) *policy.PutException {
+func exceptionRemoval(id policy.MitigationID, number uint64) *policy.PutException {
 	return &policy.PutException{Exception: policy.Exception{Withdrawal: policy.Withdrawal{Mitigation: id}, Number: number}}
 }
 
@@ -41,7 +41,7 @@ func (d Decision) withException(s *policy.State, m *policy.Mitigation, r *Withdr
 	if lifetime < 0 || lifetime > maxExceptionLifetime {
 		var vs violations
 		vs.add("legitimate_for", "write a duration of up to 90 days", "%s is not permitted", reason.Span(lifetime))
-		return malformed(vs)
+		return refuseMalformed(vs)
 	}
 	if slices.ContainsFunc(m.AttackMatches(), func(match flowspec.Match) bool { return len(match.Components) == 0 }) {
 		return refusef(reason.TooVague, "M%d takes every packet to %s, so an exception would end all defence there: withdraw it without --legitimate",
@@ -52,19 +52,19 @@ func (d Decision) withException(s *policy.State, m *policy.Mitigation, r *Withdr
 		x.Bounds = r.Bounds
 	}
 	d.Verdict.Reason.Text += "; its traffic counts as legitimate until " + x.Until.UTC().Format(time.RFC3339)
-	return d.storingException(s, x, e)
+	return d.withStoredException(s, x, e)
 }
 
 // withStoredException returns d extended by changes that store x and delete the expired exceptions.
 // It returns a refusal if MaxExceptions is reached.
-func (d Decision) storingException(s *policy.State, x policy.Exception, e policy.Entry) Decision {
+func (d Decision) withStoredException(s *policy.State, x policy.Exception, e policy.Entry) Decision {
 	held := 0
 	for old := range s.Exceptions(time.Time{}) {
 		// The zero time also yields the expired exceptions.
 		if old.Until.After(e.At) {
 			held++
 		} else {
-			d.Changes = append(d.Changes, removalOfException(old.Withdrawal.Mitigation, old.Number))
+			d.Changes = append(d.Changes, exceptionRemoval(old.Withdrawal.Mitigation, old.Number))
 		}
 	}
 	if held >= MaxExceptions {
@@ -75,7 +75,7 @@ func (d Decision) storingException(s *policy.State, x policy.Exception, e policy
 }
 
 func decideRemoveException(s *policy.State, r *RemoveExceptionRequest, e policy.Entry) Decision {
-	removal := removalOfException(r.ID, r.Number)
+	removal := exceptionRemoval(r.ID, r.Number)
 	id := removal.Exception.ID()
 	for x := range s.Exceptions(e.At) {
 		if x.ID() == id {
@@ -88,7 +88,7 @@ func decideRemoveException(s *policy.State, r *RemoveExceptionRequest, e policy.
 
 // exceptionInEffect reports whether the exception has started and the signal's traffic is within
 // the exception's rate bounds.
-func (c *signalCase) exceptionHolds(x *policy.Exception) bool {
+func (c *signalEvaluation) exceptionInEffect(x *policy.Exception) bool {
 	if c.e.At.Before(x.From) || slices.Contains(c.sig.ExceededExceptions, x.ID()) {
 		return false
 	}
@@ -129,8 +129,8 @@ func exceptedShare(x *policy.Exception, sig *attack.Signal) float64 {
 
 // exceptionApplies reports whether the exception is in effect, overlaps the signal's targets, and
 // still concerns an official prefix of its customer.
-func exceptionApplies(x *policy.Exception, c *signalCase) bool {
-	if !withdrawalConcerns(&x.Withdrawal, c.sig.Targets) || !c.exceptionHolds(x) {
+func exceptionApplies(x *policy.Exception, c *signalEvaluation) bool {
+	if !withdrawalOverlaps(&x.Withdrawal, c.sig.Targets) || !c.exceptionInEffect(x) {
 		return false
 	}
 	customer, ok := c.s.Customer(x.Customer)
@@ -141,7 +141,7 @@ func exceptionApplies(x *policy.Exception, c *signalCase) bool {
 // do not apply to the signatures of another vector: an exception for all UDP must not admit NTP
 // amplification.
 func exceptedMatches(x *policy.Exception, sig *attack.Signal) []flowspec.Match {
-	if isPlanned(x) {
+	if isPlannedException(x) {
 		return plannedMatches(x, sig.Vector)
 	}
 	if len(sig.Signatures) == 0 || sig.Vector == x.Withdrawal.Vector {
@@ -152,8 +152,8 @@ func exceptedMatches(x *policy.Exception, sig *attack.Signal) []flowspec.Match {
 
 // removeExceptedMatches removes legitimate traffic from the matches of a signal whose targets lie
 // within an exception. It returns a decision and true if no match remains.
-func (c *signalCase) excepted() (Decision, bool) {
-	if !c.remembersSignatures() || c.sig.RenewOnly || c.sig.Doubtful {
+func (c *signalEvaluation) removeExceptedMatches() (Decision, bool) {
+	if !c.tracksSignatures() || c.sig.RenewOnly || c.sig.Doubtful {
 		return Decision{}, false
 	}
 	for x := range c.s.Exceptions(c.e.At) {
@@ -165,8 +165,8 @@ func (c *signalCase) excepted() (Decision, bool) {
 		// Days later, an overlapping match of the same vector may be a new attack, so it must not
 		// be dropped whole.
 		w.Vector = ""
-		if !c.leaveOutWithdrawn(&w) {
-			return c.standDown(exceptionReason(x)), true
+		if !c.excludeWithdrawnMatches(&w) {
+			return c.observeAndDetach(exceptionReason(x)), true
 		}
 	}
 	return Decision{}, false
@@ -176,16 +176,16 @@ func (c *signalCase) excepted() (Decision, bool) {
 // excepted traffic. It returns a decision and true if no destination remains. A coarse rule against
 // another vector is left as it is, because its signal cannot be narrowed and the target is under
 // attack.
-func (c *signalCase) sparesExceptions() (Decision, bool) {
+func (c *signalEvaluation) removeExceptedTargets() (Decision, bool) {
 	p := c.draft
 	for x := range c.s.Exceptions(c.e.At) {
 		w := &x.Withdrawal
-		if x.Customer != p.customer.ID || !c.exceptionHolds(x) {
+		if x.Customer != p.customer.ID || !c.exceptionInEffect(x) {
 			continue
 		}
-		overlaps := slices.ContainsFunc(p.variants, func(m flowspec.Match) bool { return len(meeting(m, exceptedMatches(x, c.sig))) > 0 })
-		precise := len(c.chosen.signatures) > 0 || c.chosen.proposed
-		mayBePlanned := isPlanned(x) && resemblesTransfer(p.vector)
+		overlaps := slices.ContainsFunc(p.variants, func(m flowspec.Match) bool { return len(overlappingMatches(m, exceptedMatches(x, c.sig))) > 0 })
+		precise := len(c.selection.signatures) > 0 || c.selection.proposed
+		mayBePlanned := isPlannedException(x) && resemblesTransfer(p.vector)
 		sameVector := mayBePlanned || p.vector == w.Vector
 		sameTraffic := precise || sameVector || attack.NearlyCovers(w.Matches, p.variants)
 		if !overlaps || !sameTraffic {
@@ -196,9 +196,9 @@ func (c *signalCase) sparesExceptions() (Decision, bool) {
 		if len(out) == 0 {
 			continue
 		}
-		p.leaveOut(out, c.s.Safeguards())
+		p.excludeDestinations(out, c.s.Safeguards())
 		if len(p.cut.Pieces) == 0 {
-			return c.standDown(exceptionReason(x)), true
+			return c.observeAndDetach(exceptionReason(x)), true
 		}
 		p.notes = append(p.notes, fmt.Sprintf("%s is left out: its traffic was declared legitimate (%s)", space.List(out), x.ID()))
 	}
@@ -208,12 +208,12 @@ func (c *signalCase) sparesExceptions() (Decision, bool) {
 // excludeExceptedTargets removes the excepted addresses from a draft whose targets were aggregated.
 // If it removes any, it reports whether destinations remain and none had to be dropped to stay
 // within the limit. Otherwise it returns true.
-func (p *draft) leaveOutExcepted(s *policy.State) bool {
+func (p *draft) excludeExceptedTargets(s *policy.State) bool {
 	out := space.Intersect(p.cut.Pieces, space.Fewest(p.excepted))
 	if len(out) == 0 {
 		return true
 	}
-	p.leaveOut(out, s.Safeguards())
+	p.excludeDestinations(out, s.Safeguards())
 	return len(p.cut.Pieces) > 0 && !p.cut.Rounded
 }
 

@@ -44,34 +44,34 @@ func (*AddExceptionRequest) isRequest() {}
 
 func decideAddException(s *policy.State, r *AddExceptionRequest, e policy.Entry) Decision {
 	var vs violations
-	vs.targets(r.Targets)
+	vs.checkTargets(r.Targets)
 	if len(vs) > 0 {
-		return malformed(vs)
+		return refuseMalformed(vs)
 	}
 	x := policy.Exception{
-		Withdrawal: policy.Withdrawal{Vector: r.Vector, Targets: space.Fewest(r.Targets), Matches: vs.exceptionMatches(r)},
-		Customer:   vs.soleOwner(s, r.Targets),
+		Withdrawal: policy.Withdrawal{Vector: r.Vector, Targets: space.Fewest(r.Targets), Matches: vs.checkExceptionMatches(r)},
+		Customer:   vs.checkSoleOwner(s, r.Targets),
 		By:         e.By,
 		Reason:     e.Reason,
 		Number:     nextExceptionNumber(s),
 		Bounds:     r.Bounds,
 	}
-	x.From, x.Until = vs.exceptionPeriod(r, e.At)
+	x.From, x.Until = vs.checkExceptionPeriod(r, e.At)
 	if len(vs) > 0 {
-		return malformed(vs)
+		return refuseMalformed(vs)
 	}
 	why := reason.Excepted.Textf("exception %s is stored: this traffic to %s counts as legitimate from %s until %s",
 		x.ID(), space.List(x.Withdrawal.Targets), x.From.Format(time.RFC3339), x.Until.Format(time.RFC3339))
 	var running []policy.MitigationID
 	for m := range s.ActiveOf(x.Customer) {
-		if withdrawalConcerns(&x.Withdrawal, m.Targets) {
+		if withdrawalOverlaps(&x.Withdrawal, m.Targets) {
 			running = append(running, m.ID)
 		}
 	}
 	if len(running) > 0 {
 		why.Text += "; it does not withdraw " + policy.MitigationList(running)
 	}
-	return Decision{Verdict: policy.Verdict{Kind: policy.Merged, Reason: why}}.storingException(s, x, e)
+	return Decision{Verdict: policy.Verdict{Kind: policy.Merged, Reason: why}}.withStoredException(s, x, e)
 }
 
 // nextExceptionNumber returns a number above the log index and all stored exception numbers, so
@@ -86,7 +86,7 @@ func nextExceptionNumber(s *policy.State) uint64 {
 
 // checkSoleOwner returns the customer that owns all targets. It adds a violation for each target
 // that has no owner or a different one.
-func (vs *violations) soleOwner(s *policy.State, targets []netip.Prefix) inventory.CustomerID {
+func (vs *violations) checkSoleOwner(s *policy.State, targets []netip.Prefix) inventory.CustomerID {
 	const fix = "name official addresses of one customer"
 	var owner inventory.CustomerID
 	for _, t := range targets {
@@ -104,7 +104,7 @@ func (vs *violations) soleOwner(s *policy.State, targets []netip.Prefix) invento
 }
 
 // checkExceptionMatches validates the request's matches and returns them in canonical form.
-func (vs *violations) exceptionMatches(r *AddExceptionRequest) []flowspec.Match {
+func (vs *violations) checkExceptionMatches(r *AddExceptionRequest) []flowspec.Match {
 	if len(r.Matches) == 0 || len(r.Matches) > MaxExceptionMatches {
 		vs.add("match", fmt.Sprintf("write 1 to %d", MaxExceptionMatches), "there are %d matches", len(r.Matches))
 		return nil
@@ -126,7 +126,7 @@ func (vs *violations) exceptionMatches(r *AddExceptionRequest) []flowspec.Match 
 }
 
 // checkExceptionPeriod validates the requested period and returns its start and end in UTC.
-func (vs *violations) exceptionPeriod(r *AddExceptionRequest, now time.Time) (from, until time.Time) {
+func (vs *violations) checkExceptionPeriod(r *AddExceptionRequest, now time.Time) (from, until time.Time) {
 	from = cmp.Or(r.From, now).UTC()
 	until = cmp.Or(r.Until, from.Add(r.Lifetime)).UTC()
 	switch {
@@ -146,7 +146,7 @@ func (vs *violations) exceptionPeriod(r *AddExceptionRequest, now time.Time) (fr
 
 // isPlannedException reports whether the exception was added for planned traffic, before any
 // detector reported it.
-func isPlanned(x *policy.Exception) bool {
+func isPlannedException(x *policy.Exception) bool {
 	return x.Number != 0 && x.Withdrawal.Vector == ""
 }
 

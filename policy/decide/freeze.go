@@ -21,11 +21,11 @@ func (*UnfreezeRequest) isRequest() {}
 
 func decideFreeze(s *policy.State, r *FreezeRequest, e policy.Entry) Decision {
 	var vs violations
-	if vs.limit("duration", r.Duration); len(vs) > 0 {
-		return malformed(vs)
+	if vs.checkOptionalDuration("duration", r.Duration); len(vs) > 0 {
+		return refuseMalformed(vs)
 	}
 	f := newFreeze(r.Duration, e)
-	text := "the cluster is frozen " + freezeSpan(f) + ": policies start, escalate and revive no mitigation; active ones stay until they end"
+	text := "the cluster is frozen " + freezeUntilText(f) + ": policies start, escalate and revive no mitigation; active ones stay until they end"
 	if old, was := s.Frozen(); was {
 		text += fmt.Sprintf("; this takes the place of the freeze by %s", old.By)
 	}
@@ -40,7 +40,7 @@ func newFreeze(d time.Duration, e policy.Entry) policy.Freeze {
 	return f
 }
 
-func freezeSpan(f policy.Freeze) string {
+func freezeUntilText(f policy.Freeze) string {
 	if f.Until.IsZero() {
 		return "until it is unfrozen"
 	}
@@ -49,7 +49,7 @@ func freezeSpan(f policy.Freeze) string {
 
 // checkOptionalDuration adds a violation unless d is zero or between inventory.ShortestLife and
 // inventory.LongestLifetime.
-func (vs *violations) limit(field string, d time.Duration) {
+func (vs *violations) checkOptionalDuration(field string, d time.Duration) {
 	switch {
 	case d < 0:
 		vs.add(field, "send a positive duration, or none", "the duration %s is negative", d)
@@ -63,7 +63,7 @@ func (vs *violations) limit(field string, d time.Duration) {
 func decideUnfreeze(s *policy.State) Decision {
 	f, frozen := s.Frozen()
 	if !frozen {
-		return observe(reason.NothingToDo, 0, "the cluster is not frozen")
+		return observef(reason.NothingToDo, 0, "the cluster is not frozen")
 	}
 	return Decision{
 		Verdict: policy.Verdict{Kind: policy.Ended, Reason: reason.Unfrozen.Textf("the freeze by %s since %s is over: policies start mitigations again",
@@ -73,7 +73,7 @@ func decideUnfreeze(s *policy.State) Decision {
 }
 
 // checkFreeze returns a refusal if the cluster is frozen at e.At, and the zero Reason otherwise.
-func frozen(s *policy.State, e policy.Entry) reason.Reason {
+func checkFreeze(s *policy.State, e policy.Entry) reason.Reason {
 	f, ok := s.Frozen()
 	if !ok || !f.HoldsAt(e.At) {
 		return reason.Reason{}
@@ -83,5 +83,5 @@ func frozen(s *policy.State, e policy.Entry) reason.Reason {
 		why = fmt.Sprintf(" (%s)", f.Reason)
 	}
 	return reason.Frozen.Textf("the cluster is frozen by %s since %s, %s%s: nothing starts by itself; start it manually, or unfreeze the cluster",
-		f.By, f.Since.UTC().Format(time.RFC3339), freezeSpan(f), why)
+		f.By, f.Since.UTC().Format(time.RFC3339), freezeUntilText(f), why)
 }

@@ -26,12 +26,12 @@ var decimalInCondition = regexp.MustCompile(`(>\s*)?(\d*\.\d+)`)
 // detector's harmful floods reached below cluster level 5 and no longer reach. An empty detector
 // name means any fully trusted detector.
 func AboveFloodConfidence(s *policy.State, detector string) (refs []inventory.DocumentRef) {
-	trust := trustIn(s, detector)
+	trust := detectorTrust(s, detector)
 	between := func(threshold float64) bool {
 		weighted := threshold > trust*floodConfidence && threshold <= trust*legacyFloodConfidence
 		return weighted || (threshold > floodConfidence && threshold <= legacyFloodConfidence)
 	}
-	for _, candidate := range candidatesOf(s).all {
+	for _, candidate := range compiledPoliciesOf(s).all {
 		listens := detector == "" || inventory.Selects(candidate.Sources, detector)
 		if listens && slices.ContainsFunc(confidenceThresholds(candidate.Policy), between) {
 			refs = append(refs, candidate.Ref())

@@ -18,28 +18,28 @@ import (
 
 const (
 	// canaryNotePrefix begins the note that a mitigation has during its canary trial.
-	canaryNote = "first at "
+	canaryNotePrefix = "first at "
 	// extensionNotePrefix begins the note about a lifetime extension, and no other note.
-	extendedBy = "extended by "
+	extensionNotePrefix = "extended by "
 	// changedNotePrefix begins the end note of a mitigation that an operator's ChangeRequest
 	// replaced.
-	changedNote = "changed: "
+	changedNotePrefix = "changed: "
 	// earlierRunPrefix begins the detail of a check result that was kept from an earlier run.
 	earlierRunPrefix = "from the run of "
 )
 
 func isCanaryNote(note string) bool {
-	return strings.HasPrefix(note, canaryNote)
+	return strings.HasPrefix(note, canaryNotePrefix)
 }
 
 func isExtensionNote(note string) bool {
-	return strings.HasPrefix(note, extendedBy)
+	return strings.HasPrefix(note, extensionNotePrefix)
 }
 
 // parseChangedNote reports whether an end note marks a replacement, and returns the description
 // that follows the marker.
 func parseChangedNote(note string) (description string, ok bool) {
-	return strings.CutPrefix(note, changedNote)
+	return strings.CutPrefix(note, changedNotePrefix)
 }
 
 func isFromEarlierRun(detail string) bool {

@@ -28,7 +28,7 @@ func decideFinalize(s *policy.State, r *FinalizeRequest) Decision {
 		d.Changes = append(d.Changes, &policy.BeginAudit{})
 	}
 	d.Changes = append(d.Changes, markLegacyConfidence(s, r.Level)...)
-	if marks, ids := keepOverlaps(s, r.Level); len(ids) > 0 {
+	if marks, ids := markUncomposed(s, r.Level); len(ids) > 0 {
 		d.Changes = append(d.Changes, marks...)
 		d.Verdict.Reason.Text += fmt.Sprintf("; %s overlap, and keep their present rules", policy.MitigationList(ids))
 	}

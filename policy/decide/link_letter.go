@@ -41,11 +41,11 @@ type LetterDue struct {
 
 // LettersDue returns the emails that r would queue on the given day, and an explanation for each
 // customer that was named or needs an email but is skipped.
-func LettersDue(s *policy.State, r *QueueLettersRequest, today links.Day) (due []LetterDue, without []string) {
+func LettersDue(s *policy.State, r *QueueLettersRequest, today links.Day) (due []LetterDue, skipped []string) {
 	consider := func(customer *inventory.Customer) {
-		l, why := letterDue(s, customer, r, today)
-		if why != "" {
-			without = append(without, fmt.Sprintf("%s: %s", customer.ID, why))
+		l, skipReason := letterFor(s, customer, r, today)
+		if skipReason != "" {
+			skipped = append(skipped, fmt.Sprintf("%s: %s", customer.ID, skipReason))
 		} else if l.Kind != "" {
 			due = append(due, l)
 		}
@@ -54,7 +54,7 @@ func LettersDue(s *policy.State, r *QueueLettersRequest, today links.Day) (due [
 		if customer, ok := s.Customer(id); ok {
 			consider(customer)
 		} else {
-			without = append(without, fmt.Sprintf("%s: there is no such customer", inventory.Clip(string(id))))
+			skipped = append(skipped, fmt.Sprintf("%s: there is no such customer", inventory.Clip(string(id))))
 		}
 	}
 	if len(r.Customers) == 0 {
@@ -66,19 +66,19 @@ func LettersDue(s *policy.State, r *QueueLettersRequest, today links.Day) (due [
 	if n := int(r.Most); n > 0 && len(due) > n {
 		due = due[:n]
 	}
-	return due, without
+	return due, skipped
 }
 
 // letterFor returns the email for one customer. Its Kind is empty if no email is needed. skipReason
 // is set if an email is needed but must not be sent now, or if none is needed and r names customers
 // explicitly.
-func letterDue(s *policy.State, customer *inventory.Customer, r *QueueLettersRequest, today links.Day) (l LetterDue, why string) {
+func letterFor(s *policy.State, customer *inventory.Customer, r *QueueLettersRequest, today links.Day) (l LetterDue, skipReason string) {
 	l = LetterDue{Customer: customer, To: customer.MailTo()}
 	// unresolved is true if any link, in any block, is not known to be clean.
-	inBlock, open := false, false
+	inBlock, unresolved := false, false
 	for link := range s.Links(customer.ID) {
 		here := r.Block == "" || link.Block == r.Block
-		inBlock, open = inBlock || here, open || link.Finding.Stage != links.StageClean
+		inBlock, unresolved = inBlock || here, unresolved || link.Finding.Stage != links.StageClean
 		if here && link.Finding.Stage == links.StageSending {
 			l.Kind, l.bytes = policy.LetterFirst, l.bytes+link.Finding.Last.Bytes
 		}
@@ -89,25 +89,25 @@ func letterDue(s *policy.State, customer *inventory.Customer, r *QueueLettersReq
 			last = old
 		}
 	}
-	written := last != nil && last.Kind != policy.LetterClean
+	notified := last != nil && last.Kind != policy.LetterClean
 	switch {
-	case l.Kind != "" && written:
+	case l.Kind != "" && notified:
 		l.Kind = policy.LetterReminder
-	case l.Kind == "" && written && !open:
+	case l.Kind == "" && notified && !unresolved:
 		l.Kind = policy.LetterClean
 	}
 	if !inBlock || l.Kind == "" {
 		if l.Kind = ""; len(r.Customers) > 0 {
-			why = "no email is needed: none of its links is known to send"
+			skipReason = "no email is needed: none of its links is known to send"
 		}
-		return l, why
+		return l, skipReason
 	}
-	return l, whyNoLetter(s, &l, last, r.Again, today)
+	return l, letterSkipReason(s, &l, last, r.Again, today)
 }
 
 // letterSkipReason returns the reason for not sending l now, or "" if it may be sent. last is the
 // customer's previous email, or nil.
-func whyNoLetter(s *policy.State, l *LetterDue, last *links.Letter, again bool, today links.Day) string {
+func letterSkipReason(s *policy.State, l *LetterDue, last *links.Letter, again bool, today links.Day) string {
 	deadline := s.LinkPlan(l.Customer.ID).Deadline
 	switch {
 	case len(l.To) == 0:
@@ -132,7 +132,7 @@ func decideQueueLetters(s *policy.State, r *QueueLettersRequest, e policy.Entry)
 		}
 	}
 	if len(due) == 0 {
-		return observe(reason.NothingToDo, 0, "no letter is due")
+		return observef(reason.NothingToDo, 0, "no letter is due")
 	}
 	d.Verdict = policy.Verdict{Kind: policy.Merged, Reason: reason.LettersQueued.Textf("letters to %s wait to be sent", format.Plural(len(due), "customer"))}
 	return d
@@ -140,7 +140,7 @@ func decideQueueLetters(s *policy.State, r *QueueLettersRequest, e policy.Entry)
 
 // letterDeliveryChanges returns the changes that record the delivery results in done, for the
 // emails that are still queued.
-func lettersMailed(s *policy.State, done []links.Letter) []policy.Change {
+func letterDeliveryChanges(s *policy.State, done []links.Letter) []policy.Change {
 	var out []policy.Change
 	for _, l := range done {
 		if s.LetterQueued(&l) {

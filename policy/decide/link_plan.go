@@ -18,9 +18,9 @@ import (
 
 // Size limits for the fields of a link plan.
 const (
-	maxOwner   = 200 // bytes
-	maxNotes   = 4000
-	maxMovesTo = 64
+	maxOwnerLength = 200 // bytes
+	maxNotesLength = 4000
+	maxMovesTo     = 64
 )
 
 // PlanLinksRequest records either a renumbering plan agreed with a customer (Plan) or the date by
@@ -49,7 +49,7 @@ func decidePlanLinks(s *policy.State, r *PlanLinksRequest, e policy.Entry) Decis
 	if !validForBlock && !validForCustomer {
 		var vs violations
 		vs.add("plan.customer", "name a customer and write its date in plan.deadline, or name a block and write its date in due", "a plan is for one of the two")
-		return malformed(vs)
+		return refuseMalformed(vs)
 	}
 	if r.Block != "" {
 		return decideLinkBlock(s, r.Block, e, func(b *links.Block) string {
@@ -70,12 +70,12 @@ func decidePlanLinks(s *policy.State, r *PlanLinksRequest, e policy.Entry) Decis
 	}
 	p.MovesTo, p.Set = space.Outermost(p.MovesTo), links.Stamp{At: e.At, By: string(e.By), Why: e.Reason}
 	if vs := checkLinkPlan(s, c, &p, old, links.DayOf(e.At)); len(vs) > 0 {
-		return malformed(vs)
+		return refuseMalformed(vs)
 	}
 	if p.Owner == old.Owner && p.Deadline == old.Deadline && p.Notes == old.Notes && slices.Equal(p.MovesTo, old.MovesTo) {
 		return Decision{Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.Unchanged.Textf("the plan for customer %s says this already", p.Customer)}}
 	}
-	text := planText(&p)
+	text := linkPlanText(&p)
 	d := Decision{
 		Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.LinksPlanned.Textf("customer %s: %s", p.Customer, text)},
 		Changes: []policy.Change{&policy.PutLinkPlan{Plan: p}, &policy.NoteDifferences{Lines: []string{"LinkPlan/" + p.Customer + ": " + text}}},
@@ -90,7 +90,7 @@ func decidePlanLinks(s *policy.State, r *PlanLinksRequest, e policy.Entry) Decis
 }
 
 // linkPlanText summarises a renumbering plan for the verdict and the audit log.
-func planText(p *links.Plan) string {
+func linkPlanText(p *links.Plan) string {
 	var parts []string
 	if p.Deadline != 0 {
 		parts = append(parts, "done by "+p.Deadline.String())
@@ -112,8 +112,8 @@ func planText(p *links.Plan) string {
 
 // checkLinkPlan validates the renumbering plan p, which replaces old.
 func checkLinkPlan(s *policy.State, c *inventory.Customer, p, old *links.Plan, today links.Day) (vs violations) {
-	vs.text("plan.owner", p.Owner, maxOwner, false)
-	vs.text("plan.notes", p.Notes, maxNotes, true)
+	vs.checkText("plan.owner", p.Owner, maxOwnerLength, false)
+	vs.checkText("plan.notes", p.Notes, maxNotesLength, true)
 	if p.Deadline != 0 && p.Deadline < today && p.Deadline != old.Deadline {
 		vs.add("plan.deadline", "write a day to come", "%s is over", p.Deadline)
 	}
@@ -136,11 +136,11 @@ func checkLinkPlan(s *policy.State, c *inventory.Customer, p, old *links.Plan, t
 
 // checkText adds a violation if text is longer than maxBytes, is not valid UTF-8, or contains
 // control characters. Newlines are permitted if allowNewlines is true.
-func (vs *violations) text(field, text string, most int, lines bool) {
+func (vs *violations) checkText(field, text string, maxBytes int, allowNewlines bool) {
 	switch {
-	case len(text) > most:
-		vs.add(field, fmt.Sprintf("use at most %d", most), "it has %d bytes", len(text))
-	case !utf8.ValidString(text) || strings.ContainsFunc(text, func(r rune) bool { return unicode.IsControl(r) && !(lines && r == '\n') }):
+	case len(text) > maxBytes:
+		vs.add(field, fmt.Sprintf("use at most %d", maxBytes), "it has %d bytes", len(text))
+	case !utf8.ValidString(text) || strings.ContainsFunc(text, func(r rune) bool { return unicode.IsControl(r) && !(allowNewlines && r == '\n') }):
 		vs.add(field, "write plain text in UTF-8", "%q has characters that cannot be printed", inventory.Clip(text))
 	}
 }
@@ -149,7 +149,7 @@ func decideFilterLinks(s *policy.State, r *FilterLinksRequest, e policy.Entry) D
 	if r.Filter != links.NoFilter && r.Filter != links.Counting && r.Filter != links.Denying {
 		var vs violations
 		vs.add("filter", "write none, counting or denying", "%q is not a filter", inventory.Clip(string(r.Filter)))
-		return malformed(vs)
+		return refuseMalformed(vs)
 	}
 	d := decideLinkBlock(s, r.Block, e, func(b *links.Block) string {
 		prefixes := b.Prefixes // A filter may outlive the document of its block.

@@ -27,14 +27,14 @@ func decideReportLinks(s *policy.State, r *ReportLinksRequest, e policy.Entry) D
 	if report.Day <= 0 || report.Day > today || endsEarly {
 		var vs violations
 		vs.add("report.day", "report a day that is over, or what was sent today so far", "%q is not over: it is %s", report.Day, today)
-		return malformed(vs)
+		return refuseMalformed(vs)
 	}
 	if today-report.Day >= links.Kept {
-		return observe(reason.NothingToDo, 0, "%s is too long ago: the ledger takes reports on the latest %d days", report.Day, links.Kept)
+		return observef(reason.NothingToDo, 0, "%s is too long ago: the ledger takes reports on the latest %d days", report.Day, links.Kept)
 	}
 	c, news := s.Ledger().Compare(&report, linkPrefixes(s))
 	if !news {
-		return observe(reason.NothingToDo, 0, "the ledger has all of this")
+		return observef(reason.NothingToDo, 0, "the ledger has all of this")
 	}
 	text := fmt.Sprintf("%s so far: %s more", report.Day, format.Plural(len(c.Sending), "link")+reason.Choose(len(c.Sending), " sends", " send"))
 	if report.Over {

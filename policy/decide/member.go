@@ -40,23 +40,23 @@ func (*MoveLeaderRequest) isRequest() {}
 
 // decideMembership evaluates requests about cluster membership, leadership and the cluster level.
 // It returns false for any other type of request.
-func decideMember(s *policy.State, r Request) (Decision, bool) {
+func decideMembership(s *policy.State, r Request) (Decision, bool) {
 	switch r := r.(type) {
 	case *FinalizeRequest:
 		return decideFinalize(s, r), true
 	case *RecordRequest:
-		return decideRecord(s, r), true
+		return decideRecordMembers(s, r), true
 	case *JoinRequest:
 		return decideJoin(s, &r.Member), true
 	case *RemoveRequest:
-		return decideRemove(s, r), true
+		return decideRemoveMember(s, r), true
 	case *MoveLeaderRequest:
 		return decideMoveLeader(s, r), true
 	}
 	return Decision{}, false
 }
 
-func decideRecord(s *policy.State, r *RecordRequest) Decision {
+func decideRecordMembers(s *policy.State, r *RecordRequest) Decision {
 	d := Decision{Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.Unchanged.Textf("the members are known")}}
 	if s.MemberCount() > 0 && (len(r.Members) != 1 || !s.Moved(r.Members[0])) {
 		return d
@@ -76,7 +76,7 @@ func decideJoin(s *policy.State, m *policy.Member) Decision {
 		vs.add("api_address", "write host:port, as the other nodes reach it", "an address is missing")
 	}
 	if len(vs) > 0 {
-		return malformed(vs)
+		return refuseMalformed(vs)
 	}
 	for old := range s.Members() {
 		switch {
@@ -97,18 +97,18 @@ func decideJoin(s *policy.State, m *policy.Member) Decision {
 
 // decideRemoveMember evaluates the removal of a member. It refuses if the remaining voters would
 // lack a quorum.
-func decideRemove(s *policy.State, r *RemoveRequest) Decision {
+func decideRemoveMember(s *policy.State, r *RemoveRequest) Decision {
 	m, ok := s.Member(r.Name)
 	switch {
 	case !ok:
-		return refusef(reason.UnknownMember, "%q is no member; the members are %s", inventory.Clip(r.Name), nameMembers(s))
+		return refusef(reason.UnknownMember, "%q is no member; the members are %s", inventory.Clip(r.Name), memberNamesText(s))
 	case !m.Removed.IsZero():
-		return observe(reason.NothingToDo, 0, "%s was removed by %s at %s", m.Name, m.RemovedBy, m.Removed.UTC().Format(time.RFC3339))
+		return observef(reason.NothingToDo, 0, "%s was removed by %s at %s", m.Name, m.RemovedBy, m.Removed.UTC().Format(time.RFC3339))
 	}
 	// The raft configuration follows the State with a short delay. Until then a removed member is
 	// still a voter but may already be shut down, so it counts toward the quorum size and not as
 	// responding.
-	var left, leaving, answer []string
+	var remaining, leaving, responding []string
 	for _, v := range r.Voters {
 		switch {
 		case v.Name == r.Name:
@@ -117,23 +117,23 @@ func decideRemove(s *policy.State, r *RemoveRequest) Decision {
 			leaving = append(leaving, v.Name)
 			continue
 		}
-		if left = append(left, v.Name); v.Answers {
-			answer = append(answer, v.Name)
+		if remaining = append(remaining, v.Name); v.Answers {
+			responding = append(responding, v.Name)
 		}
 	}
-	need := len(left)/2 + 1
+	need := len(remaining)/2 + 1
 	switch {
-	case len(left) == 0:
+	case len(remaining) == 0:
 		return refusef(reason.QuorumLost, "%s is the only one that votes: without it nobody would decide anything", m.Name)
-	case len(answer) < need:
+	case len(responding) < need:
 		return refusef(reason.QuorumLost, "without %s these would vote: %s. Of them %s, and %d must for a decision: start the others again first, or remove one of those that are gone",
-			m.Name, strings.Join(left, ", "), whoAnswers(answer), need)
-	case len(answer) < (len(left)+len(leaving))/2+1:
+			m.Name, strings.Join(remaining, ", "), respondersText(responding), need)
+	case len(responding) < (len(remaining)+len(leaving))/2+1:
 		return refusef(reason.QuorumLost, "%s was removed a moment ago and still votes: without %s too nothing might be decided any more; ask again in a few seconds",
 			strings.Join(leaving, ", "), m.Name)
 	}
-	text := fmt.Sprintf("%s is removed; %s left to vote: %s", m.Name, isOrAre(len(left)), strings.Join(left, ", "))
-	if spare := len(left) - need; spare == 0 {
+	text := fmt.Sprintf("%s is removed; %s left to vote: %s", m.Name, countWithVerb(len(remaining)), strings.Join(remaining, ", "))
+	if spare := len(remaining) - need; spare == 0 {
 		text += "; none of them may fail now without decisions coming to a halt"
 	}
 	return Decision{
@@ -149,14 +149,14 @@ func wasRemoved(s *policy.State, name string) bool {
 }
 
 // countWithVerb returns n followed by "is" or "are".
-func isOrAre(n int) string {
+func countWithVerb(n int) string {
 	if n == 1 {
 		return "1 is"
 	}
 	return fmt.Sprintf("%d are", n)
 }
 
-func whoAnswers(names []string) string {
+func respondersText(names []string) string {
 	switch len(names) {
 	case 0:
 		return "none answers"
@@ -166,7 +166,7 @@ func whoAnswers(names []string) string {
 	return "only " + strings.Join(names, ", ") + " answer"
 }
 
-func nameMembers(s *policy.State) string {
+func memberNamesText(s *policy.State) string {
 	var names []string
 	for m := range s.Members() {
 		names = append(names, m.Name)
@@ -182,7 +182,7 @@ func decideMoveLeader(s *policy.State, r *MoveLeaderRequest) Decision {
 	for _, v := range r.Voters {
 		switch {
 		case v.Leads && v.Name == r.To:
-			return observe(reason.NothingToDo, 0, "%s leads already", v.Name)
+			return observef(reason.NothingToDo, 0, "%s leads already", v.Name)
 		case v.Leads || !v.Answers || wasRemoved(s, v.Name):
 			continue
 		}

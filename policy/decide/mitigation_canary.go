@@ -22,7 +22,7 @@ const canarySlack = 30 * time.Second
 // that routers are not known to accept them. It returns "" if there are none. The default policies
 // use destinations, sources, protocols, ports, ICMP types, TCP flags and fragments. Rules from
 // policies are not checked, because an authorised user applied the policy.
-func unusual(m *flowspec.Match) string {
+func unusualComponents(m *flowspec.Match) string {
 	var out []string
 	for _, c := range m.Components {
 		switch c.Type {
@@ -44,43 +44,43 @@ func unusual(m *flowspec.Match) string {
 // Unusual reports whether a manual mitigation with this match and action calls for a canary trial,
 // in which one router receives the rules first.
 func Unusual(match *flowspec.Match, a attack.Action) bool {
-	return unusual(match) != "" && a.RouteKind() == wanted.FlowSpec
+	return unusualComponents(match) != "" && a.RouteKind() == wanted.FlowSpec
 }
 
 // startCanary starts a canary trial for m at one router if match has unusual components. It skips
 // the trial if at most one router would receive m. If atOnce gives a reason to skip it, or only
 // route reflectors receive m, it adds a note to m instead.
 func startCanary(m *policy.Mitigation, s *policy.State, match *flowspec.Match, atOnce string, e policy.Entry) {
-	what := unusual(match)
-	if what == "" || m.Action.RouteKind() != wanted.FlowSpec {
+	components := unusualComponents(match)
+	if components == "" || m.Action.RouteKind() != wanted.FlowSpec {
 		return
 	}
-	hear := willingRouters(s, m)
-	alone := possibleCanaries(s, hear)
-	if len(hear) < 2 && len(alone) == len(hear) {
+	recipients := recipientRouters(s, m)
+	eligible := possibleCanaries(s, recipients)
+	if len(recipients) < 2 && len(eligible) == len(recipients) {
 		return
 	}
-	if len(alone) == 0 {
+	if len(eligible) == 0 {
 		m.Notes = append(slices.Clip(m.Notes), fmt.Sprintf("it matches on %s, as no known vector does, and went to all clients of %s at once: no router with a session of its own could try it",
-			what, reason.List(hear, func(s string) string { return s })))
+			components, reason.List(recipients, func(s string) string { return s })))
 		return
 	}
 	if atOnce != "" {
-		m.Notes = append(slices.Clip(m.Notes), fmt.Sprintf("it matches on %s, as no known vector does, and went to all %d routers at once: %s", what, len(hear), atOnce))
+		m.Notes = append(slices.Clip(m.Notes), fmt.Sprintf("it matches on %s, as no known vector does, and went to all %d routers at once: %s", components, len(recipients), atOnce))
 		return
 	}
-	first := alone[0]
-	if named := s.Safeguards().CanaryRouter; slices.Contains(alone, named) {
+	first := eligible[0]
+	if named := s.Safeguards().CanaryRouter; slices.Contains(eligible, named) {
 		first = named
 	}
-	tryAtRouter(m, s, first, len(hear)-1, e)
+	startTrialAt(m, s, first, len(recipients)-1, e)
 }
 
 // routersHaveMatches reports whether every recipient of m already has each of its matches, from
 // mitigations that are not on canary trial. A different action needs no trial, because all routers
 // receive the stronger action when two mitigations share a rule.
 func routersHaveMatches(s *policy.State, m *policy.Mitigation) bool {
-	routers := willingRouters(s, m)
+	routers := recipientRouters(s, m)
 	for i := range m.Rules {
 		claims := s.Claims(m.Action.Key(&m.Rules[i]))
 		if len(claims) == 0 {
@@ -107,26 +107,26 @@ func possibleCanaries(s *policy.State, routers []string) []string {
 
 // startTrialAt makes router the canary of m, and adds a note about the trial. It modifies m, which
 // must be an unshared copy.
-func tryAtRouter(m *policy.Mitigation, s *policy.State, first string, rest int, e policy.Entry) {
-	c := policy.Canary{Router: first, For: s.Safeguards().CanaryFor()}
+func startTrialAt(m *policy.Mitigation, s *policy.State, router string, otherRouters int, e policy.Entry) {
+	c := policy.Canary{Router: router, For: s.Safeguards().CanaryFor()}
 	c.Until = e.At.Add(c.Trial() + canarySlack)
 	m.Canary = c
 	note := fmt.Sprintf("%s%s alone, the canary: it matches on %s, as no known vector does; %s when the canary has accepted it for %s, or at once with --at-once",
-		canaryNote, first, unusual(firstUnusual(m.Variants)), others(rest), reason.Span(m.Canary.Trial()))
+		canaryNotePrefix, router, unusualComponents(canaryMatch(m.Variants)), otherRoutersText(otherRouters), reason.Span(m.Canary.Trial()))
 	if !m.Expires.After(e.At.Add(m.Canary.Trial())) {
 		note += fmt.Sprintf("; caution: unless it is extended it ends before that, at %s", m.Expires.UTC().Format(time.RFC3339))
 	}
-	m.Notes = append(notesButCanary(m), note)
+	m.Notes = append(notesWithoutCanary(m), note)
 }
 
 // notesWithoutCanary returns a copy of the notes of m without the note about the canary trial.
-func notesButCanary(m *policy.Mitigation) []string {
+func notesWithoutCanary(m *policy.Mitigation) []string {
 	return slices.DeleteFunc(slices.Clone(m.Notes), isCanaryNote)
 }
 
 // recipientRouters returns the names of the routers that m is meant for, except those at which one
 // of its rules is quarantined.
-func willingRouters(s *policy.State, m *policy.Mitigation) []string {
+func recipientRouters(s *policy.State, m *policy.Mitigation) []string {
 	var out []string
 	for r := range s.Routers() {
 		if m.Reaches(r) &&
@@ -137,7 +137,7 @@ func willingRouters(s *policy.State, m *policy.Mitigation) []string {
 	return out
 }
 
-func others(n int) string {
+func otherRoutersText(n int) string {
 	switch n {
 	case 0:
 		return "a router that is added receives it"
@@ -163,19 +163,19 @@ func decideCanary(s *policy.State, r *CanaryRequest, e policy.Entry) Decision {
 	m, ok := s.Mitigation(r.ID)
 	onTrial := ok && m.Announced() && m.Canary.Router != ""
 	if !onTrial || m.Canary.Router != r.Router {
-		return observe(reason.NothingToDo, r.ID, "M%d is not tried at %q", r.ID, inventory.Clip(r.Router))
+		return observef(reason.NothingToDo, r.ID, "M%d is not tried at %q", r.ID, inventory.Clip(r.Router))
 	}
 	if !r.Accepted {
 		var d Decision
 		d.endFailedCanary(m, r.Said, e)
 		return d
 	}
-	if lostPlace(m, s) {
+	if replacedHasEnded(m, s) {
 		var d Decision
 		d.endTrial(m, reason.Withdrawn, fmt.Sprintf("withdrawn: M%d, whose place it was to take, is over", m.Replaces), e)
 		return d
 	}
-	_, found, refused := rejudge(m, s, m, true, m.Action)
+	_, related, refused := reevaluate(m, s, m, true, m.Action)
 	if refused.Code != "" {
 		// Mitigations that started during the trial were evaluated without regard to m.
 		var d Decision
@@ -185,47 +185,47 @@ func decideCanary(s *policy.State, r *CanaryRequest, e policy.Entry) Decision {
 	cp := *m
 	text := fmt.Sprintf("the canary %s has accepted it for %s: all routers receive it", r.Router, reason.Span(m.Canary.Trial()))
 	cp.Canary = policy.Canary{}
-	cp.Notes = notesButCanary(m)
-	addNotes(&cp, found.notes...)
+	cp.Notes = notesWithoutCanary(m)
+	addNotes(&cp, related.notes...)
 	cp.AddEvent(policy.Event{At: e.At, What: policy.EventAccepted, By: e.By, Code: reason.CanaryAccepted, Text: text})
-	d := changedOne(reason.CanaryAccepted, &cp, fmt.Sprintf("M%d: %s", m.ID, text))
-	d.takePlace(s, &cp, e)
-	return d.superseding(s, &cp, supersededBy(&cp, s), e)
+	d := updateDecision(reason.CanaryAccepted, &cp, fmt.Sprintf("M%d: %s", m.ID, text))
+	d.endReplaced(s, &cp, e)
+	return d.withSuperseded(s, &cp, supersededBy(&cp, s), e)
 }
 
 // promoteToAllRouters ends the canary trial of m and sends its rules to all routers, because the
 // request was repeated with AtOnce. atOnce is the reason given.
-func sendToAll(m *policy.Mitigation, s *policy.State, atOnce string, e policy.Entry) Decision {
-	if _, _, r := rejudge(m, s, m, true, m.Action); r.Code != "" {
+func promoteToAllRouters(m *policy.Mitigation, s *policy.State, atOnce string, e policy.Entry) Decision {
+	if _, _, r := reevaluate(m, s, m, true, m.Action); r.Code != "" {
 		// Mitigations that started during the trial were evaluated without regard to m.
 		return refuse(r)
 	}
 	cp := *m
 	cp.Canary = policy.Canary{}
-	cp.Notes = notesButCanary(m)
+	cp.Notes = notesWithoutCanary(m)
 	startCanary(&cp, s, &cp.Variants[0], atOnce, e)
-	d := changedOne(reason.Started, &cp, fmt.Sprintf("M%d, which only the canary %s had, goes to all routers at once: %s", m.ID, m.Canary.Router, atOnce))
-	d.takePlace(s, &cp, e)
-	return d.superseding(s, &cp, supersededBy(&cp, s), e)
+	d := updateDecision(reason.Started, &cp, fmt.Sprintf("M%d, which only the canary %s had, goes to all routers at once: %s", m.ID, m.Canary.Router, atOnce))
+	d.endReplaced(s, &cp, e)
+	return d.withSuperseded(s, &cp, supersededBy(&cp, s), e)
 }
 
 // keepReplacedDuringTrial keeps the mitigations that m replaces active while m is on canary trial,
 // because the other routers have no other defence against the attack. It returns a refusal if the
 // budgets or the routers lack capacity for both.
-func (f *surveyed) keepUntilCanaryEnds(s *policy.State, p *draft, m *policy.Mitigation) reason.Reason {
-	weaker := slices.Concat(p.gathered, f.weaker)
+func (f *relatedMitigations) keepReplacedDuringTrial(s *policy.State, p *draft, m *policy.Mitigation) reason.Reason {
+	weaker := slices.Concat(p.replaced, f.weaker)
 	if m.Canary.Router == "" || len(weaker) == 0 {
 		return reason.Reason{}
 	}
-	f.active += len(p.gathered)
-	f.weaker, p.gathered = nil, nil
+	f.remainingActive += len(p.replaced)
+	f.weaker, p.replaced = nil, nil
 	// A rule that both mitigations have needs only one route.
-	p.has = slices.DeleteFunc(p.has, func(had flowspec.Rule) bool {
+	p.replacedRules = slices.DeleteFunc(p.replacedRules, func(had flowspec.Rule) bool {
 		return !slices.ContainsFunc(m.Rules, func(r flowspec.Rule) bool { return r.Match.Equal(had.Match) })
 	})
-	reason := f.budgets(s, p)
+	reason := f.checkBudgets(s, p)
 	if reason.Code == "" {
-		reason = p.checkRouters(s)
+		reason = p.checkRouterCapacity(s)
 	}
 	if reason.Code != "" {
 		reason.Text += fmt.Sprintf("; it takes the place of %s only when the canary %s has accepted it, or at once with --at-once", policy.MitigationList(idsOf(weaker)), m.Canary.Router)
@@ -234,28 +234,28 @@ func (f *surveyed) keepUntilCanaryEnds(s *policy.State, p *draft, m *policy.Miti
 }
 
 // endFailedCanary ends m because the BGP session with its canary router ended during the trial.
-func (d *Decision) endFailedCanary(m *policy.Mitigation, said string, e policy.Entry) {
-	d.endTrial(m, reason.CanaryFailed, fmt.Sprintf("withdrawn: the session with the canary %s ended during the trial (%s)", m.Canary.Router, inventory.Clip(said)), e)
+func (d *Decision) endFailedCanary(m *policy.Mitigation, sessionError string, e policy.Entry) {
+	d.endTrial(m, reason.CanaryFailed, fmt.Sprintf("withdrawn: the session with the canary %s ended during the trial (%s)", m.Canary.Router, inventory.Clip(sessionError)), e)
 }
 
 func (d *Decision) endTrial(m *policy.Mitigation, code reason.Code, note string, e policy.Entry) {
 	d.Verdict = policy.Verdict{Kind: policy.Ended, Mitigation: m.ID, Reason: code.Textf("M%d is %s", m.ID, note)}
-	d.end(m, policy.EndWithdrawn, note, e)
+	d.endMitigation(m, policy.EndWithdrawn, note, e)
 }
 
 // moveToNextCanary moves the trial of m to the next router, or ends m if every router has had its
 // turn. A canary that was down or full proves nothing about the rules, so they are not sent
 // untested to the other routers.
-func (d *Decision) tryNext(s *policy.State, m *policy.Mitigation, e policy.Entry) {
+func (d *Decision) moveToNextCanary(s *policy.State, m *policy.Mitigation, e policy.Entry) {
 	was := m.Canary.Router
 	next, rest := nextCanary(m, s)
 	if next == "" {
-		d.end(m, policy.EndWithdrawn, fmt.Sprintf("withdrawn: no canary gave a result, the last one was %s; see tidegate peers, "+
+		d.endMitigation(m, policy.EndWithdrawn, fmt.Sprintf("withdrawn: no canary gave a result, the last one was %s; see tidegate peers, "+
 			"and start it again when the sessions are up, or with --at-once", was), e)
 		return
 	}
 	cp := *m
-	tryAtRouter(&cp, s, next, rest, e)
+	startTrialAt(&cp, s, next, rest, e)
 	cp.AddEvent(policy.Event{At: e.At, What: policy.EventNextTries, By: e.By, Code: reason.CanaryMoved, Text: fmt.Sprintf("no result after %s from the canary %s: "+
 		"it was down, had no room for the rule, or is gone; now %s tries it", reason.Span(m.Canary.Trial()+canarySlack), was, next)})
 	d.Mitigations, d.Changes = append(d.Mitigations, &cp), append(d.Changes, &policy.PutMitigation{Mitigation: &cp})
@@ -264,13 +264,13 @@ func (d *Decision) tryNext(s *policy.State, m *policy.Mitigation, e policy.Entry
 // nextCanary returns the next canary router for m, and the number of other routers that m is meant
 // for. The configured canary_router goes first and the rest follow in name order, so that each has
 // one turn. It returns "" if all have had their turn.
-func nextCanary(m *policy.Mitigation, s *policy.State) (next string, rest int) {
+func nextCanary(m *policy.Mitigation, s *policy.State) (next string, otherRouters int) {
 	was, named := m.Canary.Router, s.Safeguards().CanaryRouter
-	hear := willingRouters(s, m)
-	for _, name := range possibleCanaries(s, hear) {
+	recipients := recipientRouters(s, m)
+	for _, name := range possibleCanaries(s, recipients) {
 		comesLater := was == named || name > was
 		if name != was && name != named && comesLater {
-			return name, len(hear) - 1
+			return name, len(recipients) - 1
 		}
 	}
 	return "", 0

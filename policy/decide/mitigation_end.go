@@ -12,7 +12,7 @@ import (
 
 // ignoredEndText returns a verdict suffix that explains why a stale or conflicting end signal ends
 // nothing.
-func nothingEnded(s *policy.State, att policy.Attack) string {
+func ignoredEndText(s *policy.State, att policy.Attack) string {
 	switch m, ok := s.Mitigation(att.Mitigation); {
 	case att.Ended:
 		return "; nothing ended now: the end of the attack was recorded before"
@@ -40,11 +40,11 @@ func (d *Decision) removeCause(m *policy.Mitigation, attack *policy.PutAttack, e
 	}
 	if len(cp.Causes) == 0 && cp.MoreCauses == 0 {
 		mayHoldDown := m.Phase == policy.Active && (end == policy.EndAttackOver || m.Hold.Until.After(e.At))
-		if mayHoldDown && d.windDown(m, end, note, e) {
+		if mayHoldDown && d.tryHoldDown(m, end, note, e) {
 			return
 		}
 		// End m rather than cp, so that the final record still lists its last cause.
-		d.end(m, end, note, e)
+		d.endMitigation(m, end, note, e)
 		return
 	}
 	cp.AddEvent(policy.Event{
@@ -57,9 +57,9 @@ func (d *Decision) removeCause(m *policy.Mitigation, attack *policy.PutAttack, e
 
 // decideAttackEnd evaluates a signal that reports the end of an attack. It records the end, and
 // removes the attack from the causes of its active and pending mitigations.
-func decideEnd(s *policy.State, sig *attack.Signal, att policy.Attack, known bool, digest [32]byte, e policy.Entry) Decision {
+func decideAttackEnd(s *policy.State, sig *attack.Signal, att policy.Attack, known bool, digest [32]byte, e policy.Entry) Decision {
 	if !known {
-		return observe(reason.UnknownAttack, 0, "attack %q of %s is not known: nothing was done for it", sig.AttackID, sig.Source)
+		return observef(reason.UnknownAttack, 0, "attack %q of %s is not known: nothing was done for it", sig.AttackID, sig.Source)
 	}
 	if att.Ended {
 		return Decision{Verdict: policy.Verdict{Kind: policy.Ended, Reason: reason.Repetition.Textf("the end of attack %q of %s was recorded before",
@@ -77,7 +77,7 @@ func decideEnd(s *policy.State, sig *attack.Signal, att policy.Attack, known boo
 	note := fmt.Sprintf("%s reports the end of attack %q", sig.Source, sig.AttackID)
 	if !ok || m.Phase != policy.Active {
 		d.Verdict.Reason = reason.AttackOver.Textf("the end of attack %q of %s is recorded; its mitigation is already over", sig.AttackID, sig.Source)
-		if ended := d.leavePending(s, attack, 0, policy.EndAttackOver, note, e); len(ended) > 0 {
+		if ended := d.detachFromPending(s, attack, 0, policy.EndAttackOver, note, e); len(ended) > 0 {
 			d.Verdict.Reason.Text = fmt.Sprintf("attack %q of %s is over: %s, which nobody had approved yet, ends", sig.AttackID, sig.Source, policy.MitigationList(ended))
 		} else if ok && m.Phase == policy.Pending {
 			d.Verdict.Reason.Text = fmt.Sprintf("the end of attack %q of %s is recorded; M%d still awaits approval for other causes", sig.AttackID, sig.Source, m.ID)
@@ -100,10 +100,10 @@ func decideEnd(s *policy.State, sig *attack.Signal, att policy.Attack, known boo
 	if now.Phase == policy.Ending && now.Held() {
 		text = fmt.Sprintf("the end of attack %q of %s is recorded, and proves nothing while the provider discards it: M%d stays; %s", sig.AttackID, sig.Source, m.ID, holdText(now))
 	} else if now.Phase == policy.Ending {
-		text = fmt.Sprintf("attack %q of %s is over: M%d stays announced for a hold-down time of %s%s", sig.AttackID, sig.Source, m.ID, reason.Span(now.EndsAt.Sub(e.At)), damping(now.Pulses))
+		text = fmt.Sprintf("attack %q of %s is over: M%d stays announced for a hold-down time of %s%s", sig.AttackID, sig.Source, m.ID, reason.Span(now.EndsAt.Sub(e.At)), pulseDampingText(now.Pulses))
 	}
 	d.Verdict.Reason = reason.Reason{Code: reason.AttackOver, Text: text}
-	d.leavePending(s, attack, 0, policy.EndAttackOver, note, e)
+	d.detachFromPending(s, attack, 0, policy.EndAttackOver, note, e)
 	d.Changes = append(d.Changes, attack)
 	return d
 }

@@ -17,21 +17,21 @@ func decideExpire(s *policy.State, e policy.Entry) Decision {
 	var expired, lapsed, undecided, probes, waits, narrowed int
 	for m := range s.DueBy(e.At) {
 		if m.Phase == policy.Pending {
-			d.end(m, policy.EndNotApproved, fmt.Sprintf("nobody approved it within %s", reason.Span(m.Awaits.Until.Sub(m.Awaits.At))), e)
+			d.endMitigation(m, policy.EndNotApproved, fmt.Sprintf("nobody approved it within %s", reason.Span(m.Awaits.Until.Sub(m.Awaits.At))), e)
 			lapsed++
 			continue
 		}
 		if !m.Expires.After(e.At) {
-			d.end(m, policy.EndExpired, expiryText(m, s), e)
+			d.endMitigation(m, policy.EndExpired, expiryText(m, s), e)
 			expired++
 			continue
 		}
 		if m.CanaryUndecided(e.At) {
-			d.tryNext(s, m, e)
+			d.moveToNextCanary(s, m, e)
 			undecided++
 			continue
 		}
-		change := d.dueChange(trial, m, e)
+		change := d.advanceDueMitigation(trial, m, e)
 		if put, ok := change.(*policy.PutMitigation); ok {
 			switch now := put.Mitigation; {
 			case !now.NarrowAt.Equal(m.NarrowAt):
@@ -47,10 +47,10 @@ func decideExpire(s *policy.State, e policy.Entry) Decision {
 			return refusef(reason.Internal, "the end of M%d could not be tried: %v", m.ID, err)
 		}
 	}
-	limits := d.release(s, e)
-	lapsed += d.lapseOrders(s, e)
+	limits := d.expireFreezeAndQuarantines(s, e)
+	lapsed += d.expirePendingRequests(s, e)
 	if len(d.Changes) == 0 {
-		return observe(reason.NothingToDo, 0, "no mitigation is past its lifetime or hold-down time")
+		return observef(reason.NothingToDo, 0, "no mitigation is past its lifetime or hold-down time")
 	}
 	text := fmt.Sprintf("the lifetime of %s is over", format.Plural(expired, "mitigation"))
 	if n := len(d.Changes) - expired - limits - lapsed - undecided - probes - waits - narrowed; n > 0 {
@@ -81,25 +81,25 @@ func decideExpire(s *policy.State, e policy.Entry) Decision {
 // advanceDueMitigation handles the timer that is due for the announced mitigation m: a scheduled
 // narrowing, a lapsed approval request, or the end of a hold, a probe or the hold-down time. It
 // adds the resulting change to d and returns it.
-func (d *Decision) dueChange(s *policy.State, m *policy.Mitigation, e policy.Entry) policy.Change {
-	if m.NarrowingDue(e.At) && !holdOver(m, e.At) {
-		change := &policy.PutMitigation{Mitigation: narrowToRemaining(m, s, e)}
+func (d *Decision) advanceDueMitigation(s *policy.State, m *policy.Mitigation, e policy.Entry) policy.Change {
+	if m.NarrowingDue(e.At) && !holdOrProbeExpired(m, e.At) {
+		change := &policy.PutMitigation{Mitigation: narrowOnSchedule(m, s, e)}
 		d.Mitigations, d.Changes = append(d.Mitigations, change.Mitigation), append(d.Changes, change)
 		return change
 	}
 	approvalLapsed := m.Awaits.Kind != "" && !m.Awaits.Until.After(e.At)
 	holdDownOver := m.Phase == policy.Ending && !m.EndsAt.After(e.At)
-	if !approvalLapsed || holdDownOver || holdOver(m, e.At) {
-		return d.quietOver(s, m, e)
+	if !approvalLapsed || holdDownOver || holdOrProbeExpired(m, e.At) {
+		return d.endHoldDown(s, m, e)
 	}
-	change := &policy.PutMitigation{Mitigation: lapseApproval(m, e)}
+	change := &policy.PutMitigation{Mitigation: withLapsedApproval(m, e)}
 	d.Mitigations, d.Changes = append(d.Mitigations, change.Mitigation), append(d.Changes, change)
 	return change
 }
 
 // expirePendingRequests closes the pending requests that were not approved in time, and the pending
 // withdrawals that have nothing left to end. It returns the number of closed requests.
-func (d *Decision) lapseOrders(s *policy.State, e policy.Entry) int {
+func (d *Decision) expirePendingRequests(s *policy.State, e policy.Entry) int {
 	n := 0
 	for o := range s.OpenOrders() {
 		why := "nobody approved it in time"
@@ -107,7 +107,7 @@ func (d *Decision) lapseOrders(s *policy.State, e policy.Entry) int {
 			if o.Kind != policy.OrderWithdrawAll {
 				continue
 			}
-			if why = whyMoot(o, s); why == "" {
+			if why = obsoleteReason(o, s); why == "" {
 				continue
 			}
 		}

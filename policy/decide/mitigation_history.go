@@ -24,7 +24,7 @@ func addNotes(m *policy.Mitigation, texts ...string) {
 
 // measurementText formats the rates and the confidence of a signal in parentheses. It returns "" if
 // the signal has none.
-func measured(sig *attack.Signal) string {
+func measurementText(sig *attack.Signal) string {
 	var parts []string
 	if sig.BitsPerSecond > 0 {
 		parts = append(parts, flowspec.BytesPerSecond(math.Ceil(sig.BitsPerSecond)/8).String())
@@ -48,8 +48,8 @@ func causeList(m *policy.Mitigation) string {
 
 // recordReplacement adds an event to the history of m that names the mitigations it replaces and
 // their causes. It modifies m, which must be an unshared copy.
-func noteTakeOver(m *policy.Mitigation, gone []*policy.Mitigation, why string, e policy.Entry) {
-	text := reason.List(gone, func(g *policy.Mitigation) string {
+func recordReplacement(m *policy.Mitigation, replaced []*policy.Mitigation, suffix string, e policy.Entry) {
+	text := reason.List(replaced, func(g *policy.Mitigation) string {
 		switch {
 		case len(g.Causes) > 0:
 			return fmt.Sprintf("M%d (%s, for attack %s)", g.ID, g.Action, causeList(g))
@@ -58,5 +58,5 @@ func noteTakeOver(m *policy.Mitigation, gone []*policy.Mitigation, why string, e
 		}
 		return fmt.Sprintf("M%d (%s)", g.ID, g.Action)
 	})
-	m.AddEvent(policy.Event{At: e.At, What: policy.EventTookOver, By: e.By, Code: reason.Merged, Text: "takes the place of " + text + why})
+	m.AddEvent(policy.Event{At: e.At, What: policy.EventTookOver, By: e.By, Code: reason.Merged, Text: "takes the place of " + text + suffix})
 }

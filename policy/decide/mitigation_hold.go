@@ -25,7 +25,7 @@ func inProbe(m *policy.Mitigation, at time.Time) bool { return m.Lifted() && at.
 
 // holdOrProbeExpired reports whether the hold of m has expired, so that its step must be lifted, or
 // a probe during which m had no rules has expired, so that m must end.
-func holdOver(m *policy.Mitigation, at time.Time) bool {
+func holdOrProbeExpired(m *policy.Mitigation, at time.Time) bool {
 	return (m.Held() || m.Idle()) && !m.Hold.Until.After(at)
 }
 
@@ -41,7 +41,7 @@ func startHold(m *policy.Mitigation, was *policy.Mitigation, sg *inventory.Safeg
 	}
 	long := holdLength(probed, sg)
 	m.Hold, m.StepSince = policy.Hold{Step: m.Step, For: long, Until: e.At.Add(long)}, e.At
-	outliveHold(m, sg)
+	extendPastHold(m, sg)
 }
 
 // holdLength returns the length of the next hold: twice probed, which is the length of the hold
@@ -54,7 +54,7 @@ func holdLength(probed time.Duration, sg *inventory.Safeguards) time.Duration {
 
 // extendPastHold postpones the expiry of m beyond the end of its hold, as far as the safeguards and
 // a break-glass limit permit. It modifies m, which must be an unshared copy.
-func outliveHold(m *policy.Mitigation, sg *inventory.Safeguards) {
+func extendPastHold(m *policy.Mitigation, sg *inventory.Safeguards) {
 	end := m.Hold.Until.Add(m.LifetimeAfterHold())
 	if most := m.StepSince.Add(sg.MaxLifetime); end.After(most) {
 		end = most
@@ -67,7 +67,7 @@ func outliveHold(m *policy.Mitigation, sg *inventory.Safeguards) {
 // clearHold removes the hold of m after a document change has ended its upstream step. This is not
 // a probe: further escalation steps become due as usual, and m expires within one lifetime unless
 // reports renew it. It modifies m, which must be an unshared copy.
-func forgetHold(m *policy.Mitigation, e policy.Entry) {
+func clearHold(m *policy.Mitigation, e policy.Entry) {
 	if m.Hold.For == 0 {
 		return
 	}
@@ -91,20 +91,20 @@ func holdText(m *policy.Mitigation) string {
 
 // endHoldOrProbe lifts the upstream step of m at the end of its hold, or ends m at the end of a
 // probe during which it had no rules. It adds the resulting change to d and returns it.
-func (d *Decision) lift(s *policy.State, m *policy.Mitigation, e policy.Entry) policy.Change {
-	if m.Idle() && frozen(s, e).Code == "" {
+func (d *Decision) endHoldOrProbe(s *policy.State, m *policy.Mitigation, e policy.Entry) policy.Change {
+	if m.Idle() && checkFreeze(s, e).Code == "" {
 		cause := policy.EndAttackOver
 		if m.Phase == policy.Active { // The attack is reported again but does not fill the circuit.
 			cause = policy.EndExpired
 		}
-		note := notTakenAgain(m)
+		note := resumeRefusedText(m)
 		if note == "" {
 			note = fmt.Sprintf("the circuit was not full within %s after %s was lifted", reason.Span(policy.ProbeTime), m.Action)
 		}
-		d.end(m, cause, note, e)
+		d.endMitigation(m, cause, note, e)
 		return d.Changes[len(d.Changes)-1]
 	}
-	next := forProbe(m, s, e)
+	next := liftForProbe(m, s, e)
 	change := &policy.PutMitigation{Mitigation: next}
 	d.Mitigations, d.Changes = append(d.Mitigations, next), append(d.Changes, change)
 	return change
@@ -112,7 +112,7 @@ func (d *Decision) lift(s *policy.State, m *policy.Mitigation, e policy.Entry) p
 
 // resumeRefusedText explains why the step that was lifted for a probe was refused when it became
 // due again. It returns "" if no step was refused.
-func notTakenAgain(m *policy.Mitigation) string {
+func resumeRefusedText(m *policy.Mitigation) string {
 	if m.Blocked.Code == "" {
 		return ""
 	}
@@ -123,17 +123,17 @@ func notTakenAgain(m *policy.Mitigation) string {
 // If there is none, or that step is refused, the copy has no rules during the probe. While the
 // cluster is frozen, the current hold or probe is extended instead, because the step could not be
 // restored.
-func forProbe(m *policy.Mitigation, s *policy.State, e policy.Entry) *policy.Mitigation {
+func liftForProbe(m *policy.Mitigation, s *policy.State, e policy.Entry) *policy.Mitigation {
 	next, did := *m, "nothing"
-	if why := frozen(s, e); why.Code != "" {
+	if refusal := checkFreeze(s, e); refusal.Code != "" {
 		next.Hold.Until = e.At.Add(policy.ProbeTime)
-		outliveHold(&next, s.Safeguards())
+		extendPastHold(&next, s.Safeguards())
 		if next.Phase == policy.Ending {
-			quieten(&next, e)
+			startHoldDown(&next, e)
 		}
-		if n := len(m.History); n == 0 || m.History[n-1].Code != why.Code {
+		if n := len(m.History); n == 0 || m.History[n-1].Code != refusal.Code {
 			// Record the freeze once, not at every extension.
-			next.AddEvent(policy.Event{At: e.At, What: policy.EventHeld, By: e.By, Code: why.Code, Text: "it stays as it is, though its time is over: " + why.Text})
+			next.AddEvent(policy.Event{At: e.At, What: policy.EventHeld, By: e.By, Code: refusal.Code, Text: "it stays as it is, though its time is over: " + refusal.Text})
 		}
 		return &next
 	}
@@ -142,10 +142,10 @@ func forProbe(m *policy.Mitigation, s *policy.State, e policy.Entry) *policy.Mit
 		to--
 	}
 	if to >= 0 {
-		if milder, why := atStep(m, s, to, e); why.Code == "" {
+		if milder, refusal := withStep(m, s, to, e); refusal.Code == "" {
 			next, did = *milder, fmt.Sprintf("step %d of %d, %s", to+1, len(m.Ladder), milder.Action)
 		} else {
-			did = fmt.Sprintf("nothing (step %d, %s, was refused: %s)", to+1, m.Ladder[to].Action, why.Text)
+			did = fmt.Sprintf("nothing (step %d, %s, was refused: %s)", to+1, m.Ladder[to].Action, refusal.Text)
 		}
 	}
 	if next.Held() {
@@ -166,8 +166,8 @@ func forProbe(m *policy.Mitigation, s *policy.State, e policy.Entry) *policy.Mit
 		Text: fmt.Sprintf("%s instead of %s for a probe of %s: if the circuit fills again, the provider is asked again at once, for twice as long", did, m.Action, reason.Span(policy.ProbeTime)),
 	})
 	if next.Phase == policy.Ending {
-		quieten(&next, e)
-		askToRelax(&next, e)
+		startHoldDown(&next, e)
+		requestRelaxApproval(&next, e)
 	} else if next.Awaits.Kind == policy.AskStep {
 		// The approval request concerned the previous step.
 		next.Awaits = policy.PendingApproval{}

@@ -12,7 +12,7 @@ import (
 )
 
 // stepsKeptUnder returns the escalation steps of m that stay in force when m moves to action.
-func keptUnder(m *policy.Mitigation, s *policy.State, action attack.Action) []policy.KeptStep {
+func stepsKeptUnder(m *policy.Mitigation, s *policy.State, action attack.Action) []policy.KeptStep {
 	var kept []policy.KeptStep
 	for step := range m.InForce {
 		if s.Composes() && step.Action.RouteKind() < action.RouteKind() {
@@ -25,19 +25,19 @@ func keptUnder(m *policy.Mitigation, s *policy.State, action attack.Action) []po
 // recomputeKeptSteps recomputes the kept escalation steps of m for its targets and the protected
 // space in after. It reports whether any rule changed, and describes the coverage that the steps
 // lose. It modifies m, which must be an unshared copy.
-func recutKept(m *policy.Mitigation, before, after *policy.State, b *budget) (changed bool, lost []string) {
+func recomputeKeptSteps(m *policy.Mitigation, before, after *policy.State, b *routerBudget) (changed bool, lost []string) {
 	var kept []policy.KeptStep
 	var sources []flowspec.Match
 	for _, k := range m.Kept {
 		was := m.AtKeptStep(k)
-		variants := slices.DeleteFunc(slices.Clone(was.Variants), func(v flowspec.Match) bool { return newlyProtected(before, after, v) })
+		variants := slices.DeleteFunc(slices.Clone(was.Variants), func(v flowspec.Match) bool { return sourceNewlyProtected(before, after, v) })
 		now := policy.KeptStep{Action: k.Action}
 		if len(variants) > 0 && (k.Action.Scrubber != "" || checkRedirectTarget(after, k.Action, m.Targets).Code == "") {
-			next := recutMitigation(was, after, variants, b)
-			if rules, why := makeRules(next.parts, k.Action, limitSharesOf(was)); why.Code == "" && len(rules) > 0 {
+			next := recomputeParts(was, after, variants, b)
+			if rules, refusal := makeRules(next.parts, k.Action, limitSharesOf(was)); refusal.Code == "" && len(rules) > 0 {
 				now = policy.KeptStep{Action: k.Action, Pieces: next.cut.Pieces, Rules: rules, Services: next.services}
 				kept = append(kept, now)
-				lost = append(lost, next.lostRules(m)...)
+				lost = append(lost, next.lostRuleNotes(m)...)
 			}
 		}
 		if len(variants) < len(was.Variants) && len(variants) > 0 {
@@ -48,7 +48,7 @@ func recutKept(m *policy.Mitigation, before, after *policy.State, b *budget) (ch
 		if gone := space.Subtract(allowed, now.Pieces); len(gone) > 0 {
 			lost = append(lost, fmt.Sprintf("no longer applies its earlier step (%s) to %s", k.Action, space.List(gone)))
 		}
-		b.move(was, m.AtKeptStep(now))
+		b.replaceUsage(was, m.AtKeptStep(now))
 		changed = changed || !slices.EqualFunc(k.Rules, now.Rules, flowspec.Rule.Equal)
 	}
 	if m.Kept = kept; sources != nil {

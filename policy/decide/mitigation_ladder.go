@@ -32,13 +32,13 @@ func NextStep(m *policy.Mitigation, s *policy.State) (at time.Time, waits reason
 	if !ok {
 		return time.Time{}, m.Blocked
 	}
-	if r := byHandOnly(m, s); r.Code != "" {
+	if r := checkOptOut(m, s); r.Code != "" {
 		return time.Time{}, r
 	}
 	if m.Blocked.Code != "" {
 		return at, m.Blocked
 	}
-	return at, waitsForLink(m, s)
+	return at, circuitWaitReason(m, s)
 }
 
 // EscalateRequest moves mitigations whose attack outlasts their current escalation step to the next
@@ -63,45 +63,45 @@ func decideEscalate(s *policy.State, r *EscalateRequest, e policy.Entry) Decisio
 	var waits reason.Reason
 	var gains []string
 	trial := s
-	var taken, asked, stay int
-	links := fullLinks(s, r.Loads, r.Attacks, e.At)
-	for _, report := range reportsInTurn(s, r.Reports) {
+	var taken, awaiting, blocked int
+	links := fullCircuits(s, r.Loads, r.Attacks, e.At)
+	for _, report := range sortForEscalation(s, r.Reports) {
 		m, ok := trial.Mitigation(report.ID)
 		if !ok || !outlastsStep(m, report, e) {
 			continue
 		}
-		asks := nextAsked(m, trial)
-		full, why := linksToBlackhole(links, asks, m, report, e.At)
+		upstreams := nextStepUpstreams(m, trial)
+		full, refusal := circuitsToRelieve(links, upstreams, m, report, e.At)
 		var next *policy.Mitigation
 		switch {
-		case len(asks) == 0 || len(full) > 0:
-			next, why = escalate(m, trial, report, full, e)
-		case why.Code == "":
-			waits = waitsForLink(m, s)
+		case len(upstreams) == 0 || len(full) > 0:
+			next, refusal = escalate(m, trial, report, full, e)
+		case refusal.Code == "":
+			waits = circuitWaitReason(m, s)
 			continue
 		}
-		if next == nil && why.Code == m.Blocked.Code {
+		if next == nil && refusal.Code == m.Blocked.Code {
 			continue
 		}
 		if next == nil {
-			next = withStepRefused(m, why, e)
-			stay++
+			next = withStepRefused(m, refusal, e)
+			blocked++
 		} else if next.Step == m.Step {
-			asked++
-			relieve(full, report.Rate)
+			awaiting++
+			subtractAttack(full, report.Rate)
 		} else {
 			taken++
-			if relieve(notAsked(trial, full, next), report.Rate); len(full) > 0 {
-				gains = append(gains, fmt.Sprintf("M%d: %s", m.ID, whyAsked(next, s, full)))
+			if subtractAttack(circuitsNotYetAsked(trial, full, next), report.Rate); len(full) > 0 {
+				gains = append(gains, fmt.Sprintf("M%d: %s", m.ID, upstreamRequestText(next, s, full)))
 			}
 		}
 		part := Decision{Mitigations: []*policy.Mitigation{next}, Changes: []policy.Change{&policy.PutMitigation{Mitigation: next}}}
 		if next.Step > m.Step {
-			if part = part.superseding(trial, next, supersededBy(next, trial), e); part.Verdict.Kind == policy.Refused {
+			if part = part.withSuperseded(trial, next, supersededBy(next, trial), e); part.Verdict.Kind == policy.Refused {
 				return part
 			}
 		}
-		d.amend(part.Mitigations)
+		d.updateMitigations(part.Mitigations)
 		d.Changes = append(d.Changes, part.Changes...)
 		var err error
 		if trial, err = trial.Apply(policy.Entry{Index: s.Index() + 1, At: e.At, By: e.By, Reason: e.Reason}, part.Changes); err != nil {
@@ -112,11 +112,11 @@ func decideEscalate(s *policy.State, r *EscalateRequest, e policy.Entry) Decisio
 	case len(d.Changes) == 0 && waits.Code != "":
 		return Decision{Verdict: policy.Verdict{Kind: policy.Observed, Reason: waits}}
 	case len(d.Changes) == 0:
-		return observe(reason.NothingToDo, 0, "no mitigation takes a step")
+		return observef(reason.NothingToDo, 0, "no mitigation takes a step")
 	}
-	text := fmt.Sprintf("%s the next step, %d stay where they are", format.Plural(taken, "mitigation")+reason.Choose(taken, " takes", " take"), stay)
-	if asked > 0 {
-		text += fmt.Sprintf(", %d await approval for it", asked)
+	text := fmt.Sprintf("%s the next step, %d stay where they are", format.Plural(taken, "mitigation")+reason.Choose(taken, " takes", " take"), blocked)
+	if awaiting > 0 {
+		text += fmt.Sprintf(", %d await approval for it", awaiting)
 	}
 	if len(gains) > 0 {
 		text += "; " + strings.Join(gains, "; ")
@@ -127,7 +127,7 @@ func decideEscalate(s *policy.State, r *EscalateRequest, e policy.Entry) Decisio
 
 // sortForEscalation returns the reports in the order in which their mitigations are escalated.
 // Those whose next step involves an upstream come last, with the largest attack first.
-func reportsInTurn(s *policy.State, reports []policy.AttackReport) []policy.AttackReport {
+func sortForEscalation(s *policy.State, reports []policy.AttackReport) []policy.AttackReport {
 	var out, asking []policy.AttackReport
 	for _, r := range reports {
 		if m, ok := s.Mitigation(r.ID); ok && len(m.NextAsks()) > 0 {
@@ -154,45 +154,45 @@ func outlastsStep(m *policy.Mitigation, r policy.AttackReport, e policy.Entry) b
 // escalate returns a copy of m at its next escalation step, or nil and the refusal. If the step
 // needs approval, the copy stays at its step and holds the approval request. full lists the full
 // circuits that justify an upstream step.
-func escalate(m *policy.Mitigation, s *policy.State, r policy.AttackReport, full []*fullLink, e policy.Entry) (*policy.Mitigation, reason.Reason) {
+func escalate(m *policy.Mitigation, s *policy.State, r policy.AttackReport, full []*fullCircuit, e policy.Entry) (*policy.Mitigation, reason.Reason) {
 	to := m.NextStepIndex()
-	sure := confidenceOf(m, s, r)
-	if reason := holdStep(m, s, to, sure, e); reason.Code != "" {
+	confidence := jointConfidenceOf(m, s, r)
+	if reason := checkStepAllowed(m, s, to, confidence, e); reason.Code != "" {
 		reason.Text = fmt.Sprintf("step %d (%s): %s", to+1, m.Ladder[to].Action, reason.Text)
 		return nil, reason
 	}
-	if floor := m.Ladder[to].MinConfidence; sure < floor {
+	if floor := m.Ladder[to].MinConfidence; confidence < floor {
 		return nil, reason.LowConfidence.Textf("step %d (%s) asks for a confidence of %v, the last signal %s%s",
-			to+1, m.Ladder[to].Action, floor, inventory.StatedConfidence(r.Confidence), jointConfidenceText(sure, r.Confidence))
+			to+1, m.Ladder[to].Action, floor, inventory.StatedConfidence(r.Confidence), jointConfidenceText(confidence, r.Confidence))
 	}
-	next, why := atStepFor(m, s, to, r.Rate, e)
+	next, why := withStepForRate(m, s, to, r.Rate, e)
 	if why.Code != "" {
 		why.Text = fmt.Sprintf("step %d (%s): %s", to+1, m.Ladder[to].Action, why.Text)
 		return nil, why
 	}
-	if need := stepApproval(m.Ladder[to], s, m, next); need.Code != "" && !inProbe(m, e.At) {
+	if need := stepApprovalReason(m.Ladder[to], s, m, next); need.Code != "" && !inProbe(m, e.At) {
 		// A step that is restored during a probe was already approved.
 		if m.Awaits.Kind != "" { // A mitigation can have only one approval request at a time.
 			return nil, reason.AwaitsApproval.Textf("step %d (%s): %s awaits approval first", to+1, m.Ladder[to].Action, m.Asked())
 		}
 		if len(full) > 0 {
-			need.Text += "; " + whyAsked(next, s, full)
+			need.Text += "; " + upstreamRequestText(next, s, full)
 		}
 		cp := *m
 		cp.Blocked = reason.Reason{}
-		askApproval(&cp, policy.PendingApproval{Kind: policy.AskStep, Step: to, Why: need}, s.Safeguards(), e)
+		requestApproval(&cp, policy.PendingApproval{Kind: policy.AskStep, Step: to, Why: need}, s.Safeguards(), e)
 		return &cp, reason.Reason{}
 	}
-	if reason := tooFastFor(m, s, len(next.Rules), e); reason.Code != "" {
+	if reason := checkStepRate(m, s, len(next.Rules), e); reason.Code != "" {
 		return nil, reason
 	}
 	text := fmt.Sprintf("step %d of %d, %s %s %s: the attack is still reported %s after the step before began%s",
-		to+1, len(m.Ladder), next.Action, relationTo(next, m), m.Action, reason.Span(e.At.Sub(m.StepSince).Truncate(time.Second)), confidenceText(sure, r.Confidence))
-	if why := next.FallbackText(); why != "" && to == scrubStep(m) {
+		to+1, len(m.Ladder), next.Action, stepRelationText(next, m), m.Action, reason.Span(e.At.Sub(m.StepSince).Truncate(time.Second)), confidenceText(confidence, r.Confidence))
+	if why := next.FallbackText(); why != "" && to == scrubberStepIndex(m) {
 		text = fmt.Sprintf("step %d of %d, %s, %s", to+1, len(m.Ladder), m.Ladder[to].Action, why)
 	}
 	if len(full) > 0 {
-		text += fmt.Sprintf("; %s; %s", whyAsked(next, s, full), holdText(next))
+		text += fmt.Sprintf("; %s; %s", upstreamRequestText(next, s, full), holdText(next))
 	}
 	next.AddEvent(policy.Event{At: e.At, What: policy.EventEscalated, By: e.By, Code: reason.Escalated, Text: text})
 	return next, reason.Reason{}
@@ -200,7 +200,7 @@ func escalate(m *policy.Mitigation, s *policy.State, r policy.AttackReport, full
 
 // stepRelationText returns "in addition to" if m keeps the step of was in force, and "instead of"
 // otherwise.
-func relationTo(m *policy.Mitigation, was *policy.Mitigation) string {
+func stepRelationText(m *policy.Mitigation, was *policy.Mitigation) string {
 	if len(m.Kept) > len(was.Kept) {
 		return "in addition to"
 	}
@@ -209,39 +209,39 @@ func relationTo(m *policy.Mitigation, was *policy.Mitigation) string {
 
 // stepApprovalReason returns the reason why escalating m to next by the given step needs approval,
 // or the zero Reason if it does not.
-func stepApproval(d inventory.Step, s *policy.State, m, next *policy.Mitigation) reason.Reason {
-	var why []string
-	if d.Mode == inventory.ModeApprove {
-		why = append(why, fmt.Sprintf("policy %s asks for approval of this step", m.Policy))
+func stepApprovalReason(step inventory.Step, s *policy.State, m, next *policy.Mitigation) reason.Reason {
+	var approvalReasons []string
+	if step.Mode == inventory.ModeApprove {
+		approvalReasons = append(approvalReasons, fmt.Sprintf("policy %s asks for approval of this step", m.Policy))
 	}
 	action := next.Action
-	if d.Action.Scrubber != "" {
+	if step.Action.Scrubber != "" {
 		// Check the redirect even in standby, because the traffic is diverted later without another
 		// approval.
-		action = d.Action
+		action = step.Action
 	}
-	if text := tooFar(s.Safeguards(), next.Cut.Pieces, action); text != "" {
-		why = append(why, text)
+	if text := excessBlastRadiusText(s.Safeguards(), next.Cut.Pieces, action); text != "" {
+		approvalReasons = append(approvalReasons, text)
 	}
-	return inventory.Needed(why)
+	return inventory.Needed(approvalReasons)
 }
 
 // jointConfidenceText returns a clause that gives the trust-weighted joint confidence of all
 // detectors, or "" if it equals the confidence stated by the last signal.
-func jointConfidenceText(sure, stated float64) string {
-	if sure == stated {
+func jointConfidenceText(joint, stated float64) string {
+	if joint == stated {
 		return ""
 	}
-	return fmt.Sprintf(", with the other detectors and the trust in each it is %v", sure)
+	return fmt.Sprintf(", with the other detectors and the trust in each it is %v", joint)
 }
 
 // confidenceText formats, in parentheses, the confidence with which an escalation step was taken.
 // It returns "" if no detector reported a confidence.
-func confidenceText(sure, stated float64) string {
-	if sure == stated {
-		return measured(&attack.Signal{Confidence: stated})
+func confidenceText(joint, stated float64) string {
+	if joint == stated {
+		return measurementText(&attack.Signal{Confidence: stated})
 	}
-	return fmt.Sprintf(" (the last signal %s%s)", inventory.StatedConfidence(stated), jointConfidenceText(sure, stated))
+	return fmt.Sprintf(" (the last signal %s%s)", inventory.StatedConfidence(stated), jointConfidenceText(joint, stated))
 }
 
 // withStepRefused returns a copy of m that records the refusal of its next escalation step.
@@ -254,40 +254,40 @@ func withStepRefused(m *policy.Mitigation, reason reason.Reason, e policy.Entry)
 
 // withStep returns a copy of m at the escalation step with index to. The step is evaluated like a
 // new mitigation against s, and never widens the destinations of m.
-func atStep(m *policy.Mitigation, s *policy.State, to int, e policy.Entry) (*policy.Mitigation, reason.Reason) {
-	return atStepFor(m, s, to, m.Diversion.Rate, e)
+func withStep(m *policy.Mitigation, s *policy.State, to int, e policy.Entry) (*policy.Mitigation, reason.Reason) {
+	return withStepForRate(m, s, to, m.Diversion.Rate, e)
 }
 
 // withStepForRate is like withStep, but a scrubber must have free capacity for the given attack
 // rate.
-func atStepFor(m *policy.Mitigation, s *policy.State, to int, rate flowspec.BytesPerSecond, e policy.Entry) (next *policy.Mitigation, why reason.Reason) {
-	if action := stillPossible(m, s, m.Ladder[to].Action); action.Scrubber != "" {
-		next, why = atScrubber(m, s, action, rate, e)
-	} else if next, why = withAction(m, s, m, action); why.Code == "" && to < scrubStep(m) {
+func withStepForRate(m *policy.Mitigation, s *policy.State, to int, rate flowspec.BytesPerSecond, e policy.Entry) (next *policy.Mitigation, refusal reason.Reason) {
+	if action := withUsableUpstreams(m, s, m.Ladder[to].Action); action.Scrubber != "" {
+		next, refusal = withScrubberStep(m, s, action, rate, e)
+	} else if next, refusal = withAction(m, s, m, action); refusal.Code == "" && to < scrubberStepIndex(m) {
 		next.Diversion = policy.Diversion{}
 	}
-	if why.Code == "" {
+	if refusal.Code == "" {
 		next.Step, next.StepSince = to, e.At
 		next.Blocked = reason.Reason{}
 		startHold(next, m, s.Safeguards(), e)
 	}
-	return next, why
+	return next, refusal
 }
 
 // withAction returns a copy of m with another action, evaluated against s like a new mitigation
 // that replaces old. m is either old or a modified copy of it. The result never has wider
 // destinations than m.
 func withAction(m *policy.Mitigation, s *policy.State, old *policy.Mitigation, action attack.Action) (*policy.Mitigation, reason.Reason) {
-	p, found, why := rejudge(m, s, old, true, action)
-	if why.Code != "" {
-		return nil, why
+	p, found, refusal := reevaluate(m, s, old, true, action)
+	if refusal.Code != "" {
+		return nil, refusal
 	}
-	if why = p.unlimits(m); why.Code != "" {
-		return nil, why
+	if refusal = p.checkLimitNotLifted(m); refusal.Code != "" {
+		return nil, refusal
 	}
-	rules, why := makeRules(p.shaped(), p.action, p.limitShares)
-	if why.Code != "" {
-		return nil, why
+	rules, refusal := makeRules(p.ruleParts(), p.action, p.limitShares)
+	if refusal.Code != "" {
+		return nil, refusal
 	}
 	cp := *m
 	cp.Variants = p.variants
@@ -304,8 +304,8 @@ func withAction(m *policy.Mitigation, s *policy.State, old *policy.Mitigation, a
 	cp.Matches = before
 	cp.Services = p.services
 	cp.Edges = p.edges
-	if cp.Kept = keptUnder(m, s, p.action); len(cp.Kept) > 0 && !slices.Equal(m.Targets, old.Targets) {
-		_, lost := recutKept(&cp, s, s, newBudget(s, deepest))
+	if cp.Kept = stepsKeptUnder(m, s, p.action); len(cp.Kept) > 0 && !slices.Equal(m.Targets, old.Targets) {
+		_, lost := recomputeKeptSteps(&cp, s, s, newRouterBudget(s, unlimitedDepth))
 		addNotes(&cp, lost...)
 	}
 	addNotes(&cp, slices.Concat(p.upstreamNotes(s), p.notes, found.notes)...)
@@ -315,15 +315,15 @@ func withAction(m *policy.Mitigation, s *policy.State, old *policy.Mitigation, a
 // draftFromMitigation returns a draft that applies action to the destinations of m, recomputed
 // under s and never widened. It returns a refusal if the targets have changed owner, the action
 // does not suit their family, or no destination remains.
-func draftFor(m *policy.Mitigation, s *policy.State, action attack.Action) (*draft, reason.Reason) {
+func draftFromMitigation(m *policy.Mitigation, s *policy.State, action attack.Action) (*draft, reason.Reason) {
 	if step := m.StepOfKind(action.RouteKind()); step != nil {
 		// Start from the kept step, which may cover addresses that the blackhole exempts.
 		m = step
 	}
 	sg := s.Safeguards()
-	customer, why := customerOf(s, m.Targets, sg)
-	if why.Code != "" {
-		return nil, why
+	customer, refusal := customerOf(s, m.Targets, sg)
+	if refusal.Code != "" {
+		return nil, refusal
 	}
 	if customer.ID != m.Customer {
 		return nil, reason.TargetNotOfficial.Textf("%s is now space of customer %s", space.List(m.Targets), customer.ID)
@@ -333,13 +333,13 @@ func draftFor(m *policy.Mitigation, s *policy.State, action attack.Action) (*dra
 		return nil, reason.Reason{Code: reason.ActionFamily, Text: text}
 	}
 	p := &draft{
-		origin: m.Origin, policy: m.Policy, source: m.Source, vector: m.Vector, customer: customer, targets: m.Targets, variants: m.AttackMatches(),
+		origin: m.Origin, policyName: m.Policy, source: m.Source, vector: m.Vector, customer: customer, targets: m.Targets, variants: m.AttackMatches(),
 		action: action, groups: m.Groups, lifetime: m.Lifetime, services: m.Services, reported: m.Reported,
 		limitShares: limitSharesOf(m),
 	}
-	if old := replacedBy(m, s); old != nil {
-		p.gathered = []*policy.Mitigation{old}
-		p.has = p.soleRules(s, p.gathered)
+	if old := mitigationReplacedBy(m, s); old != nil {
+		p.replaced = []*policy.Mitigation{old}
+		p.replacedRules = p.exclusiveRules(s, p.replaced)
 	}
 	if action.Kind == attack.RTBH {
 		p.variants = policy.MatchAll(family)
@@ -351,9 +351,9 @@ func draftFor(m *policy.Mitigation, s *policy.State, action attack.Action) (*dra
 		whole.Cut.Pieces = space.Fewest(m.Cut.Pieces)
 	}
 	if action.Scrubber != "" {
-		p.variants, whole.Cut.Pieces = m.ScrubMatches(), withServices(m, customer)
+		p.variants, whole.Cut.Pieces = m.ScrubMatches(), piecesIncludingServices(m, customer)
 	}
-	if p.cut = recut(s, &whole, max(sg.MaxPieces, len(whole.Cut.Pieces))); len(p.cut.Pieces) == 0 {
+	if p.cut = recomputeCut(s, &whole, max(sg.MaxPieces, len(whole.Cut.Pieces))); len(p.cut.Pieces) == 0 {
 		return nil, reason.NothingLeft.Textf("nothing of %s remains for customer %s: exempt are %s",
 			space.List(m.Targets), m.Customer, space.ExemptList(p.cut.Exempt))
 	}
@@ -362,10 +362,10 @@ func draftFor(m *policy.Mitigation, s *policy.State, action attack.Action) (*dra
 
 // checkConfidence returns a refusal if the joint confidence is too low for the first escalation
 // step, or if too few detectors report the attack.
-func (p *draft) unsure(s *policy.State) reason.Reason {
-	if p.confidence >= p.floor {
-		return p.lacksQuorum(s)
+func (p *draft) checkConfidence(s *policy.State) reason.Reason {
+	if p.confidence >= p.minConfidence {
+		return p.checkQuorum(s)
 	}
 	return reason.LowConfidence.Textf("policy %s asks for a confidence of %v before it does anything, the signal %s%s",
-		p.policy, p.floor, inventory.StatedConfidence(p.seen.Confidence), jointConfidenceText(p.confidence, p.seen.Confidence))
+		p.policyName, p.minConfidence, inventory.StatedConfidence(p.signal.Confidence), jointConfidenceText(p.confidence, p.signal.Confidence))
 }

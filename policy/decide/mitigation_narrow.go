@@ -17,46 +17,46 @@ import (
 // minNarrowInterval is the minimum time between two narrowings of a mitigation, so that its rules
 // do not flap with each update. In addition, a mitigation narrows only to less than half of its
 // addresses.
-const narrowEvery = time.Minute
+const minNarrowInterval = time.Minute
 
 // maxAttacksToNarrow is the largest number of attacks with which a mitigation can still narrow,
 // because each report of one attack examines all of them. It equals the maximum number of targets
 // in a signal.
-const maxRemaining = inventory.MaxTargets
+const maxAttacksToNarrow = inventory.MaxTargets
 
 // mustNotNarrow reports whether m stays unchanged although it covers the draft p. That is so if the
 // targets are the same, if m is in an upstream hold or probe, or if m is aggregated and either
 // changed too recently or would keep at least half of its addresses.
-func holdsStill(m *policy.Mitigation, p *draft, e policy.Entry) bool {
+func mustNotNarrow(m *policy.Mitigation, p *draft, e policy.Entry) bool {
 	if slices.Equal(m.Targets, p.targets) || m.Hold.Until.After(e.At) {
 		return true
 	}
 	if len(m.Reported) == 0 {
 		return false
 	}
-	return e.At.Sub(narrowedAt(m)) < narrowEvery || halfOrMore(p.cut.Pieces, m)
+	return e.At.Sub(lastNarrowedAt(m)) < minNarrowInterval || isAtLeastHalfOf(p.cut.Pieces, m)
 }
 
 // notNarrowedText explains why, and until when, m stays unchanged although the reported targets
 // differ from its own. It returns "" if they do not differ.
-func (p *draft) whyUnchanged(m *policy.Mitigation, alone bool, e policy.Entry) string {
-	if slices.Equal(m.Targets, p.targets) || slices.Equal(reportedExtent(m), space.Fewest(p.extent())) {
+func (p *draft) notNarrowedText(m *policy.Mitigation, onlyCause bool, e policy.Entry) string {
+	if slices.Equal(m.Targets, p.targets) || slices.Equal(reportedTargetsOf(m), space.Fewest(p.reportedTargets())) {
 		return ""
 	}
-	text := fmt.Sprintf("what is reported by now, %s, is less than the %s that it acts on", space.List(p.extent()), space.List(m.Targets))
-	switch until := narrowedAt(m).Add(narrowEvery); {
+	text := fmt.Sprintf("what is reported by now, %s, is less than the %s that it acts on", space.List(p.reportedTargets()), space.List(m.Targets))
+	switch until := lastNarrowedAt(m).Add(minNarrowInterval); {
 	case inHold(m, e.At):
 		return text + ", which proves nothing while the provider discards it: " + holdText(m)
 	case len(m.OffloadedTo()) > 0:
 		return text + ", which proves nothing while the provider filters it"
 	case m.Hold.Until.After(e.At):
 		return text + fmt.Sprintf(": it stays as it is until the probe is over at %s", m.Hold.Until.UTC().Format(time.RFC3339))
-	case halfOrMore(p.cut.Pieces, m):
+	case isAtLeastHalfOf(p.cut.Pieces, m):
 		return text + ", but half of its addresses or more: it stays as it is, so that it does not flap"
 	case e.At.Before(until):
 		return text + fmt.Sprintf(": it stays as it is until %s, %s after it began or narrowed, so that it does not flap; then a report narrows it",
-			until.UTC().Format(time.RFC3339), reason.Span(narrowEvery))
-	case !alone:
+			until.UTC().Format(time.RFC3339), reason.Span(minNarrowInterval))
+	case !onlyCause:
 		return text + ": its other attacks keep it as it is"
 	}
 	return text + ": it stays as it is"
@@ -64,23 +64,23 @@ func (p *draft) whyUnchanged(m *policy.Mitigation, alone bool, e policy.Entry) s
 
 // isAtLeastHalfOf reports whether pieces contain at least half as many addresses as the
 // destinations of m.
-func halfOrMore(pieces []netip.Prefix, m *policy.Mitigation) bool {
+func isAtLeastHalfOf(pieces []netip.Prefix, m *policy.Mitigation) bool {
 	return space.SizeOf(pieces)*2 >= space.SizeOf(m.Cut.Pieces)
 }
 
 // decideNarrowing narrows m, which has several attacks, to the targets that these now report
 // together, and aggregates the targets again. It never widens m: targets outside m get a mitigation
 // of their own. It returns false if m stays unchanged.
-func (p *draft) narrow(s *policy.State, m *policy.Mitigation, attack *policy.PutAttack, e policy.Entry) (Decision, bool) {
+func (p *draft) decideNarrowing(s *policy.State, m *policy.Mitigation, attack *policy.PutAttack, e policy.Entry) (Decision, bool) {
 	causes := len(m.Causes) + m.MoreCauses
 	hidden := m.Hold.Until.After(e.At) || len(m.OffloadedTo()) > 0
-	tooSoon := e.At.Sub(narrowedAt(m)) < narrowEvery
-	eligible := causes >= 2 && causes <= maxRemaining
+	tooSoon := e.At.Sub(lastNarrowedAt(m)) < minNarrowInterval
+	eligible := causes >= 2 && causes <= maxAttacksToNarrow
 	mustWait := hidden || tooSoon
-	if !eligible || mustWait || halfOrMore(p.cut.Pieces, m) {
+	if !eligible || mustWait || isAtLeastHalfOf(p.cut.Pieces, m) {
 		return Decision{}, false
 	}
-	next, text := p.narrowTo(s, m, &attack.Attack, e)
+	next, text := p.narrowToReported(s, m, &attack.Attack, e)
 	if next == nil {
 		return Decision{}, false
 	}
@@ -95,12 +95,12 @@ func (p *draft) narrow(s *policy.State, m *policy.Mitigation, attack *policy.Put
 // narrowToReported returns a copy of m narrowed to the targets that its attacks report, and a
 // description of the change. It uses latest instead of the stored record of that attack. It returns
 // nil if m stays unchanged.
-func (p *draft) narrowTo(s *policy.State, m *policy.Mitigation, latest *policy.Attack, e policy.Entry) (*policy.Mitigation, string) {
+func (p *draft) narrowToReported(s *policy.State, m *policy.Mitigation, latest *policy.Attack, e policy.Entry) (*policy.Mitigation, string) {
 	left, known := remainingTargets(m, s, latest)
 	if left = space.Outermost(space.Intersect(space.Outermost(left), m.Targets)); !known || len(left) == 0 {
 		return nil, ""
 	}
-	next := p.narrowed(s, m, left)
+	next := p.narrowedMitigation(s, m, left)
 	if next == nil {
 		return nil, ""
 	}
@@ -132,29 +132,29 @@ func (d *Decision) scheduleNarrowing(s *policy.State, e policy.Entry) {
 		if !m.NarrowAt.IsZero() || !lostCause || singleAddress {
 			continue
 		}
-		narrowLater(m, e)
+		setNarrowTime(m, e)
 	}
 }
 
 // setNarrowTime sets m.NarrowAt to the end of a hold-down time that starts now, or to the end of
 // minNarrowInterval if that is later. m must be an unshared copy.
-func narrowLater(m *policy.Mitigation, e policy.Entry) {
-	m.NarrowAt = slices.MaxFunc([]time.Time{e.At.Add(max(m.QuietTime(), time.Second)), narrowedAt(m).Add(narrowEvery)}, time.Time.Compare)
+func setNarrowTime(m *policy.Mitigation, e policy.Entry) {
+	m.NarrowAt = slices.MaxFunc([]time.Time{e.At.Add(max(m.QuietTime(), time.Second)), lastNarrowedAt(m).Add(minNarrowInterval)}, time.Time.Compare)
 }
 
 // attackHasShrunk reports whether the attack has dropped some of its targets and now covers less
 // than half of m. The attack may never be reported again, so the caller schedules the narrowing.
-func (p *draft) shrinks(s *policy.State, m *policy.Mitigation, now *policy.Attack) bool {
+func (p *draft) attackHasShrunk(s *policy.State, m *policy.Mitigation, now *policy.Attack) bool {
 	was, known := s.Attack(now.Source, now.AttackID)
 	if !s.Composes() || !known {
 		return false
 	}
-	return !halfOrMore(p.cut.Pieces, m) && !space.Covered(was.Targets, now.Targets)
+	return !isAtLeastHalfOf(p.cut.Pieces, m) && !space.Covered(was.Targets, now.Targets)
 }
 
 // mustLogTargets reports whether an attack's new targets must be logged immediately, because a
 // scheduled narrowing of m uses the logged targets without waiting for a report.
-func narrowsBy(m *policy.Mitigation, s *policy.State, was, now *policy.Attack) bool {
+func mustLogTargets(m *policy.Mitigation, s *policy.State, was, now *policy.Attack) bool {
 	if !s.Composes() || slices.Equal(was.Targets, now.Targets) {
 		return false
 	}
@@ -165,22 +165,22 @@ func narrowsBy(m *policy.Mitigation, s *policy.State, was, now *policy.Attack) b
 // narrowOnSchedule returns a copy of m as it is once NarrowAt is reached: narrowed if possible, and
 // otherwise unchanged. It postpones NarrowAt while an upstream hold, an offload or
 // minNarrowInterval lasts.
-func narrowToRemaining(m *policy.Mitigation, s *policy.State, e policy.Entry) *policy.Mitigation {
+func narrowOnSchedule(m *policy.Mitigation, s *policy.State, e policy.Entry) *policy.Mitigation {
 	cp := *m
-	cp.NarrowAt = slices.MaxFunc([]time.Time{m.Hold.Until, m.OffloadsEnd(), narrowedAt(m).Add(narrowEvery)}, time.Time.Compare)
+	cp.NarrowAt = slices.MaxFunc([]time.Time{m.Hold.Until, m.OffloadsEnd(), lastNarrowedAt(m).Add(minNarrowInterval)}, time.Time.Compare)
 	if cp.NarrowAt.After(e.At) {
 		return &cp
 	}
 	cp.NarrowAt = time.Time{}
-	p, why := draftFor(m, s, m.Action)
-	if why.Code != "" || len(m.Causes)+m.MoreCauses > maxRemaining {
+	p, refusal := draftFromMitigation(m, s, m.Action)
+	if refusal.Code != "" || len(m.Causes)+m.MoreCauses > maxAttacksToNarrow {
 		return &cp
 	}
 	var known bool
-	if p.taken, known = s.Policy(m.Policy); !known {
-		p.taken = &inventory.Policy{}
+	if p.selectedPolicy, known = s.Policy(m.Policy); !known {
+		p.selectedPolicy = &inventory.Policy{}
 	}
-	if next, _ := p.narrowTo(s, &cp, &policy.Attack{}, e); next != nil {
+	if next, _ := p.narrowToReported(s, &cp, &policy.Attack{}, e); next != nil {
 		return next
 	}
 	return &cp
@@ -189,17 +189,17 @@ func narrowToRemaining(m *policy.Mitigation, s *policy.State, e policy.Entry) *p
 // narrowedMitigation returns a copy of m restricted to the remaining targets, aggregated as its
 // policy specifies. It returns nil if these cover at least half of the addresses of m, or if the
 // narrower mitigation is refused, newly rounded or has too many destinations.
-func (p *draft) narrowed(s *policy.State, m *policy.Mitigation, left []netip.Prefix) *policy.Mitigation {
+func (p *draft) narrowedMitigation(s *policy.State, m *policy.Mitigation, remaining []netip.Prefix) *policy.Mitigation {
 	cp := *m
-	cp.Targets = left
-	if _, always := p.taken.Aggregates(p.vector); always && m.Action.Kind != attack.RTBH {
-		j := p.joiner(s)
-		cp.Targets = space.Intersect(space.Outermost(j.dense(left)), m.Targets)
+	cp.Targets = remaining
+	if _, always := p.selectedPolicy.Aggregates(p.vector); always && m.Action.Kind != attack.RTBH {
+		j := p.newAggregator(s)
+		cp.Targets = space.Intersect(space.Outermost(j.aggregateDense(remaining)), m.Targets)
 	}
-	if cp.Reported = nil; !slices.Equal(cp.Targets, left) {
-		cp.Reported = withReported(nil, left)
+	if cp.Reported = nil; !slices.Equal(cp.Targets, remaining) {
+		cp.Reported = mergeReported(nil, remaining)
 	}
-	if halfOrMore(space.Intersect(m.Cut.Pieces, cp.Targets), m) {
+	if isAtLeastHalfOf(space.Intersect(m.Cut.Pieces, cp.Targets), m) {
 		return nil
 	}
 	next, reason := withAction(&cp, s, m, m.Action)
@@ -215,7 +215,7 @@ func (p *draft) narrowed(s *policy.State, m *policy.Mitigation, left []netip.Pre
 
 // lastNarrowedAt returns the time at which m was last narrowed or took effect. A mitigation that
 // needed approval takes effect when it is approved.
-func narrowedAt(m *policy.Mitigation) time.Time {
+func lastNarrowedAt(m *policy.Mitigation) time.Time {
 	for _, ev := range slices.Backward(m.History) {
 		switch ev.What {
 		case policy.EventNarrowed, policy.EventApproved, policy.EventBreakGlass:
@@ -229,7 +229,7 @@ func narrowedAt(m *policy.Mitigation) time.Time {
 // hasNotNarrowedEvent reports whether the history of m records, since its last narrowing, that m
 // stays unchanged although fewer targets are reported. The event is added once, so that further
 // reports cause no log entries.
-func notedUnchanged(m *policy.Mitigation) bool {
+func hasNotNarrowedEvent(m *policy.Mitigation) bool {
 	for _, ev := range slices.Backward(m.History) {
 		switch {
 		case ev.What == policy.EventHeld && ev.Code == reason.Repetition:

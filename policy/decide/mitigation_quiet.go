@@ -13,7 +13,7 @@ import (
 // startHoldDown puts m into its hold-down time, during which it stays announced after its attack
 // has ended. For an upstream step the hold-down time lasts until the step is lifted, and after that
 // at least until the probe ends. It never extends past m.Expires. m must be an unshared copy.
-func quieten(m *policy.Mitigation, e policy.Entry) {
+func startHoldDown(m *policy.Mitigation, e policy.Entry) {
 	m.Phase = policy.Ending
 	if m.EndsAt = e.At.Add(m.QuietTime()); m.Held() || m.Idle() || m.EndsAt.Before(m.Hold.Until) {
 		m.EndsAt = m.Hold.Until
@@ -33,12 +33,12 @@ func quieten(m *policy.Mitigation, e policy.Entry) {
 // requestRelaxApproval requests approval to move m down one escalation step, if its policy relaxes
 // only with approval and no other request is pending. It modifies m, which must be an unshared
 // copy.
-func askToRelax(m *policy.Mitigation, e policy.Entry) {
+func requestRelaxApproval(m *policy.Mitigation, e policy.Entry) {
 	canRelax := m.Relax == inventory.RelaxApprove && m.Step > 0
 	if !canRelax || m.Held() || m.Awaits.Kind != "" {
 		return
 	}
-	askApproval(m, policy.PendingApproval{
+	requestApproval(m, policy.PendingApproval{
 		Kind: policy.AskRelax, Step: m.Step - 1, Until: m.EndsAt,
 		Why: reason.AwaitsApproval.Textf("policy %s relaxes with approval only; without one it ends from step %d", m.Policy, m.Step+1),
 	}, nil, e)
@@ -48,7 +48,7 @@ func askToRelax(m *policy.Mitigation, e policy.Entry) {
 // earlier expiry shortens the hold-down time, and a hold-down time that oldExpiry had truncated
 // starts again. It returns a suffix for the verdict, or "" if m is in neither a hold nor a
 // hold-down time. m must be an unshared copy.
-func quietOn(m *policy.Mitigation, before time.Time, e policy.Entry) string {
+func adjustHoldDown(m *policy.Mitigation, oldExpiry time.Time, e policy.Entry) string {
 	if m.Held() && m.Hold.Until.Before(m.Expires) {
 		if m.Phase == policy.Ending {
 			m.EndsAt = m.Hold.Until
@@ -58,8 +58,8 @@ func quietOn(m *policy.Mitigation, before time.Time, e policy.Entry) string {
 	if m.Phase != policy.Ending {
 		return ""
 	}
-	if !m.EndsAt.Before(before) {
-		quieten(m, e)
+	if !m.EndsAt.Before(oldExpiry) {
+		startHoldDown(m, e)
 	} else if m.EndsAt.After(m.Expires) {
 		m.EndsAt = m.Expires
 	}
@@ -69,19 +69,19 @@ func quietOn(m *policy.Mitigation, before time.Time, e policy.Entry) string {
 // tryHoldDown starts the hold-down time of m instead of ending it, and reports whether it did so.
 // It returns false if m has expired, or if m has neither a hold-down time nor a running hold or
 // offload.
-func (d *Decision) windDown(m *policy.Mitigation, end policy.EndCause, note string, e policy.Entry) bool {
+func (d *Decision) tryHoldDown(m *policy.Mitigation, end policy.EndCause, note string, e policy.Entry) bool {
 	hidden := m.Hold.Until.After(e.At) || m.OffloadsEnd().After(e.At)
 	if m.Quiet <= 0 && !hidden || !m.Expires.After(e.At) {
 		return false
 	}
 	cp := *m // Keep the causes, so that the record still shows why m was started.
-	quieten(&cp, e)
+	startHoldDown(&cp, e)
 	if end != policy.EndAttackOver && cp.EndsAt.After(cp.Hold.Until) {
 		// The attack moved to another mitigation, so only the hold or probe remains to be waited
 		// for.
 		cp.EndsAt = cp.Hold.Until
 	}
-	text := fmt.Sprintf("it stays announced for a hold-down time of %s%s", reason.Span(cp.EndsAt.Sub(e.At)), damping(m.Pulses))
+	text := fmt.Sprintf("it stays announced for a hold-down time of %s%s", reason.Span(cp.EndsAt.Sub(e.At)), pulseDampingText(m.Pulses))
 	if len(cp.OffloadedTo()) > 0 {
 		text = "that proves nothing while the provider filters it; " + text
 	}
@@ -92,7 +92,7 @@ func (d *Decision) windDown(m *policy.Mitigation, end policy.EndCause, note stri
 		}
 	}
 	cp.AddEvent(policy.Event{At: e.At, What: policy.EventQuiet, By: e.By, Code: reason.AttackOver, Text: note + ": " + text})
-	askToRelax(&cp, e)
+	requestRelaxApproval(&cp, e)
 	d.Mitigations = append(d.Mitigations, &cp)
 	d.Changes = append(d.Changes, &policy.PutMitigation{Mitigation: &cp})
 	return true
@@ -100,7 +100,7 @@ func (d *Decision) windDown(m *policy.Mitigation, end policy.EndCause, note stri
 
 // pulseDampingText returns a clause stating that the hold-down time is longer because the attack
 // has returned the given number of times, or "" if it has not returned.
-func damping(pulses int) string {
+func pulseDampingText(pulses int) string {
 	if pulses == 0 {
 		return ""
 	}
@@ -135,13 +135,13 @@ func revive(m *policy.Mitigation, cause policy.Cause, e policy.Entry) {
 // returns it. With RelaxAuto, m moves down one escalation step for another hold-down time.
 // Otherwise, or if that step is refused, m ends. An expired hold or probe is passed to
 // endHoldOrProbe.
-func (d *Decision) quietOver(s *policy.State, m *policy.Mitigation, e policy.Entry) (change policy.Change) {
-	if holdOver(m, e.At) {
-		return d.lift(s, m, e)
+func (d *Decision) endHoldDown(s *policy.State, m *policy.Mitigation, e policy.Entry) (change policy.Change) {
+	if holdOrProbeExpired(m, e.At) {
+		return d.endHoldOrProbe(s, m, e)
 	}
 	note := fmt.Sprintf("quiet for %s after the attack", reason.Span(m.QuietTime()))
 	if m.Lifted() {
-		if note = notTakenAgain(m); note == "" {
+		if note = resumeRefusedText(m); note == "" {
 			note = "the attack did not fill the circuit again"
 		}
 	}
@@ -157,22 +157,22 @@ func (d *Decision) quietOver(s *policy.State, m *policy.Mitigation, e policy.Ent
 	if m.Awaits.Kind == policy.AskRelax {
 		note = fmt.Sprintf("%s; nobody approved %s", note, m.Asked())
 	}
-	d.end(m, policy.EndAttackOver, note, e)
+	d.endMitigation(m, policy.EndAttackOver, note, e)
 	return d.Changes[len(d.Changes)-1]
 }
 
 // relaxStep returns a copy of m at the earlier escalation step with index to, in a new hold-down
 // time, or nil and the refusal.
 func relaxStep(m *policy.Mitigation, s *policy.State, to int, e policy.Entry) (*policy.Mitigation, reason.Reason) {
-	next, why := atStep(m, s, to, e)
-	if why.Code != "" {
-		return nil, why
+	next, refusal := withStep(m, s, to, e)
+	if refusal.Code != "" {
+		return nil, refusal
 	}
-	quieten(next, e)
+	startHoldDown(next, e)
 	next.AddEvent(policy.Event{
 		At: e.At, What: policy.EventRelaxed, By: e.By, Code: reason.AttackOver,
 		Text: fmt.Sprintf("step %d of %d, %s instead of %s, for another hold-down time of %s", next.Step+1, len(m.Ladder), next.Action, m.Action, reason.Span(next.EndsAt.Sub(e.At))),
 	})
-	askToRelax(next, e)
+	requestRelaxApproval(next, e)
 	return next, reason.Reason{}
 }

@@ -68,7 +68,7 @@ func decideRenew(s *policy.State, r *RenewRequest, e policy.Entry) Decision {
 		d.Changes = append(d.Changes, &policy.PutMitigation{Mitigation: &cp})
 	}
 	if len(d.Changes) == 0 {
-		return observe(reason.NothingToDo, 0, "no mitigation needs to be renewed")
+		return observef(reason.NothingToDo, 0, "no mitigation needs to be renewed")
 	}
 	for _, a := range r.Attacks {
 		known, ok := s.Attack(a.Source, a.AttackID)

@@ -17,7 +17,7 @@ import (
 
 // scrubberStepIndex returns the index of the first escalation step of m that diverts to a scrubber,
 // or -1 if there is none.
-func scrubStep(m *policy.Mitigation) int {
+func scrubberStepIndex(m *policy.Mitigation) int {
 	return slices.IndexFunc(m.Ladder, func(step inventory.Step) bool { return step.Action.Scrubber != "" })
 }
 
@@ -28,18 +28,18 @@ func fallbacksOf(m *policy.Mitigation) []attack.Action {
 	if m.Diversion.Fallback.Kind != 0 {
 		out = append(out, m.Diversion.Fallback)
 	}
-	for i := scrubStep(m) - 1; i >= 0; i-- {
+	for i := scrubberStepIndex(m) - 1; i >= 0; i-- {
 		out = append(out, m.Ladder[i].Action)
 	}
 	return out
 }
 
 // scrubberAction returns the redirect to the scrubber that m uses or is waiting for.
-func scrubAction(m *policy.Mitigation) attack.Action { return attack.Scrub(m.Diversion.Scrubber) }
+func scrubberAction(m *policy.Mitigation) attack.Action { return attack.Scrub(m.Diversion.Scrubber) }
 
 // piecesIncludingServices returns the destinations of m, plus the addresses that m omits because
 // all of the traffic that it matches there belongs to a declared service.
-func withServices(m *policy.Mitigation, c *inventory.Customer) []netip.Prefix {
+func piecesIncludingServices(m *policy.Mitigation, c *inventory.Customer) []netip.Prefix {
 	if !m.Action.SparesServices() || len(m.Cut.Unprotected) == 0 {
 		return space.Fewest(m.Cut.Pieces)
 	}
@@ -49,31 +49,31 @@ func withServices(m *policy.Mitigation, c *inventory.Customer) []netip.Prefix {
 
 // withScrubberStep is like withAction for an escalation step that diverts to a scrubber. If the
 // scrubber is unavailable or lacks capacity, the step uses the first permitted fallback action.
-func atScrubber(m *policy.Mitigation, s *policy.State, action attack.Action, rate flowspec.BytesPerSecond, e policy.Entry) (next *policy.Mitigation, why reason.Reason) {
+func withScrubberStep(m *policy.Mitigation, s *policy.State, action attack.Action, rate flowspec.BytesPerSecond, e policy.Entry) (next *policy.Mitigation, refusal reason.Reason) {
 	name := action.Scrubber
 	_, standby := resolveScrubber(s, action, m.Family())
 	if standby.Code == "" && !m.DivertedTo(name) {
 		standby = s.ScrubberAdmission(name, s.ScrubberLoad(name), rate, e.At)
 	}
 	actions := []attack.Action{action}
-	if why = standby; standby.Code != "" {
+	if refusal = standby; standby.Code != "" {
 		actions = fallbacksOf(m)
 	}
 	for _, a := range actions {
-		if next, why = withAction(m, s, m, a); why.Code == "" {
+		if next, refusal = withAction(m, s, m, a); refusal.Code == "" {
 			next.Diversion = policy.Diversion{Scrubber: name, Rate: rate, Standby: standby}
 			break
 		}
 	}
-	return next, why
+	return next, refusal
 }
 
 // withFlowSpecAction returns a copy of m with another FlowSpec action. If the current step of m is
 // a blackhole, the action replaces that of its kept FlowSpec step.
-func withRules(m *policy.Mitigation, s *policy.State, action attack.Action) (*policy.Mitigation, reason.Reason) {
-	next, why := withAction(m, s, m, action)
-	if why.Code != "" || m.Action.RouteKind() == wanted.FlowSpec {
-		return next, why
+func withFlowSpecAction(m *policy.Mitigation, s *policy.State, action attack.Action) (*policy.Mitigation, reason.Reason) {
+	next, refusal := withAction(m, s, m, action)
+	if refusal.Code != "" || m.Action.RouteKind() == wanted.FlowSpec {
+		return next, refusal
 	}
 	cp := withoutFlowSpec(m)
 	cp.Kept = slices.Insert(cp.Kept, 0, policy.KeptStep{Action: next.Action, Pieces: next.Cut.Pieces, Rules: next.Rules, Services: next.Services})
@@ -91,13 +91,13 @@ func withoutFlowSpec(m *policy.Mitigation) *policy.Mitigation {
 
 // divertToScrubber returns a copy of m that redirects to the current target of its scrubber, or nil
 // and the refusal.
-func divert(m *policy.Mitigation, s *policy.State, e policy.Entry) (*policy.Mitigation, reason.Reason) {
-	if why := checkSources(s, m.Diversion.Matches); why.Code != "" {
-		return nil, why
+func divertToScrubber(m *policy.Mitigation, s *policy.State, e policy.Entry) (*policy.Mitigation, reason.Reason) {
+	if refusal := checkSources(s, m.Diversion.Matches); refusal.Code != "" {
+		return nil, refusal
 	}
-	next, why := withRules(m, s, scrubAction(m))
-	if why.Code != "" {
-		return nil, why
+	next, refusal := withFlowSpecAction(m, s, scrubberAction(m))
+	if refusal.Code != "" {
+		return nil, refusal
 	}
 	next.Diversion.Standby, next.Diversion.Matches = reason.Reason{}, nil
 	text := "diverted to scrubber " + m.Diversion.Scrubber
@@ -112,7 +112,7 @@ func divert(m *policy.Mitigation, s *policy.State, e policy.Entry) (*policy.Miti
 // also returns cause, extended by the refusal of the fallback if none can be used. Without a usable
 // fallback, a manual mitigation is suspended. The result is nil, which means that m must end, if m
 // is on canary trial or belongs to a policy; other policies can then respond to its attacks.
-func fallBack(m *policy.Mitigation, s *policy.State, why reason.Reason, e policy.Entry) (*policy.Mitigation, reason.Reason) {
+func fallBackFromScrubber(m *policy.Mitigation, s *policy.State, cause reason.Reason, e policy.Entry) (*policy.Mitigation, reason.Reason) {
 	var next *policy.Mitigation
 	refusal := ""
 	for _, action := range fallbacksOf(m) {
@@ -121,23 +121,23 @@ func fallBack(m *policy.Mitigation, s *policy.State, why reason.Reason, e policy
 			refused = checkSources(s, m.AttackMatches())
 		}
 		if refused.Code == "" {
-			if next, refused = withRules(m, s, action); next != nil {
+			if next, refused = withFlowSpecAction(m, s, action); next != nil {
 				refusal = ""
 				break
 			}
 		}
 		refusal = cmp.Or(refusal, fmt.Sprintf("; the fallback (%s) is refused: %s", action, refused.Text))
 	}
-	switch why.Text += refusal; {
+	switch cause.Text += refusal; {
 	case next != nil && m.Origin != policy.FromPolicy:
 		next.Diversion.Matches = m.Variants
 	case next != nil:
 	case m.Origin == policy.FromPolicy && m.Action.Scrubber != "" || m.Canary.Router != "":
-		return nil, why
+		return nil, cause
 	default:
 		next = withoutFlowSpec(m)
 	}
-	next.Diversion.Standby = why
-	next.AddEvent(policy.Event{At: e.At, What: policy.EventFellBack, By: e.By, Code: why.Code, Text: next.FallbackText()})
-	return next, why
+	next.Diversion.Standby = cause
+	next.AddEvent(policy.Event{At: e.At, What: policy.EventFellBack, By: e.By, Code: cause.Code, Text: next.FallbackText()})
+	return next, cause
 }

@@ -15,30 +15,30 @@ import (
 
 // isWeakerThan reports whether a certainly blocks less traffic than o, assuming that a acts within
 // the destinations of o. A byte rate and a packet rate are not comparable, so neither is weaker.
-func (a acting) looser(o acting) bool {
+func (a scopedAction) isWeakerThan(o scopedAction) bool {
 	if a.action.Holds() != attack.HoldSome || o.action.Holds() != attack.HoldSome {
 		return a.action.Holds() < o.action.Holds()
 	}
 	return a.action.Kind == o.action.Kind && !slices.ContainsFunc(a.pieces, func(p netip.Prefix) bool {
 		around, found := space.Holding(o.pieces, p)
-		return !found || a.rate(p) <= o.rate(around)
+		return !found || a.rateAt(p) <= o.rateAt(around)
 	})
 }
 
 // isSupersededBy reports whether m belongs to a policy, certainly blocks less than other, and
 // matches only packets that other matches too. Such a mitigation can end when other starts.
-func yieldsTo(m *policy.Mitigation, to acting) bool {
-	mine := actingOf(m)
-	if m.Origin != policy.FromPolicy || m.Action.Continue || to.action.Continue {
+func isSupersededBy(m *policy.Mitigation, other scopedAction) bool {
+	scope := scopedActionOf(m)
+	if m.Origin != policy.FromPolicy || m.Action.Continue || other.action.Continue {
 		return false
 	}
-	return mine.looser(to) && mine.inside(to)
+	return scope.isWeakerThan(other) && scope.isCoveredBy(other)
 }
 
 // isCoveredBy reports whether every router group that receives a also receives o, and o matches
 // every packet that a matches.
-func (a acting) inside(o acting) bool {
-	if !groupsInside(a.groups, o.groups) {
+func (a scopedAction) isCoveredBy(o scopedAction) bool {
+	if !groupsSubset(a.groups, o.groups) {
 		return false
 	}
 	return !slices.ContainsFunc(a.pieces, func(p netip.Prefix) bool {
@@ -46,21 +46,21 @@ func (a acting) inside(o acting) bool {
 		if !found {
 			return true
 		}
-		others := o.at(around)
-		return slices.ContainsFunc(a.at(p), func(m flowspec.Match) bool { return !slices.ContainsFunc(others, m.Inside) })
+		others := o.matchesAt(around)
+		return slices.ContainsFunc(a.matchesAt(p), func(m flowspec.Match) bool { return !slices.ContainsFunc(others, m.Inside) })
 	})
 }
 
 // groupsSubset reports whether every router group in a is also in b. An empty list means all
 // groups.
-func groupsInside(a, b []string) bool {
+func groupsSubset(a, b []string) bool {
 	return len(b) == 0 || len(a) > 0 && !slices.ContainsFunc(a, func(g string) bool { return !slices.Contains(b, g) })
 }
 
 // withSuperseded returns d extended by ending the weaker mitigations, which m supersedes. If m
 // belongs to a policy, it inherits their attacks as causes, so that it ends when the last of them
 // ends. A manual mitigation has no causes.
-func (d Decision) superseding(s *policy.State, m *policy.Mitigation, weaker []*policy.Mitigation, e policy.Entry) Decision {
+func (d Decision) withSuperseded(s *policy.State, m *policy.Mitigation, weaker []*policy.Mitigation, e policy.Entry) Decision {
 	if len(weaker) == 0 {
 		return d
 	}
@@ -78,21 +78,21 @@ func (d Decision) superseding(s *policy.State, m *policy.Mitigation, weaker []*p
 		return d
 	}
 	if m.Origin == policy.FromPolicy {
-		d.inherit(trial, m, gone, e)
+		d.inheritCauses(trial, m, gone, e)
 	}
 	for _, g := range gone {
 		d.Mitigations = slices.DeleteFunc(d.Mitigations, func(was *policy.Mitigation) bool { return was.ID == g.ID })
-		d.end(g, policy.EndSuperseded, fmt.Sprintf("M%d (%s) is stronger and takes all that it took", m.ID, m.Action), e)
+		d.endMitigation(g, policy.EndSuperseded, fmt.Sprintf("M%d (%s) is stronger and takes all that it took", m.ID, m.Action), e)
 	}
 	text := fmt.Sprintf("takes the place of %s, which filtered less", policy.MitigationList(idsOf(gone)))
 	m.Notes = append(slices.Clip(m.Notes), text)
-	noteTakeOver(m, gone, ", which filtered less", e)
+	recordReplacement(m, gone, ", which filtered less", e)
 	d.Verdict.Reason.Text += "; it " + text
 	return d
 }
 
 // updateMitigations adds ms to d.Mitigations, replacing earlier records with the same ID.
-func (d *Decision) amend(ms []*policy.Mitigation) {
+func (d *Decision) updateMitigations(ms []*policy.Mitigation) {
 	for _, now := range ms {
 		d.Mitigations = append(slices.DeleteFunc(d.Mitigations, func(was *policy.Mitigation) bool { return was.ID == now.ID }), now)
 	}
@@ -117,7 +117,7 @@ func supersededBy(m *policy.Mitigation, s *policy.State) []*policy.Mitigation {
 		if other.ID == m.ID || other.Action.RouteKind() != wanted.FlowSpec {
 			continue
 		}
-		if _, how := shielded(actingOf(other), actingOf(m)); how == before && yieldsTo(other, actingOf(m)) {
+		if _, how := findShadowing(scopedActionOf(other), scopedActionOf(m)); how == sortsBefore && isSupersededBy(other, scopedActionOf(m)) {
 			out = append(out, other)
 		}
 	}
@@ -128,24 +128,24 @@ func supersededBy(m *policy.Mitigation, s *policy.State) []*policy.Mitigation {
 // policy and is stronger than the draft. This happens after the attack's own mitigation was
 // superseded. It returns false if that is not the case, or if the attack has changed since.
 // shadowed is the mitigation that the draft would shadow, or nil.
-func (p *draft) stays(s *policy.State, current *policy.Mitigation, shield *policy.Mitigation, attack *policy.Attack) (Decision, bool) {
-	ofOtherPolicy := current != nil && current.Origin == policy.FromPolicy && current.Policy != p.policy
-	if !ofOtherPolicy || p.fits(current) {
+func (p *draft) keepStrongerMitigation(s *policy.State, current *policy.Mitigation, shadowed *policy.Mitigation, attack *policy.Attack) (Decision, bool) {
+	ofOtherPolicy := current != nil && current.Origin == policy.FromPolicy && current.Policy != p.policyName
+	if !ofOtherPolicy || p.isSatisfiedBy(current) {
 		return Decision{}, false
 	}
-	if current != shield {
+	if current != shadowed {
 		att, ok := s.Attack(attack.Source, attack.AttackID)
 		sameReport := att.Vector == attack.Vector && att.Confidence == attack.Confidence && slices.Equal(att.Targets, attack.Targets)
 		if !ok || !sameReport || current.Phase != policy.Active {
 			return Decision{}, false
 		}
-		if !p.acting().looser(actingOf(current)) || !p.acting().inside(actingOf(current)) {
+		if !p.scopedAction().isWeakerThan(scopedActionOf(current)) || !p.scopedAction().isCoveredBy(scopedActionOf(current)) {
 			return Decision{}, false
 		}
 	}
-	d := repetition(current)
+	d := repetitionDecision(current)
 	d.Verdict.Reason.Text = fmt.Sprintf("M%d of policy %s (%s) takes all that policy %s would (%s), and holds back more: it stays for this attack as well",
-		current.ID, current.Policy, current.Action, p.policy, p.action)
+		current.ID, current.Policy, current.Action, p.policyName, p.action)
 	return d, true
 }
 
@@ -157,7 +157,7 @@ func weakens(now, was attack.Action) bool {
 }
 
 // reportWeakening adds a remark to the verdict if its mitigation replaces a stronger one.
-func (d *Decision) tellWeakened() {
+func (d *Decision) reportWeakening() {
 	i := slices.IndexFunc(d.Mitigations, func(m *policy.Mitigation) bool { return m.ID == d.Verdict.Mitigation && m.Announced() })
 	if i < 0 {
 		return

@@ -20,32 +20,32 @@ import (
 const (
 	// minAttackShare is the fraction of a circuit's traffic that all attacks together must reach to
 	// justify asking the provider for help, if the circuit would stay full without them.
-	helpsFrom = 0.05
+	minAttackShare = 0.05
 	// loadSettleTime is how long a blackhole route needs to reach the provider and show in the
 	// measured load. An earlier measurement cannot show whether another address must be blackholed.
-	loadSettles = 5 * time.Second
+	loadSettleTime = 5 * time.Second
 )
 
 // fullCircuit describes the transit circuits to one upstream while they are saturated.
-type fullLink struct {
+type fullCircuit struct {
 	policy.LinkLoad
-	to *inventory.Upstream
+	upstream *inventory.Upstream
 	// remainingRate is Rate minus the attacks that a recent escalation or offload is expected to
 	// remove.
-	left flowspec.BytesPerSecond
+	remainingRate flowspec.BytesPerSecond
 	// ordinaryTraffic is set if no address may be blackholed because the load is mostly not attack
 	// traffic.
-	ordinary reason.Reason
+	ordinaryTraffic reason.Reason
 	// unrelieved is set if no further address may be blackholed because earlier blackholes did not
 	// help.
-	futile reason.Reason
+	unrelieved reason.Reason
 }
 
 // fullCircuits returns the saturated circuits, keyed by upstream name. If several sources measure
 // an upstream, the highest load counts, because each may miss some traffic. attackRate is an upper
 // bound on the total rate of all attacks, or 0 if unknown.
-func fullLinks(s *policy.State, loads []policy.LinkLoad, attacks flowspec.BytesPerSecond, now time.Time) map[string]*fullLink {
-	full := map[string]*fullLink{}
+func fullCircuits(s *policy.State, loads []policy.LinkLoad, attackRate flowspec.BytesPerSecond, now time.Time) map[string]*fullCircuit {
+	full := map[string]*fullCircuit{}
 	for _, l := range loads {
 		was := full[l.Upstream]
 		u, _ := s.Upstream(l.Upstream)
@@ -53,16 +53,16 @@ func fullLinks(s *policy.State, loads []policy.LinkLoad, attacks flowspec.BytesP
 			continue
 		}
 		hasHigherLoad := was != nil && was.Rate >= l.Rate
-		if u.RPKI == inventory.RPKIOrigin || hasHigherLoad || doubtsLoad(s, l, now) {
+		if u.RPKI == inventory.RPKIOrigin || hasHigherLoad || loadSourceQuarantined(s, l, now) {
 			continue
 		}
-		if l.At.Add(-l.Over).Before(s.LastAsked(l.Upstream).Add(loadSettles)) {
+		if l.At.Add(-l.Over).Before(s.LastAsked(l.Upstream).Add(loadSettleTime)) {
 			continue
 		}
-		link := &fullLink{LinkLoad: l, to: u, left: l.Rate - awaitedRelief(s, l), futile: s.Unrelieved(l)}
-		if 0 < attacks && attacks < helpsFrom*l.Rate && l.Rate-attacks >= policy.FullShare*u.Capacity {
-			link.ordinary = reason.LinkNotFull.Textf("at %s the attacks were at most %s of the %s that arrived from %s: without them the circuit would have stayed full; "+
-				"start a manual mitigation if it helps", now.UTC().Format(time.RFC3339), policy.RoundMeasured(attacks), policy.RoundMeasured(l.Rate), l.Upstream)
+		link := &fullCircuit{LinkLoad: l, upstream: u, remainingRate: l.Rate - expectedRelief(s, l), unrelieved: s.Unrelieved(l)}
+		if 0 < attackRate && attackRate < minAttackShare*l.Rate && l.Rate-attackRate >= policy.FullShare*u.Capacity {
+			link.ordinaryTraffic = reason.LinkNotFull.Textf("at %s the attacks were at most %s of the %s that arrived from %s: without them the circuit would have stayed full; "+
+				"start a manual mitigation if it helps", now.UTC().Format(time.RFC3339), policy.RoundMeasured(attackRate), policy.RoundMeasured(l.Rate), l.Upstream)
 		}
 		full[l.Upstream] = link
 	}
@@ -71,15 +71,15 @@ func fullLinks(s *policy.State, loads []policy.LinkLoad, attacks flowspec.BytesP
 
 // loadSourceQuarantined reports whether the detector that measured the load is quarantined, in
 // which case the load is ignored.
-func doubtsLoad(s *policy.State, l policy.LinkLoad, now time.Time) bool {
+func loadSourceQuarantined(s *policy.State, l policy.LinkLoad, now time.Time) bool {
 	_, quarantined := s.Quarantined(strings.TrimPrefix(l.Source, "detector/"), now)
 	return quarantined
 }
 
 // circuitsNotYetAsked returns the circuits whose upstream has not yet been asked to discard all of
 // the traffic that m blackholes.
-func notAsked(s *policy.State, links []*fullLink, m *policy.Mitigation) []*fullLink {
-	return slices.DeleteFunc(slices.Clone(links), func(l *fullLink) bool {
+func circuitsNotYetAsked(s *policy.State, circuits []*fullCircuit, m *policy.Mitigation) []*fullCircuit {
+	return slices.DeleteFunc(slices.Clone(circuits), func(l *fullCircuit) bool {
 		return !slices.ContainsFunc(m.Rules, func(rule flowspec.Rule) bool {
 			at, _ := rule.Match.Destination()
 			return !slices.ContainsFunc(s.Claims(wanted.UpstreamKey(at)), func(o policy.Claim) bool { return o.Mitigation.AsksAllOf(m, l.Upstream) })
@@ -90,16 +90,16 @@ func notAsked(s *policy.State, links []*fullLink, m *policy.Mitigation) []*fullL
 // FullUpstreams returns the sorted names of the upstreams whose circuits are full according to
 // loads, so that escalation steps may request blackholing from them automatically.
 func FullUpstreams(s *policy.State, loads []policy.LinkLoad, now time.Time) []string {
-	return slices.Sorted(maps.Keys(fullLinks(s, loads, 0, now)))
+	return slices.Sorted(maps.Keys(fullCircuits(s, loads, 0, now)))
 }
 
 // nextStepUpstreams returns the providers in the next escalation step of m that can still be used.
 // A full circuit to an unusable provider does not justify blackholing at the others.
-func nextAsked(m *policy.Mitigation, s *policy.State) []string {
+func nextStepUpstreams(m *policy.Mitigation, s *policy.State) []string {
 	if len(m.NextAsks()) == 0 {
 		return nil
 	}
-	return policy.ProvidersOf(stillPossible(m, s, m.Ladder[m.NextStepIndex()].Action))
+	return policy.ProvidersOf(withUsableUpstreams(m, s, m.Ladder[m.NextStepIndex()].Action))
 }
 
 // LargestFirst compares attack reports by descending rate, and then by mitigation ID.
@@ -110,72 +110,72 @@ func LargestFirst(a, b policy.AttackReport) int {
 // circuitsStillFull returns the circuits to the given upstreams that remain full after the relief
 // expected from recent steps, and the reason if a full circuit does not qualify. addsAddress
 // specifies whether the step would blackhole an additional address.
-func stillFull(links map[string]*fullLink, upstreams []string, adds bool) (out []*fullLink, ordinary reason.Reason) {
+func circuitsStillFull(circuits map[string]*fullCircuit, upstreams []string, addsAddress bool) (out []*fullCircuit, refusal reason.Reason) {
 	for _, name := range upstreams {
-		switch l := links[name]; {
+		switch l := circuits[name]; {
 		case l == nil:
-		case l.ordinary.Code != "":
-			ordinary = l.ordinary
-		case adds && l.futile.Code != "":
-			ordinary = l.futile
-		case l.left >= policy.FullShare*l.to.Capacity:
+		case l.ordinaryTraffic.Code != "":
+			refusal = l.ordinaryTraffic
+		case addsAddress && l.unrelieved.Code != "":
+			refusal = l.unrelieved
+		case l.remainingRate >= policy.FullShare*l.upstream.Capacity:
 			out = append(out, l)
 		}
 	}
-	return out, ordinary
+	return out, refusal
 }
 
 // circuitsToRelieve returns the full circuits that justify the next upstream step of m, or a
 // refusal. It omits circuits whose provider has only just received the FlowSpec rules of m. Traffic
 // that may be legitimate is blackholed only by a step that requires approval.
-func linksToBlackhole(links map[string]*fullLink, upstreams []string, m *policy.Mitigation, r policy.AttackReport, now time.Time) ([]*fullLink, reason.Reason) {
-	full, why := stillFull(links, upstreams, m.Ladder[m.NextStepIndex()].Action.GivesUp() && !inProbe(m, now))
-	full = slices.DeleteFunc(full, func(l *fullLink) bool { return awaitsFilter(m, l.LinkLoad) })
+func circuitsToRelieve(circuits map[string]*fullCircuit, upstreams []string, m *policy.Mitigation, r policy.AttackReport, now time.Time) ([]*fullCircuit, reason.Reason) {
+	full, refusal := circuitsStillFull(circuits, upstreams, m.Ladder[m.NextStepIndex()].Action.GivesUp() && !inProbe(m, now))
+	full = slices.DeleteFunc(full, func(l *fullCircuit) bool { return offloadStillSettling(m, l.LinkLoad) })
 	automatic := m.Ladder[m.NextStepIndex()].Mode != inventory.ModeApprove
 	if len(full) > 0 && r.MayBeLegitimate && automatic {
 		return nil, reason.LowConfidence.Textf("the traffic may be a legitimate crowd or transfer, so no policy has it blackholed: " +
 			"ask the provider for a rate limit, or blackhole manually")
 	}
-	return full, why
+	return full, refusal
 }
 
 // subtractAttack subtracts an attack's rate from the remaining load of each circuit. If the rate is
 // unknown (0), the circuits count as relieved until the next measurement.
-func relieve(links []*fullLink, attack flowspec.BytesPerSecond) {
-	for _, l := range links {
-		if l.left -= attack; attack == 0 {
-			l.left = 0
+func subtractAttack(circuits []*fullCircuit, attack flowspec.BytesPerSecond) {
+	for _, l := range circuits {
+		if l.remainingRate -= attack; attack == 0 {
+			l.remainingRate = 0
 		}
 	}
 }
 
 // String describes the circuit's load and the source of the measurement.
-func (l *fullLink) String() string {
-	return fmt.Sprintf("%s of %s (%.0f %%) arrive from %s, as %s says", policy.RoundMeasured(l.Rate), l.to.Capacity, 100*l.Rate/l.to.Capacity, l.Upstream, l.Source)
+func (l *fullCircuit) String() string {
+	return fmt.Sprintf("%s of %s (%.0f %%) arrive from %s, as %s says", policy.RoundMeasured(l.Rate), l.upstream.Capacity, 100*l.Rate/l.upstream.Capacity, l.Upstream, l.Source)
 }
 
 // upstreamRequestText explains why m requests blackholing from upstreams, which traffic is
 // discarded, and who benefits.
-func whyAsked(m *policy.Mitigation, s *policy.State, full []*fullLink) string {
+func upstreamRequestText(m *policy.Mitigation, s *policy.State, full []*fullCircuit) string {
 	saved := fmt.Sprintf("the other addresses of customer %s", m.Customer)
 	if n := s.CustomerCount() - 1; n > 0 {
 		saved = "up to " + format.Plural(n, "other customer")
 	}
-	what := "a part of what"
-	if slices.ContainsFunc(full, func(l *fullLink) bool {
-		return l.to.Effect == inventory.EffectFull && slices.Contains(m.Action.Upstream(), l.Upstream)
+	portion := "a part of what"
+	if slices.ContainsFunc(full, func(l *fullCircuit) bool {
+		return l.upstream.Effect == inventory.EffectFull && slices.Contains(m.Action.Upstream(), l.Upstream)
 	}) {
-		what = "what"
+		portion = "what"
 	}
 	return fmt.Sprintf("%s; %s is sent to %s of customer %s is discarded there, to save %s",
-		reason.List(full, (*fullLink).String), what, space.List(m.Cut.Pieces), m.Customer, saved)
+		reason.List(full, (*fullCircuit).String), portion, space.List(m.Cut.Pieces), m.Customer, saved)
 }
 
 // circuitWaitReason returns a reason stating that the next escalation step of m waits for a full
 // circuit. It returns the zero Reason if that step involves no upstream.
-func waitsForLink(m *policy.Mitigation, s *policy.State) reason.Reason {
+func circuitWaitReason(m *policy.Mitigation, s *policy.State) reason.Reason {
 	var full []string
-	for _, name := range nextAsked(m, s) {
+	for _, name := range nextStepUpstreams(m, s) {
 		switch u, ok := s.Upstream(name); {
 		case !ok:
 			full = append(full, fmt.Sprintf("never for %s, which has no Upstream document any more", name))

@@ -32,7 +32,7 @@ func recordDelivery(s *policy.State, r *MailedRequest) Decision {
 			d.Changes = append(d.Changes, &policy.NoteMailed{Mailed: m})
 		}
 	}
-	d.Changes = append(d.Changes, lettersMailed(s, r.Letters)...)
+	d.Changes = append(d.Changes, letterDeliveryChanges(s, r.Letters)...)
 	for _, a := range r.Alerts {
 		d.Changes = append(d.Changes, &policy.PutMailedAlert{Alert: a})
 	}
@@ -40,7 +40,7 @@ func recordDelivery(s *policy.State, r *MailedRequest) Decision {
 		d.Changes = append(d.Changes, s.LinkAttackChanges(r.Attack, links.DayOf(s.At()))...)
 	}
 	if len(d.Changes) == 0 {
-		return observe(reason.NothingToDo, 0, "no notice waits for these mails")
+		return observef(reason.NothingToDo, 0, "no notice waits for these mails")
 	}
 	d.Verdict = policy.Verdict{Kind: policy.Merged, Reason: reason.Mailed.Textf("what became of %s is recorded", format.Plural(len(d.Changes), "mail"))}
 	return d

@@ -18,10 +18,10 @@ const (
 	// minReliefShare is the fraction of a circuit's capacity below which an attack is not worth a
 	// rule in the provider's quota. It is low enough for carpet bombing of a /22 that a detector
 	// reports address by address.
-	leastRelief = 0.0005
+	minReliefShare = 0.0005
 	// rerankFactor is the factor by which an attack must grow to be ranked again, so that
 	// measurement noise does not move rules.
-	reliefGrowth = 2
+	rerankFactor = 2
 	// maxOffloads limits the mitigations that one decision offloads to an upstream. The rest follow
 	// a second later.
 	maxOffloads = 64
@@ -49,31 +49,31 @@ func FillsFilteringUpstream(s *policy.State, l policy.LinkLoad, now time.Time) b
 	if !acceptsFlowSpec || !fresh {
 		return false
 	}
-	return s.Fills(l) && !doubtsLoad(s, l, now)
+	return s.Fills(l) && !loadSourceQuarantined(s, l, now)
 }
 
 func decideOffload(s *policy.State, r *OffloadRequest, e policy.Entry) Decision {
 	var d Decision
-	rates := ratesOf(s, r.Reports)
+	rates := attackRatesOf(s, r.Reports)
 	for m := range s.Offloaded() {
 		if next := advanceOffloads(s, m, rates[m.ID], e); next != nil {
-			d.amend([]*policy.Mitigation{next})
+			d.updateMitigations([]*policy.Mitigation{next})
 		}
 	}
 	var asked []string
 	for _, load := range r.Loads {
-		if FillsFilteringUpstream(s, load, e.At) && frozen(s, e).Code == "" && !slices.Contains(asked, load.Upstream) {
+		if FillsFilteringUpstream(s, load, e.At) && checkFreeze(s, e).Code == "" && !slices.Contains(asked, load.Upstream) {
 			asked = append(asked, load.Upstream)
-			d.amend(offloadTo(s, load, rates, d.Mitigations, e))
+			d.updateMitigations(offloadToProvider(s, load, rates, d.Mitigations, e))
 		}
 	}
-	if frozen(s, e).Code == "" {
+	if checkFreeze(s, e).Code == "" {
 		for m := range s.Offloaded() {
-			d.offloadNeededBy(s, latestOf(d.Mitigations, m), rates, e)
+			d.offloadStricterMitigations(s, latestVersion(d.Mitigations, m), rates, e)
 		}
 	}
 	if len(d.Mitigations) == 0 {
-		return observe(reason.NothingToDo, 0, "nothing changes at any provider")
+		return observef(reason.NothingToDo, 0, "nothing changes at any provider")
 	}
 	for _, m := range d.Mitigations {
 		d.Changes = append(d.Changes, &policy.PutMitigation{Mitigation: m})
@@ -88,11 +88,11 @@ func decideOffload(s *policy.State, r *OffloadRequest, e policy.Entry) Decision 
 // offloadToProvider returns updated copies of the mitigations whose rules are newly offloaded to
 // the provider of a full circuit. changed holds the mitigations that the decision has already
 // changed.
-func offloadTo(s *policy.State, load policy.LinkLoad, rates attackRates, changed []*policy.Mitigation, e policy.Entry) []*policy.Mitigation {
+func offloadToProvider(s *policy.State, load policy.LinkLoad, rates attackRates, changed []*policy.Mitigation, e policy.Entry) []*policy.Mitigation {
 	u, _ := s.Upstream(load.Upstream)
 	var trials []*policy.Mitigation
 	for _, c := range offloadCandidates(s, u, rates, e) {
-		trials = append(trials, withOffload(s, latestOf(changed, c.mitigation), u.Name, c.relief, e))
+		trials = append(trials, withOffload(s, latestVersion(changed, c.mitigation), u.Name, c.relief, e))
 	}
 	if len(trials) == 0 {
 		return nil
@@ -107,7 +107,7 @@ func offloadTo(s *policy.State, load policy.LinkLoad, rates attackRates, changed
 	}
 	trials = slices.DeleteFunc(trials, func(m *policy.Mitigation) bool { return !placed[m.ID] })
 	trials = trials[:min(len(trials), maxOffloads)]
-	link := &fullLink{LinkLoad: load, to: u}
+	link := &fullCircuit{LinkLoad: load, upstream: u}
 	for _, m := range trials {
 		o, _ := m.OffloadTo(u.Name)
 		text := fmt.Sprintf("%s is asked to enforce its rules until %s: %s", u.Name, o.Hold.Until.UTC().Format(time.RFC3339), link)
@@ -117,7 +117,7 @@ func offloadTo(s *policy.State, load policy.LinkLoad, rates attackRates, changed
 }
 
 // latestVersion returns the record in changed that has the ID of m, or m if there is none.
-func latestOf(changed []*policy.Mitigation, m *policy.Mitigation) *policy.Mitigation {
+func latestVersion(changed []*policy.Mitigation, m *policy.Mitigation) *policy.Mitigation {
 	if i := slices.IndexFunc(changed, func(o *policy.Mitigation) bool { return o.ID == m.ID }); i >= 0 {
 		return changed[i]
 	}
@@ -127,7 +127,7 @@ func latestOf(changed []*policy.Mitigation, m *policy.Mitigation) *policy.Mitiga
 // offloadStricterMitigations copies the offloads of a rate limit to the stricter mitigations whose
 // floods would otherwise use up that limit. Those floods pass through the provider's limit, so they
 // never fill the circuit and would not be offloaded by themselves.
-func (d *Decision) offloadNeededBy(s *policy.State, limit *policy.Mitigation, rates attackRates, e policy.Entry) {
+func (d *Decision) offloadStricterMitigations(s *policy.State, limit *policy.Mitigation, rates attackRates, e policy.Entry) {
 	step := limit.OffloadableStep()
 	if step == nil || step.Action.Holds() != attack.HoldSome {
 		return
@@ -137,7 +137,7 @@ func (d *Decision) offloadNeededBy(s *policy.State, limit *policy.Mitigation, ra
 	}
 	for near := range s.ActiveNear(limit.Customer, limit.Cut.Pieces, true) {
 		for _, o := range limit.Offloads {
-			m := latestOf(d.Mitigations, near)
+			m := latestVersion(d.Mitigations, near)
 			if o.Lifted || !mayOffload(s, m, o.Upstream, rates, e) || !slices.ContainsFunc(m.OffloadableRules(), needed) {
 				continue
 			}
@@ -145,7 +145,7 @@ func (d *Decision) offloadNeededBy(s *policy.State, limit *policy.Mitigation, ra
 			putOffload(s, &next, o, e)
 			text := fmt.Sprintf("%s is asked to enforce its rules, so that its flood does not use up the rate limit of M%d", o.Upstream, limit.ID)
 			next.AddEvent(policy.Event{At: e.At, What: policy.EventOffloaded, By: e.By, Code: reason.Escalated, Text: text})
-			d.amend([]*policy.Mitigation{&next})
+			d.updateMitigations([]*policy.Mitigation{&next})
 		}
 	}
 }
@@ -160,7 +160,7 @@ func mayOffload(s *policy.State, m *policy.Mitigation, upstream string, rates at
 	_, reported := rates[m.ID]
 	live := reported || !s.InObserveMode(m)
 	liveFromPolicy := m.Origin == policy.FromPolicy && live
-	automatic := liveFromPolicy && believed(m, s, e.At) && byHandOnly(m, s).Code == ""
+	automatic := liveFromPolicy && hasUnquarantinedSource(m, s, e.At) && checkOptOut(m, s).Code == ""
 	return automatic || m.Precedence() == policy.FromOperator
 }
 
@@ -171,7 +171,7 @@ type attackRates map[policy.MitigationID]flowspec.BytesPerSecond
 // attackRatesOf estimates the total attack rate of each reported mitigation. A report carries the
 // rate of the largest attack, which is multiplied by the number of attacks from the detector with
 // the most. Other detectors see the same traffic, so they are not added.
-func ratesOf(s *policy.State, reports []policy.AttackReport) attackRates {
+func attackRatesOf(s *policy.State, reports []policy.AttackReport) attackRates {
 	rates := attackRates{}
 	for _, r := range reports {
 		m, known := s.Mitigation(r.ID)
@@ -209,12 +209,12 @@ func offloadCandidates(s *policy.State, u *inventory.Upstream, rates attackRates
 			continue
 		}
 		relief := reliefOf(m, rates[m.ID])
-		if helps := rates[m.ID] == 0 || relief >= leastRelief*u.Capacity; helps {
+		if helps := rates[m.ID] == 0 || relief >= minReliefShare*u.Capacity; helps {
 			out = append(out, offloadCandidate{m, relief})
 			total += relief
 		}
 	}
-	if total < helpsFrom*u.Capacity { // The circuit is full of other traffic.
+	if total < minAttackShare*u.Capacity { // The circuit is full of other traffic.
 		out = slices.DeleteFunc(out, func(c offloadCandidate) bool { return c.relief > 0 })
 	}
 	slices.SortStableFunc(out, func(a, b offloadCandidate) int { return cmp.Compare(b.relief, a.relief) })
@@ -223,16 +223,16 @@ func offloadCandidates(s *policy.State, u *inventory.Upstream, rates attackRates
 
 // offloadStillSettling reports whether the load was measured too soon after m was offloaded to its
 // upstream to show the effect.
-func awaitsFilter(m *policy.Mitigation, l policy.LinkLoad) bool {
+func offloadStillSettling(m *policy.Mitigation, l policy.LinkLoad) bool {
 	o, ok := m.OffloadTo(l.Upstream)
 	return ok && !o.Lifted && l.At.Add(-l.Over).Before(o.Since.Add(policy.OffloadSettles))
 }
 
 // expectedRelief returns the rate that recently offloaded rules are still expected to remove from
 // the load.
-func awaitedRelief(s *policy.State, l policy.LinkLoad) (relief flowspec.BytesPerSecond) {
+func expectedRelief(s *policy.State, l policy.LinkLoad) (relief flowspec.BytesPerSecond) {
 	for m := range s.Offloaded() {
-		if awaitsFilter(m, l) {
+		if offloadStillSettling(m, l) {
 			o, _ := m.OffloadTo(l.Upstream)
 			relief += o.Relief
 		}

@@ -37,7 +37,7 @@ func putOffload(s *policy.State, m *policy.Mitigation, o policy.Offload, e polic
 		m.Expires = end
 	}
 	if m.Phase == policy.Ending && end.After(m.EndsAt) {
-		quieten(m, e)
+		startHoldDown(m, e)
 	}
 }
 
@@ -63,13 +63,13 @@ func advanceOffloads(s *policy.State, m *policy.Mitigation, rate flowspec.BytesP
 		u, known := s.Upstream(o.Upstream)
 		switch {
 		case !known || len(u.FlowSpec) == 0 || m.OffloadableStep() == nil:
-			forgetOffload(&next, o.Upstream, e)
+			cancelOffload(&next, o.Upstream, e)
 			note(o.Upstream + " no longer gets its rules: the Upstream document or the action has changed")
 		case e.At.Before(o.Hold.Until):
 			relief := reliefOf(m, rate)
 			// An offload that began without a known rate has not been checked for its size yet.
-			burdens := o.Relief > 0 || relief >= helpsFrom*u.Capacity
-			if burdens && relief > reliefGrowth*o.Relief {
+			burdens := o.Relief > 0 || relief >= minAttackShare*u.Capacity
+			if burdens && relief > rerankFactor*o.Relief {
 				o.Relief = relief
 				putOffload(s, &next, o, e)
 			}
@@ -77,7 +77,7 @@ func advanceOffloads(s *policy.State, m *policy.Mitigation, rate flowspec.BytesP
 			removeOffload(&next, o.Upstream)
 			note(fmt.Sprintf("the probe is over, and %s was not asked again", o.Upstream))
 		default:
-			o.Lifted = frozen(s, e).Code == ""
+			o.Lifted = checkFreeze(s, e).Code == ""
 			o.Hold.Until = e.At.Add(policy.ProbeTime)
 			putOffload(s, &next, o, e)
 			if o.Lifted {
@@ -94,7 +94,7 @@ func advanceOffloads(s *policy.State, m *policy.Mitigation, rate flowspec.BytesP
 
 // offloadMayHideAttack reports whether a report may lack the vector or some targets of m merely
 // because a provider filters that traffic. It returns false for a revision, which is deliberate.
-func hidesAttack(m *policy.Mitigation, targets []netip.Prefix, vector attack.Vector, revised bool) bool {
+func offloadMayHideAttack(m *policy.Mitigation, targets []netip.Prefix, vector attack.Vector, revised bool) bool {
 	if len(m.OffloadedTo()) == 0 || revised {
 		return false
 	}
@@ -103,7 +103,7 @@ func hidesAttack(m *policy.Mitigation, targets []netip.Prefix, vector attack.Vec
 
 // cancelOffload ends an offload of m without a probe, and shortens the lifetime of m to what it
 // would be without offloads. m must be an unshared copy.
-func forgetOffload(m *policy.Mitigation, upstream string, e policy.Entry) {
+func cancelOffload(m *policy.Mitigation, upstream string, e policy.Entry) {
 	removeOffload(m, upstream)
 	if m.Origin != policy.FromPolicy || len(m.Offloads) > 0 || m.Hold.Until.After(e.At) {
 		return
@@ -112,7 +112,7 @@ func forgetOffload(m *policy.Mitigation, upstream string, e policy.Entry) {
 		m.Expires = end
 	}
 	if m.Phase == policy.Ending {
-		quieten(m, e)
+		startHoldDown(m, e)
 	}
 }
 
@@ -136,7 +136,7 @@ func (d *Decision) handOverOffloads(s *policy.State, e policy.Entry) {
 		if !known || len(old.Offloads) == 0 {
 			continue
 		}
-		for _, heir := range d.heirsOf(s, old) {
+		for _, heir := range d.successorsOf(s, old) {
 			inheritOffloads(s, heir, old, e)
 		}
 	}
@@ -146,7 +146,7 @@ func (d *Decision) handOverOffloads(s *policy.State, e policy.Entry) {
 // mitigations on its addresses that the decision writes. If there are none, they are the running
 // mitigations of the same detector there, since a detector announces new rules before it ends the
 // old ones; a change for each of them is then added to d.
-func (d *Decision) heirsOf(s *policy.State, old *policy.Mitigation) []*policy.Mitigation {
+func (d *Decision) successorsOf(s *policy.State, old *policy.Mitigation) []*policy.Mitigation {
 	succeeds := func(m *policy.Mitigation) bool {
 		usable := m.Phase == policy.Active && m.OffloadableStep() != nil && !policy.IsCustomerSource(m.Source)
 		return usable && len(space.Intersect(space.Fewest(m.Cut.Pieces), space.Fewest(old.Cut.Pieces))) > 0
@@ -172,18 +172,18 @@ func (d *Decision) heirsOf(s *policy.State, old *policy.Mitigation) []*policy.Mi
 
 // inheritOffloads copies to successor the offloads of old that it lacks. successor must be an
 // unshared copy.
-func inheritOffloads(s *policy.State, heir, old *policy.Mitigation, e policy.Entry) {
+func inheritOffloads(s *policy.State, successor, old *policy.Mitigation, e policy.Entry) {
 	for _, o := range old.Offloads {
-		if _, has := heir.OffloadTo(o.Upstream); has {
+		if _, has := successor.OffloadTo(o.Upstream); has {
 			continue
 		}
-		sameTraffic := sameMatches(old.AttackMatches(), heir.AttackMatches()) && targetsWithin(heir.Targets, old.Targets)
+		sameTraffic := sameMatches(old.AttackMatches(), successor.AttackMatches()) && targetsWithin(successor.Targets, old.Targets)
 		if !sameTraffic {
 			// The new rules get their own time to take effect before a blackhole follows.
 			o.Since = e.At
 		}
-		putOffload(s, heir, o, e)
+		putOffload(s, successor, o, e)
 		text := fmt.Sprintf("it takes the place of M%d at %s", old.ID, o.Upstream)
-		heir.AddEvent(policy.Event{At: e.At, What: policy.EventOffloaded, By: e.By, Code: reason.Escalated, Text: text})
+		successor.AddEvent(policy.Event{At: e.At, What: policy.EventOffloaded, By: e.By, Code: reason.Escalated, Text: text})
 	}
 }

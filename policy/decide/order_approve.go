@@ -57,13 +57,13 @@ func (*RejectRequest) isRequest()  {}
 // decideApprove evaluates the pending item again against the current state, and applies it. The
 // effect never exceeds the original request.
 func decideApprove(s *policy.State, r *ApproveRequest, e policy.Entry) Decision {
-	if vs := unreasoned(r.BreakGlass, e); len(vs) > 0 {
-		return malformed(vs)
+	if vs := validateBreakGlassReason(r.BreakGlass, e); len(vs) > 0 {
+		return refuseMalformed(vs)
 	}
 	if r.Order != 0 {
-		return approveOrder(s, r, e)
+		return approvePendingRequest(s, r, e)
 	}
-	m, refusal := awaitingMitigation(s, r.Mitigation, e)
+	m, refusal := mitigationAwaitingApproval(s, r.Mitigation, e)
 	if m == nil {
 		return refusal
 	}
@@ -85,7 +85,7 @@ func decideApprove(s *policy.State, r *ApproveRequest, e policy.Entry) Decision 
 
 // mitigationAwaitingApproval returns the mitigation with the given ID if it has an open approval
 // request, and otherwise nil and the refusal.
-func awaitingMitigation(s *policy.State, id policy.MitigationID, e policy.Entry) (*policy.Mitigation, Decision) {
+func mitigationAwaitingApproval(s *policy.State, id policy.MitigationID, e policy.Entry) (*policy.Mitigation, Decision) {
 	m, ok := s.Mitigation(id)
 	var d Decision
 	switch {
@@ -93,10 +93,10 @@ func awaitingMitigation(s *policy.State, id policy.MitigationID, e policy.Entry)
 		return nil, refusef(reason.UnknownApproval, "there is no mitigation M%d", id)
 	case m.Phase == policy.Over:
 		d = refusef(reason.ApprovalOver, "nothing of M%d awaits approval: it is over since %s (%s)", id, m.EndedAt.UTC().Format(time.RFC3339), m.End)
-	case m.Awaits.Kind == "" && lastAnswer(m).What == policy.EventApproved:
+	case m.Awaits.Kind == "" && lastApprovalOutcome(m).What == policy.EventApproved:
 		d = refusef(reason.ApprovalOver, "nothing of M%d awaits approval: %s approved it at %s", id, m.ApprovedBy, m.ApprovedAt.UTC().Format(time.RFC3339))
-	case m.Awaits.Kind == "" && lastAnswer(m).What != "":
-		ev := lastAnswer(m)
+	case m.Awaits.Kind == "" && lastApprovalOutcome(m).What != "":
+		ev := lastApprovalOutcome(m)
 		d = refusef(reason.ApprovalOver, "nothing of M%d awaits approval: %s at %s by %s: %s", id, ev.What, ev.At.UTC().Format(time.RFC3339), ev.By, ev.Text)
 	case m.Awaits.Kind == "":
 		d = refusef(reason.ApprovalOver, "nothing of M%d awaits approval", id)
@@ -111,7 +111,7 @@ func awaitingMitigation(s *policy.State, id policy.MitigationID, e policy.Entry)
 
 // lastApprovalOutcome returns the last event that approved, rejected, bypassed or expired an
 // approval request of m, or the zero Event if there is none.
-func lastAnswer(m *policy.Mitigation) policy.Event {
+func lastApprovalOutcome(m *policy.Mitigation) policy.Event {
 	for _, ev := range slices.Backward(m.History) {
 		if slices.Contains([]policy.EventKind{policy.EventApproved, policy.EventRejected, policy.EventLapsed, policy.EventBreakGlass}, ev.What) {
 			return ev
@@ -122,31 +122,31 @@ func lastAnswer(m *policy.Mitigation) policy.Event {
 
 // refuseSamePerson refuses an approval because the approver may be the same person as the
 // requester, and explains why.
-func refuseSamePerson(s *policy.State, what string, asked policy.Principal, e policy.Entry) Decision {
-	var why []string
+func refuseSamePerson(s *policy.State, subject string, requester policy.Principal, e policy.Entry) Decision {
+	var details []string
 	switch {
-	case asked == e.By:
-	case samePerson(asked, e.By) && asked.Account() != "" && strings.EqualFold(asked.Account(), e.By.Account()):
-		why = append(why, "both are one account at the provider")
-	case samePerson(asked, e.By):
-		why = append(why, "the same name is the same person, whatever the role")
+	case requester == e.By:
+	case samePerson(requester, e.By) && requester.Account() != "" && strings.EqualFold(requester.Account(), e.By.Account()):
+		details = append(details, "both are one account at the provider")
+	case samePerson(requester, e.By):
+		details = append(details, "the same name is the same person, whatever the role")
 	default:
-		for _, p := range []policy.Principal{asked, e.By} {
-			if maker, known := tokenMaker(s, p); !known {
-				why = append(why, fmt.Sprintf("nobody knows any more who made token %s", p.Token()))
+		for _, p := range []policy.Principal{requester, e.By} {
+			if maker, known := tokenCreator(s, p); !known {
+				details = append(details, fmt.Sprintf("nobody knows any more who made token %s", p.Token()))
 			} else if p.Token() != "" {
-				why = append(why, fmt.Sprintf("%s made token %s", maker, p.Token()))
+				details = append(details, fmt.Sprintf("%s made token %s", maker, p.Token()))
 				if t, _ := s.Token(p.Token()); t.Person != "" {
-					why = append(why, fmt.Sprintf("%s uses it", t.Person))
+					details = append(details, fmt.Sprintf("%s uses it", t.Person))
 				}
 			}
 		}
 	}
 	because := ""
-	if len(why) > 0 {
-		because = ": " + strings.Join(why, ", ")
+	if len(details) > 0 {
+		because = ": " + strings.Join(details, ", ")
 	}
-	return refusef(reason.SecondPerson, "%s cannot approve %s, for which %s asked%s; it takes somebody of another name, of role approver or admin", e.By, what, asked, because)
+	return refusef(reason.SecondPerson, "%s cannot approve %s, for which %s asked%s; it takes somebody of another name, of role approver or admin", e.By, subject, requester, because)
 }
 
 // samePerson reports whether p and q are the same human: the same principal, or the same name in
@@ -161,20 +161,20 @@ func samePerson(p, q policy.Principal) bool {
 	if strings.EqualFold(string(p), string(q)) {
 		return true
 	}
-	mine, ok := personOf(p)
-	other, also := personOf(q)
-	bothStaff := ok && also
+	nameP, pIsPerson := staffName(p)
+	nameQ, qIsPerson := staffName(q)
+	bothStaff := pIsPerson && qIsPerson
 	if a, b := p.Account(), q.Account(); bothStaff && a != "" && b != "" {
 		subjectA, clientA, _ := strings.Cut(strings.ToLower(a), ".")
 		subjectB, clientB, _ := strings.Cut(strings.ToLower(b), ".")
-		return subjectA == subjectB || clientA != clientB && mine == other
+		return subjectA == subjectB || clientA != clientB && nameP == nameQ
 	}
-	return bothStaff && mine == other
+	return bothStaff && nameP == nameQ
 }
 
 // staffName returns the lower-case name of an operator, approver or admin. It returns false for any
 // other principal.
-func personOf(p policy.Principal) (name string, ok bool) {
+func staffName(p policy.Principal) (name string, ok bool) {
 	role, name, _ := strings.Cut(strings.ToLower(p.Who()), "/")
 	return name, name != "" && slices.Contains([]string{"operator", "approver", "admin"}, role)
 }
@@ -182,14 +182,14 @@ func personOf(p policy.Principal) (name string, ok bool) {
 // markApproved clears the approval request of m, and records the approval or its break-glass
 // bypass. changed describes the result of the re-evaluation. m must be an unshared copy.
 func markApproved(m *policy.Mitigation, breakGlass bool, sg *inventory.Safeguards, changed string, e policy.Entry) {
-	asked, what := m.Awaits, m.Asked()
+	request, subject := m.Awaits, m.Asked()
 	m.Awaits = policy.PendingApproval{}
 	if breakGlass {
-		markBreakGlass(m, sg, asked.Why, e)
+		markBreakGlass(m, sg, request.Why, e)
 		return
 	}
 	m.ApprovedBy, m.ApprovedAt = e.By, e.At
-	text := fmt.Sprintf("%s, asked for by %s at %s; %s", what, asked.By, asked.At.UTC().Format(time.RFC3339), changed)
+	text := fmt.Sprintf("%s, asked for by %s at %s; %s", subject, request.By, request.At.UTC().Format(time.RFC3339), changed)
 	if e.Reason != "" {
 		text += ": " + e.Reason
 	}
@@ -198,7 +198,7 @@ func markApproved(m *policy.Mitigation, breakGlass bool, sg *inventory.Safeguard
 
 // changesSinceRequest describes how a mitigation changed between the approval request and the
 // approval.
-func since(was, now *policy.Mitigation) string {
+func changesSinceRequest(was, now *policy.Mitigation) string {
 	for _, ev := range was.History {
 		if ev.What == policy.EventNarrowed && !ev.At.Before(was.Awaits.At) {
 			return "changed since the request: " + ev.Text
@@ -212,7 +212,7 @@ func since(was, now *policy.Mitigation) string {
 }
 
 // updateDecision returns a decision that stores m, with the verdict Mitigated and the given reason.
-func changedOne(code reason.Code, m *policy.Mitigation, text string) Decision {
+func updateDecision(code reason.Code, m *policy.Mitigation, text string) Decision {
 	return Decision{
 		Verdict:     policy.Verdict{Kind: policy.Mitigated, Mitigation: m.ID, Reason: reason.Reason{Code: code, Text: text}},
 		Mitigations: []*policy.Mitigation{m},
@@ -231,23 +231,23 @@ func approvedCode(breakGlass bool) reason.Code {
 // they currently keep active.
 func approveStart(s *policy.State, m *policy.Mitigation, breakGlass bool, e policy.Entry) Decision {
 	sg := s.Safeguards()
-	if lostPlace(m, s) {
+	if replacedHasEnded(m, s) {
 		return refusef(reason.ApprovalChanged, "M%d, whose place M%d would take, is over: reject this, and start another one if it is still needed", m.Replaces, m.ID)
 	}
-	before, alone := runningBefore(s, m, e)
-	p, found, why := rejudge(m, s, before, alone, m.Action)
-	if why.Code != "" {
-		return refuse(why)
+	before, alone := currentMitigationOfCauses(s, m, e)
+	p, found, refusal := reevaluate(m, s, before, alone, m.Action)
+	if refusal.Code != "" {
+		return refuse(refusal)
 	}
-	if why = p.admitted(s, cmp.Or(replacedBy(m, s), before), e); why.Code != "" {
-		return refuse(why)
+	if refusal = p.checkScrubberAdmission(s, cmp.Or(mitigationReplacedBy(m, s), before), e); refusal.Code != "" {
+		return refuse(refusal)
 	}
 	if r := checkSources(s, p.variants); breakGlass && r.Code != "" {
 		return refuse(reason.Reason{Code: r.Code, Text: r.Text + ": that needs approval, also with --break-glass"})
 	}
-	rules, why := makeRules(p.shaped(), p.action, p.limitShares)
-	if why.Code != "" {
-		return refuse(why)
+	rules, refusal := makeRules(p.ruleParts(), p.action, p.limitShares)
+	if refusal.Code != "" {
+		return refuse(refusal)
 	}
 	cp := *m
 	cp.Phase = policy.Active
@@ -256,11 +256,11 @@ func approveStart(s *policy.State, m *policy.Mitigation, breakGlass bool, e poli
 	cp.Action = p.action
 	cp.Services = p.services
 	cp.Edges = p.edges
-	if old := replacedBy(m, s); old != nil && m.Awaits.Lifetime == 0 {
+	if old := mitigationReplacedBy(m, s); old != nil && m.Awaits.Lifetime == 0 {
 		// The change specified no lifetime, so the replacement inherits that of the old mitigation.
-		cp.Lifetime = lifetimeLeft(old, e)
+		cp.Lifetime = remainingLifetime(old, e)
 	}
-	cp.Lifetime = min(cp.Lifetime, maxLifetime(sg, byOperator(m)))
+	cp.Lifetime = min(cp.Lifetime, maxLifetime(sg, startedByOperator(m)))
 	cp.Expires = e.At.Add(cp.Lifetime)
 	if len(cp.Ladder) > 0 {
 		cp.StepSince = e.At
@@ -269,29 +269,29 @@ func approveStart(s *policy.State, m *policy.Mitigation, breakGlass bool, e poli
 	addNotes(&cp, found.notes...)
 	if m.Canary.Router != "" { // The canary trial starts now, with the current set of routers.
 		cp.Canary = policy.Canary{}
-		cp.Notes = notesButCanary(&cp)
+		cp.Notes = notesWithoutCanary(&cp)
 		if !routersHaveMatches(s, &cp) {
 			startCanary(&cp, s, &cp.Variants[0], "", e)
 		}
-		if reason := found.keepUntilCanaryEnds(s, p, &cp); reason.Code != "" {
+		if reason := found.keepReplacedDuringTrial(s, p, &cp); reason.Code != "" {
 			return refuse(reason)
 		}
 	}
-	changed := since(m, &cp)
+	changed := changesSinceRequest(m, &cp)
 	markApproved(&cp, breakGlass, sg, changed, e)
 	text := fmt.Sprintf("M%d is active: %s for customer %s; %s", m.ID, format.Plural(len(rules), policy.RouteWord(m.Action.RouteKind())), m.Customer, changed)
 	if breakGlass {
 		text += fmt.Sprintf("; without approval it ends at %s at the latest", cp.Expires.UTC().Format(time.RFC3339))
 	}
-	d := changedOne(approvedCode(breakGlass), &cp, text).takeOver(s, &cp, e)
-	d.takePlace(s, &cp, e)
-	return d.superseding(s, &cp, found.weaker, e)
+	d := updateDecision(approvedCode(breakGlass), &cp, text).withCausesMoved(s, &cp, e)
+	d.endReplaced(s, &cp, e)
+	return d.withSuperseded(s, &cp, found.weaker, e)
 }
 
 // currentMitigationOfCauses returns the first active mitigation to which a cause of the pending
 // mitigation m currently belongs, or nil. onlyCause reports whether that mitigation has no other
 // causes and ends when those of m leave it.
-func runningBefore(s *policy.State, m *policy.Mitigation, e policy.Entry) (current *policy.Mitigation, alone bool) {
+func currentMitigationOfCauses(s *policy.State, m *policy.Mitigation, e policy.Entry) (current *policy.Mitigation, onlyCause bool) {
 	leaving := 0
 	for _, c := range m.Causes {
 		att, ok := s.Attack(c.Source, c.AttackID)
@@ -312,7 +312,7 @@ func runningBefore(s *policy.State, m *policy.Mitigation, e policy.Entry) (curre
 
 // withCausesMoved returns d extended by changes that move each cause of m, which is becoming
 // active, from its previous mitigation to m.
-func (d Decision) takeOver(s *policy.State, m *policy.Mitigation, e policy.Entry) Decision {
+func (d Decision) withCausesMoved(s *policy.State, m *policy.Mitigation, e policy.Entry) Decision {
 	trial := s
 	for _, c := range m.Causes {
 		att, ok := trial.Attack(c.Source, c.AttackID)
@@ -331,7 +331,7 @@ func (d Decision) takeOver(s *policy.State, m *policy.Mitigation, e policy.Entry
 			return refusef(reason.Internal, "the approval of M%d could not be tried: %v", m.ID, err)
 		}
 		trial = next
-		d.amend(part.Mitigations)
+		d.updateMitigations(part.Mitigations)
 		d.Changes = append(d.Changes, part.Changes...)
 	}
 	return d
@@ -340,7 +340,7 @@ func (d Decision) takeOver(s *policy.State, m *policy.Mitigation, e policy.Entry
 // checkAttackOngoing returns a verdict suffix with the age of the attack's last report, or a
 // refusal if that report is too old for an escalation. The age limit is the same as for automatic
 // escalation. If r is nil, nothing is checked.
-func attackGoesOn(m *policy.Mitigation, r *policy.AttackReport, e policy.Entry) (text string, why reason.Reason) {
+func checkAttackOngoing(m *policy.Mitigation, r *policy.AttackReport, e policy.Entry) (text string, refusal reason.Reason) {
 	const fix = "wait for its next report, reject the step, or let it lapse"
 	switch {
 	case r == nil:
@@ -358,41 +358,43 @@ func attackGoesOn(m *policy.Mitigation, r *policy.AttackReport, e policy.Entry) 
 
 // approveStep moves m to the escalation step that awaits approval.
 func approveStep(s *policy.State, m *policy.Mitigation, r *ApproveRequest, e policy.Entry) Decision {
-	heard, why := attackGoesOn(m, r.Report, e)
+	reportText, why := checkAttackOngoing(m, r.Report, e)
 	if why.Code != "" {
 		return refuse(why)
 	}
-	next, why := atStepFor(m, s, m.Awaits.Step, cmp.Or(r.Report, &policy.AttackReport{}).Rate, e)
+	next, why := withStepForRate(m, s, m.Awaits.Step, cmp.Or(r.Report, &policy.AttackReport{}).Rate, e)
 	if why.Code != "" {
 		return refuse(why)
 	}
-	if why = linkFree(next, s, r, e); why.Code != "" {
+	if why = checkCircuitStillFull(next, s, r, e); why.Code != "" {
 		return refuse(why)
 	}
-	markApproved(next, r.BreakGlass, s.Safeguards(), "re-checked"+heard, e)
+	markApproved(next, r.BreakGlass, s.Safeguards(), "re-checked"+reportText, e)
 	text := fmt.Sprintf("step %d of %d, %s instead of %s", next.Step+1, len(m.Ladder), next.Action, m.Action)
 	if why := next.FallbackText(); why != "" {
-		heard += "; " + why
+		reportText += "; " + why
 	}
 	if next.Held() {
 		text += "; " + holdText(next)
 	}
 	next.AddEvent(policy.Event{At: e.At, What: policy.EventEscalated, By: e.By, Code: reason.Escalated, Text: text})
-	d := changedOne(approvedCode(r.BreakGlass), next, fmt.Sprintf("M%d takes step %d of %d, %s instead of %s: %s%s", m.ID, next.Step+1, len(m.Ladder),
-		next.Action, m.Action, format.Plural(len(next.Rules), policy.RouteWord(next.Action.RouteKind())), heard))
-	return d.superseding(s, next, supersededBy(next, s), e)
+	d := updateDecision(approvedCode(r.BreakGlass), next, fmt.Sprintf("M%d takes step %d of %d, %s instead of %s: %s%s", m.ID, next.Step+1, len(m.Ladder),
+		next.Action, m.Action, format.Plural(len(next.Rules), policy.RouteWord(next.Action.RouteKind())), reportText))
+	return d.withSuperseded(s, next, supersededBy(next, s), e)
 }
 
 // checkCircuitStillFull refuses the approved upstream step of m if the circuits to its providers
 // were measured and none is full, because the blackhole would then cut off an address to no
 // benefit.
-func linkFree(m *policy.Mitigation, s *policy.State, r *ApproveRequest, e policy.Entry) reason.Reason {
-	asks := policy.ProvidersOf(m.Action)
-	measured := slices.DeleteFunc(slices.Clone(r.Loads), func(l policy.LinkLoad) bool { return !slices.Contains(asks, l.Upstream) || doubtsLoad(s, l, e.At) })
+func checkCircuitStillFull(m *policy.Mitigation, s *policy.State, r *ApproveRequest, e policy.Entry) reason.Reason {
+	providers := policy.ProvidersOf(m.Action)
+	measured := slices.DeleteFunc(slices.Clone(r.Loads), func(l policy.LinkLoad) bool {
+		return !slices.Contains(providers, l.Upstream) || loadSourceQuarantined(s, l, e.At)
+	})
 	if len(measured) == 0 || slices.ContainsFunc(measured, s.Fills) {
 		return reason.Reason{}
 	}
-	return reason.LinkNotFull.Textf("the circuit to %s is not full any more: approve the step if it fills again, or start a manual mitigation", nameList(asks))
+	return reason.LinkNotFull.Textf("the circuit to %s is not full any more: approve the step if it fills again, or start a manual mitigation", nameList(providers))
 }
 
 // approveRelax moves m down to the previous escalation step, for another hold-down time.
@@ -401,15 +403,15 @@ func approveRelax(s *policy.State, m *policy.Mitigation, breakGlass bool, e poli
 		return refusef(reason.BreakGlassRefused, "relaxing M%d needs approval, also with --break-glass; without approval it ends at %s",
 			m.ID, m.Due().UTC().Format(time.RFC3339))
 	}
-	next, why := relaxStep(m, s, m.Awaits.Step, e)
-	if why.Code != "" {
-		return refuse(why)
+	next, refusal := relaxStep(m, s, m.Awaits.Step, e)
+	if refusal.Code != "" {
+		return refuse(refusal)
 	}
-	asks := next.Awaits
+	nextRequest := next.Awaits
 	next.Awaits = m.Awaits
 	markApproved(next, false, s.Safeguards(), "re-checked", e)
-	next.Awaits = asks
-	return changedOne(reason.Approved, next, fmt.Sprintf("M%d goes down to step %d of %d, %s instead of %s, until %s", m.ID, next.Step+1, len(m.Ladder),
+	next.Awaits = nextRequest
+	return updateDecision(reason.Approved, next, fmt.Sprintf("M%d goes down to step %d of %d, %s instead of %s, until %s", m.ID, next.Step+1, len(m.Ladder),
 		next.Action, m.Action, next.EndsAt.UTC().Format(time.RFC3339)))
 }
 
@@ -421,11 +423,11 @@ func approveExtend(s *policy.State, m *policy.Mitigation, breakGlass bool, e pol
 			m.Expires.UTC().Format(time.RFC3339))
 	}
 	lifetime := m.Awaits.Lifetime
-	notes, refused, _ := mayGoOn(m, s, e.At.Add(lifetime))
+	notes, refused, _ := evaluateExtension(m, s, e.At.Add(lifetime))
 	if refused.Code != "" {
 		return refuse(refused)
 	}
-	if reason := lifetimeTooLong(lifetime, s.Safeguards(), byOperator(m)); reason.Code != "" {
+	if reason := checkMaxLifetime(lifetime, s.Safeguards(), startedByOperator(m)); reason.Code != "" {
 		return refuse(reason)
 	}
 	cp := *m
@@ -437,12 +439,12 @@ func approveExtend(s *policy.State, m *policy.Mitigation, breakGlass bool, e pol
 	cp.BreakGlassUntil = time.Time{}
 	addNotes(&cp, notes...)
 	markApproved(&cp, false, s.Safeguards(), "the break-glass time limit no longer applies", e)
-	return changedOne(reason.Approved, &cp, fmt.Sprintf("M%d now ends in %s, at %s", m.ID, reason.Span(lifetime), cp.Expires.UTC().Format(time.RFC3339)))
+	return updateDecision(reason.Approved, &cp, fmt.Sprintf("M%d now ends in %s, at %s", m.ID, reason.Span(lifetime), cp.Expires.UTC().Format(time.RFC3339)))
 }
 
 // approvePendingRequest executes a pending apply or bulk withdrawal.
-func approveOrder(s *policy.State, r *ApproveRequest, e policy.Entry) Decision {
-	o, refusal := openOrder(s, r.Order, e)
+func approvePendingRequest(s *policy.State, r *ApproveRequest, e policy.Entry) Decision {
+	o, refusal := findPendingRequest(s, r.Order, e)
 	if o == nil {
 		return refusal
 	}
@@ -470,7 +472,7 @@ func approveOrder(s *policy.State, r *ApproveRequest, e policy.Entry) Decision {
 
 // findPendingRequest returns the request with the given ID if it still awaits approval, and
 // otherwise nil and the refusal.
-func openOrder(s *policy.State, id policy.ApprovalID, e policy.Entry) (*policy.PendingRequest, Decision) {
+func findPendingRequest(s *policy.State, id policy.ApprovalID, e policy.Entry) (*policy.PendingRequest, Decision) {
 	o, ok := s.Order(id)
 	var d Decision
 	switch {
@@ -505,7 +507,7 @@ func applyRequestOf(o *policy.PendingRequest) *ApplyRequest {
 // It reuses the validation cached in approval if that is still current.
 func applyApproved(o *policy.PendingRequest, s *policy.State, approval *ApproveRequest, e policy.Entry) Decision {
 	r, j := applyRequestOf(o), approval.validated
-	if j == nil || j.documents != s.DocumentsVersion() {
+	if j == nil || j.documentsVersion != s.DocumentsVersion() {
 		j = validateApply(s, r)
 	}
 	d := j.decide(s, r, e)
@@ -516,43 +518,43 @@ func applyApproved(o *policy.PendingRequest, s *policy.State, approval *ApproveR
 		r.AllowRemovals = need
 		d = j.decide(s, r, e)
 	}
-	if more := beyondScope(d.Plan.scope(), o.Effect); more != "" {
+	if more := excessScopeText(d.Plan.scope(), o.Effect); more != "" {
 		return Decision{Plan: d.Plan, Verdict: policy.Verdict{Kind: policy.Refused, Reason: reason.ApprovalChanged.Textf("A%d would do more now than what %s asked for: %s; reject it, and apply again", o.ID, o.By, more)}}
 	}
 	if approval.BreakGlass && d.Verdict.Kind == policy.Mitigated {
-		if why := j.loosened(); len(why) > 0 {
-			return notAlone(d.Plan, why)
+		if weakenings := j.weakenedApprovals(); len(weakenings) > 0 {
+			return refuseWeakenedApprovals(d.Plan, weakenings)
 		}
 	}
-	return d.closeMoot(s, j.tried, o.ID, e)
+	return d.withObsoleteAppliesClosed(s, j.precomputed, o.ID, e)
 }
 
 // scope summarises the plan as the counts that an approval covers.
 func (p *ApplyPlan) scope() policy.RequestScope {
 	return policy.RequestScope{
-		Ended: len(p.Ended), Added: len(p.Added), Changed: len(p.Changed), Removed: len(p.Removed), Removals: len(p.LinksRemoved) + p.shrunk(),
+		Ended: len(p.Ended), Added: len(p.Added), Changed: len(p.Changed), Removed: len(p.Removed), Removals: len(p.LinksRemoved) + p.removalsBeyondLinks(),
 	}
 }
 
 // removalsBeyondLinks returns the part of RemovalsToAllow that is not links: protected prefixes
 // that shrink, and router groups that lose their last router.
-func (p *ApplyPlan) shrunk() int { return max(p.RemovalsToAllow-len(p.LinksRemoved), 0) }
+func (p *ApplyPlan) removalsBeyondLinks() int { return max(p.RemovalsToAllow-len(p.LinksRemoved), 0) }
 
 // excessScopeText describes each count in which the effect x exceeds the requested one. It returns
 // "" if there is none.
-func beyondScope(x policy.RequestScope, asked policy.RequestScope) string {
+func excessScopeText(x policy.RequestScope, requested policy.RequestScope) string {
 	var more []string
 	for _, n := range [...]struct {
-		what       string
-		now, asked int
+		what           string
+		now, requested int
 	}{
-		{"documents changed", x.Changed + x.Added, asked.Changed + asked.Added},
-		{"documents removed", x.Removed, asked.Removed},
-		{"links and protected prefixes removed", x.Removals, asked.Removals},
-		{"mitigations ended", x.Ended, asked.Ended},
+		{"documents changed", x.Changed + x.Added, requested.Changed + requested.Added},
+		{"documents removed", x.Removed, requested.Removed},
+		{"links and protected prefixes removed", x.Removals, requested.Removals},
+		{"mitigations ended", x.Ended, requested.Ended},
 	} {
-		if n.now > n.asked {
-			more = append(more, fmt.Sprintf("%d %s, asked were %d", n.now, n.what, n.asked))
+		if n.now > n.requested {
+			more = append(more, fmt.Sprintf("%d %s, asked were %d", n.now, n.what, n.requested))
 		}
 	}
 	return strings.Join(more, "; ")
@@ -564,10 +566,10 @@ func decideReject(s *policy.State, r *RejectRequest, e policy.Entry) Decision {
 	if strings.TrimSpace(e.Reason) == "" {
 		var vs violations
 		vs.add("reason", "say why not", "a rejection needs a reason")
-		return malformed(vs)
+		return refuseMalformed(vs)
 	}
 	if r.Order != 0 {
-		o, refusal := openOrder(s, r.Order, e)
+		o, refusal := findPendingRequest(s, r.Order, e)
 		if o == nil {
 			return refusal
 		}
@@ -576,19 +578,19 @@ func decideReject(s *policy.State, r *RejectRequest, e policy.Entry) Decision {
 			Changes: []policy.Change{closeRequest(*o, policy.OrderRejected, e.Reason, e)},
 		}
 	}
-	m, refusal := awaitingMitigation(s, r.Mitigation, e)
+	m, refusal := mitigationAwaitingApproval(s, r.Mitigation, e)
 	if m == nil {
 		return refusal
 	}
 	if m.Phase == policy.Pending {
 		d := Decision{Verdict: policy.Verdict{Kind: policy.Ended, Mitigation: m.ID, Reason: reason.Rejected.Textf("M%d is rejected and never was announced", m.ID)}}
-		d.end(m, policy.EndRejected, e.Reason, e)
-		return d.cap(s, m, e)
+		d.endMitigation(m, policy.EndRejected, e.Reason, e)
+		return d.withCappedMitigations(s, m, e)
 	}
 	cp := *m
 	text := fmt.Sprintf("%s: %s", m.Asked(), e.Reason)
-	declineApproval(&cp, policy.Event{At: e.At, What: policy.EventRejected, By: e.By, Code: reason.Rejected, Text: text})
-	d := changedOne(reason.Rejected, &cp, fmt.Sprintf("%s of M%d is rejected: it stays as it is", m.Asked(), m.ID))
+	clearApprovalRequest(&cp, policy.Event{At: e.At, What: policy.EventRejected, By: e.By, Code: reason.Rejected, Text: text})
+	d := updateDecision(reason.Rejected, &cp, fmt.Sprintf("%s of M%d is rejected: it stays as it is", m.Asked(), m.ID))
 	d.Verdict.Kind = policy.Ended
 	return d
 }
@@ -596,7 +598,7 @@ func decideReject(s *policy.State, r *RejectRequest, e policy.Entry) Decision {
 // withCappedMitigations returns d extended by setting Capped on the running mitigations of the
 // attacks of m, which was rejected. Approval for a stronger response to those attacks is then not
 // requested again.
-func (d Decision) cap(s *policy.State, m *policy.Mitigation, e policy.Entry) Decision {
+func (d Decision) withCappedMitigations(s *policy.State, m *policy.Mitigation, e policy.Entry) Decision {
 	seen := map[policy.MitigationID]bool{m.ID: true}
 	for _, c := range m.Causes {
 		att, ok := s.Attack(c.Source, c.AttackID)
@@ -620,11 +622,11 @@ func (d Decision) cap(s *policy.State, m *policy.Mitigation, e policy.Entry) Dec
 // mayBeSamePerson reports whether the approver may be the same person as the requester: the same
 // person in any role, or the creator or holder of a token that either of them uses. It returns true
 // if such a token is no longer known.
-func mayBeSamePerson(s *policy.State, asked, approves policy.Principal) bool {
-	if samePerson(asked, approves) || usesToken(s, asked.Token(), approves) || usesToken(s, approves.Token(), asked) {
+func mayBeSamePerson(s *policy.State, requester, approver policy.Principal) bool {
+	if samePerson(requester, approver) || isTokenHolder(s, requester.Token(), approver) || isTokenHolder(s, approver.Token(), requester) {
 		return true
 	}
-	asker, ok := tokenMaker(s, asked)
-	other, also := tokenMaker(s, approves)
-	return !ok || !also || samePerson(asker, other)
+	requesterMaker, ok := tokenCreator(s, requester)
+	approverMaker, also := tokenCreator(s, approver)
+	return !ok || !also || samePerson(requesterMaker, approverMaker)
 }

@@ -37,21 +37,21 @@ func (*ChangeRequest) isRequest() {}
 // decideChange evaluates the changed mitigation as if it were started now and the old one did not
 // exist.
 func decideChange(s *policy.State, r *ChangeRequest, e policy.Entry) Decision {
-	m, refusal := activeMitigation(s, r.ID)
+	m, refusal := unendedMitigation(s, r.ID)
 	switch {
 	case m == nil:
 		return refusal
 	case m.Phase == policy.Pending:
-		return notYet(m)
+		return refusePending(m)
 	}
-	if r.onlyLifetime() && r.Lifetime != 0 {
+	if r.changesOnlyLifetime() && r.Lifetime != 0 {
 		return decideExtend(s, &ExtendRequest{ID: r.ID, Lifetime: r.Lifetime}, e)
 	}
-	start, own := r.order(m)
+	start, ownMatch := r.startRequest(m)
 	match, vs := validateStart(&start)
-	vs = append(vs, unreasoned(r.BreakGlass, e)...)
+	vs = append(vs, validateBreakGlassReason(r.BreakGlass, e)...)
 	variants := []flowspec.Match{match}
-	if !own {
+	if !ownMatch {
 		variants = m.AttackMatches()
 		if start.Action.Scrubber != "" {
 			variants = m.ScrubMatches()
@@ -59,7 +59,7 @@ func decideChange(s *policy.State, r *ChangeRequest, e policy.Entry) Decision {
 	}
 	switch {
 	case len(vs) > 0:
-	case r.onlyLifetime():
+	case r.changesOnlyLifetime():
 		vs = append(vs, reason.Violation{Field: "action", Problem: "it is not said what to change", Fix: "name another action, match, target or lifetime"})
 	case m.Origin == policy.FromPolicy && !space.Covered(m.Targets, start.Targets):
 		vs = append(vs, reason.Violation{
@@ -70,44 +70,44 @@ func decideChange(s *policy.State, r *ChangeRequest, e policy.Entry) Decision {
 		vs = append(vs, reason.Violation{Field: "match", Problem: fmt.Sprintf("that of M%d is %s, the targets are %s", m.ID, variants[0].Family, match.Family), Fix: "write a match as well"})
 	}
 	if len(vs) > 0 {
-		return malformed(vs)
+		return refuseMalformed(vs)
 	}
-	p, why := ordered(s, &start, variants, m, e)
+	p, why := draftFromRequest(s, &start, variants, m, e)
 	if why.Code != "" {
 		return refuse(why)
 	}
 	if r.Lifetime == 0 {
-		p.lifetime, p.asLong = lifetimeLeft(m, e), true
+		p.lifetime, p.inheritsLifetime = remainingLifetime(m, e), true
 	}
-	if p.same(m) && r.Lifetime == 0 {
+	if p.identicalTo(m) && r.Lifetime == 0 {
 		return Decision{
 			Verdict:     policy.Verdict{Kind: policy.Merged, Mitigation: m.ID, Reason: reason.AlreadyActive.Textf("M%d does exactly this: nothing to change", m.ID)},
 			Mitigations: []*policy.Mitigation{m},
 		}
 	}
 	p.atOnce = r.AtOnce
-	trial := trialFor(s, m)
+	trial := replacementOnTrial(s, m)
 	switch {
 	case trial == nil:
-	case p.same(trial) && r.AtOnce != "":
-		return sendToAll(trial, s, r.AtOnce, e)
-	case p.same(trial):
+	case p.identicalTo(trial) && r.AtOnce != "":
+		return promoteToAllRouters(trial, s, r.AtOnce, e)
+	case p.identicalTo(trial):
 		return Decision{
 			Verdict: policy.Verdict{Kind: policy.Merged, Mitigation: trial.ID, Reason: reason.AlreadyActive.Textf("M%d does exactly this, and takes the place of M%d when the canary %s has accepted it, or at once with --at-once",
 				trial.ID, m.ID, trial.Canary.Router)},
 			Mitigations: []*policy.Mitigation{trial},
 		}
 	}
-	d := p.orderOnce(s, r.BreakGlass, e)
+	d := p.startUnlessPending(s, r.BreakGlass, e)
 	if trial != nil && d.Verdict.Kind == policy.Mitigated {
-		d.end(trial, policy.EndSuperseded, fmt.Sprintf("%sM%d was changed again", changedNote, m.ID), e)
+		d.endMitigation(trial, policy.EndSuperseded, fmt.Sprintf("%sM%d was changed again", changedNotePrefix, m.ID), e)
 	}
 	return d
 }
 
 // remainingLifetime returns the default lifetime of a mitigation that replaces m: the time until m
 // expires, and at least the full lifetime of m if it belongs to a policy.
-func lifetimeLeft(m *policy.Mitigation, e policy.Entry) time.Duration {
+func remainingLifetime(m *policy.Mitigation, e policy.Entry) time.Duration {
 	left := m.Expires.Sub(e.At)
 	if m.Origin == policy.FromPolicy {
 		// Reports renew a policy's mitigation, but will not renew its manual replacement.
@@ -117,7 +117,7 @@ func lifetimeLeft(m *policy.Mitigation, e policy.Entry) time.Duration {
 }
 
 // replacementOnTrial returns the mitigation that is on canary trial to replace m, or nil.
-func trialFor(s *policy.State, m *policy.Mitigation) *policy.Mitigation {
+func replacementOnTrial(s *policy.State, m *policy.Mitigation) *policy.Mitigation {
 	for trial := range s.Canaries() {
 		if trial.Replaces == m.ID {
 			return trial
@@ -126,7 +126,7 @@ func trialFor(s *policy.State, m *policy.Mitigation) *policy.Mitigation {
 	return nil
 }
 
-func (r *ChangeRequest) onlyLifetime() bool {
+func (r *ChangeRequest) changesOnlyLifetime() bool {
 	return len(r.Targets) == 0 && r.Vector == "" && r.Match == nil && r.Action == (attack.Action{})
 }
 
@@ -139,14 +139,14 @@ func (r *ChangeRequest) targets(m *policy.Mitigation) []netip.Prefix {
 
 // startRequest returns the StartRequest that describes m after the change. ownMatch is true if that
 // request determines the matches, and false if those of m are kept.
-func (r *ChangeRequest) order(m *policy.Mitigation) (out StartRequest, own bool) {
+func (r *ChangeRequest) startRequest(m *policy.Mitigation) (out StartRequest, ownMatch bool) {
 	out = StartRequest{Targets: r.targets(m), Vector: r.Vector, Action: r.Action, Lifetime: r.Lifetime, Groups: m.Groups, BreakGlass: r.BreakGlass, AtOnce: r.AtOnce}
 	if r.Match != nil {
 		out.Match = *r.Match
 	}
 	if r.Action == (attack.Action{}) && r.Vector == "" {
 		if out.Action = m.Action; m.Diversion.Scrubber != "" && m.Action.RouteKind() == wanted.FlowSpec {
-			out.Action = scrubAction(m)
+			out.Action = scrubberAction(m)
 		}
 	}
 	if out.Action.RouteKind() == wanted.Upstream {
@@ -157,8 +157,8 @@ func (r *ChangeRequest) order(m *policy.Mitigation) (out StartRequest, own bool)
 
 // endReplaced ends the mitigation that m replaces, unless m is still on canary trial. It modifies
 // m, which must be an unshared copy.
-func (d *Decision) takePlace(s *policy.State, m *policy.Mitigation, e policy.Entry) {
-	old := replacedBy(m, s)
+func (d *Decision) endReplaced(s *policy.State, m *policy.Mitigation, e policy.Entry) {
+	old := mitigationReplacedBy(m, s)
 	if m.Canary.Router != "" {
 		return
 	}
@@ -170,8 +170,8 @@ func (d *Decision) takePlace(s *policy.State, m *policy.Mitigation, e policy.Ent
 		// Otherwise the next report of its attacks would start it again.
 		cause = policy.EndWithdrawn
 	}
-	d.end(old, cause, fmt.Sprintf("%sM%d takes its place", changedNote, m.ID), e)
-	noteTakeOver(m, []*policy.Mitigation{old}, "", e)
+	d.endMitigation(old, cause, fmt.Sprintf("%sM%d takes its place", changedNotePrefix, m.ID), e)
+	recordReplacement(m, []*policy.Mitigation{old}, "", e)
 	d.Verdict.Reason.Text += fmt.Sprintf("; it takes the place of M%d, whose rules are withdrawn once routers have these", old.ID)
 	if old.Origin == policy.FromPolicy {
 		d.Verdict.Reason.Text += fmt.Sprintf("; reports of the attack do not renew it: it ends at %s unless it is extended", m.Expires.UTC().Format(time.RFC3339))
@@ -180,13 +180,13 @@ func (d *Decision) takePlace(s *policy.State, m *policy.Mitigation, e policy.Ent
 
 // replacedHasEnded reports whether m was meant to replace a mitigation that has ended since. m must
 // then not start, because it was requested only as a replacement.
-func lostPlace(m *policy.Mitigation, s *policy.State) bool {
-	return m.Replaces != 0 && replacedBy(m, s) == nil
+func replacedHasEnded(m *policy.Mitigation, s *policy.State) bool {
+	return m.Replaces != 0 && mitigationReplacedBy(m, s) == nil
 }
 
 // mitigationReplacedBy returns the announced mitigation that m is to replace, or nil if there is
 // none or it has ended.
-func replacedBy(m *policy.Mitigation, s *policy.State) *policy.Mitigation {
+func mitigationReplacedBy(m *policy.Mitigation, s *policy.State) *policy.Mitigation {
 	if old, ok := s.Mitigation(m.Replaces); ok && old.Announced() {
 		return old
 	}
@@ -195,15 +195,15 @@ func replacedBy(m *policy.Mitigation, s *policy.State) *policy.Mitigation {
 
 // lostRouterNotes returns a warning that names the routers which receive the rules of old but not
 // those of its replacement m. It returns nil if there are none.
-func routersLosingRules(s *policy.State, old, m *policy.Mitigation) []string {
-	hear := willingRouters(s, m)
+func lostRouterNotes(s *policy.State, old, m *policy.Mitigation) []string {
+	recipients := recipientRouters(s, m)
 	var had []string
 	for step := range old.InForce {
-		had = append(had, willingRouters(s, step)...)
+		had = append(had, recipientRouters(s, step)...)
 	}
-	bare := slices.DeleteFunc(had, func(r string) bool { return slices.Contains(hear, r) })
-	if len(bare) == 0 {
+	lost := slices.DeleteFunc(had, func(r string) bool { return slices.Contains(recipients, r) })
+	if len(lost) == 0 {
 		return nil
 	}
-	return []string{fmt.Sprintf("caution: without M%d nothing acts on the attack at %s, which does not take these rules", old.ID, strings.Join(bare, ", "))}
+	return []string{fmt.Sprintf("caution: without M%d nothing acts on the attack at %s, which does not take these rules", old.ID, strings.Join(lost, ", "))}
 }

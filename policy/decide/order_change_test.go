@@ -56,7 +56,7 @@ func TestChange(t *testing.T) {
 			if old.Phase != policy.Over || old.End != c.end || now.Phase != policy.Active || old.Changed != now.Changed {
 				t.Errorf("M1 is in phase %d (%s) since %d, M2 in phase %d since %d", old.Phase, old.End, old.Changed, now.Phase, now.Changed)
 			}
-			same(t, "rules", c.rules, texts(now.Rules))
+			same(t, "rules", c.rules, mapSlice(now.Rules))
 			want := before.Expires
 			if before.Origin == policy.FromPolicy { // its whole lifetime, since no report renews it any more
 				want = w.now.Add(before.Lifetime)

@@ -16,47 +16,47 @@ import (
 const MaxCustomerStarts = 10
 
 // customerSource returns the Source of the mitigations that the customer starts itself.
-func sourceOf(id inventory.CustomerID) string { return policy.CustomerSourcePrefix + string(id) }
+func customerSource(id inventory.CustomerID) string { return policy.CustomerSourcePrefix + string(id) }
 
 // authorizeCustomer returns a refusal and true if a principal of customer id may not make the
 // request. The refusal reveals only the customer's own address space: prefixes of other customers
 // and unassigned prefixes get the same response.
-func beyondCustomer(s *policy.State, id inventory.CustomerID, r Request) (refused Decision, yes bool) {
+func authorizeCustomer(s *policy.State, id inventory.CustomerID, r Request) (refused Decision, denied bool) {
 	c, known := s.Customer(id)
 	if !known {
 		return refusef(reason.NotYours, "there is no customer %q: ask the operator", inventory.Clip(string(id))), true
 	}
-	var why reason.Reason
+	var refusal reason.Reason
 	switch r := r.(type) {
 	case *StartRequest:
-		why = mayOrder(c, s, r)
+		refusal = checkCustomerStart(c, s, r)
 	case *ExtendRequest:
-		why = mayEnd(c, s, r.ID, true)
+		refusal = checkCustomerWithdrawOrExtend(c, s, r.ID, true)
 	case *WithdrawRequest:
-		why = mayEnd(c, s, r.ID, false)
-		if why.Code == "" && r.LegitimateFor != 0 {
-			why = reason.NotYours.Textf("only the operator stores exceptions: withdraw without --legitimate, and ask the operator")
+		refusal = checkCustomerWithdrawOrExtend(c, s, r.ID, false)
+		if refusal.Code == "" && r.LegitimateFor != 0 {
+			refusal = reason.NotYours.Textf("only the operator stores exceptions: withdraw without --legitimate, and ask the operator")
 		}
 	default:
-		why = reason.NotYours.Textf("customers do not ask for this: ask the operator")
+		refusal = reason.NotYours.Textf("customers do not ask for this: ask the operator")
 	}
-	if why.Code == "" {
+	if refusal.Code == "" {
 		return Decision{}, false
 	}
-	return refuse(why), true
+	return refuse(refusal), true
 }
 
 // checkCustomerStart returns a refusal if the customer may not start the mitigation in r. Customers
 // may discard, rate-limit or blackhole. Redirecting, marking and the choice of routers are reserved
 // for the operator.
-func mayOrder(d *inventory.Customer, s *policy.State, r *StartRequest) reason.Reason {
+func checkCustomerStart(customer *inventory.Customer, s *policy.State, r *StartRequest) reason.Reason {
 	for _, t := range r.Targets {
-		if !s.Owns(d, t) {
-			return reason.NotYours.Textf("%s is not in an official prefix of customer %s: %s", space.Text(t), d.ID, d.OwnSpace())
+		if !s.Owns(customer, t) {
+			return reason.NotYours.Textf("%s is not in an official prefix of customer %s: %s", space.Text(t), customer.ID, customer.OwnSpace())
 		}
 	}
-	if why := d.May(inventory.SelfStart, "start mitigations"); why.Code != "" {
-		return why
+	if refusal := customer.May(inventory.SelfStart, "start mitigations"); refusal.Code != "" {
+		return refusal
 	}
 	switch {
 	case r.BreakGlass:
@@ -71,12 +71,12 @@ func mayOrder(d *inventory.Customer, s *policy.State, r *StartRequest) reason.Re
 		// applyPolicyDefaults checks the action that the policy supplies.
 		return reason.Reason{}
 	}
-	return mayRequest(r.Action)
+	return checkCustomerAction(r.Action)
 }
 
 // checkCustomerAction returns a refusal unless the action is a discard, a rate limit or a blackhole
 // in the operator's own network.
-func mayRequest(a attack.Action) reason.Reason {
+func checkCustomerAction(a attack.Action) reason.Reason {
 	switch a.Kind {
 	case attack.Discard, attack.RateLimit, attack.RateLimitPackets:
 		return reason.Reason{}
@@ -92,24 +92,24 @@ func mayRequest(a attack.Action) reason.Reason {
 // checkCustomerWithdrawOrExtend returns a refusal if the customer may not withdraw the mitigation
 // or, if extend is true, may not extend it. Another customer's mitigation is reported as
 // nonexistent.
-func mayEnd(d *inventory.Customer, s *policy.State, id policy.MitigationID, extend bool) reason.Reason {
+func checkCustomerWithdrawOrExtend(customer *inventory.Customer, s *policy.State, id policy.MitigationID, extend bool) reason.Reason {
 	m, ok := s.Mitigation(id)
 	switch {
-	case !ok || m.Customer != d.ID:
+	case !ok || m.Customer != customer.ID:
 		return reason.UnknownMitigation.Textf("there is no mitigation M%d", id)
-	case m.Source == sourceOf(d.ID) && extend:
-		return d.May(inventory.SelfStart, "extend mitigations")
-	case m.Source == sourceOf(d.ID):
+	case m.Source == customerSource(customer.ID) && extend:
+		return customer.May(inventory.SelfStart, "extend mitigations")
+	case m.Source == customerSource(customer.ID):
 		return reason.Reason{} // A customer may always withdraw its own mitigation.
 	case m.Origin == policy.FromPolicy && !extend:
-		return d.May(inventory.SelfWithdraw, "withdraw what policies started")
+		return customer.May(inventory.SelfWithdraw, "withdraw what policies started")
 	}
-	return reason.SelfService.Textf("M%d was not started by customer %s: ask the operator to extend or withdraw it", id, d.ID)
+	return reason.SelfService.Textf("M%d was not started by customer %s: ask the operator to extend or withdraw it", id, customer.ID)
 }
 
 // checkCustomerStartRate returns a refusal if the draft comes from a customer that has started too
 // many mitigations in the last minute.
-func (p *draft) tooOften(s *policy.State, e policy.Entry) reason.Reason {
+func (p *draft) checkCustomerStartRate(s *policy.State, e policy.Entry) reason.Reason {
 	if !policy.IsCustomerSource(p.source) {
 		return reason.Reason{}
 	}
@@ -135,6 +135,6 @@ func (p *draft) precedence() policy.Origin {
 
 // limitedToShare reports whether the draft may use only part of each budget. That applies to
 // policies and customers, but not to operators.
-func (p *draft) shares() bool {
+func (p *draft) limitedToShare() bool {
 	return p.origin == policy.FromPolicy || policy.IsCustomerSource(p.source)
 }

@@ -72,7 +72,7 @@ func TestCustomer(t *testing.T) {
 		{name: "starts for a nested customer", docs: both, by: "customer/uni-a/bob", req: discard("203.0.114.7/32"), refused: reason.NotYours},
 		{name: "starts as nobody's", docs: both, by: "customer/uni-z/bob", req: own, refused: reason.NotYours, text: "no customer"},
 		{name: "starts as no customer", docs: both, by: "customer/solo-c", req: own, refused: reason.NotYours},
-		{name: "diverts", docs: both, req: divert("198.51.100.9", "192.0.2.3/32"), refused: reason.SelfService, text: "discard, rate and rtbh"},
+		{name: "diverts", docs: both, req: divertToScrubber("198.51.100.9", "192.0.2.3/32"), refused: reason.SelfService, text: "discard, rate and rtbh"},
 		{name: "breaks glass", docs: both, req: &decide.StartRequest{Targets: own.Targets, Action: own.Action, BreakGlass: true}, refused: reason.SelfService},
 		{name: "chooses routers", docs: both, req: &decide.StartRequest{Targets: own.Targets, Action: own.Action, Groups: []string{"edge"}}, refused: reason.SelfService},
 		{name: "withdraws its own", docs: none, req: withdraw, mine: nil, refused: reason.UnknownMitigation},

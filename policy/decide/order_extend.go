@@ -18,14 +18,14 @@ func decideExtend(s *policy.State, r *ExtendRequest, e policy.Entry) Decision {
 	var vs violations
 	switch {
 	case r.By == 0:
-		vs.lifetime(r.Lifetime, false)
+		vs.checkLifetime(r.Lifetime, false)
 	case r.By < 0 || r.Lifetime != 0:
 		vs.add("by", "send a positive duration, and no lifetime", "the lifetime is %s, and is to grow by %s", reason.Span(r.Lifetime), reason.Span(r.By))
 	}
 	if len(vs) > 0 {
-		return malformed(vs)
+		return refuseMalformed(vs)
 	}
-	m, refusal := activeMitigation(s, r.ID)
+	m, refusal := unendedMitigation(s, r.ID)
 	if m == nil {
 		return refusal
 	}
@@ -33,22 +33,22 @@ func decideExtend(s *policy.State, r *ExtendRequest, e policy.Entry) Decision {
 	if r.By > 0 {
 		lifetime = m.Expires.Sub(e.At) + r.By
 	}
-	if reason := lifetimeTooLong(lifetime, s.Safeguards(), byOperator(m)); reason.Code != "" {
+	if reason := checkMaxLifetime(lifetime, s.Safeguards(), startedByOperator(m)); reason.Code != "" {
 		return refuse(reason)
 	}
 	if m.Phase == policy.Pending {
-		return notYet(m)
+		return refusePending(m)
 	}
 	var notes []string
 	if e.At.Add(lifetime).After(m.Expires) {
 		var refused, need reason.Reason
-		notes, refused, need = mayGoOn(m, s, e.At.Add(lifetime))
+		notes, refused, need = evaluateExtension(m, s, e.At.Add(lifetime))
 		switch {
 		case refused.Code != "":
 			refused.Text = fmt.Sprintf("M%d would not be started today, so it is not extended: %s; it goes on until %s", m.ID, refused.Text, m.Expires.UTC().Format(time.RFC3339))
 			return refuse(refused)
 		case need.Code != "":
-			return awaitExtension(m, lifetime, need, s.Safeguards(), e)
+			return requestExtensionApproval(m, lifetime, need, s.Safeguards(), e)
 		}
 	}
 	cp := *m
@@ -56,9 +56,9 @@ func decideExtend(s *policy.State, r *ExtendRequest, e policy.Entry) Decision {
 	if r.By > 0 { // Reports renew the mitigation to Lifetime, which adding time must not shorten.
 		cp.Lifetime = max(m.Lifetime, lifetime)
 	}
-	cp.Notes = extendedNotes(m.Notes, lifetime, e)
+	cp.Notes = withExtensionNote(m.Notes, lifetime, e)
 	addNotes(&cp, notes...)
-	quiet := quietOn(&cp, m.Expires, e)
+	quiet := adjustHoldDown(&cp, m.Expires, e)
 	cp.AddEvent(policy.Event{At: e.At, What: policy.EventExtended, By: e.By, Code: reason.Extended, Text: strings.TrimSuffix(fmt.Sprintf("to end in %s: %s", reason.Span(lifetime.Round(time.Second)), e.Reason), ": ")})
 	text := fmt.Sprintf("M%d now ends in %s, at %s%s", m.ID, reason.Span(lifetime.Round(time.Second)), cp.Expires.UTC().Format(time.RFC3339), quiet)
 	if sooner := m.Expires.Sub(cp.Expires); sooner > 0 {
@@ -74,19 +74,19 @@ func decideExtend(s *policy.State, r *ExtendRequest, e policy.Entry) Decision {
 // evaluateExtension evaluates m as if it were started now, to run until the given time. It returns
 // notes for the mitigation, a refusal if m would not be permitted, and the reason why approval is
 // needed, if it is.
-func mayGoOn(m *policy.Mitigation, s *policy.State, until time.Time) (notes []string, refused, need reason.Reason) {
-	p, found, refused := rejudge(m, s, m, true, m.Action)
+func evaluateExtension(m *policy.Mitigation, s *policy.State, until time.Time) (notes []string, refused, need reason.Reason) {
+	p, found, refused := reevaluate(m, s, m, true, m.Action)
 	if refused.Code != "" {
 		return nil, refused, reason.Reason{}
 	}
-	var asks []string
+	var approvalReasons []string
 	if m.CapByBreakGlass(until).Before(until) {
-		asks = append(asks, fmt.Sprintf("nobody approved M%d, and it ends at %s", m.ID, m.BreakGlassUntil.UTC().Format(time.RFC3339)))
+		approvalReasons = append(approvalReasons, fmt.Sprintf("nobody approved M%d, and it ends at %s", m.ID, m.BreakGlassUntil.UTC().Format(time.RFC3339)))
 	}
-	if r := p.approval(s); r.Code != "" {
-		asks = append(asks, r.Text)
+	if r := p.approvalReason(s); r.Code != "" {
+		approvalReasons = append(approvalReasons, r.Text)
 	}
-	return slices.Concat(p.notes, found.notes), reason.Reason{}, inventory.Needed(asks)
+	return slices.Concat(p.notes, found.notes), reason.Reason{}, inventory.Needed(approvalReasons)
 }
 
 // MaxExtensions limits the number of extension notes in a mitigation. The most recent ones are
@@ -95,7 +95,7 @@ const MaxExtensions = 16
 
 // withExtensionNote returns a copy of notes with a note that records who extended the mitigation,
 // when, to which lifetime and why.
-func extendedNotes(notes []string, d time.Duration, e policy.Entry) []string {
+func withExtensionNote(notes []string, d time.Duration, e policy.Entry) []string {
 	out := slices.Clone(notes)
 	count := 0
 	for _, n := range out {
@@ -107,7 +107,7 @@ func extendedNotes(notes []string, d time.Duration, e policy.Entry) []string {
 		i := slices.IndexFunc(out, isExtensionNote)
 		out = slices.Delete(out, i, i+1)
 	}
-	note := fmt.Sprintf("%s%s at %s to end in %s", extendedBy, e.By, e.At.UTC().Format(time.RFC3339), reason.Span(d.Round(time.Second)))
+	note := fmt.Sprintf("%s%s at %s to end in %s", extensionNotePrefix, e.By, e.At.UTC().Format(time.RFC3339), reason.Span(d.Round(time.Second)))
 	if e.Reason != "" {
 		note += ": " + e.Reason
 	}
@@ -115,7 +115,7 @@ func extendedNotes(notes []string, d time.Duration, e policy.Entry) []string {
 }
 
 // refusePending refuses an operation that is possible only after m has been approved.
-func notYet(m *policy.Mitigation) Decision {
+func refusePending(m *policy.Mitigation) Decision {
 	d := refusef(reason.MitigationPending, "M%d is not active yet: it awaits approval until %s; withdraw it, or have it approved first", m.ID,
 		m.Awaits.Until.UTC().Format(time.RFC3339))
 	d.Verdict.Mitigation = m.ID
@@ -124,23 +124,23 @@ func notYet(m *policy.Mitigation) Decision {
 
 // requestExtensionApproval returns the decision that requests approval for a longer lifetime of m.
 // It refuses if m already has an approval request of another kind.
-func awaitExtension(m *policy.Mitigation, lifetime time.Duration, why reason.Reason, sg *inventory.Safeguards, e policy.Entry) Decision {
+func requestExtensionApproval(m *policy.Mitigation, lifetime time.Duration, need reason.Reason, sg *inventory.Safeguards, e policy.Entry) Decision {
 	if m.Awaits.Kind != "" && m.Awaits.Kind != policy.AskExtend {
 		return refusef(reason.MitigationPending, "%s of M%d awaits approval: have that decided first", m.Asked(), m.ID)
 	}
 	if m.Awaits.Kind == policy.AskExtend && m.Awaits.Lifetime == lifetime {
-		return awaitDecision(m, fmt.Sprintf("%s of M%d awaits approval already", m.Asked(), m.ID))
+		return pendingDecision(m, fmt.Sprintf("%s of M%d awaits approval already", m.Asked(), m.ID))
 	}
 	cp := *m
-	askApproval(&cp, policy.PendingApproval{Kind: policy.AskExtend, Lifetime: lifetime, Why: why}, sg, e)
-	d := awaitDecision(&cp, fmt.Sprintf("%s for M%d awaits approval: %s", cp.Asked(), m.ID, why.Text))
+	requestApproval(&cp, policy.PendingApproval{Kind: policy.AskExtend, Lifetime: lifetime, Why: need}, sg, e)
+	d := pendingDecision(&cp, fmt.Sprintf("%s for M%d awaits approval: %s", cp.Asked(), m.ID, need.Text))
 	d.Changes = []policy.Change{&policy.PutMitigation{Mitigation: &cp}}
 	return d
 }
 
 // unendedMitigation returns the mitigation with the given ID if it exists and has not ended, and
 // otherwise nil and the refusal. The mitigation may be pending.
-func activeMitigation(s *policy.State, id policy.MitigationID) (*policy.Mitigation, Decision) {
+func unendedMitigation(s *policy.State, id policy.MitigationID) (*policy.Mitigation, Decision) {
 	m, ok := s.Mitigation(id)
 	switch {
 	case !ok:
@@ -155,7 +155,7 @@ func activeMitigation(s *policy.State, id policy.MitigationID) (*policy.Mitigati
 
 // startedByOperator reports whether m is a manual mitigation that an operator, not a customer,
 // started.
-func byOperator(m *policy.Mitigation) bool { return m.Precedence() == policy.FromOperator }
+func startedByOperator(m *policy.Mitigation) bool { return m.Precedence() == policy.FromOperator }
 
 func maxLifetime(sg *inventory.Safeguards, operator bool) time.Duration {
 	if operator {
@@ -164,7 +164,7 @@ func maxLifetime(sg *inventory.Safeguards, operator bool) time.Duration {
 	return sg.MaxLifetime
 }
 
-func lifetimeTooLong(d time.Duration, sg *inventory.Safeguards, operator bool) reason.Reason {
+func checkMaxLifetime(d time.Duration, sg *inventory.Safeguards, operator bool) reason.Reason {
 	limit, field := maxLifetime(sg, operator), "max_lifetime"
 	if d <= limit {
 		return reason.Reason{}

@@ -53,10 +53,10 @@ func (r *StartRequest) Matches() []flowspec.Match {
 
 // CanaryMatch returns the match that determines whether the mitigation starts with a canary trial
 // at one router.
-func (r *StartRequest) CanaryMatch() *flowspec.Match { return firstUnusual(r.Matches()) }
+func (r *StartRequest) CanaryMatch() *flowspec.Match { return canaryMatch(r.Matches()) }
 
 // canaryMatch returns the first match that needs a canary trial, or the first match if none does.
-func firstUnusual(matches []flowspec.Match) *flowspec.Match {
-	i := slices.IndexFunc(matches, func(m flowspec.Match) bool { return unusual(&m) != "" })
+func canaryMatch(matches []flowspec.Match) *flowspec.Match {
+	i := slices.IndexFunc(matches, func(m flowspec.Match) bool { return unusualComponents(&m) != "" })
 	return &matches[max(i, 0)]
 }

@@ -21,19 +21,19 @@ import (
 // does not change; ExtendRequest exists for that.
 func decideStart(s *policy.State, r *StartRequest, e policy.Entry) Decision {
 	matches, vs := validateMatches(r)
-	vs = append(vs, unreasoned(r.BreakGlass, e)...)
+	vs = append(vs, validateBreakGlassReason(r.BreakGlass, e)...)
 	if len(vs) > 0 {
-		return malformed(vs)
+		return refuseMalformed(vs)
 	}
-	p, why := ordered(s, r, matches, nil, e)
-	if why.Code != "" {
-		return refuse(why)
+	p, refusal := draftFromRequest(s, r, matches, nil, e)
+	if refusal.Code != "" {
+		return refuse(refusal)
 	}
 	for m := range s.ActiveNear(p.customer.ID, p.cut.Pieces[:1], true) {
 		// Pieces is never empty, because CutTarget refuses that.
-		if p.same(m) {
+		if p.identicalTo(m) {
 			if r.AtOnce != "" && m.Canary.Router != "" {
-				return sendToAll(m, s, r.AtOnce, e)
+				return promoteToAllRouters(m, s, r.AtOnce, e)
 			}
 			return Decision{
 				Verdict:     policy.Verdict{Kind: policy.Merged, Mitigation: m.ID, Reason: reason.AlreadyActive.Textf("M%d already does exactly this, started by %s: extend it to change its lifetime", m.ID, m.By)},
@@ -42,30 +42,30 @@ func decideStart(s *policy.State, r *StartRequest, e policy.Entry) Decision {
 		}
 	}
 	p.atOnce = r.AtOnce
-	return p.orderOnce(s, r.BreakGlass, e)
+	return p.startUnlessPending(s, r.BreakGlass, e)
 }
 
 // startUnlessPending calls startManual, unless the draft needs approval, breakGlass is false, and
 // an identical mitigation is already pending.
-func (p *draft) orderOnce(s *policy.State, breakGlass bool, e policy.Entry) Decision {
-	need, pending := p.approval(s), p.samePending(s)
+func (p *draft) startUnlessPending(s *policy.State, breakGlass bool, e policy.Entry) Decision {
+	need, pending := p.approvalReason(s), p.findIdenticalPending(s)
 	if need.Code != "" && pending != nil && !breakGlass {
-		return awaitDecision(pending, fmt.Sprintf("M%d asks for exactly this already, for %s, and awaits approval: %s", pending.ID, pending.By, pending.Awaits.Why.Text))
+		return pendingDecision(pending, fmt.Sprintf("M%d asks for exactly this already, for %s, and awaits approval: %s", pending.ID, pending.By, pending.Awaits.Why.Text))
 	}
-	return p.order(s, breakGlass, need, pending, e)
+	return p.startManual(s, breakGlass, need, pending, e)
 }
 
 // replacedID returns the ID of the mitigation that a manual draft replaces, or 0 if there is none.
-func (p *draft) replaces() policy.MitigationID {
-	if len(p.gathered) == 0 {
+func (p *draft) replacedID() policy.MitigationID {
+	if len(p.replaced) == 0 {
 		return 0
 	}
-	return p.gathered[0].ID
+	return p.replaced[0].ID
 }
 
 // draftFromRequest builds the draft for a manual request, without checking budgets or other active
 // mitigations. old is the mitigation that it replaces, or nil.
-func ordered(s *policy.State, r *StartRequest, variants []flowspec.Match, old *policy.Mitigation, e policy.Entry) (*draft, reason.Reason) {
+func draftFromRequest(s *policy.State, r *StartRequest, variants []flowspec.Match, old *policy.Mitigation, e policy.Entry) (*draft, reason.Reason) {
 	sg := s.Safeguards()
 	p := &draft{
 		origin: policy.FromOperator, targets: space.Outermost(r.Targets), variants: variants, action: r.Action, vector: r.Vector,
@@ -75,26 +75,26 @@ func ordered(s *policy.State, r *StartRequest, variants []flowspec.Match, old *p
 		p.lifetime = sg.DefaultLifetime
 	}
 	id, scoped := e.By.Scope()
-	if reason := lifetimeTooLong(p.lifetime, sg, !scoped); reason.Code != "" {
+	if reason := checkMaxLifetime(p.lifetime, sg, !scoped); reason.Code != "" {
 		return nil, reason
 	}
 	if scoped {
-		p.source = sourceOf(id)
+		p.source = customerSource(id)
 	}
-	var why reason.Reason
-	if p.customer, why = customerOf(s, p.targets, sg); why.Code != "" {
-		return nil, why
+	var refusal reason.Reason
+	if p.customer, refusal = customerOf(s, p.targets, sg); refusal.Code != "" {
+		return nil, refusal
 	}
-	if why = p.customer.RefusesAll(); why.Code != "" {
-		return nil, why
+	if refusal = p.customer.RefusesAll(); refusal.Code != "" {
+		return nil, refusal
 	}
-	if p.cut, why = CutTarget(s, p.customer.ID, p.targets, sg); why.Code != "" {
-		return nil, why
+	if p.cut, refusal = CutTarget(s, p.customer.ID, p.targets, sg); refusal.Code != "" {
+		return nil, refusal
 	}
 	if old != nil {
-		p.gathered = []*policy.Mitigation{old}
-		if asksClass(p.action) {
-			p.attacked = attackedMatches(old)
+		p.replaced = []*policy.Mitigation{old}
+		if requestsTrafficClass(p.action) {
+			p.originalMatches = knownAttackMatches(old)
 		}
 	}
 	for _, m := range variants {
@@ -104,8 +104,8 @@ func ordered(s *policy.State, r *StartRequest, variants []flowspec.Match, old *p
 	}
 	switch {
 	case r.Vector != "":
-		if why = p.asPolicy(s, r, &variants[0], scoped); why.Code != "" {
-			return nil, why
+		if refusal = p.applyPolicyDefaults(s, r, &variants[0], scoped); refusal.Code != "" {
+			return nil, refusal
 		}
 	case p.action.Scrubber != "" && len(variants[0].Components) == 0:
 	case p.action.RouteKind() == wanted.RTBH:
@@ -115,13 +115,13 @@ func ordered(s *policy.State, r *StartRequest, variants []flowspec.Match, old *p
 		p.notes = matchNotes(&variants[0])
 	}
 	// This must follow applyPolicyDefaults, which may choose the action.
-	p.has = p.soleRules(s, p.gathered)
-	p.notes = append(p.notes, beyondNotes(s, p.targets)...)
-	if why = p.fit(s); why.Code != "" {
-		return nil, why
+	p.replacedRules = p.exclusiveRules(s, p.replaced)
+	p.notes = append(p.notes, unownedSpaceNotes(s, p.targets)...)
+	if refusal = p.makeEnforceable(s); refusal.Code != "" {
+		return nil, refusal
 	}
-	if why = p.orderScrubbing(s, old, e); why.Code != "" {
-		return nil, why
+	if refusal = p.prepareManualScrubbing(s, old, e); refusal.Code != "" {
+		return nil, refusal
 	}
 	return p, reason.Reason{}
 }
@@ -129,47 +129,47 @@ func ordered(s *policy.State, r *StartRequest, variants []flowspec.Match, old *p
 // startManual starts the manual mitigation that the draft describes. If need gives a reason for
 // approval and breakGlass is false, the mitigation becomes pending instead. pending is an identical
 // mitigation that already awaits approval, or nil.
-func (p *draft) order(s *policy.State, breakGlass bool, need reason.Reason, pending *policy.Mitigation, e policy.Entry) Decision {
+func (p *draft) startManual(s *policy.State, breakGlass bool, need reason.Reason, pending *policy.Mitigation, e policy.Entry) Decision {
 	if bad := checkSources(s, p.variants); breakGlass && bad.Code != "" {
 		return refuse(reason.Reason{Code: bad.Code, Text: bad.Text + ": that needs approval, also with --break-glass"})
 	}
-	found := findOverlaps(s, p, nil, false)
-	if reason := found.admit(s, p); reason.Code != "" {
+	found := findRelated(s, p, nil, false)
+	if reason := found.checkAdmission(s, p); reason.Code != "" {
 		return refuse(reason)
 	}
-	m, why := p.mitigation(s, e)
-	if why.Code != "" {
-		return refuse(why)
+	m, refusal := p.newMitigation(s, e)
+	if refusal.Code != "" {
+		return refuse(refusal)
 	}
 	if text := s.CutsOff(m); text != "" {
 		m.Notes = append([]string{text}, m.Notes...)
 	}
-	m.Notes = slices.Concat(m.Notes, p.suggestions(s), found.notes)
-	if m.Replaces = p.replaces(); m.Replaces != 0 {
-		m.Notes = append(m.Notes, routersLosingRules(s, p.gathered[0], m)...)
+	m.Notes = slices.Concat(m.Notes, p.cheaperMatchNotes(s), found.notes)
+	if m.Replaces = p.replacedID(); m.Replaces != 0 {
+		m.Notes = append(m.Notes, lostRouterNotes(s, p.replaced[0], m)...)
 	}
 	proven := routersHaveMatches(s, m)
 	if awaits := need.Code != "" && !breakGlass; awaits || !proven {
 		// By the time of an approval, the routers may no longer have these matches.
-		startCanary(m, s, firstUnusual(p.variants), p.atOnce, e)
+		startCanary(m, s, canaryMatch(p.variants), p.atOnce, e)
 	}
 	if !proven {
-		if reason := found.keepUntilCanaryEnds(s, p, m); reason.Code != "" {
+		if reason := found.keepReplacedDuringTrial(s, p, m); reason.Code != "" {
 			return refuse(reason)
 		}
 	}
-	if reason := p.tooOften(s, e); reason.Code != "" {
+	if reason := p.checkCustomerStartRate(s, e); reason.Code != "" {
 		return refuse(reason)
 	}
 	if need.Code != "" && !breakGlass {
-		return p.awaitStart(s, m, need, e)
+		return p.makeStartPending(s, m, need, e)
 	}
-	d := p.started(m)
+	d := p.startedDecision(m)
 	if policy.IsCustomerSource(p.source) && len(found.notes) > 0 && s.Composes() {
 		// Customers do not see notes, so mention the overlap in the verdict.
 		d.Verdict.Reason.Text += "; where it overlaps another mitigation, the stronger action applies"
 	}
-	if old := replacedBy(m, s); old != nil && old.BreakGlass() {
+	if old := mitigationReplacedBy(m, s); old != nil && old.BreakGlass() {
 		m.BreakGlassUntil = old.BreakGlassUntil
 		m.Expires = m.CapByBreakGlass(m.Expires)
 	}
@@ -179,15 +179,15 @@ func (p *draft) order(s *policy.State, breakGlass bool, need reason.Reason, pend
 			m.Expires.UTC().Format(time.RFC3339), need.Text)
 	}
 	if pending != nil {
-		d.end(pending, policy.EndSuperseded, fmt.Sprintf("M%d does this", m.ID), e)
-		noteTakeOver(m, []*policy.Mitigation{pending}, ", which awaited approval", e)
+		d.endMitigation(pending, policy.EndSuperseded, fmt.Sprintf("M%d does this", m.ID), e)
+		recordReplacement(m, []*policy.Mitigation{pending}, ", which awaited approval", e)
 	}
-	d.takePlace(s, m, e)
-	return d.superseding(s, m, found.weaker, e)
+	d.endReplaced(s, m, e)
+	return d.withSuperseded(s, m, found.weaker, e)
 }
 
 // startedDecision returns the decision that starts the manual mitigation m.
-func (p *draft) started(m *policy.Mitigation) Decision {
+func (p *draft) startedDecision(m *policy.Mitigation) Decision {
 	return Decision{
 		Verdict: policy.Verdict{Kind: policy.Mitigated, Mitigation: m.ID, Reason: reason.Started.Textf("M%d: %s (%s × %s) for customer %s", m.ID,
 			format.Plural(len(m.Rules), policy.RouteWord(m.Action.RouteKind())), format.Plural(len(m.Cut.Pieces), "destination"), format.Plural(len(m.Variants), "match"), m.Customer)},
@@ -200,7 +200,7 @@ func (p *draft) started(m *policy.Mitigation) Decision {
 // with the address family set.
 func validateStart(r *StartRequest) (flowspec.Match, []reason.Violation) {
 	var vs violations
-	vs.targets(r.Targets)
+	vs.checkTargets(r.Targets)
 	family := flowspec.Family(0)
 	if len(r.Targets) > 0 && r.Targets[0].IsValid() {
 		family = space.FamilyOf(r.Targets[0])
@@ -210,20 +210,20 @@ func validateStart(r *StartRequest) (flowspec.Match, []reason.Violation) {
 	}
 	if r.Vector == "" || r.Action != (attack.Action{}) {
 		// With a vector and no action, the policy for the vector supplies the action.
-		vs.action(r.Action, family)
+		vs.checkAction(r.Action, family)
 	}
-	vs.lifetime(r.Lifetime, true)
+	vs.checkLifetime(r.Lifetime, true)
 	m := r.Match
 	if len(vs) > 0 {
 		return m, vs
 	}
 	f := family
 	if len(m.Components) > 0 && r.Action.Kind == attack.RTBH {
-		what := "a blackhole route takes every packet to its destination"
+		consequence := "a blackhole route takes every packet to its destination"
 		if !r.Action.GivesUp() {
-			what = "the provider discards the packets of its class"
+			consequence = "the provider discards the packets of its class"
 		}
-		vs.add("match", "leave the match out, or discard by a rule", "%s, whatever the match says: %q", what, m.String())
+		vs.add("match", "leave the match out, or discard by a rule", "%s, whatever the match says: %q", consequence, m.String())
 		return m, vs
 	}
 	if len(r.Groups) > 0 && r.Action.RouteKind() == wanted.Upstream {
@@ -263,7 +263,7 @@ func validateStart(r *StartRequest) (flowspec.Match, []reason.Violation) {
 // identicalTo reports whether m is a manual mitigation with exactly the effect of p. A customer's
 // mitigation never counts as identical to an operator's draft, because the customer could withdraw
 // it.
-func (p *draft) same(m *policy.Mitigation) bool {
+func (p *draft) identicalTo(m *policy.Mitigation) bool {
 	if m.Origin != policy.FromOperator || m.Precedence() < p.precedence() || m.Suspended() {
 		return false
 	}
@@ -292,7 +292,7 @@ func matchNotes(m *flowspec.Match) []string {
 	}) {
 		return []string{"caution: flow records show non-initial fragments as port 0, but no port matches them; start another mitigation with frag is-fragment"}
 	}
-	if _, has := m.Component(flowspec.Fragment); !has && needsHeader(m) {
+	if _, has := m.Component(flowspec.Fragment); !has && needsTransportHeader(m) {
 		return []string{"non-initial fragments carry no ports, flags or ICMP type and pass unfiltered"}
 	}
 	return nil

@@ -16,23 +16,23 @@ import (
 // applyPolicyDefaults completes the draft of a manual request that names a vector. The vector
 // supplies the matches, and the policy for that vector and customer supplies the action, groups and
 // lifetime that the request leaves unset.
-func (p *draft) asPolicy(s *policy.State, r *StartRequest, match *flowspec.Match, scoped bool) reason.Reason {
+func (p *draft) applyPolicyDefaults(s *policy.State, r *StartRequest, match *flowspec.Match, byCustomer bool) reason.Reason {
 	f := space.FamilyOf(p.targets[0])
 	protocols, all := protocolsOf(match)
 	if !all {
 		return reason.UnsafeMatch.Textf("vector %s with %q makes no match: it names more than %d protocols; name fewer, or leave the vector out", r.Vector, match.String(), attack.MaxProtocols)
 	}
 	sig := &attack.Signal{Kind: attack.SignalStart, Vector: r.Vector, Targets: p.targets, Protocols: protocols, Confidence: 1}
-	pol := policyForOrder(s, sig, p.customer)
-	asked := r.Action != (attack.Action{})
-	if pol == nil && !asked {
+	pol := policyForManualStart(s, sig, p.customer)
+	hasAction := r.Action != (attack.Action{})
+	if pol == nil && !hasAction {
 		return reason.NoPolicy.Textf("no policy answers vector %s for customer %s: say what to do, e.g. a rate of 10Mbps", r.Vector, p.customer.ID)
 	}
 	var notes []string
 	if pol != nil {
-		if !asked {
+		if !hasAction {
 			p.action = pol.First().Action
-			notes = append(notes, takenFrom(pol, r.Vector))
+			notes = append(notes, policyActionNote(pol, r.Vector))
 		}
 		if len(p.groups) == 0 {
 			p.groups = pol.Groups
@@ -44,26 +44,26 @@ func (p *draft) asPolicy(s *policy.State, r *StartRequest, match *flowspec.Match
 	if text := p.action.Mismatch(f); text != "" {
 		return reason.ActionFamily.Textf("policy %s: %s", pol.Name, text)
 	}
-	if why := mayRequest(p.action); scoped && why.Code != "" {
-		return why
+	if refusal := checkCustomerAction(p.action); byCustomer && refusal.Code != "" {
+		return refusal
 	}
-	var why reason.Reason
-	p.variants, p.notes, why = orderedMatches(sig, match, p.action, f)
-	if !asked && pol.Scales() && p.customer.Bottleneck() > 0 {
-		rate, _ := newCircuitLoad(s, p.customer, sig, p.groups, attack.CommonShare(p.variants)).limit(pol.CapacityShare)
+	var refusal reason.Reason
+	p.variants, p.notes, refusal = vectorMatchesWith(sig, match, p.action, f)
+	if !hasAction && pol.Scales() && p.customer.Bottleneck() > 0 {
+		rate, _ := newCircuitLoad(s, p.customer, sig, p.groups, attack.CommonShare(p.variants)).rateLimit(pol.CapacityShare)
 		p.action.Rate = policy.RoundLimit(rate)
 		notes = []string{fmt.Sprintf("policy %s answers %s with %s for a capacity of %s", pol.Name, r.Vector, p.action, p.customer.Bottleneck())}
 	}
 	p.notes = slices.Concat(notes, p.notes)
-	if asksClass(p.action) && why.Code == "" {
-		p.attacked, _, why = orderedMatches(sig, match, attack.Action{Kind: attack.Discard}, f)
+	if requestsTrafficClass(p.action) && refusal.Code == "" {
+		p.originalMatches, _, refusal = vectorMatchesWith(sig, match, attack.Action{Kind: attack.Discard}, f)
 	}
-	return why
+	return refusal
 }
 
 // policyActionNote returns a note that names the policy whose action a manual mitigation adopts,
 // and points out that its escalation steps do not apply.
-func takenFrom(pol *inventory.Policy, v attack.Vector) string {
+func policyActionNote(pol *inventory.Policy, v attack.Vector) string {
 	text := fmt.Sprintf("action of policy %s for %s: %s", pol.Name, v, pol.First().Action)
 	if len(pol.Ladder) > 1 {
 		text += fmt.Sprintf("; its next step, %s, does not apply: manual mitigations do not escalate", pol.Ladder[1].Action)
@@ -74,8 +74,8 @@ func takenFrom(pol *inventory.Policy, v attack.Vector) string {
 // policyForManualStart returns the policy for the vector of a manual request, or nil. The attack
 // has not been measured, so it prefers the first policy without a minimum rate, and otherwise
 // returns the first with one. It ignores which detectors a policy selects.
-func policyForOrder(s *policy.State, sig *attack.Signal, c *inventory.Customer) *inventory.Policy {
-	index := candidatesOf(s).byVector[sig.Vector]
+func policyForManualStart(s *policy.State, sig *attack.Signal, c *inventory.Customer) *inventory.Policy {
+	index := compiledPoliciesOf(s).byVector[sig.Vector]
 	if index == nil {
 		return nil
 	}
@@ -86,7 +86,7 @@ func policyForOrder(s *policy.State, sig *attack.Signal, c *inventory.Customer) 
 			if len(cand.Sources) > 0 {
 				like.Source = cand.Sources[0]
 			}
-			if inventory.Selects(cand.Customers, c.ID) && cand.takes(s, &reportedAttack{Signal: &like, confidence: like.Confidence}, c) {
+			if inventory.Selects(cand.Customers, c.ID) && cand.selects(s, &reportedAttack{Signal: &like, confidence: like.Confidence}, c) {
 				return cand.Policy
 			}
 		}
@@ -112,22 +112,22 @@ func protocolsOf(m *flowspec.Match) (out []uint8, all bool) {
 
 // vectorMatchesWith returns the matches for the vector of sig, with the components of own
 // overriding those of the vector, and notes about the result.
-func orderedMatches(sig *attack.Signal, own *flowspec.Match, a attack.Action, f flowspec.Family) ([]flowspec.Match, []string, reason.Reason) {
+func vectorMatchesWith(sig *attack.Signal, own *flowspec.Match, a attack.Action, f flowspec.Family) ([]flowspec.Match, []string, reason.Reason) {
 	if a.Kind == attack.RTBH && len(own.Components) > 0 {
 		return nil, nil, reason.Contradiction.Textf("a blackhole route takes every packet to its destination, whatever the match says: %q; leave the match out, or name another action", own.String())
 	}
 	if a.Scrubber != "" && len(own.Components) == 0 {
 		return policy.MatchAll(f), nil, reason.Reason{}
 	}
-	variants, notes, why := matchesOf(sig, a, f)
-	if why.Code != "" || len(own.Components) == 0 {
-		return variants, notes, why
+	variants, notes, refusal := matchesForSignal(sig, a, f)
+	if refusal.Code != "" || len(own.Components) == 0 {
+		return variants, notes, refusal
 	}
 	var out []flowspec.Match
-	conflict, later := "", false
+	conflict, hasFragmentRule := "", false
 	for i := range variants {
 		_, fragments := variants[i].Component(flowspec.Fragment)
-		m, err := withConditions(&variants[i], own, fragments)
+		m, err := overrideComponents(&variants[i], own, fragments)
 		if err == nil {
 			err = flowspec.CheckSafe(m)
 		}
@@ -138,12 +138,12 @@ func orderedMatches(sig *attack.Signal, own *flowspec.Match, a attack.Action, f 
 			conflict = text
 			continue
 		}
-		out, later = append(out, m), later || fragments
+		out, hasFragmentRule = append(out, m), hasFragmentRule || fragments
 	}
 	if len(out) == 0 {
 		return nil, nil, reason.Contradiction.Textf("vector %s with %q: %s; leave the vector out to match that alone", sig.Vector, own.String(), conflict)
 	}
-	if !later {
+	if !hasFragmentRule {
 		notes = append(notes, matchNotes(own)...)
 	}
 	slices.SortFunc(out, flowspec.Compare)
@@ -153,10 +153,10 @@ func orderedMatches(sig *attack.Signal, own *flowspec.Match, a attack.Action, f 
 // overrideComponents returns m with its components replaced or extended by those of own, except for
 // the protocol. If fragments is true, it also skips components that need a transport header, which
 // non-initial fragments lack.
-func withConditions(m, own *flowspec.Match, fragments bool) (flowspec.Match, error) {
+func overrideComponents(m, own *flowspec.Match, fragments bool) (flowspec.Match, error) {
 	comps := slices.Clone(m.Components)
 	for _, c := range own.Components {
-		if c.Type == flowspec.IPProtocol || fragments && needsHeader(&flowspec.Match{Components: []flowspec.Component{c}}) {
+		if c.Type == flowspec.IPProtocol || fragments && needsTransportHeader(&flowspec.Match{Components: []flowspec.Component{c}}) {
 			continue // The vector's matches already have the protocols.
 		}
 		comps = append(slices.DeleteFunc(comps, func(o flowspec.Component) bool { return o.Type == c.Type }), c)

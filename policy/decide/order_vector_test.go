@@ -69,7 +69,7 @@ func TestOrderByVector(t *testing.T) {
 				c.change(r)
 			}
 			m := w.must(policy.Mitigated, reason.Started, r).Mitigations[0]
-			same(t, "rules", c.rules, texts(m.Rules))
+			same(t, "rules", c.rules, mapSlice(m.Rules))
 			if notes := strings.Join(m.Notes, "\n"); !strings.Contains(notes, c.note) {
 				t.Errorf("no note has %q: %q", c.note, notes)
 			}

@@ -13,7 +13,7 @@ import (
 // makeRequestPending returns the decision that stores an apply or bulk withdrawal as awaiting
 // approval, unless an identical request is already pending or too many are. If the request is new,
 // hint is appended to the verdict.
-func awaitRequest(o policy.PendingRequest, s *policy.State, why reason.Reason, hint string, e policy.Entry) Decision {
+func makeRequestPending(o policy.PendingRequest, s *policy.State, need reason.Reason, hint string, e policy.Entry) Decision {
 	for other := range s.OpenOrders() {
 		if sameRequest(other, &o) {
 			return Decision{Verdict: policy.Verdict{Kind: policy.AwaitsApproval, Approval: other.ID, Reason: reason.AwaitsApproval.Textf("A%d asks for exactly this already and awaits approval: %s", other.ID, other.Why.Text)}}
@@ -24,7 +24,7 @@ func awaitRequest(o policy.PendingRequest, s *policy.State, why reason.Reason, h
 			format.Plural(n, "request"), policy.MaxOpenOrders)
 	}
 	o.ID = s.NextApprovalID()
-	o.Why = why
+	o.Why = need
 	o.Status = policy.OrderPending
 	o.By = e.By
 	o.Reason = e.Reason
@@ -32,14 +32,14 @@ func awaitRequest(o policy.PendingRequest, s *policy.State, why reason.Reason, h
 	o.Until = e.At.Add(s.Safeguards().ApproveTimeout())
 	return Decision{
 		Verdict: policy.Verdict{Kind: policy.AwaitsApproval, Approval: o.ID, Reason: reason.AwaitsApproval.Textf("A%d (%s) awaits approval by somebody else than %s until %s, and nothing was changed: %s; approve it with tidegate approval approve A%d%s",
-			o.ID, o.What(), e.By, o.Until.UTC().Format(time.RFC3339), why.Text, o.ID, hint)},
+			o.ID, o.What(), e.By, o.Until.UTC().Format(time.RFC3339), need.Text, o.ID, hint)},
 		Changes: []policy.Change{&policy.PutOrder{Order: o}},
 	}
 }
 
 // breakGlassHint returns a verdict suffix that describes how to proceed without waiting for
 // approval.
-func atOnceHint(o *policy.PendingRequest) string {
+func breakGlassHint(o *policy.PendingRequest) string {
 	if o.Kind != policy.OrderWithdrawAll {
 		return ", or ask again with --break-glass"
 	}
@@ -55,10 +55,10 @@ func sameRequest(o *policy.PendingRequest, other *policy.PendingRequest) bool {
 	if !sameOperation || !sameWithdrawal || !sameRemovals {
 		return false
 	}
-	return slices.EqualFunc(o.Documents, other.Documents, sameObject)
+	return slices.EqualFunc(o.Documents, other.Documents, sameRefAndContent)
 }
 
-func sameObject(a, b inventory.Document) bool {
+func sameRefAndContent(a, b inventory.Document) bool {
 	return inventory.RefOf(a) == inventory.RefOf(b) && inventory.SameDocument(a, b)
 }
 
@@ -75,9 +75,9 @@ func closeRequest(o policy.PendingRequest, st policy.OrderStatus, note string, e
 
 // obsoleteReason explains why the pending request o would no longer change anything. It returns ""
 // if it still would.
-func whyMoot(o *policy.PendingRequest, s *policy.State) string {
+func obsoleteReason(o *policy.PendingRequest, s *policy.State) string {
 	if o.Kind == policy.OrderApply {
-		if a := compare(s, &ApplyRequest{Documents: o.Documents, Prune: o.Prune, Deletes: o.Deletes}); len(a.changes) > 0 {
+		if a := newApplyOperation(s, &ApplyRequest{Documents: o.Documents, Prune: o.Prune, Deletes: o.Deletes}); len(a.changes) > 0 {
 			return ""
 		}
 		return "nothing is left to do: the documents are as it asks for already"
@@ -90,19 +90,19 @@ func whyMoot(o *policy.PendingRequest, s *policy.State) string {
 
 // withObsoleteAppliesClosed returns d extended by closing the pending applies, other than except,
 // that would change nothing after the document changes in d.
-func (d Decision) closeMoot(s *policy.State, tried *policy.Precomputed, but policy.ApprovalID, e policy.Entry) Decision {
+func (d Decision) withObsoleteAppliesClosed(s *policy.State, precomputed *policy.Precomputed, except policy.ApprovalID, e policy.Entry) Decision {
 	if s.OpenOrderCount() == 0 || d.Verdict.Kind != policy.Mitigated || len(d.Changes) == 0 {
 		return d
 	}
-	after, err := s.Apply(policy.Entry{Index: s.Index() + 1, At: e.At, By: e.By, Reason: e.Reason, Precomputed: tried}, d.Changes)
+	after, err := s.Apply(policy.Entry{Index: s.Index() + 1, At: e.At, By: e.By, Reason: e.Reason, Precomputed: precomputed}, d.Changes)
 	if err != nil {
 		return refusef(reason.Internal, "the documents could not be tried: %v", err)
 	}
 	for o := range s.OpenOrders() {
-		if o.Kind != policy.OrderApply || o.ID == but {
+		if o.Kind != policy.OrderApply || o.ID == except {
 			continue
 		}
-		if why := whyMoot(o, after); why != "" {
+		if why := obsoleteReason(o, after); why != "" {
 			d.Changes = append(d.Changes, closeRequest(*o, policy.OrderLapsed, why, e))
 		}
 	}
@@ -111,9 +111,9 @@ func (d Decision) closeMoot(s *policy.State, tried *policy.Precomputed, but poli
 
 // recordBreakGlass returns the change that records that the request o was executed without its
 // required approval.
-func recordBreakGlass(o policy.PendingRequest, s *policy.State, why reason.Reason, e policy.Entry) *policy.PutOrder {
+func recordBreakGlass(o policy.PendingRequest, s *policy.State, need reason.Reason, e policy.Entry) *policy.PutOrder {
 	o.ID = s.NextApprovalID()
-	o.Why = why
+	o.Why = need
 	o.By = e.By
 	o.Reason = e.Reason
 	o.At = e.At

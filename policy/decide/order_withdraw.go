@@ -14,7 +14,7 @@ import (
 // decideWithdraw ends one mitigation. Its attacks remain recorded, so that their further signals do
 // not restart it against the operator's will.
 func decideWithdraw(s *policy.State, r *WithdrawRequest, e policy.Entry) Decision {
-	m, refusal := activeMitigation(s, r.ID)
+	m, refusal := unendedMitigation(s, r.ID)
 	if m == nil {
 		return refusal
 	}
@@ -29,9 +29,9 @@ func decideWithdraw(s *policy.State, r *WithdrawRequest, e policy.Entry) Decisio
 		m = &marked
 		d.Changes = append(d.Changes, &policy.PutMitigation{Mitigation: m})
 	}
-	d.end(m, policy.EndWithdrawn, e.Reason, e)
-	if trial := trialFor(s, m); trial != nil {
-		d.end(trial, policy.EndWithdrawn, fmt.Sprintf("withdrawn with M%d, whose place it was to take", m.ID), e)
+	d.endMitigation(m, policy.EndWithdrawn, e.Reason, e)
+	if trial := replacementOnTrial(s, m); trial != nil {
+		d.endMitigation(trial, policy.EndWithdrawn, fmt.Sprintf("withdrawn with M%d, whose place it was to take", m.ID), e)
 		d.Verdict.Reason.Text += fmt.Sprintf("; so is M%d, which was to take its place", trial.ID)
 	}
 	if r.LegitimateFor != 0 {
@@ -42,7 +42,7 @@ func decideWithdraw(s *policy.State, r *WithdrawRequest, e policy.Entry) Decisio
 
 // endMitigation adds the end of m to the decision. The change omits a note that equals the entry's
 // reason, since the entry already holds it.
-func (d *Decision) end(m *policy.Mitigation, cause policy.EndCause, note string, e policy.Entry) {
+func (d *Decision) endMitigation(m *policy.Mitigation, cause policy.EndCause, note string, e policy.Entry) {
 	cp := *m
 	cp.Finish(cause, note, e)
 	d.Mitigations = append(d.Mitigations, &cp)
@@ -56,7 +56,7 @@ func (d *Decision) end(m *policy.Mitigation, cause policy.EndCause, note string,
 // number of active ones exceeds the limit in the safeguards, the withdrawal needs approval.
 func decideWithdrawAll(s *policy.State, r *WithdrawAllRequest, e policy.Entry) Decision {
 	if vs := r.validate(e); len(vs) > 0 {
-		return malformed(vs)
+		return refuseMalformed(vs)
 	}
 	upTo := s.NextID() - 1
 	d := withdrawAll(s, r.Customer, upTo, e.Reason, e)
@@ -71,7 +71,7 @@ func decideWithdrawAll(s *policy.State, r *WithdrawAllRequest, e policy.Entry) D
 	o := policy.PendingRequest{Kind: policy.OrderWithdrawAll, Customer: r.Customer, UpTo: upTo, Effect: policy.RequestScope{Ended: len(d.Mitigations)}}
 	switch {
 	case need.Code != "" && !r.BreakGlass:
-		d = awaitRequest(o, s, need, atOnceHint(&o), e)
+		d = makeRequestPending(o, s, need, breakGlassHint(&o), e)
 		if r.Freeze && d.Verdict.Kind == policy.AwaitsApproval {
 			// A freeze ends no mitigation, so it needs no approval.
 			d.Changes = append(d.Changes, &policy.PutFreeze{Freeze: newFreeze(r.FreezeFor, e)})
@@ -79,7 +79,7 @@ func decideWithdrawAll(s *policy.State, r *WithdrawAllRequest, e policy.Entry) D
 		}
 		return d
 	case r.Freeze:
-		d = d.frozen(r.FreezeFor, e)
+		d = d.withFreeze(r.FreezeFor, e)
 	}
 	if need.Code == "" {
 		return d
@@ -91,11 +91,11 @@ func decideWithdrawAll(s *policy.State, r *WithdrawAllRequest, e policy.Entry) D
 
 // validate returns the violations in the request's fields.
 func (r *WithdrawAllRequest) validate(e policy.Entry) []reason.Violation {
-	vs := violations(unreasoned(r.BreakGlass, e))
+	vs := violations(validateBreakGlassReason(r.BreakGlass, e))
 	if r.Freeze && r.Customer != "" {
 		vs.add("freeze", "leave one of the two out", "a freeze holds for every customer, and the mitigations of %s only are to be withdrawn", r.Customer)
 	}
-	vs.limit("freeze_for", r.FreezeFor)
+	vs.checkOptionalDuration("freeze_for", r.FreezeFor)
 	return vs
 }
 
@@ -115,12 +115,12 @@ func withdrawAll(s *policy.State, customer inventory.CustomerID, upTo policy.Mit
 	for _, list := range [...]iter.Seq[*policy.Mitigation]{active, pending} {
 		for m := range list {
 			if m.ID <= upTo {
-				d.end(m, policy.EndWithdrawn, note, e)
+				d.endMitigation(m, policy.EndWithdrawn, note, e)
 			}
 		}
 	}
 	if len(d.Changes) == 0 {
-		return observe(reason.NothingToDo, 0, "no mitigation%s is active", whose)
+		return observef(reason.NothingToDo, 0, "no mitigation%s is active", whose)
 	}
 	d.Verdict = policy.Verdict{Kind: policy.Ended, Reason: reason.Withdrawn.Textf("%s%s %s withdrawn", format.Plural(len(d.Changes), "mitigation"), whose, reason.Choose(len(d.Changes), "is", "are"))}
 	return d
@@ -128,11 +128,11 @@ func withdrawAll(s *policy.State, customer inventory.CustomerID, upTo policy.Mit
 
 // withFreeze adds a freeze of the given duration to d, which withdraws all mitigations, and returns
 // the result.
-func (d *Decision) frozen(limit time.Duration, e policy.Entry) Decision {
+func (d *Decision) withFreeze(limit time.Duration, e policy.Entry) Decision {
 	n, f := len(d.Changes), newFreeze(limit, e)
 	d.Changes = append(d.Changes, &policy.PutFreeze{Freeze: f})
 	d.Verdict = policy.Verdict{Kind: policy.Ended, Reason: reason.Withdrawn.Textf("%s %s withdrawn, and the cluster is frozen %s: nothing starts again by itself",
-		format.Plural(n, "mitigation"), reason.Choose(n, "is", "are"), freezeSpan(f))}
+		format.Plural(n, "mitigation"), reason.Choose(n, "is", "are"), freezeUntilText(f))}
 	return *d
 }
 
@@ -142,7 +142,7 @@ func expiryText(m *policy.Mitigation, s *policy.State) string {
 	if m.Origin != policy.FromPolicy || m.Phase != policy.Active || !m.BreakGlassUntil.IsZero() {
 		return text
 	}
-	if byHandOnly(m, s).Code != "" {
+	if checkOptOut(m, s).Code != "" {
 		return text + ": while signals for the customer are observed only they renew nothing"
 	}
 	return text + ": no report of its attack has renewed it"

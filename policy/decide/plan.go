@@ -19,40 +19,40 @@ import (
 // draft describes a proposed mitigation while it is built from a signal, a manual request or an
 // existing mitigation, and checked against the routers and budgets.
 type draft struct {
-	observes bool            // the policy is in observe mode
-	seen     *reportedAttack // nil unless built from a signal
-	asks     bool            // the policy requires approval
-	taken    *inventory.Policy
-	origin   policy.Origin
-	policy   string
-	source   string // detector name or customer source
+	observeOnly    bool            // the policy is in observe mode
+	signal         *reportedAttack // nil unless built from a signal
+	needsApproval  bool            // the policy requires approval
+	selectedPolicy *inventory.Policy
+	origin         policy.Origin
+	policyName     string
+	source         string // detector name or customer source
 	// maxPerHour limits the mitigations that the policy may start per hour. Zero means no limit.
-	perHour  int
-	vector   attack.Vector
-	customer *inventory.Customer
-	targets  []netip.Prefix // sorted and non-overlapping
-	variants []flowspec.Match
-	action   attack.Action
+	maxPerHour int
+	vector     attack.Vector
+	customer   *inventory.Customer
+	targets    []netip.Prefix // sorted and non-overlapping
+	variants   []flowspec.Match
+	action     attack.Action
 	// ladder holds the escalation steps. It is nil if there is only one step.
 	ladder   []inventory.Step
 	groups   []string
 	lifetime time.Duration
 	// inheritsLifetime is true if lifetime is the remaining lifetime of the replaced mitigation.
-	asLong bool
-	notes  []string
-	cut    policy.Cut
-	reason reason.Reason
+	inheritsLifetime bool
+	notes            []string
+	cut              policy.Cut
+	reason           reason.Reason
 	// replacedRules holds the announced rules that the draft's rules replace, which frees capacity.
-	has []flowspec.Rule
+	replacedRules []flowspec.Rule
 	// isNarrowing is true if the draft replaces its own mitigation with one for fewer addresses.
-	narrows bool
+	isNarrowing bool
 	// services holds the customer's declared services that the rules exempt.
 	services []attack.Service
 	// exemptsServices is true if the exemptions remove traffic that would otherwise be matched.
-	spares bool
+	exemptsServices bool
 	// renumbered holds the addresses that are excluded because the customer moved its traffic there
 	// from its link addresses.
-	moved []netip.Prefix
+	renumbered []netip.Prefix
 	// excepted holds the prefixes, possibly outside the targets, at which the matches would hit
 	// traffic that was declared legitimate.
 	excepted []netip.Prefix
@@ -63,29 +63,29 @@ type draft struct {
 	reported []netip.Prefix
 	// fittedVariants holds the matches after adaptation to the routers. It is set on an unfitted
 	// draft, for comparison with active mitigations.
-	base []flowspec.Match
+	fittedVariants []flowspec.Match
 	// replaced holds the mitigations that end because the draft replaces them.
-	gathered []*policy.Mitigation
+	replaced []*policy.Mitigation
 	// mayExceedSourceShare permits the draft to exceed its detector's share of a budget.
-	extra bool
+	mayExceedSourceShare bool
 	// proposed is true if the rules come from a detector's proposal. They drop some legitimate
 	// traffic, so their targets are never aggregated.
 	proposed bool
 	// soleDetector is true if the draft's detector is the only one and has measured the effect of
 	// the rules. The draft may then fill the routers' tables.
-	sole  bool
-	quiet time.Duration
-	relax inventory.Relax
+	soleDetector bool
+	holdDown     time.Duration
+	relax        inventory.Relax
 	// confidence is the joint confidence of all detectors. minConfidence is the minimum that the
 	// first escalation step requires.
-	confidence, floor float64
+	confidence, minConfidence float64
 	// atOnce is the reason for skipping the canary trial. If it is empty, an unusual match gets a
 	// trial.
 	atOnce string
 	// originalMatches holds the matches of the attack when the action has other ones. They are
 	// needed to check a provider's traffic classes, and for a scrubber's fallback. It is nil if
 	// they are unneeded or unknown.
-	attacked []flowspec.Match
+	originalMatches []flowspec.Match
 	// edges holds the edge routers that forward blackhole routes to the providers.
 	edges []string
 	// fallback is the action to use while the scrubber is unavailable; see policy.Diversion.
@@ -94,20 +94,20 @@ type draft struct {
 	// by destination size.
 	limitShares []attack.LimitShare
 	// missingRules holds the notes about rules that some router cannot express.
-	missing []string
+	missingRules []string
 }
 
 // policySelection holds the customer, policy, action and matches that were selected for a signal.
-type chosen struct {
+type policySelection struct {
 	targets  []netip.Prefix // sorted and non-overlapping
 	customer *inventory.Customer
 	policy   *inventory.Policy
 	action   attack.Action // action of the first escalation step
 	// proposed is true if variants come from the signal's proposal.
-	proposed bool
-	variants []flowspec.Match
-	attacked []flowspec.Match // as in draft
-	notes    []string
+	proposed        bool
+	variants        []flowspec.Match
+	originalMatches []flowspec.Match // as in draft
+	notes           []string
 	// signatures holds the signatures from which variants were built.
 	signatures []attack.Signature
 	// trusted is true if variants use signatures or hints beyond the policy's match_on.
@@ -117,17 +117,17 @@ type chosen struct {
 // newPolicySelection finds the customer that owns the signal's targets, the policy that selects the
 // signal, and the matches. If the signal cannot be acted on, it returns the resulting decision and
 // false.
-func chosenFor(s *policy.State, sig *reportedAttack) (chosen, Decision, bool) {
-	c := chosen{targets: space.Outermost(sig.Targets)}
+func newPolicySelection(s *policy.State, sig *reportedAttack) (policySelection, Decision, bool) {
+	c := policySelection{targets: space.Outermost(sig.Targets)}
 	var r reason.Reason
 	if c.customer, r = customerOf(s, c.targets, s.Safeguards()); r.Code != "" {
-		return c, refuse(sig.onInfrastructure(s, r)), false
+		return c, refuse(sig.refineInfrastructureRefusal(s, r)), false
 	}
 	if r = c.customer.OptedOut(sig.Vector); r.Code != "" {
-		return c, observed(r), false
+		return c, observeDecision(r), false
 	}
 	if c.policy = policyFor(s, sig, c.customer); c.policy == nil {
-		return c, noPolicy(s, sig, c.customer), false
+		return c, noPolicyDecision(s, sig, c.customer), false
 	}
 	c.action = c.policy.First().Action
 	if sig.usesProposedAction(c.policy) {
@@ -137,11 +137,11 @@ func chosenFor(s *policy.State, sig *reportedAttack) (chosen, Decision, bool) {
 	if text := action.Mismatch(family); text != "" {
 		return c, refuse(reason.ActionFamily.Textf("policy %s: %s", c.policy.Name, text)), false
 	}
-	if r = c.match(s, sig); r.Code != "" {
+	if r = c.chooseMatches(s, sig); r.Code != "" {
 		return c, refuse(r), false
 	}
-	if asksClass(action) {
-		if c.attacked, _, r = matchesOf(c.policy.Narrowed(sig.Signal), attack.Action{Kind: attack.Discard}, family); r.Code != "" {
+	if requestsTrafficClass(action) {
+		if c.originalMatches, _, r = matchesForSignal(c.policy.Narrowed(sig.Signal), attack.Action{Kind: attack.Discard}, family); r.Code != "" {
 			return c, refuse(r), false
 		}
 	}
@@ -153,36 +153,36 @@ func chosenFor(s *policy.State, sig *reportedAttack) (chosen, Decision, bool) {
 
 // newDraft builds the draft for the signal from the selection, and computes its destinations. On
 // failure it returns nil and the refusal.
-func (c *chosen) draft(s *policy.State, sig *reportedAttack) (*draft, Decision) {
+func (c *policySelection) newDraft(s *policy.State, sig *reportedAttack) (*draft, Decision) {
 	pol, first := c.policy, c.policy.First()
 	sg := s.Safeguards()
 	p := &draft{
-		observes: pol.Mode == inventory.ModeObserve, asks: pol.AsksAtStart(), seen: sig, taken: pol,
-		origin: policy.FromPolicy, policy: pol.Name, source: sig.Source, perHour: pol.MaxPerHour, vector: sig.Vector, customer: c.customer, targets: c.targets,
-		variants: c.variants, attacked: c.attacked, action: c.action, groups: pol.Groups, lifetime: pol.LifetimeUnder(sg), notes: c.notes,
-		confidence: sig.confidence, floor: first.MinConfidence, quiet: pol.Quiet, relax: pol.Relax,
+		observeOnly: pol.Mode == inventory.ModeObserve, needsApproval: pol.AsksAtStart(), signal: sig, selectedPolicy: pol,
+		origin: policy.FromPolicy, policyName: pol.Name, source: sig.Source, maxPerHour: pol.MaxPerHour, vector: sig.Vector, customer: c.customer, targets: c.targets,
+		variants: c.variants, originalMatches: c.originalMatches, action: c.action, groups: pol.Groups, lifetime: pol.LifetimeUnder(sg), notes: c.notes,
+		confidence: sig.confidence, minConfidence: first.MinConfidence, holdDown: pol.Quiet, relax: pol.Relax,
 	}
 	p.proposed = c.proposed
 	if p.proposed && p.action.Kind == attack.Discard {
-		p.quiet = min(p.quiet, proposedDiscardQuiet)
+		p.holdDown = min(p.holdDown, proposedDiscardHoldDown)
 	}
-	p.sole = sig.MeasuresOutcome() && s.IsSoleDetector(sig.Source)
+	p.soleDetector = sig.MeasuresOutcome() && s.IsSoleDetector(sig.Source)
 	for _, w := range sig.warnings {
 		if !slices.Contains(p.notes, w) {
 			p.notes = append(p.notes, w)
 		}
 	}
-	p.ladder = sig.ladderOf(pol, c.action)
+	p.ladder = sig.escalationSteps(pol, c.action)
 	if p.proposed {
 		p.limitShares = sig.Proposal.Shares
 	}
 	if asked := cmp.Or(pol.Lifetime, sg.DefaultLifetime); asked > p.lifetime {
 		p.notes = append(p.notes, fmt.Sprintf("policy %s asks for %s, the safeguards permit %s", pol.Name, reason.Span(asked), reason.Span(p.lifetime)))
 	}
-	if beyond := beyondNotes(s, c.targets); len(beyond) > 0 {
+	if beyond := unownedSpaceNotes(s, c.targets); len(beyond) > 0 {
 		p.notes = slices.Concat(p.notes, beyond)
 	}
-	if r := p.aggregate(s); r.Code != "" {
+	if r := p.aggregateAndCut(s); r.Code != "" {
 		return nil, refuse(r)
 	}
 	return p, Decision{}
@@ -190,17 +190,17 @@ func (c *chosen) draft(s *policy.State, sig *reportedAttack) (*draft, Decision) 
 
 // startReason returns the reason why the mitigation is started. Most signals start no mitigation,
 // so the text is built only on demand.
-func (p *draft) why() reason.Reason {
-	if p.seen == nil {
+func (p *draft) startReason() reason.Reason {
+	if p.signal == nil {
 		return p.reason
 	}
-	return reason.Mitigated.Textf("policy %s: %s reports %s on %s of customer %s%s%s", p.policy, p.source, p.vector,
-		space.List(space.Outermost(p.seen.Targets)), p.customer.ID, measured(p.seen.Signal)+explained(p.seen.Signal), p.seen.agreement(p.taken))
+	return reason.Mitigated.Textf("policy %s: %s reports %s on %s of customer %s%s%s", p.policyName, p.source, p.vector,
+		space.List(space.Outermost(p.signal.Targets)), p.customer.ID, measurementText(p.signal.Signal)+explanationText(p.signal.Signal), p.signal.agreementText(p.selectedPolicy))
 }
 
 // matchesForSignal returns the matches, without a destination, for applying action a to the
 // signal's vector, and notes about them.
-func matchesOf(sig *attack.Signal, a attack.Action, f flowspec.Family) ([]flowspec.Match, []string, reason.Reason) {
+func matchesForSignal(sig *attack.Signal, a attack.Action, f flowspec.Family) ([]flowspec.Match, []string, reason.Reason) {
 	switch a.RouteKind() {
 	case wanted.RTBH:
 		return policy.MatchAll(f), []string{blackholeNote}, reason.Reason{}
@@ -219,9 +219,9 @@ func matchesOf(sig *attack.Signal, a attack.Action, f flowspec.Family) ([]flowsp
 
 // isSatisfiedBy reports whether the mitigation m already does what p requires on all of p's
 // targets, or did so at its first escalation step.
-func (p *draft) fits(m *policy.Mitigation) bool {
-	samePolicy := m.Origin == policy.FromPolicy && m.Policy == p.policy
-	if !samePolicy || !actsLike(m, p.action, p.groups, p.matches()) || !targetsWithin(p.targets, m.Targets) {
+func (p *draft) isSatisfiedBy(m *policy.Mitigation) bool {
+	samePolicy := m.Origin == policy.FromPolicy && m.Policy == p.policyName
+	if !samePolicy || !hasSameFirstStep(m, p.action, p.groups, p.attackMatches()) || !targetsWithin(p.targets, m.Targets) {
 		return false
 	}
 	// m has escalated from a rate limit to a step that must exempt services.
@@ -234,22 +234,22 @@ func (p *draft) fits(m *policy.Mitigation) bool {
 }
 
 // attackMatches returns the matches that describe the attack, like Mitigation.AttackMatches.
-func (p *draft) matches() []flowspec.Match {
-	if len(p.attacked) > 0 {
-		return p.attacked
+func (p *draft) attackMatches() []flowspec.Match {
+	if len(p.originalMatches) > 0 {
+		return p.originalMatches
 	}
 	return p.variants
 }
 
 // targetsWithin reports whether every prefix in targets lies within outer. It treats outer as a set
 // of addresses, so two adjacent halves cover their parent prefix.
-func targetsWithin(targets, recorded []netip.Prefix) bool {
-	return space.Covered(targets, recorded) || len(recorded) > 1 && space.Covered(space.Fewest(targets), space.Fewest(recorded))
+func targetsWithin(targets, outer []netip.Prefix) bool {
+	return space.Covered(targets, outer) || len(outer) > 1 && space.Covered(space.Fewest(targets), space.Fewest(outer))
 }
 
 // hasSameFirstStep reports whether the first escalation step of m has the given action, router
 // groups and matches. Destinations are not compared.
-func actsLike(m *policy.Mitigation, a attack.Action, groups []string, variants []flowspec.Match) bool {
+func hasSameFirstStep(m *policy.Mitigation, a attack.Action, groups []string, variants []flowspec.Match) bool {
 	return firstAction(m).Stated() == a.Stated() && slices.Equal(m.Groups, groups) && sameMatches(m.AttackMatches(), variants)
 }
 
@@ -269,30 +269,30 @@ func sameMatches(had, now []flowspec.Match) bool {
 }
 
 // newMitigation builds the rules of the draft, and returns the record of a new active mitigation.
-func (p *draft) mitigation(s *policy.State, e policy.Entry) (*policy.Mitigation, reason.Reason) {
-	rules, r := makeRules(p.shaped(), p.action, p.limitShares)
+func (p *draft) newMitigation(s *policy.State, e policy.Entry) (*policy.Mitigation, reason.Reason) {
+	rules, r := makeRules(p.ruleParts(), p.action, p.limitShares)
 	if r.Code != "" {
 		return nil, r
 	}
 	var near []policy.NearMiss
-	if p.seen != nil {
-		near = nearMisses(s, p.seen, p.customer, p.taken)
+	if p.signal != nil {
+		near = nearMisses(s, p.signal, p.customer, p.selectedPolicy)
 	}
 	m := &policy.Mitigation{
 		NearMisses: near,
 		ID:         s.NextID(), Customer: p.customer.ID, Origin: p.origin, Source: p.source,
-		Targets: slices.Clone(p.targets), Variants: p.variants, Matches: p.attacked, Cut: p.cut, Rules: rules,
+		Targets: slices.Clone(p.targets), Variants: p.variants, Matches: p.originalMatches, Cut: p.cut, Rules: rules,
 		Notes: slices.Concat(p.upstreamNotes(s), p.notes), Edges: p.edges,
-		Lifetime: p.lifetime, Created: e.At, Expires: e.At.Add(p.lifetime), By: e.By, Reason: p.why(), Phase: policy.Active,
-		Policy: p.policy, Vector: p.vector, Groups: slices.Clone(p.groups), Action: p.action,
-		Ladder: slices.Clone(p.ladder), Quiet: p.quiet, Relax: p.relax, Diversion: p.diversion(),
+		Lifetime: p.lifetime, Created: e.At, Expires: e.At.Add(p.lifetime), By: e.By, Reason: p.startReason(), Phase: policy.Active,
+		Policy: p.policyName, Vector: p.vector, Groups: slices.Clone(p.groups), Action: p.action,
+		Ladder: slices.Clone(p.ladder), Quiet: p.holdDown, Relax: p.relax, Diversion: p.diversion(),
 	}
-	m.Services, m.Reported = p.services, withReported(nil, p.reported)
+	m.Services, m.Reported = p.services, mergeReported(nil, p.reported)
 	if len(p.ladder) > 0 {
 		m.StepSince = e.At
 	}
-	if p.seen != nil {
-		noteRevision(s, m, p.seen.Revision, e)
+	if p.signal != nil {
+		recordRevision(s, m, p.signal.Revision, e)
 	}
 	return m, reason.Reason{}
 }

@@ -16,34 +16,34 @@ import (
 
 // aggregator aggregates targets into covering prefixes that lie within the customer's official
 // prefixes and are no shorter than minPrefixLen.
-type joiner struct {
-	s        *policy.State
-	customer inventory.CustomerID
-	how      inventory.Aggregate
-	widest   int
+type aggregator struct {
+	s            *policy.State
+	customer     inventory.CustomerID
+	settings     inventory.Aggregate
+	minPrefixLen int
 }
 
-func (p *draft) joiner(s *policy.State) joiner {
-	how, _ := p.taken.Aggregates(p.vector)
-	return p.joinerFor(s, how)
+func (p *draft) newAggregator(s *policy.State) aggregator {
+	how, _ := p.selectedPolicy.Aggregates(p.vector)
+	return p.newAggregatorWith(s, how)
 }
 
 // newAggregatorWith returns an aggregator with the given settings, limited by the widest prefixes
 // that the safeguards permit.
-func (p *draft) joinerFor(s *policy.State, how inventory.Aggregate) joiner {
+func (p *draft) newAggregatorWith(s *policy.State, settings inventory.Aggregate) aggregator {
 	f, sg := space.FamilyOf(p.targets[0]), s.Safeguards()
-	j := joiner{s: s, customer: p.customer.ID, how: how, widest: max(int(how.WidestIPv4), int(sg.WidestIPv4))}
+	j := aggregator{s: s, customer: p.customer.ID, settings: settings, minPrefixLen: max(int(settings.WidestIPv4), int(sg.WidestIPv4))}
 	if f == flowspec.IPv6 {
-		j.widest = max(int(how.WidestIPv6), int(sg.WidestIPv6))
+		j.minPrefixLen = max(int(settings.WidestIPv6), int(sg.WidestIPv6))
 	}
-	j.widest = max(j.widest, sg.Widest.Of(p.action).Bits(f))
+	j.minPrefixLen = max(j.minPrefixLen, sg.Widest.Of(p.action).Bits(f))
 	return j
 }
 
 // permits reports whether p may be used as an aggregate: it is not too short, and the customer owns
 // it.
-func (j *joiner) may(p netip.Prefix) bool {
-	if p.Bits() < j.widest {
+func (j *aggregator) permits(p netip.Prefix) bool {
+	if p.Bits() < j.minPrefixLen {
 		return false
 	}
 	c, ok := j.s.Customer(j.customer)
@@ -52,28 +52,28 @@ func (j *joiner) may(p netip.Prefix) bool {
 
 // aggregateDense replaces each sufficiently dense group of targets with a covering prefix,
 // preferring the widest groups. targets must be sorted and non-overlapping.
-func (j *joiner) dense(targets []netip.Prefix) []netip.Prefix {
-	if len(targets) < j.how.MinTargets {
+func (j *aggregator) aggregateDense(targets []netip.Prefix) []netip.Prefix {
+	if len(targets) < j.settings.MinTargets {
 		return targets
 	}
-	p := prefixAround(targets)
-	if j.may(p) && shareOfPrefix(targets, p)*100 >= j.how.MinShare {
+	p := commonPrefix(targets)
+	if j.permits(p) && shareOfPrefix(targets, p)*100 >= j.settings.MinShare {
 		return []netip.Prefix{p}
 	}
 	_, high := space.Halves(p)
 	i, _ := slices.BinarySearchFunc(targets, high.Addr(), func(q netip.Prefix, a netip.Addr) int { return q.Addr().Compare(a) })
-	return slices.Concat(j.dense(targets[:i]), j.dense(targets[i:]))
+	return slices.Concat(j.aggregateDense(targets[:i]), j.aggregateDense(targets[i:]))
 }
 
 // aggregateToAtMost aggregates targets, closest neighbours first, until at most n remain or no
 // further aggregate is permitted.
-func (j *joiner) fewer(targets []netip.Prefix, n int) []netip.Prefix {
+func (j *aggregator) aggregateToAtMost(targets []netip.Prefix, n int) []netip.Prefix {
 	targets = slices.Clone(targets)
 	for len(targets) > n {
 		best, at := netip.Prefix{}, -1
 		for i := 1; i < len(targets); i++ {
-			p := prefixAround(targets[i-1 : i+1])
-			if (at < 0 || p.Bits() > best.Bits()) && j.may(p) {
+			p := commonPrefix(targets[i-1 : i+1])
+			if (at < 0 || p.Bits() > best.Bits()) && j.permits(p) {
 				best, at = p, i
 			}
 		}
@@ -93,7 +93,7 @@ func (j *joiner) fewer(targets []netip.Prefix, n int) []netip.Prefix {
 }
 
 // commonPrefix returns the longest prefix that contains all of ps, which must be sorted.
-func prefixAround(ps []netip.Prefix) netip.Prefix {
+func commonPrefix(ps []netip.Prefix) netip.Prefix {
 	first, last := ps[0], ps[len(ps)-1]
 	// The length never exceeds that of the address, so this cannot fail.
 	p, _ := first.Addr().Prefix(min(first.Bits(), last.Bits(), space.CommonBits(first.Addr(), last.Addr())))
@@ -121,19 +121,19 @@ func shareOfPrefix(targets []netip.Prefix, p netip.Prefix) float64 {
 // aggregates dense targets if the policy specifies that for the vector, and further ones if there
 // would otherwise be too many destinations. The targets of a blackhole or a proposal are never
 // aggregated.
-func (p *draft) aggregate(s *policy.State) reason.Reason {
-	sg, j := s.Safeguards(), p.joiner(s)
+func (p *draft) aggregateAndCut(s *policy.State) reason.Reason {
+	sg, j := s.Safeguards(), p.newAggregator(s)
 	reported := p.targets
 	// An address must not be blackholed for its neighbours' sake.
 	joins := p.action.Kind != attack.RTBH && !p.proposed
-	if _, always := p.taken.Aggregates(p.vector); always && joins {
-		p.targets = space.Outermost(j.dense(reported))
+	if _, always := p.selectedPolicy.Aggregates(p.vector); always && joins {
+		p.targets = space.Outermost(j.aggregateDense(reported))
 	}
 	var r reason.Reason
 	p.cut, r = CutTarget(s, p.customer.ID, p.targets, sg)
 	tooMany := r.Code == reason.TooManyPieces || p.cut.Rounded
 	if joins && tooMany && len(p.targets) > 1 {
-		r = p.squeeze(s, sg.MaxPieces, r)
+		r = p.aggregateToFit(s, sg.MaxPieces, r)
 	}
 	if !slices.Equal(p.targets, reported) {
 		p.reported = reported
@@ -144,10 +144,10 @@ func (p *draft) aggregate(s *policy.State) reason.Reason {
 // aggregateToFit aggregates the draft's targets into maxTargets prefixes or fewer, until CutTarget
 // accepts them without rounding. If that is impossible, it leaves the draft unchanged and returns
 // failure.
-func (p *draft) squeeze(s *policy.State, most int, before reason.Reason) reason.Reason {
-	j := p.joiner(s)
-	for n := min(most, len(p.targets)-1); n >= 1; n /= 2 {
-		targets := j.fewer(p.targets, n)
+func (p *draft) aggregateToFit(s *policy.State, maxTargets int, failure reason.Reason) reason.Reason {
+	j := p.newAggregator(s)
+	for n := min(maxTargets, len(p.targets)-1); n >= 1; n /= 2 {
+		targets := j.aggregateToAtMost(p.targets, n)
 		if len(targets) > n {
 			break
 		}
@@ -156,11 +156,11 @@ func (p *draft) squeeze(s *policy.State, most int, before reason.Reason) reason.
 			return reason.Reason{}
 		}
 	}
-	return before
+	return failure
 }
 
 // reportedTargets returns the draft's targets as they were reported, before aggregation.
-func (p *draft) extent() []netip.Prefix {
+func (p *draft) reportedTargets() []netip.Prefix {
 	if p.reported != nil {
 		return p.reported
 	}
@@ -168,7 +168,7 @@ func (p *draft) extent() []netip.Prefix {
 }
 
 // reportedTargetsOf returns the targets of m as they were reported, before aggregation.
-func reportedExtent(m *policy.Mitigation) []netip.Prefix {
+func reportedTargetsOf(m *policy.Mitigation) []netip.Prefix {
 	if len(m.Reported) > 0 {
 		return m.Reported
 	}
@@ -178,7 +178,7 @@ func reportedExtent(m *policy.Mitigation) []netip.Prefix {
 // mergeReported returns the union of two lists of reported targets, truncated to the number that
 // one signal may contain. The limit is needed because an IPv6 prefix can hold any number of
 // attacked hosts, and the mitigation is logged again for each of them.
-func withReported(had, more []netip.Prefix) []netip.Prefix {
+func mergeReported(had, more []netip.Prefix) []netip.Prefix {
 	if len(had) >= inventory.MaxTargets {
 		return had
 	}
@@ -199,7 +199,7 @@ func collateralText(m *policy.Mitigation) string {
 // reportCollateral appends collateralText to the verdict and to the start reason of m, if
 // aggregation affects unreported addresses. The text is not stored as a note, because m may narrow
 // later.
-func (p *draft) tellCollateral(d *Decision, m *policy.Mitigation) {
+func (p *draft) reportCollateral(d *Decision, m *policy.Mitigation) {
 	if n, _ := m.Collateral(); n == 0 {
 		return
 	}

@@ -19,18 +19,18 @@ const blackholeNote = "a blackhole route discards everything to these addresses,
 // blackhole routes. It refuses aggregated targets, and more routes than the safeguards permit.
 // Source-based blackholing is not supported, because it would affect packets to every destination,
 // including links.
-func (p *draft) blackholes(sg *inventory.Safeguards) reason.Reason {
+func (p *draft) splitIntoBlackholeRoutes(sg *inventory.Safeguards) reason.Reason {
 	if len(p.reported) > 0 {
 		return reason.RTBHTooWide.Textf("%s under attack are answered by %s: a blackhole would cut off addresses that nobody attacks, and one of those "+
-			"under attack alone would let the rest of the prefix go without what holds the attack back now; name those to blackhole manually", counted(p.reported), space.List(p.targets))
+			"under attack alone would let the rest of the prefix go without what holds the attack back now; name those to blackhole manually", addressCountText(p.reported), space.List(p.targets))
 	}
 	shortest := int(sg.ShortestRTBH(space.FamilyOf(p.targets[0])))
 	if p.action.RouteKind() == wanted.Upstream { // Providers accept only host routes.
 		shortest = p.targets[0].Addr().BitLen()
 	}
-	if n, most := routesOf(p.cut.Pieces, shortest), sg.RTBHRoutes(); n > most {
+	if n, most := countRoutes(p.cut.Pieces, shortest), sg.RTBHRoutes(); n > most {
 		many := fmt.Sprint(n)
-		if n == manyRoutes {
+		if n == routeCountCap {
 			many = "more than a million"
 		}
 		return reason.RTBHTooWide.Textf("%s is %s blackhole routes of /%d, the safeguards permit %d (max_rtbh_routes): "+
@@ -38,44 +38,44 @@ func (p *draft) blackholes(sg *inventory.Safeguards) reason.Reason {
 	}
 	var routes []netip.Prefix
 	for _, piece := range p.cut.Pieces {
-		routes = appendParts(routes, piece, shortest)
+		routes = appendSubnets(routes, piece, shortest)
 	}
 	p.cut.Pieces = routes
 	return reason.Reason{}
 }
 
 // routeCountCap is the value at which countRoutes stops counting.
-const manyRoutes = 1 << 20
+const routeCountCap = 1 << 20
 
 // countRoutes returns the number of prefixes that result from splitting pieces to at least the
 // given length, up to routeCountCap.
-func routesOf(pieces []netip.Prefix, length int) int {
+func countRoutes(pieces []netip.Prefix, length int) int {
 	n := 0
 	for _, p := range pieces {
 		if d := length - p.Bits(); d >= 20 {
-			return manyRoutes
+			return routeCountCap
 		} else if d > 0 {
 			n += 1 << d
 		} else {
 			n++
 		}
 	}
-	return min(n, manyRoutes)
+	return min(n, routeCountCap)
 }
 
 // appendSubnets appends the subnets of p with the given length to out, in order. It appends p
 // itself if p is at least that long.
-func appendParts(out []netip.Prefix, p netip.Prefix, length int) []netip.Prefix {
+func appendSubnets(out []netip.Prefix, p netip.Prefix, length int) []netip.Prefix {
 	if p.Bits() >= length {
 		return append(out, p)
 	}
 	low, high := space.Halves(p)
-	return appendParts(appendParts(out, low, length), high, length)
+	return appendSubnets(appendSubnets(out, low, length), high, length)
 }
 
 // findTooWideBlackhole returns an active blackhole route, and its mitigation, that is shorter than
 // the safeguards of s permit. The guard on every node would silently stop announcing such a route.
-func tooShort(s *policy.State) (*policy.Mitigation, netip.Prefix, bool) {
+func findTooWideBlackhole(s *policy.State) (*policy.Mitigation, netip.Prefix, bool) {
 	sg := s.Safeguards()
 	for m := range stepsInForce(s) {
 		if m.Action.RouteKind() != wanted.RTBH {

@@ -11,7 +11,7 @@ import (
 
 // checkWidthForAction returns a refusal if a target is wider than the safeguards permit for the
 // draft's action.
-func (p *draft) tooWideForAction(sg *inventory.Safeguards) reason.Reason {
+func (p *draft) checkWidthForAction(sg *inventory.Safeguards) reason.Reason {
 	for _, t := range p.targets {
 		if widest := sg.Widest.Of(p.action).Bits(space.FamilyOf(t)); t.Bits() < widest {
 			return reason.TooWide.Textf("%s is wider than /%d, the widest %s target to %s (safeguards, widest): "+
@@ -22,7 +22,7 @@ func (p *draft) tooWideForAction(sg *inventory.Safeguards) reason.Reason {
 }
 
 // checkTargetWidth returns a refusal if t is wider than the safeguards permit for any target.
-func tooWide(t netip.Prefix, sg *inventory.Safeguards) reason.Reason {
+func checkTargetWidth(t netip.Prefix, sg *inventory.Safeguards) reason.Reason {
 	widest := sg.WidestIPv4
 	if !t.Addr().Is4() {
 		widest = sg.WidestIPv6

@@ -47,7 +47,7 @@ func CutTarget(s *policy.State, c inventory.CustomerID, targets []netip.Prefix, 
 		return cut, reason.Reason{}
 	}
 	all := cut.Pieces
-	kept, given := largest(all, sg.MaxPieces, nil)
+	kept, given := keepLargest(all, sg.MaxPieces, nil)
 	share := space.SizeOf(given) / space.SizeOf(all)
 	if share > maxRoundedShare || len(given) > maxUnprotected {
 		return cut, reason.TooManyPieces.Textf("%s of customer %s falls into %s around %s, "+
@@ -100,7 +100,7 @@ func cutOutProtected(s *policy.State, c inventory.CustomerID, targets []netip.Pr
 // keepLargest splits the sorted pieces into the n largest and the rest, both sorted. Pieces that
 // overlap a prefix in preferred rank above all others. Among pieces of equal size, the lower
 // address is kept.
-func largest(pieces []netip.Prefix, n int, first []netip.Prefix) (kept, given []netip.Prefix) {
+func keepLargest(pieces []netip.Prefix, n int, preferred []netip.Prefix) (kept, dropped []netip.Prefix) {
 	if n < 0 {
 		n = 0
 	}
@@ -109,16 +109,16 @@ func largest(pieces []netip.Prefix, n int, first []netip.Prefix) (kept, given []
 	}
 	bySize := slices.Clone(pieces)
 	size := func(p netip.Prefix) int {
-		if slices.ContainsFunc(first, p.Overlaps) {
+		if slices.ContainsFunc(preferred, p.Overlaps) {
 			return 0
 		}
 		return 1 + p.Bits()
 	}
 	slices.SortStableFunc(bySize, func(a, b netip.Prefix) int { return cmp.Compare(size(a), size(b)) })
-	kept, given = slices.Clone(bySize[:n]), bySize[n:]
+	kept, dropped = slices.Clone(bySize[:n]), bySize[n:]
 	slices.SortFunc(kept, space.Compare)
-	slices.SortFunc(given, space.Compare)
-	return kept, given
+	slices.SortFunc(dropped, space.Compare)
+	return kept, dropped
 }
 
 // recomputeCut recomputes the destinations of the mitigation m under s. The result lies within the
@@ -127,16 +127,16 @@ func largest(pieces []netip.Prefix, n int, first []netip.Prefix) (kept, given []
 //
 // The largest destinations are kept, up to limit. If that would drop more than a quarter of the
 // addresses, for which a start would be refused, the limit is raised as far as necessary.
-func recut(s *policy.State, m *policy.Mitigation, limit int) policy.Cut {
+func recomputeCut(s *policy.State, m *policy.Mitigation, limit int) policy.Cut {
 	cut := cutOutProtected(s, m.Customer, m.Targets)
 	all := space.Intersect(cut.Pieces, m.Cut.Pieces)
-	pieces, given := largest(all, limit, m.Reported)
+	pieces, given := keepLargest(all, limit, m.Reported)
 	if limit = max(limit, 0); space.SizeOf(given) > maxRoundedShare*space.SizeOf(all) {
 		limit += sort.Search(len(all)-limit, func(n int) bool {
-			_, given := largest(all, limit+n, m.Reported)
+			_, given := keepLargest(all, limit+n, m.Reported)
 			return space.SizeOf(given) <= maxRoundedShare*space.SizeOf(all)
 		})
-		pieces, given = largest(all, limit, m.Reported)
+		pieces, given = keepLargest(all, limit, m.Reported)
 	}
 	cut.Unprotected = space.Subtract(cut.Pieces, pieces)
 	cut.Pieces, cut.Rounded = pieces, m.Cut.Rounded && len(cut.Unprotected) > 0 || len(given) > 0

@@ -8,7 +8,7 @@ import (
 
 // budgetUtilization returns the utilization of the fullest budget that the draft needs, from 0
 // (empty) to 1 (all that policies or the draft's detector may use).
-func (p *draft) fullness(s *policy.State) float64 {
+func (p *draft) budgetUtilization(s *policy.State) float64 {
 	sg := s.Safeguards()
 	full := 0.0
 	part := func(used, limit int) {
@@ -16,15 +16,15 @@ func (p *draft) fullness(s *policy.State) float64 {
 			full = max(full, float64(used)/float64(limit))
 		}
 	}
-	shared := func(used, its, limit, reserve int, quota bool) {
+	shared := func(used, usedBySource, limit, reserve int, quota bool) {
 		part(used, limit-sg.Kept(limit))
-		if most, bounded := p.shareOf(sg, limit, reserve, quota); bounded {
-			part(its, most)
+		if most, bounded := p.sourceShareOf(sg, limit, reserve, quota); bounded {
+			part(usedBySource, most)
 		}
 	}
-	budget := func(used, its, limit int) { shared(used, its, limit, 0, false) }
-	quota := func(used, its, limit, reserve int) { shared(used, its, limit, reserve, true) }
-	part(s.ActiveCountOfPolicy(p.policy), p.taken.MaxMitigations)
+	budget := func(used, usedBySource, limit int) { shared(used, usedBySource, limit, 0, false) }
+	quota := func(used, usedBySource, limit, reserve int) { shared(used, usedBySource, limit, reserve, true) }
+	part(s.ActiveCountOfPolicy(p.policyName), p.selectedPolicy.MaxMitigations)
 
 	started, startedRules := s.StartedBy(p.source)
 	here, hereRules := s.StartedFor(p.customer.ID, p.source)
@@ -37,8 +37,8 @@ func (p *draft) fullness(s *policy.State) float64 {
 	for r := range s.RuleTables() {
 		if r.Hears(k, p.groups, space.FamilyOf(p.targets[0])) {
 			room := s.Room(r)
-			shared(room.Routes, s.RoutesOfSource(p.source, r), room.RoutesStop, 0, p.sole)
-			shared(room.Entries, s.EntriesOfSource(p.source, r), room.EntriesStop, 0, p.sole)
+			shared(room.Routes, s.RoutesOfSource(p.source, r), room.RoutesStop, 0, p.soleDetector)
+			shared(room.Entries, s.EntriesOfSource(p.source, r), room.EntriesStop, 0, p.soleDetector)
 		}
 	}
 

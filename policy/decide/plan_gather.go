@@ -15,16 +15,16 @@ import (
 // aggregateWithNeighbours returns a copy of the unfitted draft for an enclosing prefix that also
 // contains similar active mitigations, which the copy replaces. It returns nil unless the targets
 // reported within that prefix are dense enough for j.
-func (p *draft) gather(s *policy.State, j *joiner, current *policy.Mitigation) *draft {
-	around, err := p.targets[0].Addr().Prefix(min(j.widest, p.targets[0].Bits()))
+func (p *draft) aggregateWithNeighbours(s *policy.State, j *aggregator, current *policy.Mitigation) *draft {
+	around, err := p.targets[0].Addr().Prefix(min(j.minPrefixLen, p.targets[0].Bits()))
 	if err != nil {
 		return nil
 	}
-	kin, reported := p.family(s, current, around)
-	if len(kin) == 0 {
+	similar, reported := p.similarMitigations(s, current, around)
+	if len(similar) == 0 {
 		return nil
 	}
-	joined := space.Outermost(j.dense(space.Outermost(reported)))
+	joined := space.Outermost(j.aggregateDense(space.Outermost(reported)))
 	at, found := space.Holding(joined, p.targets[0])
 	if !found || !space.Covered(p.targets, []netip.Prefix{at}) || slices.Contains(p.targets, at) {
 		return nil
@@ -32,15 +32,15 @@ func (p *draft) gather(s *policy.State, j *joiner, current *policy.Mitigation) *
 	next := *p
 	next.targets = []netip.Prefix{at}
 	next.reported = nil
-	next.gathered = nil
-	for _, m := range kin {
+	next.replaced = nil
+	for _, m := range similar {
 		if space.Covered(m.Targets, next.targets) {
-			next.gathered = append(next.gathered, m)
+			next.replaced = append(next.replaced, m)
 			next.services = attack.WithServices(next.services, m.Services)
-			next.reported = append(next.reported, reportedExtent(m)...)
+			next.reported = append(next.reported, reportedTargetsOf(m)...)
 		}
 	}
-	if next.reported = space.Outermost(append(next.reported, p.extent()...)); len(next.gathered) == 0 {
+	if next.reported = space.Outermost(append(next.reported, p.reportedTargets()...)); len(next.replaced) == 0 {
 		return nil
 	}
 	var r reason.Reason
@@ -53,39 +53,39 @@ func (p *draft) gather(s *policy.State, j *joiner, current *policy.Mitigation) *
 // similarMitigations returns the active mitigations inside the prefix around that are similar to
 // the draft, other than current. It also returns their reported targets together with those of the
 // draft.
-func (p *draft) family(s *policy.State, current *policy.Mitigation, around netip.Prefix) (kin []*policy.Mitigation, reported []netip.Prefix) {
-	reported = slices.Clone(p.extent())
+func (p *draft) similarMitigations(s *policy.State, current *policy.Mitigation, around netip.Prefix) (similar []*policy.Mitigation, reported []netip.Prefix) {
+	reported = slices.Clone(p.reportedTargets())
 	for m := range s.ActiveNear(p.customer.ID, []netip.Prefix{around}, true) {
-		if m != current && p.treatsAlike(m) && space.Covered(m.Targets, []netip.Prefix{around}) {
-			kin = append(kin, m)
-			reported = append(reported, reportedExtent(m)...)
+		if m != current && p.isSimilarTo(m) && space.Covered(m.Targets, []netip.Prefix{around}) {
+			similar = append(similar, m)
+			reported = append(reported, reportedTargetsOf(m)...)
 		}
 	}
-	return kin, reported
+	return similar, reported
 }
 
 // isSimilarTo reports whether m is active at its first escalation step, and treats its targets as
 // the draft would treat its own. A mitigation that has had an upstream hold is excluded, because an
 // aggregate that replaced it would not restore the upstream step.
-func (p *draft) treatsAlike(m *policy.Mitigation) bool {
-	samePolicy := m.Origin == policy.FromPolicy && m.Policy == p.policy && m.Vector == p.vector
+func (p *draft) isSimilarTo(m *policy.Mitigation) bool {
+	samePolicy := m.Origin == policy.FromPolicy && m.Policy == p.policyName && m.Vector == p.vector
 	atFirstStep := m.Phase == policy.Active && m.Step == 0 && m.Hold.For == 0
 	if !samePolicy || !atFirstStep {
 		return false
 	}
 	return m.Action.Stated() == p.action.Stated() && slices.Equal(m.Groups, p.groups) &&
-		slices.EqualFunc(m.AttackMatches(), p.base, flowspec.Match.Equal)
+		slices.EqualFunc(m.AttackMatches(), p.fittedVariants, flowspec.Match.Equal)
 }
 
 // absorbReplaced ends the mitigations that the draft replaces, in the same decision, and moves
 // their attacks to m.
-func (p *draft) gathers(s *policy.State, d *Decision, m *policy.Mitigation, e policy.Entry) {
-	if len(p.gathered) == 0 {
+func (p *draft) absorbReplaced(s *policy.State, d *Decision, m *policy.Mitigation, e policy.Entry) {
+	if len(p.replaced) == 0 {
 		return
 	}
-	d.inherit(s, m, p.gathered, e)
-	ids := make([]policy.MitigationID, 0, len(p.gathered))
-	for _, g := range p.gathered {
+	d.inheritCauses(s, m, p.replaced, e)
+	ids := make([]policy.MitigationID, 0, len(p.replaced))
+	for _, g := range p.replaced {
 		ids = append(ids, g.ID)
 		if g.Blocked.Code == reason.NotApproved {
 			// An escalation that was not approved must not be requested again.
@@ -94,17 +94,17 @@ func (p *draft) gathers(s *policy.State, d *Decision, m *policy.Mitigation, e po
 		if g.Capped.Code != "" {
 			m.Capped = g.Capped
 		}
-		d.end(g, policy.EndSuperseded, fmt.Sprintf("M%d takes its place at %s", m.ID, space.List(m.Targets)), e)
+		d.endMitigation(g, policy.EndSuperseded, fmt.Sprintf("M%d takes its place at %s", m.ID, space.List(m.Targets)), e)
 	}
 	text := fmt.Sprintf("takes the place of %s", policy.MitigationList(ids))
 	m.Notes = append(m.Notes, text)
-	noteTakeOver(m, p.gathered, " at "+space.List(m.Targets), e)
+	recordReplacement(m, p.replaced, " at "+space.List(m.Targets), e)
 	d.Verdict.Reason.Text += "; it " + text
 }
 
 // inheritCauses makes the ongoing attacks of the mitigations in from causes of m, which replaces
 // them. It modifies m, which must be an unshared copy.
-func (d *Decision) inherit(s *policy.State, m *policy.Mitigation, from []*policy.Mitigation, e policy.Entry) {
+func (d *Decision) inheritCauses(s *policy.State, m *policy.Mitigation, from []*policy.Mitigation, e policy.Entry) {
 	moved := map[policy.Cause]bool{}
 	give := func(a *policy.Attack) {
 		key := policy.Cause{Source: a.Source, AttackID: a.AttackID}

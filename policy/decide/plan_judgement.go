@@ -23,52 +23,52 @@ import (
 // reevaluate evaluates m with the given action as if it were started now, without widening its
 // destinations. old is the mitigation that the result replaces: either m itself, or the current
 // mitigation of its attacks. oldEnds specifies whether old ends as a result.
-func rejudge(m *policy.Mitigation, s *policy.State, old *policy.Mitigation, ends bool, action attack.Action) (*draft, surveyed, reason.Reason) {
-	p, reason := draftFor(m, s, action)
-	if reason.Code == "" {
-		reason = p.customer.RefusesAll()
+func reevaluate(m *policy.Mitigation, s *policy.State, old *policy.Mitigation, oldEnds bool, action attack.Action) (*draft, relatedMitigations, reason.Reason) {
+	p, refusal := draftFromMitigation(m, s, action)
+	if refusal.Code == "" {
+		refusal = p.customer.RefusesAll()
 	}
-	if reason.Code != "" {
-		return nil, surveyed{}, reason
+	if refusal.Code != "" {
+		return nil, relatedMitigations{}, refusal
 	}
-	if asksClass(action) {
-		p.attacked = attackedMatches(m)
+	if requestsTrafficClass(action) {
+		p.originalMatches = knownAttackMatches(m)
 	}
 	itself := old != nil && old.ID == m.ID
 	if step := m.StepOfKind(action.RouteKind()); itself && step != nil && action.Upstreams == step.Action.Upstreams {
-		if p.has = step.Rules; !slices.Equal(m.Targets, old.Targets) {
+		if p.replacedRules = step.Rules; !slices.Equal(m.Targets, old.Targets) {
 			// A rule that another mitigation also has frees no capacity.
-			p.has, p.narrows = p.soleRules(s, []*policy.Mitigation{old}), true
+			p.replacedRules, p.isNarrowing = p.exclusiveRules(s, []*policy.Mitigation{old}), true
 		}
 	}
-	if reason = p.fit(s); reason.Code != "" {
-		return nil, surveyed{}, reason
+	if refusal = p.makeEnforceable(s); refusal.Code != "" {
+		return nil, relatedMitigations{}, refusal
 	}
-	found := findOverlaps(s, p, old, ends)
+	found := findRelated(s, p, old, oldEnds)
 	if itself {
 		// Mitigations that a running one supersedes do not count as freed capacity.
 		found.weaker = nil
 	}
-	return p, found, found.admit(s, p)
+	return p, found, found.checkAdmission(s, p)
 }
 
 // relatedMitigations describes the customer's active mitigations that affect a draft.
-type surveyed struct {
+type relatedMitigations struct {
 	// remainingActive is the number of the customer's mitigations that stay active.
-	active int
+	remainingActive int
 	// leaving is the number of the customer's mitigations that the decision ends.
 	leaving int
 	// ending is the current mitigation if the decision ends it, and nil otherwise.
-	ends *policy.Mitigation
+	ending *policy.Mitigation
 	// replacedCount is the number of mitigations that the draft replaces.
-	gathered int
+	replacedCount int
 	// covering is a mitigation that already does what the draft requires, or nil.
-	cover *policy.Mitigation
+	covering *policy.Mitigation
 	// shadowed is a stronger mitigation whose rules the draft would shadow, or nil.
-	shield *policy.Mitigation
-	at     netip.Prefix
-	how    overlap // shadowOrder is the order of the draft's rules relative to those of shadowed.
-	notes  []string
+	shadowed    *policy.Mitigation
+	shadowedAt  netip.Prefix
+	shadowOrder ruleOrder // shadowOrder is the order of the draft's rules relative to those of shadowed.
+	notes       []string
 	// weaker holds the mitigations that the draft supersedes.
 	weaker []*policy.Mitigation
 }
@@ -79,44 +79,44 @@ type surveyed struct {
 // A mitigation that covers the draft, or that the draft would shadow, has a destination that
 // contains one of the draft's. Mitigations with destinations inside the draft's matter only if the
 // draft filters traffic by FlowSpec, because they could shadow it.
-func findOverlaps(s *policy.State, p *draft, current *policy.Mitigation, leaving bool) surveyed {
-	f := surveyed{active: s.ActiveCountOf(p.customer.ID)}
-	if leaving {
-		if f.ends = current; current.Customer == p.customer.ID {
+func findRelated(s *policy.State, p *draft, current *policy.Mitigation, currentEnds bool) relatedMitigations {
+	f := relatedMitigations{remainingActive: s.ActiveCountOf(p.customer.ID)}
+	if currentEnds {
+		if f.ending = current; current.Customer == p.customer.ID {
 			f.leaving = 1
-			f.active--
+			f.remainingActive--
 		}
 	}
-	f.active = f.active - len(p.gathered)
-	f.leaving = f.leaving + len(p.gathered)
-	f.gathered = len(p.gathered)
+	f.remainingActive = f.remainingActive - len(p.replaced)
+	f.leaving = f.leaving + len(p.replaced)
+	f.replacedCount = len(p.replaced)
 	inner := p.action.Holds() > attack.HoldNothing && p.action.RouteKind() == wanted.FlowSpec
 	for m := range s.ActiveNear(p.customer.ID, p.cut.Pieces, inner) {
-		if m == f.ends || slices.Contains(p.gathered, m) || p.ignores(m) {
+		if m == f.ending || slices.Contains(p.replaced, m) || p.ignores(m) {
 			continue
 		}
-		preferred := f.cover == nil || f.cover.Phase == policy.Ending && m.Phase == policy.Active
-		if p.origin == policy.FromPolicy && preferred && p.fits(m) {
-			f.cover = m
+		preferred := f.covering == nil || f.covering.Phase == policy.Ending && m.Phase == policy.Active
+		if p.origin == policy.FromPolicy && preferred && p.isSatisfiedBy(m) {
+			f.covering = m
 		}
-		if text := p.tellJoined(m); text != "" && len(f.notes) < reason.MaxListed {
+		if text := p.sharedBlackholeNote(m); text != "" && len(f.notes) < reason.MaxListed {
 			f.notes = append(f.notes, text)
 		}
 		// A blackhole is a unicast route, so FlowSpec rule order does not apply to it.
 		if p.action.RouteKind() == wanted.FlowSpec && m.Action.RouteKind() == wanted.FlowSpec {
 			if s.Composes() {
-				f.overlaps(p, m)
+				f.recordComposedOverlap(p, m)
 			} else {
-				f.shields(p, m)
+				f.recordShadowing(p, m)
 			}
 		}
 	}
-	f.notes = append(f.notes, p.sums(s, f.ends)...)
+	f.notes = append(f.notes, p.combinedRateNotes(s, f.ending)...)
 	if s.Composes() && len(f.weaker) > 0 {
 		// Weaker mitigations stay, to apply again when the draft ends, unless the draft needs their
 		// quota.
 		beside := f
-		if beside.weaker = nil; beside.budgets(s, p).Code == "" && policyLimit(s, p.policy, beside.leavingOf(p.policy)).Code == "" {
+		if beside.weaker = nil; beside.checkBudgets(s, p).Code == "" && checkPolicyLimit(s, p.policyName, beside.endingCountOf(p.policyName)).Code == "" {
 			return beside
 		}
 	}
@@ -125,19 +125,19 @@ func findOverlaps(s *policy.State, p *draft, current *policy.Mitigation, leaving
 
 // recordComposedOverlap adds a note if the rules of the draft and m will be composed, and adds m to
 // f.weaker if the draft supersedes it.
-func (f *surveyed) overlaps(p *draft, m *policy.Mitigation) {
-	mine, its := p.acting(), actingOf(m)
-	at, how := shielded(mine, its)
+func (f *relatedMitigations) recordComposedOverlap(p *draft, m *policy.Mitigation) {
+	draftScope, otherScope := p.scopedAction(), scopedActionOf(m)
+	at, order := findShadowing(draftScope, otherScope)
 	advice := ""
-	if how != apart && p.precedence() == policy.FromOperator && mine.inside(its) {
+	if order != noShadowing && p.precedence() == policy.FromOperator && draftScope.isCoveredBy(otherScope) {
 		advice = fmt.Sprintf("; to relax M%d, use tidegate mitigation change M%d", m.ID, m.ID)
 	}
-	if how == apart {
-		if at, how = shielded(its, mine); how == before && yieldsTo(m, mine) && !policy.IsCustomerSource(p.source) {
+	if order == noShadowing {
+		if at, order = findShadowing(otherScope, draftScope); order == sortsBefore && isSupersededBy(m, draftScope) && !policy.IsCustomerSource(p.source) {
 			f.weaker = append(f.weaker, m)
 		}
 	}
-	if how != apart && len(f.notes) < reason.MaxListed {
+	if order != noShadowing && len(f.notes) < reason.MaxListed {
 		f.notes = append(f.notes, fmt.Sprintf("overlaps M%d (%s) at %s: while both are active, the stronger action applies to packets that match both%s",
 			m.ID, m.Action, space.Text(at), advice))
 	}
@@ -153,91 +153,91 @@ func (p *draft) ignores(m *policy.Mitigation) bool {
 // recordShadowing records whether the draft would shadow the stronger rules of m, supersedes m, or
 // is shadowed by m. A rule whose action continues with later rules shadows nothing. It is used when
 // the cluster does not compose mitigations.
-func (f *surveyed) shields(p *draft, m *policy.Mitigation) {
-	mine, its := p.acting(), actingOf(m)
-	if f.shield == nil {
-		if at, how := shielded(mine, its); how == sameKey || how == before && !p.action.Continue {
-			f.shield = m
-			f.at, f.how = at, how
+func (f *relatedMitigations) recordShadowing(p *draft, m *policy.Mitigation) {
+	draftScope, otherScope := p.scopedAction(), scopedActionOf(m)
+	if f.shadowed == nil {
+		if at, order := findShadowing(draftScope, otherScope); order == sameKey || order == sortsBefore && !p.action.Continue {
+			f.shadowed = m
+			f.shadowedAt, f.shadowOrder = at, order
 			return
 		}
 	}
-	at, how := shielded(its, mine)
-	if how == before && yieldsTo(m, mine) {
+	at, order := findShadowing(otherScope, draftScope)
+	if order == sortsBefore && isSupersededBy(m, draftScope) {
 		f.weaker = append(f.weaker, m)
 		return
 	}
-	if text := p.tellOverlap(m, at, how); text != "" && len(f.notes) < reason.MaxListed {
+	if text := p.overlapNote(m, at, order); text != "" && len(f.notes) < reason.MaxListed {
 		f.notes = append(f.notes, text)
 	}
 }
 
 // overlapNote describes the effect of the weaker mitigation m on the draft where they overlap. It
 // returns "" if there is none.
-func (p *draft) tellOverlap(m *policy.Mitigation, at netip.Prefix, how overlap) string {
-	mine, its := p.action.Words(), m.Action.Words()
-	all := mine.To + " all"
+func (p *draft) overlapNote(m *policy.Mitigation, at netip.Prefix, order ruleOrder) string {
+	draftWords, otherWords := p.action.Words(), m.Action.Words()
+	all := draftWords.To + " all"
 	if p.action.Holds() == attack.HoldSome {
-		all = mine.To + " of all to that of this"
+		all = draftWords.To + " of all to that of this"
 	}
 	switch {
-	case how == before && !m.Action.Continue:
-		return fmt.Sprintf("M%d %s a part of this at %s and comes before it there%s: withdraw it to %s", m.ID, its.ItTo, space.Text(at), ratesText(p, m, at), all)
-	case how == sameKey && m.Precedence() > p.precedence():
+	case order == sortsBefore && !m.Action.Continue:
+		return fmt.Sprintf("M%d %s a part of this at %s and comes before it there%s: withdraw it to %s", m.ID, otherWords.ItTo, space.Text(at), rateComparisonText(p, m, at), all)
+	case order == sameKey && m.Precedence() > p.precedence():
 		return fmt.Sprintf("M%d %s by the same rule at %s, and an operator's mitigation goes first: "+
-			"while both are active routers %s there; withdraw M%d to %s", m.ID, its.It, space.Text(at), its.To, m.ID, all)
-	case how == sameKey:
+			"while both are active routers %s there; withdraw M%d to %s", m.ID, otherWords.It, space.Text(at), otherWords.To, m.ID, all)
+	case order == sameKey:
 		return fmt.Sprintf("M%d %s by the same rule at %s: while both are active routers %s there, "+
-			"and M%d has no effect there until this ends", m.ID, its.It, space.Text(at), mine.To, m.ID)
+			"and M%d has no effect there until this ends", m.ID, otherWords.It, space.Text(at), draftWords.To, m.ID)
 	}
 	return ""
 }
 
 // shadowRefusalText explains how the draft would shadow f.shadowed, and suggests alternatives.
-func (f *surveyed) shieldText(p *draft) string {
+func (f *relatedMitigations) shadowRefusalText(p *draft) string {
 	if p.origin != policy.FromOperator || policy.IsCustomerSource(p.source) {
-		return f.whyShielded(p)
+		return f.shadowExplanation(p)
 	}
-	return fmt.Sprintf("%s; or change it without a gap: tidegate mitigation change M%d", f.whyShielded(p), f.shield.ID)
+	return fmt.Sprintf("%s; or change it without a gap: tidegate mitigation change M%d", f.shadowExplanation(p), f.shadowed.ID)
 }
 
-func (f *surveyed) whyShielded(p *draft) string {
-	m := f.shield
-	mine, its := p.action.Words(), f.shield.Action.Words()
-	rates, instead := ratesText(p, m, f.at), its.To+" as well"
+func (f *relatedMitigations) shadowExplanation(p *draft) string {
+	m := f.shadowed
+	draftWords, otherWords := p.action.Words(), f.shadowed.Action.Words()
+	rates, instead := rateComparisonText(p, m, f.shadowedAt), otherWords.To+" as well"
 	if rates != "" {
 		instead = "ask for no more than that"
 	}
 	switch {
-	case f.how == sameKey && p.precedence() > m.Precedence():
+	case f.shadowOrder == sameKey && p.precedence() > m.Precedence():
 		return fmt.Sprintf("M%d %s by the same rule on %s; an operator's %s would replace it and weaken M%d%s: "+
-			"withdraw M%d, or %s", m.ID, its.It, space.Text(f.at), mine.Noun, m.ID, rates, m.ID, instead)
-	case f.how == sameKey && (p.action.Holds() < m.Action.Holds() || p.action.Kind == m.Action.Kind):
+			"withdraw M%d, or %s", m.ID, otherWords.It, space.Text(f.shadowedAt), draftWords.Noun, m.ID, rates, m.ID, instead)
+	case f.shadowOrder == sameKey && (p.action.Holds() < m.Action.Holds() || p.action.Kind == m.Action.Kind):
 		return fmt.Sprintf("M%d %s by the same rule on %s; a %s there would have no effect while M%d is active%s: withdraw M%d first",
-			m.ID, its.It, space.Text(f.at), mine.Noun, m.ID, rates, m.ID)
-	case f.how == sameKey: // One limit is a byte rate and the other a packet rate.
+			m.ID, otherWords.It, space.Text(f.shadowedAt), draftWords.Noun, m.ID, rates, m.ID)
+	case f.shadowOrder == sameKey: // One limit is a byte rate and the other a packet rate.
 		return fmt.Sprintf("M%d %s by the same rule on %s, and a router has one of the two only%s: withdraw M%d first",
-			m.ID, its.It, space.Text(f.at), rates, m.ID)
+			m.ID, otherWords.It, space.Text(f.shadowedAt), rates, m.ID)
 	}
 	return fmt.Sprintf("M%d %s on %s; a %s there would match first and weaken M%d%s: "+
-		"withdraw M%d, or %s", m.ID, its.It, space.Text(f.at), mine.Noun, m.ID, rates, m.ID, instead)
+		"withdraw M%d, or %s", m.ID, otherWords.It, space.Text(f.shadowedAt), draftWords.Noun, m.ID, rates, m.ID, instead)
 }
 
 // checkAdmission returns a refusal if the draft would shadow a stronger mitigation, exceed a budget
 // or a router's capacity, or use a forbidden redirect target or source prefix.
-func (f *surveyed) admit(s *policy.State, p *draft) reason.Reason {
-	if f.shield != nil {
-		return reason.Reason{Code: reason.ShieldsStronger, Text: f.shieldText(p)}
+func (f *relatedMitigations) checkAdmission(s *policy.State, p *draft) reason.Reason {
+	if f.shadowed != nil {
+		return reason.Reason{Code: reason.ShieldsStronger, Text: f.shadowRefusalText(p)}
 	}
-	if !p.addsNothing() {
-		if r := policyLimit(s, p.policy, f.leavingOf(p.policy)); r.Code != "" {
+	if !p.narrowsWithoutMoreRules() {
+		if r := checkPolicyLimit(s, p.policyName, f.endingCountOf(p.policyName)); r.Code != "" {
 			return r
 		}
-		if r := f.budgets(s, p); r.Code != "" {
+		if r := f.checkBudgets(s, p); r.Code != "" {
 			return r
 		}
 	}
-	if r := f.upstreams(s, p); r.Code != "" {
+	if r := f.checkUpstreams(s, p); r.Code != "" {
 		return r
 	}
 	if r := checkRedirectTarget(s, p.action, p.targets); r.Code != "" {
@@ -247,29 +247,31 @@ func (f *surveyed) admit(s *policy.State, p *draft) reason.Reason {
 		// A manual mitigation needs approval for this instead of being refused.
 		return r
 	}
-	return p.replacing(s, f.ends).checkRouters(s)
+	return p.withCreditFor(s, f.ending).checkRouterCapacity(s)
 }
 
 // withCreditFor returns the draft with credit for the rules of old, the mitigation that its
 // detector replaces with it. It returns p itself if old is nil or does not qualify. Without the
 // credit, a rule on a full router could not be corrected or exchanged for a cheaper one.
-func (p *draft) replacing(s *policy.State, old *policy.Mitigation) *draft {
-	measuresOutcome := p.seen != nil && p.seen.MeasuresOutcome()
-	if old == nil || !measuresOutcome || len(p.gathered) > 0 {
+func (p *draft) withCreditFor(s *policy.State, old *policy.Mitigation) *draft {
+	measuresOutcome := p.signal != nil && p.signal.MeasuresOutcome()
+	if old == nil || !measuresOutcome || len(p.replaced) > 0 {
 		return p
 	}
 	if old.Source != p.source || !slices.Equal(old.Groups, p.groups) {
 		return p
 	}
 	credited := *p
-	credited.has = p.soleRules(s, []*policy.Mitigation{old})
+	credited.replacedRules = p.exclusiveRules(s, []*policy.Mitigation{old})
 	return &credited
 }
 
 // narrowsWithoutMoreRules reports whether the draft narrows a mitigation without needing more
 // rules. Such a draft is admitted even if a limit is exceeded, for example after it was lowered,
 // because the mitigation would otherwise stay wide.
-func (p *draft) addsNothing() bool { return p.narrows && p.ruleCount() <= len(p.has) }
+func (p *draft) narrowsWithoutMoreRules() bool {
+	return p.isNarrowing && p.ruleCount() <= len(p.replacedRules)
+}
 
 // checkRedirectTarget refuses a redirect to an IP address at which the attack would do harm: inside
 // the attacked targets, or in a link or other protected space. Infrastructure blocks are permitted,
@@ -311,88 +313,88 @@ func checkSources(s *policy.State, variants []flowspec.Match) reason.Reason {
 
 // ruleOrder describes how a router orders the rules of one mitigation relative to those of another
 // that matches some of the same packets.
-type overlap uint8
+type ruleOrder uint8
 
 const (
 	// noShadowing means that the other mitigation's rules sort first, or no packet matches both.
-	apart overlap = iota
+	noShadowing ruleOrder = iota
 	// sameKey means that both have the same NLRI, so one route carries only one of the actions.
 	sameKey
 	// sortsBefore means that the rules sort first and match packets of the other mitigation.
-	before
+	sortsBefore
 )
 
 // findShadowing returns a destination at which the rules of weak precede or coincide with those of
 // strong although they may block less, and the order there. A byte rate and a packet rate each
 // count as possibly blocking less, since that depends on the packet size. sortsBefore takes
 // priority over sameKey.
-func shielded(mine, d acting) (at netip.Prefix, how overlap) {
-	a, b := mine.action, d.action
+func findShadowing(weak, strong scopedAction) (at netip.Prefix, order ruleOrder) {
+	a, b := weak.action, strong.action
 	switch {
 	case a.Holds() < b.Holds(), a.Scrubber != "" && b.SparesServices():
-		return overlapOf(mine, d, anyRate)
+		return compareRuleOrder(weak, strong, anyRate)
 	case a.Holds() != attack.HoldSome || b.Holds() != attack.HoldSome:
-		return netip.Prefix{}, apart
+		return netip.Prefix{}, noShadowing
 	case a.Kind != b.Kind:
-		return overlapOf(mine, d, anyRate)
+		return compareRuleOrder(weak, strong, anyRate)
 	}
-	return overlapOf(mine, d, func(p, over netip.Prefix) bool { return mine.rate(p) > d.rate(over) })
+	return compareRuleOrder(weak, strong, func(p, over netip.Prefix) bool { return weak.rateAt(p) > strong.rateAt(over) })
 }
 
 func anyRate(_, _ netip.Prefix) bool { return true }
 
 // compareRuleOrder returns the order of the rules of a relative to those of b, and a destination at
 // which it applies. It considers only the pairs of destinations for which relevant returns true.
-func overlapOf(mine, d acting, counts func(p, over netip.Prefix) bool) (at netip.Prefix, how overlap) {
-	if !groupsMeet(mine.groups, d.groups) {
-		return netip.Prefix{}, apart
+func compareRuleOrder(a, b scopedAction, relevant func(p, over netip.Prefix) bool) (at netip.Prefix, order ruleOrder) {
+	if !groupsOverlap(a.groups, b.groups) {
+		return netip.Prefix{}, noShadowing
 	}
-	for _, p := range mine.pieces {
-		over, found := space.Holding(d.pieces, p)
-		if !found || !counts(p, over) {
+	for _, p := range a.pieces {
+		over, found := space.Holding(b.pieces, p)
+		if !found || !relevant(p, over) {
 			continue
 		}
-		switch overlapAt(mine, d, p, over) {
-		case before:
-			return p, before
+		switch compareRuleOrderAt(a, b, p, over) {
+		case sortsBefore:
+			return p, sortsBefore
 		case sameKey:
-			if how == apart {
-				at, how = p, sameKey
+			if order == noShadowing {
+				at, order = p, sameKey
 			}
-		case apart:
+		case noShadowing:
 		}
 	}
-	return at, how
+	return at, order
 }
 
 // compareRuleOrderAt is like compareRuleOrder for the destination p of a, which lies within the
 // destination over of b.
-func overlapAt(mine, d acting, p, over netip.Prefix) overlap {
-	how := apart
-	variants, others := mine.at(p), d.at(over)
+func compareRuleOrderAt(a, b scopedAction, p, over netip.Prefix) ruleOrder {
+	order := noShadowing
+	variants, others := a.matchesAt(p), b.matchesAt(over)
 	for i := range variants {
 		for j := range others {
 			switch {
 			case p == over && variants[i].Equal(others[j]):
-				how = sameKey
+				order = sameKey
 			case p == over && flowspec.Compare(variants[i], others[j]) > 0:
 			case !variants[i].Disjoint(others[j]):
-				return before
+				return sortsBefore
 			}
 		}
 	}
-	return how
+	return order
 }
 
 // groupsOverlap reports whether two lists of router groups have a group in common. An empty list
 // means all groups.
-func groupsMeet(a, b []string) bool {
+func groupsOverlap(a, b []string) bool {
 	return len(a) == 0 || len(b) == 0 || slices.ContainsFunc(a, func(g string) bool { return slices.Contains(b, g) })
 }
 
 // sourceNewlyProtected reports whether the source prefix of v overlaps protected space in after
 // that it did not overlap in before. An overlap that existed before has been approved.
-func newlyProtected(before, after *policy.State, v flowspec.Match) bool {
+func sourceNewlyProtected(before, after *policy.State, v flowspec.Match) bool {
 	src, ok := v.Component(flowspec.SourcePrefix)
 	if !ok {
 		return false
@@ -403,11 +405,11 @@ func newlyProtected(before, after *policy.State, v flowspec.Match) bool {
 
 // precedesAt reports whether a is, or may be, weaker than o and routers apply its rules first to
 // packets for p.
-func (a acting) first(o acting, p netip.Prefix) bool {
+func (a scopedAction) precedesAt(o scopedAction, p netip.Prefix) bool {
 	stronger := a.action.Holds() > o.action.Holds()
 	equallyStrong := a.action.Holds() == o.action.Holds() && a.action.Holds() != attack.HoldSome
 	mayBeWeaker := !stronger && !equallyStrong
-	if a.action.Continue || !mayBeWeaker || !groupsMeet(a.groups, o.groups) {
+	if a.action.Continue || !mayBeWeaker || !groupsOverlap(a.groups, o.groups) {
 		return false
 	}
 	at, found := space.Holding(a.pieces, p)
@@ -415,19 +417,19 @@ func (a acting) first(o acting, p netip.Prefix) bool {
 	if !found || !around || !space.Inside(at, over) {
 		return false
 	}
-	how := overlapAt(a, o, at, over)
-	return how == before || how == sameKey && a.rank > o.rank
+	how := compareRuleOrderAt(a, o, at, over)
+	return how == sortsBefore || how == sameKey && a.precedence > o.precedence
 }
 
 // scopedAction is the action of a mitigation or a draft, together with the packets and routers that
 // it applies to.
-type acting struct {
-	action attack.Action
-	pieces []netip.Prefix // sorted, non-overlapping destinations
-	at     func(piece netip.Prefix) []flowspec.Match
+type scopedAction struct {
+	action    attack.Action
+	pieces    []netip.Prefix // sorted, non-overlapping destinations
+	matchesAt func(piece netip.Prefix) []flowspec.Match
 	// rateAt returns the rate that each rule for a destination lets through.
-	rate   func(piece netip.Prefix) float64
+	rateAt func(piece netip.Prefix) float64
 	groups []string
 	// precedence decides between rules with the same NLRI. The higher value wins.
-	rank policy.Origin
+	precedence policy.Origin
 }

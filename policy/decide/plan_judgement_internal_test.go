@@ -14,20 +14,20 @@ import (
 )
 
 // findOverlapsSlowly is survey by a look at each active mitigation of the customer: the twin of the index.
-func findOverlapsSlowly(s *policy.State, p *draft, current *policy.Mitigation, leaving bool) surveyed {
-	var f surveyed
+func findOverlapsSlowly(s *policy.State, p *draft, current *policy.Mitigation, leaving bool) relatedMitigations {
+	var f relatedMitigations
 	for m := range s.ActiveOf(p.customer.ID) {
 		if leaving && m.ID == current.ID {
-			f.leaving, f.ends = 1, m
+			f.leaving, f.ending = 1, m
 			continue
 		}
-		f.active++
-		if p.origin == policy.FromPolicy && f.cover == nil && p.fits(m) {
-			f.cover = m
+		f.remainingActive++
+		if p.origin == policy.FromPolicy && f.covering == nil && p.isSatisfiedBy(m) {
+			f.covering = m
 		}
-		f.shields(p, m)
+		f.recordShadowing(p, m)
 	}
-	f.notes = append(f.notes, p.sums(s, f.ends)...)
+	f.notes = append(f.notes, p.combinedRateNotes(s, f.ending)...)
 	return f
 }
 
@@ -46,7 +46,7 @@ func TestPropertySurvey(t *testing.T) {
 			m := surveyMitigation(r, 99, variants)
 			m.Phase = policy.Active
 			p := &draft{
-				origin: m.Origin, policy: m.Policy, customer: &inventory.Customer{ID: m.Customer}, targets: m.Targets, variants: m.Variants,
+				origin: m.Origin, policyName: m.Policy, customer: &inventory.Customer{ID: m.Customer}, targets: m.Targets, variants: m.Variants,
 				action: m.Action, groups: m.Groups, cut: m.Cut,
 			}
 			current, ok := s.Mitigation(policy.MitigationID(1 + r.IntN(25)))
@@ -54,25 +54,25 @@ func TestPropertySurvey(t *testing.T) {
 				current = nil
 			}
 			leaving := current != nil && r.IntN(2) == 0
-			got, want := findOverlaps(s, p, current, leaving), findOverlapsSlowly(s, p, current, leaving)
-			same(t, fmt.Sprint("active, leaving, at, notes of ", p), fmt.Sprint(got.active, got.leaving, got.at, got.notes),
-				fmt.Sprint(want.active, want.leaving, want.at, want.notes))
-			same(t, "cover", got.cover, want.cover)
-			same(t, "shield", got.shield, want.shield)
+			got, want := findRelated(s, p, current, leaving), findOverlapsSlowly(s, p, current, leaving)
+			same(t, fmt.Sprint("active, leaving, at, notes of ", p), fmt.Sprint(got.remainingActive, got.leaving, got.shadowedAt, got.notes),
+				fmt.Sprint(want.remainingActive, want.leaving, want.shadowedAt, want.notes))
+			same(t, "cover", got.covering, want.covering)
+			same(t, "shield", got.shadowed, want.shadowed)
 			var order, twinOrder *policy.Mitigation
 			for m := range s.ActiveNear(p.customer.ID, p.cut.Pieces[:1], true) {
-				if order == nil && p.same(m) {
+				if order == nil && p.identicalTo(m) {
 					order = m
 				}
 			}
 			for m := range s.ActiveOf(p.customer.ID) {
-				if twinOrder == nil && p.same(m) {
+				if twinOrder == nil && p.identicalTo(m) {
 					twinOrder = m
 				}
 			}
 			same(t, "identical order", order, twinOrder)
 			for name, found := range map[string]bool{
-				"cover": got.cover != nil, "shield": got.shield != nil, "notes": len(got.notes) > 0, "order": order != nil, "leaving": got.leaving > 0,
+				"cover": got.covering != nil, "shield": got.shadowed != nil, "notes": len(got.notes) > 0, "order": order != nil, "leaving": got.leaving > 0,
 			} {
 				if found {
 					seen[name]++

@@ -70,7 +70,7 @@ func TestLossIsToldWithItsRate(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			w := newWorld(t, edge(1000)...)
 			w.must(policy.Mitigated, reason.Started, row.other)
-			w.must(policy.Mitigated, reason.Started, divert("192.0.2.1", "203.0.113.8/30"))
+			w.must(policy.Mitigated, reason.Started, divertToScrubber("192.0.2.1", "203.0.113.8/30"))
 			text := strings.Join(w.must(policy.Mitigated, reason.Applied, linkedTo("192.0.2.0/30")).Plan.GivesUp, "\n")
 			if !strings.Contains(text, "4 addresses (100 %) without protection, 203.0.113.8/30: what it kept back there "+row.want) {
 				t.Errorf("it says %q", text)

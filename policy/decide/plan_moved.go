@@ -16,7 +16,7 @@ import (
 // excludeRenumbered removes the addresses in the customer's link plan from a policy's draft that
 // would discard all traffic to them. It returns a refusal if no destination or too many would
 // remain.
-func (p *draft) leaveMoved(s *policy.State) reason.Reason {
+func (p *draft) excludeRenumbered(s *policy.State) reason.Reason {
 	all := p.action.GivesUp() ||
 		p.action.Kind == attack.Discard && slices.ContainsFunc(p.variants, func(m flowspec.Match) bool { return len(m.Components) == 0 })
 	if p.origin != policy.FromPolicy || !all {
@@ -26,16 +26,16 @@ func (p *draft) leaveMoved(s *policy.State) reason.Reason {
 	if len(at) == 0 {
 		return reason.Reason{}
 	}
-	p.moved = at
-	left := space.Subtract(p.cut.Pieces, p.moved)
+	p.renumbered = at
+	left := space.Subtract(p.cut.Pieces, p.renumbered)
 	if len(left) == 0 || len(left) > max(s.Safeguards().MaxPieces, len(p.cut.Pieces)) {
-		return p.sparesMoved()
+		return p.renumberedReason()
 	}
-	p.cut.Pieces, p.cut.Unprotected = left, space.Fewest(slices.Concat(p.cut.Unprotected, p.moved))
-	p.notes = append(p.notes, p.sparesMoved().Text)
+	p.cut.Pieces, p.cut.Unprotected = left, space.Fewest(slices.Concat(p.cut.Unprotected, p.renumbered))
+	p.notes = append(p.notes, p.renumberedReason().Text)
 	return reason.Reason{}
 }
 
-func (p *draft) sparesMoved() reason.Reason {
-	return reason.MovesTo.Textf("%s; no policy does that: start it manually if it has to be", policy.CutsOffMovedText(p.moved, string(p.customer.ID)))
+func (p *draft) renumberedReason() reason.Reason {
+	return reason.MovesTo.Textf("%s; no policy does that: start it manually if it has to be", policy.CutsOffMovedText(p.renumbered, string(p.customer.ID)))
 }

@@ -19,11 +19,11 @@ import (
 
 // rateSplit describes how a mitigation's rate limit is divided among its rules, by giving each
 // destination a weight.
-type sharing struct {
+type rateSplit struct {
 	// minWeight is the lower bound on a destination's weight by size. totalWeight is the sum of all
 	// weights.
-	least, sum float64
-	shares     []attack.LimitShare
+	minWeight, totalWeight float64
+	shares                 []attack.LimitShare
 	// scale converts a reported share into a weight. It is 0 if the split is by size.
 	scale float64
 }
@@ -38,8 +38,8 @@ const smallestShare = 1.0 / 128
 
 // newRateSplit divides the rate limit of a among the destinations by the reported traffic shares,
 // or by size if the shares are unusable.
-func sharingOf(parts []attack.Part, a attack.Action, shares []attack.LimitShare) sharing {
-	bySize := sharingBySize(parts, a)
+func newRateSplit(parts []attack.Part, a attack.Action, shares []attack.LimitShare) rateSplit {
+	bySize := rateSplitBySize(parts, a)
 	stated := 0.0
 	for i := range parts {
 		for _, p := range parts[i].Pieces {
@@ -49,8 +49,8 @@ func sharingOf(parts []attack.Part, a attack.Action, shares []attack.LimitShare)
 	if stated < smallestShare { // No shares were reported, or they concern other addresses.
 		return bySize
 	}
-	byTraffic := sharing{least: bySize.least, shares: shares, scale: bySize.sum / stated}
-	if byTraffic.add(parts) > a.Limit() { // Some rule would get less than one byte per second.
+	byTraffic := rateSplit{minWeight: bySize.minWeight, shares: shares, scale: bySize.totalWeight / stated}
+	if byTraffic.sumWeights(parts) > a.Limit() { // Some rule would get less than one byte per second.
 		return bySize
 	}
 	return byTraffic
@@ -76,14 +76,14 @@ func limitSharesOf(m *policy.Mitigation) []attack.LimitShare {
 		return nil
 	}
 	const roundingError = 1e-6 // Rates are float32 on the wire.
-	bySize := sharingBySize(partsOf(m), m.Action)
+	bySize := rateSplitBySize(partsOf(m), m.Action)
 	rates := ratesByDestination(m.Rules)
 	var shares []attack.LimitShare
 	differs := false
 	for _, p := range m.Cut.Pieces {
 		share := rates[p] / m.Action.Limit()
 		shares = append(shares, attack.LimitShare{Prefix: p, Share: share})
-		differs = differs || math.Abs(share-1/bySize.parts(p, 1)) > roundingError
+		differs = differs || math.Abs(share-1/bySize.divisor(p, 1)) > roundingError
 	}
 	if !differs {
 		return nil
@@ -101,41 +101,41 @@ func ratesByDestination(rules []flowspec.Rule) map[netip.Prefix]float64 {
 	return rates
 }
 
-func sharingBySize(parts []attack.Part, a attack.Action) sharing {
+func rateSplitBySize(parts []attack.Part, a attack.Action) rateSplit {
 	most := 0.0
 	for i := range parts {
 		for _, p := range parts[i].Pieces {
 			most = max(most, math.Ldexp(1, -p.Bits()))
 		}
 	}
-	s := sharing{least: most * smallestShare}
-	if s.add(parts) > a.Limit() {
+	s := rateSplit{minWeight: most * smallestShare}
+	if s.sumWeights(parts) > a.Limit() {
 		// The smallest destinations would get too little, so divide the rate equally.
-		s = sharing{least: most}
-		s.add(parts)
+		s = rateSplit{minWeight: most}
+		s.sumWeights(parts)
 	}
 	return s
 }
 
 // sumWeights adds the weights of all destinations to s.totalWeight, and returns the largest divisor
 // of any rule.
-func (s *sharing) add(parts []attack.Part) float64 {
+func (s *rateSplit) sumWeights(parts []attack.Part) float64 {
 	for i := range parts {
 		for _, p := range parts[i].Pieces {
-			s.sum += s.weight(p)
+			s.totalWeight += s.weight(p)
 		}
 	}
 	most := 0.0
 	for i := range parts {
 		for _, p := range parts[i].Pieces {
-			most = max(most, s.parts(p, len(parts[i].Matches)))
+			most = max(most, s.divisor(p, len(parts[i].Matches)))
 		}
 	}
 	return most
 }
 
-func (s sharing) weight(p netip.Prefix) float64 {
-	size := max(s.least, math.Ldexp(1, -p.Bits()))
+func (s rateSplit) weight(p netip.Prefix) float64 {
+	size := max(s.minWeight, math.Ldexp(1, -p.Bits()))
 	if s.scale == 0 {
 		return size
 	}
@@ -144,78 +144,78 @@ func (s sharing) weight(p netip.Prefix) float64 {
 
 // divisor returns the number by which the rate limit is divided for each rule of destination p,
 // which has the given number of rules.
-func (s sharing) parts(p netip.Prefix, rules int) float64 {
-	return s.sum / s.weight(p) * float64(rules)
+func (s rateSplit) divisor(p netip.Prefix, rules int) float64 {
+	return s.totalWeight / s.weight(p) * float64(rules)
 }
 
 // rateComparisonText returns a parenthesised comparison of the per-rule rates of the draft and m at
 // a destination. It returns "" unless both are rate limits.
-func ratesText(p *draft, m *policy.Mitigation, at netip.Prefix) string {
-	mine, its := p.acting(), actingOf(m)
-	if mine.action.Holds() != attack.HoldSome || its.action.Holds() != attack.HoldSome {
+func rateComparisonText(p *draft, m *policy.Mitigation, at netip.Prefix) string {
+	draftScope, otherScope := p.scopedAction(), scopedActionOf(m)
+	if draftScope.action.Holds() != attack.HoldSome || otherScope.action.Holds() != attack.HoldSome {
 		return ""
 	}
-	here, _ := space.Holding(mine.pieces, at)
-	there, _ := space.Holding(its.pieces, at)
-	return fmt.Sprintf(" (there each rule of this lets pass %s, and each of M%d's %s)", mine.action.RateText(mine.rate(here)), m.ID, its.action.RateText(its.rate(there)))
+	here, _ := space.Holding(draftScope.pieces, at)
+	there, _ := space.Holding(otherScope.pieces, at)
+	return fmt.Sprintf(" (there each rule of this lets pass %s, and each of M%d's %s)", draftScope.action.RateText(draftScope.rateAt(here)), m.ID, otherScope.action.RateText(otherScope.rateAt(there)))
 }
 
 // combinedRateNotes returns notes on the total rate that can pass where the draft's rate limit
 // overlaps other rate limits, since routers police each one separately. The mitigation ending and
 // those that the draft replaces are not counted.
-func (p *draft) sums(s *policy.State, ends *policy.Mitigation) []string {
+func (p *draft) combinedRateNotes(s *policy.State, ending *policy.Mitigation) []string {
 	if p.action.Holds() != attack.HoldSome || p.action.Continue {
 		return nil
 	}
-	plan := p.acting()
+	draftScope := p.scopedAction()
 	var around []*policy.Mitigation // limits that the draft sorts before
-	var inner []acting              // limits that sort before the draft
+	var inner []scopedAction        // limits that sort before the draft
 	for m := range s.ActiveNear(p.customer.ID, p.cut.Pieces, true) {
-		if m == ends || m.Action.Kind != p.action.Kind || slices.Contains(p.gathered, m) {
+		if m == ending || m.Action.Kind != p.action.Kind || slices.Contains(p.replaced, m) {
 			continue
 		}
-		its := actingOf(m)
-		weakerWithin := func(a, b acting) bool { return a.looser(b) && a.inside(b) }
-		if s.Composes() && (weakerWithin(plan, its) || weakerWithin(its, plan)) {
+		otherScope := scopedActionOf(m)
+		weakerWithin := func(a, b scopedAction) bool { return a.isWeakerThan(b) && a.isCoveredBy(b) }
+		if s.Composes() && (weakerWithin(draftScope, otherScope) || weakerWithin(otherScope, draftScope)) {
 			continue // Only the stricter limit is advertised.
 		}
-		if _, how := overlapOf(plan, actingOf(m), anyRate); how == before {
+		if _, how := compareRuleOrder(draftScope, scopedActionOf(m), anyRate); how == sortsBefore {
 			around = append(around, m)
-		} else if _, how := overlapOf(actingOf(m), plan, anyRate); how == before && !m.Action.Continue {
-			inner = append(inner, actingOf(m))
+		} else if _, how := compareRuleOrder(scopedActionOf(m), draftScope, anyRate); how == sortsBefore && !m.Action.Continue {
+			inner = append(inner, scopedActionOf(m))
 		}
 	}
 	var notes []string
 	for _, m := range around {
-		others := []acting{plan}
+		others := []scopedAction{draftScope}
 		for o := range s.ActiveNear(p.customer.ID, m.Cut.Pieces, true) {
-			otherMitigation := o != ends && o.ID != m.ID
+			otherMitigation := o != ending && o.ID != m.ID
 			if !otherMitigation || o.Action.Kind != p.action.Kind || o.Action.Continue {
 				continue
 			}
-			if _, how := overlapOf(actingOf(o), actingOf(m), anyRate); how == before {
-				others = append(others, actingOf(o))
+			if _, how := compareRuleOrder(scopedActionOf(o), scopedActionOf(m), anyRate); how == sortsBefore {
+				others = append(others, scopedActionOf(o))
 			}
 		}
 		notes = append(notes, fmt.Sprintf("M%d limits the rate to %s to %s, and routers count this limit by itself: up to %s may pass there in sum",
-			m.ID, space.List(m.Targets), p.action.RateText(m.Action.Limit()), p.action.RateText(actingOf(m).inSum(others))))
+			m.ID, space.List(m.Targets), p.action.RateText(m.Action.Limit()), p.action.RateText(scopedActionOf(m).combinedRate(others))))
 	}
 	if len(inner) > 0 {
 		notes = append(notes, fmt.Sprintf("%s of a part of this, and routers count that by itself: up to %s may pass in sum",
-			reason.Choose(len(inner), "another mitigation limits the rate", "other mitigations limit the rate"), p.action.RateText(plan.inSum(inner))))
+			reason.Choose(len(inner), "another mitigation limits the rate", "other mitigations limit the rate"), p.action.RateText(draftScope.combinedRate(inner))))
 	}
 	return notes[:min(len(notes), reason.MaxListed)]
 }
 
 // combinedRate returns the total rate that can pass to the destinations of a, given that the rate
 // limits in others match some of its packets first.
-func (a acting) inSum(others []acting) float64 {
+func (a scopedAction) combinedRate(others []scopedAction) float64 {
 	total := 0.0
 	// gone holds the destinations at which the others match all packets of a.
 	var gone []netip.Prefix
 	for _, o := range others {
 		total += o.action.Limit()
-		if !slices.ContainsFunc(a.at(a.pieces[0]), func(m flowspec.Match) bool { return !slices.ContainsFunc(o.at(o.pieces[0]), m.Inside) }) {
+		if !slices.ContainsFunc(a.matchesAt(a.pieces[0]), func(m flowspec.Match) bool { return !slices.ContainsFunc(o.matchesAt(o.pieces[0]), m.Inside) }) {
 			gone = append(gone, o.pieces...)
 		}
 	}

@@ -16,7 +16,7 @@ import (
 
 // isCapacityRefusal reports whether the code denotes an exhausted budget or quota, so that fewer
 // mitigations or rules might be admitted.
-func lacksRoom(c reason.Code) bool {
+func isCapacityRefusal(c reason.Code) bool {
 	return slices.Contains([]reason.Code{
 		reason.RouterBudget, reason.RouterEntries, reason.CustomerQuota, reason.PolicyLimit, reason.MitigationLimit, reason.OperatorShare, reason.SourceShare,
 		reason.UpstreamRoutes,
@@ -30,44 +30,44 @@ func lacksRoom(c reason.Code) bool {
 // unfitted is p before makeEnforceable, and found holds the mitigations related to p. An aggregate
 // that would need approval is not used, because the neighbouring addresses would have to wait with
 // it.
-func (p *draft) findRoom(s *policy.State, plain *draft, found surveyed, current *policy.Mitigation, alone bool) (*draft, surveyed, reason.Reason) {
-	if p.taken == nil || p.action.Kind == attack.RTBH || p.proposed {
+func (p *draft) admitOrAggregate(s *policy.State, unfitted *draft, found relatedMitigations, current *policy.Mitigation, onlyCause bool) (*draft, relatedMitigations, reason.Reason) {
+	if p.selectedPolicy == nil || p.action.Kind == attack.RTBH || p.proposed {
 		// An address must not be blackholed for its neighbours' sake.
-		return p, found, found.admit(s, p)
+		return p, found, found.checkAdmission(s, p)
 	}
-	j, full := plain.joiner(s), p.fullness(s)
-	if _, always := p.taken.Aggregates(p.vector); always || full > inventory.HalfFull {
-		j.how = j.how.Under(full)
-		if wider, around := plain.gathering(s, &j, current, alone); wider != nil {
+	j, full := unfitted.newAggregator(s), p.budgetUtilization(s)
+	if _, always := p.selectedPolicy.Aggregates(p.vector); always || full > inventory.HalfFull {
+		j.settings = j.settings.Under(full)
+		if wider, around := unfitted.tryAggregateWithNeighbours(s, &j, current, onlyCause); wider != nil {
 			return wider, around, reason.Reason{}
 		}
 	}
-	r := found.admit(s, p)
-	if !lacksRoom(r.Code) {
+	r := found.checkAdmission(s, p)
+	if !isCapacityRefusal(r.Code) {
 		return p, found, r
 	}
-	if least := p.withOneRule(); len(p.targets) > 1 && found.admit(s, least).Code == "" {
-		if roomy, around := plain.joinTargets(s, current, alone); roomy != nil {
+	if least := p.withOneRule(); len(p.targets) > 1 && found.checkAdmission(s, least).Code == "" {
+		if roomy, around := unfitted.tryAggregateTargets(s, current, onlyCause); roomy != nil {
 			return roomy, around, reason.Reason{}
 		}
 	}
-	for _, how := range [...]inventory.Aggregate{j.how, p.taken.WidestAggregate()} {
-		j = plain.joinerFor(s, how.Under(1))
-		if wider, around := plain.gathering(s, &j, current, alone); wider != nil {
+	for _, how := range [...]inventory.Aggregate{j.settings, p.selectedPolicy.WidestAggregate()} {
+		j = unfitted.newAggregatorWith(s, how.Under(1))
+		if wider, around := unfitted.tryAggregateWithNeighbours(s, &j, current, onlyCause); wider != nil {
 			return wider, around, reason.Reason{}
 		}
-		if joined, around := plain.joinMitigations(s, &j, current, alone, j.widest, r); joined != nil {
+		if joined, around := unfitted.tryMergeWithSimilar(s, &j, current, onlyCause, j.minPrefixLen, r); joined != nil {
 			return joined, around, reason.Reason{}
 		}
 	}
-	if j.widest < p.targets[0].Addr().BitLen() { // The policy permits aggregating host addresses.
-		if joined, around := plain.joinMitigations(s, &j, current, alone, 0, r); joined != nil {
+	if j.minPrefixLen < p.targets[0].Addr().BitLen() { // The policy permits aggregating host addresses.
+		if joined, around := unfitted.tryMergeWithSimilar(s, &j, current, onlyCause, 0, r); joined != nil {
 			return joined, around, reason.Reason{}
 		}
 	}
-	if r.Code == reason.SourceShare && p.doesLittleHarm() {
-		p.extra = true
-		if r = found.admit(s, p); r.Code == "" {
+	if r.Code == reason.SourceShare && p.isLowRisk() {
+		p.mayExceedSourceShare = true
+		if r = found.checkAdmission(s, p); r.Code == "" {
 			p.notes = append(slices.Clip(p.notes), fmt.Sprintf("%s fills more than its share of a budget (source_share); this was started all the same, since it does little harm if that detector is wrong", p.source))
 		}
 	}
@@ -78,33 +78,33 @@ func (p *draft) findRoom(s *policy.State, plain *draft, found surveyed, current 
 // may be stronger than a rate limit, except for a discard of reflected responses and fragments to
 // single addresses. Only such drafts may exceed their detector's share of a budget. They are
 // typical of a wave of attacks on many customers, which cannot be aggregated.
-func (p *draft) doesLittleHarm() bool {
+func (p *draft) isLowRisk() bool {
 	actions := []attack.Action{p.action}
 	for _, step := range p.ladder {
 		actions = append(actions, step.Action)
 	}
 	info, _ := attack.InfoOf(p.vector)
-	answers := len(info.SourcePorts) > 0 &&
+	onlyReflected := len(info.SourcePorts) > 0 &&
 		!slices.ContainsFunc(p.cut.Pieces, func(at netip.Prefix) bool { return !at.IsSingleIP() }) &&
 		!slices.ContainsFunc(p.variants, func(m flowspec.Match) bool {
 			_, ports := m.Component(flowspec.SourcePort)
-			return !ports && !onlyLaterFragments(&m)
+			return !ports && !onlyNonInitialFragments(&m)
 		})
 	return !slices.ContainsFunc(actions, func(a attack.Action) bool {
-		return a.Holds() == attack.HoldAll && (a.Kind != attack.Discard || !answers)
+		return a.Holds() == attack.HoldAll && (a.Kind != attack.Discard || !onlyReflected)
 	})
 }
 
 // tryAggregateWithNeighbours returns the result of aggregateWithNeighbours for the unfitted draft,
 // and its related mitigations, if it can start immediately. Otherwise it returns nil.
-func (p *draft) gathering(s *policy.State, j *joiner, current *policy.Mitigation, alone bool) (*draft, surveyed) {
-	wider := p.gather(s, j, current)
+func (p *draft) tryAggregateWithNeighbours(s *policy.State, j *aggregator, current *policy.Mitigation, onlyCause bool) (*draft, relatedMitigations) {
+	wider := p.aggregateWithNeighbours(s, j, current)
 	if wider == nil {
-		return nil, surveyed{}
+		return nil, relatedMitigations{}
 	}
-	found, ok := wider.fitAndSurvey(s, current, alone)
+	found, ok := wider.fitAndAdmit(s, current, onlyCause)
 	if !ok {
-		return nil, surveyed{}
+		return nil, relatedMitigations{}
 	}
 	return wider, found
 }
@@ -119,86 +119,86 @@ func (p *draft) withOneRule() *draft {
 
 // tryAggregateTargets aggregates the targets of the unfitted draft until it can start, and returns
 // the resulting draft and its related mitigations. It returns nil if aggregation does not help.
-func (p *draft) joinTargets(s *policy.State, current *policy.Mitigation, alone bool) (*draft, surveyed) {
+func (p *draft) tryAggregateTargets(s *policy.State, current *policy.Mitigation, onlyCause bool) (*draft, relatedMitigations) {
 	for n := len(p.targets) / 2; n >= 1; n /= 2 {
 		trial := *p
 		if trial.reported == nil {
 			trial.reported = p.targets
 		}
-		if r := trial.squeeze(s, n, reason.Reason{Code: reason.TooManyPieces}); r.Code != "" {
+		if r := trial.aggregateToFit(s, n, reason.Reason{Code: reason.TooManyPieces}); r.Code != "" {
 			continue
 		}
-		if found, ok := trial.fitAndSurvey(s, current, alone); ok {
+		if found, ok := trial.fitAndAdmit(s, current, onlyCause); ok {
 			return &trial, found
 		}
 	}
-	return nil, surveyed{}
+	return nil, relatedMitigations{}
 }
 
 // fitAndAdmit makes the draft enforceable, and returns its related mitigations and whether it can
 // start immediately, without approval.
-func (p *draft) fitAndSurvey(s *policy.State, current *policy.Mitigation, alone bool) (surveyed, bool) {
-	if !p.leaveOutExcepted(s) || p.fit(s).Code != "" || p.approval(s).Code != "" {
-		return surveyed{}, false
+func (p *draft) fitAndAdmit(s *policy.State, current *policy.Mitigation, onlyCause bool) (relatedMitigations, bool) {
+	if !p.excludeExceptedTargets(s) || p.makeEnforceable(s).Code != "" || p.approvalReason(s).Code != "" {
+		return relatedMitigations{}, false
 	}
-	found := findOverlaps(s, p, current, alone)
-	return found, found.admit(s, p).Code == ""
+	found := findRelated(s, p, current, onlyCause)
+	return found, found.checkAdmission(s, p).Code == ""
 }
 
 // tryMergeWithSimilar merges the unfitted draft with similar active mitigations within the
 // enclosing prefix of length bits. The result replaces them, which saves mitigations and, if
 // necessary, rules. It first tries the nearest one, and then all of them, up to the number of
 // destinations that a mitigation may have. It returns nil if merging does not help.
-func (p *draft) joinMitigations(s *policy.State, j *joiner, current *policy.Mitigation, alone bool, bits int, why reason.Reason) (*draft, surveyed) {
+func (p *draft) tryMergeWithSimilar(s *policy.State, j *aggregator, current *policy.Mitigation, onlyCause bool, bits int, refusal reason.Reason) (*draft, relatedMitigations) {
 	around, err := p.targets[0].Addr().Prefix(min(bits, p.targets[0].Bits()))
 	if err != nil {
-		return nil, surveyed{}
+		return nil, relatedMitigations{}
 	}
-	var kin []*policy.Mitigation
+	var similar []*policy.Mitigation
 	if bits == 0 { // Consider all mitigations of the customer.
 		for m := range s.ActiveOf(p.customer.ID) {
-			if m != current && p.treatsAlike(m) && space.FamilyOf(m.Targets[0]) == space.FamilyOf(around) {
-				kin = append(kin, m)
+			if m != current && p.isSimilarTo(m) && space.FamilyOf(m.Targets[0]) == space.FamilyOf(around) {
+				similar = append(similar, m)
 			}
 		}
 	} else {
-		kin, _ = p.family(s, current, around)
+		similar, _ = p.similarMitigations(s, current, around)
 	}
 	// Merging must not cover addresses that a mitigation leaves unprotected.
-	kin = slices.DeleteFunc(kin, func(m *policy.Mitigation) bool { return len(m.Cut.Unprotected) > 0 })
-	if len(kin) == 0 {
-		return nil, surveyed{}
+	similar = slices.DeleteFunc(similar, func(m *policy.Mitigation) bool { return len(m.Cut.Unprotected) > 0 })
+	if len(similar) == 0 {
+		return nil, relatedMitigations{}
 	}
 	at := p.targets[0].Addr()
-	slices.SortStableFunc(kin, func(a, b *policy.Mitigation) int {
+	slices.SortStableFunc(similar, func(a, b *policy.Mitigation) int {
 		return cmp.Compare(space.CommonBits(at, b.Targets[0].Addr()), space.CommonBits(at, a.Targets[0].Addr()))
 	})
-	kin = kin[:min(len(kin), max(1, s.Safeguards().MaxPieces))]
-	for _, n := range [...]int{1, len(kin)} {
-		if joined, found := p.joinWith(s, j, kin[:n], current, alone, why); joined != nil {
+	similar = similar[:min(len(similar), max(1, s.Safeguards().MaxPieces))]
+	for _, n := range [...]int{1, len(similar)} {
+		if joined, found := p.tryMergeWith(s, j, similar[:n], current, onlyCause, refusal); joined != nil {
 			return joined, found
 		}
 	}
-	return nil, surveyed{}
+	return nil, relatedMitigations{}
 }
 
 // tryMergeWith returns a draft for the targets of p and of the similar mitigations, aggregated as
 // far as is necessary for it to start. It returns nil if that is impossible. refusal is the reason
 // why p could not start alone.
-func (p *draft) joinWith(s *policy.State, j *joiner, kin []*policy.Mitigation, current *policy.Mitigation, alone bool, why reason.Reason) (*draft, surveyed) {
+func (p *draft) tryMergeWith(s *policy.State, j *aggregator, similar []*policy.Mitigation, current *policy.Mitigation, onlyCause bool, refusal reason.Reason) (*draft, relatedMitigations) {
 	next := *p
-	next.gathered, next.has = kin, next.soleRules(s, kin)
-	next.notes = append(slices.Clip(next.notes), fmt.Sprintf("put together with what is near, for want of room (%s): %s", why.Code, why.Text))
-	targets, reported := slices.Clone(p.targets), slices.Clone(p.extent())
-	for _, m := range kin {
-		targets, reported = append(targets, m.Targets...), append(reported, reportedExtent(m)...)
+	next.replaced, next.replacedRules = similar, next.exclusiveRules(s, similar)
+	next.notes = append(slices.Clip(next.notes), fmt.Sprintf("put together with what is near, for want of room (%s): %s", refusal.Code, refusal.Text))
+	targets, reported := slices.Clone(p.targets), slices.Clone(p.reportedTargets())
+	for _, m := range similar {
+		targets, reported = append(targets, m.Targets...), append(reported, reportedTargetsOf(m)...)
 		next.services = attack.WithServices(next.services, m.Services)
 	}
 	targets, reported = space.Outermost(targets), space.Outermost(reported)
 	for n := len(targets); n >= 1; n /= 2 {
 		trial := next
 		if trial.targets = targets; n < len(targets) {
-			trial.targets = j.fewer(targets, n)
+			trial.targets = j.aggregateToAtMost(targets, n)
 		}
 		if len(trial.targets) > n {
 			break
@@ -211,17 +211,17 @@ func (p *draft) joinWith(s *policy.State, j *joiner, kin []*policy.Mitigation, c
 		if trial.cut, r = CutTarget(s, p.customer.ID, trial.targets, s.Safeguards()); r.Code != "" || trial.cut.Rounded {
 			continue
 		}
-		if found, ok := trial.fitAndSurvey(s, current, alone); ok {
+		if found, ok := trial.fitAndAdmit(s, current, onlyCause); ok {
 			return &trial, found
 		}
 	}
-	return nil, surveyed{}
+	return nil, relatedMitigations{}
 }
 
 // exclusiveRules returns the rules of ms that no other mitigation shares, and that are therefore
 // withdrawn when ms end. It omits rules of another address family or for other BGP sessions than
 // the draft's, because they free no capacity for the draft.
-func (p *draft) soleRules(s *policy.State, ms []*policy.Mitigation) []flowspec.Rule {
+func (p *draft) exclusiveRules(s *policy.State, ms []*policy.Mitigation) []flowspec.Rule {
 	var out []flowspec.Rule
 	for _, m := range ms {
 		if m.Action.RouteKind() != p.action.RouteKind() || m.Action.Upstreams != p.action.Upstreams ||
@@ -238,7 +238,7 @@ func (p *draft) soleRules(s *policy.State, ms []*policy.Mitigation) []flowspec.R
 }
 
 // addressCountText formats the number of addresses in ps, for example "4 addresses".
-func counted(ps []netip.Prefix) string {
+func addressCountText(ps []netip.Prefix) string {
 	n := policy.AddressCount(ps)
 	return fmt.Sprintf("%.10g %s", n, reason.Choose(int(n), "address", "addresses"))
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// apart are the documents with policies that join no targets.
-func apart(docs []inventory.Document) []inventory.Document {
+// noShadowing are the documents with policies that join no targets.
+func noShadowing(docs []inventory.Document) []inventory.Document {
 	out := slices.Clone(docs)
 	for i, d := range out {
 		if p, ok := d.(*inventory.Policy); ok {
@@ -30,7 +30,7 @@ func apart(docs []inventory.Document) []inventory.Document {
 
 // alone are documents with solo-c as change alters it, policies that join no targets, and one detector that may fill everything.
 func alone(change func(*inventory.Customer)) []inventory.Document {
-	return append(apart(owned(change)), bounds(func(d *inventory.Safeguards) { d.SourceShare = 100 }))
+	return append(noShadowing(owned(change)), bounds(func(d *inventory.Safeguards) { d.SourceShare = 100 }))
 }
 
 // crowd are signals of as many attacks, on 192.0.2.1, 192.0.2.2, ... of solo-c.
@@ -179,7 +179,7 @@ func TestRoomForOthers(t *testing.T) {
 // there are rate limits, and discards of answers to single addresses, as far as there is room.
 func TestSourceShareOfRouter(t *testing.T) {
 	syn := &inventory.Policy{Name: "syn", Vectors: []attack.Vector{attack.VectorSYNFlood}, Action: attack.Action{Kind: attack.Discard}, Groups: []string{"edge"}}
-	w := newWorld(t, apart(append(without([]string{"edge-1", "edge-2"}, xr(20)), syn))...)
+	w := newWorld(t, noShadowing(append(without([]string{"edge-1", "edge-2"}, xr(20)), syn))...)
 	attacks := syns(8)
 	for _, r := range attacks[:7] {
 		w.must(policy.Mitigated, reason.Mitigated, r)
@@ -212,7 +212,7 @@ func TestQuotaIsFilled(t *testing.T) {
 		{"a small quota", func(c *inventory.Customer) { c.MaxMitigations, c.MaxRules = 4, 5 }, 3, "3 active mitigations of customer solo-c, and this is 1 more, and one detector may have 3"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			w := newWorld(t, apart(append(owned(row.change), syn))...)
+			w := newWorld(t, noShadowing(append(owned(row.change), syn))...)
 			attacks := flooding(crowd(row.most + 1))
 			for _, r := range attacks[:row.most] {
 				w.must(policy.Mitigated, reason.Mitigated, r)
@@ -229,7 +229,7 @@ func TestQuotaIsFilled(t *testing.T) {
 // TestSmallQuota: an empty quota that one attack fits into refuses none, however small it is.
 func TestSmallQuota(t *testing.T) {
 	for _, rules := range []int{2, 3, 4} {
-		w := newWorld(t, apart(owned(func(c *inventory.Customer) { c.MaxRules = rules }))...)
+		w := newWorld(t, noShadowing(owned(func(c *inventory.Customer) { c.MaxRules = rules }))...)
 		w.must(policy.Mitigated, reason.Mitigated, signal("x", 1, attack.VectorDNSAmplification, pfxs("192.0.2.99/32")))
 	}
 }

@@ -24,44 +24,44 @@ import (
 // A split applies to all receiving routers, and its parts match exactly the packets of the
 // original. A match that cannot be split is refused, or omitted with a note if it is one of several
 // matches of a vector.
-func (p *draft) fit(s *policy.State) reason.Reason {
-	var why reason.Reason
-	if p.action, why = resolveScrubber(s, p.action, space.FamilyOf(p.targets[0])); why.Code != "" {
-		return why
+func (p *draft) makeEnforceable(s *policy.State) reason.Reason {
+	var refusal reason.Reason
+	if p.action, refusal = resolveScrubber(s, p.action, space.FamilyOf(p.targets[0])); refusal.Code != "" {
+		return refusal
 	}
-	if r := p.tooWideForAction(s.Safeguards()); r.Code != "" {
+	if r := p.checkWidthForAction(s.Safeguards()); r.Code != "" {
 		return r
 	}
-	if r := p.leaveMoved(s); r.Code != "" {
+	if r := p.excludeRenumbered(s); r.Code != "" {
 		return r
 	}
 	if p.action.RouteKind() != wanted.FlowSpec {
-		if r := p.askUpstreams(s); r.Code != "" {
+		if r := p.resolveUpstreams(s); r.Code != "" {
 			return r
 		}
-		if r := p.spare(s); r.Code != "" {
+		if r := p.exemptServices(s); r.Code != "" {
 			return r
 		}
-		return p.blackholes(s.Safeguards())
+		return p.splitIntoBlackholeRoutes(s.Safeguards())
 	}
-	if r := p.fitRouters(s); r.Code != "" {
+	if r := p.fitMatchesToRouters(s); r.Code != "" {
 		return r
 	}
-	if r := p.spare(s); r.Code != "" {
+	if r := p.exemptServices(s); r.Code != "" {
 		return r
 	}
 	for i := range p.parts {
 		// Exempting a service may have produced a match that some router does not support.
 		trial := *p
 		trial.notes = nil
-		trial.missing = nil
+		trial.missingRules = nil
 		trial.variants, trial.cut.Pieces = p.parts[i].Matches, p.parts[i].Pieces
-		if r := trial.fitRouters(s); r.Code != "" {
+		if r := trial.fitMatchesToRouters(s); r.Code != "" {
 			return r
 		}
 		p.parts[i].Matches = trial.variants
-		for _, note := range trial.missing {
-			p.noteMissing(note)
+		for _, note := range trial.missingRules {
+			p.noteMissingRule(note)
 		}
 	}
 	return reason.Reason{}
@@ -69,15 +69,15 @@ func (p *draft) fit(s *policy.State) reason.Reason {
 
 // fitMatchesToRouters splits the draft's matches until every receiving router supports them, or
 // returns a refusal.
-func (p *draft) fitRouters(s *policy.State) reason.Reason {
+func (p *draft) fitMatchesToRouters(s *policy.State) reason.Reason {
 	// A match that is split for one router may no longer suit a router that was checked earlier.
 	// Splitting only simplifies matches, so a few rounds are enough.
 	const rounds = 4
 	for range rounds {
 		before := p.variants
-		why := p.fitEachRouter(s)
-		if why.Code != "" || slices.EqualFunc(before, p.variants, flowspec.Match.Equal) {
-			return why
+		refusal := p.fitMatchesOnce(s)
+		if refusal.Code != "" || slices.EqualFunc(before, p.variants, flowspec.Match.Equal) {
+			return refusal
 		}
 	}
 	return reason.RouterProfile.Textf("no form of the rule suits the profiles of all its routers: name a router group")
@@ -85,15 +85,15 @@ func (p *draft) fitRouters(s *policy.State) reason.Reason {
 
 // noteMissingRule adds a note, once, about packets that pass because a router cannot express their
 // rule.
-func (p *draft) noteMissing(note string) {
-	if !slices.Contains(p.missing, note) {
-		p.missing = append(slices.Clip(p.missing), note)
+func (p *draft) noteMissingRule(note string) {
+	if !slices.Contains(p.missingRules, note) {
+		p.missingRules = append(slices.Clip(p.missingRules), note)
 		p.notes = append(slices.Clip(p.notes), note)
 	}
 }
 
 // fitMatchesOnce calls fitMatchesToRouter for one router of each kind that receives the draft.
-func (p *draft) fitEachRouter(s *policy.State) reason.Reason {
+func (p *draft) fitMatchesOnce(s *policy.State) reason.Reason {
 	var seen []*inventory.Router
 	for r := range s.RuleTables() {
 		prof := s.Profile(r)
@@ -102,7 +102,7 @@ func (p *draft) fitEachRouter(s *policy.State) reason.Reason {
 			continue
 		}
 		seen = append(seen, r)
-		if reason := p.fitRouter(r, prof); reason.Code != "" {
+		if reason := p.fitMatchesToRouter(r, prof); reason.Code != "" {
 			return reason
 		}
 	}
@@ -111,7 +111,7 @@ func (p *draft) fitEachRouter(s *policy.State) reason.Reason {
 
 // fitMatchesToRouter splits or omits the draft's matches that router r, which has the profile prof,
 // does not support, or returns a refusal.
-func (p *draft) fitRouter(r *inventory.Router, prof *profile.Profile) reason.Reason {
+func (p *draft) fitMatchesToRouter(r *inventory.Router, prof *profile.Profile) reason.Reason {
 	actions, _ := p.action.Wire(1) // makeRules validates the rate when it divides it.
 	var out []flowspec.Match
 	changed := false
@@ -137,18 +137,18 @@ func (p *draft) fitRouter(r *inventory.Router, prof *profile.Profile) reason.Rea
 			for _, piece := range pieces {
 				out = append(out, withoutDestination(piece.Match))
 			}
-		case ofVector && onlyLaterLeft(&v, actions, prof):
-			out = append(out, laterFragments(v))
-			p.noteMissing("initial fragments pass unfiltered: " + unfit(r, &rule, withoutFix(err)))
-		case ofVector && onlyLaterFragments(&v):
-			refusal = cmp.Or(refusal, reason.Reason{Code: reason.RouterProfile, Text: unfit(r, &rule, err)})
+		case ofVector && canLimitToNonInitialFragments(&v, actions, prof):
+			out = append(out, withNonInitialFragments(v))
+			p.noteMissingRule("initial fragments pass unfiltered: " + unsupportedRuleText(r, &rule, withoutFix(err)))
+		case ofVector && onlyNonInitialFragments(&v):
+			refusal = cmp.Or(refusal, reason.Reason{Code: reason.RouterProfile, Text: unsupportedRuleText(r, &rule, err)})
 			p.notes = slices.DeleteFunc(slices.Clone(p.notes), isFragmentsTakenNote)
-			p.noteMissing("non-initial fragments pass unfiltered: " + unfit(r, &rule, withoutFix(err)))
+			p.noteMissingRule("non-initial fragments pass unfiltered: " + unsupportedRuleText(r, &rule, withoutFix(err)))
 		case ofVector:
-			refusal = cmp.Or(refusal, reason.Reason{Code: reason.RouterProfile, Text: unfit(r, &rule, err)})
-			p.noteMissing("a part of the attack passes unfiltered: " + unfit(r, &rule, withoutFix(err)))
+			refusal = cmp.Or(refusal, reason.Reason{Code: reason.RouterProfile, Text: unsupportedRuleText(r, &rule, err)})
+			p.noteMissingRule("a part of the attack passes unfiltered: " + unsupportedRuleText(r, &rule, withoutFix(err)))
 		default:
-			return reason.Reason{Code: reason.RouterProfile, Text: unfit(r, &rule, err)}
+			return reason.Reason{Code: reason.RouterProfile, Text: unsupportedRuleText(r, &rule, err)}
 		}
 	}
 	if !changed {
@@ -156,7 +156,7 @@ func (p *draft) fitRouter(r *inventory.Router, prof *profile.Profile) reason.Rea
 	}
 	// The rule for non-initial fragments only complements the others. Alone it would look like a
 	// mitigation but stop nothing.
-	if refusal.Code != "" && !slices.ContainsFunc(out, func(m flowspec.Match) bool { return !onlyLaterFragments(&m) }) {
+	if refusal.Code != "" && !slices.ContainsFunc(out, func(m flowspec.Match) bool { return !onlyNonInitialFragments(&m) }) {
 		return refusal
 	}
 	slices.SortFunc(out, flowspec.Compare)
@@ -175,24 +175,24 @@ func (p *draft) fitRouter(r *inventory.Router, prof *profile.Profile) reason.Rea
 
 // onlyNonInitialFragments reports whether m matches only non-initial fragments. These have no
 // transport header, so a vector matches them in addition to its ports.
-func onlyLaterFragments(m *flowspec.Match) bool {
+func onlyNonInitialFragments(m *flowspec.Match) bool {
 	c, ok := m.Component(flowspec.Fragment)
 	return ok && len(c.Ops) == 1 && c.Ops[0].Flags&flowspec.Not == 0 && c.Ops[0].Value == flowspec.IsFragment
 }
 
 // canLimitToNonInitialFragments reports whether m matches all fragments, and the profile supports
 // the same rule for non-initial fragments only.
-func onlyLaterLeft(m *flowspec.Match, actions []flowspec.Action, prof *profile.Profile) bool {
+func canLimitToNonInitialFragments(m *flowspec.Match, actions []flowspec.Action, prof *profile.Profile) bool {
 	c, ok := m.Component(flowspec.Fragment)
 	if all := attack.AnyFragment(); !ok || len(c.Ops) != 1 || c.Ops[0] != all.Ops[0] {
 		return false
 	}
-	return len(prof.Check(flowspec.Rule{Match: laterFragments(*m), Actions: actions})) == 0
+	return len(prof.Check(flowspec.Rule{Match: withNonInitialFragments(*m), Actions: actions})) == 0
 }
 
 // withNonInitialFragments returns a copy of m whose fragment component matches only non-initial
 // fragments.
-func laterFragments(m flowspec.Match) flowspec.Match {
+func withNonInitialFragments(m flowspec.Match) flowspec.Match {
 	out := flowspec.Match{Family: m.Family, Components: slices.Clone(m.Components)}
 	for i := range out.Components {
 		if out.Components[i].Type == flowspec.Fragment {
@@ -204,7 +204,7 @@ func laterFragments(m flowspec.Match) flowspec.Match {
 
 // unsupportedRuleText explains that router r cannot enforce the rule. err is the profile's finding,
 // which may include a remedy.
-func unfit(r *inventory.Router, rule *flowspec.Rule, err error) string {
+func unsupportedRuleText(r *inventory.Router, rule *flowspec.Rule, err error) string {
 	return fmt.Sprintf("router %s (group %s, profile %s) cannot carry out %q: %v", r.Name, r.Group, r.Profile, rule.String(), err)
 }
 
@@ -236,7 +236,7 @@ const maxSuggestions = 3
 
 // cheaperMatchNotes returns notes that suggest alternatives to the draft's matches which need fewer
 // table entries, for the operator to consider.
-func (p *draft) suggestions(s *policy.State) []string {
+func (p *draft) cheaperMatchNotes(s *policy.State) []string {
 	var out []string
 	var seen []*inventory.Router
 	for r := range s.RuleTables() {
@@ -281,7 +281,7 @@ func entriesPerPiece(prof *profile.Profile, variants []flowspec.Match) int {
 // checkActiveRulesSupported returns a refusal if a changed router, as described in s, would receive
 // an active rule that it cannot enforce exactly. Each rule is checked once per profile, regardless
 // of the number of routers.
-func unfitFor(s *policy.State, changed map[string]bool) reason.Reason {
+func checkActiveRulesSupported(s *policy.State, changed map[string]bool) reason.Reason {
 	// routers holds one representative of each set of routers that receive and support the same
 	// rules.
 	var routers []*inventory.Router
@@ -300,15 +300,15 @@ func unfitFor(s *policy.State, changed map[string]bool) reason.Reason {
 	for i, r := range routers {
 		prof := s.Profile(r)
 		for m := range stepsInForce(s) {
-			hears := func(r *inventory.Router) bool {
+			receives := func(r *inventory.Router) bool {
 				return r.Hears(m.Action.RouteKind(), m.Groups, space.FamilyOf(m.Targets[0]))
 			}
-			if !hears(r) || slices.ContainsFunc(routers[:i], func(o *inventory.Router) bool { return o.MatchesLike(r) && hears(o) }) {
+			if !receives(r) || slices.ContainsFunc(routers[:i], func(o *inventory.Router) bool { return o.MatchesLike(r) && receives(o) }) {
 				continue
 			}
 			for j := range m.Rules {
 				if findings := prof.Check(m.Rules[j]); len(findings) > 0 {
-					return reason.RouterProfile.Textf("M%d is active: %s; or withdraw M%d first", m.ID, unfit(r, &m.Rules[j], findings[0]), m.ID)
+					return reason.RouterProfile.Textf("M%d is active: %s; or withdraw M%d first", m.ID, unsupportedRuleText(r, &m.Rules[j], findings[0]), m.ID)
 				}
 			}
 		}

@@ -43,7 +43,7 @@ func TestSplitForRouter(t *testing.T) {
 		"dst 198.51.100.7/32 proto udp dport 53|123 => rate 2Mbps", "dst 198.51.100.7/32 proto udp sport 53|123 => rate 2Mbps",
 		"dst 198.51.100.9/32 proto udp dport 53|123 => rate 2Mbps", "dst 198.51.100.9/32 proto udp sport 53|123 => rate 2Mbps",
 	}
-	if diff := cmp.Diff(want, texts(m.Rules)); diff != "" {
+	if diff := cmp.Diff(want, mapSlice(m.Rules)); diff != "" {
 		t.Errorf("rules (-want +got):\n%s", diff)
 	}
 	if notes := strings.Join(m.Notes, "\n"); !strings.Contains(notes, "split for router xr-1 (profile iosxr-ncs5500): 2 matches for each destination in place of 1") {
@@ -87,7 +87,7 @@ func TestVectorsByProfile(t *testing.T) {
 	host := "198.51.100.7/32"
 	w := newWorld(t, without([]string{"amplification", "floods"}, xr(0), &inventory.Policy{Name: "all", Action: attack.Action{Kind: attack.Discard}})...)
 	m := w.must(policy.Mitigated, reason.Mitigated, signal("f", 1, attack.VectorFragmentFlood, pfxs(host))).Mitigations[0]
-	if diff := cmp.Diff([]string{"dst 198.51.100.7/32 frag any:is-fragment => discard"}, texts(m.Rules)); diff != "" {
+	if diff := cmp.Diff([]string{"dst 198.51.100.7/32 frag any:is-fragment => discard"}, mapSlice(m.Rules)); diff != "" {
 		t.Errorf("rules (-want +got):\n%s", diff)
 	}
 	if notes := strings.Join(m.Notes, "\n"); !strings.Contains(notes, "initial fragments pass unfiltered: router xr-1") {
@@ -133,7 +133,7 @@ func TestRefusedByProfile(t *testing.T) {
 	// A vector's fragments are an extra that may be left out, and that is said.
 	w := newWorld(t, without(nil, xr(0))...)
 	m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("2001:db8:100::1/128"))).Mitigations[0]
-	if diff := cmp.Diff([]string{"dst 2001:db8:100::1/128 proto udp sport 53 => discard"}, texts(m.Rules)); diff != "" {
+	if diff := cmp.Diff([]string{"dst 2001:db8:100::1/128 proto udp sport 53 => discard"}, mapSlice(m.Rules)); diff != "" {
 		t.Errorf("rules (-want +got):\n%s", diff)
 	}
 	if notes := strings.Join(m.Notes, "\n"); !strings.Contains(notes, "non-initial fragments pass unfiltered: router xr-1") {
@@ -237,7 +237,7 @@ func TestRoomOfFamilies(t *testing.T) {
 	d := w.must(policy.Refused, reason.RouterBudget, &decide.ApplyRequest{Documents: []inventory.Document{&both}})
 	expectText(t, d.Verdict.Reason, "router xr-1 (group edge) would have 30 active rules and may have 16")
 	// Nor do they fill the share of the detector that reported them.
-	w = finalizedWorld(t, apart(without(nil, r))...)
+	w = finalizedWorld(t, noShadowing(without(nil, r))...)
 	for i := range 5 {
 		w.must(policy.Mitigated, reason.Mitigated, signal(fmt.Sprint("six", i), 1, dns, pfxs(fmt.Sprintf("2001:db8:100::%d/128", i))))
 	}

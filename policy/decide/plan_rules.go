@@ -21,14 +21,14 @@ import (
 // destination and no action, because it represents a unicast route rather than a FlowSpec rule (see
 // wanted.Route).
 func makeRules(parts []attack.Part, a attack.Action, shares []attack.LimitShare) ([]flowspec.Rule, reason.Reason) {
-	sharing := sharingOf(parts, a, shares)
+	split := newRateSplit(parts, a, shares)
 	// Rules can share action slices, because values in a State are never modified.
 	byDivisor := map[float64][]flowspec.Action{}
 	var rules []flowspec.Rule
 	for _, part := range parts {
 		rules = slices.Grow(rules, len(part.Pieces)*len(part.Matches))
 		for _, p := range part.Pieces {
-			divisor := sharing.parts(p, len(part.Matches))
+			divisor := split.divisor(p, len(part.Matches))
 			actions, known := byDivisor[divisor]
 			if !known {
 				var r reason.Reason
@@ -64,9 +64,9 @@ func makeRules(parts []attack.Part, a attack.Action, shares []attack.LimitShare)
 // router lacks capacity for them. The routes must fit the permitted share of the router's
 // max-prefix limit, because a router beyond that limit closes the session and loses all
 // mitigations. They must also fit its table, because excess rules fail in hardware.
-func (p *draft) checkRouters(s *policy.State) reason.Reason {
+func (p *draft) checkRouterCapacity(s *policy.State) reason.Reason {
 	k, f := p.action.RouteKind(), space.FamilyOf(p.targets[0])
-	n := max(p.ruleCount()-len(p.has), 0)
+	n := max(p.ruleCount()-len(p.replacedRules), 0)
 	reach := p.groups
 	if k == wanted.Upstream {
 		reach = p.edges
@@ -84,7 +84,7 @@ func (p *draft) checkRouters(s *policy.State) reason.Reason {
 			continue
 		}
 		found = true
-		if reason := p.checkRouter(s, r, n, costs); reason.Code != "" {
+		if reason := p.checkCapacityOf(s, r, n, costs); reason.Code != "" {
 			return reason
 		}
 	}
@@ -93,33 +93,33 @@ func (p *draft) checkRouters(s *policy.State) reason.Reason {
 	}
 	known = space.SortedSet(known, strings.Compare)
 	same := func(s string) string { return s }
-	what := fmt.Sprintf("%s rules; router groups", f)
+	routeText := fmt.Sprintf("%s rules; router groups", f)
 	if k == wanted.RTBH {
-		what = fmt.Sprintf("%s blackhole routes; groups of routers with carries: rtbh", f)
+		routeText = fmt.Sprintf("%s blackhole routes; groups of routers with carries: rtbh", f)
 	}
 	if len(p.groups) == 0 {
-		return reason.NoRouter.Textf("no router takes %s: %s", what, reason.List(known, same))
+		return reason.NoRouter.Textf("no router takes %s: %s", routeText, reason.List(known, same))
 	}
-	return reason.NoRouter.Textf("no router of group %s takes %s: %s", reason.List(p.groups, same), what, reason.List(known, same))
+	return reason.NoRouter.Textf("no router of group %s takes %s: %s", reason.List(p.groups, same), routeText, reason.List(known, same))
 }
 
 // checkCapacityOf returns a refusal if router r lacks capacity for the draft, which adds n routes.
-func (p *draft) checkRouter(s *policy.State, r *inventory.Router, n int, costs map[string]int) reason.Reason {
+func (p *draft) checkCapacityOf(s *policy.State, r *inventory.Router, n int, costs map[string]int) reason.Reason {
 	room := s.Room(r)
-	if room.Routes+n > room.RoutesStop && !p.addsNothing() {
+	if room.Routes+n > room.RoutesStop && !p.narrowsWithoutMoreRules() {
 		return reason.RouterBudget.Textf("router %s (group %s) has %s and may have %d (%s): %d more %s not fit",
-			r.Name, r.Group, format.Plural(room.Routes, policy.RouteWord(r.Kind())), room.RoutesStop, stopText(r, room), n, reason.Choose(n, "does", "do"))
+			r.Name, r.Group, format.Plural(room.Routes, policy.RouteWord(r.Kind())), room.RoutesStop, routeLimitText(r, room), n, reason.Choose(n, "does", "do"))
 	}
-	if reason := p.leavesRoom(s, r, &room, n); reason.Code != "" || room.EntriesStop == 0 {
+	if reason := p.checkRouteShares(s, r, &room, n); reason.Code != "" || room.EntriesStop == 0 {
 		return reason
 	}
 	cost, ok := costs[r.Profile]
 	if !ok {
-		for _, part := range p.shaped() {
+		for _, part := range p.ruleParts() {
 			cost += len(part.Pieces) * entriesPerPiece(s.Profile(r), part.Matches)
 		}
-		for i := range p.has {
-			cost -= s.Profile(r).Price(p.has[i]).Entries
+		for i := range p.replacedRules {
+			cost -= s.Profile(r).Price(p.replacedRules[i]).Entries
 		}
 		costs[r.Profile] = cost
 	}
@@ -128,11 +128,11 @@ func (p *draft) checkRouter(s *policy.State, r *inventory.Router, n int, costs m
 			"%s for %d more %s not fit; take cheaper ranges, or fewer destinations", r.Name, r.Group, r.Profile, room.Entries, room.EntriesStop,
 			format.Plural(n, "rule"), cost, reason.Choose(n, "does", "do"))
 	}
-	return p.leavesEntries(s, r, &room, cost)
+	return p.checkEntryShares(s, r, &room, cost)
 }
 
 // routeLimitText names the origin of the route limit room.RoutesStop.
-func stopText(r *inventory.Router, room policy.Room) string {
+func routeLimitText(r *inventory.Router, room policy.Room) string {
 	if room.RoutesStop < r.MaxRules() {
 		if _, builtIn := profile.Lookup(r.Profile); !builtIn {
 			return "the limit of profile " + r.Profile
@@ -143,7 +143,7 @@ func stopText(r *inventory.Router, room policy.Room) string {
 }
 
 // needsTransportHeader reports whether m matches on ports, ICMP fields or TCP flags.
-func needsHeader(m *flowspec.Match) bool {
+func needsTransportHeader(m *flowspec.Match) bool {
 	for i := range m.Components {
 		switch m.Components[i].Type {
 		case flowspec.Port, flowspec.DestinationPort, flowspec.SourcePort, flowspec.ICMPType, flowspec.ICMPCode, flowspec.TCPFlags:

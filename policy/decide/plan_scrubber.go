@@ -36,11 +36,11 @@ func (p *draft) diversion() policy.Diversion {
 		return policy.Diversion{}
 	}
 	v := policy.Diversion{Scrubber: p.action.Scrubber, Fallback: p.fallback}
-	for _, m := range p.gathered {
+	for _, m := range p.replaced {
 		v.Rate += m.Diversion.Rate
 	}
-	if p.seen != nil {
-		v.Rate += flowspec.BytesPerSecond(p.seen.BitsPerSecond / 8)
+	if p.signal != nil {
+		v.Rate += flowspec.BytesPerSecond(p.signal.BitsPerSecond / 8)
 	}
 	return v
 }
@@ -48,7 +48,7 @@ func (p *draft) diversion() policy.Diversion {
 // checkScrubberAdmission returns a refusal if the draft's scrubber accepts no new traffic. old is
 // the mitigation that the draft replaces, or nil; if it is already diverted to that scrubber,
 // nothing is checked.
-func (p *draft) admitted(s *policy.State, old *policy.Mitigation, e policy.Entry) reason.Reason {
+func (p *draft) checkScrubberAdmission(s *policy.State, old *policy.Mitigation, e policy.Entry) reason.Reason {
 	name := p.action.Scrubber
 	if name == "" || old != nil && old.DivertedTo(name) {
 		return reason.Reason{}
@@ -59,7 +59,7 @@ func (p *draft) admitted(s *policy.State, old *policy.Mitigation, e policy.Entry
 // prepareManualScrubbing validates a manual redirect to a scrubber and chooses its fallback. The
 // fallback is the action of old, the mitigation being replaced, provided that old covers all of the
 // draft's targets.
-func (p *draft) orderScrubbing(s *policy.State, old *policy.Mitigation, e policy.Entry) reason.Reason {
+func (p *draft) prepareManualScrubbing(s *policy.State, old *policy.Mitigation, e policy.Entry) reason.Reason {
 	if p.action.Scrubber == "" {
 		return reason.Reason{}
 	}
@@ -76,39 +76,39 @@ func (p *draft) orderScrubbing(s *policy.State, old *policy.Mitigation, e policy
 	}
 	note := fmt.Sprintf("no fallback: while scrubber %s is down or full, its rules are withdrawn and only other mitigations apply", p.action.Scrubber)
 	if p.fallback.Kind != 0 {
-		p.attacked = old.AttackMatches()
+		p.originalMatches = old.AttackMatches()
 		note = fmt.Sprintf("falls back to %s while scrubber %s is down or full", p.fallback, p.action.Scrubber)
 	}
 	p.notes = append(p.notes, note)
-	return p.admitted(s, old, e)
+	return p.checkScrubberAdmission(s, old, e)
 }
 
 // checkScrubber refuses a signal whose policy starts with a scrubber that is down or full.
-func (c *signalCase) scrubberBusy() (Decision, bool) {
-	r := c.draft.admitted(c.s, c.current, c.e)
+func (c *signalEvaluation) checkScrubber() (Decision, bool) {
+	r := c.draft.checkScrubberAdmission(c.s, c.current, c.e)
 	return refuse(r), r.Code != ""
 }
 
 // retryForScrubber evaluates the signal again so that another policy can respond: as inseparable if
 // the flood turned out to imitate a service, or without the selected policy if its redirect to a
 // scrubber was refused in d. It returns false if neither applies.
-func (c *signalCase) detour(d *Decision) (Decision, bool) {
+func (c *signalEvaluation) retryForScrubber(d *Decision) (Decision, bool) {
 	if c.draft == nil {
 		return Decision{}, false
 	}
 	again := *c
-	again.chosen, again.draft = chosen{}, nil
+	again.selection, again.draft = policySelection{}, nil
 	name, why := c.draft.action.Scrubber, d.Verdict.Reason
 	switch {
-	case c.seen.imitates && !c.imitates:
-		again.imitates = true
-		return again.answer(), true
+	case c.reports.imitatesService && !c.imitatesService:
+		again.imitatesService = true
+		return again.decideResponse(), true
 	case name == "" || d.Verdict.Kind != policy.Refused || why.Code == reason.NothingLeft:
 		return Decision{}, false
 	}
-	again.skipped = append(slices.Clip(c.skipped), c.draft.policy)
-	again.skipNotes = append(slices.Clip(c.skipNotes), fmt.Sprintf("policy %s was skipped: %s", c.draft.policy, why.Text))
-	out := again.answer()
+	again.skippedPolicies = append(slices.Clip(c.skippedPolicies), c.draft.policyName)
+	again.skipNotes = append(slices.Clip(c.skipNotes), fmt.Sprintf("policy %s was skipped: %s", c.draft.policyName, why.Text))
+	out := again.decideResponse()
 	if st := c.s.ScrubberStatus(name); why.Code == reason.ScrubberFull && out.Verdict.Kind != policy.Refused && c.e.At.Sub(st.TurnedAway) >= policy.ScrubberTurnedAwayFor/2 {
 		st.TurnedAway = c.e.At
 		out.Changes = slices.Concat([]policy.Change{&policy.PutScrubberStatus{Status: st}}, out.Changes)
@@ -122,26 +122,26 @@ func (c *signalCase) detour(d *Decision) (Decision, bool) {
 
 // markImitationIfDiverted reports whether another policy would divert the flood if it counted as
 // inseparable. If so, it marks the flood as imitating a service, for retryForScrubber.
-func (c *signalCase) scrubsImitation() bool {
-	if c.seen.inseparable() {
+func (c *signalEvaluation) markImitationIfDiverted() bool {
+	if c.reports.isInseparable() {
 		return false
 	}
-	trial := *c.seen
-	trial.imitates = true
+	trial := *c.reports
+	trial.imitatesService = true
 	pol := policyFor(c.s, &trial, c.draft.customer)
-	c.seen.imitates = pol != nil && pol != c.draft.taken && pol.Diverts()
-	return c.seen.imitates
+	c.reports.imitatesService = pol != nil && pol != c.draft.selectedPolicy && pol.Diverts()
+	return c.reports.imitatesService
 }
 
 // isInseparable reports whether no rule can separate the attack from legitimate traffic, either
 // according to its detector or because its match imitates a service.
-func (seen *reportedAttack) inseparable() bool {
-	return (seen.Inseparable && !seen.HasSeparableLimit()) || seen.imitates
+func (seen *reportedAttack) isInseparable() bool {
+	return (seen.Inseparable && !seen.HasSeparableLimit()) || seen.imitatesService
 }
 
 // scrubberFlagText returns the command-line flag to suggest for scrubbing: --scrubber with the name
 // of a healthy scrubber, or --redirect if there is none.
-func scrubberOption(s *policy.State) string {
+func scrubberFlagText(s *policy.State) string {
 	for d := range s.Scrubbers() {
 		if s.ScrubberFault(d.Name).Code == "" {
 			return "--scrubber " + d.Name

@@ -16,7 +16,7 @@ import (
 // packets. Rate limits may apply to services, but keep the exemptions that a running mitigation
 // already has, including those made by an older version. A blackhole cannot distinguish packets, so
 // the services' addresses are excluded instead.
-func (p *draft) spare(s *policy.State) reason.Reason {
+func (p *draft) exemptServices(s *policy.State) reason.Reason {
 	switch {
 	case p.action.SparesServices():
 		p.services = attack.WithServices(p.services, policy.ServicesOn(p.customer, p.targets))
@@ -24,13 +24,13 @@ func (p *draft) spare(s *policy.State) reason.Reason {
 		p.services = nil
 	}
 	if p.action.Kind == attack.RTBH {
-		p.services = servicesTaken(s, p.action, p.services, space.FamilyOf(p.targets[0]))
+		p.services = servicesHitByBlackhole(s, p.action, p.services, space.FamilyOf(p.targets[0]))
 	}
 	if len(p.services) == 0 {
 		return reason.Reason{}
 	}
 	if p.action.Kind != attack.RTBH {
-		return p.spareByMatch(s)
+		return p.exemptServicesFromMatches(s)
 	}
 	var at []netip.Prefix
 	for _, v := range p.services {
@@ -49,14 +49,14 @@ func (p *draft) spare(s *policy.State) reason.Reason {
 		return reason.AllAllowed.Textf("a blackhole takes every packet, and customer %s keeps %s: discard by a rule, which can leave it out",
 			p.customer.ID, reason.List(p.services, attack.Service.Text))
 	}
-	p.spares, p.cut.Unprotected = true, space.Fewest(slices.Concat(p.cut.Unprotected, out))
+	p.exemptsServices, p.cut.Unprotected = true, space.Fewest(slices.Concat(p.cut.Unprotected, out))
 	p.notes = append(p.notes, fmt.Sprintf("%s is left out: a blackhole takes every packet, and customer %s keeps %s", space.List(out), p.customer.ID, reason.List(p.services, attack.Service.Text)))
 	return reason.Reason{}
 }
 
 // exemptServicesFromMatches narrows the draft's matches so that they exclude its services. It
 // returns a refusal if nothing remains.
-func (p *draft) spareByMatch(s *policy.State) reason.Reason {
+func (p *draft) exemptServicesFromMatches(s *policy.State) reason.Reason {
 	x, r := attack.LeaveServices(p.cut.Pieces, p.variants, p.services, max(s.Safeguards().MaxPieces, len(p.cut.Pieces)))
 	if r.Code != "" {
 		return r
@@ -70,7 +70,7 @@ func (p *draft) spareByMatch(s *policy.State) reason.Reason {
 	p.cut.Pieces = x.Pieces()
 	p.cut.Unprotected = space.Fewest(slices.Concat(p.cut.Unprotected, x.Spared))
 	notes := x.Notes(string(p.customer.ID), p.services, p.variants)
-	p.spares = len(notes) > 0
+	p.exemptsServices = len(notes) > 0
 	p.notes = append(p.notes, notes...)
 	return reason.Reason{}
 }
@@ -78,12 +78,12 @@ func (p *draft) spareByMatch(s *policy.State) reason.Reason {
 // checkLimitNotLifted refuses a draft that replaces m but exempts traffic that m filters or limits,
 // because that traffic would then pass at any rate. The exemptions concern the customer's services
 // and the addresses in its link plan.
-func (p *draft) unlimits(m *policy.Mitigation) reason.Reason {
-	if len(p.moved) > 0 && m.Action.Holds() != attack.HoldNothing {
+func (p *draft) checkLimitNotLifted(m *policy.Mitigation) reason.Reason {
+	if len(p.renumbered) > 0 && m.Action.Holds() != attack.HoldNothing {
 		// The previous step filters traffic to these addresses.
-		return p.sparesMoved()
+		return p.renumberedReason()
 	}
-	if !p.spares || m.Action.Holds() != attack.HoldSome || attack.SparesNoMore(p.services, m.Services, p.targets) {
+	if !p.exemptsServices || m.Action.Holds() != attack.HoldSome || attack.SparesNoMore(p.services, m.Services, p.targets) {
 		return reason.Reason{}
 	}
 	return reason.ServiceLimited.Textf("a %s leaves out %s, which customer %s keeps: the limit of %s would end there, so it stays",
@@ -92,7 +92,7 @@ func (p *draft) unlimits(m *policy.Mitigation) reason.Reason {
 
 // reportExemptServices returns d with a remark in the verdict if the signal reports an attack on a
 // service that the mitigation exempts.
-func (d Decision) tellLeftOut(s *policy.State, sig *attack.Signal) Decision {
+func (d Decision) reportExemptServices(s *policy.State, sig *attack.Signal) Decision {
 	if d.Verdict.Kind != policy.Mitigated && d.Verdict.Kind != policy.Merged || len(sig.DestinationPorts) == 0 {
 		return d
 	}
@@ -111,7 +111,7 @@ func (d Decision) tellLeftOut(s *policy.State, sig *attack.Signal) Decision {
 }
 
 // ruleParts returns the draft's destinations, grouped with the matches that apply to them.
-func (p *draft) shaped() []attack.Part {
+func (p *draft) ruleParts() []attack.Part {
 	if p.parts == nil {
 		return []attack.Part{{Pieces: p.cut.Pieces, Matches: p.variants}}
 	}
@@ -120,11 +120,11 @@ func (p *draft) shaped() []attack.Part {
 
 // ruleCount returns the number of rules that the draft produces.
 func (p *draft) ruleCount() int {
-	x := attack.Shaped{Parts: p.shaped()}
+	x := attack.Shaped{Parts: p.ruleParts()}
 	return x.Rules()
 }
 
-func (p *draft) acting() acting {
+func (p *draft) scopedAction() scopedAction {
 	at := func(piece netip.Prefix) []flowspec.Match {
 		for i := range p.parts {
 			if slices.Contains(p.parts[i].Pieces, piece) {
@@ -133,15 +133,15 @@ func (p *draft) acting() acting {
 		}
 		return p.variants
 	}
-	return acting{p.action, p.cut.Pieces, at, func(piece netip.Prefix) float64 {
-		return float64(attack.ShareOf(p.action.Limit(), sharingOf(p.shaped(), p.action, p.limitShares).parts(piece, len(at(piece)))))
+	return scopedAction{p.action, p.cut.Pieces, at, func(piece netip.Prefix) float64 {
+		return float64(attack.ShareOf(p.action.Limit(), newRateSplit(p.ruleParts(), p.action, p.limitShares).divisor(piece, len(at(piece)))))
 	}, p.groups, p.precedence()}
 }
 
-func actingOf(m *policy.Mitigation) acting {
+func scopedActionOf(m *policy.Mitigation) scopedAction {
 	matches := func(piece netip.Prefix) []flowspec.Match { return matchesAt(m, piece) }
 	rate := func(piece netip.Prefix) float64 { return rateAt(m, piece) }
-	return acting{m.Action, m.Cut.Pieces, matches, rate, m.Groups, m.Precedence()}
+	return scopedAction{m.Action, m.Cut.Pieces, matches, rate, m.Groups, m.Precedence()}
 }
 
 // partsOf returns one part for each destination of m, with the matches that apply there.

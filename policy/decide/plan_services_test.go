@@ -120,7 +120,7 @@ func TestServices(t *testing.T) {
 				t.Fatal(d.Verdict.Reason)
 			}
 			m := d.Mitigations[0]
-			got := texts(m.Rules)
+			got := mapSlice(m.Rules)
 			slices.Sort(got)
 			slices.Sort(c.rules)
 			same(t, "rules", c.rules, got)
@@ -145,11 +145,11 @@ func TestServiceIsLimited(t *testing.T) {
 	w := newWorld(t, docs...)
 	order := limit(1e6, host)
 	order.Match = match(t, "ipv4 proto tcp dport 443")
-	same(t, "a limit by hand", []string{"dst 198.51.100.53/32 proto tcp dport 443 => rate 8Mbps"}, texts(w.must(policy.Mitigated, reason.Started, order).Mitigations[0].Rules))
+	same(t, "a limit by hand", []string{"dst 198.51.100.53/32 proto tcp dport 443 => rate 8Mbps"}, mapSlice(w.must(policy.Mitigated, reason.Started, order).Mitigations[0].Rules))
 	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
 
 	flood := signal("a", 1, attack.VectorTCPFlood, pfxs(host))
-	same(t, "a limit of a policy", []string{"dst 198.51.100.53/32 proto tcp => rate 8Mbps"}, texts(w.must(policy.Mitigated, reason.Mitigated, flood).Mitigations[0].Rules))
+	same(t, "a limit of a policy", []string{"dst 198.51.100.53/32 proto tcp => rate 8Mbps"}, mapSlice(w.must(policy.Mitigated, reason.Mitigated, flood).Mitigations[0].Rules))
 	w.now = w.now.Add(2 * time.Minute)
 	w.decide(&decide.EscalateRequest{Reports: []policy.AttackReport{{ID: 2, At: w.now}}})
 	if m := w.mitigation(2); m.Step != 0 || m.Blocked.Code != reason.ServiceLimited {
@@ -160,7 +160,7 @@ func TestServiceIsLimited(t *testing.T) {
 	d := w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, attack.VectorTCPFlood, pfxs(host), func(s *attack.Signal) {
 		s.DestinationPorts = []flowspec.Range{flowspec.One(80), flowspec.One(443)}
 	}))
-	same(t, "a discard", []string{"dst 198.51.100.53/32 proto tcp dport 80 => discard"}, texts(d.Mitigations[0].Rules))
+	same(t, "a discard", []string{"dst 198.51.100.53/32 proto tcp dport 80 => discard"}, mapSlice(d.Mitigations[0].Rules))
 	expectText(t, d.Verdict.Reason, "tcp/443 is attacked and not in the rules, since customer uni-a keeps it")
 }
 
@@ -180,7 +180,7 @@ func TestServiceAdded(t *testing.T) {
 	m := w.mitigation(1)
 	same(t, "rules", []string{
 		"dst 198.51.100.53/32 proto udp dport <=52|>=54 => discard", "dst 198.51.100.53/32 proto udp frag any:is-fragment => discard",
-	}, texts(m.Rules))
+	}, mapSlice(m.Rules))
 	expectText(t, reason.Reason{Text: m.History[len(m.History)-1].Text}, "customer uni-a keeps udp/53")
 	expectText(t, reason.Reason{Text: w.mitigation(2).EndNote}, "customer uni-a keeps udp/53")
 
@@ -190,11 +190,11 @@ func TestServiceAdded(t *testing.T) {
 
 	// Removed again: the attack keeps what it has, a new one does not.
 	w.must(policy.Mitigated, reason.Applied, keeping())
-	same(t, "rules after the removal", texts(m.Rules), texts(w.mitigation(1).Rules))
+	same(t, "rules after the removal", mapSlice(m.Rules), mapSlice(w.mitigation(1).Rules))
 	flood.Signal.Seq = 2
 	w.must(policy.Merged, reason.Repetition, flood)
 	d = w.must(policy.Mitigated, reason.Mitigated, signal("d", 1, attack.VectorUDPFlood, pfxs("198.51.100.53/32")))
-	same(t, "rules of a new attack", []string{"dst 198.51.100.53/32 proto udp => discard"}, texts(d.Mitigations[0].Rules))
+	same(t, "rules of a new attack", []string{"dst 198.51.100.53/32 proto udp => discard"}, mapSlice(d.Mitigations[0].Rules))
 }
 
 // TestServiceViolations holds what is refused of a customer's services.
@@ -244,11 +244,11 @@ func TestPropertyServices(t *testing.T) {
 				allowed = allowed && now.Action.Holds() == attack.HoldAll
 				switch {
 				case allowed && is:
-					t.Fatalf("%v take %+v, which is of %v", texts(now.Rules), p, services)
+					t.Fatalf("%v take %+v, which is of %v", mapSlice(now.Rules), p, services)
 				case is && !was:
-					t.Fatalf("%v take %+v, which %v do not", texts(now.Rules), p, texts(before.Rules))
+					t.Fatalf("%v take %+v, which %v do not", mapSlice(now.Rules), p, mapSlice(before.Rules))
 				case was && !allowed && !unknown && !is && !noted(now, "whole destinations"):
-					t.Fatalf("%v do not take %+v any more, services %v, rules before %v", texts(now.Rules), p, services, texts(before.Rules))
+					t.Fatalf("%v do not take %+v any more, services %v, rules before %v", mapSlice(now.Rules), p, services, mapSlice(before.Rules))
 				}
 				taken, spared = taken+one(is), spared+one(was && allowed)
 			}
@@ -267,10 +267,10 @@ func TestPropertyServices(t *testing.T) {
 					p := randomPacketTo(r, before.Targets)
 					is := now.Phase == policy.Active && takes(now.Rules, &p)
 					if allowed, _ := serves(services, &p); allowed && is && now.Action.Holds() == attack.HoldAll {
-						t.Fatalf("after services came: %v take %+v, which is of %v", texts(now.Rules), p, services)
+						t.Fatalf("after services came: %v take %+v, which is of %v", mapSlice(now.Rules), p, services)
 					}
 					if is && !takes(before.Rules, &p) {
-						t.Fatalf("after services came: %v take %+v, which %v did not", texts(now.Rules), p, texts(before.Rules))
+						t.Fatalf("after services came: %v take %+v, which %v did not", mapSlice(now.Rules), p, mapSlice(before.Rules))
 					}
 				}
 			}

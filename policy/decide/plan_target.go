@@ -20,12 +20,12 @@ import (
 func customerOf(s *policy.State, targets []netip.Prefix, sg *inventory.Safeguards) (*inventory.Customer, reason.Reason) {
 	var customer *inventory.Customer
 	// These hold the refusals for the first unowned target and the first fully protected target.
-	var nobodys, protected reason.Reason
+	var unowned, protected reason.Reason
 	unprotected := false
 	for _, t := range targets {
 		owner, isProtected, r := ownerOf(s, t, sg)
 		if owner == nil && (r.Code == reason.TargetNotOfficial || r.Code == reason.TargetProtected) {
-			nobodys = cmp.Or(nobodys, r)
+			unowned = cmp.Or(unowned, r)
 			continue
 		}
 		if owner == nil {
@@ -44,7 +44,7 @@ func customerOf(s *policy.State, targets []netip.Prefix, sg *inventory.Safeguard
 		}
 	}
 	if !unprotected {
-		return nil, cmp.Or(protected, nobodys)
+		return nil, cmp.Or(protected, unowned)
 	}
 	return customer, reason.Reason{}
 }
@@ -63,7 +63,7 @@ func ownerOf(s *policy.State, t netip.Prefix, sg *inventory.Safeguards) (owner *
 	if isProtected {
 		return owner, true, reason.Reason{Code: reason.TargetProtected, Text: protectedText(s, t, cover, owner)}
 	}
-	if r := tooWide(t, sg); r.Code != "" {
+	if r := checkTargetWidth(t, sg); r.Code != "" {
 		return nil, false, r
 	}
 	if owned {
@@ -90,17 +90,17 @@ func protectedText(s *policy.State, t netip.Prefix, ex space.Exemption, owner *i
 				space.Text(t), ex.Name, b.Kind, ex.Prefix)
 		}
 		if b, ok := s.FilteredUpstream(t); ok {
-			return text + filteredLink(b)
+			return text + filteredLinkAdvice(b)
 		}
-		return text + officialHint(owner)
+		return text + officialPrefixesHint(owner)
 	}
 	c, ok := s.Customer(inventory.CustomerID(ex.Name))
 	if !ok {
 		return fmt.Sprintf("%s lies in link %s: links are never acted on", space.Text(t), ex.Prefix)
 	}
-	what := "is a link address"
+	description := "is a link address"
 	if !t.IsSingleIP() {
-		what = "is link space"
+		description = "is link space"
 	}
 	var link inventory.Link
 	if i := slices.IndexFunc(c.Links, func(l inventory.Link) bool { return l.Prefix == ex.Prefix }); i >= 0 {
@@ -113,14 +113,14 @@ func protectedText(s *policy.State, t netip.Prefix, ex space.Exemption, owner *i
 	if at := strings.TrimSpace(link.PE + " " + link.Interface); at != "" {
 		where += ", at " + at
 	}
-	return fmt.Sprintf("%s %s of customer %s (%s): links are never acted on%s%s", space.Text(t), what, c.ID, where, officialHint(c), attackedLink(s, t, c))
+	return fmt.Sprintf("%s %s of customer %s (%s): links are never acted on%s%s", space.Text(t), description, c.ID, where, officialPrefixesHint(c), attackedLinkAdvice(s, t, c))
 }
 
 // attackedLinkAdvice returns advice for an attack on a link of c: it describes the edge filter that
 // covers the link, or else recommends an ACL and names the people to call.
-func attackedLink(s *policy.State, t netip.Prefix, c *inventory.Customer) string {
+func attackedLinkAdvice(s *policy.State, t netip.Prefix, c *inventory.Customer) string {
 	if b, ok := s.FilteredUpstream(t); ok {
-		return filteredLink(b)
+		return filteredLinkAdvice(b)
 	}
 	call := "the customer"
 	if len(c.Contacts) > 0 {
@@ -134,14 +134,14 @@ func attackedLink(s *policy.State, t netip.Prefix, c *inventory.Customer) string
 
 // filteredLinkAdvice describes the traffic that still reaches the links behind the edge filter of
 // block b.
-func filteredLink(b *links.Block) string {
+func filteredLinkAdvice(b *links.Block) string {
 	return fmt.Sprintf("; filtered upstream: your edge ACL covers block %s (recorded on %s), except ICMP, traceroute and BGP. "+
 		"If transit is full, call your upstream provider: docs/guide/on-call.md#a-link-is-attacked", b.Name, links.DayOf(b.Filtered.At))
 }
 
 // officialPrefixesHint returns a message suffix that lists the official prefixes of c, which are
 // valid targets. It returns "" if c is nil or has none.
-func officialHint(c *inventory.Customer) string {
+func officialPrefixesHint(c *inventory.Customer) string {
 	if c == nil || len(c.Official) == 0 {
 		return ""
 	}
@@ -159,7 +159,7 @@ func notOfficialText(s *policy.State, t netip.Prefix) string {
 
 // unownedSpaceNotes returns a note that lists the parts of targets outside all official prefixes,
 // which are not mitigated. It returns nil if there are none.
-func beyondNotes(s *policy.State, targets []netip.Prefix) []string {
+func unownedSpaceNotes(s *policy.State, targets []netip.Prefix) []string {
 	beyond := s.BeyondOfficial(targets)
 	if len(beyond) == 0 {
 		return nil

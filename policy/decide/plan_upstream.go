@@ -34,11 +34,11 @@ func (r *upstreamRefusal) asReason() reason.Reason {
 
 // resolveUpstreams validates the draft against the documents of its upstreams, and stores the edge
 // routers that forward its routes in p.edges.
-func (p *draft) askUpstreams(s *policy.State) reason.Reason {
+func (p *draft) resolveUpstreams(s *policy.State) reason.Reason {
 	f, names := space.FamilyOf(p.targets[0]), p.action.Upstream()
 	var edges []string
 	for _, name := range names {
-		reach, r := mayAsk(s, name, f)
+		reach, r := edgeRoutersFor(s, name, f)
 		if r != nil {
 			return r.asReason()
 		}
@@ -47,7 +47,7 @@ func (p *draft) askUpstreams(s *policy.State) reason.Reason {
 	if p.edges = nil; len(edges) > 0 {
 		p.edges = space.SortedSet(edges, strings.Compare)
 	}
-	leaks, r := beyondClasses(s, names, p.attacked, f)
+	leaks, r := checkClassesCoverAttack(s, names, p.originalMatches, f)
 	if r != nil {
 		return r.asReason()
 	}
@@ -60,11 +60,11 @@ func (p *draft) askUpstreams(s *policy.State) reason.Reason {
 // edgeRoutersFor returns the edge routers that forward blackhole routes to an upstream, or the
 // reason why it cannot blackhole single addresses of family f. upstream is a provider, such as
 // "transit-a", or one of its traffic classes, such as "transit-a/ntp".
-func mayAsk(s *policy.State, service string, f flowspec.Family) ([]string, *upstreamRefusal) {
-	if problem, fix := s.CheckAsked(service); problem != "" {
+func edgeRoutersFor(s *policy.State, upstream string, f flowspec.Family) ([]string, *upstreamRefusal) {
+	if problem, fix := s.CheckAsked(upstream); problem != "" {
 		return nil, &upstreamRefusal{code: reason.UnknownUpstream, problem: problem, remedy: fix}
 	}
-	d, _ := s.Upstream(policy.ProviderOf(service))
+	d, _ := s.Upstream(policy.ProviderOf(upstream))
 	if !d.TakesHosts(f) {
 		return nil, &upstreamRefusal{
 			code: reason.UpstreamUnfit,
@@ -90,24 +90,24 @@ func mayAsk(s *policy.State, service string, f flowspec.Family) ([]string, *upst
 
 // revalidateUpstream returns the edge routers for one of the requested upstreams of m, or the
 // reason why that upstream can no longer be used for m.
-func asksStill(m *policy.Mitigation, s *policy.State, service string, asked []string) ([]string, *upstreamRefusal) {
+func revalidateUpstream(m *policy.Mitigation, s *policy.State, upstream string, requested []string) ([]string, *upstreamRefusal) {
 	f := space.FamilyOf(m.Targets[0])
-	edges, why := mayAsk(s, service, f)
-	if why == nil {
-		_, why = beyondClasses(s, policy.OfProvider(asked, policy.ProviderOf(service)), attackedMatches(m), f)
+	edges, refusal := edgeRoutersFor(s, upstream, f)
+	if refusal == nil {
+		_, refusal = checkClassesCoverAttack(s, policy.OfProvider(requested, policy.ProviderOf(upstream)), knownAttackMatches(m), f)
 	}
-	return edges, why
+	return edges, refusal
 }
 
 // withUsableUpstreams returns the action a of a step of m without the upstreams that can no longer
 // be used or that drop RPKI-invalid routes. If none would remain, it returns a unchanged, so that
 // the later refusal gives the reason.
-func stillPossible(m *policy.Mitigation, s *policy.State, a attack.Action) attack.Action {
+func withUsableUpstreams(m *policy.Mitigation, s *policy.State, a attack.Action) attack.Action {
 	asked := a.Upstream()
 	left := slices.DeleteFunc(slices.Clone(asked), func(service string) bool {
-		_, why := asksStill(m, s, service, asked)
+		_, refusal := revalidateUpstream(m, s, service, asked)
 		d, ok := s.Upstream(policy.ProviderOf(service))
-		return why != nil || ok && d.RPKI == inventory.RPKIOrigin
+		return refusal != nil || ok && d.RPKI == inventory.RPKIOrigin
 	})
 	if len(left) == 0 {
 		return a
@@ -117,11 +117,11 @@ func stillPossible(m *policy.Mitigation, s *policy.State, a attack.Action) attac
 
 // requestsTrafficClass reports whether the action asks a provider to discard a class of traffic
 // rather than everything. The class must then cover the attack.
-func asksClass(a attack.Action) bool { return strings.Contains(a.Upstreams, "/") }
+func requestsTrafficClass(a attack.Action) bool { return strings.Contains(a.Upstreams, "/") }
 
 // knownAttackMatches returns the matches of the attacks that m mitigates, or nil if m is a
 // blackhole for which they are unknown.
-func attackedMatches(m *policy.Mitigation) []flowspec.Match {
+func knownAttackMatches(m *policy.Mitigation) []flowspec.Match {
 	if all := m.AttackMatches(); m.Action.Kind != attack.RTBH || len(all) > 0 && len(all[0].Components) > 0 {
 		return all
 	}
@@ -130,17 +130,17 @@ func attackedMatches(m *policy.Mitigation) []flowspec.Match {
 
 // discardedByUpstreams returns the matches for the traffic that the given upstreams or traffic
 // classes discard. An empty list denotes a local blackhole, which discards everything.
-func takenBy(s *policy.State, services []string, f flowspec.Family) []flowspec.Match {
+func discardedByUpstreams(s *policy.State, upstreams []string, f flowspec.Family) []flowspec.Match {
 	var out []flowspec.Match
-	for _, name := range services {
+	for _, name := range upstreams {
 		if name == policy.ProviderOf(name) {
 			return policy.MatchAll(f)
 		}
-		if m, ok := classOf(s, name, f); ok {
+		if m, ok := classMatchByName(s, name, f); ok {
 			out = append(out, m)
 		}
 	}
-	if len(services) == 0 {
+	if len(upstreams) == 0 {
 		return policy.MatchAll(f)
 	}
 	return out
@@ -149,26 +149,26 @@ func takenBy(s *policy.State, services []string, f flowspec.Family) []flowspec.M
 // checkClassesCoverAttack refuses the upstreams if the traffic classes requested from any one
 // provider do not cover the attack. Non-initial fragments carry no ports, so few classes match
 // them; if only they pass, it returns a note instead.
-func beyondClasses(s *policy.State, services []string, attacked []flowspec.Match, f flowspec.Family) (leaks string, r *upstreamRefusal) {
-	for _, name := range services {
+func checkClassesCoverAttack(s *policy.State, upstreams []string, attacked []flowspec.Match, f flowspec.Family) (leakNote string, r *upstreamRefusal) {
+	for _, name := range upstreams {
 		provider := policy.ProviderOf(name)
-		takes := takenBy(s, policy.OfProvider(services, provider), f)
+		discarded := discardedByUpstreams(s, policy.OfProvider(upstreams, provider), f)
 		for i := range attacked {
 			m := &attacked[i]
 			switch {
-			case slices.ContainsFunc(takes, m.Inside):
-			case onlyLaterFragments(m) && len(attacked) > 1:
-				leaks = fmt.Sprintf("fragments after the first carry no ports: %s does not discard them", name)
+			case slices.ContainsFunc(discarded, m.Inside):
+			case onlyNonInitialFragments(m) && len(attacked) > 1:
+				leakNote = fmt.Sprintf("fragments after the first carry no ports: %s does not discard them", name)
 			default:
 				return "", &upstreamRefusal{
 					code:    reason.UpstreamUnfit,
-					problem: fmt.Sprintf("%s discards %s only, and the attack is also %s", name, reason.List(takes, matchText), matchText(*m)),
+					problem: fmt.Sprintf("%s discards %s only, and the attack is also %s", name, reason.List(discarded, matchText), matchText(*m)),
 					remedy:  fmt.Sprintf("ask %s, which discards everything to the address, or for a class that covers it", provider),
 				}
 			}
 		}
 	}
-	return leaks, nil
+	return leakNote, nil
 }
 
 func matchText(m flowspec.Match) string {
@@ -180,14 +180,14 @@ func matchText(m flowspec.Match) string {
 
 // servicesHitByBlackhole returns the customer's services whose traffic the blackhole action a
 // discards. That is all of them, unless the providers discard only traffic classes.
-func servicesTaken(s *policy.State, a attack.Action, services []attack.Service, f flowspec.Family) []attack.Service {
+func servicesHitByBlackhole(s *policy.State, a attack.Action, services []attack.Service, f flowspec.Family) []attack.Service {
 	if a.GivesUp() || len(services) == 0 {
 		return services
 	}
-	takes := takenBy(s, a.Upstream(), f)
+	discarded := discardedByUpstreams(s, a.Upstream(), f)
 	return slices.DeleteFunc(slices.Clone(services), func(v attack.Service) bool {
 		packets, ok := classMatch(&inventory.UpstreamClass{Protocol: v.Protocol, DestinationPorts: v.Ports}, f)
-		return ok && !slices.ContainsFunc(takes, func(m flowspec.Match) bool { return !m.Disjoint(packets) })
+		return ok && !slices.ContainsFunc(discarded, func(m flowspec.Match) bool { return !m.Disjoint(packets) })
 	})
 }
 
@@ -199,7 +199,7 @@ func (p *draft) upstreamNotes(s *policy.State) []string {
 		provider := policy.ProviderOf(name)
 		if name != provider {
 			notes = append(notes, fmt.Sprintf("%s discards %s to these addresses, and nothing else; our edge routers pass that on, and discard nothing",
-				name, reason.List(takenBy(s, []string{name}, space.FamilyOf(p.targets[0])), matchText)))
+				name, reason.List(discardedByUpstreams(s, []string{name}, space.FamilyOf(p.targets[0])), matchText)))
 		}
 		switch d, ok := s.Upstream(provider); {
 		case ok && d.RPKI == inventory.RPKIOrigin:
@@ -213,11 +213,11 @@ func (p *draft) upstreamNotes(s *policy.State) []string {
 		}
 	}
 	if p.action.Upstreams != "" && p.action.GivesUp() {
-		who := "our edge routers that pass it on discard everything to these addresses"
+		subject := "our edge routers that pass it on discard everything to these addresses"
 		if n := len(whole); n > 0 {
-			who = fmt.Sprintf("%s %s everything to these addresses, and so do our edge routers that pass it on", nameList(whole), reason.Choose(n, "discards", "discard"))
+			subject = fmt.Sprintf("%s %s everything to these addresses, and so do our edge routers that pass it on", nameList(whole), reason.Choose(n, "discards", "discard"))
 		}
-		notes = append(notes, who+", from every side: as far as these addresses go, the attack has reached its aim")
+		notes = append(notes, subject+", from every side: as far as these addresses go, the attack has reached its aim")
 	}
 	if full = slices.Compact(full); len(full) > 0 {
 		saved := fmt.Sprintf("all other addresses of customer %s keep", p.customer.ID)
@@ -245,7 +245,7 @@ func nameList(names []string) string { return reason.List(names, strings.Clone) 
 // sharedBlackholeNote returns a note stating that m blackholes some of the draft's addresses too,
 // so that they stay unreachable until both end. It returns "" unless both discard all traffic and
 // at least one is an upstream blackhole.
-func (p *draft) tellJoined(m *policy.Mitigation) string {
+func (p *draft) sharedBlackholeNote(m *policy.Mitigation) string {
 	eitherUpstream := p.action.RouteKind() == wanted.Upstream || m.Action.RouteKind() == wanted.Upstream
 	if !eitherUpstream || !p.action.GivesUp() || !m.Action.GivesUp() {
 		return ""
@@ -257,21 +257,21 @@ func (p *draft) tellJoined(m *policy.Mitigation) string {
 // lastAddressText returns a warning if the draft is an upstream blackhole that would cut off the
 // customer's last reachable address of its family outside protected space. Otherwise it returns "".
 // The mitigation ending and those that the draft replaces are not counted.
-func (p *draft) lastAddress(s *policy.State, ends *policy.Mitigation) string {
+func (p *draft) lastAddressText(s *policy.State, ending *policy.Mitigation) string {
 	if p.action.RouteKind() != wanted.Upstream || !p.action.GivesUp() {
 		return ""
 	}
 	f := space.FamilyOf(p.targets[0])
 	official := slices.DeleteFunc(slices.Clone(p.customer.Official), func(at netip.Prefix) bool { return space.FamilyOf(at) != f })
-	given := slices.Clone(p.cut.Pieces)
+	blackholed := slices.Clone(p.cut.Pieces)
 	for m := range s.ActiveOf(p.customer.ID) {
 		// A mitigation without rules currently announces nothing.
 		blocksAll := m.TakesAll() && len(m.Rules) > 0
-		if blocksAll && m != ends && !slices.Contains(p.gathered, m) {
-			given = append(given, m.Cut.Pieces...)
+		if blocksAll && m != ending && !slices.Contains(p.replaced, m) {
+			blackholed = append(blackholed, m.Cut.Pieces...)
 		}
 	}
-	if !space.Covered(cutOutProtected(s, p.customer.ID, space.Outermost(official)).Pieces, space.Fewest(given)) {
+	if !space.Covered(cutOutProtected(s, p.customer.ID, space.Outermost(official)).Pieces, space.Fewest(blackholed)) {
 		return ""
 	}
 	return fmt.Sprintf("%s is the last %s address that customer %s has: without it, nothing reaches the customer over %[2]s any more", space.List(p.cut.Pieces), f, p.customer.ID)
@@ -279,8 +279,8 @@ func (p *draft) lastAddress(s *policy.State, ends *policy.Mitigation) string {
 
 // checkUpstreams returns a refusal if the draft exceeds a provider's route limit, or if a policy
 // would blackhole the customer's last address.
-func (f *surveyed) upstreams(s *policy.State, p *draft) reason.Reason {
-	if text := p.lastAddress(s, f.ends); text != "" && p.origin == policy.FromPolicy {
+func (f *relatedMitigations) checkUpstreams(s *policy.State, p *draft) reason.Reason {
+	if text := p.lastAddressText(s, f.ending); text != "" && p.origin == policy.FromPolicy {
 		return reason.LastAddress.Textf("%s; no policy does that: start it manually, which takes a second person", text)
 	}
 	var seen []string
@@ -290,17 +290,17 @@ func (f *surveyed) upstreams(s *policy.State, p *draft) reason.Reason {
 			continue
 		}
 		seen = append(seen, d.Name)
-		b := demand{
-			code: reason.UpstreamRoutes, whose: "upstream " + d.Name, what: "route", adds: len(p.cut.Pieces), limit: d.MaxRoutes,
-			field: "max_routes of the upstream, if the provider takes more",
+		b := budgetDemand{
+			code: reason.UpstreamRoutes, owner: "upstream " + d.Name, unit: "route", adds: len(p.cut.Pieces), limit: d.MaxRoutes,
+			setting: "max_routes of the upstream, if the provider takes more",
 		}
 		started := 0 // routes from the draft's source
 		for claims := range s.UpstreamClaims(d.Name) {
 			stays := slices.DeleteFunc(slices.Clone(claims), func(o policy.Claim) bool {
-				return !o.Mitigation.AsksUpstream(d.Name) || o.Mitigation == f.ends || slices.Contains(p.gathered, o.Mitigation)
+				return !o.Mitigation.AsksUpstream(d.Name) || o.Mitigation == f.ending || slices.Contains(p.replaced, o.Mitigation)
 			})
 			if len(stays) == 0 {
-				b.replaces++
+				b.frees++
 				continue
 			}
 			b.used++
@@ -314,11 +314,11 @@ func (f *surveyed) upstreams(s *policy.State, p *draft) reason.Reason {
 		if b.adds == 0 {
 			continue
 		}
-		if r := b.exceeded(s.Safeguards(), p.shares()); r.Code != "" {
+		if r := b.checkLimit(s.Safeguards(), p.limitedToShare()); r.Code != "" {
 			return r
 		}
-		if p.shares() {
-			if r := b.beyondSource(s.Safeguards(), p, started); r.Code != "" {
+		if p.limitedToShare() {
+			if r := b.checkSourceShare(s.Safeguards(), p, started); r.Code != "" {
 				return r
 			}
 		}
@@ -328,7 +328,7 @@ func (f *surveyed) upstreams(s *policy.State, p *draft) reason.Reason {
 
 // classMatchByName returns the match of family f for a provider's traffic class, such as
 // "transit-a/ntp". It returns false if there is no such class or it has no valid match.
-func classOf(s *policy.State, name string, f flowspec.Family) (flowspec.Match, bool) {
+func classMatchByName(s *policy.State, name string, f flowspec.Family) (flowspec.Match, bool) {
 	provider, class, _ := strings.Cut(name, "/")
 	if d, ok := s.Upstream(provider); ok {
 		for i := range d.Classes {

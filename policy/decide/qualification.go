@@ -116,7 +116,7 @@ func routerUnderTest(s *policy.State, name, id string, start bool, e policy.Entr
 		vs.add("run", "write letters and digits", "%q is not the ID of a run", inventory.Clip(id))
 	}
 	if len(vs) > 0 {
-		return nil, malformed(vs)
+		return nil, refuseMalformed(vs)
 	}
 	run, running := s.QualificationRun(e.At)
 	sameRun := run.ID == id && run.Router == name && run.By == e.By
@@ -145,8 +145,8 @@ func checkTestPrefixes(s *policy.State, router *inventory.Router) reason.Reason 
 		if !declared || !router.Speaks(f) {
 			continue
 		}
-		if _, why := testCustomer(s, addresses); why.Code != "" {
-			return why
+		if _, refusal := testAddressOwner(s, addresses); refusal.Code != "" {
+			return refusal
 		}
 	}
 	return reason.Reason{}
@@ -174,14 +174,14 @@ func checkTestRule(s *policy.State, router *inventory.Router, rule flowspec.Rule
 	}
 	p := &draft{origin: policy.FromOperator, targets: []netip.Prefix{dst}, variants: []flowspec.Match{withoutDestination(rule.Match)}, action: action}
 	p.cut.Pieces = p.targets
-	var why reason.Reason
-	p.customer, why = testCustomer(s, addresses)
-	if why.Code != "" {
-		return why
+	var refusal reason.Reason
+	p.customer, refusal = testAddressOwner(s, addresses)
+	if refusal.Code != "" {
+		return refusal
 	}
-	for _, why := range []reason.Reason{checkSources(s, p.variants), p.tooWideForAction(s.Safeguards()), p.approval(s)} {
-		if why.Code != "" {
-			return why
+	for _, refusal := range []reason.Reason{checkSources(s, p.variants), p.checkWidthForAction(s.Safeguards()), p.approvalReason(s)} {
+		if refusal.Code != "" {
+			return refusal
 		}
 	}
 	return reason.Reason{}
@@ -189,7 +189,7 @@ func checkTestRule(s *policy.State, router *inventory.Router, rule flowspec.Rule
 
 // testAddressOwner returns the customer that owns the test addresses, or a refusal if test rules
 // must not act on them.
-func testCustomer(s *policy.State, addresses netip.Prefix) (*inventory.Customer, reason.Reason) {
+func testAddressOwner(s *policy.State, addresses netip.Prefix) (*inventory.Customer, reason.Reason) {
 	unusable := func(text string) (*inventory.Customer, reason.Reason) {
 		return nil, reason.CannotQualify.Textf("cannot use the test prefix %s: %s", addresses, text)
 	}
@@ -198,8 +198,8 @@ func testCustomer(s *policy.State, addresses netip.Prefix) (*inventory.Customer,
 	if !owned {
 		return unusable("it is not within a customer's official prefixes; add a Customer document for it")
 	}
-	if why := customer.RefusesAll(); why.Code != "" {
-		return unusable(why.Text)
+	if refusal := customer.RefusesAll(); refusal.Code != "" {
+		return unusable(refusal.Text)
 	}
 	if cut := cutOutProtected(s, customer.ID, targets); len(cut.Exempt) > 0 {
 		return unusable("it overlaps " + space.ExemptList(cut.Exempt) + "; choose unused addresses")
@@ -235,14 +235,14 @@ func testAction(actions []flowspec.Action) (attack.Action, bool) {
 
 func decideFinishQualification(s *policy.State, r *FinishQualificationRequest, e policy.Entry) Decision {
 	if vs := r.validate(); len(vs) > 0 {
-		return malformed(vs)
+		return refuseMalformed(vs)
 	}
 	router, refusal := routerUnderTest(s, r.Router, r.Run, false, e)
 	if router == nil {
 		return refusal
 	}
 	d := Decision{Verdict: policy.Verdict{Kind: policy.Ended, Reason: reason.Withdrawn.Textf("the test rules of router %s are withdrawn", router.Name)}}
-	d.Changes = []policy.Change{endOfRun(router.Name)}
+	d.Changes = []policy.Change{endRunChange(router.Name)}
 	// A run that measured nothing gives no information about the router, so the earlier result
 	// stays.
 	if slices.ContainsFunc(r.Checks, func(c policy.CheckResult) bool { return c.Outcome != policy.CheckNotMeasured }) {
@@ -295,8 +295,8 @@ func (r *FinishQualificationRequest) validate() violations {
 	rules := 0
 	for i, c := range r.Checks {
 		field := fmt.Sprintf("checks[%d]", i)
-		vs.line(field+".name", c.Name)
-		vs.line(field+".detail", c.Detail)
+		vs.checkSingleLine(field+".name", c.Name)
+		vs.checkSingleLine(field+".detail", c.Detail)
 		if !slices.Contains(policy.CheckOutcomes(), c.Outcome) {
 			vs.add(field+".outcome", fmt.Sprintf("write one of %v", policy.CheckOutcomes()), "%q is not an outcome", inventory.Clip(string(c.Outcome)))
 		}
@@ -312,16 +312,16 @@ func (r *FinishQualificationRequest) validate() violations {
 	return vs
 }
 
-func endOfRun(router string) policy.Change {
+func endRunChange(router string) policy.Change {
 	return &policy.PutQualificationRun{Run: policy.QualificationRun{Router: router}}
 }
 
 // withQualificationCancelled returns d extended by ending the running router qualification, if r
 // withdraws the mitigations of all customers. Withdrawing test rules needs no approval.
-func (d Decision) endingQualification(s *policy.State, r *WithdrawAllRequest, e policy.Entry) Decision {
+func (d Decision) withQualificationCancelled(s *policy.State, r *WithdrawAllRequest, e policy.Entry) Decision {
 	run, running := s.QualificationRun(e.At)
 	if running && r.Customer == "" && d.Verdict.Kind != policy.Refused {
-		d.Changes = append(d.Changes, endOfRun(run.Router))
+		d.Changes = append(d.Changes, endRunChange(run.Router))
 		d.Verdict.Reason.Text += fmt.Sprintf("; the qualification of router %s is cancelled", run.Router)
 	}
 	return d

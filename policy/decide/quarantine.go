@@ -31,16 +31,16 @@ func (*ReleaseRequest) isRequest()    {}
 
 func decideQuarantine(s *policy.State, r *QuarantineRequest, e policy.Entry) Decision {
 	var vs violations
-	vs.limit("duration", r.Duration)
+	vs.checkOptionalDuration("duration", r.Duration)
 	if !inventory.IsName(r.Source) {
 		vs.add("source", "send the name of a detector as it stands in its certificate", "%q is not a name", inventory.Clip(r.Source))
 	}
 	if len(vs) > 0 {
-		return malformed(vs)
+		return refuseMalformed(vs)
 	}
-	old, there := s.Quarantined(r.Source, e.At)
-	if there && r.Automatic {
-		return observe(reason.NothingToDo, 0, "%s is in quarantine already", r.Source)
+	old, quarantined := s.Quarantined(r.Source, e.At)
+	if quarantined && r.Automatic {
+		return observef(reason.NothingToDo, 0, "%s is in quarantine already", r.Source)
 	}
 	if _, kept := s.Quarantine(r.Source); !kept && s.QuarantineCount() >= MaxQuarantines {
 		return refusef(reason.MitigationLimit, "%d detectors are in quarantine, at most %d can be: release some", s.QuarantineCount(), MaxQuarantines)
@@ -51,33 +51,33 @@ func decideQuarantine(s *policy.State, r *QuarantineRequest, e policy.Entry) Dec
 	}
 	started, _ := s.StartedBy(r.Source)
 	text := fmt.Sprintf("%s is in quarantine %s: its signals start nothing new; %s that it started %s while the attack is reported: withdraw what is wrong",
-		r.Source, quarantineSpan(&q), format.Plural(started, "active mitigation"), reason.Choose(started, "stays", "stay"))
-	if there {
+		r.Source, quarantineUntilText(&q), format.Plural(started, "active mitigation"), reason.Choose(started, "stays", "stay"))
+	if quarantined {
 		text += fmt.Sprintf("; this takes the place of the quarantine by %s", old.By)
 	}
-	if !heardOf(s, r.Source) {
+	if !isKnownDetector(s, r.Source) {
 		text += fmt.Sprintf("; Caution: no detector of that name is known here, neither by a document nor by a signal: if it is misspelt, release %s and name the right one", r.Source)
 	}
 	return Decision{Verdict: policy.Verdict{Kind: policy.Mitigated, Reason: reason.Reason{Code: reason.SourceQuarantined, Text: text}}, Changes: []policy.Change{&policy.PutQuarantine{Quarantine: q}}}
 }
 
 // isKnownDetector reports whether the detector has a document or a recorded attack.
-func heardOf(s *policy.State, source string) bool {
+func isKnownDetector(s *policy.State, source string) bool {
 	_, documented := s.Detector(source)
 	return documented || s.HasAttacksOf(source)
 }
 
-func quarantineSpan(q *policy.Quarantine) string {
+func quarantineUntilText(q *policy.Quarantine) string {
 	if q.Until.IsZero() {
 		return "until it is released"
 	}
 	return "until " + q.Until.UTC().Format(time.RFC3339)
 }
 
-func decideRelease(s *policy.State, r *ReleaseRequest) Decision {
+func decideReleaseDetector(s *policy.State, r *ReleaseRequest) Decision {
 	q, ok := s.Quarantine(r.Source)
 	if !ok {
-		return observe(reason.NothingToDo, 0, "%q is in no quarantine", inventory.Clip(r.Source))
+		return observef(reason.NothingToDo, 0, "%q is in no quarantine", inventory.Clip(r.Source))
 	}
 	return Decision{
 		Verdict: policy.Verdict{Kind: policy.Ended, Reason: reason.SourceReleased.Textf("%s is released, and its signals count again: the quarantine by %s since %s is over",
@@ -88,9 +88,9 @@ func decideRelease(s *policy.State, r *ReleaseRequest) Decision {
 
 // observeIfQuarantined returns an Observed decision and true if the signal's detector is
 // quarantined. End signals are handled before this check, so they still take effect.
-func inQuarantine(s *policy.State, sig *attack.Signal, att policy.Attack, e policy.Entry) (d Decision, yes bool) {
-	q, yes := s.Quarantined(sig.Source, e.At)
-	if !yes {
+func observeIfQuarantined(s *policy.State, sig *attack.Signal, att policy.Attack, e policy.Entry) (d Decision, quarantined bool) {
+	q, quarantined := s.Quarantined(sig.Source, e.At)
+	if !quarantined {
 		return Decision{}, false
 	}
 	stays := ""
@@ -98,18 +98,18 @@ func inQuarantine(s *policy.State, sig *attack.Signal, att policy.Attack, e poli
 	if m, ok := s.Mitigation(att.Mitigation); ok && m.Phase == policy.Active {
 		id, stays = m.ID, fmt.Sprintf("; M%d stays while the attack is reported", m.ID)
 	}
-	return observe(reason.SourceQuarantined, id, "%s is in quarantine by %s, %s (%s): its signals start nothing new%s",
-		sig.Source, q.By, quarantineSpan(&q), cmp.Or(q.Reason, "no reason is given"), stays), true
+	return observef(reason.SourceQuarantined, id, "%s is in quarantine by %s, %s (%s): its signals start nothing new%s",
+		sig.Source, q.By, quarantineUntilText(&q), cmp.Or(q.Reason, "no reason is given"), stays), true
 }
 
 // hasUnquarantinedSource reports whether an attack of m comes from a detector that is not
 // quarantined at time t. It also returns true if m has no causes or has unlisted ones.
-func believed(m *policy.Mitigation, s *policy.State, t time.Time) bool {
+func hasUnquarantinedSource(m *policy.Mitigation, s *policy.State, t time.Time) bool {
 	if s.QuarantineCount() == 0 || m.MoreCauses > 0 || len(m.Causes) == 0 {
 		return true
 	}
 	for i := range m.Causes {
-		if _, yes := s.Quarantined(m.Causes[i].Source, t); !yes {
+		if _, quarantined := s.Quarantined(m.Causes[i].Source, t); !quarantined {
 			return true
 		}
 	}
@@ -118,7 +118,7 @@ func believed(m *policy.Mitigation, s *policy.State, t time.Time) bool {
 
 // expireFreezeAndQuarantines adds changes that end an expired freeze and the expired detector
 // quarantines, and returns their number.
-func (d *Decision) release(s *policy.State, e policy.Entry) (ended int) {
+func (d *Decision) expireFreezeAndQuarantines(s *policy.State, e policy.Entry) (ended int) {
 	before := len(d.Changes)
 	if f, ok := s.Frozen(); ok && !f.HoldsAt(e.At) {
 		d.Changes = append(d.Changes, &policy.EndFreeze{})

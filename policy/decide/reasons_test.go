@@ -44,8 +44,8 @@ func blackhole(targets ...string) *decide.StartRequest {
 	return &decide.StartRequest{Targets: pfxs(targets...), Action: attack.Action{Kind: attack.RTBH}}
 }
 
-// divert is an order to redirect everything to the targets.
-func divert(to string, targets ...string) *decide.StartRequest {
+// divertToScrubber is an order to redirect everything to the targets.
+func divertToScrubber(to string, targets ...string) *decide.StartRequest {
 	return &decide.StartRequest{Targets: pfxs(targets...), Action: attack.Action{Kind: attack.RedirectIP, Address: netip.MustParseAddr(to)}}
 }
 
@@ -245,17 +245,17 @@ func limitCases(t *testing.T) []reasonCase {
 		},
 		{name: "no router for the family", req: elsewhere, kind: policy.Refused, code: reason.NoRouter, text: []string{"transit", "IPv6", "edge"}},
 		{
-			name: "policy limit", docs: apart(taking(func(p *inventory.Policy) { p.MaxMitigations = 1 })), first: []decide.Request{signal("a", 1, attack.VectorSYNFlood, pfxs("198.51.100.8/32"))},
+			name: "policy limit", docs: noShadowing(taking(func(p *inventory.Policy) { p.MaxMitigations = 1 })), first: []decide.Request{signal("a", 1, attack.VectorSYNFlood, pfxs("198.51.100.8/32"))},
 			req: signal("b", 1, attack.VectorSYNFlood, pfxs("198.51.100.7/32")), kind: policy.Refused, code: reason.PolicyLimit, text: []string{"policy syn has 1 active mitigation of at most 1"},
 		},
 		{
 			name: "policy observes", docs: taking(func(p *inventory.Policy) { p.Mode = inventory.ModeObserve }), req: signal("a", 1, attack.VectorSYNFlood, pfxs("198.51.100.7/32")),
 			kind: policy.Observed, code: reason.PolicyObserves,
 		},
-		{name: "redirect to a link", req: divert("198.51.100.253", "198.51.100.7/32"), kind: policy.Refused, code: reason.RedirectTarget, text: []string{"198.51.100.253 is protected", "link"}},
-		{name: "redirect to a resolver", req: divert("192.0.2.53", "198.51.100.7/32"), kind: policy.Refused, code: reason.RedirectTarget, text: []string{"resolvers"}},
-		{name: "redirect to the target", req: divert("198.51.100.9", "198.51.100.0/28"), kind: policy.Refused, code: reason.RedirectTarget, text: []string{"198.51.100.9 is inside the target 198.51.100.0/28"}},
-		{name: "redirect to a scrubber", req: divert("100.64.0.1", "198.51.100.0/28"), kind: policy.Mitigated, code: reason.Started},
+		{name: "redirect to a link", req: divertToScrubber("198.51.100.253", "198.51.100.7/32"), kind: policy.Refused, code: reason.RedirectTarget, text: []string{"198.51.100.253 is protected", "link"}},
+		{name: "redirect to a resolver", req: divertToScrubber("192.0.2.53", "198.51.100.7/32"), kind: policy.Refused, code: reason.RedirectTarget, text: []string{"resolvers"}},
+		{name: "redirect to the target", req: divertToScrubber("198.51.100.9", "198.51.100.0/28"), kind: policy.Refused, code: reason.RedirectTarget, text: []string{"198.51.100.9 is inside the target 198.51.100.0/28"}},
+		{name: "redirect to a scrubber", req: divertToScrubber("100.64.0.1", "198.51.100.0/28"), kind: policy.Mitigated, code: reason.Started},
 		{name: "no such group", req: nowhere, kind: policy.Refused, code: reason.NoRouter, text: []string{"moon", "edge, transit"}},
 		{name: "no router at all", docs: without([]string{"edge-1", "edge-2", "transit-1", "amplification", "floods"}), req: discard("198.51.100.7/32"), kind: policy.Refused, code: reason.NoRouter},
 		{name: "lifetime", req: long, kind: policy.Refused, code: reason.LifetimeTooLong, text: []string{"48h", "24h"}},

@@ -68,8 +68,8 @@ func appendJSON(b []byte, v reflect.Value) ([]byte, error) {
 		}
 		return append(b, ']'), nil
 	case reflect.Struct:
-		if fields := fieldPlaces(v.Type()); fields != nil {
-			return appendObject(b, fields, v)
+		if fields := hashedFieldsOf(v.Type()); fields != nil {
+			return appendJSONObject(b, fields, v)
 		}
 	default:
 	}
@@ -79,7 +79,7 @@ func appendJSON(b []byte, v reflect.Value) ([]byte, error) {
 
 // appendJSONObject appends the given fields of the struct v as a JSON object. It omits empty fields
 // that have a cluster level, so that adding a field does not change existing digests.
-func appendObject(b []byte, fields []policy.FieldPlace, v reflect.Value) ([]byte, error) {
+func appendJSONObject(b []byte, fields []policy.FieldPlace, v reflect.Value) ([]byte, error) {
 	begin := byte('{')
 	for _, f := range fields {
 		field := v.Field(f.Index)

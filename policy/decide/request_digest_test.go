@@ -30,7 +30,7 @@ func TestRequestNames(t *testing.T) {
 // TestRequestFields: every field of a request is hashed, once, wherever it is kept.
 func TestRequestFields(t *testing.T) {
 	t.Parallel()
-	hashedtest.CheckFields(t, fieldPlaces, slices.Collect(maps.Keys(requestNames)))
+	hashedtest.CheckFields(t, hashedFieldsOf, slices.Collect(maps.Keys(requestNames)))
 }
 
 func TestFieldsOfLevels(t *testing.T) {
@@ -76,7 +76,7 @@ func TestRequestDigestsStay(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		hashedtest.Fill(t, fieldPlaces, v, "")
+		hashedtest.Fill(t, hashedFieldsOf, v, "")
 		full, err := RequestDigest(tt.request)
 		if err != nil {
 			t.Fatal(err)
@@ -96,7 +96,7 @@ func TestLateFieldsChangeNoDigest(t *testing.T) {
 	}
 	later := policy.PlacesOf(detector{}, "Name")
 	for note, want := range map[string]string{"": `{"Name":"fnm"}`, "x": `{"Name":"fnm","Notes":"x"}`} {
-		got, err := appendObject(nil, later, reflect.ValueOf(detector{"fnm", note}))
+		got, err := appendJSONObject(nil, later, reflect.ValueOf(detector{"fnm", note}))
 		if err != nil || string(got) != want {
 			t.Errorf("note %q: %s, %v, want %s", note, got, err, want)
 		}

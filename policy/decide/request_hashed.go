@@ -59,7 +59,7 @@ var (
 		reflect.TypeFor[*SetModeRequest]():             "SetModeRequest",
 	}
 
-	requestFields = placesOfRequests([]requestLine{
+	requestFields = hashedFieldsByType([]requestLayout{
 		{RemoveExceptionRequest{}, ""},
 		{AddExceptionRequest{}, ""},
 		{TestRulesRequest{}, ""},
@@ -107,22 +107,22 @@ var (
 
 // requestLayout pairs a request type with the names of the fields that it had in the first version,
 // in the order in which they are hashed.
-type requestLine struct {
-	of     any
-	fields string
+type requestLayout struct {
+	request any
+	fields  string
 }
 
-func placesOfRequests(lines []requestLine) map[reflect.Type][]policy.FieldPlace {
+func hashedFieldsByType(lines []requestLayout) map[reflect.Type][]policy.FieldPlace {
 	all := make(map[reflect.Type][]policy.FieldPlace, len(lines))
 	for _, line := range lines {
-		all[reflect.TypeOf(line.of)] = policy.PlacesOf(line.of, line.fields)
+		all[reflect.TypeOf(line.request)] = policy.PlacesOf(line.request, line.fields)
 	}
 	return all
 }
 
 // hashedFieldsOf returns the hashed fields of a request type or of a struct within a request. It
 // returns nil for other types.
-func fieldPlaces(t reflect.Type) []policy.FieldPlace {
+func hashedFieldsOf(t reflect.Type) []policy.FieldPlace {
 	if places, ok := requestFields[t]; ok {
 		return places
 	}

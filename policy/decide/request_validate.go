@@ -40,9 +40,9 @@ func CheckSignal(sig *attack.Signal) []reason.Violation {
 	if sig.Source == "" {
 		vs.add("source", "the source is the name in the detector's certificate", "it is missing")
 	}
-	vs.attackID("attack_id", sig.AttackID)
+	vs.checkAttackID("attack_id", sig.AttackID)
 	if sig.PartOf != "" {
-		vs.attackID("part_of", sig.PartOf)
+		vs.checkAttackID("part_of", sig.PartOf)
 	}
 	ends := sig.Kind == attack.SignalEnd
 	switch {
@@ -52,9 +52,9 @@ func CheckSignal(sig *attack.Signal) []reason.Violation {
 		vs.add("kind", "say start, update or end", "%d is not a kind of signal", sig.Kind)
 	}
 	if !ends || len(sig.Targets) > 0 {
-		vs.targets(sig.Targets)
+		vs.checkTargets(sig.Targets)
 	}
-	vs.sources(sig)
+	vs.checkSourcePrefixes(sig)
 	if n := len(sig.Protocols); n > attack.MaxProtocols {
 		vs.add("protocols", fmt.Sprintf("send at most %d", attack.MaxProtocols), "there are %d protocols", n)
 	}
@@ -65,13 +65,13 @@ func CheckSignal(sig *attack.Signal) []reason.Violation {
 	case !sig.Vector.Known():
 		vs.add("vector", attack.VectorFix("write", sig.Vector), "%q is not a known vector", inventory.Clip(string(sig.Vector)))
 	}
-	vs.ranges("source_ports", "port", sig.SourcePorts)
-	vs.ranges("destination_ports", "port", sig.DestinationPorts)
-	vs.ranges("packet_lengths", "packet length", sig.PacketLengths)
-	vs.rate("bits_per_second", sig.BitsPerSecond)
-	vs.rate("packets_per_second", sig.PacketsPerSecond)
-	vs.analysis(sig)
-	vs.proposal(sig)
+	vs.checkRanges("source_ports", "port", sig.SourcePorts)
+	vs.checkRanges("destination_ports", "port", sig.DestinationPorts)
+	vs.checkRanges("packet_lengths", "packet length", sig.PacketLengths)
+	vs.checkRate("bits_per_second", sig.BitsPerSecond)
+	vs.checkRate("packets_per_second", sig.PacketsPerSecond)
+	vs.checkAnalysis(sig)
+	vs.checkProposal(sig)
 	if c := sig.Confidence; !(c >= 0 && c <= 1) { // This form also rejects NaN.
 		vs.add("confidence", "write a number from 0 to 1, or 0 for not stated", "%v is not between 0 and 1", c)
 	}
@@ -79,11 +79,11 @@ func CheckSignal(sig *attack.Signal) []reason.Violation {
 }
 
 // checkAnalysis validates a signal's signatures, baseline, explanation and revision.
-func (vs *violations) analysis(sig *attack.Signal) {
-	vs.rate("baseline_bits_per_second", sig.BaselineBitsPerSecond)
-	vs.rate("baseline_packets_per_second", sig.BaselinePacketsPerSecond)
-	vs.line("explanation", sig.Explanation)
-	vs.line("revision", sig.Revision)
+func (vs *violations) checkAnalysis(sig *attack.Signal) {
+	vs.checkRate("baseline_bits_per_second", sig.BaselineBitsPerSecond)
+	vs.checkRate("baseline_packets_per_second", sig.BaselinePacketsPerSecond)
+	vs.checkSingleLine("explanation", sig.Explanation)
+	vs.checkSingleLine("revision", sig.Revision)
 	if sig.Inseparable && len(sig.Signatures) > 0 {
 		vs.add("inseparable", "send one of the two", "an inseparable attack has no signatures")
 	}
@@ -93,15 +93,15 @@ func (vs *violations) analysis(sig *attack.Signal) {
 	}
 	for i, g := range sig.Signatures {
 		at := fmt.Sprintf("signatures[%d].", i)
-		vs.signatureMatch(at+"match", g.Match, space.FamilyOfFirst(sig.Targets))
-		vs.share(at+"attack_share", g.AttackShare)
-		vs.share(at+"legitimate_share", g.LegitimateShare)
-		vs.rate(at+"legitimate_bits_per_second", g.LegitimateBitsPerSecond)
+		vs.checkSignatureMatch(at+"match", g.Match, space.FamilyOfFirst(sig.Targets))
+		vs.checkShare(at+"attack_share", g.AttackShare)
+		vs.checkShare(at+"legitimate_share", g.LegitimateShare)
+		vs.checkRate(at+"legitimate_bits_per_second", g.LegitimateBitsPerSecond)
 	}
 }
 
 // checkProposal validates a signal's proposal and the related flags Doubtful and Inseparable.
-func (vs *violations) proposal(sig *attack.Signal) {
+func (vs *violations) checkProposal(sig *attack.Signal) {
 	if sig.Doubtful && !sig.Inseparable {
 		vs.add("doubtful", "set inseparable too, so that older nodes announce nothing", "the signal is not inseparable")
 	}
@@ -112,11 +112,11 @@ func (vs *violations) proposal(sig *attack.Signal) {
 	if !sig.Inseparable {
 		vs.add("proposal", "set inseparable too, or send signatures", "the signal is not inseparable")
 	}
-	vs.rate("proposal.limit_bits_per_second", p.LimitBitsPerSecond)
-	vs.share("proposal.delivered_with", p.DeliveredWith)
-	vs.share("proposal.delivered_without", p.DeliveredWithout)
-	vs.share("proposal.legitimate_share", p.LegitimateShare)
-	vs.limitShares(p.Shares)
+	vs.checkRate("proposal.limit_bits_per_second", p.LimitBitsPerSecond)
+	vs.checkShare("proposal.delivered_with", p.DeliveredWith)
+	vs.checkShare("proposal.delivered_without", p.DeliveredWithout)
+	vs.checkShare("proposal.legitimate_share", p.LegitimateShare)
+	vs.checkLimitShares(p.Shares)
 	if p.Separable && p.LimitBitsPerSecond == 0 {
 		vs.add("proposal.separable", "state a limit, or send signatures", "the proposal is a discard")
 	}
@@ -127,19 +127,19 @@ func (vs *violations) proposal(sig *attack.Signal) {
 		vs.add("proposal.matches", fmt.Sprintf("send at most %d", attack.MaxProposed), "there are too many")
 	default:
 		for i, m := range p.Matches {
-			vs.signatureMatch(fmt.Sprintf("proposal.matches[%d]", i), m, space.FamilyOfFirst(sig.Targets))
+			vs.checkSignatureMatch(fmt.Sprintf("proposal.matches[%d]", i), m, space.FamilyOfFirst(sig.Targets))
 		}
 	}
 }
 
-func (vs *violations) limitShares(shares []attack.LimitShare) {
+func (vs *violations) checkLimitShares(shares []attack.LimitShare) {
 	if len(shares) > attack.MaxLimitShares {
 		vs.add("proposal.shares", fmt.Sprintf("send at most %d", attack.MaxLimitShares), "there are too many")
 		return
 	}
 	for i, s := range shares {
 		at := fmt.Sprintf("proposal.shares[%d].", i)
-		vs.share(at+"share", s.Share)
+		vs.checkShare(at+"share", s.Share)
 		if !s.Prefix.IsValid() {
 			vs.add(at+"prefix", "write a prefix such as 203.0.113.8/29", "it is missing or not a prefix")
 		}
@@ -148,19 +148,19 @@ func (vs *violations) limitShares(shares []attack.LimitShare) {
 
 // checkSingleLine adds a violation unless text is one line of valid UTF-8, without control
 // characters and of at most attack.MaxExplanation bytes.
-func (vs *violations) line(field, text string) {
+func (vs *violations) checkSingleLine(field, text string) {
 	if len(text) > attack.MaxExplanation || !utf8.ValidString(text) || strings.ContainsFunc(text, unicode.IsControl) {
 		vs.add(field, fmt.Sprintf("write one line of at most %d bytes", attack.MaxExplanation), "it is too long or has control characters")
 	}
 }
 
-func (vs *violations) share(field string, v float64) {
+func (vs *violations) checkShare(field string, v float64) {
 	if !(v >= 0 && v <= 1) { // This form also rejects NaN.
 		vs.add(field, "write a number from 0 to 1", "%v is not a share", v)
 	}
 }
 
-func (vs *violations) signatureMatch(field string, m flowspec.Match, f flowspec.Family) {
+func (vs *violations) checkSignatureMatch(field string, m flowspec.Match, f flowspec.Family) {
 	const example = "write a match such as proto udp sport 123"
 	_, destination := m.Component(flowspec.DestinationPrefix)
 	switch err := m.Validate(); {
@@ -185,7 +185,7 @@ func CheckStart(r *StartRequest) []reason.Violation {
 	return vs
 }
 
-func (vs *violations) attackID(field, id string) {
+func (vs *violations) checkAttackID(field, id string) {
 	switch {
 	case strings.TrimSpace(id) == "":
 		vs.add(field, "name the attack, as in later signals about it", "it is missing")
@@ -197,7 +197,7 @@ func (vs *violations) attackID(field, id string) {
 }
 
 // checkRate adds a violation unless the measured rate r is finite and not negative.
-func (vs *violations) rate(field string, r float64) {
+func (vs *violations) checkRate(field string, r float64) {
 	if !(r >= 0) || math.IsInf(r, 0) { // This form also rejects NaN.
 		vs.add(field, "write a number from 0, or 0 for not measured", "%v is not a rate", r)
 	}
@@ -205,12 +205,12 @@ func (vs *violations) rate(field string, r float64) {
 
 // checkSourcePrefixes validates a signal's source prefixes, which must have the address family of
 // its targets.
-func (vs *violations) sources(sig *attack.Signal) {
+func (vs *violations) checkSourcePrefixes(sig *attack.Signal) {
 	if n := len(sig.SourcePrefixes); n > MaxSourcePrefixes {
 		vs.add("source_prefixes", fmt.Sprintf("send at most %d", MaxSourcePrefixes), "there are %d", n)
 		return
 	}
-	vs.prefixes("source_prefixes", sig.SourcePrefixes)
+	vs.checkPrefixes("source_prefixes", sig.SourcePrefixes)
 	if from, to := space.FamilyOfFirst(sig.SourcePrefixes), space.FamilyOfFirst(sig.Targets); from != 0 && to != 0 && from != to {
 		vs.add("source_prefixes", "send one signal per address family", "they are %s, the targets are %s", from, to)
 	}
@@ -218,7 +218,7 @@ func (vs *violations) sources(sig *attack.Signal) {
 
 // checkRanges validates ranges of ports or packet lengths, both of which are 16-bit values. A
 // length above 65535 has crashed a router.
-func (vs *violations) ranges(field, what string, rs []flowspec.Range) {
+func (vs *violations) checkRanges(field, noun string, rs []flowspec.Range) {
 	if len(rs) > MaxRanges {
 		vs.add(field, fmt.Sprintf("send at most %d", MaxRanges), "there are %d ranges", len(rs))
 		return
@@ -227,9 +227,9 @@ func (vs *violations) ranges(field, what string, rs []flowspec.Range) {
 		at, fix := fmt.Sprintf("%s[%d]", field, i), "write a number from 0 to 65535"
 		switch {
 		case r.Lo > math.MaxUint16:
-			vs.add(at+".low", fix, "%s %d is above 65535", what, r.Lo)
+			vs.add(at+".low", fix, "%s %d is above 65535", noun, r.Lo)
 		case r.Hi > math.MaxUint16:
-			vs.add(at+".high", fix, "%s %d is above 65535", what, r.Hi)
+			vs.add(at+".high", fix, "%s %d is above 65535", noun, r.Hi)
 		case r.Lo > r.Hi:
 			vs.add(at, fmt.Sprintf("write %d-%d", r.Hi, r.Lo), "the range %d-%d ends before it begins", r.Lo, r.Hi)
 		}
@@ -237,19 +237,19 @@ func (vs *violations) ranges(field, what string, rs []flowspec.Range) {
 }
 
 // checkTargets validates the number and the prefixes of a request's targets.
-func (vs *violations) targets(ts []netip.Prefix) {
+func (vs *violations) checkTargets(ts []netip.Prefix) {
 	switch n := len(ts); {
 	case n == 0:
 		vs.add("targets", "name at least one prefix or address", "there is none")
 	case n > inventory.MaxTargets:
 		vs.add("targets", fmt.Sprintf("send at most %d, or the prefix that holds them", inventory.MaxTargets), "there are %d", n)
 	default:
-		vs.prefixes("targets", ts)
+		vs.checkPrefixes("targets", ts)
 	}
 }
 
 // checkPrefixes validates a list of prefixes, which must all have the same address family.
-func (vs *violations) prefixes(field string, list []netip.Prefix) {
+func (vs *violations) checkPrefixes(field string, list []netip.Prefix) {
 	for i, p := range list {
 		if problem, fix := inventory.CheckPrefix(p); problem != "" {
 			vs.add(fmt.Sprintf("%s[%d]", field, i), fix, "%s", problem)
@@ -260,7 +260,7 @@ func (vs *violations) prefixes(field string, list []netip.Prefix) {
 }
 
 // checkAction validates the action of a manual request whose targets have family f.
-func (vs *violations) action(a attack.Action, f flowspec.Family) {
+func (vs *violations) checkAction(a attack.Action, f flowspec.Family) {
 	for _, w := range a.Check(f) {
 		vs.add(inventory.Below("action", w.Field), w.Fix, "%s", w.Problem)
 	}
@@ -268,7 +268,7 @@ func (vs *violations) action(a attack.Action, f flowspec.Family) {
 
 // checkLifetime adds a violation if a requested lifetime is negative or too short. The maximum
 // depends on the safeguards, so checkMaxLifetime checks it.
-func (vs *violations) lifetime(d time.Duration, zeroIsDefault bool) {
+func (vs *violations) checkLifetime(d time.Duration, zeroIsDefault bool) {
 	switch {
 	case d < 0:
 		vs.add("lifetime", "send a positive duration", "the lifetime %s is negative", reason.Span(d))
@@ -280,7 +280,7 @@ func (vs *violations) lifetime(d time.Duration, zeroIsDefault bool) {
 }
 
 // refuseMalformed returns the refusal of a request with the given violations.
-func malformed(vs []reason.Violation) Decision {
+func refuseMalformed(vs []reason.Violation) Decision {
 	return Decision{Verdict: policy.Verdict{Kind: policy.Refused, Reason: reason.Reason{Code: reason.Malformed, Text: reason.Sentence(vs)}}, Violations: vs}
 }
 

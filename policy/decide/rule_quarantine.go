@@ -46,38 +46,38 @@ func decideQuarantineRule(s *policy.State, r *QuarantineRuleRequest, e policy.En
 		vs.add("router", "name a router of the inventory", "there is no router %q", inventory.Clip(r.Router))
 	}
 	if len(vs) > 0 {
-		return malformed(vs)
+		return refuseMalformed(vs)
 	}
 	if !policy.BlamesRule(r.Said) {
-		return observe(reason.NothingToDo, 0, "%s ended its session for something else than a rule (%s)", r.Router, inventory.Clip(r.Said))
+		return observef(reason.NothingToDo, 0, "%s ended its session for something else than a rule (%s)", r.Router, inventory.Clip(r.Said))
 	}
 	claims := s.Claims(r.Key)
 	ok := len(claims) > 0
 	var d Decision
-	if ok && d.failTrials(claims, r, e) == len(claims) {
+	if ok && d.endFailedTrials(claims, r, e) == len(claims) {
 		return d // No mitigation needs the rule any more.
 	}
 	switch {
 	case !ok:
-		return observe(reason.NothingToDo, 0, "no mitigation has the rule any more")
+		return observef(reason.NothingToDo, 0, "no mitigation has the rule any more")
 	case s.IsQuarantined(r.Router, r.Key):
-		return observe(reason.NothingToDo, 0, "the rule is quarantined at %s already", r.Router)
+		return observef(reason.NothingToDo, 0, "the rule is quarantined at %s already", r.Router)
 	case s.QuarantinedRuleCount() >= MaxQuarantinedRules:
 		return refusef(reason.MitigationLimit, "%d rules are quarantined, at most %d can be: each node quarantines this one at %s by itself", s.QuarantinedRuleCount(), MaxQuarantinedRules, r.Router)
 	}
 	u := policy.QuarantinedRule{Router: r.Router, Key: r.Key, Said: inventory.Clip(cmp.Or(r.Said, "no reason")), By: e.By, Since: e.At, Until: e.At.Add(ruleQuarantineTime)}
-	what := routeText(claims[0])
+	route := routeText(claims[0])
 	text := fmt.Sprintf("%s ended its session after the rule %s, and again when it was tried alone (%s): all nodes quarantine it at that router until %s, or until "+
-		"tidegate rules release %s", u.Router, what, u.Said, u.Until.UTC().Format(time.RFC3339), u.Router)
+		"tidegate rules release %s", u.Router, route, u.Said, u.Until.UTC().Format(time.RFC3339), u.Router)
 	d.Verdict = policy.Verdict{Kind: policy.Mitigated, Mitigation: claims[0].Mitigation.ID, Reason: reason.Reason{Code: reason.RuleQuarantined, Text: text}}
 	d.Changes = append(d.Changes, &policy.PutQuarantinedRule{Rule: u})
-	d.tellOwners(s, claims, policy.Event{At: e.At, What: policy.EventKeptOff, By: e.By, Code: reason.RuleQuarantined, Text: text})
+	d.addEventToOwners(s, claims, policy.Event{At: e.At, What: policy.EventKeptOff, By: e.By, Code: reason.RuleQuarantined, Text: text})
 	return d
 }
 
 // endFailedTrials ends the mitigations in claims whose canary is the router that rejected the
 // route, and returns their number.
-func (d *Decision) failTrials(claims []policy.Claim, req *QuarantineRuleRequest, e policy.Entry) int {
+func (d *Decision) endFailedTrials(claims []policy.Claim, req *QuarantineRuleRequest, e policy.Entry) int {
 	n := 0
 	for _, o := range claims {
 		if o.Mitigation.Canary.Router == req.Router {
@@ -90,7 +90,7 @@ func (d *Decision) failTrials(claims []policy.Claim, req *QuarantineRuleRequest,
 
 // addEventToOwners adds ev to the history of each mitigation in claims that the decision has not
 // already changed or ended.
-func (d *Decision) tellOwners(s *policy.State, claims []policy.Claim, ev policy.Event) {
+func (d *Decision) addEventToOwners(s *policy.State, claims []policy.Claim, ev policy.Event) {
 	for _, o := range claims {
 		if slices.ContainsFunc(d.Mitigations, func(m *policy.Mitigation) bool { return m.ID == o.Mitigation.ID }) {
 			continue
@@ -120,10 +120,10 @@ func decideReleaseRules(s *policy.State, r *ReleaseRulesRequest, e policy.Entry)
 	var vs violations
 	if _, ok := s.Router(r.Router); !ok {
 		vs.add("router", "name a router of the inventory", "there is no router %q", inventory.Clip(r.Router))
-		return malformed(vs)
+		return refuseMalformed(vs)
 	}
 	d := Decision{}
-	told := map[policy.MitigationID]*policy.Mitigation{}
+	updated := map[policy.MitigationID]*policy.Mitigation{}
 	n := 0
 	for u := range s.AllQuarantinedRules() {
 		if u.Router != r.Router || r.Key != "" && u.Key != r.Key {
@@ -132,20 +132,20 @@ func decideReleaseRules(s *policy.State, r *ReleaseRulesRequest, e policy.Entry)
 		n++
 		d.Changes = append(d.Changes, &policy.EndQuarantinedRule{Router: u.Router, Key: u.Key})
 		for _, o := range s.Claims(u.Key) {
-			if told[o.Mitigation.ID] == nil {
+			if updated[o.Mitigation.ID] == nil {
 				// Add one event per mitigation, however many of its rules are released.
 				// The claim may refer to a kept step rather than the full record.
 				whole, _ := s.Mitigation(o.Mitigation.ID)
 				cp := *whole
 				cp.AddEvent(policy.Event{At: e.At, What: policy.EventLetIn, By: e.By, Code: reason.RuleReleased, Text: fmt.Sprintf("%s receives its quarantined rules again: %s", u.Router, e.Reason)})
-				told[o.Mitigation.ID] = &cp
+				updated[o.Mitigation.ID] = &cp
 				d.Mitigations = append(d.Mitigations, &cp)
 				d.Changes = append(d.Changes, &policy.PutMitigation{Mitigation: &cp})
 			}
 		}
 	}
 	if n == 0 {
-		return observe(reason.NothingToDo, 0, "the cluster has quarantined no rule at %s; tidegate rules --router %s shows what a node has quarantined by itself", r.Router, r.Router)
+		return observef(reason.NothingToDo, 0, "the cluster has quarantined no rule at %s; tidegate rules --router %s shows what a node has quarantined by itself", r.Router, r.Router)
 	}
 	d.Verdict = policy.Verdict{Kind: policy.Ended, Reason: reason.RuleReleased.Textf("%s receives its quarantined rules again: %s; if it ends a session after one, "+
 		"that is quarantined again", r.Router, format.Plural(n, "rule"))}

@@ -35,82 +35,82 @@ const (
 
 // scrubberPass holds the state of one pass over the scrubbers and their mitigations. Each change is
 // applied to s before the next one is decided.
-type scrubbing struct {
-	s     *policy.State
-	e     policy.Entry
-	d     Decision
-	rates map[policy.MitigationID]flowspec.BytesPerSecond
-	loads map[string]flowspec.BytesPerSecond // total diverted rate, by scrubber
-	said  []string
+type scrubberPass struct {
+	s        *policy.State
+	e        policy.Entry
+	d        Decision
+	rates    map[policy.MitigationID]flowspec.BytesPerSecond
+	loads    map[string]flowspec.BytesPerSecond // total diverted rate, by scrubber
+	messages []string
 	// weakenings holds the entries of messages that describe more traffic being let through.
-	lost []string
-	err  error
+	weakenings []string
+	err        error
 }
 
 func decideScrubbers(s *policy.State, r *ScrubberRequest, e policy.Entry) Decision {
-	x := scrubbing{s: s, e: e}
+	x := scrubberPass{s: s, e: e}
 	for d := range s.Scrubbers() {
 		var check policy.ScrubberCheck
 		if i := slices.IndexFunc(r.Checks, func(c policy.ScrubberCheck) bool { return c.Name == d.Name }); i >= 0 {
 			check = r.Checks[i]
 		}
 		was := s.ScrubberStatus(d.Name)
-		if now := afterCheck(was, d, check, r.Leading, e.At); now.Health != was.Health {
-			x.change(&policy.PutScrubberStatus{Status: now})
-			x.said = append(x.said, fmt.Sprintf("scrubber %s is %s", d.Name, now.Health))
+		if now := statusAfterCheck(was, d, check, r.Leading, e.At); now.Health != was.Health {
+			x.applyChange(&policy.PutScrubberStatus{Status: now})
+			x.messages = append(x.messages, fmt.Sprintf("scrubber %s is %s", d.Name, now.Health))
 		}
 	}
-	x.settle(r.Rates)
+	x.reconcile(r.Rates)
 	switch {
 	case x.err != nil:
 		return refusef(reason.Internal, "cannot move mitigations between scrubbers and their fallbacks: %v", x.err)
 	case len(x.d.Changes) == 0:
-		return observe(reason.NothingToDo, 0, "no scrubber has changed")
+		return observef(reason.NothingToDo, 0, "no scrubber has changed")
 	}
-	x.d.Verdict = policy.Verdict{Kind: policy.Mitigated, Reason: reason.Scrubbers.Textf("%s", cmp.Or(strings.Join(x.said, "; "), "scrubber load updated"))}
+	x.d.Verdict = policy.Verdict{Kind: policy.Mitigated, Reason: reason.Scrubbers.Textf("%s", cmp.Or(strings.Join(x.messages, "; "), "scrubber load updated"))}
 	return x.d
 }
 
 // reconcileScrubbers adds to an apply's decision and plan the effects of its documents on diverted
 // mitigations.
-func (a *applying) settleScrubbers(d *Decision, tried *policy.Precomputed, e policy.Entry) error {
+func (a *applyOperation) reconcileScrubbers(d *Decision, precomputed *policy.Precomputed, e policy.Entry) error {
 	if a.base.DiversionCount() == 0 {
 		return nil
 	}
-	after, err := a.base.Apply(policy.Entry{Index: a.base.Index() + 1, At: e.At, By: e.By, Precomputed: tried}, d.Changes)
+	after, err := a.base.Apply(policy.Entry{Index: a.base.Index() + 1, At: e.At, By: e.By, Precomputed: precomputed}, d.Changes)
 	if err != nil {
 		return err
 	}
-	x := scrubbing{s: after, e: e}
-	x.settle(nil)
+	x := scrubberPass{s: after, e: e}
+	x.reconcile(nil)
 	for _, m := range x.d.Mitigations {
 		if m.Phase == policy.Over {
 			a.plan.Ended = append(a.plan.Ended, m.ID)
 		}
 	}
-	a.plan.GivesUp = slices.Concat(a.plan.GivesUp, x.lost)
-	a.plan.Cautions = slices.Concat(a.plan.Cautions, slices.DeleteFunc(x.said, func(text string) bool { return slices.Contains(x.lost, text) }))
-	d.amend(x.d.Mitigations)
+	a.plan.GivesUp = slices.Concat(a.plan.GivesUp, x.weakenings)
+	a.plan.Cautions = slices.Concat(a.plan.Cautions, slices.DeleteFunc(x.messages, func(text string) bool { return slices.Contains(x.weakenings, text) }))
+	d.updateMitigations(x.d.Mitigations)
 	d.Changes = append(d.Changes, x.d.Changes...)
 	return x.err
 }
 
-func (x *scrubbing) change(c policy.Change) {
+func (x *scrubberPass) applyChange(c policy.Change) {
 	if x.err == nil {
 		x.d.Changes = append(x.d.Changes, c)
 		x.s, x.err = x.s.Apply(policy.Entry{Index: x.s.Index() + 1, At: x.e.At, By: x.e.By}, []policy.Change{c})
 	}
 }
 
-func (x *scrubbing) put(m *policy.Mitigation) {
+func (x *scrubberPass) putMitigation(m *policy.Mitigation) {
 	m.Diversion.Rate = x.rates[m.ID]
-	x.d.amend([]*policy.Mitigation{m})
-	x.change(&policy.PutMitigation{Mitigation: m})
+	x.d.updateMitigations([]*policy.Mitigation{m})
+	x.applyChange(&policy.PutMitigation{Mitigation: m})
 }
 
 // reconcile first moves mitigations off scrubbers that are unavailable or overloaded, and then back
 // to scrubbers with free capacity. Finally it logs the rates that have drifted.
-func (x *scrubbing) settle(rates []policy.DiversionRate) {
+func (x *scrubberPass) reconcile(rates []policy.DiversionRate) {
 	x.rates, x.loads = map[policy.MitigationID]flowspec.BytesPerSecond{}, map[string]flowspec.BytesPerSecond{}
 	all := slices.Collect(x.s.Diversions())
 	for _, m := range all {
@@ -122,15 +122,15 @@ func (x *scrubbing) settle(rates []policy.DiversionRate) {
 	for _, m := range all {
 		if m.Diversion.Standby.Code == "" {
 			x.loads[m.Diversion.Scrubber] += x.rates[m.ID]
-			x.verify(m)
+			x.verifyDiversion(m)
 		}
 	}
 	for d := range x.s.Scrubbers() {
-		x.shed(d)
+		x.shedOverload(d)
 	}
 	for _, m := range slices.Collect(x.s.Diversions()) {
 		if m.Diversion.Standby.Code != "" && m.Phase == policy.Active {
-			x.resume(m)
+			x.resumeDiversion(m)
 		}
 	}
 	for _, m := range slices.Collect(x.s.Diversions()) {
@@ -142,61 +142,61 @@ func (x *scrubbing) settle(rates []policy.DiversionRate) {
 		significant := off > capacityDrift*d.Capacity || m.Diversion.Rate == 0
 		if off > rateDrift*m.Diversion.Rate && significant {
 			cp := *m
-			x.put(&cp)
+			x.putMitigation(&cp)
 		}
 	}
 }
 
 // verifyDiversion moves a diverted mitigation to its fallback if its scrubber is unavailable, and
 // updates its redirect if the scrubber's target has changed.
-func (x *scrubbing) verify(m *policy.Mitigation) {
-	why := x.s.ScrubberFault(m.Diversion.Scrubber)
-	action, missing := resolveScrubber(x.s, scrubAction(m), m.Family())
-	why = cmp.Or(why, missing, checkRedirectTarget(x.s, action, m.Targets))
-	if step := m.FlowSpecStep(); why.Code == "" && (step == nil || step.Action != action) {
-		why = x.divert(m)
+func (x *scrubberPass) verifyDiversion(m *policy.Mitigation) {
+	fault := x.s.ScrubberFault(m.Diversion.Scrubber)
+	action, missing := resolveScrubber(x.s, scrubberAction(m), m.Family())
+	fault = cmp.Or(fault, missing, checkRedirectTarget(x.s, action, m.Targets))
+	if step := m.FlowSpecStep(); fault.Code == "" && (step == nil || step.Action != action) {
+		fault = x.divert(m)
 	}
-	if why.Code != "" {
-		x.fallBack(m, why)
+	if fault.Code != "" {
+		x.fallBack(m, fault)
 	}
 }
 
-func (x *scrubbing) divert(m *policy.Mitigation) reason.Reason {
-	next, why := divert(m, x.s, x.e)
-	if why.Code == "" {
-		x.put(next)
-		x.said = append(x.said, fmt.Sprintf("M%d is %s", m.ID, next.History[len(next.History)-1].Text))
+func (x *scrubberPass) divert(m *policy.Mitigation) reason.Reason {
+	next, refusal := divertToScrubber(m, x.s, x.e)
+	if refusal.Code == "" {
+		x.putMitigation(next)
+		x.messages = append(x.messages, fmt.Sprintf("M%d is %s", m.ID, next.History[len(next.History)-1].Text))
 	}
-	return why
+	return refusal
 }
 
 // fallBack moves m from its scrubber to its fallback action, or ends m if it cannot continue.
-func (x *scrubbing) fallBack(m *policy.Mitigation, why reason.Reason) {
+func (x *scrubberPass) fallBack(m *policy.Mitigation, cause reason.Reason) {
 	x.loads[m.Diversion.Scrubber] -= x.rates[m.ID]
-	next, why := fallBack(m, x.s, why, x.e)
-	text := fmt.Sprintf("M%d ends: %s", m.ID, why.Text)
+	next, cause := fallBackFromScrubber(m, x.s, cause, x.e)
+	text := fmt.Sprintf("M%d ends: %s", m.ID, cause.Text)
 	if next != nil {
-		x.put(next)
+		x.putMitigation(next)
 		text = fmt.Sprintf("M%d %s", m.ID, next.FallbackText())
 	} else {
 		var end Decision
-		end.end(m, policy.EndNothingLeft, why.Text, x.e)
-		x.d.amend(end.Mitigations)
-		x.change(end.Changes[0])
+		end.endMitigation(m, policy.EndNothingLeft, cause.Text, x.e)
+		x.d.updateMitigations(end.Mitigations)
+		x.applyChange(end.Changes[0])
 	}
-	x.said, x.lost = append(x.said, text), append(x.lost, text)
+	x.messages, x.weakenings = append(x.messages, text), append(x.weakenings, text)
 }
 
 // shedOverload moves mitigations off an overloaded scrubber until the load fits its capacity. Each
 // time it picks the smallest mitigation that suffices, or else the largest.
-func (x *scrubbing) shed(d *inventory.Scrubber) {
+func (x *scrubberPass) shedOverload(d *inventory.Scrubber) {
 	if x.loads[d.Name] <= d.Capacity {
 		return
 	}
 	why := reason.ScrubberFull.Textf("scrubber %s is overloaded: %s for a capacity of %s", d.Name, policy.RoundMeasured(x.loads[d.Name]), d.Capacity)
 	st := withOutage(x.s.ScrubberStatus(d.Name), x.e.At)
 	st.FullUntil = x.e.At.Add(st.HoldDown(d))
-	x.change(&policy.PutScrubberStatus{Status: st})
+	x.applyChange(&policy.PutScrubberStatus{Status: st})
 	on := slices.DeleteFunc(slices.Collect(x.s.Diversions()), func(m *policy.Mitigation) bool { return !m.DivertedTo(d.Name) })
 	slices.SortStableFunc(on, func(a, b *policy.Mitigation) int { return cmp.Compare(x.rates[a.ID], x.rates[b.ID]) })
 	for len(on) > 0 && x.loads[d.Name] > d.Capacity {
@@ -211,32 +211,32 @@ func (x *scrubbing) shed(d *inventory.Scrubber) {
 
 // resumeDiversion diverts a mitigation in standby to its scrubber again. If that is impossible for
 // a new reason, it records the reason.
-func (x *scrubbing) resume(m *policy.Mitigation) {
+func (x *scrubberPass) resumeDiversion(m *policy.Mitigation) {
 	name := m.Diversion.Scrubber
-	why := x.s.ScrubberAdmission(name, x.loads[name], x.rates[m.ID], x.e.At)
-	if why.Code == "" && m.Origin == policy.FromPolicy {
-		why = cmp.Or(frozen(x.s, x.e), byHandOnly(m, x.s))
+	refusal := x.s.ScrubberAdmission(name, x.loads[name], x.rates[m.ID], x.e.At)
+	if refusal.Code == "" && m.Origin == policy.FromPolicy {
+		refusal = cmp.Or(checkFreeze(x.s, x.e), checkOptOut(m, x.s))
 	}
-	if why.Code == "" {
-		why = x.divert(m)
+	if refusal.Code == "" {
+		refusal = x.divert(m)
 	}
-	switch why.Code {
+	switch refusal.Code {
 	case "":
 		x.loads[name] += x.rates[m.ID]
 	case m.Diversion.Standby.Code:
 	default:
 		cp := *m
-		cp.Diversion.Standby = why
-		x.put(&cp)
+		cp.Diversion.Standby = refusal
+		x.putMitigation(&cp)
 	}
 }
 
 // outageWindow is the time after a scrubber outage during which a further outage doubles the
 // hold-down time.
-const outageMemory = time.Hour
+const outageWindow = time.Hour
 
 func withOutage(st policy.ScrubberStatus, now time.Time) policy.ScrubberStatus {
-	if now.Sub(st.OutageAt) > outageMemory {
+	if now.Sub(st.OutageAt) > outageWindow {
 		st.Outages = 0
 	}
 	st.Outages, st.OutageAt = st.Outages+1, now
@@ -246,7 +246,7 @@ func withOutage(st policy.ScrubberStatus, now time.Time) policy.ScrubberStatus {
 // statusAfterCheck returns a scrubber's status after the health check c, which is zero if there is
 // no result. A new leader has policy.CheckFreshness to obtain a result before the health becomes
 // unknown.
-func afterCheck(st policy.ScrubberStatus, d *inventory.Scrubber, c policy.ScrubberCheck, leading time.Duration, now time.Time) policy.ScrubberStatus {
+func statusAfterCheck(st policy.ScrubberStatus, d *inventory.Scrubber, c policy.ScrubberCheck, leading time.Duration, now time.Time) policy.ScrubberStatus {
 	health, problem := st.Health, ""
 	switch fresh := now.Sub(c.At) <= policy.CheckFreshness; {
 	case !fresh && leading > policy.CheckFreshness:

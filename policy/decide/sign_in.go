@@ -23,7 +23,7 @@ func decideRevokeSignIns(s *policy.State, r *RevokeSignInsRequest, e policy.Entr
 	}
 	if !inventory.IsName(name) || ofCustomer && !inventory.IsName(customer) {
 		vs.add("name", "write the name without role, or CUSTOMER/NAME for somebody of a customer", "%q is not a name", inventory.Clip(r.Name))
-		return malformed(vs)
+		return refuseMalformed(vs)
 	}
 	recent := s.RecentSignInRevocations(e.At)
 	if recent >= policy.MaxRevocations {

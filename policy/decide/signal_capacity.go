@@ -20,7 +20,7 @@ const (
 	// headroomShare is the fraction of the capacity that a rate limit always leaves free. A limit
 	// also leaves free this fraction of the attack's rate, which costs the matched service at most
 	// that much more than congestion would.
-	headroom = 0.05
+	headroomShare = 0.05
 	// baselineFactor is the minimum ratio of a rate limit to the legitimate traffic that it
 	// matches.
 	baselineFactor = 2
@@ -59,8 +59,8 @@ func newCircuitLoad(s *policy.State, customer *inventory.Customer, sig *attack.S
 
 // rateLimit returns the rate limit for each router and its lower bound, in bits per second.
 // minShare is the policy's capacity_share, in percent.
-func (l circuitLoad) limit(minShare float64) (rate, floor float64) {
-	ceiling := (1 - headroom) * l.capacity
+func (l circuitLoad) rateLimit(minShare float64) (rate, floor float64) {
+	ceiling := (1 - headroomShare) * l.capacity
 	floor = min(max(minShare/100*l.capacity/l.routers, baselineFactor*l.baseline*l.collateral), ceiling)
 	switch offered := l.attack + l.baseline; {
 	case l.collateral <= attack.AuxiliaryShare:
@@ -72,14 +72,14 @@ func (l circuitLoad) limit(minShare float64) (rate, floor float64) {
 	case l.collateral < min(0.5, 1-l.capacity/offered):
 		// Congestion costs the service more than losing all of the matched traffic.
 	default:
-		rate = min(ceiling, l.capacity-max(headroom*l.attack, l.baseline)) / l.routers
+		rate = min(ceiling, l.capacity-max(headroomShare*l.attack, l.baseline)) / l.routers
 	}
 	return max(rate, floor), floor
 }
 
 // collateralShare returns the fraction of the most affected legitimate service that the selected
 // matches cover.
-func (c *chosen) collateral() (share float64) {
+func (c *policySelection) collateralShare() (share float64) {
 	if len(c.signatures) == 0 {
 		return attack.CommonShare(c.variants)
 	}
@@ -91,8 +91,8 @@ func (c *chosen) collateral() (share float64) {
 
 // hasDetailedMatch reports whether the detector has analysed more than the protocol and ports. Only
 // then does a resemblance to a service indicate imitation.
-func (c *signalCase) described() bool {
-	return c.chosen.trusted && len(c.sig.PacketLengths) > 0 || slices.ContainsFunc(c.chosen.signatures, func(g attack.Signature) bool {
+func (c *signalEvaluation) hasDetailedMatch() bool {
+	return c.selection.trusted && len(c.sig.PacketLengths) > 0 || slices.ContainsFunc(c.selection.signatures, func(g attack.Signature) bool {
 		_, lengths := g.Match.Component(flowspec.PacketLength)
 		return g.Measured || lengths
 	})
@@ -101,36 +101,36 @@ func (c *signalCase) described() bool {
 // scaleRateLimit adapts the draft's rate limit to the customer's capacity and baseline, if the
 // policy has capacity_share. It ends the evaluation if the flood imitates a service and is better
 // diverted or left unlimited.
-func (c *signalCase) scaled() (Decision, bool) {
+func (c *signalEvaluation) scaleRateLimit() (Decision, bool) {
 	p := c.draft
-	described := c.described()
+	detailed := c.hasDetailedMatch()
 	noReferenceRate := p.customer.Bottleneck() == 0 && c.sig.BaselineBitsPerSecond == 0
-	nothingKnown := !described && !c.sig.Inseparable && noReferenceRate
-	if !p.taken.Scales() || nothingKnown {
+	nothingKnown := !detailed && !c.sig.Inseparable && noReferenceRate
+	if !p.selectedPolicy.Scales() || nothingKnown {
 		return Decision{}, false
 	}
-	l := newCircuitLoad(c.s, p.customer, c.sig, p.groups, c.chosen.collateral())
+	l := newCircuitLoad(c.s, p.customer, c.sig, p.groups, c.selection.collateralShare())
 	if c.sig.Inseparable {
 		l.collateral = 1
 	}
-	imitation := described && l.collateral >= imitationShare
-	if imitation && c.scrubsImitation() {
+	imitation := detailed && l.collateral >= imitationShare
+	if imitation && c.markImitationIfDiverted() {
 		return Decision{}, true // retryForScrubber evaluates the signal again.
 	}
 	// Up to twice the capacity, most legitimate packets survive congestion, and a limit would only
 	// drop more of them.
 	tolerable := l.capacity == 0 || l.attack <= 2*8*float64(p.customer.Bottleneck())
 	// An existing limit stays, because it would otherwise flap with the attack's rate.
-	limited := c.current != nil && c.current.Policy == p.policy && l.capacity > 0
+	limited := c.current != nil && c.current.Policy == p.policyName && l.capacity > 0
 	betterUnlimited := tolerable && !limited
-	if imitation && betterUnlimited && !p.taken.Diverts() {
-		return c.noSafeRule(p.customer, "it looks like a legitimate service"), true
+	if imitation && betterUnlimited && !p.selectedPolicy.Diverts() {
+		return c.noSafeRuleDecision(p.customer, "it looks like a legitimate service"), true
 	}
 	floor := max(8*float64(p.action.Rate), baselineFactor*l.baseline*l.collateral)
 	rate := floor
 	if l.capacity > 0 {
-		rate, floor = l.limit(p.taken.CapacityShare)
-		rate = max(rate/float64(1+c.otherLimits(policy.RoundLimit(floor))), floor)
+		rate, floor = l.rateLimit(p.selectedPolicy.CapacityShare)
+		rate = max(rate/float64(1+c.countOtherLimits(policy.RoundLimit(floor))), floor)
 		p.notes = append(p.notes, fmt.Sprintf("the rate limit follows the capacity of %s: attack traffic below the limit still reaches the customer", p.customer.Bottleneck()))
 	}
 	p.setRate(policy.RoundLimit(rate))
@@ -140,7 +140,7 @@ func (c *signalCase) scaled() (Decision, bool) {
 
 // countOtherLimits counts the customer's policy rate limits, for other targets or vectors, that are
 // well above floor. They share the circuit with the draft's limit.
-func (c *signalCase) otherLimits(floor flowspec.BytesPerSecond) (n int) {
+func (c *signalEvaluation) countOtherLimits(floor flowspec.BytesPerSecond) (n int) {
 	const maxChecked = 64 // This bounds the cost of a signal during carpet bombing.
 	p, checked := c.draft, 0
 	for m := range c.s.ActiveOf(p.customer.ID) {
@@ -176,15 +176,15 @@ func (p *draft) setRate(rate flowspec.BytesPerSecond) {
 // reuseRate adopts the rate limit of a matching running mitigation, unless that is far above the
 // draft's limit or far below floor. A lower reported attack rate never raises the limit, because
 // the limit itself may be the cause.
-func (c *signalCase) reuseRate(floor flowspec.BytesPerSecond) {
+func (c *signalEvaluation) reuseRate(floor flowspec.BytesPerSecond) {
 	p := c.draft
 	for m := range c.s.ActiveNear(p.customer.ID, p.cut.Pieces, false) {
 		rate := firstAction(m).Rate
-		if m.Policy != p.policy || p.action.Rate < retuneBelow*rate || rate < retuneBelow*floor {
+		if m.Policy != p.policyName || p.action.Rate < retuneBelow*rate || rate < retuneBelow*floor {
 			continue
 		}
 		trial := *p
-		if trial.setRate(rate); trial.fit(c.s).Code == "" && trial.fits(m) {
+		if trial.setRate(rate); trial.makeEnforceable(c.s).Code == "" && trial.isSatisfiedBy(m) {
 			p.setRate(rate)
 			return
 		}
@@ -194,58 +194,58 @@ func (c *signalCase) reuseRate(floor flowspec.BytesPerSecond) {
 // handleInseparable ends the evaluation, without a rule, for a legitimate surge or for an attack
 // that is inseparable from legitimate traffic. An inseparable attack proceeds if its policy diverts
 // it or uses its proposal.
-func (c *signalCase) inseparable() (Decision, bool) {
+func (c *signalEvaluation) handleInseparable() (Decision, bool) {
 	if !c.sig.Inseparable && !c.sig.Surge {
 		return Decision{}, false
 	}
-	customer, r := customerOf(c.s, space.Outermost(c.seen.Targets), c.s.Safeguards())
+	customer, r := customerOf(c.s, space.Outermost(c.reports.Targets), c.s.Safeguards())
 	if r.Code != "" || customer.OptedOut(c.sig.Vector).Code != "" {
 		return Decision{}, false // selectPolicy reports this refusal.
 	}
 	if c.sig.Surge {
-		return c.standDown(reason.LegitimateSurge.Textf("no rule: the traffic to %s looks like a legitimate surge%s", space.List(c.sig.Targets), explained(c.sig))), true
+		return c.observeAndDetach(reason.LegitimateSurge.Textf("no rule: the traffic to %s looks like a legitimate surge%s", space.List(c.sig.Targets), explanationText(c.sig))), true
 	}
-	pol := policyFor(c.s, c.seen, customer)
-	if pol != nil && (pol.Diverts() || c.seen.usesProposal(pol)) {
+	pol := policyFor(c.s, c.reports, customer)
+	if pol != nil && (pol.Diverts() || c.reports.usesProposal(pol)) {
 		return Decision{}, false
 	}
-	return c.noSafeRule(customer, "it is inseparable from legitimate traffic"+c.whyNotProposed(pol, customer)), true
+	return c.noSafeRuleDecision(customer, "it is inseparable from legitimate traffic"+c.unusedProposalText(pol, customer)), true
 }
 
 // noSafeRuleDecision returns a decision that announces nothing and lists the operator's options.
 // The attack counts as unmitigated, which raises an alert.
-func (c *signalCase) noSafeRule(customer *inventory.Customer, why string) Decision {
+func (c *signalEvaluation) noSafeRuleDecision(customer *inventory.Customer, explanation string) Decision {
 	rate := "RATE"
 	if l := newCircuitLoad(c.s, customer, c.sig, nil, 1); l.capacity > 0 {
-		bits, _ := l.limit(100 * headroom)
+		bits, _ := l.rateLimit(100 * headroomShare)
 		rate = format.Rate(8 * float64(policy.RoundLimit(bits)))
 	}
 	if c.sig.Vector != attack.VectorUnknown {
 		rate += " --vector " + string(c.sig.Vector)
 	}
-	return c.standDown(reason.NoSafeRule.Textf("no rule for the %s on %s: %s%s"+format.OptionsSeparator+"wait; limit it to keep the circuit free for other services "+
+	return c.observeAndDetach(reason.NoSafeRule.Textf("no rule for the %s on %s: %s%s"+format.OptionsSeparator+"wait; limit it to keep the circuit free for other services "+
 		"(tidegate mitigation start --target %s --rate %s --reason TEXT); redirect it to a scrubber (%s); blackhole the target (--rtbh or --upstream)",
-		c.sig.Vector.Words(), space.List(c.sig.Targets), why, explained(c.sig), c.sig.Targets[0], rate, scrubberOption(c.s)))
+		c.sig.Vector.Words(), space.List(c.sig.Targets), explanation, explanationText(c.sig), c.sig.Targets[0], rate, scrubberFlagText(c.s)))
 }
 
 // observeAndDetach returns an Observed decision that removes the attack from its running and
 // pending mitigations.
-func (c *signalCase) standDown(why reason.Reason) Decision {
-	d := observed(why)
-	note := fmt.Sprintf("attack %q of %s gets no rule any more (%s)", c.sig.AttackID, c.sig.Source, why.Code)
-	d.removeCause(c.current, c.attack, policy.EndSuperseded, note, c.e)
-	d.leavePending(c.s, c.attack, 0, policy.EndSuperseded, note, c.e)
+func (c *signalEvaluation) observeAndDetach(cause reason.Reason) Decision {
+	d := observeDecision(cause)
+	note := fmt.Sprintf("attack %q of %s gets no rule any more (%s)", c.sig.AttackID, c.sig.Source, cause.Code)
+	d.removeCause(c.current, c.update, policy.EndSuperseded, note, c.e)
+	d.detachFromPending(c.s, c.update, 0, policy.EndSuperseded, note, c.e)
 	if len(d.Changes) > 0 {
 		d.Verdict.Reason.Text += fmt.Sprintf("; it no longer keeps %s", policy.MitigationList(idsOf(d.Mitigations)))
-		c.attack.Attack.Unanswered = !c.keepWithdrawn()
-		d.Changes = append(d.Changes, c.attack)
+		c.update.Attack.Unanswered = !c.linkToWithdrawnMitigation()
+		d.Changes = append(d.Changes, c.update)
 	}
 	return d
 }
 
 // explanationText returns the detector's explanation in brackets, for appending to a message. It
 // returns "" if there is none.
-func explained(sig *attack.Signal) string {
+func explanationText(sig *attack.Signal) string {
 	if sig.Explanation == "" {
 		return ""
 	}

@@ -11,11 +11,11 @@ import (
 // policyIndex indexes the policies for one vector. Each policy is filed under its narrowest
 // selector (customers, else tags, else detectors), and within that by its minimum rate.
 type policyIndex struct {
-	byCustomer map[inventory.CustomerID]rateBands
-	byTag      map[string]rateBands
-	bySource   map[string]rateBands
-	anyone     rateBands
-	all        []*candidate // in evaluation order
+	byCustomer   map[inventory.CustomerID]rateBands
+	byTag        map[string]rateBands
+	bySource     map[string]rateBands
+	unrestricted rateBands
+	all          []*compiledPolicy // in evaluation order
 }
 
 // rateBands groups policies by their minimum rate, in ascending order.
@@ -25,7 +25,7 @@ type rateBands []rateBand
 // second and less than twice that. Band 0 also holds those without a minimum.
 type rateBand struct {
 	band int
-	list []*candidate
+	list []*compiledPolicy
 }
 
 func newPolicyIndex() *policyIndex {
@@ -33,39 +33,39 @@ func newPolicyIndex() *policyIndex {
 }
 
 // add adds a policy to the index. Policies must be added in evaluation order.
-func (r *policyIndex) add(c *candidate) {
+func (r *policyIndex) add(c *compiledPolicy) {
 	r.all = append(r.all, c)
 	switch {
 	case len(c.Customers) > 0:
-		under(r.byCustomer, c.Customers, c)
+		addUnderKeys(r.byCustomer, c.Customers, c)
 	case len(c.Tags) > 0:
-		under(r.byTag, c.Tags, c)
+		addUnderKeys(r.byTag, c.Tags, c)
 	case len(c.Sources) > 0:
-		under(r.bySource, c.Sources, c)
+		addUnderKeys(r.bySource, c.Sources, c)
 	default:
-		r.anyone = r.anyone.with(c)
+		r.unrestricted = r.unrestricted.insert(c)
 	}
 }
 
-func under[K comparable](m map[K]rateBands, keys []K, c *candidate) {
+func addUnderKeys[K comparable](m map[K]rateBands, keys []K, c *compiledPolicy) {
 	for i, k := range keys {
 		if !slices.Contains(keys[:i], k) {
-			m[k] = m[k].with(c)
+			m[k] = m[k].insert(c)
 		}
 	}
 }
 
 // rateBandOf returns the base-2 logarithm of a rate in bits per second, rounded down. It returns 0
 // for rates below 1.
-func bandOf(bps float64) int {
+func rateBandOf(bps float64) int {
 	if !(bps >= 1) {
 		return 0
 	}
 	return math.Ilogb(bps)
 }
 
-func (l rateBands) with(c *candidate) rateBands {
-	band := bandOf(float64(c.MinRate) * 8)
+func (l rateBands) insert(c *compiledPolicy) rateBands {
+	band := rateBandOf(float64(c.MinRate) * 8)
 	i, found := slices.BinarySearchFunc(l, band, func(x rateBand, b int) int { return x.band - b })
 	if !found {
 		l = slices.Insert(l, i, rateBand{band: band})
@@ -76,10 +76,10 @@ func (l rateBands) with(c *candidate) rateBands {
 
 // candidatesFor yields, in evaluation order, the policies that may select the signal: those whose
 // indexed selector matches, and whose minimum rate is in the signal's rate band or a lower one.
-func (r *policyIndex) of(sig *reportedAttack, c *inventory.Customer) iter.Seq[*candidate] {
-	return func(yield func(*candidate) bool) {
-		var stack [8][]*candidate
-		heads, band := stack[:0], bandOf(sig.BitsPerSecond)
+func (r *policyIndex) candidatesFor(sig *reportedAttack, c *inventory.Customer) iter.Seq[*compiledPolicy] {
+	return func(yield func(*compiledPolicy) bool) {
+		var stack [8][]*compiledPolicy
+		heads, band := stack[:0], rateBandOf(sig.BitsPerSecond)
 		add := func(l rateBands) {
 			for i := range l {
 				if l[i].band > band {
@@ -88,7 +88,7 @@ func (r *policyIndex) of(sig *reportedAttack, c *inventory.Customer) iter.Seq[*c
 				heads = append(heads, l[i].list)
 			}
 		}
-		add(r.anyone)
+		add(r.unrestricted)
 		add(r.byCustomer[c.ID])
 		add(r.bySource[sig.Source])
 		if len(r.byTag) > 0 {

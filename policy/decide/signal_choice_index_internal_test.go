@@ -83,13 +83,13 @@ func TestPropertyRanking(t *testing.T) {
 			sig, c := rankedSignal(r, n)
 			var want *inventory.Policy
 			var near []policy.NearMiss
-			for _, cand := range candidatesOf(s).all {
+			for _, cand := range compiledPoliciesOf(s).all {
 				if !inventory.Selects(cand.Vectors, sig.Vector) {
 					continue
 				}
-				if want == nil && inventory.Selects(cand.Customers, c.ID) && cand.takes(s, sig, c) {
+				if want == nil && inventory.Selects(cand.Customers, c.ID) && cand.selects(s, sig, c) {
 					want = cand.Policy
-				} else if why, one := cand.lacks(s, sig, c); one && len(near) < maxNearMisses {
+				} else if why, one := cand.nearMissReason(s, sig, c); one && len(near) < maxNearMisses {
 					near = append(near, policy.NearMiss{Policy: cand.Name, Why: why})
 				}
 			}
@@ -123,9 +123,9 @@ func BenchmarkPolicyFor(b *testing.B) {
 			for range 1000 {
 				sig, c := rankedSignal(r, n)
 				signals++
-				for cand := range candidatesOf(s).byVector[sig.Vector].of(sig, c) {
+				for cand := range compiledPoliciesOf(s).byVector[sig.Vector].candidatesFor(sig, c) {
 					asked++
-					if cand.takes(s, sig, c) {
+					if cand.selects(s, sig, c) {
 						break
 					}
 				}

@@ -17,7 +17,7 @@ func LimitsCollateralOf(s *policy.State, sig *attack.Signal, now time.Time) bool
 	if !LimitsCollateral(s) || sig.Kind == attack.SignalEnd || len(CheckSignal(sig)) > 0 {
 		return false
 	}
-	seen := gatherReports(s, sig, now)
+	seen := collectReports(s, sig, now)
 	customer, r := customerOf(s, space.Outermost(seen.Targets), s.Safeguards())
 	if r.Code != "" {
 		return false
@@ -29,20 +29,20 @@ func LimitsCollateralOf(s *policy.State, sig *attack.Signal, now time.Time) bool
 // collateralApprovalText explains why the draft needs approval under its policy's max_collateral,
 // or returns "" if it does not. The leader queries the flow store for an estimate beforehand. A
 // missing or outdated estimate also requires approval.
-func (p *draft) exceedsCollateral() string {
-	if !p.taken.LimitsCollateral() {
+func (p *draft) collateralApprovalText() string {
+	if !p.selectedPolicy.LimitsCollateral() {
 		return ""
 	}
-	bound := fmt.Sprintf("(max_collateral of policy %s is %v %%)", p.policy, p.taken.MaxCollateral)
-	e := p.seen.Estimate
+	bound := fmt.Sprintf("(max_collateral of policy %s is %v %%)", p.policyName, p.selectedPolicy.MaxCollateral)
+	e := p.signal.Estimate
 	switch {
 	case e == nil:
 		return "how much legitimate traffic the rules take is not known: no flow store was asked " + bound
 	case e.Unknown != "":
 		return fmt.Sprintf("how much legitimate traffic the rules take is not known: %s %s", e.Unknown, bound)
-	case !p.estimatedBy(e):
+	case !p.matchesEstimate(e):
 		return "how much legitimate traffic the rules take is not known: the rules have changed since the flow store was asked " + bound
-	case e.Percent > p.taken.MaxCollateral:
+	case e.Percent > p.selectedPolicy.MaxCollateral:
 		return fmt.Sprintf("the rules may take up to %.3g %% of the legitimate traffic of customer %s %s", e.Percent, p.customer.ID, bound)
 	}
 	return ""
@@ -50,10 +50,10 @@ func (p *draft) exceedsCollateral() string {
 
 // matchesEstimate reports whether the estimate was made for the draft's rules. An estimate that
 // lists no matches is accepted.
-func (p *draft) estimatedBy(e *attack.Estimate) bool {
+func (p *draft) matchesEstimate(e *attack.Estimate) bool {
 	if len(e.Matches) == 0 {
 		return true
 	}
-	rules, _ := makeRules(p.shaped(), p.action, p.limitShares)
+	rules, _ := makeRules(p.ruleParts(), p.action, p.limitShares)
 	return slices.EqualFunc(rules, e.Matches, func(r flowspec.Rule, m flowspec.Match) bool { return r.Match.Equal(m) })
 }

@@ -16,7 +16,7 @@ func conditionValues(s *policy.State, sig *reportedAttack, customer *inventory.C
 		case "signal.source":
 			return sig.Source
 		case "signal.kind":
-			return kindWord(sig.Kind)
+			return signalKindName(sig.Kind)
 		case "signal.vector":
 			return string(sig.Vector)
 		case "signal.bps":
@@ -30,7 +30,7 @@ func conditionValues(s *policy.State, sig *reportedAttack, customer *inventory.C
 		case "attack.sources":
 			return sig.sourceCount()
 		case "attack.inseparable":
-			return sig.inseparable()
+			return sig.isInseparable()
 		case "signal.doubtful":
 			return sig.Doubtful
 		case "signal.family":
@@ -39,11 +39,11 @@ func conditionValues(s *policy.State, sig *reportedAttack, customer *inventory.C
 			}
 			return 6
 		case "signal.targets":
-			return texts(sig.Targets, netip.Prefix.String)
+			return mapSlice(sig.Targets, netip.Prefix.String)
 		case "signal.addresses":
 			return policy.AddressCount(sig.Targets)
 		case "signal.protocols":
-			return texts(sig.Protocols, func(n uint8) int { return int(n) })
+			return mapSlice(sig.Protocols, func(n uint8) int { return int(n) })
 		case "customer.id":
 			return string(customer.ID)
 		case "customer.name":
@@ -60,16 +60,16 @@ func conditionValues(s *policy.State, sig *reportedAttack, customer *inventory.C
 }
 
 // mapSlice returns the results of applying convert to each item.
-func texts[From, To any](items []From, of func(From) To) []To {
+func mapSlice[From, To any](items []From, convert func(From) To) []To {
 	out := make([]To, len(items))
 	for i, v := range items {
-		out[i] = of(v)
+		out[i] = convert(v)
 	}
 	return out
 }
 
 // signalKindName returns the name of a signal kind as used in documents and commands.
-func kindWord(k attack.SignalKind) string {
+func signalKindName(k attack.SignalKind) string {
 	switch k {
 	case attack.SignalStart:
 		return "start"

@@ -20,14 +20,14 @@ const (
 	MaxUnanswered = 256
 	// maxDuplicateAttacks limits the number of attacks from one detector on one target that are
 	// recorded as causes of a mitigation.
-	maxAlike = 256
+	maxDuplicateAttacks = 256
 	// minAttackLogInterval is the minimum time between two log entries for routine changes of an
 	// attack.
-	noteEvery = 10 * time.Second
+	minAttackLogInterval = 10 * time.Second
 	// minConfidenceChange is the smallest change of confidence that is logged.
-	noteConfidence = 0.1
+	minConfidenceChange = 0.1
 	// maxContradictions limits the number of contradicting reports that are mentioned.
-	maxAgainst = 4
+	maxContradictions = 4
 )
 
 // reportedAttack combines a signal with other reports about its targets, and collects warnings
@@ -37,13 +37,13 @@ type reportedAttack struct {
 	// confidence is the joint confidence of all detectors, including the signal's own.
 	confidence float64
 	// confirming holds other detectors' attacks with the same vector on all of the targets.
-	others []*policy.Attack
+	confirming []*policy.Attack
 	// contradicting holds other detectors' attacks with another vector on some of the targets.
-	against  []*policy.Attack
-	fallback fallback
+	contradicting []*policy.Attack
+	fallback      fallbackLevel
 	// imitatesService is true if the attack's match is that of a legitimate service.
-	imitates bool
-	skipped  []string // skippedPolicies names the policies that cannot use their scrubber.
+	imitatesService bool
+	skippedPolicies []string // skippedPolicies names the policies that cannot use their scrubber.
 	// warnings describes where the response differs from the one that the signal calls for.
 	warnings []string
 	// omitted holds the warnings about signatures that got no rule.
@@ -52,11 +52,11 @@ type reportedAttack struct {
 
 // collectReports combines the signal with the other attacks that are reported on its targets at the
 // time now, and computes their joint confidence.
-func gatherReports(s *policy.State, sig *attack.Signal, now time.Time) *reportedAttack {
+func collectReports(s *policy.State, sig *attack.Signal, now time.Time) *reportedAttack {
 	sig = splitWideTargets(s, sig)
 	seen := &reportedAttack{Signal: sig}
-	var stack [4]weighedReport
-	best := weighedReports(append(stack[:0], weighedReport{sig.Source, trustIn(s, sig.Source) * sig.Confidence}))
+	var stack [4]weightedReport
+	best := weightedReports(append(stack[:0], weightedReport{sig.Source, detectorTrust(s, sig.Source) * sig.Confidence}))
 	targets := space.Outermost(sig.Targets)
 	// Any attack that overlaps a single address also covers it.
 	single := len(targets) == 1 && targets[0].IsSingleIP()
@@ -64,42 +64,42 @@ func gatherReports(s *policy.State, sig *attack.Signal, now time.Time) *reported
 		switch {
 		case a.Source == sig.Source && a.AttackID == sig.AttackID || !stillReported(a, s, now):
 		case a.Vector == sig.Vector && (single || space.Covered(targets, a.Targets)):
-			best = best.with(a.Source, trustIn(s, a.Source)*a.Confidence)
+			best = best.add(a.Source, detectorTrust(s, a.Source)*a.Confidence)
 			if a.Source != sig.Source {
-				seen.others = append(seen.others, a)
+				seen.confirming = append(seen.confirming, a)
 			}
-		case a.Vector != sig.Vector && a.Source != sig.Source && len(seen.against) < maxAgainst:
-			seen.against = append(seen.against, a)
+		case a.Vector != sig.Vector && a.Source != sig.Source && len(seen.contradicting) < maxContradictions:
+			seen.contradicting = append(seen.contradicting, a)
 		}
 	}
-	seen.confidence = best.combined()
+	seen.confidence = best.jointConfidence()
 	return seen
 }
 
 // weightedReport holds a detector's confidence, multiplied by the trust in that detector.
-type weighedReport struct {
+type weightedReport struct {
 	source     string
 	confidence float64
 }
 
 // weightedReports holds at most one weightedReport for each detector.
-type weighedReports []weighedReport
+type weightedReports []weightedReport
 
 // add returns the list with the detector's confidence added. Of several values from one detector,
 // the highest is kept.
-func (b weighedReports) with(source string, confidence float64) weighedReports {
+func (b weightedReports) add(source string, confidence float64) weightedReports {
 	for i := range b {
 		if b[i].source == source {
 			b[i].confidence = max(b[i].confidence, confidence)
 			return b
 		}
 	}
-	return append(b, weighedReport{source, confidence})
+	return append(b, weightedReport{source, confidence})
 }
 
 // jointConfidence returns the probability that not all detectors are wrong, 1 − Π(1 − c), assuming
 // that their errors are independent.
-func (b weighedReports) combined() float64 {
+func (b weightedReports) jointConfidence() float64 {
 	if len(b) == 1 {
 		return b[0].confidence
 	}
@@ -118,7 +118,7 @@ func (b weighedReports) combined() float64 {
 
 // detectorTrust returns the configured trust in a detector, from 0 to 1. A detector without a
 // document is fully trusted.
-func trustIn(s *policy.State, source string) float64 {
+func detectorTrust(s *policy.State, source string) float64 {
 	if d, ok := s.Detector(source); ok {
 		return d.Trust
 	}
@@ -140,15 +140,15 @@ func stillReported(a *policy.Attack, s *policy.State, now time.Time) bool {
 
 // quorumSources returns the sorted names of the detectors that report the attack, are selected by
 // the policy, and have a trust above 0.
-func (seen *reportedAttack) sources(s *policy.State, pol *inventory.Policy) []string {
+func (seen *reportedAttack) quorumSources(s *policy.State, pol *inventory.Policy) []string {
 	var out []string
 	add := func(source string) {
-		if inventory.Selects(pol.Sources, source) && trustIn(s, source) > 0 && !slices.Contains(out, source) {
+		if inventory.Selects(pol.Sources, source) && detectorTrust(s, source) > 0 && !slices.Contains(out, source) {
 			out = append(out, source)
 		}
 	}
 	add(seen.Source)
-	for _, a := range seen.others {
+	for _, a := range seen.confirming {
 		add(a.Source)
 	}
 	slices.Sort(out)
@@ -157,7 +157,7 @@ func (seen *reportedAttack) sources(s *policy.State, pol *inventory.Policy) []st
 
 // confidenceOwnerText returns the phrase that attributes the confidence in a message, either to the
 // signal or to several detectors jointly.
-func (seen *reportedAttack) whose() string {
+func (seen *reportedAttack) confidenceOwnerText() string {
 	if n := seen.sourceCount(); n > 1 {
 		return fmt.Sprintf("the %d detectors' joint", n)
 	}
@@ -167,7 +167,7 @@ func (seen *reportedAttack) whose() string {
 // sourceCount returns the number of detectors that report the attack, regardless of their trust.
 func (seen *reportedAttack) sourceCount() int {
 	named := []string{seen.Source}
-	for _, a := range seen.others {
+	for _, a := range seen.confirming {
 		if !slices.Contains(named, a.Source) {
 			named = append(named, a.Source)
 		}
@@ -176,21 +176,21 @@ func (seen *reportedAttack) sourceCount() int {
 }
 
 // checkQuorum returns a refusal if fewer detectors report the attack than the policy requires.
-func (p *draft) lacksQuorum(s *policy.State) reason.Reason {
-	if p.taken == nil || p.taken.Quorum <= 1 {
+func (p *draft) checkQuorum(s *policy.State) reason.Reason {
+	if p.selectedPolicy == nil || p.selectedPolicy.Quorum <= 1 {
 		return reason.Reason{}
 	}
-	have := p.seen.sources(s, p.taken)
-	if len(have) >= p.taken.Quorum {
+	have := p.signal.quorumSources(s, p.selectedPolicy)
+	if len(have) >= p.selectedPolicy.Quorum {
 		return reason.Reason{}
 	}
-	lack := p.taken.Quorum - len(have)
+	lack := p.selectedPolicy.Quorum - len(have)
 	text := fmt.Sprintf("policy %s asks for %d detectors, %s %s %s on %s so far: %d more %s to",
-		p.policy, p.taken.Quorum, orNobody(have), reason.Choose(max(len(have), 1), "reports", "report"), p.vector, space.List(p.targets), lack, reason.Choose(lack, "has", "have"))
-	return reason.Reason{Code: reason.Quorum, Text: text + p.seen.disagreement()}
+		p.policyName, p.selectedPolicy.Quorum, sourceListText(have), reason.Choose(max(len(have), 1), "reports", "report"), p.vector, space.List(p.targets), lack, reason.Choose(lack, "has", "have"))
+	return reason.Reason{Code: reason.Quorum, Text: text + p.signal.disagreementText()}
 }
 
-func orNobody(sources []string) string {
+func sourceListText(sources []string) string {
 	if len(sources) == 0 {
 		return "none that it listens to"
 	}
@@ -199,12 +199,12 @@ func orNobody(sources []string) string {
 
 // agreementText returns a message suffix that names the other detectors that confirm the signal,
 // their joint confidence and the policy's quorum. It returns "" if there are none.
-func (seen *reportedAttack) agreement(pol *inventory.Policy) string {
-	if len(seen.others) == 0 {
+func (seen *reportedAttack) agreementText(pol *inventory.Policy) string {
+	if len(seen.confirming) == 0 {
 		return ""
 	}
 	var names []string
-	for _, a := range seen.others {
+	for _, a := range seen.confirming {
 		if !slices.Contains(names, a.Source) {
 			names = append(names, a.Source)
 		}
@@ -221,18 +221,18 @@ func (seen *reportedAttack) agreement(pol *inventory.Policy) string {
 
 // disagreementText returns a message suffix that names the detectors that report another vector on
 // the targets.
-func (seen *reportedAttack) disagreement() string {
+func (seen *reportedAttack) disagreementText() string {
 	var b strings.Builder
-	for _, text := range seen.contradictions() {
+	for _, text := range seen.contradictionNotes() {
 		b.WriteString("; " + text)
 	}
 	return b.String()
 }
 
 // contradictionNotes returns one note for each report of another vector on the targets.
-func (seen *reportedAttack) contradictions() []string {
+func (seen *reportedAttack) contradictionNotes() []string {
 	var out []string
-	for _, a := range seen.against {
+	for _, a := range seen.contradicting {
 		out = append(out, fmt.Sprintf("%s reports %s on %s instead (attack %q)", a.Source, a.Vector, space.List(a.Targets), a.AttackID))
 	}
 	return out
@@ -240,14 +240,14 @@ func (seen *reportedAttack) contradictions() []string {
 
 // addConfirmingCauses adds other detectors' unmitigated attacks that confirm the signal as causes
 // of the new mitigation m. It also records the joint confidence and any contradicting reports in m.
-func (p *draft) joinOthers(d *Decision, m *policy.Mitigation, e policy.Entry) {
-	if p.seen == nil {
+func (p *draft) addConfirmingCauses(d *Decision, m *policy.Mitigation, e policy.Entry) {
+	if p.signal == nil {
 		return
 	}
-	m.Confidence = p.seen.confidence
-	m.Notes = append(m.Notes, p.seen.contradictions()...)
-	for _, a := range p.seen.others {
-		if !a.Unanswered || !inventory.Selects(p.taken.Sources, a.Source) {
+	m.Confidence = p.signal.confidence
+	m.Notes = append(m.Notes, p.signal.contradictionNotes()...)
+	for _, a := range p.signal.confirming {
+		if !a.Unanswered || !inventory.Selects(p.selectedPolicy.Sources, a.Source) {
 			continue
 		}
 		if len(m.Causes) < policy.MaxCauses {
@@ -265,7 +265,7 @@ func (p *draft) joinOthers(d *Decision, m *policy.Mitigation, e policy.Entry) {
 
 // mayMatchWithMoreReports reports whether a policy would act on the signal if more detectors
 // reported the attack, or with higher confidence.
-func (seen *reportedAttack) mayMatter(s *policy.State) bool {
+func (seen *reportedAttack) mayMatchWithMoreReports(s *policy.State) bool {
 	customer, r := customerOf(s, space.Outermost(seen.Targets), s.Safeguards())
 	if r.Code != "" {
 		return false
@@ -273,7 +273,7 @@ func (seen *reportedAttack) mayMatter(s *policy.State) bool {
 	sure := *seen
 	sure.confidence = 1
 	for i := range inventory.MaxQuorum {
-		sure.others = append(slices.Clip(sure.others), &policy.Attack{Source: fmt.Sprint(i)})
+		sure.confirming = append(slices.Clip(sure.confirming), &policy.Attack{Source: fmt.Sprint(i)})
 	}
 	pol := policyFor(s, &sure, customer)
 	return pol != nil && pol.Mode != inventory.ModeObserve
@@ -295,7 +295,7 @@ func raiseConfidence(m *policy.Mitigation, seen *reportedAttack) {
 // nothing new. It records only the first signal of an attack, significant changes and an occasional
 // refresh, so that a flood of signals does not flood the log. It refuses the signal if its detector
 // already has MaxUnanswered unmitigated attacks.
-func noteChanged(s *policy.State, d Decision, attack *policy.PutAttack, e policy.Entry) Decision {
+func recordAttackIfChanged(s *policy.State, d Decision, attack *policy.PutAttack, e policy.Entry) Decision {
 	next := attack.Attack
 	att, known := s.Attack(next.Source, next.AttackID)
 	running := known && !att.Ended
@@ -309,8 +309,8 @@ func noteChanged(s *policy.State, d Decision, attack *policy.PutAttack, e policy
 	if !ok || m.Phase != policy.Active && m.Phase != policy.Pending {
 		next.Mitigation, next.Unanswered = 0, true
 	}
-	needed := ok && narrowsBy(m, s, &att, &next)
-	if running && !needed && !worthNoting(&att, &next, ok && len(m.Causes)+m.MoreCauses > 1, e.At) {
+	needed := ok && mustLogTargets(m, s, &att, &next)
+	if running && !needed && !worthLogging(&att, &next, ok && len(m.Causes)+m.MoreCauses > 1, e.At) {
 		return d
 	}
 	newlyUnanswered := next.Unanswered && !(known && att.Unanswered)
@@ -324,7 +324,7 @@ func noteChanged(s *policy.State, d Decision, attack *policy.PutAttack, e policy
 
 // worthLogging reports whether next differs enough from the stored attack a, or a is old enough, to
 // justify a log entry. sharesMitigation specifies whether the attack's mitigation has other causes.
-func worthNoting(a *policy.Attack, next *policy.Attack, shares bool, now time.Time) bool {
+func worthLogging(a *policy.Attack, next *policy.Attack, sharesMitigation bool, now time.Time) bool {
 	since := now.Sub(a.At)
 	switch {
 	case next.Seq < a.Seq: // The detector has restarted its sequence numbers.
@@ -334,41 +334,41 @@ func worthNoting(a *policy.Attack, next *policy.Attack, shares bool, now time.Ti
 		return true
 	case a.Unanswered != next.Unanswered, next.Unanswered && since >= policy.AttackWindow/2:
 		return true
-	case since < noteEvery:
+	case since < minAttackLogInterval:
 		return false
 	case !next.Unanswered:
 		// The confidence matters for later escalation steps, and the targets for narrowing a shared
 		// mitigation.
-		return math.Abs(a.Confidence-next.Confidence) >= noteConfidence || shares && !slices.Equal(a.Targets, next.Targets)
+		return math.Abs(a.Confidence-next.Confidence) >= minConfidenceChange || sharesMitigation && !slices.Equal(a.Targets, next.Targets)
 	}
-	return a.Vector != next.Vector || !slices.Equal(a.Targets, next.Targets) || math.Abs(a.Confidence-next.Confidence) >= noteConfidence
+	return a.Vector != next.Vector || !slices.Equal(a.Targets, next.Targets) || math.Abs(a.Confidence-next.Confidence) >= minConfidenceChange
 }
 
 // jointConfidenceOf returns the joint confidence of the detectors whose attacks keep m active,
 // using the latest report r for its detector.
-func confidenceOf(m *policy.Mitigation, s *policy.State, r policy.AttackReport) float64 {
+func jointConfidenceOf(m *policy.Mitigation, s *policy.State, r policy.AttackReport) float64 {
 	if r.Source == "" {
 		return r.Confidence
 	}
-	best := weighedReports{{r.Source, trustIn(s, r.Source) * r.Confidence}}
+	best := weightedReports{{r.Source, detectorTrust(s, r.Source) * r.Confidence}}
 	for _, c := range m.Causes {
 		if a, ok := s.Attack(c.Source, c.AttackID); ok && c.Source != r.Source && stillReported(&a, s, r.At) {
-			best = best.with(c.Source, trustIn(s, c.Source)*a.Confidence)
+			best = best.add(c.Source, detectorTrust(s, c.Source)*a.Confidence)
 		}
 	}
-	return best.combined()
+	return best.jointConfidence()
 }
 
 // tooManyDuplicateAttacks reports whether m already has maxDuplicateAttacks attacks from the
 // detector of a on the same target, and returns an explanation if so. Without this limit, a
 // detector that gives each report a new ID would make every report be compared with all earlier
 // ones.
-func tooManyAlike(s *policy.State, m *policy.Mitigation, a *policy.Attack) (text string, yes bool) {
-	if len(m.Causes)+m.MoreCauses < maxAlike || len(a.Targets) == 0 || causedBy(m, a.Source, a.AttackID) {
+func tooManyDuplicateAttacks(s *policy.State, m *policy.Mitigation, a *policy.Attack) (text string, tooMany bool) {
+	if len(m.Causes)+m.MoreCauses < maxDuplicateAttacks || len(a.Targets) == 0 || causedBy(m, a.Source, a.AttackID) {
 		return "", false
 	}
 	as := s.AttacksOn(a.Targets[0])
-	if len(as) < maxAlike {
+	if len(as) < maxDuplicateAttacks {
 		return "", false
 	}
 	n := 0
@@ -376,7 +376,7 @@ func tooManyAlike(s *policy.State, m *policy.Mitigation, a *policy.Attack) (text
 		if other.Source != a.Source || other.Mitigation != m.ID {
 			continue
 		}
-		if n++; n == maxAlike {
+		if n++; n == maxDuplicateAttacks {
 			return fmt.Sprintf("M%d already covers %s for %d attacks of %s there, and attack %q is not remembered besides: send an attack under one id for as long as it lasts, and then its end",
 				m.ID, space.List(a.Targets), n, a.Source, a.AttackID), true
 		}

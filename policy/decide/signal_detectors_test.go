@@ -49,19 +49,19 @@ func TestQuorum(t *testing.T) {
 	if m.Confidence != 0.8 {
 		t.Errorf("confidence %v, want 0.8", m.Confidence)
 	}
-	w.must(policy.Ended, reason.AttackOver, syn("d", 2, "198.51.100.7/32", by("tap", 0), ending))
+	w.must(policy.Ended, reason.AttackOver, syn("d", 2, "198.51.100.7/32", by("tap", 0), freedUsage))
 	m = w.mitigation(1)
 	if last := m.History[len(m.History)-1]; m.Phase != policy.Active || last.What != policy.EventCauseOver || !strings.Contains(last.Text, `other causes stay: "a" of flow`) {
 		t.Errorf("phase %v, last event %+v", m.Phase, last)
 	}
-	w.must(policy.Ended, reason.AttackOver, syn("a", 2, "198.51.100.7/32", by("flow", 0), ending))
-	w.must(policy.Ended, reason.AttackOver, syn("b", 2, "198.51.100.7/32", by("flow", 0), ending))
+	w.must(policy.Ended, reason.AttackOver, syn("a", 2, "198.51.100.7/32", by("flow", 0), freedUsage))
+	w.must(policy.Ended, reason.AttackOver, syn("b", 2, "198.51.100.7/32", by("flow", 0), freedUsage))
 	if m := w.mitigation(1); m.Phase != policy.Over {
 		t.Errorf("phase %v after the last end", m.Phase)
 	}
 }
 
-func ending(s *attack.Signal) { s.Kind = attack.SignalEnd }
+func freedUsage(s *attack.Signal) { s.Kind = attack.SignalEnd }
 
 func causesBySource(m *policy.Mitigation) []string {
 	var out []string
@@ -93,7 +93,7 @@ func TestQuorumInTime(t *testing.T) {
 				w.must(policy.Observed, reason.Quorum, syn("a", 1, "198.51.100.7/32", by("flow", 0)))
 			}
 			if c.over {
-				w.must(policy.Ended, reason.AttackOver, syn("a", 2, "198.51.100.7/32", by("flow", 0), ending))
+				w.must(policy.Ended, reason.AttackOver, syn("a", 2, "198.51.100.7/32", by("flow", 0), freedUsage))
 			}
 			w.now = w.now.Add(c.pass - c.pass/2)
 			d := w.decide(syn("b", 1, "198.51.100.7/32", by("tap", 0)))
@@ -209,7 +209,7 @@ func TestUnansweredIsBounded(t *testing.T) {
 				refused++
 			}
 		}
-		w.decide(syn(id, 9, "198.51.100.1/32", by("flow", 0), ending))
+		w.decide(syn(id, 9, "198.51.100.1/32", by("flow", 0), freedUsage))
 	}
 	if n := int(w.index - before); n > 2*decide.MaxUnanswered || refused == 0 {
 		t.Errorf("%d entries, %d refused", n, refused)

@@ -11,24 +11,24 @@ import (
 
 // handleDrill evaluates a drill signal as a preview: the verdict describes what would have
 // happened, and nothing changes.
-func (c *signalCase) drill() (Decision, bool) {
+func (c *signalEvaluation) handleDrill() (Decision, bool) {
 	if !c.sig.Drill {
 		return Decision{}, false
 	}
 	if c.sig.Kind == attack.SignalEnd {
-		return observe(reason.Drill, 0, format.DrillPrefix+"the end of attack %q of %s would have been recorded", c.sig.AttackID, c.sig.Source), true
+		return observef(reason.Drill, 0, format.DrillPrefix+"the end of attack %q of %s would have been recorded", c.sig.AttackID, c.sig.Source), true
 	}
-	c.attack = &policy.PutAttack{Attack: policy.Attack{Source: c.sig.Source, AttackID: c.sig.AttackID, Seq: c.sig.Seq, At: c.e.At}}
-	d, done := c.quarantined()
+	c.update = &policy.PutAttack{Attack: policy.Attack{Source: c.sig.Source, AttackID: c.sig.AttackID, Seq: c.sig.Seq, At: c.e.At}}
+	d, done := c.checkQuarantine()
 	if !done {
-		d = c.answer()
+		d = c.decideResponse()
 	}
-	return observeOnly(reason.Drill, format.DrillPrefix, d), true
+	return asPreview(reason.Drill, format.DrillPrefix, d), true
 }
 
 // asPreview converts d into an Observed decision, without changes, whose text describes what d
 // would have done.
-func observeOnly(code reason.Code, prefix string, d Decision) Decision {
+func asPreview(code reason.Code, prefix string, d Decision) Decision {
 	would := "would not have been mitigated"
 	switch d.Verdict.Kind {
 	case policy.Mitigated:
@@ -41,5 +41,5 @@ func observeOnly(code reason.Code, prefix string, d Decision) Decision {
 		would = "would have been refused (" + string(d.Verdict.Reason.Code) + ")"
 	case policy.Observed, policy.Ended, policy.Retry:
 	}
-	return observe(code, 0, "%s%s: %s", prefix, would, d.Verdict.Reason.Text)
+	return observef(code, 0, "%s%s: %s", prefix, would, d.Verdict.Reason.Text)
 }

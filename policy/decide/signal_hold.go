@@ -10,8 +10,8 @@ import (
 
 // checkStartAllowed returns a refusal if a policy's draft may not start or revive a mitigation,
 // because the cluster is frozen or the confidence is below the safeguards' minimum for the action.
-func (p *draft) mayStart(s *policy.State, e policy.Entry) reason.Reason {
-	if r := frozen(s, e); r.Code != "" {
+func (p *draft) checkStartAllowed(s *policy.State, e policy.Entry) reason.Reason {
+	if r := checkFreeze(s, e); r.Code != "" {
 		return r
 	}
 	return s.Safeguards().FloorFor(p.action, p.confidence)
@@ -20,7 +20,7 @@ func (p *draft) mayStart(s *policy.State, e policy.Entry) reason.Reason {
 // checkStartRate returns a refusal if the draft, which has n rules, would exceed a limit on starts
 // or rules per minute or per hour. It also returns the time, from one second to one minute, after
 // which the signal may be sent again.
-func (p *draft) tooFast(s *policy.State, n int, e policy.Entry) (reason.Reason, time.Duration) {
+func (p *draft) checkStartRate(s *policy.State, n int, e policy.Entry) (reason.Reason, time.Duration) {
 	sg := s.Safeguards()
 	text := "%s started %s within the last %s, at most %d are permitted, and this is %d more: send the signal again in %s, start it manually, or raise %s"
 	for _, b := range [...]struct {
@@ -33,7 +33,7 @@ func (p *draft) tooFast(s *policy.State, n int, e policy.Entry) (reason.Reason, 
 		{time.Minute, policy.PaceAll, 1, sg.MaxStartsPerMinute, "policies", "mitigation", "max_starts_per_minute"},
 		{time.Minute, policy.PaceOfSource(p.source), 1, sg.MaxStartsPerMinutePerSource, "signals of " + p.source, "mitigation", "max_starts_per_minute_per_source"},
 		{time.Minute, policy.PaceRules, n, sg.MaxRulesPerMinute, "policies", "rule", "max_rules_per_minute"},
-		{time.Hour, policy.PaceOfPolicy(p.policy), 1, p.perHour, "policy " + p.policy, "mitigation", "max_per_hour of the policy"},
+		{time.Hour, policy.PaceOfPolicy(p.policyName), 1, p.maxPerHour, "policy " + p.policyName, "mitigation", "max_per_hour of the policy"},
 	} {
 		used, until, beyond := s.BeyondPace(b.span, b.scope, b.adds, b.limit, e.At)
 		if !beyond {
@@ -48,14 +48,14 @@ func (p *draft) tooFast(s *policy.State, n int, e policy.Entry) (reason.Reason, 
 // checkStepAllowed returns a refusal if m may not escalate to the step with index to: the cluster
 // is frozen, its detectors are quarantined, the customer has opted out, or the confidence is below
 // the safeguards' minimum.
-func holdStep(m *policy.Mitigation, s *policy.State, to int, confidence float64, e policy.Entry) reason.Reason {
-	if r := frozen(s, e); r.Code != "" {
+func checkStepAllowed(m *policy.Mitigation, s *policy.State, to int, confidence float64, e policy.Entry) reason.Reason {
+	if r := checkFreeze(s, e); r.Code != "" {
 		return r
 	}
-	if !believed(m, s, e.At) {
+	if !hasUnquarantinedSource(m, s, e.At) {
 		return reason.SourceQuarantined.Textf("who reports the attack is in quarantine")
 	}
-	if r := byHandOnly(m, s); r.Code != "" {
+	if r := checkOptOut(m, s); r.Code != "" {
 		return r
 	}
 	return s.Safeguards().FloorFor(m.Ladder[to].Action, confidence)
@@ -63,7 +63,7 @@ func holdStep(m *policy.Mitigation, s *policy.State, to int, confidence float64,
 
 // checkOptOut returns a refusal if the customer of m has opted out of automatic mitigation for its
 // vector, so that policies may do nothing further for the attack.
-func byHandOnly(m *policy.Mitigation, s *policy.State) reason.Reason {
+func checkOptOut(m *policy.Mitigation, s *policy.State) reason.Reason {
 	if c, ok := s.Customer(m.Customer); ok {
 		return c.OptedOut(m.Vector)
 	}
@@ -71,13 +71,13 @@ func byHandOnly(m *policy.Mitigation, s *policy.State) reason.Reason {
 }
 
 // checkStepRate is like checkStartRate for an escalation step of m that has n rules.
-func tooFastFor(m *policy.Mitigation, s *policy.State, n int, e policy.Entry) reason.Reason {
-	p := draft{source: m.Source, policy: m.Policy}
-	r, _ := p.tooFast(s, n, e)
+func checkStepRate(m *policy.Mitigation, s *policy.State, n int, e policy.Entry) reason.Reason {
+	p := draft{source: m.Source, policyName: m.Policy}
+	r, _ := p.checkStartRate(s, n, e)
 	return r
 }
 
 // observeDecision returns a decision with the verdict Observed, the reason r and no changes.
-func observed(r reason.Reason) Decision {
+func observeDecision(r reason.Reason) Decision {
 	return Decision{Verdict: policy.Verdict{Kind: policy.Observed, Reason: r}}
 }

@@ -54,7 +54,7 @@ func flooding(signals []decide.Request) []decide.Request {
 
 // harsh is the inventory with policy syn, which joins no targets, and these safeguards.
 func harsh(change func(*inventory.Safeguards)) []inventory.Document {
-	return apart(append(taking(func(*inventory.Policy) {}), bounds(change)))
+	return noShadowing(append(taking(func(*inventory.Policy) {}), bounds(change)))
 }
 
 func holdCases() []reasonCase {
@@ -65,7 +65,7 @@ func holdCases() []reasonCase {
 	wide := signal("a", 1, dns, pfxs("203.0.112.0/24"))
 	unsure := signal("a", 1, dns, pfxs("192.0.2.3/32"), sure(0.6))
 	narrow := guarded(func(d *inventory.Safeguards) { d.Widest.Discard = inventory.Widths{IPv4: 25, IPv6: 64} })
-	ten := apart(guarded(func(d *inventory.Safeguards) { d.MaxMitigations, d.SourceShare = 10, 0 }))
+	ten := noShadowing(guarded(func(d *inventory.Safeguards) { d.MaxMitigations, d.SourceShare = 10, 0 }))
 	return []reasonCase{
 		{name: "freeze", req: freeze[0], kind: policy.Mitigated, code: reason.Frozen, text: []string{"2026-05-04T13:00:00Z"}},
 		{name: "freeze again", first: freeze, req: &decide.FreezeRequest{}, kind: policy.Mitigated, code: reason.Frozen, text: []string{"until it is unfrozen", "takes the place"}},
@@ -316,7 +316,7 @@ func TestRateIsASlidingMinute(t *testing.T) {
 // TestGrowthNeedsNoRoom: what takes the place of a mitigation is no more than that, so what is kept for operators is not
 // asked for.
 func TestGrowthNeedsNoRoom(t *testing.T) {
-	w := newWorld(t, apart(guarded(func(d *inventory.Safeguards) { d.MaxMitigations, d.SourceShare = 10, 0 }))...)
+	w := newWorld(t, noShadowing(guarded(func(d *inventory.Safeguards) { d.MaxMitigations, d.SourceShare = 10, 0 }))...)
 	for _, r := range hosts(8) {
 		w.must(policy.Mitigated, reason.Mitigated, r)
 	}

@@ -63,8 +63,8 @@ func tableShare(s *policy.State, source string, stop, others int) int {
 	}
 	sg := s.Safeguards()
 	share := stop - sg.Kept(stop) - max(others, 0)
-	p := draft{source: source, sole: s.IsSoleDetector(source)}
-	if most, bounded := p.shareOf(sg, stop, 0, p.sole); bounded {
+	p := draft{source: source, soleDetector: s.IsSoleDetector(source)}
+	if most, bounded := p.sourceShareOf(sg, stop, 0, p.soleDetector); bounded {
 		share = min(share, most)
 	}
 	return max(share, 0)

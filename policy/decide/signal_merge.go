@@ -9,18 +9,18 @@ import (
 )
 
 // mergeInto adds the attack as a cause of m, and renews the lifetime of m.
-func (p *draft) merge(s *policy.State, m *policy.Mitigation, attack *policy.PutAttack, current *policy.Mitigation, e policy.Entry) Decision {
+func (p *draft) mergeInto(s *policy.State, m *policy.Mitigation, attack *policy.PutAttack, current *policy.Mitigation, e policy.Entry) Decision {
 	if current == nil && m.Phase == policy.Active {
-		if text, yes := tooManyAlike(s, m, &attack.Attack); yes {
+		if text, tooMany := tooManyDuplicateAttacks(s, m, &attack.Attack); tooMany {
 			return Decision{Verdict: policy.Verdict{Kind: policy.Merged, Mitigation: m.ID, Reason: reason.Reason{Code: reason.Merged, Text: text}}, Mitigations: []*policy.Mitigation{m}}
 		}
 	}
 	next := *m
 	why := addCause(&next, policy.Cause{Source: attack.Attack.Source, AttackID: attack.Attack.AttackID, Since: e.At}, p, e)
-	raiseConfidence(&next, p.seen)
-	noteRevision(s, &next, p.seen.Revision, e)
+	raiseConfidence(&next, p.signal)
+	recordRevision(s, &next, p.signal.Revision, e)
 	if len(next.Reported) > 0 {
-		next.Reported = withReported(next.Reported, p.extent())
+		next.Reported = mergeReported(next.Reported, p.reportedTargets())
 	}
 	if until := next.CapByBreakGlass(e.At.Add(p.lifetime)); until.After(next.Expires) {
 		// Each node also limits announcements to Lifetime by its own clock, so both fields must
@@ -36,15 +36,15 @@ func (p *draft) merge(s *policy.State, m *policy.Mitigation, attack *policy.PutA
 	if current == nil && s.PendingCount() == 0 {
 		return d
 	}
-	return d.moveCauseFrom(s, current, attack, &next, e)
+	return d.withCauseMoved(s, current, attack, &next, e)
 }
 
 // withCauseMoved returns d extended by removing the attack from its current mitigation and from
 // pending ones. The attack's change must be the last one in d, and stays last.
-func (d Decision) moveCauseFrom(s *policy.State, current *policy.Mitigation, attack *policy.PutAttack, to *policy.Mitigation, e policy.Entry) Decision {
+func (d Decision) withCauseMoved(s *policy.State, current *policy.Mitigation, attack *policy.PutAttack, to *policy.Mitigation, e policy.Entry) Decision {
 	d.Changes = slices.Clone(d.Changes[:len(d.Changes)-1])
 	d.moveCause(current, attack, to, e)
-	d.leavePendingFor(s, attack, to.ID, e)
+	d.detachMovedAttack(s, attack, to.ID, e)
 	d.Changes = append(d.Changes, attack)
 	return d
 }
@@ -63,8 +63,8 @@ func addCause(m *policy.Mitigation, cause policy.Cause, p *draft, e policy.Entry
 		m.MoreCauses++
 	}
 	n := len(m.Causes) + m.MoreCauses
-	told := reason.Merged.Textf("attack %q of %s became cause %d%s", cause.AttackID, cause.Source, n, measured(p.seen.Signal))
-	m.AddEvent(policy.Event{At: e.At, What: policy.EventMerged, By: e.By, Code: told.Code, Text: told.Text})
+	event := reason.Merged.Textf("attack %q of %s became cause %d%s", cause.AttackID, cause.Source, n, measurementText(p.signal.Signal))
+	m.AddEvent(policy.Event{At: e.At, What: policy.EventMerged, By: e.By, Code: event.Code, Text: event.Text})
 	return reason.Merged.Textf("M%d of policy %s already covers %s: attack %q of %s is its cause %d",
 		m.ID, m.Policy, space.List(p.targets), cause.AttackID, cause.Source, n)
 }

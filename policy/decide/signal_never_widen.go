@@ -19,23 +19,23 @@ import (
 // The draft keeps the signal's targets, and lists the removed addresses as unprotected. Later
 // signals of the attack therefore find the exclusion in the current mitigation, however their
 // targets grow, for as long as the attack has a mitigation.
-func (p *draft) neverWiden(s *policy.State, sig *attack.Signal, current, withdrawn *policy.Mitigation) (d Decision, nothing bool) {
+func (p *draft) preventWidening(s *policy.State, sig *attack.Signal, current, withdrawn *policy.Mitigation) (d Decision, nothingLeft bool) {
 	switch {
 	case withdrawn != nil:
 		out := space.Intersect(p.cut.Pieces, withdrawn.Targets)
 		if len(out) == 0 {
 			return Decision{}, false
 		}
-		p.leaveOut(out, s.Safeguards())
+		p.excludeDestinations(out, s.Safeguards())
 		p.notes = append(p.notes, fmt.Sprintf("%s is left out: %s %s M%d for this attack", space.List(out), withdrawn.EndedBy,
-			howEndedByPerson(withdrawn), withdrawn.ID))
-		return staysWithdrawn(sig, withdrawn), len(p.cut.Pieces) == 0
+			endedByPersonVerb(withdrawn), withdrawn.ID))
+		return stillWithdrawnDecision(sig, withdrawn), len(p.cut.Pieces) == 0
 	case current != nil && current.Customer == p.customer.ID:
-		out := p.beyond(current)
+		out := p.addedWithinTargets(current)
 		if len(out) == 0 {
 			return Decision{}, false
 		}
-		p.leaveOut(out, s.Safeguards())
+		p.excludeDestinations(out, s.Safeguards())
 		p.notes = append(p.notes, fmt.Sprintf("%s is left out, as it was of M%d: a signal never widens what acts on an attack's targets", space.List(out), current.ID))
 		return refusef(reason.NothingLeft, "M%d acts on nothing of %s, and a further signal of attack %q does not widen it: start one manually",
 			current.ID, space.List(p.targets), sig.AttackID), len(p.cut.Pieces) == 0
@@ -47,7 +47,7 @@ func (p *draft) neverWiden(s *policy.State, sig *attack.Signal, current, withdra
 // outside its destinations, because protection was removed since or an operator withdrew them.
 // Addresses dropped by rounding do not count if the targets have changed, so an attack that narrows
 // to them is mitigated.
-func (p *draft) beyond(current *policy.Mitigation) []netip.Prefix {
+func (p *draft) addedWithinTargets(current *policy.Mitigation) []netip.Prefix {
 	if space.Covered(p.cut.Pieces, current.Cut.Pieces) || current.Cut.Rounded && !slices.Equal(p.targets, current.Targets) {
 		return nil
 	}
@@ -60,8 +60,8 @@ func (p *draft) beyond(current *policy.Mitigation) []netip.Prefix {
 
 // excludeDestinations removes the excluded addresses from the draft's destinations and lists them
 // as unprotected. If the result has too many destinations, the smallest are dropped too.
-func (p *draft) leaveOut(rest []netip.Prefix, sg *inventory.Safeguards) {
-	pieces, given := largest(space.Subtract(p.cut.Pieces, rest), sg.MaxPieces, nil)
-	p.cut.Unprotected = space.Fewest(slices.Concat(p.cut.Unprotected, rest, given))
+func (p *draft) excludeDestinations(excluded []netip.Prefix, sg *inventory.Safeguards) {
+	pieces, given := keepLargest(space.Subtract(p.cut.Pieces, excluded), sg.MaxPieces, nil)
+	p.cut.Unprotected = space.Fewest(slices.Concat(p.cut.Unprotected, excluded, given))
 	p.cut.Pieces, p.cut.Rounded = pieces, p.cut.Rounded || len(given) > 0
 }

@@ -18,12 +18,12 @@ const (
 	// maxExemptPorts is the largest number of excluded ports that is treated as an exemption of
 	// services. It is more than the services of a host, and less than the system ports, from which
 	// reflected floods come.
-	maxSparedPorts = 256
+	maxExemptPorts = 256
 )
 
 // exemptPeerServices removes from the signal's matches the ports that other detectors' discards
 // exempt.
-func (c *signalCase) sparePeerServices(peers []*policy.Attack) {
+func (c *signalEvaluation) exemptPeerServices(peers []*policy.Attack) {
 	c.peers = peers
 	var theirs []flowspec.Match
 	for _, peer := range peers {
@@ -46,7 +46,7 @@ func withoutServicesOf(m flowspec.Match, others []flowspec.Match) flowspec.Match
 	}
 	out := m
 	for _, other := range others {
-		whole, ports := fillSparedPorts(other)
+		whole, ports := fillPortGaps(other)
 		if sharesMostLengths(m, other) {
 			whole = withoutComponent(whole, flowspec.PacketLength)
 		}
@@ -72,7 +72,7 @@ func withoutComponent(m flowspec.Match, t flowspec.ComponentType) flowspec.Match
 
 // fillPortGaps returns m with the small gaps in its port ranges filled, and a match that consists
 // of the original port components that have such gaps.
-func fillSparedPorts(m flowspec.Match) (whole, withGaps flowspec.Match) {
+func fillPortGaps(m flowspec.Match) (whole, withGaps flowspec.Match) {
 	whole.Family = m.Family
 	withGaps.Family = m.Family
 	for _, c := range m.Components {
@@ -84,7 +84,7 @@ func fillSparedPorts(m flowspec.Match) (whole, withGaps flowspec.Match) {
 		ranges := m.Takes(c.Type)
 		span := flowspec.Range{Lo: ranges[0].Lo, Hi: ranges[len(ranges)-1].Hi}
 		width := span.Hi - span.Lo + 1
-		if width-portCount(m, c.Type) > maxSparedPorts {
+		if width-portCount(m, c.Type) > maxExemptPorts {
 			whole.Components = append(whole.Components, c)
 			continue
 		}
@@ -114,14 +114,14 @@ func valueCount(ranges []flowspec.Range) (n uint64) {
 // replaceWiderPeerMitigations makes the draft replace other detectors' mitigations that differ from
 // it only by matching services that it exempts. Otherwise those would keep blocking the services
 // until their own detectors report again.
-func (c *signalCase) replaceWider() {
+func (c *signalEvaluation) replaceWiderPeerMitigations() {
 	p := c.draft
 	for _, a := range c.peers {
 		m, ok := c.s.Mitigation(a.Mitigation)
 		if !ok || m == c.current || m.Phase != policy.Active {
 			continue
 		}
-		if m.Policy != p.policy || m.Action != p.action || slices.Contains(p.gathered, m) {
+		if m.Policy != p.policyName || m.Action != p.action || slices.Contains(p.replaced, m) {
 			continue
 		}
 		var spared []flowspec.Match
@@ -130,7 +130,7 @@ func (c *signalCase) replaceWider() {
 		}
 		addsOnlyServices := attack.NearlyCovers(p.variants, spared) && !sameMatches(m.AttackMatches(), spared)
 		if addsOnlyServices && targetsWithin(m.Targets, p.targets) {
-			p.gathered = append(p.gathered, m)
+			p.replaced = append(p.replaced, m)
 		}
 	}
 }

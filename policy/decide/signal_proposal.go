@@ -17,7 +17,7 @@ import (
 const (
 	// proposedDiscardHoldDown is the longest hold-down time for a proposed discard, which drops
 	// legitimate traffic for as long as it stays.
-	proposedDiscardQuiet = 15 * time.Second
+	proposedDiscardHoldDown = 15 * time.Second
 	// limitTolerance is the fraction by which a running rate limit may differ from the proposed
 	// one, so that sampling noise does not replace rules.
 	limitTolerance = 0.05
@@ -44,7 +44,7 @@ func (seen *reportedAttack) usesProposedAction(pol *inventory.Policy) bool {
 // escalationSteps returns the policy's escalation steps for the signal, or nil if there is only
 // one. For a separable limit, first replaces the first action and automatic discards are removed,
 // because senders that may be legitimate are discarded only with approval.
-func (seen *reportedAttack) ladderOf(pol *inventory.Policy, first attack.Action) []inventory.Step {
+func (seen *reportedAttack) escalationSteps(pol *inventory.Policy, first attack.Action) []inventory.Step {
 	steps := pol.Ladder
 	if len(steps) > 1 && seen.HasSeparableLimit() {
 		steps = slices.Clone(steps)
@@ -61,11 +61,11 @@ func (seen *reportedAttack) ladderOf(pol *inventory.Policy, first attack.Action)
 
 // useProposalMatches selects the matches of the signal's proposal. A match that may not be
 // announced is omitted with a warning.
-func (c *chosen) matchProposal(s *policy.State, sig *reportedAttack) reason.Reason {
+func (c *policySelection) useProposalMatches(s *policy.State, sig *reportedAttack) reason.Reason {
 	var last reason.Reason
 	omitted := 0
 	for _, m := range sig.Proposal.Matches {
-		matches, r := c.permitted(s, sig.Signal, attack.Signature{Match: m})
+		matches, r := c.permittedMatches(s, sig.Signal, attack.Signature{Match: m})
 		if r.Code == "" {
 			if sig.Proposal.LimitBitsPerSecond > 0 && sig.Vector != attack.VectorICMPFlood {
 				matches = withoutICMPParts(matches)
@@ -76,7 +76,7 @@ func (c *chosen) matchProposal(s *policy.State, sig *reportedAttack) reason.Reas
 		last = r
 		omitted++
 		if omitted <= maxOmissions {
-			sig.omit(fmt.Sprintf("%q: %s", m, r.Text))
+			sig.warnOmitted(fmt.Sprintf("%q: %s", m, r.Text))
 		}
 	}
 	if omitted > maxOmissions {
@@ -91,7 +91,7 @@ func (c *chosen) matchProposal(s *policy.State, sig *reportedAttack) reason.Reas
 		return reason.TooManyVariants.Textf("the proposal needs %d matches for each destination, at most %d are permitted", len(c.variants), most)
 	}
 	c.proposed = true
-	c.notes = append(c.notes, "proposed by the detector, which "+proposedOutcome(sig.Proposal))
+	c.notes = append(c.notes, "proposed by the detector, which "+proposalOutcomeText(sig.Proposal))
 	return reason.Reason{}
 }
 
@@ -109,27 +109,27 @@ func withoutICMPParts(parts []flowspec.Match) []flowspec.Match {
 	return others
 }
 
-func proposedOutcome(p *attack.Proposal) string {
+func proposalOutcomeText(p *attack.Proposal) string {
 	return fmt.Sprintf("estimates that %.0f %% of the legitimate traffic arrives with these rules, and %.0f %% without",
 		100*p.DeliveredWith, 100*p.DeliveredWithout)
 }
 
 // reuseProposedLimit adopts the rate limit of a running mitigation with the same matches if the
 // proposed limit is within limitTolerance of it.
-func (c *signalCase) reuseProposedLimit() {
+func (c *signalEvaluation) reuseProposedLimit() {
 	p := c.draft
-	if !c.seen.usesProposedAction(p.taken) || p.action.Kind != attack.RateLimit {
+	if !c.reports.usesProposedAction(p.selectedPolicy) || p.action.Kind != attack.RateLimit {
 		return
 	}
 	for m := range c.s.ActiveNear(p.customer.ID, p.cut.Pieces, false) {
-		if m.Policy != p.policy || math.Abs(float64(m.Action.Rate/p.action.Rate)-1) > limitTolerance {
+		if m.Policy != p.policyName || math.Abs(float64(m.Action.Rate/p.action.Rate)-1) > limitTolerance {
 			continue
 		}
 		trial := *p
 		trial.action.Rate = m.Action.Rate
-		if trial.fit(c.s).Code == "" && trial.fits(m) {
+		if trial.makeEnforceable(c.s).Code == "" && trial.isSatisfiedBy(m) {
 			p.action.Rate = m.Action.Rate
-			p.ladder = c.seen.ladderOf(p.taken, p.action)
+			p.ladder = c.reports.escalationSteps(p.selectedPolicy, p.action)
 			return
 		}
 	}
@@ -137,26 +137,26 @@ func (c *signalCase) reuseProposedLimit() {
 
 // unusedProposalText returns a clause that explains why the signal's proposal is not announced, or
 // "" if it has no proposal. selected is the policy that selects the signal, or nil.
-func (c *signalCase) whyNotProposed(taken *inventory.Policy, customer *inventory.Customer) string {
+func (c *signalEvaluation) unusedProposalText(selected *inventory.Policy, customer *inventory.Customer) string {
 	const notUsed = "; the detector's proposal is not used, because "
 	p := c.sig.Proposal
 	switch {
 	case p == nil:
 		return ""
 	case !p.Helps():
-		return notUsed + "it " + proposedOutcome(p)
+		return notUsed + "it " + proposalOutcomeText(p)
 	case c.s.Level() < policy.LevelOutcome:
 		return notUsed + "the cluster is below level 5 (run tidegate cluster finalize, then apply default-proposal from tidegate policy defaults)"
 	}
-	for _, cand := range candidatesOf(c.s).all {
+	for _, cand := range compiledPoliciesOf(c.s).all {
 		if cand.Require != inventory.RequireProposal || !inventory.Selects(cand.Vectors, c.sig.Vector) {
 			continue
 		}
-		if taken != nil && inventory.Selects(cand.Customers, customer.ID) && cand.takes(c.s, c.seen, customer) {
-			return fmt.Sprintf("%spolicy %s is asked before policy %s", notUsed, taken.Name, cand.Name)
+		if selected != nil && inventory.Selects(cand.Customers, customer.ID) && cand.selects(c.s, c.reports, customer) {
+			return fmt.Sprintf("%spolicy %s is asked before policy %s", notUsed, selected.Name, cand.Name)
 		}
-		if why, one := cand.lacks(c.s, c.seen, customer); one {
-			return fmt.Sprintf("%spolicy %s does not take it (%s)", notUsed, cand.Name, why)
+		if text, isNearMiss := cand.nearMissReason(c.s, c.reports, customer); isNearMiss {
+			return fmt.Sprintf("%spolicy %s does not take it (%s)", notUsed, cand.Name, text)
 		}
 	}
 	return notUsed + "no policy with require: proposal takes it (apply default-proposal from tidegate policy defaults)"
@@ -164,40 +164,40 @@ func (c *signalCase) whyNotProposed(taken *inventory.Policy, customer *inventory
 
 // handleDoubtful ends the evaluation, without a rule, for traffic that may be legitimate, unless a
 // policy has opted in and either diverts it or uses its proposal.
-func (c *signalCase) doubtful() (Decision, bool) {
+func (c *signalEvaluation) handleDoubtful() (Decision, bool) {
 	if !c.sig.Doubtful {
 		return Decision{}, false
 	}
-	customer, r := customerOf(c.s, space.Outermost(c.seen.Targets), c.s.Safeguards())
+	customer, r := customerOf(c.s, space.Outermost(c.reports.Targets), c.s.Safeguards())
 	if r.Code == "" && customer.OptedOut(c.sig.Vector).Code == "" {
-		pol := policyFor(c.s, c.seen, customer)
-		canAct := pol != nil && (pol.Diverts() || c.seen.usesProposal(pol))
+		pol := policyFor(c.s, c.reports, customer)
+		canAct := pol != nil && (pol.Diverts() || c.reports.usesProposal(pol))
 		if canAct && !c.sig.Surge {
 			return Decision{}, false
 		}
 	}
-	return c.standDown(reason.Doubtful.Textf("no rule: the new traffic to %s may be legitimate%s",
-		space.List(c.sig.Targets), explained(c.sig))), true
+	return c.observeAndDetach(reason.Doubtful.Textf("no rule: the new traffic to %s may be legitimate%s",
+		space.List(c.sig.Targets), explanationText(c.sig))), true
 }
 
 // handleRenewOnly decides on a signal whose detector has no fresh samples. The decision has no
 // changes; the leader renews the mitigation based on the verdict.
-func (c *signalCase) renewsOnly() (Decision, bool) {
+func (c *signalEvaluation) handleRenewOnly() (Decision, bool) {
 	if !c.sig.RenewOnly {
 		return Decision{}, false
 	}
-	m, ok := c.s.Mitigation(c.att.Mitigation)
-	ongoing := ok && !c.att.Ended
+	m, ok := c.s.Mitigation(c.stored.Mitigation)
+	ongoing := ok && !c.stored.Ended
 	running := ongoing && (m.Phase == policy.Active || m.Phase == policy.Pending)
 	if !running {
-		return observe(reason.NothingToRenew, 0, "attack %q of %s has no mitigation to renew, and starts one only with fresh samples",
+		return observef(reason.NothingToRenew, 0, "attack %q of %s has no mitigation to renew, and starts one only with fresh samples",
 			c.sig.AttackID, c.sig.Source), true
 	}
-	if r := byHandOnly(m, c.s); r.Code != "" {
-		return observed(r), true
+	if r := checkOptOut(m, c.s); r.Code != "" {
+		return observeDecision(r), true
 	}
 	if pol, known := c.s.Policy(m.Policy); !known || pol.Mode == inventory.ModeObserve {
-		return observe(reason.NothingToRenew, 0, "M%d is not renewed: policy %s no longer acts", m.ID, m.Policy), true
+		return observef(reason.NothingToRenew, 0, "M%d is not renewed: policy %s no longer acts", m.ID, m.Policy), true
 	}
-	return repetition(m), true
+	return repetitionDecision(m), true
 }

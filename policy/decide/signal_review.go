@@ -32,16 +32,16 @@ func sameReporter(a *policy.Attack, other *policy.Attack) bool {
 
 // tracksSignatures reports whether the signal has signatures or a proposal, and the cluster level
 // permits logging them.
-func (c *signalCase) remembersSignatures() bool {
+func (c *signalEvaluation) tracksSignatures() bool {
 	return c.s.Level() >= policy.LevelOutcome && (len(c.sig.Signatures) > 0 || c.sig.Proposal != nil)
 }
 
 // recordSignatures fills in the Signatures of the attack's next record: its earlier withdrawals,
 // and the matches that the signal wants discarded.
-func (c *signalCase) rememberSignatures() {
-	out := &c.attack.Attack.Signatures
-	out.Withdrawn = c.att.Signatures.Withdrawn
-	if !c.remembersSignatures() {
+func (c *signalEvaluation) recordSignatures() {
+	out := &c.update.Attack.Signatures
+	out.Withdrawn = c.stored.Signatures.Withdrawn
+	if !c.tracksSignatures() {
 		return
 	}
 	out.PartOf = c.sig.PartOf
@@ -58,11 +58,11 @@ func (c *signalCase) rememberSignatures() {
 // narrowSignalMatches removes from the signal's matches the traffic that a person withdrew, and the
 // services that another collector exempts. It returns a decision and true if all matches were
 // withdrawn.
-func (c *signalCase) reviewed() (Decision, bool) {
-	if !c.remembersSignatures() || c.sig.RenewOnly {
+func (c *signalEvaluation) narrowSignalMatches() (Decision, bool) {
+	if !c.tracksSignatures() || c.sig.RenewOnly {
 		return Decision{}, false
 	}
-	siblings, peers := c.neighbours()
+	siblings, peers := c.relatedAttacks()
 	if c.current == nil {
 		// A new part of an attack must not restore matches that were withdrawn from another part.
 		for _, a := range siblings {
@@ -70,29 +70,29 @@ func (c *signalCase) reviewed() (Decision, bool) {
 		}
 	}
 	if !c.sig.Doubtful {
-		for _, w := range c.attack.Attack.Signatures.Withdrawn {
-			if !c.leaveOutWithdrawn(&w) {
-				return c.staysWithdrawn(&w), true
+		for _, w := range c.update.Attack.Signatures.Withdrawn {
+			if !c.excludeWithdrawnMatches(&w) {
+				return c.observeWithdrawn(&w), true
 			}
 		}
 	}
-	if len(c.attack.Attack.Signatures.Discards) > 0 {
-		c.sparePeerServices(peers)
+	if len(c.update.Attack.Signatures.Discards) > 0 {
+		c.exemptPeerServices(peers)
 	}
 	return Decision{}, false
 }
 
 // relatedAttacks returns the other attacks on the signal's targets. siblings are the other parts of
 // the same attack, and peers are recent attacks with discards from other detectors or collectors.
-func (c *signalCase) neighbours() (siblings, peers []*policy.Attack) {
-	mine := &c.attack.Attack
-	for _, t := range mine.Targets {
+func (c *signalEvaluation) relatedAttacks() (siblings, peers []*policy.Attack) {
+	own := &c.update.Attack
+	for _, t := range own.Targets {
 		for _, a := range c.s.AttacksNear(t) {
-			itself := a.Source == mine.Source && a.AttackID == mine.AttackID
-			recent := c.e.At.Sub(a.At) < policy.AttackWindow && stillReported(a, c.s, c.e.At) && trustIn(c.s, a.Source) > 0
+			itself := a.Source == own.Source && a.AttackID == own.AttackID
+			recent := c.e.At.Sub(a.At) < policy.AttackWindow && stillReported(a, c.s, c.e.At) && detectorTrust(c.s, a.Source) > 0
 			switch {
 			case itself || slices.Contains(siblings, a) || slices.Contains(peers, a):
-			case sameReporter(a, mine):
+			case sameReporter(a, own):
 				siblings = append(siblings, a)
 			case recent && len(a.Signatures.Discards) > 0 && len(peers) < policy.MaxCauses:
 				peers = append(peers, a)
@@ -102,34 +102,34 @@ func (c *signalCase) neighbours() (siblings, peers []*policy.Attack) {
 	return siblings, peers
 }
 
-func (c *signalCase) inheritWithdrawals(from *policy.Attack) {
+func (c *signalEvaluation) inheritWithdrawals(from *policy.Attack) {
 	for _, w := range from.Signatures.Withdrawn {
-		c.noteWithdrawal(w)
+		c.recordWithdrawal(w)
 	}
 	if m, ok := c.s.Mitigation(from.Mitigation); ok && m.EndedByPerson() {
-		c.noteWithdrawal(withdrawalOf(m))
+		c.recordWithdrawal(withdrawalOf(m))
 	}
 }
 
-func (c *signalCase) noteWithdrawal(w policy.Withdrawal) {
-	list := &c.attack.Attack.Signatures.Withdrawn
+func (c *signalEvaluation) recordWithdrawal(w policy.Withdrawal) {
+	list := &c.update.Attack.Signatures.Withdrawn
 	if !slices.ContainsFunc(*list, func(known policy.Withdrawal) bool { return known.Mitigation == w.Mitigation }) {
 		*list = append(slices.Clip(*list), w)
 	}
 }
 
-func withdrawalConcerns(w *policy.Withdrawal, targets []netip.Prefix) bool {
+func withdrawalOverlaps(w *policy.Withdrawal, targets []netip.Prefix) bool {
 	return len(space.Intersect(space.Outermost(targets), w.Targets)) > 0
 }
 
 // excludeWithdrawnMatches narrows the signal's matches so that they exclude the traffic of w, and
 // reports whether any remain. A match that overlaps w and has the same vector describes the same
 // traffic, so it is removed entirely.
-func (c *signalCase) leaveOutWithdrawn(w *policy.Withdrawal) bool {
-	if !withdrawalConcerns(w, c.sig.Targets) {
+func (c *signalEvaluation) excludeWithdrawnMatches(w *policy.Withdrawal) bool {
+	if !withdrawalOverlaps(w, c.sig.Targets) {
 		return true
 	}
-	if len(c.attack.Attack.Signatures.Withdrawn) > maxWithdrawals {
+	if len(c.update.Attack.Signatures.Withdrawn) > maxWithdrawals {
 		return false
 	}
 	changed, left := c.rewriteMatches(func(m flowspec.Match) []flowspec.Match {
@@ -153,10 +153,10 @@ func (c *signalCase) leaveOutWithdrawn(w *policy.Withdrawal) bool {
 
 // withdrawalHitBy returns a withdrawal of the attack whose traffic overlaps the matches, or nil if
 // there is none.
-func (c *signalCase) withdrawalHitBy(matches []flowspec.Match) *policy.Withdrawal {
-	for _, w := range c.attack.Attack.Signatures.Withdrawn {
-		hit := slices.ContainsFunc(matches, func(m flowspec.Match) bool { return len(meeting(m, w.Matches)) > 0 })
-		if hit && withdrawalConcerns(&w, c.sig.Targets) {
+func (c *signalEvaluation) withdrawalHitBy(matches []flowspec.Match) *policy.Withdrawal {
+	for _, w := range c.update.Attack.Signatures.Withdrawn {
+		hit := slices.ContainsFunc(matches, func(m flowspec.Match) bool { return len(overlappingMatches(m, w.Matches)) > 0 })
+		if hit && withdrawalOverlaps(&w, c.sig.Targets) {
 			return &w
 		}
 	}
@@ -166,13 +166,13 @@ func (c *signalCase) withdrawalHitBy(matches []flowspec.Match) *policy.Withdrawa
 // observeWithdrawn returns the decision for a signal that reports only the withdrawn traffic of w.
 // It also detaches the attack from its current mitigation, because the signal no longer supports a
 // rule for a later vector.
-func (c *signalCase) staysWithdrawn(w *policy.Withdrawal) Decision {
+func (c *signalEvaluation) observeWithdrawn(w *policy.Withdrawal) Decision {
 	why := reason.StaysWithdrawn.Textf("M%d for attack %q was withdrawn: start one manually, or send the attack under another id",
 		w.Mitigation, c.sig.AttackID)
 	if m, ok := c.s.Mitigation(w.Mitigation); ok {
-		why = staysWithdrawn(c.sig, m).Verdict.Reason
+		why = stillWithdrawnDecision(c.sig, m).Verdict.Reason
 	}
-	d := c.standDown(why)
+	d := c.observeAndDetach(why)
 	d.Verdict.Mitigation = w.Mitigation
 	return d
 }
@@ -180,10 +180,10 @@ func (c *signalCase) staysWithdrawn(w *policy.Withdrawal) Decision {
 // linkToWithdrawnMitigation links an attack that loses its rules to its most recently withdrawn
 // mitigation, and reports whether there is one. An unmitigated attack would be forgotten within
 // minutes, together with its withdrawals.
-func (c *signalCase) keepWithdrawn() bool {
-	for _, w := range slices.Backward(c.attack.Attack.Signatures.Withdrawn) {
+func (c *signalEvaluation) linkToWithdrawnMitigation() bool {
+	for _, w := range slices.Backward(c.update.Attack.Signatures.Withdrawn) {
 		if _, ok := c.s.Mitigation(w.Mitigation); ok {
-			c.attack.Attack.Mitigation = w.Mitigation
+			c.update.Attack.Mitigation = w.Mitigation
 			return true
 		}
 	}
@@ -191,13 +191,13 @@ func (c *signalCase) keepWithdrawn() bool {
 }
 
 // hasOtherVector reports whether the signal has a signature that matches no packet of m.
-func (c *signalCase) hasOtherVector(m *policy.Mitigation) bool {
-	return c.remembersSignatures() &&
-		slices.ContainsFunc(c.sig.Signatures, func(g attack.Signature) bool { return len(meeting(g.Match, m.AttackMatches())) == 0 })
+func (c *signalEvaluation) hasOtherVector(m *policy.Mitigation) bool {
+	return c.tracksSignatures() &&
+		slices.ContainsFunc(c.sig.Signatures, func(g attack.Signature) bool { return len(overlappingMatches(g.Match, m.AttackMatches())) == 0 })
 }
 
 // overlappingMatches returns the elements of matches that have some packet in common with m.
-func meeting(m flowspec.Match, matches []flowspec.Match) []flowspec.Match {
+func overlappingMatches(m flowspec.Match, matches []flowspec.Match) []flowspec.Match {
 	var out []flowspec.Match
 	for _, other := range matches {
 		if !m.Disjoint(other) {
@@ -210,7 +210,7 @@ func meeting(m flowspec.Match, matches []flowspec.Match) []flowspec.Match {
 // rewriteMatches applies rewrite to each signature and each proposed match of the signal, and
 // reports whether any changed and whether any remain. If some remain, it replaces c.sig with the
 // rewritten copy.
-func (c *signalCase) rewriteMatches(rewrite func(flowspec.Match) []flowspec.Match) (changed, left bool) {
+func (c *signalEvaluation) rewriteMatches(rewrite func(flowspec.Match) []flowspec.Match) (changed, left bool) {
 	noting := func(m flowspec.Match) []flowspec.Match {
 		out := rewrite(m)
 		changed = changed || len(out) != 1 || !out[0].Equal(m)

@@ -22,33 +22,33 @@ const (
 	rebalanceShare = 0.05
 	// minRebalanceInterval prevents a flood that moves between destinations from causing a stream
 	// of BGP updates.
-	rebalanceEvery = 20 * time.Second
+	minRebalanceInterval = 20 * time.Second
 )
 
 // recordRevision records in m the detector's reason for revising the rules, if revision is not
 // empty. m must be an unshared copy.
-func noteRevision(s *policy.State, m *policy.Mitigation, why string, e policy.Entry) {
+func recordRevision(s *policy.State, m *policy.Mitigation, revision string, e policy.Entry) {
 	switch {
-	case why == "":
+	case revision == "":
 	case s.Level() < policy.LevelIncident:
-		addNotes(m, "revised: "+why)
+		addNotes(m, "revised: "+revision)
 	default:
-		m.AddEvent(policy.Event{At: e.At, What: policy.EventRevised, By: e.By, Code: reason.Mitigated, Text: why})
+		m.AddEvent(policy.Event{At: e.At, What: policy.EventRevised, By: e.By, Code: reason.Mitigated, Text: revision})
 	}
 }
 
 // rebalance redistributes the rate limit of the attack's current mitigation if the traffic has
 // moved between its destinations. Only the mitigation's first cause triggers this. It returns false
 // if nothing changes.
-func (c *signalCase) rebalance() (Decision, bool) {
+func (c *signalEvaluation) rebalance() (Decision, bool) {
 	m := c.current
 	if len(c.draft.limitShares) == 0 || m.Action.Kind != attack.RateLimit || c.s.Level() < policy.LevelIncident {
 		return Decision{}, false
 	}
-	leads := len(m.Causes) > 0 && c.attack.Attack.IsCause(m.Causes[0])
-	due := c.e.At.Sub(lastRevised(m)) >= rebalanceEvery
+	leads := len(m.Causes) > 0 && c.update.Attack.IsCause(m.Causes[0])
+	due := c.e.At.Sub(lastRevisedAt(m)) >= minRebalanceInterval
 	mayRebalance := leads && due && slices.Equal(m.Targets, c.draft.targets)
-	if !mayRebalance || c.draft.mayStart(c.s, c.e).Code != "" {
+	if !mayRebalance || c.draft.checkStartAllowed(c.s, c.e).Code != "" {
 		return Decision{}, false
 	}
 	rules, refusal := makeRules(partsOf(m), m.Action, c.draft.limitShares)
@@ -58,17 +58,17 @@ func (c *signalCase) rebalance() (Decision, bool) {
 	}
 	next := *m
 	next.Rules = rules
-	noteRevision(c.s, &next, fmt.Sprintf("the traffic to %s needs a larger share of the rate limit", space.List(starved)), c.e)
-	d := repetition(&next)
+	recordRevision(c.s, &next, fmt.Sprintf("the traffic to %s needs a larger share of the rate limit", space.List(starved)), c.e)
+	d := repetitionDecision(&next)
 	d.Changes = []policy.Change{&policy.PutMitigation{Mitigation: &next}}
 	return d, true
 }
 
 // starvedDestinations returns the destinations to which the rules of m pass far less traffic than
 // the desired rules would.
-func starvedDestinations(m *policy.Mitigation, wanted []flowspec.Rule) []netip.Prefix {
+func starvedDestinations(m *policy.Mitigation, desired []flowspec.Rule) []netip.Prefix {
 	has := ratesByDestination(m.Rules)
-	needs := ratesByDestination(wanted)
+	needs := ratesByDestination(desired)
 	var starved []netip.Prefix
 	for _, p := range m.Cut.Pieces {
 		if needs[p] > rebalanceFactor*has[p] && needs[p]-has[p] > rebalanceShare*m.Action.Limit() {
@@ -78,7 +78,7 @@ func starvedDestinations(m *policy.Mitigation, wanted []flowspec.Rule) []netip.P
 	return starved
 }
 
-func lastRevised(m *policy.Mitigation) time.Time {
+func lastRevisedAt(m *policy.Mitigation) time.Time {
 	for _, event := range slices.Backward(m.History) {
 		if event.What == policy.EventRevised {
 			return event.At

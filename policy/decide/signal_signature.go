@@ -15,10 +15,10 @@ import (
 
 // fallbackLevel specifies how much precision the evaluation of a signal has given up because a more
 // precise response was impossible.
-type fallback uint8
+type fallbackLevel uint8
 
 const (
-	noFallback fallback = iota
+	noFallback fallbackLevel = iota
 	// withoutRequirement skips the policies that have a requirement.
 	withoutRequirement
 	// withoutTrust additionally ignores trust_hints.
@@ -26,7 +26,7 @@ const (
 )
 
 // meetsRequirement reports whether the signal meets a policy's requirement on its evidence.
-func (seen *reportedAttack) meets(r inventory.Requirement) bool {
+func (seen *reportedAttack) meetsRequirement(r inventory.Requirement) bool {
 	switch {
 	case r == "":
 		return true
@@ -47,24 +47,24 @@ func (seen *reportedAttack) meets(r inventory.Requirement) bool {
 
 // chooseMatches sets the matches that the selected policy uses for the signal, from its proposal,
 // signatures, hints or vector.
-func (c *chosen) match(s *policy.State, sig *reportedAttack) (r reason.Reason) {
+func (c *policySelection) chooseMatches(s *policy.State, sig *reportedAttack) (r reason.Reason) {
 	pol, family := c.policy, space.FamilyOf(c.targets[0])
 	action, trusts := pol.First().Action, pol.TrustHints > 0 && sig.fallback < withoutTrust
 	switch {
 	case action.Scrubber != "":
 		c.variants = policy.MatchAll(family)
 	case action.RouteKind() != wanted.FlowSpec:
-		c.variants, c.notes, r = matchesOf(sig.Signal, action, family)
+		c.variants, c.notes, r = matchesForSignal(sig.Signal, action, family)
 	case sig.usesProposal(pol):
-		return c.matchProposal(s, sig)
+		return c.useProposalMatches(s, sig)
 	case len(sig.Signatures) > 0 && (trusts || len(pol.MatchOn) == 0):
 		c.trusted = trusts
-		return c.matchSignatures(s, sig)
+		return c.useSignatureMatches(s, sig)
 	case pol.Require != "" || trusts && sig.confidence >= pol.TrustHints:
 		c.trusted = true
 		c.variants, c.notes, r = attack.TrustedHints(sig.Signal)
 	default:
-		c.variants, c.notes, r = matchesOf(pol.Narrowed(sig.Signal), action, family)
+		c.variants, c.notes, r = matchesForSignal(pol.Narrowed(sig.Signal), action, family)
 		if len(sig.Signatures) > 0 && sig.fallback == noFallback {
 			sig.warnings = append(sig.warnings, fmt.Sprintf("the signatures are not used: policy %s has match_on and no trust_hints", pol.Name))
 		}
@@ -79,13 +79,13 @@ func (c *chosen) match(s *policy.State, sig *reportedAttack) (r reason.Reason) {
 
 // useSignatureMatches selects the matches of the signal's signatures. An unusable signature is
 // omitted with a warning, and never widened.
-func (c *chosen) matchSignatures(s *policy.State, sig *reportedAttack) reason.Reason {
+func (c *policySelection) useSignatureMatches(s *policy.State, sig *reportedAttack) reason.Reason {
 	var last reason.Reason
 	for _, g := range sig.Signatures {
-		matches, r := c.usable(s, sig.Signal, g)
+		matches, r := c.usableMatches(s, sig.Signal, g)
 		if r.Code != "" {
 			last = r
-			sig.omit(fmt.Sprintf("%s: %s", g, r.Text))
+			sig.warnOmitted(fmt.Sprintf("%s: %s", g, r.Text))
 			continue
 		}
 		c.variants, c.signatures = append(c.variants, matches...), append(c.signatures, g)
@@ -103,16 +103,16 @@ func (c *chosen) matchSignatures(s *policy.State, sig *reportedAttack) reason.Re
 
 // usableMatches is like permittedMatches, but also refuses a signature that matches too much
 // legitimate traffic if the policy has a requirement.
-func (c *chosen) usable(s *policy.State, sig *attack.Signal, g attack.Signature) ([]flowspec.Match, reason.Reason) {
+func (c *policySelection) usableMatches(s *policy.State, sig *attack.Signal, g attack.Signature) ([]flowspec.Match, reason.Reason) {
 	if c.policy.Require != "" && g.Collateral() > attack.CleanShare {
 		return nil, reason.NoSafeRule.Textf("it matches too much legitimate traffic")
 	}
-	return c.permitted(s, sig, g)
+	return c.permittedMatches(s, sig, g)
 }
 
 // permittedMatches returns the matches of a signature, or a refusal if a customer's opt-out,
 // protected space or a router's profile rules them out.
-func (c *chosen) permitted(s *policy.State, sig *attack.Signal, g attack.Signature) ([]flowspec.Match, reason.Reason) {
+func (c *policySelection) permittedMatches(s *policy.State, sig *attack.Signal, g attack.Signature) ([]flowspec.Match, reason.Reason) {
 	matches, r := g.Matches()
 	if r.Code != "" {
 		return nil, r
@@ -122,7 +122,7 @@ func (c *chosen) permitted(s *policy.State, sig *attack.Signal, g attack.Signatu
 	for _, v := range c.customer.ManualVectors {
 		for _, m := range matches {
 			overlapsOptOut := v.Overlaps(m) && !sig.Vector.Contains(m)
-			withinOptOut := v.Contains(m) && !sig.Vector.Within(v, m.Family) && !onlyLaterFragments(&m)
+			withinOptOut := v.Contains(m) && !sig.Vector.Within(v, m.Family) && !onlyNonInitialFragments(&m)
 			if overlapsOptOut || withinOptOut {
 				return nil, c.customer.OptedOut(v)
 			}
@@ -132,13 +132,13 @@ func (c *chosen) permitted(s *policy.State, sig *attack.Signal, g attack.Signatu
 		return nil, r
 	}
 	trial := draft{origin: policy.FromPolicy, targets: c.targets, cut: policy.Cut{Pieces: c.targets}, variants: matches, action: c.action, groups: c.policy.Groups}
-	return matches, trial.fitRouters(s)
+	return matches, trial.fitMatchesToRouters(s)
 }
 
 // nextFallback returns the less precise fallback level that may succeed where the decision d did
 // not. It returns false if d is final.
-func (c *signalCase) nextFallback(d *Decision) (fallback, bool) {
-	pol := c.chosen.policy
+func (c *signalEvaluation) nextFallback(d *Decision) (fallbackLevel, bool) {
+	pol := c.selection.policy
 	if pol == nil {
 		return 0, false
 	}
@@ -155,35 +155,35 @@ func (c *signalCase) nextFallback(d *Decision) (fallback, bool) {
 		widen = hints
 	case reason.RouterProfile, reason.TooManyVariants:
 		// Without a known capacity, a fixed coarse limit may be worse than none.
-		widen = hints || c.chosen.customer.Bottleneck() > 0
+		widen = hints || c.selection.customer.Bottleneck() > 0
 	case reason.RouterEntries, reason.RouterBudget:
 		widen = hints && c.current == nil
 	default:
 	}
-	return withoutTrust, widen && (pol.Require != "" || c.chosen.trusted)
+	return withoutTrust, widen && (pol.Require != "" || c.selection.trusted)
 }
 
 // widensMeasuredMatch reports whether a fallback would filter by a match that the detector has not
 // measured, instead of the signal's clean signatures.
-func (c *signalCase) widensMeasured() bool {
-	diverts := c.chosen.policy != nil && c.chosen.policy.First().Action.Diverts()
-	return c.sig.HasCleanSignatures() && len(c.chosen.signatures) == 0 && !diverts
+func (c *signalEvaluation) widensMeasuredMatch() bool {
+	diverts := c.selection.policy != nil && c.selection.policy.First().Action.Diverts()
+	return c.sig.HasCleanSignatures() && len(c.selection.signatures) == 0 && !diverts
 }
 
 // reuseSignatures gives the draft the matches of a running mitigation if they differ only by
 // sampling noise, so that rules do not churn. If two collectors share the mitigation, the matches
 // follow the one whose attack is its first cause.
-func (c *signalCase) reuseSignatures() {
+func (c *signalEvaluation) reuseSignatures() {
 	p := c.draft
 	proposedDiscard := p.proposed && p.action.Kind == attack.Discard
-	if len(c.chosen.signatures) == 0 && !proposedDiscard {
+	if len(c.selection.signatures) == 0 && !proposedDiscard {
 		return
 	}
 	if c.sig.Revision != "" { // A revision is deliberate, however small the change is.
 		return
 	}
 	for m := range c.s.ActiveNear(p.customer.ID, p.cut.Pieces, false) {
-		if m.Policy != p.policy || !targetsWithin(p.targets, m.Targets) || !attack.NearlyCovers(m.AttackMatches(), p.variants) {
+		if m.Policy != p.policyName || !targetsWithin(p.targets, m.Targets) || !attack.NearlyCovers(m.AttackMatches(), p.variants) {
 			continue
 		}
 		// The detector may have abandoned m because it does harm. Lower cluster levels do not
@@ -192,15 +192,15 @@ func (c *signalCase) reuseSignatures() {
 		if older && (wasRevised(c.current) || c.s.Level() < policy.LevelIncident) {
 			continue
 		}
-		follows := m.Phase == policy.Active && len(m.Causes) > 0 && !c.attack.Attack.IsCause(m.Causes[0])
+		follows := m.Phase == policy.Active && len(m.Causes) > 0 && !c.update.Attack.IsCause(m.Causes[0])
 		alike := attack.NearlyCovers(p.variants, m.AttackMatches())
 		// Discards must not be widened, because that could block a service that only this detector
 		// sees.
-		mayBeWider := follows && len(c.attack.Attack.Signatures.Discards) == 0
-		reusable := alike && (follows || c.e.At.Sub(m.Created) < narrowEvery)
+		mayBeWider := follows && len(c.update.Attack.Signatures.Discards) == 0
+		reusable := alike && (follows || c.e.At.Sub(m.Created) < minNarrowInterval)
 		if mayBeWider || reusable {
 			trial := *p
-			if trial.variants = m.AttackMatches(); trial.fit(c.s).Code == "" && trial.fits(m) {
+			if trial.variants = m.AttackMatches(); trial.makeEnforceable(c.s).Code == "" && trial.isSatisfiedBy(m) {
 				p.variants = m.AttackMatches()
 				return
 			}
@@ -210,16 +210,16 @@ func (c *signalCase) reuseSignatures() {
 
 // lostEvidence reports whether the policy of the attack's current mitigation has a requirement that
 // the latest signal no longer meets.
-func (c *signalCase) lostEvidence() bool {
+func (c *signalEvaluation) lostEvidence() bool {
 	if c.current == nil {
 		return false
 	}
 	pol, ok := c.s.Policy(c.current.Policy)
-	return ok && !c.seen.meets(pol.Require)
+	return ok && !c.reports.meetsRequirement(pol.Require)
 }
 
 // warnOmitted records a warning that a signature or proposed match gets no rule.
-func (seen *reportedAttack) omit(why string) {
-	seen.warnings = append(seen.warnings, policy.OmittedSignature+why)
-	seen.omitted = append(seen.omitted, policy.OmittedSignature+why)
+func (seen *reportedAttack) warnOmitted(detail string) {
+	seen.warnings = append(seen.warnings, policy.OmittedSignature+detail)
+	seen.omitted = append(seen.omitted, policy.OmittedSignature+detail)
 }

@@ -12,24 +12,24 @@ import (
 
 // keepOrNarrow keeps the attack on current, which already covers it, and narrows current if fewer
 // targets are reported. If it cannot narrow yet, it records why and may schedule the narrowing.
-func (p *draft) keepCurrent(s *policy.State, attack *policy.PutAttack, current *policy.Mitigation, alone bool, e policy.Entry) Decision {
-	if d, yes := p.narrow(s, current, attack, e); yes {
+func (p *draft) keepOrNarrow(s *policy.State, attack *policy.PutAttack, current *policy.Mitigation, onlyCause bool, e policy.Entry) Decision {
+	if d, narrowed := p.decideNarrowing(s, current, attack, e); narrowed {
 		return d
 	}
-	d := repetition(current)
-	why := p.whyUnchanged(current, alone, e)
-	if why != "" {
-		d.Verdict.Reason.Text += "; " + why
+	d := repetitionDecision(current)
+	explanation := p.notNarrowedText(current, onlyCause, e)
+	if explanation != "" {
+		d.Verdict.Reason.Text += "; " + explanation
 	}
-	tells, schedules := !notedUnchanged(current), current.NarrowAt.IsZero() && p.shrinks(s, current, &attack.Attack)
-	needsUpdate := tells || schedules
-	if why != "" && needsUpdate && current.Phase == policy.Active {
+	addsEvent, schedules := !hasNotNarrowedEvent(current), current.NarrowAt.IsZero() && p.attackHasShrunk(s, current, &attack.Attack)
+	needsUpdate := addsEvent || schedules
+	if explanation != "" && needsUpdate && current.Phase == policy.Active {
 		cp := *current
-		if tells {
-			cp.AddEvent(policy.Event{At: e.At, What: policy.EventHeld, By: e.By, Code: reason.Repetition, Text: why})
+		if addsEvent {
+			cp.AddEvent(policy.Event{At: e.At, What: policy.EventHeld, By: e.By, Code: reason.Repetition, Text: explanation})
 		}
 		if schedules {
-			narrowLater(&cp, e)
+			setNarrowTime(&cp, e)
 		}
 		attack.Attack.Mitigation = cp.ID
 		d.Mitigations, d.Changes = []*policy.Mitigation{&cp}, []policy.Change{&policy.PutMitigation{Mitigation: &cp}, attack}
@@ -39,12 +39,12 @@ func (p *draft) keepCurrent(s *policy.State, attack *policy.PutAttack, current *
 
 // startForSignal starts a mitigation from the draft, and moves the attack to it from its current
 // and pending mitigations. If a limit on the start rate is reached, the verdict is Retry.
-func (p *draft) begin(s *policy.State, found *surveyed, attack *policy.PutAttack, current *policy.Mitigation, e policy.Entry) Decision {
-	m, r := p.mitigation(s, e)
+func (p *draft) startForSignal(s *policy.State, found *relatedMitigations, attack *policy.PutAttack, current *policy.Mitigation, e policy.Entry) Decision {
+	m, r := p.newMitigation(s, e)
 	if r.Code != "" {
 		return refuse(r)
 	}
-	if r, until := p.tooFast(s, len(m.Rules), e); r.Code != "" {
+	if r, until := p.checkStartRate(s, len(m.Rules), e); r.Code != "" {
 		return Decision{Verdict: policy.Verdict{Kind: policy.Retry, Reason: r, RetryAfter: until}}
 	}
 	m.Notes = append(m.Notes, found.notes...)
@@ -52,16 +52,16 @@ func (p *draft) begin(s *policy.State, found *surveyed, attack *policy.PutAttack
 	attack.Attack.Mitigation = m.ID
 	d := Decision{Verdict: policy.Verdict{Kind: policy.Mitigated, Reason: m.Reason, Mitigation: m.ID}, Mitigations: []*policy.Mitigation{m}}
 	d.Changes = append(d.Changes, &policy.PutMitigation{Mitigation: m})
-	p.joinOthers(&d, m, e)
-	p.gathers(s, &d, m, e)
-	p.tellCollateral(&d, m)
+	p.addConfirmingCauses(&d, m, e)
+	p.absorbReplaced(s, &d, m, e)
+	p.reportCollateral(&d, m)
 	if !slices.Contains(found.weaker, current) {
 		// Otherwise withSuperseded ends current and moves all of its attacks.
 		d.moveCause(current, attack, m, e)
 	}
-	d.leavePendingFor(s, attack, m.ID, e)
+	d.detachMovedAttack(s, attack, m.ID, e)
 	d.Changes = append(d.Changes, attack)
-	return d.superseding(s, m, found.weaker, e)
+	return d.withSuperseded(s, m, found.weaker, e)
 }
 
 // moveCause removes the attack from current, its previous mitigation, and describes the effect on
@@ -71,8 +71,8 @@ func (d *Decision) moveCause(current *policy.Mitigation, attack *policy.PutAttac
 		return
 	}
 	end := policy.EndSuperseded
-	revisedNow := wasRevised(to) && lastRevised(to).Equal(e.At)
-	if hidesAttack(current, to.Targets, to.Vector, revisedNow) {
+	revisedNow := wasRevised(to) && lastRevisedAt(to).Equal(e.At)
+	if offloadMayHideAttack(current, to.Targets, to.Vector, revisedNow) {
 		end = policy.EndAttackOver // This keeps current in place until its offload hold ends.
 	}
 	d.removeCause(current, attack, end, fmt.Sprintf("the attack moved to M%d", to.ID), e)
@@ -85,7 +85,7 @@ func (d *Decision) moveCause(current *policy.Mitigation, attack *policy.PutAttac
 			text = fmt.Sprintf("M%d stays for the rest of its probe, until %s", current.ID, now.EndsAt.UTC().Format(time.RFC3339))
 		}
 	default:
-		noteTakeOver(to, []*policy.Mitigation{current}, "", e)
+		recordReplacement(to, []*policy.Mitigation{current}, "", e)
 	}
 	d.Verdict.Reason.Text += "; " + text
 }

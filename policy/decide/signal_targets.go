@@ -51,7 +51,7 @@ func splitWideTargets(s *policy.State, sig *attack.Signal) *attack.Signal {
 // refineInfrastructureRefusal returns the refusal r with the code reason.Infrastructure if it
 // concerns an analysed attack on the network's own infrastructure. Other signals keep the code
 // target_protected, which their senders may rely on.
-func (seen *reportedAttack) onInfrastructure(s *policy.State, r reason.Reason) reason.Reason {
+func (seen *reportedAttack) refineInfrastructureRefusal(s *policy.State, r reason.Reason) reason.Reason {
 	analysed := len(seen.Signatures) > 0 || seen.Inseparable
 	if r.Code != reason.TargetProtected || !analysed {
 		return r
@@ -67,5 +67,5 @@ func (seen *reportedAttack) onInfrastructure(s *policy.State, r reason.Reason) r
 		}
 	}
 	return reason.Infrastructure.Textf("no rule for the %s on the network's own infrastructure: %s; filter it with an infrastructure ACL%s",
-		seen.Vector.Words(), r.Text, explained(seen.Signal))
+		seen.Vector.Words(), r.Text, explanationText(seen.Signal))
 }

@@ -17,7 +17,7 @@ import (
 func TokenRoles() []string { return []string{"viewer", "operator", "detector", "customer"} }
 
 // maxCallsPerSecond is the highest rate limit that a token may specify.
-const maxCalls = 100_000
+const maxCallsPerSecond = 100_000
 
 // CreateTokenRequest creates an API token that is valid for Lifetime.
 type CreateTokenRequest struct {
@@ -33,7 +33,7 @@ func (*CreateTokenRequest) isRequest() {}
 func (*RevokeTokenRequest) isRequest() {}
 
 // checkTokenScope validates that the token's customer and detector fields suit its role.
-func (vs *violations) tokenOf(s *policy.State, t *policy.Token) {
+func (vs *violations) checkTokenScope(s *policy.State, t *policy.Token) {
 	switch _, known := s.Customer(t.Customer); {
 	case t.Role != "customer" && t.Customer != "":
 		vs.add("customer", "leave it out, or write role customer", "a token of role %s belongs to no customer", inventory.Clip(t.Role))
@@ -60,15 +60,15 @@ func (r *CreateTokenRequest) validate(s *policy.State) []reason.Violation {
 	if !slices.Contains(TokenRoles(), t.Role) {
 		vs.add("role", "write "+strings.Join(TokenRoles(), ", ")+"; members, admins and approvers show a certificate", "a token has no role %q", inventory.Clip(t.Role))
 	}
-	vs.tokenOf(s, t)
+	vs.checkTokenScope(s, t)
 	if r.Lifetime < inventory.ShortestLife || r.Lifetime > policy.MaxTokenLifetime {
 		vs.add("lifetime", fmt.Sprintf("write %s to %s", reason.Span(inventory.ShortestLife), reason.Span(policy.MaxTokenLifetime)), "a token cannot be valid for %s", r.Lifetime)
 	}
 	if t.Person != "" && !inventory.IsName(t.Person) {
 		vs.add("person", "write the name as it stands in that person's certificate, without the role", "%q is not a name", inventory.Clip(t.Person))
 	}
-	if t.PerSecond < 0 || t.PerSecond > maxCalls {
-		vs.add("per_second", fmt.Sprintf("write 1 to %d calls a second, or leave it out", maxCalls), "%d is no bound", t.PerSecond)
+	if t.PerSecond < 0 || t.PerSecond > maxCallsPerSecond {
+		vs.add("per_second", fmt.Sprintf("write 1 to %d calls a second, or leave it out", maxCallsPerSecond), "%d is no bound", t.PerSecond)
 	}
 	if t.Hash == [32]byte{} {
 		vs.add("hash", "send the SHA-256 of the token, in hexadecimal digits", "it is missing")
@@ -78,7 +78,7 @@ func (r *CreateTokenRequest) validate(s *policy.State) []reason.Violation {
 
 func decideCreateToken(s *policy.State, r *CreateTokenRequest, e policy.Entry) Decision {
 	if vs := r.validate(s); len(vs) > 0 {
-		return malformed(vs)
+		return refuseMalformed(vs)
 	}
 	t := r.Token
 	if old, ok := s.Token(t.Name); ok {
@@ -113,7 +113,7 @@ func decideRevokeToken(s *policy.State, r *RevokeTokenRequest) Decision {
 	case !ok:
 		return refusef(reason.UnknownToken, "there is no token %q", inventory.Clip(r.Name))
 	case !t.Revoked.IsZero():
-		return observe(reason.NothingToDo, 0, "token %s was revoked by %s at %s", t.Name, t.RevokedBy, t.Revoked.UTC().Format(time.RFC3339))
+		return observef(reason.NothingToDo, 0, "token %s was revoked by %s at %s", t.Name, t.RevokedBy, t.Revoked.UTC().Format(time.RFC3339))
 	}
 	return Decision{
 		Verdict: policy.Verdict{Kind: policy.Ended, Reason: reason.TokenRevoked.Textf("token %s of %s is revoked: calls with it are refused from now on", t.Name, t.Principal())},
@@ -122,15 +122,15 @@ func decideRevokeToken(s *policy.State, r *RevokeTokenRequest) Decision {
 }
 
 // isTokenHolder reports whether the named token was issued for the staff member p.
-func usesToken(s *policy.State, token string, p policy.Principal) bool {
+func isTokenHolder(s *policy.State, token string, p policy.Principal) bool {
 	t, ok := s.Token(token)
-	name, isPerson := personOf(p)
+	name, isPerson := staffName(p)
 	return ok && isPerson && strings.EqualFold(t.Person, name)
 }
 
 // tokenCreator returns the principal that created the token with which p authenticated, or p itself
 // if it uses no token. It returns false if the token is no longer known.
-func tokenMaker(s *policy.State, p policy.Principal) (policy.Principal, bool) {
+func tokenCreator(s *policy.State, p policy.Principal) (policy.Principal, bool) {
 	name := p.Token()
 	if name == "" {
 		return p, true
