@@ -67,7 +67,7 @@ type relatedMitigations struct {
 	// shadowed is a stronger mitigation whose rules the draft would shadow, or nil.
 	shadowed    *policy.Mitigation
 	shadowedAt  netip.Prefix
-	shadowOrder ruleOrder // shadowOrder is the order of the draft's rules relative to those of shadowed.
+	shadowOrder ruleOrder // draft's rules relative to shadowed
 	notes       []string
 	// weaker holds the mitigations that the draft supersedes.
 	weaker []*policy.Mitigation
@@ -87,8 +87,8 @@ func findRelated(s *policy.State, p *draft, current *policy.Mitigation, currentE
 			f.remainingActive--
 		}
 	}
-	f.remainingActive = f.remainingActive - len(p.replaced)
-	f.leaving = f.leaving + len(p.replaced)
+	f.remainingActive -= len(p.replaced)
+	f.leaving += len(p.replaced)
 	f.replacedCount = len(p.replaced)
 	inner := p.action.Holds() > attack.HoldNothing && p.action.RouteKind() == wanted.FlowSpec
 	for m := range s.ActiveNear(p.customer.ID, p.cut.Pieces, inner) {

@@ -22,7 +22,7 @@ type budgetDemand struct {
 	adds    int
 	frees   int // usage that the decision releases
 	limit   int
-	setting string // setting names the configuration field that raises the limit.
+	setting string // config field that raises the limit
 	// reserve is the minimum that is kept for other detectors when one detector may fill the rest.
 	reserve int
 }

@@ -11,7 +11,7 @@ import (
 // an entry in requestNames and an entry with an empty field list in requestFields, and a new field
 // declares its cluster level in its tag. The strings in this file must never change.
 
-//nolint:gochecknoglobals // Tables, made once; nobody writes to them.
+//nolint:gochecknoglobals // These tables are built once and never modified.
 var (
 	requestNames = map[reflect.Type]string{
 		reflect.TypeFor[*ApproveRequest]():            "ApproveRequest",

@@ -13,9 +13,9 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// signalEvaluation holds the state of one signal's evaluation. Its methods that return (Decision,
-// bool) are the steps of the evaluation: each returns true if its decision is final, and false to
-// continue with the next step.
+// signalEvaluation holds the state of one signal's evaluation. Each step of the evaluation is a
+// method that returns a Decision and a bool: true if the decision is final, and false to continue
+// with the next step.
 type signalEvaluation struct {
 	s   *policy.State
 	sig *attack.Signal
@@ -35,11 +35,11 @@ type signalEvaluation struct {
 	// onlyCause is true if current has no other attack and would end without this one.
 	onlyCause bool
 
-	reports   *reportedAttack    // reports combines the signal with the reports of other detectors.
+	reports   *reportedAttack    // signal plus other detectors' reports
 	selection policySelection    // customer, policy, action and matches
 	draft     *draft             // the proposed mitigation
-	unfitted  draft              // unfitted is a copy of draft from before it was adapted to the routers.
-	related   relatedMitigations // related describes the active mitigations that affect draft.
+	unfitted  draft              // draft before makeEnforceable
+	related   relatedMitigations // active mitigations that affect draft
 
 	fallback fallbackLevel
 	// fallbackNote explains why the more precise attempt failed.
@@ -129,7 +129,7 @@ func (c *signalEvaluation) placeDraft() Decision {
 		c.fitDraft,              // Can every router enforce the rules?
 		c.keepCurrentMitigation, // Does the current mitigation suffice?
 		c.joinActiveMitigation,  // Does another active one suffice?
-		c.checkStartOrRevive,    // Are starts blocked? Can one revive?
+		c.checkStartOrRevive,    // Are starts blocked, or is this a revival?
 		c.checkConfidence,       // Are confidence and quorum met?
 		c.checkScrubber,         // Is the scrubber up, with capacity?
 		c.checkBudgets,          // Do the rules fit the budgets?

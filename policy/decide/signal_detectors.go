@@ -43,7 +43,7 @@ type reportedAttack struct {
 	fallback      fallbackLevel
 	// imitatesService is true if the attack's match is that of a legitimate service.
 	imitatesService bool
-	skippedPolicies []string // skippedPolicies names the policies that cannot use their scrubber.
+	skippedPolicies []string // policies whose scrubber is unusable
 	// warnings describes where the response differs from the one that the signal calls for.
 	warnings []string
 	// omitted holds the warnings about signatures that got no rule.
