@@ -480,7 +480,7 @@ func TestReasons(t *testing.T) {
 	} {
 		seen[code] = true
 	}
-	// Reached in plan_upstream_test.go.
+	// Reached in draft_upstream_test.go.
 	for _, code := range []reason.Code{reason.UnknownUpstream, reason.UpstreamUnfit, reason.UpstreamRoutes, reason.LastAddress} {
 		seen[code] = true
 	}
