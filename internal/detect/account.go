@@ -11,9 +11,11 @@ import (
 func (a *analysis) measureHarm() {
 	s := a.site
 	e := s.episode
-	// A load above the capacity is not learned, so a line that has been outgrown from the start would never get a baseline.
+	// A load above the capacity is not learned, so a line that has exceeded its stated capacity
+	// from the start would never get a baseline.
 	unlearned := !slices.ContainsFunc(s.zones, func(z *zone) bool { return !a.tooShort(z.baseline) })
-	if unlearned && !slices.ContainsFunc(s.attacks, (*incident).stopsLearning) && e.age > reportInterval && !s.outgrown() {
+	couldLearn := unlearned && !slices.ContainsFunc(s.attacks, (*incident).stopsLearning)
+	if couldLearn && e.age > reportInterval && !s.outgrown() {
 		// A flood of ACKs that has just begun proves nothing, so the load must have been there throughout.
 		s.carried = min(responsiveLoad(a.window(longWindow)), e.leastLoad(len(e.batches)))
 	}
@@ -28,7 +30,8 @@ func (a *analysis) measureHarm() {
 	a.brief = surgeTime(s.surges, a.observed-a.current.Seconds, capacity) < longestBurst
 	load := e.load.passing.Wire()
 	a.contradiction = s.port.contradiction(s.Capacity)
-	if a.health == signature.Healthy && a.contradiction.kind == "" && capacity > 0 && load > congestion.TransferMargin*capacity {
+	healthyAndConsistent := a.health == signature.Healthy && a.contradiction.kind == ""
+	if healthyAndConsistent && capacity > 0 && load > congestion.TransferMargin*capacity {
 		a.contradiction = contradiction{signature.CapacityTooLow, load}
 	}
 	if s.outgrown() {

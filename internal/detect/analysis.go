@@ -94,7 +94,8 @@ func (a *analysis) urgent() bool {
 	bottleneck := s.line()
 	bottleneck = bottleneck.Assumed()
 	full := bottleneck.Utilization(s.episode.load.passing) >= congestion.NearlyFull || s.circuit.full() || a.anyTransitFull()
-	return a.account.Measures(congestion.Congested) || (!a.brief && (full || s.episode.search.Bits > 0))
+	nearLimit := full || s.episode.search.Bits > 0
+	return a.account.Measures(congestion.Congested) || (!a.brief && nearLimit)
 }
 
 // examine derives the rules for victims whose excess no rule matches yet. They join an attack if that has reached them.
@@ -105,8 +106,9 @@ func (a *analysis) examine(g group) {
 	var attack *incident
 	var known []netip.Prefix
 	for _, other := range a.site.attacks {
-		// A new vector on one host of a carpet is an attack of its own.
-		if other.acts() && other.overlaps(g) && (isWide(g.targets) || !isWide(other.targets)) {
+		// A new vector on one host within a carpet-bombing attack is a separate attack.
+		hostWithinCarpet := !isWide(g.targets) && isWide(other.targets)
+		if other.acts() && other.overlaps(g) && !hostWithinCarpet {
 			attack = other
 			known = other.targets
 		}
@@ -135,13 +137,17 @@ func (a *analysis) examine(g group) {
 func (a *analysis) reached(g group) *incident {
 	for _, attack := range a.site.attacks {
 		p := cmp.Or(attack.parts[signaturePart], attack.parts[limitPart])
-		if p == nil || attack.link || g.link || attack.family() != space.FamilyOf(g.targets[0]) {
+		if p == nil || attack.link || g.link {
+			continue
+		}
+		if attack.family() != space.FamilyOf(g.targets[0]) {
 			continue
 		}
 		var matched []*sample
 		for i := range a.current.Samples {
 			s := &a.current.Samples[i]
-			if !s.link && contains(g.targets, s.destination()) && !contains(attack.targets, s.destination()) && s.matches(p.matches) {
+			isNewVictim := !s.link && contains(g.targets, s.destination()) && !contains(attack.targets, s.destination())
+			if isNewVictim && s.matches(p.matches) {
 				matched = append(matched, s)
 			}
 		}
@@ -171,9 +177,12 @@ func (a *analysis) extend(attack *incident, g group) bool {
 	}
 	joined := space.Fewest(slices.Concat(attack.targets, g.targets))
 	candidates := [][]netip.Prefix{joined}
-	// Discarding unwanted traffic causes no collateral damage. With an export delay, each move causes an outage.
+	// One move is enough to widen the targets if the traffic is unwanted, because discarding it
+	// causes no collateral damage, or if flows are exported late, because each move then causes
+	// an outage.
 	oneIsEnough := !attack.stopsLearning() || a.exportsLate()
-	if attack.moves >= 2 || (attack.moves == 1 && oneIsEnough) || len(joined) > maxHosts {
+	keepsMoving := attack.moves >= 2 || (attack.moves == 1 && oneIsEnough)
+	if keepsMoving || len(joined) > maxHosts {
 		candidates = slices.Insert(candidates, 0, a.widen(joined))
 	}
 	for _, targets := range candidates {
@@ -305,7 +314,8 @@ func (a *analysis) divide(targets []netip.Prefix, link bool, attack *incident) (
 		if other == attack {
 			p = nil
 		}
-		if p == nil && s.link == link && !s.passive && contains(targets, s.destination()) {
+		isCandidate := p == nil && s.link == link && !s.passive
+		if isCandidate && contains(targets, s.destination()) {
 			own.Samples = append(own.Samples, s.expand())
 			continue
 		}
@@ -314,7 +324,11 @@ func (a *analysis) divide(targets []netip.Prefix, link bool, attack *incident) (
 		expanded := s.expand()
 		line.Elsewhere = line.Elsewhere.Plus(passing)
 		line.Variance = line.Variance.Plus(expanded.Variance(passing))
-		if z := a.zoneAt(s.destination()); !s.link && !s.passive && z != nil && (p.limits() || (p == nil && z.isFlooded(s.class))) {
+		z := a.zoneAt(s.destination())
+		if s.link || s.passive || z == nil {
+			continue
+		}
+		if p.limits() || (p == nil && z.isFlooded(s.class)) {
 			line.RivalsOffered += offered.Bits
 			line.RivalsPassed += passing.Bits
 			if p == nil {
@@ -390,10 +404,13 @@ func (a *analysis) apply(attack *incident, g group, r signature.Result) {
 		}
 	}
 	rest := a.lastingRest(&r)
-	if rest != nil && rest.ListOnly && attack != nil && attack.parts[restPart].mitigatedByChoice() {
-		rest = nil // the new verdict would withdraw that mitigation without its hold-down time
+	listedOnly := rest != nil && rest.ListOnly
+	if listedOnly && attack != nil && attack.parts[restPart].mitigatedByChoice() {
+		// Reporting the new result would withdraw that mitigation without its hold-down time.
+		rest = nil
 	}
-	if attack != nil && (rest == nil || rest.Verdict == signature.Doubtful || len(rest.Proposals) == 0) {
+	noProposals := rest == nil || rest.Verdict == signature.Doubtful || len(rest.Proposals) == 0
+	if attack != nil && noProposals {
 		if !a.keepsLimit(attack, r.Free) {
 			attack.parts[limitPart].retune(r.Free, attack.revision)
 		}
@@ -520,7 +537,9 @@ func (a *analysis) worthReport(r *signature.Result) bool {
 
 func (a *analysis) logSurge(g group, r *signature.Result) {
 	e := a.site.episode
-	if r.Verdict == signature.Surge && len(a.site.attacks) == 0 && e.age > longWindow && !e.logged && r.Excess.Reaches(a.site.threshold) {
+	onlySurge := r.Verdict == signature.Surge && len(a.site.attacks) == 0
+	significant := e.age > longWindow && r.Excess.Reaches(a.site.threshold)
+	if onlySurge && significant && !e.logged {
 		e.logged = true
 		a.log.Info("excess traffic is left alone", "customer", a.site.ID, "targets", g.targets, "explanation", r.Explanation)
 	}

@@ -202,7 +202,8 @@ func (d *Detector) pooledInput(members []*site, everything netip.Prefix, shared 
 		window := s.episode.current(longWindow)
 		window.Samples = slices.DeleteFunc(window.Samples, func(x sample) bool {
 			_, covered := s.covering(&x, x.link)
-			return x.passive || x.link || covered != nil || !everything.Contains(x.destination())
+			excluded := x.passive || x.link || covered != nil
+			return excluded || !everything.Contains(x.destination())
 		})
 		if len(window.Samples) == 0 {
 			continue

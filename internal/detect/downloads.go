@@ -27,7 +27,10 @@ func (a *analysis) onlyDownloads() bool {
 		rest = rest.Plus(m.growth())
 	}
 	early := s.threshold.Times(earlyShare)
-	return !rest.Reaches(early) || (hasRoom && !a.account.Surged && s.episode.surveyedBefore(rest, early))
+	if !rest.Reaches(early) {
+		return true
+	}
+	return hasRoom && !a.account.Surged && s.episode.surveyedBefore(rest, early)
 }
 
 // surveyedBefore reports whether a recent survey has examined this excess, give or take a margin, and found nothing to report.
@@ -68,7 +71,8 @@ func withoutDownloads(p pool, hasRoom bool) (rates [classes]signature.Rate) {
 		s := &p.Samples[i]
 		own := flows[connection{s.Src, s.SrcPort, s.DstPort}]
 		large := own.sampled >= hostSamples && own.packets >= hostShare*all
-		served := hasRoom && s.Length >= signature.FullDatagram && s.SrcPort < s.DstPort && flow.IsService(s.SrcPort) && s.responsive()
+		mayBeDownload := hasRoom && s.Length >= signature.FullDatagram && s.SrcPort < s.DstPort
+		served := mayBeDownload && flow.IsService(s.SrcPort) && s.responsive()
 		if !large && !served {
 			rates[s.class] = rates[s.class].Plus(s.volume().Times(1 / p.Seconds))
 		}

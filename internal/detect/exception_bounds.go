@@ -106,7 +106,8 @@ func (s *site) exceeded(a *incident) (ids []string) {
 		x := &s.Exceptions[i]
 		u := s.usages[x.ID]
 		planned := x.Vector == "" && !slices.ContainsFunc(x.Matches, anySource)
-		if u != nil && x.touches(a) && (u.suspended > 0 || planned) {
+		doesNotApply := u != nil && (u.suspended > 0 || planned)
+		if doesNotApply && x.touches(a) {
 			ids = append(ids, x.ID)
 		}
 	}

@@ -32,8 +32,9 @@ func (a *analysis) searchCapacity() {
 		offered = max(offered, a.matchedRate().Plus(e.reference.load).Wire())
 	}
 	explained := s.capacity() > 0 && offered >= congestion.NearlyFull*s.capacity()
+	guessedTooLow := !e.search.Lowered && e.search.Bits > 0 && e.search.Bits < s.capacity()
 	switch {
-	case explained && !e.search.Lowered && e.search.Bits > 0 && e.search.Bits < s.capacity():
+	case explained && guessedTooLow:
 		e.search = congestion.Search{}
 		a.reviseLimits(freeCapacityChanged)
 	case s.limited():
@@ -70,8 +71,11 @@ func (a *analysis) guessCapacity() float64 {
 	}
 	guess := congestion.Between(usual, load)
 	inferred := a.account.Source == congestion.ByUsualTraffic && a.account.Observed()
-	// Senders that back off offer little more than the line takes. If they do not, heavy loss or the first limit shows that.
-	mayBackOff := (!s.limited() || a.account.Source.Measured()) && a.account.Observed() && !a.account.HeavyLoss && a.mostlyTransfers()
+	// Senders with congestion control offer little more than the line carries. If the senders do
+	// not back off, heavy loss or the first rate limit reveals that.
+	notDisprovedByLimit := !s.limited() || a.account.Source.Measured()
+	moderateCongestion := a.account.Observed() && !a.account.HeavyLoss
+	mayBackOff := notDisprovedByLimit && moderateCongestion && a.mostlyTransfers()
 	switch {
 	case mayBackOff && inferred: // without a measurement, a limit is never raised
 		guess = load / congestion.Step
@@ -121,9 +125,11 @@ func (a *analysis) followFeedback() {
 		a.reviseLimits("the line is nearly full under the rate limit")
 		return
 	}
-	// Probes that have not shown this congestion may be spared by the line's queueing.
+	// Probes that did not show this congestion may be spared by the line's queueing, so they
+	// cannot prove that the line is clear.
 	trusted := e.probesTell || (a.account.Source == congestion.ByCounters && a.account.Unharmed())
-	if !a.account.Measures(congestion.Clear) || !trusted || !a.account.Lasting || !slices.ContainsFunc(s.attacks, a.fillsLimit) {
+	provenClear := a.account.Measures(congestion.Clear) && trusted && a.account.Lasting
+	if !provenClear || !slices.ContainsFunc(s.attacks, a.fillsLimit) {
 		return
 	}
 	if e.search.Found && e.search.Confirmed {
@@ -145,22 +151,31 @@ func (a *analysis) followFeedback() {
 func (a *analysis) lacksHeadroom() bool {
 	search := &a.site.episode.search
 	remembered := search.Bits > 0 && search.Bits == a.site.measured.Bits
-	return a.account.Probes.Busy && a.account.Lasting && (search.Raised() || remembered)
+	nearlyFull := a.account.Probes.Busy && a.account.Lasting
+	return nearlyFull && (search.Raised() || remembered)
 }
 
 // limitFails reports whether the line is congested under the present rate limits.
 func (a *analysis) limitFails(crowd bool) bool {
 	s := a.site
 	stated := s.episode.search.Bits == 0 && s.capacity() > 0
+	needsMoreTime := crowd || !a.account.Source.Measured()
 	switch {
-	case stated && s.ruledFor() < filterDelay && (crowd || !a.account.Source.Measured()): // a slow router may not have the limit yet
+	case stated && s.ruledFor() < filterDelay && needsMoreTime:
+		// A slow router may not have installed the limit yet.
 		return false
-	case stated && a.account.Usual == congestion.Well: // the probes may be lost in a full outbound direction
+	case stated && a.account.Usual == congestion.Well:
+		// The probes may be lost because the outbound direction is full.
 		return false
-	case crowd: // its bursts disturb the usual traffic even under the right limit, and it must keep all the free capacity
-		return (a.account.Measures(congestion.Congested) && a.account.Lasting) || (a.account.Severe && !stated && s.settledFor() > settleTime)
+	case crowd:
+		// The bursts of a flash crowd disturb the baseline traffic even under the right limit, and
+		// the crowd must keep all the free capacity.
+		lastingCongestion := a.account.Measures(congestion.Congested) && a.account.Lasting
+		severeAfterSettling := a.account.Severe && !stated && s.settledFor() > settleTime
+		return lastingCongestion || severeAfterSettling
 	}
-	return a.account.Observed() || a.account.Probes.Queue || (a.account.Probes.Lossy && s.episode.search.Raised())
+	lossAfterRaise := a.account.Probes.Lossy && s.episode.search.Raised()
+	return a.account.Observed() || a.account.Probes.Queue || lossAfterRaise
 }
 
 // mayBeCrowd reports whether an attack has a rate limit on connections that visitors could make.

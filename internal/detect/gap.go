@@ -101,7 +101,8 @@ func (r *rhythm) delivers() bool {
 
 // awaited reports whether an exporter that does not deliver is expected to. One that is known only from before a restart is.
 func (r *rhythm) awaited() bool {
-	return r.silent < longestGap && (r.sending >= steadyAfter || r.backlog > 0 || r.last.IsZero())
+	wasActive := r.sending >= steadyAfter || r.backlog > 0 || r.last.IsZero()
+	return r.silent < longestGap && wasActive
 }
 
 // markGaps tells each zone whether it lacks flows, and reports whether any exporter delivers.

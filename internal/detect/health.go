@@ -278,12 +278,13 @@ func (t trend) condition() congestion.Usual {
 // A fall outweighs a port with room, since the bottleneck may lie behind the port.
 func healthOf(usual trend, account *congestion.Assessment, portHasRoom bool, seconds float64) signature.Health {
 	congested := account.Measures(congestion.Congested) && account.Lasting
+	showsNoDrop := !usual.low || account.Measures(congestion.Clear)
 	switch {
 	case usual.collapsed(), congested && account.HeavyLoss:
 		return signature.Collapsed
 	case usual.fallen, congested:
 		return signature.Impaired
-	case portHasRoom, usual.measured && seconds > settleTime && (!usual.low || account.Measures(congestion.Clear)):
+	case portHasRoom, usual.measured && seconds > settleTime && showsNoDrop:
 		return signature.Healthy
 	case seconds < 2*settleTime, usual.measured:
 		return signature.Pending

@@ -89,7 +89,8 @@ func (a *incident) stopsLearning() bool {
 	signatures := a.parts[signaturePart]
 	rest := a.parts[restPart]
 	wanted := signatures != nil && signatures.Result.Confidence != signature.ConfidenceUnwanted
-	return wanted || a.parts[limitPart] != nil || (rest != nil && !rest.doubtful())
+	hasRemainder := rest != nil && !rest.doubtful()
+	return wanted || a.parts[limitPart] != nil || hasRemainder
 }
 
 func (a *incident) matches() (out []flowspec.Match) {
@@ -154,8 +155,11 @@ func (a *incident) due() bool {
 	var matched, reported signature.Rate
 	for _, p := range a.parts {
 		if p != nil && len(p.matches) > 0 {
-			followsLine := p.limits() && p.quiet < endAfter // other load may end later than the flood
-			running = running || ((p.quiet == 0 || followsLine) && !p.restored)
+			// A rate limit is also adjusted during a pause, because other load may end later than the
+			// flood.
+			followsLine := p.limits() && p.quiet < endAfter
+			active := (p.quiet == 0 || followsLine) && !p.restored
+			running = running || active
 			matched = matched.Plus(p.matched)
 			reported.Packets = max(reported.Packets, p.Result.Excess.Packets)
 		}
@@ -175,7 +179,8 @@ func (a *incident) due() bool {
 // unverified reports whether the effect of the rules needs another look: often while they are new, and also while the flood pauses.
 func (a *incident) unverified() bool {
 	for _, p := range a.parts {
-		if p == nil || !p.mitigated || p.filtered < settleTime || p.Result.Confidence == signature.ConfidenceUnwanted {
+		settled := p != nil && p.mitigated && p.filtered >= settleTime
+		if !settled || p.Result.Confidence == signature.ConfidenceUnwanted {
 			continue
 		}
 		if a.sinceVerified >= reportInterval || (a.sinceVerified >= calmInterval && p.filtered < filterDelay) {
@@ -301,7 +306,10 @@ func (a *incident) supersede(kind int, why string) {
 func (a *incident) takeEnded() []AttackUpdate {
 	ended := a.ended
 	a.ended = nil
-	waiting := slices.ContainsFunc(a.parts[:], func(p *part) bool { return p != nil && len(p.matches) > 0 && !p.mitigated && !p.Observe })
+	waiting := slices.ContainsFunc(a.parts[:], func(p *part) bool {
+		requestsRules := p != nil && len(p.matches) > 0
+		return requestsRules && !p.mitigated && !p.Observe
+	})
 	if waiting && a.sinceSuperseded < endAfter {
 		return ended
 	}

@@ -99,7 +99,7 @@ func (p *part) mitigatedByChoice() bool { return p != nil && p.mitigated && len(
 // act, so that the trial shows what would happen.
 func (p *part) passes(link bool) float64 {
 	switch {
-	case p == nil || link || (p.refused && !p.Observe):
+	case p == nil, link, p.refused && !p.Observe:
 		return 1
 	case p.limits():
 		return p.used() / max(p.matched.Bits, p.used())
@@ -155,7 +155,9 @@ func (p *part) update(r signature.Result, matches []flowspec.Match) {
 		matched = matched.Plus(s.Attack)
 	}
 	p.peak = signature.Rate{Bits: max(p.peak.Bits, matched.Bits), Packets: max(p.peak.Packets, matched.Packets)}
-	if p.restored || r.Verdict != before.Verdict || p.limit() != limit || r.Excess.Reaches(before.Excess.Times(1.5)) {
+	resultChanged := r.Verdict != before.Verdict || p.limit() != limit
+	excessGrew := r.Excess.Reaches(before.Excess.Times(1.5))
+	if p.restored || resultChanged || excessGrew {
 		p.nextReport = 0
 	}
 	p.restored = false
@@ -245,5 +247,6 @@ func (p *part) over() bool {
 	case p.hidden():
 		wait = blindHold
 	}
-	return p.quiet > float64(wait) || p.unseen > silentHold || (costly && p.unseen > costlyBlindHold)
+	unseenTooLong := p.unseen > silentHold || (costly && p.unseen > costlyBlindHold)
+	return p.quiet > float64(wait) || unseenTooLong
 }

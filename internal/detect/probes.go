@@ -46,7 +46,9 @@ func (d *Detector) exchangeProbes(active []*site) {
 // probesCall reports whether the probes show trouble that is new, or that a rate limit should have ended.
 func (s *site) probesCall() bool {
 	troubled := s.episode.probes.Troubled
-	return troubled > 0 && (troubled < eagerTime*time.Second || (s.limited() && troubled < endAfter*time.Second))
+	isNew := troubled < eagerTime*time.Second
+	persistsUnderLimit := s.limited() && troubled < endAfter*time.Second
+	return troubled > 0 && (isNew || persistsUnderLimit)
 }
 
 // signs evaluates the probes of the last seconds. Trouble that began long before the excess has another cause, such as a full

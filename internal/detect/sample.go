@@ -140,7 +140,7 @@ func (s *sample) classify(declared []flowspec.Match) {
 		s.class = classFragment
 	case s.Protocol == udp:
 		s.class = classUDP + size
-	case flags&flowspec.ACK == 0 || flags&(flowspec.SYN|flowspec.RST) != 0 && size == 0:
+	case flags&flowspec.ACK == 0, flags&(flowspec.SYN|flowspec.RST) != 0 && size == 0:
 		s.class = classTCPControl
 	default:
 		s.class = classTCP + size

@@ -148,7 +148,8 @@ func (s *site) limited() bool {
 
 // due reports whether the site needs an analysis.
 func (s *site) due() bool {
-	return s.episode.due() || s.probesCall() || slices.ContainsFunc(s.attacks, func(a *incident) bool { return a.due() || a.unverified() })
+	attackIsDue := func(a *incident) bool { return a.due() || a.unverified() }
+	return s.episode.due() || s.probesCall() || slices.ContainsFunc(s.attacks, attackIsDue)
 }
 
 // urgency orders the analyses: by the part of the line that untreated excess takes, and by the time that it has waited.

@@ -85,7 +85,8 @@ func (s *site) ruledFor() float64 { return s.settledFor() + settleTime }
 // Free is what the line has left for it, or 0 if that is unknown.
 func (a *analysis) keepsLimit(attack *incident, free float64) bool {
 	p := attack.parts[limitPart]
-	if p == nil || !p.rests() || attack.revision != "" || attack.sinceTargeted == 0 {
+	revisionPending := attack.revision != "" || attack.sinceTargeted == 0
+	if p == nil || !p.rests() || revisionPending {
 		return false
 	}
 	e := a.site.episode
@@ -169,8 +170,9 @@ func (p *part) overreaches(m flowspec.Match) bool { return slices.Contains(p.ove
 // heedRouters has an attack derived again, without the conditions in doubt, if routers contradict the rules of one of its parts.
 func (a *incident) heedRouters(p *part, answer answer) {
 	p.overreaching = answer.overreaching
+	isDiscard := !p.limits() && !a.link
 	switch {
-	case slices.ContainsFunc(p.matches, p.overreaches) && !p.limits() && !a.link && a.sinceAnalysis > 0:
+	case isDiscard && a.sinceAnalysis > 0 && slices.ContainsFunc(p.matches, p.overreaches):
 		a.without = doubtfulComponents()
 		a.revise("routers drop far more than a rule should match, so lengths, TCP flags and fragment bits are no longer used")
 	case (answer.contradicted || p.leaks()) && a.without == nil:

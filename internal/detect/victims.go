@@ -127,7 +127,8 @@ func (a *analysis) locate(samples []*sample, c class) (map[netip.Addr]float64, [
 	}
 	grown := now.Packets > 1.5*meter.usual.Packets && excess.Reaches(least)
 	spread := grown && total < concentrated*excess.Packets && countHosts(samples) >= carpetHosts
-	if now.Packets == 0 || !now.Times(total/now.Packets).Reaches(least) || (spread && total < negligible*excess.Packets) {
+	tooSmall := now.Packets == 0 || !now.Times(total/now.Packets).Reaches(least)
+	if tooSmall || (spread && total < negligible*excess.Packets) {
 		named = nil
 	}
 	if !spread {
@@ -234,7 +235,9 @@ func (a *analysis) around(samples []*sample) (out []netip.Prefix) {
 func (a *analysis) hit(targets []netip.Prefix, link bool, least signature.Rate, matched func(*sample) bool) []netip.Prefix {
 	var samples []*sample
 	for i := range a.current.Samples {
-		if s := &a.current.Samples[i]; s.link == link && !s.passive && contains(targets, s.destination()) && matched(s) {
+		s := &a.current.Samples[i]
+		toTargets := s.link == link && !s.passive && contains(targets, s.destination())
+		if toTargets && matched(s) {
 			samples = append(samples, s)
 		}
 	}

@@ -97,7 +97,8 @@ func (z *zone) excite() {
 
 // learning reports whether the present traffic may become the usual one. A surge does once it has ended or lasted.
 func (z *zone) learning() bool {
-	return !z.attacked && !z.inGap && (z.excited == 0 || z.excited > usualTime)
+	noRecentSurge := z.excited == 0 || z.excited > usualTime
+	return !z.attacked && !z.inGap && noRecentSurge
 }
 
 // measure adds the fresh samples to the meters. Traffic that a rule matches counts toward its attack instead.
