@@ -7,7 +7,9 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 )
 
-// measureHarm finds the account of the site's line and the health of its usual traffic, and what they say about its capacity.
+// assessLineAndCapacity assesses the customer's line and the health of its baseline traffic. It
+// then updates the capacity estimates, and records whether the measurements contradict the
+// settings.
 func (a *analysis) measureHarm() {
 	s := a.site
 	e := s.episode
@@ -16,14 +18,18 @@ func (a *analysis) measureHarm() {
 	unlearned := !slices.ContainsFunc(s.zones, func(z *zone) bool { return !a.tooShort(z.baseline) })
 	couldLearn := unlearned && !slices.ContainsFunc(s.attacks, (*incident).stopsLearning)
 	if couldLearn && e.age > reportInterval && !s.outgrown() {
-		// A flood of ACKs that has just begun proves nothing, so the load must have been there throughout.
+		// An ACK flood that has just begun proves nothing about the capacity, so the load must have
+		// been present throughout the anomaly.
 		s.carried = min(responsiveLoad(a.window(longWindow)), e.leastLoad(len(e.batches)))
 	}
-	if s.port.Saturated > 0 && e.leastLoad(longWindow) > congestion.NearlyFull*s.port.Saturated { // the mean of pulses is no capacity
+	if s.port.Saturated > 0 && e.leastLoad(longWindow) > congestion.NearlyFull*s.port.Saturated {
+		// The load must have been steady, because the port's mean load during pulses is not its
+		// capacity.
 		s.measured = congestion.Capacity{Bits: s.port.Saturated, Source: congestion.ByCounters}
 	}
 	a.measureHealth()
-	if a.account.Unharmed() && a.account.Source == congestion.ByProbes && e.sustained > congestion.CrowdMargin*s.Capacity { // the line was upgraded
+	if a.account.Unharmed() && a.account.Source == congestion.ByProbes && e.sustained > congestion.CrowdMargin*s.Capacity {
+		// A harmless load well above the stated capacity means that the line was upgraded.
 		s.carried = max(s.carried, e.sustained)
 	}
 	capacity := s.capacity()
@@ -40,20 +46,24 @@ func (a *analysis) measureHarm() {
 	a.searchCapacity()
 }
 
-// measureHealth sets the account and the health.
+// assessHealth measures the trend of the customer's reference traffic, and sets a.referenceTrend,
+// a.assessment and a.health.
 func (a *analysis) measureHealth() {
 	s := a.site
 	e := s.episode
 	acting := s.acting()
 	usual := a.worstTrend(e.age, func(*sample) bool { return true })
-	if acting { // rules may hide their traffic
+	if acting {
+		// Rules may drop a part of the sampled load, so that load no longer shows what the line
+		// carries.
 		e.tolerated = 0
 		e.sustained = 0
 	}
 	if acting && !usual.fallen {
 		a.renewReference()
 	}
-	if usual.load*congestion.SamplingTolerance < e.tolerated { // the new traffic has fallen too, so flows are missing
+	if usual.load*congestion.SamplingTolerance < e.tolerated {
+		// If the total load has dropped too, the cause is missing flows rather than congestion.
 		usual.fallen = false
 	}
 	a.usual = a.confirm(usual)
@@ -65,12 +75,15 @@ func (a *analysis) measureHealth() {
 	switch {
 	case a.health <= signature.Pending && !acting && rising(s.surges):
 		a.health = signature.Rising
-	case a.health == signature.Healthy && acting: // that may be owed to the rules
+	case a.health == signature.Healthy && acting:
+		// The traffic may be healthy only because of the rules.
 		a.health = signature.Pending
 	}
 }
 
-// worstTrend is trend, but also looks at the full-sized packets alone. Acknowledgements hardly fall, and would dilute a fall.
+// worstTrend is like measureTrend, but bases the finding of a drop on the full-sized packets alone
+// if all packets together do not show one. The rate of acknowledgements hardly drops under
+// congestion, and would dilute the drop.
 func (a *analysis) worstTrend(seconds float64, selected func(*sample) bool) trend {
 	all := a.trend(seconds, selected)
 	if all.fallen || all.left >= 1 {
@@ -82,16 +95,21 @@ func (a *analysis) worstTrend(seconds float64, selected func(*sample) bool) tren
 	return all
 }
 
-// tolerate notes a load beside which the usual traffic is healthy. Acting says that rules may drop a part of it.
+// recordHarmlessLoad records a load, in bits per second on the wire, at which the baseline traffic
+// is healthy. If hasRules is true, rules may drop a part of that load, so it does not count as
+// sustained.
 func (e *episode) tolerate(load float64, acting bool) {
 	e.tolerated = max(e.tolerated, load)
-	steady := e.age > longWindow && e.leastLoad(longWindow) > congestion.FallenShare*load // a burst must not raise the mean
+	// The load must be steady, so that a mean that was raised by a burst does not count.
+	steady := e.age > longWindow && e.leastLoad(longWindow) > congestion.FallenShare*load
 	if steady && !acting {
 		e.sustained = max(e.sustained, load)
 	}
 }
 
-// confirm returns what a trend says about the line. A fall counts if it lasts under the present rules, without finished downloads.
+// confirmDrop checks a drop in the reference traffic, and returns the trend to use as evidence
+// about the line. A drop counts if it persists under the current rules and is not explained by
+// downloads that have finished. The result is the zero trend while a drop is too recent to count.
 func (a *analysis) confirm(all trend) trend {
 	s := a.site
 	e := s.episode
@@ -100,7 +118,7 @@ func (a *analysis) confirm(all trend) trend {
 		return all
 	}
 	settled := s.settledFor()
-	if s.limited() { // the line stays nearly full, so senders take longer to recover
+	if s.limited() { // A rate limit keeps the line nearly full, so senders take longer to recover.
 		settled -= settleTime
 	}
 	usual := a.worstTrend(settled, a.unfinished())
@@ -108,7 +126,8 @@ func (a *analysis) confirm(all trend) trend {
 		e.collapse = suspicion{}
 		return usual
 	}
-	// Flows that are held up on their way look like a fall too, and so does a download in its last seconds.
+	// Delayed flow records and the last seconds of a download also look like a drop, so the drop
+	// must persist.
 	if !e.collapse.lasts(e, shortWindow-1) {
 		e.eagerUntil = max(e.eagerUntil, e.age+shortWindow)
 		return trend{}
@@ -116,7 +135,8 @@ func (a *analysis) confirm(all trend) trend {
 	return usual
 }
 
-// judgeLine hears the witnesses about the time since the rules last changed.
+// assessLine assesses the customer's line from probes, port counters and the reference traffic. If
+// the customer has rules, it ignores probes and port discards from before the rules last changed.
 func (a *analysis) judgeLine() congestion.Assessment {
 	s := a.site
 	e := s.episode
@@ -126,7 +146,8 @@ func (a *analysis) judgeLine() congestion.Assessment {
 	}
 	seconds := e.age
 	if s.acting() {
-		seconds = s.ruledFor() - 1 // a rule takes a moment to reach the routers, and a queue to drain
+		// A rule takes a moment to reach the routers, and the queue takes a moment to drain.
+		seconds = s.ruledFor() - 1
 		if a.now.Sub(s.port.from).Seconds() > seconds {
 			w.Port.IgnoreDiscards()
 		}
@@ -134,7 +155,7 @@ func (a *analysis) judgeLine() congestion.Assessment {
 	w.Probes = e.signs(min(seconds, reportInterval))
 	w.Brief = seconds < settleTime
 	account := congestion.Judge(w)
-	// A congestion that has just begun shows only in the last few probes.
+	// Congestion that has just begun shows only in the last few probes.
 	w.Probes = e.signs(min(seconds, shortWindow-1))
 	w.Brief = true
 	if latest := congestion.Judge(w); latest.Measures(congestion.Congested) && !account.Measures(congestion.Congested) {

@@ -14,38 +14,45 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// In seconds.
+// These durations are in seconds.
 const (
-	// doubtDelay is how long traffic must stay doubtful: every flood is, until its samples prove the overload.
+	// doubtfulReportDelay is how long traffic must stay doubtful before it is reported. Every flood
+	// is doubtful until its samples prove the overload.
 	doubtDelay = 8
-	// moveTime is how long after its last victim an attack must reach another for that to count as a move.
+	// minMoveInterval is how long an attack's targets must have been unchanged for a new victim to
+	// count as a move of the attack.
 	moveTime = 4
 )
 
-// followShare is the part of an attack's rate from which the same traffic to another victim belongs to it.
+// sameAttackShare is the share of an attack's rate from which matching traffic toward another
+// victim counts as part of that attack.
 const followShare = 0.25
 
-// analysis is one look at a site's recent samples. It reads the detector, and changes only the site.
+// analysis holds the state of one analysis of a customer's recent samples. It reads the Detector
+// and modifies only that customer, so different customers can be analyzed in parallel.
 type analysis struct {
 	*Detector
 	site              *site
 	current, outbound pool
 	peak              peakLoad
 	pooled            []flowspec.Match
-	windows           map[float64]pool // see window
+	windows           map[float64]pool // cache of window, by length in seconds
 
-	account       congestion.Assessment
-	usual         trend // on which the account rests
+	account congestion.Assessment
+	// referenceTrend is the confirmed trend of the reference traffic, on which assessment is based.
+	usual         trend
 	health        signature.Health
-	brief         bool // the load may be a burst
+	brief         bool // true if the load may be a short burst
 	contradiction contradiction
 }
 
-// analyze derives the rules for a site's victims, and starts or updates its attacks.
+// analyze assesses a customer's line, derives the rules for its victims, and starts or updates its
+// attacks. The customer must have an anomaly.
 func (d *Detector) analyze(s *site) {
 	e := s.episode
 	a := &analysis{Detector: d, site: s, pooled: d.pooledFor(s), windows: map[float64]pool{}}
-	// A window of minutes understates long flows, whose last records are still to come. That would lower the rate of a known attack.
+	// A window of several minutes understates long flows, whose last records have not arrived yet.
+	// That would lower the rate of a known attack.
 	longest := float64(longestWindow)
 	if s.acting() {
 		longest = longWindow
@@ -75,16 +82,18 @@ func (d *Detector) analyze(s *site) {
 		attack.revision = ""
 	}
 	e.analyzed = e.age
-	if len(s.attacks) > 0 { // their rules may have changed
+	if len(s.attacks) > 0 { // The rules of the attacks may have changed.
 		e.load = a.load()
 	}
-	// Not learning needs less proof than a rule: two standard errors above the capacity.
+	// Suspending learning needs less proof than a rule: the load must exceed the capacity and its
+	// margin by two standard errors.
 	if s.capacity() > 0 && e.load.passing.Wire()-2*math.Sqrt(e.load.variance.Bits) > s.capacity()*congestion.CrowdMargin {
 		s.overloadedLeft = overloadMemory
 	}
 }
 
-// urgent reports whether the site's excess could get a rule. Derivations are costly, and other excess can wait for the next survey.
+// excessMayNeedRule reports whether the customer's excess traffic could get a rule. Deriving rules
+// is expensive, so other excess waits for the next survey (see surveyInterval).
 func (a *analysis) urgent() bool {
 	s := a.site
 	mayBeUnwanted := s.unwanted.recent.Reaches(s.threshold.Times(memberShare)) || s.seesBothDirections() || len(a.pooled) > 0
@@ -98,7 +107,9 @@ func (a *analysis) urgent() bool {
 	return a.account.Measures(congestion.Congested) || (!a.brief && nearLimit)
 }
 
-// examine derives the rules for victims whose excess no rule matches yet. They join an attack if that has reached them.
+// examineVictims derives the rules for victims whose excess traffic no rule matches yet, and starts
+// or updates an attack. If an existing attack has spread to the victims, it tries to extend that
+// attack first.
 func (a *analysis) examine(g group) {
 	if attack := a.reached(g); attack != nil && a.extend(attack, g) {
 		return
@@ -115,7 +126,8 @@ func (a *analysis) examine(g group) {
 	}
 	g.targets = space.Fewest(slices.Concat(known, g.targets))
 	r := a.derive(g.targets, g.link, attack)
-	// A neighbour with a surge of its own needs no rule, and must not cost the victims theirs.
+	// Narrow the targets to those that receive the matched traffic. A neighbour with an unrelated
+	// surge needs no rule, and must not prevent the victims from getting theirs.
 	if matches := allMatches(&r); len(matches) > 0 {
 		hit := a.hit(g.targets, g.link, r.Excess.Times(hostShare/4), func(s *sample) bool { return !contains(known, s.destination()) && s.matches(matches) })
 		hit = space.Fewest(slices.Concat(known, hit))
@@ -133,7 +145,8 @@ func (a *analysis) examine(g group) {
 	a.apply(attack, g, r)
 }
 
-// reached returns the attack whose rules match a comparable rate toward a group outside its targets.
+// findSpreadingAttack returns an attack whose rules match enough traffic toward new victims in g
+// for that traffic to count as the same attack. It returns nil if there is none.
 func (a *analysis) reached(g group) *incident {
 	for _, attack := range a.site.attacks {
 		p := cmp.Or(attack.parts[signaturePart], attack.parts[limitPart])
@@ -157,9 +170,11 @@ func (a *analysis) reached(g group) *incident {
 		case p.Result.Confidence == signature.ConfidenceUnwanted:
 			least = a.site.threshold
 		case zone == nil || !slices.ContainsFunc(attack.targets, zone.prefix.Overlaps):
-			// Elsewhere the same traffic may be wanted, so it must be harmful too. A window may have seen only half of it.
+			// In another zone the same traffic may be legitimate, so it must also be harmful. The
+			// rate is halved because the window may cover only half of it.
 			least = p.harmful(a.site).Times(0.5)
-		case a.account.Suspected && least.Reaches(a.site.threshold): // the first samples understate it, and would start a separate attack
+		case a.account.Suspected && least.Reaches(a.site.threshold):
+			// The first samples understate the rate, and would otherwise start a separate attack.
 			least = a.site.threshold
 		}
 		if len(matched) >= hostSamples && rateOf(matched, a.current.Seconds).Reaches(least) {
@@ -169,8 +184,10 @@ func (a *analysis) reached(g group) *incident {
 	return nil
 }
 
-// extend adds a group to an attack's targets, unless its rules would then harm a service. An attack that keeps moving gets rules
-// for the blocks around its victims: with flow records, each rule for a single host would arrive after the flood has left.
+// extendAttack adds the victims in g to an attack's targets, unless its rules would then harm a
+// service, and reports whether it did. An attack that keeps moving gets rules for the blocks around
+// its victims, because with delayed flow records each rule for a single host would arrive after the
+// flood has moved on.
 func (a *analysis) extend(attack *incident, g group) bool {
 	if attack.sinceTargeted >= moveTime {
 		attack.moves++
@@ -197,7 +214,8 @@ func (a *analysis) extend(attack *incident, g group) bool {
 	return false
 }
 
-// exportsLate reports whether most samples have waited in their exporter's cache, as those of NetFlow and IPFIX do.
+// hasExportDelay reports whether most of the current samples span more than shortWindow, as NetFlow
+// and IPFIX records do when they wait in the exporter's cache.
 func (a *analysis) exportsLate() bool {
 	late := 0
 	for i := range a.current.Samples {
@@ -208,7 +226,7 @@ func (a *analysis) exportsLate() bool {
 	return 2*late > len(a.current.Samples)
 }
 
-// isWide reports whether targets are more than a few hosts.
+// isWide reports whether the targets cover more than maxHosts addresses.
 func isWide(targets []netip.Prefix) bool {
 	hosts := 0
 	for _, t := range targets {
@@ -217,7 +235,8 @@ func isWide(targets []netip.Prefix) bool {
 	return hosts > maxHosts
 }
 
-// allMatches returns the matches of a result's signatures and proposals.
+// allMatches returns the matches of a result's signatures and proposals, including those of its
+// remainder (Rest) if that is Inseparable.
 func allMatches(r *signature.Result) []flowspec.Match {
 	matches := r.Matches()
 	for _, p := range r.Proposals {
@@ -229,13 +248,16 @@ func allMatches(r *signature.Result) []flowspec.Match {
 	return matches
 }
 
-// derive asks for the rules for some targets. Attack is the one that has rules for them so far, or nil.
+// deriveRules derives the rules for the targets, and adds any contradiction of the settings to the
+// result. The argument attack is the existing attack on these targets, or nil.
 func (a *analysis) derive(targets []netip.Prefix, link bool, attack *incident) signature.Result {
 	r := signature.Derive(a.input(targets, link, attack))
 	a.noteContradiction(&r)
 	return r
 }
 
+// derivationInput builds the input of signature.Derive for the targets. The argument link is true
+// if the targets are links, and attack is the existing attack on them, or nil.
 func (a *analysis) input(targets []netip.Prefix, link bool, attack *incident) signature.Input {
 	s := a.site
 	family := space.FamilyOf(targets[0])
@@ -256,7 +278,9 @@ func (a *analysis) input(targets []netip.Prefix, link bool, attack *incident) si
 		Guessed:          s.episode.search.Bits > 0 && !s.episode.congested,
 		Account:          a.account,
 	}
-	if len(in.Shared) >= maxShared { // some are left out, so the services are as unknown as without a baseline
+	if len(in.Shared) >= maxShared {
+		// The list of shared services may be truncated, so the services are as uncertain as without
+		// a baseline.
 		in.Learning = true
 	}
 	in.Shared = append(in.Shared, a.exceptedServices(targets)...)
@@ -277,7 +301,7 @@ func (a *analysis) input(targets []netip.Prefix, link bool, attack *incident) si
 		in.Circuits = append(in.Circuits, shared)
 	}
 	in.Circuits = append(in.Circuits, a.transitLines(baseline, in.Line)...)
-	if !link { // a link gets no rule, so the routers' tables do not limit its signature
+	if !link { // A link gets no rule, so the routers' tables do not limit its signature.
 		in.Pooled = a.pooled
 		in.Destinations = a.destinations(targets)
 		in.Routers = a.cluster.room(family, max(len(in.Destinations), 1), attack)
@@ -293,14 +317,17 @@ func (a *analysis) input(targets []netip.Prefix, link bool, attack *incident) si
 	return in
 }
 
-// tooShort reports whether a baseline is too short to show the services.
+// isBaselineTooShort reports whether a baseline covers too little time to show a customer's
+// services.
 func (d *Detector) tooShort(baseline pool) bool {
-	// At the end of the learning time, a third of it is still pending.
+	// The limit is well below the learning time, because a third of the samples are still pending
+	// when that time ends.
 	return baseline.Seconds < d.settings.Learn.Seconds()/4
 }
 
-// divide returns the targets' traffic, and the line with the load of everything else: other targets, trusted sources, and what the
-// rules of other attacks leave.
+// splitTraffic splits the current samples into the traffic to the targets and the remaining load on
+// the line. That load consists of traffic to other destinations, exempt traffic, and traffic that
+// passes the rules of other attacks.
 func (a *analysis) divide(targets []netip.Prefix, link bool, attack *incident) (signature.Window, signature.Bottleneck) {
 	own := signature.Window{Seconds: a.current.Seconds}
 	if len(targets) > 0 {
@@ -339,13 +366,14 @@ func (a *analysis) divide(targets []netip.Prefix, link bool, attack *incident) (
 	return own, line
 }
 
-// isFlooded reports whether most of a class's traffic in the zone is excess.
+// isFlooded reports whether most of the zone's packets of class c are excess traffic.
 func (z *zone) isFlooded(c class) bool {
 	m := &z.meters[c]
 	return m.excess().Packets > concentrated*m.recent.Packets
 }
 
-// neighbours returns the site's usual traffic beside a part of its baseline.
+// otherBaselineRate returns the rate of the customer's baseline traffic that is not in
+// targetBaseline.
 func (a *analysis) neighbours(part pool) signature.Rate {
 	var all signature.Rate
 	for _, z := range a.site.zones {
@@ -355,14 +383,15 @@ func (a *analysis) neighbours(part pool) signature.Rate {
 	for i := range part.Samples {
 		rest = rest.Plus(part.Samples[i].volume().Times(-1 / part.Seconds))
 	}
-	// What is left below that is the error of thinning.
+	// A remainder this small is only the error of downsampling.
 	if rest.Bits <= strayShare*all.Bits || rest.Packets <= 0 {
 		return signature.Rate{}
 	}
 	return rest
 }
 
-// load returns what the rules in force leave of the site's traffic.
+// measureLoad returns the customer's load that passes the active rules, and the load offered before
+// rate limits.
 func (a *analysis) load() (l siteLoad) {
 	_, line := a.divide(nil, false, nil)
 	scale := 1.0
@@ -375,13 +404,15 @@ func (a *analysis) load() (l siteLoad) {
 	return l
 }
 
-// destinations returns what is left of the targets when the links are cut out.
+// withoutLinks returns the targets minus the customer's links. These are the destinations of the
+// rules.
 func (a *analysis) destinations(targets []netip.Prefix) []netip.Prefix {
-	// Subtract takes one family, and the customer may have links of both.
+	// Subtract requires a single address family, but the customer may have links in both.
 	return space.Subtract(targets, space.Intersect(targets, space.Fewest(a.site.Links)))
 }
 
-// apply starts or updates an attack, which may be nil, with the result for a group.
+// applyResult applies the derived result r for the victims in g to an attack. If attack is nil, it
+// starts a new attack, provided that the result is worth reporting.
 func (a *analysis) apply(attack *incident, g group, r signature.Result) {
 	if attack != nil {
 		attack.sinceAnalysis = 0
@@ -423,7 +454,8 @@ func (a *analysis) apply(attack *incident, g group, r signature.Result) {
 	a.update(attack, g, r, separable, rest)
 }
 
-// update gives an attack, which it starts if that is nil, the signatures of a result if they are to be reported, and its rest if any.
+// updateAttack sets an attack's targets, its signatures from r if separable is true, and its
+// remainder from rest if that is not nil. If attack is nil, it starts a new attack.
 func (a *analysis) update(attack *incident, g group, r signature.Result, separable bool, rest *signature.Result) {
 	if attack == nil {
 		id := fmt.Sprintf("flows-%s-%d-%04x", g.targets[0].Addr(), a.now.Unix(), a.site.episode.attackIDs.Uint32N(1<<16))
@@ -431,7 +463,7 @@ func (a *analysis) update(attack *incident, g group, r signature.Result, separab
 		a.site.attacks = append(a.site.attacks, attack)
 		a.site.episode.reported = true
 	}
-	if !separable && attack.acts() { // the rules in force keep their targets
+	if !separable && attack.acts() { // The active rules keep their targets.
 		g.targets = space.Fewest(slices.Concat(attack.targets, g.targets))
 		if rest.Verdict == signature.Doubtful {
 			g.targets = attack.targets
@@ -463,13 +495,15 @@ func (a *analysis) update(attack *incident, g group, r signature.Result, separab
 	}
 }
 
-// escapes reports whether there is excess beside an attack's rules, although these have had time to act.
+// evadesRules reports whether the customer still has unmatched excess traffic although the attack's
+// rules have had time to take effect.
 func (a *analysis) escapes(attack *incident) bool {
 	e := a.site.episode
 	return attack.acts() && a.site.settledFor() > 0 && e.triggered == e.age
 }
 
-// dropIdleLimit ends a rate limit whose flood the signatures have taken over. On some routers it would shield the flood from them.
+// endRedundantLimit ends an attack's rate limit if the attack's signatures now discard the flood.
+// On some routers the rate limit would otherwise shadow the discard rules.
 func (a *analysis) dropIdleLimit(attack *incident) {
 	p := attack.parts[limitPart]
 	if p == nil || rateOf(a.matchedBy(attack, p), a.current.Seconds).Bits > p.used()/2 {
@@ -484,7 +518,9 @@ func (a *analysis) dropIdleLimit(attack *incident) {
 	attack.supersede(limitPart, "more samples show that a discard spares the usual traffic")
 }
 
-// lastingRest returns the flood or the doubtful traffic that a result's signatures leave, if it has lasted long enough for a report.
+// reportableRemainder returns the result for the flood or the doubtful traffic that r's signatures
+// do not match, if it is large enough and has lasted long enough to be reported. Otherwise it
+// returns nil. It also suspends learning if that traffic overloads the line.
 func (a *analysis) lastingRest(r *signature.Result) *signature.Result {
 	e := a.site.episode
 	rest := r.Rest
@@ -512,7 +548,8 @@ func (a *analysis) lastingRest(r *signature.Result) *signature.Result {
 	return nil
 }
 
-// unspared returns the result for signatures that would harm a service in every zone of their targets.
+// asInseparable returns r without its signatures and marked Inseparable. It is used when the
+// signatures would harm a service in every zone of their targets.
 func unspared(r signature.Result) signature.Result {
 	r.Verdict = signature.Inseparable
 	r.Signatures = nil
@@ -521,7 +558,7 @@ func unspared(r signature.Result) signature.Result {
 	return r
 }
 
-// worthReport reports whether signatures match enough traffic to start an attack.
+// isLargeEnoughToReport reports whether r's signatures match enough traffic to start an attack.
 func (a *analysis) worthReport(r *signature.Result) bool {
 	var matched signature.Rate
 	pooled := false
@@ -535,6 +572,8 @@ func (a *analysis) worthReport(r *signature.Result) bool {
 	return matched.Reaches(a.site.threshold)
 }
 
+// logSurge logs, once per anomaly, a lasting surge that reaches the threshold but is not treated as
+// an attack.
 func (a *analysis) logSurge(g group, r *signature.Result) {
 	e := a.site.episode
 	onlySurge := r.Verdict == signature.Surge && len(a.site.attacks) == 0
@@ -545,8 +584,9 @@ func (a *analysis) logSurge(g group, r *signature.Result) {
 	}
 }
 
-// spareZones checks signatures against the whole baseline of each zone of a wide target, since the derivation has seen only a part of
-// each. It returns the targets without the zones in which they would harm a service.
+// excludeHarmedZones returns g's targets without the zones in which discarding the matches would
+// harm a service. It checks the whole baseline of each zone, because the derivation for wide
+// targets sees only a part of each baseline.
 func (a *analysis) spareZones(g group, matches []flowspec.Match) []netip.Prefix {
 	var harmed []netip.Prefix
 	zones := 0
@@ -565,13 +605,14 @@ func (a *analysis) spareZones(g group, matches []flowspec.Match) []netip.Prefix 
 			harmed = append(harmed, z.prefix)
 		}
 	}
-	if zones == 1 { // the derivation has seen all of it
+	if zones == 1 { // With a single zone, the derivation has already seen the whole baseline.
 		return g.targets
 	}
 	return space.Subtract(g.targets, space.Fewest(harmed))
 }
 
-// noteExporters notes which exporters see an attack.
+// recordExporters records which exporters see an attack. It omits those that see less than a tenth
+// as much as the busiest one.
 func (a *analysis) noteExporters(attack *incident) {
 	bits := map[uint16]float64{}
 	most := 0.0
@@ -582,7 +623,8 @@ func (a *analysis) noteExporters(attack *incident) {
 			most = max(most, bits[s.exporter])
 		}
 	}
-	// The silence of a router that sees only a trickle says nothing about the attack.
+	// Keep the previous exporters if there are no samples. Exporters that see only a trickle are
+	// omitted, because their silence is no evidence about the attack.
 	if len(bits) > 0 {
 		clear(attack.exporters)
 	}
@@ -593,7 +635,8 @@ func (a *analysis) noteExporters(attack *incident) {
 	}
 }
 
-// resetMeters lets the meters of an attack's zones measure what the new rules leave.
+// resetMeters resets the meters of an attack's zones to their normal rates, so that they measure
+// only the traffic that the new rules do not match.
 func (a *analysis) resetMeters(attack *incident) {
 	for _, z := range a.site.zones {
 		if z.owner.link == attack.link && slices.ContainsFunc(attack.targets, z.prefix.Overlaps) {

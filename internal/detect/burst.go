@@ -6,17 +6,21 @@ import (
 	"github.com/tidegate/tidegate/internal/congestion"
 )
 
-// longestBurst is the time, in seconds, that a load must exceed to count as harmful. A burst of two seconds touches three ticks.
+// longestBurst is the longest time, in seconds, for which a load counts as a harmless burst. A
+// burst of two seconds touches three ticks.
 const longestBurst = 3.5
 
-// surge is a site's traffic above the usual one during a tick.
+// surge records by how much a customer's traffic exceeded its normal load during one tick.
 type surge struct {
-	at      float64 // Detector.observed
-	seconds float64 // of the tick, or of the flows that were exported in it
-	bits    float64 // per second on the wire
+	at float64 // value of Detector.observedSeconds
+	// seconds is the length of the tick, or longestBurst if the tick's flow records show a longer
+	// surge.
+	seconds float64
+	bits    float64 // excess in bits per second on the wire
 }
 
-// noteSurge records a tick of an episode. The record outlives the episode, so that the pulses of a pulse wave add up.
+// recordSurge records the excess traffic of one tick of an anomaly. The records outlive the
+// anomaly, so that the pulses of a pulse-wave attack add up.
 func (s *site) noteSurge(samples []sample, at, elapsed float64) {
 	var bits, longBits float64
 	for i := range samples {
@@ -28,7 +32,8 @@ func (s *site) noteSurge(samples []sample, at, elapsed float64) {
 	}
 	usual := s.episode.reference.load.Wire()
 	now := surge{at: at, seconds: elapsed, bits: bits - usual}
-	if longBits-usual > now.bits/2 { // the flow records themselves show that it has lasted
+	if longBits-usual > now.bits/2 {
+		// Most of the excess is in long flow records, which show that the surge has lasted.
 		now.seconds = longestBurst
 	}
 	s.surges = slices.DeleteFunc(s.surges, func(old surge) bool { return at-old.at > endAfter })
@@ -37,7 +42,8 @@ func (s *site) noteSurge(samples []sample, at, elapsed float64) {
 	}
 }
 
-// surgeTime returns for how many seconds the surges have been overloads, or at least half as high as the highest one since a time.
+// surgeDuration returns the total length, in seconds, of the surges that overload the capacity or
+// are at least half as high as the highest surge after the time since.
 func surgeTime(surges []surge, since, capacity float64) (seconds float64) {
 	level := 0.0
 	for _, s := range surges {
@@ -56,7 +62,8 @@ func surgeTime(surges []surge, since, capacity float64) (seconds float64) {
 	return seconds
 }
 
-// rising reports whether the last two surges are clearly higher than those three ticks earlier, or too few to tell.
+// isRising reports whether the last two surges are clearly higher than those three ticks earlier.
+// It also returns true if there are too few surges to compare.
 func rising(surges []surge) bool {
 	n := len(surges)
 	if n < shortWindow+2 {

@@ -9,8 +9,9 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
-// Calm reports whether a sample of the traffic to a /24 or /48 is enough: it belongs to one customer, who is learned and has no
-// excess, or who is another shard's. It is safe for concurrent use.
+// CanDownsample reports whether the caller may downsample the flows to a /24 or /48 network. That
+// is the case if the network belongs to a single customer that has no anomaly and either has been
+// learned or belongs to another shard. It is safe for concurrent use.
 func (d *Detector) Calm(network netip.Prefix) bool {
 	owners := d.soleOwners.Load()
 	if owners == nil {
@@ -20,7 +21,8 @@ func (d *Detector) Calm(network netip.Prefix) bool {
 	return s != nil && s.calm.Load()
 }
 
-// publishOwners makes the table for Calm. A network that customers share has no owner: a small one needs all of its samples.
+// publishSoleOwners rebuilds the table that CanDownsample reads. A network that several customers
+// share gets no owner, because a small customer needs all of its samples.
 func (d *Detector) publishOwners() {
 	owners := &bart.Table[*site]{}
 	sites := slices.Concat(d.sites, d.foreign)

@@ -10,47 +10,55 @@ import (
 )
 
 const (
-	// campaignSites is how many customers must get unwanted traffic at once for their samples to be pooled.
+	// minCampaignCustomers is the number of customers that must receive unwanted traffic at the
+	// same time for their samples to be pooled.
 	campaignSites = 4
-	// memberShare is the part of its threshold from which a customer takes part in a campaign.
+	// campaignMemberShare is the share of its threshold that a customer's excess must reach for the
+	// customer to be a member of a campaign.
 	memberShare = 0.1
-	// campaignHold is how long, in seconds, a campaign and its signatures outlast its excess. Rules for the first victims lower that.
+	// campaignHold is how long, in seconds, a campaign and its signatures outlast its excess
+	// traffic. The rules for the first victims reduce the measured excess.
 	campaignHold = 60
-	// poolInterval is the time between two derivations from pooled samples, in seconds.
+	// campaignDeriveInterval is the time between two derivations from pooled samples, in seconds.
 	poolInterval = 2
-	// poolSites bounds the customers whose samples one derivation takes.
+	// maxPooledCustomers limits the number of customers whose samples are pooled for one
+	// derivation.
 	poolSites = 256
 )
 
-// campaignThreshold returns the unwanted traffic to all customers together that makes a campaign. Its packet rate is above that of
-// an Internet-wide scan.
+// campaignThreshold returns the total rate of unwanted excess traffic to all customers that starts
+// a campaign. Its packet rate is above that of an Internet-wide scan.
 func campaignThreshold() signature.Rate { return signature.Rate{Bits: 500e6, Packets: 500e3} }
 
-// campaign is an attack on many customers that may be too weak, or too thinly sampled, to be found at each of them.
+// campaign tracks an attack on many customers that may be too weak, or too sparsely sampled, to be
+// detected at each customer alone.
 type campaign struct {
-	left       float64 // seconds
-	members    []*site // that have excess now
-	derived    float64 // Detector.observed at the last derivation
+	left       float64 // time until the campaign ends
+	members    []*site // customers that have excess now
+	derived    float64 // derivedAt is the value of Detector.observedSeconds at the last derivation.
 	signatures []flowspec.Match
 }
 
-// circuit is a link that customers share.
+// circuit is a connection whose capacity several customers share. Its campaign is active while the
+// circuit is full, and for campaignHold afterwards.
 type circuit struct {
 	campaign
 	capacity float64
 	sites    []*site
-	load     siteLoad // of all sites, at their last analyses
+	load     siteLoad // sum of the customers' loads
 }
 
-// full reports whether the circuit, which may be nil, has been full lately.
+// wasRecentlyFull reports whether the circuit has been full within the last campaignHold seconds.
+// It returns false if c is nil.
 func (c *circuit) full() bool { return c != nil && c.left > 0 }
 
-// siteLoad is what a site puts on its circuit.
+// customerLoad is the load that a customer puts on its line and its shared circuit.
 type siteLoad struct {
 	passing, variance, usual signature.Rate
 	offered                  float64 // bits per second before rate limits
 }
 
+// plus returns l plus o if sign is 1, or l minus o if sign is -1.
 func (l siteLoad) plus(o siteLoad, sign float64) siteLoad {
 	return siteLoad{
 		passing:  l.passing.Plus(o.passing.Times(sign)),
@@ -60,20 +68,24 @@ func (l siteLoad) plus(o siteLoad, sign float64) siteLoad {
 	}
 }
 
-// load returns the site's load: as analyzed during an episode, since the meters take a long flow record for a burst.
+// load returns the customer's load. During an anomaly it uses the result of the last analysis,
+// because the meters mistake a long flow record for a burst.
 func (s *site) load() siteLoad {
 	l := siteLoad{passing: s.usual, offered: s.usual.Bits}
 	if s.episode != nil && s.episode.analyzed > 0 {
 		l = s.episode.load
 	}
 	l.usual = s.usual
-	if s.episode != nil && s.episode.age > 0 { // the meters have learned the start of the excess
+	if s.episode != nil && s.episode.age > 0 {
+		// The meters' normal rates include the start of the excess, so use the reference traffic
+		// instead.
 		l.usual = s.episode.reference.load
 	}
 	return l
 }
 
-// lineWithout returns the circuit with the load of all but some of its sites.
+// bottleneckWithout returns the circuit as a bottleneck that carries the load of all its customers
+// except the load own.
 func (c *circuit) lineWithout(own siteLoad) signature.Bottleneck {
 	others := c.load.plus(own, -1)
 	return signature.Bottleneck{
@@ -87,7 +99,7 @@ func (c *circuit) lineWithout(own siteLoad) signature.Bottleneck {
 	}
 }
 
-// joinCircuits groups the sites by the circuits that they declare.
+// groupByCircuit rebuilds d.circuits from the shared circuits that the customers declare.
 func (d *Detector) joinCircuits() {
 	byName := map[string]*circuit{}
 	d.circuits = nil
@@ -105,7 +117,8 @@ func (d *Detector) joinCircuits() {
 	}
 }
 
-// triggerCampaigns opens episodes at the customers that share unwanted traffic, or a full circuit.
+// triggerCampaigns opens anomalies for customers that receive unwanted traffic at the same time,
+// and for customers with excess traffic on a full shared circuit.
 func (d *Detector) triggerCampaigns(elapsed float64) {
 	var all meter
 	var touched int
@@ -115,7 +128,9 @@ func (d *Detector) triggerCampaigns(elapsed float64) {
 	}
 	for _, s := range sites {
 		m := s.unwanted
-		if m.recent.Reaches(s.threshold) { // one large victim makes no campaign
+		if m.recent.Reaches(s.threshold) {
+			// Cap each customer at its threshold, so that one large victim does not start a
+			// campaign.
 			m.recent = m.recent.Times(min(s.threshold.Bits/m.recent.Bits, s.threshold.Packets/m.recent.Packets))
 			m.variance = 0
 		}
@@ -141,7 +156,9 @@ func (d *Detector) triggerCampaigns(elapsed float64) {
 	}
 }
 
-// advance runs a campaign's time, and triggers the sites that have their part of its excess.
+// advanceCampaign advances a campaign's timer, and restarts it if triggered is true. While the
+// campaign is active, each customer whose growth reaches campaignMemberShare of its threshold
+// becomes a member and gets an anomaly.
 func (d *Detector) advance(c *campaign, hot bool, elapsed float64, sites []*site, growth func(*site) signature.Rate) {
 	c.left -= elapsed
 	if hot {
@@ -162,7 +179,8 @@ func (d *Detector) advance(c *campaign, hot bool, elapsed float64, sites []*site
 	}
 }
 
-// poolEvidence derives the signatures of each campaign from the samples of all its members.
+// deriveCampaignSignatures derives the signatures of each campaign from the pooled samples of its
+// members.
 func (d *Detector) poolEvidence() {
 	d.derivePooled(&d.network, nil)
 	for _, c := range d.circuits {
@@ -170,6 +188,8 @@ func (d *Detector) poolEvidence() {
 	}
 }
 
+// deriveFromPooledSamples updates a campaign's signatures, at most once per campaignDeriveInterval.
+// The argument shared is the campaign's circuit, or nil for the network-wide campaign.
 func (d *Detector) derivePooled(c *campaign, shared *circuit) {
 	if len(c.members) < 2 || d.observed-c.derived < poolInterval {
 		return
@@ -192,7 +212,9 @@ func (d *Detector) derivePooled(c *campaign, shared *circuit) {
 	c.signatures = signatures
 }
 
-// pooledInput returns the members' samples of one family as those of one target, without what their rules match already.
+// pooledInput builds a derivation input that treats the members as one target. The prefix
+// everything is the default route of the address family to use. Traffic that existing rules match
+// is omitted.
 func (d *Detector) pooledInput(members []*site, everything netip.Prefix, shared *circuit) (in signature.Input) {
 	targets := []netip.Prefix{everything}
 	current := pool{Seconds: 1}
@@ -222,12 +244,14 @@ func (d *Detector) pooledInput(members []*site, everything netip.Prefix, shared 
 	if shared != nil {
 		in.Line = shared.lineWithout(own)
 	} else {
-		in.Learning = true // different lines: only unwanted traffic has a reason in common
+		// The members share no bottleneck, so only unwanted traffic justifies a common signature.
+		in.Learning = true
 	}
 	return in
 }
 
-// pooledFor returns the signatures of the campaigns that a site may be part of.
+// campaignSignaturesFor returns the signatures of the network-wide campaign and of the campaign on
+// the customer's shared circuit.
 func (d *Detector) pooledFor(s *site) []flowspec.Match {
 	if s.circuit == nil {
 		return d.network.signatures

@@ -9,7 +9,8 @@ import (
 	"github.com/tidegate/tidegate/internal/format"
 )
 
-// contradiction is a setting that measurements contradict, and the capacity that they suggest, in bits per second.
+// contradiction identifies a setting that measurements contradict, and holds the capacity that they
+// suggest, in bits per second.
 type contradiction struct {
 	kind     signature.Contradiction
 	capacity float64
@@ -27,7 +28,9 @@ func (c contradiction) String() string {
 	return ""
 }
 
-// capacity returns that of the site's line in bits per second, as stated or as its port shows; 0 if it is unknown.
+// capacity returns the capacity of the customer's line in bits per second: the stated one, unless
+// port counters correct it. It returns 0 if the capacity is unknown, or if the stated one is
+// disproved and the counters give no other.
 func (s *site) capacity() float64 {
 	if s.outgrown() {
 		return s.port.Corrects(0)
@@ -35,35 +38,42 @@ func (s *site) capacity() float64 {
 	return s.port.Corrects(s.Capacity)
 }
 
-// outgrown reports whether the usual connections alone disprove the stated capacity: they would not keep up such a load.
+// exceedsStatedCapacity reports whether the customer's normal connections carry more than the
+// stated capacity. That disproves the capacity, because congestion control would not sustain such a
+// load.
 func (s *site) outgrown() bool {
 	return s.Capacity > 0 && s.carried > s.Capacity
 }
 
-// line returns the site's line with its usual load. The site must have an episode.
+// lineBottleneck returns the customer's line as a bottleneck with its normal load. The customer
+// must have an anomaly.
 func (s *site) line() signature.Bottleneck {
 	return signature.Bottleneck{Capacity: signature.Rate{Bits: s.capacity(), Packets: s.PacketCapacity}, Usual: s.episode.reference.load}
 }
 
-// measuredLine returns the line with the capacity that the episode has estimated, if any.
+// estimatedBottleneck is like lineBottleneck, but uses the capacity that the capacity search has
+// estimated, if there is one.
 func (s *site) measuredLine() signature.Bottleneck {
 	line := s.line()
 	line.Capacity.Bits = cmp.Or(s.episode.search.Bits, line.Capacity.Bits)
 	return line
 }
 
-// utilization returns a load in multiples of the capacity of the site's line; 0 if that is unknown.
+// utilization returns load as a multiple of the capacity of the customer's line. It returns 0 if
+// the capacity is unknown.
 func (s *site) utilization(load signature.Rate) float64 {
 	line := signature.Bottleneck{Capacity: signature.Rate{Bits: s.capacity(), Packets: s.PacketCapacity}}
 	return line.Utilization(load)
 }
 
-// noteContradiction adds to a result what the measurements say against the settings.
+// addContradiction adds a note to r and its remainder if measurements contradict the customer's
+// stated capacity or the sampling rate.
 func (a *analysis) noteContradiction(r *signature.Result) {
 	c := a.contradiction
 	e := a.site.episode
 	if measured := e.search.Bits + e.search.Headroom; measured > 0 && r.Harmful && e.congested {
-		// A first guess rests on samples that understate the flood. It says nothing against a capacity that the flood would fill.
+		// A first guess is based on samples that understate the flood, so it does not contradict a
+		// stated capacity that the flood would fill.
 		explained := !e.search.Lowered && a.site.utilization(r.Excess.Plus(e.reference.load)) >= congestion.NearlyFull
 		switch stated := a.site.Capacity; {
 		case explained && measured < stated:

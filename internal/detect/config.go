@@ -19,7 +19,7 @@ const (
 	defaultMinPackets = 20e3
 )
 
-// Settings is the detection config file. The zero value gives the defaults.
+// Settings holds the contents of the detection config file. The zero value selects the defaults.
 type Settings struct {
 	Observe    bool          `yaml:"observe"`
 	MinRate    bitRate       `yaml:"min_rate"`
@@ -28,11 +28,14 @@ type Settings struct {
 	Learn      time.Duration `yaml:"learn"`
 	Customers  []override    `yaml:"customers"`
 
-	ignoresMode bool // of the documents
-	untilLive   bool // observe mode is the default, which the cluster may override
+	// ignoresDocumentMode is true if the mode in the cluster's documents has no effect.
+	ignoresMode bool
+	// observesByDefault is true if observe mode applies unless the cluster's documents state a
+	// mode.
+	untilLive bool
 }
 
-// override is the settings of one customer.
+// customerOverride holds the settings of one customer in the detection config file.
 type override struct {
 	ID         string     `yaml:"id"`
 	Observe    *bool      `yaml:"observe"`
@@ -41,7 +44,8 @@ type override struct {
 	Trusted    []source   `yaml:"trusted"`
 }
 
-// ParseSettings reads a detection config file. Errors name the file.
+// ParseSettings parses and validates the contents of a detection config file. The name file is used
+// in error messages.
 func ParseSettings(file string, data []byte) (Settings, error) {
 	var s Settings
 	if err := strict.Load(file, data, &s); err != nil {
@@ -63,9 +67,10 @@ func ParseSettings(file string, data []byte) (Settings, error) {
 	return s, nil
 }
 
-// warnOfWideTrust names the trusted sources that a document would refuse. The file has always accepted them.
+// warnOfWideTrust logs a warning for each trusted prefix that is shorter than /8. The cluster's
+// documents refuse such prefixes, but the config file accepts them for compatibility.
 func (s *Settings) warnOfWideTrust(log *slog.Logger) {
-	const widest = 8 // no organisation has more addresses
+	const widest = 8 // No organisation has more addresses than a /8.
 	trusted := slices.Clone(s.Trusted)
 	for _, o := range s.Customers {
 		trusted = append(trusted, o.Trusted...)
@@ -77,7 +82,7 @@ func (s *Settings) warnOfWideTrust(log *slog.Logger) {
 	}
 }
 
-// ObserveAll puts every customer into observe mode, whatever the file says.
+// ObserveAll puts every customer into observe mode, regardless of the config file.
 func (s *Settings) ObserveAll() {
 	s.Observe = true
 	for i := range s.Customers {
@@ -85,16 +90,19 @@ func (s *Settings) ObserveAll() {
 	}
 }
 
-// ObserveUntilLive puts the customers into observe mode for which the cluster states no mode.
+// ObserveUntilLive makes observe mode the default for customers for which the cluster's documents
+// state no mode.
 func (s *Settings) ObserveUntilLive() { s.untilLive = true }
 
-// observes reports whether a mode from the cluster, which may be empty, means observe mode.
+// isObserveMode reports whether a mode from the cluster's documents, which may be empty, selects
+// observe mode.
 func (s *Settings) observes(mode string) bool {
 	waits := mode == "" && s.untilLive
 	return (mode == observeMode || waits) && !s.ignoresMode
 }
 
-// MitigateAll takes every customer out of observe mode, whatever the file and the documents say. It is for replays.
+// MitigateAll takes every customer out of observe mode, regardless of the config file and the
+// cluster's documents. It is intended for replays.
 func (s *Settings) MitigateAll() {
 	s.ObserveAll()
 	s.Observe = false
@@ -115,6 +123,8 @@ func (r *packetRate) UnmarshalText(text []byte) error {
 	return parseThreshold((*float64)(r), text, spelling.Packets, 1, "1pps")
 }
 
+// parseThreshold parses a rate in the given unit into out. It returns an error if the rate is below
+// least, which the message shows as leastText.
 func parseThreshold(out *float64, text []byte, unit spelling.Unit, least float64, leastText string) (err error) {
 	if *out, err = spelling.Measured(string(text), unit); err == nil && *out < least {
 		return fmt.Errorf("%q is below %s; check the unit, or omit the key for the default", text, leastText)
@@ -128,18 +138,26 @@ func (s *source) UnmarshalText(text []byte) error {
 	return err
 }
 
-// profile is a customer with the settings that apply to it.
+// customerConfig combines a customer's inventory data with the detection settings that apply to it.
 type profile struct {
 	Customer
-	threshold signature.Rate // of the excess
-	strict    bool           // the operator has set it, so it also holds on an overloaded line
-	observe   bool
-	forced    bool        // the flags or the file ask for observe mode, whatever the cluster says
-	trusted   [2][]source // by all customers, and by this one
+	threshold signature.Rate // excess rate that counts as an attack
+	// hasExplicitThreshold is true if the operator has set the threshold. It then applies even on
+	// an overloaded line.
+	strict  bool
+	observe bool
+	// observeForced is true if the flags or the config file select observe mode, regardless of the
+	// cluster's documents.
+	forced bool
+	// trusted holds the config file's trusted sources for all customers, and those for this
+	// customer.
+	trusted [2][]source
 }
 
-// profile merges the file and the documents. In each, the customer's value overrides the network's. Observe mode in either wins,
-// trusted sources add up, and of two thresholds with the same scope that of the document wins.
+// configFor returns the effective configuration of a customer, merged from the config file and the
+// cluster's documents. In each of them, the customer's value overrides the network-wide one.
+// Observe mode applies if either selects it, and trusted sources are combined. If both set a
+// threshold with the same scope, the document's value is used.
 func (s *Settings) profile(c Customer) *profile {
 	var own override
 	if i := slices.IndexFunc(s.Customers, func(o override) bool { return o.ID == c.ID }); i >= 0 {
@@ -159,6 +177,8 @@ func (s *Settings) profile(c Customer) *profile {
 	}
 }
 
+// trusts reports whether the config file or the cluster's documents list a as a trusted source for
+// this customer.
 func (p *profile) trusts(a netip.Addr) bool {
 	has := func(s source) bool { return netip.Prefix(s).Contains(a) }
 	documented := contains(p.Network.Trusted, a) || contains(p.Own.Trusted, a)

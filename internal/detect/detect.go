@@ -1,11 +1,26 @@
-// Package detect finds DDoS attacks in sampled flows, and reports them as an ordinary detector. Policies decide what is announced.
-// `tidegate flows --detect` runs it on the collector's decoded flows.
+// Package detect finds DDoS attacks in sampled flows and reports them to the cluster as signals, as
+// any other detector would. The cluster's policies decide what is announced. The command `tidegate
+// flows --detect` runs a [Detector] on the collector's decoded flows, internal/replay runs one in
+// simulated time, and package heartbeat reports its status.
 //
-// Each customer is a site, whose address space is divided into zones. A zone has cheap meters and a sampled baseline (zone.go). When
-// the meters of a zone, a site or many sites trigger (trigger.go, campaign.go), an episode keeps the site's recent samples (episode.go).
-// An analysis finds the victims (victims.go), and has package signature derive their rules (analysis.go). Probes, port counters and the usual traffic
-// give the account of the line (account.go), which also sizes rate limits (feedback.go). An attack's rules are verified (verify.go), and it
-// is followed to its end (incident.go). Detector has no clock; run.go connects it to real time and to the cluster.
+// Each customer (customerState) has its address space divided into zones, usually a /24 or /48. A
+// zone has a meter for each traffic class and a baseline of learned samples. Traffic above the
+// normal rate is called excess. [Detector.Tick] runs these stages once a second:
+//  1. It distributes the new samples to their zones and updates the meters (distribute.go,
+//     zone.go).
+//  2. It opens an anomaly for each customer with excess or a full line (trigger.go, campaign.go,
+//     transit.go). The anomaly buffers the customer's recent samples (anomaly.go).
+//  3. It assesses the customer's line from probes, port counters and any drop in the baseline
+//     traffic (assessment.go, health.go), and estimates the capacity for rate limits
+//     (capacity_search.go).
+//  4. It finds the victims (victims.go), derives their rules with package signature (analysis.go),
+//     and checks that discards do no harm (verify.go).
+//  5. It tracks each attack until it ends, and returns an [AttackUpdate] when a report is due. An
+//     attack (attackState) has up to three signals (attackSignal).
+//  6. It adds the samples of zones that are not under attack to their baselines (zone.go).
+//
+// Tick takes the time as an argument, so it can run in simulated time. [Detector.Run] connects it
+// to the real clock and to the cluster.
 package detect
 
 import (
@@ -24,21 +39,24 @@ import (
 )
 
 const (
-	// The samples in a zone's baseline. The limit moves between both with the free memory.
+	// minPerZone and maxPerZone bound Detector.samplesPerZone, the size limit of a zone's baseline,
+	// which varies with the free memory.
 	minPerZone, maxPerZone = 16, 6000
-	// maxAnalyses bounds the sites that one tick analyzes. In real time the clock usually ends a tick first.
+	// maxAnalyses limits the number of customers that one tick analyzes. In real time,
+	// analysisBudget usually ends the analyses first.
 	maxAnalyses = 500
 )
 
 // Config configures a Detector.
 type Config struct {
 	Settings Settings
-	Memory   int64  // for samples and zones, in bytes
-	Seed     uint64 // of thinning and of attack IDs
+	Memory   int64  // budget for samples and zones, in bytes
+	Seed     uint64 // seeds downsampling and attack IDs
 	Shard    shard.Shard
 }
 
-// Detector learns baselines and finds attacks. Its methods are for one goroutine, unless they say otherwise.
+// Detector learns traffic baselines and detects attacks. Its methods must be called from a single
+// goroutine, unless their documentation states that they are safe for concurrent use.
 type Detector struct {
 	settings             Settings
 	seed                 uint64
@@ -54,13 +72,19 @@ type Detector struct {
 	handover             handover
 	thinner
 
-	now      time.Time
-	rhythms  []rhythm    // by exporter
-	heard    exporterSet // those that are not silent
-	observed float64     // seconds in which flows arrived
-	catchUp  float64     // seconds left in which flows may be the backlog of a stall
-	overdue  func() bool // reports that the tick has used its time; nil in simulated time
-	busy     float64     // share of the time in ticks
+	now     time.Time
+	rhythms []rhythm    // indexed by exporter number
+	heard   exporterSet // exporters that are not silent
+	// observedSeconds is the total time during which flows have arrived. It is the clock for
+	// learning, and stops while no exporter delivers flows.
+	observed float64
+	// catchUpLeft is the remaining time, in seconds, during which flows may be the backlog of a
+	// stall of the collector.
+	catchUp float64
+	// isTickOverdue reports whether the current tick has used up its time. It is nil in simulated
+	// time.
+	overdue func() bool
+	busy    float64 // share of the time spent in ticks
 
 	customers   []Customer
 	sites       []*site
@@ -70,22 +94,25 @@ type Detector struct {
 	transits    []*transit
 	cluster     clusterLimits
 
-	foreign         []*site                  // of other shards
-	foreignByPrefix *bart.Table[*allocation] // nil for the prefixes of this shard; nil without shards
+	foreign []*site // customers of other shards
+	// foreignByPrefix maps the prefixes of other shards to their allocations, and the prefixes of
+	// this shard to nil. It is nil if there is no sharding.
+	foreignByPrefix *bart.Table[*allocation]
 	foreignEpisodes int
 
-	zones           []*zone
-	byPrefix        map[netip.Prefix]*zone
-	perZone         int
-	episodes        int
-	orphans         []AttackUpdate // ends of attacks whose targets left the inventory
+	zones    []*zone
+	byPrefix map[netip.Prefix]*zone
+	perZone  int
+	episodes int
+	// orphanedEnds holds the final updates of attacks whose targets have left the inventory.
+	orphans         []AttackUpdate
 	buffer, scratch []sample
-	routes          []route // of the samples in buffer
+	routes          []route // one for each sample in buffer
 	workers         []*worker
-	stepper         *sender // of Step
+	stepper         *sender // created by the first call of Step
 }
 
-// New returns a detector without customers.
+// New returns a detector that has no customers yet.
 func New(cfg Config, log *slog.Logger) *Detector {
 	cfg.Settings.Learn = cmp.Or(cfg.Settings.Learn, defaultLearn)
 	d := &Detector{
@@ -108,10 +135,11 @@ func New(cfg Config, log *slog.Logger) *Detector {
 	return d
 }
 
-// ready reports whether an allocation has been watched long enough.
+// isLearned reports whether an allocation has been monitored for at least the learning time.
 func (d *Detector) ready(a *allocation) bool { return d.observed-a.since >= d.settings.Learn.Seconds() }
 
-// Tick processes the flows since the last tick, and returns the reports that are due. Call it about once a second.
+// Tick processes the flows that have arrived since the last tick, and returns the attack updates
+// that are due. Call it about once a second.
 func (d *Detector) Tick(now time.Time) []AttackUpdate {
 	elapsed := 1.0
 	if !d.now.IsZero() {
@@ -171,7 +199,8 @@ func (d *Detector) Tick(now time.Time) []AttackUpdate {
 	return d.withoutDeferred(reports)
 }
 
-// zoneFor returns the zone of an address, which it creates if there is room.
+// findOrCreateZone returns the zone of address a in the allocation owner, and creates it if
+// necessary. It returns nil if the zone does not exist and the zone limit has been reached.
 func (d *Detector) zoneFor(owner *allocation, a netip.Addr) *zone {
 	prefix := zoneOf(owner.prefix, a)
 	z := d.byPrefix[prefix]
@@ -190,7 +219,8 @@ func (d *Detector) addZone(z *zone) {
 	z.owner.lastZone = z
 }
 
-// analyzeDue analyzes the sites that need it, the largest harm first, on all processors.
+// analyzeDue analyzes the customers that are due, most urgent first, on all processors. Once the
+// tick is overdue, it skips all but the most urgent one.
 func (d *Detector) analyzeDue(active []*site) {
 	d.countRules(active)
 	due := slices.DeleteFunc(slices.Clone(active), func(s *site) bool { return !s.due() })
@@ -204,9 +234,10 @@ func (d *Detector) analyzeDue(active []*site) {
 	})
 }
 
-// limitMemory shrinks the largest baselines and forgets the quietest zones when memory is short.
+// limitMemory adjusts the size limit of the baselines to the memory budget. If the zone limit has
+// been reached, it also removes the zones with the least traffic.
 func (d *Detector) limitMemory() {
-	// Pending pools hold up to as much again as the baseline.
+	// A zone's pending samples can take as much memory again as its baseline.
 	needed := func(perZone int) (n int) {
 		for _, z := range d.zones {
 			n += min(cap(z.baseline.Samples), perZone) + min(cap(z.pending[0].Samples)+cap(z.pending[1].Samples), perZone)

@@ -5,14 +5,15 @@ import (
 	"slices"
 )
 
-// route is where a sample belongs.
+// sampleRoute identifies the allocation and the zone to which a sample belongs.
 type route struct {
-	owner    *allocation // nil: to no customer
-	zone     *zone       // nil: it is not there yet
+	owner    *allocation // nil if no customer matches
+	zone     *zone       // nil if outbound or not yet created
 	outbound bool
 }
 
-// distribute hands the waiting samples to their zones.
+// distributeSamples moves the queued samples from the inbox to their zones, or to the sending
+// customer if they are outbound. It also updates the exporters' sample counts.
 func (d *Detector) distribute() {
 	d.buffer = d.inbox.take(d.buffer)
 	d.routes = slices.Grow(d.routes[:0], len(d.buffer))[:len(d.buffer)]
@@ -21,7 +22,7 @@ func (d *Detector) distribute() {
 			d.routes[i] = d.routeOf(&d.buffer[i])
 		}
 	})
-	var usable []sampleCounts // by exporter
+	var usable []sampleCounts // indexed by exporter number
 	for i, r := range d.routes {
 		s := &d.buffer[i]
 		for int(s.exporter) >= len(usable) {
@@ -44,7 +45,8 @@ func (d *Detector) distribute() {
 	d.inbox.count(usable)
 }
 
-// routeOf looks up a sample's customer. It changes nothing but the sample.
+// routeOf looks up the customer and the zone of a sample. It modifies only the sample, so calls for
+// different samples can run in parallel.
 func (d *Detector) routeOf(s *sample) route {
 	if owner := d.foreignOwner(s); owner != nil {
 		s.link = owner.link
@@ -57,7 +59,8 @@ func (d *Detector) routeOf(s *sample) route {
 	return route{owner: sender, outbound: true}
 }
 
-// zoneIn returns the zone of an address in an allocation, or nil.
+// findZone returns the zone of address a in the allocation owner, or nil if the zone does not
+// exist.
 func (d *Detector) zoneIn(owner *allocation, a netip.Addr) *zone {
 	if z := owner.lastZone; z != nil && z.prefix.Contains(a) {
 		return z
@@ -65,7 +68,8 @@ func (d *Detector) zoneIn(owner *allocation, a netip.Addr) *zone {
 	return d.byPrefix[zoneOf(owner.prefix, a)]
 }
 
-// receive adds an inbound sample to its zone.
+// addInboundSample appends an inbound sample to its zone, creating the zone if necessary. If the
+// zone limit has been reached, it counts the sample as ignored.
 func (d *Detector) receive(r route, s *sample) {
 	z := r.zone
 	if z == nil {
@@ -83,7 +87,8 @@ func (d *Detector) receive(r route, s *sample) {
 	z.fresh[len(z.fresh)-1].Learned = uint32(d.observed) + 1
 }
 
-// prepare sets what the customer's settings say about a zone's fresh samples.
+// classifyFreshSamples sets the traffic class of the zone's fresh samples, and marks those from
+// trusted sources as exempt.
 func (z *zone) prepare() {
 	for i := range z.fresh {
 		s := &z.fresh[i]

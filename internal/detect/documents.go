@@ -7,10 +7,12 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// observeMode is the mode of a document that announces nothing.
+// observeMode is the mode with which a document selects observe mode, in which attacks are reported
+// but no rules are announced.
 const observeMode = "observe"
 
-// Documented is the settings that a document states. A zero field states nothing.
+// DocumentSettings holds the detection settings from one of the cluster's documents. A field is
+// zero if the document does not set it.
 type Documented struct {
 	Mode                string
 	MinRate, MinPackets float64 // bits and packets per second
@@ -26,7 +28,8 @@ func documentedOf(in *pb.DetectionSettings) Documented {
 	}
 }
 
-// statedRate reads a threshold that the cluster has validated; 0 if there is none.
+// parseDocumentRate parses a threshold that the cluster has already validated. It returns 0 if text
+// is empty or invalid.
 func statedRate(text string, unit spelling.Unit) float64 {
 	rate, err := spelling.Measured(text, unit)
 	if err != nil {

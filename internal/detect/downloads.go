@@ -6,8 +6,10 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
-// onlyDownloads reports whether a site's excess is a few bulk flows that could get neither a rule nor a report. Most excess is,
-// and finding that out by a derivation would take most of the detector's time.
+// excessIsOnlyDownloads reports whether the customer's excess traffic needs no derivation, because
+// it consists of a few bulk flows that would get neither a rule nor a report, or was recently found
+// harmless. That is true of most excess traffic, and deriving rules for it would take most of the
+// detector's time.
 func (a *analysis) onlyDownloads() bool {
 	s := a.site
 	load := s.episode.load
@@ -33,22 +35,26 @@ func (a *analysis) onlyDownloads() bool {
 	return hasRoom && !a.account.Surged && s.episode.surveyedBefore(rest, early)
 }
 
-// surveyedBefore reports whether a recent survey has examined this excess, give or take a margin, and found nothing to report.
-// Otherwise it notes the excess. The calls and videos of a large customer vary by more than the threshold all day.
+// checkRecentSurvey reports whether a recent survey has examined at least this much excess, less
+// margin, and found nothing to report. If not, and the current analysis is a survey, it records the
+// excess for later calls. This saves derivations for large customers, whose calls and videos vary
+// by more than the threshold all day.
 func (e *episode) surveyedBefore(excess, margin signature.Rate) bool {
 	recent := e.age-e.harmlessAt < usualTimeout && e.doubtful.last < e.harmlessAt
 	if recent && !excess.Reaches(e.harmless.Plus(margin)) {
 		return true
 	}
-	if e.surveyed == e.age && e.timeFor(enoughSamples) < e.age { // with fewer samples, the verdict may still change
+	if e.surveyed == e.age && e.timeFor(enoughSamples) < e.age {
+		// With fewer than enoughSamples, the result may still change.
 		e.harmless = excess
 		e.harmlessAt = e.age
 	}
 	return false
 }
 
-// withoutDownloads returns the rate of each class without the largest flows of full-sized packets. On a line with room it also
-// leaves out what servers send in full-sized packets, and the acknowledgements of the largest uploads.
+// ratesWithoutDownloads returns the rate of each traffic class in p, without the largest flows of
+// full-sized packets. If the line has free capacity (hasRoom), it also omits full-sized TCP and
+// QUIC packets from servers, and the acknowledgements of the largest uploads.
 func withoutDownloads(p pool, hasRoom bool) (rates [classes]signature.Rate) {
 	type connection struct {
 		source   [16]byte

@@ -9,41 +9,47 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 )
 
-// In seconds.
+// These durations are in seconds.
 const (
-	// The short window reacts quickly. The long one finds weak vectors, and works with sparse sampling.
+	// shortWindow reacts quickly. longWindow finds weak vectors, and works with sparse sampling.
 	shortWindow, longWindow = 3, 30
-	// longestWindow is for a small line that is sampled thinly, where minutes pass until the samples prove an overload.
+	// longestWindow is for a small line with sparse sampling, where it takes minutes until the
+	// samples prove an overload.
 	longestWindow = 300
-	// eagerTime is how long a site is analyzed at every tick after its excess has begun or grown. After that it is analyzed
-	// at every calmInterval.
+	// frequentAnalysisTime is how long a customer is analyzed at every tick after its excess
+	// traffic has begun or grown. After that, it is analyzed once per analysisInterval.
 	eagerTime, calmInterval = 8, 4
-	// surveyInterval is how often the long window is used although the short one has enough samples, and harmless excess is examined.
+	// surveyInterval is the time between surveys. A survey is an analysis that uses a long window
+	// even if a short one has enough samples, and that also examines excess traffic that seems
+	// harmless.
 	surveyInterval = 8
 )
 
 const (
-	// windowSamples is how many samples of a window are analyzed.
+	// windowSamples is the number of samples to which a window is downsampled for analysis.
 	windowSamples = 2000
-	// enoughSamples is how many make a window long enough: they prove 85 % of a load, and show whether TCP flows recur.
+	// enoughSamples is the number of samples that makes a window long enough. That many samples
+	// give a lower confidence bound of 85 % of a load, and show whether TCP flows recur.
 	enoughSamples = 1200
-	// newGrowth is the factor by which excess must grow to call for a closer look.
+	// significantGrowth is the factor by which excess traffic must grow to count as rising, and to
+	// be analyzed at every tick again.
 	newGrowth = 1.25
 )
 
-// An episode has a separate stream of random numbers for each purpose, so that an additional attack
+// An anomaly has a separate stream of random numbers for each purpose, so that an additional attack
 // or derivation does not change which samples are kept afterwards.
 const (
 	sampleStream = iota
 	attackIDStream
-	// firstDerivationStream is the stream of the episode's first second. Each later second uses the
+	// firstDerivationStream is the stream of the anomaly's first second. Each later second uses the
 	// next number.
 	firstDerivationStream
 )
 
-// episodeSeed determines all random numbers of an episode.
+// anomalySeed determines all random numbers of an anomaly.
 type episodeSeed struct {
-	start    uint64 // the detector's seed plus the second in which the episode began
+	// start is the detector's seed plus the second in which the anomaly began.
+	start    uint64
 	customer uint64 // a hash of the customer's ID
 }
 
@@ -52,53 +58,66 @@ func (s episodeSeed) stream(number uint64) *rand.Rand {
 	return rand.New(rand.NewPCG(s.start, s.customer+number))
 }
 
-// derivationThinner returns a thinner for one derivation. Its choices depend only on the episode
-// and its age, and not on earlier derivations.
+// derivationDownsampler returns a downsampler for one derivation. Its choices depend only on the
+// anomaly and its age, and not on earlier derivations.
 func (e *episode) derivationThinner() *thinner {
 	return &thinner{random: e.seed.stream(firstDerivationStream + uint64(e.age))}
 }
 
-// episode is a time in which a site has excess traffic, which may or may not be an attack. Times are seconds since its start.
+// anomaly is a period in which a customer has excess traffic, which may or may not be an attack. It
+// buffers the customer's recent samples for analysis. Its times are in seconds since its start.
 type episode struct {
 	thinner
 	seed      episodeSeed
 	attackIDs *rand.Rand // draws the random part of attack IDs
 
-	age      float64
-	batches  []batch // one per tick, oldest first
-	waiting  bool    // a trigger waits for the tick's samples
-	meters   [classes]meter
-	full     bool           // the meters show a load above the capacity
-	excess   signature.Rate // at the last trigger
-	peak     signature.Rate
-	load     siteLoad // at the last analysis
-	logged   bool     // as a surge
+	age     float64
+	batches []batch // one per tick, oldest first
+	// triggerPending is true from a call of trigger until the next call of recordTick.
+	waiting bool
+	meters  [classes]meter
+	// lineFull is true if the meters showed a load at or above the capacity at the last trigger.
+	full   bool
+	excess signature.Rate // excess rate at the last trigger
+	peak   signature.Rate
+	load   siteLoad // load at the last analysis
+	logged bool     // true once logSurge has logged it
+	// doubtful tracks how long the traffic has been classified as doubtful.
 	doubtful suspicion
-	collapse suspicion // of the usual traffic
+	collapse suspicion // referenceDrop tracks how long the reference traffic has been reduced.
 
-	reference  reference
-	probes     congestion.Probes
-	congested  bool // the line has been, by better evidence than its stated capacity
-	probesTell bool // measurements have shown that
+	reference reference
+	probes    congestion.Probes
+	// congested is true if congestion has been observed by better evidence than a comparison of the
+	// load with the stated capacity.
+	congested  bool
+	probesTell bool // congestionMeasured is true if probes or port counters have shown congestion.
 	search     congestion.Search
-	reported   bool    // some of its traffic was, as an attack or as doubtful
-	tolerated  float64 // the highest load beside which it was healthy without a rule, in bits per second on the wire
-	sustained  float64 // the same for a whole long window, in which no late flow records can hide a fall
+	// reported is true if some of the traffic has been reported, as an attack or as doubtful.
+	reported bool
+	// toleratedLoad is the highest load at which the baseline traffic was healthy, in bits per
+	// second on the wire. It is reset while the customer has rules.
+	tolerated float64
+	// sustainedLoad is like toleratedLoad, but for a load that lasted a whole longWindow without
+	// rules, so that late flow records cannot hide a drop.
+	sustained float64
 
-	harmless   signature.Rate // see surveyedBefore
+	// surveyedExcess is the excess rate that checkRecentSurvey last recorded, at the time
+	// surveyedExcessAt.
+	harmless   signature.Rate
 	harmlessAt float64
 
 	triggered, eagerUntil, analyzed, examined, surveyed float64
 }
 
-// batch is the samples of one tick.
+// tickSamples holds the samples of one tick.
 type batch struct {
 	inbound, outbound []sample
 	seconds           float64
-	span              float64 // no sample has a longer one
+	span              float64 // longest span of any sample, in seconds
 }
 
-// newBatch copies the samples.
+// newTickSamples returns a tickSamples that holds copies of the given samples.
 func newBatch(inbound, outbound []sample, seconds float64) batch {
 	var span uint16
 	for _, samples := range [...][]sample{inbound, outbound} {
@@ -109,10 +128,13 @@ func newBatch(inbound, outbound []sample, seconds float64) batch {
 	return batch{slices.Clone(inbound), slices.Clone(outbound), seconds, float64(span)}
 }
 
-// suspicion is a verdict that must persist before it is reported.
+// debouncer tracks a condition that must persist before it is acted on. Its fields are the ages of
+// the anomaly at which the condition was first and last seen.
 type suspicion struct{ since, last float64 }
 
-// lasts notes the verdict, and reports whether it has held for so many seconds. It has not if analyses have missed it for a while.
+// recordAndCheck records that the condition holds now, and reports whether it has held for the
+// given number of seconds. The period restarts if the condition was last seen over reportInterval
+// ago and a later analysis did not find it.
 func (s *suspicion) lasts(e *episode, seconds float64) bool {
 	now := e.age
 	missed := s.last < e.examined && now-s.last > reportInterval
@@ -123,7 +145,8 @@ func (s *suspicion) lasts(e *episode, seconds float64) bool {
 	return now-s.since >= seconds
 }
 
-// trigger notes that the site has excess traffic. Call it before the tick's record.
+// trigger records that the customer has excess traffic in this tick. It must be called before
+// recordTick.
 func (e *episode) trigger(excess signature.Rate) {
 	if e.waiting {
 		excess = signature.Rate{Bits: max(excess.Bits, e.excess.Bits), Packets: max(excess.Packets, e.excess.Packets)}
@@ -132,7 +155,8 @@ func (e *episode) trigger(excess signature.Rate) {
 	e.excess = excess
 }
 
-// record keeps about so many samples of a tick, for as long as they count.
+// recordTick advances the anomaly by one tick of the given length, and stores about limit inbound
+// samples and a quarter as many outbound samples. It also applies a pending trigger.
 func (e *episode) record(inbound, outbound []sample, limit int, seconds float64) {
 	e.age += seconds
 	e.batches = append(e.batches, newBatch(e.thin(inbound, limit), e.thin(outbound, limit/4), seconds))
@@ -148,9 +172,10 @@ func (e *episode) record(inbound, outbound []sample, limit int, seconds float64)
 	e.triggered = e.age
 }
 
-// forget drops the samples that no window needs any more. The record of a long flow stays for as long as the flow lasted.
+// dropOldSamples removes the samples that no window needs any more. The record of a long flow is
+// kept for as long as the flow lasted.
 func (e *episode) forget() {
-	const longestFlow = 30 * 60 // the highest common active timeout, in seconds
+	const longestFlow = 30 * 60 // longestFlow is the highest common active timeout, in seconds.
 	age := 0.0
 	samples := 0
 	oldest := len(e.batches)
@@ -174,16 +199,19 @@ func (e *episode) forget() {
 	e.batches = slices.Delete(e.batches, 0, oldest)
 }
 
-// due reports whether excess that no rule matches needs an analysis.
+// isAnalysisDue reports whether excess traffic that no rule matches is due for an analysis.
 func (e *episode) due() bool {
 	return e.triggered > e.analyzed && (e.age <= e.eagerUntil || e.age-e.analyzed >= calmInterval)
 }
 
-// windowLength returns the shortest time that has enough samples, and now and then a long one, of at most so many seconds.
-// Limited says that a rate limit is in force.
+// chooseWindowLength returns the length of the analysis window in seconds. That is normally the
+// shortest time that has enough samples. If a survey is due, it records the survey and returns a
+// long window of at most longest seconds. The argument limited is true if the customer has a rate
+// limit.
 func (e *episode) windowLength(longest float64, limited bool) float64 {
 	switch {
-	case e.triggered < e.age && !limited: // discards match all excess, and only its rate is wanted
+	case e.triggered < e.age && !limited:
+		// Discards match all excess traffic, so only its rate is needed.
 		return min(max(e.timeFor(enoughSamples/4), shortWindow), longWindow)
 	case e.triggered == e.age && e.age-e.surveyed >= surveyInterval:
 		e.surveyed = e.age
@@ -192,7 +220,8 @@ func (e *episode) windowLength(longest float64, limited bool) float64 {
 	return min(max(e.timeFor(enoughSamples), shortWindow), longWindow)
 }
 
-// timeFor returns in how many seconds the last n samples have arrived, or all if there are fewer.
+// secondsForSamples returns the time, in seconds, that the last n inbound samples cover. If there
+// are fewer samples, it returns the length of the whole buffer.
 func (e *episode) timeFor(n int) (seconds float64) {
 	for _, b := range slices.Backward(e.batches) {
 		seconds += b.seconds
@@ -204,7 +233,8 @@ func (e *episode) timeFor(n int) (seconds float64) {
 	return seconds
 }
 
-// leastLoad returns the lowest load of any few ticks in a row among the last ones, in bits per second on the wire.
+// minLoad returns the lowest mean load of any group of five consecutive ticks among the given
+// number of latest ticks, in bits per second on the wire. The last group may be shorter.
 func (e *episode) leastLoad(ticks int) float64 {
 	least := math.Inf(1)
 	for some := range slices.Chunk(e.batches[max(len(e.batches)-ticks, 0):], reportInterval/2) {
@@ -220,13 +250,14 @@ func (e *episode) leastLoad(ticks int) float64 {
 	return least
 }
 
-// current returns the inbound traffic of the last seconds.
+// inboundWindow returns the inbound samples of the given number of latest seconds.
 func (e *episode) current(seconds float64) pool {
 	return e.recent(seconds, func(b *batch) []sample { return b.inbound })
 }
 
-// recent returns the traffic of the last seconds in one direction. A flow counts at its mean rate, for as long after its arrival as it
-// lasted: the result lags by up to the exporter's active timeout, and a long flow never looks like a burst.
+// window returns the samples of the given number of latest seconds in one direction. A flow counts
+// at its mean rate, for as long after its arrival as it lasted. The result therefore lags by up to
+// the exporter's active timeout, but a long flow does not look like a burst.
 func (e *episode) recent(seconds float64, direction func(*batch) []sample) (out pool) {
 	samples := 0
 	for i := len(e.batches) - 1; i >= 0 && out.Seconds < seconds-0.5; i-- {
@@ -254,17 +285,19 @@ func (e *episode) recent(seconds float64, direction func(*batch) []sample) (out 
 	return out
 }
 
-// peakLoad is the highest bit rate of a site, and the highest lower confidence bound of it. Both are 0 if they are not needed.
+// peakLoad holds a customer's highest bit rate, and the highest lower confidence bound of that
+// rate. Both are 0 if peakOver did not need to compute them.
 type peakLoad struct{ bits, bound float64 }
 
-// peakOver returns the peak over any period of the given length, with each flow at the time when it really ran. It is not needed if no
-// flow is older than that period, since the window then shows the same.
+// peakOver returns the highest load in any period of the given length, with each flow placed at the
+// time when it really ran. It returns the zero value if no flow spans more than that length,
+// because the window then shows the same load.
 func (e *episode) peakOver(seconds float64) (peak peakLoad) {
 	if !slices.ContainsFunc(e.batches, func(b batch) bool { return b.span > seconds }) {
 		return peak
 	}
 	type load struct{ bits, variance float64 }
-	// steps[i] is by how much the load is higher i seconds ago than a second later.
+	// steps[i] is the amount by which the load i seconds ago exceeds the load one second later.
 	width := max(int(seconds+0.5), 1)
 	steps := make([]load, width+2*longestWindow)
 	late := false
@@ -275,10 +308,10 @@ func (e *episode) peakOver(seconds float64) (peak peakLoad) {
 			late = late || float64(s.span) > seconds
 			duration := max(int(s.span)-int(s.waited), int(b.seconds+0.5), 1)
 			bits := s.volume().Bits / float64(duration)
-			// The seconds of one flow err together.
+			// The sampling errors in the seconds of one flow are fully correlated.
 			variance := bits * bits / float64(s.Count) * float64(min(duration, width))
 			end := int(age+0.5) + int(s.waited)
-			if duration > 1 { // it may have ended at the beginning of its tick
+			if duration > 1 { // The flow may have ended at the beginning of its tick.
 				end++
 			}
 			end = min(end, len(steps)-1)
@@ -291,7 +324,7 @@ func (e *episode) peakOver(seconds float64) (peak peakLoad) {
 	if !late {
 		return peak
 	}
-	for i := 1; i < len(steps); i++ { // from steps to loads
+	for i := 1; i < len(steps); i++ { // Sum the steps to get the load in each second.
 		steps[i] = load{steps[i].bits + steps[i-1].bits, steps[i].variance + steps[i-1].variance}
 	}
 	peak.bound = 1

@@ -12,17 +12,21 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Exception is traffic that an operator declared legitimate. Like that of trusted sources, it is learned and raises no alarm.
+// Exception describes traffic that an operator has declared legitimate. Like traffic from trusted
+// sources, it is learned into the baseline and does not trigger detection.
 type Exception struct {
-	ID      string
-	Vector  attack.Vector // that it was taken for
+	ID string
+	// Vector is the attack vector for which the traffic was mistaken.
+	Vector  attack.Vector
 	Targets []netip.Prefix
 	Matches []flowspec.Match
-	// Specific are the matches that also hold against other vectors: an exception for all UDP must not hide NTP amplification.
+	// Specific is the subset of Matches that is narrow enough to exempt traffic of other vectors
+	// too. An exception for all UDP must not hide NTP amplification.
 	Specific []flowspec.Match
 	Expires  time.Time
 	Starts   time.Time
-	// MaxRate and MaxSources bound the covered traffic; 0 sets no bound.
+	// MaxRate and MaxSources limit the traffic that the exception covers. A value of 0 means no
+	// limit.
 	MaxRate    signature.Rate
 	MaxSources uint32
 }
@@ -43,7 +47,8 @@ func exceptionOf(in *pb.Exception) Exception {
 	return x
 }
 
-// covers reports whether a classified sample is the legitimate traffic.
+// covers reports whether the exception matches a sample, which must already be classified. Unwanted
+// traffic, TCP control packets and fragments are covered only by the Specific matches.
 func (x *Exception) covers(s *sample) bool {
 	if !contains(x.Targets, s.destination()) {
 		return false
@@ -59,7 +64,8 @@ func (x *Exception) inForce(now time.Time) bool {
 	return !now.Before(x.Starts) && now.Before(x.Expires)
 }
 
-// obeyNewExceptions takes the traffic of the exceptions that the site did not know out of its episode and its attacks.
+// applyNewExceptions applies the customer's active exceptions that are not in known. It marks their
+// buffered samples as exempt, and removes their traffic from the attacks whose targets they cover.
 func (s *site) obeyNewExceptions(known []Exception, now time.Time) {
 	for i := range s.Exceptions {
 		x := &s.Exceptions[i]
@@ -79,13 +85,16 @@ func (s *site) obeyNewExceptions(known []Exception, now time.Time) {
 	}
 }
 
-// leaveOut ends the parts that are about nothing but an exception's traffic, and takes its signatures from the others.
+// excludeException ends the attack's signals that match only the exception's traffic, and removes
+// the exception's signatures from the signature signal. It requests a new analysis if a signal is
+// only partly covered.
 func (a *incident) leaveOut(x *Exception) {
 	for kind, p := range a.parts {
 		if p == nil {
 			continue
 		}
-		// Each collector has its own words for the same traffic, so under one vector an overlap is enough.
+		// Collectors derive different matches for the same traffic, so an overlap is enough if the
+		// vector is the same.
 		same := func(m flowspec.Match) bool {
 			overlaps := slices.ContainsFunc(x.Matches, func(other flowspec.Match) bool { return !m.Disjoint(other) })
 			return (overlaps && p.Result.Vector == x.Vector) || attack.NearlyCovers(x.Specific, []flowspec.Match{m})

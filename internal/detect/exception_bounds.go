@@ -11,16 +11,20 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// mainShare is the part of an exception's packets whose sources are counted. The rest may be scans.
+// countedPacketShare is the share of an exception's packets whose sources count toward MaxSources,
+// largest sources first. The remaining packets may be scans.
 const mainShare = 0.9
 
-// usage is the recent traffic under one exception.
+// exceptionUsage buffers the recent traffic that one exception covers.
 type usage struct {
 	episode
-	suspended float64 // seconds for which the exception does not apply, since its traffic was beyond its bounds
+	// suspendedFor is the remaining time, in seconds, for which the exception does not apply
+	// because its traffic exceeded its limits.
+	suspended float64
 }
 
-// exceededBy reports whether some covered traffic is surely more, or comes from more sources, than the operator has declared.
+// exceededBy reports whether the covered traffic exceeds the exception's limit on the rate or on
+// the number of sources by more than the sampling error.
 func (x *Exception) exceededBy(covered pool) bool {
 	var rate, variance signature.Rate
 	bySource := map[[16]byte]float64{}
@@ -47,7 +51,8 @@ func (x *Exception) exceededBy(covered pool) bool {
 	return tooFast || exceeds(sources, sources, float64(x.MaxSources))
 }
 
-// applyExceptions makes the fresh samples passive that an exception covers within its time and its bounds.
+// applyExceptions marks the customer's fresh samples as exempt if an exception covers them that is
+// active and within its limits.
 func (d *Detector) applyExceptions(s *site, elapsed float64) {
 	for i := range s.Exceptions {
 		x := &s.Exceptions[i]
@@ -73,8 +78,10 @@ func (d *Detector) applyExceptions(s *site, elapsed float64) {
 	}
 }
 
-// withinBounds takes the covered samples of a tick. Beyond a bound the exception is suspended until the attack on its targets is over,
-// since rules may hide the flood, and the flood may pause.
+// checkExceptionBounds records the samples that an exception covered in this tick, and reports
+// whether the exception applies. An exception that exceeds a limit is suspended until endAfter
+// seconds have passed without rules on its targets, because rules may hide the flood and the flood
+// may pause.
 func (s *site) withinBounds(x *Exception, covered []sample, elapsed float64) bool {
 	if s.usages == nil {
 		s.usages = map[string]*usage{}
@@ -95,8 +102,9 @@ func (s *site) withinBounds(x *Exception, covered []sample, elapsed float64) boo
 
 func (x *Exception) touches(a *incident) bool { return len(space.Intersect(x.Targets, a.targets)) > 0 }
 
-// exceeded returns the exceptions on an attack's targets that do not hold for it: suspended ones, and those for named sources, whose
-// traffic is never part of an attack.
+// exceededExceptions returns the IDs of the exceptions that overlap an attack's targets but do not
+// apply to it. These are suspended exceptions, and exceptions without a vector that name their
+// sources, since traffic from those sources is not part of the attack.
 func (s *site) exceeded(a *incident) (ids []string) {
 	anySource := func(m flowspec.Match) bool {
 		_, named := m.Component(flowspec.SourcePrefix)
@@ -114,7 +122,8 @@ func (s *site) exceeded(a *incident) (ids []string) {
 	return ids
 }
 
-// exceptedServices describes the present traffic under the exceptions that apply. Rules must spare it even before it is learned.
+// exceptedServices returns matches for the current traffic to the targets that active, unsuspended
+// exceptions cover. Rules must spare this traffic even before it is in the baseline.
 func (a *analysis) exceptedServices(targets []netip.Prefix) (out []flowspec.Match) {
 	for i := range a.site.Exceptions {
 		x := &a.site.Exceptions[i]

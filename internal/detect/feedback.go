@@ -9,10 +9,12 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 )
 
-// A rate limit gives a flood what the usual traffic leaves of the line. If the stated capacity is missing or does not explain a
-// congestion, the first limit follows a guess, and the line's account under each limit corrects that.
+// A rate limit gives a flood the capacity that the baseline traffic leaves free. If the stated
+// capacity is missing or does not explain the congestion, the first limit is based on a guess. The
+// assessment of the line under each limit then corrects that guess.
 
-// searchCapacity makes the first guess, or the next step of the search.
+// searchCapacity makes the first guess of the line's capacity, or takes the next step of the
+// search. It resets the search while the customer has no rules.
 func (a *analysis) searchCapacity() {
 	s := a.site
 	e := s.episode
@@ -21,12 +23,14 @@ func (a *analysis) searchCapacity() {
 		e.congested = false
 		e.probesTell = false
 	}
-	if s.circuit.full() || a.anyTransitFull() { // that explains the harm
+	if s.circuit.full() || a.anyTransitFull() {
+		// A full shared or transit circuit explains the harm, so the line is not blamed for it.
 		return
 	}
 	e.congested = e.congested || a.account.Observed()
 	e.probesTell = e.probesTell || a.account.Measures(congestion.Congested)
-	// The first samples understate a flood, so the stated capacity may explain the congestion after all.
+	// The first samples understate a flood, so the stated capacity may explain the congestion after
+	// all.
 	offered := e.load.passing.Wire()
 	if s.limited() {
 		offered = max(offered, a.matchedRate().Plus(e.reference.load).Wire())
@@ -44,7 +48,8 @@ func (a *analysis) searchCapacity() {
 	}
 }
 
-// matchedRate returns what the site's rules match in the current window. Moving averages jump with each batch of flow records.
+// matchedRate returns the rate that the customer's rules match in the current window. It does not
+// use the moving averages, because they jump with each batch of flow records.
 func (a *analysis) matchedRate() (total signature.Rate) {
 	for i := range a.current.Samples {
 		s := &a.current.Samples[i]
@@ -55,7 +60,8 @@ func (a *analysis) matchedRate() (total signature.Rate) {
 	return total
 }
 
-// guessCapacity returns a capacity for a line that the present load congests; 0 if too little of that is new to be the cause.
+// guessCapacity estimates the capacity of a line that the current load congests, in bits per
+// second. It returns 0 if too little of that load is new to be the cause of the congestion.
 func (a *analysis) guessCapacity() float64 {
 	s := a.site
 	load := s.episode.load.passing.Wire()
@@ -77,18 +83,21 @@ func (a *analysis) guessCapacity() float64 {
 	moderateCongestion := a.account.Observed() && !a.account.HeavyLoss
 	mayBackOff := notDisprovedByLimit && moderateCongestion && a.mostlyTransfers()
 	switch {
-	case mayBackOff && inferred: // without a measurement, a limit is never raised
+	case mayBackOff && inferred:
+		// Without probes or port counters a limit is never raised, so the guess starts high.
 		guess = load / congestion.Step
 	case mayBackOff:
 		guess = max(guess, load/congestion.TransferMargin)
-	case inferred: // each step takes long, and senders never fall silent, so a deep fall understates the overload
+	case inferred:
+		// The guess starts low because each step takes long. Senders never stop completely, so a
+		// deep drop understates the overload.
 		left := a.usual.left
 		guess = min(guess, load*left*min(left/congestion.CollapsedShare, 1))
 	}
 	return max(guess, least)
 }
 
-// mostlyTransfers reports whether the load consists of full-sized TCP or QUIC packets.
+// isMostlyTransfers reports whether most of the current load is in full-sized TCP or QUIC packets.
 func (a *analysis) mostlyTransfers() bool {
 	var all, transfers float64
 	for i := range a.current.Samples {
@@ -101,7 +110,8 @@ func (a *analysis) mostlyTransfers() bool {
 	return transfers > concentrated*all
 }
 
-// followFeedback lowers the capacity while the line is congested under a rate limit, and raises it while measurements show room.
+// adjustCapacityEstimate lowers the estimated capacity while the line is congested under a rate
+// limit, and raises it while probes or port counters show that the line is clear.
 func (a *analysis) followFeedback() {
 	s := a.site
 	e := s.episode
@@ -135,7 +145,8 @@ func (a *analysis) followFeedback() {
 	if e.search.Found && e.search.Confirmed {
 		s.measured = congestion.Capacity{Bits: capacity + e.search.Headroom, Source: a.account.Source}
 	}
-	// A step too far congests the line for some seconds. Only a crowd is worth that where the inventory may be right.
+	// One step too many congests the line for some seconds. Going above the stated capacity, which
+	// may be right, is worth that risk only for a flash crowd.
 	ceiling := math.Inf(1)
 	if !crowd {
 		ceiling = cmp.Or(s.capacity(), ceiling)
@@ -147,7 +158,8 @@ func (a *analysis) followFeedback() {
 	}
 }
 
-// lacksHeadroom reports whether probes find the line nearly full after a step up, or at the capacity that an earlier attack measured.
+// lacksHeadroom reports whether probes show that the line is nearly full, either after the estimate
+// was raised or at the capacity that was measured during an earlier attack.
 func (a *analysis) lacksHeadroom() bool {
 	search := &a.site.episode.search
 	remembered := search.Bits > 0 && search.Bits == a.site.measured.Bits
@@ -155,7 +167,9 @@ func (a *analysis) lacksHeadroom() bool {
 	return nearlyFull && (search.Raised() || remembered)
 }
 
-// limitFails reports whether the line is congested under the present rate limits.
+// isCongestedDespiteLimit reports whether the line is congested under the current rate limits. The
+// argument crowd is true if the limited traffic may be a flash crowd, which requires stronger
+// evidence.
 func (a *analysis) limitFails(crowd bool) bool {
 	s := a.site
 	stated := s.episode.search.Bits == 0 && s.capacity() > 0
@@ -178,14 +192,16 @@ func (a *analysis) limitFails(crowd bool) bool {
 	return a.account.Observed() || a.account.Probes.Queue || lossAfterRaise
 }
 
-// mayBeCrowd reports whether an attack has a rate limit on connections that visitors could make.
+// mayBeFlashCrowd reports whether an attack has a rate limit on traffic that could be the
+// connections of legitimate visitors.
 func (a *analysis) mayBeCrowd(attack *incident) bool {
 	p := attack.parts[limitPart]
 	bottleneck := a.site.measuredLine()
 	if p == nil || p.Result.Senders == signature.Flowless || bottleneck.Utilization(p.matched) > congestion.UnconfirmedMargin {
 		return false
 	}
-	// Visitors fill a line with full-sized packets, or with those that the service usually gets.
+	// Visitors fill a line with full-sized packets, or with packets like those that the service
+	// normally receives.
 	if p.Result.Proposals[0].Separable && p.matched.Packets > 0 && p.matched.MeanLength() < signature.FullDatagram {
 		return false
 	}
@@ -194,13 +210,15 @@ func (a *analysis) mayBeCrowd(attack *incident) bool {
 	return 2*len(slices.DeleteFunc(limited, (*sample).responsive)) < all
 }
 
-// fillsLimit reports whether an attack uses up its rate limit. Otherwise a clear line says nothing about that limit.
+// fillsLimit reports whether an attack's traffic nearly reaches its rate limit. If it does not, a
+// clear line is no evidence that the limit can be raised.
 func (a *analysis) fillsLimit(attack *incident) bool {
 	p := attack.parts[limitPart]
 	return p != nil && p.unseen == 0 && rateOf(a.matchedBy(attack, p), a.current.Seconds).Bits >= congestion.NearlyFull*p.used()
 }
 
-// reviseLimits has the site's rate limits fitted to a new capacity.
+// reviseLimits requests a new analysis of each of the customer's attacks that has a rate limit, so
+// that the limit is fitted to a new capacity. It restarts the settling time of those limits.
 func (a *analysis) reviseLimits(why string) {
 	for _, attack := range a.site.attacks {
 		if p := attack.parts[limitPart]; p != nil {

@@ -5,46 +5,60 @@ import (
 	"time"
 )
 
-// A gap in an exporter's flows says nothing about the usual rates, so the meters of the zones that it feeds pause. A pause that the
-// exporter often makes is no gap: its next burst has the flows of that time. Nor do they wait for an exporter that has many gaps,
-// such as a standby router.
+// During a gap in an exporter's flows the true rates are unknown, so the zones that it feeds stop
+// updating their normal rates. A pause that the exporter makes regularly is not a gap, because its
+// next burst contains the flows of that time. The zones also do not wait for an exporter that has
+// many gaps, such as a standby router.
 
-// In seconds.
+// These durations are in seconds.
 const (
-	// steadyAfter is how long an exporter must have sent for its usual pause to be known.
+	// steadyAfter is how long an exporter must have been sending before its usual pause is known.
 	steadyAfter = 10
-	// pauseMemory is how long a pause counts as usual without recurring.
+	// pauseMemory is how long a pause length remains the usual one without recurring.
 	pauseMemory = 600
-	// longestGap is the silence after which an exporter counts as retired, and what is left as the usual traffic.
+	// longestGap is the silence after which an exporter counts as retired. The traffic from the
+	// remaining exporters is then learned as normal.
 	longestGap = 3600
 )
 
-// probationFactor is how many times the length of a gap an exporter must then deliver, up to baselineTime, before learning waits for it
-// again. So its gaps take about a tenth of the learning time at most.
+// probationFactor determines how long an exporter must deliver flows after a gap before learning
+// waits for it again: this multiple of the gap's length, up to baselineTime. Its gaps therefore
+// cost at most about a tenth of the learning time.
 const probationFactor = 10
 
-// lateFactor is how many times its usual pause an exporter's flows may take without being late. One missed tick exceeds it.
+// lateFactor is the multiple of its usual pause after which an exporter's flows count as late. One
+// missed tick exceeds it.
 const lateFactor = 1.5
 
-// exporterSet has a bit for each exporter. Beyond 64 they share bits, which at worst makes a zone pause without need.
+// exporterSet is a bit set of exporter numbers. If there are more than 64 exporters, some share a
+// bit and cannot be distinguished.
 type exporterSet uint64
 
 func setOf(exporter uint16) exporterSet { return 1 << (exporter % 64) }
 
-// rhythm is how regularly an exporter sends. Its numbers are seconds.
+// exporterTiming tracks how regularly an exporter sends flows. Its durations are in seconds.
 type rhythm struct {
-	last       time.Time // of its flows, as of the last tick
-	silent     float64
-	sending    float64 // from its first flow after a long silence to its last one
+	last   time.Time // latest flow's arrival, as of last tick
+	silent float64
+	// sendingFor is the time from the exporter's first flow after a long silence to its latest
+	// flow.
+	sending    float64
 	usualPause float64
-	pauseAge   float64 // since a pause of about that length
-	backlog    float64 // left of the time after a gap in which flows may be late
-	probation  float64 // left of the time that it must deliver after its gaps
-	punctual   float64 // since its flows, or the collector's ticks, were last late or lost
-	stalled    bool    // the collector has missed a tick since its last flow
+	// pauseAge is the time since the last pause of more than half of usualPause.
+	pauseAge float64
+	// backlogLeft is the remaining time after a gap during which flows may be delayed ones.
+	backlog float64
+	// probationLeft is the remaining time for which the exporter must deliver flows before learning
+	// waits for it again.
+	probation float64
+	// onTimeFor is the time since the exporter's flows, or the collector's ticks, were last late or
+	// lost.
+	punctual float64
+	// stalled is true if the collector has missed a tick since the exporter's latest flow.
+	stalled bool
 }
 
-// patience returns the longest silence that is no gap.
+// maxPause returns the longest silence, in seconds, that does not count as a gap.
 func (r *rhythm) patience() float64 {
 	if r.sending < steadyAfter {
 		return exporterSilence.Seconds()
@@ -52,7 +66,8 @@ func (r *rhythm) patience() float64 {
 	return min(2*r.usualPause+1, exporterSilence.Seconds())
 }
 
-// advance takes the time of the exporter's last flow at a tick. It reports that current flows follow the backlog of a gap.
+// advance updates the timing at a tick, given the arrival time of the exporter's latest flow. It
+// reports whether the backlog after a gap has just ended and current flows are arriving again.
 func (r *rhythm) advance(last time.Time, elapsed float64) (caughtUp bool) {
 	backlogEnds := r.backlog > 0 && r.backlog <= elapsed
 	r.silent += elapsed
@@ -80,9 +95,10 @@ func (r *rhythm) advance(last time.Time, elapsed float64) (caughtUp bool) {
 		*r = rhythm{last: last, backlog: r.backlog, probation: r.probation}
 		return false
 	}
-	// If a stall of the collector became a usual pause, the backlog of the next one would count as current traffic.
+	// If a stall of the collector became the usual pause, the backlog of the next stall would count
+	// as current traffic.
 	if !r.stalled && (pause > r.usualPause || r.pauseAge > pauseMemory) {
-		r.usualPause = min(pause, patience) // a long pause must recur to become usual
+		r.usualPause = min(pause, patience) // A long pause must recur to become the usual one.
 	}
 	if pause > r.usualPause/2 {
 		r.pauseAge = 0
@@ -94,18 +110,21 @@ func (r *rhythm) advance(last time.Time, elapsed float64) (caughtUp bool) {
 	return backlogEnds && r.backlog == 0
 }
 
-// delivers reports whether the exporter's flows arrive as usual.
+// isDelivering reports whether the exporter's flows are arriving normally, without a gap or a
+// backlog.
 func (r *rhythm) delivers() bool {
 	return !r.last.IsZero() && r.silent <= r.patience() && r.backlog == 0
 }
 
-// awaited reports whether an exporter that does not deliver is expected to. One that is known only from before a restart is.
+// isExpectedBack reports whether an exporter that is not delivering flows is expected to resume.
+// That includes an exporter that is known only from before a restart.
 func (r *rhythm) awaited() bool {
 	wasActive := r.sending >= steadyAfter || r.backlog > 0 || r.last.IsZero()
 	return r.silent < longestGap && wasActive
 }
 
-// markGaps tells each zone whether it lacks flows, and reports whether any exporter delivers.
+// markGaps updates the timing of each exporter, and marks the zones whose flows are missing. It
+// reports whether any exporter is delivering flows.
 func (d *Detector) markGaps(elapsed float64) (flowing bool) {
 	var delivering, missing, unreliable exporterSet
 	d.heard = 0
@@ -136,7 +155,9 @@ func (d *Detector) markGaps(elapsed float64) (flowing bool) {
 	flowing = delivering != 0
 	for _, z := range d.zones {
 		z.exporters &= delivering | missing | unreliable
-		z.lacksExporter = z.exporters&missing != 0 && !d.tooShort(z.baseline) // a part of the rate is better than none
+		// A zone without a usable baseline keeps learning, because a partial rate is better than
+		// none.
+		z.lacksExporter = z.exporters&missing != 0 && !d.tooShort(z.baseline)
 		z.inGap = !flowing
 	}
 	for _, s := range d.foreign {
@@ -147,7 +168,8 @@ func (d *Detector) markGaps(elapsed float64) (flowing bool) {
 	return flowing
 }
 
-// punctualFor returns the exporters whose flows of the last seconds have all come on time.
+// exportersOnTimeFor returns the exporters whose flows have all arrived on time for at least the
+// given number of seconds.
 func (d *Detector) punctualFor(seconds float64) (set exporterSet) {
 	for i := range d.rhythms {
 		if r := &d.rhythms[i]; r.delivers() && r.punctual >= seconds {
@@ -157,7 +179,8 @@ func (d *Detector) punctualFor(seconds float64) (set exporterSet) {
 	return set
 }
 
-// cutOff reports whether all exporters that have fed a site are silent.
+// allExportersSilent reports whether every exporter that has sent flows for the customer is silent.
+// It returns false if there are no such exporters.
 func (d *Detector) cutOff(s *site) bool {
 	var fedBy exporterSet
 	for _, z := range s.zones {
@@ -166,8 +189,9 @@ func (d *Detector) cutOff(s *site) bool {
 	return fedBy != 0 && fedBy&d.heard == 0
 }
 
-// dropBacklog takes an exporter's samples of the last ticks out of all episodes. They stood for its traffic until further flows came,
-// and would now count beside these for as long as the gap has lasted.
+// dropBacklog removes an exporter's samples of the last backlogPause from all anomalies. These
+// delayed samples represented its traffic until current flows arrived. They would otherwise be
+// counted in addition to the current flows for as long as the gap lasted.
 func (d *Detector) dropBacklog(exporter uint16) {
 	late := func(s sample) bool { return s.exporter == exporter }
 	for _, s := range slices.Concat(d.sites, d.foreign) {
@@ -184,8 +208,9 @@ func (d *Detector) dropBacklog(exporter uint16) {
 	}
 }
 
-// catchesUp reports whether the collector may still be reading what has piled up while it was stalled. Nothing says when those flows
-// were sent, so they are dropped from the episodes, and prove no rate.
+// skipStallBacklog reports whether the collector may still be reading flows that were queued while
+// it was stalled. If so, it clears the samples and the surges of the active customers, because the
+// times of those flows are unknown and their rate would be wrong.
 func (d *Detector) catchesUp(active []*site, elapsed float64) bool {
 	d.catchUp = max(d.catchUp-elapsed, 0)
 	if elapsed > reportInterval {
@@ -201,7 +226,8 @@ func (d *Detector) catchesUp(active []*site, elapsed float64) bool {
 	return true
 }
 
-// lastFlows returns when each exporter last sent a usable flow, and those that have lost datagrams since the last call.
+// lastFlowTimes returns the time of each exporter's latest usable flow, and the set of exporters
+// that have lost datagrams since the last call.
 func (in *inbox) lastFlows() (times []time.Time, lossy exporterSet) {
 	in.mu.Lock()
 	defer in.mu.Unlock()

@@ -7,30 +7,41 @@ import (
 	"time"
 )
 
-// When a customer moves to another shard, its former shard goes on defending it until the new one has as long a baseline, and until
-// its attacks are over. Meanwhile the nodes tell the new shard to learn, and to report nothing.
+// When a customer moves to another shard, its former shard continues to protect it until the new
+// shard has a full baseline (baselineTime) and the customer's attacks have ended. Meanwhile, the
+// cluster defers the customer on the new shard, which then learns its traffic but reports no new
+// attacks.
 
-// deferTime is how long a deferral lasts: over a restart of the former shard, and over a few lost answers.
+// deferralTime is how long a deferral lasts unless it is renewed. It covers a restart of the former
+// shard, or a few lost responses.
 const deferTime = 20 * time.Second
 
-// handover is the customers that are moving between shards.
+// handover tracks the customers that are moving between shards.
 type handover struct {
-	leaving map[string]float64   // Detector.observed when each left this shard
-	until   map[string]time.Time // to which another shard defends each
-	logged  time.Time
+	// leaving maps each customer that has moved to another shard to the value of
+	// Detector.observedSeconds when it moved.
+	leaving map[string]float64
+	// deferredUntil maps each customer that its former shard still protects to the time at which
+	// the deferral expires.
+	until  map[string]time.Time
+	logged time.Time
 
-	mu       sync.Mutex // guards deferred, which waits for the next tick
+	// mu guards deferred, which holds the customers passed to Defer until the next tick.
+	mu       sync.Mutex
 	deferred []string
 }
 
-// Defer takes the customers that their former shard still defends. It is safe for concurrent use.
+// Defer suppresses reports of new attacks on the given customers for the next 20 seconds, because
+// their former shard still protects them. It is safe for concurrent use.
 func (d *Detector) Defer(customers []string) {
 	d.handover.mu.Lock()
 	defer d.handover.mu.Unlock()
 	d.handover.deferred = append(d.handover.deferred, customers...)
 }
 
-// withoutDeferred leaves out the reports that are another shard's business. Rules that this one has already are still followed.
+// withoutDeferred applies pending deferrals, and removes the updates for deferred customers from
+// reports. It keeps updates for attacks that this shard has already reported, so that their rules
+// are still maintained.
 func (d *Detector) withoutDeferred(reports []AttackUpdate) []AttackUpdate {
 	h := &d.handover
 	h.mu.Lock()
@@ -51,7 +62,9 @@ func (d *Detector) withoutDeferred(reports []AttackUpdate) []AttackUpdate {
 	})
 }
 
-// stillLeaving returns the customers of other shards that this one has watched so far and goes on watching, and since when.
+// leavingCustomers returns the customers that have moved to another shard but that this shard must
+// continue to monitor. It maps each customer's ID to the value of d.observedSeconds when the
+// customer moved.
 func (d *Detector) stillLeaving(all []Customer) map[string]float64 {
 	sites := map[string]*site{}
 	for _, s := range d.sites {

@@ -9,25 +9,34 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 )
 
-// TCP and QUIC slow down when they lose packets, and flow samples show that even though they are taken in front of the line. So the
-// connections that a customer had just before an episode measure whether it is harmed, and whether a rule has helped.
+// TCP and QUIC slow down when they lose packets, and flow samples show that even though they are
+// taken upstream of the line. The connections that a customer had just before an anomaly (its
+// reference traffic) therefore measure whether the customer is harmed, and whether a rule has
+// helped.
 
 const (
-	// fallErrors is by how many standard errors the usual traffic must have fallen or changed. Chance does that less than once in 2,000 looks.
+	// significantErrors is the number of standard errors by which the reference traffic must drop
+	// or change for the difference to count. That happens by chance in fewer than one of 2,000
+	// checks.
 	fallErrors = 3.5
-	// witnessSamples is how many samples must be expected for their absence to be noticed.
+	// minExpectedSamples is the number of samples that must be expected for their absence to be
+	// noticeable.
 	witnessSamples = 20
 )
 
-// reference is a site's traffic shortly before its excess. The baseline alone cannot serve: it is the mean of day and night.
+// referenceTraffic is a customer's traffic shortly before its excess began. The baseline alone is
+// not suitable for comparison, because it averages over day and night.
 type reference struct {
 	responsive pool
-	load       signature.Rate // of all traffic
-	span       float64        // of the longest flow record that is compared, in seconds
-	taken      float64        // episode.age
+	load       signature.Rate // rate of all traffic
+	// maxSpan is the span, in seconds, of the longest flow record in responsive.
+	span  float64
+	taken float64 // the anomaly's age at the capture
 }
 
-// takeReference reads the samples that wait to be learned, without the last seconds, in which the excess began.
+// captureReference sets the reference traffic of the customer's anomaly from the zones' pending
+// samples. It omits the last seconds, in which the excess began. It also updates the load that the
+// line is known to carry.
 func (d *Detector) takeReference(s *site) {
 	e := s.episode
 	ref := reference{taken: e.age}
@@ -45,9 +54,11 @@ func (d *Detector) takeReference(s *site) {
 		load = load.Plus(rate)
 		variance += rate.Bits * rate.Bits
 	}
-	// The baseline has more samples. Its load stands unless the recent one clearly differs, and it adds its samples if both agree.
+	// The baseline has more samples, so its load is used unless the recent load clearly differs. If
+	// both agree and the recent samples are few, the baseline's samples are added to them.
 	deviation := math.Abs(load.Bits-ref.load.Bits) / math.Sqrt(variance)
-	// Longer records would show a fall too late, and too few of them arrive in the reference's time.
+	// Longer records would show a drop too late, and too few of them arrive during the reference
+	// period.
 	longest := min(all.Seconds, longWindow)
 	tooLong := func(x sample) bool { return float64(x.span) > longest }
 	if len(all.Samples) >= witnessSamples && deviation > fallErrors {
@@ -70,8 +81,10 @@ func (d *Detector) takeReference(s *site) {
 	}
 }
 
-// beforeExcess returns a zone's latest traffic without the last seconds. Samples are dated to about a second, so a very short period would
-// give any rate. With a short learning time few samples are pending, and the end of the baseline is added.
+// trafficBeforeExcess returns a zone's latest samples, without those of the last seconds. If few
+// seconds are pending, as with a short learning time, it adds the end of the baseline. It returns
+// an empty window if the period is still too short, because samples are dated only to about a
+// second and the rate would be unreliable.
 func (d *Detector) beforeExcess(z *zone) pool {
 	const shortest = 2 * shortWindow
 	recent := pool{slices.Concat(z.pending[1].Samples, z.pending[0].Samples), z.pending[1].Seconds + z.pending[0].Seconds - shortWindow}
@@ -91,8 +104,10 @@ func (d *Detector) beforeExcess(z *zone) pool {
 	return recent
 }
 
-// renewReference keeps harm measurable during a long attack, in which nothing is learned, and after a restart. It takes the connections
-// that no rule matches, once the rules have held all excess for a while. The caller must not have measured a fall.
+// renewReference replaces the reference traffic with the current TCP and QUIC traffic that no rule
+// matches, once the rules have matched all excess for a while. This keeps harm measurable after a
+// restart, and during a long attack in which nothing is learned. It must not be called while a drop
+// is measured.
 func (a *analysis) renewReference() {
 	e := a.site.episode
 	ref := &e.reference
@@ -114,7 +129,8 @@ func (a *analysis) renewReference() {
 	ref.taken = e.age
 }
 
-// responsiveLoad returns a lower bound of the bits per second on the wire that TCP and QUIC take.
+// responsiveLoad returns a lower confidence bound of the TCP and QUIC load in p, in bits per second
+// on the wire. It ignores exempt samples.
 func responsiveLoad(p pool) float64 {
 	var bits, variance float64
 	for i := range p.Samples {
@@ -127,40 +143,51 @@ func responsiveLoad(p pool) float64 {
 	return signature.LowerBound(bits, variance)
 }
 
+// isResponsive reports whether the sample appears to belong to a connection with congestion
+// control: established TCP, or QUIC.
 func (s *sample) responsive() bool {
 	hasHeader := s.Fragment&flowspec.IsFragment == 0 && s.Unknown == 0 && s.SrcPort != 0
-	if hasHeader && established(s.Protocol, s.TCPFlags) { // most samples, which need not be expanded
+	if hasHeader && established(s.Protocol, s.TCPFlags) {
+		// This fast path handles most samples without converting them.
 		return true
 	}
 	expanded := s.expand()
 	return expanded.Responsive()
 }
 
-// serviceID names the service of a connection by its lower port. Without padding, it is a fast map key.
+// serviceID identifies the service of a connection by its lower port. The struct has no padding,
+// which makes it a fast map key.
 type serviceID struct {
 	port     uint16
 	protocol uint8
-	client   bool // the port is the peer's
+	client   bool // true if port is the source port
 }
 
 func (s *sample) service() serviceID {
 	return serviceID{min(s.SrcPort, s.DstPort), s.Protocol, s.SrcPort < s.DstPort}
 }
 
-// trend is how some usual traffic has changed.
+// trend describes how the rate of some reference traffic has changed.
 type trend struct {
-	left     float64 // share of its packet rate
-	load     float64 // of all traffic in the later period, in bits per second on the wire
-	measured bool    // there are enough samples to notice a collapse
-	low      bool    // it has probably fallen
-	fallen   bool    // by more than sampling explains
+	left float64 // remainingShare is the current packet rate as a share of the earlier one.
+	// load is the rate of all traffic in the later period, in bits per second on the wire.
+	load float64
+	// measured is true if there are enough samples to notice a collapse.
+	measured bool
+	// probablyFallen is true if the drop is at least half as significant as fallen requires.
+	low bool
+	// fallen is true if the rate is below congestion.FallenShare by more than the sampling error
+	// explains.
+	fallen bool
 }
 
 func (t trend) collapsed() bool { return t.fallen && t.left < congestion.CollapsedShare }
 
-// trendOf compares the selected samples of two periods. Services that have grown are left out, since they hold new traffic.
+// compareWindows returns the trend of the selected samples between the windows before and now. It
+// omits services whose traffic has more than doubled, because they contain new traffic.
 func trendOf(before, now pool, selected func(*sample) bool) trend {
-	type count struct{ before, beforeVariance, now, samples float64 } // packets in the length of the later period
+	// A count holds packets per length of the later window.
+	type count struct{ before, beforeVariance, now, samples float64 }
 	var counts []count
 	index := map[serviceID]int{}
 	for i := range before.Samples {
@@ -197,8 +224,9 @@ func trendOf(before, now pool, selected func(*sample) bool) trend {
 	if all.before == 0 || meanWeight == 0 {
 		return trend{}
 	}
-	// The square root of a count has a variance of a quarter of a sample's weight. One sample is added to it, since
-	// otherwise none of four expected ones would be a fall, which chance gives once in 55 looks.
+	// The square root of a count has a variance of a quarter of a sample's weight. One sample is
+	// added to the count, because otherwise seeing none of four expected samples would count as a
+	// drop, which happens by chance in one of 55 checks.
 	weight := (all.now + meanWeight) / (all.samples + 1)
 	standardError := math.Sqrt(weight+all.beforeVariance/all.before) / 2
 	errors := (math.Sqrt(congestion.FallenShare*all.before) - math.Sqrt(all.now+weight)) / standardError
@@ -211,8 +239,9 @@ func trendOf(before, now pool, selected func(*sample) bool) trend {
 	}
 }
 
-// trend returns the trend of the selected usual traffic that no rule matches, within the last seconds. It tries short windows first,
-// which show a deep fall soonest.
+// measureTrend returns the trend of the selected reference traffic that no rule matches, using at
+// most the given number of latest seconds. It tries short windows first, because they show a deep
+// drop soonest. It returns the zero trend if the reference is outdated or the time is too short.
 func (a *analysis) trend(seconds float64, selected func(*sample) bool) (t trend) {
 	e := a.site.episode
 	outdated := e.age-e.reference.taken > usualTime
@@ -221,7 +250,8 @@ func (a *analysis) trend(seconds float64, selected func(*sample) bool) (t trend)
 	}
 	for _, window := range []float64{shortWindow, reportInterval, longWindow} {
 		now := a.window(max(min(window, seconds), e.reference.span))
-		witnesses := a.punctualFor(now.Seconds) // a gap in the window would look like a fall
+		// Only exporters without a gap in the window count, because a gap would look like a drop.
+		witnesses := a.punctualFor(now.Seconds)
 		longer := trendOf(e.reference.responsive, now, func(s *sample) bool {
 			_, p := a.site.covering(s, false)
 			isWitness := witnesses&setOf(s.exporter) != 0 && float64(s.span) <= max(e.reference.span, settleTime)
@@ -237,7 +267,8 @@ func (a *analysis) trend(seconds float64, selected func(*sample) bool) (t trend)
 	return t
 }
 
-// window returns the site's traffic of the last seconds.
+// window returns the customer's inbound samples of the given number of latest seconds. It caches
+// the result for the rest of the analysis.
 func (a *analysis) window(seconds float64) pool {
 	if _, known := a.windows[seconds]; !known {
 		a.windows[seconds] = a.site.episode.current(seconds)
@@ -245,8 +276,9 @@ func (a *analysis) window(seconds float64) pool {
 	return a.windows[seconds]
 }
 
-// unfinished selects the samples of all sources but the large ones that have fallen silent. A download that has ended sends nothing,
-// while one that a congested line slows down keeps sending.
+// finishedDownloadFilter returns a filter that rejects the samples of large sources that have
+// stopped sending, and accepts all others. A finished download sends nothing, whereas a download on
+// a congested line slows down but keeps sending.
 func (a *analysis) unfinished() func(*sample) bool {
 	ref := &a.site.episode.reference
 	silent := map[[16]byte]float32{}
@@ -261,7 +293,7 @@ func (a *analysis) unfinished() func(*sample) bool {
 	return func(s *sample) bool { return silent[s.Src] <= congestion.LargeSender*all }
 }
 
-// condition returns the trend as a witness of the line.
+// condition converts the trend to the form in which package congestion uses it as evidence.
 func (t trend) condition() congestion.Usual {
 	switch {
 	case t.collapsed():
@@ -274,8 +306,9 @@ func (t trend) condition() congestion.Usual {
 	return congestion.Unmeasured
 }
 
-// healthOf combines the trend of the usual traffic with the line's measurements, after new traffic has run for some seconds.
-// A fall outweighs a port with room, since the bottleneck may lie behind the port.
+// healthOf returns the health of the baseline traffic from its trend and the line's assessment,
+// after the new traffic has run for the given number of seconds. A drop takes precedence over a
+// port with free capacity, because the bottleneck may be behind the port.
 func healthOf(usual trend, account *congestion.Assessment, portHasRoom bool, seconds float64) signature.Health {
 	congested := account.Measures(congestion.Congested) && account.Lasting
 	showsNoDrop := !usual.low || account.Measures(congestion.Clear)

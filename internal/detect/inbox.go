@@ -16,16 +16,19 @@ import (
 )
 
 const (
-	// exporterSilence is how long an exporter may send nothing before it counts as silent.
+	// exporterSilence is how long an exporter must send nothing to count as silent.
 	exporterSilence = (usualTimeout + 10) * time.Second
-	// backlogPause is the silence after which an exporter's next flows may have waited for all of it.
+	// backlogPause is the silence after which an exporter's next flows may have been delayed for
+	// the whole silence.
 	backlogPause = 2 * time.Second
 
-	// hostQuota is how many samples of a destination a tick keeps for certain: an analysis uses no more.
+	// samplesPerHost is the number of samples per destination and tick that are kept without
+	// downsampling, unless the inbox is over half full. An analysis needs no more.
 	hostQuota = 1000
 )
 
-// inbox is what other goroutines share with the one that ticks.
+// inbox holds the data that other goroutines exchange with the goroutine that calls Tick: samples,
+// exporters, the cluster's verdicts, port readings and probes.
 type inbox struct {
 	mu        sync.Mutex // guards all fields
 	samples   []sample
@@ -34,41 +37,49 @@ type inbox struct {
 	byHost    topdst.Counts // samples offered since the last tick
 	exporters []exporter
 	index     map[netip.Addr]uint16
-	latest    uint16                       // the exporter of the last flow
-	answers   map[string]answer            // by attack ID
-	ports     map[string]portReading       // by customer, since the last tick
-	probes    map[string]congestion.Probes // likewise
-	wanted    []string                     // see WantsProbes
-	foreign   *bart.Table[*allocation]     // Detector.foreignByPrefix
+	latest    uint16            // number of the latest flow's exporter
+	answers   map[string]answer // keyed by signal ID
+	// ports holds the port readings since the last tick, keyed by customer ID.
+	ports map[string]portReading
+	// probes holds the probe results since the last tick, keyed by customer ID.
+	probes  map[string]congestion.Probes
+	wanted  []string                 // the result of WantsProbes
+	foreign *bart.Table[*allocation] // same as Detector.foreignByPrefix
 
 	foreignNetworks *networkSet
 }
 
-// exporter is a source of flows. Its exported fields are saved.
+// exporter holds the state of one source of flows. Its exported fields are saved in the state file.
 type exporter struct {
 	Address netip.Addr
-	First   time.Time // of its usable flows
+	First   time.Time // arrival of its first usable flow
 
-	last    time.Time
-	lossy   bool      // it has lost datagrams since the last tick
-	pause   uint16    // seconds of its last pause
-	resumed time.Time // the end of that pause
+	last time.Time
+	// lossy is true if the exporter has lost datagrams since the last tick.
+	lossy   bool
+	pause   uint16    // length of its last pause, in seconds
+	resumed time.Time // end of its last pause
 	warned  time.Time
 
-	counts         sampleCounts
-	ignored        uint64
-	reason, advice string // for the last flow that was ignored
+	counts  sampleCounts
+	ignored uint64
+	// reason and advice describe why the last ignored flow was ignored, and how to fix that.
+	reason, advice string
 }
 
 // sampleCounts counts an exporter's usable samples.
 type sampleCounts struct{ all, forCustomers, inbound uint64 }
 
-// answer is what the cluster has said about a report.
+// clusterVerdict holds the cluster's response to the latest update of a signal. The zero value
+// means that there has been no response.
 type answer struct {
 	known, mitigated bool
-	noPolicy         bool     // none takes its proposal
-	contradicted     bool     // routers drop far less than the rules should match
-	overreaching     []string // the matches by which they drop far more
+	// noPolicy is true if no policy accepts the signal's proposal.
+	noPolicy bool
+	// contradicted is true if routers drop far less traffic than the rules should match.
+	contradicted bool
+	// overreaching lists the matches for which routers drop far more traffic than expected.
+	overreaching []string
 }
 
 func (in *inbox) init(seed uint64, capacity int) {
@@ -78,14 +89,15 @@ func (in *inbox) init(seed uint64, capacity int) {
 	in.answers = map[string]answer{}
 }
 
-// Add takes a flow that was received at a time. It keeps nothing of f, does not wait for analysis, and is safe for concurrent use.
+// Add queues a flow that was received at the given time for the next tick. It does not retain f,
+// does not wait for an analysis, and is safe for concurrent use.
 func (d *Detector) Add(at time.Time, f *decode.Flow) {
 	d.inbox.mu.Lock()
 	defer d.inbox.mu.Unlock()
 	d.add(at, f)
 }
 
-// AddAll is Add for the flows of a datagram.
+// AddAll is like Add for all flows of a datagram, but acquires the lock only once.
 func (d *Detector) AddAll(at time.Time, flows []decode.Flow) {
 	d.inbox.mu.Lock()
 	defer d.inbox.mu.Unlock()
@@ -94,6 +106,8 @@ func (d *Detector) AddAll(at time.Time, flows []decode.Flow) {
 	}
 }
 
+// addLocked queues a flow as a sample, unless the flow is unusable, concerns only another shard, or
+// is dropped by downsampling. The caller must hold d.inbox.mu.
 func (d *Detector) add(at time.Time, f *decode.Flow) {
 	in := &d.inbox
 	i, known := in.indexOf(f.Exporter)
@@ -136,7 +150,9 @@ func (d *Detector) add(at time.Time, f *decode.Flow) {
 	}
 }
 
-// indexOf returns the place of an exporter, which it adds if there is room. The flows of a datagram need one lookup.
+// exporterIndex returns the number of the exporter with the given address, and adds the exporter if
+// it is new. The result known is false if the table is full. The latest exporter is cached, so the
+// flows of a datagram need only one map lookup.
 func (in *inbox) indexOf(address netip.Addr) (i uint16, known bool) {
 	if len(in.exporters) > 0 && in.exporters[in.latest].Address == address {
 		return in.latest, true
@@ -154,6 +170,8 @@ func (in *inbox) indexOf(address netip.Addr) (i uint16, known bool) {
 	return i, true
 }
 
+// recordArrival records that a usable flow arrived at the given time, and the length of the
+// preceding pause if it exceeded backlogPause.
 func (e *exporter) hear(at time.Time) {
 	if at.Equal(e.last) {
 		return
@@ -169,8 +187,10 @@ func (e *exporter) hear(at time.Time) {
 	e.last = at
 }
 
-// keepShare returns the probability with which a flow is kept; its weight rises to match. The busiest destinations are thinned first, so
-// that one flood costs precision and hides no other. Each halving of the free room halves the rest too.
+// keepProbability counts a flow toward its destination, and returns the probability with which to
+// keep it. The busiest destinations are downsampled first, so that one flood loses precision but
+// does not hide another. Once the inbox is half full, the probability also falls with the free
+// space.
 func (in *inbox) keepShare(f *decode.Flow) float64 {
 	var host [16]byte
 	decode.PutAddress(&host, f.Destination)
@@ -179,11 +199,12 @@ func (in *inbox) keepShare(f *decode.Flow) float64 {
 		return 1
 	}
 	room := min(2*float64(in.capacity-len(in.samples))/float64(in.capacity), 1)
-	// A record of many packets stands for as many samples.
+	// A record of many packets counts as that many samples.
 	return min(room*room*float64(f.Packets)*hostQuota/float64(offered), 1, room*float64(f.Packets))
 }
 
-// unusable says why a flow gives no reliable figure, as a metric label, and what to do about it.
+// ignoreReason returns the reason why a flow cannot be used, as a metric label, and advice for the
+// operator. Both are empty if the flow is usable.
 func (in *inbox) unusable(f *decode.Flow) (reason, advice string) {
 	const mostPackets, highestRate, shortestPacket = 1 << 40, 1 << 24, 20
 	length := missingfields.MeanLength(f.Bytes, f.Packets)
@@ -200,7 +221,8 @@ func (in *inbox) unusable(f *decode.Flow) (reason, advice string) {
 	return "", ""
 }
 
-// take swaps the waiting samples for an empty buffer.
+// swapSamples returns the queued samples, and reuses buffer as the new, empty queue. It also resets
+// the counts per destination.
 func (in *inbox) take(buffer []sample) []sample {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -210,7 +232,8 @@ func (in *inbox) take(buffer []sample) []sample {
 	return samples
 }
 
-// count adds the samples of a tick to their exporters' totals.
+// addCounts adds the sample counts of one tick, indexed by exporter number, to the exporters'
+// totals.
 func (in *inbox) count(byExporter []sampleCounts) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -221,7 +244,8 @@ func (in *inbox) count(byExporter []sampleCounts) {
 	}
 }
 
-// setAnswer records the cluster's answer to a report; the zero answer forgets it.
+// setVerdict stores the cluster's verdict on the signal with the given ID. A verdict that is not
+// known deletes the entry.
 func (in *inbox) setAnswer(id string, a answer) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -238,7 +262,8 @@ func (in *inbox) answer(id string) answer {
 	return in.answers[id]
 }
 
-// heard reports whether all of some exporters still send.
+// allExportersActive reports whether each of the given exporters has sent a flow within
+// exporterSilence.
 func (in *inbox) heard(exporters map[uint16]bool, now time.Time) bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()

@@ -11,62 +11,93 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// AttackUpdate is the state of an attack, or of one part of it, to be sent as a signal.
+// AttackUpdate is the state of an attack, or of one part of it, to be sent to the cluster as a
+// signal.
 type AttackUpdate struct {
-	ID        string
-	PartOf    string // the attack's ID, if this is a further part of it
-	Customer  string
-	Targets   []netip.Prefix
-	Result    signature.Result // with at most one proposal
-	Ingress   int              // routers at which the attack enters
-	Observe   bool             // nothing is to be announced
-	RenewOnly bool             // there are no fresh samples, so no mitigation may start
+	ID string
+	// PartOf is the attack's ID if this update is for its remainder or its rate limit. Otherwise it
+	// is empty.
+	PartOf   string
+	Customer string
+	Targets  []netip.Prefix
+	Result   signature.Result // holds at most one proposal
+	// Ingress is the number of routers at which the attack enters the network.
+	Ingress int
+	// Observe is true if the customer is in observe mode, so that no rules are to be announced.
+	Observe bool
+	// RenewOnly is true if there are no fresh samples of the attack, so that the update may renew a
+	// mitigation but not start one.
+	RenewOnly bool
 	Ended     bool
 
 	NeedsPerson bool
-	RouterShare float64  // of a rate limit, what each router may pass; 0 divides it by Ingress
-	Revision    string   // why the rules differ from those of the last report; with Ended, why they must go at once
-	Exceeded    []string // IDs of the exceptions that do not hold for the attack
+	// RouterShare is the share of a rate limit that each router may pass. If it is 0, the limit is
+	// divided equally among the Ingress routers.
+	RouterShare float64
+	// Revision explains why the rules differ from those of the last update. If Ended is true, it
+	// explains why the rules must be withdrawn at once.
+	Revision string
+	// Exceeded lists the IDs of the exceptions on the targets that do not apply to the attack.
+	Exceeded []string
 }
 
-// legacyConfidence is what signatures had before outcomeLevel. Policies from that time may ask for it.
+// legacyConfidence is the confidence that harmful floods are reported with below proposalsLevel.
+// Policies that were written for such a cluster may require it.
 const legacyConfidence = 0.9
 
-// The parts of an attack. Each is a signal of its own, since a mitigation has one action.
+// The kinds of signal that an attack can have. They are separate signals because a mitigation has
+// only one action.
 const (
-	signaturePart = iota // discards that spare every service
-	restPart             // what they leave: discards that cost something, doubtful traffic, or a flood against which nothing helps
-	limitPart            // a rate limit
+	signaturePart = iota // signatureSignal has the discards that spare every service.
+	// remainderSignal covers the traffic that the signatures do not match: discards that also hit
+	// legitimate traffic, doubtful traffic, or a flood against which no rule helps.
+	restPart
+	limitPart // limitSignal has a rate limit.
 	partCount
 )
 
-// partID returns the ID under which a part of an attack is reported.
+// signalID returns the ID under which an attack's signal of the given kind is reported.
 func partID(attack string, kind int) string {
 	return attack + [partCount]string{"", "-rest", "-limit"}[kind]
 }
 
-// incident is an attack on some targets of a site.
+// attackState is the state of one attack on some targets of a customer. The attack has at most one
+// signal of each kind, and ends with its last signal.
 type incident struct {
-	id           string
-	targets      []netip.Prefix
-	link         bool // the targets get no rule
-	parts        [partCount]*part
-	ended        []AttackUpdate    // parts that others have replaced
-	superseded   []AttackUpdate    // the same, while the cluster has not accepted those
-	exporters    map[uint16]bool   // that have seen it
-	destinations int               // of its rules
-	costs        map[string][2]int // rules and entries for one destination, by router profile
+	id      string
+	targets []netip.Prefix
+	// link is true if the targets are links, which get no rule.
+	link  bool
+	parts [partCount]*part
+	// ended holds the final updates of ended signals until popEnded returns them.
+	ended []AttackUpdate
+	// superseded holds the final updates of replaced signals until the cluster has accepted their
+	// replacements.
+	superseded   []AttackUpdate
+	exporters    map[uint16]bool // exporters that see the attack
+	destinations int             // number of destination prefixes
+	// costs caches the number of rules and of table entries for one destination, by router profile.
+	costs map[string][2]int
 
-	moves           int
-	evaded          bool                     // see signature.Input
-	without         []flowspec.ComponentType // that routers have contradicted
-	demoted         []flowspec.Match         // discards that have done harm
-	revision        string                   // why the next analysis changes the rules, if it does
-	costlyRefused   bool                     // see signature.Input
-	settingsChanged bool                     // since its rules were derived
-	reconsider      bool                     // it needs an analysis now
+	moves int
+	// evaded is true if the attack has changed before in a way that made its rules miss it.
+	evaded bool
+	// bannedComponents lists the component types that the rules must not use, because feedback from
+	// routers has shown them to be unreliable.
+	without []flowspec.ComponentType
+	// demoted lists the discards that were replaced by a rate limit.
+	demoted []flowspec.Match
+	// revision is the reason to report if the next analysis changes the rules.
+	revision string
+	// costlyRefused is true if no policy has accepted one of the attack's proposals. See
+	// signature.Input.
+	costlyRefused bool
+	// settingsChanged is true if the customer's settings have changed since the rules were derived.
+	settingsChanged bool
+	reconsider      bool // true to analyze it at the next tick
 
-	// In seconds:
+	// These timers hold the seconds since the attack was last analyzed, verified and given new
+	// targets, and since a signal was last superseded.
 	sinceAnalysis, sinceVerified, sinceTargeted, sinceSuperseded float64
 }
 
@@ -80,11 +111,14 @@ func (a *incident) overlaps(g group) bool {
 	return a.link == g.link && len(space.Intersect(a.targets, g.targets)) > 0
 }
 
-// acts reports whether the attack, which may be nil, asks for rules.
+// hasRules reports whether the attack requests any rules, whether or not the cluster has accepted
+// them. It returns false if a is nil.
 func (a *incident) acts() bool { return a != nil && len(a.matches()) > 0 }
 
-// stopsLearning reports whether what the attack's rules leave might teach a baseline something wrong. What is left of unwanted traffic
-// cannot, and doubtful traffic is learned if it lasts.
+// stopsLearning reports whether learning must pause in the attack's zones, because the traffic that
+// its rules miss could corrupt the baseline. Attacks that consist only of unwanted or doubtful
+// traffic do not stop learning: the former cannot corrupt a baseline, and the latter is learned if
+// it lasts.
 func (a *incident) stopsLearning() bool {
 	signatures := a.parts[signaturePart]
 	rest := a.parts[restPart]
@@ -102,7 +136,8 @@ func (a *incident) matches() (out []flowspec.Match) {
 	return out
 }
 
-// rules returns the signatures and the proposals in force.
+// rules returns the matches of the attack's signatures, and the proposals of its other signals that
+// request rules.
 func (a *incident) rules() (signatures []flowspec.Match, proposals []signature.Proposal) {
 	for kind, p := range a.parts {
 		switch {
@@ -116,7 +151,8 @@ func (a *incident) rules() (signatures []flowspec.Match, proposals []signature.P
 	return signatures, proposals
 }
 
-// partFor returns the part whose rules match a sample toward the targets, or nil.
+// matchingSignal returns the first of the attack's signals whose rules match a sample, or nil. It
+// does not check that the sample goes to the attack's targets.
 func (a *incident) partFor(s *sample) *part {
 	for _, p := range a.parts {
 		if p != nil && len(p.matches) > 0 && s.matches(p.matches) {
@@ -126,7 +162,7 @@ func (a *incident) partFor(s *sample) *part {
 	return nil
 }
 
-// passing returns what the attack's rules let pass of the traffic that they match.
+// passingRate returns the rate of the traffic that the attack's rules match but let pass.
 func (a *incident) passing() (r signature.Rate) {
 	for _, p := range a.parts {
 		if p != nil {
@@ -136,7 +172,8 @@ func (a *incident) passing() (r signature.Rate) {
 	return r
 }
 
-// fade ages the moving averages before the samples of a tick are counted.
+// decay advances the attack's timers and decays the moving averages of its signals. It is called
+// before the samples of a tick are counted.
 func (a *incident) fade(elapsed float64) {
 	a.sinceAnalysis += elapsed
 	a.sinceVerified += elapsed
@@ -149,14 +186,14 @@ func (a *incident) fade(elapsed float64) {
 	}
 }
 
-// due reports whether the rules in force need another look.
+// isAnalysisDue reports whether the attack's rules should be derived again.
 func (a *incident) due() bool {
 	running := false
 	var matched, reported signature.Rate
 	for _, p := range a.parts {
 		if p != nil && len(p.matches) > 0 {
-			// A rate limit is also adjusted during a pause, because other load may end later than the
-			// flood.
+			// A rate limit is also adjusted during a pause, because other load may end later than
+			// the flood.
 			followsLine := p.limits() && p.quiet < endAfter
 			active := (p.quiet == 0 || followsLine) && !p.restored
 			running = running || active
@@ -166,9 +203,11 @@ func (a *incident) due() bool {
 	}
 	interval := 2.0 * reportInterval
 	switch {
-	case matched.Packets > 1.5*reported.Packets: // the reported rate is from the ramp-up
+	case matched.Packets > 1.5*reported.Packets:
+		// The reported rate was measured while the attack was still ramping up.
 		interval = shortWindow
-	case a.parts[limitPart] != nil && a.parts[limitPart].age < 2*settleTime: // more samples may show a better rule
+	case a.parts[limitPart] != nil && a.parts[limitPart].age < 2*settleTime:
+		// The rate limit is new, and more samples may show a better rule.
 		interval = calmInterval
 	case a.parts[limitPart] != nil:
 		interval = reportInterval
@@ -176,7 +215,8 @@ func (a *incident) due() bool {
 	return a.reconsider || (running && a.sinceAnalysis >= interval)
 }
 
-// unverified reports whether the effect of the rules needs another look: often while they are new, and also while the flood pauses.
+// isVerificationDue reports whether the effect of the attack's rules should be checked again.
+// Checks are more frequent while the rules are new, and continue while the flood pauses.
 func (a *incident) unverified() bool {
 	for _, p := range a.parts {
 		settled := p != nil && p.mitigated && p.filtered >= settleTime
@@ -190,13 +230,15 @@ func (a *incident) unverified() bool {
 	return false
 }
 
-// revise has the attack analyzed again, and names the reason for what that changes.
+// requestRevision requests a new analysis of the attack, and sets the reason to report if that
+// analysis changes the rules.
 func (a *incident) revise(why string) {
 	a.revision = why
 	a.reconsider = true
 }
 
-// retarget moves all parts to other targets.
+// retarget sets the attack's targets. If they differ from the current ones, it marks the rules of
+// all signals as changed.
 func (a *incident) retarget(targets []netip.Prefix) {
 	if slices.Equal(targets, a.targets) {
 		return
@@ -211,7 +253,8 @@ func (a *incident) retarget(targets []netip.Prefix) {
 	}
 }
 
-// setSignatures updates the signatures, and reports whether the rules change. They replace a report that has no rules.
+// setSignatures updates the attack's signature signal from r, and reports whether its rules have
+// changed. If r has no remainder, it ends a remainder signal that has no rules.
 func (a *incident) setSignatures(r signature.Result) bool {
 	if rest := a.parts[restPart]; rest != nil && len(rest.matches) == 0 && r.Rest == nil {
 		a.end(restPart)
@@ -220,11 +263,13 @@ func (a *incident) setSignatures(r signature.Result) bool {
 	return a.set(signaturePart, r, r.Matches())
 }
 
-// setRest updates what the signatures leave, and reports whether the rules change.
+// setRemainder updates the attack's remainder and rate limit signals from r, the result for the
+// traffic that the signatures do not match. It reports whether the matches of an updated signal
+// have changed.
 func (a *incident) setRest(r signature.Result) (changed bool) {
 	proposals := r.Proposals
 	if r.Verdict == signature.Doubtful || len(proposals) == 0 {
-		// A rate limit in force stays: it costs nothing while the line has room.
+		// An existing rate limit stays, because it does no harm while the line has free capacity.
 		if a.parts[limitPart] == nil {
 			return a.set(restPart, r, nil)
 		}
@@ -248,7 +293,8 @@ func (a *incident) setRest(r signature.Result) (changed bool) {
 	return changed
 }
 
-// set updates one part, and reports whether its rules change.
+// setSignal creates or updates the attack's signal of the given kind, and reports whether its
+// matches have changed.
 func (a *incident) set(kind int, r signature.Result, matches []flowspec.Match) bool {
 	p := a.parts[kind]
 	if p == nil {
@@ -267,7 +313,8 @@ func (a *incident) set(kind int, r signature.Result, matches []flowspec.Match) b
 		a.costs = nil
 		p.restart()
 	}
-	if changed || kind != signaturePart { // unchanged signatures are kept by their traffic alone
+	if changed || kind != signaturePart {
+		// Unchanged signatures are kept alive only by matching traffic, not by an analysis.
 		p.quiet = 0
 		p.unseen = 0
 	}
@@ -285,13 +332,16 @@ func (a *incident) set(kind int, r signature.Result, matches []flowspec.Match) b
 	return changed
 }
 
-// end ends a part, if the attack has it. Its rules stay for the policy's hold-down time.
+// endSignal ends the attack's signal of the given kind, if there is one. The signal's rules stay
+// for the policy's hold-down time.
 func (a *incident) end(kind int) { a.endWith(kind, "") }
 
-// replace ends a part, if the attack has it, and has its rules withdrawn at once.
+// withdrawSignal ends the attack's signal of the given kind, if there is one, and requests that its
+// rules be withdrawn at once. A pending revision of the attack takes precedence over reason.
 func (a *incident) replace(kind int, why string) { a.endWith(kind, cmp.Or(a.revision, why)) }
 
-// supersede ends a part that does no measured harm. Its rules stay until the cluster has accepted those that take their place.
+// supersedeSignal ends a signal that is being replaced but does no measured harm. Its rules stay
+// until the cluster has accepted the replacement.
 func (a *incident) supersede(kind int, why string) {
 	n := len(a.ended)
 	a.replace(kind, why)
@@ -302,7 +352,9 @@ func (a *incident) supersede(kind int, why string) {
 	}
 }
 
-// takeEnded returns the ends that are due. If the new rules stay refused, the superseded ones get their hold-down time.
+// popEnded removes and returns the final updates that are due. Superseded signals are held back
+// until the cluster accepts the new rules. If it has not done so after endAfter, they end normally,
+// with the policy's hold-down time.
 func (a *incident) takeEnded() []AttackUpdate {
 	ended := a.ended
 	a.ended = nil
@@ -323,6 +375,8 @@ func (a *incident) takeEnded() []AttackUpdate {
 	return ended
 }
 
+// endSignalWithRevision removes the attack's signal of the given kind, if there is one, and queues
+// its final update. A non-empty revision makes the cluster withdraw the signal's rules at once.
 func (a *incident) endWith(kind int, revision string) {
 	if p := a.parts[kind]; p != nil {
 		p.Ended = true
@@ -337,7 +391,7 @@ func (a *incident) endWith(kind int, revision string) {
 	}
 }
 
-// endAll ends the attack, and returns its last reports.
+// endAll ends all of the attack's signals, and returns their final updates.
 func (a *incident) endAll() []AttackUpdate {
 	for kind := range a.parts {
 		a.end(kind)
@@ -345,7 +399,9 @@ func (a *incident) endAll() []AttackUpdate {
 	return a.takeEnded()
 }
 
-// follow advances a site's attacks, and returns the reports that are due. Ends come last, so that new rules are out before old ones go.
+// advanceAttacks advances the timers of a customer's attacks, applies the cluster's verdicts, and
+// removes the attacks that have ended. It returns the updates that are due. An attack's final
+// updates come last, so that new rules are announced before old ones are withdrawn.
 func (d *Detector) follow(s *site, elapsed float64) (reports []AttackUpdate) {
 	for _, a := range s.attacks {
 		heard := d.inbox.heard(a.exporters, d.now)
@@ -375,6 +431,9 @@ func (d *Detector) follow(s *site, elapsed float64) (reports []AttackUpdate) {
 	return reports
 }
 
+// appendReport appends the current update of signal p to reports, and schedules the next one. It
+// omits updates that the cluster's older nodes would misinterpret, and those of restored signals
+// without a mitigation.
 func (d *Detector) appendReport(reports []AttackUpdate, a *incident, p *part, heard bool) []AttackUpdate {
 	p.nextReport = reportInterval
 	r := p.AttackUpdate
@@ -383,8 +442,10 @@ func (d *Detector) appendReport(reports []AttackUpdate, a *incident, p *part, he
 	}
 	p.Revision = ""
 	r.Targets = a.targets
-	r.NeedsPerson = r.Result.NeedsPerson() && p.age >= 2*settleTime // until then, more samples may settle the matter
-	// A download to a link's address must not get into the access list for attacked links.
+	// While the signal is new, more samples may make an operator unnecessary.
+	r.NeedsPerson = r.Result.NeedsPerson() && p.age >= 2*settleTime
+	// Displacing traffic counts as harmful except on links, because a download to a link's address
+	// must not get into the access list for attacked links.
 	if r.Result.Displaces && !a.link {
 		r.Result.Harmful = true
 	}
@@ -404,7 +465,7 @@ func (d *Detector) appendReport(reports []AttackUpdate, a *incident, p *part, he
 	}
 	switch {
 	case p.restored && (d.cluster.legacy || !p.mitigated):
-		return reports // older nodes would start a mitigation
+		return reports // Older nodes ignore RenewOnly and would start a mitigation.
 	case d.cluster.legacy && r.Result.Verdict == signature.Doubtful:
 		if !p.logged {
 			d.log.Info("doubtful traffic is left alone; it is listed after tidegate cluster finalize",

@@ -9,8 +9,10 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 )
 
-// routerShare returns the share of a total rate that each router may pass. All routers get the same rule, and one that is offered less
-// leaves the rest to the others (max-min fairness). It returns 0 if they are offered no more than the total.
+// fairRouterShare returns the share of the rate total that each router may pass, given the rate
+// offered to each router. All routers get the same rule, and a router that is offered less leaves
+// the remainder to the others (max-min fairness). It returns 0 if the offered rates add up to no
+// more than total.
 func routerShare(offered []float64, total float64) float64 {
 	left := total
 	for i, rate := range slices.Sorted(slices.Values(offered)) {
@@ -23,7 +25,8 @@ func routerShare(offered []float64, total float64) float64 {
 	return 0
 }
 
-// divideLimit fits an attack's rate limit to the routers at which its traffic enters. During a pause the division stays.
+// divideLimitAmongRouters sets the share of an attack's rate limit that each ingress router may
+// pass. The share stays unchanged while the attack pauses.
 func (a *analysis) divideLimit(attack *incident) {
 	p := attack.parts[limitPart]
 	if p == nil {
@@ -33,7 +36,9 @@ func (a *analysis) divideLimit(attack *incident) {
 	for _, s := range a.matchedBy(attack, p) {
 		offered[s.exporter] += s.volume().Bits / a.current.Seconds
 	}
-	for exporter, rate := range offered { // a full policer may hide more, or have made the senders slow down
+	for exporter, rate := range offered {
+		// A router whose policer is full may hide more traffic, or may have made the senders slow
+		// down.
 		if p.RouterShare > 0 && rate > congestion.NearlyFull*p.RouterShare*p.used() {
 			offered[exporter] = math.Inf(1)
 		}
@@ -52,7 +57,9 @@ func (a *analysis) divideLimit(attack *incident) {
 	p.nextReport = 0
 }
 
-// perRouter returns a limit and a number of routers for a signal. The nodes give each router the quotient.
+// limitAndRouters returns the total limit and the number of routers to put into a signal. The
+// cluster gives each router the quotient of the two, which is RouterShare of limit if RouterShare
+// is set.
 func (r *AttackUpdate) perRouter(limit float64) (total float64, routers uint32) {
 	if r.RouterShare == 0 {
 		return limit, uint32(r.Ingress)

@@ -14,37 +14,48 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Infrastructure stands in place of a customer's ID for the network's own addresses. No customer can have it.
+// Infrastructure is the pseudo-customer ID under which the network's own addresses are monitored.
+// It is not a valid customer ID.
 const Infrastructure = "(infrastructure)"
 
-// Customer is what detection needs from the inventory. Capacities are 0 if they are not stated.
+// Customer holds the inventory data that detection needs for one customer. Capacities are 0 if they
+// are not stated.
 type Customer struct {
-	ID       string
-	Prefixes []netip.Prefix // official prefixes and links; each is watched on its own
-	Links    []netip.Prefix // those of the prefixes that get no rule
-	Capacity float64        // bits per second
+	ID string
+	// Prefixes lists the official prefixes and the links. Each is monitored separately.
+	Prefixes []netip.Prefix
+	// Links is the subset of Prefixes that gets no rule.
+	Links    []netip.Prefix
+	Capacity float64 // bits per second
 
 	PacketCapacity  float64
-	Circuit         string  // the name of a circuit that it shares with others
+	Circuit         string  // name of a shared circuit, if any
 	CircuitCapacity float64 // bits per second
 	Services        []flowspec.Match
 
-	Own, Network Documented // the settings for this customer, and for all
+	// Own holds the settings for this customer, and Network the settings for all customers.
+	Own, Network Documented
 	Exceptions   []Exception
 }
 
-// allocation is one prefix of a customer.
+// allocation is one prefix of a customer: an official prefix or a link.
 type allocation struct {
 	*site
-	prefix   netip.Prefix
-	link     bool
-	lastZone *zone   // the newest; most allocations have only one, which saves a lookup
-	since    float64 // Detector.observed when its addresses were first watched
+	prefix netip.Prefix
+	link   bool
+	// lastZone is the zone that was added last. Most allocations have only one zone, so it saves a
+	// map lookup.
+	lastZone *zone
+	// since is the value of Detector.observedSeconds when monitoring of these addresses began.
+	since float64
 }
 
-// SetInventory replaces the customers and the routers' limits. Run calls it by itself.
+// SetInventory replaces the customers and the routers' limits with those in the cluster's response.
+// It ignores a response without customers. Run calls it automatically.
 func (d *Detector) SetInventory(inventory *pb.ListTargetsResponse) {
-	if len(inventory.GetTargets()) == 0 { // also the answer of a node that is still joining, which must not cost the baselines
+	if len(inventory.GetTargets()) == 0 {
+		// A node that is still joining also returns an empty list, which must not delete the
+		// baselines.
 		d.log.Warn("the cluster lists no customers; import them to detect attacks")
 		return
 	}
@@ -63,7 +74,7 @@ func (d *Detector) SetInventory(inventory *pb.ListTargetsResponse) {
 	d.cluster = newClusterLimits(inventory, customers)
 	customers = d.ownCustomers(customers)
 	if reflect.DeepEqual(customers, d.customers) && !first {
-		d.publishOwners() // those of other shards may have changed
+		d.publishOwners() // The customers of other shards may have changed.
 		return
 	}
 	d.SetCustomers(customers)
@@ -104,6 +115,7 @@ func customerOf(t *pb.DetectionTarget) Customer {
 	return c
 }
 
+// parsePrefixes parses and masks the given prefixes, skipping invalid ones.
 func parsePrefixes(texts []string) (out []netip.Prefix) {
 	for _, text := range texts {
 		p, err := netip.ParsePrefix(text)
@@ -114,7 +126,8 @@ func parsePrefixes(texts []string) (out []netip.Prefix) {
 	return out
 }
 
-// SetCustomers replaces the inventory. Baselines and attacks follow their addresses; addresses that are new are learned first.
+// SetCustomers replaces the monitored customers. Baselines and attacks move to the customers that
+// now own their addresses. New addresses start with a learning period.
 func (d *Detector) SetCustomers(customers []Customer) {
 	before := map[string]*site{}
 	exceptions := map[*site][]Exception{}
@@ -154,11 +167,13 @@ func (d *Detector) SetCustomers(customers []Customer) {
 	}
 }
 
-// setProfile replaces a site's settings. If those have changed that say what an attack is, its attacks are judged again.
+// setConfig replaces a customer's configuration. If its capacities or the trusted sources in the
+// documents have changed, it requests a new analysis of the customer's attacks.
 func (s *site) setProfile(p *profile) {
 	old := s.profile
 	s.profile = p
-	if old != nil && old.Capacity != p.Capacity { // the line may have been changed
+	if old != nil && old.Capacity != p.Capacity {
+		// The line may have been replaced, so earlier measurements no longer apply.
 		s.measured = congestion.Capacity{}
 		s.peak = congestion.Peak{}
 	}
@@ -185,7 +200,8 @@ func (s *site) setProfile(p *profile) {
 	}
 }
 
-// watchedSince returns since when all addresses of a prefix have been watched, under whichever prefixes.
+// watchedSince returns the value of d.observedSeconds since which all addresses of prefix have been
+// monitored, under any prefixes. It returns the current value if some of the addresses are new.
 func (d *Detector) watchedSince(prefix netip.Prefix) float64 {
 	if outer, ok := d.allocations.LookupPrefix(prefix); ok {
 		return outer.since
@@ -202,7 +218,8 @@ func (d *Detector) watchedSince(prefix netip.Prefix) float64 {
 	return since
 }
 
-// moveZones gives each zone its new owner. A zone whose addresses are now divided differently hands its samples to their new zones.
+// reassignZones assigns each zone to its new allocation after a change of the inventory. If a
+// zone's addresses are now divided differently, its baseline is redistributed to the new zones.
 func (d *Detector) moveZones() {
 	old := d.zones
 	d.zones = nil
@@ -237,7 +254,8 @@ func (d *Detector) hasSubnets(prefix netip.Prefix) bool {
 	return false
 }
 
-// inherit hands the baseline of a former zone to the zones that have its addresses now.
+// redistributeBaseline copies the baseline samples of a former zone to the zones that now contain
+// their destinations.
 func (d *Detector) inherit(from *zone) {
 	heirs := map[*zone][]sample{}
 	var order []*zone
@@ -267,7 +285,9 @@ func (d *Detector) inherit(from *zone) {
 	}
 }
 
-// moveAttack gives an attack to the customer that has most of its targets, and ends it if nobody has any.
+// reassignAttack assigns an attack to the customer that owns most of its targets, limits it to
+// those targets, and returns that customer. If no customer owns any target, it ends the attack and
+// returns nil.
 func (d *Detector) moveAttack(a *incident) (owner *site) {
 	var owned []netip.Prefix
 	for _, target := range a.targets {
@@ -289,7 +309,8 @@ func (d *Detector) moveAttack(a *incident) (owner *site) {
 	return owner
 }
 
-// allocationsIn returns the allocation that holds a prefix, or else those inside it.
+// allocationsIn returns the most specific allocation that contains prefix. If there is none, it
+// returns the allocations inside prefix.
 func (d *Detector) allocationsIn(prefix netip.Prefix) (out []*allocation) {
 	if outer, ok := d.allocations.LookupPrefix(prefix); ok {
 		return []*allocation{outer}

@@ -11,8 +11,10 @@ import (
 	"github.com/gaissmai/bart"
 )
 
-// Merge takes over baselines and running attacks from the file of a retired shard, and returns the number of their customers.
-// It takes those of this shard that the other has watched for longer, so repeating it changes nothing. Call it between Load and Run.
+// Merge imports baselines and running attacks from the state file of a retired shard, and returns
+// the number of customers imported. It imports only the customers of this shard that the retired
+// shard has monitored for longer, so repeating the call changes nothing. Call it between Load and
+// Run.
 func (d *Detector) Merge(file string) (customers int, err error) {
 	f, err := os.Open(file)
 	if err != nil {
@@ -30,7 +32,8 @@ func (d *Detector) Merge(file string) (customers int, err error) {
 			taken[c.ID] = true
 		}
 	}
-	// After a late merge, this shard already defends some of them, and must go on renewing and verifying those rules.
+	// If the merge comes late, this shard already mitigates attacks on some imported customers, and
+	// must continue to renew and verify those rules.
 	running := slices.DeleteFunc(slices.Clone(own.Attacks), func(a savedAttack) bool { return !own.mitigates(a) })
 	own.deleteCustomers(func(id string) bool { return taken[id] })
 	own.Attacks = append(slices.DeleteFunc(own.Attacks, own.mitigates), running...)
@@ -41,18 +44,20 @@ func (d *Detector) Merge(file string) (customers int, err error) {
 	other.advanceTo(own.Observed)
 	own.add(other)
 
-	own.Shared = nil // the detector still has them
+	// The detector still holds the shared services, so they must not be restored again.
+	own.Shared = nil
 	d.sites = nil
 	d.zones = nil
 	d.transits = nil
 	d.restore(own)
 	d.handover.deferred = slices.DeleteFunc(d.handover.deferred, func(id string) bool { return taken[id] })
 	d.view.Store(nil)
-	d.publish() // for the first report to the nodes
+	d.publish() // The first status report to the cluster needs a published view.
 	delete(taken, Infrastructure)
 	return len(taken), nil
 }
 
+// isMitigated reports whether the cluster had a mitigation for any signal of the saved attack.
 func (s *state) mitigates(a savedAttack) bool {
 	return slices.ContainsFunc(a.Parts, func(part AttackUpdate) bool { return s.Mitigated[part.ID] })
 }
@@ -61,10 +66,12 @@ func (a savedAttack) overlaps(other savedAttack) bool {
 	return slices.ContainsFunc(a.Targets, func(p netip.Prefix) bool { return slices.ContainsFunc(other.Targets, p.Overlaps) })
 }
 
-// mergeMargin keeps rounding errors from counting as a longer baseline, in seconds.
+// mergeMargin is the time, in seconds, by which another shard must have monitored a customer for
+// longer. It prevents rounding errors from causing a merge.
 const mergeMargin = 0.5
 
-// watchedFor returns for how many seconds any prefix of a customer has been watched, or -1 if none is known.
+// watchedFor returns the longest time, in seconds, for which any of the customer's prefixes has
+// been monitored. It returns -1 if none of the prefixes is known.
 func (s *state) watchedFor(c *Customer) float64 {
 	seconds := -1.0
 	for _, prefix := range c.Prefixes {
@@ -75,7 +82,8 @@ func (s *state) watchedFor(c *Customer) float64 {
 	return seconds
 }
 
-// deleteCustomers removes some customers with their baselines and attacks.
+// deleteCustomers removes the customers for which deleted returns true, with their baselines and
+// attacks. It also removes baselines and attacks that belong to no customer.
 func (s *state) deleteCustomers(deleted func(id string) bool) {
 	var owners bart.Table[string]
 	for _, c := range s.Customers {
@@ -84,10 +92,10 @@ func (s *state) deleteCustomers(deleted func(id string) bool) {
 		}
 	}
 	theirs := func(prefix netip.Prefix) bool {
-		for _, id := range owners.Supernets(prefix) { // the longest comes first
+		for _, id := range owners.Supernets(prefix) { // The longest prefix comes first.
 			return deleted(id)
 		}
-		for _, id := range owners.Subnets(prefix) { // a target may span adjacent prefixes
+		for _, id := range owners.Subnets(prefix) { // A target may span several adjacent prefixes.
 			return deleted(id)
 		}
 		return true
@@ -101,7 +109,8 @@ func (s *state) deleteCustomers(deleted func(id string) bool) {
 	}
 }
 
-// advanceTo moves Observed forward, and keeps all ages. Each collector counts it from its own first flow.
+// advanceTo moves Observed forward to observed, and shifts the stored times so that their ages stay
+// the same. This aligns the clocks of two collectors, each of which counts from its own first flow.
 func (s *state) advanceTo(observed float64) {
 	step := max(observed-s.Observed, 0)
 	s.Observed += step
@@ -120,7 +129,8 @@ func (s *state) advanceTo(observed float64) {
 	}
 }
 
-// add appends the customers of another state. It numbers its exporters differently.
+// merge adds the customers of other to s, with their zones and attacks. It translates the exporter
+// numbers, which differ between the two states.
 func (s *state) add(other *state) {
 	s.Customers = append(s.Customers, other.Customers...)
 	maps.Copy(s.Since, other.Since)
@@ -128,7 +138,7 @@ func (s *state) add(other *state) {
 		s.LastSeen[c.ID] = other.LastSeen[c.ID]
 	}
 	for _, z := range other.zones {
-		z.FedBy = 0 // the next flows show them
+		z.FedBy = 0 // The exporter numbers differ, and the next flows will set them again.
 		s.zones = append(s.zones, z)
 	}
 	for _, t := range other.Transits {
@@ -157,7 +167,7 @@ func (s *state) add(other *state) {
 	}
 }
 
-// indexOf returns the number of an exporter, which it adds if it is new.
+// exporterIndex returns the number of exporter e in s, and adds e if it is new.
 func (s *state) indexOf(e exporter) uint16 {
 	i := slices.IndexFunc(s.Exporters, func(known exporter) bool { return known.Address == e.Address })
 	if i < 0 {

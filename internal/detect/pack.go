@@ -7,10 +7,12 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
-// packedSize is the length of a sample in the file of baselines. With gob, millions of samples would take seconds of CPU time.
+// packedSize is the length in bytes of a packed sample in the state file. Samples are packed by
+// hand because encoding millions of them with gob would take seconds of CPU time.
 const packedSize = 58
 
-// pack appends the exported fields of the samples.
+// packSamples appends the exported fields of the samples to b, in packedSize bytes per sample, and
+// returns the extended slice.
 func pack(b []byte, samples []sample) []byte {
 	for i := range samples {
 		s := &samples[i]
@@ -32,7 +34,7 @@ func pack(b []byte, samples []sample) []byte {
 	return b
 }
 
-// unpack reverses pack.
+// unpackSamples decodes samples that packSamples has encoded.
 func unpack(b []byte) []sample {
 	samples := make([]sample, len(b)/packedSize)
 	for i := range samples {

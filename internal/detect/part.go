@@ -10,55 +10,75 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
-// In seconds.
+// These durations are in seconds.
 const (
 	reportInterval = 10
-	// endAfter bridges the pauses of a pulse wave. Longer ones are left to the policy's hold-down.
+	// endAfter is how long a signal lasts after its traffic has stopped. It bridges the pauses of a
+	// pulse-wave attack. Longer pauses are left to the policy's hold-down time.
 	endAfter = 90
-	// blindHold is how long an attack lasts after it vanished behind its filter. Some routers sample only what they forward.
+	// hiddenEndAfter replaces endAfter if the rules may hide the attack from sampling. Some routers
+	// sample only the packets that they forward.
 	blindHold = 30 * 60
-	// costlyEndAfter replaces endAfter for discards that hit legitimate traffic: without a flood, they only do harm.
+	// costlyEndAfter replaces endAfter for discards that also hit legitimate traffic, because
+	// without a flood they only do harm.
 	costlyEndAfter = 10
-	// costlyBlindHold replaces blindHold for the same discards.
+	// costlyHiddenEndAfter replaces hiddenEndAfter for discards that also hit legitimate traffic.
 	costlyBlindHold = 45
-	// listedEndAfter is how long a report without rules lasts after the last analysis that has found it.
+	// listedEndAfter is how long a signal without rules lasts after the last analysis that found
+	// its traffic.
 	listedEndAfter = 30
-	// silentHold is how long an attack lasts while an exporter that saw it is silent.
+	// silentEndAfter is how long a signal lasts at most while an exporter that saw the attack is
+	// silent.
 	silentHold = 6 * 3600
-	// filterDelay is how long routers may take to program a rule.
+	// filterDelay is how long routers may take to install a rule.
 	filterDelay = 30
 )
 
-// freeCapacityChanged is the usual reason for a new rate limit.
+// freeCapacityChanged is the default reason that is reported when a rate limit changes.
 const freeCapacityChanged = "the free capacity has changed"
 
-// part is one signal of an attack.
+// attackSignal is the state of one signal of an attack: its signatures, its remainder or its rate
+// limit.
 type part struct {
 	AttackUpdate
-	matches []flowspec.Match // of the rules that it asks for; none if it is only listed
+	// matches are the matches of the rules that the signal requests. They are empty if the traffic
+	// is only listed.
+	matches []flowspec.Match
 
-	// Moving averages of the matched traffic: all, that sampled while the filter was in place, and of that what routers forwarded.
+	// matched is a moving average of all traffic that the rules match. behindFilter averages the
+	// part that was sampled although the filter was in place, and forwarded the part of it that
+	// routers reported as forwarded.
 	matched, behindFilter, forwarded signature.Rate
-	peak                             signature.Rate // the most that its signatures have matched
+	// peak is the highest rate that the signal's signatures have matched.
+	peak signature.Rate
 
-	overreaching []string // see answer
+	overreaching []string // copied from clusterVerdict
 
-	mitigated bool // the cluster has rules for it
-	refused   bool // the cluster has answered, and has none
-	visible   bool // the exporters show it in spite of the filter
-	restored  bool // from the file, and not seen since
-	logged    bool
+	// mitigated is true if the cluster has a mitigation for the signal.
+	mitigated bool
+	// refused is true if the cluster has responded and has no mitigation for the signal.
+	refused bool
+	// visible is true if the exporters sample the attack despite the filter.
+	visible bool
+	// restored is true if the signal was loaded from the state file and no samples have confirmed
+	// it since.
+	restored bool
+	logged   bool
 
-	// In seconds:
-	age        float64
-	revised    float64 // its age when its rules last changed
-	filtered   float64 // since the present rules were accepted
-	quiet      float64 // without the attack, while its exporters were heard
-	unseen     float64 // without the attack
+	// The remaining fields are in seconds.
+	age     float64
+	revised float64 // age at which the rules last changed
+	// filteredFor is the time since the cluster accepted the current rules. It is 0 while the
+	// signal is not mitigated.
+	filtered float64
+	// quietFor is the time without attack traffic, counted only while the attack's exporters are
+	// active.
+	quiet      float64
+	unseen     float64 // time since attack traffic was seen
 	nextReport float64
 }
 
-// limit returns the rate that the part's rules pass in bits per second, or 0 if they discard.
+// limit returns the signal's rate limit in bits per second, or 0 if it has none.
 func (p *part) limit() float64 {
 	if len(p.Result.Proposals) == 0 {
 		return 0
@@ -66,11 +86,14 @@ func (p *part) limit() float64 {
 	return p.Result.Proposals[0].Limit
 }
 
-// used returns what the part's rate limit passes of a flood, in bits per second.
+// effectiveLimit returns the rate that actually passes the signal's rate limit during a flood, in
+// bits per second. The signal must have a proposal.
 func (p *part) used() float64 { return cmp.Or(p.Result.Proposals[0].Passes, p.limit()) }
 
-// retune fits the rate limit of a part, which may be nil, to the free capacity while the samples show no flood to derive it from.
-// Otherwise a limit that was tight beside other load would go on cutting the service that the flood imitated.
+// adjustLimit sets the signal's rate limit to the free capacity, for use while the samples show no
+// flood from which to derive a limit. Otherwise a limit that was set low because of other load
+// would continue to throttle the service that the flood imitated. It does nothing if p is nil, free
+// is 0, or the change is within the tolerance.
 func (p *part) retune(free float64, why string) {
 	if p == nil || free == 0 || math.Abs(free-p.limit()) <= signature.LimitTolerance*p.limit() {
 		return
@@ -83,20 +106,25 @@ func (p *part) retune(free float64, why string) {
 	p.nextReport = 0
 }
 
-// rests reports whether the part's rules are too new for a change that is not urgent. The wait grows with their age.
+// isInCooldown reports whether the signal's rules changed too recently for another change that is
+// not urgent. The cooldown grows with the signal's age at the last change, from analysisInterval up
+// to endAfter.
 func (p *part) rests() bool { return p.age-p.revised < min(max(p.revised, calmInterval), endAfter) }
 
-// limits reports whether the part, which may be nil, is a rate limit.
+// isRateLimit reports whether the signal has a rate limit. It returns false if p is nil.
 func (p *part) limits() bool { return p != nil && p.limit() > 0 }
 
-// doubtful reports whether the part, which may be nil, is only listed because it may be legitimate.
+// isDoubtful reports whether the signal's traffic is only listed because it may be legitimate. It
+// returns false if p is nil.
 func (p *part) doubtful() bool { return p != nil && p.Result.Verdict == signature.Doubtful }
 
-// mitigatedByChoice reports whether a policy acts on the part, as by diverting it, although the detector asks for no rule.
+// isMitigatedWithoutRules reports whether a policy mitigates the signal, for example by diverting
+// its traffic, although the detector requests no rule. It returns false if p is nil.
 func (p *part) mitigatedByChoice() bool { return p != nil && p.mitigated && len(p.matches) == 0 }
 
-// passes returns the share of the matched traffic that reaches the line. The part may be nil. In observe mode the rules are taken to
-// act, so that the trial shows what would happen.
+// passingShare returns the share of the matched traffic that reaches the line. It returns 1 if p is
+// nil or the traffic goes to a link. In observe mode it assumes that the rules are active, so that
+// the reports show what would happen.
 func (p *part) passes(link bool) float64 {
 	switch {
 	case p == nil, link, p.refused && !p.Observe:
@@ -107,6 +135,7 @@ func (p *part) passes(link bool) float64 {
 	return 0
 }
 
+// decay reduces the signal's moving averages for a tick of elapsed seconds.
 func (p *part) fade(elapsed float64) {
 	left := recentTime / (elapsed + recentTime)
 	p.matched = p.matched.Times(left)
@@ -114,6 +143,7 @@ func (p *part) fade(elapsed float64) {
 	p.forwarded = p.forwarded.Times(left)
 }
 
+// countSample adds r, the contribution of a matching sample s, to the signal's moving averages.
 func (p *part) count(s *sample, r signature.Rate) {
 	p.matched = p.matched.Plus(r)
 	inPlace := p.filtered > filterDelay+float64(s.span)
@@ -125,12 +155,14 @@ func (p *part) count(s *sample, r signature.Rate) {
 	}
 }
 
-// leaks reports whether routers say that they forward most of what the part's discards should match.
+// leaks reports whether routers report that they forward most of the traffic that the signal's
+// discards should match.
 func (p *part) leaks() bool {
 	return !p.limits() && p.unseen == 0 && p.forwarded.Packets > concentrated*p.matched.Packets
 }
 
-// restart notes that the rules are new, and are to be reported at once.
+// markRulesChanged resets the measurements of the filter's effect, and schedules an immediate
+// report.
 func (p *part) restart() {
 	p.nextReport = 0
 	p.filtered = 0
@@ -139,12 +171,13 @@ func (p *part) restart() {
 	p.forwarded = signature.Rate{}
 }
 
-// update takes the result of an analysis that has seen the part's traffic.
+// update stores the result of an analysis that has seen the signal's traffic. It schedules an
+// immediate report if the result differs significantly from the previous one.
 func (p *part) update(r signature.Result, matches []flowspec.Match) {
 	before := p.Result
 	limit := p.limit()
 	p.visible = p.visible || (p.filtered > filterDelay+usualTimeout && !p.limits())
-	for i, s := range r.Signatures { // a pause does not make a vector wanted
+	for i, s := range r.Signatures { // A signature stays unwanted even if its traffic has paused.
 		wasUnwanted := func(old signature.Signature) bool { return old.Unwanted && old.Match.Equal(s.Match) }
 		r.Signatures[i].Unwanted = s.Unwanted || slices.ContainsFunc(before.Signatures, wasUnwanted)
 	}
@@ -162,12 +195,15 @@ func (p *part) update(r signature.Result, matches []flowspec.Match) {
 	}
 	p.restored = false
 	if p.limits() && p.matched.Bits == 0 {
-		p.matched = r.Excess // until the moving average has seen it
+		// Use the excess as an estimate until the moving average has counted samples.
+		p.matched = r.Excess
 	}
 }
 
-// harmful returns the matched rate from which traffic that someone may want still needs its rules: three quarters of what the line has
-// free, or half of its own peak if that was less, as on a shared circuit.
+// harmfulRate returns the matched rate from which traffic that may be legitimate still needs its
+// rules. For a rate limit, that is the effective limit. For discards, it is three quarters of the
+// line's free capacity, or half of the signal's peak rate if that is less, as it may be on a shared
+// circuit.
 func (p *part) harmful(s *site) signature.Rate {
 	if p.limits() {
 		return signature.Rate{Bits: p.used(), Packets: math.Inf(1)}
@@ -177,13 +213,16 @@ func (p *part) harmful(s *site) signature.Rate {
 	return p.peak.Times(min(0.5, 0.75*line.Free(line.Usual, p.peak)/max(p.peak.Bits, 1)))
 }
 
-// floor returns the matched rate from which the samples show the attack.
+// minAttackRate returns the matched rate from which the samples count as showing the attack. The
+// argument threshold is the customer's detection threshold.
 func (p *part) floor(threshold signature.Rate) signature.Rate {
-	if p.limits() { // behind the filter a flood shows as a full limit
+	if p.limits() { // If routers sample after the filter, a flood shows only as a fully used limit.
 		return signature.Rate{Bits: 0.7 * p.used(), Packets: math.Inf(1)}
 	}
 	floor := threshold.Times(0.25)
-	if !p.Result.Excess.Reaches(threshold) { // part of a campaign
+	if !p.Result.Excess.Reaches(threshold) {
+		// An attack below the threshold, such as a part of a campaign, is compared with its own
+		// rate.
 		floor = p.Result.Excess.Times(0.25)
 	}
 	for _, s := range p.Result.Signatures {
@@ -195,7 +234,9 @@ func (p *part) floor(threshold signature.Rate) signature.Rate {
 	return floor
 }
 
-// advance runs the part's timers. Heard says whether the exporters that have seen the attack still send.
+// advance applies the cluster's verdict, advances the signal's timers by elapsed seconds, and
+// checks whether the attack is still running. The argument exportersActive is true if all exporters
+// that saw the attack still send flows.
 func (p *part) advance(elapsed float64, s *site, answer answer, heard bool) {
 	floor := p.floor(s.threshold)
 	p.mitigated = answer.mitigated
@@ -208,11 +249,13 @@ func (p *part) advance(elapsed float64, s *site, answer answer, heard bool) {
 	}
 	running := len(p.matches) > 0 && p.matched.Reaches(floor)
 	if p.limits() {
-		p.visible = p.visible || p.behindFilter.Reaches(floor.Times(2)) // more than the limit passes
+		// Twice the minimum rate is more than the limit passes.
+		p.visible = p.visible || p.behindFilter.Reaches(floor.Times(2))
 	} else {
 		p.visible = p.visible || p.behindFilter.Reaches(floor)
 	}
-	// Unwanted traffic is discarded at any rate. The rest keeps its rules only as long as it would do harm without them.
+	// Unwanted traffic is discarded even at a harmless rate. Other traffic keeps its rules only as
+	// long as it would do harm without them.
 	if p.Result.Confidence != signature.ConfidenceUnwanted && (p.visible || !p.limits()) {
 		running = running && p.matched.Reaches(p.harmful(s))
 	}
@@ -230,10 +273,11 @@ func (p *part) advance(elapsed float64, s *site, answer answer, heard bool) {
 	}
 }
 
-// hidden reports whether the attack may be going on behind its rules.
+// mayBeHidden reports whether the attack may be continuing unseen, because its rules are active and
+// the exporters have not sampled it despite them.
 func (p *part) hidden() bool { return p.mitigated && !p.visible }
 
-// over reports whether the part has ended.
+// hasEnded reports whether the signal's traffic has been absent for long enough to end the signal.
 func (p *part) over() bool {
 	costly := !p.limits() && len(p.Result.Proposals) > 0 && p.Result.Proposals[0].ServiceShare > attack.CleanShare
 	wait := endAfter

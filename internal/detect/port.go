@@ -7,24 +7,31 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 )
 
-// portReading is a reading of a customer's port, with the time of its arrival.
+// portReading is a reading of a customer's port counters, with the time of its arrival.
 type portReading struct {
 	congestion.Reading
 	at time.Time
 }
 
-// port is what the counters of a site's port say, and how they compare with its flows.
+// portState holds the counter readings of a customer's port, and the sampled traffic with which
+// they are compared.
 type port struct {
 	congestion.Port
-	from, at   time.Time // the interval of the latest reading
-	overstated int       // calm readings in a row during which the flows showed more than the port got
+	// from and at are the start and the end of the latest reading's interval.
+	from, at time.Time
+	// overstatedReadings counts the consecutive readings without excess traffic in which the flows
+	// showed more traffic than the port's counters.
+	overstated int
 
-	// What the rules passed of the sampled traffic since the reading:
+	// bits is the sampled traffic that no rule has matched since the latest reading, variance is
+	// its sampling variance, and seconds is the length of that period.
 	bits, variance, seconds float64
-	surging                 float64 // seconds of them with excess
+	// surgingSeconds is the part of that period in which the customer had excess traffic.
+	surging float64
 }
 
-// AddPort takes a reading of the counters of a customer's ports. It is safe for concurrent use.
+// AddPortReading queues a reading of a customer's port counters for the next tick. It is safe for
+// concurrent use.
 func (d *Detector) AddPort(customer string, at time.Time, r congestion.Reading) {
 	d.inbox.mu.Lock()
 	defer d.inbox.mu.Unlock()
@@ -34,7 +41,8 @@ func (d *Detector) AddPort(customer string, at time.Time, r congestion.Reading) 
 	d.inbox.ports[customer] = portReading{r, at}
 }
 
-// takePorts hands the waiting readings to their sites, and logs what they newly contradict.
+// applyPortReadings passes the queued port readings to their customers, and expires readings that
+// are too old. It logs a warning if the counters newly contradict a setting.
 func (d *Detector) takePorts() {
 	d.inbox.mu.Lock()
 	waiting := d.inbox.ports
@@ -48,7 +56,8 @@ func (d *Detector) takePorts() {
 			}
 			continue
 		}
-		if s.acting() && s.ruledFor() < s.port.seconds { // the reading mixes the times before and under the rules
+		if s.acting() && s.ruledFor() < s.port.seconds {
+			// The reading covers time both before and after the rules took effect.
 			reading.IgnoreDiscards()
 		}
 		before := s.port.contradiction(s.Capacity)
@@ -59,7 +68,8 @@ func (d *Detector) takePorts() {
 	}
 }
 
-// count adds a tick's samples that no rule matches. Surging says that the site has excess traffic.
+// countSamples adds the zones' fresh samples that were not dropped to the traffic since the latest
+// reading. The argument surging is true if the customer has excess traffic.
 func (p *port) count(zones []*zone, elapsed float64, surging bool) {
 	if p.at.IsZero() {
 		return
@@ -79,6 +89,8 @@ func (p *port) count(zones []*zone, elapsed float64, surging bool) {
 	}
 }
 
+// addReading stores a new reading, compares it with the traffic that was sampled since the previous
+// one, and starts a new period.
 func (p *port) read(r portReading) {
 	next := port{Port: p.Port, from: p.at, at: r.at, overstated: p.overstated}
 	interval := congestion.Mixed
@@ -89,7 +101,8 @@ func (p *port) read(r portReading) {
 		interval = congestion.Surging
 	}
 	next.Add(r.Reading, interval)
-	// During an excess, the missing traffic may be what a shaper drops without counting it.
+	// During excess traffic, a shaper may drop the missing traffic without counting it, so only
+	// calm intervals count.
 	missing := signature.LowerBound(p.bits, p.variance) > congestion.SamplingTolerance*r.Load*p.seconds
 	switch {
 	case !missing || r.Down:
@@ -100,9 +113,11 @@ func (p *port) read(r portReading) {
 	*p = next
 }
 
-// contradiction compares the counters with the flows and with a stated capacity, which may be 0.
+// contradiction returns the setting that the port's counters contradict: the sampling rate, or the
+// stated capacity, which may be 0. It returns the zero value if there is none.
 func (p *port) contradiction(stated float64) contradiction {
-	if p.overstated > 1 { // one reading may lag behind the flows
+	if p.overstated > 1 {
+		// Two readings are required, because a single one may lag behind the flows.
 		return contradiction{kind: signature.WrongSamplingRate}
 	}
 	switch other := p.Contradicts(stated).Bits; {
@@ -115,7 +130,9 @@ func (p *port) contradiction(stated float64) contradiction {
 	}
 }
 
-// hasRoom reports whether the counters disprove what the flows and a stated capacity say of an overload.
+// disprovesOverload reports whether the port's counters disprove an overload that the flows and the
+// stated capacity suggest. That is the case if the port is not congested, and the capacity is
+// stated too low or the sampling rate is wrong.
 func (p *port) hasRoom(stated float64) bool {
 	kind := p.contradiction(stated).kind
 	return !p.Congested() && (kind == signature.CapacityTooLow || kind == signature.WrongSamplingRate)

@@ -8,22 +8,24 @@ import (
 	"github.com/tidegate/tidegate/internal/congestion"
 )
 
-// WantsProbes returns the customers whose links should be probed closely, the most urgent first. It is safe for concurrent use.
-// The caller must not modify the result.
+// WantsProbes returns the IDs of the customers whose links should be probed frequently, most urgent
+// first. The caller must not modify the result. It is safe for concurrent use.
 func (d *Detector) WantsProbes() []string {
 	d.inbox.mu.Lock()
 	defer d.inbox.mu.Unlock()
 	return d.inbox.wanted
 }
 
-// SetProbes takes the latest probes by customer. They count for the next tick only. It is safe for concurrent use.
+// SetProbes stores the latest probe results, by customer ID. They are used only in the next tick.
+// It is safe for concurrent use.
 func (d *Detector) SetProbes(probes map[string]congestion.Probes) {
 	d.inbox.mu.Lock()
 	defer d.inbox.mu.Unlock()
 	d.inbox.probes = probes
 }
 
-// exchangeProbes hands the waiting probes to the sites that have an episode, and asks for more.
+// exchangeProbes passes the queued probe results to the customers that have an anomaly, and updates
+// the list that WantsProbes returns.
 func (d *Detector) exchangeProbes(active []*site) {
 	var wanted []string
 	byUrgency := func(a, b *site) int {
@@ -43,7 +45,8 @@ func (d *Detector) exchangeProbes(active []*site) {
 	d.inbox.wanted = wanted
 }
 
-// probesCall reports whether the probes show trouble that is new, or that a rate limit should have ended.
+// probesNeedAnalysis reports whether the probes show loss or delay that is new, or that a rate
+// limit should have ended.
 func (s *site) probesCall() bool {
 	troubled := s.episode.probes.Troubled
 	isNew := troubled < eagerTime*time.Second
@@ -51,8 +54,10 @@ func (s *site) probesCall() bool {
 	return troubled > 0 && (isNew || persistsUnderLimit)
 }
 
-// signs evaluates the probes of the last seconds. Trouble that began long before the excess has another cause, such as a full
-// outbound direction. Flow records show an excess up to their active timeout late.
+// probeStats returns the statistics of the probes in the given number of latest seconds. It returns
+// the zero value if loss or delay began long before the anomaly, because the cause is then
+// something else, such as a full outbound direction. It allows for flow records that show the
+// excess up to an active timeout late.
 func (e *episode) signs(seconds float64) congestion.ProbeStats {
 	exportDelay := 0.0
 	if len(e.batches) > 0 {

@@ -15,31 +15,42 @@ import (
 )
 
 const (
-	// outcomeLevel is the log level from which all nodes know doubtful signals, proposals and renewals.
+	// proposalsLevel is the cluster level from which all nodes understand doubtful signals,
+	// proposals and renew-only signals.
 	outcomeLevel = 5
-	// plannedVictims is how many attacks at once a router's table should take before conditions must go that spare observed traffic.
+	// plannedVictims is the number of simultaneous attacks for which a router's table should have
+	// room. Its share of the table limits an attack's signature.Router.EntryBudget.
 	plannedVictims = 64
-	// reserveShare is the part of the free entries that one attack should take at most.
+	// freeEntriesDivisor limits an attack's entry budget to this fraction (one eighth) of a
+	// router's free table entries.
 	reserveShare = 8
 )
 
-// clusterLimits is what the cluster and its routers can do with a signal.
+// clusterLimits describes which signals the cluster understands, which rules its routers can
+// install, and which prefixes are protected.
 type clusterLimits struct {
-	legacy      bool // some node may not know the signals of outcomeLevel
+	legacy      bool // true if below proposalsLevel
 	routers     []routerKind
 	unsupported map[flowspec.Family][]flowspec.ComponentType
 	protected   *bart.Lite
 
-	legacyConfidence bool // policies may depend on the constant of that name
+	// legacyConfidence is true if policies may depend on the value of the constant
+	// legacyConfidence.
+	legacyConfidence bool
 }
 
-// routerKind is the routers of one profile.
+// routerGroup describes the routers that share a profile, and how much of their tables the attacks
+// use.
 type routerKind struct {
-	profile                *routerprofile.Profile
-	ipv4, ipv6             bool
-	rules, entries         int // that this detector may hold; math.MaxInt if no limit is known
-	usedRules, usedEntries int // what the attacks ask for, which may be more
-	attacks                int // that ask for any
+	profile    *routerprofile.Profile
+	ipv4, ipv6 bool
+	// rules and entries are the numbers of rules and table entries that this detector may use. Each
+	// is math.MaxInt if no limit is known.
+	rules, entries int
+	// usedRules and usedEntries are the totals that the attacks request, which may exceed the
+	// limits.
+	usedRules, usedEntries int
+	attacks                int // number of attacks that request rules
 }
 
 func newClusterLimits(inventory *pb.ListTargetsResponse, customers []Customer) clusterLimits {
@@ -93,7 +104,9 @@ func (k *routerKind) takes(f flowspec.Family) bool {
 	return k.ipv6
 }
 
-// cost returns what an attack's rules take on the routers.
+// cost returns the number of rules and table entries that an attack needs on these routers. It
+// returns zeros if a is nil, targets links, or is in an address family that the routers do not
+// support.
 func (k *routerKind) cost(a *incident) (rules, entries int) {
 	if a == nil || a.link || !k.takes(a.family()) {
 		return 0, 0
@@ -110,7 +123,8 @@ func (k *routerKind) cost(a *incident) (rules, entries int) {
 	return cost[0] * a.destinations, cost[1] * a.destinations
 }
 
-// countRules adds up what the attacks hold of the routers' tables.
+// countRules recomputes, for each router group, how many rules and table entries the attacks
+// request in total.
 func (d *Detector) countRules(active []*site) {
 	for i := range d.cluster.routers {
 		k := &d.cluster.routers[i]
@@ -130,9 +144,11 @@ func (d *Detector) countRules(active []*site) {
 	}
 }
 
-// room returns the routers of a family, and what each destination of an attack may take of their tables. The attack may be nil.
+// routerBudgets returns the router groups that support family f, each with the number of rules and
+// table entries that one destination of an attack may use. The attack may be nil.
 func (c *clusterLimits) room(f flowspec.Family, destinations int, a *incident) (out []signature.Router) {
-	// With a full table the smallest rule is still worth a try: the policy engine can join victims.
+	// Even with a full table the smallest rules are worth requesting, because the policy engine can
+	// merge victims.
 	const leastRoom = signature.MaxSignatures
 	for i := range c.routers {
 		k := &c.routers[i]
@@ -154,15 +170,19 @@ func (c *clusterLimits) room(f flowspec.Family, destinations int, a *incident) (
 	return out
 }
 
-// allowance returns how much of a table one attack may take, where all attacks together ask for used, and this one for own.
+// tableAllowance returns how much of a table of the given size one attack may use. All attacks
+// together currently request used, and this attack requests own.
 func allowance(size, used, own, attacks int) int {
 	equalShare := size / max(attacks, 1)
 	switch {
-	case used > size: // some victim has no rule, so the costly rules give way
+	case used > size:
+		// The table overflows and some victim has no rule, so large rule sets must shrink.
 		return min(own, equalShare)
 	case own == 0:
 		return own + size - used
-	default: // if each took all that is free, the table would overflow again and rules would flap
+	default:
+		// If each attack took all the free space, the table would overflow again and rules would
+		// flap.
 		return own + (size-used)/max(attacks, 1)
 	}
 }

@@ -17,21 +17,22 @@ const (
 	pollInterval = 15 * time.Second
 	saveInterval = 5 * time.Minute
 	callTimeout  = 10 * time.Second
-	// analysisTime is the part of a second after which a tick starts no further analysis.
+	// analysisBudget is the time after which a tick starts no further analysis.
 	analysisTime = 700 * time.Millisecond
-	// busyTicks is over how many ticks their share of the time is averaged.
+	// busyTicks is the number of ticks over which Detector.busyShare is averaged.
 	busyTicks = 10
 )
 
-// Cluster is the part of api/client that the detector uses.
+// Cluster is the subset of the API client (package api/client) that the detector uses.
 type Cluster interface {
 	ReportOnce(ctx context.Context, signals ...*pb.Signal) ([]*pb.Verdict, error)
 	Targets(ctx context.Context) (*pb.ListTargetsResponse, error)
 	Transits(ctx context.Context) ([]*pb.TransitLoad, error)
 }
 
-// Run detects and reports attacks until ctx ends, and saves its state to a file. Detection waits for neither the cluster nor the disk.
-// Attacks are not ended at shutdown: the next run resumes them.
+// Run detects attacks and reports them to the cluster until ctx is done. It saves the detector's
+// state to file periodically and before it returns. Detection does not block on the cluster or the
+// disk. Attacks are not ended at shutdown, so that the next run can resume them.
 func (d *Detector) Run(ctx context.Context, cluster Cluster, file string) error {
 	inventories, snapshots := make(chan *pb.ListTargetsResponse), make(chan *state)
 	out := newSender(d, cluster)
@@ -66,7 +67,8 @@ func (d *Detector) Run(ctx context.Context, cluster Cluster, file string) error 
 			if d.now.After(nextSave) {
 				nextSave = d.now.Add(saveInterval)
 				if len(d.handover.leaving) > 0 && inventory != nil {
-					d.SetInventory(inventory) // their time may be over
+					// The handover period of some customers may have ended.
+					d.SetInventory(inventory)
 				}
 				select {
 				case snapshots <- d.snapshot():
@@ -84,8 +86,10 @@ func (d *Detector) Run(ctx context.Context, cluster Cluster, file string) error 
 	return nil
 }
 
-// poll fetches the inventory, and does so early after a withdrawal, which may have stored an exception.
-// While the cluster does not answer, the last one stays in use.
+// pollInventory fetches the inventory periodically, and sends it to out when it has changed. It
+// polls early after a value arrives on withdrawn, because an operator who withdraws a mitigation
+// may also have stored an exception. While the cluster does not respond, the last inventory stays
+// in use.
 func (d *Detector) poll(ctx context.Context, cluster Cluster, out chan<- *pb.ListTargetsResponse, withdrawn <-chan struct{}) {
 	var last *pb.ListTargetsResponse
 	for failing := false; ctx.Err() == nil; {
@@ -116,8 +120,10 @@ func (d *Detector) poll(ctx context.Context, cluster Cluster, out chan<- *pb.Lis
 	}
 }
 
-// acceptInventory notes the version of an answer, and removes it, since it changes more often than the inventory. It reports false for
-// a stale answer that is older than the last one. A current answer may be older, after the restore of a backup.
+// acceptInventory reports whether a response should be used. It rejects a stale response that is
+// older than the last one, but accepts an older response that is current, as happens after a backup
+// is restored. It records the response's index and clears it in the response, because the index
+// changes more often than the inventory.
 func (d *Detector) acceptInventory(inventory *pb.ListTargetsResponse) bool {
 	fetched := *cmp.Or(d.fetched.Load(), &Inventory{})
 	if inventory.GetStale() && inventory.GetIndex() < fetched.Index {
@@ -135,8 +141,8 @@ func (d *Detector) acceptInventory(inventory *pb.ListTargetsResponse) bool {
 	return true
 }
 
-// Step does one second of Run's work at a simulated time, and waits for the verdicts. It is for replays, in place of Run and Tick.
-// It returns the reports that it sent.
+// Step runs one tick at the simulated time now, sends the resulting updates to the cluster, waits
+// for the verdicts, and returns the updates. Replays call it instead of Run and Tick.
 func (d *Detector) Step(ctx context.Context, now time.Time, cluster Cluster) ([]AttackUpdate, error) {
 	if d.stepper == nil {
 		d.stepper = newSender(d, cluster)
@@ -150,21 +156,25 @@ func (d *Detector) Step(ctx context.Context, now time.Time, cluster Cluster) ([]
 	return reports, nil
 }
 
-// Save writes the baselines and the running attacks to a file that Load reads, also that of earlier builds.
+// Save writes the baselines and the running attacks to file, in a format that Load can read in this
+// build and in earlier ones.
 func (d *Detector) Save(file string) error {
 	s := d.snapshot()
 	s.Version = portableVersion
 	return s.save(file)
 }
 
-// SaveBaselines is Save without the attacks, for a detector that has seen another time than the one that loads the file.
+// SaveBaselines is like Save, but omits the attacks. It is for a detector that has processed
+// traffic from a different time than the detector that will load the file.
 func (d *Detector) SaveBaselines(file string) error {
 	s := d.snapshot()
 	s.Version = portableVersion
 	s.Attacks = nil
 	s.Mitigated = nil
 	s.Leaving = map[string]float64{}
-	for _, c := range s.Customers { // a shard that loads them takes only its own
+	for _, c := range s.Customers {
+		// Mark every handover as finished, so that a shard that loads the file keeps only its own
+		// customers.
 		s.Leaving[c.ID] = s.Observed - baselineTime
 	}
 	return s.save(file)

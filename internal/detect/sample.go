@@ -14,39 +14,53 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
-// sample is a flow in sampleSize bytes, without pointers. Its exported fields are saved.
+// sample is the compact form of a flow. It occupies sampleSize bytes and contains no pointers. Its
+// exported fields are saved in the state file.
 type sample struct {
 	Src, Dst                     [16]byte
-	Weight                       float32 // real packets that it stands for
-	Rate                         float32 // of sampling
+	Weight                       float32 // number of real packets it represents
+	Rate                         float32 // sampling rate (1 in Rate)
 	SrcPort, DstPort             uint16
 	Length, Count                uint16
 	Protocol, TCPFlags, Fragment uint8
 	FragmentKnown                bool
-	Learned                      uint32 // Detector.observed when it arrived, from 1; 0 in the files of earlier versions
-	Unknown                      missingfields.Fields
-	LengthSlack                  uint8
+	// Learned is the value of Detector.observedSeconds when the sample arrived, plus 1. It is 0 in
+	// files from earlier versions.
+	Learned     uint32
+	Unknown     missingfields.Fields
+	LengthSlack uint8
 
-	span               uint16 // seconds over which its packets are spread
-	exporter           uint16
-	waited             uint8 // of those, the seconds between its last packet and its export
-	class              class
-	dropped, forwarded bool // by the router
-	passive            bool // it is learned, and raises no alarm
-	link               bool // its destination gets no rule; set in episodes only
+	// span is the number of seconds over which the sample's packets are spread. It includes
+	// exportDelay.
+	span     uint16
+	exporter uint16
+	// exportDelay is the number of seconds between the flow's last packet and its export.
+	waited uint8
+	class  class
+	// dropped and forwarded hold the status that the router exported. The detector also sets
+	// dropped if one of its rules matches the sample.
+	dropped, forwarded bool
+	// exempt is true if the sample comes from a trusted source or is covered by an exception. It is
+	// then learned, but does not trigger detection.
+	passive bool
+	// link is true if the destination is a link, which gets no rule. It is set only in the samples
+	// of anomalies and of other shards' customers.
+	link bool
 }
 
 const sampleSize = 68
 
-// Timeouts of exporters, in seconds.
+// These are the flow timeouts of exporters, in seconds.
 const (
-	usualTimeout = 60 // active
-	// A record of unknown duration is spread over the longest time that it can have taken, so that a guess proves no overload:
-	// the usual inactive timeout for each packet, up to the default active timeout of IOS XR and SR OS.
+	usualTimeout = 60
+	// A record of unknown duration is spread over the longest time that it can have taken, so that
+	// a guess cannot prove an overload. That time is inactiveTimeout for each packet, up to
+	// maxActiveTimeout, the default active timeout of IOS XR and SR OS.
 	inactiveTimeout, longestTimeout = 15, 1800
 )
 
-// set fills an empty sample from a flow. It writes in place, since copying a struct that was just written stalls the processor.
+// setFromFlow fills an empty sample from a flow. It writes in place, because copying a struct that
+// was just written stalls the processor.
 func (s *sample) set(f *decode.Flow) {
 	decode.PutAddress(&s.Src, f.Source)
 	decode.PutAddress(&s.Dst, f.Destination)
@@ -64,7 +78,8 @@ func (s *sample) set(f *decode.Flow) {
 	s.LengthSlack = f.LengthSlack
 	s.dropped = f.Dropped
 	s.forwarded = f.Forwarded
-	// Flows that waited in the exporter's cache may arrive in a burst, so the wait counts too.
+	// Flows that waited in the exporter's cache may arrive in a burst, so the span includes that
+	// delay.
 	waited := min(max(f.Age, 0), usualTimeout*time.Second)
 	s.waited = uint8(waited / time.Second)
 	s.span = uint16(min((max(f.Duration, 0)+waited+time.Second/2)/time.Second, math.MaxUint16))
@@ -73,7 +88,8 @@ func (s *sample) set(f *decode.Flow) {
 	}
 }
 
-// source is in the family of the destination: an IPv6 packet may claim to come from ::ffff:192.0.2.1.
+// source returns the source address in the address family of the destination. An IPv6 packet may
+// claim to come from an IPv4-mapped address such as ::ffff:192.0.2.1.
 func (s *sample) source() netip.Addr {
 	if s.destination().Is6() {
 		return netip.AddrFrom16(s.Src)
@@ -83,7 +99,8 @@ func (s *sample) source() netip.Addr {
 
 func (s *sample) destination() netip.Addr { return netip.AddrFrom16(s.Dst).Unmap() }
 
-// volume returns the sample's bits and packets.
+// volume returns the total bits and packets that the sample represents. Divide it by a duration to
+// get a rate.
 func (s *sample) volume() signature.Rate {
 	return signature.Rate{Bits: float64(s.Weight) * 8 * float64(s.Length), Packets: float64(s.Weight)}
 }
@@ -103,6 +120,7 @@ func (s *sample) expand() signature.Sample {
 	return out
 }
 
+// matches reports whether any of the matches may match the sample.
 func (s *sample) matches(matches []flowspec.Match) bool {
 	expanded := s.expand()
 	for i := range matches {
@@ -113,7 +131,8 @@ func (s *sample) matches(matches []flowspec.Match) bool {
 	return false
 }
 
-// class is a coarse kind of traffic. Each has its own trigger, so that a flood stands out next to much traffic of another kind.
+// trafficClass is a coarse kind of traffic. Each class has its own meter, so that a flood stands
+// out even next to heavy traffic of another class.
 type class uint8
 
 const (
@@ -121,15 +140,17 @@ const (
 	classFragment
 	classUnwanted // see signature.Suspect
 	classTCPControl
-	classTCP // and the next two, by size
+	classTCP // first of three classes, by packet size
 	classUDP = classTCP + 3
 	classes  = classUDP + 3
 )
 
-// classify sets the sample's class. What the customer declares is never unwanted.
+// classify sets the sample's traffic class. Traffic that matches a service that the customer
+// declares is never classified as unwanted.
 func (s *sample) classify(declared []flowspec.Match) {
 	const tcp, udp = 6, 17
-	size := class(min((int(s.Length)+800)/1000, 2)) // below 200 bytes, below 1,200, above
+	// The size classes are below 200 bytes, below 1,200 bytes, and larger.
+	size := class(min((int(s.Length)+800)/1000, 2))
 	flags := uint16(s.TCPFlags)
 	switch {
 	case !established(s.Protocol, s.TCPFlags) && s.suspect() && !s.matches(declared):
@@ -147,7 +168,9 @@ func (s *sample) classify(declared []flowspec.Match) {
 	}
 }
 
-// established reports whether packets belong to an open TCP connection. They are most of the traffic, and never suspect.
+// isEstablished reports whether a protocol and TCP flags indicate an established TCP connection:
+// ACK, with or without PSH. Such packets are most of the traffic, and are never classified as
+// unwanted.
 func established(protocol, flags uint8) bool {
 	const tcp = 6
 	return protocol == tcp && uint16(flags)&^flowspec.PSH == flowspec.ACK
@@ -158,25 +181,29 @@ func (s *sample) suspect() bool {
 	return signature.Suspect(&expanded)
 }
 
-// stratum hashes the host, the class and the system port, if any, into a byte.
+// stratum returns the sample's group for stratified downsampling. It is a hash of the destination
+// host, the traffic class and the system port (below 1024), if there is one.
 func (s *sample) stratum() uint8 {
 	key := binary.BigEndian.Uint64(s.Dst[8:]) ^ uint64(s.class)<<32 ^ uint64(min(s.SrcPort, s.DstPort, 1024))<<40
 	return uint8(key * 0x9e3779b97f4a7c15 >> 56)
 }
 
-// thinner reduces samples at random and reweights them, so that all sums stay unbiased (Horvitz-Thompson).
+// downsampler drops samples at random and reweights the remaining ones, so that all sums stay
+// unbiased (Horvitz-Thompson estimation).
 type thinner struct {
 	random     *rand.Rand
 	importance []float32
-	strata     []uint8 // of each sample
+	strata     []uint8 // scratch space, one for each sample
 }
 
-// thin keeps about n samples, in place. Strata get room by the square root of their traffic, so that small services stay visible.
+// downsample reduces samples to about n, in place, and returns the shortened slice. Each stratum
+// gets a share that is proportional to the square root of its packets, so that small services stay
+// visible.
 func (t *thinner) thin(samples []sample, n int) []sample {
 	if len(samples) <= n {
 		return samples
 	}
-	var weights, factors [256]float32 // by stratum
+	var weights, factors [256]float32 // Both arrays are indexed by stratum.
 	t.strata = slices.Grow(t.strata[:0], len(samples))[:len(samples)]
 	t.importance = slices.Grow(t.importance[:0], len(samples))[:len(samples)]
 	for i := range samples {
@@ -191,7 +218,9 @@ func (t *thinner) thin(samples []sample, n int) []sample {
 		t.importance[i] /= factors[stratum]
 	}
 	var scale float32
-	for range 3 { // heavy samples are certain to stay, and leave their surplus to the others
+	for range 3 {
+		// Heavy samples are certain to be kept, so their surplus probability is redistributed to
+		// the others.
 		room, rest := n, float32(0)
 		for _, x := range t.importance {
 			if x*scale >= 1 {
@@ -212,13 +241,14 @@ func (t *thinner) thin(samples []sample, n int) []sample {
 	return out
 }
 
-// pool is the samples of some seconds.
+// sampleWindow holds the samples of a period, and the length of that period.
 type pool struct {
 	Samples []sample
 	Seconds float64
 }
 
-// add adds the samples of another period at their own rate. The pool then stands for the longer of both.
+// add adds the samples of another window. It rescales the weights so that both windows keep their
+// rates, and p then covers the longer of the two periods.
 func (p *pool) add(o pool) {
 	if o.Seconds <= 0 {
 		return
@@ -236,7 +266,7 @@ func (p *pool) add(o pool) {
 	}
 }
 
-// from returns the samples that the targets have sent.
+// sentBy returns the samples whose source is in one of the targets, as a signature.Window.
 func (p *pool) from(targets []netip.Prefix) signature.Window {
 	w := signature.Window{Seconds: p.Seconds}
 	for i := range p.Samples {
@@ -247,7 +277,7 @@ func (p *pool) from(targets []netip.Prefix) signature.Window {
 	return w
 }
 
-// window returns the samples toward the targets.
+// sentTo returns the samples whose destination is in one of the targets, as a signature.Window.
 func (p *pool) window(targets []netip.Prefix) signature.Window {
 	w := signature.Window{Seconds: p.Seconds, Samples: make([]signature.Sample, 0, len(p.Samples))}
 	for i := range p.Samples {

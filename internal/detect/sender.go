@@ -17,18 +17,25 @@ import (
 
 const maxBatch = 100
 
-// sender turns reports into signals. Only the latest report of each attack waits, so an outage leaves no backlog of stale rules.
+// sender sends attack updates to the cluster as signals, and passes the verdicts back to the
+// detector. It queues only the latest update of each signal, so an outage leaves no backlog of
+// stale rules.
 type sender struct {
-	detector  *Detector
-	cluster   Cluster
-	wake      chan struct{}
-	withdrawn chan struct{} // an operator has ended the rules of an attack
+	detector *Detector
+	cluster  Cluster
+	wake     chan struct{}
+	// withdrawn receives a value when a verdict shows that an operator has withdrawn an attack's
+	// rules or added an exception for it.
+	withdrawn chan struct{}
 	seq       uint64
-	logged    map[string]string // the last outcome of each attack that has started
+	// lastOutcome holds the last logged outcome of each signal that has started, by signal ID.
+	logged map[string]string
 
 	mu      sync.Mutex // guards the fields below
 	waiting map[string]AttackUpdate
-	retryAt map[string]time.Time // of attacks whose last verdict was to try again
+	// retryAt holds the earliest time of the next attempt for each signal whose last verdict was to
+	// retry.
+	retryAt map[string]time.Time
 }
 
 func newSender(d *Detector, cluster Cluster) *sender {
@@ -38,7 +45,8 @@ func newSender(d *Detector, cluster Cluster) *sender {
 	}
 }
 
-// enqueue is called at every tick, which also paces retries.
+// enqueue queues updates, replacing older ones with the same ID, and wakes the sender. It is called
+// at every tick, even without updates, which also paces retries.
 func (s *sender) enqueue(reports []AttackUpdate) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -54,7 +62,9 @@ func (s *sender) enqueue(reports []AttackUpdate) {
 	}
 }
 
-// take returns the next reports. Ends come last, so that the rules that replace others are out first.
+// nextBatch removes and returns up to maxBatch queued updates that are not waiting for a retry.
+// Final updates come last, so that new rules are announced before the rules that they replace are
+// withdrawn.
 func (s *sender) take() (batch []AttackUpdate) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -71,7 +81,8 @@ func (s *sender) take() (batch []AttackUpdate) {
 	return batch
 }
 
-// retry lets one report wait, and no other.
+// retryAfter requeues one update and delays it, without delaying other updates. The delay is
+// clamped to between half a second and reportInterval.
 func (s *sender) retry(r AttackUpdate, after time.Duration) {
 	s.putBack([]AttackUpdate{r})
 	s.mu.Lock()
@@ -79,6 +90,7 @@ func (s *sender) retry(r AttackUpdate, after time.Duration) {
 	s.retryAt[r.ID] = time.Now().Add(min(max(after, time.Second/2), reportInterval*time.Second))
 }
 
+// requeue returns updates to the queue, except those for which a newer update is already queued.
 func (s *sender) putBack(batch []AttackUpdate) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -89,6 +101,8 @@ func (s *sender) putBack(batch []AttackUpdate) {
 	}
 }
 
+// run sends the queued updates whenever enqueue wakes it, until ctx is done. A batch that fails is
+// requeued until the next wake-up.
 func (s *sender) run(ctx context.Context) {
 	for {
 		select {
@@ -107,8 +121,10 @@ func (s *sender) run(ctx context.Context) {
 	}
 }
 
+// send reports one batch of updates to the cluster and records the verdicts.
 func (s *sender) send(ctx context.Context, batch []AttackUpdate) error {
-	s.seq = max(s.seq+1, uint64(time.Now().UnixMilli())) // from the clock, so that it grows across restarts
+	// The sequence number is based on the clock, so that it increases across restarts.
+	s.seq = max(s.seq+1, uint64(time.Now().UnixMilli()))
 	signals := make([]*pb.Signal, len(batch))
 	for i, r := range batch {
 		signals[i] = r.signal(s.seq, s.logged[r.ID] != "")
@@ -125,7 +141,8 @@ func (s *sender) send(ctx context.Context, batch []AttackUpdate) error {
 	return nil
 }
 
-// note tells the detector and the log of a verdict.
+// recordVerdict stores the cluster's verdict on an update for the detector, and schedules a retry
+// if the cluster requests one. It logs the outcome if that has changed.
 func (s *sender) note(r AttackUpdate, v *pb.Verdict) {
 	in := &s.detector.inbox
 	log := s.detector.log
@@ -179,8 +196,12 @@ func (s *sender) note(r AttackUpdate, v *pb.Verdict) {
 	}
 }
 
+// toSignal converts the update to a signal with the sequence number seq. The argument started is
+// true if the signal has been reported before, which makes it an update rather than a start.
 func (r *AttackUpdate) signal(seq uint64, started bool) *pb.Signal {
-	if r.Ended { // also in observe mode, which may have been turned on during the attack
+	if r.Ended {
+		// The end is also sent normally in observe mode, which may have been turned on during the
+		// attack.
 		return &pb.Signal{AttackId: r.ID, Seq: seq, Kind: pb.SignalKind_SIGNAL_KIND_END, Revision: r.Revision}
 	}
 	s := &pb.Signal{
@@ -195,7 +216,7 @@ func (r *AttackUpdate) signal(seq uint64, started bool) *pb.Signal {
 	}
 	if r.Result.ListOnly && !r.RenewOnly {
 		s.ListOnly = true
-		s.RenewOnly = true // for older nodes
+		s.RenewOnly = true // Older nodes do not understand ListOnly.
 	}
 	if started {
 		s.Kind = pb.SignalKind_SIGNAL_KIND_UPDATE

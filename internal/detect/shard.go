@@ -10,10 +10,12 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/decode"
 )
 
-// Every shard receives all flows. Of the other shards' customers it keeps only the unwanted traffic, so that it sees the same
-// network-wide campaign as a single collector would. Such a foreign site has one zone and no baseline, and is never analyzed.
+// Every shard receives all flows. For the customers of other shards (foreign customers) it keeps
+// only the unwanted traffic, so that it sees the same network-wide campaign as a single collector
+// would. A foreign customer has one zone and no baseline, and is never analyzed.
 
-// ownCustomers returns those of the detector's shard, and makes foreign sites of the others.
+// partitionCustomers returns the customers that this shard monitors, including those that it is
+// still handing over. It records all other customers as foreign.
 func (d *Detector) ownCustomers(all []Customer) []Customer {
 	d.handover.leaving = d.stillLeaving(all)
 	if d.shard.Whole() {
@@ -30,14 +32,16 @@ func (d *Detector) ownCustomers(all []Customer) []Customer {
 		if _, leaving := d.handover.leaving[c.ID]; leaving || d.watches(&c) {
 			own = append(own, c)
 			for _, prefix := range c.Prefixes {
-				d.foreignByPrefix.Insert(prefix, nil) // it may lie inside a foreign one
+				// The prefix may lie inside a foreign prefix, and must override it.
+				d.foreignByPrefix.Insert(prefix, nil)
 			}
 			continue
 		}
 		s := before[c.ID]
 		if s == nil {
 			s = &site{}
-			s.zones = []*zone{{owner: &allocation{site: s, since: math.Inf(1)}}} // never ready
+			// The infinite start time keeps the allocation from ever counting as learned.
+			s.zones = []*zone{{owner: &allocation{site: s, since: math.Inf(1)}}}
 		}
 		s.profile = d.settings.profile(c)
 		d.foreign = append(d.foreign, s)
@@ -53,7 +57,8 @@ func (d *Detector) ownCustomers(all []Customer) []Customer {
 	return own
 }
 
-// networkSet has a bit for each IPv4 /24. The part that is in use stays in the processor's cache, unlike a trie.
+// networkSet is a bit set with one bit for each IPv4 /24. Unlike a trie, the part that is in use
+// stays in the processor's cache.
 type networkSet [1 << 24 / 8]byte
 
 func networkNumber(a netip.Addr) int {
@@ -69,10 +74,11 @@ func (s *networkSet) has(a netip.Addr) bool {
 	return s[n/8]&(1<<(n%8)) != 0
 }
 
-// foreignNetworks returns those that belong wholly to other shards.
+// foreignNetworks returns the set of IPv4 /24 networks that belong entirely to other shards.
 func foreignNetworks(owners *bart.Table[*allocation]) *networkSet {
 	set := &networkSet{}
-	for prefix, owner := range owners.AllSorted4() { // a prefix comes before those inside it
+	for prefix, owner := range owners.AllSorted4() {
+		// The sort order puts a prefix before the prefixes inside it.
 		first := networkNumber(prefix.Addr())
 		count := 1 << max(24-prefix.Bits(), 0)
 		for n := first; n < first+count; n++ {
@@ -93,7 +99,9 @@ func (d *Detector) watches(c *Customer) bool {
 	return d.shard.Has(c.ID, c.Circuit)
 }
 
-// elsewhere reports whether a flow matters only to another shard: by its destination, or else by its source. mu is held.
+// isForOtherShard reports whether a flow matters only to another shard, and whether it goes to a
+// customer. The destination decides, or the source if the destination belongs to no customer.
+// Unwanted traffic to a foreign customer matters to every shard. The caller must hold in.mu.
 func (in *inbox) elsewhere(f *decode.Flow) (is, inbound bool) {
 	if in.foreign == nil {
 		return false, false
@@ -117,7 +125,8 @@ func (in *inbox) elsewhere(f *decode.Flow) (is, inbound bool) {
 	return s.class != classUnwanted, true
 }
 
-// foreignOwner returns the allocation of another shard that a sample goes to, or nil.
+// foreignOwner returns the allocation that contains the sample's destination if it belongs to
+// another shard, and nil otherwise.
 func (d *Detector) foreignOwner(s *sample) *allocation {
 	if d.foreignByPrefix == nil {
 		return nil
@@ -126,7 +135,7 @@ func (d *Detector) foreignOwner(s *sample) *allocation {
 	return owner
 }
 
-// measureForeign updates the meters of the foreign sites.
+// measureForeign updates the meters of the other shards' customers.
 func (d *Detector) measureForeign(elapsed float64) {
 	for _, s := range d.foreign {
 		z := s.zones[0]
@@ -137,7 +146,9 @@ func (d *Detector) measureForeign(elapsed float64) {
 	}
 }
 
-// recordForeign keeps about so many samples of each foreign site that takes part in a campaign, and returns their number.
+// recordForeign stores about limit fresh samples for each foreign customer that has an anomaly, and
+// closes the anomalies that have ended. It returns the number of foreign customers that had an
+// anomaly.
 func (d *Detector) recordForeign(limit int, elapsed float64) (episodes int) {
 	for _, s := range d.foreign {
 		z := s.zones[0]

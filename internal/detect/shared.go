@@ -14,38 +14,49 @@ import (
 )
 
 const (
-	// pageSamples and pageServices bound one call of Services, to a tenth of a second and 300 kB.
+	// pageSamples and pageServices limit one call of Services to about a tenth of a second and 300
+	// kB.
 	pageSamples  = 100_000
 	pageServices = 4000
-	// maxShared bounds the shared services in one derivation. Only a carpet on hundreds of zones has more.
+	// maxSharedServices limits the number of shared services in one derivation. Only a
+	// carpet-bombing attack on hundreds of zones has more.
 	maxShared = 1000
-	// maxWaiting bounds the zones that wait for a tick: several pages of each collector.
+	// maxWaitingZones limits the number of shared zones that are queued for the next tick. It
+	// allows several pages from each collector.
 	maxWaiting = 1 << 16
-	// roundTime is after how long a zone that is described again shows that its collector has been through all its zones. The nodes repeat
-	// one page for up to 30 s.
+	// sharingRoundTime is the time after which a repeated description of a zone shows that its
+	// collector has sent all of its zones once. It exceeds the 30 s for which the nodes may repeat
+	// one page.
 	roundTime = 40 * time.Second
 )
 
-// ZoneServices are the services that a collector has learned for one zone, as signature.Describe gives them.
+// ZoneServices holds the services that a collector has learned for one zone, as returned by
+// signature.DescribeServices.
 type ZoneServices struct {
-	Collector string // empty for this one
+	Collector string // empty for the local collector
 	Prefix    netip.Prefix
 	Services  []flowspec.Match
 }
 
-// sharedServices is what other collectors know. They tell it only if they get flows that this one does not.
+// sharedServices holds the services that other collectors have learned. They share their services
+// only if they receive flows that this collector does not.
 type sharedServices struct {
-	zones    bart.Table[[]sharedZone] // changed only between analyses
-	complete map[string]time.Time     // by collector: when it last showed that all its zones are known here
+	zones bart.Table[[]sharedZone] // modified only between analyses
+	// roundCompletedAt holds, by collector, the last time at which a repeated zone showed that all
+	// of its zones have been received.
+	complete map[string]time.Time
 
-	mu        sync.Mutex // guards the fields below, which wait for the next tick
+	// mu guards the fields below, which hold input for the next tick.
+	mu        sync.Mutex
 	waiting   []ZoneServices
 	untrusted func(collector string) bool
 }
 
+// sharedZone holds the services that one other collector has learned for a zone.
 type sharedZone struct {
-	collector    string
-	services     []flowspec.Key // a tenth of the memory of their matches
+	collector string
+	// services are stored as keys, which need a tenth of the memory of matches.
+	services     []flowspec.Key
 	first, heard time.Time
 }
 
@@ -57,7 +68,9 @@ func keysOf(matches []flowspec.Match) []flowspec.Key {
 	return keys
 }
 
-// Services describes some zones, beginning at a position, and returns the position for the next call. It is safe for concurrent use.
+// Services returns one page of the services learned in this detector's zones, starting at the zone
+// index from. It also returns the index for the next call, which is 0 after the last page. It is
+// safe for concurrent use.
 func (d *Detector) Services(from int) (page []ZoneServices, next int) {
 	v := d.view.Load()
 	if v == nil {
@@ -80,7 +93,8 @@ func (d *Detector) Services(from int) (page []ZoneServices, next int) {
 	return page, 0
 }
 
-// Share takes the services of other collectors, which rules spare from the next tick on. It is safe for concurrent use.
+// Share queues the services that other collectors have learned. Rules that are derived from the
+// next tick on spare these services. It is safe for concurrent use.
 func (d *Detector) Share(zones []ZoneServices) {
 	d.shared.mu.Lock()
 	defer d.shared.mu.Unlock()
@@ -89,14 +103,15 @@ func (d *Detector) Share(zones []ZoneServices) {
 	}
 }
 
-// Distrust drops the services that some collectors have shared, at the next tick. It is safe for concurrent use.
+// Distrust makes the next tick drop the shared services of the collectors for which untrusted
+// returns true. It is safe for concurrent use.
 func (d *Detector) Distrust(untrusted func(collector string) bool) {
 	d.shared.mu.Lock()
 	defer d.shared.mu.Unlock()
 	d.shared.untrusted = untrusted
 }
 
-// takeShared stores the waiting services, and has the attacks on newly described zones analyzed again.
+// applySharedServices applies the calls of Share and Distrust since the last tick.
 func (d *Detector) takeShared() {
 	d.shared.mu.Lock()
 	waiting := d.shared.waiting
@@ -114,7 +129,8 @@ func (d *Detector) takeShared() {
 	}
 }
 
-// dropShared forgets the services of untrusted collectors, and has the attacks whose rules spared them analyzed again.
+// dropUntrustedServices deletes the services of untrusted collectors, and requests a new analysis
+// of the attacks that have rules in the affected zones.
 func (d *Detector) dropShared(untrusted func(collector string) bool) {
 	isUntrusted := func(z sharedZone) bool { return untrusted(z.collector) }
 	remaining := map[netip.Prefix][]sharedZone{}
@@ -135,7 +151,7 @@ func (d *Detector) dropShared(untrusted func(collector string) bool) {
 	}
 }
 
-// actingOn returns the attacks that ask for rules in a zone.
+// attacksWithRulesIn returns the attacks that request rules for targets in the given zone.
 func (d *Detector) actingOn(zone netip.Prefix) []*incident {
 	owner, isOurs := d.allocations.Lookup(zone.Addr())
 	if !isOurs {
@@ -146,8 +162,10 @@ func (d *Detector) actingOn(zone netip.Prefix) []*incident {
 	})
 }
 
-// storeShared takes no changes to a zone under attack: the other collector may get a harmless part of the flood, and learn it. Only the
-// first round of its descriptions counts even then.
+// storeSharedServices stores another collector's services for a zone. It ignores changes while an
+// attack has rules in the zone, because the other collector may see only a harmless part of the
+// flood and learn it as a service. The exception is a new zone in that collector's first round,
+// which is stored and causes a new analysis of the attacks.
 func (d *Detector) storeShared(z ZoneServices) {
 	_, isOurs := d.allocations.Lookup(z.Prefix.Addr())
 	known, stored := d.shared.zones.Get(z.Prefix)
@@ -176,10 +194,12 @@ func (d *Detector) storeShared(z ZoneServices) {
 	d.shared.zones.Insert(z.Prefix, known)
 }
 
-// outdated lets the services of a collector outlive it for as long as a baseline looks back.
+// isOutdated reports whether a shared zone has not been received for longer than baselineTime.
+// Until then, its services stay in use even if its collector is down.
 func (d *Detector) outdated(z sharedZone) bool { return d.now.Sub(z.heard) > baselineTime*time.Second }
 
-// sharedFor returns the services that other collectors know on the targets.
+// sharedServicesFor returns up to maxSharedServices services that other collectors have learned for
+// the targets.
 func (d *Detector) sharedFor(targets []netip.Prefix) []flowspec.Match {
 	var out []flowspec.Match
 	seen := map[netip.Prefix]bool{}
@@ -209,8 +229,8 @@ func (d *Detector) sharedFor(targets []netip.Prefix) []flowspec.Match {
 	return out
 }
 
-// savedServices is a sharedZone in the file of baselines. Without it, a collector that restarts while another is down would cut the
-// services that only the other knows.
+// savedServices is the form of a sharedZone in the state file. Without it, a collector that
+// restarts while another is down could block the services that only the other collector knows.
 type savedServices struct {
 	Prefix    netip.Prefix
 	Collector string

@@ -12,58 +12,69 @@ import (
 )
 
 const (
-	// outboundShare is how many packets a site must usually send for each that it gets, for missing requests to be evidence. TCP
-	// alone sends more, so below it the outbound direction is sampled only in part.
+	// outboundShare is the minimum ratio of outbound to normal inbound packets at which an absence
+	// of outbound requests counts as evidence. TCP alone sends more than this, so a lower ratio
+	// means that the outbound direction is only partly sampled.
 	outboundShare = 0.1
-	// outboundSamples is how many samples must show that.
+	// outboundSamples is the number of outbound samples needed before that ratio is trusted.
 	outboundSamples = 100
-	// overloadMemory is how long, in seconds, a site learns nothing after its line was found overloaded.
+	// overloadMemory is how long, in seconds, learning is suspended for a customer after its line
+	// was found to be overloaded.
 	overloadMemory = 2 * reportInterval
 )
 
-// site is a customer: the unit of analysis, since its zones share a line.
+// customerState is the detector's state for one customer. The customer is the unit of analysis,
+// because all of its zones share one line.
 type site struct {
 	*profile
 	zones    []*zone
 	circuit  *circuit
 	lastSeen time.Time
-	calm     atomic.Bool // see Detector.Calm
-	random   *rand.Rand  // thins its baselines
+	calm     atomic.Bool // read by Detector.CanDownsample
+	random   *rand.Rand  // used to downsample the baselines
 
-	recent, usual  signature.Rate // sums of the zones' meters
-	unwanted       meter          // the same, of that class
-	sent           float64        // moving average of the outbound packets per second
-	sentNow        float64        // outbound packets since the last tick
+	recent, usual signature.Rate // sums of the zones' meters
+	unwanted      meter          // sum of the meters for classUnwanted
+	// outboundRate is a moving average of the outbound packets per second.
+	sent           float64
+	sentNow        float64 // outbound packets since the last tick
 	sentSamples    int
-	outbound       []sample // since the last tick
-	overloadedLeft float64  // seconds
+	outbound       []sample // outbound samples since the last tick
+	overloadedLeft float64  // seconds until learning resumes
 
-	port     port
-	carried  float64 // bits per second on the wire of its usual TCP and QUIC, at the start of the last episode, or as probed since
-	peak     congestion.Peak
-	measured congestion.Capacity // by an earlier congestion
+	port port
+	// carriedLoad is the load that the line is known to carry, in bits per second on the wire. It
+	// is the normal TCP and QUIC load at the start of the last anomaly, or a higher load that
+	// probes have since shown to be harmless.
+	carried float64
+	peak    congestion.Peak
+	// measuredCapacity is the capacity that was measured during an earlier congestion.
+	measured congestion.Capacity
 	surges   []surge
 	episode  *episode
 	attacks  []*incident
-	prior    map[string]priorBaselines // by the ID of the exception
-	usages   map[string]*usage         // likewise
+	prior    map[string]priorBaselines // keyed by exception ID
+	usages   map[string]*usage         // keyed by exception ID
 }
 
-// send counts an outbound sample.
+// addOutboundSample counts a sample that the customer has sent, and buffers it until the next tick.
 func (s *site) send(out *sample) {
 	s.sentNow += float64(out.Weight)
 	s.sentSamples = min(s.sentSamples+1, outboundSamples)
 	s.outbound = append(s.outbound, *out)
 }
 
-// seesBothDirections reports whether the site's outbound traffic is sampled.
+// seesBothDirections reports whether enough of the customer's outbound traffic is sampled for an
+// absence of requests to count as evidence.
 func (s *site) seesBothDirections() bool {
 	return s.sentSamples >= outboundSamples && s.sent >= outboundShare*s.usual.Packets
 }
 
-// measure updates the meters of a site, of its zones and of its attacks.
+// updateMeters classifies the customer's fresh samples, and adds them to the meters of its zones,
+// attacks and port. It also marks the zones in which learning must pause.
 func (d *Detector) measure(s *site, elapsed float64) {
-	// The outbound average is short, so that the evidence lapses soon after the exporter of that direction fails.
+	// The outbound average covers a short time, so that the evidence expires soon after the
+	// exporter of that direction fails.
 	const outboundTime = 30
 	s.sent += (s.sentNow/elapsed - s.sent) * elapsed / (elapsed + outboundTime)
 	s.sentNow = 0
@@ -89,7 +100,8 @@ func (d *Detector) measure(s *site, elapsed float64) {
 	s.port.count(s.zones, elapsed, surging)
 }
 
-// covering returns the attack and its part whose rules match a sample, if any. Link says whether the sample goes to a link.
+// matchingAttack returns the attack and its signal whose rules match a sample, or nils if there is
+// none. The argument link is true if the sample goes to a link.
 func (s *site) covering(x *sample, link bool) (*incident, *part) {
 	for _, a := range s.attacks {
 		if a.link == link && contains(a.targets, x.destination()) {
@@ -101,9 +113,10 @@ func (s *site) covering(x *sample, link bool) (*incident, *part) {
 	return nil, nil
 }
 
-// baselineOf returns about so many of the learned samples toward the targets. Link says whether they are links.
+// baselineOf returns about limit baseline samples toward the targets. The argument link selects the
+// zones of links instead of those of official prefixes.
 func (s *site) baselineOf(targets []netip.Prefix, link bool, limit int, t *thinner) pool {
-	// leastPerZone keeps the main services of each zone of a large prefix.
+	// leastPerZone is enough samples to keep the main services of each zone of a large prefix.
 	const leastPerZone = 32
 	var zones []*zone
 	var out pool
@@ -128,7 +141,8 @@ func (s *site) baselineOf(targets []netip.Prefix, link bool, limit int, t *thinn
 	return out
 }
 
-// baselineEnd returns the time up to which the targets' traffic is in their baselines, on the clock of the samples.
+// baselineEnd returns the time up to which the baselines of all the targets' zones reach, as a
+// value of Detector.observedSeconds.
 func (s *site) baselineEnd(targets []netip.Prefix) (end float64) {
 	for _, z := range s.zones {
 		if slices.ContainsFunc(targets, z.prefix.Overlaps) && (end == 0 || z.baselineEnd < end) {
@@ -138,25 +152,27 @@ func (s *site) baselineEnd(targets []netip.Prefix) (end float64) {
 	return end
 }
 
-// acting reports whether one of the site's attacks asks for rules.
+// hasRules reports whether any of the customer's attacks requests rules.
 func (s *site) acting() bool { return slices.ContainsFunc(s.attacks, (*incident).acts) }
 
-// limited reports whether one of the site's attacks has a rate limit.
+// hasRateLimit reports whether any of the customer's attacks has a rate limit.
 func (s *site) limited() bool {
 	return slices.ContainsFunc(s.attacks, func(a *incident) bool { return a.parts[limitPart] != nil })
 }
 
-// due reports whether the site needs an analysis.
+// isAnalysisDue reports whether the customer needs an analysis because of its anomaly, its probes
+// or one of its attacks.
 func (s *site) due() bool {
 	attackIsDue := func(a *incident) bool { return a.due() || a.unverified() }
 	return s.episode.due() || s.probesCall() || slices.ContainsFunc(s.attacks, attackIsDue)
 }
 
-// urgency orders the analyses: by the part of the line that untreated excess takes, and by the time that it has waited.
+// urgency returns the priority of the customer's next analysis. It grows with the share of the line
+// that unmatched excess traffic takes, and with the time since the last analysis.
 func (s *site) urgency() float64 {
 	const (
-		mostHarm  = 10   // above tenfold overload everything is lost anyway
-		leastHarm = 0.01 // mere refreshes get their turn by waiting
+		mostHarm  = 10   // Above a tenfold overload, nearly all traffic is lost anyway.
+		leastHarm = 0.01 // Routine analyses get their turn as their waiting time grows.
 	)
 	e := s.episode
 	capacity := s.Capacity

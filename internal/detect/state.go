@@ -22,13 +22,17 @@ import (
 )
 
 const (
-	// stateVersion packs the samples of baselines, so that saving them beside detection costs little CPU time.
+	// stateVersion is the format that stores baseline samples with packSamples, so that saving them
+	// while detection runs takes little CPU time.
 	stateVersion = 2
-	// portableVersion leaves them to gob. Earlier builds read no other, so it is written at a stop, which may be for a rollback.
+	// portableVersion is the format that encodes baseline samples with gob. Earlier builds read
+	// only this format, so it is written at shutdown, which may precede a rollback.
 	portableVersion = 1
 )
 
-// state is what survives a restart. The file is a gob stream of the state and then of each zone, in gzip framing for its checksum.
+// savedState is the detector's state that survives a restart. The state file is a gob stream of a
+// savedState followed by each savedZone, wrapped in uncompressed gzip for its checksum. The names
+// of the exported fields are part of the file format.
 type state struct {
 	Version   int
 	Observed  float64
@@ -37,54 +41,63 @@ type state struct {
 	Exporters []exporter
 	Mitigated map[string]bool
 	Attacks   []savedAttack
-	LastSeen  map[string]time.Time // by customer
-	Lines     map[string]savedLine // likewise
+	LastSeen  map[string]time.Time // keyed by customer ID
+	Lines     map[string]savedLine // keyed by customer ID
 	Shared    []savedServices
 	Transits  []savedTransit
-	Leaving   map[string]float64 // see handover
-	Deferred  []string           // likewise
-	Index     uint64             // of the inventory
+	Leaving   map[string]float64 // see handover.leaving
+	Deferred  []string           // keys of handover.deferredUntil
+	Index     uint64             // log index of the inventory
 
 	zones []savedZone
 }
 
+// savedLine holds the saved measurements of a customer's line.
 type savedLine struct {
 	Peak     congestion.Peak
 	Measured congestion.Capacity
 }
 
+// savedZone is the form of a zone in the state file.
 type savedZone struct {
 	Prefix   netip.Prefix
 	Age      float64
 	Usual    [classes]signature.Rate
 	Baseline pool
 	FedBy    exporterSet
-	Packed   []byte // in the file, the samples of Baseline
-	// Earlier versions kept each attack with its zone. They are read, and no longer written.
+	// Packed holds the samples of Baseline in files of the format stateVersion.
+	Packed []byte
+	// Attack and Exporters are read from the files of earlier versions, which stored each attack
+	// with its zone. They are no longer written.
 	Attack    *AttackUpdate
 	Exporters []uint16
 }
 
+// savedAttack is the form of an attackState in the state file.
 type savedAttack struct {
 	ID        string
 	Targets   []netip.Prefix
 	Link      bool
 	Parts     []AttackUpdate
-	Exporters []uint16 // that have seen it
+	Exporters []uint16 // exporters that saw the attack
 
-	// What its revisions have found:
+	// Demoted, Without and Capacity preserve what revisions of the rules have found: the demoted
+	// discards, the banned component types and the estimated capacity in bits per second.
 	Demoted  []flowspec.Match
 	Without  []flowspec.ComponentType
 	Capacity float64
 }
 
-// snapshot returns the state, which another goroutine may then save.
+// snapshot returns the detector's state in a form that another goroutine can save while detection
+// continues.
 func (d *Detector) snapshot() *state {
 	s := &state{Version: stateVersion, Observed: d.observed, Customers: d.customers, Since: map[netip.Prefix]float64{}}
 	for prefix, a := range d.allocations.All() {
 		s.Since[prefix] = a.since
 		if !d.ready(a) {
-			s.Since[prefix] = d.observed // what it has seen may still be pending
+			// Learning must restart after a restore, because the samples seen so far may still be
+			// pending, and those are not saved.
+			s.Since[prefix] = d.observed
 		}
 	}
 	for _, z := range d.zones {
@@ -127,7 +140,7 @@ func (d *Detector) snapshot() *state {
 	return s
 }
 
-// save replaces the file atomically.
+// save writes the state to file, replacing it atomically.
 func (s *state) save(file string) error { return atomicfile.Stream(file, atomicfile.Sync, s.write) }
 
 func (s *state) write(w io.Writer) error {
@@ -177,8 +190,9 @@ func readState(r io.Reader) (*state, error) {
 	}
 }
 
-// Load restores what Run saved, if the file exists. Call it before any other method. After an error the detector is unchanged,
-// and a damaged file has been renamed to FILE.bad.
+// Load restores the state that Run saved in file, if the file exists. Call it before any other
+// method. After an error the detector is unchanged, and a file that could not be decoded has been
+// renamed to FILE.bad.
 func (d *Detector) Load(file string) error {
 	f, err := os.Open(file)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -191,7 +205,7 @@ func (d *Detector) Load(file string) error {
 		return errors.Join(fmt.Errorf("cannot read %q: %w", file, err), os.Rename(file, file+".bad"))
 	}
 	d.restore(s)
-	d.publish() // for the first report to the nodes
+	d.publish() // The first status report to the cluster needs a published view.
 	return nil
 }
 
@@ -236,7 +250,8 @@ func (d *Detector) restore(s *state) {
 	}
 }
 
-// restoreAttack resumes an attack. Until samples show it again, it only keeps the rules that it has.
+// restoreAttack resumes a saved attack. Until samples confirm the attack, it only renews its
+// existing rules.
 func (d *Detector) restoreAttack(saved savedAttack, mitigated map[string]bool) {
 	a := newIncident(saved.ID, saved.Link)
 	a.targets = saved.Targets
@@ -261,7 +276,8 @@ func (d *Detector) restoreAttack(saved savedAttack, mitigated map[string]bool) {
 		default:
 			a.parts[restPart] = p
 		}
-		_, answered := mitigated[r.ID] // a deferred report has never been sent
+		// A signal of a deferred customer has never been sent, so it has no verdict.
+		_, answered := mitigated[r.ID]
 		d.inbox.setAnswer(r.ID, answer{known: answered, mitigated: mitigated[r.ID]})
 	}
 	if owner := d.moveAttack(a); owner != nil {

@@ -11,64 +11,84 @@ import (
 )
 
 const (
-	// publishInterval is how often the customers' states and baselines are handed to other goroutines.
+	// publishInterval is how often the customers' statuses and baselines are published to other
+	// goroutines.
 	publishInterval = 5 * time.Second
-	// unseenAfter is how long a customer may have no sample before it counts as unseen. At 1:10,000 that is three packets a second.
+	// unseenAfter is how long a customer must have no samples to count as Unseen. At a sampling
+	// rate of 1:10,000, one sample per hour is about three packets a second.
 	unseenAfter = time.Hour
 )
 
-// Status is what the detector sees.
+// Status is a snapshot of the state of the detector, its customers and its exporters.
 type Status struct {
-	LastTick  time.Time
-	Busy      float64 // share of the time that ticks take
-	Observe   bool    // no customer is live
-	Forced    bool    // its own settings ask for observe mode, whatever the cluster says
-	UntilLive bool    // they ask for it unless the cluster states a mode
+	LastTick time.Time
+	Busy     float64 // share of the time spent in ticks
+	// Observe is true if every customer is in observe mode.
+	Observe bool
+	// Forced is true if the detector's own settings select observe mode, regardless of the
+	// cluster's documents.
+	Forced bool
+	// UntilLive is true if observe mode applies unless the cluster's documents state a mode.
+	UntilLive bool
 	Inventory Inventory
 	Customers []CustomerStatus
 	Exporters []ExporterStatus
 }
 
-// Inventory says which inventory a detector uses.
+// InventoryVersion identifies the inventory that a detector uses.
 type Inventory struct {
-	Index     uint64    // of the cluster's log; 0 if no node has said
-	Confirmed time.Time // by a node that is up to date; zero: never
+	// Index is the index in the cluster's log at which the inventory was read. It is 0 if no node
+	// has reported one.
+	Index uint64
+	// Confirmed is the last time at which an up-to-date node returned the inventory. It is zero if
+	// none has.
+	Confirmed time.Time
 }
 
-// CustomerState says whether attacks on a customer would be found.
+// MonitoringState indicates whether attacks on a customer can be detected.
 type CustomerState string
 
-// The states of a customer.
+// The monitoring states of a customer.
 const (
-	Learning CustomerState = "learning" // only unwanted traffic and plain overloads are handled
+	// Learning means that the baseline is incomplete, so only unwanted traffic and obvious
+	// overloads are handled.
+	Learning CustomerState = "learning"
 	Watched  CustomerState = "watched"
-	Unseen   CustomerState = "unseen" // no sample of its traffic has arrived for an hour, or its exporters are silent
+	// Unseen means that no sample of the customer's traffic has arrived for an hour, or that all of
+	// its exporters are silent.
+	Unseen CustomerState = "unseen"
 )
 
-// CustomerStatus is the state of one customer.
+// CustomerStatus is the monitoring status of one customer.
 type CustomerStatus struct {
-	ID       string
-	State    CustomerState
-	Observe  bool
-	Forced   bool // its own settings ask for observe mode, whatever the cluster says
+	ID      string
+	State   CustomerState
+	Observe bool
+	// Forced is true if the detector's own settings select observe mode, regardless of the
+	// cluster's documents.
+	Forced   bool
 	Usual    signature.Rate
 	Recent   signature.Rate
 	Capacity float64 // bits per second; 0 if it is not stated
 	Measured congestion.Capacity
-	Watched  float64 // for so many seconds, up to the span of a baseline
+	// Watched is the number of seconds for which the customer has been monitored, up to the 24
+	// hours that a baseline covers.
+	Watched float64
 }
 
-// ExporterStatus counts an exporter's flows since the start.
+// ExporterStatus holds the counts of an exporter's flows since the detector started.
 type ExporterStatus struct {
-	Address               netip.Addr
-	Samples               uint64 // usable ones, after thinning
-	ForCustomers          uint64 // those of them to or from a customer
-	Inbound               uint64 // those of them to a customer
-	Ignored               uint64
-	IgnoredReason, Advice string // of the last flow that was ignored
+	Address      netip.Addr
+	Samples      uint64 // usable flows, after downsampling
+	ForCustomers uint64 // samples to or from a customer
+	Inbound      uint64 // samples to a customer
+	Ignored      uint64
+	// IgnoredReason and Advice describe why the last ignored flow was ignored, and how to fix that.
+	IgnoredReason, Advice string
 }
 
-// view is the state that other goroutines may read. It is never modified.
+// publishedView is a snapshot of the detector's state for other goroutines. It is not modified
+// after it has been published.
 type view struct {
 	Status
 	at    time.Time
@@ -80,7 +100,8 @@ type zoneView struct {
 	baseline pool
 }
 
-// publish replaces the view.
+// publishView publishes a new view for other goroutines. It refreshes the customers' statuses and
+// the baselines only once per publishInterval.
 func (d *Detector) publish() {
 	v := view{}
 	if old := d.view.Load(); old != nil {
@@ -94,7 +115,8 @@ func (d *Detector) publish() {
 		v.Customers = d.customerStates()
 		v.zones = make([]zoneView, 0, len(d.zones))
 		for _, z := range d.zones {
-			_, deferred := d.handover.until[z.owner.ID] // the former shard has the longer baseline
+			// For a deferred customer, the former shard has the longer baseline.
+			_, deferred := d.handover.until[z.owner.ID]
 			if !deferred && d.ready(z.owner) && !d.tooShort(z.baseline) {
 				v.zones = append(v.zones, zoneView{z.prefix, z.baseline})
 			}
@@ -103,6 +125,7 @@ func (d *Detector) publish() {
 	d.view.Store(&v)
 }
 
+// customerStatuses returns the status of each customer, except Infrastructure.
 func (d *Detector) customerStates() []CustomerStatus {
 	learning := map[*site]bool{}
 	watched := map[*site]float64{}
@@ -115,7 +138,8 @@ func (d *Detector) customerStates() []CustomerStatus {
 		c := CustomerStatus{ID: s.ID, State: Watched, Observe: s.observe, Usual: s.usual, Recent: s.recent, Capacity: s.Capacity, Watched: watched[s]}
 		c.Forced = s.forced
 		c.Measured = s.measured
-		// A line that has been overloaded from the start has no baseline. Its load shows if the capacity is stated too low.
+		// A line that has been overloaded from the start has no baseline. Its current load is
+		// reported instead, which reveals a capacity that is stated too low.
 		unlearned := slices.ContainsFunc(s.zones, func(z *zone) bool { return z.attacked && d.tooShort(z.baseline) })
 		switch {
 		case s.ID == Infrastructure:
@@ -135,7 +159,7 @@ func (d *Detector) customerStates() []CustomerStatus {
 	return out
 }
 
-// Status returns the state at the last tick. It is safe for concurrent use.
+// Status returns the detector's status as of the last tick. It is safe for concurrent use.
 func (d *Detector) Status() Status {
 	var s Status
 	if v := d.view.Load(); v != nil {
@@ -161,8 +185,8 @@ func (d *Detector) Status() Status {
 	return s
 }
 
-// Baseline returns a copy of the learned samples toward the targets, and no seconds while they are still learned.
-// It is safe for concurrent use.
+// Baseline returns a copy of the baseline samples toward the targets. The window's Seconds is 0 if
+// none of the targets has been learned yet. It is safe for concurrent use.
 func (d *Detector) Baseline(targets []netip.Prefix) signature.Window {
 	v := d.view.Load()
 	if v == nil {

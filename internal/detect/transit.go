@@ -12,31 +12,40 @@ import (
 )
 
 const (
-	// transitPoll is how often the loads of the transit circuits are fetched, if there are any.
+	// transitPollInterval is how often the loads of the transit circuits are fetched, if there are
+	// any circuits.
 	transitPoll = 2 * time.Second
-	// transitFreshness is for how many seconds a load counts while the cluster does not answer.
+	// maxTransitAge is how long, in seconds, a measured load stays valid if the cluster provides no
+	// newer one.
 	transitFreshness = 30
-	// transitShare is the part of a circuit that rate limits may fill. With their tolerance it stays below the 90 % at which it
-	// counts as full, and at which a blackhole would follow.
+	// maxTransitShare is the share of a transit circuit that rate limits may fill. Even with their
+	// tolerance, the load stays below the 90 % at which the circuit counts as full and a blackhole
+	// would follow.
 	transitShare = 0.85
-	// assumedTransitUse is the most of a circuit that the usual traffic is taken to need if it was never measured with room.
+	// assumedTransitUse is the largest share of a circuit that the normal traffic is assumed to
+	// use, if the circuit has never been measured without congestion.
 	assumedTransitUse = 0.5
 )
 
-// transit is the circuit to an upstream. Flow samples do not say which traffic crosses it, so its load is measured by the cluster.
-// Rates are bits per second on the wire.
+// transit is the state of the circuit to an upstream provider. Flow samples do not show which
+// traffic crosses it, so the cluster measures its load. Rates are in bits per second on the wire.
 type transit struct {
 	name           string
 	capacity, load float64
 	full           bool
-	age            float64 // of the measurement, in seconds
-	calm           float64 // moving average of the load while it had no victims and was not full; 0 if there was no such time
+	age            float64 // seconds since the last measurement
+	// calmLoad is a moving average of the load while the circuit was not full and had no victims.
+	// It is 0 if there has been no such time.
+	calm float64
 
-	usual   float64            // calm, or an estimate in its place
-	victims map[string]float64 // their excess, by customer; they stay while they have rules, which may be what relieves the circuit
+	// usual is the normal load: calmLoad, or an estimate if that is 0.
+	usual float64
+	// victims holds the excess rate of each victim, by customer ID. A customer remains a victim
+	// while it has rules, because those may be what relieves the circuit.
+	victims map[string]float64
 }
 
-// SetTransits replaces the measured loads of the transit circuits. Run calls it by itself.
+// SetTransits replaces the measured loads of the transit circuits. Run calls it automatically.
 func (d *Detector) SetTransits(loads []*pb.TransitLoad) {
 	known := d.transits
 	d.transits = nil
@@ -53,13 +62,15 @@ func (d *Detector) SetTransits(loads []*pb.TransitLoad) {
 		d.transits = append(d.transits, t)
 	}
 	for _, t := range known {
-		if len(t.victims) > 0 { // a new leader may not have measured the circuit yet
+		if len(t.victims) > 0 {
+			// A circuit with victims is kept, because a new leader may not have measured it yet.
 			d.transits = append(d.transits, t)
 		}
 	}
 }
 
-// savedTransit is what survives a restart. Behind a provider's filter the circuit has room, so its victims could not be found again.
+// savedTransit is the form of a transit in the state file. The victims are saved because they could
+// not be found again while a provider's filter keeps the circuit from filling.
 type savedTransit struct {
 	Name           string
 	Capacity, Calm float64
@@ -79,7 +90,9 @@ func (d *Detector) restoreTransits(saved []savedTransit) {
 	}
 }
 
-// pollTransits fetches the loads. The poll of the inventory logs it if the cluster does not answer.
+// pollTransits periodically fetches the loads of the transit circuits and sends them to out, until
+// ctx is done. It does not log errors, because pollInventory already logs when the cluster does not
+// respond.
 func pollTransits(ctx context.Context, cluster Cluster, out chan<- []*pb.TransitLoad) {
 	wait := transitPoll
 	for ctx.Err() == nil {
@@ -103,7 +116,8 @@ func pollTransits(ctx context.Context, cluster Cluster, out chan<- []*pb.Transit
 	}
 }
 
-// triggerTransits finds the victims on each full circuit, and opens their episodes.
+// triggerTransits finds the victims on each full transit circuit, and opens anomalies for them. For
+// circuits that are not full and have no victims, it updates the average load.
 func (d *Detector) triggerTransits(elapsed float64) {
 	for _, t := range d.transits {
 		t.age += elapsed
@@ -122,6 +136,8 @@ func (d *Detector) triggerTransits(elapsed float64) {
 	}
 }
 
+// findTransitVictims recomputes the customers whose excess traffic fills the circuit t, and opens
+// anomalies for them. It requests a revision of the attacks on new victims.
 func (d *Detector) attribute(t *transit) {
 	excess := make([]float64, len(d.sites))
 	usual := 0.0
@@ -129,7 +145,8 @@ func (d *Detector) attribute(t *transit) {
 		excess[i] = s.growth().Plus(s.matched()).Wire()
 		usual += s.load().usual.Wire()
 	}
-	shards := float64(max(d.shard.Count, 1)) // each sees only its own customers
+	// Each shard sees only its own customers, so totals are scaled by the number of shards.
+	shards := float64(max(d.shard.Count, 1))
 	t.usual = min(usual*shards, assumedTransitUse*t.capacity)
 	rise := 0.0
 	if t.calm > 0 {
@@ -151,7 +168,8 @@ func (d *Detector) attribute(t *transit) {
 			s.episode.trigger(s.growth())
 		}
 		if fills && !known && s.episode != nil {
-			s.episode.search = congestion.Search{} // the circuit explains the loss that was blamed on the line
+			// The full circuit explains the loss that was blamed on the line.
+			s.episode.search = congestion.Search{}
 			for _, a := range s.attacks {
 				a.revise("the transit circuit from " + t.name + " is full")
 			}
@@ -159,8 +177,8 @@ func (d *Detector) attribute(t *transit) {
 	}
 }
 
-// growth returns the site's traffic above the usual one that no rule matches. Each class counts by itself, so that the fall of TCP
-// does not hide a flood.
+// excessRate returns the customer's excess traffic that no rule matches. Each traffic class is
+// measured separately, so that a drop in TCP traffic does not hide a flood.
 func (s *site) growth() (total signature.Rate) {
 	var all [classes]meter
 	for _, z := range s.zones {
@@ -171,7 +189,8 @@ func (s *site) growth() (total signature.Rate) {
 	return excessOf(&all)
 }
 
-// matched returns the traffic that the site's rules match. It has crossed the transit before they act.
+// matchedRate returns the moving average of the traffic that the customer's rules match. That
+// traffic has already crossed the transit circuit when the rules act on it.
 func (s *site) matched() (total signature.Rate) {
 	for _, a := range s.attacks {
 		for _, p := range a.parts {
@@ -183,13 +202,15 @@ func (s *site) matched() (total signature.Rate) {
 	return total
 }
 
-// anyTransitFull reports whether a circuit is full, which explains a fall of any customer's usual traffic.
+// anyTransitFull reports whether any transit circuit is full, which can explain a drop in any
+// customer's baseline traffic.
 func (d *Detector) anyTransitFull() bool {
 	return slices.ContainsFunc(d.transits, func(t *transit) bool { return t.full })
 }
 
-// transitLines returns the circuits on which the site is a victim, as bottlenecks for targets with this baseline. Own is the
-// site's line, with the excess toward its other targets.
+// transitBottlenecks returns a bottleneck for each transit circuit on which the customer is a
+// victim. The argument baseline is the targets' baseline, and own is the customer's line with the
+// excess toward its other victims.
 func (a *analysis) transitLines(baseline pool, own signature.Bottleneck) []signature.Bottleneck {
 	var lines []signature.Bottleneck
 	for _, t := range a.transits {
@@ -206,7 +227,8 @@ func (a *analysis) transitLines(baseline pool, own signature.Bottleneck) []signa
 				rivals += t.victims[s.ID]
 			}
 		}
-		// If the targets usually get more than the circuit carries, the rest comes by other paths.
+		// If the targets normally receive more than the circuit carries, the difference arrives
+		// over other paths.
 		otherPaths := max(targetsUsual.Wire()-t.usual, 0)
 		neighbours := signature.FromWire(max(t.usual-targetsUsual.Wire(), 0))
 		lines = append(lines, signature.Bottleneck{

@@ -8,10 +8,12 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 )
 
-// earlyShare is the part of the threshold at which the meters trigger, since they lag. The samples are held against all of it.
+// triggerShare is the share of the threshold at which the meters open an anomaly. It is below 1
+// because the meters lag. The analysis compares the samples with the full threshold.
 const earlyShare = 0.5
 
-// trigger opens episodes and records their samples. It returns the sites that have one.
+// triggerAnomalies opens anomalies for customers with excess traffic, and adds the tick's samples
+// to all open anomalies. It returns the customers that have an anomaly.
 func (d *Detector) trigger(elapsed float64) (active []*site) {
 	for _, s := range d.sites {
 		d.triggerSite(s)
@@ -20,10 +22,11 @@ func (d *Detector) trigger(elapsed float64) (active []*site) {
 	d.triggerTransits(elapsed)
 
 	const (
-		leastPerTick = 8   // every episode gets some samples, however many episodes run
-		mostPerTick  = 600 // bounds the cost of one analysis
+		// Every anomaly gets this many samples, however many anomalies there are.
+		leastPerTick = 8
+		mostPerTick  = 600 // This limits the cost of one analysis.
 	)
-	// The samples of a minute take at most a quarter of the memory.
+	// The samples of one minute may use at most a quarter of the sample budget.
 	perTick := min(max(d.maxSamples/4/usualTimeout/(d.episodes+d.foreignEpisodes+1), leastPerTick), mostPerTick)
 	d.foreignEpisodes = d.recordForeign(perTick, elapsed)
 	for _, s := range d.sites {
@@ -50,8 +53,9 @@ func (d *Detector) trigger(elapsed float64) (active []*site) {
 	return active
 }
 
-// triggerSite opens an episode for excess in a zone, for excess that is spread over the zones, and for a load above the capacity.
-// The last, and unwanted traffic, need no baseline: they also trigger while the site is learned, and after a slow ramp.
+// triggerCustomer opens an anomaly if the customer has excess traffic in one zone, excess traffic
+// spread over its zones, unwanted traffic, or a load above its capacity. The last two need no
+// baseline, so they also trigger during learning and after a slow ramp-up.
 func (d *Detector) triggerSite(s *site) {
 	early := s.threshold.Times(earlyShare)
 	var all, learned [classes]meter
@@ -92,7 +96,8 @@ func (d *Detector) triggerSite(s *site) {
 	for _, a := range s.attacks {
 		load = load.Plus(a.passing())
 	}
-	// A rate limit fills the line on purpose, and its attack is analyzed anyway.
+	// A rate limit fills the line on purpose and its attack is analyzed anyway, so unmatched
+	// traffic must be a large part of the load.
 	full := s.utilization(load) >= 1 && s.utilization(s.recent) >= earlyShare
 	if full && !triggered {
 		d.exciteAll(s)
@@ -114,7 +119,8 @@ func (d *Detector) exciteAll(s *site) {
 	}
 }
 
-// openEpisode gives a site an episode, unless it has one. Each has its own random numbers, so that analyses can run in any order.
+// openAnomaly starts an anomaly for the customer, unless it already has one. Each anomaly has its
+// own random generators, so that analyses can run in any order.
 func (d *Detector) openEpisode(s *site) {
 	if s.episode != nil {
 		return
@@ -129,12 +135,14 @@ func (d *Detector) openEpisode(s *site) {
 	}
 }
 
-// closeEpisode ends a site's episode, and remembers the load that its line has carried.
+// closeAnomaly ends the customer's anomaly. If no attack was reported, it records the highest
+// sustained load as one that the line can carry.
 func (d *Detector) closeEpisode(s *site) {
 	if !s.episode.reported {
 		s.peak.Add(s.episode.sustained, d.now)
 	}
-	if s.episode.sustained > congestion.CrowdMargin*s.measured.Bits { // the line has been upgraded
+	if s.episode.sustained > congestion.CrowdMargin*s.measured.Bits {
+		// A harmless load well above the measured capacity means that the line has been upgraded.
 		s.measured = congestion.Capacity{}
 	}
 	s.episode = nil

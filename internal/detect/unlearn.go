@@ -6,14 +6,17 @@ import (
 	"time"
 )
 
-// expirySkew is how far the cluster's clock may be ahead, so that an exception which has expired there does not look removed.
+// expirySkew is how far the cluster's clock may be ahead of the detector's. It prevents an
+// exception that has expired in the cluster from being mistaken for one that an operator removed.
 const expirySkew = time.Minute
 
-// priorBaselines is what the baselines held of an exception's traffic when it began, by zone.
+// priorBaselines holds, by zone, the baseline samples that an exception covered when it was added.
 type priorBaselines map[netip.Prefix]pool
 
-// followExceptions lets a site unlearn the traffic of the exceptions that an operator has removed. A flood that was called legitimate
-// by mistake would otherwise stay a service, and get no rule. What an exception has taught by its expiry stays.
+// syncExceptions compares the customer's exceptions with the previous ones in known. It records the
+// prior baselines for new exceptions, and unlearns the traffic of exceptions that an operator has
+// removed. Otherwise a flood that was declared legitimate by mistake would remain a service and get
+// no rule. Traffic that was learned under an exception that has expired stays in the baseline.
 func (d *Detector) followExceptions(s *site, known []Exception) {
 	for i := range known {
 		x := &known[i]
@@ -42,7 +45,8 @@ func hasException(list []Exception, id string) bool {
 	return slices.ContainsFunc(list, func(x Exception) bool { return x.ID == id })
 }
 
-// priorOf leaves out the zones that do not know their services yet: unlearning could cost them a real one.
+// capturePriorBaselines returns the baseline samples that the exception x covers, by zone. It omits
+// zones whose baseline is still too short, because unlearning there could remove a real service.
 func (d *Detector) priorOf(s *site, x *Exception) priorBaselines {
 	prior := priorBaselines{}
 	for _, z := range s.zones {
@@ -60,7 +64,8 @@ func (d *Detector) priorOf(s *site, x *Exception) priorBaselines {
 	return prior
 }
 
-// unlearn puts what the baselines held before an exception in place of all that they have of its traffic.
+// unlearn removes the traffic that the exception x covers from the baselines and the pending
+// samples, and restores the samples that the baselines had before the exception.
 func (s *site) unlearn(x *Exception) {
 	covered := func(one sample) bool { return x.covers(&one) }
 	for _, z := range s.zones {

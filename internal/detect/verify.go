@@ -10,10 +10,12 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 )
 
-// Every discard is checked against what happens after it. One that does harm becomes a rate limit, and stays one until the attack ends:
-// so nothing flaps, and a sender that fakes a loss gains only the free capacity.
+// The effect of each discard is checked after it is installed. A discard that does harm becomes a
+// rate limit, and remains one until the attack ends. Rules therefore do not flap, and an attacker
+// that fakes packet loss gains only the free capacity.
 
-// settleTime is how many seconds routers and senders get to react to a rule before its effect is judged.
+// settleTime is the time, in seconds, that routers and senders get to react to a rule before its
+// effect is evaluated.
 const settleTime = 8
 
 // discardFault is a reason to replace a discard rule with a rate limit.
@@ -40,13 +42,19 @@ func (f discardFault) String() string {
 	}
 }
 
-// aftermath is what is known about a discard in force.
+// discardEffects holds the observed effects of an active discard rule.
 type aftermath struct {
-	unwanted    bool  // nobody wants what it matches
-	recurring   bool  // it matches recurring flows
-	overreaches bool  // routers drop far more than it should match, and it has no condition left that they may misread
-	service     trend // of the worst-off service on its ports
-	others      trend // of all other usual traffic
+	// unwanted is true if the rule matches traffic that is never legitimate in volume.
+	unwanted bool
+	// recurring is true if the rule matches recurring flows.
+	recurring bool
+	// overreaches is true if routers drop far more than the rule should match, and deriving it
+	// again has not replaced it.
+	overreaches bool
+	// service is the trend of a service on the rule's ports, a collapsed one if there is any.
+	service trend
+	// others is the trend of all other reference traffic.
+	others trend
 }
 
 // fault returns why a discard must become a rate limit, or noFault if it may stay.
@@ -58,14 +66,16 @@ func (m aftermath) fault() discardFault {
 		return noFault
 	case m.recurring:
 		return recurringFault
-	case m.service.collapsed() && !m.others.fallen: // if all traffic suffers, the line is still full
+	case m.service.collapsed() && !m.others.fallen:
+		// If the other traffic has dropped too, the cause is a full line rather than the rule.
 		return stallFault
 	}
 	return noFault
 }
 
-// settledFor returns for how many seconds the samples show the effect of the site's present rules. It is negative while rules are
-// only asked for, as in observe mode.
+// settledFor returns the number of seconds for which the samples have shown the effect of the
+// customer's current rules. It is negative during settleTime, and while rules are requested but not
+// accepted, as in observe mode. Without rules, it returns the age of the anomaly.
 func (s *site) settledFor() float64 {
 	seconds := s.episode.age
 	for _, a := range s.attacks {
@@ -78,11 +88,13 @@ func (s *site) settledFor() float64 {
 	return seconds
 }
 
-// ruledFor returns for how many seconds the site's present rules have been in force. The site must have some.
+// rulesActiveFor returns the number of seconds for which all of the customer's current rules have
+// been active. The customer must have rules.
 func (s *site) ruledFor() float64 { return s.settledFor() + settleTime }
 
-// keepsLimit reports whether an attack has a rate limit that is to stay as it is for now, since it is new and the line has room.
-// Free is what the line has left for it, or 0 if that is unknown.
+// shouldKeepLimit reports whether an attack has a rate limit that should stay unchanged for now,
+// because it changed recently and the line is not overloaded. The argument free is the capacity
+// available to the limit in bits per second, or 0 if that is unknown.
 func (a *analysis) keepsLimit(attack *incident, free float64) bool {
 	p := attack.parts[limitPart]
 	revisionPending := attack.revision != "" || attack.sinceTargeted == 0
@@ -94,7 +106,7 @@ func (a *analysis) keepsLimit(attack *incident, free float64) bool {
 	if p.Result.Proposals[0].Assumed {
 		bottleneck = bottleneck.Assumed()
 	}
-	// TCP yields to a limit that is too high, so the load alone would not show the overload.
+	// TCP backs off when a limit is too high, so the load alone would not show the overload.
 	tooHigh := free > 0 && bottleneck.Utilization(signature.Rate{Bits: p.limit() - free}) > signature.LimitTolerance
 	if tooHigh && p.age-p.revised >= calmInterval {
 		return false
@@ -104,7 +116,8 @@ func (a *analysis) keepsLimit(attack *incident, free float64) bool {
 	return proven*bottleneck.Utilization(e.load.passing) <= 1 && !circuitFull
 }
 
-// verify replaces the harmful discards of an attack by a rate limit.
+// verifyDiscards checks the effects of an attack's discard rules, and replaces harmful ones with a
+// rate limit.
 func (a *analysis) verify(attack *incident) {
 	attack.sinceVerified = 0
 	if attack.link || a.cluster.legacy {
@@ -131,7 +144,9 @@ func (a *analysis) verify(attack *incident) {
 	}
 }
 
-// trendsBeside returns the trend of the worst-off service whose connections some discards of a part could break, and that of the rest.
+// serviceTrends returns the trend of a service whose connections the given discards of signal p
+// could break. If one such service has collapsed, it returns that service's trend and the trend of
+// the traffic that the discards cannot affect. Otherwise others is zero.
 func (a *analysis) trendsBeside(attack *incident, p *part, matches []flowspec.Match) (worst, others trend) {
 	var onPorts []flowspec.Match
 	for _, m := range matches {
@@ -157,17 +172,21 @@ func (a *analysis) trendsBeside(attack *incident, p *part, matches []flowspec.Ma
 	return worst, others
 }
 
-// doubtfulComponents returns the conditions that exporters misreport and routers misread. They also vary within a connection.
+// unreliableComponents returns the FlowSpec component types that exporters may misreport and
+// routers may misinterpret. Their values also vary within a connection.
 func doubtfulComponents() []flowspec.ComponentType {
 	return []flowspec.ComponentType{flowspec.PacketLength, flowspec.TCPFlags, flowspec.Fragment}
 }
 
 func isDoubtful(c flowspec.Component) bool { return slices.Contains(doubtfulComponents(), c.Type) }
 
-// overreaches reports whether routers drop too much by one of the part's matches, and deriving it again has not replaced it.
+// overreaches reports whether the cluster's last verdict lists m as a match for which routers drop
+// far more traffic than expected.
 func (p *part) overreaches(m flowspec.Match) bool { return slices.Contains(p.overreaching, m.String()) }
 
-// heedRouters has an attack derived again, without the conditions in doubt, if routers contradict the rules of one of its parts.
+// applyRouterFeedback handles evidence that routers drop far more or far less than the rules of
+// signal p should match. It bans unreliable component types, and requests a new derivation of the
+// attack's rules.
 func (a *incident) heedRouters(p *part, answer answer) {
 	p.overreaching = answer.overreaching
 	isDiscard := !p.limits() && !a.link
@@ -181,7 +200,8 @@ func (a *incident) heedRouters(p *part, answer answer) {
 	}
 }
 
-// demote moves some discards of a part to the attack's rate limit. It needs no samples of the flood, which may be pausing or hidden.
+// demoteToRateLimit moves the given matches from the attack's discard signal of the given kind to
+// its rate limit. It needs no samples of the flood, which may be paused or hidden by the rules.
 func (a *analysis) demote(attack *incident, kind int, matches []flowspec.Match, fault discardFault) {
 	p := attack.parts[kind]
 	attack.revise(fmt.Sprintf("the discard of %q becomes a rate limit: %s", matches[0], fault))
@@ -191,7 +211,7 @@ func (a *analysis) demote(attack *incident, kind int, matches []flowspec.Match, 
 	r.Verdict = signature.Inseparable
 	r.Confidence = min(r.Confidence, signature.ConfidenceOverload)
 	r.Signatures = nil
-	r.Senders = "" // unknown after all
+	r.Senders = "" // The fault shows that the senders may have been misclassified.
 	r.Explanation = "A discard was replaced by a rate limit at the free capacity: " + fault.String() + "."
 	proposal := a.limitFor(cmp.Or(p.peak, r.Excess))
 	proposal.Separable = kind == signaturePart
@@ -199,7 +219,9 @@ func (a *analysis) demote(attack *incident, kind int, matches []flowspec.Match, 
 		proposal = running.Result.Proposals[0]
 	}
 	proposal.Matches = slices.Concat(proposal.Matches, matches)
-	if fault == stallFault { // clients are among the named sources, and the flood's other sources would take the free capacity
+	if fault == stallFault {
+		// Real clients are among the named sources, and the flood's other sources would take the
+		// free capacity, so the limit must apply to all sources.
 		proposal.Matches = fromAnySource(proposal.Matches)
 	}
 	proposal.Matches = proposal.Matches[:min(len(proposal.Matches), signature.MaxProposalMatches)]
@@ -219,7 +241,8 @@ func (a *analysis) demote(attack *incident, kind int, matches []flowspec.Match, 
 	a.divideLimit(attack)
 }
 
-// fromAnySource returns the different matches that are left without the source prefixes.
+// withoutSourcePrefixes returns the matches with their source prefix components removed, without
+// duplicates.
 func fromAnySource(matches []flowspec.Match) (out []flowspec.Match) {
 	for _, m := range matches {
 		m.Components = slices.DeleteFunc(slices.Clone(m.Components), func(c flowspec.Component) bool { return c.Type == flowspec.SourcePrefix })
@@ -230,7 +253,8 @@ func fromAnySource(matches []flowspec.Match) (out []flowspec.Match) {
 	return out
 }
 
-// limitFor returns a rate limit, without matches, that gives a flood what the usual traffic leaves of the narrowest bottleneck.
+// rateLimitFor returns a rate limit proposal without matches. The limit gives the flood the
+// capacity that the baseline traffic leaves free at the narrowest bottleneck.
 func (a *analysis) limitFor(flood signature.Rate) signature.Proposal {
 	line := a.site.measuredLine()
 	assumed := line.Capacity.Bits == 0
@@ -250,14 +274,16 @@ func (a *analysis) limitFor(flood signature.Rate) signature.Proposal {
 	return signature.Proposal{Limit: line.Free(line.Usual, flood), Offered: flood, Assumed: assumed, With: 1, Without: without}
 }
 
-// recheck ends the rules that an attack would not get under the customer's corrected settings. Rules whose traffic is not in the
-// samples stay, since they may be hiding it.
+// recheckUnderNewSettings withdraws an attack's rules if its traffic is not an attack under the
+// customer's new settings. Rules whose traffic is missing from the samples stay, because they may
+// be hiding it.
 func (a *analysis) recheck(attack *incident) {
 	attack.settingsChanged = false
 	in := a.input(attack.targets, attack.link, attack)
 	in.Previous = nil
 	in.Proposed = nil
-	in.Health = signature.Collapsed // the rules in force hide the harm
+	// Assume the worst health, because the active rules hide the harm.
+	in.Health = signature.Collapsed
 	r := signature.Derive(in)
 	if r.Verdict == signature.Separable || r.Verdict == signature.Inseparable {
 		return
@@ -272,7 +298,8 @@ func (a *analysis) recheck(attack *incident) {
 	}
 }
 
-// matchedBy returns the current samples on which a part's rules act.
+// samplesMatchedBy returns the current samples toward the attack's targets for which p is the first
+// matching signal.
 func (a *analysis) matchedBy(attack *incident, p *part) (out []*sample) {
 	for i := range a.current.Samples {
 		if s := &a.current.Samples[i]; contains(attack.targets, s.destination()) && attack.partFor(s) == p {

@@ -10,33 +10,45 @@ import (
 )
 
 const (
-	// maxHosts is how many hosts one attack targets one by one. More make a carpet.
+	// maxHosts is the largest number of hosts that an attack targets individually. An attack on
+	// more hosts is treated as carpet bombing, and targets prefixes.
 	maxHosts = 16
-	// hostSamples and hostShare are the samples and the share of the excess that single out a host.
+	// minHostSamples and minHostShare are the number of samples and the share of the excess that a
+	// host must receive to count as a victim.
 	hostSamples = 5
 	hostShare   = 1.0 / 64
-	// carpetHosts is how many hosts must be hit for the excess to count as spread.
+	// minCarpetHosts is the number of hosts that must receive traffic for the excess to count as
+	// carpet bombing.
 	carpetHosts = 6
-	// concentrated is the share of the excess from which the named hosts explain it.
+	// dominantShare is the share from which a part counts as most of the whole. For example,
+	// individual victims explain the excess if they receive this share of it.
 	concentrated = 0.8
-	// negligible is the share of the excess below which they do not count.
+	// negligibleShare is the share of a carpet-bombing attack below which individual hosts and
+	// links do not count as victims.
 	negligible = 0.2
-	// strayShare is the part of a carpet's samples that may lie outside its prefix.
+	// strayShare is the share of a carpet-bombing attack's samples that may lie outside its target
+	// prefix.
 	strayShare = 0.02
-	// scatteredZones is from how many zones with victims these are examined together first: alone, none may be large enough.
+	// minScatteredZones is the number of zones with victims from which all victims are first
+	// examined together, because no single zone may have enough excess.
 	scatteredZones = 4
-	// maxGroups bounds the victims that one analysis examines; the others follow when these have rules.
+	// maxGroups limits the number of per-zone victim groups that one analysis examines. The other
+	// groups follow once these have rules.
 	maxGroups = 16
 )
 
-// group is victims that are examined together: the hosts of one zone, a link, or the prefixes around a carpet.
+// victimGroup is a set of victims that are examined together: the hosts of one zone, a link, or the
+// prefixes that enclose a carpet-bombing attack.
 type group struct {
 	targets []netip.Prefix
 	link    bool
-	packets float64 // of their excess
+	packets float64 // excess in packets per second
 }
 
-// victims returns the groups that get excess which no rule matches: the hosts first, the largest first.
+// findVictims returns the groups of victims that receive excess traffic which no rule matches.
+// Groups of hosts come first, in order of decreasing excess, and carpet-bombed prefixes last.
+// Groups that combine several zones come before the host groups if there are at least
+// minScatteredZones of those, and after them otherwise.
 func (a *analysis) victims() []group {
 	var byClass [classes][]*sample
 	for i := range a.current.Samples {
@@ -73,7 +85,8 @@ func (a *analysis) victims() []group {
 	return groups
 }
 
-// join returns, for each family with victims in several zones, a group of all of them.
+// combineGroups returns one combined group for each address family that has victims in several
+// zones. It ignores links.
 func (a *analysis) join(groups []group) (joint []group) {
 	for _, ipv4 := range []bool{true, false} {
 		var targets []netip.Prefix
@@ -99,7 +112,9 @@ func (a *analysis) isLink(p netip.Prefix) bool {
 	return ok && owner.link
 }
 
-// locate returns the hosts that get the excess of one class, with their packets per second, and the prefixes around it if it is spread.
+// locateExcess finds the victims of the excess traffic in class c. It returns the individual hosts
+// with their excess in packets per second and, if the excess is spread over many hosts, the
+// prefixes that enclose it.
 func (a *analysis) locate(samples []*sample, c class) (map[netip.Addr]float64, []netip.Prefix) {
 	now := rateOf(samples, a.current.Seconds)
 	meter := a.site.episode.meters[c]
@@ -109,7 +124,8 @@ func (a *analysis) locate(samples []*sample, c class) (map[netip.Addr]float64, [
 	}
 	meter.recent = now
 	excess := meter.growth()
-	// A quarter, since the classes divide a flood of mixed sizes.
+	// A quarter of the threshold is enough, because a flood of mixed packet sizes is split among
+	// several classes.
 	least := a.site.threshold.Times(0.25)
 	if len(a.pooled) > 0 {
 		least = a.site.threshold.Times(memberShare)
@@ -137,7 +153,9 @@ func (a *analysis) locate(samples []*sample, c class) (map[netip.Addr]float64, [
 	return named, a.around(samples)
 }
 
-// heavyHosts returns the hosts that get a noticeable part of some excess, with the packets per second above their usual ones.
+// heavyHosts returns the hosts that receive at least minHostShare of excess and clearly more than
+// their usual rate. It maps each host to its rate above the usual one. All rates are in packets per
+// second.
 func (a *analysis) heavyHosts(samples []*sample, excess float64, usual func(netip.Addr) float64) map[netip.Addr]float64 {
 	packets := map[netip.Addr]float64{}
 	sampled := map[netip.Addr]int{}
@@ -157,7 +175,7 @@ func (a *analysis) heavyHosts(samples []*sample, excess float64, usual func(neti
 	return heavy
 }
 
-// usualPackets returns the packets per second of one class in a host's baseline.
+// usualPackets returns a host's baseline rate for traffic class c, in packets per second.
 func (a *analysis) usualPackets(host netip.Addr, c class) (packets float64) {
 	z := a.zoneAt(host)
 	if z == nil {
@@ -172,6 +190,8 @@ func (a *analysis) usualPackets(host netip.Addr, c class) (packets float64) {
 	return packets
 }
 
+// zoneAt returns the zone of a host, or nil if the host does not belong to the analyzed customer or
+// has no zone.
 func (a *analysis) zoneAt(host netip.Addr) *zone {
 	owner, ok := a.allocations.Lookup(host)
 	if !ok || owner.site != a.site {
@@ -180,7 +200,8 @@ func (a *analysis) zoneAt(host netip.Addr) *zone {
 	return a.zoneIn(owner, host)
 }
 
-// groupHosts groups hosts by their zones.
+// groupHosts groups hosts by zone, and sorts the groups by decreasing excess. A group of more than
+// maxHosts hosts targets their common prefix instead.
 func (a *analysis) groupHosts(hosts map[netip.Addr]float64) (groups []group) {
 	index := map[*zone]int{}
 	for _, host := range sortedHosts(hosts) {
@@ -207,7 +228,8 @@ func (a *analysis) groupHosts(hosts map[netip.Addr]float64) (groups []group) {
 	return groups
 }
 
-// around returns, for each allocation that gets a noticeable part of the samples, the longest prefix that holds nearly all of them.
+// enclosingPrefixes returns, for each allocation that receives a noticeable share of the samples,
+// the longest prefix that contains nearly all of that allocation's samples.
 func (a *analysis) around(samples []*sample) (out []netip.Prefix) {
 	hosts := map[*allocation][]netip.Addr{}
 	for _, s := range samples {
@@ -217,7 +239,9 @@ func (a *analysis) around(samples []*sample) (out []netip.Prefix) {
 	}
 	for owner, all := range hosts {
 		least := strayShare / 4
-		if owner.link { // a link gets its few samples of every carpet around it
+		if owner.link {
+			// A link receives a few samples of any carpet-bombing attack around it, so it needs a
+			// larger share.
 			least = negligible
 		}
 		if float64(len(all)) < least*float64(len(samples)) {
@@ -231,7 +255,8 @@ func (a *analysis) around(samples []*sample) (out []netip.Prefix) {
 	return out
 }
 
-// hit returns the part of the targets that gets the traffic which some rules match, and nothing if that is below a rate.
+// narrowTargets returns the part of the targets that receives the samples for which matched returns
+// true. It returns nil if the rate of those samples is below least.
 func (a *analysis) hit(targets []netip.Prefix, link bool, least signature.Rate, matched func(*sample) bool) []netip.Prefix {
 	var samples []*sample
 	for i := range a.current.Samples {
@@ -258,14 +283,16 @@ func (a *analysis) hit(targets []netip.Prefix, link bool, least signature.Rate, 
 	return space.Fewest(space.Intersect(targets, space.Fewest(hosts)))
 }
 
-// widen returns the blocks around some targets, within the site's prefixes, so that an attack that moves on finds its rules there.
+// widenToBlocks returns the address blocks around the targets, within the customer's prefixes, so
+// that the rules already cover an attack that moves to nearby hosts.
 func (a *analysis) widen(targets []netip.Prefix) (out []netip.Prefix) {
-	// The widest destinations that the default safeguards permit.
+	// These are the widest destinations that the default safeguards permit.
 	const (
 		blockIPv4 = 20
 		blockIPv6 = 40
 	)
-	// With so many blocks of an allocation hit, the attack roams all over it.
+	// If this many blocks of an allocation are hit, the attack is assumed to roam over the whole
+	// prefix that contains them.
 	const roamingBlocks = 3
 	blocks := map[*allocation][]netip.Prefix{}
 	for _, t := range targets {

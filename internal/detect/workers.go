@@ -6,22 +6,27 @@ import (
 	"sync/atomic"
 )
 
-// A tick divides its work by customer among the processors. A worker changes nothing but the sites that it is given, and each site has
-// its own random numbers, so the results do not depend on the number of workers.
+// A tick divides its work among the processors by customer. A worker modifies only the customers
+// that it is given, and each customer has its own random generator, so the results do not depend on
+// the number of workers.
 
-// A worker takes so many sites or samples at a time. Fewer are not worth waking another processor.
+// customersPerJob and samplesPerJob are the numbers of items that a worker processes at a time.
+// Fewer items are not worth waking another processor.
 const sitesPerJob, samplesPerJob = 32, 4096
 
-// worker is the scratch space of one processor.
+// worker holds the scratch space of one goroutine in inParallel.
 type worker struct {
 	thinner
 	merged []sample
 }
 
-// besideReader returns the processors for the work of every tick. One stays free, so that reading datagrams never waits for that.
+// tickProcessors returns the number of processors for the routine work of a tick. It leaves one
+// processor free, so that this work does not delay the reading of datagrams.
 func besideReader() int { return runtime.GOMAXPROCS(0) - 1 }
 
-// inParallel does n items in jobs of some size, which start in their order.
+// inParallel splits n items into ranges of the given size, and calls job for each range on up to
+// processors goroutines (at least one). The jobs start in order, and inParallel returns when all
+// have finished.
 func (d *Detector) inParallel(processors, n, size int, job func(w *worker, first, end int)) {
 	var next atomic.Int64
 	work := func(w *worker) {
@@ -45,7 +50,8 @@ func (d *Detector) inParallel(processors, n, size int, job func(w *worker, first
 	others.Wait()
 }
 
-// eachSite calls do for all sites, in parallel.
+// forEachCustomer calls do for each of this shard's customers, in parallel. During each call, the
+// worker uses that customer's random generator.
 func (d *Detector) eachSite(do func(w *worker, s *site)) {
 	d.inParallel(besideReader(), len(d.sites), sitesPerJob, func(w *worker, first, end int) {
 		for _, s := range d.sites[first:end] {

@@ -8,44 +8,60 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 )
 
-// Time constants, in seconds.
+// These time constants are in seconds.
 const (
+	// recentTime is the time constant of a meter's recent rate.
 	recentTime = 3
-	// usualTime is also how long a surge must last to be learned while it goes on.
-	usualTime    = 600
+	// usualTime is the time constant of a meter's usual rate. It is also how long a surge must last
+	// to be learned while it continues.
+	usualTime = 600
+	// baselineTime is the period that a full baseline represents.
 	baselineTime = 24 * 3600
-	// pendingTime is the longest that samples stay in each pending pool, unless memory is short.
+	// pendingTime is the longest time that samples stay in each of a zone's pending windows, unless
+	// memory is short.
 	pendingTime = 15
 )
 
-// zone is the unit of learning: a /24 or /48 of a customer, a smaller prefix, or a link.
+// zone is the unit of learning, with its own meters and baseline. It is a /24 or /48 of a customer
+// (see zonePrefix), a smaller prefix, or a link.
 type zone struct {
 	prefix netip.Prefix
 	owner  *allocation
 	meters [classes]meter
-	age    float64  // seconds that the meters have learned
-	fresh  []sample // since the last tick
-	// Samples pass through both pending pools, so that the start of an attack can still be kept out of the baseline.
-	pending      [2]pool
-	baseline     pool // its samples are appended to or replaced, and never modified, so that others can read them
+	age    float64  // seconds of traffic in the usual rates
+	fresh  []sample // samples since the last tick
+	// pending holds two windows through which samples pass before they enter the baseline, so that
+	// the start of an attack can still be kept out of it.
+	pending [2]pool
+	// baseline holds the learned samples. Its slice is appended to or replaced, but existing
+	// samples are never modified, so other goroutines can read them.
+	baseline     pool
 	baselineRate signature.Rate
-	baselineEnd  float64 // Detector.observed up to which the baseline reaches
+	// baselineEnd is the value of Detector.observedSeconds up to which the baseline reaches.
+	baselineEnd float64
 
-	exporters exporterSet // that feed it
-	inGap     bool        // no exporter delivers
-	// lacksExporter says that some of them are silent. Services are learned from the others, but the usual rates stay as they were.
+	exporters exporterSet // exporters that send the zone's flows
+	inGap     bool        // true if no exporter delivers flows
+	// lacksExporter is true if some of the zone's exporters have a gap. Services are still learned
+	// from the other exporters, but the usual rates are not updated.
 	lacksExporter bool
 
-	attacked     bool    // nothing of its present traffic may be learned
-	excited      float64 // seconds since its excess began
-	calm         float64 // seconds since it was last seen
-	doubtfulSeen bool    // the excess was reported as doubtful
+	// underAttack is true if none of the zone's current traffic may be learned.
+	attacked bool
+	// excessFor is the number of seconds since the zone's excess traffic began, or 0 if there is
+	// none.
+	excited float64
+	calm    float64 // seconds since excess was last seen
+	// doubtfulSeen is true if the excess traffic was reported as doubtful.
+	doubtfulSeen bool
 }
 
-// zoneSize is the approximate memory of a zone without samples, in bytes.
+// zoneSize is the approximate memory use of a zone without its samples, in bytes.
 const zoneSize = 1024
 
-// zoneOf returns the zone of an address in an allocation. Large IPv6 allocations have wider zones, up to /40.
+// zonePrefix returns the prefix of the zone that contains address a in an allocation. That is a /24
+// or /48, or the allocation itself if it is smaller. Large IPv6 allocations have wider zones, up to
+// /40.
 func zoneOf(allocation netip.Prefix, a netip.Addr) netip.Prefix {
 	bits := 24
 	if a.Is6() {
@@ -54,10 +70,11 @@ func zoneOf(allocation netip.Prefix, a netip.Addr) netip.Prefix {
 	return netip.PrefixFrom(a, max(bits, allocation.Bits())).Masked()
 }
 
-// meter is the trigger of one class: two exponential moving averages.
+// meter measures the rate of one traffic class with two exponential moving averages: a fast one
+// (recent) and a slow one (usual).
 type meter struct {
 	recent, usual signature.Rate
-	variance      float64 // of recent.Packets, from sampling
+	variance      float64 // sampling variance of recent.Packets
 }
 
 func (m *meter) add(o *meter) {
@@ -66,7 +83,8 @@ func (m *meter) add(o *meter) {
 	m.variance += o.variance
 }
 
-// excess returns the rate above the usual one, if that is beyond ordinary fluctuation and three standard errors.
+// significantExcess returns the rate above the usual one if the recent packet rate exceeds 1.5
+// times the usual one by more than three standard errors. Otherwise it returns zero.
 func (m *meter) excess() signature.Rate {
 	if m.recent.Packets <= 1.5*m.usual.Packets+3*math.Sqrt(m.variance)+1 {
 		return signature.Rate{}
@@ -74,7 +92,7 @@ func (m *meter) excess() signature.Rate {
 	return m.growth()
 }
 
-// growth returns the rate above the usual one, however uncertain.
+// growth returns the rate above the usual one, whether or not it is statistically significant.
 func (m *meter) growth() signature.Rate {
 	if m.recent.Packets <= m.usual.Packets {
 		return signature.Rate{}
@@ -82,6 +100,7 @@ func (m *meter) growth() signature.Rate {
 	return m.recent.Times(1 - m.usual.Packets/m.recent.Packets)
 }
 
+// totalExcess returns the sum of the significant excess rates of all traffic classes.
 func excessOf(meters *[classes]meter) (total signature.Rate) {
 	for i := range meters {
 		total = total.Plus(meters[i].excess())
@@ -89,19 +108,21 @@ func excessOf(meters *[classes]meter) (total signature.Rate) {
 	return total
 }
 
-// excite notes that the zone has excess traffic.
+// markExcess records that the zone has excess traffic now.
 func (z *zone) excite() {
 	z.excited = max(z.excited, math.SmallestNonzeroFloat64)
 	z.calm = 0
 }
 
-// learning reports whether the present traffic may become the usual one. A surge does once it has ended or lasted.
+// canLearn reports whether the zone's current traffic may be learned as normal. A surge is learned
+// only after it has ended or has lasted for usualTime.
 func (z *zone) learning() bool {
 	noRecentSurge := z.excited == 0 || z.excited > usualTime
 	return !z.attacked && !z.inGap && noRecentSurge
 }
 
-// measure adds the fresh samples to the meters. Traffic that a rule matches counts toward its attack instead.
+// updateMeters adds the zone's fresh samples to its meters, except exempt ones. A sample that a
+// rule matches counts toward that rule's signal instead, and is marked as dropped.
 func (z *zone) measure(elapsed float64) {
 	fast := elapsed / (elapsed + recentTime)
 	slow := 0.0
@@ -114,7 +135,8 @@ func (z *zone) measure(elapsed float64) {
 		m.recent = m.recent.Times(1 - fast)
 		m.usual = m.usual.Times(1 - slow)
 		m.variance *= (1 - fast) * (1 - fast)
-		if m.recent.Packets < 1e-6 { // subnormal numbers are slow
+		if m.recent.Packets < 1e-6 {
+			// Flush tiny rates to zero, because arithmetic on subnormal numbers is slow.
 			m.recent = signature.Rate{}
 			m.variance = 0
 		}
@@ -137,14 +159,17 @@ func (z *zone) measure(elapsed float64) {
 	}
 }
 
-// learn moves the fresh samples toward the baseline.
+// learn adds the zone's fresh samples to its pending windows, and moves the older window into the
+// baseline when it is due. While the zone is under attack, it discards the pending samples instead.
 func (d *Detector) learn(w *worker, z *zone, elapsed float64) {
 	if z.excited > 0 {
 		z.excited += elapsed
 		z.calm += elapsed
 	}
 	if z.calm > reportInterval {
-		if z.doubtfulSeen && z.excited <= usualTime { // it has not lasted, so it may have been a probe
+		if z.doubtfulSeen && z.excited <= usualTime {
+			// Doubtful traffic that did not last may have been an attacker's test, so it is not
+			// learned.
 			z.pending = [2]pool{}
 		}
 		z.excited = 0
@@ -153,7 +178,7 @@ func (d *Detector) learn(w *worker, z *zone, elapsed float64) {
 	}
 	if z.attacked {
 		z.pending = [2]pool{}
-		if z.baseline.Seconds == 0 { // the meters have seen nothing but the attack
+		if z.baseline.Seconds == 0 { // Without a baseline, the meters have seen only the attack.
 			z.age = 0
 			for i := range z.meters {
 				z.meters[i].usual = signature.Rate{}
@@ -181,7 +206,8 @@ func (d *Detector) learn(w *worker, z *zone, elapsed float64) {
 	*young = pool{Samples: emptied(old.Samples)}
 }
 
-// withoutDropped removes what a filter discards, which is no service. It copies no sample if there is none.
+// withoutDropped removes the dropped samples in place, so that they are not learned as a service.
+// It copies nothing if there are none.
 func withoutDropped(samples []sample) []sample {
 	for i := range samples {
 		if samples[i].dropped {
@@ -191,13 +217,17 @@ func withoutDropped(samples []sample) []sample {
 	return samples
 }
 
-// mergeIntoBaseline adds a period to a zone's baseline. Rewriting a baseline costs as much as all its samples, so a rewrite leaves
-// room for many periods, in samples and in time.
+// mergeIntoBaseline adds the window old to a zone's baseline. Rewriting a baseline takes time in
+// proportion to all its samples, so each rewrite leaves enough spare samples and seconds to append
+// many more windows.
 func (d *Detector) mergeIntoBaseline(w *worker, z *zone, old pool) {
 	const (
-		// roomShare is the part of a baseline that a rewrite leaves free.
+		// roomShare is the divisor for the part of a baseline that a rewrite leaves free (one
+		// eighth).
 		roomShare = 8
-		// A period enters a full baseline with a multiple of the samples that would survive there, and enough to show a new service.
+		// A window that enters a full baseline keeps oversampling times the samples that would
+		// survive there. It keeps at least 1/leastShare of the baseline's limit, which is enough to
+		// show a new service.
 		oversampling, leastShare = 2, 32
 	)
 	room := d.perZone / roomShare
@@ -216,7 +246,8 @@ func (d *Detector) mergeIntoBaseline(w *worker, z *zone, old pool) {
 		for i := range all {
 			all[i].Weight *= float32(baselineTime / seconds)
 		}
-		all = slices.DeleteFunc(all, func(s sample) bool { return s.Weight < s.Rate/1000 }) // about a week old
+		// Samples with so little weight are about a week old.
+		all = slices.DeleteFunc(all, func(s sample) bool { return s.Weight < s.Rate/1000 })
 		seconds = baselineTime
 	}
 	all = w.thin(all, d.perZone-room)
@@ -224,25 +255,30 @@ func (d *Detector) mergeIntoBaseline(w *worker, z *zone, old pool) {
 	z.setBaseline(pool{append(kept, all...), seconds})
 }
 
-// pendingFor returns how many seconds of samples a zone gathers before they move on.
+// pendingDuration returns the number of seconds for which a zone collects samples in a pending
+// window before they move on.
 func (d *Detector) pendingFor(w *worker, z *zone) float64 {
-	// When memory is short, all baselines are rewritten each time. The old and new copies of all must not exist at once.
+	// When memory is short, each merge rewrites the baseline. The duration is then randomized, so
+	// that the old and new copies of all baselines do not exist at once.
 	if d.perZone < maxPerZone && 2*len(z.baseline.Samples) >= d.perZone && !d.tooShort(z.baseline) {
 		return pendingTime * (1 + w.random.Float64()/2)
 	}
 	return min(d.settings.Learn.Seconds()/6, pendingTime)
 }
 
-// emptied returns a buffer for reuse, unless it has the size of a past surge.
+// reuseBuffer returns samples with length 0, for reuse. It returns nil if the capacity is far above
+// the current length, so that the memory of a past surge is released.
 func emptied(samples []sample) []sample {
-	const slack = 6 // append doubles, and the number of samples varies
+	// The slack allows for append doubling the capacity, and for a varying number of samples.
+	const slack = 6
 	if cap(samples) > slack*len(samples)+4 {
 		return nil
 	}
 	return samples[:0]
 }
 
-// extendBaseline appends a period to a baseline that has room for it within its limit.
+// extendBaseline appends the window more to the zone's baseline, and updates baselineRate. The
+// combined number of samples must not exceed limit.
 func (z *zone) extendBaseline(more pool, limit int) {
 	b := &z.baseline
 	if n := len(b.Samples) + len(more.Samples); n > cap(b.Samples) {
@@ -259,6 +295,7 @@ func (z *zone) extendBaseline(more pool, limit int) {
 	}
 }
 
+// setBaseline replaces the zone's baseline and recomputes baselineRate.
 func (z *zone) setBaseline(p pool) {
 	z.baseline = p
 	z.baselineRate = signature.Rate{}
